@@ -177,7 +177,8 @@ void Visit::change_limit(Guest& guest, u32 resource, image::Limit limit) {
       return;
     default: return;
   }
-  apply_limits(guest.pid, account, cpu_of(guest));
+  const image::CpuTime here = process_cpu(guest.pid);
+  apply_limits(guest.pid, account, guest.cpu.shown(here), here);
 }
 
 // The end of a visit, or of a process: what it has used here goes into the ledger. Whoever reads it afterwards on this

@@ -142,8 +142,9 @@ void Visit::adopt(const image::Image& image, const std::map<i32, pid_t>& tids, F
     guest->threads[t->tid] = t;
   }
   const image::Account& account = guest->header.account;
-  guest->cpu.start(account.shown, account.unrecorded, process_cpu(guest->pid));
-  apply_limits(guest->pid, account, account.shown);
+  const image::CpuTime here = process_cpu(guest->pid);
+  guest->cpu.start(account.shown, account.unrecorded, here);
+  apply_limits(guest->pid, account, account.shown, here);
   {
     const std::lock_guard lock(mutex_);  // the door is open: homed may ask already who is here
     for (const auto& [tid, t] : guest->threads) threads_[tid] = t;
@@ -396,7 +397,7 @@ void Visit::finish_guest(std::shared_ptr<Guest> guest, int status, const image::
     if (!account.empty()) ear_frame(*guest, wire::Type::account, 0, account.data(), account.size());
     // A program's SIGKILL comes at home, but for that of its limit of CPU time. Here it is the node's, which wants its
     // memory back: a lost visit, of which the deputy says so, or goes on from its image.
-    if (signal == SIGKILL && guest->header.account.cpu_s.hard == image::Limit{}.hard) {
+    if (signal == SIGKILL && !is_near_cpu_limit(guest->header.account, guest->cpu.shown(used))) {
       fmt::print(stderr, "omig-host: {} was killed here, perhaps for lack of memory (see dmesg)\n", guest->home_pid);
       const std::lock_guard lock(mutex_);
       guest->end_links();

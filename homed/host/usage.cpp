@@ -155,14 +155,19 @@ void set_limit(pid_t pid, __rlimit_resource resource, image::Limit wanted) {
   prlimit(pid, resource, &limit, nullptr);
 }
 
-void apply_limits(pid_t guest, const image::Account& account, const image::CpuTime& shown) {
+void apply_limits(pid_t guest, const image::Account& account, const image::CpuTime& shown, const image::CpuTime& here) {
   set_limit(guest, RLIMIT_DATA, account.data_bytes);
   set_limit(guest, RLIMIT_AS, account.address_space_bytes);
-  const u64 used_s = shown.total_ns() / kSecond;
+  const u64 elsewhere_s = (shown.total_ns() - std::min(shown.total_ns(), here.total_ns())) / kSecond;
   const auto left = [&](u64 limit_s) {
-    return limit_s == ~0ull ? limit_s : std::max<u64>(limit_s, used_s + 1) - used_s;
+    return limit_s == ~0ull ? limit_s : std::max<u64>(limit_s, elsewhere_s + 1) - elsewhere_s;
   };
   set_limit(guest, RLIMIT_CPU, {left(account.cpu_s.soft), left(account.cpu_s.hard)});
+}
+
+// The kernel holds a count of ticks against the limit (check_process_timers), which may be ahead of the exact time.
+bool is_near_cpu_limit(const image::Account& account, const image::CpuTime& shown) {
+  return shown.total_ns() / kSecond + 1 >= account.cpu_s.hard - account.cpu_s.hard / 10;
 }
 
 bool cpu_limit_is_a_rest(pid_t guest, const image::Account& account) {

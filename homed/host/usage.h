@@ -54,8 +54,11 @@ image::Account account_of_child(const image::Account& parent, i32 parent_pid);
 
 // As far as the process' hard limit there allows.
 void set_limit(pid_t pid, __rlimit_resource resource, image::Limit wanted);
-// Puts the limits on a guest that act where it runs; of CPU time what is left of it.
-void apply_limits(pid_t guest, const image::Account& account, const image::CpuTime& shown);
+// Puts the limits on a guest that act where it runs; of CPU time what other nodes have left of it. `shown`: what it
+// has used all over; `here`: what this kernel has counted, and holds against the limit.
+void apply_limits(pid_t guest, const image::Account& account, const image::CpuTime& shown, const image::CpuTime& here);
+// Whether a SIGKILL may be that of its limit of CPU time.
+bool is_near_cpu_limit(const image::Account& account, const image::CpuTime& shown);
 // It has less than its limit at home, which is what a child has there.
 bool cpu_limit_is_a_rest(pid_t guest, const image::Account& account);
 

@@ -363,6 +363,29 @@ TEST_F(Protect, ALimitOfFilesIsNoObstacle) {
 }
 
 // The interval is long: it is what was written that calls for an image.
+TEST_F(Protect, ALimitOfCpuTimeIsNoObstacle) {
+  start("import resource\nresource.setrlimit(resource.RLIMIT_CPU, (3600, 3600))\nat_work_until_told()\n", 1);
+  ASSERT_TRUE(is_at_work() && has_a_new_image());
+  for (const pid_t host : lab.hosts(2)) kill_guests_of(host);
+  EXPECT_TRUE(comes_home()) << lab.logs();
+  EXPECT_EQ(told_to_go_on().describe(), "exit 0");
+}
+
+TEST_F(Protect, WhoHasUsedUpItsCpuTimeIsKilled) {
+  start(R"(
+import resource
+at_work_until_told()
+end = int(time.process_time()) + 2
+resource.setrlimit(resource.RLIMIT_CPU, (end, end))
+while True: pass
+)",
+        3600);
+  ASSERT_TRUE(is_at_work());
+  const Outcome end = told_to_go_on();
+  EXPECT_TRUE(WIFSIGNALED(end.status) && WTERMSIG(end.status) == SIGKILL) << end.describe();
+  EXPECT_EQ(end.err, "");
+}
+
 TEST_F(Protect, AnImageFollowsWhatCannotBeDoneTwice) {
   start(
       "open('at-work', 'w').close()\nwhile not os.path.exists('write'): work(1000)\nprint('written', flush=True)\n"

@@ -1,10 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-// A child has the whole limit of CPU time, however much of it its parent has used.
+// A child has the whole limit of CPU time, however much of it its parent has used; and setting a limit takes
+// nothing of it.
 #include <sys/resource.h>
 
 #include "tests/programs/program.h"
 
 namespace {
+constexpr rlimit kLimit = {2, 2};
+
 void compute_until(double cpu_s) {
   while (seconds(CLOCK_PROCESS_CPUTIME_ID) < cpu_s) {
   }
@@ -12,11 +15,12 @@ void compute_until(double cpu_s) {
 }  // namespace
 
 int main() {
-  const rlimit limit = {2, 2};
-  CHECK_EQ(setrlimit(RLIMIT_CPU, &limit), 0);
+  CHECK_EQ(setrlimit(RLIMIT_CPU, &kLimit), 0);
   compute_until(1.1);
   ready_and_wait();
   const pid_t pid = child([] {
+    compute_until(1.1);
+    CHECK_EQ(setrlimit(RLIMIT_CPU, &kLimit), 0);
     compute_until(1.3);
     return 21;
   });
