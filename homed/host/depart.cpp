@@ -407,7 +407,7 @@ class Departure {
       SlotBlock block{};
       image::Thread t = threads[i];
       Rest rest{};
-      wait_for_the_rest(&t, static_cast<u64>(clock_ns(CLOCK_MONOTONIC)), slot_address(i) + kSlotRest, &rest);
+      wait_for_the_rest(&t, monotonic_ns(), slot_address(i) + kSlotRest, &rest);
       block.tid = t.tid;
       block.in_use = 1;
       block.rseq = t.rseq;

@@ -13,6 +13,7 @@
 #include <thread>
 
 #include "homed/host/proc.h"
+#include "lib/base/clocks.h"
 #include "lib/base/patience.h"
 
 namespace omig::host {
@@ -47,8 +48,6 @@ bool has_its_calls_as_signals(pid_t tid) {
   } config;
   return ptrace(kGetConfig, tid, sizeof config, &config) == 0 && config.mode != 0;
 }
-
-u64 monotonic_ns() { return static_cast<u64>(Clock::now().time_since_epoch().count()); }
 
 }  // namespace
 

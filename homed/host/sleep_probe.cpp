@@ -13,15 +13,10 @@
 
 #include "homed/host/proc.h"
 #include "homed/host/trace.h"
+#include "lib/base/clocks.h"
 
 namespace omig::host {
 namespace {
-
-u64 monotonic_ns() {
-  timespec t{};
-  clock_gettime(CLOCK_MONOTONIC, &t);
-  return static_cast<u64>(t.tv_sec) * 1'000'000'000ull + static_cast<u64>(t.tv_nsec);
-}
 
 // 0 says nothing: the scheduler has moved the thread to another CPU since it ran, even while it slept (a delayed
 // dequeue, Linux 6.12), and forgets the moment (migrate_task_rq_fair).

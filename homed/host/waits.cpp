@@ -14,6 +14,7 @@
 
 #include "homed/host/proc.h"
 #include "homed/host/visit.h"
+#include "lib/base/clocks.h"
 
 namespace omig::host {
 namespace {
@@ -21,12 +22,6 @@ namespace {
 constexpr u64 kSecond_ns = 1'000'000'000ull;
 constexpr u64 kRests = kWorkData + kWorkDataBytes;  // a timespec for each slot
 static_assert(kRests + (kMaxSlots + 1) * sizeof(timespec) < kWorkStackTop - 0x10000);
-
-u64 monotonic_ns() {
-  timespec t{};
-  clock_gettime(CLOCK_MONOTONIC, &t);
-  return static_cast<u64>(t.tv_sec) * kSecond_ns + static_cast<u64>(t.tv_nsec);
-}
 
 u64 left_ns(u64 deadline_ns) {
   const u64 now = monotonic_ns();

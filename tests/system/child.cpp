@@ -198,6 +198,13 @@ u64 number_in(const fs::path& path) {
   return text.empty() ? 0 : std::stoull(text);
 }
 
+std::string status_field(pid_t pid, const std::string& name) {
+  std::istringstream lines(read_file(fmt::format("/proc/{}/status", pid)));
+  for (std::string line; std::getline(lines, line);)
+    if (line.starts_with(name + ":\t")) return line.substr(name.size() + 2);
+  return "";
+}
+
 std::string tail(const std::string& text, size_t lines) {
   size_t at = text.size();
   if (at && text[at - 1] == '\n') at--;

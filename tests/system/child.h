@@ -82,6 +82,7 @@ bool is_native(pid_t pid);
 std::string read_file(const fs::path& path);
 void write_text(const fs::path& file, const std::string& text);  // at once, as files of the kernel want it
 u64 number_in(const fs::path& path);                             // 0: none
+std::string status_field(pid_t pid, const std::string& name);    // of /proc/PID/status; empty: none
 std::string tail(const std::string& text, size_t lines);
 // Where the build's binaries are: build/NAME, seen from our own executable in build/tests/DIR.
 fs::path build_path(const std::string& name);

@@ -39,13 +39,6 @@ namespace {
 constexpr milliseconds kAttackLimit{400'000};
 
 // One field of /proc/PID/status.
-std::string status_field(pid_t pid, const std::string& name) {
-  std::istringstream lines(read_file(fmt::format("/proc/{}/status", pid)));
-  for (std::string line; std::getline(lines, line);)
-    if (line.starts_with(name + ":\t")) return line.substr(name.size() + 2);
-  return "";
-}
-
 // Every process in a pid namespace of its own: the guests of all labs' nodes, and pid 1 of each.
 std::vector<pid_t> all_guests() {
   std::vector<pid_t> pids;

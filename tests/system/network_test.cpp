@@ -42,6 +42,18 @@ class NetworkTest : public testing::Test {
     EXPECT_TRUE(wrong.empty()) << wrong;
   }
 
+  // A program on node 2 that makes no call for so many seconds, and then ends with status 7.
+  void compute_away(int seconds) {
+    const fs::path directory = fresh_directory("computing");
+    const char* const script =
+        "import sys, time\nopen(sys.argv[1] + '/begun', 'w').close()\n"
+        "end = time.monotonic() + int(sys.argv[2])\nwhile time.monotonic() < end: pass\nsys.exit(7)";
+    computing.emplace(Command{.words = lab.on_node(1, {"python3", "-c", script, directory, std::to_string(seconds)})},
+                      directory);
+    ASSERT_TRUE(wait_until([&] { return fs::exists(directory / "begun"); }));
+    ASSERT_EQ(migrate(lab, computing->pid(), "node2"), "");
+  }
+
   // Of what `node` knows of another.
   milliseconds news_age(int node, int of) {
     const auto json = nlohmann::json::parse(lab.omctl(node, {"nodes", "--json"}).out, nullptr, false);
@@ -59,6 +71,7 @@ class NetworkTest : public testing::Test {
 
   Lab lab{3};
   Network network{lab};
+  std::optional<Child> computing;
 };
 
 // ---- the guest runs
@@ -90,15 +103,8 @@ TEST_F(NetworkTest, TheLinksOutliveAPartition) {
 
 // It cannot come back to its guest before it goes on.
 TEST_F(NetworkTest, AStoppedProgramOutlivesAReset) {
-  const fs::path directory = fresh_directory("stopped");
-  Child program(
-      {.words = lab.on_node(1, {"python3", "-c",
-                                "import sys, time\nopen(sys.argv[1] + '/begun', 'w').close()\n"
-                                "end = time.monotonic() + 26\nwhile time.monotonic() < end: pass\nsys.exit(7)",
-                                directory})},
-      directory);
-  ASSERT_TRUE(wait_until([&] { return fs::exists(directory / "begun"); }));
-  ASSERT_EQ(migrate(lab, program.pid(), "node2"), "");
+  ASSERT_NO_FATAL_FAILURE(compute_away(26));
+  Child& program = *computing;
   const auto guest_stands = [&] {
     const auto json = nlohmann::json::parse(lab.omctl(2, {"ps", "--json"}).out, nullptr, false);
     for (const auto& each : json.value("guests", nlohmann::json::array()))
@@ -118,14 +124,8 @@ TEST_F(NetworkTest, AStoppedProgramOutlivesAReset) {
 
 // Its last word waits on the visited node until its home can be reached again.
 TEST_F(NetworkTest, WhoEndsDuringAPartitionEndsAsNatively) {
-  const fs::path directory = fresh_directory("ends");
-  Child program({.words = lab.on_node(1, {"python3", "-c",
-                                          "import sys, time\nopen(sys.argv[1] + '/begun', 'w').close()\n"
-                                          "end = time.monotonic() + 6\nwhile time.monotonic() < end: pass\nsys.exit(7)",
-                                          directory})},
-                directory);
-  ASSERT_TRUE(wait_until([&] { return fs::exists(directory / "begun"); }));
-  ASSERT_EQ(migrate(lab, program.pid(), "node2"), "");
+  ASSERT_NO_FATAL_FAILURE(compute_away(6));
+  Child& program = *computing;
   network.unplug(2);
   const auto guests = [&] { return lab.omctl(2, {"ps"}).out; };
   ASSERT_TRUE(wait_until([&] { return guests().find("python") != std::string::npos; }));

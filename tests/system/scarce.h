@@ -12,7 +12,7 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-#include <fstream>
+#include <cstdlib>
 
 #include "lib/base/types.h"
 #include "tests/system/child.h"
@@ -21,12 +21,7 @@ namespace omig::test {
 
 inline constexpr u64 kMiB = 1 << 20;
 
-inline u64 resident_kib(pid_t pid) {
-  std::ifstream file(fmt::format("/proc/{}/status", pid));
-  for (std::string line; std::getline(file, line);)
-    if (line.starts_with("VmRSS:")) return std::stoull(line.substr(6));
-  return 0;
-}
+inline u64 resident_kib(pid_t pid) { return std::strtoull(status_field(pid, "VmRSS").c_str(), nullptr, 10); }
 
 // A small file system of memory, as long as this lives.
 class SmallDisk {

@@ -3,12 +3,14 @@
 #include <fmt/format.h>
 #include <gtest/gtest.h>
 #include <poll.h>
+#include <sched.h>
 #include <signal.h>
 #include <sys/syscall.h>
 #include <sys/wait.h>
 
 #include "homed/host/freeze.h"
 #include "homed/host/proc.h"
+#include "tests/system/wait.h"
 
 namespace omig::host {
 namespace {
@@ -23,17 +25,21 @@ class FrozenInPoll : public testing::Test {
   };
 
   void SetUp() override {
+    if (read_file("/proc/self/sched").empty()) GTEST_SKIP() << "this kernel does not tell since when a thread waits";
     child_ = fork();
     ASSERT_GE(child_, 0);
     if (child_ == 0) {
+      cpu_set_t one{};  // on another CPU the kernel would forget when it fell asleep
+      CPU_SET(static_cast<size_t>(sched_getcpu()), &one);
+      sched_setaffinity(0, sizeof one, &one);
       signal(SIGUSR1, [](int) {});
       _exit(syscall(SYS_poll, nullptr, 0, kWait_ms) < 0 ? errno : 0);
     }
-    while (blocked_in().nr != SYS_poll) poll(nullptr, 0, 1);
+    ASSERT_TRUE(test::wait_until([&] { return blocked_in().nr == SYS_poll; }));
     poll(nullptr, 0, 50);  // what it has waited
     std::string reason;
     ASSERT_TRUE(frozen_->freeze(child_, std::chrono::seconds(10), &reason) && frozen_->capture({}, &reason)) << reason;
-    if (frozen_->threads()[0].sleep_deadline_ns == 0) GTEST_SKIP() << "the kernel does not tell since when it waits";
+    ASSERT_NE(frozen_->threads()[0].sleep_deadline_ns, 0u);
   }
   void TearDown() override {
     frozen_.reset();
@@ -52,7 +58,7 @@ class FrozenInPoll : public testing::Test {
 
 TEST_F(FrozenInPoll, TheNextMoverSeesWhatIsLeft) {
   frozen_.reset();
-  while (blocked_in().nr < 0) poll(nullptr, 0, 1);
+  ASSERT_TRUE(test::wait_until([&] { return blocked_in().nr >= 0; }));
   EXPECT_EQ(blocked_in().nr, SYS_poll);
   EXPECT_LT(blocked_in().third, kWait_ms);
 }
