@@ -16,17 +16,13 @@
 #include "homed/allow.h"
 #include "homed/cache.h"
 #include "homed/capacity.h"
-#include "homed/control.h"
 #include "homed/directories.h"
 #include "homed/ledger.h"
 #include "homed/map_file.h"
-#include "homed/members.h"
 #include "homed/node.h"
-#include "homed/peers.h"
-#include "homed/scheduler.h"
+#include "homed/rooms.h"
 #include "homed/settings.h"
 #include "homed/speed.h"
-#include "homed/usher.h"
 #include "lib/base/paths.h"
 #include "lib/cli/command_line.h"
 
@@ -230,8 +226,9 @@ class SharedMemory {
 };
 
 // Looks at our processes and guests four times a second, and sees to what follows from it at once.
-awaitable<void> keep_watch(Daemon& d, Moves& moves, Peers& peers, Members& members, Scheduler& scheduler,
-                           Starts& starts, Usher& usher, Warden& warden) {
+awaitable<void> keep_watch(Rooms& rooms) {
+  Daemon& d = rooms.daemon;
+  Moves& moves = rooms.moves;
   asio::steady_timer timer(d.io);
   double told = 0;
   constexpr i64 kSweepEvery_ms = 2'000;
@@ -246,16 +243,16 @@ awaitable<void> keep_watch(Daemon& d, Moves& moves, Peers& peers, Members& membe
     for (const Process& p : d.processes.take_ended_away())
       spawn(d, "telling an end", moves.tell_end(p.pid, {p.host, p.token}));
     d.visitors.scan(now_ms());
-    starts.observe();
+    rooms.starts.observe();
     d.visitors.note_received(descendants_rss_bytes);
     d.memory = memory_now();
-    usher.review();
-    warden.review();
-    members.part_from_revoked();
+    rooms.usher.review();
+    rooms.warden.review();
+    rooms.members.part_from_revoked();
     if (const i64 now = now_ms(); now >= swept_ms + kSweepEvery_ms) {
       swept_ms = now;
       ledger.sweep();
-      members.remember_peers();
+      rooms.members.remember_peers();
       d.groups.sweep();
       keep_newest(d.config.state_dir + "/file-hashes", kMostHashes, ~0ull);
       for (const char* log : {"/homed.log", "/host.log", "/omdiscd.log"}) keep_short(d.config.state_dir + log);
@@ -284,8 +281,8 @@ awaitable<void> keep_watch(Daemon& d, Moves& moves, Peers& peers, Members& membe
     const double load = own_entry(d).load();
     if (std::abs(load - told) >= std::max(kLoadChange, d.config.cpus / 16)) {
       told = load;
-      peers.hurry();
-      scheduler.poke();
+      rooms.peers.hurry();
+      rooms.scheduler.poke();
     }
     took = milliseconds(now_ms() - began_ms);
   }
@@ -340,35 +337,27 @@ int run(Start start) {
   if (!config.cpus_given) config.cpus = usable_cpus();
   if (!config.speed_given) config.speed = cached_speed(config.state_dir, speed_key()).value_or(1);
 
-  asio::io_context io(1);
-  Daemon daemon(io, config, std::move(credentials));
+  Rooms rooms(config, std::move(credentials), start.listen_given);
+  Daemon& daemon = rooms.daemon;
   daemon.incarnation = static_cast<u64>(std::chrono::system_clock::now().time_since_epoch() / milliseconds(1));
   restore_settings(daemon);
   restore_allowances(daemon);
-  Moves moves(daemon);
-  Scheduler scheduler(daemon, moves);
-  Peers peers(daemon, [&] { scheduler.poke(); });
-  Starts starts(daemon, moves);
-  Usher usher(daemon, moves);
-  Warden warden(daemon, moves);
-  Members members(daemon, moves, peers, start.listen_given);
-  peers.on_revoked = [&] { members.note_partners(); };
-  Control control(daemon, moves, peers, members, starts);
   daemon.processes.scan(now_ms());
   daemon.visitors.scan(now_ms());
-  peers.start(membership, membership.form == cluster::Form::map ? std::vector<Endpoint>() : peers_met(config.kept_dir));
-  control.start();
+  rooms.peers.start(membership,
+                    membership.form == cluster::Form::map ? std::vector<Endpoint>() : peers_met(config.kept_dir));
+  rooms.control.start();
   first.keep();
-  spawn(daemon, "watching", keep_watch(daemon, moves, peers, members, scheduler, starts, usher, warden));
-  spawn(daemon, "scheduling", scheduler.run());
-  spawn(daemon, "looking for our address", members.return_to_address());
+  spawn(daemon, "watching", keep_watch(rooms));
+  spawn(daemon, "scheduling", rooms.scheduler.run());
+  spawn(daemon, "looking for our address", rooms.members.return_to_address());
   spawn(daemon, "measuring", keep_capacity(daemon));
   spawn(daemon, "utilisation", keep_utilisation(daemon));
   spawn(daemon, "signals", end_on_signal(daemon));
   now_ready(std::move(report), config.state_dir);
   log("homed {} ({}) at {} for {}, {:.2f} CPUs of speed {:.2f}{}", config.name, config.id, config.listen.text(),
       config.state_dir, config.cpus, config.speed, config.balance ? "" : ", no balancing");
-  io.run();
+  rooms.io.run();
   return 0;
 }
 

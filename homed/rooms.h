@@ -1,0 +1,36 @@
+// SPDX-License-Identifier: Apache-2.0
+// The whole daemon, put together. Nothing listens or watches until it is started (main.cpp).
+#pragma once
+
+#include "homed/control.h"
+#include "homed/members.h"
+#include "homed/peers.h"
+#include "homed/scheduler.h"
+#include "homed/usher.h"
+
+namespace omig {
+
+struct Rooms {
+  Rooms(Config config, Credentials credentials, bool listen_given)
+      : daemon(io, std::move(config), std::move(credentials)), members(daemon, moves, peers, listen_given) {
+    peers.on_revoked = [this] { members.note_partners(); };
+  }
+  // Coroutines that still wait go first, for what they hold points into the rooms; whose sockets need `io` in turn.
+  ~Rooms() { io.shutdown(); }
+
+  struct Loop : asio::io_context {
+    Loop() : io_context(1) {}
+    using io_context::shutdown;
+  } io;
+  Daemon daemon;
+  Moves moves{daemon};
+  Scheduler scheduler{daemon, moves};
+  Peers peers{daemon, [this] { scheduler.poke(); }};
+  Starts starts{daemon, moves};
+  Usher usher{daemon, moves};
+  Warden warden{daemon, moves};
+  Members members;
+  Control control{daemon, moves, peers, members, starts};
+};
+
+}  // namespace omig
