@@ -72,7 +72,8 @@ bool send_pages(pid_t pid, const PageRequest& request, const PageSink& sink, Pag
 using ReadSome = std::function<size_t(void* to, size_t most)>;  // at least one byte; 0: there are no more
 // `kind`: 0 for the program's own memory, else kRunSegment or kRunFile.
 using PlaceRun = std::function<bool(u64 kind, u64 address, std::span<const u8> bytes)>;
-bool receive_runs(const ReadSome& read_some, const PlaceRun& place, Ranges* gone, Ranges* guards);
+bool receive_runs(const ReadSome& read_some, const PlaceRun& place, Ranges* gone, Ranges* guards,
+                  size_t buffer_bytes = 256 << 10);
 
 struct WriteTracker {
   Fd userfaultfd;  // opened in the process, held by us; its end ends the marks

@@ -191,6 +191,17 @@ bool send_image(Conversation& to, const image::Image& image) {
 
 namespace {
 
+// It grows with what has come, not with what a header claims.
+template <class T>
+bool read_list(ByteSource& from, size_t count, std::vector<T>* list) {
+  list->clear();
+  for (size_t have = 0; have < count; have = list->size()) {
+    list->resize(std::min(count, 8 * have + 4));
+    if (!from.read(list->data() + have, (list->size() - have) * sizeof(T))) return false;
+  }
+  return true;
+}
+
 // Whoever works with the image relies on this: sorted, nothing twice, nothing of the engine's, no file that is not.
 bool sane(const std::vector<image::Vma>& vmas, size_t files) {
   u64 last_end = 0;
@@ -212,20 +223,10 @@ bool receive_image(ByteSource& from, image::Image* image) {
   if (h.threads == 0 || h.threads > kMaxThreads || h.vmas > kMaxVmas || h.home_vmas > kMaxVmas ||
       h.pending > kMaxPending || h.pins > kMaxVmas || h.segment_fds > kMaxVmas || h.auxv_bytes > sizeof h.auxv)
     return false;
-  image->vmas.resize(h.vmas);
-  image->home_vmas.resize(h.home_vmas);
-  image->pins.resize(h.pins);
-  image->segment_fds.resize(h.segment_fds);
-  image->threads.resize(h.threads);
-  image->pending.resize(h.pending);
-  if (!from.read(image->vmas.data(), h.vmas * sizeof(image::Vma)) ||
-      !from.read(image->home_vmas.data(), h.home_vmas * sizeof(image::Vma)) ||
-      !from.read(image->pins.data(), h.pins * sizeof(image::Pin)) ||
-      !from.read(image->segment_fds.data(), h.segment_fds * sizeof(i32)) ||
-      !from.read(image->threads.data(), h.threads * sizeof(image::Thread)) ||
-      !from.read(image->pending.data(), h.pending * sizeof(image::Pending))) {
+  if (!read_list(from, h.vmas, &image->vmas) || !read_list(from, h.home_vmas, &image->home_vmas) ||
+      !read_list(from, h.pins, &image->pins) || !read_list(from, h.segment_fds, &image->segment_fds) ||
+      !read_list(from, h.threads, &image->threads) || !read_list(from, h.pending, &image->pending))
     return false;
-  }
   image->header.account.directory[sizeof image->header.account.directory - 1] = 0;
   for (image::Thread& t : image->threads) t.name[sizeof t.name - 1] = 0;
   if (h.home_vmas == 0) image->home_vmas = image->vmas;

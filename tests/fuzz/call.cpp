@@ -12,6 +12,7 @@ struct Input {
   omig::i64 ret;
 };
 Input* input;
+const omig::fuzz::Goals goals{"output"};
 
 }  // namespace
 
@@ -36,6 +37,7 @@ long send_all(SlotBlock&, Vector* parts, u64 count) {
     for (u64 at = 0; at < parts[i].bytes; ++at) sink = sink ^ static_cast<const u8*>(parts[i].base)[at];
     bytes += parts[i].bytes;
   }
+  goals.reached("output", bytes > sizeof(wire::Frame) + sizeof(wire::Reply));
   wire::Frame frame;
   memcpy(&frame, parts[0].base, sizeof frame);
   CLAIM(frame.bytes + sizeof frame == bytes);

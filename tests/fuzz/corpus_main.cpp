@@ -27,5 +27,7 @@ int main(int argc, char** argv) {
   }
   CLAIM(files > 0);
   printf("%zu files\n", files);
-  return 0;
+  for (const std::string_view goal : omig::fuzz::Goals::missed)
+    printf("no input gets to \"%s\": does %s need a new seed?\n", std::string(goal).c_str(), argv[1]);
+  return omig::fuzz::Goals::missed.empty() ? 0 : 1;
 }

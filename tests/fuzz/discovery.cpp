@@ -6,6 +6,8 @@
 #include "lib/link/mac.h"
 #include "tests/fuzz/fuzz.h"
 
+const omig::fuzz::Goals goals{"presence", "news"};
+
 int LLVMFuzzerTestOneInput(const omig::u8* data, size_t bytes) {
   using namespace omig;
   if (bytes == 0) return 0;
@@ -19,12 +21,12 @@ int LLVMFuzzerTestOneInput(const omig::u8* data, size_t bytes) {
   text.append(reinterpret_cast<const char*>(mac.data()), mac.size());
   const auto presence = cluster::from_datagram(text, key, &why);
   CLAIM(presence.has_value() == why.empty());
-  if (!presence) return 0;
+  if (!goals.reached("presence", presence.has_value())) return 0;
   CLAIM(text.size() <= cluster::kMaxDatagram && cluster::to_datagram(*presence, key) == text);
   CLAIM(presence->id >= 1 && presence->id <= 65535 && presence->at.port != 0 &&
         presence->name.size() <= cluster::kMaxName);
   cluster::Freshness fresh;
   const bool news = fresh.take(*presence, 1'800'000'000'000).empty();
-  CLAIM(!news || !fresh.take(*presence, 1'800'000'000'000).empty());
+  CLAIM(!goals.reached("news", news) || !fresh.take(*presence, 1'800'000'000'000).empty());
   return 0;
 }

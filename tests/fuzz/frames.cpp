@@ -63,6 +63,8 @@ long read_stage(u64 to, u64 count, u64 offset) {
   return static_cast<long>(count);
 }
 
+const fuzz::Goals goals{"call", "staged image", "home"};
+
 void count_call() { CLAIM(++world.calls_since_input < 1'000'000); }
 
 }  // namespace
@@ -78,7 +80,7 @@ long sys(long nr, u64 a, u64 b, u64 c, u64 d, u64, u64) {
     case __NR_kill: _longjmp(over, 1);
     case __NR_mmap: return pretend_mmap(a, b);
     case __NR_munmap: return a == kPinsAddress ? 0 : munmap(at(a), b);
-    case __NR_pread64: return read_stage(b, c, d);
+    case __NR_pread64: goals.reached("staged image"); return read_stage(b, c, d);
     case __NR_rt_sigtimedwait: return -EAGAIN;
     case __NR_ppoll: static_cast<Pollfd*>(at(a))[1].revents = kPollIn; return 1;
     case __NR_prlimit64:
@@ -143,13 +145,17 @@ const u8 omig_call_begin[1] = {}, omig_call_syscall[1] = {}, omig_call_notrun[1]
 void omig_restorer() {}
 void omig_finish_write() {}
 void omig_wait_first() {}
-void omig_sigreturn(void*) { _longjmp(over, 1); }
+void omig_sigreturn(void*) {
+  goals.reached("home");
+  _longjmp(over, 1);
+}
 long omig_clone(u64, u64, void*, void*, void (*entry)(u64), u64) {
   world.newest_thread = entry;
   return 2;
 }
 long omig_call(SlotBlock* b, const u64*, long, u64 seq, u32* not_run) {
   count_call();
+  goals.reached("call");
   *not_run = b->abort_seq == seq;
   return world.odd_result;
 }

@@ -10,6 +10,7 @@
 #include <cstdio>
 #include <cstdlib>
 #include <cstring>
+#include <set>
 #include <span>
 #include <string>
 #include <string_view>
@@ -27,6 +28,19 @@ extern "C" int LLVMFuzzerTestOneInput(const omig::u8* data, size_t bytes);
   } while (0)
 
 namespace omig::fuzz {
+
+// What some input of the corpus must get to, or its test fails. When a format changes the seeds are refused at the
+// door, and a fuzzer then finds nothing for hours without having been inside.
+class Goals {
+ public:
+  Goals(std::initializer_list<std::string_view> names) { missed.insert(names); }
+  // Returns `whether`.
+  bool reached(std::string_view name, bool whether = true) const {
+    if (whether) missed.erase(name);
+    return whether;
+  }
+  static inline std::set<std::string_view> missed;
+};
 
 // Bytes as numbers, zeros when they are used up.
 class Bytes {

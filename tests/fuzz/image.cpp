@@ -7,6 +7,23 @@
 
 namespace {
 
+const omig::fuzz::Goals goals{"image", "pins", "signals", "pages", "end of pages"};
+
+// Most of an image is registers that nobody looks into. So the input has of each read only the beginning, behind its
+// length in two bytes; the rest is zeros.
+class Abridged final : public omig::ByteSource {
+ public:
+  explicit Abridged(omig::fuzz::Bytes input) : input_(input) {}
+  bool read(void* to, size_t bytes, omig::milliseconds) override {
+    if (input_.empty()) return false;
+    memset(to, 0, bytes);
+    return input_.take(to, std::min<size_t>(bytes, input_.take<omig::u16>()));
+  }
+
+ private:
+  omig::fuzz::Bytes input_;
+};
+
 void check(const std::vector<omig::image::Vma>& vmas, size_t files) {
   omig::u64 end = 0;
   for (const auto& v : vmas) {
@@ -28,11 +45,12 @@ omig::u64 digest_of_runs(std::span<const omig::u8> stream, size_t at_once) {
   u64 digest = 0;
   const host::PlaceRun place = [&](u64 kind, u64 address, std::span<const u8> bytes) {
     CLAIM(address + bytes.size() <= 1ull << 48);
+    goals.reached("pages");
     for (const u8 byte : bytes) digest = digest * 31 + kind + address++ + byte;
     return true;
   };
   host::Ranges ranges;
-  host::receive_runs(read_some, place, &ranges, &ranges);
+  goals.reached("end of pages", host::receive_runs(read_some, place, &ranges, &ranges, kPageSize));
   for (const host::Range& r : ranges) CLAIM((r.lower() | r.upper()) % kPageSize == 0);
   return digest + ranges.size();
 }
@@ -42,10 +60,13 @@ omig::u64 digest_of_runs(std::span<const omig::u8> stream, size_t at_once) {
 int LLVMFuzzerTestOneInput(const omig::u8* data, size_t bytes) {
   using namespace omig;
   CLAIM(digest_of_runs({data, bytes}, bytes) == digest_of_runs({data, bytes}, bytes % 61 + 1));
-  fuzz::Peer peer(data, bytes);
+  Abridged peer({data, bytes});
   image::Image image;
   image.files.resize(2);
   if (!host::receive_image(peer, &image)) return 0;
+  goals.reached("image");
+  goals.reached("pins", !image.pins.empty());
+  goals.reached("signals", !image.pending.empty());
   CLAIM(!image.threads.empty());
   check(image.vmas, image.files.size());
   check(image.home_vmas, image.files.size());

@@ -6,6 +6,8 @@
 #include "lib/link/identity.h"
 #include "tests/fuzz/fuzz.h"
 
+const omig::fuzz::Goals goals{"invitation", "revocations"};
+
 int LLVMFuzzerTestOneInput(const omig::u8* data, size_t bytes) {
   using namespace omig;
   static const Identity own = new_cluster("fuzz");
@@ -25,9 +27,10 @@ int LLVMFuzzerTestOneInput(const omig::u8* data, size_t bytes) {
       break;
     }
     case 3: {
-      if (const auto invitation = invitation_in(text)) CLAIM(invitation_in(token_of(*invitation)).has_value());
+      const auto invitation = invitation_in(text);
+      if (goals.reached("invitation", invitation.has_value())) CLAIM(invitation_in(token_of(*invitation)).has_value());
       const auto list = revocations_from_json(nlohmann::json::parse(text, nullptr, false));
-      CLAIM(!list || !is_signed(*list, own.cluster));
+      CLAIM(!goals.reached("revocations", list.has_value()) || !is_signed(*list, own.cluster));
       break;
     }
     default: {

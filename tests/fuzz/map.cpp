@@ -4,6 +4,8 @@
 
 #include "tests/fuzz/fuzz.h"
 
+const omig::fuzz::Goals goals{"map"};
+
 int LLVMFuzzerTestOneInput(const omig::u8* data, size_t bytes) {
   using namespace omig::cluster;
   const auto resolve = [](const std::string& name) -> std::optional<omig::u32> {
@@ -13,7 +15,7 @@ int LLVMFuzzerTestOneInput(const omig::u8* data, size_t bytes) {
   };
   const ParsedMap parsed = parse_map({reinterpret_cast<const char*>(data), bytes}, resolve);
   for (const MapError& error : parsed.errors) CLAIM(!error.text.empty() && error.text.find('\n') == std::string::npos);
-  if (!parsed.errors.empty()) return 0;
+  if (!goals.reached("map", parsed.errors.empty())) return 0;
   const NodeMap& map = parsed.map;
   CLAIM(map.nodes() >= 1 && map.nodes() <= kMaxNodeId);
   for (const MapRange& range : map.ranges) {

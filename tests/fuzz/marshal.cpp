@@ -7,6 +7,8 @@
 
 namespace {
 
+const omig::fuzz::Goals goals{"call"};
+
 using namespace omig;
 
 // Two pages, at addresses that are easy to guess.
@@ -69,6 +71,7 @@ int LLVMFuzzerTestOneInput(const u8* data, size_t size) {
     memset(calls[before].message.data(), before, 4 * kPageSize);
     if (gather(*row, args.data(), guest, &calls[before]) != syscalls::Gathered::ready) return 0;
   }
+  goals.reached("call");
   CLAIM(calls[0].message == calls[1].message);
   claim_well_formed(calls[0].message);
   const long value = scatter(calls[0], reply, bytes.rest().subspan(std::min(output_at, bytes.rest().size())), guest);

@@ -4,6 +4,7 @@
 #include "homed/host/proc.h"
 
 #include "homed/host/procfs_text.h"
+#include "homed/permission.h"
 #include "homed/proc.h"
 #include "tests/fuzz/fuzz.h"
 
@@ -13,6 +14,8 @@ int LLVMFuzzerTestOneInput(const omig::u8* data, size_t bytes) {
   for (const host::MapsLine& line : host::parse_maps(text)) CLAIM(line.start < line.end && line.path.size() <= bytes);
   if (const auto stat = parse_stat(text)) CLAIM(stat->name.size() < bytes);
   for (const char* name : {"Uid", "NSpid", "VmRSS", "SigBlk"}) CLAIM(status_field(text, name).size() < bytes + 1);
+  parse_mapping_line(text);
+  owner_in(text);
   namespace_pids(text);
   effective_uid(text);
   environment_variable(text, "OMIG_DIR");

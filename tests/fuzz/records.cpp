@@ -22,6 +22,7 @@ namespace {
 using namespace omig;
 
 constexpr Token kToken{1};
+const fuzz::Goals goals{"reply", "signal"};
 
 enum class Harm : u8 { changed = 1, left_out, twice, cut, not_sealed };  // any other: none
 
@@ -92,6 +93,7 @@ void take_replies(SealedLink& link) {
     }
     CLAIM(taken <= reply.out_bytes);
     if (!stream.finish() || !host::receive_reply(link, 0, &reply, &output)) return;
+    goals.reached("reply");
     CLAIM(output.size() == reply.out_bytes);
   }
 }
@@ -107,6 +109,7 @@ void take_from_ear(SealedLink& link, const Traffic& traffic) {
       CLAIM(said.take(&frame, sizeof frame) && frame.type == heard->type);
       CLAIM(frame.bytes <= sizeof body && said.take(body, frame.bytes));
       if (frame.type == wire::Type::reply) break;
+      goals.reached("signal");
       CLAIM(frame.bytes >= sizeof(siginfo_t));
       CLAIM(memcmp(&heard->signals[i], body + frame.bytes - sizeof(siginfo_t), sizeof(siginfo_t)) == 0);
     }
