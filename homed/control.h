@@ -17,17 +17,18 @@ namespace omig {
 
 class Control {
  public:
+  using Local = asio::local::stream_protocol;
+
   Control(Daemon& daemon, Moves& moves, Peers& peers, Members& members, Starts& starts);
   ~Control();
 
   void start();
+  // To any JSON object. What takes long tells of its progress on `socket`.
+  awaitable<Json> answer(Local::socket& socket, const Json& request, const Asker& asker);
 
  private:
-  using Local = asio::local::stream_protocol;
-
   awaitable<void> listen();
   awaitable<void> serve(Local::socket socket);
-  awaitable<Json> answer(Local::socket& socket, const Json& request, const Asker& asker);
   awaitable<void> hear_of_programs(milliseconds most);
   awaitable<Json> place(Local::socket& socket, const Json& request, const Asker& asker);
   awaitable<MoveResult> send_started(pid_t pid, std::string to, Asker asker, i64 give_up_ms);

@@ -43,6 +43,9 @@ class Peers {
   // Asks a node that we do not talk to yet to hear us, who would be reached at `as`. Its news, or a refusal.
   awaitable<Json> introduce(Endpoint to, Endpoint as);
   void take_news(const Json& message);
+  // The answer to any JSON object: of a member, and of one who has no certificate yet.
+  Json answer(const Peer& peer, const Json& request);
+  Json admit(const Json& request);
 
   // A token that admits `uses` nodes within that time; the caller has seen that we may.
   std::string invite(std::chrono::seconds time, u32 uses);
@@ -67,8 +70,6 @@ class Peers {
   class Standing;
   awaitable<void> serve_ticket(tcp::socket& socket, Standing& standing);
   awaitable<void> serve_newcomer(Peer& peer);
-  Json answer(const Peer& peer, const Json& request);
-  Json admit(const Json& request);
   Json gossip(const Peer& peer, const Json& request);
   Json give_ticket(const Json& request);
   cluster::NodeEntry told_entry();

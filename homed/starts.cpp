@@ -168,7 +168,7 @@ cluster::StartView Starts::view_of(const Process& p, const cluster::Program* pro
   }
   if (!view.strangers.empty()) {
     const auto first = static_cast<std::ptrdiff_t>(turn_++ % view.strangers.size());
-    std::ranges::rotate(view.strangers, view.strangers.begin() + first);
+    std::rotate(view.strangers.begin(), view.strangers.begin() + first, view.strangers.end());
   }
   return view;
 }

@@ -108,18 +108,6 @@ nlohmann::json Window::to_json(i64 now_ms, size_t max_entries) const {
   return list;
 }
 
-std::vector<u32> Window::merge_json(const nlohmann::json& json, i64 now_ms, u32 except_id) {
-  std::vector<u32> news;
-  if (!json.is_array()) return news;
-  for (const auto& item : json) {
-    const auto entry = entry_from_json(item);
-    i64 age_ms = 0;
-    if (!entry || entry->id == except_id || !take(item, "age_ms", age_ms, 0, 1e12)) continue;
-    if (age_ms <= kForgetAfter_ms && merge(*entry, age_ms, now_ms)) news.push_back(entry->id);
-  }
-  return news;
-}
-
 const Seen* Window::find(const std::string& name_or_id) const {
   for (const auto& [id, seen] : news_.all())
     if (seen.entry.name == name_or_id) return &seen;

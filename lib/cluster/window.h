@@ -40,9 +40,8 @@ class Window {
   const NodeEntry* conflict(const NodeEntry& entry, i64 now_ms) const;
   // True if it was news: a new node, or a newer entry. An entry in conflict is not taken.
   bool merge(const NodeEntry& entry, i64 age_ms, i64 now_ms);
-  // The whole window as sent in gossip, and its inverse. Returns the ids that were news.
+  // The whole window as sent in gossip; doors.h takes it in.
   nlohmann::json to_json(i64 now_ms, size_t max_entries) const;
-  std::vector<u32> merge_json(const nlohmann::json& json, i64 now_ms, u32 except_id);
   void forget_old(i64 now_ms) { news_.forget_old(now_ms); }
   // It did not answer: no decision counts on it until there is newer news of it.
   void suspect(u32 id) { news_.suspect(id); }

@@ -1,18 +1,22 @@
 # SPDX-License-Identifier: Apache-2.0
 # Everything that takes bytes from a peer apart. In an ordinary build each target runs over its corpus, as a unit test;
 # with -Dfuzz=true (tools/dev fuzz, clang) each is a fuzzer.
-fuzz_deps = [host_dep, link_dep, cluster_dep, image_dep, reasons_dep, bearssl_dep, boost_dep, fmt_dep, json_dep, thread_dep]
+fuzz_deps = [host_dep, link_dep, cluster_dep, confine_dep, image_dep, reasons_dep, bearssl_dep, boost_dep, fmt_dep, json_dep, thread_dep]
 deputy_sources = []
 foreach part : ['account', 'call', 'deputy', 'descriptors', 'directed', 'ear', 'family', 'home', 'relink', 'rest', 'restart', 'stage', 'stop']
   deputy_sources += files('../../preload/engine' / part + '.cpp')
 endforeach
 deputy_dep = declare_dependency(sources: deputy_sources,
   compile_args: ['-DOMIG_PRETEND_KERNEL', '-fno-strict-aliasing', '-include', 'cstring'])
+if get_option('fuzz')
+  json_mutator = static_library('json_mutator', 'json_mutator.cpp', include_directories: root_inc, dependencies: json_dep)
+endif
 
-foreach name : ['call', 'discovery', 'frames', 'image', 'layout', 'link', 'map', 'marshal', 'messages', 'proc', 'records']
-  deps = fuzz_deps + (name == 'frames' ? [deputy_dep] : [])
+foreach name : ['call', 'discovery', 'frames', 'image', 'layout', 'link', 'map', 'marshal', 'messages', 'proc', 'records', 'requests']
+  deps = fuzz_deps + {'frames': [deputy_dep], 'requests': [rooms_dep]}.get(name, [])
   if get_option('fuzz')
-    executable('fuzz_' + name, name + '.cpp', include_directories: root_inc, dependencies: deps, link_args: '-fsanitize=fuzzer')
+    mutator = name in ['messages', 'requests'] ? [json_mutator] : []
+    executable('fuzz_' + name, name + '.cpp', link_whole: mutator, include_directories: root_inc, dependencies: deps, link_args: '-fsanitize=fuzzer')
   else
     target = executable('fuzz_' + name, name + '.cpp', 'corpus_main.cpp', include_directories: root_inc, dependencies: deps)
     test('fuzz ' + name, target, args: meson.current_source_dir() / 'corpus' / name, timeout: 120)

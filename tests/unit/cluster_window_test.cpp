@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include <gtest/gtest.h>
 
+#include "lib/cluster/doors.h"
 #include "lib/cluster/window.h"
 
 namespace omig::cluster {
@@ -28,8 +29,7 @@ TEST(Window, OnlyNewerNewsCount) {
 TEST(Window, AgeTravelsInsteadOfClocks) {
   Window there, here;
   there.merge(entry(1, 1, 1), 0, 1'000'000);
-  const auto news = here.merge_json(there.to_json(1'000'700, 10), 50, 0);
-  EXPECT_EQ(news, std::vector<u32>{1});
+  ASSERT_TRUE(Doors(here).take({{"window", there.to_json(1'000'700, 10)}}, 50));
   EXPECT_EQ(here.find(1)->produced_ms, 50 - 700);
   EXPECT_TRUE(here.find(1)->alive(50));
   EXPECT_FALSE(here.find(1)->alive(50 + kAliveFor_ms));
@@ -39,7 +39,12 @@ TEST(Window, OwnEntryIsNotTakenFromOthers) {
   Window there, here;
   there.merge(entry(1, 1, 1), 0, 0);
   there.merge(entry(2, 1, 1), 0, 0);
-  EXPECT_EQ(here.merge_json(there.to_json(0, 10), 0, 1), std::vector<u32>{2});
+  Membership own;
+  own.id = 1;
+  Doors doors(here);
+  doors.keep(own, 0);
+  doors.take({{"window", there.to_json(0, 10)}}, 0);
+  EXPECT_NE(here.find(2), nullptr);
   EXPECT_EQ(here.find(1), nullptr);
 }
 
