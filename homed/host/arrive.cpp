@@ -30,6 +30,7 @@
 #include "homed/host/visit.h"
 #include "homed/host/walls.h"
 #include "lib/base/clocks.h"
+#include "lib/base/fields.h"
 #include "lib/base/paths.h"
 #include "lib/base/patience.h"
 #include "lib/cluster/unfit.h"
@@ -65,7 +66,9 @@ class Arriving {
                                                     options_.node)
                                               : error.what();
       peer_.send({{"ok", false}, {"reason", reason}, {"code", code_}});
-      fmt::print(stderr, "omig-host: arrival refused: {} ({})\n", reason, error.what());
+      fmt::print(stderr, "omig-host: {} of {} has not arrived: {}{}\n", field<i32>(options_.request, "pid", 0),
+                 text_field(options_.request, "home"), reason,
+                 reason == error.what() ? "" : fmt::format(" ({})", error.what()));
       return 1;
     }
     peer_.end();

@@ -451,6 +451,7 @@ MoveReport depart(const DepartOptions& options) {
     MoveReport report = Departure(options, changed || attempt == kMoveAttempts).run();
     changed |= report.reason == kChangedMeanwhile;
     if (report.ok || (report.reason != kMappedMeanwhile && report.reason != kChangedMeanwhile)) return report;
+    fmt::print(stderr, "omig-host: the move of {} to {} begins anew ({})\n", options.pid, options.node, report.reason);
   }
 }
 
