@@ -48,9 +48,10 @@ std::string take(const Json& json, Settings& settings) {
       if (!value.is_boolean()) return name + " is true or false, not " + value.dump();
       settings.*found->value = value.get<bool>();
     } else if (name == "speed") {
-      if (!value.is_number() || value.get<double>() < 0 || value.get<double>() > 100)
+      const double speed = value.is_number() ? value.get<double>() : -1;
+      if (speed != 0 && (speed < 0.01 || speed > 100))
         return "speed is a number from 0.01 to 100 (1 is the reference), or 0: measured; not " + value.dump();
-      settings.speed = value.get<double>();
+      settings.speed = speed;
     } else if (name == "gateways") {
       if (!value.is_number_unsigned() || value.get<u64>() > kMostGateways)
         return fmt::format("gateways are 0 to {}, not {}", kMostGateways, value.dump());

@@ -137,7 +137,8 @@ finally:
 TEST(Settings, NonsenseChangesNothing) {
   EXPECT_EQ(output_of(shared_lab(), R"py(
 before = homed({"op": "settings"})
-for bad in ({"block": 1}, {"blok": True}, {"speed": -1}, {"speed": "fast"}, {"gateways": 3}, {"stay": True, "quiet": 0}):
+for bad in ({"block": 1}, {"blok": True}, {"speed": -1}, {"speed": 0.0001}, {"speed": "fast"}, {"gateways": 3},
+            {"stay": True, "quiet": 0}):
     answer = homed({"op": "set", **bad})
     assert not answer["ok"] and answer["reason"], (bad, answer)
 assert homed({"op": "settings"}) == before, before
