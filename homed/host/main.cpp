@@ -85,7 +85,7 @@ int main(int argc, char** argv) {
     depart.to = *endpoint;
     depart.ticket = *ticket;
     const omig::host::MoveReport report = omig::host::depart(depart);
-    fmt::print("{}\n", report.to_json().dump());
+    fmt::print("{}\n", report.to_json().dump(-1, ' ', false, nlohmann::json::error_handler_t::replace));
     return report.ok ? 0 : 1;
   }
   const auto endpoint = omig::Endpoint::parse(address, 1);

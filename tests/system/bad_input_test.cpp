@@ -8,6 +8,7 @@
 
 #include "tests/system/compare.h"
 #include "tests/system/refused.h"
+#include "tests/system/script.h"
 
 namespace omig::test {
 
@@ -154,6 +155,18 @@ TEST_F(BadInput, CommandsThatCannotRun) {
   EXPECT_EQ(WEXITSTATUS(directory.status), 126) << directory.err;
   EXPECT_TRUE(refused(run({.words = shared_lab().on_node(9, {"true"})}), "9"));
   EXPECT_FALSE(run({.words = {omctl_path(), "frobnicate"}}).succeeded());
+}
+
+TEST_F(BadInput, AReasonNamesAFileInLatin1) {
+  const std::string said = output_of(shared_lab(), R"py(
+import mmap, tempfile
+with tempfile.NamedTemporaryFile(prefix=b"gr\xf6\xdfe") as file:
+    file.truncate(1100 << 20)
+    os.fchmod(file.fileno(), 0o666)  # no other node takes its own copy of such a one
+    mapped = mmap.mmap(file.fileno(), 0, flags=mmap.MAP_PRIVATE, prot=mmap.PROT_READ)
+    print(ascii(homed({"op": "migrate", "pid": os.getpid(), "to": "node2"})))
+)py");
+  EXPECT_NE(said.find("of files that node2 does not have"), std::string::npos) << said;
 }
 
 TEST_F(BadInput, WhyNamesTheReason) {
