@@ -145,6 +145,7 @@ void Visit::answer(u64 notification, i64 value) {
   } else {
     response.val = value;
   }
+  hand_over();
   ioctl(listener_.get(), SECCOMP_IOCTL_NOTIF_SEND, &response);  // ENOENT: it was killed meanwhile
 }
 
@@ -152,6 +153,7 @@ void Visit::answer_continue(u64 notification) {
   seccomp_notif_resp response{};
   response.id = notification;
   response.flags = SECCOMP_USER_NOTIF_FLAG_CONTINUE;
+  hand_over();
   ioctl(listener_.get(), SECCOMP_IOCTL_NOTIF_SEND, &response);
 }
 
