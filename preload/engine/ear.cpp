@@ -87,6 +87,13 @@ void abort_call(const wire::AbortCall& order) {
   poke(b);
 }
 
+// The host asks for each abort once.
+void poke_again() {
+  state().poke_failed = 0;
+  for (u32 slot = 0; slot < anchor().slots_used; ++slot)
+    if (is_aborted(block(slot))) poke(block(slot));
+}
+
 [[noreturn]] void die(int signal) {
   if (wire::kDumpingSignals & bit(signal)) {
     const u64 none[2] = {0, 0};
@@ -189,8 +196,8 @@ u32 wait_for_work(SlotBlock& ear, bool deaf) {
   Pollfd polls[2] = {{load(&st.ear_hold) ? -1 : st.signal_fd - 1, kPollIn, 0},
                      {deaf ? -1 : ear.link_fd - 1, kPollIn, 0}};
   const u64 mask = ~bit(wire::kAbortSignal);
-  constexpr Timespec kLookAgain{0, 100'000'000};  // whether the process has stayed where it is
-  if (sys(__NR_ppoll, addr(polls), 2, deaf ? addr(&kLookAgain) : 0, addr(&mask), 8) <= 0) return 0;
+  constexpr Timespec kLookAgain{0, 100'000'000};  // whether the process has stayed, or a signal can be sent
+  if (sys(__NR_ppoll, addr(polls), 2, deaf || st.poke_failed ? addr(&kLookAgain) : 0, addr(&mask), 8) <= 0) return 0;
   return (polls[0].revents ? 1u : 0u) | (polls[1].revents ? 2u : 0u);
 }
 
@@ -207,6 +214,7 @@ u32 wait_for_work(SlotBlock& ear, bool deaf) {
     }
     if (deaf && !changing_place()) deaf = false;  // so it is the end of the guest, unless the link can be mended
     const u32 work = wait_for_work(ear, deaf);
+    if (st.poke_failed) poke_again();
     long ret = 0;
     if (!load(&st.ear_hold)) ret = send_directed(ear);
     if (ret == 0 && work & 1 && !load(&st.ear_hold)) ret = forward_signals(ear);
@@ -227,9 +235,14 @@ void poke(const SlotBlock& b) {
   Private& st = state();
   __atomic_store_n(&st.ear_poking, 1, __ATOMIC_SEQ_CST);
   if (__atomic_load_n(&st.ear_hold, __ATOMIC_SEQ_CST) == 0) {
-    sys(__NR_tgkill, sys(__NR_getpid), static_cast<u64>(b.tid), wire::kAbortSignal);
+    if (sys(__NR_tgkill, sys(__NR_getpid), static_cast<u64>(b.tid), wire::kAbortSignal) == -EAGAIN) st.poke_failed = 1;
   }
   __atomic_store_n(&st.ear_poking, 0, __ATOMIC_SEQ_CST);
+}
+
+bool is_aborted(SlotBlock& b) {
+  const u64 seq = __atomic_load_n(&b.abort_seq, __ATOMIC_ACQUIRE);
+  return load(&b.in_use) != 0 && seq != 0 && seq == __atomic_load_n(&b.last_seq, __ATOMIC_ACQUIRE);
 }
 
 u64 wanted() { return ~(kNeverTaken | state().excluded); }

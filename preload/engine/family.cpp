@@ -157,7 +157,7 @@ long run_exec(SlotBlock& b, const wire::Exec& exec, const char* path, const u64*
   // Aborts that came meanwhile were noted only.
   for (u32 slot = 0; slot < anchor().slots_used; ++slot) {
     SlotBlock& other = block(slot);
-    if (slot != b.slot && load(&other.in_use) != 0 && other.abort_seq != 0 && other.abort_seq == other.last_seq)
+    if (slot != b.slot && is_aborted(other))
       sys(__NR_tgkill, static_cast<u64>(sys(__NR_getpid)), static_cast<u64>(other.tid), wire::kAbortSignal);
   }
   return ret;

@@ -76,6 +76,7 @@ struct Private {
   u32 carrying_out;  // it is being carried out
   u32 ours_from;     // no descriptor of ours has a lower number
   u32 continued_at;  // signals_sent with the last SIGCONT of this link; 0: none
+  u32 poke_failed;   // the user's queue of signals was full (RLIMIT_SIGPENDING)
 };
 static_assert(sizeof(Private) <= sizeof(Anchor::engine_private));
 static_assert(offsetof(Private, threads) == 20, "movers know this place");
@@ -276,6 +277,8 @@ long start_ear();
 void stop_ear();
 void wake_ear();
 void fill_extra(wire::ProcessExtra* extra);
+// Its latest call, which may have ended.
+bool is_aborted(SlotBlock& b);
 void poke(const SlotBlock& b);     // by the ear: sends kAbortSignal to that thread, unless it is executing a program
 u64 wanted();                      // the signals that the ear may take
 u32 signals_before(SlotBlock& b);  // by a thread that is about to answer: wire::Reply::signals

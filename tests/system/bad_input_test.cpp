@@ -169,6 +169,24 @@ with tempfile.NamedTemporaryFile(prefix=b"gr\xf6\xdfe") as file:
   EXPECT_NE(said.find("of files that node2 does not have"), std::string::npos) << said;
 }
 
+TEST_F(BadInput, AFullQueueOfSignalsOnlyDelaysAMove) {
+  EXPECT_EQ(output_of(shared_lab(), R"py(
+from resource import RLIMIT_SIGPENDING, getrlimit, prlimit
+with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as cat:
+    def reads(): return open(f"/proc/{cat.pid}/syscall").read().startswith("0 0x0 ")
+    def move(to):
+        until(reads, lambda: "it does not read")
+        return homed({"op": "migrate", "pid": cat.pid, "to": to})["ok"]
+    assert move("node2")
+    limit = getrlimit(RLIMIT_SIGPENDING)
+    prlimit(cat.pid, RLIMIT_SIGPENDING, (0, limit[1]))
+    print(move("home"))
+    prlimit(cat.pid, RLIMIT_SIGPENDING, limit)
+    print(move("home"))
+)py"),
+            "False\nTrue\n");
+}
+
 TEST_F(BadInput, WhyNamesTheReason) {
   Sleeper unloaded(shared_lab().on_node(1, {"env", "OMIG_DISABLE=1", "sleep", "1000"}));
   wait_until_asleep(unloaded.pid());
