@@ -199,6 +199,7 @@ std::shared_ptr<GuestThread> Visit::begin_serving(pid_t tid, CutCall* before) {
   if (it == threads_.end()) return nullptr;
   GuestThread& t = *it->second;
   *before = std::exchange(t.cut, CutCall{});
+  if (before->local) *before = {};
   t.eintr_ok = false;
   t.temporary_mask.reset();
   return it->second;

@@ -49,6 +49,15 @@ bool has_its_calls_as_signals(pid_t tid) {
   return ptrace(kGetConfig, tid, sizeof config, &config) == 0 && config.mode != 0;
 }
 
+// `regs` are about to issue a wait again. The kernel is to do that, or to end the wait with EINTR if a signal has come
+// meanwhile whose handler runs first (ERESTARTNOHAND).
+void restart_unless_handled(pid_t tid, user_regs_struct regs) {
+  regs.orig_rax = regs.rax;
+  regs.rax = static_cast<u64>(-514L);
+  regs.rip += 2;
+  set_registers(tid, regs);
+}
+
 }  // namespace
 
 bool FrozenProcess::stop_thread(pid_t tid, Clock::time_point deadline, std::string* reason) {
@@ -154,7 +163,7 @@ user_regs_struct FrozenProcess::issue_again(pid_t tid, image::Thread thread, u64
   thread.sleep_deadline_ns = deadline_ns;
   wait_for_the_rest(&thread, monotonic_ns(), 0, &none);
   set_registers(tid, thread.regs);
-  return thread.regs;
+  return rewound_[tid] = thread.regs;
 }
 
 bool FrozenProcess::capture(const EngineHead& head, std::string* reason) {
@@ -253,6 +262,7 @@ bool FrozenProcess::divert(size_t index, u64 entry, u64 argument, u64 stack) {
   // In this order: the engine blocks all signals itself, but nobody would unblock them for a thread not yet diverted.
   if (!set_registers(tids_[index], regs) || !set_mask(tids_[index], ~0ull)) return false;
   diverted_[index] = true;
+  rewound_.erase(tids_[index]);
   return true;
 }
 
@@ -269,7 +279,7 @@ void FrozenProcess::resume_wait(size_t i) {
 }
 
 // The kernel would finish a poll by restart_syscall, which does not show the next mover when it ends: that move would
-// begin its time anew. So it becomes a poll for the rest, which a handler ends all the same (ERESTARTNOHAND).
+// begin its time anew. So it becomes a poll for the rest.
 FrozenProcess::~FrozenProcess() {
   for (size_t i = 0; i < threads_.size(); ++i) {
     image::Thread thread = threads_[i];
@@ -278,11 +288,7 @@ FrozenProcess::~FrozenProcess() {
       continue;
     Rest none;
     wait_for_the_rest(&thread, monotonic_ns(), 0, &none);
-    user_regs_struct regs = here_[i];
-    regs.orig_rax = SYS_poll;
-    regs.rax = static_cast<u64>(-514L);
-    regs.rdx = thread.regs.rdx;
-    set_registers(tids_[i], regs);
+    restart_unless_handled(tids_[i], thread.regs);
   }
   release();
 }
@@ -291,6 +297,7 @@ void FrozenProcess::release() {
   std::vector<pid_t> killed;
   for (size_t i = 0; i < tids_.size(); ++i) {
     if (i >= threads_.size()) resume_wait(i);
+    if (const auto again = rewound_.extract(tids_[i])) restart_unless_handled(tids_[i], again.mapped());
     if (ptrace(PTRACE_DETACH, tids_[i], 0, 0) != 0 && i < threads_.size()) killed.push_back(tids_[i]);
   }
   // Its parent does not learn that it has ended before we have collected its threads, the first one last.

@@ -51,7 +51,7 @@ class FrozenProcess {
   bool signal_pending(pid_t tid) const;
   void resume_wait(size_t index);  // of a thread that was stopped and not captured
   // A wait that our stop has ended; its registers, and what is left of its time. Returns the registers it got.
-  static user_regs_struct issue_again(pid_t tid, image::Thread thread, u64 deadline_ns);
+  user_regs_struct issue_again(pid_t tid, image::Thread thread, u64 deadline_ns);
 
   pid_t pid_ = 0;
   u64 restorer_ = 0;
@@ -63,6 +63,7 @@ class FrozenProcess {
   std::vector<user_regs_struct> here_;  // registers that continue a thread in this kernel, which knows its sleeps
   std::vector<image::Thread> threads_;  // normalised
   std::vector<bool> diverted_;
+  std::map<pid_t, user_regs_struct> rewound_;  // by issue_again
 };
 
 }  // namespace omig::host

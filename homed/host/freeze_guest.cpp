@@ -16,6 +16,13 @@ constexpr std::chrono::milliseconds kGuestFreezeLimit{2000};
 
 }  // namespace
 
+void GuestThread::will_reissue(CutCall call, const user_regs_struct& rewound) {
+  if (call.how == wire::CutShort::no) return;
+  cut = call;
+  cut.local = !syscalls::notified(static_cast<u32>(rewound.rax), arguments_of(rewound).data());
+  reissue_rip = rewound.rip;
+}
+
 bool Visit::freeze(Guest& guest, std::string* reason) {
   constexpr const char* kStopped = "it is stopped by a signal; continue it first (kill -CONT)";
   {
@@ -97,6 +104,7 @@ void Visit::unfreeze(Guest& guest) {
       regs.rip -= 2;
       regs.orig_rax = ~0ull;
       set_registers(t->tid, regs);
+      t->will_reissue({wire::CutShort::eintr}, regs);
     }
     if (!resume_wait_here(*t)) resume(*t);
   }

@@ -131,9 +131,10 @@ bool Visit::capture_guest(Guest& guest, std::vector<std::shared_ptr<GuestThread>
     const bool ours = static_cast<long>(stop.orig_rax) < 0
                           ? stop.rip == t->reissue_rip
                           : interrupted && syscalls::notified(static_cast<u32>(stop.orig_rax), args);
+    if (t->cut.local && stop.rip != t->reissue_rip) t->cut = {};
     normalise_restart(t->tid, &thread, false);
     if (ours) thread.cut_short = t->cut.how, thread.done_bytes = t->cut.done_bytes;
-    if (ours && t->cut.how != wire::CutShort::no) t->reissue_rip = thread.regs.rip;  // should it stay here after all
+    t->will_reissue({thread.cut_short, thread.done_bytes}, thread.regs);  // should it stay here after all
     if (t->sleep_deadline_ns != 0) {
       thread.sleep_deadline_ns = t->sleep_deadline_ns + static_cast<u64>(options_.monotonic_offset_ns);
     }

@@ -391,7 +391,7 @@ void Visit::on_signal_stop(GuestThread& t, int signal) {
   } else if (static_cast<long>(regs.rax) == -512 && static_cast<long>(regs.orig_rax) >= 0) {
     const u64 args[6] = {regs.rdi, regs.rsi, regs.rdx, regs.r10, regs.r8, regs.r9};
     if (syscalls::notified(static_cast<u32>(regs.orig_rax), args)) {
-      if (!t.eintr_ok && t.cut.how != wire::CutShort::no) {
+      if (!t.eintr_ok && t.cut.how != wire::CutShort::no && !t.cut.local) {
         if (t.cut.how == wire::CutShort::eintr) regs.rax = static_cast<u64>(-514L);
         if (!end_cut_write(t, signal, &regs)) set_registers(t.tid, regs);
         if (catches(t, signal)) t.cut = {};

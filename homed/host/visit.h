@@ -57,6 +57,7 @@ struct Guest;
 struct CutCall {
   wire::CutShort how = wire::CutShort::no;
   u64 done_bytes = 0;  // of a write, or a recv with MSG_WAITALL: the call goes on behind them, its result counts them
+  bool local = false;  // of the guest's own kernel: we do not see it end, and it says nothing of a notified call
 };
 
 struct GuestThread {
@@ -93,6 +94,7 @@ struct GuestThread {
   // (CutShort).
   CutCall cut;
   u64 reissue_rip = 0;
+  void will_reissue(CutCall call, const user_regs_struct& rewound);
 
   // ptrace
   bool stopped = false;  // in a stop the tracer has not continued

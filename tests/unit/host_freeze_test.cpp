@@ -5,6 +5,7 @@
 #include <poll.h>
 #include <sched.h>
 #include <signal.h>
+#include <sys/epoll.h>
 #include <sys/syscall.h>
 #include <sys/wait.h>
 
@@ -33,9 +34,9 @@ class FrozenInPoll : public testing::Test {
       CPU_SET(static_cast<size_t>(sched_getcpu()), &one);
       sched_setaffinity(0, sizeof one, &one);
       signal(SIGUSR1, [](int) {});
-      _exit(syscall(SYS_poll, nullptr, 0, kWait_ms) < 0 ? errno : 0);
+      _exit(wait() < 0 ? errno : 0);
     }
-    ASSERT_TRUE(test::wait_until([&] { return blocked_in().nr == SYS_poll; }));
+    ASSERT_TRUE(test::wait_until([&] { return blocked_in().nr == call_; }));
     poll(nullptr, 0, 50);  // what it has waited
     std::string reason;
     ASSERT_TRUE(frozen_->freeze(child_, std::chrono::seconds(10), &reason) && frozen_->capture({}, &reason)) << reason;
@@ -45,6 +46,18 @@ class FrozenInPoll : public testing::Test {
     frozen_.reset();
     if (child_ > 0 && kill(child_, SIGKILL) == 0) waitpid(child_, nullptr, 0);
   }
+  long wait() const {
+    epoll_event event;
+    return call_ == SYS_poll ? syscall(call_, nullptr, 0, kWait_ms)
+                             : syscall(call_, epoll_create1(0), &event, 1, kWait_ms);
+  }
+  int end_after_a_signal() {
+    kill(child_, SIGUSR1);
+    frozen_.reset();
+    siginfo_t end{};
+    waitid(P_PID, static_cast<id_t>(child_), &end, WEXITED | WNOWAIT);
+    return end.si_status;
+  }
   Call blocked_in() const {
     Call call;
     if (task_state(child_) == 'S')
@@ -52,6 +65,7 @@ class FrozenInPoll : public testing::Test {
     return call;
   }
 
+  long call_ = SYS_poll;
   pid_t child_ = 0;
   std::optional<FrozenProcess> frozen_{std::in_place};
 };
@@ -63,13 +77,19 @@ TEST_F(FrozenInPoll, TheNextMoverSeesWhatIsLeft) {
   EXPECT_LT(blocked_in().third, kWait_ms);
 }
 
-TEST_F(FrozenInPoll, ASignalMeanwhileEndsIt) {
-  kill(child_, SIGUSR1);
+TEST_F(FrozenInPoll, ASignalMeanwhileEndsIt) { EXPECT_EQ(end_after_a_signal(), EINTR); }
+
+// One of the calls that the kernel does not restart after a stop.
+struct FrozenInEpoll : FrozenInPoll {
+  FrozenInEpoll() { call_ = SYS_epoll_wait; }
+};
+
+TEST_F(FrozenInEpoll, ItWaitsOn) {
   frozen_.reset();
-  siginfo_t end{};
-  ASSERT_EQ(waitid(P_PID, static_cast<id_t>(child_), &end, WEXITED | WNOWAIT), 0);
-  EXPECT_EQ(end.si_status, EINTR);
+  EXPECT_TRUE(test::wait_until([&] { return blocked_in().nr == SYS_epoll_wait; }));
 }
+
+TEST_F(FrozenInEpoll, ASignalMeanwhileEndsIt) { EXPECT_EQ(end_after_a_signal(), EINTR); }
 
 }  // namespace
 }  // namespace omig::host
