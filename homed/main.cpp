@@ -235,10 +235,12 @@ awaitable<void> keep_watch(Rooms& rooms) {
   i64 swept_ms = 0;
   LedgerSweep ledger(d.config.state_dir);
   SharedMemory shared;
+  // To have waited for a silent process is no reason to rest: memory may have run short meanwhile.
+  const auto working_time = [&] { return milliseconds(now_ms()) - d.onlooker.waited_in_vain(); };
   milliseconds took{};
   for (;;) {
     co_await net::pause(timer, std::clamp(2 * took, kSampleEvery, kSeldomest));  // of thousands of processes
-    const i64 began_ms = now_ms();
+    const milliseconds began = working_time();
     d.processes.scan(now_ms());
     for (const Process& p : d.processes.take_ended_away())
       spawn(d, "telling an end", moves.tell_end(p.pid, {p.host, p.token}));
@@ -284,7 +286,7 @@ awaitable<void> keep_watch(Rooms& rooms) {
       rooms.peers.hurry();
       rooms.scheduler.poke();
     }
-    took = milliseconds(now_ms() - began_ms);
+    took = working_time() - began;
   }
 }
 

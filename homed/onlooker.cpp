@@ -261,6 +261,7 @@ Onlooker::End Onlooker::wait_for_end() {
 
 void Onlooker::blame(pid_t pid, uid_t user, End end) {
   const i64 barred_ms = bars_.add(pid, user, now_ms());
+  if (end == End::silent) waited_in_vain_ += kPatience;
   const auto uid = static_cast<i32>(user);  // -1: it had ended before it could be asked for
   const std::string others =
       barred_ms == 0 ? "" : fmt::format(", and any other of uid {} for {} s", uid, barred_ms / 1000);

@@ -69,6 +69,8 @@ class Onlooker {
   std::vector<std::string> command_lines(const std::vector<pid_t>& pids);
 
   pid_t pid() const { return pid_; }  // of the child; -1: there is none
+  // So far, for processes that are barred since.
+  milliseconds waited_in_vain() const { return waited_in_vain_; }
 
  private:
   enum class End { answered, silent, overworked, died };
@@ -83,6 +85,7 @@ class Onlooker {
   Fd call_, sheet_;
   pid_t pid_ = -1;
   Bars bars_;
+  milliseconds waited_in_vain_{};
   bool told_ = false;  // that no child can be started
 };
 

@@ -210,6 +210,7 @@ TEST_F(OnlookerTest, ASilentProcessCostsASecondOnce) {
   EXPECT_EQ(ask({all[1]}), std::vector<Answer>{std::nullopt});
   EXPECT_TRUE(onlooker_.why_stays(silent.pid()));
   EXPECT_EQ(log_.size(), 1u) << "it was looked at again";
+  EXPECT_EQ(onlooker_.waited_in_vain(), std::chrono::seconds(1));
 }
 
 // Views of one page that the kernel cannot join.
