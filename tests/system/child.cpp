@@ -217,7 +217,25 @@ fs::path build_path(const std::string& name) {
   return build / name;
 }
 
-Alone::Alone() : fd_(open(build_path("homed/homed").c_str(), O_RDONLY | O_CLOEXEC)) { flock(fd_, LOCK_EX); }
-Alone::~Alone() { close(fd_); }
+namespace {
+
+// Who waits does so in the turnstile, for flock lets any number of sharers overtake him. Any two files would do.
+void lock_machine(int how) {
+  static const int machine = open(build_path("homed/homed").c_str(), O_RDONLY | O_CLOEXEC),
+                   turnstile = open(build_path("tools/omctl").c_str(), O_RDONLY | O_CLOEXEC);
+  flock(machine, LOCK_UN);
+  if (how == LOCK_UN) return;
+  flock(turnstile, LOCK_EX);
+  flock(machine, how);
+  flock(turnstile, LOCK_UN);
+}
+
+}  // namespace
+
+void enter_machine() { lock_machine(LOCK_SH); }
+void leave_machine() { lock_machine(LOCK_UN); }
+
+Alone::Alone() { lock_machine(LOCK_EX); }
+Alone::~Alone() { enter_machine(); }
 
 }  // namespace omig::test

@@ -87,16 +87,18 @@ std::string tail(const std::string& text, size_t lines);
 // Where the build's binaries are: build/NAME, seen from our own executable in build/tests/DIR.
 fs::path build_path(const std::string& name);
 
-// As long as it lives no other test of this build has one: for tests that use what the machine has once.
+// Around every test (main.cpp). Waits while one in another process is Alone, or wants to be.
+void enter_machine();
+void leave_machine();
+
+// As long as it lives no other system test of this build runs: for tests that use what the machine has once, or disturb
+// every homed on it.
 class Alone {
  public:
   Alone();
   ~Alone();
   Alone(const Alone&) = delete;
   Alone& operator=(const Alone&) = delete;
-
- private:
-  int fd_;
 };
 
 }  // namespace omig::test

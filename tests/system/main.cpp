@@ -17,11 +17,17 @@ void have_the_usual_limit_of_descriptors() {
   setrlimit(RLIMIT_NOFILE, &limit);
 }
 
+class TakingTurns : public testing::EmptyTestEventListener {
+  void OnTestStart(const testing::TestInfo&) override { omig::test::enter_machine(); }
+  void OnTestEnd(const testing::TestInfo&) override { omig::test::leave_machine(); }
+};
+
 }  // namespace
 
 int main(int argc, char** argv) {
   testing::InitGoogleTest(&argc, argv);
   have_the_usual_limit_of_descriptors();
+  testing::UnitTest::GetInstance()->listeners().Append(new TakingTurns);
   int result = RUN_ALL_TESTS();
   omig::test::drop_shared_lab();
   return result;

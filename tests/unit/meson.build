@@ -55,4 +55,5 @@ endforeach
 
 unit_tests = executable('unit_tests', unit_sources, include_directories: root_inc, dependencies: unit_deps,
   cpp_args: ['-DOMIG_SOURCE_ROOT="' + meson.project_source_root() + '"'] + in_fours_args, override_options: unhurried + in_fours)
-test('unit', unit_tests, timeout: 300)
+# Not beside the system tests: every homed of root's would wait for the silent processes of OnlookerTest.
+test('unit', unit_tests, is_parallel: false, timeout: 300)
