@@ -18,7 +18,6 @@
 #include <sys/resource.h>
 #include <sys/stat.h>
 #include <sys/syscall.h>
-#include <time.h>
 #include <unistd.h>
 
 #include <algorithm>
@@ -29,7 +28,6 @@
 #include "homed/host/restore.h"
 #include "homed/host/visit.h"
 #include "homed/host/walls.h"
-#include "lib/base/clocks.h"
 #include "lib/base/fields.h"
 #include "lib/base/paths.h"
 #include "lib/base/patience.h"
@@ -95,15 +93,10 @@ class Arriving {
     peer_ = Conversation::answer(std::move(options_.socket), options_.ticket, kPeerTimeout, &error);
     if (!peer_) throw std::runtime_error(error);
     const auto request = peer_.receive();
-    monotonic_ns_ = clock_ns(CLOCK_MONOTONIC), boottime_ns_ = clock_ns(CLOCK_BOOTTIME);
-    if (!request || !request->is_object()) throw std::runtime_error("malformed move request");
-    for (const char* what : {"pid", "home"})  // what homed has decided by
-      if (request->value(what, nlohmann::json()) != options_.request.value(what, nlohmann::json()))
-        throw std::runtime_error(fmt::format("the ticket was for another process ({})", what));
-    refused_ = options_.request.value("refused", "");
-    mixed_cpus_ = options_.request.value("mixed_cpus", false);
-    code_ = options_.request.value("refused_code", "");
-    options_.request = *request;
+    const auto understood = MoveRequest::from_json(request.value_or(nullptr), Uptime::now());
+    if (!understood) throw std::runtime_error("malformed move request");
+    request_ = *understood;
+    if (request_.boot_id == boot_id()) request_.ahead = {};
   }
 
   // Not for a reason of the process': its node is to know that, and to try others.
@@ -113,48 +106,18 @@ class Arriving {
   }
 
   void check_request() {
-    const nlohmann::json& r = options_.request;
+    const nlohmann::json& promised = options_.request;
     const std::string& node = options_.node;
-    if (!refused_.empty()) throw std::runtime_error(refused_);
-    if (!wire::kSpoken.has(r.value("version", 0u))) refuse(UnfitFor::program, wire::version_mismatch(node));
-    const uid_t uid = r.value("uid", geteuid());
-    if (geteuid() != 0 && uid != geteuid())
+    if (request_.pid != field<i32>(promised, "pid", 0) || request_.home != text_field(promised, "home"))
+      throw std::runtime_error("the ticket was for another process");
+    code_ = text_field(promised, "refused_code");  // homed does not want it any more
+    if (const std::string why = text_field(promised, "refused"); !why.empty()) throw std::runtime_error(why);
+    if (!wire::kSpoken.has(request_.version)) refuse(UnfitFor::program, wire::version_mismatch(node));
+    if (geteuid() != 0 && request_.uid != geteuid())
       refuse(UnfitFor::user, fmt::format("{} serves only user {}: its homed does not run as root", node, geteuid()));
-    const std::vector<std::string> ours = cpu_flags(), theirs = r.at("cpu_flags").get<std::vector<std::string>>();
-    const auto has = [](const auto& flags, const std::string& flag) {
-      return std::ranges::find(flags, flag) != flags.end();
-    };
-    for (const std::string& flag : theirs) {
-      if (is_instruction_set(flag) && !has(ours, flag))
-        refuse(UnfitFor::everyone, fmt::format("missing CPU feature {} on {}", flag, node));
-    }
-    // What asks the processor while it is here would use them at home as well, and the C library saves no more of the
-    // registers than there were when the program began.
-    constexpr std::array<std::string_view, 10> kOfNoAccount = {
-        "erms", "fsgsbase", "lahf_lm", "xsaveopt", "xsavec", "clflushopt", "clwb", "3dnowprefetch", "rdpid", "sse4a"};
-    const auto is_wide = [](const std::string& flag) {
-      return flag == "avx" || flag == "avx2" || flag.starts_with("avx512") || flag == "pku" || flag == "mpx";
-    };
-    for (const std::string& flag : ours) {
-      const bool counts = is_instruction_set(flag) && std::ranges::find(kOfNoAccount, flag) == kOfNoAccount.end();
-      if (counts && !has(theirs, flag) && !(mixed_cpus_ && !is_wide(flag)))
-        refuse(UnfitFor::everyone,
-               fmt::format("{} has a CPU feature that the program's node has not: {} (omctl set mixed_cpus there)",
-                           node, flag));
-    }
-    const auto layout = image::xsave_layout();
-    for (const auto& [component, offset] : r.value("xsave", std::vector<std::pair<u32, u32>>{})) {
-      const auto same = std::ranges::find(layout, component, &std::pair<u32, u32>::first);
-      if (same != layout.end() && same->second != offset)
-        refuse(UnfitFor::everyone, fmt::format("the processor of {} lays out its registers differently", node));
-    }
-    // The kernel fits its vdso to the processor; older nodes send no more than its bytes' hash.
-    if (r.contains("vdso_id") ? r.value("vdso_id", "") != vdso_id() : r.value("vdso", "") != vdso_sha256())
-      refuse(UnfitFor::everyone, fmt::format("{} runs a different kernel (vdso)", node));
-    if (r.value("boot_id", "") != read_file("/proc/sys/kernel/random/boot_id", 64)) {
-      monotonic_offset_ = r.value("monotonic_ns", i64{0}) - monotonic_ns_;
-      boottime_offset_ = r.value("boottime_ns", i64{0}) - boottime_ns_;
-    }
+    const bool mixed_cpus = field(promised, "mixed_cpus", false);
+    if (const auto why = why_unfit(request_.platform, Platform::here(cpu_flags()), node, mixed_cpus))
+      refuse(UnfitFor::everyone, *why);
   }
 
   void prepare() {
@@ -185,17 +148,17 @@ class Arriving {
     visit.state_dir = options_.state_dir;
     visit.node = options_.node;
     visit.address = options_.address;
-    visit.moves = options_.request.value("moves", 0u) + 1;
-    visit.version = options_.request.value("version", 0u);
-    visit.home_uid = options_.request.value("uid", 0u);
-    visit.job = options_.request.value("job", "");
-    visit.cpu_flags = options_.request.value("cpu_flags", std::vector<std::string>());
-    visit.home_name = options_.request.value("home", "");
-    visit.monotonic_offset_ns = monotonic_offset_;
-    visit.boottime_offset_ns = boottime_offset_;
+    visit.moves = request_.moves + 1;
+    visit.version = request_.version;
+    visit.home_uid = request_.uid;
+    visit.job = request_.job;
+    visit.cpu_flags = request_.platform.cpu_flags;
+    visit.home_name = request_.home;
+    visit.monotonic_offset_ns = request_.ahead.monotonic_ns;
+    visit.boottime_offset_ns = request_.ahead.boottime_ns;
     visit.token = peer_.link_token();
     head_ = load_engine_head(find_binary("omig-engine"));
-    request.pid = options_.request.at("pid").get<pid_t>();
+    request.pid = request_.pid;
     request.clock_offsets = clock_offsets();
     const std::string state_file = fmt::format("{}/hosts/{}.json", options_.state_dir, getpid());
     mkdir((options_.state_dir + "/hosts").c_str(), 0700);
@@ -224,13 +187,9 @@ class Arriving {
                                  {"home_node", visit.home_name}};
     const std::string text = self.dump() + "\n";
     if (write(state.get(), text.data(), text.size()) != static_cast<ssize_t>(text.size())) throw cannot_write();
-    nlohmann::json files = nlohmann::json::array();
-    for (const bool there : there_) files.push_back(there ? 1 : 0);
-    nlohmann::json ok = {
-        {"ok", true},     {"address", address}, {"port", visit_->door().port()}, {"node", options_.node},
-        {"files", files}, {"file_runs", true}};
-    if (!options_.request.value("exports_token", false)) ok["token"] = token;  // an older node
-    if (!peer_.send(ok)) throw std::runtime_error("the source broke off");
+    Welcome welcome{{options_.address, visit_->door().port()}, there_};
+    if (!request_.exports_token) welcome.token = visit.token;
+    if (!peer_.send(welcome.to_json())) throw std::runtime_error("the source broke off");
   }
 
   // This node's own copies, and what the source sends of those it has not got.
@@ -254,13 +213,13 @@ class Arriving {
   }
 
   std::string clock_offsets() const {
-    if (monotonic_offset_ == 0 && boottime_offset_ == 0) return "";
+    if (request_.ahead == Uptime{}) return "";
     const auto line = [](const char* name, i64 ns) {
       i64 seconds = ns / 1'000'000'000, rest = ns % 1'000'000'000;
       if (rest < 0) rest += 1'000'000'000, --seconds;
       return fmt::format("{} {} {}\n", name, seconds, rest);
     };
-    return line("monotonic", monotonic_offset_) + line("boottime", boottime_offset_);
+    return line("monotonic", request_.ahead.monotonic_ns) + line("boottime", request_.ahead.boottime_ns);
   }
 
   // A root homed's guests get a kernel uid that owns nothing (GUEST.md 7).
@@ -304,7 +263,7 @@ class Arriving {
     if (!restore_->receive_ahead(peer_) || !peer_.send({{"ok", true}}))
       throw std::runtime_error("the source broke off, or a page did not fit");
     if (!receive_image(peer_, &image_)) throw std::runtime_error("the source broke off");
-    if (image_.header.pid != options_.request.at("pid").get<i32>()) throw std::runtime_error("malformed image");
+    if (image_.header.pid != request_.pid) throw std::runtime_error("malformed image");
     cut_copies();
     std::vector<FilePlace> places;
     for (size_t i = 0; i < files_.size(); ++i) places.push_back(place_of(i));
@@ -397,13 +356,10 @@ class Arriving {
   }
 
   ArriveOptions options_;
-  std::string refused_;                  // why homed does not want it here any more, after it has promised to take it
+  MoveRequest request_;
   std::string code_;                     // of the refusal (lib/cluster/unfit.h)
   Conversation peer_;                    // the source
   Fd decided_{eventfd(0, EFD_CLOEXEC)};  // whether the deputy has committed
-  bool mixed_cpus_ = false;              // this node's settings
-  i64 monotonic_ns_ = 0, boottime_ns_ = 0;  // when the request came
-  i64 monotonic_offset_ = 0, boottime_offset_ = 0;
   image::Image image_;
   EngineHead head_{};
   std::vector<Fd> files_;

@@ -19,12 +19,7 @@ void Visit::commander(SealedLink link, std::string first_order) {
       ~Counted() { --orders; }
       std::atomic<int>& orders;
     } counted(orders_);
-    nlohmann::json reply;
-    try {
-      reply = obey(*order);
-    } catch (const nlohmann::json::exception& error) {
-      reply = {{"ok", false}, {"reason", fmt::format("malformed order: {}", error.what())}};
-    }
+    nlohmann::json reply = obey(Order::from_json(*order));
     std::string frame = frame_json(reply);
     // More guests than a message holds: the others are told of when some of these have gone.
     for (auto guests = reply.find("guests"); frame.empty() && guests != reply.end() && guests->size() > 1;) {
@@ -35,8 +30,8 @@ void Visit::commander(SealedLink link, std::string first_order) {
   }
 }
 
-nlohmann::json Visit::obey(const nlohmann::json& order) {
-  const std::string what = order.value("op", "");
+nlohmann::json Visit::obey(const Order& order) {
+  const std::string& what = order.op;
   if (what == "list") {
     nlohmann::json guests = nlohmann::json::array();
     const std::lock_guard lock(mutex_);
@@ -63,14 +58,12 @@ nlohmann::json Visit::obey(const nlohmann::json& order) {
     }
     return {{"ok", true}, {"guests", guests}};
   }
-  const auto guest = find_guest(order.value("pid", 0));
-  if (!guest) return {{"ok", false}, {"reason", fmt::format("no guest {} here", order.value("pid", 0))}};
+  const auto guest = find_guest(order.pid);
+  if (!guest) return {{"ok", false}, {"reason", fmt::format("no guest {} here", order.pid)}};
   if (what == "home") return go_home(guest).to_json();
   if (what == "migrate") {
-    const auto to = Endpoint::parse(order.value("to", ""));
-    const auto ticket = Ticket::from_json(order.value("ticket", nlohmann::json()));
-    if (!to || !ticket) return {{"ok", false}, {"reason", "migrate: no address, or no ticket"}};
-    return go_on(guest, {*to, order.value("node", ""), *ticket}).to_json();
+    if (!order.target) return {{"ok", false}, {"reason", "migrate: no address, or no ticket"}};
+    return go_on(guest, *order.target).to_json();
   }
   if (what == "ended") {
     guest->ear.expect_nobody();
@@ -83,18 +76,17 @@ nlohmann::json Visit::obey(const nlohmann::json& order) {
   if (what == "job") {
     {
       const std::lock_guard lock(mutex_);
-      guest->job = order.value("job", "");
+      guest->job = order.job;
     }
     protect(*guest);
     return {{"ok", true}};
   }
   if (what == "directed") {
-    fetch_directed(*guest, order.value("tid", 0), order.value("mask", u64{0}));
+    fetch_directed(*guest, order.tid, order.mask);
     return {{"ok", true}};
   }
   if (what == "scheduling") {
-    for (const nlohmann::json& t : order.value("threads", nlohmann::json::array()))
-      schedule(*guest, t.value("tid", 0), {t.value("nice", 0), t.value("policy", 0)});
+    for (const auto& [tid, as_at_home] : order.threads) schedule(*guest, tid, as_at_home);
     return {{"ok", true}};
   }
   return {{"ok", false}, {"reason", fmt::format("unknown order {}", what)}};

@@ -38,7 +38,6 @@
 #include "lib/cluster/job.h"
 #include "lib/cluster/unfit.h"
 #include "lib/image/sigframe.h"
-#include "lib/image/xsave.h"
 #include "lib/wire/versions.h"
 
 namespace omig::host {
@@ -115,25 +114,15 @@ class Departure {
       return false;
     }
     offered_ = files_.files();
-    const nlohmann::json request = {{"op", "move"},
-                                    {"pid", options_.pid},
-                                    {"home", options_.home_name},
-                                    {"version", version_of(head_)},
-                                    {"cpu_flags", cpu_flags()},
-                                    {"xsave", image::xsave_layout()},
-                                    {"vdso", vdso_sha256()},
-                                    {"vdso_id", vdso_id()},
-                                    {"rss_bytes", rss_bytes(options_.pid)},
-                                    {"threads", read_tasks(options_.pid).size()},
-                                    {"asked_ns", clock_ns(CLOCK_MONOTONIC)},
-                                    {"monotonic_ns", clock_ns(CLOCK_MONOTONIC)},
-                                    {"boottime_ns", clock_ns(CLOCK_BOOTTIME)},
-                                    {"boot_id", read_file("/proc/sys/kernel/random/boot_id", 64)},
-                                    {"uid", owner_of(options_.pid)},
-                                    {"moves", moves_so_far()},
-                                    {"job", options_.job},
-                                    {"command", read_file(fmt::format("/proc/{}/comm", options_.pid), 64)}};
-    if (!conversation_.open(options_.to, options_.node, options_.ticket, request, files_, before.vmas,
+    const MoveRequest request{.pid = options_.pid,
+                              .home = options_.home_name,
+                              .uid = owner_of(options_.pid),
+                              .version = version_of(head_),
+                              .moves = moves_so_far(),
+                              .job = options_.job,
+                              .platform = Platform::here(cpu_flags()),
+                              .boot_id = boot_id()};
+    if (!conversation_.open({options_.to, options_.node, options_.ticket}, request, files_, before.vmas,
                             preparations(options_.pid, before.vmas), reason))
       return false;
     // Its threads would find out as well, but stand still while they do.

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-host_lib = static_library('omig_host', 'proc.cpp', 'trace.cpp', 'files.cpp', 'source.cpp', 'pages.cpp', 'page_map.cpp', 'segments.cpp', 'freeze.cpp', 'sleep_probe.cpp', 'timed_wait.cpp', 'waits.cpp', 'freeze_guest.cpp', 'depart.cpp', 'move_conversation.cpp', 'inject.cpp', 'cell.cpp', 'walls.cpp',
+host_lib = static_library('omig_host', 'proc.cpp', 'trace.cpp', 'files.cpp', 'source.cpp', 'pages.cpp', 'page_map.cpp', 'segments.cpp', 'freeze.cpp', 'sleep_probe.cpp', 'timed_wait.cpp', 'waits.cpp', 'freeze_guest.cpp', 'depart.cpp', 'messages.cpp', 'move_conversation.cpp', 'inject.cpp', 'cell.cpp', 'walls.cpp',
   'restore.cpp', 'channel.cpp', 'tracer.cpp', 'signals.cpp', 'forward.cpp', 'special.cpp', 'births.cpp', 'shared_calls.cpp', 'procfs.cpp', 'procfs_text.cpp', 'clocks.cpp', 'usage.cpp', 'log.cpp', 'moves.cpp', 'protect.cpp', 'commander.cpp', 'arrive.cpp',
   include_directories: root_inc,
   dependencies: [cluster_dep, syscalls_dep, image_dep, link_dep, reasons_dep, fmt_dep, json_dep, crypto_dep, seccomp_dep, thread_dep])

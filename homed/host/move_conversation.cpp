@@ -3,12 +3,11 @@
 
 #include <fmt/format.h>
 #include <poll.h>
-#include <time.h>
 
 #include <cstring>
 
 #include "homed/host/fault.h"
-#include "lib/base/clocks.h"
+#include "lib/base/fields.h"
 #include "lib/base/patience.h"
 
 namespace omig::host {
@@ -25,61 +24,47 @@ bool MoveConversation::answer(nlohmann::json* json, milliseconds timeout, std::s
     *reason = fmt::format("{} broke off the move", node_);
     return false;
   }
-  try {
-    if (!message->value("ok", false)) {
-      *reason = message->value("reason", fmt::format("{} refused", node_));
-      refusal_code = message->value("code", "");
-      return false;
-    }
-  } catch (const nlohmann::json::exception&) {  // no object, or fields of another type than ours
-    *reason = fmt::format("{} answered nonsense", node_);
+  if (!field(*message, "ok", false)) {
+    *reason = field(*message, "reason", fmt::format("{} refused", node_));
+    refusal_code = text_field(*message, "code");
     return false;
   }
   *json = std::move(*message);
   return true;
 }
 
-bool MoveConversation::open(const Endpoint& to, const std::string& node, const Ticket& ticket,
-                            const nlohmann::json& request, FileCatalogue& catalogue, std::span<const image::Vma> vmas,
-                            std::vector<Preparation> preparations, std::string* reason) {
+bool MoveConversation::open(const MoveTarget& to, const MoveRequest& request, FileCatalogue& catalogue,
+                            std::span<const image::Vma> vmas, std::vector<Preparation> preparations,
+                            std::string* reason) {
   const std::vector<image::File> files = catalogue.files();
-  node_ = node;
+  node_ = to.node;
   prepared_ = std::move(preparations);
   std::string error;
-  peer_ = Conversation::call(to, ticket, milliseconds(3000), &error);
+  peer_ = Conversation::call(to.at, to.ticket, milliseconds(3000), &error);
   if (!peer_) {
-    *reason = fmt::format("cannot reach {} at {}: {}", node, to.text(), error);
+    *reason = fmt::format("cannot reach {} at {}: {}", node_, to.at.text(), error);
     return false;
   }
   nlohmann::json reply;
-  nlohmann::json asked = request;  // with the clocks as they are now
-  const i64 since_ns = clock_ns(CLOCK_MONOTONIC) - request.at("asked_ns").get<i64>();
-  for (const char* clock : {"monotonic_ns", "boottime_ns"}) asked[clock] = asked[clock].get<i64>() + since_ns;
-  asked["exports_token"] = true;
-  if (!peer_.send(asked) ||
+  if (!peer_.send(request.to_json(Uptime::now())) ||
       !peer_.send({{"files", files_to_json(files)}, {"prepare", preparations_to_json(prepared_)}})) {
-    *reason = fmt::format("{} broke off the move", node);
+    *reason = fmt::format("{} broke off the move", node_);
     return false;
   }
   if (!answer(&reply, kShipTimeout, reason)) return false;
   if (const auto wanted = reply.find("send"); wanted != reply.end()) {
     if (!send_files(*wanted, files, catalogue, reason) || !answer(&reply, kShipTimeout, reason)) return false;
   }
-  const auto endpoint = Endpoint::parse(reply.value("address", ""), 1);
-  port = reply.value("port", u16{0});
-  token = peer_.link_token();  // older nodes choose one, and say it
-  if (!endpoint || port == 0 ||
-      (reply.contains("token") && !hex_decode(reply.value("token", ""), token.data(), token.size()))) {
-    *reason = fmt::format("{} answered nonsense", node);
+  auto welcome = Welcome::from_json(reply, files.size());
+  if (!welcome) {
+    *reason = fmt::format("{} answered nonsense", node_);
     return false;
   }
-  address = endpoint->address;
-  file_runs_ = reply.value("file_runs", false);
-  files_there_.assign(files.size(), false);
-  const auto there = reply.find("files");
-  for (size_t i = 0; there != reply.end() && i < files_there_.size() && i < there->size(); ++i) {
-    files_there_[i] = (*there)[i].is_number() && (*there)[i].get<int>() != 0;
-  }
+  address = welcome->door.address;
+  port = welcome->door.port;
+  token = welcome->token.value_or(peer_.link_token());
+  file_runs_ = welcome->file_runs;
+  files_there_ = std::move(welcome->files_there);
   return has_what_is_large(files, vmas, reason);
 }
 
@@ -101,14 +86,14 @@ bool MoveConversation::has_what_is_large(std::span<const image::File> files, std
 }
 
 // Files that the target has not got, as numbers into `files`.
-bool MoveConversation::send_files(const nlohmann::json& wanted, std::span<const image::File> files,
+bool MoveConversation::send_files(const nlohmann::json& list, std::span<const image::File> files,
                                   FileCatalogue& catalogue, std::string* reason) {
-  for (const auto& number : wanted) {
-    const size_t i = number.is_number_unsigned() ? number.get<size_t>() : files.size();
-    if (i >= files.size()) {
-      *reason = fmt::format("{} answered nonsense", node_);
-      return false;
-    }
+  const auto wanted = wanted_from_json(list, files.size());
+  if (!wanted) {
+    *reason = fmt::format("{} answered nonsense", node_);
+    return false;
+  }
+  for (const size_t i : *wanted) {
     const Fd fd = FileCatalogue::can_be_sent(files[i]) ? catalogue.open_same(files[i]) : Fd();
     if (!send_file(peer_, fd.get(), files[i])) {
       *reason = fmt::format("{} broke off the move", node_);

@@ -8,6 +8,7 @@
 #include <vector>
 
 #include "homed/host/freeze.h"
+#include "homed/host/messages.h"
 #include "homed/host/pages.h"
 #include "homed/host/segments.h"
 #include "homed/host/source.h"
@@ -21,9 +22,8 @@ class MoveConversation {
  public:
   // Asks, and offers the files of `catalogue`; sends those that the target has not got and wants to keep; fills what
   // the target answered.
-  bool open(const Endpoint& to, const std::string& node, const Ticket& ticket, const nlohmann::json& request,
-            FileCatalogue& catalogue, std::span<const image::Vma> vmas, std::vector<Preparation> preparations,
-            std::string* reason);
+  bool open(const MoveTarget& to, const MoveRequest& request, FileCatalogue& catalogue,
+            std::span<const image::Vma> vmas, std::vector<Preparation> preparations, std::string* reason);
   std::span<const Preparation> prepared() const { return prepared_; }
   // Large memory, while the process still runs; waits until the target has it in place and is prepared for the rest.
   // Always before ship().
@@ -49,7 +49,7 @@ class MoveConversation {
   bool answer(nlohmann::json* json, milliseconds timeout, std::string* reason);
   bool has_what_is_large(std::span<const image::File> files, std::span<const image::Vma> vmas,
                          std::string* reason) const;
-  bool send_files(const nlohmann::json& wanted, std::span<const image::File> files, FileCatalogue& catalogue,
+  bool send_files(const nlohmann::json& list, std::span<const image::File> files, FileCatalogue& catalogue,
                   std::string* reason);
   bool send_run(u64 address, std::span<u8> bytes);
   Conversation peer_;

@@ -28,7 +28,6 @@
 #include "lib/base/patience.h"
 #include "lib/image/layout.h"
 #include "lib/image/sigframe.h"
-#include "lib/image/xsave.h"
 
 namespace omig::host {
 namespace {
@@ -401,7 +400,7 @@ void Visit::drop_pins(GuestThread& any, i32 offered) {
   });
 }
 
-MoveReport Visit::go_on(std::shared_ptr<Guest> guest, const Target& to) {
+MoveReport Visit::go_on(std::shared_ptr<Guest> guest, const MoveTarget& to) {
   const std::lock_guard moving(moves_mutex_);
   const auto start = SteadyClock::now();
   MoveReport report;
@@ -420,28 +419,17 @@ MoveReport Visit::go_on(std::shared_ptr<Guest> guest, const Target& to) {
     const std::lock_guard lock(mutex_);
     return guest->job;
   }();
-  const nlohmann::json request = {
-      {"op", "move"},
-      {"pid", guest->home_pid},
-      {"home", options_.home_name},
-      {"version", options_.version},
-      {"cpu_flags", options_.cpu_flags},
-      {"xsave", image::xsave_layout()},
-      {"vdso", vdso_sha256()},
-      {"vdso_id", vdso_id()},
-      {"rss_bytes", rss_bytes(guest->lead)},
-      {"threads", threads_of(*guest).size()},
-      {"asked_ns", clock_ns(CLOCK_MONOTONIC)},
-      {"monotonic_ns", clock_ns(CLOCK_MONOTONIC) + options_.monotonic_offset_ns},
-      {"boottime_ns", clock_ns(CLOCK_BOOTTIME) + options_.boottime_offset_ns},
-      {"boot_id", options_.monotonic_offset_ns == 0 ? read_file("/proc/sys/kernel/random/boot_id", 64) : ""},
-      {"uid", guest->home_uid},
-      {"moves", options_.moves},
-      {"job", job},
-      {"command", guest->command}};
+  const MoveRequest request{.pid = guest->home_pid,
+                            .home = options_.home_name,
+                            .uid = guest->home_uid,
+                            .version = options_.version,
+                            .moves = options_.moves,
+                            .job = job,
+                            .platform = Platform::here(options_.cpu_flags),
+                            .boot_id = options_.monotonic_offset_ns == 0 ? boot_id() : "",
+                            .ahead = {options_.monotonic_offset_ns, options_.boottime_offset_ns}};
   MoveConversation conversation;
-  if (!conversation.open(to.at, to.node, to.ticket, request, offered, before.vmas,
-                         preparations(guest->lead, before.vmas), &report.reason)) {
+  if (!conversation.open(to, request, offered, before.vmas, preparations(guest->lead, before.vmas), &report.reason)) {
     report.code = conversation.refusal_code;
     return report;
   }

@@ -394,12 +394,7 @@ class Visit {
   MoveReport go_home(std::shared_ptr<Guest> guest, const std::string& by_itself_for = {});
   bool has_room_at_home(GuestThread& any, std::string* reason);
   void await_homes_clock(GuestThread& any);
-  struct Target {
-    Endpoint at;  // of its homed
-    std::string node;
-    Ticket ticket;
-  };
-  MoveReport go_on(std::shared_ptr<Guest> guest, const Target& to);
+  MoveReport go_on(std::shared_ptr<Guest> guest, const MoveTarget& to);
   void request_home(const std::shared_ptr<GuestThread>& t, u64 notification, std::string reason);
   void bring_home(const std::shared_ptr<Guest>& guest, std::string reason);
   bool silence(Guest& guest);
@@ -432,7 +427,7 @@ class Visit {
 
   // commander.cpp
   void commander(SealedLink link, std::string first_order);
-  nlohmann::json obey(const nlohmann::json& order);
+  nlohmann::json obey(const Order& order);
 
   // Sequence numbers of different visits must differ: a deputy remembers the last one it was told to abort.
   u64 first_seq() const { return static_cast<u64>(options_.moves) << 32; }

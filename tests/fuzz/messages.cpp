@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// JSON from peers and from people, and the texts in it, as the libraries take them apart: gossip, move plans, jobs.
+// JSON from peers and from people, and the texts in it, as the libraries take them apart: gossip, moves, orders, jobs.
 // Fields may be missing, of another type, out of range. What the daemon makes of whole requests: requests.cpp.
+#include "homed/host/messages.h"
+
 #include "homed/host/pages.h"
 #include "homed/host/source.h"
 #include "lib/base/fields.h"
@@ -14,7 +16,8 @@ namespace {
 using namespace omig;
 using Json = nlohmann::json;
 
-const fuzz::Goals goals{"gossip", "farewell", "files", "preparation", "membership", "ticket", "job", "deputy.allow"};
+const fuzz::Goals goals{"gossip",       "farewell", "files",   "preparation", "membership", "ticket",    "job",
+                        "deputy.allow", "fit",      "welcome", "wanted",      "migrate",    "scheduling"};
 
 void as_gossip(const Json& json) {
   constexpr i64 kNow_ms = 1'000'000;
@@ -42,6 +45,35 @@ void as_move_plan(const Json& json) {
   goals.reached("ticket", Ticket::from_json(json).has_value());
 }
 
+void as_move_request(const Json& json) {
+  constexpr host::Uptime kNow{1'000'000, 2'000'000};
+  static const host::Platform ours{{"sse2", "avx", "bmi2", "erms"}, {{2, 576}}, "bytes", "notes"};
+  const auto request = host::MoveRequest::from_json(json, kNow);
+  if (!request) return;
+  CLAIM(host::MoveRequest::from_json(request->to_json(kNow), kNow) == request);  // as it moves on
+  const bool fits_mixed = !why_unfit(request->platform, ours, "node2", true);
+  if (goals.reached("fit", !why_unfit(request->platform, ours, "node2", false))) CLAIM(fits_mixed);
+}
+
+void as_move_answer(const Json& json) {
+  constexpr size_t kOffered = 3;
+  if (const auto welcome = host::Welcome::from_json(json, kOffered)) {
+    goals.reached("welcome");
+    CLAIM(welcome->files_there.size() == kOffered && host::Welcome::from_json(welcome->to_json(), kOffered) == welcome);
+  }
+  if (const auto wanted = host::wanted_from_json(json, kOffered)) {
+    goals.reached("wanted", !wanted->empty());
+    CLAIM(wanted->size() <= kOffered);
+    for (const size_t i : *wanted) CLAIM(i < kOffered);
+  }
+}
+
+void as_order(const Json& json) {
+  const auto order = host::Order::from_json(json);
+  goals.reached("migrate", order.target.has_value());
+  goals.reached("scheduling", !order.threads.empty());
+}
+
 void as_membership(const Json& json) {
   const auto membership = cluster::membership_from_json(json);
   if (goals.reached("membership", membership.has_value())) CLAIM(cluster::membership_from_json(to_json(*membership)));
@@ -63,6 +95,9 @@ int LLVMFuzzerTestOneInput(const u8* data, size_t bytes) {
   if (json.is_discarded()) return 0;
   as_gossip(json);
   as_move_plan(json);
+  as_move_request(json);
+  as_move_answer(json);
+  as_order(json);
   as_membership(json);
   if (json.is_string()) as_text(json);
   return 0;

@@ -1,0 +1,95 @@
+// SPDX-License-Identifier: Apache-2.0
+// The JSON that movers and hosts hear from other nodes (docs/CONTRACTS.md), as types. Some of it is read as root.
+// Nothing here throws, whatever a peer says, and nothing needs a process: tests/fuzz/messages.cpp runs all of it.
+#pragma once
+
+#include <array>
+#include <map>
+#include <nlohmann/json.hpp>
+#include <optional>
+#include <string>
+#include <vector>
+
+#include "lib/base/scheduling.h"
+#include "lib/link/conversation.h"
+#include "lib/wire/link.h"
+
+namespace omig::host {
+
+// What a process takes for granted of its processor and its kernel.
+struct Platform {
+  std::vector<std::string> cpu_flags;
+  std::map<u32, u32> xsave;  // the offset of each component
+  std::string vdso_sha256;
+  std::string vdso_id;                                       // empty: of an older node
+  static Platform here(std::vector<std::string> cpu_flags);  // a guest has those of its home
+  bool operator==(const Platform&) const = default;
+};
+
+// Why a process that is used to `theirs` cannot live on `node`, which has `ours` and that setting; nothing: it can.
+std::optional<std::string> why_unfit(const Platform& theirs, const Platform& ours, const std::string& node,
+                                     bool mixed_cpus);
+
+std::string boot_id();  // of this kernel
+
+struct Uptime {
+  i64 monotonic_ns = 0, boottime_ns = 0;
+  static Uptime now();
+  bool operator==(const Uptime&) const = default;
+};
+
+// The first words of a move.
+struct MoveRequest {
+  i32 pid = 0;
+  std::string home;
+  u32 uid = 0;      // at home
+  u32 version = 0;  // of its engine
+  u32 moves = 0;    // so far
+  std::string job;
+  Platform platform;
+  std::string boot_id;        // of the kernel whose very clocks it has; empty: of none
+  Uptime ahead{};             // its clocks, of this node's
+  bool exports_token = true;  // Conversation::link_token; an older node wants to be told one
+
+  // `now`: this node's clocks as it is sent, or has come. Nothing: it is malformed.
+  nlohmann::json to_json(Uptime now) const;
+  static std::optional<MoveRequest> from_json(const nlohmann::json& json, Uptime now);
+  bool operator==(const MoveRequest&) const = default;
+};
+
+// The answer of a target that has made a cell.
+struct Welcome {
+  Endpoint door;  // for the deputy's links
+  std::vector<bool> files_there;
+  bool file_runs = true;                                     // it takes kRunFile
+  std::optional<std::array<u8, wire::kTokenBytes>> token{};  // of and for older nodes
+
+  nlohmann::json to_json() const;
+  // `files`: how many were offered. Nothing: it is malformed.
+  static std::optional<Welcome> from_json(const nlohmann::json& json, size_t files);
+  bool operator==(const Welcome&) const = default;
+};
+
+// Which of the `files` that were offered a target asks for, ascending. Nothing: it is malformed.
+std::optional<std::vector<size_t>> wanted_from_json(const nlohmann::json& list, size_t files);
+
+struct MoveTarget {
+  Endpoint at;  // of its homed
+  std::string node;
+  Ticket ticket;
+};
+
+// Of a homed to a host. What is missing or malformed is empty, or 0, which names no guest and no thread.
+struct Order {
+  std::string op;
+  i32 pid = 0;
+  std::optional<MoveTarget> target;   // migrate
+  std::string job;                    // job
+  i32 tid = 0;                        // directed
+  u64 mask = 0;                       // directed
+  std::map<i32, Scheduling> threads;  // scheduling
+
+  static Order from_json(const nlohmann::json& json);
+};
+
+}  // namespace omig::host
