@@ -105,6 +105,7 @@ std::vector<std::string> depart_command(const std::string& program, pid_t pid, c
                                  "--state-dir", d.config.state_dir,
                                  "--home",      d.config.name,
                                  "--patience",  std::to_string(d.settings.patience_s),
+                                 "--may-grow",  std::to_string(d.memory.free_bytes / 4),
                                  "--job",       cluster::text_of(job)};
   if (d.settings.mptcp) words.emplace_back("--multipath");
   return words;

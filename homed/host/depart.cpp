@@ -185,7 +185,9 @@ class Departure {
     const auto started_at = Clock::now();
     std::optional<WriteTracker> tracker = track_writes(reason);
     fault_point("tracked");
-    if (!tracker || !conversation_.send_ahead(options_.pid, std::move(*tracker), reason, &statistics_)) return false;
+    if (!tracker ||
+        !conversation_.send_ahead(options_.pid, std::move(*tracker), options_.may_grow_bytes, reason, &statistics_))
+      return false;
     report->ahead_ms = ms_since(started_at);
     report->ahead_bytes = statistics_.bytes;
     if (report->ahead_bytes > 0 && descriptor_facts(options_.pid).direct_io) conversation_.distrust_marks();

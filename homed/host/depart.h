@@ -15,9 +15,10 @@ struct DepartOptions {
   std::string node;       // the target's name, for messages
   std::string state_dir;  // of this node
   std::string home_name;
-  u32 patience_s = 0;      // wire::Hello
-  bool multipath = false;  // links by MPTCP
-  std::string job;         // what its user said of it (lib/cluster/job.h), for the target
+  u32 patience_s = 0;          // wire::Hello
+  bool multipath = false;      // links by MPTCP
+  std::string job;             // what its user said of it (lib/cluster/job.h), for the target
+  u64 may_grow_bytes = ~0ull;  // while its memory is sent ahead; then it is frozen
 };
 
 struct MoveReport {
@@ -26,7 +27,7 @@ struct MoveReport {
   std::string code;  // of a refusal that is the target's (lib/cluster/unfit.h)
   double freeze_ms = 0;
   double total_ms = 0;
-  u64 bytes = 0;
+  u64 bytes = 0;        // with those sent ahead
   double ahead_ms = 0;  // while it still ran
   u64 ahead_bytes = 0;
   nlohmann::json to_json() const;

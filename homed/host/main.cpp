@@ -54,6 +54,7 @@ int main(int argc, char** argv) {
   leave->add_option("--patience", depart.patience_s, "seconds for which a broken link is made again");
   leave->add_flag("--multipath", depart.multipath, "links are MPTCP, where both nodes have it");
   leave->add_option("--job", depart.job, "what its user said of it");
+  leave->add_option("--may-grow", depart.may_grow_bytes, "bytes by which it may grow before it is frozen");
   int ticket_fd = -1;
   leave->add_option("--ticket-fd", ticket_fd, "where the target's ticket can be read")->required();
 

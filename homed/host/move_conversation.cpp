@@ -111,11 +111,12 @@ bool MoveConversation::send_run(u64 address, std::span<u8> bytes) {
   return peer_.write(head, sizeof run + bytes.size(), kShipTimeout);
 }
 
-bool MoveConversation::send_ahead(pid_t pid, WriteTracker tracker, std::string* reason, PageStatistics* statistics) {
+bool MoveConversation::send_ahead(pid_t pid, WriteTracker tracker, u64 may_grow_bytes, std::string* reason,
+                                  PageStatistics* statistics) {
   ahead_.emplace(pid, std::move(tracker));
   const image::PageRun end{};
   const PageSink sink = [this](u64 address_of, std::span<u8> bytes) { return send_run(address_of, bytes); };
-  if (!ahead_->send(sink, statistics) || !peer_.write(&end, sizeof end)) {
+  if (!ahead_->send(sink, may_grow_bytes, statistics) || !peer_.write(&end, sizeof end)) {
     nlohmann::json last_words;
     if (answer(&last_words, kLastWords, reason)) *reason = fmt::format("{} broke off the move", node_);
     return false;

@@ -27,7 +27,7 @@ class MoveConversation {
   std::span<const Preparation> prepared() const { return prepared_; }
   // Large memory, while the process still runs; waits until the target has it in place and is prepared for the rest.
   // Always before ship().
-  bool send_ahead(pid_t pid, WriteTracker tracker, std::string* reason, PageStatistics* statistics);
+  bool send_ahead(pid_t pid, WriteTracker tracker, u64 may_grow_bytes, std::string* reason, PageStatistics* statistics);
   // Ships a frozen process. `expect_ready`: until the target has it in place.
   bool ship(pid_t pid, const image::Image& image, const SegmentReader& segments, std::string* reason,
             PageStatistics* statistics);

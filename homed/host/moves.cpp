@@ -435,7 +435,7 @@ MoveReport Visit::go_on(std::shared_ptr<Guest> guest, const MoveTarget& to) {
   }
 
   PageStatistics statistics;
-  if (!conversation.send_ahead(guest->lead, {}, &report.reason, &statistics)) return report;
+  if (!conversation.send_ahead(guest->lead, {}, 0, &report.reason, &statistics)) return report;
 
   const auto frozen_at = SteadyClock::now();
   image::Image image;

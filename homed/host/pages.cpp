@@ -11,6 +11,7 @@
 
 #include <algorithm>
 #include <atomic>
+#include <bit>
 #include <cstring>
 #include <optional>
 
@@ -368,9 +369,12 @@ bool WriteTracker::mark(pid_t pid, Ranges* there) const {
   return std::ranges::all_of(areas, [&](const Range& area) { return walk(pagemap, area, scan, note); });
 }
 
-bool PreCopy::send(const PageSink& sink, PageStatistics* statistics) {
+bool PreCopy::send(const PageSink& sink, u64 may_grow_bytes, PageStatistics* statistics) {
   constexpr int kMostRounds = 3;
-  constexpr u64 kNotWorthARound = 1 << 20, kStep = 32 << 20;
+  constexpr u64 kNotWorthARound = 1 << 20;
+  const u64 step = std::bit_floor(std::clamp<u64>(may_grow_bytes / 16, 2 << 20, 32 << 20));
+  const u64 at_first = rss_bytes(pid_);
+  const auto has_outgrown = [&] { return std::max(rss_bytes(pid_), at_first) - at_first > may_grow_bytes; };
   PageSender sender(pid_, sink, statistics);
   bool connected = true;
   u64 last_round = ~0ull;
@@ -378,14 +382,15 @@ bool PreCopy::send(const PageSink& sink, PageStatistics* statistics) {
     const u64 before = statistics->bytes;
     for (const Range& area : tracker_.areas) {
       // In steps: what is marked too early is written again before it is sent.
-      for (u64 at = area.lower(); at < area.upper(); at += kStep) {
+      for (u64 at = area.lower(); at < area.upper(); at += step) {
+        const u64 before_step = statistics->bytes;
         abi::PmScanArg scan{};  // passes over mappings that came since: they bear no marks
         scan.flags = abi::kPmScanWpMatching;
         scan.category_mask = abi::kPageIsWritten;
         scan.category_anyof_mask = kThere;
         scan.return_mask = abi::kPageIsPfnzero;
         const bool walked =
-            walk(sender.pagemap(), {at, std::min(at + kStep, area.upper())}, scan, [&](Range range, u64 categories) {
+            walk(sender.pagemap(), {at, std::min(at + step, area.upper())}, scan, [&](Range range, u64 categories) {
               connected = connected && split(sent_, range, [&](Range part, bool theirs) {
                             const bool nothing = !theirs && (categories & abi::kPageIsPfnzero) != 0;
                             return nothing || sender.send_range(part, true, theirs);
@@ -396,6 +401,7 @@ bool PreCopy::send(const PageSink& sink, PageStatistics* statistics) {
         if (!connected) return false;
         if (!walked)
           tracker_.userfaultfd.reset();  // it may have marked pages without naming them: no mark counts any more
+        if (statistics->bytes != before_step && has_outgrown()) return true;
       }
     }
     const u64 this_round = statistics->bytes - before;

@@ -102,8 +102,9 @@ class PreCopy {
  public:
   // A tracker that has not started: nothing is sent ahead.
   PreCopy(pid_t pid, WriteTracker tracker) : pid_(pid), tracker_(std::move(tracker)) {}
-  // Sends all of it, then what was written meanwhile, as long as that pays. false: the receiver is gone.
-  bool send(const PageSink& sink, PageStatistics* statistics);
+  // Sends all of it, then what was written meanwhile, as long as that pays and the process has not grown by more than
+  // `may_grow_bytes`. false: the receiver is gone.
+  bool send(const PageSink& sink, u64 may_grow_bytes, PageStatistics* statistics);
   const Ranges& sent() const { return sent_; }
   // All of it is sent again: not all writes were noted.
   void distrust() { tracker_.userfaultfd.reset(); }

@@ -56,7 +56,7 @@ for i in range(70):
     block[::4096] = bytes([i + 1]) * 2560
     blocks.append(block)
     time.sleep(0.1)
-assert all(b[0] == i + 1 and b[-4096] == i + 1 for i, b in enumerate(blocks))
+assert all(b[::4096] == bytes([i + 1]) * 2560 for i, b in enumerate(blocks))
 print("kept 700 MiB")
 )";
 
@@ -85,6 +85,15 @@ TEST_F(Ushering, TheHogLeavesBeforeTheKernelKillsIt) {
                           move.value("reason", "").find("MiB have to go") != std::string::npos);
   }
   EXPECT_TRUE(ushered) << lab.logs();
+}
+
+// It grows twice as fast as its memory travels.
+TEST_F(Ushering, OverASlowNetworkItStandsStillInTime) {
+  if (memory_.path().empty()) GTEST_SKIP() << "no memory cgroup can be made here (root, and the memory controller)";
+  Lab lab(2, {"--balance", "--rate", "300"});
+  if (!lab.has_namespaces()) GTEST_SKIP() << "needs links with a rate: the lab has no namespaces here (not root)";
+  const Outcome outcome = run_hog(lab);
+  EXPECT_EQ(outcome.out, "kept 700 MiB\n") << outcome.describe() << outcome.err << lab.logs();
 }
 
 // The other half: the limit is real.
