@@ -429,7 +429,7 @@ u32 Moves::id_of(const std::string& node) const {
 // What went from here to that node, and how fast.
 void Moves::measure(u32 node, const MoveResult& result) {
   if (!result.ok || node == 0) return;
-  const u64 bytes = field<u64>(result.figures, "bytes", 0) + field<u64>(result.figures, "ahead_bytes", 0);
+  const u64 bytes = field<u64>(result.figures, "bytes", 0);
   d_.links.carried(node, bytes, field<double>(result.figures, "total_ms", 0) / 1000, now_ms());
 }
 

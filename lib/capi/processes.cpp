@@ -69,7 +69,7 @@ int move(Talk& talk, pid_t pid, const char* where, const omig_moved** moved) {
   result->node = result->kept.keep(answer, "node");
   result->freeze_ms = field(answer, "freeze_ms", 0.0);
   result->total_ms = field(answer, "total_ms", 0.0);
-  result->bytes = field<u64>(answer, "bytes", 0) + field<u64>(answer, "ahead_bytes", 0);
+  result->bytes = field<u64>(answer, "bytes", 0);
   *moved = result.release();
   return 0;
 }

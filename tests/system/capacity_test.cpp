@@ -116,7 +116,7 @@ TEST(Capacity, TheLinkToANodeIsMeasured) {
   EXPECT_EQ(migrate(lab, big.pid(), "2"), "");
   const double bytes_per_s = until_known("bytes_per_s");
   EXPECT_GT(bytes_per_s, 0);
-  EXPECT_LT(bytes_per_s, 200e6 / 8 * 2);  // of the image, some of which need not travel; without a limit it is 500e6
+  EXPECT_LT(bytes_per_s, 200e6 / 8);  // without a limit it is 500e6
   std::ofstream(directory / "end") << "now";
   ASSERT_TRUE(big.wait_for_end(milliseconds(60'000)));
   EXPECT_EQ(big.outcome().out, std::to_string(48 << 20) + "\n") << big.outcome().describe();

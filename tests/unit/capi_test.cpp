@@ -210,7 +210,7 @@ TEST(ClientLibrary, Moves) {
   EXPECT_EQ(homed.last(), (Json{{"op", "migrate"}, {"pid", 4}, {"to", "node2"}}));
   EXPECT_STREQ(moved->node, "node2");
   EXPECT_DOUBLE_EQ(moved->freeze_ms, 1.5);
-  EXPECT_EQ(moved->bytes, 150u);
+  EXPECT_EQ(moved->bytes, 100u);
   omig_moved_free(moved);
   EXPECT_EQ(omig_migrate_home(talk, 4), 0);
   EXPECT_EQ(homed.last().value("to", ""), "home");
