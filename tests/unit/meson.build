@@ -48,13 +48,18 @@ unit_sources = files(
   '../../homed/ledger.cpp',
   'host_freeze_test.cpp',
   'host_messages_test.cpp',
+  'host_cell_test.cpp',
 )
 unit_deps = [gtest_dep, thread_dep, fmt_dep, json_dep, bearssl_dep]
 foreach room : ['syscalls_dep', 'image_dep', 'link_dep', 'cluster_dep', 'confine_dep', 'sim_dep', 'host_dep', 'node_dep', 'command_line_dep', 'client_dep', 'capi_dep', 'tree_dep']
   unit_deps += is_variable(room) ? get_variable(room) : []
 endforeach
 
+burglar = executable('burglar', 'burglar.cpp', include_directories: root_inc, link_args: ['-static'],
+  override_options: ['b_sanitize=none', 'b_pie=false'])
+
 unit_tests = executable('unit_tests', unit_sources, include_directories: root_inc, dependencies: unit_deps,
+  link_depends: [burglar, omig_stub, engine],
   cpp_args: ['-DOMIG_SOURCE_ROOT="' + meson.project_source_root() + '"'] + in_fours_args, override_options: unhurried + in_fours)
 # Not beside the system tests: every homed of root's would wait for the silent processes of OnlookerTest.
 test('unit', unit_tests, is_parallel: false, timeout: 300)

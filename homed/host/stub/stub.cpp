@@ -73,6 +73,9 @@ void make_room(const char* clock_offsets) {
                 CLONE_NEWCGROUP),
         "unshare (see omctl doctor)");
   if (clock_offsets[0] != 0) write_text("/proc/self/timens_offsets", clock_offsets);
+  write_text("/proc/sys/user/max_user_namespaces",
+             "0");  // ours: none inside, where it would have all capabilities again
+  check(prctl(PR_SET_TIMERSLACK, 50'000), "timer slack");  // the kernel's default, not what homed was given
   check(mount(nullptr, "/", nullptr, MS_REC | MS_PRIVATE, nullptr), "mount private");
   check(mount("none", "/tmp", "tmpfs", MS_NOSUID | MS_NODEV | MS_NOEXEC, "size=4k,nr_inodes=2,mode=0555"),
         "mount empty root");
