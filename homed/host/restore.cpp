@@ -363,7 +363,6 @@ void Restore::register_threads(const image::Image& image, const std::map<i32, pi
     if (t.robust_list != 0) ops.push_back(op(SYS_set_robust_list, t.robust_list, t.robust_bytes));
     ops.push_back(op(SYS_set_tid_address, t.clear_child_tid));
     if ((t.altstack_flags & 2) == 0 && t.altstack_bytes != 0) ops.push_back(op(SYS_sigaltstack, kWorkData, 0));
-    if (t.rseq != 0) ops.push_back(op(SYS_rseq, t.rseq, t.rseq_bytes, 0, t.rseq_signature));
     ops.push_back(op(SYS_prctl, PR_SET_NAME, kWorkData + offsetof(ThreadData, name)));
     if (i == 0) {
       for (int signal = 1; signal <= 64; ++signal) {
@@ -378,6 +377,8 @@ void Restore::register_threads(const image::Image& image, const std::map<i32, pi
       }
       ops.push_back(op(SYS_prctl, PR_SET_SECUREBITS, 0x2f | 0xc0, 0, 0, 0, 0, true));
       ops.push_back(op(SYS_close_range, 0, ~0u, 0));
+      // A core_pattern that names a program has this node's root run it, whatever RLIMIT_CORE says (core(5)).
+      ops.push_back(op(SYS_prctl, PR_SET_DUMPABLE, 0));
     }
     ops.push_back(op(SYS_capset, kWorkData + offsetof(ThreadData, header), kWorkData + offsetof(ThreadData, none)));
     ops.push_back(op(SYS_prctl, PR_SET_NO_NEW_PRIVS, 1));
@@ -407,10 +408,19 @@ Fd Restore::install_filter() {
   return listener;
 }
 
+// From then on the kernel writes to an address that the program has chosen, and jumps to another (rseq(2)): into our
+// batches, or into the filter, were they still to come. So it is a thread's last call, and no instruction follows it.
+void Restore::register_rseq(pid_t tid, const image::Thread& thread) {
+  const u64 arguments[] = {thread.rseq, thread.rseq_bytes, 0, thread.rseq_signature};
+  if (const long result = inject_syscall(tid, head_.gadget, SYS_rseq, arguments); result < 0)
+    throw failure(fmt::format("cannot rebuild it here: rseq: {}", strerror(static_cast<int>(-result))));
+}
+
 void Restore::load_registers(const image::Image& image, const std::map<i32, pid_t>& tids) {
   ignore_sigtrap_again(cell_.guest, head_, image.header.actions[SIGTRAP - 1]);
   for (const image::Thread& t : image.threads) {
     const pid_t tid = tids.at(t.tid);
+    if (t.rseq != 0) register_rseq(tid, t);
     user_regs_struct regs = t.regs;
     regs.orig_rax = ~0ull;
     if (!set_registers(tid, regs) || !set_xsave(tid, t) || !set_mask(tid, t.sigmask)) {

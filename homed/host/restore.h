@@ -41,13 +41,14 @@ class Restore {
   void register_threads(const image::Image& image, const std::map<i32, pid_t>& tids);
   // Drops the last privileges and installs the filter in all threads; returns the listener.
   Fd install_filter();
-  // Registers, extended state and mask of every thread; the next PTRACE_CONT runs the program.
+  // Registers, extended state, mask and rseq of every thread; the next PTRACE_CONT runs the program.
   void load_registers(const image::Image& image, const std::map<i32, pid_t>& tids);
   // Last of all. Nothing, if the program has its own.
   void end_first_thread(const image::Image& image, const Fd& listener);
 
  private:
   void open_write_tracker();
+  void register_rseq(pid_t tid, const image::Thread& thread);
   void batch(pid_t tid, std::vector<BatchOp>& ops, const char* what, const std::function<void()>& while_running = {});
 
   Cell& cell_;

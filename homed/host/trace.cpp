@@ -32,10 +32,18 @@ long ptrace_raw(long request, pid_t tid, u64 addr, void* data) { return syscall(
 //
 // Only for a stop: the end of a process' first thread is not told before its tracer has collected all others, so who
 // waits for that end alone waits for ever (kernel/exit.c, delay_group_leader). For a stop of a dead one nobody waits.
+//
+// Callers let the thread go on from any stop that is not theirs. From a seccomp stop that would be a clone which nobody
+// has looked at. We make no such call: the guest has put code of its own in the engine's place, and ends here.
 int wait_stop(pid_t tid) {
   siginfo_t info{};
   while (waitid(P_PID, static_cast<id_t>(tid), &info, WSTOPPED | __WALL) != 0)
     if (errno != EINTR) return -1;
+  if (info.si_status >> 8 == PTRACE_EVENT_SECCOMP) {
+    fmt::print(stderr, "omig-host: a guest runs its own code in place of the engine's; it is ended\n");
+    kill(tid, SIGKILL);
+    return -1;
+  }
   return info.si_status << 8 | 0x7f;  // as waitpid has it
 }
 
