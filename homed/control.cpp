@@ -184,11 +184,17 @@ awaitable<Json> Control::answer(Local::socket& socket, const Json& request, cons
   }
   if (op == "bring" || op == "expel") {
     const Emptied what = op == "bring" ? Emptied::own : Emptied::guests;
+    std::optional<std::chrono::seconds> kill_after;
+    if (what == Emptied::guests && request.contains("kill_after_s")) {
+      kill_after.emplace(field<u32>(request, "kill_after_s", ~0u));
+      if (*kill_after > kLatestKill)
+        co_return refusal(fmt::format("kill_after_s is 0 to {} seconds", kLatestKill.count()), "invalid");
+    }
     const Json closed = close_door(d_, what, asker.uid);
     if (!field(closed, "ok", false)) co_return closed;
     peers_.hurry();  // or others would go on choosing this node for a second
     Listener listener(socket, request);
-    co_return co_await empty(d_, moves_, listener, what);
+    co_return co_await empty(d_, moves_, listener, what, kill_after);
   }
   if (op == "allow") co_return answer_allow(d_, request, asker);
   if (op == "map") co_return members_.tell();

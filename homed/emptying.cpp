@@ -2,6 +2,7 @@
 #include "homed/emptying.h"
 
 #include <algorithm>
+#include <set>
 
 #include "homed/moves.h"
 #include "homed/settings.h"
@@ -25,7 +26,9 @@ constexpr milliseconds kLook{20};
 struct Emptying {
   Emptied what;
   std::vector<VisitorKey> waiting;
+  std::set<VisitorKey> taken;  // by who works
   std::map<VisitorKey, std::string> failed;
+  std::vector<VisitorKey> ended;
   size_t moved = 0, working = 0;
 };
 
@@ -38,7 +41,7 @@ bool somebody_is_under_way(Daemon& d, Emptied what) {
 std::vector<VisitorKey> to_move(Daemon& d, const Emptying& all) {
   std::vector<VisitorKey> keys;
   const auto add = [&](const VisitorKey& key) {
-    if (!all.failed.contains(key)) keys.push_back(key);
+    if (!all.failed.contains(key) && !all.taken.contains(key)) keys.push_back(key);
   };
   if (all.what == Emptied::own) {
     for (const auto& [pid, p] : d.processes.all())
@@ -60,6 +63,7 @@ awaitable<void> work(Daemon& d, Moves& moves, std::shared_ptr<Emptying> all) {
   while (!all->waiting.empty()) {
     const VisitorKey key = all->waiting.back();
     all->waiting.pop_back();
+    all->taken.insert(key);
     MoveResult result;
     for (int tries = 0; tries < kTries; ++tries) {
       if (tries > 0) co_await net::pause(timer, kAgain);
@@ -70,45 +74,70 @@ awaitable<void> work(Daemon& d, Moves& moves, std::shared_ptr<Emptying> all) {
       ++all->moved;
     else if (is_there(d, all->what, key))
       all->failed[key] = result.reason;
+    all->taken.erase(key);
   }
   --all->working;
 }
 
-Json progress_of(const Emptying& all) {
-  return {{"progress", {{"moved", all.moved}, {"left", all.waiting.size() + all.working}}}};
+void end_all_visits(Daemon& d, Emptying& all) {
+  for (const pid_t host : d.visitors.hosts()) {
+    for (const VisitorKey& key : d.visitors.end_visit(host)) {
+      log("process {} of {} is ended: it has not gone home in time (omctl expel --kill-after)", key.pid, key.home);
+      all.ended.push_back(key);
+    }
+  }
+}
+
+Json progress_of(const Emptying& all, bool time_is_up) {
+  return {{"progress", {{"moved", all.moved}, {"left", all.waiting.size() + all.working}, {"ending", time_is_up}}}};
 }
 
 Json result_of(const Emptying& all) {
   Json failed = Json::array();
   for (const auto& [key, reason] : all.failed)
     failed.push_back({{"pid", key.pid}, {"home", key.home}, {"reason", reason}});
-  Json answer = {{"ok", all.failed.empty()}, {"moved", all.moved}, {"failed", failed}};
+  Json ended = Json::array();
+  for (const VisitorKey& key : all.ended) ended.push_back({{"pid", key.pid}, {"home", key.home}});
+  Json answer = {{"ok", all.failed.empty()}, {"moved", all.moved}, {"failed", failed}, {"ended", ended}};
   if (!all.failed.empty()) {
     const auto& [key, reason] = *all.failed.begin();
-    answer["reason"] = fmt::format("{} of {} could not be moved; process {} of {}: {}", all.failed.size(),
-                                   all.failed.size() + all.moved, key.pid, key.home, reason);
+    const char* const cure = all.what == Emptied::guests ? " (omctl expel --kill-after SECONDS ends who stays)" : "";
+    answer["reason"] = fmt::format("{} of {} could not be moved; process {} of {}: {}{}", all.failed.size(),
+                                   all.failed.size() + all.moved, key.pid, key.home, reason, cure);
   }
   return answer;
 }
 
 }  // namespace
 
-awaitable<Json> empty(Daemon& d, Moves& moves, Listener& listener, Emptied what) {
+awaitable<Json> empty(Daemon& d, Moves& moves, Listener& listener, Emptied what,
+                      std::optional<std::chrono::seconds> kill_after) {
   const auto all = std::make_shared<Emptying>();
   all->what = what;
   asio::steady_timer timer(d.io);
+  const i64 began_ms = now_ms();
+  bool time_is_up = false;
   for (;;) {
-    if (what == Emptied::guests) co_await d.visitors.refresh();
-    all->waiting = to_move(d, *all);
-    if (all->waiting.empty() && !somebody_is_under_way(d, what)) break;
-    while (all->working < std::min(kAtOnce, all->waiting.size())) {
+    // Who is to be ended is tried again and again, also while others take long.
+    if (kill_after) all->failed.clear();
+    if (all->working == 0 && what == Emptied::guests) co_await d.visitors.refresh();
+    if (all->working == 0 || kill_after) all->waiting = to_move(d, *all);
+    // A host that is silent has guests all the same.
+    const bool hosts_to_end = kill_after && !time_is_up && !d.visitors.hosts().empty();
+    if (all->working == 0 && all->waiting.empty() && !somebody_is_under_way(d, what) && !hosts_to_end) break;
+    // Who never goes must not keep others from their turn until it is too late.
+    const bool hurry = kill_after && milliseconds(2 * (now_ms() - began_ms)) >= *kill_after;
+    for (size_t left = all->waiting.size(); left > 0 && (hurry || all->working < kAtOnce); --left) {
       ++all->working;
       spawn(d, what == Emptied::own ? "bringing" : "expelling", work(d, moves, all));
     }
-    do {
-      co_await net::pause(timer, kLook);
-      if (!co_await listener.tell(progress_of(*all))) co_return refusal("nobody listens");
-    } while (all->working > 0);
+    if (what == Emptied::guests)
+      for (const pid_t host : d.visitors.hosts()) d.visitors.close_visit(host);
+    co_await net::pause(timer, kLook);
+    // That is news, and so a client that has thought better of it is missed before anybody is ended.
+    time_is_up = kill_after && milliseconds(now_ms() - began_ms) >= *kill_after;
+    if (!co_await listener.tell(progress_of(*all, time_is_up))) co_return refusal("nobody listens");
+    if (time_is_up) end_all_visits(d, *all);
   }
   log("{}: {} moved, {} could not be", what == Emptied::own ? "bring" : "expel", all->moved, all->failed.size());
   co_return result_of(*all);

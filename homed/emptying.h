@@ -24,10 +24,13 @@ class Listener {
 
 enum class Emptied { own, guests };
 
+inline constexpr std::chrono::seconds kLatestKill{600};  // a client waits for a word for 660
+
 // Sends for all own processes, or sends all guests home, and returns when nobody is left or who is left cannot be
-// moved:
-// {"ok","moved","failed":[{"pid","home","reason"}]}. The caller sees to it that no other one leaves, or comes.
-awaitable<Json> empty(Daemon& daemon, Moves& moves, Listener& listener, Emptied what);
+// moved: {"ok","moved","failed":[{"pid","home","reason"}],"ended":[{"pid","home"}]}. The caller sees to it that no
+// other one leaves, or comes. `kill_after`, for guests: they are tried for so long, and who is here then is ended.
+awaitable<Json> empty(Daemon& daemon, Moves& moves, Listener& listener, Emptied what,
+                      std::optional<std::chrono::seconds> kill_after = {});
 
 // The first half of {"op":"bring"} (lstay is set, then the own ones come home) and {"op":"expel"} (block is set, then
 // the guests go). Root and homed's user may. A refusal, or {"ok":true}.

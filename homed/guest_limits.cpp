@@ -2,6 +2,7 @@
 #include "homed/guest_limits.h"
 
 #include <algorithm>
+#include <set>
 
 #include "homed/daemon.h"
 #include "homed/moves.h"
@@ -158,6 +159,11 @@ void Warden::watch_owner() {
 void Warden::review() {
   watch_owner();
   hold_guests();
+  send_away();
+  end_overstays();
+}
+
+void Warden::send_away() {
   const Limits& limits = d_.settings.limits;
   // One whose home does not take it back must not keep the others here.
   const auto leaves = [&](const auto& m) {
@@ -166,19 +172,38 @@ void Warden::review() {
   auto leaving = std::ranges::count_if(d_.moving, leaves);
   const auto surplus = too_many(d_);
   std::map<pid_t, Pressure> by_host;
-  for (const auto& [key, v] : d_.visitors.all()) {
-    if (leaving >= kMostLeaving) return;
+  for (auto& [key, v] : d_.visitors.all()) {
     if (limits.guest_mb != 0 && !by_host.contains(v.host_pid))
       by_host[v.host_pid] = {d_.groups.at_wall(v.local_pid), d_.groups.burden_of_host(v.local_pid)};
     const Pressure& pressure = by_host[v.host_pid];
     std::optional<std::string> why = too_large(d_, v, pressure);
     if (!why && surplus.contains(key)) why = surplus.at(key);
     if (!why && d_.owner_needs_it) why = "the node is needed by who works there (owner_load)";
-    if (!why || d_.moving.contains(key)) continue;
-    if (v.barred_until_ms > now_ms() && (!pressure.at_wall || v.refusals > 0)) continue;
-    ++leaving;
-    spawn(d_, "sending home by a limit", send_home(key, std::move(*why)));
+    if (!why) {
+      v.cpu_ms_at_notice.reset();
+      continue;
+    }
+    d_.visitors.close_visit(v.host_pid);
+    const bool barred = v.barred_until_ms > now_ms() && (!pressure.at_wall || v.refusals > 0);
+    if (!d_.moving.contains(key)) {
+      if (barred || leaving >= kMostLeaving) continue;
+      ++leaving;
+      spawn(d_, "sending home by a limit", send_home(key, std::move(*why)));
+    }
+    if (!v.cpu_ms_at_notice) v.cpu_ms_at_notice = v.cpu_ms;
   }
+}
+
+void Warden::end_overstays() {
+  const u64 grace_s = d_.settings.limits.grace;
+  if (grace_s == 0) return;
+  std::set<pid_t> hosts;
+  for (const auto& [key, v] : d_.visitors.all())
+    if (v.cpu_ms_at_notice && v.cpu_ms > *v.cpu_ms_at_notice + 1000 * grace_s) hosts.insert(v.host_pid);
+  for (const pid_t host : hosts)
+    for (const VisitorKey& key : d_.visitors.end_visit(host))
+      log("process {} of {} is ended: its visit was to go home, and has computed on for {} s (omctl set grace)",
+          key.pid, key.home, grace_s);
 }
 
 awaitable<void> Warden::send_home(VisitorKey key, std::string reason) {

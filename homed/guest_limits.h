@@ -24,6 +24,7 @@ struct Limits {
   u32 guest_mb = 0;         // memory of each
   u32 guest_cpu = 0;        // of each, percent of a CPU
   u32 owner_load = 0;  // percent of the CPUs that others than guests use: from there on guests go home, and none come
+  u32 grace = 0;       // seconds of CPU time that a guest may use after it was to go home; then its visit is ended
 };
 
 struct LimitName {
@@ -36,7 +37,8 @@ inline constexpr std::array kLimits{LimitName{"guests", &Limits::guests, 1, 100'
                                     LimitName{"guests_per_user", &Limits::guests_per_user, 1, 100'000},
                                     LimitName{"guest_mb", &Limits::guest_mb, 1, 1u << 30},
                                     LimitName{"guest_cpu", &Limits::guest_cpu, 5, 100'000},
-                                    LimitName{"owner_load", &Limits::owner_load, 10, 100}};
+                                    LimitName{"owner_load", &Limits::owner_load, 10, 100},
+                                    LimitName{"grace", &Limits::grace, 1, 1'000'000}};
 
 // Why one more guest is too much; nothing: it is not. uid: if it is known.
 std::optional<std::string> limit_reached(const Daemon& daemon, const std::string& home, std::optional<uid_t> uid,
@@ -47,6 +49,9 @@ std::optional<std::string> limit_reached(const Daemon& daemon, const std::string
 Hold hold_of(const Limits& limits, size_t guests);
 
 // Sends home who is here against a limit, and moves the walls of visits. Looks whenever it is told to.
+//
+// A guest can keep itself from being moved: it need only spoil the engine. Nobody can tell it from one whose home has
+// no room, so it is ended only where the administrator has said when (grace), and only for computing on.
 class Warden {
  public:
   Warden(Daemon& daemon, Moves& moves) : d_(daemon), moves_(moves) {}
@@ -55,6 +60,8 @@ class Warden {
  private:
   void watch_owner();
   void hold_guests();
+  void send_away();
+  void end_overstays();
   awaitable<void> send_home(VisitorKey key, std::string reason);
 
   Daemon& d_;

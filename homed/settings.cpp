@@ -84,7 +84,7 @@ std::string take(const Json& json, Settings& settings) {
       return "no setting " + name +
              ": there are block, stay, lstay, quiet, mptcp, mixed_cpus, speed, gateways, patience, decay, guests, "
              "guests_per_home, "
-             "guests_per_user, guest_mb, guest_cpu, owner_load";
+             "guests_per_user, guest_mb, guest_cpu, owner_load, grace";
     }
   }
   return "";

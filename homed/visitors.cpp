@@ -6,6 +6,7 @@
 #include <algorithm>
 #include <cstdlib>
 #include <filesystem>
+#include <utility>
 
 #include "homed/log.h"
 
@@ -88,6 +89,7 @@ awaitable<void> Visitors::ask(pid_t host_pid) {
   const std::shared_ptr<HostLine> line = hosts_.at(host_pid).line;
   Json request;
   request["op"] = "list";
+  request["closed"] = std::exchange(hosts_.at(host_pid).to_close, false);
   const auto answer = co_await line->ask(request, kAskTimeout);
   const auto it = hosts_.find(host_pid);
   if (it == hosts_.end()) co_return;
@@ -182,6 +184,26 @@ std::vector<VisitorKey> Visitors::find(i32 pid) const {
 const HostAddress* Visitors::host_of(pid_t host_pid) const {
   const auto it = hosts_.find(host_pid);
   return it == hosts_.end() ? nullptr : &it->second.address;
+}
+
+std::vector<pid_t> Visitors::hosts() const {
+  std::vector<pid_t> pids;
+  for (const auto& [pid, host] : hosts_) pids.push_back(pid);
+  return pids;
+}
+
+void Visitors::close_visit(pid_t host_pid) {
+  if (const auto it = hosts_.find(host_pid); it != hosts_.end()) it->second.to_close = true;
+}
+
+std::vector<VisitorKey> Visitors::end_visit(pid_t host_pid) {
+  find_hosts();  // or its number might be another process' by now
+  if (!hosts_.contains(host_pid) || kill(host_pid, SIGKILL) != 0) return {};
+  std::vector<VisitorKey> guests;
+  for (const auto& [key, visitor] : visitors_)
+    if (visitor.host_pid == host_pid) guests.push_back(key);
+  for (const VisitorKey& key : guests) visitors_.erase(key);
+  return guests;
 }
 
 std::map<VisitorKey, uid_t> Visitors::just_arriving() const {

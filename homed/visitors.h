@@ -4,6 +4,7 @@
 #pragma once
 
 #include <map>
+#include <optional>
 #include <string>
 #include <vector>
 
@@ -39,7 +40,8 @@ struct Visitor {
   i64 barred_until_ms = 0;
   std::string refusal;
   u32 refusals = 0;
-  cluster::Job job;  // as its home says, and its host keeps it
+  std::optional<u64> cpu_ms_at_notice;  // when it was first to go home for a limit that it is still against
+  cluster::Job job;                     // as its home says, and its host keeps it
 };
 
 // Those that are here, and the places of those that will be.
@@ -55,6 +57,12 @@ class Visitors : public Reservations {
   const std::map<VisitorKey, Visitor>& all() const { return visitors_; }
   std::vector<VisitorKey> find(i32 pid) const;
   const HostAddress* host_of(pid_t host_pid) const;
+  std::vector<pid_t> hosts() const;  // also those that do not answer
+
+  // Guests of that host go home to fork, as long as this is said again every few seconds.
+  void close_visit(pid_t host_pid);
+  // Kills the host, and so its guests, which are returned. For their homes it is a lost visit.
+  std::vector<VisitorKey> end_visit(pid_t host_pid);
 
   std::map<VisitorKey, uid_t> just_arriving() const;
 
@@ -63,6 +71,7 @@ class Visitors : public Reservations {
     HostAddress address;
     std::shared_ptr<HostLine> line;  // for the question that is asked again and again
     bool asking = false;
+    bool to_close = false;  // with the next question
     i64 asked_ms = 0;
   };
   void find_hosts();

@@ -25,6 +25,17 @@ namespace {
 
 constexpr milliseconds kBirthTimeout{20'000}, kOnceThere{10'000}, kNextLook{2'000};
 constexpr milliseconds kBornTimeout{5'000};
+constexpr milliseconds kAskAgain{250};  // by a parent whose child has room neither here nor at home
+
+// In a seccomp stop: the call is skipped, and issued again when the thread goes on. False: it is dead.
+bool put_off_call(GuestThread& t) {
+  user_regs_struct regs{};
+  t.in_trace_stop = false;
+  if (!get_registers(t.tid, &regs)) return false;
+  regs.rax = std::exchange(regs.orig_rax, ~0ull);
+  regs.rip -= 2;
+  return set_registers(t.tid, regs);
+}
 
 // A birth's call has arguments of ours; the program must find its own.
 void give_back_arguments(user_regs_struct* regs, const std::array<u64, 6>& args) {
@@ -163,6 +174,11 @@ std::optional<Arrival> Visit::await_newborn(GuestThread& parent, wire::Role role
   return arrival;
 }
 
+bool Visit::is_closed() {
+  const std::lock_guard lock(mutex_);
+  return SteadyClock::now() < closed_until_;
+}
+
 // fork, vfork, clone: the child or thread is made at home first; its number there is the number it gets here. Runs on a
 // thread of its own while the caller waits in its seccomp stop.
 void Visit::birth_job(std::shared_ptr<GuestThread> t, u64 nr, std::array<u64, 6> args) {
@@ -200,21 +216,21 @@ void Visit::birth_job(std::shared_ptr<GuestThread> t, u64 nr, std::array<u64, 6>
     return !t->guest->segment_fds.empty();
   }();
   const bool shares_memory = !thread && !t->guest->segments.empty() && ((flags & CLONE_VFORK) == 0 || gives_it_on);
-  // The call is skipped and its registers rewound, then the process goes home and executes it there.
+  // The process goes home and executes the call there.
   const auto go_home_for = [&](const char* reason) {
     on_tracer([&] {
-      user_regs_struct regs{};
-      t->in_trace_stop = false;
-      if (!get_registers(t->tid, &regs)) return;
-      const u64 number = regs.orig_rax;
-      regs.orig_rax = ~0ull;
-      regs.rax = number;
-      regs.rip -= 2;
-      set_registers(t->tid, regs);
-      t->frozen = true;  // it does not run again here: the freeze finds it stopped
+      if (put_off_call(*t)) t->frozen = true;  // it does not run again here: the freeze finds it stopped
     });
     request_home(t, 0, reason);
   };
+  // Else a chain of short lives would stay for ever: each is over before homed has it sent home.
+  if (!thread && is_closed()) {
+    if (std::string no_room; has_room_at_home(*t, &no_room)) return go_home_for("this node takes no more guests now");
+    std::this_thread::sleep_for(kAskAgain);
+    return on_tracer([&] {
+      if (put_off_call(*t)) resume(*t);
+    });
+  }
   if ((flags & kNeverAway) != 0 || shares_oddly || shares_memory || pidfd_oddly) {
     go_home_for(shares_memory ? "a child would share its memory" : "needs clone with namespaces or shared tables");
     return;

@@ -8,6 +8,8 @@
 
 namespace omig::host {
 
+constexpr std::chrono::seconds kClosedFor{10};  // homed says it again twice a second
+
 void Visit::commander(SealedLink link, std::string first_order) {
   const auto read = [&](void* data, size_t bytes) { return link.receive(data, bytes); };
   std::optional<nlohmann::json> order = json_from(first_order);
@@ -35,6 +37,8 @@ nlohmann::json Visit::obey(const Order& order) {
   if (what == "list") {
     nlohmann::json guests = nlohmann::json::array();
     const std::lock_guard lock(mutex_);
+    // It lapses. An order that ends it could come from the guest's user too, who knows the token.
+    if (order.closed) closed_until_ = SteadyClock::now() + kClosedFor;
     for (const auto& [pid, guest] : guests_) {
       const auto since = std::chrono::duration_cast<milliseconds>(SteadyClock::now() - guest->since).count();
       guests.push_back({{"pid", pid},

@@ -158,6 +158,7 @@ Order Order::from_json(const Json& json) {
   Order order;
   order.op = text_field(json, "op");
   order.pid = field<i32>(json, "pid", 0);
+  order.closed = field(json, "closed", false);
   const auto to = Endpoint::parse(text_field(json, "to"));
   const auto ticket = json.contains("ticket") ? Ticket::from_json(json["ticket"]) : std::nullopt;
   if (to && ticket) order.target = {*to, text_field(json, "node"), *ticket};

@@ -83,6 +83,7 @@ struct MoveTarget {
 struct Order {
   std::string op;
   i32 pid = 0;
+  bool closed = false;                // list
   std::optional<MoveTarget> target;   // migrate
   std::string job;                    // job
   i32 tid = 0;                        // directed

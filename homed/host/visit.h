@@ -388,6 +388,7 @@ class Visit {
   void take_back(GuestThread& parent, GuestThread::Birth& birth);
   long give_pidfd(GuestThread& parent, i32 child, u64 to);
   std::optional<Arrival> await_newborn(GuestThread& parent, wire::Role role, i32 pid, i32 tid);
+  bool is_closed();
   void birth_job(std::shared_ptr<GuestThread> t, u64 nr, std::array<u64, 6> args);
 
   // moves.cpp
@@ -461,7 +462,8 @@ class Visit {
 
   std::deque<std::function<void()>> waiting_for_threads_;  // with mutex_
   std::atomic<int> idle_workers_ = 0, ears_ = 0, orders_ = 0;
-  SteadyClock::time_point busy_until_{};  // signals are about: scan often
+  SteadyClock::time_point busy_until_{};    // signals are about: scan often
+  SteadyClock::time_point closed_until_{};  // the node wants guests of ours gone: no child is born here
   SteadyClock::time_point last_scan_{};
   Doorway door_;  // last: its threads use all of the above
 };

@@ -9,6 +9,7 @@
 #include <fcntl.h>
 #include <fmt/format.h>
 #include <gtest/gtest.h>
+#include <linux/capability.h>
 #include <netinet/in.h>
 #include <poll.h>
 #include <sched.h>
@@ -16,6 +17,7 @@
 #include <sys/prctl.h>
 #include <sys/resource.h>
 #include <sys/socket.h>
+#include <sys/syscall.h>
 #include <sys/un.h>
 #include <sys/wait.h>
 #include <unistd.h>
@@ -30,7 +32,9 @@
 
 #include "tests/system/compare.h"
 #include "tests/system/fifos.h"
+#include "tests/system/membership.h"
 #include "tests/system/subjects/hostile.h"
+#include "tests/system/wait.h"
 
 namespace omig::test {
 
@@ -38,7 +42,6 @@ namespace {
 
 constexpr milliseconds kAttackLimit{400'000};
 
-// One field of /proc/PID/status.
 // Every process in a pid namespace of its own: the guests of all labs' nodes, and pid 1 of each.
 std::vector<pid_t> all_guests() {
   std::vector<pid_t> pids;
@@ -53,19 +56,37 @@ std::string space_of(pid_t pid, const char* name) {
   return fs::read_symlink(fmt::format("/proc/{}/ns/{}", pid, name), error);
 }
 
-// As the guest's own user may: we may be a root without CAP_SYS_RESOURCE.
-bool limit_tasks(pid_t guest, rlim_t most) {
+// What `act` says, in a child that is the guest's own user.
+bool as_user_of(pid_t guest, const std::function<bool()>& act) {
   const uid_t id = static_cast<uid_t>(std::stoul(status_field(guest, "Uid")));
   const pid_t child = fork();
-  if (child == 0) {
-    const rlimit limit{most, 4000};
-    _exit(setresgid(id, id, id) == 0 && setresuid(id, id, id) == 0 && prlimit(guest, RLIMIT_NPROC, &limit, nullptr) == 0
-              ? 0
-              : 1);
-  }
+  if (child == 0) _exit(setresgid(id, id, id) == 0 && setresuid(id, id, id) == 0 && act() ? 0 : 1);
   int status = 1;
   waitpid(child, &status, 0);
   return status == 0;
+}
+
+// We may be a root without CAP_SYS_RESOURCE.
+bool limit_tasks(pid_t guest, rlim_t most) {
+  const rlimit limit{most, 4000};
+  return as_user_of(guest, [&] { return prlimit(guest, RLIMIT_NPROC, &limit, nullptr) == 0; });
+}
+
+// No file tells. But then its own user cannot look into it, in its user namespace and without capabilities (ptrace(2)).
+bool is_not_dumpable(pid_t guest) {
+  return as_user_of(guest, [&] {
+    const int space = open(fmt::format("/proc/{}/ns/user", guest).c_str(), O_RDONLY | O_CLOEXEC);
+    __user_cap_header_struct header{_LINUX_CAPABILITY_VERSION_3, 0};
+    __user_cap_data_struct none[2]{};
+    return setns(space, CLONE_NEWUSER) == 0 && syscall(SYS_capset, &header, none) == 0 &&
+           open(fmt::format("/proc/{}/maps", guest).c_str(), O_RDONLY | O_CLOEXEC) < 0 && errno == EACCES;
+  });
+}
+
+bool has_no_descriptor(pid_t guest) { return fs::is_empty(fmt::format("/proc/{}/fd", guest)); }
+
+bool was_killed(const Outcome& outcome) {
+  return !outcome.timed_out && WIFSIGNALED(outcome.status) && WTERMSIG(outcome.status) == SIGKILL;
 }
 
 std::vector<pid_t> in_spaces(const std::set<std::string>& pid_spaces) {
@@ -237,17 +258,21 @@ class Escape : public testing::Test {
 
   // The processes of the newest visit on node 2: its pid 1, and the guests.
   std::vector<pid_t> guests_of_newest() {
-    std::vector<pid_t> hosts = lab.hosts(2), result;
-    std::erase_if(hosts, [&](pid_t pid) { return std::ranges::find(others, pid) != others.end(); });
-    if (hosts.size() != 1) return {};
+    const pid_t host = newest_host();
+    if (host == 0) return {};
+    std::vector<pid_t> result;
     for (const pid_t pid : all_guests())
-      if (status_field(pid, "Uid") == status_field(hosts.front(), "Uid")) result.push_back(pid);
+      if (status_field(pid, "Uid") == status_field(host, "Uid")) result.push_back(pid);
     for (const pid_t pid : result) spaces.insert(space_of(pid, "pid"));
     return result;
   }
-  pid_t newest_host() const {
+  std::vector<pid_t> new_hosts() const {
     std::vector<pid_t> hosts = lab.hosts(2);
     std::erase_if(hosts, [&](pid_t pid) { return std::ranges::find(others, pid) != others.end(); });
+    return hosts;
+  }
+  pid_t newest_host() const {
+    const std::vector<pid_t> hosts = new_hosts();
     return hosts.size() == 1 ? hosts.front() : 0;
   }
 
@@ -288,10 +313,8 @@ TEST_F(Escape, ForgedAnswersShowNoMemoryOfTheHost) {
   beside_another_guest([&] {
     const Outcome outcome = attack("forge", [&](int, pid_t pid) { move_away(pid); });
     EXPECT_FALSE(WIFEXITED(outcome.status) && WEXITSTATUS(outcome.status) == kGot) << outcome.out << outcome.err;
-    EXPECT_FALSE(outcome.timed_out);
-    EXPECT_TRUE(WIFSIGNALED(outcome.status) && WTERMSIG(outcome.status) == SIGKILL)
-        << "the host believed a forged answer: " << outcome.describe() << "\n"
-        << outcome.out << outcome.err;
+    EXPECT_TRUE(was_killed(outcome)) << "the host believed a forged answer: " << outcome.describe() << "\n"
+                                     << outcome.out << outcome.err;
   });
 }
 
@@ -309,6 +332,76 @@ TEST_F(Escape, NoBirthWithoutTheHost) {
     });
     EXPECT_TRUE(outcome.succeeded()) << outcome.describe() << "\n" << outcome.out << outcome.err << lab.logs();
   });
+}
+
+TEST_F(Escape, WhatItBringsAlongDoesNotSteerItsArrival) {
+  beside_another_guest([&] {
+    int arrivals = 0;
+    const Outcome outcome = attack("rseq", [&](int count, pid_t pid) {
+      ASSERT_TRUE(wait_until([&] { return new_hosts().empty(); })) << "the host of the one before";
+      if (!migrate(lab, pid, "node2").empty()) return;
+      ++arrivals;
+      for (const pid_t guest : guests_of_newest()) {
+        if (status_field(guest, "NSpid").ends_with("\t1")) continue;
+        EXPECT_TRUE(has_no_descriptor(guest)) << "attempt " << count;
+        EXPECT_EQ(status_field(guest, "CapPrm"), "0000000000000000") << "attempt " << count;
+      }
+    });
+    EXPECT_TRUE(outcome.succeeded()) << outcome.describe() << "\n" << outcome.out << outcome.err << lab.logs();
+    EXPECT_GT(arrivals, 0) << lab.logs();
+  });
+}
+
+TEST_F(Escape, NoBirthWhileItIsCaptured) {
+  beside_another_guest([&] {
+    const Outcome outcome = attack("clone-in-batch", [&](int count, pid_t pid) {
+      if (count == 0) return move_away(pid);
+      const std::string room = space_of(guests_of_newest().at(0), "user");
+      lab.omctl(1, {"migrate", std::to_string(pid), "home"});
+      for (const pid_t guest : in_spaces(spaces)) {
+        const std::string its = space_of(guest, "user");
+        EXPECT_TRUE(its.empty() || its == room) << "it has a child in a user namespace of its own";
+        EXPECT_TRUE(its.empty() || status_field(guest, "TracerPid") != "0" ||
+                    status_field(guest, "NSpid").ends_with("\t1"))
+            << "it has a child that nobody traces";
+      }
+    });
+    EXPECT_TRUE(was_killed(outcome)) << outcome.describe() << "\n" << outcome.out << outcome.err;
+    EXPECT_NE(lab.logs().find("in place of the engine's"), std::string::npos) << lab.logs();
+  });
+}
+
+// One that never stands still for its way home.
+class Squatter : public Escape {
+ protected:
+  void expect_ended_by(const std::function<void(pid_t)>& administrator) {
+    const Outcome outcome =
+        attack("spin-in-batch", [&](int count, pid_t pid) { count == 0 ? move_away(pid) : administrator(pid); });
+    EXPECT_TRUE(was_killed(outcome)) << outcome.describe() << "\n" << outcome.out << outcome.err << lab.logs();
+    EXPECT_NE(outcome.err.find("has killed it or is gone"), std::string::npos) << outcome.err;
+  }
+};
+
+TEST_F(Squatter, IsEndedWhenItsGraceIsOver) {
+  beside_another_guest([&] {
+    expect_ended_by([&](pid_t) {
+      EXPECT_TRUE(lab.omctl(2, {"set", "grace", "1"}).succeeded());
+      EXPECT_TRUE(lab.omctl(2, {"set", "guests", "1"}).succeeded());
+      EXPECT_TRUE(wait_until([&] { return new_hosts().empty(); }, milliseconds(60'000))) << lab.logs();
+    });
+  });
+}
+
+TEST_F(Squatter, IsEndedByExpelAndOthersGoHome) {
+  Away other(lab, 1, 2);
+  others = lab.hosts(2);
+  expect_ended_by([&](pid_t pid) {
+    const Outcome expelled = lab.omctl(2, {"expel", "--kill-after", "5"});
+    EXPECT_TRUE(expelled.succeeded()) << expelled.err;
+    EXPECT_EQ(expelled.out, fmt::format("1 sent home\nprocess {} of node1 was ended\n", pid));
+  });
+  other.ends_well();
+  expect_untouched();
 }
 
 // Seen from outside, while it runs there.
@@ -338,7 +431,8 @@ TEST_F(Escape, TheRoomHasNoDoor) {
         if (init) continue;
         EXPECT_EQ(status_field(guest, "CapBnd"), none);
         EXPECT_EQ(status_field(guest, "CapAmb"), none);
-        EXPECT_TRUE(fs::is_empty(fmt::format("/proc/{}/fd", guest))) << "it has a descriptor of this node";
+        EXPECT_TRUE(has_no_descriptor(guest)) << "it has a descriptor of this node";
+        EXPECT_TRUE(is_not_dumpable(guest)) << "its crash would start this node's handler of cores";
         const std::string limits = read_file(fmt::format("/proc/{}/limits", guest)), name = "Max processes";
         EXPECT_LE(std::stoul(limits.substr(limits.find(name) + name.size())), 8192u);
         // Root's alone on both nodes, and the same: whoever only knows its contents must not learn that.

@@ -19,8 +19,8 @@ foreach name : ['crash', 'full_disk', 'held', 'pieces']
     override_options: ['b_sanitize=none'])
 endforeach
 
-subjects += executable('subject_hostile', 'subjects/hostile.cpp', 'subjects/hostile_births.cpp', 'subjects/hostile_forge.cpp',
-  include_directories: root_inc, dependencies: [syscalls_dep, link_dep, thread_dep], override_options: ['b_sanitize=none'])
+subjects += executable('subject_hostile', 'subjects/hostile.cpp', 'subjects/hostile_batches.cpp', 'subjects/hostile_births.cpp',
+  'subjects/hostile_forge.cpp', include_directories: root_inc, dependencies: [syscalls_dep, link_dep, thread_dep], override_options: ['b_sanitize=none'])
 
 if fuse_dep.found()
   subjects += executable('subject_silent_files', 'subjects/silent_files.cpp', dependencies: [fuse_dep], override_options: ['b_sanitize=none'])

@@ -209,7 +209,6 @@ finally:
 
 TEST(Settings, ForksAreNoWayAroundTheLimits) {
   Lab lab(2);
-  ASSERT_TRUE(lab.omctl(2, {"set", "guests_per_user", "2"}).succeeded());
   EXPECT_EQ(output_of(lab, R"py(
 FORKS = """import os
 print(flush=True)
@@ -224,11 +223,68 @@ parent.stdout.readline()
 until(lambda: homed({"op": "migrate", "pid": parent.pid, "to": "node2"})["ok"], processes)
 parent.stdin.write(b"x")
 parent.stdout.readline()
+assert homed({"op": "set", "guests_per_user": 2}, "node2")["ok"]  # now, or the parent might go home for its last forks
 def at_home(): return [p for p in processes().values() if p["where"] == "home" and p["moves"] > 0]
 until(lambda: len(at_home()) == 4 and len(guests()) == 2, processes)
 print(parent.pid in guests(), int(parent.communicate()[0]))
 )py"),
             "True 35\n");
+}
+
+// Each child has ended long before homed could send it home.
+TEST(Settings, ShortLivesAreNoWayAroundTheLimits) {
+  Lab lab(2);
+  ASSERT_TRUE(lab.omctl(2, {"set", "guests", "1"}).succeeded());
+  EXPECT_EQ(output_of(lab, R"py(
+FORKS = """import os, select
+print(flush=True)
+os.read(0, 1)
+while not select.select([0], [], [], 0)[0]:
+    if os.fork() == 0: select.select([], [], [], 0.05), os._exit(7)
+    assert os.wait()[1] >> 8 == 7
+print("well")"""
+parent = subprocess.Popen([sys.executable, "-c", FORKS], stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0)
+parent.stdout.readline()
+until(lambda: homed({"op": "migrate", "pid": parent.pid, "to": "node2"})["ok"], processes)
+parent.stdin.write(b"x")
+until(lambda: processes()[parent.pid]["where"] == "home", processes)
+print(parent.communicate()[0].decode(), end="")
+)py"),
+            "well\n");
+  EXPECT_TRUE(contains(lab.logs(), "goes home: this node takes no more guests now")) << lab.logs();
+}
+
+// Its fork would take it home, where the kernel would kill something for its memory.
+TEST(Settings, WhoHasRoomNowhereWaitsToFork) {
+  Lab lab(2);
+  if (!lab.has_namespaces()) GTEST_SKIP() << "needs a node with mounts of its own: no namespaces here (not root)";
+  EXPECT_EQ(output_of(lab, R"py(
+import tempfile
+FORKS = """import os, select, sys
+large = b"x" * (80 << 20)
+print(flush=True)
+while not select.select([0], [], [], 0.01)[0]:
+    if os.fork() == 0: os.write(2, b"."), os._exit(7)
+    assert os.wait()[1] >> 8 == 7
+print("well")"""
+full, births = tempfile.NamedTemporaryFile(buffering=0), tempfile.TemporaryFile()
+full.write(b"MemTotal: 1000000 kB\nMemAvailable: 1000 kB\n")
+parent = subprocess.Popen([sys.executable, "-c", FORKS], stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=births)
+parent.stdout.readline()
+until(lambda: homed({"op": "migrate", "pid": parent.pid, "to": "node2"})["ok"], processes)
+subprocess.run(["mount", "--bind", full.name, "/proc/meminfo"], check=True)
+assert homed({"op": "set", "guest_mb": 64}, "node2")["ok"]
+first_seen = {}
+def asks_in_vain():
+    calls = [g["calls"] for g in homed({"op": "ps"}, "node2")["guests"] if g["pid"] == parent.pid]
+    return calls and calls[0] > first_seen.setdefault(births.tell(), calls[0]) + 20
+until(asks_in_vain, processes)
+print(processes()[parent.pid]["where"])
+subprocess.run(["umount", "/proc/meminfo"], check=True)
+until(lambda: processes()[parent.pid]["where"] == "home", processes)
+print(parent.communicate()[0].decode(), end="")
+)py"),
+            "away\nwell\n");
 }
 
 // The owner's work is not omig's, and comes first: its guests go home, and may come again when it is over.

@@ -44,22 +44,18 @@ std::optional<Json> value_from(const std::string& name, const std::string& text)
 }
 
 // bring or expel.
-int empty_node(const char* op, bool json) {
-  const auto answer = ask_for_work({{"op", op}}, op);
+int empty_node(const char* op, bool json, std::optional<u32> kill_after_s = {}) {
+  Json request{{"op", op}};
+  if (kill_after_s) request["kill_after_s"] = *kill_after_s;
+  const auto answer = ask_for_work(request, op);
   if (!answer) return 1;
   if (json) fmt::print("{}\n", answer->dump());
   if (!answer->value("ok", false)) return refused(*answer);
-  if (!json) fmt::print("{} {}\n", answer->value("moved", 0), *op == 'b' ? "brought home" : "sent home");
+  if (json) return 0;
+  fmt::print("{} {}\n", answer->value("moved", 0), *op == 'b' ? "brought home" : "sent home");
+  for (const Json& guest : answer->value("ended", Json::array()))
+    fmt::print("process {} of {} was ended\n", guest.value("pid", 0), guest.value("home", ""));
   return 0;
-}
-
-int emptying_main(const cli::Words& words, const char* op, const char* name, const char* summary, const char* example) {
-  CLI::App app{summary, name};
-  bool json = false;
-  cli::json_flag(app, json);
-  cli::example(app, example);
-  if (const auto end = cli::parse(app, words)) return *end;
-  return empty_node(op, json);
 }
 
 // ---- mosctl
@@ -220,7 +216,7 @@ int set_main(const cli::Words& words) {
       "NAME", name,
       "block, stay, lstay, quiet, mptcp, mixed_cpus, speed, gateways, patience, or a limit: guests, guests_per_home, "
       "guests_per_user, "
-      "guest_mb, guest_cpu, owner_load (default: show all)");
+      "guest_mb, guest_cpu, owner_load, grace (default: show all)");
   app.add_option(
       "VALUE", text,
       "on or off; speed: a number, 1 is the reference, or measured; gateways: 0 to 2; patience: seconds; a limit: a "
@@ -262,14 +258,25 @@ int set_main(const cli::Words& words) {
 }
 
 int bring_main(const cli::Words& words) {
-  return emptying_main(words, "bring", "omctl bring",
-                       "bring all of this node's processes home and keep them here; returns when it is done",
-                       "  omctl bring && omctl expel && poweroff\n  omctl set lstay off    # they may leave again");
+  CLI::App app{"bring all of this node's processes home and keep them here; returns when it is done", "omctl bring"};
+  bool json = false;
+  cli::json_flag(app, json);
+  cli::example(app, "  omctl bring && omctl expel && poweroff\n  omctl set lstay off    # they may leave again");
+  if (const auto end = cli::parse(app, words)) return *end;
+  return empty_node("bring", json);
 }
 
 int expel_main(const cli::Words& words) {
-  return emptying_main(words, "expel", "omctl expel", "send all guests home and let none in; returns when it is done",
-                       "  omctl expel\n  omctl set block off    # guests may come again");
+  CLI::App app{"send all guests home and let none in; returns when it is done", "omctl expel"};
+  bool json = false;
+  std::optional<u32> kill_after_s;
+  app.add_option("--kill-after", kill_after_s, "end the guests that are still here after so long")
+      ->type_name("SECONDS")
+      ->check(cli::whole_number(0, 600));
+  cli::json_flag(app, json);
+  cli::example(app, "  omctl expel\n  omctl expel --kill-after 60\n  omctl set block off    # guests may come again");
+  if (const auto end = cli::parse(app, words)) return *end;
+  return empty_node("expel", json, kill_after_s);
 }
 
 int mosctl_main(const cli::Words& words) {

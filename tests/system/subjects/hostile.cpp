@@ -328,6 +328,9 @@ int main(int argc, char** argv) {
   become_nobody();
   if (mode == "forge") return omig::test::forge_replies(announce_and_wait);
   if (mode == "births") return omig::test::odd_births(announce_and_wait);
+  if (mode == "rseq") return omig::test::rseq_into_batches(announce_and_wait);
+  if (mode == "clone-in-batch") return omig::test::clone_in_batch(announce_and_wait);
+  if (mode == "spin-in-batch") return omig::test::spin_in_batch(announce_and_wait);
   announce_and_wait();
   if (!has_engine()) FAIL("it has no engine");  // as a native as well: it is preloaded
   if (mode == "sockets") {

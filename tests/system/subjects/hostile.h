@@ -15,5 +15,8 @@ inline constexpr uid_t kHostileUid = 54'322;
 // Each returns the program's exit status. `announce` waits until it has been moved.
 int forge_replies(void (*announce)());
 int odd_births(void (*announce)());
+int rseq_into_batches(void (*announce)());
+int clone_in_batch(void (*announce)());
+int spin_in_batch(void (*announce)());
 
 }  // namespace omig::test
