@@ -228,7 +228,9 @@ void Visit::birth_job(std::shared_ptr<GuestThread> t, u64 nr, std::array<u64, 6>
     if (std::string no_room; has_room_at_home(*t, &no_room)) return go_home_for("this node takes no more guests now");
     std::this_thread::sleep_for(kAskAgain);
     return on_tracer([&] {
-      if (put_off_call(*t)) resume(*t);
+      if (!put_off_call(*t)) return;
+      if (t->guest->freezing) ptrace(PTRACE_INTERRUPT, t->tid, 0, 0);  // this stop may have used up the freeze's
+      resume(*t);
     });
   }
   if ((flags & kNeverAway) != 0 || shares_oddly || shares_memory || pidfd_oddly) {

@@ -94,7 +94,7 @@ bool FrozenProcess::stop_thread(pid_t tid, Clock::time_point deadline, std::stri
           stopped_ns_.back() = monotonic_ns();
           return true;
         }
-        *reason = "it is stopped by a signal; continue it first (kill -CONT)";
+        *reason = kStopped;
         return false;
       }
       // About to take a signal: it takes it, and stops before the handler's first instruction. (Held back here it would

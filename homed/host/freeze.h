@@ -14,6 +14,8 @@
 
 namespace omig::host {
 
+inline constexpr const char* kStopped = "it is stopped by a signal; continue it first (kill -CONT)";
+
 inline constexpr std::chrono::milliseconds kFreezeLimit{300};
 
 // The reason for which asking again at once helps.

@@ -7,6 +7,7 @@
 
 #include <algorithm>
 
+#include "homed/host/freeze.h"
 #include "homed/host/visit.h"
 
 namespace omig::host {
@@ -24,7 +25,6 @@ void GuestThread::will_reissue(CutCall call, const user_regs_struct& rewound) {
 }
 
 bool Visit::freeze(Guest& guest, std::string* reason) {
-  constexpr const char* kStopped = "it is stopped by a signal; continue it first (kill -CONT)";
   {
     const std::lock_guard lock(mutex_);
     if (guest.vfork_children > 0) {

@@ -19,6 +19,7 @@
 #include <sstream>
 
 #include "homed/host/fault.h"
+#include "homed/host/freeze.h"
 #include "homed/host/homecoming.h"
 #include "homed/host/proc.h"
 #include "homed/host/restore.h"
@@ -229,10 +230,12 @@ std::optional<Visit::Halted> Visit::halt(Guest& guest, image::Image* image, std:
     return std::nullopt;
   }
   bool frozen = false, captured = false;
-  if (silence(guest))
+  if (silence(guest)) {
     on_tracer([&] { frozen = freeze(guest, reason); });
-  else
-    *reason = "the link to its home broke";
+  } else {
+    const std::lock_guard lock(mutex_);
+    *reason = guest.homes_stop ? kStopped : "the link to its home broke";
+  }
   Halted halted{excluded};
   if (frozen) {
     on_tracer([&] {

@@ -55,6 +55,20 @@ TEST(Settings, AnEmptiedNodeCanBeUnplugged) {
   }
 }
 
+TEST(Settings, WhoCannotBeExpelledLivesOn) {
+  Lab lab(2);
+  Away guest(lab, 1, 2);
+  const pid_t pid = std::stoi(guest.pid());
+  ASSERT_EQ(kill(pid, SIGSTOP), 0);
+  ASSERT_TRUE(wait_until([&] { return is_stopped(pid); }));
+  const Outcome expelled = lab.omctl(2, {"expel"});
+  EXPECT_FALSE(expelled.succeeded());
+  EXPECT_TRUE(contains(expelled.err, "it is stopped by a signal")) << expelled.err;
+  EXPECT_TRUE(contains(expelled.err, "--kill-after")) << expelled.err;
+  ASSERT_EQ(kill(pid, SIGCONT), 0);
+  guest.ends_well();
+}
+
 TEST(Settings, BlockIsSaidToWhoComesAndOutlivesTheDaemon) {
   Lab lab(2);
   const auto told = [&](const std::string& what, const std::string& expected) {
