@@ -120,7 +120,10 @@ awaitable<Json> empty(Daemon& d, Moves& moves, Listener& listener, Emptied what,
   for (;;) {
     // Who is to be ended is tried again and again, also while others take long.
     if (kill_after) all->failed.clear();
-    if (all->working == 0 && what == Emptied::guests) co_await d.visitors.refresh();
+    if (all->working == 0 && what == Emptied::guests) {
+      co_await d.visitors.refresh();
+      std::erase_if(all->failed, [&](const auto& each) { return !is_there(d, what, each.first); });  // gone by itself
+    }
     if (all->working == 0 || kill_after) all->waiting = to_move(d, *all);
     // A host that is silent has guests all the same.
     const bool hosts_to_end = kill_after && !time_is_up && !d.visitors.hosts().empty();

@@ -29,6 +29,11 @@ bool is_busy(const std::string& reason) {
   return reason.find("busy") != std::string::npos || reason.find("try again") != std::string::npos;
 }
 
+// By its end, by an exec, or on a way of its own.
+bool has_left_its_host(const std::string& reason) {
+  return reason.starts_with("no guest") || reason == "it has ended" || reason == "it ended";
+}
+
 MoveResult arrived(std::string node) { return {true, "", std::move(node), Json::object(), "", {}}; }
 
 MoveResult result_from(const Json& json) {
@@ -415,8 +420,9 @@ awaitable<MoveResult> Moves::move_visitor(VisitorKey key, const cluster::Seen* t
   if (result.ok) {
     measure(to_id, result);
     result.node = wanted;
-    d_.visitors.all().erase(key);  // until its host lists it again, should it come back
   }
+  // Until its host lists it again, should it come back.
+  if (result.ok || has_left_its_host(result.reason)) d_.visitors.all().erase(key);
   note(key, result, to_id);
   co_return result;
 }

@@ -73,12 +73,17 @@ void Visitors::scan(i64 now_ms) {
 awaitable<void> Visitors::refresh() {
   find_hosts();
   std::erase_if(visitors_, [&](const auto& item) { return !hosts_.contains(item.second.host_pid); });
-  std::vector<pid_t> pids;
-  for (const auto& [pid, host] : hosts_)
-    if (!host.asking) pids.push_back(pid);
+  asio::steady_timer timer(io_);
+  const auto is_asked = [this](pid_t pid) { return hosts_.contains(pid) && hosts_.at(pid).asking; };
+  const std::vector<pid_t> pids = hosts();
   for (const pid_t pid : pids) {
+    if (is_asked(pid)) {  // that answer will do
+      const i64 asked_ms = hosts_.at(pid).asked_ms;
+      while (is_asked(pid) && hosts_.at(pid).asked_ms == asked_ms) co_await net::pause(timer, milliseconds(5));
+      continue;
+    }
     const auto it = hosts_.find(pid);
-    if (it == hosts_.end() || it->second.asking) continue;
+    if (it == hosts_.end()) continue;
     it->second.asking = true;
     it->second.asked_ms = now_ms();
     co_await ask(pid);

@@ -234,7 +234,7 @@ std::optional<Visit::Halted> Visit::halt(Guest& guest, image::Image* image, std:
     on_tracer([&] { frozen = freeze(guest, reason); });
   } else {
     const std::lock_guard lock(mutex_);
-    *reason = guest.homes_stop ? kStopped : "the link to its home broke";
+    *reason = guest.ending ? "it has ended" : guest.homes_stop ? kStopped : "the link to its home broke";
   }
   Halted halted{excluded};
   if (frozen) {

@@ -158,7 +158,13 @@ bool Visit::exclude(Guest& guest, u64 mask, milliseconds timeout) {
   }
   const auto answered = done->get_future();
   Patience patience(timeout);
-  return patience.until([&](milliseconds slice) { return answered.wait_for(slice) == std::future_status::ready; });
+  const auto is_gone = [&] {
+    const std::lock_guard lock(mutex_);
+    return guest.ending || guest.ear_over;
+  };
+  const auto is_answered = [&](milliseconds within) { return answered.wait_for(within) == std::future_status::ready; };
+  patience.until([&](milliseconds slice) { return is_gone() || is_answered(slice); });
+  return is_answered({});
 }
 
 // A signalfd reads only what the program blocks: the others have their handlers, or end it, here as natively. A mask is

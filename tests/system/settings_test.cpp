@@ -55,6 +55,31 @@ TEST(Settings, AnEmptiedNodeCanBeUnplugged) {
   }
 }
 
+// Whom homed knows of has ended, or executed a program and so gone home, by the time it is sent for.
+TEST(Settings, GuestsThatComeAndGoAreExpelled) {
+  Lab lab(2);
+  EXPECT_EQ(output_of(lab, R"py(
+FORKS = """import os, select
+print(flush=True)
+while not select.select([0], [], [], 0)[0]:
+    for _ in range(3):
+        if os.fork() == 0: select.select([], [], [], 0.02), os.execv("/bin/true", ["true"])
+    assert [os.wait()[1] for _ in range(3)] == [0, 0, 0]
+print("well")"""
+parent = subprocess.Popen([sys.executable, "-c", FORKS], stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+parent.stdout.readline()
+for _ in range(8):
+    assert homed({"op": "set", "block": False}, "node2")["ok"]
+    until(lambda: homed({"op": "migrate", "pid": parent.pid, "to": "node2"})["ok"], processes)
+    until(lambda: len(homed({"op": "ps"}, "node2")["guests"]) > 1 or processes()[parent.pid]["where"] == "home", processes)
+    expelled = homed({"op": "expel"}, "node2")
+    assert expelled["ok"], expelled
+    until(lambda: processes()[parent.pid]["where"] == "home", processes)
+print(parent.communicate()[0].decode(), end="")
+)py"),
+            "well\n");
+}
+
 TEST(Settings, WhoCannotBeExpelledLivesOn) {
   Lab lab(2);
   Away guest(lab, 1, 2);
