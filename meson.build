@@ -26,7 +26,7 @@ in_fours_args = ['-Wno-subobject-linkage']
 
 # Rooms in the order of their arrows (lib knows nobody, tests know everybody).
 fs = import('fs')
-foreach room : ['lib', 'preload', 'homed', 'tests/sim', 'tools', 'docs/man', 'examples', 'tests']
+foreach room : ['lib', 'preload', 'homed', 'tools', 'docs/man', 'examples', 'tests']
   if fs.is_file(room / 'meson.build')
     subdir(room)
   endif

@@ -3,7 +3,7 @@
 
 #include <algorithm>
 
-#include "homed/node.h"
+#include "homed/node/node.h"
 
 namespace omig {
 

@@ -13,16 +13,16 @@
 #include <cstdlib>
 #include <cstring>
 
-#include "homed/allow.h"
-#include "homed/cache.h"
-#include "homed/capacity.h"
-#include "homed/directories.h"
-#include "homed/ledger.h"
-#include "homed/map_file.h"
-#include "homed/node.h"
+#include "homed/cluster/map_file.h"
+#include "homed/node/cache.h"
+#include "homed/node/capacity.h"
+#include "homed/node/directories.h"
+#include "homed/node/node.h"
+#include "homed/node/settings.h"
+#include "homed/node/speed.h"
+#include "homed/process/allow.h"
+#include "homed/process/ledger.h"
 #include "homed/rooms.h"
-#include "homed/settings.h"
-#include "homed/speed.h"
 #include "lib/base/paths.h"
 #include "lib/cli/command_line.h"
 

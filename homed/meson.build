@@ -1,10 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
 # What both the daemon and the mover (host/) ask of /proc; no Asio in it.
-reasons_lib = static_library('omig_reasons', 'proc.cpp', 'cache.cpp', 'permission.cpp', 'reasons.cpp', 'sharing.cpp', include_directories: root_inc)
+reasons_lib = static_library('omig_reasons', 'process/proc.cpp', 'node/cache.cpp', 'process/permission.cpp', 'process/reasons.cpp', 'process/sharing.cpp', include_directories: root_inc)
 reasons_dep = declare_dependency(link_with: reasons_lib, include_directories: root_inc)
 
 # What this node is made of; without Asio, for the unit tests too.
-node_lib = static_library('omig_node', 'address.cpp', 'bars.cpp', 'directories.cpp', 'guest_group.cpp', 'map_file.cpp', 'node.cpp', 'onlooker.cpp', 'reservations.cpp', 'round_trip.cpp', 'speed.cpp', 'utilisation.cpp', include_directories: root_inc,
+node_lib = static_library('omig_node', 'node/address.cpp', 'process/bars.cpp', 'node/directories.cpp', 'process/guest_group.cpp', 'cluster/map_file.cpp', 'node/node.cpp', 'process/onlooker.cpp', 'migrate/reservations.cpp', 'cluster/round_trip.cpp', 'node/speed.cpp', 'node/utilisation.cpp', include_directories: root_inc,
   dependencies: [cluster_dep, fmt_dep, json_dep, link_dep, reasons_dep])
 node_dep = declare_dependency(link_with: node_lib, include_directories: root_inc, dependencies: [cluster_dep, fmt_dep, json_dep, link_dep, reasons_dep])
 
@@ -13,8 +13,8 @@ coroutine_args = get_option('fuzz') ? ['-fno-sanitize=function'] : ['-Wno-mismat
 rooms_need = declare_dependency(compile_args: coroutine_args, include_directories: root_inc,
   dependencies: [boost_dep, fmt_dep, json_dep, thread_dep, link_dep, cluster_dep, confine_dep, image_dep, reasons_dep, node_dep])
 # The daemon without its command line and its log, for a fuzzer too.
-rooms_lib = static_library('omig_rooms', 'allow.cpp', 'capacity.cpp', 'children.cpp', 'commander.cpp', 'control.cpp', 'credentials.cpp', 'daemon.cpp', 'decay.cpp', 'emptying.cpp', 'history.cpp', 'identity.cpp', 'job.cpp', 'ledger.cpp', 'guest_limits.cpp', 'members.cpp',
-  'moves.cpp', 'peers.cpp', 'processes.cpp', 'scheduler.cpp', 'secure.cpp', 'settings.cpp', 'starts.cpp', 'stream.cpp', 'usher.cpp', 'visitors.cpp',
+rooms_lib = static_library('omig_rooms', 'process/allow.cpp', 'node/capacity.cpp', 'migrate/children.cpp', 'migrate/commander.cpp', 'api/control.cpp', 'cluster/credentials.cpp', 'daemon.cpp', 'process/decay.cpp', 'migrate/emptying.cpp', 'sched/history.cpp', 'cluster/identity.cpp', 'process/job.cpp', 'process/ledger.cpp', 'process/guest_limits.cpp', 'cluster/members.cpp',
+  'migrate/moves.cpp', 'cluster/peers.cpp', 'process/processes.cpp', 'sched/scheduler.cpp', 'cluster/secure.cpp', 'node/settings.cpp', 'sched/starts.cpp', 'cluster/stream.cpp', 'sched/usher.cpp', 'process/visitors.cpp',
   override_options: in_fours, dependencies: rooms_need)
 rooms_dep = declare_dependency(link_with: rooms_lib, dependencies: rooms_need)
 

@@ -2,11 +2,11 @@
 // The whole daemon, put together. Nothing listens or watches until it is started (main.cpp).
 #pragma once
 
-#include "homed/control.h"
-#include "homed/members.h"
-#include "homed/peers.h"
-#include "homed/scheduler.h"
-#include "homed/usher.h"
+#include "homed/api/control.h"
+#include "homed/cluster/members.h"
+#include "homed/cluster/peers.h"
+#include "homed/sched/scheduler.h"
+#include "homed/sched/usher.h"
 
 namespace omig {
 

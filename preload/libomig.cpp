@@ -81,7 +81,7 @@ bool place_engine() {
   return false;
 }
 
-// Somebody who moved this process before it came here has put the engine there already (homed/host/inject.h).
+// Somebody who moved this process before it came here has put the engine there already (homed/host/ptrace/inject.h).
 bool engine_is_there() {
   u64 magic = 0;
   struct {

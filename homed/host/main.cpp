@@ -9,9 +9,9 @@
 #include <exception>
 #include <optional>
 
-#include "homed/host/arrive.h"
-#include "homed/host/depart.h"
 #include "homed/host/log.h"
+#include "homed/host/migrate/arrive.h"
+#include "homed/host/migrate/depart.h"
 
 namespace {
 

@@ -37,13 +37,13 @@
 #include <thread>
 #include <unordered_map>
 
-#include "homed/host/cell.h"
-#include "homed/host/channel.h"
-#include "homed/host/depart.h"
-#include "homed/host/move_conversation.h"
-#include "homed/host/segments.h"
-#include "homed/host/source.h"
-#include "homed/host/usage.h"
+#include "homed/host/memory/segments.h"
+#include "homed/host/memory/source.h"
+#include "homed/host/migrate/depart.h"
+#include "homed/host/net/channel.h"
+#include "homed/host/net/move_conversation.h"
+#include "homed/host/sandbox/cell.h"
+#include "homed/host/syscall/usage.h"
 #include "lib/base/scheduling.h"
 #include "lib/syscalls/marshal.h"
 

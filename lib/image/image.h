@@ -32,7 +32,7 @@ inline constexpr u32 kAdvice = kDontFork | kWipeOnFork | kDontDump;
 inline constexpr u32 kExtensible = 64, kExtensibleUnreserved = 128;
 // Of home's: it is a private mapping of a file there, but anonymous memory to the guest.
 inline constexpr u32 kFileAtHome = 256;
-inline constexpr u32 kSegment = 4;  // of shared memory that this process alone uses (homed/sharing.h)
+inline constexpr u32 kSegment = 4;  // of shared memory that this process alone uses (homed/process/sharing.h)
 
 struct Vma {
   u64 start = 0;

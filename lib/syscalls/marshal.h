@@ -107,8 +107,8 @@ long scatter(const Prepared& call, const wire::Reply& reply, Stream& stream, Mem
 // The same with the whole stream at hand.
 long scatter(const Prepared& call, const wire::Reply& reply, std::span<const u8> bytes, Memory& memory);
 
-// For special calls built by hand (homed/host/special.cpp): a call whose arguments are numbers, with optional input
-// bytes addressed by relocations.
+// For special calls built by hand (homed/host/syscall/special.cpp): a call whose arguments are numbers, with optional
+// input bytes addressed by relocations.
 void build_call(u32 nr, const u64 args[6], std::span<const u8> input, std::span<const wire::Reloc> relocs,
                 std::span<const wire::Out> outs, u32 scratch_bytes, Prepared* out);
 

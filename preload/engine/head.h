@@ -98,7 +98,7 @@ inline constexpr u64 kSlotBigKept = 0xa000000;    // and here records that the h
 
 constexpr u64 slot_address(u32 slot) { return kSlotsAddress + slot * kSlotWindow; }
 
-// First page of a slot. The mover (homed/host/depart.cpp) fills the first part before it diverts the thread.
+// First page of a slot. The mover (homed/host/migrate/depart.cpp) fills the first part before it diverts the thread.
 struct SlotBlock {
   i32 tid;
   u32 in_use;

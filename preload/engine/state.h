@@ -31,7 +31,7 @@ struct Touched {
 
 // What a mover must write before it diverts: phase = kUndecided, leader_slot, threads; all else zero.
 struct Private {
-  // A mover knows the places of these (homed/host/depart.cpp).
+  // A mover knows the places of these (homed/host/migrate/depart.cpp).
   u32 phase;
   u32 leader_slot;
   u32 ear_tid;  // cleared by the kernel when the ear is gone (futex)

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The image stream of a process that arrives. What receive_image accepts is used without another look: it must be sane.
-#include "homed/host/pages.h"
-#include "homed/host/source.h"
+#include "homed/host/memory/pages.h"
+#include "homed/host/memory/source.h"
 #include "lib/image/layout.h"
 #include "tests/fuzz/fuzz.h"
 

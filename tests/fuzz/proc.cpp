@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 // Files of /proc. The kernel writes them, but names and paths in them are any program's to choose, and a process that
 // dies while its file is read leaves half a line.
-#include "homed/host/proc.h"
+#include "homed/host/ptrace/proc.h"
 
-#include "homed/host/procfs_text.h"
-#include "homed/permission.h"
-#include "homed/proc.h"
+#include "homed/host/files/procfs_text.h"
+#include "homed/process/permission.h"
+#include "homed/process/proc.h"
 #include "tests/fuzz/fuzz.h"
 
 int LLVMFuzzerTestOneInput(const omig::u8* data, size_t bytes) {

@@ -2,7 +2,7 @@
 // A link as both of its ends receive it: the host's, and the engine's own source. The input is what somebody with the
 // keys says, record by record, and what the network does to each. Exactly what came before the first harm is heard.
 // The host then takes the same bytes for a deputy's replies, or for what its ear says.
-#include "homed/host/channel.h"
+#include "homed/host/net/channel.h"
 #include "tests/fuzz/fuzz.h"
 // After fuzz.h: the engine's source has no includes of the C library.
 #include "preload/engine/records.cpp"

@@ -8,8 +8,8 @@
 #include <filesystem>
 #include <fstream>
 
+#include "homed/node/settings.h"
 #include "homed/rooms.h"
-#include "homed/settings.h"
 #include "tests/fuzz/fuzz.h"
 
 void omig::log_line(std::string_view) {}

@@ -17,7 +17,7 @@ namespace omig::test {
 
 namespace {
 
-// The folder in which the node's homed has made the visits' (homed/guest_group.h); empty: none.
+// The folder in which the node's homed has made the visits' (homed/process/guest_group.h); empty: none.
 fs::path guest_groups(Lab& lab, int node, const char* with) {
   std::istringstream lines(read_file(lab.state_dir(node) / "guest-groups"));
   for (std::string line; std::getline(lines, line);)

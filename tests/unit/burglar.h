@@ -5,7 +5,7 @@
 #include <netinet/in.h>
 #include <sys/un.h>
 
-#include "homed/host/cell_fds.h"
+#include "homed/host/sandbox/cell_fds.h"
 
 namespace omig::test {
 

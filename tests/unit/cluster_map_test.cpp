@@ -2,7 +2,7 @@
 #include <fmt/format.h>
 #include <gtest/gtest.h>
 
-#include "homed/map_file.h"
+#include "homed/cluster/map_file.h"
 #include "lib/cluster/map.h"
 
 namespace omig::cluster {

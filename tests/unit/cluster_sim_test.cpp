@@ -4,8 +4,8 @@
 // policies reach on the same work.
 #include <gtest/gtest.h>
 
-#include "tests/sim/rumour.h"
-#include "tests/sim/table.h"
+#include "lib/sim/rumour.h"
+#include "lib/sim/table.h"
 
 namespace omig::sim {
 namespace {

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Which homed a program belongs to, and where homed keeps what outlives a reboot.
-#include "homed/directories.h"
+#include "homed/node/directories.h"
 
 #include <gtest/gtest.h>
 #include <sys/stat.h>
@@ -10,9 +10,9 @@
 #include <fstream>
 #include <map>
 
-#include "homed/cache.h"
-#include "homed/ledger.h"
-#include "homed/proc.h"
+#include "homed/node/cache.h"
+#include "homed/process/ledger.h"
+#include "homed/process/proc.h"
 #include "lib/base/paths.h"
 #include "lib/image/ledger.h"
 

@@ -18,7 +18,7 @@
 #include <filesystem>
 #include <fstream>
 
-#include "homed/host/cell.h"
+#include "homed/host/sandbox/cell.h"
 #include "lib/abi/landlock.h"
 #include "tests/unit/burglar.h"
 

@@ -2,7 +2,7 @@
 // Whom a host's door lets in.
 #include <gtest/gtest.h>
 
-#include "homed/host/channel.h"
+#include "homed/host/net/channel.h"
 
 namespace omig::host {
 namespace {

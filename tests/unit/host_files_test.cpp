@@ -7,8 +7,8 @@
 #include <filesystem>
 #include <fstream>
 
-#include "homed/host/files.h"
-#include "homed/host/source.h"
+#include "homed/host/files/files.h"
+#include "homed/host/memory/source.h"
 
 namespace omig::host {
 namespace {

@@ -9,8 +9,8 @@
 #include <sys/syscall.h>
 #include <sys/wait.h>
 
-#include "homed/host/freeze.h"
-#include "homed/host/proc.h"
+#include "homed/host/ptrace/freeze.h"
+#include "homed/host/ptrace/proc.h"
 #include "tests/system/wait.h"
 
 namespace omig::host {

@@ -2,7 +2,7 @@
 // What no lab can show: its nodes have one processor, one kernel, and no ill will.
 #include <gtest/gtest.h>
 
-#include "homed/host/messages.h"
+#include "homed/host/net/messages.h"
 
 namespace omig::host {
 namespace {

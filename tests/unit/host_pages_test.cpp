@@ -9,7 +9,7 @@
 
 #include <cstring>
 
-#include "homed/host/pages.h"
+#include "homed/host/memory/pages.h"
 
 namespace omig::host {
 namespace {

@@ -8,7 +8,7 @@
 #include <fstream>
 #include <thread>
 
-#include "homed/tickets.h"
+#include "homed/cluster/tickets.h"
 #include "lib/link/conversation.h"
 
 namespace omig {

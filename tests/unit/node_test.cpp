@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // What a node says of its CPUs, speed and memory, from planted files of /proc and /sys.
-#include "homed/node.h"
+#include "homed/node/node.h"
 
 #include <gtest/gtest.h>
 #include <unistd.h>
@@ -10,9 +10,9 @@
 #include <fstream>
 #include <sstream>
 
-#include "homed/guest_group.h"
-#include "homed/speed.h"
-#include "homed/utilisation.h"
+#include "homed/node/speed.h"
+#include "homed/node/utilisation.h"
+#include "homed/process/guest_group.h"
 
 namespace omig {
 namespace {
@@ -210,7 +210,7 @@ TEST(Speed, SlowerKernelsMakeASlowerCpu) {
   EXPECT_LT(speed_of({here.integer_s, here.float_s, here.memory_s * 2}), speed);
 }
 
-// ---- the cgroups of visits (homed/guest_group.h)
+// ---- the cgroups of visits (homed/process/guest_group.h)
 
 class PlantedGroups : public PlantedNode {
  protected:

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Whoever looks at others for homed comes back, or is replaced. A process whose memory never answers is one whose page
 // faults go to a userfaultfd that nobody reads: for who waits that is the same as a silent file system.
-#include "homed/onlooker.h"
+#include "homed/process/onlooker.h"
 
 #include <fcntl.h>
 #include <gtest/gtest.h>
@@ -20,7 +20,7 @@
 #include <fstream>
 #include <functional>
 
-#include "homed/proc.h"
+#include "homed/process/proc.h"
 
 namespace omig {
 namespace {

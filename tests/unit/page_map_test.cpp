@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // A kernel without PAGEMAP_SCAN tells the same by the entries of the page map, only slower.
-#include "homed/host/page_map.h"
+#include "homed/host/memory/page_map.h"
 
 #include <fcntl.h>
 #include <gtest/gtest.h>

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Who may order a process about.
-#include "homed/permission.h"
+#include "homed/process/permission.h"
 
 #include <gtest/gtest.h>
 #include <sys/socket.h>

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // What is promised to one arrival is promised to no other.
-#include "homed/reservations.h"
+#include "homed/migrate/reservations.h"
 
 #include <gtest/gtest.h>
 #include <sys/socket.h>
@@ -9,7 +9,7 @@
 
 #include <vector>
 
-#include "homed/proc.h"
+#include "homed/process/proc.h"
 
 namespace omig {
 namespace {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "tools/omctl/top_model.h"
+#include "tools/omctl/top/top_model.h"
 
 #include <gtest/gtest.h>
 

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // No user keeps homed from the others.
-#include "homed/turns.h"
+#include "homed/api/turns.h"
 
 #include <gtest/gtest.h>
 

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // What a host and a guest's room give up, tried out by a child that has given it up.
-#include "homed/host/walls.h"
+#include "homed/host/sandbox/walls.h"
 
 #include <arpa/inet.h>
 #include <fcntl.h>

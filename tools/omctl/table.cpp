@@ -4,18 +4,18 @@
 #include <algorithm>
 #include <array>
 
-#include "tools/omctl/commands.h"
-#include "tools/omctl/completion.h"
-#include "tools/omctl/help.h"
-#include "tools/omctl/log.h"
-#include "tools/omctl/map.h"
-#include "tools/omctl/omdiscd.h"
-#include "tools/omctl/run.h"
-#include "tools/omctl/settings.h"
-#include "tools/omctl/sim.h"
-#include "tools/omctl/top.h"
+#include "tools/omctl/cmd/commands.h"
+#include "tools/omctl/cmd/log.h"
+#include "tools/omctl/cmd/map.h"
+#include "tools/omctl/cmd/run.h"
+#include "tools/omctl/cmd/settings.h"
+#include "tools/omctl/cmd/sim.h"
+#include "tools/omctl/compat/omdiscd.h"
+#include "tools/omctl/help/completion.h"
+#include "tools/omctl/help/help.h"
+#include "tools/omctl/top/top.h"
 #ifdef OMIG_HAVE_LAB
-#include "tools/omctl/lab.h"
+#include "tools/omctl/lab/lab.h"
 #endif
 
 namespace omig {

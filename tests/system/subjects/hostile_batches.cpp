@@ -6,7 +6,7 @@
 #include <sys/rseq.h>
 #include <sys/syscall.h>
 
-#include "homed/host/trace.h"
+#include "homed/host/ptrace/trace.h"
 #include "tests/programs/program.h"
 #include "tests/system/subjects/hostile.h"
 

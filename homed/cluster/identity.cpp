@@ -1,0 +1,212 @@
+// SPDX-License-Identifier: Apache-2.0
+// The part of Members that is about who belongs to the cluster: certificates, invitations, revocations.
+#include <signal.h>
+
+#include <algorithm>
+#include <cerrno>
+#include <cstring>
+
+#include "homed/cluster/members.h"
+#include "homed/migrate/moves.h"
+#include "homed/process/proc.h"
+
+namespace omig {
+
+namespace {
+
+constexpr milliseconds kReach{5'000};
+constexpr i64 kPartWithin_ms = 30'000;
+constexpr u32 kShortest_s = 10, kUsual_s = 600, kLongest_s = 7 * 24 * 3600, kMostUses = 10'000;
+
+Json enroll_request(const std::string& secret, const std::string& public_key, const std::string& name) {
+  return {{"op", "enroll"}, {"secret", secret}, {"public_key", public_key}, {"name", name}};
+}
+
+// What the founder's answer makes of us; nothing: it is malformed.
+std::optional<Identity> identity_from(const Json& answer, const std::string& key, const std::string& fingerprint) {
+  Identity made;
+  made.key = key;
+  made.certificate = text_field(answer, "certificate");
+  made.cluster = text_field(answer, "cluster");
+  if (fingerprint_of(made.cluster) != fingerprint || fingerprint_of(made.certificate).empty() ||
+      !hex_decode(text_field(answer, "multicast"), made.multicast.data(), made.multicast.size()))
+    return std::nullopt;
+  return made;
+}
+
+Json no_authority(const Daemon& d, const char* what) {
+  return refusal(fmt::format("{} cannot {}: only {} can, which founded the cluster (or who has its authority.pem)",
+                             d.config.name, what, founder_of(d.credentials.identity().cluster)),
+                 "not permitted");
+}
+
+// No visit outlives a reboot, and this is written while programs wait: so it lies in memory, where it can.
+std::string partners_file(const std::string& state_dir) { return state_dir + "/partners.json"; }
+
+}  // namespace
+
+std::map<std::string, std::string> known_partners(const std::string& state_dir) {
+  std::map<std::string, std::string> partners;
+  const Json json = json_from(read_text_file(partners_file(state_dir)).value_or(""));
+  if (!json.is_object()) return partners;
+  for (const auto& [node, identity] : json.items())
+    if (identity.is_string()) partners[node] = identity.get<std::string>();
+  return partners;
+}
+
+Json Members::identity() const {
+  const Credentials& own = d_.credentials;
+  return {{"ok", true},
+          {"node", d_.config.name},
+          {"identity", own.fingerprint()},
+          {"cluster", own.cluster()},
+          {"founder", founder_of(own.identity().cluster)},
+          {"authority", own.may_admit()},
+          {"revoked", own.revocations().nodes}};
+}
+
+// Empty: nobody notices if this node belongs to another cluster from now on.
+std::string Members::why_not_another_cluster() const {
+  cluster::Membership alone = peers_.membership();
+  alone.form = cluster::Form::alone;
+  if (const std::string held = what_holds(alone, true); !held.empty()) return held;
+  for (const auto& [id, seen] : d_.window.all())
+    if (speaks_with_us(d_, seen.entry) && seen.alive(now_ms()))
+      return fmt::format("{} belongs to a cluster with {}: omctl leave first", d_.config.name, seen.entry.name);
+  return "";
+}
+
+awaitable<Json> Members::enroll(std::string token, Endpoint* member) {
+  const auto invitation = invitation_in(token);
+  if (!invitation)
+    co_return refusal("this is no token: omctl cluster invite, on the other node, prints one", "invalid");
+  *member = invitation->at;
+  const std::string held = why_not_another_cluster();
+  // We belong to it already; one that nobody there speaks to any more gets another certificate.
+  if (!held.empty() && invitation->cluster == d_.credentials.cluster()) co_return Json{{"ok", true}};
+  if (!held.empty()) co_return refusal(held, "busy");
+  std::string error;
+  const Peer founder = co_await call_founder(d_.io, invitation->at, invitation->cluster, kReach, &error);
+  if (!founder.stream) co_return refusal(fmt::format("{}: {}", invitation->at.text(), error), "node down");
+  const std::string key = new_private_key();
+  const Json request = enroll_request(invitation->secret, public_key_of(key), d_.config.name);
+  std::optional<Json> answer;
+  if (co_await net::send_json(*founder.stream, request, kReach))
+    answer = co_await net::recv_json(*founder.stream, kReach);
+  if (!answer) co_return refusal(invitation->at.text() + " gives no answer", "node down");
+  if (!field(*answer, "ok", false)) co_return *answer;
+  const auto made = identity_from(*answer, key, invitation->cluster);
+  if (!made) co_return refusal(invitation->at.text() + " answered nonsense");
+  if (const std::string wrong = d_.credentials.adopt(*made); !wrong.empty()) co_return refusal(wrong);
+  if (const auto list = answer->find("revoked"); list != answer->end()) d_.credentials.learn(*list);
+  log("joined the cluster of {} as {}", founder_of(made->cluster), d_.credentials.fingerprint());
+  co_return Json{{"ok", true}};
+}
+
+awaitable<Json> Members::found(uid_t asker) {
+  if (!may_administer(asker)) co_return not_an_administrator("found a cluster");
+  co_await settle();
+  if (const std::string held = why_not_another_cluster(); !held.empty()) co_return refusal(held, "busy");
+  const std::string wrong = d_.credentials.adopt(new_cluster(d_.config.name));
+  if (!wrong.empty()) co_return refusal(wrong);
+  peers_.withdraw_invitations();
+  log("founded a cluster as {}", d_.credentials.fingerprint());
+  co_return identity();
+}
+
+Json Members::invite(const Json& request, uid_t asker) {
+  if (!may_administer(asker)) return not_an_administrator("invite nodes");
+  if (!d_.credentials.may_admit()) return no_authority(d_, "invite nodes");
+  const u32 seconds = field<u32>(request, "seconds", kUsual_s), uses = field<u32>(request, "uses", 1);
+  if (seconds < kShortest_s || seconds > kLongest_s || uses == 0 || uses > kMostUses)
+    return refusal(fmt::format("an invitation lasts {} s to 7 days, for 1 to {} nodes", kShortest_s, kMostUses),
+                   "invalid");
+  return {{"ok", true},
+          {"token", peers_.invite(std::chrono::seconds(seconds), uses)},
+          {"seconds", seconds},
+          {"uses", uses},
+          {"address", d_.config.listen.text()}};
+}
+
+Json Members::revoke(const Json& request, uid_t asker) {
+  if (!may_administer(asker)) return not_an_administrator("revoke nodes");
+  if (!d_.credentials.may_admit()) return no_authority(d_, "revoke nodes");
+  const std::string node = text_field(request, "node");
+  const cluster::Seen* seen = d_.window.find(node);
+  constexpr size_t kDigits = 32;
+  u8 ignored[kDigits / 2];
+  const std::string fingerprint = seen != nullptr ? seen->entry.identity : node;
+  if (!hex_decode(fingerprint, ignored, sizeof ignored))
+    return refusal(fmt::format("no node {} known here (omctl cluster status --json tells fingerprints)", node),
+                   "no node");
+  if (fingerprint == d_.credentials.fingerprint())
+    return refusal(d_.config.name + " is this node itself: omctl leave", "invalid");
+  if (const std::string wrong = d_.credentials.revoke(fingerprint); !wrong.empty()) return refusal(wrong);
+  peers_.withdraw_invitations();  // it may know one that is not used up
+  log("revoked {} ({})", node, fingerprint);
+  peers_.follow_revocations();
+  return {{"ok", true}, {"identity", fingerprint}};
+}
+
+// Whoever holds a process of ours or has one here may be revoked when nobody knows it any more: after a restart of this
+// homed, or after it was silent for long. So its certificate is written down.
+void Members::note_partners() {
+  // A guest is listed a moment after it came: by then its home may have been revoked, and be forgotten.
+  for (const auto& [id, seen] : d_.window.all())
+    if (!seen.entry.identity.empty()) identities_[seen.entry.name] = seen.entry.identity;
+  std::set<std::string> in_use;
+  for (const auto& [pid, p] : d_.processes.all())
+    if (p.where == Where::away) in_use.insert(p.node);
+  for (const auto& [key, v] : d_.visitors.all()) in_use.insert(key.home);
+  bool news = false;
+  for (const std::string& node : in_use) {
+    const auto identity = identities_.find(node);
+    if (identity == identities_.end() || partners_[node] == identity->second) continue;
+    partners_[node] = identity->second;
+    news = true;
+  }
+  if (!news) return;
+  std::erase_if(partners_, [&](const auto& each) {
+    return !in_use.contains(each.first) && d_.window.find(each.first) == nullptr;
+  });
+  const std::string file = partners_file(d_.config.state_dir);
+  if (!replace_file_for_now(file, Json(partners_).dump(2) + "\n"))
+    log("cannot write {}: {}", file, std::strerror(errno));
+}
+
+// Again and again: a guest that has just come is not listed yet, one that is just being moved cannot be told. What is
+// not given back in time is cut off: the node that was thrown out must not go on as the user's, nor stay here.
+void Members::part_from_revoked() {
+  note_partners();
+  struct Parting {
+    std::string node;
+    pid_t last_resort;
+    i64 barred_until_ms;
+  };
+  std::map<VisitorKey, Parting> all;
+  const auto add = [&](const VisitorKey& key, const std::string& node, pid_t last_resort, i64 barred_until_ms) {
+    const auto partner = partners_.find(node);
+    if (partner != partners_.end() && d_.credentials.revoked(partner->second))
+      all[key] = {node, last_resort, barred_until_ms};
+  };
+  for (const auto& [pid, p] : d_.processes.all())
+    if (p.where == Where::away) add({d_.config.name, pid}, p.node, pid, p.barred_until_ms);
+  for (const auto& [key, visitor] : d_.visitors.all()) add(key, key.home, visitor.host_pid, visitor.barred_until_ms);
+  std::erase_if(parting_since_ms_, [&](const auto& each) { return !all.contains(each.first); });
+  const i64 now = now_ms();
+  for (const auto& [key, parting] : all) {
+    const i64 since = parting_since_ms_.try_emplace(key, now).first->second;
+    if (now - since > kPartWithin_ms && kill(parting.last_resort, SIGKILL) == 0)
+      log("process {} of {} is ended: {} was revoked, and it did not come home in {} s", key.pid, key.home,
+          parting.node, kPartWithin_ms / 1000);
+    else if (!d_.moving.contains(key) && parting.barred_until_ms <= now)
+      spawn(d_, "parting from a revoked node", send_home(key, parting.node));
+  }
+}
+
+awaitable<void> Members::send_home(VisitorKey key, std::string node) {
+  const MoveResult result = co_await moves_.send_home(key);
+  if (!result.ok) log("process {} of {}, parting from {}: {}", key.pid, key.home, node, result.reason);
+}
+
+}  // namespace omig

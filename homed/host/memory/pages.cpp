@@ -1,0 +1,414 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "homed/host/memory/pages.h"
+
+#include <fcntl.h>
+#include <fmt/format.h>
+#include <sys/ioctl.h>
+#include <sys/mman.h>
+#include <sys/sysinfo.h>
+#include <sys/uio.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <atomic>
+#include <bit>
+#include <cstring>
+#include <optional>
+
+#include "homed/host/ptrace/proc.h"
+#include "lib/abi/userfaultfd.h"
+#include "lib/image/anchor.h"
+
+namespace omig::host {
+namespace {
+
+constexpr size_t kChunkBytes = 128 * 1024;  // fastest block here for reading another process (KERNEL.md 6)
+constexpr u64 kThere = abi::kPageIsPresent | abi::kPageIsSwapped;
+
+Fd open_of(pid_t pid, const char* name) {
+  return Fd(open(fmt::format("/proc/{}/{}", pid, name).c_str(), O_RDONLY | O_CLOEXEC));
+}
+
+class PageSender {
+ public:
+  PageSender(pid_t pid, const PageSink& sink, PageStatistics* statistics)
+      : pid_(pid),
+        sink_(sink),
+        statistics_(statistics),
+        buffer_(kPageHeadroom + kChunkBytes),
+        mem_(open_of(pid, "mem")),
+        pagemap_(open_of(pid, "pagemap")) {}
+
+  // Of the same process, to another sink.
+  PageSender(const PageSender& other, const PageSink& sink) : PageSender(other.pid_, sink, other.statistics_) {}
+
+  const Fd& pagemap() const { return pagemap_; }
+
+  bool send_range(Range range, bool readable, bool keep_zeros) {
+    for (u64 from = range.lower(); from < range.upper();) {
+      const u64 got = read_pages(from, std::min<u64>(range.upper() - from, kChunkBytes), readable);
+      if (got == 0) {
+        from += kPageSize;
+        continue;
+      }
+      if (!send_nonzero(from, got, keep_zeros)) return false;
+      from += got;
+    }
+    return true;
+  }
+
+  // What the program has not written to goes to `file_sink`, where it is the file's: the program may give its pages
+  // back (MADV_DONTNEED) and will see the file again. Its own pages stay its own, also those that it has filled with
+  // zeros.
+  bool send_apart(Range range, bool readable, const PageSink& file_sink) {
+    Ranges own;
+    abi::PmScanArg scan{};
+    scan.category_anyof_mask = kThere;
+    scan.return_mask = abi::kPageIsFile;
+    const bool walked = walk(pagemap_, range, scan, [&](Range pages, u64 categories) {
+      if ((categories & abi::kPageIsFile) == 0) own += pages;
+      return true;
+    });
+    if (!walked) return send_file_range(range, readable, true);
+    Ranges of_file;
+    of_file += range;
+    of_file -= own;
+    PageSender to_file(*this, file_sink);
+    return std::ranges::all_of(of_file, [&](Range r) { return to_file.send_file_range(r, readable, false); }) &&
+           std::ranges::all_of(own, [&](Range r) { return send_range(r, readable, true); });
+  }
+
+  // Up to the end of the file: natively there is a SIGBUS behind it, there an empty page. Mappings may be much longer.
+  bool send_file_range(Range range, bool readable, bool keep_zeros) {
+    u64 got = 0;
+    for (u64 from = range.lower(); from < range.upper(); from += got) {
+      got = read_pages(from, std::min<u64>(range.upper() - from, kChunkBytes), readable);
+      if (got == 0) return true;
+      if (!send_nonzero(from, got, keep_zeros)) return false;
+    }
+    return true;
+  }
+
+ private:
+  u64 read_pages(u64 from, u64 bytes, bool readable) {
+    ssize_t got = -1;
+    if (readable) {
+      iovec local{data(), bytes}, remote{reinterpret_cast<void*>(from), bytes};
+      got = process_vm_readv(pid_, &local, 1, &remote, 1, 0);
+    }
+    // Whatever its protection says; it may have changed in a process that runs.
+    if (got <= 0) got = pread(mem_.get(), data(), bytes, static_cast<off_t>(from));
+    return got <= 0 ? 0 : page_down(static_cast<u64>(got));
+  }
+
+  bool send_nonzero(u64 address, u64 bytes, bool keep_zeros) {
+    u64 run = 0;  // start of the current run of pages to send
+    bool open = false;
+    for (u64 at = 0; at < bytes; at += kPageSize) {
+      const bool zero = !keep_zeros && is_zero(data() + at);
+      if (zero) statistics_->zero_bytes += kPageSize;
+      if (zero && open) {
+        if (!emit(address, run, at)) return false;
+        open = false;
+      } else if (!zero && !open) {
+        run = at;
+        open = true;
+      }
+    }
+    return !open || emit(address, run, bytes);
+  }
+
+  bool emit(u64 address, u64 from, u64 to) {
+    statistics_->bytes += to - from;
+    return sink_(address + from, std::span<u8>(data() + from, to - from));
+  }
+
+  static bool is_zero(const u8* page) {
+    static constexpr u8 kZeros[kPageSize] = {};
+    return memcmp(page, kZeros, kPageSize) == 0;
+  }
+
+  u8* data() { return buffer_.data() + kPageHeadroom; }
+
+  pid_t pid_;
+  const PageSink& sink_;
+  PageStatistics* statistics_;
+  std::vector<u8> buffer_;
+  Fd mem_, pagemap_;
+};
+
+// The same pages as `range`, those the receiver already has something of apart from the others.
+template <typename Each>
+bool split(const Ranges& ahead, Range range, const Each& each) {
+  Ranges theirs, rest;
+  boost::icl::add_intersection(theirs, ahead, range);
+  rest += range;
+  rest -= theirs;
+  return std::all_of(theirs.begin(), theirs.end(), [&](Range r) { return each(r, true); }) &&
+         std::all_of(rest.begin(), rest.end(), [&](Range r) { return each(r, false); });
+}
+
+// Which mappings can be made ready before the program's layout is final, and can keep what was put there.
+bool plain(const image::Vma& v) {
+  constexpr u32 kOfNoAccount = image::kAdvice | image::kExtensible | image::kExtensibleUnreserved;
+  return v.kind == image::VmaKind::anonymous && (v.flags & ~kOfNoAccount) == 0 && v.prot == (PROT_READ | PROT_WRITE);
+}
+
+// Does the kernel tell of guard regions? Asked of that process: our own page map is closed to us (walls.h).
+bool tells_guards(const Fd& pagemap, u64 address) {
+  static std::atomic<bool> known = false;
+  abi::PmScanArg scan{};
+  scan.category_anyof_mask = scan.return_mask = abi::kPageIsGuard;
+  if (!known) known = walk(pagemap, {address, address + kPageSize}, scan, [](Range, u64) { return true; });
+  return known;
+}
+
+}  // namespace
+
+u64 unreserved_bytes() {
+  static const u64 small = [] {
+    struct sysinfo info {};
+    return sysinfo(&info) == 0 ? info.totalram * info.mem_unit / 4 : 0;
+  }();
+  return small;
+}
+
+u64 reservation_of(u64 bytes) { return bytes < unreserved_bytes() ? 0 : MAP_NORESERVE; }
+
+std::vector<Preparation> preparations(pid_t pid, std::span<const image::Vma> vmas) {
+  constexpr u64 kWorthwhileBytes = 4 << 20, kHugePage = 2 << 20;
+  constexpr size_t kMost = 256;
+  std::vector<Preparation> list;
+  const Fd pagemap = open_of(pid, "pagemap");
+  for (const image::Vma& v : vmas) {
+    if (!plain(v) || v.bytes() < kWorthwhileBytes || list.size() == kMost) continue;
+    u64 there = 0;
+    std::optional<Range> first_run;  // of used pages: a heap that fills up
+    abi::PmScanArg scan{};
+    scan.category_anyof_mask = kThere;
+    scan.return_mask = kThere | abi::kPageIsPfnzero;
+    walk(pagemap, {v.start, v.end}, scan, [&](Range range, u64 categories) {
+      if ((categories & abi::kPageIsPfnzero) != 0) return true;  // only read so far
+      there += range.upper() - range.lower();
+      if (!first_run) {
+        first_run = range;
+      } else if (range.lower() - first_run->upper() < kHugePage) {
+        first_run = Range(first_run->lower(), range.upper());
+      }
+      return true;
+    });
+    if (there < kWorthwhileBytes) continue;
+    // Huge pages for all of a mapping or none of it (half of one would be two mappings, which mremap does not take as
+    // one): where most is in use, and so would be most of each huge page. All of that is then there.
+    const bool dense = 2 * std::min(there, first_run->upper() - first_run->lower()) >= v.bytes();
+    list.push_back({v.start, v.end, first_run->lower(), dense ? first_run->upper() : first_run->lower()});
+  }
+  return list;
+}
+
+nlohmann::json preparations_to_json(std::span<const Preparation> list) {
+  nlohmann::json json = nlohmann::json::array();
+  for (const Preparation& p : list) json.push_back({p.start, p.end, p.used_start, p.used_end});
+  return json;
+}
+
+std::vector<Preparation> preparations_from_json(const nlohmann::json& json) {
+  std::vector<Preparation> list;
+  for (const auto& item : json) {
+    const auto is_number = [](const nlohmann::json& n) { return n.is_number_unsigned(); };
+    if (!item.is_array() || item.size() != 4 || !std::ranges::all_of(item, is_number)) return {};
+    const Preparation p{item[0].get<u64>(), item[1].get<u64>(), item[2].get<u64>(), item[3].get<u64>()};
+    const bool sane = (p.start | p.end | p.used_start | p.used_end) % kPageSize == 0 && p.start < p.end &&
+                      p.end <= (1ull << 47) && p.start <= p.used_start && p.used_start <= p.used_end &&
+                      p.used_end <= p.end && !(p.start < kEngineEnd && p.end > kEngineBase);
+    if (sane) list.push_back(p);
+  }
+  return list;
+}
+
+Ranges areas_of(std::span<const Preparation> prepared) {
+  Ranges areas;
+  for (const Preparation& p : prepared) areas += Range(p.start, p.end);
+  return areas;
+}
+
+Ranges notable(std::span<const image::Vma> vmas) {
+  constexpr u64 kWorthwhileBytes = 256 << 10;
+  Ranges result;
+  for (const image::Vma& v : vmas) {
+    if (plain(v) && v.bytes() >= kWorthwhileBytes) result += Range(v.start, v.end);
+  }
+  return result;
+}
+
+Ranges kept(std::span<const Preparation> prepared, std::span<const image::Vma> vmas) {
+  const Ranges areas = areas_of(prepared);
+  Ranges result;
+  for (const image::Vma& v : vmas) {
+    if (plain(v)) boost::icl::add_intersection(result, areas, Range(v.start, v.end));
+  }
+  return result;
+}
+
+bool send_pages(pid_t pid, const PageRequest& request, const PageSink& sink, PageStatistics* statistics, Ranges* guards,
+                Ranges* gone) {
+  static const Ranges kNothing;
+  const Ranges& ahead = request.ahead != nullptr ? *request.ahead : kNothing;
+  Ranges there;
+  PageSender sender(pid, sink, statistics);
+  const std::vector<MapsLine> lines = read_maps(pid);
+  for (const image::Vma& vma : request.vmas) {
+    if (vma.kind != image::VmaKind::anonymous && vma.kind != image::VmaKind::file) continue;
+    if ((vma.flags & image::kSegment) != 0) continue;  // segments.h
+    const bool readable = (vma.prot & PROT_READ) != 0;
+    const bool file_there = vma.file >= 0 && static_cast<size_t>(vma.file) < request.files_there.size() &&
+                            request.files_there[static_cast<size_t>(vma.file)];
+    // Where a page is left out the receiver has the file's.
+    const bool keep = file_there || (vma.start < request.keep_zeros.upper() && vma.end > request.keep_zeros.lower());
+    const auto line = std::upper_bound(lines.begin(), lines.end(), vma.start,
+                                       [](u64 address, const MapsLine& l) { return address < l.end; });
+    const bool from_file = line != lines.end() && line->start <= vma.start && line->inode != 0;
+    // A file the receiver does not have, or that only this node can name: its untouched pages are not in the page
+    // table, but they are the program's.
+    const bool is_file = vma.kind == image::VmaKind::file;
+    if (is_file ? !file_there : vma.file == -1 && from_file) {
+      const bool apart = is_file && request.file_sink && (vma.flags & image::kSharedReadOnly) == 0;
+      const Range all(vma.start, vma.end);
+      if (!(apart ? sender.send_apart(all, readable, request.file_sink) : sender.send_file_range(all, readable, keep)))
+        return false;
+      continue;
+    }
+    abi::PmScanArg scan{};
+    scan.category_anyof_mask = kThere;
+    scan.return_mask = kThere | abi::kPageIsFile | abi::kPageIsPfnzero;
+    if (tells_guards(sender.pagemap(), vma.start)) scan.return_mask |= abi::kPageIsGuard;
+    if (request.ahead != nullptr) scan.return_mask |= abi::kPageIsWpAllowed | abi::kPageIsWritten;
+    const bool sent = walk(sender.pagemap(), {vma.start, vma.end}, scan, [&](Range range, u64 categories) {
+      if ((categories & abi::kPageIsGuard) != 0) {
+        *guards += range;
+        return true;
+      }
+      if (is_file && (categories & abi::kPageIsFile) != 0) return true;
+      const bool unwritten = (categories & (abi::kPageIsWpAllowed | abi::kPageIsWritten)) == abi::kPageIsWpAllowed;
+      return split(ahead, range, [&](Range part, bool theirs) {
+        if (theirs) there += part;
+        if (theirs && unwritten) return true;
+        if (!theirs && !keep && (categories & abi::kPageIsPfnzero) != 0) return true;
+        return sender.send_range(part, readable, keep || theirs);  // zeros, too, where they have something else
+      });
+    });
+    if (!sent) return false;
+  }
+  if (gone != nullptr) *gone = ahead - there;
+  return is_still_frozen(pid);  // pages of one that was killed meanwhile look as if it had never had them
+}
+
+// One warm buffer, filled with whatever has come, headers and pages alike (KERNEL.md 6).
+bool receive_runs(const ReadSome& read_some, const PlaceRun& place, Ranges* gone, Ranges* guards, size_t buffer_bytes) {
+  std::vector<u8> buffer(buffer_bytes);
+  image::PageRun run;  // what of it has not come yet
+  u64 kind = 0;
+  for (size_t have = 0;;) {
+    const size_t got = read_some(buffer.data() + have, buffer.size() - have);
+    if (got == 0) return false;
+    have += got;
+    size_t at = 0;
+    for (;;) {
+      if (run.bytes > 0) {
+        const size_t part = std::min<size_t>(run.bytes, have - at);
+        if (part == 0) break;
+        if (!place(kind, run.address, {buffer.data() + at, part})) return false;
+        run.address += part;
+        run.bytes -= part;
+        at += part;
+        continue;
+      }
+      if (have - at < sizeof run) break;
+      memcpy(&run, buffer.data() + at, sizeof run);
+      at += sizeof run;
+      if (run.bytes == 0) return at == have;
+      const u64 address = run.address & ~(image::kRunGone | image::kRunSegment | image::kRunGuard | image::kRunFile);
+      if ((address | run.bytes) % kPageSize != 0 || run.bytes > (1ull << 47) || address > (1ull << 47)) return false;
+      kind = run.address & (image::kRunSegment | image::kRunFile);
+      Ranges* const list = (run.address & image::kRunGone) != 0 ? gone : guards;
+      const bool has_bytes = (run.address & (image::kRunGone | image::kRunGuard)) == 0;
+      run.address = address;
+      if (has_bytes) continue;
+      if (list == nullptr) return false;
+      *list += Range(address, address + run.bytes);
+      run.bytes = 0;
+    }
+    memmove(buffer.data(), buffer.data() + at, have - at);
+    have -= at;
+  }
+}
+
+void WriteTracker::start(pid_t pid, const Ranges& wanted) {
+  abi::UffdApi api{abi::kUffdApi, abi::kUffdWpAsync, 0};
+  areas.clear();
+  if (!open_ && (!userfaultfd || ioctl(userfaultfd.get(), abi::kUffdioApi, &api) != 0)) return;
+  open_ = true;
+  for (const MapsLine& line : read_maps(pid)) {
+    Ranges here;
+    boost::icl::add_intersection(here, wanted, Range(line.start, line.end));
+    abi::UffdRegister whole{line.start, line.end - line.start, abi::kUffdRegisterWriteProtect, 0};
+    if (here.empty() || line.inode != 0 || ioctl(userfaultfd.get(), abi::kUffdioRegister, &whole) != 0) continue;
+    areas += here;
+  }
+}
+
+bool WriteTracker::mark(pid_t pid, Ranges* there) const {
+  const Fd pagemap = open_of(pid, "pagemap");
+  abi::PmScanArg scan{};
+  scan.flags = abi::kPmScanWpMatching;
+  scan.category_anyof_mask = scan.return_mask = kThere;
+  const auto note = [&](Range range, u64) {
+    *there += range;
+    return true;
+  };
+  return std::ranges::all_of(areas, [&](const Range& area) { return walk(pagemap, area, scan, note); });
+}
+
+bool PreCopy::send(const PageSink& sink, u64 may_grow_bytes, PageStatistics* statistics) {
+  constexpr int kMostRounds = 3;
+  constexpr u64 kNotWorthARound = 1 << 20;
+  const u64 step = std::bit_floor(std::clamp<u64>(may_grow_bytes / 16, 2 << 20, 32 << 20));
+  const u64 at_first = rss_bytes(pid_);
+  const auto has_outgrown = [&] { return std::max(rss_bytes(pid_), at_first) - at_first > may_grow_bytes; };
+  PageSender sender(pid_, sink, statistics);
+  bool connected = true;
+  u64 last_round = ~0ull;
+  for (int round = 0; round < kMostRounds; ++round) {
+    const u64 before = statistics->bytes;
+    for (const Range& area : tracker_.areas) {
+      // In steps: what is marked too early is written again before it is sent.
+      for (u64 at = area.lower(); at < area.upper(); at += step) {
+        const u64 before_step = statistics->bytes;
+        abi::PmScanArg scan{};  // passes over mappings that came since: they bear no marks
+        scan.flags = abi::kPmScanWpMatching;
+        scan.category_mask = abi::kPageIsWritten;
+        scan.category_anyof_mask = kThere;
+        scan.return_mask = abi::kPageIsPfnzero;
+        const bool walked =
+            walk(sender.pagemap(), {at, std::min(at + step, area.upper())}, scan, [&](Range range, u64 categories) {
+              connected = connected && split(sent_, range, [&](Range part, bool theirs) {
+                            const bool nothing = !theirs && (categories & abi::kPageIsPfnzero) != 0;
+                            return nothing || sender.send_range(part, true, theirs);
+                          });
+              sent_ += range;
+              return connected;
+            });
+        if (!connected) return false;
+        if (!walked)
+          tracker_.userfaultfd.reset();  // it may have marked pages without naming them: no mark counts any more
+        if (statistics->bytes != before_step && has_outgrown()) return true;
+      }
+    }
+    const u64 this_round = statistics->bytes - before;
+    if (this_round < kNotWorthARound || this_round > last_round / 2) break;
+    last_round = this_round;
+  }
+  return true;
+}
+
+}  // namespace omig::host

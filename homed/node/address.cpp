@@ -1,0 +1,47 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "homed/node/address.h"
+
+#include <netinet/in.h>
+#include <sys/socket.h>
+
+#include <cerrno>
+#include <utility>
+#include <vector>
+
+#include "homed/cluster/map_file.h"
+
+namespace omig {
+
+bool has_address(const Endpoint& at) {
+  sockaddr_in any_port = at.to_sockaddr();
+  any_port.sin_port = 0;
+  const Fd fd(socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0));
+  const bool bound = bind(fd.get(), reinterpret_cast<const sockaddr*>(&any_port), sizeof any_port) == 0;
+  return bound || errno != EADDRNOTAVAIL;
+}
+
+std::optional<Endpoint> address_towards(const Endpoint& to, u16 port) {
+  const sockaddr_in there = to.to_sockaddr();
+  const Fd fd(socket(AF_INET, SOCK_DGRAM | SOCK_CLOEXEC, 0));
+  // Sends nothing.
+  if (!fd || connect(fd.get(), reinterpret_cast<const sockaddr*>(&there), sizeof there) != 0) return std::nullopt;
+  Endpoint ours = local_endpoint(fd.get());
+  ours.port = port;
+  return ours;
+}
+
+cluster::Membership at_new_address(cluster::Membership membership, const Endpoint& listen, bool listen_given,
+                                   const std::string& file) {
+  const u16 port = membership.listen.port;
+  if (membership.form == cluster::Form::map) {
+    const std::vector<u32> ours = listen_given ? std::vector{cluster::address_in(listen)} : own_addresses();
+    return membership_by(membership.map, ours, port, file);
+  }
+  if (listen_given || membership.peers.empty())
+    membership.listen = listen;
+  else if (const auto ours = address_towards(membership.peers.front(), port))
+    membership.listen = *ours;
+  return membership;
+}
+
+}  // namespace omig

@@ -1,0 +1,125 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "homed/node/capacity.h"
+
+#include <sys/prctl.h>
+#include <sys/resource.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <charconv>
+#include <climits>
+#include <map>
+#include <utility>
+
+#include "homed/node/node.h"
+#include "homed/node/speed.h"
+#include "homed/node/utilisation.h"
+
+namespace omig {
+
+namespace {
+
+constexpr milliseconds kLookEvery{2'000};
+constexpr milliseconds kMeasureWithin{120'000};  // at the lowest priority on a busy node it waits
+
+std::vector<std::string> measuring_command() {
+  char self[PATH_MAX];
+  const ssize_t length = readlink("/proc/self/exe", self, sizeof(self));
+  return {length > 0 ? std::string(self, static_cast<size_t>(length)) : "homed", "--print-speed"};
+}
+
+awaitable<void> measure(Daemon& d, std::string key) {
+  std::string error;
+  const std::vector<std::string> command = measuring_command();
+  const auto text = co_await d.children.output_of(command, {}, kMeasureWithin, &error);
+  double speed = 0;
+  if (text) std::from_chars(text->data(), text->data() + text->size(), speed);
+  if (speed <= 0) {
+    log("speed not measured ({}): taken to be {:.2f}", text ? "no figure" : error, d.config.speed);
+    co_return;
+  }
+  cache_speed(d.config.state_dir, key, speed);
+  if (d.config.speed_given) co_return;
+  log("speed {:.2f} (measured: {})", speed, key);
+  d.config.speed = speed;
+}
+
+// The CPU time of processes whose demand is known, and of what serves them.
+class KnownWork {
+ public:
+  // CPUs that they have used since the last call.
+  double cpus(Daemon& d, i64 now_ms) {
+    passed_ms_ = static_cast<double>(std::max<i64>(1, now_ms - std::exchange(looked_ms_, now_ms)));
+    before_ = std::exchange(ticks_, {});
+    double sum = used_by(getpid(), 0);
+    // Movers and hosts. Many live for less than a second, so they are counted where they end.
+    const u64 children_before = std::exchange(children_ticks_, d.children.cpu_ticks());
+    if (children_ticks_ > children_before) sum += cpus_of(children_ticks_ - children_before);
+    for (const auto& [pid, p] : d.processes.all()) sum += used_by(pid, p.where == Where::home ? p.meter.demand() : 0);
+    for (const auto& [key, v] : d.visitors.all()) {
+      sum += v.local_pid == 0 ? v.cpu_per_s : used_by(v.local_pid, v.meter.demand());
+      if (!d.children.running(v.host_pid)) sum += used_by(v.host_pid, 0);  // an earlier homed has started it
+    }
+    return sum;
+  }
+
+ private:
+  double cpus_of(u64 ticks) const {
+    static const double per_ms = static_cast<double>(sysconf(_SC_CLK_TCK)) / 1000;
+    return static_cast<double>(ticks) / per_ms / passed_ms_;
+  }
+  // Who was not there at the last look counts for what it wants: where it runs, others may have run in the meantime
+  // that were too short to be seen. So does who has just ended: until the next scan it is load as well.
+  double used_by(pid_t pid, double demand) {
+    const auto stat = read_stat(pid);
+    if (!stat) return demand;
+    if (!ticks_.emplace(pid, stat->cpu_ticks).second) return 0;  // a host of several guests counts once
+    const auto before = before_.find(pid);
+    if (before == before_.end() || before->second > stat->cpu_ticks) return demand;
+    return cpus_of(stat->cpu_ticks - before->second);
+  }
+
+  i64 looked_ms_ = 0;
+  double passed_ms_ = 1;
+  std::map<pid_t, u64> ticks_, before_;
+  u64 children_ticks_ = 0;
+};
+
+}  // namespace
+
+int print_speed() {
+  setpriority(PRIO_PROCESS, 0, 19);
+  prctl(PR_SET_THP_DISABLE, 1, 0, 0, 0);  // with or without a huge page a walk through memory differs by much
+  fmt::print("{:.4f}\n", speed_of(time_kernels()));
+  return 0;
+}
+
+awaitable<void> keep_capacity(Daemon& d) {
+  asio::steady_timer timer(d.io);
+  std::string key;
+  for (;;) {
+    if (!d.config.cpus_given) d.config.cpus = usable_cpus();
+    const std::string now = speed_key();
+    if (!d.config.speed_given && now != key) {
+      const auto known = cached_speed(d.config.state_dir, now);
+      if (known) d.config.speed = *known;
+      if (!known) co_await measure(d, now);
+      key = now;
+    }
+    co_await net::pause(timer, kLookEvery);
+  }
+}
+
+awaitable<void> keep_utilisation(Daemon& d) {
+  asio::steady_timer timer(d.io);
+  Utilisation utilisation;
+  KnownWork known;
+  for (;;) {
+    d.utilisation = utilisation.sample(d.config.cpus, now_ms());
+    if (!d.config.shares_machine)
+      d.other_work.sample(utilisation.surely_used_cpus(), known.cpus(d, now_ms()), d.config.cpus);
+    co_await net::pause(timer, milliseconds(1'000));
+  }
+}
+
+}  // namespace omig

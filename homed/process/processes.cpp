@@ -1,0 +1,368 @@
+// SPDX-License-Identifier: Apache-2.0
+// Whose process is it? Ours are those that have the engine mapped or can be given it, live in our pid namespace (guests
+// of a lab node on the same kernel do not), run as our user (root: as anybody) and have our state directory in their
+// environment. A program may overwrite its environment area (a title for ps); then its announcement or its parent
+// decides.
+#include "homed/process/processes.h"
+
+#include <unistd.h>
+
+#include <climits>
+#include <cstdlib>
+#include <cstring>
+#include <ctime>
+
+#include "lib/base/paths.h"
+
+namespace omig {
+
+namespace {
+
+constexpr i64 kLookAgain_ms = 3'000;  // a stranger may exec a preloaded program
+
+u64 ticks_to_ms(u64 ticks) {
+  static const u64 per_s = static_cast<u64>(sysconf(_SC_CLK_TCK));
+  return ticks * 1000 / per_s;
+}
+
+u64 boot_ms() {
+  timespec t{};
+  clock_gettime(CLOCK_BOOTTIME, &t);
+  return static_cast<u64>(t.tv_sec) * 1000 + static_cast<u64>(t.tv_nsec) / 1'000'000;
+}
+
+std::string proc_path(pid_t pid, const char* leaf) { return "/proc/" + std::to_string(pid) + "/" + leaf; }
+
+struct Counted {
+  u64 calls = 0, bytes = 0;
+};
+
+u64 number_of(std::string_view text) { return text.empty() ? 0 : std::strtoull(text.data(), nullptr, 10); }
+
+// While it is away its deputy sleeps between the calls that it executes: so many sleeps, so many calls. No answer: as
+// many as before.
+Counted counted_calls(const Process& p, const Answer& io) {
+  const auto sum = [&](const char* a, const char* b) {
+    return number_of(status_field(*io, a)) + number_of(status_field(*io, b));
+  };
+  Counted counted = io ? Counted{sum("syscr", "syscw"), sum("rchar", "wchar")} : Counted{p.calls, p.bytes};
+  if (p.where != Where::away) return counted;
+  const std::string status = read_text_file(proc_path(p.pid, "status")).value_or("");
+  counted.calls = number_of(status_field(status, "voluntary_ctxt_switches"));
+  return counted;
+}
+
+double runnable_threads(pid_t pid, const ProcStat& stat) {
+  if (stat.threads <= 1) return stat.state == 'R' ? 1 : 0;
+  double runnable = 0;
+  for (const pid_t tid : list_tids(pid)) {
+    const auto thread = read_thread_stat(pid, tid);
+    if (thread && thread->state == 'R') runnable += 1;
+  }
+  return runnable;
+}
+
+}  // namespace
+
+std::map<pid_t, Scheduling> scheduling_to_tell(Process& process) {
+  std::map<pid_t, Scheduling> changed;
+  const auto threads = thread_scheduling(process.pid);
+  std::erase_if(process.scheduling_told, [&](const auto& told) { return !threads.contains(told.first); });
+  for (const auto& [tid, now] : threads) {
+    // What a guest brought along, or inherited there, needs no telling; the ordinary is most often what it brought.
+    const auto [told, first] = process.scheduling_told.try_emplace(tid);
+    if (told->second == now) continue;
+    changed.emplace(tid, now);
+    told->second = now;
+  }
+  return changed;
+}
+
+bool interactive(const Process& p, i64 now_ms) {
+  constexpr i64 kLately_ms = 10'000;
+  if (!p.foreground) return false;
+  const bool slept = p.asleep_ms != 0 && now_ms - p.asleep_ms < kLately_ms;
+  return slept || (p.leads_group && static_cast<i64>(p.age_ms) < kLately_ms);
+}
+
+Processes::Processes(Onlooker& onlooker, std::string state_dir, uid_t uid)
+    : onlooker_(onlooker), state_dir_(canonical_path(state_dir)), uid_(uid), serves_all_(serves_all_users(state_dir_)) {
+  const auto own = namespace_pids(read_text_file("/proc/self/status").value_or(""));
+  if (!own.empty()) namespace_depth_ = own.size();
+}
+
+void Processes::announced(pid_t pid, i64 now_ms) {
+  announced_.insert(pid);
+  ++announcements_[pid];
+  strangers_.erase(pid);
+  identify(pid, now_ms);
+}
+
+u64 Processes::announcements(pid_t pid) const {
+  const auto it = announcements_.find(pid);
+  return it == announcements_.end() ? 0 : it->second;
+}
+
+void Processes::ended(pid_t pid) {
+  if (const auto it = processes_.find(pid); it != processes_.end()) forget(it);
+}
+
+std::map<pid_t, Process>::iterator Processes::forget(std::map<pid_t, Process>::iterator it) {
+  const Process& p = it->second;
+  if (p.where != Where::home) {
+    // A zombie may be a main thread that has ended before the others.
+    const auto stat = read_stat(p.pid);
+    if (!stat || stat->start_ticks != p.start_ticks || stat->threads <= 1) ended_away_.push_back(p);
+  }
+  sampled_ms_.erase(p.pid);
+  return processes_.erase(it);
+}
+
+bool Processes::scan(i64 now_ms) {
+  const std::vector<pid_t> pids = list_pids();
+  std::vector<Question> questions;
+  for (const auto& [pid, p] : processes_) {
+    questions.push_back({Look::anchor, pid, p.answerable});
+    questions.push_back({Look::io, pid, p.answerable});
+  }
+  std::vector<pid_t> due;
+  for (const pid_t pid : pids) {
+    const auto seen = strangers_.find(pid);
+    if (processes_.contains(pid) || (seen != strangers_.end() && now_ms - seen->second < kLookAgain_ms)) continue;
+    due.push_back(pid);
+    questions.push_back({Look::engine, pid});
+  }
+  const std::vector<Answer> answers = onlooker_.ask(std::move(questions));
+
+  auto answer = answers.begin();
+  bool changed = false;
+  for (auto it = processes_.begin(); it != processes_.end(); answer += 2) {
+    const bool gone = !sample(it->second, answer[0], answer[1], now_ms);
+    changed = changed || gone;
+    it = gone ? forget(it) : std::next(it);
+  }
+  std::vector<pid_t> with_engine, without;
+  for (const pid_t pid : due) (*answer++ == kHasEngine ? with_engine : without).push_back(pid);
+  changed = adopt_ours(with_engine, now_ms) || changed;
+  // Whose parent has just been found.
+  std::erase_if(without, [&](pid_t pid) {
+    const auto stat = read_stat(pid);
+    return !stat || !can_be_given_the_engine(pid, *stat);
+  });
+  changed = adopt_ours(without, now_ms) || changed;
+  changed = leave_to_users_own(now_ms) || changed;
+
+  std::map<pid_t, i64> strangers;
+  for (const pid_t pid : pids) {
+    if (processes_.contains(pid)) continue;
+    const auto seen = strangers_.find(pid);
+    // The second look is spread over time, or every few seconds one scan would read all of /proc.
+    if (seen == strangers_.end())
+      strangers[pid] = now_ms - pid % kLookAgain_ms;
+    else
+      strangers[pid] = now_ms - seen->second < kLookAgain_ms ? seen->second : now_ms;
+  }
+  strangers_ = std::move(strangers);
+  std::erase_if(announcements_,
+                [&](const auto& item) { return !processes_.contains(item.first) && !strangers_.contains(item.first); });
+  std::erase_if(announced_, [&](pid_t pid) { return processes_.contains(pid) || !strangers_.contains(pid); });
+  return changed;
+}
+
+Process* Processes::look_at(pid_t pid, i64 now_ms, bool asked) {
+  auto it = processes_.find(pid);
+  if (it != processes_.end()) {
+    const auto stat = read_stat(pid);
+    if (stat && stat->start_ticks == it->second.start_ticks && stat->state != 'Z' && stat->state != 'X') {
+      read_where(it->second, onlooker_.ask({Look::anchor, pid, it->second.answerable}), now_ms);
+      return &it->second;
+    }
+    forget(it);
+  }
+  if (!identify(pid, now_ms, asked)) return nullptr;
+  return &processes_.at(pid);
+}
+
+bool Processes::belongs(pid_t pid, const ProcStat& stat, const Sight& sight) const {
+  if (!sight.environment || !sight.state_dir) return false;  // it does not answer
+  if (is_users_own(sight.environment, sight.state_dir)) return false;
+  if (announced_.contains(pid) || *sight.state_dir == state_dir_) return true;
+  return !environment_variable(*sight.environment, "OMIG_DIR") && has_known_ancestor(stat);
+}
+
+// Root's homed has the programs of all who have no homed of their own.
+bool Processes::is_users_own(const Answer& environment, const Answer& state_dir) const {
+  return serves_all_ && environment && state_dir && !state_dir->empty() && *state_dir != state_dir_ &&
+         !environment_variable(*environment, "OMIG_DIR");
+}
+
+// Of those who have started one since. What is away stays ours until it is home.
+bool Processes::leave_to_users_own(i64 now_ms) {
+  if (!serves_all_ || now_ms - asked_for_own_ms_ < kLookAgain_ms) return false;
+  asked_for_own_ms_ = now_ms;
+  std::vector<Question> questions;
+  for (const auto& [pid, p] : processes_)
+    if (p.uid != uid_ && p.where == Where::home)
+      for (const Look look : {Look::environment, Look::state_dir}) questions.push_back({look, pid, p.answerable});
+  const std::vector<Answer> answers = onlooker_.ask(questions);
+  bool any = false;
+  for (size_t i = 0; i < answers.size(); i += 2) {
+    if (!is_users_own(answers[i], answers[i + 1])) continue;
+    forget(processes_.find(questions[i].pid));
+    any = true;
+  }
+  return any;
+}
+
+// Those in between may be too young to be known themselves.
+bool Processes::has_known_ancestor(const ProcStat& stat) const {
+  constexpr int kMostGenerations = 64;
+  pid_t ancestor = stat.ppid;
+  for (int i = 0; i < kMostGenerations && ancestor > 1; ++i) {
+    if (processes_.contains(ancestor) || announced_.contains(ancestor)) return true;
+    const auto parent = read_stat(ancestor);
+    if (!parent) return false;
+    ancestor = parent->ppid;
+  }
+  return false;
+}
+
+// Static programs, Go's, those that were started without our variables: known by who started them or who said so. Not
+// omctl, which is about to become the program that it has announced; nor one that is being loaded and will have the
+// engine in a moment.
+bool Processes::can_be_given_the_engine(pid_t pid, const ProcStat& stat) const {
+  constexpr u64 kLoaded_ms = 300;
+  if (!announced_.contains(pid) && !has_known_ancestor(stat)) return false;
+  const u64 started_ms = ticks_to_ms(stat.start_ticks);
+  if (boot_ms() < started_ms + kLoaded_ms) return false;
+  char exe[PATH_MAX];
+  const ssize_t length = readlink(proc_path(pid, "exe").c_str(), exe, sizeof exe);
+  return length > 0 && !std::string_view(exe, static_cast<size_t>(length)).ends_with("/omctl");
+}
+
+std::vector<Processes::Sight> Processes::look_closely(const std::vector<pid_t>& pids) {
+  std::vector<Question> questions;
+  for (const pid_t pid : pids)
+    for (const Look look : {Look::engine, Look::anchor, Look::io, Look::environment, Look::state_dir})
+      questions.push_back({look, pid});
+  const std::vector<Answer> answers = onlooker_.ask(std::move(questions));
+  std::vector<Sight> sights;
+  for (auto it = answers.begin(); it != answers.end(); it += 5) sights.push_back({it[0], it[1], it[2], it[3], it[4]});
+  return sights;
+}
+
+bool Processes::adopt_ours(const std::vector<pid_t>& pids, i64 now_ms) {
+  const std::vector<Sight> sights = look_closely(pids);
+  bool any = false;
+  for (size_t i = 0; i < pids.size(); ++i) any = adopt(pids[i], sights[i], now_ms, false) || any;
+  return any;
+}
+
+bool Processes::identify(pid_t pid, i64 now_ms, bool asked) {
+  return adopt(pid, look_closely({pid}).front(), now_ms, asked);
+}
+
+bool Processes::adopt(pid_t pid, const Sight& sight, i64 now_ms, bool asked) {
+  const auto stat = read_stat(pid);
+  if (!stat || stat->state == 'Z' || stat->state == 'X') return false;
+  if (!asked && sight.engine != kHasEngine && !can_be_given_the_engine(pid, *stat)) return false;
+  const auto status = read_text_file(proc_path(pid, "status"));
+  if (!status || namespace_pids(*status).size() != namespace_depth_) return false;
+  const auto uid = effective_uid(*status);
+  if (!uid || (uid_ != 0 && *uid != uid_) || !belongs(pid, *stat, sight)) return false;
+  Process p;
+  p.pid = pid;
+  p.start_ticks = stat->start_ticks;
+  p.uid = *uid;
+  p.answerable = answerable_user(pid);
+  take_job(p, stat->ppid, *sight.environment);
+  read_where(p, sight.anchor, now_ms);
+  const Counted counted = counted_calls(p, sight.io);
+  p.calls = counted.calls;
+  p.bytes = counted.bytes;
+  p.since_ms = 0;
+  if (!sample(p, sight.anchor, sight.io, now_ms)) return false;
+  processes_[pid] = p;
+  return true;
+}
+
+// From itself, if it has only executed another program; else from its parent. What its environment says counts where
+// that is news to them: also of one whose parent has ended already, and of all after a restart of homed.
+void Processes::take_job(Process& p, pid_t parent, const std::string& environment) const {
+  const auto self = processes_.find(p.pid);
+  const bool same = self != processes_.end() && self->second.start_ticks == p.start_ticks;
+  const auto from = same ? self : processes_.find(parent);
+  if (from != processes_.end()) {
+    p.job = from->second.job;
+    p.job_said = from->second.job_said;
+  }
+  const auto said = environment_variable(environment, cluster::kJobVariable);
+  if (!said || *said == p.job_said) return;
+  p.job_said = *said;
+  p.job = cluster::job_from(*said);
+}
+
+bool Processes::sample(Process& p, const Answer& anchor, const Answer& io, i64 now_ms) {
+  const auto stat = read_stat(p.pid);
+  if (!stat || stat->start_ticks != p.start_ticks || stat->state == 'Z' || stat->state == 'X') {
+    sampled_ms_.erase(p.pid);
+    return false;
+  }
+  const auto last = sampled_ms_.find(p.pid);
+  const i64 elapsed_ms = last == sampled_ms_.end() ? 0 : now_ms - last->second;
+  sampled_ms_[p.pid] = now_ms;
+  p.state = stat->state;
+  p.threads = stat->threads;
+  p.rss_bytes = stat->rss_bytes;
+  const u64 cpu_before_ms = p.cpu_ms;
+  p.cpu_ms = ticks_to_ms(stat->cpu_ticks);
+  const u64 started_ms = ticks_to_ms(stat->start_ticks);
+  p.age_ms = boot_ms() > started_ms ? boot_ms() - started_ms : 0;
+  const double runnable = runnable_threads(p.pid, *stat);
+  p.meter.sample(runnable, elapsed_ms);
+  p.foreground = stat->foreground;
+  p.leads_group = stat->leads_group;
+  if (runnable == 0 && stat->state != 'D') p.asleep_ms = now_ms;  // who waits for a disk talks to nobody
+  if (elapsed_ms > 0) {
+    const Counted counted = counted_calls(p, io);
+    const auto more = [](u64 now, u64 before) { return now > before ? static_cast<double>(now - before) : 0; };
+    if (!p.recount) p.call_sum.add(more(counted.calls, p.calls), now_ms, p.job.decay, decay);
+    p.byte_sum.add(more(counted.bytes, p.bytes), now_ms, p.job.decay, decay);
+    // What its deputy uses while it is away says nothing.
+    p.cpu_sum.add(p.where == Where::home ? more(p.cpu_ms, cpu_before_ms) : static_cast<double>(elapsed_ms), now_ms,
+                  p.job.decay, decay);
+    p.recount = false;
+    p.calls = counted.calls;
+    p.bytes = counted.bytes;
+    p.calls_per_s = p.call_sum.per_s(now_ms, p.job.decay, decay);
+    p.bytes_per_s = p.byte_sum.per_s(now_ms, p.job.decay, decay);
+    p.cpu_per_s = p.cpu_sum.per_s(now_ms, p.job.decay, decay) / 1000;
+  }
+  read_where(p, anchor, now_ms);
+  return true;
+}
+
+void Processes::read_where(Process& p, const Answer& answer, i64 now_ms) {
+  p.answers = answer.has_value();
+  const auto anchor = anchor_in(answer);
+  if (!anchor) return;
+  if (anchor->moves != p.moves || anchor->where != p.where) {
+    p.since_ms = now_ms;
+    p.scheduling_told.clear();
+  }
+  if (anchor->where != p.where) {
+    // A deputy that is seen running for its first moment is none the less one that mostly waits.
+    p.meter = anchor->where == Where::away ? cluster::DemandMeter(0) : cluster::DemandMeter();
+    p.recount = true;
+  }
+  p.where = anchor->where;
+  p.moves = anchor->moves;
+  p.node = anchor->node;
+  p.images = anchor->images;
+  p.came_home_for = anchor->came_home_for;
+  std::memcpy(p.host.address.data(), anchor->host_address, 4);
+  p.host.port = static_cast<u16>(anchor->host_port);
+  std::memcpy(p.token.data(), anchor->token, p.token.size());
+}
+
+}  // namespace omig

@@ -1,0 +1,211 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "homed/process/sharing.h"
+
+#include <sys/stat.h>
+#include <sys/sysmacros.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <climits>
+#include <filesystem>
+#include <map>
+#include <sstream>
+#include <tuple>
+#include <utility>
+
+#include "homed/process/proc.h"
+#include "lib/image/anchor.h"
+
+namespace omig {
+
+namespace {
+
+std::string path_of(pid_t pid, const char* name) { return "/proc/" + std::to_string(pid) + "/" + name; }
+
+std::string range_of(const SharedMapping& m) {
+  char text[48];
+  snprintf(text, sizeof text, "%llx-%llx", static_cast<unsigned long long>(m.start),
+           static_cast<unsigned long long>(m.end));
+  return text;
+}
+
+std::string described(const SharedMapping& m) {
+  return (m.writable ? "shared writable mapping " : "shared mapping ") + range_of(m) +
+         (m.path.empty() ? "" : " " + m.path);
+}
+
+bool has_no_name(std::string_view path) {
+  return path.ends_with(" (deleted)") || path.starts_with("[anon_shmem") || path.starts_with("/memfd:");
+}
+
+template <typename Visit>
+void for_each_mapping(std::string_view maps, const Visit& visit) {
+  while (!maps.empty()) {
+    const size_t end = std::min(maps.find('\n'), maps.size());
+    if (const auto line = parse_mapping_line(maps.substr(0, end))) visit(*line);
+    maps.remove_prefix(std::min(end + 1, maps.size()));
+  }
+}
+
+// What the process has mapped of a file.
+struct Extent {
+  u64 bytes = 0;
+  bool travels = false;  // as a segment: it can be written
+};
+using Extents = std::map<std::pair<u64, u64>, Extent>;  // by device and inode: there may be 65,530 mappings
+
+bool maps_any(std::string_view maps, const Extents& extents) {
+  bool any = false;
+  for_each_mapping(maps, [&](const MappingLine& line) {
+    if (any) return;
+    const auto extent = extents.find({line.device, line.inode});
+    any = extent != extents.end() && (extent->second.travels || (line.shared && line.writable));
+  });
+  return any;
+}
+
+// What a descriptor was opened for shows in the permissions of its link.
+bool is_open_to_write(const std::string& link) {
+  struct stat st {};
+  return lstat(link.c_str(), &st) == 0 && (st.st_mode & S_IWUSR) != 0;
+}
+
+}  // namespace
+
+// A line is "number parent major:minor root mount-point options [tags] - type source options".
+MemoryFiles::MemoryFiles(pid_t pid) {
+  std::istringstream mounts(read_text_file(path_of(pid, "mountinfo")).value_or(""));
+  for (std::string line; std::getline(mounts, line);) {
+    std::istringstream words(line);
+    std::string number, parent, root, point, word;
+    unsigned major_number = 0, minor_number = 0;
+    char colon = 0;
+    words >> number >> parent >> major_number >> colon >> minor_number >> root >> point;
+    while (words >> word && word != "-") {
+    }
+    words >> word;
+    // Of a system that lives in memory as a whole every library's file would be one.
+    if ((word == "tmpfs" || word == "ramfs") && point != "/") devices_.insert(makedev(major_number, minor_number));
+  }
+}
+
+bool MemoryFiles::contains(std::string_view path, u64 device) const {
+  return path.starts_with("/memfd:") || path.starts_with("/SYSV") || devices_.contains(device);
+}
+
+std::string name_of_file(std::string_view path) {
+  constexpr std::string_view kDeleted = " (deleted)";
+  if (path.ends_with(kDeleted)) path.remove_suffix(kDeleted.size());
+  return std::string(path.substr(path.rfind('/') + 1));
+}
+
+std::optional<Segment> segment_of(pid_t pid, const SharedMapping& m) {
+  if (has_no_name(m.path)) return Segment{{m.device, m.inode, name_of_file(m.path)}, false};
+  if (m.path.empty() || m.path[0] != '/') return std::nullopt;
+  struct stat st {};
+  if (stat((path_of(pid, "root") + m.path).c_str(), &st) != 0 || !S_ISREG(st.st_mode) || st.st_ino != m.inode)
+    return std::nullopt;
+  return Segment{{st.st_dev, st.st_ino, name_of_file(m.path)}, true};
+}
+
+std::vector<i32> descriptors_of(pid_t pid, const std::vector<FileIdentity>& files) {
+  std::vector<i32> found;
+  const std::string directory = path_of(pid, "fd");
+  for (const pid_t fd : list_numbers(directory)) {
+    const std::string link = directory + "/" + std::to_string(fd);
+    char target[PATH_MAX];
+    const ssize_t length = readlink(link.c_str(), target, sizeof target);
+    if (length <= 0) continue;
+    const std::string name = name_of_file({target, static_cast<size_t>(length)});
+    struct stat st {};
+    const bool refers = std::ranges::any_of(files, [&](const FileIdentity& f) {
+      return f.name == name && stat(link.c_str(), &st) == 0 && f.device == st.st_dev && f.inode == st.st_ino &&
+             (!f.only_read || is_open_to_write(link));
+    });
+    if (refers) found.push_back(fd);
+  }
+  return found;
+}
+
+// glibc makes a named semaphore under another name, and maps it by that: to its maker it looks as if it had none.
+bool is_named_semaphore(pid_t pid, const SharedMapping& m) {
+  if (!m.path.starts_with("/dev/shm/sem.")) return false;
+  if (!has_no_name(m.path)) return true;
+  std::error_code gone;
+  for (const auto& entry : std::filesystem::directory_iterator(path_of(pid, "root") + "/dev/shm", gone)) {
+    struct stat st {};
+    if (stat(entry.path().c_str(), &st) == 0 && st.st_ino == m.inode) return true;
+  }
+  return false;
+}
+
+// The kernel counts who has attached a segment of System V, also those that we may not look at (an X server): more than
+// there are views of it here. Its number is the mapping's inode.
+bool is_attached_elsewhere(const SharedMapping& m, const std::vector<SharedMapping>& mappings) {
+  const auto ours = std::ranges::count_if(
+      mappings, [&](const SharedMapping& each) { return each.path == m.path && each.inode == m.inode; });
+  std::istringstream table(read_text_file("/proc/sysvipc/shm", 16 << 20).value_or(""));
+  std::string line;
+  std::getline(table, line);  // its names
+  while (std::getline(table, line)) {
+    std::istringstream columns(line);
+    i64 key = 0, id = 0, permissions = 0, bytes = 0, creator = 0, last = 0, attached = 0;
+    if (columns >> key >> id >> permissions >> bytes >> creator >> last >> attached && static_cast<u64>(id) == m.inode)
+      return attached > ours;
+  }
+  return false;
+}
+
+std::optional<std::string> why_shared(pid_t pid, const std::vector<SharedMapping>& mappings, const MayLook& may_look) {
+  std::vector<FileIdentity> files;
+  std::set<std::tuple<u64, u64, std::string_view, bool>> views;  // each is asked for once
+  Extents extents;
+  for (const SharedMapping& m : mappings) {
+    Extent& extent = extents[{m.device, m.inode}];
+    extent.bytes = std::max(extent.bytes, m.offset + m.end - m.start);
+    extent.travels = extent.travels || m.writable;
+    if (!views.emplace(m.device, m.inode, m.path, m.writable).second) continue;
+    if (m.path.starts_with("/SYSV") && !m.path.starts_with("/SYSV00000000"))
+      return "shared memory that others can attach " + m.path;
+    if (is_named_semaphore(pid, m)) return "a semaphore that others can open";
+    const auto segment = segment_of(pid, m);
+    if (!segment) return described(m);
+    files.push_back(segment->file);
+    files.back().only_read = !m.writable;
+  }
+  u64 total = 0;
+  for (const auto& [file, extent] : extents) total += extent.travels ? extent.bytes : 0;
+  if (total > kMostSegmentBytes) return "shared memory of " + std::to_string(total >> 20) + " MiB";
+  const std::string comm = read_text_file(path_of(pid, "comm")).value_or("");
+  for (const pid_t other : list_pids()) {
+    if (other == pid) continue;
+    const bool may = !may_look || may_look(other);
+    const auto maps = may ? read_text_file(path_of(other, "maps"), 64 << 20) : std::nullopt;
+    const bool hidden = !maps;
+    const bool uses = hidden ? read_text_file(path_of(other, "comm")) == comm
+                             : maps_any(*maps, extents) || !descriptors_of(other, files).empty();
+    if (uses) return "shared memory with process " + std::to_string(other);
+  }
+  std::set<u64> asked;  // who could not be looked at counts as well
+  for (const SharedMapping& m : mappings)
+    if (m.path.starts_with("/SYSV") && asked.insert(m.inode).second && is_attached_elsewhere(m, mappings))
+      return "shared memory with another process";
+  return std::nullopt;
+}
+
+std::optional<std::string> why_shared_by_now(pid_t pid, const MayLook& may_look) {
+  const auto maps = read_text_file(path_of(pid, "maps"), 64 << 20);
+  const MemoryFiles memory(pid);
+  std::vector<SharedMapping> reachable;
+  for_each_mapping(maps.value_or(""), [&](const MappingLine& m) {
+    const bool engines = m.start >= kEngineBase && m.start < kEngineEnd;
+    if (!m.shared || engines || !m.path.starts_with('/')) return;
+    SharedMapping mapping{m.start, m.end, m.offset, m.device, m.inode, std::string(m.path), m.writable};
+    const bool named = !has_no_name(m.path) || m.path.starts_with("/SYSV") || is_named_semaphore(pid, mapping);
+    if (named && (m.writable || memory.contains(m.path, m.device))) reachable.push_back(std::move(mapping));
+  });
+  if (reachable.empty()) return std::nullopt;
+  return why_shared(pid, reachable, may_look);
+}
+
+}  // namespace omig

@@ -1,0 +1,48 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "tools/omctl/cmd/preload.h"
+
+#include <fmt/format.h>
+
+#include <cstdlib>
+
+#include "lib/base/paths.h"
+
+namespace omig {
+
+namespace {
+
+std::string variable(const char* name) {
+  const char* value = std::getenv(name);
+  return value == nullptr ? "" : value;
+}
+
+// AddressSanitizer's runtime ends a program in which another library comes before it. It need not be the first one for
+// ours, which takes the place of nothing that it watches.
+void reassure_asan() {
+  constexpr const char *kOptions = "ASAN_OPTIONS", *kOrder = "verify_asan_link_order";
+  const std::string present = variable(kOptions);
+  if (present.find(kOrder) != std::string::npos) return;
+  setenv(kOptions, fmt::format("{}{}{}=0", present, present.empty() ? "" : ":", kOrder).c_str(), 1);
+}
+
+}  // namespace
+
+std::string why_not_preloaded(const std::string& library) {
+  if (library.empty()) return "libomig.so is not next to omctl (set OMIG_LIBEXEC)";
+  if (library.find_first_of(" :\t\n") == std::string::npos) return "";
+  return fmt::format("{}: LD_PRELOAD takes no path with a blank or a colon: put omig somewhere else", library);
+}
+
+std::string preload_libomig() {
+  const std::string library = find_binary("libomig.so");
+  if (std::string wrong = why_not_preloaded(library); !wrong.empty()) return wrong;
+  const std::string present = variable("LD_PRELOAD");
+  if (present.empty())
+    setenv("LD_PRELOAD", library.c_str(), 1);
+  else if (present.find(library) == std::string::npos)
+    setenv("LD_PRELOAD", (library + ":" + present).c_str(), 1);
+  reassure_asan();
+  return "";
+}
+
+}  // namespace omig
