@@ -16,6 +16,7 @@ crypto_dep = dependency('libcrypto')
 ssl_dep = dependency('libssl')
 boost_dep = dependency('boost')
 cli_dep = dependency('CLI11')
+cpp.has_header('tl/expected.hpp', required: true)
 gtest_dep = dependency('gtest', main: true)
 
 # Reading Asio's and JSON's headers takes longer than compiling what is ours: four files of those who use them most are

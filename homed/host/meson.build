@@ -1,10 +1,46 @@
 # SPDX-License-Identifier: Apache-2.0
-host_lib = static_library('omig_host', 'ptrace/proc.cpp', 'ptrace/trace.cpp', 'files/files.cpp', 'memory/source.cpp', 'memory/pages.cpp', 'memory/page_map.cpp', 'memory/segments.cpp', 'ptrace/freeze.cpp', 'ptrace/sleep_probe.cpp', 'signal/timed_wait.cpp', 'signal/waits.cpp', 'ptrace/freeze_guest.cpp', 'migrate/depart.cpp', 'net/messages.cpp', 'net/move_conversation.cpp', 'ptrace/inject.cpp', 'sandbox/cell.cpp', 'sandbox/walls.cpp',
-  'memory/restore.cpp', 'net/channel.cpp', 'ptrace/tracer.cpp', 'signal/signals.cpp', 'syscall/forward.cpp', 'syscall/special.cpp', 'syscall/births.cpp', 'syscall/shared_calls.cpp', 'syscall/procfs.cpp', 'files/procfs_text.cpp', 'syscall/clocks.cpp', 'syscall/usage.cpp', 'log.cpp', 'migrate/moves.cpp', 'migrate/protect.cpp', 'migrate/commander.cpp', 'migrate/arrive.cpp',
-  include_directories: root_inc,
-  dependencies: [cluster_dep, syscalls_dep, image_dep, link_dep, reasons_dep, fmt_dep, json_dep, crypto_dep, seccomp_dep, thread_dep])
-host_dep = declare_dependency(link_with: host_lib,
-  dependencies: [cluster_dep, syscalls_dep, image_dep, link_dep, reasons_dep, fmt_dep, json_dep, crypto_dep, seccomp_dep, thread_dep])
+host_sources = files(
+  'files/files.cpp',
+  'files/procfs_text.cpp',
+  'log.cpp',
+  'memory/page_map.cpp',
+  'memory/pages.cpp',
+  'memory/restore.cpp',
+  'memory/segments.cpp',
+  'memory/source.cpp',
+  'migrate/arrive.cpp',
+  'migrate/commander.cpp',
+  'migrate/depart.cpp',
+  'migrate/moves.cpp',
+  'migrate/pipeline.cpp',
+  'migrate/protect.cpp',
+  'net/channel.cpp',
+  'net/messages.cpp',
+  'net/move_conversation.cpp',
+  'ptrace/freeze.cpp',
+  'ptrace/freeze_guest.cpp',
+  'ptrace/inject.cpp',
+  'ptrace/proc.cpp',
+  'ptrace/sleep_probe.cpp',
+  'ptrace/trace.cpp',
+  'ptrace/tracer.cpp',
+  'sandbox/cell.cpp',
+  'sandbox/walls.cpp',
+  'signal/signals.cpp',
+  'signal/timed_wait.cpp',
+  'signal/waits.cpp',
+  'syscall/births.cpp',
+  'syscall/clocks.cpp',
+  'syscall/forward.cpp',
+  'syscall/procfs.cpp',
+  'syscall/shared_calls.cpp',
+  'syscall/special.cpp',
+  'syscall/usage.cpp',
+)
+host_needs = [cluster_dep, syscalls_dep, image_dep, link_dep, ring_dep, reasons_dep, fmt_dep, json_dep, crypto_dep,
+  seccomp_dep, thread_dep]
+host_lib = static_library('omig_host', host_sources, include_directories: root_inc, dependencies: host_needs)
+host_dep = declare_dependency(link_with: host_lib, dependencies: host_needs)
 omig_host = executable('omig-host', 'main.cpp', include_directories: root_inc, dependencies: [host_dep, cli_dep], install: true,
   install_dir: 'lib/omig')
 # Executed inside a fresh user namespace by an unprivileged user: static, so that it needs nothing from the file system.

@@ -62,16 +62,6 @@ bool write_until(int fd, const void* data, size_t bytes, Patience& patience) {
   return true;
 }
 
-Fd& Fd::operator=(Fd&& other) noexcept {
-  if (this != &other) reset(other.release());
-  return *this;
-}
-
-void Fd::reset(int fd) {
-  if (fd_ >= 0) close(fd_);
-  fd_ = fd;
-}
-
 bool read_exactly(int fd, void* data, size_t bytes, milliseconds timeout) {
   Patience patience(timeout);
   return read_until(fd, data, bytes, patience);

@@ -167,11 +167,12 @@ Conversation Conversation::answer(Fd fd, const Identity& identity, milliseconds 
   return over(std::move(fd), {context.get(), false, nullptr, timeout}, error);
 }
 
-Token Conversation::link_token() const {
+Token Conversation::link_token(u64 earlier_moves) const {
   constexpr std::string_view kLabel = "EXPERIMENTAL omig link token";  // so begin private ones: RFC 5705, 4
   Token token;
-  if (SSL_export_keying_material(ssl_.get(), token.data(), token.size(), kLabel.data(), kLabel.size(), nullptr, 0, 0) !=
-      1)
+  if (SSL_export_keying_material(ssl_.get(), token.data(), token.size(), kLabel.data(), kLabel.size(),
+                                 reinterpret_cast<const u8*>(&earlier_moves), sizeof earlier_moves,
+                                 earlier_moves != 0 ? 1 : 0) != 1)
     throw std::runtime_error("OpenSSL: no keys from the session: " + last_error());
   return token;
 }

@@ -20,6 +20,8 @@
 
 namespace omig {
 
+class Ring;
+
 // A mover begins anew when its program has mapped a file since it made its offer: a ticket is good for as many
 // connections, one after the other.
 inline constexpr u32 kMoveAttempts = 4;
@@ -67,7 +69,10 @@ class Conversation final : public ByteSource {
   void end() { *this = Conversation(); }
   // What the links of the visit that this move begins make their keys of (lib/wire/link.h): the same at both ends.
   // It is exported from the session (RFC 8446, 7.5), which must be valid.
-  std::array<u8, 32> link_token() const;
+  // `earlier_moves` counts the moves that this connection has carried before, so that each has a token of its own.
+  std::array<u8, 32> link_token(u64 earlier_moves = 0) const;
+  // From now on socket I/O goes through this ring. Null returns to plain system calls and gives the ring back.
+  void use_ring(std::shared_ptr<Ring> ring);
 
   // False: end of stream, error, timeout (errno is 0, the error's, ETIMEDOUT).
   bool read(void* data, size_t bytes, milliseconds timeout) override;
@@ -93,6 +98,8 @@ class Conversation final : public ByteSource {
   size_t read_part(void* data, size_t bytes, Patience& patience);
   bool read_until(void* data, size_t bytes, Patience& patience);
 
+  struct RingIo;
+  std::shared_ptr<RingIo> ring_io_;
   std::unique_ptr<SSL, Ends> ssl_;
   Fd fd_;
 };

@@ -21,6 +21,7 @@
 
 #include "lib/base/fields.h"
 #include "lib/base/types.h"
+#include "lib/os/fd.h"
 
 struct sockaddr_in;
 
@@ -30,27 +31,6 @@ using std::chrono::milliseconds;
 
 inline constexpr size_t kMaxMessageBytes = 1 << 20;
 inline constexpr milliseconds kPeerTimeout{10'000};
-
-// Owns one descriptor.
-class Fd {
- public:
-  Fd() = default;
-  explicit Fd(int fd) : fd_(fd) {}
-  Fd(Fd&& other) noexcept : fd_(std::exchange(other.fd_, -1)) {}
-  Fd& operator=(Fd&& other) noexcept;
-  Fd(const Fd&) = delete;
-  Fd& operator=(const Fd&) = delete;
-  ~Fd() { reset(); }
-
-  int get() const { return fd_; }
-  bool valid() const { return fd_ >= 0; }
-  explicit operator bool() const { return valid(); }
-  int release() { return std::exchange(fd_, -1); }
-  void reset(int fd = -1);
-
- private:
-  int fd_ = -1;
-};
 
 // An IPv4 address and a port.
 struct Endpoint {

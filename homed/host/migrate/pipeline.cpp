@@ -1,0 +1,45 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "homed/host/migrate/pipeline.h"
+
+#include <chrono>
+#include <nlohmann/json.hpp>
+
+#include "lib/base/clocks.h"
+
+namespace omig::host {
+
+Expected<MoveFigures> run_move(MoveSource& source, MoveDestination& destination) {
+  const auto started_at = std::chrono::steady_clock::now();
+  MoveFigures figures;
+  PageStatistics sent;
+  if (auto prepared = destination.prepare(source, &sent); !prepared) return failure(prepared.error());
+  figures.ahead_ms = ms_since(started_at);
+  figures.ahead_bytes = sent.bytes;
+
+  const auto frozen_at = std::chrono::steady_clock::now();
+  const Expected<Snapshot> snapshot = source.freeze();
+  if (!snapshot) return failure(snapshot.error());
+  const Expected<> moved =
+      destination.transfer(source, *snapshot, &sent).and_then([&] { return destination.commit(source); });
+  if (!moved) {
+    source.resume();
+    return failure(moved.error());
+  }
+  source.finish();
+  figures.freeze_ms = ms_since(frozen_at);
+  figures.total_ms = ms_since(started_at);
+  figures.bytes = sent.bytes;
+  return figures;
+}
+
+nlohmann::json move_report(const Expected<MoveFigures>& result) {
+  if (!result) return {{"ok", false}, {"reason", result.error().message}, {"code", name_of(result.error().code)}};
+  return {{"ok", true},
+          {"freeze_ms", result->freeze_ms},
+          {"total_ms", result->total_ms},
+          {"bytes", result->bytes},
+          {"ahead_ms", result->ahead_ms},
+          {"ahead_bytes", result->ahead_bytes}};
+}
+
+}  // namespace omig::host

@@ -1,0 +1,91 @@
+// SPDX-License-Identifier: Apache-2.0
+// The one sequence of steps that every move takes: out of home, on to another node, and back home.
+//
+//   prepare    The destination agrees and gets what can be sent while the process runs.
+//   freeze     The source stops the process and captures it.
+//   transfer   The destination gets the rest.
+//   commit     The destination takes over.
+//
+// A failure of any step lets the process go on where it was.
+#pragma once
+
+#include <nlohmann/json_fwd.hpp>
+#include <optional>
+#include <span>
+#include <string>
+#include <vector>
+
+#include "homed/host/files/files.h"
+#include "homed/host/memory/pages.h"
+#include "homed/host/memory/segments.h"
+#include "homed/host/net/messages.h"
+#include "lib/base/error.h"
+
+namespace omig::host {
+
+// What a running process needs from the node that it goes to.
+struct Offer {
+  MoveRequest request;
+  FileCatalogue* files = nullptr;  // The source owns it.
+  std::vector<image::Vma> vmas;
+};
+
+// A frozen process, but for its pages.
+struct Snapshot {
+  image::Image image;
+  SegmentReader segments;
+};
+
+// Where a deputy reaches the host that is to serve its guest.
+struct Route {
+  Endpoint at;
+  std::array<u8, wire::kTokenBytes> token{};
+  std::string node;
+};
+
+// A process that is about to move: a native program at home, or a guest.
+class MoveSource {
+ public:
+  virtual ~MoveSource() = default;
+
+  // Returns a thread of the process, as this kernel numbers it, through which its memory can be read.
+  virtual pid_t pid() const = 0;
+  virtual Expected<Offer> offer() = 0;
+  // Starts to record writes to the prepared areas. With a tracker that has not started, nothing is sent ahead.
+  virtual Expected<WriteTracker> track_writes(std::span<const Preparation> prepared) = 0;
+  // After a failure the process runs, and resume() is not called.
+  virtual Expected<Snapshot> freeze() = 0;
+  // Tells the deputies to link to another host. From here on they decide whether the move happens.
+  virtual Expected<> redirect(const Route& route) = 0;
+  // Returns the deputies' decision after redirect(), or nothing while there is none.
+  virtual std::optional<bool> has_left() = 0;
+  // Lets the frozen process go on where it is.
+  virtual void resume() = 0;
+  // Gives up the process, which now runs elsewhere.
+  virtual void finish() = 0;
+};
+
+// Another node, or the process' home.
+class MoveDestination {
+ public:
+  virtual ~MoveDestination() = default;
+
+  virtual Expected<> prepare(MoveSource& source, PageStatistics* sent) = 0;
+  virtual Expected<> transfer(MoveSource& source, const Snapshot& snapshot, PageStatistics* sent) = 0;
+  virtual Expected<> commit(MoveSource& source) = 0;
+};
+
+struct MoveFigures {
+  double freeze_ms = 0;
+  double total_ms = 0;
+  u64 bytes = 0;  // Includes ahead_bytes.
+  double ahead_ms = 0;
+  u64 ahead_bytes = 0;  // Sent while the process still ran.
+};
+
+Expected<MoveFigures> run_move(MoveSource& source, MoveDestination& destination);
+
+// The answer to homed's order to move a process.
+nlohmann::json move_report(const Expected<MoveFigures>& result);
+
+}  // namespace omig::host
