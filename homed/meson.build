@@ -1,10 +1,30 @@
 # SPDX-License-Identifier: Apache-2.0
 # What both the daemon and the mover (host/) ask of /proc; no Asio in it.
-reasons_lib = static_library('omig_reasons', 'process/proc.cpp', 'node/cache.cpp', 'process/permission.cpp', 'process/reasons.cpp', 'process/sharing.cpp', include_directories: root_inc)
+reasons_sources = files(
+  'process/proc.cpp',
+  'node/cache.cpp',
+  'process/permission.cpp',
+  'process/reasons.cpp',
+  'process/sharing.cpp',
+)
+reasons_lib = static_library('omig_reasons', reasons_sources, include_directories: root_inc)
 reasons_dep = declare_dependency(link_with: reasons_lib, include_directories: root_inc)
 
 # What this node is made of; without Asio, for the unit tests too.
-node_lib = static_library('omig_node', 'node/address.cpp', 'process/bars.cpp', 'node/directories.cpp', 'process/guest_group.cpp', 'cluster/map_file.cpp', 'node/node.cpp', 'process/onlooker.cpp', 'migrate/reservations.cpp', 'cluster/round_trip.cpp', 'node/speed.cpp', 'node/utilisation.cpp', include_directories: root_inc,
+node_sources = files(
+  'node/address.cpp',
+  'process/bars.cpp',
+  'node/directories.cpp',
+  'process/guest_group.cpp',
+  'cluster/map_file.cpp',
+  'node/node.cpp',
+  'process/onlooker.cpp',
+  'migrate/reservations.cpp',
+  'cluster/round_trip.cpp',
+  'node/speed.cpp',
+  'node/utilisation.cpp',
+)
+node_lib = static_library('omig_node', node_sources, include_directories: root_inc,
   dependencies: [cluster_dep, fmt_dep, json_dep, link_dep, reasons_dep])
 node_dep = declare_dependency(link_with: node_lib, include_directories: root_inc, dependencies: [cluster_dep, fmt_dep, json_dep, link_dep, reasons_dep])
 
@@ -13,9 +33,34 @@ coroutine_args = get_option('fuzz') ? ['-fno-sanitize=function'] : ['-Wno-mismat
 rooms_need = declare_dependency(compile_args: coroutine_args, include_directories: root_inc,
   dependencies: [boost_dep, fmt_dep, json_dep, thread_dep, link_dep, cluster_dep, confine_dep, image_dep, reasons_dep, node_dep])
 # The daemon without its command line and its log, for a fuzzer too.
-rooms_lib = static_library('omig_rooms', 'process/allow.cpp', 'node/capacity.cpp', 'migrate/children.cpp', 'migrate/commander.cpp', 'api/control.cpp', 'cluster/credentials.cpp', 'daemon.cpp', 'process/decay.cpp', 'migrate/emptying.cpp', 'sched/history.cpp', 'cluster/identity.cpp', 'process/job.cpp', 'process/ledger.cpp', 'process/guest_limits.cpp', 'cluster/members.cpp',
-  'migrate/moves.cpp', 'cluster/peers.cpp', 'process/processes.cpp', 'sched/scheduler.cpp', 'cluster/secure.cpp', 'node/settings.cpp', 'sched/starts.cpp', 'cluster/stream.cpp', 'sched/usher.cpp', 'process/visitors.cpp',
-  override_options: in_fours, dependencies: rooms_need)
+rooms_sources = files(
+  'process/allow.cpp',
+  'node/capacity.cpp',
+  'migrate/children.cpp',
+  'migrate/commander.cpp',
+  'api/control.cpp',
+  'cluster/credentials.cpp',
+  'daemon.cpp',
+  'process/decay.cpp',
+  'migrate/emptying.cpp',
+  'sched/history.cpp',
+  'cluster/identity.cpp',
+  'process/job.cpp',
+  'process/ledger.cpp',
+  'process/guest_limits.cpp',
+  'cluster/members.cpp',
+  'migrate/moves.cpp',
+  'cluster/peers.cpp',
+  'process/processes.cpp',
+  'sched/scheduler.cpp',
+  'cluster/secure.cpp',
+  'node/settings.cpp',
+  'sched/starts.cpp',
+  'cluster/stream.cpp',
+  'sched/usher.cpp',
+  'process/visitors.cpp',
+)
+rooms_lib = static_library('omig_rooms', rooms_sources, override_options: in_fours, dependencies: rooms_need)
 rooms_dep = declare_dependency(link_with: rooms_lib, dependencies: rooms_need)
 
 homed_exe = executable('homed', 'main.cpp', 'log.cpp', dependencies: [rooms_dep, command_line_dep, cli_dep],

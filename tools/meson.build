@@ -1,11 +1,39 @@
 # SPDX-License-Identifier: Apache-2.0
 # omctl is made here and not in tools/omctl/, so that it lies at BUILD/tools/omctl.
-omctl_sources = files('omctl/main.cpp', 'omctl/table.cpp', 'omctl/help/help.cpp', 'omctl/help/completion.cpp', 'omctl/help/completion_scripts.cpp', 'omctl/cmd/allow.cpp', 'omctl/client.cpp', 'omctl/cmd/cluster.cpp', 'omctl/cmd/commands.cpp', 'omctl/cmd/join.cpp', 'omctl/cmd/launch.cpp', 'omctl/cmd/log.cpp', 'omctl/cmd/map.cpp', 'omctl/compat/omdiscd.cpp', '../homed/log.cpp', 'omctl/cmd/run.cpp', 'omctl/compat/setpe.cpp', 'omctl/cmd/settings.cpp', 'omctl/cmd/doctor.cpp',
-  'omctl/cmd/probes.cpp', 'omctl/cmd/sim.cpp', 'omctl/top/top.cpp', 'omctl/top/top_model.cpp')
+omctl_sources = files(
+  'omctl/main.cpp',
+  'omctl/table.cpp',
+  'omctl/help/help.cpp',
+  'omctl/help/completion.cpp',
+  'omctl/help/completion_scripts.cpp',
+  'omctl/cmd/allow.cpp',
+  'omctl/client.cpp',
+  'omctl/cmd/cluster.cpp',
+  'omctl/cmd/commands.cpp',
+  'omctl/cmd/join.cpp',
+  'omctl/cmd/launch.cpp',
+  'omctl/cmd/log.cpp',
+  'omctl/cmd/map.cpp',
+  'omctl/compat/omdiscd.cpp',
+  '../homed/log.cpp',
+  'omctl/cmd/run.cpp',
+  'omctl/compat/setpe.cpp',
+  'omctl/cmd/settings.cpp',
+  'omctl/cmd/doctor.cpp',
+  'omctl/cmd/probes.cpp',
+  'omctl/cmd/sim.cpp',
+  'omctl/top/top.cpp',
+  'omctl/top/top_model.cpp',
+  'omctl/lab/lab.cpp',
+  'omctl/lab/lab_up.cpp',
+  'omctl/lab/lab_exec.cpp',
+  'omctl/lab/lab_state.cpp',
+  'omctl/lab/lab_down.cpp',
+  'omctl/lab/lab_net.cpp',
+  'omctl/cmd/preload.cpp',
+)
 ncurses_dep = dependency('ncursesw')
 omctl_args = ['-DOMIG_VERSION="' + meson.project_version() + '"']
-omctl_sources += files('omctl/lab/lab.cpp', 'omctl/lab/lab_up.cpp', 'omctl/lab/lab_exec.cpp', 'omctl/lab/lab_state.cpp',
-  'omctl/lab/lab_down.cpp', 'omctl/lab/lab_net.cpp', 'omctl/cmd/preload.cpp')
 omctl_args += '-DOMIG_HAVE_LAB'
 omctl_exe = executable('omctl', omctl_sources, include_directories: root_inc, cpp_args: omctl_args + in_fours_args, override_options: in_fours,
   dependencies: [command_line_dep, cli_dep, fmt_dep, json_dep, thread_dep, client_dep, cluster_dep, confine_dep, link_dep, node_dep, sim_dep, ncurses_dep], install: true)
