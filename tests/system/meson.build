@@ -61,8 +61,8 @@ system_sources = files(
   'users_test.cpp',
 )
 system_tests = executable('system_tests', system_sources, include_directories: root_inc, link_with: harness_lib,
-  cpp_args: ['-DOMIG_SOURCE_DIR="' + meson.project_source_root() + '"'] + in_fours_args, dependencies: [fmt_dep, json_dep, gtest_nomain_dep],
-  override_options: unhurried + in_fours)
+  cpp_args: ['-DOMIG_SOURCE_DIR="' + meson.project_source_root() + '"'] + in_fours_args + relative_file_names,
+  dependencies: [fmt_dep, json_dep, gtest_nomain_dep], override_options: unhurried + in_fours)
 
 # Programs that are no use without what their own test makes for them: not in the table.
 subjects = []

@@ -60,6 +60,7 @@ burglar = executable('burglar', 'burglar.cpp', include_directories: root_inc, li
 
 unit_tests = executable('unit_tests', unit_sources, include_directories: root_inc, dependencies: unit_deps,
   link_depends: [burglar, omig_stub, engine],
-  cpp_args: ['-DOMIG_SOURCE_ROOT="' + meson.project_source_root() + '"'] + in_fours_args, override_options: unhurried + in_fours)
+  cpp_args: ['-DOMIG_SOURCE_ROOT="' + meson.project_source_root() + '"'] + in_fours_args + relative_file_names,
+  override_options: unhurried + in_fours)
 # Not beside the system tests: every homed of root's would wait for the silent processes of OnlookerTest.
 test('unit', unit_tests, is_parallel: false, timeout: 300)
