@@ -15,7 +15,7 @@ import time
 
 from lab import BUILD, OMCTL, ROOT, Failed, Lab, take_down
 
-PAGE = os.path.join(ROOT, "docs", "PROOFS.md")
+PAGE = os.path.join(BUILD, "PROOFS.md")
 TICK_S = 0.1
 
 

@@ -11,7 +11,17 @@ from lab import BUILD, Failed
 from proof import Job, Skipped, choose_policy, finish, log_marks, moves_since, progress, told
 
 PACKAGE = "lua5.4"
-SOURCES = "deb-src http://deb.debian.org/debian bookworm main\n"
+
+
+def source_entries() -> str:
+    """Returns a deb-src line for each of the Debian archives from which this machine's apt takes packages."""
+    done = subprocess.run(["apt-get", "indextargets", "--format", "deb-src $(REPO_URI) $(RELEASE) $(COMPONENT)",
+                           "Identifier: Packages", "Origin: Debian", "Component: main"],
+                          capture_output=True, text=True, check=False)
+    entries = sorted(set(done.stdout.splitlines()))
+    if not entries:
+        raise Skipped("apt knows no Debian archive to take the sources from; run apt-get update")
+    return "".join(entry + "\n" for entry in entries)
 
 
 def fetch(proof):
@@ -21,7 +31,7 @@ def fetch(proof):
     if not found:
         os.makedirs(os.path.join(store, "lists", "partial"), exist_ok=True)
         with open(os.path.join(store, "sources.list"), "w", encoding="ascii") as out:
-            out.write(SOURCES)
+            out.write(source_entries())
         # Lists of our own: nobody's apt is changed, and root is not needed.
         apt = ["apt-get", "-q", "-o", f"Dir::Etc::sourcelist={store}/sources.list", "-o", "Dir::Etc::sourceparts=-", "-o",
                f"Dir::State::lists={store}/lists"]

@@ -154,7 +154,7 @@ def speeds(proof, bench):
     allowed = 1.25
     proof.title = "nodes of different speeds"
     proof.goal = (f"{count} equal programs started on the largest of three nodes, which have {', '.join(map(str, shares))}% of a CPU: "
-                  f"all done in at most {allowed} times what one machine with all the CPU would take (docs/POLICY.md's bound for mixed "
+                  f"all done in at most {allowed} times what one machine with all the CPU would take (docs/internals/policy.md's bound for mixed "
                   "speeds), and before those that stay at home or are started on each node in turn")
     base = bench.directory(proof.name)
     lab = bench.lab(proof, len(shares), shares)
