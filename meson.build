@@ -14,7 +14,15 @@ seccomp_dep = dependency('libseccomp')
 uring_dep = dependency('liburing')
 crypto_dep = dependency('libcrypto')
 ssl_dep = dependency('libssl')
-boost_dep = dependency('boost')
+# tools/dev unpacks newer headers here if the installed Boost is too old and cannot be replaced.
+fs = import('fs')
+unpacked_boost = meson.project_source_root() / 'build-boost/usr/include'
+if fs.is_dir(unpacked_boost)
+  add_project_arguments('-isystem' + unpacked_boost, language: 'cpp')
+  boost_dep = declare_dependency(compile_args: '-DBOOST_ALL_NO_LIB')
+else
+  boost_dep = dependency('boost', version: '>=1.77')
+endif
 cli_dep = dependency('CLI11')
 cpp.has_header('tl/expected.hpp', required: true)
 gtest_dep = dependency('gtest', main: true)
@@ -26,7 +34,6 @@ in_fours = ['unity=on', 'unity_size=4']
 in_fours_args = ['-Wno-subobject-linkage']
 
 # Rooms in the order of their arrows (lib knows nobody, tests know everybody).
-fs = import('fs')
 foreach room : ['lib', 'preload', 'homed', 'tools', 'docs/man', 'examples', 'tests']
   if fs.is_file(room / 'meson.build')
     subdir(room)

@@ -1,0 +1,101 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Runs clang-tidy on C and C++ files, with the flags that the build uses for them.
+
+clang-tidy spends nearly all its time in the headers of the standard library, Asio, JSON and GoogleTest. Files with the
+same flags are therefore checked in batches, each as one translation unit that pays for those headers once.
+"""
+import json
+import os
+import re
+import shlex
+import subprocess
+import tempfile
+from collections import defaultdict
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+Flags = tuple[str, ...]
+
+BATCH_SIZE = 12  # Source files in a batch; headers do not count.
+# Flags that change what the code means. Warnings are the compiler's business, and clang rejects some of GCC's flags.
+MEANINGFUL = re.compile(r"-std=|-[DUI]|-isystem|-pthread|-ffreestanding|-fno-exceptions|-fno-rtti")
+PRIVATE_FOLDER = re.compile(r"-I.*\.p$")
+
+
+def meaningful_flags(command: str) -> Flags:
+    words = shlex.split(command.replace(" -isystem ", " -isystem"))
+    return tuple(word for word in words if MEANINGFUL.match(word) and not PRIVATE_FOLDER.match(word))
+
+
+def flags_of_sources(build: Path) -> dict[str, Flags]:
+    """Maps each compiled file to its flags. Members of a unity file get that file's flags."""
+    flags: dict[str, Flags] = {}
+    for entry in json.loads((build / "compile_commands.json").read_text()):
+        sources = [build / entry["file"]]
+        if re.search(r"-unity\d+\.cpp$", entry["file"]):
+            sources = [Path(name) for name in re.findall(r"#include<(.*)>", sources[0].read_text())]
+        for source in sources:
+            if source.suffix in (".c", ".cpp"):
+                flags.setdefault(os.path.relpath(source), meaningful_flags(entry["command"]))
+    return flags
+
+
+def flags_for(name: str, known: dict[str, Flags]) -> Flags:
+    """Headers, and sources that this configuration does not build, borrow the flags of the nearest source."""
+    if name in known:
+        return known[name]
+    suffix = ".c" if name.endswith(".c") else ".cpp"
+    candidates = (source for source in known if source.endswith(suffix))
+    return known[max(candidates, key=lambda source: len(os.path.commonprefix([source, name])))]
+
+
+def batches(names: list[str], known: dict[str, Flags]) -> list[tuple[list[str], Flags]]:
+    by_flags: dict[Flags, list[str]] = defaultdict(list)
+    for name in names:
+        by_flags[flags_for(name, known)].append(name)
+    found = []
+    for flags, members in by_flags.items():
+        sources = [name for name in members if not name.endswith(".h")]
+        headers = [name for name in members if name.endswith(".h")]
+        for start in range(0, max(len(sources), 1), BATCH_SIZE):
+            found.append(((headers if start == 0 else []) + sources[start:start + BATCH_SIZE], flags))
+    return sorted(found, key=lambda batch: -len(batch[0]))
+
+
+def run_clang_tidy(batch: list[str], flags: Flags, build: Path) -> str:
+    """Returns the findings in the batch's own files, or an empty string if there are none."""
+    own_files = "(^|/)(" + "|".join(re.escape(name) for name in batch) + ")$"
+    with tempfile.NamedTemporaryFile("w", suffix=".c" if batch[0].endswith(".c") else ".cpp", dir=build) as unit:
+        unit.writelines(f'#include "{os.path.abspath(name)}"\n' for name in batch)
+        unit.flush()
+        done = subprocess.run(
+            ["clang-tidy", "--quiet", f"--config-file={os.path.abspath('.clang-tidy')}", f"--header-filter={own_files}",
+             unit.name, "--", "-w", "-ferror-limit=0", *flags], cwd=build, capture_output=True, text=True, check=False)
+    if done.returncode == 0:
+        return ""
+    return done.stdout or done.stderr or f"clang-tidy ended with status {done.returncode} on {' '.join(batch)}\n"
+
+
+def check_batch(batch: list[str], flags: Flags, build: Path) -> str:
+    findings = run_clang_tidy(batch, flags, build)
+    errors = "\n".join(line for line in findings.splitlines() if line.endswith("[clang-diagnostic-error]"))
+    if not errors or len(batch) == 1:
+        return findings
+    # Files that compile alone may clash in one unit, for example over a private name. Those with errors are set apart.
+    apart = [name for name in batch if f"/{name}:" in errors]
+    if len(apart) in (0, len(batch)):
+        apart = batch[:len(batch) // 2]
+    return "".join(check_batch(part, flags, build) for part in (apart, [name for name in batch if name not in apart]))
+
+
+def check(names: list[str], build: Path) -> bool:
+    """Prints clang-tidy's findings, and returns whether there were none."""
+    clean = True
+    with ThreadPoolExecutor(len(os.sched_getaffinity(0))) as pool:
+        jobs = [pool.submit(check_batch, batch, flags, build)
+                for batch, flags in batches(names, flags_of_sources(build))]
+        for job in jobs:
+            findings = job.result()
+            print(findings, end="", flush=True)
+            clean = clean and not findings
+    return clean

@@ -1,0 +1,68 @@
+# shellcheck shell=bash
+# SPDX-License-Identifier: Apache-2.0
+# Installs Debian packages for tools/dev, which sources this file and provides say and die. Packages come from the
+# sources that apt is configured with, and none is ever removed.
+
+is_installed() { [[ $(dpkg-query -W -f '${db:Status-Status}' "$1" 2>/dev/null) == installed ]]; }
+
+apt_as_root() {
+  local as_root=()
+  if ((EUID)); then as_root=(sudo); fi
+  "${as_root[@]}" env DEBIAN_FRONTEND=noninteractive apt-get -q -o DPkg::Lock::Timeout=600 -o Dpkg::Use-Pty=0 "$@" \
+    </dev/null >&2
+}
+
+# need PACKAGE...: installs those that are missing. If none is, apt is not called.
+need() {
+  local missing=() package
+  for package in "$@"; do
+    is_installed "$package" || missing+=("$package")
+  done
+  ((${#missing[@]})) || return 0
+  if ! command -v apt-get >/dev/null; then
+    say "this system has no apt-get; it needs its equivalents of the Debian packages ${missing[*]}"
+    return 0
+  fi
+  if ((EUID)) && ! command -v sudo >/dev/null; then
+    die "missing ${missing[*]}: install them as root (there is no sudo here)"
+  fi
+  say "installing ${missing[*]}"
+  apt_as_root update || die "apt-get could not update its lists: see its message above"
+  apt_as_root install -y --no-remove --no-install-recommends "${missing[@]}" ||
+    die "apt-get could not install ${missing[*]} without removing a package, or at all: see its message above"
+}
+
+# unpack PACKAGE FOLDER: puts a package's files into a new folder without installing the package.
+unpack() {
+  local package=$1 folder=$2 partial=$2-partial
+  rm -rf "$partial"
+  mkdir -p "$partial"
+  # The download needs no root unless apt's lists are missing or stale.
+  if ! (cd "$partial" && { apt-get -q download "$package" || { apt_as_root update && apt-get -q download "$package"; }; } &&
+    dpkg-deb -x ./*.deb files) </dev/null >&2; then
+    rm -rf "$partial"
+    return 1
+  fi
+  mv "$partial/files" "$folder"
+  rm -rf "$partial"
+}
+
+# need_with_boost FOLDER PACKAGE...: like need, and also provides Boost 1.77 or later.
+#
+# Debian 12's default Boost is 1.74, whose Asio lacks awaitable operators. Its newer libboost1.81-dev conflicts with the
+# default one, which packages such as python3-scipy depend on. Where the default is installed, the newer headers are
+# unpacked into FOLDER, in which meson.build looks for them.
+need_with_boost() {
+  local folder=$1 newer=libboost1.81-dev
+  shift
+  if ! grep -qx VERSION_CODENAME=bookworm /etc/os-release; then
+    need "$@" libboost-dev
+  elif ! is_installed libboost1.74-dev; then
+    need "$@" "$newer"
+  else
+    need "$@"
+    [[ ! -d $folder ]] || return 0
+    say "the installed Boost 1.74 is too old and stays as it is; unpacking the headers of $newer into $folder"
+    unpack "$newer" "$folder" || die "omig needs Boost 1.77 or later, and apt-get could not download $newer"
+  fi
+}
