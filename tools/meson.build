@@ -30,6 +30,8 @@ omctl_sources = files(
   'omctl/lab/lab_state.cpp',
   'omctl/lab/lab_down.cpp',
   'omctl/lab/lab_net.cpp',
+  'omctl/lab/delay_switch.cpp',
+  'omctl/lab/private_tmp.cpp',
   'omctl/cmd/preload.cpp',
 )
 ncurses_dep = dependency('ncursesw')

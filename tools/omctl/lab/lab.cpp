@@ -15,6 +15,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include <charconv>
 #include <cstdio>
 #include <iostream>
 
@@ -35,6 +36,15 @@ struct Parsed {
   int hold_id = -1;
   int status = 0;
 };
+
+// Returns what is wrong with the value of --delay, or an empty string.
+std::string check_delay(const std::string& text) {
+  double value = 0;
+  const char* const end = text.data() + text.size();
+  const auto parsed = std::from_chars(text.data(), end, value, std::chars_format::fixed);
+  if (parsed.ec == std::errc() && parsed.ptr == end && value >= 0 && value <= kMaxDelayMs) return "";
+  return fmt::format("needs milliseconds from 0 to {}, such as 0.5, not {}", kMaxDelayMs, text);
+}
 
 CLI::App* add_command(CLI::App& app, Parsed& parsed, const char* name, const char* summary, const char* example,
                       int (*work)(const Parsed&)) {
@@ -120,6 +130,10 @@ int lab_main(const cli::Words& words) {
   up->add_option("--rate", options.rate_mbit, "each node's network in both directions, in Mbit/s")
       ->type_name("MBIT")
       ->check(cli::whole_number(1, 1'000'000));
+  up->add_option("--delay", options.delay_ms, "the round-trip time between any two nodes, in ms; fractions too")
+      ->type_name("MS")
+      ->check(CLI::Validator(check_delay, fmt::format("0..{}", kMaxDelayMs)));
+  up->add_flag("--private-tmp", options.private_tmp, "each node has a /tmp of its own");
   up->add_flag_callback(
       "--no-balance", [&options] { options.balance = false; }, "no process moves unless told to");
 

@@ -23,6 +23,7 @@
 #include <sstream>
 
 #include "tools/omctl/lab/lab_state.h"
+#include "tools/omctl/lab/private_tmp.h"
 
 namespace omig::lab {
 
@@ -237,6 +238,7 @@ std::vector<std::string> dismantle(const fs::path& dir) {
   if (!complaints.empty()) return complaints;  // what still runs keeps its files
   remove_cgroups(dir, complaints);
   if (!is_lab(dir)) return complaints;
+  for (const fs::path& place : places_of(dir)) unmount_private_tmp(Node{.state_dir = place}.own_tmp());
   unmount_in(dir, complaints);
   if (has_lab(dir)) remove_files(dir, complaints);
   if (!complaints.empty()) return complaints;

@@ -12,7 +12,9 @@
 
 #include "lib/base/paths.h"
 #include "tools/omctl/cmd/preload.h"
+#include "tools/omctl/lab/delay_switch.h"
 #include "tools/omctl/lab/lab_state.h"
+#include "tools/omctl/lab/private_tmp.h"
 
 namespace omig::lab {
 
@@ -32,6 +34,13 @@ void prepend_to_path(const std::string& directory) {
   const std::string text = old ? old : "";
   if (text == directory || text.rfind(directory + ":", 0) == 0) return;  // one exec inside the other
   setenv("PATH", (text.empty() ? directory : directory + ":" + text).c_str(), 1);
+}
+
+Expected<DelaySwitch> make_delay_switch(const Lab& lab, double round_trip_ms) {
+  std::vector<std::string> ports;
+  for (const Node& node : lab.nodes) ports.push_back(node.port());
+  const std::chrono::duration<double, std::milli> one_way(round_trip_ms / 2);
+  return DelaySwitch::create(std::chrono::ceil<std::chrono::nanoseconds>(one_way), ports);
 }
 
 }  // namespace
@@ -81,6 +90,11 @@ int hold(const fs::path& dir, int id) {
     say(fmt::format("{}: {}: {}", name, what, std::strerror(errno)));
     return 1;
   };
+  auto report = [&](const Error& error) {
+    say(fmt::format("{}: {}", name, error.message));
+    return 1;
+  };
+  const Lab lab = load(dir);
   int flags = id == kBridgeId ? CLONE_NEWNET : CLONE_NEWNET | CLONE_NEWNS | CLONE_NEWUTS;
   if (unshare(flags) != 0) return fail("cannot make namespaces");
   if (id != kBridgeId) {
@@ -88,9 +102,18 @@ int hold(const fs::path& dir, int id) {
     // What is mounted and unmounted on the machine is so here as well, as with `ip netns exec`: else the node would
     // keep file systems in use. Its own mounts stay inside.
     if (mount(nullptr, "/", nullptr, MS_REC | MS_SLAVE, nullptr) != 0) return fail("cannot keep its mounts inside");
+    if (lab.private_tmp)
+      if (const auto mounted = mount_private_tmp(lab.node(name).own_tmp(), dir); !mounted)
+        return report(mounted.error());
     if (mount(own.c_str(), (dir / "private").c_str(), nullptr, MS_BIND, nullptr) != 0)
       return fail("cannot bind its private directory");
     if (sethostname(name.data(), name.size()) != 0) return fail("cannot set its host name");
+  }
+  std::optional<DelaySwitch> delay_switch;
+  if (id == kBridgeId && lab.delay_ms) {
+    auto made = make_delay_switch(lab, *lab.delay_ms);
+    if (!made) return report(made.error());
+    delay_switch = std::move(*made);
   }
   if (chdir("/") != 0) return fail("cannot go to /");
   int null = open("/dev/null", O_RDWR);
@@ -98,6 +121,7 @@ int hold(const fs::path& dir, int id) {
   say("ready");
   for (int fd : {0, 1, 2}) dup2(null, fd);
   close(null);
+  if (delay_switch) delay_switch->run();
   for (;;) pause();
 }
 

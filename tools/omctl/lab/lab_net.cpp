@@ -99,12 +99,14 @@ void wire_bridge(const Lab& lab) {
 }
 
 void wire_node(const Lab& lab, const Node& node) {
-  std::string port = fmt::format("port{}", node.id);
+  std::string port = node.port();
+  // With a delay the holder of the bridge's namespace forwards the frames itself (delay_switch.h).
+  const std::string join_bridge = lab.delay_ms ? "" : fmt::format("link set {} master br0\n", port);
   run_in_network(lab, lab.bridge_holder, "the bridge", {"ip", "-batch", "-"},
                  fmt::format("link add {0} type veth peer name eth0 netns {1}\n"
-                             "link set {0} master br0\n"
+                             "{2}"
                              "link set {0} up\n",
-                             port, node.holder));
+                             port, node.holder, join_bridge));
   run_in_network(lab, node.holder, node.name(), {"ip", "-batch", "-"},
                  fmt::format("link set lo up\n"
                              "addr add {}/24 dev eth0\n"

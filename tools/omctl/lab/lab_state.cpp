@@ -95,6 +95,8 @@ nlohmann::json to_json(const Lab& lab) {
           {"cpu_percent", lab.cpu_percents.empty() ? nlohmann::json() : nlohmann::json(lab.cpu_percents[0])},
           {"cpu_percents", lab.cpu_percents},
           {"rate_mbit", optional(lab.rate_mbit)},
+          {"delay_ms", lab.delay_ms ? nlohmann::json(*lab.delay_ms) : nlohmann::json()},
+          {"private_tmp", lab.private_tmp},
           {"balance", lab.balance},
           {"cgroup", lab.cgroup},
           {"bridge_holder_pid", lab.bridge_holder},
@@ -124,6 +126,9 @@ Lab load(const fs::path& dir) {
     lab.ready = json.at("ready");
     lab.cpu_percents = json.at("cpu_percents").get<std::vector<int>>();
     lab.rate_mbit = optional(json.at("rate_mbit"));
+    if (const auto delay = json.value("delay_ms", nlohmann::json()); !delay.is_null())
+      lab.delay_ms = delay.get<double>();
+    lab.private_tmp = json.value("private_tmp", false);
     lab.balance = json.value("balance", true);
     lab.cgroup = json.at("cgroup").get<std::string>();
     lab.bridge_holder = json.at("bridge_holder_pid");

@@ -23,6 +23,7 @@ namespace omig::lab {
 namespace fs = std::filesystem;
 
 inline constexpr int kMaxNodes = 200;
+inline constexpr int kMaxDelayMs = 1000;
 inline constexpr u16 kPort = 7946;
 inline constexpr int kBridgeId = 0;  // the holder of the bridge's network namespace counts as node 0
 
@@ -43,6 +44,8 @@ struct Node {
   pid_t homed = 0;
 
   std::string name() const { return "node" + std::to_string(id); }
+  std::string port() const { return "port" + std::to_string(id); }  // Its interface in the bridge's namespace.
+  fs::path own_tmp() const { return state_dir / "tmp"; }            // Its /tmp, if Lab::private_tmp is set.
 };
 
 struct Lab {
@@ -51,6 +54,8 @@ struct Lab {
   bool ready = false;
   std::vector<int> cpu_percents;  // each node's share of one core, in turns; empty: no limits
   std::optional<int> rate_mbit;
+  std::optional<double> delay_ms;  // The round-trip time between any two nodes.
+  bool private_tmp = false;
   bool balance = true;
   fs::path cgroup;  // the parent of the nodes' cgroups; empty: none
   pid_t bridge_holder = 0;
@@ -126,6 +131,8 @@ struct Options {
   int nodes = 4;
   std::vector<int> cpu_percents;
   std::optional<int> rate_mbit;
+  std::optional<double> delay_ms;
+  bool private_tmp = false;
   bool balance = true;
   bool json = false;
 };

@@ -173,6 +173,8 @@ Lab plan(const Options& options) {
   Lab lab;
   lab.dir = options.dir;
   lab.rate_mbit = options.rate_mbit;
+  if (options.delay_ms > 0.0) lab.delay_ms = options.delay_ms;
+  lab.private_tmp = options.private_tmp;
   lab.balance = options.balance;
   lab.mode = geteuid() == 0 && namespaces_allowed() ? Mode::namespaces : Mode::loopback;
   if (lab.mode == Mode::loopback && geteuid() == 0)
@@ -180,6 +182,14 @@ Lab plan(const Options& options) {
   if (lab.mode == Mode::loopback && lab.rate_mbit) {
     fmt::print(stderr, "omctl lab: --rate needs network namespaces (root): the nodes talk at full speed\n");
     lab.rate_mbit.reset();
+  }
+  if (lab.mode == Mode::loopback && lab.delay_ms) {
+    fmt::print(stderr, "omctl lab: --delay needs network namespaces (root): the nodes talk without delay\n");
+    lab.delay_ms.reset();
+  }
+  if (lab.mode == Mode::loopback && lab.private_tmp) {
+    fmt::print(stderr, "omctl lab: --private-tmp needs mount namespaces (root): the nodes share the machine's /tmp\n");
+    lab.private_tmp = false;
   }
   CgroupPlan cgroups = plan_cgroups(!options.cpu_percents.empty());
   if (!cgroups.parent.empty()) {
@@ -208,6 +218,7 @@ void make_directories(const Lab& lab) {
   for (const Node& node : lab.nodes) {
     make_directory(node.state_dir, 0700);
     if (lab.mode == Mode::namespaces) make_directory(node.state_dir / "private", 0755);
+    if (lab.private_tmp) make_directory(node.own_tmp(), 01777);
     std::string error;
     const bool first = node.id == lab.nodes.front().id;
     if (!keep_identity(node.state_dir, first ? founder : new_member(founder, node.name()), &error))
