@@ -13,6 +13,7 @@
 #include <utility>
 #include <vector>
 
+#include "homed/process/named_files.h"
 #include "homed/process/proc.h"
 
 namespace omig {
@@ -141,6 +142,7 @@ Reason why_memory(pid_t pid, const ReasonsQuery& query, MemoryFacts* facts) {
     }
     return why_mapping(m, query);
   });
+  if (!reason) reason = why_named_file(pid, candidates);
   if (reason) return reason;
   // A view that cannot be written belongs to a segment if another view can. If none can, it may be the reader's end of
   // memory that others write.

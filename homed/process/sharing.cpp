@@ -13,6 +13,7 @@
 #include <tuple>
 #include <utility>
 
+#include "homed/process/named_files.h"
 #include "homed/process/proc.h"
 #include "lib/image/anchor.h"
 
@@ -139,6 +140,34 @@ bool is_named_semaphore(pid_t pid, const SharedMapping& m) {
   return false;
 }
 
+bool is_jvm_counters(pid_t pid, std::string_view path) {
+  const size_t slash = path.rfind('/');
+  return slash != std::string_view::npos && name_of_file(path.substr(0, slash)).starts_with("hsperfdata_") &&
+         path.substr(slash + 1) == std::to_string(pid);
+}
+
+// A file that was mapped by a name which is gone may have another: a hard link, or one given later by linkat(2). Root
+// can ask the mapping itself; others can only ask a descriptor that the process still has.
+bool has_another_name(pid_t pid, const SharedMapping& m) {
+  if (m.path.starts_with("/memfd:") || m.path.starts_with("/SYSV") || m.path.starts_with("/dev/zero")) return false;
+  struct stat st {};
+  if (stat((path_of(pid, "map_files/") + range_of(m)).c_str(), &st) == 0) return st.st_nlink > 0;
+  return std::ranges::any_of(descriptors_of(pid, {{m.device, m.inode, name_of_file(m.path)}}), [&](i32 fd) {
+    return stat((path_of(pid, "fd/") + std::to_string(fd)).c_str(), &st) == 0 && st.st_nlink > 0;
+  });
+}
+
+std::optional<std::string> why_named_file(pid_t pid, const std::vector<SharedMapping>& mappings) {
+  std::set<std::pair<u64, u64>> asked;
+  for (const SharedMapping& m : mappings) {
+    if (!m.writable || !m.path.starts_with('/') || !asked.emplace(m.device, m.inode).second) continue;
+    if (is_named_semaphore(pid, m)) return "a semaphore that others can open";
+    if (has_no_name(m.path) ? has_another_name(pid, m) : !is_jvm_counters(pid, m.path))
+      return "shared writable mapping of " + m.path + ", a file that other programs can open";
+  }
+  return std::nullopt;
+}
+
 // The kernel counts who has attached a segment of System V, also those that we may not look at (an X server): more than
 // there are views of it here. Its number is the mapping's inode.
 bool is_attached_elsewhere(const SharedMapping& m, const std::vector<SharedMapping>& mappings) {
@@ -205,6 +234,7 @@ std::optional<std::string> why_shared_by_now(pid_t pid, const MayLook& may_look)
     if (named && (m.writable || memory.contains(m.path, m.device))) reachable.push_back(std::move(mapping));
   });
   if (reachable.empty()) return std::nullopt;
+  if (auto reason = why_named_file(pid, reachable)) return reason;  // It left under a release that allowed this.
   return why_shared(pid, reachable, may_look);
 }
 

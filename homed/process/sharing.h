@@ -2,8 +2,8 @@
 // Shared memory that only one process uses is that process' own memory: it can travel. This says whether that is so.
 //
 // Such a mapping ("segment") is writable, or could be made so, and MAP_SHARED: anonymous, a memfd, a System V segment
-// that nobody else can name, or a file. Others use it if they map it or have it open. To know, every process is looked
-// at; one that we may not look at counts as a user if it bears the same name, as a child that was forked does.
+// that nobody else can name, or a file (but see named_files.h). Others use it if they map it or have it open. Every
+// process is looked at; one that we may not look at counts as a user if it bears the same name, as a forked child does.
 //
 // A mapping that can only be read is a copy away. Of an ordinary file (a library, a cache) that is as good. Of memory
 // that others write it is not: programs talk that way.

@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// A writable shared mapping of a file that nobody else uses: the program moves, and whoever reads the file by a
-// descriptor, after msync, or after the program's end finds what was written.
+// A writable shared mapping of a JVM's counters that nobody else uses: the program moves, and whoever reads the file by
+// a descriptor, after msync, or after the program's end finds what was written.
 #include <sys/mman.h>
 
+#include "tests/programs/memory/counters.h"
 #include "tests/programs/program.h"
 
 namespace {
@@ -27,12 +28,13 @@ void expect(const char* name, const char* want, off_t at) {
 }  // namespace
 
 int main() {
-  char* shared = map_shared("own");
+  const std::string own = counters_of(getpid());
+  char* shared = map_shared(own.c_str());
   strcpy(shared, "before");
   ready_and_wait();
   strcpy(shared + 4096, "after1");
-  expect("own", "after1", 4096);
-  expect("own", "before", 0);
+  expect(own.c_str(), "after1", 4096);
+  expect(own.c_str(), "before", 0);
   ready_and_wait();
   strcpy(shared + 4096, "after2");
   CHECK_EQ(msync(shared, 8192, MS_SYNC), 0);
@@ -41,12 +43,12 @@ int main() {
   strcpy(shared, "after3");
   CHECK_EQ(munmap(shared, 8192), 0);
   ready_and_wait();
-  expect("own", "after3", 0);
-  expect("own", "after2", 4096);
+  expect(own.c_str(), "after3", 0);
+  expect(own.c_str(), "after2", 4096);
   // The ends of a process: all of them leave the file as it was written.
   for (int how = 0; how < 3; how++) {
     pid_t pid = child([&] {
-      char* mine = map_shared("childs");
+      char* mine = map_shared(counters_of(getpid()).c_str());
       ready_and_wait();
       strcpy(mine + 4096, "childs");
       if (how == 1) raise(SIGTERM);
@@ -54,9 +56,9 @@ int main() {
       return 0;
     });
     EXPECT_END(pid, how == 1 ? -SIGTERM : 0);
-    expect("childs", "childs", 4096);
+    expect(counters_of(pid).c_str(), "childs", 4096);
+    CHECK_EQ(unlink(counters_of(pid).c_str()), 0);
   }
-  CHECK_EQ(unlink("own"), 0);
-  CHECK_EQ(unlink("childs"), 0);
+  CHECK_EQ(unlink(own.c_str()), 0);
   return 0;
 }

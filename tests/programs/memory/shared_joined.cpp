@@ -1,13 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
-// A file that a program alone has mapped shared when it leaves, and that another process maps later: the program is
+// A JVM's counters, which it alone has mapped when it leaves, and which another process maps later: the program is
 // brought home, and both see what the other writes.
 #include <sys/mman.h>
 
+#include "tests/programs/memory/counters.h"
 #include "tests/programs/program.h"
 
 namespace {
+const std::string joined = counters_of(getpid());
+
 std::atomic<long>* map_numbers(int flags) {
-  int fd = open("joined", O_RDWR | flags, 0600);
+  int fd = open(joined.c_str(), O_RDWR | flags, 0600);
   CHECK(fd >= 0);
   CHECK_EQ(ftruncate(fd, 4096), 0);
   void* memory = mmap(nullptr, 4096, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
@@ -41,6 +44,6 @@ int main() {
   }
   CHECK_EQ(numbers[1].load(), 1);
   EXPECT_END(pid, 0);
-  CHECK_EQ(unlink("joined"), 0);
+  CHECK_EQ(unlink(joined.c_str()), 0);
   return 0;
 }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// POSIX shared memory, still named and later without a name, and a semaphore in it, used by one process.
+// POSIX shared memory, whose name is removed at once, and a semaphore in it, used by one process.
 #include <semaphore.h>
 #include <sys/mman.h>
 
@@ -15,6 +15,7 @@ int main() {
   snprintf(name, sizeof name, "/omig-test-%d", getpid());
   int fd = shm_open(name, O_RDWR | O_CREAT | O_EXCL, 0600);
   CHECK(fd >= 0);
+  CHECK_EQ(shm_unlink(name), 0);
   CHECK_EQ(ftruncate(fd, sizeof(Shared)), 0);
   auto* shared = static_cast<Shared*>(mmap(nullptr, sizeof(Shared), PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0));
   CHECK(shared != MAP_FAILED);
@@ -25,7 +26,6 @@ int main() {
   CHECK_EQ(sem_wait(&shared->semaphore), 0);
   CHECK_ERRNO(sem_trywait(&shared->semaphore), EAGAIN);
   for (long i = 0; i < 1000; i++) shared->numbers[i] *= 2;
-  CHECK_EQ(shm_unlink(name), 0);
   ready_and_wait();
   for (long i = 0; i < 1000; i++) CHECK_EQ(shared->numbers[i], 2 * i);
   CHECK_EQ(sem_post(&shared->semaphore), 0);

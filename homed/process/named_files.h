@@ -1,0 +1,17 @@
+// SPDX-License-Identifier: Apache-2.0
+// A file with a name is never one process' own memory (sharing.h): anybody may open it at any moment, and a copy that
+// is written back later would undo their changes. The one exception is a JVM's performance counters, which only that
+// JVM writes.
+#pragma once
+
+#include "homed/process/sharing.h"
+
+namespace omig {
+
+// Returns true if `path` is where the JVM with this pid keeps its performance counters.
+bool is_jvm_counters(pid_t pid, std::string_view path);
+
+// Says why one of these mappings keeps `pid` at home whoever else uses it: it can write to a file that has a name.
+std::optional<std::string> why_named_file(pid_t pid, const std::vector<SharedMapping>& mappings);
+
+}  // namespace omig
