@@ -35,7 +35,7 @@ fs::path homed_path() {
   return build_path("homed/homed");
 }
 
-Lab::Lab(int nodes, std::vector<std::string> options, fs::path directory)
+Lab::Lab(int nodes, std::vector<std::string> options, fs::path directory, const Variables& environment)
     : directory_(std::move(directory)), nodes_(nodes) {
   static int count = 0;
   if (directory_.empty()) {
@@ -48,7 +48,7 @@ Lab::Lab(int nodes, std::vector<std::string> options, fs::path directory)
   if (std::find(options.begin(), options.end(), "--balance") == options.end()) words.push_back("--no-balance");
   std::erase(options, "--balance");
   words.insert(words.end(), options.begin(), options.end());
-  Outcome up = lab_command("up", words);
+  Outcome up = lab_command("up", words, environment);
   if (!up.succeeded())
     throw std::runtime_error(fmt::format("omctl lab up: {}\n{}{}\n{}", up.describe(), up.out, up.err, logs()));
   namespaces_ = fs::exists(directory_ / "private");
@@ -99,10 +99,11 @@ Outcome Lab::omctl(int node, std::vector<std::string> words, milliseconds limit)
   return run({.words = words, .environment = {{"OMIG_DIR", state_dir(node)}}}, limit);
 }
 
-Outcome Lab::lab_command(const std::string& command, std::vector<std::string> arguments) const {
+Outcome Lab::lab_command(const std::string& command, std::vector<std::string> arguments,
+                         const Variables& environment) const {
   std::vector<std::string> words = {omctl_path(), "lab", command, "--dir", directory_};
   words.insert(words.end(), arguments.begin(), arguments.end());
-  return run({.words = words}, kUpLimit);
+  return run({.words = words, .environment = environment}, kUpLimit);
 }
 
 pid_t Lab::homed(int node) const {
@@ -139,6 +140,11 @@ std::vector<pid_t> Lab::hosts(int node) const {
       pids.push_back(std::stoi(name));
   }
   return pids;
+}
+
+fs::path Lab::tmp_directory(int node) const {
+  const fs::path own = state_dir(node) / "tmp";
+  return fs::exists(own) ? own : "/tmp";
 }
 
 std::string Lab::host_name(int node) const {

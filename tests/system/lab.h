@@ -13,8 +13,9 @@ namespace omig::test {
 class Lab {
  public:
   // Options as `omctl lab up` has them; "--balance" lets the scheduler move programs by itself.
-  // In `directory`, which must be empty, or in a fresh one.
-  explicit Lab(int nodes, std::vector<std::string> options = {}, fs::path directory = {});
+  // In `directory`, which must be empty, or in a fresh one. `environment` is added to that of the homeds.
+  explicit Lab(int nodes, std::vector<std::string> options = {}, fs::path directory = {},
+               const Variables& environment = {});
   ~Lab();
   Lab(const Lab&) = delete;
   Lab& operator=(const Lab&) = delete;
@@ -28,7 +29,8 @@ class Lab {
   // omctl speaking to a node's homed.
   Outcome omctl(int node, std::vector<std::string> words, milliseconds limit = milliseconds(60'000)) const;
   // omctl lab COMMAND --dir OURS ARGUMENTS
-  Outcome lab_command(const std::string& command, std::vector<std::string> arguments = {}) const;
+  Outcome lab_command(const std::string& command, std::vector<std::string> arguments = {},
+                      const Variables& environment = {}) const;
 
   // kill -9, and it is gone when this returns.
   void kill_homed(int node) const;
@@ -46,6 +48,9 @@ class Lab {
   std::string logs() const;
   // What OMIG_LAB_PRIVATE names: the directory that every node has its own of. Empty without namespaces.
   fs::path private_directory() const { return namespaces_ ? directory_ / "private" : fs::path(); }
+  // Where the test finds what the node sees as /tmp. That is /tmp itself unless the lab has "--private-tmp".
+  // Directories from fresh_directory() and the build are shared by all nodes in either case.
+  fs::path tmp_directory(int node) const;
 
  private:
   void start_watchdog();

@@ -238,6 +238,17 @@ TEST_F(LabTest, DownFindsWhatWasKilledHidOrForked) {
   EXPECT_EQ(lab("down 2>/dev/null").exit_code(), 0) << "once more does no harm";
 }
 
+TEST_F(LabTest, DownFromInsideRemovesDelayAndPrivateTmp) {
+  up("--nodes 2 --delay 0.5 --private-tmp");
+  remember_tag();
+  if (!has_namespaces()) GTEST_SKIP() << "needs root";
+  EXPECT_EQ(lab("exec 2 -- touch /tmp/left-behind").exit_code(), 0);
+  const Outcome outcome =
+      shell("cd / && " + omctl() + " lab exec --dir " + dir_.string() + " 1 -- omctl lab down 2>&1");
+  EXPECT_EQ(outcome.exit_code(), 0) << outcome.out;
+  EXPECT_EQ(left_over(), "");
+}
+
 TEST_F(LabTest, DownAfterAnUpThatWasKilled) {
   unsigned seed = std::random_device()();
   SCOPED_TRACE("seed " + std::to_string(seed));
@@ -358,6 +369,12 @@ TEST_F(LabTest, ErrorsNameTheCause) {
   EXPECT_EQ(lab("exec 1 -- true 2>/dev/null").exit_code(), 1);
   EXPECT_NE(lab("up --nodes 0 2>&1").out.find("--nodes: needs a whole number"), string::npos);
   EXPECT_NE(lab("up --cpu 40% 2>&1").out.find("--cpu: needs a whole number"), string::npos);
+  for (const string bad : {"-1", "1001", "1ms", "0,5", "nan", "inf", "''"}) {
+    const Outcome refused = lab("up --delay " + bad + " 2>&1");
+    EXPECT_EQ(refused.exit_code(), 2) << bad;
+    EXPECT_EQ(refused.lines().size(), 1u) << refused.out;
+    EXPECT_NE(refused.out.find("--delay: needs milliseconds"), string::npos) << refused.out;
+  }
   fs::create_directory(dir_);
   std::ofstream(dir_ / "mine") << "precious";
   EXPECT_NE(lab("up --nodes 1 2>&1").out.find("is not empty"), string::npos);
@@ -385,8 +402,12 @@ TEST_F(LabTest, AnOrdinaryUserHasOneToo) {
   string as_user = "cd / && OMIG_LIBEXEC=" + bin.string() + " setpriv --reuid 65534 --regid 65534 --clear-groups " +
                    bin.string() + "/omctl lab ";
   string dir = " --dir " + dir_.string();
-  Outcome outcome = shell(as_user + "up" + dir + " --nodes 3 2>&1");
+  Outcome outcome = shell(as_user + "up" + dir + " --nodes 3 --delay 1 --private-tmp 2>&1");
   ASSERT_EQ(outcome.exit_code(), 0) << outcome.out;
+  EXPECT_NE(outcome.out.find("the nodes talk without delay"), string::npos) << outcome.out;
+  EXPECT_NE(outcome.out.find("the nodes share the machine's /tmp"), string::npos) << outcome.out;
+  EXPECT_TRUE(status()["delay_ms"].is_null());
+  EXPECT_EQ(status()["private_tmp"], false);
   EXPECT_NE(outcome.out.find("127."), string::npos);
   EXPECT_EQ(shell(as_user + "exec" + dir + " 2 -- id -u").out, "65534\n");
   EXPECT_EQ(shell(as_user + "down" + dir).exit_code(), 0);

@@ -102,6 +102,7 @@ foreach half : ['0', '1']
     env: ['GTEST_TOTAL_SHARDS=2', 'GTEST_SHARD_INDEX=' + half])
 endforeach
 
-lab_tests = executable('lab_tests', 'lab_test.cpp', dependencies: [json_dep, gtest_dep], override_options: unhurried)
+lab_tests = executable('lab_tests', 'lab_test.cpp', 'lab_realism_test.cpp', include_directories: root_inc, link_with: harness_lib,
+  dependencies: [fmt_dep, json_dep, gtest_dep], override_options: unhurried)
 test('lab', lab_tests, protocol: 'gtest', suite: 'system', is_parallel: false, timeout: 300,
   env: ['OMCTL=' + meson.project_build_root() / 'tools/omctl'], depends: [omctl_exe, homed_exe])
