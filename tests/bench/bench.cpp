@@ -12,10 +12,10 @@
 #include <algorithm>
 #include <cmath>
 #include <nlohmann/json.hpp>
-#include <sstream>
 
+#include "tests/bench/budgets.h"
+#include "tests/bench/running_probe.h"
 #include "tests/bench/waits.h"
-#include "tests/system/fifos.h"
 #include "tests/system/moves.h"
 
 namespace omig::test {
@@ -23,79 +23,10 @@ namespace omig::test {
 namespace {
 
 using Json = nlohmann::json;
-using Numbers = std::vector<double>;
-
-double median(Numbers values) {
-  if (values.empty()) return std::nan("");
-  std::sort(values.begin(), values.end());
-  size_t half = values.size() / 2;
-  return values.size() % 2 ? values[half] : (values[half - 1] + values[half]) / 2;
-}
-
-// One line of the result.
-struct Row {
-  std::string key, text;
-  double value = 0;
-  std::string unit;     // "x" for a ratio
-  std::string budget;   // of DESIGN.md, "" where there is none
-  std::string details;  // the two sides of a ratio, for orientation
-};
-
-// The probe, running on a node, with its conversation.
-class Probe {
- public:
-  Probe(const Lab& lab, int node, const std::vector<std::string>& arguments, bool preloaded = true,
-        const std::string& job = "")
-      : directory_(fresh_directory("probe")),
-        fifos_(directory_),
-        child_(command(lab, node, arguments, preloaded, job), directory_) {}
-
-  Ready wait_ready() {
-    auto end = Clock::now() + std::chrono::seconds(60);
-    Ready ready;
-    while (!fifos_.next(&ready)) {
-      if (child_.ended() || Clock::now() > end)
-        throw std::runtime_error(
-            fmt::format("the probe does not answer: {} {}", child_.outcome().describe(), child_.outcome().err));
-      pollfd polled{fifos_.ready_fd(), POLLIN, 0};
-      poll(&polled, 1, 100);
-    }
-    return ready;
-  }
-  void go() { fifos_.go(1); }
-  // All numbers it printed, after its end.
-  Numbers finish() {
-    child_.wait_for_end(milliseconds(120'000));
-    Outcome outcome = child_.outcome();
-    if (!outcome.succeeded())
-      throw std::runtime_error(fmt::format("the probe: {} {}", outcome.describe(), outcome.err));
-    std::istringstream text(outcome.out);
-    Numbers numbers;
-    for (double each; text >> each;) numbers.push_back(each);
-    return numbers;
-  }
-
- private:
-  Command command(const Lab& lab, int node, std::vector<std::string> arguments, bool preloaded,
-                  const std::string& job) const {
-    if (arguments.front() == "omig-bench-waits") {
-      arguments.front() = build_path("tests/bench/omig-bench-waits");
-    } else {
-      arguments.insert(arguments.begin(), build_path("tests/bench/omig-bench-probe"));
-    }
-    if (!preloaded) arguments.insert(arguments.begin(), {"env", "-u", "LD_PRELOAD"});
-    Command command{.words = lab.on_node(node, arguments), .environment = {{"OMIG_TEST_FIFOS", directory_}}};
-    if (!job.empty()) command.environment.push_back({"OMIG_JOB", job});
-    return command;
-  }
-  fs::path directory_;
-  Fifos fifos_;
-  Child child_;
-};
 
 class Bench {
  public:
-  Bench(int rounds, bool json) : lab_(2), rounds_(rounds), json_(json) {
+  Bench(int rounds, Report& report) : lab_(2), rounds_(rounds), report_(report) {
     Json nodes = Json::parse(lab_.omctl(1, {"nodes", "--json"}).out).at("nodes");
     for (const Json& node : nodes) {
       std::string endpoint = node.value("endpoint", "");
@@ -104,7 +35,7 @@ class Bench {
     }
   }
 
-  std::vector<Row> run(const std::string& only) {
+  void run(const std::string& only) {
     if (wants(only, "home")) at_home();
     if (wants(only, "cpu")) guest_cpu();
     if (wants(only, "calls")) forwarded_calls();
@@ -115,17 +46,12 @@ class Bench {
     }
     if (wants(only, "move10")) moves(10, rounds_);
     if (wants(only, "move1024")) moves(1024, std::max(3, rounds_ / 2));
-    return rows_;
   }
 
  private:
   static bool wants(const std::string& only, const char* part) { return only.empty() || only == part; }
 
-  void add(Row row) {
-    fmt::print(json_ ? stderr : stdout, "{:<44} {:>10.3f} {:<5} {:<9} {}\n", row.text, row.value, row.unit, row.budget,
-               row.details);
-    rows_.push_back(std::move(row));
-  }
+  void add(Row row) { report_.add(std::move(row)); }
 
   Json migrate(pid_t pid, const std::string& to) {
     Outcome outcome = lab_.omctl(1, {"migrate", "--json", std::to_string(pid), to});
@@ -295,10 +221,31 @@ class Bench {
 
   Lab lab_;
   int rounds_;
-  bool json_;  // stdout is for the JSON
+  Report& report_;
   std::string home_address_, away_address_;
-  std::vector<Row> rows_;
 };
+
+struct Budget {
+  const char* name;
+  void (*measure)(const BenchOptions&, Report&);
+};
+constexpr Budget kBudgetParts[] = {{"move-cpu", bench_move_cpu},
+                                   {"round-trips", bench_round_trips},
+                                   {"sleeping", bench_sleeping},
+                                   {"io-uring", bench_io_uring}};
+
+std::vector<std::string> part_names() {
+  std::vector<std::string> names = {"home", "cpu", "calls", "waits", "protect", "move10", "move1024"};
+  for (const Budget& part : kBudgetParts) names.emplace_back(part.name);
+  return names;
+}
+
+void run_parts(const std::string& only, const BenchOptions& options, Report& report) {
+  const auto named = [&](const Budget& part) { return only == part.name; };
+  if (std::ranges::none_of(kBudgetParts, named)) Bench(options.rounds, report).run(only);
+  for (const Budget& part : kBudgetParts)
+    if (only.empty() || named(part)) part.measure(options, report);
+}
 
 }  // namespace
 
@@ -306,17 +253,26 @@ class Bench {
 
 int main(int argc, char** argv) {
   using namespace omig::test;
-  int rounds = 5;
+  BenchOptions options;
   std::string only;
   bool json = false;
   CLI::App app("Measures omig against what it replaces, as ratios of one interleaved run");
-  app.add_option("--rounds", rounds, "measurements of each kind")->check(CLI::Range(2, 1000));
-  app.add_option("--only", only, "one part: home, cpu, calls, waits, protect, move10, move1024");
+  app.add_option("--rounds", options.rounds, "measurements of each kind")->check(CLI::Range(2, 1000));
+  app.add_option("--only", only, "one part")->check(CLI::IsMember(part_names()));
+  const auto count = [&](const char* name, int& value, const char* summary, int most) {
+    app.add_option(name, value, summary)->check(CLI::Range(1, most))->capture_default_str();
+  };
+  count("--moves", options.moves, "move-cpu: moves of each kind in a round", 1000);
+  count("--guests", options.guests, "sleeping: how many guests sleep", 2000);
+  count("--links", options.links, "io-uring: how many links are busy", 1000);
+  count("--stream-mib", options.stream_mib, "io-uring: the size of the page stream", 65536);
   app.add_flag("--json", json, "print {KEY: {value, unit, budget, text, details}}");
   CLI11_PARSE(app, argc, argv);
   try {
+    Report report(json ? stderr : stdout);  // With --json, stdout is for the JSON alone.
+    run_parts(only, options, report);
     nlohmann::json all;
-    for (const Row& row : Bench(rounds, json).run(only))
+    for (const Row& row : report.rows())
       all[row.key] = {{"value", row.value},
                       {"unit", row.unit},
                       {"budget", row.budget},
