@@ -44,17 +44,18 @@ int main(int argc, char** argv) {
   app.require_subcommand(1);
 
   omig::host::DepartOptions depart;
+  depart.remote.may_grow_bytes = ~0ull;
   std::string to;
   CLI::App* leave = app.add_subcommand("depart", "a program of this node leaves for another");
   leave->add_option("--pid", depart.pid)->required();
   leave->add_option("--to", to, "A.B.C.D:PORT of the target's homed")->required();
-  leave->add_option("--node", depart.node, "the target's name")->required();
+  leave->add_option("--node", depart.to.node, "the target's name")->required();
   leave->add_option("--state-dir", depart.state_dir)->required();
   leave->add_option("--home", depart.home_name, "this node's name");
   leave->add_option("--patience", depart.patience_s, "seconds for which a broken link is made again");
   leave->add_flag("--multipath", depart.multipath, "links are MPTCP, where both nodes have it");
   leave->add_option("--job", depart.job, "what its user said of it");
-  leave->add_option("--may-grow", depart.may_grow_bytes, "bytes by which it may grow before it is frozen");
+  leave->add_option("--may-grow", depart.remote.may_grow_bytes, "bytes by which it may grow before it is frozen");
   int ticket_fd = -1;
   leave->add_option("--ticket-fd", ticket_fd, "where the target's ticket can be read")->required();
 
@@ -83,11 +84,11 @@ int main(int argc, char** argv) {
       fmt::print(stderr, "omig-host: bad address {}\n", to);
       return 2;
     }
-    depart.to = *endpoint;
-    depart.ticket = *ticket;
-    const omig::host::MoveReport report = omig::host::depart(depart);
-    fmt::print("{}\n", report.to_json().dump(-1, ' ', false, nlohmann::json::error_handler_t::replace));
-    return report.ok ? 0 : 1;
+    depart.to.at = *endpoint;
+    depart.to.ticket = *ticket;
+    const auto moved = omig::host::depart(depart);
+    fmt::print("{}\n", omig::host::move_report(moved).dump(-1, ' ', false, nlohmann::json::error_handler_t::replace));
+    return moved ? 0 : 1;
   }
   const auto endpoint = omig::Endpoint::parse(address, 1);
   arrive.request = nlohmann::json::parse(request, nullptr, false);

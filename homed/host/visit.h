@@ -41,7 +41,7 @@
 #include "homed/host/memory/source.h"
 #include "homed/host/migrate/depart.h"
 #include "homed/host/net/channel.h"
-#include "homed/host/net/move_conversation.h"
+#include "homed/host/ptrace/freeze.h"
 #include "homed/host/sandbox/cell.h"
 #include "homed/host/syscall/usage.h"
 #include "lib/base/scheduling.h"
@@ -216,6 +216,16 @@ struct VisitOptions {
   u32 version = 0;                     // of its deputy's engine (lib/wire/versions.h)
   i64 monotonic_offset_ns = 0;         // home's clock minus ours
   i64 boottime_offset_ns = 0;
+};
+
+struct MoveReport : MoveFigures {
+  bool ok = false;
+  std::string reason;
+  ErrorCode code = ErrorCode::failed;
+  nlohmann::json to_json() const {
+    if (!ok) return {{"ok", false}, {"reason", reason}, {"code", name_of(code)}};
+    return move_report(static_cast<const MoveFigures&>(*this));
+  }
 };
 
 class Visit {

@@ -9,6 +9,7 @@
 #include "homed/process/reasons.h"
 #include "homed/sched/scheduler.h"
 #include "lib/base/paths.h"
+#include "lib/cluster/refusal.h"
 
 namespace omig {
 
@@ -20,28 +21,18 @@ constexpr i64 kBarAfterRefusal_ms = 20'000;  // doubled by each further one: wha
 constexpr u32 kMostDoublings = 5;
 constexpr i64 kBarAfterBusy_ms = 1'000;
 
-MoveResult refused(std::string reason, const char* code = "") {
-  return {false, std::move(reason), "", Json::object(), code, {}};
+MoveResult refused(std::string reason, ErrorCode code = ErrorCode::failed) {
+  return {false, std::move(reason), "", Json::object(), code};
 }
 
-// It may be different in a moment.
-bool is_busy(const std::string& reason) {
-  return reason.find("busy") != std::string::npos || reason.find("try again") != std::string::npos;
-}
-
-// By its end, by an exec, or on a way of its own.
-bool has_left_its_host(const std::string& reason) {
-  return reason.starts_with("no guest") || reason == "it has ended" || reason == "it ended";
-}
-
-MoveResult arrived(std::string node) { return {true, "", std::move(node), Json::object(), "", {}}; }
+MoveResult arrived(std::string node) { return {true, "", std::move(node)}; }
 
 MoveResult result_from(const Json& json) {
   MoveResult result;
   result.ok = field(json, "ok", false);
   result.reason = text_field(json, "reason");
   if (!result.ok && result.reason.empty()) result.reason = "refused without a reason";
-  if (!result.ok) result.unfit_for = cluster::unfit_for(text_field(json, "code"), result.reason);
+  if (!result.ok) result.code = cluster::refusal_code(text_field(json, "code"), result.reason);
   for (const char* key : {"freeze_ms", "total_ms", "bytes", "ahead_ms", "ahead_bytes"})
     if (json.contains(key)) result.figures[key] = json[key];
   return result;
@@ -54,12 +45,9 @@ Json move_order(i32 pid, const cluster::NodeEntry* target, const Json& ticket) {
   return {{"op", "migrate"}, {"pid", pid}, {"to", target->endpoint.text()}, {"node", target->name}, {"ticket", ticket}};
 }
 
-Json ticket_request(const VisitorKey& key, u64 rss_bytes) {
-  return {{"op", "move"},
-          {"pid", key.pid},
-          {"home", key.home},
-          {"version", wire::kVersion},
-          {"oldest_version", wire::kOldest},
+Json ticket_request(const cluster::Refused& process, u64 rss_bytes) {
+  return {{"op", "move"},          {"pid", process.pid},        {"home", process.home},
+          {"uid", process.uid},    {"version", wire::kVersion}, {"oldest_version", wire::kOldest},
           {"rss_bytes", rss_bytes}};
 }
 
@@ -144,7 +132,10 @@ std::string last_line(const std::string& text) {
 
 }  // namespace
 
-bool MoveResult::busy() const { return !ok && (*code == '\0' ? is_busy(reason) : code == std::string_view("busy")); }
+bool MoveResult::busy() const {
+  return !ok && (code == ErrorCode::busy || code == ErrorCode::in_vfork || code == ErrorCode::mappings_changed ||
+                 code == ErrorCode::file_changed);
+}
 
 Json MoveResult::to_json() const {
   Json json = figures;
@@ -153,7 +144,11 @@ Json MoveResult::to_json() const {
     json["node"] = node;
   } else {
     json["reason"] = reason;
-    if (*code != '\0' || busy()) json["code"] = *code != '\0' ? code : "busy";
+    // The control socket documents only these codes (docs/JSON.md).
+    constexpr std::array kPublic{ErrorCode::no_process, ErrorCode::no_node, ErrorCode::node_down,
+                                 ErrorCode::not_permitted};
+    if (busy()) json["code"] = name_of(ErrorCode::busy);
+    if (std::ranges::find(kPublic, code) != kPublic.end()) json["code"] = name_of(code);
   }
   return json;
 }
@@ -170,8 +165,9 @@ awaitable<bool> Moves::wait_until_idle(VisitorKey key) {
 
 MoveResult Moves::reachable(const std::string& where) const {
   const cluster::Seen* target = d_.window.find(where);
-  if (target == nullptr) return refused(fmt::format("no node {} known here (see omctl nodes)", where), "no node");
-  if (!target->alive(now_ms())) return refused(why_down(d_, target->entry), "node down");
+  if (target == nullptr)
+    return refused(fmt::format("no node {} known here (see omctl nodes)", where), ErrorCode::no_node);
+  if (!target->alive(now_ms())) return refused(why_down(d_, target->entry), ErrorCode::node_down);
   if (!target->entry.versions.meet(wire::kSpoken))
     return refused(wire::version_mismatch(target->entry.name, target->entry.versions));
   return arrived(target->entry.name);
@@ -200,16 +196,18 @@ awaitable<MoveResult> Moves::migrate(i32 pid, std::string where, Asker asker) {
     const bool over = !stat || stat->exiting || stat->state == 'Z' || stat->state == 'X';
     co_return refused(
         fmt::format("process {}: {}", pid, reason.value_or(over ? "it has ended" : "not started under this homed")),
-        "no process");
+        ErrorCode::no_process);
   }
   if (process == nullptr && visits.size() > 1)
     co_return refused(fmt::format("process {}: more than one guest has this number here, ask at its home", pid));
   const VisitorKey key = process != nullptr ? VisitorKey{d_.config.name, pid} : visits.front();
-  if (!may_command(d_, key, asker)) co_return refused(fmt::format("process {}: {}", pid, kNotYours), "not permitted");
-  if (!co_await wait_until_idle(key)) co_return refused(fmt::format("busy: process {} is being moved, try again", pid));
+  if (!may_command(d_, key, asker))
+    co_return refused(fmt::format("process {}: {}", pid, kNotYours), ErrorCode::not_permitted);
+  if (!co_await wait_until_idle(key))
+    co_return refused(fmt::format("busy: process {} is being moved, try again", pid), ErrorCode::busy);
   const bool local = process != nullptr;
   process = d_.processes.look_at(pid, now_ms());  // it may be another object, or have ended, after the wait
-  if (local && process == nullptr) co_return refused(fmt::format("process {} has ended", pid), "no process");
+  if (local && process == nullptr) co_return refused(fmt::format("process {} has ended", pid), ErrorCode::no_process);
 
   if (where == "balance") {
     const auto better = best_place(d_, key);
@@ -229,11 +227,9 @@ awaitable<MoveResult> Moves::migrate(i32 pid, std::string where, Asker asker) {
     MoveResult result = co_await move_local(pid, target);
     // It has just left that host: by an exec, which happens at home, or by its end. A moment later that shows. Or its
     // child has left a vfork by an exec and runs already, while the word of that is still on its way to the guest.
-    const auto passes = [](const std::string& reason) {
-      return reason.starts_with("no guest") || reason.starts_with("busy: vfork");
-    };
+    const auto passes = [](ErrorCode code) { return code == ErrorCode::no_guest || code == ErrorCode::in_vfork; };
     asio::steady_timer timer(d_.io);
-    for (int i = 0; i < 25 && !result.ok && passes(result.reason); ++i) {
+    for (int i = 0; i < 25 && !result.ok && passes(result.code); ++i) {
       co_await net::pause(timer, milliseconds(20));
       target = home ? nullptr : d_.window.find(where);
       if (!home && target == nullptr) break;
@@ -253,7 +249,7 @@ awaitable<MoveResult> Moves::send_home(VisitorKey key) {
   MoveResult result;
   const bool idle = co_await wait_until_idle(key);
   if (!idle)
-    result = refused(fmt::format("busy: process {} is being moved", key.pid));
+    result = refused(fmt::format("busy: process {} is being moved", key.pid), ErrorCode::busy);
   else if (key.home == d_.config.name)
     result = co_await move_local(key.pid, nullptr);
   else
@@ -264,7 +260,7 @@ awaitable<MoveResult> Moves::send_home(VisitorKey key) {
 awaitable<MoveResult> Moves::carry_out(VisitorKey key, cluster::Seen target) {
   const bool home = target.entry.name == key.home;
   if (key.home == d_.config.name) {
-    if (d_.processes.look_at(key.pid, now_ms()) == nullptr) co_return refused("it has ended", "no process");
+    if (d_.processes.look_at(key.pid, now_ms()) == nullptr) co_return refused("it has ended", ErrorCode::no_process);
     co_return co_await move_local(key.pid, &target);
   }
   co_return co_await move_visitor(key, home ? nullptr : &target);
@@ -273,12 +269,12 @@ awaitable<MoveResult> Moves::carry_out(VisitorKey key, cluster::Seen target) {
 awaitable<MoveResult> Moves::move_local(pid_t pid, const cluster::Seen* target) {
   const VisitorKey key{d_.config.name, pid};
   Process* p = d_.processes.look_at(pid, now_ms());
-  if (p == nullptr) co_return refused(fmt::format("process {} has ended", pid), "no process");
+  if (p == nullptr) co_return refused(fmt::format("process {} has ended", pid), ErrorCode::no_process);
   const std::string wanted = target == nullptr ? d_.config.name : target->entry.name;
   if (target == nullptr && p->where == Where::home) co_return arrived(wanted);
   if (p->where == Where::away && p->node == wanted) co_return arrived(wanted);
   if (p->where == Where::departing || p->where == Where::returning)
-    co_return refused(fmt::format("busy: process {} is on its way, try again", pid));
+    co_return refused(fmt::format("busy: process {} is on its way, try again", pid), ErrorCode::busy);
   const Moving moving(d_, key);
   MoveResult result;
   u32 left_for = 0;  // what another node is told of that one is no news of ours
@@ -321,8 +317,7 @@ awaitable<MoveResult> Moves::depart(pid_t pid, cluster::NodeEntry target, cluste
   if (program.empty())
     co_return refused("omig-host is not installed (looked in $OMIG_LIBEXEC, next to homed and in /usr/lib/omig)");
   const u64 bytes = rss_bytes_of(pid);
-  Json request = ticket_request({d_.config.name, pid}, bytes);
-  if (const Process* p = d_.processes.look_at(pid, now_ms())) request["uid"] = p->uid;
+  Json request = ticket_request(whose(d_, {d_.config.name, pid}), bytes);
   MoveResult refusal;
   const Json ticket = co_await admission(target, std::move(request), &refusal);
   if (ticket.is_null()) co_return refusal;
@@ -371,7 +366,7 @@ awaitable<MoveResult> Moves::command(const HostAddress& host, VisitorKey key, co
     MoveResult refusal;
     const u64 bytes = co_await guest_bytes(at, pid);
     limit = move_timeout(bytes);
-    ticket = co_await admission(to, ticket_request(key, bytes), &refusal);
+    ticket = co_await admission(to, ticket_request(whose(d_, key), bytes), &refusal);
     if (ticket.is_null()) co_return refusal;
   }
   const Json request = move_order(pid, target, ticket);
@@ -381,7 +376,7 @@ awaitable<MoveResult> Moves::command(const HostAddress& host, VisitorKey key, co
   asio::steady_timer timer(d_.io);
   for (int i = 0; i < 25 && is_home && !answer; ++i) {
     if (d_.processes.look_at(pid, now_ms()) == nullptr)
-      co_return refused(fmt::format("process {} has ended", pid), "no process");
+      co_return refused(fmt::format("process {} has ended", pid), ErrorCode::no_process);
     co_await net::pause(timer, milliseconds(20));
   }
   if (!answer) co_return refused(fmt::format("the host of process {} on {} does not answer", pid, host_node));
@@ -393,7 +388,7 @@ MoveResult Moves::check_arrival(pid_t pid, const std::string& node, MoveResult r
   if (!result.ok) return result;
   result.node = node;
   const Process* p = d_.processes.look_at(pid, now_ms());
-  if (p == nullptr) return refused(fmt::format("process {} ended meanwhile", pid), "no process");
+  if (p == nullptr) return refused(fmt::format("process {} ended meanwhile", pid), ErrorCode::no_process);
   if (!p->answers) return result;
   const std::string is_at = p->where == Where::away ? p->node : d_.config.name;
   if (is_at != node) return refused(fmt::format("process {} is on {} instead", pid, is_at));
@@ -404,7 +399,7 @@ awaitable<MoveResult> Moves::move_visitor(VisitorKey key, const cluster::Seen* t
   const auto it = d_.visitors.all().find(key);
   const HostAddress* host = it == d_.visitors.all().end() ? nullptr : d_.visitors.host_of(it->second.host_pid);
   if (host == nullptr)
-    co_return refused(fmt::format("guest {} of {} is not here any more", key.pid, key.home), "no process");
+    co_return refused(fmt::format("guest {} of {} is not here any more", key.pid, key.home), ErrorCode::no_process);
   const Moving moving(d_, key);
   const HostAddress at = *host;
   // `target` is in the window, which changes while we wait.
@@ -422,7 +417,7 @@ awaitable<MoveResult> Moves::move_visitor(VisitorKey key, const cluster::Seen* t
     result.node = wanted;
   }
   // Until its host lists it again, should it come back.
-  if (result.ok || has_left_its_host(result.reason)) d_.visitors.all().erase(key);
+  if (result.ok || result.code == ErrorCode::no_guest) d_.visitors.all().erase(key);
   note(key, result, to_id);
   co_return result;
 }
@@ -447,8 +442,9 @@ void Moves::note_unfit(const VisitorKey& key, cluster::UnfitFor whom, u32 target
 }
 
 void Moves::note(VisitorKey key, const MoveResult& result, u32 target) {
-  const bool targets_own = result.unfit_for != cluster::UnfitFor::nobody && !result.busy();
-  if (targets_own) note_unfit(key, result.unfit_for, target);
+  const cluster::UnfitFor unfit = cluster::unfit_for(result.code);
+  const bool targets_own = unfit != cluster::UnfitFor::nobody;
+  if (targets_own) note_unfit(key, unfit, target);
   const auto apply = [&](auto& entry) {
     entry.refusal = result.ok ? "" : result.reason;
     if (targets_own) return;  // others may take it at once

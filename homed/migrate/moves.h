@@ -6,18 +6,17 @@
 #include <string>
 
 #include "homed/daemon.h"
+#include "lib/base/error.h"
 #include "lib/cluster/unfit.h"
 
 namespace omig {
 
 struct MoveResult {
   bool ok = false;
-  std::string reason;             // if not
-  std::string node;               // where the process is now
-  Json figures = Json::object();  // freeze_ms, total_ms, bytes, as far as known
-  const char* code = "";          // if not ok: the kind of reason, for programs (docs/JSON.md)
-  // If the target refused for a reason of its own.
-  cluster::UnfitFor unfit_for = cluster::UnfitFor::nobody;
+  std::string reason;                  // if not
+  std::string node;                    // where the process is now
+  Json figures = Json::object();       // freeze_ms, total_ms, bytes, as far as known
+  ErrorCode code = ErrorCode::failed;  // if not ok
 
   bool busy() const;  // it may be different in a moment
   Json to_json() const;

@@ -30,6 +30,7 @@ enum class ErrorCode : std::uint8_t {
   needs_root,         // The user's own rights do not suffice to inspect the process.
   mappings_changed,   // A file was mapped between the offer and the freeze, so the move must begin again.
   file_changed,       // A mapped file was written between the offer and the freeze.
+  no_engine,          // The process has no engine and cannot be given one. In the middle of an exec, that passes.
 };
 
 struct Error {
@@ -47,7 +48,7 @@ inline tl::unexpected<Error> failure(std::string message) { return failure(Error
 inline tl::unexpected<Error> failure(Error error) { return tl::unexpected(std::move(error)); }
 
 // The names under which codes travel in JSON. Those that the control socket documents must never change.
-inline constexpr std::array<std::pair<ErrorCode, std::string_view>, 17> kErrorCodeNames{{
+inline constexpr std::array<std::pair<ErrorCode, std::string_view>, 18> kErrorCodeNames{{
     {ErrorCode::busy, "busy"},
     {ErrorCode::in_vfork, "in vfork"},
     {ErrorCode::no_process, "no process"},
@@ -65,6 +66,7 @@ inline constexpr std::array<std::pair<ErrorCode, std::string_view>, 17> kErrorCo
     {ErrorCode::needs_root, "needs root"},
     {ErrorCode::mappings_changed, "mappings changed"},
     {ErrorCode::file_changed, "file changed"},
+    {ErrorCode::no_engine, "no engine"},
 }};
 
 // Returns an empty name for ErrorCode::failed.

@@ -3,14 +3,13 @@
 
 #include <fcntl.h>
 #include <openssl/err.h>
-#include <poll.h>
 
 #include <cerrno>
 #include <cstring>
 #include <stdexcept>
 
-#include "lib/link/bytes.h"
 #include "lib/link/sealed.h"
+#include "lib/link/socket_bio.h"
 
 namespace omig {
 
@@ -21,6 +20,7 @@ constexpr const char *kAesFirst = "TLS_AES_128_GCM_SHA256:TLS_CHACHA20_POLY1305_
                      *kChaChaFirst = "TLS_CHACHA20_POLY1305_SHA256:TLS_AES_128_GCM_SHA256";
 constexpr const char* kKeyName = "omig ticket";
 constexpr size_t kReadAhead = 64 << 10;
+constexpr size_t kMostPerSend = 256 << 10;
 
 struct Freed {
   void operator()(SSL_CTX* context) const { SSL_CTX_free(context); }
@@ -55,7 +55,7 @@ int find_ticket(SSL* ssl, const unsigned char* name, size_t bytes, SSL_SESSION**
   return *session != nullptr;
 }
 
-Context ticket_context() {
+Context make_ticket_context() {
   Context context(SSL_CTX_new(TLS_method()));
   const bool aes = best_cipher() == wire::Cipher::aes128_gcm;
   if (!context || SSL_CTX_set_min_proto_version(context.get(), TLS1_3_VERSION) != 1 ||
@@ -68,6 +68,32 @@ Context ticket_context() {
   return context;
 }
 
+// Making a context takes longer than a handshake. It is never freed, because other threads may use it during exit.
+SSL_CTX* ticket_context() {
+  static SSL_CTX* const context = make_ticket_context().release();
+  return context;
+}
+
+// Lets OpenSSL's reads wait for as long as it exists.
+class Charged {
+ public:
+  Charged(SocketBio& bio, Patience& patience) : bio_(bio) { bio_.charge(&patience); }
+  ~Charged() { bio_.charge(nullptr); }
+  Charged(const Charged&) = delete;
+  Charged& operator=(const Charged&) = delete;
+
+ private:
+  SocketBio& bio_;
+};
+
+// Tells the other end why the connection fails, if that needs no waiting.
+void send_alert(SocketBio& bio) {
+  const int error = errno;
+  Patience none(milliseconds(0));
+  bio.flush(none);
+  errno = error;
+}
+
 std::string last_error() {
   const unsigned long code = ERR_peek_last_error();
   if (const char* reason = code == 0 ? nullptr : ERR_reason_error_string(code); reason != nullptr) return reason;
@@ -75,6 +101,10 @@ std::string last_error() {
 }
 
 }  // namespace
+
+struct Conversation::RingIo : SocketBio {
+  using SocketBio::SocketBio;
+};
 
 Ticket Ticket::fresh() {
   Ticket made;
@@ -101,12 +131,12 @@ std::optional<Ticket> Ticket::from_json(const nlohmann::json& json) {
 // True: ask again. OpenSSL has said why it could not do what it was asked for.
 bool Conversation::wait(int result, Patience& patience) {
   switch (SSL_get_error(ssl_.get(), result)) {
-    case SSL_ERROR_WANT_READ: return wait_for(fd_.get(), POLLIN, patience);
-    case SSL_ERROR_WANT_WRITE: return wait_for(fd_.get(), POLLOUT, patience);
+    case SSL_ERROR_WANT_READ: errno = ETIMEDOUT; return !patience.over();  // The BIO has waited for one slice.
     case SSL_ERROR_ZERO_RETURN: errno = 0; return false;
     case SSL_ERROR_SSL:
       // The other end is gone without a farewell: it crashed, or was killed.
       errno = ERR_GET_REASON(ERR_peek_last_error()) == SSL_R_UNEXPECTED_EOF_WHILE_READING ? 0 : EPROTO;
+      send_alert(*ring_io_);
       return false;
     default: return false;  // errno says it
   }
@@ -119,17 +149,20 @@ Conversation Conversation::over(Fd fd, const How& how, std::string* error) {
   made.ssl_.reset(SSL_new(how.context));
   made.fd_ = std::move(fd);
   SSL* const ssl = made.ssl_.get();
-  if (ssl == nullptr || SSL_set_fd(ssl, made.fd_.get()) != 1) throw std::runtime_error("OpenSSL: out of memory");
-  SSL_set_mode(ssl, SSL_MODE_ENABLE_PARTIAL_WRITE | SSL_MODE_ACCEPT_MOVING_WRITE_BUFFER);
+  const auto io = made.ring_io_ = std::make_shared<RingIo>(made.fd_.get());
+  BIO* const bio = ssl != nullptr ? io->make_bio() : nullptr;
+  if (bio == nullptr) throw std::runtime_error("OpenSSL: out of memory");
+  SSL_set_bio(ssl, bio, bio);
   SSL_set_default_read_buffer_len(ssl, kReadAhead);
   SSL_set_read_ahead(ssl, 1);
   SSL_set_app_data(ssl, const_cast<Ticket*>(how.ticket));
   Patience patience(how.timeout);
+  const Charged charged(*io, patience);
   for (;;) {
     ERR_clear_error();
     const int result = how.calls ? SSL_connect(ssl) : SSL_accept(ssl);
-    if (result == 1) break;
-    if (made.wait(result, patience)) continue;
+    if (result == 1 && io->flush(patience)) break;
+    if (result != 1 && made.wait(result, patience)) continue;
     *error = "no TLS handshake: " + last_error();
     return {};
   }
@@ -146,13 +179,11 @@ Conversation Conversation::call(const Endpoint& to, const Ticket& ticket, millis
     *error = to.text() + ": " + last_error();
     return {};
   }
-  const Context context = ticket_context();
-  return over(std::move(fd), {context.get(), true, &ticket, timeout}, error);
+  return over(std::move(fd), {ticket_context(), true, &ticket, timeout}, error);
 }
 
 Conversation Conversation::answer(Fd fd, const Ticket& ticket, milliseconds timeout, std::string* error) {
-  const Context context = ticket_context();
-  return over(std::move(fd), {context.get(), false, &ticket, timeout}, error);
+  return over(std::move(fd), {ticket_context(), false, &ticket, timeout}, error);
 }
 
 Conversation Conversation::call(const Endpoint& to, const Identity& identity, milliseconds timeout,
@@ -177,8 +208,13 @@ Token Conversation::link_token(u64 earlier_moves) const {
   return token;
 }
 
+void Conversation::use_ring(std::shared_ptr<Ring> ring) {
+  if (valid()) ring_io_->use_ring(std::move(ring));
+}
+
 size_t Conversation::read_part(void* data, size_t bytes, Patience& patience) {
   if (!valid()) return 0;
+  const Charged charged(*ring_io_, patience);
   for (;;) {
     ERR_clear_error();
     size_t got = 0;
@@ -216,8 +252,12 @@ bool Conversation::write(const void* data, size_t bytes, milliseconds timeout) {
   while (bytes > 0) {
     ERR_clear_error();
     size_t put = 0;
-    const int result = SSL_write_ex(ssl_.get(), at, bytes, &put);
-    if (result != 1 && !wait(result, patience)) return false;
+    // The BIO takes all that it is given, so a failure is final.
+    if (SSL_write_ex(ssl_.get(), at, std::min(bytes, kMostPerSend), &put) != 1) {
+      errno = EPROTO;
+      return false;
+    }
+    if (!ring_io_->flush(patience)) return false;
     at += put;
     bytes -= put;
   }

@@ -38,8 +38,9 @@ class FrozenInPoll : public testing::Test {
     }
     ASSERT_TRUE(test::wait_until([&] { return blocked_in().nr == call_; }));
     poll(nullptr, 0, 50);  // what it has waited
-    std::string reason;
-    ASSERT_TRUE(frozen_->freeze(child_, std::chrono::seconds(10), &reason) && frozen_->capture({}, &reason)) << reason;
+    const Expected<> captured =
+        frozen_->freeze(child_, std::chrono::seconds(10)).and_then([&] { return frozen_->capture({}); });
+    ASSERT_TRUE(captured) << captured.error().message;
     ASSERT_NE(frozen_->threads()[0].sleep_deadline_ns, 0u);
   }
   void TearDown() override {

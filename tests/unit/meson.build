@@ -49,6 +49,8 @@ unit_sources = files(
   'host_freeze_test.cpp',
   'host_messages_test.cpp',
   'host_cell_test.cpp',
+  'link_conversation_test.cpp',
+  'cluster_refusal_test.cpp',
 )
 unit_deps = [gtest_dep, thread_dep, fmt_dep, json_dep, bearssl_dep]
 foreach room : ['syscalls_dep', 'image_dep', 'link_dep', 'cluster_dep', 'confine_dep', 'sim_dep', 'host_dep', 'node_dep', 'command_line_dep', 'client_dep', 'capi_dep', 'tree_dep']

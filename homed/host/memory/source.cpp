@@ -96,7 +96,8 @@ Mappings read_mappings(pid_t pid, FileCatalogue* files, const MemoryFacts& facts
   auto advised = facts.advised.begin();
   for (const MapsLine& line : read_maps(pid)) {
     if (in_engine(line) && line.start >= engines_end && (line.start < ear_at || line.start >= kPinsAddress)) {
-      result.refusal = fmt::format("it has mapped memory where the engine works, at {:x}", line.start);
+      result.refusal = {ErrorCode::failed,
+                        fmt::format("it has mapped memory where the engine works, at {:x}", line.start)};
       return result;
     }
     if (in_engine(line) || line.path == "[vsyscall]") continue;
@@ -123,7 +124,7 @@ Mappings read_mappings(pid_t pid, FileCatalogue* files, const MemoryFacts& facts
         }
         if ((line.prot & PROT_WRITE) != 0 || line.inode == 0) {
           // Memory that was shared when we asked is in the list.
-          result.refusal = "busy: it has just mapped shared memory, try again";
+          result.refusal = {ErrorCode::busy, "busy: it has just mapped shared memory, try again"};
           return result;
         }
         vma.flags |= image::kSharedReadOnly;

@@ -6,19 +6,21 @@
 #pragma once
 
 #include <functional>
+#include <optional>
 #include <span>
 #include <string>
 #include <vector>
 
 #include "homed/host/files/files.h"
 #include "homed/process/reasons.h"
+#include "lib/base/error.h"
 #include "lib/image/image.h"
 
 namespace omig::host {
 
 struct Mappings {
   std::vector<image::Vma> vmas;  // sorted, without the engine's range and [vsyscall]
-  std::string refusal;           // not empty: a mapping that cannot travel, in words
+  std::optional<Error> refusal;  // a mapping that cannot travel
 };
 
 // `facts`: at home as why_stays found them. Of a guest: the advised ranges; its segments are known to `files`.

@@ -1,20 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
 // Leaving home.
 //
-// Order matters here, for every line is a place where anybody may die:
-//   1. ask the target, offer the files that are mapped (it looks which it has), it prepares an empty guest;
-//   2. freeze every thread with ptrace, capture registers, map anchor and slots, stream the image;
-//   3. the target answers "ready": everything is in place there, nothing runs;
-//   4. divert every thread to the engine and detach: from here on the engine decides (docs/PROTOCOL.md). Each links to
+// A native process as the source of a move (pipeline.h). Order matters here, for anybody may die at any line:
+//   1. offer the files that are mapped;
+//   2. freeze every thread with ptrace, capture registers, map anchor and slots; the destination streams the image;
+//   3. divert every thread to the engine and detach: from here on the engine decides (docs/PROTOCOL.md). Each links to
 //      the target; the target says `running` and the threads become deputies, or they go on as if nothing had been.
-// Until 4 this process' death detaches the program unharmed; after it this process is not needed any more.
+// Until 3 this thread's end detaches the program unharmed; after it this thread is not needed any more.
 #include "homed/host/migrate/depart.h"
 
 #include <errno.h>
 #include <fcntl.h>
 #include <fmt/format.h>
 #include <linux/prctl.h>
-#include <poll.h>
 #include <sys/mman.h>
 #include <sys/resource.h>
 #include <sys/syscall.h>
@@ -26,7 +24,8 @@
 #include <thread>
 
 #include "homed/host/fault.h"
-#include "homed/host/net/move_conversation.h"
+#include "homed/host/memory/source.h"
+#include "homed/host/ptrace/freeze.h"
 #include "homed/host/ptrace/inject.h"
 #include "homed/host/ptrace/proc.h"
 #include "homed/host/syscall/usage.h"
@@ -34,85 +33,30 @@
 #include "lib/abi/membarrier.h"
 #include "lib/abi/userfaultfd.h"
 #include "lib/base/clocks.h"
-#include "lib/base/patience.h"
 #include "lib/cluster/job.h"
-#include "lib/cluster/unfit.h"
 #include "lib/image/sigframe.h"
 #include "lib/wire/versions.h"
 
 namespace omig::host {
 namespace {
 
-using Clock = std::chrono::steady_clock;
-constexpr milliseconds kReach{3'000};
-constexpr milliseconds kLinksEnd{30'000};  // when nothing comes any more (preload/engine/link.cpp, set_keepalive)
 // Where the mover writes in the engine's private words (preload/engine/state.h, struct Private).
 constexpr size_t kPrivatePhase = 0, kPrivateLeaderSlot = 1, kPrivateThreads = 5, kPrivateExcluded = 20;
 constexpr u32 kUndecided = 0, kCommitted = 1;  // enum Phase
 
-}  // namespace
-
-nlohmann::json MoveReport::to_json() const {
-  if (!ok) return {{"ok", false}, {"reason", reason}, {"code", code}};
-  return {{"ok", true},     {"freeze_ms", freeze_ms}, {"total_ms", total_ms},
-          {"bytes", bytes}, {"ahead_ms", ahead_ms},   {"ahead_bytes", ahead_bytes}};
-}
-
-namespace {
-
-constexpr const char* kMappedMeanwhile = "busy: it has just mapped a file, try again";
-constexpr const char* kChangedMeanwhile = "busy: a file that it maps has just changed, try again";
-
-class Departure {
+class NativeSource final : public MoveSource {
  public:
-  Departure(const DepartOptions& options, bool last_attempt)
+  // In the last attempt, mapped files that have changed since the offer are sent as anonymous memory.
+  NativeSource(const DepartOptions& options, bool last_attempt)
       : options_(options), last_attempt_(last_attempt), files_(options.state_dir) {}
 
-  MoveReport run() {
-    const auto start = Clock::now();
-    MoveReport report;
-    report.ok = prepare(&report.reason) && leave(&report);
-    report.code = conversation_.refusal_code;
-    report.total_ms = ms_since(start);
-    report.bytes = statistics_.bytes;
-    return report;
-  }
+  pid_t pid() const override { return options_.pid; }
 
- private:
-  bool held() const { return cluster::job_from(options_.job).held; }
-
-  bool prepare(std::string* reason) {
-    fault_point("promised");
-    if (auto why = why_stays(options_.pid, {.held = held()}, &facts_)) {
-      *reason = *why;
-      return false;
-    }
-    u64 magic = 0;
-    if (!read_memory(options_.pid, kEngineHeadAddress, &magic, sizeof magic)) {
-      if (errno == EPERM) {
-        *reason = "it may not be looked into (kernel.yama.ptrace_scope?): start it with omctl run while homed runs";
-        return false;
-      }
-      if (!inject_engine(options_.pid, reason)) return false;
-    }
-    if (!read_memory(options_.pid, kEngineHeadAddress, &head_, sizeof head_)) {  // it was there just now
-      *reason = kAnotherProgram;
-      return false;
-    }
-    if ((head_.magic & kEngineHeadMarkMask) != kEngineHeadMark) {
-      *reason = "something else is mapped where the engine belongs";
-      return false;
-    }
-    if (!wire::kSpoken.has(version_of(head_))) {
-      *reason = fmt::format("it was started under another version of omig ({}, this is {}): it stays until it ends",
-                            version_of(head_), wire::kVersion);
-      return false;
-    }
-    const Mappings before = read_mappings(options_.pid, &files_, facts_);
-    if (!before.refusal.empty()) {
-      *reason = before.refusal;
-      return false;
-    }
+  Expected<Offer> offer() override {
+    if (auto why = why_stays(options_.pid, {.held = held()}, &facts_)) return failure(*why);
+    if (auto found = find_engine(); !found) return failure(found.error());
+    Mappings before = read_mappings(options_.pid, &files_, facts_);
+    if (before.refusal) return failure(*before.refusal);
     offered_ = files_.files();
     const MoveRequest request{.pid = options_.pid,
                               .home = options_.home_name,
@@ -122,16 +66,90 @@ class Departure {
                               .job = options_.job,
                               .platform = Platform::here(cpu_flags()),
                               .boot_id = boot_id()};
-    if (!conversation_.open({options_.to, options_.node, options_.ticket}, request, files_, before.vmas,
-                            preparations(options_.pid, before.vmas), reason))
-      return false;
-    // Its threads would find out as well, but stand still while they do.
-    std::string error;
-    for (int tries = 0; tries < 3; ++tries)
-      if (connect_tcp({conversation_.address, conversation_.port}, kReach, &error)) return true;
-    conversation_.refusal_code = cluster::code_of(cluster::UnfitFor::now);
-    *reason = fmt::format("{}; between nodes all TCP ports must be open, not only homed's", error);
-    return false;
+    return Offer{.request = request, .files = &files_, .vmas = std::move(before.vmas), .from_home = true};
+  }
+
+  // Where the kernel cannot track writes, all memory travels while the process is frozen.
+  Expected<WriteTracker> track_writes(std::span<const Preparation> prepared) override {
+    WriteTracker tracker;
+    if (!prepared.empty()) {
+      if (auto frozen = freeze_and_capture(); !frozen) return failure(frozen.error());
+      const long fd = same_program()
+                          ? process_.inject(head_.home_gadget, SYS_userfaultfd, {O_CLOEXEC | abi::kUffdUserModeOnly})
+                          : -1;
+      if (fd >= 0) {
+        tracker.userfaultfd = fd_of(options_.pid, static_cast<u64>(fd));
+        process_.inject(head_.home_gadget, SYS_close, {static_cast<u64>(fd)});
+        tracker.start(options_.pid, areas_of(prepared));
+      }
+      process_.release();
+    }
+    tracks_writes_ = !tracker.areas.empty();
+    fault_point("tracked");
+    return tracker;
+  }
+
+  Expected<Snapshot> freeze() override {
+    // A device may have written into pages that it held before they were marked: the kernel notes no such write.
+    const bool had_direct_io = tracks_writes_ && descriptor_facts(options_.pid).direct_io;
+    fault_point("before-freeze");
+    if (auto frozen = freeze_and_capture(); !frozen) return failure(frozen.error());
+    fault_point("frozen");
+    Expected<Snapshot> snapshot = check_frozen()
+                                      .and_then([&] { return map_engine_memory(); })
+                                      .and_then([&] { return may_leave(); })
+                                      .and_then([&] { return make_snapshot(); });
+    if (snapshot)
+      snapshot->has_untracked_writes |= had_direct_io;
+    else
+      resume();
+    return snapshot;
+  }
+
+  Expected<> redirect(const Route& route) override {
+    if (auto written = write_engine_memory(route); !written) return written;
+    fault_point("before-divert");
+    for (size_t i = 0; i < process_.threads().size(); ++i) {
+      if (!process_.divert(i, head_.depart_entry, i, slot_address(static_cast<u32>(i)) + kSlotStackTop - 8))
+        return process_ended();
+    }
+    process_.release();
+    fault_point("after-divert");
+    return {};
+  }
+
+  std::optional<bool> has_left() override {
+    Anchor anchor;
+    const std::vector<pid_t> tasks = read_tasks(options_.pid);  // the first may have ended as soon as it was away
+    const auto lives = std::ranges::find_if(tasks, [&](pid_t tid) { return !has_ended(options_.pid, tid); });
+    if (lives == tasks.end() || !read_memory(*lives, kAnchorAddress, &anchor, sizeof anchor)) return false;
+    const u32 phase = reinterpret_cast<const u32*>(anchor.engine_private)[kPrivatePhase];
+    if (phase == kUndecided) return std::nullopt;
+    return phase == kCommitted || anchor.where == Where::away;  // it commits first, and then says where it is
+  }
+
+  void resume() override { process_.abandon(); }
+  void finish() override {}  // Its threads are deputies now, and the host frees its memory.
+
+ private:
+  bool held() const { return cluster::job_from(options_.job).held; }
+
+  // Reads the head of its engine, which a process without one is given first.
+  Expected<> find_engine() {
+    if (!read_memory(options_.pid, kEngineHeadAddress, &head_, sizeof head_)) {
+      if (errno == EPERM)
+        return failure(
+            "it may not be looked into (kernel.yama.ptrace_scope?): start it with omctl run while homed runs");
+      if (auto injected = inject_engine(options_.pid); !injected) return injected;
+      if (!read_memory(options_.pid, kEngineHeadAddress, &head_, sizeof head_)) return another_program();
+    }
+    if ((head_.magic & kEngineHeadMarkMask) != kEngineHeadMark)
+      return failure("something else is mapped where the engine belongs");
+    if (!wire::kSpoken.has(version_of(head_)))
+      return failure(
+          fmt::format("it was started under another version of omig ({}, this is {}): it stays until it ends",
+                      version_of(head_), wire::kVersion));
+    return {};
   }
 
   u32 moves_so_far() const {
@@ -142,103 +160,30 @@ class Departure {
   }
 
   // A process that has just come home may still be in the engine's last instructions: it gets out of them by itself.
-  bool freeze_and_capture(std::string* reason) {
-    for (int attempt = 0; attempt < 50; ++attempt) {
-      if (!process_.freeze(options_.pid, kFreezeLimit, reason)) return false;
-      if (process_.capture(head_, reason)) return true;
+  Expected<> freeze_and_capture() {
+    for (int attempt = 1;; ++attempt) {
+      if (auto frozen = process_.freeze(options_.pid, kFreezeLimit); !frozen) return frozen;
+      Expected<> captured = process_.capture(head_);
+      if (captured) return {};
       process_.release();
-      if (*reason != kComingHome) return false;
+      if (captured.error().code != ErrorCode::busy || attempt == 50) return captured;
       std::this_thread::sleep_for(std::chrono::milliseconds(2));
     }
-    return false;
   }
 
-  bool same_program(std::string* reason) const {
+  bool same_program() const {
     EngineHead head{};
-    if (read_memory(options_.pid, kEngineHeadAddress, &head, sizeof head) && memcmp(&head, &head_, sizeof head) == 0)
-      return true;
-    *reason = kAnotherProgram;
-    return false;
+    return read_memory(options_.pid, kEngineHeadAddress, &head, sizeof head) && memcmp(&head, &head_, sizeof head) == 0;
   }
 
-  // Where that does not work all its memory travels while it is frozen. Nothing: it cannot be stopped now. A thread
-  // that did not stop in time still will, at the end of its call, and only our own end lets it go on then.
-  std::optional<WriteTracker> track_writes(std::string* reason) {
-    WriteTracker tracker;
-    std::string ignored;
-    if (conversation_.prepared().empty()) return tracker;
-    if (!freeze_and_capture(reason)) return std::nullopt;
-    const long fd = same_program(&ignored)
-                        ? process_.inject(head_.home_gadget, SYS_userfaultfd, {O_CLOEXEC | abi::kUffdUserModeOnly})
-                        : -1;
-    if (fd >= 0) {
-      tracker.userfaultfd = fd_of(options_.pid, static_cast<u64>(fd));
-      process_.inject(head_.home_gadget, SYS_close, {static_cast<u64>(fd)});
-      tracker.start(options_.pid, areas_of(conversation_.prepared()));
-    }
-    process_.release();
-    return tracker;
+  // Only what is found while it is frozen is final.
+  Expected<> check_frozen() {
+    if (auto why = why_stays(options_.pid, {.ignore_tracer = true, .held = held()}, &facts_)) return failure(*why);
+    if (!same_program()) return another_program();
+    return {};
   }
 
-  bool leave(MoveReport* report) {
-    std::string* reason = &report->reason;
-    const auto started_at = Clock::now();
-    std::optional<WriteTracker> tracker = track_writes(reason);
-    fault_point("tracked");
-    if (!tracker ||
-        !conversation_.send_ahead(options_.pid, std::move(*tracker), options_.may_grow_bytes, reason, &statistics_))
-      return false;
-    report->ahead_ms = ms_since(started_at);
-    report->ahead_bytes = statistics_.bytes;
-    if (report->ahead_bytes > 0 && descriptor_facts(options_.pid).direct_io) conversation_.distrust_marks();
-    fault_point("before-freeze");
-    const auto frozen_at = Clock::now();
-    if (!freeze_and_capture(reason)) return false;
-    fault_point("frozen");
-    if (auto why = why_stays(options_.pid, {.ignore_tracer = true, .held = held()}, &facts_)) {
-      *reason = *why;
-      return false;
-    }
-    if (!same_program(reason) || !map_engine_memory(reason) || !may_leave(reason) || !make_image(reason)) return false;
-    if (!conversation_.ship(options_.pid, image_, read_from_process(options_.pid), reason, &statistics_)) return false;
-    if (!write_engine_memory(reason)) return false;
-    fault_point("before-divert");
-    for (size_t i = 0; i < process_.threads().size(); ++i) {
-      if (!process_.divert(i, head_.depart_entry, i, slot_address(static_cast<u32>(i)) + kSlotStackTop - 8)) {
-        *reason = "it ended";
-        return false;
-      }
-    }
-    process_.release();
-    fault_point("after-divert");
-    // Whether it has left is the process' own to say, should the target's last word be lost.
-    if (!conversation_.wait_committed(reason, [&] { return has_left().has_value(); })) {
-      std::optional<bool> left;
-      Patience patience(kLinksEnd);
-      patience.until([&](milliseconds) {
-        left = has_left();
-        if (!left) std::this_thread::sleep_for(milliseconds(5));
-        return left.has_value();
-      });
-      if (left == false) conversation_.call_off();
-      if (left != true) return false;
-    }
-    report->freeze_ms = ms_since(frozen_at);
-    return true;
-  }
-
-  // Nothing: its threads have not decided yet.
-  std::optional<bool> has_left() const {
-    Anchor anchor;
-    const std::vector<pid_t> tasks = read_tasks(options_.pid);  // the first may have ended as soon as it was away
-    const auto lives = std::ranges::find_if(tasks, [&](pid_t tid) { return !has_ended(options_.pid, tid); });
-    if (lives == tasks.end() || !read_memory(*lives, kAnchorAddress, &anchor, sizeof anchor)) return false;
-    const u32 phase = reinterpret_cast<const u32*>(anchor.engine_private)[kPrivatePhase];
-    if (phase == kUndecided) return std::nullopt;
-    return phase == kCommitted || anchor.where == Where::away;  // it commits first, and then says where it is
-  }
-
-  bool map_engine_memory(std::string* reason) {
+  Expected<> map_engine_memory() {
     bool anchor_there = false;
     std::vector<bool> slot_there(process_.threads().size());
     for (const MapsLine& line : read_maps(options_.pid)) {
@@ -248,15 +193,15 @@ class Departure {
         if (line.start <= at && line.end > at) slot_there[i] = true;
       }
     }
-    const auto map = [&](u64 at, u64 bytes) {
+    const auto map = [&](u64 at, u64 bytes) -> Expected<> {
       const long got = process_.inject(
           head_.home_gadget, SYS_mmap,
           {at, bytes, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS | MAP_FIXED_NOREPLACE, ~0ull, 0});
-      if (got == static_cast<long>(at)) return true;
-      *reason = fmt::format("cannot map {} bytes at {:x} in it: {}", bytes, at, strerror(static_cast<int>(-got)));
-      return false;
+      if (got == static_cast<long>(at)) return {};
+      return failure(fmt::format("cannot map {} bytes at {:x} in it: {}", bytes, at, strerror(static_cast<int>(-got))));
     };
-    if (!anchor_there && !map(kAnchorAddress, kPageSize)) return false;
+    if (!anchor_there)
+      if (auto mapped = map(kAnchorAddress, kPageSize); !mapped) return mapped;
     // Before they are mapped: should this move break, the next one knows whose they are, however many threads it finds.
     Anchor anchor;
     const bool left_once =
@@ -264,37 +209,41 @@ class Departure {
     if (!left_once) anchor = Anchor{};
     anchor.slots_used = std::max<u32>(anchor.slots_used, static_cast<u32>(slot_there.size()));
     if (!write_memory(options_.pid, kAnchorAddress, &anchor, sizeof anchor)) {
-      *reason = "it ended";
-      return false;
+      return process_ended();
     }
     for (size_t i = 0; i < slot_there.size(); ++i) {
-      if (!slot_there[i] && !map(slot_address(static_cast<u32>(i)), kSlotMapped)) return false;
+      if (slot_there[i]) continue;
+      if (auto mapped = map(slot_address(static_cast<u32>(i)), kSlotMapped); !mapped) return mapped;
     }
-    return true;
+    return {};
   }
 
-  bool make_image(std::string* reason) {
+  // Returns its mappings as the target can rebuild them from the files that it was offered.
+  Expected<std::vector<image::Vma>> final_mappings() {
     Mappings now = read_mappings(options_.pid, &files_, facts_);
-    if (!now.refusal.empty()) {
-      *reason = now.refusal;
-      return false;
-    }
+    if (now.refusal) return failure(*now.refusal);
     const std::vector<bool> hold = files_.same_as(offered_);
     for (image::Vma& vma : now.vmas) {
       if (vma.file < 0 || hold[static_cast<size_t>(vma.file)]) continue;
       if (!last_attempt_ || (vma.flags & image::kSegment) != 0) {
-        *reason = static_cast<size_t>(vma.file) < offered_.size() ? kChangedMeanwhile : kMappedMeanwhile;
-        return false;
+        if (static_cast<size_t>(vma.file) < offered_.size())
+          return failure(ErrorCode::file_changed, "busy: a file that it maps has just changed, try again");
+        return failure(ErrorCode::mappings_changed, "busy: it has just mapped a file, try again");
       }
       vma.kind = image::VmaKind::anonymous, vma.file = -1, vma.offset = 0;
       vma.flags |= image::kFileAtHome;
     }
+    return std::move(now.vmas);
+  }
+
+  Expected<Snapshot> make_snapshot() {
+    auto vmas = final_mappings();
+    if (!vmas) return failure(vmas.error());
     const auto mm = read_mm(options_.pid);
-    if (!mm) {
-      *reason = "it ended";
-      return false;
-    }
-    image::Header& h = image_.header;
+    if (!mm) return process_ended();
+    Snapshot snapshot{.segments = read_from_process(options_.pid)};
+    image::Image& image = snapshot.image;
+    image::Header& h = image.header;
     h.mm = *mm;
     if (const long brk = process_.inject(head_.home_gadget, SYS_brk, {0}); brk > 0) h.mm.brk = static_cast<u64>(brk);
     std::array<i64, abi::kBarrierQuestions.size()> barriers{};
@@ -313,37 +262,35 @@ class Departure {
     const auto ledger = image::read_ledger(options_.state_dir, options_.pid);
     h.account = open_account(options_.pid, options_.state_dir, ledger);
     const DescriptorFacts descriptors = descriptor_facts(options_.pid);
-    h.ear_excluded = descriptors.signalfd_mask;
-    // A device may have written into pages that it held before they were marked: the kernel notes no such write.
-    if (descriptors.direct_io) conversation_.distrust_marks();
+    h.ear_excluded = ear_excluded_ = descriptors.signalfd_mask;
+    snapshot.has_untracked_writes = descriptors.direct_io;
     for (const pid_t tid : process_.tids()) {
-      for (const image::Pending& p : peek_pending(tid, tid, false)) image_.pending.push_back(p);
+      for (const image::Pending& p : peek_pending(tid, tid, false)) image.pending.push_back(p);
     }
-    h.pending = static_cast<u32>(image_.pending.size());
-    image_.vmas = std::move(now.vmas);
+    h.pending = static_cast<u32>(image.pending.size());
+    image.vmas = std::move(*vmas);
     h.advised = facts_.advised.empty() ? 0 : 1;
-    image_.threads = process_.threads();
-    for (image::Thread& t : image_.threads) t.shown = shown_at_home(options_.pid, t.tid, ledger);
-    image_.files = files_.files();
+    image.threads = process_.threads();
+    for (image::Thread& t : image.threads) t.shown = shown_at_home(options_.pid, t.tid, ledger);
+    image.files = files_.files();
     std::vector<FileIdentity> segments;
-    for (const image::File& f : image_.files) {
+    for (const image::File& f : image.files) {
       if (f.segment != image::File::Segment::no)
         segments.push_back({f.home_device, f.home_inode, name_of_file(f.path)});
     }
-    if (!segments.empty()) image_.segment_fds = descriptors_of(options_.pid, segments);
-    h.segment_fds = static_cast<u32>(image_.segment_fds.size());
-    h.vmas = static_cast<u32>(image_.vmas.size());
-    h.threads = static_cast<u32>(image_.threads.size());
-    return true;
+    if (!segments.empty()) image.segment_fds = descriptors_of(options_.pid, segments);
+    h.segment_fds = static_cast<u32>(image.segment_fds.size());
+    h.vmas = static_cast<u32>(image.vmas.size());
+    h.threads = static_cast<u32>(image.threads.size());
+    return snapshot;
   }
 
   // Timers that count the process' CPU time or name a thread would count the deputy's. Its anchor page serves as a
   // buffer.
-  bool may_leave(std::string* reason) {
+  Expected<> may_leave() {
     constexpr u64 kGetMdwe = 66;  // PR_GET_MDWE: EINVAL before Linux 6.3
     if (process_.inject(head_.home_gadget, SYS_prctl, {kGetMdwe, 0, 0, 0, 0}) > 0) {
-      *reason = "it lets no memory become executable (PR_SET_MDWE)";
-      return false;
+      return failure("it lets no memory become executable (PR_SET_MDWE)");
     }
     for (const u64 which : {ITIMER_VIRTUAL, ITIMER_PROF}) {
       u64 timer[4] = {};
@@ -353,24 +300,21 @@ class Departure {
           !read_memory(options_.pid, buffer, timer, sizeof timer))
         continue;
       if (timer[2] != 0 || timer[3] != 0) {
-        *reason = "a timer of CPU time is armed (setitimer)";
-        return false;
+        return failure("a timer of CPU time is armed (setitimer)");
       }
     }
     const std::string timers = read_file(fmt::format("/proc/{}/timers", options_.pid));
     if (timers.find("/tid.") != std::string::npos) {
-      *reason = "a timer is directed at one thread (timer_create)";
-      return false;
+      return failure("a timer is directed at one thread (timer_create)");
     }
     if (timers.find("ClockID: -") != std::string::npos) {
-      *reason = "a timer of CPU time exists (timer_create)";
-      return false;
+      return failure("a timer of CPU time exists (timer_create)");
     }
-    return true;
+    return {};
   }
 
   // Anchor and slots, so that the diverted threads know where to go and what to come back to.
-  bool write_engine_memory(std::string* reason) {
+  Expected<> write_engine_memory(const Route& route) {
     Anchor anchor;
     Anchor old;
     if (read_memory(options_.pid, kAnchorAddress, &old, sizeof old) && old.magic == kAnchorMagic) {
@@ -382,16 +326,16 @@ class Departure {
     anchor.where =
         Where::home;  // until the engine says otherwise: if we die before the threads are diverted, it never left
     anchor.slots_used = std::max<u32>(anchor.slots_used, static_cast<u32>(threads.size()));
-    options_.node.copy(anchor.node, sizeof anchor.node - 1);
-    memcpy(anchor.host_address, conversation_.address.data(), 4);
-    anchor.host_port = conversation_.port;
+    route.node.copy(anchor.node, sizeof anchor.node - 1);
+    memcpy(anchor.host_address, route.at.address.data(), 4);
+    anchor.host_port = route.at.port;
     anchor.patience_s = options_.patience_s;
     anchor.multipath = options_.multipath ? 1 : 0;
-    memcpy(anchor.token, conversation_.token.data(), sizeof anchor.token);
+    memcpy(anchor.token, route.token.data(), sizeof anchor.token);
     u32* words = reinterpret_cast<u32*>(anchor.engine_private);
     words[kPrivatePhase] = kUndecided;
     words[kPrivateLeaderSlot] = 0;
-    memcpy(words + kPrivateExcluded, &image_.header.ear_excluded, sizeof(u64));
+    memcpy(words + kPrivateExcluded, &ear_excluded_, sizeof(u64));
     words[kPrivateThreads] = static_cast<u32>(threads.size());
     bool ok = write_memory(options_.pid, kAnchorAddress, &anchor, sizeof anchor);
     for (u32 i = 0; ok && i < threads.size(); ++i) {
@@ -415,8 +359,8 @@ class Departure {
            write_memory(options_.pid, slot_address(i) + kSlotRest, &rest, sizeof rest) &&
            write_memory(options_.pid, slot_address(i) + kSlotFrame, frame.data(), frame.size());
     }
-    if (!ok) *reason = "cannot write the engine's memory in it";
-    return ok;
+    if (!ok) return failure("cannot write the engine's memory in it");
+    return {};
   }
 
   const DepartOptions& options_;
@@ -425,10 +369,9 @@ class Departure {
   MemoryFacts facts_;
   std::vector<image::File> offered_;
   EngineHead head_{};
-  MoveConversation conversation_;
   FrozenProcess process_;
-  image::Image image_;
-  PageStatistics statistics_;
+  bool tracks_writes_ = false;
+  u64 ear_excluded_ = 0;  // The signals that its signalfds read.
 };
 
 }  // namespace
@@ -436,13 +379,19 @@ class Departure {
 // A file that is mapped between the offer and the freeze (a program that is just starting) is offered in the next
 // attempt. One that maps files all the time has the last one's bytes shipped as anonymous memory, and so have soon
 // those that somebody writes to all the time.
-MoveReport depart(const DepartOptions& options) {
+Expected<MoveFigures> depart(const DepartOptions& options) {
   bool changed = false;
   for (u32 attempt = 1;; ++attempt) {
-    MoveReport report = Departure(options, changed || attempt == kMoveAttempts).run();
-    changed |= report.reason == kChangedMeanwhile;
-    if (report.ok || (report.reason != kMappedMeanwhile && report.reason != kChangedMeanwhile)) return report;
-    fmt::print(stderr, "omig-host: the move of {} to {} begins anew ({})\n", options.pid, options.node, report.reason);
+    if (options.to.ticket) fault_point("promised");
+    NativeSource source(options, changed || attempt == kMoveAttempts);
+    RemoteDestination destination(options.to, options.remote);
+    Expected<MoveFigures> moved = run_move(source, destination);
+    if (moved || attempt == kMoveAttempts) return moved;
+    const Error& error = moved.error();
+    if (error.code != ErrorCode::mappings_changed && error.code != ErrorCode::file_changed) return moved;
+    changed |= error.code == ErrorCode::file_changed;
+    fmt::print(stderr, "omig-host: the move of {} to {} begins anew ({})\n", options.pid, options.to.node,
+               error.message);
   }
 }
 

@@ -201,8 +201,8 @@ bool Visit::capture_guest(Guest& guest, std::vector<std::shared_ptr<GuestThread>
   MemoryFacts facts;
   if (image->header.advised != 0) facts.advised = advised_ranges(lead);
   Mappings now = read_mappings(lead, &guest.files, facts);
-  if (!now.refusal.empty()) {
-    *reason = now.refusal;
+  if (now.refusal) {
+    *reason = now.refusal->message;
     return false;
   }
   image->vmas = std::move(now.vmas);
@@ -404,100 +404,94 @@ void Visit::drop_pins(GuestThread& any, i32 offered) {
 }
 
 MoveReport Visit::go_on(std::shared_ptr<Guest> guest, const MoveTarget& to) {
-  const std::lock_guard moving(moves_mutex_);
-  const auto start = SteadyClock::now();
-  MoveReport report;
-  Mappings before;
-  FileCatalogue offered(options_.state_dir);  // of its own: workers use the guest's meanwhile
-  {
-    const std::lock_guard files_lock(guest->files_mutex);
-    before = read_mappings(guest->lead, &guest->files);
-    for (const image::File& file : guest->files.files()) offered.adopt(file, std::nullopt);
-  }
-  if (!before.refusal.empty()) {
-    report.reason = before.refusal;
-    return report;
-  }
-  const std::string job = [&] {
-    const std::lock_guard lock(mutex_);
-    return guest->job;
-  }();
-  const MoveRequest request{.pid = guest->home_pid,
-                            .home = options_.home_name,
-                            .uid = guest->home_uid,
-                            .version = options_.version,
-                            .moves = options_.moves,
-                            .job = job,
-                            .platform = Platform::here(options_.cpu_flags),
-                            .boot_id = options_.monotonic_offset_ns == 0 ? boot_id() : "",
-                            .ahead = {options_.monotonic_offset_ns, options_.boottime_offset_ns}};
-  MoveConversation conversation;
-  if (!conversation.open(to, request, offered, before.vmas, preparations(guest->lead, before.vmas), &report.reason)) {
-    report.code = conversation.refusal_code;
-    return report;
-  }
-
-  PageStatistics statistics;
-  if (!conversation.send_ahead(guest->lead, {}, 0, &report.reason, &statistics)) return report;
-
-  const auto frozen_at = SteadyClock::now();
-  image::Image image;
-  const std::optional<Halted> halted = halt(*guest, &image, &report.reason);
-  if (!halted) return report;
-  for (image::Vma& v : image.vmas) {
-    const auto i = static_cast<size_t>(v.file);
-    if (v.file < 0) continue;
-    const bool segment = (v.flags & image::kSegment) != 0;
-    if (i >= offered.files().size() || (!segment && offered.files()[i].size_bytes < image.files[i].size_bytes))
-      v.kind = image::VmaKind::anonymous, v.file = -1, v.offset = 0;
-  }
-  drop_pins(*halted->threads.front(), static_cast<i32>(offered.files().size()));
-  image.pins = guest->pins;
-  image.header.pins = static_cast<u32>(image.pins.size());
-  fault_point("relay-captured");
-  bool moved = conversation.ship(guest->lead, image, read_from(guest->segments), &report.reason, &statistics);
-  if (moved) {
-    {
-      const std::lock_guard lock(mutex_);
-      guest->coming_home = true;  // the ends of the links are expected
-    }
-    std::map<GuestThread*, u64> seqs;
-    for (const auto& t : halted->threads) {
-      wire::Relink relink;
-      relink.port = conversation.port;
-      relink.leader = t->home_tid == image.threads.front().tid ? 1 : 0;
-      memcpy(relink.address, conversation.address.data(), 4);
-      memcpy(relink.token, conversation.token.data(), sizeof relink.token);
-      to.node.copy(relink.node, sizeof relink.node - 1);
-      const u64 seq = seqs[t.get()] = ++t->seq;
-      send_frame(t->link, wire::Type::relink, seq, &relink, sizeof relink);
-    }
-    for (auto& [t, seq] : seqs) {
-      wire::Reply reply;
-      std::vector<u8> ignored;
-      if (receive_reply(t->link, seq, &reply, &ignored)) {  // it stays: the new host did not say `running`
-        moved = false;
-        report.reason = fmt::format("{} did not take over: {}", to.node, strerror(static_cast<int>(-reply.ret)));
+  struct Source final : MoveSource {
+    Source(Visit& visit, Guest& moved) : v(visit), guest(moved), offered(visit.options_.state_dir) {}
+    pid_t pid() const override { return guest.lead; }
+    Expected<Offer> offer() override {
+      Mappings before;
+      {
+        const std::lock_guard files_lock(guest.files_mutex);
+        before = read_mappings(guest.lead, &guest.files);
+        for (const image::File& file : guest.files.files()) offered.adopt(file, std::nullopt);
       }
+      if (before.refusal) return failure(*before.refusal);
+      const std::lock_guard lock(v.mutex_);
+      const MoveRequest request{.pid = guest.home_pid,
+                                .home = v.options_.home_name,
+                                .uid = guest.home_uid,
+                                .version = v.options_.version,
+                                .moves = v.options_.moves,
+                                .job = guest.job,
+                                .platform = Platform::here(v.options_.cpu_flags),
+                                .boot_id = v.options_.monotonic_offset_ns == 0 ? boot_id() : "",
+                                .ahead = {v.options_.monotonic_offset_ns, v.options_.boottime_offset_ns}};
+      return Offer{request, &offered, std::move(before.vmas)};
     }
-  }
-  if (!moved) {
-    conversation.call_off();
-    {
-      const std::lock_guard lock(mutex_);
-      guest->coming_home = false;
+    Expected<WriteTracker> track_writes(std::span<const Preparation>) override { return WriteTracker(); }
+    Expected<Snapshot> freeze() override {
+      Snapshot snapshot{.segments = read_from(guest.segments)};
+      image::Image& image = snapshot.image;
+      std::string reason;
+      halted = v.halt(guest, &image, &reason);
+      if (!halted) return failure(reason);
+      for (image::Vma& vma : image.vmas) {
+        const auto i = static_cast<size_t>(vma.file);
+        if (vma.file < 0) continue;
+        const bool segment = (vma.flags & image::kSegment) != 0;
+        if (i >= offered.files().size() || (!segment && offered.files()[i].size_bytes < image.files[i].size_bytes))
+          vma.kind = image::VmaKind::anonymous, vma.file = -1, vma.offset = 0;
+      }
+      v.drop_pins(*halted->threads.front(), static_cast<i32>(offered.files().size()));
+      image.pins = guest.pins;
+      image.header.pins = static_cast<u32>(image.pins.size());
+      leader = image.threads.front().tid;
+      fault_point("relay-captured");
+      return snapshot;
     }
-    go_on_here(*guest, halted->excluded);
-    return report;
-  }
-  std::string ignored;
-  conversation.wait_committed(&ignored, [] { return false; });
-  end_here(*guest);
-  report.ok = true;
-  report.freeze_ms = ms_since(frozen_at);
-  report.total_ms = ms_since(start);
-  report.bytes = statistics.bytes;
-  return report;
+    Expected<> redirect(const Route& route) override {
+      expect_ends(true);
+      std::map<GuestThread*, u64> seqs;
+      for (const auto& t : halted->threads) {
+        wire::Relink relink;
+        relink.port = route.at.port;
+        relink.leader = t->home_tid == leader ? 1 : 0;
+        memcpy(relink.address, route.at.address.data(), 4);
+        memcpy(relink.token, route.token.data(), sizeof relink.token);
+        route.node.copy(relink.node, sizeof relink.node - 1);
+        const u64 seq = seqs[t.get()] = ++t->seq;
+        send_frame(t->link, wire::Type::relink, seq, &relink, sizeof relink);
+      }
+      Expected<> moved;
+      for (auto& [t, seq] : seqs) {
+        wire::Reply reply;
+        std::vector<u8> ignored;
+        if (receive_reply(t->link, seq, &reply, &ignored))  // it stays: the new host did not say `running`
+          moved = failure(fmt::format("{} did not take over: {}", route.node, strerror(static_cast<int>(-reply.ret))));
+      }
+      return moved;
+    }
+    std::optional<bool> has_left() override { return true; }  // redirect() has waited for the decision.
+    void resume() override {
+      expect_ends(false);
+      v.go_on_here(guest, halted->excluded);
+    }
+    void finish() override { v.end_here(guest); }
+    void expect_ends(bool of_its_links) {
+      const std::lock_guard lock(v.mutex_);
+      guest.coming_home = of_its_links;
+    }
+
+    Visit& v;
+    Guest& guest;
+    FileCatalogue offered;  // of its own: workers use the guest's meanwhile
+    std::optional<Halted> halted;
+    i32 leader = 0;
+  };
+  const std::lock_guard moving(moves_mutex_);
+  Source source(*this, *guest);
+  RemoteDestination destination(to, {});
+  const Expected<MoveFigures> moved = run_move(source, destination);
+  return moved ? MoveReport{*moved, true} : MoveReport{{}, false, moved.error().message, moved.error().code};
 }
 
 // A call that cannot be served away: the process goes home and executes it there. `notification` 0: its thread is

@@ -33,7 +33,13 @@ Expected<MoveFigures> run_move(MoveSource& source, MoveDestination& destination)
 }
 
 nlohmann::json move_report(const Expected<MoveFigures>& result) {
-  if (!result) return {{"ok", false}, {"reason", result.error().message}, {"code", name_of(result.error().code)}};
+  if (!result) {
+    // A refusal without a code would be taken for an older release's, and judged by its text.
+    const ErrorCode code = result.error().code;
+    return {{"ok", false},
+            {"reason", result.error().message},
+            {"code", code == ErrorCode::failed ? "failed" : name_of(code)}};
+  }
   return {{"ok", true},
           {"freeze_ms", result->freeze_ms},
           {"total_ms", result->total_ms},

@@ -28,12 +28,14 @@ struct Offer {
   MoveRequest request;
   FileCatalogue* files = nullptr;  // The source owns it.
   std::vector<image::Vma> vmas;
+  bool from_home = false;  // The deputies will connect from this node.
 };
 
 // A frozen process, but for its pages.
 struct Snapshot {
   image::Image image;
   SegmentReader segments;
+  bool has_untracked_writes = false;  // Pages that were sent ahead may have changed without losing their marks.
 };
 
 // Where a deputy reaches the host that is to serve its guest.

@@ -97,7 +97,9 @@ Json MoveRequest::to_json(Uptime now) const {
           {"boot_id", boot_id},
           {"monotonic_ns", now.monotonic_ns + ahead.monotonic_ns},
           {"boottime_ns", now.boottime_ns + ahead.boottime_ns},
-          {"exports_token", exports_token}};
+          {"exports_token", exports_token},
+          {"keeps", keeps},
+          {"rss_bytes", rss_bytes}};
 }
 
 std::optional<MoveRequest> MoveRequest::from_json(const Json& json, Uptime now) {
@@ -116,7 +118,9 @@ std::optional<MoveRequest> MoveRequest::from_json(const Json& json, Uptime now) 
                      .platform = std::move(*platform),
                      .boot_id = text_field(json, "boot_id"),
                      .ahead = {its.monotonic_ns - now.monotonic_ns, its.boottime_ns - now.boottime_ns},
-                     .exports_token = field(json, "exports_token", false)};
+                     .exports_token = field(json, "exports_token", false),
+                     .keeps = field(json, "keeps", false),
+                     .rss_bytes = field<u64>(json, "rss_bytes", 0)};
 }
 
 Json Welcome::to_json() const {
@@ -126,6 +130,7 @@ Json Welcome::to_json() const {
                {"files", std::vector<u32>(files_there.begin(), files_there.end())},
                {"file_runs", file_runs}};
   if (token) json["token"] = hex_encode(token->data(), token->size());
+  if (keeps) json["keeps"] = true;
   return json;
 }
 
@@ -136,6 +141,7 @@ std::optional<Welcome> Welcome::from_json(const Json& json, size_t files) {
   Welcome welcome{{host->address, port}, {}, field(json, "file_runs", false)};
   for (const Json& there : list_field(json, "files")) welcome.files_there.push_back(there == 1);
   welcome.files_there.resize(files);
+  welcome.keeps = field(json, "keeps", false);
   if (json.contains("token") &&
       !hex_decode(text_field(json, "token"), welcome.token.emplace().data(), wire::kTokenBytes))
     return std::nullopt;

@@ -50,6 +50,8 @@ struct MoveRequest {
   std::string boot_id;        // of the kernel whose very clocks it has; empty: of none
   Uptime ahead{};             // its clocks, of this node's
   bool exports_token = true;  // Conversation::link_token; an older node wants to be told one
+  bool keeps = false;         // The source can keep the connection for its next move.
+  u64 rss_bytes = 0;          // On a kept connection no ticket has told the target.
 
   // `now`: this node's clocks as it is sent, or has come. Nothing: it is malformed.
   nlohmann::json to_json(Uptime now) const;
@@ -63,6 +65,7 @@ struct Welcome {
   std::vector<bool> files_there;
   bool file_runs = true;                                     // it takes kRunFile
   std::optional<std::array<u8, wire::kTokenBytes>> token{};  // of and for older nodes
+  bool keeps = false;  // The connection stays open after the commit, and links may come before the target is ready.
 
   nlohmann::json to_json() const;
   // `files`: how many were offered. Nothing: it is malformed.
@@ -76,7 +79,7 @@ std::optional<std::vector<size_t>> wanted_from_json(const nlohmann::json& list, 
 struct MoveTarget {
   Endpoint at;  // of its homed
   std::string node;
-  Ticket ticket;
+  std::optional<Ticket> ticket;  // Without one, the move needs a kept connection.
 };
 
 // Of a homed to a host. What is missing or malformed is empty, or 0, which names no guest and no thread.

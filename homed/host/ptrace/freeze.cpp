@@ -3,6 +3,7 @@
 
 #include <errno.h>
 #include <fmt/format.h>
+#include <setjmp.h>
 #include <signal.h>
 #include <sys/ptrace.h>
 #include <sys/wait.h>
@@ -22,23 +23,56 @@ using Clock = std::chrono::steady_clock;
 
 namespace {
 
-// PTRACE_SEIZE waits for an execve that another thread has begun, and that waits for those that we have stopped: only
-// our end lets them go on. What is said is the mover's answer.
-class WayOut {
+// PTRACE_SEIZE waits for an execve that another thread has begun, and that execve waits for the threads that we have
+// stopped. The kernel restarts PTRACE_SEIZE after every signal, so the handler of a timer jumps out of it.
+thread_local sigjmp_buf* volatile seizing = nullptr;
+
+// While it exists, seize() in this thread fails after a time-out.
+class SeizeTimer {
  public:
-  explicit WayOut(std::chrono::milliseconds limit) {
-    signal(SIGALRM, [](int) {
-      constexpr char kAnswer[] = R"({"ok":false,"reason":"busy: a thread executes another program, try again"})"
-                                 "\n";
-      (void)!write(STDOUT_FILENO, kAnswer, sizeof kAnswer - 1);
-      _exit(1);
-    });
-    alarm(static_cast<unsigned>(limit.count() / 1000 + 2));
+  explicit SeizeTimer(std::chrono::milliseconds limit) {
+    [[maybe_unused]] static const int installed = [] {
+      struct sigaction action {};
+      action.sa_handler = [](int) {
+        if (seizing != nullptr) siglongjmp(*seizing, 1);
+      };
+      action.sa_flags = SA_RESTART | SA_NODEFER;
+      return sigaction(SIGALRM, &action, nullptr);
+    }();
+    sigevent event{};
+    event.sigev_notify = SIGEV_THREAD_ID;
+    event.sigev_signo = SIGALRM;
+    event._sigev_un._tid = gettid();
+    exists_ = timer_create(CLOCK_MONOTONIC, &event, &timer_) == 0;
+    const timespec period{limit.count() / 1000 + 2, 0};
+    const itimerspec times{period, period};
+    if (exists_) timer_settime(timer_, 0, &times, nullptr);
   }
-  ~WayOut() { alarm(0); }
-  WayOut(const WayOut&) = delete;
-  WayOut& operator=(const WayOut&) = delete;
+  ~SeizeTimer() {
+    if (exists_) timer_delete(timer_);
+  }
+  SeizeTimer(const SeizeTimer&) = delete;
+  SeizeTimer& operator=(const SeizeTimer&) = delete;
+
+  bool exists() const { return exists_; }
+
+ private:
+  timer_t timer_{};
+  bool exists_ = false;
 };
+
+// Returns 0, the errno of PTRACE_SEIZE, or ETIMEDOUT.
+int seize(pid_t tid) {
+  sigjmp_buf timed_out;
+  if (sigsetjmp(timed_out, 0) != 0) {
+    seizing = nullptr;
+    return ETIMEDOUT;
+  }
+  seizing = &timed_out;
+  const long result = ptrace(PTRACE_SEIZE, tid, 0, PTRACE_O_TRACESYSGOOD);
+  seizing = nullptr;
+  return result == 0 ? 0 : errno;
+}
 
 // Where the kernel can (Linux 6.4) and the program wants its calls as signals, ours would be as well.
 bool has_its_calls_as_signals(pid_t tid) {
@@ -60,22 +94,20 @@ void restart_unless_handled(pid_t tid, user_regs_struct regs) {
 
 }  // namespace
 
-bool FrozenProcess::stop_thread(pid_t tid, Clock::time_point deadline, std::string* reason) {
+Expected<> FrozenProcess::stop_thread(pid_t tid, Clock::time_point deadline) {
   const auto sleep = probe_sleep(pid_, tid);
-  if (ptrace(PTRACE_SEIZE, tid, 0, PTRACE_O_TRACESYSGOOD) != 0) {
+  if (const int error = seize(tid); error != 0) {
+    if (error == ETIMEDOUT) return failure(ErrorCode::busy, "busy: a thread executes another program, try again");
     // A thread that is just ending is still listed, but cannot be traced any more (EPERM).
-    const int error = errno;
-    if (error == ESRCH || (tid != pid_ && has_ended(pid_, tid))) return true;
-    *reason = has_ended(pid_, tid) ? "its first thread has ended"
-                                   : fmt::format("cannot trace thread {}: {}", tid, strerror(error));
-    return false;
+    if (error == ESRCH || (tid != pid_ && has_ended(pid_, tid))) return {};
+    return failure(has_ended(pid_, tid) ? "its first thread has ended"
+                                        : fmt::format("cannot trace thread {}: {}", tid, strerror(error)));
   }
   tids_.push_back(tid);
   sleeps_.push_back(sleep);
   stopped_ns_.push_back(0);
   if (ptrace(PTRACE_INTERRUPT, tid, 0, 0) != 0 && errno != ESRCH) {
-    *reason = fmt::format("cannot stop thread {}: {}", tid, strerror(errno));
-    return false;
+    return failure(fmt::format("cannot stop thread {}: {}", tid, strerror(errno)));
   }
   for (;;) {
     int status = 0;
@@ -84,18 +116,16 @@ bool FrozenProcess::stop_thread(pid_t tid, Clock::time_point deadline, std::stri
       tids_.pop_back();
       sleeps_.pop_back();
       stopped_ns_.pop_back();
-      if (tid != pid_) return true;  // only this thread has ended
-      *reason = "it ended";
-      return false;
+      if (tid != pid_) return {};  // only this thread has ended
+      return process_ended();
     }
     if (got == tid) {
       if ((status >> 16) == PTRACE_EVENT_STOP) {
         if (WSTOPSIG(status) == SIGTRAP) {
           stopped_ns_.back() = monotonic_ns();
-          return true;
+          return {};
         }
-        *reason = kStopped;
-        return false;
+        return failure(kStopped);
       }
       // About to take a signal: it takes it, and stops before the handler's first instruction. (Held back here it would
       // lose its siginfo and its place in the queue with the first injected call.)
@@ -104,49 +134,40 @@ bool FrozenProcess::stop_thread(pid_t tid, Clock::time_point deadline, std::stri
       continue;
     }
     if (got < 0 && errno != EINTR) {
-      *reason = "it ended";
-      return false;
+      return process_ended();
     }
     if (Clock::now() > deadline) {
-      *reason = "busy: a thread does not stop now (vfork in progress or waiting for a device), try again";
-      return false;
+      return failure(ErrorCode::busy,
+                     "busy: a thread does not stop now (vfork in progress or waiting for a device), try again");
     }
     std::this_thread::sleep_for(std::chrono::microseconds(100));  // waitpid has no time-out of its own
   }
 }
 
-bool FrozenProcess::freeze(pid_t pid, std::chrono::milliseconds limit, std::string* reason) {
-  pid_ = pid;
-  const WayOut way_out(limit);
-  const auto deadline = Clock::now() + limit;
+Expected<> FrozenProcess::stop_threads(Clock::time_point deadline) {
   for (bool found_new = true; found_new;) {
     found_new = false;
-    const auto tasks = read_tasks(pid);
-    if (tasks.empty()) {
-      *reason = "it ended";
-      release();
-      return false;
-    }
+    const auto tasks = read_tasks(pid_);
+    if (tasks.empty()) return process_ended();
     for (const pid_t tid : tasks) {
       if (std::find(tids_.begin(), tids_.end(), tid) != tids_.end()) continue;
       found_new = true;
-      if (!stop_thread(tid, deadline, reason)) {
-        release();
-        return false;
-      }
+      if (auto stopped = stop_thread(tid, deadline); !stopped) return stopped;
     }
-    if (found_new && Clock::now() > deadline) {
-      *reason = "busy: its threads come and go faster than they can be stopped, try again";
-      release();
-      return false;
-    }
+    if (found_new && Clock::now() > deadline)
+      return failure(ErrorCode::busy, "busy: its threads come and go faster than they can be stopped, try again");
   }
-  if (tids_.empty() || tids_.front() != pid) {
-    *reason = "its first thread has ended";
-    release();
-    return false;
-  }
-  return true;
+  if (tids_.empty() || tids_.front() != pid_) return failure("its first thread has ended");
+  return {};
+}
+
+Expected<> FrozenProcess::freeze(pid_t pid, std::chrono::milliseconds limit) {
+  pid_ = pid;
+  const SeizeTimer timer(limit);
+  if (!timer.exists()) return failure(fmt::format("cannot create a timer for the freeze: {}", strerror(errno)));
+  Expected<> stopped = stop_threads(Clock::now() + limit);
+  if (!stopped) release();
+  return stopped;
 }
 
 bool FrozenProcess::signal_pending(pid_t tid) const {
@@ -166,19 +187,17 @@ user_regs_struct FrozenProcess::issue_again(pid_t tid, image::Thread thread, u64
   return rewound_[tid] = thread.regs;
 }
 
-bool FrozenProcess::capture(const EngineHead& head, std::string* reason) {
+Expected<> FrozenProcess::capture(const EngineHead& head) {
   const std::string auxv = read_file(fmt::format("/proc/{}/auxv", pid_), sizeof image::Header::auxv);
   for (const pid_t tid : tids_) step_out_of_vdso(tid, {reinterpret_cast<const u8*>(auxv.data()), auxv.size()});
   for (size_t i = 0; i < tids_.size(); ++i) {
     image::Thread thread;
     thread.tid = tids_[i];
     if (!capture_thread(tids_[i], &thread)) {
-      *reason = "it ended";
-      return false;
+      return process_ended();
     }
     if (has_its_calls_as_signals(tids_[i])) {
-      *reason = "it has its system calls as signals (syscall user dispatch)";
-      return false;
+      return failure("it has its system calls as signals (syscall user dispatch)");
     }
     const bool pending = signal_pending(tids_[i]);
     user_regs_struct& here = here_.emplace_back(thread.regs);
@@ -188,8 +207,7 @@ bool FrozenProcess::capture(const EngineHead& head, std::string* reason) {
     const user_regs_struct at_stop = thread.regs;
     if (!waited_first && sleeps_[i]) deadline = sleep_deadline_ns(*sleeps_[i], pid_, tids_[i], at_stop, stopped_ns_[i]);
     if (in_engine(at_stop)) {
-      *reason = kComingHome;
-      return false;
+      return failure(ErrorCode::busy, "busy: it is just coming home, try again");
     }
     normalise_restart(pid_, &thread, pending);
     if (waited_first && deadline != 0) thread.cut_short = wire::CutShort::eintr;
@@ -220,7 +238,7 @@ bool FrozenProcess::capture(const EngineHead& head, std::string* reason) {
     threads_.push_back(thread);
     diverted_.push_back(false);
   }
-  return true;
+  return {};
 }
 
 // Should we be killed meanwhile, the kernel lets the thread run from where it stands: so each step leaves it registers
@@ -280,7 +298,7 @@ void FrozenProcess::resume_wait(size_t i) {
 
 // The kernel would finish a poll by restart_syscall, which does not show the next mover when it ends: that move would
 // begin its time anew. So it becomes a poll for the rest.
-FrozenProcess::~FrozenProcess() {
+void FrozenProcess::abandon() {
   for (size_t i = 0; i < threads_.size(); ++i) {
     image::Thread thread = threads_[i];
     if (diverted_[i] || static_cast<long>(here_[i].rax) != -516 || thread.regs.rax != SYS_poll ||

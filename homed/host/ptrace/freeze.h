@@ -11,6 +11,7 @@
 
 #include "homed/host/ptrace/sleep_probe.h"
 #include "homed/host/ptrace/trace.h"
+#include "lib/base/error.h"
 
 namespace omig::host {
 
@@ -18,22 +19,24 @@ inline constexpr const char* kStopped = "it is stopped by a signal; continue it 
 
 inline constexpr std::chrono::milliseconds kFreezeLimit{300};
 
-// The reason for which asking again at once helps.
-inline constexpr const char* kComingHome = "busy: it is just coming home, try again";
-inline constexpr const char* kJustStarting = "busy: it is just getting its engine, try again";
-inline constexpr const char* kAnotherProgram = "busy: it has just executed another program, try again";
+inline tl::unexpected<Error> process_ended() { return failure(ErrorCode::no_process, "it ended"); }
+inline tl::unexpected<Error> another_program() {
+  return failure(ErrorCode::busy, "busy: it has just executed another program, try again");
+}
 
 class FrozenProcess {
  public:
   FrozenProcess() = default;
   FrozenProcess(const FrozenProcess&) = delete;
   FrozenProcess& operator=(const FrozenProcess&) = delete;
-  ~FrozenProcess();  // a move that has not released it has failed
+  ~FrozenProcess() { abandon(); }  // a move that has not released it has failed
 
-  // Stops every thread within the time given. On failure nothing stays stopped and the reason is in words.
-  bool freeze(pid_t pid, std::chrono::milliseconds limit, std::string* reason);
+  // Stops every thread within the time given. After a failure the calling thread must end: only that detaches a thread
+  // that has not stopped yet.
+  Expected<> freeze(pid_t pid, std::chrono::milliseconds limit);
   // Fills the image's threads with normalised registers, captures what injected syscalls must not disturb.
-  bool capture(const EngineHead& head, std::string* reason);
+  // ErrorCode::busy means that a thread is still leaving the engine, which takes it microseconds once it runs.
+  Expected<> capture(const EngineHead& head);
   // Runs one syscall in the leader.
   long inject(u64 gadget, long nr, std::initializer_list<u64> args);
   // Until the engine is there: its gadget has no way back behind it. `restorer` is code that does rt_sigreturn, and the
@@ -43,13 +46,16 @@ class FrozenProcess {
   bool divert(size_t index, u64 entry, u64 argument, u64 stack);
   // Lets everything run: undiverted threads exactly where they were.
   void release();
+  // Releases a process whose move has failed, so that the next move still finds out when its waits end.
+  void abandon();
 
   pid_t pid() const { return pid_; }
   const std::vector<pid_t>& tids() const { return tids_; }
   std::vector<image::Thread>& threads() { return threads_; }
 
  private:
-  bool stop_thread(pid_t tid, std::chrono::steady_clock::time_point deadline, std::string* reason);
+  Expected<> stop_threads(std::chrono::steady_clock::time_point deadline);
+  Expected<> stop_thread(pid_t tid, std::chrono::steady_clock::time_point deadline);
   bool signal_pending(pid_t tid) const;
   void resume_wait(size_t index);  // of a thread that was stopped and not captured
   // A wait that our stop has ended; its registers, and what is left of its time. Returns the registers it got.

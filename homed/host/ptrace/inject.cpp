@@ -59,29 +59,27 @@ Gadgets find_gadgets(pid_t pid) {
 
 }  // namespace
 
-bool inject_engine(pid_t pid, std::string* reason) {
+Expected<> inject_engine(pid_t pid) {
   const std::string path = find_binary("omig-engine");
   struct stat st {};
   if (path.empty() || stat(path.c_str(), &st) != 0) {
-    *reason = "not preloaded, and omig-engine is not installed next to omig-host";
-    return false;
+    return failure(ErrorCode::no_engine, "not preloaded, and omig-engine is not installed next to omig-host");
   }
   const Gadgets gadgets = find_gadgets(pid);
   if (gadgets.any == 0) {
-    *reason = "not preloaded, and its code cannot be read";
-    return false;
+    return failure(ErrorCode::no_engine, "not preloaded, and its code cannot be read");
   }
   FrozenProcess process;
-  if (!process.freeze(pid, kFreezeLimit, reason) || !process.capture(EngineHead{}, reason)) return false;
+  if (auto frozen = process.freeze(pid, kFreezeLimit); !frozen) return frozen;
+  if (auto captured = process.capture(EngineHead{}); !captured) return captured;
   // A second look: it may have executed something else, or been given the engine, before it stopped.
   u8 code[2] = {};
   u64 magic = 0;
-  if (read_memory(pid, kEngineHeadAddress, &magic, sizeof magic)) return true;
+  if (read_memory(pid, kEngineHeadAddress, &magic, sizeof magic)) return {};
   const bool safe = gadgets.call != 0 && gadgets.back != 0;
   const u64 call = safe ? gadgets.call : gadgets.any;
   if (!read_memory(pid, call, code, sizeof code) || code[0] != 0x0f || code[1] != 0x05) {
-    *reason = kAnotherProgram;
-    return false;
+    return another_program();
   }
   process.return_by(safe ? gadgets.back : 0);
   const auto run = [&](long nr, std::initializer_list<u64> args) { return process.inject(call, nr, args); };
@@ -89,8 +87,7 @@ bool inject_engine(pid_t pid, std::string* reason) {
   const long page = run(
       SYS_mmap, {kAnchorAddress, kPageSize, PROT_READ | PROT_WRITE, kPrivateFixedNoReplace | MAP_ANONYMOUS, ~0ull, 0});
   if (page != static_cast<long>(kAnchorAddress) && page != -EEXIST) {
-    *reason = fmt::format("cannot map the engine into it: {}", strerror(static_cast<int>(-page)));
-    return false;
+    return failure(fmt::format("cannot map the engine into it: {}", strerror(static_cast<int>(-page))));
   }
   // Its page for the way in: the path, then nothing again.
   std::string text(kPageSize, '\0');
@@ -107,16 +104,14 @@ bool inject_engine(pid_t pid, std::string* reason) {
   }
   const std::string empty(kPageSize, '\0');
   write_memory(pid, kAnchorAddress, empty.data(), empty.size());
-  if (mapped == static_cast<long>(kEngineBase)) return true;
+  if (mapped == static_cast<long>(kEngineBase)) return {};
   run(SYS_munmap, {kAnchorAddress, kPageSize});
   // Its constructor (preload/libomig.cpp) has reserved the place, and was stopped before it used it.
-  if (mapped == -EEXIST) {
-    *reason = kJustStarting;
-    return false;
-  }
-  *reason = fd < 0 ? fmt::format("not preloaded, and it cannot open {}: {}", path, strerror(static_cast<int>(-fd)))
-                   : fmt::format("cannot map the engine into it: {}", strerror(static_cast<int>(-mapped)));
-  return false;
+  if (mapped == -EEXIST) return failure(ErrorCode::busy, "busy: it is just getting its engine, try again");
+  if (fd < 0)
+    return failure(ErrorCode::no_engine,
+                   fmt::format("not preloaded, and it cannot open {}: {}", path, strerror(static_cast<int>(-fd))));
+  return failure(fmt::format("cannot map the engine into it: {}", strerror(static_cast<int>(-mapped))));
 }
 
 }  // namespace omig::host

@@ -5,13 +5,13 @@
 
 #include <sys/types.h>
 
-#include <string>
+#include "lib/base/error.h"
 
 namespace omig::host {
 
 // Maps the engine into a running process that has none, by calls executed in its first thread while all are stopped.
-// False, with the reason in a line: it is as it was. If the caller is killed meanwhile, the thread finds back by itself
+// After a failure the process is as it was. If the caller is killed meanwhile, the thread finds back by itself
 // (freeze.cpp, inject), provided its code has the two pieces that this needs; nearly all programs have.
-bool inject_engine(pid_t pid, std::string* reason);
+Expected<> inject_engine(pid_t pid);
 
 }  // namespace omig::host

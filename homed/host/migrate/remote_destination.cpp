@@ -1,0 +1,289 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "homed/host/migrate/remote_destination.h"
+
+#include <fmt/format.h>
+#include <netinet/in.h>
+#include <netinet/tcp.h>
+
+#include <cstring>
+#include <thread>
+
+#include "homed/host/fault.h"
+#include "homed/host/memory/source.h"
+#include "homed/host/net/connection_pool.h"
+#include "lib/base/fields.h"
+#include "lib/base/patience.h"
+#include "lib/cluster/refusal.h"
+#include "lib/os/ring.h"
+
+namespace omig::host {
+namespace {
+
+constexpr milliseconds kConnectTimeout{3'000};
+constexpr milliseconds kStepTimeout{60'000};
+constexpr milliseconds kReasonTimeout{2'000};     // A node that fails may be short of everything.
+constexpr milliseconds kDecisionTimeout{30'000};  // The engine's keepalive ends a silent link within this time.
+constexpr size_t kBatchBytes = 64 << 10;
+// A larger image may still be in flight when the deputies connect, and its packets would delay theirs.
+constexpr u64 kMostEarlyBytes = 8 << 20;
+
+// Makes the connection fail if the other machine does not acknowledge data in time. Zero restores the default.
+void set_delivery_timeout(const Conversation& peer, milliseconds timeout) {
+  const auto value = static_cast<unsigned>(timeout.count());
+  setsockopt(peer.fd(), IPPROTO_TCP, TCP_USER_TIMEOUT, &value, sizeof value);
+}
+
+std::optional<bool> await_decision(MoveSource& source) {
+  std::optional<bool> left;
+  Patience patience(kDecisionTimeout);
+  patience.until([&](milliseconds) {
+    left = source.has_left();
+    if (!left) std::this_thread::sleep_for(milliseconds(5));  // The decision is a word in another process' memory.
+    return left.has_value();
+  });
+  return left;
+}
+
+}  // namespace
+
+Error RemoteDestination::broke_off() const {
+  return {ErrorCode::failed, fmt::format("{} broke off the move", to_.node)};
+}
+
+// Once `hurry` is true, the answer is waited for only briefly. The connection is read and not polled, because an
+// answer may have arrived together with the one before it.
+Expected<nlohmann::json> RemoteDestination::receive_answer(milliseconds timeout, const Predicate& hurry) {
+  std::optional<u8> first;
+  Patience patience(timeout);
+  patience.until([&](milliseconds slice) {
+    if (u8 byte = 0; peer_.read(&byte, 1, slice)) first = byte;
+    if (first || errno != ETIMEDOUT) return true;
+    if (hurry && hurry()) patience.shorten(kReasonTimeout);
+    return false;
+  });
+  if (!first) return failure(broke_off());
+  const auto read = [&](void* data, size_t bytes) {
+    auto* at = static_cast<u8*>(data);
+    if (first) *at++ = *std::exchange(first, std::nullopt), --bytes;
+    return peer_.read(at, bytes, timeout);
+  };
+  auto message = message_from(read, kMaxMessageBytes);
+  if (!message) return failure(broke_off());
+  if (field(*message, "ok", false)) return std::move(*message);
+  has_refused_ = true;
+  std::string reason = field(*message, "reason", fmt::format("{} refused", to_.node));
+  const ErrorCode code = cluster::refusal_code(text_field(*message, "code"), reason);
+  return failure(code, std::move(reason));
+}
+
+Expected<> RemoteDestination::receive_acknowledgements(milliseconds timeout, const Predicate& hurry) {
+  for (; unacknowledged_ > 0; --unacknowledged_)
+    if (const auto answer = receive_answer(timeout, hurry); !answer) return failure(answer.error());
+  return {};
+}
+
+// The target may have said why before it closed the connection.
+Error RemoteDestination::why_sending_failed(Error fallback) {
+  ++unacknowledged_;
+  const Expected<> acknowledged = receive_acknowledgements(kReasonTimeout);
+  return has_refused_ ? acknowledged.error() : std::move(fallback);
+}
+
+// Tells the target that the process has not left, so that it does not wait for a deputy.
+void RemoteDestination::call_off() { peer_.send({{"called_off", true}}, kReasonTimeout); }
+
+Expected<> RemoteDestination::connect() {
+  if (to_.ticket) {
+    std::string error;
+    peer_ = Conversation::call(to_.at, *to_.ticket, kConnectTimeout, &error);
+    if (!peer_) return failure(fmt::format("cannot reach {} at {}: {}", to_.node, to_.at.text(), error));
+    return {};
+  }
+  auto kept = options_.connections != nullptr ? options_.connections->take({to_.at, request_.home, request_.uid})
+                                              : std::nullopt;
+  if (!kept) return failure(ErrorCode::needs_ticket, fmt::format("there is no connection to {}", to_.node));
+  peer_ = std::move(kept->conversation);
+  earlier_moves_ = kept->moves;
+  return {};
+}
+
+void RemoteDestination::keep_connection() {
+  if (options_.connections == nullptr || !welcome_.keeps) return;
+  peer_.use_ring(nullptr);
+  options_.connections->put({to_.at, request_.home, request_.uid}, {std::move(peer_), earlier_moves_ + 1});
+}
+
+// Returns the target's first answer.
+Expected<nlohmann::json> RemoteDestination::send_offer(std::span<const image::File> files) {
+  const std::string offer = frame_json({{"files", files_to_json(files)}, {"prepare", preparations_to_json(prepared_)}});
+  if (offer.empty()) return failure(fmt::format("it maps too many files ({})", files.size()));
+  const std::string frames = frame_json(request_.to_json(Uptime::now())) + offer;
+  // A machine that has vanished since the last move must be noticed as soon as a new connection would notice it.
+  const bool reused = earlier_moves_ > 0;
+  if (reused) set_delivery_timeout(peer_, kConnectTimeout);
+  auto answer = peer_.write(frames.data(), frames.size()) ? receive_answer(kStepTimeout) : failure(broke_off());
+  if (!reused) return answer;
+  set_delivery_timeout(peer_, milliseconds(0));
+  if (!answer && !has_refused_) return failure(ErrorCode::needs_ticket, answer.error().message);
+  return answer;
+}
+
+Expected<> RemoteDestination::negotiate(const Offer& offer) {
+  const std::vector<image::File> files = offer.files->files();
+  auto answer = send_offer(files);
+  if (answer && answer->contains("send")) {
+    if (auto sent = send_files(answer->at("send"), files, *offer.files); !sent) return sent;
+    answer = receive_answer(kStepTimeout);
+  }
+  if (!answer) return failure(answer.error());
+  auto welcome = Welcome::from_json(*answer, files.size());
+  if (!welcome) return failure(fmt::format("{} answered nonsense", to_.node));
+  welcome_ = std::move(*welcome);
+  return check_missing_files(files, offer.vmas);
+}
+
+// `list` names the files that the target lacks, as indexes into `files`.
+Expected<> RemoteDestination::send_files(const nlohmann::json& list, std::span<const image::File> files,
+                                         FileCatalogue& catalogue) {
+  const auto wanted = wanted_from_json(list, files.size());
+  if (!wanted) return failure(fmt::format("{} answered nonsense", to_.node));
+  for (const size_t i : *wanted) {
+    const Fd fd = FileCatalogue::can_be_sent(files[i]) ? catalogue.open_same(files[i]) : Fd();
+    if (!send_file(peer_, fd.get(), files[i])) return failure(broke_off());
+  }
+  return {};
+}
+
+// Mapped files that the target still lacks travel while the process is frozen, so their size is limited.
+Expected<> RemoteDestination::check_missing_files(std::span<const image::File> files,
+                                                  std::span<const image::Vma> vmas) const {
+  constexpr u64 kMostBytes = 1 << 30;
+  u64 missing = 0;
+  for (const image::Vma& vma : vmas) {
+    const auto i = static_cast<size_t>(vma.file);
+    if (vma.kind != image::VmaKind::file || i >= files.size() || welcome_.files_there[i]) continue;
+    missing += std::min(vma.bytes(), files[i].size_bytes - std::min(files[i].size_bytes, vma.offset));
+    if (missing > kMostBytes)
+      return failure(fmt::format("it maps more than {} MiB of files that {} does not have: {}, for one",
+                                 kMostBytes >> 20, to_.node, files[i].path));
+  }
+  return {};
+}
+
+// Older hosts listen on ports of their own. The deputies would notice a firewall too, but the process stands still
+// while they wait.
+Expected<> RemoteDestination::probe_link_port() const {
+  std::string error;
+  for (int tries = 0; tries < 3; ++tries)
+    if (connect_tcp(welcome_.door, kConnectTimeout, &error)) return {};
+  return failure(ErrorCode::not_now,
+                 fmt::format("{}; between nodes all TCP ports must be open, not only homed's", error));
+}
+
+Expected<> RemoteDestination::prepare(MoveSource& source, PageStatistics* sent) {
+  const Expected<Offer> offer = source.offer();
+  if (!offer) return failure(offer.error());
+  request_ = offer->request;
+  request_.keeps = true;
+  request_.rss_bytes = rss_bytes(source.pid());
+  if (auto connected = connect(); !connected) return connected;
+  prepared_ = preparations(source.pid(), offer->vmas);
+  if (auto agreed = negotiate(*offer); !agreed) return agreed;
+  if (offer->from_home && !welcome_.keeps)
+    if (auto reachable = probe_link_port(); !reachable) return reachable;
+  if (options_.rings != nullptr) peer_.use_ring(options_.rings->borrow());
+  return send_ahead(source, sent);
+}
+
+Expected<> RemoteDestination::send_ahead(MoveSource& source, PageStatistics* sent) {
+  Expected<WriteTracker> tracker = source.track_writes(prepared_);
+  if (!tracker) return failure(tracker.error());
+  ahead_.emplace(source.pid(), std::move(*tracker));
+  if (!ahead_->send(sink(0), options_.may_grow_bytes, sent) || !end_runs({}))
+    return failure(why_sending_failed(broke_off()));
+  // The target fills prepared areas with fresh pages before it answers. The process should still run meanwhile.
+  return prepared_.empty() ? Expected<>() : receive_acknowledgements(kStepTimeout);
+}
+
+PageSink RemoteDestination::sink(u64 kind) {
+  return [this, kind](u64 address, std::span<u8> bytes) { return send_run(address | kind, bytes); };
+}
+
+bool RemoteDestination::send_run(u64 address, std::span<u8> bytes) {
+  const image::PageRun run{address, bytes.size()};
+  static_assert(sizeof run <= kPageHeadroom);
+  const std::span<u8> whole(bytes.data() - sizeof run, sizeof run + bytes.size());
+  std::memcpy(whole.data(), &run, sizeof run);
+  if (bytes.size() >= kBatchBytes) return flush() && peer_.write(whole.data(), whole.size(), kStepTimeout);
+  unsent_.insert(unsent_.end(), whole.begin(), whole.end());
+  return unsent_.size() < kBatchBytes || flush();
+}
+
+// The end mark must be the last thing in its write: receive_runs() refuses bytes that follow it in one TLS record.
+bool RemoteDestination::end_runs(std::span<const image::PageRun> last) {
+  const auto* const bytes = reinterpret_cast<const u8*>(last.data());
+  unsent_.insert(unsent_.end(), bytes, bytes + last.size_bytes());
+  unsent_.resize(unsent_.size() + sizeof(image::PageRun));
+  if (!flush()) return false;
+  ++unacknowledged_;
+  return true;
+}
+
+bool RemoteDestination::flush() {
+  const bool written = peer_.write(unsent_.data(), unsent_.size(), kStepTimeout);
+  unsent_.clear();
+  return written;
+}
+
+bool RemoteDestination::send_memory(pid_t pid, const Snapshot& snapshot, PageStatistics* sent) {
+  const image::Image& image = snapshot.image;
+  const auto& views = image.home_vmas.empty() ? image.vmas : image.home_vmas;
+  if (!send_segments(views, image.files, snapshot.segments, sink(image::kRunSegment), nullptr, sent)) return false;
+  if (snapshot.has_untracked_writes) ahead_->distrust();
+  const Ranges there = ahead_->sent() & kept(prepared_, image.vmas);
+  PageRequest request{.vmas = image.vmas, .files_there = welcome_.files_there, .ahead = &there};
+  if (welcome_.file_runs) request.file_sink = sink(image::kRunFile);
+  Ranges gone;
+  Ranges guards;
+  if (!send_pages(pid, request, sink(0), sent, &guards, &gone)) return false;
+  std::vector<image::PageRun> last;
+  for (const Range& range : guards) last.push_back({range.lower() | image::kRunGuard, range.upper() - range.lower()});
+  for (const Range& range : gone) last.push_back({range.lower() | image::kRunGone, range.upper() - range.lower()});
+  return end_runs(last);
+}
+
+Expected<> RemoteDestination::transfer(MoveSource& source, const Snapshot& snapshot, PageStatistics* sent) {
+  const auto broken = [&] {
+    return failure(
+        why_sending_failed({ErrorCode::failed, fmt::format("{} broke off while the image was sent", to_.node)}));
+  };
+  if (!send_image(peer_, snapshot.image)) return broken();
+  fault_point("image-sent");
+  if (!send_memory(source.pid(), snapshot, sent)) return broken();
+  fault_point("pages-sent");
+  // A target that keeps connections accepts links before it is ready, and closes them if it fails.
+  if (welcome_.keeps && sent->bytes <= kMostEarlyBytes) return {};
+  return receive_acknowledgements(kStepTimeout);
+}
+
+Expected<> RemoteDestination::commit(MoveSource& source) {
+  const Route route{welcome_.door, welcome_.token ? *welcome_.token : peer_.link_token(earlier_moves_), to_.node};
+  if (Expected<> redirected = source.redirect(route); !redirected) {
+    call_off();
+    // If the target failed before it was ready, its reason says more than the deputies' broken links.
+    const Expected<> ready = receive_acknowledgements(kReasonTimeout);
+    return has_refused_ && redirected.error().code == ErrorCode::failed ? ready : redirected;
+  }
+  ++unacknowledged_;
+  Expected<> committed = receive_acknowledgements(kStepTimeout, [&] { return source.has_left().has_value(); });
+  if (committed) {
+    keep_connection();
+    return {};
+  }
+  // The target's last answer may be lost. Only the deputies know whether the process has left.
+  const std::optional<bool> left = await_decision(source);
+  if (left == false) call_off();
+  return left == true ? Expected<>() : committed;
+}
+
+}  // namespace omig::host
