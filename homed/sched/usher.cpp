@@ -17,7 +17,7 @@ constexpr i64 kBarAfterNoPlace_ms = 2'000;
 }  // namespace
 
 void Usher::review() {
-  if (!d_.config.balance || !d_.config.policy->hold) return;
+  if (!d_.config.balance || !d_.config.policy->usher) return;
   const Memory& memory = d_.memory;
   u64 leaving = 0;
   for (const auto& [key, bytes] : leaving_) leaving += bytes;

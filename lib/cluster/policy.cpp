@@ -6,7 +6,7 @@
 
 namespace omig::cluster {
 
-const Policy kOmig{.name = "omig", .start = StartRule::probe, .move = MoveRule::gain, .pull = true, .hold = true};
+const Policy kOmig{.name = "omig", .start = StartRule::probe, .move = MoveRule::gain, .pull = true, .usher = true};
 
 namespace {
 
@@ -17,12 +17,12 @@ const std::array<Policy, 8> kPolicies{{
     {.name = "openmosix", .start = StartRule::home, .move = MoveRule::threshold},
     {.name = "openmosix-start", .start = StartRule::least_loaded, .move = MoveRule::threshold},
     {.name = "opportunity", .start = StartRule::opportunity, .move = MoveRule::opportunity},
-    {.name = "omig", .start = StartRule::probe, .move = MoveRule::gain, .pull = true, .hold = true},
+    {.name = "omig", .start = StartRule::probe, .move = MoveRule::gain, .pull = true, .usher = true},
     {.name = "omig-young",
      .start = StartRule::probe,
      .move = MoveRule::gain,
      .pull = true,
-     .hold = true,
+     .usher = true,
      .young_first = true},
 }};
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Which rules decide. omig's own is the default; the others are kept for comparison (docs/POLICY.md) and selectable.
+// Which rules decide. omig's own is the default; the others can be selected for comparison (docs/internals/policy.md).
 #pragma once
 
 #include <span>
@@ -29,7 +29,7 @@ struct Policy {
   StartRule start = StartRule::home;
   MoveRule move = MoveRule::none;
   bool pull = false;         // a node with an idle CPU asks loaded ones for work
-  bool hold = false;         // over its memory a node lets the newest wait instead of paging, and ushers them away
+  bool usher = false;        // a node that is short of memory sends processes away
   bool young_first = false;  // processes under kYoung_s of CPU time weigh kYoungWeight times as much
 
   double charge = 6;          // times the plain cost of a move; a frozen process also blocks its reserved place

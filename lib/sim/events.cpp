@@ -192,7 +192,8 @@ void Simulation::settle(Node& n) {
     --alive_;
     ++ended_;
   }
-  if (policy_.hold && n.review_memory(jobs_)) usher(n);
+  if (policy_.usher && s_.hold) n.review_memory(jobs_);
+  usher(n);
   const double next_s = n.share_out(jobs_, policy_);
   ++n.generation;
   if (std::isfinite(next_s)) at(now_s_ + next_s, Kind::plan, n.id, 0, n.generation);

@@ -4,6 +4,8 @@
 #include <algorithm>
 #include <limits>
 
+#include "lib/cluster/memory.h"
+
 namespace omig::sim {
 
 namespace {
@@ -67,6 +69,15 @@ bool Node::review_memory(std::vector<Job>& jobs) {
     held_any = held_any || !run[k];
   }
   return held_any;
+}
+
+u64 Node::memory_deficit(const std::vector<Job>& jobs) {
+  const double total = static_cast<double>(total_bytes);
+  double free = total;
+  for (const u32 i : here)
+    if (jobs[i].state == State::here && !jobs[i].booked) free -= static_cast<double>(jobs[i].work->bytes);
+  short_of_memory = free < (short_of_memory ? cluster::kEnoughMemory : cluster::kLowMemory) * total;
+  return short_of_memory ? static_cast<u64>(cluster::kEnoughMemory * total - std::max(0.0, free)) : 0;
 }
 
 NodeLoad Node::load(const std::vector<Job>& jobs, double now_s) {

@@ -71,6 +71,8 @@ class Node {
   double share_out(std::vector<Job>& jobs, const cluster::Policy& policy);
   // Holds the newest while memory is short, and lets them go on when it is not. True: somebody is held.
   bool review_memory(std::vector<Job>& jobs);
+  // Returns the bytes that must leave, by homed's two thresholds. Processes that are leaving count as gone.
+  u64 memory_deficit(const std::vector<Job>& jobs);
 
   NodeLoad load(const std::vector<Job>& jobs, double now_s);
   bool promised(u32 job) const;
@@ -103,6 +105,7 @@ class Node {
   double pull_pause_s = 0.1;
   u32 turn = 0;
   bool held_any = false;
+  bool short_of_memory = false;
   double usher_after_s = 0;
 };
 

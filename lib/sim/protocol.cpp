@@ -114,14 +114,19 @@ void Simulation::proceed(u32 job) {
       ask(job);
       break;
     case cluster::StartStep::Kind::wait:
+      if (!s_.hold && !step.offer.own_cpu) {  // No node has memory for it, and homed lets it run at home.
+        start(home.id, job);
+        break;
+      }
       j.state = State::waiting;
       home.waiting.push_back(job);
       asking.wait_began_s = now_s_;
       asking.note_until_s = now_s_ + step.wait_s;
       asking.offer.penalty = 1;
-      take_note(home, job);
+      take_note(home, job);  // Under homed it runs at home meanwhile, so it gets a CPU that falls free there.
       asking.offer = step.offer;
-      for (const u32 other : step.notes) send(Kind::note, other, job, j.generation);
+      if (s_.notes)
+        for (const u32 other : step.notes) send(Kind::note, other, job, j.generation);
       at(now_s_ + step.wait_s, Kind::wait_ends, home.id, job, j.generation);
       break;
   }
@@ -270,12 +275,14 @@ void Simulation::push(Node& n) {
 }
 
 void Simulation::usher(Node& n) {
-  if (!n.held_any || now_s_ < n.usher_after_s) return;
+  if (!policy_.usher || now_s_ < n.usher_after_s) return;
+  const u64 deficit = s_.hold ? 0 : n.memory_deficit(jobs_);
+  if (deficit == 0 && !n.held_any) return;
   n.usher_after_s = now_s_ + kUsherPause_s;
   cluster::PlacementState state = placement_state(n);
   state.others = known_to(n);
   std::erase_if(state.running, [](const cluster::Candidate& c) { return !c.movable; });
-  auto moves = timed([&] { return cluster::usher(state, 0, chance_.next()); });
+  auto moves = timed([&] { return cluster::usher(state, deficit, chance_.next()); });
   if (moves.size() > kUsherAsks) moves.resize(kUsherAsks);
   if (moves.empty()) return;
   const u32 victim = static_cast<u32>(moves.front().pid);

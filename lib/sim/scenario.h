@@ -25,6 +25,10 @@ struct Scenario {
   double io = 0.2;            // share of processes that are I/O-bound
   double history = 0.8;       // share of starts whose program has been seen before: its I/O and memory are known
   bool all_on_one = false;    // no arrivals: `load` processes per CPU, all on node 1 at the start, none ends
+
+  // Two rules that homed does not have. They are off unless a run asks what they would gain.
+  bool hold = false;   // Processes that do not fit in memory are stopped, or not started, instead of paging.
+  bool notes = false;  // A node with a free CPU calls a process that waits for a place to start.
 };
 
 inline constexpr double kCpusPerNode = 4;

@@ -96,11 +96,9 @@ Estimate estimate(std::span<const double> values) {
 
 std::string markdown_table(Scenario s, std::span<const double> loads, std::span<const cluster::Policy> policies,
                            u32 seeds) {
-  std::string text = "| load |";
-  for (const auto& policy : policies) text += fmt::format(" {} |", policy.name);
-  text += "\n|---|";
-  for (size_t i = 0; i < policies.size(); ++i) text += "---|";
-  text += '\n';
+  std::string head = "| policy |", rule = "|---|";
+  std::vector<std::string> rows;
+  for (const auto& policy : policies) rows.push_back(fmt::format("| {} |", policy.name));
   const u64 first_seed = s.seed;
   for (const double load : loads) {
     s.load = load;
@@ -111,10 +109,12 @@ std::string markdown_table(Scenario s, std::span<const double> loads, std::span<
       const std::vector<double> bound = pooled_slowdowns(s, trace);
       for (size_t i = 0; i < policies.size(); ++i) runs[i].push_back(measure(s, policies[i], trace, bound));
     }
-    text += fmt::format("| {:.2f} |", load);
-    for (const auto& column : runs) text += fmt::format(" {} |", cell(column));
-    text += '\n';
+    head += fmt::format(" load {:.2f} |", load);
+    rule += "---|";
+    for (size_t i = 0; i < policies.size(); ++i) rows[i] += fmt::format(" {} |", cell(runs[i]));
   }
+  std::string text = head + '\n' + rule + '\n';
+  for (const std::string& row : rows) text += row + '\n';
   return text;
 }
 

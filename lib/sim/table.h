@@ -30,7 +30,7 @@ struct Estimate {
 };
 Estimate estimate(std::span<const double> values);
 
-// For each load a line with each policy's mean (and p99) slowdown over the pooled bound.
+// A line for each policy, with its mean (and p99) slowdown over the pooled bound at each load.
 std::string markdown_table(Scenario scenario, std::span<const double> loads, std::span<const cluster::Policy> policies,
                            u32 seeds);
 

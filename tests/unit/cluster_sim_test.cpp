@@ -47,9 +47,17 @@ TEST_P(Seeds, FastCpusAreUsedFirst) {
   EXPECT_LT(measure(s, kOmig).mean, 1.28);
 }
 
-TEST_P(Seeds, LittleMemoryDoesNotBringItDown) {
-  Scenario s = scenario(32, 0.7, GetParam());
+TEST_P(Seeds, UsheringAloneCopesWithLittleMemoryAtModerateLoad) {
+  Scenario s = scenario(32, 0.6, GetParam());
   s.tight = true;
+  const Measured ours = measure(s, kOmig);
+  EXPECT_FALSE(ours.diverged);
+  EXPECT_LT(ours.mean, 1.1);
+}
+
+TEST_P(Seeds, LittleMemoryDoesNotBringItDownWithHold) {
+  Scenario s = scenario(32, 0.7, GetParam());
+  s.tight = s.hold = s.notes = true;
   const Measured ours = measure(s, kOmig);
   EXPECT_FALSE(ours.diverged);
   EXPECT_LT(ours.mean, 1.12);

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// omctl sim: what the policies do on clusters that nobody has, in seconds. docs/POLICY.md is made of its output.
+// omctl sim: what the policies do on clusters that nobody has, in seconds.
+// The tables of docs/internals/policy.md are its output.
 #include "tools/omctl/cmd/sim.h"
 
 #include <fmt/format.h>
@@ -162,6 +163,8 @@ int sim_main(const cli::Words& words) {
     command->add_option("--window", o.window, "entries kept (gossip)")->type_name("N")->check(CLI::Range(2, 1'000'000));
     command->add_flag("--mixed", s.mixed, "nodes of speeds 1:2:4");
     command->add_flag("--tight", s.tight, "nodes with little memory");
+    command->add_flag("--hold", s.hold, "stop processes that do not fit in memory (homed does not)");
+    command->add_flag("--notes", s.notes, "let a free CPU call a process that waits to start (homed does not)");
     command->add_option("--policy", o.policies, "some of the policies, with commas between them (default: all)")
         ->type_name("NAME")
         ->delimiter(',')
