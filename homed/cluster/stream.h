@@ -77,7 +77,7 @@ awaitable<std::optional<u8>> peek(tcp::socket& socket, milliseconds timeout);
 
 }  // namespace net
 
-// code: for programs, one of those that docs/JSON.md lists; empty: none of them.
+// code: for programs, one of those that docs/reference/control-socket.md lists; empty: none of them.
 inline Json refusal(std::string reason, const char* code = "") {
   Json json{{"ok", false}, {"reason", std::move(reason)}};
   if (*code != '\0') json["code"] = code;

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-# libomig-client.so.0, for C programs. Not libomig: that name is the preload engine's (ARCHITECTURE.md, Decisions).
+# libomig-client.so.0, for C programs. Not libomig: that name is the preload engine's (docs/internals/tools.md).
 capi_version = '0.2.0'  # of the library: semantic; OMIG_VERSION of omig.h is the same (tests/manual/library_test.py)
 capi_map = meson.current_source_dir() / 'omig.map'
 capi_sources = files('conversation.cpp', 'nodes.cpp', 'processes.cpp', 'settings.cpp')

@@ -239,7 +239,7 @@ void omig_log_free(omig_log* log);
 
 /* ---- everything else: omig_ask(3) ---- */
 
-/* Any request that homed knows (docs/JSON.md), as a JSON object: {"op":"join","token":"omig-..."},
+/* Any request that homed knows (docs/reference/control-socket.md), as a JSON object: {"op":"join","token":"omig-..."},
  * {"op":"load_map",...},
  * {"op":"cluster"}, ... *answer (NULL: not wanted) is the answer's JSON, in one line; free it with omig_answer_free. A
  * refusal is an error as everywhere. */

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The client's end of homed's control socket (docs/JSON.md): one JSON line asked, JSON lines answered. omctl, the C
-// library (lib/capi) and omigfs speak to homed through it and nothing else.
+// The client's end of homed's control socket (docs/reference/control-socket.md): one JSON line asked, JSON lines
+// answered. omctl, the C library (lib/capi) and omigfs speak to homed through it and nothing else.
 #pragma once
 
 #include <cerrno>

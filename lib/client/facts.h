@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// What homed's answers (docs/JSON.md) mean in the units that openMosix' tools and files had, and as errnos: shared by
-// the C library and omigfs. Pure functions.
+// What homed's answers (docs/reference/json.md) mean in the units that openMosix' tools and files had, and as errnos:
+// shared by the C library and omigfs. Pure functions.
 #pragma once
 
 #include <string>

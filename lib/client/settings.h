@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The settings of a node under one name each, as whole numbers: how the C library and omigfs read and write what the
-// control socket's ops `settings` and `set` tell (docs/JSON.md).
+// control socket's ops `settings` and `set` tell (docs/reference/control-socket.md).
 #pragma once
 
 #include <optional>

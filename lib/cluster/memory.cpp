@@ -13,7 +13,7 @@ constexpr double kMoveTakes_s = 2.5;  // so far ahead one has to look: the next 
 constexpr double kNewest = 0.5;
 constexpr double kRefault_s = 100e-6;              // a page from a solid-state disk
 constexpr i64 kSettles_ms = 250;                   // after an eviction: the next look at what is free
-constexpr u64 kFreed_per_ms = (1ull << 30) / 200;  // what has left is given back at home (ARCHITECTURE.md)
+constexpr u64 kFreed_per_ms = (1ull << 30) / 200;  // how fast home frees the memory of what has left
 
 }  // namespace
 

@@ -39,18 +39,22 @@ std::string_view interrupted(Restart restart) {
 constexpr std::string_view kHead = R"(# How each syscall is served while a program is away
 
 Generated from the table in `lib/syscalls/` by `omig-syscall-doc`; change the table, then run
-`ninja -C build lib/syscalls/omig-syscall-doc && build/lib/syscalls/omig-syscall-doc > docs/SYSCALLS.md`.
+
+```
+ninja -C build lib/syscalls/omig-syscall-doc
+build/lib/syscalls/omig-syscall-doc > docs/reference/syscalls.md
+```
 
 | served | how | calls |
 |---|---|---|
 )";
 
 constexpr std::string_view kAfterSummary = R"(
-A number that is not in this table comes home: the process returns, executes the call there, and may leave again. So no
-program fails because a call is missing here.
+A number that is not in this table comes home: the process returns, executes the call there, and may
+leave again. So no program fails because a call is missing here.
 
-"When a signal comes" says what native Linux does to the interrupted call, which is what the program sees away from home
-as well.
+"When a signal comes" says what native Linux does to the interrupted call, which is what the program
+sees away from home as well.
 
 | nr | name | served | when a signal comes | note |
 |---:|---|---|---|---|
@@ -64,10 +68,11 @@ Served away by name:
 )";
 
 constexpr std::string_view kIoctlFamilies = R"(
-Also served: `SIOCGIFCONF`, `FS_IOC_FIEMAP` and `FIDEDUPERANGE` with the arrays they carry, and by the size that is encoded in them the
-requests of terminals (`T`), ext4 and its relatives (`f`), file versions (`v`), file systems (`X`: freeze, trim, labels), block devices
-(0x12), socket time stamps, clocks (`p`), input devices (`E`), the random device (`R`), watchdogs (`W`), namespaces (0xb7) and pidfds
-(0xff). Any other request comes home.
+Also served: `SIOCGIFCONF`, `FS_IOC_FIEMAP` and `FIDEDUPERANGE` with the arrays they carry, and by
+the size that is encoded in them the requests of terminals (`T`), ext4 and its relatives (`f`), file
+versions (`v`), file systems (`X`: freeze, trim, labels), block devices (0x12), socket time stamps,
+clocks (`p`), input devices (`E`), the random device (`R`), watchdogs (`W`), namespaces (0xb7) and
+pidfds (0xff). Any other request comes home.
 )";
 
 }  // namespace

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// docs/SYSCALLS.md, made from the table. A test compares the committed page with this text.
+// docs/reference/syscalls.md, made from the table. A test compares the committed page with this text.
 #pragma once
 
 #include <string>

@@ -58,8 +58,8 @@ struct Prepared {
   // only what changed.
   Bytes message;
   // Where the reply's output bytes go: in the order of the Outs. `bytes` is an upper bound; for variable outs
-  // (Out.unit, Out.length_at) the reply's stream is [u32 actual length, bytes] for every Out, see PROTOCOL.md (all outs
-  // are length-prefixed).
+  // (Out.unit, Out.length_at) the reply's stream is [u32 actual length, bytes] for every Out, see
+  // docs/internals/protocol.md (all outs are length-prefixed).
   struct Target {
     GuestAddr to;
     u64 bytes;

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The one table of syscalls. Everything that knows a syscall number looks it up here or is generated from it: the
-// seccomp program (filter.h), the forwarder's marshalling (marshal.h), docs/SYSCALLS.md, test skeletons.
+// seccomp program (filter.h), the forwarder's marshalling (marshal.h), docs/reference/syscalls.md, test skeletons.
 // A new kernel call is one new row. A number without a row comes home: the default that is never wrong.
 #pragma once
 
@@ -69,7 +69,7 @@ struct Shape {
 };
 
 // What a call that home executes does that matters if the program goes on from an older image of itself
-// (docs/PROTOCOL.md, Protection). An open counts as `opens` only if nothing can be written through it.
+// (docs/internals/protocol.md, Protection). An open counts as `opens` only if nothing can be written through it.
 enum class Effect : u8 { some, none, reads, opens, closes };
 
 struct Row {

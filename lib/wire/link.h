@@ -182,7 +182,7 @@ inline constexpr u32 kCallStopsInBackground =
 inline constexpr u32 kCallUnanswered = 8;  // no reply: nobody waits for its end
 inline constexpr u32 kCallTimesIn = 32;    // its end by a signal depends on args[0]'s SO_RCVTIMEO,
 inline constexpr u32 kCallTimesOut = 64;   // SO_SNDTIMEO: see kReplyTimesOut
-// What it does that matters if the process goes on from an older image (docs/PROTOCOL.md, Protection). None: something.
+// What it does that matters if an older image is resumed (docs/internals/protocol.md, Protection). None: something.
 inline constexpr u32 kCallHarmless = 128;        // nothing
 inline constexpr u32 kCallReads = 256;           // it moves the position of args[0]
 inline constexpr u32 kCallOpens = 512;           // it makes a descriptor, of something that is only read

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-# The engine against a real process, with a mover and a host of the tests' own (docs/PROTOCOL.md is the contract).
+# The engine against a real process, with a mover and a host of the tests' own (docs/internals/protocol.md is the contract).
 subject = executable('engine-subject', 'subject.cpp', 'subject_spin.S', dependencies: thread_dep)
 engine_test = executable('engine_test', 'mover.cpp', 'host.cpp', 'abandon_test.cpp', 'serve_test.cpp', 'family_test.cpp', 'signal_test.cpp', 'home_test.cpp', 'image_test.cpp', 'mend_test.cpp', 'library_test.cpp',
   include_directories: root_inc, dependencies: [gtest_dep, thread_dep, image_dep, link_dep],

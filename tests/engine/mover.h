@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// A mover for the engine's tests: just enough of a departure (docs/PROTOCOL.md) to bring a real process to
+// A mover for the engine's tests: just enough of a departure (docs/internals/protocol.md) to bring a real process to
 // depart_entry. Independent of homed/host on purpose: two readings of one protocol find its ambiguities.
 #pragma once
 

@@ -7,6 +7,8 @@ foreach name : ['pages', 'commands', 'completion']
     depends: [omctl_exe, homed_exe, libomig, engine, man_pages, omctl_description, homed_description])
 endforeach
 
+test('manual-links', find_program('links_test.py'), protocol: 'tap', suite: 'system')
+
 test('manual-library', find_program('library_test.py'), protocol: 'tap', suite: 'system', timeout: 120, depends: capi_lib,
   env: manual_env + ['LIBRARY=' + capi_lib.full_path(), 'HEADER=' + meson.project_source_root() / 'lib/capi/omig.h',
     'PC=' + meson.project_build_root() / 'meson-private/omig.pc'])

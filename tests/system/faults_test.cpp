@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Sudden deaths: of homed, of the hosts at every named point of a move (FAULTS.md), of the guest, of the deputy.
+// Sudden deaths: of homed, of the hosts at every named point of a move (docs/internals/faults.md), of the guest, of the
+// deputy.
 //
 // Before the commit a move that breaks leaves the program running where it was, and it can move afterwards. After the
 // commit the death of the visited side ends the program with a message and status 137.

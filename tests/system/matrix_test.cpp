@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// FAULTS.md's matrix: something goes wrong in the world at each moment of a program's life away. A moment is a point of
-// a move, at which the host that carries it out is stopped and, a little before or after the fault, goes on; or a visit
-// without a move, of a program that works or that sits in a call. The program must end as it does natively and be able
-// to move afterwards, or end as documented and leave nothing behind.
+// The matrix of docs/internals/faults.md: something goes wrong in the world at each moment of a program's life away. A
+// moment is a point of a move, at which the host that carries it out is stopped and, a little before or after the
+// fault, goes on; or a visit without a move, of a program that works or that sits in a call. The program must end as it
+// does natively and be able to move afterwards, or end as documented and leave nothing behind.
 //
 // What is over at once is tried in a test for each moment. What lasts is tried at all moments at the same time, each
 // with a lab of its own: nearly all of that time is spent waiting.

@@ -12,7 +12,7 @@ struct Program {
   std::string_view stays;  // not empty: it must stay home, and the refusal says this
   // Why a flavour does not apply, empty if it does. Never "it fails".
   std::string_view not_away;
-  // What omig does not do yet, told in docs/LIMITS.md: away and moved are skipped with this reason.
+  // What omig does not do yet, told in docs/reference/limits.md: away and moved are skipped with this reason.
   std::string_view known_limit;
   std::string_view known_limit_of_faults;  // the same for moves that break
   bool core = false;                       // also run as an ordinary user

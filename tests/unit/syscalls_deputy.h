@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // A guest and its deputy in one process: the guest's memory is the test's own, seen only through Memory, and the deputy
-// is a few lines that do what docs/PROTOCOL.md says the engine does with a `call`. So every shape is tested by a real
-// call of the kernel, and its answer can be compared with a native one.
+// is a few lines that do what docs/internals/protocol.md says the engine does with a `call`. So every shape is tested
+// by a real call of the kernel, and its answer can be compared with a native one.
 #pragma once
 
 #include <errno.h>

@@ -178,10 +178,10 @@ TEST(SyscallTable, EveryRowSurvivesChangingMemory) {
 }
 
 TEST(SyscallTable, CommittedPageIsTheGeneratedOne) {
-  std::ifstream file(OMIG_SOURCE_ROOT "/docs/SYSCALLS.md");
+  std::ifstream file(OMIG_SOURCE_ROOT "/docs/reference/syscalls.md");
   const std::string committed{std::istreambuf_iterator<char>(file), {}};
   EXPECT_TRUE(committed == syscall_page())
-      << "run: build/lib/syscalls/omig-syscall-doc > docs/SYSCALLS.md, and commit it with the table";
+      << "run: build/lib/syscalls/omig-syscall-doc > docs/reference/syscalls.md, and commit it with the table";
 }
 
 }  // namespace

@@ -26,7 +26,7 @@ int log_main(const cli::Words& words) {
   CLI::App app{"what this node's scheduler moved by itself, what it tried, and why", "omctl log"};
   bool json = false, follow = false;
   u32 most = 20;
-  app.add_flag("--json", json, "print JSON, a line per move (docs/JSON.md)");
+  app.add_flag("--json", json, "print JSON, a line per move (docs/reference/json.md)");
   app.add_flag("-f,--follow", follow, "go on with every new move, until interrupted");
   app.add_option("-n", most, "so many, the newest (default 20)")->type_name("N")->check(CLI::Range(0u, 1'000'000u));
   cli::example(app, "  omctl log -n 5\n  omctl log --follow");

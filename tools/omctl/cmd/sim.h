@@ -5,7 +5,7 @@
 
 namespace omig {
 
-// `omctl sim ...`: the cluster's policies on simulated clusters (docs/POLICY.md).
+// `omctl sim ...`: the cluster's policies on simulated clusters (docs/internals/policy.md).
 int sim_main(const cli::Words& words);
 
 }  // namespace omig
