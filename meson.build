@@ -33,6 +33,12 @@ gtest_dep = dependency('gtest', main: true)
 in_fours = ['unity=on', 'unity_size=4']
 in_fours_args = ['-Wno-subobject-linkage']
 
+# A precompiled header saves each file about a quarter of what it costs, so only targets with many files have one. With
+# ccache there are none, because they would keep it from sharing objects between checkouts.
+precompile = cpp.get_id() == 'gcc' and not fs.name(cpp.cmd_array()[0]).contains('cache')
+common_pch = precompile ? [meson.project_source_root() / 'tools/pch/common.h'] : []
+tests_pch = precompile ? [meson.project_source_root() / 'tools/pch/tests.h'] : []
+
 # Rooms in the order of their arrows (lib knows nobody, tests know everybody).
 foreach room : ['lib', 'preload', 'homed', 'tools', 'docs/man', 'examples', 'tests']
   if fs.is_file(room / 'meson.build')

@@ -40,7 +40,8 @@ host_sources = files(
 )
 host_needs = [cluster_dep, syscalls_dep, image_dep, link_dep, ring_dep, reasons_dep, fmt_dep, json_dep, crypto_dep,
   seccomp_dep, thread_dep]
-host_lib = static_library('omig_host', host_sources, include_directories: root_inc, dependencies: host_needs)
+host_lib = static_library('omig_host', host_sources, include_directories: root_inc, dependencies: host_needs,
+  cpp_pch: common_pch)
 host_dep = declare_dependency(link_with: host_lib, dependencies: host_needs)
 omig_host = executable('omig-host', 'main.cpp', include_directories: root_inc, dependencies: [host_dep, cli_dep], install: true,
   install_dir: 'lib/omig')

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 # Each source is one program, named AREA_NAME. Without red zone, because some of them push in inline assembly;
-# without sanitizers, because they are ordinary programs to omig and have to stay that in a sanitized build.
+# without sanitizers, because they are ordinary programs to omig and have to stay that in a sanitized build. They are
+# optimized alike in every build, so that CI moves the same code as everybody else.
 programs = {
   'epoll': [
     'blocked_changed', 'blocked_exclusive', 'blocked_masks', 'blocked_timeouts', 'duplicates', 'edges', 'inherited',
@@ -75,7 +76,7 @@ test_programs = []
 foreach area, names : programs
   foreach name : names
     test_programs += executable(area + '_' + name, area / name + '.cpp', include_directories: root_inc,
-      dependencies: thread_dep, cpp_args: ['-mno-red-zone'], override_options: ['b_sanitize=none'])
+      dependencies: thread_dep, cpp_args: ['-mno-red-zone'], override_options: ['b_sanitize=none', 'optimization=2'])
   endforeach
 endforeach
 test_programs += shared_library('plugin', 'memory/plugin.cpp', cpp_args: ['-fvisibility=hidden'],

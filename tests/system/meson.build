@@ -11,6 +11,7 @@ harness_sources = files(
   'other_homed.cpp',
   'table.cpp',
   'compare.cpp',
+  'selection.cpp',
 )
 harness_lib = static_library('test_harness', harness_sources, include_directories: root_inc, dependencies: [fmt_dep, json_dep], override_options: unhurried)
 
@@ -63,7 +64,7 @@ system_sources = files(
 )
 system_tests = executable('system_tests', system_sources, include_directories: root_inc, link_with: harness_lib,
   cpp_args: ['-DOMIG_SOURCE_DIR="' + meson.project_source_root() + '"'] + in_fours_args + relative_file_names,
-  dependencies: [fmt_dep, json_dep, gtest_nomain_dep], override_options: unhurried + in_fours)
+  dependencies: [fmt_dep, json_dep, gtest_nomain_dep], cpp_pch: tests_pch, override_options: unhurried + in_fours)
 
 # Programs that are no use without what their own test makes for them: not in the table.
 subjects = []
@@ -95,14 +96,14 @@ fake_peer = executable('fake_peer', 'fake_peer.cpp', include_directories: root_i
 
 system_omigfs = is_variable('omigfs_exe') ? [omigfs_exe] : []
 
-# Two halves of the list at a time, each with a lab of its own: most of the time a test waits for its program.
+# Shards of the list run side by side, each with a lab of its own: most of the time a test waits for its program.
 system_needs = [omctl_exe, homed_exe, omig_host, omig_stub, engine, libomig, test_programs, subjects, fake_peer, jobs, cluster_example, system_omigfs]
-foreach half : ['0', '1']
-  test('system-' + half, system_tests, protocol: 'gtest', suite: 'system', timeout: 2600, depends: system_needs,
-    env: ['GTEST_TOTAL_SHARDS=2', 'GTEST_SHARD_INDEX=' + half])
+foreach shard : ['0', '1', '2', '3']
+  test('system-' + shard, system_tests, protocol: 'gtest', suite: 'system', timeout: 2600, depends: system_needs,
+    env: ['GTEST_TOTAL_SHARDS=4', 'GTEST_SHARD_INDEX=' + shard])
 endforeach
 
 lab_tests = executable('lab_tests', 'lab_test.cpp', 'lab_realism_test.cpp', include_directories: root_inc, link_with: harness_lib,
   dependencies: [fmt_dep, json_dep, gtest_dep], override_options: unhurried)
-test('lab', lab_tests, protocol: 'gtest', suite: 'system', is_parallel: false, timeout: 300,
+test('lab', lab_tests, protocol: 'gtest', suite: ['system', 'slow'], is_parallel: false, timeout: 300,
   env: ['OMCTL=' + meson.project_build_root() / 'tools/omctl'], depends: [omctl_exe, homed_exe])

@@ -51,6 +51,8 @@ unit_sources = files(
   'host_cell_test.cpp',
   'link_conversation_test.cpp',
   'cluster_refusal_test.cpp',
+  'selection_test.cpp',
+  '../system/selection.cpp',
 )
 unit_deps = [gtest_dep, thread_dep, fmt_dep, json_dep, bearssl_dep]
 foreach room : ['syscalls_dep', 'image_dep', 'link_dep', 'cluster_dep', 'confine_dep', 'sim_dep', 'host_dep', 'node_dep', 'command_line_dep', 'client_dep', 'capi_dep', 'tree_dep']
@@ -63,6 +65,6 @@ burglar = executable('burglar', 'burglar.cpp', include_directories: root_inc, li
 unit_tests = executable('unit_tests', unit_sources, include_directories: root_inc, dependencies: unit_deps,
   link_depends: [burglar, omig_stub, engine],
   cpp_args: ['-DOMIG_SOURCE_ROOT="' + meson.project_source_root() + '"'] + in_fours_args + relative_file_names,
-  override_options: unhurried + in_fours)
+  cpp_pch: tests_pch, override_options: unhurried + in_fours)
 # Not beside the system tests: every homed of root's would wait for the silent processes of OnlookerTest.
 test('unit', unit_tests, is_parallel: false, timeout: 300)
