@@ -31,7 +31,7 @@ node_dep = declare_dependency(link_with: node_lib, include_directories: root_inc
 # GCC 12 mistakes the coroutine frames' own operator delete for a mismatch; clang 14 cannot check their functions' types.
 coroutine_args = get_option('fuzz') ? ['-fno-sanitize=function'] : ['-Wno-mismatched-new-delete'] + in_fours_args
 rooms_need = declare_dependency(compile_args: coroutine_args, include_directories: root_inc,
-  dependencies: [boost_dep, fmt_dep, json_dep, thread_dep, link_dep, cluster_dep, confine_dep, image_dep, reasons_dep, node_dep])
+  dependencies: [boost_dep, fmt_dep, json_dep, thread_dep, link_dep, cluster_dep, confine_dep, image_dep, reasons_dep, node_dep, ring_dep])
 # The daemon without its command line and its log, for a fuzzer too.
 rooms_sources = files(
   'process/allow.cpp',

@@ -38,7 +38,7 @@ ncurses_dep = dependency('ncursesw')
 omctl_args = ['-DOMIG_VERSION="' + meson.project_version() + '"']
 omctl_args += '-DOMIG_HAVE_LAB'
 omctl_exe = executable('omctl', omctl_sources, include_directories: root_inc, cpp_args: omctl_args + in_fours_args, override_options: in_fours,
-  dependencies: [command_line_dep, cli_dep, fmt_dep, json_dep, thread_dep, client_dep, cluster_dep, confine_dep, link_dep, node_dep, sim_dep, ncurses_dep], install: true)
+  dependencies: [command_line_dep, cli_dep, fmt_dep, json_dep, thread_dep, client_dep, cluster_dep, confine_dep, link_dep, node_dep, ring_dep, sim_dep, ncurses_dep], install: true)
 
 # What else it answers to (omctl/table.cpp). bash finds completions by the command's name.
 other_names = ['migrate', 'mosctl', 'mosmon', 'omdiscd', 'setpe', 'showmap', 'mosrun', 'cpujob', 'iojob', 'nomig', 'runhome', 'nunhome', 'runon', 'omrunon', 'omsh', 'fastdecay',

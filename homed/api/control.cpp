@@ -13,6 +13,7 @@
 
 #include "homed/migrate/commander.h"
 #include "homed/migrate/emptying.h"
+#include "homed/node/io_uring_use.h"
 #include "homed/node/settings.h"
 #include "homed/process/allow.h"
 #include "homed/process/decay.h"
@@ -339,7 +340,8 @@ awaitable<void> Control::keep_placement(pid_t pid, std::string to, Asker asker, 
 
 // Messages are put together outside of coroutines: GCC 12 cannot compile braced lists of JSON within one.
 Json Control::ping() {
-  return {{"ok", true}, {"node", d_.config.name}, {"id", d_.config.id}, {"pid", getpid()}, {"version", wire::kVersion}};
+  return {{"ok", true},      {"node", d_.config.name},    {"id", d_.config.id},
+          {"pid", getpid()}, {"version", wire::kVersion}, {"io_uring", io_uring_use()}};
 }
 
 Json Control::nodes() {

@@ -60,6 +60,7 @@ system_sources = files(
   'why_test.cpp',
   'onlooker_test.cpp',
   'users_test.cpp',
+  'doctor_test.cpp',
   'named_mapping_test.cpp',
 )
 system_tests = executable('system_tests', system_sources, include_directories: root_inc, link_with: harness_lib,

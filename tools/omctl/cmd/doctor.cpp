@@ -5,6 +5,7 @@
 #include <cerrno>
 #include <cstring>
 
+#include "homed/node/io_uring_use.h"
 #include "lib/base/paths.h"
 #include "tools/omctl/client.h"
 #include "tools/omctl/cmd/commands.h"
@@ -33,15 +34,30 @@ Probe probe_library() {
   return probe;
 }
 
-Probe probe_homed() {
-  int error = 0;
-  auto client = Client::connect(&error);
-  const auto answer = client ? client->ask({{"op", "ping"}}, kTellTimeout) : std::nullopt;
+// A running homed's answer counts, because its environment and limits may differ from this command's.
+Probe probe_io_uring(const std::optional<Json>& pong) {
+  Probe probe{"io_uring", false, false, "", ""};
+  if (pong && !pong->contains("io_uring")) {
+    probe.detail = "homed uses plain calls: it is of a release without io_uring";
+    probe.cure = "restart homed";
+    return probe;
+  }
+  const Json use = pong ? pong->at("io_uring") : io_uring_use();
+  const char* const who = pong ? "homed uses" : "a homed started from here would use";
+  probe.ok = use.value("in_use", false);
+  probe.detail = probe.ok ? fmt::format("{} it", who) : fmt::format("{} plain calls: {}", who, use.value("reason", ""));
+  if (!probe.ok)
+    probe.cure = "start homed without OMIG_IO_URING=0, on Linux 6.1 or later with sysctl kernel.io_uring_disabled=0";
+  return probe;
+}
+
+// `error` is that of Client::connect.
+Probe probe_homed(const std::optional<Json>& answer, int error) {
   Probe probe{"homed running", false, answer.has_value(), default_state_dir(), ""};
   if (answer) {
     probe.detail = fmt::format("{} at {}", answer->value("node", ""), default_state_dir());
   } else {
-    if (!client && error != ENOTCONN) probe.detail += fmt::format(": {}", std::strerror(error));
+    if (error != 0 && error != ENOTCONN) probe.detail += fmt::format(": {}", std::strerror(error));
     probe.cure = "start it with: homed --id N, or omctl lab up";
   }
   return probe;
@@ -66,9 +82,13 @@ int doctor_main(const cli::Words& words) {
   cli::example(app, "  omctl doctor");
   if (const auto end = cli::parse(app, words)) return *end;
   std::vector<Probe> probes = probe_kernel();
+  int error = 0;
+  auto client = Client::connect(&error);
+  const auto pong = client ? client->ask({{"op", "ping"}}, kTellTimeout) : std::nullopt;
+  probes.push_back(probe_io_uring(pong));
   for (const char* name : {"homed", "omig-host", "omig-stub", "omig-engine"}) probes.push_back(probe_binary(name));
   probes.push_back(probe_library());
-  probes.push_back(probe_homed());
+  probes.push_back(probe_homed(pong, client ? 0 : error));
   probes.push_back(probe_root());
   bool all = true;
   Json list = Json::array();

@@ -204,11 +204,6 @@ int try_landlock(long version) {
   return here >= version ? 0 : ENOSYS;
 }
 
-int try_io_uring() {
-  char parameters[256] = {};  // larger than struct io_uring_params
-  return code_of(syscall(SYS_io_uring_setup, 1, parameters) >= 0);
-}
-
 int try_userfaultfd() { return code_of(syscall(SYS_userfaultfd, O_CLOEXEC | 1 /* user mode only */) >= 0); }
 
 Probe probe(const char* name, bool needed, const char* cure, const std::function<int()>& what) {
@@ -278,7 +273,6 @@ std::vector<Probe> probe_kernel() {
       probe("Landlock scopes", false,
             "Linux 6.12 or later; without them a host that a guest breaks into could signal its user's processes",
             [] { return try_landlock(6); }),
-      probe("io_uring", false, "sysctl kernel.io_uring_disabled=0; without it links use plain calls", try_io_uring),
       probe("userfaultfd", false, "CONFIG_USERFAULTFD; without it there is no pre-copy", try_userfaultfd),
   };
 }
