@@ -21,6 +21,7 @@
 #include "homed/node/settings.h"
 #include "homed/node/speed.h"
 #include "homed/process/allow.h"
+#include "homed/process/cpu_clock.h"
 #include "homed/process/ledger.h"
 #include "homed/rooms.h"
 #include "lib/base/paths.h"
@@ -212,7 +213,7 @@ class SharedMemory {
       const bool all = it == d.processes.all().end();
       last_ = all ? 0 : it->first;
       if (all) break;
-      if (it->second.where != Where::away) continue;
+      if (it->second.where != Where::away || !may_share(d, it->second)) continue;
       const Answer reason = d.onlooker.ask(Question{Look::shared_by_now, last_});
       if (reason && !reason->empty()) spawn(d, "bringing home", bring_home(d, moves, last_, *reason));
     }
@@ -221,6 +222,15 @@ class SharedMemory {
   }
 
  private:
+  // A process' mappings cannot change while it does not run, so most need to be read only once.
+  static bool may_share(Daemon& d, Process& p) {
+    const std::optional<u64> cpu_ns = process_cpu_ns(p.pid);
+    if (cpu_ns == p.unshared_at_cpu_ns) return false;
+    if (d.onlooker.ask(Question{Look::shareable, p.pid, p.answerable}) != "") return true;
+    p.unshared_at_cpu_ns = cpu_ns;
+    return false;
+  }
+
   pid_t last_ = 0;
   i64 rests_until_ms_ = 0;
 };
@@ -266,6 +276,7 @@ awaitable<void> keep_watch(Rooms& rooms) {
     };
     d.visitors.review_reservations([&](pid_t pid) { return d.children.running(pid); }, arrived, now_ms());
     for (auto& [pid, p] : d.processes.all()) {
+      if (!p.inspect) continue;
       const bool traced = p.state == 't';  // which says nothing of a stop
       const u64 stop = p.where != Where::away ? 0 : p.state == 'T' ? stop_number(pid) : traced ? p.stop_told : 0;
       if (stop != 0 && stop != p.stop_told) spawn(d, "telling a stop", moves.tell_stop(pid, {p.host, p.token}));

@@ -19,6 +19,7 @@ node_sources = files(
   'cluster/map_file.cpp',
   'node/node.cpp',
   'process/onlooker.cpp',
+  'process/pid_scanner.cpp',
   'migrate/reservations.cpp',
   'cluster/round_trip.cpp',
   'node/speed.cpp',

@@ -14,6 +14,7 @@
 #include "homed/node/node.h"
 #include "homed/node/speed.h"
 #include "homed/node/utilisation.h"
+#include "homed/process/cpu_clock.h"
 
 namespace omig {
 
@@ -71,12 +72,14 @@ class KnownWork {
   // Who was not there at the last look counts for what it wants: where it runs, others may have run in the meantime
   // that were too short to be seen. So does who has just ended: until the next scan it is load as well.
   double used_by(pid_t pid, double demand) {
-    const auto stat = read_stat(pid);
-    if (!stat) return demand;
-    if (!ticks_.emplace(pid, stat->cpu_ticks).second) return 0;  // a host of several guests counts once
+    static const u64 tick_ns = 1'000'000'000 / static_cast<u64>(sysconf(_SC_CLK_TCK));
+    const auto cpu_ns = process_cpu_ns(pid);
+    if (!cpu_ns) return demand;
+    const u64 ticks = *cpu_ns / tick_ns;
+    if (!ticks_.emplace(pid, ticks).second) return 0;  // a host of several guests counts once
     const auto before = before_.find(pid);
-    if (before == before_.end() || before->second > stat->cpu_ticks) return demand;
-    return cpus_of(stat->cpu_ticks - before->second);
+    if (before == before_.end() || before->second > ticks) return demand;
+    return cpus_of(ticks - before->second);
   }
 
   i64 looked_ms_ = 0;

@@ -14,4 +14,7 @@ bool is_jvm_counters(pid_t pid, std::string_view path);
 // Says why one of these mappings keeps `pid` at home whoever else uses it: it can write to a file that has a name.
 std::optional<std::string> why_named_file(pid_t pid, const std::vector<SharedMapping>& mappings);
 
+// False if why_shared_by_now can find nothing, whatever other processes do, until this one changes its mappings.
+bool has_shareable_mappings(pid_t pid);
+
 }  // namespace omig

@@ -20,6 +20,7 @@
 #include <cstring>
 #include <string_view>
 
+#include "homed/process/named_files.h"
 #include "homed/process/proc.h"
 #include "homed/process/sharing.h"
 #include "lib/base/paths.h"
@@ -96,6 +97,7 @@ std::string answer_to(const Question& q, const MayLook& may_look) {
                                .may_look = may_look})
           .value_or("");
     case Look::shared_by_now: return why_shared_by_now(q.pid, may_look).value_or("");
+    case Look::shareable: return has_shareable_mappings(q.pid) ? "1" : "";
   }
   return "";
 }

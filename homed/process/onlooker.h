@@ -37,6 +37,7 @@ enum class Look : u32 {
   command,        // command_line (proc.h)
   stays,          // why_stays (reasons.h); "": it can move
   shared_by_now,  // why_shared_by_now (sharing.h); "": it is not
+  shareable,      // has_shareable_mappings (named_files.h); "": it has none
 };
 
 struct Question {

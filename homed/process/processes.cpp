@@ -12,13 +12,15 @@
 #include <cstring>
 #include <ctime>
 
+#include "homed/process/cpu_clock.h"
 #include "lib/base/paths.h"
 
 namespace omig {
 
 namespace {
 
-constexpr i64 kLookAgain_ms = 3'000;  // a stranger may exec a preloaded program
+constexpr i64 kLookAgain_ms = 3'000;
+constexpr u64 kLoaded_ms = 300;
 
 u64 ticks_to_ms(u64 ticks) {
   static const u64 per_s = static_cast<u64>(sysconf(_SC_CLK_TCK));
@@ -32,6 +34,11 @@ u64 boot_ms() {
 }
 
 std::string proc_path(pid_t pid, const char* leaf) { return "/proc/" + std::to_string(pid) + "/" + leaf; }
+
+u64 age_ms_of(u64 start_ticks) {
+  const u64 now_ms = boot_ms(), started_ms = ticks_to_ms(start_ticks);
+  return now_ms > started_ms ? now_ms - started_ms : 0;
+}
 
 struct Counted {
   u64 calls = 0, bytes = 0;
@@ -94,7 +101,7 @@ Processes::Processes(Onlooker& onlooker, std::string state_dir, uid_t uid)
 void Processes::announced(pid_t pid, i64 now_ms) {
   announced_.insert(pid);
   ++announcements_[pid];
-  strangers_.erase(pid);
+  others_.reconsider(pid);
   identify(pid, now_ms);
 }
 
@@ -114,59 +121,82 @@ std::map<pid_t, Process>::iterator Processes::forget(std::map<pid_t, Process>::i
     const auto stat = read_stat(p.pid);
     if (!stat || stat->start_ticks != p.start_ticks || stat->threads <= 1) ended_away_.push_back(p);
   }
-  sampled_ms_.erase(p.pid);
+  others_.reconsider(p.pid);  // The pid may be another process' by now.
   return processes_.erase(it);
 }
 
 bool Processes::scan(i64 now_ms) {
-  const std::vector<pid_t> pids = list_pids();
-  std::vector<Question> questions;
-  for (const auto& [pid, p] : processes_) {
-    questions.push_back({Look::anchor, pid, p.answerable});
-    questions.push_back({Look::io, pid, p.answerable});
-  }
-  std::vector<pid_t> due;
-  for (const pid_t pid : pids) {
-    const auto seen = strangers_.find(pid);
-    if (processes_.contains(pid) || (seen != strangers_.end() && now_ms - seen->second < kLookAgain_ms)) continue;
-    due.push_back(pid);
-    questions.push_back({Look::engine, pid});
-  }
-  const std::vector<Answer> answers = onlooker_.ask(std::move(questions));
+  bool changed = sample_known(now_ms);
+  changed = find_new(now_ms) || changed;
+  changed = leave_to_users_own(now_ms) || changed;
+  std::erase_if(announcements_,
+                [&](const auto& item) { return !processes_.contains(item.first) && !others_.tracks(item.first); });
+  std::erase_if(announced_, [&](pid_t pid) { return processes_.contains(pid) || !others_.tracks(pid); });
+  return changed;
+}
 
-  auto answer = answers.begin();
-  bool changed = false;
-  for (auto it = processes_.begin(); it != processes_.end(); answer += 2) {
-    const bool gone = !sample(it->second, answer[0], answer[1], now_ms);
-    changed = changed || gone;
-    it = gone ? forget(it) : std::next(it);
+// Marks the next idle processes after the cursor, going round at most once.
+void Processes::choose_idle(Where where, pid_t* cursor) {
+  auto it = processes_.upper_bound(*cursor);
+  for (size_t seen = 0, chosen = 0; seen < processes_.size() && chosen < kIdlePerScan; ++seen, ++it) {
+    if (it == processes_.end()) it = processes_.begin();
+    Process& p = it->second;
+    if (p.inspect || p.where != where) continue;
+    p.inspect = true;
+    *cursor = p.pid;
+    ++chosen;
   }
+}
+
+bool Processes::sample_known(i64 now_ms) {
+  // The clocks are read first, so that a process that runs while /proc is read is sampled again by the next scan.
+  for (auto& [pid, p] : processes_) {
+    const std::optional<u64> cpu_ns = process_cpu_ns(pid);
+    const bool settled = p.answers && (p.where == Where::home || p.where == Where::away);
+    p.inspect = p.has_run = !settled || !cpu_ns || cpu_ns != p.idle_at_cpu_ns;
+    p.idle_at_cpu_ns = cpu_ns;
+  }
+  choose_idle(Where::home, &home_cursor_);
+  choose_idle(Where::away, &away_cursor_);
+  std::vector<Question> questions;
+  for (auto& [pid, p] : processes_) {
+    // Nothing that a sample reads can change in a deputy that does not run.
+    if (p.has_run || (p.inspect && p.where == Where::home)) {
+      questions.push_back({Look::anchor, pid, p.answerable});
+      questions.push_back({Look::io, pid, p.answerable});
+    } else {
+      sample_idle(p, now_ms);
+    }
+  }
+  const std::vector<Answer> answers = onlooker_.ask(questions);
+  bool any_ended = false;
+  for (size_t i = 0; i < questions.size(); i += 2) {
+    const auto it = processes_.find(questions[i].pid);
+    if (sample(it->second, answers[i], answers[i + 1], now_ms)) continue;
+    forget(it);
+    any_ended = true;
+  }
+  return any_ended;
+}
+
+bool Processes::find_new(i64 now_ms) {
+  const std::vector<pid_t> due = others_.due(now_ms, [&](pid_t pid) { return processes_.contains(pid); });
+  std::vector<Question> questions;
+  for (const pid_t pid : due) questions.push_back({Look::engine, pid});
+  const std::vector<Answer> answers = onlooker_.ask(std::move(questions));
   std::vector<pid_t> with_engine, without;
-  for (const pid_t pid : due) (*answer++ == kHasEngine ? with_engine : without).push_back(pid);
-  changed = adopt_ours(with_engine, now_ms) || changed;
+  for (size_t i = 0; i < due.size(); ++i) (answers[i] == kHasEngine ? with_engine : without).push_back(due[i]);
+  // A process that could not be examined must not pass for one that was examined and has not run since.
+  for (size_t i = 0; i < due.size(); ++i)
+    if (!answers[i]) others_.retry(due[i]);
+  const bool any = adopt_ours(with_engine, now_ms);
   // Whose parent has just been found.
   std::erase_if(without, [&](pid_t pid) {
     const auto stat = read_stat(pid);
+    if (stat && age_ms_of(stat->start_ticks) < kLoaded_ms) others_.retry(pid);
     return !stat || !can_be_given_the_engine(pid, *stat);
   });
-  changed = adopt_ours(without, now_ms) || changed;
-  changed = leave_to_users_own(now_ms) || changed;
-
-  std::map<pid_t, i64> strangers;
-  for (const pid_t pid : pids) {
-    if (processes_.contains(pid)) continue;
-    const auto seen = strangers_.find(pid);
-    // The second look is spread over time, or every few seconds one scan would read all of /proc.
-    if (seen == strangers_.end())
-      strangers[pid] = now_ms - pid % kLookAgain_ms;
-    else
-      strangers[pid] = now_ms - seen->second < kLookAgain_ms ? seen->second : now_ms;
-  }
-  strangers_ = std::move(strangers);
-  std::erase_if(announcements_,
-                [&](const auto& item) { return !processes_.contains(item.first) && !strangers_.contains(item.first); });
-  std::erase_if(announced_, [&](pid_t pid) { return processes_.contains(pid) || !strangers_.contains(pid); });
-  return changed;
+  return adopt_ours(without, now_ms) || any;
 }
 
 Process* Processes::look_at(pid_t pid, i64 now_ms, bool asked) {
@@ -231,7 +261,6 @@ bool Processes::has_known_ancestor(const ProcStat& stat) const {
 // omctl, which is about to become the program that it has announced; nor one that is being loaded and will have the
 // engine in a moment.
 bool Processes::can_be_given_the_engine(pid_t pid, const ProcStat& stat) const {
-  constexpr u64 kLoaded_ms = 300;
   if (!announced_.contains(pid) && !has_known_ancestor(stat)) return false;
   const u64 started_ms = ticks_to_ms(stat.start_ticks);
   if (boot_ms() < started_ms + kLoaded_ms) return false;
@@ -254,7 +283,10 @@ std::vector<Processes::Sight> Processes::look_closely(const std::vector<pid_t>& 
 bool Processes::adopt_ours(const std::vector<pid_t>& pids, i64 now_ms) {
   const std::vector<Sight> sights = look_closely(pids);
   bool any = false;
-  for (size_t i = 0; i < pids.size(); ++i) any = adopt(pids[i], sights[i], now_ms, false) || any;
+  for (size_t i = 0; i < pids.size(); ++i) {
+    if (!sights[i].environment || !sights[i].state_dir) others_.retry(pids[i]);
+    any = adopt(pids[i], sights[i], now_ms, false) || any;
+  }
   return any;
 }
 
@@ -304,20 +336,15 @@ void Processes::take_job(Process& p, pid_t parent, const std::string& environmen
 
 bool Processes::sample(Process& p, const Answer& anchor, const Answer& io, i64 now_ms) {
   const auto stat = read_stat(p.pid);
-  if (!stat || stat->start_ticks != p.start_ticks || stat->state == 'Z' || stat->state == 'X') {
-    sampled_ms_.erase(p.pid);
-    return false;
-  }
-  const auto last = sampled_ms_.find(p.pid);
-  const i64 elapsed_ms = last == sampled_ms_.end() ? 0 : now_ms - last->second;
-  sampled_ms_[p.pid] = now_ms;
+  if (!stat || stat->start_ticks != p.start_ticks || stat->state == 'Z' || stat->state == 'X') return false;
+  const i64 elapsed_ms = p.sampled_ms == 0 ? 0 : now_ms - p.sampled_ms;
+  p.sampled_ms = now_ms;
   p.state = stat->state;
   p.threads = stat->threads;
   p.rss_bytes = stat->rss_bytes;
   const u64 cpu_before_ms = p.cpu_ms;
   p.cpu_ms = ticks_to_ms(stat->cpu_ticks);
-  const u64 started_ms = ticks_to_ms(stat->start_ticks);
-  p.age_ms = boot_ms() > started_ms ? boot_ms() - started_ms : 0;
+  p.age_ms = age_ms_of(stat->start_ticks);
   const double runnable = runnable_threads(p.pid, *stat);
   p.meter.sample(runnable, elapsed_ms);
   p.foreground = stat->foreground;
@@ -326,20 +353,35 @@ bool Processes::sample(Process& p, const Answer& anchor, const Answer& io, i64 n
   if (elapsed_ms > 0) {
     const Counted counted = counted_calls(p, io);
     const auto more = [](u64 now, u64 before) { return now > before ? static_cast<double>(now - before) : 0; };
-    if (!p.recount) p.call_sum.add(more(counted.calls, p.calls), now_ms, p.job.decay, decay);
-    p.byte_sum.add(more(counted.bytes, p.bytes), now_ms, p.job.decay, decay);
     // What its deputy uses while it is away says nothing.
-    p.cpu_sum.add(p.where == Where::home ? more(p.cpu_ms, cpu_before_ms) : static_cast<double>(elapsed_ms), now_ms,
-                  p.job.decay, decay);
+    const double cpu_ms = p.where == Where::home ? more(p.cpu_ms, cpu_before_ms) : static_cast<double>(elapsed_ms);
+    add_to_rates(p, more(counted.calls, p.calls), more(counted.bytes, p.bytes), cpu_ms, now_ms);
     p.recount = false;
     p.calls = counted.calls;
     p.bytes = counted.bytes;
-    p.calls_per_s = p.call_sum.per_s(now_ms, p.job.decay, decay);
-    p.bytes_per_s = p.byte_sum.per_s(now_ms, p.job.decay, decay);
-    p.cpu_per_s = p.cpu_sum.per_s(now_ms, p.job.decay, decay) / 1000;
   }
+  // A thread that waits for a CPU or a disk does not advance the clock either.
+  if (p.asleep_ms != now_ms) p.idle_at_cpu_ns.reset();
   read_where(p, anchor, now_ms);
   return true;
+}
+
+// Records what a sample would find of a process that has not run since the last one.
+void Processes::sample_idle(Process& p, i64 now_ms) const {
+  const i64 elapsed_ms = now_ms - std::exchange(p.sampled_ms, now_ms);
+  p.age_ms = age_ms_of(p.start_ticks);
+  p.meter.sample(0, elapsed_ms);
+  p.asleep_ms = now_ms;
+  add_to_rates(p, 0, 0, p.where == Where::home ? 0 : static_cast<double>(elapsed_ms), now_ms);
+}
+
+void Processes::add_to_rates(Process& p, double calls, double bytes, double cpu_ms, i64 now_ms) const {
+  if (!p.recount) p.call_sum.add(calls, now_ms, p.job.decay, decay);
+  p.byte_sum.add(bytes, now_ms, p.job.decay, decay);
+  p.cpu_sum.add(cpu_ms, now_ms, p.job.decay, decay);
+  p.calls_per_s = p.call_sum.per_s(now_ms, p.job.decay, decay);
+  p.bytes_per_s = p.byte_sum.per_s(now_ms, p.job.decay, decay);
+  p.cpu_per_s = p.cpu_sum.per_s(now_ms, p.job.decay, decay) / 1000;
 }
 
 void Processes::read_where(Process& p, const Answer& answer, i64 now_ms) {
@@ -349,6 +391,7 @@ void Processes::read_where(Process& p, const Answer& answer, i64 now_ms) {
   if (anchor->moves != p.moves || anchor->where != p.where) {
     p.since_ms = now_ms;
     p.scheduling_told.clear();
+    p.idle_at_cpu_ns.reset();  // The next scan inspects it in its new place.
   }
   if (anchor->where != p.where) {
     // A deputy that is seen running for its first moment is none the less one that mostly waits.

@@ -2,6 +2,10 @@
 // The programs of this node that could move: found by announcement and by scanning /proc, sampled a few times a second.
 // Nothing here is remembered across a restart of homed, and nothing needs to be: where a process is stands in its
 // anchor.
+//
+// A process whose CPU clock stands still has not run, so /proc is not read for it and it costs next to nothing. Some
+// things change all the same: its priority, signals pending for one thread, its terminal's foreground group. For those
+// each scan gives a fixed number of idle processes a turn.
 #pragma once
 
 #include <sys/types.h>
@@ -14,6 +18,7 @@
 #include <vector>
 
 #include "homed/process/onlooker.h"
+#include "homed/process/pid_scanner.h"
 #include "homed/process/proc.h"
 #include "lib/cluster/job.h"
 #include "lib/cluster/load.h"
@@ -45,7 +50,12 @@ struct Process {
   double bytes_per_s = 0;  // read and written
   double cpu_per_s = 1;    // CPU seconds a second; while away it is taken to have a CPU
   u64 bytes = 0;
-  bool recount = false;  // it moved: another counter of calls from here on
+  bool recount = false;                   // it moved: another counter of calls from here on
+  i64 sampled_ms = 0;                     // Our clock at the last scan, or zero before the first.
+  std::optional<u64> idle_at_cpu_ns;      // Its CPU clock, if the last sample found all its threads asleep or stopped.
+  bool has_run = true;                    // It may have run between the last two scans.
+  bool inspect = true;                    // It has run, or it is its turn among the idle ones.
+  std::optional<u64> unshared_at_cpu_ns;  // Its CPU clock when it last had no mapping that others could open.
   // From the anchor.
   bool answers = true;  // when last asked: what follows is as of then
   Where where = Where::home;
@@ -74,6 +84,9 @@ std::map<pid_t, Scheduling> scheduling_to_tell(Process& process);
 
 class Processes {
  public:
+  // Each scan inspects this many idle processes that are at home, and as many that are away.
+  static constexpr size_t kIdlePerScan = 8;
+
   Processes(Onlooker& onlooker, std::string state_dir, uid_t uid);
 
   void announced(pid_t pid, i64 now_ms);
@@ -107,6 +120,11 @@ class Processes {
   bool is_users_own(const Answer& environment, const Answer& state_dir) const;
   bool leave_to_users_own(i64 now_ms);                                          // whether there was one
   bool sample(Process& p, const Answer& anchor, const Answer& io, i64 now_ms);  // false: gone
+  void sample_idle(Process& p, i64 now_ms) const;
+  void add_to_rates(Process& p, double calls, double bytes, double cpu_ms, i64 now_ms) const;
+  void choose_idle(Where where, pid_t* cursor);
+  bool sample_known(i64 now_ms);  // Returns true if one has ended.
+  bool find_new(i64 now_ms);      // Returns true if there was one.
   std::map<pid_t, Process>::iterator forget(std::map<pid_t, Process>::iterator it);
   void read_where(Process& p, const Answer& answer, i64 now_ms);
 
@@ -119,8 +137,8 @@ class Processes {
   std::map<pid_t, Process> processes_;
   std::set<pid_t> announced_;           // not identified yet
   std::map<pid_t, u64> announcements_;  // of living processes
-  std::map<pid_t, i64> strangers_;      // not ours; when we looked
-  std::map<pid_t, i64> sampled_ms_;
+  PidScanner others_;
+  pid_t home_cursor_ = 0, away_cursor_ = 0;  // The idle processes whose turn it was last.
   std::vector<Process> ended_away_;
 };
 

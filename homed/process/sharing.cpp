@@ -222,7 +222,9 @@ std::optional<std::string> why_shared(pid_t pid, const std::vector<SharedMapping
   return std::nullopt;
 }
 
-std::optional<std::string> why_shared_by_now(pid_t pid, const MayLook& may_look) {
+namespace {
+
+std::vector<SharedMapping> shareable_mappings(pid_t pid) {
   const auto maps = read_text_file(path_of(pid, "maps"), 64 << 20);
   const MemoryFiles memory(pid);
   std::vector<SharedMapping> reachable;
@@ -233,6 +235,15 @@ std::optional<std::string> why_shared_by_now(pid_t pid, const MayLook& may_look)
     const bool named = !has_no_name(m.path) || m.path.starts_with("/SYSV") || is_named_semaphore(pid, mapping);
     if (named && (m.writable || memory.contains(m.path, m.device))) reachable.push_back(std::move(mapping));
   });
+  return reachable;
+}
+
+}  // namespace
+
+bool has_shareable_mappings(pid_t pid) { return !shareable_mappings(pid).empty(); }
+
+std::optional<std::string> why_shared_by_now(pid_t pid, const MayLook& may_look) {
+  const std::vector<SharedMapping> reachable = shareable_mappings(pid);
   if (reachable.empty()) return std::nullopt;
   if (auto reason = why_named_file(pid, reachable)) return reason;  // It left under a release that allowed this.
   return why_shared(pid, reachable, may_look);

@@ -94,7 +94,7 @@ void Starts::observe() {
     const double cpu = std::clamp(p.cpu_per_s, cluster::kLeastCpu_per_s, 1.0);
     seen.calls_per_s = p.calls_per_s / cpu;
     seen.bytes_per_s = p.bytes_per_s / cpu;
-    note_cpu(pid);
+    if (p.has_run) note_cpu(pid);
     seen.rss_bytes = std::max(seen.rss_bytes, static_cast<double>(p.rss_bytes));
     if (p.where == Where::home && p.meter.samples() >= 2) seen.demand = p.meter.demand();
   }

@@ -61,6 +61,7 @@ system_sources = files(
   'onlooker_test.cpp',
   'users_test.cpp',
   'doctor_test.cpp',
+  'idle_processes_test.cpp',
   'named_mapping_test.cpp',
 )
 system_tests = executable('system_tests', system_sources, include_directories: root_inc, link_with: harness_lib,
