@@ -26,7 +26,10 @@ V1Cgroup::~V1Cgroup() {
   // The lab's watchdog outlives the lab for a moment.
   const auto deadline = Clock::now() + std::chrono::seconds(10);
   while (rmdir(path_.c_str()) != 0) {
-    if (errno != EBUSY || Clock::now() > deadline) return std::perror(path_.c_str());
+    if (errno != EBUSY || Clock::now() > deadline) {
+      std::perror(path_.c_str());
+      return;
+    }
     std::this_thread::sleep_for(milliseconds(5));
   }
 }
