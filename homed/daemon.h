@@ -9,7 +9,6 @@
 
 #include "homed/cluster/secure.h"
 #include "homed/cluster/stream.h"
-#include "homed/log.h"
 #include "homed/migrate/children.h"
 #include "homed/node/node.h"
 #include "homed/process/guest_group.h"
@@ -24,6 +23,7 @@
 #include "lib/cluster/statistics.h"
 #include "lib/cluster/unfit.h"
 #include "lib/cluster/window.h"
+#include "lib/os/log.h"
 
 namespace omig {
 

@@ -7,8 +7,8 @@ reasons_sources = files(
   'process/reasons.cpp',
   'process/sharing.cpp',
 )
-reasons_lib = static_library('omig_reasons', reasons_sources, include_directories: root_inc)
-reasons_dep = declare_dependency(link_with: reasons_lib, include_directories: root_inc)
+reasons_lib = static_library('omig_reasons', reasons_sources, include_directories: root_inc, dependencies: os_dep)
+reasons_dep = declare_dependency(link_with: reasons_lib, include_directories: root_inc, dependencies: os_dep)
 
 # What this node is made of; without Asio, for the unit tests too.
 node_sources = files(
@@ -33,7 +33,7 @@ node_dep = declare_dependency(link_with: node_lib, include_directories: root_inc
 coroutine_args = get_option('fuzz') ? ['-fno-sanitize=function'] : ['-Wno-mismatched-new-delete'] + in_fours_args
 rooms_need = declare_dependency(compile_args: coroutine_args, include_directories: root_inc,
   dependencies: [boost_dep, fmt_dep, json_dep, thread_dep, link_dep, cluster_dep, confine_dep, image_dep, reasons_dep, node_dep, ring_dep])
-# The daemon without its command line and its log, for a fuzzer too.
+# The daemon without its command line, for a fuzzer too.
 rooms_sources = files(
   'process/allow.cpp',
   'node/capacity.cpp',
@@ -64,7 +64,7 @@ rooms_sources = files(
 rooms_lib = static_library('omig_rooms', rooms_sources, override_options: in_fours, dependencies: rooms_need)
 rooms_dep = declare_dependency(link_with: rooms_lib, dependencies: rooms_need)
 
-homed_exe = executable('homed', 'main.cpp', 'log.cpp', dependencies: [rooms_dep, command_line_dep, cli_dep],
+homed_exe = executable('homed', 'main.cpp', dependencies: [rooms_dep, command_line_dep, cli_dep],
   install: true, install_dir: 'lib/omig')
 install_symlink('homed', pointing_to: '../lib/omig/homed', install_dir: get_option('sbindir'))
 install_symlink('homed', pointing_to: '../lib/omig/homed', install_dir: get_option('bindir'))  # users start their own

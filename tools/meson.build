@@ -15,7 +15,6 @@ omctl_sources = files(
   'omctl/cmd/log.cpp',
   'omctl/cmd/map.cpp',
   'omctl/compat/omdiscd.cpp',
-  '../homed/log.cpp',
   'omctl/cmd/run.cpp',
   'omctl/compat/setpe.cpp',
   'omctl/cmd/settings.cpp',

@@ -6,8 +6,8 @@
 #include <cstring>
 #include <stdexcept>
 
-#include "homed/log.h"
-#include "homed/process/proc.h"
+#include "lib/os/file.h"
+#include "lib/os/log.h"
 
 namespace omig {
 

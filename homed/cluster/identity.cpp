@@ -8,7 +8,7 @@
 
 #include "homed/cluster/members.h"
 #include "homed/migrate/moves.h"
-#include "homed/process/proc.h"
+#include "lib/os/file.h"
 
 namespace omig {
 

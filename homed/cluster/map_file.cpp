@@ -10,8 +10,9 @@
 
 #include <cerrno>
 #include <cstring>
-#include <fstream>
 #include <stdexcept>
+
+#include "lib/os/file.h"
 
 namespace omig {
 
@@ -39,13 +40,9 @@ std::optional<u32> look_up(const std::string& name) {
 cluster::NodeMap read_map(const std::string& name) {
   const bool standard = name == "-";
   const std::string file = standard ? "standard input" : name;
-  std::ifstream in(standard ? "/dev/stdin" : name, std::ios::binary);
-  if (!in) throw std::runtime_error(fmt::format("cannot read the map {}: {}", file, std::strerror(errno)));
-  std::string text(cluster::kMaxMapBytes + 1, '\0');
-  in.read(text.data(), static_cast<std::streamsize>(text.size()));
-  if (in.bad()) throw std::runtime_error(fmt::format("cannot read the map {}: {}", file, std::strerror(errno)));
-  text.resize(static_cast<size_t>(in.gcount()));
-  cluster::ParsedMap parsed = cluster::parse_map(text, look_up);
+  const auto text = read_text_file(standard ? "/dev/stdin" : name, cluster::kMaxMapBytes + 1);
+  if (!text) throw std::runtime_error(fmt::format("cannot read the map {}: {}", file, std::strerror(errno)));
+  cluster::ParsedMap parsed = cluster::parse_map(*text, look_up);
   if (parsed.errors.empty()) return std::move(parsed.map);
   const cluster::MapError& first = parsed.errors.front();
   std::string message = first.line == 0 ? fmt::format("the map {}: {}", file, first.text)

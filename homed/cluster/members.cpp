@@ -8,8 +8,8 @@
 
 #include "homed/cluster/map_file.h"
 #include "homed/node/address.h"
-#include "homed/process/proc.h"
 #include "lib/cluster/seed.h"
+#include "lib/os/file.h"
 
 namespace omig {
 

@@ -12,8 +12,8 @@
 #include <cerrno>
 #include <cstring>
 
-#include "homed/log.h"
 #include "homed/process/proc.h"
+#include "lib/os/log.h"
 
 namespace omig {
 

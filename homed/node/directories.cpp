@@ -13,8 +13,8 @@
 #include <utility>
 #include <vector>
 
-#include "homed/process/proc.h"
 #include "lib/base/paths.h"
+#include "lib/os/file.h"
 
 namespace omig {
 
@@ -51,11 +51,7 @@ std::vector<std::string> files_to_keep(const std::string& dir) {
 void copy_file(const std::string& from, const std::string& to) {
   const auto text = read_text_file(from);
   if (!text) throw failure("cannot read " + from);
-  if (replace_file(to, *text)) return;
-  const int code = errno;
-  unlink((to + ".new").c_str());
-  errno = code;
-  throw failure("cannot write " + to);
+  if (!replace_file(to, *text)) throw failure("cannot write " + to);
 }
 
 // One on a disk that is read-only or full goes without a lock: only another homed is a reason not to start.

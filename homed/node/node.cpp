@@ -12,7 +12,7 @@
 #include <sstream>
 #include <vector>
 
-#include "homed/process/proc.h"
+#include "lib/os/proc.h"
 
 namespace omig {
 
@@ -79,10 +79,7 @@ double cpuset_cpus(const std::string& root) {
 }
 
 u64 field_bytes(const std::string& text, const char* name, u64 unit) {
-  u64 value = 0;
-  const std::string_view field = status_field(text, name);
-  std::from_chars(field.data(), field.data() + field.size(), value);
-  return value * unit;
+  return leading_integer<u64>(status_field(text, name)) * unit;
 }
 
 // "some avg10=1.23 ..." of /proc/pressure/memory or a cgroup's memory.pressure, as a share.

@@ -8,12 +8,11 @@
 #include <chrono>
 #include <cmath>
 #include <ctime>
-#include <fstream>
 #include <nlohmann/json.hpp>
 #include <numeric>
 #include <vector>
 
-#include "homed/process/proc.h"
+#include "lib/os/file.h"
 
 namespace omig {
 
@@ -146,8 +145,8 @@ std::optional<double> cached_speed(const std::string& state_dir, const std::stri
 // A full disk only means that the next homed measures again.
 void cache_speed(const std::string& state_dir, const std::string& key, double speed) {
   const nlohmann::json json{{"key", key}, {"speed", speed}};
-  std::ofstream(state_dir + "/speed.json")
-      << json.dump(-1, ' ', false, nlohmann::json::error_handler_t::replace) << "\n";
+  replace_file_for_now(state_dir + "/speed.json",
+                       json.dump(-1, ' ', false, nlohmann::json::error_handler_t::replace) + "\n");
 }
 
 }  // namespace omig

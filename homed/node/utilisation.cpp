@@ -9,7 +9,7 @@
 #include <utility>
 
 #include "homed/node/node.h"
-#include "homed/process/proc.h"
+#include "lib/os/proc.h"
 
 namespace omig {
 
@@ -47,8 +47,7 @@ std::string all_processes(const std::string& folder) {
 double Utilisation::processes_used_ms(const std::string& folder) {
   std::map<pid_t, double> now;
   double sum = 0;
-  std::istringstream pids(all_processes(folder));
-  for (pid_t pid = 0; pids >> pid;) {
+  for (const pid_t pid : parse_pids(all_processes(folder))) {
     const auto text = read_text_file(root_ + "/proc/" + std::to_string(pid) + "/stat");
     const auto stat = text ? parse_stat(*text) : std::nullopt;
     if (!stat) continue;

@@ -8,7 +8,7 @@
 #include <filesystem>
 #include <utility>
 
-#include "homed/log.h"
+#include "lib/os/log.h"
 
 namespace omig {
 

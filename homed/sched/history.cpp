@@ -5,7 +5,7 @@
 #include <boost/range/adaptor/reversed.hpp>  // the fuzzers' clang 14 cannot compile std::views
 #include <chrono>
 
-#include "homed/log.h"
+#include "lib/os/log.h"
 
 namespace omig {
 

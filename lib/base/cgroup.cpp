@@ -1,25 +1,26 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "lib/base/cgroup.h"
 
+#include <unistd.h>
+
 #include <algorithm>
-#include <fstream>
-#include <iterator>
+
+#include "lib/os/file.h"
 
 namespace omig {
 
 namespace {
 
 bool has_word(const std::string& file, const std::string& word) {
-  std::ifstream words(file);
-  using Words = std::istream_iterator<std::string>;
-  return std::find(Words(words), Words(), word) != Words();
+  std::string words = " " + read_file(file) + " ";
+  std::ranges::replace(words, '\n', ' ');
+  return words.find(" " + word + " ") != std::string::npos;
 }
 
 // The kernel does give cpu and pids to the children of such a cgroup, but they can then hold no process ("domain
 // invalid": cgroup-v2.rst, Threads). Only the root has no type.
 bool has_internal_processes(const std::string& folder) {
-  std::string pid;
-  return std::ifstream(folder + "/cgroup.type") && std::ifstream(folder + "/cgroup.procs") >> pid;
+  return access((folder + "/cgroup.type").c_str(), F_OK) == 0 && read_file(folder + "/cgroup.procs", 1).size() == 1;
 }
 
 }  // namespace
@@ -29,9 +30,7 @@ bool grants_to_children(const std::string& folder, const std::string& controller
   const std::string control = folder + "/cgroup.subtree_control";
   if (has_word(control, controller)) return true;
   if (!has_word(folder + "/cgroup.controllers", controller)) return false;
-  std::ofstream to(control);
-  to << "+" + controller << std::flush;
-  return to.good();
+  return write_file_in_place(control, "+" + controller);
 }
 
 }  // namespace omig

@@ -7,7 +7,8 @@
 
 #include <algorithm>
 #include <cstring>
-#include <fstream>
+
+#include "lib/os/proc.h"
 
 namespace omig::image {
 namespace {
@@ -15,12 +16,8 @@ namespace {
 // Under root's homed every user may make such files, also for a process that is not his.
 bool is_its_own(const struct stat& file, pid_t pid) {
   if (file.st_uid == 0 || file.st_uid == geteuid()) return true;
-  std::ifstream status("/proc/" + std::to_string(pid) + "/status");
-  std::string word;
-  while (status >> word && word != "Uid:") {
-  }
-  uid_t real = 0, effective = 0;
-  return status >> real >> effective && (file.st_uid == effective || file.st_uid == real);
+  const std::string status = read_file(proc_file(pid, "status"));
+  return effective_uid(status) == file.st_uid || real_uid(status) == file.st_uid;
 }
 
 }  // namespace

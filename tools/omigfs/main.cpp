@@ -19,6 +19,7 @@
 
 #include "lib/base/paths.h"
 #include "lib/cli/command_line.h"
+#include "lib/os/proc.h"
 #include "tools/omigfs/caller.h"
 #include "tools/omigfs/tree.h"
 
@@ -42,13 +43,7 @@ tree::Ask ask() { return tree::ask_as(state_dir, caller()); }
 
 // The process of a thread; FUSE tells the thread.
 pid_t process_of(pid_t thread) {
-  pid_t process = 0;
-  if (FILE* file = std::fopen(fmt::format("/proc/{}/status", thread).c_str(), "re")) {
-    char line[256];
-    while (process == 0 && std::fgets(line, sizeof line, file) != nullptr) std::sscanf(line, "Tgid: %d", &process);
-    std::fclose(file);
-  }
-  return process;
+  return leading_integer<pid_t>(status_field(omig::read_file(proc_file(thread, "status")), "Tgid"));
 }
 
 // The kernel takes ENOSYS for "this file system has no such operation", and never asks again.

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// What /proc says about a process: mappings, threads, signal masks, memory map pointers.
+// What a host derives from /proc, on top of lib/os/proc.h: mappings, threads, signal masks, memory map pointers.
 #pragma once
 
 #include <signal.h>
@@ -10,6 +10,8 @@
 #include <vector>
 
 #include "lib/image/image.h"
+#include "lib/os/file.h"
+#include "lib/os/proc.h"
 
 namespace omig::host {
 
@@ -32,8 +34,6 @@ std::vector<pid_t> read_tasks(pid_t pid);
 
 // Everything but brk, which only the process itself knows exactly.
 std::optional<image::MmMap> read_mm(pid_t pid);
-
-std::string read_file(const std::string& path, size_t max_bytes = 1 << 20);
 
 struct SignalMasks {
   u64 pending = 0, shared_pending = 0, blocked = 0, ignored = 0, caught = 0;

@@ -3,13 +3,12 @@
 #include "lib/confine/allow.h"
 
 #include <fmt/format.h>
+#include <unistd.h>
 
 #include <cerrno>
 #include <cstring>
-#include <fstream>
-#include <iostream>
-#include <iterator>
 
+#include "lib/os/file.h"
 #include "tools/omctl/client.h"
 #include "tools/omctl/cmd/commands.h"
 
@@ -18,15 +17,9 @@ namespace omig {
 namespace {
 
 std::optional<std::string> contents_of(const std::string& file) {
-  if (file == "-") return std::string(std::istreambuf_iterator<char>(std::cin), {});
-  std::ifstream in(file);
-  try {
-    std::string text{std::istreambuf_iterator<char>(in), {}};
-    if (in.good() || in.eof()) return text;
-  } catch (const std::ios_base::failure&) {  // a directory
-  }
-  say_reason(fmt::format("cannot read {}: {}", file, std::strerror(errno)));
-  return std::nullopt;
+  auto text = file == "-" ? read_to_end(STDIN_FILENO) : read_text_file(file);
+  if (!text) say_reason(fmt::format("cannot read {}: {}", file, std::strerror(errno)));
+  return text;
 }
 
 }  // namespace

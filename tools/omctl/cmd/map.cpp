@@ -6,10 +6,10 @@
 #include <algorithm>
 #include <cerrno>
 #include <cstring>
-#include <fstream>
 #include <stdexcept>
 
 #include "homed/cluster/map_file.h"
+#include "lib/os/file.h"
 #include "tools/omctl/client.h"
 #include "tools/omctl/cmd/commands.h"
 
@@ -121,9 +121,7 @@ int print_current_map(const std::string& file, bool json) {
     fmt::print("{}", text);
     return 0;
   }
-  std::ofstream out(file, std::ios::trunc);
-  out << text << std::flush;
-  if (out) return 0;
+  if (write_file_in_place(file, text)) return 0;
   say_reason(fmt::format("cannot write the map to {}: {}", file, std::strerror(errno)));
   return 1;
 }

@@ -22,11 +22,11 @@
 #include <stdexcept>
 #include <vector>
 
-#include "homed/log.h"
 #include "lib/base/paths.h"
 #include "lib/cluster/discovery.h"
 #include "lib/cluster/map.h"
 #include "lib/link/identity.h"
+#include "lib/os/log.h"
 #include "tools/omctl/client.h"
 #include "tools/omctl/cmd/commands.h"
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "homed/log.h"
+#include "lib/os/log.h"
 
 #include <sys/time.h>
 #include <unistd.h>
