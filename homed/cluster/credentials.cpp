@@ -1,11 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "homed/cluster/credentials.h"
 
+#include <unistd.h>
+
 #include <algorithm>
 #include <cerrno>
 #include <cstring>
 #include <stdexcept>
 
+#include "lib/link/key_store.h"
 #include "lib/os/file.h"
 #include "lib/os/log.h"
 
@@ -24,6 +27,10 @@ Credentials::Credentials(std::string kept_dir, const std::string& node) : kept_d
   auto identity = load_or_found(kept_dir_, node, &error);
   if (!identity) throw std::runtime_error(error);
   use(std::move(*identity));
+  load_revocations();
+  if (const std::string file = kept_dir_ + "/authority.pem"; !may_admit() && access(file.c_str(), F_OK) == 0)
+    log("{} is damaged or belongs to another cluster, so this node cannot invite or revoke; the file is left as it is",
+        file);
 }
 
 void Credentials::use(Identity identity) {
@@ -32,14 +39,34 @@ void Credentials::use(Identity identity) {
   fingerprint_ = fingerprint_of(identity_.certificate);
   cluster_ = fingerprint_of(identity_.cluster);
   ++generation_;
-  load_revocations();
 }
 
-std::string Credentials::adopt(Identity identity) {
-  std::string error;
-  if (!keep_identity(kept_dir_, identity, &error)) return error;
+void Credentials::begin_change(Identity identity) {
+  abort_change();
+  committed_ = {identity_, revocations_};
+  // A new certificate in the same cluster takes neither the authority nor the revocations away.
+  if (fingerprint_of(identity.cluster) == cluster_)
+    identity.authority = identity_.authority;
+  else
+    revocations_ = {};
   use(std::move(identity));
+}
+
+std::string Credentials::commit_change(std::string* backup_dir) {
+  std::string error;
+  if (!keep_identity(kept_dir_, identity_, &error, backup_dir)) return error;
+  committed_.reset();
+  if (!backup_dir->empty()) log("the previous keys of this node are kept in {}", *backup_dir);
+  if (revocations_.number == 0) return "";
+  if (const std::string wrong = keep(revocations_); !wrong.empty()) log("revoked nodes are not kept: {}", wrong);
   return "";
+}
+
+void Credentials::abort_change() {
+  if (!committed_) return;
+  if (fingerprint_of(committed_->identity.cluster) != cluster_) revocations_ = std::move(committed_->revocations);
+  use(std::move(committed_->identity));
+  committed_.reset();
 }
 
 // One of another cluster has another signature, and is none of ours.
@@ -52,7 +79,9 @@ void Credentials::load_revocations() {
 
 std::string Credentials::keep(Revocations list) {
   const std::string file = file_of(kept_dir_);
-  if (!replace_file(file, to_json(list).dump() + "\n"))
+  // Until a change of cluster is committed, the file holds the list of the old cluster.
+  const bool in_memory_only = committed_ && fingerprint_of(committed_->identity.cluster) != cluster_;
+  if (!in_memory_only && !replace_file(file, to_json(list).dump() + "\n"))
     return fmt::format("cannot write {}: {}", file, std::strerror(errno));
   revocations_ = std::move(list);
   return "";

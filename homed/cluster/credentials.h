@@ -4,6 +4,7 @@
 
 #include <boost/asio/ssl.hpp>
 #include <memory>
+#include <optional>
 #include <string>
 
 #include "homed/cluster/stream.h"
@@ -25,8 +26,14 @@ class Credentials {
   // Another identity since? Conversations begun under an older one are over.
   u64 generation() const { return generation_; }
 
-  // From now on, and after a restart. Empty: done, else why not.
-  std::string adopt(Identity identity);
+  // Changing the identity takes two steps, so that a join which fails leaves the keys alone. begin_change() uses the
+  // new identity in memory only. commit_change() writes it to disk, and sets *backup_dir to the copy of the old keys;
+  // it returns an empty string or the reason for its failure. abort_change() goes back to the identity on disk, and
+  // does nothing after a commit.
+  void begin_change(Identity identity);
+  std::string commit_change(std::string* backup_dir);
+  void abort_change();
+  bool changing() const { return committed_.has_value(); }
 
   const Revocations& revocations() const { return revocations_; }
   bool revoked(const std::string& fingerprint) const { return revocations_.has(fingerprint); }
@@ -42,6 +49,11 @@ class Credentials {
 
   std::string kept_dir_;
   Identity identity_;
+  struct Committed {
+    Identity identity;
+    Revocations revocations;
+  };
+  std::optional<Committed> committed_;  // What to go back to while a change is under way.
   std::string fingerprint_, cluster_;
   std::unique_ptr<asio::ssl::context> context_;
   u64 generation_ = 0;

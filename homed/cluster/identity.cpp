@@ -8,6 +8,7 @@
 
 #include "homed/cluster/members.h"
 #include "homed/migrate/moves.h"
+#include "lib/link/key_store.h"
 #include "lib/os/file.h"
 
 namespace omig {
@@ -76,6 +77,7 @@ std::string Members::why_not_another_cluster() const {
   return "";
 }
 
+// Leaves the new identity uncommitted: adopt() commits it, and the end of the Change takes it back otherwise.
 awaitable<Json> Members::enroll(std::string token, Endpoint* member) {
   const auto invitation = invitation_in(token);
   if (!invitation)
@@ -88,6 +90,10 @@ awaitable<Json> Members::enroll(std::string token, Endpoint* member) {
   std::string error;
   const Peer founder = co_await call_founder(d_.io, invitation->at, invitation->cluster, kReach, &error);
   if (!founder.stream) co_return refusal(fmt::format("{}: {}", invitation->at.text(), error), "node down");
+  if (founder.fingerprint == d_.credentials.fingerprint())
+    co_return refusal(
+        fmt::format("{} is this node itself: use the token on the node that is to join", invitation->at.text()),
+        "invalid");
   const std::string key = new_private_key();
   const Json request = enroll_request(invitation->secret, public_key_of(key), d_.config.name);
   std::optional<Json> answer;
@@ -97,21 +103,28 @@ awaitable<Json> Members::enroll(std::string token, Endpoint* member) {
   if (!field(*answer, "ok", false)) co_return *answer;
   const auto made = identity_from(*answer, key, invitation->cluster);
   if (!made) co_return refusal(invitation->at.text() + " answered nonsense");
-  if (const std::string wrong = d_.credentials.adopt(*made); !wrong.empty()) co_return refusal(wrong);
+  if (!keep_pending_identity(d_.config.kept_dir, *made, &error)) co_return refusal(error);
+  d_.credentials.begin_change(*made);
   if (const auto list = answer->find("revoked"); list != answer->end()) d_.credentials.learn(*list);
-  log("joined the cluster of {} as {}", founder_of(made->cluster), d_.credentials.fingerprint());
   co_return Json{{"ok", true}};
 }
 
 awaitable<Json> Members::found(uid_t asker) {
   if (!may_administer(asker)) co_return not_an_administrator("found a cluster");
   co_await settle();
+  if (changing_) co_return refusal("busy: its cluster is being changed already, try again", "busy");
   if (const std::string held = why_not_another_cluster(); !held.empty()) co_return refusal(held, "busy");
-  const std::string wrong = d_.credentials.adopt(new_cluster(d_.config.name));
-  if (!wrong.empty()) co_return refusal(wrong);
+  d_.credentials.begin_change(new_cluster(d_.config.name));
+  std::string backup_dir;
+  if (const std::string wrong = d_.credentials.commit_change(&backup_dir); !wrong.empty()) {
+    d_.credentials.abort_change();
+    co_return refusal(wrong);
+  }
   peers_.withdraw_invitations();
   log("founded a cluster as {}", d_.credentials.fingerprint());
-  co_return identity();
+  Json answer = identity();
+  if (!backup_dir.empty()) answer["replaced_keys"] = backup_dir;
+  co_return answer;
 }
 
 Json Members::invite(const Json& request, uid_t asker) {

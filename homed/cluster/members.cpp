@@ -8,7 +8,9 @@
 
 #include "homed/cluster/map_file.h"
 #include "homed/node/address.h"
+#include "lib/base/error.h"
 #include "lib/cluster/seed.h"
+#include "lib/link/key_store.h"
 #include "lib/os/file.h"
 
 namespace omig {
@@ -102,6 +104,7 @@ struct Members::Change {
   explicit Change(Members& members) : members_(members) { members_.changing_ = true; }
   ~Change() {
     members_.changing_ = false;
+    members_.d_.credentials.abort_change();
     if (!members_.emptying_) return;
     members_.emptying_ = false;
     members_.d_.settings = before_;
@@ -197,18 +200,27 @@ awaitable<Json> Members::go_home(Listener& listener) {
   co_return emptied(own, guests);
 }
 
-std::string Members::keep(const cluster::Membership& wanted) {
-  const std::string file = file_in(d_.config.kept_dir);
-  if (replace_file(file, cluster::to_json(wanted).dump(2) + "\n")) return "";
-  return fmt::format("cannot write {}: {}", file, std::strerror(errno));
-}
-
 // The second step: from here on nothing fails that can be undone. Another address is listened at already.
 Json Members::adopt(const cluster::Membership& wanted) {
-  if (const std::string wrong = keep(wanted); !wrong.empty()) {
+  const auto refuse = [&](const std::string& reason) {
     peers_.listen_no_more();
-    return refusal(wrong);
+    return refusal(reason);
+  };
+  const std::string file = file_in(d_.config.kept_dir);
+  const auto cannot_write = [&] { return fmt::format("cannot write {}: {}", file, std::strerror(errno)); };
+  // The membership is staged first, so that a full disk refuses the change before any key is replaced.
+  auto staged = StagedFile::write(file, cluster::to_json(wanted).dump(2) + "\n");
+  if (!staged) return refuse(cannot_write());
+  const bool new_keys = d_.credentials.changing();
+  std::string backup_dir;
+  if (new_keys)
+    if (const std::string wrong = d_.credentials.commit_change(&backup_dir); !wrong.empty()) return refuse(wrong);
+  if (!staged->commit()) {
+    if (!new_keys) return refuse(cannot_write());
+    log("{}; this node has joined, but needs omctl join HOST again after a restart of homed", cannot_write());
   }
+  if (new_keys)
+    log("joined the cluster of {} as {}", founder_of(d_.credentials.identity().cluster), d_.credentials.fingerprint());
   ++adopted_;
   met_.clear();
   unlink(peers_file(d_.config.kept_dir).c_str());
@@ -218,7 +230,9 @@ Json Members::adopt(const cluster::Membership& wanted) {
   log("cluster by {}: node {} at {}, {} other{}", cluster::form_name(wanted.form), wanted.id, wanted.listen.text(),
       wanted.peers.size(), wanted.peers.size() == 1 ? "" : "s");
   peers_.follow(wanted);
-  return tell();
+  Json answer = tell();
+  if (!backup_dir.empty()) answer["replaced_keys"] = backup_dir;
+  return answer;
 }
 
 // A network may be later than homed, and another one may be there before it: what that made of us is not for good.
@@ -317,19 +331,30 @@ awaitable<Json> Members::join(Json request, uid_t asker) {
   if (peers_.membership().form == cluster::Form::map)
     co_return refusal(fmt::format("{} goes by a map, which is not mixed with {}: omctl map off first", d_.config.name,
                                   discovered ? "discovery" : "joining by hand"));
-  if (*member == d_.config.listen) co_return refusal(member->text() + " is this node itself", "invalid");
+  const Json answer = co_await join_member(*member, discovered);
+  // Only a failed handshake can mean that the node is of the cluster whose token an earlier, failed join has spent.
+  const bool unreachable = error_code_named(text_field(answer, "code")) == ErrorCode::node_down;
+  if (!unreachable || discovered || d_.credentials.changing() || !why_not_another_cluster().empty()) co_return answer;
+  auto pending = load_pending_identity(d_.config.kept_dir);
+  if (!pending) co_return answer;
+  d_.credentials.begin_change(std::move(*pending));
+  co_return co_await join_member(*member, discovered);
+}
+
+awaitable<Json> Members::join_member(Endpoint member, bool discovered) {
+  if (member == d_.config.listen) co_return refusal(member.text() + " is this node itself", "invalid");
   cluster::Membership wanted = peers_.membership();
   if (peers_.membership().form != cluster::Form::discovery)
     wanted.form = discovered ? cluster::Form::discovery : cluster::Form::peers;
-  if (std::ranges::find(wanted.peers, *member) == wanted.peers.end()) wanted.peers.push_back(*member);
+  if (std::ranges::find(wanted.peers, member) == wanted.peers.end()) wanted.peers.push_back(member);
   // Started without --listen it can be reached only from this machine; who it can reach can reach it there.
-  if (!listen_given_ && wanted.listen.address[0] == kLoopback && member->address[0] != kLoopback)
-    wanted.listen = address_towards(*member, wanted.listen.port).value_or(wanted.listen);
+  if (!listen_given_ && wanted.listen.address[0] == kLoopback && member.address[0] != kLoopback)
+    wanted.listen = address_towards(member, wanted.listen.port).value_or(wanted.listen);
   if (wanted.listen != d_.config.listen) {
     if (const std::string held = what_holds(wanted, false); !held.empty()) co_return refusal(held, "busy");
     if (const std::string wrong = peers_.listen_also(wanted.listen); !wrong.empty()) co_return refusal(wrong);
   }
-  const Json news = co_await peers_.introduce(*member, wanted.listen);
+  const Json news = co_await peers_.introduce(member, wanted.listen);
   if (!field(news, "ok", false)) {
     peers_.listen_no_more();
     co_return news;

@@ -54,12 +54,13 @@ class Members {
   awaitable<Json> leave(Listener& listener, Json request, uid_t asker);
   // {"op":"join","member":"A.B.C.D:PORT","discovered":BOOL}: among the nodes of that one's cluster, which is ours.
   // {"op":"join","token":TEXT}: gets a certificate of the cluster that the token invites to, and joins its node.
+  // The keys change only if the join succeeds; "replaced_keys" in the answer names the copy of the old ones.
   awaitable<Json> join(Json request, uid_t asker);
 
   // {"op":"cluster"}: {"ok","node","identity","cluster","founder","authority","revoked"}: fingerprints; authority: this
   // node admits and revokes.
   Json identity() const;
-  // {"op":"found"}: a new cluster, of this node alone.
+  // {"op":"found"}: a new cluster, of this node alone. The answer is that of "cluster", with "replaced_keys".
   awaitable<Json> found(uid_t asker);
   // {"op":"invite","seconds":N,"uses":N}: {"ok","token"}.
   Json invite(const Json& request, uid_t asker);
@@ -74,10 +75,10 @@ class Members {
   std::string what_holds(const cluster::Membership& wanted, bool only_idle) const;
   awaitable<void> settle();
   awaitable<Json> go_home(Listener& listener);
-  std::string keep(const cluster::Membership& wanted);
   Json adopt(const cluster::Membership& wanted);
   std::string why_not_another_cluster() const;
   awaitable<Json> enroll(std::string token, Endpoint* member);
+  awaitable<Json> join_member(Endpoint member, bool discovered);
   awaitable<void> send_home(VisitorKey key, std::string node);
 
   Daemon& d_;

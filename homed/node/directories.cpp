@@ -14,6 +14,7 @@
 #include <vector>
 
 #include "lib/base/paths.h"
+#include "lib/link/key_store.h"
 #include "lib/os/file.h"
 
 namespace omig {
@@ -22,8 +23,9 @@ namespace fs = std::filesystem;
 
 namespace {
 
-// The authority before the certificate that belongs to it, as keep_identity does it.
-constexpr const char* kKept[] = {"authority.pem", "identity.pem", "revoked.json", "membership.json", "settings.json"};
+// The authority, which may be under its staging name (key_store.h), before the certificate that belongs to it.
+constexpr const char* kKept[] = {"authority.pem", "authority.pem.new", "identity.pem", "pending-identity.pem",
+                                 "revoked.json",  "membership.json",   "settings.json"};
 constexpr const char* kAllowances = "deputy.allow";  // a folder, with a file for each user
 
 std::runtime_error failure(const std::string& what) { return std::runtime_error(what + ": " + std::strerror(errno)); }
@@ -37,14 +39,23 @@ void make_own(const std::string& dir, mode_t mode) {
   if ((info.st_mode & 07777) != mode && chmod(dir.c_str(), mode) != 0) throw failure("cannot protect " + dir);
 }
 
+std::vector<std::string> folders_to_keep(const std::string& dir) {
+  std::vector<std::string> names{kAllowances};
+  std::error_code none;
+  for (const auto& each : fs::directory_iterator(dir, none))
+    if (std::string name = each.path().filename(); name.starts_with(kKeyBackupPrefix)) names.push_back(std::move(name));
+  return names;
+}
+
 // What is to be moved, by name, of what is there.
 std::vector<std::string> files_to_keep(const std::string& dir) {
   std::vector<std::string> names;
   for (const char* name : kKept)
     if (access((dir + "/" + name).c_str(), F_OK) == 0) names.emplace_back(name);
   std::error_code none;
-  for (const auto& each : fs::directory_iterator(dir + "/" + kAllowances, none))
-    names.push_back(std::string(kAllowances) + "/" + each.path().filename().string());
+  for (const std::string& folder : folders_to_keep(dir))
+    for (const auto& each : fs::directory_iterator(dir + "/" + folder, none))
+      names.push_back(folder + "/" + each.path().filename().string());
   return names;
 }
 
@@ -84,17 +95,19 @@ void take_over(const std::string& from, const std::string& to) {
   std::vector<std::string> fresh;
   try {
     for (const std::string& name : names) {
-      if (name.starts_with(kAllowances)) make_own(to + "/" + kAllowances, 0700);
-      if (access((to + "/" + name).c_str(), F_OK) == 0) continue;
+      if (const size_t slash = name.find('/'); slash != std::string::npos)
+        make_own(to + "/" + name.substr(0, slash), 0700);
+      if (struct stat info{}; lstat((to + "/" + name).c_str(), &info) == 0) continue;
       copy_file(from + "/" + name, to + "/" + name);
       fresh.push_back(name);
     }
+    if (!fresh.empty() && !sync_directory(to)) throw failure("cannot flush " + to);
   } catch (const std::runtime_error&) {
     for (const std::string& name : fresh) unlink((to + "/" + name).c_str());
     throw;
   }
   for (const std::string& name : fresh) unlink((from + "/" + name).c_str());
-  rmdir((from + "/" + kAllowances).c_str());
+  for (const std::string& folder : folders_to_keep(from)) rmdir((from + "/" + folder).c_str());
 }
 
 Fd lock_directory(const std::string& dir) {

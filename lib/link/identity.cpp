@@ -1,16 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "lib/link/identity.h"
 
-#include <fcntl.h>
 #include <openssl/err.h>
 #include <openssl/pem.h>
 #include <openssl/rand.h>
 #include <openssl/x509v3.h>
-#include <sys/stat.h>
-#include <unistd.h>
 
 #include <algorithm>
-#include <cerrno>
 #include <cstring>
 #include <memory>
 #include <stdexcept>
@@ -20,7 +16,6 @@ namespace omig {
 namespace {
 
 constexpr size_t kPublicKeyBytes = 32, kSignatureBytes = 64, kFingerprintBytes = 16;
-constexpr size_t kMostFileBytes = 64 << 10;
 constexpr std::string_view kClusterOf = "omig cluster of ";
 constexpr const char* kMulticastLabel = "OMIG MULTICAST KEY";
 
@@ -33,10 +28,6 @@ using Certificate = std::unique_ptr<X509, Freed<&X509_free>>;
 using Bio = std::unique_ptr<BIO, Freed<&BIO_free_all>>;
 using Digest = std::unique_ptr<EVP_MD_CTX, Freed<&EVP_MD_CTX_free>>;
 using Context = std::unique_ptr<SSL_CTX, Freed<&SSL_CTX_free>>;
-
-std::string failure_with(const char* what, const std::string& path) {
-  return std::string(what) + " " + path + ": " + std::strerror(errno);
-}
 
 // Of OpenSSL's functions that fail for want of memory only.
 void must(bool done) {
@@ -107,74 +98,10 @@ Certificate new_certificate(EVP_PKEY* key, const std::string& name, EVP_PKEY* by
   return made;
 }
 
-std::optional<std::string> read_secret(const std::string& path, std::string* error) {
-  const Fd file(open(path.c_str(), O_RDONLY | O_CLOEXEC | O_NOFOLLOW));
-  struct stat info {};
-  if (!file || fstat(file.get(), &info) != 0) {
-    *error = failure_with("cannot open", path);
-    return std::nullopt;
-  }
-  if ((info.st_mode & 077) != 0) {
-    *error = path + " may be read by others: chmod 600 it";
-    return std::nullopt;
-  }
-  std::string text(std::min<size_t>(static_cast<size_t>(info.st_size), kMostFileBytes), '\0');
-  const ssize_t got = read(file.get(), text.data(), text.size());
-  text.resize(got > 0 ? static_cast<size_t>(got) : 0);
-  return text;
-}
-
-bool write_secret(const std::string& path, const std::string& text, std::string* error) {
-  const std::string aside = path + "." + std::to_string(getpid());
-  const Fd file(open(aside.c_str(), O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC | O_NOFOLLOW, 0600));
-  if (file && write(file.get(), text.data(), text.size()) == static_cast<ssize_t>(text.size()) &&
-      fsync(file.get()) == 0 && rename(aside.c_str(), path.c_str()) == 0)
-    return true;
-  *error = failure_with("cannot write", path);
-  unlink(aside.c_str());
-  return false;
-}
-
-std::string identity_file(const std::string& dir) { return dir + "/identity.pem"; }
-std::string authority_file(const std::string& dir) { return dir + "/authority.pem"; }
-
 std::string multicast_pem(const ClusterKey& key) {
   const Bio bio(BIO_new(BIO_s_mem()));
   must(bio && PEM_write_bio(bio.get(), kMulticastLabel, "", key.data(), key.size()) > 0);
   return written(bio.get());
-}
-
-// The blocks of a PEM file, whatever they hold.
-std::optional<Identity> parse(const std::string& text) {
-  Identity found;
-  bool has_multicast = false;
-  const Bio bio = reader(text);
-  char *label = nullptr, *header = nullptr;
-  unsigned char* data = nullptr;
-  long bytes = 0;
-  while (PEM_read_bio(bio.get(), &label, &header, &data, &bytes) == 1) {
-    const std::string name = label;
-    const Bio block(BIO_new(BIO_s_mem()));
-    must(block && PEM_write_bio(block.get(), label, "", data, bytes) > 0);
-    if (name == "PRIVATE KEY") found.key = written(block.get());
-    if (name == "CERTIFICATE") (found.certificate.empty() ? found.certificate : found.cluster) = written(block.get());
-    if (name == kMulticastLabel && bytes == static_cast<long>(found.multicast.size())) {
-      std::memcpy(found.multicast.data(), data, found.multicast.size());
-      has_multicast = true;
-    }
-    OPENSSL_free(label);
-    OPENSSL_free(header);
-    OPENSSL_clear_free(data, static_cast<size_t>(bytes));
-  }
-  ERR_clear_error();  // the end of the text is one, to PEM_read_bio
-  const Key key = key_in(found.key);
-  const Certificate own = certificate_in(found.certificate), cluster = certificate_in(found.cluster);
-  if (!has_multicast || !key || !own || !cluster || X509_check_private_key(own.get(), key.get()) != 1 ||
-      X509_verify(own.get(), X509_get0_pubkey(cluster.get())) != 1) {
-    ERR_clear_error();
-    return std::nullopt;
-  }
-  return found;
 }
 
 std::string what_is_signed(const Revocations& list) {
@@ -227,39 +154,49 @@ std::string certify(const Identity& founder, const std::string& public_key_hex, 
   return pem_of(new_certificate(key.get(), node, authority.get(), cluster.get()).get());
 }
 
-std::optional<Identity> load_identity(const std::string& dir, std::string* error) {
-  const auto text = read_secret(identity_file(dir), error);
-  if (!text) return std::nullopt;
-  auto identity = parse(*text);
-  if (!identity) {
-    *error = identity_file(dir) + " is no identity of a node: remove it, and join the cluster again (omctl join)";
+std::string identity_pem(const Identity& identity) {
+  return identity.key + identity.certificate + identity.cluster + multicast_pem(identity.multicast);
+}
+
+// The blocks of a PEM file, whatever they hold.
+std::optional<Identity> identity_from_pem(const std::string& text) {
+  Identity found;
+  bool has_multicast = false;
+  const Bio bio = reader(text);
+  char *label = nullptr, *header = nullptr;
+  unsigned char* data = nullptr;
+  long bytes = 0;
+  while (PEM_read_bio(bio.get(), &label, &header, &data, &bytes) == 1) {
+    const std::string name = label;
+    const Bio block(BIO_new(BIO_s_mem()));
+    must(block && PEM_write_bio(block.get(), label, "", data, bytes) > 0);
+    if (name == "PRIVATE KEY") found.key = written(block.get());
+    if (name == "CERTIFICATE") (found.certificate.empty() ? found.certificate : found.cluster) = written(block.get());
+    if (name == kMulticastLabel && bytes == static_cast<long>(found.multicast.size())) {
+      std::memcpy(found.multicast.data(), data, found.multicast.size());
+      has_multicast = true;
+    }
+    OPENSSL_free(label);
+    OPENSSL_free(header);
+    OPENSSL_clear_free(data, static_cast<size_t>(bytes));
+  }
+  ERR_clear_error();  // the end of the text is one, to PEM_read_bio
+  const Key key = key_in(found.key);
+  const Certificate own = certificate_in(found.certificate), cluster = certificate_in(found.cluster);
+  if (!has_multicast || !key || !own || !cluster || X509_check_private_key(own.get(), key.get()) != 1 ||
+      X509_verify(own.get(), X509_get0_pubkey(cluster.get())) != 1) {
+    ERR_clear_error();
     return std::nullopt;
   }
-  if (access(authority_file(dir).c_str(), F_OK) != 0) return identity;
-  const auto authority = read_secret(authority_file(dir), error);
-  if (!authority) return std::nullopt;
-  const Key key = key_in(*authority);
-  const Certificate cluster = certificate_in(identity->cluster);
-  // One of another cluster, left behind by a node that was stopped in the middle of a change, is none.
-  if (key && X509_check_private_key(cluster.get(), key.get()) == 1) identity->authority = *authority;
+  return found;
+}
+
+bool is_authority_of(const std::string& private_key, const std::string& cluster_pem) {
+  const Key key = key_in(private_key);
+  const Certificate cluster = certificate_in(cluster_pem);
+  const bool matches = key && cluster && X509_check_private_key(cluster.get(), key.get()) == 1;
   ERR_clear_error();
-  return identity;
-}
-
-bool keep_identity(const std::string& dir, const Identity& identity, std::string* error) {
-  // The authority first: without the certificate that belongs to it, it counts as none.
-  if (!identity.authority.empty() && !write_secret(authority_file(dir), identity.authority, error)) return false;
-  const std::string text = identity.key + identity.certificate + identity.cluster + multicast_pem(identity.multicast);
-  if (!write_secret(identity_file(dir), text, error)) return false;
-  if (identity.authority.empty()) unlink(authority_file(dir).c_str());
-  return true;
-}
-
-std::optional<Identity> load_or_found(const std::string& dir, const std::string& node, std::string* error) {
-  if (access(identity_file(dir).c_str(), F_OK) == 0) return load_identity(dir, error);
-  const Identity made = new_cluster(node);
-  if (!keep_identity(dir, made, error)) return std::nullopt;
-  return made;
+  return matches;
 }
 
 std::string fingerprint_of(const X509* certificate) {

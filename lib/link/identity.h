@@ -30,12 +30,11 @@ struct Identity {
 Identity new_cluster(const std::string& node);                          // and its first node
 Identity new_member(const Identity& founder, const std::string& node);  // the founder has the authority
 
-// DIR/identity.pem (all but the authority) and DIR/authority.pem, both of mode 0600. Nothing if it is missing,
-// malformed or may be read by others (*error says so).
-std::optional<Identity> load_identity(const std::string& dir, std::string* error);
-bool keep_identity(const std::string& dir, const Identity& identity, std::string* error);  // at once or not at all
-// The same as load, but founds a cluster of one where there is none.
-std::optional<Identity> load_or_found(const std::string& dir, const std::string& node, std::string* error);
+// The text of identity.pem (key_store.h), which holds everything but the authority.
+std::string identity_pem(const Identity& identity);
+// Returns nothing unless the key, the certificate and the cluster's certificate belong together.
+std::optional<Identity> identity_from_pem(const std::string& text);
+bool is_authority_of(const std::string& private_key, const std::string& cluster_pem);
 
 // Admission in two halves, for a newcomer that makes its own key.
 std::string new_private_key();                              // PEM

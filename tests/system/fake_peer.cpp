@@ -11,6 +11,7 @@
 #include <thread>
 
 #include "lib/link/conversation.h"
+#include "lib/link/key_store.h"
 
 namespace {
 

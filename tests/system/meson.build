@@ -63,6 +63,7 @@ system_sources = files(
   'doctor_test.cpp',
   'idle_processes_test.cpp',
   'named_mapping_test.cpp',
+  'keys_test.cpp',
 )
 system_tests = executable('system_tests', system_sources, include_directories: root_inc, link_with: harness_lib,
   cpp_args: ['-DOMIG_SOURCE_DIR="' + meson.project_source_root() + '"'] + in_fours_args + relative_file_names,

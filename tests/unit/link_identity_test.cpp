@@ -10,6 +10,7 @@
 
 #include "homed/cluster/tickets.h"
 #include "lib/link/conversation.h"
+#include "lib/link/key_store.h"
 
 namespace omig {
 namespace {

@@ -28,6 +28,7 @@ int print_status(const nlohmann::json& request, bool json) {
   int status = 0;
   const auto answer = asked(request, json, &status);
   if (!answer) return status;
+  say_replaced_keys(answer->value("replaced_keys", ""));
   fmt::print("cluster {}, founded by {}\n{} is {} in it{}\n", answer->value("cluster", ""),
              answer->value("founder", ""), answer->value("node", ""), answer->value("identity", ""),
              answer->value("authority", false) ? ", and admits and revokes others" : "");
@@ -56,6 +57,10 @@ int revoke(const std::string& node, bool json) {
 }
 
 }  // namespace
+
+void say_replaced_keys(const std::string& backup_dir) {
+  if (!backup_dir.empty()) fmt::print(stderr, "the previous keys of this node are kept in {}\n", backup_dir);
+}
 
 int cluster_main(const cli::Words& words) {
   CLI::App app{"found a cluster, invite nodes to it, throw nodes out", "omctl cluster"};

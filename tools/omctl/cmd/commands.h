@@ -19,4 +19,7 @@ int doctor_main(const cli::Words& words);
 
 int nodes_command(bool json);
 
+// Tells the user where homed has kept the keys that a join or a new cluster has replaced.
+void say_replaced_keys(const std::string& backup_dir);
+
 }  // namespace omig

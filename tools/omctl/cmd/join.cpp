@@ -50,6 +50,7 @@ int join_main(const cli::Words& words) {
   if (json) fmt::print("{}\n", answer->dump());
   if (!answer->value("ok", false)) return refused(*answer);
   if (json) return 0;
+  say_replaced_keys(answer->value("replaced_keys", ""));
   if (answer->contains("nodes"))
     fmt::print("node {} at {}; {} nodes are known\n", answer->value("id", 0), answer->value("address", ""),
                answer->value("nodes", 0));

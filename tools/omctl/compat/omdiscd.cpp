@@ -26,6 +26,7 @@
 #include "lib/cluster/discovery.h"
 #include "lib/cluster/map.h"
 #include "lib/link/identity.h"
+#include "lib/link/key_store.h"
 #include "lib/os/log.h"
 #include "tools/omctl/client.h"
 #include "tools/omctl/cmd/commands.h"

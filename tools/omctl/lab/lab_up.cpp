@@ -22,6 +22,7 @@
 
 #include "lib/base/paths.h"
 #include "lib/link/identity.h"
+#include "lib/link/key_store.h"
 #include "tools/omctl/lab/lab_state.h"
 
 namespace omig::lab {
