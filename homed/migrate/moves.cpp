@@ -285,7 +285,8 @@ awaitable<MoveResult> Moves::move_local(pid_t pid, const cluster::Seen* target) 
     auto reason = d_.onlooker.why_stays(pid, {.held = job.held, .leave_others = true});  // the mover asks that
     if (!reason) reason = why_not_held(d_, *p);
     if (reason) {
-      result = refused(fmt::format("process {}: {}", pid, *reason));
+      result = refused(fmt::format("process {}: {}", pid, *reason),
+                       *reason == kProgramUnreadable ? ErrorCode::no_engine : ErrorCode::failed);
     } else {
       result = co_await depart(pid, to, job);
       measure(to.id, result);

@@ -194,7 +194,7 @@ Reason why_no_engine(pid_t pid) {
   const int exe = open((base + "/exe").c_str(), O_RDONLY | O_CLOEXEC);
   const bool known = exe >= 0 && pread(exe, ident, sizeof ident, 0) == sizeof ident;
   if (exe >= 0) close(exe);
-  if (!known) return has_ended(read_stat(pid)) ? kEnded : "not preloaded, and its program cannot be read";
+  if (!known) return has_ended(read_stat(pid)) ? kEnded : kProgramUnreadable;
   if (std::string_view(ident, SELFMAG) != ELFMAG || ident[EI_CLASS] != ELFCLASS64) return "not a 64-bit program";
   return std::nullopt;
 }
