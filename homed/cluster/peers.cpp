@@ -171,6 +171,7 @@ awaitable<void> Peers::serve(tcp::socket socket) {
   socket.set_option(tcp::no_delay(true), ignored);
   Peer peer;
   peer.stream = std::make_unique<Secure>(std::move(socket), d_.credentials.context());
+  peer.generation = d_.credentials.generation();  // that of the context, which may change before the handshake
   tcp::socket& below = peer.stream->next_layer();
   Standing standing(strangers_, below);
   const std::optional<u8> first = co_await net::peek(below, kReach);

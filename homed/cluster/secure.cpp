@@ -65,7 +65,6 @@ awaitable<Peer> call_founder(asio::io_context& io, Endpoint to, std::string clus
 }
 
 awaitable<bool> welcome(Peer& peer, const Credentials& credentials, milliseconds timeout) {
-  peer.generation = credentials.generation();
   error_code code;
   if (!co_await shake_hands(*peer.stream, asio::ssl::stream_base::server, timeout, &code)) co_return false;
   peer.fingerprint = peer_of(peer.stream->native_handle());
