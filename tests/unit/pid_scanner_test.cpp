@@ -25,7 +25,8 @@ class PidScannerTest : public testing::Test {
 
   pid_t start_stopped_child() {
     const pid_t child = fork();
-    while (child == 0) raise(SIGSTOP);
+    if (child == 0)
+      for (;;) raise(SIGSTOP);
     waitpid(child, nullptr, WUNTRACED);
     children_.push_back(child);
     return child;
