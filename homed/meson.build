@@ -12,7 +12,7 @@ reasons_dep = declare_dependency(link_with: reasons_lib, include_directories: ro
 
 # What this node is made of; without Asio, for the unit tests too.
 node_sources = files(
-  'node/address.cpp',
+  'cluster/address.cpp',
   'process/bars.cpp',
   'node/directories.cpp',
   'process/guest_group.cpp',
@@ -42,11 +42,11 @@ rooms_sources = files(
   'api/control.cpp',
   'cluster/credentials.cpp',
   'daemon.cpp',
-  'process/decay.cpp',
+  'api/decay.cpp',
   'migrate/emptying.cpp',
   'sched/history.cpp',
   'cluster/identity.cpp',
-  'process/job.cpp',
+  'api/job.cpp',
   'process/ledger.cpp',
   'process/guest_limits.cpp',
   'cluster/members.cpp',
@@ -60,6 +60,13 @@ rooms_sources = files(
   'cluster/stream.cpp',
   'sched/usher.cpp',
   'process/visitors.cpp',
+  'api/operation_table.cpp',
+  'api/control_socket.cpp',
+  'api/announce_socket.cpp',
+  'api/socket_file.cpp',
+  'api/node_handlers.cpp',
+  'api/process_handlers.cpp',
+  'api/placement.cpp',
 )
 rooms_lib = static_library('omig_rooms', rooms_sources, override_options: in_fours, dependencies: rooms_need)
 rooms_dep = declare_dependency(link_with: rooms_lib, dependencies: rooms_need)

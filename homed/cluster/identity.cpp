@@ -109,10 +109,9 @@ awaitable<Json> Members::enroll(std::string token, Endpoint* member) {
   co_return Json{{"ok", true}};
 }
 
-awaitable<Json> Members::found(uid_t asker) {
-  if (!may_administer(asker)) co_return not_an_administrator("found a cluster");
+awaitable<Json> Members::found() {
   co_await settle();
-  if (changing_) co_return refusal("busy: its cluster is being changed already, try again", "busy");
+  if (changing_) co_return already_changing();
   if (const std::string held = why_not_another_cluster(); !held.empty()) co_return refusal(held, "busy");
   d_.credentials.begin_change(new_cluster(d_.config.name));
   std::string backup_dir;
@@ -127,8 +126,7 @@ awaitable<Json> Members::found(uid_t asker) {
   co_return answer;
 }
 
-Json Members::invite(const Json& request, uid_t asker) {
-  if (!may_administer(asker)) return not_an_administrator("invite nodes");
+Json Members::invite(const Json& request) {
   if (!d_.credentials.may_admit()) return no_authority(d_, "invite nodes");
   const u32 seconds = field<u32>(request, "seconds", kUsual_s), uses = field<u32>(request, "uses", 1);
   if (seconds < kShortest_s || seconds > kLongest_s || uses == 0 || uses > kMostUses)
@@ -141,8 +139,7 @@ Json Members::invite(const Json& request, uid_t asker) {
           {"address", d_.config.listen.text()}};
 }
 
-Json Members::revoke(const Json& request, uid_t asker) {
-  if (!may_administer(asker)) return not_an_administrator("revoke nodes");
+Json Members::revoke(const Json& request) {
   if (!d_.credentials.may_admit()) return no_authority(d_, "revoke nodes");
   const std::string node = text_field(request, "node");
   const cluster::Seen* seen = d_.window.find(node);

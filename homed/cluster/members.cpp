@@ -6,8 +6,8 @@
 #include <cstring>
 #include <stdexcept>
 
+#include "homed/cluster/address.h"
 #include "homed/cluster/map_file.h"
-#include "homed/node/address.h"
 #include "lib/base/error.h"
 #include "lib/cluster/seed.h"
 #include "lib/link/key_store.h"
@@ -124,16 +124,7 @@ struct Members::Change {
   Settings before_;
 };
 
-namespace {
-
-// Why this order cannot even be looked at; nothing: it can.
-std::optional<Json> not_now(bool changing, uid_t asker, const char* what) {
-  if (!may_administer(asker)) return not_an_administrator(what);
-  if (changing) return refusal("busy: its cluster is being changed already, try again", "busy");
-  return std::nullopt;
-}
-
-}  // namespace
+Json Members::already_changing() { return refusal("busy: its cluster is being changed already, try again", "busy"); }
 
 Json Members::tell() const {
   Json json{{"ok", true},
@@ -252,8 +243,8 @@ awaitable<void> Members::return_to_address() {
   }
 }
 
-awaitable<Json> Members::load_map(Listener& listener, Json request, uid_t asker) {
-  if (const auto refused = not_now(changing_, asker, "change its map")) co_return *refused;
+awaitable<Json> Members::load_map(Listener listener, Json request) {
+  if (changing_) co_return already_changing();
   Change change(*this);
   if (peers_.membership().form == cluster::Form::discovery)
     co_return refusal(d_.config.name +
@@ -290,8 +281,8 @@ awaitable<Json> Members::load_map(Listener& listener, Json request, uid_t asker)
   co_return answer;
 }
 
-awaitable<Json> Members::leave(Listener& listener, Json request, uid_t asker) {
-  if (const auto refused = not_now(changing_, asker, "leave its cluster")) co_return *refused;
+awaitable<Json> Members::leave(Listener listener, Json request) {
+  if (changing_) co_return already_changing();
   Change change(*this);
   cluster::Membership wanted = peers_.membership();
   wanted.form = cluster::Form::alone;
@@ -314,8 +305,8 @@ awaitable<Json> Members::leave(Listener& listener, Json request, uid_t asker) {
   co_return answer;
 }
 
-awaitable<Json> Members::join(Json request, uid_t asker) {
-  if (const auto refused = not_now(changing_, asker, "join a cluster")) co_return *refused;
+awaitable<Json> Members::join(Json request) {
+  if (changing_) co_return already_changing();
   const Change change(*this);
   auto member = Endpoint::parse(text_field(request, "member"));
   if (const std::string token = text_field(request, "token"); !token.empty()) {

@@ -45,33 +45,34 @@ class Members {
   // {"op":"map"}: {"ok","form","id","address","map"}; `map` only if it goes by one.
   Json tell() const;
 
-  // The others: root and homed's user may; one at a time.
+  // The others, one at a time. The caller has checked the asker's permission (homed/api/control.cpp).
   // {"op":"load_map","map":TEXT,"name":WHAT IT IS CALLED,"force":BOOL,"only_idle":BOOL}: from now on the cluster is
   // what TEXT says. A process or guest that it would cut off, or (only_idle) any that is away, is a refusal, or goes
   // home first (force).
-  awaitable<Json> load_map(Listener& listener, Json request, uid_t asker);
+  awaitable<Json> load_map(Listener listener, Json request);
   // {"op":"leave","force":BOOL}: out of the cluster; what is away or here goes home first (force) or is a refusal.
-  awaitable<Json> leave(Listener& listener, Json request, uid_t asker);
+  awaitable<Json> leave(Listener listener, Json request);
   // {"op":"join","member":"A.B.C.D:PORT","discovered":BOOL}: among the nodes of that one's cluster, which is ours.
   // {"op":"join","token":TEXT}: gets a certificate of the cluster that the token invites to, and joins its node.
   // The keys change only if the join succeeds; "replaced_keys" in the answer names the copy of the old ones.
-  awaitable<Json> join(Json request, uid_t asker);
+  awaitable<Json> join(Json request);
 
   // {"op":"cluster"}: {"ok","node","identity","cluster","founder","authority","revoked"}: fingerprints; authority: this
   // node admits and revokes.
   Json identity() const;
   // {"op":"found"}: a new cluster, of this node alone. The answer is that of "cluster", with "replaced_keys".
-  awaitable<Json> found(uid_t asker);
+  awaitable<Json> found();
   // {"op":"invite","seconds":N,"uses":N}: {"ok","token"}.
-  Json invite(const Json& request, uid_t asker);
+  Json invite(const Json& request);
   // {"op":"revoke","node":NAME, number or fingerprint}: it is thrown out of the cluster, everywhere.
-  Json revoke(const Json& request, uid_t asker);
+  Json revoke(const Json& request);
   void note_partners();  // also before revoked nodes are forgotten: for Peers::on_revoked
   // Brings home what is on a revoked node, and sends home what is from there.
   void part_from_revoked();
 
  private:
   struct Change;
+  static Json already_changing();
   std::string what_holds(const cluster::Membership& wanted, bool only_idle) const;
   awaitable<void> settle();
   awaitable<Json> go_home(Listener& listener);

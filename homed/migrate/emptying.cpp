@@ -5,14 +5,13 @@
 #include <set>
 
 #include "homed/migrate/moves.h"
-#include "homed/node/settings.h"
 
 namespace omig {
 
 awaitable<bool> Listener::tell(Json progress) {
-  if (!wants_ || progress == told_) co_return true;
+  if (!send_ || progress == told_) co_return true;
   told_ = progress;
-  co_return co_await net::write_all(socket_, progress.dump() + "\n", kPeerTimeout);
+  co_return co_await send_(progress);
 }
 
 namespace {
@@ -144,15 +143,6 @@ awaitable<Json> empty(Daemon& d, Moves& moves, Listener& listener, Emptied what,
   }
   log("{}: {} moved, {} could not be", what == Emptied::own ? "bring" : "expel", all->moved, all->failed.size());
   co_return result_of(*all);
-}
-
-Json close_door(Daemon& d, Emptied what, uid_t asker) {
-  const bool own = what == Emptied::own;
-  if (!may_administer(asker)) return not_an_administrator(own ? "bring" : "expel");
-  Settings wanted = d.settings;
-  (own ? wanted.lstay : wanted.block) = true;
-  if (const std::string wrong = keep_settings(d, wanted); !wrong.empty()) return refusal(wrong);
-  return {{"ok", true}};
 }
 
 }  // namespace omig

@@ -3,22 +3,23 @@
 // leaves its cluster.
 #pragma once
 
+#include <functional>
+
 #include "homed/daemon.h"
 
 namespace omig {
 
 class Moves;
 
-// The client that ordered it, who may want to hear how far it is: {"progress":{"moved","left"}} lines on its socket.
+// The client that ordered it, who may want to hear how far it is: {"progress":{"moved","left"}} messages.
 class Listener {
  public:
-  using Socket = asio::local::stream_protocol::socket;
-  Listener(Socket& socket, const Json& request) : socket_(socket), wants_(field(request, "progress", false)) {}
+  using Send = std::function<awaitable<bool>(const Json&)>;
+  explicit Listener(Send send) : send_(std::move(send)) {}  // empty: the client wants none
   awaitable<bool> tell(Json progress);  // if it is news to a client that wants it; false: the client has gone
 
  private:
-  Socket& socket_;
-  bool wants_;
+  Send send_;
   Json told_;
 };
 
@@ -31,9 +32,5 @@ inline constexpr std::chrono::seconds kLatestKill{600};  // a client waits for a
 // other one leaves, or comes. `kill_after`, for guests: they are tried for so long, and who is here then is ended.
 awaitable<Json> empty(Daemon& daemon, Moves& moves, Listener& listener, Emptied what,
                       std::optional<std::chrono::seconds> kill_after = {});
-
-// The first half of {"op":"bring"} (lstay is set, then the own ones come home) and {"op":"expel"} (block is set, then
-// the guests go). Root and homed's user may. A refusal, or {"ok":true}.
-Json close_door(Daemon& daemon, Emptied what, uid_t asker);
 
 }  // namespace omig

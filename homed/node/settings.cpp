@@ -6,8 +6,8 @@
 #include <cstring>
 
 #include "homed/node/speed.h"
-#include "homed/process/proc.h"
 #include "lib/link/peer.h"
+#include "lib/os/file.h"
 #include "lib/wire/link.h"
 
 namespace omig {
@@ -132,8 +132,7 @@ Json answer_settings(const Daemon& d) {
   return {{"ok", true}, {"node", d.config.name}, {"settings", settings}};
 }
 
-Json change_settings(Daemon& d, const Json& request, uid_t asker) {
-  if (!may_administer(asker)) return not_an_administrator("change its settings");
+Json change_settings(Daemon& d, const Json& request) {
   Settings wanted = d.settings;
   Json values = request;
   values.erase("op");

@@ -15,8 +15,8 @@ std::string keep_settings(Daemon& daemon, const Settings& wanted);
 
 // {"op":"settings"}: all of them, {"ok":true,"settings":{...}}.
 Json answer_settings(const Daemon& daemon);
-// {"op":"set", NAME: VALUE, ...}: root and homed's user may; either all of the values are good and kept, or none.
+// {"op":"set", NAME: VALUE, ...}: either all of the values are good and kept, or none.
 // Answers as the other.
-Json change_settings(Daemon& daemon, const Json& request, uid_t asker);
+Json change_settings(Daemon& daemon, const Json& request);
 
 }  // namespace omig

@@ -73,13 +73,15 @@ void check(const Json& request, const Json& answer) {
   goals.reached(text_field(request, "op"), answer["ok"]);
 }
 
-awaitable<void> ask_as(uid_t user, Json request, Rooms& rooms) {
-  Control::Local::socket ours(rooms.io), theirs(rooms.io);
-  asio::local::connect_pair(ours, theirs);
-  Asker asker;
-  asker.uid = asker.gid = user;
-  const Json answer = co_await rooms.control.answer(ours, request, asker);
-  check(request, answer);
+awaitable<bool> discard() { co_return true; }
+
+awaitable<void> ask_as(uid_t user, Json body, Rooms& rooms) {
+  api::Request request;
+  request.body = std::move(body);
+  request.asker.uid = request.asker.gid = user;
+  request.send_interim = [](const Json&) { return discard(); };
+  const Json answer = co_await rooms.control.table().call(request);
+  check(request.body, answer);
 }
 
 // False: root has asked.

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // A node whose address has changed while it was off. 192.0.2.0/24 is nobody's (RFC 5737).
-#include "homed/node/address.h"
+#include "homed/cluster/address.h"
 
 #include <gtest/gtest.h>
 

@@ -71,3 +71,7 @@ unit_tests = executable('unit_tests', unit_sources, include_directories: root_in
   cpp_pch: tests_pch, override_options: unhurried + in_fours)
 # Not beside the system tests: every homed of root's would wait for the silent processes of OnlookerTest.
 test('unit', unit_tests, is_parallel: false, timeout: 300)
+
+# The table of operations needs the whole daemon and Asio, which the other unit tests do without.
+api_tests = executable('api_tests', 'api_table_test.cpp', dependencies: [gtest_dep, rooms_dep], override_options: unhurried)
+test('unit-api', api_tests)

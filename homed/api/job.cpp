@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "homed/process/job.h"
+#include "homed/api/job.h"
 
 namespace omig {
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "homed/process/decay.h"
+#include "homed/api/decay.h"
 
 #include "homed/node/settings.h"
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "homed/node/address.h"
+#include "homed/cluster/address.h"
 
 #include <netinet/in.h>
 #include <sys/socket.h>

@@ -1,0 +1,122 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "homed/api/placement.h"
+
+#include "homed/process/bars.h"
+
+namespace omig::api {
+
+namespace {
+
+constexpr i64 kPlacementTimeout_ms = 10'000;  // From `omctl run -n` to the program's constructor.
+constexpr long kMaxPlacementsPerUser = 32;    // Each one looks at its process again and again.
+constexpr size_t kMaxFollowers = 2;           // One for `omctl run`, and one for an `omctl run` that it starts.
+
+// While this object lives, the policy does not choose where the process starts.
+class ManualPlacement {
+ public:
+  ManualPlacement(Daemon& daemon, pid_t pid) : d_(daemon), pid_(pid) { d_.placed_by_hand.insert(pid_); }
+  ~ManualPlacement() { d_.placed_by_hand.extract(pid_); }
+  ManualPlacement(const ManualPlacement&) = delete;
+  ManualPlacement& operator=(const ManualPlacement&) = delete;
+
+ private:
+  Daemon& d_;
+  pid_t pid_;
+};
+
+// GCC 12 cannot compile a braced list of JSON inside a coroutine.
+Json waiting_message() { return {{"ok", true}, {"waiting", true}}; }
+
+}  // namespace
+
+std::optional<Json> Placement::refusal_of(pid_t pid, const std::string& to, const Asker& asker) const {
+  if (!read_stat(pid)) return refuse(ErrorCode::no_process, fmt::format("there is no process {}", pid));
+  if (!may_command(d_, {d_.config.name, pid}, asker)) return refuse(ErrorCode::not_permitted, kNotYours);
+  if (to == "home" || to == "balance" || to == d_.config.name || to == std::to_string(d_.config.id))
+    return std::nullopt;
+  const MoveResult reachable = moves_.reachable(to);
+  if (reachable.ok) return std::nullopt;
+  return reachable.to_json();
+}
+
+awaitable<Json> Placement::place(const Request& request) {
+  const pid_t pid = request.pid();
+  const Asker& asker = request.asker;
+  const std::string to = text_field(request.body, "to");
+  if (const auto refused = refusal_of(pid, to, asker)) co_return *refused;
+  const Json waiting = waiting_message();
+  if (!co_await request.send_interim(waiting)) co_return refuse(ErrorCode::failed, "gone");
+  const ManualPlacement manual(d_, pid);
+
+  // If a user starts hundreds of programs at once, they leave one after the other and run here until then.
+  const uid_t user = answerable_user(asker.pid, asker.uid);
+  const std::shared_ptr<char>& of_user = under_way_.try_emplace(user, std::make_shared<char>()).first->second;
+  asio::steady_timer timer(d_.io);
+  while (of_user.use_count() > kMaxPlacementsPerUser && !may_administer(asker.uid)) {
+    co_await net::pause(timer, milliseconds(500));
+    if (!read_stat(pid)) co_return refuse(ErrorCode::no_process, fmt::format("process {} has ended", pid));
+  }
+  const std::shared_ptr<char> counted = of_user;  // NOLINT(performance-unnecessary-copy-initialization)
+
+  const i64 deadline_ms = now_ms() + kPlacementTimeout_ms;
+  while (d_.processes.look_at(pid, now_ms(), false) == nullptr) {
+    if (now_ms() > deadline_ms)
+      co_return refuse(ErrorCode::failed, fmt::format("process {} did not start a program that can move", pid));
+    co_await wait_for_announcement(milliseconds(100));
+  }
+  const MoveResult result = co_await move_new_program(pid, to, asker, deadline_ms);
+  if (d_.placed_by_hand.count(pid) <= kMaxFollowers)  // The count includes `manual`.
+    spawn(d_, "keeping a placement", follow_execs(pid, to, asker, deadline_ms));
+  co_return result.to_json();
+}
+
+// All waiters share one timer. It is set only when it has expired, because setting it would wake the others.
+awaitable<void> Placement::wait_for_announcement(milliseconds timeout) {
+  if (announced_.expiry() <= std::chrono::steady_clock::now()) announced_.expires_after(timeout);
+  co_await announced_.async_wait(kCompletion);
+}
+
+awaitable<MoveResult> Placement::move_new_program(pid_t pid, std::string to, Asker asker, i64 deadline_ms) {
+  asio::steady_timer timer(d_.io);
+  MoveResult result = co_await moves_.migrate(pid, to, asker);
+  // In the middle of an exec, a process has no engine or cannot be stopped for a moment.
+  while (!result.ok && now_ms() < deadline_ms && (result.code == ErrorCode::no_engine || result.busy())) {
+    co_await net::pause(timer, milliseconds(20));
+    result = co_await moves_.migrate(pid, to, asker);
+  }
+  if (!result.ok) log("process {} was to start on {}: {}", pid, to, result.reason);
+  co_return result;
+}
+
+// People often start a script or wrapper that execs the real program. So every exec of the first seconds is followed.
+awaitable<void> Placement::follow_execs(pid_t pid, std::string to, Asker asker, i64 deadline_ms) {
+  const ManualPlacement manual(d_, pid);
+  u64 seen = d_.processes.announcements(pid);
+  while (now_ms() < deadline_ms && d_.processes.all().contains(pid)) {
+    co_await wait_for_announcement(milliseconds(500));
+    const u64 count = d_.processes.announcements(pid);
+    if (count == seen) continue;
+    seen = count;
+    co_await moves_.migrate(pid, to, asker);
+  }
+}
+
+void Placement::follow_lock(pid_t pid) {
+  const auto it = d_.processes.all().find(pid);
+  if (it == d_.processes.all().end() || d_.placed_by_hand.contains(pid)) return;
+  if (d_.settings.stay || d_.settings.lstay) return;  // After `omctl bring`, nothing may leave.
+  const cluster::Job& job = it->second.job;
+  if (job.locked && !job.node.empty()) spawn(d_, "following a lock", move_to_locked_node(pid, job.node));
+}
+
+awaitable<void> Placement::move_to_locked_node(pid_t pid, std::string node) {
+  const ManualPlacement manual(d_, pid);
+  const i64 deadline_ms = now_ms() + kPlacementTimeout_ms;
+  // A further announcement means that the process has executed another program meanwhile, and is at home again.
+  for (u64 seen = 0; seen != d_.processes.announcements(pid) && now_ms() < deadline_ms;) {
+    seen = d_.processes.announcements(pid);
+    co_await move_new_program(pid, node, ourselves(), deadline_ms);
+  }
+}
+
+}  // namespace omig::api

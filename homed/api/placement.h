@@ -1,0 +1,41 @@
+// SPDX-License-Identifier: Apache-2.0
+// Starts programs on the node that their user has chosen, with `omctl run -n NODE` or by locking a job to a node. An
+// exec always happens at home, so each new program of such a process has to be sent after the previous one.
+#pragma once
+
+#include <map>
+#include <memory>
+#include <string>
+
+#include "homed/api/operation_table.h"
+#include "homed/migrate/moves.h"
+
+namespace omig::api {
+
+class Placement {
+ public:
+  Placement(Daemon& daemon, Moves& moves) : d_(daemon), moves_(moves), announced_(daemon.io) {}
+
+  // {"op":"place"}: the process is about to exec a program, and is moved as soon as that program has announced itself.
+  awaitable<Json> place(const Request& request);
+
+  // Sends a process that has just announced itself to the node that its job is locked to, if there is one.
+  void follow_lock(pid_t pid);
+  // Tells the waiting placements that programs have announced themselves.
+  void wake_waiters() { announced_.cancel(); }
+
+ private:
+  std::optional<Json> refusal_of(pid_t pid, const std::string& to, const Asker& asker) const;
+  awaitable<void> wait_for_announcement(milliseconds timeout);
+  awaitable<MoveResult> move_new_program(pid_t pid, std::string to, Asker asker, i64 deadline_ms);
+  awaitable<void> follow_execs(pid_t pid, std::string to, Asker asker, i64 deadline_ms);
+  awaitable<void> move_to_locked_node(pid_t pid, std::string node);
+
+  Daemon& d_;
+  Moves& moves_;
+  asio::steady_timer announced_;
+  // Each placement under way holds a reference to its user's entry, so use_count() is their number plus one.
+  std::map<uid_t, std::shared_ptr<char>> under_way_;
+};
+
+}  // namespace omig::api

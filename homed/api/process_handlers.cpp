@@ -1,0 +1,227 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "homed/api/process_handlers.h"
+
+#include <map>
+#include <utility>
+#include <vector>
+
+#include "homed/api/job.h"
+#include "homed/migrate/commander.h"
+#include "homed/process/allow.h"
+#include "homed/process/bars.h"
+#include "homed/process/ledger.h"
+#include "homed/sched/scheduler.h"
+
+namespace omig::api {
+
+// Messages are built outside the coroutines, because GCC 12 cannot compile a braced list of JSON inside one.
+namespace {
+
+using CpuTimes = std::map<pid_t, u64>;  // In milliseconds.
+
+std::string where_name(Where where) {
+  switch (where) {
+    case Where::home: return "home";
+    case Where::departing: return "departing";
+    case Where::away: return "away";
+    case Where::returning: return "returning";
+  }
+  return "unknown";
+}
+
+bool obeys(Daemon& d, pid_t pid, const Asker& asker) { return may_command(d, {d.config.name, pid}, asker); }
+
+// The reason for a failed move, or for a return home, names files and addresses that /proc does not show to everybody.
+// Only the process's user and the node's administrators may read it.
+Json redacted_for(const Asker& asker, Json move) {
+  if (may_administer(asker.uid) || field<uid_t>(move, "uid", kNoUser) == asker.uid) return move;
+  if (!field(move, "ok", false)) move["outcome"] = kNotYours;
+  if (text_field(move, "cause") == "home") move["reason"] = kNotYours;
+  return move;
+}
+
+// A guest that has just arrived is not listed yet, so the hosts are asked before anybody is told that there is none.
+awaitable<void> refresh_if_unknown(Daemon& d, pid_t pid) {
+  if (d.processes.look_at(pid, now_ms()) == nullptr && d.visitors.find(pid).empty()) co_await d.visitors.refresh();
+}
+
+// Asks the hosts of our processes for their CPU times. A host that does not answer at once is left out.
+awaitable<CpuTimes> cpu_times_away(Daemon& d) {
+  constexpr milliseconds kHostTimeout{300};
+  constexpr i64 kTotalTimeout_ms = 1'000;
+  CpuTimes known;
+  std::map<std::string, HostAddress> hosts;
+  for (const auto& [pid, p] : d.processes.all())
+    if (p.where == Where::away) hosts[p.host.text()] = {p.host, p.token};
+  const i64 deadline_ms = now_ms() + kTotalTimeout_ms;
+  Json request;
+  request["op"] = "list";
+  for (const auto& [text, address] : hosts) {
+    if (now_ms() > deadline_ms) break;
+    const auto answer = co_await command_host(address, request, kHostTimeout);
+    if (!answer || !answer->contains("guests") || !(*answer)["guests"].is_array()) continue;
+    for (const Json& guest : (*answer)["guests"])
+      if (guest.is_object()) known[field<i32>(guest, "pid", 0)] = field<u64>(guest, "all_cpu_ms", 0);
+  }
+  co_return known;
+}
+
+Json describe_processes(Daemon& d, const CpuTimes& away, const Asker& asker) {
+  Json list = Json::array();
+  std::vector<pid_t> pids;
+  for (const auto& [pid, p] : d.processes.all()) pids.push_back(pid);
+  const std::vector<std::string> commands = d.onlooker.command_lines(pids);
+  for (const auto& [pid, p] : d.processes.all()) {
+    Json item{{"pid", pid},
+              {"where", where_name(p.where)},
+              {"node", p.where == Where::away ? p.node : d.config.name},
+              {"state", std::string(1, p.state)},
+              {"uid", p.uid},
+              {"threads", p.threads},
+              {"cpu_ms", away.contains(pid) ? away.at(pid) : p.cpu_ms + ledger_cpu_ms(d.config.state_dir, pid)},
+              {"rss_bytes", p.rss_bytes},
+              {"demand", p.meter.demand()},
+              {"moves", p.moves},
+              {"images", p.images},
+              {"moving", d.moving.contains({d.config.name, pid})},
+              {"command", commands[list.size()]}};
+    tell_job(item, p.job);
+    if (!p.refusal.empty() && obeys(d, pid, asker)) item["refusal"] = p.refusal;
+    list.push_back(std::move(item));
+  }
+  return list;
+}
+
+Json describe_guests(Daemon& d) {
+  Json guests = Json::array();
+  for (const auto& [key, v] : d.visitors.all()) {
+    if (v.job.disclosure < cluster::kDiscloseNumber) continue;
+    Json item{{"pid", v.pid},
+              {"home", v.home},
+              {"threads", v.threads},
+              {"cpu_ms", v.cpu_ms},
+              {"rss_bytes", v.rss_bytes},
+              {"demand", v.meter.demand()},
+              {"calls", v.calls},
+              {"since_ms", v.since_ms},
+              {"image_bytes", v.image_bytes},
+              {"image_us", v.image_us},
+              {"image_holds", v.image_holds},
+              {"moving", d.moving.contains(key)},
+              {"local_pid", v.local_pid},
+              {"command", v.job.disclosure < cluster::kDiscloseAll ? "-" : v.command}};
+    if (v.job.disclosure >= cluster::kDiscloseUser) item["uid"] = v.uid;
+    tell_job(item, v.job);
+    if (!v.refusal.empty()) item["refusal"] = v.refusal;
+    guests.push_back(std::move(item));
+  }
+  return guests;
+}
+
+Json ps_answer(Daemon& d, const CpuTimes& away, const Asker& asker) {
+  return {{"ok", true},
+          {"node", d.config.name},
+          {"processes", describe_processes(d, away, asker)},
+          {"guests", describe_guests(d)}};
+}
+
+Json where_answer(Daemon& d, pid_t pid) {
+  if (const Process* p = d.processes.look_at(pid, now_ms())) {
+    return {{"ok", true},
+            {"pid", pid},
+            {"where", where_name(p->where)},
+            {"moves", p->moves},
+            {"node", p->where == Where::away ? p->node : d.config.name}};
+  }
+  if (!d.visitors.find(pid).empty()) return {{"ok", true}, {"pid", pid}, {"where", "guest"}, {"node", d.config.name}};
+  const std::string reason = d.onlooker.why_stays(pid).value_or("not started under this homed");
+  return refuse(ErrorCode::no_process, fmt::format("process {}: {}", pid, reason));
+}
+
+Json obstacles_to_moving(Daemon& d, pid_t pid, const Asker& asker) {
+  const Process* p = d.processes.look_at(pid, now_ms());
+  const bool elsewhere = p == nullptr ? !d.visitors.find(pid).empty() : p->where == Where::away;
+  // During a move, our own mover traces the process and tracks its writes. That is no obstacle.
+  const bool moving = d.moving.contains({d.config.name, pid});
+  auto reason = elsewhere ? std::nullopt : d.onlooker.why_stays(pid, {moving, p != nullptr && p->job.held});
+  if (!reason && !elsewhere && p != nullptr) reason = why_not_held(d, *p);
+  const bool foreign = read_stat(pid) && !obeys(d, pid, asker);
+  if (!elsewhere && foreign) reason = kNotYours;
+  if (!reason && p == nullptr && !elsewhere) reason = "not started under this homed (another OMIG_DIR)";
+  Json json{{"ok", true}, {"pid", pid}, {"can_move", !reason}, {"policy", d.config.policy->name}};
+  if (reason) json["reason"] = *reason;
+  if (p != nullptr) tell_job(json, p->job);
+  if (foreign) return json;
+  if (p != nullptr && !p->refusal.empty()) json["last_refusal"] = p->refusal;
+  if (p != nullptr && !p->came_home_for.empty()) {
+    json["came_home_for"] = p->came_home_for;
+    if (p->since_ms != 0) json["came_home_ms_ago"] = now_ms() - p->since_ms;
+  }
+  return json;
+}
+
+Json explain_request(const std::string& home, i32 pid) { return {{"op", "explain"}, {"home", home}, {"pid", pid}}; }
+
+}  // namespace
+
+bool ProcessHandlers::is_foreign(pid_t pid, const Asker& asker) const {
+  return !d_.processes.all().contains(pid) && d_.visitors.find(pid).empty() && read_stat(pid) && !obeys(d_, pid, asker);
+}
+
+awaitable<Json> ProcessHandlers::list(const Request& request) {
+  const CpuTimes away = co_await cpu_times_away(d_);
+  co_return ps_answer(d_, away, request.asker);
+}
+
+awaitable<Json> ProcessHandlers::where(const Request& request) {
+  co_await refresh_if_unknown(d_, request.pid());
+  co_return where_answer(d_, request.pid());
+}
+
+awaitable<Json> ProcessHandlers::migrate(const Request& request) {
+  co_await refresh_if_unknown(d_, request.pid());
+  const MoveResult result = co_await moves_.migrate(request.pid(), text_field(request.body, "to"), request.asker);
+  co_return result.to_json();
+}
+
+awaitable<Json> ProcessHandlers::move_log(const Request& request) {
+  Json answer = co_await answer_log(d_.history, request.body, d_.config.name);
+  for (Json& move : answer["moves"]) move = redacted_for(request.asker, std::move(move));
+  co_return answer;
+}
+
+awaitable<Json> ProcessHandlers::why(const Request& request) {
+  const pid_t pid = request.pid();
+  const Asker& asker = request.asker;
+  co_await refresh_if_unknown(d_, pid);
+  // Reading the mappings of this process and of all others may take a second.
+  const uid_t user = answerable_user(asker.pid, asker.uid);
+  asio::steady_timer timer(d_.io);
+  while (!may_administer(asker.uid) && why_rate_limit_.owes_ms(user, now_ms()) > 0)
+    co_await net::pause(timer, milliseconds(why_rate_limit_.owes_ms(user, now_ms())));
+  const i64 began_ms = now_ms();
+  Json json = obstacles_to_moving(d_, pid, asker);
+  why_rate_limit_.took(user, began_ms, now_ms());
+  const Process* p = d_.processes.look_at(pid, now_ms());
+  const std::vector<VisitorKey> visits = d_.visitors.find(pid);
+  if (p == nullptr && visits.empty() && !read_stat(pid)) co_return where_answer(d_, pid);  // It is a refusal.
+  const VisitorKey key = p == nullptr && !visits.empty() ? visits.front() : VisitorKey{d_.config.name, pid};
+  if (const auto guest = d_.visitors.all().find(key); guest != d_.visitors.all().end())
+    tell_job(json, guest->second.job);
+  std::string text;
+  if (p != nullptr && p->where == Where::away) {
+    const cluster::Seen* there = d_.window.find(p->node);
+    if (there != nullptr) {
+      const auto answer = co_await moves_.ask(there->entry.id, explain_request(d_.config.name, pid));
+      if (answer) text = text_field(*answer, "text");
+    }
+  } else if (field(json, "can_move", false)) {
+    text = explanation(d_, key);
+  }
+  if (!text.empty()) json["decision"] = text;
+  const MoveRecord* last = d_.history.last_of(pid, key.home);
+  if (last != nullptr) json["last_move"] = redacted_for(asker, to_json(*last));
+  co_return json;
+}
+
+}  // namespace omig::api
