@@ -21,11 +21,11 @@
 #include "homed/node/settings.h"
 #include "homed/node/speed.h"
 #include "homed/process/allow.h"
-#include "homed/process/cpu_clock.h"
 #include "homed/process/ledger.h"
 #include "homed/rooms.h"
 #include "lib/base/paths.h"
 #include "lib/cli/command_line.h"
+#include "lib/os/cpu_clock.h"
 
 namespace omig {
 

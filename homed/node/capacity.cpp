@@ -14,7 +14,7 @@
 #include "homed/node/node.h"
 #include "homed/node/speed.h"
 #include "homed/node/utilisation.h"
-#include "homed/process/cpu_clock.h"
+#include "lib/os/cpu_clock.h"
 
 namespace omig {
 

@@ -5,8 +5,8 @@
 #include <cstdlib>
 #include <utility>
 
-#include "homed/process/cpu_clock.h"
 #include "homed/process/proc.h"
+#include "lib/os/cpu_clock.h"
 
 namespace omig {
 

@@ -12,8 +12,8 @@
 #include <cstring>
 #include <ctime>
 
-#include "homed/process/cpu_clock.h"
 #include "lib/base/paths.h"
+#include "lib/os/cpu_clock.h"
 
 namespace omig {
 

@@ -8,7 +8,7 @@
 #include <algorithm>
 #include <csignal>
 
-#include "homed/process/cpu_clock.h"
+#include "lib/os/cpu_clock.h"
 
 namespace omig {
 namespace {
