@@ -14,6 +14,7 @@ namespace omig::engine {
 namespace {
 
 constexpr i64 kArrivalSeconds = 10;
+constexpr u64 kRunningMilliseconds = 60'000;
 enum Registration : u32 { kRseq = 1, kRobust = 2, kClearTid = 4 };
 
 struct Altstack {
@@ -103,6 +104,9 @@ void copy_name(char* to, const char* from) {
 // meanwhile is still in time.
 [[noreturn]] void lead(SlotBlock& b) {
   Private& st = state();
+  // The mover may divert the threads before the host is ready, and cannot call them back from one that hangs.
+  Pollfd word{b.link_fd - 1, kPollIn, 0};
+  if (sys(__NR_poll, addr(&word), 1, kRunningMilliseconds) == 0) roll_back(b);
   wire::Frame frame;
   if (recv_exact(b, &frame, sizeof frame) != 0 || frame.type != wire::Type::running) roll_back(b);
   wire::Running running;
@@ -195,6 +199,7 @@ void omig_depart(omig::u64 slot) {
   futex_wake_all(&st.arrived);
   if (!off || !wait_for_arrivals()) roll_back(b);
   const bool leader = st.leader_slot == slot;
+  if (leader) begin_link(&b.link_fd, present_host());
   if (leader && !set_up_ear()) roll_back(b);
   omig::engine::follow_signals(b);
   if (open_link(present_link(b), present_host(), {omig::wire::Role::thread, b.slot, b.tid, &extra, sizeof extra}) != 0)

@@ -27,6 +27,14 @@ struct Address {
   u8 zero[8] = {};
 };
 
+Address address_of(const Peer& peer) {
+  Address address;
+  address.port[0] = static_cast<u8>(peer.port >> 8);
+  address.port[1] = static_cast<u8>(peer.port);
+  memcpy(address.ip, peer.address, 4);
+  return address;
+}
+
 long set_option(int fd, u64 level, u64 option, int value) {
   return sys(__NR_setsockopt, fd, level, option, addr(&value), sizeof value);
 }
@@ -50,10 +58,7 @@ void set_keepalive(int fd) {
 // A send time-out bounds the connect (which says EALREADY then if a signal had interrupted it); afterwards sends wait
 // as long as they must.
 long connect_to(int fd, const Peer& peer, i64 seconds) {
-  Address address;
-  address.port[0] = static_cast<u8>(peer.port >> 8);
-  address.port[1] = static_cast<u8>(peer.port);
-  memcpy(address.ip, peer.address, 4);
+  const Address address = address_of(peer);
   set_timeout(fd, kSendTimeout, seconds);
   long ret;
   do ret = sys(__NR_connect, fd, addr(&address), sizeof address);
@@ -180,8 +185,8 @@ Attempt knock(SlotBlock& b, wire::Resumed* resumed) {
     return Attempt::failed;
   const int fd = (fresh ? b.next_link_fd : b.link_fd) - 1;
   const Peer peer = present_host();
-  if (const long ret = connect_to(fd, peer, kReconnectSeconds); ret != 0)
-    return ret == -ECONNREFUSED ? Attempt::refused : Attempt::failed;
+  // A refused connection is not final: the port is homed's, and the host outlives a restart of homed.
+  if (connect_to(fd, peer, kReconnectSeconds) != 0) return Attempt::failed;
   set_timeout(fd, kReceiveTimeout, kReconnectSeconds);
   Seals seals;  // of this conversation
   wire::Resume resume;
@@ -199,6 +204,41 @@ Attempt knock(SlotBlock& b, wire::Resumed* resumed) {
   take_its_place(b);
   unlock();
   return Attempt::made;
+}
+
+// A homed that ends takes with it the connections that it has not passed to their hosts yet. Such a link has carried
+// nothing but its hello, so a new link can take its place.
+bool may_be_lost_in_homed(SlotBlock& b) {
+  const Seals& seals = seals_of(b);
+  return seals.is_of_newborn && seals.in.count == 0 && seals.out.count == 1;
+}
+
+// After a failure the slot has the name of a link that the host may or may not have, and knock() finds out which.
+bool open_anew(SlotBlock& b) {
+  if (!lock_unless_over(b)) return false;
+  const long made = new_socket(&b.next_link_fd);
+  unlock();
+  if (made != 0) return false;
+  const wire::ThreadExtra extra;
+  wire::ProcessExtra actions;
+  Opening what{wire::Role::thread, b.slot, b.tid, &extra, sizeof extra};
+  if (b.slot == kEarSlot) {
+    fill_extra(&actions);
+    actions.actions[wire::kAbortSignal - 1] = state().abort_action;
+    what = {wire::Role::ear, kEarSlot, b.tid, &actions, sizeof actions};
+  }
+  const int fd = b.next_link_fd - 1;
+  const bool opened =
+      connect_to(fd, present_host(), kReconnectSeconds) == 0 && say_hello(fd, seals_of(b), present_host(), what) == 0;
+  seals_of(b).is_of_newborn = true;
+  if (!opened || !lock_unless_over(b)) {
+    give_up(&b.next_link_fd);
+    return false;
+  }
+  take_its_place(b);
+  unlock();
+  forget_input(b);
+  return true;
 }
 
 }  // namespace
@@ -289,11 +329,26 @@ long room_for_a_link() {
 
 Peer present_host() { return {anchor().host_address, anchor().host_port, anchor().token}; }
 
-long open_link(const Link& link, const Peer& peer, const Opening& what) {
+void begin_link(i32* holder, const Peer& peer) {
+  constexpr u64 kSetFlags = 4, kNonBlocking = 04000;  // F_SETFL, O_NONBLOCK
   lock();
-  const long made = new_socket(link.holder);
+  const long made = new_socket(holder);
   unlock();
-  if (made != 0) return made;
+  if (made != 0) return;
+  const int fd = *holder - 1;
+  const Address address = address_of(peer);
+  sys(__NR_fcntl, fd, kSetFlags, kNonBlocking);
+  const long ret = sys(__NR_connect, fd, addr(&address), sizeof address);
+  if (sys(__NR_fcntl, fd, kSetFlags, 0) != 0 || (ret != 0 && ret != -EINPROGRESS)) close_fd(holder);
+}
+
+long open_link(const Link& link, const Peer& peer, const Opening& what) {
+  if (*link.holder <= 0) {
+    lock();
+    const long made = new_socket(link.holder);
+    unlock();
+    if (made != 0) return made;
+  }
   const int fd = *link.holder - 1;
   long ret = connect_to(fd, peer, kConnectSeconds);
   if (ret == 0) ret = say_hello(fd, link.seals, peer, what);
@@ -305,7 +360,8 @@ long open_first_link(const Link& link, const Opening& what) {
   const i64 deadline = now_ms() + static_cast<i64>(anchor().patience_s) * 1000;
   for (;;) {
     const long ret = open_link(link, present_host(), what);
-    if (ret == 0 || ret == -ECONNREFUSED || now_ms() >= deadline) return ret;
+    link.seals.is_of_newborn = true;
+    if (ret == 0 || now_ms() >= deadline) return ret;
     doze();
   }
 }
@@ -327,7 +383,9 @@ bool mend(SlotBlock& b) {
     const Attempt attempt = knock(b, &resumed);
     if (attempt != Attempt::made) give_up(&b.next_link_fd);
     if (attempt == Attempt::refused) return false;
-    if (attempt == Attempt::made) {
+    if (attempt == Attempt::made && resumed.received == wire::kNoSuchLink && may_be_lost_in_homed(b)) {
+      if (open_anew(b)) return true;
+    } else if (attempt == Attempt::made) {
       if (!forget_opened(b, resumed.received)) return false;  // kNoSuchLink is more than has been sent
       b.raw_begin = b.raw_end = 0;                            // what has not been opened comes again
       if (send_plainly(b.link_fd - 1, reinterpret_cast<const u8*>(b.kept), b.kept_bytes) == 0) return true;

@@ -33,17 +33,15 @@ u32 wait_for_result(u32 generation) {
 
 void decide(u32 generation, u32 result) { store_and_wake(&state().relink_result, generation << 2 | result); }
 
-long open_ear_link(const Peer& peer) {
+// `holder` is kept apart until the decision: the ear takes what stands in ear_next_fd at once.
+long open_ear_link(i32* holder, const Peer& peer) {
   Private& st = state();
   wire::ProcessExtra actions;
   fill_extra(&actions);
   actions.actions[wire::kAbortSignal - 1] = st.abort_action;
-  // Kept apart until the decision: the ear takes what stands in ear_next_fd at once.
-  i32 holder = 0;
   const i32 tid = static_cast<i32>(load(&st.ear_tid));
-  const long ret = open_link({&holder, seals_of(block(kEarSlot), 1)}, peer,
-                             {wire::Role::ear, kEarSlot, tid, &actions, sizeof actions});
-  return ret != 0 ? ret : holder;
+  return open_link({holder, seals_of(block(kEarSlot), 1)}, peer,
+                   {wire::Role::ear, kEarSlot, tid, &actions, sizeof actions});
 }
 
 void note_new_host(const wire::Relink& relink, const wire::Running& running) {
@@ -56,30 +54,28 @@ void note_new_host(const wire::Relink& relink, const wire::Running& running) {
   a.moves++;
 }
 
-// The leader's part. Returns the sequence number of `running` in *seq when the guest moved.
-u32 lead(SlotBlock& b, const wire::Relink& relink, u32 generation, u64* seq) {
+// The leader's part. It takes over `ear`, which begin_link() has filled. Returns the sequence number of `running` in
+// *seq when the guest moved.
+u32 lead(SlotBlock& b, const wire::Relink& relink, u32 generation, i32 ear, u64* seq) {
   Private& st = state();
   const Peer peer{relink.address, relink.port, relink.token};
   __atomic_store_n(&st.relink_fd, b.next_link_fd, __ATOMIC_SEQ_CST);
-  long ear = -ECONNABORTED;
   struct {
     wire::Frame frame;
     wire::Running running;
   } word;
   bool moved = false;
-  if (b.next_link_fd > 0 && load(&st.relink_failed) != generation) ear = open_ear_link(peer);
-  if (ear > 0)
+  if (b.next_link_fd > 0 && load(&st.relink_failed) != generation && open_ear_link(&ear, peer) == 0)
     moved = recv_one(next_link(b), &word, sizeof word) == 0 && word.frame.type == wire::Type::running &&
             word.frame.bytes == sizeof word.running && load(&st.relink_failed) != generation;
   __atomic_store_n(&st.relink_fd, 0, __ATOMIC_SEQ_CST);
   if (moved) {
     *seq = word.frame.seq;
     note_new_host(relink, word.running);
-    __atomic_store_n(&st.ear_next_fd, static_cast<i32>(ear), __ATOMIC_SEQ_CST);
+    __atomic_store_n(&st.ear_next_fd, ear, __ATOMIC_SEQ_CST);
     wake_ear();
-  } else if (ear > 0) {
-    i32 holder = static_cast<i32>(ear);
-    close_fd(&holder);
+  } else {
+    close_fd(&ear);
   }
   decide(generation, moved ? kRelinkMoved : kRelinkStays);
   __atomic_store_n(&st.relinking, 0, __ATOMIC_SEQ_CST);
@@ -99,11 +95,13 @@ long serve_relink(SlotBlock& b, const wire::Frame& frame) {
   const wire::ThreadExtra extra;
   const Peer peer{relink.address, relink.port, relink.token};
   follow_signals(b);
+  i32 ear = 0;
+  if (relink.leader) begin_link(&ear, peer);
   const long linked = open_link(next_link(b), peer, {wire::Role::thread, b.slot, b.tid, &extra, sizeof extra});
   u64 running_seq = 0;
   u32 result;
   if (relink.leader) {
-    result = lead(b, relink, generation, &running_seq);
+    result = lead(b, relink, generation, ear, &running_seq);
   } else {
     if (linked != 0) fail_leader(generation);
     result = wait_for_result(generation);

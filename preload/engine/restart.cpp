@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The host is gone, and the process goes on at home from the image that home has (docs/PROTOCOL.md, Protection).
+// The host is gone, and the process goes on at home from the image that home has (docs/internals/protocol.md, Protection).
 //
 // Only if nobody can tell: since the image was made the deputy has done nothing that somebody else could have seen or
 // that changed the process itself. So everything is counted that is not marked by the host as harmless and that did not

@@ -112,6 +112,7 @@ void begin_seals(Seals& seals, const u8* token, const wire::Hello& hello) {
   begin(seals.out, keys, hello.cipher);
   begin(seals.in, keys + wire::kKeyBytes, hello.cipher);
   memcpy(seals.nonce, hello.nonce, sizeof seals.nonce);
+  seals.is_of_newborn = false;
   memset(keys, 0, sizeof keys);
 }
 

@@ -23,6 +23,7 @@ struct Direction {
 struct Seals {
   Direction out, in;
   u8 nonce[wire::kNonceBytes];  // of the link's hello, which is its name
+  bool is_of_newborn;           // Nobody watches the first link of a new deputy until the host has it.
 };
 
 void use_our_fs();

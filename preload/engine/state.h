@@ -160,6 +160,9 @@ struct Opening {
 };
 // Makes a socket, notes it + 1 in the holder, connects and says hello. On failure the holder is 0 again.
 long open_link(const Link& link, const Peer& peer, const Opening& what);
+// Starts to connect without waiting, so that two links take one round trip. open_link() goes on with this socket, or
+// with a new one if this has failed.
+void begin_link(i32* holder, const Peer& peer);
 // The same to the present host, by a deputy that has just been born: for as long as it would make a broken one again.
 long open_first_link(const Link& link, const Opening& what);
 // A message that is a record of its own, on a link that is nobody's present one.

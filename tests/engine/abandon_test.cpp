@@ -131,7 +131,7 @@ TEST(Abandon, NobodyListens) {
   for (int i = 0; i < 20; ++i) {
     Frozen frozen(subject.pid());
     Listener listener;
-    frozen.prepare(listener.port(), listener.token());
+    frozen.prepare(listener.port(), listener.token(), 0, 1'000);  // Patience counts only after the commit.
     listener.close();
     frozen.divert();
     states_at_home(subject);

@@ -182,8 +182,15 @@ bool Link::silent(int ms) { return !sealed_.has_input() && !readable(fd(), ms); 
 Listener::Listener(u32 patience) : patience_s(patience) {
   static std::mt19937 random{std::random_device{}()};
   for (u8& byte : token_) byte = static_cast<u8>(random());
+  reopen();
+}
+
+void Listener::reopen() {
   fd_ = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
+  const int one = 1;
+  setsockopt(fd_, SOL_SOCKET, SO_REUSEADDR, &one, sizeof one);
   sockaddr_in address{};
+  address.sin_port = htons(port_);
   address.sin_family = AF_INET;
   address.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
   socklen_t bytes = sizeof address;
@@ -233,6 +240,12 @@ Fd Listener::knock(int ms) {
       !read_exactly(fd.get(), rest, sizeof rest, milliseconds(kPatienceMs)))
     fd.reset();
   return fd;
+}
+
+bool Listener::disown(int ms) {
+  const Fd fd = knock(ms);
+  const u8 zeros[32] = {};
+  return fd && write_all(fd.get(), zeros, sizeof zeros);
 }
 
 bool Listener::turn_away(int ms) { return knock(ms).valid(); }

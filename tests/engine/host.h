@@ -87,10 +87,12 @@ class Listener {
   // The next one who knocks wants a link of those back; `lose_answer`: and does not hear that it has it. False: nobody
   // came, or it is none of those, and was turned away.
   bool let_back(const std::vector<const Link*>& links, bool lose_answer = false, int ms = 20'000);
+  bool disown(int ms = 20'000);       // answers as a homed that knows no host for the link
   bool turn_away(int ms = 20'000);    // hears who comes back, and ends the connection
   bool is_given_up(int ms = 20'000);  // hears who comes back, says nothing, and the connection is reset
   bool quiet(int ms) const;           // nobody knocks for so long
   void close();
+  void reopen();       // It listens on the same port again.
   u32 patience_s = 0;  // of those who depart to us
 
  private:

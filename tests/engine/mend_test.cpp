@@ -163,14 +163,92 @@ TEST(Mend, AnAttemptThatIsGivenUpEndsByAReset) {
   EXPECT_EQ(recv(away.leader().fd(), &byte, 1, 0), 0) << errno;
 }
 
-// A host that is no more, one that does not know the link, and patience that is over: the documented end.
+// Whether a thread pauses between two attempts, which it does after one has failed.
+bool backs_off(pid_t tid) {
+  const auto end = std::chrono::steady_clock::now() + std::chrono::seconds(kPatience);
+  for (; std::chrono::steady_clock::now() < end; sched_yield()) {
+    std::string number, descriptors;
+    std::ifstream("/proc/" + std::to_string(tid) + "/syscall") >> number >> descriptors;
+    if (number == std::to_string(SYS_poll) && descriptors == "0x0") return true;
+  }
+  return false;
+}
+
+// The port is homed's, so it refuses connections while homed restarts.
+TEST(Mend, ARefusedConnectionIsTriedAgain) {
+  Away away(0, kPatience);
+  away.listener.close();
+  away.leader().reset_connection();
+  ASSERT_TRUE(backs_off(away.subject.pid()));
+  away.listener.reopen();
+  ASSERT_TRUE(away.listener.let_back({&away.leader()}));
+  EXPECT_EQ(away.leader().number(SYS_getpid), away.subject.pid());
+}
+
+class Newborn : public testing::TestWithParam<wire::Type> {
+ protected:
+  bool forks() const { return GetParam() == wire::Type::fork; }
+  pid_t create() {
+    Link& leader = away_.leader();
+    const u64 seq = forks() ? leader.send(wire::Type::fork, wire::Fork{SIGCHLD}) : leader.send(wire::Type::new_thread);
+    return static_cast<pid_t>(leader.reply(seq).ret());
+  }
+  void expect_serves(Link& link, pid_t tid) {
+    EXPECT_EQ(link.number(SYS_gettid), tid);
+    link.send(wire::Type::exit_thread, u64{0});
+    EXPECT_TRUE(link.at_end());
+  }
+
+  Away away_{0, kPatience};
+};
+
+TEST_P(Newborn, WaitsForThePort) {
+  away_.listener.close();
+  const pid_t tid = create();
+  ASSERT_TRUE(backs_off(tid));
+  away_.listener.reopen();
+  if (!forks()) {
+    Link link = away_.listener.accept();
+    return expect_serves(link, tid);
+  }
+  Links links = accept_links(away_.listener, 1);
+  expect_serves(links.leader(), tid);
+}
+
+// The host has never heard of a link that was still with a homed that ended.
+TEST_P(Newborn, LinksAnewIfItsLinkNeverReachedTheHost) {
+  const pid_t tid = create();
+  std::vector<Link> links;
+  for (int i = forks() ? 2 : 1; i > 0; --i) links.push_back(away_.listener.accept());
+  for (Link& link : links) {
+    link.reset_connection();
+    EXPECT_FALSE(away_.listener.let_back({}));
+    Link anew = away_.listener.accept();
+    EXPECT_EQ(anew.hello.role, link.hello.role);
+    EXPECT_EQ(anew.hello.tid, link.hello.tid);
+    link = std::move(anew);
+  }
+  if (forks()) {
+    EXPECT_EQ(links.front().reply(links.front().send(wire::Type::exclude, u64{0})).ret(), 0);
+  }
+  expect_serves(links.back(), tid);
+}
+
+INSTANTIATE_TEST_SUITE_P(Mend, Newborn, testing::Values(wire::Type::new_thread, wire::Type::fork),
+                         [](const auto& info) { return info.param == wire::Type::fork ? "Child" : "Thread"; });
+
+// A port that stays closed, a host that does not know the link, patience that is over, and a homed that knows no host:
+// the documented end.
 TEST(Mend, OrItIsTheEnd) {
-  for (const int how : {0, 1, 2}) {
-    Away away(0, how == 2 ? 1 : kPatience);
+  for (const int how : {0, 1, 2, 3}) {
+    Away away(0, how == 0 || how == 2 ? 1 : 1'000);
     if (how == 0) away.listener.close();  // the port answers with RST
     away.leader().reset_connection();
     if (how == 1) {
       EXPECT_FALSE(away.listener.let_back({&away.ear()}));
+    }
+    if (how == 3) {
+      EXPECT_TRUE(away.listener.disown());
     }
     const int status = away.subject.wait_status();
     EXPECT_TRUE(WIFSIGNALED(status) && WTERMSIG(status) == SIGKILL) << how;
