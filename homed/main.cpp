@@ -255,6 +255,7 @@ awaitable<void> keep_watch(Rooms& rooms) {
     for (const Process& p : d.processes.take_ended_away())
       spawn(d, "telling an end", moves.tell_end(p.pid, {p.host, p.token}));
     d.visitors.scan(now_ms());
+    rooms.peers.hosts().review(now_ms());
     rooms.starts.observe();
     d.visitors.note_received(descendants_rss_bytes);
     d.memory = memory_now();
@@ -274,7 +275,7 @@ awaitable<void> keep_watch(Rooms& rooms) {
       const auto it = d.processes.all().find(key.pid);
       return key.home == d.config.name && it != d.processes.all().end() && it->second.where == Where::home;
     };
-    d.visitors.review_reservations([&](pid_t pid) { return d.children.running(pid); }, arrived, now_ms());
+    d.visitors.review_reservations([&](pid_t visit) { return d.visitors.has_visit(visit); }, arrived, now_ms());
     for (auto& [pid, p] : d.processes.all()) {
       if (!p.inspect) continue;
       const bool traced = p.state == 't';  // which says nothing of a stop

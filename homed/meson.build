@@ -21,6 +21,7 @@ node_sources = files(
   'process/onlooker.cpp',
   'process/pid_scanner.cpp',
   'migrate/reservations.cpp',
+  'migrate/link_router.cpp',
   'cluster/round_trip.cpp',
   'node/speed.cpp',
   'node/utilisation.cpp',
@@ -50,6 +51,7 @@ rooms_sources = files(
   'process/ledger.cpp',
   'process/guest_limits.cpp',
   'cluster/members.cpp',
+  'migrate/movers.cpp',
   'migrate/moves.cpp',
   'cluster/peers.cpp',
   'process/processes.cpp',
@@ -67,6 +69,7 @@ rooms_sources = files(
   'api/node_handlers.cpp',
   'api/process_handlers.cpp',
   'api/placement.cpp',
+  'migrate/hosts.cpp',
 )
 rooms_lib = static_library('omig_rooms', rooms_sources, override_options: in_fours, dependencies: rooms_need)
 rooms_dep = declare_dependency(link_with: rooms_lib, dependencies: rooms_need)

@@ -19,7 +19,7 @@ namespace omig::api {
 using SendInterim = std::function<awaitable<bool>(const Json&)>;
 
 struct Request {
-  Json body;  // An object with the key "op", as docs/JSON.md describes.
+  Json body;  // An object with the key "op", as docs/reference/json.md describes.
   Asker asker;
   SendInterim send_interim;
 

@@ -50,13 +50,13 @@ awaitable<CpuTimes> cpu_times_away(Daemon& d) {
   constexpr milliseconds kHostTimeout{300};
   constexpr i64 kTotalTimeout_ms = 1'000;
   CpuTimes known;
-  std::map<std::string, HostAddress> hosts;
+  std::map<Token, HostAddress> visits;
   for (const auto& [pid, p] : d.processes.all())
-    if (p.where == Where::away) hosts[p.host.text()] = {p.host, p.token};
+    if (p.where == Where::away) visits[p.token] = {p.host, p.token};
   const i64 deadline_ms = now_ms() + kTotalTimeout_ms;
   Json request;
   request["op"] = "list";
-  for (const auto& [text, address] : hosts) {
+  for (const auto& [token, address] : visits) {
     if (now_ms() > deadline_ms) break;
     const auto answer = co_await command_host(address, request, kHostTimeout);
     if (!answer || !answer->contains("guests") || !(*answer)["guests"].is_array()) continue;

@@ -4,6 +4,8 @@
 // clusters each second a random sixteen are chosen, and the window carries the news further.
 #include "homed/cluster/peers.h"
 
+#include <netinet/tcp.h>
+
 #include <algorithm>
 #include <cctype>
 #include <random>
@@ -43,12 +45,16 @@ Peers::Peers(Daemon& daemon, std::function<void()> on_news)
 void Peers::start(const cluster::Membership& membership, const std::vector<Endpoint>& met) {
   if (const std::string error = listen_also(membership.listen); !error.empty()) throw std::runtime_error(error);
   follow(membership);
+  hosts_.adopt_running();
   for (const Endpoint& peer : met) begin(peer, true);
 }
 
 Peers::Acceptor Peers::listening(const Endpoint& at, std::string* error) {
-  Fd fd = listen_tcp(at, error);
+  Fd fd = listen_tcp(at, error, true);
   if (!fd) return nullptr;
+  // A thousand threads may connect together, and must not count as strangers while they wait for a CPU to say hello.
+  const int seconds = 3;
+  setsockopt(fd.get(), IPPROTO_TCP, TCP_DEFER_ACCEPT, &seconds, sizeof seconds);
   const auto acceptor = std::make_shared<tcp::acceptor>(d_.io);
   acceptor->assign(tcp::v4(), fd.release());
   return acceptor;
@@ -169,14 +175,18 @@ class Peers::Standing {
 awaitable<void> Peers::serve(tcp::socket socket) {
   error_code ignored;
   socket.set_option(tcp::no_delay(true), ignored);
+  std::optional<u8> first;
+  {
+    const Standing waiting(strangers_, socket);
+    first = co_await net::peek(socket, kReach);
+  }
+  if (!first) co_return;
+  if (first == static_cast<u8>(wire::kMagic)) co_return co_await serve_for_host(std::move(socket));
   Peer peer;
   peer.stream = std::make_unique<Secure>(std::move(socket), d_.credentials.context());
   peer.generation = d_.credentials.generation();  // that of the context, which may change before the handshake
-  tcp::socket& below = peer.stream->next_layer();
-  Standing standing(strangers_, below);
-  const std::optional<u8> first = co_await net::peek(below, kReach);
-  if (first == static_cast<u8>(kTicketMagic)) co_return co_await serve_ticket(below, standing);
-  if (!first || !co_await welcome(peer, d_.credentials, kReach)) co_return;
+  Standing standing(strangers_, peer.stream->next_layer());
+  if (!co_await welcome(peer, d_.credentials, kReach)) co_return;
   if (peer.fingerprint.empty()) co_return co_await serve_newcomer(peer);
   standing.is_known();
   for (;;) {
@@ -187,25 +197,30 @@ awaitable<void> Peers::serve(tcp::socket socket) {
   }
 }
 
-// A mover that our own homed has promised a ticket; it brings the process.
-awaitable<void> Peers::serve_ticket(tcp::socket& socket, Standing& standing) {
-  TicketHello hello;
-  const bool said = co_await net::read_exactly(socket, &hello, sizeof hello, kReach);
-  standing.is_known();
-  if (!said || hello.magic != kTicketMagic || hello.version != TicketHello().version) co_return;
-  auto guest = tickets_.use(hello.name, now_ms());
-  if (!guest) co_return;
-  // Much may have changed since it was promised: block, limits, who came meanwhile. The host says so to the mover. (At
-  // a further attempt what is left of the first one would count.)
-  if (guest->attempts == kMoveAttempts) {
-    if (const auto refused = why_not_here(guest->request)) {
-      guest->request["refused"] = refused->reason;
-      guest->request["refused_code"] = cluster::code_of(refused->whom);
-    }
+// A mover that has a ticket, or a link. Both hellos begin with the same magic number, and differ in their versions.
+awaitable<void> Peers::serve_for_host(tcp::socket socket) {
+  static_assert(kTicketMagic == wire::kMagic && sizeof(TicketHello) < sizeof(wire::Hello));
+  Standing standing(strangers_, socket);
+  error_code ignored;
+  TicketHello ticket;
+  if (!co_await net::read_soon(socket, &ticket, sizeof ticket, kReach) || ticket.magic != kTicketMagic) co_return;
+  if (ticket.version == TicketHello().version) {
+    std::optional<Promise> promise = tickets_.use(ticket.name, now_ms());
+    standing.is_known();
+    if (promise)
+      co_await hosts_.pass_source(Fd(socket.release(ignored)), promise->ticket, promise->request, promise->peer);
+    co_return;
   }
-  guest->request["mixed_cpus"] = d_.settings.mixed_cpus;
-  receive_guest(socket, *guest);
-  if (--guest->attempts > 0) tickets_.give(hello.name, std::move(*guest), now_ms() + kTicketFor_ms);
+  wire::Hello hello;
+  std::vector<u8> opening(sizeof hello);
+  std::memcpy(opening.data(), &ticket, sizeof ticket);
+  if (!co_await net::read_soon(socket, &opening[sizeof ticket], sizeof hello - sizeof ticket, kReach)) co_return;
+  std::memcpy(&hello, opening.data(), sizeof hello);
+  if (!wire::kSpoken.has(hello.version) || hello.extra_bytes > wire::kMaxRecord) co_return;
+  opening.resize(sizeof hello + record_bytes(hello.extra_bytes));
+  if (!co_await net::read_soon(socket, &opening[sizeof hello], opening.size() - sizeof hello, kReach)) co_return;
+  standing.is_known();
+  co_await hosts_.pass_link(Fd(socket.release(ignored)), std::move(opening));
 }
 
 // Who has no certificate may ask for one, once, and remains a stranger.
@@ -265,7 +280,7 @@ Json Peers::answer(const Peer& peer, const Json& request) {
   if (op == "gossip" || op == "hello") return gossip(peer, request);
   if (op == "offer") return offer(request);
   if (op == "explain") return explain(request);
-  if (op == "move") return give_ticket(request);
+  if (op == "move") return give_ticket(peer, request);
   return refusal("unknown request " + op);
 }
 
@@ -279,7 +294,7 @@ wire::Versions versions_in(const Json& request) {
 
 }  // namespace
 
-Json Peers::give_ticket(const Json& request) {
+Json Peers::give_ticket(const Peer& peer, const Json& request) {
   constexpr size_t kMostSaid = 4'096;  // it is kept, and passed on to the host
   if (request.dump(-1, ' ', false, Json::error_handler_t::replace).size() > kMostSaid)
     return refusal("malformed request", "invalid");
@@ -290,7 +305,8 @@ Json Peers::give_ticket(const Json& request) {
   if (find_binary("omig-host").empty())
     return refusal("omig-host is not installed on " + d_.config.name, cluster::code_of(UnfitFor::everyone));
   const Ticket ticket = Ticket::fresh();
-  tickets_.give(ticket.name, {ticket, request}, now_ms() + kTicketFor_ms);
+  const Json asker{{"fingerprint", peer.fingerprint}, {"cluster", d_.credentials.cluster()}};
+  tickets_.give(ticket.name, {ticket, request, asker}, now_ms() + kTicketFor_ms, kMoveAttempts);
   return {{"ok", true}, {"ticket", ticket.to_json()}};
 }
 
@@ -399,7 +415,7 @@ Json Peers::explain(const Json& request) {
 std::optional<Peers::NotHere> Peers::why_not_here(const Json& request) const {
   if (!versions_in(request).meet(wire::kSpoken))
     return NotHere{wire::version_mismatch(d_.config.name), UnfitFor::everyone};
-  // Of a guest on its way from another node only its host knows that: our own host looks again.
+  // A node of an earlier release does not say it of a guest that moves on; then our host does, when it asks again.
   const uid_t uid = field<uid_t>(request, "uid", geteuid());
   if (geteuid() != 0 && uid != geteuid())
     return NotHere{fmt::format("{} serves only user {}: its homed does not run as root", d_.config.name, geteuid()),
@@ -434,41 +450,14 @@ std::optional<Peers::NotHere> Peers::why_not_here(const Json& request) const {
   return std::nullopt;
 }
 
-void Peers::receive_guest(tcp::socket& socket, const Expected& guest) {
-  const VisitorKey key{text_field(guest.request, "home"), field<i32>(guest.request, "pid", 0)};
-  error_code ignored;
-  const Fd passed(socket.release(ignored));  // no longer watched by Asio; ours to close once the host has its copy
-  const Fd ticket = secret_file(guest.ticket.to_json().dump());
-  const auto not_received = [&](const std::string& why) {
-    log("guest {} of {} not received: {}", key.pid, key.home, why);
-  };
-  std::string wrong;
-  const auto room = d_.groups.make(hold_of(d_.settings.limits, 1), &wrong);
-  if (!room) return not_received(wrong);
-  std::vector<int> descriptors{passed.get(), ticket.get()};
-  std::vector<std::string> words{find_binary("omig-host"),
-                                 "arrive",
-                                 "--fd",
-                                 "3",
-                                 "--ticket-fd",
-                                 "4",
-                                 "--state-dir",
-                                 d_.config.state_dir,
-                                 "--address",
-                                 d_.config.listen.address_text(),
-                                 "--node",
-                                 d_.config.name,
-                                 "--request",
-                                 guest.request.dump(-1, ' ', false, Json::error_handler_t::replace)};
-  for (const Fd& group : room->guests) {
-    words.insert(words.end(), {"--group-fd", std::to_string(3 + descriptors.size())});
-    descriptors.push_back(group.get());
-  }
-  const auto child = d_.children.start(words, descriptors, -1, false, room->host);
-  if (child.pid < 0) return not_received(child.error);
-  d_.visitors.host_started(key, field<uid_t>(guest.request, "uid", geteuid()),
-                           field<u64>(guest.request, "rss_bytes", 0), child.pid, now_ms());
-  log("receiving {} of {}: omig-host {}", key.pid, key.home, child.pid);
+// Much may have changed since the ticket was given, all the more for a connection that was kept.
+Expected<> Peers::admission(const Json& request, const Json& peer) const {
+  if (membership().form == cluster::Form::alone || text_field(peer, "cluster") != d_.credentials.cluster() ||
+      d_.credentials.revoked(text_field(peer, "fingerprint")))
+    return failure(ErrorCode::needs_ticket, d_.config.name + " and the node that asks are no longer in one cluster");
+  const std::optional<NotHere> refused = why_not_here(request);
+  if (refused) return failure(error_code_named(cluster::code_of(refused->whom)), refused->reason);
+  return {};
 }
 
 bool Peers::listed(Endpoint peer) const {

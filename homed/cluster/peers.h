@@ -11,6 +11,7 @@
 
 #include "homed/cluster/tickets.h"
 #include "homed/daemon.h"
+#include "homed/migrate/hosts.h"
 #include "lib/cluster/discovery.h"
 #include "lib/cluster/doors.h"
 #include "lib/cluster/unfit.h"
@@ -27,6 +28,7 @@ class Peers {
   // Listens, and talks to those whom the membership names. Throws if the address cannot be listened at.
   // `met`: whom this node knew lately; they are tried until somebody answers.
   void start(const cluster::Membership& membership, const std::vector<Endpoint>& met);
+  Hosts& hosts() { return hosts_; }
   // Our load has changed: tell the others at once (at most four times a second).
   void hurry();
 
@@ -68,10 +70,10 @@ class Peers {
   void show_one_out();
   awaitable<void> serve(tcp::socket socket);
   class Standing;
-  awaitable<void> serve_ticket(tcp::socket& socket, Standing& standing);
+  awaitable<void> serve_for_host(tcp::socket socket);
   awaitable<void> serve_newcomer(Peer& peer);
   Json gossip(const Peer& peer, const Json& request);
-  Json give_ticket(const Json& request);
+  Json give_ticket(const Peer& peer, const Json& request);
   cluster::NodeEntry told_entry();
   Json news();
   Json offer(const Json& request);
@@ -81,12 +83,12 @@ class Peers {
     cluster::UnfitFor whom;
   };
   std::optional<NotHere> why_not_here(const Json& request) const;
-  struct Expected {
+  struct Promise {
     Ticket ticket;
     Json request;
-    u32 attempts = kMoveAttempts;  // that are left
+    Json peer;  // who asked for it
   };
-  void receive_guest(tcp::socket& socket, const Expected& guest);
+  Expected<> admission(const Json& request, const Json& peer) const;
 
   void learn_peers();
   void begin(Endpoint peer, bool configured);
@@ -105,11 +107,12 @@ class Peers {
   Acceptor acceptor_, next_;
   std::map<Endpoint, std::shared_ptr<Talk>> talking_;
   cluster::Doors doors_;
+  Hosts hosts_{d_, [this](const Json& request, const Json& peer) { return admission(request, peer); }};
   bool leaving_ = false;
   cluster::Tokens tokens_{32};         // arrivals that are agreed to per second
   std::list<tcp::socket*> strangers_;  // have not proved yet that they belong here; the oldest first
   cluster::Complaints complaints_;     // that there are too many, in the log
-  OneTime<std::array<u8, 16>, Expected> tickets_{1024};
+  OneTime<std::array<u8, 16>, Promise> tickets_{1024};
   OneTime<Mac, std::chrono::seconds> invitations_{64};
 };
 

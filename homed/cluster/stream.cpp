@@ -16,8 +16,15 @@ awaitable<bool> connect(tcp::socket& socket, const Endpoint& to, milliseconds ti
   co_return true;
 }
 
+awaitable<bool> read_soon(tcp::socket& socket, void* data, size_t bytes, milliseconds timeout) {
+  const auto here = static_cast<size_t>(std::max<ssize_t>(recv(socket.native_handle(), data, bytes, MSG_DONTWAIT), 0));
+  if (here == bytes) co_return true;
+  co_return co_await read_exactly(socket, static_cast<u8*>(data) + here, bytes - here, timeout);
+}
+
 awaitable<std::optional<u8>> peek(tcp::socket& socket, milliseconds timeout) {
   using namespace asio::experimental::awaitable_operators;
+  if (u8 here = 0; recv(socket.native_handle(), &here, 1, MSG_PEEK | MSG_DONTWAIT) == 1) co_return here;
   asio::steady_timer timer(socket.get_executor(), timeout);
   auto result = co_await (socket.async_wait(tcp::socket::wait_read, kCompletion) || timer.async_wait(kCompletion));
   u8 first = 0;

@@ -72,6 +72,8 @@ inline awaitable<void> pause(asio::steady_timer& timer, milliseconds time) {
 }
 
 awaitable<bool> connect(tcp::socket& socket, const Endpoint& to, milliseconds timeout);
+// Like read_exactly, but cheaper for bytes that have usually come already.
+awaitable<bool> read_soon(tcp::socket& socket, void* data, size_t bytes, milliseconds timeout);
 // The first byte that comes, which stays to be read.
 awaitable<std::optional<u8>> peek(tcp::socket& socket, milliseconds timeout);
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// omig-host: carries out one departure (depart) or serves one visit (arrive). Started by homed only.
+// omig-host: the mover at home, or the host on a visited node. Started by homed only.
 #include <execinfo.h>
 #include <fmt/format.h>
 #include <signal.h>
@@ -9,9 +9,10 @@
 #include <exception>
 #include <optional>
 
+#include "homed/host/host.h"
 #include "homed/host/log.h"
-#include "homed/host/migrate/arrive.h"
 #include "homed/host/migrate/depart.h"
+#include "homed/host/migrate/mover.h"
 
 namespace {
 
@@ -40,9 +41,20 @@ int main(int argc, char** argv) {
   signal(SIGPIPE, SIG_IGN);
   omig::host::let_stderr_fail();
   for (const int number : {SIGSEGV, SIGBUS, SIGABRT, SIGFPE, SIGILL}) signal(number, last_words);
-  CLI::App app{"omig-host: moves one process. Started by homed; nothing here is for people."};
+  CLI::App app{"omig-host: moves and serves processes. Started by homed; nothing here is for people."};
   app.require_subcommand(1);
 
+  omig::host::MoverOptions mover;
+  omig::host::UserRights user;
+  int orders_fd = -1;
+  CLI::App* move = app.add_subcommand("mover", "sends programs of this node to others, as homed orders");
+  move->add_option("--fd", orders_fd, "the socket on which homed's orders come")->required();
+  move->add_option("--state-dir", mover.state_dir)->required();
+  CLI::Option* uid = move->add_option("--uid", user.uid, "the user whom it becomes");
+  uid->needs(move->add_option("--gid", user.gid));
+  move->add_option("--group", user.groups);
+
+  // A homed of release 540c51f that is still running after an upgrade starts one process for each move.
   omig::host::DepartOptions depart;
   depart.remote.may_grow_bytes = ~0ull;
   std::string to;
@@ -59,19 +71,25 @@ int main(int argc, char** argv) {
   int ticket_fd = -1;
   leave->add_option("--ticket-fd", ticket_fd, "where the target's ticket can be read")->required();
 
-  omig::host::ArriveOptions arrive;
-  int fd = -1;
-  std::string address, request;
-  CLI::App* come = app.add_subcommand("arrive", "a process arrives from another node");
-  come->add_option("--fd", fd, "the connection from the source")->required();
-  come->add_option("--ticket-fd", ticket_fd, "where its ticket can be read")->required();
+  omig::host::HostOptions host;
+  int listener = -1;
   std::vector<int> groups;
-  come->add_option("--group-fd", groups, "a cgroup.procs: the guests' cgroup");
-  come->add_option("--state-dir", arrive.state_dir)->required();
-  come->add_option("--address", address, "where deputies reach this node")->required();
-  come->add_option("--node", arrive.node, "this node's name")->required();
-  come->add_option("--request", request, "the move request")->required();
+  CLI::App* serve = app.add_subcommand("serve", "serves the guests of one user of one home node");
+  serve->add_option("--listener-fd", listener, "the Unix socket at which homed connects")->required();
+  serve->add_option("--ticket-fd", ticket_fd, "where a ticket can be read whose key is this host's token")->required();
+  serve->add_option("--group-fd", groups, "a cgroup.procs: the guests' cgroup");
+  serve->add_option("--store", host.store, "the directory for this user's files")->required();
+  serve->add_option("--address", host.address, "A.B.C.D:PORT of this node's homed")->required();
+  serve->add_option("--node", host.node, "this node's name")->required();
+  serve->add_option("--home", host.home, "the home node's name")->required();
+  serve->add_option("--uid", host.uid, "the user at home; without one the host takes a single process");
   CLI11_PARSE(app, argc, argv);
+
+  if (move->parsed()) {
+    mover.orders.reset(orders_fd);
+    if (uid->count() > 0) mover.user = user;
+    return omig::host::run_mover(std::move(mover));
+  }
 
   const auto ticket = read_ticket(ticket_fd);
   if (!ticket) {
@@ -86,21 +104,13 @@ int main(int argc, char** argv) {
     }
     depart.to.at = *endpoint;
     depart.to.ticket = *ticket;
+    depart.cache_dir = depart.state_dir;
     const auto moved = omig::host::depart(depart);
     fmt::print("{}\n", omig::host::move_report(moved).dump(-1, ' ', false, nlohmann::json::error_handler_t::replace));
     return moved ? 0 : 1;
   }
-  const auto endpoint = omig::Endpoint::parse(address, 1);
-  arrive.request = nlohmann::json::parse(request, nullptr, false);
-  if (!endpoint || !arrive.request.is_object()) {
-    fmt::print(stderr, "omig-host: bad arguments\n");
-    return 2;
-  }
-  arrive.address = endpoint->address;
-  arrive.socket.reset(fd);
-  for (const int group : groups) arrive.groups.emplace_back(group);
-  arrive.ticket = *ticket;
-  const int status = omig::host::arrive(std::move(arrive));
-  fflush(nullptr);
-  _exit(status);  // threads that still wait for links must not see the visit torn down
+  host.listener.reset(listener);
+  host.token = ticket->key;
+  for (const int group : groups) host.groups.emplace_back(group);
+  omig::host::run_host(std::move(host));
 }

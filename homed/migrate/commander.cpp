@@ -9,8 +9,10 @@ namespace {
 
 using Record = std::vector<u8>;
 
-wire::Hello hello_for(size_t order_bytes) {
+// The pid lets the homed of the host's node find the visit at the first try.
+wire::Hello hello_for(i32 pid, size_t order_bytes) {
   wire::Hello hello;
+  hello.pid = pid;
   hello.role = wire::Role::commander;
   hello.cipher = best_cipher();
   hello.extra_bytes = static_cast<u32>(order_bytes);
@@ -44,7 +46,7 @@ awaitable<std::optional<Json>> receive_answer(tcp::socket& socket, Seals& seals,
 }  // namespace
 
 // The first one comes with the hello, the others are framed as answers are.
-awaitable<bool> HostLine::say(std::string frame, milliseconds timeout) {
+awaitable<bool> HostLine::say(std::string frame, i32 pid, milliseconds timeout) {
   Record record;
   std::string text;
   const std::span<const u8> framed(reinterpret_cast<const u8*>(frame.data()), frame.size());
@@ -52,7 +54,7 @@ awaitable<bool> HostLine::say(std::string frame, milliseconds timeout) {
     seals_->to_host.seal(framed, &record);
   } else {
     const std::span<const u8> order = framed.subspan(sizeof(u32));  // the hello says its length
-    const wire::Hello hello = hello_for(order.size());
+    const wire::Hello hello = hello_for(pid, order.size());
     seals_ = seals_of(host_.token, hello, false);
     if (!seals_ || !co_await net::connect(socket_, host_.at, timeout)) co_return false;
     set_keepalive(socket_.native_handle());  // a move takes its time, and its answer may be lost with the network
@@ -67,7 +69,7 @@ awaitable<std::optional<Json>> HostLine::ask(Json request, milliseconds timeout)
   const std::string frame = frame_json(request);
   std::optional<Json> answer;
   if (frame.empty() || frame.size() > wire::kMaxRecord) co_return answer;
-  if (co_await say(frame, std::min(timeout, milliseconds(5'000))))
+  if (co_await say(frame, field<i32>(request, "pid", 0), std::min(timeout, milliseconds(5'000))))
     answer = co_await receive_answer(socket_, *seals_, timeout);
   if (!answer) {
     error_code ignored;

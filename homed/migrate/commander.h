@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Orders to a running omig-host, ours or another node's: whoever knows its token may give them (CONTRACTS.md).
+// Orders to a running omig-host, ours or another node's: whoever knows its token may give them (docs/internals/host.md).
 #pragma once
 
 #include <optional>
@@ -27,7 +27,7 @@ class HostLine {
   awaitable<std::optional<Json>> ask(Json request, milliseconds timeout);
 
  private:
-  awaitable<bool> say(std::string frame, milliseconds timeout);
+  awaitable<bool> say(std::string frame, i32 pid, milliseconds timeout);
   HostAddress host_;
   tcp::socket socket_;
   std::optional<Seals> seals_;  // none: no conversation

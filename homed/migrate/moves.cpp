@@ -8,7 +8,6 @@
 #include "homed/process/allow.h"
 #include "homed/process/reasons.h"
 #include "homed/sched/scheduler.h"
-#include "lib/base/paths.h"
 #include "lib/cluster/refusal.h"
 
 namespace omig {
@@ -88,20 +87,15 @@ std::string why_down(const Daemon& d, const cluster::NodeEntry& node) {
                      speaks_with_us(d, node) ? "" : " (" + d.problems.at(node.endpoint) + ")");
 }
 
-std::vector<std::string> depart_command(const std::string& program, pid_t pid, const cluster::NodeEntry& target,
-                                        const cluster::Job& job, const Daemon& d) {
-  std::vector<std::string> words{program,       "depart",
-                                 "--ticket-fd", "3",
-                                 "--pid",       std::to_string(pid),
-                                 "--to",        target.endpoint.text(),
-                                 "--node",      target.name,
-                                 "--state-dir", d.config.state_dir,
-                                 "--home",      d.config.name,
-                                 "--patience",  std::to_string(d.settings.patience_s),
-                                 "--may-grow",  std::to_string(d.memory.free_bytes / 4),
-                                 "--job",       cluster::text_of(job)};
-  if (d.settings.mptcp) words.emplace_back("--multipath");
-  return words;
+Json depart_order(pid_t pid, const cluster::NodeEntry& target, const cluster::Job& job, const Daemon& d) {
+  return {{"pid", pid},
+          {"to", target.endpoint.text()},
+          {"node", target.name},
+          {"home", d.config.name},
+          {"job", cluster::text_of(job)},
+          {"patience", d.settings.patience_s},
+          {"multipath", d.settings.mptcp},
+          {"may_grow", d.memory.free_bytes / 4}};
 }
 
 // Marks a process as moving for as long as it lives.
@@ -122,14 +116,6 @@ u64 rss_bytes_of(pid_t pid) {
   return stat ? stat->rss_bytes : 0;
 }
 
-std::string last_line(const std::string& text) {
-  size_t end = text.find_last_not_of(" \n");
-  if (end == std::string::npos) return "";
-  const size_t begin = text.rfind('\n', end);
-  return text.substr(begin == std::string::npos ? 0 : begin + 1,
-                     end - (begin == std::string::npos ? 0 : begin + 1) + 1);
-}
-
 }  // namespace
 
 bool MoveResult::busy() const {
@@ -144,7 +130,7 @@ Json MoveResult::to_json() const {
     json["node"] = node;
   } else {
     json["reason"] = reason;
-    // The control socket documents only these codes (docs/JSON.md).
+    // The control socket documents only these codes (docs/reference/json.md).
     constexpr std::array kPublic{ErrorCode::no_process, ErrorCode::no_node, ErrorCode::node_down,
                                  ErrorCode::not_permitted};
     if (busy()) json["code"] = name_of(ErrorCode::busy);
@@ -203,10 +189,11 @@ awaitable<MoveResult> Moves::migrate(i32 pid, std::string where, Asker asker) {
   const VisitorKey key = process != nullptr ? VisitorKey{d_.config.name, pid} : visits.front();
   if (!may_command(d_, key, asker))
     co_return refused(fmt::format("process {}: {}", pid, kNotYours), ErrorCode::not_permitted);
+  const bool waits = d_.moving.contains(key);
   if (!co_await wait_until_idle(key))
     co_return refused(fmt::format("busy: process {} is being moved, try again", pid), ErrorCode::busy);
   const bool local = process != nullptr;
-  process = d_.processes.look_at(pid, now_ms());  // it may be another object, or have ended, after the wait
+  if (waits) process = d_.processes.look_at(pid, now_ms());  // it may be another object, or have ended, by now
   if (local && process == nullptr) co_return refused(fmt::format("process {} has ended", pid), ErrorCode::no_process);
 
   if (where == "balance") {
@@ -224,7 +211,7 @@ awaitable<MoveResult> Moves::migrate(i32 pid, std::string where, Asker asker) {
     target = d_.window.find(where);
   }
   if (process != nullptr) {
-    MoveResult result = co_await move_local(pid, target);
+    MoveResult result = co_await move_local(pid, process, target);
     // It has just left that host: by an exec, which happens at home, or by its end. A moment later that shows. Or its
     // child has left a vfork by an exec and runs already, while the word of that is still on its way to the guest.
     const auto passes = [](ErrorCode code) { return code == ErrorCode::no_guest || code == ErrorCode::in_vfork; };
@@ -233,7 +220,7 @@ awaitable<MoveResult> Moves::migrate(i32 pid, std::string where, Asker asker) {
       co_await net::pause(timer, milliseconds(20));
       target = home ? nullptr : d_.window.find(where);
       if (!home && target == nullptr) break;
-      result = co_await move_local(pid, target);
+      result = co_await move_local(pid, d_.processes.look_at(pid, now_ms()), target);
     }
     // What is locked to a node and is sent to another one is locked there from now on.
     const auto moved = d_.processes.all().find(pid);
@@ -251,7 +238,7 @@ awaitable<MoveResult> Moves::send_home(VisitorKey key) {
   if (!idle)
     result = refused(fmt::format("busy: process {} is being moved", key.pid), ErrorCode::busy);
   else if (key.home == d_.config.name)
-    result = co_await move_local(key.pid, nullptr);
+    result = co_await move_local(key.pid, d_.processes.look_at(key.pid, now_ms()), nullptr);
   else
     result = co_await move_visitor(key, nullptr);
   co_return result;
@@ -260,15 +247,15 @@ awaitable<MoveResult> Moves::send_home(VisitorKey key) {
 awaitable<MoveResult> Moves::carry_out(VisitorKey key, cluster::Seen target) {
   const bool home = target.entry.name == key.home;
   if (key.home == d_.config.name) {
-    if (d_.processes.look_at(key.pid, now_ms()) == nullptr) co_return refused("it has ended", ErrorCode::no_process);
-    co_return co_await move_local(key.pid, &target);
+    const Process* const p = d_.processes.look_at(key.pid, now_ms());
+    if (p == nullptr) co_return refused("it has ended", ErrorCode::no_process);
+    co_return co_await move_local(key.pid, p, &target);
   }
   co_return co_await move_visitor(key, home ? nullptr : &target);
 }
 
-awaitable<MoveResult> Moves::move_local(pid_t pid, const cluster::Seen* target) {
+awaitable<MoveResult> Moves::move_local(pid_t pid, const Process* p, const cluster::Seen* target) {
   const VisitorKey key{d_.config.name, pid};
-  Process* p = d_.processes.look_at(pid, now_ms());
   if (p == nullptr) co_return refused(fmt::format("process {} has ended", pid), ErrorCode::no_process);
   const std::string wanted = target == nullptr ? d_.config.name : target->entry.name;
   if (target == nullptr && p->where == Where::home) co_return arrived(wanted);
@@ -282,11 +269,12 @@ awaitable<MoveResult> Moves::move_local(pid_t pid, const cluster::Seen* target) 
     const cluster::NodeEntry to = target->entry;
     left_for = to.id;
     const cluster::Job job = p->job;
-    auto reason = d_.onlooker.why_stays(pid, {.held = job.held, .leave_others = true});  // the mover asks that
+    // The mover finds all other reasons, but it would wait for ever for a process whose memory does not answer.
+    std::optional<std::string> reason;
+    if (!p->answers) reason = d_.onlooker.why_stays(pid, {.held = job.held, .leave_others = true});
     if (!reason) reason = why_not_held(d_, *p);
     if (reason) {
-      result = refused(fmt::format("process {}: {}", pid, *reason),
-                       *reason == kProgramUnreadable ? ErrorCode::no_engine : ErrorCode::failed);
+      result = refused(fmt::format("process {}: {}", pid, *reason));
     } else {
       result = co_await depart(pid, to, job);
       measure(to.id, result);
@@ -296,6 +284,7 @@ awaitable<MoveResult> Moves::move_local(pid_t pid, const cluster::Seen* target) 
         const HostAddress host{p->host, p->token};
         const Json order = job_order(pid, p->job);
         co_await command_host(host, order, milliseconds(5'000));
+        p = d_.processes.look_at(pid, now_ms());
       }
     }
   } else {
@@ -307,42 +296,46 @@ awaitable<MoveResult> Moves::move_local(pid_t pid, const cluster::Seen* target) 
       const cluster::NodeEntry to = target->entry;
       result = co_await command(host, key, &to, host_node);
     }
+    p = d_.processes.look_at(pid, now_ms());
   }
-  result = check_arrival(pid, wanted, std::move(result));
+  result = check_arrival(pid, p, wanted, std::move(result));
   note(key, result, left_for);
   co_return result;
 }
 
+// The order is first given without a ticket, which a mover that has kept its connection to the target does not need.
 awaitable<MoveResult> Moves::depart(pid_t pid, cluster::NodeEntry target, cluster::Job job) {
-  const std::string program = find_binary("omig-host");
-  if (program.empty())
-    co_return refused("omig-host is not installed (looked in $OMIG_LIBEXEC, next to homed and in /usr/lib/omig)");
+  std::optional<MoverUser> user = MoverUser::of(pid);
+  if (!user) co_return refused(fmt::format("process {} has ended", pid), ErrorCode::no_process);
+  const cluster::Refused who{d_.config.name, user->uid, pid};
+  if (geteuid() != 0 || user->uid == 0) user.reset();
   const u64 bytes = rss_bytes_of(pid);
-  Json request = ticket_request(whose(d_, {d_.config.name, pid}), bytes);
-  MoveResult refusal;
-  const Json ticket = co_await admission(target, std::move(request), &refusal);
-  if (ticket.is_null()) co_return refusal;
-  std::string error;
-  const std::vector<std::string> argv = depart_command(program, pid, target, job, d_);
-  const Fd secret = secret_file(ticket.dump());
-  const int descriptors[] = {secret.get()};
-  const auto output = co_await d_.children.output_of(argv, descriptors, move_timeout(bytes), &error);
-  if (!output) co_return refused("omig-host depart: " + error);
-  const Json json = json_from(last_line(*output));
-  if (!json.is_object())
-    co_return refused(fmt::format("omig-host depart ended without an answer, see {}/host.log", d_.config.state_dir));
-  co_return result_from(json);
+  Json order = depart_order(pid, target, job, d_);
+  for (;;) {
+    const Expected<Json> answer = co_await movers_.ask(user, order, move_timeout(bytes));
+    if (!answer) co_return refused(answer.error().message, answer.error().code);
+    MoveResult result = result_from(*answer);
+    if (result.code == ErrorCode::needs_root && user) {
+      user.reset();
+    } else if (result.code == ErrorCode::needs_ticket && !order.contains("ticket")) {
+      const Json ticket = co_await admission(target, ticket_request(who, bytes), &result);
+      if (ticket.is_null()) co_return result;
+      order["ticket"] = ticket;
+    } else {
+      co_return result;
+    }
+  }
 }
 
-// Of a guest, as its host counts; 0: it does not say.
-awaitable<u64> Moves::guest_bytes(HostAddress host, i32 pid) {
+// Returns what its host says of a guest, or null.
+awaitable<Json> Moves::listed_guest(HostAddress host, i32 pid) {
   constexpr milliseconds kLimit{5'000};
   const Json order = order_of("list", pid);
   const auto answer = co_await command_host(host, order, kLimit);
   const Json guests = answer ? answer->value("guests", Json::array()) : Json::array();
   for (const Json& guest : guests)
-    if (field<i32>(guest, "pid", 0) == pid) co_return field<u64>(guest, "rss_bytes", 0);
-  co_return 0;
+    if (field<i32>(guest, "pid", 0) == pid) co_return guest;
+  co_return Json();
 }
 
 // A ticket of the target for one process, or null and the refusal.
@@ -365,9 +358,12 @@ awaitable<MoveResult> Moves::command(const HostAddress& host, VisitorKey key, co
   if (target != nullptr) {
     const cluster::NodeEntry to = *target;
     MoveResult refusal;
-    const u64 bytes = co_await guest_bytes(at, pid);
+    const Json guest = co_await listed_guest(at, pid);
+    const u64 bytes = field<u64>(guest, "rss_bytes", 0);
+    cluster::Refused who = whose(d_, key);
+    who.uid = field<u32>(guest, "uid", who.uid);
     limit = move_timeout(bytes);
-    ticket = co_await admission(to, ticket_request(whose(d_, key), bytes), &refusal);
+    ticket = co_await admission(to, ticket_request(who, bytes), &refusal);
     if (ticket.is_null()) co_return refusal;
   }
   const Json request = move_order(pid, target, ticket);
@@ -385,10 +381,9 @@ awaitable<MoveResult> Moves::command(const HostAddress& host, VisitorKey key, co
 }
 
 // The anchor is the truth about where a process is, whatever the mover says.
-MoveResult Moves::check_arrival(pid_t pid, const std::string& node, MoveResult result) {
+MoveResult Moves::check_arrival(pid_t pid, const Process* p, const std::string& node, MoveResult result) {
   if (!result.ok) return result;
   result.node = node;
-  const Process* p = d_.processes.look_at(pid, now_ms());
   if (p == nullptr) return refused(fmt::format("process {} ended meanwhile", pid), ErrorCode::no_process);
   if (!p->answers) return result;
   const std::string is_at = p->where == Where::away ? p->node : d_.config.name;

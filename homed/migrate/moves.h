@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-// Carrying out moves. homed itself touches no process: omig-host departs, the guest's host moves it on or home, and
-// both leave the process running where it was if anything fails, homed's own death included.
+// Carrying out moves. homed itself touches no process: a mover (movers.h) sends it away, the guest's host moves it on
+// or home, and both leave the process running where it was if anything fails, homed's own death included.
 #pragma once
 
 #include <string>
 
 #include "homed/daemon.h"
+#include "homed/migrate/movers.h"
 #include "lib/base/error.h"
 #include "lib/cluster/unfit.h"
 
@@ -24,7 +25,7 @@ struct MoveResult {
 
 class Moves {
  public:
-  explicit Moves(Daemon& daemon) : d_(daemon) {}
+  explicit Moves(Daemon& daemon) : d_(daemon), movers_(daemon.io, daemon.children, daemon.config.state_dir) {}
 
   // `where` is a node's name or id, "home" or "balance". Waits until it is done.
   awaitable<MoveResult> migrate(i32 pid, std::string where, Asker asker);
@@ -49,21 +50,23 @@ class Moves {
   awaitable<void> tell_directed(pid_t pid, HostAddress host, DirectedSignals pending);
 
  private:
-  awaitable<MoveResult> move_local(pid_t pid, const cluster::Seen* target);  // nullptr: home
+  // `p` is what look_at(pid) has just returned. A null target is home.
+  awaitable<MoveResult> move_local(pid_t pid, const Process* p, const cluster::Seen* target);
   awaitable<MoveResult> depart(pid_t pid, cluster::NodeEntry target, cluster::Job job);
   awaitable<Json> admission(cluster::NodeEntry target, Json request, MoveResult* refusal);
-  awaitable<u64> guest_bytes(HostAddress host, i32 pid);
+  awaitable<Json> listed_guest(HostAddress host, i32 pid);
   awaitable<MoveResult> command(const HostAddress& host, VisitorKey key, const cluster::NodeEntry* target,
                                 std::string host_node);
   awaitable<MoveResult> move_visitor(VisitorKey key, const cluster::Seen* target);
   awaitable<bool> wait_until_idle(VisitorKey key);
-  MoveResult check_arrival(pid_t pid, const std::string& node, MoveResult result);
+  MoveResult check_arrival(pid_t pid, const Process* p, const std::string& node, MoveResult result);
   u32 id_of(const std::string& node) const;  // 0: not known here
   void measure(u32 node, const MoveResult& result);
   void note(VisitorKey key, const MoveResult& result, u32 target);
   void note_unfit(const VisitorKey& key, cluster::UnfitFor whom, u32 target);
 
   Daemon& d_;
+  Movers movers_;
 };
 
 }  // namespace omig

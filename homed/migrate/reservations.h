@@ -23,7 +23,7 @@ struct Reservation {
   u64 bytes = 0;       // of memory that it will need
   u64 here_bytes = 0;  // so much of it has come, and is not free any more
   i64 until_ms = 0;
-  pid_t host_pid = 0;  // once its host was started: kept until it is listed or the host ends
+  pid_t host_pid = 0;  // its visit, once that was admitted: kept until it is listed or the visit ends
   uid_t uid = 0;       // at home; known from then on
 };
 

@@ -121,7 +121,7 @@ void Warden::hold_guests() {
   };
   std::map<pid_t, Visit> visits;
   for (const auto& [key, v] : d_.visitors.all()) {
-    Visit& visit = visits[v.host_pid];
+    Visit& visit = visits[v.visit];
     ++visit.guests;
     visit.guest = v.local_pid;
     visit.moving |= d_.moving.contains(key);
@@ -171,11 +171,11 @@ void Warden::send_away() {
   };
   auto leaving = std::ranges::count_if(d_.moving, leaves);
   const auto surplus = too_many(d_);
-  std::map<pid_t, Pressure> by_host;
+  std::map<pid_t, Pressure> by_visit;
   for (auto& [key, v] : d_.visitors.all()) {
-    if (limits.guest_mb != 0 && !by_host.contains(v.host_pid))
-      by_host[v.host_pid] = {d_.groups.at_wall(v.local_pid), d_.groups.burden_of_host(v.local_pid)};
-    const Pressure& pressure = by_host[v.host_pid];
+    if (limits.guest_mb != 0 && !by_visit.contains(v.visit))
+      by_visit[v.visit] = {d_.groups.at_wall(v.local_pid), d_.groups.burden_of_host(v.local_pid)};
+    const Pressure& pressure = by_visit[v.visit];
     std::optional<std::string> why = too_large(d_, v, pressure);
     if (!why && surplus.contains(key)) why = surplus.at(key);
     if (!why && d_.owner_needs_it) why = "the node is needed by who works there (owner_load)";
@@ -183,7 +183,7 @@ void Warden::send_away() {
       v.cpu_ms_at_notice.reset();
       continue;
     }
-    d_.visitors.close_visit(v.host_pid);
+    d_.visitors.close_visit(v.visit);
     const bool barred = v.barred_until_ms > now_ms() && (!pressure.at_wall || v.refusals > 0);
     if (!d_.moving.contains(key)) {
       if (barred || leaving >= kMostLeaving) continue;
@@ -197,11 +197,11 @@ void Warden::send_away() {
 void Warden::end_overstays() {
   const u64 grace_s = d_.settings.limits.grace;
   if (grace_s == 0) return;
-  std::set<pid_t> hosts;
+  std::set<pid_t> visits;
   for (const auto& [key, v] : d_.visitors.all())
-    if (v.cpu_ms_at_notice && v.cpu_ms > *v.cpu_ms_at_notice + 1000 * grace_s) hosts.insert(v.host_pid);
-  for (const pid_t host : hosts)
-    for (const VisitorKey& key : d_.visitors.end_visit(host))
+    if (v.cpu_ms_at_notice && v.cpu_ms > *v.cpu_ms_at_notice + 1000 * grace_s) visits.insert(v.visit);
+  for (const pid_t visit : visits)
+    for (const VisitorKey& key : d_.visitors.end_visit(visit))
       log("process {} of {} is ended: its visit was to go home, and has computed on for {} s (omctl set grace)",
           key.pid, key.home, grace_s);
 }

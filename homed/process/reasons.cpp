@@ -13,6 +13,7 @@
 #include <utility>
 #include <vector>
 
+#include "homed/process/movable.h"
 #include "homed/process/named_files.h"
 #include "homed/process/proc.h"
 
@@ -48,18 +49,23 @@ Reason why_credentials(const std::string& status) {
   return std::nullopt;
 }
 
+Reason why_thread(const std::string& status, const ProcStat& stat, const ReasonsQuery& query) {
+  const u64 mode = number_at(status_field(status, "Seccomp"));
+  const u64 filters = number_at(status_field(status, "Seccomp_filters"));
+  if (mode == 1 || (mode == 2 && filters > inherited_filters() + query.held)) return "own seccomp filter";
+  if (stat.rt_policy == SCHED_FIFO || stat.rt_policy == SCHED_RR || stat.rt_policy == SCHED_DEADLINE)
+    return "real-time scheduling";
+  if (status_field(status, "x86_Thread_features").find("shstk") != std::string_view::npos) return "shadow stack";
+  return std::nullopt;
+}
+
 Reason why_threads(pid_t pid, const ReasonsQuery& query) {
   const std::string task = "/proc/" + std::to_string(pid) + "/task/";
   for (const pid_t tid : list_tids(pid)) {
     const auto status = read_text_file(task + std::to_string(tid) + "/status");
     const auto stat = read_thread_stat(pid, tid);
     if (!status || !stat) continue;  // it ended meanwhile
-    const u64 mode = number_at(status_field(*status, "Seccomp"));
-    const u64 filters = number_at(status_field(*status, "Seccomp_filters"));
-    if (mode == 1 || (mode == 2 && filters > inherited_filters() + query.held)) return "own seccomp filter";
-    if (stat->rt_policy == SCHED_FIFO || stat->rt_policy == SCHED_RR || stat->rt_policy == SCHED_DEADLINE)
-      return "real-time scheduling";
-    if (status_field(*status, "x86_Thread_features").find("shstk") != std::string_view::npos) return "shadow stack";
+    if (auto reason = why_thread(*status, *stat, query)) return reason;
   }
   return std::nullopt;
 }
@@ -71,7 +77,8 @@ struct Mapping {
   bool shared = false;
   bool pkey = false;
 
-  bool flag(const char* name) const { return flags.find(std::string(" ") + name + " ") != std::string::npos; }
+  // Every flag has two letters, so no match can span two of them.
+  bool flag(const char* name) const { return flags.find(name) != std::string::npos; }
   // VM_MAYWRITE says what the program could do with mprotect, whatever the mapping's protection is now.
   bool shared_writable() const { return shared && (flag("mw") || (flag("sh") && flag("wr"))); }
 };
@@ -115,6 +122,8 @@ Reason for_each_mapping(std::string_view smaps, const Visit& visit) {
       if (auto reason = visit(current)) return reason;
     } else if (line.starts_with("ProtectionKey:")) {
       current.pkey = line.find_first_of("123456789") != std::string_view::npos;
+    } else if (!line.empty() && line[0] >= 'A' && line[0] <= 'Z') {
+      continue;  // Most lines are counters, and an address begins with no capital.
     } else if (auto mapping = parse_mapping(line)) {
       current = std::move(*mapping);
     }
@@ -129,9 +138,11 @@ void note_advice(const Mapping& m, std::vector<AdvisedRange>* advised) {
   if (range.dont_fork || range.wipe_on_fork || range.dont_dump || range.grows_down) advised->push_back(range);
 }
 
-Reason why_memory(pid_t pid, const ReasonsQuery& query, MemoryFacts* facts) {
+}  // namespace
+
+Expected<MemoryFacts> check_memory(pid_t pid, const ReasonsQuery& query, OtherProcesses others) {
   const auto smaps = read_text_file("/proc/" + std::to_string(pid) + "/smaps", 256 << 20);
-  if (!smaps) return "its mappings cannot be read (is it another user's, or not dumpable?)";
+  if (!smaps) return failure("its mappings cannot be read (is it another user's, or not dumpable?)");
   std::vector<SharedMapping> candidates;
   std::vector<AdvisedRange> advised;
   auto reason = for_each_mapping(*smaps, [&](const Mapping& m) {
@@ -143,7 +154,7 @@ Reason why_memory(pid_t pid, const ReasonsQuery& query, MemoryFacts* facts) {
     return why_mapping(m, query);
   });
   if (!reason) reason = why_named_file(pid, candidates);
-  if (reason) return reason;
+  if (reason) return failure(*reason);
   // A view that cannot be written belongs to a segment if another view can. If none can, it may be the reader's end of
   // memory that others write.
   std::set<std::pair<u64, u64>> files_written;  // a program may have 65,530 mappings
@@ -157,12 +168,15 @@ Reason why_memory(pid_t pid, const ReasonsQuery& query, MemoryFacts* facts) {
     if (written || memory.contains(m.path, m.device)) asked.push_back(m);
   }
   if (!asked.empty() && !query.leave_others) {
+    if (others == OtherProcesses::hidden)
+      return failure(ErrorCode::needs_root, "only root can see who shares its memory");
     reason = why_shared(pid, asked, query.may_look);
-    if (reason) return reason;
+    if (reason) return failure(*reason);
   }
-  if (facts != nullptr) *facts = {std::move(segments), std::move(advised)};
-  return std::nullopt;
+  return MemoryFacts{std::move(segments), std::move(advised)};
 }
+
+namespace {
 
 // Its own memory as a file would be its deputy's away: code that a compiler writes that way (Julia's does) would not
 // arrive.
@@ -186,17 +200,20 @@ bool has_ended(const std::optional<ProcStat>& stat) {
 }
 
 // A process without the engine gets it when it is to move, if it can use it.
-Reason why_no_engine(pid_t pid) {
+Expected<> check_engine_can_be_given(pid_t pid) {
   const std::string base = "/proc/" + std::to_string(pid);
   const auto environment = read_text_file(base + "/environ");
-  if (environment && environment_variable(*environment, "OMIG_DISABLE") == "1") return "disabled by OMIG_DISABLE=1";
+  if (environment && environment_variable(*environment, "OMIG_DISABLE") == "1")
+    return failure("disabled by OMIG_DISABLE=1");
   char ident[EI_CLASS + 1] = {};
   const int exe = open((base + "/exe").c_str(), O_RDONLY | O_CLOEXEC);
   const bool known = exe >= 0 && pread(exe, ident, sizeof ident, 0) == sizeof ident;
   if (exe >= 0) close(exe);
-  if (!known) return has_ended(read_stat(pid)) ? kEnded : kProgramUnreadable;
-  if (std::string_view(ident, SELFMAG) != ELFMAG || ident[EI_CLASS] != ELFCLASS64) return "not a 64-bit program";
-  return std::nullopt;
+  if (!known && has_ended(read_stat(pid))) return failure(ErrorCode::no_process, kEnded);
+  if (!known) return failure(ErrorCode::no_engine, "not preloaded, and its program cannot be read");
+  if (std::string_view(ident, SELFMAG) != ELFMAG || ident[EI_CLASS] != ELFCLASS64)
+    return failure("not a 64-bit program");
+  return {};
 }
 
 std::string pid_namespace(const std::string& pid) {
@@ -217,25 +234,36 @@ std::vector<AdvisedRange> advised_ranges(pid_t pid) {
   return advised;
 }
 
-std::optional<std::string> why_stays(pid_t pid, const ReasonsQuery& query, MemoryFacts* facts) {
+Expected<> check_process(pid_t pid, const ReasonsQuery& query) {
   const auto status = read_text_file("/proc/" + std::to_string(pid) + "/status");
   const auto stat = read_stat(pid);
-  if (!status || !stat) return "no such process (see omctl ps)";
-  if (has_ended(stat)) return kEnded;
-  if (const auto first = read_thread_stat(pid, pid); first && first->state == 'Z') return "its first thread has ended";
-  if (auto reason = why_credentials(*status)) return reason;
-  if (status_field(*status, "Kthread") == "1") return "kernel thread";
+  if (!status || !stat) return failure(ErrorCode::no_process, "no such process (see omctl ps)");
+  if (has_ended(stat)) return failure(ErrorCode::no_process, kEnded);
+  const bool is_alone = stat->threads == 1;  // Then the files of its thread say the same as its own.
+  if (const auto first = is_alone ? stat : read_thread_stat(pid, pid); first && first->state == 'Z')
+    return failure("its first thread has ended");
+  if (auto reason = why_credentials(*status)) return failure(*reason);
+  if (status_field(*status, "Kthread") == "1") return failure("kernel thread");
   if (!has_engine(pid)) {
-    if (auto reason = why_no_engine(pid)) return reason;
+    if (auto possible = check_engine_can_be_given(pid); !possible) return possible;
   }
-  const std::string theirs = pid_namespace(std::to_string(pid));
-  if (!theirs.empty() && theirs != pid_namespace("self")) return "in a pid namespace of its own";
+  // NSpid has a number for each namespace from that of /proc inwards, and is cheaper to read than the links.
+  const bool is_nested = namespace_pids(*status).size() != 1;
+  const std::string theirs = is_nested ? pid_namespace(std::to_string(pid)) : "";
+  if (!theirs.empty() && theirs != pid_namespace("self")) return failure("in a pid namespace of its own");
   const std::string_view tracer = status_field(*status, "TracerPid");
-  if (!query.ignore_tracer && tracer != "0" && !tracer.empty()) return "traced by " + std::string(tracer);
-  if (auto reason = why_threads(pid, query)) return reason;
-  if (number_at(status_field(*status, "VmLck")) != 0) return "locked memory";
-  if (auto reason = why_descriptors(pid)) return reason;
-  return why_memory(pid, query, facts);
+  if (!query.ignore_tracer && tracer != "0" && !tracer.empty()) return failure("traced by " + std::string(tracer));
+  if (auto reason = is_alone ? why_thread(*status, *stat, query) : why_threads(pid, query)) return failure(*reason);
+  if (number_at(status_field(*status, "VmLck")) != 0) return failure("locked memory");
+  if (auto reason = why_descriptors(pid)) return failure(*reason);
+  return {};
+}
+
+std::optional<std::string> why_stays(pid_t pid, const ReasonsQuery& query, MemoryFacts* facts) {
+  auto found = check_process(pid, query).and_then([&] { return check_memory(pid, query, OtherProcesses::visible); });
+  if (!found) return found.error().message;
+  if (facts != nullptr) *facts = std::move(*found);
+  return std::nullopt;
 }
 
 }  // namespace omig

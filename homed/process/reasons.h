@@ -13,9 +13,6 @@
 
 namespace omig {
 
-// The one answer of why_stays() that may pass within milliseconds, because the process is in the middle of an exec.
-inline constexpr const char* kProgramUnreadable = "not preloaded, and its program cannot be read";
-
 struct ReasonsQuery {
   bool ignore_tracer = false;  // the asker itself traces the process and tracks its writes
   bool held = false;           // to its user's deputy.allow: one of its seccomp filters is ours (lib/confine)

@@ -8,6 +8,7 @@
 #include <filesystem>
 #include <utility>
 
+#include "lib/os/cpu_clock.h"
 #include "lib/os/log.h"
 
 namespace omig {
@@ -17,6 +18,27 @@ namespace {
 constexpr i64 kAskEvery_ms = 500;
 constexpr milliseconds kAskTimeout{5'000};
 constexpr i64 kUnlistedFor_ms = 8'000;  // a host that does not answer that long: its guests are not counted
+constexpr i64 kSilentAfter_ms = 2'000;
+
+// Folds what its host has counted since the last list into the rates.
+void count(Visitor& v, u64 cpu_ms, u64 calls, u64 bytes, i64 now_ms) {
+  const i64 elapsed_ms = v.listed_ms == 0 ? 0 : now_ms - v.listed_ms;
+  if (elapsed_ms > 0) {
+    const auto per_s = [&](u64 now, u64 before) {
+      return 1000.0 * static_cast<double>(now - std::min(now, before)) / static_cast<double>(elapsed_ms);
+    };
+    const double used = per_s(cpu_ms, v.cpu_ms) / 1000;
+    v.calls_per_s += 0.5 * (per_s(calls, v.calls) - v.calls_per_s);
+    v.bytes_per_s += 0.5 * (per_s(bytes, v.call_bytes) - v.bytes_per_s);
+    v.cpu_per_s += 0.5 * (used - v.cpu_per_s);
+    if (v.local_pid == 0) v.meter.sample(used, elapsed_ms);
+    v.since_ms += static_cast<u64>(elapsed_ms);
+  }
+  v.cpu_ms = cpu_ms;
+  v.calls = calls;
+  v.call_bytes = bytes;
+  v.listed_ms = now_ms;
+}
 
 }  // namespace
 
@@ -51,6 +73,7 @@ void Visitors::find_hosts() {
       continue;
     }
     host.address.at = *at;
+    host.has_one_visit = !json.contains("socket");
     host.line = std::make_shared<HostLine>(io_.get_executor(), host.address);
     hosts_[pid] = host;
   }
@@ -75,7 +98,8 @@ awaitable<void> Visitors::refresh() {
   std::erase_if(visitors_, [&](const auto& item) { return !hosts_.contains(item.second.host_pid); });
   asio::steady_timer timer(io_);
   const auto is_asked = [this](pid_t pid) { return hosts_.contains(pid) && hosts_.at(pid).asking; };
-  const std::vector<pid_t> pids = hosts();
+  std::vector<pid_t> pids;
+  for (const auto& [pid, host] : hosts_) pids.push_back(pid);
   for (const pid_t pid : pids) {
     if (is_asked(pid)) {  // that answer will do
       const i64 asked_ms = hosts_.at(pid).asked_ms;
@@ -94,72 +118,76 @@ awaitable<void> Visitors::ask(pid_t host_pid) {
   const std::shared_ptr<HostLine> line = hosts_.at(host_pid).line;
   Json request;
   request["op"] = "list";
-  request["closed"] = std::exchange(hosts_.at(host_pid).to_close, false);
+  const std::set<pid_t> to_close = std::exchange(hosts_.at(host_pid).to_close, {});
+  request["closed"] = to_close.contains(host_pid);
+  request["closed_visits"] = to_close;
+  request["changes"] = hosts_.at(host_pid).has_answered;
   const auto answer = co_await line->ask(request, kAskTimeout);
   const auto it = hosts_.find(host_pid);
   if (it == hosts_.end()) co_return;
   it->second.asking = false;
-  if (answer) take_list(host_pid, *answer, now_ms());
+  it->second.has_answered = answer && take_list(host_pid, *answer, now_ms());
 }
 
-void Visitors::take_list(pid_t host_pid, const Json& answer, i64 now_ms) {
+// False: it is not understood, or takes a guest for known that is not.
+bool Visitors::take_list(pid_t host_pid, const Json& answer, i64 now_ms) {
   const auto guests = answer.find("guests");
-  if (guests == answer.end() || !guests->is_array()) return;
-  for (const Json& guest : *guests) {
-    if (!guest.is_object()) continue;
-    std::string home = text_field(guest, "home_node");
-    if (home.empty()) home = text_field(guest, "home");
-    const VisitorKey key{home, field<i32>(guest, "pid", 0)};
-    if (key.pid <= 0) continue;
-    auto it = visitors_.find(key);
-    if (it == visitors_.end() || it->second.host_pid != host_pid) {
-      Visitor fresh;
-      fresh.pid = key.pid;
-      fresh.home = home;
-      fresh.host_pid = host_pid;
-      const auto kept = reservations_.find(key);
-      // A forked guest comes with no reservation; it is believed to be busy as well until it is seen idle.
-      fresh.meter = cluster::DemandMeter(kept == reservations_.end() ? 1.0 : kept->second.demand);
-      if (kept != reservations_.end()) reservations_.erase(kept);
-      fresh.sampled_ms = now_ms;
-      it = visitors_.insert_or_assign(key, fresh).first;
-    }
-    Visitor& v = it->second;
-    const i64 elapsed_ms = v.listed_ms == 0 ? 0 : now_ms - v.listed_ms;
-    const u64 cpu_ms = field<u64>(guest, "cpu_ms", 0);
-    const u64 calls = field<u64>(guest, "calls", 0), bytes = field<u64>(guest, "call_bytes", 0);
-    if (elapsed_ms > 0) {
-      const auto per_s = [&](u64 now, u64 before) {
-        return 1000.0 * static_cast<double>(now - std::min(now, before)) / static_cast<double>(elapsed_ms);
-      };
-      const double used = static_cast<double>(cpu_ms - std::min(cpu_ms, v.cpu_ms)) / static_cast<double>(elapsed_ms);
-      v.calls_per_s += 0.5 * (per_s(calls, v.calls) - v.calls_per_s);
-      v.bytes_per_s += 0.5 * (per_s(bytes, v.call_bytes) - v.bytes_per_s);
-      v.cpu_per_s += 0.5 * (used - v.cpu_per_s);
-      if (v.local_pid == 0) v.meter.sample(used, elapsed_ms);
-    }
-    v.threads = field<u32>(guest, "threads", 1);
-    v.cpu_ms = cpu_ms;
-    v.calls = calls;
-    v.call_bytes = bytes;
-    v.rss_bytes = field<u64>(guest, "rss_bytes", 0);
-    v.command = text_field(guest, "command");
-    v.uid = field<uid_t>(guest, "uid", 0);
-    v.since_ms = field<u64>(guest, "since_ms", 0);
-    v.image_bytes = field<u64>(guest, "image_bytes", 0);
-    v.image_us = field<u64>(guest, "image_us", 0);
-    v.image_holds = field<bool>(guest, "image_holds", true);
-    v.moves = field<u32>(guest, "moves", 1);
-    v.listed_ms = now_ms;
-    v.local_pid = field<pid_t>(guest, "guest_pid", 0);
-    v.job = cluster::job_from(text_field(guest, "job"));
-  }
+  if (guests == answer.end() || !guests->is_array()) return false;
+  std::set<i32> unchanged;
+  if (const auto pids = answer.find("unchanged"); pids != answer.end() && pids->is_array())
+    for (const Json& pid : *pids)
+      if (pid.is_number_unsigned()) unchanged.insert(pid.get<i32>());
+  for (auto& [key, v] : visitors_)
+    if (v.host_pid == host_pid && unchanged.erase(key.pid) != 0) count(v, v.cpu_ms, v.calls, v.call_bytes, now_ms);
+  for (const Json& guest : *guests)
+    if (guest.is_object()) take_guest(host_pid, guest, now_ms);
   std::erase_if(visitors_,
                 [&](const auto& item) { return item.second.host_pid == host_pid && item.second.listed_ms != now_ms; });
+  return unchanged.empty();
+}
+
+void Visitors::take_guest(pid_t host_pid, const Json& guest, i64 now_ms) {
+  std::string home = text_field(guest, "home_node");
+  if (home.empty()) home = text_field(guest, "home");
+  const VisitorKey key{home, field<i32>(guest, "pid", 0)};
+  const pid_t visit = field<pid_t>(guest, "visit", host_pid);
+  if (key.pid <= 0) return;
+  auto it = visitors_.find(key);
+  if (it == visitors_.end() || it->second.visit != visit) {
+    Visitor fresh;
+    fresh.pid = key.pid;
+    fresh.home = home;
+    fresh.host_pid = host_pid;
+    fresh.visit = visit;
+    const auto kept = reservations_.find(key);
+    // A forked guest comes with no reservation; it is believed to be busy as well until it is seen idle.
+    fresh.meter = cluster::DemandMeter(kept == reservations_.end() ? 1.0 : kept->second.demand);
+    if (kept != reservations_.end()) reservations_.erase(kept);
+    fresh.sampled_ms = now_ms;
+    it = visitors_.insert_or_assign(key, fresh).first;
+  }
+  Visitor& v = it->second;
+  count(v, field<u64>(guest, "cpu_ms", 0), field<u64>(guest, "calls", 0), field<u64>(guest, "call_bytes", 0), now_ms);
+  v.threads = field<u32>(guest, "threads", 1);
+  v.rss_bytes = field<u64>(guest, "rss_bytes", 0);
+  v.command = text_field(guest, "command");
+  v.uid = field<uid_t>(guest, "uid", 0);
+  v.since_ms = field<u64>(guest, "since_ms", 0);
+  v.image_bytes = field<u64>(guest, "image_bytes", 0);
+  v.image_us = field<u64>(guest, "image_us", 0);
+  v.image_holds = field<bool>(guest, "image_holds", true);
+  v.moves = field<u32>(guest, "moves", 1);
+  v.local_pid = field<pid_t>(guest, "guest_pid", 0);
+  v.job = cluster::job_from(text_field(guest, "job"));
 }
 
 void Visitors::sample(Visitor& v, i64 now_ms) {
   if (v.local_pid == 0) return;
+  const u64 cpu_ns = process_cpu_ns(v.local_pid).value_or(0);
+  if (cpu_ns != 0 && cpu_ns == v.asleep_at_cpu_ns) {  // It sleeps on, which /proc need not be read for.
+    v.meter.sample(0, now_ms - std::exchange(v.sampled_ms, now_ms));
+    return;
+  }
   const auto stat = read_stat(v.local_pid);
   if (!stat) {
     // Ended: its host will say so within half a second, but the CPU is free now.
@@ -175,6 +203,7 @@ void Visitors::sample(Visitor& v, i64 now_ms) {
       if (thread && thread->state == 'R') runnable += 1;
     }
   }
+  v.asleep_at_cpu_ns = runnable == 0 ? cpu_ns : 0;
   v.meter.sample(runnable, now_ms - v.sampled_ms);
   v.sampled_ms = now_ms;
 }
@@ -191,22 +220,51 @@ const HostAddress* Visitors::host_of(pid_t host_pid) const {
   return it == hosts_.end() ? nullptr : &it->second.address;
 }
 
-std::vector<pid_t> Visitors::hosts() const {
-  std::vector<pid_t> pids;
-  for (const auto& [pid, host] : hosts_) pids.push_back(pid);
-  return pids;
+bool Visitors::is_silent(const Host& host) {
+  return host.asking ? now_ms() - host.asked_ms > kSilentAfter_ms : host.asked_ms != 0 && !host.has_answered;
 }
 
-void Visitors::close_visit(pid_t host_pid) {
-  if (const auto it = hosts_.find(host_pid); it != hosts_.end()) it->second.to_close = true;
+std::vector<pid_t> Visitors::visits() const {
+  std::vector<pid_t> all;
+  for (const auto& [visit, host] : visits_) all.push_back(visit);
+  for (const auto& [pid, host] : hosts_)
+    if (host.has_one_visit || is_silent(host)) all.push_back(pid);
+  return all;
 }
 
-std::vector<VisitorKey> Visitors::end_visit(pid_t host_pid) {
+bool Visitors::visit_began(pid_t host_pid, pid_t visit) {
+  return visit > 1 && !hosts_.contains(visit) && visits_.emplace(visit, host_pid).first->second == host_pid;
+}
+
+void Visitors::visit_ended(pid_t visit) {
+  visits_.erase(visit);
+  std::erase_if(visitors_, [&](const auto& item) { return item.second.visit == visit; });
+  std::erase_if(reservations_, [&](const auto& item) { return item.second.host_pid == visit; });
+}
+
+void Visitors::forget_earlier_stay(const VisitorKey& key) {
+  visitors_.erase(key);
+  if (const auto kept = reservations_.find(key); kept != reservations_.end()) kept->second.host_pid = 0;
+}
+
+void Visitors::close_visit(pid_t visit) {
+  const pid_t host_pid = has_visit(visit) ? visits_.at(visit) : visit;
+  if (const auto it = hosts_.find(host_pid); it != hosts_.end()) it->second.to_close.insert(visit);
+}
+
+// With its init all of a sandbox dies. A host that does not answer would not tell their homes, and so dies instead.
+std::vector<VisitorKey> Visitors::end_visit(pid_t visit) {
   find_hosts();  // or its number might be another process' by now
-  if (!hosts_.contains(host_pid) || kill(host_pid, SIGKILL) != 0) return {};
+  const pid_t host_pid = has_visit(visit) ? visits_.at(visit) : visit;
+  const auto host = hosts_.find(host_pid);
+  if (host == hosts_.end()) return {};
+  const bool whole = host->second.has_one_visit || is_silent(host->second);
+  const auto init = whole ? std::nullopt : read_stat(visit);
+  if (!whole && (!init || init->ppid != host_pid)) return {};  // Only its host has said that this is its init.
+  if (kill(whole ? host_pid : visit, SIGKILL) != 0) return {};
   std::vector<VisitorKey> guests;
   for (const auto& [key, visitor] : visitors_)
-    if (visitor.host_pid == host_pid) guests.push_back(key);
+    if (visitor.host_pid == host_pid && (whole || visitor.visit == visit)) guests.push_back(key);
   for (const VisitorKey& key : guests) visitors_.erase(key);
   return guests;
 }

@@ -5,6 +5,7 @@
 
 #include <map>
 #include <optional>
+#include <set>
 #include <string>
 #include <vector>
 
@@ -20,6 +21,7 @@ struct Visitor {
   i32 pid = 0;          // at home
   std::string home;     // name of its home node
   pid_t host_pid = 0;   // its omig-host
+  pid_t visit = 0;      // see Visitors::visits()
   pid_t local_pid = 0;  // as this node sees it; 0: its host did not say (then demand follows from CPU time)
   u32 threads = 1;
   u64 cpu_ms = 0;
@@ -37,6 +39,7 @@ struct Visitor {
   i64 listed_ms = 0;  // our clock, when its host last told about it
   cluster::DemandMeter meter;
   i64 sampled_ms = 0;
+  u64 asleep_at_cpu_ns = 0;  // its CPU time when it was last seen asleep; 0: it was not
   i64 barred_until_ms = 0;
   std::string refusal;
   u32 refusals = 0;
@@ -57,12 +60,20 @@ class Visitors : public Reservations {
   const std::map<VisitorKey, Visitor>& all() const { return visitors_; }
   std::vector<VisitorKey> find(i32 pid) const;
   const HostAddress* host_of(pid_t host_pid) const;
-  std::vector<pid_t> hosts() const;  // also those that do not answer
 
-  // Guests of that host go home to fork, as long as this is said again every few seconds.
-  void close_visit(pid_t host_pid);
-  // Kills the host, and so its guests, which are returned. For their homes it is a lost visit.
-  std::vector<VisitorKey> end_visit(pid_t host_pid);
+  // A visit is a guest that has arrived and its descendants. It is named by the pid of its sandbox' init. A host of an
+  // earlier release has one visit, and a silent host any number; their own pids stand for those.
+  std::vector<pid_t> visits() const;
+  bool has_visit(pid_t visit) const { return visits_.contains(visit); }
+  // Returns false if that is no pid, or another host's visit.
+  bool visit_began(pid_t host_pid, pid_t visit);
+  void visit_ended(pid_t visit);
+  // This process is about to arrive, so nothing counts that is left of an earlier stay or attempt.
+  void forget_earlier_stay(const VisitorKey& key);
+  // Guests of that visit go home to fork, as long as this is said again every few seconds.
+  void close_visit(pid_t visit);
+  // Kills its guests, which are returned. For their homes it is a lost visit.
+  std::vector<VisitorKey> end_visit(pid_t visit);
 
   std::map<VisitorKey, uid_t> just_arriving() const;
 
@@ -71,17 +82,22 @@ class Visitors : public Reservations {
     HostAddress address;
     std::shared_ptr<HostLine> line;  // for the question that is asked again and again
     bool asking = false;
-    bool to_close = false;  // with the next question
+    std::set<pid_t> to_close;    // with the next question
+    bool has_one_visit = false;  // it is of an earlier release
+    bool has_answered = false;   // the last question; if not, the next one is for all its guests
     i64 asked_ms = 0;
   };
   void find_hosts();
+  static bool is_silent(const Host& host);
+  void take_guest(pid_t host_pid, const Json& guest, i64 now_ms);
   awaitable<void> ask(pid_t host_pid);
-  void take_list(pid_t host_pid, const Json& answer, i64 now_ms);
+  bool take_list(pid_t host_pid, const Json& answer, i64 now_ms);
   void sample(Visitor& v, i64 now_ms);
 
   asio::io_context& io_;
   std::string directory_;
   std::map<pid_t, Host> hosts_;
+  std::map<pid_t, pid_t> visits_;  // their hosts
   std::map<VisitorKey, Visitor> visitors_;
 };
 

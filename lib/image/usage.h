@@ -6,7 +6,7 @@
 // them (the ones with the engine): a parent sees the CPU time of a child it has waited for, and so on upwards. So
 // nothing has to happen when a process ends, be it at home or away. homed removes the files of the dead.
 //
-// Readers: the mover and the host (homed/host/syscall/usage.cpp) for a process that is away; libomig.so's own getrusage
+// Readers: the mover and the host (homed/host/process/usage.cpp) for a process that is away; libomig.so's own getrusage
 // and friends (preload/cpu_time.cpp) for one that is at home.
 #pragma once
 

@@ -4,6 +4,8 @@
 #include <cpuid.h>
 
 #include <algorithm>
+#include <array>
+#include <atomic>
 #include <cstring>
 
 namespace omig::image {
@@ -18,10 +20,14 @@ struct Component {
 };
 
 // CPUID leaf 0xd (Intel SDM 1, 13.2).
+// A virtual machine traps each CPUID, so the answers are remembered.
 Component component(u32 number) {
+  static std::array<std::atomic<u64>, kComponents> known;
+  u64 both = known[number].load(std::memory_order_relaxed);
   u32 a = 0, b = 0, c = 0, d = 0;
-  if (__get_cpuid_count(0xd, number, &a, &b, &c, &d) == 0) return {};
-  return {b, a};
+  if (both == 0 && __get_cpuid_count(0xd, number, &a, &b, &c, &d) != 0)
+    known[number].store(both = u64{b} << 32 | a, std::memory_order_relaxed);
+  return {static_cast<u32>(both >> 32), static_cast<u32>(both)};
 }
 
 u64 word_at(const u8* xsave, u32 offset) {

@@ -66,7 +66,7 @@ Fd listen_tcp(const Endpoint& at, std::string* error, bool multipath) {
   const sockaddr_in in = at.to_sockaddr();
   const int one = 1;
   if (!fd || setsockopt(fd.get(), SOL_SOCKET, SO_REUSEADDR, &one, sizeof(one)) != 0 ||
-      bind(fd.get(), reinterpret_cast<const sockaddr*>(&in), sizeof(in)) != 0 || listen(fd.get(), 128) != 0) {
+      bind(fd.get(), reinterpret_cast<const sockaddr*>(&in), sizeof(in)) != 0 || listen(fd.get(), SOMAXCONN) != 0) {
     explain(error, "cannot listen at " + at.text() + ": " + std::strerror(errno));
     return {};
   }

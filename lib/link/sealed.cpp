@@ -18,6 +18,8 @@ namespace {
 using Nonce = std::array<u8, wire::kNonceBytes>;
 // As much as fits into one record besides what has begun of the next.
 constexpr size_t kIncomingBytes = 2 * record_bytes(wire::kMaxRecord);
+// Most links never carry more than this at a time, and a host may have thousands.
+constexpr size_t kFirstIncomingBytes = 2048;
 // Of records that are kept for a deputy that may come back: a call's largest input, sealed. More are in flight only
 // while a program's memory goes home.
 constexpr size_t kMostKept = 68u << 20, kKeptAtRest = 1u << 20;
@@ -160,6 +162,16 @@ wire::RecordHead record_head(const u8* record) {
   return head;
 }
 
+std::optional<std::vector<u8>> open_first_record(Seals& seals, const wire::Hello& hello, std::span<const u8> record) {
+  if (record.size() != record_bytes(hello.extra_bytes)) return std::nullopt;
+  const wire::RecordHead head = record_head(record.data());
+  if (head.bytes == 0 || head.bytes != hello.extra_bytes) return std::nullopt;
+  std::vector<u8> plain(record.begin() + sizeof head, record.end());
+  if (!seals.to_host.open(head, plain.data(), &hello)) return std::nullopt;
+  plain.resize(head.bytes);
+  return plain;
+}
+
 // Locks, taken in this order: `coming_back` by whoever brings another connection; `sending` guards what goes out and
 // all that makes a connection be another one; `opening` what has been opened. The last two are two, for a thread that
 // waits in send(2) must not keep another from opening what has come.
@@ -173,7 +185,7 @@ struct SealedLink::State {
         in(std::move(is_host ? both.to_host : both.from_host)),
         opened(is_host ? 1 : 0),
         source(number),
-        incoming(kIncomingBytes) {
+        incoming(kFirstIncomingBytes) {
     socklen_t bytes = sizeof deputy;
     getpeername(number, reinterpret_cast<sockaddr*>(&deputy), &bytes);
   }
@@ -210,6 +222,11 @@ struct SealedLink::State {
 
   bool keeps() const { return patience.load().count() != 0; }
   void forget_acknowledged(u32 number);
+  std::span<const u8> seal_and_keep(std::span<const u8> bytes);
+  bool has_nonsense() const {
+    return end - raw >= sizeof(wire::RecordHead) && record_head(incoming.data() + raw).bytes == 0;
+  }
+  std::span<u8> make_room();
   bool await_another(std::unique_lock<std::mutex>& lock, u64 than, bool was_reset);
   bool await_another(u64 than, bool was_reset) {
     std::unique_lock lock(sending);
@@ -226,6 +243,27 @@ void SealedLink::State::forget_acknowledged(u32 number) {
     std::vector<u8>().swap(kept);
   else
     kept.erase(kept.begin(), kept.begin() + static_cast<std::ptrdiff_t>(gone));
+}
+
+// With `sending` held. Returns the record.
+std::span<const u8> SealedLink::State::seal_and_keep(std::span<const u8> bytes) {
+  forget_acknowledged(acknowledged);
+  // What is not kept cannot be sent again: a connection that breaks then is the end.
+  if (!keeps() || kept.size() > kMostKept) kept.clear();
+  if (kept.empty()) kept_first = out.count();
+  const size_t from = kept.size();
+  out.seal(bytes, &kept, nullptr, opened);
+  return std::span(kept).subspan(from);
+}
+
+// All plain bytes have been taken. The buffer grows when a record needs that, with room for the next one as well.
+std::span<u8> SealedLink::State::make_room() {
+  std::memmove(incoming.data(), incoming.data() + raw, end - raw);
+  end -= raw;
+  raw = taken = plain = 0;
+  const size_t needed = end >= sizeof(wire::RecordHead) ? record_bytes(record_head(incoming.data()).bytes) : 0;
+  if (needed > incoming.size()) incoming.resize(std::min(2 * needed, kIncomingBytes));
+  return std::span(incoming).subspan(end);
 }
 
 // The connection `than` is broken. True: there is another one.
@@ -269,16 +307,21 @@ SealedLink::Trace SealedLink::trace() const {
 
 SealedLink SealedLink::answer(Fd& fd, const Token& token, const wire::Hello& hello, std::vector<u8>* first,
                               milliseconds timeout) {
-  auto seals = seals_of(token, hello, true);
-  u8 begin[sizeof(wire::RecordHead)];
-  if (!seals || !read_exactly(fd.get(), begin, sizeof begin, timeout)) return {};
-  const wire::RecordHead head = record_head(begin);
-  if (head.bytes == 0 || head.bytes != hello.extra_bytes) return {};
-  first->resize(head.bytes + wire::kTagBytes);
-  if (!read_exactly(fd.get(), first->data(), first->size(), timeout) ||
-      !seals->to_host.open(head, first->data(), &hello))
+  if (hello.extra_bytes > wire::kMaxRecord) return {};
+  std::vector<u8> record(record_bytes(hello.extra_bytes));
+  constexpr size_t kHead = sizeof(wire::RecordHead);
+  if (!read_exactly(fd.get(), record.data(), kHead, timeout) || record_head(record.data()).bytes != hello.extra_bytes ||
+      !read_exactly(fd.get(), record.data() + kHead, record.size() - kHead, timeout))
     return {};
-  first->resize(head.bytes);
+  return answer(fd, token, hello, record, first);
+}
+
+SealedLink SealedLink::answer(Fd& fd, const Token& token, const wire::Hello& hello, std::span<const u8> record,
+                              std::vector<u8>* first) {
+  auto seals = seals_of(token, hello, true);
+  auto plain = seals ? open_first_record(*seals, hello, record) : std::nullopt;
+  if (!plain) return {};
+  *first = std::move(*plain);
   // Not in one piece with its counts: traces keep those for as long as the visit lasts.
   return SealedLink(std::shared_ptr<State>(new State(std::move(fd), std::move(*seals), true, hello)));
 }
@@ -396,16 +439,11 @@ bool SealedLink::send(const void* data, size_t bytes) {
   while (bytes > 0) {
     if (s.over) return false;
     const size_t here = std::min<size_t>(bytes, wire::kMaxRecord);
-    s.forget_acknowledged(s.acknowledged);
-    // What is not kept cannot be sent again: a connection that breaks then is the end.
-    if (!s.keeps() || s.kept.size() > kMostKept) s.kept.clear();
-    if (s.kept.empty()) s.kept_first = s.out.count();
-    const size_t from = s.kept.size();
-    s.out.seal({at, here}, &s.kept, nullptr, s.opened);
+    const std::span<const u8> record = s.seal_and_keep({at, here});
     const u64 connection = s.connection;
     // Another connection begins with all that is kept. Orders to the ear are given with locks held that all of a visit
     // needs: they go out with the new connection, and who receives on that link learns if there is none.
-    if (!send_plainly(s.number, s.kept.data() + from, s.kept.size() - from) &&
+    if (!send_plainly(s.number, record.data(), record.size()) &&
         (s.undecided || !s.keeps() ||
          (s.role != wire::Role::ear && !s.await_another(lock, connection, errno == ECONNRESET || errno == EPIPE))))
       return false;
@@ -448,13 +486,9 @@ bool SealedLink::fill(bool wait) {
   State& s = *state_;
   while (s.taken == s.plain) {
     if (open_next()) return true;
-    if (s.over) return false;
-    if (s.end - s.raw >= sizeof(wire::RecordHead) && record_head(s.incoming.data() + s.raw).bytes == 0)
-      return false;  // nonsense
-    std::memmove(s.incoming.data(), s.incoming.data() + s.raw, s.end - s.raw);
-    s.end -= s.raw;
-    s.raw = s.taken = s.plain = 0;
-    const ssize_t got = recv(s.source, s.incoming.data() + s.end, s.incoming.size() - s.end, wait ? 0 : MSG_DONTWAIT);
+    if (has_failed()) return false;
+    const std::span<u8> room = s.make_room();
+    const ssize_t got = recv(s.source, room.data(), room.size(), wait ? 0 : MSG_DONTWAIT);
     if (got > 0) s.end += static_cast<size_t>(got);
     if (got > 0 || (got < 0 && errno == EINTR) || s.seen != s.connection) continue;
     if (got < 0 && errno == EAGAIN) return false;
@@ -489,6 +523,26 @@ bool SealedLink::receive(void* data, size_t bytes) {
 }
 
 bool SealedLink::has_input() { return state_ && (state_->taken < state_->plain || open_next()); }
+
+SealedLink::Inbox SealedLink::inbox() { return {state_->source, state_->make_room()}; }
+
+void SealedLink::received(size_t bytes) { state_->end += bytes; }
+
+bool SealedLink::seal(std::span<const u8> plain, std::vector<u8>* record) {
+  State& s = *state_;
+  const std::unique_lock lock(s.sending, std::try_to_lock);
+  if (!lock || s.over || s.seen != s.connection || plain.size() > wire::kMaxRecord) return false;
+  const std::span<const u8> sealed = s.seal_and_keep(plain);
+  record->assign(sealed.begin(), sealed.end());
+  return true;
+}
+
+std::span<const u8> SealedLink::buffered() {
+  if (!has_input()) return {};
+  return std::span(state_->incoming).subspan(state_->taken, state_->plain - state_->taken);
+}
+
+bool SealedLink::has_failed() const { return !state_ || state_->over || state_->has_nonsense(); }
 
 bool SealedLink::peek(void* data, size_t bytes) {
   if (!state_ || !fill(false) || state_->plain - state_->taken < bytes) return false;

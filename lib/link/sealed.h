@@ -58,6 +58,9 @@ constexpr size_t record_bytes(size_t plain) { return sizeof(wire::RecordHead) + 
 // Its bytes are 0 if a record does not begin so.
 wire::RecordHead record_head(const u8* record);
 
+// Returns the plain bytes of a link's first record, or nothing if it was not sealed with this token for this hello.
+std::optional<std::vector<u8>> open_first_record(Seals& seals, const wire::Hello& hello, std::span<const u8> record);
+
 // A link of which we are an end. Blocking; several threads may send, one receives. False: the link is at its end.
 //
 // Once it persists, and if the deputy has patience (Hello::patience_s), a broken connection is not the end: both calls
@@ -73,6 +76,9 @@ class SealedLink {
   // other end knows the token, and leaves it in *first. No link: it does not, or says something else, and fd is kept.
   static SealedLink answer(Fd& fd, const Token& token, const wire::Hello& hello, std::vector<u8>* first,
                            milliseconds timeout);
+  // The same when homed has read the first record as well.
+  static SealedLink answer(Fd& fd, const Token& token, const wire::Hello& hello, std::span<const u8> record,
+                           std::vector<u8>* first);
 
   // What is left of a link in other hands: enough to give it another connection, not enough to keep it.
   class Trace {
@@ -121,6 +127,22 @@ class SealedLink {
   // Bytes that have come already, and stay.
   bool peek(void* data, size_t bytes);
   bool has_input();
+
+  // For an event loop that does the socket I/O itself, as the one who receives. If any of that I/O fails, receive()
+  // finds out what has become of the link; what seal() has sealed is sent again on a new connection.
+  struct Inbox {
+    int fd = -1;  // It stays open until the next call of who receives, even if the link gets another connection.
+    std::span<u8> room;
+  };
+  // Returns where the next bytes are to be received. All that has come must have been taken (has_input() is false).
+  Inbox inbox();
+  void received(size_t bytes);
+  // Seals at most kMaxRecord bytes, to be sent to the inbox' descriptor. False: use send().
+  bool seal(std::span<const u8> plain, std::vector<u8>* record);
+  // Returns the bytes of the present record that have not been taken.
+  std::span<const u8> buffered();
+  // Returns true if receive() would fail without waiting for the socket.
+  bool has_failed() const;
 
  private:
   explicit SealedLink(std::shared_ptr<State> state) : state_(std::move(state)) {}

@@ -6,6 +6,7 @@
 // knows links: they are pure but for the Memory they are given.
 #pragma once
 
+#include <cstring>
 #include <memory>
 #include <span>
 #include <string>
@@ -77,6 +78,17 @@ struct Prepared {
   long error = 0;
   Restart restart = Restart::never;
   wire::Frame& frame() { return *reinterpret_cast<wire::Frame*>(message.data()); }
+  wire::Call call() const {
+    wire::Call described;
+    std::memcpy(&described, message.data() + sizeof(wire::Frame), sizeof described);
+    return described;
+  }
+  template <typename Edit>
+  void edit_call(const Edit& edit) {
+    wire::Call described = call();
+    edit(described);
+    std::memcpy(message.data() + sizeof(wire::Frame), &described, sizeof described);
+  }
 };
 
 // The most data one call carries. A longer read is cut to it (short reads are legal, and every reader loops); a longer
@@ -107,7 +119,7 @@ long scatter(const Prepared& call, const wire::Reply& reply, Stream& stream, Mem
 // The same with the whole stream at hand.
 long scatter(const Prepared& call, const wire::Reply& reply, std::span<const u8> bytes, Memory& memory);
 
-// For special calls built by hand (homed/host/syscall/special.cpp): a call whose arguments are numbers, with optional
+// For special calls of the host's own (homed/host/net/deputy.h): a call whose arguments are numbers, with optional
 // input bytes addressed by relocations.
 void build_call(u32 nr, const u64 args[6], std::span<const u8> input, std::span<const wire::Reloc> relocs,
                 std::span<const wire::Out> outs, u32 scratch_bytes, Prepared* out);

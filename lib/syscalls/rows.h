@@ -91,5 +91,14 @@ constexpr Row reads(Row row) { return with(row, Effect::reads); }
 constexpr Row opens(Row row) { return with(row, Effect::opens); }
 constexpr Row closes(Row row) { return with(row, Effect::closes); }
 
+constexpr Row by(Handler handler, Row row) {
+  row.handler = handler;
+  return row;
+}
+constexpr Row waits(Waiting waiting, Row row) {
+  row.waiting = waiting;
+  return row;
+}
+
 }  // namespace dsl
 }  // namespace omig::syscalls

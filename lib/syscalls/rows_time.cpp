@@ -12,13 +12,16 @@ constexpr std::string_view kRealOnly =
     "ITIMER_REAL; the timers of CPU time come home, because the CPU time is the guest's.";
 
 constexpr Row kRows[] = {
-    harmless(special(35, "nanosleep", block, {in(16), both_always(16)},
-                     "The deputy sleeps: the time left survives moves. Up to a millisecond: here.")),
+    harmless(by(Handler::sleep,
+                waits({.reports_time_left = true},
+                      special(35, "nanosleep", block, {in(16), both_always(16)},
+                              "The deputy sleeps: the time left survives moves. Up to a millisecond: here.")))),
     harmless(home(36, "getitimer", never, {code, out(32)}, kRealOnly)),
     home(37, "alarm", never, {num}),
     home(38, "setitimer", never, {code, in(32), out(32)}, kRealOnly),
     local(96, "gettimeofday"),
-    harmless(home(100, "times", never, {out(32)}, "What it has used on all nodes; its children's as well.")),
+    harmless(by(Handler::times,
+                home(100, "times", never, {out(32)}, "What it has used on all nodes; its children's as well."))),
     home(159, "adjtimex", never, {both(kTimexBytes)}),
     home(164, "settimeofday", never, {in(16), in(8)}),
     local(201, "time"),
@@ -29,13 +32,15 @@ constexpr Row kRows[] = {
     harmless(home(225, "timer_getoverrun", never, {num})),
     home(226, "timer_delete", never, {num}),
     home(227, "clock_settime", never, {num, in(16)}),
-    harmless(special(228, "clock_gettime", never, {num, out(16)},
-                     "Here; the clocks of CPU time go on from home's, another process' are asked at home.")),
+    harmless(by(Handler::cpu_clock,
+                special(228, "clock_gettime", never, {num, out(16)},
+                        "Here; the clocks of CPU time go on from home's, another process' are asked at home."))),
     local(229, "clock_getres"),
-    harmless(special(
-        230, "clock_nanosleep", block, {num, num, in(16), both_always(16)},
-        "Until an absolute time (TIMER_ABSTIME), and up to a millisecond: here; for a while: the deputy sleeps, and "
-        "the time left survives moves.")),
+    harmless(by(Handler::sleep, waits({.reports_time_left = true},
+                                      special(230, "clock_nanosleep", block, {num, num, in(16), both_always(16)},
+                                              "Until an absolute time (TIMER_ABSTIME), and up to a millisecond: here; "
+                                              "for a while: the deputy sleeps, and "
+                                              "the time left survives moves.")))),
     home(305, "clock_adjtime", never, {num, both(kTimexBytes)}),
 };
 

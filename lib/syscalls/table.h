@@ -5,6 +5,7 @@
 #pragma once
 
 #include <array>
+#include <optional>
 #include <span>
 #include <string_view>
 
@@ -17,7 +18,7 @@ enum class Route : u8 {
   local,      // by the visited node's kernel, never seen by the host
   home,       // by the deputy, marshalled by its shapes alone
   traced,     // stopped by ptrace before it is executed: fork and clone, whose child needs its number from home
-  special,    // notified; the host knows more about it (homed/host/syscall/special.cpp), the note says what
+  special,    // notified; the host knows more about it (Row::handler), the note says what
   come_home,  // the process comes home first, executes it there, and may leave again
   absent,     // answered -ENOSYS, as by a kernel without it; programs have a fallback (io_uring_setup, clone3)
 };
@@ -72,6 +73,49 @@ struct Shape {
 // (docs/internals/protocol.md, Protection). An open counts as `opens` only if nothing can be written through it.
 enum class Effect : u8 { some, none, reads, opens, closes };
 
+// The host's code that runs before or after a call is forwarded (homed/host/syscall/handlers.cpp has the functions).
+enum class Handler : u8 {
+  none,
+  arch_prctl,
+  child_usage,
+  close_range,
+  cpu_clock,
+  credentials,
+  descriptor,
+  directory,
+  exec,
+  exit,
+  exit_group,
+  kill,
+  limit,
+  madvise,
+  mbind,
+  mmap,
+  msync,
+  open,
+  open_other,
+  prctl,
+  read,
+  restart,
+  rusage,
+  sigaction,
+  signalfd,
+  sleep,
+  times,
+  write,
+};
+
+// How a call that waits at home meets signals and freezes, beyond its Restart class.
+struct Waiting {
+  std::optional<u8> mask_argument;    // This argument points to a signal mask that holds while the call waits.
+  bool mask_is_indirect = false;      // It points to a pointer to the mask instead.
+  bool signal_beats_timeout = false;  // A pending signal ends the call with EINTR even if it need not wait.
+  bool keeps_sets = false;            // In that case its outputs stay as they were.
+  bool reports_time_left = false;     // Only an interruption that the program sees may write the time left.
+  bool stops_in_background = false;   // EIO means that a background job has read from its terminal.
+  bool whole_on_streams = false;      // It waits for all its bytes on stream sockets only.
+};
+
 struct Row {
   u32 nr = 0;
   std::string_view name;
@@ -80,6 +124,8 @@ struct Row {
   std::array<Shape, 6> args{};
   std::string_view note;  // a sentence where something is special
   Effect effect = Effect::some;
+  Handler handler = Handler::none;
+  Waiting waiting{};
 };
 
 // All rows, sorted by number.

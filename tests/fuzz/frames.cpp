@@ -125,6 +125,7 @@ void trim_kept(SlotBlock&) {}
 long open_link(const Link& link, const Peer& peer, const Opening& what) {
   return peer.port == 0 ? -ECONNREFUSED : open_first_link(link, what);
 }
+void begin_link(i32*, const Peer&) {}
 long open_first_link(const Link& link, const Opening&) {
   *link.holder = kOurFd + 1;
   return 0;

@@ -61,8 +61,6 @@ def links_resolve():
 def cited_pages_exist():
     known = {name for page in pages() for name in (page.name, str(page.relative_to(ROOT)))}
     for path in files():
-        if str(path.relative_to(ROOT)).startswith(("homed/host/", "homed/migrate/", "homed/api/", "preload/")):
-            continue  # These still cite the pages' old paths.
         for place, line in lines(path):
             yield from (f"{place}: {name} does not exist" for name in CITATION.findall(line) if name not in known)
 

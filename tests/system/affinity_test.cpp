@@ -81,7 +81,8 @@ TEST(Affinity, WhoIsBroughtHomeIsInTheLog) {
   EXPECT_EQ(output_of(shared_lab(), R"py(
 import mmap, tempfile
 pid = os.getpid()
-with tempfile.NamedTemporaryFile() as file:
+# A JVM's counters are the only named file that a guest may map writably.
+with tempfile.TemporaryDirectory(prefix="hsperfdata_") as folder, open(f"{folder}/{pid}", "w+b") as file:
     file.truncate(4096)
     opener = subprocess.Popen(["sh", "-c", f"read x; exec 3<>{file.name}; read x"], stdin=subprocess.PIPE)
     memory = mmap.mmap(file.fileno(), 4096)

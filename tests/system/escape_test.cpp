@@ -207,7 +207,7 @@ class Escape : public testing::Test {
     plan.limit = kAttackLimit;
     plan.instead = [&](pid_t pid) -> std::string {
       if (std::string trouble = migrate(lab, pid, "node2"); !trouble.empty()) return trouble;
-      others = lab.hosts(2);
+      others = visits();
       attack();
       const std::string where = lab.omctl(1, {"where", std::to_string(pid)}).out;
       return where == "node2\n" ? "" : "the other guest is on \"" + where + "\"";
@@ -256,31 +256,39 @@ class Escape : public testing::Test {
     EXPECT_FALSE(guests_of_newest().empty());
   }
 
+  // The pid namespaces on node 2 in which there is a guest.
+  std::set<std::string> visits() const {
+    std::set<std::string> users, found;
+    for (const pid_t host : lab.all_hosts(2)) users.insert(status_field(host, "Uid"));
+    for (const pid_t pid : all_guests())
+      if (users.contains(status_field(pid, "Uid")) && !status_field(pid, "NSpid").ends_with("\t1"))
+        found.insert(space_of(pid, "pid"));
+    found.erase("");
+    return found;
+  }
+  std::set<std::string> new_visits() const {
+    std::set<std::string> found = visits();
+    std::erase_if(found, [&](const std::string& space) { return others.contains(space); });
+    return found;
+  }
   // The processes of the newest visit on node 2: its pid 1, and the guests.
   std::vector<pid_t> guests_of_newest() {
-    const pid_t host = newest_host();
-    if (host == 0) return {};
-    std::vector<pid_t> result;
-    for (const pid_t pid : all_guests())
-      if (status_field(pid, "Uid") == status_field(host, "Uid")) result.push_back(pid);
-    for (const pid_t pid : result) spaces.insert(space_of(pid, "pid"));
-    return result;
+    const std::set<std::string> found = new_visits();
+    if (found.size() != 1) return {};
+    spaces.insert(*found.begin());
+    return in_spaces(found);
   }
-  std::vector<pid_t> new_hosts() const {
-    std::vector<pid_t> hosts = lab.hosts(2);
-    std::erase_if(hosts, [&](pid_t pid) { return std::ranges::find(others, pid) != others.end(); });
-    return hosts;
-  }
-  pid_t newest_host() const {
-    const std::vector<pid_t> hosts = new_hosts();
-    return hosts.size() == 1 ? hosts.front() : 0;
+  pid_t host_of(pid_t guest) const {
+    for (const pid_t host : lab.hosts(2))
+      if (status_field(host, "Uid") == status_field(guest, "Uid")) return host;
+    return 0;
   }
 
   Lab lab{2};
   std::optional<Keeper> keeper;
   std::string before;
   std::set<std::string> spaces;  // pid namespaces of the guests that were seen
-  std::vector<pid_t> others;     // hosts that serve other guests
+  std::set<std::string> others;  // those of other guests
 };
 
 class EveryCall : public Escape, public testing::WithParamInterface<const char*> {};
@@ -338,7 +346,7 @@ TEST_F(Escape, WhatItBringsAlongDoesNotSteerItsArrival) {
   beside_another_guest([&] {
     int arrivals = 0;
     const Outcome outcome = attack("rseq", [&](int count, pid_t pid) {
-      ASSERT_TRUE(wait_until([&] { return new_hosts().empty(); })) << "the host of the one before";
+      ASSERT_TRUE(wait_until([&] { return new_visits().empty(); })) << "the visit before";
       if (!migrate(lab, pid, "node2").empty()) return;
       ++arrivals;
       for (const pid_t guest : guests_of_newest()) {
@@ -387,14 +395,14 @@ TEST_F(Squatter, IsEndedWhenItsGraceIsOver) {
     expect_ended_by([&](pid_t) {
       EXPECT_TRUE(lab.omctl(2, {"set", "grace", "1"}).succeeded());
       EXPECT_TRUE(lab.omctl(2, {"set", "guests", "1"}).succeeded());
-      EXPECT_TRUE(wait_until([&] { return new_hosts().empty(); }, milliseconds(60'000))) << lab.logs();
+      EXPECT_TRUE(wait_until([&] { return new_visits().empty(); }, milliseconds(60'000))) << lab.logs();
     });
   });
 }
 
 TEST_F(Squatter, IsEndedByExpelAndOthersGoHome) {
   Away other(lab, 1, 2);
-  others = lab.hosts(2);
+  others = visits();
   expect_ended_by([&](pid_t pid) {
     const Outcome expelled = lab.omctl(2, {"expel", "--kill-after", "5"});
     EXPECT_TRUE(expelled.succeeded()) << expelled.err;
@@ -410,11 +418,11 @@ TEST_F(Escape, TheRoomHasNoDoor) {
     const Outcome outcome = attack("wait", [&](int count, pid_t pid) {
       if (count != 0) return;
       move_away(pid);
-      const pid_t host = newest_host();
-      ASSERT_GT(host, 0);
       const std::string none = "0000000000000000";
       const std::vector<pid_t> guests = guests_of_newest();
       ASSERT_EQ(guests.size(), 2u) << "its pid 1 and itself";
+      const pid_t host = host_of(guests.front());
+      ASSERT_GT(host, 0);
       for (const pid_t guest : guests) {
         const bool init = status_field(guest, "NSpid").ends_with("\t1");
         SCOPED_TRACE(init ? "pid 1" : "the guest");

@@ -49,7 +49,7 @@ class Faults : public testing::Test {
     return answer.empty() ? "" : fmt::format("to {}: {}", target, answer);
   }
 
-  // Nobody serves anything on the node any more: mostly at once, but see left_behind() in moves.cpp.
+  // Nobody serves anything on the node any more: mostly at once, but a host may first wait for a deputy.
   bool no_hosts_left(int node) {
     auto end = Clock::now() + std::chrono::seconds(20);
     while (!lab.hosts(node).empty() && Clock::now() < end) poll(nullptr, 0, 10);
@@ -223,12 +223,7 @@ TEST_F(Faults, MoverIsKilledWheneverItIs) {
       std::string target = i % 3 == 2 ? "home" : i % 3 == 1 ? "node3" : "node2";
       const auto mover = start_migrate(lab, pid, target);
       if (!mover->wait_for_end(milliseconds(random() % 25)) && target != "home") {
-        for (const auto& entry : fs::directory_iterator("/proc")) {
-          std::string command = read_file(entry.path() / "cmdline");
-          if (command.find("omig-host") == std::string::npos || command.find("depart") == std::string::npos) continue;
-          if (command.find(lab.state_dir(1).string()) == std::string::npos) continue;
-          kill(std::stoi(entry.path().filename()), SIGKILL);
-        }
+        for (const pid_t each : movers(lab, 1)) kill(each, SIGKILL);
       }
       if (!mover->wait_for_end(milliseconds(30'000))) return fmt::format("migrate to {} never ended", target);
       if (!is_alive(pid)) return fmt::format("it ended in round {}", i);

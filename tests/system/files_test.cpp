@@ -55,7 +55,6 @@ TEST(DifferingFiles, AreSentOnceAndKept) {
   std::ofstream(other, std::ios::app) << "another";
   const Outcome bound = run({.words = lab.on_node(2, {"env", "-u", "LD_PRELOAD", "mount", "--bind", other, libc})});
   ASSERT_TRUE(bound.succeeded()) << bound.err;
-  const fs::path kept = fs::path(lab.state_dir(2)) / "files";
   Command program{.words = {build_path("tests/programs/threads_parallel_calls")}};
   const MovedRun want = run_program(program, Flavour::native, nullptr, {});
   for (int round = 0; round < 2; round++) {
@@ -64,6 +63,7 @@ TEST(DifferingFiles, AreSentOnceAndKept) {
     const MovedRun got = run_program(program, Flavour::moved, &lab, plan);
     EXPECT_EQ(differences(got, want), "") << circumstances(got, &lab);
     size_t files = 0;
+    const fs::path kept = fs::directory_iterator(lab.state_dir(2) / "stores")->path() / "files";
     for (const auto& each : fs::directory_iterator(kept)) {
       files++;
       EXPECT_EQ(each.file_size(), fs::file_size(libc)) << each.path();

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Strangers at the doors of homed and of a visit's host: ten thousand connections that say nothing, too little or
+// Strangers at homed's port, through which the links of visits come too: ten thousand connections that say nothing, too little or
 // nonsense. Programs go on, moves are made meanwhile, and homed grows no larger.
 #include <fmt/format.h>
 #include <gtest/gtest.h>
@@ -31,15 +31,6 @@ while made < 10000 or not os.path.exists(directory + "/end"):
 print("made")
 )py";
 
-// Where the host of the only guest on that node listens.
-std::string door_of_host(const Lab& lab, int node) {
-  for (const auto& file : fs::directory_iterator(lab.state_dir(node) / "hosts")) {
-    const auto host = nlohmann::json::parse(read_file(file.path()));
-    return fmt::format("{}:{}", host.at("address").get<std::string>(), host.at("port").get<int>());
-  }
-  return "";
-}
-
 TEST(Flood, TenThousandStrangersKeepNobodyOut) {
   Lab lab(3);
   if (!lab.has_namespaces()) GTEST_SKIP() << "needs nodes with a network of their own: no namespaces here (not root)";
@@ -48,7 +39,7 @@ TEST(Flood, TenThousandStrangersKeepNobodyOut) {
   const fs::path directory = fresh_directory("flood");
   Child flood(
       {.words = lab.on_node(3, {"env", "-u", "LD_PRELOAD", "python3", "-c", kFlood, directory.string(),
-                                address_of(lab, 1) + ":7946", address_of(lab, 2) + ":7946", door_of_host(lab, 2)})},
+                                address_of(lab, 1) + ":7946", address_of(lab, 2) + ":7946"})},
       directory);
   ASSERT_NO_FATAL_FAILURE(until_there(directory / "flooded"));
   for (const char* to : {"home", "2", "home", "2"}) job.goes_to(to);

@@ -131,13 +131,28 @@ void Lab::restart_homed(int node, const std::string& fault, const Variables& var
         fmt::format("omctl lab restart {}: {}\n{}{}", node, outcome.describe(), outcome.err, logs()));
 }
 
-std::vector<pid_t> Lab::hosts(int node) const {
+std::vector<pid_t> Lab::all_hosts(int node) const {
   std::vector<pid_t> pids;
   std::error_code error;
   for (const auto& entry : fs::directory_iterator(state_dir(node) / "hosts", error)) {
+    if (entry.path().extension() != ".json") continue;
     std::string name = entry.path().stem();  // PID.json
     if (name.find_first_not_of("0123456789") == std::string::npos && kill(std::stoi(name), 0) == 0)
       pids.push_back(std::stoi(name));
+  }
+  return pids;
+}
+
+// A host has one thread named "visit" for each visit. One of the first release has no socket, and lives for one visit.
+std::vector<pid_t> Lab::hosts(int node) const {
+  std::vector<pid_t> pids;
+  for (const pid_t host : all_hosts(node)) {
+    bool serves = !fs::exists(state_dir(node) / "hosts" / (std::to_string(host) + ".sock"));
+    std::error_code ended;
+    for (fs::directory_iterator thread("/proc/" + std::to_string(host) + "/task", ended), end; !ended && thread != end;
+         thread.increment(ended))
+      serves = serves || read_file(thread->path() / "comm") == "visit\n";
+    if (serves) pids.push_back(host);
   }
   return pids;
 }

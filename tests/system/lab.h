@@ -40,6 +40,8 @@ class Lab {
   void restart_homed(int node, const std::string& fault = "", const Variables& variables = {}) const;
   // The omig-hosts that serve guests on the node.
   std::vector<pid_t> hosts(int node) const;
+  // These, and those that wait for their next guest.
+  std::vector<pid_t> all_hosts(int node) const;
 
   std::string host_name(int node) const;
   // "" when every node's homed lives and sees all others; else what is wrong.

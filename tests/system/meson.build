@@ -64,10 +64,12 @@ system_sources = files(
   'idle_processes_test.cpp',
   'named_mapping_test.cpp',
   'keys_test.cpp',
+  'host_test.cpp',
+  'mover_process_test.cpp',
 )
 system_tests = executable('system_tests', system_sources, include_directories: root_inc, link_with: harness_lib,
   cpp_args: ['-DOMIG_SOURCE_DIR="' + meson.project_source_root() + '"'] + in_fours_args + relative_file_names,
-  dependencies: [fmt_dep, json_dep, gtest_nomain_dep], cpp_pch: tests_pch, override_options: unhurried + in_fours)
+  dependencies: [fmt_dep, json_dep, gtest_nomain_dep, ring_dep], cpp_pch: tests_pch, override_options: unhurried + in_fours)
 
 # Programs that are no use without what their own test makes for them: not in the table.
 subjects = []

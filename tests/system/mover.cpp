@@ -37,6 +37,18 @@ std::string where(const Lab& lab, pid_t pid) {
 
 bool is_stopped(pid_t pid) { return read_file(fmt::format("/proc/{}/stat", pid)).find(") T ") != std::string::npos; }
 
+std::vector<pid_t> movers(const Lab& lab, int node) {
+  using namespace std::string_literals;
+  std::vector<pid_t> pids;
+  for (const auto& entry : fs::directory_iterator("/proc")) {
+    const std::string words = read_file(entry.path() / "cmdline");
+    if (words.find("omig-host\0mover\0"s) != std::string::npos &&
+        words.find(lab.state_dir(node).string() + '\0') != std::string::npos)
+      pids.push_back(std::stoi(entry.path().filename()));
+  }
+  return pids;
+}
+
 pid_t stopped_host(const Lab& lab, int node) {
   for (const auto& entry : fs::directory_iterator("/proc")) {
     const std::string words = read_file(entry.path() / "cmdline");
@@ -48,12 +60,18 @@ pid_t stopped_host(const Lab& lab, int node) {
   return 0;
 }
 
-void kill_guests_of(pid_t host) {
-  if (host <= 0) return;  // 0 is the tracer of all who have none
+std::vector<pid_t> guests_of(pid_t host) {
+  std::vector<pid_t> guests;
   for (const auto& entry : fs::directory_iterator("/proc")) {
-    if (read_file(entry.path() / "status").find(fmt::format("TracerPid:\t{}\n", host)) != std::string::npos)
-      kill(std::stoi(entry.path().filename()), SIGKILL);
+    const pid_t pid = atoi(entry.path().filename().c_str());
+    const std::string tracer = pid > 0 ? status_field(pid, "TracerPid") : "";
+    if (!tracer.empty() && fs::exists(fmt::format("/proc/{}/task/{}", host, tracer))) guests.push_back(pid);
   }
+  return guests;
+}
+
+void kill_guests_of(pid_t host) {
+  for (const pid_t guest : guests_of(host)) kill(guest, SIGKILL);
 }
 
 std::unique_ptr<Child> migrate_until_stopped(const Lab& lab, pid_t pid, const std::string& target, int node,

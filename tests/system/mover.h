@@ -27,9 +27,14 @@ std::string where(const Lab& lab, pid_t pid);
 
 bool is_stopped(pid_t pid);
 
+// The `omig-host mover` processes of a node.
+std::vector<pid_t> movers(const Lab& lab, int node);
+
 // The host of `node` that stands still at its fault point (OMIG_FAULT=POINT:stop). 0: none does.
 pid_t stopped_host(const Lab& lab, int node);
 
+// The processes that the threads of this host trace.
+std::vector<pid_t> guests_of(pid_t host);
 // What a kernel that has no memory left does to those whom this host serves.
 void kill_guests_of(pid_t host);
 

@@ -109,7 +109,7 @@ class Hog {
     if (pid_ == 0) {
       prctl(PR_SET_PDEATHSIG, SIGKILL);
       memory.take(getpid());
-      write_text("/proc/self/oom_score_adj", "250");  // guests have 500 (homed/host/sandbox/cell.cpp)
+      write_text("/proc/self/oom_score_adj", "250");  // guests have 500 (homed/host/sandbox/sandbox.cpp)
       bool got = fallocate(memfd_create("hog", 0), 0, 0, static_cast<off_t>(bytes)) == 0;
       if (write(said[1], got ? "y" : "n", 1) != 1) _exit(1);
       for (;;) pause();

@@ -78,6 +78,56 @@ $nobody sh -c 'ls /run/omig || ls /run/omig/hosts || ls /run/omig/usage || cat /
       << outcome.err;
 }
 
+TEST(RootsHomed, GivesEachUserAHost) {
+  if (geteuid() != 0) GTEST_SKIP() << "needs root to be two users";
+  const Outcome outcome = run_as_root(R"SH(
+join_two
+for user in env "$nobody" "$nobody"; do
+  $user omctl run -- sleep 1000 & pid=$!
+  wait_for grep -qx sleep /proc/$pid/comm; wait_for omctl migrate $pid two
+  ls /run/two/hosts/*.json | wc -l
+done
+stat -c %a /run/two/stores/*
+)SH");
+  EXPECT_TRUE(outcome.succeeded()) << outcome.describe();
+  EXPECT_EQ(outcome.out, "1\n2\n2\n700\n700\n") << outcome.err;
+}
+
+// Root's mover is started only for what the user's own cannot inspect.
+TEST(RootsHomed, MovesProgramsWithTheirUsersRights) {
+  if (geteuid() != 0) GTEST_SKIP() << "needs root to be two users";
+  const Outcome outcome = run_as_root(R"SH(
+join_two
+user="setpriv --reuid 54321 --regid 54322 --groups 54323,54324"
+movers() { pgrep -P "$(cat /run/omig/homed.pid)" -f 'omig-host mover' || true; }
+# Starts a Python program as that user, moves it away and back, and lists the movers' users.
+moves() {
+  $user omctl run -- /usr/bin/python3 -c "$1; import signal; signal.pause()" & own=$!
+  wait_for grep -q '^34 ' /proc/$own/syscall  # It is in pause().
+  wait_for omctl migrate $own two; omctl where $own; omctl migrate $own home
+  for mover in $(movers); do awk '$1 == "Uid:" { print $2 }' /proc/$mover/status; done | sort | xargs
+}
+moves pass
+mover=$(movers)
+grep -E '^(Uid|Gid|Groups|NoNewPrivs):' /proc/$mover/status | xargs
+[ "$(cat /proc/sys/kernel/yama/ptrace_scope 2>/dev/null)" = 2 ] && kept=80000 || kept=0
+grep -cE "^Cap(Prm|Eff):.0*$kept$" /proc/$mover/status
+$user cat /proc/$mover/maps 2>/dev/null || echo closed
+ls /run/omig/movers/54321/file-hashes | grep -q . && echo remembered
+moves 'import mmap; m = mmap.mmap(-1, 4096)'
+roots=$(movers | grep -vx $mover); kill $roots; wait_for test ! -e /proc/$roots
+moves 'import ctypes; ctypes.CDLL(None).prctl(4, 0, 0, 0, 0)'  # PR_SET_DUMPABLE
+)SH");
+  EXPECT_TRUE(outcome.succeeded()) << outcome.describe();
+  EXPECT_EQ(outcome.out,
+            "two\n54321\n"
+            "Uid: 54321 54321 54321 54321 Gid: 54322 54322 54322 54322 Groups: 54323 54324 NoNewPrivs: 1\n"
+            "2\nclosed\nremembered\n"
+            "two\n0 54321\n"
+            "two\n0 54321\n")
+      << outcome.err;
+}
+
 // A user who starts a homed has it look after his programs, also while it is restarted.
 TEST(RootsHomed, LeavesProgramsToTheirUsersOwn) {
   if (geteuid() != 0) GTEST_SKIP() << "needs root to be two users";

@@ -18,7 +18,7 @@
 #include <filesystem>
 #include <fstream>
 
-#include "homed/host/sandbox/cell.h"
+#include "homed/host/sandbox/sandbox.h"
 #include "lib/abi/landlock.h"
 #include "tests/unit/burglar.h"
 
@@ -85,11 +85,12 @@ class Burglary : public testing::Test {
   }
 
   static void run_in_cell(Fd burglar, const std::vector<int>& fds) {
-    host::CellFiles files;
-    files.engine = std::move(burglar);
-    host::Cell cell;
-    cell.create({.pid = 2, .files = fds}, files);
-    while (ptrace(PTRACE_CONT, cell.guest, 0, 0) == 0) waitpid(cell.guest, nullptr, __WALL);
+    const host::SandboxPrograms programs{std::move(host::SandboxPrograms::open().value().stub), std::move(burglar)};
+    const auto factory = host::SandboxFactory::start(programs, {}).value();
+    const auto sandbox = factory->take().value();
+    if (const Expected<> started = sandbox->start_guest(HomeTid{2}, "", fds); !started)
+      throw std::runtime_error(started.error().message);
+    while (ptrace(PTRACE_CONT, sandbox->guest(), 0, 0) == 0) waitpid(sandbox->guest(), nullptr, __WALL);
   }
 
   static void run_plainly(const Fd& burglar, const std::vector<int>& fds) {

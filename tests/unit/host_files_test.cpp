@@ -40,6 +40,32 @@ TEST(HostFiles, WhatOthersMayWriteIsNotMapped) {
   fs::remove_all(name);
 }
 
+TEST(HostFiles, HashesAreRememberedUntilTheFileChanges) {
+  char name[] = "/tmp/omig-files-XXXXXX";
+  ASSERT_NE(mkdtemp(name), nullptr);
+  const std::string path = std::string(name) + "/file";
+  std::ofstream(path) << "abc";
+  const image::File file{path, 3, kHashOfAbc};
+  ASSERT_TRUE(FileCatalogue(name).open_same(file));
+  fs::remove_all(std::string(name) + "/file-hashes");
+  EXPECT_TRUE(FileCatalogue(name).open_same(file));
+  EXPECT_FALSE(fs::exists(std::string(name) + "/file-hashes")) << "it was hashed again";
+  std::ofstream(path) << "abd";
+  fs::last_write_time(path, fs::last_write_time(path) + std::chrono::seconds(1));
+  EXPECT_FALSE(FileCatalogue(name).open_same(file));
+  fs::remove_all(name);
+}
+
+TEST(HostFiles, CopiesShareTheirContentsUntilOneChanges) {
+  FileCatalogue original("/nonexistent");
+  original.adopt({"/a", 1, ""}, FileId{1, 2});
+  FileCatalogue copy = original;
+  EXPECT_EQ(&copy.files(), &original.files());
+  copy.nameless({.device = 1, .inode = 2}, 4096);
+  EXPECT_EQ(copy.files().at(0).size_bytes, 4096u);
+  EXPECT_EQ(original.files().at(0).size_bytes, 1u);
+}
+
 TEST(HostFiles, AHashNamesNoOtherFile) {
   const auto is_taken = [](const std::string& hash) {
     std::vector<image::File> files;

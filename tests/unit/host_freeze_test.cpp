@@ -6,8 +6,11 @@
 #include <sched.h>
 #include <signal.h>
 #include <sys/epoll.h>
+#include <sys/ptrace.h>
 #include <sys/syscall.h>
 #include <sys/wait.h>
+
+#include <thread>
 
 #include "homed/host/ptrace/freeze.h"
 #include "homed/host/ptrace/proc.h"
@@ -91,6 +94,33 @@ TEST_F(FrozenInEpoll, ItWaitsOn) {
 }
 
 TEST_F(FrozenInEpoll, ASignalMeanwhileEndsIt) { EXPECT_EQ(end_after_a_signal(), EINTR); }
+
+// The execve waits for a thread that a tracer has not collected, and PTRACE_SEIZE waits for the execve.
+TEST(Freeze, GivesUpOnAnExecThatWaitsForATracer) {
+  int go[2];
+  ASSERT_EQ(pipe(go), 0);
+  const pid_t child = fork();
+  if (child == 0) {
+    std::thread(pause).detach();
+    char byte = 0;
+    if (read(go[0], &byte, 1) == 1) execl("/bin/true", "true", nullptr);
+    _exit(1);
+  }
+  ASSERT_TRUE(test::wait_until([&] { return read_tasks(child).size() == 2; }));
+  const pid_t second = read_tasks(child).back();
+  std::thread([&] {
+    ASSERT_EQ(ptrace(PTRACE_SEIZE, second, 0, 0), 0);
+    ASSERT_EQ(write(go[1], "x", 1), 1);
+    ASSERT_TRUE(test::wait_until([&] { return has_ended(child, second); }));
+    const Expected<> frozen = FrozenProcess().freeze(child, kFreezeLimit);
+    ASSERT_FALSE(frozen);
+    EXPECT_EQ(frozen.error().code, ErrorCode::busy) << frozen.error().message;
+  }).join();
+  int status = -1;
+  EXPECT_EQ(waitpid(child, &status, 0), child);
+  EXPECT_EQ(status, 0) << "the end of the tracing thread lets the execve go on";
+  close(go[0]), close(go[1]);
+}
 
 }  // namespace
 }  // namespace omig::host

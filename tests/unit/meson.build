@@ -48,7 +48,11 @@ unit_sources = files(
   '../../homed/process/ledger.cpp',
   'host_freeze_test.cpp',
   'host_messages_test.cpp',
+  'host_remote_destination_test.cpp',
   'host_cell_test.cpp',
+  'host_event_loop_test.cpp',
+  'host_handlers_test.cpp',
+  'link_router_test.cpp',
   'link_conversation_test.cpp',
   'cluster_refusal_test.cpp',
   'selection_test.cpp',
@@ -70,7 +74,7 @@ unit_tests = executable('unit_tests', unit_sources, include_directories: root_in
   cpp_args: ['-DOMIG_SOURCE_ROOT="' + meson.project_source_root() + '"'] + in_fours_args + relative_file_names,
   cpp_pch: tests_pch, override_options: unhurried + in_fours)
 # Not beside the system tests: every homed of root's would wait for the silent processes of OnlookerTest.
-test('unit', unit_tests, is_parallel: false, timeout: 300)
+test('unit', unit_tests, is_parallel: false, timeout: 900)
 
 # The table of operations needs the whole daemon and Asio, which the other unit tests do without.
 api_tests = executable('api_tests', 'api_table_test.cpp', dependencies: [gtest_dep, rooms_dep], override_options: unhurried)

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // CPU time over moves: meters never go back, records concern the right ancestors, frames are what the engine expects.
-#include "homed/host/syscall/usage.h"
+#include "homed/host/process/usage.h"
 
 #include <gtest/gtest.h>
 #include <sys/wait.h>

@@ -46,6 +46,7 @@ TEST(Walls, AHostKeepsOnlyWhatServingNeeds) {
               if (said(refused(unshare(CLONE_NEWUSER)))) return at;
               if (said(refused(setresuid(0, 0, 0)))) return at;
               if (said(refused(syscall(SYS_bpf, 0, nullptr, 0)))) return at;
+              if (said(refused(syscall(SYS_io_uring_setup, 1, nullptr)))) return at;
               if (said(prctl(PR_GET_NO_NEW_PRIVS, 0, 0, 0, 0) == 1)) return at;
               if (said(prctl(PR_GET_DUMPABLE) == 0)) return at;
               if (said(socket(AF_INET, SOCK_STREAM, 0) >= 0)) return at;

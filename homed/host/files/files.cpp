@@ -15,9 +15,11 @@
 #include <unistd.h>
 
 #include <algorithm>
+#include <atomic>
 #include <memory>
 #include <vector>
 
+#include "homed/host/files/file_memo.h"
 #include "homed/node/cache.h"
 #include "lib/base/patience.h"
 
@@ -28,6 +30,9 @@ namespace {
 constexpr u64 kMostSentBytes = 64ull << 20;
 constexpr size_t kSendChunk = 256 * 1024;
 constexpr milliseconds kSendLimit{20'000};  // for each chunk
+
+FileMemo<std::string> known_hashes;
+FileMemo<FileId> known_ids;  // What id_in_maps() has found.
 
 std::string sha256_of(int fd) {
   const std::unique_ptr<EVP_MD_CTX, decltype(&EVP_MD_CTX_free)> context(EVP_MD_CTX_new(), &EVP_MD_CTX_free);
@@ -99,16 +104,37 @@ FileId id_in_maps(int fd, const struct stat& status) {
   struct statfs system {};
   const bool differs =
       fstatfs(fd, &system) == 0 && (system.f_type == BTRFS_SUPER_MAGIC || system.f_type == OVERLAYFS_SUPER_MAGIC);
-  void* const page = differs ? mmap(nullptr, kPageSize, PROT_NONE, MAP_PRIVATE, fd, 0) : MAP_FAILED;
+  if (!differs) return by_stat;
+  if (const auto known = known_ids.find(status)) return *known;
+  void* const page = mmap(nullptr, kPageSize, PROT_NONE, MAP_PRIVATE, fd, 0);
   if (page == MAP_FAILED) return by_stat;
   const std::vector<MapsLine> ours = read_maps(getpid());
   const auto line = std::ranges::find(ours, reinterpret_cast<u64>(page), &MapsLine::start);
   const FileId id = line != ours.end() ? FileId{line->device, line->inode} : by_stat;
   munmap(page, kPageSize);
+  if (line != ours.end()) known_ids.remember(status, id);
   return id;
 }
 
-std::string FileCatalogue::hash_of(int fd, const struct stat& st) {
+const FileCatalogue::Contents& FileCatalogue::contents() const {
+  static const Contents empty;
+  return contents_ ? *contents_ : empty;
+}
+
+FileCatalogue::Contents& FileCatalogue::own_contents() {
+  if (contents_.use_count() != 1) contents_ = std::make_shared<Contents>(contents());
+  std::atomic_thread_fence(std::memory_order_acquire);  // Another thread may have just dropped its copy.
+  return *contents_;
+}
+
+std::string FileCatalogue::hash_of(int fd, const struct stat& st) const {
+  if (auto known = known_hashes.find(st)) return std::move(*known);
+  std::string hash = stored_hash_of(fd, st);
+  if (!hash.empty()) known_hashes.remember(st, hash);
+  return hash;
+}
+
+std::string FileCatalogue::stored_hash_of(int fd, const struct stat& st) const {
   const std::string directory = state_dir_ + "/file-hashes";
   const std::string name = fmt::format("{}/{:x}-{}-{}-{}.{:09}-{}.{:09}", directory, st.st_dev, st.st_ino, st.st_size,
                                        st.st_mtim.tv_sec, st.st_mtim.tv_nsec, st.st_ctim.tv_sec, st.st_ctim.tv_nsec);
@@ -128,28 +154,32 @@ std::string FileCatalogue::hash_of(int fd, const struct stat& st) {
 
 i32 FileCatalogue::index_of(const MapsLine& line, const std::string& root) {
   const FileId id{line.device, line.inode};
-  if (const auto known = by_id_.find(id); known != by_id_.end()) return known->second;
+  if (const auto known = contents().by_id.find(id); known != contents().by_id.end()) return known->second;
   if (line.inode == 0 || line.deleted || line.path.empty() || line.path[0] != '/') return -1;
-  const Fd fd(open((root + line.path).c_str(), O_RDONLY | O_CLOEXEC | O_NOCTTY | O_NONBLOCK));
+  const std::string path = root + line.path;
   struct stat st {};
-  if (!fd || fstat(fd.get(), &st) != 0 || !S_ISREG(st.st_mode)) return -1;
-  if (id_in_maps(fd.get(), st) != id) return -1;  // another file bears the name now
-  std::string hash = hash_of(fd.get(), st);
-  if (hash.empty()) return -1;
-  files_.push_back({line.path, static_cast<u64>(st.st_size), std::move(hash)});
-  const i32 index = static_cast<i32>(files_.size() - 1);
-  seen_[index] = {root + line.path, st};
-  return by_id_[id] = index;
+  if (stat(path.c_str(), &st) != 0 || !S_ISREG(st.st_mode)) return -1;
+  std::optional<std::string> hash = known_hashes.find(st);
+  if (!hash || (id != FileId{st.st_dev, st.st_ino} && id != known_ids.find(st))) {
+    const Fd fd(open(path.c_str(), O_RDONLY | O_CLOEXEC | O_NOCTTY | O_NONBLOCK));
+    if (!fd || fstat(fd.get(), &st) != 0 || !S_ISREG(st.st_mode)) return -1;
+    if (id_in_maps(fd.get(), st) != id) return -1;  // another file bears the name now
+    hash = hash_of(fd.get(), st);
+    if (hash->empty()) return -1;
+  }
+  const i32 index = adopt({line.path, static_cast<u64>(st.st_size), std::move(*hash)}, id);
+  own_contents().seen[index] = {path, st};
+  return index;
 }
 
 std::vector<bool> FileCatalogue::same_as(std::span<const image::File> offered) const {
-  std::vector<bool> same(files_.size(), false);
+  std::vector<bool> same(files().size(), false);
   for (size_t i = 0; i < offered.size(); ++i)
-    same[i] = offered[i].segment == files_[i].segment && offered[i].size_bytes >= files_[i].size_bytes;
+    same[i] = offered[i].segment == files()[i].segment && offered[i].size_bytes >= files()[i].size_bytes;
   const auto same_time = [](const timespec& a, const timespec& b) {
     return a.tv_sec == b.tv_sec && a.tv_nsec == b.tv_nsec;
   };
-  for (const auto& [index, seen] : seen_) {
+  for (const auto& [index, seen] : contents().seen) {
     struct stat now {};
     const struct stat& then = seen.status;
     const bool unchanged = stat(seen.path.c_str(), &now) == 0 && now.st_dev == then.st_dev &&
@@ -192,7 +222,7 @@ Fd FileCatalogue::receive(const image::File& file, Conversation& from, bool* ali
   u64 bytes = 0;
   *alive = from.read(&bytes, sizeof bytes, kSendLimit) && (bytes == 0 || bytes == file.size_bytes);
   if (!*alive || bytes == 0) return Fd();
-  const std::string path = sent_path(file), temporary = fmt::format("{}.{}", path, getpid());
+  const std::string path = sent_path(file), temporary = fmt::format("{}.{}", path, gettid());
   mkdir((state_dir_ + "/files").c_str(), 0700);
   Fd out(open(temporary.c_str(), O_RDWR | O_CREAT | O_TRUNC | O_CLOEXEC, 0600));
   std::vector<u8> buffer(kSendChunk);
@@ -229,27 +259,29 @@ bool send_file(Conversation& to, int fd, const image::File& file) {
 }
 
 i32 FileCatalogue::adopt(const image::File& file, std::optional<FileId> id) {
-  files_.push_back(file);
-  const i32 index = static_cast<i32>(files_.size() - 1);
-  if (id) by_id_[*id] = index;
+  Contents& own = own_contents();
+  own.files.push_back(file);
+  const i32 index = static_cast<i32>(own.files.size() - 1);
+  if (id) own.by_id[*id] = index;
   return index;
 }
 
 i32 FileCatalogue::nameless(const MapsLine& line, u64 size_bytes) {
   const FileId id{line.device, line.inode};
-  const auto known = by_id_.find(id);
-  const i32 index =
-      known != by_id_.end() ? known->second : adopt({line.path + (line.deleted ? " (deleted)" : ""), 0, ""}, id);
-  u64& size = files_[static_cast<size_t>(index)].size_bytes;
-  size = std::max(size, size_bytes);
+  const auto known = contents().by_id.find(id);
+  const i32 index = known != contents().by_id.end()
+                        ? known->second
+                        : adopt({line.path + (line.deleted ? " (deleted)" : ""), 0, ""}, id);
+  if (files()[static_cast<size_t>(index)].size_bytes < size_bytes)
+    own_contents().files[static_cast<size_t>(index)].size_bytes = size_bytes;
   return index;
 }
 
 i32 FileCatalogue::segment(const MapsLine& line, u64 size_bytes, const Segment& segment) {
   const i32 index = nameless(line, size_bytes);
-  image::File& file = files_[static_cast<size_t>(index)];
+  image::File& file = own_contents().files[static_cast<size_t>(index)];
   file.sha256_hex.clear();
-  seen_.erase(index);  // what lies in it is sent
+  own_contents().seen.erase(index);  // what lies in it is sent
   file.segment = segment.named ? image::File::Segment::file : image::File::Segment::memory;
   file.home_device = segment.file.device;
   file.home_inode = segment.file.inode;
@@ -257,8 +289,8 @@ i32 FileCatalogue::segment(const MapsLine& line, u64 size_bytes, const Segment& 
 }
 
 const image::File* FileCatalogue::find(FileId id) const {
-  const auto known = by_id_.find(id);
-  return known == by_id_.end() ? nullptr : &files_[static_cast<size_t>(known->second)];
+  const auto known = contents().by_id.find(id);
+  return known == contents().by_id.end() ? nullptr : &files()[static_cast<size_t>(known->second)];
 }
 
 }  // namespace omig::host

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Files verified by content. A library that both nodes have is mapped on each from its own disk instead of being
-// shipped; "the same" means size and SHA-256, never the name alone. Hashes are remembered in the state directory by
-// device, inode, size and the times of its last change, so a library is read once.
+// shipped; "the same" means size and SHA-256, never the name alone. Hashes are remembered in memory and in the state
+// directory by device, inode, size and the times of its last change, so a library is read once.
 //
 // A file that the target has not got, or another one under its name, is sent whole before the program is frozen, if it
 // is not too large, and kept in the state directory by its SHA-256: the next program that has it mapped finds it.
@@ -10,6 +10,7 @@
 #include <sys/stat.h>
 
 #include <map>
+#include <memory>
 #include <optional>
 #include <span>
 #include <string>
@@ -35,6 +36,8 @@ FileId id_in_maps(int fd, const struct stat& status);
 // The file's content, opened by `fd`; an invalid one: that it is not to be had. False: the target is gone.
 bool send_file(Conversation& to, int fd, const image::File& file);
 
+// Copies share their contents until one of them changes. Different catalogues may be used by different threads, and
+// several threads may call open_same() and receive() of one catalogue at once.
 class FileCatalogue {
  public:
   explicit FileCatalogue(std::string state_dir) : state_dir_(std::move(state_dir)) {}
@@ -53,7 +56,7 @@ class FileCatalogue {
   // *alive: the source is gone.
   Fd receive(const image::File& file, Conversation& from, bool* alive);
 
-  const std::vector<image::File>& files() const { return files_; }
+  const std::vector<image::File>& files() const { return contents().files; }
   // Per file in files(): whether one who made ready what was `offered`, an earlier files(), has what the file is now:
   // nobody has written to it or replaced it since, and a segment, or a nameless file, has not grown.
   std::vector<bool> same_as(std::span<const image::File> offered) const;
@@ -66,19 +69,26 @@ class FileCatalogue {
   i32 nameless(const MapsLine& line, u64 size_bytes);
 
  private:
-  std::string hash_of(int fd, const struct stat& st);
+  struct Seen {
+    std::string path;
+    struct stat status;
+  };
+  struct Contents {
+    std::vector<image::File> files;
+    std::map<FileId, i32> by_id;
+    std::map<i32, Seen> seen;  // by index: what index_of() has hashed
+  };
+  const Contents& contents() const;
+  Contents& own_contents();
+
+  std::string hash_of(int fd, const struct stat& st) const;
+  std::string stored_hash_of(int fd, const struct stat& st) const;
 
   Fd open_if_same(const std::string& path, const image::File& file, Reader reader = Reader::self);
   std::string sent_path(const image::File& file) const;
 
   std::string state_dir_;
-  std::vector<image::File> files_;
-  std::map<FileId, i32> by_id_;
-  struct Seen {
-    std::string path;
-    struct stat status;
-  };
-  std::map<i32, Seen> seen_;  // by index: what index_of() has hashed
+  std::shared_ptr<Contents> contents_;  // Null while the catalogue is empty.
 };
 
 }  // namespace omig::host

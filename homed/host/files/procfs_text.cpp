@@ -7,7 +7,7 @@
 #include <map>
 #include <sstream>
 
-#include "homed/host/syscall/usage.h"
+#include "homed/host/process/usage.h"
 #include "lib/image/anchor.h"
 
 namespace omig::host {

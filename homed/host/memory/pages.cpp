@@ -13,6 +13,7 @@
 #include <atomic>
 #include <bit>
 #include <cstring>
+#include <memory>
 #include <optional>
 
 #include "homed/host/ptrace/proc.h"
@@ -35,7 +36,7 @@ class PageSender {
       : pid_(pid),
         sink_(sink),
         statistics_(statistics),
-        buffer_(kPageHeadroom + kChunkBytes),
+        buffer_(std::make_unique_for_overwrite<u8[]>(kPageHeadroom + kChunkBytes)),
         mem_(open_of(pid, "mem")),
         pagemap_(open_of(pid, "pagemap")) {}
 
@@ -128,12 +129,12 @@ class PageSender {
     return memcmp(page, kZeros, kPageSize) == 0;
   }
 
-  u8* data() { return buffer_.data() + kPageHeadroom; }
+  u8* data() { return buffer_.get() + kPageHeadroom; }
 
   pid_t pid_;
   const PageSink& sink_;
   PageStatistics* statistics_;
-  std::vector<u8> buffer_;
+  std::unique_ptr<u8[]> buffer_;
   Fd mem_, pagemap_;
 };
 
@@ -256,7 +257,8 @@ bool send_pages(pid_t pid, const PageRequest& request, const PageSink& sink, Pag
   const Ranges& ahead = request.ahead != nullptr ? *request.ahead : kNothing;
   Ranges there;
   PageSender sender(pid, sink, statistics);
-  const std::vector<MapsLine> lines = read_maps(pid);
+  const std::vector<MapsLine> own_lines = request.maps.empty() ? read_maps(pid) : std::vector<MapsLine>();
+  const std::span<const MapsLine> lines = request.maps.empty() ? own_lines : request.maps;
   for (const image::Vma& vma : request.vmas) {
     if (vma.kind != image::VmaKind::anonymous && vma.kind != image::VmaKind::file) continue;
     if ((vma.flags & image::kSegment) != 0) continue;  // segments.h

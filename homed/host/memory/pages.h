@@ -14,6 +14,7 @@
 #include <vector>
 
 #include "homed/host/memory/page_map.h"
+#include "homed/host/ptrace/proc.h"
 #include "lib/image/image.h"
 #include "lib/link/peer.h"
 
@@ -59,6 +60,7 @@ struct PageRequest {
   const Ranges* ahead = nullptr;         // what a PreCopy has sent and the receiver has kept
   // Where the bytes of a file go that the receiver does not have. Empty: into the mapping, with the program's own.
   PageSink file_sink;
+  std::span<const MapsLine> maps;  // Its /proc/PID/maps since the freeze. If this is empty, it is read.
 };
 
 // Sends what the receiver of a frozen process cannot know. `guards`: where a touch is to fail (MADV_GUARD_INSTALL);

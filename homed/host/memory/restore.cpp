@@ -24,7 +24,7 @@
 #include "homed/host/memory/advice.h"
 #include "homed/host/ptrace/proc.h"
 #include "homed/host/sandbox/cell_fds.h"
-#include "homed/host/syscall/usage.h"
+#include "homed/host/process/usage.h"
 #include "lib/abi/membarrier.h"
 #include "lib/abi/userfaultfd.h"
 #include "lib/base/scheduling.h"
@@ -114,16 +114,16 @@ void Restore::batch(pid_t tid, std::vector<BatchOp>& ops, const char* what,
 
 void Restore::prepare() {
   filter_program();
-  set_mask(cell_.guest, ~0ull);
+  set_mask(sandbox_.guest(), ~0ull);
   const u64 arguments[] = {kAnchorAddress, kWorkBytes, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS | MAP_FIXED,
                            ~0ull,          0};
-  if (const long got = inject_syscall(cell_.guest, head_.gadget, SYS_mmap, arguments);
+  if (const long got = inject_syscall(sandbox_.guest(), head_.gadget, SYS_mmap, arguments);
       got != static_cast<long>(kAnchorAddress)) {
     throw failure(fmt::format("cannot start a guest here: mmap: {}", strerror(static_cast<int>(-got))));
   }
   std::vector<BatchOp> ops;
   u64 spare = kAside;
-  for (const MapsLine& line : read_maps(cell_.guest)) {
+  for (const MapsLine& line : read_maps(sandbox_.guest())) {
     const u64 bytes = line.end - line.start;
     if (line.start >= kEngineBase && line.start < kEngineEnd) continue;
     if (line.path == "[vsyscall]") continue;
@@ -135,19 +135,19 @@ void Restore::prepare() {
     }
     ops.push_back(op(SYS_munmap, line.start, bytes));
   }
-  batch(cell_.guest, ops, "clearing the room");
+  batch(sandbox_.guest(), ops, "clearing the room");
   open_write_tracker();
 }
 
 // While it may: the filter lets nobody open one.
 void Restore::open_write_tracker() {
   std::vector<BatchOp> open = {op(SYS_userfaultfd, O_CLOEXEC | abi::kUffdUserModeOnly, 0, 0, 0, 0, 0, true)};
-  batch(cell_.guest, open, "noting writes");
+  batch(sandbox_.guest(), open, "noting writes");
   if (open[0].ret < 0) return;
   const u64 fd = static_cast<u64>(open[0].ret);
-  write_tracker_ = fd_of(cell_.guest, fd);
+  write_tracker_ = fd_of(sandbox_.guest(), fd);
   std::vector<BatchOp> close = {op(SYS_close, fd)};
-  batch(cell_.guest, close, "noting writes");
+  batch(sandbox_.guest(), close, "noting writes");
 }
 
 // Before it is frozen, the program may map one piece of memory over two of these and what lies between them. The kernel
@@ -176,7 +176,7 @@ void Restore::make_ready(std::vector<Preparation> preparations) {
     if (p.used_start < p.used_end)
       ops.push_back(op(SYS_madvise, p.start, p.end - p.start, MADV_HUGEPAGE, 0, 0, 0, true));
   }
-  batch(cell_.guest, ops, "preparing memory");
+  batch(sandbox_.guest(), ops, "preparing memory");
 }
 
 // Fresh memory is what costs most (KERNEL.md 6). The guest itself takes it, from the end backwards, while we write from
@@ -194,7 +194,7 @@ bool Restore::receive_ahead(Conversation& from) {
   }
   std::reverse(ops.begin(), ops.end());
   bool received = false;
-  PagePlacer placer(cell_.guest, areas);
+  PagePlacer placer(sandbox_.guest(), areas);
   const PlaceRun place = [&](u64 kind, u64 address, std::span<const u8> bytes) {
     return kind == 0 && placer.place(address, bytes.data(), bytes.size());
   };
@@ -202,20 +202,20 @@ bool Restore::receive_ahead(Conversation& from) {
   if (ops.empty()) {
     receive();
   } else {
-    batch(cell_.guest, ops, "preparing memory", receive);
+    batch(sandbox_.guest(), ops, "preparing memory", receive);
   }
   return received;
 }
 
 void Restore::place(const image::Image& image, const std::vector<FilePlace>& files) {
-  set_limit(cell_.guest, RLIMIT_STACK, {image.header.stack_limit_bytes});
+  set_limit(sandbox_.guest(), RLIMIT_STACK, {image.header.stack_limit_bytes});
   rlimit descriptors{};
-  if (prlimit(cell_.guest, RLIMIT_NOFILE, nullptr, &descriptors) == 0) {
+  if (prlimit(sandbox_.guest(), RLIMIT_NOFILE, nullptr, &descriptors) == 0) {
     descriptors.rlim_cur = descriptors.rlim_max;
-    prlimit(cell_.guest, RLIMIT_NOFILE, &descriptors, nullptr);
+    prlimit(sandbox_.guest(), RLIMIT_NOFILE, &descriptors, nullptr);
   }
   const rlimit no_core{0, 0};
-  prlimit(cell_.guest, RLIMIT_CORE, &no_core, nullptr);
+  prlimit(sandbox_.guest(), RLIMIT_CORE, &no_core, nullptr);
 
   std::vector<BatchOp> ops;
   const Ranges stays = kept(ready_, image.vmas);
@@ -267,13 +267,13 @@ void Restore::place(const image::Image& image, const std::vector<FilePlace>& fil
     u32 auxv_bytes;
     u32 exe_fd;
   } map{image.header.mm, kWorkData + 0x200, image.header.auxv_bytes, ~0u};
-  write_memory(cell_.guest, kWorkData, &map, sizeof map);
-  write_memory(cell_.guest, kWorkData + 0x200, image.header.auxv, sizeof image.header.auxv);
+  write_memory(sandbox_.guest(), kWorkData, &map, sizeof map);
+  write_memory(sandbox_.guest(), kWorkData + 0x200, image.header.auxv, sizeof image.header.auxv);
   ops.push_back(op(SYS_prctl, PR_SET_MM, PR_SET_MM_MAP, kWorkData, sizeof map, 0));
   // While it has one thread: with more the kernel waits for all processors.
   for (const u32 command : abi::kRegistrations)
     if ((image.header.barriers & command) != 0) ops.push_back(op(SYS_membarrier, command, 0, 0, 0, 0, 0, true));
-  batch(cell_.guest, ops, "address space");
+  batch(sandbox_.guest(), ops, "address space");
 }
 
 namespace {
@@ -295,7 +295,7 @@ bool place_in_file(std::span<const Fd> files, std::span<const image::Vma> vmas, 
 bool Restore::receive_pages(Conversation& from, const image::Image& image, const Segments& segments,
                             std::span<const Fd> files, bool* any_guards) {
   Ranges gone, guards;
-  PagePlacer placer(cell_.guest, image.vmas);
+  PagePlacer placer(sandbox_.guest(), image.vmas);
   const PlaceRun place = [&](u64 kind, u64 address, std::span<const u8> bytes) {
     if (kind == 0) return placer.place(address, bytes.data(), bytes.size());
     return kind == image::kRunSegment ? place_in_segment(segments, image.home_vmas, address, bytes)
@@ -308,23 +308,23 @@ bool Restore::receive_pages(Conversation& from, const image::Image& image, const
   for (const Range& r : gone) ops.push_back(op(SYS_madvise, r.lower(), r.upper() - r.lower(), MADV_DONTNEED));
   for (const Range& r : guards)
     ops.push_back(op(SYS_madvise, r.lower(), r.upper() - r.lower(), kMadvGuardInstall, 0, 0, 0, true));
-  batch(cell_.guest, ops, "memory");
+  batch(sandbox_.guest(), ops, "memory");
   return true;
 }
 
 std::map<i32, pid_t> Restore::make_threads(const image::Image& image) {
   for (size_t i = has_first_thread(image) ? 1 : 0; i < image.threads.size(); ++i) {
     ThreadStart start{image.threads[i].tid, 0, kWorkStackTop - 0x10000, 0};
-    write_memory(cell_.guest, kWorkData, &start, sizeof start);
-    if (!run_until_trap(cell_.guest, head_.clone_thread, kWorkData, 0))
+    write_memory(sandbox_.guest(), kWorkData, &start, sizeof start);
+    if (!run_until_trap(sandbox_.guest(), head_.clone_thread, kWorkData, 0))
       throw failure("the guest died while making threads");
-    read_memory(cell_.guest, kWorkData, &start, sizeof start);
+    read_memory(sandbox_.guest(), kWorkData, &start, sizeof start);
     if (start.ret < 0)
       throw failure(fmt::format("cannot make thread {}: {}", start.tid, strerror(static_cast<int>(-start.ret))));
   }
   std::map<i32, pid_t> tids;
-  for (const pid_t tid : read_tasks(cell_.guest)) {
-    if (tid != cell_.guest) {
+  for (const pid_t tid : read_tasks(sandbox_.guest())) {
+    if (tid != sandbox_.guest()) {
       int status = 0;
       if (waitpid(tid, &status, __WALL) != tid || !WIFSTOPPED(status))
         throw failure("a guest thread died at its start");
@@ -358,7 +358,7 @@ void Restore::register_threads(const image::Image& image, const std::map<i32, pi
     data.altstack[2] = t.altstack_bytes;
     memcpy(data.name, t.name, sizeof data.name);
     data.header.version = _LINUX_CAPABILITY_VERSION_3;
-    write_memory(cell_.guest, kWorkData, &data, sizeof data);
+    write_memory(sandbox_.guest(), kWorkData, &data, sizeof data);
     std::vector<BatchOp> ops;
     if (t.robust_list != 0) ops.push_back(op(SYS_set_robust_list, t.robust_list, t.robust_bytes));
     ops.push_back(op(SYS_set_tid_address, t.clear_child_tid));
@@ -369,7 +369,7 @@ void Restore::register_threads(const image::Image& image, const std::map<i32, pi
         const wire::KernelSigaction& action = image.header.actions[signal - 1];
         if (signal == SIGKILL || signal == SIGSTOP || (action.handler == 0 && action.flags == 0)) continue;
         const u64 at = kWorkData + 0x1000 + static_cast<u64>(signal) * sizeof action;
-        write_memory(cell_.guest, at, &action, sizeof action);
+        write_memory(sandbox_.guest(), at, &action, sizeof action);
         ops.push_back(op(SYS_rt_sigaction, static_cast<u64>(signal), at, 0, 8));
       }
       for (u64 capability = 0; capability <= 63; ++capability) {
@@ -393,18 +393,18 @@ Fd Restore::install_filter() {
     u8 padding[6];
     u64 filter;
   } header{static_cast<u16>(program.size()), {}, kWorkData + 0x100};
-  write_memory(cell_.guest, kWorkData, &header, sizeof header);
-  write_memory(cell_.guest, kWorkData + 0x100, program.data(), program.size() * sizeof(sock_filter));
+  write_memory(sandbox_.guest(), kWorkData, &header, sizeof header);
+  write_memory(sandbox_.guest(), kWorkData + 0x100, program.data(), program.size() * sizeof(sock_filter));
   const u64 flags = SECCOMP_FILTER_FLAG_NEW_LISTENER | SECCOMP_FILTER_FLAG_TSYNC | SECCOMP_FILTER_FLAG_TSYNC_ESRCH |
                     SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV;
   std::vector<BatchOp> ops = {op(SYS_seccomp, SECCOMP_SET_MODE_FILTER, flags, kWorkData)};
-  batch(cell_.guest, ops, "seccomp filter");
-  Fd listener = fd_of(cell_.guest, static_cast<u64>(ops[0].ret));
+  batch(sandbox_.guest(), ops, "seccomp filter");
+  Fd listener = fd_of(sandbox_.guest(), static_cast<u64>(ops[0].ret));
   if (!listener) throw failure(fmt::format("taking the filter's listener: {}", strerror(errno)));
   // The guest must not keep its own copy: it would hang instead of die when this host does (KERNEL.md 1). The close is
   // itself notified.
   std::vector<BatchOp> close_ops = {op(SYS_close, static_cast<u64>(ops[0].ret))};
-  batch(cell_.guest, close_ops, "closing the listener", [&] { let_pass(listener); });
+  batch(sandbox_.guest(), close_ops, "closing the listener", [&] { let_pass(listener); });
   return listener;
 }
 
@@ -417,7 +417,7 @@ void Restore::register_rseq(pid_t tid, const image::Thread& thread) {
 }
 
 void Restore::load_registers(const image::Image& image, const std::map<i32, pid_t>& tids) {
-  ignore_sigtrap_again(cell_.guest, head_, image.header.actions[SIGTRAP - 1]);
+  ignore_sigtrap_again(sandbox_.guest(), head_, image.header.actions[SIGTRAP - 1]);
   for (const image::Thread& t : image.threads) {
     const pid_t tid = tids.at(t.tid);
     if (t.rseq != 0) register_rseq(tid, t);
@@ -433,12 +433,12 @@ void Restore::load_registers(const image::Image& image, const std::map<i32, pid_
 void Restore::end_first_thread(const image::Image& image, const Fd& listener) {
   if (has_first_thread(image)) return;
   const u64 status = 0;  // home's process has the true one
-  set_mask(cell_.guest, ~0ull);
-  if (!prepare_injection(cell_.guest, head_.gadget, SYS_exit, {&status, 1}, 0) ||
-      ptrace(PTRACE_CONT, cell_.guest, 0, 0) != 0)
+  set_mask(sandbox_.guest(), ~0ull);
+  if (!prepare_injection(sandbox_.guest(), head_.gadget, SYS_exit, {&status, 1}, 0) ||
+      ptrace(PTRACE_CONT, sandbox_.guest(), 0, 0) != 0)
     throw failure("the guest died while its threads were made");
   let_pass(listener);
-  while (!has_ended(cell_.guest, cell_.guest)) std::this_thread::sleep_for(std::chrono::microseconds(100));
+  while (!has_ended(sandbox_.guest(), sandbox_.guest())) std::this_thread::sleep_for(std::chrono::microseconds(100));
 }
 
 }  // namespace omig::host

@@ -8,7 +8,8 @@
 #include <vector>
 
 #include "homed/host/memory/segments.h"
-#include "homed/host/sandbox/cell.h"
+#include "homed/host/ptrace/trace.h"
+#include "homed/host/sandbox/sandbox.h"
 #include "lib/image/image.h"
 #include "lib/link/conversation.h"
 
@@ -20,7 +21,7 @@ enum class FilePlace { there, empty, segment, none };
 
 class Restore {
  public:
-  Restore(Cell& cell, const EngineHead& head) : cell_(cell), head_(head) {}
+  Restore(Sandbox& sandbox, const EngineHead& head) : sandbox_(sandbox), head_(head) {}
 
   // Work area, everything of the exec'ed image unmapped, vdso pages put aside. Before the freeze.
   void prepare();
@@ -51,7 +52,7 @@ class Restore {
   void register_rseq(pid_t tid, const image::Thread& thread);
   void batch(pid_t tid, std::vector<BatchOp>& ops, const char* what, const std::function<void()>& while_running = {});
 
-  Cell& cell_;
+  Sandbox& sandbox_;
   const EngineHead& head_;
   std::map<image::VmaKind, u64> aside_;
   std::vector<Preparation> ready_;

@@ -90,11 +90,16 @@ bool segment_view(pid_t pid, const MapsLine& line, int mem, FileCatalogue* files
 }  // namespace
 
 Mappings read_mappings(pid_t pid, FileCatalogue* files, const MemoryFacts& facts) {
+  return mappings_from(pid, read_maps(pid), files, facts);
+}
+
+Mappings mappings_from(pid_t pid, std::vector<MapsLine> lines, FileCatalogue* files, const MemoryFacts& facts) {
   Mappings result;
+  result.lines = std::move(lines);
   Fd mem;
   const u64 engines_end = end_of_engines(pid), ear_at = kSlotsAddress + kMaxSlots * kSlotWindow;
   auto advised = facts.advised.begin();
-  for (const MapsLine& line : read_maps(pid)) {
+  for (const MapsLine& line : result.lines) {
     if (in_engine(line) && line.start >= engines_end && (line.start < ear_at || line.start >= kPinsAddress)) {
       result.refusal = {ErrorCode::failed,
                         fmt::format("it has mapped memory where the engine works, at {:x}", line.start)};
@@ -249,7 +254,9 @@ bool receive_image(ByteSource& from, image::Image* image) {
   return true;
 }
 
-std::string vdso_id() {
+namespace {
+
+std::string hash_vdso_notes() {
   for (const MapsLine& line : read_maps(getpid())) {
     if (line.path != "[vdso]") continue;
     const auto* const image = reinterpret_cast<const u8*>(line.start);
@@ -269,7 +276,7 @@ std::string vdso_id() {
   return "none";
 }
 
-std::string vdso_sha256() {
+std::string hash_vdso() {
   for (const MapsLine& line : read_maps(getpid())) {
     if (line.path != "[vdso]") continue;
     u8 digest[SHA256_DIGEST_LENGTH];
@@ -277,6 +284,36 @@ std::string vdso_sha256() {
     return hex_encode(digest, sizeof digest);
   }
   return "none";
+}
+
+std::vector<std::string> read_cpu_flags() {
+  std::istringstream text(read_file("/proc/cpuinfo", 64 * 1024));
+  std::vector<std::string> flags;
+  for (std::string line; std::getline(text, line);) {
+    if (!line.starts_with("flags")) continue;
+    std::istringstream words(line.substr(line.find(':') + 1));
+    for (std::string word; words >> word;) flags.push_back(word);
+    break;
+  }
+  std::sort(flags.begin(), flags.end());
+  return flags;
+}
+
+}  // namespace
+
+const std::string& vdso_id() {
+  static const std::string id = hash_vdso_notes();
+  return id;
+}
+
+const std::string& vdso_sha256() {
+  static const std::string hash = hash_vdso();
+  return hash;
+}
+
+const std::vector<std::string>& cpu_flags() {
+  static const std::vector<std::string> flags = read_cpu_flags();
+  return flags;
 }
 
 bool is_instruction_set(std::string_view flag) {
@@ -289,19 +326,6 @@ bool is_instruction_set(std::string_view flag) {
                                                          "bmi", "abm",   "movdir", "amx"};
   return std::ranges::find(kNames, flag) != kNames.end() ||
          std::ranges::any_of(kFamilies, [&](std::string_view family) { return flag.starts_with(family); });
-}
-
-std::vector<std::string> cpu_flags() {
-  std::istringstream text(read_file("/proc/cpuinfo", 64 * 1024));
-  std::vector<std::string> flags;
-  for (std::string line; std::getline(text, line);) {
-    if (!line.starts_with("flags")) continue;
-    std::istringstream words(line.substr(line.find(':') + 1));
-    for (std::string word; words >> word;) flags.push_back(word);
-    break;
-  }
-  std::sort(flags.begin(), flags.end());
-  return flags;
 }
 
 }  // namespace omig::host

@@ -4,7 +4,7 @@
 // A native process as the source of a move (pipeline.h). Order matters here, for anybody may die at any line:
 //   1. offer the files that are mapped;
 //   2. freeze every thread with ptrace, capture registers, map anchor and slots; the destination streams the image;
-//   3. divert every thread to the engine and detach: from here on the engine decides (docs/PROTOCOL.md). Each links to
+//   3. divert every thread to the engine and detach: from here on the engine decides (docs/internals/protocol.md). Each links to
 //      the target; the target says `running` and the threads become deputies, or they go on as if nothing had been.
 // Until 3 this thread's end detaches the program unharmed; after it this thread is not needed any more.
 #include "homed/host/migrate/depart.h"
@@ -25,11 +25,12 @@
 
 #include "homed/host/fault.h"
 #include "homed/host/memory/source.h"
+#include "homed/host/migrate/mover_rights.h"
 #include "homed/host/ptrace/freeze.h"
 #include "homed/host/ptrace/inject.h"
 #include "homed/host/ptrace/proc.h"
-#include "homed/host/syscall/usage.h"
-#include "homed/process/reasons.h"
+#include "homed/host/process/usage.h"
+#include "homed/process/movable.h"
 #include "lib/abi/membarrier.h"
 #include "lib/abi/userfaultfd.h"
 #include "lib/base/clocks.h"
@@ -44,18 +45,36 @@ namespace {
 constexpr size_t kPrivatePhase = 0, kPrivateLeaderSlot = 1, kPrivateThreads = 5, kPrivateExcluded = 20;
 constexpr u32 kUndecided = 0, kCommitted = 1;  // enum Phase
 
+enum class Attempt {
+  first,
+  later,
+  last,  // Mapped files that have changed since the offer are sent as anonymous memory.
+};
+
+// A read-only mapping of an ordinary file can be one too. The look at the frozen process finds that, and the move then
+// begins anew.
+bool may_be_segment(const MapsLine& line) {
+  return line.shared && ((line.prot & PROT_WRITE) != 0 || line.deleted || !line.path.starts_with('/') ||
+                         line.path.starts_with("/dev/"));
+}
+
 class NativeSource final : public MoveSource {
  public:
-  // In the last attempt, mapped files that have changed since the offer are sent as anonymous memory.
-  NativeSource(const DepartOptions& options, bool last_attempt)
-      : options_(options), last_attempt_(last_attempt), files_(options.state_dir) {}
+  NativeSource(const DepartOptions& options, Attempt attempt)
+      : options_(options), attempt_(attempt), files_(options.cache_dir) {}
 
   pid_t pid() const override { return options_.pid; }
 
   Expected<Offer> offer() override {
-    if (auto why = why_stays(options_.pid, {.held = held()}, &facts_)) return failure(*why);
+    if (options_.root_can_help && !may_inspect(options_.pid))
+      return failure(ErrorCode::needs_root, "its user may not inspect it");
+    if (auto movable = check_process(options_.pid, {.held = held()}); !movable) return named(movable.error());
+    // Reading smaps is a large part of a small move, so it is left to freeze() unless the offer depends on it.
+    std::vector<MapsLine> maps = read_maps(options_.pid);
+    if (attempt_ != Attempt::first || std::ranges::any_of(maps, may_be_segment))
+      if (auto checked = check_mappings(); !checked) return failure(checked.error());
     if (auto found = find_engine(); !found) return failure(found.error());
-    Mappings before = read_mappings(options_.pid, &files_, facts_);
+    Mappings before = mappings_from(options_.pid, std::move(maps), &files_, facts_);
     if (before.refusal) return failure(*before.refusal);
     offered_ = files_.files();
     const MoveRequest request{.pid = options_.pid,
@@ -73,6 +92,9 @@ class NativeSource final : public MoveSource {
   Expected<WriteTracker> track_writes(std::span<const Preparation> prepared) override {
     WriteTracker tracker;
     if (!prepared.empty()) {
+      // Once we track writes, a userfaultfd of the program's own could not be told from ours.
+      if (!has_checked_mappings_)
+        if (auto checked = check_mappings(); !checked) return failure(checked.error());
       if (auto frozen = freeze_and_capture(); !frozen) return failure(frozen.error());
       const long fd = same_program()
                           ? process_.inject(head_.home_gadget, SYS_userfaultfd, {O_CLOEXEC | abi::kUffdUserModeOnly})
@@ -84,14 +106,14 @@ class NativeSource final : public MoveSource {
       }
       process_.release();
     }
-    tracks_writes_ = !tracker.areas.empty();
+    has_userfaultfd_ = tracker.userfaultfd.valid();
     fault_point("tracked");
     return tracker;
   }
 
   Expected<Snapshot> freeze() override {
     // A device may have written into pages that it held before they were marked: the kernel notes no such write.
-    const bool had_direct_io = tracks_writes_ && descriptor_facts(options_.pid).direct_io;
+    const bool had_direct_io = has_userfaultfd_ && descriptor_facts(options_.pid).direct_io;
     fault_point("before-freeze");
     if (auto frozen = freeze_and_capture(); !frozen) return failure(frozen.error());
     fault_point("frozen");
@@ -133,6 +155,19 @@ class NativeSource final : public MoveSource {
 
  private:
   bool held() const { return cluster::job_from(options_.job).held; }
+
+  tl::unexpected<Error> named(const Error& error) const {
+    return failure(error.code, fmt::format("process {}: {}", options_.pid, error.message));
+  }
+
+  Expected<> check_mappings() {
+    auto facts = check_memory(options_.pid, {.ignore_tracer = has_userfaultfd_},
+                              options_.root_can_help ? OtherProcesses::hidden : OtherProcesses::visible);
+    if (!facts) return named(facts.error());
+    facts_ = std::move(*facts);
+    has_checked_mappings_ = true;
+    return {};
+  }
 
   // Reads the head of its engine, which a process without one is given first.
   Expected<> find_engine() {
@@ -178,21 +213,19 @@ class NativeSource final : public MoveSource {
 
   // Only what is found while it is frozen is final.
   Expected<> check_frozen() {
-    if (auto why = why_stays(options_.pid, {.ignore_tracer = true, .held = held()}, &facts_)) return failure(*why);
+    if (auto movable = check_process(options_.pid, {.ignore_tracer = true, .held = held()}); !movable)
+      return named(movable.error());
+    if (auto checked = check_mappings(); !checked) return checked;
     if (!same_program()) return another_program();
     return {};
   }
 
   Expected<> map_engine_memory() {
-    bool anchor_there = false;
-    std::vector<bool> slot_there(process_.threads().size());
-    for (const MapsLine& line : read_maps(options_.pid)) {
-      if (line.start <= kAnchorAddress && line.end > kAnchorAddress) anchor_there = true;
-      for (size_t i = 0; i < slot_there.size(); ++i) {
-        const u64 at = slot_address(static_cast<u32>(i));
-        if (line.start <= at && line.end > at) slot_there[i] = true;
-      }
-    }
+    const auto is_mapped = [&](u64 at) {
+      u8 byte = 0;
+      return read_memory(options_.pid, at, &byte, 1);
+    };
+    const auto threads = static_cast<u32>(process_.threads().size());
     const auto map = [&](u64 at, u64 bytes) -> Expected<> {
       const long got = process_.inject(
           head_.home_gadget, SYS_mmap,
@@ -200,32 +233,32 @@ class NativeSource final : public MoveSource {
       if (got == static_cast<long>(at)) return {};
       return failure(fmt::format("cannot map {} bytes at {:x} in it: {}", bytes, at, strerror(static_cast<int>(-got))));
     };
-    if (!anchor_there)
+    if (!is_mapped(kAnchorAddress))
       if (auto mapped = map(kAnchorAddress, kPageSize); !mapped) return mapped;
     // Before they are mapped: should this move break, the next one knows whose they are, however many threads it finds.
     Anchor anchor;
     const bool left_once =
         read_memory(options_.pid, kAnchorAddress, &anchor, sizeof anchor) && anchor.magic == kAnchorMagic;
     if (!left_once) anchor = Anchor{};
-    anchor.slots_used = std::max<u32>(anchor.slots_used, static_cast<u32>(slot_there.size()));
+    anchor.slots_used = std::max<u32>(anchor.slots_used, threads);
     if (!write_memory(options_.pid, kAnchorAddress, &anchor, sizeof anchor)) {
       return process_ended();
     }
-    for (size_t i = 0; i < slot_there.size(); ++i) {
-      if (slot_there[i]) continue;
-      if (auto mapped = map(slot_address(static_cast<u32>(i)), kSlotMapped); !mapped) return mapped;
+    for (u32 i = 0; i < threads; ++i) {
+      if (is_mapped(slot_address(i))) continue;
+      if (auto mapped = map(slot_address(i), kSlotMapped); !mapped) return mapped;
     }
     return {};
   }
 
   // Returns its mappings as the target can rebuild them from the files that it was offered.
-  Expected<std::vector<image::Vma>> final_mappings() {
+  Expected<Mappings> final_mappings() {
     Mappings now = read_mappings(options_.pid, &files_, facts_);
     if (now.refusal) return failure(*now.refusal);
     const std::vector<bool> hold = files_.same_as(offered_);
     for (image::Vma& vma : now.vmas) {
       if (vma.file < 0 || hold[static_cast<size_t>(vma.file)]) continue;
-      if (!last_attempt_ || (vma.flags & image::kSegment) != 0) {
+      if (attempt_ != Attempt::last || (vma.flags & image::kSegment) != 0) {
         if (static_cast<size_t>(vma.file) < offered_.size())
           return failure(ErrorCode::file_changed, "busy: a file that it maps has just changed, try again");
         return failure(ErrorCode::mappings_changed, "busy: it has just mapped a file, try again");
@@ -233,12 +266,12 @@ class NativeSource final : public MoveSource {
       vma.kind = image::VmaKind::anonymous, vma.file = -1, vma.offset = 0;
       vma.flags |= image::kFileAtHome;
     }
-    return std::move(now.vmas);
+    return now;
   }
 
   Expected<Snapshot> make_snapshot() {
-    auto vmas = final_mappings();
-    if (!vmas) return failure(vmas.error());
+    auto mappings = final_mappings();
+    if (!mappings) return failure(mappings.error());
     const auto mm = read_mm(options_.pid);
     if (!mm) return process_ended();
     Snapshot snapshot{.segments = read_from_process(options_.pid)};
@@ -268,7 +301,8 @@ class NativeSource final : public MoveSource {
       for (const image::Pending& p : peek_pending(tid, tid, false)) image.pending.push_back(p);
     }
     h.pending = static_cast<u32>(image.pending.size());
-    image.vmas = std::move(*vmas);
+    image.vmas = std::move(mappings->vmas);
+    snapshot.maps = std::move(mappings->lines);
     h.advised = facts_.advised.empty() ? 0 : 1;
     image.threads = process_.threads();
     for (image::Thread& t : image.threads) t.shown = shown_at_home(options_.pid, t.tid, ledger);
@@ -364,14 +398,15 @@ class NativeSource final : public MoveSource {
   }
 
   const DepartOptions& options_;
-  const bool last_attempt_;
+  const Attempt attempt_;
   FileCatalogue files_;
   MemoryFacts facts_;
   std::vector<image::File> offered_;
   EngineHead head_{};
   FrozenProcess process_;
-  bool tracks_writes_ = false;
-  u64 ear_excluded_ = 0;  // The signals that its signalfds read.
+  bool has_checked_mappings_ = false;
+  bool has_userfaultfd_ = false;  // We have opened one in it.
+  u64 ear_excluded_ = 0;          // The signals that its signalfds read.
 };
 
 }  // namespace
@@ -383,7 +418,8 @@ Expected<MoveFigures> depart(const DepartOptions& options) {
   bool changed = false;
   for (u32 attempt = 1;; ++attempt) {
     if (options.to.ticket) fault_point("promised");
-    NativeSource source(options, changed || attempt == kMoveAttempts);
+    const bool is_last = changed || attempt == kMoveAttempts;
+    NativeSource source(options, is_last ? Attempt::last : attempt == 1 ? Attempt::first : Attempt::later);
     RemoteDestination destination(options.to, options.remote);
     Expected<MoveFigures> moved = run_move(source, destination);
     if (moved || attempt == kMoveAttempts) return moved;

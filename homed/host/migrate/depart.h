@@ -12,7 +12,9 @@ struct DepartOptions {
   pid_t pid = 0;
   MoveTarget to;
   RemoteOptions remote;
-  std::string state_dir;  // of this node
+  std::string state_dir;       // of this node
+  std::string cache_dir;       // Hashes of files are kept here.
+  bool root_can_help = false;  // The caller has one user's rights, and root's mover takes what fails with needs_root.
   std::string home_name;
   u32 patience_s = 0;      // wire::Hello
   bool multipath = false;  // links by MPTCP

@@ -17,8 +17,8 @@
 #include <cstring>
 
 #include "homed/host/memory/advice.h"
+#include "homed/host/process/home_room.h"
 #include "homed/host/ptrace/proc.h"
-#include "homed/host/visit.h"
 #include "lib/abi/membarrier.h"
 #include "lib/base/clocks.h"
 #include "lib/image/layout.h"
@@ -28,77 +28,90 @@ namespace omig::host {
 
 inline constexpr milliseconds kQuick{5000};  // what a healthy deputy needs for an answer, many times over
 
+// Tells home that what it has, or keeps aside, is a whole image. Returns 0 or -errno.
+inline long declare_image(GuestThread& lead, const wire::KernelSigaction& abort_action) {
+  Protection& protection = lead.guest->protection;
+  const u64 effects = protection.effects;
+  const std::optional<wire::Reply> reply = lead.deputy.request(wire::Type::image, bytes_of(abort_action));
+  if (!reply || reply->ret < 0) return reply ? reply->ret : -EPIPE;
+  protection.past_image = (reply->flags & wire::kReplyPastImage) != 0;
+  if (protection.effects != effects) protection.past_image = true;  // A signal may be noted at any moment.
+  return 0;
+}
+
 class Homecoming {
  public:
-  Homecoming(Visit& visit, Guest& guest, const Visit::Halted& halted, const image::Image& image)
-      : visit_(visit), guest_(guest), image_(image) {
-    for (const auto& t : halted.threads) by_home_tid_[t->home_tid] = t;
+  // The guest is frozen for as long as this object exists.
+  Homecoming(Guest& guest, const Guest::Threads& threads, const image::Image& image) : guest_(guest), image_(image) {
+    for (const auto& t : threads) by_home_tid_[t->home_tid.value] = t;
     lead_ = by_home_tid_.at(image.threads.front().tid);
     // What is staged is there twice, and pending signals are not in it.
-    staging_ = guest.knows(wire::kAbleToStage) && visit.protection_of(guest).count() != 0 &&
-               visit.too_large_for_home(guest).empty() && image.pending.empty();
+    staging_ = guest.deputy.can(wire::kAbleToStage) && has_image_at_home(guest) && image.pending.empty();
   }
+  ~Homecoming() { guest_.files.set_pins(std::move(pins_)); }
 
-  bool prepare(std::string* reason, PageStatistics* statistics) {
+  bool prepare(Error* reason, PageStatistics* statistics) {
     if (bring_memory(reason, statistics) && hand_over_state(reason)) return true;
     if (staging_) {
-      send_frame(lead_->link, wire::Type::stage, ++lead_->seq);  // of nothing: what has come is dropped
-      guest_.pins = pins_before_;
+      lead_->deputy.tell(wire::Type::stage, {});  // of nothing: what has come is dropped
+      pins_ = pins_before_;
     }
     // Home may have half of it.
-    guest_.home_copy = {};
+    home_.copy = {};
     if (!staging_ && edited_) lose_track();
     return false;
   }
 
   // After prepare(): it is an image from which the program can go on at home.
-  bool declare(std::string* reason) {
-    const long result = visit_.declare_image(*lead_, image_.header.actions[wire::kAbortSignal - 1]);
+  bool declare(Error* reason) {
+    const long result = declare_image(*lead_, image_.header.actions[wire::kAbortSignal - 1]);
     staging_ = false;
     if (result == 0) return true;
-    guest_.home_copy = {};
+    home_.copy = {};
     if (result == -EFBIG) {  // the program's own limit for files: nothing was done; from now on in place
-      guest_.able &= ~wire::kAbleToStage;
-      guest_.pins = pins_before_;
+      guest_.deputy.abilities &= ~wire::kAbleToStage;
+      pins_ = pins_before_;
     } else {
       if (taken_leave_)
-        guest_.able &= ~wire::kAbleToStage;  // it must come home, perhaps to where there is too little memory
+        guest_.deputy.abilities &=
+            ~wire::kAbleToStage;  // it must come home, perhaps to where there is too little memory
       lose_track();
     }
     return result == -EPIPE ? broken(reason) : failed(reason, "its image", result);
   }
 
   // Of one that goes, between prepare() and go(): should this node be lost now, it goes on from what was prepared.
-  bool settle(const std::string& why, std::string* reason) {
+  bool settle(const std::string& why, Error* reason) {
     if (!staging_) return true;
     take_leave(why);
     return declare(reason);
   }
 
-  // After prepare(): what home maps.
-  const std::vector<image::Vma>& layout() const { return plan_.result; }
+  // After declare(): home maps all of it now. Only the pins that are not in use are left; a restart removes them.
+  void keep_layout() {
+    home_.vmas = plan_.result;
+    std::erase_if(pins_, [](const image::Pin& pin) { return !pin.aside(); });
+  }
 
   // The last word: from here on the guest never runs again.
   // `why`: it comes by itself, kept for those who ask (omctl why); empty: it was told to.
   void go(const std::string& why) {
-    visit_.close_account(*lead_);
+    guest_.account.settle_with(guest_, lead_->deputy);
     if (!taken_leave_) take_leave(why);
     queue_pending();
     std::map<GuestThread*, u64> seqs;
-    for (auto& [tid, t] : by_home_tid_) {
-      const u64 seq = seqs[t.get()] = ++t->seq;
-      send_frame(t->link, wire::Type::go, seq, &image_.header.actions[wire::kAbortSignal - 1],
-                 sizeof(wire::KernelSigaction));
-    }
+    for (auto& [tid, t] : by_home_tid_)
+      seqs[t.get()] = t->deputy.send(wire::Type::go, bytes_of(image_.header.actions[wire::kAbortSignal - 1]));
     for (auto& [t, seq] : seqs) {
       wire::Reply reply;
-      receive_reply_within(t->link, seq, &reply, kQuick);
+      receive_reply_within(t->deputy.link(), seq, &reply, kQuick);
     }
   }
 
  private:
-  bool broken(std::string* reason) {
-    *reason = is_still_frozen(lead_->tid) ? "the link to its home broke" : "it has ended";
+  bool broken(Error* reason) {
+    *reason = is_still_frozen(lead_->tid) ? Error{ErrorCode::failed, "the link to its home broke"}
+                                          : Error{ErrorCode::no_guest, "it has ended"};
     return false;
   }
 
@@ -113,48 +126,49 @@ class Homecoming {
 
   enum class Result { matters, does_not_matter };
   // Its result; 0 if it is staged.
-  long call(u32 nr, std::initializer_list<u64> args, std::span<const u8> input = {},
-            std::span<const wire::Reloc> relocs = {}, Result result = Result::matters) {
-    if (!staging_) return visit_.home_call(*lead_, nr, args, input, relocs);
-    u64 six[6] = {};
-    std::copy(args.begin(), args.end(), six);
-    syscalls::Prepared prepared;
-    syscalls::build_call(nr, six, input, relocs, {}, static_cast<u32>(input.size()), &prepared);
-    prepared.frame().seq = ++lead_->seq;
+  long call(u32 nr, std::initializer_list<Argument> args, Result result = Result::matters) {
+    if (!staging_) return lead_->deputy.call(nr, args);
     const wire::Staged staged{lead_->slot, result == Result::does_not_matter ? 1u : 0u};
-    return stage(staged, prepared.message) ? 0 : -EPIPE;
+    return stage(staged, encode_call(nr, args, lead_->deputy.next_seq())) ? 0 : -EPIPE;
   }
 
-  // Advice, and the like.
-  void try_call(u32 nr, std::initializer_list<u64> args) { call(nr, args, {}, {}, Result::does_not_matter); }
+  // Advice, and the like. Nobody waits for its result.
+  void try_call(u32 nr, std::initializer_list<Argument> args) {
+    if (staging_) {
+      call(nr, args, Result::does_not_matter);
+    } else {
+      const syscalls::Bytes frame = encode_call(nr, args, 0, wire::kCallUnanswered);
+      lead_->deputy.send_calls({&frame, 1});
+    }
+  }
 
   bool stage(const wire::Staged& staged, std::span<const u8> frame) {
-    const wire::Frame head{wire::Type::stage, static_cast<u32>(sizeof staged + frame.size()), ++lead_->seq};
+    const wire::Frame head{wire::Type::stage, static_cast<u32>(sizeof staged + frame.size()), lead_->deputy.next_seq()};
     std::vector<u8> whole(sizeof head + sizeof staged + frame.size());
     memcpy(whole.data(), &head, sizeof head);
     memcpy(whole.data() + sizeof head, &staged, sizeof staged);
     memcpy(whole.data() + sizeof head + sizeof staged, frame.data(), frame.size());
-    return lead_->link.send(whole.data(), whole.size());
+    return lead_->deputy.link().send(whole.data(), whole.size());
   }
 
-  bool bring_memory(std::string* reason, PageStatistics* statistics) {
+  bool bring_memory(Error* reason, PageStatistics* statistics) {
     // Of what is staged nobody hears that home has refused it: there only the smallest home could refuse less than
     // this.
     constexpr u64 kSurelyThere = 1 << 30;
     const u64 unreserved = staging_ ? std::min(unreserved_bytes(), kSurelyThere) : unreserved_bytes();
-    plan_ = image::plan_layout(guest_.home_vmas, image_.vmas, guest_.pins, unreserved);
+    plan_ = image::plan_layout(home_.vmas, image_.vmas, pins_, unreserved);
     for (const image::Edit& e : plan_.edits) {
       if (e.kind != image::EditKind::protect && e.kind != image::EditKind::advise)
-        guest_.home_copy.forget(Range(e.start, e.start + e.bytes));
+        home_.copy.forget(Range(e.start, e.start + e.bytes));
     }
-    if (guest_.home_dirty) discard();
-    guest_.home_dirty = true;
+    if (home_.dirty) discard();
+    home_.dirty = true;
     return return_segments(reason, statistics) && edit(reason) && send_memory(reason, statistics) && protect(reason) &&
            set_memory_map(reason) && set_actions(reason) && register_barriers();
   }
 
-  bool failed(std::string* reason, const char* what, long error) {
-    *reason = fmt::format("home cannot take it back: {}: {}", what, strerror(static_cast<int>(-error)));
+  bool failed(Error* reason, const char* what, long error) {
+    reason->message = fmt::format("home cannot take it back: {}: {}", what, strerror(static_cast<int>(-error)));
     return false;
   }
 
@@ -162,7 +176,7 @@ class Homecoming {
   // that somebody has cut off since). The next one maps all of it anew, as memory. What home must have of its own
   // stays: the stack has its arguments, and shared memory is not ours alone.
   void lose_track() {
-    std::erase_if(guest_.pins, [](const image::Pin& p) { return !p.aside(); });
+    std::erase_if(pins_, [](const image::Pin& p) { return !p.aside(); });
     const auto stays = [](const image::Vma& v) {
       return (v.kind != image::VmaKind::anonymous && v.kind != image::VmaKind::file) ||
              (v.flags & (image::kGrowsDown | image::kSegment | image::kSharedReadOnly)) != 0;
@@ -176,11 +190,11 @@ class Homecoming {
     }
     std::vector<image::Vma> known;
     Ranges unknown, taken;
-    for (const std::vector<image::Vma>* list : {&guest_.home_vmas, &plan_.result}) {
+    for (const std::vector<image::Vma>* list : {&home_.vmas, &plan_.result}) {
       for (const image::Vma& v : *list) {
         if (!stays(v)) {
           unknown += Range(v.start, v.end);
-        } else if (list == &guest_.home_vmas) {
+        } else if (list == &home_.vmas) {
           Ranges left(Range(v.start, v.end));
           if ((v.flags & image::kSegment) != 0) left -= given_up;
           for (const Range& r : left) known.push_back(image::slice(v, r.lower(), r.upper()));
@@ -191,17 +205,17 @@ class Homecoming {
     unknown -= taken;
     for (const Range& r : unknown) known.push_back({.start = r.lower(), .end = r.upper(), .flags = image::kFileAtHome});
     std::ranges::sort(known, {}, &image::Vma::start);
-    guest_.home_vmas = std::move(known);
+    home_.vmas = std::move(known);
   }
 
   // What an older image or attempt has left, unless it is known to be as it is here.
   void discard() {
     Ranges unknown;
-    for (const image::Vma& v : guest_.home_vmas) {
+    for (const image::Vma& v : home_.vmas) {
       if (v.kind != image::VmaKind::anonymous && v.kind != image::VmaKind::file) continue;
       if ((v.flags & (image::kSharedReadOnly | image::kSegment)) == 0) unknown += Range(v.start, v.end);
     }
-    unknown -= guest_.home_copy.areas;
+    unknown -= home_.copy.areas;
     for (const Range& r : unknown) try_call(SYS_madvise, {r.lower(), r.upper() - r.lower(), MADV_DONTNEED});
   }
 
@@ -209,7 +223,7 @@ class Homecoming {
   u64 bytes_there(const image::Vma& v) {
     constexpr u64 kPopulateRead = 22;  // MADV_POPULATE_READ: EFAULT where a touch is a SIGBUS
     const auto there = [&](u64 page) {
-      return visit_.home_call(*lead_, SYS_madvise, {v.start + page * kPageSize, kPageSize, kPopulateRead}) != -EFAULT;
+      return lead_->deputy.call(SYS_madvise, {v.start + page * kPageSize, kPageSize, kPopulateRead}) != -EFAULT;
     };
     u64 good = 0, bad = v.bytes() / kPageSize;
     if (image_.files[static_cast<size_t>(v.file)].segment != image::File::Segment::file || there(bad - 1))
@@ -225,11 +239,11 @@ class Homecoming {
   }
 
   // Before the layout changes: home still maps all of them as it did when the program left.
-  bool return_segments(std::string* reason, PageStatistics* statistics) {
-    if (guest_.segments.empty()) return true;
+  bool return_segments(Error* reason, PageStatistics* statistics) {
+    if (guest_.files.segments().empty()) return true;
     long error = 0;
     const auto access = [&](u64 added) {
-      for (const image::Vma& v : guest_.home_vmas) {
+      for (const image::Vma& v : home_.vmas) {
         if (!is_writable_view(v) || (v.prot & PROT_WRITE) != 0 || error < 0) continue;
         error = call(SYS_mprotect, {v.start, v.bytes(), v.prot | added});
       }
@@ -237,13 +251,13 @@ class Homecoming {
     };
     const PageSink sink = [&](u64 address, std::span<u8> bytes) { return write_home(address, bytes); };
     if (!access(PROT_READ | PROT_WRITE)) return failed(reason, "shared memory", error);
-    std::vector<image::Vma> views = guest_.home_vmas;
+    std::vector<image::Vma> views = home_.vmas;
     for (image::Vma& v : views)
       if (is_writable_view(v)) v.end = v.start + bytes_there(v);
     std::erase_if(views, [](const image::Vma& v) { return v.start == v.end; });
     // Should this attempt fail, home has some of it.
-    const SegmentHashes as_came = std::exchange(guest_.segments_as_came, {});
-    if (!send_segments(views, image_.files, read_from(guest_.segments), sink, &as_came, statistics))
+    const SegmentHashes as_came = std::exchange(home_.segments_as_came, {});
+    if (!send_segments(views, image_.files, read_from(guest_.files.segments()), sink, &as_came, statistics))
       return broken(reason);
     return access(0) || failed(reason, "shared memory", error);
   }
@@ -253,7 +267,7 @@ class Homecoming {
     constexpr u64 kUnheard = 8 << 20;
     if ((unheard_ += bytes.size()) >= kUnheard) {
       unheard_ = 0;
-      visit_.home_call(*lead_, SYS_getpid, {});
+      lead_->deputy.call(SYS_getpid, {});
     }
     struct Head {
       wire::Frame stage;
@@ -264,15 +278,16 @@ class Homecoming {
     static_assert(sizeof(Head) == 48 && sizeof(Head) <= kPageHeadroom, "as it is sent");
     Head head{
         {}, {lead_->slot}, {wire::Type::write_memory, static_cast<u32>(sizeof address + bytes.size()), 0}, address};
-    head.write.seq = ++lead_->seq;
-    head.stage = {wire::Type::stage, static_cast<u32>(sizeof head - sizeof head.stage + bytes.size()), ++lead_->seq};
+    head.write.seq = lead_->deputy.next_seq();
+    head.stage = {wire::Type::stage, static_cast<u32>(sizeof head - sizeof head.stage + bytes.size()),
+                  lead_->deputy.next_seq()};
     u8* const at = bytes.data() - sizeof head;
     memcpy(at, &head, sizeof head);
     const size_t skipped = staging_ ? 0 : offsetof(Head, write);
-    return lead_->link.send(at + skipped, sizeof head - skipped + bytes.size());
+    return lead_->deputy.link().send(at + skipped, sizeof head - skipped + bytes.size());
   }
 
-  bool edit(std::string* reason) {
+  bool edit(Error* reason) {
     edited_ = true;
     for (const image::Edit& e : plan_.edits) {
       long result = 0;
@@ -285,7 +300,7 @@ class Homecoming {
         result = call(SYS_mmap, {e.start, e.bytes, PROT_READ | PROT_WRITE, flags | reservation, ~0ull, 0});
         if (result == -ENOMEM) {  // what still lies aside is not needed any more, and counts
           call(SYS_munmap, {kPinsAddress, kPinsBytes});
-          std::erase_if(guest_.pins, [](const image::Pin& p) { return p.aside(); });
+          std::erase_if(pins_, [](const image::Pin& p) { return p.aside(); });
         }
         if (result == -ENOMEM)
           result = call(SYS_mmap, {e.start, e.bytes, PROT_READ | PROT_WRITE, flags | MAP_NORESERVE, ~0ull, 0});
@@ -297,7 +312,7 @@ class Homecoming {
           result = call(SYS_mremap, {e.from, e.bytes, e.bytes, MREMAP_MAYMOVE | MREMAP_FIXED, e.start});
         if (result >= 0) {
           result = 0;
-          guest_.pins = image::moved_pin(guest_.pins, e.from, e.bytes, e.start);
+          pins_ = image::moved_pin(pins_, e.from, e.bytes, e.start);
           reprotect_.push_back({e.start, e.bytes, e.prot});
         }
       } else if (e.kind == image::EditKind::advise) {
@@ -320,10 +335,10 @@ class Homecoming {
     return true;
   }
 
-  bool send_memory(std::string* reason, PageStatistics* statistics) {
-    std::vector<bool> there(guest_.files.files().size(), true);
+  bool send_memory(Error* reason, PageStatistics* statistics) {
+    std::vector<bool> there(image_.files.size(), true);
     for (const Preparation& p : preparations(lead_->tid, plan_.result)) fresh_ += Range(p.used_start, p.used_end);
-    fresh_ -= guest_.home_copy.areas;
+    fresh_ -= home_.copy.areas;
     size_t at = 0;
     long error = 0;
     const PageSink sink = [&](u64 address, std::span<u8> bytes) {
@@ -334,7 +349,7 @@ class Homecoming {
       return write_home(address, bytes);
     };
     const u64 kept_from = page_down(guest_.header.mm.arg_start), kept_to = page_up(guest_.header.mm.env_end);
-    const PageRequest request{plan_.result, there, Range(kept_from, kept_to), &guest_.home_copy.pages};
+    const PageRequest request{plan_.result, there, Range(kept_from, kept_to), &home_.copy.pages};
     // Home's old guards would refuse the bytes.
     for (const image::Vma& v : plan_.result) {
       if (image_.header.advised != 0 && v.kind == image::VmaKind::anonymous)
@@ -348,7 +363,7 @@ class Homecoming {
   }
 
   // What home has of an older image and the guest has given up since.
-  bool take_back(const Ranges& gone, std::string* reason) {
+  bool take_back(const Ranges& gone, Error* reason) {
     for (const image::Vma& v : plan_.result) {
       Ranges here;
       boost::icl::add_intersection(here, gone, Range(v.start, v.end));
@@ -374,13 +389,13 @@ class Homecoming {
   // Home's mapping must be writable while its pages arrive.
   long writable_first(const image::Vma& vma, long* error) {
     opened_ = vma.start;
-    const auto home = std::upper_bound(guest_.home_vmas.begin(), guest_.home_vmas.end(), vma.start,
+    const auto home = std::upper_bound(home_.vmas.begin(), home_.vmas.end(), vma.start,
                                        [](u64 a, const image::Vma& v) { return a < v.end; });
     // What has lain aside cannot be written yet, whatever was here before.
     const bool pinned = std::ranges::any_of(plan_.edits, [&](const image::Edit& e) {
       return e.kind == image::EditKind::map_pin && e.start < vma.end && e.start + e.bytes > vma.start;
     });
-    const bool writable = !pinned && (vma.prot & PROT_WRITE) != 0 && home != guest_.home_vmas.end() &&
+    const bool writable = !pinned && (vma.prot & PROT_WRITE) != 0 && home != home_.vmas.end() &&
                           home->start <= vma.start && home->end >= vma.end && (home->prot & PROT_WRITE) != 0;
     if (writable) return 0;
     *error = call(SYS_mprotect, {vma.start, vma.bytes(), PROT_READ | PROT_WRITE});
@@ -388,7 +403,7 @@ class Homecoming {
     return *error;
   }
 
-  bool protect(std::string* reason) {
+  bool protect(Error* reason) {
     for (const auto& [start, bytes, prot] : reprotect_) {
       if (const long result = call(SYS_mprotect, {start, bytes, prot}); result < 0)
         return failed(reason, "memory protection", result);
@@ -396,7 +411,7 @@ class Homecoming {
     return true;
   }
 
-  bool set_memory_map(std::string* reason) {
+  bool set_memory_map(Error* reason) {
     struct {
       image::MmMap mm;
       u64 auxv;
@@ -405,11 +420,9 @@ class Homecoming {
       u8 vector[sizeof(image::Header::auxv)];
     } map{image_.header.mm, 0, image_.header.auxv_bytes, ~0u, {}};
     memcpy(map.vector, image_.header.auxv, sizeof map.vector);
-    const wire::Reloc relocs[] = {{2, 0},
-                                  {wire::kRelocScratch | static_cast<u32>(offsetof(decltype(map), auxv)),
-                                   static_cast<u32>(offsetof(decltype(map), vector))}};
-    const long result = call(SYS_prctl, {PR_SET_MM, PR_SET_MM_MAP, 0, offsetof(decltype(map), vector), 0},
-                             {reinterpret_cast<const u8*>(&map), sizeof map}, relocs);
+    constexpr u32 kVectorAt = offsetof(decltype(map), vector);
+    const Argument described = Argument::in(bytes_of(map)).with_pointer(offsetof(decltype(map), auxv), kVectorAt);
+    const long result = call(SYS_prctl, {PR_SET_MM, PR_SET_MM_MAP, described, kVectorAt, 0});
     return result >= 0 || failed(reason, "memory map", result);
   }
 
@@ -421,27 +434,22 @@ class Homecoming {
   }
 
   // All are sent before the first answer is read: the way may be long.
-  bool set_actions(std::string* reason) {
-    std::vector<u64> seqs;
+  bool set_actions(Error* reason) {
+    std::vector<syscalls::Bytes> calls;
     for (u64 signal = 1; signal <= 64; ++signal) {
       if (signal == SIGKILL || signal == SIGSTOP || signal == static_cast<u64>(wire::kAbortSignal)) continue;
-      const wire::Reloc reloc{1, 0};
-      const wire::KernelSigaction& action = image_.header.actions[signal - 1];
-      const u64 args[6] = {signal, 0, 0, 8};
-      const std::span input(reinterpret_cast<const u8*>(&action), sizeof action);
-      syscalls::Prepared prepared;
-      syscalls::build_call(SYS_rt_sigaction, args, input, {&reloc, 1}, {}, static_cast<u32>(input.size()), &prepared);
-      seqs.push_back(prepared.frame().seq = ++lead_->seq);
-      if (!(staging_ ? stage({lead_->slot, 0}, prepared.message)
-                     : lead_->link.send(prepared.message.data(), prepared.message.size())))
+      const std::initializer_list<Argument> args{signal, Argument::in(bytes_of(image_.header.actions[signal - 1])), 0,
+                                                 8};
+      if (!staging_)
+        calls.push_back(encode_call(SYS_rt_sigaction, args));
+      else if (call(SYS_rt_sigaction, args) != 0)
         return broken(reason);
     }
-    wire::Reply reply;
-    std::vector<u8> ignored;
     long error = 0;  // all answers are read: it may go on here
-    for (size_t i = 0; i < seqs.size() && !staging_; ++i) {
-      if (!receive_reply(lead_->link, seqs[i], &reply, &ignored)) return broken(reason);
-      error = std::min<long>(error, reply.ret);
+    for (const u64 seq : lead_->deputy.send_calls(calls)) {
+      const std::optional<wire::Reply> reply = lead_->deputy.await_reply(seq);
+      if (!reply) return broken(reason);
+      error = std::min<long>(error, reply->ret);
     }
     return error == 0 || failed(reason, "signal actions", error);
   }
@@ -466,20 +474,17 @@ class Homecoming {
 
   // By the receiving thread itself: only to oneself may a siginfo say that it comes from the kernel.
   void queue(const image::Pending& pending, i32 signal, i32 tid) {
-    const std::span<const u8> info(pending.siginfo, sizeof pending.siginfo);
-    const u64 pid = static_cast<u64>(guest_.home_pid), number = static_cast<u64>(signal);
+    const Argument info = Argument::in(pending.siginfo);
+    const u64 pid = static_cast<u64>(guest_.home_pid.value), number = static_cast<u64>(signal);
     if (tid == 0) {
-      const wire::Reloc reloc{2, 0};
       // Of all threads only the first may say so to the whole process. Once that has ended: the signal without details.
-      if (call(SYS_rt_sigqueueinfo, {pid, number, 0}, info, {&reloc, 1}) == -EPERM) call(SYS_kill, {pid, number});
+      if (call(SYS_rt_sigqueueinfo, {pid, number, info}) == -EPERM) call(SYS_kill, {pid, number});
     } else if (const auto receiver = by_home_tid_.find(tid); receiver != by_home_tid_.end()) {
-      const wire::Reloc reloc{3, 0};
-      visit_.home_call(*receiver->second, SYS_rt_tgsigqueueinfo, {pid, static_cast<u64>(tid), number, 0}, info,
-                       {&reloc, 1});
+      receiver->second->deputy.call(SYS_rt_tgsigqueueinfo, {pid, tid, number, info});
     }
   }
 
-  bool hand_over_state(std::string* reason) {
+  bool hand_over_state(Error* reason) {
     std::map<GuestThread*, u64> seqs;
     for (const image::Thread& original : image_.threads) {
       const auto& t = by_home_tid_.at(original.tid);
@@ -514,21 +519,19 @@ class Homecoming {
         if (!stage_state(*t, body)) return broken(reason);
         continue;
       }
-      const u64 seq = seqs[t.get()] = ++t->seq;
-      if (!send_frame(t->link, wire::Type::resume_state, seq, body.data(), body.size())) return broken(reason);
+      seqs[t.get()] = t->deputy.send(wire::Type::resume_state, body);
     }
     long error = 0;
     for (auto& [t, seq] : seqs) {
-      wire::Reply reply;
-      std::vector<u8> ignored;
-      if (!receive_reply(t->link, seq, &reply, &ignored)) return broken(reason);
-      error = std::min<long>(error, reply.ret);
+      const std::optional<wire::Reply> reply = t->deputy.await_reply(seq);
+      if (!reply) return broken(reason);
+      error = std::min<long>(error, reply->ret);
     }
     return error == 0 || failed(reason, "thread state", error);
   }
 
   bool stage_state(const GuestThread& t, std::span<const u8> state) {
-    const wire::Frame frame{wire::Type::resume_state, static_cast<u32>(state.size()), ++lead_->seq};
+    const wire::Frame frame{wire::Type::resume_state, static_cast<u32>(state.size()), lead_->deputy.next_seq()};
     std::vector<u8> whole(sizeof frame + state.size());
     memcpy(whole.data(), &frame, sizeof frame);
     memcpy(whole.data() + sizeof frame, state.data(), state.size());
@@ -540,8 +543,8 @@ class Homecoming {
     Rest rest{};
     const user_regs_struct& r = thread->regs;
     const std::array<u64, 4> call_now{r.rax, r.rdi, r.rsi, r.rdx};
-    if (call_now != t.sleep_call) return rest;
-    const u64 now = static_cast<u64>(clock_ns(CLOCK_MONOTONIC) + visit_.options_.monotonic_offset_ns);
+    if (call_now != t.restart.wait_call) return rest;
+    const u64 now = static_cast<u64>(clock_ns(CLOCK_MONOTONIC) + guest_.context.facts.monotonic_offset_ns);
     wait_for_the_rest(thread, now, slot_address(t.slot) + kSlotRest, &rest);
     return rest;
   }
@@ -551,14 +554,15 @@ class Homecoming {
     u64 prot;
   };
 
-  Visit& visit_;
   Guest& guest_;
+  HomeMemory& home_ = guest_.home_memory;
+  std::vector<image::Pin> pins_ = guest_.files.pins().list;
   const image::Image& image_;
   std::map<i32, std::shared_ptr<GuestThread>> by_home_tid_;
   std::shared_ptr<GuestThread> lead_;
   image::LayoutPlan plan_;
   std::vector<Protect> reprotect_;
-  const std::vector<image::Pin> pins_before_ = guest_.pins;
+  const std::vector<image::Pin> pins_before_ = pins_;
   bool staging_ = false;      // what is said to home is staged there
   bool edited_ = false;       // home's layout is no longer what it was
   bool taken_leave_ = false;  // home has the reason, and nothing lies aside

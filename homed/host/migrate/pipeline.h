@@ -36,6 +36,7 @@ struct Snapshot {
   image::Image image;
   SegmentReader segments;
   bool has_untracked_writes = false;  // Pages that were sent ahead may have changed without losing their marks.
+  std::vector<MapsLine> maps;         // Mappings::lines, which saves reading them again. It may be empty.
 };
 
 // Where a deputy reaches the host that is to serve its guest.

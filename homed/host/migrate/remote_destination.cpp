@@ -86,7 +86,8 @@ Expected<> RemoteDestination::receive_acknowledgements(milliseconds timeout, con
 Error RemoteDestination::why_sending_failed(Error fallback) {
   ++unacknowledged_;
   const Expected<> acknowledged = receive_acknowledgements(kReasonTimeout);
-  return has_refused_ ? acknowledged.error() : std::move(fallback);
+  if (has_refused_) return acknowledged.error();
+  return fallback;
 }
 
 // Tells the target that the process has not left, so that it does not wait for a deputy.
@@ -241,7 +242,7 @@ bool RemoteDestination::send_memory(pid_t pid, const Snapshot& snapshot, PageSta
   if (!send_segments(views, image.files, snapshot.segments, sink(image::kRunSegment), nullptr, sent)) return false;
   if (snapshot.has_untracked_writes) ahead_->distrust();
   const Ranges there = ahead_->sent() & kept(prepared_, image.vmas);
-  PageRequest request{.vmas = image.vmas, .files_there = welcome_.files_there, .ahead = &there};
+  PageRequest request{.vmas = image.vmas, .files_there = welcome_.files_there, .ahead = &there, .maps = snapshot.maps};
   if (welcome_.file_runs) request.file_sink = sink(image::kRunFile);
   Ranges gone;
   Ranges guards;

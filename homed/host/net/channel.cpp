@@ -3,14 +3,10 @@
 
 #include <errno.h>
 #include <fmt/format.h>
-#include <netinet/in.h>
 #include <poll.h>
-#include <sys/socket.h>
 #include <unistd.h>
 
 #include <algorithm>
-#include <stdexcept>
-#include <system_error>
 
 #include "lib/base/patience.h"
 #include "lib/link/keepalive.h"
@@ -18,67 +14,16 @@
 
 namespace omig::host {
 
-namespace {
-
-constexpr size_t kMostStrangers = 128;
-constexpr milliseconds kHello{5'000};
-
-}  // namespace
-
-Doorway::Doorway(std::array<u8, 4> address, const Token& token, OnCommander on_commander)
-    : token_(token), on_commander_(std::move(on_commander)) {
-  std::string error;
-  listener_ = listen_tcp(Endpoint{address, 0}, &error, true);
-  if (!listener_) throw std::runtime_error(fmt::format("cannot listen for deputies: {}", error));
-  port_ = local_endpoint(listener_.get()).port;
-}
-
-Doorway::~Doorway() {
-  if (thread_.joinable()) {
-    shutdown(listener_.get(), SHUT_RDWR);
-    thread_.join();
-  }
-}
-
-void Doorway::accept_loop() {
-  for (;;) {
-    Fd fd(accept4(listener_.get(), nullptr, nullptr, SOCK_CLOEXEC));
-    if (!fd) {
-      if (errno == EINTR || errno == ECONNABORTED) continue;
-      if (errno != EMFILE && errno != ENFILE && errno != ENOBUFS && errno != ENOMEM) return;
-      poll(nullptr, 0, 10);  // some of those that are here will go
-      continue;
-    }
-    set_keepalive(fd.get());
-    const int number = fd.get();
-    {
-      const std::lock_guard lock(mutex_);
-      for (; strangers_.size() >= kMostStrangers; strangers_.pop_front()) shutdown(strangers_.front(), SHUT_RDWR);
-      strangers_.push_back(number);
-    }
-    // A stranger who says nothing must not keep others waiting.
-    try {
-      std::thread([this, moved = std::make_shared<Fd>(std::move(fd))] { greet(std::move(*moved)); }).detach();
-    } catch (const std::system_error&) {  // no thread to be had: the connection is closed already
-      const std::lock_guard lock(mutex_);
-      strangers_.remove(number);
-    }
-  }
-}
-
 // No link: it does not know the token, or this is a link that there was before.
-SealedLink Doorway::welcome(Fd fd, wire::Hello* hello, std::vector<u8>* first) {
-  const int number = fd.get();
-  const bool plausible = read_exactly(number, hello, sizeof *hello, kHello) && hello->magic == wire::kMagic &&
-                         wire::kSpoken.has(hello->version) && hello->extra_bytes <= wire::kMaxRecord;
-  SealedLink link;
-  if (plausible) link = SealedLink::answer(fd, token_, *hello, first, kHello);
+SealedLink Doorway::welcome(Fd fd, const wire::Hello& hello, std::span<const u8> record, std::vector<u8>* first) {
+  if (hello.magic != wire::kMagic || !wire::kSpoken.has(hello.version)) return {};
+  set_keepalive(fd.get());
+  SealedLink link = SealedLink::answer(fd, token_, hello, record, first);
   const std::lock_guard lock(mutex_);
-  strangers_.remove(number);  // before it is closed, or its number would be another one's
   Nonce nonce;
-  std::copy_n(hello->nonce, nonce.size(), nonce.begin());
+  std::copy_n(hello.nonce, nonce.size(), nonce.begin());
   // Only of these is there something to come back to; and homed gives orders twice a second.
-  const bool lasts = hello->role == wire::Role::thread || hello->role == wire::Role::ear;
+  const bool lasts = hello.role == wire::Role::thread || hello.role == wire::Role::ear;
   u64 short_name;
   memcpy(&short_name, nonce.data(), sizeof short_name);
   const bool was_there = std::ranges::binary_search(ended_, short_name) ||
@@ -117,27 +62,23 @@ void Doorway::resume(SealedLink word, const std::vector<u8>& first) {
   if (link.resume(std::move(word), resume)) fmt::print(stderr, "omig-host: a deputy has made a broken link again\n");
 }
 
-void Doorway::greet(Fd fd) {
-  Arrival arrival;
-  wire::Hello& hello = arrival.hello;
+std::optional<Doorway::Commander> Doorway::admit(Fd fd, const wire::Hello& hello, std::span<const u8> record) {
   std::vector<u8> first;
-  arrival.link = welcome(std::move(fd), &hello, &first);
-  if (!arrival.link) return;
-  if (hello.role == wire::Role::commander) {
-    on_commander_(std::move(arrival.link), std::string(first.begin(), first.end()));
-    return;
-  }
+  Arrival arrival{welcome(std::move(fd), hello, record, &first), hello};
+  if (!arrival.link) return std::nullopt;
+  if (hello.role == wire::Role::commander) return Commander{std::move(arrival.link), {first.begin(), first.end()}};
   if (hello.role == wire::Role::resume) {
     resume(std::move(arrival.link), first);
-    return;
+    return std::nullopt;
   }
   void* extra = hello.role == wire::Role::thread ? static_cast<void*>(&arrival.thread) : &arrival.process;
   const size_t expected = hello.role == wire::Role::thread ? sizeof arrival.thread : sizeof arrival.process;
-  if (first.size() != expected) return;
+  if (first.size() != expected) return std::nullopt;
   memcpy(extra, first.data(), expected);
   const std::lock_guard lock(mutex_);
   waiting_.push_back(std::move(arrival));
   changed_.notify_all();
+  return std::nullopt;
 }
 
 void Doorway::expect_births() {
@@ -147,8 +88,6 @@ void Doorway::expect_births() {
 
 std::optional<Arrival> Doorway::wait(wire::Role role, i32 pid, i32 tid, milliseconds timeout) {
   std::unique_lock lock(mutex_);
-  // Started with the first wait: until then the host is single threaded, which its helpers' forks rely on.
-  if (!thread_.joinable()) thread_ = std::thread([this] { accept_loop(); });
   const auto wanted = [&](const Arrival& a) {
     return a.hello.role == role && a.hello.pid == pid && (tid == 0 || a.hello.tid == tid);
   };

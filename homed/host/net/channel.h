@@ -1,23 +1,20 @@
 // SPDX-License-Identifier: Apache-2.0
 // The host's end of the links to deputies: where they arrive, and frames on them.
 //
-// Doorway accepts connections on the link port, believes none that does not know the token, and keeps thread and ear
-// links until the part that expects them (an arrival, a fork, a new thread) claims them. Commanders are handed to a
-// callback on a thread of their own. Each stranger has a thread until it has shown that it knows the token; of a crowd
-// the oldest are shown out, for a deputy shows it at once. What was recorded and is played again has a nonce that was
-// there before. A deputy whose connection broke and who comes again is led to its link (sealed.h).
+// homed passes each connection of a visit to its Doorway, which believes none that does not know the token, and keeps
+// thread and ear links until the part that expects them (an arrival, a fork, a new thread) claims them. What was
+// recorded and is played again has a nonce that was there before. A deputy whose connection broke and who comes again
+// is led to its link (sealed.h).
 #pragma once
 
 #include <signal.h>
 
 #include <condition_variable>
-#include <functional>
 #include <list>
 #include <map>
 #include <memory>
 #include <mutex>
 #include <optional>
-#include <thread>
 
 #include "lib/link/sealed.h"
 #include "lib/syscalls/marshal.h"
@@ -34,12 +31,15 @@ struct Arrival {
 
 class Doorway {
  public:
-  // Its link, and its first order as text.
-  using OnCommander = std::function<void(SealedLink, std::string)>;
-  // Listens at `address`, any port. Throws std::runtime_error.
-  Doorway(std::array<u8, 4> address, const Token& token, OnCommander on_commander);
-  ~Doorway();
-  u16 port() const { return port_; }
+  struct Commander {
+    SealedLink link;
+    std::string first_order;
+  };
+
+  explicit Doorway(const Token& token) : token_(token) {}
+  // Takes a connection whose hello and first record have been read. It may block only for a link that is resumed. A
+  // commander is returned, to be served by the caller.
+  std::optional<Commander> admit(Fd fd, const wire::Hello& hello, std::span<const u8> record);
 
   // A link of that role from that process; tid 0: any (the ear's number is nobody's business). Empty after the
   // time-out.
@@ -49,26 +49,19 @@ class Doorway {
   void expect_births();
 
  private:
-  void accept_loop();
-  void greet(Fd fd);
-  SealedLink welcome(Fd fd, wire::Hello* hello, std::vector<u8>* first);
+  SealedLink welcome(Fd fd, const wire::Hello& hello, std::span<const u8> record, std::vector<u8>* first);
   void resume(SealedLink word, const std::vector<u8>& first);
   void forget_traces();
 
-  Fd listener_;
-  u16 port_ = 0;
   Token token_;
-  OnCommander on_commander_;
   std::mutex mutex_;
   std::condition_variable changed_;
   std::list<Arrival> waiting_;
   bool births_only_ = false;
-  std::list<int> strangers_;  // descriptors that have not shown the token yet, the oldest first
   using Nonce = std::array<u8, wire::kNonceBytes>;
   std::map<Nonce, SealedLink::Trace> links_;  // by the nonces of their hellos
   std::vector<u64> ended_;                    // the beginnings of earlier ones', sorted
   size_t most_traces_ = 4096;                 // in links_, before those that are gone move to ended_
-  std::thread thread_;
 };
 
 // Blocking, no time-out: a deputy may sit in a call for ever. False: the link is broken.

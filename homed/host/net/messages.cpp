@@ -50,12 +50,13 @@ bool widens_registers(const std::string& flag) {
 }  // namespace
 
 Platform Platform::here(std::vector<std::string> cpu_flags) {
-  const auto layout = image::xsave_layout();
+  static const auto layout = image::xsave_layout();
   return {std::move(cpu_flags), {layout.begin(), layout.end()}, host::vdso_sha256(), host::vdso_id()};
 }
 
 std::optional<std::string> why_unfit(const Platform& theirs, const Platform& ours, const std::string& node,
                                      bool mixed_cpus) {
+  if (theirs == ours) return std::nullopt;
   for (const std::string& flag : theirs.cpu_flags)
     if (is_instruction_set(flag) && !is_among(flag, ours.cpu_flags))
       return fmt::format("missing CPU feature {} on {}", flag, node);
@@ -78,7 +79,10 @@ std::optional<std::string> why_unfit(const Platform& theirs, const Platform& our
   return std::nullopt;
 }
 
-std::string boot_id() { return read_file("/proc/sys/kernel/random/boot_id", 64); }
+std::string boot_id() {
+  static const std::string id = read_file("/proc/sys/kernel/random/boot_id", 64);
+  return id;
+}
 
 Uptime Uptime::now() { return {clock_ns(CLOCK_MONOTONIC), clock_ns(CLOCK_BOOTTIME)}; }
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The JSON that movers and hosts hear from other nodes (docs/CONTRACTS.md), as types. Some of it is read as root.
+// The JSON that movers and hosts hear from other nodes (docs/internals/host.md), as types. Some of it is read as root.
 // Nothing here throws, whatever a peer says, and nothing needs a process: tests/fuzz/messages.cpp runs all of it.
 #pragma once
 

@@ -100,8 +100,9 @@ Expected<> FrozenProcess::stop_thread(pid_t tid, Clock::time_point deadline) {
     if (error == ETIMEDOUT) return failure(ErrorCode::busy, "busy: a thread executes another program, try again");
     // A thread that is just ending is still listed, but cannot be traced any more (EPERM).
     if (error == ESRCH || (tid != pid_ && has_ended(pid_, tid))) return {};
-    return failure(has_ended(pid_, tid) ? "its first thread has ended"
-                                        : fmt::format("cannot trace thread {}: {}", tid, strerror(error)));
+    if (has_ended(pid_, tid)) return failure("its first thread has ended");
+    return failure(error == EPERM ? ErrorCode::needs_root : ErrorCode::failed,
+                   fmt::format("cannot trace thread {}: {}", tid, strerror(error)));
   }
   tids_.push_back(tid);
   sleeps_.push_back(sleep);

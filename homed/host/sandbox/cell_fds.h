@@ -1,17 +1,25 @@
 // SPDX-License-Identifier: Apache-2.0
-// The descriptors that the host's helper hands to omig-stub, by number; and how many may live in the cell.
+// What a host and omig-stub say to each other, by which descriptors; and how many may live in a host's sandboxes.
 #pragma once
 
 namespace omig::host {
 
-inline constexpr int kCellHelper = 3;   // the stub tells INIT's pid
+inline constexpr int kCellHelper = 3;   // a byte asks the stub for a sandbox: INIT's pid and socket, or -errno
 inline constexpr int kCellInit = 4;     // int N -> ns_last_pid = N (N < 0: only reap); answers 0 or -errno
 inline constexpr int kCellLastPid = 5;  // /proc/sys/kernel/ns_last_pid
 inline constexpr int kCellEngine = 6;   // omig-engine
 inline constexpr int kCellGo = 7;       // the guest waits for one byte: its tracer is attached
 inline constexpr int kCellFiles = 100;  // files of the image that this node has, 100 + index
 
-// Threads and processes of a visit's guests: a quarter of the numbers that a machine has at least.
+// INIT's first order. The descriptor for kCellGo comes with it. The files follow in datagrams that hold their indices
+// as `unsigned`.
+struct CellStart {
+  int pid = 0;
+  unsigned indices = 0;  // All are below this.
+  unsigned files = 0;
+};
+
+// Threads and processes of a host's guests: a quarter of the numbers that a machine has at least.
 inline constexpr unsigned kMostGuestTasks = 8192;
 // With their host's: a worker and an ear for each at most, and those at its door.
 inline constexpr unsigned kMostVisitTasks = 3 * kMostGuestTasks + 256;

@@ -1,12 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-// omig-stub: a small static program that turns itself into the empty room a guest will live in (GUEST.md, steps 9-19).
+// omig-stub: a small static program that makes the sandboxes in which a host's guests live (GUEST.md, steps 9-19).
 //
 // The host's helper has made a fresh user namespace and executes this file there, so that a guest's memory is never a
 // copy of the host's (which holds tokens), and so that the host, the namespace's owner, may trace it. It makes the
-// other namespaces, throws the file system away, and clones INIT (pid 1 of the pid namespace, which lives to write
-// ns_last_pid) and, as INIT's child, the GUEST, which becomes the engine's image and waits for its tracer.
+// namespaces that all guests of this host share, and throws the file system away. Then, for each sandbox, it clones
+// INIT (pid 1 of a new pid namespace, which lives to write ns_last_pid). When a process arrives, INIT clones the GUEST,
+// which becomes the engine's image and waits for its tracer.
 //
-// Descriptors it is given: see cell.cpp. It says what failed in one line on descriptor 2 (host.log) and exits non-zero.
+// Descriptors it is given: see cell_fds.h. It says what failed in one line on descriptor 2 (host.log).
 #include <fcntl.h>
 #include <linux/audit.h>
 #include <linux/capability.h>
@@ -29,9 +30,11 @@
 #include <cstdlib>
 #include <cstring>
 #include <iterator>
+#include <vector>
 
 #include "homed/host/sandbox/cell_fds.h"
 #include "lib/abi/landlock.h"
+#include "lib/os/datagram.h"
 
 namespace {
 
@@ -68,11 +71,9 @@ void write_text(const char* path, const char* text) {
   close(fd);
 }
 
-void make_room(const char* clock_offsets) {
-  check(unshare(CLONE_NEWPID | CLONE_NEWNS | CLONE_NEWNET | CLONE_NEWIPC | CLONE_NEWUTS | CLONE_NEWTIME |
-                CLONE_NEWCGROUP),
+void make_room() {
+  check(unshare(CLONE_NEWNS | CLONE_NEWNET | CLONE_NEWIPC | CLONE_NEWUTS | CLONE_NEWCGROUP),
         "unshare (see omctl doctor)");
-  if (clock_offsets[0] != 0) write_text("/proc/self/timens_offsets", clock_offsets);
   write_text("/proc/sys/user/max_user_namespaces",
              "0");  // ours: none inside, where it would have all capabilities again
   check(prctl(PR_SET_TIMERSLACK, 50'000), "timer slack");  // the kernel's default, not what homed was given
@@ -131,17 +132,47 @@ void keep_only_calls() {
   _exit(21);
 }
 
+void tell_host(int number) {
+  if (write(kCellInit, &number, sizeof number) < 0) _exit(0);
+}
+
+// Waits for a process to arrive, and puts its files at their numbers. Returns its pid.
+pid_t await_guest() {
+  CellStart start;
+  int go = -1;
+  if (omig::receive_datagram(kCellInit, &start, sizeof start, {&go, 1}) != sizeof start) _exit(0);
+  if (go != kCellGo) check(dup2(go, kCellGo), "dup2");
+  // They come at the lowest free numbers, which may be another one's place.
+  const int aside = kCellFiles + static_cast<int>(start.indices);
+  std::vector<int> files(start.indices, -1);
+  for (unsigned left = start.files; left > 0;) {
+    unsigned indices[omig::kMostDescriptorsPerDatagram];
+    int fds[omig::kMostDescriptorsPerDatagram];
+    const ssize_t got = omig::receive_datagram(kCellInit, indices, sizeof indices, fds);
+    if (got <= 0) _exit(0);
+    for (size_t i = 0; i < static_cast<size_t>(got) / sizeof(unsigned); ++i, --left) {
+      check(files.at(indices[i]) = fcntl(fds[i], F_DUPFD_CLOEXEC, aside), "taking a file (too many open files)");
+      close(fds[i]);
+    }
+  }
+  for (size_t i = 0; i < files.size(); ++i)
+    if (files[i] >= 0) check(dup2(files[i], kCellFiles + static_cast<int>(i)), "dup2");
+  return start.pid;
+}
+
 // Pid 1: writes the number before the next pid when told, reaps, and dies with the host.
-[[noreturn]] void be_init(pid_t guest_pid) {
+[[noreturn]] void be_init() {
   prctl(PR_SET_PDEATHSIG, SIGKILL);
+  check(unshare(CLONE_NEWTIME), "unshare time (see omctl doctor)");  // The host writes its offsets.
   wall_in();
-  // Counted in this user namespace alone: threads and processes of the visit together.
+  // Counted in this user namespace alone: threads and processes of the host's guests together.
   // A small machine allows fewer, and only its root may say otherwise.
   rlimit tasks{};
   check(getrlimit(RLIMIT_NPROC, &tasks), "getrlimit");
   tasks.rlim_cur = tasks.rlim_max = tasks.rlim_max < kMostGuestTasks ? tasks.rlim_max : kMostGuestTasks;
   check(setrlimit(RLIMIT_NPROC, &tasks), "setrlimit");
-  const long guest = clone3(0, SIGCHLD, guest_pid);
+  tell_host(0);
+  const long guest = clone3(0, SIGCHLD, await_guest());
   check(guest, "clone guest with its pid");
   if (guest == 0) be_guest();
   close_range(0, kCellInit - 1, 0);
@@ -151,8 +182,7 @@ void keep_only_calls() {
   prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0);
   signal(SIGCHLD, SIG_DFL);
   keep_only_calls();
-  const int ready = 0;
-  if (write(kCellInit, &ready, sizeof ready) < 0) _exit(0);
+  tell_host(0);
   for (;;) {
     int number = 0;
     if (read(kCellInit, &number, sizeof number) != sizeof number) _exit(0);
@@ -162,24 +192,35 @@ void keep_only_calls() {
     if (number >= 0 && pwrite(kCellLastPid, text, static_cast<size_t>(length), 0) < 0) result = -errno;
     while (waitpid(-1, nullptr, WNOHANG | __WALL) > 0) {
     }
-    if (write(kCellInit, &result, sizeof result) < 0) _exit(0);
+    tell_host(result);
   }
+}
+
+void make_sandbox() {
+  int ends[2] = {-1, -1};
+  const bool paired = socketpair(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC, 0, ends) == 0;
+  const long init = paired ? clone3(CLONE_PARENT | CLONE_NEWPID, 0, 0) : -1;
+  if (init == 0) {
+    check(dup2(ends[1], kCellInit), "dup2");
+    close(kCellHelper);
+    close_range(kCellGo, ~0u, 0);
+    be_init();
+  }
+  const int result = init < 0 ? -errno : static_cast<int>(init);
+  if (!omig::send_datagram(kCellHelper, &result, sizeof result, {ends, init < 0 ? 0u : 1u})) _exit(0);
+  close(ends[0]);
+  close(ends[1]);
 }
 
 }  // namespace
 
-// omig-stub GUEST-PID CLOCK-OFFSETS
-int main(int argc, char** argv) {
-  if (argc != 3) {
+int main() {
+  if (fcntl(kCellEngine, F_GETFD) < 0) {
     dprintf(2, "omig-stub: started by omig-host only\n");
     return 2;
   }
-  make_room(argv[2]);
-  const pid_t guest_pid = atoi(argv[1]);
-  const long init = clone3(CLONE_PARENT, 0, 0);
-  check(init, "clone init");
-  if (init == 0) be_init(guest_pid);
-  const int pid = static_cast<int>(init);
-  check(write(kCellHelper, &pid, sizeof pid), "tell the host");
+  make_room();
+  check(dup2(kCellHelper, kCellInit), "dup2");  // No other descriptor may get this number.
+  for (char order = 0; read(kCellHelper, &order, 1) == 1;) make_sandbox();
   return 0;
 }

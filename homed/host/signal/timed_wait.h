@@ -2,10 +2,10 @@
 // Waits for a time that is given relative to now. A move cuts them, and they are issued again by registers that know
 // only the whole time; so the moment at which the wait ends travels with the thread (image::Thread::sleep_deadline_ns),
 // and whatever issues the call again has it wait for the rest:
-//   a call that home executes: the host puts the rest into the message (forward.cpp); where a file's own time-out is
+//   a call that home executes: the host puts the rest into the message (home_waits.cpp); where a file's own time-out is
 //     meant (a socket's SO_RCVTIMEO, a terminal's VTIME without VMIN), it cuts the call at its moment and answers what
 //     the time-out would have.
-//   a call of the guest's own kernel (futex, sigtimedwait): the tracer (waits.cpp)
+//   a call of the guest's own kernel (futex, sigtimedwait): the tracer (local_waits.cpp)
 //   a call at home: the engine, with what the mover or host says in the thread's slot (Rest, preload/engine/rest.cpp)
 // Waits until an absolute time need none of this.
 #pragma once

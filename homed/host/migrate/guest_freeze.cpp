@@ -1,0 +1,85 @@
+// SPDX-License-Identifier: Apache-2.0
+// Stopping all threads of a guest for a move, and letting it go again if there is none.
+#include <sys/syscall.h>
+
+#include "homed/host/migrate/guest_source.h"
+#include "homed/host/ptrace/freeze.h"
+#include "homed/host/signal/local_waits.h"
+#include "homed/host/signal/siginfo.h"
+#include "homed/host/signal/signal_relay.h"
+
+namespace omig::host {
+namespace {
+
+Expected<> check_can_stop(const Guest& guest) {
+  if (guest.vfork_children > 0) return failure(ErrorCode::in_vfork, "busy: vfork in progress, try again");
+  for (const auto& thread : guest.threads()) {
+    if (thread->trace.group_stopped) return failure(kStopped);
+    if (thread->restart.at_home && thread->call.view().in_call)
+      return failure(ErrorCode::busy,
+                     "busy: it sleeps in a call that began before it left home, try again when that ends");
+  }
+  return {};
+}
+
+// A thread may begin a call just after it was looked at, so the orders to abort are repeated.
+Expected<> await_stops(Guest& guest) {
+  constexpr milliseconds kLimit{2'000};
+  constexpr milliseconds kRepeatAfter{5};
+  std::set<pid_t> interrupted;
+  for (const auto deadline = SteadyClock::now() + kLimit; SteadyClock::now() < deadline;) {
+    const Guest::Threads threads = guest.threads();
+    if (guest.is_ending() || threads.empty()) return guest_ended();
+    bool all = guest.vfork_children == 0;
+    for (const auto& thread : threads) {
+      if (thread->trace.frozen) continue;
+      if (thread->trace.group_stopped) return failure(kStopped);
+      all = false;
+      if (interrupted.insert(thread->tid).second) thread->interrupt();
+      guest.signals->abort_call(*thread);
+    }
+    if (all) return {};
+    guest.context.tracer.pump(kRepeatAfter);
+  }
+  return failure(ErrorCode::busy, "busy: it does not stop now (a call at home cannot be interrupted), try again");
+}
+
+// The kernel restarts what a freeze alone has interrupted, except for this call.
+void reissue_sigtimedwait(GuestThread& thread) {
+  user_regs_struct regs{};
+  if (!get_registers(thread.tid, &regs) || static_cast<long>(regs.rax) != -EINTR ||
+      regs.orig_rax != SYS_rt_sigtimedwait)
+    return;
+  rewind_call(&regs);
+  set_registers(thread.tid, regs);
+  thread.will_reissue({wire::CutShort::eintr}, regs);
+}
+
+}  // namespace
+
+Expected<> freeze_guest(Guest& guest) {
+  if (Expected<> possible = check_can_stop(guest); !possible) return possible;
+  for (const auto& thread : guest.threads()) probe_local_wait(*thread);
+  guest.freezing = true;
+  Expected<> stopped = await_stops(guest);
+  if (!stopped) unfreeze_guest(guest);
+  return stopped;
+}
+
+void unfreeze_guest(Guest& guest) {
+  guest.freezing = false;
+  if (guest.is_ending()) return;  // Its numbers may be another's.
+  for (const auto& thread : guest.threads()) {
+    if (!thread->trace.frozen) continue;
+    if (thread->trace.fatal.si_signo != 0) {  // Its death could not be taken home.
+      guest.dies_here = true;
+      const siginfo_t info = encode_siginfo(std::exchange(thread->trace.fatal, {}));
+      syscall(SYS_rt_tgsigqueueinfo, guest.pid, thread->tid, info.si_signo, &info);
+    }
+    reissue_sigtimedwait(*thread);
+    resume_with_rest_of_wait(*thread);
+  }
+  guest.signals->request_scan();
+}
+
+}  // namespace omig::host

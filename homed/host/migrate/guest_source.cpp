@@ -1,0 +1,115 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "homed/host/migrate/guest_source.h"
+
+#include <fmt/format.h>
+#include <sys/syscall.h>
+
+#include "homed/host/fault.h"
+#include "homed/host/memory/source.h"
+#include "homed/host/ptrace/freeze.h"
+#include "homed/host/signal/signal_relay.h"
+
+namespace omig::host {
+
+Expected<Offer> GuestSource::offer() {
+  const VisitFacts& visit = guest_.context.facts;
+  offered_.emplace(visit.store);
+  Mappings mappings = guest_.files.with_catalogue([&](FileCatalogue& catalogue) {
+    Mappings now = read_mappings(guest_.lead(), &catalogue);
+    for (const image::File& file : catalogue.files()) offered_->adopt(file, std::nullopt);
+    return now;
+  });
+  if (mappings.refusal) return failure(*mappings.refusal);
+  const MoveRequest request{.pid = guest_.home_pid.value,
+                            .home = visit.home_name,
+                            .uid = visit.home_uid,
+                            .version = visit.version,
+                            .moves = visit.moves,
+                            .job = guest_.job(),
+                            .platform = Platform::here(visit.cpu_flags),
+                            .boot_id = visit.monotonic_offset_ns == 0 ? boot_id() : "",
+                            .ahead = {visit.monotonic_offset_ns, visit.boottime_offset_ns},
+                            .rss_bytes = rss_bytes(guest_.lead())};
+  return Offer{request, &*offered_, std::move(mappings.vmas)};
+}
+
+Expected<Snapshot> GuestSource::freeze() {
+  if (guest_.is_ending()) return guest_ended();
+  Expected<image::Image> image = failure("the link to its home broke");
+  bool frozen = false;
+  if (guest_.signals->silence()) {
+    guest_.context.tracer.run([&] {
+      image = freeze_guest(guest_).and_then([&] {
+        frozen = true;
+        threads_ = guest_.threads();
+        std::ranges::stable_partition(threads_, [&](const auto& thread) { return thread->tid == guest_.lead(); });
+        return capture_guest(guest_, threads_, engine_);
+      });
+    });
+  } else if (guest_.is_ending()) {
+    image = guest_ended();
+  } else if (guest_.signals->job_control().is_stopped_at_home()) {
+    image = failure(kStopped);
+  }
+  if (!image) {
+    if (frozen)
+      resume();
+    else
+      guest_.signals->link().release_after_move();
+    return failure(image.error());
+  }
+  if (offered_) leave_out_unoffered_files(&*image);
+  return Snapshot{std::move(*image), read_from(guest_.files.segments())};
+}
+
+// What was mapped after the offer travels as memory, so home need not keep it aside.
+void GuestSource::leave_out_unoffered_files(image::Image* image) {
+  const std::vector<image::File>& offered = offered_->files();
+  for (image::Vma& vma : image->vmas) {
+    const auto i = static_cast<size_t>(vma.file);
+    const bool is_segment = (vma.flags & image::kSegment) != 0;
+    if (vma.file < 0 || (i < offered.size() && (is_segment || offered[i].size_bytes >= image->files[i].size_bytes)))
+      continue;
+    vma.kind = image::VmaKind::anonymous;
+    vma.file = -1;
+    vma.offset = 0;
+  }
+  std::erase_if(image->pins, [&](const image::Pin& pin) {
+    const bool dropped = static_cast<size_t>(pin.file) >= offered.size();
+    if (dropped && pin.aside()) threads_.front()->deputy.call(SYS_munmap, {pin.address, pin.bytes});
+    return dropped;
+  });
+  image->header.pins = static_cast<u32>(image->pins.size());
+  guest_.files.set_pins(image->pins);
+  fault_point("relay-captured");
+}
+
+// A deputy answers only if it stays with this host. Otherwise it closes the link.
+Expected<> GuestSource::redirect(const Route& route) {
+  guest_.set_leaving(true);
+  wire::Relink relink{.port = route.at.port, .leader = 1};
+  std::ranges::copy(route.at.address, std::begin(relink.address));
+  std::ranges::copy(route.token, std::begin(relink.token));
+  route.node.copy(relink.node, sizeof relink.node - 1);
+  std::vector<u64> seqs;
+  for (const auto& thread : threads_) {
+    seqs.push_back(thread->deputy.send(wire::Type::relink, bytes_of(relink)));
+    relink.leader = 0;
+  }
+  Expected<> moved;
+  for (size_t i = 0; i < threads_.size(); ++i)
+    if (const std::optional<wire::Reply> stays = threads_[i]->deputy.await_reply(seqs[i]))
+      moved =
+          failure(fmt::format("{} did not take over: {}", route.node, std::strerror(static_cast<int>(-stays->ret))));
+  return moved;
+}
+
+void GuestSource::resume() {
+  guest_.set_leaving(false);
+  SignalLink& link = guest_.signals->link();
+  if (link.is_closed()) guest_.on_deputy_lost();  // Its end was taken for a part of the move.
+  link.release_after_move();
+  guest_.context.tracer.run([&] { unfreeze_guest(guest_); });
+}
+
+}  // namespace omig::host

@@ -1,0 +1,49 @@
+// SPDX-License-Identifier: Apache-2.0
+// A guest as the source of a move: home, on to another node, or into an image at home.
+//
+// Signals stay pending at home from just before the freeze. The guest stays frozen until the other side has all of it,
+// and any failure before that lets it go on here.
+#pragma once
+
+#include "homed/host/migrate/pipeline.h"
+#include "homed/host/process/guest.h"
+
+namespace omig::host {
+
+inline tl::unexpected<Error> guest_ended() { return failure(ErrorCode::no_guest, "it has ended"); }
+
+class GuestSource final : public MoveSource {
+ public:
+  GuestSource(Guest& guest, const EngineHead& engine) : guest_(guest), engine_(engine) {}
+
+  pid_t pid() const override { return guest_.lead(); }
+  Expected<Offer> offer() override;
+  Expected<WriteTracker> track_writes(std::span<const Preparation> /*prepared*/) override { return WriteTracker(); }
+  Expected<Snapshot> freeze() override;
+  Expected<> redirect(const Route& route) override;
+  std::optional<bool> has_left() override { return true; }  // redirect() has waited for the decision.
+  void resume() override;
+  void finish() override { guest_.kill(); }
+
+  Guest& guest() { return guest_; }
+  // These are in the order of the snapshot's. The guest may be killed at any moment, and has none itself then.
+  const Guest::Threads& threads() const { return threads_; }
+
+ private:
+  void leave_out_unoffered_files(image::Image* image);
+
+  Guest& guest_;
+  const EngineHead& engine_;
+  std::optional<FileCatalogue> offered_;  // It is a copy, for workers use the guest's meanwhile.
+  Guest::Threads threads_;
+};
+
+// Only the tracer may call the following.
+
+// Stops all threads. After a failure they run.
+Expected<> freeze_guest(Guest& guest);
+void unfreeze_guest(Guest& guest);
+// Reads a frozen guest, but for its pages. `threads` begins with its lead. Afterwards each could go on.
+Expected<image::Image> capture_guest(Guest& guest, const Guest::Threads& threads, const EngineHead& engine);
+
+}  // namespace omig::host

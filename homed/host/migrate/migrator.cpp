@@ -1,0 +1,105 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "homed/host/migrate/migrator.h"
+
+#include <fmt/format.h>
+
+#include "homed/host/migrate/home_destination.h"
+#include "homed/host/migrate/remote_destination.h"
+#include "homed/host/process/home_room.h"
+#include "homed/host/process/process_table.h"
+#include "homed/host/signal/signal_relay.h"
+
+namespace omig::host {
+
+Expected<MoveFigures> Migrator::go_home(Guest& guest, const std::string& reason) {
+  const std::lock_guard lock(moving_);
+  GuestSource source(guest, engine_);
+  HomeDestination home(source, reason);
+  return run_move(source, home);
+}
+
+Expected<MoveFigures> Migrator::go_on(Guest& guest, const MoveTarget& to) {
+  const std::lock_guard lock(moving_);
+  if (guest.is_ending()) return guest_ended();
+  GuestSource source(guest, engine_);
+  RemoteDestination node(to, {.rings = &rings_});
+  return run_move(source, node);
+}
+
+Expected<> Migrator::renew_image(Guest& guest) {
+  const std::lock_guard lock(moving_);
+  if (guest.is_ending() || guest.is_leaving()) return {};
+  if (Expected<> fits = check_image_fits(guest); !fits) return fits;
+  const auto started_at = SteadyClock::now();
+  GuestSource source(guest, engine_);
+  PageStatistics sent;
+  Expected<> renewed = source.freeze().and_then([&](const Snapshot& snapshot) {
+    Expected<> result = send_image_home(source, snapshot, &sent);
+    source.resume();
+    return result;
+  });
+  guest.protection.image_bytes = sent.bytes;
+  guest.protection.image_us = static_cast<u64>((SteadyClock::now() - started_at) / std::chrono::microseconds(1));
+  return renewed;
+}
+
+void Migrator::recall_for_call(std::shared_ptr<Guest> guest, std::string reason, std::function<void()> freeze_begun) {
+  fmt::print(stderr, "omig-host: {} goes home: {}\n", guest->home_pid.value, reason);
+  context_.executor.on_worker([this, guest, reason, freeze_begun] {
+    const bool is_first = !guest->freezing.exchange(true);
+    if (freeze_begun) freeze_begun();
+    if (!is_first) return;  // Somebody else is taking it home or on.
+    const Expected<MoveFigures> moved = go_home(*guest, reason);
+    if (moved) return;
+    fmt::print(stderr, "omig-host: {} could not go home: {}\n", guest->home_pid.value, moved.error().message);
+    std::this_thread::sleep_for(milliseconds(10));  // It should not try its call again at once.
+    const std::lock_guard lock(moving_);  // Another move may have begun, and what that has frozen is not ours.
+    context_.tracer.run([&] { unfreeze_guest(*guest); });
+  });
+}
+
+void Migrator::recall(std::shared_ptr<Guest> guest, std::string reason) {
+  fmt::print(stderr, "omig-host: {} goes home: {}\n", guest->home_pid.value, reason);
+  context_.executor.on_worker([this, guest, reason] {
+    while (!guest->is_ending() && !guest->signals->link().is_closed() && !go_home(*guest, reason))
+      std::this_thread::sleep_for(milliseconds(50));
+  });
+}
+
+void Protector::protect(const Guest& guest, bool has_image) {
+  const std::chrono::seconds interval = protection_interval(guest);
+  if (interval.count() == 0) return;
+  std::call_once(started_, [&] {
+    if (has_image) schedules_[guest.pid].due = SteadyClock::now() + interval;
+    context_.executor.on_worker([this] { watch(); });
+  });
+}
+
+void Protector::watch() {
+  constexpr milliseconds kQuietFor{250};
+  while (!context_.processes.empty()) {
+    std::this_thread::sleep_for(kQuietFor);
+    std::map<pid_t, Schedule> earlier = std::exchange(schedules_, {});
+    for (const auto& guest : context_.processes.guests()) review(*guest, schedules_[guest->pid] = earlier[guest->pid]);
+  }
+}
+
+void Protector::review(Guest& guest, Schedule& schedule) {
+  constexpr std::chrono::seconds kRetryAfter{10};
+  constexpr int kShareOfTime = 20;  // A guest stands still for its images for at most one part in so many of its time.
+  const std::chrono::seconds interval = protection_interval(guest);
+  const u64 effects = guest.protection.effects;
+  const bool is_quiet = std::exchange(schedule.effects_seen, effects) == effects;
+  const bool is_due = SteadyClock::now() >= schedule.due || (guest.protection.past_image && is_quiet);
+  if (interval.count() == 0 || !is_due || SteadyClock::now() < schedule.affordable) return;
+  const Expected<> renewed = migrator_.renew_image(guest);
+  const auto now = SteadyClock::now();
+  schedule.due = now + (renewed ? interval : std::min(interval, kRetryAfter));
+  schedule.affordable =
+      renewed ? now + kShareOfTime * std::chrono::microseconds(guest.protection.image_us) : schedule.due;
+  const std::string failure = renewed ? "" : renewed.error().message;
+  if (std::exchange(schedule.last_failure, failure) != failure && !renewed)
+    fmt::print(stderr, "omig-host: {} has no new image at home: {}\n", guest.home_pid.value, failure);
+}
+
+}  // namespace omig::host

@@ -1,0 +1,60 @@
+// SPDX-License-Identifier: Apache-2.0
+// Moves the guests of one visit, one at a time.
+#pragma once
+
+#include "homed/host/migrate/pipeline.h"
+#include "homed/host/process/guest.h"
+
+namespace omig {
+class RingPool;
+}
+
+namespace omig::host {
+
+class Migrator final : public Recaller {
+ public:
+  Migrator(VisitContext& context, const EngineHead& engine, RingPool& rings)
+      : context_(context), engine_(engine), rings_(rings) {}
+
+  // These block until the move has ended. `reason` is empty if the guest was told to go.
+  Expected<MoveFigures> go_home(Guest& guest, const std::string& reason = {});
+  Expected<MoveFigures> go_on(Guest& guest, const MoveTarget& to);
+  // Gives home a new image, and lets the guest go on here.
+  Expected<> renew_image(Guest& guest);
+
+  void recall_for_call(std::shared_ptr<Guest> guest, std::string reason, std::function<void()> freeze_begun) override;
+  void recall(std::shared_ptr<Guest> guest, std::string reason) override;
+
+ private:
+  VisitContext& context_;
+  const EngineHead& engine_;
+  RingPool& rings_;
+  std::mutex moving_;
+};
+
+// Renews the images of protected guests (preload/engine/restart.cpp). Of large mappings only what was written since the
+// last image travels. So an image is cheap, and one is made not only when its time has come but also soon after a side
+// effect, for the program can go on only from an image that is newer than that.
+class Protector {
+ public:
+  Protector(VisitContext& context, Migrator& migrator) : context_(context), migrator_(migrator) {}
+
+  // Begins to watch the visit if this guest's job asks for protection. `has_image` says that home has one as of now.
+  void protect(const Guest& guest, bool has_image);
+
+ private:
+  struct Schedule {
+    SteadyClock::time_point due, affordable;
+    u64 effects_seen = 0;
+    std::string last_failure;
+  };
+  void watch();
+  void review(Guest& guest, Schedule& schedule);
+
+  VisitContext& context_;
+  Migrator& migrator_;
+  std::once_flag started_;
+  std::map<pid_t, Schedule> schedules_;  // Only the worker that watches uses this, once it has started.
+};
+
+}  // namespace omig::host

@@ -1,0 +1,178 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "homed/host/migrate/mover.h"
+
+#include <fmt/format.h>
+#include <malloc.h>
+#include <poll.h>
+#include <sys/eventfd.h>
+#include <sys/resource.h>
+#include <sys/socket.h>
+
+#include <atomic>
+#include <list>
+#include <thread>
+
+#include "homed/host/migrate/depart.h"
+#include "homed/host/net/connection_pool.h"
+#include "homed/node/cache.h"
+#include "lib/base/fields.h"
+#include "lib/os/ring.h"
+
+namespace omig::host {
+namespace {
+
+using Json = nlohmann::json;
+
+constexpr size_t kRings = 4;  // Further moves at the same time use plain system calls.
+constexpr size_t kMostOrderBytes = 64 << 10;
+
+Expected<DepartOptions> parse_order(const Json& order, DepartOptions options) {
+  const auto to = Endpoint::parse(text_field(order, "to"));
+  options.pid = field<i32>(order, "pid", 0);
+  if (!to || options.pid <= 0) return failure(ErrorCode::invalid, "the order to the mover is malformed");
+  options.to = {*to, text_field(order, "node"), Ticket::from_json(order.value("ticket", Json()))};
+  options.home_name = text_field(order, "home");
+  options.job = text_field(order, "job");
+  options.patience_s = field<u32>(order, "patience", 0);
+  options.multipath = field(order, "multipath", false);
+  options.remote.may_grow_bytes = field<u64>(order, "may_grow", 0);
+  return options;
+}
+
+// Each move has a thread of its own, because only the end of a thread detaches all of its tracees.
+class Mover {
+ public:
+  Mover(Fd orders, DepartOptions defaults) : orders_(std::move(orders)), defaults_(std::move(defaults)) {
+    defaults_.remote.rings = &rings_;
+    defaults_.remote.connections = &connections_;
+  }
+
+  void run() {
+    while (orders_ || !moves_.empty()) {
+      std::array<pollfd, 2> events{{{orders_.get(), POLLIN, 0}, {ended_.get(), POLLIN, 0}}};
+      poll(events.data(), events.size(), expire_connections());
+      if (events[1].revents != 0) answer_ended_moves();
+      if (events[0].revents != 0) receive_order();
+    }
+  }
+
+ private:
+  struct Move {
+    u64 id = 0;
+    Expected<MoveFigures> result;  // The thread owns it until has_ended is set.
+    std::atomic<bool> has_ended = false;
+    std::thread thread;
+  };
+
+  // Returns the time-out for poll() after which the next connection expires.
+  int expire_connections() {
+    const auto now = ConnectionPool::Clock::now();
+    const auto next = connections_.expire(now);
+    return next ? static_cast<int>(std::chrono::ceil<milliseconds>(*next - now).count()) : -1;
+  }
+
+  void receive_order() {
+    const ssize_t got = recv(orders_.get(), packet_.data(), packet_.size(), MSG_DONTWAIT);
+    if (got < 0 && (errno == EINTR || errno == EAGAIN)) return;
+    const Json order = got > 0 ? json_from({packet_.data(), static_cast<size_t>(got)}) : Json();
+    if (!order.is_object()) return orders_.reset();
+    const u64 id = field<u64>(order, "id", 0);
+    Expected<DepartOptions> options = parse_order(order, defaults_);
+    if (options)
+      start(id, std::move(*options));
+    else
+      answer(id, failure(options.error()));
+  }
+
+  void start(u64 id, DepartOptions options) {
+    Move& move = moves_.emplace_back();
+    move.id = id;
+    try {
+      move.thread = std::thread([this, &move, options = std::move(options)] { carry_out(move, options); });
+    } catch (const std::system_error& error) {
+      moves_.pop_back();
+      answer(id, failure(ErrorCode::busy,
+                         fmt::format("busy: the mover cannot start a thread ({}), try again", error.code().message())));
+    }
+  }
+
+  void carry_out(Move& move, const DepartOptions& options) {
+    try {
+      move.result = depart(options);
+    } catch (const std::exception& error) {
+      move.result = failure(error.what());
+    }
+    move.has_ended = true;
+    eventfd_write(ended_.get(), 1);
+  }
+
+  // The answer follows the end of the thread, so that whoever hears of a failure finds the process running.
+  void answer_ended_moves() {
+    eventfd_t count = 0;
+    eventfd_read(ended_.get(), &count);
+    moves_.remove_if([&](Move& move) {
+      if (!move.has_ended) return false;
+      move.thread.join();
+      answer(move.id, move.result);
+      return true;
+    });
+  }
+
+  void answer(u64 id, const Expected<MoveFigures>& result) const {
+    Json report = move_report(result);
+    if (!result) report["reason"] = result.error().message.substr(0, 8 << 10);  // A target's text can be of any length.
+    report["id"] = id;
+    const std::string text = report.dump(-1, ' ', false, Json::error_handler_t::replace);
+    if (orders_) send(orders_.get(), text.data(), text.size(), MSG_NOSIGNAL);
+  }
+
+  Fd orders_;
+  const Fd ended_{eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK)};  // A thread writes to it when its move has ended.
+  RingPool rings_{kRings};
+  ConnectionPool connections_;
+  DepartOptions defaults_;
+  std::vector<char> packet_ = std::vector<char>(kMostOrderBytes);
+  std::list<Move> moves_;
+};
+
+// A move uses several large buffers. If they went back to the kernel each time, faulting them in again would cost more
+// than the rest of a small move.
+void keep_freed_memory() {
+  mallopt(M_ARENA_MAX, 1);
+  mallopt(M_MMAP_THRESHOLD, 1 << 20);
+  mallopt(M_TRIM_THRESHOLD, 4 << 20);
+}
+
+// Every move holds a few descriptors, and hundreds of moves may run at once.
+void raise_descriptor_limit() {
+  rlimit limit{};
+  getrlimit(RLIMIT_NOFILE, &limit);
+  limit.rlim_cur = limit.rlim_max;
+  setrlimit(RLIMIT_NOFILE, &limit);
+}
+
+}  // namespace
+
+int run_mover(MoverOptions options) {
+  keep_freed_memory();
+  raise_descriptor_limit();
+  DepartOptions defaults;
+  defaults.state_dir = defaults.cache_dir = options.state_dir;
+  if (options.user) {
+    const Expected<> changed = enter_cache_directory(options.state_dir, *options.user);
+    if (!changed)
+      fmt::print(stderr, "omig-host: the mover remembers hashes only while it runs: {}\n", changed.error().message);
+    defaults.cache_dir = changed ? "." : "/nonexistent";
+    defaults.root_can_help = true;
+    if (const Expected<> dropped = assume_rights(*options.user); !dropped) {
+      fmt::print(stderr, "omig-host: {}\n", dropped.error().message);
+      return 1;
+    }
+  }
+  Mover(std::move(options.orders), defaults).run();
+  // homed trims only its own directory.
+  if (options.user) keep_newest(defaults.cache_dir + "/file-hashes", kMostHashes, ~0ull);
+  return 0;
+}
+
+}  // namespace omig::host

@@ -1,0 +1,252 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "homed/host/migrate/receiver.h"
+
+#include <fmt/format.h>
+#include <poll.h>
+#include <sys/eventfd.h>
+#include <sys/syscall.h>
+
+#include "homed/host/fault.h"
+#include "homed/host/memory/source.h"
+#include "homed/process/named_files.h"
+#include "lib/image/xsave.h"
+#include "lib/wire/versions.h"
+
+namespace omig::host {
+namespace {
+
+tl::unexpected<Error> broke_off() { return failure("the source broke off"); }
+
+// Returns what timens_offsets takes, or nothing if the guest's clocks are this node's.
+std::string clock_offsets(const Uptime& ahead) {
+  const auto line = [](const char* name, i64 ns) {
+    const std::chrono::nanoseconds offset(ns);
+    const auto seconds = std::chrono::floor<std::chrono::seconds>(offset);
+    return fmt::format("{} {} {}\n", name, seconds.count(), (offset - seconds).count());
+  };
+  return ahead == Uptime{} ? "" : line("monotonic", ahead.monotonic_ns) + line("boottime", ahead.boottime_ns);
+}
+
+// A node of an earlier release may offer a program that writes to a named file through a mapping.
+Expected<> check_no_named_segments(i32 pid, std::span<const image::File> files) {
+  for (const image::File& file : files)
+    if (file.segment == image::File::Segment::file && !is_jvm_counters(pid, file.path))
+      return failure(fmt::format("shared writable mapping of {}, a file that other programs can open", file.path));
+  return {};
+}
+
+// Waits until the source says that the process has not left, or until `decided` is readable. A source that is gone says
+// nothing.
+bool is_called_off(Conversation& source, int decided) {
+  constexpr milliseconds kOneMessage{2'000};
+  std::array<pollfd, 2> waits{{{source.fd(), POLLIN, 0}, {decided, POLLIN, 0}}};
+  while (poll(waits.data(), waits.size(), -1) < 0) {
+  }
+  const auto message = waits[1].revents == 0 ? source.receive(kMaxMessageBytes, kOneMessage) : std::nullopt;
+  return message && message->is_object() && message->contains("called_off");
+}
+
+}  // namespace
+
+Expected<> check_can_live_here(const MoveRequest& request, const std::string& node, bool mixed_cpus) {
+  if (!wire::kSpoken.has(request.version)) return failure(ErrorCode::unfit_for_program, wire::version_mismatch(node));
+  if (const auto why = why_unfit(request.platform, Platform::here(cpu_flags()), node, mixed_cpus))
+    return failure(ErrorCode::unfit, *why);
+  return {};
+}
+
+Expected<Arrived> Receiver::run() {
+  Expected<> received;
+  try {
+    received = welcome().and_then([&] { return restore(); }).and_then([&] { return commit(); });
+  } catch (const std::exception& error) {  // Restore reports its failures in this way.
+    received = failure(error.what());
+  }
+  if (received) return std::move(arrived_);
+  if (!has_guest_died()) return failure(received.error());
+  return failure(
+      fmt::format("the guest was killed on {} while it arrived, probably for lack of memory (see dmesg there)",
+                  visit_.facts().node));
+}
+
+// One that was just killed may need a moment to be gone.
+bool Receiver::has_guest_died() const {
+  constexpr int kMomentMs = 100;
+  const pid_t pid = visit_.sandbox().guest();
+  if (pid == 0) return false;
+  const Fd guest(static_cast<int>(syscall(SYS_pidfd_open, pid, 0)));
+  pollfd end{guest.get(), POLLIN, 0};
+  return !guest || poll(&end, 1, is_still_frozen(pid) ? 0 : kMomentMs) == 1;
+}
+
+Expected<> Receiver::welcome() {
+  const auto offer = source_.receive();
+  if (!offer || !offer->is_object() ||
+      !files_from_json(offer->value("files", nlohmann::json::array()), &arrived_.image.files))
+    return failure("malformed move request");
+  Expected<> ready = check_no_named_segments(request_.pid, arrived_.image.files).and_then([&] { return find_files(); });
+  std::vector<int> fds;
+  for (const Fd& file : files_) fds.push_back(file.get());
+  if (ready) ready = visit_.sandbox().start_guest(HomeTid{request_.pid}, clock_offsets(request_.ahead), fds);
+  if (!ready) return ready;
+  // The source may go on while the guest is being emptied.
+  if (!source_.send(welcome_.to_json())) return broke_off();
+  restore_.prepare();
+  restore_.make_ready(preparations_from_json(offer->value("prepare", nlohmann::json::array())));
+  return {};
+}
+
+// Each file is this node's own copy, or one that the source sends now, or an empty one that the image fills.
+Expected<> Receiver::find_files() {
+  FileCatalogue catalogue(visit_.facts().store);
+  const std::vector<image::File>& offered = arrived_.image.files;
+  std::vector<size_t> wanted;
+  for (const image::File& file : offered) {
+    files_.push_back(catalogue.open_same(file, FileCatalogue::Reader::anybody));
+    if (!files_.back() && FileCatalogue::can_be_sent(file)) wanted.push_back(files_.size() - 1);
+  }
+  bool alive = wanted.empty() || source_.send({{"ok", true}, {"send", wanted}});
+  for (const size_t i : wanted)
+    if (alive) files_[i] = catalogue.receive(offered[i], source_, &alive);
+  if (!alive) return broke_off();
+  for (size_t i = 0; i < files_.size(); ++i) {
+    welcome_.files_there.push_back(files_[i].valid());
+    if (!files_[i]) files_[i] = empty_copy(offered[i].size_bytes);
+    struct stat status {};
+    const bool known = fstat(files_[i].get(), &status) == 0;
+    arrived_.file_ids.push_back(known ? std::optional(id_in_maps(files_[i].get(), status)) : std::nullopt);
+  }
+  return {};
+}
+
+// A copy has only what is mapped of its file, and ends behind that: a fault is better than zeros that are not the
+// file's.
+Expected<std::vector<FilePlace>> Receiver::place_files() {
+  const image::Image& image = arrived_.image;
+  std::vector<u64> ends(files_.size(), 0);
+  for (const image::Vma& vma : image.vmas)
+    if (const auto i = static_cast<size_t>(vma.file); vma.kind == image::VmaKind::file)
+      ends[i] = std::max(ends[i], vma.offset + vma.bytes());
+  std::vector<FilePlace> places;
+  for (size_t i = 0; i < files_.size(); ++i) {
+    if (welcome_.files_there[i]) {
+      places.push_back(FilePlace::there);
+    } else if (image.files[i].segment != image::File::Segment::no) {
+      if (!files_[i]) return failure("no memory for shared memory");
+      arrived_.segments[static_cast<i32>(i)] = std::move(files_[i]);
+      places.push_back(FilePlace::segment);
+    } else {
+      if (files_[i] && ends[i] < image.files[i].size_bytes &&
+          ftruncate(files_[i].get(), static_cast<off_t>(ends[i])) != 0)
+        return failure(fmt::format("ftruncate: {}", std::strerror(errno)));
+      places.push_back(files_[i] ? FilePlace::empty : FilePlace::none);
+    }
+  }
+  return places;
+}
+
+Expected<> Receiver::restore() {
+  const char* const page_failure = "the source broke off, or a page did not fit";
+  image::Image& image = arrived_.image;
+  if (!restore_.receive_ahead(source_) || !source_.send({{"ok", true}})) return failure(page_failure);
+  if (!receive_image(source_, &image)) return broke_off();
+  if (image.header.pid != request_.pid) return failure("malformed image");
+  const Expected<std::vector<FilePlace>> places = place_files();
+  if (!places) return failure(places.error());
+  restore_.place(image, *places);
+  fault_point("arrive-placed");
+  bool has_guards = false;
+  if (!restore_.receive_pages(source_, image, arrived_.segments, files_, &has_guards)) return failure(page_failure);
+  files_.clear();  // The guest maps them, so their memory counts as its own.
+  if (has_guards) image.header.advised = 1;
+  arrived_.tids = restore_.make_threads(image);
+  fault_point("arrive-restored");
+  if (!source_.send({{"ok", true}})) return broke_off();
+  return {};
+}
+
+// If the mover has died before it diverted the threads, nobody will ever link. Diverted ones do so within milliseconds.
+std::optional<Arrival> Receiver::await_link(wire::Role role, i32 tid) {
+  constexpr milliseconds kLimit{15'000};
+  constexpr milliseconds kWithoutMover{1'000};
+  Patience patience(kLimit);
+  std::optional<Arrival> link;
+  patience.until([&](milliseconds slice) {
+    link = visit_.door().wait(role, request_.pid, tid, slice);
+    pollfd conversation{source_.fd(), POLLIN, 0};
+    if (!link && poll(&conversation, 1, 0) > 0) patience.shorten(kWithoutMover);
+    return link.has_value();
+  });
+  return link;
+}
+
+// What only a process at home can read about itself comes with its links.
+Expected<> Receiver::take_links() {
+  image::Image& image = arrived_.image;
+  const bool from_home = image.header.actions_known == 0;
+  std::optional<Arrival> ear = await_link(wire::Role::ear, 0);
+  if (!ear) return failure("its deputy did not link in");
+  if ((ear->process.extended & image::kXsaveTiles) != 0)
+    return failure("it has asked for AMX tiles (arch_prctl), and those are not carried");
+  if (from_home) std::ranges::copy(ear->process.actions, std::begin(image.header.actions));
+  arrived_.ear = std::move(*ear);
+  for (image::Thread& thread : image.threads) {
+    std::optional<Arrival> link = await_link(wire::Role::thread, thread.tid);
+    if (!link) return failure("a deputy thread did not link in");
+    if (from_home) {
+      thread.clear_child_tid = link->thread.clear_child_tid;
+      thread.altstack_sp = link->thread.altstack_sp;
+      thread.altstack_bytes = link->thread.altstack_bytes;
+      thread.altstack_flags = link->thread.altstack_flags;
+    }
+    arrived_.links.push_back(std::move(*link));
+  }
+  return {};
+}
+
+Expected<> Receiver::commit() {
+  if (Expected<> linked = take_links(); !linked) return linked;
+  const image::Image& image = arrived_.image;
+  restore_.register_threads(image, arrived_.tids);
+  arrived_.listener = restore_.install_filter();
+  restore_.load_registers(image, arrived_.tids);
+  restore_.end_first_thread(image, arrived_.listener);
+  fault_point("arrive-before-commit");
+  if (!is_still_frozen(arrived_.tids.at(image.threads.front().tid))) return failure("the guest died");
+  arrived_.write_tracker = restore_.take_write_tracker();
+  arrived_.job = request_.job;
+  // As soon as `running` is sent the deputy may commit, and giving up would then lose the program. Only its answer or
+  // the end of its link tells what has happened. If the network fails just now, it answers when that is back.
+  arrived_.ear.link.await_decision();
+  for (Arrival& arrival : arrived_.links) arrival.link.await_decision();
+  if (!await_commit(arrived_.links.front().link)) return failure("its deputy did not confirm");
+  return {};
+}
+
+// The source hears from the process itself if that has not left. It is listened to only if the deputy's answer is late
+// or its connection has broken, because that takes another thread.
+bool Receiver::await_commit(SealedLink& lead) {
+  constexpr int kUsuallyWithinMs = 200;
+  wire::Running running;
+  visit_.facts().node.copy(running.node, sizeof running.node - 1);
+  if (!send_frame(lead, wire::Type::running, 1, &running, sizeof running)) return false;
+  wire::Reply reply;
+  std::vector<u8> ignored;
+  const auto is_confirmed = [&] { return receive_reply(lead, 1, &reply, &ignored) && reply.ret == 0; };
+  pollfd answer{lead.get(), POLLIN, 0};
+  std::array<u8, sizeof(wire::Frame) + sizeof(wire::Reply)> whole{};
+  if (poll(&answer, 1, kUsuallyWithinMs) == 1 && lead.peek(whole.data(), whole.size())) return is_confirmed();
+  const Fd decided(eventfd(0, EFD_CLOEXEC));
+  std::jthread listener;
+  try {
+    listener = std::jthread([&] {
+      if (is_called_off(source_, decided.get())) lead.end();
+    });
+  } catch (const std::system_error&) {  // Without a thread the wait ends by its time limit.
+  }
+  const bool confirmed = is_confirmed();
+  eventfd_write(decided.get(), 1);
+  return confirmed;
+}
+
+}  // namespace omig::host

@@ -1,0 +1,124 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "homed/host/net/deputy_link.h"
+
+#include <fmt/format.h>
+#include <poll.h>
+
+#include <cstring>
+
+#include "homed/host/net/channel.h"
+
+namespace omig::host {
+namespace {
+
+u32 aligned(size_t offset) { return static_cast<u32>((offset + 7) & ~size_t{7}); }
+
+void set_seq(u8* frame, u64 seq) { std::memcpy(frame + offsetof(wire::Frame, seq), &seq, sizeof seq); }
+
+}  // namespace
+
+// Inputs come first in the deputy's scratch memory, so that only they travel.
+syscalls::Bytes encode_call(u32 nr, std::span<const Argument> arguments, u64 seq, u32 flags) {
+  std::array<u64, 6> values{};
+  std::vector<u8> input;
+  std::vector<wire::Reloc> relocs;
+  std::vector<wire::Out> outs;
+  for (u32 i = 0; i < arguments.size(); ++i) {
+    const Argument& argument = arguments[i];
+    values.at(i) = argument.value;
+    if (!argument.is_pointer || !argument.output.empty()) continue;
+    const u32 at = aligned(input.size());
+    input.resize(at);
+    input.insert(input.end(), argument.input.begin(), argument.input.end());
+    relocs.push_back({i, at});
+    if (const auto& inner = argument.inner_pointer)
+      relocs.push_back({wire::kRelocScratch | (at + inner->where), at + inner->target});
+  }
+  u32 scratch = aligned(input.size() + 1);  // An empty input still needs an address within it.
+  for (u32 i = 0; i < arguments.size(); ++i) {
+    const Argument& argument = arguments[i];
+    if (argument.output.empty()) continue;
+    relocs.push_back({i, scratch});
+    outs.push_back({scratch, static_cast<u32>(argument.output.size()), argument.counted_by_result ? 1U : 0U});
+    scratch = aligned(scratch + argument.output.size());
+  }
+  syscalls::Prepared prepared;
+  syscalls::build_call(nr, values.data(), input, relocs, outs, scratch, &prepared);
+  prepared.edit_call([&](wire::Call& call) { call.flags |= flags; });
+  prepared.frame().seq = seq;
+  return std::move(prepared.message);
+}
+
+bool decode_outputs(i64 result, std::span<const Argument> arguments, std::span<const u8> output) {
+  if (result < 0) return true;
+  for (const Argument& argument : arguments) {
+    if (argument.output.empty()) continue;
+    const u64 promised = argument.counted_by_result ? static_cast<u64>(result) : argument.output.size();
+    u32 length = 0;
+    if (promised > argument.output.size() || output.size() < sizeof length + promised) return false;
+    std::memcpy(&length, output.data(), sizeof length);
+    if (length != promised) return false;
+    std::memcpy(argument.output.data(), output.data() + sizeof length, length);
+    output = output.subspan(sizeof length + length);
+  }
+  return output.empty();
+}
+
+long DeputyLink::execute(u32 nr, std::span<const Argument> arguments) {
+  syscalls::Bytes frame = encode_call(nr, arguments);
+  wire::Reply reply;
+  std::vector<u8> output;
+  do {
+    const u64 seq = next_seq();  // Each attempt has its own, because an abort names the one that it means.
+    set_seq(frame.data(), seq);
+    if (!link_.send(frame.data(), frame.size()) || !receive_reply(link_, seq, &reply, &output)) {
+      owner_.on_deputy_lost();
+      return -EPIPE;
+    }
+    owner_.on_reply(reply);
+  } while ((reply.flags & (wire::kReplyNotRun | wire::kReplyAborted)) != 0);
+  if (decode_outputs(reply.ret, arguments, output)) return reply.ret;
+  fmt::print(stderr, "omig-host: a deputy's answer to call {} is not what its result promises\n", nr);
+  owner_.on_deputy_lost();
+  return -EPIPE;
+}
+
+std::optional<wire::Reply> DeputyLink::request(wire::Type type, std::span<const u8> body) {
+  const u64 seq = next_seq();
+  return send_frame(link_, type, seq, body.data(), body.size()) ? await_reply(seq) : std::nullopt;
+}
+
+bool DeputyLink::tell(wire::Type type, std::span<const u8> body) {
+  return send_frame(link_, type, next_seq(), body.data(), body.size());
+}
+
+void DeputyLink::await_end(milliseconds limit) {
+  pollfd end{link_.get(), POLLRDHUP, 0};
+  poll(&end, 1, static_cast<int>(limit.count()));
+}
+
+// A send that fails shows as a reply that does not come.
+u64 DeputyLink::send(wire::Type type, std::span<const u8> body) {
+  const u64 seq = next_seq();
+  send_frame(link_, type, seq, body.data(), body.size());
+  return seq;
+}
+
+std::vector<u64> DeputyLink::send_calls(std::span<const syscalls::Bytes> calls) {
+  std::vector<u64> seqs;
+  std::vector<u8> all;
+  for (const syscalls::Bytes& call : calls) {
+    all.insert(all.end(), call.begin(), call.end());
+    set_seq(all.data() + all.size() - call.size(), seqs.emplace_back(next_seq()));
+  }
+  link_.send(all.data(), all.size());
+  return seqs;
+}
+
+std::optional<wire::Reply> DeputyLink::await_reply(u64 seq) {
+  wire::Reply reply;
+  std::vector<u8> ignored;
+  return receive_reply(link_, seq, &reply, &ignored) ? std::optional(reply) : std::nullopt;
+}
+
+}  // namespace omig::host

@@ -1,0 +1,122 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "homed/host/orders.h"
+
+#include <fmt/format.h>
+
+#include "homed/host/signal/signal_relay.h"
+
+namespace omig::host {
+namespace {
+
+using Json = nlohmann::json;
+
+Json refusal(ErrorCode code, std::string reason) { return move_report(failure(code, std::move(reason))); }
+
+Json describe(const Visit& visit, Guest& guest) {
+  constexpr u64 kNsPerMs = 1'000'000;
+  const image::CpuTime here = process_cpu(guest.pid);
+  return {{"pid", guest.home_pid.value},
+          {"guest_pid", guest.pid},
+          {"visit", visit.id()},
+          {"home_node", visit.facts().home_name},
+          {"moves", visit.facts().moves},
+          {"threads", guest.thread_count()},
+          {"cpu_ms", here.total_ns() / kNsPerMs},
+          {"all_cpu_ms", guest.cpu.shown(here).total_ns() / kNsPerMs},
+          {"rss_bytes", rss_bytes(guest.lead())},
+          {"state", std::string(1, task_state(guest.lead()))},
+          {"calls", guest.calls.load()},
+          {"call_bytes", guest.call_bytes.load()},
+          {"command", guest.command},
+          {"uid", visit.facts().home_uid},
+          {"job", guest.job()},
+          {"image_bytes", guest.protection.image_bytes.load()},
+          {"image_us", guest.protection.image_us.load()},
+          {"image_holds", !guest.protection.past_image},
+          {"since_ms", (SteadyClock::now() - guest.since) / milliseconds(1)}};
+}
+
+// homed repeats this twice a second. It lapses by itself, for an order to end it could come from the guest's user too.
+void close_visits(const Json& message, const Order& order, const OrderDesk::Visits& visits) {
+  constexpr std::chrono::seconds kClosedFor{10};
+  const Json named = message.value("closed_visits", Json::array());
+  for (const auto& visit : visits)
+    if (order.closed || std::find(named.begin(), named.end(), visit->id()) != named.end())
+      visit->births().refuse_forks_for(kClosedFor);
+}
+
+Json obey_for(const Order& order, Visit& visit, Guest& guest) {
+  const std::string& op = order.op;
+  if (op == "home") return move_report(visit.migrator().go_home(guest));
+  if (op == "migrate")
+    return order.target ? move_report(visit.migrator().go_on(guest, *order.target))
+                        : refusal(ErrorCode::invalid, "migrate: no address, or no ticket");
+  if (op == "ended") {
+    guest.signals->link().connection().expect_nobody();
+  } else if (op == "stop" || op == "continue") {
+    guest.signals->job_control().follow_home(op == "stop");
+  } else if (op == "job") {
+    guest.set_job(order.job);
+    visit.protector().protect(guest, false);
+  } else if (op == "directed") {
+    // Until then, what waits at home may be the original of what has come with the image.
+    if (visit.is_serving()) guest.signals->fetch_directed(HomeTid{order.tid}, order.mask);
+  } else if (op == "scheduling") {
+    for (const auto& [tid, as_at_home] : order.threads)
+      if (const auto thread = guest.thread(HomeTid{tid}); thread && !guest.is_ending())
+        schedule_as(thread->tid, as_at_home);
+  } else {
+    return refusal(ErrorCode::unknown, "unknown order " + op);
+  }
+  return {{"ok", true}};
+}
+
+}  // namespace
+
+// A process that has left and come again may be in two visits for a moment, and the one that is ending does not count.
+Json OrderDesk::obey(const Json& message, const Visits& visits) {
+  const Order order = Order::from_json(message);
+  if (order.op == "list") return list(message, order, visits);
+  for (const bool ending : {false, true})
+    for (const auto& visit : visits)
+      if (const auto guest = visit->processes().find_guest(HomeTid{order.pid}); guest && guest->is_ending() == ending)
+        return obey_for(order, *visit, *guest);
+  return refusal(ErrorCode::no_guest, fmt::format("no guest {} here", order.pid));
+}
+
+// With "changes" a guest is described only if it has run since the last list on this connection, so that sleeping
+// guests cost next to nothing. Memory can be swapped out without that, so each is described again now and then.
+Json OrderDesk::list(const Json& message, const Order& order, const Visits& visits) {
+  constexpr size_t kMostDescribed = 1'500;  // A message holds that many. The others follow in the next list.
+  constexpr std::chrono::seconds kAtLeastEvery{60};
+  close_visits(message, order, visits);
+  const bool changes_only = field(message, "changes", false);
+  const auto now = SteadyClock::now();
+  std::map<HomeTid, Entry> listed;
+  Json described = Json::array();
+  Json unchanged = Json::array();
+  for (const auto& visit : visits) {
+    for (const auto& guest : visit->processes().guests()) {
+      if ((order.pid != 0 && guest->home_pid.value != order.pid) || guest->is_ending()) continue;
+      const Listed state{guest->pid,
+                         process_cpu_ns(guest->pid).value_or(0),
+                         guest->calls,
+                         guest->protection.image_us,
+                         guest->protection.past_image,
+                         guest->job()};
+      auto known = listed_.extract(guest->home_pid);
+      const bool is_same = known && known.mapped().listed == state && now - known.mapped().at < kAtLeastEvery;
+      if ((!changes_only || !is_same) && described.size() < kMostDescribed) {
+        described.push_back(describe(*visit, *guest));
+        listed[guest->home_pid] = {state, now};
+      } else if (known) {
+        unchanged.push_back(guest->home_pid.value);
+        listed.insert(std::move(known));
+      }
+    }
+  }
+  listed_ = std::move(listed);
+  return {{"ok", true}, {"guests", std::move(described)}, {"unchanged", std::move(unchanged)}};
+}
+
+}  // namespace omig::host

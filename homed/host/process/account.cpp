@@ -1,0 +1,63 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "homed/host/process/guest.h"
+
+namespace omig::host {
+
+image::Account Account::get() const {
+  const std::lock_guard lock(mutex_);
+  return account_;
+}
+
+u64 Account::stack_limit_bytes() const {
+  const std::lock_guard lock(mutex_);
+  return stack_bytes_;
+}
+
+void Account::set_limit(Guest& guest, u32 resource, image::Limit limit) {
+  const image::CpuTime here = process_cpu(guest.pid);
+  const std::lock_guard lock(mutex_);
+  switch (resource) {
+    case RLIMIT_CORE: account_.core_bytes = limit; return;
+    case RLIMIT_CPU: account_.cpu_s = limit; break;
+    case RLIMIT_DATA: account_.data_bytes = limit; break;
+    case RLIMIT_AS: account_.address_space_bytes = limit; break;
+    case RLIMIT_STACK: stack_bytes_ = limit.soft; return host::set_limit(guest.pid, RLIMIT_STACK, {limit.soft});
+    default: return;
+  }
+  apply_limits(guest.pid, account_, guest.cpu.shown(here), here);
+}
+
+std::vector<u8> Account::settle(Guest& guest, const image::CpuTime& here) {
+  std::vector<std::pair<std::shared_ptr<GuestThread>, image::CpuTime>> threads;
+  for (const auto& thread : guest.threads()) threads.emplace_back(thread, thread_cpu(guest.pid, thread->tid));
+  const std::lock_guard lock(mutex_);
+  if (account_.directory[0] == 0) return {};
+  const i32 pid = guest.home_pid.value;
+  image::CpuTime all = guest.cpu.unrecorded(here);
+  guest.cpu.recorded(here);
+  image::CpuTime live;
+  std::vector<image::UsageRecord> records;
+  for (const auto& [thread, used_here] : threads) {
+    const image::CpuTime used = thread->cpu.unrecorded(used_here);
+    thread->cpu.recorded(used_here);
+    live += used;
+    if (used.total_ns() != 0) records.push_back(record_of(account_, pid, thread->home_tid.value, used));
+  }
+  // The records must add up to the process' figure. That was read before its threads', one of which may still have been
+  // on its way out of its CPU.
+  if (all.total_ns() < live.total_ns()) all = live;
+  const image::CpuTime rest = all.since(live);
+  constexpr size_t kMostRecords = 256;  // What would not fit is said of the process as a whole.
+  if (records.empty() || records.size() >= kMostRecords)
+    records.assign(all.total_ns() != 0 ? 1 : 0, record_of(account_, pid, pid, all));
+  else if (rest.total_ns() != 0)
+    records.push_back(record_of(account_, pid, 0, rest));
+  return records.empty() ? std::vector<u8>() : account_frame(account_, records);
+}
+
+void Account::settle_with(Guest& guest, Deputy& deputy) {
+  const std::vector<u8> body = settle(guest, process_cpu(guest.pid));
+  if (!body.empty()) deputy.tell(wire::Type::account, body);
+}
+
+}  // namespace omig::host

@@ -1,0 +1,170 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "homed/host/process/guest.h"
+
+#include <fmt/format.h>
+#include <sys/wait.h>
+
+#include "homed/host/process/process_table.h"
+#include "homed/host/signal/signal_relay.h"
+
+namespace omig::host {
+
+Guest::Guest(VisitContext& visit, HostTid here, const image::Header& as_it_came, std::string name, std::string job)
+    : context(visit),
+      home_pid{as_it_came.pid},
+      pid(here.value),
+      header(as_it_came),
+      command(std::move(name)),
+      files(visit.facts.store),
+      account(header),
+      has_advised_mappings(header.advised != 0),
+      lead_(pid),
+      job_(std::move(job)) {}
+
+Guest::Threads Guest::threads() const {
+  const std::lock_guard lock(mutex_);
+  Threads all;
+  all.reserve(threads_.size());
+  for (const auto& [tid, thread] : threads_) all.push_back(thread);
+  return all;
+}
+
+size_t Guest::thread_count() const {
+  const std::lock_guard lock(mutex_);
+  return threads_.size();
+}
+
+std::shared_ptr<GuestThread> Guest::thread(HomeTid home_tid) const {
+  const std::lock_guard lock(mutex_);
+  const auto found =
+      std::ranges::find_if(threads_, [&](const auto& each) { return each.second->home_tid == home_tid; });
+  return found == threads_.end() ? nullptr : found->second;
+}
+
+void Guest::add_thread(const std::shared_ptr<GuestThread>& thread) {
+  const std::lock_guard lock(mutex_);
+  if (threads_.empty()) lead_ = thread->tid;
+  threads_[thread->tid] = thread;
+}
+
+// Its link stays. If it were closed before the deputy has heard of a common end, the deputy would take us for dead.
+void Guest::remove_thread(const std::shared_ptr<GuestThread>& thread) {
+  const std::lock_guard lock(mutex_);
+  std::erase_if(ended_, [](const auto& each) { return each->deputy.link().is_over(); });
+  ended_.push_back(thread);
+  threads_.erase(thread->tid);
+  if (lead_ == thread->tid && !threads_.empty()) lead_ = threads_.begin()->first;
+}
+
+std::string Guest::job() const {
+  const std::lock_guard lock(mutex_);
+  return job_;
+}
+
+void Guest::set_job(std::string job) {
+  const std::lock_guard lock(mutex_);
+  job_ = std::move(job);
+}
+
+void Guest::set_leaving(bool leaving) {
+  const std::lock_guard lock(mutex_);
+  leaving_ = leaving;
+}
+
+void Guest::note_deputy_knows(const std::shared_ptr<GuestThread>& told_on) {
+  const std::lock_guard lock(mutex_);
+  deputy_knows_ = true;
+  if (!told_on || exited_) return;
+  told_on_ = told_on;
+  ending_ = true;
+}
+
+void Guest::kill() {
+  const std::lock_guard lock(mutex_);
+  ending_ = deputy_knows_ = true;
+  if (!exited_) ::kill(pid, SIGKILL);  // Otherwise its number may be another's.
+}
+
+void Guest::on_reply(const wire::Reply& reply) {
+  ++calls;
+  signals->await_queued(reply.signals);
+  if ((reply.flags & wire::kReplyPastImage) != 0) protection.past_image = true;
+}
+
+void Guest::on_deputy_lost() {
+  {
+    const std::lock_guard lock(mutex_);
+    if (ending_ || leaving_) return;
+    ending_ = deputy_knows_ = true;
+    ::kill(pid, SIGKILL);
+  }
+  end_links();  // If only one link was out of step, the deputy lives and must not wait for a guest that is gone.
+}
+
+void Guest::end_links() {
+  signals->link().connection().end();
+  const std::lock_guard lock(mutex_);
+  for (const auto& [tid, thread] : threads_) thread->deputy.link().end();
+  for (const auto& thread : ended_) thread->deputy.link().end();
+}
+
+void Guest::on_exit(int status, const image::CpuTime& used) {
+  std::unique_lock lock(mutex_);
+  const bool to_report = WIFSIGNALED(status) && !ending_;
+  const bool unexplained = !to_report && !deputy_knows_;
+  ending_ = true;
+  lock.unlock();
+  if (unexplained)
+    fmt::print(stderr, "omig-host: {} ended here without a word to its home (status {:x})\n", home_pid.value, status);
+  if (to_report) report_death(WTERMSIG(status), used);
+  if (const auto parent = vfork_parent.lock(); parent && parent->vfork_children > 0) --parent->vfork_children;
+  context.processes.remove(shared_from_this());
+  lock.lock();
+  exited_ = true;
+  lock.unlock();
+  release_threads();
+}
+
+// A program's own SIGKILL comes at home, except for that of its limit of CPU time. One that comes here is the node's,
+// which wants its memory back. That is a lost visit: the deputy says so, or goes on from its image.
+void Guest::report_death(int signal, const image::CpuTime& used) {
+  const std::vector<u8> record = account.settle(*this, used);
+  if (!record.empty()) signals->link().tell(wire::Type::account, record);
+  if (signal == SIGKILL && !is_near_cpu_limit(account.get(), cpu.shown(used))) {
+    fmt::print(stderr, "omig-host: {} was killed here, perhaps for lack of memory (see dmesg)\n", home_pid.value);
+    end_links();
+  } else {
+    signals->link().tell(wire::Type::die, bytes_of(static_cast<u64>(signal)));
+  }
+}
+
+// Before it goes home a deputy closes this link: what its threads say afterwards is heard, but they do not come back.
+void Guest::on_signal_link_closed() {
+  on_deputy_lost();
+  std::unique_lock lock(mutex_);
+  for (const auto& [tid, thread] : threads_) thread->deputy.link().expect_nobody();
+  for (const auto& thread : ended_) thread->deputy.link().expect_nobody();
+  signal_link_closed_ = true;
+  lock.unlock();
+  release_threads();
+}
+
+void Guest::stop_waiting_for_ended_deputy() {
+  const std::lock_guard lock(mutex_);
+  if (told_on_ && told_on_->deputy.link().is_over()) signals->link().connection().end();
+}
+
+// Threads own their guest, so this breaks a cycle. Their links stay open until the deputy has closed its signal link:
+// it must not take their end for the death of this node before it has read its last order.
+void Guest::release_threads() {
+  std::map<pid_t, std::shared_ptr<GuestThread>> threads;
+  Threads ended;
+  std::shared_ptr<GuestThread> told_on;
+  const std::lock_guard lock(mutex_);
+  if (!exited_ || !signal_link_closed_) return;
+  threads.swap(threads_);
+  ended.swap(ended_);
+  told_on.swap(told_on_);
+}
+
+}  // namespace omig::host

@@ -1,0 +1,142 @@
+// SPDX-License-Identifier: Apache-2.0
+// One process that runs on this node while its deputy stays at home.
+#pragma once
+
+#include "homed/host/process/guest_thread.h"
+#include "homed/host/process/visit_context.h"
+
+namespace omig::host {
+
+class SignalRelay;
+
+// What its engine has said about itself.
+struct DeputyFacts {
+  i32 ear_tid = 0;
+  u32 first_fd = 0, last_fd = 0;  // The engine's own descriptors at home lie within these.
+  std::atomic<u32> abilities = 0;
+
+  bool can(u32 ability) const { return (abilities & ability) != 0; }
+};
+
+// What home has of a guest's memory. It belongs to whoever has frozen the guest; a fork reads it.
+struct HomeMemory {
+  std::vector<image::Vma> vmas;
+  bool dirty = false;              // Home may have pages that an earlier image or attempt has left.
+  SegmentHashes segments_as_came;  // It is empty for a guest that came from another node.
+  WriteTracker writes;
+  HomeCopy copy;
+};
+
+// The state of its image at home (migrate/protector.h).
+struct Protection {
+  std::atomic<bool> past_image = false;  // The process has had a side effect since its last image.
+  std::atomic<u64> effects = 0;          // This counts the calls that may have been one.
+  std::atomic<u64> image_bytes = 0, image_us = 0;
+
+  void note_effect() {
+    ++effects;
+    past_image = true;
+  }
+};
+
+// A guest's limits, and the ledger at home into which its CPU time goes. Any thread may use this class.
+class Account {
+ public:
+  explicit Account(const image::Header& header) : account_(header.account), stack_bytes_(header.stack_limit_bytes) {}
+
+  image::Account get() const;
+  u64 stack_limit_bytes() const;
+  // Applies a limit that the program has set at home, as far as it acts where the program runs.
+  void set_limit(Guest& guest, u32 resource, image::Limit limit);
+  // Returns the body of a wire::Account frame with what the guest has used here since the last one; it may be empty.
+  // `here` is what this kernel has counted for the process.
+  std::vector<u8> settle(Guest& guest, const image::CpuTime& here);
+  // Sends that frame, so that whatever follows on this deputy's link finds it written.
+  void settle_with(Guest& guest, Deputy& deputy);
+
+ private:
+  mutable std::mutex mutex_;  // Protects the following fields.
+  image::Account account_;
+  u64 stack_bytes_;
+};
+
+class Guest final : public DeputyLink::Owner, public std::enable_shared_from_this<Guest> {
+ public:
+  using Threads = std::vector<std::shared_ptr<GuestThread>>;
+
+  Guest(VisitContext& visit, HostTid here, const image::Header& as_it_came, std::string name, std::string job);
+
+  VisitContext& context;
+  const HomeTid home_pid;
+  const pid_t pid;  // This is its number on this node.
+  const image::Header header;
+  const std::string command;
+  const SteadyClock::time_point since = SteadyClock::now();
+
+  DeputyFacts deputy;
+  GuestFiles files;
+  Account account;
+  CpuMeter cpu;
+  HomeMemory home_memory;
+  Protection protection;
+  std::shared_ptr<SignalRelay> signals;
+  std::atomic<u64> calls = 0, call_bytes = 0;
+  std::atomic<bool> has_advised_mappings;
+  std::atomic<bool> freezing = false;
+
+  // Only the tracer uses these.
+  int vfork_children = 0;  // A parent in vfork cannot be stopped.
+  std::weak_ptr<Guest> vfork_parent;
+  bool dies_here = false;  // Going home to die there has failed.
+
+  // Returns a thread by which the kernel finds its memory: the first until that has ended, then another.
+  pid_t lead() const { return lead_; }
+  Threads threads() const;
+  size_t thread_count() const;
+  std::shared_ptr<GuestThread> thread(HomeTid home_tid) const;
+  void add_thread(const std::shared_ptr<GuestThread>& thread);
+  // The thread has ended before the others.
+  void remove_thread(const std::shared_ptr<GuestThread>& thread);
+
+  // This is what its user has said of it (lib/cluster/job.h).
+  std::string job() const;
+  void set_job(std::string job);
+  image::CpuTime cpu_time() { return cpu.shown(process_cpu(pid)); }
+
+  bool is_ending() const { return ending_; }
+  bool is_leaving() const { return leaving_; }
+  // While this is set its deputy is expected to close its links, for it goes home or links to another host.
+  void set_leaving(bool leaving);
+  // Its deputy knows of its end. `told_on` is the thread on whose link it is told, if any.
+  void note_deputy_knows(const std::shared_ptr<GuestThread>& told_on = nullptr);
+  // Kills it, without a word to its deputy.
+  void kill();
+  void on_reply(const wire::Reply& reply) override;
+  // Its deputy is dead, has executed another program, or is out of step. The guest must not outlive it.
+  void on_deputy_lost() override;
+  // To its deputy this is the end of this node.
+  void end_links();
+
+  // The tracer has collected the process. If it died of a signal, home gets to see the same death.
+  void on_exit(int status, const image::CpuTime& used);
+  void on_signal_link_closed();
+  // A signal link that was cut off waits for its deputy to come back. This ends it if that deputy has ended.
+  void stop_waiting_for_ended_deputy();
+
+ private:
+  void report_death(int signal, const image::CpuTime& used);
+  void release_threads();
+
+  std::atomic<pid_t> lead_;
+  std::atomic<bool> ending_ = false, leaving_ = false;  // They change with the mutex held.
+
+  mutable std::mutex mutex_;  // Protects the following fields.
+  std::map<pid_t, std::shared_ptr<GuestThread>> threads_;
+  Threads ended_;  // Their links stay open until the deputy has closed its ends.
+  std::shared_ptr<GuestThread> told_on_;
+  std::string job_;
+  bool deputy_knows_ = false;
+  bool exited_ = false, signal_link_closed_ = false;
+};
+
+}  // namespace omig::host

@@ -1,0 +1,51 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "homed/host/process/guest_thread.h"
+
+#include <sys/ptrace.h>
+
+#include "homed/host/process/guest.h"
+
+namespace omig::host {
+
+GuestThread::GuestThread(std::shared_ptr<Guest> of, HostTid here, HomeTid at_home, Arrival link)
+    : guest(std::move(of)),
+      tid(here.value),
+      home_tid(at_home),
+      slot(link.hello.slot),
+      deputy(std::move(link.link), guest->context.facts.first_seq(), *guest),
+      status_(open_status(guest->pid, tid)) {
+  trace.stopped = true;
+}
+
+bool GuestThread::has_signal_for_poll() const {
+  const std::optional<u64> mask = call.view().mask;
+  const auto now = mask ? masks() : std::nullopt;
+  return now && ((now->pending | now->shared_pending) & ~*mask) != 0;
+}
+
+void GuestThread::will_reissue(CutCall cut, const user_regs_struct& rewound) {
+  if (cut.how == wire::CutShort::no) return;
+  restart.cut = cut;
+  restart.cut.local = !syscalls::notified(static_cast<u32>(rewound.rax), arguments_of(rewound).data());
+  restart.reissue_rip = rewound.rip;
+}
+
+void GuestThread::resume(int signal) {
+  trace.stopped = trace.frozen = false;
+  hand_over();
+  ptrace(PTRACE_CONT, tid, 0, signal);
+}
+
+bool GuestThread::resume_to_syscall_stop() {
+  trace.stopped = trace.frozen = false;
+  hand_over();
+  return ptrace(PTRACE_SYSCALL, tid, 0, 0) == 0;
+}
+
+void GuestThread::interrupt() const { ptrace(PTRACE_INTERRUPT, tid, 0, 0); }
+
+void GuestThread::renew_freeze() const {
+  if (guest->freezing) interrupt();
+}
+
+}  // namespace omig::host

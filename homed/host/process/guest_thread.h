@@ -1,0 +1,198 @@
+// SPDX-License-Identifier: Apache-2.0
+// One thread of a guest. It runs, or is in a call that the host serves, or is stopped for its tracer. SIGNALS.md has
+// the state machine.
+#pragma once
+
+#include <atomic>
+#include <csignal>
+#include <future>
+#include <memory>
+#include <mutex>
+
+#include "homed/host/files/guest_files.h"
+#include "homed/host/net/channel.h"
+#include "homed/host/net/deputy_link.h"
+#include "homed/host/process/usage.h"
+#include "homed/host/ptrace/proc.h"
+#include "homed/host/ptrace/sleep_probe.h"
+#include "homed/host/ptrace/trace.h"
+
+namespace omig::host {
+
+class Guest;
+using SteadyClock = std::chrono::steady_clock;
+
+// The call that the host serves for a thread. Any thread may use this class.
+class CallState {
+ public:
+  struct View {
+    bool in_call = false;
+    bool abortable = false;
+    bool aborting = false;  // The deputy has been told to give the call up.
+    SteadyClock::time_point since;
+    std::optional<u64> mask;  // The signal mask of ppoll and the like, until the thread's next call.
+    u64 awaited = 0;          // What its sigtimedwait takes. /proc shows these as unblocked, but none is dropped.
+  };
+
+  View view() const {
+    const std::lock_guard lock(mutex_);
+    return view_;
+  }
+  // `seq` names the call in an order to abort it. Without one it cannot be aborted.
+  void begin(std::optional<u64> seq = std::nullopt) {
+    const std::lock_guard lock(mutex_);
+    view_.in_call = true;
+    view_.abortable = seq.has_value();
+    view_.aborting = false;
+    view_.since = SteadyClock::now();
+    seq_ = seq.value_or(0);
+  }
+  void end() {
+    const std::lock_guard lock(mutex_);
+    view_.in_call = view_.aborting = false;
+  }
+  void set_mask(std::optional<u64> mask) {
+    const std::lock_guard lock(mutex_);
+    view_.mask = mask;
+  }
+  void set_awaited(u64 signals) {
+    const std::lock_guard lock(mutex_);
+    view_.awaited = signals;
+  }
+  // Calls `send(seq)` and returns true unless there is nothing to abort. The lock is held meanwhile, because the deputy
+  // remembers only the last order, and that must not be one for an earlier call.
+  template <typename Send>
+  bool abort(const Send& send) {
+    const std::lock_guard lock(mutex_);
+    if (!view_.in_call || !view_.abortable || view_.aborting) return false;
+    view_.aborting = true;
+    send(seq_);
+    return true;
+  }
+
+ private:
+  mutable std::mutex mutex_;
+  View view_;
+  u64 seq_ = 0;
+};
+
+// A call that a move has cut short.
+struct CutCall {
+  wire::CutShort how = wire::CutShort::no;
+  u64 done_bytes = 0;  // A write, or a recv with MSG_WAITALL, goes on behind these, and its result counts them.
+  bool local = false;  // The guest's own kernel executes it, so it says nothing of a notified call.
+};
+
+// How an interrupted call is to go on (SIGNALS.md R6, R7). It belongs to whoever the thread stands still for: the
+// system-call server during a notification, the tracer during a stop.
+struct RestartState {
+  bool eintr_ok = false;  // The call had begun, so the program may see EINTR.
+  syscalls::Restart kind = syscalls::Restart::never;
+  CutCall cut;
+  u64 reissue_rip = 0;  // The cut call is issued again from here; a signal that comes first ends it.
+  u64 mask_address = 0;
+  std::array<u64, 4> wait_call{};  // The next call with this number and these arguments waits for the rest only.
+  bool tried_home = false;         // The last call has sent the process home for want of memory there.
+  // A freeze reads these two while the thread runs.
+  std::atomic<u64> wait_deadline_ns = 0;  // This is on CLOCK_MONOTONIC here; 0 means none.
+  std::atomic<bool> at_home = false;      // Its restart_syscall finishes a sleep that began at home.
+};
+
+// A child or thread that home has made, and that is about to be created here.
+struct Birth {
+  HomeTid home_tid;
+  std::optional<Arrival> link, ear;
+  GuestFiles::Pins pins;  // These are the ones that its process at home has.
+  bool is_thread = false;
+  std::array<u64, 6> original_args{};
+  u64 flags = 0;  // These are clone's, as the host has changed them.
+  u64 sigmask = 0;
+  std::promise<void> settled;  // It has been created, or given up.
+};
+
+// Only the tracer uses this.
+struct TraceState {
+  bool stopped = false;  // It is in a stop that the tracer has not continued.
+  bool frozen = false;   // That stop is for a move.
+  bool group_stopped = false;
+  bool suspended = false;  // It executes our rt_sigsuspend in place of its ppoll, whose registers are saved_regs.
+  user_regs_struct saved_regs{};
+  u64 siginfo_at = 0;  // Its sigtimedwait writes a siginfo here, which must be decoded.
+  siginfo_t fatal{};   // It is to die of this signal at home, unless si_signo is 0.
+  std::optional<SleepProbe> probe;
+  struct Replaced {
+    u32 argument = 0;
+    u64 original = 0;
+  };
+  std::optional<Replaced> rest_pointer;  // A register has our pointer to the rest of a wait in place of the program's.
+  std::unique_ptr<Birth> birth;
+};
+
+class GuestThread : public std::enable_shared_from_this<GuestThread> {
+ public:
+  // `link` is its deputy's.
+  GuestThread(std::shared_ptr<Guest> of, HostTid here, HomeTid at_home, Arrival link);
+
+  const std::shared_ptr<Guest> guest;  // A worker may still hold the thread when its process is long gone.
+  const pid_t tid;                     // This is its number on this node.
+  const HomeTid home_tid;
+  const u32 slot;
+  DeputyLink deputy;
+  CallState call;
+  RestartState restart;
+  TraceState trace;
+  CpuMeter cpu;
+  std::atomic<bool> signal_queued = false;  // A signal for this thread alone may still be pending.
+
+  // The system-call server uses these.
+  std::atomic<bool> awaits_reply = false;  // The event loop waits for its deputy.
+  std::shared_ptr<const Fd> mapped_copy;   // It keeps the file that it has just mapped until its next call.
+  rusage usage{};                          // This is what RUSAGE_THREAD said last, at usage_since.
+  SteadyClock::time_point usage_since;
+
+  std::optional<SignalMasks> masks() const { return read_masks(status_.get()); }
+  // Returns true if a signal is pending that the mask of its ppoll lets in.
+  bool has_signal_for_poll() const;
+  void will_reissue(CutCall cut, const user_regs_struct& rewound);
+
+  // The kernel orders the turns of the server and the tracer. These two tell the language.
+  void hand_over() { turns_.fetch_add(1, std::memory_order_release); }
+  void take_over() const { (void)turns_.load(std::memory_order_acquire); }
+
+  // Only the tracer may call these.
+  void resume(int signal = 0);
+  bool resume_to_syscall_stop();
+  void interrupt() const;
+  // Any stop uses up a pending PTRACE_INTERRUPT. This asks again if its process is being frozen.
+  void renew_freeze() const;
+
+ private:
+  Fd status_;
+  std::atomic<u32> turns_ = 0;
+};
+
+// The marshaller's view of a guest's memory, through a thread that lives.
+class GuestMemory final : public syscalls::Memory {
+ public:
+  explicit GuestMemory(pid_t tid) : tid_(tid) {}
+  bool read(GuestAddr from, void* to, u64 bytes) override {
+    return bytes == 0 || read_memory(tid_, from.value, to, bytes);
+  }
+  bool write(GuestAddr to, const void* from, u64 bytes) override {
+    return bytes == 0 || write_memory(tid_, to.value, from, bytes);
+  }
+
+ private:
+  pid_t tid_;
+};
+
+// Makes these registers, of a thread stopped in or just behind a system call, issue that call again.
+inline void rewind_call(user_regs_struct* regs) {
+  constexpr u64 kSyscallInstructionBytes = 2;
+  regs->rax = std::exchange(regs->orig_rax, ~0ULL);
+  regs->rip -= kSyscallInstructionBytes;
+}
+
+constexpr u64 signal_bit(int signal) { return 1ULL << (signal - 1); }
+
+}  // namespace omig::host

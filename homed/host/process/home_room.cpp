@@ -1,0 +1,43 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "homed/host/process/home_room.h"
+
+#include <fmt/format.h>
+
+#include "lib/cluster/job.h"
+
+namespace omig::host {
+namespace {
+
+u64 kib_of(const std::string& meminfo, std::string_view name) {
+  const size_t at = meminfo.find(name);
+  return at == std::string::npos ? 0 : std::strtoull(meminfo.c_str() + at + name.size(), nullptr, 10);
+}
+
+}  // namespace
+
+std::chrono::seconds protection_interval(const Guest& guest) {
+  return std::chrono::seconds(cluster::job_from(guest.job()).protect_s);
+}
+
+Expected<> check_image_fits(const Guest& guest) {
+  const u64 bound_mb = cluster::job_from(guest.job()).protect_mb;
+  if (bound_mb == 0 || rss_bytes(guest.lead()) <= bound_mb << 20) return {};
+  return failure(fmt::format("it has more than the {} MiB that home keeps of it (--protect-mb)", bound_mb));
+}
+
+bool has_image_at_home(const Guest& guest) {
+  return protection_interval(guest).count() != 0 && check_image_fits(guest);
+}
+
+// A guest that shares memory always goes, because somebody at home may be waiting for it.
+Expected<> check_room_at_home(const Guest& guest, Deputy& deputy) {
+  constexpr u64 kLittle = 64U << 20;
+  const u64 needed = rss_bytes(guest.lead());
+  if (needed < kLittle || has_image_at_home(guest) || !guest.files.segments().empty()) return {};
+  const std::string meminfo = deputy.read_file("/proc/meminfo");
+  const u64 free_kib = kib_of(meminfo, "MemAvailable:") + kib_of(meminfo, "SwapFree:");
+  if (free_kib == 0 || needed >> 10 < free_kib) return {};
+  return failure(fmt::format("it has {} MiB, and its home only {} MiB free", needed >> 20, free_kib >> 10));
+}
+
+}  // namespace omig::host

@@ -1,0 +1,53 @@
+// SPDX-License-Identifier: Apache-2.0
+// What the parts of one visit share. A visit is a program that has arrived, and the children that it has forked since.
+#pragma once
+
+#include <functional>
+#include <memory>
+#include <string>
+#include <vector>
+
+#include "homed/host/net/event_loop.h"
+#include "homed/host/ptrace/tracer.h"
+
+namespace omig::host {
+
+class Guest;
+class ProcessTable;
+
+// The way in which other parts have a guest taken home.
+class Recaller {
+ public:
+  virtual ~Recaller() = default;
+  // One attempt, for a call that only home can execute. `freeze_begun` runs as soon as a thread that stops stays
+  // stopped. If the attempt fails, the threads go on and that call is issued again.
+  virtual void recall_for_call(std::shared_ptr<Guest> guest, std::string reason,
+                               std::function<void()> freeze_begun) = 0;
+  // Tries until the guest is at home or has ended.
+  virtual void recall(std::shared_ptr<Guest> guest, std::string reason) = 0;
+};
+
+struct VisitFacts {
+  std::string node;   // This is the visited node's name.
+  std::string store;  // The host keeps files and hashes in this directory.
+  std::string home_name;
+  u32 home_uid = 0;
+  std::vector<std::string> cpu_flags;  // These are of home's processor.
+  u32 moves = 0;                       // This arrival is included.
+  u32 version = 0;                     // This is the deputy's (lib/wire/versions.h).
+  i64 monotonic_offset_ns = 0;         // These are home's clocks minus ours.
+  i64 boottime_offset_ns = 0;
+
+  // A deputy remembers the last call that it was told to abort, so different visits must use different numbers.
+  u64 first_seq() const { return static_cast<u64>(moves) << 32; }
+};
+
+struct VisitContext {
+  VisitFacts facts;
+  Executor executor;
+  Tracer& tracer;
+  ProcessTable& processes;
+  Recaller& recaller;
+};
+
+}  // namespace omig::host

@@ -1,0 +1,59 @@
+// SPDX-License-Identifier: Apache-2.0
+// The seccomp listener of a sandbox. An answer to a thread that was killed meanwhile is dropped by the kernel.
+#pragma once
+
+#include <linux/seccomp.h>
+#include <sys/ioctl.h>
+
+#include <optional>
+
+#include "lib/abi/seccomp.h"
+#include "lib/base/types.h"
+#include "lib/os/fd.h"
+
+namespace omig::host {
+
+// These are the kernel's own results of an interrupted call (include/linux/errno.h), as a tracer sees them.
+inline constexpr long kRestartSys = -512, kRestartNoIntr = -513, kRestartNoHand = -514, kRestartBlock = -516;
+
+class Listener {
+ public:
+  explicit Listener(Fd fd) : fd_(std::move(fd)) {
+    // The guest and the host take turns, so both stay on one CPU where the kernel can (Linux 6.6).
+    ioctl(fd_.get(), abi::kNotifSetFlags, abi::kNotifSyncWakeUp);
+  }
+
+  int fd() const { return fd_.get(); }
+
+  // Does not block once poll(2) has reported POLLIN. Returns nothing if a signal has withdrawn the notification.
+  std::optional<seccomp_notif> receive() const {
+    seccomp_notif notification{};
+    if (ioctl(fd(), SECCOMP_IOCTL_NOTIF_RECV, &notification) != 0) return std::nullopt;
+    return notification;
+  }
+
+  void answer(u64 id, i64 value) const {
+    constexpr i64 kLowestError = -4095;
+    const bool is_error = value < 0 && value >= kLowestError;
+    send({.id = id, .val = is_error ? 0 : value, .error = is_error ? static_cast<i32>(value) : 0});
+  }
+
+  // Lets the guest's own kernel execute the call.
+  void let_run(u64 id) const { send({.id = id, .flags = SECCOMP_USER_NOTIF_FLAG_CONTINUE}); }
+
+  // Puts one of our descriptors at this number in the guest.
+  bool install(u64 id, int ours, HomeFd number) const {
+    seccomp_notif_addfd add{.id = id,
+                            .flags = SECCOMP_ADDFD_FLAG_SETFD,
+                            .srcfd = static_cast<u32>(ours),
+                            .newfd = static_cast<u32>(number.value)};
+    return ioctl(fd(), SECCOMP_IOCTL_NOTIF_ADDFD, &add) >= 0;
+  }
+
+ private:
+  void send(seccomp_notif_resp response) const { ioctl(fd(), SECCOMP_IOCTL_NOTIF_SEND, &response); }
+
+  Fd fd_;
+};
+
+}  // namespace omig::host

@@ -1,0 +1,15 @@
+// SPDX-License-Identifier: Apache-2.0
+#pragma once
+
+#include <string>
+
+#include "lib/base/error.h"
+
+namespace omig::host {
+
+// Makes `store` the working directory and raises the limit of descriptors. Under a root homed it then gives that
+// directory to a uid that owns nothing else, and takes that uid (GUEST.md 7). The directory's parent is root's alone,
+// so no other host can reach it.
+Expected<> drop_root_into(const std::string& store);
+
+}  // namespace omig::host

@@ -1,0 +1,70 @@
+// SPDX-License-Identifier: Apache-2.0
+#include <sys/syscall.h>
+
+#include "homed/host/signal/siginfo.h"
+#include "homed/host/signal/signal_relay.h"
+
+namespace omig::host {
+
+void JobControl::on_stop_signal(int signal) {
+  const std::lock_guard lock(mutex_);
+  stop_to_tell_ = signal;
+  if (signal != 0) stopped_at_home_ = false;
+}
+
+// Every thread reports the stop, perhaps long after a SIGCONT. The first to do so after the signal's delivery has
+// home's process stop in the same way, so that its shell sees it.
+void JobControl::on_group_stop(u32 signals_seen) {
+  link_.connection().stand_still(true);
+  std::unique_lock lock(mutex_);
+  const wire::Stop order{static_cast<u64>(std::exchange(stop_to_tell_, 0)), signals_seen};
+  lock.unlock();
+  if (order.signal == 0) return;
+  const bool whole = guest_.deputy.can(wire::kAbleToBeLate);
+  link_.order(wire::Type::stop, whole ? bytes_of(order) : bytes_of(order.signal), [&](u64 seq) { order_seq_ = seq; });
+}
+
+void JobControl::on_continue_signal() {
+  const std::lock_guard lock(mutex_);
+  stop_to_tell_ = 0;
+  stopped_at_home_ = false;
+  link_.connection().stand_still(false);
+}
+
+// Either home's process did not stop, so the guest must not; or it goes on, and a signalfd there reads the SIGCONT.
+void JobControl::on_answer(u64 seq, i64 result) {
+  if (seq != order_seq_ || (result != 0 && !link_.leaves_at_home(SIGCONT))) return;
+  const std::lock_guard lock(mutex_);
+  continue_guest();
+}
+
+void JobControl::follow_home(bool stopped) {
+  const std::lock_guard lock(mutex_);
+  link_.connection().stand_still(stopped);
+  const bool was_stopped = std::exchange(stopped_at_home_, stopped);
+  const siginfo_t info = internal_siginfo(SIGSTOP);
+  if (stopped && !guest_.is_ending()) {
+    syscall(SYS_rt_sigqueueinfo, guest_.pid, SIGSTOP, &info);
+    guest_.signals->request_scan();
+  }
+  if (!stopped && was_stopped) continue_guest();
+}
+
+bool JobControl::is_stopped_at_home() const {
+  const std::lock_guard lock(mutex_);
+  return stopped_at_home_;
+}
+
+// The mutex is held. The signal goes to one thread, so that it can neither take the place of a SIGCONT of the program's
+// nor be swallowed by one.
+void JobControl::continue_guest() {
+  stop_to_tell_ = 0;
+  const auto thread = guest_.threads();
+  if (thread.empty()) return;
+  const siginfo_t info = internal_siginfo(SIGCONT);
+  syscall(SYS_rt_tgsigqueueinfo, guest_.pid, thread.front()->tid, SIGCONT, &info);
+  thread.front()->signal_queued = true;
+  guest_.signals->request_scan();
+}
+
+}  // namespace omig::host

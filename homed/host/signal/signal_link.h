@@ -1,0 +1,65 @@
+// SPDX-License-Identifier: Apache-2.0
+// The link to the thread at home that collects a process' signals (the "ear" of the wire protocol), and which signals
+// that thread has been told to leave pending there. Any thread may use this class.
+#pragma once
+
+#include <atomic>
+#include <condition_variable>
+#include <functional>
+#include <mutex>
+
+#include "lib/link/sealed.h"
+
+namespace omig::host {
+
+class SignalLink {
+ public:
+  static constexpr u64 kAll = ~0ULL;
+
+  // `signalfds` are the signals that a signalfd at home reads. `is_ending` ends waits for the deputy's answer.
+  SignalLink(SealedLink link, u64 signalfds, std::function<bool()> is_ending)
+      : link_(std::move(link)), is_ending_(std::move(is_ending)), signalfds_(signalfds), left_(signalfds) {}
+
+  SealedLink& connection() { return link_; }
+  bool tell(wire::Type type, std::span<const u8> body = {});
+  // Sends an order that will be answered. `numbered` gets its sequence number first.
+  void order(wire::Type type, std::span<const u8> body, const std::function<void(u64)>& numbered);
+  // Nothing is fetched while signals are held at home.
+  void take_directed(const wire::TakeDirected& order);
+  void on_answer(u64 seq);
+  void on_closed();
+  bool is_closed() const { return closed_; }
+
+  u64 signalfds() const;
+  // Returns true if this signal stays at home for a signalfd.
+  bool is_for_signalfd(int signal) const;
+  bool leaves_at_home(int signal) const;
+  // Tells a deputy that another host has silenced, or that is new, what its signalfds read.
+  void announce_signalfds();
+  void add_signalfd(u64 mask);
+  // Leaves only these of the signalfds' signals at home. Returns those that were not left there before.
+  u64 narrow_to(u64 mask);
+
+  // From now on all signals stay pending at home. These wait for the deputy's answer, and return false without one.
+  bool hold_for_exec();
+  bool hold_for_move();
+  void release_after_exec();
+  void release_after_move();
+
+ private:
+  u64 send_exclusion(u64 mask);
+  bool exclude(std::unique_lock<std::mutex>& lock, u64 mask);
+
+  SealedLink link_;
+  const std::function<bool()> is_ending_;
+  std::atomic<bool> closed_ = false;
+
+  mutable std::mutex mutex_;  // Protects the following fields, and keeps orders in the sequence of their numbers.
+  std::condition_variable answered_;
+  u64 seq_ = 0, answered_seq_ = 0;
+  u64 signalfds_;
+  u64 left_;  // The deputy was last told to leave these.
+  bool held_for_move_ = false;
+};
+
+}  // namespace omig::host

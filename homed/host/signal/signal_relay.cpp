@@ -1,0 +1,273 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "homed/host/signal/signal_relay.h"
+
+#include <fmt/format.h>
+#include <sys/syscall.h>
+
+#include "homed/host/signal/siginfo.h"
+#include "lib/base/patience.h"
+
+namespace omig::host {
+namespace {
+
+constexpr milliseconds kScanSoon{2}, kScanLater{200}, kSoonFor{100};
+constexpr int kHighestSignal = 64;
+
+// Returns what the thread blocks where it is now, or everything if nothing is known of it.
+u64 blocked_in(const CallState::View& call, const std::optional<SignalMasks>& masks) {
+  if (call.in_call && call.mask) return *call.mask;
+  return masks ? masks->blocked : ~0ULL;
+}
+
+// While a thread begins or ends, C libraries and Go block everything, including signal 32, which no program can block
+// through them. Nobody waits then for a signal that would be ignored.
+bool blocks_for_a_moment(const SignalMasks& masks) { return (masks.blocked & signal_bit(32)) != 0; }
+
+// The threads of a guest at one moment. The masks of each are read from /proc only when they are needed, and once.
+class ThreadMasks {
+ public:
+  explicit ThreadMasks(Guest::Threads threads) : threads_(std::move(threads)), masks_(threads_.size()) {}
+
+  // R10: a tracee's kernel queues an ignored signal all the same, and that must not stop or wake anybody.
+  bool would_drop(int signal) {
+    bool open_somewhere = false;
+    for (size_t i = 0; i < threads_.size(); ++i) {
+      const std::optional<SignalMasks>& masks = of(i);
+      if (!masks) continue;
+      if ((unwanted_signals(*masks) & signal_bit(signal)) == 0) return false;
+      if (blocks_for_a_moment(*masks)) continue;
+      const CallState::View call = threads_[i]->call.view();
+      if (((blocked_in(call, masks) | masks->blocked | call.awaited) & signal_bit(signal)) != 0) return false;
+      open_somewhere = true;
+    }
+    return open_somewhere;
+  }
+
+  // Returns the thread whose call must end for this signal. The kernel prefers the first thread, and so does this.
+  std::shared_ptr<GuestThread> taker_in_call(int signal, const GuestThread* except) {
+    const auto takes = [&](size_t i) {
+      const CallState::View call = threads_[i]->call.view();
+      return threads_[i].get() != except && call.in_call && of(i) &&
+             (blocked_in(call, of(i)) & signal_bit(signal)) == 0;
+    };
+    for (const bool first : {true, false})
+      for (size_t i = 0; i < threads_.size(); ++i)
+        if ((threads_[i]->tid == threads_[i]->guest->pid) == first && takes(i)) return threads_[i];
+    return nullptr;
+  }
+
+ private:
+  const std::optional<SignalMasks>& of(size_t i) {
+    if (!masks_[i].read) masks_[i] = {true, threads_[i]->masks()};
+    return masks_[i].value;
+  }
+
+  struct Cached {
+    bool read = false;
+    std::optional<SignalMasks> value;
+  };
+  Guest::Threads threads_;
+  std::vector<Cached> masks_;
+};
+
+}  // namespace
+
+SignalRelay::SignalRelay(Guest& guest, SealedLink link, u64 signalfds)
+    : guest_(guest),
+      link_(std::move(link), signalfds, [&guest] { return guest.is_ending(); }),
+      job_control_(guest, link_) {}
+
+void SignalRelay::start() {
+  const auto job = [guest = guest_.shared_from_this()] { guest->signals->listen(); };
+  guest_.context.executor.on_worker_when_readable(link_.connection().inbox().fd, job);
+}
+
+// The link ends when the deputy is gone, has become another program, or has gone home.
+void SignalRelay::listen() {
+  while (const std::optional<Heard> heard = hear(link_.connection())) {
+    take(*heard);
+    if (!link_.connection().has_input() && !link_.connection().has_failed()) return start();
+  }
+  guest_.on_signal_link_closed();
+  link_.on_closed();
+  {
+    const std::lock_guard lock(mutex_);
+    queued_.notify_all();
+  }
+  guest_.context.tracer.post([] {});  // The visit may be waiting for this to end.
+}
+
+void SignalRelay::take(const Heard& heard) {
+  constexpr size_t kAcknowledgeAfter = 32;  // The deputy keeps the signals that it has sent until then.
+  if (heard.type == wire::Type::reply) {
+    job_control_.on_answer(heard.seq, heard.ret);
+    return link_.on_answer(heard.seq);
+  }
+  guest_.protection.note_effect();
+  if (heard.type == wire::Type::directed) {
+    for (const auto& thread : guest_.threads())
+      if (thread->slot == heard.slot) return deliver(*thread, heard.signals.front());
+    return;
+  }
+  deliver(heard.signals);
+  {
+    const std::lock_guard lock(mutex_);
+    seen_ = static_cast<u32>(heard.seq);
+    queued_.notify_all();
+  }
+  unacknowledged_ += heard.signals.size();
+  if (unacknowledged_ < kAcknowledgeAfter) return;
+  unacknowledged_ = 0;
+  link_.tell(wire::Type::heard);
+}
+
+void SignalRelay::deliver(std::span<const siginfo_t> together, const GuestThread* sender) {
+  ThreadMasks masks(guest_.threads());
+  std::vector<siginfo_t> wanted;
+  for (const siginfo_t& info : together) {
+    const int signal = info.si_signo;
+    if (signal > 0 && signal <= kHighestSignal && (signal == SIGCONT || !masks.would_drop(signal)))
+      wanted.push_back(info);
+  }
+  Guest::Threads takers;
+  for (const siginfo_t& info : wanted)
+    if (auto taker = masks.taker_in_call(info.si_signo, sender)) takers.push_back(std::move(taker));
+  {
+    const std::lock_guard lock(mutex_);
+    if (wanted.empty() || guest_.is_ending()) return;  // Its number may be another's.
+    for (const siginfo_t& info : wanted) {
+      if (info.si_signo == SIGCONT) job_control_.on_continue_signal();
+      const siginfo_t encoded = encode_siginfo(info);
+      // With a full queue it gets a plain signal at least, as it would from the kernel itself.
+      if (syscall(SYS_rt_sigqueueinfo, guest_.pid, info.si_signo, &encoded) != 0 && errno == EAGAIN)
+        kill(guest_.pid, info.si_signo);
+    }
+  }
+  for (const auto& taker : takers) abort_call(*taker);
+  request_scan();
+}
+
+void SignalRelay::deliver(GuestThread& thread, const siginfo_t& info) {
+  const int signal = info.si_signo;
+  if (signal <= 0 || signal > kHighestSignal || guest_.is_ending()) return;
+  const auto masks = thread.masks();
+  const CallState::View call = thread.call.view();
+  const u64 blocked = blocked_in(call, masks);
+  const u64 bit = signal_bit(signal);
+  if (signal == SIGCONT)
+    job_control_.on_continue_signal();
+  else if (masks && ((blocked | masks->blocked | call.awaited) & bit) == 0 && (unwanted_signals(*masks) & bit) != 0)
+    return;  // R10
+  const siginfo_t encoded = encode_siginfo(info);
+  syscall(SYS_rt_tgsigqueueinfo, guest_.pid, thread.tid, signal, &encoded);
+  thread.signal_queued = true;
+  if (call.in_call && (blocked & bit) == 0) abort_call(thread);
+  request_scan();
+}
+
+bool SignalRelay::abort_call(GuestThread& thread) {
+  return thread.call.abort([&](u64 seq) {
+    const wire::AbortCall order{thread.slot, 0, seq};
+    link_.tell(wire::Type::abort_call, bytes_of(order));
+  });
+}
+
+void SignalRelay::await_queued(u32 number) {
+  if (has_queued(number)) return;
+  constexpr milliseconds kLimit{5'000};
+  std::unique_lock lock(mutex_);
+  const auto decided = [&] { return has_queued(number) || link_.is_closed() || guest_.is_ending(); };
+  if (!Patience(kLimit).until([&](milliseconds slice) { return queued_.wait_for(lock, slice, decided); }))
+    fmt::print(stderr, "omig-host: {}: a signal sent before a reply has not come\n", guest_.home_pid.value);
+}
+
+// A signal that is blocked in the thread's call can wait for the call's end; fetching it would cut the call.
+void SignalRelay::fetch_directed(HomeTid tid, u64 pending) {
+  const auto thread = guest_.thread(tid);
+  if (!thread || guest_.freezing || guest_.is_ending()) return;
+  const CallState::View call = thread->call.view();
+  if (call.in_call && !call.abortable) return;
+  const wire::TakeDirected order{thread->slot, 0, pending & ~(call.in_call ? blocked_in(call, thread->masks()) : 0)};
+  if (order.mask != 0) link_.take_directed(order);
+}
+
+// Signals that are here must stay ahead of those that now wait at home. The wait is bounded: a signal that no thread
+// takes travels as pending. Real-time signals keep their order, so those of a handler that runs just now count too.
+bool SignalRelay::silence() {
+  if (!link_.hold_for_move()) return false;
+  constexpr u64 kRealTime = ~0ULL << 33;
+  const auto has_signal = [](const std::shared_ptr<GuestThread>& thread) {
+    const auto masks = thread->masks();
+    return masks && ((masks->pending | masks->shared_pending) & (~masks->blocked | kRealTime)) != 0;
+  };
+  Patience(milliseconds(20)).until([&](milliseconds) {
+    if (std::ranges::none_of(guest_.threads(), has_signal)) return true;
+    std::this_thread::sleep_for(std::chrono::microseconds(200));
+    return false;
+  });
+  return true;
+}
+
+void SignalRelay::request_scan() {
+  requested_at_ = SteadyClock::now();
+  wants_scan_ = true;
+  guest_.context.tracer.request_tick(kScanSoon);
+}
+
+// Scans go on only while something may still wait. Two things change without an event: a mask, which matters if there
+// is a signalfd, and a limit of CPU time, whose signal the kernel may give to a thread that sits in a call.
+void SignalRelay::scan() {
+  if (!wants_scan_.exchange(false) || guest_.is_ending()) return;
+  const Guest::Threads threads = guest_.threads();
+  const bool waiting = abort_calls_with_signals(threads);
+  const bool has_signalfds = link_.signalfds() != 0;
+  if (has_signalfds) follow_signalfds(threads);
+  if (!waiting && !has_signalfds && guest_.account.get().cpu_s.soft == RLIM_INFINITY) return;
+  wants_scan_ = true;
+  const bool soon = waiting && SteadyClock::now() - requested_at_.load() < kSoonFor;
+  guest_.context.tracer.request_tick(soon ? kScanSoon : kScanLater);
+}
+
+// R4: a thread in a received call cannot see its own pending signals. Returns true if a thread has one yet to take.
+bool SignalRelay::abort_calls_with_signals(const Guest::Threads& threads) {
+  std::optional<u64> shared;
+  bool waiting = false;
+  for (const auto& thread : threads) {
+    if (thread->trace.suspended && !thread->trace.stopped) {
+      // Another thread may have taken the signal, and this one would sleep in our rt_sigsuspend.
+      if (!thread->has_signal_for_poll()) thread->interrupt();
+      waiting = true;
+    }
+    if (!thread->signal_queued.exchange(false) && shared == 0) continue;
+    const auto masks = thread->masks();
+    if (!masks) continue;
+    shared = masks->shared_pending;
+    if (masks->pending != 0) thread->signal_queued = true;
+    const CallState::View call = thread->call.view();
+    if (((masks->pending | masks->shared_pending) & ~blocked_in(call, masks)) == 0) continue;
+    waiting = true;
+    if (SteadyClock::now() - call.since >= milliseconds(1)) abort_call(*thread);
+  }
+  return waiting;
+}
+
+// A signalfd reads only what the program blocks. Other signals have their handlers, or end it, here as natively.
+void SignalRelay::follow_signalfds(const Guest::Threads& threads) {
+  if (guest_.freezing || guest_.is_leaving()) return;
+  // Masks change only while it runs. One look more is taken after that, when its last call has begun to wait.
+  const u64 cpu_ns = process_cpu_ns(guest_.pid).value_or(0);
+  const bool has_run = std::exchange(scanned_cpu_ns_, cpu_ns) != cpu_ns;
+  if (!std::exchange(had_run_, has_run) && !has_run) return;
+  u64 wanted = link_.signalfds();
+  u64 pending = 0;
+  for (const auto& thread : threads) {
+    const auto masks = thread->masks();
+    if (!masks || blocks_for_a_moment(*masks)) continue;
+    wanted &= blocked_in(thread->call.view(), masks);
+    pending |= masks->pending | masks->shared_pending;
+  }
+  if ((link_.narrow_to(wanted) & pending) != 0)
+    guest_.context.recaller.recall(guest_.shared_from_this(), "a signalfd is to read signals that are here");
+}
+
+}  // namespace omig::host

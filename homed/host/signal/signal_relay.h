@@ -1,0 +1,93 @@
+// SPDX-License-Identifier: Apache-2.0
+// Carries the signals of one guest from home into its kernel here (SIGNALS.md has the rules).
+//
+// A signal is queued into the guest's own kernel (R2), which knows masks, merging and order. If the thread that ought
+// to take it sits in a forwarded call, that call is aborted at home (R3, R4). Any thread may use this class. It reads
+// /proc without holding a lock.
+#pragma once
+
+#include "homed/host/process/guest.h"
+#include "homed/host/signal/signal_link.h"
+
+namespace omig::host {
+
+// Keeps a guest stopped exactly while its process at home is. Any thread may use this class.
+class JobControl {
+ public:
+  JobControl(Guest& guest, SignalLink& link) : guest_(guest), link_(link) {}
+
+  // A stop signal is being delivered here. Home's process must stop by `signal`, or has stopped already if that is 0.
+  void on_stop_signal(int signal);
+  // A thread reports the group stop. `signals_seen` is the number of the last signal that has come from home.
+  void on_group_stop(u32 signals_seen);
+  void on_continue_signal();
+  void on_answer(u64 seq, i64 result);
+  // homed has seen that home's process is stopped, or is so no longer.
+  void follow_home(bool stopped);
+  bool is_stopped_at_home() const;
+
+ private:
+  void continue_guest();
+
+  Guest& guest_;
+  SignalLink& link_;
+  std::atomic<u64> order_seq_ = 0;  // This numbers the last order to stop.
+
+  mutable std::mutex mutex_;  // Protects the following fields.
+  int stop_to_tell_ = 0;
+  bool stopped_at_home_ = false;
+};
+
+class SignalRelay {
+ public:
+  SignalRelay(Guest& guest, SealedLink link, u64 signalfds);
+
+  SignalLink& link() { return link_; }
+  JobControl& job_control() { return job_control_; }
+  // Begins to listen. From now on the end of the deputy is noticed.
+  void start();
+
+  // All of these are queued before any handler runs. `sender` is not interrupted for them.
+  void deliver(std::span<const siginfo_t> together, const GuestThread* sender = nullptr);
+  void deliver(GuestThread& thread, const siginfo_t& info);
+  // The tracer calls this before it lets a signal be delivered.
+  void await_batch() { const std::lock_guard lock(mutex_); }
+  // Returns false if the thread is in no call that can still be aborted.
+  bool abort_call(GuestThread& thread);
+
+  // `number` is from wire::Reply::signals. What was raised at home before a call ended is queued before its result.
+  bool has_queued(u32 number) const { return number == 0 || static_cast<i32>(seen_ - number) >= 0; }
+  void await_queued(u32 number);
+  u32 signals_seen() const { return seen_; }
+
+  // homed has seen that these signals are pending at home for that thread alone.
+  void fetch_directed(HomeTid tid, u64 pending);
+  // Before a freeze: no more signals come from home, and those that are here find their handlers first.
+  bool silence();
+
+  // Has the tracer call scan() soon, because a signal may be waiting for a thread that cannot see it.
+  void request_scan();
+  // The tracer calls this at each tick.
+  void scan();
+
+ private:
+  void listen();
+  void take(const Heard& heard);
+  bool abort_calls_with_signals(const Guest::Threads& threads);
+  void follow_signalfds(const Guest::Threads& threads);
+
+  Guest& guest_;
+  SignalLink link_;
+  JobControl job_control_;
+  std::atomic<u32> seen_ = 0;
+  std::atomic<bool> wants_scan_ = false;
+  std::atomic<SteadyClock::time_point> requested_at_{};
+  size_t unacknowledged_ = 0;  // Only the worker that listens uses this.
+  u64 scanned_cpu_ns_ = 0;     // Only the tracer uses these.
+  bool had_run_ = true;
+
+  std::mutex mutex_;  // It is held while signals that came together are queued.
+  std::condition_variable queued_;
+};
+
+}  // namespace omig::host

@@ -1,0 +1,129 @@
+// SPDX-License-Identifier: Apache-2.0
+// Calls on descriptors that would touch the engine's own at home, or that carry more bytes than one message holds.
+#include <linux/close_range.h>
+#include <sys/syscall.h>
+#include <sys/sysmacros.h>
+#include <sys/uio.h>
+
+#include "homed/host/syscall/handlers.h"
+
+namespace omig::host::handlers {
+namespace {
+
+constexpr u64 kMostBytesPerCall = 0x7ffff000;  // MAX_RW_COUNT
+
+struct Piece {
+  u64 address = 0, bytes = 0;
+};
+static_assert(sizeof(Piece) == sizeof(iovec));
+
+// Returns where a read puts what its first message could not carry.
+std::vector<Piece> rest_of_read(const Request& request) {
+  const u32 nr = request.row.nr;
+  std::vector<Piece> pieces{{request.args[1], request.args[2]}};
+  if (nr != SYS_read && nr != SYS_pread64) {
+    pieces.resize(nr == SYS_preadv2 && request.args[5] != 0 ? 0 : std::min<u64>(request.args[2], UIO_MAXIOV));
+    if (!request.memory.read(GuestAddr{request.args[1]}, pieces.data(), pieces.size() * sizeof(Piece))) return {};
+  }
+  u64 done = syscalls::kMaxTransfer;
+  u64 room = kMostBytesPerCall - done;
+  for (Piece& piece : pieces) {
+    const u64 skipped = std::min(done, piece.bytes);
+    done -= skipped;
+    piece = {piece.address + skipped, std::min(piece.bytes - skipped, room)};
+    room -= piece.bytes;
+  }
+  std::erase_if(pieces, [](const Piece& piece) { return piece.bytes == 0; });
+  return pieces;
+}
+
+// Files and memory devices give all that they are asked for, and some programs take less for an error (libgfortran).
+// Others may give less at any time, and a second read could wait.
+bool gives_all(Deputy& home, HomeFd fd) {
+  constexpr u32 kMemoryDevices = 1;
+  struct stat status {};
+  return home.stat(fd, &status) >= 0 && (S_ISREG(status.st_mode) || S_ISBLK(status.st_mode) ||
+                                         (S_ISCHR(status.st_mode) && major(status.st_rdev) == kMemoryDevices));
+}
+
+}  // namespace
+
+// The engine's descriptors do not exist for the program. Of an engine that does not hide them only their range is
+// known.
+Verdict guard_descriptor(Request& request) {
+  const DeputyFacts& deputy = request.guest().deputy;
+  const auto fd = static_cast<u32>(request.args[request.row.nr == SYS_close ? 0 : 1]);
+  const bool is_engines = !deputy.can(wire::kAbleToHide) && fd >= deputy.first_fd && fd <= deputy.last_fd;
+  return is_engines ? Verdict::answer(-EBADF) : Verdict::forward();
+}
+
+Verdict close_range(Request& request) {
+  const DeputyFacts& deputy = request.guest().deputy;
+  const auto first = static_cast<u32>(request.args[0]);
+  const auto last = static_cast<u32>(request.args[1]);
+  const bool unshares = (request.args[2] & CLOSE_RANGE_UNSHARE) != 0;
+  const bool spares_engine = deputy.can(wire::kAbleToHide) || last < deputy.first_fd || first > deputy.last_fd;
+  // The deputy's signal collector shares the table and must go on doing so. With one thread nobody else does.
+  if (unshares && request.guest().thread_count() > 1)
+    return Verdict::go_home("has threads, and unshares its descriptors");
+  if (first > last) return Verdict::answer(-EINVAL);
+  if (!unshares && spares_engine) return Verdict::forward();
+  if (!request.may_block) return Verdict::needs_worker();
+  const auto close_at_home = [&](u32 from, u32 to) {
+    return request.home.call(SYS_close_range, {from, to, request.args[2] & ~u64{CLOSE_RANGE_UNSHARE}});
+  };
+  if (spares_engine) return Verdict::answer(close_at_home(first, last));
+  long result = first < deputy.first_fd ? close_at_home(first, deputy.first_fd - 1) : 0;
+  if (result == 0 && last > deputy.last_fd) result = close_at_home(deputy.last_fd + 1, last);
+  return Verdict::answer(result);
+}
+
+// Nothing can interrupt this, so what would take minutes is left to home, where it is one call.
+Verdict write_in_pieces(Request& request) {
+  constexpr u64 kAtOnce = 16U << 20;
+  const u64 all = request.args[2];
+  if (all <= syscalls::kMaxTransfer || all > 8 * syscalls::kMaxTransfer || request.thread.restart.cut.done_bytes != 0)
+    return Verdict::forward();
+  if (!request.may_block) return Verdict::needs_worker();
+  struct stat status {};
+  if (request.home.stat(request.fd_arg(0), &status) < 0 || !S_ISREG(status.st_mode)) return Verdict::forward();
+  syscalls::Bytes bytes;
+  u64 done = 0;
+  while (done < all) {
+    bytes.resize(std::min(kAtOnce, all - done));
+    if (!request.memory.read(GuestAddr{request.args[1] + done}, bytes.data(), bytes.size())) break;
+    const long written =
+        request.home.call(request.row.nr, {request.args[0], Argument::in(bytes), bytes.size(), request.args[3] + done});
+    done += static_cast<u64>(std::max(written, 0L));
+    if (written < static_cast<long>(bytes.size())) break;
+  }
+  request.guest().call_bytes += done;
+  return done > 0 ? Verdict::answer(static_cast<i64>(done)) : Verdict::forward();
+}
+
+Verdict read_the_rest(Request& request, i64 result) {
+  constexpr u64 kAtOnce = 1U << 20;
+  if (result != static_cast<i64>(syscalls::kMaxTransfer)) return Verdict::answer(result);
+  if (!request.may_block) return Verdict::needs_worker();
+  const std::vector<Piece> pieces = rest_of_read(request);
+  if (pieces.empty() || !gives_all(request.home, request.fd_arg(0))) return Verdict::answer(result);
+  const u32 nr = request.row.nr;
+  const bool at_position = nr == SYS_read || nr == SYS_readv || (nr == SYS_preadv2 && request.args[3] == ~0ULL);
+  syscalls::Bytes bytes;
+  for (Piece piece : pieces) {
+    while (piece.bytes > 0) {
+      bytes.resize(std::min(piece.bytes, kAtOnce));
+      const auto offset = at_position ? std::nullopt : std::optional(request.args[3] + static_cast<u64>(result));
+      const long got = request.home.read(request.fd_arg(0), offset, bytes);
+      const auto count = static_cast<u64>(got);
+      if (got <= 0 || !request.memory.write(GuestAddr{piece.address}, bytes.data(), count))
+        return Verdict::answer(result);
+      piece = {piece.address + count, piece.bytes - count};
+      result += got;
+      request.guest().call_bytes += count;
+    }
+  }
+  return Verdict::answer(result);
+}
+
+}  // namespace omig::host::handlers

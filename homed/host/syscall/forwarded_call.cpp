@@ -1,0 +1,257 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "homed/host/syscall/forwarded_call.h"
+
+#include <poll.h>
+#include <sys/socket.h>
+
+#include "homed/host/signal/local_waits.h"
+#include "homed/host/signal/signal_relay.h"
+#include "homed/host/syscall/home_waits.h"
+
+namespace omig::host {
+namespace {
+
+// Refuses to copy more than the event loop has time for.
+class BoundedMemory final : public syscalls::Memory {
+ public:
+  BoundedMemory(syscalls::Memory& memory, u64 most) : memory_(memory), left_(most) {}
+  bool read(GuestAddr from, void* to, u64 bytes) override {
+    exceeded_ = exceeded_ || bytes > left_;
+    left_ -= std::min(bytes, left_);
+    return !exceeded_ && memory_.read(from, to, bytes);
+  }
+  bool write(GuestAddr to, const void* from, u64 bytes) override { return memory_.write(to, from, bytes); }
+  bool exceeded() const { return exceeded_; }
+
+ private:
+  syscalls::Memory& memory_;
+  u64 left_;
+  bool exceeded_ = false;
+};
+
+// Returns true if SIGTTIN or SIGTTOU has its default effect on the thread.
+bool stops_by(const GuestThread& thread, int signal) {
+  const auto masks = thread.masks();
+  return masks && ((masks->blocked | masks->ignored | masks->caught) & signal_bit(signal)) == 0;
+}
+
+}  // namespace
+
+Verdict ForwardedCall::prepare() {
+  std::array<u64, 6> args = request_.args;
+  if (transfers_all(request_.row.nr, args.data())) {
+    args[1] += cut_.done_bytes;
+    args[2] -= cut_.done_bytes;
+  }
+  BoundedMemory memory(request_.memory, request_.may_block ? ~0ULL : wire::kMaxRecord);
+  const syscalls::Gathered gathered = syscalls::gather(request_.row, args.data(), memory, &call_);
+  if (memory.exceeded()) return Verdict::needs_worker();
+  if (gathered == syscalls::Gathered::error) return Verdict::answer(call_.error);
+  if (gathered == syscalls::Gathered::come_home) {
+    thread_.restart.cut = cut_;  // Home goes on where it was.
+    return Verdict::go_home("needs " + std::string(request_.row.name));
+  }
+  deadline_ns_ = shorten_wait(request_, &call_);
+  note_signal_mask();
+  if (!begin()) return interrupt_before_start();
+  if (thread_.has_signal_for_poll()) {  // The call must end at once, and the scan sees to that.
+    thread_.signal_queued = true;
+    request_.guest().signals->request_scan();
+  }
+  return Verdict::forward();
+}
+
+void ForwardedCall::note_signal_mask() {
+  const syscalls::Waiting& waiting = request_.row.waiting;
+  u64 address = waiting.mask_argument ? request_.args.at(*waiting.mask_argument) : 0;
+  if (address != 0 && waiting.mask_is_indirect) address = request_.read<u64>(address).value_or(0);
+  const std::optional<u64> mask = address != 0 ? request_.read<u64>(address) : std::nullopt;
+  if (!mask) return;
+  thread_.call.set_mask(mask);
+  thread_.restart.mask_address = address;
+}
+
+bool ForwardedCall::begin() {
+  const bool abortable = request_.row.restart != syscalls::Restart::never;
+  if (abortable && request_.guest().freezing) return false;
+  call_.frame().seq = seq_ = thread_.deputy.next_seq();
+  thread_.call.begin(abortable ? std::optional(seq_) : std::nullopt);
+  ++request_.guest().calls;
+  return true;
+}
+
+Verdict ForwardedCall::interrupt_before_start() {
+  thread_.restart.kind = request_.row.restart;
+  thread_.restart.cut = cut_;
+  return Verdict::interrupt(false);
+}
+
+Verdict ForwardedCall::lose_deputy() {
+  request_.guest().on_deputy_lost();
+  return Verdict::ended();
+}
+
+// Returns true if all of the reply has come, and nothing in it makes the host wait or ask home again.
+bool ForwardedCall::reply_is_plain_and_here() {
+  struct {
+    wire::Frame frame;
+    wire::Reply reply;
+  } head{};
+  const std::span<const u8> here = thread_.deputy.link().buffered();
+  if (here.size() < sizeof head) return false;
+  std::memcpy(&head, here.data(), sizeof head);
+  const wire::Reply& reply = head.reply;
+  return head.frame.type == wire::Type::reply && head.frame.seq == seq_ &&
+         head.frame.bytes == sizeof reply + reply.out_bytes && here.size() >= sizeof head + reply.out_bytes &&
+         (reply.flags & ~wire::kReplyPastImage) == 0 && reply.ret != -EIO && !thread_.call.view().aborting &&
+         request_.guest().signals->has_queued(reply.signals) && !request_.guest().freezing;
+}
+
+// Waits until a file's own time-out is over, and has the call given up then.
+void ForwardedCall::abort_at_deadline() {
+  constexpr long kShortestNs = 1'000'000;  // The call must have begun, for it may find what has come meanwhile.
+  SealedLink& link = thread_.deputy.link();
+  pollfd reply{link.get(), POLLIN, 0};
+  timespec left = time_left(deadline_ns_);
+  if (left.tv_sec == 0) left.tv_nsec = std::max(left.tv_nsec, kShortestNs);
+  int ready = link.has_input() ? 1 : -1;
+  while (ready < 0 && (ready = ppoll(&reply, 1, &left, nullptr)) < 0 && errno == EINTR) left = time_left(deadline_ns_);
+  timed_out_ = ready == 0 && request_.guest().signals->abort_call(thread_);
+}
+
+bool ForwardedCall::receive_reply() {
+  if (has_deadline()) abort_at_deadline();
+  if (!output_.begin(thread_.deputy.link(), seq_, &reply_)) return false;
+  Guest& guest = request_.guest();
+  guest.call_bytes += call_.message.size() + reply_.out_bytes;
+  if (has_reply_flag(wire::kReplyPastImage)) {
+    if ((call_.call().flags & wire::kCallHarmless) == 0 && reply_.ret >= 0) ++guest.protection.effects;
+    guest.protection.past_image = true;
+  }
+  guest.signals->await_queued(reply_.signals);
+  return true;
+}
+
+// The deputy blocks SIGTTIN and SIGTTOU, with which the kernel stops background jobs.
+bool ForwardedCall::must_repeat_in_background() {
+  return has_reply_flag(wire::kReplyInBackground) ||
+         (reply_.ret == -EIO && request_.row.waiting.stops_in_background && stops_by(thread_, SIGTTIN));
+}
+
+// Executes the call once more, with the effect that the program's own mask and action would have. Returns nothing if
+// there is a new reply.
+std::optional<Verdict> ForwardedCall::repeat_in_background() {
+  if (!output_.finish()) return lose_deputy();
+  thread_.call.end();
+  const bool stops = !has_reply_flag(wire::kReplyInBackground) || stops_by(thread_, SIGTTOU);
+  call_.edit_call([&](wire::Call& call) {
+    call.flags = (call.flags & ~wire::kCallMindsBackground) | (stops ? wire::kCallStopsInBackground : 0);
+  });
+  if (!begin()) return interrupt_before_start();
+  if (!thread_.deputy.link().send(call_.message.data(), call_.message.size()) || !receive_reply()) return lose_deputy();
+  return std::nullopt;
+}
+
+// What the deputy needs for a large call counts against the program's own limits. If the process could not go home for
+// that the last time, it gets the error.
+bool ForwardedCall::home_lacks_memory() {
+  constexpr u64 kAlwaysThere = 0x8000;
+  const wire::Call sent = call_.call();
+  const bool large = sent.scratch_bytes + 8ULL * sent.relocs + 64ULL * sent.outs > kAlwaysThere;
+  thread_.restart.tried_home = reply_.ret == -ENOMEM && large && !thread_.restart.tried_home;
+  return thread_.restart.tried_home;
+}
+
+// Nothing was ready, and a signal is. Natively the handler runs even if the call need not wait.
+Verdict ForwardedCall::interrupt_empty_poll() {
+  if (!request_.row.waiting.keeps_sets) syscalls::scatter(call_, reply_, output_, request_.memory);
+  if (!output_.finish()) return lose_deputy();
+  remember_wait(request_, reply_, false);
+  thread_.restart.kind = request_.row.restart;
+  return Verdict::interrupt(true);
+}
+
+Verdict ForwardedCall::conclude() {
+  if (!result_) {
+    if (!request_.may_block && !reply_is_plain_and_here()) return Verdict::needs_worker();
+    Verdict verdict = take_reply();
+    if (!result_) return verdict;
+  }
+  const auto after = handlers_of(request_.row.handler).after;
+  return after != nullptr ? after(request_, *result_) : Verdict::answer(*result_);
+}
+
+Verdict ForwardedCall::take_reply() {
+  if (!receive_reply()) return lose_deputy();
+  if (must_repeat_in_background())
+    if (std::optional<Verdict> verdict = repeat_in_background()) return *verdict;
+  if (home_lacks_memory()) {
+    if (!output_.finish()) return lose_deputy();
+    thread_.restart.cut = cut_;
+    return Verdict::go_home("its home has no memory for a call's bytes, or lets it have none (ulimit -v, -d)");
+  }
+  if (is_cut_short()) return finish_cut_short();
+  if (reply_.ret == 0 && request_.row.waiting.signal_beats_timeout && !request_.guest().freezing &&
+      thread_.has_signal_for_poll())
+    return interrupt_empty_poll();
+  const i64 value = syscalls::scatter(call_, reply_, output_, request_.memory);
+  return output_.finish() ? finish(value) : lose_deputy();
+}
+
+Verdict ForwardedCall::finish_cut_short() {
+  RestartState& restart = thread_.restart;
+  const bool had_begun = has_reply_flag(wire::kReplyAborted);
+  const bool program_sees_it = had_begun && !request_.guest().freezing;
+  // This comes before anything is written, for the time left may go to where the time wanted is read (sleep(3)).
+  remember_wait(request_, reply_, is_cut_by_freeze());
+  if (program_sees_it || !request_.row.waiting.reports_time_left)
+    syscalls::scatter(call_, reply_, output_, request_.memory);
+  if (!output_.finish()) return lose_deputy();
+  if (timed_out_) restart.wait_deadline_ns = 0;
+  if (cut_.done_bytes != 0 && (timed_out_ || program_sees_it))
+    return Verdict::answer(static_cast<i64>(cut_.done_bytes));
+  if (timed_out_) return Verdict::answer(result_of_timeout(request_));
+  restart.kind = has_reply_flag(wire::kReplyTimesOut) ? syscalls::Restart::always_eintr : request_.row.restart;
+  restart.cut = cut_;
+  if (had_begun)
+    restart.cut.how = restart.kind == syscalls::Restart::restartable ? wire::CutShort::restart : wire::CutShort::eintr;
+  return Verdict::interrupt(had_begun);
+}
+
+// A blocking write ends with the count so far when it is interrupted. If only a freeze has cut it, it goes on.
+bool ForwardedCall::goes_on_after_freeze(i64 value) {
+  if (value <= 0 || !transfers_all(request_.row.nr, request_.args.data()) ||
+      cut_.done_bytes + static_cast<u64>(value) >= request_.args[2] || !request_.may_block || !is_cut_by_freeze())
+    return false;
+  i32 type = 0;
+  return !request_.row.waiting.whole_on_streams ||
+         (request_.home.socket_option(request_.fd_arg(0), SO_TYPE, writable_bytes_of(&type)) == 0 &&
+          type == SOCK_STREAM);
+}
+
+Verdict ForwardedCall::finish(i64 value) {
+  RestartState& restart = thread_.restart;
+  if (goes_on_after_freeze(value)) {
+    restart.cut = {wire::CutShort::restart, cut_.done_bytes + static_cast<u64>(value)};
+    return Verdict::interrupt(false);
+  }
+  if (cut_.done_bytes != 0) return Verdict::answer(static_cast<i64>(cut_.done_bytes) + std::max<i64>(value, 0));
+  restart.at_home = false;
+  restart.wait_deadline_ns = 0;
+  if (has_reply_flag(wire::kReplySigpipe | wire::kReplySigxfsz)) raise_own_signal();
+  result_ = value;
+  return Verdict::answer(value);
+}
+
+void ForwardedCall::raise_own_signal() {
+  Guest& guest = request_.guest();
+  siginfo_t info{};
+  info.si_signo = has_reply_flag(wire::kReplySigpipe) ? SIGPIPE : SIGXFSZ;
+  info.si_code = SI_USER;
+  info.si_pid = guest.home_pid.value;
+  info.si_uid = guest.context.facts.home_uid;
+  thread_.call.begin();  // There is nothing to abort any more.
+  guest.signals->deliver(thread_, info);
+}
+
+}  // namespace omig::host

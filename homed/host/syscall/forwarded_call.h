@@ -1,0 +1,58 @@
+// SPDX-License-Identifier: Apache-2.0
+// One call on its way to the deputy and back. The steps are separate so that the event loop can take those that do not
+// block, and a worker the others.
+#pragma once
+
+#include "homed/host/syscall/request.h"
+
+namespace omig::host {
+
+class ForwardedCall {
+ public:
+  // `cut` is what a move has left of this call when it was issued before.
+  ForwardedCall(Request& request, CutCall cut) : request_(request), thread_(request.thread), cut_(cut) {}
+
+  // Copies the call's input and marks the thread as in the call. Verdict::forward() means that the message is ready.
+  Verdict prepare();
+  std::span<const u8> message() const { return call_.message; }
+  // Returns true if the caller must wait for the reply by conclude(), because that wait has a limit.
+  bool has_deadline() const { return deadline_ns_ != 0; }
+  // After the message has been sent: takes the reply and writes its output. It can be called again after
+  // Verdict::needs_worker().
+  Verdict conclude();
+
+ private:
+  bool has_reply_flag(u32 flags) const { return (reply_.flags & flags) != 0; }
+  bool is_cut_short() const { return has_reply_flag(wire::kReplyNotRun | wire::kReplyAborted); }
+  bool is_cut_by_freeze() const { return thread_.call.view().aborting && request_.guest().freezing; }
+
+  void note_signal_mask();
+  bool begin();
+  Verdict interrupt_before_start();
+  bool reply_is_plain_and_here();
+  bool receive_reply();
+  void abort_at_deadline();
+  bool must_repeat_in_background();
+  std::optional<Verdict> repeat_in_background();
+  bool home_lacks_memory();
+  Verdict interrupt_empty_poll();
+  Verdict take_reply();
+  Verdict finish_cut_short();
+  Verdict finish(i64 value);
+  bool goes_on_after_freeze(i64 value);
+  void raise_own_signal();
+  Verdict lose_deputy();
+
+  Request& request_;
+  GuestThread& thread_;
+  const CutCall cut_;
+  syscalls::Prepared call_;
+  u64 seq_ = 0;
+  u64 deadline_ns_ = 0;
+  bool timed_out_ = false;
+  wire::Reply reply_;
+  ReplyStream output_;
+  std::optional<i64> result_;  // The reply has been taken, and only the row's `after` is left to do.
+};
+
+}  // namespace omig::host

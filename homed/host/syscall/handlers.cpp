@@ -1,0 +1,55 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "homed/host/syscall/handlers.h"
+
+namespace omig::host {
+
+Handlers handlers_of(syscalls::Handler handler) {
+  using syscalls::Handler;
+  switch (handler) {
+    case Handler::none: return {};
+    case Handler::arch_prctl: return {handlers::arch_prctl};
+    case Handler::child_usage: return {nullptr, handlers::after_wait};
+    case Handler::close_range: return {handlers::close_range};
+    case Handler::cpu_clock: return {handlers::cpu_clock};
+    case Handler::credentials: return {handlers::change_user};
+    case Handler::descriptor: return {handlers::guard_descriptor};
+    case Handler::directory: return {nullptr, handlers::hide_engine_entries};
+    case Handler::exec: return {handlers::exec};
+    case Handler::exit: return {handlers::exit_thread};
+    case Handler::exit_group: return {handlers::exit_group};
+    case Handler::kill: return {handlers::kill};
+    case Handler::limit: return {nullptr, handlers::after_limit};
+    case Handler::madvise: return {handlers::madvise};
+    case Handler::mbind: return {handlers::mbind};
+    case Handler::mmap: return {handlers::mmap};
+    // Where a file at home must be brought up to date, guard_segments has sent the process there.
+    case Handler::msync: return {[](Request&) { return Verdict::run_here(); }};
+    case Handler::open: return {handlers::open, handlers::after_open};
+    case Handler::open_other: return {nullptr, handlers::after_open};
+    case Handler::prctl: return {handlers::prctl};
+    case Handler::read: return {nullptr, handlers::read_the_rest};
+    case Handler::restart: return {handlers::restart};
+    case Handler::rusage: return {handlers::thread_usage, handlers::after_rusage};
+    case Handler::sigaction: return {handlers::sigaction};
+    case Handler::signalfd: return {nullptr, handlers::after_signalfd};
+    case Handler::sleep: return {handlers::sleep};
+    case Handler::times: return {nullptr, handlers::after_times};
+    case Handler::write: return {handlers::write_in_pieces};
+  }
+  return {};
+}
+
+Verdict dispatch(Request& request) {
+  switch (request.row.route) {
+    case syscalls::Route::come_home: return Verdict::go_home("needs " + std::string(request.row.name));
+    case syscalls::Route::absent: return Verdict::answer(-ENOSYS);
+    case syscalls::Route::local: return Verdict::run_here();
+    default: break;
+  }
+  if (!request.guest().files.segments().empty())
+    if (Verdict verdict = handlers::guard_segments(request); verdict.kind != Verdict::Kind::forward) return verdict;
+  const auto before = handlers_of(request.row.handler).before;
+  return before != nullptr ? before(request) : Verdict::forward();
+}
+
+}  // namespace omig::host

@@ -1,0 +1,53 @@
+// SPDX-License-Identifier: Apache-2.0
+// The functions that rows of the table point to, by the file that has them.
+#pragma once
+
+#include "homed/host/syscall/request.h"
+
+namespace omig::host::handlers {
+
+// process_calls.cpp
+Verdict exit_thread(Request& request);
+Verdict exit_group(Request& request);
+Verdict exec(Request& request);
+Verdict change_user(Request& request);
+Verdict prctl(Request& request);
+Verdict arch_prctl(Request& request);
+
+// signal_calls.cpp
+Verdict kill(Request& request);
+Verdict sigaction(Request& request);
+Verdict after_signalfd(Request& request, i64 result);
+
+// memory_calls.cpp
+Verdict mmap(Request& request);
+Verdict madvise(Request& request);
+Verdict mbind(Request& request);
+
+// file_calls.cpp
+Verdict guard_descriptor(Request& request);
+Verdict close_range(Request& request);
+Verdict write_in_pieces(Request& request);
+Verdict read_the_rest(Request& request, i64 result);
+
+// proc_calls.cpp
+Verdict open(Request& request);
+Verdict hide_engine_entries(Request& request, i64 result);
+
+// segment_calls.cpp. The first applies to every call of a guest with shared memory of its own.
+Verdict guard_segments(Request& request);
+Verdict after_open(Request& request, i64 result);
+
+// time_calls.cpp
+Verdict cpu_clock(Request& request);
+Verdict sleep(Request& request);
+Verdict restart(Request& request);
+Verdict thread_usage(Request& request);
+Verdict after_rusage(Request& request, i64 result);
+Verdict after_times(Request& request, i64 result);
+Verdict after_wait(Request& request, i64 result);
+Verdict after_limit(Request& request, i64 result);
+// Returns what children that have been waited for have used on other nodes: all of them, or the one with this pid.
+image::CpuTime children_cpu_elsewhere(const Request& request, i32 only_child = 0);
+
+}  // namespace omig::host::handlers

@@ -1,0 +1,131 @@
+// SPDX-License-Identifier: Apache-2.0
+// Calls that map memory or change what a mapping is, as far as the filter does not let them run here.
+#include <fcntl.h>
+#include <linux/magic.h>
+#include <sys/mman.h>
+#include <sys/syscall.h>
+#include <sys/sysinfo.h>
+
+#include "homed/host/memory/advice.h"
+#include "homed/host/syscall/handlers.h"
+
+namespace omig::host::handlers {
+namespace {
+
+constexpr u64 kMapDroppable = 8;  // Linux 6.11 has this type for the C library's random numbers.
+
+struct Mapping {
+  explicit Mapping(const Request& request)
+      : length(request.args[1]),
+        prot(request.args[2]),
+        flags(request.args[3]),
+        fd(request.fd_arg(4)),
+        offset(request.args[5]) {}
+
+  u64 type() const { return flags & MAP_TYPE; }
+  bool is_private() const { return type() == MAP_PRIVATE || type() == kMapDroppable; }
+  bool has(u64 flag) const { return (flags & flag) != 0; }
+
+  u64 length, prot, flags;
+  HomeFd fd;
+  u64 offset;
+};
+
+// The filter sends only the unusual ones here (predicates.h).
+Verdict map_anonymous(Guest& guest, const Mapping& mapping) {
+  if (mapping.type() == kMapDroppable || mapping.has(MAP_GROWSDOWN)) guest.has_advised_mappings = true;
+  // The kernel refuses at once more than there is of memory, and home may have more.
+  struct sysinfo node {};
+  const bool fits = mapping.has(MAP_NORESERVE) || (mapping.prot & PROT_WRITE) == 0 || sysinfo(&node) != 0 ||
+                    mapping.length <= (node.totalram + node.totalswap) * node.mem_unit;
+  if (!fits) return Verdict::go_home("asks for more memory than this node has");
+  return mapping.has(MAP_HUGETLB) ? Verdict::go_home("needs huge pages") : Verdict::run_here();
+}
+
+// Programs talk through files in memory (homed/process/sharing.h), so who maps one waits for what others write. Where
+// all files are in memory, as on a diskless node, that says nothing.
+bool is_in_memory(Deputy& home, HomeFd fd, dev_t device) {
+  struct stat root {};
+  struct statfs system {};
+  return home.stat(HomeFd{AT_FDCWD}, "/", &root) >= 0 && root.st_dev != device && home.statfs(fd, &system) >= 0 &&
+         (system.f_type == TMPFS_MAGIC || system.f_type == RAMFS_MAGIC);
+}
+
+// A shared mapping is as good as a copy only if nothing can be written through it.
+bool can_be_copied(Deputy& home, const Mapping& mapping, const struct stat& status) {
+  if (!S_ISREG(status.st_mode)) return false;
+  if (mapping.is_private()) return true;
+  const long mode = home.call(SYS_fcntl, {mapping.fd, F_GETFL});
+  return mode >= 0 && (mode & O_ACCMODE) == O_RDONLY && !is_in_memory(home, mapping.fd, status.st_dev);
+}
+
+// Returns 0, or the error of reading home's file.
+long fill_copy(Deputy& home, HomeFd fd, int copy, u64 from, u64 to) {
+  constexpr u64 kAtOnce = 1U << 20;
+  syscalls::Bytes bytes;
+  while (from < to) {
+    bytes.resize(std::min(page_up(to - from), kAtOnce));  // A descriptor of direct I/O reads whole pages only.
+    const long got = home.read(fd, from, bytes);
+    if (got <= 0) return got;
+    if (pwrite(copy, bytes.data(), static_cast<size_t>(got), static_cast<off_t>(from)) != got) return -EIO;
+    from += static_cast<u64>(got);
+  }
+  return 0;
+}
+
+// Home maps the same bytes of the file aside (image.h, Pin). Without that they are private memory after the return.
+void pin_file(const Request& request, const Mapping& mapping, const struct stat& home_file, int copy) {
+  GuestFiles& files = request.guest().files;
+  const u64 bytes = page_up(mapping.length);
+  struct stat status {};
+  const std::optional<u64> at = bytes != 0 && fstat(copy, &status) == 0 ? files.reserve_pin(bytes) : std::nullopt;
+  if (!at) return;
+  const image::File file{request.home.path_of(mapping.fd), static_cast<u64>(home_file.st_size)};
+  const long mapped = request.home.call(
+      SYS_mmap, {*at, bytes, PROT_NONE, mapping.type() | MAP_FIXED_NOREPLACE, mapping.fd, mapping.offset});
+  if (mapped == static_cast<long>(*at))
+    files.add_pin({*at, bytes, mapping.offset}, file, {status.st_dev, status.st_ino});
+}
+
+// The file's bytes are fetched into a memfd that takes the descriptor's place for the moment of the call, so that the
+// guest's own kernel maps it with all its flags (KERNEL.md 1, ADDFD).
+Verdict map_file(Request& request, const Mapping& mapping) {
+  // Nobody hears of mremap, which makes a mapping longer, so a little more is fetched. Behind that the copy ends, for a
+  // fault is better than zeros that are not the file's.
+  constexpr u64 kMore = 256U << 10;
+  constexpr u64 kMost = 64U << 20;  // The copy takes the host's memory, and fetching it cannot be interrupted.
+  struct stat status {};
+  if (const long error = request.home.stat(mapping.fd, &status); error < 0) return Verdict::answer(error);
+  if (!can_be_copied(request.home, mapping, status)) return Verdict::go_home("needs a shared or device mapping");
+  const u64 end = std::min(static_cast<u64>(status.st_size), mapping.offset + page_up(mapping.length) + kMore);
+  if (end > mapping.offset && end - mapping.offset > kMost) return Verdict::go_home("maps a large file");
+  const std::shared_ptr<const Fd> copy = request.guest().files.copy_to_map(mapping.fd, status, end);
+  const long error = copy ? fill_copy(request.home, mapping.fd, copy->get(), mapping.offset, end) : -ENOMEM;
+  if (error == -EBADF) return Verdict::answer(-EACCES);  // It is open for writing only.
+  if (error != 0) return Verdict::go_home("cannot map a file there");
+  pin_file(request, mapping, status, copy->get());
+  request.thread.mapped_copy = copy;
+  return {.kind = Verdict::Kind::run_here, .value = mapping.fd.value, .descriptor = copy};
+}
+
+}  // namespace
+
+Verdict mmap(Request& request) {
+  const Mapping mapping(request);
+  if (mapping.is_private() && mapping.has(MAP_ANONYMOUS)) return map_anonymous(request.guest(), mapping);
+  if (mapping.has(MAP_ANONYMOUS) || (!mapping.is_private() && (mapping.prot & PROT_WRITE) != 0))
+    return Verdict::go_home("needs shared memory");
+  return request.may_block ? map_file(request, mapping) : Verdict::needs_worker();
+}
+
+Verdict madvise(Request& request) {
+  if (changes_mapping(request.args[2])) request.guest().has_advised_mappings = true;
+  return Verdict::run_here();
+}
+
+// OpenBLAS calls this for each buffer without naming a node.
+Verdict mbind(Request& request) {
+  return request.args[3] == 0 || request.args[4] <= 1 ? Verdict::run_here() : Verdict::go_home("needs mbind");
+}
+
+}  // namespace omig::host::handlers

@@ -1,0 +1,157 @@
+// SPDX-License-Identifier: Apache-2.0
+// Calls that end or replace a process, or change what both kernels know about it.
+#include <fcntl.h>
+#include <sys/prctl.h>
+#include <sys/syscall.h>
+
+#include <climits>
+
+#include "homed/host/process/process_table.h"
+#include "homed/host/signal/signal_relay.h"
+#include "homed/host/syscall/handlers.h"
+
+namespace omig::host::handlers {
+namespace {
+
+// Appends the strings of a NULL-terminated list, each with its NUL. Returns 0 or the call's error.
+long append_list(const Request& request, u64 list, u32* count, std::string* strings) {
+  constexpr size_t kMostBytes = 6U << 20;  // The kernel's own limit is a quarter of the stack.
+  constexpr size_t kLongest = 128U << 10;  // MAX_ARG_STRLEN
+  std::string one;
+  for (u64 at = list; at != 0; at += sizeof(u64), ++*count) {
+    const std::optional<u64> pointer = request.read<u64>(at);
+    if (!pointer) return -EFAULT;
+    if (*pointer == 0) break;
+    const long error = request.memory.read_string(GuestAddr{*pointer}, &one, kLongest);
+    if (error != 0 || strings->size() + one.size() > kMostBytes) return error == -EFAULT ? -EFAULT : -E2BIG;
+    strings->append(one).push_back('\0');
+  }
+  return 0;
+}
+
+// Fills `strings` with path, arguments and environment. Returns 0 or the call's error.
+long read_exec(const Request& request, wire::Exec* exec, std::string* strings) {
+  const bool at = request.row.nr == SYS_execveat;
+  const std::span<const u64> args = std::span(request.args).subspan(at ? 1 : 0);
+  exec->is_at = at ? 1 : 0;
+  exec->dirfd = at ? request.int_arg(0) : AT_FDCWD;
+  exec->at_flags = at ? static_cast<u32>(request.args[4]) : 0;
+  exec->argv_null = args[1] == 0 ? 1 : 0;
+  std::string path;
+  long error = request.memory.read_string(GuestAddr{args[0]}, &path, PATH_MAX);
+  strings->append(path).push_back('\0');
+  if (error == 0) error = append_list(request, args[1], &exec->argc, strings);
+  if (error == 0) error = append_list(request, args[2], &exec->envc, strings);
+  // Shells look for a program by trying to execute it in each directory, and what is not there needs no preparation.
+  struct stat ignored {};
+  if (error == 0 && !path.empty()) error = request.home.stat(HomeFd{exec->dirfd}, path, &ignored);
+  return error;
+}
+
+// The tracer hears of the end of a first thread only when all others have ended (kernel/exit.c, delay_group_leader).
+// Until then that thread has no memory and never stops, so the others are the guest.
+void forget_first_thread(const std::shared_ptr<GuestThread>& thread) {
+  ProcessTable& processes = thread->guest->context.processes;
+  while (processes.find_thread(HostTid{thread->tid}) == thread && !has_ended(thread->tid, thread->tid))
+    std::this_thread::sleep_for(std::chrono::microseconds(100));
+  processes.remove(thread);
+}
+
+Verdict set_name(Request& request) {
+  if (!request.may_block) return Verdict::needs_worker();
+  constexpr size_t kNameBytes = 16;
+  std::string name;
+  if (request.memory.read_string(GuestAddr{request.args[1]}, &name, kNameBytes) == -EFAULT)
+    return Verdict::answer(-EFAULT);
+  name.resize(kNameBytes - 1);
+  request.home.call(SYS_prctl, {PR_SET_NAME, Argument::text(name)});
+  return Verdict::run_here();
+}
+
+}  // namespace
+
+Verdict exit_thread(Request& request) {
+  if (!request.may_block) return Verdict::needs_worker();
+  Guest& guest = request.guest();
+  guest.note_deputy_knows();
+  if (guest.thread_count() == 1) guest.account.settle_with(guest, request.home);
+  request.home.tell(wire::Type::exit_thread, bytes_of(request.args[0]));
+  request.home.await_end(std::chrono::seconds(1));  // Whoever joins this thread must not find it alive at home.
+  Verdict verdict = Verdict::run_here();
+  if (request.thread.tid == guest.pid)
+    verdict.afterwards = [thread = request.thread.shared_from_this()] { forget_first_thread(thread); };
+  return verdict;
+}
+
+Verdict exit_group(Request& request) {
+  if (!request.may_block) return Verdict::needs_worker();
+  Guest& guest = request.guest();
+  guest.note_deputy_knows(request.thread.shared_from_this());
+  guest.account.settle_with(guest, request.home);
+  request.home.tell(wire::Type::exit_group, bytes_of(request.args[0]));
+  guest.kill();
+  return Verdict::ended();
+}
+
+// The new program begins at home, so signals that come from now on are left there.
+Verdict exec(Request& request) {
+  if (!request.may_block) return Verdict::needs_worker();
+  Guest& guest = request.guest();
+  wire::Exec head;
+  std::string strings;
+  if (const long error = read_exec(request, &head, &strings); error != 0) return Verdict::answer(error);
+  SignalLink& signals = guest.signals->link();
+  const auto masks = signals.hold_for_exec() ? request.thread.masks() : std::nullopt;
+  if (!masks) return Verdict::ended();
+  // Pending signals survive an exec, so they must be at home by then.
+  if ((masks->pending | masks->shared_pending) != 0)
+    return Verdict::go_home("executes a program while signals are pending");
+  head.sigmask = masks->blocked;
+  head.ignored = masks->ignored;
+  head.handled = masks->caught;
+  std::vector<u8> body(bytes_of(head).begin(), bytes_of(head).end());
+  body.insert(body.end(), strings.begin(), strings.end());
+  guest.account.settle_with(guest, request.home);
+  const std::optional<wire::Reply> failed = request.home.request(wire::Type::exec, body);
+  if (!failed) {
+    guest.on_deputy_lost();  // It is the new program now.
+    return Verdict::ended();
+  }
+  signals.release_after_exec();
+  return Verdict::answer(failed->ret);
+}
+
+// All threads of a deputy must give root up, including the one that collects signals.
+Verdict change_user(Request& request) {
+  const i32 real = request.int_arg(0);
+  const bool for_good = real != 0 && (request.row.nr == SYS_setuid || real != -1);
+  return for_good && request.guest().context.facts.home_uid == 0 ? Verdict::go_home("gives up root")
+                                                                 : Verdict::forward();
+}
+
+Verdict prctl(Request& request) {
+  switch (request.args[0]) {
+    case PR_SET_NAME: return set_name(request);
+    case PR_GET_NAME:
+    case PR_SET_THP_DISABLE:
+    case PR_GET_THP_DISABLE:
+    case PR_GET_TSC:
+    case PR_GET_TID_ADDRESS:
+    case PR_SET_VMA: return Verdict::run_here();
+    case PR_SET_SECCOMP:
+    case PR_SET_MM:
+    case PR_SET_TSC:
+    case PR_SET_FPEMU:
+    case PR_SET_UNALIGN:
+    case PR_SET_SYSCALL_USER_DISPATCH: return Verdict::go_home("needs prctl");
+    default: return Verdict::forward();  // Credentials, dumpability and the like belong to the process at home.
+  }
+}
+
+// The permission to use AMX is the process', at home as here, and tiles are not carried. So it stays at home from then.
+Verdict arch_prctl(Request& request) {
+  constexpr u64 kRequestXcompPerm = 0x1023;
+  return request.args[0] == kRequestXcompPerm ? Verdict::go_home("needs arch_prctl") : Verdict::run_here();
+}
+
+}  // namespace omig::host::handlers

@@ -1,0 +1,74 @@
+// SPDX-License-Identifier: Apache-2.0
+// A guest's system call, and what is to become of it. Neither knows how the call was trapped or how home is reached.
+#pragma once
+
+#include "homed/host/process/guest.h"
+
+namespace omig::host {
+
+struct Request {
+  const syscalls::Row& row;
+  std::array<u64, 6> args;
+  GuestThread& thread;
+  Deputy& home;
+  syscalls::Memory& memory;
+  // This is false on the event loop. Code that would wait returns Verdict::needs_worker() then, before it has changed
+  // anything, and is run again.
+  bool may_block = false;
+
+  Guest& guest() const { return *thread.guest; }
+  i32 int_arg(size_t index) const { return static_cast<i32>(args.at(index)); }
+  HomeFd fd_arg(size_t index) const { return {int_arg(index)}; }
+
+  template <typename T>
+  std::optional<T> read(u64 address) const {
+    T value{};
+    return memory.read(GuestAddr{address}, &value, sizeof value) ? std::optional(value) : std::nullopt;
+  }
+  template <typename T>
+  bool write(u64 address, const T& value) const {
+    return memory.write(GuestAddr{address}, &value, sizeof value);
+  }
+};
+
+struct Verdict {
+  enum class Kind {
+    forward,       // The deputy executes it as its row describes.
+    answer,        // It returns `value`.
+    run_here,      // The guest's own kernel executes it.
+    go_home,       // The process goes home, for `reason`, and executes it there.
+    interrupt,     // It was given up at home; `value` says whether it had begun.
+    needs_worker,  // See Request::may_block.
+    ended,         // The guest is being killed, and the call with it.
+  };
+
+  Kind kind = Kind::forward;
+  i64 value = 0;
+  std::string reason;
+  // With run_here: the guest gets this descriptor at number `value` first.
+  std::shared_ptr<const Fd> descriptor;
+  // With run_here: this runs on the same worker after the call has been let go.
+  std::function<void()> afterwards;
+
+  static Verdict forward() { return {}; }
+  static Verdict answer(i64 result) { return {Kind::answer, result}; }
+  static Verdict run_here() { return {Kind::run_here}; }
+  static Verdict go_home(std::string why) { return {Kind::go_home, 0, std::move(why)}; }
+  static Verdict interrupt(bool had_begun) { return {Kind::interrupt, had_begun ? 1 : 0}; }
+  static Verdict needs_worker() { return {Kind::needs_worker}; }
+  static Verdict ended() { return {Kind::ended}; }
+};
+
+// What hangs on a row of the table (syscalls::Handler). Either function may be null.
+struct Handlers {
+  Verdict (*before)(Request& request) = nullptr;
+  // It gets the result of the forwarded call, whose output is in the guest's memory by then.
+  Verdict (*after)(Request& request, i64 result) = nullptr;
+};
+
+Handlers handlers_of(syscalls::Handler handler);
+
+// Decides about a call that has just been trapped, and carries out what the host does itself.
+Verdict dispatch(Request& request);
+
+}  // namespace omig::host

@@ -1,0 +1,95 @@
+// SPDX-License-Identifier: Apache-2.0
+// Calls that send signals, or that change which of them home must keep.
+#include <sys/syscall.h>
+
+#include "homed/host/signal/signal_relay.h"
+#include "homed/host/syscall/handlers.h"
+
+namespace omig::host::handlers {
+namespace {
+
+constexpr int kHighestSignal = 64;
+
+// The arguments of kill, tkill, tgkill, rt_sigqueueinfo and rt_tgsigqueueinfo.
+struct Sending {
+  explicit Sending(const Request& request) {
+    const u32 nr = request.row.nr;
+    const bool names_both = nr == SYS_tgkill || nr == SYS_rt_tgsigqueueinfo;
+    const size_t first = names_both ? 1 : 0;
+    if (names_both) process = HomeTid{request.int_arg(0)};
+    to_thread = names_both || nr == SYS_tkill;
+    target = HomeTid{request.int_arg(first)};
+    signal = request.int_arg(first + 1);
+    if (nr == SYS_rt_sigqueueinfo || nr == SYS_rt_tgsigqueueinfo) info_at = request.args.at(first + 2);
+  }
+
+  std::optional<HomeTid> process;
+  HomeTid target;
+  bool to_thread = false;
+  int signal = 0;
+  std::optional<u64> info_at;
+};
+
+// The first thread can be sent to as long as the process lives.
+bool lives(const Guest& guest, HomeTid tid) {
+  if (tid == guest.home_pid) return true;
+  const auto thread = guest.thread(tid);
+  return thread && !has_ended(guest.pid, thread->tid);
+}
+
+}  // namespace
+
+// Signals to oneself stay here, so that they are there before the call returns (raise, abort, pthread_kill).
+Verdict kill(Request& request) {
+  Guest& guest = request.guest();
+  const Sending sending(request);
+  const int signal = sending.signal;
+  if (sending.process.value_or(guest.home_pid) != guest.home_pid || signal < 0 || signal > kHighestSignal ||
+      (!sending.to_thread && sending.target != guest.home_pid))
+    return Verdict::forward();
+  if (!request.may_block) return Verdict::needs_worker();
+  // Whoever has joined a thread finds it gone, though its deputy may live for a moment.
+  if (sending.process && !lives(guest, sending.target)) return Verdict::answer(-ESRCH);
+  const auto receiver = sending.to_thread ? guest.thread(sending.target) : nullptr;
+  if (signal == 0 || signal == SIGKILL || (sending.to_thread && !receiver) ||
+      guest.signals->link().is_for_signalfd(signal))
+    return Verdict::forward();
+  std::optional<siginfo_t> info = sending.info_at ? request.read<siginfo_t>(*sending.info_at) : siginfo_t{};
+  if (!info) return Verdict::answer(-EFAULT);
+  if (!sending.info_at) {
+    info->si_code = sending.to_thread ? SI_TKILL : SI_USER;
+    info->si_pid = guest.home_pid.value;
+    info->si_uid = guest.context.facts.home_uid;
+  }
+  info->si_signo = signal;
+  if (receiver)
+    guest.signals->deliver(*receiver, *info);
+  else
+    guest.signals->deliver({&*info, 1}, &request.thread);
+  return Verdict::answer(0);
+}
+
+// SIGCHLD's action decides at home whether children become zombies; the handler itself runs here.
+Verdict sigaction(Request& request) {
+  const auto action = request.args[1] != 0 ? request.read<wire::KernelSigaction>(request.args[1]) : std::nullopt;
+  if (!action || request.int_arg(0) != SIGCHLD) return Verdict::run_here();  // The kernel says what is wrong with it.
+  if (!request.may_block) return Verdict::needs_worker();
+  request.home.call(SYS_rt_sigaction, {SIGCHLD, Argument::in(bytes_of(*action)), 0, sizeof action->mask});
+  return Verdict::run_here();
+}
+
+// A signalfd at home reads signals that are pending there, so the deputy must leave them.
+Verdict after_signalfd(Request& request, i64 result) {
+  const auto mask = result >= 0 ? request.read<u64>(request.args[1]) : std::nullopt;
+  if (!mask) return Verdict::answer(result);
+  if (!request.may_block) return Verdict::needs_worker();
+  Guest& guest = request.guest();
+  guest.signals->link().add_signalfd(*mask);
+  guest.signals->request_scan();
+  const auto masks = request.thread.masks();
+  if (masks && ((masks->pending | masks->shared_pending) & guest.signals->link().signalfds()) != 0)
+    guest.context.recaller.recall(request.thread.guest, "a signalfd is to read signals that are here");
+  return Verdict::answer(result);
+}
+
+}  // namespace omig::host::handlers

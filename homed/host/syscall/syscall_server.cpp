@@ -1,0 +1,157 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "homed/host/syscall/syscall_server.h"
+
+#include <fmt/format.h>
+#include <poll.h>
+
+#include "homed/host/process/process_table.h"
+#include "homed/host/syscall/forwarded_call.h"
+
+namespace omig::host {
+
+// One thread at a time works on it.
+struct SyscallServer::Call {
+  Call(std::shared_ptr<void> owner, std::shared_ptr<GuestThread> of, const seccomp_notif& notification,
+       const syscalls::Row& row)
+      : visit(std::move(owner)),
+        thread(std::move(of)),
+        id(notification.id),
+        memory(thread->tid),
+        request{row, {}, *thread, thread->deputy, memory} {
+    std::ranges::copy(notification.data.args, request.args.begin());
+  }
+
+  const std::shared_ptr<void> visit;
+  const std::shared_ptr<GuestThread> thread;
+  const u64 id;
+  GuestMemory memory;
+  Request request;
+  std::optional<ForwardedCall> forwarded;
+  std::vector<u8> record;
+};
+
+bool SyscallServer::on_ready(long events) {
+  if ((events & POLLIN) == 0) return false;  // The last guest is gone.
+  if (const auto notification = listener_.receive()) begin(*notification);
+  return true;
+}
+
+bool SyscallServer::is_waiting_for_replies() const { return context_.processes.all_await_replies(); }
+
+void SyscallServer::begin(const seccomp_notif& notification) {
+  std::shared_ptr<GuestThread> thread = context_.processes.find_thread(HostTid{static_cast<i32>(notification.pid)});
+  if (!thread) return listener_.answer(notification.id, -ENOSYS);
+  thread->take_over();
+  RestartState& restart = thread->restart;
+  if (restart.cut.local) restart.cut = {};
+  restart.eintr_ok = false;
+  thread->call.set_mask(std::nullopt);
+  thread->mapped_copy.reset();
+  const syscalls::Row* const row = syscalls::find(static_cast<u32>(notification.data.nr));
+  if (row != nullptr)
+    return decide(std::make_shared<Call>(context_.executor.owner(), std::move(thread), notification, *row));
+  restart.cut = {};
+  go_home(thread, notification.id, fmt::format("needs syscall {}", static_cast<u32>(notification.data.nr)));
+}
+
+void SyscallServer::decide(const CallPtr& call) {
+  if (call->request.may_block) call->thread->call.begin();
+  Verdict verdict = dispatch(call->request);
+  if (verdict.kind == Verdict::Kind::needs_worker) return on_worker(call, &SyscallServer::decide);
+  const CutCall cut = std::exchange(call->thread->restart.cut, {});
+  if (verdict.kind != Verdict::Kind::forward) return carry_out(call, std::move(verdict), nullptr);
+  call->forwarded.emplace(call->request, cut);
+  prepare(call);
+}
+
+void SyscallServer::prepare(const CallPtr& call) {
+  Verdict verdict = call->forwarded->prepare();
+  if (verdict.kind != Verdict::Kind::forward) return carry_out(call, std::move(verdict), &SyscallServer::prepare);
+  const bool fits_loop = !call->forwarded->has_deadline() && call->forwarded->message().size() <= wire::kMaxRecord;
+  if (!call->request.may_block)
+    return fits_loop ? send_from_loop(call) : on_worker(call, &SyscallServer::send_from_worker);
+  if (!fits_loop) return send_from_worker(call);
+  call->request.may_block = false;  // The call may wait at home for long, and should not hold a thread meanwhile.
+  context_.executor.loop().post([this, call] { send_from_loop(call); });
+}
+
+void SyscallServer::send_from_loop(const CallPtr& call) {
+  SealedLink& link = call->thread->deputy.link();
+  if (link.has_input() || !link.seal(call->forwarded->message(), &call->record))
+    return on_worker(call, &SyscallServer::send_from_worker);
+  receive_on_loop(call, call->record);
+}
+
+void SyscallServer::send_from_worker(const CallPtr& call) {
+  const std::span<const u8> message = call->forwarded->message();
+  if (!call->thread->deputy.link().send(message.data(), message.size())) return call->thread->guest->on_deputy_lost();
+  conclude(call);
+}
+
+// If the connection fails, a worker finds out whether the deputy comes back.
+void SyscallServer::receive_on_loop(const CallPtr& call, std::span<const u8> to_send) {
+  const SealedLink::Inbox inbox = call->thread->deputy.link().inbox();
+  call->thread->awaits_reply = true;
+  context_.executor.loop().io().exchange(inbox.fd, to_send, inbox.room, [this, call](long received) {
+    SealedLink& link = call->thread->deputy.link();
+    call->thread->awaits_reply = false;
+    if (received <= 0) return on_worker(call, &SyscallServer::conclude);
+    link.received(static_cast<size_t>(received));
+    if (link.has_input() || link.has_failed())
+      conclude(call);
+    else
+      receive_on_loop(call, {});
+  });
+}
+
+void SyscallServer::conclude(const CallPtr& call) {
+  carry_out(call, call->forwarded->conclude(), &SyscallServer::conclude);
+}
+
+void SyscallServer::on_worker(const CallPtr& call, Step step) {
+  call->request.may_block = true;
+  context_.executor.on_worker([this, call, step] { (this->*step)(call); });
+}
+
+void SyscallServer::carry_out(const CallPtr& call, Verdict verdict, Step again) {
+  GuestThread& thread = *call->thread;
+  switch (verdict.kind) {
+    case Verdict::Kind::needs_worker: return on_worker(call, again);
+    case Verdict::Kind::go_home: return go_home(call->thread, call->id, std::move(verdict.reason));
+    case Verdict::Kind::interrupt: return interrupt(call->thread, call->id, verdict.value != 0);
+    case Verdict::Kind::answer:
+      thread.call.end();
+      thread.hand_over();
+      return listener_.answer(call->id, verdict.value);
+    case Verdict::Kind::run_here:
+      if (verdict.descriptor && !listener_.install(call->id, verdict.descriptor->get(), home_fd(verdict.value)))
+        return go_home(call->thread, call->id, "cannot map a file there");
+      thread.call.end();
+      thread.hand_over();
+      listener_.let_run(call->id);
+      if (verdict.afterwards) verdict.afterwards();
+      return;
+    case Verdict::Kind::forward:
+    case Verdict::Kind::ended: return;
+  }
+}
+
+// The call counts as in flight until the freeze is under way. Wherever the thread wakes up, it issues it again.
+void SyscallServer::go_home(const std::shared_ptr<GuestThread>& thread, u64 id, std::string reason) {
+  thread->call.begin();
+  context_.recaller.recall_for_call(thread->guest, std::move(reason),
+                                    [this, thread, id] { interrupt(thread, id, false); });
+}
+
+// R6: ERESTARTSYS makes the guest's kernel run a handler and restart the call or not. The interrupt before it makes
+// sure that the kernel looks at the result even if another thread has taken the signal meanwhile.
+void SyscallServer::interrupt(const std::shared_ptr<GuestThread>& thread, u64 id, bool had_begun) {
+  context_.tracer.post([this, thread, id, had_begun] {
+    thread->restart.eintr_ok = had_begun && !thread->guest->freezing;
+    thread->interrupt();
+    thread->call.end();
+    listener_.answer(id, kRestartSys);
+  });
+}
+
+}  // namespace omig::host

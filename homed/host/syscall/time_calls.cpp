@@ -1,0 +1,160 @@
+// SPDX-License-Identifier: Apache-2.0
+// Sleeps, limits, and CPU time as a guest sees it: what its kernel here counts, behind what it has used before
+// (lib/image/usage.h). Its children are home's, and what those have used on other nodes stands in home's ledger.
+#include <fmt/format.h>
+#include <sys/syscall.h>
+#include <sys/times.h>
+
+#include "homed/host/signal/signal_relay.h"
+#include "homed/host/syscall/handlers.h"
+
+namespace omig::host::handlers {
+namespace {
+
+constexpr u64 kNsPerSecond = 1'000'000'000;
+
+timeval to_timeval(u64 ns) {
+  return {static_cast<time_t>(ns / kNsPerSecond), static_cast<suseconds_t>(ns % kNsPerSecond / 1000)};
+}
+
+void set_cpu(rusage* usage, const image::CpuTime& used) {
+  usage->ru_utime = to_timeval(used.user_ns);
+  usage->ru_stime = to_timeval(used.system_ns);
+}
+
+void add_cpu(const Request& request, u64 usage_at, image::CpuTime used) {
+  std::optional<rusage> usage = request.read<rusage>(usage_at);
+  if (!usage) return;
+  used += {to_ns(usage->ru_utime), to_ns(usage->ru_stime)};
+  set_cpu(&*usage, used);
+  request.write(usage_at, *usage);
+}
+
+image::CpuTime cpu_of(GuestThread& thread) { return thread.cpu.shown(thread_cpu(thread.guest->pid, thread.tid)); }
+
+}  // namespace
+
+image::CpuTime children_cpu_elsewhere(const Request& request, i32 only_child) {
+  const i32 pid = request.guest().home_pid.value;
+  const std::string ledger =
+      request.home.read_file(fmt::format("{}/{}", request.guest().header.account.directory, pid));
+  std::map<i32, bool> counts;
+  image::CpuTime sum;
+  for (const image::UsageRecord& record : image::parse_ledger(ledger)) {
+    const i32 child = image::concerns_through(record, pid);
+    if (child == 0 || child == pid) continue;
+    if (!counts.contains(child))
+      counts[child] = only_child != 0 ? child == only_child : !request.home.process_exists(HomeTid{child});
+    if (counts[child]) sum += record.used;
+  }
+  return sum;
+}
+
+// A negative clock names a process or thread and a kind (include/linux/posix-timers_types.h). The deputy answers for
+// other processes' clocks.
+Verdict cpu_clock(Request& request) {
+  constexpr i32 kPerThread = 4;
+  constexpr i32 kKindMask = 3;
+  constexpr i32 kUserOnly = 1;
+  constexpr i32 kOfFile = 3;
+  const i32 clock = request.int_arg(0);
+  if (clock >= 0 && clock != CLOCK_PROCESS_CPUTIME_ID && clock != CLOCK_THREAD_CPUTIME_ID) return Verdict::run_here();
+  Guest& guest = request.guest();
+  const HomeTid named{clock < 0 ? ~(clock >> 3) : 0};
+  const bool of_thread = clock < 0 ? (clock & kPerThread) != 0 : clock == CLOCK_THREAD_CPUTIME_ID;
+  const auto thread = of_thread && named.value != 0 ? guest.thread(named) : request.thread.shared_from_this();
+  const bool of_another = of_thread ? !thread : named.value != 0 && named != guest.home_pid;
+  if (of_another || (clock < 0 && (clock & kKindMask) == kOfFile)) return Verdict::forward();
+  const image::CpuTime used = of_thread ? cpu_of(*thread) : guest.cpu_time();
+  const u64 ns = clock < 0 && (clock & kKindMask) == kUserOnly ? used.user_ns : used.total_ns();
+  const timespec value{static_cast<time_t>(ns / kNsPerSecond), static_cast<long>(ns % kNsPerSecond)};
+  return Verdict::answer(request.write(request.args[1], value) ? 0 : -EFAULT);
+}
+
+// Runtimes wait for their own threads in steps of microseconds (Go's sysmon, Java's safepoints), and the way home takes
+// longer than that. A signal or a freeze waits for the end of such a sleep.
+Verdict sleep(Request& request) {
+  constexpr long kShortNs = 1'000'000;
+  const RestartState& restart = request.thread.restart;
+  const bool by_clock = request.row.nr == SYS_clock_nanosleep;
+  if (restart.wait_deadline_ns != 0 || restart.at_home ||
+      (by_clock && static_cast<u32>(request.args[0]) > CLOCK_MONOTONIC))
+    return Verdict::forward();
+  const auto time = request.read<timespec>(request.args[by_clock ? 2 : 0]);
+  if (!time || time->tv_sec != 0 || time->tv_nsec < 0 || time->tv_nsec > kShortNs) return Verdict::forward();
+  if (!request.may_block) return Verdict::needs_worker();
+  clock_nanosleep(CLOCK_MONOTONIC, 0, &*time, nullptr);
+  return Verdict::answer(0);
+}
+
+// After a local wait the kernel restarts it by itself. A sleep that began at home is finished by the deputy.
+Verdict restart(Request& request) { return request.thread.restart.at_home ? Verdict::forward() : Verdict::run_here(); }
+
+// The garbage collectors of Java and others ask for their thread's CPU time all the time.
+Verdict thread_usage(Request& request) {
+  constexpr std::chrono::milliseconds kFresh{100};
+  GuestThread& thread = request.thread;
+  if (request.int_arg(0) != RUSAGE_THREAD || SteadyClock::now() - thread.usage_since > kFresh)
+    return Verdict::forward();
+  rusage usage = thread.usage;
+  set_cpu(&usage, cpu_of(thread));
+  return Verdict::answer(request.write(request.args[1], usage) ? 0 : -EFAULT);
+}
+
+Verdict after_rusage(Request& request, i64 result) {
+  const i32 who = request.int_arg(0);
+  if (result != 0) return Verdict::answer(result);
+  if (who == RUSAGE_CHILDREN) {
+    if (!request.may_block) return Verdict::needs_worker();
+    add_cpu(request, request.args[1], children_cpu_elsewhere(request));
+  } else if (std::optional<rusage> usage = request.read<rusage>(request.args[1])) {
+    set_cpu(&*usage, who == RUSAGE_THREAD ? cpu_of(request.thread) : request.guest().cpu_time());
+    request.write(request.args[1], *usage);
+    if (who == RUSAGE_THREAD) {
+      request.thread.usage = *usage;
+      request.thread.usage_since = SteadyClock::now();
+    }
+  }
+  return Verdict::answer(result);
+}
+
+Verdict after_times(Request& request, i64 result) {
+  std::optional<tms> times = request.args[0] != 0 ? request.read<tms>(request.args[0]) : std::nullopt;
+  if (!times) return Verdict::answer(result);
+  if (!request.may_block) return Verdict::needs_worker();
+  const image::CpuTime own = request.guest().cpu_time();
+  const image::CpuTime children = children_cpu_elsewhere(request);
+  times->tms_utime = static_cast<clock_t>(to_ticks(own.user_ns));
+  times->tms_stime = static_cast<clock_t>(to_ticks(own.system_ns));
+  times->tms_cutime += static_cast<clock_t>(to_ticks(children.user_ns));
+  times->tms_cstime += static_cast<clock_t>(to_ticks(children.system_ns));
+  request.write(request.args[0], *times);
+  return Verdict::answer(result);
+}
+
+Verdict after_wait(Request& request, i64 result) {
+  const bool by_id = request.row.nr == SYS_waitid;
+  const u64 usage_at = request.args[by_id ? 4 : 3];
+  if (usage_at == 0 || result < 0) return Verdict::answer(result);
+  const i32 child =
+      by_id ? request.read<siginfo_t>(request.args[2]).value_or(siginfo_t{}).si_pid : static_cast<i32>(result);
+  if (child == 0) return Verdict::answer(result);
+  if (!request.may_block) return Verdict::needs_worker();
+  add_cpu(request, usage_at, children_cpu_elsewhere(request, child));
+  return Verdict::answer(result);
+}
+
+Verdict after_limit(Request& request, i64 result) {
+  Guest& guest = request.guest();
+  const size_t first = request.row.nr == SYS_prlimit64 ? 1 : 0;  // That one names a process first.
+  const bool is_own = first == 0 || request.args[0] == 0 || request.int_arg(0) == guest.home_pid.value;
+  const u64 limit_at = request.args.at(first + 1);
+  if (const auto limit = result == 0 && is_own && limit_at != 0 ? request.read<rlimit>(limit_at) : std::nullopt) {
+    const auto resource = static_cast<u32>(request.args.at(first));
+    guest.account.set_limit(guest, resource, {limit->rlim_cur, limit->rlim_max});
+    if (resource == RLIMIT_CPU) guest.signals->request_scan();
+  }
+  return Verdict::answer(result);
+}
+
+}  // namespace omig::host::handlers

@@ -1,0 +1,182 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "homed/host/visit.h"
+
+#include <sys/ptrace.h>
+#include <sys/syscall.h>
+#include <sys/wait.h>
+
+#include "homed/host/migrate/home_destination.h"
+#include "homed/host/process/home_room.h"
+#include "homed/host/signal/local_waits.h"
+#include "homed/host/signal/siginfo.h"
+#include "homed/host/signal/signal_relay.h"
+#include "homed/host/signal/stops.h"
+
+namespace omig::host {
+namespace {
+
+bool comes_from_home(const image::Header& header) { return header.actions_known == 0; }
+
+siginfo_t siginfo_of(const image::Pending& pending) {
+  siginfo_t info{};
+  std::memcpy(&info, pending.siginfo, sizeof info);
+  return info;
+}
+
+void queue_pending(const Guest& guest, const image::Pending& pending) {
+  const siginfo_t info = encode_siginfo(siginfo_of(pending));
+  const auto thread = guest.thread(HomeTid{pending.tid});
+  if (pending.tid == 0)
+    syscall(SYS_rt_sigqueueinfo, guest.pid, info.si_signo, &info);
+  else
+    syscall(SYS_rt_tgsigqueueinfo, guest.pid, thread ? thread->tid : guest.pid, info.si_signo, &info);
+  if (thread) thread->signal_queued = true;
+}
+
+}  // namespace
+
+Visit::Visit(const HostServices& host, VisitFacts facts, const Token& token, std::unique_ptr<Sandbox> sandbox)
+    : token_(token),
+      sandbox_(std::move(sandbox)),
+      door_(token),
+      migrator_(context_, host.engine, host.rings),
+      context_{std::move(facts), {host.loop, host.workers}, tracer_, processes_, migrator_},
+      births_(context_, *sandbox_, door_, host.await_homed) {}
+
+std::shared_ptr<GuestThread> Visit::adopt_thread(const std::shared_ptr<Guest>& guest, const image::Thread& captured,
+                                                 pid_t tid, Arrival link) {
+  auto thread = std::make_shared<GuestThread>(guest, HostTid{tid}, HomeTid{captured.tid}, std::move(link));
+  thread->deputy.link().persist();
+  RestartState& restart = thread->restart;
+  restart.at_home = captured.restart_at_home != 0;
+  restart.cut = {captured.cut_short, captured.done_bytes};
+  thread->will_reissue(restart.cut, captured.regs);
+  if (captured.sleep_deadline_ns != 0) {
+    restart.wait_deadline_ns = captured.sleep_deadline_ns - static_cast<u64>(facts().monotonic_offset_ns);
+    restart.wait_call = {captured.regs.rax, captured.regs.rdi, captured.regs.rsi, captured.regs.rdx};
+  }
+  thread->cpu.start(captured.shown, captured.unrecorded, thread_cpu(guest->pid, tid));
+  return thread;
+}
+
+void Visit::adopt(Arrived arrived) {
+  context_.executor.set_owner(weak_from_this());
+  const image::Image& image = arrived.image;
+  const auto guest = std::make_shared<Guest>(context_, HostTid{sandbox_->guest()}, image.header,
+                                             image.threads.front().name, std::move(arrived.job));
+  attach_signal_link(*guest, std::move(arrived.ear), arrived.links.front().thread.able, image.header.ear_excluded);
+  guest->files.adopt(image, arrived.file_ids, std::move(arrived.segments));
+  HomeMemory& home = guest->home_memory;
+  home.vmas = image.home_vmas;
+  home.writes.userfaultfd = std::move(arrived.write_tracker);
+  // What home has kept of a guest from another node, or got in an attempt to go there, is not written down anywhere.
+  home.dirty = !comes_from_home(image.header);
+  if (comes_from_home(image.header)) {
+    home.segments_as_came = hashes_of(guest->files.segments());
+    pending_at_home_ = image.pending;
+  }
+  const image::Account& account = image.header.account;
+  const image::CpuTime here = process_cpu(guest->pid);
+  guest->cpu.start(account.shown, account.unrecorded, here);
+  apply_limits(guest->pid, account, account.shown, here);
+  for (size_t i = 0; i < image.threads.size(); ++i) {
+    const image::Thread& captured = image.threads[i];
+    processes_.add(adopt_thread(guest, captured, arrived.tids.at(captured.tid), std::move(arrived.links[i])));
+  }
+  for (const image::Pending& pending : image.pending) queue_pending(*guest, pending);
+  server_.emplace(context_, std::move(arrived.listener));
+  guest->signals->start();
+}
+
+// Signals that waited for single threads at home have travelled with the image, so the deputies' own copies go.
+void Visit::settle_with_home(Guest& guest) {
+  for (const image::Pending& pending : pending_at_home_) {
+    const u64 mask = signal_bit(siginfo_of(pending).si_signo);
+    const timespec no_wait{};
+    if (const auto thread = guest.thread(HomeTid{pending.tid}))
+      thread->deputy.call(SYS_rt_sigtimedwait,
+                          {Argument::in(bytes_of(mask)), 0, Argument::in(bytes_of(no_wait)), sizeof mask});
+  }
+  const bool has_image = has_image_at_home(guest);
+  if (has_image)
+    keep_home_memory(guest, pending_at_home_.empty());
+  else
+    discard_home_memory(guest);
+  protector_.protect(guest, has_image && pending_at_home_.empty());
+}
+
+void Visit::serve() {
+  std::shared_ptr<Guest> first = processes_.guests().front();
+  const std::chrono::seconds longest_absence = first->signals->link().connection().longest_absence();
+  if (comes_from_home(first->header)) {
+    settle_with_home(*first);
+  } else {
+    first->signals->link().announce_signalfds();  // Its former host has had all signals held at home.
+    protector_.protect(*first, false);
+  }
+  serving_ = true;
+  door_.expect_births();
+  context_.executor.loop().serve({shared_from_this(), &*server_});
+  for (const auto& thread : first->threads()) resume_with_rest_of_wait(*thread);
+  first->signals->request_scan();
+  first.reset();
+  while (!processes_.empty()) tracer_.pump();
+  await_deputies(longest_absence);
+}
+
+// A deputy that is cut off comes back, and must find here that its program has ended, and how.
+void Visit::await_deputies(std::chrono::seconds longest_absence) {
+  constexpr std::chrono::seconds kAtLeast{10};
+  constexpr milliseconds kLookEvery{50};
+  const auto deadline = SteadyClock::now() + std::max(kAtLeast, longest_absence);
+  for (ProcessTable::Guests parting; !(parting = processes_.parting()).empty(); tracer_.pump(kLookEvery)) {
+    const bool give_up = SteadyClock::now() >= deadline || !sandbox_->is_alive();
+    for (const auto& guest : parting) give_up ? guest->end_links() : guest->stop_waiting_for_ended_deputy();
+  }
+}
+
+void Visit::end() {
+  sandbox_->destroy();
+  tracer_.close();
+}
+
+void Visit::on_stop(pid_t tid, int status) {
+  const std::shared_ptr<GuestThread> thread = processes_.find_thread(HostTid{tid});
+  if (!thread) return births_.on_unknown_stop(tid);
+  thread->take_over();
+  thread->trace.stopped = true;
+  const int signal = WSTOPSIG(status);
+  user_regs_struct regs{};
+  switch (const int event = status >> 16) {
+    case PTRACE_EVENT_STOP: return on_event_stop(*thread, signal);
+    case PTRACE_EVENT_SECCOMP:
+      if (!get_registers(tid, &regs)) return;
+      return regs.orig_rax == SYS_rt_sigtimedwait ? on_sigtimedwait(*thread, regs)
+                                                  : births_.on_seccomp_stop(*thread, regs);
+    case PTRACE_EVENT_CLONE:
+    case PTRACE_EVENT_FORK:
+    case PTRACE_EVENT_VFORK: return births_.on_child_event(*thread, event == PTRACE_EVENT_VFORK);
+    case 0:
+      if (signal != (SIGTRAP | 0x80)) return on_signal_stop(*thread, signal);
+      if (!thread->trace.birth || !Births::on_failed_call(*thread)) on_syscall_stop(*thread);
+      return;
+    default: return thread->resume();
+  }
+}
+
+void Visit::on_exit(pid_t tid, int status, const rusage& used) {
+  births_.on_unknown_exit(tid);
+  const std::shared_ptr<GuestThread> thread = processes_.find_thread(HostTid{tid});
+  if (thread) Births::on_parent_exit(*thread);
+  if (thread && thread->guest->pid != tid) return processes_.remove(thread);
+  const std::shared_ptr<Guest> guest = thread ? thread->guest : processes_.find_guest(HostTid{tid});
+  if (!guest) return;
+  guest->on_exit(status, {to_ns(used.ru_utime), to_ns(used.ru_stime)});
+  if (!processes_.empty()) sandbox_->reap_inside();
+}
+
+void Visit::on_tick() {
+  for (const auto& guest : processes_.guests()) guest->signals->scan();
+}
+
+}  // namespace omig::host

@@ -1,0 +1,21 @@
+// SPDX-License-Identifier: Apache-2.0
+// The two halves of why_stays(), for the mover, which needs their error codes and does not always need both.
+#pragma once
+
+#include "homed/process/reasons.h"
+#include "lib/base/error.h"
+
+namespace omig {
+
+// Checks everything but the mappings.
+Expected<> check_process(pid_t pid, const ReasonsQuery& query);
+
+enum class OtherProcesses {
+  visible,
+  hidden,  // Memory that they could share is refused with ErrorCode::needs_root.
+};
+
+// Checks the mappings. It reads smaps, for which the kernel walks all page tables of the process.
+Expected<MemoryFacts> check_memory(pid_t pid, const ReasonsQuery& query, OtherProcesses others);
+
+}  // namespace omig
