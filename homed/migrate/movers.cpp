@@ -129,7 +129,7 @@ void Movers::after_order(const std::shared_ptr<Mover>& mover) {
 awaitable<Expected<Json>> Movers::ask(std::optional<MoverUser> user, Json order, milliseconds timeout) {
   const auto found = find_or_start(user);
   if (!found) co_return failure(found.error());
-  const std::shared_ptr<Mover> mover = *found;
+  const std::shared_ptr<Mover>& mover = *found;
   const u64 id = ++last_id_;
   order["id"] = id;
   const std::string packet = order.dump(-1, ' ', false, Json::error_handler_t::replace);

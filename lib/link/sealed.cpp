@@ -40,15 +40,19 @@ void must(bool done) {
 void key_stream(std::span<const u8> key, const Nonce& nonce, std::span<u8> to) {
   u8 iv[4 + wire::kNonceBytes] = {};  // OpenSSL: the counter, then the nonce
   std::copy(nonce.begin(), nonce.end(), iv + 4);
+  static const EVP_CIPHER* const chacha20 = EVP_CIPHER_fetch(nullptr, "ChaCha20", nullptr);
   std::unique_ptr<EVP_CIPHER_CTX, decltype(&EVP_CIPHER_CTX_free)> context(EVP_CIPHER_CTX_new(), &EVP_CIPHER_CTX_free);
   std::ranges::fill(to, u8{0});
   int bytes = 0;
-  must(context && EVP_EncryptInit_ex(context.get(), EVP_chacha20(), nullptr, key.data(), iv) == 1 &&
+  must(context && EVP_EncryptInit_ex(context.get(), chacha20, nullptr, key.data(), iv) == 1 &&
        EVP_EncryptUpdate(context.get(), to.data(), &bytes, to.data(), static_cast<int>(to.size())) == 1);
 }
 
+// Each is fetched once, because OpenSSL would otherwise look it up by name for every new key.
 const EVP_CIPHER* evp_of(wire::Cipher cipher) {
-  return cipher == wire::Cipher::aes128_gcm ? EVP_aes_128_gcm() : EVP_chacha20_poly1305();
+  static const EVP_CIPHER* const aes = EVP_CIPHER_fetch(nullptr, "AES-128-GCM", nullptr);
+  static const EVP_CIPHER* const chacha = EVP_CIPHER_fetch(nullptr, "ChaCha20-Poly1305", nullptr);
+  return cipher == wire::Cipher::aes128_gcm ? aes : chacha;
 }
 
 // After recv(2) has returned 0. The error of a connection that broke is told to one caller only; for the next it looks

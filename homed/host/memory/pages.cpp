@@ -307,7 +307,8 @@ bool send_pages(pid_t pid, const PageRequest& request, const PageSink& sink, Pag
 
 // One warm buffer, filled with whatever has come, headers and pages alike (KERNEL.md 6).
 bool receive_runs(const ReadSome& read_some, const PlaceRun& place, Ranges* gone, Ranges* guards, size_t buffer_bytes) {
-  std::vector<u8> buffer(buffer_bytes);
+  const auto storage = std::make_unique_for_overwrite<u8[]>(buffer_bytes);  // A small image touches little of it.
+  const std::span<u8> buffer(storage.get(), buffer_bytes);
   image::PageRun run;  // what of it has not come yet
   u64 kind = 0;
   for (size_t have = 0;;) {

@@ -42,7 +42,8 @@ Expected<Snapshot> GuestSource::freeze() {
       image = freeze_guest(guest_).and_then([&] {
         frozen = true;
         threads_ = guest_.threads();
-        std::ranges::stable_partition(threads_, [&](const auto& thread) { return thread->tid == guest_.lead(); });
+        std::stable_partition(threads_.begin(), threads_.end(),
+                              [&](const auto& thread) { return thread->tid == guest_.lead(); });
         return capture_guest(guest_, threads_, engine_);
       });
     });
