@@ -304,6 +304,8 @@ Json Peers::give_ticket(const Peer& peer, const Json& request) {
   }
   if (find_binary("omig-host").empty())
     return refusal("omig-host is not installed on " + d_.config.name, cluster::code_of(UnfitFor::everyone));
+  if (const Expected<> prepared = hosts_.prepare(request); !prepared)
+    return refusal(fmt::format("{} cannot start a host: {}", d_.config.name, prepared.error().message));
   const Ticket ticket = Ticket::fresh();
   const Json asker{{"fingerprint", peer.fingerprint}, {"cluster", d_.credentials.cluster()}};
   tickets_.give(ticket.name, {ticket, request, asker}, now_ms() + kTicketFor_ms, kMoveAttempts);

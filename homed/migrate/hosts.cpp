@@ -160,7 +160,10 @@ Expected<Hosts::HostPtr> Hosts::start(const std::string& home, std::optional<uid
                        rename(unnamed.c_str(), (directory / socket_name).c_str()) == 0;
   Expected<HostPtr> host =
       written ? connect(child.pid, record) : system_failure("cannot write " + record_path.string());
-  if (!host) kill(child.pid, SIGKILL);
+  if (!host) {
+    kill(child.pid, SIGKILL);
+    unlink(record_path.c_str());
+  }
   return host;
 }
 
@@ -174,6 +177,15 @@ Hosts::HostPtr Hosts::find_for(const std::string& home, uid_t uid) {
     if (!host->is_retired && host->home == home && host->uid == uid && fits(*host) && d_.children.running(pid))
       return host;
   return nullptr;
+}
+
+Expected<> Hosts::prepare(const Json& request) {
+  const std::string home = text_field(request, "home");
+  const auto uid = field<uid_t>(request, "uid", 0);
+  if (!request.contains("uid") || hold_of(d_.settings.limits, 1) != Hold{} || find_for(home, uid)) return {};
+  const Expected<HostPtr> host = start(home, uid);
+  if (!host) return failure(host.error());
+  return {};
 }
 
 // A node of an earlier release does not say whose a guest is that moves on, so that guest gets a host of its own.

@@ -25,6 +25,8 @@ class Hosts {
 
   // Connects to the hosts that an earlier homed has started.
   void adopt_running();
+  // Starts the shared host for this request for a ticket, if there is none, while a failure can still be answered.
+  Expected<> prepare(const Json& request);
   // Passes a connection that has shown this ticket to the host for its process, which is started if there is none.
   awaitable<void> pass_source(Fd connection, Ticket ticket, Json request, Json peer);
   // Passes a link to the host that knows its token. `opening` is its hello and first record.

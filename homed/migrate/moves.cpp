@@ -376,7 +376,9 @@ awaitable<MoveResult> Moves::command(const HostAddress& host, VisitorKey key, co
       co_return refused(fmt::format("process {} has ended", pid), ErrorCode::no_process);
     co_await net::pause(timer, milliseconds(20));
   }
-  if (!answer) co_return refused(fmt::format("the host of process {} on {} does not answer", pid, host_node));
+  if (!answer)
+    co_return refused(
+        fmt::format("the host of process {} on {} does not answer: check that homed runs there", pid, host_node));
   co_return result_from(*answer);
 }
 

@@ -15,7 +15,7 @@ namespace {
 constexpr const char* kFlood = R"py(
 import os, socket, sys
 directory, doors = sys.argv[1], [(a.split(":")[0], int(a.split(":")[1])) for a in sys.argv[2:]]
-words = (b"", b"O", b"OMIG\1\0\0\0" + os.urandom(16), b"\x16\x03\1\2\0\1" + os.urandom(40), b"GET / HTTP/1.1\r\n\r\n", os.urandom(4000))
+words = (b"", b"O", b"OMIG\12\0\0\0", b"OMIG\1\0\0\0" + os.urandom(16), b"\x16\x03\1\2\0\1" + os.urandom(40), b"GET / HTTP/1.1\r\n\r\n", os.urandom(4000))
 held, made = [], 0
 while made < 10000 or not os.path.exists(directory + "/end"):
     s = socket.socket()
@@ -25,7 +25,7 @@ while made < 10000 or not os.path.exists(directory + "/end"):
         s.send(words[made % len(words)])
     except OSError: pass
     held.append(s)  # and stays silent
-    if len(held) > 500: held.pop(0).close()
+    if len(held) > 900: held.pop(0).close()
     made += 1
     if made == 1000: open(directory + "/flooded", "w").close()
 print("made")

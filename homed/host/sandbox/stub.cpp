@@ -175,6 +175,8 @@ pid_t await_guest() {
   const long guest = clone3(0, SIGCHLD, await_guest());
   check(guest, "clone guest with its pid");
   if (guest == 0) be_guest();
+  // unshare(2) gives a new time namespace only to children, so INIT follows the guest into it.
+  check(setns(static_cast<int>(syscall(SYS_pidfd_open, guest, 0)), CLONE_NEWTIME), "setns time");
   close_range(0, kCellInit - 1, 0);
   close_range(kCellInit + 1, kCellLastPid - 1, 0);
   close_range(kCellLastPid + 1, ~0u, 0);
