@@ -180,6 +180,7 @@ class Host final : public HomedLink::Events {
     source.reset();
     if (!retired_) workers_.submit([this] { (*sandboxes_)->make_ahead(); });
     if (arrived) (*visit)->serve();
+    retire_if_broken();
     end_visit(**visit);
     prctl(PR_SET_NAME, "worker");
   }
@@ -195,19 +196,25 @@ class Host final : public HomedLink::Events {
     });
   }
 
+  // A node short of memory may kill the process that makes sandboxes. homed then starts another host.
+  void retire_if_broken() {
+    if (sandboxes_ && !(*sandboxes_)->is_broken()) return;
+    retired_ = true;
+    homed_.tell({{"op", "retired"}});
+  }
+
   Expected<std::shared_ptr<Visit>> create_visit(const Source& source, const MoveRequest& request) {
     const bool as_promised = source.moves > 0 || request.pid == field<i32>(source.promised, "pid", 0);
     if (!as_promised || request.home != options_.home || (options_.uid >= 0 && request.uid != options_.uid))
       return failure("the ticket was for another process");
-    if (!sandboxes_ || (*sandboxes_)->is_broken()) {
-      retired_ = true;
-      homed_.tell({{"op", "retired"}});
-    }
+    retire_if_broken();
     if (!sandboxes_) return failure(sandboxes_.error());
     Expected<std::unique_ptr<Sandbox>> sandbox = (*sandboxes_)->take();
-    if (!sandbox)
-      return failure(source.moves > 0 && retired_ ? Error{ErrorCode::needs_ticket, "its host is ending"}
-                                                  : sandbox.error());
+    if (!sandbox && retired_ && source.moves > 0) return failure(ErrorCode::needs_ticket, "its host is ending");
+    if (!sandbox && retired_ && has_made_sandbox_)
+      return failure(ErrorCode::busy, fmt::format("busy: its host on {} is ending, try again", options_.node));
+    if (!sandbox) return failure(sandbox.error());
+    has_made_sandbox_ = true;
     VisitFacts facts{.node = options_.node,
                      .store = ".",
                      .home_name = request.home,
@@ -279,6 +286,7 @@ class Host final : public HomedLink::Events {
   Doorway door_;
   const HostServices services_;
   std::atomic<bool> retired_ = false;  // It takes no more guests on kept connections, and ends with its last one.
+  std::atomic<bool> has_made_sandbox_ = false;
 
   std::mutex mutex_;  // Protects the following fields, and keeps what homed is told about visits in order.
   std::map<pid_t, std::shared_ptr<Visit>> visits_;

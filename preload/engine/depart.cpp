@@ -168,7 +168,8 @@ void roll_back(SlotBlock& b) {
   }
   for (u32 phase; (phase = load(&st.phase)) != kResume;) futex_wait(&st.phase, phase);
   close_fd(&b.link_fd);
-  resume_as_departed(b);
+  put_registrations_back(b);
+  continue_call(b);
 }
 
 void resume_as_departed(SlotBlock& b) {

@@ -151,6 +151,10 @@ void resume_from_frame(SlotBlock& b) {
   sys(__NR_set_tid_address, b.clear_child_tid);
   if (b.rseq != 0) sys(__NR_rseq, b.rseq, b.rseq_bytes, 0, b.rseq_signature);
   b.has_resume = 0;
+  continue_call(b);
+}
+
+void continue_call(SlotBlock& b) {
   renew_rest(b);
   const u64 call_at = frame_of(b).rip;
   end_cut_short(b);

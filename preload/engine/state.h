@@ -264,6 +264,8 @@ long serve_resume_state(SlotBlock& b, const wire::Frame& frame);
 long take_resume_state(SlotBlock& b, const wire::Frame& frame, Source source);
 long serve_go(SlotBlock& b, const wire::Frame& frame);
 void end_cut_short(SlotBlock& b);
+// Returns to the program. A wait that the move has interrupted goes on for the time that is left.
+[[noreturn]] void continue_call(SlotBlock& b);
 void drop_aborts();                                                 // late ones, before the program's action is back
 void leave_deputy_life(const wire::KernelSigaction& abort_action);  // by the last of the threads that go home
 [[noreturn]] void resume_from_frame(SlotBlock& b);
