@@ -32,7 +32,7 @@ inline void fault_point(std::string_view name) {
   const std::string_view how = colon == std::string_view::npos ? "" : wanted.substr(colon + 1);
   if (name != wanted.substr(0, colon)) return;
   if (how == "cut") return cut_connections();
-  kill(getpid(), how == "stop" ? SIGSTOP : SIGKILL);
+  raise(how == "stop" ? SIGSTOP : SIGKILL);  // With kill(), this thread could run on until another takes the signal.
 }
 
 }  // namespace omig::host
