@@ -36,6 +36,8 @@ constexpr size_t kMostRequests = 8;
   std::ofstream("/proc/self/uid_map") << fmt::format("0 {} 1", uid);
   std::ofstream("/proc/self/gid_map") << fmt::format("0 {} 1", gid);
   for (const char* place : {kDirectory, "/sys/fs/cgroup"}) CLAIM(mount("none", place, "tmpfs", 0, "mode=700") == 0);
+  // A real mover or host would outlive its daemon, and write into the next one's directory. This one cannot start.
+  CLAIM(std::ofstream("/sys/fs/cgroup/omig-host").good() && setenv("OMIG_LIBEXEC", "/sys/fs/cgroup", 1) == 0);
 }
 
 Config configuration() {
