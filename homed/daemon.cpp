@@ -4,6 +4,7 @@
 #include <algorithm>
 
 #include "homed/node/node.h"
+#include "lib/os/proc.h"
 
 namespace omig {
 
@@ -61,12 +62,12 @@ bool speaks_with_us(const Daemon& d, const cluster::NodeEntry& node) {
 bool may_administer(uid_t asker) { return asker == 0 || asker == geteuid(); }
 
 Json not_an_administrator(std::string_view what) {
-  return refusal(fmt::format("only root and the user whom this homed serves may {}", what), "not permitted");
+  return refusal(fmt::format("only root and the user whom this homed serves may {}", what), ErrorCode::not_permitted);
 }
 
 bool may_command(Daemon& d, const VisitorKey& process, const Asker& asker) {
   if (process.home != d.config.name) return may_administer(asker.uid);
-  const auto status = read_text_file(fmt::format("/proc/{}/status", process.pid));
+  const auto status = read_text_file(proc_file(process.pid, "status"));
   const auto owner = owner_in(status.value_or(""));
   return owner && may_command(asker, *owner);
 }

@@ -9,6 +9,7 @@
 
 #include "homed/cluster/secure.h"
 #include "homed/cluster/stream.h"
+#include "homed/migrate/callbacks.h"
 #include "homed/migrate/children.h"
 #include "homed/node/node.h"
 #include "homed/process/guest_group.h"
@@ -80,6 +81,7 @@ struct Daemon {
   Onlooker onlooker{log_line};
   Processes processes;
   Visitors visitors;
+  Callbacks callbacks;
   GuestGroups groups;
   History history;
   cluster::Window window;

@@ -267,6 +267,7 @@ awaitable<void> keep_watch(Rooms& rooms) {
       ledger.sweep();
       rooms.members.remember_peers();
       d.groups.sweep();
+      d.callbacks.sweep();
       keep_newest(d.config.state_dir + "/file-hashes", kMostHashes, ~0ull);
       for (const char* log : {"/homed.log", "/host.log", "/omdiscd.log"}) keep_short(d.config.state_dir + log);
     }

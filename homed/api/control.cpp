@@ -34,6 +34,7 @@ std::vector<Operation> all_operations(Daemon& d, Moves& moves, Peers& peers, Mem
   return {
       {"ping",     kAnyone, immediate([&](Req) { return ping(d); })},
       {"nodes",    kAnyone, immediate([&](Req) { return list_nodes(d); })},
+      {"guest_totals", kAnyone, immediate([&](Req) { return guest_totals(d); })},
 
       {"ps",       kAnyone, [&](Req r) { return processes.list(r); }, nullptr, cost_of_ps},
       {"where",    kUser, [&](Req r) { return processes.where(r); }},

@@ -85,21 +85,22 @@ awaitable<Json> set_job(Daemon& d, Json request, Asker asker) {
   // Who asks about itself and is not known is about to become something else (tools/omctl/cmd/launch.cpp).
   Process* p = d.processes.look_at(pid, now_ms(), pid != asker.pid);
   if (p == nullptr)
-    co_return refusal(fmt::format("process {}: not started under this homed, or it has ended", pid), "no process");
+    co_return refusal(fmt::format("process {}: not started under this homed, or it has ended", pid), ErrorCode::no_process);
   std::string wrong;
   const auto change = change_from(request, &wrong);
-  if (!change) co_return refusal(wrong, "invalid");
+  if (!change) co_return refusal(wrong, ErrorCode::invalid);
   if (change->any() && !may_command(d, {d.config.name, pid}, asker))
-    co_return refusal(fmt::format("process {}: {}", pid, kNotYours), "not permitted");
+    co_return refusal(fmt::format("process {}: {}", pid, kNotYours), ErrorCode::not_permitted);
   p->job = change->applied_to(p->job);
   const cluster::Job job = p->job;
   if (p->where == Where::away && change->any()) {
     const HostAddress host{p->host, p->token};
     const std::string node = p->node;
     const Json order = order_of(pid, job);
-    const auto told = co_await command_host(host, order, kHostLimit);
+    const auto told = co_await d.callbacks.command(host, order, kHostLimit);
     if (!told || !field(*told, "ok", false))
-      co_return refusal(fmt::format("process {}: {}, where it is, was not told; ask again", pid, node), "busy");
+      co_return refusal(fmt::format("process {}: {}, where it is, was not told; ask again", pid, node),
+                        ErrorCode::busy);
   }
   co_return answer_of(pid, job);
 }

@@ -57,6 +57,12 @@ Json list_nodes(Daemon& d) {
   return {{"ok", true}, {"node", d.config.name}, {"nodes", std::move(nodes)}, {"problems", std::move(problems)}};
 }
 
+Json guest_totals(const Daemon& d) {
+  Json answer = to_json(d.visitors.totals());
+  answer["ok"] = true;
+  return answer;
+}
+
 Json set_policy(Daemon& d, const Request& request) {
   const std::string name = text_field(request.body, "name");
   const cluster::Policy* policy = cluster::policy_named(name);

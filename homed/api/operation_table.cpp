@@ -18,9 +18,7 @@ Operation::Handler immediate(std::function<Json(const Request&)> function) {
   return [function = std::move(function)](const Request& request) { return ready(function(request)); };
 }
 
-Json refuse(ErrorCode code, std::string reason) {
-  return refusal(std::move(reason), std::string(name_of(code)).c_str());
-}
+Json refuse(ErrorCode code, std::string reason) { return refusal(std::move(reason), code); }
 
 OperationTable::OperationTable(std::vector<Operation> operations, IsForeignProcess is_foreign_process)
     : operations_(std::move(operations)), is_foreign_process_(std::move(is_foreign_process)) {}

@@ -17,7 +17,7 @@ namespace omig::api {
 // Messages are built outside the coroutines, because GCC 12 cannot compile a braced list of JSON inside one.
 namespace {
 
-using CpuTimes = std::map<pid_t, u64>;  // In milliseconds.
+using Listed = std::map<pid_t, Json>;  // What their hosts say of our processes that are away.
 
 std::string where_name(Where where) {
   switch (where) {
@@ -45,28 +45,33 @@ awaitable<void> refresh_if_unknown(Daemon& d, pid_t pid) {
   if (d.processes.look_at(pid, now_ms()) == nullptr && d.visitors.find(pid).empty()) co_await d.visitors.refresh();
 }
 
-// Asks the hosts of our processes for their CPU times. A host that does not answer at once is left out.
-awaitable<CpuTimes> cpu_times_away(Daemon& d) {
+// Asks the hosts of our processes, or of only one. A host that does not answer at once is left out.
+awaitable<Listed> list_away(Daemon& d, pid_t only = 0) {
   constexpr milliseconds kHostTimeout{300};
   constexpr i64 kTotalTimeout_ms = 1'000;
-  CpuTimes known;
+  Listed known;
   std::map<Token, HostAddress> visits;
   for (const auto& [pid, p] : d.processes.all())
-    if (p.where == Where::away) visits[p.token] = {p.host, p.token};
+    if (p.where == Where::away && (only == 0 || pid == only)) visits[p.token] = {p.host, p.token};
   const i64 deadline_ms = now_ms() + kTotalTimeout_ms;
   Json request;
   request["op"] = "list";
   for (const auto& [token, address] : visits) {
     if (now_ms() > deadline_ms) break;
-    const auto answer = co_await command_host(address, request, kHostTimeout);
+    const auto answer = co_await d.callbacks.command(address, request, kHostTimeout);
     if (!answer || !answer->contains("guests") || !(*answer)["guests"].is_array()) continue;
     for (const Json& guest : (*answer)["guests"])
-      if (guest.is_object()) known[field<i32>(guest, "pid", 0)] = field<u64>(guest, "all_cpu_ms", 0);
+      if (guest.is_object()) known[field<i32>(guest, "pid", 0)] = guest;
   }
   co_return known;
 }
 
-Json describe_processes(Daemon& d, const CpuTimes& away, const Asker& asker) {
+void tell_calls(Json& item, const Listed& away, pid_t pid) {
+  if (!away.contains(pid)) return;
+  for (const char* key : {"calls", "calls_local", "home_wait_ms"}) item[key] = field<u64>(away.at(pid), key, 0);
+}
+
+Json describe_processes(Daemon& d, const Listed& away, const Asker& asker) {
   Json list = Json::array();
   std::vector<pid_t> pids;
   for (const auto& [pid, p] : d.processes.all()) pids.push_back(pid);
@@ -78,7 +83,8 @@ Json describe_processes(Daemon& d, const CpuTimes& away, const Asker& asker) {
               {"state", std::string(1, p.state)},
               {"uid", p.uid},
               {"threads", p.threads},
-              {"cpu_ms", away.contains(pid) ? away.at(pid) : p.cpu_ms + ledger_cpu_ms(d.config.state_dir, pid)},
+              {"cpu_ms", away.contains(pid) ? field<u64>(away.at(pid), "all_cpu_ms", 0)
+                                            : p.cpu_ms + ledger_cpu_ms(d.config.state_dir, pid)},
               {"rss_bytes", p.rss_bytes},
               {"demand", p.meter.demand()},
               {"moves", p.moves},
@@ -86,6 +92,7 @@ Json describe_processes(Daemon& d, const CpuTimes& away, const Asker& asker) {
               {"moving", d.moving.contains({d.config.name, pid})},
               {"command", commands[list.size()]}};
     tell_job(item, p.job);
+    tell_calls(item, away, pid);
     if (!p.refusal.empty() && obeys(d, pid, asker)) item["refusal"] = p.refusal;
     list.push_back(std::move(item));
   }
@@ -103,6 +110,8 @@ Json describe_guests(Daemon& d) {
               {"rss_bytes", v.rss_bytes},
               {"demand", v.meter.demand()},
               {"calls", v.calls},
+              {"calls_local", v.calls_local},
+              {"home_wait_ms", v.home_wait_ms},
               {"since_ms", v.since_ms},
               {"image_bytes", v.image_bytes},
               {"image_us", v.image_us},
@@ -118,7 +127,7 @@ Json describe_guests(Daemon& d) {
   return guests;
 }
 
-Json ps_answer(Daemon& d, const CpuTimes& away, const Asker& asker) {
+Json ps_answer(Daemon& d, const Listed& away, const Asker& asker) {
   return {{"ok", true},
           {"node", d.config.name},
           {"processes", describe_processes(d, away, asker)},
@@ -169,7 +178,7 @@ bool ProcessHandlers::is_foreign(pid_t pid, const Asker& asker) const {
 }
 
 awaitable<Json> ProcessHandlers::list(const Request& request) {
-  const CpuTimes away = co_await cpu_times_away(d_);
+  const Listed away = co_await list_away(d_);
   co_return ps_answer(d_, away, request.asker);
 }
 
@@ -202,12 +211,18 @@ awaitable<Json> ProcessHandlers::why(const Request& request) {
   const i64 began_ms = now_ms();
   Json json = obstacles_to_moving(d_, pid, asker);
   why_rate_limit_.took(user, began_ms, now_ms());
+  const Listed away = co_await list_away(d_, pid);
+  tell_calls(json, away, pid);
   const Process* p = d_.processes.look_at(pid, now_ms());
   const std::vector<VisitorKey> visits = d_.visitors.find(pid);
   if (p == nullptr && visits.empty() && !read_stat(pid)) co_return where_answer(d_, pid);  // It is a refusal.
   const VisitorKey key = p == nullptr && !visits.empty() ? visits.front() : VisitorKey{d_.config.name, pid};
-  if (const auto guest = d_.visitors.all().find(key); guest != d_.visitors.all().end())
+  if (const auto guest = d_.visitors.all().find(key); guest != d_.visitors.all().end()) {
     tell_job(json, guest->second.job);
+    json["calls"] = guest->second.calls;
+    json["calls_local"] = guest->second.calls_local;
+    json["home_wait_ms"] = guest->second.home_wait_ms;
+  }
   std::string text;
   if (p != nullptr && p->where == Where::away) {
     const cluster::Seen* there = d_.window.find(p->node);

@@ -38,7 +38,7 @@ std::optional<Identity> identity_from(const Json& answer, const std::string& key
 Json no_authority(const Daemon& d, const char* what) {
   return refusal(fmt::format("{} cannot {}: only {} can, which founded the cluster (or who has its authority.pem)",
                              d.config.name, what, founder_of(d.credentials.identity().cluster)),
-                 "not permitted");
+                 ErrorCode::not_permitted);
 }
 
 // No visit outlives a reboot, and this is written while programs wait: so it lies in memory, where it can.
@@ -81,25 +81,25 @@ std::string Members::why_not_another_cluster() const {
 awaitable<Json> Members::enroll(std::string token, Endpoint* member) {
   const auto invitation = invitation_in(token);
   if (!invitation)
-    co_return refusal("this is no token: omctl cluster invite, on the other node, prints one", "invalid");
+    co_return refusal("this is no token: omctl cluster invite, on the other node, prints one", ErrorCode::invalid);
   *member = invitation->at;
   const std::string held = why_not_another_cluster();
   // We belong to it already; one that nobody there speaks to any more gets another certificate.
   if (!held.empty() && invitation->cluster == d_.credentials.cluster()) co_return Json{{"ok", true}};
-  if (!held.empty()) co_return refusal(held, "busy");
+  if (!held.empty()) co_return refusal(held, ErrorCode::busy);
   std::string error;
   const Peer founder = co_await call_founder(d_.io, invitation->at, invitation->cluster, kReach, &error);
-  if (!founder.stream) co_return refusal(fmt::format("{}: {}", invitation->at.text(), error), "node down");
+  if (!founder.stream) co_return refusal(fmt::format("{}: {}", invitation->at.text(), error), ErrorCode::node_down);
   if (founder.fingerprint == d_.credentials.fingerprint())
     co_return refusal(
         fmt::format("{} is this node itself: use the token on the node that is to join", invitation->at.text()),
-        "invalid");
+        ErrorCode::invalid);
   const std::string key = new_private_key();
   const Json request = enroll_request(invitation->secret, public_key_of(key), d_.config.name);
   std::optional<Json> answer;
   if (co_await net::send_json(*founder.stream, request, kReach))
     answer = co_await net::recv_json(*founder.stream, kReach);
-  if (!answer) co_return refusal(invitation->at.text() + " gives no answer", "node down");
+  if (!answer) co_return refusal(invitation->at.text() + " gives no answer", ErrorCode::node_down);
   if (!field(*answer, "ok", false)) co_return *answer;
   const auto made = identity_from(*answer, key, invitation->cluster);
   if (!made) co_return refusal(invitation->at.text() + " answered nonsense");
@@ -112,7 +112,7 @@ awaitable<Json> Members::enroll(std::string token, Endpoint* member) {
 awaitable<Json> Members::found() {
   co_await settle();
   if (changing_) co_return already_changing();
-  if (const std::string held = why_not_another_cluster(); !held.empty()) co_return refusal(held, "busy");
+  if (const std::string held = why_not_another_cluster(); !held.empty()) co_return refusal(held, ErrorCode::busy);
   d_.credentials.begin_change(new_cluster(d_.config.name));
   std::string backup_dir;
   if (const std::string wrong = d_.credentials.commit_change(&backup_dir); !wrong.empty()) {
@@ -131,7 +131,7 @@ Json Members::invite(const Json& request) {
   const u32 seconds = field<u32>(request, "seconds", kUsual_s), uses = field<u32>(request, "uses", 1);
   if (seconds < kShortest_s || seconds > kLongest_s || uses == 0 || uses > kMostUses)
     return refusal(fmt::format("an invitation lasts {} s to 7 days, for 1 to {} nodes", kShortest_s, kMostUses),
-                   "invalid");
+                   ErrorCode::invalid);
   return {{"ok", true},
           {"token", peers_.invite(std::chrono::seconds(seconds), uses)},
           {"seconds", seconds},
@@ -148,9 +148,9 @@ Json Members::revoke(const Json& request) {
   const std::string fingerprint = seen != nullptr ? seen->entry.identity : node;
   if (!hex_decode(fingerprint, ignored, sizeof ignored))
     return refusal(fmt::format("no node {} known here (omctl cluster status --json tells fingerprints)", node),
-                   "no node");
+                   ErrorCode::no_node);
   if (fingerprint == d_.credentials.fingerprint())
-    return refusal(d_.config.name + " is this node itself: omctl leave", "invalid");
+    return refusal(d_.config.name + " is this node itself: omctl leave", ErrorCode::invalid);
   if (const std::string wrong = d_.credentials.revoke(fingerprint); !wrong.empty()) return refusal(wrong);
   peers_.withdraw_invitations();  // it may know one that is not used up
   log("revoked {} ({})", node, fingerprint);

@@ -124,7 +124,7 @@ struct Members::Change {
   Settings before_;
 };
 
-Json Members::already_changing() { return refusal("busy: its cluster is being changed already, try again", "busy"); }
+Json Members::already_changing() { return refusal("busy: its cluster is being changed already, try again", ErrorCode::busy); }
 
 Json Members::tell() const {
   Json json{{"ok", true},
@@ -253,7 +253,7 @@ awaitable<Json> Members::load_map(Listener listener, Json request) {
   const cluster::ParsedMap parsed = cluster::parse_resolved_map(text_field(request, "map"));
   if (!parsed.errors.empty()) {
     const cluster::MapError& first = parsed.errors.front();
-    co_return refusal(fmt::format("the map {}: line {}: {}", name, first.line, first.text), "invalid");
+    co_return refusal(fmt::format("the map {}: line {}: {}", name, first.line, first.text), ErrorCode::invalid);
   }
   cluster::Membership wanted;
   std::string wrong;
@@ -262,7 +262,7 @@ awaitable<Json> Members::load_map(Listener listener, Json request) {
   } catch (const std::runtime_error& e) {
     wrong = e.what();
   }
-  if (!wrong.empty()) co_return refusal(wrong, "invalid");
+  if (!wrong.empty()) co_return refusal(wrong, ErrorCode::invalid);
   const bool only_idle = field(request, "only_idle", false);
   co_await settle();
   Json home;
@@ -272,7 +272,7 @@ awaitable<Json> Members::load_map(Listener listener, Json request) {
     if (!field(home, "ok", false)) co_return home;
   }
   const std::string held = what_holds(wanted, only_idle);
-  if (!held.empty()) co_return refusal(held, "busy");
+  if (!held.empty()) co_return refusal(held, ErrorCode::busy);
   if (wanted.listen != d_.config.listen) wrong = peers_.listen_also(wanted.listen);
   if (!wrong.empty()) co_return refusal(wrong);
   Json answer = adopt(wanted);
@@ -295,7 +295,7 @@ awaitable<Json> Members::leave(Listener listener, Json request) {
     home = co_await go_home(listener);
     if (!field(home, "ok", false)) co_return home;
   }
-  if (const std::string held = what_holds(wanted, true); !held.empty()) co_return refusal(held, "busy");
+  if (const std::string held = what_holds(wanted, true); !held.empty()) co_return refusal(held, ErrorCode::busy);
   change.hold_all();
   co_await peers_.say_goodbye();
   Json answer = adopt(wanted);
@@ -318,7 +318,7 @@ awaitable<Json> Members::join(Json request) {
     member = inviting;
   }
   const bool discovered = field(request, "discovered", false);
-  if (!member) co_return refusal("join needs the address of a member: A.B.C.D:PORT", "invalid");
+  if (!member) co_return refusal("join needs the address of a member: A.B.C.D:PORT", ErrorCode::invalid);
   if (peers_.membership().form == cluster::Form::map)
     co_return refusal(fmt::format("{} goes by a map, which is not mixed with {}: omctl map off first", d_.config.name,
                                   discovered ? "discovery" : "joining by hand"));
@@ -333,7 +333,7 @@ awaitable<Json> Members::join(Json request) {
 }
 
 awaitable<Json> Members::join_member(Endpoint member, bool discovered) {
-  if (member == d_.config.listen) co_return refusal(member.text() + " is this node itself", "invalid");
+  if (member == d_.config.listen) co_return refusal(member.text() + " is this node itself", ErrorCode::invalid);
   cluster::Membership wanted = peers_.membership();
   if (peers_.membership().form != cluster::Form::discovery)
     wanted.form = discovered ? cluster::Form::discovery : cluster::Form::peers;
@@ -342,7 +342,7 @@ awaitable<Json> Members::join_member(Endpoint member, bool discovered) {
   if (!listen_given_ && wanted.listen.address[0] == kLoopback && member.address[0] != kLoopback)
     wanted.listen = address_towards(member, wanted.listen.port).value_or(wanted.listen);
   if (wanted.listen != d_.config.listen) {
-    if (const std::string held = what_holds(wanted, false); !held.empty()) co_return refusal(held, "busy");
+    if (const std::string held = what_holds(wanted, false); !held.empty()) co_return refusal(held, ErrorCode::busy);
     if (const std::string wrong = peers_.listen_also(wanted.listen); !wrong.empty()) co_return refusal(wrong);
   }
   const Json news = co_await peers_.introduce(member, wanted.listen);

@@ -15,6 +15,7 @@
 #include "homed/node/node.h"
 #include "homed/sched/scheduler.h"
 #include "lib/base/paths.h"
+#include "lib/link/callback.h"
 
 namespace omig {
 
@@ -124,7 +125,7 @@ awaitable<Json> Peers::introduce(Endpoint to, Endpoint as) {
   request["entry"]["endpoint"] = as.text();
   std::string error;
   const std::optional<Json> answer = co_await d_.callers.ask(to, std::move(request), kReach, &error);
-  if (!answer) co_return refusal(fmt::format("{}: {}", to.text(), error), "node down");
+  if (!answer) co_return refusal(fmt::format("{}: {}", to.text(), error), ErrorCode::node_down);
   co_return *answer;
 }
 
@@ -197,7 +198,8 @@ awaitable<void> Peers::serve(tcp::socket socket) {
   }
 }
 
-// A mover that has a ticket, or a link. Both hellos begin with the same magic number, and differ in their versions.
+// A mover that has a ticket, a host that calls back, or a link. Their hellos begin with the same magic number, and
+// differ in their versions.
 awaitable<void> Peers::serve_for_host(tcp::socket socket) {
   static_assert(kTicketMagic == wire::kMagic && sizeof(TicketHello) < sizeof(wire::Hello));
   Standing standing(strangers_, socket);
@@ -211,6 +213,7 @@ awaitable<void> Peers::serve_for_host(tcp::socket socket) {
       co_await hosts_.pass_source(Fd(socket.release(ignored)), promise->ticket, promise->request, promise->peer);
     co_return;
   }
+  if (ticket.version == CallbackHello::kVersion) co_return co_await d_.callbacks.accept(socket, ticket, d_.processes.all());
   wire::Hello hello;
   std::vector<u8> opening(sizeof hello);
   std::memcpy(opening.data(), &ticket, sizeof ticket);
@@ -262,10 +265,10 @@ Json Peers::admit(const Json& request) {
     return refusal(fmt::format("{} does not know this token: it was used, is too old, or {} was started again since "
                                "(omctl cluster invite gives another)",
                                d_.config.name, d_.config.name),
-                   "invalid");
+                   ErrorCode::invalid);
   const Identity& own = d_.credentials.identity();
   const std::string certificate = certify(own, text_field(request, "public_key"), name);
-  if (certificate.empty()) return refusal("no public key, or no authority here", "invalid");
+  if (certificate.empty()) return refusal("no public key, or no authority here", ErrorCode::invalid);
   log("admitted {} to the cluster as {}", name, fingerprint_of(certificate));
   return {{"ok", true},
           {"certificate", certificate},
@@ -297,13 +300,13 @@ wire::Versions versions_in(const Json& request) {
 Json Peers::give_ticket(const Peer& peer, const Json& request) {
   constexpr size_t kMostSaid = 4'096;  // it is kept, and passed on to the host
   if (request.dump(-1, ' ', false, Json::error_handler_t::replace).size() > kMostSaid)
-    return refusal("malformed request", "invalid");
+    return refusal("malformed request", ErrorCode::invalid);
   if (const auto refused = why_not_here(request)) {
     log("refused process {} of {}: {}", field<i32>(request, "pid", 0), text_field(request, "home"), refused->reason);
-    return refusal(refused->reason, cluster::code_of(refused->whom));
+    return refusal(refused->reason, error_code_named(cluster::code_of(refused->whom)));
   }
   if (find_binary("omig-host").empty())
-    return refusal("omig-host is not installed on " + d_.config.name, cluster::code_of(UnfitFor::everyone));
+    return refusal("omig-host is not installed on " + d_.config.name, error_code_named(cluster::code_of(UnfitFor::everyone)));
   if (const Expected<> prepared = hosts_.prepare(request); !prepared)
     return refusal(fmt::format("{} cannot start a host: {}", d_.config.name, prepared.error().message));
   const Ticket ticket = Ticket::fresh();
@@ -445,7 +448,7 @@ std::optional<Peers::NotHere> Peers::why_not_here(const Json& request) const {
                    UnfitFor::now};
   if (const auto flags = request.find("cpu_flags"); flags != request.end() && flags->is_array()) {
     for (const Json& flag : *flags)
-      if (flag.is_string() && !cpu_features().contains(flag.get<std::string>()))
+      if (flag.is_string() && !std::ranges::binary_search(cpu_flags(), flag.get<std::string>()))
         return NotHere{fmt::format("missing CPU feature {} on {}", flag.get<std::string>(), d_.config.name),
                        UnfitFor::everyone};
   }

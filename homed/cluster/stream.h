@@ -10,6 +10,7 @@
 #include <string>
 #include <utility>
 
+#include "lib/base/error.h"
 #include "lib/base/fields.h"
 #include "lib/link/peer.h"
 
@@ -79,10 +80,10 @@ awaitable<std::optional<u8>> peek(tcp::socket& socket, milliseconds timeout);
 
 }  // namespace net
 
-// code: for programs, one of those that docs/reference/control-socket.md lists; empty: none of them.
-inline Json refusal(std::string reason, const char* code = "") {
+// The code is for programs; docs/reference/control-socket.md lists those that users see.
+inline Json refusal(std::string reason, ErrorCode code = ErrorCode::failed) {
   Json json{{"ok", false}, {"reason", std::move(reason)}};
-  if (*code != '\0') json["code"] = code;
+  if (code != ErrorCode::failed) json["code"] = name_of(code);
   return json;
 }
 

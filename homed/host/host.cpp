@@ -8,6 +8,7 @@
 
 #include "homed/host/fault.h"
 #include "homed/host/migrate/receiver.h"
+#include "homed/host/net/callback.h"
 #include "homed/host/net/homed_link.h"
 #include "homed/host/orders.h"
 #include "homed/host/sandbox/privileges.h"
@@ -75,10 +76,31 @@ class Host final : public HomedLink::Events {
   }
 
   // A new homed may be of a newer release, so it starts hosts of its own for new guests.
-  void on_disconnected() override { retire(); }
+  void on_disconnected() override {
+    retire();
+    const std::lock_guard lock(mutex_);
+    if (!home_at_) return;
+    workers_.submit([this, home = *home_at_, connections = connections_] {
+      call_home(
+          home, [&] { return visits_without_homed(connections); },
+          [this](HostMessage link) { take_link(std::move(link)); });
+    });
+  }
+
+  // Returns nothing once a homed has connected again.
+  std::optional<std::vector<CallingVisit>> visits_without_homed(u64 connections_so_far) {
+    const std::lock_guard lock(mutex_);
+    if (connections_ != connections_so_far) return std::nullopt;
+    std::vector<CallingVisit> calling;
+    for (const auto& [id, visit] : visits_)
+      if (const auto guests = visit->processes().guests(); !guests.empty())
+        calling.push_back({id, guests.front()->home_pid.value, visit->token()});
+    return calling;
+  }
 
   void on_connected() override {
     const std::lock_guard lock(mutex_);
+    ++connections_;
     for (const auto& [id, visit] : visits_) {
       Json pids = Json::array();
       for (const auto& guest : visit->processes().guests())
@@ -247,6 +269,10 @@ class Host final : public HomedLink::Events {
     if (!answer) return failure(ErrorCode::not_now, fmt::format("the homed of {} does not answer", options_.node));
     if (!field(*answer, "ok", false))
       return failure(error_code_named(text_field(*answer, "code")), text_field(*answer, "reason"));
+    if (const auto home = Endpoint::parse(text_field(*answer, "home_at"))) {
+      const std::lock_guard lock(mutex_);
+      home_at_ = home;
+    }
     return check_can_live_here(request, options_.node, field(*answer, "mixed_cpus", false));
   }
 
@@ -291,6 +317,8 @@ class Host final : public HomedLink::Events {
   std::mutex mutex_;  // Protects the following fields, and keeps what homed is told about visits in order.
   std::map<pid_t, std::shared_ptr<Visit>> visits_;
   size_t activities_ = 0;
+  u64 connections_ = 0;  // So many homeds have connected.
+  std::optional<Endpoint> home_at_;
 };
 
 Equipment equip(const HostOptions& options) {

@@ -64,6 +64,7 @@ host_sources = files(
   'syscall/syscall_server.cpp',
   'syscall/time_calls.cpp',
   'visit.cpp',
+  'net/callback.cpp',
 )
 host_needs = [cluster_dep, syscalls_dep, image_dep, link_dep, ring_dep, workers_dep, reasons_dep, fmt_dep, json_dep, crypto_dep,
   seccomp_dep, thread_dep]

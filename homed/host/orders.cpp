@@ -12,8 +12,17 @@ using Json = nlohmann::json;
 
 Json refusal(ErrorCode code, std::string reason) { return move_report(failure(code, std::move(reason))); }
 
+constexpr u64 kNsPerMs = 1'000'000;
+
+Json totals() {
+  return {{"calls_local", host_counters.calls.local.load()},
+          {"calls_home", host_counters.calls.home.load()},
+          {"home_wait_ms", host_counters.calls.home_wait_ns / kNsPerMs},
+          {"cache_hits", host_counters.cache_hits.load()},
+          {"cache_misses", host_counters.cache_misses.load()}};
+}
+
 Json describe(const Visit& visit, Guest& guest) {
-  constexpr u64 kNsPerMs = 1'000'000;
   const image::CpuTime here = process_cpu(guest.pid);
   return {{"pid", guest.home_pid.value},
           {"guest_pid", guest.pid},
@@ -25,7 +34,9 @@ Json describe(const Visit& visit, Guest& guest) {
           {"all_cpu_ms", guest.cpu.shown(here).total_ns() / kNsPerMs},
           {"rss_bytes", rss_bytes(guest.lead())},
           {"state", std::string(1, task_state(guest.lead()))},
-          {"calls", guest.calls.load()},
+          {"calls", guest.calls.home.load()},
+          {"calls_local", guest.calls.local.load()},
+          {"home_wait_ms", guest.calls.home_wait_ns / kNsPerMs},
           {"call_bytes", guest.call_bytes.load()},
           {"command", guest.command},
           {"uid", visit.facts().home_uid},
@@ -100,7 +111,7 @@ Json OrderDesk::list(const Json& message, const Order& order, const Visits& visi
       if ((order.pid != 0 && guest->home_pid.value != order.pid) || guest->is_ending()) continue;
       const Listed state{guest->pid,
                          process_cpu_ns(guest->pid).value_or(0),
-                         guest->calls,
+                         guest->calls.home,
                          guest->protection.image_us,
                          guest->protection.past_image,
                          guest->job()};
@@ -116,7 +127,7 @@ Json OrderDesk::list(const Json& message, const Order& order, const Visits& visi
     }
   }
   listed_ = std::move(listed);
-  return {{"ok", true}, {"guests", std::move(described)}, {"unchanged", std::move(unchanged)}};
+  return {{"ok", true}, {"guests", std::move(described)}, {"unchanged", std::move(unchanged)}, {"totals", totals()}};
 }
 
 }  // namespace omig::host

@@ -56,7 +56,10 @@ awaitable<bool> HostLine::say(std::string frame, i32 pid, milliseconds timeout) 
     const std::span<const u8> order = framed.subspan(sizeof(u32));  // the hello says its length
     const wire::Hello hello = hello_for(pid, order.size());
     seals_ = seals_of(host_.token, hello, false);
-    if (!seals_ || !co_await net::connect(socket_, host_.at, timeout)) co_return false;
+    if (!seals_) co_return false;
+    if (!socket_.is_open())
+      if (!co_await net::connect(socket_, host_.at, timeout)) co_return false;
+    has_connected_ = true;
     set_keepalive(socket_.native_handle());  // a move takes its time, and its answer may be lost with the network
     seals_->to_host.seal(order, &record, &hello);
     text.assign(reinterpret_cast<const char*>(&hello), sizeof hello);
@@ -64,6 +67,8 @@ awaitable<bool> HostLine::say(std::string frame, i32 pid, milliseconds timeout) 
   text.append(record.begin(), record.end());
   co_return co_await net::write_all(socket_, std::move(text), timeout);
 }
+
+void HostLine::use(Fd connection) { socket_.assign(tcp::v4(), connection.release()); }
 
 awaitable<std::optional<Json>> HostLine::ask(Json request, milliseconds timeout) {
   const std::string frame = frame_json(request);
@@ -77,11 +82,6 @@ awaitable<std::optional<Json>> HostLine::ask(Json request, milliseconds timeout)
     seals_.reset();
   }
   co_return answer;
-}
-
-awaitable<std::optional<Json>> command_host(const HostAddress& host, const Json& request, milliseconds timeout) {
-  HostLine line(co_await asio::this_coro::executor, host);
-  co_return co_await line.ask(request, timeout);
 }
 
 }  // namespace omig

@@ -25,15 +25,17 @@ class HostLine {
   HostLine(asio::any_io_executor executor, HostAddress host) : host_(std::move(host)), socket_(std::move(executor)) {}
   // One at a time. Nothing: the host cannot be reached or does not answer in time; the next order begins anew.
   awaitable<std::optional<Json>> ask(Json request, milliseconds timeout);
+  // The next order goes on this connection, which the host has opened.
+  void use(Fd connection);
+  // Returns false if no order can have reached the host.
+  bool has_connected() const { return has_connected_; }
 
  private:
   awaitable<bool> say(std::string frame, i32 pid, milliseconds timeout);
   HostAddress host_;
   tcp::socket socket_;
   std::optional<Seals> seals_;  // none: no conversation
+  bool has_connected_ = false;
 };
-
-// One request, one answer, one connection.
-awaitable<std::optional<Json>> command_host(const HostAddress& host, const Json& request, milliseconds timeout);
 
 }  // namespace omig

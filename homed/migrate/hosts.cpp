@@ -155,9 +155,8 @@ Expected<Hosts::HostPtr> Hosts::start(const std::string& home, std::optional<uid
   if (uid) record["uid"] = *uid;
   const std::string text = record.dump(-1, ' ', false, Json::error_handler_t::replace) + "\n";
   const fs::path record_path = directory / fmt::format("{}.json", child.pid);
-  const Fd file(open(record_path.c_str(), O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600));
-  const bool written = file && write(file.get(), text.data(), text.size()) == std::ssize(text) &&
-                       rename(unnamed.c_str(), (directory / socket_name).c_str()) == 0;
+  auto file = StagedFile::write(record_path, text, StagedFile::Durability::unsynced);
+  const bool written = file && rename(unnamed.c_str(), (directory / socket_name).c_str()) == 0 && file->commit();
   Expected<HostPtr> host =
       written ? connect(child.pid, record) : system_failure("cannot write " + record_path.string());
   if (!host) {
@@ -300,7 +299,10 @@ Json Hosts::admit(const HostPtr& host, const Json& message) {
   }
   d_.visitors.host_started(key, uid, rss_bytes, field<pid_t>(message, "visit", 0), now_ms());
   log("receiving {} of {}: omig-host {}", key.pid, key.home, host->pid);
-  return {{"ok", true}, {"mixed_cpus", d_.settings.mixed_cpus}};
+  const cluster::Seen* const home = d_.window.find(key.home);
+  return {{"ok", true},
+          {"mixed_cpus", d_.settings.mixed_cpus},
+          {"home_at", home != nullptr ? home->entry.endpoint.text() : ""}};
 }
 
 void Hosts::retire(const HostPtr& host) {

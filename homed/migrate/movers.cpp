@@ -6,7 +6,6 @@
 
 #include <csignal>
 #include <cstring>
-#include <sstream>
 
 #include "homed/process/proc.h"
 #include "lib/base/paths.h"
@@ -18,11 +17,6 @@ constexpr std::chrono::seconds kMoverIdleLimit{60};
 // With subordinate ids, one user can run programs under thousands of uids.
 constexpr size_t kMostIdleMovers = 32;
 constexpr size_t kMostAnswerBytes = 64 << 10;
-
-std::vector<u32> ids_in(std::string_view status, std::string_view name) {
-  std::istringstream words{std::string(status_field(status, name))};
-  return {std::istream_iterator<u32>(words), {}};
-}
 
 std::vector<std::string> mover_command(const std::string& program, const std::string& state_dir,
                                        const std::optional<MoverUser>& user) {
@@ -54,11 +48,11 @@ struct Movers::Mover {
 };
 
 std::optional<MoverUser> MoverUser::of(pid_t pid) {
-  const std::string status = read_text_file(fmt::format("/proc/{}/status", pid)).value_or("");
-  const std::vector<u32> uids = ids_in(status, "Uid");
-  const std::vector<u32> gids = ids_in(status, "Gid");
+  const std::string status = read_text_file(proc_file(pid, "status")).value_or("");
+  const std::vector<u32> uids = status_ids(status, "Uid");
+  const std::vector<u32> gids = status_ids(status, "Gid");
   if (uids.size() < 2 || gids.size() < 2) return std::nullopt;
-  return MoverUser{uids[1], gids[1], ids_in(status, "Groups")};
+  return MoverUser{uids[1], gids[1], status_ids(status, "Groups")};
 }
 
 void Movers::forget(const Mover& mover) {

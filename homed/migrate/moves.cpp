@@ -283,7 +283,7 @@ awaitable<MoveResult> Moves::move_local(pid_t pid, const Process* p, const clust
       if (p != nullptr && p->where == Where::away && p->job != job) {
         const HostAddress host{p->host, p->token};
         const Json order = job_order(pid, p->job);
-        co_await command_host(host, order, milliseconds(5'000));
+        co_await d_.callbacks.command(host, order, milliseconds(5'000));
         p = d_.processes.look_at(pid, now_ms());
       }
     }
@@ -331,7 +331,7 @@ awaitable<MoveResult> Moves::depart(pid_t pid, cluster::NodeEntry target, cluste
 awaitable<Json> Moves::listed_guest(HostAddress host, i32 pid) {
   constexpr milliseconds kLimit{5'000};
   const Json order = order_of("list", pid);
-  const auto answer = co_await command_host(host, order, kLimit);
+  const auto answer = co_await d_.callbacks.command(host, order, kLimit);
   const Json guests = answer ? answer->value("guests", Json::array()) : Json::array();
   for (const Json& guest : guests)
     if (field<i32>(guest, "pid", 0) == pid) co_return guest;
@@ -367,7 +367,7 @@ awaitable<MoveResult> Moves::command(const HostAddress& host, VisitorKey key, co
     if (ticket.is_null()) co_return refusal;
   }
   const Json request = move_order(pid, target, ticket);
-  const auto answer = co_await command_host(at, request, limit);
+  const auto answer = co_await d_.callbacks.command(at, request, limit);
   // A host may be silent because its guest has just ended: a moment later that shows at home too.
   const bool is_home = key.home == d_.config.name;
   asio::steady_timer timer(d_.io);
@@ -500,7 +500,7 @@ awaitable<std::string> Moves::reserve(cluster::MoveDecision decision, std::strin
 awaitable<void> Moves::tell_scheduling(pid_t pid, HostAddress host, std::map<pid_t, Scheduling> threads) {
   constexpr milliseconds kLimit{5'000};
   const Json order = scheduling_order(pid, threads);
-  const auto answer = co_await command_host(host, order, kLimit);
+  const auto answer = co_await d_.callbacks.command(host, order, kLimit);
   // Not told: the next look finds that it differs from what the host knows.
   if (answer && field(*answer, "ok", false)) co_return;
   if (const auto it = d_.processes.all().find(pid); it != d_.processes.all().end()) it->second.scheduling_told.clear();
@@ -509,7 +509,7 @@ awaitable<void> Moves::tell_scheduling(pid_t pid, HostAddress host, std::map<pid
 awaitable<void> Moves::tell_directed(pid_t pid, HostAddress host, DirectedSignals pending) {
   constexpr milliseconds kLimit{5'000};
   const Json order = directed_order(pid, pending);
-  co_await command_host(host, order, kLimit);  // without an answer: we look again in a moment
+  co_await d_.callbacks.command(host, order, kLimit);  // without an answer: we look again in a moment
   d_.directed_told.erase(pending.tid);
 }
 
@@ -518,13 +518,13 @@ awaitable<void> Moves::tell_end(pid_t pid, HostAddress host) {
   asio::steady_timer timer(d_.io);
   co_await net::pause(timer, kKnownBy);  // most hosts know, and are gone
   const Json order = order_of("ended", pid);
-  co_await command_host(host, order, kLimit);
+  co_await d_.callbacks.command(host, order, kLimit);
 }
 
 awaitable<void> Moves::tell_stop(pid_t pid, HostAddress host) {
   constexpr milliseconds kLimit{5'000};
   const Json stop = order_of("stop", pid);
-  const auto answer = co_await command_host(host, stop, kLimit);
+  const auto answer = co_await d_.callbacks.command(host, stop, kLimit);
   if (!answer || !field(*answer, "ok", false)) log("process {} was stopped, but its host did not take note", pid);
   // The SIGCONT may have overtaken us on its own way to the guest.
   if (const auto stat = read_stat(pid); stat && stat->state != 'T') co_await tell_go_on(pid, host);
@@ -534,7 +534,7 @@ awaitable<void> Moves::tell_stop(pid_t pid, HostAddress host) {
 awaitable<void> Moves::tell_go_on(pid_t pid, HostAddress host) {
   constexpr milliseconds kLimit{5'000};
   const Json go_on = order_of("continue", pid);
-  co_await command_host(host, go_on, kLimit);
+  co_await d_.callbacks.command(host, go_on, kLimit);
   // Stopped again meanwhile: that may have been told before this. The next look tells it once more.
   const auto it = d_.processes.all().find(pid);
   if (const auto stat = read_stat(pid); stat && stat->state == 'T' && it != d_.processes.all().end())

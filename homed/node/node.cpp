@@ -12,6 +12,7 @@
 #include <sstream>
 #include <vector>
 
+#include "lib/os/mounts.h"
 #include "lib/os/proc.h"
 
 namespace omig {
@@ -27,14 +28,9 @@ std::optional<double> number_in(std::string_view text) {
 
 // Where a cgroup v1 controller, or v2 (controller empty), is mounted; empty: nowhere.
 std::string find_cgroup_mount(const std::string& root, const std::string& controller) {
-  std::istringstream lines(read_text_file(root + "/proc/self/mounts").value_or(""));
-  std::string device, path, type, options, rest;
-  while (lines >> device >> path >> type >> options && std::getline(lines, rest)) {
-    if (controller.empty() && type == "cgroup2") return path;
-    if (!controller.empty() && type == "cgroup" &&
-        ("," + options + ",").find("," + controller + ",") != std::string::npos)
-      return path;
-  }
+  for (const Mount& mount : parse_mounts(read_file(root + "/proc/self/mounts")))
+    if (controller.empty() ? mount.type == "cgroup2" : mount.type == "cgroup" && mount.has_option(controller))
+      return mount.point;
   return "";
 }
 
@@ -105,21 +101,12 @@ std::vector<std::string> cgroup_folders(const std::string& root, const std::stri
   std::vector<std::string> folders;
   const std::string mount = cgroup_mount(root, controller);
   if (mount.empty()) return folders;
-  std::istringstream lines(read_text_file(root + "/proc/" + process + "/cgroup").value_or(""));
-  std::string line;
-  while (std::getline(lines, line)) {
-    const size_t first = line.find(':');
-    const size_t second = line.find(':', first + 1);
-    if (second == std::string::npos) continue;
-    const std::string names = "," + line.substr(first + 1, second - first - 1) + ",";
-    const bool ours = controller.empty() ? names == ",," : names.find("," + controller + ",") != std::string::npos;
-    if (!ours) continue;
-    for (std::string path = line.substr(second + 1);; path = path.substr(0, path.rfind('/'))) {
-      folders.push_back(root + mount + (path == "/" ? "" : path));
-      if (path.empty() || path == "/") return folders;
-    }
+  const auto own = cgroup_path(read_file(root + "/proc/" + process + "/cgroup"), controller);
+  if (!own) return folders;
+  for (std::string path = *own;; path = path.substr(0, path.rfind('/'))) {
+    folders.push_back(root + mount + (path == "/" ? "" : path));
+    if (path.empty() || path == "/") return folders;
   }
-  return folders;
 }
 
 std::optional<double> number_in_file(const std::string& path) {
@@ -187,20 +174,6 @@ Memory memory_now(const std::string& root) {
   for (const std::string& folder : cgroup_folders(root, ""))
     limit_by(folder, "/memory.max", "/memory.current", "inactive_file", "");
   return memory;
-}
-
-const std::set<std::string>& cpu_features() {
-  static const std::set<std::string> features = [] {
-    std::set<std::string> names;
-    const std::string text = read_text_file("/proc/cpuinfo").value_or("");
-    const size_t at = text.find("\nflags");
-    if (at == std::string::npos) return names;
-    const size_t begin = text.find(':', at) + 1;
-    std::istringstream words(text.substr(begin, text.find('\n', begin) - begin));
-    for (std::string word; words >> word;) names.insert(word);
-    return names;
-  }();
-  return features;
 }
 
 }  // namespace omig

@@ -44,6 +44,5 @@ struct Memory {
 };
 Memory memory_now(const std::string& root = "");
 
-const std::set<std::string>& cpu_features();  // flags of /proc/cpuinfo
 
 }  // namespace omig

@@ -136,7 +136,7 @@ Json change_settings(Daemon& d, const Json& request) {
   Settings wanted = d.settings;
   Json values = request;
   values.erase("op");
-  if (const std::string wrong = take(values, wanted); !wrong.empty()) return refusal(wrong, "invalid");
+  if (const std::string wrong = take(values, wanted); !wrong.empty()) return refusal(wrong, ErrorCode::invalid);
   if (wanted.mptcp && !d.settings.mptcp && !has_multipath())
     return refusal("this kernel has no MPTCP, or does not let it be used (sysctl net.mptcp.enabled)");
   // guest_mb does without: who has too much is sent home. This needs the kernel.

@@ -13,6 +13,7 @@
 #include <vector>
 
 #include "lib/os/file.h"
+#include "lib/os/proc.h"
 
 namespace omig {
 
@@ -112,24 +113,17 @@ double speed_of(const KernelTimes& t) {
 
 std::string speed_key(const std::string& root) {
   const std::string info = read_text_file(root + "/proc/cpuinfo").value_or("");
-  const auto field = [&](std::string_view name) {
-    const size_t at = info.find("\n" + std::string(name));
-    if (at == std::string::npos) return std::string();
-    const size_t end = std::min(info.find('\n', at + 1), info.size());
-    const size_t colon = info.find(": ", at);
-    return colon < end ? info.substr(colon + 2, end - colon - 2) : std::string();
-  };
   std::string clock = read_text_file(root + "/sys/devices/system/cpu/cpu0/cpufreq/scaling_max_freq").value_or("");
   if (clock.empty()) {
     double mhz = 0;
-    const std::string text = field("cpu MHz");
+    const std::string_view text = cpuinfo_field(info, "cpu MHz");
     std::from_chars(text.data(), text.data() + text.size(), mhz);
     clock = fmt::format("{:.0f}00 MHz", mhz / 100);
   }
   while (!clock.empty() && clock.back() == '\n') clock.pop_back();
   std::string boot = read_text_file(root + "/proc/sys/kernel/random/boot_id").value_or("");
   while (!boot.empty() && boot.back() == '\n') boot.pop_back();
-  return fmt::format("{}, {}, boot {}", field("model name"), clock, boot);
+  return fmt::format("{}, {}, boot {}", cpuinfo_field(info, "model name"), clock, boot);
 }
 
 std::optional<double> cached_speed(const std::string& state_dir, const std::string& key) {

@@ -52,11 +52,11 @@ void restore_allowances(Daemon& d) {
 
 Json answer_allow(Daemon& d, const Json& request, const Asker& asker) {
   const uid_t uid = field<u32>(request, "uid", asker.uid);
-  if (uid != asker.uid && asker.uid != 0) return refusal("another user's deputy.allow", "not permitted");
+  if (uid != asker.uid && asker.uid != 0) return refusal("another user's deputy.allow", ErrorCode::not_permitted);
   if (const auto it = request.find("text"); it != request.end()) {
-    if (!it->is_null() && !it->is_string()) return refusal("text is a string or null", "invalid");
+    if (!it->is_null() && !it->is_string()) return refusal("text is a string or null", ErrorCode::invalid);
     const std::string wrong = it->is_null() ? forget(d, uid) : keep(d, uid, it->get<std::string>());
-    if (!wrong.empty()) return refusal(wrong, "invalid");
+    if (!wrong.empty()) return refusal(wrong, ErrorCode::invalid);
   }
   Json answer{{"ok", true}, {"uid", uid}, {"text", nullptr}};
   if (!d.allowances.contains(uid)) return answer;

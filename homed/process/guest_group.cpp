@@ -27,12 +27,6 @@ constexpr u32 kPeriod_us = 20'000;      // short, or a host that has used its sh
 constexpr u64 kHostsRoom = 512u << 20;  // for what it fetches until homed looks, and for the way home
 constexpr std::string_view kName = "omig-guests-";
 
-// Whole, in one write, as the kernel wants it. False: errno says why.
-bool put(const std::string& file, const std::string& text) {
-  const Fd fd(open(file.c_str(), O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600));
-  return fd && write(fd.get(), text.data(), text.size()) == static_cast<ssize_t>(text.size());
-}
-
 bool limited(const std::string& folder) {
   const auto limit = [&](const char* file) {
     return !read_text_file(folder + file).value_or("max").starts_with("max");
@@ -46,11 +40,11 @@ const char* wall_file(bool v2) { return v2 ? "/memory.high" : "/memory.limit_in_
 
 bool set_wall(const std::string& folder, u64 bytes, bool v2) {
   if (v2) {
-    put(folder + "/memory.swap.max", bytes == 0 ? "max" : "0");  // not there if the kernel has no swap
-    return put(folder + wall_file(v2), bytes == 0 ? "max" : std::to_string(bytes));
+    write_file_in_place(folder + "/memory.swap.max", bytes == 0 ? "max" : "0");  // not there if the kernel has no swap
+    return write_file_in_place(folder + wall_file(v2), bytes == 0 ? "max" : std::to_string(bytes));
   }
-  return put(folder + "/memory.swappiness", "0") && put(folder + "/memory.oom_control", "1") &&
-         put(folder + wall_file(v2), bytes == 0 ? "-1" : std::to_string(bytes));
+  return write_file_in_place(folder + "/memory.swappiness", "0") && write_file_in_place(folder + "/memory.oom_control", "1") &&
+         write_file_in_place(folder + wall_file(v2), bytes == 0 ? "-1" : std::to_string(bytes));
 }
 
 bool set_memory(const std::string& visit, u64 bytes, bool v2) {
@@ -59,9 +53,9 @@ bool set_memory(const std::string& visit, u64 bytes, bool v2) {
 
 bool set_cpu(const std::string& visit, u32 percent, bool v2) {
   const u64 quota_us = u64{kPeriod_us} * percent / 100;
-  if (v2) return put(visit + "/cpu.max", percent == 0 ? "max" : fmt::format("{} {}", quota_us, kPeriod_us));
-  return put(visit + "/cpu.cfs_period_us", std::to_string(kPeriod_us)) &&
-         put(visit + "/cpu.cfs_quota_us", percent == 0 ? "-1" : std::to_string(quota_us));
+  if (v2) return write_file_in_place(visit + "/cpu.max", percent == 0 ? "max" : fmt::format("{} {}", quota_us, kPeriod_us));
+  return write_file_in_place(visit + "/cpu.cfs_period_us", std::to_string(kPeriod_us)) &&
+         write_file_in_place(visit + "/cpu.cfs_quota_us", percent == 0 ? "-1" : std::to_string(quota_us));
 }
 
 }  // namespace
@@ -144,7 +138,7 @@ std::optional<GuestGroups::Room> GuestGroups::make(const Hold& hold, std::string
     if (!make_folder(visit) || !grant(visit)) return failed(visit);
     if (!make_folder(guests) || !make_folder(host)) return failed(guests);
     if (each.memory && !set_memory(visit, hold.bytes, each.v2)) return failed(visit);
-    if (each.pids && !put(visit + "/pids.max", std::to_string(host::kMostVisitTasks))) return failed(visit);
+    if (each.pids && !write_file_in_place(visit + "/pids.max", std::to_string(host::kMostVisitTasks))) return failed(visit);
     if (each.cpu && !set_cpu(visit, hold.cpu_percent, each.v2)) return failed(visit);
     for (const auto& [folder, fds] : {std::pair{host, &room.host}, {guests, &room.guests}}) {
       fds->emplace_back(

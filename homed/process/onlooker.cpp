@@ -68,7 +68,7 @@ std::string said_to_homed(std::string_view environment) {
 }
 
 std::string state_dir_by(pid_t pid, const std::string& environment) {
-  const auto uid = effective_uid(read_text_file("/proc/" + std::to_string(pid) + "/status").value_or(""));
+  const auto uid = effective_uid(read_text_file(proc_file(pid, "status")).value_or(""));
   if (!uid) return "";
   const Variable get = [&](std::string_view name) { return environment_variable(environment, name); };
   // Root's homed has the programs of users who have no homed; a user's has all of his.

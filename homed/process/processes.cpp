@@ -33,8 +33,6 @@ u64 boot_ms() {
   return static_cast<u64>(t.tv_sec) * 1000 + static_cast<u64>(t.tv_nsec) / 1'000'000;
 }
 
-std::string proc_path(pid_t pid, const char* leaf) { return "/proc/" + std::to_string(pid) + "/" + leaf; }
-
 u64 age_ms_of(u64 start_ticks) {
   const u64 now_ms = boot_ms(), started_ms = ticks_to_ms(start_ticks);
   return now_ms > started_ms ? now_ms - started_ms : 0;
@@ -44,18 +42,16 @@ struct Counted {
   u64 calls = 0, bytes = 0;
 };
 
-u64 number_of(std::string_view text) { return text.empty() ? 0 : std::strtoull(text.data(), nullptr, 10); }
-
 // While it is away its deputy sleeps between the calls that it executes: so many sleeps, so many calls. No answer: as
 // many as before.
 Counted counted_calls(const Process& p, const Answer& io) {
   const auto sum = [&](const char* a, const char* b) {
-    return number_of(status_field(*io, a)) + number_of(status_field(*io, b));
+    return leading_integer<u64>(status_field(*io, a)) + leading_integer<u64>(status_field(*io, b));
   };
   Counted counted = io ? Counted{sum("syscr", "syscw"), sum("rchar", "wchar")} : Counted{p.calls, p.bytes};
   if (p.where != Where::away) return counted;
-  const std::string status = read_text_file(proc_path(p.pid, "status")).value_or("");
-  counted.calls = number_of(status_field(status, "voluntary_ctxt_switches"));
+  const std::string status = read_text_file(proc_file(p.pid, "status")).value_or("");
+  counted.calls = leading_integer<u64>(status_field(status, "voluntary_ctxt_switches"));
   return counted;
 }
 
@@ -265,7 +261,7 @@ bool Processes::can_be_given_the_engine(pid_t pid, const ProcStat& stat) const {
   const u64 started_ms = ticks_to_ms(stat.start_ticks);
   if (boot_ms() < started_ms + kLoaded_ms) return false;
   char exe[PATH_MAX];
-  const ssize_t length = readlink(proc_path(pid, "exe").c_str(), exe, sizeof exe);
+  const ssize_t length = readlink(proc_file(pid, "exe").c_str(), exe, sizeof exe);
   return length > 0 && !std::string_view(exe, static_cast<size_t>(length)).ends_with("/omctl");
 }
 
@@ -298,7 +294,7 @@ bool Processes::adopt(pid_t pid, const Sight& sight, i64 now_ms, bool asked) {
   const auto stat = read_stat(pid);
   if (!stat || stat->state == 'Z' || stat->state == 'X') return false;
   if (!asked && sight.engine != kHasEngine && !can_be_given_the_engine(pid, *stat)) return false;
-  const auto status = read_text_file(proc_path(pid, "status"));
+  const auto status = read_text_file(proc_file(pid, "status"));
   if (!status || namespace_pids(*status).size() != namespace_depth_) return false;
   const auto uid = effective_uid(*status);
   if (!uid || (uid_ != 0 && *uid != uid_) || !belongs(pid, *stat, sight)) return false;

@@ -23,15 +23,9 @@ namespace {
 
 using Reason = std::optional<std::string>;
 
-u64 number_at(std::string_view text) {
-  u64 value = 0;
-  std::from_chars(text.data(), text.data() + text.size(), value);
-  return value;
-}
-
 // Filters that this program inherited as well (a container's) do not count: the deputy lives with them as we do.
 u64 inherited_filters() {
-  static const u64 count = number_at(status_field(read_text_file("/proc/self/status").value_or(""), "Seccomp_filters"));
+  static const u64 count = leading_integer<u64>(status_field(read_text_file("/proc/self/status").value_or(""), "Seccomp_filters"));
   return count;
 }
 
@@ -39,19 +33,14 @@ u64 inherited_filters() {
 Reason why_credentials(const std::string& status) {
   const uid_t own = geteuid();
   if (own == 0) return std::nullopt;
-  const std::string_view uids = status_field(status, "Uid");
-  std::string_view rest = uids;
-  for (int i = 0; i < 4 && !rest.empty(); ++i) {
-    if (number_at(rest) != own) return "another user's process";
-    const size_t tab = rest.find('\t');
-    rest.remove_prefix(tab == std::string_view::npos ? rest.size() : tab + 1);
-  }
+  for (const u32 uid : status_ids(status, "Uid"))
+    if (uid != own) return "another user's process";
   return std::nullopt;
 }
 
 Reason why_thread(const std::string& status, const ProcStat& stat, const ReasonsQuery& query) {
-  const u64 mode = number_at(status_field(status, "Seccomp"));
-  const u64 filters = number_at(status_field(status, "Seccomp_filters"));
+  const u64 mode = leading_integer<u64>(status_field(status, "Seccomp"));
+  const u64 filters = leading_integer<u64>(status_field(status, "Seccomp_filters"));
   if (mode == 1 || (mode == 2 && filters > inherited_filters() + query.held)) return "own seccomp filter";
   if (stat.rt_policy == SCHED_FIFO || stat.rt_policy == SCHED_RR || stat.rt_policy == SCHED_DEADLINE)
     return "real-time scheduling";
@@ -60,7 +49,7 @@ Reason why_thread(const std::string& status, const ProcStat& stat, const Reasons
 }
 
 Reason why_threads(pid_t pid, const ReasonsQuery& query) {
-  const std::string task = "/proc/" + std::to_string(pid) + "/task/";
+  const std::string task = proc_file(pid, "task/");
   for (const pid_t tid : list_tids(pid)) {
     const auto status = read_text_file(task + std::to_string(tid) + "/status");
     const auto stat = read_thread_stat(pid, tid);
@@ -141,7 +130,7 @@ void note_advice(const Mapping& m, std::vector<AdvisedRange>* advised) {
 }  // namespace
 
 Expected<MemoryFacts> check_memory(pid_t pid, const ReasonsQuery& query, OtherProcesses others) {
-  const auto smaps = read_text_file("/proc/" + std::to_string(pid) + "/smaps", 256 << 20);
+  const auto smaps = read_text_file(proc_file(pid, "smaps"), 256 << 20);
   if (!smaps) return failure("its mappings cannot be read (is it another user's, or not dumpable?)");
   std::vector<SharedMapping> candidates;
   std::vector<AdvisedRange> advised;
@@ -226,7 +215,7 @@ std::string pid_namespace(const std::string& pid) {
 
 std::vector<AdvisedRange> advised_ranges(pid_t pid) {
   std::vector<AdvisedRange> advised;
-  const auto smaps = read_text_file("/proc/" + std::to_string(pid) + "/smaps", 256 << 20);
+  const auto smaps = read_text_file(proc_file(pid, "smaps"), 256 << 20);
   for_each_mapping(smaps.value_or(""), [&](const Mapping& m) -> Reason {
     note_advice(m, &advised);
     return std::nullopt;
@@ -235,7 +224,7 @@ std::vector<AdvisedRange> advised_ranges(pid_t pid) {
 }
 
 Expected<> check_process(pid_t pid, const ReasonsQuery& query) {
-  const auto status = read_text_file("/proc/" + std::to_string(pid) + "/status");
+  const auto status = read_text_file(proc_file(pid, "status"));
   const auto stat = read_stat(pid);
   if (!status || !stat) return failure(ErrorCode::no_process, "no such process (see omctl ps)");
   if (has_ended(stat)) return failure(ErrorCode::no_process, kEnded);
@@ -254,7 +243,7 @@ Expected<> check_process(pid_t pid, const ReasonsQuery& query) {
   const std::string_view tracer = status_field(*status, "TracerPid");
   if (!query.ignore_tracer && tracer != "0" && !tracer.empty()) return failure("traced by " + std::string(tracer));
   if (auto reason = is_alone ? why_thread(*status, *stat, query) : why_threads(pid, query)) return failure(*reason);
-  if (number_at(status_field(*status, "VmLck")) != 0) return failure("locked memory");
+  if (leading_integer<u64>(status_field(*status, "VmLck")) != 0) return failure("locked memory");
   if (auto reason = why_descriptors(pid)) return failure(*reason);
   return {};
 }

@@ -16,12 +16,11 @@
 #include "homed/process/named_files.h"
 #include "homed/process/proc.h"
 #include "lib/image/anchor.h"
+#include "lib/os/mounts.h"
 
 namespace omig {
 
 namespace {
-
-std::string path_of(pid_t pid, const char* name) { return "/proc/" + std::to_string(pid) + "/" + name; }
 
 std::string range_of(const SharedMapping& m) {
   char text[48];
@@ -73,21 +72,10 @@ bool is_open_to_write(const std::string& link) {
 
 }  // namespace
 
-// A line is "number parent major:minor root mount-point options [tags] - type source options".
 MemoryFiles::MemoryFiles(pid_t pid) {
-  std::istringstream mounts(read_text_file(path_of(pid, "mountinfo")).value_or(""));
-  for (std::string line; std::getline(mounts, line);) {
-    std::istringstream words(line);
-    std::string number, parent, root, point, word;
-    unsigned major_number = 0, minor_number = 0;
-    char colon = 0;
-    words >> number >> parent >> major_number >> colon >> minor_number >> root >> point;
-    while (words >> word && word != "-") {
-    }
-    words >> word;
-    // Of a system that lives in memory as a whole every library's file would be one.
-    if ((word == "tmpfs" || word == "ramfs") && point != "/") devices_.insert(makedev(major_number, minor_number));
-  }
+  // Of a system that lives in memory as a whole every library's file would be one.
+  for (const Mount& mount : parse_mountinfo(read_file(proc_file(pid, "mountinfo"))))
+    if ((mount.type == "tmpfs" || mount.type == "ramfs") && mount.point != "/") devices_.insert(mount.device);
 }
 
 bool MemoryFiles::contains(std::string_view path, u64 device) const {
@@ -104,14 +92,14 @@ std::optional<Segment> segment_of(pid_t pid, const SharedMapping& m) {
   if (has_no_name(m.path)) return Segment{{m.device, m.inode, name_of_file(m.path)}, false};
   if (m.path.empty() || m.path[0] != '/') return std::nullopt;
   struct stat st {};
-  if (stat((path_of(pid, "root") + m.path).c_str(), &st) != 0 || !S_ISREG(st.st_mode) || st.st_ino != m.inode)
+  if (stat((proc_file(pid, "root") + m.path).c_str(), &st) != 0 || !S_ISREG(st.st_mode) || st.st_ino != m.inode)
     return std::nullopt;
   return Segment{{st.st_dev, st.st_ino, name_of_file(m.path)}, true};
 }
 
 std::vector<i32> descriptors_of(pid_t pid, const std::vector<FileIdentity>& files) {
   std::vector<i32> found;
-  const std::string directory = path_of(pid, "fd");
+  const std::string directory = proc_file(pid, "fd");
   for (const pid_t fd : list_numbers(directory)) {
     const std::string link = directory + "/" + std::to_string(fd);
     char target[PATH_MAX];
@@ -133,7 +121,7 @@ bool is_named_semaphore(pid_t pid, const SharedMapping& m) {
   if (!m.path.starts_with("/dev/shm/sem.")) return false;
   if (!has_no_name(m.path)) return true;
   std::error_code gone;
-  for (const auto& entry : std::filesystem::directory_iterator(path_of(pid, "root") + "/dev/shm", gone)) {
+  for (const auto& entry : std::filesystem::directory_iterator(proc_file(pid, "root") + "/dev/shm", gone)) {
     struct stat st {};
     if (stat(entry.path().c_str(), &st) == 0 && st.st_ino == m.inode) return true;
   }
@@ -151,9 +139,9 @@ bool is_jvm_counters(pid_t pid, std::string_view path) {
 bool has_another_name(pid_t pid, const SharedMapping& m) {
   if (m.path.starts_with("/memfd:") || m.path.starts_with("/SYSV") || m.path.starts_with("/dev/zero")) return false;
   struct stat st {};
-  if (stat((path_of(pid, "map_files/") + range_of(m)).c_str(), &st) == 0) return st.st_nlink > 0;
+  if (stat((proc_file(pid, "map_files/") + range_of(m)).c_str(), &st) == 0) return st.st_nlink > 0;
   return std::ranges::any_of(descriptors_of(pid, {{m.device, m.inode, name_of_file(m.path)}}), [&](i32 fd) {
-    return stat((path_of(pid, "fd/") + std::to_string(fd)).c_str(), &st) == 0 && st.st_nlink > 0;
+    return stat((proc_file(pid, "fd/") + std::to_string(fd)).c_str(), &st) == 0 && st.st_nlink > 0;
   });
 }
 
@@ -205,13 +193,13 @@ std::optional<std::string> why_shared(pid_t pid, const std::vector<SharedMapping
   u64 total = 0;
   for (const auto& [file, extent] : extents) total += extent.travels ? extent.bytes : 0;
   if (total > kMostSegmentBytes) return "shared memory of " + std::to_string(total >> 20) + " MiB";
-  const std::string comm = read_text_file(path_of(pid, "comm")).value_or("");
+  const std::string comm = read_text_file(proc_file(pid, "comm")).value_or("");
   for (const pid_t other : list_pids()) {
     if (other == pid) continue;
     const bool may = !may_look || may_look(other);
-    const auto maps = may ? read_text_file(path_of(other, "maps"), 64 << 20) : std::nullopt;
+    const auto maps = may ? read_text_file(proc_file(other, "maps"), 64 << 20) : std::nullopt;
     const bool hidden = !maps;
-    const bool uses = hidden ? read_text_file(path_of(other, "comm")) == comm
+    const bool uses = hidden ? read_text_file(proc_file(other, "comm")) == comm
                              : maps_any(*maps, extents) || !descriptors_of(other, files).empty();
     if (uses) return "shared memory with process " + std::to_string(other);
   }
@@ -225,7 +213,7 @@ std::optional<std::string> why_shared(pid_t pid, const std::vector<SharedMapping
 namespace {
 
 std::vector<SharedMapping> shareable_mappings(pid_t pid) {
-  const auto maps = read_text_file(path_of(pid, "maps"), 64 << 20);
+  const auto maps = read_text_file(proc_file(pid, "maps"), 64 << 20);
   const MemoryFiles memory(pid);
   std::vector<SharedMapping> reachable;
   for_each_mapping(maps.value_or(""), [&](const MappingLine& m) {

@@ -40,7 +40,27 @@ void count(Visitor& v, u64 cpu_ms, u64 calls, u64 bytes, i64 now_ms) {
   v.listed_ms = now_ms;
 }
 
+constexpr std::array<std::pair<const char*, u64 GuestTotals::*>, 5> kTotals{{{"calls_local", &GuestTotals::calls_local},
+                                                                             {"calls_home", &GuestTotals::calls_home},
+                                                                             {"home_wait_ms", &GuestTotals::home_wait_ms},
+                                                                             {"cache_hits", &GuestTotals::cache_hits},
+                                                                             {"cache_misses", &GuestTotals::cache_misses}}};
+
+// Adds what a host has counted since it was last asked.
+void add_news(const Json& told, GuestTotals* of_host, GuestTotals* all) {
+  for (const auto& [name, member] : kTotals) {
+    const u64 now = std::max(field<u64>(told, name, 0), of_host->*member);
+    all->*member += now - std::exchange(of_host->*member, now);
+  }
+}
+
 }  // namespace
+
+Json to_json(const GuestTotals& totals) {
+  Json json = Json::object();
+  for (const auto& [name, member] : kTotals) json[name] = totals.*member;
+  return json;
+}
 
 Visitors::Visitors(asio::io_context& io, std::string state_dir)
     : io_(io), directory_(std::move(state_dir) + "/hosts") {}
@@ -126,6 +146,7 @@ awaitable<void> Visitors::ask(pid_t host_pid) {
   const auto it = hosts_.find(host_pid);
   if (it == hosts_.end()) co_return;
   it->second.asking = false;
+  if (answer && answer->contains("totals")) add_news(answer->at("totals"), &it->second.totals, &totals_);
   it->second.has_answered = answer && take_list(host_pid, *answer, now_ms());
 }
 
@@ -168,6 +189,8 @@ void Visitors::take_guest(pid_t host_pid, const Json& guest, i64 now_ms) {
   }
   Visitor& v = it->second;
   count(v, field<u64>(guest, "cpu_ms", 0), field<u64>(guest, "calls", 0), field<u64>(guest, "call_bytes", 0), now_ms);
+  v.calls_local = field<u64>(guest, "calls_local", 0);
+  v.home_wait_ms = field<u64>(guest, "home_wait_ms", 0);
   v.threads = field<u32>(guest, "threads", 1);
   v.rss_bytes = field<u64>(guest, "rss_bytes", 0);
   v.command = text_field(guest, "command");

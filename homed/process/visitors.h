@@ -27,6 +27,7 @@ struct Visitor {
   u64 cpu_ms = 0;
   u64 rss_bytes = 0;
   u64 calls = 0, call_bytes = 0;
+  u64 calls_local = 0, home_wait_ms = 0;
   double calls_per_s = 0;
   double bytes_per_s = 0;  // by those calls
   double cpu_per_s = 1;    // as calls_per_s: lately; until it is known it is taken to have a CPU
@@ -47,6 +48,12 @@ struct Visitor {
   cluster::Job job;                     // as its home says, and its host keeps it
 };
 
+// What all guests of this node have done. None of these ever falls while homed runs.
+struct GuestTotals {
+  u64 calls_local = 0, calls_home = 0, home_wait_ms = 0, cache_hits = 0, cache_misses = 0;
+};
+Json to_json(const GuestTotals& totals);
+
 // Those that are here, and the places of those that will be.
 class Visitors : public Reservations {
  public:
@@ -60,6 +67,7 @@ class Visitors : public Reservations {
   const std::map<VisitorKey, Visitor>& all() const { return visitors_; }
   std::vector<VisitorKey> find(i32 pid) const;
   const HostAddress* host_of(pid_t host_pid) const;
+  const GuestTotals& totals() const { return totals_; }
 
   // A visit is a guest that has arrived and its descendants. It is named by the pid of its sandbox' init. A host of an
   // earlier release has one visit, and a silent host any number; their own pids stand for those.
@@ -86,6 +94,7 @@ class Visitors : public Reservations {
     bool has_one_visit = false;  // it is of an earlier release
     bool has_answered = false;   // the last question; if not, the next one is for all its guests
     i64 asked_ms = 0;
+    GuestTotals totals;  // as it has last told them
   };
   void find_hosts();
   static bool is_silent(const Host& host);
@@ -99,6 +108,7 @@ class Visitors : public Reservations {
   std::map<pid_t, Host> hosts_;
   std::map<pid_t, pid_t> visits_;  // their hosts
   std::map<VisitorKey, Visitor> visitors_;
+  GuestTotals totals_;
 };
 
 }  // namespace omig

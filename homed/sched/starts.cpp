@@ -13,6 +13,7 @@
 #include "homed/process/ledger.h"
 #include "homed/sched/scheduler.h"
 #include "lib/cluster/explain.h"
+#include "lib/os/proc.h"
 
 namespace omig {
 
@@ -26,7 +27,7 @@ constexpr u32 kMostSteps = 40;  // asking and waiting for one process
 
 std::string program_of(pid_t pid) {
   char path[PATH_MAX];
-  const ssize_t length = readlink(("/proc/" + std::to_string(pid) + "/exe").c_str(), path, sizeof(path));
+  const ssize_t length = readlink((proc_file(pid, "exe")).c_str(), path, sizeof(path));
   return length > 0 ? std::string(path, static_cast<size_t>(length)) : "";
 }
 

@@ -69,6 +69,12 @@ std::string task_file(pid_t pid, pid_t tid, std::string_view name) {
   return proc_file(pid, "task/").append(std::to_string(tid)).append("/").append(name);
 }
 
+std::vector<std::string_view> split_at(std::string_view text, char separator) {
+  std::vector<std::string_view> parts;
+  while (!text.empty()) parts.push_back(take_until(text, separator));
+  return parts;
+}
+
 std::vector<pid_t> parse_pids(std::string_view text) {
   std::vector<pid_t> pids;
   for (auto word = take_word(text); !word.empty(); word = take_word(text)) pids.push_back(leading_integer<pid_t>(word));
@@ -151,6 +157,13 @@ std::optional<uid_t> real_uid(std::string_view status) { return uid_in_column(st
 
 std::optional<uid_t> effective_uid(std::string_view status) { return uid_in_column(status, 1); }
 
+std::vector<u32> status_ids(std::string_view status, std::string_view name) {
+  std::vector<u32> ids;
+  std::string_view rest = status_field(status, name);
+  for (auto word = take_word(rest); !word.empty(); word = take_word(rest)) ids.push_back(leading_integer<u32>(word));
+  return ids;
+}
+
 std::optional<MappingLine> parse_mapping_line(std::string_view line) {
   MappingLine mapping;
   if (!take_number(line, 16, '-', &mapping.start) || !take_number(line, 16, ' ', &mapping.end) || line.size() < 5)
@@ -196,6 +209,27 @@ std::vector<pid_t> list_numbers(const std::string& directory) {
 std::vector<pid_t> list_pids() { return list_numbers("/proc"); }
 
 std::vector<pid_t> list_tids(pid_t pid) { return list_numbers(proc_file(pid, "task")); }
+
+// A line is the name, tabs, a colon, a blank and the value.
+std::string_view cpuinfo_field(std::string_view cpuinfo, std::string_view name) {
+  while (!cpuinfo.empty()) {
+    std::string_view line = take_until(cpuinfo, '\n');
+    const std::string_view key = take_until(line, ':');
+    if (key.substr(0, key.find_last_not_of(" \t") + 1) == name) return line.substr(line.starts_with(' ') ? 1 : 0);
+  }
+  return {};
+}
+
+const std::vector<std::string>& cpu_flags() {
+  static const std::vector<std::string> flags = [] {
+    const std::string cpuinfo = read_file("/proc/cpuinfo", 64 << 10);
+    const std::vector<std::string_view> words = split_at(cpuinfo_field(cpuinfo, "flags"), ' ');
+    std::vector<std::string> sorted(words.begin(), words.end());
+    std::ranges::sort(sorted);
+    return sorted;
+  }();
+  return flags;
+}
 
 std::optional<std::string> environment_variable(std::string_view environ_block, std::string_view name) {
   while (!environ_block.empty()) {

@@ -31,6 +31,9 @@ Integer leading_integer(std::string_view text, int base = 10) {
   return value;
 }
 
+// Returns the parts between the separators. An empty part at the end is left out.
+std::vector<std::string_view> split_at(std::string_view text, char separator);
+
 // Returns the numbers in a list separated by white space, such as cgroup.procs or task/TID/children.
 std::vector<pid_t> parse_pids(std::string_view text);
 
@@ -73,6 +76,8 @@ std::string_view status_field(std::string_view status, std::string_view name);
 std::vector<pid_t> namespace_pids(std::string_view status);
 std::optional<uid_t> real_uid(std::string_view status);
 std::optional<uid_t> effective_uid(std::string_view status);
+// Returns the numbers in a line such as "Uid" or "Groups".
+std::vector<u32> status_ids(std::string_view status, std::string_view name);
 
 // --- maps and smaps
 
@@ -91,6 +96,13 @@ std::optional<MappingLine> parse_mapping_line(std::string_view line);
 std::vector<pid_t> list_numbers(const std::string& directory);
 std::vector<pid_t> list_pids();
 std::vector<pid_t> list_tids(pid_t pid);
+
+// --- cpuinfo
+
+// Returns the value of a line such as "model name" for the first processor, or an empty view.
+std::string_view cpuinfo_field(std::string_view cpuinfo, std::string_view name);
+// Returns the flags of this machine's processor, sorted.
+const std::vector<std::string>& cpu_flags();
 
 // --- environ
 

@@ -142,11 +142,8 @@ TEST_F(Faults, HomedOfTheVisitedNodeDies) {
   expect_survives([&](pid_t pid) -> std::string {
     if (std::string trouble = migrate_now(pid, "node2"); !trouble.empty()) return trouble;
     lab.kill_homed(2);
-    // Orders go through homed's port, so they need a homed there.
-    const Outcome refused = lab.omctl(1, {"migrate", std::to_string(pid), "home"});
-    if (refused.err.find("check that homed runs there") == std::string::npos) return "it was told: " + refused.err;
+    if (std::string trouble = migrate_now(pid, "home"); !trouble.empty()) return "without node2's homed, " + trouble;
     lab.restart_homed(2);
-    if (std::string trouble = migrate_now(pid, "home"); !trouble.empty()) return "after the restart, " + trouble;
     return migrate_now(pid, "node2");
   });
 }

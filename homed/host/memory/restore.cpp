@@ -69,7 +69,7 @@ const std::vector<sock_filter>& filter_program() {
 class PagePlacer {
  public:
   PagePlacer(pid_t pid, std::span<const image::Vma> vmas) : pid_(pid), vmas_(vmas) {
-    mem_ = Fd(open(fmt::format("/proc/{}/mem", pid).c_str(), O_RDWR | O_CLOEXEC));
+    mem_ = Fd(open(proc_file(pid, "mem").c_str(), O_RDWR | O_CLOEXEC));
   }
 
   bool place(u64 address, const u8* bytes, u64 count) {

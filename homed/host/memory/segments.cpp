@@ -11,6 +11,8 @@
 #include <cstring>
 #include <memory>
 
+#include "lib/os/proc.h"
+
 namespace omig::host {
 namespace {
 
@@ -59,7 +61,7 @@ SegmentHashes hashes_of(const Segments& segments) {
 }
 
 SegmentReader read_from_process(pid_t pid) {
-  const auto mem = std::make_shared<Fd>(open(fmt::format("/proc/{}/mem", pid).c_str(), O_RDONLY | O_CLOEXEC));
+  const auto mem = std::make_shared<Fd>(open(proc_file(pid, "mem").c_str(), O_RDONLY | O_CLOEXEC));
   return [mem](const image::Vma& vma, u64 offset, std::span<u8> bytes) {
     const ssize_t got =
         pread(mem->get(), bytes.data(), bytes.size(), static_cast<off_t>(vma.start + offset - vma.offset));

@@ -15,11 +15,11 @@
 #include <algorithm>
 #include <array>
 #include <cstring>
-#include <sstream>
 
 #include "homed/host/ptrace/trace.h"
 #include "lib/abi/pagemap_scan.h"
 #include "lib/image/anchor.h"
+#include "lib/os/proc.h"
 
 namespace omig::host {
 namespace {
@@ -122,7 +122,7 @@ Mappings mappings_from(pid_t pid, std::vector<MapsLine> lines, FileCatalogue* fi
       vma.flags |= image::kGrowsDown;
     } else if (line.inode != 0 || line.shared) {
       if (line.shared) {
-        if (!mem) mem = Fd(open(fmt::format("/proc/{}/mem", pid).c_str(), O_RDONLY | O_CLOEXEC));
+        if (!mem) mem = Fd(open(proc_file(pid, "mem").c_str(), O_RDONLY | O_CLOEXEC));
         if (segment_view(pid, line, mem.get(), files, facts.shared, &vma)) {
           result.vmas.push_back(vma);
           continue;
@@ -137,7 +137,7 @@ Mappings mappings_from(pid_t pid, std::vector<MapsLine> lines, FileCatalogue* fi
       vma.file = files->index_of(line);
       const bool known_by_name = vma.file >= 0 && !files->files()[static_cast<size_t>(vma.file)].sha256_hex.empty();
       if (!known_by_name && line.inode != 0) {  // how large it must be, each look says anew
-        if (!mem) mem = Fd(open(fmt::format("/proc/{}/mem", pid).c_str(), O_RDONLY | O_CLOEXEC));
+        if (!mem) mem = Fd(open(proc_file(pid, "mem").c_str(), O_RDONLY | O_CLOEXEC));
         vma.file = files->nameless(line, line.offset + readable_bytes(mem.get(), line));
       }
       if (vma.file >= 0) {
@@ -286,19 +286,6 @@ std::string hash_vdso() {
   return "none";
 }
 
-std::vector<std::string> read_cpu_flags() {
-  std::istringstream text(read_file("/proc/cpuinfo", 64 * 1024));
-  std::vector<std::string> flags;
-  for (std::string line; std::getline(text, line);) {
-    if (!line.starts_with("flags")) continue;
-    std::istringstream words(line.substr(line.find(':') + 1));
-    for (std::string word; words >> word;) flags.push_back(word);
-    break;
-  }
-  std::sort(flags.begin(), flags.end());
-  return flags;
-}
-
 }  // namespace
 
 const std::string& vdso_id() {
@@ -309,11 +296,6 @@ const std::string& vdso_id() {
 const std::string& vdso_sha256() {
   static const std::string hash = hash_vdso();
   return hash;
-}
-
-const std::vector<std::string>& cpu_flags() {
-  static const std::vector<std::string> flags = read_cpu_flags();
-  return flags;
 }
 
 bool is_instruction_set(std::string_view flag) {

@@ -41,7 +41,6 @@ bool receive_image(ByteSource& from, image::Image* image);
 // SHA-256 of this process' vdso, and the CPU's feature words as /proc/cpuinfo names them. Each is worked out once.
 const std::string& vdso_id();  // of its notes: the same for all processors
 const std::string& vdso_sha256();
-const std::vector<std::string>& cpu_flags();
 bool is_instruction_set(std::string_view cpu_flag);  // and not what only the kernel uses, or what tells of the machine
 
 }  // namespace omig::host

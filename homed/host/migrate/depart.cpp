@@ -283,7 +283,7 @@ class NativeSource final : public MoveSource {
     for (size_t i = 0; i < barriers.size() && (i == 0 || barriers[0] < 0); ++i)
       barriers[i] = process_.inject(head_.home_gadget, SYS_membarrier, {abi::kBarrierQuestions[i], 0, 0});
     h.barriers = abi::registrations_from(barriers);
-    const std::string auxv = read_file(fmt::format("/proc/{}/auxv", options_.pid), sizeof h.auxv);
+    const std::string auxv = read_file(proc_file(options_.pid, "auxv"), sizeof h.auxv);
     memcpy(h.auxv, auxv.data(), std::min(auxv.size(), sizeof h.auxv));
     h.auxv_bytes = static_cast<u32>(std::min(auxv.size(), sizeof h.auxv));
     rlimit stack{};
@@ -337,7 +337,7 @@ class NativeSource final : public MoveSource {
         return failure("a timer of CPU time is armed (setitimer)");
       }
     }
-    const std::string timers = read_file(fmt::format("/proc/{}/timers", options_.pid));
+    const std::string timers = read_file(proc_file(options_.pid, "timers"));
     if (timers.find("/tid.") != std::string::npos) {
       return failure("a timer is directed at one thread (timer_create)");
     }

@@ -55,7 +55,7 @@ Expected<> assume_rights(const UserRights& user) {
 
 bool may_inspect(pid_t pid) {
   // Opening its memory takes the right to trace it, and fails for an undumpable process even with CAP_SYS_PTRACE.
-  const Fd memory(open(fmt::format("/proc/{}/mem", pid).c_str(), O_RDONLY | O_CLOEXEC));
+  const Fd memory(open(proc_file(pid, "mem").c_str(), O_RDONLY | O_CLOEXEC));
   if (!memory) return errno != EACCES && errno != EPERM;
   // Reading its limits takes the same real, effective and saved ids.
   rlimit limit{};

@@ -103,6 +103,7 @@ Expected<> Receiver::find_files() {
   std::vector<size_t> wanted;
   for (const image::File& file : offered) {
     files_.push_back(catalogue.open_same(file, FileCatalogue::Reader::anybody));
+    ++(files_.back() ? host_counters.cache_hits : host_counters.cache_misses);
     if (!files_.back() && FileCatalogue::can_be_sent(file)) wanted.push_back(files_.size() - 1);
   }
   bool alive = wanted.empty() || source_.send({{"ok", true}, {"send", wanted}});

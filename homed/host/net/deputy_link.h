@@ -36,6 +36,7 @@ class DeputyLink final : public Deputy {
 
   // These let several frames be on their way together. Replies come in the order of their frames.
   u64 next_seq() { return ++seq_; }
+  u64 last_seq() const { return seq_; }
   u64 send(wire::Type type, std::span<const u8> body);
   // Gives each of these calls a sequence number, and sends them in one piece.
   std::vector<u64> send_calls(std::span<const syscalls::Bytes> calls);

@@ -86,7 +86,7 @@ void Guest::kill() {
 }
 
 void Guest::on_reply(const wire::Reply& reply) {
-  ++calls;
+  calls.count_home();
   signals->await_queued(reply.signals);
   if ((reply.flags & wire::kReplyPastImage) != 0) protection.past_image = true;
 }

@@ -2,6 +2,7 @@
 // One process that runs on this node while its deputy stays at home.
 #pragma once
 
+#include "homed/host/process/counters.h"
 #include "homed/host/process/guest_thread.h"
 #include "homed/host/process/visit_context.h"
 
@@ -80,7 +81,8 @@ class Guest final : public DeputyLink::Owner, public std::enable_shared_from_thi
   HomeMemory home_memory;
   Protection protection;
   std::shared_ptr<SignalRelay> signals;
-  std::atomic<u64> calls = 0, call_bytes = 0;
+  GuestCounters calls;
+  std::atomic<u64> call_bytes = 0;
   std::atomic<bool> has_advised_mappings;
   std::atomic<bool> freezing = false;
 

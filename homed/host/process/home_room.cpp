@@ -6,14 +6,6 @@
 #include "lib/cluster/job.h"
 
 namespace omig::host {
-namespace {
-
-u64 kib_of(const std::string& meminfo, std::string_view name) {
-  const size_t at = meminfo.find(name);
-  return at == std::string::npos ? 0 : std::strtoull(meminfo.c_str() + at + name.size(), nullptr, 10);
-}
-
-}  // namespace
 
 std::chrono::seconds protection_interval(const Guest& guest) {
   return std::chrono::seconds(cluster::job_from(guest.job()).protect_s);
@@ -35,7 +27,8 @@ Expected<> check_room_at_home(const Guest& guest, Deputy& deputy) {
   const u64 needed = rss_bytes(guest.lead());
   if (needed < kLittle || has_image_at_home(guest) || !guest.files.segments().empty()) return {};
   const std::string meminfo = deputy.read_file("/proc/meminfo");
-  const u64 free_kib = kib_of(meminfo, "MemAvailable:") + kib_of(meminfo, "SwapFree:");
+  const u64 free_kib = leading_integer<u64>(status_field(meminfo, "MemAvailable")) +
+                       leading_integer<u64>(status_field(meminfo, "SwapFree"));
   if (free_kib == 0 || needed >> 10 < free_kib) return {};
   return failure(fmt::format("it has {} MiB, and its home only {} MiB free", needed >> 20, free_kib >> 10));
 }

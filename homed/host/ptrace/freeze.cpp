@@ -189,7 +189,7 @@ user_regs_struct FrozenProcess::issue_again(pid_t tid, image::Thread thread, u64
 }
 
 Expected<> FrozenProcess::capture(const EngineHead& head) {
-  const std::string auxv = read_file(fmt::format("/proc/{}/auxv", pid_), sizeof image::Header::auxv);
+  const std::string auxv = read_file(proc_file(pid_, "auxv"), sizeof image::Header::auxv);
   for (const pid_t tid : tids_) step_out_of_vdso(tid, {reinterpret_cast<const u8*>(auxv.data()), auxv.size()});
   for (size_t i = 0; i < tids_.size(); ++i) {
     image::Thread thread;

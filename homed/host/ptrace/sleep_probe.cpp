@@ -29,17 +29,14 @@ std::optional<double> exec_start_ms(const std::string& sched) {
 }
 
 u64 voluntary_switches(pid_t pid, pid_t tid) {
-  const std::string status = read_file(fmt::format("/proc/{}/task/{}/status", pid, tid));
-  constexpr std::string_view kName = "\nvoluntary_ctxt_switches:";
-  const auto at = status.find(kName);
-  return at == std::string::npos ? ~0ull : strtoull(status.c_str() + at + kName.size(), nullptr, 10);
+  const std::string status = read_file(task_file(pid, tid, "status"));
+  const std::string_view count = status_field(status, "voluntary_ctxt_switches");
+  return count.empty() ? ~0ull : leading_integer<u64>(count);
 }
 
 int last_cpu(pid_t pid, pid_t tid) {
-  const std::string stat = read_file(fmt::format("/proc/{}/task/{}/stat", pid, tid));
-  auto at = stat.rfind(')');
-  for (int field = 2; field < 39 && at != std::string::npos; ++field) at = stat.find(' ', at + 1);
-  return at == std::string::npos ? -1 : atoi(stat.c_str() + at);
+  const auto stat = read_thread_stat(pid, tid);
+  return stat ? stat->last_cpu : -1;
 }
 
 // Our own run queue's clock on that CPU, in milliseconds.
@@ -60,7 +57,7 @@ std::optional<double> clock_of_cpu_ms(int cpu) {
 std::optional<SleepProbe> probe_sleep(pid_t pid, pid_t tid) {
   SleepProbe probe;
   auto& a = probe.args;
-  const std::string call = read_file(fmt::format("/proc/{}/task/{}/syscall", pid, tid), 512);
+  const std::string call = read_file(task_file(pid, tid, "syscall"), 512);
   if (sscanf(call.c_str(), "%lu 0x%lx 0x%lx 0x%lx 0x%lx 0x%lx 0x%lx", &probe.nr, &a[0], &a[1], &a[2], &a[3], &a[4],
              &a[5]) != 7) {
     return std::nullopt;
@@ -75,7 +72,7 @@ std::optional<SleepProbe> probe_sleep(pid_t pid, pid_t tid) {
                           return read_memory(tid, from, to, bytes);
                         });
   if (probe.time_ns == 0) return std::nullopt;
-  const auto since = exec_start_ms(read_file(fmt::format("/proc/{}/task/{}/sched", pid, tid)));
+  const auto since = exec_start_ms(read_file(task_file(pid, tid, "sched")));
   const int cpu = last_cpu(pid, tid);
   if (!since || cpu < 0) return std::nullopt;
   const auto now = clock_of_cpu_ms(cpu);

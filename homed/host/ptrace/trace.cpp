@@ -115,7 +115,7 @@ bool capture_thread(pid_t tid, image::Thread* thread) {
     thread->robust_list = reinterpret_cast<u64>(head);
     thread->robust_bytes = bytes;
   }
-  const std::string name = read_file(fmt::format("/proc/{}/comm", tid));
+  const std::string name = read_file(proc_file(tid, "comm"));
   memcpy(thread->name, name.data(), std::min(name.find_last_not_of('\n') + 1, sizeof thread->name - 1));
   const Scheduling scheduling = scheduling_of(tid);
   thread->nice = static_cast<std::int16_t>(scheduling.nice);
@@ -311,7 +311,7 @@ void step_out_of_vdso(pid_t tid, std::span<const u8> auxv) {
   };
   u64 mask = 0;
   if (start == 0 || !is_inside() || !get_mask(tid, &mask)) return;
-  const Fd status(open(fmt::format("/proc/{}/status", tid).c_str(), O_RDONLY | O_CLOEXEC));
+  const Fd status(open(proc_file(tid, "status").c_str(), O_RDONLY | O_CLOEXEC));
   const auto masks = read_masks(status.get());
   constexpr u64 kTrap = 1ull << (SIGTRAP - 1), kFaults = 1ull << (SIGSEGV - 1) | 1ull << (SIGBUS - 1);
   if (masks && (masks->ignored & kTrap) != 0) return;  // a forced one would take that away

@@ -25,11 +25,6 @@ namespace {
 constexpr long kTraceOptions = PTRACE_O_EXITKILL | PTRACE_O_TRACECLONE | PTRACE_O_TRACEFORK | PTRACE_O_TRACEVFORK |
                                PTRACE_O_TRACEEXEC | PTRACE_O_TRACESYSGOOD | PTRACE_O_TRACESECCOMP;
 
-bool write_text(const std::string& path, const std::string& text) {
-  const Fd fd(open(path.c_str(), O_WRONLY | O_CLOEXEC));
-  return fd && write(fd.get(), text.data(), text.size()) >= 0;
-}
-
 bool has_hung_up(int socket) {
   pollfd state{socket, 0, 0};
   return poll(&state, 1, 0) != 0;
@@ -61,13 +56,13 @@ void must(bool done, const char* what) {
   dup2(fds[2], kCellEngine);
   prctl(PR_SET_DUMPABLE, 1);  // Otherwise it could not write its own uid_map (GUEST.md 1.2).
   // A node short of memory gives up its guests first, and them rather than the host that can report their loss.
-  write_text("/proc/self/oom_score_adj", "500");
+  write_file_in_place("/proc/self/oom_score_adj", "500");
   const uid_t uid = getuid();
   const gid_t gid = getgid();
   must(unshare(CLONE_NEWUSER) == 0, "unshare user namespace");
-  must(write_text("/proc/self/uid_map", fmt::format("0 {} 1", uid)), "/proc/self/uid_map");
-  must(write_text("/proc/self/setgroups", "deny"), "/proc/self/setgroups");
-  must(write_text("/proc/self/gid_map", fmt::format("0 {} 1", gid)), "/proc/self/gid_map");
+  must(write_file_in_place("/proc/self/uid_map", fmt::format("0 {} 1", uid)), "/proc/self/uid_map");
+  must(write_file_in_place("/proc/self/setgroups", "deny"), "/proc/self/setgroups");
+  must(write_file_in_place("/proc/self/gid_map", fmt::format("0 {} 1", gid)), "/proc/self/gid_map");
   const std::array<const char*, 2> arguments{"omig-stub", nullptr};
   const std::array<const char*, 1> environment{nullptr};
   syscall(SYS_execveat, fds[3], "", arguments.data(), environment.data(), AT_EMPTY_PATH);
@@ -127,7 +122,7 @@ bool SandboxFactory::is_broken() const { return has_hung_up(stub_.get()); }
 Expected<> Sandbox::start_guest(HomeTid pid, const std::string& clock_offsets, std::span<const int> files) {
   if (!init_has_answered())
     return failure(ErrorCode::unfit_for_program, "cannot make namespaces for a guest here (omctl doctor says why)");
-  if (!clock_offsets.empty() && !write_text(fmt::format("/proc/{}/timens_offsets", init_), clock_offsets))
+  if (!clock_offsets.empty() && !write_file_in_place(proc_file(init_, "timens_offsets"), clock_offsets))
     return failure(fmt::format("cannot set the guest's clocks: {}", std::strerror(errno)));
   std::array<int, 2> ends{};
   if (pipe2(ends.data(), O_CLOEXEC) != 0) return failure(fmt::format("pipe: {}", std::strerror(errno)));

@@ -76,7 +76,7 @@ bool ForwardedCall::begin() {
   if (abortable && request_.guest().freezing) return false;
   call_.frame().seq = seq_ = thread_.deputy.next_seq();
   thread_.call.begin(abortable ? std::optional(seq_) : std::nullopt);
-  ++request_.guest().calls;
+  request_.guest().calls.count_home();
   return true;
 }
 

@@ -103,6 +103,7 @@ Verdict map_file(Request& request, const Mapping& mapping) {
   const long error = copy ? fill_copy(request.home, mapping.fd, copy->get(), mapping.offset, end) : -ENOMEM;
   if (error == -EBADF) return Verdict::answer(-EACCES);  // It is open for writing only.
   if (error != 0) return Verdict::go_home("cannot map a file there");
+  ++host_counters.cache_misses;
   pin_file(request, mapping, status, copy->get());
   request.thread.mapped_copy = copy;
   return {.kind = Verdict::Kind::run_here, .value = mapping.fd.value, .descriptor = copy};

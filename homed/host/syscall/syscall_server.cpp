@@ -21,9 +21,19 @@ struct SyscallServer::Call {
     std::ranges::copy(notification.data.args, request.args.begin());
   }
 
+  // A call is counted when its thread goes on.
+  void count() const {
+    if (thread->deputy.last_seq() == seq_before)
+      thread->guest->calls.count_local();
+    else
+      thread->guest->calls.count_wait(SteadyClock::now() - began);
+  }
+
   const std::shared_ptr<void> visit;
   const std::shared_ptr<GuestThread> thread;
   const u64 id;
+  const u64 seq_before = thread->deputy.last_seq();
+  const SteadyClock::time_point began = SteadyClock::now();
   GuestMemory memory;
   Request request;
   std::optional<ForwardedCall> forwarded;
@@ -115,6 +125,7 @@ void SyscallServer::on_worker(const CallPtr& call, Step step) {
 
 void SyscallServer::carry_out(const CallPtr& call, Verdict verdict, Step again) {
   GuestThread& thread = *call->thread;
+  if (verdict.kind != Verdict::Kind::needs_worker) call->count();
   switch (verdict.kind) {
     case Verdict::Kind::needs_worker: return on_worker(call, again);
     case Verdict::Kind::go_home: return go_home(call->thread, call->id, std::move(verdict.reason));

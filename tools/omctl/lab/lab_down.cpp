@@ -22,6 +22,7 @@
 #include <set>
 #include <sstream>
 
+#include "lib/os/mounts.h"
 #include "tools/omctl/lab/lab_state.h"
 #include "tools/omctl/lab/private_tmp.h"
 
@@ -55,20 +56,14 @@ std::vector<fs::path> lab_cgroups(const fs::path& dir) {
 }
 
 std::set<pid_t> cgroup_members(const fs::path& cgroup) {
-  std::set<pid_t> pids;
-  std::istringstream lines(read_text(cgroup / "cgroup.procs"));
-  for (pid_t pid; lines >> pid;) pids.insert(pid);
-  return pids;
+  const std::vector<pid_t> pids = parse_pids(read_file(cgroup / "cgroup.procs"));
+  return {pids.begin(), pids.end()};
 }
 
 // The state letter and the parent, from /proc/PID/stat.
 std::pair<char, pid_t> state_and_parent(pid_t pid) {
-  std::string text = read_text(fmt::format("/proc/{}/stat", pid));
-  size_t end = text.rfind(')');
-  char state = 0;
-  pid_t parent = 0;
-  if (end != std::string::npos) std::sscanf(text.c_str() + end + 1, " %c %d", &state, &parent);
-  return {state, parent};
+  const auto stat = read_raw_stat(pid);
+  return stat ? std::pair(stat->state, stat->ppid) : std::pair<char, pid_t>();
 }
 
 bool ended(pid_t pid) {
@@ -96,7 +91,7 @@ std::set<pid_t> kill_round(const fs::path& dir, const std::vector<fs::path>& cgr
   for (const fs::path& cgroup : cgroups)
     for (pid_t pid : cgroup_members(cgroup))
       if (pid != getpid()) kill_it(pid, [&] { return cgroup_members(cgroup).contains(pid); });
-  for (pid_t pid : all_pids())
+  for (pid_t pid : list_pids())
     if (!spared.contains(pid) && !there.contains(pid) && is_member(pid, dir))
       kill_it(pid, [&] { return is_member(pid, dir); });
   return there;
@@ -125,7 +120,7 @@ std::vector<std::string> end_processes(const fs::path& dir) {
   std::vector<std::string> complaints;
   for (pid_t pid : there)
     complaints.push_back(
-        fmt::format("process {} ({}) does not end", pid, read_text(fmt::format("/proc/{}/comm", pid)).substr(0, 15)));
+        fmt::format("process {} ({}) does not end", pid, read_file(proc_file(pid, "comm")).substr(0, 15)));
   return complaints;
 }
 
@@ -134,7 +129,7 @@ std::vector<std::string> end_processes(const fs::path& dir) {
 std::vector<fs::path> guest_groups(const fs::path& dir) {
   std::vector<fs::path> found;
   for (int id = 1; id <= kMaxNodes; ++id) {
-    std::istringstream lines(read_text(dir / fmt::format("node{}", id) / "guest-groups"));
+    std::istringstream lines(read_file(dir / fmt::format("node{}", id) / "guest-groups"));
     for (std::string base; std::getline(lines, base);)
       if (base.find("/omig-guests-") != std::string::npos) add_tree(base, found);
   }
@@ -156,17 +151,6 @@ void remove_cgroups(const fs::path& dir, std::vector<std::string>& complaints) {
       poll(nullptr, 0, 5);  // the interval of asking again, not a guess at how long it takes
     }
   }
-}
-
-// As /proc/self/mountinfo writes a path: blanks, tabs, newlines and backslashes as three octal digits.
-std::string unescaped(const std::string& text) {
-  std::string path;
-  for (size_t i = 0; i < text.size(); ++i) {
-    const bool escaped = text[i] == '\\' && i + 3 < text.size();
-    path += escaped ? static_cast<char>(std::stoi(text.substr(i + 1, 3), nullptr, 8)) : text[i];
-    if (escaped) i += 3;
-  }
-  return path;
 }
 
 // Without root only fusermount3 may do it, and only for its user's FUSE file systems: omigfs makes one.
@@ -192,12 +176,8 @@ std::vector<fs::path> places_of(const fs::path& dir) {
 void unmount_in(const fs::path& dir, std::vector<std::string>& complaints) {
   const std::vector<fs::path> ours = places_of(dir);
   std::vector<std::string> places;
-  std::istringstream lines(read_text("/proc/self/mountinfo"));
-  for (std::string line; std::getline(lines, line);) {
-    std::istringstream fields(line);
-    std::string id, parent, device, root, place;
-    fields >> id >> parent >> device >> root >> place;
-    place = unescaped(place);
+  for (const Mount& mount : parse_mountinfo(read_file("/proc/self/mountinfo"))) {
+    const std::string& place = mount.point;
     const auto holds = [&](const fs::path& each) { return (place + "/").rfind(each.string() + "/", 0) == 0; };
     if (std::ranges::any_of(ours, holds)) places.push_back(place);
   }

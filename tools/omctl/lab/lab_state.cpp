@@ -2,7 +2,6 @@
 // lab.json, the lock, cgroups, and how a process is known as one of the lab's.
 #include "tools/omctl/lab/lab_state.h"
 
-#include <dirent.h>
 #include <fcntl.h>
 #include <fmt/format.h>
 #include <sys/file.h>
@@ -14,11 +13,11 @@
 
 #include <cerrno>
 #include <cstring>
-#include <fstream>
 #include <sstream>
 
 #include "lib/base/cgroup.h"
 #include "lib/base/paths.h"
+#include "lib/os/mounts.h"
 
 namespace omig::lab {
 
@@ -35,11 +34,6 @@ int node_number(const std::string& text) {
 }
 
 }  // namespace
-
-std::string read_text(const fs::path& file) {
-  std::ifstream in(file, std::ios::binary);
-  return std::string(std::istreambuf_iterator<char>(in), {});
-}
 
 const Node& Lab::node(const std::string& text) const {
   for (const Node& node : nodes)
@@ -105,11 +99,8 @@ nlohmann::json to_json(const Lab& lab) {
 
 void save(const Lab& lab) {
   // By rename, so that whoever reads it (or finds it after a kill) sees a whole one.
-  fs::path temporary = lab.dir / "lab.json.new";
-  std::ofstream out(temporary, std::ios::trunc);
-  out << to_json(lab).dump(2) << '\n';
-  out.close();
-  if (!out || std::rename(temporary.c_str(), lab.state_file().c_str()) != 0)
+  auto file = StagedFile::write(lab.state_file(), to_json(lab).dump(2) + '\n', StagedFile::Durability::unsynced);
+  if (!file || chmod(StagedFile::staging_path(lab.state_file()).c_str(), 0644) != 0 || !file->commit())
     throw LabError(fmt::format("cannot write {}: {}", lab.state_file().string(), errno_text()));
 }
 
@@ -119,7 +110,7 @@ Lab load(const fs::path& dir) {
   };
   if (!has_lab(dir)) throw LabError(fmt::format("there is no lab in {}: start one with omctl lab up", dir.string()));
   try {
-    nlohmann::json json = nlohmann::json::parse(read_text(dir / "lab.json"));
+    nlohmann::json json = nlohmann::json::parse(read_file(dir / "lab.json"));
     Lab lab;
     lab.dir = dir;
     lab.mode = json.at("mode") == "namespaces" ? Mode::namespaces : Mode::loopback;
@@ -181,26 +172,19 @@ struct Hierarchy {
 // The mounts that may serve: v1 hierarchies with the cpu or the pids controller, the v2 one.
 std::vector<Hierarchy> hierarchies() {
   std::vector<Hierarchy> found;
-  std::istringstream mounts(read_text("/proc/self/mounts"));
-  for (std::string line; std::getline(mounts, line);) {
-    std::istringstream fields(line);
-    std::string device, place, type, options;
-    fields >> device >> place >> type >> options;
-    if (type == "cgroup2") found.push_back({place, true, true});
-    if (type != "cgroup") continue;
-    const bool cpu = ("," + options + ",").find(",cpu,") != std::string::npos;
-    const bool pids = ("," + options + ",").find(",pids,") != std::string::npos;
-    if (cpu || pids) found.insert(found.begin(), {place, false, cpu});
+  for (const Mount& mount : parse_mounts(read_file("/proc/self/mounts"))) {
+    if (mount.type == "cgroup2") found.push_back({mount.point, true, true});
+    const bool cpu = mount.has_option("cpu");
+    if (mount.type == "cgroup" && (cpu || mount.has_option("pids")))
+      found.insert(found.begin(), {mount.point, false, cpu});
   }
   return found;
 }
 
 // Our own place in the v2 hierarchy, as a path under its mount.
 fs::path own_v2_cgroup(const fs::path& mount) {
-  std::istringstream lines(read_text("/proc/self/cgroup"));
-  for (std::string line; std::getline(lines, line);)
-    if (line.rfind("0::", 0) == 0) return mount / fs::path(line.substr(3)).relative_path();
-  return mount;
+  const auto own = cgroup_path(read_file("/proc/self/cgroup"), "");
+  return own ? mount / fs::path(*own).relative_path() : mount;
 }
 
 }  // namespace
@@ -253,9 +237,8 @@ std::string cgroup_name(const fs::path& dir) { return "omig-lab-" + lab_tag(dir)
 namespace {
 
 void write_cgroup(const fs::path& file, const std::string& text) {
-  std::ofstream out(file);
-  out << text << std::flush;
-  if (!out) throw LabError(fmt::format("cannot write '{}' to {}: {}", text, file.string(), errno_text()));
+  if (!write_file_in_place(file, text))
+    throw LabError(fmt::format("cannot write '{}' to {}: {}", text, file.string(), errno_text()));
 }
 
 void limit_cpu(const fs::path& cgroup, int cpu_percent) {
@@ -292,38 +275,17 @@ void make_cgroups(const Lab& lab) {
 }
 
 int join_cgroup(const fs::path& path, pid_t pid) {
-  int fd = open((path / "cgroup.procs").c_str(), O_WRONLY | O_CLOEXEC);
-  if (fd < 0) return -errno;
-  std::string text = std::to_string(pid);
-  ssize_t written = write(fd, text.data(), text.size());
-  int error = written < 0 ? errno : 0;
-  close(fd);
-  return -error;
+  return write_file_in_place(path / "cgroup.procs", std::to_string(pid)) ? 0 : -errno;
 }
 
 // ---- processes
 
-std::vector<pid_t> all_pids() {
-  std::vector<pid_t> pids;
-  DIR* proc = opendir("/proc");
-  if (!proc) return pids;
-  while (dirent* entry = readdir(proc))
-    if (entry->d_name[0] >= '1' && entry->d_name[0] <= '9') pids.push_back(std::atoi(entry->d_name));
-  closedir(proc);
-  return pids;
-}
-
-std::vector<std::string> environment_of(pid_t pid) {
-  std::vector<std::string> variables;
-  std::istringstream text(read_text(fmt::format("/proc/{}/environ", pid)));
-  for (std::string each; std::getline(text, each, '\0');) variables.push_back(each);
-  return variables;
-}
-
 bool is_member(pid_t pid, const fs::path& dir) {
   const std::string prefix = "OMIG_DIR=" + (dir / "node").string();
-  for (const std::string& variable : environment_of(pid))
-    if (variable.rfind(prefix, 0) == 0 && node_number("node" + variable.substr(prefix.size())) >= 0) return true;
+  const std::string environment = read_file(proc_file(pid, "environ"));
+  for (const std::string_view variable : split_at(environment, '\0'))
+    if (variable.starts_with(prefix) && node_number("node" + std::string(variable.substr(prefix.size()))) >= 0)
+      return true;
   return false;
 }
 
@@ -370,7 +332,7 @@ int nodes_seen(const fs::path& state_dir, milliseconds timeout) {
 }
 
 pid_t living_homed(const Lab& lab, const Node& node) {
-  for (pid_t pid : {static_cast<pid_t>(std::atoi(read_text(node.state_dir / "homed.pid").c_str())), node.homed})
+  for (pid_t pid : {static_cast<pid_t>(std::atoi(read_file(node.state_dir / "homed.pid").c_str())), node.homed})
     if (open_member(pid, lab.dir)) return pid;
   return 0;
 }

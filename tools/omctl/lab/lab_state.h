@@ -17,6 +17,7 @@
 #include <vector>
 
 #include "lib/link/peer.h"
+#include "lib/os/proc.h"
 
 namespace omig::lab {
 
@@ -103,18 +104,14 @@ std::string cgroup_name(const fs::path& dir);
 // The holder of the bridge's network counts to no node's share, but has to be found when it is to end.
 fs::path bridge_cgroup(const Lab& lab);
 void make_cgroups(const Lab& lab);
-// async-signal-safe after the string is made: 0 or -errno.
+// 0 or -errno.
 int join_cgroup(const fs::path& path, pid_t pid);
 
 // ---- processes
-// The initial environment of a process; empty if it cannot be read.
-std::vector<std::string> environment_of(pid_t pid);
 // Is it a process of the lab in `dir` (its OMIG_DIR is DIR/nodeN)?
 bool is_member(pid_t pid, const fs::path& dir);
 // A pidfd of a process that was verified to be a member after the pidfd was opened; invalid otherwise.
 Fd open_member(pid_t pid, const fs::path& dir);
-std::vector<pid_t> all_pids();
-std::string read_text(const fs::path& file);  // empty if it cannot be read
 
 // ---- the control socket
 // One question to a node's homed: a JSON line each way. Nothing if there is no answer in time.

@@ -253,7 +253,7 @@ void build(Lab& lab) {
 
 // The end of what a daemon said last, for the message that it died.
 std::string last_words(const Node& node) {
-  std::string text = read_text(node.state_dir / "homed.log");
+  std::string text = read_file(node.state_dir / "homed.log");
   while (!text.empty() && text.back() == '\n') text.pop_back();
   if (!text.empty()) return text.substr(text.rfind('\n') + 1);
   return "it said nothing";
