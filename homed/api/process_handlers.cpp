@@ -42,6 +42,7 @@ Json redacted_for(const Asker& asker, Json move) {
 
 // A guest that has just arrived is not listed yet, so the hosts are asked before anybody is told that there is none.
 awaitable<void> refresh_if_unknown(Daemon& d, pid_t pid) {
+  if (d.processes.all().contains(pid)) co_return;
   if (d.processes.look_at(pid, now_ms()) == nullptr && d.visitors.find(pid).empty()) co_await d.visitors.refresh();
 }
 

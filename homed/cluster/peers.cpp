@@ -295,6 +295,22 @@ wire::Versions versions_in(const Json& request) {
   return {field<u32>(request, "oldest_version", newest), newest};
 }
 
+// What others were promised is not free; what was kept for this one is. Exact figures take dozens of files, so they
+// are read only if those of a moment ago leave any doubt.
+std::optional<std::string> lack_of_memory(Daemon& d, const VisitorKey& key, u64 rss_bytes) {
+  constexpr u64 kPlenty = 2ULL << 30;
+  const auto without_promised = [&](u64 unused_bytes) {
+    return unused_bytes - std::min(unused_bytes, d.visitors.reserved_bytes(now_ms(), key));
+  };
+  if (const u64 lately = without_promised(d.memory.free_bytes); lately > kPlenty && rss_bytes < lately / 8)
+    return std::nullopt;
+  d.visitors.note_received(descendants_rss_bytes);
+  const u64 free_bytes = without_promised(memory_now().free_bytes);
+  if (rss_bytes <= free_bytes && free_bytes - rss_bytes >= kVisitNeeds) return std::nullopt;
+  return fmt::format("{} has not enough memory: {} MiB free, {} MiB needed", d.config.name, free_bytes >> 20,
+                     (rss_bytes + kVisitNeeds) >> 20);
+}
+
 }  // namespace
 
 Json Peers::give_ticket(const Peer& peer, const Json& request) {
@@ -435,17 +451,8 @@ std::optional<Peers::NotHere> Peers::why_not_here(const Json& request) const {
   const std::optional<uid_t> owner = request.contains("uid") ? std::optional(uid) : std::nullopt;
   if (auto limit = limit_reached(d_, text_field(request, "home"), owner, field<u64>(request, "rss_bytes", 0)))
     return NotHere{*limit, UnfitFor::now};
-  const u64 rss_bytes = field<u64>(request, "rss_bytes", 0);
-  // What others were promised is not free; what was kept for this one is.
   const VisitorKey key{text_field(request, "home"), field<i32>(request, "pid", 0)};
-  d_.visitors.note_received(descendants_rss_bytes);
-  const u64 unused_bytes = memory_now().free_bytes;
-  const u64 promised_bytes = d_.visitors.reserved_bytes(now_ms(), key);
-  const u64 free_bytes = unused_bytes - std::min(unused_bytes, promised_bytes);
-  if (rss_bytes > free_bytes || free_bytes - rss_bytes < kVisitNeeds)
-    return NotHere{fmt::format("{} has not enough memory: {} MiB free, {} MiB needed", d_.config.name, free_bytes >> 20,
-                               (rss_bytes + kVisitNeeds) >> 20),
-                   UnfitFor::now};
+  if (auto lack = lack_of_memory(d_, key, field<u64>(request, "rss_bytes", 0))) return NotHere{*lack, UnfitFor::now};
   if (const auto flags = request.find("cpu_flags"); flags != request.end() && flags->is_array()) {
     for (const Json& flag : *flags)
       if (flag.is_string() && !std::ranges::binary_search(cpu_flags(), flag.get<std::string>()))

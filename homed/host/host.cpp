@@ -9,6 +9,7 @@
 #include "homed/host/fault.h"
 #include "homed/host/migrate/receiver.h"
 #include "homed/host/net/callback.h"
+#include "homed/host/net/connection_pool.h"
 #include "homed/host/net/homed_link.h"
 #include "homed/host/orders.h"
 #include "homed/host/sandbox/privileges.h"
@@ -45,7 +46,7 @@ class Host final : public HomedLink::Events {
         sandboxes_(std::move(equipment.sandboxes)),
         homed_(std::move(options_.listener)),
         door_(options_.token),
-        services_{loop, workers_, rings, equipment.engine,
+        services_{loop, workers_, rings, kept_connections_, equipment.engine,
                   [this](milliseconds limit) { return homed_.await_connected(limit); }} {
     workers_.submit([this] { homed_.run(*this); });
   }
@@ -310,6 +311,7 @@ class Host final : public HomedLink::Events {
   WorkerPool workers_;
   HomedLink homed_;
   Doorway door_;
+  ConnectionPool kept_connections_;
   const HostServices services_;
   std::atomic<bool> retired_ = false;  // It takes no more guests on kept connections, and ends with its last one.
   std::atomic<bool> has_made_sandbox_ = false;

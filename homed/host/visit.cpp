@@ -39,7 +39,7 @@ Visit::Visit(const HostServices& host, VisitFacts facts, const Token& token, std
     : token_(token),
       sandbox_(std::move(sandbox)),
       door_(token),
-      migrator_(context_, host.engine, host.rings),
+      migrator_(context_, host.engine, {.rings = &host.rings, .connections = &host.connections}),
       context_{std::move(facts), {host.loop, host.workers}, tracer_, processes_, migrator_},
       births_(context_, *sandbox_, door_, host.await_homed) {}
 

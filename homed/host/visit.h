@@ -15,6 +15,7 @@ struct HostServices {
   EventLoop& loop;
   WorkerPool& workers;
   RingPool& rings;
+  ConnectionPool& connections;
   EngineHead engine;
   std::function<bool(milliseconds)> await_homed;
 };

@@ -5,6 +5,7 @@
 // decides.
 #include "homed/process/processes.h"
 
+#include <sys/stat.h>
 #include <unistd.h>
 
 #include <climits>
@@ -53,6 +54,28 @@ Counted counted_calls(const Process& p, const Answer& io) {
   const std::string status = read_text_file(proc_file(p.pid, "status")).value_or("");
   counted.calls = leading_integer<u64>(status_field(status, "voluntary_ctxt_switches"));
   return counted;
+}
+
+// Guests, their inits and the processes of containers are never ours, and this tells it at the cost of one call.
+bool is_in_other_pid_namespace(pid_t pid) {
+  const auto namespace_of = [](const std::string& link) {
+    struct stat status {};
+    return stat(link.c_str(), &status) == 0 ? status.st_ino : 0;
+  };
+  static const ino_t own = namespace_of("/proc/self/ns/pid");
+  const ino_t theirs = namespace_of(proc_file(pid, "ns/pid"));
+  return own != 0 && theirs != 0 && theirs != own;
+}
+
+// An exec changes these, unless addresses are not randomised. Then its announcement tells of it.
+std::array<u64, 3> program_run_by(const ProcStat& stat) {
+  return {stat.start_ticks, stat.layout.start_code, stat.layout.env_start};
+}
+
+// A renice does not make a process run. Asking for it costs less than a microsecond.
+bool was_reniced(const Process& p) {
+  const auto told = p.scheduling_told.find(p.pid);
+  return told != p.scheduling_told.end() && getpriority(PRIO_PROCESS, static_cast<id_t>(p.pid)) != told->second.nice;
 }
 
 double runnable_threads(pid_t pid, const ProcStat& stat) {
@@ -150,6 +173,7 @@ bool Processes::sample_known(i64 now_ms) {
     const std::optional<u64> cpu_ns = process_cpu_ns(pid);
     const bool settled = p.answers && (p.where == Where::home || p.where == Where::away);
     p.inspect = p.has_run = !settled || !cpu_ns || cpu_ns != p.idle_at_cpu_ns;
+    p.inspect = p.inspect || (p.where == Where::away && was_reniced(p));
     p.idle_at_cpu_ns = cpu_ns;
   }
   choose_idle(Where::home, &home_cursor_);
@@ -176,7 +200,9 @@ bool Processes::sample_known(i64 now_ms) {
 }
 
 bool Processes::find_new(i64 now_ms) {
-  const std::vector<pid_t> due = others_.due(now_ms, [&](pid_t pid) { return processes_.contains(pid); });
+  std::vector<pid_t> due = others_.due(now_ms, [&](pid_t pid) { return processes_.contains(pid); });
+  std::erase_if(due, [&](pid_t pid) { return is_still_of_other_homed(pid) || is_in_other_pid_namespace(pid); });
+  std::erase_if(of_other_homeds_, [&](const auto& item) { return !others_.tracks(item.first); });
   std::vector<Question> questions;
   for (const pid_t pid : due) questions.push_back({Look::engine, pid});
   const std::vector<Answer> answers = onlooker_.ask(std::move(questions));
@@ -240,6 +266,12 @@ bool Processes::leave_to_users_own(i64 now_ms) {
   return any;
 }
 
+bool Processes::is_still_of_other_homed(pid_t pid) const {
+  const auto known = of_other_homeds_.find(pid);
+  const auto stat = known != of_other_homeds_.end() ? read_stat(pid) : std::nullopt;
+  return stat && program_run_by(*stat) == known->second;
+}
+
 // Those in between may be too young to be known themselves.
 bool Processes::has_known_ancestor(const ProcStat& stat) const {
   constexpr int kMostGenerations = 64;
@@ -297,7 +329,12 @@ bool Processes::adopt(pid_t pid, const Sight& sight, i64 now_ms, bool asked) {
   const auto status = read_text_file(proc_file(pid, "status"));
   if (!status || namespace_pids(*status).size() != namespace_depth_) return false;
   const auto uid = effective_uid(*status);
-  if (!uid || (uid_ != 0 && *uid != uid_) || !belongs(pid, *stat, sight)) return false;
+  if (!uid || (uid_ != 0 && *uid != uid_)) return false;
+  if (!belongs(pid, *stat, sight)) {
+    if (sight.state_dir && sight.environment && environment_variable(*sight.environment, "OMIG_DIR"))
+      of_other_homeds_[pid] = program_run_by(*stat);
+    return false;
+  }
   Process p;
   p.pid = pid;
   p.start_ticks = stat->start_ticks;

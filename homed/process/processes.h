@@ -114,6 +114,7 @@ class Processes {
   bool adopt(pid_t pid, const Sight& sight, i64 now_ms, bool asked);  // false: it is not ours
   bool adopt_ours(const std::vector<pid_t>& pids, i64 now_ms);        // whether there was one
   void take_job(Process& p, pid_t parent, const std::string& environment) const;
+  bool is_still_of_other_homed(pid_t pid) const;
   bool has_known_ancestor(const ProcStat& stat) const;
   bool can_be_given_the_engine(pid_t pid, const ProcStat& stat) const;
   bool belongs(pid_t pid, const ProcStat& stat, const Sight& sight) const;
@@ -138,6 +139,8 @@ class Processes {
   std::set<pid_t> announced_;           // not identified yet
   std::map<pid_t, u64> announcements_;  // of living processes
   PidScanner others_;
+  // Processes that name another homed's directory, each with the program that it ran when that was found.
+  std::map<pid_t, std::array<u64, 3>> of_other_homeds_;
   pid_t home_cursor_ = 0, away_cursor_ = 0;  // The idle processes whose turn it was last.
   std::vector<Process> ended_away_;
 };

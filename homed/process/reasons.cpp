@@ -144,6 +144,7 @@ Expected<MemoryFacts> check_memory(pid_t pid, const ReasonsQuery& query, OtherPr
   });
   if (!reason) reason = why_named_file(pid, candidates);
   if (reason) return failure(*reason);
+  if (candidates.empty()) return MemoryFacts{{}, std::move(advised)};
   // A view that cannot be written belongs to a segment if another view can. If none can, it may be the reader's end of
   // memory that others write.
   std::set<std::pair<u64, u64>> files_written;  // a program may have 65,530 mappings

@@ -37,7 +37,7 @@ Expected<std::unique_ptr<Ring>> Ring::create(unsigned entries, Use use) {
   if (const char* wanted = std::getenv("OMIG_IO_URING"); wanted != nullptr && std::string_view(wanted) == "0")
     return failure("it is switched off by OMIG_IO_URING=0");
   const unsigned mode =
-      use == Use::one_thread ? IORING_SETUP_SINGLE_ISSUER | IORING_SETUP_COOP_TASKRUN : IORING_SETUP_COOP_TASKRUN;
+      use == Use::one_thread ? IORING_SETUP_SINGLE_ISSUER | IORING_SETUP_DEFER_TASKRUN : IORING_SETUP_COOP_TASKRUN;
   io_uring ring{};
   if (const int result = io_uring_queue_init(entries, &ring, IORING_SETUP_R_DISABLED | IORING_SETUP_SUBMIT_ALL | mode);
       result < 0)

@@ -10,7 +10,9 @@ namespace omig::test {
 
 namespace {
 
-constexpr int kCallsPerRound = 19'200;
+// The machine's speed drifts within seconds, so the sides take many short turns.
+constexpr int kCallsPerTurn = 1'920;
+constexpr int kTurnsPerRound = 10;
 
 // Index 0 is the side with io_uring, index 1 the side with plain calls.
 template <typename T>
@@ -38,7 +40,7 @@ void in_turns(int rounds, const std::function<void(size_t side)>& action) {
 }
 
 Sides<Samples> measure_calls(const Sides<MeteredLab>& labs, int rounds, int guests, int threads) {
-  const int calls = kCallsPerRound / (guests * threads);
+  const int calls = kCallsPerTurn / (guests * threads);
   Sides<std::unique_ptr<Probe>> callers;
   const auto run_round = [&](size_t side) {
     callers.at(side)->go(guests);
@@ -52,7 +54,8 @@ Sides<Samples> measure_calls(const Sides<MeteredLab>& labs, int rounds, int gues
     run_round(side);  // This warms the links up.
   });
   Sides<Samples> samples;
-  in_turns(rounds, [&](size_t side) { samples.at(side).measure(labs.at(side), [&] { return run_round(side); }); });
+  in_turns(rounds * kTurnsPerRound,
+           [&](size_t side) { samples.at(side).measure(labs.at(side), [&] { return run_round(side); }); });
   return samples;
 }
 

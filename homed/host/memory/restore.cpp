@@ -135,19 +135,10 @@ void Restore::prepare() {
     }
     ops.push_back(op(SYS_munmap, line.start, bytes));
   }
+  // While it may: the filter lets nobody open one. Its own descriptor is closed with all others (register_threads).
+  ops.push_back(op(SYS_userfaultfd, O_CLOEXEC | abi::kUffdUserModeOnly, 0, 0, 0, 0, 0, true));
   batch(sandbox_.guest(), ops, "clearing the room");
-  open_write_tracker();
-}
-
-// While it may: the filter lets nobody open one.
-void Restore::open_write_tracker() {
-  std::vector<BatchOp> open = {op(SYS_userfaultfd, O_CLOEXEC | abi::kUffdUserModeOnly, 0, 0, 0, 0, 0, true)};
-  batch(sandbox_.guest(), open, "noting writes");
-  if (open[0].ret < 0) return;
-  const u64 fd = static_cast<u64>(open[0].ret);
-  write_tracker_ = fd_of(sandbox_.guest(), fd);
-  std::vector<BatchOp> close = {op(SYS_close, fd)};
-  batch(sandbox_.guest(), close, "noting writes");
+  if (ops.back().ret >= 0) write_tracker_ = fd_of(sandbox_.guest(), static_cast<u64>(ops.back().ret));
 }
 
 // Before it is frozen, the program may map one piece of memory over two of these and what lies between them. The kernel

@@ -48,7 +48,6 @@ class Restore {
   void end_first_thread(const image::Image& image, const Fd& listener);
 
  private:
-  void open_write_tracker();
   void register_rseq(pid_t tid, const image::Thread& thread);
   void batch(pid_t tid, std::vector<BatchOp>& ops, const char* what, const std::function<void()>& while_running = {});
 

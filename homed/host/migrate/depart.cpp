@@ -278,9 +278,9 @@ class NativeSource final : public MoveSource {
     image::Image& image = snapshot.image;
     image::Header& h = image.header;
     h.mm = *mm;
-    if (const long brk = process_.inject(head_.home_gadget, SYS_brk, {0}); brk > 0) h.mm.brk = static_cast<u64>(brk);
-    std::array<i64, abi::kBarrierQuestions.size()> barriers{};
-    for (size_t i = 0; i < barriers.size() && (i == 0 || barriers[0] < 0); ++i)
+    if (brk_ > 0) h.mm.brk = static_cast<u64>(brk_);
+    std::array<i64, abi::kBarrierQuestions.size()> barriers{barrier_registrations_};
+    for (size_t i = 1; i < barriers.size() && barriers[0] < 0; ++i)
       barriers[i] = process_.inject(head_.home_gadget, SYS_membarrier, {abi::kBarrierQuestions[i], 0, 0});
     h.barriers = abi::registrations_from(barriers);
     const std::string auxv = read_file(proc_file(options_.pid, "auxv"), sizeof h.auxv);
@@ -323,20 +323,21 @@ class NativeSource final : public MoveSource {
   // buffer.
   Expected<> may_leave() {
     constexpr u64 kGetMdwe = 66;  // PR_GET_MDWE: EINVAL before Linux 6.3
-    if (process_.inject(head_.home_gadget, SYS_prctl, {kGetMdwe, 0, 0, 0, 0}) > 0) {
-      return failure("it lets no memory become executable (PR_SET_MDWE)");
-    }
-    for (const u64 which : {ITIMER_VIRTUAL, ITIMER_PROF}) {
-      u64 timer[4] = {};
-      const u64 buffer = kAnchorAddress + sizeof(Anchor);
-      static_assert(sizeof(Anchor) + sizeof timer <= kPageSize);
-      if (process_.inject(head_.home_gadget, SYS_getitimer, {which, buffer}) != 0 ||
-          !read_memory(options_.pid, buffer, timer, sizeof timer))
-        continue;
-      if (timer[2] != 0 || timer[3] != 0) {
-        return failure("a timer of CPU time is armed (setitimer)");
-      }
-    }
+    std::array<itimerval, 2> cpu_timers{};
+    constexpr u64 kBuffer = kAnchorAddress + sizeof(Anchor);
+    static_assert(sizeof(Anchor) + sizeof cpu_timers <= kPageSize);
+    const std::array<InjectedCall, 5> questions{{{SYS_prctl, {kGetMdwe}},
+                                                 {SYS_getitimer, {ITIMER_VIRTUAL, kBuffer}},
+                                                 {SYS_getitimer, {ITIMER_PROF, kBuffer + sizeof(itimerval)}},
+                                                 {SYS_brk, {0}},
+                                                 {SYS_membarrier, {abi::kBarrierQuestions[0]}}}};
+    const std::vector<long> answers = process_.inject_all(head_.home_gadget, questions);
+    brk_ = answers[3];
+    barrier_registrations_ = answers[4];
+    if (answers[0] > 0) return failure("it lets no memory become executable (PR_SET_MDWE)");
+    if (answers[1] == 0 && answers[2] == 0 && read_memory(options_.pid, kBuffer, cpu_timers.data(), sizeof cpu_timers) &&
+        (timerisset(&cpu_timers[0].it_value) || timerisset(&cpu_timers[1].it_value)))
+      return failure("a timer of CPU time is armed (setitimer)");
     const std::string timers = read_file(proc_file(options_.pid, "timers"));
     if (timers.find("/tid.") != std::string::npos) {
       return failure("a timer is directed at one thread (timer_create)");
@@ -404,6 +405,7 @@ class NativeSource final : public MoveSource {
   std::vector<image::File> offered_;
   EngineHead head_{};
   FrozenProcess process_;
+  long brk_ = 0, barrier_registrations_ = 0;  // may_leave() asks for these as well.
   bool has_checked_mappings_ = false;
   bool has_userfaultfd_ = false;  // We have opened one in it.
   u64 ear_excluded_ = 0;          // The signals that its signalfds read.

@@ -4,7 +4,7 @@
 #include <fmt/format.h>
 
 #include "homed/host/migrate/home_destination.h"
-#include "homed/host/migrate/remote_destination.h"
+#include "homed/host/net/connection_pool.h"
 #include "homed/host/process/home_room.h"
 #include "homed/host/process/process_table.h"
 #include "homed/host/signal/signal_relay.h"
@@ -21,9 +21,15 @@ Expected<MoveFigures> Migrator::go_home(Guest& guest, const std::string& reason)
 Expected<MoveFigures> Migrator::go_on(Guest& guest, const MoveTarget& to) {
   const std::lock_guard lock(moving_);
   if (guest.is_ending()) return guest_ended();
-  GuestSource source(guest, engine_);
-  RemoteDestination node(to, {.rings = &rings_});
-  return run_move(source, node);
+  const auto move_to = [&](const MoveTarget& target) {
+    GuestSource source(guest, engine_);
+    RemoteDestination node(target, remote_);
+    return run_move(source, node);
+  };
+  // A connection that was kept saves a handshake, which costs more than the rest of a small move.
+  remote_.connections->expire();
+  Expected<MoveFigures> moved = move_to({to.at, to.node, std::nullopt});
+  return moved || moved.error().code != ErrorCode::needs_ticket ? moved : move_to(to);
 }
 
 Expected<> Migrator::renew_image(Guest& guest) {

@@ -3,6 +3,7 @@
 #pragma once
 
 #include "homed/host/migrate/pipeline.h"
+#include "homed/host/migrate/remote_destination.h"
 #include "homed/host/process/guest.h"
 
 namespace omig {
@@ -13,8 +14,8 @@ namespace omig::host {
 
 class Migrator final : public Recaller {
  public:
-  Migrator(VisitContext& context, const EngineHead& engine, RingPool& rings)
-      : context_(context), engine_(engine), rings_(rings) {}
+  Migrator(VisitContext& context, const EngineHead& engine, RemoteOptions remote)
+      : context_(context), engine_(engine), remote_(remote) {}
 
   // These block until the move has ended. `reason` is empty if the guest was told to go.
   Expected<MoveFigures> go_home(Guest& guest, const std::string& reason = {});
@@ -28,7 +29,7 @@ class Migrator final : public Recaller {
  private:
   VisitContext& context_;
   const EngineHead& engine_;
-  RingPool& rings_;
+  const RemoteOptions remote_;
   std::mutex moving_;
 };
 

@@ -51,6 +51,8 @@ bool widens_registers(const std::string& flag) {
 
 Platform Platform::here(std::vector<std::string> cpu_flags) {
   static const auto layout = image::xsave_layout();
+  // Two thirds of the flags say nothing about what a program can execute, and would travel with every move.
+  std::erase_if(cpu_flags, [](const std::string& flag) { return !is_instruction_set(flag); });
   return {std::move(cpu_flags), {layout.begin(), layout.end()}, host::vdso_sha256(), host::vdso_id()};
 }
 

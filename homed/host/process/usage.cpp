@@ -6,6 +6,7 @@
 #include <unistd.h>
 
 #include <algorithm>
+#include <chrono>
 #include <cstring>
 
 #include "homed/host/ptrace/proc.h"
@@ -35,6 +36,26 @@ image::Limit limit_of(pid_t pid, __rlimit_resource resource) {
   rlimit limit{};
   if (prlimit(pid, resource, nullptr, &limit) != 0) return {};
   return {limit.rlim_cur, limit.rlim_max};
+}
+
+// Siblings often leave together, so what was found for a parent is used again for a moment.
+void note_ancestors(pid_t parent, image::Account* account) {
+  using Clock = std::chrono::steady_clock;
+  constexpr std::chrono::milliseconds kKnownFor{200};
+  static std::mutex mutex;  // Protects the following two.
+  static image::Account known;
+  static Clock::time_point known_until;
+  const std::lock_guard lock(mutex);
+  if (known.ancestors[0] != parent || Clock::now() > known_until) {
+    known = {};
+    known_until = Clock::now() + kKnownFor;
+    for (u32 i = 0; i < image::kMaxAncestors && parent > 1; ++i, parent = parent_of(parent)) {
+      known.ancestors[i] = parent;
+      if (has_engine(parent)) known.readers |= 1u << i;
+    }
+  }
+  std::ranges::copy(known.ancestors, account->ancestors);
+  account->readers = known.readers;
 }
 
 }  // namespace
@@ -101,11 +122,7 @@ image::Account open_account(pid_t pid, const std::string& state_dir, std::span<c
   account.core_bytes = limit_of(pid, RLIMIT_CORE);
   const std::string pattern = read_file("/proc/sys/kernel/core_pattern", 256);
   account.core_by_pipe = pattern.starts_with('|') || pattern.starts_with('@') ? 1 : 0;
-  pid_t ancestor = parent_of(pid);
-  for (u32 i = 0; i < image::kMaxAncestors && ancestor > 1; ++i, ancestor = parent_of(ancestor)) {
-    account.ancestors[i] = ancestor;
-    if (has_engine(ancestor)) account.readers |= 1u << i;
-  }
+  note_ancestors(parent_of(pid), &account);
   return account;
 }
 

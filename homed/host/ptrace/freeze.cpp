@@ -245,7 +245,7 @@ Expected<> FrozenProcess::capture(const EngineHead& head) {
 // Should we be killed meanwhile, the kernel lets the thread run from where it stands: so each step leaves it registers
 // from which it finds back by itself, behind the call by a signal frame below its stack's red zone. Only where the
 // stack has not grown that far yet there is none.
-long FrozenProcess::inject(u64 gadget, long nr, std::initializer_list<u64> args) {
+std::vector<long> FrozenProcess::inject_all(u64 gadget, std::span<const InjectedCall> calls) {
   image::Thread back = threads_[0];
   back.regs = here_[0];
   back.done_bytes = 0;
@@ -259,16 +259,24 @@ long FrozenProcess::inject(u64 gadget, long nr, std::initializer_list<u64> args)
   // The frame begins with the address that a handler returns to.
   if (!own_gadget_ && safe) safe = write_memory(pid_, at, &restorer_, sizeof restorer_);
   const u64 stack = own_gadget_ ? at + 8 : at;
-  if (!prepare_injection(pid_, gadget, nr, std::span<const u64>(args.begin(), args.size()), safe ? stack : 0))
-    return -ESRCH;
-  set_mask(pid_, ~0ull);
-  const long result = run_injection(pid_);
+  std::vector<long> results(calls.size(), -ESRCH);
+  for (size_t i = 0; i < calls.size(); ++i) {
+    if (!prepare_injection(pid_, gadget, calls[i].nr, calls[i].args, safe ? stack : 0)) return results;
+    if (i == 0) set_mask(pid_, ~0ull);
+    results[i] = run_injection(pid_);
+  }
   if (mapped) write_memory(pid_, at, kept.data(), kept.size());
   // With the kernel's own code of an interrupted call, if any: being let go makes it look for signals, and then it
   // restarts the call or ends it, with its restart block, as if nothing had been (signal.c, __ptrace_unlink).
   set_mask(pid_, threads_[0].sigmask);
   set_registers(pid_, here_[0]);
-  return result;
+  return results;
+}
+
+long FrozenProcess::inject(u64 gadget, long nr, std::initializer_list<u64> args) {
+  InjectedCall call{nr};
+  std::ranges::copy(args, call.args.begin());
+  return inject_all(gadget, {&call, 1}).front();
 }
 
 bool FrozenProcess::divert(size_t index, u64 entry, u64 argument, u64 stack) {

@@ -24,6 +24,11 @@ inline tl::unexpected<Error> another_program() {
   return failure(ErrorCode::busy, "busy: it has just executed another program, try again");
 }
 
+struct InjectedCall {
+  long nr = 0;
+  std::array<u64, 6> args{};
+};
+
 class FrozenProcess {
  public:
   FrozenProcess() = default;
@@ -39,6 +44,8 @@ class FrozenProcess {
   Expected<> capture(const EngineHead& head);
   // Runs one syscall in the leader.
   long inject(u64 gadget, long nr, std::initializer_list<u64> args);
+  // The same for several calls, which is cheaper than one after the other.
+  std::vector<long> inject_all(u64 gadget, std::span<const InjectedCall> calls);
   // Until the engine is there: its gadget has no way back behind it. `restorer` is code that does rt_sigreturn, and the
   // gadget is followed by a `ret`. 0: there is none, and this process' death during a call harms the program.
   void return_by(u64 restorer) { restorer_ = restorer, own_gadget_ = false; }
