@@ -11,6 +11,7 @@
 #include "homed/cluster/stream.h"
 #include "homed/migrate/callbacks.h"
 #include "homed/migrate/children.h"
+#include "homed/migrate/movers.h"
 #include "homed/node/node.h"
 #include "homed/process/guest_group.h"
 #include "homed/process/guest_limits.h"
@@ -53,6 +54,7 @@ struct Settings {
   bool quiet = false;       // the others are not told our load, so they choose somebody else
   bool mptcp = false;       // links of what leaves from then on use all of the node's networks
   bool mixed_cpus = false;  // guests may come whose home's processor has fewer instructions than ours
+  bool cache = true;        // hosts may answer the calls of this node's processes and guests without their deputies
   double speed = 0;         // instead of the measured one; 0: none
   u32 gateways = 0;
   u32 patience_s = 60;  // for how long a broken link between a process of this node and its guest is made again
@@ -67,6 +69,7 @@ struct Daemon {
         credentials(std::move(own)),
         callers(io, credentials),
         children(io, config.state_dir),
+        movers(io, children, config.state_dir),
         processes(onlooker, config.state_dir, geteuid()),
         visitors(io, config.state_dir),
         groups(config.state_dir),
@@ -78,10 +81,12 @@ struct Daemon {
   Credentials credentials;
   Callers callers;
   Children children;
+  Movers movers;
   Onlooker onlooker{log_line};
   Processes processes;
   Visitors visitors;
   Callbacks callbacks;
+  cluster::Tokens file_hellos{200};  // per second: each makes homed look at a process
   GuestGroups groups;
   History history;
   cluster::Window window;

@@ -252,8 +252,7 @@ awaitable<void> keep_watch(Rooms& rooms) {
     co_await net::pause(timer, std::clamp(2 * took, kSampleEvery, kSeldomest));  // of thousands of processes
     const milliseconds began = working_time();
     d.processes.scan(now_ms());
-    for (const Process& p : d.processes.take_ended_away())
-      spawn(d, "telling an end", moves.tell_end(p.pid, {p.host, p.token}));
+    moves.tell_ends(d.processes.take_ended_away());
     d.visitors.scan(now_ms());
     rooms.peers.hosts().review(now_ms());
     rooms.starts.observe();

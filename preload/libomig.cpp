@@ -7,13 +7,15 @@
 // are moved out of this library's own mapping by one mremap: they stay file-backed and shared by all processes, and
 // cost no descriptor and no copy. A program whose address space is taken there stays at home.
 //
-// Everything is best effort and silent: a program must never notice that it was preloaded.
+// Everything is best effort and silent: a program must never notice that it was preloaded. Only one that its user has
+// sent to a node waits here (start.h).
 #include <asm/stat.h>
 
 #include "lib/image/anchor.h"
 #include "preload/engine/head.h"
 #include "preload/engine/sys.h"
 #include "preload/ledger.h"
+#include "preload/start.h"
 
 extern "C" {
 [[gnu::visibility("hidden")]] extern omig::u8 omig_engine_image[];
@@ -184,6 +186,9 @@ void start(int, char**, char** passed) {
   for (u64 i = 0; directory.good() && i <= directory.bytes; ++i) state_directory_at_start[i] = directory.text[i];
   find_functions_behind();
   announce(directory);
+  Path control = directory;
+  control.append("/homed.sock");
+  if (control.good()) await_placement(find(environment, "OMIG_JOB"), find(environment, "OMIG_START"), control.text);
 }
 
 [[gnu::section(".init_array"), gnu::used]] void (*const at_start)(int, char**, char**) = start;

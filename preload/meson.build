@@ -13,7 +13,7 @@ bearssl_dep = cpp.find_library('bearssl', static: true, has_headers: 'bearssl/be
 engine_script = files('engine/engine.ld')
 engine = executable('omig-engine',
   'engine/start.S', 'engine/batch.cpp', 'engine/mem.cpp', 'engine/link.cpp', 'engine/records.cpp', 'engine/seal.cpp', 'engine/deputy.cpp', 'engine/depart.cpp',
-  'engine/call.cpp', 'engine/family.cpp', 'engine/home.cpp', 'engine/rest.cpp', 'engine/relink.cpp', 'engine/restart.cpp', 'engine/stage.cpp', 'engine/ear.cpp', 'engine/stop.cpp', 'engine/directed.cpp', 'engine/account.cpp', 'engine/descriptors.cpp',
+  'engine/call.cpp', 'engine/family.cpp', 'engine/home.cpp', 'engine/rest.cpp', 'engine/relink.cpp', 'engine/restart.cpp', 'engine/stage.cpp', 'engine/ear.cpp', 'engine/stop.cpp', 'engine/directed.cpp', 'engine/account.cpp', 'engine/descriptors.cpp', 'engine/describe.cpp',
   include_directories: root_inc,
   cpp_args: engine_flags + ['-fPIC'],
   # no-relax: the linker would turn loads from the GOT into addresses of 32 bits, and fail.
@@ -32,7 +32,7 @@ engine_checked = custom_target('engine-checked', input: engine, output: 'engine.
 engine_blob = custom_target('engine-blob', input: ['engine_blob.S', engine, engine_checked], output: 'engine_blob.o',
   command: cpp.cmd_array() + ['-c', '-DOMIG_ENGINE_IMAGE="@INPUT1@"', '-o', '@OUTPUT@', '@INPUT0@'])
 
-libomig = shared_library('omig', 'libomig.cpp', 'cpu_time.cpp', engine_blob,
+libomig = shared_library('omig', 'libomig.cpp', 'start.cpp', 'cpu_time.cpp', engine_blob,
   include_directories: root_inc,
   cpp_args: engine_flags + ['-fPIC'],
   link_args: ['-nostdlib', '-Wl,-z,defs', '-Wl,-z,noseparate-code', '-Wl,--build-id=none', '-Wl,-z,max-page-size=4096', '-Wl,-z,noexecstack',

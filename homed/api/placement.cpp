@@ -27,7 +27,32 @@ class ManualPlacement {
 // GCC 12 cannot compile a braced list of JSON inside a coroutine.
 Json waiting_message() { return {{"ok", true}, {"waiting", true}}; }
 
+// libomig.so prints "say" without parsing JSON, so that text has nothing that would be escaped.
+Json start_answer(const std::string& node, const MoveResult& result) {
+  constexpr size_t kMostBytes = 400;
+  if (result.ok) return {{"ok", true}};
+  std::string line = fmt::format("the program runs here and not on {}: {}", node, result.reason).substr(0, kMostBytes);
+  const auto is_special = [](char c) { return c < ' ' || c > '~' || c == '"' || c == '\\'; };
+  std::ranges::replace_if(line, is_special, '?');
+  return {{"ok", false}, {"say", line}};
+}
+
 }  // namespace
+
+awaitable<Json> Placement::start(const Request& request) {
+  const pid_t pid = request.asker.pid;
+  std::string to = text_field(request.body, "to");
+  const ManualPlacement manual(d_, pid);
+  MoveResult result;
+  result.ok = true;
+  const Process* const process = d_.processes.look_at(pid, now_ms(), false);
+  if (process != nullptr && process->job.locked && !process->job.node.empty()) to = process->job.node;
+  // After `omctl bring` nothing leaves by itself, and only the first program of `omctl run -n` counts as a wish.
+  const bool is_held_back = (d_.settings.stay || d_.settings.lstay) && d_.placed_by_hand.count(pid) == 1;
+  if (process != nullptr && !to.empty() && !is_held_back)
+    result = co_await move_new_program(pid, to, request.asker, now_ms() + kPlacementTimeout_ms);
+  co_return start_answer(to, result);
+}
 
 std::optional<Json> Placement::refusal_of(pid_t pid, const std::string& to, const Asker& asker) const {
   if (!read_stat(pid)) return refuse(ErrorCode::no_process, fmt::format("there is no process {}", pid));

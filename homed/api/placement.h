@@ -18,6 +18,8 @@ class Placement {
 
   // {"op":"place"}: the process is about to exec a program, and is moved as soon as that program has announced itself.
   awaitable<Json> place(const Request& request);
+  // {"op":"start"}: the asker waits before its main function, until it is on the node "to" or that of its lock.
+  awaitable<Json> start(const Request& request);
 
   // Sends a process that has just announced itself to the node that its job is locked to, if there is one.
   void follow_lock(pid_t pid);

@@ -12,6 +12,7 @@
 #include <set>
 
 #include "homed/cluster/round_trip.h"
+#include "homed/migrate/file_sessions.h"
 #include "homed/node/node.h"
 #include "homed/sched/scheduler.h"
 #include "lib/base/paths.h"
@@ -33,7 +34,6 @@ constexpr size_t kWindowSent = 60;
 constexpr u32 kMaxStrangers = 64;
 constexpr i64 kTicketFor_ms = 30'000;
 constexpr i64 kReservation_ms = 5'000;
-constexpr u64 kVisitNeeds = 64 << 20;  // besides the program's memory: its host, page tables, room to breathe
 
 }  // namespace
 
@@ -198,8 +198,7 @@ awaitable<void> Peers::serve(tcp::socket socket) {
   }
 }
 
-// A mover that has a ticket, a host that calls back, or a link. Their hellos begin with the same magic number, and
-// differ in their versions.
+// The hellos of movers, hosts and deputies begin with the same magic number, and differ in their versions.
 awaitable<void> Peers::serve_for_host(tcp::socket socket) {
   static_assert(kTicketMagic == wire::kMagic && sizeof(TicketHello) < sizeof(wire::Hello));
   Standing standing(strangers_, socket);
@@ -213,7 +212,9 @@ awaitable<void> Peers::serve_for_host(tcp::socket socket) {
       co_await hosts_.pass_source(Fd(socket.release(ignored)), promise->ticket, promise->request, promise->peer);
     co_return;
   }
-  if (ticket.version == CallbackHello::kVersion) co_return co_await d_.callbacks.accept(socket, ticket, d_.processes.all());
+  if (ticket.version == CallbackHello::kVersion)
+    co_return co_await d_.callbacks.accept(socket, ticket, d_.processes.all());
+  if (ticket.version == FileHello::kVersion) co_return co_await pass_to_file_server(d_, socket, ticket);
   wire::Hello hello;
   std::vector<u8> opening(sizeof hello);
   std::memcpy(opening.data(), &ticket, sizeof ticket);
@@ -283,6 +284,7 @@ Json Peers::answer(const Peer& peer, const Json& request) {
   if (op == "gossip" || op == "hello") return gossip(peer, request);
   if (op == "offer") return offer(request);
   if (op == "explain") return explain(request);
+  if (op == "ended") return hosts_.ended_among(request);
   if (op == "move") return give_ticket(peer, request);
   return refusal("unknown request " + op);
 }
@@ -293,22 +295,6 @@ namespace {
 wire::Versions versions_in(const Json& request) {
   const u32 newest = field<u32>(request, "version", 0);
   return {field<u32>(request, "oldest_version", newest), newest};
-}
-
-// What others were promised is not free; what was kept for this one is. Exact figures take dozens of files, so they
-// are read only if those of a moment ago leave any doubt.
-std::optional<std::string> lack_of_memory(Daemon& d, const VisitorKey& key, u64 rss_bytes) {
-  constexpr u64 kPlenty = 2ULL << 30;
-  const auto without_promised = [&](u64 unused_bytes) {
-    return unused_bytes - std::min(unused_bytes, d.visitors.reserved_bytes(now_ms(), key));
-  };
-  if (const u64 lately = without_promised(d.memory.free_bytes); lately > kPlenty && rss_bytes < lately / 8)
-    return std::nullopt;
-  d.visitors.note_received(descendants_rss_bytes);
-  const u64 free_bytes = without_promised(memory_now().free_bytes);
-  if (rss_bytes <= free_bytes && free_bytes - rss_bytes >= kVisitNeeds) return std::nullopt;
-  return fmt::format("{} has not enough memory: {} MiB free, {} MiB needed", d.config.name, free_bytes >> 20,
-                     (rss_bytes + kVisitNeeds) >> 20);
 }
 
 }  // namespace
@@ -322,7 +308,8 @@ Json Peers::give_ticket(const Peer& peer, const Json& request) {
     return refusal(refused->reason, error_code_named(cluster::code_of(refused->whom)));
   }
   if (find_binary("omig-host").empty())
-    return refusal("omig-host is not installed on " + d_.config.name, error_code_named(cluster::code_of(UnfitFor::everyone)));
+    return refusal("omig-host is not installed on " + d_.config.name,
+                   error_code_named(cluster::code_of(UnfitFor::everyone)));
   if (const Expected<> prepared = hosts_.prepare(request); !prepared)
     return refusal(fmt::format("{} cannot start a host: {}", d_.config.name, prepared.error().message));
   const Ticket ticket = Ticket::fresh();

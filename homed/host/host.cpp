@@ -246,10 +246,11 @@ class Host final : public HomedLink::Events {
                      .moves = request.moves + 1,
                      .version = request.version,
                      .monotonic_offset_ns = request.ahead.monotonic_ns,
-                     .boottime_offset_ns = request.ahead.boottime_ns};
+                     .boottime_offset_ns = request.ahead.boottime_ns,
+                     .may_cache = request.may_cache,
+                     .token = source.conversation.link_token(source.moves)};
     try {
-      auto visit = std::make_shared<Visit>(services_, std::move(facts), source.conversation.link_token(source.moves),
-                                           std::move(*sandbox));
+      auto visit = std::make_shared<Visit>(services_, std::move(facts), std::move(*sandbox));
       const std::lock_guard lock(mutex_);
       return visits_[visit->id()] = visit;
     } catch (const std::exception& error) {
@@ -258,7 +259,7 @@ class Host final : public HomedLink::Events {
   }
 
   // homed checks its limits, and from then on passes the visit's links here.
-  Expected<> admit(const Visit& visit, const Source& source, const MoveRequest& request) {
+  Expected<> admit(Visit& visit, const Source& source, const MoveRequest& request) {
     const u64 rss_bytes = source.moves == 0 ? field<u64>(source.promised, "rss_bytes", 0) : request.rss_bytes;
     const std::optional<Json> answer = homed_.ask({{"op", "admit"},
                                                    {"visit", visit.id()},
@@ -271,9 +272,11 @@ class Host final : public HomedLink::Events {
     if (!field(*answer, "ok", false))
       return failure(error_code_named(text_field(*answer, "code")), text_field(*answer, "reason"));
     if (const auto home = Endpoint::parse(text_field(*answer, "home_at"))) {
+      names_.set_home(*home);
       const std::lock_guard lock(mutex_);
       home_at_ = home;
     }
+    if (request.may_cache && field(*answer, "cache", false)) visit.use_cache(names_);
     return check_can_live_here(request, options_.node, field(*answer, "mixed_cpus", false));
   }
 
@@ -309,6 +312,7 @@ class Host final : public HomedLink::Events {
   HostOptions options_;
   const Expected<std::unique_ptr<SandboxFactory>> sandboxes_;
   WorkerPool workers_;
+  NameCache names_{workers_};
   HomedLink homed_;
   Doorway door_;
   ConnectionPool kept_connections_;

@@ -35,10 +35,9 @@ void queue_pending(const Guest& guest, const image::Pending& pending) {
 
 }  // namespace
 
-Visit::Visit(const HostServices& host, VisitFacts facts, const Token& token, std::unique_ptr<Sandbox> sandbox)
-    : token_(token),
-      sandbox_(std::move(sandbox)),
-      door_(token),
+Visit::Visit(const HostServices& host, VisitFacts facts, std::unique_ptr<Sandbox> sandbox)
+    : sandbox_(std::move(sandbox)),
+      door_(facts.token),
       migrator_(context_, host.engine, {.rings = &host.rings, .connections = &host.connections}),
       context_{std::move(facts), {host.loop, host.workers}, tracer_, processes_, migrator_},
       births_(context_, *sandbox_, door_, host.await_homed) {}

@@ -35,11 +35,11 @@ struct Arrived {
 
 class Visit final : public Tracer::Events, public std::enable_shared_from_this<Visit> {
  public:
-  Visit(const HostServices& host, VisitFacts facts, const Token& token, std::unique_ptr<Sandbox> sandbox);
+  Visit(const HostServices& host, VisitFacts facts, std::unique_ptr<Sandbox> sandbox);
 
   // homed knows a visit by the pid of its sandbox' init.
   pid_t id() const { return sandbox_->init(); }
-  const Token& token() const { return token_; }
+  const Token& token() const { return facts().token; }
   const VisitFacts& facts() const { return context_.facts; }
   Sandbox& sandbox() { return *sandbox_; }
   Doorway& door() { return door_; }
@@ -50,6 +50,7 @@ class Visit final : public Tracer::Events, public std::enable_shared_from_this<V
   // Returns true once all that the first guest came with is here, and nothing of it is left at home.
   bool is_serving() const { return serving_; }
 
+  void use_cache(NameCache& names) { context_.names = &names; }
   // From here on the guest can be found and ordered about.
   void adopt(Arrived arrived);
   // Lets it run, and serves until the last guest is gone and its deputy knows that.
@@ -66,7 +67,6 @@ class Visit final : public Tracer::Events, public std::enable_shared_from_this<V
   void on_exit(pid_t tid, int status, const rusage& used) override;
   void on_tick() override;
 
-  const Token token_;
   const std::unique_ptr<Sandbox> sandbox_;
   Doorway door_;
   Tracer tracer_{*this};

@@ -230,6 +230,15 @@ awaitable<void> Hosts::pass_link(Fd connection, std::vector<u8> opening) {
   }
 }
 
+Json Hosts::ended_among(const Json& request) const {
+  Json ended = Json::array();
+  const auto pids = request.find("pids");
+  if (pids != request.end() && pids->is_array() && pids->size() <= kMostEndsAsked)
+    for (const Json& pid : *pids)
+      if (pid.is_number_unsigned() && router_.has_ended(pid.get<i32>())) ended.push_back(pid);
+  return {{"ok", true}, {"pids", std::move(ended)}};
+}
+
 awaitable<void> Hosts::listen(HostPtr host) {
   constexpr size_t kMostBytes = 8'192;
   constexpr int kMostAtOnce = 64;  // A host that never pauses must not keep homed from its other work.
@@ -302,6 +311,7 @@ Json Hosts::admit(const HostPtr& host, const Json& message) {
   const cluster::Seen* const home = d_.window.find(key.home);
   return {{"ok", true},
           {"mixed_cpus", d_.settings.mixed_cpus},
+          {"cache", d_.settings.cache},
           {"home_at", home != nullptr ? home->entry.endpoint.text() : ""}};
 }
 
@@ -335,11 +345,14 @@ void Hosts::sweep_stores() const {
   std::error_code ignored;
   std::vector<fs::path> stores;
   for (const auto& store : fs::directory_iterator(directory, ignored)) stores.push_back(store.path());
-  const auto is_in_use = [](const fs::path& store) { return access((store / "files").c_str(), F_OK) == 0; };
+  const auto is_in_use = [](const fs::path& store) {
+    return access((store / "files").c_str(), F_OK) == 0 || access((store / "contents").c_str(), F_OK) == 0;
+  };
   const auto in_use = static_cast<u64>(std::max<std::ptrdiff_t>(std::ranges::count_if(stores, is_in_use), 1));
   const u64 all_bytes = std::min<u64>(kMostFileBytes, fs::space(directory, ignored).capacity / 4);
   for (const fs::path& store : stores) {
     keep_newest(store / "files", kMostHashes, all_bytes / in_use);
+    keep_newest(store / "contents", 4 * kMostHashes, all_bytes / in_use);
     keep_newest(store / "file-hashes", kMostHashes, ~0ULL);
   }
 }

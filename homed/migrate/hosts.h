@@ -18,6 +18,8 @@ struct HostMessage;
 
 class Hosts {
  public:
+  static constexpr size_t kMostEndsAsked = 256;
+
   // Decides whether a process may come. `request` is like one for a ticket; `peer` is what pass_source() was given.
   using Admission = std::function<Expected<>(const Json& request, const Json& peer)>;
 
@@ -31,6 +33,8 @@ class Hosts {
   awaitable<void> pass_source(Fd connection, Ticket ticket, Json request, Json peer);
   // Passes a link to the host that knows its token. `opening` is its hello and first record.
   awaitable<void> pass_link(Fd connection, std::vector<u8> opening);
+  // Answers home's question which of its processes' visits are over already.
+  Json ended_among(const Json& request) const;
   // Retires the hosts that are not needed any more, and bounds what they have stored. It is called often.
   void review(i64 now_ms);
 

@@ -27,6 +27,16 @@ void LinkRouter::remove_host(pid_t host) {
   routes_.remove_if([&](const Route& route) { return route.destination.host == host; });
 }
 
+bool LinkRouter::has_ended(i32 pid) const {
+  bool ended = false;
+  for (const Route& route : routes_) {
+    if (!route.pids.contains(pid)) continue;
+    if (!route.ended_ms) return false;
+    ended = true;
+  }
+  return ended;
+}
+
 LinkRouter::Found LinkRouter::use(std::list<Route>::iterator route, i32 pid) {
   constexpr size_t kMostPids = 256;
   if (route->ended_ms) return {std::nullopt, true};

@@ -31,6 +31,8 @@ class LinkRouter {
   // Its token is remembered for a while, because late orders for it would otherwise each cost a try of all others.
   void remove(Destination destination, i64 now_ms);
   void remove_host(pid_t host);
+  // Returns true if the process was in a visit that has just ended, and is known to be in no other.
+  bool has_ended(i32 pid) const;
   Found find(const wire::Hello& hello, std::span<const u8> record, i64 now_ms);
 
  private:

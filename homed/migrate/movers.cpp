@@ -9,6 +9,7 @@
 
 #include "homed/process/proc.h"
 #include "lib/base/paths.h"
+#include "lib/os/datagram.h"
 
 namespace omig {
 namespace {
@@ -118,6 +119,15 @@ void Movers::after_order(const std::shared_ptr<Mover>& mover) {
     forget(*idle);
     idle->socket.close();
   });
+}
+
+void Movers::pass(const std::optional<MoverUser>& user, const Json& order, Fd connection) {
+  const auto mover = find_or_start(user);
+  if (!mover) return;
+  const std::string packet = order.dump();
+  const int fd = connection.get();
+  send_datagram((*mover)->socket.native_handle(), packet.data(), packet.size(), {&fd, 1}, MSG_DONTWAIT);
+  after_order(*mover);
 }
 
 awaitable<Expected<Json>> Movers::ask(std::optional<MoverUser> user, Json order, milliseconds timeout) {

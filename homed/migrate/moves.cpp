@@ -95,6 +95,7 @@ Json depart_order(pid_t pid, const cluster::NodeEntry& target, const cluster::Jo
           {"job", cluster::text_of(job)},
           {"patience", d.settings.patience_s},
           {"multipath", d.settings.mptcp},
+          {"cache", d.settings.cache},
           {"may_grow", d.memory.free_bytes / 4}};
 }
 
@@ -142,9 +143,10 @@ Json MoveResult::to_json() const {
 awaitable<bool> Moves::wait_until_idle(VisitorKey key) {
   const i64 give_up_ms = now_ms() + kBusyWait_ms;
   asio::steady_timer timer(d_.io);
-  while (d_.moving.contains(key)) {
+  // A small move takes a few milliseconds, and its program may be waiting to begin.
+  for (int looks = 0; d_.moving.contains(key); ++looks) {
     if (now_ms() > give_up_ms) co_return false;
-    co_await net::pause(timer, milliseconds(20));
+    co_await net::pause(timer, milliseconds(looks < 50 ? 1 : 20));
   }
   co_return true;
 }
@@ -312,7 +314,7 @@ awaitable<MoveResult> Moves::depart(pid_t pid, cluster::NodeEntry target, cluste
   const u64 bytes = rss_bytes_of(pid);
   Json order = depart_order(pid, target, job, d_);
   for (;;) {
-    const Expected<Json> answer = co_await movers_.ask(user, order, move_timeout(bytes));
+    const Expected<Json> answer = co_await d_.movers.ask(user, order, move_timeout(bytes));
     if (!answer) co_return refused(answer.error().message, answer.error().code);
     MoveResult result = result_from(*answer);
     if (result.code == ErrorCode::needs_root && user) {
@@ -513,10 +515,32 @@ awaitable<void> Moves::tell_directed(pid_t pid, HostAddress host, DirectedSignal
   d_.directed_told.erase(pending.tid);
 }
 
-awaitable<void> Moves::tell_end(pid_t pid, HostAddress host) {
-  constexpr milliseconds kKnownBy{300}, kLimit{5'000};
+void Moves::tell_ends(std::vector<Process> ended) {
+  std::map<Endpoint, std::map<pid_t, Token>> by_node;
+  for (const Process& p : ended) by_node[p.host][p.pid] = p.token;
+  for (auto& [node, processes] : by_node) spawn(d_, "telling ends", tell_ends_at(node, std::move(processes)));
+}
+
+// Most hosts know, and their visits are over. One question to their homed saves a connection to each of those.
+awaitable<void> Moves::tell_ends_at(Endpoint node, std::map<pid_t, Token> ended) {
+  constexpr milliseconds kKnownBy{300}, kLimit{500};
   asio::steady_timer timer(d_.io);
-  co_await net::pause(timer, kKnownBy);  // most hosts know, and are gone
+  co_await net::pause(timer, kKnownBy);
+  Json question;
+  question["op"] = "ended";
+  for (const auto& [pid, token] : ended) question["pids"].push_back(pid);
+  const auto is_at = [&](const auto& known) { return known.second.entry.endpoint == node; };
+  std::string error;
+  std::optional<Json> answer;
+  if (std::ranges::any_of(d_.window.all(), is_at)) answer = co_await d_.callers.ask(node, question, kLimit, &error);
+  if (answer && answer->contains("pids") && answer->at("pids").is_array())
+    for (const Json& pid : answer->at("pids"))
+      if (pid.is_number_unsigned()) ended.erase(pid.get<i32>());
+  for (const auto& [pid, token] : ended) spawn(d_, "telling an end", tell_end(pid, {node, token}));
+}
+
+awaitable<void> Moves::tell_end(pid_t pid, HostAddress host) {
+  constexpr milliseconds kLimit{5'000};
   const Json order = order_of("ended", pid);
   co_await d_.callbacks.command(host, order, kLimit);
 }

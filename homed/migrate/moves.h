@@ -6,7 +6,6 @@
 #include <string>
 
 #include "homed/daemon.h"
-#include "homed/migrate/movers.h"
 #include "lib/base/error.h"
 #include "lib/cluster/unfit.h"
 
@@ -25,7 +24,7 @@ struct MoveResult {
 
 class Moves {
  public:
-  explicit Moves(Daemon& daemon) : d_(daemon), movers_(daemon.io, daemon.children, daemon.config.state_dir) {}
+  explicit Moves(Daemon& daemon) : d_(daemon) {}
 
   // `where` is a node's name or id, "home" or "balance". Waits until it is done.
   awaitable<MoveResult> migrate(i32 pid, std::string where, Asker asker);
@@ -44,8 +43,8 @@ class Moves {
   // Sees that the host of an away process knows that it was stopped at home, if it still is.
   awaitable<void> tell_stop(pid_t pid, HostAddress host);
   awaitable<void> tell_go_on(pid_t pid, HostAddress host);
-  // Sees that the host of a process that has ended does not wait for its deputy to come back.
-  awaitable<void> tell_end(pid_t pid, HostAddress host);
+  // Sees that the hosts of processes that have ended do not wait for their deputies to come back.
+  void tell_ends(std::vector<Process> ended);
   awaitable<void> tell_scheduling(pid_t pid, HostAddress host, std::map<pid_t, Scheduling> threads);
   awaitable<void> tell_directed(pid_t pid, HostAddress host, DirectedSignals pending);
 
@@ -58,6 +57,8 @@ class Moves {
   awaitable<MoveResult> command(const HostAddress& host, VisitorKey key, const cluster::NodeEntry* target,
                                 std::string host_node);
   awaitable<MoveResult> move_visitor(VisitorKey key, const cluster::Seen* target);
+  awaitable<void> tell_ends_at(Endpoint node, std::map<pid_t, Token> ended);
+  awaitable<void> tell_end(pid_t pid, HostAddress host);
   awaitable<bool> wait_until_idle(VisitorKey key);
   MoveResult check_arrival(pid_t pid, const Process* p, const std::string& node, MoveResult result);
   u32 id_of(const std::string& node) const;  // 0: not known here
@@ -66,7 +67,6 @@ class Moves {
   void note_unfit(const VisitorKey& key, cluster::UnfitFor whom, u32 target);
 
   Daemon& d_;
-  Movers movers_;
 };
 
 }  // namespace omig

@@ -23,7 +23,8 @@ struct Switch {
 };
 constexpr std::array kSwitches{Switch{"block", &Settings::block}, Switch{"stay", &Settings::stay},
                                Switch{"lstay", &Settings::lstay}, Switch{"quiet", &Settings::quiet},
-                               Switch{"mptcp", &Settings::mptcp}, Switch{"mixed_cpus", &Settings::mixed_cpus}};
+                               Switch{"mptcp", &Settings::mptcp}, Switch{"mixed_cpus", &Settings::mixed_cpus},
+                               Switch{"cache", &Settings::cache}};
 
 std::string file_of(const std::string& kept_dir) { return kept_dir + "/settings.json"; }
 
@@ -82,8 +83,8 @@ std::string take(const Json& json, Settings& settings) {
       if (!cluster::sensible(decay)) return std::string(cluster::kDecayRange);
     } else {
       return "no setting " + name +
-             ": there are block, stay, lstay, quiet, mptcp, mixed_cpus, speed, gateways, patience, decay, guests, "
-             "guests_per_home, "
+             ": there are block, stay, lstay, quiet, mptcp, mixed_cpus, cache, speed, gateways, patience, decay, "
+             "guests, guests_per_home, "
              "guests_per_user, guest_mb, guest_cpu, owner_load, grace";
     }
   }

@@ -215,4 +215,21 @@ awaitable<void> Warden::send_home(VisitorKey key, std::string reason) {
   d_.history.add(concluded(std::move(record), result));
 }
 
+// What others were promised is not free; what was kept for this one is. Exact figures take dozens of files, so they
+// are read only if those of a moment ago leave any doubt.
+std::optional<std::string> lack_of_memory(Daemon& d, const VisitorKey& key, u64 rss_bytes) {
+  constexpr u64 kVisitNeeds = 64 << 20;  // besides the program's memory: its host, page tables, room to breathe
+  constexpr u64 kPlenty = 2ULL << 30;
+  const auto without_promised = [&](u64 unused_bytes) {
+    return unused_bytes - std::min(unused_bytes, d.visitors.reserved_bytes(now_ms(), key));
+  };
+  if (const u64 lately = without_promised(d.memory.free_bytes); lately > kPlenty && rss_bytes < lately / 8)
+    return std::nullopt;
+  d.visitors.note_received(descendants_rss_bytes);
+  const u64 free_bytes = without_promised(memory_now().free_bytes);
+  if (rss_bytes <= free_bytes && free_bytes - rss_bytes >= kVisitNeeds) return std::nullopt;
+  return fmt::format("{} has not enough memory: {} MiB free, {} MiB needed", d.config.name, free_bytes >> 20,
+                     (rss_bytes + kVisitNeeds) >> 20);
+}
+
 }  // namespace omig

@@ -43,6 +43,8 @@ inline constexpr std::array kLimits{LimitName{"guests", &Limits::guests, 1, 100'
 // Why one more guest is too much; nothing: it is not. uid: if it is known.
 std::optional<std::string> limit_reached(const Daemon& daemon, const std::string& home, std::optional<uid_t> uid,
                                          u64 rss_bytes);
+// Returns why a process of that size does not fit into this node's memory, or nothing.
+std::optional<std::string> lack_of_memory(Daemon& d, const VisitorKey& key, u64 rss_bytes);
 
 // What the kernel keeps a visit of so many guests to. Of memory there is room for one more than there are: for one that
 // was just born, and for what is no guest's memory but its page tables, sockets and files.

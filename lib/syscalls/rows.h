@@ -95,6 +95,10 @@ constexpr Row by(Handler handler, Row row) {
   row.handler = handler;
   return row;
 }
+constexpr Row cached(Cached kind, Row row) {
+  row.cached = kind;
+  return row;
+}
 constexpr Row waits(Waiting waiting, Row row) {
   row.waiting = waiting;
   return row;

@@ -13,12 +13,11 @@ constexpr std::string_view kKeys = "Protection keys are not carried.";
 constexpr std::string_view kNuma = "Memory policy is a matter of home's nodes.";
 
 constexpr Row kRows[] = {
-    by(Handler::mmap,
-       special(
-           9, "mmap", never, {num, num, num, num, fd, num},
-           "Private anonymous memory is local. A private file mapping is made from home's file; shared ones are made "
-           "at home, and "
-           "travel from there as long as one process alone uses them.")),
+    cached(Cached::map, by(Handler::mmap, special(9, "mmap", never, {num, num, num, num, fd, num},
+                                                  "Private anonymous memory is local. A private file mapping is made "
+                                                  "from home's file; shared ones are made "
+                                                  "at home, and "
+                                                  "travel from there as long as one process alone uses them."))),
     local(10, "mprotect"),
     local(11, "munmap"),
     local(12, "brk"),
@@ -27,9 +26,11 @@ constexpr Row kRows[] = {
        special(26, "msync", never, {},
                "Local, but for a shared mapping of a file: the program goes home, and so does what it has written.")),
     local(27, "mincore"),
-    by(Handler::madvise,
-       special(28, "madvise", never, {},
-               "Local; the host takes note of what a move has to carry (DONTFORK, WIPEONFORK, DONTDUMP, guards).")),
+    cached(Cached::local_first,
+           by(Handler::madvise,
+              special(
+                  28, "madvise", never, {},
+                  "Local; the host takes note of what a move has to carry (DONTFORK, WIPEONFORK, DONTDUMP, guards)."))),
     come_home(29, "shmget", kShared),
     come_home(30, "shmat", kShared),
     come_home(31, "shmctl", kShared),
@@ -40,8 +41,9 @@ constexpr Row kRows[] = {
     come_home(152, "munlockall", kLocked),
     local(202, "futex", restartable),
     come_home(216, "remap_file_pages", "Only on shared file mappings, which stay at home."),
-    by(Handler::mbind,
-       special(237, "mbind", never, {}, "Local if it names no node. Else memory policy is a matter of home's nodes.")),
+    cached(Cached::local_first,
+           by(Handler::mbind, special(237, "mbind", never, {},
+                                      "Local if it names no node. Else memory policy is a matter of home's nodes."))),
     come_home(238, "set_mempolicy", kNuma),
     home(239, "get_mempolicy", never, {code, code, num, num, num},
          "The thread's own policy; a question about an address comes home."),

@@ -24,8 +24,8 @@ constexpr Row kRows[] = {
     home(44, "sendto", restartable, {fd, in_by(2), num, num, addr_in(5), num}, kOwnPages),
     waits({.whole_on_streams = true},
           home(45, "recvfrom", restartable, {fd, out_by(2), num, num, addr_out(5), length})),
-    home(46, "sendmsg", restartable, {fd, msg_in, num}, kSends),
-    home(47, "recvmsg", restartable, {fd, msg_out, num}, kRights),
+    cached(Cached::any_descriptor, home(46, "sendmsg", restartable, {fd, msg_in, num}, kSends)),
+    cached(Cached::receives_descriptors, home(47, "recvmsg", restartable, {fd, msg_out, num}, kRights)),
     home(48, "shutdown", never, {fd, num}),
     home(49, "bind", never, {fd, addr_in(2), num}),
     home(50, "listen", never, {fd, num}),
@@ -37,8 +37,9 @@ constexpr Row kRows[] = {
     harmless(
         home(55, "getsockopt", never, {fd, num, num, code, code}, "TCP_ZEROCOPY_RECEIVE comes home: it maps pages.")),
     home(288, "accept4", restartable, {fd, addr_out(2), length, num}),
-    home(299, "recvmmsg", restartable, {fd, msgs_out(2), num, num, both(16)}, kRights),
-    home(307, "sendmmsg", restartable, {fd, msgs_in(2), num, num}, kSends),
+    cached(Cached::receives_descriptors,
+           home(299, "recvmmsg", restartable, {fd, msgs_out(2), num, num, both(16)}, kRights)),
+    cached(Cached::any_descriptor, home(307, "sendmmsg", restartable, {fd, msgs_in(2), num, num}, kSends)),
 
     // System V and POSIX message queues, semaphores.
     home(64, "semget", never, {num, num, num}),

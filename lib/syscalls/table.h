@@ -105,6 +105,37 @@ enum class Handler : u8 {
   write,
 };
 
+// What a call has to do with the host's caches (homed/host/syscall/cached_calls.cpp). One that is not marked waits for
+// posted writes, gives its descriptor arguments back to home, and counts as news from there.
+enum class Cached : u8 {
+  no,
+  // These may be answered from the caches.
+  stat,
+  access,
+  read_link,
+  get_cwd,
+  open,
+  exec,
+  read,
+  seek,
+  list,
+  control,
+  advise,
+  close,
+  map,
+  write,
+  identity,
+  // These go home.
+  sync,                  // It reports the failure of a posted write.
+  duplicate,             // It replaces the descriptor in its second argument.
+  any_descriptor,        // It may close or give away descriptors that its arguments do not name.
+  receives_descriptors,  // It may get any number of them.
+  limit,
+  changes_cwd,
+  changes_view,  // It may change the credentials or the root.
+  local_first,   // Its handler never uses the deputy, and need not wait for posted writes.
+};
+
 // How a call that waits at home meets signals and freezes, beyond its Restart class.
 struct Waiting {
   std::optional<u8> mask_argument;    // This argument points to a signal mask that holds while the call waits.
@@ -126,6 +157,7 @@ struct Row {
   Effect effect = Effect::some;
   Handler handler = Handler::none;
   Waiting waiting{};
+  Cached cached = Cached::no;
 };
 
 // All rows, sorted by number.

@@ -10,6 +10,7 @@
 // thread has taken a directed signal ends as if aborted: that signal is on its way.
 #include <cstddef>
 
+#include "lib/wire/describe.h"
 #include "preload/engine/state.h"
 
 namespace omig::engine {
@@ -334,6 +335,9 @@ long serve_call(SlotBlock& b, const wire::Frame& frame) {
     if (stops) let_stop(call.nr, true);
     if (!call_around_ours(call, &result)) result = execute(b, call, frame.seq, &flags);
     if (stops) let_stop(call.nr, false);
+    if ((call.flags & wire::kCallDescribes) != 0 && !failed(result) &&
+        in_scratch(call, call.args[5] - b.scratch, sizeof(wire::Description)))
+      describe(call, result);
     if (counts) end_effect(call, result, flags);
     if (is_past_image()) flags |= wire::kReplyPastImage;
   }

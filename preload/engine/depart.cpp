@@ -6,6 +6,7 @@
 // host has said `running` on the leader's link any thread can call the move off, by the one transition kUndecided ->
 // kRolledBack. What the leader has set up (ear, abort handler) only the leader takes down: a thread that calls off a
 // move wakes it by shutting its links down. Then kResume lets everybody go.
+#include "lib/wire/describe.h"
 #include "preload/engine/state.h"
 
 extern "C" [[noreturn, gnu::visibility("hidden")]] void omig_depart(omig::u64 slot);
@@ -194,7 +195,7 @@ void omig_depart(omig::u64 slot) {
   sys(__NR_arch_prctl, kGetFs, addr(&b.fs_base));
   use_our_fs();
   if (!undecided()) roll_back(b);
-  omig::wire::ThreadExtra extra;
+  omig::wire::ThreadExtra extra{.able = omig::wire::kAllAbilities};
   const bool off = take_registrations_off(b, &extra) == 0;
   __atomic_add_fetch(&st.arrived, 1, __ATOMIC_SEQ_CST);
   futex_wake_all(&st.arrived);

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // What makes and ends processes and threads at home, in step with the guest's.
+#include "lib/wire/describe.h"
 #include "preload/engine/state.h"
 
 namespace omig::engine {
@@ -58,7 +59,7 @@ void become_child(SlotBlock& b) {
   lock();
   const bool started = start_ear() == 0;
   unlock();
-  const wire::ThreadExtra extra;
+  const wire::ThreadExtra extra{.able = wire::kAllAbilities};
   const i32 ear_tid = static_cast<i32>(load(&st.ear_tid));
   const Link ear{&st.ear_fd, seals_of(block(kEarSlot))};
   if (!started || open_first_link(ear, {wire::Role::ear, kEarSlot, ear_tid, &actions, sizeof actions}) != 0 ||
@@ -73,7 +74,7 @@ void become_child(SlotBlock& b) {
 
 [[noreturn]] void live_as_thread(u64 slot) {
   SlotBlock& b = block(static_cast<u32>(slot));
-  const wire::ThreadExtra extra;
+  const wire::ThreadExtra extra{.able = wire::kAllAbilities};
   follow_signals(b);
   if (open_first_link(present_link(b), {wire::Role::thread, b.slot, b.tid, &extra, sizeof extra}) != 0) lost(b);
   serve(b);

@@ -10,6 +10,7 @@
 //
 // A connection that breaks is made again (wire::Resume), for anchor().patience_s seconds, by the thread whose it is. A
 // thread that sits in a call learns of it when it answers; the host waits, as long as the ear's link is there.
+#include "lib/wire/describe.h"
 #include "preload/engine/state.h"
 
 namespace omig::engine {
@@ -219,7 +220,7 @@ bool open_anew(SlotBlock& b) {
   const long made = new_socket(&b.next_link_fd);
   unlock();
   if (made != 0) return false;
-  const wire::ThreadExtra extra;
+  const wire::ThreadExtra extra{.able = wire::kAllAbilities};
   wire::ProcessExtra actions;
   Opening what{wire::Role::thread, b.slot, b.tid, &extra, sizeof extra};
   if (b.slot == kEarSlot) {

@@ -4,6 +4,7 @@
 //
 // A thread may come to its relink frame after the leader has decided: so the decision carries a generation number. All
 // deputy threads take part in every relink, so their own counts agree.
+#include "lib/wire/describe.h"
 #include "preload/engine/state.h"
 
 namespace omig::engine {
@@ -92,7 +93,7 @@ long serve_relink(SlotBlock& b, const wire::Frame& frame) {
   // From here on the ear does not take the end of its old link for the end of the guest.
   if (relink.leader) __atomic_store_n(&st.relinking, 1, __ATOMIC_SEQ_CST);
   const u32 generation = ++b.relinks;
-  const wire::ThreadExtra extra;
+  const wire::ThreadExtra extra{.able = wire::kAllAbilities};
   const Peer peer{relink.address, relink.port, relink.token};
   follow_signals(b);
   i32 ear = 0;

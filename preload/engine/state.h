@@ -236,6 +236,7 @@ using Source = long (*)(SlotBlock& b, void* bytes, u64 count);
 
 // call.cpp
 long serve_call(SlotBlock& b, const wire::Frame& frame);
+void describe(const wire::Call& call, i64 result);  // for wire::kCallDescribes
 long carry_out_call(SlotBlock& b, const wire::Frame& frame, Source source);  // its result; no answer, no aborts
 long ensure_scratch(SlotBlock& b, u64 bytes);
 void trim_scratch(SlotBlock& b, u64 keep_bytes);

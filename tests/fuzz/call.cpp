@@ -4,6 +4,7 @@
 #include "tests/fuzz/fuzz.h"
 // After fuzz.h: the engine's source has no includes of the C library.
 #include "preload/engine/call.cpp"
+#include "preload/engine/describe.cpp"
 
 namespace {
 

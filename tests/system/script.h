@@ -27,7 +27,7 @@ def until(true, what, limit=60):
 def processes(): return {p["pid"]: p for p in homed({"op": "ps"})["processes"]}
 def start(text): return subprocess.Popen([sys.executable, "-c", text])
 BUSY = "while True: pass"
-CALLS = "import os\nfd = os.open('/proc/self/exe', os.O_RDONLY)\nwhile True: os.pread(fd, 1, 0)"
+CALLS = "import os\nfd = os.open('/dev/zero', os.O_RDONLY)\nwhile True: os.pread(fd, 1, 0)"
 )py";
 
 // What the script prints, or everything that helps to see why it failed.

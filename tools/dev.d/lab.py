@@ -33,11 +33,12 @@ class Lab:
 
     `cpu` is a percentage or a list of them, one per node. `limited` says whether the nodes have these shares."""
 
-    def __init__(self, directory, nodes, cpu, rate=None):
+    def __init__(self, directory, nodes, cpu, rate=None, options=()):
         self.dir = directory
         self.nodes = nodes
         percents = [str(each) for each in cpu] if isinstance(cpu, (list, tuple)) else [str(cpu)]
         self.up_words = [OMCTL, "lab", "up", "--nodes", str(nodes), "--dir", self.dir, "--cpu", ",".join(percents)]
+        self.up_words += options
         if rate:
             self.up_words += ["--rate", str(rate)]
         if subprocess.run(self.up_words, start_new_session=True).returncode != 0:

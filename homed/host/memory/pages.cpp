@@ -180,9 +180,10 @@ std::vector<Preparation> preparations(pid_t pid, std::span<const image::Vma> vma
   constexpr u64 kWorthwhileBytes = 4 << 20, kHugePage = 2 << 20;
   constexpr size_t kMost = 256;
   std::vector<Preparation> list;
-  const Fd pagemap = open_of(pid, "pagemap");
+  Fd pagemap;
   for (const image::Vma& v : vmas) {
     if (!plain(v) || v.bytes() < kWorthwhileBytes || list.size() == kMost) continue;
+    if (!pagemap) pagemap = open_of(pid, "pagemap");
     u64 there = 0;
     std::optional<Range> first_run;  // of used pages: a heap that fills up
     abi::PmScanArg scan{};
@@ -375,6 +376,7 @@ bool WriteTracker::mark(pid_t pid, Ranges* there) const {
 bool PreCopy::send(const PageSink& sink, u64 may_grow_bytes, PageStatistics* statistics) {
   constexpr int kMostRounds = 3;
   constexpr u64 kNotWorthARound = 1 << 20;
+  if (tracker_.areas.empty()) return true;
   const u64 step = std::bit_floor(std::clamp<u64>(may_grow_bytes / 16, 2 << 20, 32 << 20));
   const u64 at_first = rss_bytes(pid_);
   const auto has_outgrown = [&] { return std::max(rss_bytes(pid_), at_first) - at_first > may_grow_bytes; };

@@ -4,7 +4,8 @@
 // A native process as the source of a move (pipeline.h). Order matters here, for anybody may die at any line:
 //   1. offer the files that are mapped;
 //   2. freeze every thread with ptrace, capture registers, map anchor and slots; the destination streams the image;
-//   3. divert every thread to the engine and detach: from here on the engine decides (docs/internals/protocol.md). Each links to
+//   3. divert every thread to the engine and detach: from here on the engine decides (docs/internals/protocol.md). Each
+//   links to
 //      the target; the target says `running` and the threads become deputies, or they go on as if nothing had been.
 // Until 3 this thread's end detaches the program unharmed; after it this thread is not needed any more.
 #include "homed/host/migrate/depart.h"
@@ -26,10 +27,10 @@
 #include "homed/host/fault.h"
 #include "homed/host/memory/source.h"
 #include "homed/host/migrate/mover_rights.h"
+#include "homed/host/process/usage.h"
 #include "homed/host/ptrace/freeze.h"
 #include "homed/host/ptrace/inject.h"
 #include "homed/host/ptrace/proc.h"
-#include "homed/host/process/usage.h"
 #include "homed/process/movable.h"
 #include "lib/abi/membarrier.h"
 #include "lib/abi/userfaultfd.h"
@@ -84,7 +85,8 @@ class NativeSource final : public MoveSource {
                               .moves = moves_so_far(),
                               .job = options_.job,
                               .platform = Platform::here(cpu_flags()),
-                              .boot_id = boot_id()};
+                              .boot_id = boot_id(),
+                              .may_cache = options_.may_cache};
     return Offer{.request = request, .files = &files_, .vmas = std::move(before.vmas), .from_home = true};
   }
 
@@ -335,7 +337,8 @@ class NativeSource final : public MoveSource {
     brk_ = answers[3];
     barrier_registrations_ = answers[4];
     if (answers[0] > 0) return failure("it lets no memory become executable (PR_SET_MDWE)");
-    if (answers[1] == 0 && answers[2] == 0 && read_memory(options_.pid, kBuffer, cpu_timers.data(), sizeof cpu_timers) &&
+    if (answers[1] == 0 && answers[2] == 0 &&
+        read_memory(options_.pid, kBuffer, cpu_timers.data(), sizeof cpu_timers) &&
         (timerisset(&cpu_timers[0].it_value) || timerisset(&cpu_timers[1].it_value)))
       return failure("a timer of CPU time is armed (setitimer)");
     const std::string timers = read_file(proc_file(options_.pid, "timers"));

@@ -18,6 +18,7 @@ struct DepartOptions {
   std::string home_name;
   u32 patience_s = 0;      // wire::Hello
   bool multipath = false;  // links by MPTCP
+  bool may_cache = false;
   std::string job;         // what its user said of it (lib/cluster/job.h), for the target
 };
 

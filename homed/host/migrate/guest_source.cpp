@@ -29,7 +29,8 @@ Expected<Offer> GuestSource::offer() {
                             .platform = Platform::here(visit.cpu_flags),
                             .boot_id = visit.monotonic_offset_ns == 0 ? boot_id() : "",
                             .ahead = {visit.monotonic_offset_ns, visit.boottime_offset_ns},
-                            .rss_bytes = rss_bytes(guest_.lead())};
+                            .rss_bytes = rss_bytes(guest_.lead()),
+                            .may_cache = visit.may_cache};
   return Offer{request, &*offered_, std::move(mappings.vmas)};
 }
 
@@ -59,6 +60,7 @@ Expected<Snapshot> GuestSource::freeze() {
       guest_.signals->link().release_after_move();
     return failure(image.error());
   }
+  guest_.cache.settle(threads_.front()->deputy);
   if (offered_) leave_out_unoffered_files(&*image);
   return Snapshot{std::move(*image), read_from(guest_.files.segments())};
 }

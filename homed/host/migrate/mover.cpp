@@ -12,10 +12,12 @@
 #include <list>
 #include <thread>
 
+#include "homed/host/files/file_server.h"
 #include "homed/host/migrate/depart.h"
 #include "homed/host/net/connection_pool.h"
 #include "homed/node/cache.h"
 #include "lib/base/fields.h"
+#include "lib/os/datagram.h"
 #include "lib/os/ring.h"
 
 namespace omig::host {
@@ -34,6 +36,7 @@ Expected<DepartOptions> parse_order(const Json& order, DepartOptions options) {
   options.home_name = text_field(order, "home");
   options.job = text_field(order, "job");
   options.patience_s = field<u32>(order, "patience", 0);
+  options.may_cache = field(order, "cache", false);
   options.multipath = field(order, "multipath", false);
   options.remote.may_grow_bytes = field<u64>(order, "may_grow", 0);
   return options;
@@ -72,16 +75,27 @@ class Mover {
   }
 
   void receive_order() {
-    const ssize_t got = recv(orders_.get(), packet_.data(), packet_.size(), MSG_DONTWAIT);
+    int passed = -1;
+    const ssize_t got = receive_datagram(orders_.get(), packet_.data(), packet_.size(), {&passed, 1}, MSG_DONTWAIT);
+    Fd connection(passed);
     if (got < 0 && (errno == EINTR || errno == EAGAIN)) return;
     const Json order = got > 0 ? json_from({packet_.data(), static_cast<size_t>(got)}) : Json();
     if (!order.is_object()) return orders_.reset();
+    if (text_field(order, "op") == "files") return serve_files(order, std::move(connection));
     const u64 id = field<u64>(order, "id", 0);
     Expected<DepartOptions> options = parse_order(order, defaults_);
     if (options)
       start(id, std::move(*options));
     else
       answer(id, failure(options.error()));
+  }
+
+  void serve_files(const Json& order, Fd connection) {
+    SessionNonce nonce{};
+    Token secret{};
+    if (hex_decode(text_field(order, "nonce"), nonce.data(), nonce.size()) &&
+        hex_decode(text_field(order, "secret"), secret.data(), secret.size()))
+      files_.add_session(std::move(connection), nonce, secret, wire::Cipher{field<u32>(order, "cipher", 0)});
   }
 
   void start(u64 id, DepartOptions options) {
@@ -126,6 +140,7 @@ class Mover {
     if (orders_) send(orders_.get(), text.data(), text.size(), MSG_NOSIGNAL);
   }
 
+  FileServer files_;  // It is destroyed last, because that waits for its sessions.
   Fd orders_;
   const Fd ended_{eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK)};  // A thread writes to it when its move has ended.
   RingPool rings_{kRings};

@@ -4,8 +4,9 @@
 // homed starts it with one end of a SOCK_SEQPACKET socket pair. Each packet is one JSON object:
 //   order    {"id", "pid", "to": "A.B.C.D:PORT", "node", "home", "job", "patience", "multipath", "may_grow", "ticket"}
 //   answer   the "id" and the fields of move_report(). Answers come in the order in which the moves end.
-// The ticket is optional. The mover ends when homed has closed the socket and all moves are done. Killing it is safe at
-// any time.
+//   session  {"op": "files", "nonce", "secret", "cipher"} with a connection, for the FileServer. It has no answer.
+// The ticket is optional. The mover ends when homed has closed the socket, and all moves and sessions are over. Killing
+// it is safe at any time.
 #pragma once
 
 #include <optional>

@@ -14,7 +14,7 @@
 #include <string>
 #include <vector>
 
-#include "lib/wire/link.h"
+#include "lib/wire/describe.h"
 
 namespace omig::host {
 
@@ -42,6 +42,12 @@ struct Argument {
   static Argument out(std::span<u8> bytes) { return {{}, bytes, false}; }
   // The call's result says how many bytes it has filled.
   static Argument out_up_to(std::span<u8> bytes) { return {{}, bytes, true}; }
+  // As the sixth argument, this has the deputy describe the call's descriptor (lib/wire/describe.h).
+  static Argument describe(wire::Description* description) {
+    Argument made = out(writable_bytes_of(description));
+    made.describes = true;
+    return made;
+  }
   // The 8 bytes at offset `at` are to hold the address of offset `target`, both within this input.
   Argument with_pointer(u32 at, u32 target) const {
     Argument changed = *this;
@@ -54,6 +60,7 @@ struct Argument {
   std::span<const u8> input;
   std::span<u8> output;
   bool counted_by_result = false;
+  bool describes = false;
   std::optional<wire::Reloc> inner_pointer;
 
  private:
@@ -68,6 +75,8 @@ class Deputy {
 
   // Executes a system call at home. A signal of the guest's does not interrupt it.
   virtual long execute(u32 nr, std::span<const Argument> arguments) = 0;
+  // The same without waiting. Later calls of this thread are executed after it.
+  virtual void post(u32 nr, std::initializer_list<Argument> arguments) { execute(nr, arguments); }
   // Sends a frame and waits for its reply. Nothing: the deputy is gone.
   virtual std::optional<wire::Reply> request(wire::Type type, std::span<const u8> body) = 0;
   // Sends a frame that has no reply.

@@ -37,6 +37,7 @@ syscalls::Bytes encode_call(u32 nr, std::span<const Argument> arguments, u64 seq
   u32 scratch = aligned(input.size() + 1);  // An empty input still needs an address within it.
   for (u32 i = 0; i < arguments.size(); ++i) {
     const Argument& argument = arguments[i];
+    if (argument.describes) flags |= wire::kCallDescribes;
     if (argument.output.empty()) continue;
     relocs.push_back({i, scratch});
     outs.push_back({scratch, static_cast<u32>(argument.output.size()), argument.counted_by_result ? 1U : 0U});
@@ -81,6 +82,11 @@ long DeputyLink::execute(u32 nr, std::span<const Argument> arguments) {
   fmt::print(stderr, "omig-host: a deputy's answer to call {} is not what its result promises\n", nr);
   owner_.on_deputy_lost();
   return -EPIPE;
+}
+
+void DeputyLink::post(u32 nr, std::initializer_list<Argument> arguments) {
+  const syscalls::Bytes frame = encode_call(nr, arguments, next_seq(), wire::kCallUnanswered);
+  link_.send(frame.data(), frame.size());
 }
 
 std::optional<wire::Reply> DeputyLink::request(wire::Type type, std::span<const u8> body) {

@@ -30,6 +30,7 @@ class DeputyLink final : public Deputy {
   DeputyLink(SealedLink link, u64 first_seq, Owner& owner) : link_(std::move(link)), seq_(first_seq), owner_(owner) {}
 
   long execute(u32 nr, std::span<const Argument> arguments) override;
+  void post(u32 nr, std::initializer_list<Argument> arguments) override;
   std::optional<wire::Reply> request(wire::Type type, std::span<const u8> body) override;
   bool tell(wire::Type type, std::span<const u8> body) override;
   void await_end(milliseconds limit) override;

@@ -105,7 +105,8 @@ Json MoveRequest::to_json(Uptime now) const {
           {"boottime_ns", now.boottime_ns + ahead.boottime_ns},
           {"exports_token", exports_token},
           {"keeps", keeps},
-          {"rss_bytes", rss_bytes}};
+          {"rss_bytes", rss_bytes},
+          {"may_cache", may_cache}};
 }
 
 std::optional<MoveRequest> MoveRequest::from_json(const Json& json, Uptime now) {
@@ -126,7 +127,8 @@ std::optional<MoveRequest> MoveRequest::from_json(const Json& json, Uptime now) 
                      .ahead = {its.monotonic_ns - now.monotonic_ns, its.boottime_ns - now.boottime_ns},
                      .exports_token = field(json, "exports_token", false),
                      .keeps = field(json, "keeps", false),
-                     .rss_bytes = field<u64>(json, "rss_bytes", 0)};
+                     .rss_bytes = field<u64>(json, "rss_bytes", 0),
+                     .may_cache = field(json, "may_cache", false)};
 }
 
 Json Welcome::to_json() const {

@@ -52,6 +52,7 @@ struct MoveRequest {
   bool exports_token = true;  // Conversation::link_token; an older node wants to be told one
   bool keeps = false;         // The source can keep the connection for its next move.
   u64 rss_bytes = 0;          // On a kept connection no ticket has told the target.
+  bool may_cache = false;     // Its home has a file server, and allows caching.
 
   // `now`: this node's clocks as it is sent, or has come. Nothing: it is malformed.
   nlohmann::json to_json(Uptime now) const;

@@ -4,18 +4,24 @@
 #include <fmt/format.h>
 #include <sys/wait.h>
 
+#include "homed/host/process/home_room.h"
 #include "homed/host/process/process_table.h"
 #include "homed/host/signal/signal_relay.h"
 
 namespace omig::host {
 
-Guest::Guest(VisitContext& visit, HostTid here, const image::Header& as_it_came, std::string name, std::string job)
+Guest::Guest(VisitContext& visit, HostTid here, const image::Header& as_it_came, std::string name, std::string job,
+             std::shared_ptr<News> news)
     : context(visit),
       home_pid{as_it_came.pid},
       pid(here.value),
       header(as_it_came),
       command(std::move(name)),
       files(visit.facts.store),
+      cache(visit.names, home_pid, visit.facts.token, std::move(news),
+            [this](const std::function<void()>& work) {
+              return context.executor.try_on_worker([self = shared_from_this(), work] { work(); });
+            }),
       account(header),
       has_advised_mappings(header.advised != 0),
       lead_(pid),
@@ -64,6 +70,11 @@ std::string Guest::job() const {
 void Guest::set_job(std::string job) {
   const std::lock_guard lock(mutex_);
   job_ = std::move(job);
+}
+
+// A checkpoint has home's offsets, and the file of a shared mapping must be read where that mapping is.
+bool Guest::can_keep_descriptors() const {
+  return deputy.can(wire::kAbleToDescribe) && files.segments().empty() && protection_interval(*this).count() == 0;
 }
 
 void Guest::set_leaving(bool leaving) {
@@ -128,6 +139,7 @@ void Guest::on_exit(int status, const image::CpuTime& used) {
 // A program's own SIGKILL comes at home, except for that of its limit of CPU time. One that comes here is the node's,
 // which wants its memory back. That is a lost visit: the deputy says so, or goes on from its image.
 void Guest::report_death(int signal, const image::CpuTime& used) {
+  cache.writes.drain();
   const std::vector<u8> record = account.settle(*this, used);
   if (!record.empty()) signals->link().tell(wire::Type::account, record);
   if (signal == SIGKILL && !is_near_cpu_limit(account.get(), cpu.shown(used))) {

@@ -2,6 +2,7 @@
 // One process that runs on this node while its deputy stays at home.
 #pragma once
 
+#include "homed/host/files/guest_cache.h"
 #include "homed/host/process/counters.h"
 #include "homed/host/process/guest_thread.h"
 #include "homed/host/process/visit_context.h"
@@ -65,7 +66,8 @@ class Guest final : public DeputyLink::Owner, public std::enable_shared_from_thi
  public:
   using Threads = std::vector<std::shared_ptr<GuestThread>>;
 
-  Guest(VisitContext& visit, HostTid here, const image::Header& as_it_came, std::string name, std::string job);
+  Guest(VisitContext& visit, HostTid here, const image::Header& as_it_came, std::string name, std::string job,
+        std::shared_ptr<News> news = std::make_shared<News>());
 
   VisitContext& context;
   const HomeTid home_pid;
@@ -76,6 +78,7 @@ class Guest final : public DeputyLink::Owner, public std::enable_shared_from_thi
 
   DeputyFacts deputy;
   GuestFiles files;
+  GuestCache cache;
   Account account;
   CpuMeter cpu;
   HomeMemory home_memory;
@@ -103,6 +106,8 @@ class Guest final : public DeputyLink::Owner, public std::enable_shared_from_thi
   // This is what its user has said of it (lib/cluster/job.h).
   std::string job() const;
   void set_job(std::string job);
+  // Returns true if the host may keep its offsets and post its writes.
+  bool can_keep_descriptors() const;
   image::CpuTime cpu_time() { return cpu.shown(process_cpu(pid)); }
 
   bool is_ending() const { return ending_; }

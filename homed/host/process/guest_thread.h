@@ -6,6 +6,7 @@
 #include <atomic>
 #include <csignal>
 #include <future>
+#include <map>
 #include <memory>
 #include <mutex>
 
@@ -149,6 +150,7 @@ class GuestThread : public std::enable_shared_from_this<GuestThread> {
   std::shared_ptr<const Fd> mapped_copy;   // It keeps the file that it has just mapped until its next call.
   rusage usage{};                          // This is what RUSAGE_THREAD said last, at usage_since.
   SteadyClock::time_point usage_since;
+  std::map<u32, i64> ids;  // These are the results of getuid and the like, by the number of the call.
 
   std::optional<SignalMasks> masks() const { return read_masks(status_.get()); }
   // Returns true if a signal is pending that the mask of its ppoll lets in.

@@ -9,10 +9,12 @@
 
 #include "homed/host/net/event_loop.h"
 #include "homed/host/ptrace/tracer.h"
+#include "lib/wire/link.h"
 
 namespace omig::host {
 
 class Guest;
+class NameCache;
 class ProcessTable;
 
 // The way in which other parts have a guest taken home.
@@ -37,6 +39,8 @@ struct VisitFacts {
   u32 version = 0;                     // This is the deputy's (lib/wire/versions.h).
   i64 monotonic_offset_ns = 0;         // These are home's clocks minus ours.
   i64 boottime_offset_ns = 0;
+  bool may_cache = false;  // Its home allows that.
+  std::array<u8, wire::kTokenBytes> token{};
 
   // A deputy remembers the last call that it was told to abort, so different visits must use different numbers.
   u64 first_seq() const { return static_cast<u64>(moves) << 32; }
@@ -48,6 +52,7 @@ struct VisitContext {
   Tracer& tracer;
   ProcessTable& processes;
   Recaller& recaller;
+  NameCache* names = nullptr;  // It is null if caching is off at either node.
 };
 
 }  // namespace omig::host

@@ -104,6 +104,7 @@ void SignalRelay::take(const Heard& heard) {
     return link_.on_answer(heard.seq);
   }
   guest_.protection.note_effect();
+  guest_.cache.news().note();
   if (heard.type == wire::Type::directed) {
     for (const auto& thread : guest_.threads())
       if (thread->slot == heard.slot) return deliver(*thread, heard.signals.front());

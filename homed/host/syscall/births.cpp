@@ -72,6 +72,7 @@ class Births::Job {
 
   void run() {
     constexpr milliseconds kHomedRestart{30'000};
+    guest_.cache.writes.drain();
     // The kernel would say so as well, but only after home has made a thread for it.
     if (is_thread() && !(has(CLONE_SIGHAND) && has(CLONE_VM))) return refuse(-EINVAL);
     // Otherwise a chain of short lives would stay for ever: each is over before homed has it sent home.
@@ -130,8 +131,12 @@ class Births::Job {
   bool make_at_home() {
     const wire::Fork fork{(flags_ & (CSIGNAL | CLONE_PARENT)) | wire::kForkTellsExcluded};
     parent_->call.begin();
+    if (!is_thread()) guest_.cache.settle(parent_->deputy);
     const std::optional<wire::Reply> reply = is_thread() ? parent_->deputy.request(wire::Type::new_thread, {})
                                                          : parent_->deputy.request(wire::Type::fork, bytes_of(fork));
+    // Another thread may have opened a file meanwhile, which the child then has too.
+    if (!is_thread()) guest_.cache.settle(parent_->deputy);
+    guest_.cache.member.spare_descriptors -= 2;
     parent_->call.end();
     if (!reply)
       guest_.on_deputy_lost();
@@ -300,7 +305,10 @@ std::shared_ptr<Guest> Births::make_guest(Guest& parent, pid_t child, Birth& bir
   header.account = account_of_child(parent.account.get(), parent.home_pid.value);
   header.stack_limit_bytes = parent.account.stack_limit_bytes();
   header.advised = parent.has_advised_mappings ? 1 : 0;
-  auto guest = std::make_shared<Guest>(context_, HostTid{child}, header, parent.command, parent.job());
+  auto guest =
+      std::make_shared<Guest>(context_, HostTid{child}, header, parent.command, parent.job(),
+                              (birth.flags & CLONE_VFORK) != 0 ? parent.cache.member.news : std::make_shared<News>());
+  guest->cache.member.is_excluded = parent.cache.member.is_excluded.load();
   attach_signal_link(*guest, std::move(*birth.ear), birth.link->thread.able, parent.signals->link().signalfds());
   guest->files.inherit(parent.files, std::move(birth.pins));
   guest->home_memory.dirty = parent.home_memory.dirty;

@@ -3,9 +3,11 @@
 
 #include <poll.h>
 #include <sys/socket.h>
+#include <sys/syscall.h>
 
 #include "homed/host/signal/local_waits.h"
 #include "homed/host/signal/signal_relay.h"
+#include "homed/host/syscall/cached_calls.h"
 #include "homed/host/syscall/home_waits.h"
 
 namespace omig::host {
@@ -29,6 +31,10 @@ class BoundedMemory final : public syscalls::Memory {
   bool exceeded_ = false;
 };
 
+std::array<Argument, 6> open_arguments(Opening& opening) {
+  return {opening.directory, Argument::text(opening.path), opening.flags, 0, 0, Argument::describe(&opening.described)};
+}
+
 // Returns true if SIGTTIN or SIGTTOU has its default effect on the thread.
 bool stops_by(const GuestThread& thread, int signal) {
   const auto masks = thread.masks();
@@ -44,7 +50,8 @@ Verdict ForwardedCall::prepare() {
     args[2] -= cut_.done_bytes;
   }
   BoundedMemory memory(request_.memory, request_.may_block ? ~0ULL : wire::kMaxRecord);
-  const syscalls::Gathered gathered = syscalls::gather(request_.row, args.data(), memory, &call_);
+  const syscalls::Gathered gathered =
+      request_.opening ? gather_opening() : syscalls::gather(request_.row, args.data(), memory, &call_);
   if (memory.exceeded()) return Verdict::needs_worker();
   if (gathered == syscalls::Gathered::error) return Verdict::answer(call_.error);
   if (gathered == syscalls::Gathered::come_home) {
@@ -59,6 +66,19 @@ Verdict ForwardedCall::prepare() {
     request_.guest().signals->request_scan();
   }
   return Verdict::forward();
+}
+
+// The path is the very one that the cache was asked for, whatever another thread writes to its place.
+syscalls::Gathered ForwardedCall::gather_opening() {
+  call_.message = encode_call(SYS_openat, open_arguments(*request_.opening));
+  return syscalls::Gathered::ready;
+}
+
+i64 ForwardedCall::scatter() {
+  if (!request_.opening) return syscalls::scatter(call_, reply_, output_, request_.memory);
+  const u8* const bytes = reply_.out_bytes <= ReplyStream::kMostAtOnce ? output_.take(reply_.out_bytes) : nullptr;
+  if (bytes != nullptr) decode_outputs(reply_.ret, open_arguments(*request_.opening), {bytes, reply_.out_bytes});
+  return reply_.ret;
 }
 
 void ForwardedCall::note_signal_mask() {
@@ -176,6 +196,7 @@ Verdict ForwardedCall::conclude() {
     if (!request_.may_block && !reply_is_plain_and_here()) return Verdict::needs_worker();
     Verdict verdict = take_reply();
     if (!result_) return verdict;
+    result_ = cached::after_call(request_, *result_);
   }
   const auto after = handlers_of(request_.row.handler).after;
   return after != nullptr ? after(request_, *result_) : Verdict::answer(*result_);
@@ -194,7 +215,7 @@ Verdict ForwardedCall::take_reply() {
   if (reply_.ret == 0 && request_.row.waiting.signal_beats_timeout && !request_.guest().freezing &&
       thread_.has_signal_for_poll())
     return interrupt_empty_poll();
-  const i64 value = syscalls::scatter(call_, reply_, output_, request_.memory);
+  const i64 value = scatter();
   return output_.finish() ? finish(value) : lose_deputy();
 }
 

@@ -26,6 +26,8 @@ class ForwardedCall {
   bool is_cut_short() const { return has_reply_flag(wire::kReplyNotRun | wire::kReplyAborted); }
   bool is_cut_by_freeze() const { return thread_.call.view().aborting && request_.guest().freezing; }
 
+  syscalls::Gathered gather_opening();
+  i64 scatter();
   void note_signal_mask();
   bool begin();
   Verdict interrupt_before_start();

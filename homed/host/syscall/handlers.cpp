@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "homed/host/syscall/handlers.h"
 
+#include "homed/host/syscall/cached_calls.h"
+
 namespace omig::host {
 
 Handlers handlers_of(syscalls::Handler handler) {
@@ -48,6 +50,7 @@ Verdict dispatch(Request& request) {
   }
   if (!request.guest().files.segments().empty())
     if (Verdict verdict = handlers::guard_segments(request); verdict.kind != Verdict::Kind::forward) return verdict;
+  if (Verdict verdict = cached::before_call(request); verdict.kind != Verdict::Kind::forward) return verdict;
   const auto before = handlers_of(request.row.handler).before;
   return before != nullptr ? before(request) : Verdict::forward();
 }

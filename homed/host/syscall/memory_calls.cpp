@@ -3,6 +3,7 @@
 #include <fcntl.h>
 #include <linux/magic.h>
 #include <sys/mman.h>
+#include <sys/statvfs.h>
 #include <sys/syscall.h>
 #include <sys/sysinfo.h>
 
@@ -74,17 +75,18 @@ long fill_copy(Deputy& home, HomeFd fd, int copy, u64 from, u64 to) {
 }
 
 // Home maps the same bytes of the file aside (image.h, Pin). Without that they are private memory after the return.
-void pin_file(const Request& request, const Mapping& mapping, const struct stat& home_file, int copy) {
+void pin_file(const Request& request, const Mapping& mapping, const struct stat& home_file, int copy,
+              const std::string& known_path = "") {
   GuestFiles& files = request.guest().files;
   const u64 bytes = page_up(mapping.length);
   struct stat status {};
   const std::optional<u64> at = bytes != 0 && fstat(copy, &status) == 0 ? files.reserve_pin(bytes) : std::nullopt;
   if (!at) return;
-  const image::File file{request.home.path_of(mapping.fd), static_cast<u64>(home_file.st_size)};
+  const image::File file{known_path.empty() ? request.home.path_of(mapping.fd) : known_path,
+                         static_cast<u64>(home_file.st_size)};
   const long mapped = request.home.call(
       SYS_mmap, {*at, bytes, PROT_NONE, mapping.type() | MAP_FIXED_NOREPLACE, mapping.fd, mapping.offset});
-  if (mapped == static_cast<long>(*at))
-    files.add_pin({*at, bytes, mapping.offset}, file, {status.st_dev, status.st_ino});
+  if (mapped == static_cast<long>(*at)) files.add_pin({*at, bytes, mapping.offset}, file, id_in_maps(copy, status));
 }
 
 // The file's bytes are fetched into a memfd that takes the descriptor's place for the moment of the call, so that the
@@ -109,6 +111,20 @@ Verdict map_file(Request& request, const Mapping& mapping) {
   return {.kind = Verdict::Kind::run_here, .value = mapping.fd.value, .descriptor = copy};
 }
 
+// A settled file is mapped from the store, so that its pages are read only when they are touched, and are shared.
+std::optional<Verdict> map_stored_file(Request& request, const Mapping& mapping) {
+  const std::shared_ptr<OpenFile> file = request.guest().cache.descriptors.find(mapping.fd);
+  if (!file || file->is_directory()) return std::nullopt;
+  const std::lock_guard lock(file->mutex);
+  file->fd = mapping.fd;
+  const std::shared_ptr<const Fd> copy = file->is_released ? nullptr : file->stored_content(request.home);
+  struct statfs store {};
+  if (!copy || fstatfs(copy->get(), &store) != 0 || (store.f_flags & ST_NOEXEC) != 0) return std::nullopt;
+  pin_file(request, mapping, file->description.stat(), copy->get(), file->name.expired() ? "" : file->path);
+  request.is_quiet = true;
+  return Verdict{.kind = Verdict::Kind::run_here, .value = mapping.fd.value, .descriptor = copy};
+}
+
 }  // namespace
 
 Verdict mmap(Request& request) {
@@ -116,7 +132,9 @@ Verdict mmap(Request& request) {
   if (mapping.is_private() && mapping.has(MAP_ANONYMOUS)) return map_anonymous(request.guest(), mapping);
   if (mapping.has(MAP_ANONYMOUS) || (!mapping.is_private() && (mapping.prot & PROT_WRITE) != 0))
     return Verdict::go_home("needs shared memory");
-  return request.may_block ? map_file(request, mapping) : Verdict::needs_worker();
+  if (!request.may_block) return Verdict::needs_worker();
+  std::optional<Verdict> stored = map_stored_file(request, mapping);
+  return stored ? std::move(*stored) : map_file(request, mapping);
 }
 
 Verdict madvise(Request& request) {

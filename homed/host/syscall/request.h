@@ -6,6 +6,16 @@
 
 namespace omig::host {
 
+// An open for reading, whose descriptor the deputy is to describe.
+struct Opening {
+  HomeFd directory;
+  std::string path;
+  u32 flags = 0;
+  Walk expected;
+  u64 news_count = 0;  // This is as it was before the call.
+  Described described;
+};
+
 struct Request {
   const syscalls::Row& row;
   std::array<u64, 6> args;
@@ -15,6 +25,11 @@ struct Request {
   // This is false on the event loop. Code that would wait returns Verdict::needs_worker() then, before it has changed
   // anything, and is run again.
   bool may_block = false;
+  // What home says for this call tells the guest nothing that its caches lack (files/news.h).
+  bool is_quiet = false;
+  std::unique_ptr<Opening> opening;
+  std::shared_ptr<OpenFile> duplicated;
+  u64 generation = 0;  // This was the descriptor table's before the call.
 
   Guest& guest() const { return *thread.guest; }
   i32 int_arg(size_t index) const { return static_cast<i32>(args.at(index)); }

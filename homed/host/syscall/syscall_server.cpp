@@ -21,12 +21,15 @@ struct SyscallServer::Call {
     std::ranges::copy(notification.data.args, request.args.begin());
   }
 
-  // A call is counted when its thread goes on.
-  void count() const {
-    if (thread->deputy.last_seq() == seq_before)
-      thread->guest->calls.count_local();
+  // This is done when its thread goes on. A worker that sends the thread's posted writes uses its link as well.
+  void account(Verdict::Kind outcome) const {
+    Guest& guest = *thread->guest;
+    const bool was_at_home = forwarded || (request.may_block && thread->deputy.last_seq() != seq_before);
+    if (was_at_home && (!request.is_quiet || outcome == Verdict::Kind::interrupt)) guest.cache.news().note();
+    if (was_at_home)
+      guest.calls.count_wait(SteadyClock::now() - began);
     else
-      thread->guest->calls.count_wait(SteadyClock::now() - began);
+      guest.calls.count_local();
   }
 
   const std::shared_ptr<void> visit;
@@ -125,7 +128,7 @@ void SyscallServer::on_worker(const CallPtr& call, Step step) {
 
 void SyscallServer::carry_out(const CallPtr& call, Verdict verdict, Step again) {
   GuestThread& thread = *call->thread;
-  if (verdict.kind != Verdict::Kind::needs_worker) call->count();
+  if (verdict.kind != Verdict::Kind::needs_worker) call->account(verdict.kind);
   switch (verdict.kind) {
     case Verdict::Kind::needs_worker: return on_worker(call, again);
     case Verdict::Kind::go_home: return go_home(call->thread, call->id, std::move(verdict.reason));

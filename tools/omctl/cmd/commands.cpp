@@ -130,6 +130,10 @@ int why_main(const cli::Words& words) {
   const cluster::Job job = job_of(*answer);
   if (job != cluster::Job()) fmt::print("{}\n", cluster::told(job));
   if (answer->contains("decision")) fmt::print("{}\n", answer->value("decision", ""));
+  if (answer->contains("calls_local"))
+    fmt::print("since it came there: {} calls answered there, {} sent home, {:.2f} s spent waiting for home\n",
+               answer->value("calls_local", u64{0}), answer->value("calls", u64{0}),
+               answer->value("home_wait_ms", 0.0) / 1000);
   if (answer->contains("last_move")) print_move(answer->at("last_move"));
   if (answer->contains("came_home_for")) {
     const double ago = answer->value("came_home_ms_ago", 0.0) / 1000;

@@ -32,6 +32,7 @@ namespace omig {
 namespace {
 
 constexpr milliseconds kPatience{5'000};
+constexpr const char* kStartVariable = "OMIG_START";  // preload/start.h
 
 // For a program whose constructor will not say it, because it loads no library: a static one, Go's.
 void announce() {
@@ -152,6 +153,9 @@ int launch(const Launch& launch, const cli::Words& command) {
   // Last of all the place: from then on homed may move us.
   if (problem.empty()) tell_job(client ? &*client : nullptr, job);
   if (client && problem.empty() && !node.empty()) problem = place(*client, node);
+  if (!node.empty()) unsetenv(kStartVariable);
+  if (client && problem.empty() && !node.empty() && node != "home" && !job.locked.value_or(false))
+    setenv(kStartVariable, fmt::format("{}:{}", getpid(), node).c_str(), 1);
   if (problem.empty()) return execute(command, allow);
   if (launch.strict) {
     say_reason(problem + ": not started (with -F it would start here)");

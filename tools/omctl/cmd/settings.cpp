@@ -214,8 +214,8 @@ int set_main(const cli::Words& words) {
   bool json = false;
   app.add_option(
       "NAME", name,
-      "block, stay, lstay, quiet, mptcp, mixed_cpus, speed, gateways, patience, or a limit: guests, guests_per_home, "
-      "guests_per_user, "
+      "block, stay, lstay, quiet, mptcp, mixed_cpus, cache, speed, gateways, patience, or a limit: guests, "
+      "guests_per_home, guests_per_user, "
       "guest_mb, guest_cpu, owner_load, grace (default: show all)");
   app.add_option(
       "VALUE", text,

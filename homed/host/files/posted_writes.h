@@ -1,0 +1,81 @@
+// SPDX-License-Identifier: Apache-2.0
+// Writes of one guest to regular files that have returned before home has executed them. A worker sends them in order,
+// with neighbours joined. Whatever else the guest has home do waits for them first. Any thread may use this class.
+#pragma once
+
+#include <condition_variable>
+#include <deque>
+#include <functional>
+#include <map>
+#include <mutex>
+
+#include "homed/host/files/description.h"
+#include "homed/host/net/deputy.h"
+#include "lib/syscalls/marshal.h"
+
+namespace omig::host {
+
+class PostedWrites {
+ public:
+  static constexpr u64 kMostAtOnce = 256 << 10;
+  // Starts a function on a worker, and keeps this object alive until it has returned.
+  using Start = std::function<bool(std::function<void()>)>;
+
+  enum class Readiness : u8 {
+    at_home,  // The write must be executed at home before it returns.
+    unknown,  // grant() must be given a description first.
+    full,     // drain() makes room.
+    ready,
+  };
+
+  explicit PostedWrites(Start start) : start_(std::move(start)) {}
+
+  // The first write to a descriptor is never posted, so that it fails if writing is not possible at all.
+  void note_written(HomeFd fd);
+  // `inode` gets the device and inode of a file that is ready.
+  Readiness readiness(HomeFd fd, u64 bytes, struct stat* inode) const;
+  void grant(HomeFd fd, const Described& file);
+  // `home` is the deputy of the thread that writes. Returns false if the write must be executed at home after all.
+  bool post(const std::shared_ptr<Deputy>& home, HomeFd fd, std::span<const u8> bytes);
+
+  bool is_drained() const { return done_ == posted_; }
+  // Waits until home has executed all that has been posted so far.
+  void drain();
+  // Returns true if the size and times of this file may be changing.
+  bool is_writing_to(u64 device, u64 inode) const;
+  // Returns the errno of a posted write that has failed, once, or 0.
+  int take_error(HomeFd fd);
+  // The descriptor may come to stand for something else, or get other flags.
+  void forget(HomeFd fd);
+  void forget_all();
+
+ private:
+  struct Target {
+    bool is_described = false;
+    bool is_refused = false;
+    u64 credit = 0;
+    u64 device = 0, inode = 0;
+  };
+  struct Write {
+    std::shared_ptr<Deputy> home;
+    HomeFd fd;
+    syscalls::Bytes bytes;
+    u64 number = 0;  // The last of the posts that it holds has this number.
+  };
+
+  void send_all();
+
+  const Start start_;
+  std::atomic<u64> posted_ = 0, done_ = 0;  // They change with the mutex held.
+
+  mutable std::mutex mutex_;  // Protects the following fields.
+  std::condition_variable changed_;
+  std::map<i32, Target> targets_;
+  std::map<i32, int> errors_;
+  std::deque<Write> queue_;
+  u64 queued_bytes_ = 0;
+  u64 awaited_ = 0;  // Somebody waits for the post with this number.
+  bool is_sending_ = false;
+};
+
+}  // namespace omig::host

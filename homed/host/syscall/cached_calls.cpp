@@ -1,0 +1,140 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "homed/host/syscall/cached_calls.h"
+
+#include <sys/mman.h>
+#include <sys/syscall.h>
+
+namespace omig::host::cached {
+namespace {
+
+using syscalls::Cached;
+using syscalls::ShapeKind;
+
+Verdict identity(Request& request) {
+  const auto known = request.thread.ids.find(request.row.nr);
+  return known != request.thread.ids.end() ? Verdict::answer(known->second) : Verdict::forward();
+}
+
+Verdict answer_here(Request& request) {
+  switch (request.row.cached) {
+    case Cached::stat: return stat(request);
+    case Cached::access: return access(request);
+    case Cached::read_link: return read_link(request);
+    case Cached::get_cwd: return get_cwd(request);
+    case Cached::open: return open(request);
+    case Cached::exec: return exec(request);
+    case Cached::read: return read(request);
+    case Cached::seek: return seek(request);
+    case Cached::list: return list(request);
+    case Cached::control: return control(request);
+    case Cached::advise: return advise(request);
+    case Cached::close: return close(request);
+    case Cached::write: return write(request);
+    case Cached::identity: return identity(request);
+    case Cached::local_first: return handlers_of(request.row.handler).before(request);
+    default: return Verdict::forward();
+  }
+}
+
+bool duplicates(const Request& request) {
+  const auto command = static_cast<u32>(request.args[1]);
+  return request.row.nr == SYS_dup || request.row.cached == Cached::duplicate ||
+         (request.row.nr == SYS_fcntl && (command == F_DUPFD || command == F_DUPFD_CLOEXEC));
+}
+
+// These touch neither the offset nor the flags of their descriptor, and give it to nobody.
+bool spares_descriptor(const Request& request, size_t argument) {
+  const Cached kind = request.row.cached;
+  const bool starts_path =
+      argument + 1 < request.args.size() && request.row.args.at(argument + 1).kind == ShapeKind::path;
+  const u64 command = request.args[1];
+  return starts_path || duplicates(request) || kind == Cached::stat || kind == Cached::map ||
+         (request.row.nr == SYS_fcntl && (command == F_GETFD || command == F_SETFD || command == F_GETFL));
+}
+
+bool release(Request& request, HomeFd fd) {
+  GuestCache& cache = request.guest().cache;
+  if (request.row.cached != Cached::write && request.row.cached != Cached::seek) cache.writes.forget(fd);
+  return cache.descriptors.release(fd, request.may_block ? &request.home : nullptr);
+}
+
+// Returns false if that takes a worker.
+bool release_descriptors(Request& request) {
+  GuestCache& cache = request.guest().cache;
+  const Cached kind = request.row.cached;
+  if (kind == Cached::any_descriptor || kind == Cached::exec) {
+    cache.writes.forget_all();
+    return cache.descriptors.release_all(request.may_block ? &request.home : nullptr);
+  }
+  if (kind == Cached::duplicate && !release(request, request.fd_arg(1))) return false;
+  for (size_t i = 0; i < request.args.size(); ++i)
+    if (request.row.args.at(i).kind == ShapeKind::fd && !spares_descriptor(request, i) &&
+        !release(request, request.fd_arg(i)))
+      return false;
+  return true;
+}
+
+bool maps_private_memory(const Request& request) {
+  return request.row.cached == Cached::map && (request.args[3] & (MAP_ANONYMOUS | MAP_SHARED)) == MAP_ANONYMOUS;
+}
+
+}  // namespace
+
+bool await_own_writes(const Request& request) {
+  PostedWrites& writes = request.guest().cache.writes;
+  if (request.may_block) writes.drain();
+  return request.may_block || writes.is_drained();
+}
+
+Verdict before_call(Request& request) {
+  GuestCache& cache = request.guest().cache;
+  if (!cache.is_on()) return Verdict::forward();
+  if (Verdict verdict = answer_here(request); verdict.kind != Verdict::Kind::forward) return verdict;
+  if (maps_private_memory(request)) return Verdict::forward();
+  if (!await_own_writes(request) || !release_descriptors(request)) return Verdict::needs_worker();
+  if (request.row.cached == Cached::write || request.row.cached == Cached::sync)
+    if (const int error = cache.writes.take_error(request.fd_arg(0)); error != 0) return Verdict::answer(-error);
+  request.generation = cache.descriptors.generation();
+  if (duplicates(request)) request.duplicated = cache.descriptors.find(request.fd_arg(0));
+  if (request.row.cached == Cached::changes_view) {
+    cache.member.is_excluded = true;
+    request.thread.ids.clear();
+  }
+  return Verdict::forward();
+}
+
+i64 after_call(Request& request, i64 result) {
+  constexpr i64 kMostNewDescriptors = 2;
+  GuestCache& cache = request.guest().cache;
+  if (!cache.is_on()) return result;
+  switch (request.row.cached) {
+    case Cached::open: after_open(request, result); break;
+    case Cached::identity:
+      request.thread.ids[request.row.nr] = result;
+      request.is_quiet = true;
+      break;
+    case Cached::write:
+      if (result > 0) cache.writes.note_written(request.fd_arg(0));
+      break;
+    case Cached::close:
+      if (const int error = cache.writes.take_error(request.fd_arg(0)); error != 0 && result == 0) result = -error;
+      break;
+    case Cached::changes_cwd: ++cache.member.directory_changes; break;
+    case Cached::limit:
+      if (request.args[request.row.nr == SYS_prlimit64 ? 2 : 1] == 0) break;
+      cache.writes.forget_all();
+      cache.member.spare_descriptors = 0;
+      break;
+    case Cached::receives_descriptors: cache.member.spare_descriptors = 0; break;
+    default: break;
+  }
+  if (request.duplicated && result >= 0) {
+    cache.descriptors.add(home_fd(result), request.duplicated, request.generation);
+    --cache.member.spare_descriptors;
+    request.is_quiet = request.row.cached != Cached::duplicate;  // Closing the old file may end posted writes to it.
+  }
+  if (!request.is_quiet) cache.member.spare_descriptors -= kMostNewDescriptors;
+  return result;
+}
+
+}  // namespace omig::host::cached

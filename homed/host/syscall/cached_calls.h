@@ -1,0 +1,36 @@
+// SPDX-License-Identifier: Apache-2.0
+// The steps by which the host answers calls from its caches, and keeps those true for the calls that go home. What a
+// call has to do with them is on its row (syscalls::Cached).
+#pragma once
+
+#include "homed/host/syscall/request.h"
+
+namespace omig::host::cached {
+
+// Verdict::forward() means that the call takes its usual way, and that home is ready for it.
+Verdict before_call(Request& request);
+// The call has been at home. Returns its result.
+i64 after_call(Request& request, i64 result);
+// Whoever uses the thread's deputy calls this first. Returns false if it takes a worker.
+bool await_own_writes(const Request& request);
+
+// name_calls.cpp
+Verdict stat(Request& request);
+Verdict access(Request& request);
+Verdict read_link(Request& request);
+Verdict get_cwd(Request& request);
+Verdict open(Request& request);
+void after_open(Request& request, i64 result);
+Verdict exec(Request& request);
+
+// descriptor_calls.cpp
+Verdict stat_descriptor(Request& request, u64 buffer);
+Verdict read(Request& request);
+Verdict seek(Request& request);
+Verdict list(Request& request);
+Verdict control(Request& request);
+Verdict advise(Request& request);
+Verdict close(Request& request);
+Verdict write(Request& request);
+
+}  // namespace omig::host::cached

@@ -1,0 +1,178 @@
+// SPDX-License-Identifier: Apache-2.0
+// Calls on descriptors whose offset the host keeps, and writes that it posts.
+#include <sys/ioctl.h>
+#include <sys/syscall.h>
+#include <sys/uio.h>
+
+#include "homed/host/syscall/cached_calls.h"
+
+namespace omig::host::cached {
+namespace {
+
+constexpr u64 kLargestOffset = 1ULL << 32;  // Some file systems refuse to seek beyond this.
+
+// Calls `use` with the file of the first argument locked, if the host keeps it.
+template <typename Use>
+Verdict with_file(Request& request, const Use& use) {
+  const std::shared_ptr<OpenFile> file = request.guest().cache.descriptors.find(request.fd_arg(0));
+  if (!file) return Verdict::forward();
+  std::unique_lock lock(file->mutex, std::try_to_lock);
+  if (!lock && !request.may_block) return Verdict::needs_worker();
+  if (!lock) lock.lock();
+  file->fd = request.fd_arg(0);
+  return file->is_released ? Verdict::forward() : use(*file);
+}
+
+// Returns a verdict unless the file can answer for these bytes now.
+std::optional<Verdict> make_readable(Request& request, OpenFile& file, u64 at, u64 bytes) {
+  if (file.is_directory()) return Verdict::forward();
+  if (file.can_read(at, bytes)) return std::nullopt;
+  if (!request.may_block) return Verdict::needs_worker();
+  await_own_writes(request);
+  if (!file.fetch(request.home, at, bytes)) return Verdict::forward();
+  request.is_quiet = true;  // The file has noted any news itself.
+  return std::nullopt;
+}
+
+// Returns the bytes of a write or writev, or none if they cannot be read or are too many.
+syscalls::Bytes bytes_to_write(const Request& request) {
+  std::vector<iovec> pieces{{reinterpret_cast<void*>(request.args[1]), request.args[2]}};
+  if (request.row.nr == SYS_writev) {
+    if (request.args[2] > UIO_MAXIOV) return {};
+    pieces.resize(request.args[2]);
+    if (!request.memory.read(GuestAddr{request.args[1]}, pieces.data(), pieces.size() * sizeof(iovec))) return {};
+  }
+  syscalls::Bytes bytes;
+  for (const iovec& piece : pieces) {
+    const size_t at = bytes.size();
+    if (piece.iov_len > PostedWrites::kMostAtOnce - at) return {};
+    bytes.resize(at + piece.iov_len);
+    if (!request.memory.read(GuestAddr{reinterpret_cast<u64>(piece.iov_base)}, bytes.data() + at, piece.iov_len))
+      return {};
+  }
+  return bytes;
+}
+
+}  // namespace
+
+Verdict stat_descriptor(Request& request, u64 buffer) {
+  return with_file(request, [&](OpenFile& file) {
+    if (const auto verdict = make_readable(request, file, file.offset, 0)) return *verdict;
+    return request.write(buffer, file.description.stat()) ? Verdict::answer(0) : Verdict::forward();
+  });
+}
+
+Verdict read(Request& request) {
+  return with_file(request, [&](OpenFile& file) {
+    const bool is_positioned = request.row.nr == SYS_pread64;
+    const u64 at = is_positioned ? request.args[3] : file.offset;
+    const u64 bytes = std::min(request.args[2], file.size() - std::min(at, file.size()));
+    if (at > file.size() + kLargestOffset || request.args[2] > kLargestOffset || bytes > OpenFile::kMostAtOnce)
+      return Verdict::forward();
+    if (const auto verdict = make_readable(request, file, at, bytes)) return *verdict;
+    const auto got = file.read(at, bytes);
+    if (!got || !request.memory.write(GuestAddr{request.args[1]}, got->data(), got->size())) return Verdict::forward();
+    if (!is_positioned) file.offset += got->size();
+    return Verdict::answer(std::ssize(*got));
+  });
+}
+
+Verdict seek(Request& request) {
+  return with_file(request, [&](OpenFile& file) {
+    const auto whence = static_cast<u32>(request.args[2]);
+    if (file.is_directory() || whence > SEEK_END) return Verdict::forward();
+    if (whence == SEEK_END)
+      if (const auto verdict = make_readable(request, file, file.offset, 0)) return *verdict;
+    const u64 to = request.args[1] + (whence == SEEK_SET ? 0 : whence == SEEK_CUR ? file.offset : file.size());
+    if (to > std::max(file.size(), kLargestOffset - 1)) return Verdict::forward();
+    file.offset = to;
+    return Verdict::answer(static_cast<i64>(to));
+  });
+}
+
+// What is added to a directory while it is read need not be seen, so the listing of the first call serves to the end.
+Verdict list(Request& request) {
+  GuestCache& cache = request.guest().cache;
+  return with_file(request, [&](OpenFile& file) {
+    if (!file.listing) {
+      const Walk walk =
+          cache.names->look_up(cache.member, {.start = file.name, .need = Need::listing}, request.may_block);
+      if (walk.outcome == Walk::Outcome::miss) return Verdict::needs_worker();
+      file.listing = walk.listing;
+    }
+    if (!file.listing) return Verdict::forward();
+    u64 position = file.offset;
+    const std::string_view entries = file.listing->entries(file.listed, static_cast<u32>(request.args[2]), &position);
+    if ((entries.empty() && file.listed < file.listing->size()) ||
+        !request.memory.write(GuestAddr{request.args[1]}, entries.data(), entries.size()))
+      return Verdict::forward();
+    file.offset = position;
+    file.listed += entries.size();
+    return Verdict::answer(std::ssize(entries));
+  });
+}
+
+// Interpreters ask of each file that they open whether it is a terminal.
+Verdict control(Request& request) {
+  if (!request.guest().cache.descriptors.find(request.fd_arg(0))) return Verdict::forward();
+  const auto command = static_cast<u32>(request.args[1]);
+  if (request.row.nr == SYS_ioctl) return command == TCGETS ? Verdict::answer(-ENOTTY) : Verdict::forward();
+  request.is_quiet = command == F_GETFD || command == F_SETFD || command == F_GETFL;
+  return Verdict::forward();
+}
+
+// The host does its own reading ahead.
+Verdict advise(Request& request) {
+  const bool is_about_order = request.args[3] <= POSIX_FADV_SEQUENTIAL && static_cast<i64>(request.args[2]) >= 0;
+  return is_about_order && request.guest().cache.descriptors.find(request.fd_arg(0)) ? Verdict::answer(0)
+                                                                                     : Verdict::forward();
+}
+
+// Closing what was only read cannot fail. Another thread's call could overtake it on its own link, and find the number
+// still taken.
+Verdict close(Request& request) {
+  GuestCache& cache = request.guest().cache;
+  const HomeFd fd = request.fd_arg(0);
+  if (!cache.descriptors.find(fd)) return Verdict::forward();
+  const bool is_posted = request.guest().thread_count() == 1;
+  if (is_posted ? !request.may_block : !await_own_writes(request)) return Verdict::needs_worker();
+  await_own_writes(request);
+  if (!cache.descriptors.forget(fd)) return Verdict::forward();
+  request.is_quiet = true;
+  ++cache.member.spare_descriptors;
+  if (!is_posted) return Verdict::forward();
+  request.home.post(SYS_close, {fd});
+  return Verdict::answer(0);
+}
+
+Verdict write(Request& request) {
+  using Readiness = PostedWrites::Readiness;
+  Guest& guest = request.guest();
+  PostedWrites& writes = guest.cache.writes;
+  const HomeFd fd = request.fd_arg(0);
+  struct stat inode {};
+  if (writes.readiness(fd, 1, &inode) == Readiness::at_home || guest.freezing ||
+      request.thread.restart.cut.how != wire::CutShort::no)
+    return Verdict::forward();
+  const syscalls::Bytes bytes = bytes_to_write(request);
+  Readiness readiness = writes.readiness(fd, bytes.size(), &inode);
+  if (readiness == Readiness::unknown || readiness == Readiness::full) {
+    if (!request.may_block) return Verdict::needs_worker();
+    writes.drain();
+    if (readiness == Readiness::unknown) {
+      Described file;
+      if (guest.can_keep_descriptors()) request.home.call(SYS_fcntl, {fd, F_GETFL, 0, 0, 0, Argument::describe(&file)});
+      writes.grant(fd, file);
+    }
+    readiness = writes.readiness(fd, bytes.size(), &inode);
+  }
+  // The guest must find its own writes in a file that it also reads.
+  if (readiness != Readiness::ready || guest.cache.descriptors.has_inode(inode) ||
+      !writes.post({request.thread.shared_from_this(), &request.home}, fd, bytes))
+    return Verdict::forward();
+  request.is_quiet = true;
+  guest.call_bytes += bytes.size();
+  return Verdict::answer(std::ssize(bytes));
+}
+
+}  // namespace omig::host::cached

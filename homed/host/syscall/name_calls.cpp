@@ -1,0 +1,209 @@
+// SPDX-License-Identifier: Apache-2.0
+// Calls that look a path up, as far as the name cache can answer them.
+#include <sys/syscall.h>
+
+#include <climits>
+
+#include "homed/host/process/home_room.h"
+#include "homed/host/syscall/cached_calls.h"
+
+namespace omig::host::cached {
+namespace {
+
+using Outcome = Walk::Outcome;
+
+// A path and the directory that it starts from. A call whose name ends in "at" has one argument more than its sibling.
+class PathArguments {
+ public:
+  explicit PathArguments(Request& request)
+      : request_(request), first_(request.row.args[0].kind == syscalls::ShapeKind::fd ? 1 : 0) {
+    is_read_ = request.memory.read_string(GuestAddr{request.args.at(first_)}, &path_, PATH_MAX) == 0;
+  }
+
+  const std::string& path() const { return path_; }
+  bool is_read() const { return is_read_; }
+  bool is_empty() const { return is_read_ && path_.empty(); }
+  HomeFd directory() const { return first_ == 0 ? HomeFd{AT_FDCWD} : request_.fd_arg(0); }
+  // Returns an argument, counted from the path.
+  u64 behind(size_t distance) const { return request_.args.at(first_ + distance); }
+
+  Walk look_up(Lookup lookup) const {
+    GuestCache& cache = request_.guest().cache;
+    if (!is_read_ || path_.empty()) return {};
+    if (!path_.starts_with('/') && directory().value != AT_FDCWD) {
+      const std::shared_ptr<OpenFile> start = cache.descriptors.find(directory());
+      if (!start || !start->is_directory()) return {};
+      lookup.start = start->name;
+    }
+    lookup.path = path_;
+    return cache.names->look_up(cache.member, lookup, request_.may_block);
+  }
+
+ private:
+  Request& request_;
+  const size_t first_;
+  std::string path_;
+  bool is_read_ = false;
+};
+
+Verdict unless_found(const Walk& walk) {
+  if (walk.outcome == Outcome::miss) return Verdict::needs_worker();
+  return walk.outcome == Outcome::error ? Verdict::answer(-walk.error) : Verdict::forward();
+}
+
+struct stat to_stat(const struct statx& from) {
+  const auto time = [](const statx_timestamp& t) { return timespec{t.tv_sec, t.tv_nsec}; };
+  struct stat to {};
+  to.st_dev = device_of(from);
+  to.st_ino = from.stx_ino;
+  to.st_nlink = from.stx_nlink;
+  to.st_mode = from.stx_mode;
+  to.st_uid = from.stx_uid;
+  to.st_gid = from.stx_gid;
+  to.st_size = static_cast<off_t>(from.stx_size);
+  to.st_blksize = from.stx_blksize;
+  to.st_blocks = static_cast<blkcnt_t>(from.stx_blocks);
+  to.st_atim = time(from.stx_atime);
+  to.st_mtim = time(from.stx_mtime);
+  to.st_ctim = time(from.stx_ctime);
+  return to;
+}
+
+bool is_as_cached(const Described& opened, const Walk& cached) {
+  Described known;
+  const struct stat status = to_stat(cached.attributes.status);
+  std::memcpy(known.status, &status, sizeof status);
+  return cached.outcome == Outcome::found && opened.is_same_version(known);
+}
+
+// A buffer that cannot be written is left to the usual way, which knows what the kernel would say.
+Verdict answer_with(Request& request, u64 buffer, std::span<const u8> bytes, i64 result) {
+  return request.memory.write(GuestAddr{buffer}, bytes.data(), bytes.size()) ? Verdict::answer(result)
+                                                                             : Verdict::forward();
+}
+
+Verdict answer_stat(Request& request, const Walk& walk, u64 buffer) {
+  if (walk.outcome != Outcome::found) return unless_found(walk);
+  struct statx status = walk.attributes.status;
+  if (request.guest().cache.writes.is_writing_to(device_of(status), status.stx_ino)) return Verdict::forward();
+  if (request.row.nr != SYS_statx) return answer_with(request, buffer, bytes_of(to_stat(status)), 0);
+  if ((request.args[3] & STATX_BTIME) == 0) {
+    status.stx_mask &= ~STATX_BTIME;
+    status.stx_btime = {};
+  }
+  return answer_with(request, buffer, bytes_of(status), 0);
+}
+
+// A directory's own attributes are those of its name, for as long as that stands for it.
+Verdict stat_open_file(Request& request, u64 buffer) {
+  GuestCache& cache = request.guest().cache;
+  const std::shared_ptr<OpenFile> file = cache.descriptors.find(request.fd_arg(0));
+  if (!file) return Verdict::forward();
+  if (!file->is_directory() && request.row.nr != SYS_statx) return stat_descriptor(request, buffer);
+  const Lookup itself{.start = file->name, .need = Need::attributes};
+  return answer_stat(request, cache.names->look_up(cache.member, itself, request.may_block), buffer);
+}
+
+}  // namespace
+
+Verdict stat(Request& request) {
+  const u32 nr = request.row.nr;
+  if (nr == SYS_fstat) return stat_open_file(request, request.args[1]);
+  const PathArguments arguments(request);
+  const u64 buffer = arguments.behind(nr == SYS_statx ? 3 : 1);
+  const auto flags = static_cast<u32>(nr == SYS_statx        ? request.args[2]
+                                      : nr == SYS_newfstatat ? request.args[3]
+                                      : nr == SYS_lstat      ? AT_SYMLINK_NOFOLLOW
+                                                             : 0);
+  if ((flags & ~(AT_SYMLINK_NOFOLLOW | AT_NO_AUTOMOUNT | AT_EMPTY_PATH)) != 0 ||
+      (nr == SYS_statx && (static_cast<u32>(request.args[3]) & ~(STATX_BASIC_STATS | STATX_BTIME)) != 0))
+    return Verdict::forward();
+  if (arguments.is_empty() && (flags & AT_EMPTY_PATH) != 0) return stat_open_file(request, buffer);
+  const Lookup lookup{.follows = (flags & AT_SYMLINK_NOFOLLOW) == 0, .need = Need::attributes};
+  return answer_stat(request, arguments.look_up(lookup), buffer);
+}
+
+// Whether a file may be written also depends on flags whose change raises no event.
+Verdict access(Request& request) {
+  const PathArguments arguments(request);
+  const auto mode = static_cast<u32>(arguments.behind(1));
+  const u32 flags = request.row.nr == SYS_faccessat2 ? static_cast<u32>(request.args[3]) : 0;
+  if ((mode & ~(R_OK | W_OK | X_OK)) != 0 || (flags & ~AT_EACCESS) != 0) return Verdict::forward();
+  const Walk walk = arguments.look_up({});
+  if (walk.outcome != Outcome::found) return unless_found(walk);
+  if ((mode & W_OK) != 0) return Verdict::forward();
+  const int read_error = (mode & R_OK) != 0 ? walk.attributes.read_error : 0;
+  return Verdict::answer(-(read_error != 0 || (mode & X_OK) == 0 ? read_error : walk.attributes.execute_error));
+}
+
+Verdict read_link(Request& request) {
+  const PathArguments arguments(request);
+  const auto room = static_cast<i32>(arguments.behind(2));
+  if (room <= 0) return Verdict::forward();
+  const Walk walk = arguments.look_up({.follows = false});
+  if (walk.outcome != Outcome::found) return unless_found(walk);
+  if (!S_ISLNK(walk.attributes.status.stx_mode)) return Verdict::answer(-EINVAL);
+  const size_t length = std::min(walk.target.size(), static_cast<size_t>(room));
+  return answer_with(request, arguments.behind(1), Argument::text(walk.target).input.first(length),
+                     static_cast<i64>(length));
+}
+
+Verdict get_cwd(Request& request) {
+  GuestCache& cache = request.guest().cache;
+  const Walk walk = cache.names->look_up(cache.member, {}, request.may_block);
+  if (walk.outcome != Outcome::found) return unless_found(walk);
+  if (request.args[1] <= walk.path.size()) return Verdict::answer(-ERANGE);
+  return answer_with(request, request.args[0], Argument::text(walk.path).input, std::ssize(walk.path) + 1);
+}
+
+// An open that will succeed goes home, which numbers the descriptor and keeps the inode alive.
+Verdict open(Request& request) {
+  constexpr u32 kLargeFile = 0100000;  // The C library's O_LARGEFILE is 0.
+  constexpr u32 kOfNoAccount = O_CLOEXEC | O_NOCTTY | O_NONBLOCK | O_NOFOLLOW | O_DIRECTORY | kLargeFile;
+  Guest& guest = request.guest();
+  const PathArguments arguments(request);
+  const auto flags = static_cast<u32>(arguments.behind(1));
+  request.opening.reset();
+  if ((flags & ~(kOfNoAccount | O_ACCMODE | O_APPEND | O_TRUNC)) != 0) return Verdict::forward();
+  // The guest could read there the offsets that only the host has.
+  if (arguments.path().starts_with("/proc/") && arguments.path().find("/fdinfo") != std::string::npos) {
+    if (!request.may_block) return Verdict::needs_worker();
+    guest.cache.settle(request.home);
+  }
+  const u64 news_count = guest.cache.news().count();
+  Walk walk = arguments.look_up({.follows = (flags & O_NOFOLLOW) == 0, .need = Need::attributes, .is_for_open = true});
+  if (walk.outcome == Outcome::miss || walk.outcome == Outcome::error) return unless_found(walk);
+  if ((flags & ~kOfNoAccount) == O_RDONLY && guest.can_keep_descriptors() && arguments.is_read())
+    request.opening =
+        std::make_unique<Opening>(Opening{arguments.directory(), arguments.path(), flags, std::move(walk), news_count});
+  return Verdict::forward();
+}
+
+// An open that finds what the cache has expected tells the guest nothing new.
+void after_open(Request& request, i64 result) {
+  Guest& guest = request.guest();
+  GuestCache& cache = guest.cache;
+  if (result < 0 || !request.opening) return;
+  const Opening& opening = *request.opening;
+  const Described& opened = opening.described;
+  const bool is_known = is_as_cached(opened, opening.expected);
+  if (!opened.is_plain_file() && !(is_known && S_ISDIR(opened.stat().st_mode))) return;
+  request.is_quiet = true;
+  --cache.member.spare_descriptors;
+  if (!is_known) cache.news().note();
+  const auto file = std::make_shared<OpenFile>(home_fd(result), opened, cache.member.news,
+                                               opening.news_count + (is_known ? 0 : 1), guest.context.facts.store);
+  if (is_known) {
+    file->name = opening.expected.name;
+    file->path = opening.expected.path;
+  }
+  cache.descriptors.add(home_fd(result), file, request.generation);
+}
+
+// Shells look for a program by trying to execute it in each directory.
+Verdict exec(Request& request) {
+  if (request.row.nr != SYS_execve) return Verdict::forward();
+  return unless_found(PathArguments(request).look_up({}));
+}
+
+}  // namespace omig::host::cached

@@ -1,0 +1,44 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "homed/migrate/file_sessions.h"
+
+#include <bit>
+#include <cstring>
+
+namespace omig {
+namespace {
+
+Json session_order(const FileHello& hello, const Token& token) {
+  SessionNonce nonce{};
+  fill_random(nonce.data(), nonce.size());
+  const Token secret = hello.session_secret(token, nonce);
+  return {{"op", "files"},
+          {"nonce", hex_encode(nonce.data(), nonce.size())},
+          {"secret", hex_encode(secret.data(), secret.size())},
+          {"cipher", static_cast<u32>(hello.cipher)}};
+}
+
+// The process may have left or been forked since the last scan. Its anchor is read outside homed's own process, but a
+// stranger's pid must not make homed adopt anything that it would not find by itself.
+const Process* proven_guest(Daemon& d, const FileHello& hello) {
+  const Process* const process = hello.pid > 0 ? d.processes.look_at(hello.pid, now_ms(), false) : nullptr;
+  return process != nullptr && process->where == Where::away && hello.proves(process->token) ? process : nullptr;
+}
+
+}  // namespace
+
+awaitable<void> pass_to_file_server(Daemon& d, tcp::socket& socket, TicketHello beginning) {
+  constexpr milliseconds kHelloWithin{3'000};
+  std::array<u8, sizeof(FileHello)> bytes{};
+  std::memcpy(bytes.data(), &beginning, sizeof beginning);
+  if (!co_await net::read_soon(socket, &bytes[sizeof beginning], bytes.size() - sizeof beginning, kHelloWithin))
+    co_return;
+  const auto hello = std::bit_cast<FileHello>(bytes);
+  const Process* const process = d.settings.cache && d.file_hellos.take(now_ms()) ? proven_guest(d, hello) : nullptr;
+  std::optional<MoverUser> user = process != nullptr ? MoverUser::of(process->pid) : std::nullopt;
+  if (!user || process->job.held) co_return;
+  if (geteuid() != 0 || user->uid == 0) user.reset();
+  error_code ignored;
+  d.movers.pass(user, session_order(hello, process->token), Fd(socket.release(ignored)));
+}
+
+}  // namespace omig

@@ -1,0 +1,29 @@
+// SPDX-License-Identifier: Apache-2.0
+// A call that also says what its descriptor stands for, so that the host need not ask for that afterwards. This header
+// is freestanding, as link.h is.
+#pragma once
+
+#include "lib/wire/link.h"
+
+namespace omig::wire {
+
+// ThreadExtra::able has this bit if the engine knows kCallDescribes.
+inline constexpr u32 kAbleToDescribe = 8;
+inline constexpr u32 kAllAbilities = ThreadExtra().able | kAbleToDescribe;
+
+// Call::flags: the sixth argument points to a Description, which the engine fills in after the call has succeeded. It
+// is of the call's result for open and openat, and of the first argument for all other calls.
+inline constexpr u32 kCallDescribes = 2048;
+
+// What the engine could not find out is 0.
+struct Description {
+  u64 status[18] = {};  // This is a struct stat.
+  u64 fs_type = 0;
+  u64 fs_id = 0;
+  u64 free_bytes = 0;  // An ordinary user may write so many more to its file system.
+  u64 open_flags = 0;
+  u64 size_limit = 0;  // This is the process' RLIMIT_FSIZE.
+  i64 now_s = 0;       // This is home's time of day.
+};
+
+}  // namespace omig::wire

@@ -1,0 +1,35 @@
+// SPDX-License-Identifier: Apache-2.0
+// Fills in a wire::Description.
+#include "lib/wire/describe.h"
+
+#include "preload/engine/state.h"
+
+namespace omig::engine {
+
+void describe(const wire::Call& call, i64 result) {
+  constexpr u64 kGetFlags = 3;  // F_GETFL
+  constexpr u64 kFileSize = 1;  // RLIMIT_FSIZE
+  const u64 fd = call.nr == __NR_open || call.nr == __NR_openat ? static_cast<u64>(result) : call.args[0];
+  wire::Description described;
+  if (failed(sys(__NR_fstat, fd, addr(described.status)))) return;
+  // Other kinds of file are never cached, and asking the file system of a device could take long.
+  constexpr u64 kFormat = 0170000;
+  constexpr u64 kRegular = 0100000;
+  if ((described.status[3] & kFormat) == kRegular) {
+    struct {
+      u64 type, block_bytes, blocks, free, available, files, free_files, id, rest[7];
+    } system{};
+    u64 limit[2] = {};
+    sys(__NR_fstatfs, fd, addr(&system));
+    sys(__NR_getrlimit, kFileSize, addr(limit));
+    described.fs_type = system.type;
+    described.fs_id = system.id;
+    described.free_bytes = system.available * system.block_bytes;
+    described.open_flags = static_cast<u64>(sys(__NR_fcntl, fd, kGetFlags));
+    described.size_limit = limit[0];
+    described.now_s = sys(__NR_time, 0);
+  }
+  memcpy(reinterpret_cast<void*>(call.args[5]), &described, sizeof described);
+}
+
+}  // namespace omig::engine

@@ -1,0 +1,104 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "preload/start.h"
+
+#include "preload/engine/sys.h"
+
+namespace omig {
+namespace {
+
+using engine::addr;
+using engine::failed;
+using engine::sys;
+
+struct Text {
+  static constexpr u64 kRoom = 1024;
+
+  void append(char c) {
+    if (length < kRoom - 1) bytes[length++] = c;
+  }
+  void append(const char* more) {
+    while (*more != 0) append(*more++);
+  }
+
+  char bytes[kRoom];
+  u64 length = 0;
+};
+
+// Returns what follows the prefix, or null.
+const char* after(const char* text, const char* prefix) {
+  while (*prefix != 0 && *text == *prefix) ++text, ++prefix;
+  return *prefix == 0 ? text : nullptr;
+}
+
+const char* after_first(const char* text, const char* part) {
+  for (; *text != 0; ++text)
+    if (const char* const rest = after(text, part)) return rest;
+  return nullptr;
+}
+
+// OMIG_START is PID:NODE. Children inherit it, but it is only about that process.
+const char* node_chosen_for_us(const char* start) {
+  if (start == nullptr) return nullptr;
+  long pid = 0;
+  for (int digits = 0; digits < 10 && *start >= '0' && *start <= '9'; ++digits) pid = 10 * pid + (*start++ - '0');
+  return *start == ':' && pid == sys(__NR_getpid) ? start + 1 : nullptr;
+}
+
+// A homed that does not answer holds the program up for this long only.
+long connect_to(const char* path) {
+  constexpr u64 kUnix = 1;
+  constexpr u64 kStreamCloexec = 1 | 02000000;
+  constexpr u64 kSocketLevel = 1;
+  constexpr u64 kReceiveTimeout = 20;
+  constexpr u64 kSendTimeout = 21;
+  const u64 limit[2] = {15, 0};
+  struct {
+    u16 family;
+    char path[108];
+  } address;
+  address.family = kUnix;
+  u64 length = 0;
+  for (; path[length] != 0; ++length) address.path[length] = path[length];
+  const long fd = sys(__NR_socket, kUnix, kStreamCloexec, 0);
+  if (failed(fd)) return fd;
+  const auto socket = static_cast<u64>(fd);
+  sys(__NR_setsockopt, socket, kSocketLevel, kReceiveTimeout, addr(limit), sizeof limit);
+  sys(__NR_setsockopt, socket, kSocketLevel, kSendTimeout, addr(limit), sizeof limit);
+  if (!failed(sys(__NR_connect, socket, addr(&address), sizeof address.family + length))) return fd;
+  sys(__NR_close, socket);
+  return -1;
+}
+
+// homed has removed all that JSON would escape from the text.
+void say_why_not(const char* answer) {
+  const char* why = after_first(answer, R"("say":")");
+  if (why == nullptr) return;
+  Text line;
+  line.append("omig: ");
+  while (*why != 0 && *why != '"') line.append(*why++);
+  line.append('\n');
+  sys(__NR_write, 2, addr(line.bytes), line.length);
+}
+
+}  // namespace
+
+void await_placement(const char* job, const char* start, const char* socket_path) {
+  constexpr u64 kNoSignal = 0x4000;
+  const char* node = node_chosen_for_us(start);
+  if (node == nullptr && (job == nullptr || after(job, "lock,node=") == nullptr)) return;
+  Text message;
+  message.append(R"({"op":"start","to":")");
+  for (; node != nullptr && *node >= ' ' && *node != '"' && *node != '\\' && message.length < 128; ++node)
+    message.append(*node);
+  message.append("\"}\n");
+  const long fd = connect_to(socket_path);
+  if (failed(fd)) return;
+  const auto socket = static_cast<u64>(fd);
+  long got = sys(__NR_sendto, socket, addr(message.bytes), message.length, kNoSignal, 0, 0);
+  if (!failed(got)) got = sys(__NR_read, socket, addr(message.bytes), Text::kRoom - 1);
+  sys(__NR_close, socket);
+  message.bytes[got > 0 ? got : 0] = 0;
+  say_why_not(message.bytes);
+}
+
+}  // namespace omig

@@ -1,0 +1,13 @@
+// SPDX-License-Identifier: Apache-2.0
+// A program that its user has sent to a node waits before its main function until it is there. This is freestanding.
+#pragma once
+
+#include "lib/base/types.h"
+
+namespace omig {
+
+// `job` and `start` are the values of OMIG_JOB and OMIG_START, or null. `socket_path` is homed's control socket. If the
+// program cannot go where it was sent, one line on stderr says why.
+void await_placement(const char* job, const char* start, const char* socket_path);
+
+}  // namespace omig

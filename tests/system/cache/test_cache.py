@@ -1,0 +1,388 @@
+# SPDX-License-Identifier: Apache-2.0
+"""A guest cannot tell that the host answers its calls. These tests run on node 1 of a lab of three nodes.
+
+Each gives the same steps to a worker at home and to one that is away, and compares what they see.
+"""
+import json
+import mmap
+import os
+import random
+import shutil
+import signal
+import socket
+import subprocess
+import sys
+import tempfile
+import time
+import unittest
+from pathlib import Path
+
+SETTLED = os.path.realpath(os.__file__)  # It has not changed for a long time.
+
+
+def homed(request, node=None):
+    place = Path(os.environ["OMIG_DIR"])
+    with socket.socket(socket.AF_UNIX) as s:
+        s.connect(str((place.parent / node if node else place) / "homed.sock"))
+        with s.makefile("rw") as f:
+            print(json.dumps(request), file=f, flush=True)
+            return json.loads(f.readline())
+
+
+def until(condition):
+    end = time.monotonic() + 30
+    while not condition():
+        assert time.monotonic() < end, "it has not come true"
+        time.sleep(0.01)  # This is only the interval of asking.
+
+
+class Worker:
+    def __init__(self, directory, **options):
+        self.process = subprocess.Popen([sys.executable, "-S", Path(__file__).with_name("worker.py")], cwd=directory,
+                                        stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, **options)
+        self.pid = self.process.pid
+        self.run()
+
+    def send(self, *steps):
+        print(json.dumps(steps), file=self.process.stdin, flush=True)
+
+    def receive(self):
+        return json.loads(self.process.stdout.readline())
+
+    def run(self, *steps):
+        self.send(*steps)
+        return self.receive()
+
+    def move(self, node):
+        answer = homed({"op": "migrate", "pid": self.pid, "to": node})
+        assert answer["ok"], answer
+
+    def counts(self):
+        return next(p for p in homed({"op": "ps"})["processes"] if p["pid"] == self.pid)
+
+    def calls_home_for(self, step):
+        before = self.counts()["calls"]
+        self.run(step)
+        return self.counts()["calls"] - before
+
+    def close(self):
+        self.process.kill()
+        self.process.communicate()
+
+
+class Case(unittest.TestCase):
+    def setUp(self):
+        self.root = Path(tempfile.mkdtemp(prefix="omig-cache-"))
+        self.addCleanup(shutil.rmtree, self.root)
+        os.chdir(self.root)
+        self.root.chmod(0o755)
+        Path("d/e").mkdir(parents=True)
+        Path("d/f").write_text("first")
+        self.native, self.away = self.worker(), self.worker()
+        self.away.move("node2")
+
+    def worker(self, **options):
+        worker = Worker(self.root, **options)
+        self.addCleanup(worker.close)
+        return worker
+
+    def same(self, *steps):
+        """The second time, the answers come from the cache."""
+        for _ in range(2):
+            result = self.once(*steps)
+        return result
+
+    def once(self, *steps):
+        got = self.away.run(*steps)
+        self.assertEqual(list(zip(steps, got)), list(zip(steps, self.native.run(*steps))))
+        return got
+
+    def stays_away(self):
+        self.assertEqual(self.away.counts()["node"], "node2")
+
+
+class Names(Case):
+    def test_lookups_are_answered_here(self):
+        step = "[(stat('d/f'), os.access('d/no', 0), os.path.realpath('d/e')) for _ in range(200)]"
+        self.same(step)
+        self.assertLess(self.away.calls_home_for(step), 10)
+        self.assertGreater(self.away.counts()["calls_local"], 1000)
+
+    def test_paths_resolve_as_in_the_kernel(self):
+        for name, target in [("up", "d/e/.."), ("abs", self.root / "d/f"), ("loop", "loop"), ("dangling", "no"),
+                             ("slash", "d/f/"), ("proc", "/proc/self/cwd")]:
+            os.symlink(target, name)
+        paths = ["", ".", "/", "//usr///", "d/f/", "d/f/.", "d/f/x", "d/./e/../f", "d/no/..", "up", "up/", "up/f", "abs",
+                 "abs/", "loop", "loop/x", "dangling", "dangling/", "slash", "proc/d/f", "/../..", "x" * 256, "y/" * 2100]
+        for path in paths:
+            self.same(f"stat({path!r})[:2]", f"stat({path!r}, follow_symlinks=False)[:2]", f"os.readlink({path!r})",
+                      f"os.access({path!r}, os.X_OK)", f"cat({path!r})", f"len(os.listdir({path!r}))")
+
+    def test_a_change_is_seen_once_it_is_told_by_pipe(self):
+        steps = ["stat('d/f')", "cat('d/f')", "stat('d/new')", "sorted(os.listdir('d'))", "stat('d')"]
+        for change in [lambda: Path("d/new").write_text("x"), lambda: os.chmod("d/f", 0o600),
+                       lambda: os.link("d/f", "other"), lambda: Path("other").write_text("by its other name"),
+                       lambda: os.utime("d", (1, 2)), lambda: os.rename("d/new", "d/f"), lambda: os.unlink("d/f")]:
+            self.same(*steps)
+            change()
+        self.same(*steps)
+
+    def test_a_change_is_seen_once_it_is_told_by_signal(self):
+        self.away.run("signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGUSR1])")
+        for i in range(20):
+            self.assertEqual(self.away.run(f"os.path.exists('d/{i}')"), ["False"])
+            self.away.send("os.write(1, b'[]\\n')", f"os.path.exists('d/{i}') and None",
+                           "signal.sigwait([signal.SIGUSR1]) and None", f"os.path.exists('d/{i}')")
+            self.away.receive()
+            Path(f"d/{i}").touch()
+            os.kill(self.away.pid, signal.SIGUSR1)
+            self.assertEqual(self.away.receive()[-1], "True")
+
+    def test_a_childs_change_is_seen_after_its_end(self):
+        self.once("def child(name):\n pid = os.fork()\n if not pid: os.mkdir(name); os._exit(0)\n os.waitpid(pid, 0)",
+                  "own = f'd/{os.getpid()}'", "os.path.exists(own)", "child(own)", "os.path.exists(own)")
+
+    def test_a_change_that_nobody_tells_of_arrives(self):
+        self.away.send("os.path.exists('d/late') or os.write(1, b'[]\\n')", "while not os.path.exists('d/late'): pass")
+        self.away.receive()
+        Path("d/late").touch()
+        self.away.receive()
+
+    def test_a_renamed_parent(self):
+        self.once("os.chdir('d/e')", "up = os.open('..', os.O_RDONLY)")
+        steps = ["os.getcwd()", "stat('../f')", "stat('f', dir_fd=up)", f"stat('{self.root}/d/f')", "stat('../../d')"]
+        self.same(*steps)
+        os.rename("d", "moved")
+        self.same(*steps)
+        Path("d/e").mkdir(parents=True)
+        self.same(*steps)
+        os.rmdir("moved/e")
+        self.same(*steps)
+
+    def test_a_mount_is_seen(self):
+        self.same("os.listdir('d')", "stat('d/f')")
+        if subprocess.run(["mount", "-t", "tmpfs", "none", "d"], stderr=subprocess.DEVNULL).returncode != 0:
+            self.skipTest("only root can mount")
+        self.addCleanup(subprocess.run, ["umount", self.root / "d"], check=True)
+        self.same("os.listdir('d')", "stat('d/f')")
+
+    def test_another_user_gets_nothing_from_the_cache(self):
+        if os.getuid() != 0 or len(Path("/proc/self/uid_map").read_text().split()) != 3 or not os.access("/root", 2):
+            self.skipTest("only root can change its user")
+        os.chmod("d", 0o700)
+        steps = ["stat('d/f')", "cat('d/f')", "os.geteuid()"]
+        self.same(*steps)
+        self.once("os.seteuid(54321)")
+        self.assertEqual(self.same(*steps), ["EACCES", "EACCES", "54321"])
+        self.away.move("node3")
+        self.same(*steps)
+
+    def test_the_file_server_may_die(self):
+        self.same("stat('d/f')")
+        state = os.environ["OMIG_DIR"].encode()
+        for entry in Path("/proc").glob("[0-9]*"):
+            try:
+                words = (entry / "cmdline").read_bytes().split(b"\0")
+            except OSError:
+                continue
+            if words[1:2] == [b"mover"] and state in words:
+                os.kill(int(entry.name), signal.SIGKILL)
+        Path("d/f").write_text("second, and longer")
+        self.same("stat('d/f')")
+        until(lambda: self.away.calls_home_for("[stat('d/f') for _ in range(100)]") < 10)
+
+    def test_the_setting_turns_it_off(self):
+        for node in ("node1", "node3"):
+            self.assertTrue(homed({"op": "set", "cache": False}, node)["ok"])
+            try:
+                worker = self.worker()
+                worker.move("node3")
+                self.assertGreaterEqual(worker.calls_home_for("[stat('d/f') for _ in range(50)]"), 50)
+            finally:
+                homed({"op": "set", "cache": True}, node)
+
+
+class Reads(Case):
+    def test_reads_are_answered_here(self):
+        Path("big").write_bytes(random.randbytes(3 << 20))
+        for path in ("big", SETTLED):
+            self.same(f"cat({path!r})")
+            self.assertLess(self.away.calls_home_for(f"cat({path!r})"), 8 + os.path.getsize(path) // 20000)
+
+    def test_the_same_size_and_mtime(self):
+        self.same("cat('d/f')")
+        before = os.stat("d/f")
+        Path("d/f").write_text("other")
+        os.utime("d/f", ns=(before.st_atime_ns, before.st_mtime_ns))
+        self.same("cat('d/f')")
+
+    def test_an_open_file_that_is_replaced_deleted_or_grows(self):
+        Path("g").write_text("0123456789")
+        self.once("f = os.open('d/f', 0)", "g = os.open('g', 0)", "f, g", "os.read(f, 2)", "os.read(g, 20)")
+        Path("new").write_text("replacement")
+        os.rename("new", "d/f")
+        with open("g", "a") as g:
+            g.write("more")
+        os.unlink("g")
+        self.once("os.read(f, 20)", "os.read(g, 20)", "status(os.fstat(f))", "status(os.fstat(g))")
+
+    def test_a_store_through_a_mapping_at_home(self):
+        self.once("f = os.open('d/f', 0)", "os.pread(f, 5, 0)")
+        with open("d/f", "r+b") as f, mmap.mmap(f.fileno(), 5) as view:
+            for word in (b"AAAAA", b"BBBBB"):
+                view[:] = word
+                self.once("os.pread(f, 5, 0)")
+
+    def test_offsets_reach_home(self):
+        self.once(f"f = os.open({SETTLED!r}, 0)", "os.read(f, 10)", "os.lseek(f, -3, 1)", "os.lseek(f, -9, 0)",
+                  "open(f'/proc/self/fdinfo/{f}').readline()")
+        self.once(f"f = os.open({SETTLED!r}, 0)", "os.read(f, 10)", "g = os.dup(f)", "os.read(g, 5)", "os.read(f, 5)")
+        self.once(f"f = os.open({SETTLED!r}, 0)", "os.read(f, 10)", "os.dup2(os.open('d/f', 0), f)", "os.read(f, 5)")
+        self.once(f"f = os.open({SETTLED!r}, 0)", "os.lseek(f, -100, 2)")
+        for node in ("node3", "home", "node2"):
+            self.away.move(node)
+            self.once("os.read(f, 7)")
+
+    def test_duplicates_share_their_offset(self):
+        self.once(f"f = os.open({SETTLED!r}, 0)", "g = os.dup(f)", "os.read(f, 9)", "os.close(f)", "os.read(g, 9)",
+                  "h = os.dup2(g, 77)", "fcntl.flock(g, fcntl.LOCK_SH)", "os.read(h, 9)", "os.read(g, 9)")
+
+    def test_an_offset_is_shared_with_a_child_on_a_third_node(self):
+        fork = "pid = os.fork()\nif not pid: os.read(wait, 1); os.read(f, 100); os._exit(0)"
+        self.once(f"f = os.open({SETTLED!r}, 0)", "os.read(f, 10)", "wait, go = os.pipe()", fork)
+        child = int(self.away.run("pid")[0])
+        until(lambda: homed({"op": "migrate", "pid": child, "to": "node3"})["ok"])
+        self.once("os.write(go, b'x')", "os.waitpid(pid, 0)[1]", "os.lseek(f, 0, 1)", "os.read(f, 10)")
+
+    def test_descriptor_numbers_and_emfile(self):
+        self.once("fds = [os.open('d/f', 0) for _ in range(5)]", "os.close(fds[1])", "os.close(fds[1])",
+                  "os.open('d/f', 0)", "os.open('d/no', 0)", "os.open('d/no', 0)",
+                  "resource.setrlimit(resource.RLIMIT_NOFILE, (16, resource.getrlimit(resource.RLIMIT_NOFILE)[1]))",
+                  *["os.open('d/f', 0)", "os.open('d/no', 0)"] * 12, "os.close(fds[0])", "os.open('d/no', 0)")
+
+    def test_a_closed_file_is_closed_at_home(self):
+        self.away.send("cat('d/f')", "while True: pass")
+        self.away.process.stdin.flush()
+        until(lambda: self.away.counts()["calls_local"] > 0)
+        until(lambda: not any(os.path.realpath(fd).endswith("d/f") for fd in Path(f"/proc/{self.away.pid}/fd").iterdir()))
+
+    def test_a_mapped_library_comes_home(self):
+        self.once("import decimal, _ssl", "decimal.Decimal(1) / 3")
+        self.stays_away()
+        for node in ("node3", "home"):
+            self.away.move(node)
+            self.once("decimal.Decimal(2) / 3", "_ssl.OPENSSL_VERSION")
+
+
+class Writes(Case):
+    LINES = "[os.write(out, b'%05d\\n' % i) for i in range(2000)] and None"
+    TEXT = "".join(f"{i:05}\n" for i in range(2000))
+
+    def setUp(self):
+        super().setUp()
+        self.away.run("out = os.open('out', os.O_WRONLY | os.O_CREAT)")
+
+    def test_writes_are_posted_and_done_before_the_next_word(self):
+        if shutil.disk_usage(".").free < 1 << 30:
+            self.skipTest("writes are posted only where there is room")
+        self.assertLess(self.away.calls_home_for(self.LINES), 500)
+        self.assertEqual(Path("out").read_text(), self.TEXT)
+
+    def test_they_arrive_without_a_further_call(self):
+        self.away.send(self.LINES, "while True: pass")
+        until(lambda: Path("out").read_text() == self.TEXT)
+
+    def test_the_guest_finds_its_own_writes(self):
+        self.assertEqual(self.away.run("stat('out')[4]", self.LINES, "stat('out')[4]", "f = os.open('out', 0)",
+                                       "len(os.read(f, 99999))", "os.write(out, b'x')", "os.read(f, 9)")[2:],
+                         ["12000", "None", "12000", "1", "b'x'"])
+
+    def test_before_a_crash_a_kill_and_an_exec(self):
+        for end in ("ctypes.string_at(0)", "os.kill(os.getpid(), 15)", "os.execv('/bin/true', ['true'])", "os._exit(0)"):
+            worker = self.worker()
+            worker.move("node2")
+            worker.send("out = os.open('end', os.O_WRONLY | os.O_CREAT | os.O_TRUNC)", self.LINES, end)
+            worker.process.wait()
+            self.assertEqual(Path("end").read_text(), self.TEXT, end)
+
+    def test_across_moves(self):
+        self.away.send("i = 0\nwhile not os.path.exists('stop'): os.write(out, b'%d\\n' % i); i += 1", "i")
+        for node in ("node3", "home", "node2", "node3", "node2"):
+            self.away.move(node)
+        Path("stop").touch()
+        count = int(self.away.receive()[1])
+        self.assertEqual(Path("out").read_text(), "".join(f"{i}\n" for i in range(count)))
+
+    def test_limits_and_closed_pipes_fail_at_the_same_byte(self):
+        self.once("out = os.open(f'out{os.getpid()}', os.O_WRONLY | os.O_CREAT)", *["os.write(out, b'x' * 300)"] * 4,
+                  "resource.setrlimit(resource.RLIMIT_FSIZE, (2000, 2000))", *["os.write(out, b'x' * 300)"] * 5)
+        self.once("r, w = os.pipe()", *["os.write(w, b'x')"] * 4, "os.close(r)", "os.write(w, b'x')")
+
+    def test_a_full_disk_fails_at_the_same_byte(self):
+        if subprocess.run(["mount", "-t", "tmpfs", "-o", "size=64k", "none", "d"], stderr=subprocess.DEVNULL).returncode:
+            self.skipTest("only root can mount")
+        self.addCleanup(subprocess.run, ["umount", self.root / "d"], check=True)
+        self.once("out = os.open('d/full', os.O_WRONLY | os.O_CREAT)", *["os.write(out, b'x' * 10000)"] * 9,
+                  "os.close(out)", "os.unlink('d/full')")
+
+
+class Starts(unittest.TestCase):
+    def test_main_begins_on_the_node(self):
+        """The program's first act is to stop, and the process is looked at while it stands still."""
+        for options in (["-n", "node2"], ["--lock", "-n", "node2"]):
+            for command in (["sh", "-c", "kill -STOP $$"], ["env", "env", "sh", "-c", "kill -STOP $$"]):
+                with subprocess.Popen([os.environ["OMCTL"], "run", *options, "--", *command]) as process:
+                    os.waitid(os.P_PID, process.pid, os.WSTOPPED | os.WNOWAIT)
+                    node = homed({"op": "where", "pid": process.pid})["node"]
+                    process.kill()
+                self.assertEqual(node, "node2", command)
+
+    def test_a_refusal_is_one_line(self):
+        homed({"op": "set", "block": True}, "node3")
+        self.addCleanup(homed, {"op": "set", "block": False}, "node3")
+        done = subprocess.run([os.environ["OMCTL"], "run", "-n", "node3", "--", "/bin/echo", "ran"], text=True,
+                              capture_output=True, check=True)
+        self.assertEqual(done.stdout, "ran\n")
+        self.assertRegex(done.stderr, r"\Aomig: the program runs here and not on node3: .*no guests.*\n\Z")
+
+
+class Random(Case):
+    """One process changes files. The worker at home is the model of what the moving one must see."""
+
+    def test_random_operations(self):
+        seed = int(os.environ.get("OMIG_TEST_SEED", 1))
+        print("seed", seed)
+        self.random = random.Random(seed)
+        self.once("f = os.open('d/f', 0)", "at = os.open('d', 0)")
+        for _ in range(400):
+            try:
+                self.change()
+            except OSError:
+                pass
+            if self.random.random() < 0.03:
+                self.away.move(self.random.choice(["node2", "node3", "node2", "home"]))
+            self.once(*(self.look() for _ in range(6)))
+
+    def path(self):
+        return "/".join(self.random.choice("def") for _ in range(self.random.randint(1, 3)))
+
+    def change(self):
+        a, b = self.path(), self.path()
+        text = self.random.randbytes(self.random.choice([1, 5, 9000]))
+        self.random.choice([
+            lambda: os.mkdir(a), lambda: os.rmdir(a), lambda: os.unlink(a), lambda: os.rename(a, b),
+            lambda: os.symlink(b, a), lambda: os.link(a, b), lambda: Path(a).write_bytes(text),
+            lambda: Path(a).write_bytes(text), lambda: os.truncate(a, 3), lambda: os.utime(a, (5, len(text))),
+            lambda: os.chmod(a, self.random.choice([0o700, 0o755]))])()
+
+    def look(self):
+        path = self.random.choice(["", "", "../", f"{self.root}/", "d/../"]) + self.path()
+        return self.random.choice([
+            f"stat({path!r})", f"stat({path!r}, follow_symlinks=False)", f"stat({path!r}, dir_fd=at)", f"cat({path!r})",
+            f"sorted(os.listdir({path!r}))", f"os.readlink({path!r})", f"os.access({path!r}, os.X_OK)",
+            f"new = os.open({path!r}, 0); os.close(f); f = new", "os.read(f, 4)", "os.lseek(f, 0, 0)", "f",
+            "status(os.fstat(f))", f"os.chdir({self.root.as_posix()!r} + '/' + {self.path()!r})", "os.getcwd()"])
+
+
+if __name__ == "__main__":
+    unittest.main()

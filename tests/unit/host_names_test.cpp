@@ -1,0 +1,113 @@
+// SPDX-License-Identifier: Apache-2.0
+// A host's tree of names, fed by the file server's watches without a network between them.
+#include <gtest/gtest.h>
+#include <sys/socket.h>
+
+#include <fstream>
+
+#include "homed/host/files/name_tree.h"
+#include "homed/host/files/watched_tree.h"
+#include "lib/link/file_hello.h"
+#include "lib/os/mounts.h"
+#include "tests/unit/temporary_directory.h"
+
+namespace omig::host {
+namespace {
+
+class NamesTest : public testing::Test {
+ protected:
+  // Returns 0 or the errno of the lookup, and -1 if it is left to home.
+  int look_up(WatchedTree& server, const std::string& path) {
+    for (int tries = 0; tries < 10; ++tries) {
+      for (const NameItem& change : server.take_changes()) tree.apply(change);
+      const Walk walk = tree.walk({}, path, true, Need::attributes);
+      size = walk.attributes.status.stx_size;
+      if (walk.outcome != Walk::Outcome::miss) return walk.outcome == Walk::Outcome::at_home ? -1 : walk.error;
+      ++questions;
+      NameMessage answer;
+      server.look_up(walk.path, walk.known, &answer);
+      for (const NameItem& item : answer) tree.apply(item);
+    }
+    return -1;
+  }
+
+  test::TemporaryDirectory directory;
+  NameTree tree;
+  u64 size = 0;
+  int questions = 0;
+};
+
+TEST_F(NamesTest, AsksOnceUntilSomethingChanges) {
+  WatchedTree server;
+  const std::string file = directory / "file";
+  EXPECT_EQ(look_up(server, file), ENOENT);
+  std::ofstream(file) << "abc";
+  EXPECT_EQ(look_up(server, file), 0);
+  const int asked = questions;
+  EXPECT_EQ(look_up(server, file + "/x"), ENOTDIR);
+  EXPECT_EQ(look_up(server, file), 0);
+  EXPECT_EQ(questions, asked);
+  std::ofstream(file, std::ios::app) << "de";
+  EXPECT_EQ(look_up(server, file), 0);
+  EXPECT_EQ(size, 5U);
+}
+
+TEST_F(NamesTest, LeavesProcAndDevicesToHome) {
+  WatchedTree server;
+  EXPECT_EQ(look_up(server, "/proc/self/status"), -1);
+  EXPECT_EQ(look_up(server, "/dev/null"), -1);
+}
+
+TEST_F(NamesTest, StaysTrueWhenItsWatchesAreUsedUp) {
+  WatchedTree server(8);
+  for (const char* text : {"a", "bb"})
+    for (int i = 0; i < 30; ++i) {
+      std::ofstream(directory / std::to_string(i)) << text;
+      ASSERT_EQ(look_up(server, directory / std::to_string(i)), 0);
+      EXPECT_EQ(size, std::strlen(text));
+    }
+}
+
+TEST(NameProtocol, RefusesWhatIsMalformed) {
+  EXPECT_FALSE(decode_items("short"));
+  EXPECT_FALSE(decode_items(std::string_view("\1\0\0\0\5\0\0\0\0\0\0\0abc", 15)));
+  EXPECT_EQ(Listing::parse(std::string(24, '\0')), nullptr);
+  EXPECT_EQ(Listing::parse(std::string(24, '\x7f')), nullptr);
+}
+
+TEST(NameProtocol, AStreamEndsAtTheFirstRecordOfAnotherKey) {
+  for (const u8 hosts_key : {1, 2}) {
+    std::array<int, 2> ends{};
+    ASSERT_EQ(socketpair(AF_UNIX, SOCK_STREAM, 0, ends.data()), 0);
+    NameStream server(Fd{ends[0]}, *seals_of(Token{1}, {}, true), true);
+    NameStream host(Fd{ends[1]}, *seals_of(Token{hosts_key}, {}, false), false);
+    ASSERT_TRUE(host.send({{NameItem::Kind::look_up, "/usr", "data"}}));
+    std::vector<NameMessage> got;
+    EXPECT_EQ(server.receive(&got), hosts_key == 1);
+    EXPECT_EQ(got.size(), hosts_key == 1 ? 1U : 0U);
+  }
+}
+
+TEST(FileHello, ProvesOnlyItsOwnTokenAndPid) {
+  FileHello hello{.pid = 7};
+  hello.mac = hello.mac_under(Token{1});
+  EXPECT_TRUE(hello.proves(Token{1}));
+  EXPECT_FALSE(hello.proves(Token{2}));
+  EXPECT_NE(hello.session_secret(Token{1}, {1}), hello.session_secret(Token{1}, {2}));
+  hello.pid = 8;
+  EXPECT_FALSE(hello.proves(Token{1}));
+}
+
+TEST(Mounts, AreParsedWithEscapesAndTags) {
+  const std::vector<Mount> mounts = parse_mountinfo("36 35 98:1 / /a\\040b rw master:1 - ext4 /dev/x rw,cpu\nshort\n");
+  ASSERT_EQ(mounts.size(), 1U);
+  EXPECT_EQ(mounts[0].point, "/a b");
+  EXPECT_EQ(mounts[0].type, "ext4");
+  EXPECT_EQ(mounts[0].device, makedev(98, 1));
+  EXPECT_TRUE(mounts[0].has_option("cpu"));
+  EXPECT_EQ(cgroup_path("3:cpu,cpuacct:/a\n0::/b\n", "cpuacct"), "/a");
+  EXPECT_EQ(cgroup_path("3:cpu,cpuacct:/a\n0::/b\n", ""), "/b");
+}
+
+}  // namespace
+}  // namespace omig::host
