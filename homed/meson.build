@@ -71,7 +71,7 @@ rooms_sources = files(
   'api/placement.cpp',
   'migrate/hosts.cpp',
   'migrate/callbacks.cpp',
-  'migrate/file_sessions.cpp',
+  'cluster/file_sessions.cpp',
 )
 rooms_lib = static_library('omig_rooms', rooms_sources, override_options: in_fours, dependencies: rooms_need)
 rooms_dep = declare_dependency(link_with: rooms_lib, dependencies: rooms_need)

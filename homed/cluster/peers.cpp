@@ -11,8 +11,8 @@
 #include <random>
 #include <set>
 
+#include "homed/cluster/file_sessions.h"
 #include "homed/cluster/round_trip.h"
-#include "homed/migrate/file_sessions.h"
 #include "homed/node/node.h"
 #include "homed/sched/scheduler.h"
 #include "lib/base/paths.h"

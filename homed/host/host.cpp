@@ -46,8 +46,9 @@ class Host final : public HomedLink::Events {
         sandboxes_(std::move(equipment.sandboxes)),
         homed_(std::move(options_.listener)),
         door_(options_.token),
-        services_{loop, workers_, rings, kept_connections_, equipment.engine,
-                  [this](milliseconds limit) { return homed_.await_connected(limit); }} {
+        services_{loop, workers_, rings, kept_connections_, equipment.engine, [this](milliseconds limit) {
+                    return homed_.await_connected(limit);
+                  }} {
     workers_.submit([this] { homed_.run(*this); });
   }
 

@@ -112,8 +112,9 @@ class Names(Case):
         for name, target in [("up", "d/e/.."), ("abs", self.root / "d/f"), ("loop", "loop"), ("dangling", "no"),
                              ("slash", "d/f/"), ("proc", "/proc/self/cwd")]:
             os.symlink(target, name)
-        paths = ["", ".", "/", "//usr///", "d/f/", "d/f/.", "d/f/x", "d/./e/../f", "d/no/..", "up", "up/", "up/f", "abs",
-                 "abs/", "loop", "loop/x", "dangling", "dangling/", "slash", "proc/d/f", "/../..", "x" * 256, "y/" * 2100]
+        paths = ["", ".", "/", "//usr///", "d/f/", "d/f/.", "d/f/x", "d/./e/../f", "d/no/..", "up", "up/", "up/f",
+                 "abs", "abs/", "loop", "loop/x", "dangling", "dangling/", "slash", "proc/d/f", "/../..",
+                 "x" * 256, "y/" * 2100]
         for path in paths:
             self.same(f"stat({path!r})[:2]", f"stat({path!r}, follow_symlinks=False)[:2]", f"os.readlink({path!r})",
                       f"os.access({path!r}, os.X_OK)", f"cat({path!r})", f"len(os.listdir({path!r}))")
@@ -264,7 +265,8 @@ class Reads(Case):
         self.away.send("cat('d/f')", "while True: pass")
         self.away.process.stdin.flush()
         until(lambda: self.away.counts()["calls_local"] > 0)
-        until(lambda: not any(os.path.realpath(fd).endswith("d/f") for fd in Path(f"/proc/{self.away.pid}/fd").iterdir()))
+        descriptors = Path(f"/proc/{self.away.pid}/fd")
+        until(lambda: not any(os.path.realpath(fd).endswith("d/f") for fd in descriptors.iterdir()))
 
     def test_a_mapped_library_comes_home(self):
         self.once("import decimal, _ssl", "decimal.Decimal(1) / 3")
@@ -298,7 +300,8 @@ class Writes(Case):
                          ["12000", "None", "12000", "1", "b'x'"])
 
     def test_before_a_crash_a_kill_and_an_exec(self):
-        for end in ("ctypes.string_at(0)", "os.kill(os.getpid(), 15)", "os.execv('/bin/true', ['true'])", "os._exit(0)"):
+        ends = ("ctypes.string_at(0)", "os.kill(os.getpid(), 15)", "os.execv('/bin/true', ['true'])", "os._exit(0)")
+        for end in ends:
             worker = self.worker()
             worker.move("node2")
             worker.send("out = os.open('end', os.O_WRONLY | os.O_CREAT | os.O_TRUNC)", self.LINES, end)
@@ -319,7 +322,8 @@ class Writes(Case):
         self.once("r, w = os.pipe()", *["os.write(w, b'x')"] * 4, "os.close(r)", "os.write(w, b'x')")
 
     def test_a_full_disk_fails_at_the_same_byte(self):
-        if subprocess.run(["mount", "-t", "tmpfs", "-o", "size=64k", "none", "d"], stderr=subprocess.DEVNULL).returncode:
+        mount = ["mount", "-t", "tmpfs", "-o", "size=64k", "none", "d"]
+        if subprocess.run(mount, stderr=subprocess.DEVNULL).returncode:
             self.skipTest("only root can mount")
         self.addCleanup(subprocess.run, ["umount", self.root / "d"], check=True)
         self.once("out = os.open('d/full', os.O_WRONLY | os.O_CREAT)", *["os.write(out, b'x' * 10000)"] * 9,

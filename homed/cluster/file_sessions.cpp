@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "homed/migrate/file_sessions.h"
+#include "homed/cluster/file_sessions.h"
 
 #include <bit>
 #include <cstring>
