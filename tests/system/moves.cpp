@@ -5,6 +5,7 @@
 #include <poll.h>
 
 #include <algorithm>
+#include <nlohmann/json.hpp>
 
 #include "tests/system/fifos.h"
 #include "tests/system/mover.h"
@@ -166,14 +167,22 @@ class Session {
     return place = target;
   }
 
-  // `omctl run -n` moves the program as soon as it has started, which may be a little after its announcement.
+  // `omctl run -n` moves the program before main, and a call that needs home may have brought it back by now.
+  bool has_been_away(pid_t pid) {
+    const Outcome where = lab_->omctl(1, {"where", "--json", std::to_string(pid)});
+    return where.succeeded() && nlohmann::json::parse(where.out).value("moves", 0) >= 2;
+  }
+
+  // A program that loads no library is moved once it has started, which may be a little after its announcement.
   void check_away(pid_t pid) {
     asked_where_ = true;
     if (!plan_.stays.empty()) return;
     Outcome where;
     auto end = Clock::now() + std::chrono::seconds(5);
-    do where = lab_->omctl(1, {"where", std::to_string(pid)});
-    while (where.out != "node2\n" && is_alive(pid) && Clock::now() < end);
+    do {
+      where = lab_->omctl(1, {"where", std::to_string(pid)});
+      if (where.out == "node1\n" && has_been_away(pid)) run_.moves.push_back("again: " + migrate(*lab_, pid, "node2"));
+    } while (where.out != "node2\n" && is_alive(pid) && Clock::now() < end);
     run_.moves.push_back("where: " + where.out);
     if (where.out != "node2\n")
       run_.trouble = fmt::format("omctl where {} says {}: {}{}; the program should be on node2", pid, where.describe(),

@@ -12,6 +12,6 @@ int main() {
   CHECK_EQ(wait4(pid, &status, 0, &usage), pid);
   CHECK(WIFEXITED(status));
   CHECK_EQ(WEXITSTATUS(status), 44);
-  CHECK(usage.ru_maxrss > 0);
+  CHECK(usage.ru_minflt > 0);
   return 0;
 }
