@@ -74,6 +74,13 @@ bool release_descriptors(Request& request) {
   return true;
 }
 
+// inotify reports this like a read, and the file server does not watch reads.
+bool sets_only_access_time(const Request& request) {
+  if (request.row.nr != SYS_utimensat || request.args[2] == 0) return false;
+  const auto times = request.read<std::array<timespec, 2>>(request.args[2]);
+  return times && (*times)[0].tv_nsec != UTIME_OMIT && (*times)[1].tv_nsec == UTIME_OMIT;
+}
+
 bool maps_private_memory(const Request& request) {
   return request.row.cached == Cached::map && (request.args[3] & (MAP_ANONYMOUS | MAP_SHARED)) == MAP_ANONYMOUS;
 }
@@ -96,6 +103,7 @@ Verdict before_call(Request& request) {
     if (const int error = cache.writes.take_error(request.fd_arg(0)); error != 0) return Verdict::answer(-error);
   request.generation = cache.descriptors.generation();
   if (duplicates(request)) request.duplicated = cache.descriptors.find(request.fd_arg(0));
+  if (sets_only_access_time(request)) cache.member.is_excluded = true;
   if (request.row.cached == Cached::changes_view) {
     cache.member.is_excluded = true;
     request.thread.ids.clear();
