@@ -35,6 +35,8 @@ cluster::NodeEntry own_entry(Daemon& d) {
   entry.total_bytes = d.memory.total_bytes;
   entry.real_free_bytes = d.memory.real_free_bytes;
   entry.utilisation = d.utilisation;
+  entry.activity = d.activity;
+  entry.activity.remote_admin = d.settings.remote_admin;
   return entry;
 }
 

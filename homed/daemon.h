@@ -57,6 +57,20 @@ struct Settings {
   u32 patience_s = 60;  // for how long a broken link between a process of this node and its guest is made again
   cluster::DecaySettings decay;
   Limits limits;
+  bool remote_admin = false;               // The administrators of other nodes may block and drain this one.
+  std::string metrics;                     // Where /metrics is served; empty: nowhere.
+  std::string notify_command, notify_url;  // Who is told of events; empty: nobody.
+};
+
+struct MoveResult;
+
+// How the lower layers reach the monitor (homed/monitor/monitor.h), which sets all of these when it is constructed.
+struct Hooks {
+  std::function<void(const VisitorKey&, const std::string& from, const std::string& to)> move_began;
+  std::function<void(const VisitorKey&, const MoveResult&)> move_ended;
+  std::function<void(Json& answer)> nodes_listed;  // Adds the nodes that are lost.
+  // Prepares for these settings. Returns why that is not possible, or an empty string.
+  std::function<std::string(const Settings&)> settings_changing;
 };
 
 struct Daemon {
@@ -103,6 +117,10 @@ struct Daemon {
   std::multiset<pid_t> placed_by_hand;  // their users say where they start (omctl run -n)
   std::set<pid_t> directed_told;        // threads with signals of their own whose hosts are being told
   std::set<uid_t> allowances;           // users who have a deputy.allow (allow.h)
+  cluster::NodeActivity activity;            // The monitor keeps it up to date.
+  Hooks hooks;
+  // Requests of other nodes that the higher layers answer, by their "op".
+  std::map<std::string, std::function<Json(const Json&)>> peer_operations;
 };
 
 // Our own entry as of now, with a new sequence number.

@@ -262,6 +262,7 @@ awaitable<void> keep_watch(Rooms& rooms) {
     rooms.usher.review();
     rooms.warden.review();
     rooms.members.part_from_revoked();
+    rooms.monitor.review();
     if (const i64 now = now_ms(); now >= swept_ms + kSweepEvery_ms) {
       swept_ms = now;
       ledger.sweep();
@@ -360,6 +361,7 @@ int run(Start start) {
   daemon.visitors.scan(now_ms());
   rooms.peers.start(membership,
                     membership.form == cluster::Form::map ? std::vector<Endpoint>() : peers_met(config.kept_dir));
+  rooms.monitor.start();
   rooms.control.start();
   first.keep();
   spawn(daemon, "watching", keep_watch(rooms));

@@ -33,7 +33,8 @@ node_dep = declare_dependency(link_with: node_lib, include_directories: root_inc
 # GCC 12 mistakes the coroutine frames' own operator delete for a mismatch; clang 14 cannot check their functions' types.
 coroutine_args = get_option('fuzz') ? ['-fno-sanitize=function'] : ['-Wno-mismatched-new-delete'] + in_fours_args
 rooms_need = declare_dependency(compile_args: coroutine_args, include_directories: root_inc,
-  dependencies: [boost_dep, fmt_dep, json_dep, thread_dep, link_dep, cluster_dep, confine_dep, image_dep, reasons_dep, node_dep, ring_dep])
+  dependencies: [boost_dep, fmt_dep, json_dep, thread_dep, link_dep, cluster_dep, confine_dep, image_dep, reasons_dep, node_dep, ring_dep,
+    http_dep, monitor_dep])
 # The daemon without its command line, for a fuzzer too.
 rooms_sources = files(
   'process/allow.cpp',
@@ -70,6 +71,15 @@ rooms_sources = files(
   'api/process_handlers.cpp',
   'api/placement.cpp',
   'migrate/hosts.cpp',
+  'api/remote_admin.cpp',
+  'monitor/collect.cpp',
+  'monitor/monitor.cpp',
+  'monitor/move_tracker.cpp',
+  'monitor/network.cpp',
+  'monitor/node_watch.cpp',
+  'monitor/notifier.cpp',
+  'monitor/stay_recorder.cpp',
+  'monitor/metrics_endpoint.cpp',
 )
 rooms_lib = static_library('omig_rooms', rooms_sources, override_options: in_fours, dependencies: rooms_need)
 rooms_dep = declare_dependency(link_with: rooms_lib, dependencies: rooms_need)

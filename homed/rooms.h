@@ -5,6 +5,7 @@
 #include "homed/api/control.h"
 #include "homed/cluster/members.h"
 #include "homed/cluster/peers.h"
+#include "homed/monitor/monitor.h"
 #include "homed/sched/scheduler.h"
 #include "homed/sched/usher.h"
 
@@ -30,7 +31,8 @@ struct Rooms {
   Usher usher{daemon, moves};
   Warden warden{daemon, moves};
   Members members;
-  Control control{daemon, moves, peers, members, starts};
+  monitor::Monitor monitor{daemon, peers};
+  Control control{daemon, moves, peers, members, starts, monitor.operations()};
 };
 
 }  // namespace omig

@@ -32,12 +32,31 @@ omctl_sources = files(
   'omctl/lab/delay_switch.cpp',
   'omctl/lab/private_tmp.cpp',
   'omctl/cmd/preload.cpp',
+  'omctl/cmd/check.cpp',
+  'omctl/cmd/metrics.cpp',
+  'omctl/progress.cpp',
+  'omctl/web/api.cpp',
+  'omctl/web/site.cpp',
+  'omctl/web/web.cpp',
 )
+
+# The files of `omctl web` are part of the program.
+web_assets = []
+foreach name : ['index.html', 'icon.svg', 'base.css', 'views.css', 'actions.js', 'app.js', 'chart.js', 'cluster.js', 'dom.js',
+    'drag.js', 'explain.js', 'format.js', 'history.js', 'map.js', 'model.js', 'nodes.js', 'process.js', 'processes.js',
+    'store.js', 'timeline.js', 'widgets.js']
+  web_assets += files('omctl/web/assets' / name)
+endforeach
+web_assets_source = custom_target('web_assets.cpp', output: 'web_assets.cpp', input: web_assets, capture: true,
+  command: [find_program('omctl/web/embed.py'), '@INPUT@'])
+web_assets_lib = static_library('omig_web_assets', web_assets_source, include_directories: root_inc)
+
 ncurses_dep = dependency('ncursesw')
 omctl_args = ['-DOMIG_VERSION="' + meson.project_version() + '"']
 omctl_args += '-DOMIG_HAVE_LAB'
 omctl_exe = executable('omctl', omctl_sources, include_directories: root_inc, cpp_args: omctl_args + in_fours_args, override_options: in_fours,
-  dependencies: [command_line_dep, cli_dep, fmt_dep, json_dep, thread_dep, client_dep, cluster_dep, confine_dep, link_dep, node_dep, ring_dep, sim_dep, ncurses_dep], install: true)
+  dependencies: [command_line_dep, cli_dep, fmt_dep, json_dep, thread_dep, client_dep, cluster_dep, confine_dep, link_dep, node_dep, ring_dep, sim_dep, ncurses_dep,
+    http_dep, workers_dep], link_with: web_assets_lib, install: true)
 
 # What else it answers to (omctl/table.cpp). bash finds completions by the command's name.
 other_names = ['migrate', 'mosctl', 'mosmon', 'omdiscd', 'setpe', 'showmap', 'mosrun', 'cpujob', 'iojob', 'nomig', 'runhome', 'nunhome', 'runon', 'omrunon', 'omsh', 'fastdecay',

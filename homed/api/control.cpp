@@ -19,7 +19,8 @@ i64 cost_of_ps(const Json&) { return 250; }
 i64 cost_of_allow(const Json& body) { return body.contains("text") ? 1'000 : OperationTable::kDefaultCost_ms; }
 
 std::vector<Operation> all_operations(Daemon& d, Moves& moves, Peers& peers, Members& members,
-                                      ProcessHandlers& processes, Placement& placement) {
+                                      ProcessHandlers& processes, Placement& placement, RemoteAdmin& remote_admin,
+                                      std::vector<Operation> operations) {
   // A change of the cluster overrides the settings while it empties the node, and restores them afterwards.
   const auto settings_writable = [&](Req) -> std::optional<Json> {
     if (!members.emptying()) return std::nullopt;
@@ -31,7 +32,7 @@ std::vector<Operation> all_operations(Daemon& d, Moves& moves, Peers& peers, Mem
     return refused ? refused : check_kill_after(r);
   };
   // clang-format off
-  return {
+  operations.insert(operations.end(), {
       {"ping",     kAnyone, immediate([&](Req) { return ping(d); })},
       {"nodes",    kAnyone, immediate([&](Req) { return list_nodes(d); })},
 
@@ -45,7 +46,7 @@ std::vector<Operation> all_operations(Daemon& d, Moves& moves, Peers& peers, Mem
       {"decay",    kUser, immediate([&](Req r) { return set_decay(d, r.body, r.asker); }), decay_writable},
       {"allow",    kUser, immediate([&](Req r) { return answer_allow(d, r.body, r.asker); }), nullptr, cost_of_allow},
 
-      {"settings", kUser, immediate([&](Req) { return answer_settings(d); })},
+      {"settings", kUser, immediate([&](Req r) { return answer_settings(d, may_administer(r.asker.uid)); })},
       {"set",      administrator("change its settings"),
                    immediate([&](Req r) { return set_settings(d, peers, r); }), settings_writable},
       {"policy",   administrator("choose its policy"), immediate([&](Req r) { return set_policy(d, r); })},
@@ -53,6 +54,7 @@ std::vector<Operation> all_operations(Daemon& d, Moves& moves, Peers& peers, Mem
                    [&](Req r) { return drain(d, moves, peers, Emptied::own, r); }, settings_writable},
       {"expel",    administrator("expel"),
                    [&](Req r) { return drain(d, moves, peers, Emptied::guests, r); }, expel_possible},
+      {"administer", administrator("block or drain other nodes"), [&](Req r) { return remote_admin.ask(r); }},
 
       {"map",      kUser, immediate([&](Req) { return members.tell(); })},
       {"cluster",  kUser, immediate([&](Req) { return members.identity(); })},
@@ -62,17 +64,20 @@ std::vector<Operation> all_operations(Daemon& d, Moves& moves, Peers& peers, Mem
       {"found",    administrator("found a cluster"), [&](Req) { return members.found(); }},
       {"invite",   administrator("invite nodes"), immediate([&](Req r) { return members.invite(r.body); })},
       {"revoke",   administrator("revoke nodes"), immediate([&](Req r) { return members.revoke(r.body); })},
-  };
+  });
   // clang-format on
+  return operations;
 }
 
 }  // namespace
 }  // namespace api
 
-Control::Control(Daemon& daemon, Moves& moves, Peers& peers, Members& members, Starts& starts)
+Control::Control(Daemon& daemon, Moves& moves, Peers& peers, Members& members, Starts& starts,
+                 std::vector<api::Operation> more)
     : processes_(daemon, moves),
       placement_(daemon, moves),
-      table_(api::all_operations(daemon, moves, peers, members, processes_, placement_),
+      remote_admin_(daemon, moves, peers, members),
+      table_(api::all_operations(daemon, moves, peers, members, processes_, placement_, remote_admin_, std::move(more)),
              [this](pid_t pid, const Asker& asker) { return processes_.is_foreign(pid, asker); }),
       control_socket_(daemon, table_),
       announce_socket_(daemon, starts, placement_) {}

@@ -8,6 +8,7 @@
 #include "homed/api/operation_table.h"
 #include "homed/api/placement.h"
 #include "homed/api/process_handlers.h"
+#include "homed/api/remote_admin.h"
 #include "homed/cluster/members.h"
 #include "homed/cluster/peers.h"
 #include "homed/migrate/moves.h"
@@ -17,7 +18,9 @@ namespace omig {
 
 class Control {
  public:
-  Control(Daemon& daemon, Moves& moves, Peers& peers, Members& members, Starts& starts);
+  // `more` are the rows of those parts of the daemon that bring their own.
+  Control(Daemon& daemon, Moves& moves, Peers& peers, Members& members, Starts& starts,
+          std::vector<api::Operation> more);
 
   // Opens both sockets. The table works without them.
   void start();
@@ -26,6 +29,7 @@ class Control {
  private:
   api::ProcessHandlers processes_;
   api::Placement placement_;
+  api::RemoteAdmin remote_admin_;
   api::OperationTable table_;
   api::ControlSocket control_socket_;
   api::AnnounceSocket announce_socket_;

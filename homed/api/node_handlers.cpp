@@ -54,7 +54,9 @@ Json list_nodes(Daemon& d) {
   Json problems = Json::array();
   for (const auto& [endpoint, text] : d.problems)
     if (!text.empty()) problems.push_back({{"endpoint", endpoint.text()}, {"problem", text}});
-  return {{"ok", true}, {"node", d.config.name}, {"nodes", std::move(nodes)}, {"problems", std::move(problems)}};
+  Json answer{{"ok", true}, {"node", d.config.name}, {"nodes", std::move(nodes)}, {"problems", std::move(problems)}};
+  d.hooks.nodes_listed(answer);
+  return answer;
 }
 
 Json set_policy(Daemon& d, const Request& request) {

@@ -17,7 +17,7 @@ namespace omig::api {
 // Messages are built outside the coroutines, because GCC 12 cannot compile a braced list of JSON inside one.
 namespace {
 
-using CpuTimes = std::map<pid_t, u64>;  // In milliseconds.
+using HostReports = std::map<pid_t, Json>;  // What their hosts say of our processes that are away.
 
 std::string where_name(Where where) {
   switch (where) {
@@ -45,11 +45,11 @@ awaitable<void> refresh_if_unknown(Daemon& d, pid_t pid) {
   if (d.processes.look_at(pid, now_ms()) == nullptr && d.visitors.find(pid).empty()) co_await d.visitors.refresh();
 }
 
-// Asks the hosts of our processes for their CPU times. A host that does not answer at once is left out.
-awaitable<CpuTimes> cpu_times_away(Daemon& d) {
+// Asks the hosts of our processes about them. A host that does not answer at once is left out.
+awaitable<HostReports> host_reports(Daemon& d) {
   constexpr milliseconds kHostTimeout{300};
   constexpr i64 kTotalTimeout_ms = 1'000;
-  CpuTimes known;
+  HostReports known;
   std::map<Token, HostAddress> visits;
   for (const auto& [pid, p] : d.processes.all())
     if (p.where == Where::away) visits[p.token] = {p.host, p.token};
@@ -61,12 +61,12 @@ awaitable<CpuTimes> cpu_times_away(Daemon& d) {
     const auto answer = co_await command_host(address, request, kHostTimeout);
     if (!answer || !answer->contains("guests") || !(*answer)["guests"].is_array()) continue;
     for (const Json& guest : (*answer)["guests"])
-      if (guest.is_object()) known[field<i32>(guest, "pid", 0)] = field<u64>(guest, "all_cpu_ms", 0);
+      if (guest.is_object()) known[field<i32>(guest, "pid", 0)] = guest;
   }
   co_return known;
 }
 
-Json describe_processes(Daemon& d, const CpuTimes& away, const Asker& asker) {
+Json describe_processes(Daemon& d, const HostReports& away, const Asker& asker) {
   Json list = Json::array();
   std::vector<pid_t> pids;
   for (const auto& [pid, p] : d.processes.all()) pids.push_back(pid);
@@ -78,13 +78,17 @@ Json describe_processes(Daemon& d, const CpuTimes& away, const Asker& asker) {
               {"state", std::string(1, p.state)},
               {"uid", p.uid},
               {"threads", p.threads},
-              {"cpu_ms", away.contains(pid) ? away.at(pid) : p.cpu_ms + ledger_cpu_ms(d.config.state_dir, pid)},
+              {"cpu_ms", away.contains(pid) ? field<u64>(away.at(pid), "all_cpu_ms", 0)
+                                            : p.cpu_ms + ledger_cpu_ms(d.config.state_dir, pid)},
               {"rss_bytes", p.rss_bytes},
               {"demand", p.meter.demand()},
               {"moves", p.moves},
               {"images", p.images},
               {"moving", d.moving.contains({d.config.name, pid})},
               {"command", commands[list.size()]}};
+    if (away.contains(pid))
+      for (const char* key : {"rss_bytes", "calls", "calls_local", "home_wait_ms", "since_ms"})
+        if (away.at(pid).contains(key)) item["guest"][key] = field<u64>(away.at(pid), key, 0);
     tell_job(item, p.job);
     if (!p.refusal.empty() && obeys(d, pid, asker)) item["refusal"] = p.refusal;
     list.push_back(std::move(item));
@@ -118,7 +122,7 @@ Json describe_guests(Daemon& d) {
   return guests;
 }
 
-Json ps_answer(Daemon& d, const CpuTimes& away, const Asker& asker) {
+Json ps_answer(Daemon& d, const HostReports& away, const Asker& asker) {
   return {{"ok", true},
           {"node", d.config.name},
           {"processes", describe_processes(d, away, asker)},
@@ -169,7 +173,7 @@ bool ProcessHandlers::is_foreign(pid_t pid, const Asker& asker) const {
 }
 
 awaitable<Json> ProcessHandlers::list(const Request& request) {
-  const CpuTimes away = co_await cpu_times_away(d_);
+  const HostReports away = co_await host_reports(d_);
   co_return ps_answer(d_, away, request.asker);
 }
 

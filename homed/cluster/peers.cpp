@@ -281,6 +281,7 @@ Json Peers::answer(const Peer& peer, const Json& request) {
   if (op == "offer") return offer(request);
   if (op == "explain") return explain(request);
   if (op == "move") return give_ticket(peer, request);
+  if (d_.peer_operations.contains(op)) return d_.peer_operations.at(op)(request);
   return refusal("unknown request " + op);
 }
 
@@ -350,6 +351,7 @@ cluster::NodeEntry Peers::told_entry() {
   cluster::NodeEntry entry = own_entry(d_);
   entry.quiet = d_.settings.quiet;
   if (entry.quiet) entry.runnable = entry.held = entry.reserved = entry.told = entry.coming = entry.utilisation = 0;
+  if (entry.quiet) entry.activity.traffic.reset();
   return entry;
 }
 

@@ -263,6 +263,7 @@ awaitable<MoveResult> Moves::move_local(pid_t pid, const Process* p, const clust
   if (p->where == Where::departing || p->where == Where::returning)
     co_return refused(fmt::format("busy: process {} is on its way, try again", pid), ErrorCode::busy);
   const Moving moving(d_, key);
+  d_.hooks.move_began(key, p->where == Where::away ? p->node : d_.config.name, wanted);
   MoveResult result;
   u32 left_for = 0;  // what another node is told of that one is no news of ours
   if (p->where == Where::home) {
@@ -403,6 +404,7 @@ awaitable<MoveResult> Moves::move_visitor(VisitorKey key, const cluster::Seen* t
   // `target` is in the window, which changes while we wait.
   const std::string wanted = target == nullptr ? key.home : target->entry.name;
   const u32 to_id = target != nullptr ? target->entry.id : id_of(key.home);
+  d_.hooks.move_began(key, d_.config.name, wanted);
   MoveResult result;
   if (target == nullptr) {
     result = co_await command(at, key, nullptr, d_.config.name);
@@ -440,6 +442,7 @@ void Moves::note_unfit(const VisitorKey& key, cluster::UnfitFor whom, u32 target
 }
 
 void Moves::note(VisitorKey key, const MoveResult& result, u32 target) {
+  d_.hooks.move_ended(key, result);
   const cluster::UnfitFor unfit = cluster::unfit_for(result.code);
   const bool targets_own = unfit != cluster::UnfitFor::nobody;
   if (targets_own) note_unfit(key, unfit, target);

@@ -6,6 +6,7 @@
 #include <cstring>
 
 #include "homed/node/speed.h"
+#include "lib/base/printable.h"
 #include "lib/link/peer.h"
 #include "lib/os/file.h"
 #include "lib/wire/link.h"
@@ -25,6 +26,17 @@ constexpr std::array kSwitches{Switch{"block", &Settings::block}, Switch{"stay",
                                Switch{"lstay", &Settings::lstay}, Switch{"quiet", &Settings::quiet},
                                Switch{"mptcp", &Settings::mptcp}, Switch{"mixed_cpus", &Settings::mixed_cpus}};
 
+// The first release ignores a file with names that it does not know, so these are stored only while they are set.
+struct TextSetting {
+  std::string_view name;
+  std::string Settings::*value;
+  bool is_secret;  // A command or a URL may hold a token.
+};
+constexpr std::array kTexts{TextSetting{"metrics", &Settings::metrics, false},
+                            TextSetting{"notify_command", &Settings::notify_command, true},
+                            TextSetting{"notify_url", &Settings::notify_url, true}};
+constexpr size_t kMostTextBytes = 2'000;
+
 std::string file_of(const std::string& kept_dir) { return kept_dir + "/settings.json"; }
 
 Json to_json(const Settings& settings) {
@@ -37,6 +49,9 @@ Json to_json(const Settings& settings) {
   json["decay"] = {{"interval", settings.decay.interval_ms},
                    {"slow", settings.decay.slow_permille},
                    {"fast", settings.decay.fast_permille}};
+  if (settings.remote_admin) json["remote_admin"] = true;
+  for (const TextSetting& each : kTexts)
+    if (!(settings.*each.value).empty()) json[std::string(each.name)] = settings.*each.value;
   return json;
 }
 
@@ -47,6 +62,13 @@ std::string take(const Json& json, Settings& settings) {
     if (found != kSwitches.end()) {
       if (!value.is_boolean()) return name + " is true or false, not " + value.dump();
       settings.*found->value = value.get<bool>();
+    } else if (name == "remote_admin") {
+      if (!value.is_boolean()) return name + " is true or false, not " + value.dump();
+      settings.remote_admin = value.get<bool>();
+    } else if (const auto* text = std::ranges::find(kTexts, name, &TextSetting::name); text != kTexts.end()) {
+      if (!value.is_string() || printable(value.get<std::string>(), kMostTextBytes) != value.get<std::string>())
+        return fmt::format("{} is one line of text of at most {} bytes, or empty: off", name, kMostTextBytes);
+      settings.*text->value = value.get<std::string>();
     } else if (name == "speed") {
       const double speed = value.is_number() ? value.get<double>() : -1;
       if (speed != 0 && (speed < 0.01 || speed > 100))
@@ -84,7 +106,8 @@ std::string take(const Json& json, Settings& settings) {
       return "no setting " + name +
              ": there are block, stay, lstay, quiet, mptcp, mixed_cpus, speed, gateways, patience, decay, guests, "
              "guests_per_home, "
-             "guests_per_user, guest_mb, guest_cpu, owner_load, grace";
+             "guests_per_user, guest_mb, guest_cpu, owner_load, grace, remote_admin, "
+             "metrics, notify_command, notify_url";
     }
   }
   return "";
@@ -125,8 +148,13 @@ void restore_settings(Daemon& d) {
   adopt(d, settings);
 }
 
-Json answer_settings(const Daemon& d) {
+Json answer_settings(const Daemon& d, bool with_secrets) {
   Json settings = to_json(d.settings);
+  settings["remote_admin"] = d.settings.remote_admin;
+  for (const TextSetting& each : kTexts) {
+    const std::string& text = d.settings.*each.value;
+    settings[std::string(each.name)] = each.is_secret && !with_secrets && !text.empty() ? "(hidden)" : text;
+  }
   settings["policy"] = d.config.policy->name;
   settings["balance"] = d.config.balance;
   return {{"ok", true}, {"node", d.config.name}, {"settings", settings}};
@@ -144,8 +172,12 @@ Json change_settings(Daemon& d, const Json& request) {
   if (const std::string why = d.groups.why_not({.cpu_percent = cpu});
       cpu != d.settings.limits.guest_cpu && !why.empty())
     return refusal("guest_cpu: " + why);
-  if (const std::string wrong = keep_settings(d, wanted); !wrong.empty()) return refusal(wrong);
-  log("settings {}", to_json(d.settings).dump());
+  if (const std::string wrong = d.hooks.settings_changing(wanted); !wrong.empty()) return refusal(wrong, "invalid");
+  if (const std::string wrong = keep_settings(d, wanted); !wrong.empty()) {
+    d.hooks.settings_changing(d.settings);
+    return refusal(wrong);
+  }
+  log("settings {}", answer_settings(d, false)["settings"].dump());
   return answer_settings(d);
 }
 

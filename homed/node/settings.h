@@ -14,7 +14,7 @@ void restore_settings(Daemon& daemon);
 std::string keep_settings(Daemon& daemon, const Settings& wanted);
 
 // {"op":"settings"}: all of them, {"ok":true,"settings":{...}}.
-Json answer_settings(const Daemon& daemon);
+Json answer_settings(const Daemon& daemon, bool with_secrets = true);
 // {"op":"set", NAME: VALUE, ...}: either all of the values are good and kept, or none.
 // Answers as the other.
 Json change_settings(Daemon& daemon, const Json& request);

@@ -25,7 +25,11 @@ bool is_forged(pid_t pid, uid_t maker) {
 bool is_to_go(const std::string& file, pid_t pid, i64 booted_s) {
   const auto stat = read_stat(pid);
   struct stat info {};
-  if (!stat || lstat(file.c_str(), &info) != 0 || !S_ISREG(info.st_mode)) return true;
+  if (lstat(file.c_str(), &info) != 0 || !S_ISREG(info.st_mode)) return true;
+  // The mark of a lost guest outlives its process until the monitor has seen it.
+  constexpr i64 kMarkLasts_s = 10;
+  if (file.ends_with(".lost") && std::abs(time(nullptr) - info.st_mtime) < kMarkLasts_s) return false;
+  if (!stat) return true;
   const i64 started_s = booted_s + static_cast<i64>(stat->start_ticks) / sysconf(_SC_CLK_TCK);
   // A second of doubt: both times are whole ones.
   return info.st_mtime + 1 < started_s || is_forged(pid, info.st_uid);

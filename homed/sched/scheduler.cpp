@@ -115,7 +115,8 @@ MoveRecord record_of(Daemon& d, const cluster::MoveDecision& decision, const Vis
   MoveRecord record;
   record.pid = key.pid;
   record.home = key.home;
-  if (const auto it = d.visitors.all().find(key); it != d.visitors.all().end()) record.command = it->second.command;
+  if (const auto it = d.visitors.all().find(key); it != d.visitors.all().end())
+    record.command = it->second.job.disclosure < cluster::kDiscloseAll ? "-" : it->second.command;
   if (key.home == d.config.name) record.command = d.onlooker.command_lines({key.pid}).front();
   if (const auto it = d.processes.all().find(key.pid); key.home == d.config.name && it != d.processes.all().end())
     record.uid = it->second.uid;

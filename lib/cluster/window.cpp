@@ -21,32 +21,62 @@ bool take(const nlohmann::json& json, const char* key, T& into, double low, doub
   return true;
 }
 
+void add_activity(nlohmann::json& json, const NodeActivity& activity) {
+  if (activity.traffic) {
+    json["receive_bytes_per_s"] = activity.traffic->receive_bytes_per_s;
+    json["transmit_bytes_per_s"] = activity.traffic->transmit_bytes_per_s;
+  }
+  for (const auto& [id, guests] : activity.guest_homes) json["guest_homes"].push_back({{"id", id}, {"guests", guests}});
+  if (activity.remote_admin) json["remote_admin"] = true;
+}
+
+// No decision rests on these fields, so a malformed one is left out and the entry stands.
+NodeActivity activity_from(const nlohmann::json& json) {
+  NodeActivity activity;
+  NodeActivity::Traffic traffic;
+  if (take(json, "receive_bytes_per_s", traffic.receive_bytes_per_s, 0, 1e15) &&
+      take(json, "transmit_bytes_per_s", traffic.transmit_bytes_per_s, 0, 1e15))
+    activity.traffic = traffic;
+  if (const auto homes = json.find("guest_homes"); homes != json.end() && homes->is_array()) {
+    for (const nlohmann::json& home : *homes) {
+      u32 id = 0, guests = 0;
+      if (activity.guest_homes.size() == kMaxGuestHomes) break;
+      if (take(home, "id", id, 1, 65535) && take(home, "guests", guests, 1, 1e9))
+        activity.guest_homes.emplace_back(id, guests);
+    }
+  }
+  activity.remote_admin = field(json, "remote_admin", false);
+  return activity;
+}
+
 }  // namespace
 
 nlohmann::json to_json(const NodeEntry& e) {
-  return {{"id", e.id},
-          {"name", e.name},
-          {"endpoint", e.endpoint.text()},
-          {"version", e.versions.newest},
-          {"oldest_version", e.versions.oldest},
-          {"incarnation", e.incarnation},
-          {"seq", e.seq},
-          {"cpus", e.cpus},
-          {"speed", e.speed},
-          {"runnable", e.runnable},
-          {"held", e.held},
-          {"reserved", e.reserved},
-          {"told", e.told},
-          {"coming", e.coming},
-          {"free_bytes", e.free_bytes},
-          {"total_bytes", e.total_bytes},
-          {"real_free_bytes", e.real_free_bytes},
-          {"utilisation", e.utilisation},
-          {"guests", e.guests},
-          {"away", e.away},
-          {"accepts", e.accepts},
-          {"quiet", e.quiet},
-          {"identity", e.identity}};
+  nlohmann::json json{{"id", e.id},
+                      {"name", e.name},
+                      {"endpoint", e.endpoint.text()},
+                      {"version", e.versions.newest},
+                      {"oldest_version", e.versions.oldest},
+                      {"incarnation", e.incarnation},
+                      {"seq", e.seq},
+                      {"cpus", e.cpus},
+                      {"speed", e.speed},
+                      {"runnable", e.runnable},
+                      {"held", e.held},
+                      {"reserved", e.reserved},
+                      {"told", e.told},
+                      {"coming", e.coming},
+                      {"free_bytes", e.free_bytes},
+                      {"total_bytes", e.total_bytes},
+                      {"real_free_bytes", e.real_free_bytes},
+                      {"utilisation", e.utilisation},
+                      {"guests", e.guests},
+                      {"away", e.away},
+                      {"accepts", e.accepts},
+                      {"quiet", e.quiet},
+                      {"identity", e.identity}};
+  add_activity(json, e.activity);
+  return json;
 }
 
 std::optional<NodeEntry> entry_from_json(const nlohmann::json& json) {
@@ -83,6 +113,7 @@ std::optional<NodeEntry> entry_from_json(const nlohmann::json& json) {
   e.accepts = accepts->get<bool>();
   e.quiet = quiet->get<bool>();
   e.identity = identity->get<std::string>();
+  e.activity = activity_from(json);
   return e;
 }
 

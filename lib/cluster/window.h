@@ -18,6 +18,18 @@ namespace omig::cluster {
 
 inline constexpr size_t kMaxWindow = 4096;  // nodes; beyond it the stalest make room
 
+inline constexpr size_t kMaxGuestHomes = 16;
+
+// What a node tells others only so that they can show it. A node of an earlier release tells none of it.
+struct NodeActivity {
+  struct Traffic {
+    u64 receive_bytes_per_s = 0, transmit_bytes_per_s = 0;
+  };
+  std::optional<Traffic> traffic;                // Of the network interface that has its address.
+  std::vector<std::pair<u32, u32>> guest_homes;  // A home's id and its number of guests, for the homes with the most.
+  bool remote_admin = false;                     // Other nodes may block and drain it.
+};
+
 struct NodeEntry : NodeLoad {
   std::string name;
   Endpoint endpoint;
@@ -26,6 +38,7 @@ struct NodeEntry : NodeLoad {
   u32 away = 0;          // its own processes that are elsewhere
   bool quiet = false;    // says nothing of its load
   std::string identity;  // its fingerprint (lib/link/identity.h)
+  NodeActivity activity;
 };
 
 nlohmann::json to_json(const NodeEntry& entry);

@@ -51,6 +51,8 @@ struct Anchor {
   // What came later stands at the end, where older engines have nothing (lib/wire/versions.h).
   u32 multipath = 0;  // its links are MPTCP, where both nodes have it
   u32 reserved = 0;
+  // The state directory's usage/, with its slash. A deputy whose guest is lost creates PID.lost there before it ends.
+  char loss_directory[256] = {};
 };
 static_assert(sizeof(Anchor) <= kPageSize);
 

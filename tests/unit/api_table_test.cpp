@@ -95,8 +95,8 @@ class DaemonTable : public testing::Test {
 };
 
 TEST_F(DaemonTable, OnlyAdministratorsChangeTheNode) {
-  const std::set<std::string_view> expected{"bring", "expel",    "found",  "invite", "join",
-                                            "leave", "load_map", "policy", "revoke", "set"};
+  const std::set<std::string_view> expected{"bring",    "expel",  "found",  "invite", "join",       "leave",
+                                            "load_map", "policy", "revoke", "set",    "administer", "forget"};
   std::set<std::string_view> all;
   std::set<std::string_view> restricted;
   for (const Operation& operation : table().operations()) {
@@ -110,6 +110,21 @@ TEST_F(DaemonTable, OnlyAdministratorsChangeTheNode) {
 TEST_F(DaemonTable, ASettingIsChangedAndReadBack) {
   EXPECT_EQ(call(kOwner, {{"op", "set"}, {"block", true}}).at("ok"), true);
   EXPECT_EQ(call(kStranger, {{"op", "settings"}}).at("settings").at("block"), true);
+}
+
+TEST_F(DaemonTable, OnlyAdministratorsSeeWhoIsNotified) {
+  EXPECT_EQ(call(kOwner, {{"op", "set"}, {"notify_command", "tell secret"}}).at("ok"), true);
+  EXPECT_EQ(call(kOwner, {{"op", "settings"}}).at("settings").at("notify_command"), "tell secret");
+  EXPECT_EQ(call(kStranger, {{"op", "settings"}}).at("settings").at("notify_command"), "(hidden)");
+}
+
+TEST_F(DaemonTable, OnlyItsUserSeesWhyAProcessCameHome) {
+  ASSERT_EQ(mkdir((dir_ / "history").c_str(), 0700), 0);
+  monitor::Stay stay{.pid = 5, .uid = kStranger, .reason = "it opened a file", .ended_ms = monitor::wall_clock_ms()};
+  monitor::Timeline(dir_ / "history/timeline").put(stay);
+  rooms_.monitor.start();
+  for (const uid_t uid : {kOwner, kStranger, kStranger + 1})
+    EXPECT_EQ(call(uid, {{"op", "timeline"}}).at("stays").at(0).contains("reason"), uid != kStranger + 1);
 }
 
 TEST_F(DaemonTable, AnInvalidExpelChangesNothing) {

@@ -79,3 +79,7 @@ test('unit', unit_tests, is_parallel: false, timeout: 900)
 # The table of operations needs the whole daemon and Asio, which the other unit tests do without.
 api_tests = executable('api_tests', 'api_table_test.cpp', dependencies: [gtest_dep, rooms_dep], override_options: unhurried)
 test('unit-api', api_tests)
+
+monitor_tests = executable('monitor_tests', 'monitor_test.cpp', dependencies: [gtest_dep, monitor_dep, link_dep],
+  override_options: unhurried)
+test('unit-monitor', monitor_tests, protocol: 'gtest')

@@ -8,6 +8,7 @@
 #include <cstring>
 
 #include "lib/base/paths.h"
+#include "tools/omctl/progress.h"
 
 namespace omig {
 
@@ -30,21 +31,8 @@ std::optional<Json> ask_for_work(Json request, const char* what) {
     say_no_homed(error);
     return std::nullopt;
   }
-  const bool shown = isatty(2) != 0;
   request["progress"] = true;
-  if (!client->send(request)) {
-    say_no_answer(*client);
-    return std::nullopt;
-  }
-  bool line = false;
-  auto answer = client->receive();
-  for (; answer && answer->contains("progress"); answer = client->receive()) {
-    if (!shown) continue;
-    const Json& now = answer->at("progress");
-    fmt::print(stderr, "\r{}: {} moved, {} left \033[K", what, now.value("moved", 0), now.value("left", 0));
-    line = true;
-  }
-  if (line) fmt::print(stderr, "\r\033[K");
+  auto answer = client->send(request) ? receive_with_progress(*client, request, what) : std::nullopt;
   if (!answer) say_no_answer(*client);
   return answer;
 }

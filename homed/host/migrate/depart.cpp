@@ -365,6 +365,8 @@ class NativeSource final : public MoveSource {
     anchor.host_port = route.at.port;
     anchor.patience_s = options_.patience_s;
     anchor.multipath = options_.multipath ? 1 : 0;
+    if (const std::string usage = options_.state_dir + "/usage/"; usage.size() < sizeof anchor.loss_directory)
+      usage.copy(anchor.loss_directory, usage.size());
     memcpy(anchor.token, route.token.data(), sizeof anchor.token);
     u32* words = reinterpret_cast<u32*>(anchor.engine_private);
     words[kPrivatePhase] = kUndecided;

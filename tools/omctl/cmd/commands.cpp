@@ -3,6 +3,7 @@
 
 #include <fmt/format.h>
 
+#include "lib/base/printable.h"
 #include "lib/client/facts.h"
 #include "lib/cluster/job.h"
 #include "tools/omctl/client.h"
@@ -44,7 +45,7 @@ int migrate_main(const cli::Words& words) {
   cli::json_flag(app, json);
   cli::example(app, "  omctl migrate 4711 node2\n  omctl migrate 4711 home");
   if (const auto end = cli::parse(app, words)) return *end;
-  const auto answer = ask_homed({{"op", "migrate"}, {"pid", pid}, {"to", where}}, kAnswerTimeout);
+  const auto answer = ask_for_work({{"op", "migrate"}, {"pid", pid}, {"to", where}}, "migrate");
   if (!answer) return 1;
   if (json) fmt::print("{}\n", answer->dump());
   if (!answer->value("ok", false)) return refused(*answer);
@@ -142,9 +143,16 @@ int why_main(const cli::Words& words) {
 int nodes_main(const cli::Words& words) {
   CLI::App app{"the cluster as seen from here", "omctl nodes"};
   bool json = false;
+  std::string forgotten;
+  app.add_option("--forget", forgotten, "stop reporting a lost node that will not come back")->type_name("NODE");
   cli::json_flag(app, json);
   cli::example(app, "  omctl nodes\n  omctl nodes --json | jq '.nodes[] | select(.state != \"up\") | .name'");
   if (const auto end = cli::parse(app, words)) return *end;
+  if (!forgotten.empty()) {
+    const auto answer = ask_homed({{"op", "forget"}, {"node", forgotten}});
+    if (!answer) return 1;
+    if (!answer->value("ok", false)) return refused(*answer);
+  }
   return nodes_command(json);
 }
 
@@ -175,6 +183,10 @@ int nodes_command(bool json) {
                n.value("runnable", 0.0) + n.value("reserved", 0.0), size(n.value("free_bytes", u64{0})),
                size(n.value("total_bytes", u64{0})), n.value("guests", 0), n.value("away", 0), rtt);
   }
+  for (const Json& n : answer->value("lost", Json::array()))
+    if (node_named(*answer, n.value("name", "")) == nullptr)
+      fmt::print("{:>5} {:<12} {:<21} down\n", n.value("id", 0), printable(n.value("name", "")),
+                 n.value("endpoint", ""));
   for (const Json& p : answer->at("problems"))
     fmt::print("      {}: {}\n", p.value("endpoint", ""), p.value("problem", ""));
   return 0;

@@ -16,6 +16,9 @@ int why_main(const cli::Words& words);
 int nodes_main(const cli::Words& words);
 int allow_main(const cli::Words& words);
 int doctor_main(const cli::Words& words);
+int web_main(const cli::Words& words);
+int metrics_main(const cli::Words& words);
+int check_main(const cli::Words& words);  // Its exit statuses are those of a Nagios plugin.
 
 int nodes_command(bool json);
 

@@ -23,6 +23,8 @@ void print_settings(const Json& settings) {
       fmt::print("{:<15} {}\n", name, value.get<bool>() ? "on" : "off");
     else if (name == "speed" && value == 0.0)
       fmt::print("{:<15} measured\n", name);
+    else if (value == "")
+      fmt::print("{:<15} off\n", name);
     else if (name == "decay")
       fmt::print("{:<15} every {} s, slow keeps {}, fast {} of 1000\n", name, value.value("interval", 0) / 1000.0,
                  value.value("slow", 0), value.value("fast", 0));
@@ -31,8 +33,9 @@ void print_settings(const Json& settings) {
   }
 }
 
-// on, off, a number, or (speed) "measured"; nothing: none of these.
+// on, off, a number, (speed) "measured", or the text of a setting that takes one; nothing: none of these.
 std::optional<Json> value_from(const std::string& name, const std::string& text) {
+  if (name == "metrics" || name == "notify_command" || name == "notify_url") return text == "off" ? "" : text;
   if (text == "on") return true;
   if (text == "off") return false;
   if (name == "speed" && text == "measured") return 0;
@@ -216,11 +219,12 @@ int set_main(const cli::Words& words) {
       "NAME", name,
       "block, stay, lstay, quiet, mptcp, mixed_cpus, speed, gateways, patience, or a limit: guests, guests_per_home, "
       "guests_per_user, "
-      "guest_mb, guest_cpu, owner_load, grace (default: show all)");
+      "guest_mb, guest_cpu, owner_load, grace; or remote_admin, metrics, notify_command, notify_url "
+      "(default: show all)");
   app.add_option(
       "VALUE", text,
       "on or off; speed: a number, 1 is the reference, or measured; gateways: 0 to 2; patience: seconds; a limit: a "
-      "number, 0 is none");
+      "number, 0 is none; metrics: ADDRESS:PORT or off; notify_command, notify_url: a shell command, a URL, or off");
   cli::json_flag(app, json);
   cli::example(app, "  omctl set\n  omctl set block on\n  omctl set speed measured");
   if (const auto end = cli::parse(app, words)) return *end;

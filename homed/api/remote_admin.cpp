@@ -1,0 +1,51 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "homed/api/remote_admin.h"
+
+#include "homed/api/node_handlers.h"
+#include "lib/base/printable.h"
+
+namespace omig::api {
+
+RemoteAdmin::RemoteAdmin(Daemon& daemon, Moves& moves, Peers& peers, Members& members)
+    : d_(daemon), moves_(moves), peers_(peers), members_(members) {
+  d_.peer_operations["administer"] = [this](const Json& order) { return obey(order); };
+}
+
+awaitable<Json> RemoteAdmin::ask(const Request& request) {
+  const std::string node = text_field(request.body, "node");
+  const MoveResult reachable = moves_.reachable(node);
+  if (!reachable.ok) co_return reachable.to_json();
+  Json order;
+  order["op"] = "administer";
+  order["action"] = text_field(request.body, "action");
+  order["by"] = d_.config.name;
+  const std::optional<Json> answer = co_await moves_.ask(d_.window.find(node)->entry.id, std::move(order));
+  co_return answer ? *answer : refuse(ErrorCode::node_down, fmt::format("node {} does not answer", reachable.node));
+}
+
+Json RemoteAdmin::obey(const Json& order) {
+  const std::string action = text_field(order, "action");
+  if (!d_.settings.remote_admin)
+    return refuse(
+        ErrorCode::not_permitted,
+        fmt::format("{} takes no orders from other nodes; run `omctl set remote_admin on` there to allow them",
+                    d_.config.name));
+  if (action != "block" && action != "unblock" && action != "drain")
+    return refuse(ErrorCode::invalid, "the action is block, unblock or drain");
+  if (members_.emptying()) return refuse(ErrorCode::busy, "busy: its cluster is being changed, try again");
+  Request request;
+  request.body["block"] = action != "unblock";
+  Json answer = set_settings(d_, peers_, request);
+  if (!field(answer, "ok", false)) return answer;
+  log("{}, as ordered by {}", action, printable(text_field(order, "by"), 31));
+  if (action == "drain" && !std::exchange(is_draining_, true)) spawn(d_, "draining", drain_guests());
+  return {{"ok", true}, {"node", d_.config.name}};  // The settings in `answer` are none of the other node's business.
+}
+
+awaitable<void> RemoteAdmin::drain_guests() {
+  Listener nobody(nullptr);
+  co_await empty(d_, moves_, nobody, Emptied::guests);
+  is_draining_ = false;
+}
+
+}  // namespace omig::api
