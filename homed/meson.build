@@ -71,6 +71,7 @@ rooms_sources = files(
   'api/process_handlers.cpp',
   'api/placement.cpp',
   'migrate/hosts.cpp',
+  'migrate/callbacks.cpp',
   'api/remote_admin.cpp',
   'monitor/collect.cpp',
   'monitor/monitor.cpp',

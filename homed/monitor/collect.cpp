@@ -30,6 +30,14 @@ void add_node_metrics(Metrics& metrics, Daemon& d, NetworkMeter& network) {
 
 void add_guest_metrics(Metrics& metrics, Daemon& d) {
   metrics.gauge("guests", "Processes of other nodes that run here.").sample(d.visitors.all().size());
+  const GuestTotals totals = d.visitors.totals();
+  metrics.counter("guest_calls_total", "System calls of this node's guests that their hosts answered or sent home.")
+      .sample(totals.calls_local, {{"route", "local"}})
+      .sample(totals.calls_home, {{"route", "home"}});
+  metrics.counter("guest_home_wait_seconds_total", "Time that the threads of this node's guests have waited for home.")
+      .sample(totals.home_wait_ms / 1000.0);
+  metrics.counter("guest_cache_hits_total", "Files of guests that were found on this node.").sample(totals.cache_hits);
+  metrics.counter("guest_cache_misses_total", "Files of guests that had to be fetched.").sample(totals.cache_misses);
 }
 
 // A series for every peer would make a million in a cluster of a thousand, so only lost peers have their own.

@@ -12,7 +12,9 @@ const HEAT_STEPS = 5;
 
 /** @typedef {{width: number, height: number, radius: number, ring: boolean, places: Map<string, Point>}} Layout */
 
-/** @type {Record<string, {share: (node: ClusterNode, busiest: number) => number, most: (busiest: number) => string}>} */
+/** @typedef {{share: (node: ClusterNode, busiest: number) => number, most: (busiest: number) => string}} Measure */
+
+/** @type {Record<string, Measure>} What the heat map can show. */
 const MEASURES = {
   Load: { share: (node) => node.loadPerCpu / 2, most: () => "2 per CPU" },
   CPU: { share: (node) => node.utilisation, most: () => "100%" },

@@ -84,8 +84,8 @@ function tasksOf(state, previous) {
       cpu = cpu === undefined ? latest : (cpu + latest) / 2;
     }
     const user = entry.uid === undefined ? "" : (own && state.users[entry.uid]) || `uid ${entry.uid}`;
-    const figures = own && node !== home ? entry.guest : entry;
-    tasks.set(key, { key, pid: entry.pid, home, node, own, user, entry, figures, cpu, transfer: transfers.get(key) });
+    const memory = own && node !== home ? entry.guest_rss_bytes : entry.rss_bytes;
+    tasks.set(key, { key, pid: entry.pid, home, node, own, user, entry, memory, cpu, transfer: transfers.get(key) });
   }
   return tasks;
 }

@@ -83,13 +83,12 @@ function itinerary(cluster, stays) {
  * @returns {Child}
  */
 function figures(task) {
-  const away = task.node !== task.home ? task.figures : undefined;
-  const { home_wait_ms: waited, since_ms: since, calls, calls_local: local } = away || {};
+  const { home_wait_ms: waited, since_ms: since, calls, calls_local: local } = task.entry;
   const share = waited !== undefined && since ? ` (${percent(waited / since)} of this stay)` : "";
   return facts([
     ["Process", [task.pid, task.user && ` of ${task.user}`, ", started on ", h("bdi", {}, task.home)]],
     ["CPU", `${percent(task.cpu)}, ${duration(task.entry.cpu_ms)} in all`],
-    ["Memory", bytes(task.figures && task.figures.rss_bytes)],
+    ["Memory", bytes(task.memory)],
     ["Waiting for home", task.node === task.home ? "none while it is at home" : `${duration(waited)}${share}`],
     [
       "System calls",

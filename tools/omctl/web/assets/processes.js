@@ -51,9 +51,9 @@ function place(cluster, task) {
  */
 function columns(cluster) {
   /** @param {Task} task */
-  const memory = (task) => task.figures && task.figures.rss_bytes;
+  const memory = (task) => task.memory;
   /** @param {Task} task */
-  const waited = (task) => task.figures && task.figures.home_wait_ms;
+  const waited = (task) => task.entry.home_wait_ms;
   /** @param {Task} task */
   const command = (task) =>
     h(

@@ -40,15 +40,7 @@ interface NodeEntry {
   rtt_ms?: number;
 }
 
-interface GuestFigures {
-  rss_bytes: number;
-  calls?: number;
-  calls_local?: number;
-  home_wait_ms?: number;
-  since_ms?: number;
-}
-
-interface ProcessEntry extends GuestFigures {
+interface ProcessEntry {
   pid: number;
   home?: string;
   node?: string;
@@ -59,7 +51,12 @@ interface ProcessEntry extends GuestFigures {
   cpu_ms: number;
   moves?: number;
   locked: boolean;
-  guest?: GuestFigures;
+  rss_bytes: number;
+  guest_rss_bytes?: number;
+  calls?: number;
+  calls_local?: number;
+  home_wait_ms?: number;
+  since_ms?: number;
 }
 
 interface Transfer {
@@ -143,7 +140,7 @@ interface Task {
   user: string;
   entry: ProcessEntry;
   /** Of the program where it runs; absent if the visited node has not answered. */
-  figures: GuestFigures | undefined;
+  memory: number | undefined;
   /** CPUs used since the previous snapshot. */
   cpu: number | undefined;
   transfer: Transfer | undefined;
