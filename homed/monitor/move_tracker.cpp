@@ -93,7 +93,7 @@ awaitable<void> MoveTracker::ask_size(VisitorKey key, HostAddress host) {
   Json order;
   order["op"] = "list";
   order["pid"] = key.pid;
-  const std::optional<Json> answer = co_await command_host(host, order, kTimeout);
+  const std::optional<Json> answer = co_await d_.callbacks.command(host, order, kTimeout);
   const auto transfer = transfers_.find(key);
   if (!answer || transfer == transfers_.end()) co_return;
   for (const Json& guest : answer->value("guests", Json::array()))

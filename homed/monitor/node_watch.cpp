@@ -111,7 +111,7 @@ Json NodeWatch::answer_forget(const Json& request) {
   const std::string node = text_field(request, "node");
   report_changes();
   if (!roster_.forget(node))
-    return refusal(fmt::format("no node {} is lost (see omctl nodes)", printable(node, 64)), "no node");
+    return refusal(fmt::format("no node {} is lost (see omctl nodes)", printable(node, 64)), ErrorCode::no_node);
   log("node {} is no longer expected", printable(node));
   return {{"ok", true}};
 }
@@ -121,9 +121,9 @@ Json NodeWatch::answer_history(const Json& request) const {
   const std::string span = field<std::string>(request, "span", "hour");
   const Json ids = request.value("nodes", Json::array({d_.config.id}));
   const auto is_id = [](const Json& id) { return id.is_number_unsigned() && id.get<u64>() <= 0xffff; };
-  if (span != "hour" && span != "day") return refusal("the span is hour or day", "invalid");
+  if (span != "hour" && span != "day") return refusal("the span is hour or day", ErrorCode::invalid);
   if (!ids.is_array() || ids.size() > kMaxNodes || !std::all_of(ids.begin(), ids.end(), is_id))
-    return refusal(fmt::format("nodes is a list of at most {} node numbers", kMaxNodes), "invalid");
+    return refusal(fmt::format("nodes is a list of at most {} node numbers", kMaxNodes), ErrorCode::invalid);
   const Series& series = span == "hour" ? history_.hour() : history_.day();
   const i64 now_s = wall_clock_ms() / 1000;
   Json nodes = Json::array();

@@ -172,7 +172,7 @@ Json change_settings(Daemon& d, const Json& request) {
   if (const std::string why = d.groups.why_not({.cpu_percent = cpu});
       cpu != d.settings.limits.guest_cpu && !why.empty())
     return refusal("guest_cpu: " + why);
-  if (const std::string wrong = d.hooks.settings_changing(wanted); !wrong.empty()) return refusal(wrong, "invalid");
+  if (const std::string wrong = d.hooks.settings_changing(wanted); !wrong.empty()) return refusal(wrong, ErrorCode::invalid);
   if (const std::string wrong = keep_settings(d, wanted); !wrong.empty()) {
     d.hooks.settings_changing(d.settings);
     return refusal(wrong);

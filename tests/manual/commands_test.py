@@ -15,6 +15,8 @@ NO_JSON = {"omctl run", "omctl help", "omctl completion", "omctl lab up", "omctl
            "omctl lab down"}
 # They speak to no homed, or to the lab's.
 NO_HOMED = {"omctl run", "omctl help", "omctl completion", "omctl doctor"}
+# They have the exit statuses of a Nagios plugin (tests/monitoring/commands_test.py).
+PLUGINS = {"omctl check"}
 VALUES = {"PID": str(os.getpid()), "WHERE": "home", "NODE": "node1"}
 
 
@@ -61,7 +63,9 @@ def test_every_option_says_what_it_does():
 def test_misuse_is_one_line_and_2():
     for command in all_leaves():
         refused = omctl(*words(command), "--unheard-of")
-        assert refused.returncode == 2 and not refused.stdout and one_line(refused, "omctl"), (command["name"], refused)
+        expected = (3, 1) if command["name"] in PLUGINS else (2, 0)
+        assert (refused.returncode, refused.stdout.count("\n")) == expected, (command["name"], refused)
+        assert (command["name"] in PLUGINS or not refused.stdout) and one_line(refused, "omctl"), (command["name"], refused)
         assert f"({command['name']} --help)" in refused.stderr, refused
         if any(argument.get("required") for argument in command.get("arguments", [])) or command.get("command"):
             refused = omctl(*words(command))
@@ -76,7 +80,7 @@ def test_without_homed_one_line_and_1():
         environment = {**os.environ, "OMIG_DIR": empty + "/none"}
         asked = 0
         for command in all_leaves():
-            if command["name"] in NO_HOMED or is_sim(command) or command["name"] in ("omctl lab up", "omctl lab down"):
+            if command["name"] in NO_HOMED | PLUGINS or is_sim(command) or command["name"] in ("omctl lab up", "omctl lab down"):
                 continue
             arguments = [VALUES.get(a["names"][0], "1") for a in command.get("arguments", []) if a.get("required")]
             carried = ["--", "true"] if command.get("command") else []

@@ -7,7 +7,7 @@ import sys
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
-FOLDERS = [".ci", "docs", "examples", "homed", "lib", "preload", "tests", "tools"]
+FOLDERS = [".ci", "docs", "examples", "homed", "lib", "preload", "share", "tests", "tools"]
 LINK = re.compile(r"\]\(([^)\s]+)\)")
 # A page is cited by its path below docs/, or by its bare name if that is in capitals. A bare name in quotes is part of
 # a path that a program builds.

@@ -48,7 +48,8 @@ class Browser:
 
     def find(self, selector: str, text: str = "") -> Any:
         """Waits for an enabled element that contains the text."""
-        script = "[...document.querySelectorAll(arguments[0])].find((e) => !e.disabled && e.textContent.includes(arguments[1]))"
+        script = ("[...document.querySelectorAll(arguments[0])]"
+                  ".find((each) => !each.disabled && each.textContent.includes(arguments[1]))")
         return wait_for(f"{selector} with {text!r}", lambda: self.evaluate(script, selector, text))
 
     def click(self, selector: str, text: str = "") -> None:

@@ -140,7 +140,8 @@ class Progress(unittest.TestCase):
         self.assertNotIn("MiB", self.on_terminal(" s", "migrate", "7", "node2"))
 
     def test_nothing_is_shown_without_a_terminal(self) -> None:
-        with subprocess.Popen([OMCTL, "expel"], env=self.homed.env, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as piped:
+        pipe = subprocess.PIPE
+        with subprocess.Popen([OMCTL, "expel"], env=self.homed.env, stdout=pipe, stderr=pipe) as piped:
             support.wait_for("its request", lambda: self.homed.asked("expel"))
             # By the time that a later command shows its line, the first would have shown its own.
             self.on_terminal("MiB", "bring")

@@ -121,8 +121,7 @@ class Events(WithLab):
         self.assertEqual(self.home.metric("omig_peer_lost", peer="node3"), 1)
         self.lab.command("restart", "3")
         self.assertEqual([each["event"] for each in self.events(2)], ["node_lost", "node_back"])
-        self.assertEqual(self.home.omctl("check", "--node", "node3", "-w", "999", "-c", "999", "--memory-warning", "100",
-                                         "--memory-critical", "100").returncode, 0)
+        self.assertIn(" nodes_down=0;", self.home.omctl("check", check=False).stdout)
         self.assertEqual(self.home.omctl("nodes", "--forget", "node3", check=False).returncode, 1)
 
     def test_a_guest_is_lost_but_a_program_that_ends_is_not(self) -> None:
@@ -135,7 +134,8 @@ class Events(WithLab):
         killed.wait()
         pid = self.lose_guest(f"$(touch {self.scratch}/run)\n'")
         (event,) = self.events(1)
-        self.assertEqual((event["event"], event["pid"], event["home"], event["node"]), ("guest_lost", pid, "node1", "node2"))
+        self.assertEqual((event["event"], event["pid"], event["home"], event["node"]),
+                         ("guest_lost", pid, "node1", "node2"))
         self.assertFalse((self.scratch / "run").exists())
         self.assertEqual(self.home.metric("omig_guests_lost_total"), 1)
         self.assertEqual([stay["pid"] for stay in self.home.ask("timeline")["stays"] if stay.get("lost")], [pid])

@@ -40,11 +40,13 @@ class Scraped(unittest.TestCase):
             "rule_files": [str(SHIPPED / "alerts.yml")],
             "scrape_configs": [{"job_name": "omig", "static_configs": [{"targets": targets}]}]}))
         self.server = f"{self.lab.address(1)}:9090"
-        self.lab.start(1, "prometheus", f"--config.file={scratch}/prometheus.yml", f"--storage.tsdb.path={scratch}/data",
-                       f"--web.listen-address={self.server}", stderr=subprocess.DEVNULL)
+        self.lab.start(1, "prometheus", f"--config.file={scratch}/prometheus.yml",
+                       f"--storage.tsdb.path={scratch}/data", f"--web.listen-address={self.server}",
+                       stderr=subprocess.DEVNULL)
 
     def query(self, expression: str) -> list[Json]:
-        done = support.run(*self.lab.on(1, "promtool", "query", "instant", "-o", "json", f"http://{self.server}", expression))
+        command = ("promtool", "query", "instant", "-o", "json", f"http://{self.server}", expression)
+        done = support.run(*self.lab.on(1, *command))
         return json.loads(done.stdout) if done.returncode == 0 else []
 
     def test_a_lab_feeds_the_dashboard_and_the_alerts(self) -> None:

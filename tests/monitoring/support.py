@@ -74,7 +74,8 @@ class Node:
     def metric(self, name: str, **labels: str) -> float:
         """Returns the sum of the samples that have these labels."""
         samples = [sample for family in self.ask("metrics")["metrics"] for sample in family["samples"]]
-        return sum(each["value"] for each in samples if each["name"] == name and labels.items() <= each["labels"].items())
+        return sum(each["value"] for each in samples
+                   if each["name"] == name and labels.items() <= each["labels"].items())
 
     def guest(self, pid: int) -> Json | None:
         return next((guest for guest in self.ask("ps")["guests"] if guest["pid"] == pid), None)

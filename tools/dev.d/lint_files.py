@@ -18,10 +18,11 @@ class Language(enum.Enum):
     C_FAMILY = enum.auto()
     PYTHON = enum.auto()
     SHELL = enum.auto()
+    JAVASCRIPT = enum.auto()
 
 
 SUFFIXES = {".c": Language.C_FAMILY, ".cpp": Language.C_FAMILY, ".h": Language.C_FAMILY, ".py": Language.PYTHON,
-            ".sh": Language.SHELL}
+            ".sh": Language.SHELL, ".js": Language.JAVASCRIPT, ".ts": Language.JAVASCRIPT}
 
 
 def language_of(name: str) -> Language | None:

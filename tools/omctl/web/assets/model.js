@@ -143,13 +143,10 @@ export function clusterOf(state, previous) {
 }
 
 /**
- * Returns the moves between two snapshots. Of other homes' processes only the numbers are known, so a guest more shows
- * as a move from its home, and a guest less is not shown: it may have ended.
- *
+ * Returns the moves between two snapshots. Of other homes' processes only the numbers are known. A guest more has come
+ * from the node that has one less of that home, or else from the home. A guest less alone may have ended.
  * @param {Cluster} before
- *
  * @param {Cluster} now
- *
  * @returns {Edge[]}
  */
 export function movesBetween(before, now) {
@@ -157,11 +154,13 @@ export function movesBetween(before, now) {
   const moves = now.state.stays
     .filter((stay) => stay.id > seen && stay.from)
     .map((stay) => ({ from: stay.from || "", to: stay.node, count: 1 }));
-  for (const [key, edge] of now.edges) {
-    const old = before.edges.get(key);
-    if (edge.from !== now.state.node && edge.count > (old ? old.count : 0)) moves.push(edge);
-  }
-  return moves;
+  /** @param {Cluster} first @param {Cluster} second @returns {Edge[]} */
+  const larger = (first, second) =>
+    [...first.edges]
+      .filter(([key, edge]) => edge.from !== now.state.node && edge.count > (second.edges.get(key) || { count: 0 }).count)
+      .map(([, edge]) => edge);
+  const left = new Map(larger(before, now).map((edge) => [edge.from, edge.to]));
+  return [...moves, ...larger(now, before).map((edge) => ({ ...edge, from: left.get(edge.from) || edge.from }))];
 }
 
 /**
