@@ -84,6 +84,7 @@ class Metrics(WithLab):
         for wrong in ("nowhere", "on", "127.0.0.1:0", self.entry(1, 1)["endpoint"]):
             self.assertEqual(self.home.omctl("set", "metrics", wrong, check=False).returncode, 1, wrong)
         self.assertEqual(self.fetch(url).returncode, 0)
+        self.lab.stop_homed(1)
         self.lab.restart_homed(1)
         self.assertEqual(self.fetch(url).returncode, 0)
         self.home.omctl("set", "metrics", "off")
@@ -116,10 +117,10 @@ class Events(WithLab):
         self.assertEqual([(each["event"], each["node"], each["observer"]) for each in self.events(1)],
                          [("node_lost", "node3", "node1")])
         self.lab.stop_homed(1)
-        self.lab.command("restart", "1")
+        self.lab.restart_homed_alone(1)
         self.assertIn("CRITICAL - node3 is down", self.home.omctl("check", check=False).stdout)
         self.assertEqual(self.home.metric("omig_peer_lost", peer="node3"), 1)
-        self.lab.command("restart", "3")
+        self.lab.restart_homed_alone(3)
         self.assertEqual([each["event"] for each in self.events(2)], ["node_lost", "node_back"])
         self.assertIn(" nodes_down=0;", self.home.omctl("check", check=False).stdout)
         self.assertEqual(self.home.omctl("nodes", "--forget", "node3", check=False).returncode, 1)

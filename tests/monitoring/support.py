@@ -4,6 +4,7 @@ import contextlib
 import http.client
 import json
 import os
+import select
 import shutil
 import signal
 import socket
@@ -129,12 +130,19 @@ class Lab:
         pid = self[number].ask("ping")["pid"]
         descriptor = os.pidfd_open(pid)
         signal.pidfd_send_signal(descriptor, signal.SIGKILL)
-        wait_for("the end of homed", lambda: self[number].omctl("nodes", check=False).returncode != 0)
+        select.select([descriptor], [], [], LIMIT_S)
         os.close(descriptor)
 
     def restart_homed(self, number: int) -> None:
         done = self.command("restart", str(number))
         assert done.returncode == 0, done
+
+    def restart_homed_alone(self, number: int) -> None:
+        """Does not wait until all nodes see each other, as `omctl lab restart` does."""
+        restart = subprocess.Popen([OMCTL, "lab", "restart", "--dir", self.dir, str(number)], stderr=subprocess.DEVNULL)
+        self.stack.callback(end, restart)
+        wait_for("homed", lambda: json.loads(self.command("status", "--json").stdout)["nodes"][number - 1]["sees"])
+        end(restart)
 
 
 def exchange(process: subprocess.Popen[str], times: int = 1) -> None:

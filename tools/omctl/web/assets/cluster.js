@@ -144,9 +144,9 @@ function latestMoves(cluster) {
       : h(
           "p.body.muted",
           {},
-          "Nothing has moved to or from this node yet. Programs started with ",
+          "No move is on record here. Programs can move if they are started with ",
           h("code", {}, "omctl run"),
-          " can.",
+          ".",
         ),
   );
 }

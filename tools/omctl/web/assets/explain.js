@@ -14,7 +14,6 @@ const CAUSES = new Map([
   ["home", "to share memory"],
   ["return", "came home by itself"],
   ["exec", "to run a new program"],
-  ["remote", "sent on by the visited node"],
   ["guest", "arrived as a guest"],
 ]);
 
@@ -24,7 +23,7 @@ const CAUSES = new Map([
  * @returns {string}
  */
 export function causeOf(stay) {
-  return CAUSES.get(stay.cause) || "found here";
+  return stay.cause === "remote" ? `sent by ${stay.from}` : CAUSES.get(stay.cause) || "found here";
 }
 
 /**

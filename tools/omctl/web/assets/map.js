@@ -85,6 +85,11 @@ function curve(layout, edge) {
   const b = layout.places.get(edge.to);
   if (!a || !b || a === b) return undefined;
   const bend = { x: (a.x + b.x) / 2 - (b.y - a.y) * 0.1, y: (a.y + b.y) / 2 + (b.x - a.x) * 0.1 };
+  // On a full ring, the line between two neighbours would run through their labels.
+  if (layout.ring && layout.places.size > 6) {
+    bend.x += 0.6 * (layout.width / 2 - bend.x);
+    bend.y += 0.6 * (layout.height / 2 - bend.y);
+  }
   const gap = layout.ring ? layout.radius + 5 : 0;
   /**
    * @param {Point} end
@@ -369,7 +374,10 @@ export function mapCard(cluster, selected) {
     if (layout.ring) return ringNode(cluster, layout, node, props);
     return gridNode(layout, node, MEASURES[measure].share(node, busiest), props);
   });
-  const layers = [h("g", { key: "lines" }, lines(cluster, layout, selected)), h("g", { key: "nodes" }, nodes)];
+  const crowded = [...cluster.edges.values()].filter((edge) => edge.from === selected.name).length > 12;
+  const nodeLayer = h("g", { key: "nodes" }, nodes);
+  const lineLayer = h("g", { key: "lines", class: crowded && "crowded" }, lines(cluster, layout, selected));
+  const moveLayer = h("g", { key: "moves" }, moves(cluster, layout));
   const label = "Map of the cluster. The table below has the same figures.";
   return card(
     "Map",
@@ -386,8 +394,7 @@ export function mapCard(cluster, selected) {
           "aria-label": label,
           class: layout.ring ? "ring" : "grid",
         },
-        layout.ring ? layers : layers.reverse(),
-        h("g", { key: "moves" }, moves(cluster, layout)),
+        layout.ring ? [moveLayer, lineLayer, nodeLayer] : [nodeLayer, lineLayer, moveLayer],
       ),
     ),
     legend(cluster, layout.ring, busiest),

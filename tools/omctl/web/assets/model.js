@@ -157,7 +157,9 @@ export function movesBetween(before, now) {
   /** @param {Cluster} first @param {Cluster} second @returns {Edge[]} */
   const larger = (first, second) =>
     [...first.edges]
-      .filter(([key, edge]) => edge.from !== now.state.node && edge.count > (second.edges.get(key) || { count: 0 }).count)
+      .filter(
+        ([key, edge]) => edge.from !== now.state.node && edge.count > (second.edges.get(key) || { count: 0 }).count,
+      )
       .map(([, edge]) => edge);
   const left = new Map(larger(before, now).map((edge) => [edge.from, edge.to]));
   return [...moves, ...larger(now, before).map((edge) => ({ ...edge, from: left.get(edge.from) || edge.from }))];

@@ -9,7 +9,7 @@ import { processPanel } from "./process.js";
 import { go, store } from "./store.js";
 import { Table, card, empty, icon, matches, meter, nodeName, search, segmented } from "./widgets.js";
 
-const MOST_TARGETS = 8;
+const MOST_TARGETS = 12;
 
 /** @type {Record<string, (task: Task) => boolean>} */
 const KINDS = {
@@ -116,7 +116,7 @@ function dropTargets(cluster) {
       { key: node.name, class: node.status, ...dropTarget(node) },
       h("span", {}, nodeName(cluster, node.name), node.self && h("span.tag", {}, "home")),
       node.status === "up"
-        ? meter(node.loadPerCpu, `${decimal(node.runnable)} / ${decimal(node.cpus)}`, 1.05)
+        ? meter(node.loadPerCpu, `load ${decimal(node.runnable)} / ${decimal(node.cpus)}`, 1.05)
         : h("span.muted", {}, node.status),
     );
   return (
