@@ -33,8 +33,10 @@ server.serve_forever()
 
 
 class WithLab(unittest.TestCase):
+    node_count = 3
+
     def setUp(self) -> None:
-        self.lab = self.enterContext(Lab(3))
+        self.lab = self.enterContext(Lab(self.node_count))
         self.home = self.lab[1]
         self.scratch = Path(self.enterContext(tempfile.TemporaryDirectory()))
 
@@ -43,6 +45,37 @@ class WithLab(unittest.TestCase):
 
     def stays(self, pid: int) -> list[tuple[str, str]]:
         return [(stay["node"], stay["cause"]) for stay in self.home.ask("timeline", pid=pid)["stays"]]
+
+    def listen(self) -> None:
+        self.home.omctl("set", "notify_command", f"cat >> {self.scratch}/events")
+
+    def events(self, count: int) -> list[Json]:
+        file = self.scratch / "events"
+        wait_for(f"{count} events", lambda: file.exists() and file.read_text().count("\n") >= count)
+        return [json.loads(line) for line in file.read_text().splitlines()]
+
+
+class LostNodes(WithLab):
+    node_count = 4
+
+    def test_each_event_is_told_once_across_a_restart(self) -> None:
+        self.listen()
+        roster = self.home.dir / "history/roster"
+        wait_for("the whole roster", lambda: roster.exists() and roster.read_bytes().count(b'"name"') == 3)
+        self.lab[2].omctl("leave")  # That is no loss.
+        self.lab.stop_homed(3)
+        self.lab.stop_homed(4)
+        self.assertEqual(sorted((each["event"], each["node"], each["observer"]) for each in self.events(2)),
+                         [("node_lost", "node3", "node1"), ("node_lost", "node4", "node1")])
+        self.home.omctl("nodes", "--forget", "node4")
+        self.lab.stop_homed(1)
+        self.lab.restart_homed_alone(1)
+        self.assertRegex(self.home.omctl("check", check=False).stdout, "CRITICAL - node3 is down.* nodes_down=1;")
+        self.assertEqual((self.home.metric("omig_peer_lost"), self.home.metric("omig_peer_lost", peer="node3")), (1, 1))
+        self.lab.restart_homed_alone(3)
+        self.assertEqual([(each["event"], each["node"]) for each in self.events(3)[2:]], [("node_back", "node3")])
+        self.assertIn(" nodes_down=0;", self.home.omctl("check", check=False).stdout)
+        self.assertEqual(self.home.omctl("nodes", "--forget", "node3", check=False).returncode, 1)
 
 
 class Metrics(WithLab):
@@ -93,37 +126,12 @@ class Metrics(WithLab):
 
 
 class Events(WithLab):
-    def listen(self) -> None:
-        self.home.omctl("set", "notify_command", f"cat >> {self.scratch}/events")
-
-    def events(self, count: int) -> list[Json]:
-        file = self.scratch / "events"
-        wait_for(f"{count} events", lambda: file.exists() and file.read_text().count("\n") >= count)
-        return [json.loads(line) for line in file.read_text().splitlines()]
-
     def lose_guest(self, *arguments: str) -> int:
         program = self.lab.echo(1, *arguments)
         self.home.omctl("migrate", program.pid, "node2")
         os.kill(wait_for("the guest", lambda: self.lab[2].guest(program.pid))["local_pid"], signal.SIGKILL)
         self.assertEqual(program.wait(), -signal.SIGKILL)
         return program.pid
-
-    def test_a_node_is_lost_and_back_once_each_across_a_restart(self) -> None:
-        self.listen()
-        wait_for("node3 in the roster", lambda: b"node3" in (self.home.dir / "history/roster").read_bytes()
-                 if (self.home.dir / "history/roster").exists() else None)
-        self.lab[2].omctl("leave")  # That is no loss.
-        self.lab.stop_homed(3)
-        self.assertEqual([(each["event"], each["node"], each["observer"]) for each in self.events(1)],
-                         [("node_lost", "node3", "node1")])
-        self.lab.stop_homed(1)
-        self.lab.restart_homed_alone(1)
-        self.assertIn("CRITICAL - node3 is down", self.home.omctl("check", check=False).stdout)
-        self.assertEqual(self.home.metric("omig_peer_lost", peer="node3"), 1)
-        self.lab.restart_homed_alone(3)
-        self.assertEqual([each["event"] for each in self.events(2)], ["node_lost", "node_back"])
-        self.assertIn(" nodes_down=0;", self.home.omctl("check", check=False).stdout)
-        self.assertEqual(self.home.omctl("nodes", "--forget", "node3", check=False).returncode, 1)
 
     def test_a_guest_is_lost_but_a_program_that_ends_is_not(self) -> None:
         self.listen()
