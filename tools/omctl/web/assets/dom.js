@@ -38,8 +38,9 @@ function flatten(children, list = []) {
  */
 export function h(selector, props = {}, ...children) {
   const [tag, ...classes] = selector.split(".");
-  const names = [...classes, props.class].filter(Boolean).join(" ");
-  return { tag, props: { ...props, class: names || undefined }, children: flatten(children) };
+  if (classes.length === 0) return { tag, props, children: flatten(children) };
+  if (props.class) classes.push(String(props.class));
+  return { tag, props: { ...props, class: classes.join(" ") }, children: flatten(children) };
 }
 
 /** @param {Event} event */
@@ -72,7 +73,7 @@ function patchStyle(element, now, before) {
  * @param {Props} old
  */
 function patchProps(element, props, old) {
-  for (const name of Object.keys({ ...old, ...props })) {
+  for (const name of Object.keys(props).concat(Object.keys(old).filter((each) => !(each in props)))) {
     const value = props[name];
     if (name === "key" || (value === old[name] && name !== "value")) continue;
     if (name === "style") patchStyle(element, value, old[name]);
@@ -119,6 +120,39 @@ function identifier() {
  * @param {VNode[]} children
  */
 function patchChildren(parent, children) {
+  const nodes = matchChildren(parent, children);
+  let next = parent.firstChild;
+  children.forEach((vnode, index) => {
+    const node = nodes[index];
+    const old = rendered.get(node);
+    rendered.set(node, vnode);
+    if (node instanceof Element) {
+      patchProps(/** @type {HTMLElement} */ (node), vnode.props, old ? old.props : {});
+      patchChildren(node, vnode.children);
+    } else if (!old || old.text !== vnode.text) node.nodeValue = vnode.text || "";
+    if (node === next) next = next.nextSibling;
+    else parent.insertBefore(node, next);
+  });
+}
+
+/**
+ * Returns an old or a new node for each child, and removes the old nodes that are left over.
+ * @param {Element} parent
+ * @param {VNode[]} children
+ * @returns {Node[]}
+ */
+function matchChildren(parent, children) {
+  // Nearly always the children are the same as last time.
+  /** @type {Node[]} */
+  const same = [];
+  let each = parent.firstChild;
+  for (; each && same.length < children.length; each = each.nextSibling) {
+    const [old, now] = [rendered.get(each), children[same.length]];
+    if (!old || old.tag !== now.tag || old.props.key !== now.props.key) break;
+    same.push(each);
+  }
+  if (!each && same.length === children.length) return same;
+
   const nameOld = identifier();
   const names = children.map(identifier());
   const wanted = new Set(names);
@@ -130,18 +164,7 @@ function patchChildren(parent, children) {
     if (wanted.has(name)) kept.set(name, node);
     else node.remove();
   }
-  let next = parent.firstChild;
-  children.forEach((vnode, index) => {
-    const node = kept.get(names[index]) || create(vnode, parent);
-    const old = rendered.get(node);
-    rendered.set(node, vnode);
-    if (node instanceof Element) {
-      patchProps(/** @type {HTMLElement} */ (node), vnode.props, old ? old.props : {});
-      patchChildren(node, vnode.children);
-    } else if (!old || old.text !== vnode.text) node.nodeValue = vnode.text || "";
-    if (node === next) next = next.nextSibling;
-    else parent.insertBefore(node, next);
-  });
+  return children.map((vnode, index) => kept.get(names[index]) || create(vnode, parent));
 }
 
 /**

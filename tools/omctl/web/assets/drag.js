@@ -20,6 +20,11 @@ function nodeAt(point) {
   return (target && target.getAttribute("data-node")) || undefined;
 }
 
+/** @param {Point} point @returns {Record<string, string>} */
+function positionOf(point) {
+  return { left: `${point.x}px`, top: `${point.y}px` };
+}
+
 /** The release of the button would otherwise count as a click on what is under it. */
 function swallowClick() {
   /** @param {Event} event */
@@ -50,8 +55,13 @@ function begin(task, down) {
     (event) => {
       const at = { x: event.clientX, y: event.clientY };
       if (!store.drag && Math.hypot(at.x - down.clientX, at.y - down.clientY) < THRESHOLD_PX) return;
-      store.drag = { task, at, over: nodeAt(at) };
-      changed();
+      const over = nodeAt(at);
+      const label = document.querySelector(".drag-label");
+      // Drawing a thousand nodes again for each pixel would make the label lag behind the pointer.
+      if (store.drag && store.drag.over === over && label instanceof HTMLElement) {
+        Object.assign(label.style, positionOf(at));
+      } else changed();
+      store.drag = { task, at, over };
     },
     options,
   );
@@ -100,7 +110,7 @@ export function dragLabel() {
   const { task, at, over } = store.drag;
   return h(
     "div.drag-label",
-    { style: { left: `${at.x}px`, top: `${at.y}px` } },
+    { style: positionOf(at) },
     h("code", {}, clip(shortCommand(task.entry.command), 24)),
     over !== undefined && over !== task.node && [icon("arrow"), h("bdi", {}, over)],
   );
