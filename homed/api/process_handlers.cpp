@@ -94,6 +94,10 @@ Json describe_processes(Daemon& d, const Listed& away, const Asker& asker) {
               {"command", commands[list.size()]}};
     tell_job(item, p.job);
     tell_calls(item, away, pid);
+    if (away.contains(pid)) {
+      item["guest_rss_bytes"] = field<u64>(away.at(pid), "rss_bytes", 0);
+      item["since_ms"] = field<u64>(away.at(pid), "since_ms", 0);
+    }
     if (!p.refusal.empty() && obeys(d, pid, asker)) item["refusal"] = p.refusal;
     list.push_back(std::move(item));
   }

@@ -286,6 +286,7 @@ Json Peers::answer(const Peer& peer, const Json& request) {
   if (op == "explain") return explain(request);
   if (op == "ended") return hosts_.ended_among(request);
   if (op == "move") return give_ticket(peer, request);
+  if (d_.peer_operations.contains(op)) return d_.peer_operations.at(op)(request);
   return refusal("unknown request " + op);
 }
 
@@ -356,6 +357,7 @@ cluster::NodeEntry Peers::told_entry() {
   cluster::NodeEntry entry = own_entry(d_);
   entry.quiet = d_.settings.quiet;
   if (entry.quiet) entry.runnable = entry.held = entry.reserved = entry.told = entry.coming = entry.utilisation = 0;
+  if (entry.quiet) entry.activity.traffic.reset();
   return entry;
 }
 
