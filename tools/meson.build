@@ -76,3 +76,4 @@ if fuse_dep.found()
   omigfs_exe = executable('omigfs', 'omigfs/main.cpp', include_directories: root_inc,
     dependencies: [tree_dep, command_line_dep, cli_dep, fmt_dep, link_dep, fuse_dep], install: true)
 endif
+subdir('monitoring')

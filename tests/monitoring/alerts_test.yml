@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 # For `promtool test rules`. In each case node a is at fault and node b is just short of it.
-rule_files: [../../share/monitoring/alerts.yml]
+rule_files: [../../tools/monitoring/alerts.yml]
 evaluation_interval: 1m
 tests:
   - name: a daemon that is down, but not one that restarts or that belongs to another job

@@ -11,7 +11,7 @@ from pathlib import Path
 import support
 from support import Json, Lab, wait_for
 
-SHIPPED = support.ROOT / "share/monitoring"
+SHIPPED = support.ROOT / "tools/monitoring"
 RULE_TESTS = Path(__file__).with_name("alerts_test.yml")
 VARIABLES = {"$job": ".*", "$instance": ".*", "$__rate_interval": "1m", "$__range": "1m"}
 
