@@ -8,34 +8,18 @@ import { matches, meter, nodeName, search } from "./widgets.js";
 
 const MOST_CHOICES = 8;
 
-/**
- * @param {Task} task
- *
- * @returns {string}
- */
+/** @param {Task} task @returns {string} */
 function nameOf(task) {
   return `${clip(shortCommand(task.entry.command).split(" ")[0], 24)} (${task.pid})`;
 }
 
-/**
- * @param {Answer} answer
- *
- * @param {string} done
- *
- * @param {string} failed
- */
+/** @param {Answer} answer @param {string} done @param {string} failed */
 function report(answer, done, failed) {
   if (answer.ok) toast("done", done);
   else toast("error", `${failed}: ${sentence(answer.reason || "no reason was given")}`);
 }
 
-/**
- * @param {Task} task
- *
- * @param {string} node
- *
- * @returns {Promise<Answer & {freeze_ms?: number}>}
- */
+/** @param {Task} task @param {string} node @returns {Promise<Answer & {freeze_ms?: number}>} */
 async function orderMove(task, node) {
   store.ordered.set(task.key, node);
   changed();
@@ -45,11 +29,7 @@ async function orderMove(task, node) {
   return answer;
 }
 
-/**
- * @param {Task} task
- *
- * @param {string} node
- */
+/** @param {Task} task @param {string} node */
 export async function move(task, node) {
   if (store.ordered.has(task.key) || node === task.node) return;
   const answer = await orderMove(task, node);
@@ -77,11 +57,7 @@ export async function toggleLock(task) {
   report(answer, `${nameOf(task)} ${done}`, `${nameOf(task)} was not ${lock ? "locked" : "unlocked"}`);
 }
 
-/**
- * @param {ClusterNode} node
- *
- * @param {"block" | "unblock" | "drain" | "forget"} action
- */
+/** @param {ClusterNode} node @param {"block" | "unblock" | "drain" | "forget"} action */
 export async function orderNode(node, action) {
   const done = {
     block: "takes no new guests.",
@@ -100,11 +76,7 @@ export function showDialog(view) {
   changed();
 }
 
-/**
- * @param {() => unknown} action
- *
- * @returns {() => void}
- */
+/** @param {() => unknown} action @returns {() => void} */
 function closeAnd(action) {
   return () => {
     showDialog(undefined);
@@ -135,15 +107,7 @@ export function askToDrain(node) {
   ]);
 }
 
-/**
- * @param {Cluster} cluster
- *
- * @param {Task} task
- *
- * @param {string} filter
- *
- * @returns {ClusterNode[]}
- */
+/** @param {Cluster} cluster @param {Task} task @param {string} filter @returns {ClusterNode[]} */
 function destinations(cluster, task, filter) {
   /** @param {ClusterNode} node */
   const rank = (node) => (node.name === filter.trim() ? 0 : node.name === task.home ? 1 : 2);
@@ -154,9 +118,7 @@ function destinations(cluster, task, filter) {
 
 /**
  * Lets the user choose a node by keyboard. The list stands still meanwhile.
- *
  * @param {Cluster} cluster
- *
  * @param {Task} task
  */
 export function askWhereTo(cluster, task) {
@@ -174,11 +136,7 @@ export function askWhereTo(cluster, task) {
       if (step === 0) closeAnd(() => move(task, shown[index].name))();
       changed();
     };
-    /**
-     * @param {ClusterNode} node
-     *
-     * @param {number} at
-     */
+    /** @param {ClusterNode} node @param {number} at */
     const option = (node, at) =>
       h(
         "li",

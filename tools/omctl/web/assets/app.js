@@ -24,7 +24,6 @@ const prefersDark = matchMedia("(prefers-color-scheme: dark)");
 
 /**
  * Reads the user's choice of theme, or stores it. A browser may forbid both.
- *
  * @param {string} [choice]
  */
 function storedTheme(choice) {
@@ -44,11 +43,7 @@ function toggleTheme() {
   changed();
 }
 
-/**
- * @param {Answer} failure
- *
- * @returns {string}
- */
+/** @param {Answer} failure @returns {string} */
 function trouble(failure) {
   if (failure.code === "forbidden")
     return "This link is no longer valid. Open the one that omctl web has printed last.";
@@ -56,11 +51,7 @@ function trouble(failure) {
   return `${what} This page keeps trying.`;
 }
 
-/**
- * @param {string} current
- *
- * @returns {VNode}
- */
+/** @param {string} current @returns {VNode} */
 function header(current) {
   const { cluster, failure } = store;
   const user = cluster && cluster.state.users[cluster.state.uid];
@@ -82,13 +73,7 @@ function header(current) {
   );
 }
 
-/**
- * @param {typeof VIEWS[number]} view
- *
- * @param {string | undefined} selected
- *
- * @returns {VNode}
- */
+/** @param {typeof VIEWS[number]} view @param {string | undefined} selected @returns {VNode} */
 function main(view, selected) {
   const { cluster, failure } = store;
   if (!cluster) {

@@ -13,11 +13,8 @@ let pointer;
 
 /**
  * Returns round local times within a span.
- *
  * @param {number} from In seconds.
- *
  * @param {number} to
- *
  * @param {number} most
  */
 export function timeTicks(from, to, most) {
@@ -33,9 +30,7 @@ export function timeTicks(from, to, most) {
 
 /**
  * Returns a round value at or above all points.
- *
  * @param {Chart} chart
- *
  * @returns {number}
  */
 function topOf(chart) {
@@ -48,15 +43,7 @@ function topOf(chart) {
   return magnitude * ([1, 2, 4, 6, 8].find((each) => each * magnitude >= highest) || 10);
 }
 
-/**
- * @param {Chart} chart
- *
- * @param {number} time
- *
- * @param {boolean} onTheLeft
- *
- * @returns {VNode}
- */
+/** @param {Chart} chart @param {number} time @param {boolean} onTheLeft @returns {VNode} */
 function readout(chart, time, onTheLeft) {
   return h(
     "div.readout",
@@ -75,11 +62,7 @@ function readout(chart, time, onTheLeft) {
   );
 }
 
-/**
- * @param {Chart} chart
- *
- * @returns {VNode}
- */
+/** @param {Chart} chart @returns {VNode} */
 export function chartCard(chart) {
   const width = widthOf(chart.title);
   const [left, right, bottom] = [MARGIN.left, width - MARGIN.right, HEIGHT - MARGIN.bottom];
@@ -90,7 +73,6 @@ export function chartCard(chart) {
   const y = (value) => (bottom - (value / top) * (bottom - MARGIN.top)).toFixed(1);
   /**
    * A line breaks where the node was down or homed did not run.
-   *
    * @param {ChartSeries} series
    */
   const path = (series) =>

@@ -12,19 +12,11 @@ import { card, icon } from "./widgets.js";
 
 const MOST_MOVES = 4;
 
-/**
- * @param {Cluster} cluster
- *
- * @returns {VNode}
- */
+/** @param {Cluster} cluster @returns {VNode} */
 function totals(cluster) {
   const up = cluster.nodes.filter((node) => node.status !== "down");
   const reporting = up.filter((node) => node.reports);
-  /**
-   * @param {ClusterNode[]} nodes
-   *
-   * @param {(node: ClusterNode) => number} value
-   */
+  /** @param {ClusterNode[]} nodes @param {(node: ClusterNode) => number} value */
   const sum = (nodes, value) => nodes.reduce((total, node) => total + value(node), 0);
   const cpus = sum(reporting, (node) => node.cpus);
   const memory = sum(up, (node) => node.total_bytes);
@@ -37,13 +29,7 @@ function totals(cluster) {
     down > 0 && closed > 0 && ", ",
     closed > 0 && `${whole(closed)} closed to guests`,
   ];
-  /**
-   * @param {string} title
-   *
-   * @param {Child} figure
-   *
-   * @param {Child} note
-   */
+  /** @param {string} title @param {Child} figure @param {Child} note */
   const tile = (title, figure, note) =>
     h("div.card.tile", { "data-total": title }, h("h2", {}, title), h("strong", {}, figure), h("span", {}, note));
   return h(
@@ -69,24 +55,15 @@ function totals(cluster) {
   );
 }
 
-/**
- * @param {Cluster} cluster
- *
- * @returns {VNode}
- */
+/** @param {Cluster} cluster @returns {VNode} */
 function latestMoves(cluster) {
   const { transfers, stays, now_ms: now } = cluster.state;
   /**
    * @param {string} key
-   *
    * @param {{home: string, pid: number}} process
-   *
    * @param {string} command
-   *
    * @param {Child} path
-   *
    * @param {Child} note
-   *
    * @param {Child} time
    */
   const item = (key, process, command, path, note, time) =>
@@ -102,11 +79,7 @@ function latestMoves(cluster) {
         h("span.muted.time", {}, time),
       ),
     );
-  /**
-   * @param {string} from
-   *
-   * @param {string} to
-   */
+  /** @param {string} from @param {string} to */
   const path = (from, to) => [h("bdi", {}, from), icon("arrow"), h("bdi", {}, to)];
   const underWay = transfers.map((transfer) => {
     const key = taskKey(transfer.home, transfer.pid);
@@ -153,9 +126,7 @@ function latestMoves(cluster) {
 
 /**
  * Peers that have never answered are in no list of nodes.
- *
  * @param {Cluster} cluster
- *
  * @returns {Child}
  */
 function unreachablePeers(cluster) {
@@ -179,9 +150,7 @@ function unreachablePeers(cluster) {
 
 /**
  * @param {Cluster} cluster
- *
  * @param {string | undefined} name The selected node.
- *
  * @returns {Child}
  */
 export function clusterView(cluster, name) {

@@ -7,13 +7,7 @@ const SVG = "http://www.w3.org/2000/svg";
 /** @type {WeakMap<Node, VNode>} What each node of the document was last patched to. */
 const rendered = new WeakMap();
 
-/**
- * @param {Child[]} children
- *
- * @param {VNode[]} list
- *
- * @returns {VNode[]}
- */
+/** @param {Child[]} children @param {VNode[]} list @returns {VNode[]} */
 function flatten(children, list = []) {
   for (const child of children) {
     if (Array.isArray(child)) flatten(child, list);
@@ -27,13 +21,9 @@ function flatten(children, list = []) {
 /**
  * Describes an element. `selector` is a tag with optional classes, such as "td.number". The property "key" identifies
  * an element among its siblings, "style" is an object, and those that begin with "on" are listeners.
- *
  * @param {string} selector
- *
  * @param {Props} props
- *
  * @param {Child[]} children
- *
  * @returns {VNode}
  */
 export function h(selector, props = {}, ...children) {
@@ -50,13 +40,7 @@ function dispatch(event) {
   if (typeof listener === "function") listener(event);
 }
 
-/**
- * @param {HTMLElement} element
- *
- * @param {unknown} now
- *
- * @param {unknown} before
- */
+/** @param {HTMLElement} element @param {unknown} now @param {unknown} before */
 function patchStyle(element, now, before) {
   const wanted = /** @type {Record<string, string>} */ (now || {});
   const old = /** @type {Record<string, string>} */ (before || {});
@@ -65,13 +49,7 @@ function patchStyle(element, now, before) {
   }
 }
 
-/**
- * @param {HTMLElement} element
- *
- * @param {Props} props
- *
- * @param {Props} old
- */
+/** @param {HTMLElement} element @param {Props} props @param {Props} old */
 function patchProps(element, props, old) {
   for (const name of Object.keys(props).concat(Object.keys(old).filter((each) => !(each in props)))) {
     const value = props[name];
@@ -85,13 +63,7 @@ function patchProps(element, props, old) {
   }
 }
 
-/**
- * @param {VNode} vnode
- *
- * @param {Element} parent
- *
- * @returns {Node}
- */
+/** @param {VNode} vnode @param {Element} parent @returns {Node} */
 function create(vnode, parent) {
   if (vnode.tag === "#text") return document.createTextNode("");
   const isSvg = vnode.tag === "svg" || parent.namespaceURI === SVG;
@@ -100,7 +72,6 @@ function create(vnode, parent) {
 
 /**
  * Returns a function that names each of a list of siblings.
- *
  * @returns {(vnode: VNode) => string}
  */
 function identifier() {
@@ -114,11 +85,7 @@ function identifier() {
   };
 }
 
-/**
- * @param {Element} parent
- *
- * @param {VNode[]} children
- */
+/** @param {Element} parent @param {VNode[]} children */
 function patchChildren(parent, children) {
   const nodes = matchChildren(parent, children);
   let next = parent.firstChild;
@@ -167,11 +134,7 @@ function matchChildren(parent, children) {
   return children.map((vnode, index) => kept.get(names[index]) || create(vnode, parent));
 }
 
-/**
- * @param {Element} parent
- *
- * @param {Child[]} children
- */
+/** @param {Element} parent @param {Child[]} children */
 export function patch(parent, ...children) {
   const focused = document.activeElement;
   patchChildren(parent, flatten(children));
@@ -186,9 +149,7 @@ const widths = new Map();
 
 /**
  * Returns the width that the element with this "data-measure" last had.
- *
  * @param {string} name
- *
  * @returns {number}
  */
 export function widthOf(name) {

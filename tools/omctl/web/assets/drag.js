@@ -9,11 +9,7 @@ import { icon } from "./widgets.js";
 
 const THRESHOLD_PX = 5;
 
-/**
- * @param {Point} point
- *
- * @returns {string | undefined}
- */
+/** @param {Point} point @returns {string | undefined} */
 function nodeAt(point) {
   const element = document.elementFromPoint(point.x, point.y);
   const target = element && element.closest("[data-node]");
@@ -36,11 +32,7 @@ function swallowClick() {
   setTimeout(() => window.removeEventListener("click", swallow, true));
 }
 
-/**
- * @param {Task} task
- *
- * @param {PointerEvent} down
- */
+/** @param {Task} task @param {PointerEvent} down */
 function begin(task, down) {
   if (down.button !== 0 || !down.isPrimary) return;
   const listening = new AbortController();
@@ -82,9 +74,7 @@ function begin(task, down) {
 
 /**
  * Returns the properties of an element by which this process can be dragged.
- *
  * @param {Task} task
- *
  * @returns {Props}
  */
 export function draggable(task) {
@@ -93,9 +83,7 @@ export function draggable(task) {
 
 /**
  * Returns the properties of an element on which processes can be dropped.
- *
  * @param {ClusterNode} node
- *
  * @returns {Props}
  */
 export function dropTarget(node) {

@@ -17,18 +17,13 @@ const CAUSES = new Map([
   ["guest", "arrived as a guest"],
 ]);
 
-/**
- * @param {Stay} stay
- *
- * @returns {string}
- */
+/** @param {Stay} stay @returns {string} */
 export function causeOf(stay) {
   return stay.cause === "remote" ? `sent by ${stay.from}` : CAUSES.get(stay.cause) || "found here";
 }
 
 /**
  * @param {Stay} stay
- *
  * @returns {string | undefined} What follows "because".
  */
 function reasonForArrival(stay) {
@@ -59,15 +54,7 @@ function reasonForArrival(stay) {
   }
 }
 
-/**
- * @param {Task} task
- *
- * @param {Cluster} cluster
- *
- * @param {ProcessAnswer["why"]} why
- *
- * @returns {string}
- */
+/** @param {Task} task @param {Cluster} cluster @param {ProcessAnswer["why"]} why @returns {string} */
 function reasonToStayHome(task, cluster, why = {}) {
   const { settings } = cluster.state;
   if (why.can_move === false && why.reason) {
@@ -82,15 +69,7 @@ function reasonToStayHome(task, cluster, why = {}) {
   return verdict[1].replace(/^that would/, "a move would");
 }
 
-/**
- * @param {Task} task
- *
- * @param {Cluster} cluster
- *
- * @param {Stay[]} stays
- *
- * @param {ProcessAnswer["why"]} why
- */
+/** @param {Task} task @param {Cluster} cluster @param {Stay[]} stays @param {ProcessAnswer["why"]} why */
 export function whyItIsThere(task, cluster, stays, why) {
   if (task.transfer) return `It is on its way from ${task.transfer.from} to ${task.transfer.to}.`;
   if (!task.own) return `It runs here as a guest of ${task.home}, whose page tells why it was sent away.`;

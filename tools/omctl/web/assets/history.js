@@ -27,7 +27,6 @@ let chosen;
 
 /**
  * All nodes of a small cluster; of a large one, this node and the busiest.
- *
  * @param {Cluster} cluster
  */
 function chosenNodes(cluster) {
@@ -40,7 +39,6 @@ function chosenNodes(cluster) {
 
 /**
  * Gives each node its usual colour, or a free one if another has that.
- *
  * @param {ClusterNode[]} nodes
  */
 function coloursOf(nodes) {
@@ -54,15 +52,7 @@ function coloursOf(nodes) {
   return colours;
 }
 
-/**
- * @param {Cluster} cluster
- *
- * @param {ClusterNode[]} nodes
- *
- * @param {Map<number, string>} colours
- *
- * @returns {VNode}
- */
+/** @param {Cluster} cluster @param {ClusterNode[]} nodes @param {Map<number, string>} colours @returns {VNode} */
 function toolbar(cluster, nodes, colours) {
   const small = cluster.nodes.length <= COLOURS;
   /** @param {ClusterNode} node */
@@ -96,13 +86,7 @@ function toolbar(cluster, nodes, colours) {
   );
 }
 
-/**
- * @param {ClusterNode[]} nodes
- *
- * @param {Map<number, string>} colours
- *
- * @returns {Child}
- */
+/** @param {ClusterNode[]} nodes @param {Map<number, string>} colours @returns {Child} */
 function charts(nodes, colours) {
   const ids = nodes.map((node) => node.id);
   const answer = /** @type {HistoryAnswer | undefined} */ (history({ span: span.toLowerCase(), nodes: ids }));
@@ -138,11 +122,7 @@ function charts(nodes, colours) {
   );
 }
 
-/**
- * @param {Cluster} cluster
- *
- * @returns {Child}
- */
+/** @param {Cluster} cluster @returns {Child} */
 export function historyView(cluster) {
   const nodes = chosenNodes(cluster);
   const colours = coloursOf(nodes);

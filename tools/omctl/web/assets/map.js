@@ -25,9 +25,7 @@ let measure = "Load";
 
 /**
  * @param {ClusterNode[]} nodes
- *
  * @param {number} width
- *
  * @returns {Layout | undefined} Nothing if they do not fit.
  */
 function ringLayout(nodes, width) {
@@ -51,13 +49,7 @@ function ringLayout(nodes, width) {
   return { width, height, radius, ring: true, places };
 }
 
-/**
- * @param {ClusterNode[]} nodes
- *
- * @param {number} width
- *
- * @returns {Layout}
- */
+/** @param {ClusterNode[]} nodes @param {number} width @returns {Layout} */
 function gridLayout(nodes, width) {
   const inner = width - 32;
   const wanted = Math.max(11, Math.min(64, Math.sqrt((inner * 420) / nodes.length)));
@@ -75,9 +67,7 @@ function gridLayout(nodes, width) {
 
 /**
  * Returns a curve that bends to its right, so that the two directions between two nodes stay apart.
- *
  * @param {Layout} layout
- *
  * @param {{from: string, to: string}} edge
  */
 function curve(layout, edge) {
@@ -91,13 +81,7 @@ function curve(layout, edge) {
     bend.y += 0.6 * (layout.height / 2 - bend.y);
   }
   const gap = layout.ring ? layout.radius + 5 : 0;
-  /**
-   * @param {Point} end
-   *
-   * @param {number} distance
-   *
-   * @returns {Point}
-   */
+  /** @param {Point} end @param {number} distance @returns {Point} */
   const inset = (end, distance) => {
     const share = distance / Math.hypot(bend.x - end.x, bend.y - end.y);
     return { x: end.x + (bend.x - end.x) * share, y: end.y + (bend.y - end.y) * share };
@@ -112,15 +96,7 @@ function curve(layout, edge) {
   };
 }
 
-/**
- * @param {Cluster} cluster
- *
- * @param {Layout} layout
- *
- * @param {ClusterNode} selected
- *
- * @returns {Child}
- */
+/** @param {Cluster} cluster @param {Layout} layout @param {ClusterNode} selected @returns {Child} */
 function lines(cluster, layout, selected) {
   /** @param {Edge} edge */
   const touches = (edge) => edge.from === selected.name || edge.to === selected.name;
@@ -154,21 +130,9 @@ function lines(cluster, layout, selected) {
     });
 }
 
-/**
- * @param {Cluster} cluster
- *
- * @param {Layout} layout
- *
- * @returns {Child}
- */
+/** @param {Cluster} cluster @param {Layout} layout @returns {Child} */
 function moves(cluster, layout) {
-  /**
-   * @param {string} kind
-   *
-   * @param {string} key
-   *
-   * @param {{from: string, to: string}} edge
-   */
+  /** @param {string} kind @param {string} key @param {{from: string, to: string}} edge */
   const draw = (kind, key, edge) => {
     const line = curve(layout, edge);
     return (
@@ -187,11 +151,7 @@ function moves(cluster, layout) {
   ];
 }
 
-/**
- * @param {ClusterNode} node
- *
- * @returns {string}
- */
+/** @param {ClusterNode} node @returns {string} */
 function summary(node) {
   if (!node.reports) return `${node.name}: ${node.status}`;
   return (
@@ -200,15 +160,7 @@ function summary(node) {
   );
 }
 
-/**
- * @param {ClusterNode} node
- *
- * @param {ClusterNode} selected
- *
- * @param {Point} at
- *
- * @returns {Props}
- */
+/** @param {ClusterNode} node @param {ClusterNode} selected @param {Point} at @returns {Props} */
 function nodeProps(node, selected, at) {
   return {
     key: node.name,
@@ -221,13 +173,9 @@ function nodeProps(node, selected, at) {
 
 /**
  * The dots above a node: the processes there that this node knows, the busiest first.
- *
  * @param {Cluster} cluster
- *
  * @param {ClusterNode} node
- *
  * @param {number} orbit
- *
  * @returns {Child}
  */
 function processDots(cluster, node, orbit) {
@@ -261,17 +209,7 @@ function processDots(cluster, node, orbit) {
   });
 }
 
-/**
- * @param {Cluster} cluster
- *
- * @param {Layout} layout
- *
- * @param {ClusterNode} node
- *
- * @param {Props} props
- *
- * @returns {VNode}
- */
+/** @param {Cluster} cluster @param {Layout} layout @param {ClusterNode} node @param {Props} props @returns {VNode} */
 function ringNode(cluster, layout, node, props) {
   const { radius } = layout;
   const large = radius > 30;
@@ -296,17 +234,7 @@ function ringNode(cluster, layout, node, props) {
   );
 }
 
-/**
- * @param {Layout} layout
- *
- * @param {ClusterNode} node
- *
- * @param {number} share
- *
- * @param {Props} props
- *
- * @returns {VNode}
- */
+/** @param {Layout} layout @param {ClusterNode} node @param {number} share @param {Props} props @returns {VNode} */
 function gridNode(layout, node, share, props) {
   const r = Number(layout.radius.toFixed(1));
   const heat = node.reports ? Math.min(HEAT_STEPS - 1, Math.floor(share * HEAT_STEPS)) : "none";
@@ -322,15 +250,7 @@ function gridNode(layout, node, share, props) {
   );
 }
 
-/**
- * @param {Cluster} cluster
- *
- * @param {boolean} ring
- *
- * @param {number} busiest
- *
- * @returns {VNode}
- */
+/** @param {Cluster} cluster @param {boolean} ring @param {number} busiest @returns {VNode} */
 function legend(cluster, ring, busiest) {
   if (ring) {
     const alone = cluster.nodes.length === 1;
@@ -358,13 +278,7 @@ function legend(cluster, ring, busiest) {
   );
 }
 
-/**
- * @param {Cluster} cluster
- *
- * @param {ClusterNode} selected
- *
- * @returns {VNode}
- */
+/** @param {Cluster} cluster @param {ClusterNode} selected @returns {VNode} */
 export function mapCard(cluster, selected) {
   const width = widthOf("map");
   const layout = ringLayout(cluster.nodes, width) || gridLayout(cluster.nodes, width);

@@ -1,33 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
 // Turns homed's answers into what the views show.
 
-/**
- * @param {string} home
- *
- * @param {number} pid
- *
- * @returns {string}
- */
+/** @param {string} home @param {number} pid @returns {string} */
 export function taskKey(home, pid) {
   return `${pid}@${home}`;
 }
 
-/**
- * @param {NodeEntry} entry
- *
- * @returns {NodeStatus}
- */
+/** @param {NodeEntry} entry @returns {NodeStatus} */
 function statusOf(entry) {
   if (entry.state !== "up") return entry.state === "down" ? "down" : "incompatible";
   if (entry.quiet) return "quiet";
   return entry.accepts ? "up" : "blocked";
 }
 
-/**
- * @param {NodeEntry} entry
- *
- * @returns {ClusterNode}
- */
+/** @param {NodeEntry} entry @returns {ClusterNode} */
 function nodeOf(entry) {
   const status = statusOf(entry);
   const reports = status !== "down" && (entry.self || !entry.quiet);
@@ -44,7 +30,6 @@ function nodeOf(entry) {
 
 /**
  * Gossip drops a silent node after some minutes, and then only its name is left.
- *
  * @param {StateAnswer} state
  */
 function nodesOf(state) {
@@ -59,13 +44,7 @@ function nodesOf(state) {
   return entries.map(nodeOf).sort((a, b) => a.id - b.id);
 }
 
-/**
- * @param {StateAnswer} state
- *
- * @param {Cluster | undefined} previous
- *
- * @returns {Map<string, Task>}
- */
+/** @param {StateAnswer} state @param {Cluster | undefined} previous @returns {Map<string, Task>} */
 function tasksOf(state, previous) {
   const transfers = new Map(state.transfers.map((each) => [taskKey(each.home, each.pid), each]));
   const elapsed = previous ? state.now_ms - previous.state.now_ms : 0;
@@ -92,25 +71,15 @@ function tasksOf(state, previous) {
 
 /**
  * This node knows its own processes and guests exactly. The rest is gossip.
- *
  * @param {string} self
- *
  * @param {ClusterNode[]} nodes
- *
  * @param {Map<string, Task>} tasks
- *
  * @returns {Map<string, Edge>}
  */
 function edgesOf(self, nodes, tasks) {
   /** @type {Map<string, Edge>} */
   const edges = new Map();
-  /**
-   * @param {string} from
-   *
-   * @param {string} to
-   *
-   * @param {number} count
-   */
+  /** @param {string} from @param {string} to @param {number} count */
   const add = (from, to, count) => {
     const key = JSON.stringify([from, to]);
     const edge = edges.get(key) || { from, to, count: 0 };
@@ -128,13 +97,7 @@ function edgesOf(self, nodes, tasks) {
   return edges;
 }
 
-/**
- * @param {StateAnswer} state
- *
- * @param {Cluster | undefined} previous
- *
- * @returns {Cluster}
- */
+/** @param {StateAnswer} state @param {Cluster | undefined} previous @returns {Cluster} */
 export function clusterOf(state, previous) {
   const nodes = nodesOf(state);
   const tasks = tasksOf(state, previous);
@@ -167,9 +130,7 @@ export function movesBetween(before, now) {
 
 /**
  * Returns true if homed might carry out this move.
- *
  * @param {Task} task
- *
  * @param {ClusterNode} node
  */
 export function canMoveTo(task, node) {
@@ -179,11 +140,8 @@ export function canMoveTo(task, node) {
 
 /**
  * Orders the nodes by how much room they have.
- *
  * @param {ClusterNode} a
- *
  * @param {ClusterNode} b
- *
  * @returns {number}
  */
 export function byRoom(a, b) {

@@ -13,21 +13,9 @@ const MOST_LISTED = 5;
 const table = new Table("ID", 25);
 let filter = "";
 
-/**
- * @param {ClusterNode} node
- *
- * @param {number} value
- *
- * @returns {number | undefined}
- */
+/** @param {ClusterNode} node @param {number} value @returns {number | undefined} */
 const told = (node, value) => (node.reports ? value : undefined);
-/**
- * @param {ClusterNode} node
- *
- * @param {number} value
- *
- * @returns {number | undefined}
- */
+/** @param {ClusterNode} node @param {number} value @returns {number | undefined} */
 const ifUp = (node, value) => (node.status === "down" ? undefined : value);
 
 /** @param {ClusterNode} node */
@@ -39,21 +27,13 @@ const cpuMeter = (node) => meter(told(node, node.utilisation), percent(node.util
 const memoryMeter = (node) =>
   meter(ifUp(node, node.memory), `${percent(node.memory)} of ${bytes(node.total_bytes)}`, 0.9);
 
-/**
- * @param {Cluster} cluster
- *
- * @returns {Column<ClusterNode>[]}
- */
+/** @param {Cluster} cluster @returns {Column<ClusterNode>[]} */
 function columns(cluster) {
   /**
    * @param {string} title
-   *
    * @param {string} style
-   *
    * @param {(node: ClusterNode) => number | undefined} value
-   *
    * @param {(value: number) => string} format
-   *
    * @returns {Column<ClusterNode>}
    */
   const figure = (title, style, value, format) => ({
@@ -83,13 +63,7 @@ function columns(cluster) {
   ];
 }
 
-/**
- * @param {Cluster} cluster
- *
- * @param {ClusterNode} selected
- *
- * @returns {VNode}
- */
+/** @param {Cluster} cluster @param {ClusterNode} selected @returns {VNode} */
 export function nodeTable(cluster, selected) {
   const nodes = cluster.nodes.filter((node) => matches(filter, node.name, node.endpoint, node.status));
   /** @param {ClusterNode} node */
@@ -108,24 +82,10 @@ export function nodeTable(cluster, selected) {
   );
 }
 
-/**
- * @param {Cluster} cluster
- *
- * @param {ClusterNode} node
- *
- * @param {Task[]} ours
- *
- * @returns {Child}
- */
+/** @param {Cluster} cluster @param {ClusterNode} node @param {Task[]} ours @returns {Child} */
 function nodeActions(cluster, node, ours) {
   const { administrator, settings, lost = [] } = cluster.state;
-  /**
-   * @param {string} text
-   *
-   * @param {boolean} enabled
-   *
-   * @param {() => unknown} onclick
-   */
+  /** @param {string} text @param {boolean} enabled @param {() => unknown} onclick */
   const button = (text, enabled, onclick) => h("button.button", { disabled: !enabled, onclick }, text);
   if (node.status === "down") {
     const isLost = lost.some((each) => each.name === node.name);
@@ -154,11 +114,7 @@ function nodeActions(cluster, node, ours) {
   ];
 }
 
-/**
- * @param {Task[]} tasks
- *
- * @returns {Child}
- */
+/** @param {Task[]} tasks @returns {Child} */
 function residents(tasks) {
   const busiest = [...tasks].sort((a, b) => b.entry.cpu_ms - a.entry.cpu_ms).slice(0, MOST_LISTED);
   /** @param {Task} task */
@@ -195,13 +151,7 @@ function residents(tasks) {
   );
 }
 
-/**
- * @param {Cluster} cluster
- *
- * @param {ClusterNode} node
- *
- * @returns {VNode}
- */
+/** @param {Cluster} cluster @param {ClusterNode} node @returns {VNode} */
 export function nodePanel(cluster, node) {
   const tasks = [...cluster.tasks.values()];
   const { uid, administrator, problems } = cluster.state;

@@ -10,11 +10,7 @@ import { colourOf, facts, icon, meter, nodeName } from "./widgets.js";
 // To tell whether a process can move, homed reads all its mappings. So this is asked seldom, and when it has moved.
 const details = query("process", 10000);
 
-/**
- * @param {Transfer} transfer
- *
- * @returns {Child}
- */
+/** @param {Transfer} transfer @returns {Child} */
 export function progressOf(transfer) {
   const { done_bytes: done, total_bytes: total } = transfer;
   if (done === undefined || total === undefined) return `moving for ${duration(transfer.elapsed_ms)}`;
@@ -24,11 +20,8 @@ export function progressOf(transfer) {
 
 /**
  * An earlier process may have had the same pid.
- *
  * @param {Stay[]} stays
- *
  * @param {boolean} runs
- *
  * @returns {Stay[]}
  */
 function staysOfLatest(stays, runs) {
@@ -38,13 +31,7 @@ function staysOfLatest(stays, runs) {
     : stays.filter((stay) => stay.start_ticks === last.start_ticks);
 }
 
-/**
- * @param {Cluster} cluster
- *
- * @param {Stay[]} stays
- *
- * @returns {Child}
- */
+/** @param {Cluster} cluster @param {Stay[]} stays @returns {Child} */
 function itinerary(cluster, stays) {
   /** @param {Stay} stay */
   const length = (stay) => Math.max(1, (stay.ended_ms || cluster.state.now_ms) - stay.began_ms);
@@ -77,11 +64,7 @@ function itinerary(cluster, stays) {
   );
 }
 
-/**
- * @param {Task} task
- *
- * @returns {Child}
- */
+/** @param {Task} task @returns {Child} */
 function figures(task) {
   const { home_wait_ms: waited, since_ms: since, calls, calls_local: local } = task.entry;
   const share = waited !== undefined && since ? ` (${percent(waited / since)} of this stay)` : "";
@@ -98,13 +81,7 @@ function figures(task) {
   ]);
 }
 
-/**
- * @param {Cluster} cluster
- *
- * @param {Task} task
- *
- * @returns {Child}
- */
+/** @param {Cluster} cluster @param {Task} task @returns {Child} */
 function buttons(cluster, task) {
   const moving = task.transfer !== undefined;
   return h(
@@ -127,13 +104,7 @@ function buttons(cluster, task) {
   );
 }
 
-/**
- * @param {Cluster} cluster
- *
- * @param {string} key
- *
- * @returns {VNode}
- */
+/** @param {Cluster} cluster @param {string} key @returns {VNode} */
 export function processPanel(cluster, key) {
   const task = cluster.tasks.get(key);
   const at = key.indexOf("@");

@@ -27,13 +27,7 @@ let targetFilter = "";
 /** @type {ClusterNode[]} The drop targets stand still during a drag. */
 let targets = [];
 
-/**
- * @param {Cluster} cluster
- *
- * @param {Task} task
- *
- * @returns {Child}
- */
+/** @param {Cluster} cluster @param {Task} task @returns {Child} */
 function place(cluster, task) {
   const target = task.transfer ? task.transfer.to : store.ordered.get(task.key);
   if (target !== undefined && target !== task.node) return h("span.moving", {}, icon("arrow"), h("bdi", {}, target));
@@ -44,11 +38,7 @@ function place(cluster, task) {
   ];
 }
 
-/**
- * @param {Cluster} cluster
- *
- * @returns {Column<Task>[]}
- */
+/** @param {Cluster} cluster @returns {Column<Task>[]} */
 function columns(cluster) {
   /** @param {Task} task */
   const memory = (task) => task.memory;
@@ -79,13 +69,7 @@ function columns(cluster) {
   ];
 }
 
-/**
- * @param {Cluster} cluster
- *
- * @param {Task} task
- *
- * @param {KeyboardEvent} event
- */
+/** @param {Cluster} cluster @param {Task} task @param {KeyboardEvent} event */
 function shortcut(cluster, task, event) {
   if (event.ctrlKey || event.metaKey || event.altKey || event.repeat || !["m", "h", "l"].includes(event.key)) return;
   event.preventDefault();
@@ -96,9 +80,7 @@ function shortcut(cluster, task, event) {
 
 /**
  * In a large cluster these are this node and those with the most room, unless the user looks for others.
- *
  * @param {Cluster} cluster
- *
  * @returns {Child}
  */
 function dropTargets(cluster) {
@@ -136,13 +118,7 @@ function dropTargets(cluster) {
   );
 }
 
-/**
- * @param {Cluster} cluster
- *
- * @param {string | undefined} selected
- *
- * @returns {Child}
- */
+/** @param {Cluster} cluster @param {string | undefined} selected @returns {Child} */
 function processTable(cluster, selected) {
   if (cluster.tasks.size === 0) {
     return empty("No program runs under omig here", "Start one with ", h("code", {}, "omctl run -- COMMAND"), ".");
@@ -159,11 +135,7 @@ function processTable(cluster, selected) {
     onkeydown: (/** @type {KeyboardEvent} */ event) => shortcut(cluster, task, event),
     ...draggable(task),
   });
-  /**
-   * @param {string} key
-   *
-   * @param {string} text
-   */
+  /** @param {string} key @param {string} text */
   const hint = (key, text) => h("span", {}, h("kbd", {}, key), text);
   return [
     table.view("processes", columns(cluster), tasks, rowProps),
@@ -179,13 +151,7 @@ function processTable(cluster, selected) {
   ];
 }
 
-/**
- * @param {Cluster} cluster
- *
- * @param {string | undefined} selected
- *
- * @returns {Child}
- */
+/** @param {Cluster} cluster @param {string | undefined} selected @returns {Child} */
 export function processesView(cluster, selected) {
   const tools = [
     segmented("Show", Object.keys(KINDS), kind, (choice) => (kind = choice)),

@@ -46,13 +46,9 @@ export function changed() {
 
 /**
  * Calls the server. Every failure is an answer with a reason.
- *
  * @param {string} name
- *
  * @param {object} body
- *
  * @param {number} timeout In milliseconds; 0 is none.
- *
  * @returns {Promise<Answer>}
  */
 export async function call(name, body = {}, timeout = QUERY_TIMEOUT_MS) {
@@ -92,7 +88,6 @@ let latestPoll = Promise.resolve();
 
 /**
  * Polls one after the other, so that an older snapshot never replaces a newer one.
- *
  * @returns {Promise<void>}
  */
 export function refresh() {
@@ -112,11 +107,8 @@ export async function pollForever() {
 
 /**
  * Returns a function that gives the latest answer to a call, and repeats the call when that answer is too old.
- *
  * @param {string} name
- *
  * @param {number} maxAge In milliseconds.
- *
  * @returns {(body: object) => Answer | undefined}
  */
 export function query(name, maxAge) {
@@ -144,11 +136,7 @@ export function dismiss(id) {
   changed();
 }
 
-/**
- * @param {"done" | "error"} kind
- *
- * @param {string} text
- */
+/** @param {"done" | "error"} kind @param {string} text */
 export function toast(kind, text) {
   const id = ++lastId;
   store.toasts = [...store.toasts.slice(-2), { id, kind, text }];
@@ -162,22 +150,12 @@ export function route() {
   return { view: view || "cluster", selected: new URLSearchParams(selection).get("id") || undefined };
 }
 
-/**
- * @param {string} view
- *
- * @param {string} [selected]
- *
- * @returns {string}
- */
+/** @param {string} view @param {string} [selected] @returns {string} */
 export function linkTo(view, selected) {
   return `#${view}${selected === undefined ? "" : `?${new URLSearchParams({ id: selected })}`}`;
 }
 
-/**
- * @param {string} view
- *
- * @param {string} [selected]
- */
+/** @param {string} view @param {string} [selected] */
 export function go(view, selected) {
   location.hash = linkTo(view, selected);
 }

@@ -16,9 +16,7 @@ let mostRows = PAGE_ROWS;
 
 /**
  * Groups the stays by process, the most recently active first.
- *
  * @param {TimelineAnswer} answer
- *
  * @returns {Stay[][]}
  */
 function rowsOf(answer) {
@@ -37,17 +35,7 @@ function rowsOf(answer) {
     .sort((a, b) => end(b) - end(a) || a[0].began_ms - b[0].began_ms);
 }
 
-/**
- * @param {Cluster} cluster
- *
- * @param {Stay[][]} rows
- *
- * @param {number} earliest
- *
- * @param {number} now
- *
- * @returns {VNode}
- */
+/** @param {Cluster} cluster @param {Stay[][]} rows @param {number} earliest @param {number} now @returns {VNode} */
 function gantt(cluster, rows, earliest, now) {
   const from = Math.min(now - 60000, Math.max(earliest, Math.min(...rows.map((row) => row[0].began_ms))));
   /** @param {number} time */
@@ -104,9 +92,7 @@ function gantt(cluster, rows, earliest, now) {
 
 /**
  * @param {Cluster} cluster
- *
  * @param {number} span In seconds.
- *
  * @returns {Child}
  */
 function content(cluster, span) {
@@ -135,9 +121,7 @@ function content(cluster, span) {
 
 /**
  * @param {Cluster} cluster
- *
  * @param {number} span In seconds.
- *
  * @returns {VNode}
  */
 export function timelineCard(cluster, span) {

@@ -19,62 +19,36 @@ const ICONS = {
 
 const STATUS_TEXTS = { up: "Up", blocked: "Blocked", quiet: "Quiet", incompatible: "Incompatible", down: "Down" };
 
-/**
- * @param {keyof typeof ICONS} name
- *
- * @returns {VNode}
- */
+/** @param {keyof typeof ICONS} name @returns {VNode} */
 export function icon(name) {
   return h("svg.icon", { class: name, viewBox: "0 0 16 16", "aria-hidden": "true" }, h("path", { d: ICONS[name] }));
 }
 
-/**
- * @param {{id: number} | undefined} node
- *
- * @returns {string}
- */
+/** @param {{id: number} | undefined} node @returns {string} */
 export function colourOf(node) {
   return node ? `var(--series-${(node.id - 1) % COLOURS})` : "var(--faint)";
 }
 
-/**
- * @param {string} colour
- *
- * @returns {VNode}
- */
+/** @param {string} colour @returns {VNode} */
 export function swatch(colour) {
   return h("i.swatch", { style: { background: colour } });
 }
 
-/**
- * @param {Cluster} cluster
- *
- * @param {string} name
- *
- * @returns {VNode}
- */
+/** @param {Cluster} cluster @param {string} name @returns {VNode} */
 export function nodeName(cluster, name) {
   return h("span.node-name", {}, swatch(colourOf(cluster.byName.get(name))), h("bdi", {}, name));
 }
 
-/**
- * @param {ClusterNode} node
- *
- * @returns {VNode}
- */
+/** @param {ClusterNode} node @returns {VNode} */
 export function statusBadge(node) {
   return h("span.badge", { class: node.status }, STATUS_TEXTS[node.status]);
 }
 
 /**
  * A bar with its figure.
- *
  * @param {number | undefined} share
- *
  * @param {string} text
- *
  * @param {number} alarm The share at which the bar changes its colour.
- *
  * @returns {VNode}
  */
 export function meter(share, text, alarm = Infinity) {
@@ -83,35 +57,17 @@ export function meter(share, text, alarm = Infinity) {
   return h("span.meter", {}, h("span.bar", {}, fill), h("span.figure", {}, share === undefined ? NONE : text));
 }
 
-/**
- * @param {string} title
- *
- * @param {Child} tools
- *
- * @param {Child[]} content
- *
- * @returns {VNode}
- */
+/** @param {string} title @param {Child} tools @param {Child[]} content @returns {VNode} */
 export function card(title, tools, ...content) {
   return h("section.card", { key: title }, h("header", {}, h("h2", {}, title), tools), content);
 }
 
-/**
- * @param {string} title
- *
- * @param {Child[]} advice
- *
- * @returns {VNode}
- */
+/** @param {string} title @param {Child[]} advice @returns {VNode} */
 export function empty(title, ...advice) {
   return h("div.empty", {}, icon("inbox"), h("strong", {}, title), h("p", {}, advice));
 }
 
-/**
- * @param {[string, Child][]} pairs
- *
- * @returns {VNode}
- */
+/** @param {[string, Child][]} pairs @returns {VNode} */
 export function facts(pairs) {
   const known = pairs.filter(([, value]) => value !== undefined && value !== false);
   return h(
@@ -121,15 +77,7 @@ export function facts(pairs) {
   );
 }
 
-/**
- * @param {string} label
- *
- * @param {string[]} choices
- *
- * @param {string} chosen
- *
- * @param {(choice: string) => void} choose
- */
+/** @param {string} label @param {string[]} choices @param {string} chosen @param {(choice: string) => void} choose */
 export function segmented(label, choices, chosen, choose) {
   /** @param {string} choice */
   const button = (choice) => {
@@ -142,15 +90,7 @@ export function segmented(label, choices, chosen, choose) {
   return h("div.segmented", { role: "group", "aria-label": label }, choices.map(button));
 }
 
-/**
- * @param {string} label
- *
- * @param {string} value
- *
- * @param {(text: string) => void} set
- *
- * @param {Props} more
- */
+/** @param {string} label @param {string} value @param {(text: string) => void} set @param {Props} more */
 export function search(label, value, set, more = {}) {
   /** @param {Event} event */
   const oninput = (event) => {
@@ -162,9 +102,7 @@ export function search(label, value, set, more = {}) {
 
 /**
  * Returns true if each word of the filter occurs in one of the texts.
- *
  * @param {string} filter
- *
  * @param {string[]} texts
  */
 export function matches(filter, ...texts) {
@@ -179,13 +117,11 @@ const collator = new Intl.Collator("en", { numeric: true });
 
 /**
  * A table that is sorted by a click on a heading, and shows many rows a page at a time.
- *
  * @template T
  */
 export class Table {
   /**
    * @param {string} column The title of the column by which it is sorted at first.
-   *
    * @param {number} pageSize
    */
   constructor(column, pageSize) {
@@ -195,11 +131,7 @@ export class Table {
     this.page = 0;
   }
 
-  /**
-   * @param {Column<T>} column
-   *
-   * @returns {VNode}
-   */
+  /** @param {Column<T>} column @returns {VNode} */
   heading(column) {
     const active = column.title === this.sorting.column;
     const direction = this.sorting.descending ? "descending" : "ascending";
@@ -215,11 +147,8 @@ export class Table {
 
   /**
    * Rows without a value come last in both directions.
-   *
    * @param {Column<T>} column
-   *
    * @param {T[]} rows
-   *
    * @returns {T[]}
    */
   sorted(column, rows) {
@@ -231,21 +160,11 @@ export class Table {
     });
   }
 
-  /**
-   * @param {number} count
-   *
-   * @returns {Child}
-   */
+  /** @param {number} count @returns {Child} */
   pager(count) {
     const first = this.page * this.pageSize;
     const last = Math.min(first + this.pageSize, count);
-    /**
-     * @param {string} text
-     *
-     * @param {number} step
-     *
-     * @param {boolean} disabled
-     */
+    /** @param {string} text @param {number} step @param {boolean} disabled */
     const button = (text, step, disabled) => {
       const onclick = () => {
         this.page += step;
@@ -265,15 +184,7 @@ export class Table {
     );
   }
 
-  /**
-   * @param {string} name
-   *
-   * @param {Column<T>[]} columns
-   *
-   * @param {T[]} rows
-   *
-   * @param {(row: T) => Props} rowProps
-   */
+  /** @param {string} name @param {Column<T>[]} columns @param {T[]} rows @param {(row: T) => Props} rowProps */
   view(name, columns, rows, rowProps) {
     this.page = Math.max(0, Math.min(this.page, Math.ceil(rows.length / this.pageSize) - 1));
     const by = columns.find((column) => column.title === this.sorting.column) || columns[0];
@@ -308,7 +219,6 @@ export class Table {
 
 /**
  * The arrow keys go from row to row, and Enter is a click.
- *
  * @param {KeyboardEvent} event
  */
 function moveFocus(event) {
