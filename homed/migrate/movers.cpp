@@ -40,6 +40,13 @@ struct Movers::Mover {
 
   Mover(asio::io_context& io, Fd fd) : socket(io, fd.release()), idle(io) {}
 
+  // The mover stays as a file server for as long as hosts use it.
+  void retire() {
+    constexpr std::string_view kOrder = R"({"op":"retire"})";
+    send(socket.native_handle(), kOrder.data(), kOrder.size(), MSG_DONTWAIT | MSG_NOSIGNAL);
+    socket.close();
+  }
+
   asio::posix::stream_descriptor socket;  // Closing it makes the mover end.
   asio::steady_timer idle;
   std::optional<MoverUser> user;
@@ -64,7 +71,7 @@ void Movers::make_room() {
   if (movers_.size() < kMostIdleMovers) return;
   std::erase_if(movers_, [](const auto& entry) {
     Mover& mover = *entry.second;
-    if (mover.orders.empty()) mover.socket.close();
+    if (mover.orders.empty()) mover.retire();
     return mover.orders.empty();
   });
 }
@@ -117,7 +124,7 @@ void Movers::after_order(const std::shared_ptr<Mover>& mover) {
     const auto idle = weak.lock();
     if (cancelled || !idle || !idle->orders.empty()) return;
     forget(*idle);
-    idle->socket.close();
+    idle->retire();
   });
 }
 

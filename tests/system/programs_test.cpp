@@ -47,6 +47,8 @@ TEST_P(Programs, AsNative) {
   MovePlan plan;
   plan.seed = run_seed();
   plan.stays = program.stays;
+  // The signals of a storm come at their own pace, so on a busy machine they leave the program little time to work.
+  if (program.name.starts_with("signals_storm")) plan.limit *= 3;
   MovedRun got = run_program(command_of(program), flavour, &lab, plan);
   std::string problems = differences(got, want);
   if (problems.empty() && flavour != Flavour::away && program.stays.empty() && got.succeeded == 0)

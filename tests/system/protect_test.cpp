@@ -77,7 +77,10 @@ class Protect : public testing::Test {
   }
   // It works and does nothing else any more, and its last image is of after all that it has done.
   bool is_as_in_its_image() {
-    const auto calls = [&] { return told_by(2, "guests").value("calls", u64{0}); };
+    const auto calls = [&] {
+      const nlohmann::json guest = told_by(2, "guests");
+      return guest.value("calls", u64{0}) + guest.value("calls_local", u64{0});
+    };
     const u64 before = calls();
     return wait_until([&] { return calls() > before + 10 && told_by(2, "guests").value("image_holds", false); });
   }

@@ -24,7 +24,16 @@ std::optional<Token> token_of_guest(pid_t pid) {
 
 FileServer::FileServer() : wakeup_(eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK)) {}
 
+void FileServer::await_sessions() {
+  if (thread_.joinable()) thread_.join();
+}
+
 FileServer::~FileServer() {
+  {
+    const std::lock_guard lock(mutex_);
+    is_stopping_ = true;
+  }
+  eventfd_write(wakeup_.get(), 1);
   if (thread_.joinable()) thread_.join();
 }
 
@@ -52,6 +61,7 @@ void FileServer::add_session(Fd connection, const SessionNonce& nonce, const Tok
 bool FileServer::take_new_sessions() {
   const std::lock_guard lock(mutex_);
   sessions_.splice(sessions_.end(), new_sessions_);
+  if (is_stopping_) sessions_.clear();
   return is_running_ = !sessions_.empty();
 }
 

@@ -17,11 +17,13 @@ class FileServer {
   FileServer();
   FileServer(const FileServer&) = delete;
   FileServer& operator=(const FileServer&) = delete;
-  // Waits until all sessions have ended.
+  // Ends all sessions, after which their hosts leave lookups to the deputies.
   ~FileServer();
 
   // Takes a connection whose hello homed has checked. Only the owner's thread may call this.
   void add_session(Fd connection, const SessionNonce& nonce, const Token& secret, wire::Cipher cipher);
+  // Waits until all sessions have ended by themselves.
+  void await_sessions();
 
  private:
   using Clock = std::chrono::steady_clock;
@@ -46,6 +48,7 @@ class FileServer {
   std::mutex mutex_;  // Protects the following fields.
   std::list<Session> new_sessions_;
   bool is_running_ = false;
+  bool is_stopping_ = false;
 };
 
 }  // namespace omig::host

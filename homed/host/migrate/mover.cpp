@@ -57,6 +57,7 @@ class Mover {
       if (events[1].revents != 0) answer_ended_moves();
       if (events[0].revents != 0) receive_order();
     }
+    if (is_retired_) files_.await_sessions();
   }
 
  private:
@@ -81,7 +82,12 @@ class Mover {
     if (got < 0 && (errno == EINTR || errno == EAGAIN)) return;
     const Json order = got > 0 ? json_from({packet_.data(), static_cast<size_t>(got)}) : Json();
     if (!order.is_object()) return orders_.reset();
-    if (text_field(order, "op") == "files") return serve_files(order, std::move(connection));
+    const std::string op = text_field(order, "op");
+    if (op == "files") return serve_files(order, std::move(connection));
+    if (op == "retire") {
+      is_retired_ = true;
+      return orders_.reset();
+    }
     const u64 id = field<u64>(order, "id", 0);
     Expected<DepartOptions> options = parse_order(order, defaults_);
     if (options)
@@ -140,7 +146,8 @@ class Mover {
     if (orders_) send(orders_.get(), text.data(), text.size(), MSG_NOSIGNAL);
   }
 
-  FileServer files_;  // It is destroyed last, because that waits for its sessions.
+  FileServer files_;
+  bool is_retired_ = false;  // Without that order, the end of the orders means that homed is gone.
   Fd orders_;
   const Fd ended_{eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK)};  // A thread writes to it when its move has ended.
   RingPool rings_{kRings};
