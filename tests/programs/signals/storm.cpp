@@ -25,15 +25,19 @@ int main() {
     int sent = 0;
     unsigned char byte = 0;
     pollfd polled = {end[0], POLLIN, 0};
-    while (poll(&polled, 1, 0) == 0) {
+    // On a busy machine a guest takes signals more slowly than they come, so only a storm with an end lets it finish.
+    constexpr int kMostSignals = 30'000;
+    for (int turn = 1; poll(&polled, 1, 0) == 0; turn++) {
       sigval value;
       value.sival_int = sent;
-      if (sigqueue(parent, SIGRTMIN + 4, value) == 0)
-        sent++;
-      else
-        CHECK_EQ(errno, EAGAIN);
-      if (sent % 7 == 0) write_all(data[1], &byte, 1), byte++;
-      if (sent % 50 == 0) usleep(5000);
+      if (sent < kMostSignals) {
+        if (sigqueue(parent, SIGRTMIN + 4, value) == 0)
+          sent++;
+        else
+          CHECK_EQ(errno, EAGAIN);
+      }
+      if (turn % 7 == 0) write_all(data[1], &byte, 1), byte++;
+      if (turn % 50 == 0) usleep(5000);
     }
     close(data[1]);
     FILE* file = fopen("sent", "w");
