@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Runs clang-tidy on C and C++ files, with the flags that the build uses for them.
 
-clang-tidy spends nearly all its time in the headers of the standard library, Asio, JSON and GoogleTest. Files with the
-same flags are therefore checked in batches, each as one translation unit that pays for those headers once.
+clang-tidy spends nearly all its time in the headers of the standard library, Asio, JSON and GoogleTest. Files that use
+the same libraries are therefore checked in batches, each as one translation unit that reads those headers once.
 """
 import json
 import os
@@ -16,9 +16,12 @@ from pathlib import Path
 
 Flags = tuple[str, ...]
 
-BATCH_SIZE = 12  # Source files in a batch; headers do not count.
+BATCH_SIZE = 40  # Source files in a batch; headers do not count.
 # Flags that change what the code means. Warnings are the compiler's business, and clang rejects some of GCC's flags.
 MEANINGFUL = re.compile(r"-std=|-[DUI]|-isystem|-pthread|-ffreestanding|-fno-exceptions|-fno-rtti")
+# An unqualified name that a line defines at namespace scope.
+DEFINED = re.compile(r"^(?:(?:class|struct|enum class) (\w+)(?!\w|::)|(?!namespace|using|TEST)[a-zA-Z][^(={\n]*? (\w+) ?[(={])",
+                     re.MULTILINE)
 PRIVATE_FOLDER = re.compile(r"-I.*\.p$")
 
 
@@ -49,16 +52,36 @@ def flags_for(name: str, known: dict[str, Flags]) -> Flags:
     return known[max(candidates, key=lambda source: len(os.path.commonprefix([source, name])))]
 
 
+def family_of(name: str, flags: Flags) -> Flags:
+    """Files of one family can be compiled with all of their flags together."""
+    if name.endswith(".c") or "-ffreestanding" in flags or "-DOMIG_PRETEND_KERNEL" in flags:
+        return flags
+    return tuple(library for library in ("BOOST", "GTEST") if any(library in flag for flag in flags))[:1]
+
+
+def without_clashes(sources: list[str]) -> list[list[str]]:
+    """Divides the sources so that no two in a part seem to define the same name."""
+    parts: list[tuple[list[str], set[str]]] = []
+    for source in sources:
+        defined = {"".join(groups) for groups in DEFINED.findall(Path(source).read_text())}
+        part = next((part for part in parts if len(part[0]) < BATCH_SIZE and not part[1] & defined), None)
+        if part is None:
+            parts.append(part := ([], set()))
+        part[0].append(source)
+        part[1].update(defined)
+    return [members for members, _ in parts]
+
+
 def batches(names: list[str], known: dict[str, Flags]) -> list[tuple[list[str], Flags]]:
-    by_flags: dict[Flags, list[str]] = defaultdict(list)
+    families: dict[Flags, list[str]] = defaultdict(list)
     for name in names:
-        by_flags[flags_for(name, known)].append(name)
+        families[family_of(name, flags_for(name, known))].append(name)
     found = []
-    for flags, members in by_flags.items():
-        sources = [name for name in members if not name.endswith(".h")]
-        headers = [name for name in members if name.endswith(".h")]
-        for start in range(0, max(len(sources), 1), BATCH_SIZE):
-            found.append(((headers if start == 0 else []) + sources[start:start + BATCH_SIZE], flags))
+    for members in families.values():
+        flags = tuple(dict.fromkeys(flag for name in members for flag in flags_for(name, known)))
+        parts = without_clashes([name for name in members if not name.endswith(".h")]) or [[]]
+        parts[0][:0] = [name for name in members if name.endswith(".h")]
+        found += [(part, flags) for part in parts]
     return sorted(found, key=lambda batch: -len(batch[0]))
 
 
