@@ -89,6 +89,20 @@ std::vector<std::string> rate_command(const std::string& device, int rate_mbit) 
           "50ms"};
 }
 
+std::string hardware_address(const Node& node) {
+  return fmt::format("02:77:00:00:{:02x}:{:02x}", node.id >> 8, node.id & 0xff);
+}
+
+// All network namespaces share one ARP table of 1024 entries, but permanent entries do not count (arp(7), gc_thresh3).
+std::string permanent_arp_entries(const Lab& lab, const Node& node) {
+  constexpr size_t kMostWithArp = 16;
+  std::string commands;
+  for (const Node& other : lab.nodes)
+    if (lab.nodes.size() > kMostWithArp && other.id != node.id)
+      commands += fmt::format("neigh add {} lladdr {} dev eth0 nud permanent\n", other.address, hardware_address(other));
+  return commands;
+}
+
 }  // namespace
 
 void wire_bridge(const Lab& lab) {
@@ -103,15 +117,16 @@ void wire_node(const Lab& lab, const Node& node) {
   // With a delay the holder of the bridge's namespace forwards the frames itself (delay_switch.h).
   const std::string join_bridge = lab.delay_ms ? "" : fmt::format("link set {} master br0\n", port);
   run_in_network(lab, lab.bridge_holder, "the bridge", {"ip", "-batch", "-"},
-                 fmt::format("link add {0} type veth peer name eth0 netns {1}\n"
+                 fmt::format("link add {0} type veth peer name eth0 address {3} netns {1}\n"
                              "{2}"
                              "link set {0} up\n",
-                             port, node.holder, join_bridge));
+                             port, node.holder, join_bridge, hardware_address(node)));
   run_in_network(lab, node.holder, node.name(), {"ip", "-batch", "-"},
                  fmt::format("link set lo up\n"
                              "addr add {}/24 dev eth0\n"
-                             "link set eth0 up\n",
-                             node.address));
+                             "link set eth0 up\n"
+                             "{}",
+                             node.address, permanent_arp_entries(lab, node)));
   if (!lab.rate_mbit) return;
   // Both ends: what the node sends, and what all others together send to it.
   run_in_network(lab, node.holder, node.name(), rate_command("eth0", *lab.rate_mbit), "");

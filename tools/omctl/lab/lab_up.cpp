@@ -303,6 +303,7 @@ void wait_until_complete(const Lab& lab, std::chrono::seconds limit) {
         missing = seen < 0
                       ? fmt::format("{}'s homed does not answer on {}/homed.sock", node.name(), node.state_dir.string())
                       : fmt::format("{} sees {} of {} nodes", node.name(), seen, living.size());
+      if (!missing.empty()) break;  // Asking the others as well would take the CPU that they need.
     }
     if (missing.empty()) return;
     if (Clock::now() > end) throw LabError(fmt::format("after {} s {}", limit.count(), missing));
