@@ -78,6 +78,7 @@ host_sources = files(
   'syscall/cached_calls.cpp',
   'syscall/descriptor_calls.cpp',
   'syscall/name_calls.cpp',
+  'files/deferred_opens.cpp',
 )
 host_needs = [cluster_dep, syscalls_dep, image_dep, link_dep, ring_dep, workers_dep, reasons_dep, fmt_dep, json_dep, crypto_dep,
   seccomp_dep, thread_dep]

@@ -20,7 +20,7 @@ TEST_P(Cache, CannotBeNoticed) {
   EXPECT_TRUE(outcome.succeeded()) << outcome.describe() << outcome.out << outcome.err << lab.logs();
 }
 
-INSTANTIATE_TEST_SUITE_P(All, Cache, testing::Values("Names", "Reads", "Writes", "Starts", "Random"),
+INSTANTIATE_TEST_SUITE_P(All, Cache, testing::Values("Names", "Reads", "DeferredOpens", "Writes", "Starts", "Random"),
                          [](const auto& each) { return std::string(each.param); });
 
 }  // namespace

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // A host's tree of names, fed by the file server's watches without a network between them.
 #include <gtest/gtest.h>
+#include <sys/mman.h>
 #include <sys/socket.h>
 
 #include <fstream>
@@ -25,7 +26,12 @@ class NamesTest : public testing::Test {
       if (walk.outcome != Walk::Outcome::miss) return walk.outcome == Walk::Outcome::at_home ? -1 : walk.error;
       ++questions;
       NameMessage answer;
-      server.look_up(walk.path, walk.known, &answer);
+      if (walk.question == NameItem::Kind::survey) {
+        server.survey(walk.path, &answer);
+        tree.note_surveyed(walk.path);
+      } else {
+        server.look_up(walk.path, walk.known, &answer);
+      }
       for (const NameItem& item : answer) tree.apply(item);
     }
     return -1;
@@ -50,6 +56,34 @@ TEST_F(NamesTest, AsksOnceUntilSomethingChanges) {
   std::ofstream(file, std::ios::app) << "de";
   EXPECT_EQ(look_up(server, file), 0);
   EXPECT_EQ(size, 5U);
+}
+
+TEST_F(NamesTest, ConfirmingFindsAStoreThroughAMapping) {
+  WatchedTree server;
+  const std::string file = directory / "file";
+  std::ofstream(file) << std::string(1 << 20, 'a');
+  const Fd writer(open(file.c_str(), O_RDWR));
+  ASSERT_EQ(fsync(writer.get()), 0);
+  auto* const bytes = static_cast<char*>(mmap(nullptr, 1 << 20, PROT_WRITE, MAP_SHARED, writer.get(), 0));
+  ASSERT_NE(bytes, MAP_FAILED);
+  ASSERT_EQ(look_up(server, file), 0);
+  EXPECT_TRUE(server.confirm(directory.path()));
+  EXPECT_TRUE(server.take_changes().empty());
+
+  // Times are as coarse as the clock's tick, so stores go on until one has changed the ctime.
+  const statx_timestamp known = tree.walk({}, file, true, Need::attributes).attributes.status.stx_ctime;
+  struct stat now {};
+  for (int tries = 0; tries < 1'000 && (tries == 0 || now.st_ctim.tv_nsec == known.tv_nsec); ++tries) {
+    bytes[(tries % 256) << 12] = 'b';
+    ASSERT_EQ(fsync(writer.get()) | fstat(writer.get(), &now), 0);
+  }
+  if (now.st_ctim.tv_nsec == known.tv_nsec) GTEST_SKIP() << "this file system does not note stores through a mapping";
+  EXPECT_TRUE(server.confirm(directory.path()));
+  const NameMessage changes = server.take_changes();
+  ASSERT_EQ(changes.size(), 1U);
+  EXPECT_EQ(changes[0].kind, NameItem::Kind::dropped);
+  EXPECT_EQ(changes[0].path, file);
+  munmap(bytes, 1 << 20);
 }
 
 TEST_F(NamesTest, LeavesProcAndDevicesToHome) {

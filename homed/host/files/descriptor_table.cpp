@@ -4,11 +4,20 @@
 #include <sys/syscall.h>
 
 namespace omig::host {
+namespace {
+
+constexpr size_t kMostKept = 64;  // Each may take a descriptor of the host's, and a window of memory.
+
+}  // namespace
+
+bool DescriptorTable::has_room() const {
+  const std::lock_guard lock(mutex_);
+  return files_.size() < kMostKept;
+}
 
 void DescriptorTable::add(HomeFd fd, std::shared_ptr<OpenFile> file, u64 generation_at_open) {
-  constexpr size_t kMostFiles = 64;  // Each may take a descriptor of the host's, and a window of memory.
   const std::lock_guard lock(mutex_);
-  if (generation_ == generation_at_open && files_.size() < kMostFiles) files_[fd.value] = std::move(file);
+  if (generation_ == generation_at_open && files_.size() < kMostKept) files_[fd.value] = std::move(file);
 }
 
 std::shared_ptr<OpenFile> DescriptorTable::find(HomeFd fd) const {

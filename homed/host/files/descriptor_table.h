@@ -13,6 +13,7 @@ class DescriptorTable {
  public:
   // This changes whenever all are released, after which a descriptor that was being opened may be shared too.
   u64 generation() const { return generation_; }
+  bool has_room() const;
   void add(HomeFd fd, std::shared_ptr<OpenFile> file, u64 generation_at_open);
   std::shared_ptr<OpenFile> find(HomeFd fd) const;
   bool has_inode(const struct stat& status) const;

@@ -121,6 +121,8 @@ void FileServer::answer(WatchedTree& tree, Session& session, const NameItem& que
     session.used_at = Clock::now();
     if (question.kind == Kind::look_up) tree.look_up(question.path, request.known, &answer);
     if (question.kind == Kind::list) tree.list(question.path, &answer);
+    if (question.kind == Kind::survey) tree.survey(question.path, &answer);
+    if (question.kind == Kind::confirm && tree.confirm(question.path)) answer.push_back({Kind::confirmed});
   }
   const NameMessage changes = tree.take_changes();
   broadcast(changes, &session);

@@ -20,12 +20,21 @@ constexpr std::chrono::seconds kPauseAfterFailure{5};
 
 Walk asking(Kind question) { return {.outcome = Outcome::miss, .question = question}; }
 
+// A directory that has changed lately is the likeliest to be removed before home has opened it.
+bool can_be_opened_later(const Walk& found) {
+  constexpr time_t kQuietForS = 60;
+  const struct statx& status = found.attributes.status;
+  if (found.attributes.read_error != 0) return false;
+  if (S_ISDIR(status.stx_mode)) return time(nullptr) - status.stx_ctime.tv_sec >= kQuietForS;
+  return found.opened && found.confirmed_at;
+}
+
 }  // namespace
 
 struct NameCache::Session {
   struct Asked {
     Clock::time_point at;
-    NameMessage* joined;  // It gets the server's `joined` item.
+    NameMessage* consent;  // It gets the server's `joined` or `confirmed` item.
   };
 
   NameStream stream;
@@ -42,8 +51,13 @@ void NameCache::set_home(const Endpoint& home) {
   home_ = home;
 }
 
+void NameCache::note_opened(const NameRef& file, const Described& opened) {
+  const std::lock_guard lock(mutex_);
+  tree_.note_opened(file, opened);
+}
+
 Walk NameCache::look_up(NameMember& member, const Lookup& lookup, bool may_block) {
-  constexpr int kMostQuestions = 10;  // Each symbolic link takes one.
+  constexpr int kMostQuestions = 12;  // Each symbolic link takes one.
   Lock lock(mutex_);
   for (int questions = 0; questions < kMostQuestions; ++questions) {
     if (member.is_excluded || (!session_ && (!home_ || Clock::now() < no_session_until_))) break;
@@ -71,13 +85,21 @@ Walk NameCache::look_up_here(NameMember& member, const Lookup& lookup) {
   }
   Walk walk = tree_.walk(start, lookup.path, lookup.follows, lookup.need);
   if (walk.outcome == Outcome::miss || walk.outcome == Outcome::at_home) return walk;
-  if (lookup.is_for_open && walk.outcome == Outcome::found) return walk;
-  if (lookup.is_for_open && member.spare_descriptors <= 0)
+  const auto is_recent = [&](Clock::time_point moment) {
+    return moment > member.news->latest() && Clock::now() - moment < kTrustedFor;
+  };
+  if (lookup.is_for_open && walk.outcome == Outcome::found) {
+    walk.can_be_deferred = lookup.may_defer && can_be_opened_later(walk);
+    if (!walk.can_be_deferred) return walk;
+    if (walk.opened && !is_recent(*walk.confirmed_at)) {
+      const size_t parent_length = std::max<size_t>(walk.path.rfind('/'), 1);
+      return {.outcome = Outcome::miss, .question = Kind::confirm, .path = walk.path.substr(0, parent_length)};
+    }
+  }
+  if (lookup.is_for_open && !lookup.may_defer && member.spare_descriptors <= 0)
     return member.news->count() != member.news_at_join_ && member.membership_.spare_descriptors > 0 ? asking(Kind::join)
                                                                                                     : Walk{};
-  const bool is_fresh =
-      session_->true_as_of > member.news->latest() && Clock::now() - session_->true_as_of < kTrustedFor;
-  return is_fresh ? walk : asking(Kind::barrier);
+  return is_recent(session_->true_as_of) ? walk : asking(Kind::barrier);
 }
 
 // The working directory is an inode, which keeps its path only until somebody renames a directory above it.
@@ -103,21 +125,25 @@ bool NameCache::ask(Lock& lock, NameMember& member, const Walk& miss) {
   if (miss.question == Kind::join) request.proof = member_proof(member.token_, session->secret);
   const u64 directory_changes = member.directory_changes;
   const u64 news = member.news->count();
-  NameMessage joined;
-  session->open_requests[request.id] = {Clock::now(), &joined};
+  NameMessage consent;
+  const Clock::time_point asked_at = Clock::now();
+  session->open_requests[request.id] = {asked_at, &consent};
   const auto is_over = [&] { return session_ != session || !session->open_requests.contains(request.id); };
   const bool sent = session->stream.send({NameItem::of(miss.question, miss.path, request)});
   if (!sent || !answered_.wait_for(lock, kAnswerLimit, is_over)) end_session(*session, kPauseAfterFailure);
   session->open_requests.erase(request.id);
   if (session_ != session) return false;
+  if (miss.question == Kind::survey) tree_.note_surveyed(miss.path);
+  if (miss.question == Kind::confirm)
+    tree_.note_confirmed(miss.path, consent.empty() ? std::nullopt : std::optional(asked_at));
   if (miss.question != Kind::join) return true;
   member.session_ = session->number;
-  member.has_joined_ = !joined.empty();
+  member.has_joined_ = !consent.empty();
   member.changes_at_join_ = directory_changes;
   member.news_at_join_ = news;
-  member.membership_ = joined.empty() ? Membership{} : joined.front().as<Membership>().value_or(Membership{});
+  member.membership_ = consent.empty() ? Membership{} : consent.front().as<Membership>().value_or(Membership{});
   member.spare_descriptors = member.membership_.spare_descriptors;
-  member.cwd_path_ = joined.empty() ? "" : joined.front().path;
+  member.cwd_path_ = consent.empty() ? "" : consent.front().path;
   member.had_cwd_ = false;
   return true;
 }
@@ -166,16 +192,16 @@ void NameCache::listen(const std::shared_ptr<Session>& session) {
 
 void NameCache::take(Session& session, const NameMessage& message) {
   constexpr size_t kBytesPerNode = 256;
-  NameMessage joined;
+  NameMessage consent;
   for (const NameItem& item : message) {
-    if (item.kind == Kind::joined) {
-      joined = {item};
+    if (item.kind == Kind::joined || item.kind == Kind::confirmed) {
+      consent = {item};
     } else if (item.kind != Kind::done) {
       tree_.apply(item);
       session.bytes_taken += kBytesPerNode + 2 * item.path.size() + item.data.size();
     } else if (auto asked = session.open_requests.extract(item.as<u64>().value_or(0))) {
       session.true_as_of = std::max(session.true_as_of, asked.mapped().at);
-      *asked.mapped().joined = joined;
+      *asked.mapped().consent = consent;
     }
   }
 }

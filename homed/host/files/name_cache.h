@@ -45,6 +45,9 @@ struct Lookup {
   Need need = Need::nothing;
   // The deputy is going to open what is found, so that result is only a hint and may be out of date.
   bool is_for_open = false;
+  // The guest has a free descriptor, and the host can open the file without the deputy. If the file allows that too,
+  // the result is up to date and says so.
+  bool may_defer = false;
 };
 
 class NameCache {
@@ -54,6 +57,8 @@ class NameCache {
   void set_home(const Endpoint& home);
   // The outcome is `miss` only without `may_block`, and means that the server has to be waited for.
   Walk look_up(NameMember& member, const Lookup& lookup, bool may_block);
+  // A deputy has opened this settled file, which from now on can be opened without it.
+  void note_opened(const NameRef& file, const Described& opened);
 
  private:
   using Clock = News::Clock;

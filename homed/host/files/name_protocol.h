@@ -23,6 +23,8 @@ struct NameItem {
     look_up = 2,  // Describe each component of the path.
     list = 3,     // Send the entries of this directory.
     barrier = 4,  // Only report what has changed.
+    confirm = 5,  // Look at the described files of this directory again, for changes that raise no event.
+    survey = 6,   // Describe all entries of this directory.
 
     present = 16,     // The data are NameAttributes, followed by the target of a symbolic link.
     absent = 17,      // There is no such name.
@@ -33,6 +35,7 @@ struct NameItem {
     touched = 22,     // The directory's attributes and listing do not hold any more.
     joined = 23,      // The data are a Membership, and the path is the guest's working directory or empty.
     done = 24,        // The data are the request's id. All changes before it came have been reported.
+    confirmed = 25,   // The directory's files have been looked at, and those that have changed are dropped.
   };
 
   Kind kind = Kind::barrier;

@@ -22,6 +22,10 @@ struct NameNode : std::enable_shared_from_this<NameNode> {
   std::unique_ptr<NameAttributes> attributes;  // Only one that is present has them.
   bool is_touched = false;                     // Its type and permissions still hold, but not its times and size.
   bool is_unlistable = false;
+  bool is_read = false;  // A guest has read the directory's entries.
+  bool is_surveyed = false;
+  std::optional<std::chrono::steady_clock::time_point> confirmed_at = std::chrono::steady_clock::time_point();
+  std::shared_ptr<const Described> opened;
   std::string target;
   std::shared_ptr<const Listing> listing;
   std::map<std::string, std::shared_ptr<NameNode>, std::less<>> children;
@@ -63,6 +67,7 @@ Walk missing(const NameNode* directory, std::string_view rest) {
 Walk result_for(NameNode& node, Need need) {
   if (need == Need::attributes && node.is_touched)
     return {.outcome = Walk::Outcome::miss, .known = node.depth, .path = node.path};
+  node.is_read = node.is_read || need == Need::listing;
   if (need == Need::listing && (node.is_unlistable || !node.is_directory())) return {};
   if (need == Need::listing && !node.listing)
     return {.outcome = Walk::Outcome::miss, .question = Kind::list, .path = node.path};
@@ -71,7 +76,16 @@ Walk result_for(NameNode& node, Need need) {
           .name = node.weak_from_this(),
           .attributes = *node.attributes,
           .target = node.target,
-          .listing = node.listing};
+          .listing = node.listing,
+          .opened = node.opened,
+          .confirmed_at = node.parent != nullptr ? node.parent->confirmed_at : std::nullopt};
+}
+
+// Who has read a directory, or looked at a few of its entries, will probably look at more of them.
+bool is_worth_a_survey(const NameNode& directory) {
+  constexpr size_t kFew = 4;
+  return !directory.is_surveyed && directory.listing && directory.listing->size() <= Listing::kMostSurveyedBytes &&
+         (directory.is_read || directory.children.size() >= kFew);
 }
 
 // In such a directory fs.protected_symlinks decides whose links are followed.
@@ -89,9 +103,11 @@ std::optional<Walk> step(NameNode** node, std::string_view name, std::string_vie
   if (name == "." || name == "..") return std::nullopt;
   if (name.size() > NAME_MAX) return Walk{};
   const auto child = directory.children.find(name);
-  if (child == directory.children.end())
-    return directory.listing && !directory.listing->contains(name) ? failing(ENOENT)
-                                                                   : missing(&directory, from_name_on);
+  if (child == directory.children.end()) {
+    if (directory.listing && !directory.listing->contains(name)) return failing(ENOENT);
+    if (!is_worth_a_survey(directory)) return missing(&directory, from_name_on);
+    return Walk{.outcome = Walk::Outcome::miss, .question = Kind::survey, .path = directory.path};
+  }
   if (child->second->kind != Kind::present) return child->second->kind == Kind::absent ? failing(ENOENT) : Walk{};
   *node = child->second.get();
   return std::nullopt;
@@ -170,6 +186,21 @@ void NameTree::apply(const NameItem& item) {
   node.listing = item.kind == Kind::listing ? Listing::parse(item.data) : nullptr;
   node.is_unlistable = item.kind == Kind::unlistable;
   node.is_touched = node.is_touched || item.kind == Kind::touched;
+}
+
+void NameTree::note_opened(const NameRef& file, const Described& opened) {
+  if (const std::shared_ptr<NameNode> node = file.lock()) node->opened = std::make_shared<const Described>(opened);
+}
+
+void NameTree::note_confirmed(std::string_view directory,
+                              std::optional<std::chrono::steady_clock::time_point> asked_at) {
+  if (const std::shared_ptr<NameNode> node = walk({}, directory, false, Need::nothing).name.lock())
+    node->confirmed_at = asked_at ? std::max(asked_at, node->confirmed_at) : std::nullopt;
+}
+
+void NameTree::note_surveyed(std::string_view directory) {
+  if (const std::shared_ptr<NameNode> node = walk({}, directory, false, Need::nothing).name.lock())
+    node->is_surveyed = true;
 }
 
 Walk NameTree::walk(const NameRef& start, std::string_view path, bool follows, Need need) const {

@@ -3,9 +3,11 @@
 // its owner locks it.
 #pragma once
 
+#include <chrono>
 #include <map>
 #include <memory>
 
+#include "homed/host/files/description.h"
 #include "homed/host/files/name_protocol.h"
 
 namespace omig::host {
@@ -13,6 +15,9 @@ namespace omig::host {
 // A directory's entries as getdents64 has returned them.
 class Listing {
  public:
+  // The entries of a directory with a longer listing are described only one by one.
+  static constexpr size_t kMostSurveyedBytes = 40 << 10;
+
   // Returns null if the bytes are no such entries.
   static std::shared_ptr<const Listing> parse(std::string bytes);
 
@@ -20,6 +25,7 @@ class Listing {
   // Returns the entries from byte `from` on that fit into `room` bytes, and sets *position to the d_off of the last.
   std::string_view entries(size_t from, size_t room, u64* position) const;
   size_t size() const { return bytes_.size(); }
+  const std::vector<std::string_view>& names() const { return names_; }
 
  private:
   std::string bytes_;
@@ -50,6 +56,11 @@ struct Walk {
   NameAttributes attributes;
   std::string target;
   std::shared_ptr<const Listing> listing;
+  // A deputy has described the file like this when it opened it. The attributes may be newer.
+  std::shared_ptr<const Described> opened;
+  // The server was asked then to confirm the files of its directory. There is none if it has refused.
+  std::optional<std::chrono::steady_clock::time_point> confirmed_at;
+  bool can_be_deferred = false;  // See Lookup::may_defer.
 };
 
 class NameTree {
@@ -58,6 +69,9 @@ class NameTree {
   // ignored.
   void apply(const NameItem& item);
   void clear() { root_.reset(); }
+  void note_opened(const NameRef& file, const Described& opened);
+  void note_confirmed(std::string_view directory, std::optional<std::chrono::steady_clock::time_point> asked_at);
+  void note_surveyed(std::string_view directory);
   // `start` counts for a relative path, which may be empty.
   Walk walk(const NameRef& start, std::string_view path, bool follows, Need need) const;
 

@@ -66,7 +66,6 @@ void OpenFile::store(Deputy& home) {
 }
 
 bool OpenFile::fetch(Deputy& home, u64 at, u64 bytes) {
-  constexpr u64 kStoredWhenRead = 2 << 20;  // A larger file is probably data that is read once.
   if (!description.is_settled()) return fill_window(home, at, bytes);
   if (has_bytes(at, bytes)) return is_current() || ask_home(home, 0, {});
   if (size() <= kStoredWhenRead) store(home);

@@ -16,6 +16,7 @@ namespace omig::host {
 class OpenFile {
  public:
   static constexpr u64 kMostAtOnce = 1 << 20;
+  static constexpr u64 kStoredWhenRead = 2 << 20;  // A larger file is probably data that is read once.
 
   // `description` was true when `news` had counted to `news_count`.
   OpenFile(HomeFd fd, const Described& description, std::shared_ptr<News> news, u64 news_count, std::string store);
@@ -43,6 +44,8 @@ class OpenFile {
   bool fetch(Deputy& home, u64 at, u64 bytes);
   // Returns nothing if the store cannot be read. The bytes are valid until the next call.
   std::optional<std::span<const u8>> read(u64 at, u64 bytes);
+  // Returns this node's copy of the whole file, if it has one.
+  std::shared_ptr<const Fd> content_at_hand() { return has_bytes(0, size()) ? content_ : nullptr; }
   // Returns this node's copy of the whole file, which is fetched if need be, or null if it cannot be stored.
   std::shared_ptr<const Fd> stored_content(Deputy& home);
 

@@ -77,7 +77,9 @@ void PostedWrites::send_all() {
     // Writing on behind a failure would leave a gap that the program does not know of.
     const bool has_failed = errors_.contains(write.fd.value);
     lock.unlock();
+    std::unique_lock link = prepare_ ? prepare_() : std::unique_lock<std::mutex>();
     const int error = has_failed ? 0 : write_all_at_home(*write.home, write.fd, write.bytes);
+    link = {};
     lock.lock();
     if (error != 0) errors_[write.fd.value] = error;
     if (const auto target = targets_.find(write.fd.value); error != 0 && target != targets_.end())

@@ -28,7 +28,10 @@ class PostedWrites {
     ready,
   };
 
-  explicit PostedWrites(Start start) : start_(std::move(start)) {}
+  // Has home do what must come before a write, and returns a lock under which the worker may use the deputy's link.
+  using Prepare = std::function<std::unique_lock<std::mutex>()>;
+
+  explicit PostedWrites(Start start, Prepare prepare = {}) : start_(std::move(start)), prepare_(std::move(prepare)) {}
 
   // The first write to a descriptor is never posted, so that it fails if writing is not possible at all.
   void note_written(HomeFd fd);
@@ -66,6 +69,7 @@ class PostedWrites {
   void send_all();
 
   const Start start_;
+  const Prepare prepare_;
   std::atomic<u64> posted_ = 0, done_ = 0;  // They change with the mutex held.
 
   mutable std::mutex mutex_;  // Protects the following fields.

@@ -12,6 +12,7 @@
 #include <algorithm>
 #include <climits>
 
+#include "homed/host/files/name_tree.h"
 #include "lib/os/mounts.h"
 #include "lib/os/proc.h"
 
@@ -125,7 +126,9 @@ NameItem WatchedTree::describe(const std::string& path) {
   if (entry.watch >= 0) {
     if (std::optional<NameItem> present = read_present(path)) {
       item = std::move(*present);
-      entry.is_directory = S_ISDIR(item.as<NameAttributes>()->status.stx_mode);
+      const struct statx status = item.as<NameAttributes>()->status;
+      entry.is_directory = S_ISDIR(status.stx_mode);
+      if (S_ISREG(status.stx_mode)) entry.ctime = {status.stx_ctime.tv_sec, status.stx_ctime.tv_nsec};
     } else if (!paths_.contains(entry.watch)) {
       inotify_rm_watch(inotify_.get(), std::exchange(entry.watch, -1));
     }
@@ -137,7 +140,10 @@ NameItem WatchedTree::describe(const std::string& path) {
 // If the name had another inode, an event of its directory is on the way that drops it at all hosts.
 void WatchedTree::set_entry(const std::string& path, Entry entry) {
   const auto known = entries_.find(path);
-  if (known != entries_.end() && known->second.watch != entry.watch) erase(known);
+  if (known != entries_.end() && known->second.watch != entry.watch)
+    erase(known);
+  else if (known != entries_.end())
+    entry.ctime = known->second.ctime;
   entries_[path] = entry;
   if (entry.watch >= 0) paths_[entry.watch].insert(path);
   must_reset_ = must_reset_ || entries_.size() > most_entries_;
@@ -184,6 +190,42 @@ void WatchedTree::list(const std::string& directory, NameMessage* answer) {
   answer->push_back({entries ? Kind::listing : Kind::unlistable, directory, std::move(entries).value_or("")});
 }
 
+void WatchedTree::survey(const std::string& directory, NameMessage* answer) {
+  const auto entry = entries_.find(directory);
+  if (entry == entries_.end() || !entry->second.is_directory) return;
+  const std::shared_ptr<const Listing> listing =
+      Listing::parse(read_entries(directory, Listing::kMostSurveyedBytes).value_or(""));
+  if (!listing || entries_.size() + listing->names().size() > most_entries_ / 2) return;
+  for (const std::string_view name : listing->names())
+    if (const std::string path = joined(directory, name); name != "." && name != ".." && path.size() < PATH_MAX)
+      answer->push_back(describe(path));
+}
+
+bool WatchedTree::confirm(const std::string& directory) {
+  constexpr size_t kMostFiles = 2'048;
+  const std::string below = joined(directory, "");
+  std::vector<Entries::const_iterator> files;
+  for (auto at = entries_.lower_bound(below); at != entries_.end() && at->first.starts_with(below);) {
+    if (const size_t slash = at->first.find('/', below.size()); slash != std::string::npos) {
+      at = entries_.lower_bound(at->first.substr(0, slash) + static_cast<char>('/' + 1));
+      continue;
+    }
+    if (at->second.ctime) files.emplace_back(at);
+    ++at;
+  }
+  if (!entries_.contains(directory) || files.size() > kMostFiles) return false;
+  const Fd opened = open_directory(directory);
+  std::vector<std::string> changed;
+  for (const auto& file : files) {
+    struct stat now {};
+    if (fstatat(opened.get(), file->first.c_str() + below.size(), &now, AT_SYMLINK_NOFOLLOW) != 0 ||
+        file->second.ctime != std::pair<i64, i64>(now.st_ctim.tv_sec, now.st_ctim.tv_nsec))
+      changed.push_back(file->first);
+  }
+  for (const std::string& path : changed) drop(path, &found_changes_);
+  return true;
+}
+
 WatchedTree::Entries::iterator WatchedTree::erase(Entries::iterator entry) {
   const auto paths = paths_.find(entry->second.watch);
   if (paths != paths_.end() && paths->second.erase(entry->first) != 0 && paths->second.empty()) {
@@ -217,7 +259,7 @@ void WatchedTree::take_event(int watch, u32 mask, std::string_view name, NameMes
 
 NameMessage WatchedTree::take_changes() {
   constexpr int kMostReads = 256;  // These hold several full queues.
-  NameMessage changes;
+  NameMessage changes = std::exchange(found_changes_, {});
   alignas(inotify_event) char events[16 << 10];
   int reads = 0;
   for (ssize_t got = 0; reads < kMostReads && (got = read(inotify_.get(), events, sizeof events)) > 0; ++reads) {

@@ -20,6 +20,10 @@ class WatchedTree {
   // Describes the components of `path` from number `known` on, up to the first that is no directory.
   void look_up(std::string_view path, u32 known, NameMessage* answer);
   void list(const std::string& directory, NameMessage* answer);
+  void survey(const std::string& directory, NameMessage* answer);
+  // A store through a mapping raises no event. This finds the files of a directory whose ctime it has changed, and
+  // leaves them to take_changes(). Returns false if the directory has too many.
+  bool confirm(const std::string& directory);
   // Returns what has changed since the last call.
   NameMessage take_changes();
 
@@ -31,7 +35,8 @@ class WatchedTree {
   struct Entry {
     int watch = -1;
     bool is_directory = false;
-    bool is_touched = false;  // All hosts have been told that its attributes and listing do not hold.
+    bool is_touched = false;                   // All hosts have been told that its attributes and listing do not hold.
+    std::optional<std::pair<i64, i64>> ctime;  // A regular file had it when the first host was told of it.
   };
   using Entries = std::map<std::string, Entry, std::less<>>;
 
@@ -50,6 +55,7 @@ class WatchedTree {
   bool must_reset_ = false;
   std::map<std::string, bool> mount_points_;  // Each says whether all changes below it raise events.
   Entries entries_;
+  NameMessage found_changes_;                   // confirm() has found these.
   std::map<int, std::set<std::string>> paths_;  // A watch is of an inode, which may have several names.
 };
 

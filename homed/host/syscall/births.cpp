@@ -72,7 +72,8 @@ class Births::Job {
 
   void run() {
     constexpr milliseconds kHomedRestart{30'000};
-    guest_.cache.writes.drain();
+    guest_.cache.flush();
+    if (guest_.thread_count() == 1) guest_.cache.numbers.forget();
     // The kernel would say so as well, but only after home has made a thread for it.
     if (is_thread() && !(has(CLONE_SIGHAND) && has(CLONE_VM))) return refuse(-EINVAL);
     // Otherwise a chain of short lives would stay for ever: each is over before homed has it sent home.

@@ -87,18 +87,20 @@ bool maps_private_memory(const Request& request) {
 
 }  // namespace
 
-bool await_own_writes(const Request& request) {
-  PostedWrites& writes = request.guest().cache.writes;
-  if (request.may_block) writes.drain();
-  return request.may_block || writes.is_drained();
+bool await_flush(const Request& request) {
+  GuestCache& cache = request.guest().cache;
+  if (request.may_block) cache.flush();
+  return request.may_block || cache.is_flushed();
 }
 
 Verdict before_call(Request& request) {
   GuestCache& cache = request.guest().cache;
   if (!cache.is_on()) return Verdict::forward();
+  if (request.row.nr == SYS_dup)
+    if (Verdict verdict = duplicate(request, 0, false); verdict.kind != Verdict::Kind::forward) return verdict;
   if (Verdict verdict = answer_here(request); verdict.kind != Verdict::Kind::forward) return verdict;
   if (maps_private_memory(request)) return Verdict::forward();
-  if (!await_own_writes(request) || !release_descriptors(request)) return Verdict::needs_worker();
+  if (!await_flush(request) || !release_descriptors(request)) return Verdict::needs_worker();
   if (request.row.cached == Cached::write || request.row.cached == Cached::sync)
     if (const int error = cache.writes.take_error(request.fd_arg(0)); error != 0) return Verdict::answer(-error);
   request.generation = cache.descriptors.generation();
@@ -140,6 +142,9 @@ i64 after_call(Request& request, i64 result) {
     cache.descriptors.add(home_fd(result), request.duplicated, request.generation);
     --cache.member.spare_descriptors;
     request.is_quiet = request.row.cached != Cached::duplicate;  // Closing the old file may end posted writes to it.
+    if (request.is_quiet && request.guest().thread_count() == 1)
+      cache.numbers.note_taken(cache.news().count(), home_fd(result),
+                               request.row.nr == SYS_dup ? 0 : request.int_arg(2));
   }
   if (!request.is_quiet) cache.member.spare_descriptors -= kMostNewDescriptors;
   return result;

@@ -12,7 +12,7 @@ Verdict before_call(Request& request);
 // The call has been at home. Returns its result.
 i64 after_call(Request& request, i64 result);
 // Whoever uses the thread's deputy calls this first. Returns false if it takes a worker.
-bool await_own_writes(const Request& request);
+bool await_flush(const Request& request);
 
 // name_calls.cpp
 Verdict stat(Request& request);
@@ -29,6 +29,7 @@ Verdict read(Request& request);
 Verdict seek(Request& request);
 Verdict list(Request& request);
 Verdict control(Request& request);
+Verdict duplicate(Request& request, i32 at_least, bool closes_on_exec);
 Verdict advise(Request& request);
 Verdict close(Request& request);
 Verdict write(Request& request);

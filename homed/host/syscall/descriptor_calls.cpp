@@ -28,7 +28,7 @@ std::optional<Verdict> make_readable(Request& request, OpenFile& file, u64 at, u
   if (file.is_directory()) return Verdict::forward();
   if (file.can_read(at, bytes)) return std::nullopt;
   if (!request.may_block) return Verdict::needs_worker();
-  await_own_writes(request);
+  await_flush(request);
   if (!file.fetch(request.home, at, bytes)) return Verdict::forward();
   request.is_quiet = true;  // The file has noted any news itself.
   return std::nullopt;
@@ -51,6 +51,25 @@ syscalls::Bytes bytes_to_write(const Request& request) {
       return {};
   }
   return bytes;
+}
+
+// Posts a call that cannot fail and that deferred opens need not come before. Returns false if it takes a worker.
+bool post_to_home(Request& request, u32 nr, std::initializer_list<Argument> arguments) {
+  if (!request.may_block) return false;
+  GuestCache& cache = request.guest().cache;
+  cache.writes.drain();
+  const DeferredOpens::LinkLock link = cache.opens.lock_link();
+  request.home.post(nr, arguments);
+  request.is_quiet = true;
+  return true;
+}
+
+Verdict set_descriptor_flags(Request& request) {
+  const HomeFd fd = request.fd_arg(0);
+  const bool closes_on_exec = (request.args[2] & FD_CLOEXEC) != 0;
+  const bool is_done = request.guest().cache.opens.set_closes_on_exec(fd, closes_on_exec) ||
+                       post_to_home(request, SYS_fcntl, {fd, F_SETFD, closes_on_exec ? FD_CLOEXEC : 0});
+  return is_done ? Verdict::answer(0) : Verdict::needs_worker();
 }
 
 }  // namespace
@@ -114,11 +133,38 @@ Verdict list(Request& request) {
 
 // Interpreters ask of each file that they open whether it is a terminal.
 Verdict control(Request& request) {
-  if (!request.guest().cache.descriptors.find(request.fd_arg(0))) return Verdict::forward();
+  GuestCache& cache = request.guest().cache;
+  const std::shared_ptr<OpenFile> file = cache.descriptors.find(request.fd_arg(0));
+  if (!file) return Verdict::forward();
   const auto command = static_cast<u32>(request.args[1]);
   if (request.row.nr == SYS_ioctl) return command == TCGETS ? Verdict::answer(-ENOTTY) : Verdict::forward();
-  request.is_quiet = command == F_GETFD || command == F_SETFD || command == F_GETFL;
+  if (command == F_GETFL) return Verdict::answer(static_cast<i64>(file->description.open_flags));
+  if (command == F_DUPFD || command == F_DUPFD_CLOEXEC)
+    return duplicate(request, request.int_arg(2), command == F_DUPFD_CLOEXEC);
+  if (command == F_SETFD && request.guest().thread_count() == 1) return set_descriptor_flags(request);
+  if (const auto closes = cache.opens.closes_on_exec(request.fd_arg(0)); closes && command == F_GETFD)
+    return Verdict::answer(*closes ? FD_CLOEXEC : 0);
+  request.is_quiet = command == F_GETFD || command == F_SETFD;
   return Verdict::forward();
+}
+
+Verdict duplicate(Request& request, i32 at_least, bool closes_on_exec) {
+  GuestCache& cache = request.guest().cache;
+  const HomeFd from = request.fd_arg(0);
+  const std::shared_ptr<OpenFile> file = cache.descriptors.find(from);
+  const u64 news_count = cache.news().count();
+  if (!file || at_least < 0 || request.guest().thread_count() != 1 || !cache.descriptors.has_room())
+    return Verdict::forward();
+  const std::optional<HomeFd> to = cache.numbers.lowest(news_count, at_least);
+  if (!to) return Verdict::forward();
+  if (!cache.opens.duplicate(from, *to, closes_on_exec)) {
+    if (cache.opens.closes_on_exec(from)) return Verdict::forward();  // Home does not have the original yet.
+    if (!post_to_home(request, SYS_dup3, {from, *to, closes_on_exec ? O_CLOEXEC : 0})) return Verdict::needs_worker();
+  }
+  cache.numbers.note_taken(news_count, *to, at_least);
+  cache.descriptors.add(*to, file, cache.descriptors.generation());
+  --cache.member.spare_descriptors;
+  return Verdict::answer(to->value);
 }
 
 // The host does its own reading ahead.
@@ -134,14 +180,14 @@ Verdict close(Request& request) {
   GuestCache& cache = request.guest().cache;
   const HomeFd fd = request.fd_arg(0);
   if (!cache.descriptors.find(fd)) return Verdict::forward();
-  const bool is_posted = request.guest().thread_count() == 1;
-  if (is_posted ? !request.may_block : !await_own_writes(request)) return Verdict::needs_worker();
-  await_own_writes(request);
-  if (!cache.descriptors.forget(fd)) return Verdict::forward();
+  const bool is_alone = request.guest().thread_count() == 1;
+  if (is_alone ? !cache.opens.close(fd) && !post_to_home(request, SYS_close, {fd}) : !await_flush(request))
+    return Verdict::needs_worker();
+  if (!cache.descriptors.forget(fd) && !is_alone) return Verdict::forward();
   request.is_quiet = true;
   ++cache.member.spare_descriptors;
-  if (!is_posted) return Verdict::forward();
-  request.home.post(SYS_close, {fd});
+  if (!is_alone) return Verdict::forward();
+  cache.numbers.note_closed(fd);
   return Verdict::answer(0);
 }
 
@@ -158,7 +204,7 @@ Verdict write(Request& request) {
   Readiness readiness = writes.readiness(fd, bytes.size(), &inode);
   if (readiness == Readiness::unknown || readiness == Readiness::full) {
     if (!request.may_block) return Verdict::needs_worker();
-    writes.drain();
+    guest.cache.flush();
     if (readiness == Readiness::unknown) {
       Described file;
       if (guest.can_keep_descriptors()) request.home.call(SYS_fcntl, {fd, F_GETFL, 0, 0, 0, Argument::describe(&file)});

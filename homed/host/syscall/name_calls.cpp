@@ -104,6 +104,32 @@ Verdict stat_open_file(Request& request, u64 buffer) {
   return answer_stat(request, cache.names->look_up(cache.member, itself, request.may_block), buffer);
 }
 
+constexpr u32 kLargeFile = 0100000;  // The C library's O_LARGEFILE is 0.
+
+// Returns false if the deputy has to open the file now.
+bool defer_open(Request& request, const Walk& walk, u32 flags, HomeFd fd, u64 news_count) {
+  Guest& guest = request.guest();
+  GuestCache& cache = guest.cache;
+  const struct stat status = to_stat(walk.attributes.status);
+  if (!S_ISDIR(status.st_mode) && ((flags & O_DIRECTORY) != 0 || !is_as_cached(*walk.opened, walk))) return false;
+  if (cache.writes.is_writing_to(status.st_dev, status.st_ino)) return false;
+  Described described = walk.opened ? *walk.opened : Described();
+  std::memcpy(described.status, &status, sizeof status);
+  described.open_flags = (flags & ~(O_CLOEXEC | O_NOCTTY)) | kLargeFile;
+  const auto file = std::make_shared<OpenFile>(fd, described, cache.member.news, news_count, guest.context.facts.store);
+  file->name = walk.name;
+  file->path = walk.path;
+  DeferredOpens::File later{
+      {request.thread.shared_from_this(), &request.home}, walk.path, flags & ~O_CLOEXEC, status.st_dev, status.st_ino};
+  if (!file->is_directory() && file->size() > 0 && !(later.content = file->content_at_hand())) return false;
+  if (!cache.opens.open(fd, std::move(later), (flags & O_CLOEXEC) != 0)) return false;
+  cache.numbers.note_taken(news_count, fd);
+  cache.descriptors.add(fd, file, cache.descriptors.generation());
+  --cache.member.spare_descriptors;
+  request.is_quiet = true;
+  return true;
+}
+
 }  // namespace
 
 Verdict stat(Request& request) {
@@ -156,9 +182,8 @@ Verdict get_cwd(Request& request) {
   return answer_with(request, request.args[0], Argument::text(walk.path).input, std::ssize(walk.path) + 1);
 }
 
-// An open that will succeed goes home, which numbers the descriptor and keeps the inode alive.
+// An open that will succeed and cannot be deferred goes home, which numbers the descriptor and keeps the inode alive.
 Verdict open(Request& request) {
-  constexpr u32 kLargeFile = 0100000;  // The C library's O_LARGEFILE is 0.
   constexpr u32 kOfNoAccount = O_CLOEXEC | O_NOCTTY | O_NONBLOCK | O_NOFOLLOW | O_DIRECTORY | kLargeFile;
   Guest& guest = request.guest();
   const PathArguments arguments(request);
@@ -171,9 +196,17 @@ Verdict open(Request& request) {
     guest.cache.settle(request.home);
   }
   const u64 news_count = guest.cache.news().count();
-  Walk walk = arguments.look_up({.follows = (flags & O_NOFOLLOW) == 0, .need = Need::attributes, .is_for_open = true});
+  const bool is_kept = (flags & ~kOfNoAccount) == O_RDONLY && guest.can_keep_descriptors() && arguments.is_read();
+  const bool may_defer = is_kept && guest.thread_count() == 1 && !guest.freezing && guest.cache.descriptors.has_room();
+  const std::optional<HomeFd> number = may_defer ? guest.cache.numbers.lowest(news_count) : std::nullopt;
+  Walk walk = arguments.look_up({.follows = (flags & O_NOFOLLOW) == 0,
+                                 .need = Need::attributes,
+                                 .is_for_open = true,
+                                 .may_defer = number.has_value()});
   if (walk.outcome == Outcome::miss || walk.outcome == Outcome::error) return unless_found(walk);
-  if ((flags & ~kOfNoAccount) == O_RDONLY && guest.can_keep_descriptors() && arguments.is_read())
+  if (walk.can_be_deferred && defer_open(request, walk, flags, *number, news_count))
+    return Verdict::answer(number->value);
+  if (is_kept)
     request.opening =
         std::make_unique<Opening>(Opening{arguments.directory(), arguments.path(), flags, std::move(walk), news_count});
   return Verdict::forward();
@@ -196,7 +229,10 @@ void after_open(Request& request, i64 result) {
   if (is_known) {
     file->name = opening.expected.name;
     file->path = opening.expected.path;
+    if (!file->is_directory() && opened.is_settled() && file->size() <= OpenFile::kStoredWhenRead)
+      cache.names->note_opened(file->name, opened);
   }
+  if (guest.thread_count() == 1) cache.numbers.note_taken(cache.news().count(), home_fd(result));
   cache.descriptors.add(home_fd(result), file, request.generation);
 }
 

@@ -276,6 +276,65 @@ class Reads(Case):
             self.once("decimal.Decimal(2) / 3", "_ssl.OPENSSL_VERSION")
 
 
+class DeferredOpens(Case):
+    """The host opens a settled file by itself once it has its bytes and knows a free descriptor number."""
+    WARM = f"[os.close(fd) for fd in [os.open({SETTLED!r}, 0) for _ in range(6)]] and cat({SETTLED!r})"
+    OPEN = f"os.open({SETTLED!r}, os.O_NONBLOCK)"
+
+    def test_opens_are_answered_here(self):
+        step = f"{{cat({SETTLED!r}) for _ in range(200)}}"
+        self.same(step)
+        self.assertLess(self.away.calls_home_for(step), 60)
+
+    def test_a_tree_is_walked_here(self):
+        find = ["find", os.path.dirname(SETTLED), "-maxdepth", "2", "-size", "+8k"]
+        for _ in range(2):
+            away = subprocess.check_output([os.environ["OMCTL"], "run", "-n", "node2", "--", *find])
+            self.assertEqual(away, subprocess.check_output(find))
+
+    def test_home_gets_numbers_flags_and_offsets(self):
+        facts = "[(fd, fcntl.fcntl(fd, fcntl.F_GETFD), fcntl.fcntl(fd, fcntl.F_GETFL)) for fd in (b, c, d)]"
+        at_home = "[open(f'/proc/self/fdinfo/{fd}').read().split()[:4] for fd in (b, c, d)]"
+        self.once(self.WARM, f"a, b = {self.OPEN}, {self.OPEN}", "c = os.dup(b)", "os.read(c, 7)", "os.close(a)",
+                  "fcntl.fcntl(c, fcntl.F_SETFD, 0)", "d = fcntl.fcntl(b, fcntl.F_DUPFD, b)", facts, at_home,
+                  "os.read(b, 5)", "os.read(d, 5)", "os.pipe()")
+
+    def test_a_child_and_a_thread_find_it(self):
+        self.once(self.WARM, f"f = {self.OPEN}", "os.read(f, 3)",
+                  "pid = os.fork()\nif not pid: os.read(f, 4); os._exit(0)", "os.waitpid(pid, 0)[1]", "os.read(f, 9)")
+        self.once("import threading; got = []", self.WARM, f"f = {self.OPEN}",
+                  f"t = threading.Thread(target=lambda: got.extend([os.read(f, 5), {self.OPEN}])); t.start(); t.join()",
+                  "got", self.OPEN)
+
+    def test_it_shows_at_home_without_a_further_call(self):
+        self.away.send(self.WARM, "os.write(1, b'[]\\n')", self.WARM, f"a, b = {self.OPEN}, {self.OPEN}", "os.close(a)",
+                       "os.dup(b)", "os.dup(b)", "while True: pass")
+        self.away.receive()
+        descriptors = Path(f"/proc/{self.away.pid}/fd")
+        until(lambda: [os.path.realpath(fd) for fd in descriptors.iterdir()].count(SETTLED) == 3)
+
+    def test_random_descriptor_operations_between_moves(self):
+        seed = int(os.environ.get("OMIG_TEST_SEED", 1))
+        print("seed", seed)
+        chance = random.Random(seed)
+        directory, name = os.path.split(SETTLED)
+        for _ in range(30):
+            steps = [self.WARM]
+            for _ in range(40):
+                fd, other = chance.randint(3, 9), chance.randint(3, 9)
+                steps.append(chance.choices([
+                    self.OPEN, f"os.open({directory!r}, os.O_DIRECTORY)", f"os.open({name!r}, 0, dir_fd={fd})",
+                    f"os.close({fd})", f"os.dup({fd})", f"fcntl.fcntl({fd}, fcntl.F_DUPFD, {other})",
+                    f"os.read({fd}, 5)", f"fcntl.fcntl({fd}, fcntl.F_GETFD)", f"fcntl.fcntl({fd}, fcntl.F_SETFD, 0)",
+                    f"status(os.fstat({fd}))", f"os.dup2({fd}, {other})", "os.open('d/f', 0)"],
+                    [8, 3, 3, 24, 3, 3, 8, 2, 2, 2, 1, 1])[0])
+            self.away.send(*steps)
+            if chance.random() < 0.2:
+                self.away.move(chance.choice(["node2", "node3"]))
+            self.assertEqual(list(zip(steps, self.away.receive())), list(zip(steps, self.native.run(*steps))))
+            self.once("os.closerange(10, 99)", *(f"os.readlink('/proc/self/fd/{fd}')" for fd in range(3, 10)))
+
+
 class Writes(Case):
     LINES = "[os.write(out, b'%05d\\n' % i) for i in range(2000)] and None"
     TEXT = "".join(f"{i:05}\n" for i in range(2000))
