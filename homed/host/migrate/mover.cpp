@@ -7,6 +7,7 @@
 #include <sys/eventfd.h>
 #include <sys/resource.h>
 #include <sys/socket.h>
+#include <sys/wait.h>
 
 #include <atomic>
 #include <list>
@@ -42,13 +43,19 @@ Expected<DepartOptions> parse_order(const Json& order, DepartOptions options) {
   return options;
 }
 
-// Each move has a thread of its own, because only the end of a thread detaches all of its tracees.
+// Each move has a thread to itself. After a failure that thread ends, because only this detaches all of its tracees.
 class Mover {
  public:
   Mover(Fd orders, DepartOptions defaults) : orders_(std::move(orders)), defaults_(std::move(defaults)) {
     defaults_.remote.rings = &rings_;
     defaults_.remote.connections = &connections_;
   }
+
+  ~Mover() {
+    for (Move& move : idle_) end_thread(move);
+  }
+  Mover(const Mover&) = delete;
+  Mover& operator=(const Mover&) = delete;
 
   void run() {
     while (orders_ || !moves_.empty()) {
@@ -63,7 +70,11 @@ class Mover {
  private:
   struct Move {
     u64 id = 0;
-    Expected<MoveFigures> result;  // The thread owns it until has_ended is set.
+    // The thread owns these three from a write to `begun` until has_ended is set. Without options it ends.
+    std::optional<DepartOptions> options;
+    Expected<MoveFigures> result;
+    bool has_tracees = false;
+    const Fd begun{eventfd(0, EFD_CLOEXEC)};
     std::atomic<bool> has_ended = false;
     std::thread thread;
   };
@@ -105,37 +116,61 @@ class Mover {
   }
 
   void start(u64 id, DepartOptions options) {
-    Move& move = moves_.emplace_back();
-    move.id = id;
+    if (idle_.empty()) idle_.emplace_back();
+    Move& move = idle_.front();
     try {
-      move.thread = std::thread([this, &move, options = std::move(options)] { carry_out(move, options); });
+      if (!move.begun) throw std::system_error(errno, std::generic_category());
+      if (!move.thread.joinable()) move.thread = std::thread([this, &move] { carry_out(move); });
     } catch (const std::system_error& error) {
-      moves_.pop_back();
-      answer(id, failure(ErrorCode::busy,
-                         fmt::format("busy: the mover cannot start a thread ({}), try again", error.code().message())));
+      idle_.pop_front();
+      return answer(id, failure(ErrorCode::busy, fmt::format("busy: the mover cannot start a thread ({}), try again",
+                                                             error.code().message())));
+    }
+    moves_.splice(moves_.end(), idle_, idle_.begin());
+    move.id = id;
+    move.options = std::move(options);
+    move.has_ended = false;
+    eventfd_write(move.begun.get(), 1);
+  }
+
+  void carry_out(Move& move) {
+    for (;;) {
+      if (eventfd_t count = 0; eventfd_read(move.begun.get(), &count) != 0) continue;
+      if (!move.options) return;
+      try {
+        move.result = depart(*move.options);
+      } catch (const std::exception& error) {
+        move.result = failure(error.what());
+      }
+      siginfo_t ignored{};
+      move.has_tracees = waitid(P_ALL, 0, &ignored, WEXITED | WSTOPPED | WNOHANG | WNOWAIT | __WALL | __WNOTHREAD) == 0;
+      move.has_ended = true;
+      eventfd_write(ended_.get(), 1);
     }
   }
 
-  void carry_out(Move& move, const DepartOptions& options) {
-    try {
-      move.result = depart(options);
-    } catch (const std::exception& error) {
-      move.result = failure(error.what());
-    }
-    move.has_ended = true;
-    eventfd_write(ended_.get(), 1);
+  static void end_thread(Move& move) {
+    move.options.reset();
+    eventfd_write(move.begun.get(), 1);
+    move.thread.join();
   }
 
-  // The answer follows the end of the thread, so that whoever hears of a failure finds the process running.
+  // The answer to a failure follows the end of the thread, so that whoever hears of it finds the process running.
   void answer_ended_moves() {
+    constexpr size_t kMostIdle = 2;
     eventfd_t count = 0;
     eventfd_read(ended_.get(), &count);
-    moves_.remove_if([&](Move& move) {
-      if (!move.has_ended) return false;
-      move.thread.join();
-      answer(move.id, move.result);
-      return true;
-    });
+    for (auto next = moves_.begin(); next != moves_.end();) {
+      const auto move = next++;
+      if (!move->has_ended) continue;
+      const bool is_kept = move->result && !move->has_tracees && idle_.size() < kMostIdle;
+      if (!is_kept) end_thread(*move);
+      answer(move->id, move->result);
+      if (is_kept)
+        idle_.splice(idle_.begin(), moves_, move);
+      else
+        moves_.erase(move);
+    }
   }
 
   void answer(u64 id, const Expected<MoveFigures>& result) const {
@@ -154,7 +189,7 @@ class Mover {
   ConnectionPool connections_;
   DepartOptions defaults_;
   std::vector<char> packet_ = std::vector<char>(kMostOrderBytes);
-  std::list<Move> moves_;
+  std::list<Move> moves_, idle_;
 };
 
 // A move uses several large buffers. If they went back to the kernel each time, faulting them in again would cost more
