@@ -82,6 +82,7 @@ rooms_sources = files(
   'monitor/notifier.cpp',
   'monitor/stay_recorder.cpp',
   'monitor/metrics_endpoint.cpp',
+  'cluster/neighbours.cpp',
 )
 rooms_lib = static_library('omig_rooms', rooms_sources, override_options: in_fours, dependencies: rooms_need)
 rooms_dep = declare_dependency(link_with: rooms_lib, dependencies: rooms_need)

@@ -1,14 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-// Gossip: every second, and sooner when our load changes, we send our own entry and the freshest of what we know to
-// each peer over a kept connection; it answers with its own. Up to 16 nodes everybody talks to everybody; in larger
-// clusters each second a random sixteen are chosen, and the window carries the news further.
+// Gossip: a node sends its own entry and a heartbeat of each node that it knows. The answer has the other's own entry,
+// the entries that the sender lacks, and the ids of those that the other lacks, which the sender then sends as well.
 #include "homed/cluster/peers.h"
 
 #include <netinet/tcp.h>
 
 #include <algorithm>
 #include <cctype>
-#include <random>
 #include <set>
 
 #include "homed/cluster/file_sessions.h"
@@ -16,6 +14,7 @@
 #include "homed/node/node.h"
 #include "homed/sched/scheduler.h"
 #include "lib/base/paths.h"
+#include "lib/cluster/heartbeats.h"
 #include "lib/link/callback.h"
 
 namespace omig {
@@ -24,13 +23,9 @@ using cluster::UnfitFor;
 
 namespace {
 
-constexpr milliseconds kGossipEvery{1'000};
-constexpr milliseconds kGossipSoonest{250};
 constexpr milliseconds kReach{3'000};
-constexpr milliseconds kIdleFor{30'000};    // a peer's connection without a request
-constexpr milliseconds kUnusedFor{20'000};  // ours to a peer, before it does the same
-constexpr size_t kTalkTo = 16;
-constexpr size_t kWindowSent = 60;
+constexpr milliseconds kIdleFor{30'000};  // a peer's connection without a request
+constexpr size_t kMostEntriesSent = 256;
 constexpr u32 kMaxStrangers = 64;
 constexpr i64 kTicketFor_ms = 30'000;
 constexpr i64 kReservation_ms = 5'000;
@@ -47,7 +42,10 @@ void Peers::start(const cluster::Membership& membership, const std::vector<Endpo
   if (const std::string error = listen_also(membership.listen); !error.empty()) throw std::runtime_error(error);
   follow(membership);
   hosts_.adopt_running();
-  for (const Endpoint& peer : met) begin(peer, true);
+  std::set<Endpoint> to_try(met.begin(), met.end());
+  to_try.insert(membership.peers.begin(), membership.peers.end());
+  neighbours_.set_configured(std::move(to_try));
+  spawn(d_, "gossiping", neighbours_.run());
 }
 
 Peers::Acceptor Peers::listening(const Endpoint& at, std::string* error) {
@@ -79,49 +77,18 @@ void Peers::follow(const cluster::Membership& membership) {
     acceptor_ = std::move(next_);
   }
   doors_.keep(membership, now_ms());
-  const std::set<Endpoint> configured(membership.peers.begin(), membership.peers.end());
-  for (auto at = talking_.begin(); at != talking_.end();) {
-    const auto& [peer, talk] = *at;
-    talk->configured = configured.contains(peer);
-    if (talk->configured || listed(peer)) {
-      ++at;
-      continue;
-    }
-    talk->over = true;
-    talk->timer.cancel();
-    d_.problems.erase(peer);
-    at = talking_.erase(at);
-  }
-  for (const Endpoint& peer : configured) begin(peer, true);
-  learn_peers();
+  neighbours_.set_configured({membership.peers.begin(), membership.peers.end()});
   on_news_();
 }
 
-void Peers::begin(Endpoint peer, bool configured) {
-  if (peer == d_.config.listen || talking_.contains(peer)) return;
-  const auto fresh = std::make_shared<Talk>(d_.io, configured);
-  talking_[peer] = fresh;
-  spawn(d_, "talking to " + peer.text(), talk(peer, fresh));
-}
-
-void Peers::hurry() {
-  for (auto& [peer, talk] : talking_) talk->timer.cancel();
-}
-
 awaitable<void> Peers::say_goodbye() {
-  constexpr i64 kLongest_ms = 1'000;
-  constexpr milliseconds kLook{10};
-  const i64 end_ms = now_ms() + kLongest_ms;
   leaving_ = true;
-  for (auto& [peer, talk] : talking_) talk->over = true;
-  hurry();
-  asio::steady_timer timer(d_.io);
-  while (!talking_.empty() && now_ms() < end_ms) co_await net::pause(timer, kLook);
+  co_await neighbours_.say_goodbye();
   leaving_ = false;
 }
 
 awaitable<Json> Peers::introduce(Endpoint to, Endpoint as) {
-  Json request = news();
+  Json request = news(doors_.tell(now_ms(), cluster::kWindow));
   request["entry"]["endpoint"] = as.text();
   std::string error;
   const std::optional<Json> answer = co_await d_.callers.ask(to, std::move(request), kReach, &error);
@@ -304,6 +271,7 @@ Json Peers::give_ticket(const Peer& peer, const Json& request) {
   constexpr size_t kMostSaid = 4'096;  // it is kept, and passed on to the host
   if (request.dump(-1, ' ', false, Json::error_handler_t::replace).size() > kMostSaid)
     return refusal("malformed request", ErrorCode::invalid);
+  expect_arrival(d_);
   if (const auto refused = why_not_here(request)) {
     log("refused process {} of {}: {}", field<i32>(request, "pid", 0), text_field(request, "home"), refused->reason);
     return refusal(refused->reason, error_code_named(cluster::code_of(refused->whom)));
@@ -339,10 +307,27 @@ Json Peers::gossip(const Peer& peer, const Json& request) {
       return taken_by(other->name, other->endpoint);
   }
   take_news(request);
-  Json reply = news();
+  Json reply = request.contains("heartbeats") ? answer_heartbeats(request, entry ? entry->id : 0)
+                                              : news(doors_.tell(now_ms(), cluster::kWindow));
   reply["ok"] = true;
   if (const u64 later = entry ? doors_.later_than(*entry) : 0; later != 0) reply["later_incarnation"] = later;
   return reply;
+}
+
+Json Peers::answer_heartbeats(const Json& request, u32 sender) {
+  cluster::Differences differences = take_heartbeats(request);
+  std::erase(differences.to_send, sender);
+  std::erase(differences.to_ask_for, d_.config.id);
+  for (std::vector<u32>* ids : {&differences.to_send, &differences.to_ask_for})
+    ids->resize(std::min(ids->size(), kMostEntriesSent));
+  Json reply = news(doors_.tell_of(now_ms(), differences.to_send));
+  reply["heartbeats"] = cluster::encode_heartbeats(differences.to_refresh);
+  if (!differences.to_ask_for.empty()) reply["wanted"] = differences.to_ask_for;
+  return reply;
+}
+
+cluster::Differences Peers::take_heartbeats(const Json& message) {
+  return cluster::take_heartbeats(d_.window, cluster::decode_heartbeats(text_field(message, "heartbeats")), now_ms());
 }
 
 // Empty: it is none.
@@ -361,12 +346,12 @@ cluster::NodeEntry Peers::told_entry() {
   return entry;
 }
 
-Json Peers::news() {
+Json Peers::news(Json window) {
   Json message{{"op", "gossip"},
                {"version", wire::kVersion},
                {"oldest_version", wire::kOldest},
-               {"entry", cluster::to_json(told_entry())},
-               {"window", doors_.tell(now_ms(), kWindowSent)}};
+               {"entry", cluster::to_json(told_entry())}};
+  message["window"] = std::move(window);
   if (leaving_) message["entry"]["left"] = true;
   if (d_.credentials.revocations().number > 0) message["revoked"] = to_json(d_.credentials.revocations());
   return message;
@@ -376,7 +361,6 @@ void Peers::follow_revocations() {
   on_revoked();
   const auto& nodes = d_.credentials.revocations().nodes;
   doors_.revoke({nodes.begin(), nodes.end()}, now_ms());
-  learn_peers();
   on_news_();
   hurry();
 }
@@ -385,11 +369,11 @@ void Peers::take_news(const Json& message) {
   if (const auto list = message.find("revoked"); list != message.end() && d_.credentials.learn(*list))
     follow_revocations();
   if (!doors_.take(message, now_ms())) return;
-  learn_peers();
   on_news_();
 }
 
 Json Peers::offer(const Json& request) {
+  expect_arrival(d_);
   cluster::MoveDecision move;
   move.pid = field<i32>(request, "pid", 0);
   move.demand = std::clamp(field<double>(request, "demand", 1), 0.0, 4096.0);
@@ -461,41 +445,6 @@ Expected<> Peers::admission(const Json& request, const Json& peer) const {
   return {};
 }
 
-bool Peers::listed(Endpoint peer) const {
-  return std::ranges::any_of(d_.window.all(), [&](const auto& n) { return n.second.entry.endpoint == peer; });
-}
-
-void Peers::learn_peers() {
-  for (const auto& [id, seen] : d_.window.all()) begin(seen.entry.endpoint, false);
-}
-
-void Peers::problem(Endpoint peer, std::string text) {
-  if (d_.problems[peer] == text) return;
-  if (text.empty()) {
-    log("peer {}: in touch", peer.text());
-  } else {
-    log("peer {}: {}", peer.text(), text);
-  }
-  d_.problems[peer] = std::move(text);
-}
-
-// Pull: a node with an idle CPU tells loaded ones, whoever else it tells; they decide at once on its fresh entry.
-// `drawn`: by chance, 0 to 1.
-bool Peers::could_relieve(Endpoint peer, double drawn) {
-  if (!d_.config.balance || !d_.config.policy->pull) return false;
-  const i64 now = now_ms();
-  const auto loaded = [&](const auto& n) { return n.second.alive(now) && n.second.entry.load() > n.second.entry.cpus; };
-  const auto idle = [&](const auto& n) { return n.second.alive(now) && n.second.entry.load() < n.second.entry.cpus; };
-  const auto& all = d_.window.all();
-  const auto it = std::ranges::find_if(all, [&](const auto& n) { return n.second.entry.endpoint == peer; });
-  if (it == all.end() || !loaded(*it)) return false;
-  const size_t idle_ones = 1 + static_cast<size_t>(std::ranges::count_if(all, idle));
-  const size_t loaded_ones = static_cast<size_t>(std::ranges::count_if(all, loaded));
-  if (drawn >= cluster::relief_chance(idle_ones, loaded_ones)) return false;
-  const cluster::NodeEntry own = own_entry(d_);
-  return own.load() < own.cpus;
-}
-
 void Peers::measure(const Peer& peer, const Json& answer) {
   const auto entry = answer.find("entry");
   const u32 id = entry == answer.end() ? 0 : field<u32>(*entry, "id", 0);
@@ -511,73 +460,50 @@ void Peers::count_as_new(u64 said_before) {
   hurry();
 }
 
-// One exchange of news on a kept connection. False: it is of no more use.
-awaitable<bool> Peers::exchange(const Peer& member, Endpoint peer, std::shared_ptr<Talk> talk) {
-  const Json request = news();
-  if (!member.of_cluster(d_.credentials)) co_return false;
+// Returns the answer, which is null if the neighbour has refused, or nothing if the connection is of no more use.
+awaitable<std::optional<Json>> Peers::send_news(Neighbour& neighbour, Json window) {
+  const Peer& member = neighbour.peer;
+  Json request = news(std::move(window));
+  request["heartbeats"] = cluster::encode_heartbeats(cluster::heartbeats_of(d_.window, now_ms()));
+  if (!member.of_cluster(d_.credentials)) co_return std::nullopt;
   std::optional<Json> answer;
   if (co_await net::send_json(*member.stream, request, kReach))
     answer = co_await net::recv_json(*member.stream, kReach);
+  if (neighbour.is_dropped || (answer && leaving_)) co_return Json();
   // One that closes the door as soon as it sees our certificate does so here: the handshake has succeeded by then.
-  if (!answer && !talk->heard) problem(peer, "hangs up: is this node a member of its cluster, and not revoked?");
-  if (!answer) co_return false;
-  talk->heard = true;
-  if (talk->over) co_return true;  // meanwhile: what it says is for nobody
+  if (!answer && !neighbour.has_answered)
+    neighbours_.note_problem(neighbour.at, "hangs up: is this node a member of its cluster, and not revoked?");
+  if (!answer) co_return std::nullopt;
+  neighbour.has_answered = true;
   if (!field(*answer, "ok", false)) {
-    problem(peer, text_field(*answer, "reason"));
-    co_return talk->configured || listed(peer);  // one that has left, and says so
+    neighbours_.note_problem(neighbour.at, text_field(*answer, "reason"));
+    co_return Json();
   }
   const auto entry = answer->find("entry");
   if (entry == answer->end() || text_field(*entry, "identity") != member.fingerprint) {
-    problem(peer, "shows the certificate of another node");
-    co_return false;
+    neighbours_.note_problem(neighbour.at, "shows the certificate of another node");
+    co_return std::nullopt;
   }
-  problem(peer, "");
+  neighbours_.note_problem(neighbour.at, "");
   count_as_new(field<u64>(*answer, "later_incarnation", 0));
   take_news(*answer);
+  take_heartbeats(*answer);
   measure(member, *answer);
-  co_return true;
+  co_return answer;
 }
 
-// Connected, if need be anew.
-awaitable<bool> Peers::in_touch(Peer& member, Endpoint peer, std::shared_ptr<Talk> talk) {
-  if (member.stream) co_return true;
-  std::string error;
-  member = co_await call_member(d_.io, d_.credentials, peer, kReach, &error);
-  talk->heard = false;
-  if (!member.stream && !talk->over) problem(peer, error);
-  co_return member.stream && (!talk->over || leaving_);
-}
-
-awaitable<void> Peers::talk(Endpoint peer, std::shared_ptr<Talk> talk) {
-  std::mt19937_64 random(d_.incarnation ^ peer.port ^ (u64{peer.address[3]} << 16));
-  const auto chosen = [&] {
-    return talking_.size() <= kTalkTo || random() % talking_.size() < kTalkTo ||
-           could_relieve(peer, std::uniform_real_distribution<double>()(random));
-  };
-  Peer member;
-  for (;;) {
-    const bool last = talk->over;
-    if (last && (!leaving_ || !member.stream)) break;
-    const i64 began_ms = now_ms();
-    // In a large cluster most are seldom talked to: the other end would close the connection, which is no fault.
-    if (began_ms - member.used_ms > kUnusedFor.count()) member.stream.reset();
-    if (last || chosen()) {
-      const bool well = co_await in_touch(member, peer, talk) && co_await exchange(member, peer, talk);
-      member.used_ms = now_ms();
-      if (!well) member.stream.reset();
-      if (!well && !talk->configured && !listed(peer)) break;  // forgotten: it left long ago
-    }
-    if (last) break;
-    if (!talk->over) co_await net::pause(talk->timer, kGossipEvery);
-    const i64 passed_ms = now_ms() - began_ms;
-    if (passed_ms < kGossipSoonest.count() && !talk->over)
-      co_await net::pause(talk->timer, kGossipSoonest - milliseconds(passed_ms));
-  }
-  const auto at = talking_.find(peer);
-  if (at == talking_.end() || at->second != talk) co_return;  // ended by `follow`; there may be a new one
-  d_.problems.erase(peer);
-  talking_.erase(at);
+awaitable<bool> Peers::exchange(Neighbour& neighbour) {
+  Json window = neighbour.wants_window ? doors_.tell(now_ms(), cluster::kWindow) : doors_.tell_of(now_ms(), {});
+  const std::optional<Json> answer = co_await send_news(neighbour, std::move(window));
+  if (!answer || answer->is_null()) co_return answer.has_value();
+  neighbour.wants_window = !answer->contains("heartbeats");
+  std::vector<u32> wanted;
+  if (const auto ids = answer->find("wanted"); ids != answer->end() && ids->is_array())
+    for (const Json& id : *ids)
+      if (id.is_number_unsigned() && wanted.size() < kMostEntriesSent) wanted.push_back(id.get<u32>());
+  if (wanted.empty()) co_return true;
+  const std::optional<Json> second = co_await send_news(neighbour, doors_.tell_of(now_ms(), wanted));
+  co_return second.has_value();
 }
 
 }  // namespace omig

@@ -9,11 +9,13 @@
 #include <optional>
 #include <string>
 
+#include "homed/cluster/neighbours.h"
 #include "homed/cluster/tickets.h"
 #include "homed/daemon.h"
 #include "homed/migrate/hosts.h"
 #include "lib/cluster/discovery.h"
 #include "lib/cluster/doors.h"
+#include "lib/cluster/heartbeats.h"
 #include "lib/cluster/unfit.h"
 #include "lib/link/conversation.h"
 
@@ -30,7 +32,7 @@ class Peers {
   void start(const cluster::Membership& membership, const std::vector<Endpoint>& met);
   Hosts& hosts() { return hosts_; }
   // Our load has changed: tell the others at once (at most four times a second).
-  void hurry();
+  void hurry() { neighbours_.hurry(); }
 
   // For a changed membership, in this order. Listens at another address; the old one is given up by `follow`. Empty:
   // done, else why not, and nothing has changed.
@@ -56,13 +58,6 @@ class Peers {
   void follow_revocations();
 
  private:
-  struct Talk {
-    explicit Talk(asio::io_context& io, bool always) : timer(io), configured(always) {}
-    asio::steady_timer timer;
-    bool configured;     // goes on whatever happens; else while the node is known
-    bool over = false;   // is to end, with a last word if we leave
-    bool heard = false;  // an answer, on the present connection
-  };
   using Acceptor = std::shared_ptr<tcp::acceptor>;
 
   Acceptor listening(const Endpoint& at, std::string* error);
@@ -75,7 +70,9 @@ class Peers {
   Json gossip(const Peer& peer, const Json& request);
   Json give_ticket(const Peer& peer, const Json& request);
   cluster::NodeEntry told_entry();
-  Json news();
+  Json news(Json window);
+  Json answer_heartbeats(const Json& request, u32 sender);
+  cluster::Differences take_heartbeats(const Json& message);
   Json offer(const Json& request);
   Json explain(const Json& request);
   struct NotHere {
@@ -90,22 +87,16 @@ class Peers {
   };
   Expected<> admission(const Json& request, const Json& peer) const;
 
-  void learn_peers();
-  void begin(Endpoint peer, bool configured);
-  bool listed(Endpoint peer) const;
   std::string why_a_stranger(const cluster::NodeEntry& entry) const;
-  awaitable<void> talk(Endpoint peer, std::shared_ptr<Talk> talk);
-  bool could_relieve(Endpoint peer, double drawn);
-  awaitable<bool> in_touch(Peer& member, Endpoint peer, std::shared_ptr<Talk> talk);
   void measure(const Peer& peer, const Json& answer);
   void count_as_new(u64 said_before);
-  awaitable<bool> exchange(const Peer& member, Endpoint peer, std::shared_ptr<Talk> talk);
-  void problem(Endpoint peer, std::string text);
+  awaitable<std::optional<Json>> send_news(Neighbour& neighbour, Json window);
+  awaitable<bool> exchange(Neighbour& neighbour);
 
   Daemon& d_;
   std::function<void()> on_news_;
   Acceptor acceptor_, next_;
-  std::map<Endpoint, std::shared_ptr<Talk>> talking_;
+  Neighbours neighbours_{d_, [this](Neighbour& neighbour) { return exchange(neighbour); }};
   cluster::Doors doors_;
   Hosts hosts_{d_, [this](const Json& request, const Json& peer) { return admission(request, peer); }};
   bool leaving_ = false;

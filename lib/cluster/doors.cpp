@@ -100,8 +100,15 @@ u64 Doors::later_than(const NodeEntry& word) const {
 }
 
 nlohmann::json Doors::tell(i64 now_ms, size_t most) {
+  return with_farewells(window_.to_json(now_ms, most), now_ms, most);
+}
+
+nlohmann::json Doors::tell_of(i64 now_ms, std::span<const u32> ids) {
+  return with_farewells(window_.to_json(now_ms, ids), now_ms, kWindow);
+}
+
+nlohmann::json Doors::with_farewells(nlohmann::json list, i64 now_ms, size_t most) {
   std::erase_if(gone_, [&](const auto& each) { return now_ms - each.second.produced_ms > kForgetAfter_ms; });
-  nlohmann::json list = window_.to_json(now_ms, most);
   size_t told = 0;
   for (const auto& [endpoint, gone] : gone_) {
     const i64 age_ms = now_ms - gone.produced_ms;

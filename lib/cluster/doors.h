@@ -35,6 +35,8 @@ class Doors {
   u64 later_than(const NodeEntry& word) const;
   // What is worth telling of others: the freshest `most`, and who has left lately.
   nlohmann::json tell(i64 now_ms, size_t most);
+  // The same with the entries of these nodes.
+  nlohmann::json tell_of(i64 now_ms, std::span<const u32> ids);
 
  private:
   struct Gone {
@@ -43,6 +45,7 @@ class Doors {
     i64 produced_ms = 0;
     nlohmann::json entry;
   };
+  nlohmann::json with_farewells(nlohmann::json list, i64 now_ms, size_t most);
   bool take_entry(const nlohmann::json& item, i64 age_ms, i64 now_ms);
   bool take_farewell(const NodeEntry& entry, i64 age_ms, i64 now_ms);
   template <class Out>

@@ -129,12 +129,27 @@ bool Window::merge(const NodeEntry& entry, i64 age_ms, i64 now_ms) {
   return conflict(entry, now_ms) == nullptr && news_.merge(entry, age_ms, now_ms);
 }
 
+void Window::renew(u32 id, u64 seq, i64 produced_ms) {
+  Seen* const seen = news_.find(id);
+  if (seen == nullptr) return;
+  seen->entry.seq = seq;
+  seen->produced_ms = std::max(seen->produced_ms, produced_ms);
+  seen->suspected = false;
+}
+
 nlohmann::json Window::to_json(i64 now_ms, size_t max_entries) const {
+  std::vector<u32> ids;
+  for (const Seen* seen : news_.freshest(max_entries)) ids.push_back(seen->entry.id);
+  return to_json(now_ms, ids);
+}
+
+nlohmann::json Window::to_json(i64 now_ms, std::span<const u32> ids) const {
   nlohmann::json list = nlohmann::json::array();
-  for (const Seen* seen : news_.freshest(max_entries)) {
-    nlohmann::json entry = cluster::to_json(seen->entry);
-    entry["age_ms"] = now_ms - seen->produced_ms;
-    list.push_back(std::move(entry));
+  for (const u32 id : ids) {
+    const Seen* const seen = find(id);
+    if (seen == nullptr) continue;
+    list.push_back(cluster::to_json(seen->entry));
+    list.back()["age_ms"] = now_ms - seen->produced_ms;
   }
   return list;
 }

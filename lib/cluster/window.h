@@ -5,6 +5,7 @@
 
 #include <nlohmann/json.hpp>
 #include <optional>
+#include <span>
 #include <string>
 #include <vector>
 
@@ -53,8 +54,12 @@ class Window {
   const NodeEntry* conflict(const NodeEntry& entry, i64 now_ms) const;
   // True if it was news: a new node, or a newer entry. An entry in conflict is not taken.
   bool merge(const NodeEntry& entry, i64 age_ms, i64 now_ms);
+  // The node has made a later entry that says the same.
+  void renew(u32 id, u64 seq, i64 produced_ms);
   // The whole window as sent in gossip; doors.h takes it in.
   nlohmann::json to_json(i64 now_ms, size_t max_entries) const;
+  // The same of these nodes only.
+  nlohmann::json to_json(i64 now_ms, std::span<const u32> ids) const;
   void forget_old(i64 now_ms) { news_.forget_old(now_ms); }
   // It did not answer: no decision counts on it until there is newer news of it.
   void suspect(u32 id) { news_.suspect(id); }

@@ -1,0 +1,210 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "homed/cluster/neighbours.h"
+
+#include <algorithm>
+
+#include "lib/cluster/heartbeats.h"
+
+namespace omig {
+namespace {
+
+constexpr i64 kStep_ms = 500;          // An idle node makes one call in this time.
+constexpr i64 kCallEvery_ms = 950;     // A busy one calls each neighbour at every second step.
+constexpr i64 kSoonest_ms = 250;       // Two calls of one neighbour are at least so far apart.
+constexpr i64 kUnusedFor_ms = 20'000;  // The other end closes a connection after 30 s without a request.
+constexpr i64 kReplaceAfter_ms = 240'000;
+constexpr size_t kRegularAmongMany = 4;
+constexpr milliseconds kConnectTimeout{3'000};
+
+}  // namespace
+
+void Neighbours::set_configured(std::set<Endpoint> configured) {
+  configured_ = std::move(configured);
+  is_silent_ = false;
+  stepped_ms_ = 0;
+  const std::set<Endpoint> wanted = candidates();
+  for (auto it = neighbours_.begin(); it != neighbours_.end();) it = wanted.contains(it->first) ? ++it : drop(it);
+  std::erase_if(d_.problems, [&](const auto& problem) { return !wanted.contains(problem.first); });
+  hurry();
+}
+
+void Neighbours::hurry() {
+  for (const auto& [at, neighbour] : neighbours_) neighbour->is_due = neighbour->is_due || neighbour->is_regular;
+  timer_.cancel();
+}
+
+void Neighbours::note_problem(Endpoint peer, std::string text) {
+  if (d_.problems[peer] == text) return;
+  log("peer {}: {}", peer.text(), text.empty() ? "in touch" : text);
+  d_.problems[peer] = std::move(text);
+}
+
+std::set<Endpoint> Neighbours::candidates() const {
+  std::set<Endpoint> all = configured_;
+  for (const auto& [id, seen] : d_.window.all()) all.insert(seen.entry.endpoint);
+  all.erase(d_.config.listen);
+  return all;
+}
+
+void Neighbours::add(Endpoint at, bool is_regular) {
+  std::shared_ptr<Neighbour>& neighbour = neighbours_[at];
+  if (!neighbour) neighbour = std::make_shared<Neighbour>(Neighbour{.at = at, .is_regular = false, .is_due = true});
+  if (is_regular && !std::exchange(neighbour->is_regular, true)) neighbour->added_ms = now_ms();
+}
+
+Neighbours::Map::iterator Neighbours::drop(Map::iterator neighbour) {
+  neighbour->second->is_dropped = true;
+  return neighbours_.erase(neighbour);
+}
+
+void Neighbours::choose(i64 now_ms) {
+  if (std::max(configured_.size(), d_.window.all().size()) > cluster::kWholeVector) return choose_among_many(now_ms);
+  const std::set<Endpoint> all = candidates();
+  for (auto it = neighbours_.begin(); it != neighbours_.end();) it = all.contains(it->first) ? ++it : drop(it);
+  std::erase_if(d_.problems, [&](const auto& problem) { return !all.contains(problem.first); });
+  for (const Endpoint& at : all) add(at, true);
+}
+
+// Neighbours are replaced now and then, because otherwise all nodes would keep those that were there first.
+void Neighbours::choose_among_many(i64 now_ms) {
+  constexpr i64 kProbeEvery_ms = 2'000;
+  size_t regular = 0;
+  for (auto it = neighbours_.begin(); it != neighbours_.end();) {
+    const Neighbour& each = *it->second;
+    const bool is_over = each.is_regular
+                             ? regular == kRegularAmongMany || chance_.below(kReplaceAfter_ms / kStep_ms) == 0
+                             : !each.is_due && now_ms - each.called_ms > kUnusedFor_ms;
+    const bool goes = !each.is_in_call && (each.has_failed || is_over);
+    regular += !goes && each.is_regular ? 1 : 0;
+    it = goes ? drop(it) : ++it;
+  }
+  if (regular >= kRegularAmongMany && now_ms - probed_ms_ < kProbeEvery_ms) return;
+  probed_ms_ = now_ms;
+  std::vector<Endpoint> reachable, troubled, alive, silent;
+  for (const auto& [id, seen] : d_.window.all()) {
+    const Endpoint& at = seen.entry.endpoint;
+    (seen.alive(now_ms) ? alive : silent).push_back(at);
+    if (seen.alive(now_ms) && !neighbours_.contains(at))
+      (speaks_with_us(d_, seen.entry) ? reachable : troubled).push_back(at);
+  }
+  std::ranges::sort(alive);
+  std::ranges::set_difference(configured_, alive, std::back_inserter(silent));
+  std::erase_if(silent, [&](const Endpoint& at) { return at == d_.config.listen || neighbours_.contains(at); });
+  if (silent.size() + troubled.size() < d_.problems.size()) {
+    const auto is_known = [&](const Endpoint& at) {
+      return std::ranges::binary_search(alive, at) || neighbours_.contains(at) || std::ranges::count(silent, at) != 0;
+    };
+    std::erase_if(d_.problems, [&](const auto& problem) { return problem.second.empty() || !is_known(problem.first); });
+  }
+  const auto draw = [&](std::vector<Endpoint>& from, bool is_regular) {
+    if (from.empty()) return;
+    std::swap(from[chance_.below(static_cast<u32>(from.size()))], from.back());
+    add(from.back(), is_regular);
+    from.pop_back();
+  };
+  for (; regular < kRegularAmongMany; ++regular) draw(reachable.empty() ? silent : reachable, true);
+  // These find nodes that have come back, and the other half of a cluster that was cut in two.
+  draw(troubled, false);
+  draw(silent, false);
+}
+
+// A loaded node decides at once when it gets the fresh entry of one with an idle CPU.
+void Neighbours::offer_idle_cpu(const cluster::NodeEntry& own, i64 now_ms) {
+  if (!d_.config.balance || !d_.config.policy->pull || own.load() >= own.cpus) return;
+  if (now_ms - offered_ms_ < kCallEvery_ms) return;
+  offered_ms_ = now_ms;
+  std::vector<Endpoint> loaded;
+  size_t idle = 1;
+  for (const auto& [id, seen] : d_.window.all()) {
+    if (seen.alive(now_ms) && seen.entry.load() > seen.entry.cpus) loaded.push_back(seen.entry.endpoint);
+    if (seen.alive(now_ms) && seen.entry.load() < seen.entry.cpus) ++idle;
+  }
+  for (const Endpoint& at : loaded) {
+    if (chance_.unit() >= cluster::relief_chance(idle, loaded.size())) continue;
+    add(at, false);
+    neighbours_.at(at)->is_due = true;
+  }
+}
+
+void Neighbours::mark_due(i64 now_ms) {
+  constexpr double kIdleLoad = 0.25;
+  const cluster::NodeEntry own = own_entry(d_);
+  const u32 digest = cluster::digest_of(own);
+  const bool is_busy = std::exchange(own_digest_, digest) != digest || own.load() >= kIdleLoad;
+  Neighbour* longest_waiting = nullptr;
+  for (const auto& [at, each] : neighbours_) {
+    if (!each->is_regular || each->is_in_call || now_ms - each->called_ms < kCallEvery_ms) continue;
+    if (is_busy || each->has_failed)
+      each->is_due = true;
+    else if (longest_waiting == nullptr || each->called_ms < longest_waiting->called_ms)
+      longest_waiting = each.get();
+  }
+  if (longest_waiting != nullptr) longest_waiting->is_due = true;
+  offer_idle_cpu(own, now_ms);
+}
+
+awaitable<void> Neighbours::run() {
+  for (;;) {
+    const i64 now = now_ms();
+    if (now - stepped_ms_ >= kStep_ms) {
+      stepped_ms_ = now;
+      if (!is_silent_) choose(now);
+      if (!is_silent_) mark_due(now);
+    }
+    i64 next_ms = stepped_ms_ + kStep_ms;
+    for (const auto& [at, neighbour] : neighbours_) {
+      if (!neighbour->is_due || neighbour->is_in_call || is_silent_) continue;
+      if (now - neighbour->called_ms >= kSoonest_ms)
+        start_call(neighbour);
+      else
+        next_ms = std::min(next_ms, neighbour->called_ms + kSoonest_ms);
+    }
+    co_await net::pause(timer_, milliseconds(next_ms - now));
+  }
+}
+
+void Neighbours::start_call(const std::shared_ptr<Neighbour>& neighbour) {
+  if (now_ms() - neighbour->called_ms > kUnusedFor_ms) neighbour->peer.stream.reset();
+  neighbour->is_due = false;
+  neighbour->is_in_call = true;
+  neighbour->called_ms = now_ms();
+  spawn(d_, "gossiping", call(neighbour));
+}
+
+awaitable<void> Neighbours::call(std::shared_ptr<Neighbour> neighbour) {
+  const std::unique_ptr<Neighbour, void (*)(Neighbour*)> ends(neighbour.get(),
+                                                              [](Neighbour* each) { each->is_in_call = false; });
+  neighbour->has_failed = true;
+  if (!neighbour->peer.stream) {
+    std::string error;
+    neighbour->peer = co_await call_member(d_.io, d_.credentials, neighbour->at, kConnectTimeout, &error);
+    neighbour->has_answered = false;
+    if (neighbour->is_dropped) co_return;
+    if (!neighbour->peer.stream) co_return note_problem(neighbour->at, std::move(error));
+  }
+  if (co_await exchange_(*neighbour))
+    neighbour->has_failed = d_.problems.contains(neighbour->at) && !d_.problems.at(neighbour->at).empty();
+  else
+    neighbour->peer.stream.reset();
+  if (neighbour->is_due) timer_.cancel();
+}
+
+awaitable<void> Neighbours::say_goodbye() {
+  constexpr i64 kLongest_ms = 1'000;
+  constexpr milliseconds kLook{10};
+  const i64 end_ms = now_ms() + kLongest_ms;
+  is_silent_ = true;
+  for (const auto& [at, neighbour] : neighbours_) neighbour->is_due = true;
+  asio::steady_timer timer(d_.io);
+  while (!neighbours_.empty() && now_ms() < end_ms) {
+    for (auto it = neighbours_.begin(); it != neighbours_.end();) {
+      const std::shared_ptr<Neighbour> each = it->second;
+      if (!each->is_in_call && each->is_due && each->peer.stream) start_call(each);
+      it = each->is_in_call ? ++it : drop(it);
+    }
+    co_await net::pause(timer, kLook);
+  }
+  while (!neighbours_.empty()) drop(neighbours_.begin());
+}
+
+}  // namespace omig
