@@ -41,6 +41,11 @@ cluster::NodeEntry own_entry(Daemon& d) {
   return entry;
 }
 
+void expect_arrival(Daemon& d) {
+  if (d.scan_timer.is_quiet()) d.memory = memory_now();
+  d.scan_timer.note_activity();
+}
+
 cluster::Refused whose(Daemon& d, const VisitorKey& key) {
   cluster::Refused process{key.home, 0, key.pid};
   if (const auto own = d.processes.all().find(key.pid); key.home == d.config.name && own != d.processes.all().end())

@@ -20,6 +20,7 @@
 #include "homed/process/processes.h"
 #include "homed/process/visitors.h"
 #include "homed/sched/history.h"
+#include "homed/sched/scan_timer.h"
 #include "lib/cluster/placement.h"
 #include "lib/cluster/programs.h"
 #include "lib/cluster/statistics.h"
@@ -99,6 +100,7 @@ struct Daemon {
   Onlooker onlooker{log_line};
   Processes processes;
   Visitors visitors;
+  ScanTimer scan_timer{io};
   Callbacks callbacks;
   cluster::Tokens file_hellos{200};  // per second: each makes homed look at a process
   GuestGroups groups;
@@ -107,7 +109,7 @@ struct Daemon {
   cluster::LoadAverage average;
   double utilisation = 0;                    // capacity.h keeps it
   cluster::OtherWork other_work;             // the same
-  Memory memory = memory_now();              // of a quarter of a second ago at most: ten files are read for it
+  Memory memory = memory_now();              // as of the last scan: ten files are read for it
   bool owner_needs_it = false;               // guest_limits.h keeps it: no guests now
   cluster::Programs programs;                // what they did in earlier runs
   cluster::DecayingSum coming;               // new processes, by the time that they will be there
@@ -132,6 +134,9 @@ struct Daemon {
 
 // Our own entry as of now, with a new sequence number.
 cluster::NodeEntry own_entry(Daemon& daemon);
+
+// Somebody is about to send a process here. A node that was quiet reads its memory anew, and looks more often.
+void expect_arrival(Daemon& daemon);
 
 // Who it is, to those that refuse it.
 cluster::Refused whose(Daemon& daemon, const VisitorKey& key);

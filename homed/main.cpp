@@ -31,7 +31,6 @@ namespace omig {
 
 namespace {
 
-constexpr milliseconds kSampleEvery{250}, kSeldomest{2'000};
 constexpr double kLoadChange = 0.5;  // threads; more than that is told to the others at once
 
 std::string host_name() {
@@ -235,11 +234,17 @@ class SharedMemory {
   i64 rests_until_ms_ = 0;
 };
 
-// Looks at our processes and guests four times a second, and sees to what follows from it at once.
+bool has_anything_run(Daemon& d) {
+  return !d.moving.empty() || d.visitors.reserved(now_ms()) > 0 ||
+         std::ranges::any_of(d.processes.all(), [](const auto& each) { return each.second.has_run; }) ||
+         std::ranges::any_of(d.visitors.all(), [](const auto& each) { return each.second.has_run; });
+}
+
+// Looks at our processes and guests, and sees to what follows from it at once.
 awaitable<void> keep_watch(Rooms& rooms) {
   Daemon& d = rooms.daemon;
   Moves& moves = rooms.moves;
-  asio::steady_timer timer(d.io);
+  size_t remote = 0;
   double told = 0;
   constexpr i64 kSweepEvery_ms = 2'000;
   i64 swept_ms = 0;
@@ -249,7 +254,7 @@ awaitable<void> keep_watch(Rooms& rooms) {
   const auto working_time = [&] { return milliseconds(now_ms()) - d.onlooker.waited_in_vain(); };
   milliseconds took{};
   for (;;) {
-    co_await net::pause(timer, std::clamp(2 * took, kSampleEvery, kSeldomest));  // of thousands of processes
+    co_await d.scan_timer.wait(took, remote);
     const milliseconds began = working_time();
     d.processes.scan(now_ms());
     moves.tell_ends(d.processes.take_ended_away());
@@ -293,7 +298,10 @@ awaitable<void> keep_watch(Rooms& rooms) {
         if (d.directed_told.insert(pending.tid).second)
           spawn(d, "telling a signal", moves.tell_directed(pid, {p.host, p.token}, pending));
     }
-    const double load = own_entry(d).load();
+    if (has_anything_run(d)) d.scan_timer.note_activity();
+    const cluster::NodeEntry own = own_entry(d);
+    remote = own.away + own.guests;
+    const double load = own.load();
     if (std::abs(load - told) >= std::max(kLoadChange, d.config.cpus / 16)) {
       told = load;
       rooms.peers.hurry();

@@ -61,7 +61,9 @@ awaitable<void> AnnounceSocket::receive() {
     if (code) co_return;
     const std::vector<Announcer> announcers = read_announcements(socket_.native_handle());
     for (const auto& [pid, uid] : announcers) handle(pid, uid);
-    if (!announcers.empty()) placement_.wake_waiters();
+    if (announcers.empty()) continue;
+    placement_.wake_waiters();
+    d_.scan_timer.note_activity();
   }
 }
 

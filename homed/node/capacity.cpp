@@ -100,9 +100,11 @@ int print_speed() {
 awaitable<void> keep_capacity(Daemon& d) {
   asio::steady_timer timer(d.io);
   std::string key;
-  for (;;) {
+  constexpr u64 kLooksPerKey = 5;  // The key is read from /proc/cpuinfo, which is slow.
+  for (u64 looks = 0;; ++looks) {
     if (!d.config.cpus_given) d.config.cpus = usable_cpus();
-    const std::string now = speed_key();
+    const bool is_due = !d.config.speed_given && (key.empty() || looks % kLooksPerKey == 0);
+    const std::string now = is_due ? speed_key() : key;
     if (!d.config.speed_given && now != key) {
       const auto known = cached_speed(d.config.state_dir, now);
       if (known) d.config.speed = *known;

@@ -159,8 +159,9 @@ Memory memory_now(const std::string& root) {
   const auto limit_by = [&](const std::string& folder, const char* limit_name, const char* use_name,
                             const char* cache_name, const char* refaults_prefix) {
     const auto limit = number_in_file(folder + limit_name);
+    if (!limit || *limit <= 0 || *limit >= static_cast<double>(memory.total_bytes)) return;
     const auto use = number_in_file(folder + use_name);
-    if (!limit || !use || *limit <= 0 || *limit >= static_cast<double>(memory.total_bytes)) return;
+    if (!use) return;
     const double cache = number_in_stat(folder + "/memory.stat", cache_name).value_or(0);
     memory.total_bytes = static_cast<u64>(*limit);
     memory.free_bytes =

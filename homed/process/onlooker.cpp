@@ -229,7 +229,7 @@ bool Onlooker::begin(const std::vector<Question>& questions) {
   }
   const size_t bytes = questions.size() * sizeof(Question);
   const auto count = static_cast<u32>(questions.size());
-  const bool begun = ftruncate(sheet_.get(), 0) == 0 &&
+  const bool begun = ftruncate(sheet_.get(), static_cast<off_t>(bytes)) == 0 &&
                      pwrite(sheet_.get(), questions.data(), bytes, 0) == static_cast<ssize_t>(bytes) &&
                      send(call_.get(), &count, sizeof count, MSG_NOSIGNAL) == sizeof count;
   if (!begun) call_.reset();  // which ends it

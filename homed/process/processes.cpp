@@ -155,9 +155,9 @@ bool Processes::scan(i64 now_ms) {
 }
 
 // Marks the next idle processes after the cursor, going round at most once.
-void Processes::choose_idle(Where where, pid_t* cursor) {
+void Processes::choose_idle(Where where, size_t count, pid_t* cursor) {
   auto it = processes_.upper_bound(*cursor);
-  for (size_t seen = 0, chosen = 0; seen < processes_.size() && chosen < kIdlePerScan; ++seen, ++it) {
+  for (size_t seen = 0, chosen = 0; seen < processes_.size() && chosen < count; ++seen, ++it) {
     if (it == processes_.end()) it = processes_.begin();
     Process& p = it->second;
     if (p.inspect || p.where != where) continue;
@@ -176,8 +176,9 @@ bool Processes::sample_known(i64 now_ms) {
     p.inspect = p.inspect || (p.where == Where::away && was_reniced(p));
     p.idle_at_cpu_ns = cpu_ns;
   }
-  choose_idle(Where::home, &home_cursor_);
-  choose_idle(Where::away, &away_cursor_);
+  const i64 quarters = std::clamp<i64>((now_ms - std::exchange(sampled_ms_, now_ms)) / 250, 1, 4);
+  choose_idle(Where::home, kIdlePerScan, &home_cursor_);
+  choose_idle(Where::away, kIdlePerScan * static_cast<size_t>(quarters), &away_cursor_);
   std::vector<Question> questions;
   for (auto& [pid, p] : processes_) {
     // Nothing that a sample reads can change in a deputy that does not run.
@@ -275,6 +276,7 @@ bool Processes::is_still_of_other_homed(pid_t pid) const {
 // Those in between may be too young to be known themselves.
 bool Processes::has_known_ancestor(const ProcStat& stat) const {
   constexpr int kMostGenerations = 64;
+  if (processes_.empty() && announced_.empty()) return false;
   pid_t ancestor = stat.ppid;
   for (int i = 0; i < kMostGenerations && ancestor > 1; ++i) {
     if (processes_.contains(ancestor) || announced_.contains(ancestor)) return true;

@@ -84,7 +84,8 @@ std::map<pid_t, Scheduling> scheduling_to_tell(Process& process);
 
 class Processes {
  public:
-  // Each scan inspects this many idle processes that are at home, and as many that are away.
+  // For each quarter of a second, a scan inspects this many idle processes that are away. Of those at home it inspects
+  // this many in all.
   static constexpr size_t kIdlePerScan = 8;
 
   Processes(Onlooker& onlooker, std::string state_dir, uid_t uid);
@@ -123,7 +124,7 @@ class Processes {
   bool sample(Process& p, const Answer& anchor, const Answer& io, i64 now_ms);  // false: gone
   void sample_idle(Process& p, i64 now_ms) const;
   void add_to_rates(Process& p, double calls, double bytes, double cpu_ms, i64 now_ms) const;
-  void choose_idle(Where where, pid_t* cursor);
+  void choose_idle(Where where, size_t count, pid_t* cursor);
   bool sample_known(i64 now_ms);  // Returns true if one has ended.
   bool find_new(i64 now_ms);      // Returns true if there was one.
   std::map<pid_t, Process>::iterator forget(std::map<pid_t, Process>::iterator it);
@@ -133,7 +134,7 @@ class Processes {
   std::string state_dir_;
   uid_t uid_;
   bool serves_all_;
-  i64 asked_for_own_ms_ = 0;
+  i64 asked_for_own_ms_ = 0, sampled_ms_ = 0;
   size_t namespace_depth_ = 1;
   std::map<pid_t, Process> processes_;
   std::set<pid_t> announced_;           // not identified yet

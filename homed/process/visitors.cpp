@@ -207,7 +207,8 @@ void Visitors::take_guest(pid_t host_pid, const Json& guest, i64 now_ms) {
 void Visitors::sample(Visitor& v, i64 now_ms) {
   if (v.local_pid == 0) return;
   const u64 cpu_ns = process_cpu_ns(v.local_pid).value_or(0);
-  if (cpu_ns != 0 && cpu_ns == v.asleep_at_cpu_ns) {  // It sleeps on, which /proc need not be read for.
+  v.has_run = cpu_ns == 0 || cpu_ns != v.asleep_at_cpu_ns;
+  if (!v.has_run) {  // It sleeps on, which /proc need not be read for.
     v.meter.sample(0, now_ms - std::exchange(v.sampled_ms, now_ms));
     return;
   }

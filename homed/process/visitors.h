@@ -41,6 +41,7 @@ struct Visitor {
   cluster::DemandMeter meter;
   i64 sampled_ms = 0;
   u64 asleep_at_cpu_ns = 0;  // its CPU time when it was last seen asleep; 0: it was not
+  bool has_run = true;  // It may have run between the last two scans.
   i64 barred_until_ms = 0;
   std::string refusal;
   u32 refusals = 0;

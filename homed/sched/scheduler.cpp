@@ -168,7 +168,9 @@ bool has_turn(const Daemon& d, u64 bytes) {
   return bytes >= kBytesAtOnce ? d.bytes_on_their_way < kBytesAtOnce : d.bytes_on_their_way + bytes <= 2 * kBytesAtOnce;
 }
 
+// A node on which nothing wants to run has nothing to send away.
 void Scheduler::poke() {
+  if (d_.scan_timer.is_quiet()) return;
   poked_ = true;
   timer_.cancel();
 }
@@ -200,6 +202,7 @@ awaitable<void> Scheduler::run() {
 }
 
 void Scheduler::decide() {
+  if (d_.scan_timer.is_quiet()) return;
   cluster::PlacementState state = placement_state(d_);
   if (state.others.empty() || d_.on_their_way >= kMovesAtOnce) return;
   state.moves_left = kMovesAtOnce - d_.on_their_way;
