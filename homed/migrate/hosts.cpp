@@ -2,7 +2,9 @@
 #include "homed/migrate/hosts.h"
 
 #include <fcntl.h>
+#include <linux/magic.h>
 #include <sys/un.h>
+#include <sys/vfs.h>
 
 #include <filesystem>
 
@@ -48,6 +50,14 @@ Expected<Fd> unix_socket(const fs::path& path, bool listens) {
                             : connect(fd.get(), any, sizeof address) == 0;
   if (!made) return system_failure(path);
   return fd;
+}
+
+// The state directory is usually in memory. The persistent one is on a disk, unless it is in a home that is mounted.
+fs::path stores_directory(const Config& config) {
+  constexpr std::array<long, 4> kLocal{EXT4_SUPER_MAGIC, XFS_SUPER_MAGIC, BTRFS_SUPER_MAGIC, F2FS_SUPER_MAGIC};
+  struct statfs kept {};
+  const bool is_on_disk = statfs(config.kept_dir.c_str(), &kept) == 0 && std::ranges::count(kLocal, kept.f_type) != 0;
+  return fs::path(is_on_disk ? config.kept_dir : config.state_dir) / "stores";
 }
 
 // A node's name comes from another node, and must not be taken for a path.
@@ -119,7 +129,7 @@ Expected<Hosts::HostPtr> Hosts::connect(pid_t pid, const Json& record) {
 
 Expected<Hosts::HostPtr> Hosts::start(const std::string& home, std::optional<uid_t> uid) {
   const fs::path directory = d_.config.state_dir + "/hosts";
-  const fs::path store = fs::path(d_.config.state_dir) / "stores" / store_name(home, uid);
+  const fs::path store = stores_directory(d_.config) / store_name(home, uid);
   for (const fs::path& each : {directory, store.parent_path(), store})
     if (mkdir(each.c_str(), 0700) != 0 && errno != EEXIST) return system_failure(each);
   std::string error;
@@ -260,6 +270,7 @@ void Hosts::take(const HostPtr& host, const Json& message) {
   const std::string op = text_field(message, "op");
   host->used_ms = now_ms();
   if (op == "admit") {
+    expect_arrival(d_);
     Json answer = admit(host, message);
     answer["answers"] = field<u64>(message, "question", 0);
     spawn(d_, "answering a host", tell(host, host->socket, std::move(answer)));
@@ -341,7 +352,7 @@ void Hosts::review(i64 now_ms) {
 
 // All stores together get what one may have, in equal shares.
 void Hosts::sweep_stores() const {
-  const std::string directory = d_.config.state_dir + "/stores";
+  const fs::path directory = stores_directory(d_.config);
   std::error_code ignored;
   std::vector<fs::path> stores;
   for (const auto& store : fs::directory_iterator(directory, ignored)) stores.push_back(store.path());

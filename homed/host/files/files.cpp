@@ -26,8 +26,7 @@
 namespace omig::host {
 namespace {
 
-// What a program has mapped of a larger file is probably little.
-constexpr u64 kMostSentBytes = 64ull << 20;
+constexpr u64 kMostSentBytes = kMostFileBytes / 2;  // The store must have room for other files too.
 constexpr size_t kSendChunk = 256 * 1024;
 constexpr milliseconds kSendLimit{20'000};  // for each chunk
 
