@@ -8,7 +8,7 @@
 // cost no descriptor and no copy. A program whose address space is taken there stays at home.
 //
 // Everything is best effort and silent: a program must never notice that it was preloaded. Only one that its user has
-// sent to a node waits here (start.h).
+// sent to a node, or that homed knows to be worth placing, waits here (start.h).
 #include <asm/stat.h>
 
 #include "lib/image/anchor.h"

@@ -45,13 +45,13 @@ const char* node_chosen_for_us(const char* start) {
 }
 
 // A homed that does not answer holds the program up for this long only.
-long connect_to(const char* path) {
+long connect_to(const char* path, u64 limit_s) {
   constexpr u64 kUnix = 1;
   constexpr u64 kStreamCloexec = 1 | 02000000;
   constexpr u64 kSocketLevel = 1;
   constexpr u64 kReceiveTimeout = 20;
   constexpr u64 kSendTimeout = 21;
-  const u64 limit[2] = {15, 0};
+  const u64 limit[2] = {limit_s, 0};
   struct {
     u16 family;
     char path[108];
@@ -67,6 +67,17 @@ long connect_to(const char* path) {
   if (!failed(sys(__NR_connect, socket, addr(&address), sizeof address.family + length))) return fd;
   sys(__NR_close, socket);
   return -1;
+}
+
+// homed lists the programs that are worth placing in a directory beside its socket (homed/sched/known_programs.h).
+bool is_known_program(const char* socket_path) {
+  constexpr u64 kGetName = 16;  // PR_GET_NAME
+  Text path;
+  path.append(socket_path);
+  while (path.length > 0 && path.bytes[path.length - 1] != '/') --path.length;
+  path.append("known/");
+  return sys(__NR_prctl, kGetName, addr(path.bytes + path.length)) == 0 && path.bytes[path.length] != 0 &&
+         sys(__NR_access, addr(path.bytes), 0) == 0;
 }
 
 // homed has removed all that JSON would escape from the text.
@@ -85,13 +96,14 @@ void say_why_not(const char* answer) {
 void await_placement(const char* job, const char* start, const char* socket_path) {
   constexpr u64 kNoSignal = 0x4000;
   const char* node = node_chosen_for_us(start);
-  if (node == nullptr && (job == nullptr || after(job, "lock,node=") == nullptr)) return;
+  const bool is_sent = node != nullptr || (job != nullptr && after(job, "lock,node=") != nullptr);
+  if (!is_sent && !is_known_program(socket_path)) return;
   Text message;
-  message.append(R"({"op":"start","to":")");
+  message.append(is_sent ? R"({"op":"start","to":")" : R"({"op":"start","known":true,"to":")");
   for (; node != nullptr && *node >= ' ' && *node != '"' && *node != '\\' && message.length < 128; ++node)
     message.append(*node);
   message.append("\"}\n");
-  const long fd = connect_to(socket_path);
+  const long fd = connect_to(socket_path, is_sent ? 15 : 1);
   if (failed(fd)) return;
   const auto socket = static_cast<u64>(fd);
   long got = sys(__NR_sendto, socket, addr(message.bytes), message.length, kNoSignal, 0, 0);

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// A program that its user has sent to a node waits before its main function until it is there. This is freestanding.
+// A program that its user has sent to a node, or that homed knows to be worth placing, waits before its main function
+// until it is where it is to run. This is freestanding.
 #pragma once
 
 #include "lib/base/types.h"

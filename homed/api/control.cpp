@@ -77,7 +77,7 @@ std::vector<Operation> all_operations(Daemon& d, Moves& moves, Peers& peers, Mem
 Control::Control(Daemon& daemon, Moves& moves, Peers& peers, Members& members, Starts& starts,
                  std::vector<api::Operation> more)
     : processes_(daemon, moves),
-      placement_(daemon, moves),
+      placement_(daemon, moves, starts),
       remote_admin_(daemon, moves, peers, members),
       table_(api::all_operations(daemon, moves, peers, members, processes_, placement_, remote_admin_, std::move(more)),
              [this](pid_t pid, const Asker& asker) { return processes_.is_foreign(pid, asker); }),

@@ -42,9 +42,13 @@ Json start_answer(const std::string& node, const MoveResult& result) {
 awaitable<Json> Placement::start(const Request& request) {
   const pid_t pid = request.asker.pid;
   std::string to = text_field(request.body, "to");
-  const ManualPlacement manual(d_, pid);
   MoveResult result;
   result.ok = true;
+  if (field(request.body, "known", false)) {
+    co_await starts_.await_placement(pid);
+    co_return start_answer(to, result);
+  }
+  const ManualPlacement manual(d_, pid);
   const Process* const process = d_.processes.look_at(pid, now_ms(), false);
   if (process != nullptr && process->job.locked && !process->job.node.empty()) to = process->job.node;
   // After `omctl bring` nothing leaves by itself, and only the first program of `omctl run -n` counts as a wish.

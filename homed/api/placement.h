@@ -9,16 +9,19 @@
 
 #include "homed/api/operation_table.h"
 #include "homed/migrate/moves.h"
+#include "homed/sched/starts.h"
 
 namespace omig::api {
 
 class Placement {
  public:
-  Placement(Daemon& daemon, Moves& moves) : d_(daemon), moves_(moves), announced_(daemon.io) {}
+  Placement(Daemon& daemon, Moves& moves, Starts& starts)
+      : d_(daemon), moves_(moves), starts_(starts), announced_(daemon.io) {}
 
   // {"op":"place"}: the process is about to exec a program, and is moved as soon as that program has announced itself.
   awaitable<Json> place(const Request& request);
-  // {"op":"start"}: the asker waits before its main function, until it is on the node "to" or that of its lock.
+  // {"op":"start"}: the asker waits before its main function, until it is on the node "to" or that of its lock. With
+  // "known", it waits for the policy's choice instead.
   awaitable<Json> start(const Request& request);
 
   // Sends a process that has just announced itself to the node that its job is locked to, if there is one.
@@ -35,6 +38,7 @@ class Placement {
 
   Daemon& d_;
   Moves& moves_;
+  Starts& starts_;
   asio::steady_timer announced_;
   // Each placement under way holds a reference to its user's entry, so use_count() is their number plus one.
   std::map<uid_t, std::shared_ptr<char>> under_way_;

@@ -102,7 +102,10 @@ Json depart_order(pid_t pid, const cluster::NodeEntry& target, const cluster::Jo
 // Marks a process as moving for as long as it lives.
 class Moving {
  public:
-  Moving(Daemon& d, VisitorKey key) : d_(d), key_(std::move(key)) { d_.moving[key_] = now_ms(); }
+  Moving(Daemon& d, VisitorKey key) : d_(d), key_(std::move(key)) {
+    d_.moving[key_] = now_ms();
+    d_.scan_timer.note_activity();
+  }
   ~Moving() { d_.moving.erase(key_); }
   Moving(const Moving&) = delete;
   Moving& operator=(const Moving&) = delete;
@@ -448,10 +451,15 @@ void Moves::note(VisitorKey key, const MoveResult& result, u32 target) {
   const cluster::UnfitFor unfit = cluster::unfit_for(result.code);
   const bool targets_own = unfit != cluster::UnfitFor::nobody;
   if (targets_own) note_unfit(key, unfit, target);
+  const cluster::Seen* const tried = d_.window.find(target);
+  const bool target_failed = tried != nullptr && result.code == ErrorCode::arrival_failed;
+  if (target_failed) d_.unfit.arrival_failed(tried->entry, whose(d_, key), now_ms());
+  if (result.ok) d_.unfit.arrived(target);
   const auto apply = [&](auto& entry) {
     entry.refusal = result.ok ? "" : result.reason;
     if (targets_own) return;  // others may take it at once
-    const i64 refused_for_ms = kBarAfterRefusal_ms << std::min(entry.refusals, kMostDoublings);
+    const i64 first_bar_ms = target_failed && entry.refusals == 0 ? kBarAfterBusy_ms : kBarAfterRefusal_ms;
+    const i64 refused_for_ms = first_bar_ms << std::min(entry.refusals, kMostDoublings);
     entry.barred_until_ms = result.ok ? 0 : now_ms() + (result.busy() ? kBarAfterBusy_ms : refused_for_ms);
     entry.refusals = result.ok ? 0 : entry.refusals + (result.busy() ? 0 : 1);
   };

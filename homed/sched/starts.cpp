@@ -13,6 +13,7 @@
 #include "homed/process/ledger.h"
 #include "homed/sched/scheduler.h"
 #include "lib/cluster/explain.h"
+#include "lib/cluster/refusal.h"
 #include "lib/os/proc.h"
 
 namespace omig {
@@ -82,7 +83,47 @@ void Starts::announced(pid_t pid) {
       placing_ >= kMostPlacing)
     return;
   ++placing_;
+  if (wish == cluster::StartWish::at_once && runs_.contains(pid) && !d_.window.all().empty()) {
+    known_.set(pid, true);
+    runs_.at(pid).placed = std::make_shared<asio::steady_timer>(d_.io, std::chrono::steady_clock::time_point::max());
+  }
   spawn(d_, fmt::format("placing {}", pid), place(pid, began_ms, wish == cluster::StartWish::after_a_while));
+}
+
+awaitable<void> Starts::await_placement(pid_t pid) {
+  const auto run = runs_.find(pid);
+  if (run == runs_.end()) co_return;
+  const std::string name = run->second.name;
+  if (const std::shared_ptr<asio::steady_timer> placed = run->second.placed)
+    co_await placed->async_wait(kCompletion);
+  else if (cluster::start_wish(d_.programs.find(name)) != cluster::StartWish::at_once || !d_.config.balance)
+    known_.set(pid, false);
+  // It has slept for our sake, and is none the less a program that computes and talks to nobody.
+  const auto process = d_.processes.all().find(pid);
+  const cluster::Program* const program = d_.programs.find(name);
+  if (process == d_.processes.all().end() || process->second.where != Where::home || program == nullptr) co_return;
+  process->second.asleep_ms = 0;
+  process->second.meter = cluster::DemandMeter(program->demand);
+}
+
+// At home only reads and writes can be counted, and the caches answer most of those on another node. Away, the deputy
+// sleeps once for each call that reaches it.
+void Starts::note_calls(Run& run, const Process& p) const {
+  constexpr double kShareSentHome = 0.1;
+  if (p.where == Where::away) {
+    run.so_far.was_away = true;
+    run.calls_away = p.calls - std::min(p.calls, run.sleeps_at_home);
+    run.bytes_away = p.bytes - std::min(p.bytes, run.bytes_at_home);
+  } else if (!run.so_far.was_away) {
+    // As it would be with a CPU to itself.
+    const double cpu = std::clamp(p.cpu_per_s, cluster::kLeastCpu_per_s, 1.0);
+    run.so_far.calls_per_s = (d_.settings.cache ? kShareSentHome : 1) * p.calls_per_s / cpu;
+    run.so_far.bytes_per_s = p.bytes_per_s / cpu;
+    run.bytes_at_home = p.bytes;
+    if (p.has_run)
+      run.sleeps_at_home =
+          leading_integer<u64>(status_field(read_file(proc_file(p.pid, "status")), "voluntary_ctxt_switches"));
+  }
 }
 
 void Starts::observe() {
@@ -91,10 +132,7 @@ void Starts::observe() {
     if (it == d_.processes.all().end()) continue;
     const Process& p = it->second;
     cluster::Program& seen = run.so_far;
-    // As it would be with a CPU to itself.
-    const double cpu = std::clamp(p.cpu_per_s, cluster::kLeastCpu_per_s, 1.0);
-    seen.calls_per_s = p.calls_per_s / cpu;
-    seen.bytes_per_s = p.bytes_per_s / cpu;
+    note_calls(run, p);
     if (p.has_run) note_cpu(pid);
     seen.rss_bytes = std::max(seen.rss_bytes, static_cast<double>(p.rss_bytes));
     if (p.where == Where::home && p.meter.samples() >= 2) seen.demand = p.meter.demand();
@@ -114,7 +152,13 @@ void Starts::conclude(pid_t pid) {
   cluster::Program& run = it->second.so_far;
   run.life_ms = static_cast<double>(now_ms() - it->second.began_ms);
   if (!it->second.observed) run.cpu_ms = run.life_ms;  // too short to be looked at: no more than that
-  run.cpu_ms += static_cast<double>(ledger_cpu_ms(d_.config.state_dir, pid));
+  const auto away_ms = static_cast<double>(ledger_cpu_ms(d_.config.state_dir, pid));
+  run.cpu_ms += away_ms;
+  run.was_away = run.was_away && away_ms > 0;
+  if (run.was_away) {
+    run.calls_per_s = 1000 * static_cast<double>(it->second.calls_away) / away_ms;
+    run.bytes_per_s = 1000 * static_cast<double>(it->second.bytes_away) / away_ms;
+  }
   d_.programs.ended(it->second.name, run, now_ms());
   runs_.erase(it);
 }
@@ -148,7 +192,8 @@ const Process* Starts::still(pid_t pid, i64 began_ms) {
   const auto run = runs_.find(pid);
   if (run == runs_.end() || run->second.began_ms != began_ms) return nullptr;
   if (d_.settings.stay || d_.settings.lstay) return nullptr;  // said meanwhile
-  const Process* p = d_.processes.look_at(pid, now_ms());
+  Process* p = d_.processes.look_at(pid, now_ms());
+  if (p != nullptr && run->second.placed) p->asleep_ms = 0;  // It may be waiting for us.
   const bool here = p != nullptr && !stays_by_order(p->job) && !interactive(*p, now_ms()) && p->where == Where::home &&
                     p->state != 'T' && p->state != 't';
   return here && !d_.moving.contains({d_.config.name, pid}) ? p : nullptr;
@@ -175,10 +220,18 @@ cluster::StartView Starts::view_of(const Process& p, const cluster::Program* pro
 }
 
 awaitable<void> Starts::place(pid_t pid, i64 began_ms, bool wait_a_while) {
-  struct Count {
-    u32& value;
-    ~Count() { --value; }
-  } const count{placing_};
+  struct Placing {
+    Starts& starts;
+    pid_t pid;
+    i64 began_ms;
+    std::shared_ptr<asio::steady_timer> placed;
+    ~Placing() {
+      --starts.placing_;
+      const auto run = starts.runs_.find(pid);
+      if (run != starts.runs_.end() && run->second.began_ms == began_ms) run->second.placed.reset();
+      if (placed) placed->cancel();
+    }
+  } const placing{*this, pid, began_ms, runs_.contains(pid) ? runs_.at(pid).placed : nullptr};
   const VisitorKey key{d_.config.name, pid};
   asio::steady_timer timer(d_.io);
   for (u32 i = 0; wait_a_while && i < kMostLooks && (i == 0 || !computes(pid)); ++i)
@@ -213,7 +266,10 @@ awaitable<void> Starts::place(pid_t pid, i64 began_ms, bool wait_a_while) {
         const cluster::Seen to = *target;
         const MoveResult result = co_await moves_.carry_out(key, to);
         d_.history.add(concluded(std::move(record), result));
-        co_return;
+        const bool targets_own =
+            result.code == ErrorCode::arrival_failed || cluster::unfit_for(result.code) != cluster::UnfitFor::nobody;
+        if (result.ok || !targets_own) co_return;
+        target = nullptr;  // The next node is asked, and this one is not among the last resorts.
       }
       if (step.offer.urgent) co_return;  // that rule would name the same node again
       view.asked.push_back(step.offer.target_id);

@@ -31,6 +31,7 @@ enum class ErrorCode : std::uint8_t {
   mappings_changed,   // A file was mapped between the offer and the freeze, so the move must begin again.
   file_changed,       // A mapped file was written between the offer and the freeze.
   no_engine,          // The process has no engine and cannot be given one. In the middle of an exec, that passes.
+  arrival_failed,     // The target broke the move off, or could not be reached.
 };
 
 struct Error {
@@ -48,7 +49,7 @@ inline tl::unexpected<Error> failure(std::string message) { return failure(Error
 inline tl::unexpected<Error> failure(Error error) { return tl::unexpected(std::move(error)); }
 
 // The names under which codes travel in JSON. Those that the control socket documents must never change.
-inline constexpr std::array<std::pair<ErrorCode, std::string_view>, 18> kErrorCodeNames{{
+inline constexpr std::array<std::pair<ErrorCode, std::string_view>, 19> kErrorCodeNames{{
     {ErrorCode::busy, "busy"},
     {ErrorCode::in_vfork, "in vfork"},
     {ErrorCode::no_process, "no process"},
@@ -67,6 +68,7 @@ inline constexpr std::array<std::pair<ErrorCode, std::string_view>, 18> kErrorCo
     {ErrorCode::mappings_changed, "mappings changed"},
     {ErrorCode::file_changed, "file changed"},
     {ErrorCode::no_engine, "no engine"},
+    {ErrorCode::arrival_failed, "arrival failed"},
 }};
 
 // Returns an empty name for ErrorCode::failed.

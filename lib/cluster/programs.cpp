@@ -8,6 +8,7 @@ namespace omig::cluster {
 namespace {
 
 constexpr double kNewest = 0.3;      // weight of the newest run
+constexpr double kFading = 0.9;
 constexpr double kShortest_ms = 60;  // three moves of a small program, on CPUs like the reference
 constexpr double kIdler = 0.1;       // who uses less of its life than this, and not much at all, does not want a CPU
 constexpr double kIdlerCpu_ms = 50;
@@ -30,8 +31,17 @@ void Programs::ended(const std::string& name, const Program& run, i64 now_ms) {
   // On a crowded node everybody looks busy while it waits its turn to be loaded.
   const bool idler = run.cpu_ms < kIdlerCpu_ms && run.cpu_ms < kIdler * run.life_ms;
   mix_in(p.demand, idler ? run.cpu_ms / run.life_ms : run.demand, p.runs);
-  mix_in(p.calls_per_s, run.calls_per_s, p.runs);
-  mix_in(p.bytes_per_s, run.bytes_per_s, p.runs);
+  for (double Program::*const rate : {&Program::calls_per_s, &Program::bytes_per_s}) {
+    // A measurement replaces an estimate. It may have been made with cold caches, so a lower one counts at once, and
+    // it fades while the program stays at home, until it is made again.
+    if (run.was_away && (!p.was_away || run.*rate < p.*rate))
+      p.*rate = run.*rate;
+    else if (p.was_away && !run.was_away)
+      p.*rate = std::max(kFading * p.*rate, std::min(p.*rate, run.*rate));
+    else
+      mix_in(p.*rate, run.*rate, p.runs);
+  }
+  p.was_away = p.was_away || run.was_away;
   mix_in(p.rss_bytes, run.rss_bytes, p.runs);
   ++p.runs;
 }

@@ -19,6 +19,7 @@ struct Program {
   double calls_per_s = 0;  // system calls that would be, or were, forwarded
   double bytes_per_s = 0;  // read and written
   double rss_bytes = 0;    // at its largest
+  bool was_away = false;   // The calls and bytes are those that did go home, and no estimate.
 };
 
 class Programs {

@@ -68,6 +68,15 @@ void Unfit::refused(const NodeEntry& node, UnfitFor whom, const Refused& process
       {node.id, node.name, node.incarnation, whom, process, now_ms + (whom == UnfitFor::now ? kForNow_ms : kFor_ms)});
 }
 
+void Unfit::arrival_failed(const NodeEntry& node, const Refused& process, i64 now_ms) {
+  constexpr u32 kMostDoublings = 5;
+  refused(node, UnfitFor::now, process, now_ms);
+  const u32 failures = ++failures_[node.id];
+  if (failures < 2) return;
+  const i64 for_ms = std::min(kForNow_ms << std::min(failures - 2, kMostDoublings), kFor_ms);
+  notes_.push_back({node.id, node.name, node.incarnation, UnfitFor::everyone, process, now_ms + for_ms});
+}
+
 void Unfit::review(const std::function<u64(u32 node)>& incarnation, i64 now_ms) {
   std::erase_if(notes_, [&](const Note& n) { return now_ms >= n.until_ms || incarnation(n.node) != n.incarnation; });
 }

@@ -5,6 +5,7 @@
 #pragma once
 
 #include <functional>
+#include <map>
 #include <string>
 #include <string_view>
 #include <vector>
@@ -38,6 +39,10 @@ struct Refused {
 class Unfit {
  public:
   void refused(const NodeEntry& node, UnfitFor whom, const Refused& process, i64 now_ms);
+  // A move failed there without a stated cause. That process avoids the node for a while, and after two such moves in a
+  // row all do.
+  void arrival_failed(const NodeEntry& node, const Refused& process, i64 now_ms);
+  void arrived(u32 node) { failures_.erase(node); }
   // Forgets what is too old, and of nodes that were started anew: `incarnation` tells of each which one it is in.
   void review(const std::function<u64(u32 node)>& incarnation, i64 now_ms);
   // Where it need not try, sorted.
@@ -55,6 +60,7 @@ class Unfit {
     bool concerns(const Refused& other) const;
   };
   std::vector<Note> notes_;
+  std::map<u32, u32> failures_;  // So many arrivals in a row have failed at each node.
 };
 
 }  // namespace omig::cluster

@@ -33,6 +33,14 @@ void set_delivery_timeout(const Conversation& peer, milliseconds timeout) {
   setsockopt(peer.fd(), IPPROTO_TCP, TCP_USER_TIMEOUT, &value, sizeof value);
 }
 
+// Of a large file that is mapped only in small part, that part travels with the image instead.
+bool is_worth_sending(const image::File& file, i32 index, std::span<const image::Vma> vmas) {
+  constexpr u64 kAlwaysBytes = 64 << 20;
+  u64 mapped = 0;
+  for (const image::Vma& vma : vmas) mapped += vma.kind == image::VmaKind::file && vma.file == index ? vma.bytes() : 0;
+  return FileCatalogue::can_be_sent(file) && file.size_bytes <= std::max(kAlwaysBytes, 2 * mapped);
+}
+
 std::optional<bool> await_decision(MoveSource& source) {
   std::optional<bool> left;
   Patience patience(kDecisionTimeout);
@@ -47,7 +55,7 @@ std::optional<bool> await_decision(MoveSource& source) {
 }  // namespace
 
 Error RemoteDestination::broke_off() const {
-  return {ErrorCode::failed, fmt::format("{} broke off the move", to_.node)};
+  return {ErrorCode::arrival_failed, fmt::format("{} broke off the move", to_.node)};
 }
 
 // Once `hurry` is true, the answer is waited for only briefly. The connection is read and not polled, because an
@@ -73,7 +81,7 @@ Expected<nlohmann::json> RemoteDestination::receive_answer(milliseconds timeout,
   has_refused_ = true;
   std::string reason = field(*message, "reason", fmt::format("{} refused", to_.node));
   const ErrorCode code = cluster::refusal_code(text_field(*message, "code"), reason);
-  return failure(code, std::move(reason));
+  return failure(code == ErrorCode::failed ? ErrorCode::arrival_failed : code, std::move(reason));
 }
 
 Expected<> RemoteDestination::receive_acknowledgements(milliseconds timeout, const Predicate& hurry) {
@@ -97,8 +105,8 @@ Expected<> RemoteDestination::connect() {
   if (to_.ticket) {
     std::string error;
     peer_ = Conversation::call(to_.at, *to_.ticket, kConnectTimeout, &error);
-    if (!peer_) return failure(fmt::format("cannot reach {} at {}: {}", to_.node, to_.at.text(), error));
-    return {};
+    if (peer_) return {};
+    return failure(ErrorCode::arrival_failed, fmt::format("cannot reach {} at {}: {}", to_.node, to_.at.text(), error));
   }
   auto kept = options_.connections != nullptr ? options_.connections->take({to_.at, request_.home, request_.uid})
                                               : std::nullopt;
@@ -133,7 +141,7 @@ Expected<> RemoteDestination::negotiate(const Offer& offer) {
   const std::vector<image::File> files = offer.files->files();
   auto answer = send_offer(files);
   if (answer && answer->contains("send")) {
-    if (auto sent = send_files(answer->at("send"), files, *offer.files); !sent) return sent;
+    if (auto sent = send_files(answer->at("send"), files, offer); !sent) return sent;
     answer = receive_answer(kStepTimeout);
   }
   if (!answer) return failure(answer.error());
@@ -145,11 +153,11 @@ Expected<> RemoteDestination::negotiate(const Offer& offer) {
 
 // `list` names the files that the target lacks, as indexes into `files`.
 Expected<> RemoteDestination::send_files(const nlohmann::json& list, std::span<const image::File> files,
-                                         FileCatalogue& catalogue) {
+                                         const Offer& offer) {
   const auto wanted = wanted_from_json(list, files.size());
   if (!wanted) return failure(fmt::format("{} answered nonsense", to_.node));
   for (const size_t i : *wanted) {
-    const Fd fd = FileCatalogue::can_be_sent(files[i]) ? catalogue.open_same(files[i]) : Fd();
+    const Fd fd = is_worth_sending(files[i], static_cast<i32>(i), offer.vmas) ? offer.files->open_same(files[i]) : Fd();
     if (!send_file(peer_, fd.get(), files[i])) return failure(broke_off());
   }
   return {};
@@ -255,8 +263,8 @@ bool RemoteDestination::send_memory(pid_t pid, const Snapshot& snapshot, PageSta
 
 Expected<> RemoteDestination::transfer(MoveSource& source, const Snapshot& snapshot, PageStatistics* sent) {
   const auto broken = [&] {
-    return failure(
-        why_sending_failed({ErrorCode::failed, fmt::format("{} broke off while the image was sent", to_.node)}));
+    return failure(why_sending_failed(
+        {ErrorCode::arrival_failed, fmt::format("{} broke off while the image was sent", to_.node)}));
   };
   if (!send_image(peer_, snapshot.image)) return broken();
   fault_point("image-sent");

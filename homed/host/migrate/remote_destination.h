@@ -45,7 +45,7 @@ class RemoteDestination final : public MoveDestination {
   Expected<> connect();
   Expected<nlohmann::json> send_offer(std::span<const image::File> files);
   Expected<> negotiate(const Offer& offer);
-  Expected<> send_files(const nlohmann::json& list, std::span<const image::File> files, FileCatalogue& catalogue);
+  Expected<> send_files(const nlohmann::json& list, std::span<const image::File> files, const Offer& offer);
   Expected<> check_missing_files(std::span<const image::File> files, std::span<const image::Vma> vmas) const;
   Expected<> probe_link_port() const;
   Expected<> send_ahead(MoveSource& source, PageStatistics* sent);
