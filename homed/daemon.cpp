@@ -64,7 +64,7 @@ bool speaks_with_us(const Daemon& d, const cluster::NodeEntry& node) {
 bool may_administer(uid_t asker) { return asker == 0 || asker == geteuid(); }
 
 Json not_an_administrator(std::string_view what) {
-  return refusal(fmt::format("only root and the user whom this homed serves may {}", what), ErrorCode::not_permitted);
+  return refusal(fmt::format("only root and the user who runs this homed may {}", what), ErrorCode::not_permitted);
 }
 
 bool may_command(Daemon& d, const VisitorKey& process, const Asker& asker) {

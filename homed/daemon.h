@@ -35,6 +35,7 @@ struct Config {
   std::string name;
   u32 id = 0;
   Endpoint listen;
+  bool listens_everywhere = false;  // --listen 0.0.0.0: `listen` is only the address that the others are told
   std::vector<Endpoint> peers;
   double cpus = 1;                               // usable ones, a quota counts
   double speed = 1;                              // of one; 1 = the reference (speed.h), openMosix' 10000
@@ -44,6 +45,7 @@ struct Config {
   bool shares_machine = false;                      // with other nodes, whose work is not this one's
   bool balance = true;                              // the scheduler may move processes
   const cluster::Policy* policy = &cluster::kOmig;  // by which rules
+  bool policy_given = false;                        // by --policy
 };
 
 // What the node's administrator has told it while it runs (settings.h).
@@ -63,6 +65,9 @@ struct Settings {
   bool remote_admin = false;               // The administrators of other nodes may block and drain this one.
   std::string metrics;                     // Where /metrics is served; empty: nowhere.
   std::string notify_command, notify_url;  // Who is told of events; empty: nobody.
+  // These override the command line once they have been set. What is in force is in Config.
+  std::optional<bool> balance;
+  const cluster::Policy* policy = nullptr;
 };
 
 struct MoveResult;
@@ -126,8 +131,8 @@ struct Daemon {
   std::set<uid_t> allowances;           // users who have a deputy.allow (allow.h)
   cluster::NodeActivity activity;            // The monitor keeps it up to date.
   Hooks hooks;
-  // Requests of other nodes that the higher layers answer, by their "op".
-  std::map<std::string, std::function<Json(const Json&)>> peer_operations;
+  // The requests of other nodes, by their "op". Each layer adds those that it answers.
+  std::map<std::string, std::function<Json(const Peer&, const Json&)>> peer_operations;
 };
 
 // Our own entry as of now, with a new sequence number.
@@ -147,7 +152,7 @@ bool may_administer(uid_t asker);
 Json not_an_administrator(std::string_view what);  // "change its settings"
 // Who may order this process or guest about: of ours, whom permission.h says; a guest, who may administer this node.
 bool may_command(Daemon& daemon, const VisitorKey& process, const Asker& asker);
-inline constexpr const char* kNotYours = "another user's process";
+inline constexpr const char* kNotYours = "it is another user's process";
 
 std::string policy_names();  // "home, openmosix, ...", for messages
 

@@ -13,6 +13,7 @@
 #include <cstdlib>
 #include <cstring>
 
+#include "homed/cluster/address.h"
 #include "homed/cluster/map_file.h"
 #include "homed/node/cache.h"
 #include "homed/node/capacity.h"
@@ -23,6 +24,7 @@
 #include "homed/process/allow.h"
 #include "homed/process/ledger.h"
 #include "homed/rooms.h"
+#include "lib/base/node_name.h"
 #include "lib/base/paths.h"
 #include "lib/cli/command_line.h"
 #include "lib/os/cpu_clock.h"
@@ -35,9 +37,9 @@ constexpr milliseconds kSampleEvery{250}, kSeldomest{2'000};
 constexpr double kLoadChange = 0.5;  // threads; more than that is told to the others at once
 
 std::string host_name() {
-  char name[64] = "node";
+  char name[256] = "";
   gethostname(name, sizeof(name) - 1);
-  return name;
+  return name[0] != '\0' ? name : "node";
 }
 
 // The command line is wrong: exit status 2.
@@ -50,7 +52,7 @@ std::runtime_error failure(const std::string& what) { return std::runtime_error(
 
 Endpoint endpoint_option(const std::string& option, const std::string& text) {
   const auto endpoint = Endpoint::parse(text, cluster::kHomedPort);
-  if (!endpoint) throw UsageError(option + " " + text + ": not an address like 10.0.0.1:7946 (homed --help)");
+  if (!endpoint) throw UsageError(option + " " + text + " is not an address like 10.0.0.1:7946 (homed --help)");
   return *endpoint;
 }
 
@@ -93,22 +95,26 @@ Start parse_options(const cli::Words& words) {
                  fmt::format("the cluster's nodes (default: {}, if neither --id nor --peer is given)", kDefaultMap))
       ->type_name("FILE");
   const CLI::Option* listen_option =
-      app.add_option("--listen", listen, "A.B.C.D[:PORT], where the others reach this node")->type_name("ADDRESS");
+      app.add_option("--listen", listen,
+                     "A.B.C.D[:PORT], where the others reach this node; 0.0.0.0: at all its addresses")
+          ->type_name("ADDRESS");
   app.add_option(
          "--peer", peers,
          "A.B.C.D[:PORT] of another node of its cluster; one is enough, the rest is learned (a new node: omctl join)")
       ->type_name("ADDRESS");
   const CLI::Option* cpus =
-      app.add_option("--cpus", config.cpus, "CPUs to reckon with (default: affinity and cgroup quota)")
+      app.add_option("--cpus", config.cpus, "number of CPUs to use (default: affinity and cgroup quota)")
           ->type_name("N")
           ->check(CLI::Range(0.01, 65536.0));
   const CLI::Option* speed =
       app.add_option("--speed", config.speed, "speed of one CPU, 1 = reference (default: measured)")
           ->type_name("S")
           ->check(CLI::Range(0.01, 100.0));
-  app.add_option("--policy", policy, "who decides where programs run: " + policy_names())->type_name("POLICY");
+  const CLI::Option* policy_option =
+      app.add_option("--policy", policy, "the policy that decides where programs run: " + policy_names())
+          ->type_name("POLICY");
   app.add_flag("--foreground", config.foreground, "stay in the foreground, log to stderr");
-  app.add_flag("--no-balance", no_balance, "never move a process by itself, nor accept the schedulers' guests");
+  app.add_flag("--no-balance", no_balance, "move no process automatically, and accept none from other schedulers");
   cli::example(app,
                "  homed --id 1 --listen 10.0.0.1\n  homed --id 2 --listen 10.0.0.2 && omctl join TOKEN\n"
                "  homed --map cluster.map");
@@ -119,21 +125,26 @@ Start parse_options(const cli::Words& words) {
   config.speed_given = speed->count() > 0;
   if (config.speed_given) config.speed_option = config.speed;
   config.policy = cluster::policy_named(policy);
+  config.policy_given = policy_option->count() > 0;
   if (config.policy == nullptr)
-    throw UsageError(fmt::format("--policy {}: there are {} (homed --help)", policy, policy_names()));
-  if (config.name.empty() || config.name.size() > 31)
-    throw UsageError("--name " + config.name + ": needs 1 to 31 characters (homed --help)");
+    throw UsageError(fmt::format("--policy {} is unknown; choose one of {} (homed --help)", policy, policy_names()));
+  if (config.name.empty() || config.name != printable(config.name))
+    throw UsageError("invalid node name \"" + config.name +
+                     "\"; give --name a text without control characters (homed --help)");
+  config.name = short_node_name(config.name);
   config.listen = endpoint_option("--listen", listen);
   for (const std::string& peer : peers) config.peers.push_back(endpoint_option("--peer", peer));
   if (!map.empty() && !peers.empty())
-    throw UsageError(fmt::format("--map {} and --peer {}: one of them forms the cluster, not both (homed --help)", map,
-                                 peers.front()));
+    throw UsageError(
+        fmt::format("--map {} and --peer {} exclude each other; give only one (homed --help)", map, peers.front()));
   if (map.empty() && peers.empty() && config.id == 0) {
     if (access(kDefaultMap, F_OK) != 0)
       throw UsageError(fmt::format("needs --id or a map: there is no {} (homed --help)", kDefaultMap));
     map = kDefaultMap;
   }
-  const bool listen_given = listen_option->count() > 0;
+  config.listens_everywhere = is_wildcard(config.listen);
+  if (config.listens_everywhere) config.listen = address_to_advertise(config.peers, config.listen.port);
+  const bool listen_given = listen_option->count() > 0 && !config.listens_everywhere;
   if (map.empty() && config.id == 0) throw UsageError("--peer needs --id: this node's number (homed --help)");
   cluster::Membership membership;
   if (!map.empty()) {
@@ -337,8 +348,11 @@ int run(Start start) {
   ::flock(in_use.get(), LOCK_SH | LOCK_NB);  // systemd-tmpfiles, which empties /tmp by age, leaves such a one alone
   const KeptDir kept = prepare_kept_dir(config.state_dir, log_line);
   config.kept_dir = kept.path;
-  const cluster::Membership membership =
-      kept_membership(config.kept_dir, std::move(start.membership), start.listen_given);
+  cluster::Membership membership = kept_membership(config.kept_dir, std::move(start.membership), start.listen_given);
+  if (is_wildcard(membership.listen)) {  // The first release stored it so.
+    config.listens_everywhere = true;
+    membership.listen = address_to_advertise(membership.peers, membership.listen.port);
+  }
   config.id = membership.id;
   config.listen = membership.listen;
   config.peers = membership.peers;
@@ -367,6 +381,7 @@ int run(Start start) {
   spawn(daemon, "watching", keep_watch(rooms));
   spawn(daemon, "scheduling", rooms.scheduler.run());
   spawn(daemon, "looking for our address", rooms.members.return_to_address());
+  spawn(daemon, "waiting for an address", rooms.members.wait_for_address());
   spawn(daemon, "measuring", keep_capacity(daemon));
   spawn(daemon, "utilisation", keep_utilisation(daemon));
   spawn(daemon, "signals", end_on_signal(daemon));
@@ -388,10 +403,10 @@ int main(int argc, char** argv) {
     if (argc == 2 && std::strcmp(argv[1], "--print-speed") == 0) return omig::print_speed();
     return omig::run(omig::parse_options({argv + std::min(argc, 1), argv + argc}));
   } catch (const omig::UsageError& e) {
-    std::fprintf(stderr, "homed: %s\n", e.what());
+    std::fprintf(stderr, "homed: %s\n", omig::printable(e.what()).c_str());
     return omig::cli::kUsageError;
   } catch (const std::exception& e) {
-    std::fprintf(stderr, "homed: %s\n", e.what());
+    std::fprintf(stderr, "homed: %s\n", omig::printable(e.what()).c_str());
     return 1;
   }
 }

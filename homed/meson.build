@@ -25,6 +25,7 @@ node_sources = files(
   'cluster/round_trip.cpp',
   'node/speed.cpp',
   'node/utilisation.cpp',
+  'cluster/overridden_flags.cpp',
 )
 node_lib = static_library('omig_node', node_sources, include_directories: root_inc,
   dependencies: [cluster_dep, fmt_dep, json_dep, link_dep, reasons_dep])
@@ -82,6 +83,7 @@ rooms_sources = files(
   'monitor/notifier.cpp',
   'monitor/stay_recorder.cpp',
   'monitor/metrics_endpoint.cpp',
+  'cluster/peer_problems.cpp',
 )
 rooms_lib = static_library('omig_rooms', rooms_sources, override_options: in_fours, dependencies: rooms_need)
 rooms_dep = declare_dependency(link_with: rooms_lib, dependencies: rooms_need)

@@ -24,7 +24,7 @@ std::vector<Operation> all_operations(Daemon& d, Moves& moves, Peers& peers, Mem
   // A change of the cluster overrides the settings while it empties the node, and restores them afterwards.
   const auto settings_writable = [&](Req) -> std::optional<Json> {
     if (!members.emptying()) return std::nullopt;
-    return refuse(ErrorCode::busy, "busy: its cluster is being changed, try again");
+    return refuse(ErrorCode::busy, "busy: another command is changing this node's cluster; try again");
   };
   const auto decay_writable = [=](Req r) { return r.pid() == 0 ? settings_writable(r) : std::nullopt; };
   const auto expel_possible = [=](Req r) {

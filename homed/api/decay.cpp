@@ -9,14 +9,19 @@ namespace {
 
 Json set_of_process(Daemon& d, const Json& request, const Asker& asker) {
   const i32 pid = field<i32>(request, "pid", 0);
-  Process* p = d.processes.look_at(pid, now_ms());
+  const bool is_query = text_field(request, "kind").empty();
+  std::optional<Process> examined = is_query ? d.processes.examine(pid, now_ms()) : std::nullopt;
+  Process* p = examined ? &*examined : d.processes.look_at(pid, now_ms(), !is_query);
   if (p == nullptr)
-    return refusal(fmt::format("process {}: not started under this homed, or it has ended", pid), ErrorCode::no_process);
+    return refusal(fmt::format("process {}: it has ended, or was not started under this homed (see omctl ps)", pid),
+                   ErrorCode::no_process);
   if (!may_command(d, {d.config.name, pid}, asker))
     return refusal(fmt::format("process {}: {}", pid, kNotYours), ErrorCode::not_permitted);
   if (const std::string name = text_field(request, "kind"); !name.empty()) {
     const auto kind = cluster::decay_kind_named(name);
-    if (!kind) return refusal(fmt::format("no decay {}: there are {}", name, cluster::kDecayKinds), ErrorCode::invalid);
+    if (!kind)
+      return refusal(fmt::format("there is no decay {}; choose one of {}", name, cluster::kDecayKinds),
+                     ErrorCode::invalid);
     p->job.decay = *kind;
   }
   return {{"ok", true},

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "homed/api/job.h"
 
+#include "lib/base/node_name.h"
+
 namespace omig {
 
 namespace {
@@ -12,44 +14,44 @@ std::optional<cluster::JobChange> change_from(const Json& request, std::string* 
   cluster::JobChange change;
   if (const auto it = request.find("lock"); it != request.end()) {
     if (!it->is_boolean()) {
-      *wrong = "lock is true or false, not " + it->dump();
+      *wrong = "lock must be true or false, not " + it->dump();
       return std::nullopt;
     }
     change.locked = it->get<bool>();
     change.node = "";  // unless one is named
   }
-  if (request.contains("node")) change.node = text_field(request, "node");
-  constexpr size_t kMostName = 31;  // of a node
-  if (change.node && change.node->size() > kMostName) *wrong = "node: no node has so long a name";
+  if (request.contains("node")) change.node = short_node_name(text_field(request, "node"));
   if (request.contains("kind")) {
     change.kind = cluster::job_kind_named(text_field(request, "kind"));
-    if (!change.kind) *wrong = fmt::format("no kind {}: there are {}", request["kind"].dump(), cluster::kJobKinds);
+    if (!change.kind)
+      *wrong = fmt::format("there is no kind {}; choose one of {}", request["kind"].dump(), cluster::kJobKinds);
   }
   if (request.contains("decay")) {
     change.decay = cluster::decay_kind_named(text_field(request, "decay"));
-    if (!change.decay) *wrong = fmt::format("no decay {}: there are {}", request["decay"].dump(), cluster::kDecayKinds);
+    if (!change.decay)
+      *wrong = fmt::format("there is no decay {}; choose one of {}", request["decay"].dump(), cluster::kDecayKinds);
   }
   if (const auto it = request.find("disclosure"); it != request.end()) {
     if (!it->is_number_unsigned() || it->get<u64>() > cluster::kDiscloseAll)
-      *wrong = fmt::format("disclosure is 0 to {}, not {}", cluster::kDiscloseAll, it->dump());
+      *wrong = fmt::format("disclosure must be 0 to {}, not {}", cluster::kDiscloseAll, it->dump());
     else
       change.disclosure = it->get<u32>();
   }
   if (const auto it = request.find("protect"); it != request.end()) {
     if (!it->is_number_unsigned() || it->get<u64>() > cluster::kMostProtect_s)
-      *wrong = fmt::format("protect is 0 to {} seconds, not {}", cluster::kMostProtect_s, it->dump());
+      *wrong = fmt::format("protect must be 0 to {} seconds, not {}", cluster::kMostProtect_s, it->dump());
     else
       change.protect_s = it->get<u32>();
   }
   if (const auto it = request.find("protect_mb"); it != request.end()) {
     if (!it->is_number_unsigned() || it->get<u64>() > cluster::kMostProtect_mb)
-      *wrong = fmt::format("protect_mb is 0 to {} MiB, not {}", cluster::kMostProtect_mb, it->dump());
+      *wrong = fmt::format("protect_mb must be 0 to {} MiB, not {}", cluster::kMostProtect_mb, it->dump());
     else
       change.protect_mb = it->get<u32>();
   }
   if (const auto it = request.find("held"); it != request.end()) {
     if (!it->is_boolean())
-      *wrong = "held is true or false, not " + it->dump();
+      *wrong = "held must be true or false, not " + it->dump();
     else
       change.held = it->get<bool>();
   }
@@ -85,7 +87,8 @@ awaitable<Json> set_job(Daemon& d, Json request, Asker asker) {
   // Who asks about itself and is not known is about to become something else (tools/omctl/cmd/launch.cpp).
   Process* p = d.processes.look_at(pid, now_ms(), pid != asker.pid);
   if (p == nullptr)
-    co_return refusal(fmt::format("process {}: not started under this homed, or it has ended", pid), ErrorCode::no_process);
+    co_return refusal(fmt::format("process {}: it has ended, or was not started under this homed (see omctl ps)", pid),
+                      ErrorCode::no_process);
   std::string wrong;
   const auto change = change_from(request, &wrong);
   if (!change) co_return refusal(wrong, ErrorCode::invalid);
@@ -99,7 +102,7 @@ awaitable<Json> set_job(Daemon& d, Json request, Asker asker) {
     const Json order = order_of(pid, job);
     const auto told = co_await d.callbacks.command(host, order, kHostLimit);
     if (!told || !field(*told, "ok", false))
-      co_return refusal(fmt::format("process {}: {}, where it is, was not told; ask again", pid, node),
+      co_return refusal(fmt::format("process {}: the change did not reach {}, where it runs; try again", pid, node),
                         ErrorCode::busy);
   }
   co_return answer_of(pid, job);

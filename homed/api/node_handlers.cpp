@@ -28,9 +28,10 @@ Json describe_node(const Daemon& d, const cluster::NodeEntry& entry, i64 age_ms,
   return node;
 }
 
-const char* state_name(const cluster::Seen& node) {
+const char* state_name(const Daemon& d, const cluster::Seen& node) {
   if (!node.alive(now_ms())) return "down";
-  return node.entry.versions.meet(wire::kSpoken) ? "up" : "version mismatch";
+  if (!node.entry.versions.meet(wire::kSpoken)) return "version mismatch";
+  return speaks_with_us(d, node.entry) ? "up" : "unreachable";
 }
 
 // A value that is not a number comes out as too large.
@@ -50,7 +51,7 @@ Json list_nodes(Daemon& d) {
   Json nodes = Json::array();
   nodes.push_back(describe_node(d, own_entry(d), 0, "up"));
   for (const auto& [id, seen] : d.window.all())
-    nodes.push_back(describe_node(d, seen.entry, now_ms() - seen.produced_ms, state_name(seen)));
+    nodes.push_back(describe_node(d, seen.entry, now_ms() - seen.produced_ms, state_name(d, seen)));
   Json problems = Json::array();
   for (const auto& [endpoint, text] : d.problems)
     if (!text.empty()) problems.push_back({{"endpoint", endpoint.text()}, {"problem", text}});
@@ -69,7 +70,7 @@ Json set_policy(Daemon& d, const Request& request) {
   const std::string name = text_field(request.body, "name");
   const cluster::Policy* policy = cluster::policy_named(name);
   if (policy == nullptr)
-    return refuse(ErrorCode::invalid, fmt::format("no policy {}: there are {}", name, policy_names()));
+    return refuse(ErrorCode::invalid, fmt::format("there is no policy {}; choose one of {}", name, policy_names()));
   if (policy != d.config.policy) log("policy {} instead of {}", policy->name, d.config.policy->name);
   d.config.policy = policy;
   return {{"ok", true}, {"policy", policy->name}};
@@ -83,7 +84,7 @@ Json set_settings(Daemon& d, Peers& peers, const Request& request) {
 
 std::optional<Json> check_kill_after(const Request& request) {
   if (kill_after_in(request.body).value_or(kLatestKill) <= kLatestKill) return std::nullopt;
-  return refuse(ErrorCode::invalid, fmt::format("kill_after_s is 0 to {} seconds", kLatestKill.count()));
+  return refuse(ErrorCode::invalid, fmt::format("kill_after_s must be 0 to {} seconds", kLatestKill.count()));
 }
 
 awaitable<Json> drain(Daemon& d, Moves& moves, Peers& peers, Emptied what, const Request& request) {

@@ -2,6 +2,8 @@
 #include "homed/api/placement.h"
 
 #include "homed/process/bars.h"
+#include "lib/base/node_name.h"
+#include "lib/base/printable.h"
 
 namespace omig::api {
 
@@ -31,9 +33,10 @@ Json waiting_message() { return {{"ok", true}, {"waiting", true}}; }
 Json start_answer(const std::string& node, const MoveResult& result) {
   constexpr size_t kMostBytes = 400;
   if (result.ok) return {{"ok", true}};
-  std::string line = fmt::format("the program runs here and not on {}: {}", node, result.reason).substr(0, kMostBytes);
-  const auto is_special = [](char c) { return c < ' ' || c > '~' || c == '"' || c == '\\'; };
-  std::ranges::replace_if(line, is_special, '?');
+  std::string line =
+      printable_ascii(fmt::format("the program runs here and not on {}: {}", node, result.reason), kMostBytes);
+  std::ranges::replace_if(
+      line, [](char c) { return c == '"' || c == '\\'; }, '?');
   return {{"ok", false}, {"say", line}};
 }
 
@@ -67,10 +70,11 @@ std::optional<Json> Placement::refusal_of(pid_t pid, const std::string& to, cons
 awaitable<Json> Placement::place(const Request& request) {
   const pid_t pid = request.pid();
   const Asker& asker = request.asker;
-  const std::string to = text_field(request.body, "to");
+  const std::string to = short_node_name(text_field(request.body, "to"));
   if (const auto refused = refusal_of(pid, to, asker)) co_return *refused;
   const Json waiting = waiting_message();
-  if (!co_await request.send_interim(waiting)) co_return refuse(ErrorCode::failed, "gone");
+  if (!co_await request.send_interim(waiting))
+    co_return refuse(ErrorCode::failed, "the client has closed the connection");
   const ManualPlacement manual(d_, pid);
 
   // If a user starts hundreds of programs at once, they leave one after the other and run here until then.

@@ -43,7 +43,7 @@ Json redacted_for(const Asker& asker, Json move) {
 // A guest that has just arrived is not listed yet, so the hosts are asked before anybody is told that there is none.
 awaitable<void> refresh_if_unknown(Daemon& d, pid_t pid) {
   if (d.processes.all().contains(pid)) co_return;
-  if (d.processes.look_at(pid, now_ms()) == nullptr && d.visitors.find(pid).empty()) co_await d.visitors.refresh();
+  if (!d.processes.examine(pid, now_ms()) && d.visitors.find(pid).empty()) co_await d.visitors.refresh();
 }
 
 // Asks the hosts of our processes, or of only one. A host that does not answer at once is left out.
@@ -140,7 +140,7 @@ Json ps_answer(Daemon& d, const Listed& away, const Asker& asker) {
 }
 
 Json where_answer(Daemon& d, pid_t pid) {
-  if (const Process* p = d.processes.look_at(pid, now_ms())) {
+  if (const std::optional<Process> p = d.processes.examine(pid, now_ms())) {
     return {{"ok", true},
             {"pid", pid},
             {"where", where_name(p->where)},
@@ -148,33 +148,63 @@ Json where_answer(Daemon& d, pid_t pid) {
             {"node", p->where == Where::away ? p->node : d.config.name}};
   }
   if (!d.visitors.find(pid).empty()) return {{"ok", true}, {"pid", pid}, {"where", "guest"}, {"node", d.config.name}};
-  const std::string reason = d.onlooker.why_stays(pid).value_or("not started under this homed");
+  const std::string reason =
+      d.onlooker.why_stays(pid).value_or("it was not started under this homed; start it with omctl run");
   return refuse(ErrorCode::no_process, fmt::format("process {}: {}", pid, reason));
 }
 
 Json obstacles_to_moving(Daemon& d, pid_t pid, const Asker& asker) {
-  const Process* p = d.processes.look_at(pid, now_ms());
-  const bool elsewhere = p == nullptr ? !d.visitors.find(pid).empty() : p->where == Where::away;
+  const std::optional<Process> p = d.processes.examine(pid, now_ms());
+  const bool elsewhere = !p ? !d.visitors.find(pid).empty() : p->where == Where::away;
   // During a move, our own mover traces the process and tracks its writes. That is no obstacle.
   const bool moving = d.moving.contains({d.config.name, pid});
-  auto reason = elsewhere ? std::nullopt : d.onlooker.why_stays(pid, {moving, p != nullptr && p->job.held});
-  if (!reason && !elsewhere && p != nullptr) reason = why_not_held(d, *p);
+  auto reason = elsewhere ? std::nullopt : d.onlooker.why_stays(pid, {moving, p && p->job.held});
+  if (!reason && !elsewhere && p) reason = why_not_held(d, *p);
   const bool foreign = read_stat(pid) && !obeys(d, pid, asker);
   if (!elsewhere && foreign) reason = kNotYours;
-  if (!reason && p == nullptr && !elsewhere) reason = "not started under this homed (another OMIG_DIR)";
+  if (!reason && !p && !elsewhere)
+    reason = "it was not started under this homed; ask with the OMIG_DIR that it was started with";
   Json json{{"ok", true}, {"pid", pid}, {"can_move", !reason}, {"policy", d.config.policy->name}};
   if (reason) json["reason"] = *reason;
-  if (p != nullptr) tell_job(json, p->job);
+  if (p) tell_job(json, p->job);
   if (foreign) return json;
-  if (p != nullptr && !p->refusal.empty()) json["last_refusal"] = p->refusal;
-  if (p != nullptr && !p->came_home_for.empty()) {
+  if (p && !p->refusal.empty()) json["last_refusal"] = p->refusal;
+  if (p && !p->came_home_for.empty()) {
     json["came_home_for"] = p->came_home_for;
     if (p->since_ms != 0) json["came_home_ms_ago"] = now_ms() - p->since_ms;
   }
   return json;
 }
 
+std::string summary_without_policy(Daemon& d, const Json& answer, const std::optional<Process>& process) {
+  const i32 pid = field<i32>(answer, "pid", 0);
+  if (!field(answer, "can_move", false))
+    return fmt::format("Process {} cannot move: {}.", pid, text_field(answer, "reason"));
+  if (process && process->where == Where::away)
+    return fmt::format("Process {} can move; it runs on {}, which has not said why it stays there.", pid,
+                       process->node);
+  if (process && !d.processes.all().contains(pid))
+    return fmt::format("Process {} can move, but only by `omctl migrate`: it was not started with `omctl run`.", pid);
+  return fmt::format("Process {} can move.", pid);
+}
+
 Json explain_request(const std::string& home, i32 pid) { return {{"op", "explain"}, {"home", home}, {"pid", pid}}; }
+
+// A node has nothing to say about a guest until its host has listed it, which takes up to a second.
+awaitable<cluster::Explanation> ask_for_explanation(Daemon& d, Moves& moves, u32 node, pid_t pid) {
+  constexpr i64 kListedWithin_ms = 1'500;
+  const i64 deadline_ms = now_ms() + kListedWithin_ms;
+  asio::steady_timer timer(d.io);
+  cluster::Explanation told;
+  for (;;) {
+    const auto answer = co_await moves.ask(node, explain_request(d.config.name, pid));
+    if (!answer || !field(*answer, "ok", false)) co_return told;
+    told.summary = text_field(*answer, "summary");
+    told.detail = text_field(*answer, "text");
+    if (!told.detail.empty() || now_ms() > deadline_ms) co_return told;
+    co_await net::pause(timer, milliseconds(100));
+  }
+}
 
 }  // namespace
 
@@ -184,6 +214,7 @@ bool ProcessHandlers::is_foreign(pid_t pid, const Asker& asker) const {
 
 awaitable<Json> ProcessHandlers::list(const Request& request) {
   const Listed away = co_await list_away(d_);
+  co_await d_.visitors.list_arrivals();
   co_return ps_answer(d_, away, request.asker);
 }
 
@@ -218,27 +249,25 @@ awaitable<Json> ProcessHandlers::why(const Request& request) {
   why_rate_limit_.took(user, began_ms, now_ms());
   const Listed away = co_await list_away(d_, pid);
   tell_calls(json, away, pid);
-  const Process* p = d_.processes.look_at(pid, now_ms());
+  const std::optional<Process> p = d_.processes.examine(pid, now_ms());
   const std::vector<VisitorKey> visits = d_.visitors.find(pid);
-  if (p == nullptr && visits.empty() && !read_stat(pid)) co_return where_answer(d_, pid);  // It is a refusal.
-  const VisitorKey key = p == nullptr && !visits.empty() ? visits.front() : VisitorKey{d_.config.name, pid};
+  if (!p && visits.empty() && !read_stat(pid)) co_return where_answer(d_, pid);  // It is a refusal.
+  const VisitorKey key = !p && !visits.empty() ? visits.front() : VisitorKey{d_.config.name, pid};
   if (const auto guest = d_.visitors.all().find(key); guest != d_.visitors.all().end()) {
     tell_job(json, guest->second.job);
     json["calls"] = guest->second.calls;
     json["calls_local"] = guest->second.calls_local;
     json["home_wait_ms"] = guest->second.home_wait_ms;
   }
-  std::string text;
-  if (p != nullptr && p->where == Where::away) {
+  cluster::Explanation told;
+  if (p && p->where == Where::away) {
     const cluster::Seen* there = d_.window.find(p->node);
-    if (there != nullptr) {
-      const auto answer = co_await moves_.ask(there->entry.id, explain_request(d_.config.name, pid));
-      if (answer) text = text_field(*answer, "text");
-    }
+    if (there != nullptr) told = co_await ask_for_explanation(d_, moves_, there->entry.id, pid);
   } else if (field(json, "can_move", false)) {
-    text = explanation(d_, key);
+    told = explanation(d_, key);
   }
-  if (!text.empty()) json["decision"] = text;
+  if (!told.detail.empty()) json["decision"] = told.detail;
+  json["summary"] = told.summary.empty() ? summary_without_policy(d_, json, p) : told.summary;
   const MoveRecord* last = d_.history.last_of(pid, key.home);
   if (last != nullptr) json["last_move"] = redacted_for(asker, to_json(*last));
   co_return json;

@@ -8,7 +8,7 @@ namespace omig::api {
 
 RemoteAdmin::RemoteAdmin(Daemon& daemon, Moves& moves, Peers& peers, Members& members)
     : d_(daemon), moves_(moves), peers_(peers), members_(members) {
-  d_.peer_operations["administer"] = [this](const Json& order) { return obey(order); };
+  d_.peer_operations["administer"] = [this](const Peer&, const Json& order) { return obey(order); };
 }
 
 awaitable<Json> RemoteAdmin::ask(const Request& request) {
@@ -20,7 +20,9 @@ awaitable<Json> RemoteAdmin::ask(const Request& request) {
   order["action"] = text_field(request.body, "action");
   order["by"] = d_.config.name;
   const std::optional<Json> answer = co_await moves_.ask(d_.window.find(node)->entry.id, std::move(order));
-  co_return answer ? *answer : refuse(ErrorCode::node_down, fmt::format("node {} does not answer", reachable.node));
+  co_return answer ? *answer
+                   : refuse(ErrorCode::node_down,
+                            fmt::format("node {} does not answer; check that homed runs there", reachable.node));
 }
 
 Json RemoteAdmin::obey(const Json& order) {
@@ -31,8 +33,9 @@ Json RemoteAdmin::obey(const Json& order) {
         fmt::format("{} takes no orders from other nodes; run `omctl set remote_admin on` there to allow them",
                     d_.config.name));
   if (action != "block" && action != "unblock" && action != "drain")
-    return refuse(ErrorCode::invalid, "the action is block, unblock or drain");
-  if (members_.emptying()) return refuse(ErrorCode::busy, "busy: its cluster is being changed, try again");
+    return refuse(ErrorCode::invalid, "the action must be block, unblock or drain");
+  if (members_.emptying())
+    return refuse(ErrorCode::busy, "busy: another command is changing that node's cluster; try again");
   Request request;
   request.body["block"] = action != "unblock";
   Json answer = set_settings(d_, peers_, request);

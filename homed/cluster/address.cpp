@@ -30,6 +30,19 @@ std::optional<Endpoint> address_towards(const Endpoint& to, u16 port) {
   return ours;
 }
 
+bool is_wildcard(const Endpoint& at) { return cluster::address_in(at) == INADDR_ANY; }
+bool is_loopback(const Endpoint& at) { return at.address[0] == IN_LOOPBACKNET; }
+
+Endpoint address_to_advertise(const std::vector<Endpoint>& peers, u16 port) {
+  std::vector<Endpoint> destinations = peers;
+  destinations.push_back({{203, 0, 113, 1}, port});  // No network has it (RFC 5737), so the default route applies.
+  for (const Endpoint& to : destinations)
+    if (const auto ours = address_towards(to, port); ours && !is_wildcard(*ours) && !is_loopback(*ours)) return *ours;
+  for (const u32 address : own_addresses())
+    if (const Endpoint ours = cluster::endpoint_at(address, port); !is_loopback(ours)) return ours;
+  return cluster::endpoint_at(INADDR_LOOPBACK, port);
+}
+
 cluster::Membership at_new_address(cluster::Membership membership, const Endpoint& listen, bool listen_given,
                                    const std::string& file) {
   const u16 port = membership.listen.port;

@@ -58,7 +58,8 @@ std::string Credentials::commit_change(std::string* backup_dir) {
   committed_.reset();
   if (!backup_dir->empty()) log("the previous keys of this node are kept in {}", *backup_dir);
   if (revocations_.number == 0) return "";
-  if (const std::string wrong = keep(revocations_); !wrong.empty()) log("revoked nodes are not kept: {}", wrong);
+  if (const std::string wrong = keep(revocations_); !wrong.empty())
+    log("the list of revoked nodes could not be stored, and lasts only until homed ends: {}", wrong);
   return "";
 }
 
@@ -92,7 +93,8 @@ bool Credentials::learn(const Json& told) {
   if (!list || list->number <= revocations_.number || !is_signed(*list, identity_.cluster)) return false;
   const std::string wrong = keep(*list);
   if (wrong.empty()) return true;
-  log("revoked nodes are not kept: {}", wrong);  // they are revoked until this homed ends
+  log("the list of revoked nodes could not be stored, and lasts only until homed ends: {}",
+      wrong);  // they are revoked until this homed ends
   revocations_ = *list;
   return true;
 }

@@ -1,8 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "homed/cluster/file_sessions.h"
 
-#include <bit>
-#include <cstring>
+#include "homed/cluster/hello.h"
 
 namespace omig {
 namespace {
@@ -27,18 +26,14 @@ const Process* proven_guest(Daemon& d, const FileHello& hello) {
 }  // namespace
 
 awaitable<void> pass_to_file_server(Daemon& d, tcp::socket& socket, TicketHello beginning) {
-  constexpr milliseconds kHelloWithin{3'000};
-  std::array<u8, sizeof(FileHello)> bytes{};
-  std::memcpy(bytes.data(), &beginning, sizeof beginning);
-  if (!co_await net::read_soon(socket, &bytes[sizeof beginning], bytes.size() - sizeof beginning, kHelloWithin))
-    co_return;
-  const auto hello = std::bit_cast<FileHello>(bytes);
-  const Process* const process = d.settings.cache && d.file_hellos.take(now_ms()) ? proven_guest(d, hello) : nullptr;
+  const auto hello = co_await read_rest_of_hello<FileHello>(socket, beginning);
+  if (!hello) co_return;
+  const Process* const process = d.settings.cache && d.file_hellos.take(now_ms()) ? proven_guest(d, *hello) : nullptr;
   std::optional<MoverUser> user = process != nullptr ? MoverUser::of(process->pid) : std::nullopt;
   if (!user || process->job.held) co_return;
   if (geteuid() != 0 || user->uid == 0) user.reset();
   error_code ignored;
-  d.movers.pass(user, session_order(hello, process->token), Fd(socket.release(ignored)));
+  d.movers.pass(user, session_order(*hello, process->token), Fd(socket.release(ignored)));
 }
 
 }  // namespace omig

@@ -36,7 +36,8 @@ std::optional<Identity> identity_from(const Json& answer, const std::string& key
 }
 
 Json no_authority(const Daemon& d, const char* what) {
-  return refusal(fmt::format("{} cannot {}: only {} can, which founded the cluster (or who has its authority.pem)",
+  return refusal(fmt::format("{} cannot {}: only {} can, which founded the cluster; run the command there, or on a "
+                             "node that has its authority.pem",
                              d.config.name, what, founder_of(d.credentials.identity().cluster)),
                  ErrorCode::not_permitted);
 }
@@ -73,7 +74,7 @@ std::string Members::why_not_another_cluster() const {
   if (const std::string held = what_holds(alone, true); !held.empty()) return held;
   for (const auto& [id, seen] : d_.window.all())
     if (speaks_with_us(d_, seen.entry) && seen.alive(now_ms()))
-      return fmt::format("{} belongs to a cluster with {}: omctl leave first", d_.config.name, seen.entry.name);
+      return fmt::format("{} belongs to a cluster with {}; run omctl leave first", d_.config.name, seen.entry.name);
   return "";
 }
 
@@ -81,7 +82,8 @@ std::string Members::why_not_another_cluster() const {
 awaitable<Json> Members::enroll(std::string token, Endpoint* member) {
   const auto invitation = invitation_in(token);
   if (!invitation)
-    co_return refusal("this is no token: omctl cluster invite, on the other node, prints one", ErrorCode::invalid);
+    co_return refusal("invalid join token; create one with `omctl cluster invite` on the founding node",
+                      ErrorCode::invalid);
   *member = invitation->at;
   const std::string held = why_not_another_cluster();
   // We belong to it already; one that nobody there speaks to any more gets another certificate.
@@ -99,10 +101,14 @@ awaitable<Json> Members::enroll(std::string token, Endpoint* member) {
   std::optional<Json> answer;
   if (co_await net::send_json(*founder.stream, request, kReach))
     answer = co_await net::recv_json(*founder.stream, kReach);
-  if (!answer) co_return refusal(invitation->at.text() + " gives no answer", ErrorCode::node_down);
+  if (!answer)
+    co_return refusal(invitation->at.text() + " does not answer; check that homed runs there and try again",
+                      ErrorCode::node_down);
   if (!field(*answer, "ok", false)) co_return *answer;
   const auto made = identity_from(*answer, key, invitation->cluster);
-  if (!made) co_return refusal(invitation->at.text() + " answered nonsense");
+  if (!made)
+    co_return refusal(invitation->at.text() +
+                      " sent an invalid certificate; check that both nodes run the same release of omig");
   if (!keep_pending_identity(d_.config.kept_dir, *made, &error)) co_return refusal(error);
   d_.credentials.begin_change(*made);
   if (const auto list = answer->find("revoked"); list != answer->end()) d_.credentials.learn(*list);
@@ -130,8 +136,9 @@ Json Members::invite(const Json& request) {
   if (!d_.credentials.may_admit()) return no_authority(d_, "invite nodes");
   const u32 seconds = field<u32>(request, "seconds", kUsual_s), uses = field<u32>(request, "uses", 1);
   if (seconds < kShortest_s || seconds > kLongest_s || uses == 0 || uses > kMostUses)
-    return refusal(fmt::format("an invitation lasts {} s to 7 days, for 1 to {} nodes", kShortest_s, kMostUses),
-                   ErrorCode::invalid);
+    return refusal(
+        fmt::format("an invitation must last from {} s to 7 days and admit from 1 to {} nodes", kShortest_s, kMostUses),
+        ErrorCode::invalid);
   return {{"ok", true},
           {"token", peers_.invite(std::chrono::seconds(seconds), uses)},
           {"seconds", seconds},
@@ -147,10 +154,12 @@ Json Members::revoke(const Json& request) {
   u8 ignored[kDigits / 2];
   const std::string fingerprint = seen != nullptr ? seen->entry.identity : node;
   if (!hex_decode(fingerprint, ignored, sizeof ignored))
-    return refusal(fmt::format("no node {} known here (omctl cluster status --json tells fingerprints)", node),
-                   ErrorCode::no_node);
+    return refusal(
+        fmt::format("no node {} is known here; give a name from omctl nodes, or the node's fingerprint", node),
+        ErrorCode::no_node);
   if (fingerprint == d_.credentials.fingerprint())
-    return refusal(d_.config.name + " is this node itself: omctl leave", ErrorCode::invalid);
+    return refusal(d_.config.name + " is this node itself; use omctl leave to take it out of the cluster",
+                   ErrorCode::invalid);
   if (const std::string wrong = d_.credentials.revoke(fingerprint); !wrong.empty()) return refusal(wrong);
   peers_.withdraw_invitations();  // it may know one that is not used up
   log("revoked {} ({})", node, fingerprint);
@@ -207,7 +216,7 @@ void Members::part_from_revoked() {
   for (const auto& [key, parting] : all) {
     const i64 since = parting_since_ms_.try_emplace(key, now).first->second;
     if (now - since > kPartWithin_ms && kill(parting.last_resort, SIGKILL) == 0)
-      log("process {} of {} is ended: {} was revoked, and it did not come home in {} s", key.pid, key.home,
+      log("process {} of {} was killed: {} was revoked, and it did not come home in {} s", key.pid, key.home,
           parting.node, kPartWithin_ms / 1000);
     else if (!d_.moving.contains(key) && parting.barred_until_ms <= now)
       spawn(d_, "parting from a revoked node", send_home(key, parting.node));
@@ -216,7 +225,8 @@ void Members::part_from_revoked() {
 
 awaitable<void> Members::send_home(VisitorKey key, std::string node) {
   const MoveResult result = co_await moves_.send_home(key);
-  if (!result.ok) log("process {} of {}, parting from {}: {}", key.pid, key.home, node, result.reason);
+  if (!result.ok)
+    log("process {} of {} could not be sent home after {} was revoked: {}", key.pid, key.home, node, result.reason);
 }
 
 }  // namespace omig

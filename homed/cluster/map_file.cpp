@@ -79,8 +79,8 @@ MapPlace place_in_map(const cluster::NodeMap& map, const std::vector<u32>& own, 
     place.id = *id;
   }
   if (place.id == 0)
-    throw std::runtime_error(
-        fmt::format("this machine is not in the map {}: it has {}", file, tried.empty() ? "no address" : tried));
+    throw std::runtime_error(fmt::format("this machine is not in the map {}: it has {}; add a line for it", file,
+                                         tried.empty() ? "no address" : tried));
   place.others = map.others(place.id);
   return place;
 }

@@ -8,6 +8,7 @@
 
 #include "homed/cluster/address.h"
 #include "homed/cluster/map_file.h"
+#include "homed/cluster/overridden_flags.h"
 #include "lib/base/error.h"
 #include "lib/cluster/seed.h"
 #include "lib/link/key_store.h"
@@ -17,7 +18,6 @@ namespace omig {
 
 namespace {
 
-constexpr u32 kLoopback = 127;
 constexpr size_t kMostKept = 4 << 20;
 constexpr size_t kMostMet = 16;
 
@@ -83,19 +83,23 @@ cluster::Membership kept_membership(const std::string& kept_dir, cluster::Member
   if (!text) return by_command_line;
   auto kept = cluster::membership_from_json(json_from(*text));
   if (!kept) {
-    log("{}: it makes no sense; it is not used", file);
+    log("{} is damaged, so the command line is used; run omctl join or omctl map load to replace it", file);
     return by_command_line;
   }
-  log("{} counts, not the command line: node {} at {}, its cluster by {}", file, kept->id, kept->listen.text(),
-      cluster::form_name(kept->form));
-  if (has_address(kept->listen)) return *kept;
+  const auto told = [&](const cluster::Membership& used) {
+    if (const std::string line = overridden_flags(by_command_line, listen_given, used, file); !line.empty())
+      log("{}", line);
+    return used;
+  };
+  if (has_address(kept->listen)) return told(*kept);
   const Endpoint before = kept->listen;
   kept = at_new_address(std::move(*kept), by_command_line.listen, listen_given, file);
   // It may only be too early: then homed does not start, says why, and is started again.
   if (kept->listen == before || !has_address(kept->listen)) return *kept;
   // Not written down: the other one may come back, with a network that is late.
-  log("this machine is not {} now: it is {} until it has that again", before.text(), kept->listen.text());
-  return *kept;
+  log("this machine no longer has the address {}, so it uses {} until that address is back", before.text(),
+      kept->listen.text());
+  return told(*kept);
 }
 
 // One at a time; and while processes go home for it, nothing comes and nothing goes: as if block and lstay were set,
@@ -124,7 +128,9 @@ struct Members::Change {
   Settings before_;
 };
 
-Json Members::already_changing() { return refusal("busy: its cluster is being changed already, try again", ErrorCode::busy); }
+Json Members::already_changing() {
+  return refusal("busy: another command is changing this node's cluster; try again", ErrorCode::busy);
+}
 
 Json Members::tell() const {
   Json json{{"ok", true},
@@ -157,15 +163,15 @@ std::string Members::what_holds(const cluster::Membership& wanted, bool only_idl
   if (held.count == 0) return "";
   std::string what = "this map would cut off processes", cure = "omctl map load --force brings all home first";
   if (leaves) {
-    what = "a node leaves its cluster when nothing is away or here";
+    what = "this node cannot leave its cluster while it has guests or processes that are away";
     cure = "omctl leave brings all home first";
   } else if (other_self) {
-    what = fmt::format("this would make node {} at {} of node {} at {}", wanted.id, wanted.listen.text(), d_.config.id,
-                       d_.config.listen.text());
+    what = fmt::format("this would make node {} at {} out of node {} at {} while processes depend on it", wanted.id,
+                       wanted.listen.text(), d_.config.id, d_.config.listen.text());
     if (wanted.form != cluster::Form::map) cure = "omctl bring and omctl expel send all home";
   } else if (only_idle) {
-    what = "setpe -w loads a map when nothing is away or here";
-    cure = "setpe -W brings all home first; omctl map load asks only that nothing be cut off";
+    what = "setpe -w loads a map only when there are no guests and no process is away";
+    cure = "setpe -W brings all home first; omctl map load only requires that no process is cut off";
   }
   const std::string more = held.count > 1 ? fmt::format(", and {} more", held.count - 1) : "";
   return fmt::format("{}: {}{} ({})", what, held.first, more, cure);
@@ -218,8 +224,8 @@ Json Members::adopt(const cluster::Membership& wanted) {
   d_.config.id = wanted.id;
   d_.config.listen = wanted.listen;
   d_.config.peers = wanted.peers;
-  log("cluster by {}: node {} at {}, {} other{}", cluster::form_name(wanted.form), wanted.id, wanted.listen.text(),
-      wanted.peers.size(), wanted.peers.size() == 1 ? "" : "s");
+  log("membership changed ({}): this is node {} at {}, with {} peer{}", cluster::form_name(wanted.form), wanted.id,
+      wanted.listen.text(), wanted.peers.size(), wanted.peers.size() == 1 ? "" : "s");
   peers_.follow(wanted);
   Json answer = tell();
   if (!backup_dir.empty()) answer["replaced_keys"] = backup_dir;
@@ -231,7 +237,7 @@ awaitable<void> Members::return_to_address() {
   constexpr milliseconds kLook{5'000};
   const auto kept =
       cluster::membership_from_json(json_from(read_text_file(file_in(d_.config.kept_dir), kMostKept).value_or("")));
-  if (!kept || kept->listen == d_.config.listen) co_return;
+  if (!kept || kept->listen == d_.config.listen || is_wildcard(kept->listen)) co_return;
   asio::steady_timer timer(d_.io);
   for (;;) {
     co_await net::pause(timer, kLook);
@@ -243,12 +249,29 @@ awaitable<void> Members::return_to_address() {
   }
 }
 
+awaitable<void> Members::wait_for_address() {
+  constexpr milliseconds kLook{2'000};
+  asio::steady_timer timer(d_.io);
+  while (d_.config.listens_everywhere && is_loopback(d_.config.listen) &&
+         peers_.membership().form != cluster::Form::map) {
+    cluster::Membership wanted = peers_.membership();
+    wanted.listen = address_to_advertise(wanted.peers, wanted.listen.port);
+    if (!is_loopback(wanted.listen) && !changing_ && what_holds(wanted, false).empty()) {
+      log("the network is up, so other nodes are now told to use {}", wanted.listen.text());
+      d_.config.listen = wanted.listen;
+      peers_.follow(wanted);
+    }
+    co_await net::pause(timer, kLook);
+  }
+}
+
 awaitable<Json> Members::load_map(Listener listener, Json request) {
   if (changing_) co_return already_changing();
   Change change(*this);
   if (peers_.membership().form == cluster::Form::discovery)
-    co_return refusal(d_.config.name +
-                      " found its cluster by discovery, which is not mixed with a map: end omdiscd, then omctl leave");
+    co_return refusal(
+        d_.config.name +
+        " found its cluster by discovery, which cannot be combined with a map; stop omdiscd, then run omctl leave");
   const std::string name = text_field(request, "name");
   const cluster::ParsedMap parsed = cluster::parse_resolved_map(text_field(request, "map"));
   if (!parsed.errors.empty()) {
@@ -320,8 +343,8 @@ awaitable<Json> Members::join(Json request) {
   const bool discovered = field(request, "discovered", false);
   if (!member) co_return refusal("join needs the address of a member: A.B.C.D:PORT", ErrorCode::invalid);
   if (peers_.membership().form == cluster::Form::map)
-    co_return refusal(fmt::format("{} goes by a map, which is not mixed with {}: omctl map off first", d_.config.name,
-                                  discovered ? "discovery" : "joining by hand"));
+    co_return refusal(fmt::format("{} uses a map, which cannot be combined with {}; run omctl map off first",
+                                  d_.config.name, discovered ? "discovery" : "joining by hand"));
   const Json answer = co_await join_member(*member, discovered);
   // Only a failed handshake can mean that the node is of the cluster whose token an earlier, failed join has spent.
   const bool unreachable = error_code_named(text_field(answer, "code")) == ErrorCode::node_down;
@@ -333,13 +356,15 @@ awaitable<Json> Members::join(Json request) {
 }
 
 awaitable<Json> Members::join_member(Endpoint member, bool discovered) {
-  if (member == d_.config.listen) co_return refusal(member.text() + " is this node itself", ErrorCode::invalid);
+  if (member == d_.config.listen)
+    co_return refusal(member.text() + " is this node itself; name another node of the cluster", ErrorCode::invalid);
   cluster::Membership wanted = peers_.membership();
   if (peers_.membership().form != cluster::Form::discovery)
     wanted.form = discovered ? cluster::Form::discovery : cluster::Form::peers;
   if (std::ranges::find(wanted.peers, member) == wanted.peers.end()) wanted.peers.push_back(member);
   // Started without --listen it can be reached only from this machine; who it can reach can reach it there.
-  if (!listen_given_ && wanted.listen.address[0] == kLoopback && member.address[0] != kLoopback)
+  const bool may_choose = is_loopback(wanted.listen) || (d_.config.listens_everywhere && d_.window.all().empty());
+  if (!listen_given_ && may_choose && !is_loopback(member))
     wanted.listen = address_towards(member, wanted.listen.port).value_or(wanted.listen);
   if (wanted.listen != d_.config.listen) {
     if (const std::string held = what_holds(wanted, false); !held.empty()) co_return refusal(held, ErrorCode::busy);

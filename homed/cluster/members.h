@@ -39,6 +39,9 @@ class Members {
   // homed began: goes back to it when it is there, and nothing is away or here.
   awaitable<void> return_to_address();
 
+  // With --listen 0.0.0.0 homed may start before the network does. It then advertises loopback until there is more.
+  awaitable<void> wait_for_address();
+
   // Of the living, for peers_met(); now and then.
   void remember_peers();
 

@@ -12,9 +12,11 @@
 #include <set>
 
 #include "homed/cluster/file_sessions.h"
+#include "homed/cluster/hello.h"
 #include "homed/cluster/round_trip.h"
 #include "homed/node/node.h"
 #include "homed/sched/scheduler.h"
+#include "lib/base/node_name.h"
 #include "lib/base/paths.h"
 #include "lib/link/callback.h"
 
@@ -41,6 +43,12 @@ Peers::Peers(Daemon& daemon, std::function<void()> on_news)
     : d_(daemon), on_news_(std::move(on_news)), doors_(daemon.window) {
   const auto& revoked = d_.credentials.revocations().nodes;
   doors_.revoke({revoked.begin(), revoked.end()}, now_ms());
+  auto& table = d_.peer_operations;
+  table["gossip"] = table["hello"] = std::bind_front(&Peers::gossip, this);
+  table["move"] = std::bind_front(&Peers::give_ticket, this);
+  table["offer"] = [this](const Peer&, const Json& request) { return offer(request); };
+  table["explain"] = [this](const Peer&, const Json& request) { return explain(request); };
+  table["ended"] = [this](const Peer&, const Json& request) { return hosts_.ended_among(request); };
 }
 
 void Peers::start(const cluster::Membership& membership, const std::vector<Endpoint>& met) {
@@ -62,8 +70,9 @@ Peers::Acceptor Peers::listening(const Endpoint& at, std::string* error) {
 }
 
 std::string Peers::listen_also(const Endpoint& at) {
+  if (d_.config.listens_everywhere && acceptor_ && at.port == d_.config.listen.port) return "";
   std::string error;
-  next_ = listening(at, &error);
+  next_ = listening(d_.config.listens_everywhere ? Endpoint{{}, at.port} : at, &error);
   if (next_) spawn(d_, "listening for peers", listen(next_));
   return error;
 }
@@ -149,8 +158,7 @@ awaitable<void> Peers::listen(Acceptor acceptor) {
 void Peers::show_one_out() {
   constexpr u32 kWhoever = 0;
   if (complaints_.due(kWhoever, now_ms()))
-    log("{} connections at a time do not show that they belong to the cluster: the oldest of them are closed",
-        kMaxStrangers);
+    log("more than {} connections have not authenticated yet, so the oldest are closed", kMaxStrangers);
   tcp::socket* const oldest = strangers_.front();
   strangers_.pop_front();
   error_code ignored;
@@ -200,7 +208,7 @@ awaitable<void> Peers::serve(tcp::socket socket) {
 
 // The hellos of movers, hosts and deputies begin with the same magic number, and differ in their versions.
 awaitable<void> Peers::serve_for_host(tcp::socket socket) {
-  static_assert(kTicketMagic == wire::kMagic && sizeof(TicketHello) < sizeof(wire::Hello));
+  static_assert(kTicketMagic == wire::kMagic);
   Standing standing(strangers_, socket);
   error_code ignored;
   TicketHello ticket;
@@ -215,14 +223,11 @@ awaitable<void> Peers::serve_for_host(tcp::socket socket) {
   if (ticket.version == CallbackHello::kVersion)
     co_return co_await d_.callbacks.accept(socket, ticket, d_.processes.all());
   if (ticket.version == FileHello::kVersion) co_return co_await pass_to_file_server(d_, socket, ticket);
-  wire::Hello hello;
-  std::vector<u8> opening(sizeof hello);
-  std::memcpy(opening.data(), &ticket, sizeof ticket);
-  if (!co_await net::read_soon(socket, &opening[sizeof ticket], sizeof hello - sizeof ticket, kReach)) co_return;
-  std::memcpy(&hello, opening.data(), sizeof hello);
-  if (!wire::kSpoken.has(hello.version) || hello.extra_bytes > wire::kMaxRecord) co_return;
-  opening.resize(sizeof hello + record_bytes(hello.extra_bytes));
-  if (!co_await net::read_soon(socket, &opening[sizeof hello], opening.size() - sizeof hello, kReach)) co_return;
+  const auto hello = co_await read_rest_of_hello<wire::Hello>(socket, ticket);
+  if (!hello || !wire::kSpoken.has(hello->version) || hello->extra_bytes > wire::kMaxRecord) co_return;
+  std::vector<u8> opening(sizeof *hello + record_bytes(hello->extra_bytes));
+  std::memcpy(opening.data(), &*hello, sizeof *hello);
+  if (!co_await net::read_soon(socket, &opening[sizeof *hello], opening.size() - sizeof *hello, kReach)) co_return;
   standing.is_known();
   co_await hosts_.pass_link(Fd(socket.release(ignored)), std::move(opening));
 }
@@ -244,7 +249,7 @@ Mac digest_of(const std::string& secret) { return mac_of(ClusterKey{}, secret); 
 std::string plain_name(std::string name) {
   const auto strange = [](char c) { return std::isalnum(static_cast<unsigned char>(c)) == 0 && c != '.' && c != '_'; };
   std::ranges::replace_if(name, strange, '-');
-  return name.empty() ? "unnamed" : name.substr(0, 31);
+  return name.empty() ? "unnamed" : name.substr(0, kMaxNodeNameBytes);
 }
 
 }  // namespace
@@ -260,7 +265,8 @@ std::string Peers::invite(std::chrono::seconds time, u32 uses) {
 void Peers::withdraw_invitations() { invitations_.forget(); }
 
 Json Peers::admit(const Json& request) {
-  if (text_field(request, "op") != "enroll") return refusal("show a certificate of this cluster");
+  if (text_field(request, "op") != "enroll")
+    return refusal("this request needs a certificate of this cluster; get one with omctl join TOKEN");
   const std::string name = plain_name(text_field(request, "name"));
   if (!invitations_.use(digest_of(text_field(request, "secret")), now_ms()))
     return refusal(fmt::format("{} does not know this token: it was used, is too old, or {} was started again since "
@@ -269,7 +275,9 @@ Json Peers::admit(const Json& request) {
                    ErrorCode::invalid);
   const Identity& own = d_.credentials.identity();
   const std::string certificate = certify(own, text_field(request, "public_key"), name);
-  if (certificate.empty()) return refusal("no public key, or no authority here", ErrorCode::invalid);
+  if (certificate.empty())
+    return refusal("the key is invalid, or this node cannot admit others; use a token from the founding node",
+                   ErrorCode::invalid);
   log("admitted {} to the cluster as {}", name, fingerprint_of(certificate));
   return {{"ok", true},
           {"certificate", certificate},
@@ -280,14 +288,11 @@ Json Peers::admit(const Json& request) {
 
 Json Peers::answer(const Peer& peer, const Json& request) {
   const std::string op = text_field(request, "op");
-  if (membership().form == cluster::Form::alone) return refusal(d_.config.name + " has left its cluster");
-  if (op == "gossip" || op == "hello") return gossip(peer, request);
-  if (op == "offer") return offer(request);
-  if (op == "explain") return explain(request);
-  if (op == "ended") return hosts_.ended_among(request);
-  if (op == "move") return give_ticket(peer, request);
-  if (d_.peer_operations.contains(op)) return d_.peer_operations.at(op)(request);
-  return refusal("unknown request " + op);
+  if (membership().form == cluster::Form::alone)
+    return refusal(d_.config.name + " has left its cluster; run omctl join there to bring it back");
+  const auto found = d_.peer_operations.find(op);
+  if (found != d_.peer_operations.end()) return found->second(peer, request);
+  return refusal(fmt::format("unknown request {}; {} may run an older release of omig", op, d_.config.name));
 }
 
 namespace {
@@ -333,7 +338,8 @@ Json Peers::gossip(const Peer& peer, const Json& request) {
     return taken_by(d_.config.name, d_.config.listen);
   if (entry) {
     if (entry->identity != peer.fingerprint)
-      return refusal(fmt::format("{} shows the certificate of another node", entry->name));
+      return refusal(
+          fmt::format("{} shows the certificate of another node; restart its homed, or join it again", entry->name));
     if (const std::string reason = why_a_stranger(*entry); !reason.empty()) return refusal(reason);
     if (const cluster::NodeEntry* other = d_.window.conflict(*entry, now_ms()))
       return taken_by(other->name, other->endpoint);
@@ -348,8 +354,8 @@ Json Peers::gossip(const Peer& peer, const Json& request) {
 // Empty: it is none.
 std::string Peers::why_a_stranger(const cluster::NodeEntry& entry) const {
   if (doors_.admits(entry)) return "";
-  return fmt::format("{} as node {} at {} is not in the map of {}", entry.name, entry.id, entry.endpoint.text(),
-                     d_.config.name);
+  return fmt::format("{} as node {} at {} is not in the map of {}; add it there with omctl map load", entry.name,
+                     entry.id, entry.endpoint.text(), d_.config.name);
 }
 
 // What the others may know of us.
@@ -385,6 +391,7 @@ void Peers::take_news(const Json& message) {
   if (const auto list = message.find("revoked"); list != message.end() && d_.credentials.learn(*list))
     follow_revocations();
   if (!doors_.take(message, now_ms())) return;
+  std::erase_if(d_.problems, [&](const auto& each) { return !each.second.empty() && is_outdated(each.first); });
   learn_peers();
   on_news_();
 }
@@ -419,7 +426,8 @@ Json Peers::offer(const Json& request) {
 // What we make of a guest, for its home's `omctl why`.
 Json Peers::explain(const Json& request) {
   const VisitorKey key{text_field(request, "home"), field<i32>(request, "pid", 0)};
-  return {{"ok", true}, {"text", explanation(d_, key)}};
+  const cluster::Explanation told = explanation(d_, key);
+  return {{"ok", true}, {"text", told.detail}, {"summary", told.summary}};
 }
 
 std::optional<Peers::NotHere> Peers::why_not_here(const Json& request) const {
@@ -436,7 +444,9 @@ std::optional<Peers::NotHere> Peers::why_not_here(const Json& request) const {
     return NotHere{
         fmt::format("{} knows no node {}: it is not in its map, or was not heard of yet", d_.config.name, home),
         UnfitFor::now};
-  if (d_.settings.block) return NotHere{fmt::format("{} takes no guests (block)", d_.config.name), UnfitFor::now};
+  if (d_.settings.block)
+    return NotHere{fmt::format("{} takes no guests (block); run omctl set block off there", d_.config.name),
+                   UnfitFor::now};
   const std::optional<uid_t> owner = request.contains("uid") ? std::optional(uid) : std::nullopt;
   if (auto limit = limit_reached(d_, text_field(request, "home"), owner, field<u64>(request, "rss_bytes", 0)))
     return NotHere{*limit, UnfitFor::now};
@@ -469,16 +479,6 @@ void Peers::learn_peers() {
   for (const auto& [id, seen] : d_.window.all()) begin(seen.entry.endpoint, false);
 }
 
-void Peers::problem(Endpoint peer, std::string text) {
-  if (d_.problems[peer] == text) return;
-  if (text.empty()) {
-    log("peer {}: in touch", peer.text());
-  } else {
-    log("peer {}: {}", peer.text(), text);
-  }
-  d_.problems[peer] = std::move(text);
-}
-
 // Pull: a node with an idle CPU tells loaded ones, whoever else it tells; they decide at once on its fresh entry.
 // `drawn`: by chance, 0 to 1.
 bool Peers::could_relieve(Endpoint peer, double drawn) {
@@ -506,7 +506,7 @@ void Peers::measure(const Peer& peer, const Json& answer) {
 void Peers::count_as_new(u64 said_before) {
   constexpr u64 kMost = 1'000'000'000'000'000;  // ms: far beyond any clock, and nobody can use the numbers up
   if (said_before < d_.incarnation || said_before > kMost) return;
-  log("our clock is behind what we said before our start: from now on our news count as newer");
+  log("the clock was set back since homed last ran; this node's gossip is renumbered so that it counts as new");
   d_.incarnation = said_before + 1;
   hurry();
 }
@@ -519,7 +519,8 @@ awaitable<bool> Peers::exchange(const Peer& member, Endpoint peer, std::shared_p
   if (co_await net::send_json(*member.stream, request, kReach))
     answer = co_await net::recv_json(*member.stream, kReach);
   // One that closes the door as soon as it sees our certificate does so here: the handshake has succeeded by then.
-  if (!answer && !talk->heard) problem(peer, "hangs up: is this node a member of its cluster, and not revoked?");
+  if (!answer && !talk->heard)
+    problem(peer, "it closed the connection; this node may be revoked or of another cluster (omctl join TOKEN)");
   if (!answer) co_return false;
   talk->heard = true;
   if (talk->over) co_return true;  // meanwhile: what it says is for nobody
@@ -529,7 +530,7 @@ awaitable<bool> Peers::exchange(const Peer& member, Endpoint peer, std::shared_p
   }
   const auto entry = answer->find("entry");
   if (entry == answer->end() || text_field(*entry, "identity") != member.fingerprint) {
-    problem(peer, "shows the certificate of another node");
+    problem(peer, "it shows the certificate of another node; restart its homed, or join it again");
     co_return false;
   }
   problem(peer, "");

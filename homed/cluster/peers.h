@@ -62,6 +62,7 @@ class Peers {
     bool configured;     // goes on whatever happens; else while the node is known
     bool over = false;   // is to end, with a last word if we leave
     bool heard = false;  // an answer, on the present connection
+    u64 tried_incarnation = 0;  // of the node there, when it last could not be talked to
   };
   using Acceptor = std::shared_ptr<tcp::acceptor>;
 
@@ -100,6 +101,8 @@ class Peers {
   void measure(const Peer& peer, const Json& answer);
   void count_as_new(u64 said_before);
   awaitable<bool> exchange(const Peer& member, Endpoint peer, std::shared_ptr<Talk> talk);
+  u64 incarnation_at(Endpoint peer) const;
+  bool is_outdated(Endpoint peer) const;
   void problem(Endpoint peer, std::string text);
 
   Daemon& d_;

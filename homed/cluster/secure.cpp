@@ -24,13 +24,14 @@ awaitable<Peer> connected(asio::io_context& io, asio::ssl::context& context, End
   Peer peer;
   auto stream = std::make_unique<Secure>(io, context);
   if (!co_await net::connect(stream->next_layer(), to, timeout)) {
-    *error = "cannot be reached";
+    *error = "it cannot be reached; check that homed runs there and that no firewall blocks its port";
     co_return peer;
   }
   error_code code;
   if (!co_await shake_hands(*stream, asio::ssl::stream_base::client, timeout, &code)) {
     *error = fmt::format(
-        "no handshake ({}): is it of another cluster? (there: omctl cluster invite; here: omctl join TOKEN)",
+        "the TLS handshake failed ({}); if it is of another cluster, run omctl cluster invite there and omctl join "
+        "TOKEN here",
         code.message());
     co_return peer;
   }
@@ -47,7 +48,7 @@ awaitable<Peer> call_member(asio::io_context& io, Credentials& credentials, Endp
   Peer peer = co_await connected(io, credentials.context(), to, timeout, error);
   peer.generation = generation;
   if (peer.stream && credentials.revoked(peer.fingerprint)) {
-    *error = "it is revoked";
+    *error = "it is revoked; it needs a new token from omctl cluster invite";
     peer.stream.reset();
   }
   co_return peer;
@@ -58,7 +59,7 @@ awaitable<Peer> call_founder(asio::io_context& io, Endpoint to, std::string clus
   asio::ssl::context context(newcomer_context());
   Peer peer = co_await connected(io, context, to, timeout, error);
   if (peer.stream && !is_of(peer.stream->native_handle(), cluster)) {
-    *error = "it is not of the cluster that the token is for";
+    *error = "it is not of the cluster that the token is for; create a new token there with omctl cluster invite";
     peer.stream.reset();
   }
   co_return peer;
@@ -101,7 +102,7 @@ awaitable<std::optional<Json>> Callers::ask(Endpoint to, Json request, milliseco
       keep(to, std::move(*peer));
       co_return answer;
     }
-    *error = "it hangs up, or does not answer";
+    *error = "it closed the connection or does not answer; see its homed.log";
     if (fresh) co_return std::nullopt;
   }
 }

@@ -4,11 +4,15 @@
 #include <stdio.h>
 #include <unistd.h>
 
+#include "lib/base/printable.h"
+
 namespace omig::host {
 namespace {
 
 ssize_t put(void*, const char* text, size_t bytes) {
-  [[maybe_unused]] const ssize_t written = write(STDERR_FILENO, text, bytes);
+  std::string line = printable({text, bytes});  // It has as many bytes as the text.
+  if (bytes > 0 && text[bytes - 1] == '\n') line.back() = '\n';
+  [[maybe_unused]] const ssize_t written = write(STDERR_FILENO, line.data(), line.size());
   return static_cast<ssize_t>(bytes);
 }
 

@@ -3,23 +3,17 @@
 
 #include <poll.h>
 
-#include <bit>
-#include <cstring>
-
+#include "homed/cluster/hello.h"
 #include "lib/link/callback.h"
 
 namespace omig {
 
 awaitable<void> Callbacks::accept(tcp::socket& socket, TicketHello beginning,
                                   const std::map<pid_t, Process>& processes) {
-  constexpr milliseconds kHelloWithin{3'000};
-  std::array<u8, sizeof(CallbackHello)> bytes{};
-  std::memcpy(bytes.data(), &beginning, sizeof beginning);
-  if (!co_await net::read_soon(socket, &bytes[sizeof beginning], bytes.size() - sizeof beginning, kHelloWithin))
-    co_return;
-  const auto hello = std::bit_cast<CallbackHello>(bytes);
-  const auto found = processes.find(hello.pid);
-  if (found == processes.end() || found->second.where != Where::away || !hello.proves(found->second.token)) co_return;
+  const auto hello = co_await read_rest_of_hello<CallbackHello>(socket, beginning);
+  if (!hello) co_return;
+  const auto found = processes.find(hello->pid);
+  if (found == processes.end() || found->second.where != Where::away || !hello->proves(found->second.token)) co_return;
   error_code ignored;
   connections_[found->second.token] = Fd(socket.release(ignored));
 }

@@ -81,7 +81,7 @@ awaitable<void> work(Daemon& d, Moves& moves, std::shared_ptr<Emptying> all) {
 void end_all_visits(Daemon& d, Emptying& all) {
   for (const pid_t visit : d.visitors.visits()) {
     for (const VisitorKey& key : d.visitors.end_visit(visit)) {
-      log("process {} of {} is ended: it has not gone home in time (omctl expel --kill-after)", key.pid, key.home);
+      log("process {} of {} was killed: it did not go home in time (omctl expel --kill-after)", key.pid, key.home);
       all.ended.push_back(key);
     }
   }
@@ -100,7 +100,8 @@ Json result_of(const Emptying& all) {
   Json answer = {{"ok", all.failed.empty()}, {"moved", all.moved}, {"failed", failed}, {"ended", ended}};
   if (!all.failed.empty()) {
     const auto& [key, reason] = *all.failed.begin();
-    const char* const cure = all.what == Emptied::guests ? " (omctl expel --kill-after SECONDS ends who stays)" : "";
+    const char* const cure =
+        all.what == Emptied::guests ? " (omctl expel --kill-after SECONDS kills the guests that stay)" : "";
     answer["reason"] = fmt::format("{} of {} could not be moved; process {} of {}: {}{}", all.failed.size(),
                                    all.failed.size() + all.moved, key.pid, key.home, reason, cure);
   }
@@ -138,7 +139,7 @@ awaitable<Json> empty(Daemon& d, Moves& moves, Listener& listener, Emptied what,
     co_await net::pause(timer, kLook);
     // That is news, and so a client that has thought better of it is missed before anybody is ended.
     time_is_up = kill_after && milliseconds(now_ms() - began_ms) >= *kill_after;
-    if (!co_await listener.tell(progress_of(*all, time_is_up))) co_return refusal("nobody listens");
+    if (!co_await listener.tell(progress_of(*all, time_is_up))) co_return refusal("the command was interrupted");
     if (time_is_up) end_all_visits(d, *all);
   }
   log("{}: {} moved, {} could not be", what == Emptied::own ? "bring" : "expel", all->moved, all->failed.size());

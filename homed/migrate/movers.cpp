@@ -147,7 +147,7 @@ awaitable<Expected<Json>> Movers::ask(std::optional<MoverUser> user, Json order,
   // Any other error means that the mover has ended, which receive_answers() is about to notice.
   if (send(mover->socket.native_handle(), packet.data(), packet.size(), MSG_DONTWAIT | MSG_NOSIGNAL) < 0 &&
       errno != EPIPE && errno != ECONNRESET)
-    co_return failure(ErrorCode::busy, "busy: its user's mover takes no more orders now, try again");
+    co_return failure(ErrorCode::busy, "busy: too many processes of its user are being moved; try again");
 
   const auto waiting = std::make_shared<Mover::Order>(io_, timeout);
   mover->orders[id] = waiting;
@@ -160,7 +160,7 @@ awaitable<Expected<Json>> Movers::ask(std::optional<MoverUser> user, Json order,
   }
   after_order(mover);
   if (waiting->answer) co_return std::move(*waiting->answer);
-  if (timed_out) co_return failure("omig-host mover: timeout");
+  if (timed_out) co_return failure("the move did not finish in time (mover timeout); see host.log");
   co_return failure(fmt::format("omig-host mover ended without an answer, see {}/host.log", state_dir_));
 }
 

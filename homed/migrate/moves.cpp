@@ -8,6 +8,7 @@
 #include "homed/process/allow.h"
 #include "homed/process/reasons.h"
 #include "homed/sched/scheduler.h"
+#include "lib/base/node_name.h"
 #include "lib/cluster/refusal.h"
 
 namespace omig {
@@ -154,7 +155,7 @@ awaitable<bool> Moves::wait_until_idle(VisitorKey key) {
 MoveResult Moves::reachable(const std::string& where) const {
   const cluster::Seen* target = d_.window.find(where);
   if (target == nullptr)
-    return refused(fmt::format("no node {} known here (see omctl nodes)", where), ErrorCode::no_node);
+    return refused(fmt::format("no node {} is known here (see omctl nodes)", where), ErrorCode::no_node);
   if (!target->alive(now_ms())) return refused(why_down(d_, target->entry), ErrorCode::node_down);
   if (!target->entry.versions.meet(wire::kSpoken))
     return refused(wire::version_mismatch(target->entry.name, target->entry.versions));
@@ -168,6 +169,7 @@ void Moves::lock_follows(cluster::Job& job, const std::string& node) const {
 }
 
 awaitable<MoveResult> Moves::migrate(i32 pid, std::string where, Asker asker) {
+  where = short_node_name(where);
   const Process* process = d_.processes.look_at(pid, now_ms());
   const std::vector<VisitorKey> visits = d_.visitors.find(pid);
   if (process == nullptr && visits.empty()) {  // its announcement may stand in the queue behind this question
@@ -183,11 +185,14 @@ awaitable<MoveResult> Moves::migrate(i32 pid, std::string where, Asker asker) {
     // One that is just dying has no memory left to tell whose it was.
     const bool over = !stat || stat->exiting || stat->state == 'Z' || stat->state == 'X';
     co_return refused(
-        fmt::format("process {}: {}", pid, reason.value_or(over ? "it has ended" : "not started under this homed")),
+        fmt::format(
+            "process {}: {}", pid,
+            reason.value_or(over ? "it has ended" : "it was not started under this homed; start it with omctl run")),
         ErrorCode::no_process);
   }
   if (process == nullptr && visits.size() > 1)
-    co_return refused(fmt::format("process {}: more than one guest has this number here, ask at its home", pid));
+    co_return refused(
+        fmt::format("process {}: several guests have this pid here; run the command on its home node", pid));
   const VisitorKey key = process != nullptr ? VisitorKey{d_.config.name, pid} : visits.front();
   if (!may_command(d_, key, asker))
     co_return refused(fmt::format("process {}: {}", pid, kNotYours), ErrorCode::not_permitted);
@@ -482,7 +487,7 @@ awaitable<std::optional<Json>> Moves::ask(u32 node_id, Json request) {
 
 awaitable<std::string> Moves::reserve(cluster::MoveDecision decision, std::string home_name) {
   const auto answer = co_await ask(decision.target_id, offer_of(decision, home_name, d_.config.name));
-  if (!answer) co_return "it does not answer";
+  if (!answer) co_return "the target does not answer";
   std::string now;
   if (const auto it = answer->find("entry"); it != answer->end()) {
     if (const auto entry = cluster::entry_from_json(*it)) {
@@ -499,7 +504,7 @@ awaitable<std::string> Moves::reserve(cluster::MoveDecision decision, std::strin
   const cluster::Seen* target = d_.window.find(decision.target_id);
   if (target != nullptr && !target->entry.accepts) whom = cluster::UnfitFor::now;
   note_unfit(key, whom, decision.target_id);
-  co_return "it declines" + now;
+  co_return "the target declined it" + now;
 }
 
 awaitable<void> Moves::tell_scheduling(pid_t pid, HostAddress host, std::map<pid_t, Scheduling> threads) {
@@ -552,7 +557,8 @@ awaitable<void> Moves::tell_stop(pid_t pid, HostAddress host) {
   constexpr milliseconds kLimit{5'000};
   const Json stop = order_of("stop", pid);
   const auto answer = co_await d_.callbacks.command(host, stop, kLimit);
-  if (!answer || !field(*answer, "ok", false)) log("process {} was stopped, but its host did not take note", pid);
+  if (!answer || !field(*answer, "ok", false))
+    log("process {} was stopped, but the node that it visits did not confirm that", pid);
   // The SIGCONT may have overtaken us on its own way to the guest.
   if (const auto stat = read_stat(pid); stat && stat->state != 'T') co_await tell_go_on(pid, host);
 }

@@ -3,7 +3,7 @@
 
 #include <algorithm>
 
-#include "lib/base/printable.h"
+#include "lib/base/node_name.h"
 
 namespace omig::monitor {
 namespace {
@@ -108,11 +108,11 @@ void NodeWatch::add_lost(Json& answer) const {
 }
 
 Json NodeWatch::answer_forget(const Json& request) {
-  const std::string node = text_field(request, "node");
+  const std::string node = short_node_name(text_field(request, "node"));
   report_changes();
   if (!roster_.forget(node))
-    return refusal(fmt::format("no node {} is lost (see omctl nodes)", printable(node, 64)), ErrorCode::no_node);
-  log("node {} is no longer expected", printable(node));
+    return refusal(fmt::format("no node {} is lost (see omctl nodes)", node), ErrorCode::no_node);
+  log("node {} is no longer expected", node);
   return {{"ok", true}};
 }
 
@@ -121,9 +121,9 @@ Json NodeWatch::answer_history(const Json& request) const {
   const std::string span = field<std::string>(request, "span", "hour");
   const Json ids = request.value("nodes", Json::array({d_.config.id}));
   const auto is_id = [](const Json& id) { return id.is_number_unsigned() && id.get<u64>() <= 0xffff; };
-  if (span != "hour" && span != "day") return refusal("the span is hour or day", ErrorCode::invalid);
+  if (span != "hour" && span != "day") return refusal("the span must be hour or day", ErrorCode::invalid);
   if (!ids.is_array() || ids.size() > kMaxNodes || !std::all_of(ids.begin(), ids.end(), is_id))
-    return refusal(fmt::format("nodes is a list of at most {} node numbers", kMaxNodes), ErrorCode::invalid);
+    return refusal(fmt::format("nodes must be a list of at most {} node numbers", kMaxNodes), ErrorCode::invalid);
   const Series& series = span == "hour" ? history_.hour() : history_.day();
   const i64 now_s = wall_clock_ms() / 1000;
   Json nodes = Json::array();

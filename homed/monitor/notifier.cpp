@@ -44,7 +44,7 @@ std::string Notifier::check_url(const std::string& url) {
 }
 
 void Notifier::notify(const char* event, const std::string& text, Json details) {
-  log("{}", printable(text));
+  log("{}", text);
   details["event"] = event;
   details["at_ms"] = wall_clock_ms();
   details["observer"] = d_.config.name;

@@ -36,7 +36,8 @@ awaitable<void> measure(Daemon& d, std::string key) {
   double speed = 0;
   if (text) std::from_chars(text->data(), text->data() + text->size(), speed);
   if (speed <= 0) {
-    log("speed not measured ({}): taken to be {:.2f}", text ? "no figure" : error, d.config.speed);
+    log("the CPU's speed could not be measured ({}), so {:.2f} is assumed; omctl set speed overrides that",
+        text ? "no figure" : error, d.config.speed);
     co_return;
   }
   cache_speed(d.config.state_dir, key, speed);

@@ -81,8 +81,8 @@ void make_kept(const std::string& dir) {
   fs::create_directories(dir, wrong);
   umask(before);
   if (wrong)
-    throw std::runtime_error(dir + ", for what must outlive a reboot, cannot be made: " + wrong.message() +
-                             " (or choose a --state-dir)");
+    throw std::runtime_error(dir + ", which keeps this node's keys and settings, cannot be created: " +
+                             wrong.message() + " (or choose a --state-dir)");
   make_own(dir, 0700);
 }
 
@@ -141,7 +141,8 @@ KeptDir prepare_kept_dir(const std::string& state_dir, const std::string& dir, c
     return {dir, std::move(lock)};
   } catch (const std::runtime_error& e) {
     if (access((state_dir + "/identity.pem").c_str(), F_OK) != 0) throw;
-    log(std::string(e.what()) + "; who this node is stays in " + state_dir + ", and a reboot may take it from there");
+    log(std::string(e.what()) + "; this node's keys and settings stay in " + state_dir +
+        ", where a reboot may delete them");
     return {state_dir, {}};
   }
 }

@@ -18,16 +18,19 @@ namespace {
 constexpr size_t kMostBytes = 64 << 10;
 constexpr u32 kMostGateways = 2;  // openMosix'
 
+// The first release ignores a file with names that it does not know. So newer settings are stored only while they
+// differ from their defaults, as are all texts.
 struct Switch {
   std::string_view name;
   bool Settings::*value;
+  bool is_newer = false;
 };
-constexpr std::array kSwitches{Switch{"block", &Settings::block}, Switch{"stay", &Settings::stay},
-                               Switch{"lstay", &Settings::lstay}, Switch{"quiet", &Settings::quiet},
-                               Switch{"mptcp", &Settings::mptcp}, Switch{"mixed_cpus", &Settings::mixed_cpus},
-                               Switch{"cache", &Settings::cache}};
+constexpr std::array kSwitches{
+    Switch{"block", &Settings::block},       Switch{"stay", &Settings::stay},
+    Switch{"lstay", &Settings::lstay},       Switch{"quiet", &Settings::quiet},
+    Switch{"mptcp", &Settings::mptcp},       Switch{"mixed_cpus", &Settings::mixed_cpus},
+    Switch{"cache", &Settings::cache, true}, Switch{"remote_admin", &Settings::remote_admin, true}};
 
-// The first release ignores a file with names that it does not know, so these are stored only while they are set.
 struct TextSetting {
   std::string_view name;
   std::string Settings::*value;
@@ -42,7 +45,10 @@ std::string file_of(const std::string& kept_dir) { return kept_dir + "/settings.
 
 Json to_json(const Settings& settings) {
   Json json = Json::object();
-  for (const Switch& each : kSwitches) json[std::string(each.name)] = settings.*each.value;
+  const Settings defaults;
+  for (const Switch& each : kSwitches)
+    if (!each.is_newer || settings.*each.value != defaults.*each.value)
+      json[std::string(each.name)] = settings.*each.value;
   json["speed"] = settings.speed;
   json["gateways"] = settings.gateways;
   json["patience"] = settings.patience_s;
@@ -50,8 +56,8 @@ Json to_json(const Settings& settings) {
   json["decay"] = {{"interval", settings.decay.interval_ms},
                    {"slow", settings.decay.slow_permille},
                    {"fast", settings.decay.fast_permille}};
-  if (settings.cache) json.erase("cache");
-  if (settings.remote_admin) json["remote_admin"] = true;
+  if (settings.balance) json["balance"] = *settings.balance;
+  if (settings.policy != nullptr) json["policy"] = settings.policy->name;
   for (const TextSetting& each : kTexts)
     if (!(settings.*each.value).empty()) json[std::string(each.name)] = settings.*each.value;
   return json;
@@ -61,39 +67,47 @@ Json to_json(const Settings& settings) {
 std::string take(const Json& json, Settings& settings) {
   for (const auto& [name, value] : json.items()) {
     const auto* found = std::ranges::find(kSwitches, name, &Switch::name);
-    if (found != kSwitches.end()) {
-      if (!value.is_boolean()) return name + " is true or false, not " + value.dump();
-      settings.*found->value = value.get<bool>();
-    } else if (name == "remote_admin") {
-      if (!value.is_boolean()) return name + " is true or false, not " + value.dump();
-      settings.remote_admin = value.get<bool>();
+    if (found != kSwitches.end() || name == "balance") {
+      if (!value.is_boolean()) return name + " must be on or off (true or false in JSON), not " + value.dump();
+      if (found != kSwitches.end())
+        settings.*found->value = value.get<bool>();
+      else
+        settings.balance = value.get<bool>();
+    } else if (name == "policy") {
+      const std::string policy = value.is_string() ? value.get<std::string>() : value.dump();
+      settings.policy = cluster::policy_named(policy);
+      if (settings.policy == nullptr)
+        return fmt::format("there is no policy {}; choose one of {}", policy, policy_names());
     } else if (const auto* text = std::ranges::find(kTexts, name, &TextSetting::name); text != kTexts.end()) {
       if (!value.is_string() || printable(value.get<std::string>(), kMostTextBytes) != value.get<std::string>())
-        return fmt::format("{} is one line of text of at most {} bytes, or empty: off", name, kMostTextBytes);
+        return fmt::format("{} must be one line of text of at most {} bytes, or off (empty in JSON)", name,
+                           kMostTextBytes);
       settings.*text->value = value.get<std::string>();
     } else if (name == "speed") {
       const double speed = value.is_number() ? value.get<double>() : -1;
       if (speed != 0 && (speed < 0.01 || speed > 100))
-        return "speed is a number from 0.01 to 100 (1 is the reference), or 0: measured; not " + value.dump();
+        return "speed must be a number from 0.01 to 100 (1 is the reference), or 0 to measure it, not " + value.dump();
       settings.speed = speed;
     } else if (name == "gateways") {
       if (!value.is_number_unsigned() || value.get<u64>() > kMostGateways)
-        return fmt::format("gateways are 0 to {}, not {}", kMostGateways, value.dump());
+        return fmt::format("gateways must be 0 to {}, not {}", kMostGateways, value.dump());
       settings.gateways = value.get<u32>();
     } else if (name == "patience") {
       if (!value.is_number_unsigned() || value.get<u64>() > wire::kMostPatience_s)
-        return fmt::format("patience is 0 to {} seconds, not {}", wire::kMostPatience_s, value.dump());
+        return fmt::format("patience must be 0 to {} seconds, not {}", wire::kMostPatience_s, value.dump());
       settings.patience_s = value.get<u32>();
     } else if (const auto* limit = std::ranges::find(kLimits, name, &LimitName::name); limit != kLimits.end()) {
       const u64 number = value.is_number_unsigned() ? value.get<u64>() : ~0ull;
       if (number != 0 && (number < limit->least || number > limit->most))
-        return fmt::format("{} is {} to {}, or 0: no limit; not {}", name, limit->least, limit->most, value.dump());
+        return fmt::format("{} must be {} to {}, or 0 for no limit, not {}", name, limit->least, limit->most,
+                           value.dump());
       settings.limits.*limit->value = static_cast<u32>(number);
     } else if (name == "decay") {
-      if (!value.is_object()) return "decay is interval, slow and fast, not " + value.dump();
+      if (!value.is_object()) return "decay must be an object with interval, slow and fast, not " + value.dump();
       cluster::DecaySettings& decay = settings.decay;
       for (const auto& [part, number] : value.items()) {
-        if (!number.is_number_unsigned() || number.get<u64>() > 3'600'000) return "decay: " + part + " is no number";
+        if (!number.is_number_unsigned() || number.get<u64>() > 3'600'000)
+          return "decay: " + part + " must be a whole number from 0 to 3600000";
         if (part == "interval")
           decay.interval_ms = number.get<i64>();
         else if (part == "slow")
@@ -101,14 +115,11 @@ std::string take(const Json& json, Settings& settings) {
         else if (part == "fast")
           decay.fast_permille = number.get<u32>();
         else
-          return "no part " + part + " of decay: there are interval, slow, fast";
+          return "decay has no part " + part + "; use interval, slow and fast";
       }
       if (!cluster::sensible(decay)) return std::string(cluster::kDecayRange);
     } else {
-      return "no setting " + name +
-             ": there are block, stay, lstay, quiet, mptcp, mixed_cpus, cache, speed, gateways, patience, decay, "
-             "guests, guests_per_home, guests_per_user, guest_mb, guest_cpu, owner_load, grace, remote_admin, "
-             "metrics, notify_command, notify_url";
+      return "there is no setting " + name + "; omctl set lists them";
     }
   }
   return "";
@@ -123,8 +134,22 @@ void apply_speed(Daemon& d, double speed) {
 void adopt(Daemon& d, const Settings& settings) {
   if (settings.speed != d.settings.speed) apply_speed(d, settings.speed);
   d.settings = settings;
+  d.config.balance = settings.balance.value_or(d.config.balance);
   d.processes.decay = settings.decay;
   d.links.assume_gateways(settings.gateways);
+}
+
+void log_overridden_flags(const Config& flags, const Settings& stored) {
+  const auto ignored = [](const std::string& flag, const char* name, const std::string& is, const std::string& wanted) {
+    log("ignoring {0}, because `omctl set {1} {2}` is stored; run `omctl set {1} {3}` to change that", flag, name, is,
+        wanted);
+  };
+  if (flags.speed_option != 0 && stored.speed != 0 && stored.speed != flags.speed_option)
+    ignored(fmt::format("--speed {}", flags.speed_option), "speed", fmt::format("{}", stored.speed), "measured");
+  if (!flags.balance && stored.balance.value_or(false)) ignored("--no-balance", "balance", "on", "off");
+  const std::string policy(flags.policy->name);
+  if (flags.policy_given && stored.policy != nullptr && stored.policy->name != policy)
+    ignored("--policy " + policy, "policy", std::string(stored.policy->name), policy);
 }
 
 }  // namespace
@@ -143,16 +168,17 @@ void restore_settings(Daemon& d) {
   const Json json = json_from(*text);
   const std::string wrong = json.is_object() ? take(json, settings) : "not a JSON object";
   if (!wrong.empty()) {
-    log("{}: {}; it is not used", file_of(d.config.kept_dir), wrong);
+    log("{}: {}; the default settings are used until omctl set replaces the file", file_of(d.config.kept_dir), wrong);
     return;
   }
+  log_overridden_flags(d.config, settings);
   adopt(d, settings);
+  if (settings.policy != nullptr) d.config.policy = settings.policy;
 }
 
 Json answer_settings(const Daemon& d, bool with_secrets) {
   Json settings = to_json(d.settings);
-  settings["cache"] = d.settings.cache;
-  settings["remote_admin"] = d.settings.remote_admin;
+  for (const Switch& each : kSwitches) settings[std::string(each.name)] = d.settings.*each.value;
   for (const TextSetting& each : kTexts) {
     const std::string& text = d.settings.*each.value;
     settings[std::string(each.name)] = each.is_secret && !with_secrets && !text.empty() ? "(hidden)" : text;
@@ -179,6 +205,8 @@ Json change_settings(Daemon& d, const Json& request) {
     d.hooks.settings_changing(d.settings);
     return refusal(wrong);
   }
+  // The request "policy" chooses one without storing it, and a change of other settings must not undo that.
+  if (values.contains("policy")) d.config.policy = wanted.policy;
   log("settings {}", answer_settings(d, false)["settings"].dump());
   return answer_settings(d);
 }

@@ -11,6 +11,7 @@
 #include <filesystem>
 
 #include "lib/confine/allow.h"
+#include "lib/confine/stored_allow.h"
 
 namespace omig {
 
@@ -24,7 +25,7 @@ std::string keep(Daemon& d, uid_t uid, const std::string& text) {
   std::string wrong;
   if (!confine::parse_allow(text, &wrong)) return "deputy.allow, " + wrong;
   mkdir(directory_of(d).c_str(), 0700);
-  if (replace_file(file_of(d, uid), text)) {
+  if (replace_file(file_of(d, uid), confine::to_stored(text))) {
     d.allowances.insert(uid);
     return "";
   }
@@ -52,21 +53,23 @@ void restore_allowances(Daemon& d) {
 
 Json answer_allow(Daemon& d, const Json& request, const Asker& asker) {
   const uid_t uid = field<u32>(request, "uid", asker.uid);
-  if (uid != asker.uid && asker.uid != 0) return refusal("another user's deputy.allow", ErrorCode::not_permitted);
+  if (uid != asker.uid && asker.uid != 0)
+    return refusal("only root may read or change another user's deputy.allow", ErrorCode::not_permitted);
   if (const auto it = request.find("text"); it != request.end()) {
-    if (!it->is_null() && !it->is_string()) return refusal("text is a string or null", ErrorCode::invalid);
+    if (!it->is_null() && !it->is_string()) return refusal("text must be a string or null", ErrorCode::invalid);
     const std::string wrong = it->is_null() ? forget(d, uid) : keep(d, uid, it->get<std::string>());
     if (!wrong.empty()) return refusal(wrong, ErrorCode::invalid);
   }
   Json answer{{"ok", true}, {"uid", uid}, {"text", nullptr}};
   if (!d.allowances.contains(uid)) return answer;
-  if (const auto text = read_text_file(file_of(d, uid), confine::kMostAllowBytes)) answer["text"] = *text;
+  if (const auto text = read_text_file(file_of(d, uid), confine::kMostStoredAllowBytes))
+    answer["text"] = confine::from_stored(*text);
   return answer;
 }
 
 std::optional<std::string> why_not_held(const Daemon& d, const Process& process) {
   if (process.job.held || !d.allowances.contains(process.uid)) return std::nullopt;
-  return "not held to its user's deputy.allow; start it with omctl run (omctl allow)";
+  return "it is not confined by its user's deputy.allow; start it with omctl run (see omctl help allow)";
 }
 
 }  // namespace omig

@@ -81,9 +81,10 @@ std::optional<std::string> too_large(const Daemon& d, const Visitor& v, const Pr
   const u32 allowed_mb = d.settings.limits.guest_mb;
   if (allowed_mb == 0) return std::nullopt;
   if (pressure.at_wall || v.rss_bytes >> 20 >= allowed_mb)
-    return fmt::format("it has {} MiB, {} are allowed here (guest_mb)", v.rss_bytes >> 20, allowed_mb);
+    return fmt::format("it has {} MiB, but only {} are allowed here (guest_mb)", v.rss_bytes >> 20, allowed_mb);
   if (const auto bytes = pressure.burden_of_host)
-    return fmt::format("its files and calls take {} MiB, {} are allowed here (guest_mb)", *bytes >> 20, allowed_mb);
+    return fmt::format("its files and calls take {} MiB, but only {} are allowed here (guest_mb)", *bytes >> 20,
+                       allowed_mb);
   return std::nullopt;
 }
 
@@ -92,7 +93,8 @@ std::optional<std::string> too_large(const Daemon& d, const Visitor& v, const Pr
 std::optional<std::string> limit_reached(const Daemon& d, const std::string& home, std::optional<uid_t> uid,
                                          u64 rss_bytes) {
   const Limits& limits = d.settings.limits;
-  if (d.owner_needs_it) return fmt::format("{} is needed by who works there (omctl set owner_load)", d.config.name);
+  if (d.owner_needs_it)
+    return fmt::format("{} takes no guests while its own users need the CPUs (omctl set owner_load)", d.config.name);
   if (limits.guest_mb != 0 && rss_bytes >> 20 >= limits.guest_mb)
     return fmt::format("{} takes no guest with more than {} MiB (omctl set guest_mb)", d.config.name, limits.guest_mb);
   Census here;
@@ -178,7 +180,7 @@ void Warden::send_away() {
     const Pressure& pressure = by_visit[v.visit];
     std::optional<std::string> why = too_large(d_, v, pressure);
     if (!why && surplus.contains(key)) why = surplus.at(key);
-    if (!why && d_.owner_needs_it) why = "the node is needed by who works there (owner_load)";
+    if (!why && d_.owner_needs_it) why = "the node's own users need the CPUs (owner_load)";
     if (!why) {
       v.cpu_ms_at_notice.reset();
       continue;
@@ -202,8 +204,8 @@ void Warden::end_overstays() {
     if (v.cpu_ms_at_notice && v.cpu_ms > *v.cpu_ms_at_notice + 1000 * grace_s) visits.insert(v.visit);
   for (const pid_t visit : visits)
     for (const VisitorKey& key : d_.visitors.end_visit(visit))
-      log("process {} of {} is ended: its visit was to go home, and has computed on for {} s (omctl set grace)",
-          key.pid, key.home, grace_s);
+      log("process {} of {} was killed: it was told to go home, but kept computing for {} s (omctl set grace)", key.pid,
+          key.home, grace_s);
 }
 
 awaitable<void> Warden::send_home(VisitorKey key, std::string reason) {

@@ -223,7 +223,8 @@ bool Onlooker::start() {
 bool Onlooker::begin(const std::vector<Question>& questions) {
   if (!call_) {
     const bool started = start();
-    if (!started && !told_) log_(fmt::format("cannot start a process that looks at others: {}", std::strerror(errno)));
+    if (!started && !told_)
+      log_(fmt::format("cannot start the helper that inspects processes: {}", std::strerror(errno)));
     told_ = !started;
     if (!started) return false;
   }
@@ -268,14 +269,14 @@ void Onlooker::blame(pid_t pid, uid_t user, End end) {
   const std::string others =
       barred_ms == 0 ? "" : fmt::format(", and any other of uid {} for {} s", uid, barred_ms / 1000);
   if (end == End::overworked)
-    log_(fmt::format(
-        "process {} of uid {} takes too long to look at: it has very many mappings, files or threads. homed leaves it "
-        "alone for a while{}",
-        pid, uid, others));
+    log_(
+        fmt::format("process {} of uid {} takes too long to inspect, because it has very many mappings, files or "
+                    "threads; homed skips it for a while{}",
+                    pid, uid, others));
   else
     log_(fmt::format(
-        "process {} of uid {} cannot be looked at: its memory, or a file system that it uses, does not "
-        "answer. homed leaves it alone for a while{}; if that goes on, end it, and see to its FUSE and NFS mounts",
+        "process {} of uid {} cannot be inspected, because its memory or a file system that it uses does not answer; "
+        "homed skips it for a while{}; if that goes on, kill it and check its FUSE and NFS mounts",
         pid, uid, others));
 }
 
@@ -303,7 +304,7 @@ std::vector<Answer> Onlooker::ask(std::vector<Question> questions) {
   sheet_.reset();
   pid_ = -1;
   if (end == End::died)
-    log_("the process that looks at others for homed was killed; there will be another one");
+    log_("the helper that inspects processes was killed; homed starts another");
   else if (sheet.answers.size() < asked.size())
     blame(sheet.at.pid, sheet.at.user, end);
   return answers;
@@ -315,7 +316,7 @@ std::optional<std::string> Onlooker::why_stays(pid_t pid, const ReasonsQuery& qu
                              .ignore_tracer = query.ignore_tracer,
                              .held = query.held,
                              .leave_others = query.leave_others});
-  if (!answer) return "it cannot be looked at: that takes too long, or for ever (homed's log says why)";
+  if (!answer) return "inspecting it takes too long; homed.log says why";
   return answer->empty() ? std::nullopt : answer;
 }
 

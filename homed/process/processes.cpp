@@ -235,6 +235,12 @@ Process* Processes::look_at(pid_t pid, i64 now_ms, bool asked) {
   return &processes_.at(pid);
 }
 
+std::optional<Process> Processes::examine(pid_t pid, i64 now_ms) {
+  if (const Process* const ours = look_at(pid, now_ms, false)) return *ours;
+  if (!identify(pid, now_ms, true)) return std::nullopt;
+  return std::move(processes_.extract(pid).mapped());
+}
+
 bool Processes::belongs(pid_t pid, const ProcStat& stat, const Sight& sight) const {
   if (!sight.environment || !sight.state_dir) return false;  // it does not answer
   if (is_users_own(sight.environment, sight.state_dir)) return false;

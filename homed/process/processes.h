@@ -100,6 +100,8 @@ class Processes {
   // Known, and freshly looked at; nullptr: not one of ours.
   // `asked`: also one that has not got the engine yet, and would get it when it moves.
   Process* look_at(pid_t pid, i64 now_ms, bool asked = true);
+  // Finds what look_at() would, but a question does not put a process under the scheduler.
+  std::optional<Process> examine(pid_t pid, i64 now_ms);
   std::map<pid_t, Process>& all() { return processes_; }
   cluster::DecaySettings decay;  // how fast what processes did is forgotten
 

@@ -34,17 +34,18 @@ Reason why_credentials(const std::string& status) {
   const uid_t own = geteuid();
   if (own == 0) return std::nullopt;
   for (const u32 uid : status_ids(status, "Uid"))
-    if (uid != own) return "another user's process";
+    if (uid != own) return "it is another user's process";
   return std::nullopt;
 }
 
 Reason why_thread(const std::string& status, const ProcStat& stat, const ReasonsQuery& query) {
   const u64 mode = leading_integer<u64>(status_field(status, "Seccomp"));
   const u64 filters = leading_integer<u64>(status_field(status, "Seccomp_filters"));
-  if (mode == 1 || (mode == 2 && filters > inherited_filters() + query.held)) return "own seccomp filter";
+  if (mode == 1 || (mode == 2 && filters > inherited_filters() + query.held)) return "it has its own seccomp filter";
   if (stat.rt_policy == SCHED_FIFO || stat.rt_policy == SCHED_RR || stat.rt_policy == SCHED_DEADLINE)
-    return "real-time scheduling";
-  if (status_field(status, "x86_Thread_features").find("shstk") != std::string_view::npos) return "shadow stack";
+    return "it uses real-time scheduling; chrt --other --pid 0 PID turns that off";
+  if (status_field(status, "x86_Thread_features").find("shstk") != std::string_view::npos)
+    return "it uses a shadow stack";
   return std::nullopt;
 }
 
@@ -86,14 +87,14 @@ std::optional<Mapping> parse_mapping(std::string_view line) {
 Reason why_mapping(const Mapping& m, const ReasonsQuery& query) {
   if (m.seen.start >= kEngineBase && m.seen.start < kEngineEnd) return std::nullopt;  // the engine's own
   const std::string where = " " + m.range + (m.seen.path.empty() ? "" : " " + m.seen.path);
-  if (m.shared && m.seen.path.starts_with("anon_inode:[io_uring]")) return "io_uring";
-  if (m.shared && m.seen.path.starts_with("/[aio]")) return "asynchronous I/O (io_setup)";
-  if (m.flag("lo") && m.seen.path != "[vdso]") return "locked memory";
-  if (m.flag("sl") && !m.seen.path.starts_with("[v")) return "sealed memory (mseal)";
-  if (m.flag("ht")) return "huge-page mapping" + where;
-  if (m.flag("um") || m.flag("ui") || (m.flag("uw") && !query.ignore_tracer)) return "userfaultfd";
-  if (m.pkey) return "memory protection keys";
-  if ((m.flag("io") || m.flag("pf")) && !m.seen.path.starts_with("[v")) return "device mapping" + where;
+  if (m.shared && m.seen.path.starts_with("anon_inode:[io_uring]")) return "it uses io_uring";
+  if (m.shared && m.seen.path.starts_with("/[aio]")) return "it uses asynchronous I/O (io_setup)";
+  if (m.flag("lo") && m.seen.path != "[vdso]") return "it has locked memory (mlock)";
+  if (m.flag("sl") && !m.seen.path.starts_with("[v")) return "it has sealed memory (mseal)";
+  if (m.flag("ht")) return "it has the huge-page mapping" + where;
+  if (m.flag("um") || m.flag("ui") || (m.flag("uw") && !query.ignore_tracer)) return "it uses userfaultfd";
+  if (m.pkey) return "it uses memory protection keys";
+  if ((m.flag("io") || m.flag("pf")) && !m.seen.path.starts_with("[v")) return "it has the device mapping" + where;
   return std::nullopt;
 }
 
@@ -131,7 +132,8 @@ void note_advice(const Mapping& m, std::vector<AdvisedRange>* advised) {
 
 Expected<MemoryFacts> check_memory(pid_t pid, const ReasonsQuery& query, OtherProcesses others) {
   const auto smaps = read_text_file(proc_file(pid, "smaps"), 256 << 20);
-  if (!smaps) return failure("its mappings cannot be read (is it another user's, or not dumpable?)");
+  if (!smaps)
+    return failure("its mappings cannot be read; it may be another user's or not dumpable, which needs root's homed");
   std::vector<SharedMapping> candidates;
   std::vector<AdvisedRange> advised;
   auto reason = for_each_mapping(*smaps, [&](const Mapping& m) {
@@ -194,15 +196,17 @@ Expected<> check_engine_can_be_given(pid_t pid) {
   const std::string base = "/proc/" + std::to_string(pid);
   const auto environment = read_text_file(base + "/environ");
   if (environment && environment_variable(*environment, "OMIG_DISABLE") == "1")
-    return failure("disabled by OMIG_DISABLE=1");
+    return failure("moving it is disabled by OMIG_DISABLE=1; start it without that variable");
   char ident[EI_CLASS + 1] = {};
   const int exe = open((base + "/exe").c_str(), O_RDONLY | O_CLOEXEC);
   const bool known = exe >= 0 && pread(exe, ident, sizeof ident, 0) == sizeof ident;
   if (exe >= 0) close(exe);
   if (!known && has_ended(read_stat(pid))) return failure(ErrorCode::no_process, kEnded);
-  if (!known) return failure(ErrorCode::no_engine, "not preloaded, and its program cannot be read");
+  if (!known)
+    return failure(ErrorCode::no_engine,
+                   "it is not preloaded, and its program cannot be read; start it with omctl run");
   if (std::string_view(ident, SELFMAG) != ELFMAG || ident[EI_CLASS] != ELFCLASS64)
-    return failure("not a 64-bit program");
+    return failure("it is not a 64-bit program");
   return {};
 }
 
@@ -233,18 +237,19 @@ Expected<> check_process(pid_t pid, const ReasonsQuery& query) {
   if (const auto first = is_alone ? stat : read_thread_stat(pid, pid); first && first->state == 'Z')
     return failure("its first thread has ended");
   if (auto reason = why_credentials(*status)) return failure(*reason);
-  if (status_field(*status, "Kthread") == "1") return failure("kernel thread");
+  if (status_field(*status, "Kthread") == "1") return failure("it is a kernel thread");
   if (!has_engine(pid)) {
     if (auto possible = check_engine_can_be_given(pid); !possible) return possible;
   }
   // NSpid has a number for each namespace from that of /proc inwards, and is cheaper to read than the links.
   const bool is_nested = namespace_pids(*status).size() != 1;
   const std::string theirs = is_nested ? pid_namespace(std::to_string(pid)) : "";
-  if (!theirs.empty() && theirs != pid_namespace("self")) return failure("in a pid namespace of its own");
+  if (!theirs.empty() && theirs != pid_namespace("self")) return failure("it runs in a pid namespace of its own");
   const std::string_view tracer = status_field(*status, "TracerPid");
-  if (!query.ignore_tracer && tracer != "0" && !tracer.empty()) return failure("traced by " + std::string(tracer));
+  if (!query.ignore_tracer && tracer != "0" && !tracer.empty())
+    return failure("it is traced by " + std::string(tracer) + "; detach that debugger first");
   if (auto reason = is_alone ? why_thread(*status, *stat, query) : why_threads(pid, query)) return failure(*reason);
-  if (leading_integer<u64>(status_field(*status, "VmLck")) != 0) return failure("locked memory");
+  if (leading_integer<u64>(status_field(*status, "VmLck")) != 0) return failure("it has locked memory (mlock)");
   if (auto reason = why_descriptors(pid)) return failure(*reason);
   return {};
 }

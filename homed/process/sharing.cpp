@@ -30,7 +30,7 @@ std::string range_of(const SharedMapping& m) {
 }
 
 std::string described(const SharedMapping& m) {
-  return (m.writable ? "shared writable mapping " : "shared mapping ") + range_of(m) +
+  return (m.writable ? "it has the shared writable mapping " : "it has the shared mapping ") + range_of(m) +
          (m.path.empty() ? "" : " " + m.path);
 }
 
@@ -149,9 +149,9 @@ std::optional<std::string> why_named_file(pid_t pid, const std::vector<SharedMap
   std::set<std::pair<u64, u64>> asked;
   for (const SharedMapping& m : mappings) {
     if (!m.writable || !m.path.starts_with('/') || !asked.emplace(m.device, m.inode).second) continue;
-    if (is_named_semaphore(pid, m)) return "a semaphore that others can open";
+    if (is_named_semaphore(pid, m)) return "it maps a semaphore that others can open";
     if (has_no_name(m.path) ? has_another_name(pid, m) : !is_jvm_counters(pid, m.path))
-      return "shared writable mapping of " + m.path + ", a file that other programs can open";
+      return "it has a shared writable mapping of " + m.path + ", a file that other programs can open";
   }
   return std::nullopt;
 }
@@ -183,8 +183,8 @@ std::optional<std::string> why_shared(pid_t pid, const std::vector<SharedMapping
     extent.travels = extent.travels || m.writable;
     if (!views.emplace(m.device, m.inode, m.path, m.writable).second) continue;
     if (m.path.starts_with("/SYSV") && !m.path.starts_with("/SYSV00000000"))
-      return "shared memory that others can attach " + m.path;
-    if (is_named_semaphore(pid, m)) return "a semaphore that others can open";
+      return "it has shared memory that others can attach: " + m.path;
+    if (is_named_semaphore(pid, m)) return "it maps a semaphore that others can open";
     const auto segment = segment_of(pid, m);
     if (!segment) return described(m);
     files.push_back(segment->file);
@@ -192,7 +192,8 @@ std::optional<std::string> why_shared(pid_t pid, const std::vector<SharedMapping
   }
   u64 total = 0;
   for (const auto& [file, extent] : extents) total += extent.travels ? extent.bytes : 0;
-  if (total > kMostSegmentBytes) return "shared memory of " + std::to_string(total >> 20) + " MiB";
+  if (total > kMostSegmentBytes)
+    return "its shared memory of " + std::to_string(total >> 20) + " MiB is too large to move";
   const std::string comm = read_text_file(proc_file(pid, "comm")).value_or("");
   for (const pid_t other : list_pids()) {
     if (other == pid) continue;
@@ -201,12 +202,12 @@ std::optional<std::string> why_shared(pid_t pid, const std::vector<SharedMapping
     const bool hidden = !maps;
     const bool uses = hidden ? read_text_file(proc_file(other, "comm")) == comm
                              : maps_any(*maps, extents) || !descriptors_of(other, files).empty();
-    if (uses) return "shared memory with process " + std::to_string(other);
+    if (uses) return "it has shared memory with process " + std::to_string(other);
   }
   std::set<u64> asked;  // who could not be looked at counts as well
   for (const SharedMapping& m : mappings)
     if (m.path.starts_with("/SYSV") && asked.insert(m.inode).second && is_attached_elsewhere(m, mappings))
-      return "shared memory with another process";
+      return "it has shared memory with another process";
   return std::nullopt;
 }
 

@@ -134,6 +134,34 @@ awaitable<void> Visitors::refresh() {
   }
 }
 
+awaitable<void> Visitors::list_arrivals() {
+  std::map<pid_t, pid_t> unlisted = visits_;
+  for (const auto& [key, visitor] : visitors_) unlisted.erase(visitor.visit);
+  if (unlisted.empty()) co_return;
+  find_hosts();
+  std::set<pid_t> to_ask, asked;
+  for (const auto& [visit, host_pid] : unlisted) to_ask.insert(host_pid);
+  const i64 began_ms = now_ms();
+  // The answer to a question that was already under way may be older than the arrival, so it does not count.
+  const auto is_done = [&](pid_t pid) {
+    const auto found = hosts_.find(pid);
+    if (found == hosts_.end()) return true;
+    Host& host = found->second;
+    if (host.asking) return is_silent(host);
+    if (!asked.insert(pid).second) return true;
+    host.asking = true;
+    host.asked_ms = now_ms();
+    asio::co_spawn(io_, ask(pid), asio::detached);
+    return false;
+  };
+  asio::steady_timer timer(io_);
+  for (;;) {
+    std::erase_if(to_ask, is_done);
+    if (to_ask.empty() || now_ms() - began_ms > kSilentAfter_ms) co_return;
+    co_await net::pause(timer, milliseconds(2));
+  }
+}
+
 awaitable<void> Visitors::ask(pid_t host_pid) {
   const std::shared_ptr<HostLine> line = hosts_.at(host_pid).line;
   Json request;

@@ -63,6 +63,8 @@ class Visitors : public Reservations {
   void scan(i64 now_ms);
   // Asks every host now and waits for the answers.
   awaitable<void> refresh();
+  // Asks the hosts that have a visit of which no guest is listed yet, and waits for their answers for a bounded time.
+  awaitable<void> list_arrivals();
   std::map<VisitorKey, Visitor>& all() { return visitors_; }
   const std::map<VisitorKey, Visitor>& all() const { return visitors_; }
   std::vector<VisitorKey> find(i32 pid) const;

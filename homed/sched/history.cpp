@@ -49,11 +49,10 @@ void History::add(MoveRecord record) {
 }
 
 Json History::after(u64 seq, size_t most) const {
-  const auto first = std::ranges::upper_bound(ring_, seq, {}, &MoveRecord::seq);
-  const auto count = static_cast<size_t>(ring_.end() - first);
   Json list = Json::array();
-  for (auto it = first + static_cast<std::ptrdiff_t>(count - std::min(count, most)); it != ring_.end(); ++it)
-    list.push_back(to_json(*it));
+  for (auto it = ring_.rbegin(); it != ring_.rend() && it->seq > seq && list.size() < most; ++it)
+    if (!it->is_undisclosed) list.push_back(to_json(*it));
+  std::reverse(list.begin(), list.end());
   return list;
 }
 
@@ -68,7 +67,7 @@ awaitable<void> History::wait(u64 seq, milliseconds limit) {
 
 const MoveRecord* History::last_of(i32 pid, const std::string& home) const {
   for (const MoveRecord& r : boost::adaptors::reverse(ring_))
-    if (r.pid == pid && r.home == home) return &r;
+    if (r.pid == pid && r.home == home && !r.is_undisclosed) return &r;
   return nullptr;
 }
 

@@ -24,6 +24,7 @@ struct MoveRecord {
   std::string outcome;    // "moved", or why not
   double freeze_ms = -1;  // -1: not known
   u32 times = 1;          // how often the very same try failed in a row
+  bool is_undisclosed = false;  // a guest that this node's tools must not show
 };
 
 Json to_json(const MoveRecord& record);

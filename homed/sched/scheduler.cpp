@@ -115,8 +115,10 @@ MoveRecord record_of(Daemon& d, const cluster::MoveDecision& decision, const Vis
   MoveRecord record;
   record.pid = key.pid;
   record.home = key.home;
-  if (const auto it = d.visitors.all().find(key); it != d.visitors.all().end())
+  if (const auto it = d.visitors.all().find(key); it != d.visitors.all().end()) {
     record.command = it->second.job.disclosure < cluster::kDiscloseAll ? "-" : it->second.command;
+    record.is_undisclosed = it->second.job.disclosure < cluster::kDiscloseNumber;
+  }
   if (key.home == d.config.name) record.command = d.onlooker.command_lines({key.pid}).front();
   if (const auto it = d.processes.all().find(key.pid); key.home == d.config.name && it != d.processes.all().end())
     record.uid = it->second.uid;
@@ -145,20 +147,28 @@ void bar(Daemon& d, const VisitorKey& key, i64 until_ms) {
   }
 }
 
-std::string explanation(Daemon& d, const VisitorKey& key) {
+cluster::Explanation explanation(Daemon& d, const VisitorKey& key) {
   const cluster::PlacementState state = placement_state(d);
   const cluster::Seen* home = d.window.find(key.home);
   const u32 home_id = key.home == d.config.name ? d.config.id : home == nullptr ? 0 : home->entry.id;
   for (const cluster::Candidate& c : state.running) {
     if (c.pid != key.pid || c.home_id != home_id) continue;
-    std::string text = cluster::explain(state, c, *d.config.policy, [&](u32 id) { return node_name(d, id); });
+    auto told = cluster::explain_fully(state, c, *d.config.policy, [&](u32 id) { return node_name(d, id); });
+    const auto overrule = [&](const std::string& reason, const std::string& detail) {
+      told.summary = cluster::summary_of_staying(c.pid, d.config.name, reason);
+      told.detail += detail;
+    };
+    const char* const stay = d.settings.stay ? "stay" : "lstay";
     if (d.settings.stay || (d.settings.lstay && !c.away))
-      text += fmt::format(" No process{} leaves this node by itself ({}).", d.settings.stay ? "" : " of its own",
-                          d.settings.stay ? "stay" : "lstay");
-    if (!d.config.balance) text += " But this node moves nothing by itself (--no-balance).";
-    return text;
+      overrule(
+          fmt::format("that node is set to keep its processes (omctl set {} off)", stay),
+          fmt::format(" No process{} leaves this node by itself ({}).", d.settings.stay ? "" : " of its own", stay));
+    if (!d.config.balance)
+      overrule("automatic moves are off there (omctl set balance on)",
+               " But this node moves nothing by itself (--no-balance).");
+    return told;
   }
-  return "";
+  return {};
 }
 
 bool has_turn(const Daemon& d, u64 bytes) {

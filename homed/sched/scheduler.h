@@ -6,6 +6,7 @@
 #include <optional>
 
 #include "homed/migrate/moves.h"
+#include "lib/cluster/explain.h"
 
 namespace omig {
 
@@ -53,8 +54,8 @@ struct OnItsWay {
   const u64 bytes;
 };
 
-// What the policy makes of a process that runs here, in one paragraph; empty: it does not.
-std::string explanation(Daemon& daemon, const VisitorKey& key);
+// What the policy makes of a process that runs here; empty: it does not.
+cluster::Explanation explanation(Daemon& daemon, const VisitorKey& key);
 
 class Scheduler {
  public:

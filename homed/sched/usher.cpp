@@ -35,7 +35,7 @@ void Usher::review() {
       fmt::format("memory: {} MiB free of {} MiB, stalled {:.0f}% of the time, {} MiB have to go",
                   memory.free_bytes >> 20, memory.total_bytes >> 20, 100 * stalled, deficit >> 20);
   if (targets.empty()) {
-    if (!helpless_ && leaving_.empty()) log("usher: {}, but there is none that could go, or no node for it", reason);
+    if (!helpless_ && leaving_.empty()) log("usher: {}, but no process can move, or no node has room", reason);
     helpless_ = true;
     return;
   }

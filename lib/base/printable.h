@@ -6,33 +6,35 @@
 #include <string>
 #include <string_view>
 
+#include "lib/base/utf8.h"
+
 namespace omig {
 
-// Returns the length of the UTF-8 character at the start of `text`, or 0 if it is malformed or a control character.
-inline size_t printable_length(std::string_view text) {
-  const auto byte = [&](size_t at) { return at < text.size() ? static_cast<unsigned char>(text[at]) : 0U; };
-  const unsigned first = byte(0);
-  if (first < 0x80) return first >= 0x20 && first != 0x7f ? 1 : 0;
-  const size_t length = first >= 0xf8 || first < 0xc0 ? 0 : first >= 0xf0 ? 4 : first >= 0xe0 ? 3 : 2;
-  unsigned code = first & (0x7fU >> length);
-  for (size_t at = 1; at < length; ++at) {
-    if ((byte(at) & 0xc0U) != 0x80) return 0;
-    code = code << 6U | (byte(at) & 0x3fU);
-  }
-  const unsigned least = length == 4 ? 0x10000 : length == 3 ? 0x800 : 0xa0;
-  return code >= least && code <= 0x10ffff && (code < 0xd800 || code > 0xdfff) ? length : 0;
+// These are the characters that command a terminal, end a line, or change the order in which text is shown.
+constexpr bool is_control(char32_t code) {
+  return code < 0x20 || (code >= 0x7f && code < 0xa0) || code == 0x61c || code == 0x200e || code == 0x200f ||
+         (code >= 0x2028 && code <= 0x202e) || (code >= 0x2066 && code <= 0x2069);
 }
 
-// Replaces control characters and malformed bytes with '?', and cuts the text at a character within `max_bytes`.
+// Replaces each byte of a control character, and each malformed byte, with '?'. Cuts the text at a character within
+// `max_bytes`.
 inline std::string printable(std::string_view text, size_t max_bytes = std::string::npos) {
   std::string result;
   while (!text.empty()) {
-    const size_t length = printable_length(text);
-    const std::string_view character = length == 0 ? "?" : text.substr(0, length);
+    const auto [code, bytes] = first_character(text);
+    const std::string_view character = bytes == 0 || is_control(code) ? "?" : text.substr(0, bytes);
     if (character.size() > max_bytes - result.size()) break;
     result += character;
     text.remove_prefix(character.size());
   }
+  return result;
+}
+
+// This is for output in which each byte must take one column.
+inline std::string printable_ascii(std::string_view text, size_t max_bytes = std::string::npos) {
+  std::string result = printable(text, max_bytes);
+  for (char& byte : result)
+    if (static_cast<unsigned char>(byte) >= 0x80) byte = '?';
   return result;
 }
 

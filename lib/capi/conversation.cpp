@@ -19,7 +19,7 @@ std::string why_no_answer(const Talk& talk, int error) {
     case ENOTCONN: return "no homed at " + socket + " (start it with: homed --id N)";
     case ETIMEDOUT: return "homed at " + socket + " does not answer in time (see its homed.log)";
     case ECONNRESET: return "homed at " + socket + " ended the conversation without an answer (see its homed.log)";
-    case EPROTO: return "what homed at " + socket + " answers cannot be understood";
+    case EPROTO: return "the answer of homed at " + socket + " cannot be understood";
     default: return socket + ": " + std::strerror(error);
   }
 }
@@ -91,7 +91,7 @@ const char* omig_reason(const omig_conversation* conversation) {
 
 int omig_set_timeout(omig_conversation* conversation, int milliseconds) {
   return guarded(conversation, [&](Talk& talk) {
-    if (milliseconds < 0) return fail(talk, EINVAL, "a time-out is 0 or more milliseconds");
+    if (milliseconds < 0) return fail(talk, EINVAL, "the timeout must be 0 or more milliseconds");
     talk.timeout = std::chrono::milliseconds(milliseconds);
     return 0;
   });
@@ -101,7 +101,7 @@ int omig_ask(omig_conversation* conversation, const char* request, char** answer
   return guarded(conversation, [&](Talk& talk) {
     if (answer != nullptr) *answer = nullptr;
     const omig::Json question = omig::Json::parse(request == nullptr ? "" : request, nullptr, false);
-    if (!question.is_object()) return fail(talk, EINVAL, "a request is a JSON object");
+    if (!question.is_object()) return fail(talk, EINVAL, "the request must be a JSON object");
     omig::Json said;
     if (const int status = ask(talk, question, omig::kAnswerTimeout, &said); status < 0 || answer == nullptr)
       return status;

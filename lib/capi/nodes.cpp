@@ -19,7 +19,7 @@ int facts_of_one(Talk& talk, const char* node, NodeFacts* facts) {
   Json answer;
   if (const int status = ask(talk, {{"op", "nodes"}}, kTellTimeout, &answer); status < 0) return status;
   const Json* found = node_named(answer, text_of(node));
-  if (found == nullptr) return fail(talk, ENXIO, "no node " + text_of(node) + " known here (see omctl nodes)");
+  if (found == nullptr) return fail(talk, ENXIO, "no node " + text_of(node) + " is known here (see omctl nodes)");
   *facts = facts_of(*found);
   return 0;
 }
@@ -39,7 +39,7 @@ extern "C" {
 
 int omig_nodes_get(omig_conversation* conversation, omig_nodes** nodes) {
   return guarded(conversation, [&](Talk& talk) {
-    if (nodes == nullptr) return fail(talk, EINVAL, "nowhere to put the nodes");
+    if (nodes == nullptr) return fail(talk, EINVAL, "the pointer for the nodes is null");
     Json answer;
     if (const int status = ask(talk, {{"op", "nodes"}}, kTellTimeout, &answer); status < 0) return status;
     auto list = std::make_unique<omig_nodes>();
@@ -95,7 +95,7 @@ int omig_utilisation(omig_conversation* conversation, const char* node) {
 
 int omig_cpus(omig_conversation* conversation, const char* node, double* cpus) {
   return guarded(conversation, [&](Talk& talk) {
-    if (cpus == nullptr) return fail(talk, EINVAL, "nowhere to put the CPUs");
+    if (cpus == nullptr) return fail(talk, EINVAL, "the pointer for the CPUs is null");
     NodeFacts facts;
     if (const int status = facts_of_one(talk, node, &facts); status < 0) return status;
     if (!facts.up()) return fail(talk, EHOSTUNREACH, "node " + facts.name + " is down");

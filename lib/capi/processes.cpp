@@ -59,7 +59,7 @@ omig_process process_from(omig_processes& list, const Json& p, const std::string
 }
 
 int move(Talk& talk, pid_t pid, const char* where, const omig_moved** moved) {
-  if (where == nullptr || *where == '\0') return fail(talk, EINVAL, "no node named");
+  if (where == nullptr || *where == '\0') return fail(talk, EINVAL, "the node's name is missing");
   Json answer;
   if (const int status = ask(talk, {{"op", "migrate"}, {"pid", pid}, {"to", where}}, kAnswerTimeout, &answer);
       status < 0)
@@ -80,7 +80,7 @@ extern "C" {
 
 int omig_processes_get(omig_conversation* conversation, omig_processes** processes) {
   return guarded(conversation, [&](Talk& talk) {
-    if (processes == nullptr) return fail(talk, EINVAL, "nowhere to put the processes");
+    if (processes == nullptr) return fail(talk, EINVAL, "the pointer for the processes is null");
     Json answer;
     if (const int status = ask(talk, {{"op", "ps"}}, kTellTimeout, &answer); status < 0) return status;
     auto list = std::make_unique<omig_processes>();
@@ -107,7 +107,8 @@ int omig_where(omig_conversation* conversation, pid_t pid, char* node, size_t si
     Json answer;
     if (const int status = ask(talk, {{"op", "where"}, {"pid", pid}}, kTellTimeout, &answer); status < 0) return status;
     const std::string name = text_field(answer, "node");
-    if (node != nullptr && name.size() >= size) return fail(talk, ERANGE, "the node's name " + name + " is longer");
+    if (node != nullptr && name.size() >= size)
+      return fail(talk, ERANGE, "the node's name " + name + " is longer than the buffer");
     if (node != nullptr) std::memcpy(node, name.c_str(), name.size() + 1);
     return static_cast<int>(place_named(text_field(answer, "where")));
   });
@@ -115,7 +116,7 @@ int omig_where(omig_conversation* conversation, pid_t pid, char* node, size_t si
 
 int omig_why_get(omig_conversation* conversation, pid_t pid, const omig_why** why) {
   return guarded(conversation, [&](Talk& talk) {
-    if (why == nullptr) return fail(talk, EINVAL, "nowhere to put the answer");
+    if (why == nullptr) return fail(talk, EINVAL, "the pointer for the answer is null");
     Json answer;
     if (const int status = ask(talk, {{"op", "why"}, {"pid", pid}}, kTellTimeout, &answer); status < 0) return status;
     auto result = std::make_unique<Why>();
@@ -149,7 +150,7 @@ int omig_balance(omig_conversation* conversation, pid_t pid) {
 
 int omig_place(omig_conversation* conversation, pid_t pid, const char* where, void (*ready)(void*), void* argument) {
   return guarded(conversation, [&](Talk& talk) {
-    if (where == nullptr || *where == '\0') return fail(talk, EINVAL, "no node named");
+    if (where == nullptr || *where == '\0') return fail(talk, EINVAL, "the node's name is missing");
     Json answer;
     return ask(talk, {{"op", "place"}, {"pid", pid}, {"to", where}}, kAnswerTimeout, &answer, [&](const Json&) {
       if (ready != nullptr) ready(argument);
@@ -160,7 +161,7 @@ int omig_place(omig_conversation* conversation, pid_t pid, const char* where, vo
 int omig_set_decay(omig_conversation* conversation, pid_t pid, const char* kind) {
   return guarded(conversation, [&](Talk& talk) {
     if (kind == nullptr || *kind == '\0')
-      return fail(talk, EINVAL, "no kind of decay named: there are slow, fast, none");
+      return fail(talk, EINVAL, "the kind of decay is missing; choose slow, fast or none");
     Json answer;
     return ask(talk, {{"op", "decay"}, {"pid", pid}, {"kind", kind}}, kTellTimeout, &answer);
   });
@@ -176,7 +177,7 @@ int omig_set_lock(omig_conversation* conversation, pid_t pid, int locked, const 
 
 int omig_set_kind(omig_conversation* conversation, pid_t pid, const char* kind) {
   return guarded(conversation, [&](Talk& talk) {
-    if (kind == nullptr || *kind == '\0') return fail(talk, EINVAL, "no kind named: there are cpu, io, none");
+    if (kind == nullptr || *kind == '\0') return fail(talk, EINVAL, "the kind is missing; choose cpu, io or none");
     Json answer;
     return ask(talk, {{"op", "job"}, {"pid", pid}, {"kind", kind}}, kTellTimeout, &answer);
   });
@@ -184,7 +185,7 @@ int omig_set_kind(omig_conversation* conversation, pid_t pid, const char* kind) 
 
 int omig_set_disclosure(omig_conversation* conversation, pid_t pid, int level) {
   return guarded(conversation, [&](Talk& talk) {
-    if (level < 0) return fail(talk, EINVAL, "disclosure is 0 to 3");
+    if (level < 0) return fail(talk, EINVAL, "disclosure must be 0 to 3");
     Json answer;
     return ask(talk, {{"op", "job"}, {"pid", pid}, {"disclosure", static_cast<unsigned>(level)}}, kTellTimeout,
                &answer);
@@ -193,7 +194,7 @@ int omig_set_disclosure(omig_conversation* conversation, pid_t pid, int level) {
 
 int omig_log_get(omig_conversation* conversation, uint64_t after, unsigned most, int wait, omig_log** log) {
   return guarded(conversation, [&](Talk& talk) {
-    if (log == nullptr) return fail(talk, EINVAL, "nowhere to put the log");
+    if (log == nullptr) return fail(talk, EINVAL, "the pointer for the log is null");
     Json answer;
     const Json request{{"op", "log"}, {"n", most}, {"after", after}, {"wait", wait != 0}};
     if (const int status = ask(talk, request, milliseconds(40'000), &answer); status < 0) return status;

@@ -36,7 +36,7 @@ int omig_get(omig_conversation* conversation, const char* name, int64_t* value) 
   return guarded(conversation, [&](Talk& talk) {
     const Setting* setting = setting_named(name == nullptr ? "" : name);
     if (setting == nullptr) return unknown_setting(talk, name);
-    if (value == nullptr) return fail(talk, EINVAL, "nowhere to put the value");
+    if (value == nullptr) return fail(talk, EINVAL, "the pointer for the value is null");
     Json answer;
     if (const int status = ask(talk, {{"op", "settings"}}, kTellTimeout, &answer); status < 0) return status;
     const auto found = value_of(answer.at("settings"), *setting);
@@ -60,7 +60,7 @@ int omig_set(omig_conversation* conversation, const char* name, int64_t value) {
 
 int omig_set_policy(omig_conversation* conversation, const char* name) {
   return guarded(conversation, [&](Talk& talk) {
-    if (name == nullptr || *name == '\0') return fail(talk, EINVAL, "no policy named");
+    if (name == nullptr || *name == '\0') return fail(talk, EINVAL, "the policy's name is missing");
     Json answer;
     return ask(talk, {{"op", "policy"}, {"name", name}}, kTellTimeout, &answer);
   });

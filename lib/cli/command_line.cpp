@@ -4,6 +4,8 @@
 #include <charconv>
 #include <cstdio>
 
+#include "lib/base/printable.h"
+
 namespace omig::cli {
 
 namespace {
@@ -73,7 +75,7 @@ std::string name_of(const CLI::App& app) {
 std::string one_line(std::string text) {
   for (char& c : text)
     if (c == '\n') c = ' ';
-  return text;
+  return printable(text);
 }
 
 bool takes_value(const CLI::Option* option) { return option != nullptr && option->get_items_expected_max() > 0; }

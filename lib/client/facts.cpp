@@ -8,6 +8,7 @@
 #include <utility>
 
 #include "lib/base/fields.h"
+#include "lib/base/node_name.h"
 
 namespace omig {
 
@@ -58,10 +59,10 @@ const Json* node_named(const Json& answer, std::string_view name) {
   for (const Json& node : *nodes) {
     if (!node.is_object()) continue;
     const std::string endpoint = text_field(node, "endpoint");
-    const bool meant = name.empty()
-                           ? field(node, "self", false)
-                           : name == text_field(node, "name") || name == std::to_string(field<u32>(node, "id", 0)) ||
-                                 name == endpoint || name == std::string_view(endpoint).substr(0, endpoint.find(':'));
+    const bool meant = name.empty() ? field(node, "self", false)
+                                    : short_node_name(name) == text_field(node, "name") ||
+                                          name == std::to_string(field<u32>(node, "id", 0)) || name == endpoint ||
+                                          name == std::string_view(endpoint).substr(0, endpoint.find(':'));
     if (meant) return &node;
   }
   return nullptr;

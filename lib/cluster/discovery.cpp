@@ -59,14 +59,14 @@ std::optional<Presence> from_datagram(std::string_view bytes, const ClusterKey& 
     return std::nullopt;
   };
   if (bytes.size() < kDiscoveryHead + 1 + sizeof(Mac) || bytes.size() > kMaxDatagram || !bytes.starts_with(kMagic))
-    return no("not of omdiscd");
+    return no("the datagram is not from omdiscd");
   const std::string_view text = bytes.substr(0, bytes.size() - sizeof(Mac));
   Mac mac{};
   std::memcpy(mac.data(), bytes.data() + text.size(), sizeof(mac));
   // Before anything is made of it.
-  if (!mac_equal(mac, mac_for(key, text))) return no("made by a node of another cluster");
+  if (!mac_equal(mac, mac_for(key, text))) return no("the datagram was made by a node of another cluster");
   std::string_view rest = text.substr(kMagic.size());
-  if (take<u8>(rest) != kVersion) return no("of another version of omdiscd");
+  if (take<u8>(rest) != kVersion) return no("the datagram is from another version of omdiscd");
   const u8 length = take<u8>(rest);
   Presence presence;
   const u16 port = take<u16>(rest);
@@ -77,7 +77,7 @@ std::optional<Presence> from_datagram(std::string_view bytes, const ClusterKey& 
   constexpr u64 kMostTime = u64{1} << 62;  // differences do not overflow
   if (rest.size() != length || !sensible(rest) || port == 0 || presence.id < 1 || presence.id > kMaxNodeId ||
       time_ms > kMostTime)
-    return no("its figures make no sense");
+    return no("the datagram has invalid values");
   presence.time_ms = static_cast<i64>(time_ms);
   presence.name = rest;
   return presence;
@@ -88,10 +88,10 @@ std::string Freshness::take(const Presence& presence, i64 now_ms) {
   if (last_.size() >= kMost)
     std::erase_if(last_, [&](const auto& each) { return now_ms - each.second.time_ms > kDatagramLives_ms; });
   if (std::abs(now_ms - presence.time_ms) > kDatagramLives_ms)
-    return "its time is more than a minute from ours (are the clocks right?)";
+    return "its time is more than a minute from ours; check the clocks";
   const auto at = last_.find(presence.at);
-  if (at != last_.end() && presence.counter <= at->second.counter) return "heard before";
-  if (at == last_.end() && last_.size() >= kMost) return "too many senders";
+  if (at != last_.end() && presence.counter <= at->second.counter) return "the datagram is a repetition";
+  if (at == last_.end() && last_.size() >= kMost) return "there are too many senders";
   // The later of the two: a sender whose clock is put back must not make us forget it while older ones still count.
   const i64 time_ms = at == last_.end() ? presence.time_ms : std::max(presence.time_ms, at->second.time_ms);
   last_[presence.at] = {presence.counter, time_ms};

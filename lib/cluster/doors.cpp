@@ -74,7 +74,17 @@ bool Doors::take_entry(const nlohmann::json& item, i64 age_ms, i64 now_ms) {
     if (newer(known->entry, *entry)) return false;
     put_out([&](const NodeEntry& each) { return each.endpoint == entry->endpoint; }, now_ms);
   }
-  return window_.merge(*entry, age_ms, now_ms);
+  const Seen* const earlier = window_.find(entry->name);
+  if (earlier != nullptr && is_same_node(earlier->entry, *entry)) {
+    if (!newer(*entry, earlier->entry)) return false;
+    if (earlier->entry.endpoint != entry->endpoint && vacated_.size() < kMaxWindow)
+      vacated_.insert(earlier->entry.endpoint);
+    if (earlier->entry.id != entry->id && window_.conflict(*entry, now_ms) == nullptr)
+      put_out([&](const NodeEntry& each) { return is_same_node(each, *entry); }, now_ms);
+  }
+  if (!window_.merge(*entry, age_ms, now_ms)) return false;
+  vacated_.erase(entry->endpoint);
+  return true;
 }
 
 bool Doors::take_farewell(const NodeEntry& entry, i64 age_ms, i64 now_ms) {
@@ -94,6 +104,7 @@ u64 Doors::later_than(const NodeEntry& word) const {
       later = std::max(later, news.incarnation);
   };
   if (const Seen* known = window_.find(word.id)) remember(known->entry);
+  if (const Seen* known = window_.find(word.name)) remember(known->entry);
   if (const Seen* known = at(word.endpoint)) remember(known->entry);
   if (const auto gone = gone_.find(word.endpoint); gone != gone_.end()) remember(gone->second);
   return later;

@@ -33,6 +33,8 @@ class Doors {
   // The incarnation of news of that very node that count as newer than its own word: it was started anew with its clock
   // set back. 0: there are none.
   u64 later_than(const NodeEntry& word) const;
+  // True if the node that had this address has come back at another one, so that nobody is expected there.
+  bool is_vacated(const Endpoint& endpoint) const { return vacated_.contains(endpoint); }
   // What is worth telling of others: the freshest `most`, and who has left lately.
   nlohmann::json tell(i64 now_ms, size_t most);
 
@@ -52,6 +54,7 @@ class Doors {
   Window& window_;
   Membership membership_;
   std::map<Endpoint, Gone> gone_;
+  std::set<Endpoint> vacated_;
   std::set<std::string> revoked_;
 };
 

@@ -39,20 +39,18 @@ std::string unripe_text(const Candidate& c, const Links& links) {
     case Unripe::not_movable: return "it is stopped, being moved, or was refused a moment ago";
     case Unripe::locked: return "it is locked (mosrun -L), so it moves only when asked to";
     case Unripe::io_bound:
-      return "it is said to be I/O-bound (mosrun -i), and its files are here, so it moves only when asked to";
+      return "it is marked as I/O-bound (mosrun -i) and its files are here, so it moves only when asked to";
     case Unripe::interactive:
-      return "it has the foreground of a terminal and waits for who sits there, so it moves only when asked to";
+      return "it is interactive (in the foreground of a terminal), so it moves only when asked to";
     case Unripe::held: return "it is held until there is memory or a CPU";
     case Unripe::too_young:
-      return fmt::format(
-          "it is {} ms old, and one that ends at once is not worth a move: it is considered from {} ms on", c.age_ms,
-          kMinAge_ms);
-    case Unripe::unmeasured: return "it has not been watched for long enough: it is considered in a moment";
+      return fmt::format("it is only {} ms old, and no process is moved before {} ms", c.age_ms, kMinAge_ms);
+    case Unripe::unmeasured: return "its load has not been measured yet; ask again in a moment";
     case Unripe::idle:
-      return fmt::format("it hardly wants a CPU ({:.2f} threads): it is considered from {:.2f} on", c.demand,
+      return fmt::format("it hardly wants a CPU ({:.2f} runnable threads), and a move needs at least {:.2f}", c.demand,
                          kMinDemand);
     case Unripe::just_came:
-      return fmt::format("it came {:.1f} s ago: after {} moves it stays at least {:.1f} s where it is",
+      return fmt::format("it arrived {:.1f} s ago, and after {} moves it stays at least {:.1f} s",
                          static_cast<double>(c.resident_ms) / 1000, c.moves,
                          static_cast<double>(residence_needed_ms(c)) / 1000);
   }
@@ -86,7 +84,23 @@ std::string considered_text(const std::vector<std::pair<Judgement, const NodeLoa
   return text;
 }
 
+std::string loss_text(const MoveDecision& move, const NodeLoad& here, const NodeLoad& target, const std::string& name) {
+  const std::string loss = move.gain <= -0.05 ? fmt::format("would cost {:.1f} s more than it saves", -move.gain)
+                                              : "would save too little time";
+  const double busy_here = here.load() / (here.cpus * here.speed);
+  const double busy_there = (target.load() + move.demand) / (target.cpus * target.speed);
+  const std::string cause = here.load() <= here.cpus && target.speed <= here.speed ? "it has enough CPU time already"
+                            : busy_there >= busy_here ? name + " would then be at least as busy"
+                            : move.penalty > 1.1      ? "its system calls would have to go home"
+                                                      : "it may not run long enough to make up for the move";
+  return fmt::format("moving to {} {}, because {}", name, loss, cause);
+}
+
 }  // namespace
+
+std::string summary_of_staying(i32 pid, const std::string& node, const std::string& reason) {
+  return fmt::format("Process {} can move, but stays on {}: {}.", pid, node, reason);
+}
 
 std::string reason_of(const MoveDecision& m, const PlacementState& state, const NameOf& name) {
   std::string text = load_text(state.self, name(state.self.id));
@@ -97,6 +111,10 @@ std::string reason_of(const MoveDecision& m, const PlacementState& state, const 
 }
 
 std::string explain(const PlacementState& state, const Candidate& c, const Policy& policy, const NameOf& name) {
+  return explain_fully(state, c, policy, name).detail;
+}
+
+Explanation explain_fully(const PlacementState& state, const Candidate& c, const Policy& policy, const NameOf& name) {
   const std::string here = name(state.self.id);
   std::string text = fmt::format(
       "Policy {}. {}; of them {:.2f} are this process, {:.1f} s old, {}, {:.0f} calls/s and {:.0f} kB/s that would go "
@@ -105,38 +123,54 @@ std::string explain(const PlacementState& state, const Candidate& c, const Polic
       c.calls_per_s, c.bytes_per_s / 1000);
   if (c.kind == JobKind::cpu) text += " It is said to be CPU-bound (mosrun -c): its calls home do not count.";
   if (c.kind == JobKind::io && c.away) text += " It is said to be I/O-bound (mosrun -i): it is drawn home.";
-  if (policy.move == MoveRule::none) return text + " This policy moves nothing that runs.";
+  const auto stays = [&](const std::string& reason, const std::string& conclusion) {
+    return Explanation{summary_of_staying(c.pid, here, reason), text + conclusion};
+  };
+  const auto goes = [&](const std::string& to, const char* condition) {
+    return Explanation{fmt::format("Process {} can move, and is about to go from {} to {}.", c.pid, here, to),
+                       fmt::format("{} It is about to go to {}{}.", text, to, condition)};
+  };
+  if (policy.move == MoveRule::none)
+    return stays(fmt::format("the policy {} moves no running process (omctl set policy)", policy.name),
+                 " This policy moves nothing that runs.");
   if (const std::string why = unripe_text(c, state.links); !why.empty())
-    return text + " It stays for now: " + why + ".";
-  if (state.others.empty()) return text + " It stays: no other node is up and takes guests.";
+    return stays(why, " It stays for now: " + why + ".");
+  if (state.others.empty())
+    return stays("no other node is up and takes guests (see omctl nodes)",
+                 " It stays: no other node is up and takes guests.");
   if (policy.move != MoveRule::gain) {
     const auto moves = decide(state, 0, policy);
     const auto mine =
         std::ranges::find_if(moves, [&](const auto& m) { return m.pid == c.pid && m.home_id == c.home_id; });
-    if (mine != moves.end()) return text + fmt::format(" It is about to go to {}.", name(mine->target_id));
-    return text + (moves.empty() ? " No node is so much less loaded that this policy would move anything."
-                                 : fmt::format(" Process {} goes first.", moves.front().pid));
+    if (mine != moves.end()) return goes(name(mine->target_id), "");
+    if (moves.empty())
+      return stays("no other node is much less loaded",
+                   " No node is so much less loaded that this policy would move anything.");
+    return stays(fmt::format("process {} goes first", moves.front().pid),
+                 fmt::format(" Process {} goes first.", moves.front().pid));
   }
   std::vector<std::pair<Judgement, const NodeLoad*>> list;
   for (const NodeLoad& target : state.others)
     if (takes(target, c)) list.emplace_back(judge(state, c, target, policy), &target);
-  if (list.empty()) return text + " It stays: no other node that is up takes it.";
+  if (list.empty()) return stays("no other node that is up takes it", " It stays: no other node that is up takes it.");
   const auto rank = [](const auto& a) { return std::pair(a.first.verdict == Verdict::no_memory, -a.first.move.gain); };
   std::ranges::stable_sort(list, {}, rank);
   text += " Considered: " + considered_text(list, state.links, name) + ".";
   const auto& [best, target] = list.front();
   const std::string there = name(target->id);
   switch (best.verdict) {
-    case Verdict::move:
-      return text + fmt::format(" It is about to go to {}, unless others are worth more and go first.", there);
+    case Verdict::move: return goes(there, ", unless others are worth more and go first");
     case Verdict::here_already:
-    case Verdict::closed: return text;
-    case Verdict::no_memory:
-      return text + fmt::format(" It stays until a node has {} free.", mib(c.rss_bytes + left_free(*target)));
+    case Verdict::closed: return stays("no other node that is up takes it", "");
+    case Verdict::no_memory: {
+      const std::string needed = mib(c.rss_bytes + left_free(*target));
+      return stays(fmt::format("no other node has {} of memory free", needed),
+                   fmt::format(" It stays until a node has {} free.", needed));
+    }
     case Verdict::no_better: text += " It stays: that would cost about as much as it relieves. "; break;
     case Verdict::not_worth_it: text += " It stays: the move itself would cost more than it brings. "; break;
   }
-  return text + change_text(state, c, *target, policy, there, name);
+  return stays(loss_text(best.move, state.self, *target, there), change_text(state, c, *target, policy, there, name));
 }
 
 }  // namespace omig::cluster

@@ -18,4 +18,16 @@ std::string reason_of(const MoveDecision& move, const PlacementState& state, con
 // have to change for it to move, or, if it is about to, that it is.
 std::string explain(const PlacementState& state, const Candidate& candidate, const Policy& policy, const NameOf& name);
 
+struct Explanation {
+  std::string summary;  // This is the verdict in one sentence, without the formula.
+  std::string detail;
+};
+
+// Returns the summary, and as its detail the paragraph of explain().
+Explanation explain_fully(const PlacementState& state, const Candidate& candidate, const Policy& policy,
+                          const NameOf& name);
+
+// Returns the summary for a process that stays on `node`. `reason` is a clause.
+std::string summary_of_staying(i32 pid, const std::string& node, const std::string& reason);
+
 }  // namespace omig::cluster

@@ -107,7 +107,7 @@ std::string told(const Job& job) {
   if (job.protect_s != 0) add(fmt::format("protected every {} s", job.protect_s));
   if (job.protect_s != 0 && job.protect_mb != 0) add(fmt::format("up to {} MiB", job.protect_mb));
   if (job.disclosure != kDiscloseAll) add("disclosure " + std::to_string(job.disclosure));
-  if (job.held) add("held to deputy.allow");
+  if (job.held) add("confinement by deputy.allow");
   return text;
 }
 

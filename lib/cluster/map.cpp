@@ -38,13 +38,13 @@ class Lines {
 
   std::string take(const std::vector<std::string_view>& words, u32 line) {
     if (words.size() != 3)
-      return fmt::format("{} words; a line is FIRST-ID ADDRESS COUNT or ID ADDRESS ALIAS", words.size());
+      return fmt::format("the line has {} words; write FIRST-ID ADDRESS COUNT or ID ADDRESS ALIAS", words.size());
     const auto id = number(words[0]);
     if (!id || *id < 1 || *id > kMaxNodeId)
-      return fmt::format("{} is no node id: ids are 1..{}", quoted(words[0]), kMaxNodeId);
+      return fmt::format("{} is not a node id; use a number from 1 to {}", quoted(words[0]), kMaxNodeId);
     u32 address = 0;
     if (std::string error = find(words[1], &address); !error.empty()) return error;
-    if (words[2] == "ALIAS" || words[2] == "alias") {
+    if (ascii_lower(words[2]) == "alias") {
       if (!usable(address, address)) return fmt::format("{} cannot be a machine's address", ipv4_text(address));
       map_.aliases.push_back({*id, address, line});
       return "";
@@ -52,9 +52,10 @@ class Lines {
     const auto count = number(words[2]);
     if (!count || *count < 1) return fmt::format("{} is neither a count of nodes nor ALIAS", quoted(words[2]));
     if (*count > kMaxNodeId - *id + 1)
-      return fmt::format("{} nodes from id {} on: the last id is {}", *count, *id, kMaxNodeId);
+      return fmt::format("{} nodes do not fit after id {}, because the highest id is {}", *count, *id, kMaxNodeId);
     if (*count - 1 > std::numeric_limits<u32>::max() - address || !usable(address, address + *count - 1))
-      return fmt::format("{} nodes from {} on: not all can be a machine's address", *count, ipv4_text(address));
+      return fmt::format("the range of {} from {} includes an address that no machine can have", *count,
+                         ipv4_text(address));
     map_.ranges.push_back({*id, address, *count, line});
     return "";
   }
@@ -68,7 +69,7 @@ class Lines {
     if (!found && (!letters || !host_name(word)))
       return fmt::format("{} is neither an IPv4 address nor a host name", quoted(word));
     if (!found) found = resolve_(std::string(word));
-    if (!found) return fmt::format("host {} has no IPv4 address that can be found", quoted(word));
+    if (!found) return fmt::format("host {} has no IPv4 address; check the name, or write the address", quoted(word));
     *address = *found;
     return "";
   }
@@ -138,9 +139,10 @@ void check_addresses(const NodeMap& map, std::vector<MapError>& errors) {
   for (const auto& claims : {ranges, aliases})
     for (const Claim& claim : claims)
       if (claim.first <= kLoopbackLast && claim.last >= kLoopbackFirst)
-        errors.push_back({claim.line, fmt::format("{} is in 127.0.0.0/8, which is every machine itself; this map has "
-                                                  "{} nodes",
-                                                  ipv4_text(std::max(claim.first, kLoopbackFirst)), map.nodes())});
+        errors.push_back(
+            {claim.line,
+             fmt::format("{} is in 127.0.0.0/8, which other machines cannot reach, but this map has {} nodes",
+                         ipv4_text(std::max(claim.first, kLoopbackFirst)), map.nodes())});
 }
 
 }  // namespace
@@ -185,20 +187,21 @@ std::string NodeMap::text() const {
 ParsedMap parse_map(std::string_view file, const Resolve& resolve) {
   ParsedMap parsed;
   if (file.size() > kMaxMapBytes) {
-    parsed.errors.push_back({0, fmt::format("larger than {} bytes", kMaxMapBytes)});
+    parsed.errors.push_back(
+        {0, fmt::format("it is larger than {} bytes; write consecutive nodes as one range", kMaxMapBytes)});
     return parsed;
   }
   Lines lines(parsed.map, resolve);
   u32 line = 0;
-  for (size_t at = 0; at < file.size();) {
-    const size_t end = std::min(file.find('\n', at), file.size());
+  const std::string text = decode_text_file(file);
+  for (const std::string_view each : split_lines(text)) {
     ++line;
-    const auto words = words_of(file.substr(at, end - at));
-    at = end + 1;
+    const auto words = words_of(each);
     if (words.empty()) continue;
     if (std::string error = lines.take(words, line); !error.empty()) parsed.errors.push_back({line, std::move(error)});
   }
-  if (parsed.map.ranges.empty() && parsed.errors.empty()) parsed.errors.push_back({0, "defines no node"});
+  if (parsed.map.ranges.empty() && parsed.errors.empty())
+    parsed.errors.push_back({0, "it defines no node; add a line FIRST-ID ADDRESS COUNT"});
   // A line that could not be read may be the one that an ALIAS needs: the map is compared only when all are.
   if (parsed.errors.empty()) {
     check_ids(parsed.map, parsed.errors);

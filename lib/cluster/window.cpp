@@ -4,6 +4,8 @@
 #include <algorithm>
 #include <charconv>
 
+#include "lib/base/node_name.h"
+
 namespace omig::cluster {
 
 namespace {
@@ -106,7 +108,7 @@ std::optional<NodeEntry> entry_from_json(const nlohmann::json& json) {
       identity->get_ref<const std::string&>().size() > kMostIdentity)
     return std::nullopt;
   e.name = name->get<std::string>();
-  if (e.name.empty() || e.name.size() > 31) return std::nullopt;
+  if (e.name.empty() || e.name.size() > kMaxNodeNameBytes) return std::nullopt;
   const auto parsed = Endpoint::parse(endpoint->get_ref<const std::string&>());
   if (!parsed) return std::nullopt;
   e.endpoint = *parsed;
@@ -119,6 +121,9 @@ std::optional<NodeEntry> entry_from_json(const nlohmann::json& json) {
 
 const NodeEntry* Window::conflict(const NodeEntry& entry, i64 now_ms) const {
   for (const auto& [id, seen] : news_.all()) {
+    const bool has_moved = is_same_node(seen.entry, entry) &&
+                           std::tie(entry.incarnation, entry.seq) > std::tie(seen.entry.incarnation, seen.entry.seq);
+    if (has_moved) continue;
     const bool same_place = seen.entry.endpoint == entry.endpoint;
     if (!same_place && (id == entry.id || seen.entry.name == entry.name) && seen.alive(now_ms)) return &seen.entry;
   }
@@ -140,8 +145,9 @@ nlohmann::json Window::to_json(i64 now_ms, size_t max_entries) const {
 }
 
 const Seen* Window::find(const std::string& name_or_id) const {
+  const std::string name = short_node_name(name_or_id);
   for (const auto& [id, seen] : news_.all())
-    if (seen.entry.name == name_or_id) return &seen;
+    if (seen.entry.name == name) return &seen;
   u32 id = 0;
   const char* const end = name_or_id.data() + name_or_id.size();
   const auto [next, code] = std::from_chars(name_or_id.data(), end, id);

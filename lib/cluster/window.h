@@ -41,6 +41,11 @@ struct NodeEntry : NodeLoad {
   NodeActivity activity;
 };
 
+// A node is known by its certificate and name, whatever its address. Cloned disks share a certificate, but not a name.
+inline bool is_same_node(const NodeEntry& a, const NodeEntry& b) {
+  return !a.identity.empty() && a.identity == b.identity && a.name == b.name;
+}
+
 nlohmann::json to_json(const NodeEntry& entry);
 // Nothing if a field is missing, of a wrong type or out of range.
 std::optional<NodeEntry> entry_from_json(const nlohmann::json& json);

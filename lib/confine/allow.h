@@ -27,7 +27,11 @@ struct AllowedPath {
   std::string path;  // absolute, or "~" or "~/..." of whoever it is for
   Access access = Access::read;
   bool may_be_missing = false;
-  bool operator==(const AllowedPath&) const = default;
+  bool is_quoted = false;
+  u32 line = 0;
+  bool operator==(const AllowedPath& other) const {
+    return path == other.path && access == other.access && may_be_missing == other.may_be_missing;
+  }
 };
 
 struct Allow {
@@ -37,8 +41,14 @@ struct Allow {
 };
 
 inline constexpr size_t kMostAllowBytes = 16 * 1024;
+// Storing may add a line, and translating a file of the first release may add quotes (stored_allow.h).
+inline constexpr size_t kMostStoredAllowBytes = 3 * kMostAllowBytes;
 
-// Nothing: `wrong` says which line, and what is wrong there. A path cannot have blanks in it.
-std::optional<Allow> parse_allow(std::string_view text, std::string* wrong);
+// Nothing: `wrong` says which line, and what is wrong there. A path with spaces stands in quotes.
+std::optional<Allow> parse_allow(std::string_view text, std::string* wrong, size_t max_bytes = kMostAllowBytes);
+
+// Looks the paths up. Returns the line of the first one that would keep programs from starting, or that is a pattern or
+// a list, and what is wrong with it. Returns an empty string if there is none.
+std::string check_paths(const Allow& allow, const std::string& home);
 
 }  // namespace omig::confine

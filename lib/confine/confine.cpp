@@ -47,7 +47,7 @@ std::string add_path(int ruleset, const std::string& path, u64 rights, bool may_
     return may_be_missing && errno == ENOENT ? "" : fmt::format("{}: {}", path, strerror(errno));
   if (!S_ISDIR(facts.st_mode)) rights &= kOfFiles;
   if (abi::landlock_allow(ruleset, {rights, file.get()})) return "";
-  return fmt::format("{}: Landlock does not take it: {}", path, strerror(errno));
+  return fmt::format("Landlock refuses the path {}: {}", path, strerror(errno));
 }
 
 std::string hold_to_paths(const Allow& allow, const Place& place, long version) {
@@ -169,11 +169,17 @@ std::string hold_to_calls(const Allow& allow, long version) {
 
 }  // namespace
 
-std::string confine(const Allow& allow, const Place& place) {
+std::string check_kernel(const Allow& allow) {
   const long version = abi::landlock_version();
-  if (version < 1) return "this kernel has no Landlock (omctl doctor tells)";
+  if (version < 1) return "this kernel has no Landlock to enforce it; omctl doctor says how to get that";
   if (allow.signals == Signals::own && version < kKnowsSignals)
-    return "this kernel cannot keep signals from others (Linux 6.12 can): say \"signals all\"";
+    return "this kernel cannot restrict signals (Linux 6.12 can); add the line \"signals all\"";
+  return "";
+}
+
+std::string confine(const Allow& allow, const Place& place) {
+  if (std::string wrong = check_kernel(allow); !wrong.empty()) return wrong;
+  const long version = abi::landlock_version();
   if (prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) != 0) return fmt::format("no_new_privs: {}", strerror(errno));
   std::string wrong = hold_to_paths(allow, place, version);
   return wrong.empty() ? hold_to_calls(allow, version) : wrong;

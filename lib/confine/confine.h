@@ -20,6 +20,9 @@ struct Place {
   std::string state;     // homed's directory
 };
 
+// Returns why this kernel cannot enforce it, or an empty string.
+std::string check_kernel(const Allow& allow);
+
 // Sets no_new_privs. Empty: done. Else one line that says why not; the caller must not go on as if it were.
 std::string confine(const Allow& allow, const Place& place);
 

@@ -11,6 +11,8 @@
 #include <memory>
 #include <stdexcept>
 
+#include "lib/base/typed_text.h"
+
 namespace omig {
 
 namespace {
@@ -221,6 +223,7 @@ std::string token_of(const Invitation& invitation) {
 
 std::optional<Invitation> invitation_in(std::string_view token) {
   constexpr size_t kDigits = 2 * kFingerprintBytes;
+  token = trim_spaces(token);
   if (!token.starts_with(kTokenPrefix) || token.size() < kTokenPrefix.size() + 2 * (kDigits + 1)) return std::nullopt;
   token.remove_prefix(kTokenPrefix.size());
   const size_t end = token.size() - 2 * (kDigits + 1);

@@ -62,9 +62,10 @@ Expected<Identity> load(const std::string& dir) {
   if (!text) return failure(text.error());
   auto identity = identity_from_pem(*text);
   if (!identity)
-    return failure(dir + kIdentity +
-                   " is no identity of a node: restore it from a backup, or move it away and join the cluster again "
-                   "(omctl join)");
+    return failure(
+        dir + kIdentity +
+        " is damaged and holds no node identity: restore it from a backup, or move it away and join the cluster again "
+        "(omctl join)");
   auto authority = read_authority(dir + kAuthority, *identity);
   // After a crash just behind the commit point, the authority is still under its staging name.
   if (authority && authority->empty()) authority = read_authority(staged_authority(dir), *identity);

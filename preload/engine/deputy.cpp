@@ -93,8 +93,8 @@ void lost(SlotBlock& b) {
     mark_loss(pid);
     const bool was_protected = state().image_ms != 0;
     say("omig: the node ", anchor().node, pid,
-        was_protected ? " was visiting has killed it or is gone; the process ends (status 137): since its last "
-                        "image it has done what must not be done twice\n"
+        was_protected ? " was visiting has killed it or is gone; the process ends (status 137): it has had side "
+                        "effects since its last checkpoint\n"
                       : " was visiting has killed it or is gone; the process ends (status 137)\n");
     for (;;) sys(__NR_kill, pid, 9);
   }

@@ -233,7 +233,7 @@ def test_starters_misuse_is_one_line_and_2():
 def test_homeds_misuse_is_one_line_and_2():
     homed = os.path.join(os.path.dirname(harness.OMCTL), "../homed/homed")
     for line in (["--unheard-of"], [], ["--id", "0"], ["--id", "1", "--listen", "nowhere"], ["--id", "1", "--peer", "x:y"],
-                 ["--id", "1", "--policy", "none"], ["--id", "1", "--name", "x" * 32]):
+                 ["--id", "1", "--policy", "none"], ["--id", "1", "--name", "a\tb"]):
         refused = harness.run(homed, *line)
         assert refused.returncode == 2 and one_line(refused, "homed") and "(homed --help)" in refused.stderr, (line, refused)
 
@@ -245,12 +245,12 @@ def test_a_homed_that_hangs_is_told_from_one_that_ended():
             listener.bind(place + "/homed.sock")
             listener.listen(8)
             told = omctl("ps", env=environment)
-            assert told.returncode == 1 and "it hangs, or is stopped" in told.stderr and one_line(told, "omctl"), told
+            assert told.returncode == 1 and "it may hang or be stopped" in told.stderr and one_line(told, "omctl"), told
             ended = harness.threading.Thread(target=lambda: [listener.accept()[0].close() for _ in range(2)])
             ended.start()  # the one that has given up, and the next
             told = omctl("ps", env=environment)
             ended.join()
-            assert told.returncode == 1 and "ended the conversation" in told.stderr and one_line(told, "omctl"), told
+            assert told.returncode == 1 and "closed the connection" in told.stderr and one_line(told, "omctl"), told
 
 
 def test_version():

@@ -120,7 +120,7 @@ print(homed({"op": "decay", "pid": child.pid})["kind"])
 child.kill()
 )py"),
             "{'fast': 926, 'interval_ms': 1000, 'ok': True, 'slow': 975}\nFalse False\nTrue\nslow none\n"
-            "no decay sideways: there are slow, fast, none\nnone\n");
+            "there is no decay sideways; choose one of slow, fast, none\nnone\n");
 }
 
 }  // namespace

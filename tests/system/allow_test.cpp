@@ -77,9 +77,9 @@ TEST_F(Allow, WhatIsNotHeldStaysAtHome) {
   ASSERT_TRUE(wait_until([&] { return fs::exists(directory_ / "output"); }));
   allow(what_is_needed());
   const std::string refusal = migrate(lab, before->pid(), "node2");
-  EXPECT_NE(refusal.find("not held to its user's deputy.allow"), std::string::npos) << refusal;
+  EXPECT_NE(refusal.find("not confined by its user's deputy.allow"), std::string::npos) << refusal;
   const std::string why = lab.omctl(1, {"why", std::to_string(before->pid())}).out;
-  EXPECT_NE(why.find("not held to its user's deputy.allow"), std::string::npos) << why;
+  EXPECT_NE(why.find("not confined by its user's deputy.allow"), std::string::npos) << why;
   ASSERT_TRUE(lab.omctl(1, {"allow", "--none"}).succeeded());
   EXPECT_EQ(migrate(lab, before->pid(), "node2"), "");
   std::ofstream(directory_ / "end").close();
@@ -88,12 +88,14 @@ TEST_F(Allow, WhatIsNotHeldStaysAtHome) {
 }
 
 TEST_F(Allow, WhatCannotBeHeldIsNotStarted) {
-  allow("read /nonexistent\n");
+  fs::create_directory(directory_ / "removed");
+  allow("read " + (directory_ / "removed").string() + "\n");
+  fs::remove(directory_ / "removed");
   const auto program = start({omctl_path(), "run", "--", "/usr/bin/true"});
   ASSERT_TRUE(program->wait_for_end(milliseconds(30'000)));
   const Outcome outcome = program->outcome();
   EXPECT_EQ(WEXITSTATUS(outcome.status), 125);
-  EXPECT_NE(outcome.err.find("deputy.allow: /nonexistent: No such file or directory: not started"), std::string::npos)
+  EXPECT_NE(outcome.err.find("removed: No such file or directory; the program was not started"), std::string::npos)
       << outcome.err;
   allow("read /etc\n");
   const auto forbidden = start({omctl_path(), "run", "--", "/usr/bin/true"});
@@ -108,7 +110,7 @@ TEST_F(Allow, ABadOneIsRefusedAndTheOldOneStays) {
   std::ofstream(bad) << "read /usr\nrun /bin\n";
   const Outcome set = lab.omctl(1, {"allow", bad.string()});
   EXPECT_EQ(WEXITSTATUS(set.status), 1);
-  EXPECT_NE(set.err.find("line 2: run: there are read"), std::string::npos) << set.err;
+  EXPECT_NE(set.err.find("line 2: unknown keyword run;"), std::string::npos) << set.err;
   EXPECT_EQ(lab.omctl(1, {"allow"}).out, "read /usr\n");
 }
 

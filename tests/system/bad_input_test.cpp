@@ -196,7 +196,7 @@ TEST_F(BadInput, WhyNamesTheReason) {
   wait_until_known(free.pid());
   why = shared_lab().omctl(1, {"why", std::to_string(free.pid())});
   EXPECT_TRUE(why.succeeded()) << why.err;
-  EXPECT_EQ(why.out.rfind("can move\n", 0), 0u) << why.out;  // what the policy says comes in the next lines
+  EXPECT_EQ(why.out.rfind(fmt::format("Process {} can move", free.pid()), 0), 0u) << why.out;
 }
 
 }  // namespace

@@ -237,7 +237,7 @@ TEST(Cluster, WhatARevokedNodeDoesNotGiveBackIsEnded) {
   EXPECT_TRUE(kept.wait_for_end(milliseconds(90'000))) << lab.logs();
   EXPECT_TRUE(WIFSIGNALED(kept.outcome().status)) << kept.outcome().describe();
   // homed says so after it is done.
-  EXPECT_TRUE(wait_until([&] { return contains(lab.logs(), "is ended: node3 was revoked"); })) << lab.logs();
+  EXPECT_TRUE(wait_until([&] { return contains(lab.logs(), "was killed: node3 was revoked"); })) << lab.logs();
   kill(hosts.front(), SIGCONT);
 }
 

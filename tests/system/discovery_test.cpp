@@ -66,7 +66,8 @@ TEST(Discovery, NodesThatKnowTheKeyFindEachOther) {
   EXPECT_EQ(lab.omctl(1, {"where", job.pid()}).out, "node2\n");
   // The two ways are not mixed.
   const Outcome mixed = load(lab, 1, fmt::format("1 {} 1\n2 {} 1\n", at[1], at[2]));
-  EXPECT_TRUE(contains(mixed.err, "node1 found its cluster by discovery, which is not mixed with a map")) << mixed.err;
+  EXPECT_TRUE(contains(mixed.err, "node1 found its cluster by discovery, which cannot be combined with a map"))
+      << mixed.err;
   EXPECT_TRUE(lab.omctl(3, {"leave"}).succeeded());
   EXPECT_TRUE(finders.back()->wait_for_end(milliseconds(60'000)));  // else it would bring the node back
   EXPECT_EQ(finders.back()->outcome().err.substr(finders.back()->outcome().err.rfind("omdiscd: ")),
@@ -75,7 +76,8 @@ TEST(Discovery, NodesThatKnowTheKeyFindEachOther) {
   Child* mixer = start(3, {omdiscd, "-n"});
   ASSERT_TRUE(mixer->wait_for_end(milliseconds(30'000)));
   const Outcome refused = mixer->outcome();
-  EXPECT_EQ(refused.err, "omdiscd: node3 goes by a map, which is not mixed with discovery: omctl map off first\n");
+  EXPECT_EQ(refused.err,
+            "omdiscd: node3 uses a map, which cannot be combined with discovery; run omctl map off first\n");
   job.ends_well();
   // Garbage is said once, not 280 times.
   for (size_t i = 0; i < 2; ++i) {

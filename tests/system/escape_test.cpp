@@ -406,7 +406,7 @@ TEST_F(Squatter, IsEndedByExpelAndOthersGoHome) {
   expect_ended_by([&](pid_t pid) {
     const Outcome expelled = lab.omctl(2, {"expel", "--kill-after", "5"});
     EXPECT_TRUE(expelled.succeeded()) << expelled.err;
-    EXPECT_EQ(expelled.out, fmt::format("1 sent home\nprocess {} of node1 was ended\n", pid));
+    EXPECT_EQ(expelled.out, fmt::format("1 sent home\nprocess {} of node1 was killed\n", pid));
   });
   other.ends_well();
   expect_untouched();

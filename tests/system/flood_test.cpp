@@ -51,8 +51,8 @@ TEST(Flood, TenThousandStrangersKeepNobodyOut) {
   for (int node : {1, 2}) {
     EXPECT_LT(resident_kib(lab.homed(node)), before[node - 1] + 16'384) << node;
     const std::string log = read_file(lab.state_dir(node) / "homed.log");
-    EXPECT_GE(times_in(log, "do not show that they belong to the cluster"), 1u) << log;
-    EXPECT_LE(times_in(log, "do not show that they belong to the cluster"), 4u) << log;  // a minute each
+    EXPECT_GE(times_in(log, "have not authenticated yet"), 1u) << log;
+    EXPECT_LE(times_in(log, "have not authenticated yet"), 4u) << log;  // a minute each
   }
   job.ends_well();
 }

@@ -20,7 +20,7 @@ shown = say()
 assert shown.returncode == 0, shown
 for node in "1 node1", "4 node4": assert f"    {node}        up   load " in shown.stdout, shown
 assert f"{pid} of node1 on node2, 1 moves: " in shown.stdout, shown
-for words, reason in (((pid, "nobody"), "no node nobody known here (see omctl nodes) (No such device or address)"),
+for words, reason in (((pid, "nobody"), "no node nobody is known here (see omctl nodes) (No such device or address)"),
                       (("2000000000", "2"), "process 2000000000: no such process (see omctl ps) (No such process)")):
     refused = say(*words)
     assert refused.returncode == 1 and refused.stderr == f"cluster: {reason}\n", refused

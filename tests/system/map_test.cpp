@@ -37,7 +37,7 @@ TEST(MapFile, WhatIsWrongIsSaidInOneLine) {
   EXPECT_EQ(complaint({"--map", "/nowhere/x.map"}),
             "homed: cannot read the map /nowhere/x.map: No such file or directory\n");
   EXPECT_EQ(complaint({"--map", map, "--peer", "10.0.0.2"}),
-            "homed: --map " + map + " and --peer 10.0.0.2: one of them forms the cluster, not both (homed --help)\n");
+            "homed: --map " + map + " and --peer 10.0.0.2 exclude each other; give only one (homed --help)\n");
   // An address for documentation (RFC 5737), which no machine should have.
   const std::string other = write_map("1 203.0.113.77 1\n");
   EXPECT_EQ(complaint({"--map", other}).find("homed: this machine is not in the map " + other + ": it has 127.0.0.1"),

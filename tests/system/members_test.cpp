@@ -92,7 +92,7 @@ TEST(Members, ANodeLeavesAndJoinsWhileProgramsAreAway) {
     EXPECT_FALSE(contains(lab.omctl(node, {"nodes"}).out, "down"));  // it is not missed
   }
   const Outcome nobody = lab.omctl(1, {"migrate", guest.pid(), "node3"});
-  EXPECT_TRUE(contains(nobody.err, "no node node3 known here")) << nobody.err;
+  EXPECT_TRUE(contains(nobody.err, "no node node3 is known here")) << nobody.err;
 
   const Outcome joined = lab.omctl(3, {"join", first});
   EXPECT_TRUE(joined.succeeded()) << joined.err;
@@ -142,7 +142,9 @@ TEST(Members, WhoCannotBeReachedIsNotConsidered) {
   if (!lab.has_namespaces()) GTEST_SKIP() << "nodes without addresses of their own";
   const std::string nobodys = "192.0.2.7";  // RFC 5737
   Child busy({.words = lab.on_node(1, {"bash", "-c", "while :; do :; done"})}, fresh_directory("busy"));
-  const auto considered = [&] { return contains(lab.omctl(1, {"why", std::to_string(busy.pid())}).out, "node2"); };
+  const auto considered = [&] {
+    return contains(lab.omctl(1, {"why", "--verbose", std::to_string(busy.pid())}).out, "node2");
+  };
   EXPECT_TRUE(wait_until(considered, milliseconds(30'000))) << lab.logs();
   run({.words = lab.on_node(2, {"ip", "address", "add", nobodys + "/32", "dev", "lo"})});
   restart_at(lab, nobodys);
@@ -151,7 +153,7 @@ TEST(Members, WhoCannotBeReachedIsNotConsidered) {
     return endpoint_of_2(lab, &all_speak).starts_with(nobodys) && !all_speak;
   };
   EXPECT_TRUE(wait_until(heard_in_vain, milliseconds(60'000))) << lab.logs();
-  EXPECT_FALSE(considered()) << lab.omctl(1, {"why", std::to_string(busy.pid())}).out;
+  EXPECT_FALSE(considered()) << lab.omctl(1, {"why", "--verbose", std::to_string(busy.pid())}).out;
   kill(busy.pid(), SIGKILL);
 }
 

@@ -201,8 +201,7 @@ finally:
 
 TEST(Mosrun, SaysWhereItCannotBeAndWhatTheCommandSaid) {
   Lab lab(3);
-  EXPECT_EQ(
-      output_of(lab, with_names(R"py(
+  EXPECT_EQ(output_of(lab, with_names(R"py(
 WHERE = "p=$$; while true; do n=$(%somctl where $p); [ $n = node1 ] || break; done; echo $n" % TOOLS
 print(ended("mosrun", "9", "true"))
 print(ended("mosrun", "-F", "9", "echo", "here"))
@@ -217,15 +216,18 @@ for _ in range(30):  # by chance
     if len(seen) < 2: seen.add(ended("mosrun", "-j2-3", "sh", "-c", WHERE)[1])
 print(sorted(seen))
 )py")),
-      "(125, '', 'omctl: no node 9 known here (see omctl nodes): not started (with -F it would start here)\\n')\n"
-      "(0, 'here\\n', 'omctl: no node 9 known here (see omctl nodes): the program runs here\\n')\n"
-      "(125, '', 'omctl: no node of 7-9 is up (see omctl nodes): not started (with -F it would start here)\\n')\n"
-      "(125, '', 'omctl: no node 9 known here (see omctl nodes): not started (with -F it would start here)\\n') 3\n"
-      "4 5\n"
-      "('node3\\n', '') ('node3\\n', '')\n"
-      "6 (127, '', 'omctl: cannot run /nowhere/at/all: No such file or directory\\n')\n"
-      "('node3\\na -b\\n', '')\n"
-      "['node2\\n', 'node3\\n']\n");
+            "(125, '', 'omctl: no node 9 is known here (see omctl nodes); the program was not started (with -F it "
+            "would start here)\\n')\n"
+            "(0, 'here\\n', 'omctl: no node 9 is known here (see omctl nodes): the program runs here\\n')\n"
+            "(125, '', 'omctl: no node of 7-9 is up (see omctl nodes); the program was not started (with -F it would "
+            "start here)\\n')\n"
+            "(125, '', 'omctl: no node 9 is known here (see omctl nodes); the program was not started (with -F it "
+            "would start here)\\n') 3\n"
+            "4 5\n"
+            "('node3\\n', '') ('node3\\n', '')\n"
+            "6 (127, '', 'omctl: cannot run /nowhere/at/all: No such file or directory\\n')\n"
+            "('node3\\na -b\\n', '')\n"
+            "['node2\\n', 'node3\\n']\n");
   lab.kill_homed(2);
   EXPECT_EQ(output_of(lab, with_names(R"py(
 def second(): return next(n["state"] for n in homed({"op": "nodes"})["nodes"] if n["id"] == 2)
@@ -266,8 +268,8 @@ try:
 finally:
     child.kill()
 )py")),
-            "54322 ['not permitted', 'not permitted', \"another user's process\", 'not permitted']\n"
-            "54322 ['not permitted', 'not permitted', \"another user's process\", 'not permitted']\n"
+            "54322 ['not permitted', 'not permitted', \"it is another user's process\", 'not permitted']\n"
+            "54322 ['not permitted', 'not permitted', \"it is another user's process\", 'not permitted']\n"
             "54321 ['True', 'True', 'True', 'True']\n54322 ['True', 'True', 'True', 'True']\n"
             "54322 ['True', 'True', 'True', 'True']\n0 ['True', 'True', 'True', 'True']\n");
 }

@@ -94,7 +94,7 @@ TEST_F(Multipath, EitherNetworkMayFail) {
   }
   std::ifstream log(lab.state_dir(2) / "host.log");
   const std::string text{std::istreambuf_iterator<char>(log), {}};
-  EXPECT_EQ(text.find("made a broken link again"), std::string::npos) << "the links were not to break:\n" << text;
+  EXPECT_EQ(text.find("a deputy has reconnected"), std::string::npos) << "the links were not to break:\n" << text;
   EXPECT_EQ(migrate(lab, program->pid(), "home"), "");
   std::ofstream(directory / "end").close();
   EXPECT_TRUE(program->wait_for_end(milliseconds(60'000)));

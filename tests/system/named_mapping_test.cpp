@@ -32,7 +32,7 @@ print("data, a file that other programs can open" in json.dumps(homed({"op": "wh
 memory.close()
 print(move("node2"))
 )py"),
-            "shared writable mapping of data, a file that other programs can open\nTrue\nmoved\n");
+            "it has a shared writable mapping of data, a file that other programs can open\nTrue\nmoved\n");
 }
 
 TEST(NamedMapping, BringsAGuestHomeWhereOthersSeeItsStores) {
@@ -55,7 +55,7 @@ print(move("node2"))
 os.unlink("second")
 print(move("node2"))
 )py"),
-            "shared writable mapping of first (deleted), a file that other programs can open\nmoved\n");
+            "it has a shared writable mapping of first (deleted), a file that other programs can open\nmoved\n");
 }
 
 // The index of the write-ahead log is such a mapping, and another connection changes it between the moves.

@@ -29,7 +29,7 @@ TEST(Onlooker, WhoseMemoryNeverAnswersDoesNotStopHomed) {
   constexpr size_t kSilent = 5;  // more than homed puts up with
   Child silent({.words = {silent_files, place / "files", std::to_string(kSilent)}}, output);
 
-  const auto complaints = [&] { return times_in(read_file(lab.state_dir(1) / "homed.log"), "cannot be looked at"); };
+  const auto complaints = [&] { return times_in(read_file(lab.state_dir(1) / "homed.log"), "cannot be inspected"); };
   ASSERT_TRUE(wait_until([&] { return complaints() > 0 || silent.ended(); }, milliseconds(60'000))) << lab.logs();
   ASSERT_FALSE(silent.ended()) << silent.outcome().describe() << silent.outcome().err;
   // Meanwhile it meets the others of them, and then looks at none of nobody's any more.

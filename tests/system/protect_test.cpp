@@ -256,7 +256,8 @@ TEST_F(Protect, WhatIsTooLargeForHomeHasNoImageThere) {
       "del data\nat_work_until_told()\nprint('went on')\n",
       1, 64);
   ASSERT_TRUE(is_at_work());
-  EXPECT_TRUE(wait_until([&] { return lab.logs().find("more than the 64 MiB that home keeps") != std::string::npos; }));
+  EXPECT_TRUE(
+      wait_until([&] { return lab.logs().find("more than the 64 MiB that a checkpoint") != std::string::npos; }));
   const u32 before = images();
   std::ofstream(directory_ / "shrink").close();
   ASSERT_TRUE(wait_until([&] { return images() >= before + 2; })) << lab.logs();
@@ -420,8 +421,7 @@ TEST_F(Protect, WhatCannotBeDoneTwiceEndsIt) {
   EXPECT_TRUE(WIFSIGNALED(got.status) && WTERMSIG(got.status) == SIGKILL) << got.describe();
   EXPECT_EQ(got.out, "written\n");
   EXPECT_NE(got.err.find("node2"), std::string::npos) << got.err;
-  EXPECT_NE(got.err.find("(status 137): since its last image it has done what must not be done twice\n"),
-            std::string::npos)
+  EXPECT_NE(got.err.find("(status 137): it has had side effects since its last checkpoint\n"), std::string::npos)
       << got.err;
 }
 

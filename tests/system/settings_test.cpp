@@ -109,11 +109,11 @@ finally:
     child.kill()
 )py";
   EXPECT_TRUE(lab.omctl(2, {"set", "block", "on"}).succeeded());
-  told(kTry, "node2 takes no guests (block)\n");
+  told(kTry, "node2 takes no guests (block); run omctl set block off there\n");
   lab.kill_homed(2);
   lab.restart_homed(2);
   EXPECT_EQ(lab.omctl(2, {"set", "block"}).out, "block           on\n");
-  told(kTry, "node2 takes no guests (block)\n");
+  told(kTry, "node2 takes no guests (block); run omctl set block off there\n");
   EXPECT_TRUE(lab.omctl(2, {"set", "block", "off"}).succeeded());
   told(kTry, "moved\n");
 }
@@ -243,7 +243,7 @@ finally:
 )py"),
             "limited\n");
   const std::string log = lab.omctl(2, {"log"}).out;
-  EXPECT_NE(log.find("MiB, 50 are allowed here (guest_mb)"), std::string::npos) << log;
+  EXPECT_NE(log.find("MiB, but only 50 are allowed here (guest_mb)"), std::string::npos) << log;
 }
 
 TEST(Settings, ForksAreNoWayAroundTheLimits) {
@@ -343,7 +343,7 @@ TEST(Settings, TheOwnersWorkComesFirst) {
                       fresh_directory("owner"));
     EXPECT_TRUE(until([&] { return where() == "node1\n"; })) << lab.logs();
     const Outcome refused = lab.omctl(1, {"migrate", guest.pid(), "node2"});
-    EXPECT_TRUE(contains(refused.err, "node2 is needed by who works there")) << refused.err;
+    EXPECT_TRUE(contains(refused.err, "node2 takes no guests while its own users need")) << refused.err;
   }
   EXPECT_TRUE(until([&] { return lab.omctl(1, {"migrate", guest.pid(), "node2"}).succeeded(); })) << lab.logs();
   EXPECT_EQ(where(), "node2\n");

@@ -69,9 +69,9 @@ $nobody sh -c 'ls /run/omig || ls /run/omig/hosts || ls /run/omig/usage || cat /
     text.replace(at, text.find(':', at + 7) - at, "that one");
   EXPECT_EQ(text,
             "1\ntwo\none\n"
-            "that one: another user's process\nrefused\n"
-            "that one: another user's process\nrefused\n"
-            "omctl: only root and the user whom this homed serves may change its settings\nrefused\n"
+            "that one: it is another user's process\nrefused\n"
+            "that one: it is another user's process\nrefused\n"
+            "omctl: only root and the user who runs this homed may change its settings\nrefused\n"
             "one\n"
             "drwx--x--x\nsrw-rw-rw-\nsrw-rw-rw-\ndrwx-wx-wt\ndrwx------\n"
             "closed\n")

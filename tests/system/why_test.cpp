@@ -29,7 +29,9 @@ sys.stdout.write(subprocess.run([omctl, "why", pid, "--json"], capture_output=Tr
   return json.is_object() ? json.value("came_home_for", "") : "no answer: " + outcome.out;
 }
 
-TEST(Why, TellsForWhichCallItCameHome) { EXPECT_EQ(why_after("memory = mmap.mmap(-1, 4096)"), "needs shared memory"); }
+TEST(Why, TellsForWhichCallItCameHome) {
+  EXPECT_EQ(why_after("memory = mmap.mmap(-1, 4096)"), "it needs shared memory");
+}
 
 TEST(Why, SaysNothingOfAReturnThatWasAskedFor) {
   EXPECT_EQ(why_after("subprocess.run([omctl, 'migrate', pid, 'home'], check=True)"), "");

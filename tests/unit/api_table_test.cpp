@@ -63,7 +63,7 @@ TEST_F(MadeUpTable, ARefusedRequestReachesNoHandler) {
   EXPECT_EQ(call(kStranger, {{"op", "admin"}}),
             (Json{{"ok", false},
                   {"code", "not permitted"},
-                  {"reason", "only root and the user whom this homed serves may reboot it"}}));
+                  {"reason", "only root and the user who runs this homed may reboot it"}}));
   EXPECT_EQ(call(kStranger, {{"op", "own"}, {"pid", kForeignPid}}).at("code"), "not permitted");
   for (const uid_t uid : {kOwner, kStranger}) EXPECT_EQ(call(uid, {{"op", "busy"}}).at("code"), "busy");
   EXPECT_EQ(call(kOwner, {{"op", "other"}}).at("code"), "unknown");

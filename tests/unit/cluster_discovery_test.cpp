@@ -37,8 +37,8 @@ TEST(Discovery, NoByteMayBeAnother) {
     EXPECT_FALSE(why_not(good.substr(0, i)).empty()) << i;
   }
   EXPECT_FALSE(why_not(good + "x").empty());
-  EXPECT_EQ(why_not(good, ClusterKey{1, 2, 4}), "made by a node of another cluster");
-  EXPECT_EQ(why_not(std::string(5'000, 'O')), "not of omdiscd");
+  EXPECT_EQ(why_not(good, ClusterKey{1, 2, 4}), "the datagram was made by a node of another cluster");
+  EXPECT_EQ(why_not(std::string(5'000, 'O')), "the datagram is not from omdiscd");
 }
 
 TEST(Discovery, WhoKnowsTheKeyMustStillMakeSense) {
@@ -48,7 +48,7 @@ TEST(Discovery, WhoKnowsTheKeyMustStillMakeSense) {
                                         [](Presence& p) { p.name = "\x1b[2J"; }, [](Presence& p) { p.time_ms = -1; }}) {
     Presence bad = node7();
     spoil(bad);
-    EXPECT_EQ(why_not(to_datagram(bad, kKey)), "its figures make no sense");
+    EXPECT_EQ(why_not(to_datagram(bad, kKey)), "the datagram has invalid values");
   }
 }
 
@@ -56,9 +56,9 @@ TEST(Discovery, ARecordedOneIsWorthNothing) {
   Freshness fresh;
   Presence presence = node7();
   EXPECT_EQ(fresh.take(presence, kNow + 10), "");
-  EXPECT_EQ(fresh.take(presence, kNow + 20), "heard before");
+  EXPECT_EQ(fresh.take(presence, kNow + 20), "the datagram is a repetition");
   presence.counter = 4;
-  EXPECT_EQ(fresh.take(presence, kNow + 20), "heard before");
+  EXPECT_EQ(fresh.take(presence, kNow + 20), "the datagram is a repetition");
   presence.counter = 6;
   EXPECT_EQ(fresh.take(presence, kNow + kDatagramLives_ms), "");
   presence.counter = 7;

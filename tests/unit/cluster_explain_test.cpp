@@ -52,6 +52,23 @@ TEST(Explain, WhatMovesIsSaidToMove) {
       << reason_of(moves[0], state, name_of);
 }
 
+TEST(Explain, TheSummaryIsOneSentenceWithoutTheFormula) {
+  PlacementState state;
+  state.self = node(1, 1, 3);
+  state.running = {busy()};
+  const auto summary = [&] { return explain_fully(state, busy(), kOmig, name_of).summary; };
+  EXPECT_EQ(summary(),
+            "Process 100 can move, but stays on node1: no other node is up and takes guests (see omctl nodes).");
+  state.others = {node(2, 1, 0)};
+  EXPECT_EQ(summary(), "Process 100 can move, and is about to go from node1 to node2.");
+  state.others = {node(2, 1, 3)};
+  EXPECT_TRUE(summary().starts_with("Process 100 can move, but stays on node1: moving to node2 would cost "))
+      << summary();
+  EXPECT_TRUE(summary().ends_with(" s more than it saves, because node2 would then be at least as busy.")) << summary();
+  state.self = node(1, 4, 1);
+  EXPECT_TRUE(summary().ends_with(", because it has enough CPU time already.")) << summary();
+}
+
 // Whoever follows the advice gets what it promises: with so many threads more it moves, with one less it does not.
 TEST(Explain, WhatWouldHaveToChangeIsTrue) {
   for (const double there : {0.0, 1.0, 2.0, 5.0, 9.0}) {

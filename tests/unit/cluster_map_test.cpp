@@ -46,7 +46,8 @@ TEST(Map, HostNames) {
   const ParsedMap parsed = parse("1 alpha 1\n65535 beta.example.org 1\n");
   ASSERT_TRUE(parsed.errors.empty());
   EXPECT_EQ(parsed.map.text(), "1 10.0.0.1 1\n65535 10.0.0.2 1\n");
-  EXPECT_EQ(errors("1 alpha 1\n\n2 gamma 1\n"), "3: host gamma has no IPv4 address that can be found\n");
+  EXPECT_EQ(errors("1 alpha 1\n\n2 gamma 1\n"),
+            "3: host gamma has no IPv4 address; check the name, or write the address\n");
   EXPECT_EQ(errors("1 al/pha 1\n"), "1: al/pha is neither an IPv4 address nor a host name\n");
 }
 
@@ -73,30 +74,32 @@ TEST(Map, Aliases) {
 
 TEST(Map, Loopback) {
   EXPECT_EQ(errors("1 127.0.0.1 1\n"), "");
-  const std::string why = "is in 127.0.0.0/8, which is every machine itself; this map has 2 nodes\n";
+  const std::string why = "is in 127.0.0.0/8, which other machines cannot reach, but this map has 2 nodes\n";
   EXPECT_EQ(errors("1 127.0.0.1 2\n"), "1: 127.0.0.1 " + why);
   EXPECT_EQ(errors("1 10.0.0.1 1\n2 debian 1\n"), "2: 127.0.1.1 " + why);
   EXPECT_EQ(errors("1 10.0.0.1 2\n2 127.0.0.1 ALIAS\n"), "2: 127.0.0.1 " + why);
 }
 
 TEST(Map, Limits) {
-  EXPECT_EQ(errors("0 10.0.0.1 1\n"), "1: 0 is no node id: ids are 1..65535\n");
-  EXPECT_EQ(errors("65536 10.0.0.1 1\n"), "1: 65536 is no node id: ids are 1..65535\n");
-  EXPECT_EQ(errors("-1 10.0.0.1 1\n"), "1: -1 is no node id: ids are 1..65535\n");
+  EXPECT_EQ(errors("0 10.0.0.1 1\n"), "1: 0 is not a node id; use a number from 1 to 65535\n");
+  EXPECT_EQ(errors("65536 10.0.0.1 1\n"), "1: 65536 is not a node id; use a number from 1 to 65535\n");
+  EXPECT_EQ(errors("-1 10.0.0.1 1\n"), "1: -1 is not a node id; use a number from 1 to 65535\n");
   EXPECT_EQ(errors("1 10.0.0.1 65535\n"), "");
-  EXPECT_EQ(errors("2 10.0.0.1 65535\n"), "1: 65535 nodes from id 2 on: the last id is 65535\n");
-  EXPECT_EQ(errors("1 10.0.0.1 4294967295\n"), "1: 4294967295 nodes from id 1 on: the last id is 65535\n");
+  EXPECT_EQ(errors("2 10.0.0.1 65535\n"), "1: 65535 nodes do not fit after id 2, because the highest id is 65535\n");
+  EXPECT_EQ(errors("1 10.0.0.1 4294967295\n"),
+            "1: 4294967295 nodes do not fit after id 1, because the highest id is 65535\n");
   EXPECT_EQ(errors("1 223.255.255.255 2\n"),
-            "1: 2 nodes from 223.255.255.255 on: not all can be a machine's address\n");
-  EXPECT_EQ(errors("1 0.0.0.0 1\n"), "1: 1 nodes from 0.0.0.0 on: not all can be a machine's address\n");
+            "1: the range of 2 from 223.255.255.255 includes an address that no machine can have\n");
+  EXPECT_EQ(errors("1 0.0.0.0 1\n"), "1: the range of 1 from 0.0.0.0 includes an address that no machine can have\n");
   EXPECT_EQ(errors("1 10.0.0.1 0\n"), "1: 0 is neither a count of nodes nor ALIAS\n");
   EXPECT_EQ(errors("1 10.0.0.256 1\n"), "1: 10.0.0.256 is neither an IPv4 address nor a host name\n");
   EXPECT_EQ(errors("1 10.0.0 1\n"), "1: 10.0.0 is neither an IPv4 address nor a host name\n");
   EXPECT_EQ(errors("1 10.0.0.1\n2 10.0.0.2 1 1\n"),
-            "1: 2 words; a line is FIRST-ID ADDRESS COUNT or ID ADDRESS ALIAS\n"
-            "2: 4 words; a line is FIRST-ID ADDRESS COUNT or ID ADDRESS ALIAS\n");
-  EXPECT_EQ(errors("# nothing\n"), "0: defines no node\n");
-  EXPECT_EQ(errors(std::string(kMaxMapBytes + 1, '#')), "0: larger than 1048576 bytes\n");
+            "1: the line has 2 words; write FIRST-ID ADDRESS COUNT or ID ADDRESS ALIAS\n"
+            "2: the line has 4 words; write FIRST-ID ADDRESS COUNT or ID ADDRESS ALIAS\n");
+  EXPECT_EQ(errors("# nothing\n"), "0: it defines no node; add a line FIRST-ID ADDRESS COUNT\n");
+  EXPECT_EQ(errors(std::string(kMaxMapBytes + 1, '#')),
+            "0: it is larger than 1048576 bytes; write consecutive nodes as one range\n");
 }
 
 // The place of a machine with these addresses in a map, as text; else the error.
@@ -120,8 +123,9 @@ TEST(Map, PlaceOfAMachine) {
   EXPECT_EQ(place(map, {"10.1.0.2", "10.0.0.2"}), "2 10.0.0.2: 10.0.0.1 10.0.0.7");
   EXPECT_EQ(place(map, {"10.0.0.2", "10.1.0.2"}), "2 10.0.0.2: 10.0.0.1 10.0.0.7");
   EXPECT_EQ(place(map, {"10.1.0.2"}), "2 10.1.0.2: 10.0.0.1 10.0.0.7");
-  EXPECT_EQ(place(map, {"127.0.0.1", "10.9.0.1"}), "this machine is not in the map m: it has 127.0.0.1, 10.9.0.1");
-  EXPECT_EQ(place(map, {}), "this machine is not in the map m: it has no address");
+  EXPECT_EQ(place(map, {"127.0.0.1", "10.9.0.1"}),
+            "this machine is not in the map m: it has 127.0.0.1, 10.9.0.1; add a line for it");
+  EXPECT_EQ(place(map, {}), "this machine is not in the map m: it has no address; add a line for it");
   EXPECT_EQ(place(map, {"10.0.0.1", "10.0.0.7"}),
             "the map m has this machine twice: as node 1 (10.0.0.1) and as node 7 (10.0.0.7); make one of them an "
             "ALIAS");

@@ -53,13 +53,17 @@ TEST(Allow, NothingIsAllowedUnlessSaid) {
 }
 
 TEST(Allow, WhatIsWrongIsNamed) {
-  EXPECT_EQ(wrong_with("read /usr\nread lib\n"), "line 2: lib is not a path that begins with / or ~/");
-  EXPECT_EQ(wrong_with("read ~root/x"), "line 1: ~root/x is not a path that begins with / or ~/");
-  EXPECT_EQ(wrong_with("write"), "line 1: write what?");
-  EXPECT_EQ(wrong_with("sockets some"), "line 1: sockets are none, local or all");
-  EXPECT_EQ(wrong_with("signals own all"), "line 1: signals are own or all");
-  EXPECT_EQ(wrong_with("delete /usr"), "line 1: delete: there are read, exec, write, sockets and signals");
-  EXPECT_EQ(wrong_with(std::string(kMostAllowBytes + 1, '#')), "it is longer than 16 KiB");
+  EXPECT_EQ(wrong_with("read /usr\nread lib\n"),
+            "line 2: lib is not a path that begins with / or ~/; put a path with spaces in quotes");
+  EXPECT_EQ(wrong_with("read ~root/x"),
+            "line 1: ~root/x is not a path that begins with / or ~/; put a path with spaces in quotes");
+  EXPECT_EQ(wrong_with("write"), "line 1: write needs a path, as in \"write /usr\"");
+  EXPECT_EQ(wrong_with("sockets some"), "line 1: sockets needs one of none, local and all");
+  EXPECT_EQ(wrong_with("signals own all"), "line 1: signals needs either own or all");
+  EXPECT_EQ(wrong_with("delete /usr"),
+            "line 1: unknown keyword delete; begin the line with read, exec, write, sockets or signals");
+  EXPECT_EQ(wrong_with(std::string(kMostAllowBytes + 1, '#')),
+            "it is longer than 16 KiB; name directories instead of single files");
 }
 
 // What an attempt ended with: 0, or an errno.

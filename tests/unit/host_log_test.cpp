@@ -32,6 +32,16 @@ TEST(HostLog, AFullDiskEndsNobody) {
   close(full);
 }
 
+TEST(HostLog, AGuestsTextCannotCommandATerminalOrForgeALine) {
+  EXPECT_EXIT(
+      {
+        host::let_stderr_fail();
+        fmt::print(stderr, "cannot map {}\n", "/a\x1b]0;b\nc\xc2\x9b");
+        _exit(0);
+      },
+      testing::ExitedWithCode(0), testing::Eq("cannot map /a?]0;b?c??\n"));
+}
+
 TEST(HostLog, ALineIsOneWrite) {
   int ends[2];
   ASSERT_EQ(pipe2(ends, O_CLOEXEC | O_DIRECT), 0);  // a read ends where a write did

@@ -119,7 +119,7 @@ TEST(Identity, IsKeptAndReadBack) {
   ASSERT_EQ(chmod(file.c_str(), 0600), 0);
   std::filesystem::resize_file(file, 300);
   EXPECT_FALSE(load_or_found(dir.path, "one", &error)) << "a damaged identity must not be replaced by a new one";
-  EXPECT_NE(error.find("no identity of a node"), std::string::npos) << error;
+  EXPECT_NE(error.find("holds no node identity"), std::string::npos) << error;
 }
 
 TEST(Identity, AnAuthorityOfAnotherClusterIsNone) {

@@ -44,16 +44,18 @@ int refused(const Json& answer) {
 
 void say_no_homed(int error) {
   if (error != ENOTCONN)
-    return say_reason(fmt::format("cannot speak to homed at {}/homed.sock: {}", default_state_dir(), strerror(error)));
-  fmt::print(stderr, "omctl: no homed at {}/homed.sock (start it with: homed --id N, or omctl lab up)\n",
-             default_state_dir());
+    return say_reason(
+        fmt::format("cannot connect to homed at {}/homed.sock: {}", default_state_dir(), strerror(error)));
+  print_error_line("omctl: no homed at {}/homed.sock (start it with: homed --id N, or omctl lab up)",
+                   default_state_dir());
 }
 
 void say_no_answer(const Client& client) {
-  fmt::print(stderr, "omctl: homed at {} {} (see its homed.log)\n", default_state_dir(),
-             client.ended() ? "ended the conversation without an answer" : "gives no answer: it hangs, or is stopped");
+  print_error_line(
+      "omctl: homed at {} {} (see its homed.log)", default_state_dir(),
+      client.ended() ? "closed the connection without an answer" : "does not answer; it may hang or be stopped");
 }
 
-void say_reason(const std::string& reason) { fmt::print(stderr, "omctl: {}\n", reason); }
+void say_reason(const std::string& reason) { print_error_line("omctl: {}", reason); }
 
 }  // namespace omig

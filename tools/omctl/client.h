@@ -3,6 +3,7 @@
 #pragma once
 
 #include "lib/client/client.h"
+#include "tools/omctl/output.h"
 
 namespace omig {
 

@@ -8,6 +8,7 @@
 #include <cstring>
 #include <system_error>
 
+#include "tools/omctl/output.h"
 #include "tools/omctl/table.h"
 
 namespace {
@@ -38,7 +39,7 @@ int omig::omctl_main(const cli::Words& words) {
     fmt::print("{}\n", describe_omctl().dump(2));
     return 0;
   }
-  fmt::print(stderr, "omctl: {} (omctl --help)\n", first.empty() ? "no command given" : "there is no command " + first);
+  print_error_line("omctl: {} (omctl --help)", first.empty() ? "no command given" : "there is no command " + first);
   return cli::kUsageError;
 }
 

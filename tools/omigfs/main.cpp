@@ -18,6 +18,7 @@
 #include <thread>
 
 #include "lib/base/paths.h"
+#include "lib/base/printable.h"
 #include "lib/cli/command_line.h"
 #include "lib/os/proc.h"
 #include "tools/omigfs/caller.h"
@@ -160,7 +161,7 @@ fuse_operations operations() {
 std::string last_complaint;
 
 int say(const std::string& text) {
-  fmt::print(stderr, "omigfs: {}\n", text);
+  fmt::print(stderr, "omigfs: {}\n", omig::printable(text));
   return 1;
 }
 

@@ -10,6 +10,7 @@
 #include <cmath>
 
 #include "lib/base/fields.h"
+#include "lib/base/printable.h"
 #include "lib/client/facts.h"
 #include "lib/client/settings.h"
 
@@ -247,7 +248,7 @@ int read_process(const Ask& ask, const Place& place, std::string* text) {
     else if (place.name == "disclosure")
       *text = std::to_string(field<u32>(*why, "disclosure", 0));
     else
-      *text = field(*why, "can_move", false) ? "" : text_field(*why, "reason");
+      *text = field(*why, "can_move", false) ? "" : printable(text_field(*why, "reason"));
   }
   return 0;
 }

@@ -176,7 +176,8 @@ class NativeSource final : public MoveSource {
     if (!read_memory(options_.pid, kEngineHeadAddress, &head_, sizeof head_)) {
       if (errno == EPERM)
         return failure(
-            "it may not be looked into (kernel.yama.ptrace_scope?): start it with omctl run while homed runs");
+            "it cannot be traced, probably because of kernel.yama.ptrace_scope; start it with omctl run while homed "
+            "runs");
       if (auto injected = inject_engine(options_.pid); !injected) return injected;
       if (!read_memory(options_.pid, kEngineHeadAddress, &head_, sizeof head_)) return another_program();
     }
@@ -336,7 +337,7 @@ class NativeSource final : public MoveSource {
     const std::vector<long> answers = process_.inject_all(head_.home_gadget, questions);
     brk_ = answers[3];
     barrier_registrations_ = answers[4];
-    if (answers[0] > 0) return failure("it lets no memory become executable (PR_SET_MDWE)");
+    if (answers[0] > 0) return failure("it forbids new executable memory (PR_SET_MDWE)");
     if (answers[1] == 0 && answers[2] == 0 &&
         read_memory(options_.pid, kBuffer, cpu_timers.data(), sizeof cpu_timers) &&
         (timerisset(&cpu_timers[0].it_value) || timerisset(&cpu_timers[1].it_value)))

@@ -15,7 +15,7 @@
 namespace omig::host {
 namespace {
 
-tl::unexpected<Error> broke_off() { return failure("the source broke off"); }
+tl::unexpected<Error> broke_off() { return failure("the sending node broke off the move; see its host.log"); }
 
 // Returns what timens_offsets takes, or nothing if the guest's clocks are this node's.
 std::string clock_offsets(const Uptime& ahead) {
@@ -133,7 +133,7 @@ Expected<std::vector<FilePlace>> Receiver::place_files() {
     if (welcome_.files_there[i]) {
       places.push_back(FilePlace::there);
     } else if (image.files[i].segment != image::File::Segment::no) {
-      if (!files_[i]) return failure("no memory for shared memory");
+      if (!files_[i]) return failure("the target cannot allocate its shared memory");
       arrived_.segments[static_cast<i32>(i)] = std::move(files_[i]);
       places.push_back(FilePlace::segment);
     } else {
@@ -147,11 +147,12 @@ Expected<std::vector<FilePlace>> Receiver::place_files() {
 }
 
 Expected<> Receiver::restore() {
-  const char* const page_failure = "the source broke off, or a page did not fit";
+  const char* const page_failure = "the sending node broke off the move, or sent a page outside the process's memory";
   image::Image& image = arrived_.image;
   if (!restore_.receive_ahead(source_) || !source_.send({{"ok", true}})) return failure(page_failure);
   if (!receive_image(source_, &image)) return broke_off();
-  if (image.header.pid != request_.pid) return failure("malformed image");
+  if (image.header.pid != request_.pid)
+    return failure("the target received a malformed image of it; see host.log there");
   const Expected<std::vector<FilePlace>> places = place_files();
   if (!places) return failure(places.error());
   restore_.place(image, *places);
@@ -186,14 +187,14 @@ Expected<> Receiver::take_links() {
   image::Image& image = arrived_.image;
   const bool from_home = image.header.actions_known == 0;
   std::optional<Arrival> ear = await_link(wire::Role::ear, 0);
-  if (!ear) return failure("its deputy did not link in");
+  if (!ear) return failure("its deputy did not connect to the target");
   if ((ear->process.extended & image::kXsaveTiles) != 0)
-    return failure("it has asked for AMX tiles (arch_prctl), and those are not carried");
+    return failure("it has asked for AMX tiles (arch_prctl), which cannot be moved");
   if (from_home) std::ranges::copy(ear->process.actions, std::begin(image.header.actions));
   arrived_.ear = std::move(*ear);
   for (image::Thread& thread : image.threads) {
     std::optional<Arrival> link = await_link(wire::Role::thread, thread.tid);
-    if (!link) return failure("a deputy thread did not link in");
+    if (!link) return failure("a thread of its deputy did not connect to the target");
     if (from_home) {
       thread.clear_child_tid = link->thread.clear_child_tid;
       thread.altstack_sp = link->thread.altstack_sp;
@@ -213,7 +214,8 @@ Expected<> Receiver::commit() {
   restore_.load_registers(image, arrived_.tids);
   restore_.end_first_thread(image, arrived_.listener);
   fault_point("arrive-before-commit");
-  if (!is_still_frozen(arrived_.tids.at(image.threads.front().tid))) return failure("the guest died");
+  if (!is_still_frozen(arrived_.tids.at(image.threads.front().tid)))
+    return failure("it died while it arrived; see host.log on the target");
   arrived_.write_tracker = restore_.take_write_tracker();
   arrived_.job = request_.job;
   // As soon as `running` is sent the deputy may commit, and giving up would then lose the program. Only its answer or

@@ -138,7 +138,9 @@ Expected<> RemoteDestination::negotiate(const Offer& offer) {
   }
   if (!answer) return failure(answer.error());
   auto welcome = Welcome::from_json(*answer, files.size());
-  if (!welcome) return failure(fmt::format("{} answered nonsense", to_.node));
+  if (!welcome)
+    return failure(
+        fmt::format("{} sent an invalid answer; check that both nodes run the same release of omig", to_.node));
   welcome_ = std::move(*welcome);
   return check_missing_files(files, offer.vmas);
 }
@@ -147,7 +149,9 @@ Expected<> RemoteDestination::negotiate(const Offer& offer) {
 Expected<> RemoteDestination::send_files(const nlohmann::json& list, std::span<const image::File> files,
                                          FileCatalogue& catalogue) {
   const auto wanted = wanted_from_json(list, files.size());
-  if (!wanted) return failure(fmt::format("{} answered nonsense", to_.node));
+  if (!wanted)
+    return failure(
+        fmt::format("{} sent an invalid answer; check that both nodes run the same release of omig", to_.node));
   for (const size_t i : *wanted) {
     const Fd fd = FileCatalogue::can_be_sent(files[i]) ? catalogue.open_same(files[i]) : Fd();
     if (!send_file(peer_, fd.get(), files[i])) return failure(broke_off());

@@ -59,7 +59,7 @@ void Doorway::resume(SealedLink word, const std::vector<u8>& first) {
     // None by that name: an empty trace, which says so.
     if (const auto it = links_.find(name); it != links_.end()) link = it->second;
   }
-  if (link.resume(std::move(word), resume)) fmt::print(stderr, "omig-host: a deputy has made a broken link again\n");
+  if (link.resume(std::move(word), resume)) fmt::print(stderr, "omig-host: a deputy has reconnected\n");
 }
 
 std::optional<Doorway::Commander> Doorway::admit(Fd fd, const wire::Hello& hello, std::span<const u8> record) {

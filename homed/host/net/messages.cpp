@@ -69,7 +69,7 @@ std::optional<std::string> why_unfit(const Platform& theirs, const Platform& our
   for (const std::string& flag : ours.cpu_flags) {
     const bool counts = is_instruction_set(flag) && !is_among(flag, kOfNoAccount);
     if (counts && !is_among(flag, theirs.cpu_flags) && (!mixed_cpus || widens_registers(flag)))
-      return fmt::format("{} has a CPU feature that the program's node has not: {} (omctl set mixed_cpus there)", node,
+      return fmt::format("{} has a CPU feature that the program's node lacks: {} (omctl set mixed_cpus there)", node,
                          flag);
   }
   for (const auto& [component, offset] : theirs.xsave)

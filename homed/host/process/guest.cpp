@@ -126,7 +126,8 @@ void Guest::on_exit(int status, const image::CpuTime& used) {
   ending_ = true;
   lock.unlock();
   if (unexplained)
-    fmt::print(stderr, "omig-host: {} ended here without a word to its home (status {:x})\n", home_pid.value, status);
+    fmt::print(stderr, "omig-host: {} ended here without its home being notified (status {:x})\n", home_pid.value,
+               status);
   if (to_report) report_death(WTERMSIG(status), used);
   if (const auto parent = vfork_parent.lock(); parent && parent->vfork_children > 0) --parent->vfork_children;
   context.processes.remove(shared_from_this());

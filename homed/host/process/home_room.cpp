@@ -14,7 +14,7 @@ std::chrono::seconds protection_interval(const Guest& guest) {
 Expected<> check_image_fits(const Guest& guest) {
   const u64 bound_mb = cluster::job_from(guest.job()).protect_mb;
   if (bound_mb == 0 || rss_bytes(guest.lead()) <= bound_mb << 20) return {};
-  return failure(fmt::format("it has more than the {} MiB that home keeps of it (--protect-mb)", bound_mb));
+  return failure(fmt::format("it has more than the {} MiB that a checkpoint may have (--protect-mb)", bound_mb));
 }
 
 bool has_image_at_home(const Guest& guest) {

@@ -198,7 +198,7 @@ Expected<> FrozenProcess::capture(const EngineHead& head) {
       return process_ended();
     }
     if (has_its_calls_as_signals(tids_[i])) {
-      return failure("it has its system calls as signals (syscall user dispatch)");
+      return failure("it intercepts its own system calls (syscall user dispatch)");
     }
     const bool pending = signal_pending(tids_[i]);
     user_regs_struct& here = here_.emplace_back(thread.regs);

@@ -63,11 +63,11 @@ Expected<> inject_engine(pid_t pid) {
   const std::string path = find_binary("omig-engine");
   struct stat st {};
   if (path.empty() || stat(path.c_str(), &st) != 0) {
-    return failure(ErrorCode::no_engine, "not preloaded, and omig-engine is not installed next to omig-host");
+    return failure(ErrorCode::no_engine, "it is not preloaded, and omig-engine is not installed next to omig-host");
   }
   const Gadgets gadgets = find_gadgets(pid);
   if (gadgets.any == 0) {
-    return failure(ErrorCode::no_engine, "not preloaded, and its code cannot be read");
+    return failure(ErrorCode::no_engine, "it is not preloaded, and its code cannot be read");
   }
   FrozenProcess process;
   if (auto frozen = process.freeze(pid, kFreezeLimit); !frozen) return frozen;
@@ -109,8 +109,8 @@ Expected<> inject_engine(pid_t pid) {
   // Its constructor (preload/libomig.cpp) has reserved the place, and was stopped before it used it.
   if (mapped == -EEXIST) return failure(ErrorCode::busy, "busy: it is just getting its engine, try again");
   if (fd < 0)
-    return failure(ErrorCode::no_engine,
-                   fmt::format("not preloaded, and it cannot open {}: {}", path, strerror(static_cast<int>(-fd))));
+    return failure(ErrorCode::no_engine, fmt::format("it is not preloaded, and it cannot open {}: {}", path,
+                                                     strerror(static_cast<int>(-fd))));
   return failure(fmt::format("cannot map the engine into it: {}", strerror(static_cast<int>(-mapped))));
 }
 

@@ -98,7 +98,7 @@ class Births::Job {
     const bool odd_pidfd = has(CLONE_PIDFD) && (is_thread() || has(CLONE_PARENT_SETTID));
     const bool odd_sharing =
         !is_thread() && (has(CLONE_FILES | CLONE_FS | CLONE_SIGHAND) || (has(CLONE_VM) && !has(CLONE_VFORK)));
-    if (has(kNeverAway) || odd_pidfd || odd_sharing) return "needs clone with namespaces or shared tables";
+    if (has(kNeverAway) || odd_pidfd || odd_sharing) return "it needs clone with namespaces or shared tables";
     // A child of vfork has its limits back as soon as it executes a program.
     if (!is_thread() && !has(CLONE_VFORK) && cpu_limit_is_a_rest(guest_.pid, guest_.account.get()))
       return "a child would inherit what is left of its limit of CPU time";
@@ -292,7 +292,7 @@ void Births::on_child_event(GuestThread& parent, bool by_vfork) {
   if (parent.trace.birth) {
     bind_child(parent, static_cast<pid_t>(child), by_vfork);
   } else {
-    fmt::print(stderr, "omig-host: {} made a child that nobody arranged; it is ended\n", parent.guest->home_pid.value);
+    fmt::print(stderr, "omig-host: {} made an unexpected child, which is killed\n", parent.guest->home_pid.value);
     kill(static_cast<pid_t>(child), SIGKILL);
   }
   parent.renew_freeze();  // It finishes the call first, and the stop after that is the freeze.
@@ -334,7 +334,7 @@ void Births::bind_child(GuestThread& parent, pid_t child, bool by_vfork) {
   thread->deputy.link().persist();
   context_.processes.add(thread);
   if (inner_pid(child) != birth->home_tid.value) {
-    fmt::print(stderr, "omig-host: a child of {} got the wrong number; it is ended\n", parent.guest->home_pid.value);
+    fmt::print(stderr, "omig-host: a child of {} got the wrong pid and is killed\n", parent.guest->home_pid.value);
     kill(child, SIGKILL);
   }
   if (!birth->is_thread) {

@@ -65,7 +65,7 @@ Verdict close_range(Request& request) {
   const bool spares_engine = deputy.can(wire::kAbleToHide) || last < deputy.first_fd || first > deputy.last_fd;
   // The deputy's signal collector shares the table and must go on doing so. With one thread nobody else does.
   if (unshares && request.guest().thread_count() > 1)
-    return Verdict::go_home("has threads, and unshares its descriptors");
+    return Verdict::go_home("it has threads, and unshares its descriptors");
   if (first > last) return Verdict::answer(-EINVAL);
   if (!unshares && spares_engine) return Verdict::forward();
   if (!request.may_block) return Verdict::needs_worker();

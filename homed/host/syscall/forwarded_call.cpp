@@ -56,7 +56,7 @@ Verdict ForwardedCall::prepare() {
   if (gathered == syscalls::Gathered::error) return Verdict::answer(call_.error);
   if (gathered == syscalls::Gathered::come_home) {
     thread_.restart.cut = cut_;  // Home goes on where it was.
-    return Verdict::go_home("needs " + std::string(request_.row.name));
+    return Verdict::go_home("it needs " + std::string(request_.row.name));
   }
   deadline_ns_ = shorten_wait(request_, &call_);
   note_signal_mask();

@@ -43,7 +43,7 @@ Handlers handlers_of(syscalls::Handler handler) {
 
 Verdict dispatch(Request& request) {
   switch (request.row.route) {
-    case syscalls::Route::come_home: return Verdict::go_home("needs " + std::string(request.row.name));
+    case syscalls::Route::come_home: return Verdict::go_home("it needs " + std::string(request.row.name));
     case syscalls::Route::absent: return Verdict::answer(-ENOSYS);
     case syscalls::Route::local: return Verdict::run_here();
     default: break;

@@ -39,8 +39,8 @@ Verdict map_anonymous(Guest& guest, const Mapping& mapping) {
   struct sysinfo node {};
   const bool fits = mapping.has(MAP_NORESERVE) || (mapping.prot & PROT_WRITE) == 0 || sysinfo(&node) != 0 ||
                     mapping.length <= (node.totalram + node.totalswap) * node.mem_unit;
-  if (!fits) return Verdict::go_home("asks for more memory than this node has");
-  return mapping.has(MAP_HUGETLB) ? Verdict::go_home("needs huge pages") : Verdict::run_here();
+  if (!fits) return Verdict::go_home("it asks for more memory than this node has");
+  return mapping.has(MAP_HUGETLB) ? Verdict::go_home("it needs huge pages") : Verdict::run_here();
 }
 
 // Programs talk through files in memory (homed/process/sharing.h), so who maps one waits for what others write. Where
@@ -98,13 +98,13 @@ Verdict map_file(Request& request, const Mapping& mapping) {
   constexpr u64 kMost = 64U << 20;  // The copy takes the host's memory, and fetching it cannot be interrupted.
   struct stat status {};
   if (const long error = request.home.stat(mapping.fd, &status); error < 0) return Verdict::answer(error);
-  if (!can_be_copied(request.home, mapping, status)) return Verdict::go_home("needs a shared or device mapping");
+  if (!can_be_copied(request.home, mapping, status)) return Verdict::go_home("it needs a shared or device mapping");
   const u64 end = std::min(static_cast<u64>(status.st_size), mapping.offset + page_up(mapping.length) + kMore);
-  if (end > mapping.offset && end - mapping.offset > kMost) return Verdict::go_home("maps a large file");
+  if (end > mapping.offset && end - mapping.offset > kMost) return Verdict::go_home("it maps a large file");
   const std::shared_ptr<const Fd> copy = request.guest().files.copy_to_map(mapping.fd, status, end);
   const long error = copy ? fill_copy(request.home, mapping.fd, copy->get(), mapping.offset, end) : -ENOMEM;
   if (error == -EBADF) return Verdict::answer(-EACCES);  // It is open for writing only.
-  if (error != 0) return Verdict::go_home("cannot map a file there");
+  if (error != 0) return Verdict::go_home("it cannot map a file there");
   ++host_counters.cache_misses;
   pin_file(request, mapping, status, copy->get());
   request.thread.mapped_copy = copy;
@@ -131,7 +131,7 @@ Verdict mmap(Request& request) {
   const Mapping mapping(request);
   if (mapping.is_private() && mapping.has(MAP_ANONYMOUS)) return map_anonymous(request.guest(), mapping);
   if (mapping.has(MAP_ANONYMOUS) || (!mapping.is_private() && (mapping.prot & PROT_WRITE) != 0))
-    return Verdict::go_home("needs shared memory");
+    return Verdict::go_home("it needs shared memory");
   if (!request.may_block) return Verdict::needs_worker();
   std::optional<Verdict> stored = map_stored_file(request, mapping);
   return stored ? std::move(*stored) : map_file(request, mapping);
@@ -144,7 +144,7 @@ Verdict madvise(Request& request) {
 
 // OpenBLAS calls this for each buffer without naming a node.
 Verdict mbind(Request& request) {
-  return request.args[3] == 0 || request.args[4] <= 1 ? Verdict::run_here() : Verdict::go_home("needs mbind");
+  return request.args[3] == 0 || request.args[4] <= 1 ? Verdict::run_here() : Verdict::go_home("it needs mbind");
 }
 
 }  // namespace omig::host::handlers

@@ -138,7 +138,7 @@ Verdict open(Request& request) {
   if (!path.starts_with("/proc/")) return Verdict::forward();
   const OwnFile own = find_own(request, path);
   // At home it then stays until it has closed the file (homed/process/reasons.cpp).
-  if (is_memory(own.name)) return Verdict::go_home("needs its memory as a file (/proc/self)");
+  if (is_memory(own.name)) return Verdict::go_home("it needs its memory as a file (/proc/self)");
   if (!is_composed(own.name)) return Verdict::forward();
   if (!request.may_block) return Verdict::needs_worker();
   return Verdict::answer(offer_at_home(request.home, compose(request, path, own), flags));

@@ -105,7 +105,7 @@ Verdict exec(Request& request) {
   if (!masks) return Verdict::ended();
   // Pending signals survive an exec, so they must be at home by then.
   if ((masks->pending | masks->shared_pending) != 0)
-    return Verdict::go_home("executes a program while signals are pending");
+    return Verdict::go_home("it executes a program while signals are pending");
   head.sigmask = masks->blocked;
   head.ignored = masks->ignored;
   head.handled = masks->caught;
@@ -125,7 +125,7 @@ Verdict exec(Request& request) {
 Verdict change_user(Request& request) {
   const i32 real = request.int_arg(0);
   const bool for_good = real != 0 && (request.row.nr == SYS_setuid || real != -1);
-  return for_good && request.guest().context.facts.home_uid == 0 ? Verdict::go_home("gives up root")
+  return for_good && request.guest().context.facts.home_uid == 0 ? Verdict::go_home("it gives up root")
                                                                  : Verdict::forward();
 }
 
@@ -143,7 +143,7 @@ Verdict prctl(Request& request) {
     case PR_SET_TSC:
     case PR_SET_FPEMU:
     case PR_SET_UNALIGN:
-    case PR_SET_SYSCALL_USER_DISPATCH: return Verdict::go_home("needs prctl");
+    case PR_SET_SYSCALL_USER_DISPATCH: return Verdict::go_home("it needs prctl");
     default: return Verdict::forward();  // Credentials, dumpability and the like belong to the process at home.
   }
 }
@@ -151,7 +151,7 @@ Verdict prctl(Request& request) {
 // The permission to use AMX is the process', at home as here, and tiles are not carried. So it stays at home from then.
 Verdict arch_prctl(Request& request) {
   constexpr u64 kRequestXcompPerm = 0x1023;
-  return request.args[0] == kRequestXcompPerm ? Verdict::go_home("needs arch_prctl") : Verdict::run_here();
+  return request.args[0] == kRequestXcompPerm ? Verdict::go_home("it needs arch_prctl") : Verdict::run_here();
 }
 
 }  // namespace omig::host::handlers

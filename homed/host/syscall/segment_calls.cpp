@@ -42,18 +42,18 @@ bool has_a_file_to_update(const Request& request) {
 Verdict guard_segments(Request& request) {
   if (leaves_files_behind(request)) {
     if (!request.may_block) return Verdict::needs_worker();
-    return has_a_file_to_update(request) ? Verdict::go_home("brings home what it wrote to a shared file mapping")
+    return has_a_file_to_update(request) ? Verdict::go_home("its writes to a shared file mapping must reach the file")
                                          : Verdict::forward();
   }
   GuestFiles& files = request.guest().files;
   const std::vector<i32> fds = files.segment_fds();
   if (fds.empty()) return Verdict::forward();
   if (request.row.nr == SYS_sendmsg && request.read<msghdr>(request.args[1]).value_or(msghdr{}).msg_controllen != 0)
-    return Verdict::go_home("may give on a file that it has mapped shared");
+    return Verdict::go_home("it may pass on a file that it has mapped shared");
   for (size_t i = 0; i < request.args.size(); ++i) {
     if (request.row.args.at(i).kind != syscalls::ShapeKind::fd || !std::ranges::binary_search(fds, request.int_arg(i)))
       continue;
-    if (!uses_only_the_descriptor(request)) return Verdict::go_home("uses a file that it has mapped shared");
+    if (!uses_only_the_descriptor(request)) return Verdict::go_home("it uses a file that it has mapped shared");
     if (request.row.nr == SYS_close) files.note_closed(request.fd_arg(i));
   }
   return Verdict::forward();

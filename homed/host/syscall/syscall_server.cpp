@@ -64,7 +64,7 @@ void SyscallServer::begin(const seccomp_notif& notification) {
   if (row != nullptr)
     return decide(std::make_shared<Call>(context_.executor.owner(), std::move(thread), notification, *row));
   restart.cut = {};
-  go_home(thread, notification.id, fmt::format("needs syscall {}", static_cast<u32>(notification.data.nr)));
+  go_home(thread, notification.id, fmt::format("it needs syscall {}", static_cast<u32>(notification.data.nr)));
 }
 
 void SyscallServer::decide(const CallPtr& call) {
@@ -139,7 +139,7 @@ void SyscallServer::carry_out(const CallPtr& call, Verdict verdict, Step again) 
       return listener_.answer(call->id, verdict.value);
     case Verdict::Kind::run_here:
       if (verdict.descriptor && !listener_.install(call->id, verdict.descriptor->get(), home_fd(verdict.value)))
-        return go_home(call->thread, call->id, "cannot map a file there");
+        return go_home(call->thread, call->id, "it cannot map a file there");
       thread.call.end();
       thread.hand_over();
       listener_.let_run(call->id);

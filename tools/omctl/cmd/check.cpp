@@ -14,6 +14,7 @@
 #include "lib/client/client.h"
 #include "lib/client/facts.h"
 #include "tools/omctl/cmd/commands.h"
+#include "tools/omctl/output.h"
 
 namespace omig::check {
 namespace {
@@ -90,7 +91,8 @@ Report judge(const std::vector<Json>& nodes, const Options& options) {
       down.push_back(name);
       continue;
     }
-    if (state != "up") report.faults.push_back({kWarning, name, fmt::format("{} has a {}", name, state), 1});
+    if (state != "up")
+      report.faults.push_back({kWarning, name, name + (state == "unreachable" ? " is " : " has a ") + state, 1});
     const double load = field(node, "runnable", 0.0) / std::max(field(node, "cpus", 1.0), 0.001);
     const double total = field(node, "total_bytes", 0.0);
     const double memory = total > 0 ? 100 * (1 - field(node, "free_bytes", 0.0) / total) : 0;
@@ -128,7 +130,7 @@ Report examine(const Options& options) {
     return single_fault(kCritical, host,
                         fmt::format("homed is not running on {} (nobody listens at {})", host, socket));
   if (!client && error != ETIMEDOUT)
-    return single_fault(kUnknown, host, fmt::format("cannot speak to homed at {}: {}", socket, std::strerror(error)));
+    return single_fault(kUnknown, host, fmt::format("cannot connect to homed at {}: {}", socket, std::strerror(error)));
   const auto answer = client ? client->ask({{"op", "nodes"}}, std::chrono::seconds(options.timeout_s)) : std::nullopt;
   if (!answer) return single_fault(kCritical, host, fmt::format("homed on {} does not answer", host));
   if (!field(*answer, "ok", false)) return single_fault(kUnknown, host, text_field(*answer, "reason"));
@@ -179,7 +181,7 @@ int print_report(Report report, bool json) {
                         each.maximum ? fmt::format(";{}", *each.maximum) : "");
   }
   if (json)
-    fmt::print("{}\n", object.dump(-1, ' ', false, Json::error_handler_t::replace));
+    print_json(object);
   else
     fmt::print("OMIG {} - {}{}{}\n", kStatusNames.at(status), summary_of(report), data.empty() ? "" : " |", data);
   return status;

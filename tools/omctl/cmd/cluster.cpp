@@ -15,7 +15,7 @@ std::optional<nlohmann::json> asked(const nlohmann::json& request, bool json, in
   const auto answer = ask_homed(request);
   *status = 1;
   if (!answer) return std::nullopt;
-  if (json) fmt::print("{}\n", answer->dump());
+  if (json) print_json(*answer);
   if (!answer->value("ok", false)) {
     *status = refused(*answer);
     return std::nullopt;
@@ -29,11 +29,11 @@ int print_status(const nlohmann::json& request, bool json) {
   const auto answer = asked(request, json, &status);
   if (!answer) return status;
   say_replaced_keys(answer->value("replaced_keys", ""));
-  fmt::print("cluster {}, founded by {}\n{} is {} in it{}\n", answer->value("cluster", ""),
-             answer->value("founder", ""), answer->value("node", ""), answer->value("identity", ""),
-             answer->value("authority", false) ? ", and admits and revokes others" : "");
+  print_line("cluster {}, founded by {}", answer->value("cluster", ""), answer->value("founder", ""));
+  print_line("{} has the fingerprint {}{}", answer->value("node", ""), answer->value("identity", ""),
+             answer->value("authority", false) ? ", and can invite and revoke nodes" : "");
   for (const auto& node : answer->value("revoked", nlohmann::json::array()))
-    fmt::print("revoked: {}\n", node.get<std::string>());
+    print_line("revoked: {}", node.get<std::string>());
   return 0;
 }
 
@@ -41,29 +41,31 @@ int invite(const nlohmann::json& request, bool json) {
   int status = 0;
   const auto answer = asked(request, json, &status);
   if (!answer) return status;
-  fmt::print("{}\n", answer->value("token", ""));
-  fmt::print(stderr, "on the new node, within {} s: omctl join TOKEN\n", answer->value("seconds", 0));
+  print_line("{}", answer->value("token", ""));
+  print_error_line("run `omctl join TOKEN` on the new node within {} s", answer->value("seconds", 0));
   if (answer->value("address", "").starts_with("127."))
-    fmt::print(stderr, "this homed listens at {} only, which other machines do not reach: homed --listen ADDRESS\n",
-               answer->value("address", ""));
+    print_error_line(
+        "other machines cannot reach this homed at {}; restart it with --listen ADDRESS, and check that the network is "
+        "up",
+        answer->value("address", ""));
   return 0;
 }
 
 int revoke(const std::string& node, bool json) {
   int status = 0;
   const auto answer = asked({{"op", "revoke"}, {"node", node}}, json, &status);
-  if (answer) fmt::print("{} ({}) is thrown out\n", node, answer->value("identity", ""));
+  if (answer) print_line("{} ({}) is revoked", node, answer->value("identity", ""));
   return status;
 }
 
 }  // namespace
 
 void say_replaced_keys(const std::string& backup_dir) {
-  if (!backup_dir.empty()) fmt::print(stderr, "the previous keys of this node are kept in {}\n", backup_dir);
+  if (!backup_dir.empty()) print_error_line("the previous keys of this node are kept in {}", backup_dir);
 }
 
 int cluster_main(const cli::Words& words) {
-  CLI::App app{"found a cluster, invite nodes to it, throw nodes out", "omctl cluster"};
+  CLI::App app{"found a cluster, and invite or revoke its nodes", "omctl cluster"};
   app.require_subcommand(1);
   bool json = false;
   const auto subcommand = [&](const char* name, const char* summary, const char* example) {
@@ -72,8 +74,8 @@ int cluster_main(const cli::Words& words) {
     cli::example(*sub, std::string("  omctl cluster ") + example);
     return sub;
   };
-  CLI::App* const status = subcommand("status", "which cluster this node belongs to, and as whom", "status");
-  CLI::App* const init = subcommand("init", "found a new cluster, of this node alone", "init");
+  CLI::App* const status = subcommand("status", "show this node's cluster and fingerprint", "status");
+  CLI::App* const init = subcommand("init", "found a new cluster with this node as its only member", "init");
   CLI::App* const inviting =
       subcommand("invite", "print a token that brings a node in: omctl join TOKEN", "invite --uses 15");
   std::string seconds = "600", uses = "1", node;
@@ -85,7 +87,7 @@ int cluster_main(const cli::Words& words) {
       ->type_name("N")
       ->check(cli::whole_number(1, 10'000))
       ->capture_default_str();
-  CLI::App* const revoking = subcommand("revoke", "throw a node out of the cluster, at once", "revoke node7");
+  CLI::App* const revoking = subcommand("revoke", "remove a node from the cluster at once", "revoke node7");
   revoking->add_option("NODE", node, "its name, number or fingerprint")->required();
   cli::example(app, "  omctl cluster invite\n  omctl cluster revoke node7");
   if (const auto end = cli::parse(app, words)) return *end;

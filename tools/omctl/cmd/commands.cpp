@@ -3,7 +3,7 @@
 
 #include <fmt/format.h>
 
-#include "lib/base/printable.h"
+#include "lib/base/fields.h"
 #include "lib/client/facts.h"
 #include "lib/cluster/job.h"
 #include "tools/omctl/client.h"
@@ -47,7 +47,7 @@ int migrate_main(const cli::Words& words) {
   if (const auto end = cli::parse(app, words)) return *end;
   const auto answer = ask_for_work({{"op", "migrate"}, {"pid", pid}, {"to", where}}, "migrate");
   if (!answer) return 1;
-  if (json) fmt::print("{}\n", answer->dump());
+  if (json) print_json(*answer);
   if (!answer->value("ok", false)) return refused(*answer);
   return 0;
 }
@@ -56,6 +56,43 @@ namespace {
 
 // As ps marks those with locked pages: here, those that move only when asked to.
 std::string locked_mark(const Json& process) { return process.value("locked", false) ? "L" : ""; }
+
+// While a process is away, rss_bytes is only its deputy's.
+std::string memory_of(const Json& process) {
+  const char* const key = process.value("where", "") == "away" ? "guest_rss_bytes" : "rss_bytes";
+  return process.contains(key) ? size(process.value(key, u64{0})) : "-";
+}
+
+size_t column_width(const Json& rows, const char* key, size_t least) {
+  for (const Json& row : rows) least = std::max(least, text_field(row, key).size());
+  return least;
+}
+
+void print_why(const Json& answer, bool verbose) {
+  const pid_t pid = answer.value("pid", 0);
+  if (answer.contains("summary"))
+    print_line("{}", answer.value("summary", ""));
+  else if (answer.value("can_move", false))  // A homed of the first release sends no summary.
+    print_line("Process {} can move.", pid);
+  else
+    print_line("Process {} cannot move: {}.", pid, answer.value("reason", ""));
+  if (answer.value("can_move", false) && answer.contains("last_refusal"))
+    print_line("The last attempt to move it failed: {}.", answer.value("last_refusal", ""));
+  if (answer.contains("came_home_for")) {
+    const double ago = answer.value("came_home_ms_ago", 0.0) / 1000;
+    const std::string when = ago > 0 ? fmt::format(" {:.1f} s ago", ago) : "";
+    print_line("It came home by itself{}: {}.", when, answer.value("came_home_for", ""));
+  }
+  if (const cluster::Job job = job_of(answer); job != cluster::Job())
+    print_line("Its user has set: {}.", cluster::told(job));
+  if (answer.contains("last_move")) print_move(answer.at("last_move"), verbose);
+  if (!verbose) return;
+  if (answer.contains("decision")) print_line("{}", answer.value("decision", ""));
+  if (answer.contains("calls_local"))
+    print_line("Since it arrived, {} calls were answered there and {} were sent home, which took {:.2f} s.",
+               answer.value("calls_local", u64{0}), answer.value("calls", u64{0}),
+               answer.value("home_wait_ms", 0.0) / 1000);
+}
 
 }  // namespace
 
@@ -69,25 +106,27 @@ int ps_main(const cli::Words& words) {
   if (!answer) return 1;
   if (!answer->value("ok", false)) return refused(*answer);
   if (json) {
-    fmt::print("{}\n", answer->dump());
+    print_json(*answer);
     return 0;
   }
   const std::string here = answer->value("node", "");
-  fmt::print("{:>7} {:<10} {:<2} {:>5} {:>9} {:>6} {:>5} {}\n", "PID", "NODE", "S", "LOAD", "CPU", "RSS", "MOVES",
+  size_t width = column_width(answer->at("processes"), "node", 10);
+  print_line("{:>7} {:<{}} {:<2} {:>5} {:>9} {:>6} {:>5} {}", "PID", "NODE", width, "S", "LOAD", "CPU", "RSS", "MOVES",
              "COMMAND");
   for (const Json& p : answer->at("processes")) {
-    fmt::print("{:>7} {:<10} {:<2} {:>5.2f} {:>9} {:>6} {:>5} {}\n", p.value("pid", 0), p.value("node", ""),
+    print_line("{:>7} {:<{}} {:<2} {:>5.2f} {:>9} {:>6} {:>5} {}", p.value("pid", 0), p.value("node", ""), width,
                p.value("state", "") + locked_mark(p), p.value("demand", 0.0), seconds(p.value("cpu_ms", u64{0})),
-               size(p.value("rss_bytes", u64{0})), p.value("moves", 0), p.value("command", ""));
+               memory_of(p), p.value("moves", 0), p.value("command", ""));
   }
   const Json& guests = answer->at("guests");
   if (guests.empty()) return 0;
-  fmt::print("guests on {}:\n{:>7} {:<10}    {:>5} {:>9} {:>6}       {}\n", here, "PID", "HOME", "LOAD", "CPU", "RSS",
-             "COMMAND");
+  width = column_width(guests, "home", 10);
+  print_line("guests on {}:", here);
+  print_line("{:>7} {:<{}}    {:>5} {:>9} {:>6}       {}", "PID", "HOME", width, "LOAD", "CPU", "RSS", "COMMAND");
   for (const Json& g : guests) {
-    fmt::print("{:>7} {:<10}  {:<1} {:>5.2f} {:>9} {:>6}       {}\n", g.value("pid", 0), g.value("home", ""),
-               locked_mark(g), g.value("demand", 0.0), seconds(g.value("cpu_ms", u64{0})),
-               size(g.value("rss_bytes", u64{0})), g.value("command", ""));
+    print_line("{:>7} {:<{}}  {:<1} {:>5.2f} {:>9} {:>6}       {}", g.value("pid", 0), g.value("home", ""), width,
+               locked_mark(g), g.value("demand", 0.0), seconds(g.value("cpu_ms", u64{0})), memory_of(g),
+               g.value("command", ""));
   }
   return 0;
 }
@@ -102,45 +141,26 @@ int where_main(const cli::Words& words) {
   if (const auto end = cli::parse(app, words)) return *end;
   const auto answer = ask_homed({{"op", "where"}, {"pid", pid}});
   if (!answer) return 1;
-  if (json) fmt::print("{}\n", answer->dump());
+  if (json) print_json(*answer);
   if (!answer->value("ok", false)) return refused(*answer);
-  if (!json) fmt::print("{}\n", answer->value("node", ""));
+  if (!json) print_line("{}", answer->value("node", ""));
   return 0;
 }
 
 int why_main(const cli::Words& words) {
   CLI::App app{"why a process stays where it is, or cannot move", "omctl why"};
   pid_t pid = 0;
-  bool json = false;
+  bool json = false, verbose = false;
   pid_argument(app, pid);
+  app.add_flag("-v,--verbose", verbose, "also show the figures behind the decision");
   cli::json_flag(app, json);
   cli::example(app, "  omctl why 4711");
   if (const auto end = cli::parse(app, words)) return *end;
   const auto answer = ask_homed({{"op", "why"}, {"pid", pid}});
   if (!answer) return 1;
-  if (json) fmt::print("{}\n", answer->dump());
+  if (json) print_json(*answer);
   if (!answer->value("ok", false)) return refused(*answer);
-  if (json) return 0;
-  if (!answer->value("can_move", false)) {
-    fmt::print("{}\n", answer->value("reason", ""));
-  } else if (answer->contains("last_refusal")) {
-    fmt::print("can move (but last time: {})\n", answer->value("last_refusal", ""));
-  } else {
-    fmt::print("can move\n");
-  }
-  const cluster::Job job = job_of(*answer);
-  if (job != cluster::Job()) fmt::print("{}\n", cluster::told(job));
-  if (answer->contains("decision")) fmt::print("{}\n", answer->value("decision", ""));
-  if (answer->contains("calls_local"))
-    fmt::print("since it came there: {} calls answered there, {} sent home, {:.2f} s spent waiting for home\n",
-               answer->value("calls_local", u64{0}), answer->value("calls", u64{0}),
-               answer->value("home_wait_ms", 0.0) / 1000);
-  if (answer->contains("last_move")) print_move(answer->at("last_move"));
-  if (answer->contains("came_home_for")) {
-    const double ago = answer->value("came_home_ms_ago", 0.0) / 1000;
-    const std::string when = ago > 0 ? fmt::format(" {:.1f} s ago", ago) : "";
-    fmt::print("came home by itself{}: {}\n", when, answer->value("came_home_for", ""));
-  }
+  if (!json) print_why(*answer, verbose);
   return 0;
 }
 
@@ -175,24 +195,28 @@ int nodes_command(bool json) {
   if (!answer) return 1;
   if (!answer->value("ok", false)) return refused(*answer);
   if (json) {
-    fmt::print("{}\n", answer->dump());
+    print_json(*answer);
     return 0;
   }
-  fmt::print("{:>5} {:<12} {:<21} {:<6} {:>6} {:>6} {:>6} {:>7} {:>7} {:>6} {:>5} {:>8}\n", "ID", "NAME", "ADDRESS",
-             "STATE", "CPUS", "SPEED", "LOAD", "FREE", "TOTAL", "GUESTS", "AWAY", "RTT/MS");
+  const Json lost = answer->value("lost", Json::array());
+  const size_t name_width = column_width(answer->at("nodes"), "name", column_width(lost, "name", 12));
+  const size_t state_width = column_width(answer->at("nodes"), "state", 6);
+  print_line("{:>5} {:<{}} {:<21} {:<{}} {:>6} {:>6} {:>6} {:>7} {:>7} {:>6} {:>5} {:>8}", "ID", "NAME", name_width,
+             "ADDRESS", "STATE", state_width, "CPUS", "SPEED", "LOAD", "FREE", "TOTAL", "GUESTS", "AWAY", "RTT/MS");
   for (const Json& n : answer->at("nodes")) {
     const std::string rtt = n.contains("rtt_ms") ? fmt::format("{:.2f}", n.value("rtt_ms", 0.0)) : "-";
-    fmt::print("{:>5} {:<12} {:<21} {:<6} {:>6.2f} {:>6.2f} {:>6.2f} {:>7} {:>7} {:>6} {:>5} {:>8}\n", n.value("id", 0),
-               n.value("name", ""), n.value("endpoint", ""), state_of(n), n.value("cpus", 0.0), n.value("speed", 0.0),
-               n.value("runnable", 0.0) + n.value("reserved", 0.0), size(n.value("free_bytes", u64{0})),
-               size(n.value("total_bytes", u64{0})), n.value("guests", 0), n.value("away", 0), rtt);
+    print_line("{:>5} {:<{}} {:<21} {:<{}} {:>6.2f} {:>6.2f} {:>6.2f} {:>7} {:>7} {:>6} {:>5} {:>8}", n.value("id", 0),
+               n.value("name", ""), name_width, n.value("endpoint", ""), state_of(n), state_width, n.value("cpus", 0.0),
+               n.value("speed", 0.0), n.value("runnable", 0.0) + n.value("reserved", 0.0),
+               size(n.value("free_bytes", u64{0})), size(n.value("total_bytes", u64{0})), n.value("guests", 0),
+               n.value("away", 0), rtt);
   }
-  for (const Json& n : answer->value("lost", Json::array()))
+  for (const Json& n : lost)
     if (node_named(*answer, n.value("name", "")) == nullptr)
-      fmt::print("{:>5} {:<12} {:<21} down\n", n.value("id", 0), printable(n.value("name", "")),
+      print_line("{:>5} {:<{}} {:<21} down", n.value("id", 0), n.value("name", ""), name_width,
                  n.value("endpoint", ""));
   for (const Json& p : answer->at("problems"))
-    fmt::print("      {}: {}\n", p.value("endpoint", ""), p.value("problem", ""));
+    print_line("      {}: {}", p.value("endpoint", ""), p.value("problem", ""));
   return 0;
 }
 

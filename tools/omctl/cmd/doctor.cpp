@@ -109,7 +109,7 @@ int doctor_main(const cli::Words& words) {
   if (json) {
     fmt::print("{}\n", Json{{"ok", all}, {"probes", list}}.dump());
   } else {
-    fmt::print("{}\n", all ? "omig works here" : "omig does not work here until what is MISSING is there");
+    fmt::print("{}\n", all ? "omig works here" : "omig does not work here; fix what is marked MISSING");
   }
   return all ? 0 : 1;
 }

@@ -2,6 +2,7 @@
 #include <fmt/format.h>
 
 #include "homed/cluster/map_file.h"
+#include "lib/base/typed_text.h"
 #include "lib/link/identity.h"
 #include "tools/omctl/client.h"
 #include "tools/omctl/cmd/commands.h"
@@ -33,29 +34,34 @@ int join_main(const cli::Words& words) {
   cli::json_flag(app, json);
   cli::example(app, "  omctl join omig-10.1.1.100:7946-5f0c...-91ab...\n  omctl join node1.example.org");
   if (const auto end = cli::parse(app, words)) return *end;
+  where = std::string(trim_spaces(where));
   nlohmann::json request{{"op", "join"}};
-  if (where.starts_with(kTokenPrefix)) {
+  // A host may be called omig-1. A token has a dash after its port, and must not be sent to a name server.
+  if (where.starts_with(kTokenPrefix) &&
+      (where.find('-', where.find(':')) != std::string::npos || !endpoint_of(where))) {
     request["token"] = where;
   } else {
     const auto at = endpoint_of(where);
     if (!at) {
       say_reason(
-          fmt::format("{} is no token, and no address of a node: HOST or HOST:PORT, HOST with an IPv4 address", where));
+          fmt::format("{} is neither a join token nor a host with an IPv4 address; create a token with `omctl cluster "
+                      "invite` on the founding node",
+                      where));
       return 1;
     }
     request["member"] = at->text();
   }
   const auto answer = ask_homed(request);
   if (!answer) return 1;
-  if (json) fmt::print("{}\n", answer->dump());
+  if (json) print_json(*answer);
   if (!answer->value("ok", false)) return refused(*answer);
   if (json) return 0;
   say_replaced_keys(answer->value("replaced_keys", ""));
   if (answer->contains("nodes"))
-    fmt::print("node {} at {}; {} nodes are known\n", answer->value("id", 0), answer->value("address", ""),
+    print_line("node {} at {}; {} nodes are known", answer->value("id", 0), answer->value("address", ""),
                answer->value("nodes", 0));
   else
-    fmt::print("node {} at {}, by its map\n", answer->value("id", 0), answer->value("address", ""));
+    print_line("node {} at {}, by its map", answer->value("id", 0), answer->value("address", ""));
   return 0;
 }
 

@@ -20,6 +20,7 @@
 #include <cstring>
 #include <random>
 
+#include "lib/base/node_name.h"
 #include "lib/base/paths.h"
 #include "lib/client/facts.h"
 #include "lib/confine/confine.h"
@@ -53,7 +54,7 @@ void announce() {
 std::optional<std::string> choose_node(Client& client, const std::string& list, std::string* reason) {
   const auto answer = client.ask({{"op", "nodes"}}, kPatience);
   if (!answer || !answer->value("ok", false)) {
-    *reason = "homed does not say which nodes there are";
+    *reason = "homed did not list the nodes (see homed.log)";
     return std::nullopt;
   }
   std::vector<std::string> up;
@@ -106,23 +107,18 @@ std::optional<std::string> allow_of_user(Client* client) {
 // Empty: from here on we are held to it.
 std::string hold_to(const std::string& text) {
   std::string wrong;
-  const auto allow = confine::parse_allow(text, &wrong);
+  const auto allow = confine::parse_allow(text, &wrong, confine::kMostStoredAllowBytes);
   if (!allow) return wrong;
-  const passwd* user = getpwuid(getuid());
-  const char* home = std::getenv("HOME");
   const std::string library = find_binary("libomig.so");
   const size_t slash = std::min(library.rfind('/'), library.size());
-  return confine::confine(*allow, {.home = home != nullptr   ? home
-                                           : user != nullptr ? user->pw_dir
-                                                             : "",
-                                   .binaries = library.substr(0, slash),
-                                   .state = default_state_dir()});
+  return confine::confine(*allow,
+                          {.home = users_home(), .binaries = library.substr(0, slash), .state = default_state_dir()});
 }
 
 int execute(const cli::Words& command, const std::optional<std::string>& allow) {
   if (allow) {
     if (const std::string wrong = hold_to(*allow); !wrong.empty()) {
-      say_reason(fmt::format("deputy.allow: {}: not started (omctl allow)", wrong));
+      say_reason(fmt::format("deputy.allow: {}; the program was not started (see omctl help allow)", wrong));
       return kNotLaunched;
     }
   }
@@ -132,18 +128,26 @@ int execute(const cli::Words& command, const std::optional<std::string>& allow) 
   prctl(PR_SET_PTRACER, PR_SET_PTRACER_ANY, 0, 0, 0);  // for who does not load libomig.so: Yama keeps it over the exec
   execvp(argv[0], argv.data());
   const int code = errno;
-  say_reason(fmt::format("cannot run {}: {}{}", command[0], std::strerror(code),
-                         allow && code == EACCES ? " (by deputy.allow, unless by its mode: omctl allow)" : ""));
+  say_reason(fmt::format(
+      "cannot run {}: {}{}", command[0], std::strerror(code),
+      allow && code == EACCES ? " (by deputy.allow or by the file's mode; omctl allow shows your rules)" : ""));
   return code == ENOENT ? 127 : 126;  // as shells do
 }
 
 }  // namespace
 
+std::string users_home() {
+  if (const char* home = std::getenv("HOME")) return home;
+  const passwd* user = getpwuid(getuid());
+  return user != nullptr ? user->pw_dir : "";
+}
+
 int launch(const Launch& launch, const cli::Words& command) {
-  if (const std::string wrong = preload_libomig(); !wrong.empty()) say_reason(wrong + ": the program starts without");
+  if (const std::string wrong = preload_libomig(); !wrong.empty())
+    say_reason(wrong + "; the program starts without libomig.so");
   announce();
   auto client = Client::connect();
-  std::string node = launch.node, problem;
+  std::string node = short_node_name(launch.node), problem;
   if (client && !launch.node_list.empty()) node = choose_node(*client, launch.node_list, &problem).value_or("");
   cluster::JobChange job = launch.job;
   if (!node.empty() && node != "home") job.node = node;
@@ -158,7 +162,7 @@ int launch(const Launch& launch, const cli::Words& command) {
     setenv(kStartVariable, fmt::format("{}:{}", getpid(), node).c_str(), 1);
   if (problem.empty()) return execute(command, allow);
   if (launch.strict) {
-    say_reason(problem + ": not started (with -F it would start here)");
+    say_reason(problem + "; the program was not started (with -F it would start here)");
     return kNotLaunched;
   }
   say_reason(problem + ": the program runs here");

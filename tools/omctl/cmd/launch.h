@@ -24,4 +24,7 @@ int launch(const Launch& launch, const cli::Words& command);
 // "1,4-6,8", for options.
 CLI::Validator node_list_check();
 
+// Returns what ~ stands for in a deputy.allow, or an empty string.
+std::string users_home();
+
 }  // namespace omig

@@ -10,25 +10,45 @@
 
 namespace omig {
 
-void print_move(const Json& move) {
+namespace {
+
+// For these causes homed's reason is a formula. For the others it is in words already.
+std::string motive_of(const Json& move) {
+  const std::string cause = move.value("cause", "");
+  if (cause == "push") return "it should finish sooner there";
+  if (cause == "start") return "there was more room there when it started";
+  if (cause == "usher") return move.value("from", "") + " was short of memory";
+  return move.value("reason", "");
+}
+
+}  // namespace
+
+void print_move(const Json& move, bool verbose) {
   const i64 at_ms = move.value("at_ms", i64{0});
-  const bool ok = move.value("ok", false);
-  std::string outcome = ok ? "moved" : "not moved: " + move.value("outcome", "");
-  if (move.contains("freeze_ms")) outcome += fmt::format(", frozen for {:.1f} ms", move.value("freeze_ms", 0.0));
-  if (const u32 times = move.value("times", 1u); times > 1) outcome += fmt::format(" ({} times)", times);
-  fmt::print("{:%Y-%m-%d %H:%M:%S}.{:03} {:<5} {:>7} of {} ({}) {} -> {}: {}\n    {}\n",
-             fmt::localtime(static_cast<std::time_t>(at_ms / 1000)), at_ms % 1000, move.value("cause", ""),
-             move.value("pid", 0), move.value("home", ""), move.value("command", ""), move.value("from", ""),
-             move.value("to", ""), outcome, move.value("reason", ""));
+  const std::string way = fmt::format("from {} to {}", move.value("from", ""), move.value("to", ""));
+  const u32 times = move.value("times", 1u);
+  const std::string event =
+      move.value("ok", false)
+          ? fmt::format("moved {}: {}", way, motive_of(move))
+          : fmt::format("did not move {}{}: {}", way, times > 1 ? fmt::format(" in {} attempts", times) : "",
+                        move.value("outcome", ""));
+  print_line("{:%Y-%m-%d %H:%M:%S}.{:03} Process {} of {} ({}) {}.",
+             fmt::localtime(static_cast<std::time_t>(at_ms / 1000)), at_ms % 1000, move.value("pid", 0),
+             move.value("home", ""), move.value("command", ""), event);
+  if (!verbose) return;
+  const std::string pause =
+      move.contains("freeze_ms") ? fmt::format("; frozen for {:.1f} ms", move.value("freeze_ms", 0.0)) : "";
+  print_line("    {}: {}{}", move.value("cause", ""), move.value("reason", ""), pause);
 }
 
 int log_main(const cli::Words& words) {
-  CLI::App app{"what this node's scheduler moved by itself, what it tried, and why", "omctl log"};
-  bool json = false, follow = false;
+  CLI::App app{"list the automatic moves and failed attempts, with their reasons", "omctl log"};
+  bool json = false, follow = false, verbose = false;
   u32 most = 20;
   app.add_flag("--json", json, "print JSON, a line per move (docs/reference/json.md)");
-  app.add_flag("-f,--follow", follow, "go on with every new move, until interrupted");
-  app.add_option("-n", most, "so many, the newest (default 20)")->type_name("N")->check(CLI::Range(0u, 1'000'000u));
+  app.add_flag("-f,--follow", follow, "keep printing new moves until interrupted");
+  app.add_flag("-v,--verbose", verbose, "also show the figures behind each decision");
+  app.add_option("-n", most, "show the newest N moves (default 20)")->type_name("N")->check(CLI::Range(0u, 1'000'000u));
   cli::example(app, "  omctl log -n 5\n  omctl log --follow");
   if (const auto end = cli::parse(app, words)) return *end;
   int error = 0;
@@ -44,15 +64,12 @@ int log_main(const cli::Words& words) {
       say_no_answer(*client);
       return 1;
     }
-    if (!answer->value("ok", false)) {
-      say_reason(answer->value("reason", "refused without a reason"));
-      return 1;
-    }
+    if (!answer->value("ok", false)) return refused(*answer);
     for (const Json& move : answer->at("moves")) {
       if (json) {
-        fmt::print("{}\n", move.dump());
+        print_json(move);
       } else {
-        print_move(move);
+        print_move(move, verbose);
       }
     }
     std::fflush(stdout);

@@ -19,8 +19,7 @@ namespace {
 
 // A mistake in a file, which never came to homed.
 int say_mistake(const std::string& text, bool json) {
-  if (json)
-    fmt::print("{}\n", Json{{"ok", false}, {"reason", text}}.dump(-1, ' ', false, Json::error_handler_t::replace));
+  if (json) print_json(Json{{"ok", false}, {"reason", text}});
   say_reason(text);
   return 1;
 }
@@ -51,7 +50,7 @@ int show(bool json) {
   if (!answer->value("ok", false)) return refused(*answer);
   const Known known = known_from(*answer);
   if (json)
-    fmt::print("{}\n", Json{{"ok", true}, {"nodes", known.nodes}}.dump());
+    print_json(Json{{"ok", true}, {"nodes", known.nodes}});
   else
     fmt::print("{}", known.map.text());
   return 0;
@@ -69,9 +68,9 @@ int check_map(const std::string& file, bool json) {
   try {
     const cluster::NodeMap map = read_map(file);
     if (json)
-      fmt::print("{}\n", Json{{"ok", true}, {"nodes", map.nodes()}, {"aliases", map.aliases.size()}}.dump());
+      print_json(Json{{"ok", true}, {"nodes", map.nodes()}, {"aliases", map.aliases.size()}});
     else
-      fmt::print("{}: {} node{}\n", file, map.nodes(), map.nodes() == 1 ? "" : "s");
+      print_line("{}: {} node{}", file, map.nodes(), map.nodes() == 1 ? "" : "s");
     return 0;
   } catch (const std::runtime_error& e) {
     return say_mistake(e.what(), json);
@@ -89,20 +88,20 @@ int load_map(const std::string& file, bool force, bool only_idle, bool json) {
   const auto answer = ask_for_work(
       {{"op", "load_map"}, {"map", text}, {"name", file}, {"force", force}, {"only_idle", only_idle}}, "going home");
   if (!answer) return 1;
-  if (json) fmt::print("{}\n", answer->dump());
+  if (json) print_json(*answer);
   if (!answer->value("ok", false)) return refused(*answer);
   if (!json)
-    fmt::print("node {} of {} at {}{}\n", answer->value("id", 0), answer->value("nodes", 0),
-               answer->value("address", ""), went_home(*answer));
+    print_line("node {} of {} at {}{}", answer->value("id", 0), answer->value("nodes", 0), answer->value("address", ""),
+               went_home(*answer));
   return 0;
 }
 
 int leave_cluster(bool force, bool json) {
   const auto answer = ask_for_work({{"op", "leave"}, {"force", force}}, "going home");
   if (!answer) return 1;
-  if (json) fmt::print("{}\n", answer->dump());
+  if (json) print_json(*answer);
   if (!answer->value("ok", false)) return refused(*answer);
-  if (!json) fmt::print("{} has left its cluster{}\n", answer->value("node", ""), went_home(*answer));
+  if (!json) print_line("{} has left its cluster{}", answer->value("node", ""), went_home(*answer));
   return 0;
 }
 
@@ -116,7 +115,7 @@ int print_current_map(const std::string& file, bool json) {
     if (!nodes->value("ok", false)) return refused(*nodes);
     (*answer)["map"] = known_from(*nodes).map.text();
   }
-  const std::string text = json ? answer->dump() + "\n" : answer->value("map", "");
+  const std::string text = json ? json_line(*answer) : answer->value("map", "");
   if (file.empty() || file == "-") {
     fmt::print("{}", text);
     return 0;
@@ -143,18 +142,18 @@ int map_main(const cli::Words& words) {
   cli::example(*showing, "  omctl map show > cluster.map");
   showing->callback([&] { status = show(json); });
   bool force = false;
-  CLI::App* loading = app.add_subcommand("load", "from now on the cluster is what a map says");
+  CLI::App* loading = app.add_subcommand("load", "make a map this node's list of members");
   loading->add_option("FILE", file, "the map; - is standard input")->type_name("FILE")->required();
   loading->add_flag("--force", force, "bring home first whatever the change would cut off");
   cli::json_flag(*loading, json);
   cli::example(*loading, "  omctl map load cluster.map\n  getmap | omctl map load -");
   loading->callback([&] { status = load_map(file, force, false, json); });
-  CLI::App* leaving = app.add_subcommand("off", "leave the cluster, if nothing is away or here");
+  CLI::App* leaving = app.add_subcommand("off", "leave the cluster, unless there are guests or processes away");
   leaving->add_flag("--force", force, "bring everything home first (omctl leave)");
   cli::json_flag(*leaving, json);
   cli::example(*leaving, "  omctl map off");
   leaving->callback([&] { status = leave_cluster(force, json); });
-  CLI::App* current = app.add_subcommand("current", "the map that this node goes by");
+  CLI::App* current = app.add_subcommand("current", "the map that this node uses");
   cli::json_flag(*current, json);
   cli::example(*current, "  omctl map current > cluster.map");
   current->callback([&] { status = print_current_map("", json); });

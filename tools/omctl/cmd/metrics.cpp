@@ -18,7 +18,7 @@ int metrics_main(const cli::Words& words) {
   if (!answer->value("ok", false)) return refused(*answer);
   const std::string text = text_field(*answer, "text");
   answer->erase("text");
-  fmt::print("{}", json ? answer->dump() + "\n" : text);
+  fmt::print("{}", json ? json_line(*answer) : text);
   return 0;
 }
 

@@ -210,7 +210,7 @@ Probe probe(const char* name, bool needed, const char* cure, const std::function
   const int code = try_out(what);
   Probe result{name, needed, code == 0, "", ""};
   if (code == 0) return result;
-  result.detail = code == kWrong ? "works, but not as it should" : std::strerror(code);
+  result.detail = code == kWrong ? "it is present but does not behave as expected" : std::strerror(code);
   result.cure = cure;
   return result;
 }
@@ -267,8 +267,7 @@ std::vector<Probe> probe_kernel() {
             try_process_memory),
       probe("Landlock", false,
             "Linux 5.13 or later with CONFIG_SECURITY_LANDLOCK, and landlock in the boot parameter lsm=; without it "
-            "guests "
-            "are behind one wall instead of two",
+            "guests have one layer of confinement instead of two",
             [] { return try_landlock(1); }),
       probe("Landlock scopes", false,
             "Linux 6.12 or later; without them a host that a guest breaks into could signal its user's processes",

@@ -44,7 +44,7 @@ int run_main(const cli::Words& words) {
       app.add_option("-n,--node", launch.node, "start it there, a node's name or number (default: here)");
   node->type_name("NODE");
   CLI::Option* list =
-      app.add_option("--on", launch.node_list, "start it on one of these nodes that is up, by chance: 1,4-6");
+      app.add_option("--on", launch.node_list, "start it on one of these nodes that is up, at random: 1,4-6");
   list->type_name("LIST")->check(node_list_check())->excludes(node);
   app.add_flag("--home", home, "it starts here, and stays unless it is asked to move")->excludes(node)->excludes(list);
   CLI::Option* locking = app.add_flag("--lock", lock, "wherever it starts, it stays there unless it is asked to move");
@@ -52,20 +52,20 @@ int run_main(const cli::Words& words) {
   app.add_option("--kind", kind, "what it waits for: cpu (its calls home do not count), io (it belongs at home), none")
       ->type_name("KIND")
       ->check(CLI::IsMember({"cpu", "io", "none"}));
-  app.add_option("--decay", decay, "how soon what it did is forgotten: fast, slow, none (never)")
+  app.add_option("--decay", decay, "how fast its statistics decay: fast, slow, none (never)")
       ->type_name("DECAY")
       ->check(CLI::IsMember({"fast", "slow", "none"}));
   app.add_option("--disclosure", disclosure,
-                 "what the tools of a node that it visits tell of it: 0 nothing, 1 its number, 2 its user, 3 all")
+                 "what a visited node's tools show of it: 0 nothing, 1 its number, 2 its user, 3 all")
       ->type_name("LEVEL")
       ->check(cli::whole_number(0, 3));
-  app.add_option("--protect", protect,
-                 "home keeps an image of it while it is away, made anew that often: it goes on from there if the node "
-                 "it visits is lost; 0: none")
+  app.add_option(
+         "--protect", protect,
+         "keep a checkpoint at home, renewed this often, from which it continues if the visited node is lost; 0: none")
       ->type_name("SECONDS")
       ->check(cli::whole_number(0, cluster::kMostProtect_s));
   app.add_option("--protect-mb", protect_mb,
-                 "home gets no image of it, with --protect, while it has more memory than that; 0: no bound")
+                 "with --protect, take no checkpoint while it has more memory than this; 0: no bound")
       ->type_name("MIB")
       ->check(cli::whole_number(0, cluster::kMostProtect_mb));
   cli::carries_command(app);
@@ -92,12 +92,13 @@ int mosrun_main(const cli::Words& words) {
   bool home = false, force = false, may_move = false, lock = false, inherit = false;
   bool cpu = false, io = false, fast = false, slow = false, none = false;
   CLI::Option* node = app.add_option("NODE", launch.node, "the node where it starts, by its number");
-  node->check(CLI::Validator([](const std::string& word) { return is_number(word) ? "" : "no number: " + word; }, ""));
+  node->check(CLI::Validator(
+      [](const std::string& word) { return is_number(word) ? "" : "needs a node's number, not " + word; }, ""));
   std::string name;
   CLI::Option* named = app.add_option("--node", name, "the node where it starts, by its name");
   named->type_name("NODE")->excludes(node);
   CLI::Option* list =
-      app.add_option("-j", launch.node_list, "it starts on one of these nodes that is up, by chance: -j1,4-6");
+      app.add_option("-j", launch.node_list, "it starts on one of these nodes that is up, at random: -j1,4-6");
   list->type_name("LIST")->check(node_list_check())->excludes(node)->excludes(named);
   app.add_flag("-h", home, "it starts here, and stays unless it is asked to move")
       ->excludes(node)
@@ -107,15 +108,13 @@ int mosrun_main(const cli::Words& words) {
   CLI::Option* later = app.add_flag("-l", may_move, "it may be moved later");
   CLI::Option* locking = app.add_flag("-L", lock, "it stays where it was placed unless it is asked to move");
   locking->excludes(later);
-  app.add_flag("-k", inherit, "whether it may be moved is as with its parent; so without any of the three")
-      ->excludes(later)
-      ->excludes(locking);
+  app.add_flag("-k", inherit, "it inherits its parent's lock (the default)")->excludes(later)->excludes(locking);
   CLI::Option* computes = app.add_flag("-c", cpu, "it is CPU-bound: its calls home do not count");
   app.add_flag("-i", io, "it is I/O-bound: it belongs at home")->excludes(computes);
-  CLI::Option* forgotten = app.add_flag("-f", fast, "what it did is forgotten fast");
-  CLI::Option* slowly = app.add_flag("-s", slow, "what it did is forgotten slowly");
+  CLI::Option* forgotten = app.add_flag("-f", fast, "its statistics decay fast");
+  CLI::Option* slowly = app.add_flag("-s", slow, "its statistics decay slowly");
   slowly->excludes(forgotten);
-  app.add_flag("-n", none, "what it did is never forgotten")->excludes(forgotten)->excludes(slowly);
+  app.add_flag("-n", none, "its statistics never decay")->excludes(forgotten)->excludes(slowly);
   app.validate_positionals();  // what is no number begins the command
   cli::carries_command(app);
   cli::example(app, "  mosrun 3 -L -c ./model\n  mosrun -j1,4-6 -F -l make -j 8");
@@ -228,21 +227,21 @@ int omsh_main(const cli::Words& words) {
 }
 
 int fastdecay_main(const cli::Words& words) {
-  return start({"fastdecay", "start a command of which is soon forgotten what it did", "  fastdecay ./model",
-                of_decay(DecayKind::fast)},
-               words);
+  return start(
+      {"fastdecay", "start a command whose statistics decay fast", "  fastdecay ./model", of_decay(DecayKind::fast)},
+      words);
 }
 
 int slowdecay_main(const cli::Words& words) {
-  return start({"slowdecay", "start a command of which is slowly forgotten what it did", "  slowdecay ./model",
-                of_decay(DecayKind::slow)},
-               words);
+  return start(
+      {"slowdecay", "start a command whose statistics decay slowly", "  slowdecay ./model", of_decay(DecayKind::slow)},
+      words);
 }
 
 int nodecay_main(const cli::Words& words) {
-  return start({"nodecay", "start a command of which is never forgotten what it did", "  nodecay ./model",
-                of_decay(DecayKind::none)},
-               words);
+  return start(
+      {"nodecay", "start a command whose statistics never decay", "  nodecay ./model", of_decay(DecayKind::none)},
+      words);
 }
 
 }  // namespace omig

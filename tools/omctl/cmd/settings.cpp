@@ -3,9 +3,12 @@
 
 #include <fmt/format.h>
 
+#include <algorithm>
 #include <cmath>
 #include <cstdlib>
+#include <sstream>
 
+#include "lib/base/typed_text.h"
 #include "lib/client/facts.h"
 #include "tools/omctl/client.h"
 #include "tools/omctl/cmd/commands.h"
@@ -20,22 +23,35 @@ constexpr double kStandard = 10'000;  // openMosix' speed of a standard CPU, our
 void print_settings(const Json& settings) {
   for (const auto& [name, value] : settings.items()) {
     if (value.is_boolean())
-      fmt::print("{:<15} {}\n", name, value.get<bool>() ? "on" : "off");
+      print_line("{:<15} {}", name, value.get<bool>() ? "on" : "off");
     else if (name == "speed" && value == 0.0)
-      fmt::print("{:<15} measured\n", name);
+      print_line("{:<15} measured", name);
     else if (value == "")
-      fmt::print("{:<15} off\n", name);
+      print_line("{:<15} off", name);
     else if (name == "decay")
-      fmt::print("{:<15} every {} s, slow keeps {}, fast {} of 1000\n", name, value.value("interval", 0) / 1000.0,
+      print_line("{:<15} every {} s, slow keeps {}, fast {} of 1000", name, value.value("interval", 0) / 1000.0,
                  value.value("slow", 0), value.value("fast", 0));
     else
-      fmt::print("{:<15} {}\n", name, value.is_string() ? value.get<std::string>() : value.dump());
+      print_line("{:<15} {}", name, value.is_string() ? value.get<std::string>() : value.dump());
   }
 }
 
+// "60,900,205": the interval in seconds, and how much of 1000 is kept slowly and fast.
+std::optional<Json> decay_from(std::string text) {
+  std::ranges::replace(text, ',', ' ');
+  std::istringstream parts(text);
+  double interval_s = 0;
+  i32 slow = 0, fast = 0;
+  if (!(parts >> interval_s >> slow >> fast) || !parts.eof() || std::abs(interval_s) > 1e9) return std::nullopt;
+  return Json{{"interval", std::llround(interval_s * 1000)}, {"slow", slow}, {"fast", fast}};
+}
+
 // on, off, a number, (speed) "measured", or the text of a setting that takes one; nothing: none of these.
-std::optional<Json> value_from(const std::string& name, const std::string& text) {
-  if (name == "metrics" || name == "notify_command" || name == "notify_url") return text == "off" ? "" : text;
+std::optional<Json> value_from(const std::string& name, const std::string& typed) {
+  const std::string text = ascii_lower(trim_spaces(typed));
+  if (name == "metrics" || name == "notify_command" || name == "notify_url") return text == "off" ? "" : typed;
+  if (name == "policy") return text;
+  if (name == "decay") return decay_from(text);
   if (text == "on") return true;
   if (text == "off") return false;
   if (name == "speed" && text == "measured") return 0;
@@ -52,12 +68,12 @@ int empty_node(const char* op, bool json, std::optional<u32> kill_after_s = {}) 
   if (kill_after_s) request["kill_after_s"] = *kill_after_s;
   const auto answer = ask_for_work(request, op);
   if (!answer) return 1;
-  if (json) fmt::print("{}\n", answer->dump());
+  if (json) print_json(*answer);
   if (!answer->value("ok", false)) return refused(*answer);
   if (json) return 0;
-  fmt::print("{} {}\n", answer->value("moved", 0), *op == 'b' ? "brought home" : "sent home");
+  print_line("{} {}", answer->value("moved", 0), *op == 'b' ? "brought home" : "sent home");
   for (const Json& guest : answer->value("ended", Json::array()))
-    fmt::print("process {} of {} was ended\n", guest.value("pid", 0), guest.value("home", ""));
+    print_line("process {} of {} was killed", guest.value("pid", 0), guest.value("home", ""));
   return 0;
 }
 
@@ -72,7 +88,7 @@ std::optional<Json> node_of(const std::string& which) {
     return std::nullopt;
   }
   if (const Json* node = node_named(*answer, which)) return *node;
-  say_reason(fmt::format("no node {} known here (see omctl nodes)", which));
+  say_reason(fmt::format("no node {} is known here (see omctl nodes)", which));
   return std::nullopt;
 }
 
@@ -88,7 +104,10 @@ int say(const About& about, const Json& node, const std::string& text, Json valu
     values["id"] = node.value("id", 0);
     values["name"] = node.value("name", "");
   }
-  fmt::print("{}\n", about.json ? values.dump() : text);
+  if (about.json)
+    print_json(values);
+  else
+    print_line("{}", text);
   return 0;
 }
 
@@ -114,13 +133,11 @@ constexpr Question kQuestions[] = {
      [](const NodeFacts& n) {
        return Json{{"speed", n.speed}};
      }},
-    {"getmem", "memory that programs could still have, and all of it, in MB",
-     [](const NodeFacts& n) { return of_total(n.free_bytes, n); },
+    {"getmem", "available and total memory, in MB", [](const NodeFacts& n) { return of_total(n.free_bytes, n); },
      [](const NodeFacts& n) {
        return Json{{"free_bytes", n.free_bytes}, {"total_bytes", n.total_bytes}};
      }},
-    {"getfree", "memory in nobody's use, and all of it, in MB",
-     [](const NodeFacts& n) { return of_total(n.real_free_bytes, n); },
+    {"getfree", "unused and total memory, in MB", [](const NodeFacts& n) { return of_total(n.real_free_bytes, n); },
      [](const NodeFacts& n) {
        return Json{{"real_free_bytes", n.real_free_bytes}, {"total_bytes", n.total_bytes}};
      }},
@@ -190,16 +207,16 @@ int get_decay(bool json) {
   if (!answer) return 1;
   if (!answer->value("ok", false)) return refused(*answer);
   if (json)
-    fmt::print("{}\n", answer->dump());
+    print_json(*answer);
   else
-    fmt::print("{} {} {}\n", answer->value("interval_ms", 0) / 1000.0, answer->value("slow", 0),
+    print_line("{} {} {}", answer->value("interval_ms", 0) / 1000.0, answer->value("slow", 0),
                answer->value("fast", 0));
   return 0;
 }
 
 // What means nothing to omig says so, and fails: a script that counts on it must not go on.
 int without_meaning(const std::string& what, const std::string& instead) {
-  say_reason(what + " means nothing to omig: " + instead);
+  say_reason(what + " has no equivalent in omig: " + instead);
   return 1;
 }
 
@@ -212,17 +229,18 @@ int change_setting(const std::string& name, const Json& value) {
 }
 
 int set_main(const cli::Words& words) {
-  CLI::App app{"what this node may do: show or change", "omctl set"};
+  CLI::App app{"show or change this node's settings", "omctl set"};
   std::string name, text;
   bool json = false;
-  app.add_option(
-      "NAME", name,
-      "block, stay, lstay, quiet, mptcp, mixed_cpus, cache, speed, gateways, patience, or a limit: guests, "
-      "guests_per_home, guests_per_user, guest_mb, guest_cpu, owner_load, grace; or remote_admin, metrics, "
-      "notify_command, notify_url (default: show all)");
+  app.add_option("NAME", name,
+                 "balance, policy, block, stay, lstay, quiet, mptcp, mixed_cpus, cache, speed, gateways, patience, "
+                 "decay, or a limit: guests, "
+                 "guests_per_home, guests_per_user, guest_mb, guest_cpu, owner_load, grace; or remote_admin, metrics, "
+                 "notify_command, notify_url (default: show all)");
   app.add_option(
       "VALUE", text,
-      "on or off; speed: a number, 1 is the reference, or measured; gateways: 0 to 2; patience: seconds; a limit: a "
+      "on or off; policy: its name; decay: SECONDS,SLOW,FAST; speed: a number, 1 is the reference, or measured; "
+      "gateways: 0 to 2; patience: seconds; a limit: a "
       "number, 0 is none; metrics: ADDRESS:PORT or off; notify_command, notify_url: a shell command, a URL, or off");
   cli::json_flag(app, json);
   cli::example(app, "  omctl set\n  omctl set block on\n  omctl set speed measured");
@@ -231,7 +249,8 @@ int set_main(const cli::Words& words) {
   if (!text.empty()) {
     const auto value = value_from(name, text);
     if (!value) {
-      fmt::print(stderr, "omctl set: {} is on, off or a number, not {} (omctl set --help)\n", name, text);
+      print_error_line("omctl set: the value of {} must be {}, not {} (omctl set --help)", name,
+                       name == "decay" ? "SECONDS,SLOW,FAST" : "on, off or a number", text);
       return kUsageError;
     }
     request = {{"op", "set"}, {name, *value}};
@@ -239,19 +258,18 @@ int set_main(const cli::Words& words) {
   const auto answer = ask_homed(request);
   if (!answer) return 1;
   if (!answer->value("ok", false)) {
-    if (json) fmt::print("{}\n", answer->dump());
+    if (json) print_json(*answer);
     return refused(*answer);
   }
   Json settings = answer->at("settings");
   if (!name.empty() && !settings.contains(name)) {
-    const std::string reason = fmt::format("no setting {} (omctl set shows them)", name);
-    if (json)
-      fmt::print("{}\n", Json{{"ok", false}, {"reason", reason}}.dump(-1, ' ', false, Json::error_handler_t::replace));
+    const std::string reason = fmt::format("there is no setting {}; omctl set lists them", name);
+    if (json) print_json(Json{{"ok", false}, {"reason", reason}});
     say_reason(reason);
     return 1;
   }
   if (json) {
-    fmt::print("{}\n", answer->dump());
+    print_json(*answer);
   } else if (name.empty()) {
     print_settings(settings);
   } else if (text.empty()) {
@@ -273,7 +291,7 @@ int expel_main(const cli::Words& words) {
   CLI::App app{"send all guests home and let none in; returns when it is done", "omctl expel"};
   bool json = false;
   std::optional<u32> kill_after_s;
-  app.add_option("--kill-after", kill_after_s, "end the guests that are still here after so long")
+  app.add_option("--kill-after", kill_after_s, "kill the guests that are still here after this time")
       ->type_name("SECONDS")
       ->check(cli::whole_number(0, 600));
   cli::json_flag(app, json);
@@ -283,7 +301,7 @@ int expel_main(const cli::Words& words) {
 }
 
 int mosctl_main(const cli::Words& words) {
-  CLI::App app{"tell and ask a node, by openMosix' words", "mosctl"};
+  CLI::App app{"control and query a node with openMosix' commands", "mosctl"};
   app.require_subcommand(1);
   cli::example(app, "  mosctl expel\n  mosctl getload node3\n  mosctl setdecay 60 900 205");
   int status = 0;
@@ -306,20 +324,20 @@ int mosctl_main(const cli::Words& words) {
   add("lstay", "none of its own processes leaves by itself", [] { return change_setting("lstay", true); });
   add("nolstay", "its own processes may leave", [] { return change_setting("lstay", false); });
   add("quiet", "do not tell the others this node's load", [] { return change_setting("quiet", true); });
-  add("noquiet", "tell it", [] { return change_setting("quiet", false); });
+  add("noquiet", "tell the others this node's load", [] { return change_setting("quiet", false); });
   for (const char* name : {"mfs", "nomfs"})
-    add(name, "the cluster's file system: omig has none", [name] {
-      return without_meaning(name, "files are reached at their process' home, with no file system of its own");
-    });
-  add("bring", "all of its own processes home; they stay then (lstay)", [] { return empty_node("bring", false); });
-  add("expel", "all guests home; none comes any more (block)", [] { return empty_node("expel", false); });
+    add(name, "the cluster's file system: omig has none",
+        [name] { return without_meaning(name, "a process uses the files of its home node"); });
+  add("bring", "bring this node's processes home and keep them here (lstay)",
+      [] { return empty_node("bring", false); });
+  add("expel", "send all guests home and accept no more (block)", [] { return empty_node("expel", false); });
   for (const Question& each : kQuestions)
     about_node(each.name, each.summary, [&each](const About& which) { return answer_question(which, each); });
   about_node("isup", "yes or no; exit status 0 or 1", is_up);
   about_node("getstatus", "whether it is up, and what it allows", status_main);
   about_node("whois", "number, name and address", who_is);
   u64 speed = 0;
-  add("setspeed", "take its CPUs to be so fast",
+  add("setspeed", "set the speed of this node's CPUs",
       [&speed] { return change_setting("speed", static_cast<double>(speed) / kStandard); })
       ->add_option("N", speed, "10000 is a standard CPU; 0: as measured")
       ->type_name("N")
@@ -327,18 +345,20 @@ int mosctl_main(const cli::Words& words) {
       ->check(cli::whole_number(0, 1'000'000));
   double interval_s = 0;
   u32 slow = 0, fast = 0;
-  CLI::App* decay =
-      add("setdecay", "how fast what processes did is forgotten", [&] { return set_decay(interval_s, slow, fast); });
+  CLI::App* decay = add("setdecay", "set how fast the statistics of processes decay",
+                        [&] { return set_decay(interval_s, slow, fast); });
   decay->add_option("INTERVAL", interval_s, "seconds")->required()->check(CLI::Range(0.1, 3600.0));
   decay->add_option("SLOW", slow, "per mille kept each interval, usually")
       ->required()
       ->check(cli::whole_number(0, 1000));
-  decay->add_option("FAST", fast, "the same of fast ones")->required()->check(cli::whole_number(0, 1000));
+  decay->add_option("FAST", fast, "the same for processes with fast decay")
+      ->required()
+      ->check(cli::whole_number(0, 1000));
   CLI::App* const asks_decay =
       add("getdecay", "interval in seconds, slow and fast per mille", [&about] { return get_decay(about.json); });
   cli::json_flag(*asks_decay, about.json);
   add("gettune", "openMosix' costs of its network: omig measures instead", [] {
-    return without_meaning("gettune", "what calls and moves cost is measured (omctl why, omctl log tell the figures)");
+    return without_meaning("gettune", "it measures the cost of calls and moves; omctl why --verbose shows the figures");
   });
   for (const char* name : {"getyard", "setyard"})
     add(name, "openMosix' unit of speeds: omig has its own", [name] {

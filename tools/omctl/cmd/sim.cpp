@@ -146,10 +146,10 @@ int sim_main(const cli::Words& words) {
         ->check(CLI::PositiveNumber);
     command->add_option("--seed", s.seed, "the first seed")->type_name("N");
     command->add_option("--seeds", o.seeds, "runs per figure")->type_name("N")->check(CLI::Range(1, 1'000));
-    command->add_option("--time", s.time_s, "for so long processes arrive")
+    command->add_option("--time", s.time_s, "for how long processes arrive")
         ->type_name("SECONDS")
         ->check(CLI::PositiveNumber);
-    command->add_option("--warm", s.warm_s, "so long is not measured")->type_name("SECONDS");
+    command->add_option("--warm", s.warm_s, "warm-up time that is not measured")->type_name("SECONDS");
     command->add_option("--trees", s.trees, "share of the work that is fork trees")
         ->type_name("SHARE")
         ->check(CLI::Range(0.0, 1.0));

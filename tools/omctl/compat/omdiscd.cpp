@@ -143,7 +143,8 @@ class Discovery {
     if (!own) return;
     const std::string form = own->value("form", "");
     const std::string node = own->value("node", "");
-    if (form == "map") throw Over(node + " goes by a map, which is not mixed with discovery: omctl map off first");
+    if (form == "map")
+      throw Over(node + " uses a map, which cannot be combined with discovery; run omctl map off first");
     if (form == "alone" && joined_) throw Over(node + " has left its cluster");
     const auto at = Endpoint::parse(own->value("address", ""));
     if (!at) return;
@@ -155,7 +156,8 @@ class Discovery {
     if (!nodes || !nodes->value("ok", false)) return;
     known_.clear();
     for (const Json& each : nodes->at("nodes"))
-      if (each.value("state", "") == "up") known_.insert(each.value("endpoint", ""));
+      if (const std::string state = each.value("state", ""); state == "up" || state == "unreachable")
+        known_.insert(each.value("endpoint", ""));
     joined_ = joined_ || known_.size() > 1;
   }
 
@@ -251,7 +253,7 @@ std::optional<Identity> identity_of_homed(int signals) {
     const bool missing = access((kept + "/identity.pem").c_str(), F_OK) != 0 && errno == ENOENT;
     if (!missing) throw Over(error);
     if (signals < 0) throw Over("homed has never run here: start it first, or omdiscd -n, which waits for it");
-    if (!said) log("waits for homed, which has never run here");
+    if (!said) log("waiting for homed, which has never run here");
     pollfd end{signals, POLLIN, 0};
     if (poll(&end, 1, 1000) > 0) return {};
   }
@@ -299,7 +301,7 @@ int omdiscd_main(const cli::Words& words) {
     serve(air, discovery, signals.get());
     return 0;
   } catch (const Over& e) {
-    fmt::print(stderr, "omdiscd: {}\n", e.what());
+    print_error_line("omdiscd: {}", e.what());
     return 1;
   }
 }

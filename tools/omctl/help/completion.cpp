@@ -3,6 +3,7 @@
 
 #include <fmt/format.h>
 
+#include "lib/base/printable.h"
 #include "tools/omctl/client.h"
 #include "tools/omctl/table.h"
 #ifdef OMIG_HAVE_LAB
@@ -16,12 +17,9 @@ namespace {
 constexpr milliseconds kPatience{1000};  // somebody has pressed a key and waits
 
 // A word, and behind a tab what it is; control characters would end the line too early.
-void print_choice(const std::string& word, std::string about) {
+void print_choice(const std::string& word, const std::string& about) {
   constexpr size_t kLongest = 60;
-  about.resize(std::min(about.size(), kLongest));
-  for (char& c : about)
-    if (static_cast<unsigned char>(c) < ' ') c = ' ';
-  fmt::print("{}\t{}\n", word, about);
+  fmt::print("{}\t{}\n", printable(word), printable(about, kLongest));
 }
 
 int print_choices(const char* op) {

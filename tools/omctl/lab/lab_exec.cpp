@@ -25,7 +25,8 @@ Fd open_namespaces(const Lab& lab, const Node& node) {
   for (pid_t pid : {node.holder, living_homed(lab, node)})
     if (Fd pidfd = open_member(pid, lab.dir)) return pidfd;
   throw LabError(
-      fmt::format("{} is gone (neither its holder {} nor its homed lives): omctl lab down --dir {}, then up again",
+      fmt::format("{} is gone (neither its namespace holder {} nor its homed runs); run omctl lab down --dir {} and "
+                  "start the lab again",
                   node.name(), node.holder, lab.dir.string()));
 }
 

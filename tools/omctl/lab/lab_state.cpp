@@ -327,7 +327,7 @@ int nodes_seen(const fs::path& state_dir, milliseconds timeout) {
   if (!answer || !answer->is_object() || !answer->contains("nodes")) return -1;
   int seen = 0;
   for (const nlohmann::json& node : answer->at("nodes"))
-    if (node.is_object() && node.value("state", "") == "up") ++seen;
+    if (node.is_object() && (node.value("state", "") == "up" || node.value("state", "") == "unreachable")) ++seen;
   return seen;
 }
 

@@ -348,7 +348,7 @@ int restart(const Options& options, const std::string& node_text) {
   lab = load(options.dir);
   const Node& wanted = lab.node(node_text);
   if (pid_t pid = living_homed(lab, wanted))
-    throw LabError(fmt::format("{}'s homed lives (pid {})", wanted.name(), pid));
+    throw LabError(fmt::format("{}'s homed is still running (pid {}); stop it first", wanted.name(), pid));
   for (Node& node : lab.nodes)
     if (node.id == wanted.id) node.homed = start_homed(lab, node);
   save(lab);

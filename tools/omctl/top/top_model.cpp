@@ -7,6 +7,7 @@
 #include <cmath>
 #include <utility>
 
+#include "lib/base/printable.h"
 #include "lib/base/types.h"
 
 namespace omig {
@@ -24,15 +25,9 @@ struct Bar {
   bool up = false;
 };
 
-std::string plain(std::string text) {
-  for (char& c : text)
-    if (c < ' ' || c > '~') c = '?';
-  return text;
-}
-
 Bar bar_of(const Json& n, char metric) {
   Bar bar;
-  bar.name = plain(n.value("name", ""));
+  bar.name = printable_ascii(n.value("name", ""));
   bar.id = fmt::format("{}", n.value("id", 0));
   bar.up = n.value("state", "") == "up";
   const auto megabytes = [&](const char* key) { return n.value(key, 0.0) / (1 << 20); };
@@ -171,9 +166,10 @@ std::vector<std::string> top_processes(const Json& ps, TopView& view, size_t row
   std::vector<std::string> all;
   const auto line = [&](const Json& p, const std::string& where, const std::string& moves) {
     const u64 seconds = p.value("cpu_ms", u64{0}) / 1000;
-    all.push_back(fmt::format("{:>7} {:<20} {:>5} {:>6} {:>6}:{:02} {}", p.value("pid", 0), plain(where).substr(0, 20),
-                              moves, fmt::format("{:.2f}", p.value("demand", 0.0)), seconds / 60, seconds % 60,
-                              plain(p.value("command", ""))));
+    all.push_back(fmt::format("{:>7} {:<20} {:>5} {:>6} {:>6}:{:02} {}", p.value("pid", 0),
+                              printable_ascii(where).substr(0, 20), moves,
+                              fmt::format("{:.2f}", p.value("demand", 0.0)), seconds / 60, seconds % 60,
+                              printable_ascii(p.value("command", ""))));
   };
   if (ps.contains("processes"))
     for (const Json& p : ps["processes"]) line(p, p.value("node", ""), fmt::format("{}", p.value("moves", 0)));

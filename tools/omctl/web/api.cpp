@@ -33,7 +33,7 @@ class Homed {
     const std::string dir = default_state_dir();
     if (!client_ && error_ == ENOTCONN) return refusal(fmt::format("homed is not running at {}", dir), "no homed");
     if (!client_)
-      return refusal(fmt::format("cannot speak to homed at {}: {}", dir, std::strerror(error_)), "no homed");
+      return refusal(fmt::format("cannot connect to homed at {}: {}", dir, std::strerror(error_)), "no homed");
     if (std::optional<Json> answer = client_->ask(request, timeout)) return std::move(*answer);
     // A late answer must not be taken for that of the next request.
     error_ = client_->error();
@@ -183,7 +183,7 @@ Json call_lock(const Json& arguments) {
 Json call_node(const Json& arguments) {
   const std::string node = text_field(arguments, "node"), action = text_field(arguments, "action");
   if (action != "block" && action != "unblock" && action != "drain" && action != "forget")
-    return refusal("the action is block, unblock, drain or forget", "invalid");
+    return refusal("the action must be block, unblock, drain or forget", "invalid");
   Homed homed;
   if (action == "forget") return homed.ask({{"op", "forget"}, {"node", node}});
   if (node != text_field(homed.ask({{"op", "ping"}}), "node"))

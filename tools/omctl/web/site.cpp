@@ -6,6 +6,7 @@
 
 #include <algorithm>
 
+#include "lib/base/printable.h"
 #include "tools/omctl/web/api.h"
 #include "tools/omctl/web/assets.h"
 
@@ -23,7 +24,15 @@ std::string in_lower_case(std::string text) {
   return text;
 }
 
-http::Response json_response(const Json& answer) {
+// A browser obeys the characters that reverse the direction of text.
+void make_printable(Json& json) {
+  if (json.is_string()) json = printable(json.get_ref<const std::string&>());
+  if (json.is_structured())
+    for (Json& part : json) make_printable(part);
+}
+
+http::Response json_response(Json answer) {
+  make_printable(answer);
   return {.content_type = "application/json", .body = answer.dump(-1, ' ', false, Json::error_handler_t::replace)};
 }
 

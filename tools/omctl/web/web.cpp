@@ -10,6 +10,7 @@
 
 #include "lib/base/paths.h"
 #include "lib/base/printable.h"
+#include "lib/base/typed_text.h"
 #include "lib/os/file.h"
 #include "tools/omctl/client.h"
 #include "tools/omctl/cmd/commands.h"
@@ -48,8 +49,8 @@ Expected<std::string> secret_from(const std::string& path) {
   if (!file || fstat(file.get(), &facts) != 0) return cannot("read");
   if ((facts.st_mode & 077) != 0 || (facts.st_uid != geteuid() && facts.st_uid != 0))
     return failure(fmt::format("other users have access to {}; remove it, and a new secret is made", path));
-  std::string secret = read_to_end(file.get(), kSecretDigits + 2).value_or("");
-  if (secret.ends_with('\n')) secret.pop_back();
+  constexpr size_t kMaxFileBytes = 4'096;
+  std::string secret(trim_spaces(decode_text_file(read_to_end(file.get(), kMaxFileBytes).value_or(""))));
   if (secret.size() != kSecretDigits || secret.find_first_not_of("0123456789abcdef") != std::string::npos)
     return failure(
         fmt::format("{} does not hold {} hex digits; remove it, and a new secret is made", path, kSecretDigits));
@@ -67,7 +68,7 @@ std::vector<std::string> host_names(const Arguments& arguments, const http::Addr
 }
 
 int fail_with(const std::string& reason) {
-  say_reason(printable(reason));
+  say_reason(reason);
   return 1;
 }
 

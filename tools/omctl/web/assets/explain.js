@@ -58,7 +58,7 @@ function reasonForArrival(stay) {
 function reasonToStayHome(task, cluster, why = {}) {
   const { settings } = cluster.state;
   if (why.can_move === false && why.reason) {
-    return why.reason === "another user's process" ? "it was started there" : `it cannot move: ${why.reason}`;
+    return why.reason === "it is another user's process" ? "it was started there" : `it cannot move: ${why.reason}`;
   }
   if (task.entry.locked) return "it is locked";
   if (settings.balance === false) return "it was started there, and this node moves nothing by itself";

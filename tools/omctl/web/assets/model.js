@@ -8,7 +8,7 @@ export function taskKey(home, pid) {
 
 /** @param {NodeEntry} entry @returns {NodeStatus} */
 function statusOf(entry) {
-  if (entry.state !== "up") return entry.state === "down" ? "down" : "incompatible";
+  if (entry.state !== "up") return entry.state === "version mismatch" ? "incompatible" : "down";
   if (entry.quiet) return "quiet";
   return entry.accepts ? "up" : "blocked";
 }
