@@ -1,0 +1,189 @@
+#!/usr/bin/python3 -B
+# SPDX-License-Identifier: Apache-2.0
+"""The names, addresses and stored state of nodes."""
+import ctypes
+import json
+import os
+import shutil
+import socket
+import subprocess
+import unittest
+
+import support
+from lone_homed import LoneHomed, free_address
+from support import OMCTL, Json, Node, wait_for
+
+
+def node_options(number: int, listen: str) -> list[str]:
+    return ["--id", str(number), "--name", f"n{number}", "--listen", listen]
+
+
+def view_of(node: Node) -> list[tuple[int, str, str]]:
+    return sorted((each["id"], each["endpoint"], each["state"]) for each in node.ask("nodes")["nodes"])
+
+
+class Settings(unittest.TestCase):
+    def setUp(self) -> None:
+        self.options = node_options(1, free_address())
+        self.homed = self.enterContext(LoneHomed(*self.options))
+
+    def settings(self) -> Json:
+        return self.homed.ask("settings")["settings"]
+
+    def stored(self) -> Json:
+        return json.loads((self.homed.dir / "settings.json").read_text())
+
+    def test_everything_that_is_listed_can_be_set(self) -> None:
+        listed = dict(line.split(None, 1) for line in self.homed.omctl("set").stdout.splitlines())
+        self.assertLessEqual({"policy", "balance", "decay"}, listed.keys())
+        for name, value in {**listed, "decay": "60,900,205"}.items():
+            self.homed.omctl("set", name, value)
+        self.assertEqual(self.settings()["decay"], {"interval": 60000, "slow": 900, "fast": 205})
+
+    def test_policy_and_balance_take_effect_and_are_stored(self) -> None:
+        self.homed.omctl("set", "policy", "openmosix")
+        self.homed.omctl("set", "balance", "Off")
+        for _ in range(2):
+            self.assertEqual((self.homed.ask("nodes")["nodes"][0]["policy"], self.settings()["balance"]),
+                             ("openmosix", False))
+            self.homed.restart(*self.options)
+        self.assertIn("choose one of home,", self.homed.omctl("set", "policy", "best", check=False).stderr)
+        self.homed.ask("policy", name="home")
+        self.homed.omctl("set", "block", "on")
+        self.assertEqual((self.settings()["policy"], self.stored()["policy"]), ("home", "openmosix"))
+
+    def test_newer_settings_are_stored_only_when_they_are_set(self) -> None:
+        newer = {"cache", "remote_admin", "policy", "balance"}
+        self.homed.omctl("set", "block", "on")
+        self.assertEqual(newer & self.stored().keys(), set())
+        self.homed.ask("set", cache=False, remote_admin=True)
+        self.homed.restart(*self.options)
+        self.assertEqual((self.settings()["cache"], self.settings()["remote_admin"]), (False, True))
+
+    def test_an_overridden_flag_says_how_to_change_the_setting(self) -> None:
+        self.homed.ask("set", policy="home", balance=True, speed=2)
+        self.homed.restart(*self.options, "--policy", "home", "--speed", "2")
+        self.assertNotIn("ignoring", self.homed.log())
+        self.homed.restart(*self.options, "--policy", "openmosix", "--no-balance", "--speed", "3")
+        for flag, cure in ("--policy openmosix", "policy openmosix"), ("--no-balance", "balance off"), \
+                          ("--speed 3", "speed measured"):
+            self.assertRegex(self.homed.log(), f"ignoring {flag}, .* run `omctl set {cure}`")
+            self.homed.omctl("set", *cure.split())
+        self.assertEqual((self.settings()["policy"], self.settings()["balance"]), ("openmosix", False))
+        self.assertEqual(self.homed.ask("nodes")["nodes"][0]["speed"], 3)
+
+    def test_an_overridden_flag_says_how_to_change_the_membership(self) -> None:
+        before, after = free_address(), free_address()
+        other = self.enterContext(LoneHomed(*node_options(2, before)))
+        other.omctl("join", self.homed.token())
+        other.restart(*node_options(2, before))
+        self.assertNotIn("ignoring", other.log())
+        changed = ["--id", "5", "--name", "n2", "--listen", after]
+        other.restart(*changed)
+        self.assertRegex(other.log(), f"ignoring --id 5 and --listen {after}, .* node 2 at {before}; .* remove "
+                                      f"{other.dir}/membership.json .* `omctl join HOST`")
+        (other.dir / "membership.json").unlink()
+        other.restart(*changed)
+        other.omctl("join", self.options[-1])
+        self.assertEqual(view_of(self.homed), [(1, self.options[-1], "up"), (5, after, "up")])
+
+
+class OwnNetwork(unittest.TestCase):
+    """Each test has a network and a host name of its own, at first with nothing but loopback."""
+
+    def setUp(self) -> None:
+        new_network, new_host_name = 0x40000000, 0x04000000
+        if ctypes.CDLL(None).unshare(new_network | new_host_name) != 0:
+            self.skipTest("needs root to make namespaces")
+        self.ip("link set lo up")
+
+    def ip(self, words: str) -> None:
+        subprocess.run(["ip", *words.split()], check=True)
+
+    def test_host_names_of_any_length_work_and_remain_different(self) -> None:
+        names = ["compute-" + "x" * 43 + ".example.org" + last for last in "ab"] + ["y" * 31]
+        self.assertEqual(len(names[0]), 64)
+        nodes = []
+        for number, name in enumerate(names, 1):
+            socket.sethostname(name)
+            homed = LoneHomed("--id", str(number), "--listen", f"127.0.0.{number}", "--no-balance")
+            nodes.append(self.enterContext(homed))
+        for node in nodes[1:]:
+            node.omctl("join", nodes[0].token())
+        short = [node.ask("ping")["node"] for node in nodes]
+        self.assertRegex(short[0], r"\Acompute-x{14}-[0-9a-f]{8}\Z")
+        self.assertEqual((len(set(short)), short[2]), (3, names[2]))
+        program = subprocess.Popen([OMCTL, "run", "-n", names[1], "--", "cat"], stdin=subprocess.PIPE,
+                                   stdout=subprocess.PIPE, text=True, env=nodes[0].env)
+        self.addCleanup(support.end, program)
+        support.exchange(program)
+        self.assertEqual(nodes[0].omctl("where", program.pid).stdout, short[1] + "\n")
+        for target in 0, 1, 0:
+            self.assertEqual(nodes[0].ask("migrate", pid=program.pid, to=names[target]).get("node"), short[target])
+            support.exchange(program)
+        table = nodes[0].omctl("nodes").stdout.splitlines()
+        self.assertEqual({line.index("127.0.0.") for line in table[1:]}, {table[0].index("ADDRESS")})
+
+    def test_listening_everywhere_gives_a_usable_token(self) -> None:
+        self.ip("address add 192.0.2.1/32 dev lo")
+        founder = self.enterContext(LoneHomed(*node_options(1, "0.0.0.0")))
+        other = self.enterContext(LoneHomed(*node_options(2, "0.0.0.0:7000")))
+        token = founder.token()
+        self.assertTrue(token.startswith("omig-192.0.2.1:7946-"), token)
+        other.omctl("join", token)
+        other.restart(*node_options(2, "0.0.0.0:7000"))
+        for node in founder, other:
+            wait_for("both", lambda: view_of(node) == [(1, "192.0.2.1:7946", "up"), (2, "192.0.2.1:7000", "up")])
+        socket.create_connection(("127.0.0.9", 7000)).close()
+
+    def test_the_address_may_come_after_homed(self) -> None:
+        founder = self.enterContext(LoneHomed(*node_options(1, "0.0.0.0")))
+        self.assertIn("other machines cannot reach", founder.omctl("cluster", "invite").stderr)
+        self.ip("address add 192.0.2.1/32 dev lo")
+        wait_for("a usable token", lambda: founder.token().startswith("omig-192.0.2.1:7946-"))
+
+    def test_a_stored_wildcard_is_not_advertised(self) -> None:
+        self.ip("address add 192.0.2.1/32 dev lo")
+        node = self.enterContext(LoneHomed(*node_options(1, "0.0.0.0")))
+        (node.dir / "membership.json").write_text('{"form": "peers", "id": 1, "listen": "0.0.0.0:7946", "peers": []}')
+        node.restart(*node_options(1, "0.0.0.0"))
+        self.assertEqual(view_of(node), [(1, "192.0.2.1:7946", "up")])
+
+    def test_a_node_at_a_new_address_is_itself(self) -> None:
+        self.ip("address add 192.0.2.2/32 dev lo")
+        founder = self.enterContext(LoneHomed(*node_options(1, "127.0.0.1"), "--peer", "192.0.2.2"))
+        other = self.enterContext(LoneHomed(*node_options(2, "192.0.2.2")))
+        other.omctl("join", founder.token())
+        other.stop()
+        self.ip("address del 192.0.2.2/32 dev lo")
+        other.restart(*node_options(2, "127.0.0.3"))
+        both = [(1, "127.0.0.1:7946", "up"), (2, "127.0.0.3:7946", "up")]
+        wait_for("the new address", lambda: view_of(founder) == both)
+        self.assertNotIn("already taken", other.log())
+        self.assertEqual(founder.ask("nodes")["problems"], [])
+
+    def test_a_clone_with_another_name_is_still_a_duplicate(self) -> None:
+        founder, other = (self.enterContext(LoneHomed(*node_options(number, f"127.0.0.{number}"))) for number in (1, 2))
+        other.omctl("join", founder.token())
+        options = ["--id", "2", "--name", "clone", "--listen", "127.0.0.3"]
+        clone = self.enterContext(LoneHomed(*options))
+        shutil.copy(other.dir / "identity.pem", clone.dir)
+        os.unlink(clone.dir / "authority.pem")
+        clone.restart(*options)
+        self.assertIn("already taken by n2", clone.omctl("join", "127.0.0.1", check=False).stderr)
+
+    def test_a_node_that_cannot_be_reached_is_not_up(self) -> None:
+        founder, other = (self.enterContext(LoneHomed(*node_options(number, f"127.0.0.{number}"))) for number in (1, 2))
+        other.omctl("join", founder.token())
+        other.stop()
+        answer = wait_for("a problem", lambda: (seen := founder.ask("nodes"))["problems"] and seen)
+        self.assertEqual(answer["nodes"][1]["state"], "unreachable")
+        self.assertRegex(founder.omctl("nodes").stdout, r"n2 +127.0.0.2:7946 +(unreachable|down) ")
+        self.assertRegex(founder.omctl("check", check=False).stdout, "n2 is (unreachable|down)")
+        other.restart(*node_options(2, "127.0.0.2"))
+        answer = wait_for("its return", lambda: (seen := founder.ask("nodes"))["nodes"][1]["state"] == "up" and seen)
+        self.assertEqual(answer["problems"], [])
+
+
+if __name__ == "__main__":
+    support.main()
