@@ -25,6 +25,7 @@ node_sources = files(
   'cluster/round_trip.cpp',
   'node/speed.cpp',
   'node/utilisation.cpp',
+  'cluster/overridden_flags.cpp',
 )
 node_lib = static_library('omig_node', node_sources, include_directories: root_inc,
   dependencies: [cluster_dep, fmt_dep, json_dep, link_dep, reasons_dep])

@@ -16,6 +16,11 @@ constexpr i64 kReplaceAfter_ms = 240'000;
 constexpr size_t kRegularAmongMany = 4;
 constexpr milliseconds kConnectTimeout{3'000};
 
+u64 incarnation_at(const cluster::Window& window, Endpoint peer) {
+  const auto at = std::ranges::find(window.all(), peer, [](const auto& each) { return each.second.entry.endpoint; });
+  return at == window.all().end() ? 0 : at->second.entry.incarnation;
+}
+
 }  // namespace
 
 void Neighbours::set_configured(std::set<Endpoint> configured) {
@@ -34,9 +39,21 @@ void Neighbours::hurry() {
 }
 
 void Neighbours::note_problem(Endpoint peer, std::string text) {
+  if (!text.empty() && doors_.is_vacated(peer)) return;
+  if (!text.empty()) failed_incarnations_[peer] = incarnation_at(d_.window, peer);
   if (d_.problems[peer] == text) return;
-  log("peer {}: {}", peer.text(), text.empty() ? "in touch" : text);
+  log("peer {}{}", peer.text(), text.empty() ? " is reachable" : ": " + text);
   d_.problems[peer] = std::move(text);
+}
+
+void Neighbours::forget_outdated_problems() {
+  std::erase_if(failed_incarnations_, [&](const auto& failed) {
+    const auto problem = d_.problems.find(failed.first);
+    if (problem == d_.problems.end() || problem->second.empty()) return true;
+    if (!doors_.is_vacated(failed.first) && incarnation_at(d_.window, failed.first) <= failed.second) return false;
+    d_.problems.erase(problem);
+    return true;
+  });
 }
 
 std::set<Endpoint> Neighbours::candidates() const {
@@ -49,7 +66,7 @@ std::set<Endpoint> Neighbours::candidates() const {
 void Neighbours::add(Endpoint at, bool is_regular) {
   std::shared_ptr<Neighbour>& neighbour = neighbours_[at];
   if (!neighbour) neighbour = std::make_shared<Neighbour>(Neighbour{.at = at, .is_regular = false, .is_due = true});
-  if (is_regular && !std::exchange(neighbour->is_regular, true)) neighbour->added_ms = now_ms();
+  neighbour->is_regular = neighbour->is_regular || is_regular;
 }
 
 Neighbours::Map::iterator Neighbours::drop(Map::iterator neighbour) {

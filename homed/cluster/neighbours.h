@@ -10,6 +10,7 @@
 #include <set>
 
 #include "homed/daemon.h"
+#include "lib/cluster/doors.h"
 #include "lib/cluster/seed.h"
 
 namespace omig {
@@ -26,7 +27,6 @@ struct Neighbour {
   bool is_in_call = false;
   bool is_due = false;
   bool has_failed = false;
-  i64 added_ms = 0;
   i64 called_ms = 0;
 };
 
@@ -35,7 +35,8 @@ class Neighbours {
   // It exchanges gossip on a connection, and returns false if that is of no more use.
   using Exchange = std::function<awaitable<bool>(Neighbour&)>;
 
-  Neighbours(Daemon& daemon, Exchange exchange) : d_(daemon), exchange_(std::move(exchange)) {}
+  Neighbours(Daemon& daemon, const cluster::Doors& doors, Exchange exchange)
+      : d_(daemon), doors_(doors), exchange_(std::move(exchange)) {}
 
   awaitable<void> run();
   // These are tried even if gossip does not know them. It also ends the silence after say_goodbye().
@@ -46,6 +47,8 @@ class Neighbours {
   awaitable<void> say_goodbye();
   // Records and logs why a node cannot be talked to. An empty text says that it can.
   void note_problem(Endpoint peer, std::string text);
+  // A failure to reach a node says nothing once that node has started again, at this address or another.
+  void forget_outdated_problems();
 
  private:
   using Map = std::map<Endpoint, std::shared_ptr<Neighbour>>;
@@ -61,11 +64,13 @@ class Neighbours {
   awaitable<void> call(std::shared_ptr<Neighbour> neighbour);
 
   Daemon& d_;
+  const cluster::Doors& doors_;
   const Exchange exchange_;
   asio::steady_timer timer_{d_.io};
   cluster::Chance chance_{std::random_device()()};
   std::set<Endpoint> configured_;
   Map neighbours_;
+  std::map<Endpoint, u64> failed_incarnations_;  // Each node with a problem was in this one at its last failure.
   bool is_silent_ = false;
   u32 own_digest_ = 0;
   i64 stepped_ms_ = 0, probed_ms_ = 0, offered_ms_ = 0;

@@ -96,8 +96,8 @@ class Peers {
   Daemon& d_;
   std::function<void()> on_news_;
   Acceptor acceptor_, next_;
-  Neighbours neighbours_{d_, [this](Neighbour& neighbour) { return exchange(neighbour); }};
   cluster::Doors doors_;
+  Neighbours neighbours_{d_, doors_, [this](Neighbour& neighbour) { return exchange(neighbour); }};
   Hosts hosts_{d_, [this](const Json& request, const Json& peer) { return admission(request, peer); }};
   bool leaving_ = false;
   cluster::Tokens tokens_{32};         // arrivals that are agreed to per second
