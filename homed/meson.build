@@ -3,6 +3,7 @@
 reasons_sources = files(
   'process/proc.cpp',
   'node/cache.cpp',
+  'process/limits.cpp',
   'process/permission.cpp',
   'process/reasons.cpp',
   'process/sharing.cpp',

@@ -4,8 +4,8 @@
 
 check_image.py engine FILE [--stamp OUT]: static, at its fixed address, file offset == memory offset, no writable segment,
 no dynamic section, no TLS, no undefined symbol, no relocation.
-check_image.py library FILE: at most 256 KiB, needs no library, no undefined symbol but four weak ones, no TLS, exports
-nothing but the functions of CPU time.
+check_image.py library FILE: at most 256 KiB, needs no library, no undefined symbol but some weak ones, no TLS, exports
+nothing but EXPORTED.
 """
 import struct
 import sys
@@ -16,8 +16,9 @@ DT_NEEDED = 1
 ENGINE_BASE = 0x480000000000
 ENGINE_HEAD_MARK = 0x656847494D4F  # the version is above it
 LIBRARY_BYTES = 256 * 1024
-EXPORTED = {'clock', 'clock_gettime', 'getrusage', 'times', 'wait3', 'wait4'}
-WEAK = {'dlsym', '__environ', '__errno_location', '__register_atfork'}
+EXPORTED = {'clock', 'clock_gettime', 'getrusage', 'times', 'wait3', 'wait4', '__asan_default_options', 'chroot',
+            'execl', 'execle', 'execlp', 'execv', 'execve', 'execvp', 'execvpe', 'fexecve', 'posix_spawn', 'posix_spawnp'}
+WEAK = {'dlsym', '__environ', '__errno_location', '__register_atfork', 'dlvsym', '__msan_init', '__tsan_init'}
 
 
 class Elf:

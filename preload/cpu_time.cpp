@@ -39,7 +39,7 @@ struct Timeval {
 };
 struct Rusage {
   Timeval user, system;
-  i64 rest[14];
+  i64 peak_kib, unused[3], minor_faults, major_faults, rest[8];
 };
 static_assert(sizeof(Rusage) == 144);
 struct Tms {
@@ -62,6 +62,12 @@ void add(Rusage* to, const CpuTime& used) {
   add(&to->system, used.system_ns);
 }
 
+void add(Rusage* to, const image::MemoryUse& use) {
+  if (static_cast<i64>(use.peak_kib) > to->peak_kib) to->peak_kib = static_cast<i64>(use.peak_kib);
+  to->minor_faults += static_cast<i64>(use.minor_faults);
+  to->major_faults += static_cast<i64>(use.major_faults);
+}
+
 // What of the ledger is asked for. `child`: only what came through this one, which has just been waited for.
 struct Wanted {
   bool own = false, children = false;
@@ -71,6 +77,7 @@ struct Wanted {
 
 struct Elsewhere {
   CpuTime own, children;
+  image::MemoryUse memory;  // This is the children's if they are wanted, and otherwise the process' own.
   bool operator==(const Elsewhere& other) const {
     return own.total_ns() == other.own.total_ns() && children.total_ns() == other.children.total_ns();
   }
@@ -100,11 +107,11 @@ struct Remembered {
   u32 busy;
   i32 pid, tid;
   u64 moves;
-  CpuTime used;
+  Elsewhere used;
 };
 Remembered remembered;
 
-bool recall(i32 pid, i32 tid, u64 moves, CpuTime* used) {
+bool recall(i32 pid, i32 tid, u64 moves, Elsewhere* used) {
   Remembered& r = remembered;
   if (__atomic_exchange_n(&r.busy, 1, __ATOMIC_ACQUIRE) != 0) return false;
   const bool known = r.pid == pid && r.tid == tid && r.moves == moves;
@@ -113,7 +120,7 @@ bool recall(i32 pid, i32 tid, u64 moves, CpuTime* used) {
   return known;
 }
 
-void remember(i32 pid, i32 tid, u64 moves, const CpuTime& used) {
+void remember(i32 pid, i32 tid, u64 moves, const Elsewhere& used) {
   Remembered& r = remembered;
   if (__atomic_exchange_n(&r.busy, 1, __ATOMIC_ACQUIRE) != 0) return;
   r.pid = pid, r.tid = tid, r.moves = moves, r.used = used;
@@ -127,9 +134,9 @@ Elsewhere read_ledger(const Wanted& wanted) {
   Elsewhere sum;
   const i32 pid = static_cast<i32>(sys(__NR_getpid));
   const u64 moves = moves_known();
-  if (recall(pid, wanted.tid, moves, &sum.own)) return sum;
+  if (recall(pid, wanted.tid, moves, &sum)) return sum;
   sum = read_file(wanted);
-  if (moves == moves_known()) remember(pid, wanted.tid, moves, sum.own);
+  if (moves == moves_known()) remember(pid, wanted.tid, moves, sum);
   return sum;
 }
 
@@ -147,19 +154,22 @@ Elsewhere read_file(const Wanted& wanted) {
   alignas(image::UsageRecord) u8 bytes[16 * sizeof(image::UsageRecord)];  // an array of records would be zeroed first
   const auto* records = reinterpret_cast<const image::UsageRecord*>(bytes);
   i32 last_child = 0;
-  bool last_counts = false;
+  bool last_counts = false, memory_counts = false;
   for (;;) {
     const long got = sys(__NR_read, static_cast<u64>(fd), addr(bytes), sizeof bytes);
     if (got <= 0) break;
     for (u64 i = 0; i < static_cast<u64>(got) / sizeof(image::UsageRecord); ++i) {
       const image::UsageRecord& record = records[i];
       const i32 through = image::concerns_through(record, self);
+      if (record.pid == image::kMemoryRecord && memory_counts) sum.memory.add(image::memory_in(record));
+      memory_counts = through == self && !wanted.children;
       if (through == self) {
         if (wanted.own && (wanted.tid == 0 || record.tid == wanted.tid)) sum.own += record.used;
       } else if (through != 0 && wanted.children) {
         if (through != last_child) last_counts = wanted.child != 0 ? through == wanted.child : is_gone(through);
         last_child = through;
         if (last_counts) sum.children += record.used;
+        memory_counts = last_counts;
       }
     }
   }
@@ -249,6 +259,7 @@ int getrusage(int who, Rusage* usage) {
   const Elsewhere more =
       together(wanted, [&] { ret = sys(__NR_getrusage, static_cast<u64>(static_cast<i64>(who)), addr(usage)); });
   if (ret == 0) add(usage, who == kChildren ? more.children : more.own);
+  if (ret == 0) add(usage, who == kThread ? image::MemoryUse{.peak_kib = more.memory.peak_kib} : more.memory);
   return static_cast<int>(result(ret));
 }
 
@@ -279,7 +290,9 @@ int wait4(int pid, int* status, int options, Rusage* usage) {
   Wanted wanted;
   wanted.children = true;
   wanted.child = child;
-  add(usage, read_ledger(wanted).children);
+  const Elsewhere more = read_ledger(wanted);
+  add(usage, more.children);
+  add(usage, more.memory);
   return child;
 }
 

@@ -12,5 +12,7 @@ struct LedgerPath {
 // STATE/usage/PID of the calling process. False: it has none.
 bool find_own_ledger(LedgerPath* path);
 void find_functions_behind();  // by the constructor
+// The constructor calls this for the functions that start programs (exec.cpp).
+void prepare_for_exec(char** environment);
 
 }  // namespace omig

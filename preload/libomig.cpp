@@ -3,7 +3,8 @@
 //
 // Its constructor puts the engine at its address and tells homed that the program exists. Nothing else: no thread, no
 // descriptor, no signal handler, no errno; no symbol that could take the place of the program's own but for the
-// functions of CPU time (cpu_time.cpp), and no writable memory but for what those have to remember. The engine's pages
+// functions of CPU time (cpu_time.cpp), those that start programs (exec.cpp) and AddressSanitizer's default options,
+// and no writable memory but for what those have to remember. The engine's pages
 // are moved out of this library's own mapping by one mremap: they stay file-backed and shared by all processes, and
 // cost no descriptor and no copy. A program whose address space is taken there stays at home.
 //
@@ -22,6 +23,11 @@ extern "C" {
 [[gnu::visibility("hidden")]] extern omig::u8 omig_engine_image_end[];
 [[gnu::weak]] extern char** __environ;
 [[gnu::weak]] int __register_atfork(void (*before)(), void (*parent)(), void (*child)(), void* library);
+[[gnu::weak]] void start_memory_sanitizer() asm("__msan_init");
+[[gnu::weak]] void start_thread_sanitizer() asm("__tsan_init");
+
+// AddressSanitizer ends a program in which another library comes before its own. Ours hides none of its allocator.
+[[gnu::visibility("default")]] const char* __asan_default_options() { return "verify_asan_link_order=0"; }
 }
 
 namespace omig {
@@ -175,13 +181,22 @@ void announce(const Path& directory) {
   sys(__NR_close, static_cast<u64>(fd));
 }
 
+// These sanitizers reserve the engine's addresses, and end the program if they find them taken. So they go first, and
+// the mover puts the engine into their reservation (homed/host/ptrace/inject.cpp). Both may be started twice.
+bool start_sanitizer() {
+  if (start_memory_sanitizer != nullptr) start_memory_sanitizer();
+  if (start_thread_sanitizer != nullptr) start_thread_sanitizer();
+  return start_memory_sanitizer != nullptr || start_thread_sanitizer != nullptr;
+}
+
 // glibc passes a constructor the program's environment, perhaps before it has set its own variable; musl passes
 // nothing, and has.
 void start(int, char**, char** passed) {
   char** const environment = &__environ != nullptr && __environ != nullptr ? __environ : passed;
+  prepare_for_exec(environment);
   const char* disable = find(environment, "OMIG_DISABLE");
   if (disable != nullptr && disable[0] == '1' && disable[1] == 0) return;
-  if (!place_engine() && !engine_is_there()) return;
+  if (!start_sanitizer() && !place_engine() && !engine_is_there()) return;
   const Path directory = state_directory(environment);
   for (u64 i = 0; directory.good() && i <= directory.bytes; ++i) state_directory_at_start[i] = directory.text[i];
   find_functions_behind();

@@ -78,6 +78,14 @@ host_sources = files(
   'syscall/cached_calls.cpp',
   'syscall/descriptor_calls.cpp',
   'syscall/name_calls.cpp',
+  'files/proc_files.cpp',
+  'memory/held_files.cpp',
+  'migrate/extras.cpp',
+  'process/home_watch.cpp',
+  'process/memory_use.cpp',
+  'signal/guest_timers.cpp',
+  'syscall/buffers.cpp',
+  'syscall/timer_calls.cpp',
 )
 host_needs = [cluster_dep, syscalls_dep, image_dep, link_dep, ring_dep, workers_dep, reasons_dep, fmt_dep, json_dep, crypto_dep,
   seccomp_dep, thread_dep]

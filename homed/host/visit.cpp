@@ -82,6 +82,12 @@ void Visit::adopt(Arrived arrived) {
     const image::Thread& captured = image.threads[i];
     processes_.add(adopt_thread(guest, captured, arrived.tids.at(captured.tid), std::move(arrived.links[i])));
   }
+  guest->memory_use.start(image.extras);
+  guest->timers.adopt(image);
+  guest->held_files.adopt();
+  for (const i32 fd : image.extras.proc_fds) guest->proc_files.suspect(HomeFd{fd});
+  if (comes_from_home(image.header))
+    GuestTimers::disarm_at_home(guest->thread(HomeTid{image.threads.front().tid})->deputy, image.extras);
   for (const image::Pending& pending : image.pending) queue_pending(*guest, pending);
   server_.emplace(context_, std::move(arrived.listener));
   guest->signals->start();
@@ -170,12 +176,17 @@ void Visit::on_exit(pid_t tid, int status, const rusage& used) {
   if (thread && thread->guest->pid != tid) return processes_.remove(thread);
   const std::shared_ptr<Guest> guest = thread ? thread->guest : processes_.find_guest(HostTid{tid});
   if (!guest) return;
+  guest->memory_use.on_exit(used);
   guest->on_exit(status, {to_ns(used.ru_utime), to_ns(used.ru_stime)});
   if (!processes_.empty()) sandbox_->reap_inside();
 }
 
 void Visit::on_tick() {
-  for (const auto& guest : processes_.guests()) guest->signals->scan();
+  for (const auto& guest : processes_.guests()) {
+    guest->timers.on_tick();
+    guest->signals->scan();
+    guest->home_watch.on_tick();
+  }
 }
 
 }  // namespace omig::host

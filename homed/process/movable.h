@@ -10,6 +10,11 @@ namespace omig {
 // Checks everything but the mappings.
 Expected<> check_process(pid_t pid, const ReasonsQuery& query);
 
+inline constexpr u32 kMostMappings = 70'000;  // vm.max_map_count is 65530 by default.
+
+// Checks that a process with so many threads and mappings is within every limit that home can know.
+Expected<> check_limits(pid_t pid, u64 threads, u64 mappings);
+
 enum class OtherProcesses {
   visible,
   hidden,  // Memory that they could share is refused with ErrorCode::needs_root.

@@ -250,7 +250,13 @@ Expected<> check_process(pid_t pid, const ReasonsQuery& query) {
 }
 
 std::optional<std::string> why_stays(pid_t pid, const ReasonsQuery& query, MemoryFacts* facts) {
-  auto found = check_process(pid, query).and_then([&] { return check_memory(pid, query, OtherProcesses::visible); });
+  const auto within_limits = [&] {
+    const std::string maps = read_file(proc_file(pid, "maps"), 64 << 20);
+    return check_limits(pid, list_tids(pid).size(), static_cast<u64>(std::ranges::count(maps, '\n')));
+  };
+  auto found = check_process(pid, query).and_then(within_limits).and_then([&] {
+    return check_memory(pid, query, OtherProcesses::visible);
+  });
   if (!found) return found.error().message;
   if (facts != nullptr) *facts = std::move(*found);
   return std::nullopt;

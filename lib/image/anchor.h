@@ -17,12 +17,18 @@ inline constexpr u64 kAnchorAddress = 0x480000100000;  // one page, read-write
 inline constexpr u64 kSlotsAddress =
     0x480100000000;                             // slot i has the window [kSlotsAddress + i * kSlotWindow, +kSlotWindow)
 inline constexpr u64 kSlotWindow = 0x10000000;  // 256 MiB of address space: block, stack, scratch
-inline constexpr u32 kMaxSlots = 1024;          // threads of one process that may be away together
+inline constexpr u32 kMaxSlots = 1024;          // thread slots below the signal relay's; see kHighSlot
 // Files that the guest maps while it is away are mapped here at home, too, so that they are there when it comes back
 // (image.h, Pin).
 inline constexpr u64 kPinsAddress = kSlotsAddress + (kMaxSlots + 1) * kSlotWindow;
 inline constexpr u64 kPinsBytes = 1ull << 38;
-inline constexpr u64 kEngineEnd = kPinsAddress + kPinsBytes;
+// Older engines have only the first kMaxSlots threads' slots, and their other addresses must stay. The slots of further
+// threads therefore lie behind the pins, and their numbers begin here.
+inline constexpr u32 kHighSlot = (kPinsAddress + kPinsBytes - kSlotsAddress) / kSlotWindow;
+inline constexpr u32 kMaxThreads = 5120;  // So many threads of one process can be away together.
+// Returns the slot with this index. Anchor::slots_used counts indexes.
+constexpr u32 slot_at(u32 index) { return index < kMaxSlots ? index : index - kMaxSlots + kHighSlot; }
+inline constexpr u64 kEngineEnd = kSlotsAddress + slot_at(kMaxThreads) * kSlotWindow;
 inline constexpr u64 kSlotMapped = 0x43000;  // bytes of a slot that are mapped at first: block, frame, stack, records
 inline constexpr u64 kAnchorMagic = 0x726f68636e61474f;
 

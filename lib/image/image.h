@@ -10,6 +10,7 @@
 
 #include "lib/base/types.h"
 #include "lib/image/anchor.h"
+#include "lib/image/extras.h"
 #include "lib/image/usage.h"
 #include "lib/wire/link.h"
 
@@ -142,6 +143,7 @@ struct Image {
   std::vector<Thread> threads;
   std::vector<Pending> pending;
   std::vector<File> files;
+  Extras extras;
 };
 
 // A run of pages on the wire, with its bytes behind it; zero bytes ends the image. kRunGone in its address: pages that

@@ -56,6 +56,29 @@ inline i32 concerns_through(const UsageRecord& record, i32 reader) {
   return 0;
 }
 
+// What getrusage says of memory.
+struct MemoryUse {
+  u64 minor_faults = 0;
+  u64 major_faults = 0;
+  u64 peak_kib = 0;
+
+  void add(const MemoryUse& more) {
+    minor_faults += more.minor_faults;
+    major_faults += more.major_faults;
+    if (more.peak_kib > peak_kib) peak_kib = more.peak_kib;
+  }
+};
+
+// A record with this pid holds the MemoryUse of the visit whose record precedes it. It concerns nobody by itself, so
+// readers that do not know it pass it over.
+inline constexpr i32 kMemoryRecord = -1;
+inline UsageRecord memory_record(const MemoryUse& use) {
+  return {{use.minor_faults, use.major_faults}, kMemoryRecord, static_cast<i32>(use.peak_kib / 4)};
+}
+inline MemoryUse memory_in(const UsageRecord& record) {
+  return {record.used.user_ns, record.used.system_ns, static_cast<u32>(record.tid) * u64{4}};
+}
+
 struct Limit {
   u64 soft = ~0ull, hard = ~0ull;  // ~0: none, as RLIM_INFINITY
 };

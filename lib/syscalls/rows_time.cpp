@@ -8,29 +8,30 @@ namespace {
 using namespace dsl;
 
 constexpr u32 kTimexBytes = 208;
-constexpr std::string_view kRealOnly =
-    "ITIMER_REAL; the timers of CPU time come home, because the CPU time is the guest's.";
+constexpr std::string_view kRealOnly = "ITIMER_REAL; the timers of CPU time run here.";
 
 constexpr Row kRows[] = {
     harmless(by(Handler::sleep,
                 waits({.reports_time_left = true},
                       special(35, "nanosleep", block, {in(16), both_always(16)},
                               "The deputy sleeps: the time left survives moves. Up to a millisecond: here.")))),
-    harmless(home(36, "getitimer", never, {code, out(32)}, kRealOnly)),
+    cached(Cached::local_first, harmless(by(Handler::timer, home(36, "getitimer", never, {code, out(32)}, kRealOnly)))),
     home(37, "alarm", never, {num}),
-    home(38, "setitimer", never, {code, in(32), out(32)}, kRealOnly),
+    by(Handler::timer, home(38, "setitimer", never, {code, in(32), out(32)}, kRealOnly)),
     local(96, "gettimeofday"),
     harmless(by(Handler::times,
                 home(100, "times", never, {out(32)}, "What it has used on all nodes; its children's as well."))),
     home(159, "adjtimex", never, {both(kTimexBytes)}),
     home(164, "settimeofday", never, {in(16), in(8)}),
     local(201, "time"),
-    home(222, "timer_create", never, {code, code, code},
-         "SIGEV_THREAD_ID and clocks of CPU time come home; the others' signals are forwarded."),
-    home(223, "timer_settime", never, {num, num, in(32), out(32)}),
-    harmless(home(224, "timer_gettime", never, {num, out(32)})),
-    harmless(home(225, "timer_getoverrun", never, {num})),
-    home(226, "timer_delete", never, {num}),
+    by(Handler::timer,
+       home(
+           222, "timer_create", never, {code, code, code},
+           "The host runs timers with SIGEV_THREAD_ID or on the guest's CPU time; the others' signals are forwarded.")),
+    by(Handler::timer, home(223, "timer_settime", never, {num, num, in(32), out(32)})),
+    harmless(by(Handler::timer, home(224, "timer_gettime", never, {num, out(32)}))),
+    harmless(by(Handler::timer, home(225, "timer_getoverrun", never, {num}))),
+    by(Handler::timer, home(226, "timer_delete", never, {num})),
     home(227, "clock_settime", never, {num, in(16)}),
     cached(
         Cached::local_first,

@@ -101,6 +101,7 @@ enum class Handler : u8 {
   sigaction,
   signalfd,
   sleep,
+  timer,
   times,
   write,
 };

@@ -9,7 +9,9 @@ namespace omig::wire {
 
 // ThreadExtra::able has this bit if the engine knows kCallDescribes.
 inline constexpr u32 kAbleToDescribe = 8;
-inline constexpr u32 kAllAbilities = ThreadExtra().able | kAbleToDescribe;
+// It has this bit if the signal link takes Type::write_memory, and Type::call for munmap. Neither is answered.
+inline constexpr u32 kAbleToUpdate = 16;
+inline constexpr u32 kAllAbilities = ThreadExtra().able | kAbleToDescribe | kAbleToUpdate;
 
 // Call::flags: the sixth argument points to a Description, which the engine fills in after the call has succeeded. It
 // is of the call's result for open and openat, and of the first argument for all other calls.

@@ -20,7 +20,7 @@ u32 next_of_ours(u32 from) {
     if (kept > 0 && fd >= from && fd < found) found = fd;
   };
   Private& st = state();
-  for (u32 slot = 0; slot < anchor().slots_used; ++slot) {
+  for (u32 slot = 0; is_thread_slot(slot); slot = next_slot(slot)) {
     look(&block(slot).next_link_fd);
     look(&block(slot).link_fd);
   }

@@ -58,7 +58,7 @@ void keep_directed(SlotBlock& b) {
 }
 
 void ask_for_directed(const wire::TakeDirected& order) {
-  if (order.slot >= anchor().slots_used) return;
+  if (!is_thread_slot(order.slot)) return;
   SlotBlock& b = block(order.slot);
   if (__atomic_load_n(&b.in_use, __ATOMIC_ACQUIRE) == 0) return;
   const u64 mask = order.mask & wanted();
@@ -72,7 +72,7 @@ void ask_for_directed(const wire::TakeDirected& order) {
 
 long send_directed(SlotBlock& ear) {
   if (__atomic_exchange_n(&state().directed, 0, __ATOMIC_SEQ_CST) == 0) return 0;
-  for (u32 slot = 0; slot < anchor().slots_used; ++slot) {
+  for (u32 slot = 0; is_thread_slot(slot); slot = next_slot(slot)) {
     SlotBlock& b = block(slot);
     if (load(&b.directed_state) != kTaken) continue;
     if (const long ret = send_one(ear, b); ret != 0) return ret;
@@ -83,7 +83,7 @@ long send_directed(SlotBlock& ear) {
 }
 
 long settle_directed(SlotBlock& ear) {
-  for (u32 slot = 0; slot < anchor().slots_used; ++slot) {
+  for (u32 slot = 0; is_thread_slot(slot); slot = next_slot(slot)) {
     SlotBlock& b = block(slot);
     if (load(&b.directed_state) == kIdle) continue;
     b.directed_mask = 0;

@@ -26,9 +26,11 @@ long put_signalfd_mask() {
 // Sent to the ear's thread alone: a stop that a SIGCONT has forestalled (stop.cpp).
 bool is_ours(const u8* info) {
   constexpr int kByTgkill = -6;
-  int code;
+  constexpr u64 kTerminalStops = bit(20) | bit(21) | bit(22);
+  int signal, code;
+  memcpy(&signal, info, sizeof signal);
   memcpy(&code, info + 8, sizeof code);
-  return code == kByTgkill;
+  return code == kByTgkill && (kTerminalStops & bit(signal)) != 0;
 }
 
 // What is pending together is sent together: the host queues it all before the guest runs a handler, as if it had been
@@ -81,7 +83,7 @@ long forward_signals(SlotBlock& ear, const u8* taken = nullptr) {
 }
 
 void abort_call(const wire::AbortCall& order) {
-  if (order.slot >= anchor().slots_used) return;
+  if (!is_thread_slot(order.slot)) return;
   SlotBlock& b = block(order.slot);
   __atomic_store_n(&b.abort_seq, order.seq, __ATOMIC_SEQ_CST);
   poke(b);
@@ -90,7 +92,7 @@ void abort_call(const wire::AbortCall& order) {
 // The host asks for each abort once.
 void poke_again() {
   state().poke_failed = 0;
-  for (u32 slot = 0; slot < anchor().slots_used; ++slot)
+  for (u32 slot = 0; is_thread_slot(slot); slot = next_slot(slot))
     if (is_aborted(block(slot))) poke(block(slot));
 }
 
@@ -134,10 +136,22 @@ long exclude(SlotBlock& ear, u64 mask, u64 seq) {
   return send_reply(ear, seq, failed(ret) ? ret : 0);
 }
 
+// These two frames are for wire::kAbleToUpdate. They are not answered.
+long serve_update(SlotBlock& ear, const wire::Frame& frame) {
+  if (frame.type == wire::Type::write_memory) return serve_write_memory(ear, frame);
+  wire::Call call;
+  if (frame.bytes != sizeof call) return -EPROTO;
+  if (const long ret = recv_exact(ear, &call, sizeof call); ret != 0) return ret;
+  if (call.nr != __NR_munmap) return -EPROTO;
+  sys(__NR_munmap, call.args[0], call.args[1]);
+  return 0;
+}
+
 long serve_order(SlotBlock& ear) {
   wire::Frame frame;
   if (const long ret = recv_exact(ear, &frame, sizeof frame); ret != 0) return ret == -EAGAIN ? 0 : ret;
   if (frame.type == wire::Type::account) return serve_account(ear, frame);
+  if (frame.type == wire::Type::write_memory || frame.type == wire::Type::call) return serve_update(ear, frame);
   if (frame.type == wire::Type::heard) return frame.bytes == 0 ? 0 : -EPROTO;
   union {
     wire::AbortCall abort;

@@ -2,6 +2,7 @@
 // What makes and ends processes and threads at home, in step with the guest's.
 #include "lib/wire/describe.h"
 #include "preload/engine/state.h"
+#include "preload/loadable.h"
 
 namespace omig::engine {
 namespace {
@@ -13,7 +14,7 @@ constexpr u64 kThreadFlags =
 // The child of a deputy has copies of the descriptors of every deputy thread, and of their memory.
 void forget_the_parent(SlotBlock& b) {
   Private& st = state();
-  for (u32 slot = 0; slot < anchor().slots_used; ++slot) {
+  for (u32 slot = 0; is_thread_slot(slot); slot = next_slot(slot)) {
     SlotBlock& other = block(slot);
     close_fd(&other.link_fd);
     close_fd(&other.next_link_fd);
@@ -80,14 +81,13 @@ void become_child(SlotBlock& b) {
   serve(b);
 }
 
-// Takes a free slot, mapped and cleared, or returns kMaxSlots.
+// Takes a free slot, mapped and cleared, or returns kEarSlot.
 u32 take_slot() {
   u32 slot = 0;
   const u32 used = anchor().slots_used;
-  while (slot < used && __atomic_load_n(&block(slot).in_use, __ATOMIC_ACQUIRE) != 0) ++slot;
-  if (slot >= kMaxSlots) return kMaxSlots;
-  if (slot == used) {
-    if (!map_slot(slot)) return kMaxSlots;
+  while (is_thread_slot(slot) && __atomic_load_n(&block(slot).in_use, __ATOMIC_ACQUIRE) != 0) slot = next_slot(slot);
+  if (slot == slot_at(used)) {
+    if (used >= kMaxThreads || !map_slot(slot)) return kEarSlot;
     anchor().slots_used = used + 1;
   }
   SlotBlock& b = block(slot);
@@ -156,7 +156,7 @@ long run_exec(SlotBlock& b, const wire::Exec& exec, const char* path, const u64*
   }
   hold_ear(0);
   // Aborts that came meanwhile were noted only.
-  for (u32 slot = 0; slot < anchor().slots_used; ++slot) {
+  for (u32 slot = 0; is_thread_slot(slot); slot = next_slot(slot)) {
     SlotBlock& other = block(slot);
     if (slot != b.slot && is_aborted(other))
       sys(__NR_tgkill, static_cast<u64>(sys(__NR_getpid)), static_cast<u64>(other.tid), wire::kAbortSignal);
@@ -195,8 +195,8 @@ long serve_new_thread(SlotBlock& b, const wire::Frame& frame) {
   count_effect();
   lock();
   const u32 slot = take_slot();
-  long tid = slot < kMaxSlots && room_for_a_link() == 0 ? 0 : -EMFILE;
-  if (tid < 0 && slot < kMaxSlots) block(slot).in_use = 0;
+  long tid = slot != kEarSlot && room_for_a_link() == 0 ? 0 : -EMFILE;
+  if (tid < 0 && slot != kEarSlot) block(slot).in_use = 0;
   if (tid == 0) {
     SlotBlock& fresh = block(slot);
     __atomic_add_fetch(&st.alive, 1, __ATOMIC_SEQ_CST);
@@ -237,6 +237,7 @@ long serve_exec(SlotBlock& b, const wire::Frame& frame) {
   path = addr(text);
   rest = fill_pointers(argv, exec.argc, rest + 1);
   fill_pointers(envp, exec.envc, rest);
+  drop_unloadable_library(exec.dirfd, text, reinterpret_cast<char**>(envp));
   return send_reply(b, frame.seq, run_exec(b, exec, reinterpret_cast<const char*>(path), argv, envp));
 }
 

@@ -24,7 +24,15 @@ struct EngineHead {
   u64 finish_write;  // a thread that resumes at home in the middle of a write waits here, see FinishFrame
   u64 wait_first;    // a thread that resumes at home in a wait for a socket polls here, see WaitFrame
   u64 home_gadget;   // another `syscall`, for movers at home: rt_sigreturn follows, with the frame that rsp names
+  u64 max_threads;   // Older engines have 0 here; see max_threads_of.
 };
+
+constexpr u64 max_threads_of(const EngineHead& head) { return head.max_threads != 0 ? head.max_threads : kMaxSlots; }
+
+// Returns the lowest descriptor that the engine uses under this hard RLIMIT_NOFILE.
+constexpr u64 first_engine_fd(u64 hard_limit) {
+  return hard_limit >= 4200 ? 4000 : hard_limit >= 192 ? hard_limit - 96 : hard_limit / 2;
+}
 
 constexpr u32 version_of(const EngineHead& head) { return static_cast<u32>(head.magic >> 48); }
 

@@ -278,13 +278,8 @@ Guard guard_range() {
   sys(__NR_prlimit64, 0, kMostFiles, 0, addr(&limit));
   const u64 hard = limit.hard;
   Guard guard{};
-  if (hard >= 4200)
-    guard.first = 4000;
-  else if (hard >= 192)
-    guard.first = static_cast<u32>(hard - 96);
-  else
-    guard.first = static_cast<u32>(hard / 2);
-  guard.last = guard.first + 2 * kMaxSlots + 8;
+  guard.first = static_cast<u32>(first_engine_fd(hard));
+  guard.last = guard.first + 2 * kMaxThreads + 8;
   if (guard.last >= hard) guard.last = static_cast<u32>(hard - 1);
   return guard;
 }

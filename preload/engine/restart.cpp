@@ -108,7 +108,7 @@ bool did_nothing(const wire::Call& call, i64 ret) {
 
 void fetch_the_others(const SlotBlock& own) {
   const u64 pid = static_cast<u64>(sys(__NR_getpid));
-  for (u32 slot = 0; slot < anchor().slots_used; ++slot) {
+  for (u32 slot = 0; is_thread_slot(slot); slot = next_slot(slot)) {
     SlotBlock& b = block(slot);
     if (b.slot == own.slot || __atomic_load_n(&b.in_use, __ATOMIC_ACQUIRE) == 0) continue;
     __atomic_store_n(&b.abort_seq, b.last_seq, __ATOMIC_SEQ_CST);

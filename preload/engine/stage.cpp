@@ -50,7 +50,7 @@ long carry_out(SlotBlock& b, u32 slot, const wire::Frame& frame) {
     case wire::Type::call: return carry_out_call(b, frame, read_stage);
     case wire::Type::write_memory: return carry_out_write(frame);
     case wire::Type::resume_state:
-      if (slot >= anchor().slots_used || load(&block(slot).in_use) == 0) return -ESRCH;
+      if (!is_thread_slot(slot) || load(&block(slot).in_use) == 0) return -ESRCH;
       return take_resume_state(block(slot), frame, read_stage);
     default: return -EPROTO;
   }

@@ -23,6 +23,7 @@
   .quad omig_finish_write
   .quad omig_wait_first
   .quad omig_home_gadget
+  .quad 5120                  /* kMaxThreads */
 
   .text
 /* A tracer points rip here and steps with PTRACE_SYSCALL: an injected call. */

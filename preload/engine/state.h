@@ -94,6 +94,13 @@ inline constexpr u64 kLeftMapped = (1 << 20) + 0x10000;
 // A host knows the signals from when its links were made.
 inline void follow_signals(SlotBlock& b) { b.signals_told = __atomic_load_n(&state().signals_sent, __ATOMIC_ACQUIRE); }
 inline constexpr u32 kEarSlot = kMaxSlots;
+static_assert(kMaxThreads == 5120, "start.S has this number");
+
+// Returns true if a thread has, or once had, this slot.
+inline bool is_thread_slot(u32 slot) {
+  return (slot < kMaxSlots || slot >= kHighSlot) && slot < slot_at(anchor().slots_used);
+}
+constexpr u32 next_slot(u32 slot) { return slot + 1 == kMaxSlots ? kHighSlot : slot + 1; }
 
 struct Limit {
   u64 soft, hard;

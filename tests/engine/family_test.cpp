@@ -157,7 +157,7 @@ TEST(Threads, OneMoreThanThereAreSlots) {
   long ret = 0;
   while ((ret = one_more()) > 0) links.push_back(away.listener.accept());
   EXPECT_EQ(ret, -EMFILE);
-  EXPECT_LE(links.size(), kMaxSlots - 1);
+  EXPECT_LE(links.size(), kMaxThreads - 1);
   EXPECT_EQ(setrlimit(RLIMIT_NOFILE, &before), 0);
 }
 

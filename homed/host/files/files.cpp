@@ -266,6 +266,13 @@ i32 FileCatalogue::adopt(const image::File& file, std::optional<FileId> id) {
   return index;
 }
 
+void FileCatalogue::replace(i32 index, const image::File& file, FileId id) {
+  Contents& own = own_contents();
+  std::erase_if(own.by_id, [&](const auto& each) { return each.second == index; });
+  own.files[static_cast<size_t>(index)] = file;
+  own.by_id[id] = index;
+}
+
 i32 FileCatalogue::nameless(const MapsLine& line, u64 size_bytes) {
   const FileId id{line.device, line.inode};
   const auto known = contents().by_id.find(id);

@@ -62,6 +62,8 @@ class FileCatalogue {
   std::vector<bool> same_as(std::span<const image::File> offered) const;
   // Makes a known file (from an image) findable by the id it has on this node. Returns its index.
   i32 adopt(const image::File& file, std::optional<FileId> id);
+  // Puts another file in the place of one that adopt() has added and that nothing maps any more.
+  void replace(i32 index, const image::File& file, FileId id);
   const image::File* find(FileId id) const;  // nullptr: not known
   // A segment's file: as nameless(), and marked as what it is.
   i32 segment(const MapsLine& line, u64 size_bytes, const Segment& segment);

@@ -33,15 +33,38 @@ void GuestFiles::set_pins(std::vector<image::Pin> list) {
 std::optional<u64> GuestFiles::reserve_pin(u64 bytes) {
   constexpr size_t kMostPins = 4096;
   const std::lock_guard lock(mutex_);
-  if (pins_.list.size() >= kMostPins || bytes > kPinsAddress + kPinsBytes - pins_.next_address) return std::nullopt;
+  const auto fits = [&] { return bytes <= kPinsAddress + kPinsBytes - pins_.next_address; };
+  if (!fits()) {  // The addresses behind the last pin that is left are used again.
+    pins_.next_address = kPinsAddress;
+    for (const image::Pin& pin : pins_.list)
+      if (pin.aside()) pins_.next_address = std::max(pins_.next_address, pin.address + pin.bytes);
+  }
+  if (pins_.list.size() >= kMostPins || !fits()) return std::nullopt;
   return std::exchange(pins_.next_address, pins_.next_address + bytes);
 }
 
 void GuestFiles::add_pin(image::Pin pin, const image::File& file, FileId copy) {
   const std::lock_guard lock(mutex_);
   const image::File* const known = catalogue_.find(copy);  // Another thread may have mapped the same copy.
-  pin.file = known != nullptr ? static_cast<i32>(known - catalogue_.files().data()) : catalogue_.adopt(file, copy);
+  if (known != nullptr) {
+    pin.file = static_cast<i32>(known - catalogue_.files().data());
+  } else if (!spare_files_.empty()) {
+    catalogue_.replace(pin.file = *spare_files_.begin(), file, copy);
+  } else {
+    pinned_here_.insert(pin.file = catalogue_.adopt(file, copy));
+  }
+  spare_files_.erase(pin.file);
   pins_.list.push_back(pin);
+}
+
+void GuestFiles::drop_pin(u64 address) {
+  const std::lock_guard lock(mutex_);
+  const auto pin = std::ranges::find(pins_.list, address, &image::Pin::address);
+  if (pin == pins_.list.end()) return;
+  const i32 file = pin->file;
+  pins_.list.erase(pin);
+  if (pinned_here_.contains(file) && std::ranges::count(pins_.list, file, &image::Pin::file) == 0)
+    spare_files_.insert(file);
 }
 
 std::shared_ptr<const Fd> GuestFiles::copy_to_map(HomeFd fd, const struct stat& status, u64 bytes) {

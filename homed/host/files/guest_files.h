@@ -39,6 +39,8 @@ class GuestFiles {
   // `copy` identifies this node's copy of `file`. The pin's file index is filled in.
   void add_pin(image::Pin pin, const image::File& file, FileId copy);
 
+  // Home no longer maps the pin at this address.
+  void drop_pin(u64 address);
   // Threads may map the same descriptor at the same time, and the guest's kernel takes what stands at its number just
   // then. So all who hold a copy of it hold the same one, large enough for each. Returns null if there is no memory.
   std::shared_ptr<const Fd> copy_to_map(HomeFd fd, const struct stat& status, u64 bytes);
@@ -59,6 +61,8 @@ class GuestFiles {
   FileCatalogue catalogue_;
   Pins pins_;
   std::set<i32> segment_fds_;
+  std::set<i32> pinned_here_;  // add_pin() has made these entries of the catalogue, and reuses those without a pin.
+  std::set<i32> spare_files_;
   std::map<std::tuple<i32, dev_t, ino_t>, std::weak_ptr<const Fd>> copies_;
 };
 

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "homed/host/files/procfs_text.h"
 
+#include <fmt/format.h>
+
 #include <algorithm>
 #include <array>
 #include <cstring>
@@ -9,6 +11,7 @@
 
 #include "homed/host/process/usage.h"
 #include "lib/image/anchor.h"
+#include "lib/os/proc.h"
 
 namespace omig::host {
 namespace {
@@ -38,12 +41,17 @@ std::string without_engine(const std::string& text) {
   return result;
 }
 
-std::string merge_status(const std::string& home, const std::string& guest) {
+std::string merge_status(const std::string& home, const std::string& guest, u64 peak_kib) {
   const auto key = [](const std::string& line) { return line.substr(0, line.find(':')); };
   std::map<std::string, std::string> guests;
   std::istringstream guest_lines(guest);
   for (std::string line; std::getline(guest_lines, line);) {
     if (is_guests_line(line)) guests[key(line)] = line;
+  }
+  for (const auto& [name, at_least] : {std::pair{"VmHWM", peak_kib}, std::pair{"VmPeak", u64{0}}}) {
+    const auto kib = [name = name](const std::string& text) { return leading_integer<u64>(status_field(text, name)); };
+    if (guests.contains(name))
+      guests[name] = fmt::format("{}:\t{:8} kB", name, std::max({kib(home), kib(guest), at_least}));
   }
   std::string result;
   std::istringstream home_lines(home);
@@ -56,7 +64,8 @@ std::string merge_status(const std::string& home, const std::string& guest) {
 
 // Fields of /proc/PID/stat by their numbers in proc(5).
 std::string merge_stat(const std::string& home, const std::string& guest, const image::CpuTime& own,
-                       const image::CpuTime& children) {
+                       const image::CpuTime& children, const image::MemoryUse& own_faults,
+                       const image::MemoryUse& childrens_faults) {
   const auto split = [](const std::string& text) {
     std::vector<std::string> fields;
     const auto close = text.rfind(')');
@@ -68,19 +77,23 @@ std::string merge_stat(const std::string& home, const std::string& guest, const 
   };
   const std::vector<std::string> fields = split(home), away = split(guest);
   const auto guests_field = [](size_t number) {
-    return (number >= 10 && number <= 15) || number == 20 || (number >= 23 && number <= 24) ||
-           (number >= 26 && number <= 37 && number != 35) || (number >= 45 && number <= 51);
+    return number == 20 || (number >= 23 && number <= 24) || (number >= 26 && number <= 37 && number != 35) ||
+           (number >= 45 && number <= 51);
   };
-  const auto sum = [&](size_t at, u64 ns) {
-    return std::to_string(strtoull(fields[at].c_str(), nullptr, 10) + to_ticks(ns));
+  const auto sum = [&](size_t at, u64 more) {
+    return std::to_string(strtoull(fields[at].c_str(), nullptr, 10) + more);
   };
   std::string result;
   for (size_t i = 0; i < fields.size(); ++i) {
     std::string text = i < away.size() && guests_field(i + 1) ? away[i] : fields[i];
+    if (i == 9) text = sum(i, own_faults.minor_faults);
+    if (i == 10) text = sum(i, childrens_faults.minor_faults);
+    if (i == 11) text = sum(i, own_faults.major_faults);
+    if (i == 12) text = sum(i, childrens_faults.major_faults);
     if (i == 13) text = std::to_string(to_ticks(own.user_ns));
     if (i == 14) text = std::to_string(to_ticks(own.system_ns));
-    if (i == 15) text = sum(i, children.user_ns);
-    if (i == 16) text = sum(i, children.system_ns);
+    if (i == 15) text = sum(i, to_ticks(children.user_ns));
+    if (i == 16) text = sum(i, to_ticks(children.system_ns));
     result += text + (i + 1 < fields.size() ? " " : "\n");
   }
   return result;

@@ -12,6 +12,7 @@
 #include <sys/ptrace.h>
 #include <sys/resource.h>
 #include <sys/syscall.h>
+#include <sys/time.h>
 #include <sys/uio.h>
 #include <sys/wait.h>
 #include <unistd.h>
@@ -22,9 +23,9 @@
 #include <thread>
 
 #include "homed/host/memory/advice.h"
+#include "homed/host/process/usage.h"
 #include "homed/host/ptrace/proc.h"
 #include "homed/host/sandbox/cell_fds.h"
-#include "homed/host/process/usage.h"
 #include "lib/abi/membarrier.h"
 #include "lib/abi/userfaultfd.h"
 #include "lib/base/scheduling.h"
@@ -362,6 +363,13 @@ void Restore::register_threads(const image::Image& image, const std::map<i32, pi
         const u64 at = kWorkData + 0x1000 + static_cast<u64>(signal) * sizeof action;
         write_memory(sandbox_.guest(), at, &action, sizeof action);
         ops.push_back(op(SYS_rt_sigaction, static_cast<u64>(signal), at, 0, 8));
+      }
+      const image::ProfilingTimers& timers = image.extras.profiling;
+      constexpr u64 kTimersAt = kWorkData + 0x800;
+      for (u64 n = 0; n < timers.size(); ++n) {
+        const u64 at = kTimersAt + n * sizeof timers[n];
+        if (timers[n].is_armed() && write_memory(sandbox_.guest(), at, &timers[n], sizeof timers[n]))
+          ops.push_back(op(SYS_setitimer, ITIMER_VIRTUAL + n, at, 0));
       }
       for (u64 capability = 0; capability <= 63; ++capability) {
         ops.push_back(op(SYS_prctl, PR_CAPBSET_DROP, capability, 0, 0, 0, 0, true));

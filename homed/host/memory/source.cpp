@@ -17,6 +17,7 @@
 #include <cstring>
 
 #include "homed/host/ptrace/trace.h"
+#include "homed/process/movable.h"
 #include "lib/abi/pagemap_scan.h"
 #include "lib/image/anchor.h"
 #include "lib/os/proc.h"
@@ -24,8 +25,7 @@
 namespace omig::host {
 namespace {
 
-constexpr u32 kMaxVmas = 70000;  // vm.max_map_count is 65530 by default
-constexpr u32 kMaxThreads = kMaxSlots;
+constexpr u32 kMaxVmas = kMostMappings;
 constexpr u32 kMaxPending = 100000;
 
 bool in_engine(const MapsLine& line) { return line.start >= kEngineBase && line.start < kEngineEnd; }
@@ -35,7 +35,7 @@ u64 end_of_engines(pid_t pid) {
   Anchor anchor;
   const bool left_once = read_memory(pid, kAnchorAddress, &anchor, sizeof anchor) && anchor.magic == kAnchorMagic;
   const u64 slots = std::max<u64>(left_once ? anchor.slots_used : 0, read_tasks(pid).size());
-  return kSlotsAddress + std::min<u64>(slots, kMaxSlots) * kSlotWindow;
+  return kSlotsAddress + slot_at(static_cast<u32>(std::min<u64>(slots, kMaxThreads))) * kSlotWindow;
 }
 
 // How much of a file's mapping can be read: what lies beyond the file's end cannot.
@@ -100,7 +100,9 @@ Mappings mappings_from(pid_t pid, std::vector<MapsLine> lines, FileCatalogue* fi
   const u64 engines_end = end_of_engines(pid), ear_at = kSlotsAddress + kMaxSlots * kSlotWindow;
   auto advised = facts.advised.begin();
   for (const MapsLine& line : result.lines) {
-    if (in_engine(line) && line.start >= engines_end && (line.start < ear_at || line.start >= kPinsAddress)) {
+    const bool among_pins = line.start >= kPinsAddress && line.start < kPinsAddress + kPinsBytes;
+    if (in_engine(line) &&
+        (among_pins || (line.start >= engines_end && line.start / kSlotWindow != ear_at / kSlotWindow))) {
       result.refusal = {ErrorCode::failed,
                         fmt::format("it has mapped memory where the engine works, at {:x}", line.start)};
       return result;
@@ -179,7 +181,7 @@ bool files_from_json(const nlohmann::json& json, std::vector<image::File>* files
   return true;
 }
 
-bool send_image(Conversation& to, const image::Image& image) {
+bool send_image(Conversation& to, const image::Image& image, std::string_view trailer) {
   std::vector<u8> bytes;
   const auto append = [&bytes](const void* data, size_t size) {
     const u8* p = static_cast<const u8*>(data);
@@ -192,6 +194,7 @@ bool send_image(Conversation& to, const image::Image& image) {
   append(image.segment_fds.data(), image.segment_fds.size() * sizeof(i32));
   append(image.threads.data(), image.threads.size() * sizeof(image::Thread));
   append(image.pending.data(), image.pending.size() * sizeof(image::Pending));
+  append(trailer.data(), trailer.size());
   return to.write(bytes.data(), bytes.size());
 }
 

@@ -33,8 +33,8 @@ Mappings mappings_from(pid_t pid, std::vector<MapsLine> lines, FileCatalogue* fi
 nlohmann::json files_to_json(std::span<const image::File> files);
 bool files_from_json(const nlohmann::json& json, std::vector<image::File>* files);
 
-// Header, vmas, threads and pending signals in one piece; the file list travelled before.
-bool send_image(Conversation& to, const image::Image& image);
+// Header, vmas, threads and pending signals in one piece; the file list travelled before. `trailer` follows them.
+bool send_image(Conversation& to, const image::Image& image, std::string_view trailer = {});
 // false: malformed or the link broke. Bounds every count before it allocates.
 bool receive_image(ByteSource& from, image::Image* image);
 

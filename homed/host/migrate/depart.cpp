@@ -26,6 +26,7 @@
 
 #include "homed/host/fault.h"
 #include "homed/host/memory/source.h"
+#include "homed/host/migrate/extras.h"
 #include "homed/host/migrate/mover_rights.h"
 #include "homed/host/process/usage.h"
 #include "homed/host/ptrace/freeze.h"
@@ -72,9 +73,12 @@ class NativeSource final : public MoveSource {
     if (auto movable = check_process(options_.pid, {.held = held()}); !movable) return named(movable.error());
     // Reading smaps is a large part of a small move, so it is left to freeze() unless the offer depends on it.
     std::vector<MapsLine> maps = read_maps(options_.pid);
+    offered_threads_ = read_tasks(options_.pid).size();
+    offered_mappings_ = maps.size();
+    if (auto fits = check_limits(options_.pid, offered_threads_, offered_mappings_); !fits) return named(fits.error());
     if (attempt_ != Attempt::first || std::ranges::any_of(maps, may_be_segment))
       if (auto checked = check_mappings(); !checked) return failure(checked.error());
-    if (auto found = find_engine(); !found) return failure(found.error());
+    if (auto found = find_engine(&maps); !found) return failure(found.error());
     Mappings before = mappings_from(options_.pid, std::move(maps), &files_, facts_);
     if (before.refusal) return failure(*before.refusal);
     offered_ = files_.files();
@@ -133,9 +137,10 @@ class NativeSource final : public MoveSource {
   Expected<> redirect(const Route& route) override {
     if (auto written = write_engine_memory(route); !written) return written;
     fault_point("before-divert");
+    mapped_.clear();
     for (size_t i = 0; i < process_.threads().size(); ++i) {
-      if (!process_.divert(i, head_.depart_entry, i, slot_address(static_cast<u32>(i)) + kSlotStackTop - 8))
-        return process_ended();
+      const u32 slot = slot_at(static_cast<u32>(i));
+      if (!process_.divert(i, head_.depart_entry, slot, slot_address(slot) + kSlotStackTop - 8)) return process_ended();
     }
     process_.release();
     fault_point("after-divert");
@@ -152,7 +157,10 @@ class NativeSource final : public MoveSource {
     return phase == kCommitted || anchor.where == Where::away;  // it commits first, and then says where it is
   }
 
-  void resume() override { process_.abandon(); }
+  void resume() override {
+    unmap_engine_memory();
+    process_.abandon();
+  }
   void finish() override {}  // Its threads are deputies now, and the host frees its memory.
 
  private:
@@ -172,12 +180,13 @@ class NativeSource final : public MoveSource {
   }
 
   // Reads the head of its engine, which a process without one is given first.
-  Expected<> find_engine() {
+  Expected<> find_engine(std::vector<MapsLine>* maps) {
     if (!read_memory(options_.pid, kEngineHeadAddress, &head_, sizeof head_)) {
       if (errno == EPERM)
         return failure(
             "it may not be looked into (kernel.yama.ptrace_scope?): start it with omctl run while homed runs");
       if (auto injected = inject_engine(options_.pid); !injected) return injected;
+      *maps = read_maps(options_.pid);
       if (!read_memory(options_.pid, kEngineHeadAddress, &head_, sizeof head_)) return another_program();
     }
     if ((head_.magic & kEngineHeadMarkMask) != kEngineHeadMark)
@@ -217,6 +226,8 @@ class NativeSource final : public MoveSource {
   Expected<> check_frozen() {
     if (auto movable = check_process(options_.pid, {.ignore_tracer = true, .held = held()}); !movable)
       return named(movable.error());
+    if (const size_t threads = process_.tids().size(); threads > offered_threads_)
+      if (auto fits = check_limits(options_.pid, threads, offered_mappings_); !fits) return named(fits.error());
     if (auto checked = check_mappings(); !checked) return checked;
     if (!same_program()) return another_program();
     return {};
@@ -232,7 +243,10 @@ class NativeSource final : public MoveSource {
       const long got = process_.inject(
           head_.home_gadget, SYS_mmap,
           {at, bytes, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS | MAP_FIXED_NOREPLACE, ~0ull, 0});
-      if (got == static_cast<long>(at)) return {};
+      if (got == static_cast<long>(at)) {
+        mapped_.push_back({SYS_munmap, {at, bytes}});
+        return {};
+      }
       return failure(fmt::format("cannot map {} bytes at {:x} in it: {}", bytes, at, strerror(static_cast<int>(-got))));
     };
     if (!is_mapped(kAnchorAddress))
@@ -242,15 +256,25 @@ class NativeSource final : public MoveSource {
     const bool left_once =
         read_memory(options_.pid, kAnchorAddress, &anchor, sizeof anchor) && anchor.magic == kAnchorMagic;
     if (!left_once) anchor = Anchor{};
+    slots_before_ = anchor.slots_used;
     anchor.slots_used = std::max<u32>(anchor.slots_used, threads);
     if (!write_memory(options_.pid, kAnchorAddress, &anchor, sizeof anchor)) {
       return process_ended();
     }
     for (u32 i = 0; i < threads; ++i) {
-      if (is_mapped(slot_address(i))) continue;
-      if (auto mapped = map(slot_address(i), kSlotMapped); !mapped) return mapped;
+      if (is_mapped(slot_address(slot_at(i)))) continue;
+      if (auto mapped = map(slot_address(slot_at(i)), kSlotMapped); !mapped) return mapped;
     }
     return {};
+  }
+
+  // A move that ends before the threads are diverted leaves nothing in the process. The anchor goes last, so that it
+  // accounts for the slots should we die meanwhile.
+  void unmap_engine_memory() {
+    if (mapped_.empty()) return;
+    std::ranges::reverse(mapped_);
+    process_.inject_all(head_.home_gadget, std::exchange(mapped_, {}));
+    write_memory(options_.pid, kAnchorAddress + offsetof(Anchor, slots_used), &slots_before_, sizeof slots_before_);
   }
 
   // Returns its mappings as the target can rebuild them from the files that it was offered.
@@ -303,6 +327,10 @@ class NativeSource final : public MoveSource {
       for (const image::Pending& p : peek_pending(tid, tid, false)) image.pending.push_back(p);
     }
     h.pending = static_cast<u32>(image.pending.size());
+    image.extras = std::move(extras_);
+    image.extras.proc_fds = own_proc_fds(options_.pid);
+    image.extras.elsewhere = memory_elsewhere(ledger, options_.pid);
+    drop_expired_timers(&image);
     image.vmas = std::move(mappings->vmas);
     snapshot.maps = std::move(mappings->lines);
     h.advised = facts_.advised.empty() ? 0 : 1;
@@ -321,13 +349,11 @@ class NativeSource final : public MoveSource {
     return snapshot;
   }
 
-  // Timers that count the process' CPU time or name a thread would count the deputy's. Its anchor page serves as a
-  // buffer.
+  // This reads its timers too. Its anchor page serves as a buffer.
   Expected<> may_leave() {
     constexpr u64 kGetMdwe = 66;  // PR_GET_MDWE: EINVAL before Linux 6.3
-    std::array<itimerval, 2> cpu_timers{};
     constexpr u64 kBuffer = kAnchorAddress + sizeof(Anchor);
-    static_assert(sizeof(Anchor) + sizeof cpu_timers <= kPageSize);
+    static_assert(sizeof(Anchor) + sizeof extras_.profiling <= kPageSize);
     const std::array<InjectedCall, 5> questions{{{SYS_prctl, {kGetMdwe}},
                                                  {SYS_getitimer, {ITIMER_VIRTUAL, kBuffer}},
                                                  {SYS_getitimer, {ITIMER_PROF, kBuffer + sizeof(itimerval)}},
@@ -337,17 +363,20 @@ class NativeSource final : public MoveSource {
     brk_ = answers[3];
     barrier_registrations_ = answers[4];
     if (answers[0] > 0) return failure("it lets no memory become executable (PR_SET_MDWE)");
-    if (answers[1] == 0 && answers[2] == 0 &&
-        read_memory(options_.pid, kBuffer, cpu_timers.data(), sizeof cpu_timers) &&
-        (timerisset(&cpu_timers[0].it_value) || timerisset(&cpu_timers[1].it_value)))
-      return failure("a timer of CPU time is armed (setitimer)");
-    const std::string timers = read_file(proc_file(options_.pid, "timers"));
-    if (timers.find("/tid.") != std::string::npos) {
-      return failure("a timer is directed at one thread (timer_create)");
-    }
-    if (timers.find("ClockID: -") != std::string::npos) {
-      return failure("a timer of CPU time exists (timer_create)");
-    }
+    if (answers[1] != 0 || answers[2] != 0 ||
+        !read_memory(options_.pid, kBuffer, &extras_.profiling, sizeof extras_.profiling))
+      return process_ended();
+    auto timers = read_timers(options_.pid, process_.tids(), [&](i32 id) -> std::optional<itimerspec> {
+      itimerspec setting{};
+      if (process_.inject(head_.home_gadget, SYS_timer_gettime, {static_cast<u64>(id), kBuffer}) != 0 ||
+          !read_memory(options_.pid, kBuffer, &setting, sizeof setting))
+        return std::nullopt;
+      return setting;
+    });
+    if (!timers) return failure(timers.error());
+    extras_.timers = std::move(*timers);
+    if (extras_.has_timers() && cluster::job_from(options_.job).protect_s != 0)
+      return failure("it has a timer of CPU time or for one thread, which checkpoints lack; run it without --protect");
     return {};
   }
 
@@ -379,10 +408,11 @@ class NativeSource final : public MoveSource {
     words[kPrivateThreads] = static_cast<u32>(threads.size());
     bool ok = write_memory(options_.pid, kAnchorAddress, &anchor, sizeof anchor);
     for (u32 i = 0; ok && i < threads.size(); ++i) {
+      const u32 slot = slot_at(i);
       SlotBlock block{};
       image::Thread t = threads[i];
       Rest rest{};
-      wait_for_the_rest(&t, monotonic_ns(), slot_address(i) + kSlotRest, &rest);
+      wait_for_the_rest(&t, monotonic_ns(), slot_address(slot) + kSlotRest, &rest);
       block.tid = t.tid;
       block.in_use = 1;
       block.rseq = t.rseq;
@@ -393,11 +423,11 @@ class NativeSource final : public MoveSource {
       block.cut_short = t.cut_short;
       block.done_bytes = t.done_bytes;
       block.link_fd = -1;
-      block.slot = i;
-      const std::vector<u8> frame = make_signal_frame(t, slot_address(i) + kSlotFrame);
-      ok = frame.size() <= kFrameMaxBytes && write_memory(options_.pid, slot_address(i), &block, sizeof block) &&
-           write_memory(options_.pid, slot_address(i) + kSlotRest, &rest, sizeof rest) &&
-           write_memory(options_.pid, slot_address(i) + kSlotFrame, frame.data(), frame.size());
+      block.slot = slot;
+      const std::vector<u8> frame = make_signal_frame(t, slot_address(slot) + kSlotFrame);
+      ok = frame.size() <= kFrameMaxBytes && write_memory(options_.pid, slot_address(slot), &block, sizeof block) &&
+           write_memory(options_.pid, slot_address(slot) + kSlotRest, &rest, sizeof rest) &&
+           write_memory(options_.pid, slot_address(slot) + kSlotFrame, frame.data(), frame.size());
     }
     if (!ok) return failure("cannot write the engine's memory in it");
     return {};
@@ -410,6 +440,10 @@ class NativeSource final : public MoveSource {
   std::vector<image::File> offered_;
   EngineHead head_{};
   FrozenProcess process_;
+  size_t offered_threads_ = 0, offered_mappings_ = 0;
+  std::vector<InjectedCall> mapped_;  // These calls take back what this attempt has mapped.
+  u32 slots_before_ = 0;
+  image::Extras extras_;
   long brk_ = 0, barrier_registrations_ = 0;  // may_leave() asks for these as well.
   bool has_checked_mappings_ = false;
   bool has_userfaultfd_ = false;  // We have opened one in it.

@@ -3,6 +3,7 @@
 #include <fmt/format.h>
 #include <sys/prctl.h>
 #include <sys/syscall.h>
+#include <sys/time.h>
 
 #include "homed/host/memory/restore.h"
 #include "homed/host/memory/source.h"
@@ -98,6 +99,13 @@ long ask_about_process(GuestThread& lead, const EngineHead& engine, image::Heade
   return 0;
 }
 
+long ask_about_profiling(GuestThread& lead, const EngineHead& engine, image::ProfilingTimers* timers) {
+  std::vector<BatchOp> calls = {op(SYS_getitimer, ITIMER_VIRTUAL, kWorkData),
+                                op(SYS_getitimer, ITIMER_PROF, kWorkData + sizeof(itimerval))};
+  const long result = ask(lead, engine, calls);
+  return result < 0 || read_memory(lead.tid, kWorkData, timers, sizeof *timers) ? result : -ESRCH;
+}
+
 Expected<> add_thread(GuestThread& thread, const EngineHead& engine, image::Image* image) {
   const bool is_lead = image->threads.empty();
   image::Thread& captured = image->threads.emplace_back();
@@ -115,6 +123,8 @@ Expected<> add_thread(GuestThread& thread, const EngineHead& engine, image::Imag
   captured.shown = thread.cpu.shown(used);
   captured.unrecorded = thread.cpu.unrecorded(used);
   long result = is_lead ? ask_about_process(thread, engine, &image->header) : 0;
+  if (result == 0 && is_lead && thread.guest->timers.may_profile())
+    result = ask_about_profiling(thread, engine, &image->extras.profiling);
   if (result == 0) result = ask_about_thread(thread, engine, &captured);
   const bool restored = set_registers(thread.tid, captured.regs) && set_mask(thread.tid, captured.sigmask);
   if (result == 0 && restored) return {};
@@ -157,6 +167,10 @@ Expected<image::Image> capture_guest(Guest& guest, const Guest::Threads& threads
   const pid_t lead = threads.front()->tid;
   for (const auto& thread : threads) step_out_of_vdso(thread->tid, {guest.header.auxv, guest.header.auxv_bytes});
   image::Image image;
+  image.extras = {.timers = guest.timers.capture(),
+                  .proc_fds = guest.proc_files.suspected(),
+                  .elsewhere = guest.memory_use.elsewhere(),
+                  .unrecorded = guest.memory_use.unrecorded()};
   image::Header& header = image.header = header_of(guest);
   for (const auto& thread : threads)
     if (Expected<> added = add_thread(*thread, engine, &image); !added) return failure(added.error());

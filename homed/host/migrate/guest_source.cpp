@@ -61,6 +61,7 @@ Expected<Snapshot> GuestSource::freeze() {
     return failure(image.error());
   }
   guest_.cache.settle(threads_.front()->deputy);
+  guest_.proc_files.settle(threads_.front()->deputy);
   if (offered_) leave_out_unoffered_files(&*image);
   return Snapshot{std::move(*image), read_from(guest_.files.segments())};
 }

@@ -39,6 +39,7 @@ Expected<> HomeDestination::transfer(MoveSource& /*source*/, const Snapshot& sna
   if (reason_.empty())
     if (Expected<> room = check_room_at_home(guest, deputy); !room) return room;
   fault_point("home-captured");
+  raise_peak_at_home(guest, deputy, rss_bytes(guest.lead()));
   homecoming_ = std::make_unique<Homecoming>(guest, source_.threads(), snapshot.image);
   Error error;
   bool ready = homecoming_->prepare(&error, sent);
@@ -61,6 +62,8 @@ Expected<> send_image_home(GuestSource& source, const Snapshot& snapshot, PageSt
   Guest& guest = source.guest();
   if (!snapshot.image.pending.empty()) return failure("signals wait for it");
   if (!guest.files.segments().empty()) return failure("it shares memory");
+  if (snapshot.image.extras.has_timers()) return failure("it has timers of CPU time or for single threads");
+  guest.held_files.note_image();
   Homecoming homecoming(guest, source.threads(), snapshot.image);
   Error error;
   if (!homecoming.prepare(&error, sent)) return failure(error);

@@ -99,6 +99,7 @@ class Homecoming {
     guest_.account.settle_with(guest_, lead_->deputy);
     if (!taken_leave_) take_leave(why);
     queue_pending();
+    GuestTimers::arm_at_home(lead_->deputy, image_.extras);
     std::map<GuestThread*, u64> seqs;
     for (auto& [tid, t] : by_home_tid_)
       seqs[t.get()] = t->deputy.send(wire::Type::go, bytes_of(image_.header.actions[wire::kAbortSignal - 1]));

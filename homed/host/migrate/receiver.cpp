@@ -4,12 +4,16 @@
 #include <fmt/format.h>
 #include <poll.h>
 #include <sys/eventfd.h>
+#include <sys/resource.h>
 #include <sys/syscall.h>
 
 #include "homed/host/fault.h"
 #include "homed/host/memory/source.h"
+#include "homed/host/migrate/extras.h"
 #include "homed/process/named_files.h"
+#include "lib/base/fields.h"
 #include "lib/image/xsave.h"
+#include "lib/os/proc.h"
 #include "lib/wire/versions.h"
 
 namespace omig::host {
@@ -32,6 +36,25 @@ Expected<> check_no_named_segments(i32 pid, std::span<const image::File> files) 
   for (const image::File& file : files)
     if (file.segment == image::File::Segment::file && !is_jvm_counters(pid, file.path))
       return failure(fmt::format("shared writable mapping of {}, a file that other programs can open", file.path));
+  return {};
+}
+
+// The host has a link and a status file open for each thread.
+Expected<> check_room_for(const nlohmann::json& offer, size_t files, const std::string& node) {
+  constexpr u64 kSpare = 64;
+  constexpr u64 kSurelyAllowed = 4096;
+  const u64 threads = field<u32>(offer, "threads", 1);
+  const u64 mappings = field<u32>(offer, "mappings", 0) + kSpare;
+  const auto refuse = [&](u64 needed, const char* what, u64 allowed, const char* limit) {
+    return failure(ErrorCode::unfit_for_program, fmt::format("it needs {} {} on {}, which allows {}; raise {} there",
+                                                             needed, what, node, allowed, limit));
+  };
+  if (rlimit limit{}; getrlimit(RLIMIT_NOFILE, &limit) == 0 && 2 * threads + files > limit.rlim_cur)
+    return refuse(2 * threads + files, "descriptors", limit.rlim_cur, "homed's ulimit -Hn");
+  if (rlimit limit{}; getrlimit(RLIMIT_NPROC, &limit) == 0 && threads > limit.rlim_max)
+    return refuse(threads, "threads", limit.rlim_max, "homed's ulimit -Hu");
+  const u64 allowed = mappings > kSurelyAllowed ? leading_integer<u64>(read_file("/proc/sys/vm/max_map_count")) : 0;
+  if (allowed != 0 && mappings > allowed) return refuse(mappings, "mappings", allowed, "vm.max_map_count");
   return {};
 }
 
@@ -84,6 +107,8 @@ Expected<> Receiver::welcome() {
   if (!offer || !offer->is_object() ||
       !files_from_json(offer->value("files", nlohmann::json::array()), &arrived_.image.files))
     return failure("malformed move request");
+  if (auto room = check_room_for(*offer, arrived_.image.files.size(), visit_.facts().node); !room) return room;
+  welcome_.extras = field(*offer, "extras", false);
   Expected<> ready = check_no_named_segments(request_.pid, arrived_.image.files).and_then([&] { return find_files(); });
   std::vector<int> fds;
   for (const Fd& file : files_) fds.push_back(file.get());
@@ -151,6 +176,12 @@ Expected<> Receiver::restore() {
   image::Image& image = arrived_.image;
   if (!restore_.receive_ahead(source_) || !source_.send({{"ok", true}})) return failure(page_failure);
   if (!receive_image(source_, &image)) return broke_off();
+  if (welcome_.extras) {
+    const auto message = source_.receive();
+    std::optional<image::Extras> extras = message ? extras_from_json(*message) : std::nullopt;
+    if (!extras) return broke_off();
+    image.extras = std::move(*extras);
+  }
   if (image.header.pid != request_.pid) return failure("malformed image");
   const Expected<std::vector<FilePlace>> places = place_files();
   if (!places) return failure(places.error());

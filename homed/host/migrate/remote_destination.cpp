@@ -10,10 +10,12 @@
 
 #include "homed/host/fault.h"
 #include "homed/host/memory/source.h"
+#include "homed/host/migrate/extras.h"
 #include "homed/host/net/connection_pool.h"
 #include "lib/base/fields.h"
 #include "lib/base/patience.h"
 #include "lib/cluster/refusal.h"
+#include "lib/os/proc.h"
 #include "lib/os/ring.h"
 
 namespace omig::host {
@@ -116,7 +118,11 @@ void RemoteDestination::keep_connection() {
 
 // Returns the target's first answer.
 Expected<nlohmann::json> RemoteDestination::send_offer(std::span<const image::File> files) {
-  const std::string offer = frame_json({{"files", files_to_json(files)}, {"prepare", preparations_to_json(prepared_)}});
+  const std::string offer = frame_json({{"files", files_to_json(files)},
+                                        {"prepare", preparations_to_json(prepared_)},
+                                        {"extras", true},
+                                        {"threads", threads_},
+                                        {"mappings", mappings_}});
   if (offer.empty()) return failure(fmt::format("it maps too many files ({})", files.size()));
   const std::string frames = frame_json(request_.to_json(Uptime::now())) + offer;
   // A machine that has vanished since the last move must be noticed as soon as a new connection would notice it.
@@ -140,6 +146,10 @@ Expected<> RemoteDestination::negotiate(const Offer& offer) {
   auto welcome = Welcome::from_json(*answer, files.size());
   if (!welcome) return failure(fmt::format("{} answered nonsense", to_.node));
   welcome_ = std::move(*welcome);
+  if (!welcome_.extras && threads_ > kMaxSlots)
+    return failure(
+        ErrorCode::unfit_for_program,
+        fmt::format("it has {} threads, and {} takes at most {}; upgrade omig there", threads_, to_.node, kMaxSlots));
   return check_missing_files(files, offer.vmas);
 }
 
@@ -187,6 +197,8 @@ Expected<> RemoteDestination::prepare(MoveSource& source, PageStatistics* sent) 
   request_ = offer->request;
   request_.keeps = true;
   request_.rss_bytes = rss_bytes(source.pid());
+  threads_ = list_tids(source.pid()).size();
+  mappings_ = offer->vmas.size();
   if (auto connected = connect(); !connected) return connected;
   prepared_ = preparations(source.pid(), offer->vmas);
   if (auto agreed = negotiate(*offer); !agreed) return agreed;
@@ -258,7 +270,12 @@ Expected<> RemoteDestination::transfer(MoveSource& source, const Snapshot& snaps
     return failure(
         why_sending_failed({ErrorCode::failed, fmt::format("{} broke off while the image was sent", to_.node)}));
   };
-  if (!send_image(peer_, snapshot.image)) return broken();
+  const image::Extras& extras = snapshot.image.extras;
+  if (!welcome_.extras && extras.has_timers())
+    return failure(
+        ErrorCode::unfit_for_program,
+        fmt::format("{} cannot run its timers of CPU time or for single threads; upgrade omig there", to_.node));
+  if (!send_image(peer_, snapshot.image, welcome_.extras ? frame_json(extras_to_json(extras)) : "")) return broken();
   fault_point("image-sent");
   if (!send_memory(source.pid(), snapshot, sent)) return broken();
   fault_point("pages-sent");

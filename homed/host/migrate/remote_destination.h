@@ -69,6 +69,7 @@ class RemoteDestination final : public MoveDestination {
   Conversation peer_;
   u64 earlier_moves_ = 0;  // The moves that peer_ has carried before this one.
   Welcome welcome_;
+  size_t threads_ = 0, mappings_ = 0;  // The process had so many at the offer.
   std::vector<Preparation> prepared_;
   std::optional<PreCopy> ahead_;
   std::vector<u8> unsent_;    // Short runs of pages, which are sent together.

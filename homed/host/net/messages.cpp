@@ -139,6 +139,7 @@ Json Welcome::to_json() const {
                {"file_runs", file_runs}};
   if (token) json["token"] = hex_encode(token->data(), token->size());
   if (keeps) json["keeps"] = true;
+  if (extras) json["extras"] = true;
   return json;
 }
 
@@ -150,6 +151,7 @@ std::optional<Welcome> Welcome::from_json(const Json& json, size_t files) {
   for (const Json& there : list_field(json, "files")) welcome.files_there.push_back(there == 1);
   welcome.files_there.resize(files);
   welcome.keeps = field(json, "keeps", false);
+  welcome.extras = field(json, "extras", false);
   if (json.contains("token") &&
       !hex_decode(text_field(json, "token"), welcome.token.emplace().data(), wire::kTokenBytes))
     return std::nullopt;

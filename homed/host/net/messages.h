@@ -67,6 +67,7 @@ struct Welcome {
   bool file_runs = true;                                     // it takes kRunFile
   std::optional<std::array<u8, wire::kTokenBytes>> token{};  // of and for older nodes
   bool keeps = false;  // The connection stays open after the commit, and links may come before the target is ready.
+  bool extras = false;  // The image's extras are to follow it, as the offer has proposed.
 
   nlohmann::json to_json() const;
   // `files`: how many were offered. Nothing: it is malformed.

@@ -52,6 +52,7 @@ std::vector<u8> Account::settle(Guest& guest, const image::CpuTime& here) {
     records.assign(all.total_ns() != 0 ? 1 : 0, record_of(account_, pid, pid, all));
   else if (rest.total_ns() != 0)
     records.push_back(record_of(account_, pid, 0, rest));
+  if (!records.empty()) records.push_back(image::memory_record(guest.memory_use.take_unrecorded()));
   return records.empty() ? std::vector<u8>() : account_frame(account_, records);
 }
 

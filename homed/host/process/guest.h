@@ -3,9 +3,14 @@
 #pragma once
 
 #include "homed/host/files/guest_cache.h"
+#include "homed/host/files/proc_files.h"
+#include "homed/host/memory/held_files.h"
 #include "homed/host/process/counters.h"
 #include "homed/host/process/guest_thread.h"
+#include "homed/host/process/home_watch.h"
+#include "homed/host/process/memory_use.h"
 #include "homed/host/process/visit_context.h"
+#include "homed/host/signal/guest_timers.h"
 
 namespace omig::host {
 
@@ -81,6 +86,11 @@ class Guest final : public DeputyLink::Owner, public std::enable_shared_from_thi
   GuestCache cache;
   Account account;
   CpuMeter cpu;
+  MemoryMeter memory_use{*this};
+  GuestTimers timers{*this};
+  ProcFiles proc_files;
+  HeldFiles held_files{*this};
+  HomeWatch home_watch{*this};
   HomeMemory home_memory;
   Protection protection;
   std::shared_ptr<SignalRelay> signals;

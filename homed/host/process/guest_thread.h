@@ -178,13 +178,15 @@ class GuestMemory final : public syscalls::Memory {
  public:
   explicit GuestMemory(pid_t tid) : tid_(tid) {}
   bool read(GuestAddr from, void* to, u64 bytes) override {
-    return bytes == 0 || read_memory(tid_, from.value, to, bytes);
+    return bytes == 0 || read_memory(tid_, from.value, to, bytes) || read_write_only(from, to, bytes);
   }
   bool write(GuestAddr to, const void* from, u64 bytes) override {
     return bytes == 0 || write_memory(tid_, to.value, from, bytes);
   }
 
  private:
+  bool read_write_only(GuestAddr from, void* to, u64 bytes) const;  // This is in syscall/buffers.cpp.
+
   pid_t tid_;
 };
 

@@ -57,6 +57,11 @@ Gadgets find_gadgets(pid_t pid) {
   return found;
 }
 
+// ThreadSanitizer and MemorySanitizer reserve this range, and more, only to keep the program out of it.
+bool is_reserved_by_sanitizer(const MapsLine& line) {
+  return line.start <= 0x400000000000 && line.end >= 0x500000000000 && line.prot == PROT_NONE && line.inode == 0;
+}
+
 }  // namespace
 
 Expected<> inject_engine(pid_t pid) {
@@ -83,6 +88,13 @@ Expected<> inject_engine(pid_t pid) {
   }
   process.return_by(safe ? gadgets.back : 0);
   const auto run = [&](long nr, std::initializer_list<u64> args) { return process.inject(call, nr, args); };
+  for (const MapsLine& line : read_maps(pid)) {
+    if (is_reserved_by_sanitizer(line))
+      run(SYS_munmap, {kEngineBase, kEngineEnd - kEngineBase});
+    else if (line.start <= kAnchorAddress && line.end > kEngineBase && line.start != kAnchorAddress &&
+             (line.start != kEngineBase || line.end > kAnchorAddress))
+      return failure(fmt::format("it has mapped memory where the engine works, at {:x}", line.start));
+  }
   constexpr u64 kPrivateFixedNoReplace = MAP_PRIVATE | MAP_FIXED_NOREPLACE;
   const long page = run(
       SYS_mmap, {kAnchorAddress, kPageSize, PROT_READ | PROT_WRITE, kPrivateFixedNoReplace | MAP_ANONYMOUS, ~0ull, 0});

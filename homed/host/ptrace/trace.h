@@ -56,7 +56,7 @@ bool prepare_injection(pid_t tid, u64 gadget, long nr, std::span<const u64> args
 long run_injection(pid_t tid);
 
 // Where the guest's tracer works inside the guest: mapped at kAnchorAddress there.
-inline constexpr u64 kWorkBytes = 0x40000;
+inline constexpr u64 kWorkBytes = 0x50000;
 inline constexpr u64 kWorkOps = kAnchorAddress + 0x1000;
 inline constexpr u64 kWorkOpsMax = 800;
 inline constexpr u64 kWorkData = kAnchorAddress + 0x10000;

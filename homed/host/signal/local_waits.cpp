@@ -12,7 +12,7 @@ namespace {
 
 constexpr u64 kSecondNs = 1'000'000'000;
 constexpr u64 kRests = kWorkData + kWorkDataBytes;  // Each slot has a timespec here.
-static_assert(kRests + (kMaxSlots + 1) * sizeof(timespec) < kWorkStackTop - 0x10000);
+static_assert(kRests + slot_at(kMaxThreads) * sizeof(timespec) < kWorkStackTop - 0x10000);
 
 bool is_local(u64 nr) { return nr == SYS_futex || nr == SYS_rt_sigtimedwait; }
 

@@ -29,6 +29,11 @@ void SignalLink::take_directed(const wire::TakeDirected& order) {
   if (left_ != kAll) tell(wire::Type::take_directed, bytes_of(order));
 }
 
+bool SignalLink::update_home(wire::Type type, std::span<const u8> body) {
+  const std::lock_guard lock(mutex_);
+  return left_ != kAll && !held_for_move_ && tell(type, body);
+}
+
 void SignalLink::on_answer(u64 seq) {
   const std::lock_guard lock(mutex_);
   answered_seq_ = std::max(answered_seq_, seq);

@@ -26,6 +26,8 @@ class SignalLink {
   void order(wire::Type type, std::span<const u8> body, const std::function<void(u64)>& numbered);
   // Nothing is fetched while signals are held at home.
   void take_directed(const wire::TakeDirected& order);
+  // Sends a frame of wire::kAbleToUpdate. Returns false during a move or an exec, which it could overtake.
+  bool update_home(wire::Type type, std::span<const u8> body);
   void on_answer(u64 seq);
   void on_closed();
   bool is_closed() const { return closed_; }

@@ -106,6 +106,9 @@ void SignalRelay::take(const Heard& heard) {
   guest_.protection.note_effect();
   guest_.cache.news().note();
   if (heard.type == wire::Type::directed) {
+    // The timer has expired at home before it was disarmed there, and has done so here as well.
+    if (const siginfo_t& info = heard.signals.front(); info.si_code == SI_TIMER && guest_.timers.has(info.si_timerid))
+      return;
     for (const auto& thread : guest_.threads())
       if (thread->slot == heard.slot) return deliver(*thread, heard.signals.front());
     return;

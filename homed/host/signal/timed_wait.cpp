@@ -148,7 +148,8 @@ u64 noted_deadline_ns(pid_t pid, pid_t tid, u64 deadline_ns) {
   constexpr u64 kNear_ns = 20'000'000;
   Anchor anchor;
   if (!read_memory(pid, kAnchorAddress, &anchor, sizeof anchor) || anchor.magic != kAnchorMagic) return deadline_ns;
-  for (u32 slot = 0; slot < std::min(anchor.slots_used, kMaxSlots); ++slot) {
+  for (u32 index = 0; index < std::min(anchor.slots_used, kMaxThreads); ++index) {
+    const u32 slot = slot_at(index);
     i32 owner = 0;
     Rest rest;
     if (!read_memory(pid, slot_address(slot), &owner, sizeof owner) || owner != tid) continue;

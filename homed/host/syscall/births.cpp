@@ -79,6 +79,7 @@ class Births::Job {
     if (!is_thread() && SteadyClock::now() < births_.refused_until_.load()) return wait_or_go_home();
     if (const char* const reason = why_only_at_home()) return go_home(reason);
     if (!births_.await_port_(kHomedRestart)) return go_home("homed does not run on the node that it visits");
+    if (!is_thread() && guest_.held_files.may_have_unmapped()) guest_.held_files.release(parent_->deputy);
     if (!is_thread()) birth_->pins = guest_.files.pins();
     if (make_at_home() && await_links()) create_here();
   }
@@ -316,6 +317,7 @@ std::shared_ptr<Guest> Births::make_guest(Guest& parent, pid_t child, Birth& bir
     vma.flags &= ~(image::kExtensible | image::kExtensibleUnreserved);
     if ((vma.flags & image::kDontFork) == 0) guest->home_memory.vmas.push_back(vma);
   }
+  guest->held_files.inherit(parent.held_files);
   return guest;
 }
 

@@ -36,12 +36,6 @@ Verdict answer_here(Request& request) {
   }
 }
 
-bool duplicates(const Request& request) {
-  const auto command = static_cast<u32>(request.args[1]);
-  return request.row.nr == SYS_dup || request.row.cached == Cached::duplicate ||
-         (request.row.nr == SYS_fcntl && (command == F_DUPFD || command == F_DUPFD_CLOEXEC));
-}
-
 // These touch neither the offset nor the flags of their descriptor, and give it to nobody.
 bool spares_descriptor(const Request& request, size_t argument) {
   const Cached kind = request.row.cached;
@@ -86,6 +80,12 @@ bool maps_private_memory(const Request& request) {
 }
 
 }  // namespace
+
+bool duplicates(const Request& request) {
+  const auto command = static_cast<u32>(request.args[1]);
+  return request.row.nr == SYS_dup || request.row.cached == Cached::duplicate ||
+         (request.row.nr == SYS_fcntl && (command == F_DUPFD || command == F_DUPFD_CLOEXEC));
+}
 
 bool await_own_writes(const Request& request) {
   PostedWrites& writes = request.guest().cache.writes;

@@ -13,6 +13,8 @@ Verdict before_call(Request& request);
 i64 after_call(Request& request, i64 result);
 // Whoever uses the thread's deputy calls this first. Returns false if it takes a worker.
 bool await_own_writes(const Request& request);
+// Returns true if the call's result is a second descriptor for its first argument.
+bool duplicates(const Request& request);
 
 // name_calls.cpp
 Verdict stat(Request& request);

@@ -5,6 +5,7 @@
 #include <sys/sysmacros.h>
 #include <sys/uio.h>
 
+#include "homed/host/syscall/buffers.h"
 #include "homed/host/syscall/handlers.h"
 
 namespace omig::host::handlers {
@@ -15,16 +16,13 @@ constexpr u64 kMostBytesPerCall = 0x7ffff000;  // MAX_RW_COUNT
 struct Piece {
   u64 address = 0, bytes = 0;
 };
-static_assert(sizeof(Piece) == sizeof(iovec));
 
 // Returns where a read puts what its first message could not carry.
 std::vector<Piece> rest_of_read(const Request& request) {
-  const u32 nr = request.row.nr;
-  std::vector<Piece> pieces{{request.args[1], request.args[2]}};
-  if (nr != SYS_read && nr != SYS_pread64) {
-    pieces.resize(nr == SYS_preadv2 && request.args[5] != 0 ? 0 : std::min<u64>(request.args[2], UIO_MAXIOV));
-    if (!request.memory.read(GuestAddr{request.args[1]}, pieces.data(), pieces.size() * sizeof(Piece))) return {};
-  }
+  if (request.row.nr == SYS_preadv2 && request.args[5] != 0) return {};
+  std::vector<Piece> pieces;
+  for (const iovec& buffer : buffers_of_read(request))
+    pieces.push_back({reinterpret_cast<u64>(buffer.iov_base), buffer.iov_len});
   u64 done = syscalls::kMaxTransfer;
   u64 room = kMostBytesPerCall - done;
   for (Piece& piece : pieces) {
@@ -103,12 +101,12 @@ Verdict write_in_pieces(Request& request) {
 
 Verdict read_the_rest(Request& request, i64 result) {
   constexpr u64 kAtOnce = 1U << 20;
+  if (result == -EFAULT && request.result_at_home > 0) return shorten_read(request);
   if (result != static_cast<i64>(syscalls::kMaxTransfer)) return Verdict::answer(result);
   if (!request.may_block) return Verdict::needs_worker();
   const std::vector<Piece> pieces = rest_of_read(request);
   if (pieces.empty() || !gives_all(request.home, request.fd_arg(0))) return Verdict::answer(result);
-  const u32 nr = request.row.nr;
-  const bool at_position = nr == SYS_read || nr == SYS_readv || (nr == SYS_preadv2 && request.args[3] == ~0ULL);
+  const bool at_position = !offset_of_read(request);
   syscalls::Bytes bytes;
   for (Piece piece : pieces) {
     while (piece.bytes > 0) {

@@ -7,6 +7,7 @@
 
 #include "homed/host/signal/local_waits.h"
 #include "homed/host/signal/signal_relay.h"
+#include "homed/host/syscall/buffers.h"
 #include "homed/host/syscall/cached_calls.h"
 #include "homed/host/syscall/home_waits.h"
 
@@ -20,15 +21,19 @@ class BoundedMemory final : public syscalls::Memory {
   bool read(GuestAddr from, void* to, u64 bytes) override {
     exceeded_ = exceeded_ || bytes > left_;
     left_ -= std::min(bytes, left_);
-    return !exceeded_ && memory_.read(from, to, bytes);
+    if (!exceeded_ && memory_.read(from, to, bytes)) return true;
+    unreadable_.push_back({reinterpret_cast<void*>(from.value), bytes});
+    return false;
   }
   bool write(GuestAddr to, const void* from, u64 bytes) override { return memory_.write(to, from, bytes); }
   bool exceeded() const { return exceeded_; }
+  std::span<const iovec> unreadable() const { return unreadable_; }
 
  private:
   syscalls::Memory& memory_;
   u64 left_;
   bool exceeded_ = false;
+  std::vector<iovec> unreadable_;
 };
 
 std::array<Argument, 6> open_arguments(Opening& opening) {
@@ -57,6 +62,10 @@ Verdict ForwardedCall::prepare() {
   if (gathered == syscalls::Gathered::come_home) {
     thread_.restart.cut = cut_;  // Home goes on where it was.
     return Verdict::go_home("needs " + std::string(request_.row.name));
+  }
+  if (Verdict verdict = check_buffers(request_, memory.unreadable(), call_); verdict.kind != Verdict::Kind::forward) {
+    if (verdict.kind == Verdict::Kind::go_home) thread_.restart.cut = cut_;
+    return verdict;
   }
   deadline_ns_ = shorten_wait(request_, &call_);
   note_signal_mask();
@@ -197,6 +206,7 @@ Verdict ForwardedCall::conclude() {
     Verdict verdict = take_reply();
     if (!result_) return verdict;
     result_ = cached::after_call(request_, *result_);
+    if (request_.may_open_proc_file && *result_ >= 0) request_.guest().proc_files.suspect(home_fd(*result_));
   }
   const auto after = handlers_of(request_.row.handler).after;
   return after != nullptr ? after(request_, *result_) : Verdict::answer(*result_);
@@ -215,6 +225,7 @@ Verdict ForwardedCall::take_reply() {
   if (reply_.ret == 0 && request_.row.waiting.signal_beats_timeout && !request_.guest().freezing &&
       thread_.has_signal_for_poll())
     return interrupt_empty_poll();
+  request_.result_at_home = reply_.ret;
   const i64 value = scatter();
   return output_.finish() ? finish(value) : lose_deputy();
 }

@@ -27,7 +27,7 @@ Handlers handlers_of(syscalls::Handler handler) {
     // Where a file at home must be brought up to date, guard_segments has sent the process there.
     case Handler::msync: return {[](Request&) { return Verdict::run_here(); }};
     case Handler::open: return {handlers::open, handlers::after_open};
-    case Handler::open_other: return {nullptr, handlers::after_open};
+    case Handler::open_other: return {handlers::open, handlers::after_open};
     case Handler::prctl: return {handlers::prctl};
     case Handler::read: return {nullptr, handlers::read_the_rest};
     case Handler::restart: return {handlers::restart};
@@ -35,6 +35,7 @@ Handlers handlers_of(syscalls::Handler handler) {
     case Handler::sigaction: return {handlers::sigaction};
     case Handler::signalfd: return {nullptr, handlers::after_signalfd};
     case Handler::sleep: return {handlers::sleep};
+    case Handler::timer: return {handlers::timer};
     case Handler::times: return {nullptr, handlers::after_times};
     case Handler::write: return {handlers::write_in_pieces};
   }
@@ -50,7 +51,8 @@ Verdict dispatch(Request& request) {
   }
   if (!request.guest().files.segments().empty())
     if (Verdict verdict = handlers::guard_segments(request); verdict.kind != Verdict::Kind::forward) return verdict;
-  if (Verdict verdict = cached::before_call(request); verdict.kind != Verdict::Kind::forward) return verdict;
+  for (const auto step : {handlers::release_unmapped_files, cached::before_call, handlers::use_proc_file})
+    if (Verdict verdict = step(request); verdict.kind != Verdict::Kind::forward) return verdict;
   const auto before = handlers_of(request.row.handler).before;
   return before != nullptr ? before(request) : Verdict::forward();
 }

@@ -21,6 +21,8 @@ Verdict after_signalfd(Request& request, i64 result);
 
 // memory_calls.cpp
 Verdict mmap(Request& request);
+// This applies to every call, and has home let go of files that the guest has unmapped, if the call could tell.
+Verdict release_unmapped_files(Request& request);
 Verdict madvise(Request& request);
 Verdict mbind(Request& request);
 
@@ -32,6 +34,8 @@ Verdict read_the_rest(Request& request, i64 result);
 
 // proc_calls.cpp
 Verdict open(Request& request);
+// This applies to every call, and answers reads of the files that the host composes.
+Verdict use_proc_file(Request& request);
 Verdict hide_engine_entries(Request& request, i64 result);
 
 // segment_calls.cpp. The first applies to every call of a guest with shared memory of its own.
@@ -47,7 +51,14 @@ Verdict after_rusage(Request& request, i64 result);
 Verdict after_times(Request& request, i64 result);
 Verdict after_wait(Request& request, i64 result);
 Verdict after_limit(Request& request, i64 result);
+struct ChildrenUse {
+  image::CpuTime cpu;
+  image::MemoryUse memory;
+};
 // Returns what children that have been waited for have used on other nodes: all of them, or the one with this pid.
-image::CpuTime children_cpu_elsewhere(const Request& request, i32 only_child = 0);
+ChildrenUse children_elsewhere(const Request& request, i32 only_child = 0);
+
+// timer_calls.cpp
+Verdict timer(Request& request);
 
 }  // namespace omig::host::handlers

@@ -8,6 +8,7 @@
 #include <sys/sysinfo.h>
 
 #include "homed/host/memory/advice.h"
+#include "homed/host/syscall/cached_calls.h"
 #include "homed/host/syscall/handlers.h"
 
 namespace omig::host::handlers {
@@ -60,6 +61,19 @@ bool can_be_copied(Deputy& home, const Mapping& mapping, const struct stat& stat
   return mode >= 0 && (mode & O_ACCMODE) == O_RDONLY && !is_in_memory(home, mapping.fd, status.st_dev);
 }
 
+// The host keeps only descriptors that are.
+bool is_read_only(const Request& request, HomeFd fd) {
+  return request.guest().cache.descriptors.find(fd) ||
+         (request.home.call(SYS_fcntl, {fd, F_GETFL}) & O_ACCMODE) == O_RDONLY;
+}
+
+// The lock or lease lasts as long as a mapping that was made through the descriptor.
+bool locks_open_file(const Request& request) {
+  const auto command = static_cast<u32>(request.args[1]);
+  return request.row.nr == SYS_flock ||
+         (request.row.nr == SYS_fcntl && (command == F_OFD_SETLK || command == F_OFD_SETLKW || command == F_SETLEASE));
+}
+
 // Returns 0, or the error of reading home's file.
 long fill_copy(Deputy& home, HomeFd fd, int copy, u64 from, u64 to) {
   constexpr u64 kAtOnce = 1U << 20;
@@ -75,23 +89,27 @@ long fill_copy(Deputy& home, HomeFd fd, int copy, u64 from, u64 to) {
 }
 
 // Home maps the same bytes of the file aside (image.h, Pin). Without that they are private memory after the return.
-void pin_file(const Request& request, const Mapping& mapping, const struct stat& home_file, int copy,
-              const std::string& known_path = "") {
+void pin_file(const Request& request, const Mapping& mapping, const struct stat& home_file,
+              const std::shared_ptr<const Fd>& copy, const std::string& known_path = "") {
   GuestFiles& files = request.guest().files;
   const u64 bytes = page_up(mapping.length);
   struct stat status {};
-  const std::optional<u64> at = bytes != 0 && fstat(copy, &status) == 0 ? files.reserve_pin(bytes) : std::nullopt;
+  const std::optional<u64> at =
+      bytes != 0 && fstat(copy->get(), &status) == 0 ? files.reserve_pin(bytes) : std::nullopt;
+  request.thread.mapped_copy = copy;
   if (!at) return;
+  const FileId id = id_in_maps(copy->get(), status);
+  request.guest().held_files.note_mapping(id, copy);
   const image::File file{known_path.empty() ? request.home.path_of(mapping.fd) : known_path,
                          static_cast<u64>(home_file.st_size)};
   const long mapped = request.home.call(
       SYS_mmap, {*at, bytes, PROT_NONE, mapping.type() | MAP_FIXED_NOREPLACE, mapping.fd, mapping.offset});
-  if (mapped == static_cast<long>(*at)) files.add_pin({*at, bytes, mapping.offset}, file, id_in_maps(copy, status));
+  if (mapped == static_cast<long>(*at)) files.add_pin({*at, bytes, mapping.offset}, file, id);
 }
 
 // The file's bytes are fetched into a memfd that takes the descriptor's place for the moment of the call, so that the
 // guest's own kernel maps it with all its flags (KERNEL.md 1, ADDFD).
-Verdict map_file(Request& request, const Mapping& mapping) {
+Verdict map_file(Request& request, const Mapping& mapping, u64* fetched) {
   // Nobody hears of mremap, which makes a mapping longer, so a little more is fetched. Behind that the copy ends, for a
   // fault is better than zeros that are not the file's.
   constexpr u64 kMore = 256U << 10;
@@ -106,8 +124,9 @@ Verdict map_file(Request& request, const Mapping& mapping) {
   if (error == -EBADF) return Verdict::answer(-EACCES);  // It is open for writing only.
   if (error != 0) return Verdict::go_home("cannot map a file there");
   ++host_counters.cache_misses;
-  pin_file(request, mapping, status, copy->get());
-  request.thread.mapped_copy = copy;
+  pin_file(request, mapping, status, copy);
+  *fetched = end - std::min(end, mapping.offset);
+  if (!is_read_only(request, mapping.fd)) request.guest().held_files.note_urgent();
   return {.kind = Verdict::Kind::run_here, .value = mapping.fd.value, .descriptor = copy};
 }
 
@@ -120,7 +139,7 @@ std::optional<Verdict> map_stored_file(Request& request, const Mapping& mapping)
   const std::shared_ptr<const Fd> copy = file->is_released ? nullptr : file->stored_content(request.home);
   struct statfs store {};
   if (!copy || fstatfs(copy->get(), &store) != 0 || (store.f_flags & ST_NOEXEC) != 0) return std::nullopt;
-  pin_file(request, mapping, file->description.stat(), copy->get(), file->name.expired() ? "" : file->path);
+  pin_file(request, mapping, file->description.stat(), copy, file->name.expired() ? "" : file->path);
   request.is_quiet = true;
   return Verdict{.kind = Verdict::Kind::run_here, .value = mapping.fd.value, .descriptor = copy};
 }
@@ -133,8 +152,28 @@ Verdict mmap(Request& request) {
   if (mapping.has(MAP_ANONYMOUS) || (!mapping.is_private() && (mapping.prot & PROT_WRITE) != 0))
     return Verdict::go_home("needs shared memory");
   if (!request.may_block) return Verdict::needs_worker();
+  const auto began = SteadyClock::now();
+  u64 fetched = 0;
   std::optional<Verdict> stored = map_stored_file(request, mapping);
-  return stored ? std::move(*stored) : map_file(request, mapping);
+  Verdict verdict = stored ? std::move(*stored) : map_file(request, mapping, &fetched);
+  // A copy costs its whole length, however little of it is touched.
+  if (verdict.kind == Verdict::Kind::run_here &&
+      request.guest().held_files.count_fetch(fetched, SteadyClock::now() - began))
+    return Verdict::go_home("maps and unmaps files faster than they can be fetched");
+  return verdict;
+}
+
+// Calls that the tracer injects during a move must not touch the pins.
+Verdict release_unmapped_files(Request& request) {
+  HeldFiles& held = request.guest().held_files;
+  if (locks_open_file(request)) held.note_urgent();
+  const bool could_tell = (held.is_urgent() && request.row.cached != syscalls::Cached::local_first) ||
+                          request.row.handler == syscalls::Handler::exec;
+  if (!could_tell || request.guest().freezing || !held.may_have_unmapped()) return Verdict::forward();
+  if (!request.may_block) return Verdict::needs_worker();
+  cached::await_own_writes(request);
+  held.release(request.home);
+  return Verdict::forward();
 }
 
 Verdict madvise(Request& request) {

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // What a guest reads about itself in /proc. Its identity is the deputy's; its memory, signals and CPU time are the
-// guest's. So the text is composed of both and put into a memfd at home, whose descriptor the program gets.
+// guest's. So the text is composed of both whenever the program reads it from its start (files/proc_files.h).
 #include <fcntl.h>
 #include <fmt/format.h>
 #include <sys/mman.h>
@@ -10,16 +10,14 @@
 #include <climits>
 
 #include "homed/host/files/procfs_text.h"
+#include "homed/host/syscall/buffers.h"
+#include "homed/host/syscall/cached_calls.h"
 #include "homed/host/syscall/handlers.h"
 
 namespace omig::host::handlers {
 namespace {
 
-bool is_composed(std::string_view name) {
-  constexpr std::array<std::string_view, 8> kNames = {"maps",   "smaps", "smaps_rollup", "statm",
-                                                      "status", "stat",  "cmdline",      "environ"};
-  return std::ranges::find(kNames, name) != kNames.end();
-}
+bool is_composed(std::string_view name) { return name.find('/') == std::string_view::npos && has_composed_name(name); }
 
 // The deputy's would be another memory.
 bool is_memory(std::string_view name) { return name == "mem" || name == "pagemap" || name == "clear_refs"; }
@@ -76,18 +74,65 @@ std::string compose(const Request& request, const std::string& path, const OwnFi
     here = without_engine(here);
     return guest.files.with_catalogue([&](const FileCatalogue& catalogue) { return with_home_names(here, catalogue); });
   }
-  if (own.name == "status") return merge_status(request.home.read_file(path), here);
+  if (own.name == "status")
+    return merge_status(request.home.read_file(path), here, guest.memory_use.elsewhere().peak_kib);
   if (own.name != "stat") return here;
   const image::CpuTime used =
       own.thread ? own.thread->cpu.shown(thread_cpu(guest.pid, own.thread->tid)) : guest.cpu_time();
-  return merge_stat(request.home.read_file(path), here, used, children_cpu_elsewhere(request));
+  const ChildrenUse children = children_elsewhere(request);
+  // Only the faults of whole processes are carried from node to node.
+  const image::MemoryUse faults = own.thread ? faults_in(here) : guest.memory_use.elsewhere();
+  return merge_stat(request.home.read_file(path), here, used, children.cpu, faults, children.memory);
 }
 
-long offer_at_home(Deputy& home, const std::string& text, u64 open_flags) {
-  const long fd =
-      home.call(SYS_memfd_create, {Argument::text("proc"), (open_flags & O_CLOEXEC) != 0 ? MFD_CLOEXEC : 0U});
-  if (fd >= 0) home.call(SYS_pwrite64, {fd, Argument::text(text), text.size(), 0});
-  return fd;
+// Returns false if the buffers of a read cannot be written.
+bool copy_out(const Request& request, std::span<const iovec> buffers, std::string_view text) {
+  for (const iovec& buffer : buffers) {
+    const size_t bytes = std::min(buffer.iov_len, text.size());
+    if (!request.memory.write(GuestAddr{reinterpret_cast<u64>(buffer.iov_base)}, text.data(), bytes)) return false;
+    text.remove_prefix(bytes);
+  }
+  return true;
+}
+
+// Home's text of the mappings differs from the guest's, so a move must find a pass between two lines.
+std::string_view next_part(std::string_view text, u64 offset, std::span<const iovec> buffers, bool is_list) {
+  const std::string_view rest = text.substr(std::min(offset, text.size()));
+  size_t room = 0;
+  for (const iovec& buffer : buffers) room += std::min(buffer.iov_len, rest.size());
+  const std::string_view part = rest.substr(0, room);
+  const size_t last_line_end = part.rfind('\n');
+  return is_list && last_line_end != std::string_view::npos ? part.substr(0, last_line_end + 1) : part;
+}
+
+// To seek, home's kernel produces the file from its start, which is too slow for each step through a long one.
+void advance_at_home(Deputy& home, HomeFd fd, u64 offset, size_t bytes) {
+  constexpr u64 kFarIn = 1U << 16;
+  std::vector<u8> ignored(offset >= kFarIn && bytes <= kFarIn ? bytes : 0);
+  if (ignored.empty() || home.read(fd, std::nullopt, ignored) != std::ssize(ignored))
+    home.call(SYS_lseek, {fd, offset + bytes, SEEK_SET});
+}
+
+// Whatever is wrong with the call, home's kernel says.
+Verdict read_composed(Request& request, const std::string& path, const OwnFile& own) {
+  const HomeFd fd = request.fd_arg(0);
+  ProcFiles& files = request.guest().proc_files;
+  const std::vector<iovec> buffers = buffers_of_read(request);
+  const long position = request.home.call(SYS_lseek, {fd, 0, SEEK_CUR});
+  const std::optional<u64> wanted = offset_of_read(request);
+  if (buffers.empty() || position < 0 || static_cast<i64>(wanted.value_or(0)) < 0) return Verdict::forward();
+  const u64 offset = wanted.value_or(position);
+  const bool is_of_memory = own.name == "cmdline" || own.name == "environ";
+  std::shared_ptr<const std::string> text = offset != 0 && !is_of_memory ? files.text_at(fd, path, offset) : nullptr;
+  // A pass that has begun elsewhere goes on in the text that home's kernel keeps for it.
+  if (!text && offset != 0 && !wanted && !is_of_memory) return Verdict::forward();
+  if (!text) text = std::make_shared<const std::string>(compose(request, path, own));
+  if (text->empty() && !is_of_memory) return Verdict::forward();
+  const std::string_view part = next_part(*text, offset, buffers, own.name.ends_with("maps"));
+  if (!copy_out(request, buffers, part)) return Verdict::answer(-EFAULT);
+  if (!wanted && !part.empty()) advance_at_home(request.home, fd, offset, part.size());
+  if (!is_of_memory) files.note_pass(fd, {path, text, offset + part.size()});
+  return Verdict::answer(std::ssize(part));
 }
 
 // The entries of a directory at home that are the engine's own.
@@ -124,24 +169,38 @@ class EngineEntries {
 }  // namespace
 
 Verdict open(Request& request) {
-  const bool at = request.row.nr == SYS_openat;
+  const bool at = request.row.args[0].kind == syscalls::ShapeKind::fd;
   const u64 flags = request.args[at ? 2 : 1];
   std::string path;
   if (request.memory.read_string(GuestAddr{request.args[at ? 1 : 0]}, &path, PATH_MAX) != 0) return Verdict::forward();
   // Away the host adds what the ledger says, so libomig.so must not add it as well.
   if (flags == image::kLedgerOpenFlags && path.ends_with(fmt::format("/usage/{}", request.guest().home_pid.value)))
     return Verdict::answer(-ENOENT);
-  if (at && request.int_arg(0) >= 0 && (is_memory(path) || is_composed(path))) {
+  if (at && request.int_arg(0) >= 0 && is_memory(path)) {
     if (!request.may_block) return Verdict::needs_worker();
     path = request.home.path_of(request.fd_arg(0)) + "/" + path;
   }
-  if (!path.starts_with("/proc/")) return Verdict::forward();
-  const OwnFile own = find_own(request, path);
+  const bool is_in_proc = path.starts_with("/proc/");
+  const OwnFile own = is_in_proc ? find_own(request, path) : OwnFile();
   // At home it then stays until it has closed the file (homed/process/reasons.cpp).
   if (is_memory(own.name)) return Verdict::go_home("needs its memory as a file (/proc/self)");
-  if (!is_composed(own.name)) return Verdict::forward();
+  request.may_open_proc_file = has_composed_name(path) && (!is_in_proc || !own.name.empty());
+  return Verdict::forward();
+}
+
+Verdict use_proc_file(Request& request) {
+  ProcFiles& files = request.guest().proc_files;
+  const HomeFd fd = request.fd_arg(0);
+  if (request.row.args[0].kind != syscalls::ShapeKind::fd || !files.is_suspected(fd)) return Verdict::forward();
+  if (request.row.nr == SYS_close) files.forget(fd);
+  request.may_open_proc_file = cached::duplicates(request);
+  if (request.row.handler != syscalls::Handler::read) return Verdict::forward();
   if (!request.may_block) return Verdict::needs_worker();
-  return Verdict::answer(offer_at_home(request.home, compose(request, path, own), flags));
+  const std::string path = request.home.path_of(fd);
+  const OwnFile own = find_own(request, path);
+  if (is_composed(own.name)) return read_composed(request, path, own);
+  files.forget(fd);
+  return Verdict::forward();
 }
 
 // A list of the program's own threads or descriptors must not show the engine's. Home is asked which directory it is

@@ -13,24 +13,25 @@
 namespace omig::host::handlers {
 namespace {
 
-// Appends the strings of a NULL-terminated list, each with its NUL. Returns 0 or the call's error.
-long append_list(const Request& request, u64 list, u32* count, std::string* strings) {
+// Appends the strings of a NULL-terminated list, each with its NUL. Returns false if they are bad or too long.
+bool append_list(const Request& request, u64 list, u32* count, std::string* strings) {
   constexpr size_t kMostBytes = 6U << 20;  // The kernel's own limit is a quarter of the stack.
   constexpr size_t kLongest = 128U << 10;  // MAX_ARG_STRLEN
   std::string one;
   for (u64 at = list; at != 0; at += sizeof(u64), ++*count) {
     const std::optional<u64> pointer = request.read<u64>(at);
-    if (!pointer) return -EFAULT;
+    if (!pointer) return false;
     if (*pointer == 0) break;
     const long error = request.memory.read_string(GuestAddr{*pointer}, &one, kLongest);
-    if (error != 0 || strings->size() + one.size() > kMostBytes) return error == -EFAULT ? -EFAULT : -E2BIG;
+    if (error != 0 || strings->size() + one.size() > kMostBytes) return false;
     strings->append(one).push_back('\0');
   }
-  return 0;
+  return true;
 }
 
-// Fills `strings` with path, arguments and environment. Returns 0 or the call's error.
-long read_exec(const Request& request, wire::Exec* exec, std::string* strings) {
+// Fills `strings` with path, arguments and environment. Returns 0 or the call's error, and nothing if the lists are
+// at fault. Which error comes first then depends on the kernel's version.
+std::optional<long> read_exec(const Request& request, wire::Exec* exec, std::string* strings) {
   const bool at = request.row.nr == SYS_execveat;
   const std::span<const u64> args = std::span(request.args).subspan(at ? 1 : 0);
   exec->is_at = at ? 1 : 0;
@@ -38,14 +39,14 @@ long read_exec(const Request& request, wire::Exec* exec, std::string* strings) {
   exec->at_flags = at ? static_cast<u32>(request.args[4]) : 0;
   exec->argv_null = args[1] == 0 ? 1 : 0;
   std::string path;
-  long error = request.memory.read_string(GuestAddr{args[0]}, &path, PATH_MAX);
+  const long error = request.memory.read_string(GuestAddr{args[0]}, &path, PATH_MAX);
   strings->append(path).push_back('\0');
-  if (error == 0) error = append_list(request, args[1], &exec->argc, strings);
-  if (error == 0) error = append_list(request, args[2], &exec->envc, strings);
+  if (error != 0) return error;
+  if (!append_list(request, args[1], &exec->argc, strings) || !append_list(request, args[2], &exec->envc, strings))
+    return std::nullopt;
   // Shells look for a program by trying to execute it in each directory, and what is not there needs no preparation.
   struct stat ignored {};
-  if (error == 0 && !path.empty()) error = request.home.stat(HomeFd{exec->dirfd}, path, &ignored);
-  return error;
+  return path.empty() || exec->at_flags != 0 ? 0 : request.home.stat(HomeFd{exec->dirfd}, path, &ignored);
 }
 
 // The tracer hears of the end of a first thread only when all others have ended (kernel/exit.c, delay_group_leader).
@@ -87,6 +88,7 @@ Verdict exit_group(Request& request) {
   if (!request.may_block) return Verdict::needs_worker();
   Guest& guest = request.guest();
   guest.note_deputy_knows(request.thread.shared_from_this());
+  raise_peak_at_home(guest, request.home, 0);
   guest.account.settle_with(guest, request.home);
   request.home.tell(wire::Type::exit_group, bytes_of(request.args[0]));
   guest.kill();
@@ -99,7 +101,10 @@ Verdict exec(Request& request) {
   Guest& guest = request.guest();
   wire::Exec head;
   std::string strings;
-  if (const long error = read_exec(request, &head, &strings); error != 0) return Verdict::answer(error);
+  const std::optional<long> error = read_exec(request, &head, &strings);
+  if (!error) return Verdict::go_home("executes a program with arguments that are unreadable or too long");
+  if (*error != 0) return Verdict::answer(*error);
+  if (guest.timers.may_profile()) return Verdict::go_home("executes a program that inherits its profiling timers");
   SignalLink& signals = guest.signals->link();
   const auto masks = signals.hold_for_exec() ? request.thread.masks() : std::nullopt;
   if (!masks) return Verdict::ended();

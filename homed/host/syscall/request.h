@@ -29,7 +29,9 @@ struct Request {
   bool is_quiet = false;
   std::unique_ptr<Opening> opening;
   std::shared_ptr<OpenFile> duplicated;
-  u64 generation = 0;  // This was the descriptor table's before the call.
+  u64 generation = 0;               // This was the descriptor table's before the call.
+  bool may_open_proc_file = false;  // Its result may be a descriptor for ProcFiles.
+  i64 result_at_home = 0;           // This differs from its result if the output could not be written.
 
   Guest& guest() const { return *thread.guest; }
   i32 int_arg(size_t index) const { return static_cast<i32>(args.at(index)); }

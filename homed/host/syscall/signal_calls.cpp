@@ -37,6 +37,14 @@ bool lives(const Guest& guest, HomeTid tid) {
   return thread && !has_ended(guest.pid, thread->tid);
 }
 
+// Returns the error for a siginfo that the program has made, or 0. The kernel keeps only its first 48 bytes.
+int why_kernel_refuses(const siginfo_t& info, bool is_to_caller) {
+  constexpr size_t kKeptBytes = 48;
+  const bool is_unknown = info.si_code < SI_DETHREAD && info.si_code != SI_ASYNCNL;
+  if (is_unknown && std::ranges::any_of(bytes_of(info).subspan(kKeptBytes), std::identity())) return E2BIG;
+  return !is_to_caller && (info.si_code >= 0 || info.si_code == SI_TKILL) ? EPERM : 0;
+}
+
 }  // namespace
 
 // Signals to oneself stay here, so that they are there before the call returns (raise, abort, pthread_kill).
@@ -56,6 +64,8 @@ Verdict kill(Request& request) {
     return Verdict::forward();
   std::optional<siginfo_t> info = sending.info_at ? request.read<siginfo_t>(*sending.info_at) : siginfo_t{};
   if (!info) return Verdict::answer(-EFAULT);
+  if (const int error = sending.info_at ? why_kernel_refuses(*info, sending.target == request.thread.home_tid) : 0)
+    return Verdict::answer(-error);
   if (!sending.info_at) {
     info->si_code = sending.to_thread ? SI_TKILL : SI_USER;
     info->si_pid = guest.home_pid.value;

@@ -60,6 +60,7 @@ void SyscallServer::begin(const seccomp_notif& notification) {
   restart.eintr_ok = false;
   thread->call.set_mask(std::nullopt);
   thread->mapped_copy.reset();
+  thread->guest->home_watch.note_call();
   const syscalls::Row* const row = syscalls::find(static_cast<u32>(notification.data.nr));
   if (row != nullptr)
     return decide(std::make_shared<Call>(context_.executor.owner(), std::move(thread), notification, *row));

@@ -7,6 +7,7 @@
 
 #include "homed/host/signal/signal_relay.h"
 #include "homed/host/syscall/handlers.h"
+#include "lib/os/proc.h"
 
 namespace omig::host::handlers {
 namespace {
@@ -22,11 +23,19 @@ void set_cpu(rusage* usage, const image::CpuTime& used) {
   usage->ru_stime = to_timeval(used.system_ns);
 }
 
-void add_cpu(const Request& request, u64 usage_at, image::CpuTime used) {
+void add_memory(rusage* usage, const image::MemoryUse& use) {
+  usage->ru_maxrss = std::max(usage->ru_maxrss, static_cast<long>(use.peak_kib));
+  usage->ru_minflt += static_cast<long>(use.minor_faults);
+  usage->ru_majflt += static_cast<long>(use.major_faults);
+}
+
+void add_children(const Request& request, u64 usage_at, const ChildrenUse& children) {
+  image::CpuTime used = children.cpu;
   std::optional<rusage> usage = request.read<rusage>(usage_at);
   if (!usage) return;
   used += {to_ns(usage->ru_utime), to_ns(usage->ru_stime)};
   set_cpu(&*usage, used);
+  add_memory(&*usage, children.memory);
   request.write(usage_at, *usage);
 }
 
@@ -34,18 +43,22 @@ image::CpuTime cpu_of(GuestThread& thread) { return thread.cpu.shown(thread_cpu(
 
 }  // namespace
 
-image::CpuTime children_cpu_elsewhere(const Request& request, i32 only_child) {
+ChildrenUse children_elsewhere(const Request& request, i32 only_child) {
   const i32 pid = request.guest().home_pid.value;
   const std::string ledger =
       request.home.read_file(fmt::format("{}/{}", request.guest().header.account.directory, pid));
   std::map<i32, bool> counts;
-  image::CpuTime sum;
+  ChildrenUse sum;
+  bool has_counted = false;
   for (const image::UsageRecord& record : image::parse_ledger(ledger)) {
     const i32 child = image::concerns_through(record, pid);
+    if (std::exchange(has_counted, false) && record.pid == image::kMemoryRecord)
+      sum.memory.add(image::memory_in(record));
     if (child == 0 || child == pid) continue;
     if (!counts.contains(child))
       counts[child] = only_child != 0 ? child == only_child : !request.home.process_exists(HomeTid{child});
-    if (counts[child]) sum += record.used;
+    has_counted = counts[child];
+    if (has_counted) sum.cpu += record.used;
   }
   return sum;
 }
@@ -106,9 +119,15 @@ Verdict after_rusage(Request& request, i64 result) {
   if (result != 0) return Verdict::answer(result);
   if (who == RUSAGE_CHILDREN) {
     if (!request.may_block) return Verdict::needs_worker();
-    add_cpu(request, request.args[1], children_cpu_elsewhere(request));
+    add_children(request, request.args[1], children_elsewhere(request));
   } else if (std::optional<rusage> usage = request.read<rusage>(request.args[1])) {
     set_cpu(&*usage, who == RUSAGE_THREAD ? cpu_of(request.thread) : request.guest().cpu_time());
+    image::MemoryUse memory = request.guest().memory_use.elsewhere();
+    if (who == RUSAGE_THREAD) {  // Only the faults of whole processes are carried from node to node.
+      const std::string stat = read_file(task_file(request.guest().pid, request.thread.tid, "stat"));
+      memory = {faults_in(stat).minor_faults, faults_in(stat).major_faults, memory.peak_kib};
+    }
+    add_memory(&*usage, memory);
     request.write(request.args[1], *usage);
     if (who == RUSAGE_THREAD) {
       request.thread.usage = *usage;
@@ -123,7 +142,7 @@ Verdict after_times(Request& request, i64 result) {
   if (!times) return Verdict::answer(result);
   if (!request.may_block) return Verdict::needs_worker();
   const image::CpuTime own = request.guest().cpu_time();
-  const image::CpuTime children = children_cpu_elsewhere(request);
+  const image::CpuTime children = children_elsewhere(request).cpu;
   times->tms_utime = static_cast<clock_t>(to_ticks(own.user_ns));
   times->tms_stime = static_cast<clock_t>(to_ticks(own.system_ns));
   times->tms_cutime += static_cast<clock_t>(to_ticks(children.user_ns));
@@ -140,7 +159,7 @@ Verdict after_wait(Request& request, i64 result) {
       by_id ? request.read<siginfo_t>(request.args[2]).value_or(siginfo_t{}).si_pid : static_cast<i32>(result);
   if (child == 0) return Verdict::answer(result);
   if (!request.may_block) return Verdict::needs_worker();
-  add_cpu(request, usage_at, children_cpu_elsewhere(request, child));
+  add_children(request, usage_at, children_elsewhere(request, child));
   return Verdict::answer(result);
 }
 

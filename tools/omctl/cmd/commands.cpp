@@ -43,7 +43,9 @@ int migrate_main(const cli::Words& words) {
   pid_argument(app, pid);
   app.add_option("WHERE", where, "a node's name or number, home, or balance")->required();
   cli::json_flag(app, json);
-  cli::example(app, "  omctl migrate 4711 node2\n  omctl migrate 4711 home");
+  cli::example(app,
+               "  omctl migrate 4711 node2\n  omctl migrate 4711 home\n"
+               "  omctl migrate 4711 home && gdb -p 4711   # a debugger sees a program only at home");
   if (const auto end = cli::parse(app, words)) return *end;
   const auto answer = ask_for_work({{"op", "migrate"}, {"pid", pid}, {"to", where}}, "migrate");
   if (!answer) return 1;

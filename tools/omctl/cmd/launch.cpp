@@ -24,6 +24,7 @@
 #include "lib/client/facts.h"
 #include "lib/confine/confine.h"
 #include "lib/wire/link.h"
+#include "preload/loadable.h"
 #include "tools/omctl/client.h"
 #include "tools/omctl/cmd/preload.h"
 
@@ -130,6 +131,8 @@ int execute(const cli::Words& command, const std::optional<std::string>& allow) 
   for (const std::string& word : command) argv.push_back(const_cast<char*>(word.c_str()));
   argv.push_back(nullptr);
   prctl(PR_SET_PTRACER, PR_SET_PTRACER_ANY, 0, 0, 0);  // for who does not load libomig.so: Yama keeps it over the exec
+  if (const PreloadEntry entry = find_preload_entry(environ); entry.exists() && is_32_bit_command(argv[0], environ))
+    remove_preload_entry(environ, entry);
   execvp(argv[0], argv.data());
   const int code = errno;
   say_reason(fmt::format("cannot run {}: {}{}", command[0], std::strerror(code),

@@ -1,0 +1,87 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "homed/host/process/memory_use.h"
+
+#include <sys/mman.h>
+#include <sys/syscall.h>
+
+#include "homed/host/process/guest.h"
+#include "homed/host/process/home_room.h"
+#include "lib/os/proc.h"
+
+namespace omig::host {
+
+image::MemoryUse faults_in(std::string_view stat) {
+  constexpr size_t kMinor = 8;  // These count the blanks behind the name.
+  constexpr size_t kMajor = 10;
+  const std::vector<std::string_view> fields = split_at(stat.substr(stat.rfind(')') + 1), ' ');
+  if (fields.size() <= kMajor) return {};
+  return {leading_integer<u64>(fields[kMinor]), leading_integer<u64>(fields[kMajor])};
+}
+
+// The faults so far are those of restoring it.
+void MemoryMeter::start(const image::Extras& extras) {
+  const std::lock_guard lock(mutex_);
+  elsewhere_ = extras.elsewhere;
+  unrecorded_ = extras.unrecorded;
+  counted_ = faults_in(read_file(proc_file(guest_.pid, "stat")));
+}
+
+void MemoryMeter::on_exit(const rusage& used) {
+  const std::lock_guard lock(mutex_);
+  count({static_cast<u64>(used.ru_minflt), static_cast<u64>(used.ru_majflt), static_cast<u64>(used.ru_maxrss)});
+  has_exited_ = true;
+}
+
+void MemoryMeter::count(const image::MemoryUse& here) {
+  const image::MemoryUse more{here.minor_faults - std::min(here.minor_faults, counted_.minor_faults),
+                              here.major_faults - std::min(here.major_faults, counted_.major_faults), here.peak_kib};
+  for (image::MemoryUse* const sum : {&elsewhere_, &unrecorded_, &counted_}) sum->add(more);
+}
+
+void MemoryMeter::update() {
+  if (has_exited_) return;
+  image::MemoryUse here = faults_in(read_file(proc_file(guest_.pid, "stat")));
+  here.peak_kib = leading_integer<u64>(status_field(read_file(proc_file(guest_.lead(), "status")), "VmHWM"));
+  count(here);
+}
+
+image::MemoryUse MemoryMeter::elsewhere() {
+  const std::lock_guard lock(mutex_);
+  update();
+  return elsewhere_;
+}
+
+image::MemoryUse MemoryMeter::unrecorded() {
+  const std::lock_guard lock(mutex_);
+  update();
+  return unrecorded_;
+}
+
+image::MemoryUse MemoryMeter::take_unrecorded() {
+  const std::lock_guard lock(mutex_);
+  update();
+  return std::exchange(unrecorded_, {});
+}
+
+// No call sets that figure, but a page counts once for each place where it is mapped. So the deputy maps one small
+// piece of memory many times over for a moment, in the unused end of the pins' range.
+void raise_peak_at_home(Guest& guest, Deputy& home, u64 coming_bytes) {
+  constexpr u64 kWorthIt = 16U << 20;  // Programs under omig get smaller peaks from the ledger.
+  constexpr u64 kViews = 128;
+  constexpr u64 kPopulateRead = 22;  // MADV_POPULATE_READ, Linux 5.14
+  constexpr u64 kEnd = kPinsAddress + kPinsBytes;
+  const u64 peak_kib = guest.memory_use.unrecorded().peak_kib;
+  if (peak_kib > kPinsBytes / 1024 || peak_kib * 1024 < coming_bytes + kWorthIt || has_image_at_home(guest)) return;
+  const u64 bytes = page_up(peak_kib * 1024);
+  const u64 start = kEnd - bytes;
+  const auto is_in_the_way = [&](const image::Pin& pin) { return pin.aside() && pin.address + pin.bytes > start; };
+  if (std::ranges::any_of(guest.files.pins().list, is_in_the_way)) return;
+  const u64 piece = page_up(bytes / kViews);
+  home.post(SYS_mmap, {start, piece, PROT_READ, MAP_SHARED | MAP_ANONYMOUS | MAP_FIXED, -1, 0});
+  for (u64 at = start + piece; at < kEnd; at += piece)
+    home.post(SYS_mremap, {start, 0, std::min(piece, kEnd - at), MREMAP_MAYMOVE | MREMAP_FIXED, at});
+  home.post(SYS_madvise, {start, bytes, kPopulateRead});
+  home.post(SYS_munmap, {start, bytes});
+}
+
+}  // namespace omig::host

@@ -1,0 +1,100 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "homed/host/syscall/buffers.h"
+
+#include <fcntl.h>
+#include <sys/mman.h>
+#include <sys/syscall.h>
+
+#include "homed/host/ptrace/proc.h"
+#include "lib/os/proc.h"
+
+namespace omig::host {
+namespace {
+
+// Returns how many bytes from this address on are in mappings that have one of these protections.
+u64 accessible_bytes(std::span<const MapsLine> maps, u64 address, u64 bytes, u32 protections) {
+  u64 end = address;
+  for (const MapsLine& line : maps)
+    if (line.start <= end && end < line.end && (line.prot & protections) != 0) end = line.end;
+  return std::min(end - address, bytes);
+}
+
+bool carries_data(const syscalls::Row& row) {
+  using enum syscalls::ShapeKind;
+  return std::ranges::any_of(row.args, [](const syscalls::Shape& shape) {
+    const syscalls::ShapeKind kind = shape.kind;
+    return ((kind == in_len || kind == out_len) && shape.size == 0) || kind == iov_in || kind == iov_out ||
+           kind == msghdr_in || kind == msghdr_out || kind == mmsghdr_in || kind == mmsghdr_out;
+  });
+}
+
+bool can_read_byte(const Request& request, u64 address) { return request.read<u8>(address).has_value(); }
+
+// This finds the usual case, a count that runs past the end of a mapping, with one look at memory.
+bool has_output_that_ends_early(const Request& request, const syscalls::Prepared& call) {
+  const auto largest = std::ranges::max_element(call.pieces, {}, [](const auto& piece) { return piece.target.bytes; });
+  if (largest == call.pieces.end() || largest->target.bytes == 0) return false;
+  const u64 first = largest->target.to.value;
+  const u64 last = first + largest->target.bytes - 1;
+  return page_down(first) != page_down(last) && !can_read_byte(request, last) && can_read_byte(request, first);
+}
+
+bool reads_regular_file(const Request& request) {
+  struct stat status {};
+  return request.row.handler == syscalls::Handler::read && request.home.stat(request.fd_arg(0), &status) >= 0 &&
+         S_ISREG(status.st_mode);
+}
+
+}  // namespace
+
+// The processor can read whatever it can write, but process_vm_readv asks for PROT_READ.
+bool GuestMemory::read_write_only(GuestAddr from, void* to, u64 bytes) const {
+  const Fd memory(open(proc_file(tid_, "mem").c_str(), O_RDONLY | O_CLOEXEC));
+  return pread(memory.get(), to, bytes, static_cast<off_t>(from.value)) == static_cast<ssize_t>(bytes) &&
+         accessible_bytes(read_maps(tid_), from.value, bytes, PROT_READ | PROT_WRITE) == bytes;
+}
+
+std::vector<iovec> buffers_of_read(const Request& request) {
+  const u32 nr = request.row.nr;
+  if (nr == SYS_read || nr == SYS_pread64) return {{reinterpret_cast<void*>(request.args[1]), request.args[2]}};
+  std::vector<iovec> buffers(request.args[2] <= UIO_MAXIOV ? request.args[2] : 0);
+  if (!request.memory.read(GuestAddr{request.args[1]}, buffers.data(), buffers.size() * sizeof(iovec))) return {};
+  return buffers;
+}
+
+std::optional<u64> offset_of_read(const Request& request) {
+  const u32 nr = request.row.nr;
+  const bool at_position = nr == SYS_read || nr == SYS_readv || (nr == SYS_preadv2 && request.args[3] == ~0ULL);
+  return at_position ? std::nullopt : std::optional(request.args[3]);
+}
+
+Verdict check_buffers(const Request& request, std::span<const iovec> unreadable, const syscalls::Prepared& call) {
+  if (!carries_data(request.row)) return Verdict::forward();
+  const auto begins_well = [&](const iovec& input) {
+    return can_read_byte(request, reinterpret_cast<u64>(input.iov_base));
+  };
+  if (std::ranges::none_of(unreadable, begins_well)) {
+    if (!has_output_that_ends_early(request, call)) return Verdict::forward();
+    if (!request.may_block) return Verdict::needs_worker();
+    if (reads_regular_file(request)) return Verdict::forward();
+  }
+  return Verdict::go_home("passes a buffer that is only partly mapped");
+}
+
+Verdict shorten_read(Request& request) {
+  if (!request.may_block) return Verdict::needs_worker();
+  if (!reads_regular_file(request)) return Verdict::answer(-EFAULT);
+  const std::vector<MapsLine> maps = read_maps(request.thread.tid);
+  i64 fitted = 0;
+  for (const iovec& buffer : buffers_of_read(request)) {
+    const u64 bytes = accessible_bytes(maps, reinterpret_cast<u64>(buffer.iov_base), buffer.iov_len, PROT_WRITE);
+    fitted += static_cast<i64>(bytes);
+    if (bytes < buffer.iov_len) break;
+  }
+  if (fitted >= request.result_at_home) fitted = 0;  // The fault had another cause, at an unknown place.
+  if (!offset_of_read(request))
+    request.home.call(SYS_lseek, {request.args[0], fitted - request.result_at_home, SEEK_CUR});
+  return Verdict::answer(fitted > 0 ? fitted : -EFAULT);
+}
+
+}  // namespace omig::host

@@ -1,0 +1,209 @@
+// SPDX-License-Identifier: Apache-2.0
+// The C library's functions that start a program, and chroot. They leave libomig.so out of LD_PRELOAD where the new
+// program's loader would complain about it (loadable.h), and otherwise only call the function behind them.
+//
+// They run between fork and exec, so they take no lock and allocate nothing.
+#include <cstdarg>
+
+#include "lib/image/anchor.h"
+#include "preload/ledger.h"
+#include "preload/loadable.h"
+
+// NOLINTBEGIN(bugprone-reserved-identifier,readability-identifier-naming): These are the C library's names.
+extern "C" {
+[[gnu::weak]] extern char** __environ;
+[[gnu::weak]] void* dlsym(void* handle, const char* name);
+[[gnu::weak]] void* dlvsym(void* handle, const char* name, const char* version);
+}
+// NOLINTEND(bugprone-reserved-identifier,readability-identifier-naming)
+
+namespace omig {
+namespace {
+
+using engine::addr;
+using engine::sys;
+using List = char* const*;
+using Exec = int (*)(const char*, List, List);
+using Spawn = int (*)(int*, const char*, const void*, const void*, List, List);
+
+// The constructor finds these, because dlsym takes a lock.
+struct Behind {
+  Exec execve;
+  Exec execvpe;
+  int (*execv)(const char*, List);
+  int (*execvp)(const char*, List);
+  int (*fexecve)(int, List, List);
+  Spawn spawn;
+  Spawn spawnp;
+  int (*chroot)(const char*);
+};
+Behind behind;
+char own_path[512];  // NOLINT(modernize-avoid-c-arrays): It is empty if LD_PRELOAD has not named the library.
+
+// Before glibc 2.36, dlsym finds the oldest version of a function.
+template <typename Function>
+void find(Function* function, const char* name, const char* version = nullptr) {
+  void* const next = reinterpret_cast<void*>(-1L);
+  void* found = version != nullptr && dlvsym != nullptr ? dlvsym(next, name, version) : nullptr;
+  if (found == nullptr && dlsym != nullptr) found = dlsym(next, name);
+  *function = reinterpret_cast<Function>(found);
+}
+
+// Another library's constructor may start a program before ours has run.
+const Behind& functions() {
+  if (behind.chroot != nullptr) return behind;
+  find(&behind.execve, "execve");
+  find(&behind.execvpe, "execvpe");
+  find(&behind.execv, "execv");
+  find(&behind.execvp, "execvp");
+  find(&behind.fexecve, "fexecve");
+  find(&behind.spawn, "posix_spawn", "GLIBC_2.15");
+  find(&behind.spawnp, "posix_spawnp", "GLIBC_2.15");
+  find(&behind.chroot, "chroot");
+  return behind;
+}
+
+// A guest's anchor page is empty. Its deputy makes the same check, without a round trip for each step.
+bool is_away() {
+  u8 resident = 0;
+  return sys(__NR_mincore, kAnchorAddress, kPageSize, addr(&resident)) == 0 &&
+         reinterpret_cast<const Anchor*>(kAnchorAddress)->magic == 0;
+}
+
+// Calls `start` with the environment that the program can use. The caller's is read only if it must change, because
+// the kernel answers a bad pointer with EFAULT.
+template <typename Is32Bit, typename Start>
+int start_with(List environment, const Is32Bit& is_32_bit_program, const Start& start) {
+  if (own_path[0] == 0 || is_away() || (is_readable(own_path) && !(has_32_bit_loader() && is_32_bit_program())))
+    return start(environment);
+  const PreloadEntry entry = find_preload_entry(environment);
+  if (!entry.exists()) return start(environment);
+  u64 count = 0;
+  u64 length = 0;
+  while (environment[count] != nullptr) ++count;
+  while (environment[entry.index][length] != 0) ++length;
+  auto** const copy = static_cast<char**>(__builtin_alloca((count + 1) * sizeof(char*)));
+  for (u64 i = 0; i <= count; ++i) copy[i] = environment[i];
+  copy[entry.index] = static_cast<char*>(__builtin_alloca(length + 1));
+  for (u64 i = 0; i <= length; ++i) copy[entry.index][i] = environment[entry.index][i];
+  remove_preload_entry(copy, entry);
+  return start(copy);
+}
+
+// Another preloaded library may replace only some of these functions, so the one that the program has chosen is called.
+enum class Environment { inherited, given };
+
+template <Environment kKind>
+int exec_file(const char* path, List arguments, List environment = __environ) {
+  const auto start = [&](List usable) {
+    return kKind == Environment::inherited && usable == environment ? functions().execv(path, arguments)
+                                                                    : functions().execve(path, arguments, usable);
+  };
+  return start_with(
+      environment, [&] { return is_32_bit(kCurrentDirectory, path); }, start);
+}
+
+template <Environment kKind>
+int exec_command(const char* command, List arguments, List environment = __environ) {
+  const auto start = [&](List usable) {
+    return kKind == Environment::inherited && usable == environment ? functions().execvp(command, arguments)
+                                                                    : functions().execvpe(command, arguments, usable);
+  };
+  return start_with(
+      environment, [&] { return is_32_bit_command(command, __environ); }, start);
+}
+
+int exec_list(Exec exec, const char* path, const char* first, va_list rest, Environment environment) {
+  va_list counted;
+  va_copy(counted, rest);
+  u64 count = 1;
+  while (va_arg(counted, char*) != nullptr) ++count;
+  va_end(counted);
+  auto** const arguments = static_cast<char**>(__builtin_alloca((count + 1) * sizeof(char*)));
+  arguments[0] = const_cast<char*>(first);
+  for (u64 i = 1; i <= count; ++i) arguments[i] = va_arg(rest, char*);
+  return exec(path, arguments, environment == Environment::given ? va_arg(rest, List) : __environ);
+}
+
+}  // namespace
+
+void prepare_for_exec(char** environment) {
+  functions();
+  const PreloadEntry entry = find_preload_entry(environment);
+  if (entry.end - entry.begin >= sizeof own_path) return;
+  for (u64 i = entry.begin; i < entry.end; ++i) own_path[i - entry.begin] = environment[entry.index][i];
+}
+
+}  // namespace omig
+
+#pragma GCC visibility push(default)
+// NOLINTBEGIN(cert-dcl50-cpp): The C library has these signatures.
+extern "C" {
+
+using omig::List;
+using enum omig::Environment;
+
+int execve(const char* path, List arguments, List environment) {
+  return omig::exec_file<given>(path, arguments, environment);
+}
+int execv(const char* path, List arguments) { return omig::exec_file<inherited>(path, arguments); }
+int execvp(const char* command, List arguments) { return omig::exec_command<inherited>(command, arguments); }
+int execvpe(const char* command, List arguments, List environment) {
+  return omig::exec_command<given>(command, arguments, environment);
+}
+
+int execl(const char* path, const char* first, ...) {
+  va_list rest;
+  va_start(rest, first);
+  const int result = omig::exec_list(omig::exec_file<inherited>, path, first, rest, inherited);
+  va_end(rest);
+  return result;
+}
+
+int execle(const char* path, const char* first, ...) {
+  va_list rest;
+  va_start(rest, first);
+  const int result = omig::exec_list(omig::exec_file<given>, path, first, rest, given);
+  va_end(rest);
+  return result;
+}
+
+int execlp(const char* command, const char* first, ...) {
+  va_list rest;
+  va_start(rest, first);
+  const int result = omig::exec_list(omig::exec_command<inherited>, command, first, rest, inherited);
+  va_end(rest);
+  return result;
+}
+
+int fexecve(int fd, List arguments, List environment) {
+  return omig::start_with(
+      environment, [&] { return omig::is_32_bit(fd, ""); },
+      [&](List usable) { return omig::functions().fexecve(fd, arguments, usable); });
+}
+
+int posix_spawn(int* pid, const char* path, const void* actions, const void* attributes, List arguments,
+                List environment) {
+  return omig::start_with(
+      environment, [&] { return omig::is_32_bit(omig::kCurrentDirectory, path); },
+      [&](List usable) { return omig::functions().spawn(pid, path, actions, attributes, arguments, usable); });
+}
+
+int posix_spawnp(int* pid, const char* command, const void* actions, const void* attributes, List arguments,
+                 List environment) {
+  return omig::start_with(
+      environment, [&] { return omig::is_32_bit_command(command, __environ); },
+      [&](List usable) { return omig::functions().spawnp(pid, command, actions, attributes, arguments, usable); });
+}
+
+// system and popen start their shell past the functions above, so the process' own environment must change.
+int chroot(const char* path) {
+  const int result = omig::functions().chroot(path);
+  if (result != 0 || omig::own_path[0] == 0 || omig::is_readable(omig::own_path)) return result;
+  if (const omig::PreloadEntry entry = omig::find_preload_entry(__environ); entry.exists())
+    omig::remove_preload_entry(__environ, entry);
+  return 0;
+}
+}
+// NOLINTEND(cert-dcl50-cpp)
+#pragma GCC visibility pop
