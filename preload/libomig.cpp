@@ -181,12 +181,12 @@ void announce(const Path& directory) {
   sys(__NR_close, static_cast<u64>(fd));
 }
 
-// These sanitizers reserve the engine's addresses, and end the program if they find them taken. So they go first, and
-// the mover puts the engine into their reservation (homed/host/ptrace/inject.cpp). Both may be started twice.
-bool start_sanitizer() {
-  if (start_memory_sanitizer != nullptr) start_memory_sanitizer();
-  if (start_thread_sanitizer != nullptr) start_thread_sanitizer();
-  return start_memory_sanitizer != nullptr || start_thread_sanitizer != nullptr;
+// These sanitizers reserve the engine's addresses only to keep the program out, and end it if they find them taken. So
+// they go first, and the engine then gets its part of their reservation. Both may be started twice.
+void make_room_beside_sanitizer() {
+  if (start_memory_sanitizer == nullptr && start_thread_sanitizer == nullptr) return;
+  (start_memory_sanitizer != nullptr ? start_memory_sanitizer : start_thread_sanitizer)();
+  if (!engine_is_there()) sys(__NR_munmap, kEngineBase, kEngineEnd - kEngineBase);
 }
 
 // glibc passes a constructor the program's environment, perhaps before it has set its own variable; musl passes
@@ -196,7 +196,8 @@ void start(int, char**, char** passed) {
   prepare_for_exec(environment);
   const char* disable = find(environment, "OMIG_DISABLE");
   if (disable != nullptr && disable[0] == '1' && disable[1] == 0) return;
-  if (!start_sanitizer() && !place_engine() && !engine_is_there()) return;
+  make_room_beside_sanitizer();
+  if (!place_engine() && !engine_is_there()) return;
   const Path directory = state_directory(environment);
   for (u64 i = 0; directory.good() && i <= directory.bytes; ++i) state_directory_at_start[i] = directory.text[i];
   find_functions_behind();

@@ -20,7 +20,7 @@ programs = {
   'identity': [
     'affinity', 'blocked_settings', 'capabilities', 'environment', 'host', 'ids', 'keys', 'limit_descriptors',
     'limit_cpu', 'limit_file_size', 'limit_memory', 'limit_of_child', 'limits', 'maps', 'namespaces', 'parent_death',
-    'priorities', 'proc_descriptors', 'proc_of_child', 'proc_self', 'proc_tasks', 'proc_times', 'program_deleted',
+    'priorities', 'proc_descriptors', 'proc_kept_open', 'proc_of_child', 'proc_self', 'proc_tasks', 'proc_times', 'program_deleted',
     'random', 'rare_calls', 'seccomp_filter',
     'subreaper', 'switches', 'traced', 'users',
   ],
@@ -28,6 +28,7 @@ programs = {
     'advice', 'blocked_bad_pieces', 'blocked_changed', 'blocked_read_fresh', 'brk', 'busy_writer', 'changing',
     'deep_stack', 'dlopen', 'file_over_memory', 'fixed_noreplace', 'generated_code', 'grows_down', 'guard_page', 'guard_region', 'heap',
     'layout', 'locked', 'madvise', 'map_at_once', 'map_file_away', 'map_what_changes', 'own_file', 'own_file_open', 'private_file', 'private_nameless',
+    'partial_buffers', 'peak', 'released_file',
     'registers', 'remap_joined', 'remap_pieces', 'reservation', 'shared_alone', 'shared_anonymous',
     'shared_appears_away', 'shared_file', 'shared_joined', 'shared_posix', 'shared_reader', 'shared_reader_away',
     'shared_sysv', 'shared_views', 'stays_file', 'tls', 'vectors', 'zeroed_file',
@@ -41,7 +42,7 @@ programs = {
   'signals': [
     'altstack', 'before_results', 'blocked_masks', 'blocked_pause', 'blocked_signalfd', 'blocked_sigsuspend',
     'blocked_sigtimedwait', 'blocked_sigwaitinfo', 'child_awaited', 'directed', 'dispositions', 'eintr', 'faults', 'ignored', 'nested',
-    'pending', 'ppoll_threads', 'realtime_order', 'restart', 'sigchld', 'siginfo', 'signalfd', 'signalfd_late', 'sigpipe', 'sigsuspend', 'sigwait',
+    'pending', 'ppoll_threads', 'queued_codes', 'realtime_order', 'restart', 'sigchld', 'siginfo', 'signalfd', 'signalfd_late', 'sigpipe', 'sigsuspend', 'sigwait',
     'stop_again', 'stop_continue', 'stop_overtaken', 'stop_signalfd', 'storm', 'storm_eintr', 'storm_restart', 'timers',
   ],
   'sockets': [
@@ -63,7 +64,7 @@ programs = {
   'time': [
     'again', 'alarm_left', 'between_processes', 'blocked_absolute', 'blocked_alarm', 'blocked_left', 'clock_rights', 'clocks',
     'cpu_clocks', 'file_times', 'not_inherited', 'polls', 'sleep_interrupted', 'sleeps', 'timer_cpu', 'timer_none',
-    'timer_signal', 'timer_thread', 'timerfd_flags',
+    'profiling', 'timer_directed', 'timer_signal', 'timer_thread', 'timerfd_flags',
   ],
   'tty': [
     'background', 'background_write', 'blocked_hangup', 'blocked_master', 'blocked_raw_read', 'blocked_timed_read',

@@ -67,6 +67,7 @@ system_sources = files(
   'host_test.cpp',
   'mover_process_test.cpp',
   'cache_test.cpp',
+  'ordinary_test.cpp',
 )
 system_tests = executable('system_tests', system_sources, include_directories: root_inc, link_with: harness_lib,
   cpp_args: ['-DOMIG_SOURCE_DIR="' + meson.project_source_root() + '"'] + in_fours_args + relative_file_names,

@@ -24,10 +24,10 @@ Expected<> check_can_stop(const Guest& guest) {
 
 // A thread may begin a call just after it was looked at, so the orders to abort are repeated.
 Expected<> await_stops(Guest& guest) {
-  constexpr milliseconds kLimit{2'000};
+  const milliseconds limit = milliseconds(2'000) + milliseconds(2) * static_cast<i64>(guest.thread_count());
   constexpr milliseconds kRepeatAfter{5};
   std::set<pid_t> interrupted;
-  for (const auto deadline = SteadyClock::now() + kLimit; SteadyClock::now() < deadline;) {
+  for (const auto deadline = SteadyClock::now() + limit; SteadyClock::now() < deadline;) {
     const Guest::Threads threads = guest.threads();
     if (guest.is_ending() || threads.empty()) return guest_ended();
     bool all = guest.vfork_children == 0;

@@ -16,6 +16,7 @@
 #include "homed/host/ptrace/proc.h"
 #include "lib/base/clocks.h"
 #include "lib/base/patience.h"
+#include "lib/os/proc.h"
 
 namespace omig::host {
 
@@ -153,7 +154,7 @@ Expected<> FrozenProcess::stop_threads(Clock::time_point deadline) {
     for (const pid_t tid : tasks) {
       if (std::find(tids_.begin(), tids_.end(), tid) != tids_.end()) continue;
       found_new = true;
-      if (auto stopped = stop_thread(tid, deadline); !stopped) return stopped;
+      if (auto stopped = stop_thread(tid, std::min(deadline, Clock::now() + kFreezeLimit)); !stopped) return stopped;
     }
     if (found_new && Clock::now() > deadline)
       return failure(ErrorCode::busy, "busy: its threads come and go faster than they can be stopped, try again");
@@ -164,9 +165,11 @@ Expected<> FrozenProcess::stop_threads(Clock::time_point deadline) {
 
 Expected<> FrozenProcess::freeze(pid_t pid, std::chrono::milliseconds limit) {
   pid_ = pid;
-  const SeizeTimer timer(limit);
+  // Many threads take longer to stop, although none of them is slow.
+  const auto in_all = limit + std::chrono::milliseconds(5) * std::ssize(list_tids(pid));
+  const SeizeTimer timer(in_all);
   if (!timer.exists()) return failure(fmt::format("cannot create a timer for the freeze: {}", strerror(errno)));
-  Expected<> stopped = stop_threads(Clock::now() + limit);
+  Expected<> stopped = stop_threads(Clock::now() + in_all);
   if (!stopped) release();
   return stopped;
 }

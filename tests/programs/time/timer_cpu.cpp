@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// A POSIX timer on the process' CPU time keeps the program at home, where that time is counted, and fires when it is
-// used up. A user would see a judge of programming contests let a program run for ever.
+// A POSIX timer on the process' CPU time fires when that time is used up, wherever the program runs.
+// A user would see a judge of programming contests let a program run for ever.
 #include "tests/programs/program.h"
 
 namespace {

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// A timer that starts a function in a thread (SIGEV_THREAD), which glibc makes of a signal to one of its threads: the
-// program stays at home with it, and each expiration is there. A user would see a backup job not run.
+// A timer that starts a function in a thread (SIGEV_THREAD), which glibc makes of a signal to one of its threads:
+// each expiration is there. A user would see a backup job not run.
 #include "tests/programs/program.h"
 
 namespace {

@@ -1,0 +1,290 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Programs that need a compiler, special limits or an observer at home. These tests run on node 1 of a lab."""
+import fcntl
+import os
+import resource
+import shutil
+import subprocess
+import sys
+import tempfile
+import time
+import unittest
+from pathlib import Path
+
+OMCTL = os.environ["OMCTL"]
+LIBRARY = os.environ["LD_PRELOAD"]
+PLAIN = {name: value for name, value in os.environ.items() if name not in ("LD_PRELOAD", "ASAN_OPTIONS")}
+INTERPRETER = "print('ready', flush=True)\nfor line in open(0): exec(line); print('done', flush=True)"
+
+
+def run(*words, **options):
+    done = subprocess.run([str(word) for word in words], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
+                          check=False, **options)
+    return done.returncode, done.stdout
+
+
+class Case(unittest.TestCase):
+    def setUp(self):
+        self.directory = Path(self.enterContext(tempfile.TemporaryDirectory(dir=".")))
+
+    def build(self, compiler, *flags):
+        program = self.directory.resolve() / "subject"
+        if not shutil.which(compiler):
+            self.skipTest(f"{compiler} is not installed")
+        status, output = run(compiler, Path(__file__).with_name("subject.c"), "-pthread", "-o", program, *flags)
+        if status != 0 and "cannot find" in output:
+            self.skipTest(output)
+        self.assertEqual(status, 0, output)
+        return program
+
+    def start(self, *words, **options):
+        self.process = subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
+                                        text=True, cwd=self.directory, **options)
+        self.enterContext(self.process)
+        self.addCleanup(self.process.kill)
+        self.assertEqual(self.process.stdout.readline(), "ready\n")
+
+    def start_python(self):
+        self.start(sys.executable, "-S", "-c", INTERPRETER)
+
+    def tell(self, line, answer="done"):
+        print(line, file=self.process.stdin, flush=True)
+        self.assertEqual(self.process.stdout.readline(), f"{answer}\n")
+
+    def finish(self):
+        self.assertEqual((self.process.communicate()[0], self.process.returncode), ("", 0))
+
+    def move(self, node):
+        self.assertEqual(run(OMCTL, "migrate", self.process.pid, node), (0, ""))
+
+    def assert_on(self, node):
+        self.assertEqual(run(OMCTL, "where", self.process.pid), (0, node + "\n"))
+
+    def proc(self, name):
+        return Path(f"/proc/{self.process.pid}/{name}").read_text()
+
+    def until(self, condition):
+        end = time.monotonic() + 30
+        while not condition():
+            self.assertLess(time.monotonic(), end, "it has not come true")
+            time.sleep(0.02)  # This is only the interval of asking.
+
+
+class Loader(Case):
+    """The loader of a program that cannot use the library says nothing."""
+
+    def compare(self, *words):
+        native = run(*words, env=PLAIN)
+        self.assertEqual(native[0], 0, native[1])
+        for how in (["env", "LD_PRELOAD=" + LIBRARY], [OMCTL, "run", "--"], [OMCTL, "run", "-n", "node2", "--"]):
+            if how[0] == OMCTL or words[0] == sys.executable:
+                self.assertEqual(run(*how, *words, env=PLAIN), native, how)
+
+    def test_32_bit_programs(self):
+        program = next((p for p in ("/lib32/libc.so.6", "/lib/i386-linux-gnu/libc.so.6") if os.path.exists(p)), None)
+        if program is None:
+            self.skipTest("no 32-bit C library is installed")
+        script = self.directory / "script"
+        script.write_text(f"#! {program}\n")
+        script.chmod(0o700)
+        self.compare(program)
+        self.compare(sys.executable, "-S", "-c", f"""
+import ctypes, os, subprocess
+program = {program!r}
+os.environ["PATH"] += ":" + os.path.dirname(program)
+c, name = ctypes.CDLL(None), os.path.basename(program).encode()
+words, environment = (ctypes.c_char_p * 2)(name), ctypes.c_void_p.in_dll(c, "environ")
+subprocess.run(program), subprocess.run({str(script)!r}), os.system(program)
+os.waitpid(os.posix_spawn(program, ["x"], os.environ), 0)
+os.waitpid(os.posix_spawnp(name, ["x"], os.environ), 0)
+for start in (lambda: os.execve(os.open(program, 0), ["x"], os.environ), lambda: c.execvp(name, words),
+              lambda: c.execvpe(name, words, environment), lambda: c.execlp(name, name, None),
+              lambda: c.execl(program.encode(), name, None),
+              lambda: c.execle(program.encode(), name, None, environment)):
+    assert os.waitpid(os.fork() or start(), 0)[1] == 0
+""")
+
+    def test_a_chroot_without_the_library(self):
+        if os.geteuid() != 0:
+            self.skipTest("only root may chroot")
+        for path in ["/bin/sh"] + [word for word in run("ldd", "/bin/sh", env=PLAIN)[1].split() if word[0] == "/"]:
+            (self.directory / path[1:]).parent.mkdir(parents=True, exist_ok=True)
+            shutil.copy(path, self.directory / path[1:])
+        self.compare(sys.executable, "-S", "-c", f"""
+import os
+os.chroot({str(self.directory)!r})
+os.chdir("/")
+os.system("echo by system")
+os.execve("/bin/sh", ["sh", "-c", "echo by execve"], os.environ)
+""")
+
+    def test_other_libraries_stay_preloaded(self):
+        if not os.path.exists("/lib32/libc.so.6"):
+            self.skipTest("no 32-bit C library is installed")
+        for value in (f"{LIBRARY}:/other.so", f"/other.so {LIBRARY}"):
+            output = run("env", "LD_PRELOAD=" + value, "/lib32/libc.so.6")[1]
+            self.assertIn("'/other.so'", output)
+            self.assertNotIn("libomig", output)
+
+
+class Instrumented(Case):
+    def travel(self, program, **variables):
+        for launcher in (["env"], ["env", "LD_PRELOAD=" + LIBRARY], [OMCTL, "run", "-n", "node3", "--"]):
+            self.start(*launcher, program, env=PLAIN | variables)
+            self.assert_on("node3" if launcher[0] == OMCTL else "node1")
+            for node in ("node2", "node3", "home", "node2"):
+                self.tell("start 3", 3)
+                self.move(node)
+                self.tell("join 0", 3)
+            self.assert_on("node2")
+            self.finish()
+
+    def test_address_sanitizer_with_options_of_its_own(self):
+        self.travel(self.build("gcc", "-fsanitize=address"), ASAN_OPTIONS="detect_leaks=1")
+
+    def test_thread_sanitizer_of_gcc(self):
+        self.travel(self.build("gcc", "-fsanitize=thread"))
+
+    def test_thread_sanitizer_of_clang(self):
+        self.travel(self.build("clang", "-fsanitize=thread"))
+
+    def test_memory_sanitizer(self):
+        self.travel(self.build("clang", "-fsanitize=memory"))
+
+    def test_gprof_has_the_time_of_all_nodes(self):
+        program = self.build("gcc", "-pg")
+        self.start(program)
+        for node in ("node2", "node3", "home"):
+            self.move(node)
+            self.tell("burn 300", 300)
+        self.finish()
+        table = run("gprof", "--brief", "--flat-profile", program, self.directory / "gmon.out")[1]
+        seconds = float(next(line for line in table.splitlines() if line.endswith(" burn")).split()[2])
+        self.assertTrue(0.65 < seconds < 1.3, table)
+
+
+class Limits(Case):
+    def assert_refused(self, reason):
+        before = self.proc("maps")
+        status, output = run(OMCTL, "migrate", self.process.pid, "node2")
+        self.assertNotEqual(status, 0)
+        self.assertIn(reason, output)
+        self.assertEqual(self.proc("maps"), before)
+
+    def test_4096_threads_move(self):
+        if resource.getrlimit(resource.RLIMIT_NOFILE)[1] < 13_000:
+            self.skipTest("the hard limit of descriptors is too low")
+        self.start(self.build("cc"))
+        self.tell("start 4096", 4096)
+        for node in ("node2", "node3", "home", "node2"):
+            self.move(node)
+        self.tell("join 0", 4096)
+        self.tell("start 1100", 1100)
+        self.assert_on("node2")
+        self.move("home")
+        self.tell("join 0", 1100)
+        self.finish()
+
+    def test_too_many_threads(self):
+        self.start(self.build("cc"))
+        self.tell("start 5120", 5120)
+        self.assert_refused("it has 5121 threads, and at most 5120 can move")
+        self.assertIn("5121 threads", run(OMCTL, "why", self.process.pid)[1])
+        self.tell("join 0", 5120)
+        self.move("node2")
+        self.finish()
+
+    def test_too_few_descriptors(self):
+        self.start(self.build("cc"))
+        resource.prlimit(self.process.pid, resource.RLIMIT_NOFILE, (1024, 1024))
+        self.tell("start 94", 94)
+        self.assert_refused("a move needs 97 descriptors in it, and its hard limit of 1024 leaves 96")
+        self.tell("join 0", 94)
+        self.tell("start 93", 93)
+        self.move("node2")
+        self.tell("join 0", 93)
+        self.finish()
+
+    def test_too_many_mappings(self):
+        if int(Path("/proc/sys/vm/max_map_count").read_text()) > 2_000_000:
+            self.skipTest("vm.max_map_count is too high to be reached")
+        self.start(self.build("cc"))
+        self.tell("fill 4", 4)
+        self.assert_refused(" mappings")
+
+    def test_a_refusal_after_the_freeze_leaves_nothing(self):
+        self.start_python()
+        # This is a timer on its parent's CPU time.
+        self.tell("import ctypes, os; c = ctypes.CDLL(None); t = ctypes.c_void_p()")
+        self.tell("assert c.timer_create(~os.getppid() << 3 | 2, None, ctypes.byref(t)) == 0")
+        self.assert_refused("a timer on a CPU clock")
+        self.tell("c.timer_delete(t)")
+        self.move("node2")
+
+
+class SeenFromHome(Case):
+    def test_the_title_follows(self):
+        self.start("perl", "-e", r'$| = 1; print "ready\n"; while (<STDIN>) { chomp; $0 = $_; print "done\n" }')
+        for node, title in (("node2", "worker: idle"), ("node2", "x" * 300), ("node3", "worker: job 17")):
+            self.move(node)
+            self.tell(title)
+            self.until(lambda title=title: self.proc("cmdline").strip("\0 ") == title)
+            self.assert_on(node)
+
+    def test_a_file_is_free_although_the_program_makes_no_call(self):
+        path = self.directory / "data"
+        path.write_text("text")
+        self.start_python()
+        mapping = "f = open('data'); m = mmap.mmap(f.fileno(), 0, prot=1, flags=mmap.MAP_PRIVATE); f.close()"
+        self.tell(f"import mmap; {mapping}; early = m")
+        self.move("node2")
+        self.tell(mapping)
+        self.assertEqual(self.proc("maps").count(str(path.resolve())), 2)
+        print("m.close(); early.close(); all(iter(lambda: 1, 0))", file=self.process.stdin, flush=True)
+        self.until(lambda: str(path.resolve()) not in self.proc("maps"))
+        self.assert_on("node2")
+
+    def test_a_lock_ends_with_its_mapping(self):
+        self.start_python()
+        self.move("node2")
+        self.tell("import fcntl, mmap; f = open('data', 'w+'); f.write('text'); f.flush(); fcntl.flock(f, 2)")
+        self.tell("m = mmap.mmap(f.fileno(), 0, flags=mmap.MAP_PRIVATE); f.close()")
+        with open(self.directory / "data") as ours:
+            self.assertRaises(BlockingIOError, fcntl.flock, ours, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            self.tell("m.close()")
+            fcntl.flock(ours, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        self.assert_on("node2")
+
+    def test_many_short_mappings_bring_it_home_and_lasting_ones_do_not(self):
+        (self.directory / "data").write_bytes(bytes(1 << 20))
+        self.start_python()
+        self.move("node2")
+        self.tell("import mmap; f = open('data'); make = lambda: mmap.mmap(f.fileno(), 0, mmap.MAP_PRIVATE, 1)")
+        self.tell("kept = [make() for _ in range(70)]; kept.clear()")
+        self.assert_on("node2")
+        self.tell("for _ in range(2000): make().close()")
+        self.assertIn("maps and unmaps files", run(OMCTL, "why", self.process.pid)[1])
+        self.assert_on("node1")
+
+    def test_the_peak_reaches_a_parent_without_the_library(self):
+        for last in ("node2", "home"):
+            parent = "import os, sys; print(os.wait4(os.spawnv(1, sys.argv[1], sys.argv[1:]), 0)[2].ru_maxrss >> 10)"
+            child = f"import os; b'x'.ljust(200 << 20); os.system(f'{OMCTL} migrate {{os.getpid()}} {last}')"
+            output = run(sys.executable, "-S", "-c", parent, OMCTL, "run", "-n", "node2", "--", sys.executable, "-S",
+                         "-c", child, env=PLAIN)[1]
+            self.assertIn(int(output), range(200, 230))
+
+    def test_the_way_to_a_debugger_that_omctl_names(self):
+        if not shutil.which("gdb"):
+            self.skipTest("gdb is not installed")
+        self.assertIn("omctl migrate 4711 home && gdb -p 4711", run(OMCTL, "migrate", "--help")[1])
+        self.start(self.build("cc", "-g"))
+        self.move("node2")
+        self.move("home")
+        self.assertIn(" in main ()", run("gdb", "-nx", "-batch", "-p", self.process.pid, "-ex", "bt", env=PLAIN)[1])
+        self.move("node3")
+        self.finish()
+
+
+if __name__ == "__main__":
+    unittest.main()

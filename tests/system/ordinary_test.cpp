@@ -1,0 +1,28 @@
+// SPDX-License-Identifier: Apache-2.0
+// Runs the classes of ordinary/test_ordinary.py.
+#include <gtest/gtest.h>
+
+#include "tests/system/compare.h"
+
+namespace omig::test {
+
+namespace {
+
+class Ordinary : public testing::TestWithParam<const char*> {};
+
+TEST_P(Ordinary, WorksAsNatively) {
+  const Lab& lab = shared_lab();
+  const std::string script = OMIG_SOURCE_DIR "/tests/system/ordinary/test_ordinary.py";
+  const Outcome outcome = run({.words = lab.on_node(1, {"python3", "-B", script, GetParam()}),
+                               .environment = {{"OMCTL", build_path("tools/omctl")}},
+                               .directory = fresh_directory("ordinary")},
+                              milliseconds(300'000));
+  EXPECT_TRUE(outcome.succeeded()) << outcome.describe() << outcome.out << outcome.err << lab.logs();
+}
+
+INSTANTIATE_TEST_SUITE_P(All, Ordinary, testing::Values("Loader", "Instrumented", "Limits", "SeenFromHome"),
+                         [](const auto& each) { return std::string(each.param); });
+
+}  // namespace
+
+}  // namespace omig::test
