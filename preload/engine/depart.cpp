@@ -197,8 +197,7 @@ void omig_depart(omig::u64 slot) {
   if (!undecided()) roll_back(b);
   omig::wire::ThreadExtra extra{.able = omig::wire::kAllAbilities};
   const bool off = take_registrations_off(b, &extra) == 0;
-  __atomic_add_fetch(&st.arrived, 1, __ATOMIC_SEQ_CST);
-  futex_wake_all(&st.arrived);
+  if (__atomic_add_fetch(&st.arrived, 1, __ATOMIC_SEQ_CST) >= st.threads) futex_wake_all(&st.arrived);
   if (!off || !wait_for_arrivals()) roll_back(b);
   const bool leader = st.leader_slot == slot;
   if (leader) begin_link(&b.link_fd, present_host());

@@ -113,7 +113,7 @@ void lock() {
 }
 
 void unlock() {
-  if (__atomic_exchange_n(&state().lock, 0, __ATOMIC_RELEASE) == 2) futex_wake_all(&state().lock);
+  if (__atomic_exchange_n(&state().lock, 0, __ATOMIC_RELEASE) == 2) futex_wake_one(&state().lock);
 }
 
 }  // namespace omig::engine

@@ -88,8 +88,8 @@ long serve_go(SlotBlock& b, const wire::Frame& frame) {
   set_mask(~0ull);
   if (__atomic_add_fetch(&st.ready, 1, __ATOMIC_SEQ_CST) == b.resume_threads) leave_deputy_life(abort_action);
   // The host may die before it has told all of them.
-  constexpr Timespec kLook{0, 100'000'000};
-  for (u32 phase; (phase = load(&st.phase)) != kResume; futex_wait(&st.phase, phase, &kLook))
+  const Timespec look = look_interval();
+  for (u32 phase; (phase = load(&st.phase)) != kResume; futex_wait(&st.phase, phase, &look))
     if (is_restarting()) restart(b);
   drop_aborts();
   // Home is final now: whether the host still hears this is no longer our concern.

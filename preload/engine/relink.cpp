@@ -27,8 +27,8 @@ u32 wait_for_result(u32 generation) {
     const u32 result = load(&st.relink_result);
     if ((result >> 2) == generation) return result & 3;
     if (is_restarting()) return kRelinkStays;  // the host is gone, and may not have told the leader
-    constexpr Timespec kLook{0, 100'000'000};
-    futex_wait(&st.relink_result, result, &kLook);
+    const Timespec look = look_interval();
+    futex_wait(&st.relink_result, result, &look);
   }
 }
 

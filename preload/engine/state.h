@@ -100,6 +100,8 @@ static_assert(kMaxThreads == 5120, "start.S has this number");
 inline bool is_thread_slot(u32 slot) {
   return (slot < kMaxSlots || slot >= kHighSlot) && slot < slot_at(anchor().slots_used);
 }
+// A thread that waits for the others looks so often whether the host is gone. Thousands of them would keep a CPU busy.
+inline Timespec look_interval() { return anchor().slots_used > 256 ? Timespec{1, 0} : Timespec{0, 100'000'000}; }
 constexpr u32 next_slot(u32 slot) { return slot + 1 == kMaxSlots ? kHighSlot : slot + 1; }
 
 struct Limit {

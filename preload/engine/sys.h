@@ -49,6 +49,7 @@ inline long futex_wait(u32* word, u32 value, const Timespec* timeout = nullptr) 
   return sys(__NR_futex, addr(word), 0, value, addr(timeout));
 }
 inline void futex_wake_all(u32* word) { sys(__NR_futex, addr(word), 1, 0x7fffffff); }
+inline void futex_wake_one(u32* word) { sys(__NR_futex, addr(word), 1, 1); }
 inline u32 load(u32* word) { return __atomic_load_n(word, __ATOMIC_ACQUIRE); }
 inline void store_and_wake(u32* word, u32 value) {
   __atomic_store_n(word, value, __ATOMIC_RELEASE);

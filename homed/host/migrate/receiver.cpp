@@ -108,6 +108,7 @@ Expected<> Receiver::welcome() {
       !files_from_json(offer->value("files", nlohmann::json::array()), &arrived_.image.files))
     return failure("malformed move request");
   if (auto room = check_room_for(*offer, arrived_.image.files.size(), visit_.facts().node); !room) return room;
+  threads_ = field<u32>(*offer, "threads", 1);
   welcome_.extras = field(*offer, "extras", false);
   Expected<> ready = check_no_named_segments(request_.pid, arrived_.image.files).and_then([&] { return find_files(); });
   std::vector<int> fds;
@@ -175,6 +176,11 @@ Expected<> Receiver::restore() {
   const char* const page_failure = "the source broke off, or a page did not fit";
   image::Image& image = arrived_.image;
   if (!restore_.receive_ahead(source_) || !source_.send({{"ok", true}})) return failure(page_failure);
+  // To stop and read very many threads takes the source longer than a peer is otherwise waited for. Their image is too
+  // large to have come already with the last message.
+  constexpr u64 kManyThreads = 256;
+  constexpr int kLongFreezeMs = 50'000;
+  if (pollfd more{source_.fd(), POLLIN, 0}; threads_ > kManyThreads) poll(&more, 1, kLongFreezeMs);
   if (!receive_image(source_, &image)) return broke_off();
   if (welcome_.extras) {
     const auto message = source_.receive();

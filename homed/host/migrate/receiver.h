@@ -44,6 +44,7 @@ class Receiver {
   Conversation& source_;
   const MoveRequest& request_;
   Welcome welcome_;
+  u64 threads_ = 0;  // The offer has announced so many.
   Restore restore_;
   Arrived arrived_;
   std::vector<Fd> files_;

@@ -94,7 +94,9 @@ std::optional<Arrival> Doorway::wait(wire::Role role, i32 pid, i32 tid, millisec
   auto it = waiting_.end();
   const auto has_come = [&] {
     // Of a child that ended before anybody fetched them: its number may be another's by now.
-    waiting_.remove_if([&](const Arrival& a) { return a.link.is_over(); });
+    // Asking takes a system call, so of the links of a program with many threads only the wanted one is asked.
+    const bool is_crowded = waiting_.size() > 64;
+    waiting_.remove_if([&](const Arrival& a) { return (!is_crowded || wanted(a)) && a.link.is_over(); });
     return (it = std::ranges::find_if(waiting_, wanted)) != waiting_.end();
   };
   Patience patience(timeout);

@@ -103,10 +103,15 @@ void Tracer::wait(std::optional<Clock::time_point> until) {
   arm(std::nullopt);  // A signal that is still pending is taken when this call returns, and interrupts nothing later.
 }
 
+// The kernel sums a rusage over all threads of the process, so none is asked for with a stop.
 void Tracer::collect() {
-  int status = 0;
-  rusage used{};
-  for (pid_t tid = 0; (tid = wait4(-1, &status, WNOHANG | kOwnTracees, &used)) > 0;) {
+  for (;;) {
+    siginfo_t next{};
+    if (waitid(P_ALL, 0, &next, WEXITED | WSTOPPED | WNOWAIT | WNOHANG | kOwnTracees) != 0 || next.si_pid == 0) return;
+    int status = 0;
+    rusage used{};
+    const pid_t tid = wait4(next.si_pid, &status, WNOHANG | kOwnTracees, next.si_code == CLD_TRAPPED ? nullptr : &used);
+    if (tid <= 0) return;
     if (WIFSTOPPED(status))
       events_.on_stop(tid, status);
     else
