@@ -27,11 +27,11 @@ cli_dep = dependency('CLI11')
 cpp.has_header('tl/expected.hpp', required: true)
 gtest_dep = dependency('gtest', main: true)
 
-# Reading Asio's and JSON's headers takes longer than compiling what is ours: four files of those who use them most are
-# compiled as one, in half the time. A coroutine's frame then holds types of an unnamed namespace that GCC takes for a
-# header's.
-in_fours = ['unity=on', 'unity_size=4']
-in_fours_args = ['-Wno-subobject-linkage']
+# Reading Asio's and JSON's headers takes longer than compiling what is ours, so twelve files in a row of a list are
+# compiled as one. Two files with the same private name must be in different twelves. A coroutine's frame then holds
+# types of an unnamed namespace that GCC takes for a header's.
+unity = ['unity=on', 'unity_size=12']
+unity_args = ['-Wno-subobject-linkage']
 
 # A precompiled header saves each file about a quarter of what it costs, so only targets with many files have one. With
 # ccache there are none, because they would keep it from sharing objects between checkouts.

@@ -29,11 +29,12 @@ node_sources = files(
   'cluster/overridden_flags.cpp',
 )
 node_lib = static_library('omig_node', node_sources, include_directories: root_inc,
+  override_options: unity, cpp_args: unity_args,
   dependencies: [cluster_dep, fmt_dep, json_dep, link_dep, reasons_dep])
 node_dep = declare_dependency(link_with: node_lib, include_directories: root_inc, dependencies: [cluster_dep, fmt_dep, json_dep, link_dep, reasons_dep])
 
 # GCC 12 mistakes the coroutine frames' own operator delete for a mismatch; clang 14 cannot check their functions' types.
-coroutine_args = get_option('fuzz') ? ['-fno-sanitize=function'] : ['-Wno-mismatched-new-delete'] + in_fours_args
+coroutine_args = get_option('fuzz') ? ['-fno-sanitize=function'] : ['-Wno-mismatched-new-delete'] + unity_args
 rooms_need = declare_dependency(compile_args: coroutine_args, include_directories: root_inc,
   dependencies: [boost_dep, fmt_dep, json_dep, thread_dep, link_dep, cluster_dep, confine_dep, image_dep, reasons_dep, node_dep, ring_dep,
     http_dep, monitor_dep])
@@ -44,7 +45,6 @@ rooms_sources = files(
   'migrate/children.cpp',
   'migrate/commander.cpp',
   'api/control.cpp',
-  'cluster/credentials.cpp',
   'daemon.cpp',
   'api/decay.cpp',
   'migrate/emptying.cpp',
@@ -52,21 +52,21 @@ rooms_sources = files(
   'cluster/identity.cpp',
   'api/job.cpp',
   'process/ledger.cpp',
+  'cluster/credentials.cpp',
   'process/guest_limits.cpp',
-  'cluster/members.cpp',
   'migrate/movers.cpp',
   'migrate/moves.cpp',
   'cluster/peers.cpp',
   'process/processes.cpp',
   'sched/scheduler.cpp',
-  'cluster/secure.cpp',
-  'node/settings.cpp',
   'sched/starts.cpp',
   'cluster/stream.cpp',
-  'sched/usher.cpp',
   'process/visitors.cpp',
   'api/operation_table.cpp',
   'api/control_socket.cpp',
+  'cluster/members.cpp',
+  'node/settings.cpp',
+  'sched/usher.cpp',
   'api/announce_socket.cpp',
   'api/socket_file.cpp',
   'api/node_handlers.cpp',
@@ -76,6 +76,7 @@ rooms_sources = files(
   'migrate/callbacks.cpp',
   'cluster/file_sessions.cpp',
   'api/remote_admin.cpp',
+  'cluster/secure.cpp',
   'monitor/collect.cpp',
   'monitor/monitor.cpp',
   'monitor/move_tracker.cpp',
@@ -86,7 +87,7 @@ rooms_sources = files(
   'monitor/metrics_endpoint.cpp',
   'cluster/neighbours.cpp',
 )
-rooms_lib = static_library('omig_rooms', rooms_sources, override_options: in_fours, dependencies: rooms_need)
+rooms_lib = static_library('omig_rooms', rooms_sources, override_options: unity, dependencies: rooms_need)
 rooms_dep = declare_dependency(link_with: rooms_lib, dependencies: rooms_need)
 
 homed_exe = executable('homed', 'main.cpp', dependencies: [rooms_dep, command_line_dep, cli_dep],

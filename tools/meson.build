@@ -11,22 +11,22 @@ omctl_sources = files(
   'omctl/cmd/cluster.cpp',
   'omctl/cmd/commands.cpp',
   'omctl/cmd/join.cpp',
-  'omctl/cmd/launch.cpp',
   'omctl/cmd/log.cpp',
-  'omctl/cmd/map.cpp',
   'omctl/compat/omdiscd.cpp',
+  'omctl/cmd/launch.cpp',
+  'omctl/cmd/map.cpp',
   'omctl/cmd/run.cpp',
   'omctl/compat/setpe.cpp',
   'omctl/cmd/settings.cpp',
   'omctl/cmd/doctor.cpp',
   'omctl/cmd/probes.cpp',
   'omctl/cmd/sim.cpp',
-  'omctl/top/top.cpp',
   'omctl/top/top_model.cpp',
   'omctl/lab/lab.cpp',
-  'omctl/lab/lab_up.cpp',
   'omctl/lab/lab_exec.cpp',
   'omctl/lab/lab_state.cpp',
+  'omctl/top/top.cpp',
+  'omctl/lab/lab_up.cpp',
   'omctl/lab/lab_down.cpp',
   'omctl/lab/lab_net.cpp',
   'omctl/lab/delay_switch.cpp',
@@ -54,7 +54,7 @@ web_assets_lib = static_library('omig_web_assets', web_assets_source, include_di
 ncurses_dep = dependency('ncursesw')
 omctl_args = ['-DOMIG_VERSION="' + meson.project_version() + '"']
 omctl_args += '-DOMIG_HAVE_LAB'
-omctl_exe = executable('omctl', omctl_sources, include_directories: root_inc, cpp_args: omctl_args + in_fours_args, override_options: in_fours,
+omctl_exe = executable('omctl', omctl_sources, include_directories: root_inc, cpp_args: omctl_args + unity_args, override_options: unity,
   dependencies: [command_line_dep, cli_dep, fmt_dep, json_dep, thread_dep, client_dep, cluster_dep, confine_dep, link_dep, node_dep, ring_dep, sim_dep, ncurses_dep,
     http_dep, workers_dep], link_with: web_assets_lib, install: true)
 

@@ -7,12 +7,12 @@ host_sources = files(
   'log.cpp',
   'memory/page_map.cpp',
   'memory/pages.cpp',
-  'memory/restore.cpp',
-  'memory/segments.cpp',
   'memory/source.cpp',
   'migrate/depart.cpp',
   'migrate/guest_capture.cpp',
   'migrate/guest_freeze.cpp',
+  'memory/restore.cpp',  # Its private failure() would hide the public one from files behind it.
+  'memory/segments.cpp',
   'migrate/guest_source.cpp',
   'migrate/home_destination.cpp',
   'migrate/migrator.cpp',
@@ -91,7 +91,7 @@ host_sources = files(
 host_needs = [cluster_dep, syscalls_dep, image_dep, link_dep, ring_dep, workers_dep, reasons_dep, fmt_dep, json_dep, crypto_dep,
   seccomp_dep, thread_dep]
 host_lib = static_library('omig_host', host_sources, include_directories: root_inc, dependencies: host_needs,
-  cpp_pch: common_pch, cpp_args: in_fours_args, override_options: in_fours)
+  cpp_pch: common_pch, cpp_args: unity_args, override_options: unity)
 host_dep = declare_dependency(link_with: host_lib, dependencies: host_needs)
 omig_host = executable('omig-host', 'main.cpp', include_directories: root_inc, dependencies: [host_dep, cli_dep], install: true,
   install_dir: 'lib/omig')

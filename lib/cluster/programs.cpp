@@ -7,7 +7,7 @@ namespace omig::cluster {
 
 namespace {
 
-constexpr double kNewest = 0.3;      // weight of the newest run
+constexpr double kNewestRun = 0.3;   // weight of the newest run
 constexpr double kFading = 0.9;
 constexpr double kShortest_ms = 60;  // three moves of a small program, on CPUs like the reference
 constexpr double kIdler = 0.1;       // who uses less of its life than this, and not much at all, does not want a CPU
@@ -17,7 +17,7 @@ constexpr u32 kSure = 2;              // runs
 constexpr u64 kUnknownBytes = 32 << 20;
 constexpr double kHorizon_s = 4;  // of NodeLoad::coming
 
-void mix_in(double& mean, double value, u32 runs) { mean += std::max(kNewest, 1.0 / (runs + 1)) * (value - mean); }
+void mix_in(double& mean, double value, u32 runs) { mean += std::max(kNewestRun, 1.0 / (runs + 1)) * (value - mean); }
 
 }  // namespace
 

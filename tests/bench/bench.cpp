@@ -232,6 +232,7 @@ struct Budget {
 constexpr Budget kBudgetParts[] = {{"move-cpu", bench_move_cpu},
                                    {"round-trips", bench_round_trips},
                                    {"sleeping", bench_sleeping},
+                                   {"idle", bench_idle},
                                    {"io-uring", bench_io_uring}};
 
 std::vector<std::string> part_names() {

@@ -12,6 +12,8 @@ void bench_move_cpu(const BenchOptions& options, Report& report);
 void bench_round_trips(const BenchOptions& options, Report& report);
 // The memory and CPU time that sleeping guests take.
 void bench_sleeping(const BenchOptions& options, Report& report);
+// The CPU time of a node on which nothing runs.
+void bench_idle(const BenchOptions& options, Report& report);
 // Forwarded calls and page streams on io_uring, against plain system calls.
 void bench_io_uring(const BenchOptions& options, Report& report);
 

@@ -4,6 +4,7 @@ executable('omig-bench-probe', 'probe.cpp', include_directories: root_inc, depen
 executable('omig-bench-workload', 'workload.cpp', include_directories: root_inc, dependencies: thread_dep)
 bench_sources = files(
   'bench.cpp',
+  'idle.cpp',
   'io_uring.cpp',
   'metered_lab.cpp',
   'move_cpu.cpp',

@@ -85,6 +85,7 @@ void bench_move_cpu(const BenchOptions& options, Report& report) {
   const auto starter = lab.start({"start", std::to_string(kStarts)}, false);
   starter->wait_ready();
   Numbers start_ms;
+  Costs unmoved;
   Costs out;
   Costs on;
   Costs home;
@@ -95,11 +96,19 @@ void bench_move_cpu(const BenchOptions& options, Report& report) {
     });
     start_ms.push_back(starts.nodes_s * 1000 / kStarts);
 
+    const auto staying = lab.start({"many", std::to_string(options.moves), "sleep", "0"});
+    staying->wait_ready(options.moves);
+    unmoved.measure(lab, options.moves, [&] {
+      staying->go(options.moves);
+      staying->finish();
+    });
+
     const auto sleepers = lab.start({"many", std::to_string(options.moves), "sleep", "0"});
     const std::vector<pid_t> pids = sleepers->wait_ready(options.moves);
     const auto returning = lab.start({"many", std::to_string(options.moves), "sleep", "0"});
     const std::vector<pid_t> returning_pids = returning->wait_ready(options.moves);
-    // The programs end away, so that the cost of a move out includes the removal of its sandbox.
+    // The programs end away, so that the cost of a move out includes the removal of its sandbox. What their end
+    // costs at home as well is subtracted below.
     out.measure(lab, options.moves, [&] {
       lab.migrate(pids, "node2");
       sleepers->go(options.moves);
@@ -114,7 +123,9 @@ void bench_move_cpu(const BenchOptions& options, Report& report) {
                 fmt::format("{:.2f} ms ({:.2f} in kernel threads) / {:.3f} ms for /bin/true", median(costs.total_ms),
                             median(costs.kernel_threads_ms), median(start_ms))});
   };
-  add("move_cpu_out", "CPU of a small move out, and its end there", "<= 12", out);
+  add("move_cpu_none", "CPU of a small program's end at home", "", unmoved);
+  for (double& ms : out.total_ms) ms -= median(unmoved.total_ms);
+  add("move_cpu_out", "CPU of a move out and an end there, less that", "<= 12", out);
   add("move_cpu_on", "CPU of a small move on", "", on);
   add("move_cpu_home", "CPU of a small move home", "", home);
 }

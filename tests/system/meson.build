@@ -13,7 +13,8 @@ harness_sources = files(
   'compare.cpp',
   'selection.cpp',
 )
-harness_lib = static_library('test_harness', harness_sources, include_directories: root_inc, dependencies: [fmt_dep, json_dep], override_options: unhurried)
+harness_lib = static_library('test_harness', harness_sources, include_directories: root_inc, dependencies: [fmt_dep, json_dep],
+  override_options: unhurried + unity, cpp_args: unity_args)
 
 system_sources = files(
   'main.cpp',
@@ -32,30 +33,29 @@ system_sources = files(
   'main_exits_test.cpp',
   'map_test.cpp',
   'matrix_test.cpp',
-  'members_test.cpp',
   'mosrun_test.cpp',
   'clock_test.cpp',
   'network_test.cpp',
-  'omigfs_test.cpp',
   'protect_test.cpp',
   'faults_test.cpp',
   'files_test.cpp',
   'flood_test.cpp',
   'guest_groups_test.cpp',
+  'members_test.cpp',
   'multipath_test.cpp',
   'rootless_test.cpp',
   'scarce_test.cpp',
-  'scheduler_test.cpp',
   'scheduling_test.cpp',
-  'settings_test.cpp',
   'soak_test.cpp',
   'stall_test.cpp',
   'usher_test.cpp',
   'waits_test.cpp',
   'version_test.cpp',
-  'self_move_test.cpp',
   'tiles_test.cpp',
   'top_test.cpp',
+  'omigfs_test.cpp',
+  'scheduler_test.cpp',
+  'self_move_test.cpp',
   'upgrade_test.cpp',
   'why_test.cpp',
   'onlooker_test.cpp',
@@ -65,13 +65,14 @@ system_sources = files(
   'named_mapping_test.cpp',
   'keys_test.cpp',
   'host_test.cpp',
+  'settings_test.cpp',
   'mover_process_test.cpp',
   'cache_test.cpp',
   'ordinary_test.cpp',
 )
 system_tests = executable('system_tests', system_sources, include_directories: root_inc, link_with: harness_lib,
-  cpp_args: ['-DOMIG_SOURCE_DIR="' + meson.project_source_root() + '"'] + in_fours_args + relative_file_names,
-  dependencies: [fmt_dep, json_dep, gtest_nomain_dep, ring_dep], cpp_pch: tests_pch, override_options: unhurried + in_fours)
+  cpp_args: ['-DOMIG_SOURCE_DIR="' + meson.project_source_root() + '"'] + unity_args + relative_file_names,
+  dependencies: [fmt_dep, json_dep, gtest_nomain_dep, ring_dep], cpp_pch: tests_pch, override_options: unhurried + unity)
 
 # Programs that are no use without what their own test makes for them: not in the table.
 subjects = []

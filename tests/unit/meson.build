@@ -4,19 +4,17 @@ unit_sources = files(
   'capi_test.cpp',
   'cluster_discovery_test.cpp',
   'cluster_explain_test.cpp',
-  'cluster_job_test.cpp',
   'cluster_map_test.cpp',
   'cluster_membership_test.cpp',
   'cluster_memory_test.cpp',
-  'cluster_placement_test.cpp',
   'cluster_programs_test.cpp',
   'cluster_sim_test.cpp',
-  'cluster_start_test.cpp',
-  'cluster_window_test.cpp',
   'command_line_test.cpp',
   'confine_test.cpp',
   'image_layout_test.cpp',
   'image_xsave_test.cpp',
+  'cluster_job_test.cpp',
+  'cluster_window_test.cpp',
   'link_identity_test.cpp',
   'link_peer_test.cpp',
   'link_sealed_test.cpp',
@@ -27,8 +25,8 @@ unit_sources = files(
   'syscalls_files_test.cpp',
   'syscalls_sockets_test.cpp',
   'syscalls_special_test.cpp',
+  'cluster_placement_test.cpp',
   'syscalls_table_test.cpp',
-  'top_model_test.cpp',
   'tree_test.cpp',
   'host_files_test.cpp',
   'host_log_test.cpp',
@@ -39,6 +37,7 @@ unit_sources = files(
   'onlooker_test.cpp',
   'directories_test.cpp',
   'reservations_test.cpp',
+  'cluster_start_test.cpp',
   'cluster_unfit_test.cpp',
   'cluster_load_test.cpp',
   'address_test.cpp',
@@ -50,6 +49,7 @@ unit_sources = files(
   'host_messages_test.cpp',
   'host_remote_destination_test.cpp',
   'host_cell_test.cpp',
+  'top_model_test.cpp',
   'host_event_loop_test.cpp',
   'host_handlers_test.cpp',
   'link_router_test.cpp',
@@ -75,8 +75,8 @@ burglar = executable('burglar', 'burglar.cpp', include_directories: root_inc, li
 
 unit_tests = executable('unit_tests', unit_sources, include_directories: root_inc, dependencies: unit_deps,
   link_depends: [burglar, omig_stub, engine],
-  cpp_args: ['-DOMIG_SOURCE_ROOT="' + meson.project_source_root() + '"'] + in_fours_args + relative_file_names,
-  cpp_pch: tests_pch, override_options: unhurried + in_fours)
+  cpp_args: ['-DOMIG_SOURCE_ROOT="' + meson.project_source_root() + '"'] + unity_args + relative_file_names,
+  cpp_pch: tests_pch, override_options: unhurried + unity)
 # Not beside the system tests: every homed of root's would wait for the silent processes of OnlookerTest.
 test('unit', unit_tests, is_parallel: false, timeout: 900)
 
