@@ -28,6 +28,7 @@ cluster::NodeEntry own_entry(Daemon& d) {
     if (!d.moving.contains(key)) entry.runnable += v.meter.demand();
   }
   entry.runnable += d.other_work.threads();
+  entry.runnable += cluster::load_of_serving(d.serving_cpus, entry.runnable, entry.cpus);
   entry.accepts = !d.settings.block && !d.settings.quiet && !d.owner_needs_it;
   entry.reserved = d.visitors.reserved(now_ms());
   entry.told = d.average.told();

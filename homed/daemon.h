@@ -113,6 +113,7 @@ struct Daemon {
   cluster::Window window;
   cluster::LoadAverage average;
   double utilisation = 0;                    // capacity.h keeps it
+  double serving_cpus = 0;                   // the same: used for its processes that are away, and by short programs
   cluster::OtherWork other_work;             // the same
   Memory memory = memory_now();              // as of the last scan: ten files are read for it
   bool owner_needs_it = false;               // guest_limits.h keeps it: no guests now

@@ -89,6 +89,16 @@ class KnownWork {
   u64 children_ticks_ = 0;
 };
 
+// Moves, deputies and short programs need the home of a parallel job, and no scan finds them runnable.
+void sample_serving(Daemon& d, double own_cpus) {
+  constexpr double kNewest = 0.5;
+  double cpus = own_cpus - d.processes.take_computing_cpus();
+  for (const auto& [key, guest] : d.visitors.all()) cpus -= guest.cpu_per_s;
+  const auto is_away = [](const auto& each) { return each.second.where != Where::home; };
+  if (std::ranges::none_of(d.processes.all(), is_away)) cpus = 0;
+  d.serving_cpus += kNewest * (cpus - d.serving_cpus);
+}
+
 }  // namespace
 
 int print_speed() {
@@ -122,8 +132,13 @@ awaitable<void> keep_utilisation(Daemon& d) {
   KnownWork known;
   for (;;) {
     d.utilisation = utilisation.sample(d.config.cpus, now_ms());
-    if (!d.config.shares_machine)
-      d.other_work.sample(utilisation.surely_used_cpus(), known.cpus(d, now_ms()), d.config.cpus);
+    // Nodes that share a machine can tell their own use only if each has a quota.
+    double own_cpus = d.config.cpus_given ? utilisation.surely_used_cpus() : 0;
+    if (!d.config.shares_machine) {
+      own_cpus = known.cpus(d, now_ms());
+      d.other_work.sample(utilisation.surely_used_cpus(), own_cpus, d.config.cpus);
+    }
+    sample_serving(d, std::min(own_cpus, utilisation.surely_used_cpus()));
     co_await net::pause(timer, milliseconds(1'000));
   }
 }

@@ -154,6 +154,12 @@ bool Processes::scan(i64 now_ms) {
   return changed;
 }
 
+double Processes::take_computing_cpus() {
+  if (const i64 elapsed_ms = sampled_ms_ - std::exchange(computed_since_ms_, sampled_ms_); elapsed_ms > 0)
+    computing_cpus_ = static_cast<double>(std::exchange(computed_ms_, 0)) / static_cast<double>(elapsed_ms);
+  return computing_cpus_;
+}
+
 // Marks the next idle processes after the cursor, going round at most once.
 void Processes::choose_idle(Where where, size_t count, pid_t* cursor) {
   auto it = processes_.upper_bound(*cursor);
@@ -385,6 +391,9 @@ bool Processes::sample(Process& p, const Answer& anchor, const Answer& io, i64 n
   p.rss_bytes = stat->rss_bytes;
   const u64 cpu_before_ms = p.cpu_ms;
   p.cpu_ms = ticks_to_ms(stat->cpu_ticks);
+  constexpr u64 kShort_ms = 60;
+  if (p.where == Where::home && elapsed_ms > 0 && p.cpu_ms >= std::max(kShort_ms, cpu_before_ms))
+    computed_ms_ += p.cpu_ms - (cpu_before_ms < kShort_ms ? 0 : cpu_before_ms);
   p.age_ms = age_ms_of(stat->start_ticks);
   const double runnable = runnable_threads(p.pid, *stat);
   p.meter.sample(runnable, elapsed_ms);

@@ -103,6 +103,8 @@ class Processes {
   Process* look_at(pid_t pid, i64 now_ms, bool asked = true);
   // Finds what look_at() would, but a question does not put a process under the scheduler.
   std::optional<Process> examine(pid_t pid, i64 now_ms);
+  // Returns the CPUs that all but short programs have used at home, over the scans since the last call.
+  double take_computing_cpus();
   std::map<pid_t, Process>& all() { return processes_; }
   cluster::DecaySettings decay;  // how fast what processes did is forgotten
 
@@ -137,6 +139,9 @@ class Processes {
   uid_t uid_;
   bool serves_all_;
   i64 asked_for_own_ms_ = 0, sampled_ms_ = 0;
+  u64 computed_ms_ = 0;
+  i64 computed_since_ms_ = 0;
+  double computing_cpus_ = 0;
   size_t namespace_depth_ = 1;
   std::map<pid_t, Process> processes_;
   std::set<pid_t> announced_;           // not identified yet

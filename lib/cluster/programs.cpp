@@ -71,6 +71,13 @@ Candidate start_candidate(const Program* p, i32 pid, u32 home_id) {
   return c;
 }
 
+double load_of_serving(double serving, double load, double cpus) {
+  constexpr double kNoise = 0.15, kMost = 0.75;  // These are shares of one CPU, or of all if those are less.
+  if (serving < kNoise * std::min(cpus, 1.0)) return 0;
+  const double lost = std::min(serving, kMost * cpus);
+  return lost * std::max(1.0, (load + 1) / (cpus - lost));
+}
+
 double coming_weight(const Program* p) {
   return p == nullptr ? 0 : std::min(1.0, p->life_ms / 1000 / kHorizon_s) * std::min(1.0, p->demand);
 }

@@ -50,6 +50,9 @@ inline constexpr double kShowsByCpu_ms = 15;  // a program is loaded and has beg
 // The new process as start.h wants it.
 Candidate start_candidate(const Program* program, i32 pid, u32 home_id);
 
+// Returns the load that slows a node's next process down as much as the loss of `serving` of its CPUs does.
+double load_of_serving(double serving, double load, double cpus);
+
 // What a start adds to NodeLoad::coming: in the long run so many of them are there at any time per start and second.
 double coming_weight(const Program* program);
 

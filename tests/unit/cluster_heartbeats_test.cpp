@@ -88,6 +88,13 @@ TEST(FailedArrivals, TwoInARowCloseANodeToEverybodyForAWhile) {
   EXPECT_TRUE(unfit.of(bystander, 30'000).empty());
 }
 
+TEST(ServingLoad, LeavesTheNextProcessWhatIsReallyLeft) {
+  const double load = load_of_serving(2, 3, 4);
+  EXPECT_DOUBLE_EQ(4 / (3 + load + 1), (4.0 - 2) / (3 + 1));
+  EXPECT_DOUBLE_EQ(load_of_serving(1, 0, 16), 1);
+  EXPECT_EQ(load_of_serving(0.01, 3, 4), 0);
+}
+
 TEST(ProgramCalls, AMeasurementReplacesTheEstimateAndFadesAtHome) {
   Programs programs;
   programs.ended("cc", {.calls_per_s = 50}, 0);

@@ -29,6 +29,7 @@ class OpenFile {
   std::string path;
 
   bool is_released = false;  // Home has its offset again.
+  bool is_pinned = false;    // Home has mapped a part of it.
   u64 offset = 0;
   std::shared_ptr<const Listing> listing;  // A directory is read from this, from byte `listed` on.
   size_t listed = 0;
@@ -38,6 +39,11 @@ class OpenFile {
 
   // Returns true if the description may still be taken for true.
   bool is_current() const;
+  // The description was true when the news had counted so far.
+  void note_current(u64 news_count) {
+    news_count_ = news_count;
+    checked_at_ = News::Clock::now();
+  }
   // Returns true if read() can answer without home.
   bool can_read(u64 at, u64 bytes);
   // Asks home for what can_read() lacks. Returns false if the file has changed, and is better read at home from now on.

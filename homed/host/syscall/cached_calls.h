@@ -17,6 +17,8 @@ bool await_flush(const Request& request);
 bool duplicates(const Request& request);
 
 // name_calls.cpp
+// Returns true if the lookup has found the same version of the same file.
+bool is_as_cached(const Described& opened, const Walk& cached);
 Verdict stat(Request& request);
 Verdict access(Request& request);
 Verdict read_link(Request& request);

@@ -23,9 +23,20 @@ Verdict with_file(Request& request, const Use& use) {
   return file->is_released ? Verdict::forward() : use(*file);
 }
 
+// The name cache may know that a stored file is unchanged, which saves asking the deputy.
+void renew_by_name(Request& request, OpenFile& file) {
+  GuestCache& cache = request.guest().cache;
+  if (file.is_current() || file.name.expired() || !cache.writes.is_drained()) return;
+  const u64 news_count = cache.news().count();
+  const Lookup itself{.start = file.name, .need = Need::attributes, .is_for_open = true, .may_defer = true};
+  const Walk walk = cache.names->look_up(cache.member, itself, false);
+  if (walk.can_be_deferred && is_as_cached(file.description, walk)) file.note_current(news_count);
+}
+
 // Returns a verdict unless the file can answer for these bytes now.
 std::optional<Verdict> make_readable(Request& request, OpenFile& file, u64 at, u64 bytes) {
   if (file.is_directory()) return Verdict::forward();
+  renew_by_name(request, file);
   if (file.can_read(at, bytes)) return std::nullopt;
   if (!request.may_block) return Verdict::needs_worker();
   await_flush(request);

@@ -90,7 +90,7 @@ long fill_copy(Deputy& home, HomeFd fd, int copy, u64 from, u64 to) {
 
 // Home maps the same bytes of the file aside (image.h, Pin). Without that they are private memory after the return.
 void pin_file(const Request& request, const Mapping& mapping, const struct stat& home_file,
-              const std::shared_ptr<const Fd>& copy, const std::string& known_path = "") {
+              const std::shared_ptr<const Fd>& copy, const std::string& known_path = "", bool* is_mappable = nullptr) {
   GuestFiles& files = request.guest().files;
   const u64 bytes = page_up(mapping.length);
   struct stat status {};
@@ -102,9 +102,19 @@ void pin_file(const Request& request, const Mapping& mapping, const struct stat&
   request.guest().held_files.note_mapping(id, copy);
   const image::File file{known_path.empty() ? request.home.path_of(mapping.fd) : known_path,
                          static_cast<u64>(home_file.st_size)};
-  const long mapped = request.home.call(
-      SYS_mmap, {*at, bytes, PROT_NONE, mapping.type() | MAP_FIXED_NOREPLACE, mapping.fd, mapping.offset});
-  if (mapped == static_cast<long>(*at)) files.add_pin({*at, bytes, mapping.offset}, file, id);
+  const std::initializer_list<Argument> arguments{
+      *at, bytes, PROT_NONE, mapping.type() | MAP_FIXED_NOREPLACE, mapping.fd, mapping.offset};
+  // A loader maps a library in several pieces. Once home has mapped one, the others fail only at a limit.
+  const bool is_posted = is_mappable != nullptr && *is_mappable && request.guest().thread_count() == 1 &&
+                         mapping.is_private() && mapping.offset % kPageSize == 0 &&
+                         mapping.offset < static_cast<u64>(home_file.st_size) &&
+                         request.guest().account.get().address_space_bytes.soft == RLIM_INFINITY;
+  if (is_posted)
+    request.home.post(SYS_mmap, arguments);
+  else if (request.home.call(SYS_mmap, arguments) != static_cast<long>(*at))
+    return;
+  if (is_mappable != nullptr) *is_mappable = true;
+  files.add_pin({*at, bytes, mapping.offset}, file, id);
 }
 
 // The file's bytes are fetched into a memfd that takes the descriptor's place for the moment of the call, so that the
@@ -139,7 +149,7 @@ std::optional<Verdict> map_stored_file(Request& request, const Mapping& mapping)
   const std::shared_ptr<const Fd> copy = file->is_released ? nullptr : file->stored_content(request.home);
   struct statfs store {};
   if (!copy || fstatfs(copy->get(), &store) != 0 || (store.f_flags & ST_NOEXEC) != 0) return std::nullopt;
-  pin_file(request, mapping, file->description.stat(), copy, file->name.expired() ? "" : file->path);
+  pin_file(request, mapping, file->description.stat(), copy, file->name.expired() ? "" : file->path, &file->is_pinned);
   request.is_quiet = true;
   return Verdict{.kind = Verdict::Kind::run_here, .value = mapping.fd.value, .descriptor = copy};
 }

@@ -69,13 +69,6 @@ struct stat to_stat(const struct statx& from) {
   return to;
 }
 
-bool is_as_cached(const Described& opened, const Walk& cached) {
-  Described known;
-  const struct stat status = to_stat(cached.attributes.status);
-  std::memcpy(known.status, &status, sizeof status);
-  return cached.outcome == Outcome::found && opened.is_same_version(known);
-}
-
 // A buffer that cannot be written is left to the usual way, which knows what the kernel would say.
 Verdict answer_with(Request& request, u64 buffer, std::span<const u8> bytes, i64 result) {
   return request.memory.write(GuestAddr{buffer}, bytes.data(), bytes.size()) ? Verdict::answer(result)
@@ -131,6 +124,13 @@ bool defer_open(Request& request, const Walk& walk, u32 flags, HomeFd fd, u64 ne
 }
 
 }  // namespace
+
+bool is_as_cached(const Described& opened, const Walk& cached) {
+  Described known;
+  const struct stat status = to_stat(cached.attributes.status);
+  std::memcpy(known.status, &status, sizeof status);
+  return cached.outcome == Outcome::found && opened.is_same_version(known);
+}
 
 Verdict stat(Request& request) {
   const u32 nr = request.row.nr;
