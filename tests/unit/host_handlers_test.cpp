@@ -117,11 +117,17 @@ TEST_F(HandlersTest, OnlyItsOwnFilesOfProcAreComposed) {
   EXPECT_EQ(trap(SYS_open, {address_of("/etc/passwd"), O_RDONLY}).kind, Verdict::Kind::forward);
   EXPECT_EQ(trap(SYS_open, {address_of("/proc/1/status"), O_RDONLY}).kind, Verdict::Kind::forward);
   EXPECT_EQ(trap(SYS_open, {address_of("/proc/self/mem"), O_RDONLY}).kind, Verdict::Kind::go_home);
-  const Verdict verdict = trap(SYS_open, {address_of("/proc/self/cmdline"), O_RDONLY | O_CLOEXEC});
-  ASSERT_EQ(verdict.kind, Verdict::Kind::answer);
-  const Fd composed(static_cast<int>(verdict.value));
   std::string text(4096, 0);
-  text.resize(static_cast<size_t>(read(composed.get(), text.data(), text.size())));
+  const auto read_suspected = [&](const Fd& file) {
+    guest->proc_files.suspect(HomeFd{file.get()});
+    return trap(SYS_read, {static_cast<u64>(file.get()), address_of(text.data()), text.size()});
+  };
+  EXPECT_EQ(read_suspected(Fd(open("/proc/1/stat", O_RDONLY | O_CLOEXEC))).kind, Verdict::Kind::forward);
+  const Fd own(open("/proc/self/cmdline", O_RDONLY | O_CLOEXEC));
+  const Verdict verdict = read_suspected(own);
+  ASSERT_EQ(verdict.kind, Verdict::Kind::answer);
+  EXPECT_EQ(lseek(own.get(), 0, SEEK_CUR), verdict.value);
+  text.resize(static_cast<size_t>(verdict.value));
   EXPECT_EQ(text, read_file("/proc/self/cmdline"));
 }
 
