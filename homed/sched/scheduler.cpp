@@ -15,6 +15,16 @@ constexpr i64 kSoonest_ms = 200;  // between two decisions, however much news th
 constexpr i64 kBarAfterNoPlace_ms = 700;
 constexpr i64 kShown_ms = 1'000;  // until then a process is judged by what its program did before
 
+// A short program has been placed at its start, and its memory has grown since. Moving it then only evens out the
+// waiting, at a cost in CPU time, unless a CPU would otherwise be idle for most of its remaining work.
+bool is_about_to_end(const Daemon& d, const Process& p, bool is_any_node_idle) {
+  constexpr double kShort_ms = 2'000;
+  const cluster::Program* const known = d.programs.find(p.program);
+  if (cluster::start_wish(known) != cluster::StartWish::at_once || known->cpu_ms > kShort_ms) return false;
+  const double done = static_cast<double>(p.cpu_ms) / known->cpu_ms;
+  return done < 2 && (!is_any_node_idle || done > 0.6);
+}
+
 cluster::Candidate candidate_of(const Daemon& d, const Process& p, i64 now) {
   cluster::Candidate c;
   c.pid = p.pid;
@@ -216,6 +226,10 @@ void Scheduler::decide() {
   cluster::PlacementState state = placement_state(d_);
   if (state.others.empty() || d_.on_their_way >= kMovesAtOnce) return;
   state.moves_left = kMovesAtOnce - d_.on_their_way;
+  const bool is_any_node_idle = std::ranges::any_of(
+      state.others, [](const cluster::NodeLoad& n) { return n.accepts && n.load() + 0.5 < std::max(n.cpus, 1.0); });
+  for (cluster::Candidate& c : state.running)
+    if (!c.away && is_about_to_end(d_, d_.processes.all().at(c.pid), is_any_node_idle)) c.movable = false;
   for (const auto& decision : cluster::decide(state, d_.incarnation + rounds_++, *d_.config.policy)) {
     VisitorKey key{d_.config.name, decision.pid};
     if (decision.home_id != d_.config.id) {

@@ -151,7 +151,8 @@ void Starts::conclude(pid_t pid) {
   if (it == runs_.end()) return;
   cluster::Program& run = it->second.so_far;
   run.life_ms = static_cast<double>(now_ms() - it->second.began_ms);
-  if (!it->second.observed) run.cpu_ms = run.life_ms;  // too short to be looked at: no more than that
+  // It was too short to be looked at. On a crowded node its end is noticed late, which is no time of its own.
+  if (!it->second.observed) run.cpu_ms = std::min(run.life_ms, static_cast<double>(kEarlyLooks.front().count()));
   const auto away_ms = static_cast<double>(ledger_cpu_ms(d_.config.state_dir, pid));
   run.cpu_ms += away_ms;
   run.was_away = run.was_away && away_ms > 0;
@@ -206,6 +207,8 @@ cluster::StartView Starts::view_of(const Process& p, const cluster::Program* pro
   view.links = d_.links;
   view.home = own_entry(d_);
   view.home.runnable = std::max(0.0, view.home.runnable - p.meter.demand());
+  // A start is the cheapest moment to leave, so a home that serves others does not keep a program for a tie.
+  if (cluster::load_of_serving(d_.serving_cpus, 0, view.home.cpus) > 0) view.home.runnable += 0.5;
   view.job.unfit = d_.unfit.of({d_.config.name, p.uid, p.pid}, now_ms());
   for (const auto& [id, seen] : d_.window.all()) {
     if (!within_reach(d_, seen, now_ms()) || !takes(seen.entry, view.job)) continue;
@@ -273,6 +276,7 @@ awaitable<void> Starts::place(pid_t pid, i64 began_ms, bool wait_a_while) {
       }
       if (step.offer.urgent) co_return;  // that rule would name the same node again
       view.asked.push_back(step.offer.target_id);
+      std::erase_if(view.answers, [&](const cluster::NodeLoad& old) { return old.id == step.offer.target_id; });
       if (target != nullptr) view.answers.push_back(target->entry);
       if (!step.offer.own_cpu) ++view.last_offers;
     }

@@ -9,7 +9,7 @@ namespace {
 
 constexpr double kNewestRun = 0.3;   // weight of the newest run
 constexpr double kFading = 0.9;
-constexpr double kShortest_ms = 60;  // three moves of a small program, on CPUs like the reference
+constexpr double kShortest_ms = 100;  // A move and the first lookups cost about a third of this.
 constexpr double kIdler = 0.1;       // who uses less of its life than this, and not much at all, does not want a CPU
 constexpr double kIdlerCpu_ms = 50;
 constexpr double kLeastDemand = 0.3;  // below it a program mostly waits for others: a shell, a driver of compilers

@@ -37,12 +37,12 @@ class Start {
     if (home_cost_ <= ideal()) {
       const u32 roomier = free_here && leaves_easily() ? roomier_node() : 0;
       if (roomier == 0) return {};
-      MoveDecision offer = offer_to(roomier, 1.1 * ideal());
+      MoveDecision offer = offer_to(roomier, 1.1 * ideal(roomier));
       offer.own_cpu = true;
       return {StartStep::Kind::offer, offer};
     }
     if (const u32 next = next_to_ask(); next != 0) {
-      MoveDecision offer = offer_to(next, 1.1 * ideal());  // the target wants a margin; between speeds lies more
+      MoveDecision offer = offer_to(next, 1.1 * ideal(next));  // the target wants a margin; between speeds lies more
       offer.own_cpu = true;
       return {StartStep::Kind::offer, offer};
     }
@@ -76,8 +76,8 @@ class Start {
   double penalty_at(u32 id) const {
     return id == v_.home.id ? 1 : 1 + policy_.calls_cost * (penalty_of(v_.job, id, v_.links) - 1);
   }
-  // A CPU of the fastest kind for it alone, away from home.
-  double ideal() const { return best_alone_ * penalty_at(0); }
+  // A CPU of the fastest kind for it alone, away from home: behind that node's link, or else behind a usual one.
+  double ideal(u32 id = 0) const { return best_alone_ * penalty_at(id); }
 
   MoveDecision offer_to(u32 id, double limit) const {
     MoveDecision offer{v_.job.pid, v_.job.home_id, id, v_.job.demand, v_.job.rss_bytes};
