@@ -121,8 +121,8 @@ Explanation explain_fully(const PlacementState& state, const Candidate& c, const
       "home.",
       policy.name, load_text(state.self, here), c.demand, static_cast<double>(c.age_ms) / 1000, mib(c.rss_bytes),
       c.calls_per_s, c.bytes_per_s / 1000);
-  if (c.kind == JobKind::cpu) text += " It is said to be CPU-bound (mosrun -c): its calls home do not count.";
-  if (c.kind == JobKind::io && c.away) text += " It is said to be I/O-bound (mosrun -i): it is drawn home.";
+  if (c.kind == JobKind::cpu) text += " It is marked as CPU-bound (mosrun -c): its calls home do not count.";
+  if (c.kind == JobKind::io && c.away) text += " It is marked as I/O-bound (mosrun -i): it is drawn home.";
   const auto stays = [&](const std::string& reason, const std::string& conclusion) {
     return Explanation{summary_of_staying(c.pid, here, reason), text + conclusion};
   };

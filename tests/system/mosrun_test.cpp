@@ -186,12 +186,12 @@ calls = away(start(CALLS))
 try:
     goes_home(calls)
     assert at(computes) == "node2" and processes()[computes.pid]["moves"] == 1, processes()[computes.pid]
-    assert "said to be CPU-bound" in homed({"op": "why", "pid": computes.pid})["decision"]
+    assert "marked as CPU-bound" in homed({"op": "why", "pid": computes.pid})["decision"]
     computes.kill()
     calls.kill()
     calls = away(busy("iojob"))
     goes_home(calls)
-    assert "said to be I/O-bound" in homed({"op": "why", "pid": calls.pid})["decision"]
+    assert "marked as I/O-bound" in homed({"op": "why", "pid": calls.pid})["decision"]
     print("apart")
 finally:
     for child in (computes, calls): child.kill()
