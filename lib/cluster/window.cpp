@@ -108,7 +108,8 @@ std::optional<NodeEntry> entry_from_json(const nlohmann::json& json) {
       identity->get_ref<const std::string&>().size() > kMostIdentity)
     return std::nullopt;
   e.name = name->get<std::string>();
-  if (e.name.empty() || e.name.size() > kMaxNodeNameBytes) return std::nullopt;
+  // The engine prints this name on a program's terminal, and has no means to escape it.
+  if (e.name.empty() || e.name != printable(e.name, kMaxNodeNameBytes)) return std::nullopt;
   const auto parsed = Endpoint::parse(endpoint->get_ref<const std::string&>());
   if (!parsed) return std::nullopt;
   e.endpoint = *parsed;

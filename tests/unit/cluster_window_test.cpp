@@ -82,6 +82,8 @@ TEST(Window, WhatIsNotAnEntryIsNotTaken) {
   bad = good;
   bad["name"] = std::string(40, 'x');
   EXPECT_FALSE(entry_from_json(bad));
+  bad["name"] = "a\x1b[2J";
+  EXPECT_FALSE(entry_from_json(bad));
   bad = good;
   bad["id"] = -1;
   EXPECT_FALSE(entry_from_json(bad));
