@@ -224,14 +224,20 @@ awaitable<MoveResult> Moves::migrate(i32 pid, std::string where, Asker asker) {
     MoveResult result = co_await move_local(pid, process, target);
     // It has just left that host: by an exec, which happens at home, or by its end. A moment later that shows. Or its
     // child has left a vfork by an exec and runs already, while the word of that is still on its way to the guest.
-    const auto passes = [](ErrorCode code) { return code == ErrorCode::no_guest || code == ErrorCode::in_vfork; };
+    // In the middle of an exec a process has no engine, and no code from which it could be given one.
+    const auto passes = [](ErrorCode code, int tries) {
+      return code == ErrorCode::no_guest || code == ErrorCode::in_vfork || (code == ErrorCode::no_engine && tries < 3);
+    };
     asio::steady_timer timer(d_.io);
-    for (int i = 0; i < 25 && !result.ok && passes(result.code); ++i) {
+    for (int i = 0; i < 25 && !result.ok && passes(result.code, i); ++i) {
       co_await net::pause(timer, milliseconds(20));
       target = home ? nullptr : d_.window.find(where);
       if (!home && target == nullptr) break;
       result = co_await move_local(pid, d_.processes.look_at(pid, now_ms()), target);
     }
+    if (result.code == ErrorCode::no_guest)
+      result = refused(fmt::format("busy: process {} is just starting or ending on its node, try again", pid),
+                       ErrorCode::busy);
     // What is locked to a node and is sent to another one is locked there from now on.
     const auto moved = d_.processes.all().find(pid);
     if (result.ok && asker.pid != getpid() && moved != d_.processes.all().end())
