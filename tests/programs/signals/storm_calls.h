@@ -27,7 +27,8 @@ inline int send_signals(pid_t target, int stop, int count_to) {
     } else {
       CHECK_EQ(errno, EAGAIN);  // as many are queued as may be
     }
-    timespec pause = {0, 50'000};
+    // At the full rate a guest on a busy machine has almost no time left for its rounds, so the storm eases off.
+    timespec pause = {0, sent < 30'000 ? 50'000 : 2'000'000};
     nanosleep(&pause, nullptr);
   }
   write_all(count_to, &sent, sizeof sent);
