@@ -33,7 +33,7 @@ u32 digest_of(const NodeEntry& entry) {
   constexpr u64 kQuietBytes_per_s = 256 << 10;
   u64 digest = 0;
   const auto add = [&](u64 value) { digest = mix(digest ^ value); };
-  const auto add_steps = [&](double value, double step) { add(static_cast<u64>(value / step + 0.5)); };
+  const auto add_steps = [&](double value, double step) { add(static_cast<u64>(std::llround(value / step))); };
   add(entry.incarnation);
   add(entry.endpoint.port + (u64{std::bit_cast<u32>(entry.endpoint.address)} << 16));
   add(std::hash<std::string>()(entry.identity));

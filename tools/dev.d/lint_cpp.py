@@ -20,8 +20,8 @@ BATCH_SIZE = 40  # Source files in a batch; headers do not count.
 # Flags that change what the code means. Warnings are the compiler's business, and clang rejects some of GCC's flags.
 MEANINGFUL = re.compile(r"-std=|-[DUI]|-isystem|-pthread|-ffreestanding|-fno-exceptions|-fno-rtti")
 # An unqualified name that a line defines at namespace scope.
-DEFINED = re.compile(r"^(?:(?:class|struct|enum class) (\w+)(?!\w|::)|(?!namespace|using|TEST)[a-zA-Z][^(={\n]*? (\w+) ?[(={])",
-                     re.MULTILINE)
+DEFINED = re.compile(r"^(?:(?:class|struct|enum class) (\w+)(?!\w|::)"
+                     r"|(?!namespace|using|TEST)[a-zA-Z][^(={\n]*? (\w+) ?[(={])", re.MULTILINE)
 PRIVATE_FOLDER = re.compile(r"-I.*\.p$")
 
 
@@ -66,7 +66,8 @@ def without_clashes(sources: list[str]) -> list[list[str]]:
         defined = {"".join(groups) for groups in DEFINED.findall(Path(source).read_text())}
         part = next((part for part in parts if len(part[0]) < BATCH_SIZE and not part[1] & defined), None)
         if part is None:
-            parts.append(part := ([], set()))
+            parts.append(([], set()))
+            part = parts[-1]
         part[0].append(source)
         part[1].update(defined)
     return [members for members, _ in parts]
