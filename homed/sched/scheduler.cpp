@@ -16,13 +16,13 @@ constexpr i64 kBarAfterNoPlace_ms = 700;
 constexpr i64 kShown_ms = 1'000;  // until then a process is judged by what its program did before
 
 // A short program has been placed at its start, and its memory has grown since. Moving it then only evens out the
-// waiting, at a cost in CPU time, unless a CPU would otherwise be idle for most of its remaining work.
-bool is_about_to_end(const Daemon& d, const Process& p, bool is_any_node_idle) {
+// waiting, at a cost in CPU time, unless another node is idle or far emptier for most of its remaining work.
+bool is_about_to_end(const Daemon& d, const Process& p, bool has_clear_target) {
   constexpr double kShort_ms = 2'000;
   const cluster::Program* const known = d.programs.find(p.program);
   if (cluster::start_wish(known) != cluster::StartWish::at_once || known->cpu_ms > kShort_ms) return false;
   const double done = static_cast<double>(p.cpu_ms) / known->cpu_ms;
-  return done < 2 && (!is_any_node_idle || done > 0.6);
+  return done < 2 && (!has_clear_target || done > 0.6);
 }
 
 cluster::Candidate candidate_of(const Daemon& d, const Process& p, i64 now) {
@@ -226,10 +226,12 @@ void Scheduler::decide() {
   cluster::PlacementState state = placement_state(d_);
   if (state.others.empty() || d_.on_their_way >= kMovesAtOnce) return;
   state.moves_left = kMovesAtOnce - d_.on_their_way;
-  const bool is_any_node_idle = std::ranges::any_of(
-      state.others, [](const cluster::NodeLoad& n) { return n.accepts && n.load() + 0.5 < std::max(n.cpus, 1.0); });
+  const bool has_clear_target = std::ranges::any_of(state.others, [&](const cluster::NodeLoad& n) {
+    const bool is_idle = n.load() + 0.5 < std::max(n.cpus, 1.0);
+    return n.accepts && (is_idle || 1.5 * (n.load() + 1) / n.cpus <= state.self.load() / state.self.cpus);
+  });
   for (cluster::Candidate& c : state.running)
-    if (!c.away && is_about_to_end(d_, d_.processes.all().at(c.pid), is_any_node_idle)) c.movable = false;
+    if (!c.away && is_about_to_end(d_, d_.processes.all().at(c.pid), has_clear_target)) c.movable = false;
   for (const auto& decision : cluster::decide(state, d_.incarnation + rounds_++, *d_.config.policy)) {
     VisitorKey key{d_.config.name, decision.pid};
     if (decision.home_id != d_.config.id) {

@@ -30,7 +30,7 @@ bool is_newer(const Heartbeat& theirs, const Heartbeat& ours) {
 }  // namespace
 
 u32 digest_of(const NodeEntry& entry) {
-  constexpr u64 kQuietBytes_per_s = 256 << 10;
+  constexpr u64 kQuietBytes_per_s = 4 << 20;
   u64 digest = 0;
   const auto add = [&](u64 value) { digest = mix(digest ^ value); };
   const auto add_steps = [&](double value, double step) { add(static_cast<u64>(std::llround(value / step))); };
@@ -43,7 +43,8 @@ u32 digest_of(const NodeEntry& entry) {
   for (const double threads : {entry.runnable, entry.held, entry.reserved, entry.coming}) add_steps(threads, 0.25);
   for (const double exact : {entry.cpus, entry.speed}) add_steps(exact, 0.01);
   add_steps(entry.told, 25);
-  add_steps(entry.utilisation, 0.1);
+  // Gossip itself uses CPU time and the network. If that changed the digests, it would feed itself.
+  if (entry.load() >= 0.125) add_steps(entry.utilisation, 0.1);
   add_steps(static_cast<double>(entry.free_bytes), 1 + static_cast<double>(entry.total_bytes) / 32);
   const NodeActivity::Traffic traffic = entry.activity.traffic.value_or(NodeActivity::Traffic());
   for (const u64 rate : {traffic.receive_bytes_per_s, traffic.transmit_bytes_per_s})
