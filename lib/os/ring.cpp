@@ -36,8 +36,8 @@ int restrict_and_enable(io_uring* ring) {
 Expected<std::unique_ptr<Ring>> Ring::create(unsigned entries, Use use) {
   if (const char* wanted = std::getenv("OMIG_IO_URING"); wanted != nullptr && std::string_view(wanted) == "0")
     return failure("it is switched off by OMIG_IO_URING=0");
-  const unsigned mode =
-      use == Use::one_thread ? IORING_SETUP_SINGLE_ISSUER | IORING_SETUP_DEFER_TASKRUN : IORING_SETUP_COOP_TASKRUN;
+  // With IORING_SETUP_DEFER_TASKRUN, a poll(2) of the ring's descriptor can wake up 10 to 30 ms after a completion.
+  const unsigned mode = IORING_SETUP_COOP_TASKRUN | (use == Use::one_thread ? IORING_SETUP_SINGLE_ISSUER : 0);
   io_uring ring{};
   if (const int result = io_uring_queue_init(entries, &ring, IORING_SETUP_R_DISABLED | IORING_SETUP_SUBMIT_ALL | mode);
       result < 0)

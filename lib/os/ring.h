@@ -18,7 +18,7 @@ namespace omig {
 class Ring {
  public:
   enum class Use {
-    one_thread,  // Only the creating thread submits, which lets the kernel batch completions.
+    one_thread,  // Only the creating thread submits.
     any_thread,  // Threads take turns.
   };
 

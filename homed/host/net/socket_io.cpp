@@ -52,7 +52,7 @@ class RingIo final : public SocketIo {
     if (wait && io_uring_cq_ready(ring) == 0)
       io_uring_submit_and_wait(ring, 1);
     else
-      io_uring_submit_and_get_events(ring);  // Operations finish only when they are asked for.
+      io_uring_submit(ring);
     io_uring_cqe* entry = nullptr;
     for (unsigned count = 0; count < kBatch && io_uring_peek_cqe(ring, &entry) == 0; ++count) {
       const u64 name = entry->user_data & ~kSend;
