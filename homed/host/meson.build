@@ -87,6 +87,13 @@ host_sources = files(
   'signal/guest_timers.cpp',
   'syscall/buffers.cpp',
   'syscall/timer_calls.cpp',
+  'files/content_fetch.cpp',
+  'files/content_reader.cpp',
+  'files/new_file.cpp',
+  'files/prefetch_lists.cpp',
+  'process/idle_deputies.cpp',
+  'syscall/constant_calls.cpp',
+  'syscall/new_file_calls.cpp',
 )
 host_needs = [cluster_dep, syscalls_dep, image_dep, link_dep, ring_dep, workers_dep, reasons_dep, fmt_dep, json_dep, crypto_dep,
   seccomp_dep, thread_dep]

@@ -82,6 +82,7 @@ void Visit::adopt(Arrived arrived) {
     const image::Thread& captured = image.threads[i];
     processes_.add(adopt_thread(guest, captured, arrived.tids.at(captured.tid), std::move(arrived.links[i])));
   }
+  if (!guest->thread(guest->home_pid)) guest->idle_deputies.close(false);
   guest->memory_use.start(image.extras);
   guest->timers.adopt(image);
   guest->held_files.adopt();

@@ -11,6 +11,7 @@
 #include "homed/node/cache.h"
 #include "lib/base/paths.h"
 #include "lib/link/host_message.h"
+#include "lib/os/error_text.h"
 
 namespace omig {
 
@@ -35,7 +36,7 @@ namespace {
 constexpr milliseconds kRetryAfter{5};
 
 tl::unexpected<Error> system_failure(const std::string& what) {
-  return failure(fmt::format("{}: {}", what, std::strerror(errno)));
+  return failure(fmt::format("{}: {}", what, error_text()));
 }
 
 // The path of a socket may have only 107 bytes, so it is named through a descriptor of its directory.
@@ -364,6 +365,7 @@ void Hosts::sweep_stores() const {
   for (const fs::path& store : stores) {
     keep_newest(store / "files", kMostHashes, all_bytes / in_use);
     keep_newest(store / "contents", 4 * kMostHashes, all_bytes / in_use);
+    keep_newest(store / "by-hash", kMostHashes, ~0ULL);
     keep_newest(store / "file-hashes", kMostHashes, ~0ULL);
   }
 }

@@ -30,7 +30,7 @@ constexpr Row kRows[] = {
     reads(by(Handler::read, home(19, "readv", restartable, {fd, iov_out(2), num}, kReadCut))),
     cached(Cached::write, home(20, "writev", restartable, {fd, iov_in(2), num}, kVectorCut)),
     home(22, "pipe", never, {out(8)}),
-    home(32, "dup", never, {fd}),
+    cached(Cached::copy, home(32, "dup", never, {fd})),
     cached(Cached::duplicate, by(Handler::descriptor, home(33, "dup2", never, {fd, num}))),
     home(40, "sendfile", restartable, {fd, fd, both(8), num}, "Both files are home's: no data crosses the link."),
     cached(Cached::control,

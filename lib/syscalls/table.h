@@ -125,7 +125,11 @@ enum class Cached : u8 {
   close,
   map,
   write,
-  identity,
+  identity,  // Only the thread itself can change the answer.
+  constant,  // Others seldom change it. A first argument that is a number names a process.
+  copy,      // It gives the lowest free number to the descriptor in its first argument.
+  file_attribute,
+  umask,
   // These go home.
   sync,                  // It reports the failure of a posted write.
   duplicate,             // It replaces the descriptor in its second argument.

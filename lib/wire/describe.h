@@ -11,18 +11,23 @@ namespace omig::wire {
 inline constexpr u32 kAbleToDescribe = 8;
 // It has this bit if the signal link takes Type::write_memory, and Type::call for munmap. Neither is answered.
 inline constexpr u32 kAbleToUpdate = 16;
-inline constexpr u32 kAllAbilities = ThreadExtra().able | kAbleToDescribe | kAbleToUpdate;
+// It has this bit if the engine knows kCallChecked.
+inline constexpr u32 kAbleToCheck = 32;
+inline constexpr u32 kAllAbilities = ThreadExtra().able | kAbleToDescribe | kAbleToUpdate | kAbleToCheck;
 
 // Call::flags: the sixth argument points to a Description, which the engine fills in after the call has succeeded. It
 // is of the call's result for open and openat, and of the first argument for all other calls.
 inline constexpr u32 kCallDescribes = 2048;
+// Call::flags, with kCallUnanswered: if the call fails, or is a write that falls short, the thread's next reply to a
+// call has the errno in Reply::checked_error.
+inline constexpr u32 kCallChecked = 4096;
 
 // What the engine could not find out is 0.
 struct Description {
   u64 status[18] = {};  // This is a struct stat.
   u64 fs_type = 0;
   u64 fs_id = 0;
-  u64 free_bytes = 0;  // An ordinary user may write so many more to its file system.
+  u64 free_bytes = 0;  // An ordinary user may write so many more to its file system. Quotas make it 0.
   u64 open_flags = 0;
   u64 size_limit = 0;  // This is the process' RLIMIT_FSIZE.
   i64 now_s = 0;       // This is home's time of day.

@@ -215,7 +215,7 @@ struct Reply {
   // Of the last signal that the ear has sent before this reply (its frame's seq), if any since the thread's last one:
   // natively its handler would have run, so the host has it queued before the call ends. 0: none.
   u32 signals = 0;
-  u32 reserved = 0;
+  u32 checked_error = 0;  // See kCallChecked (describe.h).
 };
 inline constexpr u32 kReplyNotRun = 1;    // aborted before the kernel began it: ret is meaningless
 inline constexpr u32 kReplySigpipe = 2;   // a SIGPIPE belongs to the caller

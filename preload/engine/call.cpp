@@ -244,7 +244,8 @@ long answer(SlotBlock& b, const wire::Call& call, const Layout& l, u64 seq, i64 
     wire::Frame frame;
     wire::Reply reply;
   } head{{wire::Type::reply, static_cast<u32>(sizeof(wire::Reply) + out_bytes), seq},
-         {ret, static_cast<u32>(out_bytes), flags, signals_before(b), 0}};
+         {ret, static_cast<u32>(out_bytes), flags, signals_before(b), b.checked_error}};
+  b.checked_error = 0;
   l.vectors[0] = {&head, sizeof head};
   return send_all(b, l.vectors, parts);
 }
@@ -338,6 +339,10 @@ long serve_call(SlotBlock& b, const wire::Frame& frame) {
     if ((call.flags & wire::kCallDescribes) != 0 && !failed(result) &&
         in_scratch(call, call.args[5] - b.scratch, sizeof(wire::Description)))
       describe(call, result);
+    if ((call.flags & wire::kCallChecked) != 0 && b.checked_error == 0) {
+      const bool is_short = call.nr == __NR_write && static_cast<u64>(result) < call.args[2];
+      b.checked_error = failed(result) ? static_cast<u32>(-result) : is_short ? ENOSPC : 0;
+    }
     if (counts) end_effect(call, result, flags);
     if (is_past_image()) flags |= wire::kReplyPastImage;
   }

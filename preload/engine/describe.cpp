@@ -6,6 +6,19 @@
 
 namespace omig::engine {
 
+namespace {
+
+// Project quotas show in the free space, but those of users and groups do not.
+bool has_quotas(u64 fd) {
+  constexpr u64 kQuotactlFd = 443;
+  constexpr u64 kGetFormat = 0x80000400;  // QCMD(Q_GETFMT, USRQUOTA); GRPQUOTA is the next.
+  u32 format = 0;
+  return sys(kQuotactlFd, fd, kGetFormat, 0, addr(&format)) == 0 ||
+         sys(kQuotactlFd, fd, kGetFormat + 1, 0, addr(&format)) == 0;
+}
+
+}  // namespace
+
 void describe(const wire::Call& call, i64 result) {
   constexpr u64 kGetFlags = 3;  // F_GETFL
   constexpr u64 kFileSize = 1;  // RLIMIT_FSIZE
@@ -26,6 +39,8 @@ void describe(const wire::Call& call, i64 result) {
     described.fs_id = system.id;
     described.free_bytes = system.available * system.block_bytes;
     described.open_flags = static_cast<u64>(sys(__NR_fcntl, fd, kGetFlags));
+    constexpr u64 kAccessMode = 3;
+    if ((described.open_flags & kAccessMode) != 0 && has_quotas(fd)) described.free_bytes = 0;
     described.size_limit = limit[0];
     described.now_s = sys(__NR_time, 0);
   }

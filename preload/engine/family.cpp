@@ -51,6 +51,7 @@ void become_child(SlotBlock& b) {
   b.relinks = 0;
   b.has_resume = 0;
   b.write_error = 0;
+  b.checked_error = 0;
   sys(__NR_set_tid_address, addr(&b.in_use));
   constexpr u64 kSetPtracer = 0x59616d61, kAnybody = ~0ull;  // libomig.cpp, allow_tracers
   sys(__NR_prctl, kSetPtracer, kAnybody);

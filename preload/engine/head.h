@@ -151,6 +151,7 @@ struct SlotBlock {
   u64 kept_first;  // the first one's number
   u32 opened;      // records that the host has opened, as it says
   u32 attempts;    // to make the link's connection again
+  u32 checked_error;  // This waits for the next reply (wire::kCallChecked).
 };
 static_assert(sizeof(SlotBlock) <= kSlotRest);
 

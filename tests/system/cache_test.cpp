@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Runs the classes of cache/test_cache.py in a lab whose links are slow enough for a stale answer to show.
+// Runs the classes of cache/test_*.py in a lab whose links are slow enough for a stale answer to show.
 #include <gtest/gtest.h>
 
 #include "tests/system/compare.h"
@@ -8,20 +8,31 @@ namespace omig::test {
 
 namespace {
 
-class Cache : public testing::TestWithParam<const char*> {};
+struct CacheClass {
+  const char* file;
+  const char* name;
+};
+
+class Cache : public testing::TestWithParam<CacheClass> {};
 
 TEST_P(Cache, CannotBeNoticed) {
   Lab lab(3, {"--delay", "0.5"});
-  const std::string script = OMIG_SOURCE_DIR "/tests/system/cache/test_cache.py";
+  const std::string script = std::string(OMIG_SOURCE_DIR "/tests/system/cache/") + GetParam().file;
   const Outcome outcome =
-      run({.words = lab.on_node(1, {"python3", "-B", script, GetParam()}),
+      run({.words = lab.on_node(1, {"python3", "-B", script, GetParam().name}),
            .environment = {{"OMIG_TEST_SEED", std::to_string(run_seed())}, {"OMCTL", build_path("tools/omctl")}}},
           milliseconds(180'000));
   EXPECT_TRUE(outcome.succeeded()) << outcome.describe() << outcome.out << outcome.err << lab.logs();
 }
 
-INSTANTIATE_TEST_SUITE_P(All, Cache, testing::Values("Names", "Reads", "DeferredOpens", "Writes", "Starts", "Random"),
-                         [](const auto& each) { return std::string(each.param); });
+constexpr CacheClass kCacheClasses[] = {
+    {"test_cache.py", "Names"},     {"test_cache.py", "Reads"},   {"test_cache.py", "DeferredOpens"},
+    {"test_cache.py", "Writes"},    {"test_cache.py", "Starts"},  {"test_cache.py", "Random"},
+    {"test_local.py", "Constants"}, {"test_local.py", "Threads"}, {"test_local.py", "NewFiles"},
+    {"test_local.py", "Contents"},  {"test_local.py", "LostLink"}};
+
+INSTANTIATE_TEST_SUITE_P(All, Cache, testing::ValuesIn(kCacheClasses),
+                         [](const auto& each) { return std::string(each.param.name); });
 
 }  // namespace
 

@@ -1,12 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
 // Reading ahead, the store of contents and posted writes, against a deputy whose file is a string.
 #include <gtest/gtest.h>
+#include <openssl/evp.h>
 #include <sys/syscall.h>
 
 #include <thread>
 
+#include "homed/host/files/content_store.h"
+#include "homed/host/files/new_file.h"
 #include "homed/host/files/open_file.h"
 #include "homed/host/files/posted_writes.h"
+#include "lib/os/file.h"
 #include "tests/unit/temporary_directory.h"
 
 namespace omig::host {
@@ -89,6 +93,32 @@ TEST_F(ContentsTest, AYoungFileIsReadAgainAfterNewsAndNeverStored) {
   EXPECT_EQ(read(file), "new text");
   EXPECT_EQ(file.stored_content(home), nullptr);
   EXPECT_TRUE(std::filesystem::is_empty(store.path()));
+}
+
+TEST_F(ContentsTest, OnlyTheSameBytesOnThisNodeAreTaken) {
+  const std::string own = store / "own";
+  NameContent content{home.describe()};
+  ASSERT_EQ(EVP_Digest("old text", 8, content.hash.data(), nullptr, EVP_sha256(), nullptr), 1);
+  ASSERT_TRUE(write_file_in_place(own, "bad text"));
+  ASSERT_EQ(chmod(store.path().c_str(), 0755) | chmod(own.c_str(), 0644), 0);
+  EXPECT_FALSE(store_from_this_node(store.path(), own, content));
+  EXPECT_FALSE(open_stored_content(store.path(), content.opened));
+  ASSERT_TRUE(write_file_in_place(own, "old text"));
+  ASSERT_TRUE(store_from_this_node(store.path(), own, content));
+  ASSERT_TRUE(write_file_in_place(own, "bad text"));
+  OpenFile file = open();
+  EXPECT_EQ(read(file), "old text");
+  EXPECT_EQ(home.calls, 0);
+}
+
+TEST(NewFileTest, ReportsALateErrorOnce) {
+  NewFile file;
+  file.note_posted({});
+  EXPECT_FALSE(file.is_confirmed());
+  EXPECT_TRUE(file.take_reply({.checked_error = EDQUOT}));
+  EXPECT_FALSE(file.take_reply({}));
+  EXPECT_EQ(file.take_error(), EDQUOT);
+  EXPECT_EQ(file.take_error(), 0);
 }
 
 TEST(PostedWritesTest, JoinsNeighboursAndReportsALateErrorOnce) {

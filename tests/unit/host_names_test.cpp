@@ -67,6 +67,7 @@ TEST_F(NamesTest, ConfirmingFindsAStoreThroughAMapping) {
   auto* const bytes = static_cast<char*>(mmap(nullptr, 1 << 20, PROT_WRITE, MAP_SHARED, writer.get(), 0));
   ASSERT_NE(bytes, MAP_FAILED);
   ASSERT_EQ(look_up(server, file), 0);
+  ASSERT_TRUE(server.note_fetched(file));
   EXPECT_TRUE(server.confirm(directory.path()));
   EXPECT_TRUE(server.take_changes().empty());
 

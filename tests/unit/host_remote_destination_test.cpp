@@ -181,7 +181,7 @@ TEST_F(RemoteMove, ATargetThatFailsAfterTheRedirectionIsStillHeard) {
     EXPECT_TRUE(peer_.receive().value_or(Json::object()).contains("called_off"));
   });
   ASSERT_FALSE(moved);
-  EXPECT_EQ(moved.error().message, "a page did not fit");
+  EXPECT_TRUE(moved.error().message.starts_with("a page did not fit; if this persists")) << moved.error().message;
   EXPECT_TRUE(was_resumed_);
 }
 

@@ -11,14 +11,13 @@
 #include <mutex>
 
 #include "homed/host/net/deputy.h"
+#include "homed/host/net/start_worker.h"
 #include "lib/os/fd.h"
 
 namespace omig::host {
 
 class DeferredOpens {
  public:
-  // Starts a function on a worker, and keeps this object alive until it has returned.
-  using Start = std::function<bool(std::function<void()>)>;
   // Whoever has this may use the deputy's link without disturbing the worker.
   using LinkLock = std::unique_lock<std::mutex>;
 
@@ -30,7 +29,7 @@ class DeferredOpens {
     std::shared_ptr<const Fd> content;  // A directory and an empty file have none.
   };
 
-  explicit DeferredOpens(Start start) : start_(std::move(start)) {}
+  explicit DeferredOpens(StartWorker start) : start_(std::move(start)) {}
 
   // These return false, or nothing, if the descriptor is not deferred or cannot be.
   bool open(HomeFd fd, File file, bool closes_on_exec);
@@ -60,7 +59,7 @@ class DeferredOpens {
   void send_opened_before(Clock::time_point moment);
   void send_when_due();
 
-  const Start start_;
+  const StartWorker start_;
   std::atomic<size_t> unsettled_ = 0;  // It includes those that are being sent.
   std::mutex link_mutex_;              // It is taken before mutex_.
 

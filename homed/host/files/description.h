@@ -16,6 +16,8 @@
 namespace omig::host {
 
 struct Described : wire::Description {
+  static constexpr i64 kSettledAfterS = 60;
+
   struct stat stat() const {
     return std::bit_cast<struct stat>(status);
   }
@@ -29,10 +31,7 @@ struct Described : wire::Description {
 
   // Any change of its bytes will change its ctime. A store through a mapping does so only if its page is clean, and the
   // kernel cleans pages within 35 seconds.
-  bool is_settled() const {
-    constexpr i64 kSettledAfterS = 60;
-    return is_on_disk() && now_s - stat().st_ctime >= kSettledAfterS;
-  }
+  bool is_settled() const { return is_on_disk() && now_s - stat().st_ctime >= kSettledAfterS; }
 
   bool is_same_version(const Described& other) const {
     const struct stat ours = stat();
@@ -51,7 +50,6 @@ struct Described : wire::Description {
     return is_plain && free_bytes > kReserve ? std::min((free_bytes - kReserve) / 16, kMost) : 0;
   }
 
- private:
   bool is_on_disk() const {
     constexpr std::array<u64, 5> kTypes{EXT4_SUPER_MAGIC, XFS_SUPER_MAGIC, BTRFS_SUPER_MAGIC, F2FS_SUPER_MAGIC,
                                         OVERLAYFS_SUPER_MAGIC};

@@ -4,9 +4,13 @@
 #include <poll.h>
 #include <sys/eventfd.h>
 
+#include <filesystem>
+
+#include "homed/host/files/content_reader.h"
 #include "homed/host/files/view.h"
 #include "homed/process/proc.h"
 #include "lib/link/keepalive.h"
+#include "lib/os/proc.h"
 
 namespace omig::host {
 namespace {
@@ -22,7 +26,8 @@ std::optional<Token> token_of_guest(pid_t pid) {
 
 }  // namespace
 
-FileServer::FileServer() : wakeup_(eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK)) {}
+FileServer::FileServer(std::string cache_dir)
+    : cache_dir_(std::move(cache_dir)), wakeup_(eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK)) {}
 
 void FileServer::await_sessions() {
   if (thread_.joinable()) thread_.join();
@@ -68,13 +73,18 @@ bool FileServer::take_new_sessions() {
 // The watches go with the last session.
 void FileServer::run() {
   constexpr std::chrono::seconds kIdleLimit{120};
+  constexpr std::chrono::seconds kSaveEvery{5};
   WatchedTree tree;
   bool resting = false;
+  Clock::time_point saved_at = Clock::now();
   while (take_new_sessions()) {
     if (tree.is_usable()) serve_once(tree, &resting);
     sessions_.remove_if([&](const Session& session) {
       return session.is_broken || !tree.is_usable() || Clock::now() - session.used_at > kIdleLimit;
     });
+    if (!sessions_.empty() && Clock::now() - saved_at < kSaveEvery) continue;
+    lists_.save();
+    saved_at = Clock::now();
   }
 }
 
@@ -93,6 +103,7 @@ void FileServer::serve_once(WatchedTree& tree, bool* resting) {
   if (*resting || waits[1].revents != 0) broadcast(tree.take_changes());
   auto wait = waits.begin() + 3;
   for (Session& session : sessions_) {
+    answer_hashed(tree, session);
     if ((wait++)->revents == 0) continue;
     std::vector<NameMessage> questions;
     if (!session.stream.flush() || !session.stream.receive(&questions)) session.is_broken = true;
@@ -101,33 +112,90 @@ void FileServer::serve_once(WatchedTree& tree, bool* resting) {
   }
 }
 
-// Changes are taken after the lookup. So the host never has an answer without all changes that were made before it.
-void FileServer::answer(WatchedTree& tree, Session& session, const NameItem& question) {
+void FileServer::join(WatchedTree& tree, Session& session, pid_t pid, const Token& token, NameMessage* answer) {
   constexpr size_t kMostMembers = 16'384;
+  if (session.members.size() >= kMostMembers)
+    std::erase_if(session.members, [](const auto& each) { return token_of_guest(each.first) != each.second.token; });
+  const auto earlier = session.members.extract(pid);
+  std::optional<NameItem> joined = membership_of(pid);
+  if (!joined) return;
+  answer->push_back(std::move(*joined));
+  std::error_code ignored;
+  Member& member = session.members[pid] = {token, std::filesystem::read_symlink(proc_file(pid, "exe"), ignored)};
+  if (earlier && earlier.mapped().token == token) member.wide_confirmations = earlier.mapped().wide_confirmations;
+  if (session.prefetched.insert(member.program).second) lists_.replay(member.program, tree, answer);
+}
+
+// A program that starts opens files in many directories, and would otherwise wait for each of them.
+void FileServer::confirm(WatchedTree& tree, Member& member, const std::string& directory, NameMessage* answer) {
+  constexpr int kMostWide = 6;
+  std::set<std::string> directories;
+  if (member.wide_confirmations < kMostWide) {
+    ++member.wide_confirmations;
+    directories = lists_.directories_of(member.program);
+  }
+  directories.insert(directory);
+  for (const std::string& each : directories)
+    if (tree.confirm(each)) answer->push_back({Kind::confirmed, each});
+}
+
+// Returns false if answer_hashed() is going to answer.
+bool FileServer::fetch(Session& session, const std::string& path, const NameRequest& request, NameMessage* answer) {
+  constexpr size_t kMostAtOnce = 8;
+  if (std::optional<NameItem> content = read_content({path, request.wants_bytes != 0}, cache_dir_)) {
+    answer->push_back(std::move(*content));
+    return true;
+  }
+  if (session.hashings.size() >= kMostAtOnce) return true;
+  std::promise<NameItem> promise;
+  Hashing hashing{request.id, promise.get_future()};
+  try {
+    hashing.thread = std::async(std::launch::async, [this, path, promise = std::move(promise)]() mutable {
+      promise.set_value(read_content({.path = path, .may_take_long = true}, cache_dir_).value_or(NameItem()));
+      eventfd_write(wakeup_.get(), 1);
+    });
+  } catch (const std::system_error&) {  // Without a thread the deputy sends the bytes.
+    return true;
+  }
+  session.hashings.push_back(std::move(hashing));
+  return false;
+}
+
+void FileServer::answer_hashed(WatchedTree& tree, Session& session) {
+  session.hashings.remove_if([&](Hashing& hashing) {
+    if (hashing.content.wait_for(Clock::duration()) != std::future_status::ready) return false;
+    conclude(tree, session, hashing.request, {hashing.content.get()});
+    return true;
+  });
+}
+
+void FileServer::answer(WatchedTree& tree, Session& session, const NameItem& question) {
   const NameRequest request = question.as<NameRequest>().value_or(NameRequest{});
+  const std::string& path = question.path;
   NameMessage answer;
   const std::optional<Token> token = token_of_guest(request.pid);
-  if (question.kind == Kind::join && token && mac_equal(request.proof, member_proof(*token, session.secret))) {
-    if (session.members.size() >= kMostMembers)
-      std::erase_if(session.members, [](const auto& member) { return token_of_guest(member.first) != member.second; });
-    session.members.erase(request.pid);
-    if (std::optional<NameItem> joined = membership_of(request.pid)) {
-      session.members[request.pid] = *token;
-      answer.push_back(std::move(*joined));
-    }
-  }
-  if (const auto member = session.members.find(request.pid);
-      member != session.members.end() && member->second == token) {
+  if (question.kind == Kind::join && token && mac_equal(request.proof, member_proof(*token, session.secret)))
+    join(tree, session, request.pid, *token, &answer);
+  if (const auto found = session.members.find(request.pid);
+      found != session.members.end() && found->second.token == token) {
+    Member& member = found->second;
     session.used_at = Clock::now();
-    if (question.kind == Kind::look_up) tree.look_up(question.path, request.known, &answer);
-    if (question.kind == Kind::list) tree.list(question.path, &answer);
-    if (question.kind == Kind::survey) tree.survey(question.path, &answer);
-    if (question.kind == Kind::confirm && tree.confirm(question.path)) answer.push_back({Kind::confirmed});
+    if (question.kind == Kind::look_up) tree.look_up(path, request.known, &answer);
+    if (question.kind == Kind::list) tree.list(path, &answer);
+    if (question.kind == Kind::survey) tree.survey(path, &answer);
+    if (question.kind == Kind::confirm) confirm(tree, member, path, &answer);
+    if (question.kind == Kind::fetch && tree.note_fetched(path) && !fetch(session, path, request, &answer)) return;
+    if (question.kind != Kind::join) lists_.note(member.program, question, answer);
   }
+  conclude(tree, session, request.id, std::move(answer));
+}
+
+// Changes are taken after the lookup. So the host never has an answer without all changes that were made before it.
+void FileServer::conclude(WatchedTree& tree, Session& session, u64 request, NameMessage answer) {
   const NameMessage changes = tree.take_changes();
   broadcast(changes, &session);
   answer.insert(answer.end(), changes.begin(), changes.end());
-  answer.push_back(NameItem::of(Kind::done, "", request.id));
+  answer.push_back(NameItem::of(Kind::done, "", request));
   if (!session.stream.send(answer)) session.is_broken = true;
 }
 

@@ -3,18 +3,20 @@
 // (docs/internals/cache.md). It answers only for a process that is away at the host that asks.
 #pragma once
 
+#include <future>
 #include <list>
 #include <mutex>
 #include <thread>
 
-#include "homed/host/files/watched_tree.h"
+#include "homed/host/files/prefetch_lists.h"
 #include "lib/link/file_hello.h"
 
 namespace omig::host {
 
 class FileServer {
  public:
-  FileServer();
+  // Hashes and prefetch lists are remembered in `cache_dir`.
+  explicit FileServer(std::string cache_dir);
   FileServer(const FileServer&) = delete;
   FileServer& operator=(const FileServer&) = delete;
   // Ends all sessions, after which their hosts leave lookups to the deputies.
@@ -27,10 +29,23 @@ class FileServer {
 
  private:
   using Clock = std::chrono::steady_clock;
+  struct Member {
+    Token token;
+    std::string program;
+    int wide_confirmations = 0;  // So often all directories of its prefetch list have been confirmed.
+  };
+  // A large file that another thread is hashing.
+  struct Hashing {
+    u64 request = 0;
+    std::future<NameItem> content;
+    std::future<void> thread;
+  };
   struct Session {
     NameStream stream;
     const Token secret;
-    std::map<pid_t, Token> members;
+    std::map<pid_t, Member> members;
+    std::set<std::string> prefetched;  // It has had the lists of these programs.
+    std::list<Hashing> hashings;
     Clock::time_point used_at = Clock::now();  // This is when it last asked for a member.
     bool is_broken = false;
   };
@@ -39,11 +54,19 @@ class FileServer {
   bool take_new_sessions();
   void serve_once(WatchedTree& tree, bool* resting);
   void answer(WatchedTree& tree, Session& session, const NameItem& question);
+  void join(WatchedTree& tree, Session& session, pid_t pid, const Token& token, NameMessage* answer);
+  void confirm(WatchedTree& tree, Member& member, const std::string& directory, NameMessage* answer);
+  bool fetch(Session& session, const std::string& path, const NameRequest& request, NameMessage* answer);
+  void answer_hashed(WatchedTree& tree, Session& session);
+  void conclude(WatchedTree& tree, Session& session, u64 request, NameMessage answer);
   void broadcast(const NameMessage& changes, const Session* except = nullptr);
 
+  const std::string cache_dir_;
   const Fd wakeup_;
   std::thread thread_;
-  std::list<Session> sessions_;  // Only that thread uses them.
+  // Only that thread uses these two.
+  std::list<Session> sessions_;
+  PrefetchLists lists_{cache_dir_};
 
   std::mutex mutex_;  // Protects the following fields.
   std::list<Session> new_sessions_;

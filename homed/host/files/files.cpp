@@ -19,6 +19,7 @@
 #include <memory>
 #include <vector>
 
+#include "homed/host/files/content_store.h"
 #include "homed/host/files/file_memo.h"
 #include "homed/node/cache.h"
 #include "lib/base/patience.h"
@@ -91,6 +92,8 @@ Fd mappable(Fd sent, u64 bytes) {
 }
 
 }  // namespace
+
+Fd open_named_file(const std::string& path) { return open_regular(path, geteuid() == 0); }
 
 Fd empty_copy(u64 bytes) {
   Fd fd(memfd_create(kCopyName, MFD_CLOEXEC));
@@ -193,7 +196,7 @@ Fd FileCatalogue::open_same(const image::File& file, Reader reader) {
   if (file.sha256_hex.empty()) return Fd();
   if (Fd fd = open_if_same(file.path, file, reader)) return fd;
   Fd sent = open_if_same(sent_path(file), file);
-  if (sent) futimens(sent.get(), nullptr);  // the longest unused is thrown away first
+  if (sent) note_use(sent.get());
   return mappable(std::move(sent), file.size_bytes);
 }
 

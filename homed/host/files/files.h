@@ -30,6 +30,9 @@ using FileId = std::pair<u64, u64>;  // device, inode
 inline constexpr const char* kCopyName = "omig-file";
 Fd empty_copy(u64 bytes);
 
+// Opens a file that another node names for reading, if it is a regular one.
+Fd open_named_file(const std::string& path);
+
 // A file as /proc/PID/maps names it. On btrfs, and on some overlay file systems, stat has another device for it.
 FileId id_in_maps(int fd, const struct stat& status);
 
@@ -50,6 +53,8 @@ class FileCatalogue {
   // `anybody`: root opens for a stranger, who may read only what everybody may.
   enum class Reader { self, anybody };
   Fd open_same(const image::File& file, Reader reader = Reader::self);
+  // Returns the SHA-256 in hexadecimal, or an empty text if the file cannot be read.
+  std::string hash_of(int fd, const struct stat& st) const;
   // Whether it is worth being sent.
   static bool can_be_sent(const image::File& file);
   // Takes in what send_file() sends. Invalid: it was not sent, not that file, or there is no room for it here. False in
@@ -83,7 +88,6 @@ class FileCatalogue {
   const Contents& contents() const;
   Contents& own_contents();
 
-  std::string hash_of(int fd, const struct stat& st) const;
   std::string stored_hash_of(int fd, const struct stat& st) const;
 
   Fd open_if_same(const std::string& path, const image::File& file, Reader reader = Reader::self);

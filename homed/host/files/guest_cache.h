@@ -6,6 +6,7 @@
 #include "homed/host/files/descriptor_table.h"
 #include "homed/host/files/free_numbers.h"
 #include "homed/host/files/name_cache.h"
+#include "homed/host/files/new_file.h"
 #include "homed/host/files/posted_writes.h"
 
 namespace omig::host {
@@ -13,7 +14,7 @@ namespace omig::host {
 struct GuestCache {
   // A child of vfork shares its parent's `news`, because it can tell its parent things without home.
   GuestCache(NameCache* shared_names, HomeTid pid, const Token& token, std::shared_ptr<News> news,
-             const PostedWrites::Start& start)
+             const StartWorker& start)
       : names(shared_names),
         member(pid, token, std::move(news)),
         opens(start),
@@ -30,7 +31,17 @@ struct GuestCache {
   // Leaves home with all that the guest has done to its descriptors, as a fork or a move needs it.
   void settle(Deputy& home) {
     flush();
+    new_file.forget();
     descriptors.release_all(&home);
+  }
+  // Waits until home has done all that the guest has written, for what does not follow on the deputy's link.
+  void await_writes() {
+    writes.drain();
+    const DeferredOpens::LinkLock link = opens.lock_link();
+    new_file.confirm();
+  }
+  void take_reply(const wire::Reply& reply) {
+    if (new_file.take_reply(reply)) news().note();
   }
 
   NameCache* const names;  // It is null if caching is off.
@@ -39,6 +50,8 @@ struct GuestCache {
   FreeNumbers numbers;
   DeferredOpens opens;
   PostedWrites writes;
+  NewFile new_file;
+  std::atomic<i32> umask = -1;  // It is negative while it is not known.
 };
 
 }  // namespace omig::host

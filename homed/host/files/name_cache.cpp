@@ -26,7 +26,7 @@ bool can_be_opened_later(const Walk& found) {
   const struct statx& status = found.attributes.status;
   if (found.attributes.read_error != 0) return false;
   if (S_ISDIR(status.stx_mode)) return time(nullptr) - status.stx_ctime.tv_sec >= kQuietForS;
-  return found.opened && found.confirmed_at;
+  return found.content && found.confirmed_at;
 }
 
 }  // namespace
@@ -34,7 +34,7 @@ bool can_be_opened_later(const Walk& found) {
 struct NameCache::Session {
   struct Asked {
     Clock::time_point at;
-    NameMessage* consent;  // It gets the server's `joined` or `confirmed` item.
+    NameMessage* consent;  // It gets the server's `joined`, `confirmed` and `content` items.
   };
 
   NameStream stream;
@@ -51,9 +51,13 @@ void NameCache::set_home(const Endpoint& home) {
   home_ = home;
 }
 
-void NameCache::note_opened(const NameRef& file, const Described& opened) {
-  const std::lock_guard lock(mutex_);
-  tree_.note_opened(file, opened);
+std::optional<NameItem> NameCache::fetch(NameMember& member, const Walk& file, bool wants_bytes) {
+  Lock lock(mutex_);
+  if (!session_ || member.session_ != session_->number || !member.has_joined_ || member.is_excluded) return {};
+  const Walk question{.question = Kind::fetch, .path = file.path, .attributes = file.attributes};
+  std::optional<NameMessage> answer = exchange(lock, member, question, {.wants_bytes = wants_bytes ? 1U : 0U});
+  if (!answer || answer->empty() || answer->front().kind != Kind::content) return {};
+  return std::move(answer->front());
 }
 
 Walk NameCache::look_up(NameMember& member, const Lookup& lookup, bool may_block) {
@@ -91,10 +95,8 @@ Walk NameCache::look_up_here(NameMember& member, const Lookup& lookup) {
   if (lookup.is_for_open && walk.outcome == Outcome::found) {
     walk.can_be_deferred = lookup.may_defer && can_be_opened_later(walk);
     if (!walk.can_be_deferred) return walk;
-    if (walk.opened && !is_recent(*walk.confirmed_at)) {
-      const size_t parent_length = std::max<size_t>(walk.path.rfind('/'), 1);
-      return {.outcome = Outcome::miss, .question = Kind::confirm, .path = walk.path.substr(0, parent_length)};
-    }
+    if (walk.content && !is_recent(*walk.confirmed_at))
+      return {.outcome = Outcome::miss, .question = Kind::confirm, .path = directory_of(walk.path)};
   }
   if (lookup.is_for_open && !lookup.may_defer && member.spare_descriptors <= 0)
     return member.news->count() != member.news_at_join_ && member.membership_.spare_descriptors > 0 ? asking(Kind::join)
@@ -118,26 +120,43 @@ Walk NameCache::find_cwd(NameMember& member) {
   return member.had_cwd_ ? walk : Walk{};
 }
 
-bool NameCache::ask(Lock& lock, NameMember& member, const Walk& miss) {
-  if (!session_ && !connect(lock, member)) return false;
+// Returns the items that are meant for the asker, or nothing if the session has ended.
+std::optional<NameMessage> NameCache::exchange(Lock& lock, NameMember& member, const Walk& miss, NameRequest request) {
+  constexpr u64 kHashedPerMs = 10'000;  // These are bytes, from a slow disk.
   const std::shared_ptr<Session> session = session_;
-  NameRequest request{++session->last_id, member.pid_.value, miss.known};
-  if (miss.question == Kind::join) request.proof = member_proof(member.token_, session->secret);
-  const u64 directory_changes = member.directory_changes;
-  const u64 news = member.news->count();
+  request.id = ++session->last_id;
+  request.pid = member.pid_.value;
+  ++member.questions;
   NameMessage consent;
   const Clock::time_point asked_at = Clock::now();
   session->open_requests[request.id] = {asked_at, &consent};
   const auto is_over = [&] { return session_ != session || !session->open_requests.contains(request.id); };
+  const milliseconds limit = kAnswerLimit + milliseconds(miss.attributes.status.stx_size / kHashedPerMs);
   const bool sent = session->stream.send({NameItem::of(miss.question, miss.path, request)});
-  if (!sent || !answered_.wait_for(lock, kAnswerLimit, is_over)) end_session(*session, kPauseAfterFailure);
+  if (!sent || !answered_.wait_for(lock, limit, is_over)) end_session(*session, kPauseAfterFailure);
   session->open_requests.erase(request.id);
-  if (session_ != session) return false;
+  if (session_ != session) return std::nullopt;
+
   if (miss.question == Kind::survey) tree_.note_surveyed(miss.path);
-  if (miss.question == Kind::confirm)
-    tree_.note_confirmed(miss.path, consent.empty() ? std::nullopt : std::optional(asked_at));
-  if (miss.question != Kind::join) return true;
-  member.session_ = session->number;
+  const auto confirms = [&](const NameItem& item) { return item.kind == Kind::confirmed && item.path == miss.path; };
+  if (miss.question == Kind::confirm && std::ranges::none_of(consent, confirms))
+    tree_.note_confirmed(miss.path, std::nullopt);
+  for (const NameItem& item : consent)
+    if (item.kind == Kind::confirmed) tree_.note_confirmed(item.path, asked_at);
+  return consent;
+}
+
+bool NameCache::ask(Lock& lock, NameMember& member, const Walk& miss) {
+  if (!session_ && !connect(lock, member)) return false;
+  NameRequest request{.known = miss.known};
+  if (miss.question == Kind::join) request.proof = member_proof(member.token_, session_->secret);
+  const u64 directory_changes = member.directory_changes;
+  const u64 news = member.news->count();
+  const std::optional<NameMessage> answer = exchange(lock, member, miss, request);
+  if (!answer || miss.question != Kind::join) return answer.has_value();
+
+  const NameMessage& consent = *answer;
+  member.session_ = session_->number;
   member.has_joined_ = !consent.empty();
   member.changes_at_join_ = directory_changes;
   member.news_at_join_ = news;
@@ -194,11 +213,12 @@ void NameCache::take(Session& session, const NameMessage& message) {
   constexpr size_t kBytesPerNode = 256;
   NameMessage consent;
   for (const NameItem& item : message) {
+    if (item.kind == Kind::content && consent.empty()) consent.push_back(item);
     if (item.kind == Kind::joined || item.kind == Kind::confirmed) {
-      consent = {item};
+      consent.push_back(item);
     } else if (item.kind != Kind::done) {
       tree_.apply(item);
-      session.bytes_taken += kBytesPerNode + 2 * item.path.size() + item.data.size();
+      session.bytes_taken += kBytesPerNode + 2 * item.path.size() + (item.kind == Kind::content ? 0 : item.data.size());
     } else if (auto asked = session.open_requests.extract(item.as<u64>().value_or(0))) {
       session.true_as_of = std::max(session.true_as_of, asked.mapped().at);
       *asked.mapped().consent = consent;

@@ -21,6 +21,7 @@ class NameMember {
   const std::shared_ptr<News> news;
   std::atomic<bool> is_excluded = false;  // Its view is not the server's any more.
   std::atomic<u64> directory_changes = 0;
+  std::atomic<u64> questions = 0;  // It has waited for so many answers that are not counted yet.
   // An open fails with EMFILE before it looks at its path, so ENOENT is answered only while this is positive.
   std::atomic<i64> spare_descriptors = 0;
 
@@ -57,8 +58,8 @@ class NameCache {
   void set_home(const Endpoint& home);
   // The outcome is `miss` only without `may_block`, and means that the server has to be waited for.
   Walk look_up(NameMember& member, const Lookup& lookup, bool may_block);
-  // A deputy has opened this settled file, which from now on can be opened without it.
-  void note_opened(const NameRef& file, const Described& opened);
+  // Waits for the server's `content` item for a file that a lookup has found.
+  std::optional<NameItem> fetch(NameMember& member, const Walk& file, bool wants_bytes);
 
  private:
   using Clock = News::Clock;
@@ -68,6 +69,7 @@ class NameCache {
   Walk look_up_here(NameMember& member, const Lookup& lookup);
   Walk find_cwd(NameMember& member);
   bool ask(Lock& lock, NameMember& member, const Walk& miss);
+  std::optional<NameMessage> exchange(Lock& lock, NameMember& member, const Walk& miss, NameRequest request);
   bool connect(Lock& lock, const NameMember& member);
   void listen(const std::shared_ptr<Session>& session);
   void take(Session& session, const NameMessage& message);

@@ -24,6 +24,15 @@ void append_value(std::string* bytes, const T& value) {
 
 }  // namespace
 
+std::string encode_items(std::span<const NameItem> items) {
+  std::string bytes;
+  for (const NameItem& item : items) {
+    append_value(&bytes, ItemHead{item.kind, static_cast<u32>(item.path.size()), static_cast<u32>(item.data.size())});
+    bytes.append(item.path).append(item.data);
+  }
+  return bytes;
+}
+
 std::optional<NameMessage> decode_items(std::string_view bytes) {
   NameMessage message;
   while (!bytes.empty()) {
@@ -46,11 +55,7 @@ NameStream::NameStream(Fd connection, Seals seals, bool is_server)
       most_message_bytes_(is_server ? kMostRequestBytes : kMostUnsentBytes) {}
 
 bool NameStream::send(const NameMessage& message) {
-  std::string bytes(sizeof(u32), '\0');
-  for (const NameItem& item : message) {
-    append_value(&bytes, ItemHead{item.kind, static_cast<u32>(item.path.size()), static_cast<u32>(item.data.size())});
-    bytes.append(item.path).append(item.data);
-  }
+  std::string bytes = std::string(sizeof(u32), '\0') + encode_items(message);
   const auto length = static_cast<u32>(bytes.size() - sizeof(u32));
   std::memcpy(bytes.data(), &length, sizeof length);
   for (std::span rest(reinterpret_cast<const u8*>(bytes.data()), bytes.size()); !rest.empty();) {

@@ -11,6 +11,7 @@
 #include <string>
 #include <vector>
 
+#include "homed/host/files/description.h"
 #include "lib/link/mac.h"
 #include "lib/link/sealed.h"
 
@@ -23,8 +24,9 @@ struct NameItem {
     look_up = 2,  // Describe each component of the path.
     list = 3,     // Send the entries of this directory.
     barrier = 4,  // Only report what has changed.
-    confirm = 5,  // Look at the described files of this directory again, for changes that raise no event.
+    confirm = 5,  // Look at the fetched files of this directory again, for changes that raise no event.
     survey = 6,   // Describe all entries of this directory.
+    fetch = 7,    // Open this file, and say what it holds.
 
     present = 16,     // The data are NameAttributes, followed by the target of a symbolic link.
     absent = 17,      // There is no such name.
@@ -36,6 +38,7 @@ struct NameItem {
     joined = 23,      // The data are a Membership, and the path is the guest's working directory or empty.
     done = 24,        // The data are the request's id. All changes before it came have been reported.
     confirmed = 25,   // The directory's files have been looked at, and those that have changed are dropped.
+    content = 26,     // The data are a NameContent and perhaps the file's bytes, or empty if it cannot be opened.
   };
 
   Kind kind = Kind::barrier;
@@ -59,9 +62,10 @@ using NameMessage = std::vector<NameItem>;
 
 struct NameRequest {
   u64 id = 0;
-  i32 pid = 0;    // The request is for this guest.
-  u32 known = 0;  // The host needs no description of so many components of the path, counting the root.
-  Mac proof{};    // Only a join has it.
+  i32 pid = 0;          // The request is for this guest.
+  u32 known = 0;        // The host needs no description of so many components of the path, counting the root.
+  Mac proof{};          // Only a join has it.
+  u64 wants_bytes = 0;  // Only a fetch has it. The bytes come if there are at most NameContent::kMostSentAlong.
 };
 
 struct NameAttributes {
@@ -72,6 +76,21 @@ struct NameAttributes {
 
 inline u64 device_of(const struct statx& status) { return makedev(status.stx_dev_major, status.stx_dev_minor); }
 
+inline std::string directory_of(const std::string& path) {
+  return path.substr(0, std::max<size_t>(path.rfind('/'), 1));
+}
+
+using Sha256 = std::array<u8, 32>;
+
+struct NameContent {
+  static constexpr u64 kMostSentAlong = 32 << 10;  // More would take longer than another round trip.
+  static constexpr u64 kMostSmall = 2 << 20;       // A larger file is probably data that is read once.
+  static constexpr u64 kMostBytes = 512 << 20;     // The store must have room for other files too.
+
+  Described opened;
+  Sha256 hash{};  // It is valid only if the file is settled.
+};
+
 struct Membership {
   i32 pid = 0;
   i32 spare_descriptors = 0;  // The process could open at least so many more.
@@ -79,6 +98,7 @@ struct Membership {
   u64 cwd_inode = 0;
 };
 
+std::string encode_items(std::span<const NameItem> items);
 // Returns nothing if the bytes are not a list of items.
 std::optional<NameMessage> decode_items(std::string_view bytes);
 

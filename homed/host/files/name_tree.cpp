@@ -25,7 +25,8 @@ struct NameNode : std::enable_shared_from_this<NameNode> {
   bool is_read = false;  // A guest has read the directory's entries.
   bool is_surveyed = false;
   std::optional<std::chrono::steady_clock::time_point> confirmed_at = std::chrono::steady_clock::time_point();
-  std::shared_ptr<const Described> opened;
+  std::shared_ptr<const NameContent> content;
+  time_t no_fetch_until = 0;
   std::string target;
   std::shared_ptr<const Listing> listing;
   std::map<std::string, std::shared_ptr<NameNode>, std::less<>> children;
@@ -62,23 +63,6 @@ Walk missing(const NameNode* directory, std::string_view rest) {
     if (name != ".") miss.path.append("/").append(name);
   if (miss.path.empty()) miss.path = "/";
   return miss.path.size() < PATH_MAX ? miss : Walk{};
-}
-
-Walk result_for(NameNode& node, Need need) {
-  if (need == Need::attributes && node.is_touched)
-    return {.outcome = Walk::Outcome::miss, .known = node.depth, .path = node.path};
-  node.is_read = node.is_read || need == Need::listing;
-  if (need == Need::listing && (node.is_unlistable || !node.is_directory())) return {};
-  if (need == Need::listing && !node.listing)
-    return {.outcome = Walk::Outcome::miss, .question = Kind::list, .path = node.path};
-  return {.outcome = Walk::Outcome::found,
-          .path = node.path,
-          .name = node.weak_from_this(),
-          .attributes = *node.attributes,
-          .target = node.target,
-          .listing = node.listing,
-          .opened = node.opened,
-          .confirmed_at = node.parent != nullptr ? node.parent->confirmed_at : std::nullopt};
 }
 
 // Who has read a directory, or looked at a few of its entries, will probably look at more of them.
@@ -183,13 +167,39 @@ void NameTree::apply(const NameItem& item) {
   if (item.kind == Kind::dropped) return void(parent->children.erase(parent->children.find(last)));
   if (!*slot) return;
   NameNode& node = **slot;
+  if (item.kind == Kind::content) return take_content(node, item);
   node.listing = item.kind == Kind::listing ? Listing::parse(item.data) : nullptr;
   node.is_unlistable = item.kind == Kind::unlistable;
   node.is_touched = node.is_touched || item.kind == Kind::touched;
 }
 
-void NameTree::note_opened(const NameRef& file, const Described& opened) {
-  if (const std::shared_ptr<NameNode> node = file.lock()) node->opened = std::make_shared<const Described>(opened);
+void NameTree::take_content(NameNode& node, const NameItem& item) {
+  const std::optional<NameContent> content = item.as<NameContent>();
+  const bool is_settled = content && content->opened.is_settled();
+  node.content = is_settled ? std::make_shared<const NameContent>(*content) : nullptr;
+  if (!is_settled) node.no_fetch_until = time(nullptr) + Described::kSettledAfterS;
+  if (content && !content->opened.is_on_disk()) unsettled_devices_.insert(content->opened.stat().st_dev);
+}
+
+Walk NameTree::result_for(NameNode& node, Need need) const {
+  if (need == Need::attributes && node.is_touched)
+    return {.outcome = Walk::Outcome::miss, .known = node.depth, .path = node.path};
+  node.is_read = node.is_read || need == Need::listing;
+  if (need == Need::listing && (node.is_unlistable || !node.is_directory())) return {};
+  if (need == Need::listing && !node.listing)
+    return {.outcome = Walk::Outcome::miss, .question = Kind::list, .path = node.path};
+  const struct statx& status = node.attributes->status;
+  const time_t earliest = std::max<time_t>(node.no_fetch_until, status.stx_ctime.tv_sec + Described::kSettledAfterS);
+  return {.outcome = Walk::Outcome::found,
+          .path = node.path,
+          .name = node.weak_from_this(),
+          .attributes = *node.attributes,
+          .target = node.target,
+          .listing = node.listing,
+          .content = node.content,
+          .may_fetch = S_ISREG(status.stx_mode) && node.attributes->read_error == 0 && time(nullptr) >= earliest &&
+                       status.stx_size <= NameContent::kMostBytes && !unsettled_devices_.contains(device_of(status)),
+          .confirmed_at = node.parent != nullptr ? node.parent->confirmed_at : std::nullopt};
 }
 
 void NameTree::note_confirmed(std::string_view directory,

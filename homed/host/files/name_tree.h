@@ -6,6 +6,7 @@
 #include <chrono>
 #include <map>
 #include <memory>
+#include <set>
 
 #include "homed/host/files/description.h"
 #include "homed/host/files/name_protocol.h"
@@ -56,8 +57,9 @@ struct Walk {
   NameAttributes attributes;
   std::string target;
   std::shared_ptr<const Listing> listing;
-  // A deputy has described the file like this when it opened it. The attributes may be newer.
-  std::shared_ptr<const Described> opened;
+  // The server has found this when it opened the settled file. The attributes may be newer.
+  std::shared_ptr<const NameContent> content;
+  bool may_fetch = false;  // It seems to be a settled file, and the server has not said otherwise.
   // The server was asked then to confirm the files of its directory. There is none if it has refused.
   std::optional<std::chrono::steady_clock::time_point> confirmed_at;
   bool can_be_deferred = false;  // See Lookup::may_defer.
@@ -69,14 +71,17 @@ class NameTree {
   // ignored.
   void apply(const NameItem& item);
   void clear() { root_.reset(); }
-  void note_opened(const NameRef& file, const Described& opened);
   void note_confirmed(std::string_view directory, std::optional<std::chrono::steady_clock::time_point> asked_at);
   void note_surveyed(std::string_view directory);
   // `start` counts for a relative path, which may be empty.
   Walk walk(const NameRef& start, std::string_view path, bool follows, Need need) const;
 
  private:
+  void take_content(NameNode& node, const NameItem& item);
+  Walk result_for(NameNode& node, Need need) const;
+
   std::shared_ptr<NameNode> root_;
+  std::set<u64> unsettled_devices_;  // Files on these never count as settled.
 };
 
 }  // namespace omig::host

@@ -68,7 +68,7 @@ void OpenFile::store(Deputy& home) {
 bool OpenFile::fetch(Deputy& home, u64 at, u64 bytes) {
   if (!description.is_settled()) return fill_window(home, at, bytes);
   if (has_bytes(at, bytes)) return is_current() || ask_home(home, 0, {});
-  if (size() <= kStoredWhenRead) store(home);
+  if (size() <= NameContent::kMostSmall) store(home);
   return content_ ? true : fill_window(home, at, bytes);
 }
 
@@ -82,12 +82,12 @@ std::optional<std::span<const u8>> OpenFile::read(u64 at, u64 bytes) {
       return std::nullopt;
   }
   window_used_ += count;
+  bytes_read_ += count;
   return std::span<const u8>(window_).subspan(at - window_start_, count);
 }
 
 std::shared_ptr<const Fd> OpenFile::stored_content(Deputy& home) {
-  constexpr u64 kMostStored = 256 << 20;  // Fetching it cannot be interrupted.
-  if (!description.is_settled() || size() == 0 || size() > kMostStored) return nullptr;
+  if (!description.is_settled() || size() == 0 || size() > NameContent::kMostBytes) return nullptr;
   has_bytes(0, size());
   if (!content_)
     store(home);

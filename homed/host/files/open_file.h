@@ -16,7 +16,6 @@ namespace omig::host {
 class OpenFile {
  public:
   static constexpr u64 kMostAtOnce = 1 << 20;
-  static constexpr u64 kStoredWhenRead = 2 << 20;  // A larger file is probably data that is read once.
 
   // `description` was true when `news` had counted to `news_count`.
   OpenFile(HomeFd fd, const Described& description, std::shared_ptr<News> news, u64 news_count, std::string store);
@@ -29,7 +28,7 @@ class OpenFile {
   std::string path;
 
   bool is_released = false;  // Home has its offset again.
-  bool is_pinned = false;    // Home has mapped a part of it.
+  bool is_sought = false;    // Its bytes have been looked for on this node.
   u64 offset = 0;
   std::shared_ptr<const Listing> listing;  // A directory is read from this, from byte `listed` on.
   size_t listed = 0;
@@ -37,6 +36,7 @@ class OpenFile {
   bool is_directory() const { return S_ISDIR(description.stat().st_mode); }
   u64 size() const { return static_cast<u64>(description.stat().st_size); }
 
+  u64 bytes_read() const { return bytes_read_; }
   // Returns true if the description may still be taken for true.
   bool is_current() const;
   // The description was true when the news had counted so far.
@@ -52,6 +52,7 @@ class OpenFile {
   std::optional<std::span<const u8>> read(u64 at, u64 bytes);
   // Returns this node's copy of the whole file, if it has one.
   std::shared_ptr<const Fd> content_at_hand() { return has_bytes(0, size()) ? content_ : nullptr; }
+  void look_in_store_again() { has_looked_in_store_ = false; }
   // Returns this node's copy of the whole file, which is fetched if need be, or null if it cannot be stored.
   std::shared_ptr<const Fd> stored_content(Deputy& home);
 
@@ -70,6 +71,7 @@ class OpenFile {
   syscalls::Bytes window_;  // These were read ahead, or are the last that were read from content_.
   u64 window_start_ = 0;
   u64 window_used_ = 0;
+  u64 bytes_read_ = 0;
 };
 
 }  // namespace omig::host

@@ -11,6 +11,7 @@
 
 #include "homed/host/files/description.h"
 #include "homed/host/net/deputy.h"
+#include "homed/host/net/start_worker.h"
 #include "lib/syscalls/marshal.h"
 
 namespace omig::host {
@@ -18,8 +19,6 @@ namespace omig::host {
 class PostedWrites {
  public:
   static constexpr u64 kMostAtOnce = 256 << 10;
-  // Starts a function on a worker, and keeps this object alive until it has returned.
-  using Start = std::function<bool(std::function<void()>)>;
 
   enum class Readiness : u8 {
     at_home,  // The write must be executed at home before it returns.
@@ -31,7 +30,8 @@ class PostedWrites {
   // Has home do what must come before a write, and returns a lock under which the worker may use the deputy's link.
   using Prepare = std::function<std::unique_lock<std::mutex>()>;
 
-  explicit PostedWrites(Start start, Prepare prepare = {}) : start_(std::move(start)), prepare_(std::move(prepare)) {}
+  explicit PostedWrites(StartWorker start, Prepare prepare = {})
+      : start_(std::move(start)), prepare_(std::move(prepare)) {}
 
   // The first write to a descriptor is never posted, so that it fails if writing is not possible at all.
   void note_written(HomeFd fd);
@@ -68,7 +68,7 @@ class PostedWrites {
 
   void send_all();
 
-  const Start start_;
+  const StartWorker start_;
   const Prepare prepare_;
   std::atomic<u64> posted_ = 0, done_ = 0;  // They change with the mutex held.
 

@@ -143,7 +143,7 @@ void WatchedTree::set_entry(const std::string& path, Entry entry) {
   if (known != entries_.end() && known->second.watch != entry.watch)
     erase(known);
   else if (known != entries_.end())
-    entry.ctime = known->second.ctime;
+    std::tie(entry.ctime, entry.is_fetched) = std::pair(known->second.ctime, known->second.is_fetched);
   entries_[path] = entry;
   if (entry.watch >= 0) paths_[entry.watch].insert(path);
   must_reset_ = must_reset_ || entries_.size() > most_entries_;
@@ -201,6 +201,12 @@ void WatchedTree::survey(const std::string& directory, NameMessage* answer) {
       answer->push_back(describe(path));
 }
 
+bool WatchedTree::note_fetched(const std::string& file) {
+  const auto entry = entries_.find(file);
+  if (entry == entries_.end() || !entry->second.ctime) return false;
+  return entry->second.is_fetched = true;
+}
+
 bool WatchedTree::confirm(const std::string& directory) {
   constexpr size_t kMostFiles = 2'048;
   const std::string below = joined(directory, "");
@@ -210,7 +216,7 @@ bool WatchedTree::confirm(const std::string& directory) {
       at = entries_.lower_bound(at->first.substr(0, slash) + static_cast<char>('/' + 1));
       continue;
     }
-    if (at->second.ctime) files.emplace_back(at);
+    if (at->second.is_fetched) files.emplace_back(at);
     ++at;
   }
   if (!entries_.contains(directory) || files.size() > kMostFiles) return false;

@@ -21,8 +21,10 @@ class WatchedTree {
   void look_up(std::string_view path, u32 known, NameMessage* answer);
   void list(const std::string& directory, NameMessage* answer);
   void survey(const std::string& directory, NameMessage* answer);
-  // A store through a mapping raises no event. This finds the files of a directory whose ctime it has changed, and
-  // leaves them to take_changes(). Returns false if the directory has too many.
+  // A host is about to get the content of this file. Returns false if it is no regular file that is watched.
+  bool note_fetched(const std::string& file);
+  // A store through a mapping raises no event. This finds the fetched files of a directory whose ctime it has changed,
+  // and leaves them to take_changes(). Returns false if the directory has too many.
   bool confirm(const std::string& directory);
   // Returns what has changed since the last call.
   NameMessage take_changes();
@@ -37,6 +39,7 @@ class WatchedTree {
     bool is_directory = false;
     bool is_touched = false;                   // All hosts have been told that its attributes and listing do not hold.
     std::optional<std::pair<i64, i64>> ctime;  // A regular file had it when the first host was told of it.
+    bool is_fetched = false;
   };
   using Entries = std::map<std::string, Entry, std::less<>>;
 

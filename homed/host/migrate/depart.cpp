@@ -94,8 +94,11 @@ class NativeSource final : public MoveSource {
     return Offer{.request = request, .files = &files_, .vmas = std::move(before.vmas), .from_home = true};
   }
 
+  Expected<> hold() override { return process_.freeze(options_.pid, kFreezeLimit); }
+
   // Where the kernel cannot track writes, all memory travels while the process is frozen.
   Expected<WriteTracker> track_writes(std::span<const Preparation> prepared) override {
+    process_.release();
     WriteTracker tracker;
     if (!prepared.empty()) {
       // Once we track writes, a userfaultfd of the program's own could not be told from ours.

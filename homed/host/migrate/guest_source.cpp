@@ -60,7 +60,9 @@ Expected<Snapshot> GuestSource::freeze() {
       guest_.signals->link().release_after_move();
     return failure(image.error());
   }
+  guest_.idle_deputies.end_all();
   guest_.cache.settle(threads_.front()->deputy);
+  guest_.cache.await_writes();
   guest_.proc_files.settle(threads_.front()->deputy);
   if (offered_) leave_out_unoffered_files(&*image);
   return Snapshot{std::move(*image), read_from(guest_.files.segments())};

@@ -46,7 +46,8 @@ Expected<DepartOptions> parse_order(const Json& order, DepartOptions options) {
 // Each move has a thread to itself. After a failure that thread ends, because only this detaches all of its tracees.
 class Mover {
  public:
-  Mover(Fd orders, DepartOptions defaults) : orders_(std::move(orders)), defaults_(std::move(defaults)) {
+  Mover(Fd orders, DepartOptions defaults)
+      : files_(defaults.cache_dir), orders_(std::move(orders)), defaults_(std::move(defaults)) {
     defaults_.remote.rings = &rings_;
     defaults_.remote.connections = &connections_;
   }

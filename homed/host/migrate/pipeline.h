@@ -54,6 +54,8 @@ class MoveSource {
   // Returns a thread of the process, as this kernel numbers it, through which its memory can be read.
   virtual pid_t pid() const = 0;
   virtual Expected<Offer> offer() = 0;
+  // Keeps the process from growing until track_writes(), if this source can.
+  virtual Expected<> hold() { return {}; }
   // Starts to record writes to the prepared areas. With a tracker that has not started, nothing is sent ahead.
   virtual Expected<WriteTracker> track_writes(std::span<const Preparation> prepared) = 0;
   // After a failure the process runs, and resume() is not called.

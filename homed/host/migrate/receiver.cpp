@@ -165,7 +165,7 @@ Expected<std::vector<FilePlace>> Receiver::place_files() {
     } else {
       if (files_[i] && ends[i] < image.files[i].size_bytes &&
           ftruncate(files_[i].get(), static_cast<off_t>(ends[i])) != 0)
-        return failure(fmt::format("ftruncate: {}", std::strerror(errno)));
+        return failure(fmt::format("cannot size the copy of {}: {}", image.files[i].path, std::strerror(errno)));
       places.push_back(files_[i] ? FilePlace::empty : FilePlace::none);
     }
   }

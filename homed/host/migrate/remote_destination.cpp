@@ -83,7 +83,9 @@ Expected<nlohmann::json> RemoteDestination::receive_answer(milliseconds timeout,
   has_refused_ = true;
   std::string reason = field(*message, "reason", fmt::format("{} refused", to_.node));
   const ErrorCode code = cluster::refusal_code(text_field(*message, "code"), reason);
-  return failure(code == ErrorCode::failed ? ErrorCode::arrival_failed : code, std::move(reason));
+  if (code != ErrorCode::failed) return failure(code, std::move(reason));
+  return failure(ErrorCode::arrival_failed,
+                 fmt::format("{}; if this persists, run omctl doctor on {}", reason, to_.node));
 }
 
 Expected<> RemoteDestination::receive_acknowledgements(milliseconds timeout, const Predicate& hurry) {
@@ -211,6 +213,10 @@ Expected<> RemoteDestination::prepare(MoveSource& source, PageStatistics* sent) 
   request_.rss_bytes = rss_bytes(source.pid());
   threads_ = list_tids(source.pid()).size();
   mappings_ = offer->vmas.size();
+  // A new connection waits for a host to start and to hash its files, and a growing program may be killed meanwhile.
+  constexpr u64 kLittleRoom = 64 << 20;
+  if (to_.ticket && options_.may_grow_bytes < kLittleRoom)
+    if (auto held = source.hold(); !held) return held;
   if (auto connected = connect(); !connected) return connected;
   prepared_ = preparations(source.pid(), offer->vmas);
   if (auto agreed = negotiate(*offer); !agreed) return agreed;

@@ -77,6 +77,10 @@ class Deputy {
   virtual long execute(u32 nr, std::span<const Argument> arguments) = 0;
   // The same without waiting. Later calls of this thread are executed after it.
   virtual void post(u32 nr, std::initializer_list<Argument> arguments) { execute(nr, arguments); }
+  // The same, but a later reply tells if it has failed (wire::kCallChecked).
+  virtual void post_checked(u32 nr, std::initializer_list<Argument> arguments) { post(nr, arguments); }
+  // Waits until what has been posted is done.
+  virtual void await_posted() {}
   // Sends a frame and waits for its reply. Nothing: the deputy is gone.
   virtual std::optional<wire::Reply> request(wire::Type type, std::span<const u8> body) = 0;
   // Sends a frame that has no reply.

@@ -3,6 +3,7 @@
 
 #include <fmt/format.h>
 #include <poll.h>
+#include <sys/syscall.h>
 
 #include <cstring>
 
@@ -84,9 +85,22 @@ long DeputyLink::execute(u32 nr, std::span<const Argument> arguments) {
   return -EPIPE;
 }
 
-void DeputyLink::post(u32 nr, std::initializer_list<Argument> arguments) {
-  const syscalls::Bytes frame = encode_call(nr, arguments, next_seq(), wire::kCallUnanswered);
+void DeputyLink::post_with(u32 flags, u32 nr, std::span<const Argument> arguments) {
+  has_posted_ = true;
+  const syscalls::Bytes frame = encode_call(nr, arguments, next_seq(), flags);
   link_.send(frame.data(), frame.size());
+}
+
+void DeputyLink::post(u32 nr, std::initializer_list<Argument> arguments) {
+  post_with(wire::kCallUnanswered, nr, arguments);
+}
+
+void DeputyLink::post_checked(u32 nr, std::initializer_list<Argument> arguments) {
+  post_with(wire::kCallUnanswered | wire::kCallChecked, nr, arguments);
+}
+
+void DeputyLink::await_posted() {
+  if (has_posted_.exchange(false)) call(SYS_getppid, {});
 }
 
 std::optional<wire::Reply> DeputyLink::request(wire::Type type, std::span<const u8> body) {

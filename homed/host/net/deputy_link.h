@@ -31,6 +31,8 @@ class DeputyLink final : public Deputy {
 
   long execute(u32 nr, std::span<const Argument> arguments) override;
   void post(u32 nr, std::initializer_list<Argument> arguments) override;
+  void post_checked(u32 nr, std::initializer_list<Argument> arguments) override;
+  void await_posted() override;
   std::optional<wire::Reply> request(wire::Type type, std::span<const u8> body) override;
   bool tell(wire::Type type, std::span<const u8> body) override;
   void await_end(milliseconds limit) override;
@@ -46,8 +48,11 @@ class DeputyLink final : public Deputy {
   SealedLink& link() { return link_; }
 
  private:
+  void post_with(u32 flags, u32 nr, std::span<const Argument> arguments);
+
   SealedLink link_;
   std::atomic<u64> seq_;
+  std::atomic<bool> has_posted_ = false;  // Nobody has called await_posted() since.
   Owner& owner_;
 };
 

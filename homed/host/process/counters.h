@@ -11,7 +11,7 @@ namespace omig::host {
 
 struct CallCounters {
   std::atomic<u64> local = 0;         // Trapped calls that were answered without a word to home.
-  std::atomic<u64> home = 0;          // Calls that home has executed for the guest, the host's own included.
+  std::atomic<u64> home = 0;          // Calls and questions that home has answered for the guest.
   std::atomic<u64> home_wait_ns = 0;  // The time that threads have spent in calls that needed home.
 };
 
@@ -27,7 +27,7 @@ inline HostCounters host_counters;
 // What one guest counts goes into its host's counters as well.
 struct GuestCounters : CallCounters {
   void count_local() { ++local, ++host_counters.calls.local; }
-  void count_home() { ++home, ++host_counters.calls.home; }
+  void count_home(u64 count = 1) { home += count, host_counters.calls.home += count; }
   void count_wait(std::chrono::nanoseconds time) {
     home_wait_ns += time.count();
     host_counters.calls.home_wait_ns += time.count();

@@ -18,14 +18,17 @@ Guest::Guest(VisitContext& visit, HostTid here, const image::Header& as_it_came,
       header(as_it_came),
       command(std::move(name)),
       files(visit.facts.store),
-      cache(visit.names, home_pid, visit.facts.token, std::move(news),
-            [this](const std::function<void()>& work) {
-              return context.executor.try_on_worker([self = shared_from_this(), work] { work(); });
-            }),
+      cache(visit.names, home_pid, visit.facts.token, std::move(news), worker_starter()),
       account(header),
       has_advised_mappings(header.advised != 0),
       lead_(pid),
       job_(std::move(job)) {}
+
+StartWorker Guest::worker_starter() {
+  return [this](const std::function<void()>& work) {
+    return context.executor.try_on_worker([self = shared_from_this(), work] { work(); });
+  };
+}
 
 Guest::Threads Guest::threads() const {
   const std::lock_guard lock(mutex_);
@@ -51,6 +54,7 @@ void Guest::add_thread(const std::shared_ptr<GuestThread>& thread) {
   const std::lock_guard lock(mutex_);
   if (threads_.empty()) lead_ = thread->tid;
   threads_[thread->tid] = thread;
+  std::erase_if(ended_, [&](const auto& each) { return each->shared_deputy == thread->shared_deputy; });
 }
 
 // Its link stays. If it were closed before the deputy has heard of a common end, the deputy would take us for dead.
@@ -60,6 +64,7 @@ void Guest::remove_thread(const std::shared_ptr<GuestThread>& thread) {
   ended_.push_back(thread);
   threads_.erase(thread->tid);
   if (lead_ == thread->tid && !threads_.empty()) lead_ = threads_.begin()->first;
+  idle_deputies.note_collected(thread->home_tid);
 }
 
 std::string Guest::job() const {
@@ -98,6 +103,7 @@ void Guest::kill() {
 
 void Guest::on_reply(const wire::Reply& reply) {
   calls.count_home();
+  cache.take_reply(reply);
   signals->await_queued(reply.signals);
   if ((reply.flags & wire::kReplyPastImage) != 0) protection.past_image = true;
 }
@@ -120,6 +126,7 @@ void Guest::end_links() {
 }
 
 void Guest::on_exit(int status, const image::CpuTime& used) {
+  idle_deputies.close(true);
   std::unique_lock lock(mutex_);
   const bool to_report = WIFSIGNALED(status) && !ending_;
   const bool unexplained = !to_report && !deputy_knows_;
@@ -140,7 +147,8 @@ void Guest::on_exit(int status, const image::CpuTime& used) {
 // A program's own SIGKILL comes at home, except for that of its limit of CPU time. One that comes here is the node's,
 // which wants its memory back. That is a lost visit: the deputy says so, or goes on from its image.
 void Guest::report_death(int signal, const image::CpuTime& used) {
-  cache.writes.drain();
+  // Only SIGKILL can end a thread while a call of it uses the link.
+  signal == SIGKILL ? cache.writes.drain() : cache.await_writes();
   const std::vector<u8> record = account.settle(*this, used);
   if (!record.empty()) signals->link().tell(wire::Type::account, record);
   if (signal == SIGKILL && !is_near_cpu_limit(account.get(), cpu.shown(used))) {

@@ -84,6 +84,7 @@ class Guest final : public DeputyLink::Owner, public std::enable_shared_from_thi
   DeputyFacts deputy;
   GuestFiles files;
   GuestCache cache;
+  IdleDeputies idle_deputies{worker_starter()};
   Account account;
   CpuMeter cpu;
   MemoryMeter memory_use{*this};
@@ -141,6 +142,7 @@ class Guest final : public DeputyLink::Owner, public std::enable_shared_from_thi
   void stop_waiting_for_ended_deputy();
 
  private:
+  StartWorker worker_starter();
   void report_death(int signal, const image::CpuTime& used);
   void release_threads();
 

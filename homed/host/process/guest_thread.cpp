@@ -12,9 +12,24 @@ GuestThread::GuestThread(std::shared_ptr<Guest> of, HostTid here, HomeTid at_hom
       tid(here.value),
       home_tid(at_home),
       slot(link.hello.slot),
-      deputy(std::move(link.link), guest->context.facts.first_seq(), *guest),
+      shared_deputy(std::make_shared<DeputyLink>(std::move(link.link), guest->context.facts.first_seq(), *guest)),
       status_(open_status(guest->pid, tid)) {
   trace.stopped = true;
+}
+
+GuestThread::GuestThread(std::shared_ptr<Guest> of, HostTid here, const IdleDeputy& idle)
+    : guest(std::move(of)),
+      tid(here.value),
+      home_tid(idle.tid),
+      slot(idle.slot),
+      shared_deputy(std::static_pointer_cast<DeputyLink>(idle.link)),
+      status_(open_status(guest->pid, tid)) {
+  trace.stopped = true;
+}
+
+u64 GuestThread::new_lineage() {
+  static std::atomic<u64> last = 0;
+  return ++last;
 }
 
 bool GuestThread::has_signal_for_poll() const {

@@ -13,6 +13,7 @@
 #include "homed/host/files/guest_files.h"
 #include "homed/host/net/channel.h"
 #include "homed/host/net/deputy_link.h"
+#include "homed/host/process/idle_deputies.h"
 #include "homed/host/process/usage.h"
 #include "homed/host/ptrace/proc.h"
 #include "homed/host/ptrace/sleep_probe.h"
@@ -103,7 +104,8 @@ struct RestartState {
 struct Birth {
   HomeTid home_tid;
   std::optional<Arrival> link, ear;
-  GuestFiles::Pins pins;  // These are the ones that its process at home has.
+  std::optional<IdleDeputy> idle;  // A thread takes this over, and then has no `link`.
+  GuestFiles::Pins pins;           // These are the ones that its process at home has.
   bool is_thread = false;
   std::array<u64, 6> original_args{};
   u64 flags = 0;  // These are clone's, as the host has changed them.
@@ -129,16 +131,29 @@ struct TraceState {
   std::unique_ptr<Birth> birth;
 };
 
+// What home has answered to a call without an effect (syscall/constant_calls.cpp).
+struct KnownAnswer {
+  i64 result = 0;
+  std::vector<u8> output;
+  u64 news_count = 0;
+  SteadyClock::time_point at;
+};
+
 class GuestThread : public std::enable_shared_from_this<GuestThread> {
  public:
   // `link` is its deputy's.
   GuestThread(std::shared_ptr<Guest> of, HostTid here, HomeTid at_home, Arrival link);
+  GuestThread(std::shared_ptr<Guest> of, HostTid here, const IdleDeputy& idle);
 
   const std::shared_ptr<Guest> guest;  // A worker may still hold the thread when its process is long gone.
   const pid_t tid;                     // This is its number on this node.
   const HomeTid home_tid;
   const u32 slot;
-  DeputyLink deputy;
+  const std::shared_ptr<DeputyLink> shared_deputy;  // It may outlive the thread (idle_deputies.h).
+  DeputyLink& deputy = *shared_deputy;
+  // Deputies of one lineage have the same name, credentials, priority and whatever else a thread inherits.
+  std::atomic<u64> lineage = new_lineage();
+  std::atomic<bool> may_leave_deputy_idle = false;
   CallState call;
   RestartState restart;
   TraceState trace;
@@ -150,7 +165,14 @@ class GuestThread : public std::enable_shared_from_this<GuestThread> {
   std::shared_ptr<const Fd> mapped_copy;   // It keeps the file that it has just mapped until its next call.
   rusage usage{};                          // This is what RUSAGE_THREAD said last, at usage_since.
   SteadyClock::time_point usage_since;
-  std::map<u32, i64> ids;  // These are the results of getuid and the like, by the number of the call.
+  KnownAnswer process_usage;                          // This is the deputy's answer to RUSAGE_SELF.
+  std::map<std::array<u64, 5>, KnownAnswer> answers;  // The key is the call's number and its arguments.
+
+  // The thread is about to change something that its children would inherit.
+  void leave_lineage() {
+    lineage = new_lineage();
+    may_leave_deputy_idle = false;
+  }
 
   std::optional<SignalMasks> masks() const { return read_masks(status_.get()); }
   // Returns true if a signal is pending that the mask of its ppoll lets in.
@@ -169,6 +191,8 @@ class GuestThread : public std::enable_shared_from_this<GuestThread> {
   void renew_freeze() const;
 
  private:
+  static u64 new_lineage();
+
   Fd status_;
   std::atomic<u32> turns_ = 0;
 };

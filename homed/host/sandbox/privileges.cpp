@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "homed/host/sandbox/privileges.h"
+#include "lib/os/error_text.h"
 
 #include <fmt/format.h>
 #include <grp.h>
@@ -32,7 +33,7 @@ bool become(uid_t id) {
 
 Expected<> drop_root_into(const std::string& store) {
   if (chdir(store.c_str()) != 0)
-    return failure(ErrorCode::not_now, fmt::format("cannot enter {}: {}", store, std::strerror(errno)));
+    return failure(ErrorCode::not_now, fmt::format("cannot enter {}: {}", store, error_text()));
   rlimit descriptors{};
   getrlimit(RLIMIT_NOFILE, &descriptors);
   descriptors.rlim_cur = descriptors.rlim_max;

@@ -18,6 +18,7 @@
 #include "homed/host/sandbox/cell_fds.h"
 #include "lib/base/paths.h"
 #include "lib/os/datagram.h"
+#include "lib/os/error_text.h"
 
 namespace omig::host {
 namespace {
@@ -85,11 +86,11 @@ Expected<std::unique_ptr<SandboxFactory>> SandboxFactory::start(const SandboxPro
                                                                 std::span<const int> groups) {
   std::array<int, 2> ends{};
   if (socketpair(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC, 0, ends.data()) != 0)
-    return failure(fmt::format("socketpair: {}", std::strerror(errno)));
+    return failure(fmt::format("cannot create a socket for sandboxes: {}", error_text()));
   Fd here(ends[0]);
   const Fd there(ends[1]);
   const pid_t child = _Fork();  // A sanitizer would give the child of fork() a second thread.
-  if (child < 0) return failure(fmt::format("fork: {}", std::strerror(errno)));
+  if (child < 0) return failure(fmt::format("cannot start the process that makes sandboxes: {}", error_text()));
   if (child == 0) become_stub(there.get(), programs, groups);
   return std::make_unique<SandboxFactory>(std::move(here));
 }
@@ -125,7 +126,7 @@ Expected<> Sandbox::start_guest(HomeTid pid, const std::string& clock_offsets, s
   if (!clock_offsets.empty() && !write_file_in_place(proc_file(init_, "timens_offsets"), clock_offsets))
     return failure(fmt::format("cannot set the guest's clocks: {}", std::strerror(errno)));
   std::array<int, 2> ends{};
-  if (pipe2(ends.data(), O_CLOEXEC) != 0) return failure(fmt::format("pipe: {}", std::strerror(errno)));
+  if (pipe2(ends.data(), O_CLOEXEC) != 0) return failure("cannot create a pipe to the sandbox: " + error_text());
   const Fd go_there(ends[0]);
   const Fd go_here(ends[1]);
   if (!send_start(pid, go_there.get(), files) || !init_has_answered())

@@ -43,9 +43,13 @@ bool postpone_call(GuestThread& thread) {
 // Home has made the child already. It ends without a word, and nobody waits for it to come back.
 void abandon(Birth& birth, u64 first_seq) {
   const u64 status = 0;
-  birth.link->link.expect_nobody();
-  send_frame(birth.link->link, birth.is_thread ? wire::Type::exit_thread : wire::Type::exit_group, first_seq + 1,
-             &status, sizeof status);
+  if (birth.idle) {
+    birth.idle->link->tell(wire::Type::exit_thread, bytes_of(status));
+  } else {
+    birth.link->link.expect_nobody();
+    send_frame(birth.link->link, birth.is_thread ? wire::Type::exit_thread : wire::Type::exit_group, first_seq + 1,
+               &status, sizeof status);
+  }
   birth.settled.set_value();
 }
 
@@ -73,12 +77,19 @@ class Births::Job {
   void run() {
     constexpr milliseconds kHomedRestart{30'000};
     guest_.cache.flush();
-    if (guest_.thread_count() == 1) guest_.cache.numbers.forget();
+    if (guest_.thread_count() == 1) {
+      guest_.cache.numbers.forget();
+      guest_.cache.new_file.forget();
+      guest_.cache.await_writes();
+    }
     // The kernel would say so as well, but only after home has made a thread for it.
     if (is_thread() && !(has(CLONE_SIGHAND) && has(CLONE_VM))) return refuse(-EINVAL);
     // Otherwise a chain of short lives would stay for ever: each is over before homed has it sent home.
     if (!is_thread() && SteadyClock::now() < births_.refused_until_.load()) return wait_or_go_home();
     if (const char* const reason = why_only_at_home()) return go_home(reason);
+    if (is_thread() && take_idle_deputy()) return create_here();
+    if (!is_thread()) parent_->may_leave_deputy_idle = false;  // Its children belong to this very thread.
+    guest_.idle_deputies.end_all();                            // They count against home's limit of processes.
     if (!births_.await_port_(kHomedRestart)) return go_home("homed does not run on the node that it visits");
     if (!is_thread() && guest_.held_files.may_have_unmapped()) guest_.held_files.release(parent_->deputy);
     if (!is_thread()) birth_->pins = guest_.files.pins();
@@ -130,6 +141,16 @@ class Births::Job {
     });
   }
 
+  // The new thread has a link of its own, on which it could overtake what its parent has posted.
+  bool take_idle_deputy() {
+    birth_->idle = guest_.idle_deputies.take(parent_->lineage);
+    if (!birth_->idle) return false;
+    birth_->home_tid = birth_->idle->tid;
+    const DeferredOpens::LinkLock link = guest_.cache.opens.lock_link();
+    parent_->deputy.await_posted();
+    return true;
+  }
+
   bool make_at_home() {
     const wire::Fork fork{(flags_ & (CSIGNAL | CLONE_PARENT)) | wire::kForkTellsExcluded};
     parent_->call.begin();
@@ -143,7 +164,7 @@ class Births::Job {
     if (!reply)
       guest_.on_deputy_lost();
     else if (reply->ret == -EAGAIN || (is_thread() && reply->ret == -EMFILE))
-      go_home("more threads or processes than can be away, or than its home allows (ulimit -u and -n, pids.max)");
+      go_home("it needs more threads or processes than can be away or its home allows (ulimit -u and -n, pids.max)");
     else if (reply->ret < 0)
       refuse(reply->ret);
     if (!reply || reply->ret < 0) return false;
@@ -333,8 +354,12 @@ void Births::bind_child(GuestThread& parent, pid_t child, bool by_vfork) {
     set_registers(tid, regs);
   }
   const std::shared_ptr<Guest> guest = birth->is_thread ? parent.guest : make_guest(*parent.guest, child, *birth);
-  const auto thread = std::make_shared<GuestThread>(guest, HostTid{child}, birth->home_tid, std::move(*birth->link));
-  thread->deputy.link().persist();
+  const auto thread =
+      birth->idle ? std::make_shared<GuestThread>(guest, HostTid{child}, *birth->idle)
+                  : std::make_shared<GuestThread>(guest, HostTid{child}, birth->home_tid, std::move(*birth->link));
+  if (!birth->idle) thread->deputy.link().persist();
+  thread->lineage = parent.lineage.load();
+  thread->may_leave_deputy_idle = birth->is_thread;
   context_.processes.add(thread);
   if (inner_pid(child) != birth->home_tid.value) {
     fmt::print(stderr, "omig-host: a child of {} got the wrong pid and is killed\n", parent.guest->home_pid.value);

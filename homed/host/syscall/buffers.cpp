@@ -78,7 +78,7 @@ Verdict check_buffers(const Request& request, std::span<const iovec> unreadable,
     if (!request.may_block) return Verdict::needs_worker();
     if (reads_regular_file(request)) return Verdict::forward();
   }
-  return Verdict::go_home("passes a buffer that is only partly mapped");
+  return Verdict::go_home("it passes a buffer that is only partly mapped");
 }
 
 Verdict shorten_read(Request& request) {

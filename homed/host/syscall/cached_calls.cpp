@@ -10,12 +10,8 @@ namespace {
 using syscalls::Cached;
 using syscalls::ShapeKind;
 
-Verdict identity(Request& request) {
-  const auto known = request.thread.ids.find(request.row.nr);
-  return known != request.thread.ids.end() ? Verdict::answer(known->second) : Verdict::forward();
-}
-
 Verdict answer_here(Request& request) {
+  if (Verdict verdict = use_new_file(request); verdict.kind != Verdict::Kind::forward) return verdict;
   switch (request.row.cached) {
     case Cached::stat: return stat(request);
     case Cached::access: return access(request);
@@ -30,7 +26,11 @@ Verdict answer_here(Request& request) {
     case Cached::advise: return advise(request);
     case Cached::close: return close(request);
     case Cached::write: return write(request);
-    case Cached::identity: return identity(request);
+    case Cached::identity:
+    case Cached::constant:
+    case Cached::limit: return constant(request);
+    case Cached::copy: return duplicate(request, 0, false);
+    case Cached::umask: return umask(request);
     case Cached::local_first: return handlers_of(request.row.handler).before(request);
     default: return Verdict::forward();
   }
@@ -48,6 +48,7 @@ bool spares_descriptor(const Request& request, size_t argument) {
 
 bool release(Request& request, HomeFd fd) {
   GuestCache& cache = request.guest().cache;
+  cache.new_file.forget(fd);
   if (request.row.cached != Cached::write && request.row.cached != Cached::seek) cache.writes.forget(fd);
   return cache.descriptors.release(fd, request.may_block ? &request.home : nullptr);
 }
@@ -57,6 +58,7 @@ bool release_descriptors(Request& request) {
   GuestCache& cache = request.guest().cache;
   const Cached kind = request.row.cached;
   if (kind == Cached::any_descriptor || kind == Cached::exec) {
+    cache.new_file.forget();
     cache.writes.forget_all();
     return cache.descriptors.release_all(request.may_block ? &request.home : nullptr);
   }
@@ -75,6 +77,38 @@ bool sets_only_access_time(const Request& request) {
   return times && (*times)[0].tv_nsec != UTIME_OMIT && (*times)[1].tv_nsec == UTIME_OMIT;
 }
 
+bool has_argument(const syscalls::Row& row, ShapeKind kind) {
+  return std::ranges::find(row.args, kind, &syscalls::Shape::kind) != row.args.end();
+}
+
+// A call that names a file, that may wait, or that has no effect leaves the deputy's thread as it is.
+bool may_change_thread(const syscalls::Row& row) {
+  using syscalls::Handler;
+  if (row.cached == Cached::changes_view || row.nr == SYS_keyctl || row.nr == SYS_request_key) return true;
+  return row.effect == syscalls::Effect::some && row.restart == syscalls::Restart::never &&
+         !has_argument(row, ShapeKind::fd) && !has_argument(row, ShapeKind::path) && row.handler != Handler::exit &&
+         row.handler != Handler::sigaction && row.handler != Handler::kill;
+}
+
+// Only a transfer of data or a wait surely cannot tell which threads the process has at home.
+bool may_show_threads(const Request& request) {
+  const syscalls::Row& row = request.row;
+  if (row.handler == syscalls::Handler::exit || row.handler == syscalls::Handler::sigaction) return false;
+  const bool is_of_file = row.args[0].kind == ShapeKind::fd;
+  if (is_of_file && request.guest().proc_files.is_suspected(request.fd_arg(0))) return true;
+  if (row.cached == Cached::seek || row.cached == Cached::close || row.cached == Cached::map) return false;
+  return row.restart == syscalls::Restart::never || has_argument(row, ShapeKind::path);
+}
+
+// Returns false if that takes a worker.
+bool hide_idle_deputies(const Request& request) {
+  IdleDeputies& idle = request.guest().idle_deputies;
+  if (may_change_thread(request.row)) request.thread.leave_lineage();
+  if (idle.is_empty() || !may_show_threads(request)) return true;
+  if (request.may_block) idle.end_all();
+  return request.may_block;
+}
+
 bool maps_private_memory(const Request& request) {
   return request.row.cached == Cached::map && (request.args[3] & (MAP_ANONYMOUS | MAP_SHARED)) == MAP_ANONYMOUS;
 }
@@ -83,8 +117,14 @@ bool maps_private_memory(const Request& request) {
 
 bool duplicates(const Request& request) {
   const auto command = static_cast<u32>(request.args[1]);
-  return request.row.nr == SYS_dup || request.row.cached == Cached::duplicate ||
+  return request.row.cached == Cached::copy || request.row.cached == Cached::duplicate ||
          (request.row.nr == SYS_fcntl && (command == F_DUPFD || command == F_DUPFD_CLOEXEC));
+}
+
+int take_late_error(const Request& request) {
+  GuestCache& cache = request.guest().cache;
+  const int error = cache.writes.take_error(request.fd_arg(0));
+  return error != 0 ? error : cache.new_file.take_error();
 }
 
 bool await_flush(const Request& request) {
@@ -96,19 +136,20 @@ bool await_flush(const Request& request) {
 Verdict before_call(Request& request) {
   GuestCache& cache = request.guest().cache;
   if (!cache.is_on()) return Verdict::forward();
-  if (request.row.nr == SYS_dup)
-    if (Verdict verdict = duplicate(request, 0, false); verdict.kind != Verdict::Kind::forward) return verdict;
   if (Verdict verdict = answer_here(request); verdict.kind != Verdict::Kind::forward) return verdict;
   if (maps_private_memory(request)) return Verdict::forward();
-  if (!await_flush(request) || !release_descriptors(request)) return Verdict::needs_worker();
+  if (!await_flush(request) || !release_descriptors(request) || !hide_idle_deputies(request))
+    return Verdict::needs_worker();
   if (request.row.cached == Cached::write || request.row.cached == Cached::sync)
-    if (const int error = cache.writes.take_error(request.fd_arg(0)); error != 0) return Verdict::answer(-error);
+    if (const int error = take_late_error(request); error != 0) return Verdict::answer(-error);
   request.generation = cache.descriptors.generation();
+  request.news_count = cache.news().count();
   if (duplicates(request)) request.duplicated = cache.descriptors.find(request.fd_arg(0));
   if (sets_only_access_time(request)) cache.member.is_excluded = true;
   if (request.row.cached == Cached::changes_view) {
     cache.member.is_excluded = true;
-    request.thread.ids.clear();
+    cache.new_file.forget();
+    request.thread.answers.clear();
   }
   return Verdict::forward();
 }
@@ -120,18 +161,22 @@ i64 after_call(Request& request, i64 result) {
   switch (request.row.cached) {
     case Cached::open: after_open(request, result); break;
     case Cached::identity:
-      request.thread.ids[request.row.nr] = result;
-      request.is_quiet = true;
+    case Cached::constant: after_constant(request, result); break;
+    case Cached::umask:
+      cache.umask = request.guest().thread_count() == 1 ? request.int_arg(0) & ACCESSPERMS : -1;
       break;
     case Cached::write:
       if (result > 0) cache.writes.note_written(request.fd_arg(0));
       break;
+    case Cached::sync:
     case Cached::close:
-      if (const int error = cache.writes.take_error(request.fd_arg(0)); error != 0 && result == 0) result = -error;
+      if (const int error = take_late_error(request); error != 0 && result == 0) result = -error;
       break;
     case Cached::changes_cwd: ++cache.member.directory_changes; break;
     case Cached::limit:
+      after_constant(request, result);
       if (request.args[request.row.nr == SYS_prlimit64 ? 2 : 1] == 0) break;
+      cache.new_file.forget();
       cache.writes.forget_all();
       cache.member.spare_descriptors = 0;
       break;
@@ -144,7 +189,7 @@ i64 after_call(Request& request, i64 result) {
     request.is_quiet = request.row.cached != Cached::duplicate;  // Closing the old file may end posted writes to it.
     if (request.is_quiet && request.guest().thread_count() == 1)
       cache.numbers.note_taken(cache.news().count(), home_fd(result),
-                               request.row.nr == SYS_dup ? 0 : request.int_arg(2));
+                               request.row.cached == Cached::copy ? 0 : request.int_arg(2));
   }
   if (!request.is_quiet) cache.member.spare_descriptors -= kMostNewDescriptors;
   return result;

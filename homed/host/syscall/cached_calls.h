@@ -13,6 +13,8 @@ Verdict before_call(Request& request);
 i64 after_call(Request& request, i64 result);
 // Whoever uses the thread's deputy calls this first. Returns false if it takes a worker.
 bool await_flush(const Request& request);
+// Returns the errno of a posted call that the first argument's write, sync or close has to report, or 0.
+int take_late_error(const Request& request);
 // Returns true if the call's result is a second descriptor for its first argument.
 bool duplicates(const Request& request);
 
@@ -37,5 +39,19 @@ Verdict duplicate(Request& request, i32 at_least, bool closes_on_exec);
 Verdict advise(Request& request);
 Verdict close(Request& request);
 Verdict write(Request& request);
+// Posts a call that cannot fail and that deferred opens need not come before. Returns false if it takes a worker.
+bool post_to_home(Request& request, u32 nr, std::initializer_list<Argument> arguments);
+// Returns the bytes of a write or writev, or none if they cannot be read or are too many.
+syscalls::Bytes bytes_to_write(const Request& request);
+// Puts a large file into the store if this node has the same bytes. The file is locked, and this may block.
+void seek_on_this_node(const Request& request, OpenFile& file);
+
+// new_file_calls.cpp
+Verdict use_new_file(Request& request);
+
+// constant_calls.cpp
+Verdict constant(Request& request);
+void after_constant(Request& request, i64 result);
+Verdict umask(Request& request);
 
 }  // namespace omig::host::cached

@@ -4,6 +4,7 @@
 #include <sys/syscall.h>
 #include <sys/uio.h>
 
+#include "homed/host/files/content_fetch.h"
 #include "homed/host/syscall/cached_calls.h"
 
 namespace omig::host::cached {
@@ -26,7 +27,7 @@ Verdict with_file(Request& request, const Use& use) {
 // The name cache may know that a stored file is unchanged, which saves asking the deputy.
 void renew_by_name(Request& request, OpenFile& file) {
   GuestCache& cache = request.guest().cache;
-  if (file.is_current() || file.name.expired() || !cache.writes.is_drained()) return;
+  if (file.is_current() || file.name.expired() || !cache.writes.is_drained() || !cache.new_file.is_confirmed()) return;
   const u64 news_count = cache.news().count();
   const Lookup itself{.start = file.name, .need = Need::attributes, .is_for_open = true, .may_defer = true};
   const Walk walk = cache.names->look_up(cache.member, itself, false);
@@ -40,12 +41,27 @@ std::optional<Verdict> make_readable(Request& request, OpenFile& file, u64 at, u
   if (file.can_read(at, bytes)) return std::nullopt;
   if (!request.may_block) return Verdict::needs_worker();
   await_flush(request);
+  // Hashing a large file is worth it only for a program that seems to read all of it.
+  constexpr u64 kShareRead = 8;
+  if (file.size() > NameContent::kMostSmall && file.bytes_read() > file.size() / kShareRead && !file.is_sought) {
+    if (may_have_own_copy(file.path, file.size())) seek_on_this_node(request, file);
+    file.is_sought = true;
+  }
   if (!file.fetch(request.home, at, bytes)) return Verdict::forward();
   request.is_quiet = true;  // The file has noted any news itself.
   return std::nullopt;
 }
 
-// Returns the bytes of a write or writev, or none if they cannot be read or are too many.
+Verdict set_descriptor_flags(Request& request) {
+  const HomeFd fd = request.fd_arg(0);
+  const bool closes_on_exec = (request.args[2] & FD_CLOEXEC) != 0;
+  const bool is_done = request.guest().cache.opens.set_closes_on_exec(fd, closes_on_exec) ||
+                       post_to_home(request, SYS_fcntl, {fd, F_SETFD, closes_on_exec ? FD_CLOEXEC : 0});
+  return is_done ? Verdict::answer(0) : Verdict::needs_worker();
+}
+
+}  // namespace
+
 syscalls::Bytes bytes_to_write(const Request& request) {
   std::vector<iovec> pieces{{reinterpret_cast<void*>(request.args[1]), request.args[2]}};
   if (request.row.nr == SYS_writev) {
@@ -64,7 +80,6 @@ syscalls::Bytes bytes_to_write(const Request& request) {
   return bytes;
 }
 
-// Posts a call that cannot fail and that deferred opens need not come before. Returns false if it takes a worker.
 bool post_to_home(Request& request, u32 nr, std::initializer_list<Argument> arguments) {
   if (!request.may_block) return false;
   GuestCache& cache = request.guest().cache;
@@ -75,15 +90,15 @@ bool post_to_home(Request& request, u32 nr, std::initializer_list<Argument> argu
   return true;
 }
 
-Verdict set_descriptor_flags(Request& request) {
-  const HomeFd fd = request.fd_arg(0);
-  const bool closes_on_exec = (request.args[2] & FD_CLOEXEC) != 0;
-  const bool is_done = request.guest().cache.opens.set_closes_on_exec(fd, closes_on_exec) ||
-                       post_to_home(request, SYS_fcntl, {fd, F_SETFD, closes_on_exec ? FD_CLOEXEC : 0});
-  return is_done ? Verdict::answer(0) : Verdict::needs_worker();
+void seek_on_this_node(const Request& request, OpenFile& file) {
+  Guest& guest = request.guest();
+  if (std::exchange(file.is_sought, true) || file.name.expired() || file.content_at_hand()) return;
+  const Lookup itself{.start = file.name, .need = Need::attributes};
+  const Walk walk = guest.cache.names->look_up(guest.cache.member, itself, true);
+  if (!walk.may_fetch || !is_as_cached(file.description, walk)) return;
+  fetch_content(*guest.cache.names, guest.cache.member, guest.context.facts.store, walk);
+  file.look_in_store_again();
 }
-
-}  // namespace
 
 Verdict stat_descriptor(Request& request, u64 buffer) {
   return with_file(request, [&](OpenFile& file) {
@@ -124,7 +139,7 @@ Verdict seek(Request& request) {
 Verdict list(Request& request) {
   GuestCache& cache = request.guest().cache;
   return with_file(request, [&](OpenFile& file) {
-    if (!file.listing) {
+    if (!file.listing && cache.new_file.is_confirmed()) {
       const Walk walk =
           cache.names->look_up(cache.member, {.start = file.name, .need = Need::listing}, request.may_block);
       if (walk.outcome == Walk::Outcome::miss) return Verdict::needs_worker();

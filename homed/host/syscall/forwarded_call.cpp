@@ -37,7 +37,12 @@ class BoundedMemory final : public syscalls::Memory {
 };
 
 std::array<Argument, 6> open_arguments(Opening& opening) {
-  return {opening.directory, Argument::text(opening.path), opening.flags, 0, 0, Argument::describe(&opening.described)};
+  return {opening.directory,
+          Argument::text(opening.path),
+          opening.flags,
+          opening.mode,
+          0,
+          Argument::describe(&opening.described)};
 }
 
 // Returns true if SIGTTIN or SIGTTOU has its default effect on the thread.
@@ -153,6 +158,7 @@ bool ForwardedCall::receive_reply() {
   if (!output_.begin(thread_.deputy.link(), seq_, &reply_)) return false;
   Guest& guest = request_.guest();
   guest.call_bytes += call_.message.size() + reply_.out_bytes;
+  guest.cache.take_reply(reply_);
   if (has_reply_flag(wire::kReplyPastImage)) {
     if ((call_.call().flags & wire::kCallHarmless) == 0 && reply_.ret >= 0) ++guest.protection.effects;
     guest.protection.past_image = true;

@@ -90,7 +90,7 @@ long fill_copy(Deputy& home, HomeFd fd, int copy, u64 from, u64 to) {
 
 // Home maps the same bytes of the file aside (image.h, Pin). Without that they are private memory after the return.
 void pin_file(const Request& request, const Mapping& mapping, const struct stat& home_file,
-              const std::shared_ptr<const Fd>& copy, const std::string& known_path = "", bool* is_mappable = nullptr) {
+              const std::shared_ptr<const Fd>& copy, const std::string& known_path = "", bool is_mappable = false) {
   GuestFiles& files = request.guest().files;
   const u64 bytes = page_up(mapping.length);
   struct stat status {};
@@ -104,16 +104,14 @@ void pin_file(const Request& request, const Mapping& mapping, const struct stat&
                          static_cast<u64>(home_file.st_size)};
   const std::initializer_list<Argument> arguments{
       *at, bytes, PROT_NONE, mapping.type() | MAP_FIXED_NOREPLACE, mapping.fd, mapping.offset};
-  // A loader maps a library in several pieces. Once home has mapped one, the others fail only at a limit.
-  const bool is_posted = is_mappable != nullptr && *is_mappable && request.guest().thread_count() == 1 &&
-                         mapping.is_private() && mapping.offset % kPageSize == 0 &&
-                         mapping.offset < static_cast<u64>(home_file.st_size) &&
+  // Mapping a file on a local disk without access fails only at a limit.
+  const bool is_posted = is_mappable && request.guest().thread_count() == 1 && mapping.is_private() &&
+                         mapping.offset % kPageSize == 0 && mapping.offset < static_cast<u64>(home_file.st_size) &&
                          request.guest().account.get().address_space_bytes.soft == RLIM_INFINITY;
   if (is_posted)
     request.home.post(SYS_mmap, arguments);
   else if (request.home.call(SYS_mmap, arguments) != static_cast<long>(*at))
     return;
-  if (is_mappable != nullptr) *is_mappable = true;
   files.add_pin({*at, bytes, mapping.offset}, file, id);
 }
 
@@ -146,10 +144,11 @@ std::optional<Verdict> map_stored_file(Request& request, const Mapping& mapping)
   if (!file || file->is_directory()) return std::nullopt;
   const std::lock_guard lock(file->mutex);
   file->fd = mapping.fd;
+  if (!file->is_released) cached::seek_on_this_node(request, *file);
   const std::shared_ptr<const Fd> copy = file->is_released ? nullptr : file->stored_content(request.home);
   struct statfs store {};
   if (!copy || fstatfs(copy->get(), &store) != 0 || (store.f_flags & ST_NOEXEC) != 0) return std::nullopt;
-  pin_file(request, mapping, file->description.stat(), copy, file->name.expired() ? "" : file->path, &file->is_pinned);
+  pin_file(request, mapping, file->description.stat(), copy, file->name.expired() ? "" : file->path, true);
   request.is_quiet = true;
   return Verdict{.kind = Verdict::Kind::run_here, .value = mapping.fd.value, .descriptor = copy};
 }
@@ -169,7 +168,7 @@ Verdict mmap(Request& request) {
   // A copy costs its whole length, however little of it is touched.
   if (verdict.kind == Verdict::Kind::run_here &&
       request.guest().held_files.count_fetch(fetched, SteadyClock::now() - began))
-    return Verdict::go_home("maps and unmaps files faster than they can be fetched");
+    return Verdict::go_home("it maps and unmaps files faster than they can be fetched");
   return verdict;
 }
 

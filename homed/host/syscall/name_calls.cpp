@@ -4,6 +4,7 @@
 
 #include <climits>
 
+#include "homed/host/files/content_fetch.h"
 #include "homed/host/process/home_room.h"
 #include "homed/host/syscall/cached_calls.h"
 
@@ -29,7 +30,8 @@ class PathArguments {
 
   Walk look_up(Lookup lookup) const {
     GuestCache& cache = request_.guest().cache;
-    if (!is_read_ || path_.empty()) return {};
+    // The file server would be asked before home has done what is posted.
+    if (!is_read_ || path_.empty() || !cache.new_file.is_confirmed()) return {};
     if (!path_.starts_with('/') && directory().value != AT_FDCWD) {
       const std::shared_ptr<OpenFile> start = cache.descriptors.find(directory());
       if (!start || !start->is_directory()) return {};
@@ -51,24 +53,6 @@ Verdict unless_found(const Walk& walk) {
   return walk.outcome == Outcome::error ? Verdict::answer(-walk.error) : Verdict::forward();
 }
 
-struct stat to_stat(const struct statx& from) {
-  const auto time = [](const statx_timestamp& t) { return timespec{t.tv_sec, t.tv_nsec}; };
-  struct stat to {};
-  to.st_dev = device_of(from);
-  to.st_ino = from.stx_ino;
-  to.st_nlink = from.stx_nlink;
-  to.st_mode = from.stx_mode;
-  to.st_uid = from.stx_uid;
-  to.st_gid = from.stx_gid;
-  to.st_size = static_cast<off_t>(from.stx_size);
-  to.st_blksize = from.stx_blksize;
-  to.st_blocks = static_cast<blkcnt_t>(from.stx_blocks);
-  to.st_atim = time(from.stx_atime);
-  to.st_mtim = time(from.stx_mtime);
-  to.st_ctim = time(from.stx_ctime);
-  return to;
-}
-
 // A buffer that cannot be written is left to the usual way, which knows what the kernel would say.
 Verdict answer_with(Request& request, u64 buffer, std::span<const u8> bytes, i64 result) {
   return request.memory.write(GuestAddr{buffer}, bytes.data(), bytes.size()) ? Verdict::answer(result)
@@ -79,7 +63,7 @@ Verdict answer_stat(Request& request, const Walk& walk, u64 buffer) {
   if (walk.outcome != Outcome::found) return unless_found(walk);
   struct statx status = walk.attributes.status;
   if (request.guest().cache.writes.is_writing_to(device_of(status), status.stx_ino)) return Verdict::forward();
-  if (request.row.nr != SYS_statx) return answer_with(request, buffer, bytes_of(to_stat(status)), 0);
+  if (request.row.nr != SYS_statx) return answer_with(request, buffer, bytes_of(version_of(walk).stat()), 0);
   if ((request.args[3] & STATX_BTIME) == 0) {
     status.stx_mask &= ~STATX_BTIME;
     status.stx_btime = {};
@@ -91,7 +75,7 @@ Verdict answer_stat(Request& request, const Walk& walk, u64 buffer) {
 Verdict stat_open_file(Request& request, u64 buffer) {
   GuestCache& cache = request.guest().cache;
   const std::shared_ptr<OpenFile> file = cache.descriptors.find(request.fd_arg(0));
-  if (!file) return Verdict::forward();
+  if (!file || !cache.new_file.is_confirmed()) return Verdict::forward();
   if (!file->is_directory() && request.row.nr != SYS_statx) return stat_descriptor(request, buffer);
   const Lookup itself{.start = file->name, .need = Need::attributes};
   return answer_stat(request, cache.names->look_up(cache.member, itself, request.may_block), buffer);
@@ -99,14 +83,22 @@ Verdict stat_open_file(Request& request, u64 buffer) {
 
 constexpr u32 kLargeFile = 0100000;  // The C library's O_LARGEFILE is 0.
 
+// Returns true if the open creates or empties a file, whose next calls may then be posted (new_file_calls.cpp).
+bool is_worth_describing(const Guest& guest, u32 flags) {
+  return (flags & O_CREAT) != 0 && (flags & (O_EXCL | O_TRUNC)) != 0 && (flags & O_ACCMODE) == O_WRONLY &&
+         (flags & O_PATH) == 0 && guest.thread_count() == 1 && guest.deputy.can(wire::kAbleToCheck) &&
+         guest.can_keep_descriptors();
+}
+
 // Returns false if the deputy has to open the file now.
 bool defer_open(Request& request, const Walk& walk, u32 flags, HomeFd fd, u64 news_count) {
   Guest& guest = request.guest();
   GuestCache& cache = guest.cache;
-  const struct stat status = to_stat(walk.attributes.status);
-  if (!S_ISDIR(status.st_mode) && ((flags & O_DIRECTORY) != 0 || !is_as_cached(*walk.opened, walk))) return false;
+  const struct stat status = version_of(walk).stat();
+  if (!S_ISDIR(status.st_mode) && ((flags & O_DIRECTORY) != 0 || !is_as_cached(walk.content->opened, walk)))
+    return false;
   if (cache.writes.is_writing_to(status.st_dev, status.st_ino)) return false;
-  Described described = walk.opened ? *walk.opened : Described();
+  Described described = walk.content ? walk.content->opened : Described();
   std::memcpy(described.status, &status, sizeof status);
   described.open_flags = (flags & ~(O_CLOEXEC | O_NOCTTY)) | kLargeFile;
   const auto file = std::make_shared<OpenFile>(fd, described, cache.member.news, news_count, guest.context.facts.store);
@@ -126,10 +118,7 @@ bool defer_open(Request& request, const Walk& walk, u32 flags, HomeFd fd, u64 ne
 }  // namespace
 
 bool is_as_cached(const Described& opened, const Walk& cached) {
-  Described known;
-  const struct stat status = to_stat(cached.attributes.status);
-  std::memcpy(known.status, &status, sizeof status);
-  return cached.outcome == Outcome::found && opened.is_same_version(known);
+  return cached.outcome == Outcome::found && opened.is_same_version(version_of(cached));
 }
 
 Verdict stat(Request& request) {
@@ -189,6 +178,9 @@ Verdict open(Request& request) {
   const PathArguments arguments(request);
   const auto flags = static_cast<u32>(arguments.behind(1));
   request.opening.reset();
+  if (is_worth_describing(guest, flags) && arguments.is_read())
+    request.opening = std::make_unique<Opening>(
+        Opening{arguments.directory(), arguments.path(), flags, {}, static_cast<u32>(arguments.behind(2))});
   if ((flags & ~(kOfNoAccount | O_ACCMODE | O_APPEND | O_TRUNC)) != 0) return Verdict::forward();
   // The guest could read there the offsets that only the host has.
   if (arguments.path().starts_with("/proc/") && arguments.path().find("/fdinfo") != std::string::npos) {
@@ -199,16 +191,26 @@ Verdict open(Request& request) {
   const bool is_kept = (flags & ~kOfNoAccount) == O_RDONLY && guest.can_keep_descriptors() && arguments.is_read();
   const bool may_defer = is_kept && guest.thread_count() == 1 && !guest.freezing && guest.cache.descriptors.has_room();
   const std::optional<HomeFd> number = may_defer ? guest.cache.numbers.lowest(news_count) : std::nullopt;
-  Walk walk = arguments.look_up({.follows = (flags & O_NOFOLLOW) == 0,
-                                 .need = Need::attributes,
-                                 .is_for_open = true,
-                                 .may_defer = number.has_value()});
-  if (walk.outcome == Outcome::miss || walk.outcome == Outcome::error) return unless_found(walk);
-  if (walk.can_be_deferred && defer_open(request, walk, flags, *number, news_count))
-    return Verdict::answer(number->value);
+  const Lookup lookup{.follows = (flags & O_NOFOLLOW) == 0,
+                      .need = Need::attributes,
+                      .is_for_open = true,
+                      .may_defer = number.has_value()};
+  const std::string& store = guest.context.facts.store;
+  Walk walk;
+  for (bool has_fetched = false;; has_fetched = true) {
+    walk = arguments.look_up(lookup);
+    if (walk.outcome == Outcome::miss || walk.outcome == Outcome::error) return unless_found(walk);
+    if (walk.can_be_deferred && defer_open(request, walk, flags, *number, news_count))
+      return Verdict::answer(number->value);
+    if (has_fetched || !is_kept || walk.attributes.status.stx_size > NameContent::kMostSmall ||
+        !lacks_content(store, walk))
+      break;
+    if (!request.may_block) return Verdict::needs_worker();
+    fetch_content(*guest.cache.names, guest.cache.member, store, walk);
+  }
   if (is_kept)
     request.opening =
-        std::make_unique<Opening>(Opening{arguments.directory(), arguments.path(), flags, std::move(walk), news_count});
+        std::make_unique<Opening>(Opening{arguments.directory(), arguments.path(), flags, std::move(walk)});
   return Verdict::forward();
 }
 
@@ -219,18 +221,18 @@ void after_open(Request& request, i64 result) {
   if (result < 0 || !request.opening) return;
   const Opening& opening = *request.opening;
   const Described& opened = opening.described;
+  if ((opening.flags & O_CREAT) != 0)
+    return cache.new_file.note_created(home_fd(result), opened, (opening.flags & O_EXCL) != 0);
   const bool is_known = is_as_cached(opened, opening.expected);
   if (!opened.is_plain_file() && !(is_known && S_ISDIR(opened.stat().st_mode))) return;
   request.is_quiet = true;
   --cache.member.spare_descriptors;
   if (!is_known) cache.news().note();
   const auto file = std::make_shared<OpenFile>(home_fd(result), opened, cache.member.news,
-                                               opening.news_count + (is_known ? 0 : 1), guest.context.facts.store);
+                                               request.news_count + (is_known ? 0 : 1), guest.context.facts.store);
   if (is_known) {
     file->name = opening.expected.name;
     file->path = opening.expected.path;
-    if (!file->is_directory() && opened.is_settled() && file->size() <= OpenFile::kStoredWhenRead)
-      cache.names->note_opened(file->name, opened);
   }
   if (guest.thread_count() == 1) cache.numbers.note_taken(cache.news().count(), home_fd(result));
   cache.descriptors.add(home_fd(result), file, request.generation);
@@ -239,7 +241,9 @@ void after_open(Request& request, i64 result) {
 // Shells look for a program by trying to execute it in each directory.
 Verdict exec(Request& request) {
   if (request.row.nr != SYS_execve) return Verdict::forward();
-  return unless_found(PathArguments(request).look_up({}));
+  const Walk walk = PathArguments(request).look_up({});
+  request.path_exists = walk.outcome == Outcome::found;
+  return unless_found(walk);
 }
 
 }  // namespace omig::host::cached

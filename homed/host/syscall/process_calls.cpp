@@ -46,7 +46,8 @@ std::optional<long> read_exec(const Request& request, wire::Exec* exec, std::str
     return std::nullopt;
   // Shells look for a program by trying to execute it in each directory, and what is not there needs no preparation.
   struct stat ignored {};
-  return path.empty() || exec->at_flags != 0 ? 0 : request.home.stat(HomeFd{exec->dirfd}, path, &ignored);
+  if (path.empty() || exec->at_flags != 0 || request.path_exists) return 0;
+  return request.home.stat(HomeFd{exec->dirfd}, path, &ignored);
 }
 
 // The tracer hears of the end of a first thread only when all others have ended (kernel/exit.c, delay_group_leader).
@@ -72,8 +73,16 @@ Verdict set_name(Request& request) {
 }  // namespace
 
 Verdict exit_thread(Request& request) {
-  if (!request.may_block) return Verdict::needs_worker();
   Guest& guest = request.guest();
+  const GuestThread& thread = request.thread;
+  if (thread.may_leave_deputy_idle && guest.cache.is_on() && guest.can_keep_descriptors() &&
+      guest.idle_deputies.keep({thread.shared_deputy, thread.home_tid, thread.slot, thread.lineage}))
+    return Verdict::run_here();
+  if (!request.may_block) return Verdict::needs_worker();
+  if (thread.home_tid == guest.home_pid) {  // From now on any thread may be the last, whose deputy ends the process.
+    guest.idle_deputies.close(false);
+    guest.idle_deputies.end_all();
+  }
   guest.note_deputy_knows();
   if (guest.thread_count() == 1) guest.account.settle_with(guest, request.home);
   request.home.tell(wire::Type::exit_thread, bytes_of(request.args[0]));
@@ -102,9 +111,9 @@ Verdict exec(Request& request) {
   wire::Exec head;
   std::string strings;
   const std::optional<long> error = read_exec(request, &head, &strings);
-  if (!error) return Verdict::go_home("executes a program with arguments that are unreadable or too long");
+  if (!error) return Verdict::go_home("it executes a program with arguments that are unreadable or too long");
   if (*error != 0) return Verdict::answer(*error);
-  if (guest.timers.may_profile()) return Verdict::go_home("executes a program that inherits its profiling timers");
+  if (guest.timers.may_profile()) return Verdict::go_home("it executes a program that inherits its profiling timers");
   SignalLink& signals = guest.signals->link();
   const auto masks = signals.hold_for_exec() ? request.thread.masks() : std::nullopt;
   if (!masks) return Verdict::ended();

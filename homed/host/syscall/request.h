@@ -6,13 +6,13 @@
 
 namespace omig::host {
 
-// An open for reading, whose descriptor the deputy is to describe.
+// An open whose descriptor the deputy is to describe.
 struct Opening {
   HomeFd directory;
   std::string path;
   u32 flags = 0;
   Walk expected;
-  u64 news_count = 0;  // This is as it was before the call.
+  u32 mode = 0;
   Described described;
 };
 
@@ -30,6 +30,8 @@ struct Request {
   std::unique_ptr<Opening> opening;
   std::shared_ptr<OpenFile> duplicated;
   u64 generation = 0;               // This was the descriptor table's before the call.
+  u64 news_count = 0;               // So was this.
+  bool path_exists = false;         // The name cache has found the program that it executes.
   bool may_open_proc_file = false;  // Its result may be a descriptor for ProcFiles.
   i64 result_at_home = 0;           // This differs from its result if the output could not be written.
 

@@ -56,6 +56,7 @@ Verdict kill(Request& request) {
       (!sending.to_thread && sending.target != guest.home_pid))
     return Verdict::forward();
   if (!request.may_block) return Verdict::needs_worker();
+  guest.cache.await_writes();  // Home hears of a stop on the signal link.
   // Whoever has joined a thread finds it gone, though its deputy may live for a moment.
   if (sending.process && !lives(guest, sending.target)) return Verdict::answer(-ESRCH);
   const auto receiver = sending.to_thread ? guest.thread(sending.target) : nullptr;
@@ -84,7 +85,13 @@ Verdict sigaction(Request& request) {
   const auto action = request.args[1] != 0 ? request.read<wire::KernelSigaction>(request.args[1]) : std::nullopt;
   if (!action || request.int_arg(0) != SIGCHLD) return Verdict::run_here();  // The kernel says what is wrong with it.
   if (!request.may_block) return Verdict::needs_worker();
-  request.home.call(SYS_rt_sigaction, {SIGCHLD, Argument::in(bytes_of(*action)), 0, sizeof action->mask});
+  const std::initializer_list<Argument> arguments{SIGCHLD, Argument::in(bytes_of(*action)), 0, sizeof action->mask};
+  request.is_quiet = true;
+  // Whatever the thread does to a child follows on the same link.
+  if (request.guest().cache.is_on() && request.guest().thread_count() == 1)
+    request.home.post(SYS_rt_sigaction, arguments);
+  else
+    request.home.call(SYS_rt_sigaction, arguments);
   return Verdict::run_here();
 }
 

@@ -26,10 +26,16 @@ struct SyscallServer::Call {
     Guest& guest = *thread->guest;
     const bool was_at_home = forwarded || (request.may_block && thread->deputy.last_seq() != seq_before);
     if (was_at_home && (!request.is_quiet || outcome == Verdict::Kind::interrupt)) guest.cache.news().note();
-    if (was_at_home)
-      guest.calls.count_wait(SteadyClock::now() - began);
-    else
-      guest.calls.count_local();
+    const u64 questions = request.may_block ? guest.cache.member.questions.exchange(0) : 0;
+    guest.calls.count_home(questions);
+    if (!was_at_home && questions == 0) return guest.calls.count_local();
+    const std::chrono::nanoseconds waited = SteadyClock::now() - began;
+    guest.calls.count_wait(waited);
+    static const bool is_traced = std::getenv("OMIG_TRACE_CALLS") != nullptr;
+    if (is_traced)
+      fmt::print(stderr, "omig-host: {} {}: {} us, {} to the deputy, {} to the file server\n", thread->home_tid.value,
+                 request.row.name, waited / std::chrono::microseconds(1), thread->deputy.last_seq() - seq_before,
+                 questions);
   }
 
   const std::shared_ptr<void> visit;

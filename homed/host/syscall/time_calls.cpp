@@ -107,6 +107,15 @@ Verdict restart(Request& request) { return request.thread.restart.at_home ? Verd
 Verdict thread_usage(Request& request) {
   constexpr std::chrono::milliseconds kFresh{100};
   GuestThread& thread = request.thread;
+  if (const KnownAnswer& known = thread.process_usage;
+      request.int_arg(0) == RUSAGE_SELF && request.guest().cache.is_on() && SteadyClock::now() - known.at <= kFresh &&
+      known.news_count == request.guest().cache.news().count()) {
+    rusage usage{};
+    std::memcpy(&usage, known.output.data(), sizeof usage);
+    set_cpu(&usage, request.guest().cpu_time());
+    add_memory(&usage, request.guest().memory_use.elsewhere());
+    return Verdict::answer(request.write(request.args[1], usage) ? 0 : -EFAULT);
+  }
   if (request.int_arg(0) != RUSAGE_THREAD || SteadyClock::now() - thread.usage_since > kFresh)
     return Verdict::forward();
   rusage usage = thread.usage;
@@ -121,6 +130,11 @@ Verdict after_rusage(Request& request, i64 result) {
     if (!request.may_block) return Verdict::needs_worker();
     add_children(request, request.args[1], children_elsewhere(request));
   } else if (std::optional<rusage> usage = request.read<rusage>(request.args[1])) {
+    if (who == RUSAGE_SELF) {
+      const std::span<const u8> bytes = bytes_of(*usage);
+      request.thread.process_usage = {0, {bytes.begin(), bytes.end()}, request.news_count, SteadyClock::now()};
+      request.is_quiet = true;
+    }
     set_cpu(&*usage, who == RUSAGE_THREAD ? cpu_of(request.thread) : request.guest().cpu_time());
     image::MemoryUse memory = request.guest().memory_use.elsewhere();
     if (who == RUSAGE_THREAD) {  // Only the faults of whole processes are carried from node to node.

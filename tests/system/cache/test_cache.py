@@ -3,102 +3,16 @@
 
 Each gives the same steps to a worker at home and to one that is away, and compares what they see.
 """
-import json
 import mmap
 import os
 import random
 import shutil
 import signal
-import socket
 import subprocess
-import sys
-import tempfile
-import time
 import unittest
 from pathlib import Path
 
-SETTLED = os.path.realpath(os.__file__)  # It has not changed for a long time.
-
-
-def homed(request, node=None):
-    place = Path(os.environ["OMIG_DIR"])
-    with socket.socket(socket.AF_UNIX) as s:
-        s.connect(str((place.parent / node if node else place) / "homed.sock"))
-        with s.makefile("rw") as f:
-            print(json.dumps(request), file=f, flush=True)
-            return json.loads(f.readline())
-
-
-def until(condition):
-    end = time.monotonic() + 30
-    while not condition():
-        assert time.monotonic() < end, "it has not come true"
-        time.sleep(0.01)  # This is only the interval of asking.
-
-
-class Worker:
-    def __init__(self, directory, **options):
-        self.process = subprocess.Popen([sys.executable, "-S", Path(__file__).with_name("worker.py")], cwd=directory,
-                                        stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, **options)
-        self.pid = self.process.pid
-        self.run()
-
-    def send(self, *steps):
-        print(json.dumps(steps), file=self.process.stdin, flush=True)
-
-    def receive(self):
-        return json.loads(self.process.stdout.readline())
-
-    def run(self, *steps):
-        self.send(*steps)
-        return self.receive()
-
-    def move(self, node):
-        answer = homed({"op": "migrate", "pid": self.pid, "to": node})
-        assert answer["ok"], answer
-
-    def counts(self):
-        return next(p for p in homed({"op": "ps"})["processes"] if p["pid"] == self.pid)
-
-    def calls_home_for(self, step):
-        before = self.counts()["calls"]
-        self.run(step)
-        return self.counts()["calls"] - before
-
-    def close(self):
-        self.process.kill()
-        self.process.communicate()
-
-
-class Case(unittest.TestCase):
-    def setUp(self):
-        self.root = Path(tempfile.mkdtemp(prefix="omig-cache-"))
-        self.addCleanup(shutil.rmtree, self.root)
-        os.chdir(self.root)
-        self.root.chmod(0o755)
-        Path("d/e").mkdir(parents=True)
-        Path("d/f").write_text("first")
-        self.native, self.away = self.worker(), self.worker()
-        self.away.move("node2")
-
-    def worker(self, **options):
-        worker = Worker(self.root, **options)
-        self.addCleanup(worker.close)
-        return worker
-
-    def same(self, *steps):
-        """The second time, the answers come from the cache."""
-        for _ in range(2):
-            result = self.once(*steps)
-        return result
-
-    def once(self, *steps):
-        got = self.away.run(*steps)
-        self.assertEqual(list(zip(steps, got)), list(zip(steps, self.native.run(*steps))))
-        return got
-
-    def stays_away(self):
-        self.assertEqual(self.away.counts()["node"], "node2")
+from workers import SETTLED, Case, homed, until
 
 
 class Names(Case):

@@ -1,0 +1,185 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Constants, threads, new files and fetched contents, as test_cache.py tests names, reads and writes."""
+import os
+import resource
+import shutil
+import signal
+import socket
+import subprocess
+import unittest
+from pathlib import Path
+
+from workers import Case, homed, until
+
+
+class Constants(Case):
+    ALL = ("os.uname(), resource.getrlimit(resource.RLIMIT_CORE), os.getgroups(), os.getresuid(), os.getpgrp(), "
+           "os.sched_getaffinity(0), os.umask(os.umask(0o27))")
+
+    def test_they_are_answered_here(self):
+        self.same(self.ALL)
+        before = self.away.counts()["calls_local"]
+        self.assertLess(self.away.calls_home_for(f"[({self.ALL}) for _ in range(100)] and None"), 250)
+        self.assertGreater(self.away.counts()["calls_local"] - before, 300)
+
+    def test_a_change_from_outside_is_seen_once_it_is_told(self):
+        for limit in range(5000, 4990, -1):
+            for worker in (self.native, self.away):
+                resource.prlimit(worker.pid, resource.RLIMIT_RTTIME, (limit, limit))
+            self.once(*["resource.getrlimit(resource.RLIMIT_RTTIME)"] * 2)
+
+    def test_its_own_changes_are_seen(self):
+        get = "resource.getrlimit(resource.RLIMIT_RTTIME)"
+        self.once(get, get, "resource.setrlimit(resource.RLIMIT_RTTIME, (7, 9))", get, "os.getpgrp() == os.getpid()",
+                  "os.setpgid(0, 0)", "os.getpgrp() == os.getpid()")
+        create = "os.fstat(os.open(f'{os.getpid()}-%d', os.O_CREAT | os.O_RDWR)).st_mode"
+        self.once("os.umask(0)", "os.umask(0o77)", create % 1, "os.umask(0o1002)", create % 2, "os.umask(0)")
+
+
+class Threads(Case):
+    def setUp(self):
+        super().setUp()
+        self.once("import threading; libc = ctypes.CDLL(None)",
+                  "def run(work):\n got = []; t = threading.Thread(target=lambda: got.append(work()))\n"
+                  " t.start(); t.join()\n return got[0]",
+                  "def tasks():\n return len(os.listdir('/proc/self/task'))",
+                  "def await_alone():\n while tasks() > 1: pass")
+
+    def test_creating_and_joining_does_not_wait_for_home(self):
+        ids = self.away.run("len({run(threading.get_native_id) for _ in range(200)})")
+        self.assertLess(int(ids[0]), 100, "each new id has taken a round trip")
+        self.stays_away()
+
+    def test_an_ended_thread_cannot_be_found(self):
+        for _ in range(20):
+            self.once("tid = run(threading.get_native_id)", "await_alone()", "os.sched_getaffinity(tid)",
+                      "os.path.exists(f'/proc/self/task/{tid}')")
+
+    def test_its_deputy_ends_without_a_further_call(self):
+        before = len(os.listdir(f"/proc/{self.away.pid}/task"))
+        self.away.send("run(int)", "os.write(1, b'[]\\n')", "run(int)", "while True: pass")
+        self.away.receive()
+        until(lambda: len(os.listdir(f"/proc/{self.away.pid}/task")) == before)
+
+    def test_a_thread_inherits_from_its_creator_alone(self):
+        state = "run(lambda: (os.nice(0), open('/proc/thread-self/comm').read()))"
+        self.once("run(lambda: os.nice(3))", state, "run(lambda: libc.prctl(15, b'other'))", state, "run(int)",
+                  "os.nice(2)", state, "run(int)", "libc.prctl(15, b'new')", state)
+
+    def test_a_thread_finds_what_its_creator_has_closed(self):
+        self.once("f = os.open('d/f', 0)", "os.close(f)")
+        for _ in range(20):
+            self.once("f = os.open('d/f', 0)", "run(lambda: os.read(f, 2))", "os.close(f)", "run(lambda: os.dup(0))")
+
+    def test_between_moves_forks_and_an_exec(self):
+        self.away.send("n = 0\nwhile not os.path.exists('stop'): n += sum(run(lambda: 1) for _ in range(9)) - 9", "n")
+        for node in ("node3", "home", "node2", "node3", "node2"):
+            until(lambda: homed({"op": "migrate", "pid": self.away.pid, "to": node})["ok"])
+        Path("stop").touch()
+        self.assertEqual(self.away.receive()[1], "0")
+        self.once("run(int)", "pid = os.fork()\nif not pid: os._exit(run(lambda: 5))", "os.waitpid(pid, 0)[1]")
+        self.away.send("run(int)", "os.execv('/bin/sh', ['sh', '-c', 'exit 7'])")
+        self.assertEqual(self.away.process.wait(), 7)
+
+
+class NewFiles(Case):
+    MAKE = ("def make(name, text=b'text', close=True):\n"
+            " f = os.open(name, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600); os.write(f, text); os.utime(f, (1, 2))\n"
+            " os.fchown(f, os.getuid(), -1); os.fchmod(f, 0o751)\n"
+            " return os.close(f) if close else f")
+
+    def setUp(self):
+        super().setUp()
+        if shutil.disk_usage(".").free < 1 << 30:
+            self.skipTest("calls are posted only where there is room")
+        self.once(self.MAKE, "os.mkdir(str(os.getpid())); os.chdir(str(os.getpid()))")
+
+    def assert_made(self, path):
+        status = path.stat()
+        self.assertEqual((path.read_text(), status.st_mode & 0o777, status.st_mtime), ("text", 0o751, 2))
+
+    def test_a_small_file_takes_one_call(self):
+        if subprocess.check_output(["stat", "-fc%T", "."]) == b"btrfs\n":
+            self.skipTest("a close waits on btrfs")
+        self.assertLess(self.away.calls_home_for("[make(str(i)) for i in range(50)]"), 75)
+        for i in range(50):
+            self.assert_made(self.root / str(self.away.pid) / str(i))
+
+    def test_the_guest_finds_what_it_has_done(self):
+        for i in range(30):
+            look = [f"os.access('{i}', os.X_OK)", f"stat('{i}')[4:6]", f"cat('{i}')", "len(os.listdir())"][i % 4]
+            self.once(look, f"make('{i}')", look, f"make('{i}')")
+        self.once("f = make('open', close=False)", "os.write(f, b'more')", "os.close(f)", "os.close(f)", "cat('open')")
+
+    def test_what_can_fail_does_so_at_once(self):
+        self.once("f = make('x', close=False)", "os.read(f, 1)", "os.close(f)", "f = make('y', close=False)",
+                  "ctypes.CDLL(None).futimens(f, (ctypes.c_long * 4)(0, -5, 0, 0))", "os.fchown(f, 54321, -1)",
+                  "resource.setrlimit(resource.RLIMIT_FSIZE, (2, 2))", "make('z')", "stat('z')[4]")
+
+    def test_a_script_can_be_executed_at_once(self):
+        self.once("make('script', b'#!/bin/sh\\nexit 3')", "os.system('./script')")
+
+    def test_before_a_crash_and_a_stop(self):
+        for name, end in enumerate(["ctypes.string_at(0)", "os.kill(os.getpid(), signal.SIGSTOP)"]):
+            worker = self.worker()
+            worker.move("node2")
+            worker.send(self.MAKE, f"make('{name}')", end)
+            os.waitid(os.P_PID, worker.pid, os.WEXITED | os.WSTOPPED | os.WNOWAIT)
+            self.assert_made(Path(str(name)))
+
+
+def sent_bytes():
+    row = next(line for line in Path("/proc/net/dev").read_text().splitlines() if "eth0:" in line)
+    return int(row.split(":")[1].split()[8])
+
+
+class Contents(Case):
+    """All nodes of a lab have the same /usr."""
+    HEADERS = "/usr/include/linux"
+    READ_ALL = f"[cat(f'{HEADERS}/{{name}}') for name in sorted(os.listdir({HEADERS!r})) if name.endswith('.h')]"
+
+    def test_bytes_that_the_node_has_are_not_sent(self):
+        if "eth0" not in dict(map(reversed, socket.if_nameindex())):
+            self.skipTest("the nodes have no network interfaces of their own")
+        size = sum(path.stat().st_size for path in Path(self.HEADERS).glob("*.h"))
+        before = sent_bytes()
+        self.once(self.READ_ALL)
+        self.assertLess(sent_bytes() - before, size / 4)
+
+    def test_another_node_gets_what_the_program_asked_for_last_time(self):
+        step = self.READ_ALL.replace(self.HEADERS, self.HEADERS + "/netfilter")
+        self.once(step)
+        self.away.move("node3")
+        self.assertLess(self.away.calls_home_for(step), len(list(Path(self.HEADERS, "netfilter").glob("*.h"))) / 3)
+        self.once(step)
+
+
+class LostLink(Case):
+    def cut(self):
+        """Resets all connections of node 1, which are those of the deputy and of the file server."""
+        subprocess.run(["ss", "-K", "-t", "state", "established"], stdout=subprocess.DEVNULL, check=True)
+
+    def test_a_change_meanwhile_is_seen_and_posted_writes_arrive_once(self):
+        if "eth0" not in dict(map(reversed, socket.if_nameindex())) or os.getuid() != 0:
+            self.skipTest("node 1 has no network namespace of its own")
+        steps = ["stat('d/f')", "cat('d/f')", "sorted(os.listdir('d'))"]
+        self.same(*steps)
+        self.away.send("out = os.open('out', os.O_WRONLY | os.O_CREAT)", "go = [1]; i = 0",
+                       "signal.signal(signal.SIGUSR1, lambda *_: go.pop())", "os.write(1, b'[]\\n')",
+                       "while go: os.write(out, b'%d\\n' % i); i += 1", "i")
+        self.away.receive()
+        for _ in range(3):
+            size = os.path.getsize("out")
+            until(lambda: os.path.getsize("out") > size)
+            self.cut()
+        Path("d/f").write_text("second, and longer")
+        Path("d/new").touch()
+        os.kill(self.away.pid, signal.SIGUSR1)
+        count = int(self.away.receive()[-1])
+        self.assertEqual(Path("out").read_text(), "".join(f"{i}\n" for i in range(count)))
+        self.same(*steps)
+        self.stays_away()
+
+
+if __name__ == "__main__":
+    unittest.main()
