@@ -28,6 +28,7 @@
 #include "lib/base/paths.h"
 #include "lib/cli/command_line.h"
 #include "lib/os/cpu_clock.h"
+#include "lib/os/error_text.h"
 
 namespace omig {
 
@@ -47,7 +48,7 @@ class UsageError : public std::runtime_error {
   using std::runtime_error::runtime_error;
 };
 
-std::runtime_error failure(const std::string& what) { return std::runtime_error(what + ": " + std::strerror(errno)); }
+std::runtime_error failure(const std::string& what) { return std::runtime_error(what + ": " + error_text()); }
 
 Endpoint endpoint_option(const std::string& option, const std::string& text) {
   const auto endpoint = Endpoint::parse(text, cluster::kHomedPort);

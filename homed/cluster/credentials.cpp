@@ -9,6 +9,7 @@
 #include <stdexcept>
 
 #include "lib/link/key_store.h"
+#include "lib/os/error_text.h"
 #include "lib/os/file.h"
 #include "lib/os/log.h"
 
@@ -83,7 +84,7 @@ std::string Credentials::keep(Revocations list) {
   // Until a change of cluster is committed, the file holds the list of the old cluster.
   const bool in_memory_only = committed_ && fingerprint_of(committed_->identity.cluster) != cluster_;
   if (!in_memory_only && !replace_file(file, to_json(list).dump() + "\n"))
-    return fmt::format("cannot write {}: {}", file, std::strerror(errno));
+    return fmt::format("cannot write {}: {}", file, error_text());
   revocations_ = std::move(list);
   return "";
 }

@@ -9,6 +9,7 @@
 #include "homed/cluster/members.h"
 #include "homed/migrate/moves.h"
 #include "lib/link/key_store.h"
+#include "lib/os/error_text.h"
 #include "lib/os/file.h"
 
 namespace omig {
@@ -190,7 +191,7 @@ void Members::note_partners() {
   });
   const std::string file = partners_file(d_.config.state_dir);
   if (!replace_file_for_now(file, Json(partners_).dump(2) + "\n"))
-    log("cannot write {}: {}", file, std::strerror(errno));
+    log("cannot write {}: {}", file, error_text());
 }
 
 // Again and again: a guest that has just come is not listed yet, one that is just being moved cannot be told. What is

@@ -12,6 +12,7 @@
 #include "lib/base/error.h"
 #include "lib/cluster/seed.h"
 #include "lib/link/key_store.h"
+#include "lib/os/error_text.h"
 #include "lib/os/file.h"
 
 namespace omig {
@@ -204,7 +205,7 @@ Json Members::adopt(const cluster::Membership& wanted) {
     return refusal(reason);
   };
   const std::string file = file_in(d_.config.kept_dir);
-  const auto cannot_write = [&] { return fmt::format("cannot write {}: {}", file, std::strerror(errno)); };
+  const auto cannot_write = [&] { return fmt::format("cannot write {}: {}", file, error_text()); };
   // The membership is staged first, so that a full disk refuses the change before any key is replaced.
   auto staged = StagedFile::write(file, cluster::to_json(wanted).dump(2) + "\n");
   if (!staged) return refuse(cannot_write());

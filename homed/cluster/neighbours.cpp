@@ -27,14 +27,15 @@ void Neighbours::set_configured(std::set<Endpoint> configured) {
   configured_ = std::move(configured);
   is_silent_ = false;
   stepped_ms_ = 0;
-  const std::set<Endpoint> wanted = candidates();
-  for (auto it = neighbours_.begin(); it != neighbours_.end();) it = wanted.contains(it->first) ? ++it : drop(it);
-  std::erase_if(d_.problems, [&](const auto& problem) { return !wanted.contains(problem.first); });
+  keep_only(candidates());
   hurry();
 }
 
 void Neighbours::hurry() {
-  for (const auto& [at, neighbour] : neighbours_) neighbour->is_due = neighbour->is_due || neighbour->is_regular;
+  for (const auto& [at, neighbour] : neighbours_) {
+    neighbour->is_due = neighbour->is_due || neighbour->is_regular;
+    neighbour->calm_calls = 0;
+  }
   timer_.cancel();
 }
 
@@ -74,11 +75,15 @@ Neighbours::Map::iterator Neighbours::drop(Map::iterator neighbour) {
   return neighbours_.erase(neighbour);
 }
 
+void Neighbours::keep_only(const std::set<Endpoint>& wanted) {
+  for (auto it = neighbours_.begin(); it != neighbours_.end();) it = wanted.contains(it->first) ? ++it : drop(it);
+  std::erase_if(d_.problems, [&](const auto& problem) { return !wanted.contains(problem.first); });
+}
+
 void Neighbours::choose(i64 now_ms) {
   if (std::max(configured_.size(), d_.window.all().size()) > cluster::kWholeVector) return choose_among_many(now_ms);
   const std::set<Endpoint> all = candidates();
-  for (auto it = neighbours_.begin(); it != neighbours_.end();) it = all.contains(it->first) ? ++it : drop(it);
-  std::erase_if(d_.problems, [&](const auto& problem) { return !all.contains(problem.first); });
+  keep_only(all);
   for (const Endpoint& at : all) add(at, true);
 }
 
@@ -121,6 +126,9 @@ void Neighbours::choose_among_many(i64 now_ms) {
   };
   for (; regular < kRegularAmongMany; ++regular) draw(reachable.empty() ? silent : reachable, true);
   // These find nodes that have come back, and the other half of a cluster that was cut in two.
+  // Each takes a handshake, so only a few nodes of a large cluster try at a time.
+  constexpr u32 kProbers = 16;
+  if (chance_.below(static_cast<u32>(std::max(alive.size(), configured_.size()) + 1)) > kProbers) return;
   draw(troubled, false);
   draw(silent, false);
 }
@@ -150,6 +158,7 @@ void Neighbours::mark_due(i64 now_ms) {
   const bool is_busy = std::exchange(own_digest_, digest) != digest || own.load() >= kIdleLoad;
   Neighbour* longest_waiting = nullptr;
   for (const auto& [at, each] : neighbours_) {
+    if (is_busy || !each->is_regular) each->calm_calls = 0;
     if (!each->is_regular || each->is_in_call || now_ms - each->called_ms < kCallEvery_ms) continue;
     if (is_busy || each->has_failed)
       each->is_due = true;
@@ -164,7 +173,7 @@ awaitable<void> Neighbours::run() {
   for (;;) {
     const i64 now = now_ms();
     if (now - stepped_ms_ >= kStep_ms) {
-      stepped_ms_ = now;
+      stepped_ms_ = tick_before(now, kStep_ms);
       if (!is_silent_) choose(now);
       if (!is_silent_) mark_due(now);
     }
@@ -196,6 +205,7 @@ awaitable<void> Neighbours::call(std::shared_ptr<Neighbour> neighbour) {
     std::string error;
     neighbour->peer = co_await call_member(d_.io, d_.credentials, neighbour->at, kConnectTimeout, &error);
     neighbour->has_answered = false;
+    neighbour->calm_calls = 0;
     if (neighbour->is_dropped) co_return;
     if (!neighbour->peer.stream) co_return note_problem(neighbour->at, std::move(error));
   }

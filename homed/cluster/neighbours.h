@@ -20,6 +20,7 @@ struct Neighbour {
   Peer peer;
   bool has_answered = false;  // It has done so on the present connection.
   bool wants_window = false;  // It is of a release that knows no heartbeats.
+  u32 calm_calls = 0;         // So many more calls may carry heartbeats alone.
   bool is_dropped = false;    // What it says from now on is ignored.
 
   // Only Neighbours uses the rest.
@@ -56,6 +57,7 @@ class Neighbours {
   std::set<Endpoint> candidates() const;
   void add(Endpoint at, bool is_regular);
   Map::iterator drop(Map::iterator neighbour);
+  void keep_only(const std::set<Endpoint>& wanted);
   void choose(i64 now_ms);
   void choose_among_many(i64 now_ms);
   void offer_idle_cpu(const cluster::NodeEntry& own, i64 now_ms);

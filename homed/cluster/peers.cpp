@@ -40,6 +40,7 @@ Peers::Peers(Daemon& daemon, std::function<void()> on_news)
   doors_.revoke({revoked.begin(), revoked.end()}, now_ms());
   auto& table = d_.peer_operations;
   table["gossip"] = table["hello"] = std::bind_front(&Peers::gossip, this);
+  table["heartbeats"] = std::bind_front(&Peers::compare_heartbeats, this);
   table["move"] = std::bind_front(&Peers::give_ticket, this);
   table["offer"] = [this](const Peer&, const Json& request) { return offer(request); };
   table["explain"] = [this](const Peer&, const Json& request) { return explain(request); };
@@ -320,6 +321,19 @@ Json Peers::gossip(const Peer& peer, const Json& request) {
   return reply;
 }
 
+// Where anything differs, the sender goes on with a whole exchange.
+Json Peers::compare_heartbeats(const Peer& peer, const Json& request) {
+  const cluster::Seen* const sender = d_.window.find(field<u32>(request, "id", 0));
+  if (sender == nullptr || sender->entry.identity != peer.fingerprint || leaving_ ||
+      field<u64>(request, "revoked", 0) != d_.credentials.revocations().number)
+    return {{"ok", true}};
+  cluster::Differences differences = take_heartbeats(request);
+  std::erase(differences.to_ask_for, d_.config.id);
+  if (!differences.to_send.empty() || !differences.to_ask_for.empty()) return {{"ok", true}};
+  differences.to_refresh.push_back(cluster::heartbeat_of_own(told_entry()));
+  return {{"heartbeats", cluster::encode_heartbeats(differences.to_refresh)}};
+}
+
 Json Peers::answer_heartbeats(const Json& request, u32 sender) {
   cluster::Differences differences = take_heartbeats(request);
   std::erase(differences.to_send, sender);
@@ -492,7 +506,8 @@ awaitable<std::optional<Json>> Peers::send_news(Neighbour& neighbour, Json windo
   }
   const auto entry = answer->find("entry");
   if (entry == answer->end() || text_field(*entry, "identity") != member.fingerprint) {
-    neighbours_.note_problem(neighbour.at, "it shows the certificate of another node; restart its homed, or join it again");
+    neighbours_.note_problem(neighbour.at,
+                             "it shows the certificate of another node; restart its homed, or join it again");
     co_return std::nullopt;
   }
   neighbours_.note_problem(neighbour.at, "");
@@ -503,7 +518,31 @@ awaitable<std::optional<Json>> Peers::send_news(Neighbour& neighbour, Json windo
   co_return answer;
 }
 
+// Returns whether both nodes know the same, or nothing if the connection is of no more use.
+awaitable<std::optional<bool>> Peers::send_heartbeats(Neighbour& neighbour) {
+  std::vector<cluster::Heartbeat> heartbeats = cluster::heartbeats_of(d_.window, now_ms());
+  heartbeats.insert(std::ranges::lower_bound(heartbeats, d_.config.id, {}, &cluster::Heartbeat::id),
+                    cluster::heartbeat_of_own(told_entry()));
+  Json request = Json::object();
+  request["op"] = "heartbeats";
+  request["id"] = d_.config.id;
+  request["heartbeats"] = cluster::encode_heartbeats(heartbeats);
+  if (const u64 revoked = d_.credentials.revocations().number; revoked > 0) request["revoked"] = revoked;
+  if (!neighbour.peer.of_cluster(d_.credentials)) co_return std::nullopt;
+  if (!co_await net::send_json(*neighbour.peer.stream, request, kReach)) co_return std::nullopt;
+  const std::optional<Json> answer = co_await net::recv_json(*neighbour.peer.stream, kReach);
+  if (!answer) co_return std::nullopt;
+  co_return neighbour.is_dropped || (answer->contains("heartbeats") && take_heartbeats(*answer).to_ask_for.empty());
+}
+
 awaitable<bool> Peers::exchange(Neighbour& neighbour) {
+  constexpr u32 kCalmCalls = 15;  // A whole exchange now and then refreshes what the digests leave out.
+  if (neighbour.calm_calls > 0 && !leaving_) {
+    --neighbour.calm_calls;
+    const std::optional<bool> is_same = co_await send_heartbeats(neighbour);
+    if (is_same != false) co_return is_same.has_value();
+  }
+  neighbour.calm_calls = 0;
   Json window = neighbour.wants_window ? doors_.tell(now_ms(), cluster::kWindow) : doors_.tell_of(now_ms(), {});
   const std::optional<Json> answer = co_await send_news(neighbour, std::move(window));
   if (!answer || answer->is_null()) co_return answer.has_value();
@@ -512,6 +551,8 @@ awaitable<bool> Peers::exchange(Neighbour& neighbour) {
   if (const auto ids = answer->find("wanted"); ids != answer->end() && ids->is_array())
     for (const Json& id : *ids)
       if (id.is_number_unsigned() && wanted.size() < kMostEntriesSent) wanted.push_back(id.get<u32>());
+  const bool is_calm = !neighbour.wants_window && wanted.empty() && answer->value("window", Json()).empty();
+  if (is_calm) neighbour.calm_calls = kCalmCalls;
   if (wanted.empty()) co_return true;
   const std::optional<Json> second = co_await send_news(neighbour, doors_.tell_of(now_ms(), wanted));
   co_return second.has_value();

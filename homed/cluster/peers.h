@@ -68,6 +68,7 @@ class Peers {
   awaitable<void> serve_for_host(tcp::socket socket);
   awaitable<void> serve_newcomer(Peer& peer);
   Json gossip(const Peer& peer, const Json& request);
+  Json compare_heartbeats(const Peer& peer, const Json& request);
   Json give_ticket(const Peer& peer, const Json& request);
   cluster::NodeEntry told_entry();
   Json news(Json window);
@@ -91,6 +92,7 @@ class Peers {
   void measure(const Peer& peer, const Json& answer);
   void count_as_new(u64 said_before);
   awaitable<std::optional<Json>> send_news(Neighbour& neighbour, Json window);
+  awaitable<std::optional<bool>> send_heartbeats(Neighbour& neighbour);
   awaitable<bool> exchange(Neighbour& neighbour);
 
   Daemon& d_;

@@ -13,6 +13,7 @@
 #include <cstring>
 
 #include "homed/process/proc.h"
+#include "lib/os/error_text.h"
 #include "lib/os/log.h"
 
 namespace omig {
@@ -104,7 +105,7 @@ Children::Started Children::start(const std::vector<std::string>& arguments, std
   while (got < 0 && errno == EINTR);
   if (got == sizeof(code)) {
     waitpid(pid, nullptr, 0);
-    return {-1, "cannot start " + arguments[0] + ": " + std::strerror(code)};
+    return {-1, "cannot start " + arguments[0] + ": " + error_text(code)};
   }
   running_[pid] = arguments.size() > 1 ? arguments[1] : arguments[0];
   return {pid, ""};

@@ -31,7 +31,7 @@ void NodeWatch::load() {
 void NodeWatch::review() {
   constexpr i64 kEvery_ms = 1'000;
   const i64 elapsed_ms = now_ms() - reviewed_ms_;
-  if (elapsed_ms < kEvery_ms) return;
+  if (now_ms() < tick_after(reviewed_ms_, kEvery_ms)) return;
   reviewed_ms_ += elapsed_ms;
   publish_traffic(elapsed_ms);
   publish_guest_homes();

@@ -112,8 +112,10 @@ awaitable<void> keep_capacity(Daemon& d) {
   asio::steady_timer timer(d.io);
   std::string key;
   constexpr u64 kLooksPerKey = 5;  // The key is read from /proc/cpuinfo, which is slow.
+  constexpr u64 kQuietLooksPerCount = 2;
   for (u64 looks = 0;; ++looks) {
-    if (!d.config.cpus_given) d.config.cpus = usable_cpus();
+    if (!d.config.cpus_given && (!d.scan_timer.is_quiet() || looks % kQuietLooksPerCount == 0))
+      d.config.cpus = usable_cpus();
     const bool is_due = !d.config.speed_given && (key.empty() || looks % kLooksPerKey == 0);
     const std::string now = is_due ? speed_key() : key;
     if (!d.config.speed_given && now != key) {
@@ -122,7 +124,7 @@ awaitable<void> keep_capacity(Daemon& d) {
       if (!known) co_await measure(d, now);
       key = now;
     }
-    co_await net::pause(timer, kLookEvery);
+    co_await net::pause(timer, milliseconds(tick_after(now_ms(), kLookEvery.count()) - now_ms()));
   }
 }
 
@@ -139,7 +141,7 @@ awaitable<void> keep_utilisation(Daemon& d) {
       d.other_work.sample(utilisation.surely_used_cpus(), own_cpus, d.config.cpus);
     }
     sample_serving(d, std::min(own_cpus, utilisation.surely_used_cpus()));
-    co_await net::pause(timer, milliseconds(1'000));
+    co_await net::pause(timer, milliseconds(tick_after(now_ms(), 1'000) - now_ms()));
   }
 }
 

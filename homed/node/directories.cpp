@@ -15,6 +15,7 @@
 
 #include "lib/base/paths.h"
 #include "lib/link/key_store.h"
+#include "lib/os/error_text.h"
 #include "lib/os/file.h"
 
 namespace omig {
@@ -28,7 +29,7 @@ constexpr const char* kKept[] = {"authority.pem", "authority.pem.new", "identity
                                  "revoked.json",  "membership.json",   "settings.json"};
 constexpr const char* kAllowances = "deputy.allow";  // a folder, with a file for each user
 
-std::runtime_error failure(const std::string& what) { return std::runtime_error(what + ": " + std::strerror(errno)); }
+std::runtime_error failure(const std::string& what) { return std::runtime_error(what + ": " + error_text()); }
 
 // For others there is nothing in it, or (0711) what they know the name of and may open.
 void make_own(const std::string& dir, mode_t mode) {

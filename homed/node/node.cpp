@@ -50,6 +50,20 @@ std::string cgroup_mount(const std::string& root, const std::string& controller)
   return known.path;
 }
 
+// One look at memory and CPUs asks for this process' own several times.
+std::string cgroups_of(const std::string& root, const std::string& process) {
+  using std::chrono::steady_clock;
+  constexpr std::chrono::milliseconds kKnownFor{20};
+  if (!root.empty() || process != "self") return read_file(root + "/proc/" + process + "/cgroup");
+  thread_local std::string own;
+  thread_local steady_clock::time_point until;
+  if (const auto now = steady_clock::now(); now >= until) {
+    own = read_file("/proc/self/cgroup");
+    until = now + kKnownFor;
+  }
+  return own;
+}
+
 // How many CPUs a list like "0-3,8" names; nothing: none.
 std::optional<double> count_list(const std::optional<std::string>& list) {
   std::istringstream parts(list.value_or(""));
@@ -101,7 +115,7 @@ std::vector<std::string> cgroup_folders(const std::string& root, const std::stri
   std::vector<std::string> folders;
   const std::string mount = cgroup_mount(root, controller);
   if (mount.empty()) return folders;
-  const auto own = cgroup_path(read_file(root + "/proc/" + process + "/cgroup"), controller);
+  const auto own = cgroup_path(cgroups_of(root, process), controller);
   if (!own) return folders;
   for (std::string path = *own;; path = path.substr(0, path.rfind('/'))) {
     folders.push_back(root + mount + (path == "/" ? "" : path));

@@ -8,6 +8,7 @@
 #include "homed/node/speed.h"
 #include "lib/base/printable.h"
 #include "lib/link/peer.h"
+#include "lib/os/error_text.h"
 #include "lib/os/file.h"
 #include "lib/wire/link.h"
 
@@ -156,7 +157,7 @@ void log_overridden_flags(const Config& flags, const Settings& stored) {
 
 std::string keep_settings(Daemon& d, const Settings& wanted) {
   if (!replace_file(file_of(d.config.kept_dir), to_json(wanted).dump(2) + "\n"))
-    return fmt::format("cannot write {}: {}", file_of(d.config.kept_dir), std::strerror(errno));
+    return fmt::format("cannot write {}: {}", file_of(d.config.kept_dir), error_text());
   adopt(d, wanted);
   return "";
 }

@@ -18,16 +18,16 @@ namespace {
 const double kTick_ms = 1000.0 / static_cast<double>(sysconf(_SC_CLK_TCK));
 
 // The machine's, all CPUs together: user, nice, system, interrupts; neither idle nor stolen time.
-double machine_used_ms(const std::string& root) {
-  std::istringstream line(read_text_file(root + "/proc/stat").value_or(""));
+double machine_used_ms(const std::string& stat) {
+  std::istringstream line(stat);
   std::string word;
   double user = 0, nice = 0, system = 0, idle = 0, iowait = 0, irq = 0, softirq = 0;
   line >> word >> user >> nice >> system >> idle >> iowait >> irq >> softirq;
   return (user + nice + system + irq + softirq) * kTick_ms;
 }
 
-double machine_cpus(const std::string& root) {
-  std::istringstream lines(read_text_file(root + "/proc/stat").value_or(""));
+double machine_cpus(const std::string& stat) {
+  std::istringstream lines(stat);
   double cpus = -1;  // the first line is that of all together
   for (std::string line; std::getline(lines, line) && line.starts_with("cpu");) ++cpus;
   return std::max(0.0, cpus);
@@ -62,10 +62,11 @@ double Utilisation::processes_used_ms(const std::string& folder) {
 
 double Utilisation::used_ms_since_last() {
   const QuotaFolder quota = quota_folder(root_);
-  counted_cpus_ = std::min(machine_cpus(root_), quota.cpus);
+  const std::string stat = read_file(root_ + "/proc/stat");
+  counted_cpus_ = std::min(machine_cpus(stat), quota.cpus);
   double counted = 0;
   if (quota.path.empty()) {
-    counted = machine_used_ms(root_);
+    counted = machine_used_ms(stat);
   } else if (const auto v2 = number_in_stat(quota.path + "/cpu.stat", "usage_usec")) {
     counted = *v2 / 1e3;
   } else if (const auto v1 = number_in_file(quota.path + "/cpuacct.usage")) {

@@ -12,6 +12,7 @@
 
 #include "lib/confine/allow.h"
 #include "lib/confine/stored_allow.h"
+#include "lib/os/error_text.h"
 
 namespace omig {
 
@@ -29,7 +30,7 @@ std::string keep(Daemon& d, uid_t uid, const std::string& text) {
     d.allowances.insert(uid);
     return "";
   }
-  return fmt::format("cannot write {}: {}", file_of(d, uid), std::strerror(errno));
+  return fmt::format("cannot write {}: {}", file_of(d, uid), error_text());
 }
 
 std::string forget(Daemon& d, uid_t uid) {
@@ -37,7 +38,7 @@ std::string forget(Daemon& d, uid_t uid) {
     d.allowances.erase(uid);
     return "";
   }
-  return fmt::format("cannot remove {}: {}", file_of(d, uid), std::strerror(errno));
+  return fmt::format("cannot remove {}: {}", file_of(d, uid), error_text());
 }
 
 }  // namespace

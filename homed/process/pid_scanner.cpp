@@ -14,6 +14,7 @@ namespace {
 
 // clone3(2) can choose a pid out of turn, and a slow fork shows its pid late. Only a listing finds those.
 constexpr i64 kListEvery_ms = 10'000;
+constexpr i64 kIgnoredFor_ms = 60'000;  // An ignored process is only asked whether it has ended.
 constexpr pid_t kMaxProbes = 4'096;
 // Where many other processes keep running, most are examined less often: of those that one scan finds to have run,
 // this many wait one period, the next as many wait two, and so on.
@@ -53,7 +54,8 @@ std::vector<pid_t> PidScanner::due(i64 now_ms, const std::function<bool(pid_t)>&
   for (const pid_t pid : possibly_new(now_ms))
     if (!is_ours(pid)) tracked_.try_emplace(pid);
   for (size_t i = 0; i < kIdlePerScan; ++i) {
-    const auto next = tracked_.upper_bound(idle_cursor_);
+    const auto next = std::find_if(tracked_.upper_bound(idle_cursor_), tracked_.end(),
+                                   [](const auto& each) { return !each.second.is_ignored; });
     idle_cursor_ = next == tracked_.end() ? 0 : next->first;
     if (next != tracked_.end()) next->second.cpu_ns.reset();
   }
@@ -68,6 +70,11 @@ std::vector<pid_t> PidScanner::due(i64 now_ms, const std::function<bool(pid_t)>&
     const std::optional<u64> cpu_ns = process_cpu_ns(pid);
     if (!cpu_ns || is_ours(pid)) {
       it = tracked_.erase(it);
+      continue;
+    }
+    if (process.is_ignored) {
+      process.check_at_ms = now_ms + kIgnoredFor_ms;
+      ++it;
       continue;
     }
     if (cpu_ns != process.cpu_ns) pids.push_back(pid);

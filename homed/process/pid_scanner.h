@@ -29,12 +29,15 @@ class PidScanner {
   void reconsider(pid_t pid) { tracked_[pid] = {}; }
   // The process is examined again at its next check, even if it has not run.
   void retry(pid_t pid);
+  // The process can never become ours, and is not examined again.
+  void ignore(pid_t pid) { tracked_[pid].is_ignored = true; }
   // True for a process that is not ours, until a scan notices that it has ended.
   bool tracks(pid_t pid) const { return tracked_.contains(pid); }
 
  private:
   struct Tracked {
     bool examined = false;
+    bool is_ignored = false;
     i64 check_at_ms = 0;
     std::optional<u64> cpu_ns;  // Its clock at the last examination but the first.
   };

@@ -51,8 +51,7 @@ Counted counted_calls(const Process& p, const Answer& io) {
   };
   Counted counted = io ? Counted{sum("syscr", "syscw"), sum("rchar", "wchar")} : Counted{p.calls, p.bytes};
   if (p.where != Where::away) return counted;
-  const std::string status = read_text_file(proc_file(p.pid, "status")).value_or("");
-  counted.calls = leading_integer<u64>(status_field(status, "voluntary_ctxt_switches"));
+  counted.calls = sleeps_of(p.pid);
   return counted;
 }
 
@@ -89,6 +88,10 @@ double runnable_threads(pid_t pid, const ProcStat& stat) {
 }
 
 }  // namespace
+
+u64 sleeps_of(pid_t pid) {
+  return leading_integer<u64>(status_field(read_file(proc_file(pid, "status")), "voluntary_ctxt_switches"));
+}
 
 std::map<pid_t, Scheduling> scheduling_to_tell(Process& process) {
   std::map<pid_t, Scheduling> changed;
@@ -208,8 +211,8 @@ bool Processes::sample_known(i64 now_ms) {
 
 bool Processes::find_new(i64 now_ms) {
   std::vector<pid_t> due = others_.due(now_ms, [&](pid_t pid) { return processes_.contains(pid); });
-  std::erase_if(due, [&](pid_t pid) { return is_still_of_other_homed(pid) || is_in_other_pid_namespace(pid); });
-  std::erase_if(of_other_homeds_, [&](const auto& item) { return !others_.tracks(item.first); });
+  std::erase_if(due, [&](pid_t pid) { return is_as_last_examined(pid) || is_in_other_pid_namespace(pid); });
+  std::erase_if(strangers_, [&](const auto& item) { return !others_.tracks(item.first); });
   std::vector<Question> questions;
   for (const pid_t pid : due) questions.push_back({Look::engine, pid});
   const std::vector<Answer> answers = onlooker_.ask(std::move(questions));
@@ -223,6 +226,8 @@ bool Processes::find_new(i64 now_ms) {
   std::erase_if(without, [&](pid_t pid) {
     const auto stat = read_stat(pid);
     if (stat && age_ms_of(stat->start_ticks) < kLoaded_ms) others_.retry(pid);
+    if (stat && stat->is_kernel_thread) others_.ignore(pid);
+    if (stat && answers[std::ranges::lower_bound(due, pid) - due.begin()]) note_without_engine(pid, *stat);
     return !stat || !can_be_given_the_engine(pid, *stat);
   });
   return adopt_ours(without, now_ms) || any;
@@ -279,10 +284,20 @@ bool Processes::leave_to_users_own(i64 now_ms) {
   return any;
 }
 
-bool Processes::is_still_of_other_homed(pid_t pid) const {
-  const auto known = of_other_homeds_.find(pid);
-  const auto stat = known != of_other_homeds_.end() ? read_stat(pid) : std::nullopt;
-  return stat && program_run_by(*stat) == known->second;
+// The first examination may have come before the loader had mapped the engine, so it takes two.
+void Processes::note_without_engine(pid_t pid, const ProcStat& stat) {
+  Stranger& stranger = strangers_[pid];
+  const bool is_same = std::exchange(stranger.program, program_run_by(stat)) == program_run_by(stat);
+  stranger.verdict = is_same ? Stranger::Verdict::without_engine : Stranger::Verdict::open;
+}
+
+bool Processes::is_as_last_examined(pid_t pid) const {
+  const auto known = strangers_.find(pid);
+  if (known == strangers_.end() || known->second.verdict == Stranger::Verdict::open) return false;
+  const auto stat = read_stat(pid);
+  if (!stat || program_run_by(*stat) != known->second.program) return false;
+  return known->second.verdict == Stranger::Verdict::of_other_homed ||
+         (!announced_.contains(pid) && !has_known_ancestor(*stat));
 }
 
 // Those in between may be too young to be known themselves.
@@ -346,7 +361,7 @@ bool Processes::adopt(pid_t pid, const Sight& sight, i64 now_ms, bool asked) {
   if (!uid || (uid_ != 0 && *uid != uid_)) return false;
   if (!belongs(pid, *stat, sight)) {
     if (sight.state_dir && sight.environment && environment_variable(*sight.environment, "OMIG_DIR"))
-      of_other_homeds_[pid] = program_run_by(*stat);
+      strangers_[pid] = {program_run_by(*stat), Stranger::Verdict::of_other_homed};
     return false;
   }
   Process p;

@@ -82,6 +82,9 @@ bool interactive(const Process& process, i64 now_ms);
 // is taken for told.
 std::map<pid_t, Scheduling> scheduling_to_tell(Process& process);
 
+// Returns how often its first thread has given up its CPU to wait.
+u64 sleeps_of(pid_t pid);
+
 class Processes {
  public:
   // For each quarter of a second, a scan inspects this many idle processes that are away. Of those at home it inspects
@@ -119,7 +122,8 @@ class Processes {
   bool adopt(pid_t pid, const Sight& sight, i64 now_ms, bool asked);  // false: it is not ours
   bool adopt_ours(const std::vector<pid_t>& pids, i64 now_ms);        // whether there was one
   void take_job(Process& p, pid_t parent, const std::string& environment) const;
-  bool is_still_of_other_homed(pid_t pid) const;
+  void note_without_engine(pid_t pid, const ProcStat& stat);
+  bool is_as_last_examined(pid_t pid) const;
   bool has_known_ancestor(const ProcStat& stat) const;
   bool can_be_given_the_engine(pid_t pid, const ProcStat& stat) const;
   bool belongs(pid_t pid, const ProcStat& stat, const Sight& sight) const;
@@ -147,8 +151,13 @@ class Processes {
   std::set<pid_t> announced_;           // not identified yet
   std::map<pid_t, u64> announcements_;  // of living processes
   PidScanner others_;
-  // Processes that name another homed's directory, each with the program that it ran when that was found.
-  std::map<pid_t, std::array<u64, 3>> of_other_homeds_;
+  // A process that is not ours need not be examined again while it runs the same program.
+  struct Stranger {
+    enum class Verdict : u8 { open, without_engine, of_other_homed };
+    std::array<u64, 3> program{};
+    Verdict verdict = Verdict::open;
+  };
+  std::map<pid_t, Stranger> strangers_;
   pid_t home_cursor_ = 0, away_cursor_ = 0;  // The idle processes whose turn it was last.
   std::vector<Process> ended_away_;
 };

@@ -6,6 +6,7 @@
 #include <algorithm>
 
 #include "homed/cluster/stream.h"
+#include "homed/node/tick.h"
 
 namespace omig {
 
@@ -31,7 +32,8 @@ class ScanTimer {
     constexpr milliseconds kUsual{250}, kQuiet{1'000}, kLongest{2'000}, kPerRemote{2};
     const auto began = std::chrono::steady_clock::now();
     const milliseconds usual = std::clamp(2 * last_scan, kUsual, kLongest);
-    const milliseconds quiet = remote == 0 ? kQuiet : std::min(kPerRemote * static_cast<i64>(remote), kQuiet);
+    const milliseconds to_tick(tick_after(now_ms(), kQuiet.count()) - now_ms());
+    const milliseconds quiet = remote == 0 ? to_tick : std::min(kPerRemote * static_cast<i64>(remote), kQuiet);
     do {
       timer_.expires_at(began + (is_quiet() ? std::max(usual, quiet) : usual));
     } while (std::get<0>(co_await timer_.async_wait(kCompletion)));

@@ -198,7 +198,7 @@ void Scheduler::poke() {
 awaitable<void> Scheduler::run() {
   for (;;) {
     // News that come right after a decision wait for the soonest next one, not for the next tick.
-    const i64 next_ms = decided_ms_ + (poked_ ? kSoonest_ms : kTick_ms);
+    const i64 next_ms = poked_ ? decided_ms_ + kSoonest_ms : tick_after(decided_ms_, kTick_ms);
     if (const i64 left_ms = next_ms - now_ms(); left_ms > 0) {
       co_await net::pause(timer_, milliseconds(left_ms));
       continue;
@@ -206,7 +206,7 @@ awaitable<void> Scheduler::run() {
     poked_ = false;
     decided_ms_ = now_ms();
     if (decided_ms_ >= sampled_ms_ + kTick_ms) {
-      sampled_ms_ = decided_ms_;
+      sampled_ms_ = tick_before(decided_ms_, kTick_ms);
       d_.window.forget_old(decided_ms_);
       d_.links.forget_old(decided_ms_);
       d_.unfit.review(

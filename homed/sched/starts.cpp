@@ -120,9 +120,7 @@ void Starts::note_calls(Run& run, const Process& p) const {
     run.so_far.calls_per_s = (d_.settings.cache ? kShareSentHome : 1) * p.calls_per_s / cpu;
     run.so_far.bytes_per_s = p.bytes_per_s / cpu;
     run.bytes_at_home = p.bytes;
-    if (p.has_run)
-      run.sleeps_at_home =
-          leading_integer<u64>(status_field(read_file(proc_file(p.pid, "status")), "voluntary_ctxt_switches"));
+    if (p.has_run) run.sleeps_at_home = sleeps_of(p.pid);
   }
 }
 

@@ -53,6 +53,10 @@ u32 digest_of(const NodeEntry& entry) {
   return static_cast<u32>(digest);
 }
 
+Heartbeat heartbeat_of_own(const NodeEntry& entry) {
+  return {static_cast<u16>(entry.id), 0, digest_of(entry), static_cast<u32>(entry.seq)};
+}
+
 std::vector<Heartbeat> heartbeats_of(const Window& window, i64 now_ms) {
   std::vector<Heartbeat> heartbeats;
   heartbeats.reserve(window.all().size());

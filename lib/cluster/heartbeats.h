@@ -22,6 +22,7 @@ struct Heartbeat {
 // Entries have the same digest if they differ only as much as those of an idle node do from second to second.
 u32 digest_of(const NodeEntry& entry);
 
+Heartbeat heartbeat_of_own(const NodeEntry& entry);
 std::vector<Heartbeat> heartbeats_of(const Window& window, i64 now_ms);
 std::string encode_heartbeats(const std::vector<Heartbeat>& heartbeats);
 // Returns none if the text is malformed.

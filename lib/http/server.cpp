@@ -2,6 +2,7 @@
 // Beast parses and serialises buffers here and never sees a stream, so its templates are instantiated once for both
 // plain and encrypted connections.
 #include "lib/http/server.h"
+#include "lib/os/error_text.h"
 
 #include <algorithm>
 #include <array>
@@ -255,7 +256,7 @@ void accept_next(const std::shared_ptr<Server::State>& server) {
 
 Expected<> load_keys(asio::ssl::context& tls, const Options& options) {
   for (const std::string& file : {options.certificate_file, options.key_file})
-    if (access(file.c_str(), R_OK) != 0) return failure("cannot read " + file + ": " + std::strerror(errno));
+    if (access(file.c_str(), R_OK) != 0) return failure("cannot read " + file + ": " + error_text());
   SSL_CTX_set_min_proto_version(tls.native_handle(), TLS1_2_VERSION);
   error_code error;
   tls.use_certificate_chain_file(options.certificate_file, error);

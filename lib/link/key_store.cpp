@@ -12,6 +12,7 @@
 #include <utility>
 
 #include "lib/base/error.h"
+#include "lib/os/error_text.h"
 #include "lib/os/fd.h"
 #include "lib/os/file.h"
 
@@ -26,7 +27,7 @@ constexpr const char* kPending = "/pending-identity.pem";
 constexpr const char* kRevocations = "/revoked.json";
 
 tl::unexpected<Error> file_error(const char* action, const std::string& path) {
-  const char* const cause = std::strerror(errno);
+  const std::string cause = error_text();
   return failure(std::string(action) + " " + path + ": " + cause);
 }
 

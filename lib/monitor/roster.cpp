@@ -42,6 +42,7 @@ void Roster::save() {
     records.push_back(json.dump(-1, ' ', false, nlohmann::json::error_handler_t::replace));
   }
   log_.rewrite(records);
+  saved_ms_ = updated_ms_;
   changed_ = false;
 }
 
@@ -116,7 +117,10 @@ std::vector<Member> Roster::update(const cluster::Window& window, const Moment& 
     }
     ++it;
   }
-  if (changed_) save();
+  // While a large cluster comes up, each second brings new members.
+  constexpr size_t kSavedPerSecond = 16;
+  const auto pause_ms = static_cast<i64>(1'000 * std::min<size_t>(members_.size() / kSavedPerSecond, 30));
+  if (changed_ && (!changes.empty() || moment.now_ms - saved_ms_ >= pause_ms)) save();
   return changes;
 }
 

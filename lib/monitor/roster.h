@@ -54,6 +54,7 @@ class Roster {
   std::string cluster_;
   std::optional<i64> started_ms_;
   i64 updated_ms_ = 0;
+  i64 saved_ms_ = 0;
   i64 trusted_from_ms_ = 0;
   bool changed_ = false;
 };

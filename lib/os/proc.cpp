@@ -102,6 +102,8 @@ std::optional<ProcStat> parse_stat(std::string_view text) {
   stat.leads_group = integer(5) == stat.pid;
   stat.foreground = integer(7) != 0 && integer(5) == integer(8);
   stat.exiting = (number(9) & kPfExiting) != 0;
+  constexpr u64 kPfKernelThread = 0x200000;
+  stat.is_kernel_thread = (number(9) & kPfKernelThread) != 0;
   stat.user_ticks = number(14);
   stat.system_ticks = number(15);
   stat.cpu_ticks = stat.user_ticks + stat.system_ticks;

@@ -47,6 +47,7 @@ struct ProcStat {
   bool exiting = false;     // The task has begun to exit, so its memory and its executable may be gone.
   bool foreground = false;  // Its process group is the foreground group of its terminal.
   bool leads_group = false;
+  bool is_kernel_thread = false;
   u64 user_ticks = 0, system_ticks = 0;
   u64 cpu_ticks = 0;  // The sum of both.
   u32 threads = 0;

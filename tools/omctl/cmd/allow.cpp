@@ -10,6 +10,7 @@
 
 #include "lib/base/typed_text.h"
 #include "lib/confine/confine.h"
+#include "lib/os/error_text.h"
 #include "lib/os/file.h"
 #include "tools/omctl/client.h"
 #include "tools/omctl/cmd/commands.h"
@@ -21,7 +22,7 @@ namespace {
 
 std::optional<std::string> contents_of(const std::string& file) {
   auto text = file == "-" ? read_to_end(STDIN_FILENO) : read_text_file(file);
-  if (!text) say_reason(fmt::format("cannot read {}: {}", file, std::strerror(errno)));
+  if (!text) say_reason(fmt::format("cannot read {}: {}", file, error_text()));
   return text ? std::optional(decode_text_file(*text)) : std::nullopt;
 }
 

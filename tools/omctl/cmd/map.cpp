@@ -9,6 +9,7 @@
 #include <stdexcept>
 
 #include "homed/cluster/map_file.h"
+#include "lib/os/error_text.h"
 #include "lib/os/file.h"
 #include "tools/omctl/client.h"
 #include "tools/omctl/cmd/commands.h"
@@ -121,7 +122,7 @@ int print_current_map(const std::string& file, bool json) {
     return 0;
   }
   if (write_file_in_place(file, text)) return 0;
-  say_reason(fmt::format("cannot write the map to {}: {}", file, std::strerror(errno)));
+  say_reason(fmt::format("cannot write the map to {}: {}", file, error_text()));
   return 1;
 }
 

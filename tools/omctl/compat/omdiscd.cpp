@@ -27,6 +27,7 @@
 #include "lib/cluster/map.h"
 #include "lib/link/identity.h"
 #include "lib/link/key_store.h"
+#include "lib/os/error_text.h"
 #include "lib/os/log.h"
 #include "tools/omctl/client.h"
 #include "tools/omctl/cmd/commands.h"
@@ -47,7 +48,7 @@ class Over : public std::runtime_error {
   using std::runtime_error::runtime_error;
 };
 
-Over failure(const std::string& what) { return Over(what + ": " + std::strerror(errno)); }
+Over failure(const std::string& what) { return Over(what + ": " + error_text()); }
 
 i64 wall_ms() { return std::chrono::system_clock::now().time_since_epoch() / milliseconds(1); }
 

@@ -17,13 +17,12 @@
 
 #include "lib/base/cgroup.h"
 #include "lib/base/paths.h"
+#include "lib/os/error_text.h"
 #include "lib/os/mounts.h"
 
 namespace omig::lab {
 
 namespace {
-
-std::string errno_text(int error = errno) { return std::strerror(error); }
 
 // "node17" -> 17, -1 for anything else.
 int node_number(const std::string& text) {
@@ -101,7 +100,7 @@ void save(const Lab& lab) {
   // By rename, so that whoever reads it (or finds it after a kill) sees a whole one.
   auto file = StagedFile::write(lab.state_file(), to_json(lab).dump(2) + '\n', StagedFile::Durability::unsynced);
   if (!file || chmod(StagedFile::staging_path(lab.state_file()).c_str(), 0644) != 0 || !file->commit())
-    throw LabError(fmt::format("cannot write {}: {}", lab.state_file().string(), errno_text()));
+    throw LabError(fmt::format("cannot write {}: {}", lab.state_file().string(), error_text()));
 }
 
 Lab load(const fs::path& dir) {
@@ -143,11 +142,11 @@ Lab load(const fs::path& dir) {
 Lock::Lock(const fs::path& dir) {
   for (;;) {
     fd_ = Fd(open(file(dir).c_str(), O_RDWR | O_CREAT | O_CLOEXEC, 0600));
-    if (!fd_) throw LabError(fmt::format("cannot open {}: {}", file(dir).string(), errno_text()));
+    if (!fd_) throw LabError(fmt::format("cannot open {}: {}", file(dir).string(), error_text()));
     if (flock(fd_.get(), LOCK_EX | LOCK_NB) != 0) {
       fmt::print(stderr, "omctl lab: another lab command is at work in {}: waiting for it\n", dir.string());
       if (flock(fd_.get(), LOCK_EX) != 0)
-        throw LabError(fmt::format("cannot lock {}: {}", file(dir).string(), errno_text()));
+        throw LabError(fmt::format("cannot lock {}: {}", file(dir).string(), error_text()));
     }
     // Whoever held it before may have removed the file: then we hold the lock of nothing.
     struct stat held {
@@ -238,7 +237,7 @@ namespace {
 
 void write_cgroup(const fs::path& file, const std::string& text) {
   if (!write_file_in_place(file, text))
-    throw LabError(fmt::format("cannot write '{}' to {}: {}", text, file.string(), errno_text()));
+    throw LabError(fmt::format("cannot write '{}' to {}: {}", text, file.string(), error_text()));
 }
 
 void limit_cpu(const fs::path& cgroup, int cpu_percent) {
@@ -265,7 +264,7 @@ void make_cgroups(const Lab& lab) {
   for (const Node& node : lab.nodes) wanted.push_back(node.cgroup);
   for (const fs::path& each : wanted) {
     if (mkdir(each.c_str(), 0755) != 0 && errno != EEXIST)
-      throw LabError(fmt::format("cannot make the cgroup {}: {}", each.string(), errno_text()));
+      throw LabError(fmt::format("cannot make the cgroup {}: {}", each.string(), error_text()));
     // On v2 the lab's cgroup has to hand the controller on to the nodes'.
     if (!lab.cpu_percents.empty() && each == lab.cgroup && fs::exists(each / "cgroup.controllers"))
       grants_to_children(each, "cpu");
@@ -312,10 +311,10 @@ std::optional<nlohmann::json> ask_homed(const fs::path& state_dir, const nlohman
   std::string line = question.dump() + "\n";
   if (!write_all(fd.get(), line.data(), line.size(), timeout)) return {};
   std::string answer;
-  for (char c = 0; answer.size() < kMaxMessageBytes;) {
-    if (!read_exactly(fd.get(), &c, 1, timeout)) return {};
-    if (c == '\n') break;
-    answer += c;
+  for (char piece[16 << 10]; !answer.ends_with('\n') && answer.size() < kMaxMessageBytes;) {
+    const size_t got = read_some(fd.get(), piece, sizeof piece, timeout);
+    if (got == 0) return {};
+    answer.append(piece, got);
   }
   nlohmann::json json = nlohmann::json::parse(answer, nullptr, false);
   if (json.is_discarded()) return {};

@@ -23,6 +23,7 @@
 #include "lib/base/paths.h"
 #include "lib/link/identity.h"
 #include "lib/link/key_store.h"
+#include "lib/os/error_text.h"
 #include "tools/omctl/lab/lab_state.h"
 
 namespace omig::lab {
@@ -85,7 +86,7 @@ pid_t start(const Start& how, std::vector<std::string> words) {
       dup2(how.out, 1);
       dup2(how.out_is_log ? how.out : null.get(), 2);
       execv(argv[0], argv.data());
-      text = fmt::format("cannot run {}: {}", words[0], std::strerror(errno));
+      text = fmt::format("cannot run {}: {}", words[0], error_text());
     } catch (const std::exception& error) {
       text = error.what();
     }
@@ -110,7 +111,7 @@ pid_t start_holder(const Lab& lab, int id, const fs::path& cgroup) {
   fs::path state_dir = lab.dir / fmt::format("node{}", id);
   auto prepare = [&] {
     if (int error = cgroup.empty() ? 0 : join_cgroup(cgroup, getpid()); error < 0)
-      throw LabError(fmt::format("cannot join {}: {}", cgroup.string(), std::strerror(-error)));
+      throw LabError(fmt::format("cannot join {}: {}", cgroup.string(), error_text(-error)));
   };
   std::string self = fs::read_symlink("/proc/self/exe");
   pid_t pid = start({lab, state_dir, to.get(), false, prepare},
@@ -152,7 +153,7 @@ std::vector<std::string> loopback_addresses(const Lab& lab, int nodes) {
 
 void make_directory(const fs::path& path, mode_t mode) {
   if (mkdir(path.c_str(), mode) != 0 && errno != EEXIST)
-    throw LabError(fmt::format("cannot make {}: {}", path.string(), std::strerror(errno)));
+    throw LabError(fmt::format("cannot make {}: {}", path.string(), error_text()));
   chmod(path.c_str(), mode);
 }
 
@@ -274,7 +275,7 @@ pid_t start_homed(const Lab& lab, const Node& node) {
     words.insert(words.end(), {"--cpus", fmt::format("{:.2f}", lab.cpu_percent_of(node) / 100.0)});
   if (!lab.balance) words.push_back("--no-balance");
   Fd log(open((node.state_dir / "homed.log").c_str(), O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0600));
-  if (!log) throw LabError(fmt::format("cannot write {}/homed.log: {}", node.state_dir.string(), std::strerror(errno)));
+  if (!log) throw LabError(fmt::format("cannot write {}/homed.log: {}", node.state_dir.string(), error_text()));
   auto prepare = [&] {
     if (chdir("/") != 0) throw LabError("cannot go to /");
     // A node would take the others' work, or what only its lab needs, for somebody's at this one. No option: older
