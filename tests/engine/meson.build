@@ -6,4 +6,4 @@ engine_test = executable('engine_test', 'mover.cpp', 'abandon_test.cpp', 'serve_
   cpp_args: ['-DOMIG_SUBJECT="' + subject.full_path() + '"', '-DOMIG_LIBRARY="' + libomig.full_path() + '"',
     '-DOMIG_ENGINE="' + engine.full_path() + '"'] + unity_args,
   override_options: unhurried + ['unity=on', 'unity_size=5'])
-test('engine', engine_test, depends: [subject, libomig, engine], timeout: 300, is_parallel: false)
+test('engine', engine_test, depends: [subject, libomig, engine], timeout: 300, priority: 2)
