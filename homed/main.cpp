@@ -266,7 +266,7 @@ awaitable<void> keep_watch(Rooms& rooms) {
   const auto working_time = [&] { return milliseconds(now_ms()) - d.onlooker.waited_in_vain(); };
   milliseconds took{};
   for (;;) {
-    co_await d.scan_timer.wait(took, remote);
+    co_await d.scan_timer.wait(took, remote, !d.processes.all().empty());
     const milliseconds began = working_time();
     d.processes.scan(now_ms());
     moves.tell_ends(d.processes.take_ended_away());

@@ -338,6 +338,13 @@ Json Peers::answer_heartbeats(const Json& request, u32 sender) {
   cluster::Differences differences = take_heartbeats(request);
   std::erase(differences.to_send, sender);
   std::erase(differences.to_ask_for, d_.config.id);
+  // In a small cluster a busy node tells everybody itself, sooner than a third one could.
+  std::erase_if(differences.to_ask_for, [&](u32 id) {
+    constexpr i64 kFresh_ms = 1'000;
+    const cluster::Seen* const seen = d_.window.find(id);
+    return d_.window.all().size() <= cluster::kWholeVector && seen != nullptr && !seen->suspected &&
+           now_ms() - seen->produced_ms < kFresh_ms;
+  });
   for (std::vector<u32>* ids : {&differences.to_send, &differences.to_ask_for})
     ids->resize(std::min(ids->size(), kMostEntriesSent));
   Json reply = news(doors_.tell_of(now_ms(), differences.to_send));

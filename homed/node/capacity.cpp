@@ -141,7 +141,8 @@ awaitable<void> keep_utilisation(Daemon& d) {
       d.other_work.sample(utilisation.surely_used_cpus(), own_cpus, d.config.cpus);
     }
     sample_serving(d, std::min(own_cpus, utilisation.surely_used_cpus()));
-    co_await net::pause(timer, milliseconds(tick_after(now_ms(), 1'000) - now_ms()));
+    const i64 period_ms = d.scan_timer.is_quiet() && d.processes.all().empty() ? kLookEvery.count() : 1'000;
+    co_await net::pause(timer, milliseconds(tick_after(now_ms(), period_ms) - now_ms()));
   }
 }
 

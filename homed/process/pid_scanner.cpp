@@ -13,7 +13,7 @@ namespace omig {
 namespace {
 
 // clone3(2) can choose a pid out of turn, and a slow fork shows its pid late. Only a listing finds those.
-constexpr i64 kListEvery_ms = 10'000;
+constexpr i64 kListEvery_ms = 30'000;
 constexpr i64 kIgnoredFor_ms = 60'000;  // An ignored process is only asked whether it has ended.
 constexpr pid_t kMaxProbes = 4'096;
 // Where many other processes keep running, most are examined less often: of those that one scan finds to have run,

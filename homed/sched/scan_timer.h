@@ -28,11 +28,11 @@ class ScanTimer {
 
   // `last_scan` is how long that took. `remote` counts the processes that are away and the guests. Their stops and
   // priorities are found only by a scan, so a few of them are worth the usual pace.
-  awaitable<void> wait(milliseconds last_scan, size_t remote) {
+  awaitable<void> wait(milliseconds last_scan, size_t remote, bool has_processes) {
     constexpr milliseconds kUsual{250}, kQuiet{1'000}, kLongest{2'000}, kPerRemote{2};
     const auto began = std::chrono::steady_clock::now();
     const milliseconds usual = std::clamp(2 * last_scan, kUsual, kLongest);
-    const milliseconds to_tick(tick_after(now_ms(), kQuiet.count()) - now_ms());
+    const milliseconds to_tick(tick_after(now_ms(), (has_processes ? kQuiet : kLongest).count()) - now_ms());
     const milliseconds quiet = remote == 0 ? to_tick : std::min(kPerRemote * static_cast<i64>(remote), kQuiet);
     do {
       timer_.expires_at(began + (is_quiet() ? std::max(usual, quiet) : usual));

@@ -11,7 +11,7 @@ void bench_idle(const BenchOptions& options, Report& report) {
   // Each homed examines the processes of the whole lab twice, which is a cost of starting.
   constexpr std::chrono::seconds kStartUp{10};
   constexpr std::chrono::seconds kPerRound{2};
-  for (const int nodes : {6, 32, 64}) {
+  for (const int nodes : {6, 32, 128}) {
     const auto began = Clock::now();
     const MeteredLab lab(nodes, {"--balance"});
     const double up_s = seconds_since(began);

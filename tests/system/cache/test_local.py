@@ -154,6 +154,25 @@ class Contents(Case):
         self.once(step)
 
 
+class KnownPrograms(unittest.TestCase):
+    def test_one_that_has_computed_before_begins_its_main_on_a_free_node(self):
+        """The program's first act is to stop, and the process is looked at while it stands still."""
+        for node in ("node1", "node2", "node3"):
+            self.assertTrue(homed({"op": "set", "balance": True}, node)["ok"])
+        for _ in range(2 * os.cpu_count()):
+            busy = subprocess.Popen([os.environ["OMCTL"], "run", "--home", "--", "sh", "-c", "while :; do :; done"])
+            self.addCleanup(busy.wait)
+            self.addCleanup(busy.kill)
+        nodes = []
+        while len(nodes) < 12 and set(nodes) <= {"node1"}:
+            with subprocess.Popen(["perl", "-e", "kill STOP => $$; $x++ for 1 .. 8e6"]) as process:
+                os.waitid(os.P_PID, process.pid, os.WSTOPPED | os.WNOWAIT)
+                nodes.append(homed({"op": "where", "pid": process.pid})["node"])
+                process.send_signal(signal.SIGCONT)
+        self.assertEqual(nodes[0], "node1")
+        self.assertNotEqual(nodes[-1], "node1")
+
+
 class LostLink(Case):
     def cut(self):
         """Resets all connections of node 1, which are those of the deputy and of the file server."""
