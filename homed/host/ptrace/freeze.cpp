@@ -149,6 +149,7 @@ Expected<> FrozenProcess::stop_thread(pid_t tid, Clock::time_point deadline) {
 Expected<> FrozenProcess::stop_threads(Clock::time_point deadline) {
   for (bool found_new = true; found_new;) {
     found_new = false;
+    const bool is_first_pass = tids_.empty();
     const auto tasks = read_tasks(pid_);
     if (tasks.empty()) return process_ended();
     for (const pid_t tid : tasks) {
@@ -156,7 +157,7 @@ Expected<> FrozenProcess::stop_threads(Clock::time_point deadline) {
       found_new = true;
       if (auto stopped = stop_thread(tid, std::min(deadline, Clock::now() + kFreezeLimit)); !stopped) return stopped;
     }
-    if (found_new && Clock::now() > deadline)
+    if (found_new && !is_first_pass && Clock::now() > deadline)
       return failure(ErrorCode::busy, "busy: its threads come and go faster than they can be stopped, try again");
   }
   if (tids_.empty() || tids_.front() != pid_) return failure("its first thread has ended");
