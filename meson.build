@@ -7,6 +7,13 @@ cpp = meson.get_compiler('cpp')
 # Of debug information the lines: that takes a third less to compile. For gdb: meson configure build -Dcpp_args=-g2
 add_project_arguments('-Wno-missing-field-initializers', '-g1', language: 'cpp')
 
+# At -Og GCC lacks the analysis that this warning needs, and reports what is initialised.
+if get_option('optimization') == 'g'
+  add_project_arguments('-Wno-maybe-uninitialized', language: 'cpp')
+endif
+# The simulator's tests compute for minutes unless it and the policy are optimised.
+always_fast = get_option('b_sanitize') == 'none' ? ['optimization=2'] : []
+
 thread_dep = dependency('threads')
 fmt_dep = dependency('fmt')
 json_dep = dependency('nlohmann_json')
