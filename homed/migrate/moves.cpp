@@ -231,6 +231,7 @@ awaitable<MoveResult> Moves::migrate(i32 pid, std::string where, Asker asker) {
     asio::steady_timer timer(d_.io);
     for (int i = 0; i < 25 && !result.ok && passes(result.code, i); ++i) {
       co_await net::pause(timer, milliseconds(20));
+      co_await wait_until_idle(key);  // Somebody else may have begun a move meanwhile.
       target = home ? nullptr : d_.window.find(where);
       if (!home && target == nullptr) break;
       result = co_await move_local(pid, d_.processes.look_at(pid, now_ms()), target);
@@ -276,7 +277,7 @@ awaitable<MoveResult> Moves::move_local(pid_t pid, const Process* p, const clust
   const std::string wanted = target == nullptr ? d_.config.name : target->entry.name;
   if (target == nullptr && p->where == Where::home) co_return arrived(wanted);
   if (p->where == Where::away && p->node == wanted) co_return arrived(wanted);
-  if (p->where == Where::departing || p->where == Where::returning)
+  if (p->where == Where::departing || p->where == Where::returning || d_.moving.contains(key))
     co_return refused(fmt::format("busy: process {} is on its way, try again", pid), ErrorCode::busy);
   const Moving moving(d_, key);
   d_.hooks.move_began(key, p->where == Where::away ? p->node : d_.config.name, wanted);
