@@ -276,7 +276,9 @@ class Escape : public testing::Test {
     const std::set<std::string> found = new_visits();
     if (found.size() != 1) return {};
     spaces.insert(*found.begin());
-    return in_spaces(found);
+    std::vector<pid_t> guests = in_spaces(found);
+    if (!guests.empty()) held_spaces.emplace_back(fmt::format("/proc/{}/ns/pid", guests.front()));
+    return guests;
   }
   pid_t host_of(pid_t guest) const {
     for (const pid_t host : lab.hosts(2))
@@ -288,6 +290,7 @@ class Escape : public testing::Test {
   std::optional<Keeper> keeper;
   std::string before;
   std::set<std::string> spaces;  // pid namespaces of the guests that were seen
+  std::vector<std::ifstream> held_spaces;  // While these are open, no other lab's namespace gets the same number.
   std::set<std::string> others;  // those of other guests
 };
 
