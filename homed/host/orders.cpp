@@ -74,8 +74,10 @@ Json obey_for(const Order& order, Visit& visit, Guest& guest) {
     if (visit.is_serving()) guest.signals->fetch_directed(HomeTid{order.tid}, order.mask);
   } else if (op == "scheduling") {
     for (const auto& [tid, as_at_home] : order.threads)
-      if (const auto thread = guest.thread(HomeTid{tid}); thread && !guest.is_ending())
+      if (const auto thread = guest.thread(HomeTid{tid}); thread && !guest.is_ending()) {
         schedule_as(thread->tid, as_at_home);
+        thread->leave_lineage();
+      }
   } else {
     return refusal(ErrorCode::unknown, "unknown order " + op);
   }

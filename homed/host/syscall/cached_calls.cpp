@@ -90,6 +90,12 @@ bool may_change_thread(const syscalls::Row& row) {
          row.handler != Handler::sigaction && row.handler != Handler::kill;
 }
 
+bool may_change_other_threads(const syscalls::Row& row) {
+  constexpr std::array<u32, 6> kByThreadId{SYS_setpriority,        SYS_sched_setaffinity, SYS_sched_setparam,
+                                           SYS_sched_setscheduler, SYS_sched_setattr,     SYS_ioprio_set};
+  return std::ranges::find(kByThreadId, row.nr) != kByThreadId.end();
+}
+
 // Only a transfer of data or a wait surely cannot tell which threads the process has at home.
 bool may_show_threads(const Request& request) {
   const syscalls::Row& row = request.row;
@@ -104,6 +110,8 @@ bool may_show_threads(const Request& request) {
 bool hide_idle_deputies(const Request& request) {
   IdleDeputies& idle = request.guest().idle_deputies;
   if (may_change_thread(request.row)) request.thread.leave_lineage();
+  if (may_change_other_threads(request.row))
+    for (const auto& thread : request.guest().threads()) thread->leave_lineage();
   if (idle.is_empty() || !may_show_threads(request)) return true;
   if (request.may_block) idle.end_all();
   return request.may_block;

@@ -182,6 +182,7 @@ Verdict open(Request& request) {
   }
   const bool is_in_proc = path.starts_with("/proc/");
   const OwnFile own = is_in_proc ? find_own(request, path) : OwnFile();
+  if (own.thread && own.name == "comm" && (flags & O_ACCMODE) != O_RDONLY) own.thread->leave_lineage();
   // At home it then stays until it has closed the file (homed/process/reasons.cpp).
   if (is_memory(own.name)) return Verdict::go_home("it needs its memory as a file (/proc/self)");
   request.may_open_proc_file = has_composed_name(path) && (!is_in_proc || !own.name.empty());

@@ -96,6 +96,7 @@ Verdict exit_thread(Request& request) {
 Verdict exit_group(Request& request) {
   if (!request.may_block) return Verdict::needs_worker();
   Guest& guest = request.guest();
+  guest.cache.await_writes();  // A parent in vfork learns of this end without home.
   guest.note_deputy_knows(request.thread.shared_from_this());
   raise_peak_at_home(guest, request.home, 0);
   guest.account.settle_with(guest, request.home);

@@ -66,6 +66,12 @@ class Threads(Case):
         self.once("run(lambda: os.nice(3))", state, "run(lambda: libc.prctl(15, b'other'))", state, "run(int)",
                   "os.nice(2)", state, "run(int)", "libc.prctl(15, b'new')", state)
 
+    def test_a_name_given_by_another_thread_ends_with_its_thread(self):
+        named = ("go = threading.Event(); t = threading.Thread(target=go.wait); t.start()\n"
+                 "with open(f'/proc/self/task/{t.native_id}/comm', 'w') as f: f.write('named')\n"
+                 "go.set(); t.join()")
+        self.once(named, "run(lambda: open('/proc/thread-self/comm').read())")
+
     def test_a_thread_finds_what_its_creator_has_closed(self):
         self.once("f = os.open('d/f', 0)", "os.close(f)")
         for _ in range(20):
