@@ -2,7 +2,6 @@
 // Beast parses and serialises buffers here and never sees a stream, so its templates are instantiated once for both
 // plain and encrypted connections.
 #include "lib/http/server.h"
-#include "lib/os/error_text.h"
 
 #include <algorithm>
 #include <array>
@@ -22,6 +21,8 @@
 #include <list>
 #include <sstream>
 #include <utility>
+
+#include "lib/os/error_text.h"
 
 namespace omig::http {
 

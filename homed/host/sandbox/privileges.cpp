@@ -1,6 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "homed/host/sandbox/privileges.h"
-#include "lib/os/error_text.h"
 
 #include <fmt/format.h>
 #include <grp.h>
@@ -9,6 +8,8 @@
 
 #include <cstring>
 #include <filesystem>
+
+#include "lib/os/error_text.h"
 
 namespace omig::host {
 namespace {
