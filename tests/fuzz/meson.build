@@ -10,6 +10,9 @@ deputy_dep = declare_dependency(sources: deputy_sources,
   compile_args: ['-DOMIG_PRETEND_KERNEL', '-fno-strict-aliasing', '-include', 'cstring'])
 if get_option('fuzz')
   json_mutator = static_library('json_mutator', 'json_mutator.cpp', include_directories: root_inc, dependencies: json_dep)
+else
+  corpus_main = static_library('corpus_main', 'corpus_main.cpp', include_directories: root_inc, dependencies: fuzz_deps,
+    override_options: unhurried)
 endif
 
 foreach name : ['call', 'discovery', 'frames', 'image', 'layout', 'link', 'map', 'marshal', 'messages', 'proc', 'records', 'requests']
@@ -18,7 +21,8 @@ foreach name : ['call', 'discovery', 'frames', 'image', 'layout', 'link', 'map',
     mutator = name in ['messages', 'requests'] ? [json_mutator] : []
     executable('fuzz_' + name, name + '.cpp', link_whole: mutator, include_directories: root_inc, dependencies: deps, link_args: '-fsanitize=fuzzer')
   else
-    target = executable('fuzz_' + name, name + '.cpp', 'corpus_main.cpp', include_directories: root_inc, dependencies: deps)
+    target = executable('fuzz_' + name, name + '.cpp', link_whole: corpus_main, include_directories: root_inc,
+      dependencies: deps)
     test('fuzz ' + name, target, args: meson.current_source_dir() / 'corpus' / name, timeout: 120)
   endif
 endforeach

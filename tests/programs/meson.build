@@ -73,11 +73,24 @@ programs = {
   ],
 }
 
+# Reading <atomic> is half of what a program costs to compile. Meson would precompile a header once for each program,
+# so this target does it once for all. GCC reads the header itself if the flags of a build do not suit the result.
+program_args = ['-mno-red-zone']
+programs_pch = []
+if precompile
+  programs_pch = custom_target(input: '../../tools/pch/programs.h', output: 'programs.h.gch',
+    command: [cpp.cmd_array(), '-std=c++20', '-Wpedantic', '-O2', '-fPIE', '-pthread', '-D_FILE_OFFSET_BITS=64',
+      program_args, '-x', 'c++-header', '@INPUT@', '-o', '@OUTPUT@'])
+  programs_pch = declare_dependency(sources: programs_pch,
+    compile_args: ['-include', 'programs.h', '-idirafter', meson.project_source_root() / 'tools/pch', '-Wno-invalid-pch'])
+endif
+
 test_programs = []
 foreach area, names : programs
   foreach name : names
     test_programs += executable(area + '_' + name, area / name + '.cpp', include_directories: root_inc,
-      dependencies: thread_dep, cpp_args: ['-mno-red-zone'], override_options: ['b_sanitize=none', 'optimization=2'])
+      dependencies: [thread_dep, programs_pch], cpp_args: program_args,
+      override_options: ['b_sanitize=none', 'optimization=2'])
   endforeach
 endforeach
 test_programs += shared_library('plugin', 'memory/plugin.cpp', cpp_args: ['-fvisibility=hidden'],

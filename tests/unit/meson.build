@@ -78,8 +78,10 @@ unit_tests = executable('unit_tests', unit_sources, include_directories: root_in
   cpp_args: ['-DOMIG_SOURCE_ROOT="' + meson.project_source_root() + '"'] + unity_args + relative_file_names,
   cpp_pch: tests_pch, override_options: unhurried + unity)
 # Not beside the system tests: every homed of root's would wait for the silent processes of OnlookerTest.
-# They run first, beside the engine's tests, and 'unit-api' keeps all others waiting for both.
-test('unit', unit_tests, priority: 2, timeout: 900)
+# They run first, beside the engine's tests, and 'unit-api' keeps all others waiting for both. The simulations only
+# compute, so they run while the system tests wait.
+test('unit', unit_tests, args: '--gtest_filter=-Simulation*', priority: 2, timeout: 900)
+test('unit-simulation', unit_tests, args: '--gtest_filter=Simulation*', priority: -1, timeout: 900)
 
 # The table of operations needs the whole daemon and Asio, which the other unit tests do without.
 api_tests = executable('api_tests', 'api_table_test.cpp', dependencies: [gtest_dep, rooms_dep], override_options: unhurried)
