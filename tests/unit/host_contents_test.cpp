@@ -117,8 +117,19 @@ TEST(NewFileTest, ReportsALateErrorOnce) {
   EXPECT_FALSE(file.is_confirmed());
   EXPECT_TRUE(file.take_reply({.checked_error = EDQUOT}));
   EXPECT_FALSE(file.take_reply({}));
-  EXPECT_EQ(file.take_error(), EDQUOT);
-  EXPECT_EQ(file.take_error(), 0);
+  EXPECT_EQ(file.take_error(HomeFd{1}), EDQUOT);
+  EXPECT_EQ(file.take_error(HomeFd{1}), 0);
+}
+
+TEST(NewFileTest, KeepsALateErrorFromOtherDescriptorsWhileTheFileIsOpen) {
+  StringDeputy home;
+  home.text.clear();
+  NewFile file;
+  file.note_created(HomeFd{3}, home.describe(), true);
+  file.note_posted({});
+  file.take_reply({.checked_error = EIO});
+  EXPECT_EQ(file.take_error(HomeFd{1}), 0);
+  EXPECT_EQ(file.take_error(HomeFd{3}), EIO);
 }
 
 TEST(PostedWritesTest, JoinsNeighboursAndReportsALateErrorOnce) {

@@ -44,6 +44,12 @@ void NewFile::note_posted(std::weak_ptr<Deputy> home) {
   is_confirmed_ = false;
 }
 
+int NewFile::take_error(HomeFd fd) {
+  if (error_ == 0) return 0;
+  const std::lock_guard lock(mutex_);
+  return fd_ && fd_ != fd ? 0 : error_.exchange(0);
+}
+
 void NewFile::confirm() {
   std::unique_lock lock(mutex_);
   const std::shared_ptr<Deputy> home = is_confirmed_ ? nullptr : home_.lock();

@@ -34,8 +34,9 @@ class NewFile {
   void confirm();
   // Returns true if the reply has confirmed anything.
   bool take_reply(const wire::Reply& reply);
-  // Returns the errno of a checked call that has failed all the same, once, or 0.
-  int take_error() { return error_.exchange(0); }
+  // Returns the errno of a checked call that has failed all the same, once, or 0. While the file is open only its own
+  // descriptor gets it. Afterwards any does, because the loss must not go unnoticed.
+  int take_error(HomeFd fd);
 
  private:
   using Clock = std::chrono::steady_clock;

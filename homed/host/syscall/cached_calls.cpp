@@ -132,7 +132,7 @@ bool duplicates(const Request& request) {
 int take_late_error(const Request& request) {
   GuestCache& cache = request.guest().cache;
   const int error = cache.writes.take_error(request.fd_arg(0));
-  return error != 0 ? error : cache.new_file.take_error();
+  return error != 0 ? error : cache.new_file.take_error(request.fd_arg(0));
 }
 
 bool await_flush(const Request& request) {
