@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "homed/host/files/content_reader.h"
 
-#include <openssl/evp.h>
 #include <sys/vfs.h>
 
 #include "homed/host/files/file_memo.h"
 #include "homed/host/files/files.h"
+#include "homed/host/files/sha256.h"
 #include "lib/os/file.h"
 
 namespace omig::host {
@@ -39,9 +39,11 @@ bool hash_small_file(int fd, bool wants_bytes, NameContent* content, std::string
     return true;
   }
   *bytes = read_to_end(fd, NameContent::kMostSmall).value_or("");
-  if (std::ssize(*bytes) != status.st_size ||
-      EVP_Digest(bytes->data(), bytes->size(), content->hash.data(), nullptr, EVP_sha256(), nullptr) != 1)
-    return false;
+  Sha256Hasher hasher;
+  hasher.add(bytes->data(), bytes->size());
+  const std::optional<Sha256> hash = hasher.finish();
+  if (std::ssize(*bytes) != status.st_size || !hash) return false;
+  content->hash = *hash;
   small_files_hashes.remember(status, content->hash);
   return true;
 }

@@ -2,10 +2,10 @@
 #include "homed/host/files/content_store.h"
 
 #include <fmt/format.h>
-#include <openssl/evp.h>
 #include <sys/statvfs.h>
 
 #include "homed/host/files/files.h"
+#include "homed/host/files/sha256.h"
 #include "lib/os/file.h"
 
 namespace omig::host {
@@ -22,15 +22,16 @@ std::string path_in_index(const std::string& store, const Sha256& hash) {
 }
 
 bool write_pieces(int out, u64 size, const std::function<std::span<const u8>(u64)>& next_piece, Sha256* hash) {
-  const std::unique_ptr<EVP_MD_CTX, decltype(&EVP_MD_CTX_free)> hasher(EVP_MD_CTX_new(), &EVP_MD_CTX_free);
-  if (!hasher || EVP_DigestInit_ex(hasher.get(), EVP_sha256(), nullptr) != 1) return false;
+  Sha256Hasher hasher;
   for (u64 done = 0; done < size;) {
     const std::span<const u8> piece = next_piece(done);
     if (piece.empty() || write(out, piece.data(), piece.size()) != std::ssize(piece)) return false;
-    EVP_DigestUpdate(hasher.get(), piece.data(), piece.size());
+    hasher.add(piece.data(), piece.size());
     done += piece.size();
   }
-  return EVP_DigestFinal_ex(hasher.get(), hash->data(), nullptr) == 1;
+  const std::optional<Sha256> whole = hasher.finish();
+  if (whole) *hash = *whole;
+  return whole.has_value();
 }
 
 Fd store_if_same(const std::string& store, const std::string& source_path, const NameContent& content) {

@@ -4,7 +4,6 @@
 #include <fcntl.h>
 #include <fmt/format.h>
 #include <linux/magic.h>
-#include <openssl/evp.h>
 #include <poll.h>
 #include <sys/file.h>
 #include <sys/fsuid.h>
@@ -21,6 +20,7 @@
 
 #include "homed/host/files/content_store.h"
 #include "homed/host/files/file_memo.h"
+#include "homed/host/files/sha256.h"
 #include "homed/node/cache.h"
 #include "lib/base/patience.h"
 
@@ -35,21 +35,18 @@ FileMemo<std::string> known_hashes;
 FileMemo<FileId> known_ids;  // What id_in_maps() has found.
 
 std::string sha256_of(int fd) {
-  const std::unique_ptr<EVP_MD_CTX, decltype(&EVP_MD_CTX_free)> context(EVP_MD_CTX_new(), &EVP_MD_CTX_free);
-  EVP_DigestInit_ex(context.get(), EVP_sha256(), nullptr);
+  Sha256Hasher hasher;
   std::vector<u8> buffer(256 * 1024);
   off_t at = 0;
   for (;;) {
     const ssize_t got = pread(fd, buffer.data(), buffer.size(), at);
     if (got < 0) return "";
     if (got == 0) break;
-    EVP_DigestUpdate(context.get(), buffer.data(), static_cast<size_t>(got));
+    hasher.add(buffer.data(), static_cast<size_t>(got));
     at += got;
   }
-  u8 digest[EVP_MAX_MD_SIZE];
-  unsigned bytes = 0;
-  EVP_DigestFinal_ex(context.get(), digest, &bytes);
-  return hex_encode(digest, bytes);
+  const std::optional<Sha256> hash = hasher.finish();
+  return hash ? hex_encode(hash->data(), hash->size()) : "";
 }
 
 // The name comes from another node: it may be a device's, which even opening would wake. `as_nobody`: with the rights
