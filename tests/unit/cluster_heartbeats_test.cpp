@@ -3,8 +3,6 @@
 #include <gtest/gtest.h>
 
 #include "lib/cluster/heartbeats.h"
-#include "lib/cluster/programs.h"
-#include "lib/cluster/unfit.h"
 
 namespace omig::cluster {
 namespace {
@@ -72,38 +70,6 @@ TEST(Heartbeats, NameWhatEachSideLacks) {
 TEST(Heartbeats, MalformedTextIsNone) {
   for (const std::string& text : {std::string("0"), std::string(24, 'x'), std::string(25, '0')})
     EXPECT_TRUE(decode_heartbeats(text).empty()) << text;
-}
-
-TEST(FailedArrivals, TwoInARowCloseANodeToEverybodyForAWhile) {
-  const NodeEntry node = numbered_entry(2, 1);
-  const Refused bystander{"home", 1, 99};
-  Unfit unfit;
-  unfit.arrival_failed(node, {"home", 0, 10}, 0);
-  EXPECT_EQ(unfit.of({"home", 0, 10}, 1), std::vector<u32>{2});
-  unfit.arrived(2);
-  unfit.arrival_failed(node, {"home", 0, 11}, 0);
-  EXPECT_TRUE(unfit.of(bystander, 1).empty());
-  unfit.arrival_failed(node, {"home", 0, 12}, 0);
-  EXPECT_EQ(unfit.of(bystander, 1), std::vector<u32>{2});
-  EXPECT_TRUE(unfit.of(bystander, 30'000).empty());
-}
-
-TEST(ServingLoad, LeavesTheNextProcessWhatIsReallyLeft) {
-  const double load = load_of_serving(2, 3, 4);
-  EXPECT_DOUBLE_EQ(4 / (3 + load + 1), (4.0 - 2) / (3 + 1));
-  EXPECT_DOUBLE_EQ(load_of_serving(1, 0, 16), 1);
-  EXPECT_EQ(load_of_serving(0.01, 3, 4), 0);
-}
-
-TEST(ProgramCalls, AMeasurementReplacesTheEstimateAndFadesAtHome) {
-  Programs programs;
-  programs.ended("cc", {.calls_per_s = 50}, 0);
-  programs.ended("cc", {.calls_per_s = 900, .was_away = true}, 0);
-  EXPECT_EQ(programs.find("cc")->calls_per_s, 900);
-  programs.ended("cc", {.calls_per_s = 50}, 0);
-  EXPECT_NEAR(programs.find("cc")->calls_per_s, 810, 1);
-  programs.ended("cc", {.calls_per_s = 20, .was_away = true}, 0);
-  EXPECT_EQ(programs.find("cc")->calls_per_s, 20);
 }
 
 }  // namespace

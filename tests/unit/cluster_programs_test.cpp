@@ -93,5 +93,23 @@ TEST(Programs, NodesWithLessThanACpuAreAsked) {
   EXPECT_FALSE(accepts(idle, step.offer));
 }
 
+TEST(ProgramCalls, AMeasurementReplacesTheEstimateAndFadesAtHome) {
+  Programs programs;
+  programs.ended("cc", {.calls_per_s = 50}, 0);
+  programs.ended("cc", {.calls_per_s = 900, .was_away = true}, 0);
+  EXPECT_EQ(programs.find("cc")->calls_per_s, 900);
+  programs.ended("cc", {.calls_per_s = 50}, 0);
+  EXPECT_NEAR(programs.find("cc")->calls_per_s, 810, 1);
+  programs.ended("cc", {.calls_per_s = 20, .was_away = true}, 0);
+  EXPECT_EQ(programs.find("cc")->calls_per_s, 20);
+}
+
+TEST(ServingLoad, LeavesTheNextProcessWhatIsReallyLeft) {
+  const double load = load_of_serving(2, 3, 4);
+  EXPECT_DOUBLE_EQ(4 / (3 + load + 1), (4.0 - 2) / (3 + 1));
+  EXPECT_DOUBLE_EQ(load_of_serving(1, 0, 16), 1);
+  EXPECT_EQ(load_of_serving(0.01, 3, 4), 0);
+}
+
 }  // namespace
 }  // namespace omig::cluster

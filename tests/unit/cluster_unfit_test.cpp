@@ -99,5 +99,20 @@ TEST(Unfit, CodesSayWhomAndOldNodesWordsDo) {
     EXPECT_EQ(said(its_own), UnfitFor::nobody) << its_own;
 }
 
+TEST(FailedArrivals, TwoInARowCloseANodeToEverybodyForAWhile) {
+  NodeEntry node;
+  node.id = 2;
+  const Refused bystander{"home", 1, 99};
+  Unfit unfit;
+  unfit.arrival_failed(node, {"home", 0, 10}, 0);
+  EXPECT_EQ(unfit.of({"home", 0, 10}, 1), std::vector<u32>{2});
+  unfit.arrived(2);
+  unfit.arrival_failed(node, {"home", 0, 11}, 0);
+  EXPECT_TRUE(unfit.of(bystander, 1).empty());
+  unfit.arrival_failed(node, {"home", 0, 12}, 0);
+  EXPECT_EQ(unfit.of(bystander, 1), std::vector<u32>{2});
+  EXPECT_TRUE(unfit.of(bystander, 30'000).empty());
+}
+
 }  // namespace
 }  // namespace omig::cluster

@@ -198,7 +198,7 @@ TEST_F(Directories, ALedgerThatSomebodyElseMadeSaysNothing) {
 TEST_F(Directories, TheLedgerIsSweptAFewFilesAtATime) {
   const std::string own = make("usage") + "/" + std::to_string(getpid());
   write(own, "");
-  make("usage/" + std::to_string(getppid()));
+  if (getppid() > 1) make("usage/" + std::to_string(getppid()));
   make("usage/a folder");
   fs::create_symlink("/etc/passwd", path_ + "/usage/1");
   for (int i = 0; i < LedgerSweep::kMostAtOnce; ++i) write(path_ + "/usage/nobody's " + std::to_string(i), "");
