@@ -249,7 +249,8 @@ class Host final : public HomedLink::Events {
                      .monotonic_offset_ns = request.ahead.monotonic_ns,
                      .boottime_offset_ns = request.ahead.boottime_ns,
                      .may_cache = request.may_cache,
-                     .token = source.conversation.link_token(source.moves)};
+                     .token = source.conversation.link_token(source.moves),
+                     .offered_rss_bytes = request.rss_bytes};
     try {
       auto visit = std::make_shared<Visit>(services_, std::move(facts), std::move(*sandbox));
       const std::lock_guard lock(mutex_);

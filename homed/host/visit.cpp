@@ -86,6 +86,7 @@ void Visit::adopt(Arrived arrived) {
   guest->memory_use.start(image.extras);
   guest->timers.adopt(image);
   guest->held_files.adopt();
+  if (comes_from_home(image.header)) guest->home_watch.note_arrival();
   for (const i32 fd : image.extras.proc_fds) guest->proc_files.suspect(HomeFd{fd});
   if (comes_from_home(image.header))
     GuestTimers::disarm_at_home(guest->thread(HomeTid{image.threads.front().tid})->deputy, image.extras);

@@ -219,6 +219,7 @@ size_t Conversation::read_part(void* data, size_t bytes, Patience& patience) {
     ERR_clear_error();
     size_t got = 0;
     const int result = SSL_read_ex(ssl_.get(), data, bytes, &got);
+    bytes_read_ += got;
     if (result == 1) return got;
     if (!wait(result, patience)) return 0;
   }
@@ -262,6 +263,11 @@ bool Conversation::write(const void* data, size_t bytes, milliseconds timeout) {
     bytes -= put;
   }
   return true;
+}
+
+bool Conversation::write_later(const void* data, size_t bytes) {
+  size_t put = 0;
+  return valid() && SSL_write_ex(ssl_.get(), data, bytes, &put) == 1 && put == bytes;
 }
 
 bool Conversation::send(const nlohmann::json& message, milliseconds timeout) {

@@ -79,7 +79,11 @@ class Conversation final : public ByteSource {
   using ByteSource::read;
   // What has come, at least one byte; 0 in the same cases.
   size_t read_some(void* data, size_t bytes, milliseconds timeout = kPeerTimeout);
+  u64 bytes_read() const { return bytes_read_; }
   bool write(const void* data, size_t bytes, milliseconds timeout = kPeerTimeout);
+  // Seals a short message as a record of its own. It leaves with the next write(), so that both wake the peer only
+  // once, or before a read has to wait.
+  bool write_later(const void* data, size_t bytes);
   bool send(const nlohmann::json& message, milliseconds timeout = kPeerTimeout);
   std::optional<nlohmann::json> receive(size_t max_bytes = kMaxMessageBytes, milliseconds timeout = kPeerTimeout);
 
@@ -102,6 +106,7 @@ class Conversation final : public ByteSource {
   std::shared_ptr<RingIo> ring_io_;
   std::unique_ptr<SSL, Ends> ssl_;
   Fd fd_;
+  u64 bytes_read_ = 0;
 };
 
 }  // namespace omig

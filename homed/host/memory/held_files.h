@@ -29,6 +29,8 @@ class HeldFiles {
 
   // The guest is about to map this copy, and may not have done so for as long as the copy lives.
   void note_mapping(FileId id, std::weak_ptr<const Fd> copy);
+  // The guest maps every file that home holds, so there is nothing to look for until its mappings change.
+  void note_all_in_use() { stamp_ = read_stamp(); }
   // Others can tell at once if a file is held that is locked or open for writing.
   void note_urgent() { is_urgent_ = true; }
   bool is_urgent() const { return is_urgent_; }

@@ -38,6 +38,7 @@ u64 hash_of(std::span<const u8> page) {
 
 SegmentHashes hashes_of(const Segments& segments) {
   SegmentHashes all;
+  if (segments.empty()) return all;
   std::vector<u8> buffer(kChunkBytes);
   const u64 of_nothing = hash_of(std::span(buffer).first(kPageSize));
   for (const auto& [number, fd] : segments) {
@@ -81,6 +82,7 @@ SegmentReader read_from(const Segments& segments) {
 bool send_segments(std::span<const image::Vma> home_vmas, std::span<const image::File> files,
                    const SegmentReader& reader, const PageSink& sink, const SegmentHashes* as_came,
                    PageStatistics* statistics) {
+  if (std::ranges::none_of(home_vmas, is_writable_view)) return true;
   std::vector<u8> buffer(kPageHeadroom + kChunkBytes);
   const std::span<u8> data(buffer.data() + kPageHeadroom, kChunkBytes);
   for (const image::Vma& v : home_vmas) {

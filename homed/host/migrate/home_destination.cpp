@@ -76,6 +76,13 @@ Expected<> send_image_home(GuestSource& source, const Snapshot& snapshot, PageSt
 
 // Giving back takes 200 ms a GiB, and the program need not wait for that; only the next call on this link does.
 void discard_home_memory(Guest& guest) {
+  // So little is not worth a call for each mapping. It goes when the program ends or returns.
+  constexpr u64 kNegligibleBytes = 4U << 20;
+  const u64 offered = guest.context.facts.offered_rss_bytes;
+  if (offered != 0 && offered < kNegligibleBytes && rss_bytes(guest.lead()) < kNegligibleBytes) {
+    guest.home_memory.dirty = true;
+    return;
+  }
   const u64 keep_from = page_down(guest.header.mm.arg_start);  // ps at home still shows the command line.
   Ranges discarded;
   for (const image::Vma& vma : guest.home_memory.vmas) {

@@ -175,7 +175,8 @@ Expected<std::vector<FilePlace>> Receiver::place_files() {
 Expected<> Receiver::restore() {
   const char* const page_failure = "the sending node broke off the move, or sent a page outside the process's memory";
   image::Image& image = arrived_.image;
-  if (!restore_.receive_ahead(source_) || !source_.send({{"ok", true}})) return failure(page_failure);
+  const u64 read_before = source_.bytes_read();
+  if (!restore_.receive_ahead(source_) || !acknowledge(threads_ == 1)) return failure(page_failure);
   // To stop and read very many threads takes the source longer than a peer is otherwise waited for. Their image is too
   // large to have come already with the last message.
   constexpr u64 kManyThreads = 256;
@@ -200,8 +201,15 @@ Expected<> Receiver::restore() {
   if (has_guards) image.header.advised = 1;
   arrived_.tids = restore_.make_threads(image);
   fault_point("arrive-restored");
-  if (!source_.send({{"ok", true}})) return broke_off();
+  // A source that keeps connections diverts the threads of a small program without waiting for this answer.
+  constexpr u64 kSurelyEarlyBytes = 1U << 20;
+  if (!acknowledge(welcome_.keeps && source_.bytes_read() - read_before <= kSurelyEarlyBytes)) return broke_off();
   return {};
+}
+
+bool Receiver::acknowledge(bool may_wait) {
+  static const std::string ok = frame_json({{"ok", true}});
+  return may_wait ? source_.write_later(ok.data(), ok.size()) : source_.write(ok.data(), ok.size());
 }
 
 // If the mover has died before it diverted the threads, nobody will ever link. Diverted ones do so within milliseconds.

@@ -33,6 +33,7 @@ class Receiver {
   Expected<> welcome();
   Expected<> find_files();
   Expected<> restore();
+  bool acknowledge(bool may_wait);
   Expected<std::vector<FilePlace>> place_files();
   Expected<> take_links();
   std::optional<Arrival> await_link(wire::Role role, i32 tid);

@@ -230,6 +230,11 @@ Expected<> RemoteDestination::send_ahead(MoveSource& source, PageStatistics* sen
   Expected<WriteTracker> tracker = source.track_writes(prepared_);
   if (!tracker) return failure(tracker.error());
   ahead_.emplace(source.pid(), std::move(*tracker));
+  // If nothing goes ahead, the end mark can wait for the image, unless the target has to expect a long freeze.
+  if (const image::PageRun end{}; prepared_.empty() && threads_ == 1) {
+    ++unacknowledged_;
+    return peer_.write_later(&end, sizeof end) ? Expected<>() : failure(broke_off());
+  }
   if (!ahead_->send(sink(0), options_.may_grow_bytes, sent) || !end_runs({}))
     return failure(why_sending_failed(broke_off()));
   // The target fills prepared areas with fresh pages before it answers. The process should still run meanwhile.

@@ -16,16 +16,28 @@ void HomeWatch::note_call() {
   if (is_idle_ && is_idle_.exchange(false)) guest_.context.tracer.request_tick(kInterval);
 }
 
-// A title overwrites the arguments, and the environment behind them if it is longer.
-void HomeWatch::send_title() {
+void HomeWatch::note_arrival() {
+  title_hash_ = std::hash<std::string>()(read_title());
+  guest_.held_files.note_all_in_use();
+}
+
+// Returns the title behind its address, or nothing. A title overwrites the arguments, and the environment behind them
+// if it is longer.
+std::string HomeWatch::read_title() const {
   constexpr u64 kMostBytes = 16U << 10;
   const image::MmMap& mm = guest_.header.mm;
   const u64 end = mm.env_start == mm.arg_end ? mm.env_end : mm.arg_end;
-  if (end <= mm.arg_start) return;
+  if (end <= mm.arg_start) return {};
   const u64 bytes = std::min(end - mm.arg_start, kMostBytes);
   std::string body(sizeof mm.arg_start + bytes, 0);
   std::memcpy(body.data(), &mm.arg_start, sizeof mm.arg_start);
-  if (!read_memory(guest_.lead(), mm.arg_start, body.data() + sizeof mm.arg_start, bytes)) return;
+  if (!read_memory(guest_.lead(), mm.arg_start, body.data() + sizeof mm.arg_start, bytes)) return {};
+  return body;
+}
+
+void HomeWatch::send_title() {
+  const std::string body = read_title();
+  if (body.empty()) return;
   const size_t hash = std::hash<std::string>()(body);
   const std::span<const u8> frame = Argument::text(body).input.first(body.size());
   if (hash != title_hash_ && guest_.signals->link().update_home(wire::Type::write_memory, frame)) title_hash_ = hash;

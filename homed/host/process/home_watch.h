@@ -5,6 +5,7 @@
 
 #include <atomic>
 #include <chrono>
+#include <string>
 
 #include "lib/base/types.h"
 
@@ -16,6 +17,8 @@ class HomeWatch {
  public:
   explicit HomeWatch(Guest& guest) : guest_(guest) {}
 
+  // The tracer calls this before a guest from home runs. Home has its title, and holds only files that it maps.
+  void note_arrival();
   // Any thread may call this. The guest has made a call, so it sleeps no longer.
   void note_call();
   // The tracer calls this. It asks for the next tick.
@@ -25,6 +28,7 @@ class HomeWatch {
   using Clock = std::chrono::steady_clock;
   static constexpr std::chrono::milliseconds kInterval{200};
 
+  std::string read_title() const;
   void send_title();
 
   Guest& guest_;
