@@ -7,6 +7,7 @@ reasons_sources = files(
   'process/permission.cpp',
   'process/reasons.cpp',
   'process/sharing.cpp',
+  'process/remote_mappings.cpp',
 )
 reasons_lib = static_library('omig_reasons', reasons_sources, include_directories: root_inc, dependencies: os_dep)
 reasons_dep = declare_dependency(link_with: reasons_lib, include_directories: root_inc, dependencies: os_dep)

@@ -94,9 +94,17 @@ host_sources = files(
   'process/idle_deputies.cpp',
   'syscall/constant_calls.cpp',
   'syscall/new_file_calls.cpp',
+  'shared/access_fault.cpp',
+  'shared/home_access.cpp',
+  'shared/instruction.cpp',
+  'shared/remote_memory.cpp',
+  'shared/robust_words.cpp',
+  'shared/shared_calls.cpp',
+  'shared/sharing_filter.cpp',
+  'shared/trampoline.cpp',
 )
 host_needs = [cluster_dep, syscalls_dep, image_dep, link_dep, ring_dep, workers_dep, reasons_dep, fmt_dep, json_dep, crypto_dep,
-  seccomp_dep, thread_dep]
+  seccomp_dep, thread_dep, zydis_dep]
 host_lib = static_library('omig_host', host_sources, include_directories: root_inc, dependencies: host_needs,
   cpp_pch: common_pch, cpp_args: unity_args, override_options: unity)
 host_dep = declare_dependency(link_with: host_lib, dependencies: host_needs)

@@ -7,6 +7,7 @@
 
 #include "homed/host/migrate/home_destination.h"
 #include "homed/host/process/home_room.h"
+#include "homed/host/shared/robust_words.h"
 #include "homed/host/signal/local_waits.h"
 #include "homed/host/signal/siginfo.h"
 #include "homed/host/signal/signal_relay.h"
@@ -65,6 +66,7 @@ void Visit::adopt(Arrived arrived) {
                                              image.threads.front().name, std::move(arrived.job));
   attach_signal_link(*guest, std::move(arrived.ear), arrived.links.front().thread.able, image.header.ear_excluded);
   guest->files.adopt(image, arrived.file_ids, std::move(arrived.segments));
+  guest->remote.adopt(image);
   HomeMemory& home = guest->home_memory;
   home.vmas = image.home_vmas;
   home.writes.userfaultfd = std::move(arrived.write_tracker);
@@ -114,6 +116,7 @@ void Visit::settle_with_home(Guest& guest) {
 void Visit::serve() {
   std::shared_ptr<Guest> first = processes_.guests().front();
   const std::chrono::seconds longest_absence = first->signals->link().connection().longest_absence();
+  if (!adopt_robust_words(*first)) migrator_.recall(first, kTooManyRobustWords);
   if (comes_from_home(first->header)) {
     settle_with_home(*first);
   } else {

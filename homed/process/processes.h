@@ -66,6 +66,8 @@ struct Process {
   i64 since_ms = 0;  // our clock: when it came to be where it is (0: always was)
   // The scheduler's notes.
   i64 barred_until_ms = 0;
+  i64 stays_until_ms = 0;                       // It has come home for its use of shared memory (RemoteUse).
+  u32 returns_for_sharing = 0;
   u32 images = 0;                               // of it that home was given since it left
   std::string came_home_for;                    // why it last came home by itself
   std::string refusal;                          // why it could not move when last tried

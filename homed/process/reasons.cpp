@@ -16,6 +16,7 @@
 #include "homed/process/movable.h"
 #include "homed/process/named_files.h"
 #include "homed/process/proc.h"
+#include "homed/process/remote_mappings.h"
 
 namespace omig {
 
@@ -144,9 +145,15 @@ Expected<MemoryFacts> check_memory(pid_t pid, const ReasonsQuery& query, OtherPr
     }
     return why_mapping(m, query);
   });
-  if (!reason) reason = why_named_file(pid, candidates);
   if (reason) return failure(*reason);
   if (candidates.empty()) return MemoryFacts{{}, std::move(advised)};
+  if (can_have_remote_mappings(pid)) {
+    auto chosen = choose_remote_mappings(pid, std::move(candidates), query, others);
+    if (!chosen) return failure(chosen.error());
+    return MemoryFacts{std::move(*chosen), std::move(advised)};
+  }
+  reason = why_named_file(pid, candidates);
+  if (reason) return failure(*reason);
   // A view that cannot be written belongs to a segment if another view can. If none can, it may be the reader's end of
   // memory that others write.
   std::set<std::pair<u64, u64>> files_written;  // a program may have 65,530 mappings

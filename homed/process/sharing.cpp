@@ -29,15 +29,6 @@ std::string range_of(const SharedMapping& m) {
   return text;
 }
 
-std::string described(const SharedMapping& m) {
-  return (m.writable ? "it has the shared writable mapping " : "it has the shared mapping ") + range_of(m) +
-         (m.path.empty() ? "" : " " + m.path);
-}
-
-bool has_no_name(std::string_view path) {
-  return path.ends_with(" (deleted)") || path.starts_with("[anon_shmem") || path.starts_with("/memfd:");
-}
-
 template <typename Visit>
 void for_each_mapping(std::string_view maps, const Visit& visit) {
   while (!maps.empty()) {
@@ -71,6 +62,15 @@ bool is_open_to_write(const std::string& link) {
 }
 
 }  // namespace
+
+std::string described(const SharedMapping& m) {
+  return (m.writable ? "it has the shared writable mapping " : "it has the shared mapping ") + range_of(m) +
+         (m.path.empty() ? "" : " " + m.path);
+}
+
+bool has_no_name(std::string_view path) {
+  return path.ends_with(" (deleted)") || path.starts_with("[anon_shmem") || path.starts_with("/memfd:");
+}
 
 MemoryFiles::MemoryFiles(pid_t pid) {
   // Of a system that lives in memory as a whole every library's file would be one.
@@ -213,7 +213,9 @@ std::optional<std::string> why_shared(pid_t pid, const std::vector<SharedMapping
 
 namespace {
 
+// A process that has left with remote mappings has taken along nothing that others could reach.
 std::vector<SharedMapping> shareable_mappings(pid_t pid) {
+  if (const auto anchor = read_anchor(pid); anchor && anchor->remote_use != RemoteUse::none) return {};
   const auto maps = read_text_file(proc_file(pid, "maps"), 64 << 20);
   const MemoryFiles memory(pid);
   std::vector<SharedMapping> reachable;

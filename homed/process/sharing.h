@@ -30,6 +30,7 @@ struct SharedMapping {
   u64 device = 0, inode = 0;  // as /proc/PID/maps has them
   std::string path;           // with " (deleted)", if so
   bool writable = true;       // could be made so with mprotect; false: another view of a segment, or no segment
+  bool remote = false;   // Its bytes stay at home (remote_mappings.h).
 };
 
 // Whether the file behind a mapping is memory that programs share (a memfd, a System V segment, a file in /dev/shm),
@@ -42,6 +43,10 @@ class MemoryFiles {
  private:
   std::set<u64> devices_;
 };
+
+bool has_no_name(std::string_view path);
+bool is_named_semaphore(pid_t pid, const SharedMapping& mapping);
+std::string described(const SharedMapping& mapping);  // This is the refusal of one that cannot travel.
 
 // Identity of the file behind it as stat(2) says it, which differs from what maps says on some file systems. Only what
 // bears the name is asked, for the question may never be answered (a server that is down).

@@ -50,7 +50,7 @@ cluster::Candidate candidate_of(const Daemon& d, const Process& p, i64 now) {
   c.kind = p.job.kind;
   // A shell that was seen running for its first moment is none the less one that mostly waits.
   const bool waits = c.age_ms < kShown_ms && cluster::waits_mostly(known);
-  c.movable = !waits && now >= p.barred_until_ms && p.state != 'T' && p.state != 't' &&
+  c.movable = !waits && now >= std::max(p.barred_until_ms, p.stays_until_ms) && p.state != 'T' && p.state != 't' &&
               !d.moving.contains({d.config.name, p.pid});
   return c;
 }
@@ -168,6 +168,10 @@ cluster::Explanation explanation(Daemon& d, const VisitorKey& key) {
       told.summary = cluster::summary_of_staying(c.pid, d.config.name, reason);
       told.detail += detail;
     };
+    if (const auto own = d.processes.all().find(c.pid); !c.away && own != d.processes.all().end())
+      if (const i64 left_s = (own->second.stays_until_ms - now_ms()) / 1000; left_s > 0)
+        overrule(fmt::format("it used shared memory too often while away, and is tried again in {} s", left_s),
+                 " It stays with those that share its memory.");
     const char* const stay = d.settings.stay ? "stay" : "lstay";
     if (d.settings.stay || (d.settings.lstay && !c.away))
       overrule(

@@ -39,6 +39,13 @@ enum class Where : u32 {
   returning = 3,
 };
 
+// Whether the process has last left with remote mappings (docs/internals/shared-memory.md).
+enum class RemoteUse : u32 {
+  none = 0,
+  some = 1,
+  too_often = 2,  // Its host has sent it home for the rate of its accesses.
+};
+
 struct Anchor {
   u64 magic = kAnchorMagic;
   u32 version = wire::kVersion;
@@ -56,7 +63,7 @@ struct Anchor {
   u64 engine_private[383] = {};
   // What came later stands at the end, where older engines have nothing (lib/wire/versions.h).
   u32 multipath = 0;  // its links are MPTCP, where both nodes have it
-  u32 reserved = 0;
+  RemoteUse remote_use = RemoteUse::none;
   // The state directory's usage/, with its slash. A deputy whose guest is lost creates PID.lost there before it ends.
   char loss_directory[256] = {};
 };

@@ -34,6 +34,8 @@ inline constexpr u32 kExtensible = 64, kExtensibleUnreserved = 128;
 // Of home's: it is a private mapping of a file there, but anonymous memory to the guest.
 inline constexpr u32 kFileAtHome = 256;
 inline constexpr u32 kSegment = 4;  // of shared memory that this process alone uses (homed/process/sharing.h)
+// With kSegment: of shared memory whose bytes stay at home, whoever uses it. Away it maps an empty file.
+inline constexpr u32 kRemote = 512;
 
 struct Vma {
   u64 start = 0;
@@ -55,6 +57,7 @@ struct File {
     no = 0,
     memory = 1,  // nobody can see it but through the mapping
     file = 2,    // what is written to it must be in home's file when the mapping ends
+    remote = 3,  // It stands for kRemote mappings. On the wire it is `no`, and only their flags tell.
   } segment = Segment::no;
   u64 home_device = 0, home_inode = 0;  // of a segment, as stat(2) says at home
 };

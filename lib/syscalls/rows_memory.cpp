@@ -7,7 +7,7 @@ namespace {
 
 using namespace dsl;
 
-constexpr std::string_view kShared = "Memory shared with other processes stays at home.";
+constexpr std::string_view kShared = "Shared memory is made and removed at home.";
 constexpr std::string_view kLocked = "Locked memory stays at home.";
 constexpr std::string_view kKeys = "Protection keys are not carried.";
 constexpr std::string_view kNuma = "Memory policy is a matter of home's nodes.";
@@ -39,8 +39,8 @@ constexpr Row kRows[] = {
     come_home(150, "munlock", kLocked),
     come_home(151, "mlockall", kLocked),
     come_home(152, "munlockall", kLocked),
-    local(202, "futex", restartable),
-    come_home(216, "remap_file_pages", "Only on shared file mappings, which stay at home."),
+    local(202, "futex", restartable, "At home if its word is in shared memory that has stayed there."),
+    come_home(216, "remap_file_pages", "Only on shared file mappings, which are changed at home."),
     cached(Cached::local_first,
            by(Handler::mbind, special(237, "mbind", never, {},
                                       "Local if it names no node. Else memory policy is a matter of home's nodes."))),

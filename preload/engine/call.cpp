@@ -10,6 +10,7 @@
 // thread has taken a directed signal ends as if aborted: that signal is on its way.
 #include <cstddef>
 
+#include "lib/wire/access.h"
 #include "lib/wire/describe.h"
 #include "preload/engine/state.h"
 
@@ -94,10 +95,6 @@ bool times_out(const wire::Call& call) {
          (wait[0] | wait[1]) != 0;
 }
 
-bool in_scratch(const wire::Call& call, u64 offset, u64 bytes) {
-  return offset <= call.scratch_bytes && bytes <= call.scratch_bytes - offset;
-}
-
 // An action that is set once more: the kernel would throw away what is pending where the default is to ignore it
 // (SIGCHLD), blocked or not.
 bool is_as_it_was(const SlotBlock& b, const wire::Call& call) {
@@ -110,6 +107,8 @@ bool is_as_it_was(const SlotBlock& b, const wire::Call& call) {
 
 i64 execute(SlotBlock& b, const wire::Call& call, u64 seq, u32* flags) {
   i64 ret;
+  if (call.nr == wire::kAccessCall) return access_memory(b, call);
+  if (call.nr == wire::kRobustCall) return register_robust_words(b, call.args[0], call.args[1]);
   if (is_as_it_was(b, call)) return 0;
   for (u32 tries = 0;; ++tries) {
     u32 not_run = 0;

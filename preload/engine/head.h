@@ -25,6 +25,7 @@ struct EngineHead {
   u64 wait_first;    // a thread that resumes at home in a wait for a socket polls here, see WaitFrame
   u64 home_gadget;   // another `syscall`, for movers at home: rt_sigreturn follows, with the frame that rsp names
   u64 max_threads;   // Older engines have 0 here; see max_threads_of.
+  u64 abilities;     // What a mover must know before the move (lib/wire/access.h). Older engines have 0 here.
 };
 
 constexpr u64 max_threads_of(const EngineHead& head) { return head.max_threads != 0 ? head.max_threads : kMaxSlots; }
@@ -106,6 +107,12 @@ inline constexpr u64 kSlotBigKept = 0xa000000;    // and here records that the h
 
 constexpr u64 slot_address(u32 slot) { return kSlotsAddress + slot * kSlotWindow; }
 
+// A struct robust_list_head, and the one entry of its list.
+struct RobustList {
+  u64 first, offset, pending;
+  u64 entry;
+};
+
 // First page of a slot. The mover (homed/host/migrate/depart.cpp) fills the first part before it diverts the thread.
 struct SlotBlock {
   i32 tid;
@@ -152,6 +159,8 @@ struct SlotBlock {
   u32 opened;      // records that the host has opened, as it says
   u32 attempts;    // to make the link's connection again
   u32 checked_error;  // This waits for the next reply (wire::kCallChecked).
+  u32 robust_turn;    // This says which of the two lists is registered (access.cpp).
+  RobustList robust_even, robust_odd;
 };
 static_assert(sizeof(SlotBlock) <= kSlotRest);
 

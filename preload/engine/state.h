@@ -244,6 +244,9 @@ void drop_stage();
 using Source = long (*)(SlotBlock& b, void* bytes, u64 count);
 
 // call.cpp
+inline bool in_scratch(const wire::Call& call, u64 offset, u64 bytes) {
+  return offset <= call.scratch_bytes && bytes <= call.scratch_bytes - offset;
+}
 long serve_call(SlotBlock& b, const wire::Frame& frame);
 void describe(const wire::Call& call, i64 result);  // for wire::kCallDescribes
 long carry_out_call(SlotBlock& b, const wire::Frame& frame, Source source);  // its result; no answer, no aborts
@@ -253,6 +256,10 @@ void install_abort_handler();  // the program's own action goes to abort_action
 u64 noop_handler();            // the same handler does nothing outside of the stub
 void set_action(int signal, u64 handler, u64 flags = 0);
 bool has_action(u64 signal, const wire::KernelSigaction& wanted);  // what its restorer is does not matter
+
+// access.cpp
+long access_memory(const SlotBlock& b, const wire::Call& call);  // for wire::kAccessCall
+long register_robust_words(SlotBlock& b, u64 pending, u64 held);  // for wire::kRobustCall
 
 // descriptors.cpp: a call that might close one of ours, or put another in its place. False: this one cannot.
 bool call_around_ours(const wire::Call& call, i64* ret);

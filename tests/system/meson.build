@@ -69,6 +69,7 @@ system_sources = files(
   'cache_test.cpp',
   'idle_processes_test.cpp',
   'ordinary_test.cpp',
+  'shared_test.cpp',
 )
 system_tests = executable('system_tests', system_sources, include_directories: root_inc, link_with: harness_lib,
   cpp_args: ['-DOMIG_SOURCE_DIR="' + meson.project_source_root() + '"'] + unity_args + relative_file_names,

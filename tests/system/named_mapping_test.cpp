@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// A program that can write to a named file through a mapping runs at home, where everybody else sees the same bytes.
+// A program that writes to a named file through a mapping sees the same bytes as everybody else.
 #include <gtest/gtest.h>
 
 #include "tests/system/script.h"
@@ -24,15 +24,14 @@ def mapped(name):
 )py" + script);
 }
 
-TEST(NamedMapping, KeepsAProgramHomeUntilItIsUnmapped) {
+TEST(NamedMapping, LetsAProgramLeaveAndShowsItsStoresAtOnce) {
   EXPECT_EQ(moving_itself(R"py(
 memory = mapped("data")
 print(move("node2"))
-print("data, a file that other programs can open" in json.dumps(homed({"op": "why", "pid": os.getpid()})))
-memory.close()
-print(move("node2"))
+memory[:] = b"new"
+print(subprocess.run(["cat", "data"], capture_output=True, text=True).stdout, where())
 )py"),
-            "it has a shared writable mapping of data, a file that other programs can open\nTrue\nmoved\n");
+            "moved\nnew node2\n");
 }
 
 TEST(NamedMapping, BringsAGuestHomeWhereOthersSeeItsStores) {
@@ -46,16 +45,16 @@ print(subprocess.run(["cat", "data"], capture_output=True, text=True).stdout)
             "moved\nnode1\nnew\n");
 }
 
-TEST(NamedMapping, CountsASecondNameButNotARemovedOne) {
+TEST(NamedMapping, CountsASecondName) {
   EXPECT_EQ(moving_itself(R"py(
 memory = mapped("first")
 os.link("first", "second")
 os.unlink("first")
 print(move("node2"))
-os.unlink("second")
-print(move("node2"))
+memory[:] = b"new"
+print(subprocess.run(["cat", "second"], capture_output=True, text=True).stdout, where())
 )py"),
-            "it has a shared writable mapping of first (deleted), a file that other programs can open\nmoved\n");
+            "moved\nnew node2\n");
 }
 
 // The index of the write-ahead log is such a mapping, and another connection changes it between the moves.

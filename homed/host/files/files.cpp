@@ -297,6 +297,15 @@ i32 FileCatalogue::segment(const MapsLine& line, u64 size_bytes, const Segment& 
   return index;
 }
 
+i32 FileCatalogue::remote(const MapsLine& line) {
+  constexpr u64 kNoDevice = 1ULL << 63;
+  MapsLine apart = line;
+  apart.device |= kNoDevice;
+  const i32 index = nameless(apart, 0);
+  own_contents().files[static_cast<size_t>(index)].segment = image::File::Segment::remote;
+  return index;
+}
+
 const image::File* FileCatalogue::find(FileId id) const {
   const auto known = contents().by_id.find(id);
   return known == contents().by_id.end() ? nullptr : &files()[static_cast<size_t>(known->second)];

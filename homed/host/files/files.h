@@ -72,6 +72,8 @@ class FileCatalogue {
   const image::File* find(FileId id) const;  // nullptr: not known
   // A segment's file: as nameless(), and marked as what it is.
   i32 segment(const MapsLine& line, u64 size_bytes, const Segment& segment);
+  // The empty file that stands for a remote mapping. A private mapping of the same file has an entry of its own.
+  i32 remote(const MapsLine& line);
   // A file without a name that could be opened (unlinked, a memfd): nobody's copy will do. At least so large.
   i32 nameless(const MapsLine& line, u64 size_bytes);
 

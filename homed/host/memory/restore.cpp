@@ -26,6 +26,8 @@
 #include "homed/host/process/usage.h"
 #include "homed/host/ptrace/proc.h"
 #include "homed/host/sandbox/cell_fds.h"
+#include "homed/host/shared/sharing_filter.h"
+#include "homed/host/shared/trampoline.h"
 #include "lib/abi/membarrier.h"
 #include "lib/abi/userfaultfd.h"
 #include "lib/base/scheduling.h"
@@ -218,7 +220,8 @@ void Restore::place(const image::Image& image, const std::vector<FilePlace>& fil
     // Nobody could write shipped pages into a shared mapping that is read-only: that one is memory here.
     const bool shared = (v.flags & (image::kSharedReadOnly | image::kSegment)) != 0;
     const FilePlace place = v.kind == image::VmaKind::file ? files[static_cast<size_t>(v.file)] : FilePlace::none;
-    if (place == FilePlace::there || place == FilePlace::segment || (place == FilePlace::empty && !shared)) {
+    if (place == FilePlace::there || place == FilePlace::segment || place == FilePlace::remote ||
+        (place == FilePlace::empty && !shared)) {
       const u64 sharing = shared ? MAP_SHARED : MAP_PRIVATE;
       ops.push_back(op(SYS_mmap, v.start, v.bytes(), v.prot, sharing | MAP_FIXED, static_cast<u64>(kCellFiles + v.file),
                        v.offset));
@@ -252,6 +255,8 @@ void Restore::place(const image::Image& image, const std::vector<FilePlace>& fil
     for (const Advice& a : kAdvices)
       if ((v.flags & a.flag) != 0) ops.push_back(op(SYS_madvise, v.start, v.bytes(), a.on));
   }
+  if (std::ranges::count(files, FilePlace::remote) != 0)
+    ops.push_back(op(SYS_mmap, kTrampoline, kPageSize, PROT_READ | PROT_WRITE | PROT_EXEC, kMapFlags, ~0ull, 0));
   // PR_SET_MM_MAP (struct prctl_mm_map): brk, arguments, environment, auxv.
   struct {
     image::MmMap mm;
@@ -385,8 +390,9 @@ void Restore::register_threads(const image::Image& image, const std::map<i32, pi
   }
 }
 
-Fd Restore::install_filter() {
-  const std::vector<sock_filter>& program = filter_program();
+Fd Restore::install_filter(const image::Image& image) {
+  std::vector<sock_filter> program = SharingFilter(image.vmas).program();
+  program.insert(program.end(), filter_program().begin(), filter_program().end());
   struct {
     u16 length;
     u8 padding[6];

@@ -16,8 +16,8 @@
 namespace omig::host {
 
 // What a guest's room has of a file: the same content, an empty one of its size that will be filled, a segment's memfd,
-// or nothing.
-enum class FilePlace { there, empty, segment, none };
+// the empty file of remote mappings, or nothing.
+enum class FilePlace { there, empty, segment, none, remote };
 
 class Restore {
  public:
@@ -41,7 +41,7 @@ class Restore {
   // Kernel registrations of every thread and the process' signal actions; `image.threads` must be complete by now.
   void register_threads(const image::Image& image, const std::map<i32, pid_t>& tids);
   // Drops the last privileges and installs the filter in all threads; returns the listener.
-  Fd install_filter();
+  Fd install_filter(const image::Image& image);
   // Registers, extended state, mask and rseq of every thread; the next PTRACE_CONT runs the program.
   void load_registers(const image::Image& image, const std::map<i32, pid_t>& tids);
   // Last of all. Nothing, if the program has its own.

@@ -27,7 +27,7 @@ SegmentHashes hashes_of(const Segments& segments);
 
 // A view of a segment by which home's process could write it, whatever its protection is now.
 inline bool is_writable_view(const image::Vma& v) {
-  return (v.flags & (image::kSegment | image::kSharedReadOnly)) == image::kSegment;
+  return (v.flags & (image::kSegment | image::kSharedReadOnly | image::kRemote)) == image::kSegment;
 }
 
 // Reads bytes of the segment that `vma` views, from `offset` of it on. How many could be read; 0: none.

@@ -71,6 +71,11 @@ bool segment_view(pid_t pid, const MapsLine& line, int mem, FileCatalogue* files
   vma->kind = image::VmaKind::file;
   vma->offset = line.offset;
   if (at_home != shared.end()) {
+    if (at_home->remote) {
+      vma->file = files->remote(line);
+      vma->flags |= image::kRemote;
+      return true;
+    }
     const auto segment = segment_of(pid, *at_home);
     if (!segment) return false;
     vma->file = files->segment(line, line.offset + readable_bytes(mem, line), *segment);
@@ -78,6 +83,7 @@ bool segment_view(pid_t pid, const MapsLine& line, int mem, FileCatalogue* files
     return true;
   }
   if (known != nullptr && known->segment != image::File::Segment::no) {
+    if (known->segment == image::File::Segment::remote) vma->flags |= image::kRemote;
     vma->file = files->nameless(line, 0);
     return true;
   }
@@ -156,8 +162,10 @@ Mappings mappings_from(pid_t pid, std::vector<MapsLine> lines, FileCatalogue* fi
 
 nlohmann::json files_to_json(std::span<const image::File> files) {
   nlohmann::json list = nlohmann::json::array();
-  for (const image::File& f : files)
-    list.push_back({f.path, f.size_bytes, f.sha256_hex, static_cast<u32>(f.segment), f.home_device, f.home_inode});
+  for (const image::File& f : files) {
+    const u32 segment = f.segment == image::File::Segment::remote ? 0 : static_cast<u32>(f.segment);
+    list.push_back({f.path, f.size_bytes, f.sha256_hex, segment, f.home_device, f.home_inode});
+  }
   return list;
 }
 
@@ -218,6 +226,7 @@ bool sane(const std::vector<image::Vma>& vmas, size_t files) {
     const bool aligned = (v.start | v.end | v.offset) % kPageSize == 0;
     const bool ours = v.start < kEngineEnd && v.end > kEngineBase;
     const bool file_ok = v.kind != image::VmaKind::file || (v.file >= 0 && static_cast<size_t>(v.file) < files);
+    if ((v.flags & image::kRemote) != 0 && v.kind != image::VmaKind::file) return false;
     if (!aligned || v.start < last_end || v.start >= v.end || v.end > (1ull << 47) || ours || !file_ok) return false;
     last_end = v.end;
   }

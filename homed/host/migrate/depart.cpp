@@ -343,7 +343,7 @@ class NativeSource final : public MoveSource {
     image.files = files_.files();
     std::vector<FileIdentity> segments;
     for (const image::File& f : image.files) {
-      if (f.segment != image::File::Segment::no)
+      if (f.segment != image::File::Segment::no && f.segment != image::File::Segment::remote)
         segments.push_back({f.home_device, f.home_inode, name_of_file(f.path)});
     }
     if (!segments.empty()) image.segment_fds = descriptors_of(options_.pid, segments);
@@ -402,6 +402,7 @@ class NativeSource final : public MoveSource {
     anchor.host_port = route.at.port;
     anchor.patience_s = options_.patience_s;
     anchor.multipath = options_.multipath ? 1 : 0;
+    if (std::ranges::any_of(facts_.shared, &SharedMapping::remote)) anchor.remote_use = RemoteUse::some;
     if (const std::string usage = options_.state_dir + "/usage/"; usage.size() < sizeof anchor.loss_directory)
       usage.copy(anchor.loss_directory, usage.size());
     memcpy(anchor.token, route.token.data(), sizeof anchor.token);

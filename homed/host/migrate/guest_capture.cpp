@@ -46,8 +46,7 @@ void normalise_call(GuestThread& thread, image::Thread* captured) {
   const long result = static_cast<long>(stop.rax);
   const bool is_ours = static_cast<long>(stop.orig_rax) < 0
                            ? stop.rip == restart.reissue_rip
-                           : result <= kRestartSys && result >= kRestartBlock &&
-                                 syscalls::notified(static_cast<u32>(stop.orig_rax), arguments_of(stop).data());
+                           : result <= kRestartSys && result >= kRestartBlock && thread.is_notified(stop.orig_rax, stop);
   if (restart.cut.local && stop.rip != restart.reissue_rip) restart.cut = {};
   normalise_restart(thread.tid, captured, false);
   if (is_ours) {

@@ -61,7 +61,7 @@ Expected<> HomeDestination::commit(MoveSource& /*source*/) {
 Expected<> send_image_home(GuestSource& source, const Snapshot& snapshot, PageStatistics* sent) {
   Guest& guest = source.guest();
   if (!snapshot.image.pending.empty()) return failure("signals wait for it");
-  if (!guest.files.segments().empty()) return failure("it shares memory");
+  if (!guest.files.segments().empty() || !guest.remote.is_empty()) return failure("it shares memory");
   if (snapshot.image.extras.has_timers()) return failure("it has timers of CPU time or for single threads");
   guest.held_files.note_image();
   Homecoming homecoming(guest, source.threads(), snapshot.image);

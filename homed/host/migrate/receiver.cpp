@@ -109,6 +109,7 @@ Expected<> Receiver::welcome() {
     return failure("malformed move request");
   if (auto room = check_room_for(*offer, arrived_.image.files.size(), visit_.facts().node); !room) return room;
   threads_ = field<u32>(*offer, "threads", 1);
+  welcome_.remote_memory = true;
   welcome_.extras = field(*offer, "extras", false);
   Expected<> ready = check_no_named_segments(request_.pid, arrived_.image.files).and_then([&] { return find_files(); });
   std::vector<int> fds;
@@ -149,7 +150,10 @@ Expected<> Receiver::find_files() {
 // A copy has only what is mapped of its file, and ends behind that: a fault is better than zeros that are not the
 // file's.
 Expected<std::vector<FilePlace>> Receiver::place_files() {
-  const image::Image& image = arrived_.image;
+  image::Image& image = arrived_.image;
+  for (const image::Vma& vma : image.vmas)
+    if ((vma.flags & image::kRemote) != 0)
+      image.files[static_cast<size_t>(vma.file)].segment = image::File::Segment::remote;
   std::vector<u64> ends(files_.size(), 0);
   for (const image::Vma& vma : image.vmas)
     if (const auto i = static_cast<size_t>(vma.file); vma.kind == image::VmaKind::file)
@@ -158,6 +162,9 @@ Expected<std::vector<FilePlace>> Receiver::place_files() {
   for (size_t i = 0; i < files_.size(); ++i) {
     if (welcome_.files_there[i]) {
       places.push_back(FilePlace::there);
+    } else if (image.files[i].segment == image::File::Segment::remote) {
+      if (!files_[i]) return failure("the target cannot allocate its shared memory");
+      places.push_back(FilePlace::remote);
     } else if (image.files[i].segment != image::File::Segment::no) {
       if (!files_[i]) return failure("the target cannot allocate its shared memory");
       arrived_.segments[static_cast<i32>(i)] = std::move(files_[i]);
@@ -246,8 +253,9 @@ Expected<> Receiver::take_links() {
 Expected<> Receiver::commit() {
   if (Expected<> linked = take_links(); !linked) return linked;
   const image::Image& image = arrived_.image;
+  if (has_thread_state_in_remote_memory(image)) return failure("one of its threads has its stack in shared memory");
   restore_.register_threads(image, arrived_.tids);
-  arrived_.listener = restore_.install_filter();
+  arrived_.listener = restore_.install_filter(image);
   restore_.load_registers(image, arrived_.tids);
   restore_.end_first_thread(image, arrived_.listener);
   fault_point("arrive-before-commit");

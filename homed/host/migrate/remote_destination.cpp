@@ -162,6 +162,9 @@ Expected<> RemoteDestination::negotiate(const Offer& offer) {
     return failure(
         ErrorCode::unfit_for_program,
         fmt::format("it has {} threads, and {} takes at most {}; upgrade omig there", threads_, to_.node, kMaxSlots));
+  if (!welcome_.remote_memory && std::ranges::count(files, image::File::Segment::remote, &image::File::segment) != 0)
+    return failure(ErrorCode::unfit_for_program,
+                   fmt::format("{} cannot serve its shared memory; upgrade omig there", to_.node));
   return check_missing_files(files, offer.vmas);
 }
 

@@ -140,6 +140,7 @@ Json Welcome::to_json() const {
   if (token) json["token"] = hex_encode(token->data(), token->size());
   if (keeps) json["keeps"] = true;
   if (extras) json["extras"] = true;
+  if (remote_memory) json["remote_memory"] = true;
   return json;
 }
 
@@ -152,6 +153,7 @@ std::optional<Welcome> Welcome::from_json(const Json& json, size_t files) {
   welcome.files_there.resize(files);
   welcome.keeps = field(json, "keeps", false);
   welcome.extras = field(json, "extras", false);
+  welcome.remote_memory = field(json, "remote_memory", false);
   if (json.contains("token") &&
       !hex_decode(text_field(json, "token"), welcome.token.emplace().data(), wire::kTokenBytes))
     return std::nullopt;

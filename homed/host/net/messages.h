@@ -68,6 +68,7 @@ struct Welcome {
   std::optional<std::array<u8, wire::kTokenBytes>> token{};  // of and for older nodes
   bool keeps = false;  // The connection stays open after the commit, and links may come before the target is ready.
   bool extras = false;  // The image's extras are to follow it, as the offer has proposed.
+  bool remote_memory = false;  // It serves image::kRemote mappings.
 
   nlohmann::json to_json() const;
   // `files`: how many were offered. Nothing: it is malformed.

@@ -10,6 +10,7 @@
 #include "homed/host/process/home_watch.h"
 #include "homed/host/process/memory_use.h"
 #include "homed/host/process/visit_context.h"
+#include "homed/host/shared/remote_memory.h"
 #include "homed/host/signal/guest_timers.h"
 
 namespace omig::host {
@@ -93,6 +94,7 @@ class Guest final : public DeputyLink::Owner, public std::enable_shared_from_thi
   HeldFiles held_files{*this};
   HomeWatch home_watch{*this};
   HomeMemory home_memory;
+  RemoteMemory remote;
   Protection protection;
   std::shared_ptr<SignalRelay> signals;
   GuestCounters calls;

@@ -38,10 +38,17 @@ bool GuestThread::has_signal_for_poll() const {
   return now && ((now->pending | now->shared_pending) & ~*mask) != 0;
 }
 
+bool GuestThread::is_notified(u64 nr, const user_regs_struct& regs) const {
+  const auto number = static_cast<u32>(nr);
+  const std::array<u64, 6> args = arguments_of(regs);
+  if (syscalls::notified(number, args.data())) return true;
+  return guest->remote.filter().traps(number, args) && !(restart.waits_here && is_futex_wait(number, args));
+}
+
 void GuestThread::will_reissue(CutCall cut, const user_regs_struct& rewound) {
   if (cut.how == wire::CutShort::no) return;
   restart.cut = cut;
-  restart.cut.local = !syscalls::notified(static_cast<u32>(rewound.rax), arguments_of(rewound).data());
+  restart.cut.local = !is_notified(rewound.rax, rewound);
   restart.reissue_rip = rewound.rip;
 }
 

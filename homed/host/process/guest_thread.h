@@ -95,6 +95,7 @@ struct RestartState {
   u64 mask_address = 0;
   std::array<u64, 4> wait_call{};  // The next call with this number and these arguments waits for the rest only.
   bool tried_home = false;         // The last call has sent the process home for want of memory there.
+  bool waits_here = false;         // Its last trapped call was a futex wait that the guest's kernel executes.
   // A freeze reads these two while the thread runs.
   std::atomic<u64> wait_deadline_ns = 0;  // This is on CLOCK_MONOTONIC here; 0 means none.
   std::atomic<bool> at_home = false;      // Its restart_syscall finishes a sleep that began at home.
@@ -158,6 +159,7 @@ class GuestThread : public std::enable_shared_from_this<GuestThread> {
   RestartState restart;
   TraceState trace;
   CpuMeter cpu;
+  std::array<u64, 2> robust_words{};  // Its deputy has registered these (shared/robust_words.h).
   std::atomic<bool> signal_queued = false;  // A signal for this thread alone may still be pending.
 
   // The system-call server uses these.
@@ -177,6 +179,8 @@ class GuestThread : public std::enable_shared_from_this<GuestThread> {
   std::optional<SignalMasks> masks() const { return read_masks(status_.get()); }
   // Returns true if a signal is pending that the mask of its ppoll lets in.
   bool has_signal_for_poll() const;
+  // Returns true if the host, and not the guest's kernel, is the one that has interrupted such a call.
+  bool is_notified(u64 nr, const user_regs_struct& regs) const;
   void will_reissue(CutCall cut, const user_regs_struct& rewound);
 
   // The kernel orders the turns of the server and the tracer. These two tell the language.

@@ -28,6 +28,8 @@ constexpr long kNtX86Xstate = 0x202;
 
 long ptrace_raw(long request, pid_t tid, u64 addr, void* data) { return syscall(SYS_ptrace, request, tid, addr, data); }
 
+}  // namespace
+
 // Waits for the next stop of exactly this thread. -1: it died, and whoever collects the dead will find it.
 //
 // Only for a stop: the end of a process' first thread is not told before its tracer has collected all others, so who
@@ -46,8 +48,6 @@ int wait_stop(pid_t tid) {
   }
   return info.si_status << 8 | 0x7f;  // as waitpid has it
 }
-
-}  // namespace
 
 bool get_registers(pid_t tid, user_regs_struct* regs) {
   iovec io{regs, sizeof *regs};

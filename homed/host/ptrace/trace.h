@@ -31,6 +31,9 @@ bool finish_write_here(pid_t pid, u64 finish_write, const image::Thread& thread,
 // The engine's own code is running in it: a moment after coming home its frame is still in use.
 bool in_engine(const user_regs_struct& regs);
 
+// Waits for the next stop of exactly this thread, and returns its status, or -1 if it has died.
+int wait_stop(pid_t tid);
+
 bool set_registers(pid_t tid, const user_regs_struct& regs);
 bool get_registers(pid_t tid, user_regs_struct* regs);
 bool set_xsave(pid_t tid, const image::Thread& thread);

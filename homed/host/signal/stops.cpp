@@ -6,6 +6,7 @@
 #include <sys/syscall.h>
 
 #include "homed/host/sandbox/listener.h"
+#include "homed/host/shared/access_fault.h"
 #include "homed/host/signal/local_waits.h"
 #include "homed/host/signal/siginfo.h"
 #include "homed/host/signal/signal_relay.h"
@@ -43,7 +44,7 @@ class Delivery {
              regs.rip == restart_.reissue_rip)
       interrupt_reissued_call(regs);
     else if (static_cast<long>(regs.rax) == kRestartSys && static_cast<long>(regs.orig_rax) >= 0 &&
-             syscalls::notified(static_cast<u32>(regs.orig_rax), arguments_of(regs).data()))
+             thread_.is_notified(regs.orig_rax, regs))
       settle_forwarded_call(regs);
     if (std::exchange(restart_.eintr_ok, false)) restart_.cut = {};                    // The call is over.
     if (restart_.wait_deadline_ns != 0 && is_caught()) restart_.wait_deadline_ns = 0;  // Its next wait is a new one.
@@ -157,6 +158,7 @@ void on_event_stop(GuestThread& thread, int signal) {
     set_registers(thread.tid, trace.saved_regs);  // Its ppoll is issued again.
   }
   if (guest.freezing) {
+    if (has_pending_access_fault(thread)) return thread.resume();  // It stops for that at once, and stays there.
     trace.frozen = true;
     return;
   }
@@ -198,6 +200,7 @@ void on_signal_stop(GuestThread& thread, int signal) {
   guest.signals->await_batch();
   siginfo_t info{};
   const bool known = ptrace(PTRACE_GETSIGINFO, thread.tid, 0, &info) == 0;
+  if (known && take_access_fault(thread, info)) return;
   const bool internal = known && is_internal(info);
   if (known && decode_siginfo(&info)) ptrace(PTRACE_SETSIGINFO, thread.tid, 0, &info);
   restore_wait_argument(thread);

@@ -340,6 +340,7 @@ std::shared_ptr<Guest> Births::make_guest(Guest& parent, pid_t child, Birth& bir
     if ((vma.flags & image::kDontFork) == 0) guest->home_memory.vmas.push_back(vma);
   }
   guest->held_files.inherit(parent.held_files);
+  guest->remote.inherit(parent.remote);
   return guest;
 }
 

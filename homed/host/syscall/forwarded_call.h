@@ -15,6 +15,7 @@ class ForwardedCall {
   // Copies the call's input and marks the thread as in the call. Verdict::forward() means that the message is ready.
   Verdict prepare();
   std::span<const u8> message() const { return call_.message; }
+  const std::vector<syscalls::Prepared::Piece>& outputs() const { return call_.pieces; }
   // Returns true if the caller must wait for the reply by conclude(), because that wait has a limit.
   bool has_deadline() const { return deadline_ns_ != 0; }
   // After the message has been sent: takes the reply and writes its output. It can be called again after

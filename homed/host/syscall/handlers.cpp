@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "homed/host/syscall/handlers.h"
 
+#include "homed/host/shared/shared_calls.h"
 #include "homed/host/syscall/cached_calls.h"
 
 namespace omig::host {
@@ -43,6 +44,8 @@ Handlers handlers_of(syscalls::Handler handler) {
 }
 
 Verdict dispatch(Request& request) {
+  if (request.guest().remote.filter().is_on())
+    if (std::optional<Verdict> verdict = guard_remote_memory(request)) return *verdict;
   switch (request.row.route) {
     case syscalls::Route::come_home: return Verdict::go_home("it needs " + std::string(request.row.name));
     case syscalls::Route::absent: return Verdict::answer(-ENOSYS);

@@ -5,6 +5,7 @@
 #include <poll.h>
 
 #include "homed/host/process/process_table.h"
+#include "homed/host/shared/shared_calls.h"
 #include "homed/host/syscall/forwarded_call.h"
 
 namespace omig::host {
@@ -12,11 +13,12 @@ namespace omig::host {
 // One thread at a time works on it.
 struct SyscallServer::Call {
   Call(std::shared_ptr<void> owner, std::shared_ptr<GuestThread> of, const seccomp_notif& notification,
-       const syscalls::Row& row)
+       const syscalls::Row& table_row)
       : visit(std::move(owner)),
         thread(std::move(of)),
         id(notification.id),
-        memory(thread->tid),
+        memory(*thread),
+        row(row_for_remote_memory(*thread->guest, table_row, notification.data)),
         request{row, {}, *thread, thread->deputy, memory} {
     std::ranges::copy(notification.data.args, request.args.begin());
   }
@@ -43,7 +45,8 @@ struct SyscallServer::Call {
   const u64 id;
   const u64 seq_before = thread->deputy.last_seq();
   const SteadyClock::time_point began = SteadyClock::now();
-  GuestMemory memory;
+  GuardedMemory memory;
+  const syscalls::Row row;
   Request request;
   std::optional<ForwardedCall> forwarded;
   std::vector<u8> record;
@@ -63,7 +66,7 @@ void SyscallServer::begin(const seccomp_notif& notification) {
   thread->take_over();
   RestartState& restart = thread->restart;
   if (restart.cut.local) restart.cut = {};
-  restart.eintr_ok = false;
+  restart.eintr_ok = restart.waits_here = false;
   thread->call.set_mask(std::nullopt);
   thread->mapped_copy.reset();
   thread->guest->home_watch.note_call();
@@ -76,7 +79,7 @@ void SyscallServer::begin(const seccomp_notif& notification) {
 
 void SyscallServer::decide(const CallPtr& call) {
   if (call->request.may_block) call->thread->call.begin();
-  Verdict verdict = dispatch(call->request);
+  Verdict verdict = call->memory.review(dispatch(call->request));
   if (verdict.kind == Verdict::Kind::needs_worker) return on_worker(call, &SyscallServer::decide);
   const CutCall cut = std::exchange(call->thread->restart.cut, {});
   if (verdict.kind != Verdict::Kind::forward) return carry_out(call, std::move(verdict), nullptr);
@@ -85,7 +88,7 @@ void SyscallServer::decide(const CallPtr& call) {
 }
 
 void SyscallServer::prepare(const CallPtr& call) {
-  Verdict verdict = call->forwarded->prepare();
+  Verdict verdict = call->memory.review(call->forwarded->prepare(), &call->forwarded->outputs());
   if (verdict.kind != Verdict::Kind::forward) return carry_out(call, std::move(verdict), &SyscallServer::prepare);
   const bool fits_loop = !call->forwarded->has_deadline() && call->forwarded->message().size() <= wire::kMaxRecord;
   if (!call->request.may_block)

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Anonymous memory shared with a child: such a program stays home (the table says so), and works.
+// Anonymous memory shared with a child: both see the same bytes, wherever they are.
 #include <sys/mman.h>
 
 #include "tests/programs/program.h"

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Memory that a program can only read, while another process writes to it: a file in /dev/shm, a memfd, a System V
-// segment. Such a program stays home (the table says so), and goes on seeing what is written.
+// segment. Such a program goes on seeing what is written.
 #include <poll.h>
 #include <sys/mman.h>
 #include <sys/shm.h>

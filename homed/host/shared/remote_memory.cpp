@@ -1,0 +1,109 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "homed/host/shared/remote_memory.h"
+
+#include <fmt/format.h>
+
+#include <algorithm>
+#include <csignal>
+
+namespace omig::host {
+
+void RemoteMemory::adopt(const image::Image& image) {
+  filter_ = SharingFilter(image.vmas);
+  bus_action_ = image.header.actions[SIGBUS - 1];
+  for (const image::Vma& vma : image.vmas)
+    if ((vma.flags & image::kRemote) != 0)
+      views_.push_back(
+          {vma.start, vma.end, (vma.flags & image::kDontFork) == 0, image.files[static_cast<size_t>(vma.file)].path});
+}
+
+void RemoteMemory::inherit(const RemoteMemory& parent) {
+  const std::lock_guard lock(parent.mutex_);
+  filter_ = parent.filter_;
+  bus_action_ = parent.bus_action_;
+  std::ranges::copy_if(parent.views_, std::back_inserter(views_), &View::is_inherited);
+}
+
+bool RemoteMemory::is_empty() const {
+  const std::lock_guard lock(mutex_);
+  return views_.empty();
+}
+
+std::vector<RemoteMemory::Extent> RemoteMemory::parts_of(u64 address, u64 bytes) const {
+  std::vector<Extent> parts;
+  if (!filter_.is_on() || bytes == 0) return parts;
+  const u64 end = address + std::min(bytes, ~address);
+  const std::lock_guard lock(mutex_);
+  for (auto view = std::ranges::upper_bound(views_, address, {}, &View::end); view != views_.end() && view->start < end;
+       ++view) {
+    if (parts.empty() || parts.back().end != view->start) parts.push_back({std::max(view->start, address)});
+    parts.back().end = std::min(view->end, end);
+  }
+  return parts;
+}
+
+bool RemoteMemory::covers(u64 address, u64 bytes) const {
+  const std::vector<Extent> parts = parts_of(address, bytes);
+  return parts.size() == 1 && parts.front().end - parts.front().start == bytes;
+}
+
+u64 RemoteMemory::alike_bytes(u64 address, u64 bytes) const {
+  const std::vector<Extent> parts = parts_of(address, bytes);
+  if (parts.empty()) return bytes;
+  return (parts.front().start == address ? parts.front().end : parts.front().start) - address;
+}
+
+void RemoteMemory::remove(Extent extent) {
+  const std::lock_guard lock(mutex_);
+  std::vector<View> left;
+  for (const View& view : views_) {
+    if (view.start < extent.start)
+      left.push_back({view.start, std::min(view.end, extent.start), view.is_inherited, view.path});
+    if (view.end > extent.end) left.push_back({std::max(view.start, extent.end), view.end, view.is_inherited, view.path});
+  }
+  views_ = std::move(left);
+}
+
+wire::KernelSigaction RemoteMemory::bus_action() const {
+  const std::lock_guard lock(mutex_);
+  return bus_action_;
+}
+
+void RemoteMemory::set_bus_action(const wire::KernelSigaction& action) {
+  const std::lock_guard lock(mutex_);
+  bus_action_ = action;
+}
+
+// A guest may spend a quarter of its time on accesses. The count keeps one stall of the network from sending it home.
+std::optional<std::string> RemoteMemory::count_access(u64 address, Clock::time_point began) {
+  constexpr int kShareOfTime = 4;
+  constexpr std::chrono::milliseconds kMostExcess{150};
+  constexpr u64 kLeastAccesses = 200;
+  const std::lock_guard lock(mutex_);
+  const Clock::time_point now = Clock::now();
+  burst_.excess -= (now - burst_.last) / kShareOfTime;
+  if (burst_.excess + (now - began) / kShareOfTime <= Clock::duration()) burst_ = {.since = began};
+  burst_.excess = std::min<Clock::duration>(burst_.excess + (now - began), 2 * kMostExcess);
+  burst_.last = now;
+  if (++burst_.accesses < kLeastAccesses || burst_.excess < kMostExcess) return std::nullopt;
+  const Burst ended = std::exchange(burst_, {});
+  const auto view = std::ranges::upper_bound(views_, address, {}, &View::end);
+  // The anchor has room for 95 characters, and the end of a path says most.
+  constexpr size_t kMostPath = 50;
+  std::string path = view != views_.end() ? view->path : "";
+  if (path.size() > kMostPath) path = "..." + path.substr(path.size() - kMostPath + 3);
+  const double rate = static_cast<double>(ended.accesses) / std::chrono::duration<double>(now - ended.since).count();
+  return fmt::format("it used shared memory {:.0f} times a second: {}", rate, path);
+}
+
+bool has_thread_state_in_remote_memory(const image::Image& image) {
+  RemoteMemory remote;
+  remote.adopt(image);
+  return std::ranges::any_of(image.threads, [&](const image::Thread& thread) {
+    return remote.touches(thread.regs.rsp - 1, 1) || remote.touches(thread.altstack_sp, thread.altstack_bytes) ||
+           remote.touches(thread.clear_child_tid, 1) || remote.touches(thread.robust_list, 1) ||
+           remote.touches(thread.rseq, 1);
+  });
+}
+
+}  // namespace omig::host

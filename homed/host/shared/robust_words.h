@@ -1,0 +1,20 @@
+// SPDX-License-Identifier: Apache-2.0
+// Robust mutexes in remote memory. The guest's kernel cannot reach them when their owner dies, and may have died with
+// it. So the deputy's thread, which has the same id, registers their futex words with home's kernel
+// (wire::kRobustCall). It has room for two. Whoever the thread stands still for may call these functions.
+#pragma once
+
+#include "homed/host/process/guest.h"
+
+namespace omig::host {
+
+inline constexpr const char* kTooManyRobustWords = "it holds more than two robust mutexes in shared memory";
+
+// Registers what the threads of a guest hold when it arrives. Returns false if there is no room.
+bool adopt_robust_words(Guest& guest);
+
+// Registers the mutex that the thread is about to lock or unlock, and forgets all once it holds none. This comes before
+// each of its accesses. Returns false if there is no room.
+bool follow_robust_words(GuestThread& thread);
+
+}  // namespace omig::host

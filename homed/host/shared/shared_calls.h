@@ -1,0 +1,39 @@
+// SPDX-License-Identifier: Apache-2.0
+// System calls that involve remote memory. Home has it at the same addresses, so a futex or a buffer there is passed on
+// as a number. A call that cannot be served in this way sends the process home before it has had any effect.
+#pragma once
+
+#include <linux/seccomp.h>
+
+#include "homed/host/syscall/request.h"
+
+namespace omig::host {
+
+// Returns the row by which the call is served: that of the table, or one that passes remote addresses on.
+syscalls::Row row_for_remote_memory(const Guest& guest, const syscalls::Row& row, const seccomp_data& call);
+
+// This comes first for every call of a guest that has arrived with remote mappings. It returns nothing if the call is
+// to be dispatched as usual.
+std::optional<Verdict> guard_remote_memory(Request& request);
+
+// A guest's memory as one call sees it. It notes pointers to remote memory that were hidden in a structure.
+class GuardedMemory final : public syscalls::Memory {
+ public:
+  explicit GuardedMemory(const GuestThread& thread) : memory_(thread.tid), remote_(thread.guest->remote) {}
+
+  bool read(GuestAddr from, void* to, u64 bytes) override { return is_here(from, bytes) && memory_.read(from, to, bytes); }
+  bool write(GuestAddr to, const void* from, u64 bytes) override {
+    return is_here(to, bytes) && memory_.write(to, from, bytes);
+  }
+  // Returns the verdict, or one that sends the process home if the call has needed remote memory or will write there.
+  Verdict review(Verdict verdict, const std::vector<syscalls::Prepared::Piece>* outputs = nullptr);
+
+ private:
+  bool is_here(GuestAddr address, u64 bytes);
+
+  GuestMemory memory_;
+  const RemoteMemory& remote_;
+  bool needs_remote_ = false;
+};
+
+}  // namespace omig::host
