@@ -102,6 +102,7 @@ host_sources = files(
   'shared/shared_calls.cpp',
   'shared/sharing_filter.cpp',
   'shared/trampoline.cpp',
+  'shared/shared_copies.cpp',
 )
 host_needs = [cluster_dep, syscalls_dep, image_dep, link_dep, ring_dep, workers_dep, reasons_dep, fmt_dep, json_dep, crypto_dep,
   seccomp_dep, thread_dep, zydis_dep]

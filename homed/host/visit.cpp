@@ -8,6 +8,7 @@
 #include "homed/host/migrate/home_destination.h"
 #include "homed/host/process/home_room.h"
 #include "homed/host/shared/robust_words.h"
+#include "homed/host/shared/shared_calls.h"
 #include "homed/host/signal/local_waits.h"
 #include "homed/host/signal/siginfo.h"
 #include "homed/host/signal/signal_relay.h"
@@ -67,6 +68,7 @@ void Visit::adopt(Arrived arrived) {
   attach_signal_link(*guest, std::move(arrived.ear), arrived.links.front().thread.able, image.header.ear_excluded);
   guest->files.adopt(image, arrived.file_ids, std::move(arrived.segments));
   guest->remote.adopt(image);
+  guest->shared_copies.adopt(image);
   HomeMemory& home = guest->home_memory;
   home.vmas = image.home_vmas;
   home.writes.userfaultfd = std::move(arrived.write_tracker);
@@ -159,7 +161,7 @@ void Visit::on_stop(pid_t tid, int status) {
   switch (const int event = status >> 16) {
     case PTRACE_EVENT_STOP: return on_event_stop(*thread, signal);
     case PTRACE_EVENT_SECCOMP:
-      if (!get_registers(tid, &regs)) return;
+      if (!get_registers(tid, &regs) || take_traced_call(*thread, regs)) return;
       return regs.orig_rax == SYS_rt_sigtimedwait ? on_sigtimedwait(*thread, regs)
                                                   : births_.on_seccomp_stop(*thread, regs);
     case PTRACE_EVENT_CLONE:

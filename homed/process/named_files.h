@@ -4,12 +4,19 @@
 // JVM writes.
 #pragma once
 
+#include <sys/stat.h>
+
 #include "homed/process/sharing.h"
 
 namespace omig {
 
 // Returns true if `path` is where the JVM with this pid keeps its performance counters.
 bool is_jvm_counters(pid_t pid, std::string_view path);
+
+// Packages replace their files, and do not write to them. So a read-only shared mapping of one is as good as a copy.
+bool is_installed_file(std::string_view path);
+// A file that has been written within the last minute may well be written again.
+bool has_just_changed(const struct stat& status);
 
 // Says why one of these mappings keeps `pid` at home whoever else uses it: it can write to a file that has a name.
 std::optional<std::string> why_named_file(pid_t pid, const std::vector<SharedMapping>& mappings);

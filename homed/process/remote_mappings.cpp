@@ -18,31 +18,25 @@ namespace omig {
 namespace {
 
 enum class Treatment {
-  installed,  // It is copied. Packages replace their files, and do not write to them.
+  installed,  // It is copied.
   settled,    // It is copied, unless the process talks to others through memory, as a database's reader does.
   own,        // It is a segment if nobody else uses it.
   findable,   // It is the same, but others may come by at any time and find the outdated bytes.
   remote,
 };
 
-bool is_installed(std::string_view path) {
-  constexpr std::array<std::string_view, 6> kFolders{"/usr/", "/lib/", "/lib64/", "/etc/", "/var/cache/", "/nix/store/"};
-  return std::ranges::any_of(kFolders, [&](std::string_view folder) { return path.starts_with(folder); });
-}
-
 bool may_be_written_soon(pid_t pid, const SharedMapping& mapping) {
-  constexpr time_t kSettledAfterS = 60;
   struct stat status {};
   if (stat((proc_file(pid, "root") + mapping.path).c_str(), &status) != 0) return false;
   const FileIdentity file{status.st_dev, status.st_ino, name_of_file(mapping.path), true};
-  return time(nullptr) - status.st_mtime < kSettledAfterS || !descriptors_of(pid, {file}).empty();
+  return has_just_changed(status) || !descriptors_of(pid, {file}).empty();
 }
 
 // `view` is writable if any view of its file is.
 Treatment treatment_of(pid_t pid, const SharedMapping& view, const MemoryFiles& memory) {
   if (!view.writable) {
     if (memory.contains(view.path, view.device)) return Treatment::remote;
-    if (is_installed(view.path)) return Treatment::installed;
+    if (is_installed_file(view.path)) return Treatment::installed;
     return may_be_written_soon(pid, view) ? Treatment::remote : Treatment::settled;
   }
   // Python unlinks its semaphores at once. They are there to be shared, so nobody is searched for.
@@ -76,6 +70,17 @@ Expected<std::map<FileKey, Treatment>> treatments_of(pid_t pid, const std::vecto
 }
 
 }  // namespace
+
+bool is_installed_file(std::string_view path) {
+  constexpr std::array<std::string_view, 6> kFolders{"/usr/", "/lib/",       "/lib64/",
+                                                     "/etc/", "/var/cache/", "/nix/store/"};
+  return std::ranges::any_of(kFolders, [&](std::string_view folder) { return path.starts_with(folder); });
+}
+
+bool has_just_changed(const struct stat& status) {
+  constexpr time_t kSettledAfterS = 60;
+  return time(nullptr) - status.st_mtime < kSettledAfterS;
+}
 
 // A process without an engine is given this release's.
 bool can_have_remote_mappings(pid_t pid) {

@@ -6,6 +6,7 @@
 
 #include "tests/system/mover.h"
 #include "tests/system/other_homed.h"
+#include "tests/system/script.h"
 #include "tests/system/wait.h"
 
 namespace omig::test {
@@ -70,6 +71,30 @@ TEST_F(Upgrade, ANodeOfThePreviousReleaseIsHome) {
     if (!is_previous(pid, "preload/libomig.so")) return std::string("its engine is not the previous release's");
     return visits(pid, {"node2", "home", "node3", "node2", "home"});
   });
+}
+
+TEST_F(Upgrade, SharedMemoryNeedsThisReleaseOnBothSides) {
+  restart(2, true);
+  ASSERT_EQ(all_see_each_other(), "");
+  const std::string script = std::string(kTools) + R"py(
+import mmap, tempfile
+with tempfile.NamedTemporaryFile() as file:
+    file.truncate(4096)
+    memory = mmap.mmap(file.fileno(), 0)
+    for node in ("node2", "node3", "node2"):
+        reason = homed({"op": "migrate", "pid": os.getpid(), "to": node}).get("reason", "moved")
+        memory[0] += 1
+        print(next((part for part in ("upgrade omig there", "can open") if part in reason), reason))
+    print(file.read(1))
+)py";
+  const auto output_with = [&](const fs::path& library) {
+    const Outcome outcome =
+        run({.words = lab->on_node(1, {"env", "LD_PRELOAD=" + library.string(), "python3", "-c", script})},
+            milliseconds(60'000));
+    return outcome.out + outcome.err;
+  };
+  EXPECT_EQ(output_with(build_path("preload/libomig.so")), "upgrade omig there\nmoved\nupgrade omig there\nb'\\x03'\n");
+  EXPECT_EQ(output_with(previous_ / "preload/libomig.so"), "can open\ncan open\ncan open\nb'\\x03'\n");
 }
 
 // Node after node, while the program is away: its host stays what it was, its deputy as well.

@@ -44,9 +44,9 @@ void normalise_call(GuestThread& thread, image::Thread* captured) {
   const user_regs_struct stop = captured->regs;
   note_local_wait(thread, stop);
   const long result = static_cast<long>(stop.rax);
-  const bool is_ours = static_cast<long>(stop.orig_rax) < 0
-                           ? stop.rip == restart.reissue_rip
-                           : result <= kRestartSys && result >= kRestartBlock && thread.is_notified(stop.orig_rax, stop);
+  const bool is_ours = static_cast<long>(stop.orig_rax) < 0 ? stop.rip == restart.reissue_rip
+                                                            : result <= kRestartSys && result >= kRestartBlock &&
+                                                                  thread.is_notified(stop.orig_rax, stop);
   if (restart.cut.local && stop.rip != restart.reissue_rip) restart.cut = {};
   normalise_restart(thread.tid, captured, false);
   if (is_ours) {

@@ -11,6 +11,7 @@
 #include "homed/host/process/memory_use.h"
 #include "homed/host/process/visit_context.h"
 #include "homed/host/shared/remote_memory.h"
+#include "homed/host/shared/shared_copies.h"
 #include "homed/host/signal/guest_timers.h"
 
 namespace omig::host {
@@ -95,6 +96,7 @@ class Guest final : public DeputyLink::Owner, public std::enable_shared_from_thi
   HomeWatch home_watch{*this};
   HomeMemory home_memory;
   RemoteMemory remote;
+  SharedCopies shared_copies;
   Protection protection;
   std::shared_ptr<SignalRelay> signals;
   GuestCounters calls;

@@ -159,7 +159,7 @@ class GuestThread : public std::enable_shared_from_this<GuestThread> {
   RestartState restart;
   TraceState trace;
   CpuMeter cpu;
-  std::array<u64, 2> robust_words{};  // Its deputy has registered these (shared/robust_words.h).
+  std::array<u64, 2> robust_words{};        // Its deputy has registered these (shared/robust_words.h).
   std::atomic<bool> signal_queued = false;  // A signal for this thread alone may still be pending.
 
   // The system-call server uses these.

@@ -142,7 +142,8 @@ class RemoteAccess {
     if (!execute(&over_zeros) || !execute(&over_ones)) return kFaultsAtHome;
     for (size_t from = 0, to = 0; from < over_zeros.size(); from = ++to) {
       while (to < over_zeros.size() && over_zeros[to] == over_ones[to]) ++to;
-      if (to > from && !store_at_home(home_, instruction_.address + from, std::span(over_zeros).subspan(from, to - from)))
+      if (to > from &&
+          !store_at_home(home_, instruction_.address + from, std::span(over_zeros).subspan(from, to - from)))
         return kFaultsAtHome;
     }
     return nullptr;
@@ -162,7 +163,8 @@ class RemoteAccess {
     Operand data(bytes);
     for (u64 at = 0; !copies && at < bytes; at += element) std::memcpy(&data[at], &regs_.rax, element);
     const bool is_done =
-        stores ? (!copies || read_memory(thread_->tid, regs_.rsi, data.data(), bytes)) && store_at_home(home_, regs_.rdi, data)
+        stores ? (!copies || read_memory(thread_->tid, regs_.rsi, data.data(), bytes)) &&
+                     store_at_home(home_, regs_.rdi, data)
                : load_at_home(home_, regs_.rsi, data) && write_memory(thread_->tid, regs_.rdi, data.data(), bytes);
     guest_.call_bytes += bytes;
     after_.rdi += bytes;

@@ -33,7 +33,8 @@ class Decoded {
     const ZydisDecodedOperand* const memory = only_memory_operand();
     if (memory == nullptr) return std::nullopt;
     constexpr u8 kX87Opcodes = 0xd8;
-    Instruction instruction{.length = decoded_.length, .address = address_of(memory->mem), .bytes = memory->size / kByteBits};
+    Instruction instruction{
+        .length = decoded_.length, .address = address_of(memory->mem), .bytes = memory->size / kByteBits};
     instruction.uses_x87 = decoded_.opcode_map == ZYDIS_OPCODE_MAP_DEFAULT && (decoded_.opcode & ~7) == kX87Opcodes;
     classify(*memory, &instruction);
     relocate(&instruction);

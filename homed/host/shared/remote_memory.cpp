@@ -59,7 +59,8 @@ void RemoteMemory::remove(Extent extent) {
   for (const View& view : views_) {
     if (view.start < extent.start)
       left.push_back({view.start, std::min(view.end, extent.start), view.is_inherited, view.path});
-    if (view.end > extent.end) left.push_back({std::max(view.start, extent.end), view.end, view.is_inherited, view.path});
+    if (view.end > extent.end)
+      left.push_back({std::max(view.start, extent.end), view.end, view.is_inherited, view.path});
   }
   views_ = std::move(left);
 }

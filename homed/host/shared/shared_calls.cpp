@@ -2,6 +2,7 @@
 #include "homed/host/shared/shared_calls.h"
 
 #include <linux/futex.h>
+#include <sched.h>
 #include <sys/mman.h>
 #include <sys/syscall.h>
 #include <sys/uio.h>
@@ -55,7 +56,7 @@ bool transfers_plain_buffer(u32 nr) {
   return std::ranges::count(kCalls, nr) != 0;
 }
 
-// The home's mappings change first, so that whoever hears of this call finds them as it has left them.
+// Home's mappings change first, so that whoever hears of this call finds them as it has left them.
 Verdict change_mapping(Request& request) {
   RemoteMemory& remote = request.guest().remote;
   const u32 nr = request.row.nr;
@@ -77,7 +78,8 @@ Verdict change_mapping(Request& request) {
 bool is_unused(const Request& request, const PointerArgument& pointer) {
   const FutexCommand futex(request.args[1]);
   switch (request.row.nr) {
-    case SYS_futex: return (pointer.address == 3 && !futex.has_timeout()) || (pointer.address == 4 && !futex.has_second_word());
+    case SYS_futex:
+      return (pointer.address == 3 && !futex.has_timeout()) || (pointer.address == 4 && !futex.has_second_word());
     case SYS_mmap: return (request.args[3] & MAP_FIXED) == 0;
     case SYS_mremap: return pointer.address == 4 && (request.args[3] & MREMAP_FIXED) == 0;
     default: return false;
@@ -91,7 +93,8 @@ bool local_call_points_to_remote(const Request& request) {
     return remote.touches(reinterpret_cast<u64>(stack.ss_sp), stack.ss_size) || remote.touches(request.args[1], 1);
   }
   if (request.row.name == "futex_waitv" || request.row.name == "futex_requeue") return !remote.is_empty();
-  if (request.row.nr == SYS_madvise || request.row.nr == SYS_mbind) return remote.touches(request.args[0], request.args[1]);
+  if (request.row.nr == SYS_madvise || request.row.nr == SYS_mbind)
+    return remote.touches(request.args[0], request.args[1]);
   return std::ranges::any_of(pointers_of_local_calls(), [&](const PointerArgument& pointer) {
     const u64 bytes = pointer.length != 0 ? request.args.at(pointer.length) : 0;
     return pointer.nr == request.row.nr && !is_unused(request, pointer) &&
@@ -99,13 +102,14 @@ bool local_call_points_to_remote(const Request& request) {
   });
 }
 
-// The caches have their effect before they write a result, so the pointers that they use are looked at first.
+// Caches and handlers may have had an effect by the time they reach a buffer, so those are looked at first.
 bool shapes_point_to_remote(const Request& request) {
   const RemoteMemory& remote = request.guest().remote;
   for (size_t i = 0; i < request.args.size(); ++i) {
     const syscalls::Shape& shape = request.row.args.at(i);
     if (shape.kind == ShapeKind::value || shape.kind == ShapeKind::fd || shape.kind == ShapeKind::special) continue;
-    const u64 bytes = shape.kind == ShapeKind::out_len ? request.args.at(shape.len_arg) : 1;
+    const bool has_length = shape.kind == ShapeKind::in_len || shape.kind == ShapeKind::out_len;
+    const u64 bytes = has_length ? request.args.at(shape.len_arg) : 1;
     if (remote.touches(request.args.at(i), bytes)) return true;
     if (shape.kind != ShapeKind::iov_out || i != 1) continue;
     for (const iovec& buffer : buffers_of_read(request))
@@ -131,11 +135,6 @@ void note_bus_action(const Request& request) {
     request.guest().remote.set_bus_action(*action);
 }
 
-// A copy of a file could miss what the others that share memory with this process write to it.
-bool maps_shared(const Request& request) {
-  return request.row.nr == SYS_mmap && (request.args[3] & MAP_SHARED) != 0 && !request.guest().remote.is_empty();
-}
-
 }  // namespace
 
 syscalls::Row row_for_remote_memory(const Guest& guest, const syscalls::Row& row, const seccomp_data& call) {
@@ -159,13 +158,28 @@ std::optional<Verdict> guard_remote_memory(Request& request) {
   if ((nr == SYS_munmap || nr == SYS_mprotect || nr == SYS_msync) &&
       request.guest().remote.touches(request.args[0], request.args[1]))
     return change_mapping(request);
-  if (maps_shared(request)) return Verdict::go_home("it needs shared memory");
   if (local_call_points_to_remote(request) || shapes_point_to_remote(request)) return needs_home(request);
   if (nr == SYS_rt_sigaction) note_bus_action(request);
   if (syscalls::notified(nr, request.args.data())) return std::nullopt;
-  if (request.row.route == Route::traced) return needs_home(request);  // The tracer would not see it.
   request.thread.restart.waits_here = is_futex_wait(nr, request.args);
   return Verdict::run_here();
+}
+
+bool take_traced_call(GuestThread& thread, user_regs_struct regs) {
+  const std::array<u64, 6> args = arguments_of(regs);
+  const auto is_remote = [&](u64 address) { return thread.guest->remote.touches(address, 1); };
+  const bool is_clone = regs.orig_rax == SYS_clone;
+  if ((!is_clone && regs.orig_rax != SYS_rt_sigtimedwait) || thread.trace.birth) return false;
+  // These are the stack and the two places for the child's id, or the set, the siginfo and the timeout.
+  const bool sets_child_id = (args[0] & (CLONE_CHILD_SETTID | CLONE_CHILD_CLEARTID)) != 0;
+  if (is_clone ? !is_remote(args[1] - 1) && !((args[0] & CLONE_PARENT_SETTID) != 0 && is_remote(args[2])) &&
+                     !(sets_child_id && is_remote(args[3]))
+               : std::ranges::none_of(std::span(args).first(3), is_remote))
+    return false;
+  rewind_call(&regs);
+  thread.trace.frozen = set_registers(thread.tid, regs);
+  thread.guest->context.recaller.recall_for_call(thread.guest, "it passes shared memory to a system call", {});
+  return true;
 }
 
 bool GuardedMemory::is_here(GuestAddr address, u64 bytes) {

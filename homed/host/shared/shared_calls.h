@@ -16,12 +16,17 @@ syscalls::Row row_for_remote_memory(const Guest& guest, const syscalls::Row& row
 // to be dispatched as usual.
 std::optional<Verdict> guard_remote_memory(Request& request);
 
+// The tracer calls this for a thread in a seccomp stop. Returns true if the process goes home for that call.
+bool take_traced_call(GuestThread& thread, user_regs_struct regs);
+
 // A guest's memory as one call sees it. It notes pointers to remote memory that were hidden in a structure.
 class GuardedMemory final : public syscalls::Memory {
  public:
   explicit GuardedMemory(const GuestThread& thread) : memory_(thread.tid), remote_(thread.guest->remote) {}
 
-  bool read(GuestAddr from, void* to, u64 bytes) override { return is_here(from, bytes) && memory_.read(from, to, bytes); }
+  bool read(GuestAddr from, void* to, u64 bytes) override {
+    return is_here(from, bytes) && memory_.read(from, to, bytes);
+  }
   bool write(GuestAddr to, const void* from, u64 bytes) override {
     return is_here(to, bytes) && memory_.write(to, from, bytes);
   }

@@ -21,14 +21,14 @@ constexpr u32 kFutexWait = 455;
 constexpr u32 kFutexRequeue = 456;
 
 constexpr auto kPointers = std::to_array<PointerArgument>({
-    {SYS_futex, 0},          {SYS_futex, 3},           {SYS_futex, 4},           {kFutexWake, 0},
-    {kFutexWait, 0},         {kFutexWait, 4},          {SYS_mmap, 0, 1},         {SYS_munmap, 0, 1},
-    {SYS_mprotect, 0, 1},    {SYS_mremap, 0, 1},       {SYS_mremap, 4, 2},       {SYS_mincore, 0, 1},
-    {SYS_mincore, 2},        {SYS_getrandom, 0, 1},    {SYS_clock_gettime, 1},   {SYS_clock_getres, 1},
-    {SYS_gettimeofday, 0},   {SYS_time, 0},            {SYS_clock_nanosleep, 2}, {SYS_getcpu, 0},
-    {SYS_getcpu, 1},         {SYS_rt_sigprocmask, 1},  {SYS_rt_sigprocmask, 2},  {SYS_rt_sigaction, 1},
-    {SYS_rt_sigaction, 2},   {SYS_rt_sigpending, 0},   {SYS_rt_sigsuspend, 0},   {SYS_rt_sigtimedwait, 0},
-    {SYS_rt_sigtimedwait, 1}, {SYS_rt_sigtimedwait, 2}, {SYS_set_tid_address, 0}, {SYS_set_robust_list, 0},
+    {SYS_futex, 0},           {SYS_futex, 3},          {SYS_futex, 4},           {kFutexWake, 0},
+    {kFutexWait, 0},          {kFutexWait, 4},         {SYS_mmap, 0, 1},         {SYS_munmap, 0, 1},
+    {SYS_mprotect, 0, 1},     {SYS_mremap, 0, 1},      {SYS_mremap, 4, 2},       {SYS_mincore, 0, 1},
+    {SYS_mincore, 2},         {SYS_getrandom, 0, 1},   {SYS_clock_gettime, 1},   {SYS_clock_getres, 1},
+    {SYS_gettimeofday, 0},    {SYS_time, 0},           {SYS_clock_nanosleep, 2}, {SYS_getcpu, 0},
+    {SYS_getcpu, 1},          {SYS_rt_sigprocmask, 1}, {SYS_rt_sigprocmask, 2},  {SYS_rt_sigaction, 1},
+    {SYS_rt_sigaction, 2},    {SYS_rt_sigpending, 0},  {SYS_rt_sigsuspend, 0},   {SYS_set_tid_address, 0},
+    {SYS_set_robust_list, 0},
 });
 
 // The addresses that these use are in memory, where a filter cannot look.
@@ -47,9 +47,10 @@ size_t offset_of_argument(u32 index) { return offsetof(seccomp_data, args) + ind
 // Leaves unit_of() the argument in the accumulator.
 void append_unit_of(u32 argument, std::vector<sock_filter>* program) {
   const size_t low = offset_of_argument(argument);
-  program->insert(program->end(), {load_word(low), statement(BPF_ALU | BPF_RSH | BPF_K, kUnitBits),
-                                   statement(BPF_MISC | BPF_TAX), load_word(low + sizeof(u32)),
-                                   statement(BPF_ALU | BPF_LSH | BPF_K, kUnitBits), statement(BPF_ALU | BPF_OR | BPF_X)});
+  program->insert(program->end(),
+                  {load_word(low), statement(BPF_ALU | BPF_RSH | BPF_K, kUnitBits), statement(BPF_MISC | BPF_TAX),
+                   load_word(low + sizeof(u32)), statement(BPF_ALU | BPF_LSH | BPF_K, kUnitBits),
+                   statement(BPF_ALU | BPF_OR | BPF_X)});
 }
 
 }  // namespace

@@ -13,8 +13,7 @@ namespace omig::host {
 namespace {
 
 constexpr u64 kCopyAt = kTrampoline + kPageSize / 2;
-constexpr u64 kInstructionFaults =
-    signal_bit(SIGBUS) | signal_bit(SIGSEGV) | signal_bit(SIGFPE) | signal_bit(SIGILL);
+constexpr u64 kInstructionFaults = signal_bit(SIGBUS) | signal_bit(SIGSEGV) | signal_bit(SIGFPE) | signal_bit(SIGILL);
 constexpr u64 kIgnoreAction = 1;
 
 // The end is marked by a second fault at the same address, `mov al, [address]`. A single step or an int3 would force a
@@ -51,7 +50,8 @@ bool run_to_fault(GuestThread& thread) {
       break;
     }
   }
-  for (const siginfo_t& info : sent) syscall(SYS_rt_tgsigqueueinfo, thread.guest->pid, thread.tid, info.si_signo, &info);
+  for (const siginfo_t& info : sent)
+    syscall(SYS_rt_tgsigqueueinfo, thread.guest->pid, thread.tid, info.si_signo, &info);
   if (was_interrupted) thread.interrupt();
   return true;
 }

@@ -341,6 +341,7 @@ std::shared_ptr<Guest> Births::make_guest(Guest& parent, pid_t child, Birth& bir
   }
   guest->held_files.inherit(parent.held_files);
   guest->remote.inherit(parent.remote);
+  guest->shared_copies.inherit(parent.shared_copies);
   return guest;
 }
 

@@ -54,7 +54,8 @@ Verdict dispatch(Request& request) {
   }
   if (!request.guest().files.segments().empty())
     if (Verdict verdict = handlers::guard_segments(request); verdict.kind != Verdict::Kind::forward) return verdict;
-  for (const auto step : {handlers::release_unmapped_files, cached::before_call, handlers::use_proc_file})
+  for (const auto step :
+       {guard_shared_copies, handlers::release_unmapped_files, cached::before_call, handlers::use_proc_file})
     if (Verdict verdict = step(request); verdict.kind != Verdict::Kind::forward) return verdict;
   const auto before = handlers_of(request.row.handler).before;
   return before != nullptr ? before(request) : Verdict::forward();

@@ -82,6 +82,7 @@ void SyscallServer::decide(const CallPtr& call) {
   Verdict verdict = call->memory.review(dispatch(call->request));
   if (verdict.kind == Verdict::Kind::needs_worker) return on_worker(call, &SyscallServer::decide);
   const CutCall cut = std::exchange(call->thread->restart.cut, {});
+  if (verdict.kind == Verdict::Kind::go_home && cut.done_bytes != 0) call->thread->restart.cut = cut;
   if (verdict.kind != Verdict::Kind::forward) return carry_out(call, std::move(verdict), nullptr);
   call->forwarded.emplace(call->request, cut);
   prepare(call);

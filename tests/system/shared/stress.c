@@ -4,6 +4,7 @@
 #include <fcntl.h>
 #include <pthread.h>
 #include <semaphore.h>
+#include <signal.h>
 #include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -15,7 +16,7 @@ enum { kWorkers = 4, kThreads = 2 * kWorkers, kGuards = 3, kLongestPauseUs = 800
 
 static struct {
   atomic_long stop, pids[kWorkers], rounds[kWorkers];
-  atomic_long added, swapped, expected[2 + kGuards];
+  atomic_long signals, added, swapped, expected[2 + kGuards];
   pthread_mutex_t mutexes[2];  // The first is robust, and the second inherits priority.
   sem_t semaphore;
   volatile long guarded[kGuards];
@@ -80,7 +81,10 @@ static void* work(void* argument) {
   return NULL;
 }
 
+static void on_signal(int number) { shared->signals += number; }
+
 static void initialise(void) {
+  signal(SIGUSR1, on_signal);
   for (int i = 0; i < 2; ++i) {
     pthread_mutexattr_t attributes;
     pthread_mutexattr_init(&attributes);

@@ -10,9 +10,10 @@ import struct
 import sys
 import time
 import unittest
+from multiprocessing.shared_memory import SharedMemory
 from pathlib import Path
 
-from tests.system.ordinary.test_ordinary import OMCTL, PLAIN, Case, run
+from tests.system.ordinary.test_ordinary import INTERPRETER, OMCTL, PLAIN, Case, run
 
 SEED = int(os.environ.get("OMIG_TEST_SEED", "1"))
 PRELUDE = "import ctypes, mmap, os, signal, threading, time; libc = ctypes.CDLL(None, use_errno=True)"
@@ -111,6 +112,19 @@ class Mappings(SharedCase):
         self.assertEqual(self.value("memory[:3]"), "b'new'")
         self.assert_on("node2")
 
+    def test_a_copy_of_an_old_file_is_given_up_for_its_own_write(self):
+        mapping = "memory = mmap.mmap(os.open('data', os.O_RDONLY), 0, prot=mmap.PROT_READ)"
+        for number, (at_home, away) in enumerate([(mapping, ""), ("", mapping)]):
+            os.utime(self.data, (0, 0))
+            self.start_python()
+            self.tell("import mmap, os; " + at_home)
+            self.move("node2")
+            self.tell(away)
+            self.tell("sum(memory[i] for i in range(100_000)); open('other', 'w').close(); open('other', 'w').close()")
+            self.assert_on("node2")
+            self.tell(f"with open('data', 'r+b') as file: file.write(b'{number}')")
+            self.assertEqual(self.value("memory[:1]"), f"b'{number}'")
+
     def test_buffers_of_calls(self):
         self.start_mapper("out, into = os.pipe(); view = memoryview(memory); memory[:5] = b'bytes'")
         self.tell("os.write(into, view[:5]); libc.read(out, at(100), 5); memory.flush()")
@@ -169,6 +183,11 @@ class Mappings(SharedCase):
         self.assertEqual(self.value("signal.raise_signal(signal.SIGBUS), memory[0]"), "handled None 1")
         self.assert_on("node2")
 
+    def test_an_instruction_that_cannot_be_served_runs_at_home(self):
+        self.start_mapper("libc.mprotect(at(0), 4096, 7); memory[:6] = bytes([0xb8, 42, 0, 0, 0, 0xc3])")
+        self.assertEqual(self.value("ctypes.CFUNCTYPE(ctypes.c_int)(address)()"), "42")
+        self.assert_on("node1")
+
     def test_too_many_accesses_send_it_home(self):
         self.start_mapper()
         self.tell("for i in range(200_000): memory[0] = (memory[0] + 1) % 251")
@@ -216,8 +235,8 @@ class Locks(SharedCase):
                 self.move("node3")
                 self.send(last_line) if last_line else self.process.kill()
                 self.process.wait()
-                self.assertEqual(self.elsewhere(f"[libc.pthread_mutex_trylock(at({MUTEX_BYTES} * i)) for i in range(3)]"),
-                                 str([OWNER_DIED, OWNER_DIED, 0]))
+                trying = f"[libc.pthread_mutex_trylock(at({MUTEX_BYTES} * i)) for i in range(3)]"
+                self.assertEqual(self.elsewhere(trying), str([OWNER_DIED, OWNER_DIED, 0]))
 
     def test_a_third_robust_mutex_is_taken_at_home(self):
         self.start_mapper(self.ROBUST)
@@ -239,7 +258,6 @@ class Libraries(SharedCase):
         self.finish()
 
     def test_named_shared_memory(self):
-        from multiprocessing.shared_memory import SharedMemory
         block = SharedMemory(create=True, size=4096)
         self.addCleanup(block.unlink)
         self.start_python()
@@ -262,9 +280,12 @@ class Stress(SharedCase):
         choices = random.Random(SEED)
         rounds_away = 0
         for _ in range(self.MOVES):
-            worker, node = choices.randrange(self.WORKERS), choices.choice(["node1", "node2", "node3", "node2", "node3"])
+            worker = choices.randrange(self.WORKERS)
+            node = choices.choice(["node1", "node2", "node3", "node2", "node3"])
             pid = struct.unpack_from("q", memory, 8 * (1 + worker))[0]
             run(OMCTL, "migrate", pid, node)
+            for number in choices.choice([[], [signal.SIGUSR1] * 3, [signal.SIGSTOP, signal.SIGCONT]]):
+                os.kill(pid, number)
             at = 8 * (1 + self.WORKERS + worker)
             before = struct.unpack_from("q", memory, at)[0]
             self.until(lambda: memory[0] or struct.unpack_from("q", memory, at)[0] > before + 4)
@@ -310,15 +331,14 @@ class Databases(SharedCase):
         count = "with base.begin(write=True) as t: t.put(b'n', b'%d' % (int(t.get(b'n', b'0')) + 1))"
         if run("/usr/bin/python3", "-c", "import lmdb")[0] != 0:
             self.skipTest("python3-lmdb is not installed")
-        interpreter = "print('ready', flush=True)\nfor line in open(0): exec(line); print('done', flush=True)"
-        self.start("/usr/bin/python3", "-c", interpreter, env=PLAIN)
+        self.start("/usr/bin/python3", "-c", INTERPRETER, env=PLAIN)
         self.tell(opening)
         writer, written = self.process, []
 
         def write_here():
             print(count, file=writer.stdin, flush=True)
             written.append(writer.stdout.readline())
-        self.start("/usr/bin/python3", "-c", interpreter)
+        self.start("/usr/bin/python3", "-c", INTERPRETER)
         self.tell(opening)
         self.rounds(write_here, count)
         self.assertEqual(self.value("int(base.begin().get(b'n'))"), str(written.count("done\n") + 2 * self.ROUNDS))
