@@ -99,7 +99,7 @@ void SharingFilter::append_check(const PointerArgument& pointer, std::vector<soc
     append_unit_of(pointer.length, &check);
     check.insert(check.end(), {statement(BPF_LDX | BPF_MEM, 0), statement(BPF_ALU | BPF_ADD | BPF_X)});
   }
-  check.insert(check.end(), {statement(BPF_ALU | BPF_ADD | BPF_K, 1), statement(BPF_ST, 1)});
+  check.insert(check.end(), {statement(BPF_ALU | BPF_ADD, 1), statement(BPF_ST, 1)});
   for (const Span& span : spans_)
     check.insert(check.end(), {statement(BPF_LD | BPF_MEM, 0), jump(BPF_JGT, span.last, 3, 0),
                                statement(BPF_LD | BPF_MEM, 1), jump(BPF_JGE, span.first, 0, 1), notify_host()});

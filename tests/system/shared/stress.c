@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Usage: stress SEED. Workers of two threads each count and pass messages through a shared mapping of the file "data",
 // until somebody sets its first word. The words behind that are the workers' pids and their rounds so far.
+#define _GNU_SOURCE  // NOLINT(bugprone-reserved-identifier)
 #include <fcntl.h>
 #include <pthread.h>
 #include <semaphore.h>
