@@ -7,6 +7,8 @@
 
 #include "homed/host/migrate/home_destination.h"
 #include "homed/host/process/home_room.h"
+#include "homed/host/shared/robust_words.h"
+#include "homed/host/shared/shared_calls.h"
 #include "homed/host/signal/local_waits.h"
 #include "homed/host/signal/siginfo.h"
 #include "homed/host/signal/signal_relay.h"
@@ -65,6 +67,8 @@ void Visit::adopt(Arrived arrived) {
                                              image.threads.front().name, std::move(arrived.job));
   attach_signal_link(*guest, std::move(arrived.ear), arrived.links.front().thread.able, image.header.ear_excluded);
   guest->files.adopt(image, arrived.file_ids, std::move(arrived.segments));
+  guest->remote.adopt(image);
+  guest->shared_copies.adopt(image);
   HomeMemory& home = guest->home_memory;
   home.vmas = image.home_vmas;
   home.writes.userfaultfd = std::move(arrived.write_tracker);
@@ -115,6 +119,7 @@ void Visit::settle_with_home(Guest& guest) {
 void Visit::serve() {
   std::shared_ptr<Guest> first = processes_.guests().front();
   const std::chrono::seconds longest_absence = first->signals->link().connection().longest_absence();
+  if (!adopt_robust_words(*first)) migrator_.recall(first, kTooManyRobustWords);
   if (comes_from_home(first->header)) {
     settle_with_home(*first);
   } else {
@@ -157,7 +162,7 @@ void Visit::on_stop(pid_t tid, int status) {
   switch (const int event = status >> 16) {
     case PTRACE_EVENT_STOP: return on_event_stop(*thread, signal);
     case PTRACE_EVENT_SECCOMP:
-      if (!get_registers(tid, &regs)) return;
+      if (!get_registers(tid, &regs) || take_traced_call(*thread, regs)) return;
       return regs.orig_rax == SYS_rt_sigtimedwait ? on_sigtimedwait(*thread, regs)
                                                   : births_.on_seccomp_stop(*thread, regs);
     case PTRACE_EVENT_CLONE:

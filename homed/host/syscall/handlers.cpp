@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "homed/host/syscall/handlers.h"
 
+#include "homed/host/shared/shared_calls.h"
 #include "homed/host/syscall/cached_calls.h"
 
 namespace omig::host {
@@ -43,6 +44,8 @@ Handlers handlers_of(syscalls::Handler handler) {
 }
 
 Verdict dispatch(Request& request) {
+  if (request.guest().remote.filter().is_on())
+    if (std::optional<Verdict> verdict = guard_remote_memory(request)) return *verdict;
   switch (request.row.route) {
     case syscalls::Route::come_home: return Verdict::go_home("it needs " + std::string(request.row.name));
     case syscalls::Route::absent: return Verdict::answer(-ENOSYS);
@@ -51,7 +54,8 @@ Verdict dispatch(Request& request) {
   }
   if (!request.guest().files.segments().empty())
     if (Verdict verdict = handlers::guard_segments(request); verdict.kind != Verdict::Kind::forward) return verdict;
-  for (const auto step : {handlers::release_unmapped_files, cached::before_call, handlers::use_proc_file})
+  for (const auto step :
+       {guard_shared_copies, handlers::release_unmapped_files, cached::before_call, handlers::use_proc_file})
     if (Verdict verdict = step(request); verdict.kind != Verdict::Kind::forward) return verdict;
   const auto before = handlers_of(request.row.handler).before;
   return before != nullptr ? before(request) : Verdict::forward();
