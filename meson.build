@@ -21,6 +21,7 @@ seccomp_dep = dependency('libseccomp')
 uring_dep = dependency('liburing')
 crypto_dep = dependency('libcrypto')
 ssl_dep = dependency('libssl')
+lz4_dep = dependency('liblz4')
 # tools/dev unpacks newer headers here if the installed Boost is too old and cannot be replaced.
 fs = import('fs')
 unpacked_boost = meson.project_source_root() / 'build-boost/usr/include'

@@ -9,17 +9,25 @@ engine_options = ['b_sanitize=none', 'b_coverage=false', 'b_lundef=false', 'b_lt
 
 # Its static library: of what the engine takes of it nothing needs a C library (check_image.py proves it).
 bearssl_dep = cpp.find_library('bearssl', static: true, has_headers: 'bearssl/bearssl_block.h')
+engine_lz4_dep = cpp.find_library('lz4', static: true, has_headers: 'lz4.h')
+# See engine/bulk_gcm.h.
+static_crypto = cpp.find_library('crypto', static: true, required: false)
+bulk_gcm_dep = []
+if static_crypto.found() and crypto_dep.version().version_compare('<4') and cpp.has_function('aesni_gcm_decrypt', dependencies: static_crypto)
+  bulk_gcm_dep = declare_dependency(dependencies: static_crypto, compile_args: '-DOMIG_OPENSSL_GCM')
+endif
 
 engine_script = files('engine/engine.ld')
 engine = executable('omig-engine',
   'engine/start.S', 'engine/batch.cpp', 'engine/mem.cpp', 'engine/link.cpp', 'engine/records.cpp', 'engine/seal.cpp', 'engine/deputy.cpp', 'engine/depart.cpp',
   'engine/call.cpp', 'engine/family.cpp', 'engine/home.cpp', 'engine/rest.cpp', 'engine/relink.cpp', 'engine/restart.cpp', 'engine/stage.cpp', 'engine/ear.cpp', 'engine/stop.cpp', 'engine/directed.cpp', 'engine/account.cpp', 'engine/descriptors.cpp', 'engine/describe.cpp',
+  'engine/pages.cpp',
   include_directories: root_inc,
   cpp_args: engine_flags + ['-fPIC'],
   # no-relax: the linker would turn loads from the GOT into addresses of 32 bits, and fail.
   link_args: ['-nostdlib', '-static', '-no-pie', '-Wl,--no-relax', '-Wl,--build-id=none', '-Wl,-z,noseparate-code', '-Wl,-z,max-page-size=4096',
     '-Wl,--fatal-warnings', '-Wl,--no-eh-frame-hdr', '-Wl,-T,' + meson.current_source_dir() / 'engine/engine.ld'],
-  dependencies: bearssl_dep, link_depends: engine_script, pie: false,
+  dependencies: [bearssl_dep, engine_lz4_dep, bulk_gcm_dep], link_depends: engine_script, pie: false,
   override_options: engine_options,
   install: true, install_dir: 'lib/omig')
 

@@ -94,9 +94,20 @@ host_sources = files(
   'process/idle_deputies.cpp',
   'syscall/constant_calls.cpp',
   'syscall/new_file_calls.cpp',
+  'memory/page_batch.cpp',
+  'memory/page_digests.cpp',
+  'memory/pre_copy.cpp',
+  'memory/throttle.cpp',
+  'migrate/deputy_pages.cpp',
+  'migrate/guest_pre_copy.cpp',
+  'migrate/home_pages.cpp',
+  'migrate/home_pre_copy.cpp',
+  'migrate/page_stream.cpp',
+  'process/page_link.cpp',
+  'migrate/relatives.cpp',
 )
 host_needs = [cluster_dep, syscalls_dep, image_dep, link_dep, ring_dep, workers_dep, reasons_dep, fmt_dep, json_dep, crypto_dep,
-  seccomp_dep, thread_dep]
+  seccomp_dep, thread_dep, lz4_dep]
 host_lib = static_library('omig_host', host_sources, include_directories: root_inc, dependencies: host_needs,
   cpp_pch: common_pch, cpp_args: unity_args, override_options: unity)
 host_dep = declare_dependency(link_with: host_lib, dependencies: host_needs)

@@ -58,9 +58,10 @@ void close_visits(const Json& message, const Order& order, const OrderDesk::Visi
 
 Json obey_for(const Order& order, Visit& visit, Guest& guest) {
   const std::string& op = order.op;
-  if (op == "home") return move_report(visit.migrator().go_home(guest));
+  const u64 may_grow_bytes = order.may_grow_bytes.value_or(kUsualGrowthBytes);
+  if (op == "home") return move_report(visit.migrator().go_home(guest, may_grow_bytes));
   if (op == "migrate")
-    return order.target ? move_report(visit.migrator().go_on(guest, *order.target))
+    return order.target ? move_report(visit.migrator().go_on(guest, *order.target, may_grow_bytes))
                         : refusal(ErrorCode::invalid, "migrate: no address, or no ticket");
   if (op == "ended") {
     guest.signals->link().connection().expect_nobody();

@@ -38,7 +38,8 @@ void queue_pending(const Guest& guest, const image::Pending& pending) {
 Visit::Visit(const HostServices& host, VisitFacts facts, std::unique_ptr<Sandbox> sandbox)
     : sandbox_(std::move(sandbox)),
       door_(facts.token),
-      migrator_(context_, host.engine, {.rings = &host.rings, .connections = &host.connections}),
+      migrator_(context_, host.engine, {.rings = &host.rings, .connections = &host.connections},
+                {door_, host.await_homed}),
       context_{std::move(facts), {host.loop, host.workers}, tracer_, processes_, migrator_},
       births_(context_, *sandbox_, door_, host.await_homed) {}
 
@@ -70,6 +71,7 @@ void Visit::adopt(Arrived arrived) {
   home.writes.userfaultfd = std::move(arrived.write_tracker);
   // What home has kept of a guest from another node, or got in an attempt to go there, is not written down anywhere.
   home.dirty = !comes_from_home(image.header);
+  if (arrived.home_keeps && guest->deputy.can(wire::kAbleToTakePages)) home.pages = HomeMemory::Pages::kept;
   if (comes_from_home(image.header)) {
     home.segments_as_came = hashes_of(guest->files.segments());
     pending_at_home_ = image.pending;

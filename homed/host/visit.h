@@ -31,6 +31,8 @@ struct Arrived {
   Segments segments;
   Fd listener;
   Fd write_tracker;
+  bool home_keeps = false;  // See MoveRequest.
+  std::string family;       // See migrate/relatives.h.
 };
 
 class Visit final : public Tracer::Events, public std::enable_shared_from_this<Visit> {

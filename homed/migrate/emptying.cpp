@@ -116,6 +116,10 @@ awaitable<Json> empty(Daemon& d, Moves& moves, Listener& listener, Emptied what,
   all->what = what;
   asio::steady_timer timer(d.io);
   const i64 began_ms = now_ms();
+  if (kill_after) moves.set_deadline(began_ms + milliseconds(*kill_after).count());
+  const std::shared_ptr<void> deadline(nullptr, [&moves, kill_after](void*) {
+    if (kill_after) moves.set_deadline(std::nullopt);
+  });
   bool time_is_up = false;
   for (;;) {
     // Who is to be ended is tried again and again, also while others take long.

@@ -33,7 +33,7 @@ MoveResult result_from(const Json& json) {
   result.reason = text_field(json, "reason");
   if (!result.ok && result.reason.empty()) result.reason = "refused without a reason";
   if (!result.ok) result.code = cluster::refusal_code(text_field(json, "code"), result.reason);
-  for (const char* key : {"freeze_ms", "total_ms", "bytes", "ahead_ms", "ahead_bytes"})
+  for (const char* key : {"freeze_ms", "total_ms", "bytes", "ahead_ms", "ahead_bytes", "link_bytes", "memory_bytes"})
     if (json.contains(key)) result.figures[key] = json[key];
   return result;
 }
@@ -384,7 +384,8 @@ awaitable<MoveResult> Moves::command(const HostAddress& host, VisitorKey key, co
     ticket = co_await admission(to, ticket_request(who, bytes), &refusal);
     if (ticket.is_null()) co_return refusal;
   }
-  const Json request = move_order(pid, target, ticket);
+  Json request = move_order(pid, target, ticket);
+  if (const auto room = room_to_grow(key)) request["may_grow"] = *room;
   const auto answer = co_await d_.callbacks.command(at, request, limit);
   // A host may be silent because its guest has just ended: a moment later that shows at home too.
   const bool is_home = key.home == d_.config.name;
@@ -447,7 +448,8 @@ u32 Moves::id_of(const std::string& node) const {
 // What went from here to that node, and how fast.
 void Moves::measure(u32 node, const MoveResult& result) {
   if (!result.ok || node == 0) return;
-  const u64 bytes = field<u64>(result.figures, "bytes", 0);
+  // With rounds, compression and kept pages, the time of a move depends on the size and not on what has travelled.
+  const u64 bytes = field<u64>(result.figures, "memory_bytes", field<u64>(result.figures, "bytes", 0));
   d_.links.carried(node, bytes, field<double>(result.figures, "total_ms", 0) / 1000, now_ms());
 }
 

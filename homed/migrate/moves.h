@@ -35,6 +35,8 @@ class Moves {
   awaitable<MoveResult> carry_out(VisitorKey process, cluster::Seen target);
   // Home, a process of ours or a guest, after whatever move it is in.
   awaitable<MoveResult> send_home(VisitorKey process);
+  // The guests of this node must be gone by then (expel --kill-after). Nothing means that there is no such time.
+  void set_deadline(std::optional<i64> at_ms) { deadline_ms_ = at_ms; }
   // One request to another homed; nothing: no answer.
   awaitable<std::optional<Json>> ask(u32 node_id, Json request);
   // Asks the target for a place; merges its fresh entry into the window either way. Empty: it is reserved; else why
@@ -66,7 +68,10 @@ class Moves {
   void note(VisitorKey key, const MoveResult& result, u32 target);
   void note_unfit(const VisitorKey& key, cluster::UnfitFor whom, u32 target);
 
+  std::optional<u64> room_to_grow(const VisitorKey& key) const;
+
   Daemon& d_;
+  std::optional<i64> deadline_ms_;
 };
 
 }  // namespace omig

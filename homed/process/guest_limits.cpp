@@ -190,6 +190,7 @@ void Warden::send_away() {
     if (!d_.moving.contains(key)) {
       if (barred || leaving >= kMostLeaving) continue;
       ++leaving;
+      if (!v.cpu_ms_at_notice) v.cpu_ms_at_notice = v.cpu_ms;  // The move looks at this.
       spawn(d_, "sending home by a limit", send_home(key, std::move(*why)));
     }
     if (!v.cpu_ms_at_notice) v.cpu_ms_at_notice = v.cpu_ms;

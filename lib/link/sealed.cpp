@@ -11,6 +11,8 @@
 #include <stdexcept>
 #include <utility>
 
+#include "lib/link/kept_records.h"
+
 namespace omig {
 
 namespace {
@@ -22,7 +24,7 @@ constexpr size_t kIncomingBytes = 2 * record_bytes(wire::kMaxRecord);
 constexpr size_t kFirstIncomingBytes = 2048;
 // Of records that are kept for a deputy that may come back: a call's largest input, sealed. More are in flight only
 // while a program's memory goes home.
-constexpr size_t kMostKept = 68u << 20, kKeptAtRest = 1u << 20;
+constexpr size_t kMostKept = 68u << 20;
 // How much later than we a deputy may see that its connection is broken: both have the same keepalive (channel.cpp).
 constexpr std::chrono::seconds kKeepaliveTakes{30};
 // Reset: the deputy's node is there and says that it knows nothing of the connection. A deputy that is alive is told
@@ -211,9 +213,10 @@ struct SealedLink::State {
   std::atomic<bool> over = false;
 
   Seal out;
-  u32 attempt = 0;       // of the deputy to come back, the last one
-  std::vector<u8> kept;  // sealed records that the deputy may not have opened
-  u64 kept_first = 0;    // the number of the first
+  u32 attempt = 0;        // of the deputy to come back, the last one
+  KeptRecords kept;       // sealed records that the deputy may not have opened
+  size_t kept_bytes = 0;  // in all of them
+  u64 kept_first = 0;     // the number of the first
   std::atomic<u32> acknowledged = 0;
 
   Seal in;
@@ -240,24 +243,22 @@ struct SealedLink::State {
 
 // With `sending` held.
 void SealedLink::State::forget_acknowledged(u32 number) {
-  size_t gone = 0;
-  for (; gone < kept.size() && static_cast<i32>(number - static_cast<u32>(kept_first)) > 0; ++kept_first)
-    gone += record_bytes(record_head(kept.data() + gone).bytes);
-  if (gone == kept.size() && kept.capacity() > kKeptAtRest)
-    std::vector<u8>().swap(kept);
-  else
-    kept.erase(kept.begin(), kept.begin() + static_cast<std::ptrdiff_t>(gone));
+  for (; !kept.empty() && static_cast<i32>(number - static_cast<u32>(kept_first)) > 0; ++kept_first) {
+    kept_bytes -= kept.all().front().size();
+    kept.drop_first();
+  }
 }
 
 // With `sending` held. Returns the record.
 std::span<const u8> SealedLink::State::seal_and_keep(std::span<const u8> bytes) {
   forget_acknowledged(acknowledged);
   // What is not kept cannot be sent again: a connection that breaks then is the end.
-  if (!keeps() || kept.size() > kMostKept) kept.clear();
+  if (!keeps() || kept_bytes > kMostKept) forget_acknowledged(static_cast<u32>(out.count()));
   if (kept.empty()) kept_first = out.count();
-  const size_t from = kept.size();
-  out.seal(bytes, &kept, nullptr, opened);
-  return std::span(kept).subspan(from);
+  std::vector<u8>& record = kept.add(record_bytes(bytes.size()));
+  out.seal(bytes, &record, nullptr, opened);
+  kept_bytes += record.size();
+  return record;
 }
 
 // All plain bytes have been taken. The buffer grows when a record needs that, with room for the next one as well.
@@ -430,7 +431,9 @@ bool SealedLink::Trace::resume(SealedLink word, const wire::Resume& resume) cons
   }
   // Should one of these fail, the new connection is broken, too: who uses it will notice, and the deputy comes again.
   word.state_->number = s.number.load();
-  if (word.send(&resumed, sizeof resumed)) send_plainly(s.number, s.kept.data(), s.kept.size());
+  if (word.send(&resumed, sizeof resumed))
+    for (const std::vector<u8>& record : s.kept.all())
+      if (!send_plainly(s.number, record.data(), record.size())) break;
   s.changed.notify_all();
   return true;
 }

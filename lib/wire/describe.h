@@ -4,6 +4,7 @@
 #pragma once
 
 #include "lib/wire/link.h"
+#include "lib/wire/pages.h"
 
 namespace omig::wire {
 
@@ -13,7 +14,8 @@ inline constexpr u32 kAbleToDescribe = 8;
 inline constexpr u32 kAbleToUpdate = 16;
 // It has this bit if the engine knows kCallChecked.
 inline constexpr u32 kAbleToCheck = 32;
-inline constexpr u32 kAllAbilities = ThreadExtra().able | kAbleToDescribe | kAbleToUpdate | kAbleToCheck;
+inline constexpr u32 kAllAbilities =
+    ThreadExtra().able | kAbleToDescribe | kAbleToUpdate | kAbleToCheck | kAbleToTakePages;
 
 // Call::flags: the sixth argument points to a Description, which the engine fills in after the call has succeeded. It
 // is of the call's result for open and openat, and of the first argument for all other calls.

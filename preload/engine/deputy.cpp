@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The deputy's life while the guest is away: read a frame, do it, answer. One such loop per thread of the guest, each
 // on its own link, so a blocked call blocks only its own caller, as it would natively.
+#include "preload/engine/pages.h"
 #include "preload/engine/state.h"
 
 namespace omig::engine {
@@ -8,6 +9,8 @@ namespace {
 
 // Returns 0, or why the link cannot be used any more. An unknown frame is such a reason: nothing is guessed.
 long handle(SlotBlock& b, const wire::Frame& frame) {
+  if (frame.type == wire::kWritePages) return serve_write_pages(b, frame);
+  if (frame.type == wire::kDigestPages) return serve_digest_pages(b, frame);
   switch (frame.type) {
     case wire::Type::call: return serve_call(b, frame);
     case wire::Type::write_memory: return serve_write_memory(b, frame);

@@ -142,8 +142,9 @@ long serve_update(SlotBlock& ear, const wire::Frame& frame) {
   wire::Call call;
   if (frame.bytes != sizeof call) return -EPROTO;
   if (const long ret = recv_exact(ear, &call, sizeof call); ret != 0) return ret;
-  if (call.nr != __NR_munmap) return -EPROTO;
-  sys(__NR_munmap, call.args[0], call.args[1]);
+  constexpr u64 kFree = 8;  // MADV_FREE, for wire::kAbleToTakePages
+  if (call.nr != __NR_munmap && (call.nr != __NR_madvise || call.args[2] != kFree)) return -EPROTO;
+  sys(call.nr, call.args[0], call.args[1], call.args[2]);
   return 0;
 }
 

@@ -3,6 +3,7 @@
 
 #include <bearssl/bearssl_hash.h>
 
+#include "preload/engine/bulk_gcm.h"
 #include "preload/engine/sys.h"
 
 #if !__STDC_HOSTED__
@@ -16,6 +17,10 @@ void* __memcpy_chk(void* to, const void* from, unsigned long bytes, unsigned lon
   if (bytes > room) __builtin_trap();
   return memcpy(to, from, bytes);
 }
+#endif
+#ifdef OMIG_OPENSSL_GCM
+// OpenSSL's key schedule chooses by these bits between equivalent forms. Without any it takes the plainest.
+extern "C" [[gnu::visibility("hidden")]] const unsigned OPENSSL_ia32cap_P[16] = {};
 #endif
 
 namespace omig::engine {
@@ -52,6 +57,7 @@ void begin(Direction& d, const u8* key, wire::Cipher cipher) {
   memcpy(d.key, key, sizeof d.key);
   d.count = 0;
   d.cipher = cipher;
+  d.bulk = Direction::Bulk::unknown;
   set_key(d);
 }
 
@@ -73,16 +79,35 @@ void big_endian(u8* to, u64 value) {
   for (int i = 0; i < 8; ++i) to[i] = static_cast<u8>(value >> (56 - 8 * i));
 }
 
-// GCM's tag (NIST SP 800-38D, 7.1) of encrypted bytes.
-void gcm_tag(Direction& d, const u8* nonce, const u8* bytes, u32 count, const u8* extra, u32 extra_bytes, u8* tag) {
-  u8 hash[16] = {}, lengths[16];
+// Makes GCM's tag (NIST SP 800-38D, 7.1) of the hash over what is authenticated and what is encrypted.
+void end_tag(Direction& d, const u8* nonce, u32 count, u32 extra_bytes, u8* hash, u8* tag) {
+  u8 lengths[16];
   big_endian(lengths, extra_bytes * 8ull);
   big_endian(lengths + 8, count * 8ull);
-  br_ghash_pclmul(hash, d.hash_key, extra, extra_bytes);
-  br_ghash_pclmul(hash, d.hash_key, bytes, count);
   br_ghash_pclmul(hash, d.hash_key, lengths, sizeof lengths);
-  br_aes_x86ni_ctr_run(&d.aes, nonce, 1, hash, sizeof hash);
-  memcpy(tag, hash, sizeof hash);
+  br_aes_x86ni_ctr_run(&d.aes, nonce, 1, hash, wire::kTagBytes);
+  memcpy(tag, hash, wire::kTagBytes);
+}
+
+bool has_bulk(Direction& d) {
+  using Bulk = Direction::Bulk;
+  if (d.bulk == Bulk::unknown) d.bulk = BulkGcm::is_usable() ? Bulk::usable : Bulk::unusable;
+  return d.bulk == Bulk::usable;
+}
+
+// Encrypts or decrypts in place, and gives the tag.
+void gcm(Direction& d, bool encrypts, const u8* nonce, u8* bytes, u32 count, const u8* extra, u32 extra_bytes,
+         u8* tag) {
+  constexpr u32 kFirstBlock = 2, kBlockBytes = 16, kLargeBytes = 8192;
+  u8 hash[16] = {};
+  br_ghash_pclmul(hash, d.hash_key, extra, extra_bytes);
+  u32 done = 0;
+  if (count >= kLargeBytes && has_bulk(d))
+    done = BulkGcm(d.key, d.hash_key).run(encrypts, nonce, kFirstBlock, bytes, count, hash);
+  if (!encrypts) br_ghash_pclmul(hash, d.hash_key, bytes + done, count - done);
+  br_aes_x86ni_ctr_run(&d.aes, nonce, kFirstBlock + done / kBlockBytes, bytes + done, count - done);
+  if (encrypts) br_ghash_pclmul(hash, d.hash_key, bytes + done, count - done);
+  end_tag(d, nonce, count, extra_bytes, hash, tag);
 }
 
 // In constant time.
@@ -91,8 +116,6 @@ bool same(const u8* a, const u8* b) {
   for (u32 i = 0; i < wire::kTagBytes; ++i) differs = static_cast<u8>(differs | (a[i] ^ b[i]));
   return differs == 0;
 }
-
-constexpr u32 kFirstBlock = 2;  // of GCM's counter
 
 }  // namespace
 
@@ -122,8 +145,7 @@ void seal(Direction& d, const wire::RecordHead& head, u8* bytes, const wire::Hel
   const u32 extra_bytes = authenticated(extra, head, hello);
   next_nonce(d, nonce);
   if (d.cipher == wire::Cipher::aes128_gcm) {
-    br_aes_x86ni_ctr_run(&d.aes, nonce, kFirstBlock, bytes, count);
-    gcm_tag(d, nonce, bytes, count, extra, extra_bytes, bytes + count);
+    gcm(d, true, nonce, bytes, count, extra, extra_bytes, bytes + count);
   } else {
     br_poly1305_ctmulq_run(d.key, nonce, bytes, count, extra, extra_bytes, bytes + count, &br_chacha20_ct_run, 1);
   }
@@ -135,13 +157,32 @@ bool unseal(Direction& d, const wire::RecordHead& head, u8* bytes) {
   const u32 extra_bytes = authenticated(extra, head, nullptr);
   next_nonce(d, nonce);
   if (d.cipher == wire::Cipher::aes128_gcm) {
-    gcm_tag(d, nonce, bytes, count, extra, extra_bytes, tag);
-    if (!same(tag, bytes + count)) return false;
-    br_aes_x86ni_ctr_run(&d.aes, nonce, kFirstBlock, bytes, count);
-    return true;
+    gcm(d, false, nonce, bytes, count, extra, extra_bytes, tag);
+  } else {
+    br_poly1305_ctmulq_run(d.key, nonce, bytes, count, extra, extra_bytes, tag, &br_chacha20_ct_run, 0);
   }
-  br_poly1305_ctmulq_run(d.key, nonce, bytes, count, extra, extra_bytes, tag, &br_chacha20_ct_run, 0);
   return same(tag, bytes + count);
+}
+
+void dirty_and_digest(const u8* key, const wire::PageRun& pages, wire::PageDigest* digests) {
+  constexpr u8 kNonce[wire::kNonceBytes] = {};
+  constexpr u64 kManyBytes = 256 << 10;
+  u8 long_key[wire::kKeyBytes] = {};
+  memcpy(long_key, key, wire::kDigestKeyBytes);
+  Direction d;
+  begin(d, long_key, wire::Cipher::aes128_gcm);
+  const auto each_page = [&](const auto& absorb) {
+    for (u64 at = pages.address; at < pages.address + pages.bytes; at += kPageSize) {
+      asm volatile("lock orb $0, (%0)" : : "r"(at) : "memory", "cc");
+      u8 hash[16] = {};
+      absorb(reinterpret_cast<const u8*>(at), hash);
+      end_tag(d, kNonce, 0, kPageSize, hash, reinterpret_cast<u8*>(digests++));
+    }
+  };
+  if (pages.bytes < kManyBytes || !has_bulk(d))
+    return each_page([&](const u8* page, u8* hash) { br_ghash_pclmul(hash, d.hash_key, page, kPageSize); });
+  const BulkGcm bulk(d.key, d.hash_key);
+  each_page([&](const u8* page, u8* hash) { bulk.absorb(page, kPageSize, hash); });
 }
 
 }  // namespace omig::engine

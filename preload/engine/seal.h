@@ -7,7 +7,7 @@
 
 #include <bearssl/bearssl_block.h>
 
-#include "lib/wire/link.h"
+#include "lib/wire/pages.h"
 
 namespace omig::engine {
 
@@ -16,7 +16,8 @@ struct Direction {
   u8 key[wire::kKeyBytes];
   u64 count;  // records so far
   wire::Cipher cipher;
-  u8 hash_key[16];  // of GHASH
+  enum class Bulk : u32 { unknown, usable, unusable } bulk;  // See BulkGcm::is_usable.
+  u8 hash_key[16];                                           // of GHASH
   br_aes_x86ni_ctr_keys aes;
 };
 
@@ -35,5 +36,8 @@ void begin_seals(Seals& seals, const u8* token, const wire::Hello& hello);
 void seal(Direction& d, const wire::RecordHead& head, u8* bytes, const wire::Hello* hello);
 // The tag stands behind the bytes. False: they are not as they were sealed, or not the next ones.
 bool unseal(Direction& d, const wire::RecordHead& head, u8* bytes);
+
+// Writes to each of these pages without changing it, and gives its digest. They must be writable.
+void dirty_and_digest(const u8* key, const wire::PageRun& pages, wire::PageDigest* digests);
 
 }  // namespace omig::engine

@@ -121,6 +121,11 @@ bool has_input(SlotBlock&) { return false; }
 void forget_input(SlotBlock&) {}
 void trim_kept(SlotBlock&) {}
 
+// seal.cpp
+void dirty_and_digest(const u8*, const wire::PageRun& pages, wire::PageDigest* digests) {
+  std::fill_n(digests, pages.bytes / kPageSize, wire::PageDigest{1, 1});
+}
+
 // link.cpp
 long open_link(const Link& link, const Peer& peer, const Opening& what) {
   return peer.port == 0 ? -ECONNREFUSED : open_first_link(link, what);

@@ -40,7 +40,7 @@ class EmptySource final : public MoveSource {
 
   pid_t pid() const override { return pid_; }
   Expected<Offer> offer() override { return Offer{{.pid = pid_, .home = "one", .uid = 7}, &files_}; }
-  Expected<WriteTracker> track_writes(std::span<const Preparation>) override { return WriteTracker(); }
+  Expected<std::optional<WriteTracker>> track_writes(std::span<const Preparation>) override { return std::nullopt; }
   Expected<Snapshot> freeze() override { return Snapshot(); }
   Expected<> redirect(const Route& to) override {
     route.set_value(to);

@@ -31,13 +31,15 @@ def ask(state_dir, question, seconds=5):
 class Lab:
     """Brought up by the constructor. Whoever makes one calls `take_down` in the end, also when the constructor failed.
 
-    `cpu` is a percentage or a list of them, one per node. `limited` says whether the nodes have these shares."""
+    `cpu` is a percentage or a list of them, one per node, or None. `limited` says whether the nodes have these shares."""
 
     def __init__(self, directory, nodes, cpu, rate=None, options=()):
         self.dir = directory
         self.nodes = nodes
         percents = [str(each) for each in cpu] if isinstance(cpu, (list, tuple)) else [str(cpu)]
-        self.up_words = [OMCTL, "lab", "up", "--nodes", str(nodes), "--dir", self.dir, "--cpu", ",".join(percents)]
+        self.up_words = [OMCTL, "lab", "up", "--nodes", str(nodes), "--dir", self.dir]
+        if cpu is not None:
+            self.up_words += ["--cpu", ",".join(percents)]
         self.up_words += options
         if rate:
             self.up_words += ["--rate", str(rate)]

@@ -23,6 +23,8 @@ class HeldFiles {
  public:
   explicit HeldFiles(Guest& guest) : guest_(guest) {}
 
+  bool has_had_image() const { return has_had_image_; }
+
   // One of these two is called before any other thread knows the guest, and after its home_memory is known.
   void adopt();
   void inherit(const HeldFiles& parent);

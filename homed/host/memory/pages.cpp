@@ -11,7 +11,6 @@
 
 #include <algorithm>
 #include <atomic>
-#include <bit>
 #include <cstring>
 #include <memory>
 #include <optional>
@@ -106,7 +105,7 @@ class PageSender {
     u64 run = 0;  // start of the current run of pages to send
     bool open = false;
     for (u64 at = 0; at < bytes; at += kPageSize) {
-      const bool zero = !keep_zeros && is_zero(data() + at);
+      const bool zero = !keep_zeros && is_zero_page(data() + at);
       if (zero) statistics_->zero_bytes += kPageSize;
       if (zero && open) {
         if (!emit(address, run, at)) return false;
@@ -122,11 +121,6 @@ class PageSender {
   bool emit(u64 address, u64 from, u64 to) {
     statistics_->bytes += to - from;
     return sink_(address + from, std::span<u8>(data() + from, to - from));
-  }
-
-  static bool is_zero(const u8* page) {
-    static constexpr u8 kZeros[kPageSize] = {};
-    return memcmp(page, kZeros, kPageSize) == 0;
   }
 
   u8* data() { return buffer_.get() + kPageHeadroom; }
@@ -151,8 +145,7 @@ bool split(const Ranges& ahead, Range range, const Each& each) {
 
 // Which mappings can be made ready before the program's layout is final, and can keep what was put there.
 bool plain(const image::Vma& v) {
-  constexpr u32 kOfNoAccount = image::kAdvice | image::kExtensible | image::kExtensibleUnreserved;
-  return v.kind == image::VmaKind::anonymous && (v.flags & ~kOfNoAccount) == 0 && v.prot == (PROT_READ | PROT_WRITE);
+  return v.kind == image::VmaKind::anonymous && (v.flags & ~kOfPlainMemory) == 0 && v.prot == (PROT_READ | PROT_WRITE);
 }
 
 // Does the kernel tell of guard regions? Asked of that process: our own page map is closed to us (walls.h).
@@ -165,6 +158,11 @@ bool tells_guards(const Fd& pagemap, u64 address) {
 }
 
 }  // namespace
+
+bool is_zero_page(const u8* page) {
+  static constexpr u8 kZeros[kPageSize] = {};
+  return memcmp(page, kZeros, kPageSize) == 0;
+}
 
 u64 unreserved_bytes() {
   static const u64 small = [] {
@@ -254,8 +252,10 @@ Ranges kept(std::span<const Preparation> prepared, std::span<const image::Vma> v
 
 bool send_pages(pid_t pid, const PageRequest& request, const PageSink& sink, PageStatistics* statistics, Ranges* guards,
                 Ranges* gone) {
-  static const Ranges kNothing;
-  const Ranges& ahead = request.ahead != nullptr ? *request.ahead : kNothing;
+  static const SentPages kNothing;
+  const SentPages& sent_ahead = request.ahead != nullptr ? *request.ahead : kNothing;
+  const Ranges& ahead = sent_ahead.pages;
+  const std::optional<Ranges>& verified = sent_ahead.verified;
   Ranges there;
   PageSender sender(pid, sink, statistics);
   const std::vector<MapsLine> own_lines = request.maps.empty() ? read_maps(pid) : std::vector<MapsLine>();
@@ -277,7 +277,10 @@ bool send_pages(pid_t pid, const PageRequest& request, const PageSink& sink, Pag
     if (is_file ? !file_there : vma.file == -1 && from_file) {
       const bool apart = is_file && request.file_sink && (vma.flags & image::kSharedReadOnly) == 0;
       const Range all(vma.start, vma.end);
-      if (!(apart ? sender.send_apart(all, readable, request.file_sink) : sender.send_file_range(all, readable, keep)))
+      // It may have taken the place of memory that was sent ahead, which is then overwritten, with zeros too.
+      const bool zeros = keep || boost::icl::intersects(ahead, all);
+      boost::icl::add_intersection(there, ahead, all);
+      if (!(apart ? sender.send_apart(all, readable, request.file_sink) : sender.send_file_range(all, readable, zeros)))
         return false;
       continue;
     }
@@ -285,7 +288,7 @@ bool send_pages(pid_t pid, const PageRequest& request, const PageSink& sink, Pag
     scan.category_anyof_mask = kThere;
     scan.return_mask = kThere | abi::kPageIsFile | abi::kPageIsPfnzero;
     if (tells_guards(sender.pagemap(), vma.start)) scan.return_mask |= abi::kPageIsGuard;
-    if (request.ahead != nullptr) scan.return_mask |= abi::kPageIsWpAllowed | abi::kPageIsWritten;
+    if (!ahead.empty() && !verified) scan.return_mask |= abi::kPageIsWpAllowed | abi::kPageIsWritten;
     const bool sent = walk(sender.pagemap(), {vma.start, vma.end}, scan, [&](Range range, u64 categories) {
       if ((categories & abi::kPageIsGuard) != 0) {
         *guards += range;
@@ -295,7 +298,7 @@ bool send_pages(pid_t pid, const PageRequest& request, const PageSink& sink, Pag
       const bool unwritten = (categories & (abi::kPageIsWpAllowed | abi::kPageIsWritten)) == abi::kPageIsWpAllowed;
       return split(ahead, range, [&](Range part, bool theirs) {
         if (theirs) there += part;
-        if (theirs && unwritten) return true;
+        if (theirs && (verified ? boost::icl::contains(*verified, part) : unwritten)) return true;
         if (!theirs && !keep && (categories & abi::kPageIsPfnzero) != 0) return true;
         return sender.send_range(part, readable, keep || theirs);  // zeros, too, where they have something else
       });
@@ -350,8 +353,9 @@ bool receive_runs(const ReadSome& read_some, const PlaceRun& place, Ranges* gone
 void WriteTracker::start(pid_t pid, const Ranges& wanted) {
   abi::UffdApi api{abi::kUffdApi, abi::kUffdWpAsync, 0};
   areas.clear();
-  if (!open_ && (!userfaultfd || ioctl(userfaultfd.get(), abi::kUffdioApi, &api) != 0)) return;
-  open_ = true;
+  if (!userfaultfd || getenv("OMIG_NO_WRITE_TRACKING") != nullptr) return;
+  // This fails if it has been done before. If the kernel lacks the feature, so does each registration.
+  ioctl(userfaultfd.get(), abi::kUffdioApi, &api);
   for (const MapsLine& line : read_maps(pid)) {
     Ranges here;
     boost::icl::add_intersection(here, wanted, Range(line.start, line.end));
@@ -371,49 +375,6 @@ bool WriteTracker::mark(pid_t pid, Ranges* there) const {
     return true;
   };
   return std::ranges::all_of(areas, [&](const Range& area) { return walk(pagemap, area, scan, note); });
-}
-
-bool PreCopy::send(const PageSink& sink, u64 may_grow_bytes, PageStatistics* statistics) {
-  constexpr int kMostRounds = 3;
-  constexpr u64 kNotWorthARound = 1 << 20;
-  if (tracker_.areas.empty()) return true;
-  const u64 step = std::bit_floor(std::clamp<u64>(may_grow_bytes / 16, 2 << 20, 32 << 20));
-  const u64 at_first = rss_bytes(pid_);
-  const auto has_outgrown = [&] { return std::max(rss_bytes(pid_), at_first) - at_first > may_grow_bytes; };
-  PageSender sender(pid_, sink, statistics);
-  bool connected = true;
-  u64 last_round = ~0ull;
-  for (int round = 0; round < kMostRounds; ++round) {
-    const u64 before = statistics->bytes;
-    for (const Range& area : tracker_.areas) {
-      // In steps: what is marked too early is written again before it is sent.
-      for (u64 at = area.lower(); at < area.upper(); at += step) {
-        const u64 before_step = statistics->bytes;
-        abi::PmScanArg scan{};  // passes over mappings that came since: they bear no marks
-        scan.flags = abi::kPmScanWpMatching;
-        scan.category_mask = abi::kPageIsWritten;
-        scan.category_anyof_mask = kThere;
-        scan.return_mask = abi::kPageIsPfnzero;
-        const bool walked =
-            walk(sender.pagemap(), {at, std::min(at + step, area.upper())}, scan, [&](Range range, u64 categories) {
-              connected = connected && split(sent_, range, [&](Range part, bool theirs) {
-                            const bool nothing = !theirs && (categories & abi::kPageIsPfnzero) != 0;
-                            return nothing || sender.send_range(part, true, theirs);
-                          });
-              sent_ += range;
-              return connected;
-            });
-        if (!connected) return false;
-        if (!walked)
-          tracker_.userfaultfd.reset();  // it may have marked pages without naming them: no mark counts any more
-        if (statistics->bytes != before_step && has_outgrown()) return true;
-      }
-    }
-    const u64 this_round = statistics->bytes - before;
-    if (this_round < kNotWorthARound || this_round > last_round / 2) break;
-    last_round = this_round;
-  }
-  return true;
 }
 
 }  // namespace omig::host

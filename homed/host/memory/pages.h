@@ -10,6 +10,7 @@
 #include <boost/icl/interval_set.hpp>
 #include <functional>
 #include <nlohmann/json.hpp>
+#include <optional>
 #include <span>
 #include <vector>
 
@@ -31,6 +32,8 @@ struct Preparation {
 std::vector<Preparation> preparations(pid_t pid, std::span<const image::Vma> vmas);
 nlohmann::json preparations_to_json(std::span<const Preparation> list);
 std::vector<Preparation> preparations_from_json(const nlohmann::json& json);
+// The flags that a mapping may have and still be prepared.
+inline constexpr u32 kOfPlainMemory = image::kAdvice | image::kExtensible | image::kExtensibleUnreserved;
 // Their mappings.
 Ranges areas_of(std::span<const Preparation> prepared);
 // Where noting writes is worth while: private memory that is not just a few pages.
@@ -51,13 +54,28 @@ using PageSink = std::function<bool(u64 address, std::span<u8> bytes)>;
 struct PageStatistics {
   u64 bytes = 0;
   u64 zero_bytes = 0;
+  u64 saved_bytes = 0;  // Of `bytes`, by compression.
+};
+
+bool is_zero_page(const u8* page);
+
+// What the receiver has already: in these areas exactly these pages, as they were when they were marked.
+struct SentPages {
+  Ranges areas, pages;
+  // If this is set, marks do not count. These pages are as the frozen process has them, and the others may not be.
+  std::optional<Ranges> verified;
+
+  void forget(const Range& range) {
+    areas -= range;
+    pages -= range;
+  }
 };
 
 struct PageRequest {
   std::span<const image::Vma> vmas;
   const std::vector<bool>& files_there;  // [i]: the receiver has files[i] mapped; only pages that differ are sent
   Range keep_zeros{0, 0};                // elsewhere pages of zeros are left out
-  const Ranges* ahead = nullptr;         // what a PreCopy has sent and the receiver has kept
+  const SentPages* ahead = nullptr;      // what a PreCopy has sent and the receiver has kept
   // Where the bytes of a file go that the receiver does not have. Empty: into the mapping, with the program's own.
   PageSink file_sink;
   std::span<const MapsLine> maps;  // Its /proc/PID/maps since the freeze. If this is empty, it is read.
@@ -85,36 +103,6 @@ struct WriteTracker {
   void start(pid_t pid, const Ranges& wanted);
   // Marks all that is there in the areas, and tells where that is. False: not all of it may be marked.
   bool mark(pid_t pid, Ranges* there) const;
-
- private:
-  bool open_ = false;  // the kernel has agreed to note writes
-};
-
-// What home has of a guest, if it keeps an image: in these areas exactly these pages, as they were when they were
-// marked.
-struct HomeCopy {
-  Ranges areas, pages;
-  void forget(const Range& range) {
-    areas -= range;
-    pages -= range;
-  }
-};
-
-class PreCopy {
- public:
-  // A tracker that has not started: nothing is sent ahead.
-  PreCopy(pid_t pid, WriteTracker tracker) : pid_(pid), tracker_(std::move(tracker)) {}
-  // Sends all of it, then what was written meanwhile, as long as that pays and the process has not grown by more than
-  // `may_grow_bytes`. false: the receiver is gone.
-  bool send(const PageSink& sink, u64 may_grow_bytes, PageStatistics* statistics);
-  const Ranges& sent() const { return sent_; }
-  // All of it is sent again: not all writes were noted.
-  void distrust() { tracker_.userfaultfd.reset(); }
-
- private:
-  pid_t pid_;
-  WriteTracker tracker_;
-  Ranges sent_;
 };
 
 }  // namespace omig::host

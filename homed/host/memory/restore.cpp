@@ -173,29 +173,29 @@ void Restore::make_ready(std::vector<Preparation> preparations) {
 
 // Fresh memory is what costs most (KERNEL.md 6). The guest itself takes it, from the end backwards, while we write from
 // the beginning: both take pages until they meet.
-bool Restore::receive_ahead(Conversation& from) {
+void Restore::populate_during(const std::function<void()>& receive) {
   u64 total = 0;
   for (const Preparation& p : ready_) total += p.used_end - p.used_start;
   const u64 step = std::max<u64>(page_up(total / (kWorkOpsMax / 2)), 32 << 20);
   std::vector<BatchOp> ops;
-  std::vector<image::Vma> areas;
   for (const Preparation& p : ready_) {
     for (u64 at = p.used_start; at < p.used_end; at += step)
       ops.push_back(op(SYS_madvise, at, std::min(step, p.used_end - at), kPopulateWrite, 0, 0, 0, true));
-    areas.push_back({.start = p.start, .end = p.end, .prot = PROT_READ | PROT_WRITE});
   }
   std::reverse(ops.begin(), ops.end());
+  if (ops.empty()) return receive();
+  batch(sandbox_.guest(), ops, "preparing memory", receive);
+}
+
+bool Restore::receive_ahead(Conversation& from) {
+  std::vector<image::Vma> areas;
+  for (const Preparation& p : ready_) areas.push_back({.start = p.start, .end = p.end, .prot = PROT_READ | PROT_WRITE});
   bool received = false;
   PagePlacer placer(sandbox_.guest(), areas);
   const PlaceRun place = [&](u64 kind, u64 address, std::span<const u8> bytes) {
     return kind == 0 && placer.place(address, bytes.data(), bytes.size());
   };
-  const auto receive = [&] { received = receive_runs(bytes_of(from), place, nullptr, nullptr); };
-  if (ops.empty()) {
-    receive();
-  } else {
-    batch(sandbox_.guest(), ops, "preparing memory", receive);
-  }
+  populate_during([&] { received = receive_runs(bytes_of(from), place, nullptr, nullptr); });
   return received;
 }
 

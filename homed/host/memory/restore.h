@@ -30,6 +30,9 @@ class Restore {
   // Before the freeze: maps large memory, and while pages for it come from there, takes memory for the rest of them.
   void make_ready(std::vector<Preparation> preparations);
   bool receive_ahead(Conversation& from);
+  // The same for a caller that puts the pages into ready_areas() itself.
+  void populate_during(const std::function<void()>& receive);
+  Ranges ready_areas() const { return areas_of(ready_); }
   void place(const image::Image& image, const std::vector<FilePlace>& files);
   // Reads PageRuns from there until the end mark; `files` are this node's, as numbered in the image. *guards: whether
   // there were guard regions. False: the sender is gone or sent nonsense.

@@ -96,8 +96,7 @@ class NativeSource final : public MoveSource {
 
   Expected<> hold() override { return process_.freeze(options_.pid, kFreezeLimit); }
 
-  // Where the kernel cannot track writes, all memory travels while the process is frozen.
-  Expected<WriteTracker> track_writes(std::span<const Preparation> prepared) override {
+  Expected<std::optional<WriteTracker>> track_writes(std::span<const Preparation> prepared) override {
     process_.release();
     WriteTracker tracker;
     if (!prepared.empty()) {
@@ -117,8 +116,18 @@ class NativeSource final : public MoveSource {
     }
     has_userfaultfd_ = tracker.userfaultfd.valid();
     fault_point("tracked");
+    if (prepared.empty()) return std::nullopt;
     return tracker;
   }
+
+  // A capture is what lets interrupted calls go on unharmed, and it needs the engine that was found.
+  bool pause() override {
+    if (!same_program() || !process_.freeze(options_.pid, kFreezeLimit)) return false;
+    if (same_program() && process_.capture(head_)) return true;
+    process_.release();
+    return false;
+  }
+  void unpause() override { process_.release(); }
 
   Expected<Snapshot> freeze() override {
     // A device may have written into pages that it held before they were marked: the kernel notes no such write.

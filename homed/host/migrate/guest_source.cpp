@@ -30,11 +30,13 @@ Expected<Offer> GuestSource::offer() {
                             .boot_id = visit.monotonic_offset_ns == 0 ? boot_id() : "",
                             .ahead = {visit.monotonic_offset_ns, visit.boottime_offset_ns},
                             .rss_bytes = rss_bytes(guest_.lead()),
-                            .may_cache = visit.may_cache};
+                            .may_cache = visit.may_cache,
+                            .home_keeps = guest_.home_memory.pages != HomeMemory::Pages::none};
   return Offer{request, &*offered_, std::move(mappings.vmas)};
 }
 
 Expected<Snapshot> GuestSource::freeze() {
+  freezes_.lock();
   if (guest_.is_ending()) return guest_ended();
   Expected<image::Image> image = failure("the link to its home broke");
   bool frozen = false;
@@ -116,6 +118,7 @@ void GuestSource::resume() {
   if (link.is_closed()) guest_.on_deputy_lost();  // Its end was taken for a part of the move.
   link.release_after_move();
   guest_.context.tracer.run([&] { unfreeze_guest(guest_); });
+  freezes_.unlock();
 }
 
 }  // namespace omig::host

@@ -12,18 +12,33 @@ namespace omig::host {
 
 inline tl::unexpected<Error> guest_ended() { return failure(ErrorCode::no_guest, "it has ended"); }
 
+// A smaller guest is copied in less time than it takes to begin a pre-copy.
+inline constexpr u64 kLargeGuestBytes = 16 << 20;
+
 class GuestSource final : public MoveSource {
  public:
-  GuestSource(Guest& guest, const EngineHead& engine) : guest_(guest), engine_(engine) {}
+  // `freezes` is locked while the guest is frozen, because a tracer can freeze only one guest at a time.
+  GuestSource(Guest& guest, const EngineHead& engine, std::mutex& freezes, u64 may_grow_bytes)
+      : guest_(guest), engine_(engine), freezes_(freezes, std::defer_lock), may_grow_bytes_(may_grow_bytes) {}
 
   pid_t pid() const override { return guest_.lead(); }
   Expected<Offer> offer() override;
-  Expected<WriteTracker> track_writes(std::span<const Preparation> /*prepared*/) override { return WriteTracker(); }
+  Expected<std::optional<WriteTracker>> track_writes(std::span<const Preparation> prepared) override;
+  bool pause() override;
+  void unpause() override;
   Expected<Snapshot> freeze() override;
   Expected<> redirect(const Route& route) override;
   std::optional<bool> has_left() override { return true; }  // redirect() has waited for the decision.
   void resume() override;
   void finish() override { guest_.kill(); }
+
+  u64 may_grow_bytes() const { return may_grow_bytes_; }
+  // Returns false if it has so little room that it must stand still while its memory travels.
+  bool may_run_on() const { return may_grow_bytes_ >= kLargeGuestBytes; }
+  // Freezes the guest for as long as `work` takes.
+  Expected<> while_frozen(const std::function<void()>& work);
+  // The guest must be frozen.
+  WriteTracker start_tracker(const Ranges& areas);
 
   Guest& guest() { return guest_; }
   // These are in the order of the snapshot's. The guest may be killed at any moment, and has none itself then.
@@ -34,6 +49,8 @@ class GuestSource final : public MoveSource {
 
   Guest& guest_;
   const EngineHead& engine_;
+  std::unique_lock<std::mutex> freezes_;
+  const u64 may_grow_bytes_;
   std::optional<FileCatalogue> offered_;  // It is a copy, for workers use the guest's meanwhile.
   Guest::Threads threads_;
 };

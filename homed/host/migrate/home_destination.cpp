@@ -2,6 +2,7 @@
 #include "homed/host/migrate/home_destination.h"
 
 #include "homed/host/fault.h"
+#include "homed/host/migrate/home_pages.h"
 #include "homed/host/migrate/homecoming.h"
 
 namespace omig::host {
@@ -28,16 +29,30 @@ void track_writes_from_here(Guest& guest) {
 
 }  // namespace
 
-HomeDestination::HomeDestination(GuestSource& source, std::string reason)
-    : source_(source), reason_(std::move(reason)) {}
+HomeDestination::HomeDestination(GuestSource& source, std::string reason, const DeputyEntrance& entrance)
+    : source_(source), reason_(std::move(reason)), entrance_(entrance) {}
 
-HomeDestination::~HomeDestination() = default;
+// After a failure home may have pages that nobody needs now, and the marks that they rely on go with the pre-copy.
+HomeDestination::~HomeDestination() {
+  if (!ahead_) return;
+  HomeMemory& home = source_.guest().home_memory;
+  home.copy = {};
+  if (home.pages == HomeMemory::Pages::arriving) home.pages = HomeMemory::Pages::kept;
+}
+
+Expected<> HomeDestination::prepare(MoveSource& /*source*/, PageStatistics* sent) {
+  if (!HomePreCopy::suits(source_.guest())) return {};
+  return ahead_.emplace(source_, entrance_, reason_.empty(), sent).send_while_running();
+}
 
 Expected<> HomeDestination::transfer(MoveSource& /*source*/, const Snapshot& snapshot, PageStatistics* sent) {
   Guest& guest = source_.guest();
   Deputy& deputy = source_.threads().front()->deputy;
-  if (reason_.empty())
+  if (ahead_) {
+    if (Expected<> finished = ahead_->finish(); !finished) return finished;
+  } else if (reason_.empty()) {
     if (Expected<> room = check_room_at_home(guest, deputy); !room) return room;
+  }
   fault_point("home-captured");
   raise_peak_at_home(guest, deputy, rss_bytes(guest.lead()));
   homecoming_ = std::make_unique<Homecoming>(guest, source_.threads(), snapshot.image);
@@ -64,6 +79,7 @@ Expected<> send_image_home(GuestSource& source, const Snapshot& snapshot, PageSt
   if (!guest.files.segments().empty()) return failure("it shares memory");
   if (snapshot.image.extras.has_timers()) return failure("it has timers of CPU time or for single threads");
   guest.held_files.note_image();
+  guest.home_memory.pages = HomeMemory::Pages::none;  // The image takes their place.
   Homecoming homecoming(guest, source.threads(), snapshot.image);
   Error error;
   if (!homecoming.prepare(&error, sent)) return failure(error);
@@ -76,24 +92,17 @@ Expected<> send_image_home(GuestSource& source, const Snapshot& snapshot, PageSt
 
 // Giving back takes 200 ms a GiB, and the program need not wait for that; only the next call on this link does.
 void discard_home_memory(Guest& guest) {
-  const u64 keep_from = page_down(guest.header.mm.arg_start);  // ps at home still shows the command line.
-  Ranges discarded;
-  for (const image::Vma& vma : guest.home_memory.vmas) {
-    const bool is_memory = vma.kind == image::VmaKind::anonymous || vma.kind == image::VmaKind::file;
-    if (is_memory && (vma.flags & (image::kSharedReadOnly | image::kSegment)) == 0)
-      discarded += Range(vma.start, vma.start <= keep_from && keep_from < vma.end ? keep_from : vma.end);
-  }
-  std::vector<syscalls::Bytes> calls;
-  for (const Range& range : discarded) {
-    const std::array<Argument, 3> arguments{range.lower(), range.upper() - range.lower(), MADV_DONTNEED};
-    calls.push_back(encode_call(SYS_madvise, arguments, 0, wire::kCallUnanswered));
-  }
-  guest.home_memory.dirty = guest.thread_count() > 1;  // A child that another thread forks meanwhile has some of it.
-  guest.thread(guest.home_pid)->deputy.send_calls(calls);
+  HomeMemory& home = guest.home_memory;
+  const Ranges kept = home.pages == HomeMemory::Pages::kept ? worth_keeping(guest) : Ranges();
+  home.dirty = !kept.empty() || guest.thread_count() > 1;  // A child that another thread forks meanwhile has some of it.
+  DeputyLink& deputy = guest.thread(guest.home_pid)->deputy;
+  advise_at_home(deputy, private_memory_at_home(guest) - kept, MADV_DONTNEED);
+  keep_at_home(guest, deputy, kept);
 }
 
 void keep_home_memory(Guest& guest, bool complete) {
   guest.home_memory.dirty = true;
+  guest.home_memory.pages = HomeMemory::Pages::none;
   track_writes_from_here(guest);
   if (complete) declare_image(*guest.thread(guest.home_pid), guest.header.actions[wire::kAbortSignal - 1]);
 }

@@ -338,7 +338,9 @@ class Homecoming {
 
   bool send_memory(Error* reason, PageStatistics* statistics) {
     std::vector<bool> there(image_.files.size(), true);
-    for (const Preparation& p : preparations(lead_->tid, plan_.result)) fresh_ += Range(p.used_start, p.used_end);
+    std::vector<image::Vma> others = plan_.result;
+    std::erase_if(others, [&](const image::Vma& v) { return contains(home_.copy.areas, Range(v.start, v.end)); });
+    for (const Preparation& p : preparations(lead_->tid, others)) fresh_ += Range(p.used_start, p.used_end);
     fresh_ -= home_.copy.areas;
     size_t at = 0;
     long error = 0;
@@ -350,7 +352,7 @@ class Homecoming {
       return write_home(address, bytes);
     };
     const u64 kept_from = page_down(guest_.header.mm.arg_start), kept_to = page_up(guest_.header.mm.env_end);
-    const PageRequest request{plan_.result, there, Range(kept_from, kept_to), &home_.copy.pages};
+    const PageRequest request{plan_.result, there, Range(kept_from, kept_to), &home_.copy};
     // Home's old guards would refuse the bytes.
     for (const image::Vma& v : plan_.result) {
       if (image_.header.advised != 0 && v.kind == image::VmaKind::anonymous)

@@ -11,19 +11,19 @@
 
 namespace omig::host {
 
-Expected<MoveFigures> Migrator::go_home(Guest& guest, const std::string& reason) {
-  const std::lock_guard lock(moving_);
-  GuestSource source(guest, engine_);
-  HomeDestination home(source, reason);
+Expected<MoveFigures> Migrator::go_home(Guest& guest, u64 may_grow_bytes, const std::string& reason) {
+  const std::lock_guard lock(guest.moving);
+  GuestSource source(guest, engine_, freezes_, may_grow_bytes);
+  HomeDestination home(source, reason, entrance_);
   return run_move(source, home);
 }
 
-Expected<MoveFigures> Migrator::go_on(Guest& guest, const MoveTarget& to) {
-  const std::lock_guard lock(moving_);
+Expected<MoveFigures> Migrator::go_on(Guest& guest, const MoveTarget& to, u64 may_grow_bytes) {
+  const std::lock_guard lock(guest.moving);
   if (guest.is_ending()) return guest_ended();
   const auto move_to = [&](const MoveTarget& target) {
-    GuestSource source(guest, engine_);
-    RemoteDestination node(target, remote_);
+    GuestSource source(guest, engine_, freezes_, may_grow_bytes);
+    RemoteDestination node(target, {may_grow_bytes, remote_.rings, remote_.connections});
     return run_move(source, node);
   };
   // A connection that was kept saves a handshake, which costs more than the rest of a small move.
@@ -33,11 +33,11 @@ Expected<MoveFigures> Migrator::go_on(Guest& guest, const MoveTarget& to) {
 }
 
 Expected<> Migrator::renew_image(Guest& guest) {
-  const std::lock_guard lock(moving_);
+  const std::lock_guard lock(guest.moving);
   if (guest.is_ending() || guest.is_leaving()) return {};
   if (Expected<> fits = check_image_fits(guest); !fits) return fits;
   const auto started_at = SteadyClock::now();
-  GuestSource source(guest, engine_);
+  GuestSource source(guest, engine_, freezes_, 0);
   PageStatistics sent;
   Expected<> renewed = source.freeze().and_then([&](const Snapshot& snapshot) {
     Expected<> result = send_image_home(source, snapshot, &sent);
@@ -55,11 +55,11 @@ void Migrator::recall_for_call(std::shared_ptr<Guest> guest, std::string reason,
     const bool is_first = !guest->freezing.exchange(true);
     if (freeze_begun) freeze_begun();
     if (!is_first) return;  // Somebody else is taking it home or on.
-    const Expected<MoveFigures> moved = go_home(*guest, reason);
+    const Expected<MoveFigures> moved = go_home(*guest, 0, reason);
     if (moved) return;
     fmt::print(stderr, "omig-host: {} could not go home: {}\n", guest->home_pid.value, moved.error().message);
     std::this_thread::sleep_for(milliseconds(10));  // It should not try its call again at once.
-    const std::lock_guard lock(moving_);  // Another move may have begun, and what that has frozen is not ours.
+    const std::lock_guard lock(guest->moving);  // Another move may have begun, and what that has frozen is not ours.
     context_.tracer.run([&] { unfreeze_guest(*guest); });
   });
 }
@@ -67,7 +67,7 @@ void Migrator::recall_for_call(std::shared_ptr<Guest> guest, std::string reason,
 void Migrator::recall(std::shared_ptr<Guest> guest, std::string reason) {
   fmt::print(stderr, "omig-host: {} goes home: {}\n", guest->home_pid.value, reason);
   context_.executor.on_worker([this, guest, reason] {
-    while (!guest->is_ending() && !guest->signals->link().is_closed() && !go_home(*guest, reason))
+    while (!guest->is_ending() && !guest->signals->link().is_closed() && !go_home(*guest, 0, reason))
       std::this_thread::sleep_for(milliseconds(50));
   });
 }

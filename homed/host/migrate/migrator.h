@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// Moves the guests of one visit, one at a time.
+// Moves the guests of one visit. Their pages may travel at the same time, but only one is frozen at a time.
 #pragma once
 
+#include "homed/host/migrate/home_pre_copy.h"
 #include "homed/host/migrate/pipeline.h"
 #include "homed/host/migrate/remote_destination.h"
 #include "homed/host/process/guest.h"
@@ -12,14 +13,18 @@ class RingPool;
 
 namespace omig::host {
 
+// A guest may grow by so much during a move, unless its node has said otherwise.
+inline constexpr u64 kUsualGrowthBytes = 256 << 20;
+
 class Migrator final : public Recaller {
  public:
-  Migrator(VisitContext& context, const EngineHead& engine, RemoteOptions remote)
-      : context_(context), engine_(engine), remote_(remote) {}
+  Migrator(VisitContext& context, const EngineHead& engine, RemoteOptions remote, DeputyEntrance entrance)
+      : context_(context), engine_(engine), remote_(remote), entrance_(std::move(entrance)) {}
 
-  // These block until the move has ended. `reason` is empty if the guest was told to go.
-  Expected<MoveFigures> go_home(Guest& guest, const std::string& reason = {});
-  Expected<MoveFigures> go_on(Guest& guest, const MoveTarget& to);
+  // These block until the move has ended. A guest runs while its memory travels, until it has grown by
+  // `may_grow_bytes`. `reason` is empty if it was told to go.
+  Expected<MoveFigures> go_home(Guest& guest, u64 may_grow_bytes, const std::string& reason = {});
+  Expected<MoveFigures> go_on(Guest& guest, const MoveTarget& to, u64 may_grow_bytes);
   // Gives home a new image, and lets the guest go on here.
   Expected<> renew_image(Guest& guest);
 
@@ -30,7 +35,8 @@ class Migrator final : public Recaller {
   VisitContext& context_;
   const EngineHead& engine_;
   const RemoteOptions remote_;
-  std::mutex moving_;
+  const DeputyEntrance entrance_;
+  std::mutex freezes_;
 };
 
 // Renews the images of protected guests (preload/engine/restart.cpp). Of large mappings only what was written since the

@@ -15,6 +15,7 @@ Expected<MoveFigures> run_move(MoveSource& source, MoveDestination& destination)
   if (auto prepared = destination.prepare(source, &sent); !prepared) return failure(prepared.error());
   figures.ahead_ms = ms_since(started_at);
   figures.ahead_bytes = sent.bytes;
+  if (sent.bytes != 0) figures.memory_bytes = rss_bytes(source.pid());
 
   const auto frozen_at = std::chrono::steady_clock::now();
   const Expected<Snapshot> snapshot = source.freeze();
@@ -29,6 +30,7 @@ Expected<MoveFigures> run_move(MoveSource& source, MoveDestination& destination)
   figures.freeze_ms = ms_since(frozen_at);
   figures.total_ms = ms_since(started_at);
   figures.bytes = sent.bytes;
+  figures.link_bytes = sent.bytes - sent.saved_bytes;
   return figures;
 }
 
@@ -45,7 +47,9 @@ nlohmann::json move_report(const Expected<MoveFigures>& result) {
           {"total_ms", result->total_ms},
           {"bytes", result->bytes},
           {"ahead_ms", result->ahead_ms},
-          {"ahead_bytes", result->ahead_bytes}};
+          {"ahead_bytes", result->ahead_bytes},
+          {"link_bytes", result->link_bytes},
+          {"memory_bytes", result->memory_bytes != 0 ? result->memory_bytes : result->bytes}};
 }
 
 }  // namespace omig::host

@@ -18,6 +18,7 @@
 #include "homed/host/files/files.h"
 #include "homed/host/memory/pages.h"
 #include "homed/host/memory/segments.h"
+#include "homed/host/memory/throttle.h"
 #include "homed/host/net/messages.h"
 #include "lib/base/error.h"
 
@@ -47,17 +48,16 @@ struct Route {
 };
 
 // A process that is about to move: a native program at home, or a guest.
-class MoveSource {
+class MoveSource : public Pausable {
  public:
-  virtual ~MoveSource() = default;
-
   // Returns a thread of the process, as this kernel numbers it, through which its memory can be read.
   virtual pid_t pid() const = 0;
   virtual Expected<Offer> offer() = 0;
   // Keeps the process from growing until track_writes(), if this source can.
   virtual Expected<> hold() { return {}; }
-  // Starts to record writes to the prepared areas. With a tracker that has not started, nothing is sent ahead.
-  virtual Expected<WriteTracker> track_writes(std::span<const Preparation> prepared) = 0;
+  // Starts to record writes to the prepared areas. With a tracker that has not started, pages are compared.
+  // Without any, they are sent when the process is frozen.
+  virtual Expected<std::optional<WriteTracker>> track_writes(std::span<const Preparation> prepared) = 0;
   // After a failure the process runs, and resume() is not called.
   virtual Expected<Snapshot> freeze() = 0;
   // Tells the deputies to link to another host. From here on they decide whether the move happens.
@@ -86,6 +86,8 @@ struct MoveFigures {
   u64 bytes = 0;  // Includes ahead_bytes.
   double ahead_ms = 0;
   u64 ahead_bytes = 0;  // Sent while the process still ran.
+  u64 link_bytes = 0;   // What was left of `bytes` after compression.
+  u64 memory_bytes = 0;  // Its size, if pages were sent ahead.
 };
 
 Expected<MoveFigures> run_move(MoveSource& source, MoveDestination& destination);

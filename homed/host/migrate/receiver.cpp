@@ -10,6 +10,8 @@
 #include "homed/host/fault.h"
 #include "homed/host/memory/source.h"
 #include "homed/host/migrate/extras.h"
+#include "homed/host/migrate/page_stream.h"
+#include "homed/host/migrate/relatives.h"
 #include "homed/process/named_files.h"
 #include "lib/base/fields.h"
 #include "lib/image/xsave.h"
@@ -78,10 +80,10 @@ Expected<> check_can_live_here(const MoveRequest& request, const std::string& no
   return {};
 }
 
-Expected<Arrived> Receiver::run() {
+Expected<Arrived> Receiver::run(const FindRelative& find_relative) {
   Expected<> received;
   try {
-    received = welcome().and_then([&] { return restore(); }).and_then([&] { return commit(); });
+    received = welcome().and_then([&] { return restore(find_relative); }).and_then([&] { return commit(); });
   } catch (const std::exception& error) {  // Restore reports its failures in this way.
     received = failure(error.what());
   }
@@ -110,6 +112,11 @@ Expected<> Receiver::welcome() {
   if (auto room = check_room_for(*offer, arrived_.image.files.size(), visit_.facts().node); !room) return room;
   threads_ = field<u32>(*offer, "threads", 1);
   welcome_.extras = field(*offer, "extras", false);
+  // AES is used only if both processors have instructions for it.
+  if (const wire::Cipher theirs{field<u32>(*offer, "stream", 0)}; theirs != wire::Cipher{})
+    welcome_.stream = theirs == wire::Cipher::aes128_gcm ? best_cipher() : wire::Cipher::chacha20_poly1305;
+  arrived_.family = text_field(*offer, "family");
+  welcome_.relatives = welcome_.stream && !arrived_.family.empty();
   Expected<> ready = check_no_named_segments(request_.pid, arrived_.image.files).and_then([&] { return find_files(); });
   std::vector<int> fds;
   for (const Fd& file : files_) fds.push_back(file.get());
@@ -172,10 +179,27 @@ Expected<std::vector<FilePlace>> Receiver::place_files() {
   return places;
 }
 
-Expected<> Receiver::restore() {
+bool Receiver::receive_ahead(const FindRelative& find_relative) {
+  if (!welcome_.stream) return restore_.receive_ahead(source_) && source_.send({{"ok", true}});
+  PageStreamReader stream(source_.fd(), StreamKey::of(source_, earlier_moves_, *welcome_.stream),
+                          visit_.sandbox().guest(), restore_.ready_areas());
+  std::optional<StreamMark> mark;
+  const auto relative = [&] { return find_relative(arrived_.family); };
+  restore_.populate_during([&] {
+    if (!welcome_.relatives || copy_relative_pages(source_, relative, visit_.sandbox().guest(), restore_.ready_areas()))
+      mark = stream.receive();
+  });
+  for (; mark == StreamMark::round; mark = stream.receive()) {
+    fault_point("arrive-round");
+    if (!source_.send({{"ok", true}})) return false;
+  }
+  return mark.has_value();
+}
+
+Expected<> Receiver::restore(const FindRelative& find_relative) {
   const char* const page_failure = "the sending node broke off the move, or sent a page outside the process's memory";
   image::Image& image = arrived_.image;
-  if (!restore_.receive_ahead(source_) || !source_.send({{"ok", true}})) return failure(page_failure);
+  if (!receive_ahead(find_relative)) return failure(page_failure);
   // To stop and read very many threads takes the source longer than a peer is otherwise waited for. Their image is too
   // large to have come already with the last message.
   constexpr u64 kManyThreads = 256;
@@ -255,6 +279,7 @@ Expected<> Receiver::commit() {
     return failure("it died while it arrived; see host.log on the target");
   arrived_.write_tracker = restore_.take_write_tracker();
   arrived_.job = request_.job;
+  arrived_.home_keeps = request_.home_keeps;
   // As soon as `running` is sent the deputy may commit, and giving up would then lose the program. Only its answer or
   // the end of its link tells what has happened. If the network fails just now, it answers when that is back.
   arrived_.ear.link.await_decision();

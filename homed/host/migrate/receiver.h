@@ -19,20 +19,27 @@ Expected<> check_can_live_here(const MoveRequest& request, const std::string& no
 
 class Receiver {
  public:
-  // `welcome` says where deputies reach this host, and whether it keeps the connection.
-  Receiver(Visit& visit, const EngineHead& engine, Conversation& source, const MoveRequest& request, Welcome welcome)
+  // `welcome` says where deputies reach this host, and whether it keeps the connection, which has carried
+  // `earlier_moves`.
+  Receiver(Visit& visit, const EngineHead& engine, Conversation& source, const MoveRequest& request, Welcome welcome,
+           u64 earlier_moves)
       : visit_(visit),
         source_(source),
         request_(request),
         welcome_(std::move(welcome)),
+        earlier_moves_(earlier_moves),
         restore_(visit.sandbox(), engine) {}
 
-  Expected<Arrived> run();
+  // Returns a thread of a guest that has come under this name (relatives.h), or 0.
+  using FindRelative = std::function<pid_t(const std::string& family)>;
+
+  Expected<Arrived> run(const FindRelative& find_relative);
 
  private:
   Expected<> welcome();
   Expected<> find_files();
-  Expected<> restore();
+  bool receive_ahead(const FindRelative& find_relative);
+  Expected<> restore(const FindRelative& find_relative);
   Expected<std::vector<FilePlace>> place_files();
   Expected<> take_links();
   std::optional<Arrival> await_link(wire::Role role, i32 tid);
@@ -44,6 +51,7 @@ class Receiver {
   Conversation& source_;
   const MoveRequest& request_;
   Welcome welcome_;
+  const u64 earlier_moves_;
   u64 threads_ = 0;  // The offer has announced so many.
   Restore restore_;
   Arrived arrived_;

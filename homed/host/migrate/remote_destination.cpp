@@ -28,6 +28,8 @@ constexpr milliseconds kDecisionTimeout{30'000};  // The engine's keepalive ends
 constexpr size_t kBatchBytes = 64 << 10;
 // A larger image may still be in flight when the deputies connect, and its packets would delay theirs.
 constexpr u64 kMostEarlyBytes = 8 << 20;
+// Less memory than this is not looked for at home or among relatives.
+constexpr u64 kWorthComparingBytes = 32 << 20;
 
 // Makes the connection fail if the other machine does not acknowledge data in time. Zero restores the default.
 void set_delivery_timeout(const Conversation& peer, milliseconds timeout) {
@@ -41,6 +43,15 @@ bool is_worth_sending(const image::File& file, i32 index, std::span<const image:
   u64 mapped = 0;
   for (const image::Vma& vma : vmas) mapped += vma.kind == image::VmaKind::file && vma.file == index ? vma.bytes() : 0;
   return FileCatalogue::can_be_sent(file) && file.size_bytes <= std::max(kAlwaysBytes, 2 * mapped);
+}
+
+// The kernel takes kept pages back when it needs them, but not those that other processes share. A process may grow by
+// a quarter of the free memory, so this asks for twice its size to be free.
+bool may_keep_pages(pid_t pid, u64 rss, u64 may_grow_bytes) {
+  if (rss / 2 > may_grow_bytes) return false;
+  const std::string totals = read_file(proc_file(pid, "smaps_rollup"));
+  const auto kib = [&](const char* name) { return leading_integer<u64>(status_field(totals, name)); };
+  return kib("Pss_Anon") > kib("Anonymous") - kib("Anonymous") / 16;
 }
 
 std::optional<bool> await_decision(MoveSource& source) {
@@ -128,11 +139,14 @@ void RemoteDestination::keep_connection() {
 
 // Returns the target's first answer.
 Expected<nlohmann::json> RemoteDestination::send_offer(std::span<const image::File> files) {
-  const std::string offer = frame_json({{"files", files_to_json(files)},
-                                        {"prepare", preparations_to_json(prepared_)},
-                                        {"extras", true},
-                                        {"threads", threads_},
-                                        {"mappings", mappings_}});
+  nlohmann::json proposal = {{"files", files_to_json(files)},
+                             {"prepare", preparations_to_json(prepared_)},
+                             {"extras", true},
+                             {"threads", threads_},
+                             {"mappings", mappings_}};
+  if (!prepared_.empty()) proposal["stream"] = static_cast<u32>(best_cipher());
+  if (!family_.empty()) proposal["family"] = family_;
+  const std::string offer = frame_json(proposal);
   if (offer.empty()) return failure(fmt::format("it maps too many files ({})", files.size()));
   const std::string frames = frame_json(request_.to_json(Uptime::now())) + offer;
   // A machine that has vanished since the last move must be noticed as soon as a new connection would notice it.
@@ -219,6 +233,10 @@ Expected<> RemoteDestination::prepare(MoveSource& source, PageStatistics* sent) 
     if (auto held = source.hold(); !held) return held;
   if (auto connected = connect(); !connected) return connected;
   prepared_ = preparations(source.pid(), offer->vmas);
+  if (offer->from_home && !prepared_.empty() && request_.rss_bytes >= kWorthComparingBytes) {
+    request_.home_keeps = may_keep_pages(source.pid(), request_.rss_bytes, options_.may_grow_bytes);
+    if (options_.may_grow_bytes >= kLittleRoom) family_ = family_name(source.pid(), to_.node);
+  }
   if (auto agreed = negotiate(*offer); !agreed) return agreed;
   if (offer->from_home && !welcome_.keeps)
     if (auto reachable = probe_link_port(); !reachable) return reachable;
@@ -226,14 +244,55 @@ Expected<> RemoteDestination::prepare(MoveSource& source, PageStatistics* sent) 
   return send_ahead(source, sent);
 }
 
+// A host of an earlier release takes pages as runs within TLS, and confirms no single round.
+class RemoteDestination::RunTarget final : public PageTarget {
+ public:
+  explicit RunTarget(RemoteDestination& to) : to_(to) {}
+
+  // The header of each run overwrites the end of the one before, which has been sent by then.
+  std::optional<u64> put(const PageBatch& batch) override {
+    std::span<u8> rest = batch.bytes();
+    for (const wire::PageRun& run : batch.runs()) {
+      if (!to_.send_run(run.address, rest.first(run.bytes))) return std::nullopt;
+      rest = rest.subspan(run.bytes);
+    }
+    return batch.bytes().size();
+  }
+  bool sync() override { return to_.flush(); }
+
+ private:
+  RemoteDestination& to_;
+};
+
+// The target fills prepared areas with fresh pages before it answers. The process should still run meanwhile.
 Expected<> RemoteDestination::send_ahead(MoveSource& source, PageStatistics* sent) {
-  Expected<WriteTracker> tracker = source.track_writes(prepared_);
+  if (welcome_.relatives && !family_.empty()) turn_.emplace(family_);
+  Expected<std::optional<WriteTracker>> tracker = source.track_writes(prepared_);
   if (!tracker) return failure(tracker.error());
-  ahead_.emplace(source.pid(), std::move(*tracker));
-  if (!ahead_->send(sink(0), options_.may_grow_bytes, sent) || !end_runs({}))
-    return failure(why_sending_failed(broke_off()));
-  // The target fills prepared areas with fresh pages before it answers. The process should still run meanwhile.
+  if (welcome_.stream) {
+    stream_.emplace(peer_.fd(), StreamKey::of(peer_, earlier_moves_, *welcome_.stream), [this] {
+      ++unacknowledged_;
+      round_ = receive_acknowledgements(kStepTimeout);
+      return round_.has_value();
+    });
+  }
+  if (*tracker && (stream_ || !(*tracker)->areas.empty()))
+    ahead_.emplace(areas_of(prepared_), std::move(**tracker), sent);
+  if (turn_ && !(ahead_ && ask_for_relative_pages(peer_, *ahead_))) return failure(broke_off());
+  RunTarget runs(*this);
+  PageTarget& target = stream_ ? static_cast<PageTarget&>(*stream_) : runs;
+  Throttle throttle(source, source.pid());
+  const bool went = ahead_ ? ahead_->send_rounds({source.pid(), throttle, options_.may_grow_bytes}, target)
+                           : !stream_ || stream_->sync();
+  if (!round_) return round_;
+  if (!went || (!stream_ && !end_runs({}))) return failure(why_sending_failed(broke_off()));
   return prepared_.empty() ? Expected<>() : receive_acknowledgements(kStepTimeout);
+}
+
+bool RemoteDestination::end_ahead(pid_t pid, const Snapshot& snapshot) {
+  RunTarget runs(*this);  // It gets nothing, because pages are compared only for a stream.
+  PageTarget& target = stream_ ? static_cast<PageTarget&>(*stream_) : runs;
+  return (!ahead_ || ahead_->finish(pid, target, snapshot.has_untracked_writes)) && (!stream_ || stream_->end());
 }
 
 PageSink RemoteDestination::sink(u64 kind) {
@@ -270,8 +329,8 @@ bool RemoteDestination::send_memory(pid_t pid, const Snapshot& snapshot, PageSta
   const image::Image& image = snapshot.image;
   const auto& views = image.home_vmas.empty() ? image.vmas : image.home_vmas;
   if (!send_segments(views, image.files, snapshot.segments, sink(image::kRunSegment), nullptr, sent)) return false;
-  if (snapshot.has_untracked_writes) ahead_->distrust();
-  const Ranges there = ahead_->sent() & kept(prepared_, image.vmas);
+  SentPages there = ahead_ ? ahead_->copy() : SentPages();
+  there.pages &= kept(prepared_, image.vmas);
   PageRequest request{.vmas = image.vmas, .files_there = welcome_.files_there, .ahead = &there, .maps = snapshot.maps};
   if (welcome_.file_runs) request.file_sink = sink(image::kRunFile);
   Ranges gone;
@@ -293,6 +352,7 @@ Expected<> RemoteDestination::transfer(MoveSource& source, const Snapshot& snaps
     return failure(
         ErrorCode::unfit_for_program,
         fmt::format("{} cannot run its timers of CPU time or for single threads; upgrade omig there", to_.node));
+  if (!end_ahead(source.pid(), snapshot)) return broken();
   if (!send_image(peer_, snapshot.image, welcome_.extras ? frame_json(extras_to_json(extras)) : "")) return broken();
   fault_point("image-sent");
   if (!send_memory(source.pid(), snapshot, sent)) return broken();

@@ -12,7 +12,9 @@
 #include <optional>
 #include <vector>
 
+#include "homed/host/migrate/page_stream.h"
 #include "homed/host/migrate/pipeline.h"
+#include "homed/host/migrate/relatives.h"
 #include "lib/link/conversation.h"
 
 namespace omig {
@@ -41,6 +43,7 @@ class RemoteDestination final : public MoveDestination {
 
  private:
   using Predicate = std::function<bool()>;
+  class RunTarget;
 
   Expected<> connect();
   Expected<nlohmann::json> send_offer(std::span<const image::File> files);
@@ -49,6 +52,7 @@ class RemoteDestination final : public MoveDestination {
   Expected<> check_missing_files(std::span<const image::File> files, std::span<const image::Vma> vmas) const;
   Expected<> probe_link_port() const;
   Expected<> send_ahead(MoveSource& source, PageStatistics* sent);
+  bool end_ahead(pid_t pid, const Snapshot& snapshot);
   bool send_memory(pid_t pid, const Snapshot& snapshot, PageStatistics* sent);
 
   PageSink sink(u64 kind);
@@ -71,7 +75,11 @@ class RemoteDestination final : public MoveDestination {
   Welcome welcome_;
   size_t threads_ = 0, mappings_ = 0;  // The process had so many at the offer.
   std::vector<Preparation> prepared_;
+  std::string family_;
+  std::optional<FamilyTurn> turn_;
   std::optional<PreCopy> ahead_;
+  std::optional<PageStreamWriter> stream_;
+  Expected<> round_;          // This is the target's answer to the last round.
   std::vector<u8> unsent_;    // Short runs of pages, which are sent together.
   int unacknowledged_ = 0;    // The steps that were sent and whose answers have not been read.
   bool has_refused_ = false;  // The target has said why the move fails.

@@ -106,7 +106,8 @@ Json MoveRequest::to_json(Uptime now) const {
           {"exports_token", exports_token},
           {"keeps", keeps},
           {"rss_bytes", rss_bytes},
-          {"may_cache", may_cache}};
+          {"may_cache", may_cache},
+          {"home_keeps", home_keeps}};
 }
 
 std::optional<MoveRequest> MoveRequest::from_json(const Json& json, Uptime now) {
@@ -128,7 +129,8 @@ std::optional<MoveRequest> MoveRequest::from_json(const Json& json, Uptime now) 
                      .exports_token = field(json, "exports_token", false),
                      .keeps = field(json, "keeps", false),
                      .rss_bytes = field<u64>(json, "rss_bytes", 0),
-                     .may_cache = field(json, "may_cache", false)};
+                     .may_cache = field(json, "may_cache", false),
+                     .home_keeps = field(json, "home_keeps", false)};
 }
 
 Json Welcome::to_json() const {
@@ -140,6 +142,8 @@ Json Welcome::to_json() const {
   if (token) json["token"] = hex_encode(token->data(), token->size());
   if (keeps) json["keeps"] = true;
   if (extras) json["extras"] = true;
+  if (relatives) json["relatives"] = true;
+  if (stream) json["stream"] = static_cast<u32>(*stream);
   return json;
 }
 
@@ -152,6 +156,10 @@ std::optional<Welcome> Welcome::from_json(const Json& json, size_t files) {
   welcome.files_there.resize(files);
   welcome.keeps = field(json, "keeps", false);
   welcome.extras = field(json, "extras", false);
+  welcome.relatives = field(json, "relatives", false);
+  if (const wire::Cipher cipher{field<u32>(json, "stream", 0)};
+      cipher == wire::Cipher::aes128_gcm || cipher == wire::Cipher::chacha20_poly1305)
+    welcome.stream = cipher;
   if (json.contains("token") &&
       !hex_decode(text_field(json, "token"), welcome.token.emplace().data(), wire::kTokenBytes))
     return std::nullopt;
@@ -178,6 +186,7 @@ Order Order::from_json(const Json& json) {
   const auto to = Endpoint::parse(text_field(json, "to"));
   const auto ticket = json.contains("ticket") ? Ticket::from_json(json["ticket"]) : std::nullopt;
   if (to && ticket) order.target = {*to, text_field(json, "node"), *ticket};
+  if (json.contains("may_grow")) order.may_grow_bytes = field<u64>(json, "may_grow", 0);
   order.job = text_field(json, "job");
   order.tid = field<i32>(json, "tid", 0);
   order.mask = field<u64>(json, "mask", 0);

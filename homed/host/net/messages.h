@@ -53,6 +53,7 @@ struct MoveRequest {
   bool keeps = false;         // The source can keep the connection for its next move.
   u64 rss_bytes = 0;          // On a kept connection no ticket has told the target.
   bool may_cache = false;     // Its home has a file server, and allows caching.
+  bool home_keeps = false;    // Its home has enough memory to keep its pages.
 
   // `now`: this node's clocks as it is sent, or has come. Nothing: it is malformed.
   nlohmann::json to_json(Uptime now) const;
@@ -68,6 +69,8 @@ struct Welcome {
   std::optional<std::array<u8, wire::kTokenBytes>> token{};  // of and for older nodes
   bool keeps = false;  // The connection stays open after the commit, and links may come before the target is ready.
   bool extras = false;  // The image's extras are to follow it, as the offer has proposed.
+  std::optional<wire::Cipher> stream{};  // Pages come ahead as in migrate/page_stream.h, as the offer has proposed.
+  bool relatives = false;                // That begins as in migrate/relatives.h, for the offer has named a family.
 
   nlohmann::json to_json() const;
   // `files`: how many were offered. Nothing: it is malformed.
@@ -90,6 +93,7 @@ struct Order {
   i32 pid = 0;
   bool closed = false;                // list
   std::optional<MoveTarget> target;   // migrate
+  std::optional<u64> may_grow_bytes;  // migrate, home: only the homed of the guest's node knows this
   std::string job;                    // job
   i32 tid = 0;                        // directed
   u64 mask = 0;                       // directed

@@ -120,6 +120,7 @@ void Guest::on_deputy_lost() {
 
 void Guest::end_links() {
   signals->link().connection().end();
+  page_link.end();
   const std::lock_guard lock(mutex_);
   for (const auto& [tid, thread] : threads_) thread->deputy.link().end();
   for (const auto& thread : ended_) thread->deputy.link().end();
@@ -162,6 +163,7 @@ void Guest::report_death(int signal, const image::CpuTime& used) {
 // Before it goes home a deputy closes this link: what its threads say afterwards is heard, but they do not come back.
 void Guest::on_signal_link_closed() {
   on_deputy_lost();
+  page_link.expect_nobody();
   std::unique_lock lock(mutex_);
   for (const auto& [tid, thread] : threads_) thread->deputy.link().expect_nobody();
   for (const auto& thread : ended_) thread->deputy.link().expect_nobody();

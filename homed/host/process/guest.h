@@ -9,6 +9,7 @@
 #include "homed/host/process/guest_thread.h"
 #include "homed/host/process/home_watch.h"
 #include "homed/host/process/memory_use.h"
+#include "homed/host/process/page_link.h"
 #include "homed/host/process/visit_context.h"
 #include "homed/host/signal/guest_timers.h"
 
@@ -31,7 +32,10 @@ struct HomeMemory {
   bool dirty = false;              // Home may have pages that an earlier image or attempt has left.
   SegmentHashes segments_as_came;  // It is empty for a guest that came from another node.
   WriteTracker writes;
-  HomeCopy copy;
+  SentPages copy;  // This is what home has of a checkpoint, or of a pre-copy.
+  // Whether home has many of its pages outside of a checkpoint: kept for its return, or sent by a pre-copy.
+  enum class Pages { none, kept, arriving };
+  std::atomic<Pages> pages = Pages::none;
 };
 
 // The state of its image at home (migrate/protector.h).
@@ -93,6 +97,8 @@ class Guest final : public DeputyLink::Owner, public std::enable_shared_from_thi
   HeldFiles held_files{*this};
   HomeWatch home_watch{*this};
   HomeMemory home_memory;
+  PageLink page_link;
+  std::mutex moving;  // It is held for the whole of a move or a checkpoint.
   Protection protection;
   std::shared_ptr<SignalRelay> signals;
   GuestCounters calls;
@@ -103,6 +109,7 @@ class Guest final : public DeputyLink::Owner, public std::enable_shared_from_thi
   // Only the tracer uses these.
   int vfork_children = 0;  // A parent in vfork cannot be stopped.
   std::weak_ptr<Guest> vfork_parent;
+  bool is_paused = false;  // See Pausable.
   bool dies_here = false;  // Going home to die there has failed.
 
   // Returns a thread by which the kernel finds its memory: the first until that has ended, then another.

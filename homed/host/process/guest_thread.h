@@ -117,6 +117,7 @@ struct Birth {
 struct TraceState {
   bool stopped = false;  // It is in a stop that the tracer has not continued.
   bool frozen = false;   // That stop is for a move.
+  bool paused = false;   // That stop is to slow its process.
   bool group_stopped = false;
   bool suspended = false;  // It executes our rt_sigsuspend in place of its ppoll, whose registers are saved_regs.
   user_regs_struct saved_regs{};
@@ -158,6 +159,7 @@ class GuestThread : public std::enable_shared_from_this<GuestThread> {
   RestartState restart;
   TraceState trace;
   CpuMeter cpu;
+  std::atomic<long> injected_call = -1;     // The tracer has it make this call, which is to run here.
   std::atomic<bool> signal_queued = false;  // A signal for this thread alone may still be pending.
 
   // The system-call server uses these.

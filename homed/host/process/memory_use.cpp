@@ -72,7 +72,13 @@ void raise_peak_at_home(Guest& guest, Deputy& home, u64 coming_bytes) {
   constexpr u64 kEnd = kPinsAddress + kPinsBytes;
   const u64 peak_kib = guest.memory_use.unrecorded().peak_kib;
   if (peak_kib > kPinsBytes / 1024 || peak_kib * 1024 < coming_bytes + kWorthIt || has_image_at_home(guest)) return;
-  const u64 bytes = page_up(peak_kib * 1024);
+  u64 resident_kib = 0;
+  if (guest.home_memory.pages != HomeMemory::Pages::none) {
+    const std::string status = home.read_file("/proc/thread-self/status");
+    if (leading_integer<u64>(status_field(status, "VmHWM")) * 1024 + kWorthIt > peak_kib * 1024) return;
+    resident_kib = std::min(peak_kib - 1, leading_integer<u64>(status_field(status, "VmRSS")));
+  }
+  const u64 bytes = page_up((peak_kib - resident_kib) * 1024);
   const u64 start = kEnd - bytes;
   const auto is_in_the_way = [&](const image::Pin& pin) { return pin.aside() && pin.address + pin.bytes > start; };
   if (std::ranges::any_of(guest.files.pins().list, is_in_the_way)) return;

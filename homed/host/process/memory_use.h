@@ -45,7 +45,7 @@ class MemoryMeter {
 };
 
 // Makes home's kernel note the peak that the guest has had away, so that it is in VmHWM there and in what any parent
-// gets from wait4. Home's memory must be empty, and is about to get `coming_bytes`.
+// gets from wait4. Home is about to have `coming_bytes` of the guest's memory.
 void raise_peak_at_home(Guest& guest, Deputy& home, u64 coming_bytes);
 
 }  // namespace omig::host

@@ -13,6 +13,8 @@
 #include <unistd.h>
 
 #include <cstring>
+#include <mutex>
+#include <shared_mutex>
 #include <stdexcept>
 #include <utility>
 
@@ -388,7 +390,12 @@ bool read_memory(pid_t pid, u64 from, void* to, u64 bytes) {
   return process_vm_readv(pid, &local, 1, &remote, 1, 0) == static_cast<ssize_t>(bytes);
 }
 
+static std::shared_mutex memory_writes;
+
+void await_memory_writes() { const std::lock_guard lock(memory_writes); }
+
 bool write_memory(pid_t pid, u64 to, const void* from, u64 bytes) {
+  const std::shared_lock lock(memory_writes);
   iovec local{const_cast<void*>(from), bytes}, remote{reinterpret_cast<void*>(to), bytes};
   return process_vm_writev(pid, &local, 1, &remote, 1, 0) == static_cast<ssize_t>(bytes);
 }

@@ -78,6 +78,9 @@ void ignore_sigtrap_again(pid_t tid, const EngineHead& head, const wire::KernelS
 
 bool read_memory(pid_t pid, u64 from, void* to, u64 bytes);
 bool write_memory(pid_t pid, u64 to, const void* from, u64 bytes);
+// Waits until the calls of write_memory() that have begun are over. Such a call first takes hold of its pages, so it
+// may change one that has been marked since without removing the mark (memory/pages.h).
+void await_memory_writes();
 
 // A descriptor of another process as one of ours, closed by exec; empty, with errno, if that fails.
 Fd fd_of(pid_t pid, u64 fd);

@@ -160,6 +160,8 @@ void on_event_stop(GuestThread& thread, int signal) {
     trace.frozen = true;
     return;
   }
+  trace.paused = guest.is_paused;
+  if (trace.paused) return;
   if (!trace.suspended && thread.call.view().mask) suspend_with_call_mask(thread);
   resume_with_rest_of_wait(thread);
 }

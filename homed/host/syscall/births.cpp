@@ -7,6 +7,7 @@
 #include <sys/syscall.h>
 #include <sys/wait.h>
 
+#include "homed/host/migrate/home_pages.h"
 #include "homed/host/process/home_room.h"
 #include "homed/host/process/process_table.h"
 #include "homed/host/sandbox/listener.h"
@@ -92,6 +93,7 @@ class Births::Job {
     guest_.idle_deputies.end_all();                            // They count against home's limit of processes.
     if (!births_.await_port_(kHomedRestart)) return go_home("homed does not run on the node that it visits");
     if (!is_thread() && guest_.held_files.may_have_unmapped()) guest_.held_files.release(parent_->deputy);
+    if (!is_thread()) drop_kept_pages(guest_, parent_->deputy);
     if (!is_thread()) birth_->pins = guest_.files.pins();
     if (make_at_home() && await_links()) create_here();
   }
@@ -335,6 +337,7 @@ std::shared_ptr<Guest> Births::make_guest(Guest& parent, pid_t child, Birth& bir
   attach_signal_link(*guest, std::move(*birth.ear), birth.link->thread.able, parent.signals->link().signalfds());
   guest->files.inherit(parent.files, std::move(birth.pins));
   guest->home_memory.dirty = parent.home_memory.dirty;
+  if (parent.home_memory.pages != HomeMemory::Pages::none) guest->home_memory.pages = HomeMemory::Pages::kept;
   for (image::Vma vma : parent.home_memory.vmas) {
     vma.flags &= ~(image::kExtensible | image::kExtensibleUnreserved);
     if ((vma.flags & image::kDontFork) == 0) guest->home_memory.vmas.push_back(vma);

@@ -82,6 +82,7 @@ Verdict exit_thread(Request& request) {
   if (thread.home_tid == guest.home_pid) {  // From now on any thread may be the last, whose deputy ends the process.
     guest.idle_deputies.close(false);
     guest.idle_deputies.end_all();
+    guest.page_link.forbid();
   }
   guest.note_deputy_knows();
   if (guest.thread_count() == 1) guest.account.settle_with(guest, request.home);

@@ -60,6 +60,8 @@ bool SyscallServer::is_waiting_for_replies() const { return context_.processes.a
 void SyscallServer::begin(const seccomp_notif& notification) {
   std::shared_ptr<GuestThread> thread = context_.processes.find_thread(HostTid{static_cast<i32>(notification.pid)});
   if (!thread) return listener_.answer(notification.id, -ENOSYS);
+  if (const long own = thread->injected_call; own >= 0 && own == notification.data.nr)
+    return listener_.let_run(notification.id);
   thread->take_over();
   RestartState& restart = thread->restart;
   if (restart.cut.local) restart.cut = {};

@@ -260,7 +260,7 @@ std::vector<Probe> probe_kernel() {
             try_last_pid),
       probe("seccomp notification", true,
             "Linux 5.19 or later (WAIT_KILLABLE_RECV); a container must not filter seccomp", try_listener),
-      probe("PAGEMAP_SCAN", false, "Linux 6.7 or later; without it programs stand still while their memory travels",
+      probe("PAGEMAP_SCAN", false, "Linux 6.7 or later; without it programs stand still while their memory is read",
             try_pagemap_scan),
       probe("ptrace", true, "sysctl kernel.yama.ptrace_scope=1 or 0; in a container: --cap-add SYS_PTRACE", try_ptrace),
       probe("process_vm_readv", true, "sysctl kernel.yama.ptrace_scope=1 or 0; in a container: --cap-add SYS_PTRACE",
@@ -272,7 +272,8 @@ std::vector<Probe> probe_kernel() {
       probe("Landlock scopes", false,
             "Linux 6.12 or later; without them a host that a guest breaks into could signal its user's processes",
             [] { return try_landlock(6); }),
-      probe("userfaultfd", false, "CONFIG_USERFAULTFD; without it there is no pre-copy", try_userfaultfd),
+      probe("userfaultfd", false, "CONFIG_USERFAULTFD; without it programs stand still while their memory is read",
+            try_userfaultfd),
   };
 }
 

@@ -1,0 +1,63 @@
+// SPDX-License-Identifier: Apache-2.0
+// Sends the large memory of a process while it runs, in rounds, until little is left for the freeze.
+//
+// Where the kernel tracks writes (pages.h), a round sends the pages that have lost their marks. Elsewhere it reads all
+// pages and sends those whose digests have changed, and so does a last round when the process is frozen.
+#pragma once
+
+#include "homed/host/memory/page_batch.h"
+#include "homed/host/memory/page_digests.h"
+#include "homed/host/memory/throttle.h"
+
+namespace omig::host {
+
+// The other end, which has zeros in the areas unless PreCopy::assume() says otherwise. False means that it has failed.
+class PageTarget {
+ public:
+  virtual ~PageTarget() = default;
+  // Returns the number of bytes that it has put on the link, or nothing after a failure.
+  virtual std::optional<u64> put(const PageBatch& batch) = 0;
+  // Waits until all that was put is in place.
+  virtual bool sync() = 0;
+};
+
+class PreCopy {
+ public:
+  // Pages are compared unless the tracker has started.
+  PreCopy(Ranges areas, WriteTracker tracker, PageStatistics* statistics);
+
+  const Ranges& areas() const { return areas_; }
+  bool tracks_writes() const { return !tracker_.areas.empty(); }
+
+  // Before the first round: the target has a page with this digest, made with this key.
+  const PageDigests::Key& digest_key() const { return digests_.key(); }
+  void assume(u64 address, const wire::PageDigest& digest);
+
+  struct Running {
+    pid_t pid = 0;
+    Throttle& throttle;
+    u64 may_grow_bytes = 0;  // The rounds end if it grows by more.
+  };
+  // Both return false if the target has failed.
+  bool send_rounds(const Running& process, PageTarget& target);
+  // The process is frozen. Afterwards copy() tells what the target has.
+  bool finish(pid_t pid, PageTarget& target, bool has_untracked_writes);
+  const SentPages& copy() const { return copy_; }
+
+ private:
+  class Round;
+  bool is_needed(u64 address, std::span<const u8> page);
+  u64 written_bytes(pid_t pid) const;
+
+  WriteTracker tracker_;
+  const Ranges areas_;
+  PageStatistics* const statistics_;
+  PageDigests digests_;
+  SentPages copy_;
+  bool has_lost_marks_ = false;  // A scan has failed, and may have marked pages without naming them.
+};
+
+// Returns the pages of these areas that the process has, in memory or in swap.
+Ranges pages_in(pid_t pid, const Ranges& areas);
+
+}  // namespace omig::host

@@ -1,0 +1,230 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "homed/host/migrate/home_pre_copy.h"
+
+#include <sys/mman.h>
+#include <sys/syscall.h>
+
+#include "homed/host/memory/advice.h"
+#include "homed/host/memory/source.h"
+#include "homed/host/migrate/home_pages.h"
+#include "homed/host/process/home_room.h"
+#include "homed/host/signal/signal_relay.h"
+#include "lib/os/proc.h"
+
+namespace omig::host {
+namespace {
+
+constexpr u32 kReadWrite = PROT_READ | PROT_WRITE;
+
+std::vector<image::Vma> slices_within(std::span<const image::Vma> vmas, const Ranges& ranges) {
+  std::vector<image::Vma> slices;
+  for (const image::Vma& vma : vmas)
+    for (const Range& part : ranges& Range(vma.start, vma.end))
+      slices.push_back(image::slice(vma, part.lower(), part.upper()));
+  return slices;
+}
+
+// Ranges are widened, so that a few requests cover scattered pages.
+Ranges coarse(const Ranges& pages) {
+  constexpr u64 kGrain = 2 << 20;
+  Ranges result;
+  for (const Range& run : pages) result += Range(run.lower() / kGrain * kGrain, (run.upper() + kGrain - 1) / kGrain * kGrain);
+  return result;
+}
+
+// An area that has grown away is to be mapped anew as a whole (layout.h), which would drop its pages. Returns the
+// largest mapping that home has within such an area, or an empty range.
+Range core_of(const image::Edit& edit, const Ranges& areas, std::span<const image::Vma> home) {
+  const Range whole(edit.start, edit.start + edit.bytes);
+  Range core(edit.start, edit.start);
+  if (const auto area = areas.find(edit.start); area == areas.end() || *area != whole) return core;
+  for (const image::Vma& vma : slices_within(home, Ranges(whole)))
+    if (vma.prot == kReadWrite && (vma.flags & image::kAdvice) == 0 && vma.bytes() > boost::icl::length(core))
+      core = Range(vma.start, vma.end);
+  return core;
+}
+
+long map_anonymous(Deputy& deputy, const image::Edit& edit, Range range) {
+  const u64 reservation = (edit.flags & image::kExtensibleUnreserved) != 0 ? MAP_NORESERVE : 0;
+  const u64 flags = MAP_PRIVATE | MAP_ANONYMOUS | MAP_FIXED | reservation;
+  return deputy.call(SYS_mmap, {range.lower(), boost::icl::length(range), kReadWrite, flags, -1, 0});
+}
+
+// Maps the rest of the area around its core. Returns true if the kernel has made one mapping of it, as it mostly does.
+bool extend(Deputy& deputy, const image::Edit& edit, Range core) {
+  const Range whole(edit.start, edit.start + edit.bytes);
+  for (const Range& rest : Ranges(whole) - core)
+    if (map_anonymous(deputy, edit, rest) < 0) return false;
+  const std::string maps = deputy.read_file("/proc/thread-self/maps");
+  return std::ranges::any_of(split_at(maps, '\n'), [&](std::string_view text) {
+    const std::optional<MappingLine> line = parse_mapping_line(text);
+    return line && line->start <= whole.lower() && line->end >= whole.upper();
+  });
+}
+
+std::optional<Arrival> await_new_thread(const DeputyEntrance& entrance, Guest& guest, i32 tid) {
+  constexpr int kLooks = 100;
+  constexpr milliseconds kLook{200};
+  std::optional<Arrival> arrival;
+  for (int i = 0; !arrival && i < kLooks && !guest.signals->link().is_closed(); ++i)
+    arrival = entrance.door.wait(wire::Role::thread, guest.home_pid.value, tid, kLook);
+  return arrival;
+}
+
+}  // namespace
+
+// A checkpoint at home must stay whole, and only what has changed since travels anyway.
+bool HomePreCopy::suits(const Guest& guest) {
+  return guest.deputy.can(wire::kAbleToTakePages) && rss_bytes(guest.lead()) >= kLargeGuestBytes &&
+         protection_interval(guest).count() == 0 && !guest.held_files.has_had_image();
+}
+
+Expected<> HomePreCopy::check_room(Deputy& deputy) {
+  return std::exchange(needs_room_, false) ? check_room_at_home(guest_, deputy) : Expected<>();
+}
+
+// Where home maps anything but plain memory, others look after it: segments, held files and the process title.
+Ranges HomePreCopy::choose_areas() const {
+  const Mappings now =
+      guest_.files.with_catalogue([&](FileCatalogue& catalogue) { return read_mappings(guest_.lead(), &catalogue); });
+  Ranges taken(Range(page_down(guest_.header.mm.arg_start), page_up(guest_.header.mm.env_end)));
+  for (const image::Vma& vma : home_.vmas)
+    if (vma.kind != image::VmaKind::anonymous || (vma.flags & ~kOfPlainMemory) != 0)
+      taken += Range(vma.start, vma.end);
+  Ranges areas;
+  for (const Preparation& each : preparations(guest_.lead(), now.vmas))
+    if (const Range area(each.start, each.end); !boost::icl::intersects(taken, area)) areas += area;
+  return areas;
+}
+
+// Neighbouring areas become one mapping, of which the final layout can keep each part.
+image::LayoutPlan HomePreCopy::plan_areas() const {
+  std::vector<image::Vma> wanted;
+  for (const Range& area : areas_) wanted.push_back({.start = area.lower(), .end = area.upper(), .prot = kReadWrite});
+  return image::plan_layout(slices_within(home_.vmas, areas_), wanted, {}, unreserved_bytes());
+}
+
+// Returns where home may have pages that are of use.
+Ranges HomePreCopy::reusable(const image::LayoutPlan& plan) const {
+  if (!was_dirty_) return {};
+  Ranges ranges = coarse(pages_in(guest_.lead(), areas_)) & areas_;
+  for (const image::Edit& edit : plan.edits)
+    if (edit.kind == image::EditKind::map_anonymous)
+      ranges -= Ranges(Range(edit.start, edit.start + edit.bytes)) - core_of(edit, areas_, home_.vmas);
+  return ranges;
+}
+
+// The guest is frozen, because a child that it forks takes over home's list of mappings. An area that home cannot map
+// is left to the final layout, which then knows nothing of that range.
+void HomePreCopy::map_areas(Deputy& deputy, const image::LayoutPlan& plan) {
+  Ranges failed;
+  Ranges extended;
+  for (const image::Edit& edit : plan.edits) {
+    long result = 0;
+    if (edit.kind == image::EditKind::map_anonymous) {
+      const Range whole(edit.start, edit.start + edit.bytes);
+      const Range core = was_dirty_ ? core_of(edit, areas_, home_.vmas) : Range();
+      if (!boost::icl::is_empty(core) && extend(deputy, edit, core))
+        extended += whole;
+      else
+        result = map_anonymous(deputy, edit, whole);
+    } else if (edit.kind == image::EditKind::protect) {
+      result = deputy.call(SYS_mprotect, {edit.start, edit.bytes, kReadWrite});
+    } else if (edit.kind == image::EditKind::advise) {
+      for (const Advice& advice : kAdvices)
+        if ((edit.from & advice.flag) != 0) deputy.call(SYS_madvise, {edit.start, edit.bytes, advice.off});
+    }
+    if (result < 0) failed += Range(edit.start, edit.start + edit.bytes);
+  }
+  std::vector<image::Vma> vmas = slices_within(home_.vmas, Ranges(Range(0, ~u64{0})) - areas_);
+  for (image::Vma vma : plan.result) {
+    if (boost::icl::contains(extended, vma.start)) vma.flags &= ~(image::kExtensible | image::kExtensibleUnreserved);
+    if (const Range area(vma.start, vma.end); boost::icl::intersects(failed, area)) {
+      vma.flags = image::kFileAtHome;
+      areas_ -= area;
+    }
+    vmas.push_back(vma);
+  }
+  std::ranges::sort(vmas, {}, &image::Vma::start);
+  home_.vmas = std::move(vmas);
+}
+
+// Waits for the end, because giving back takes long and a later step may be one for which the guest is frozen.
+void HomePreCopy::discard_all_but(DeputyLink& deputy, const Ranges& wanted) {
+  // Old guard regions would refuse new pages.
+  if (guest_.header.advised != 0 || guest_.has_advised_mappings)
+    for (const Range& area : areas_)
+      deputy.post(SYS_madvise, {area.lower(), area.upper() - area.lower(), kMadvGuardRemove});
+  if (was_dirty_) advise_at_home(deputy, private_memory_at_home(guest_) - wanted, MADV_DONTNEED);
+  deputy.call(SYS_getppid, {});
+}
+
+void HomePreCopy::learn_of_kept_pages(DeputyLink& deputy, DeputyPages& pages, const Ranges& ranges) {
+  advise_at_home(deputy, pages.ask_for_digests(ranges & pre_copy_->areas(), *pre_copy_), MADV_DONTNEED);
+}
+
+Expected<> HomePreCopy::stream(DeputyLink& link, WriteTracker tracker) {
+  if (Expected<> room = check_room(link); !room) return room;
+  const image::LayoutPlan plan = plan_areas();
+  const Ranges kept = reusable(plan);
+  discard_all_but(link, kept);
+  const auto edit = [&] { map_areas(link, plan); };
+  if (Expected<> mapped = plan.edits.empty() ? Expected<>() : source_.while_frozen(edit); !mapped) return mapped;
+  pre_copy_.emplace(areas_, std::move(tracker), sent_);
+  DeputyPages pages(link, [&] { return guest_.is_ending() || guest_.page_link.is_forbidden(); });
+  learn_of_kept_pages(link, pages, kept);
+  raise_peak_at_home(guest_, link, rss_bytes(guest_.lead()));
+  Throttle throttle(source_, guest_.pid);
+  if (pre_copy_->send_rounds({guest_.lead(), throttle, source_.may_grow_bytes()}, pages)) return {};
+  return guest_.is_ending() ? guest_ended() : failure(pages.error());
+}
+
+Expected<> HomePreCopy::send_while_running() {
+  if (!source_.may_run_on() || guest_.freezing || !guest_.thread(guest_.home_pid) || !entrance_.await_port({}))
+    return {};
+  areas_ = choose_areas();
+  if (areas_.empty() || !guest_.page_link.reserve()) return {};
+  WriteTracker tracker;
+  std::optional<Arrival> arrival;
+  // The new thread uses a free descriptor for a moment, which the program must not notice.
+  Expected<> result = source_.while_frozen([&] {
+    const std::optional<wire::Reply> reply = source_.threads().front()->deputy.request(wire::Type::new_thread, {});
+    if (reply && reply->ret > 0) arrival = await_new_thread(entrance_, guest_, static_cast<i32>(reply->ret));
+    if (!arrival) return;
+    guest_.cache.member.spare_descriptors -= 2;
+    tracker = source_.start_tracker(areas_);
+    was_dirty_ = std::exchange(home_.dirty, true);
+    home_.pages = HomeMemory::Pages::arriving;
+  });
+  if (arrival) {
+    DeputyLink& link = guest_.page_link.attach(std::move(arrival->link), guest_.context.facts.first_seq());
+    result = stream(link, std::move(tracker));
+    if (!result && !guest_.is_ending()) advise_at_home(link, private_memory_at_home(guest_) & areas_, MADV_DONTNEED);
+    if (!result) link.call(SYS_getppid, {});  // That must be done before another attempt sends pages.
+  }
+  guest_.page_link.release();
+  return result;
+}
+
+Expected<> HomePreCopy::finish() {
+  DeputyLink& deputy = source_.threads().front()->deputy;
+  if (Expected<> room = check_room(deputy); !room) return room;
+  DeputyPages pages(deputy, [] { return false; });
+  if (!pre_copy_) {
+    areas_ = choose_areas();
+    was_dirty_ = std::exchange(home_.dirty, true);
+    home_.pages = HomeMemory::Pages::arriving;
+    const image::LayoutPlan plan = plan_areas();
+    const Ranges kept = reusable(plan);
+    discard_all_but(deputy, kept);
+    map_areas(deputy, plan);
+    pre_copy_.emplace(areas_, WriteTracker(), sent_);
+    learn_of_kept_pages(deputy, pages, kept);
+  }
+  if (!pre_copy_->finish(guest_.lead(), pages, false) || (!pre_copy_->tracks_writes() && !pages.sync()))
+    return failure(pages.error());
+  home_.copy = pre_copy_->copy();
+  return {};
+}
+
+}  // namespace omig::host

@@ -1,0 +1,31 @@
+// SPDX-License-Identifier: Apache-2.0
+// Whether a guest of this node may run on while its memory travels, and by how much it may grow meanwhile.
+#include <algorithm>
+
+#include "homed/migrate/moves.h"
+
+namespace omig {
+
+// Returns nothing for a process that is on another node. A guest that is frozen at once is gone soonest, because no
+// page travels twice. So it is not let run if it could be killed for that: by a deadline, or for the CPU time it uses.
+std::optional<u64> Moves::room_to_grow(const VisitorKey& key) const {
+  constexpr double kGigabitBytesPerS = 110e6;  // This is assumed of links that have not been measured.
+  constexpr double kMostTimesOver = 4;         // The rounds of a pre-copy send at most about so many times its size.
+  const auto guest = d_.visitors.all().find(key);
+  if (guest == d_.visitors.all().end()) return std::nullopt;
+  const Limits& limits = d_.settings.limits;
+  if (limits.grace != 0 && guest->second.cpu_ms_at_notice) return 0;
+  if (deadline_ms_) {
+    double all_s = 0;
+    for (const auto& [each, visitor] : d_.visitors.all()) {
+      const auto bytes = static_cast<double>(visitor.rss_bytes);
+      const double measured_s = d_.links.move_s(id_of(each.home), bytes);
+      all_s += measured_s > 0 ? measured_s : bytes / kGigabitBytesPerS;
+    }
+    if (1000 * kMostTimesOver * all_s > static_cast<double>(*deadline_ms_ - now_ms())) return 0;
+  }
+  const u64 allowed = limits.guest_mb != 0 ? u64{limits.guest_mb} << 20 : ~u64{0};
+  return std::min(d_.memory.free_bytes / 4, allowed - std::min(allowed, guest->second.rss_bytes));
+}
+
+}  // namespace omig

@@ -1,0 +1,62 @@
+// SPDX-License-Identifier: Apache-2.0
+// Pages that are sent while their process runs, to another host or to a deputy. This header is freestanding, as link.h
+// is.
+#pragma once
+
+#include "lib/wire/link.h"
+
+namespace omig::wire {
+
+// A batch is a PagesHead, its runs, and the bytes of all runs in their order.
+struct PagesHead {
+  u32 runs = 0;
+  u32 compressed_bytes = 0;  // Unless this is 0, the bytes are one LZ4 block of this size.
+};
+
+// This has the layout of an iovec.
+struct PageRun {
+  u64 address = 0;
+  u64 bytes = 0;
+};
+
+inline constexpr u32 kBatchPages = 64;
+inline constexpr u64 kBatchBytes = kBatchPages * kPageSize;
+inline constexpr u64 kMostBatchMessage = sizeof(PagesHead) + kBatchPages * sizeof(PageRun) + kBatchBytes;
+
+// Returns the number of bytes in these runs, or 0 if they are not whole pages that fit into a batch.
+constexpr u64 bytes_in(const PageRun* runs, u32 count) {
+  u64 sum = 0;
+  for (u32 i = 0; i < count; ++i) {
+    if ((runs[i].address | runs[i].bytes) % kPageSize != 0 || runs[i].bytes == 0 || runs[i].bytes > kBatchBytes)
+      return 0;
+    sum += runs[i].bytes;
+  }
+  return sum <= kBatchBytes ? sum : 0;
+}
+
+// ThreadExtra::able has this bit if the engine knows the following two frames.
+inline constexpr u32 kAbleToTakePages = 4096;
+
+// The body is a batch. Only a batch without runs is answered, with the first error since the last such answer.
+inline constexpr Type kWritePages{24};
+
+// The body is a DigestRequest, and the reply has a PageDigest for each page. Pages that were given back with MADV_FREE
+// and are still there become the process' own again, so that they stay as their digests say.
+inline constexpr Type kDigestPages{25};
+
+inline constexpr u32 kDigestKeyBytes = 16;
+inline constexpr u64 kMostDigestedBytes = 8U << 20;
+
+struct DigestRequest {
+  u8 key[kDigestKeyBytes] = {};
+  PageRun pages;
+};
+
+// The AES-128-GMAC of a page, with a nonce of zeros. Under a random key that the program does not know, two different
+// pages have the same one with a probability below 2^-119. All zeros stand for a page that is not there.
+struct PageDigest {
+  u64 low = 0, high = 0;
+  bool operator==(const PageDigest&) const = default;
+};
+
+}  // namespace omig::wire

@@ -1,0 +1,292 @@
+#!/usr/bin/python3 -B
+# SPDX-License-Identifier: Apache-2.0
+"""Large programs that verify their memory while they write it, moved in every way and by moves that fail half-way.
+
+No test measures time. That a program ran while its memory travelled shows in the bytes that were left for the freeze.
+"""
+import contextlib
+import ctypes
+import json
+import os
+import re
+import signal
+import subprocess
+import unittest
+from collections.abc import Iterator
+from pathlib import Path
+from unittest import mock
+
+import support
+from support import OMCTL, ROOT, Json, Lab, wait_for
+
+WRITER = os.environ.get("OMIG_WRITER", str(ROOT / "build/tests/large/large-writer"))
+MIB = 1 << 20
+SIZE_MIB = 48
+SIZE = SIZE_MIB * MIB
+TOUR = ("node2", "node3", "home")
+AS_FAST_AS_IT_CAN = -1
+LIBC = ctypes.CDLL(None)
+
+
+def environment(**variables: str) -> contextlib.AbstractContextManager[object]:
+    """Daemons that are started meanwhile have these variables, and so have their hosts."""
+    return mock.patch.dict(os.environ, variables)
+
+
+class Writer:
+    """A running writer.c."""
+
+    def __init__(self, lab: Lab, pages_per_ms: int = 1, content: str = "random", mib: int = SIZE_MIB) -> None:
+        self.lab = lab
+        self.process = lab.start(1, WRITER, str(mib), str(pages_per_ms), content, stdin=subprocess.PIPE,
+                                 stdout=subprocess.PIPE)
+        self.pid = self.answer()
+
+    def answer(self) -> int:
+        assert self.process.stdout
+        line = self.process.stdout.readline()
+        assert line.strip().isdigit(), f"the writer says {line!r}"
+        return int(line)
+
+    def ask(self, command: str) -> int:
+        print(command, file=self.process.stdin, flush=True)
+        return self.answer()
+
+    def begin_move(self, where: str, pid: int = 0) -> subprocess.Popen[str]:
+        return subprocess.Popen([OMCTL, "migrate", "--json", str(pid or self.pid), where], env=self.lab[1].env, text=True,
+                                stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
+
+    def move(self, where: str) -> Json:
+        figures = json.loads(self.lab[1].omctl("migrate", "--json", self.pid, where).stdout)
+        self.ask("check")
+        return figures
+
+    def node(self) -> str:
+        return next(each["node"] for each in self.lab[1].ask("ps")["processes"] if each["pid"] == self.pid)
+
+    def kib_at_home(self, name: str) -> int:
+        found = re.search(rf"^{name}:\s+(\d+)", Path(f"/proc/{self.pid}/smaps_rollup").read_text(), re.MULTILINE)
+        assert found
+        return int(found[1])
+
+    def end(self) -> int:
+        self.process.communicate(timeout=support.LIMIT_S)
+        return self.process.returncode
+
+
+class Case(unittest.TestCase):
+    def assert_ran_meanwhile(self, figures: Json) -> None:
+        self.assertLess(figures["bytes"] - figures["ahead_bytes"], SIZE / 4, figures)
+
+    def tour(self, writer: Writer) -> list[Json]:
+        moves = [writer.move(where) for where in TOUR]
+        for figures in moves:
+            self.assert_ran_meanwhile(figures)
+        return moves
+
+
+class Rounds(Case):
+    lab: Lab
+
+    @classmethod
+    def setUpClass(cls) -> None:
+        cls.lab = cls.enterClassContext(Lab(3))
+
+    def test_in_all_directions(self) -> None:
+        writer = Writer(self.lab)
+        writer.move("node2")
+        writer.pid = writer.ask("fork")  # This child has no tracker of writes yet, and home has none of its pages.
+        for where in ("node3", "home", "node3", "node2"):
+            figures = writer.move(where)
+            self.assertGreaterEqual(figures["ahead_bytes"], SIZE, figures)
+            self.assert_ran_meanwhile(figures)
+        self.assertEqual(writer.end(), 0)
+
+    def test_only_changed_pages_return_home(self) -> None:
+        writer = Writer(self.lab, pages_per_ms=0)
+        writer.move("node2")
+        wait_for("home to give its pages back", lambda: writer.kib_at_home("LazyFree") > SIZE / 1024 * 0.9)
+        writer.ask("change 100")
+        writer.move("node3")
+        writer.ask("free 37")
+        self.assertLess(writer.move("home")["bytes"], SIZE * 0.03)
+        self.assertEqual(writer.kib_at_home("LazyFree"), 0)  # The kernel must not take them any more.
+        self.assertEqual(len(os.listdir(f"/proc/{writer.pid}/task")), 2)
+        self.assertEqual(writer.end(), 0)
+
+    def test_pages_that_home_has_lost_return_as_well(self) -> None:
+        writer = Writer(self.lab, pages_per_ms=0)
+        writer.move("node2")
+        wait_for("home to give its pages back", lambda: writer.kib_at_home("LazyFree") > SIZE / 1024 * 0.9)
+        page_out(writer.pid)
+        if writer.kib_at_home("Anonymous") > SIZE / 1024 * 0.75:
+            self.skipTest("needs the right to page out another process' memory")
+        self.assertGreater(writer.move("home")["bytes"], SIZE / 4)
+        self.assertEqual(writer.end(), 0)
+
+    def test_common_pages_of_children_travel_once(self) -> None:
+        parent = Writer(self.lab, pages_per_ms=0)
+        children = [parent.ask("clone 100") for _ in range(4)]
+        parent.ask("free 5")  # The next child lacks pages that its siblings have.
+        children.append(parent.ask("clone 100"))
+        moves = [parent.begin_move("node3", child) for child in children[:-1]]
+        sent = [json.loads(move.communicate()[0])["bytes"] for move in moves]
+        sent.append(json.loads(parent.begin_move("node3", children[-1]).communicate()[0])["bytes"])
+        self.assertLess(sum(sent), 1.3 * SIZE, sent)
+        self.assertEqual(parent.end(), 0)
+
+    def test_memory_that_was_mapped_away(self) -> None:
+        writer = Writer(self.lab)
+        writer.move("node2")
+        writer.ask("grow 64")
+        figures = writer.move("home")
+        self.assert_ran_meanwhile(figures)
+        self.assertLess(figures["bytes"], 64 * MIB + SIZE / 2)  # Home has kept the rest, although its mapping grew.
+        self.assertAlmostEqual(writer.ask("peak"), SIZE_MIB + 64, delta=12)
+        self.assertEqual(writer.end(), 0)
+
+    def test_pages_that_its_host_writes_meanwhile(self) -> None:
+        writer = Writer(self.lab, pages_per_ms=AS_FAST_AS_IT_CAN)
+        writer.move("node2")
+        writer.ask(f"read {self.lab.dir}/pages")
+        for where in ("node3", "node2", "home") * 2:
+            writer.move(where)
+        self.assertEqual(writer.end(), 0)
+
+
+class Comparing(Case):
+    def test_without_the_kernels_help(self) -> None:
+        with environment(OMIG_NO_WRITE_TRACKING="1"), Lab(3) as lab:
+            writer = Writer(lab)
+            self.tour(writer)
+            writer.ask("free 3")
+            self.tour(writer)
+            self.assertEqual(writer.end(), 0)
+
+
+class SlowLink(Case):
+    lab: Lab
+
+    @classmethod
+    def setUpClass(cls) -> None:
+        if os.geteuid() != 0:
+            raise unittest.SkipTest("needs root to slow the lab's links")
+        cls.lab = cls.enterClassContext(Lab(3, "--rate", "400"))
+
+    def test_a_program_that_writes_faster_than_the_link_is_slowed(self) -> None:
+        writer = Writer(self.lab, pages_per_ms=AS_FAST_AS_IT_CAN)
+        self.tour(writer)
+        self.assertEqual(writer.end(), 0)
+
+    def test_pages_are_compressed(self) -> None:
+        writer = Writer(self.lab, content="text")
+        moves = [writer.move("node2")]
+        writer.ask("change 1")
+        moves.append(writer.move("home"))
+        for figures in moves:
+            self.assertLess(figures["link_bytes"], figures["bytes"] / 2, figures)
+        self.assertEqual(writer.end(), 0)
+
+
+class Failures(Case):
+    @contextlib.contextmanager
+    def lab_with(self, node: int, fault: str) -> Iterator[Lab]:
+        with Lab(3) as lab:
+            lab.stop_homed(node)
+            with environment(OMIG_FAULT=fault):
+                lab.restart_homed(node)
+            yield lab
+
+    def assert_stays(self, writer: Writer, where: str) -> None:
+        before = writer.node()
+        self.assertNotEqual(writer.lab[1].omctl("migrate", writer.pid, where, check=False).returncode, 0)
+        writer.ask("check")
+        self.assertEqual(writer.node(), before)
+
+    def test_the_target_dies_or_is_cut_off_between_rounds(self) -> None:
+        for fault in ("arrive-round", "arrive-round:cut"):
+            with self.lab_with(3, fault) as lab:
+                writer = Writer(lab)
+                self.assert_stays(writer, "node3")
+                writer.move("node2")
+                self.assert_stays(writer, "node3")
+                writer.ask("change 7")
+                self.assert_ran_meanwhile(writer.move("home"))
+                self.assertEqual(writer.end(), 0)
+
+    def test_the_mover_dies_between_rounds(self) -> None:
+        with self.lab_with(1, "round-sent") as lab:
+            writer = Writer(lab)
+            self.assert_stays(writer, "node2")
+            lab.stop_homed(1)
+            lab.restart_homed(1)
+            wait_for("homed to find it again", lambda: lab[1].ask("ps")["processes"])
+            self.assert_ran_meanwhile(writer.move("node2"))
+            self.assertEqual(writer.end(), 0)
+
+    @contextlib.contextmanager
+    def stopped_on_the_way_home(self) -> Iterator[Writer]:
+        """The host has sent its first round and stands still. It goes on, also after later rounds, when this ends."""
+        with self.lab_with(2, "round-sent:stop") as lab:
+            writer = Writer(lab)
+            writer.move("node2")
+            host = next(int(path.stem) for path in (lab[2].dir / "hosts").glob("*.json") if path.stem.isdigit())
+            with writer.begin_move("home") as move:
+                wait_for("the first round", lambda: is_stopped(host))
+                yield writer
+
+                def has_ended() -> bool:
+                    os.kill(host, signal.SIGCONT)
+                    return move.poll() is not None
+                wait_for("the end of the move", has_ended)
+            self.after_move(writer, move.returncode)
+
+    def after_move(self, writer: Writer, status: int) -> None:
+        if writer.process.poll() is None:
+            self.assertEqual(status, 0)
+            writer.ask("check")
+            self.assertEqual(writer.node(), "node1")
+            self.assertEqual(writer.end(), 0)
+        wait_for("the guest's end", lambda: not writer.lab[2].ask("ps")["guests"])
+
+    def test_connections_are_reset_on_the_way_home(self) -> None:
+        with self.stopped_on_the_way_home() as writer:
+            self.assertGreaterEqual(reset_connections(writer.pid), 4)
+
+    def test_it_is_killed_on_the_way_home(self) -> None:
+        with self.stopped_on_the_way_home() as writer:
+            writer.process.kill()
+            self.assertEqual(writer.end(), -signal.SIGKILL)
+
+
+def is_stopped(pid: int) -> bool:
+    return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] == "T"
+
+
+def page_out(pid: int) -> None:
+    """Has the kernel reclaim the first half of the largest mapping, as it would when memory is short."""
+    lines = Path(f"/proc/{pid}/maps").read_text().splitlines()
+    ranges = [[int(each, 16) for each in line.split()[0].split("-")] for line in lines if " rw-p " in line]
+    start, end = max(ranges, key=lambda each: each[1] - each[0])
+    process_madvise, madv_pageout = 440, 21
+    descriptor = os.pidfd_open(pid)
+    LIBC.syscall(process_madvise, descriptor, (ctypes.c_uint64 * 2)(start, (end - start) // 2 & -4096), 1,
+                 madv_pageout, 0)
+    os.close(descriptor)
+
+
+def reset_connections(pid: int) -> int:
+    """Does to the links of a deputy what a network may do, and returns their number."""
+    pidfd_getfd = 438
+    descriptor, count = os.pidfd_open(pid), 0
+    for path in Path(f"/proc/{pid}/fd").iterdir():
+        if os.readlink(path).startswith("socket:"):
+            copy = LIBC.syscall(pidfd_getfd, descriptor, int(path.name), 0)
+            count += LIBC.connect(copy, bytes(16), 16) == 0  # With AF_UNSPEC, TCP sends a reset.
+            os.close(copy)
+    os.close(descriptor)
+    return count
+
+
+if __name__ == "__main__":
+    support.main()
