@@ -54,7 +54,8 @@ class BulkGcm {
     __builtin_memcpy(counter, nonce, wire::kNonceBytes);
     counter[3] = __builtin_bswap32(block);
     __builtin_memcpy(hash_.value, hash, sizeof hash_.value);
-    const u64 done = (encrypts ? aesni_gcm_encrypt : aesni_gcm_decrypt)(bytes, bytes, count, schedule_, counter, &hash_);
+    const u64 done =
+        (encrypts ? aesni_gcm_encrypt : aesni_gcm_decrypt)(bytes, bytes, count, schedule_, counter, &hash_);
     __builtin_memcpy(hash, hash_.value, sizeof hash_.value);
     return static_cast<u32>(done);
   }

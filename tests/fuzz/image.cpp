@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The image stream of a process that arrives. What receive_image accepts is used without another look: it must be sane.
+#include "homed/host/memory/page_batch.h"
 #include "homed/host/memory/pages.h"
 #include "homed/host/memory/source.h"
 #include "lib/image/layout.h"
@@ -60,6 +61,9 @@ omig::u64 digest_of_runs(std::span<const omig::u8> stream, size_t at_once) {
 int LLVMFuzzerTestOneInput(const omig::u8* data, size_t bytes) {
   using namespace omig;
   CLAIM(digest_of_runs({data, bytes}, bytes) == digest_of_runs({data, bytes}, bytes % 61 + 1));
+  static host::BatchDecoder decoder;
+  if (const auto pages = decoder.decode({data, bytes}))
+    CLAIM(pages->bytes.size() == wire::bytes_in(pages->runs.data(), static_cast<u32>(pages->runs.size())));
   Abridged peer({data, bytes});
   image::Image image;
   image.files.resize(2);

@@ -31,7 +31,7 @@ def ask(state_dir, question, seconds=5):
 class Lab:
     """Brought up by the constructor. Whoever makes one calls `take_down` in the end, also when the constructor failed.
 
-    `cpu` is a percentage or a list of them, one per node, or None. `limited` says whether the nodes have these shares."""
+    `cpu` is a percentage or a list of them, one per node, or None. `limited` says whether the nodes have shares."""
 
     def __init__(self, directory, nodes, cpu, rate=None, options=()):
         self.dir = directory

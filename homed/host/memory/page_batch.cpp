@@ -94,7 +94,7 @@ bool BatchEncoder::is_link_the_limit(int socket) {
   return info.unsent_bytes >= kBacklogBytes && info.peer_window_bytes > widest_window_ / 2;
 }
 
-std::span<u8> BatchEncoder::encode(const PageBatch& batch, int socket) {
+std::span<u8> BatchEncoder::encode_for(int socket, const PageBatch& batch) {
   const bool skips = to_skip_ > 0;
   if (skips) --to_skip_;
   return encode(batch, !skips && is_link_the_limit(socket));

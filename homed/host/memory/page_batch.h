@@ -52,7 +52,7 @@ bool write_pages(pid_t pid, std::span<const wire::PageRun> runs, std::span<const
 class BatchEncoder {
  public:
   // The result has kPageHeadroom bytes in front of it, and is valid until the batch or this object is used again.
-  std::span<u8> encode(const PageBatch& batch, int socket);
+  std::span<u8> encode_for(int socket, const PageBatch& batch);
   std::span<u8> encode(const PageBatch& batch, bool compresses);
 
  private:

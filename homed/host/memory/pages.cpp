@@ -143,6 +143,24 @@ bool split(const Ranges& ahead, Range range, const Each& each) {
          std::all_of(rest.begin(), rest.end(), [&](Range r) { return each(r, false); });
 }
 
+// Returns the pages of a mapping that were sent and still bear their marks. Asking only for the others takes the kernel
+// a tenth of the time of listing all. If those are many, nothing is returned, for a scan of each would take longer.
+Ranges unchanged_in(const Fd& pagemap, Range mapping, const Ranges& ahead) {
+  Ranges unchanged;
+  boost::icl::add_intersection(unchanged, ahead, mapping);
+  if (unchanged.empty()) return unchanged;
+  const u64 most_runs = boost::icl::length(unchanged) / (256 * kPageSize);
+  abi::PmScanArg scan{};
+  scan.category_inverted = abi::kPageIsPresent | abi::kPageIsWpAllowed;
+  scan.category_anyof_mask = scan.category_inverted | abi::kPageIsWritten;
+  scan.return_mask = abi::kPageIsWritten;
+  const bool walked = walk(pagemap, mapping, scan, [&](Range range, u64) {
+    unchanged -= range;
+    return unchanged.iterative_size() <= most_runs + 64;
+  });
+  return walked ? unchanged : Ranges();
+}
+
 // Which mappings can be made ready before the program's layout is final, and can keep what was put there.
 bool plain(const image::Vma& v) {
   return v.kind == image::VmaKind::anonymous && (v.flags & ~kOfPlainMemory) == 0 && v.prot == (PROT_READ | PROT_WRITE);
@@ -174,6 +192,16 @@ u64 unreserved_bytes() {
 
 u64 reservation_of(u64 bytes) { return bytes < unreserved_bytes() ? 0 : MAP_NORESERVE; }
 
+// Once there are rounds, smaller mappings take part as well, because together they may make most of the pause.
+static void add_small_ones(std::span<const image::Vma> vmas, size_t most, std::vector<Preparation>* list) {
+  constexpr u64 kLargeBytes = 16 << 20, kLeastBytes = 128 << 10;
+  const Ranges large = areas_of(*list);
+  if (boost::icl::length(large) < kLargeBytes) return;
+  for (const image::Vma& v : vmas)
+    if (plain(v) && v.bytes() >= kLeastBytes && list->size() < most && !boost::icl::contains(large, v.start))
+      list->push_back({v.start, v.end, v.start, v.start});
+}
+
 std::vector<Preparation> preparations(pid_t pid, std::span<const image::Vma> vmas) {
   constexpr u64 kWorthwhileBytes = 4 << 20, kHugePage = 2 << 20;
   constexpr size_t kMost = 256;
@@ -203,6 +231,7 @@ std::vector<Preparation> preparations(pid_t pid, std::span<const image::Vma> vma
     const bool dense = 2 * std::min(there, first_run->upper() - first_run->lower()) >= v.bytes();
     list.push_back({v.start, v.end, first_run->lower(), dense ? first_run->upper() : first_run->lower()});
   }
+  add_small_ones(vmas, kMost, &list);
   return list;
 }
 
@@ -286,10 +315,10 @@ bool send_pages(pid_t pid, const PageRequest& request, const PageSink& sink, Pag
     }
     abi::PmScanArg scan{};
     scan.category_anyof_mask = kThere;
-    scan.return_mask = kThere | abi::kPageIsFile | abi::kPageIsPfnzero;
+    scan.return_mask = kThere | (is_file ? abi::kPageIsFile : 0) | abi::kPageIsPfnzero;
     if (tells_guards(sender.pagemap(), vma.start)) scan.return_mask |= abi::kPageIsGuard;
     if (!ahead.empty() && !verified) scan.return_mask |= abi::kPageIsWpAllowed | abi::kPageIsWritten;
-    const bool sent = walk(sender.pagemap(), {vma.start, vma.end}, scan, [&](Range range, u64 categories) {
+    const PageVisit send = [&](Range range, u64 categories) {
       if ((categories & abi::kPageIsGuard) != 0) {
         *guards += range;
         return true;
@@ -302,8 +331,14 @@ bool send_pages(pid_t pid, const PageRequest& request, const PageSink& sink, Pag
         if (!theirs && !keep && (categories & abi::kPageIsPfnzero) != 0) return true;
         return sender.send_range(part, readable, keep || theirs);  // zeros, too, where they have something else
       });
-    });
-    if (!sent) return false;
+    };
+    Ranges rest(Range(vma.start, vma.end));
+    if (!ahead.empty() && !verified) {
+      const Ranges unchanged = unchanged_in(sender.pagemap(), {vma.start, vma.end}, ahead);
+      there += unchanged;
+      rest -= unchanged;
+    }
+    if (!std::ranges::all_of(rest, [&](Range part) { return walk(sender.pagemap(), part, scan, send); })) return false;
   }
   if (gone != nullptr) *gone = ahead - there;
   return is_still_frozen(pid);  // pages of one that was killed meanwhile look as if it had never had them

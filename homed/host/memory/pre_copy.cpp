@@ -50,8 +50,8 @@ class PreCopy::Round {
     constexpr u64 kLeastStep = 2 << 20;
     constexpr u64 kMostStep = 32 << 20;
     process_ = process;
-    const u64 step =
-        std::bit_floor(std::clamp(process != nullptr ? process->may_grow_bytes / 16 : kMostStep, kLeastStep, kMostStep));
+    const u64 step = std::bit_floor(
+        std::clamp(process != nullptr ? process->may_grow_bytes / 16 : kMostStep, kLeastStep, kMostStep));
     if (!mem_) return End::unreadable;
     for (const Range& area : owner_.areas_) {
       // In steps, because what is marked too early is written again before it is sent.
@@ -131,7 +131,8 @@ bool PreCopy::is_needed(u64 address, std::span<const u8> page) {
     statistics_->zero_bytes += kPageSize;
     return false;
   }
-  if (tracks_writes() && !digests_.has(address)) return true;
+  const bool will_compare = !tracks_writes() && !is_last_round_;
+  if (!will_compare && !digests_.has(address)) return true;
   return digests_.exchange(address, digests_.of(page));
 }
 
@@ -158,7 +159,8 @@ bool PreCopy::send_rounds(const Running& process, PageTarget& target) {
     has_lost_marks_ = end == Round::End::unreadable;
     if (end != Round::End::complete) break;
     if (!tracks_writes()) {
-      if (round.sent_bytes() <= kNotWorthARound || round.sent_bytes() > std::exchange(sent_before, round.sent_bytes()) / 2)
+      if (round.sent_bytes() <= kNotWorthARound ||
+          round.sent_bytes() > std::exchange(sent_before, round.sent_bytes()) / 2)
         break;
       continue;
     }
@@ -183,6 +185,7 @@ bool PreCopy::finish(pid_t pid, PageTarget& target, bool has_untracked_writes) {
     if (has_lost_marks_ || has_untracked_writes) copy_.verified.emplace();
     return true;
   }
+  is_last_round_ = true;
   Round round(*this, pid, target);
   const bool failed = round.run(true) == Round::End::target_failed;
   copy_.verified = round.examined();

@@ -54,6 +54,7 @@ class PreCopy {
   PageStatistics* const statistics_;
   PageDigests digests_;
   SentPages copy_;
+  bool is_last_round_ = false;
   bool has_lost_marks_ = false;  // A scan has failed, and may have marked pages without naming them.
 };
 

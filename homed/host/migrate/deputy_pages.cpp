@@ -46,7 +46,7 @@ std::optional<u64> DeputyPages::put(const PageBatch& batch) {
   constexpr size_t kMostAwaited = 4;
   if (error_ == 0 && is_called_off_()) error_ = -ECANCELED;
   if (error_ != 0) return std::nullopt;
-  const std::span<u8> message = encoder_.encode(batch, deputy_.link().get());
+  const std::span<u8> message = encoder_.encode_for(deputy_.link().get(), batch);
   const wire::Frame frame{wire::kWritePages, static_cast<u32>(message.size()), deputy_.next_seq()};
   static_assert(sizeof frame <= kPageHeadroom);
   std::memcpy(message.data() - sizeof frame, &frame, sizeof frame);
@@ -78,7 +78,8 @@ bool DeputyPages::await_replies(size_t may_remain) {
 Error DeputyPages::error() const {
   if (error_ == -ECANCELED) return {ErrorCode::busy, "busy: its first thread has just ended, try again"};
   if (error_ == -EPIPE) return {ErrorCode::failed, "the link to its home broke"};
-  return {ErrorCode::failed, fmt::format("home cannot take it back: memory: {}", std::strerror(static_cast<int>(-error_)))};
+  return {ErrorCode::failed,
+          fmt::format("home cannot take it back: memory: {}", std::strerror(static_cast<int>(-error_)))};
 }
 
 }  // namespace omig::host

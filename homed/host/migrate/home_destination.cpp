@@ -94,7 +94,8 @@ Expected<> send_image_home(GuestSource& source, const Snapshot& snapshot, PageSt
 void discard_home_memory(Guest& guest) {
   HomeMemory& home = guest.home_memory;
   const Ranges kept = home.pages == HomeMemory::Pages::kept ? worth_keeping(guest) : Ranges();
-  home.dirty = !kept.empty() || guest.thread_count() > 1;  // A child that another thread forks meanwhile has some of it.
+  home.dirty =
+      !kept.empty() || guest.thread_count() > 1;  // A child that another thread forks meanwhile has some of it.
   DeputyLink& deputy = guest.thread(guest.home_pid)->deputy;
   advise_at_home(deputy, private_memory_at_home(guest) - kept, MADV_DONTNEED);
   keep_at_home(guest, deputy, kept);

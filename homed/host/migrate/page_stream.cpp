@@ -21,7 +21,7 @@ bool PageStreamWriter::write(std::span<const u8> message) {
 }
 
 std::optional<u64> PageStreamWriter::put(const PageBatch& batch) {
-  if (!write(encoder_.encode(batch, socket_))) return std::nullopt;
+  if (!write(encoder_.encode_for(socket_, batch))) return std::nullopt;
   return record_.size();
 }
 

@@ -85,8 +85,8 @@ struct MoveFigures {
   double total_ms = 0;
   u64 bytes = 0;  // Includes ahead_bytes.
   double ahead_ms = 0;
-  u64 ahead_bytes = 0;  // Sent while the process still ran.
-  u64 link_bytes = 0;   // What was left of `bytes` after compression.
+  u64 ahead_bytes = 0;   // Sent while the process still ran.
+  u64 link_bytes = 0;    // What was left of `bytes` after compression.
   u64 memory_bytes = 0;  // Its size, if pages were sent ahead.
 };
 
