@@ -36,9 +36,10 @@ def environment(**variables: str) -> contextlib.AbstractContextManager[object]:
 class Writer:
     """A running writer.c."""
 
-    def __init__(self, lab: Lab, pages_per_ms: int = 1, content: str = "random", mib: int = SIZE_MIB) -> None:
+    def __init__(self, lab: Lab, pages_per_ms: int = 1, content: str = "random", mib: int = SIZE_MIB,
+                 prefix: tuple[str, ...] = ()) -> None:
         self.lab = lab
-        self.process = lab.start(1, WRITER, str(mib), str(pages_per_ms), content, stdin=subprocess.PIPE,
+        self.process = lab.start(1, *prefix, WRITER, str(mib), str(pages_per_ms), content, stdin=subprocess.PIPE,
                                  stdout=subprocess.PIPE)
         self.pid = self.answer()
 
@@ -53,8 +54,8 @@ class Writer:
         return self.answer()
 
     def begin_move(self, where: str, pid: int = 0) -> subprocess.Popen[str]:
-        return subprocess.Popen([OMCTL, "migrate", "--json", str(pid or self.pid), where], env=self.lab[1].env, text=True,
-                                stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
+        return subprocess.Popen([OMCTL, "migrate", "--json", str(pid or self.pid), where], env=self.lab[1].env,
+                                text=True, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
 
     def move(self, where: str) -> Json:
         figures = json.loads(self.lab[1].omctl("migrate", "--json", self.pid, where).stdout)
@@ -164,28 +165,44 @@ class Comparing(Case):
             self.assertEqual(writer.end(), 0)
 
 
+@unittest.skipIf(os.geteuid() != 0, "needs root to slow the lab's links")
 class SlowLink(Case):
-    lab: Lab
-
-    @classmethod
-    def setUpClass(cls) -> None:
-        if os.geteuid() != 0:
-            raise unittest.SkipTest("needs root to slow the lab's links")
-        cls.lab = cls.enterClassContext(Lab(3, "--rate", "400"))
-
     def test_a_program_that_writes_faster_than_the_link_is_slowed(self) -> None:
-        writer = Writer(self.lab, pages_per_ms=AS_FAST_AS_IT_CAN)
-        self.tour(writer)
-        self.assertEqual(writer.end(), 0)
+        with Lab(3, "--rate", "400") as lab:
+            writer = Writer(lab, pages_per_ms=AS_FAST_AS_IT_CAN)
+            self.tour(writer)
+            self.assertEqual(writer.end(), 0)
 
     def test_pages_are_compressed(self) -> None:
-        writer = Writer(self.lab, content="text")
-        moves = [writer.move("node2")]
-        writer.ask("change 1")
-        moves.append(writer.move("home"))
-        for figures in moves:
-            self.assertLess(figures["link_bytes"], figures["bytes"] / 2, figures)
-        self.assertEqual(writer.end(), 0)
+        with Lab(2, "--rate", "80") as lab:  # This is the limit however busy the machine is.
+            writer = Writer(lab, pages_per_ms=0, content="text")
+            moves = [writer.move("node2")]
+            writer.ask("change 1")
+            moves.append(writer.move("home"))
+            for figures in moves:
+                self.assertLess(figures["link_bytes"], figures["bytes"] / 2, figures)
+            self.assertEqual(writer.end(), 0)
+
+
+@unittest.skipUnless("OMIG_TEST_PREVIOUS" in os.environ, "OMIG_TEST_PREVIOUS names no build of the previous release")
+class PreviousRelease(Case):
+    def test_its_node_is_visited_and_its_program_moves(self) -> None:
+        previous = Path(os.environ["OMIG_TEST_PREVIOUS"])
+        with Lab(3) as lab:
+            script = Path(lab.dir) / "homed"
+            script.write_text(f'#!/bin/sh\nunset OMIG_LIBEXEC\nexec {previous}/homed/homed "$@"\n')
+            script.chmod(0o755)
+            lab.stop_homed(2)
+            with environment(OMIG_LIBEXEC=lab.dir):
+                lab.restart_homed(2)
+            for prefix in ((), ("env", f"LD_PRELOAD={previous}/preload/libomig.so")):
+                writer = Writer(lab, prefix=prefix)
+                self.assert_ran_meanwhile(writer.move("node2"))
+                writer.move("node3")
+                self.assert_ran_meanwhile(writer.move("node2"))
+                for where in ("home", "node3", "home"):
+                    writer.move(where)
+                self.assertEqual(writer.end(), 0)
 
 
 class Failures(Case):

@@ -200,6 +200,7 @@ static void add_small_ones(std::span<const image::Vma> vmas, size_t most, std::v
   for (const image::Vma& v : vmas)
     if (plain(v) && v.bytes() >= kLeastBytes && list->size() < most && !boost::icl::contains(large, v.start))
       list->push_back({v.start, v.end, v.start, v.start});
+  std::ranges::sort(*list, {}, &Preparation::start);
 }
 
 std::vector<Preparation> preparations(pid_t pid, std::span<const image::Vma> vmas) {
