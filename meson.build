@@ -22,6 +22,7 @@ zydis_dep = meson.get_compiler('cpp').find_library('Zydis', has_headers: 'Zydis/
 uring_dep = dependency('liburing')
 crypto_dep = dependency('libcrypto')
 ssl_dep = dependency('libssl')
+lz4_dep = dependency('liblz4')
 # tools/dev unpacks newer headers here if the installed Boost is too old and cannot be replaced.
 fs = import('fs')
 unpacked_boost = meson.project_source_root() / 'build-boost/usr/include'

@@ -118,6 +118,7 @@ struct Birth {
 struct TraceState {
   bool stopped = false;  // It is in a stop that the tracer has not continued.
   bool frozen = false;   // That stop is for a move.
+  bool paused = false;   // That stop is to slow its process.
   bool group_stopped = false;
   bool suspended = false;  // It executes our rt_sigsuspend in place of its ppoll, whose registers are saved_regs.
   user_regs_struct saved_regs{};
@@ -160,6 +161,7 @@ class GuestThread : public std::enable_shared_from_this<GuestThread> {
   TraceState trace;
   CpuMeter cpu;
   std::array<u64, 2> robust_words{};        // Its deputy has registered these (shared/robust_words.h).
+  std::atomic<long> injected_call = -1;     // The tracer has it make this call, which is to run here.
   std::atomic<bool> signal_queued = false;  // A signal for this thread alone may still be pending.
 
   // The system-call server uses these.
