@@ -37,6 +37,7 @@ struct Config {
   u32 id = 0;
   Endpoint listen;
   bool listens_everywhere = false;  // --listen 0.0.0.0: `listen` is only the address that the others are told
+  std::optional<Endpoint> bound;    // With --advertise it listens here, and `listen` is what the others are told.
   std::vector<Endpoint> peers;
   double cpus = 1;                               // usable ones, a quota counts
   double speed = 1;                              // of one; 1 = the reference (speed.h), openMosix' 10000
@@ -56,7 +57,7 @@ struct Settings {
   bool lstay = false;       // none of our own does
   bool quiet = false;       // the others are not told our load, so they choose somebody else
   bool mptcp = false;       // links of what leaves from then on use all of the node's networks
-  bool mixed_cpus = false;  // guests may come whose home's processor has fewer instructions than ours
+  bool mixed_cpus = false;  // guests may see instructions and CPU numbers here that their home lacks
   bool cache = true;        // hosts may answer the calls of this node's processes and guests without their deputies
   double speed = 0;         // instead of the measured one; 0: none
   u32 gateways = 0;
@@ -66,6 +67,7 @@ struct Settings {
   bool remote_admin = false;               // The administrators of other nodes may block and drain this one.
   std::string metrics;                     // Where /metrics is served; empty: nowhere.
   std::string notify_command, notify_url;  // Who is told of events; empty: nobody.
+  std::string cpu_baseline;                // This is a level of kCpuLevels or "auto"; empty: none.
   // These override the command line once they have been set. What is in force is in Config.
   std::optional<bool> balance;
   const cluster::Policy* policy = nullptr;

@@ -50,9 +50,10 @@ class UsageError : public std::runtime_error {
 
 std::runtime_error failure(const std::string& what) { return std::runtime_error(what + ": " + error_text()); }
 
-Endpoint endpoint_option(const std::string& option, const std::string& text) {
-  const auto endpoint = Endpoint::parse(text, cluster::kHomedPort);
-  if (!endpoint) throw UsageError(option + " " + text + " is not an address like 10.0.0.1:7946 (homed --help)");
+Endpoint endpoint_option(const std::string& option, const std::string& text, u16 default_port = cluster::kHomedPort) {
+  const auto endpoint = look_up_endpoint(text, default_port);
+  if (!endpoint)
+    throw UsageError(option + " " + text + " is not an address like 10.0.0.1:7946, nor a known host (homed --help)");
   return *endpoint;
 }
 
@@ -81,7 +82,7 @@ Start parse_options(const cli::Words& words) {
   config.id = 0;
   std::string listen = "127.0.0.1";
   std::vector<std::string> peers;
-  std::string map;
+  std::string map, advertised;
   bool no_balance = false;
   std::string policy(config.policy->name);
   CLI::App app{"omig's daemon: one per node", "homed"};
@@ -96,11 +97,14 @@ Start parse_options(const cli::Words& words) {
       ->type_name("FILE");
   const CLI::Option* listen_option =
       app.add_option("--listen", listen,
-                     "A.B.C.D[:PORT], where the others reach this node; 0.0.0.0: at all its addresses")
+                     "HOST[:PORT], where the others reach this node; 0.0.0.0: at all its addresses")
           ->type_name("ADDRESS");
+  app.add_option("--advertise", advertised, "HOST[:PORT] that the others are told instead of --listen")
+      ->type_name("ADDRESS")
+      ->excludes("--map");
   app.add_option(
          "--peer", peers,
-         "A.B.C.D[:PORT] of another node of its cluster; one is enough, the rest is learned (a new node: omctl join)")
+         "HOST[:PORT] of another node of its cluster; one is enough, the rest is learned (a new node: omctl join)")
       ->type_name("ADDRESS");
   const CLI::Option* cpus =
       app.add_option("--cpus", config.cpus, "number of CPUs to use (default: affinity and cgroup quota)")
@@ -142,7 +146,16 @@ Start parse_options(const cli::Words& words) {
       throw UsageError(fmt::format("needs --id or a map: there is no {} (homed --help)", kDefaultMap));
     map = kDefaultMap;
   }
+  if (!advertised.empty()) {
+    if (config.id == 0 || listen_option->count() == 0)
+      throw UsageError("--advertise needs --id and --listen (homed --help)");
+    config.bound = std::exchange(config.listen, endpoint_option("--advertise", advertised, config.listen.port));
+    if (is_wildcard(config.listen))
+      throw UsageError("--advertise needs an address that others can reach (homed --help)");
+  }
   config.listens_everywhere = is_wildcard(config.listen);
+  if (config.listens_everywhere && config.listen.ipv6)
+    throw UsageError("--listen [::] needs --advertise with the address that others are to use (homed --help)");
   if (config.listens_everywhere) config.listen = address_to_advertise(config.peers, config.listen.port);
   const bool listen_given = listen_option->count() > 0 && !config.listens_everywhere;
   if (map.empty() && config.id == 0) throw UsageError("--peer needs --id: this node's number (homed --help)");
@@ -357,7 +370,9 @@ int run(Start start) {
   ::flock(in_use.get(), LOCK_SH | LOCK_NB);  // systemd-tmpfiles, which empties /tmp by age, leaves such a one alone
   const KeptDir kept = prepare_kept_dir(config.state_dir, log_line);
   config.kept_dir = kept.path;
-  cluster::Membership membership = kept_membership(config.kept_dir, std::move(start.membership), start.listen_given);
+  cluster::Membership membership =
+      kept_membership(config.kept_dir, std::move(start.membership), start.listen_given && !config.bound);
+  if (config.bound && membership.form != cluster::Form::map) membership.listen = config.listen;
   if (is_wildcard(membership.listen)) {  // The first release stored it so.
     config.listens_everywhere = true;
     membership.listen = address_to_advertise(membership.peers, membership.listen.port);

@@ -86,6 +86,7 @@ rooms_sources = files(
   'monitor/stay_recorder.cpp',
   'monitor/metrics_endpoint.cpp',
   'cluster/neighbours.cpp',
+  'node/processors.cpp',
 )
 rooms_lib = static_library('omig_rooms', rooms_sources, override_options: unity, dependencies: rooms_need)
 rooms_dep = declare_dependency(link_with: rooms_lib, dependencies: rooms_need)

@@ -38,6 +38,7 @@ omctl_sources = files(
   'omctl/web/api.cpp',
   'omctl/web/site.cpp',
   'omctl/web/web.cpp',
+  'omctl/cmd/trial_moves.cpp',
 )
 
 # The files of `omctl web` are part of the program.

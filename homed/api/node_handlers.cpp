@@ -14,6 +14,7 @@ namespace {
 
 Json describe_node(const Daemon& d, const cluster::NodeEntry& entry, i64 age_ms, const char* state) {
   Json node = cluster::to_json(entry);
+  for (const char* between_daemons : {"cpu", "rootless"}) node.erase(between_daemons);
   node["state"] = state;
   node["age_ms"] = age_ms;
   node["self"] = entry.id == d.config.id;

@@ -13,16 +13,15 @@
 namespace omig {
 
 bool has_address(const Endpoint& at) {
-  sockaddr_in any_port = at.to_sockaddr();
-  any_port.sin_port = 0;
-  const Fd fd(socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0));
+  const sockaddr_storage any_port = Endpoint{at.address, 0, at.ipv6}.to_sockaddr();
+  const Fd fd(socket(at.family(), SOCK_STREAM | SOCK_CLOEXEC, 0));
   const bool bound = bind(fd.get(), reinterpret_cast<const sockaddr*>(&any_port), sizeof any_port) == 0;
   return bound || errno != EADDRNOTAVAIL;
 }
 
 std::optional<Endpoint> address_towards(const Endpoint& to, u16 port) {
-  const sockaddr_in there = to.to_sockaddr();
-  const Fd fd(socket(AF_INET, SOCK_DGRAM | SOCK_CLOEXEC, 0));
+  const sockaddr_storage there = to.to_sockaddr();
+  const Fd fd(socket(to.family(), SOCK_DGRAM | SOCK_CLOEXEC, 0));
   // Sends nothing.
   if (!fd || connect(fd.get(), reinterpret_cast<const sockaddr*>(&there), sizeof there) != 0) return std::nullopt;
   Endpoint ours = local_endpoint(fd.get());
@@ -30,11 +29,16 @@ std::optional<Endpoint> address_towards(const Endpoint& to, u16 port) {
   return ours;
 }
 
-bool is_wildcard(const Endpoint& at) { return cluster::address_in(at) == INADDR_ANY; }
-bool is_loopback(const Endpoint& at) { return at.address[0] == IN_LOOPBACKNET; }
+bool is_wildcard(const Endpoint& at) {
+  return at.ipv6 ? at.address_text() == "[::]" : cluster::address_in(at) == INADDR_ANY;
+}
+bool is_loopback(const Endpoint& at) {
+  return at.ipv6 ? at.address_text() == "[::1]" : at.address[0] == IN_LOOPBACKNET;
+}
 
 Endpoint address_to_advertise(const std::vector<Endpoint>& peers, u16 port) {
   std::vector<Endpoint> destinations = peers;
+  std::erase_if(destinations, [](const Endpoint& to) { return to.ipv6.has_value(); });  // 0.0.0.0 takes only IPv4.
   destinations.push_back({{203, 0, 113, 1}, port});  // No network has it (RFC 5737), so the default route applies.
   for (const Endpoint& to : destinations)
     if (const auto ours = address_towards(to, port); ours && !is_wildcard(*ours) && !is_loopback(*ours)) return *ours;

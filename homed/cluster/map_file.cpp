@@ -37,6 +37,22 @@ std::optional<u32> look_up(const std::string& name) {
   return address;
 }
 
+std::optional<Endpoint> look_up_endpoint(const std::string& text, u16 default_port) {
+  if (const auto plain = Endpoint::parse(text, default_port)) return plain;
+  const size_t colon = std::min(text.find(':'), text.size());
+  // The resolver would take a mistyped address like 10.0.1 for an abbreviated one.
+  if (text.find_first_not_of("0123456789.") >= colon || text.starts_with('[') || text.rfind(':') + 1 > colon + 1)
+    return std::nullopt;
+  const addrinfo hints{.ai_socktype = SOCK_STREAM};
+  addrinfo* found = nullptr;
+  if (getaddrinfo(text.substr(0, colon).c_str(), nullptr, &hints, &found) != 0) return std::nullopt;
+  const addrinfo* chosen = found;  // IPv4 is preferred, because maps and nodes of earlier releases know nothing else.
+  while (chosen != nullptr && chosen->ai_family != AF_INET) chosen = chosen->ai_next;
+  const Endpoint at = Endpoint::from_sockaddr(*(chosen != nullptr ? chosen : found)->ai_addr);
+  freeaddrinfo(found);
+  return Endpoint::parse(at.address_text() + text.substr(colon), default_port);
+}
+
 cluster::NodeMap read_map(const std::string& name) {
   const bool standard = name == "-";
   const std::string file = standard ? "standard input" : name;

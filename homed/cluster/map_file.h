@@ -14,6 +14,8 @@ inline constexpr const char* kDefaultMap = "/etc/openmosix.map";
 
 // The IPv4 address of a host name or address; nothing if it has none. DNS may take seconds.
 std::optional<u32> look_up(const std::string& name);
+// Takes HOST or HOST:PORT, and may wait for a name server.
+std::optional<Endpoint> look_up_endpoint(const std::string& text, u16 default_port = cluster::kHomedPort);
 
 // Reads and checks it ("-": standard input); host names are looked up. Throws std::runtime_error with one line,
 // FILE:LINE: what is wrong, of the first error.

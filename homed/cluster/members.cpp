@@ -238,7 +238,7 @@ awaitable<void> Members::return_to_address() {
   constexpr milliseconds kLook{5'000};
   const auto kept =
       cluster::membership_from_json(json_from(read_text_file(file_in(d_.config.kept_dir), kMostKept).value_or("")));
-  if (!kept || kept->listen == d_.config.listen || is_wildcard(kept->listen)) co_return;
+  if (!kept || d_.config.bound || kept->listen == d_.config.listen || is_wildcard(kept->listen)) co_return;
   asio::steady_timer timer(d_.io);
   for (;;) {
     co_await net::pause(timer, kLook);
@@ -365,7 +365,8 @@ awaitable<Json> Members::join_member(Endpoint member, bool discovered) {
   if (std::ranges::find(wanted.peers, member) == wanted.peers.end()) wanted.peers.push_back(member);
   // Started without --listen it can be reached only from this machine; who it can reach can reach it there.
   const bool may_choose = is_loopback(wanted.listen) || (d_.config.listens_everywhere && d_.window.all().empty());
-  if (!listen_given_ && may_choose && !is_loopback(member))
+  const bool could_listen = !member.ipv6 || !d_.config.listens_everywhere;
+  if (!listen_given_ && may_choose && could_listen && !is_loopback(member))
     wanted.listen = address_towards(member, wanted.listen.port).value_or(wanted.listen);
   if (wanted.listen != d_.config.listen) {
     if (const std::string held = what_holds(wanted, false); !held.empty()) co_return refusal(held, ErrorCode::busy);

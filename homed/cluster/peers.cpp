@@ -13,6 +13,7 @@
 #include "homed/cluster/hello.h"
 #include "homed/cluster/round_trip.h"
 #include "homed/node/node.h"
+#include "homed/node/processors.h"
 #include "homed/sched/scheduler.h"
 #include "lib/base/node_name.h"
 #include "lib/base/paths.h"
@@ -64,14 +65,15 @@ Peers::Acceptor Peers::listening(const Endpoint& at, std::string* error) {
   const int seconds = 3;
   setsockopt(fd.get(), IPPROTO_TCP, TCP_DEFER_ACCEPT, &seconds, sizeof seconds);
   const auto acceptor = std::make_shared<tcp::acceptor>(d_.io);
-  acceptor->assign(tcp::v4(), fd.release());
+  acceptor->assign(at.ipv6 ? tcp::v6() : tcp::v4(), fd.release());
   return acceptor;
 }
 
 std::string Peers::listen_also(const Endpoint& at) {
   if (d_.config.listens_everywhere && acceptor_ && at.port == d_.config.listen.port) return "";
+  if (d_.config.bound && acceptor_) return "this node cannot change its address, because homed runs with --advertise";
   std::string error;
-  next_ = listening(d_.config.listens_everywhere ? Endpoint{{}, at.port} : at, &error);
+  next_ = listening(d_.config.bound.value_or(d_.config.listens_everywhere ? Endpoint{{}, at.port} : at), &error);
   if (next_) spawn(d_, "listening for peers", listen(next_));
   return error;
 }
@@ -367,6 +369,8 @@ std::string Peers::why_a_stranger(const cluster::NodeEntry& entry) const {
 // What the others may know of us.
 cluster::NodeEntry Peers::told_entry() {
   cluster::NodeEntry entry = own_entry(d_);
+  entry.processor = own_processor(d_);
+  entry.is_rootless = geteuid() != 0;
   entry.quiet = d_.settings.quiet;
   if (entry.quiet) entry.runnable = entry.held = entry.reserved = entry.told = entry.coming = entry.utilisation = 0;
   if (entry.quiet) entry.activity.traffic.reset();
@@ -440,7 +444,9 @@ std::optional<Peers::NotHere> Peers::why_not_here(const Json& request) const {
     return NotHere{wire::version_mismatch(d_.config.name), UnfitFor::everyone};
   // A node of an earlier release does not say it of a guest that moves on; then our host does, when it asks again.
   const uid_t uid = field<uid_t>(request, "uid", geteuid());
-  if (geteuid() != 0 && uid != geteuid())
+  // A member that is rootless too has one user, who may have another number there.
+  const cluster::Seen* const its_home = d_.window.find(text_field(request, "home"));
+  if (geteuid() != 0 && uid != geteuid() && (its_home == nullptr || !its_home->entry.is_rootless))
     return NotHere{fmt::format("{} serves only user {}: its homed does not run as root", d_.config.name, geteuid()),
                    UnfitFor::user};
   // A map says who belongs here, guests included.

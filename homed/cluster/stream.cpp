@@ -7,7 +7,8 @@ awaitable<bool> connect(tcp::socket& socket, const Endpoint& to, milliseconds ti
   using namespace asio::experimental::awaitable_operators;
   asio::ip::address_v4::bytes_type bytes;
   std::copy(to.address.begin(), to.address.end(), bytes.begin());
-  const tcp::endpoint at(asio::ip::address_v4(bytes), to.port);
+  const tcp::endpoint at = to.ipv6 ? tcp::endpoint(asio::ip::address_v6(*to.ipv6), to.port)
+                                   : tcp::endpoint(asio::ip::address_v4(bytes), to.port);
   asio::steady_timer timer(socket.get_executor(), timeout);
   auto result = co_await (socket.async_connect(at, kCompletion) || timer.async_wait(kCompletion));
   if (result.index() != 0 || std::get<0>(std::get<0>(result))) co_return false;

@@ -20,7 +20,7 @@ inline void cut_connections() {
     sockaddr_in peer{};
     socklen_t bytes = sizeof peer;
     const bool connected = getpeername(fd, reinterpret_cast<sockaddr*>(&peer), &bytes) == 0;
-    if (connected && peer.sin_family == AF_INET) shutdown(fd, SHUT_RDWR);
+    if (connected && (peer.sin_family == AF_INET || peer.sin_family == AF_INET6)) shutdown(fd, SHUT_RDWR);
   }
 }
 

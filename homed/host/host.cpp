@@ -12,6 +12,7 @@
 #include "homed/host/net/connection_pool.h"
 #include "homed/host/net/homed_link.h"
 #include "homed/host/orders.h"
+#include "homed/host/platform/adaptation.h"
 #include "homed/host/sandbox/privileges.h"
 #include "homed/host/sandbox/walls.h"
 #include "lib/base/paths.h"
@@ -243,11 +244,9 @@ class Host final : public HomedLink::Events {
                      .store = ".",
                      .home_name = request.home,
                      .home_uid = request.uid,
-                     .cpu_flags = request.platform.cpu_flags,
+                     .adaptation = std::make_shared<Adaptation>(request),
                      .moves = request.moves + 1,
                      .version = request.version,
-                     .monotonic_offset_ns = request.ahead.monotonic_ns,
-                     .boottime_offset_ns = request.ahead.boottime_ns,
                      .may_cache = request.may_cache,
                      .token = source.conversation.link_token(source.moves)};
     try {
@@ -278,7 +277,9 @@ class Host final : public HomedLink::Events {
       home_at_ = home;
     }
     if (request.may_cache && field(*answer, "cache", false)) visit.use_cache(names_);
-    return check_can_live_here(request, options_.node, field(*answer, "mixed_cpus", false));
+    const bool mixed_cpus = field(*answer, "mixed_cpus", false);
+    visit.facts().adaptation->allow_mixed_cpus(mixed_cpus);
+    return check_can_live_here(request, options_.node, mixed_cpus);
   }
 
   Expected<> receive(Visit& visit, const std::shared_ptr<Source>& source, const MoveRequest& request) {

@@ -94,6 +94,14 @@ host_sources = files(
   'process/idle_deputies.cpp',
   'syscall/constant_calls.cpp',
   'syscall/new_file_calls.cpp',
+  'platform/adaptation.cpp',
+  'platform/clock_shift.cpp',
+  'platform/cpuid_table.cpp',
+  'platform/kernel_abilities.cpp',
+  'platform/questions.cpp',
+  'platform/registers.cpp',
+  'platform/traps.cpp',
+  'platform/vdso_proxy.cpp',
 )
 host_needs = [cluster_dep, syscalls_dep, image_dep, link_dep, ring_dep, workers_dep, reasons_dep, fmt_dep, json_dep, crypto_dep,
   seccomp_dep, thread_dep]

@@ -6,6 +6,7 @@
 #include <sys/wait.h>
 
 #include "homed/host/migrate/home_destination.h"
+#include "homed/host/platform/traps.h"
 #include "homed/host/process/home_room.h"
 #include "homed/host/signal/local_waits.h"
 #include "homed/host/signal/siginfo.h"
@@ -156,7 +157,7 @@ void Visit::on_stop(pid_t tid, int status) {
   switch (const int event = status >> 16) {
     case PTRACE_EVENT_STOP: return on_event_stop(*thread, signal);
     case PTRACE_EVENT_SECCOMP:
-      if (!get_registers(tid, &regs)) return;
+      if (!get_registers(tid, &regs) || on_trapped_call(*thread, regs)) return;
       return regs.orig_rax == SYS_rt_sigtimedwait ? on_sigtimedwait(*thread, regs)
                                                   : births_.on_seccomp_stop(*thread, regs);
     case PTRACE_EVENT_CLONE:

@@ -51,6 +51,10 @@ class Visit final : public Tracer::Events, public std::enable_shared_from_this<V
   bool is_serving() const { return serving_; }
 
   void use_cache(NameCache& names) { context_.names = &names; }
+  void set_clock_offsets(const Uptime& ahead) {
+    context_.facts.monotonic_offset_ns = ahead.monotonic_ns;
+    context_.facts.boottime_offset_ns = ahead.boottime_ns;
+  }
   // From here on the guest can be found and ordered about.
   void adopt(Arrived arrived);
   // Lets it run, and serves until the last guest is gone and its deputy knows that.

@@ -68,7 +68,10 @@ awaitable<bool> HostLine::say(std::string frame, i32 pid, milliseconds timeout) 
   co_return co_await net::write_all(socket_, std::move(text), timeout);
 }
 
-void HostLine::use(Fd connection) { socket_.assign(tcp::v4(), connection.release()); }
+void HostLine::use(Fd connection) {
+  const tcp protocol = local_endpoint(connection.get()).ipv6 ? tcp::v6() : tcp::v4();
+  socket_.assign(protocol, connection.release());
+}
 
 awaitable<std::optional<Json>> HostLine::ask(Json request, milliseconds timeout) {
   const std::string frame = frame_json(request);

@@ -19,10 +19,10 @@ std::string device_with(const Endpoint& own) {
   if (getifaddrs(&list) != 0) return "";
   std::string device;
   for (const ifaddrs* each = list; each != nullptr; each = each->ifa_next) {
-    if (each->ifa_addr == nullptr || each->ifa_addr->sa_family != AF_INET) continue;
-    const Endpoint has = Endpoint::from_sockaddr(*reinterpret_cast<const sockaddr_in*>(each->ifa_addr));
+    if (each->ifa_addr == nullptr || each->ifa_addr->sa_family != own.family()) continue;
+    const Endpoint has = Endpoint::from_sockaddr(*each->ifa_addr);
     const bool is_loopback = own.address[0] == kLoopbackNetwork && (each->ifa_flags & IFF_LOOPBACK) != 0;
-    if (has.address == own.address || is_loopback) device = each->ifa_name;
+    if ((has.address == own.address && has.ipv6 == own.ipv6) || is_loopback) device = each->ifa_name;
   }
   freeifaddrs(list);
   return device.substr(0, device.find(':'));  // An alias such as eth0:1 has no counters of its own.

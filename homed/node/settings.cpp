@@ -5,6 +5,7 @@
 #include <array>
 #include <cstring>
 
+#include "homed/node/processors.h"
 #include "homed/node/speed.h"
 #include "lib/base/printable.h"
 #include "lib/link/peer.h"
@@ -39,7 +40,8 @@ struct TextSetting {
 };
 constexpr std::array kTexts{TextSetting{"metrics", &Settings::metrics, false},
                             TextSetting{"notify_command", &Settings::notify_command, true},
-                            TextSetting{"notify_url", &Settings::notify_url, true}};
+                            TextSetting{"notify_url", &Settings::notify_url, true},
+                            TextSetting{"cpu_baseline", &Settings::cpu_baseline, false}};
 constexpr size_t kMostTextBytes = 2'000;
 
 std::string file_of(const std::string& kept_dir) { return kept_dir + "/settings.json"; }
@@ -84,6 +86,9 @@ std::string take(const Json& json, Settings& settings) {
         return fmt::format("{} must be one line of text of at most {} bytes, or off (empty in JSON)", name,
                            kMostTextBytes);
       settings.*text->value = value.get<std::string>();
+      const std::string& level = settings.cpu_baseline;
+      if (!level.empty() && level != "auto" && !features_of_level(level))
+        return "cpu_baseline must be x86-64-v2, x86-64-v3, x86-64-v4, auto or off, not " + level;
     } else if (name == "speed") {
       const double speed = value.is_number() ? value.get<double>() : -1;
       if (speed != 0 && (speed < 0.01 || speed > 100))
@@ -186,7 +191,7 @@ Json answer_settings(const Daemon& d, bool with_secrets) {
   }
   settings["policy"] = d.config.policy->name;
   settings["balance"] = d.config.balance;
-  return {{"ok", true}, {"node", d.config.name}, {"settings", settings}};
+  return {{"ok", true}, {"node", d.config.name}, {"settings", settings}, {"cpu_level", baseline_in_force(d)}};
 }
 
 Json change_settings(Daemon& d, const Json& request) {

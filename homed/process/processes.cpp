@@ -469,6 +469,8 @@ void Processes::read_where(Process& p, const Answer& answer, i64 now_ms) {
   p.images = anchor->images;
   p.came_home_for = anchor->came_home_for;
   std::memcpy(p.host.address.data(), anchor->host_address, 4);
+  p.host.ipv6.reset();
+  if (anchor->has_ipv6_host()) p.host.ipv6 = std::to_array(anchor->host_ipv6);
   p.host.port = static_cast<u16>(anchor->host_port);
   std::memcpy(p.token.data(), anchor->token, p.token.size());
 }

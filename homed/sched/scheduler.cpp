@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <set>
 
+#include "homed/node/processors.h"
 #include "lib/cluster/explain.h"
 
 namespace omig {
@@ -44,7 +45,7 @@ cluster::Candidate candidate_of(const Daemon& d, const Process& p, i64 now) {
     c.bytes_per_s = std::max(c.bytes_per_s, known->bytes_per_s);
     c.cpu_per_s = 1;
   }
-  c.unfit = d.unfit.of({d.config.name, p.uid, p.pid}, now);
+  c.unfit = unfit_nodes(d, {d.config.name, p.uid, p.pid}, now);
   c.interactive = interactive(p, now);
   c.locked = p.job.locked;
   c.kind = p.job.kind;
@@ -70,7 +71,7 @@ cluster::Candidate candidate_of(const Daemon& d, const VisitorKey& key, const Vi
   c.bytes_per_s = v.bytes_per_s;
   c.cpu_per_s = v.cpu_per_s;
   c.away = true;
-  c.unfit = d.unfit.of({key.home, v.uid, key.pid}, now);
+  c.unfit = unfit_nodes(d, {key.home, v.uid, key.pid}, now);
   c.locked = v.job.locked;
   c.kind = v.job.kind;
   c.movable = home != nullptr && now >= v.barred_until_ms && !d.moving.contains(key);

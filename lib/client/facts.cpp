@@ -62,7 +62,7 @@ const Json* node_named(const Json& answer, std::string_view name) {
     const bool meant = name.empty() ? field(node, "self", false)
                                     : short_node_name(name) == text_field(node, "name") ||
                                           name == std::to_string(field<u32>(node, "id", 0)) || name == endpoint ||
-                                          name == std::string_view(endpoint).substr(0, endpoint.find(':'));
+                                          name == std::string_view(endpoint).substr(0, endpoint.rfind(':'));
     if (meant) return &node;
   }
   return nullptr;

@@ -78,6 +78,8 @@ nlohmann::json to_json(const NodeEntry& e) {
                       {"quiet", e.quiet},
                       {"identity", e.identity}};
   add_activity(json, e.activity);
+  if (e.processor) json["cpu"] = to_json(*e.processor);
+  if (e.is_rootless) json["rootless"] = true;
   return json;
 }
 
@@ -117,6 +119,8 @@ std::optional<NodeEntry> entry_from_json(const nlohmann::json& json) {
   e.quiet = quiet->get<bool>();
   e.identity = identity->get<std::string>();
   e.activity = activity_from(json);
+  if (const auto cpu = json.find("cpu"); cpu != json.end()) e.processor = processor_from_json(*cpu);
+  e.is_rootless = field(json, "rootless", false);
   return e;
 }
 

@@ -12,6 +12,7 @@
 #include "lib/base/types.h"
 #include "lib/cluster/gossip.h"
 #include "lib/cluster/load.h"
+#include "lib/cluster/processor.h"
 #include "lib/link/peer.h"
 #include "lib/wire/versions.h"
 
@@ -40,6 +41,8 @@ struct NodeEntry : NodeLoad {
   bool quiet = false;    // says nothing of its load
   std::string identity;  // its fingerprint (lib/link/identity.h)
   NodeActivity activity;
+  std::optional<Processor> processor;  // A node of an earlier release does not tell it.
+  bool is_rootless = false;            // Its homed serves only the user who runs it.
 };
 
 // A node is known by its certificate and name, whatever its address. Cloned disks share a certificate, but not a name.

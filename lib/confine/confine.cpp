@@ -118,9 +118,10 @@ class Filter {
     constexpr u64 kCallReturns = kCallSyscallAddress + 2;  // what BPF sees
     constexpr u32 kHigh = static_cast<u32>(kEngineBase >> 32);
     static_assert(kEngineBase >> 32 == kCallReturns >> 32 && static_cast<u32>(kEngineBase) == 0);
-    program_.push_back(BPF_JUMP(BPF_JMP | BPF_JEQ | BPF_K, SYS_socket, 0, 13));
+    program_.push_back(BPF_JUMP(BPF_JMP | BPF_JEQ | BPF_K, SYS_socket, 0, 14));
     load(argument_at(0));
-    program_.push_back(BPF_JUMP(BPF_JMP | BPF_JEQ | BPF_K, family == 0 ? ~0u : family, 10, 0));
+    program_.push_back(BPF_JUMP(BPF_JMP | BPF_JEQ | BPF_K, family == 0 ? ~0u : family, 11, 0));
+    program_.push_back(BPF_JUMP(BPF_JMP | BPF_JEQ | BPF_K, AF_INET6, 1, 0));
     program_.push_back(BPF_JUMP(BPF_JMP | BPF_JEQ | BPF_K, AF_INET, 0, 8));
     load(argument_at(1));
     program_.push_back(BPF_JUMP(BPF_JMP | BPF_JEQ | BPF_K, SOCK_STREAM | SOCK_CLOEXEC, 0, 6));

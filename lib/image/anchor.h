@@ -7,6 +7,7 @@
 #pragma once
 
 #include "lib/base/types.h"
+#include "lib/wire/describe.h"
 #include "lib/wire/link.h"
 
 namespace omig {
@@ -59,6 +60,9 @@ struct Anchor {
   u32 reserved = 0;
   // The state directory's usage/, with its slash. A deputy whose guest is lost creates PID.lost there before it ends.
   char loss_directory[256] = {};
+  u8 host_ipv6[16] = {};  // Unless this is all zero, it counts instead of host_address.
+
+  constexpr bool has_ipv6_host() const { return wire::is_ipv6_address(host_ipv6); }
 };
 static_assert(sizeof(Anchor) <= kPageSize);
 

@@ -22,16 +22,16 @@ void explain(std::string* error, std::string text) {
   if (error != nullptr) *error = std::move(text);
 }
 
-Fd multipath_socket() {
-  Fd fd(socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, IPPROTO_MPTCP));
+Fd multipath_socket(int family) {
+  Fd fd(socket(family, SOCK_STREAM | SOCK_CLOEXEC, IPPROTO_MPTCP));
   const int seconds = 10;
   if (fd && setsockopt(fd.get(), IPPROTO_TCP, TCP_KEEPIDLE, &seconds, sizeof seconds) != 0) fd.reset();
   return fd;
 }
 
 Fd connect_within(const Endpoint& to, Patience& patience, std::string* error) {
-  Fd fd(socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0));
-  const sockaddr_in in = to.to_sockaddr();
+  Fd fd(socket(to.family(), SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0));
+  const sockaddr_storage in = to.to_sockaddr();
   const auto fail = [&](int code) {
     explain(error, "cannot connect to " + to.text() + ": " + std::strerror(code));
     return Fd();
@@ -58,12 +58,12 @@ Fd connect_tcp(const Endpoint& to, milliseconds timeout, std::string* error) {
   return connect_within(to, patience, error);
 }
 
-bool has_multipath() { return multipath_socket().valid(); }
+bool has_multipath() { return multipath_socket(AF_INET).valid(); }
 
 Fd listen_tcp(const Endpoint& at, std::string* error, bool multipath) {
-  Fd fd = multipath ? multipath_socket() : Fd();
-  if (!fd) fd.reset(socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0));
-  const sockaddr_in in = at.to_sockaddr();
+  Fd fd = multipath ? multipath_socket(at.family()) : Fd();
+  if (!fd) fd.reset(socket(at.family(), SOCK_STREAM | SOCK_CLOEXEC, 0));
+  const sockaddr_storage in = at.to_sockaddr();
   const int one = 1;
   if (!fd || setsockopt(fd.get(), SOL_SOCKET, SO_REUSEADDR, &one, sizeof(one)) != 0 ||
       bind(fd.get(), reinterpret_cast<const sockaddr*>(&in), sizeof(in)) != 0 || listen(fd.get(), SOMAXCONN) != 0) {
@@ -74,10 +74,10 @@ Fd listen_tcp(const Endpoint& at, std::string* error, bool multipath) {
 }
 
 Endpoint local_endpoint(int fd) {
-  sockaddr_in in{};
+  sockaddr_storage in{};
   socklen_t length = sizeof(in);
   if (getsockname(fd, reinterpret_cast<sockaddr*>(&in), &length) != 0) return {};
-  return Endpoint::from_sockaddr(in);
+  return Endpoint::from_sockaddr(reinterpret_cast<const sockaddr&>(in));
 }
 
 }  // namespace omig

@@ -23,7 +23,8 @@
 #include "lib/base/types.h"
 #include "lib/os/fd.h"
 
-struct sockaddr_in;
+struct sockaddr;
+struct sockaddr_storage;
 
 namespace omig {
 
@@ -32,16 +33,19 @@ using std::chrono::milliseconds;
 inline constexpr size_t kMaxMessageBytes = 1 << 20;
 inline constexpr milliseconds kPeerTimeout{10'000};
 
-// An IPv4 address and a port.
+// An IP address and a port.
 struct Endpoint {
   std::array<u8, 4> address{};
   u16 port = 0;
+  std::optional<std::array<u8, 16>> ipv6{};  // If it has this, `address` is zero.
 
-  static std::optional<Endpoint> parse(std::string_view text, u16 default_port = 0);  // "A.B.C.D:PORT" or "A.B.C.D"
-  static Endpoint from_sockaddr(const sockaddr_in& in);
-  std::string address_text() const;  // "A.B.C.D"
-  std::string text() const;          // "A.B.C.D:PORT"
-  sockaddr_in to_sockaddr() const;
+  // "A.B.C.D" or "[IPV6]", with or without ":PORT"; or a bare IPv6 address.
+  static std::optional<Endpoint> parse(std::string_view text, u16 default_port = 0);
+  static Endpoint from_sockaddr(const sockaddr& any);
+  std::string address_text() const;  // "A.B.C.D" or "[IPV6]"
+  std::string text() const;          // The same with ":PORT".
+  sockaddr_storage to_sockaddr() const;
+  int family() const;
   auto operator<=>(const Endpoint&) const = default;
 };
 

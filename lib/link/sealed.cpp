@@ -75,9 +75,9 @@ bool send_plainly(int fd, const u8* data, size_t bytes) {
 }
 
 // Whether that machine answers at all, be it by refusing: nobody listens where a deputy had its end of a connection.
-bool answers(sockaddr_in machine) {
+bool answers(const sockaddr_storage& machine) {
   constexpr int kSoon_ms = 1'000;
-  const Fd fd(socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0));
+  const Fd fd(socket(machine.ss_family, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0));
   if (connect(fd.get(), reinterpret_cast<const sockaddr*>(&machine), sizeof machine) == 0) return true;
   if (errno != EINPROGRESS) return errno == ECONNREFUSED;
   pollfd polled{fd.get(), POLLOUT, 0};
@@ -194,7 +194,7 @@ struct SealedLink::State {
     getpeername(number, reinterpret_cast<sockaddr*>(&deputy), &bytes);
   }
 
-  sockaddr_in deputy{};     // its end of the first connection
+  sockaddr_storage deputy{};  // its end of the first connection
   Fd fd;                    // changed with both locks held
   std::atomic<int> number;  // of fd
   const wire::Role role;

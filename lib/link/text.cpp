@@ -1,10 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 // The pure half of peer.h, and mac.h: text forms, randomness, MACs.
+#include <arpa/inet.h>
 #include <netinet/in.h>
 #include <openssl/crypto.h>
 #include <openssl/hmac.h>
 #include <openssl/rand.h>
 
+#include <algorithm>
 #include <charconv>
 #include <cstdlib>
 #include <cstring>
@@ -19,7 +21,14 @@ std::optional<Endpoint> Endpoint::parse(std::string_view text, u16 default_port)
   result.port = default_port;
   const char* at = text.data();
   const char* const end = at + text.size();
-  for (int i = 0; i < 4; ++i) {
+  if (const bool in_brackets = text.starts_with('['); in_brackets || std::ranges::count(text, ':') > 1) {
+    const size_t last = in_brackets ? text.find(']') : text.size();
+    if (last == std::string_view::npos || text.find('\0') != std::string_view::npos) return std::nullopt;
+    const std::string digits(in_brackets ? text.substr(1, last - 1) : text);
+    if (inet_pton(AF_INET6, digits.c_str(), result.ipv6.emplace().data()) != 1) return std::nullopt;
+    at += in_brackets ? last + 1 : last;
+  }
+  for (int i = 0; i < 4 && !result.ipv6; ++i) {
     if (i > 0 && (at == end || *at++ != '.')) return std::nullopt;
     const auto [next, code] = std::from_chars(at, end, result.address[static_cast<size_t>(i)]);
     if (code != std::errc{}) return std::nullopt;
@@ -34,22 +43,39 @@ std::optional<Endpoint> Endpoint::parse(std::string_view text, u16 default_port)
   return result;
 }
 
-Endpoint Endpoint::from_sockaddr(const sockaddr_in& in) {
+Endpoint Endpoint::from_sockaddr(const sockaddr& any) {
   Endpoint result;
-  std::memcpy(result.address.data(), &in.sin_addr, 4);
-  result.port = ntohs(in.sin_port);
+  if (any.sa_family == AF_INET6) {
+    const auto& in = reinterpret_cast<const sockaddr_in6&>(any);
+    std::memcpy(result.ipv6.emplace().data(), &in.sin6_addr, sizeof in.sin6_addr);
+    result.port = ntohs(in.sin6_port);
+  } else if (any.sa_family == AF_INET) {
+    const auto& in = reinterpret_cast<const sockaddr_in&>(any);
+    std::memcpy(result.address.data(), &in.sin_addr, sizeof in.sin_addr);
+    result.port = ntohs(in.sin_port);
+  }
   return result;
 }
 
-sockaddr_in Endpoint::to_sockaddr() const {
-  sockaddr_in in{};
-  in.sin_family = AF_INET;
-  in.sin_port = htons(port);
-  std::memcpy(&in.sin_addr, address.data(), 4);
-  return in;
+sockaddr_storage Endpoint::to_sockaddr() const {
+  sockaddr_storage any{};
+  if (ipv6) {
+    sockaddr_in6 in{.sin6_family = AF_INET6, .sin6_port = htons(port)};
+    std::memcpy(&in.sin6_addr, ipv6->data(), sizeof in.sin6_addr);
+    std::memcpy(&any, &in, sizeof in);
+  } else {
+    sockaddr_in in{.sin_family = AF_INET, .sin_port = htons(port)};
+    std::memcpy(&in.sin_addr, address.data(), sizeof in.sin_addr);
+    std::memcpy(&any, &in, sizeof in);
+  }
+  return any;
 }
 
+int Endpoint::family() const { return ipv6 ? AF_INET6 : AF_INET; }
+
 std::string Endpoint::address_text() const {
+  if (std::array<char, INET6_ADDRSTRLEN> digits{}; ipv6)
+    return std::string("[") + inet_ntop(AF_INET6, ipv6->data(), digits.data(), digits.size()) + "]";
   std::string text;
   for (size_t i = 0; i < 4; ++i) text += (i > 0 ? "." : "") + std::to_string(address[i]);
   return text;

@@ -94,4 +94,19 @@ std::vector<sock_filter> build_filter() {
   return exported(context);
 }
 
+std::vector<sock_filter> build_tracing_filter(std::span<const TracedCall> calls) {
+  const Context context{seccomp_init(SCMP_ACT_ALLOW), &seccomp_release};
+  check(context ? 0 : -ENOMEM, "starting it");
+  for (const TracedCall& call : calls) {
+    std::vector<scmp_arg_cmp> tests;
+    for (const auto& [argument, mask, value] : call.conditions)
+      tests.push_back({argument, SCMP_CMP_MASKED_EQ, mask, value});
+    if (call.nonzero_argument) tests.push_back({*call.nonzero_argument, SCMP_CMP_NE, 0, 0});
+    check(seccomp_rule_add_array(context.get(), SCMP_ACT_TRACE(0), static_cast<int>(call.nr),
+                                 static_cast<unsigned>(tests.size()), tests.data()),
+          "tracing call " + std::to_string(call.nr));
+  }
+  return exported(context);
+}
+
 }  // namespace omig::syscalls

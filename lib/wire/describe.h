@@ -13,7 +13,22 @@ inline constexpr u32 kAbleToDescribe = 8;
 inline constexpr u32 kAbleToUpdate = 16;
 // It has this bit if the engine knows kCallChecked.
 inline constexpr u32 kAbleToCheck = 32;
-inline constexpr u32 kAllAbilities = ThreadExtra().able | kAbleToDescribe | kAbleToUpdate | kAbleToCheck;
+// The engine links to IPv6 addresses, and takes an Ipv6Relink in place of a Relink.
+inline constexpr u32 kAbleToUseIpv6 = 1024;
+inline constexpr u32 kAllAbilities =
+    ThreadExtra().able | kAbleToDescribe | kAbleToUpdate | kAbleToCheck | kAbleToUseIpv6;
+
+struct Ipv6Relink {
+  Relink relink;
+  u8 address[16] = {};
+};
+
+// Sixteen zeros stand for no address.
+constexpr bool is_ipv6_address(const u8* address) {
+  for (int i = 0; i < 16; ++i)
+    if (address[i] != 0) return true;
+  return false;
+}
 
 // Call::flags: the sixth argument points to a Description, which the engine fills in after the call has succeeded. It
 // is of the call's result for open and openat, and of the first argument for all other calls.

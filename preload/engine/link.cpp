@@ -16,23 +16,28 @@
 namespace omig::engine {
 namespace {
 
-constexpr u64 kInet = 2, kStream = 1, kCloexec = 02000000, kTcp = 6, kSocketLevel = 1;
+constexpr u64 kInet = 2, kInet6 = 10, kStream = 1, kCloexec = 02000000, kTcp = 6, kSocketLevel = 1;
 constexpr u64 kDupCloexec = 1030, kNoSignal = 0x4000, kWaitAll = 0x100;
 constexpr i64 kConnectSeconds = 10, kReconnectSeconds = 3;
 constexpr u64 kReceiveTimeout = 20, kSendTimeout = 21;  // SO_RCVTIMEO, SO_SNDTIMEO
 
+// This serves as sockaddr_in and as sockaddr_in6.
 struct Address {
   u16 family = 2;
   u8 port[2] = {};
   u8 ip[4] = {};
-  u8 zero[8] = {};
+  u8 ipv6[16] = {};
+  u32 scope = 0;
 };
 
+u64 family_of(const Peer& peer) { return wire::is_ipv6_address(peer.ipv6) ? kInet6 : kInet; }
+
 Address address_of(const Peer& peer) {
-  Address address;
+  Address address{static_cast<u16>(family_of(peer))};
   address.port[0] = static_cast<u8>(peer.port >> 8);
   address.port[1] = static_cast<u8>(peer.port);
-  memcpy(address.ip, peer.address, 4);
+  if (address.family == kInet) memcpy(address.ip, peer.address, sizeof address.ip);
+  memcpy(address.ipv6, peer.ipv6, sizeof address.ipv6);
   return address;
 }
 
@@ -112,19 +117,19 @@ long say_hello(int fd, Seals& seals, const Peer& peer, const Opening& what) {
 static_assert(offsetof(First, sealed) == sizeof(wire::Hello) + sizeof(wire::RecordHead));
 
 // MPTCP if wanted, where this kernel has it and its keepalive (lib/link/peer.h, has_multipath), else TCP.
-long stream_socket() {
+long stream_socket(u64 family) {
   if (anchor().multipath != 0) {
-    const long fd = sys(__NR_socket, kInet, kStream | kCloexec, 262 /* IPPROTO_MPTCP */);
+    const long fd = sys(__NR_socket, family, kStream | kCloexec, 262 /* IPPROTO_MPTCP */);
     if (fd >= 0 && set_option(static_cast<int>(fd), kTcp, 4 /* TCP_KEEPIDLE */, 10) == 0) return fd;
     if (fd >= 0) sys(__NR_close, fd);
   }
-  return sys(__NR_socket, kInet, kStream | kCloexec, 0);
+  return sys(__NR_socket, family, kStream | kCloexec, 0);
 }
 
 // A socket of the engine's own, noted in the holder; with the lock held.
-long new_socket(i32* holder) {
+long new_socket(i32* holder, const Peer& peer) {
   const RoomForOurs room;
-  long fd = stream_socket();
+  long fd = stream_socket(family_of(peer));
   if (fd >= 0) fd = move_high(static_cast<int>(fd));
   if (fd < 0) return fd;
   __atomic_store_n(holder, static_cast<i32>(fd + 1), __ATOMIC_SEQ_CST);
@@ -178,7 +183,7 @@ enum class Attempt { made, refused, failed };
 // Connects to the host again, tells how far we are, and hears how far the host is.
 Attempt knock(SlotBlock& b, wire::Resumed* resumed) {
   if (!lock_unless_over(b)) return Attempt::refused;
-  const bool fresh = new_socket(&b.next_link_fd) == 0;
+  const bool fresh = new_socket(&b.next_link_fd, present_host()) == 0;
   unlock();
   // Where no number is left for a second one the broken one connects again.
   const Address nowhere{0};  // AF_UNSPEC
@@ -217,7 +222,7 @@ bool may_be_lost_in_homed(SlotBlock& b) {
 // After a failure the slot has the name of a link that the host may or may not have, and knock() finds out which.
 bool open_anew(SlotBlock& b) {
   if (!lock_unless_over(b)) return false;
-  const long made = new_socket(&b.next_link_fd);
+  const long made = new_socket(&b.next_link_fd, present_host());
   unlock();
   if (made != 0) return false;
   const wire::ThreadExtra extra{.able = wire::kAllAbilities};
@@ -318,17 +323,17 @@ void close_fd(i32* holder) {
 
 long room_for_a_link() {
   i32 holder = 0;
-  const long made = new_socket(&holder);
+  const long made = new_socket(&holder, present_host());
   close_fd(&holder);
   return made;
 }
 
-Peer present_host() { return {anchor().host_address, anchor().host_port, anchor().token}; }
+Peer present_host() { return {anchor().host_address, anchor().host_ipv6, anchor().host_port, anchor().token}; }
 
 void begin_link(i32* holder, const Peer& peer) {
   constexpr u64 kSetFlags = 4, kNonBlocking = 04000;  // F_SETFL, O_NONBLOCK
   lock();
-  const long made = new_socket(holder);
+  const long made = new_socket(holder, peer);
   unlock();
   if (made != 0) return;
   const int fd = *holder - 1;
@@ -341,7 +346,7 @@ void begin_link(i32* holder, const Peer& peer) {
 long open_link(const Link& link, const Peer& peer, const Opening& what) {
   if (*link.holder <= 0) {
     lock();
-    const long made = new_socket(link.holder);
+    const long made = new_socket(link.holder, peer);
     unlock();
     if (made != 0) return made;
   }

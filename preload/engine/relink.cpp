@@ -45,8 +45,14 @@ long open_ear_link(i32* holder, const Peer& peer) {
                    {wire::Role::ear, kEarSlot, tid, &actions, sizeof actions});
 }
 
-void note_new_host(const wire::Relink& relink, const wire::Running& running) {
+Peer peer_of(const wire::Ipv6Relink& order) {
+  return {order.relink.address, order.address, order.relink.port, order.relink.token};
+}
+
+void note_new_host(const wire::Ipv6Relink& order, const wire::Running& running) {
+  const wire::Relink& relink = order.relink;
   Anchor& a = anchor();
+  memcpy(a.host_ipv6, order.address, sizeof a.host_ipv6);
   memcpy(a.host_address, relink.address, sizeof a.host_address);
   a.host_port = relink.port;
   memcpy(a.token, relink.token, sizeof a.token);
@@ -57,9 +63,9 @@ void note_new_host(const wire::Relink& relink, const wire::Running& running) {
 
 // The leader's part. It takes over `ear`, which begin_link() has filled. Returns the sequence number of `running` in
 // *seq when the guest moved.
-u32 lead(SlotBlock& b, const wire::Relink& relink, u32 generation, i32 ear, u64* seq) {
+u32 lead(SlotBlock& b, const wire::Ipv6Relink& order, u32 generation, i32 ear, u64* seq) {
   Private& st = state();
-  const Peer peer{relink.address, relink.port, relink.token};
+  const Peer peer = peer_of(order);
   __atomic_store_n(&st.relink_fd, b.next_link_fd, __ATOMIC_SEQ_CST);
   struct {
     wire::Frame frame;
@@ -72,7 +78,7 @@ u32 lead(SlotBlock& b, const wire::Relink& relink, u32 generation, i32 ear, u64*
   __atomic_store_n(&st.relink_fd, 0, __ATOMIC_SEQ_CST);
   if (moved) {
     *seq = word.frame.seq;
-    note_new_host(relink, word.running);
+    note_new_host(order, word.running);
     __atomic_store_n(&st.ear_next_fd, ear, __ATOMIC_SEQ_CST);
     wake_ear();
   } else {
@@ -86,15 +92,16 @@ u32 lead(SlotBlock& b, const wire::Relink& relink, u32 generation, i32 ear, u64*
 }  // namespace
 
 long serve_relink(SlotBlock& b, const wire::Frame& frame) {
-  wire::Relink relink;
-  if (frame.bytes != sizeof relink) return -EPROTO;
+  wire::Ipv6Relink order;
+  const wire::Relink& relink = order.relink;
+  if (frame.bytes != sizeof relink && frame.bytes != sizeof order) return -EPROTO;
   Private& st = state();
-  if (const long ret = recv_exact(b, &relink, sizeof relink); ret != 0) return ret;
+  if (const long ret = recv_exact(b, &order, frame.bytes); ret != 0) return ret;
   // From here on the ear does not take the end of its old link for the end of the guest.
   if (relink.leader) __atomic_store_n(&st.relinking, 1, __ATOMIC_SEQ_CST);
   const u32 generation = ++b.relinks;
   const wire::ThreadExtra extra{.able = wire::kAllAbilities};
-  const Peer peer{relink.address, relink.port, relink.token};
+  const Peer peer = peer_of(order);
   follow_signals(b);
   i32 ear = 0;
   if (relink.leader) begin_link(&ear, peer);
@@ -102,7 +109,7 @@ long serve_relink(SlotBlock& b, const wire::Frame& frame) {
   u64 running_seq = 0;
   u32 result;
   if (relink.leader) {
-    result = lead(b, relink, generation, ear, &running_seq);
+    result = lead(b, order, generation, ear, &running_seq);
   } else {
     if (linked != 0) fail_leader(generation);
     result = wait_for_result(generation);

@@ -147,6 +147,7 @@ inline constexpr long kClosed = -ESHUTDOWN;  // in good order; no call of ours h
 long move_high(int fd);
 struct Peer {
   const u8* address;
+  const u8* ipv6;  // Unless these 16 bytes are zero, they count instead of `address`.
   u32 port;
   const u8* token;
 };

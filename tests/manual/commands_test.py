@@ -232,7 +232,7 @@ def test_starters_misuse_is_one_line_and_2():
 
 def test_homeds_misuse_is_one_line_and_2():
     homed = os.path.join(os.path.dirname(harness.OMCTL), "../homed/homed")
-    for line in (["--unheard-of"], [], ["--id", "0"], ["--id", "1", "--listen", "nowhere"], ["--id", "1", "--peer", "x:y"],
+    for line in (["--unheard-of"], [], ["--id", "0"], ["--id", "1", "--listen", "10.0.1"], ["--id", "1", "--peer", "10.0.0.2:y"],
                  ["--id", "1", "--policy", "none"], ["--id", "1", "--name", "a\tb"]):
         refused = harness.run(homed, *line)
         assert refused.returncode == 2 and one_line(refused, "homed") and "(homed --help)" in refused.stderr, (line, refused)

@@ -6,6 +6,7 @@
 #include <sys/mman.h>
 #include <sys/syscall.h>
 
+#include "homed/host/platform/adaptation.h"
 #include "homed/host/process/process_table.h"
 #include "homed/host/syscall/request.h"
 
@@ -58,7 +59,8 @@ class HandlersTest : public testing::Test, Tracer::Events, Recaller {
   WorkerPool workers;
   Tracer tracer{*this};
   ProcessTable processes;
-  VisitContext context{{.home_uid = 0}, {loop, workers}, tracer, processes, *this};
+  VisitContext context{
+      {.home_uid = 0, .adaptation = std::make_shared<Adaptation>()}, {loop, workers}, tracer, processes, *this};
   std::shared_ptr<Guest> guest = std::make_shared<Guest>(context, HostTid{getpid()}, header(), "test", "");
   std::shared_ptr<GuestThread> thread =
       std::make_shared<GuestThread>(guest, HostTid{gettid()}, HomeTid{gettid()}, Arrival{});

@@ -30,7 +30,13 @@ TEST(Endpoint, ParsesWhatItPrints) {
   const auto endpoint = Endpoint::parse("10.1.2.255:7946");
   ASSERT_TRUE(endpoint);
   EXPECT_EQ(endpoint->text(), "10.1.2.255:7946");
-  EXPECT_EQ(Endpoint::from_sockaddr(endpoint->to_sockaddr()), *endpoint);
+  for (const Endpoint& each : {*endpoint, Endpoint::parse("[fd00::2]:80").value()}) {
+    const sockaddr_storage any = each.to_sockaddr();
+    EXPECT_EQ(Endpoint::from_sockaddr(reinterpret_cast<const sockaddr&>(any)), each);
+  }
+  EXPECT_EQ(Endpoint::parse("fd00:0::2", 7).value().text(), "[fd00::2]:7");
+  for (const char* text : {"[::1", "[::1]x", "[::1]:", "[]:1", "[1.2.3.4]:1", "fe80::1%lo", ":::"})
+    EXPECT_FALSE(Endpoint::parse(text, 7)) << text;
   EXPECT_EQ(Endpoint::parse("1.2.3.4", 99)->port, 99);
 }
 

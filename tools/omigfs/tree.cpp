@@ -184,7 +184,7 @@ int read_config(const Ask& ask, std::string* text) {
   std::vector<std::pair<u32, std::string>> lines;
   for (const Json& node : *nodes) {
     const NodeFacts f = facts_of(node);
-    lines.emplace_back(f.id, f.endpoint.substr(0, f.endpoint.find(':')));
+    lines.emplace_back(f.id, f.endpoint.substr(0, f.endpoint.rfind(':')));
   }
   std::ranges::sort(lines);
   for (const auto& [id, address] : lines) *text += std::to_string(id) + " " + address + " 1\n";

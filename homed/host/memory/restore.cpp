@@ -245,6 +245,7 @@ void Restore::place(const image::Image& image, const std::vector<FilePlace>& fil
         if (huge && as_prepared)
           ops.push_back(op(SYS_madvise, r.lower(), r.upper() - r.lower(), MADV_HUGEPAGE, 0, 0, 0, true));
     } else {
+      if (!moves_vdso_) continue;
       const auto from = aside_.find(v.kind);
       if (from == aside_.end()) throw failure("a different kernel runs here (vdso)");
       ops.push_back(op(SYS_mremap, from->second, v.bytes(), v.bytes(), MREMAP_MAYMOVE | MREMAP_FIXED, v.start));

@@ -25,6 +25,9 @@ class Restore {
 
   // Work area, everything of the exec'ed image unmapped, vdso pages put aside. Before the freeze.
   void prepare();
+  // place() then maps nothing where the program has its vdso, because a proxy will stand there.
+  void leave_vdso_aside() { moves_vdso_ = false; }
+  const std::map<image::VmaKind, u64>& aside() const { return aside_; }
   // A userfaultfd of the guest, with which its writes can be noted (pages.h); none where the kernel has none to give.
   Fd take_write_tracker() { return std::move(write_tracker_); }
   // Before the freeze: maps large memory, and while pages for it come from there, takes memory for the rest of them.
@@ -54,6 +57,7 @@ class Restore {
   Sandbox& sandbox_;
   const EngineHead& head_;
   std::map<image::VmaKind, u64> aside_;
+  bool moves_vdso_ = true;
   std::vector<Preparation> ready_;
   Fd write_tracker_;
 };

@@ -88,9 +88,10 @@ class NativeSource final : public MoveSource {
                               .version = version_of(head_),
                               .moves = moves_so_far(),
                               .job = options_.job,
-                              .platform = Platform::here(cpu_flags()),
+                              .platform = Platform::here(),
                               .boot_id = boot_id(),
-                              .may_cache = options_.may_cache};
+                              .may_cache = options_.may_cache,
+                              .clocks = ClockShift::here()};
     return Offer{.request = request, .files = &files_, .vmas = std::move(before.vmas), .from_home = true};
   }
 
@@ -138,6 +139,7 @@ class NativeSource final : public MoveSource {
   }
 
   Expected<> redirect(const Route& route) override {
+    if (route.at.ipv6 && head_.max_threads == 0) return cannot_use_ipv6(route.node);
     if (auto written = write_engine_memory(route); !written) return written;
     fault_point("before-divert");
     mapped_.clear();
@@ -399,6 +401,7 @@ class NativeSource final : public MoveSource {
     anchor.slots_used = std::max<u32>(anchor.slots_used, static_cast<u32>(threads.size()));
     route.node.copy(anchor.node, sizeof anchor.node - 1);
     memcpy(anchor.host_address, route.at.address.data(), 4);
+    if (route.at.ipv6) std::ranges::copy(*route.at.ipv6, std::begin(anchor.host_ipv6));
     anchor.host_port = route.at.port;
     anchor.patience_s = options_.patience_s;
     anchor.multipath = options_.multipath ? 1 : 0;

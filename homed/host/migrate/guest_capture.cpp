@@ -8,6 +8,8 @@
 #include "homed/host/memory/restore.h"
 #include "homed/host/memory/source.h"
 #include "homed/host/migrate/guest_source.h"
+#include "homed/host/platform/adaptation.h"
+#include "homed/host/platform/traps.h"
 #include "homed/host/sandbox/listener.h"
 #include "homed/host/signal/local_waits.h"
 #include "homed/host/signal/siginfo.h"
@@ -165,7 +167,13 @@ Expected<> add_mappings(Guest& guest, pid_t lead, image::Image* image) {
 Expected<image::Image> capture_guest(Guest& guest, const Guest::Threads& threads, const EngineHead& engine) {
   if (threads.empty()) return guest_ended();
   const pid_t lead = threads.front()->tid;
-  for (const auto& thread : threads) step_out_of_vdso(thread->tid, {guest.header.auxv, guest.header.auxv_bytes});
+  const Adaptation& adaptation = *guest.context.facts.adaptation;
+  for (const auto& thread : threads) {
+    if (adaptation.proxy())
+      leave_vdso_proxy(*thread);
+    else
+      step_out_of_vdso(thread->tid, {guest.header.auxv, guest.header.auxv_bytes});
+  }
   image::Image image;
   image.extras = {.timers = guest.timers.capture(),
                   .proc_fds = guest.proc_files.suspected(),
@@ -183,6 +191,7 @@ Expected<image::Image> capture_guest(Guest& guest, const Guest::Threads& threads
   header.account.shown = guest.cpu.shown(used);
   header.account.unrecorded = guest.cpu.unrecorded(used);
   if (Expected<> added = add_mappings(guest, lead, &image); !added) return failure(added.error());
+  adaptation.describe_as_at_home(lead, &image);
   header.segment_fds = static_cast<u32>(image.segment_fds.size());
   header.pins = static_cast<u32>(image.pins.size());
   header.vmas = static_cast<u32>(image.vmas.size());

@@ -6,6 +6,7 @@
 
 #include "homed/host/fault.h"
 #include "homed/host/memory/source.h"
+#include "homed/host/platform/adaptation.h"
 #include "homed/host/ptrace/freeze.h"
 #include "homed/host/signal/signal_relay.h"
 
@@ -26,11 +27,12 @@ Expected<Offer> GuestSource::offer() {
                             .version = visit.version,
                             .moves = visit.moves,
                             .job = guest_.job(),
-                            .platform = Platform::here(visit.cpu_flags),
+                            .platform = visit.adaptation->home(),
                             .boot_id = visit.monotonic_offset_ns == 0 ? boot_id() : "",
                             .ahead = {visit.monotonic_offset_ns, visit.boottime_offset_ns},
                             .rss_bytes = rss_bytes(guest_.lead()),
-                            .may_cache = visit.may_cache};
+                            .may_cache = visit.may_cache,
+                            .clocks = visit.adaptation->clocks()};
   return Offer{request, &*offered_, std::move(mappings.vmas)};
 }
 
@@ -92,14 +94,17 @@ void GuestSource::leave_out_unoffered_files(image::Image* image) {
 
 // A deputy answers only if it stays with this host. Otherwise it closes the link.
 Expected<> GuestSource::redirect(const Route& route) {
+  if (route.at.ipv6 && !guest_.deputy.can(wire::kAbleToUseIpv6)) return cannot_use_ipv6(route.node);
   guest_.set_leaving(true);
-  wire::Relink relink{.port = route.at.port, .leader = 1};
+  wire::Ipv6Relink order{{.port = route.at.port, .leader = 1}};
+  wire::Relink& relink = order.relink;
+  if (route.at.ipv6) std::ranges::copy(*route.at.ipv6, std::begin(order.address));
   std::ranges::copy(route.at.address, std::begin(relink.address));
   std::ranges::copy(route.token, std::begin(relink.token));
   route.node.copy(relink.node, sizeof relink.node - 1);
   std::vector<u64> seqs;
   for (const auto& thread : threads_) {
-    seqs.push_back(thread->deputy.send(wire::Type::relink, bytes_of(relink)));
+    seqs.push_back(thread->deputy.send(wire::Type::relink, route.at.ipv6 ? bytes_of(order) : bytes_of(relink)));
     relink.leader = 0;
   }
   Expected<> moved;

@@ -7,15 +7,18 @@
 namespace omig::host {
 namespace {
 
-// Two machines' clocks do not run equally fast, and CLOCK_MONOTONIC must not go back, so home's is waited for.
-void await_home_clock(Deputy& deputy, i64 offset_ns) {
-  timespec home{};
-  if (offset_ns == 0 || deputy.call(SYS_clock_gettime, {CLOCK_MONOTONIC, Argument::out(writable_bytes_of(&home))}) != 0)
-    return;
+// Two machines' clocks do not run equally fast, and none must go back. So home's coarse clock, which lags most, must
+// have passed the time of the freeze.
+void await_home_clock(Deputy& deputy, i64 frozen_ns) {
   using std::chrono::nanoseconds;
-  const nanoseconds early = nanoseconds(clock_ns(CLOCK_MONOTONIC) + offset_ns) - std::chrono::seconds(home.tv_sec) -
-                            nanoseconds(home.tv_nsec);
-  std::this_thread::sleep_for(std::min<nanoseconds>(early, std::chrono::seconds(1)));
+  const auto give_up_at = SteadyClock::now() + std::chrono::seconds(30);
+  timespec home{};
+  while (SteadyClock::now() < give_up_at &&
+         deputy.call(SYS_clock_gettime, {CLOCK_MONOTONIC_COARSE, Argument::out(writable_bytes_of(&home))}) == 0) {
+    const nanoseconds early = nanoseconds(frozen_ns) - std::chrono::seconds(home.tv_sec) - nanoseconds(home.tv_nsec);
+    if (early <= nanoseconds(0)) return;
+    std::this_thread::sleep_for(std::clamp<nanoseconds>(early, milliseconds(1), std::chrono::seconds(1)));
+  }
 }
 
 // Home has all that the frozen guest has now. Where the kernel cannot track writes, the next image is whole.
@@ -43,7 +46,8 @@ Expected<> HomeDestination::transfer(MoveSource& /*source*/, const Snapshot& sna
   homecoming_ = std::make_unique<Homecoming>(guest, source_.threads(), snapshot.image);
   Error error;
   bool ready = homecoming_->prepare(&error, sent);
-  if (ready) await_home_clock(deputy, guest.context.facts.monotonic_offset_ns);
+  if (ready && guest.context.facts.monotonic_offset_ns != 0)
+    await_home_clock(deputy, snapshot.image.header.monotonic_ns);
   ready = ready && homecoming_->settle(reason_, &error);
   fault_point("home-prepared");
   if (ready) return {};

@@ -17,6 +17,7 @@
 #include <cstring>
 
 #include "homed/host/memory/advice.h"
+#include "homed/host/platform/adaptation.h"
 #include "homed/host/process/home_room.h"
 #include "homed/host/ptrace/proc.h"
 #include "lib/abi/membarrier.h"
@@ -491,7 +492,8 @@ class Homecoming {
       const auto& t = by_home_tid_.at(original.tid);
       image::Thread thread = original;
       const Rest rest = rest_at_home(*t, &thread);
-      const std::vector<u8> frame = make_signal_frame(thread, slot_address(t->slot) + kSlotFrame);
+      const std::vector<u8> frame = make_signal_frame(thread, slot_address(t->slot) + kSlotFrame,
+                                                      guest_.context.facts.adaptation->converts_registers());
       wire::ResumeState state;
       state.fs_base = thread.regs.fs_base;
       state.gs_base = thread.regs.gs_base;

@@ -46,6 +46,11 @@ struct Route {
   std::string node;
 };
 
+inline tl::unexpected<Error> cannot_use_ipv6(const std::string& node) {
+  return failure(ErrorCode::unfit_for_program,
+                 "it was started under a release of omig without IPv6, which " + node + " needs; start it again");
+}
+
 // A process that is about to move: a native program at home, or a guest.
 class MoveSource {
  public:

@@ -10,6 +10,7 @@
 #include "homed/host/fault.h"
 #include "homed/host/memory/source.h"
 #include "homed/host/migrate/extras.h"
+#include "homed/host/platform/adaptation.h"
 #include "homed/process/named_files.h"
 #include "lib/base/fields.h"
 #include "lib/image/xsave.h"
@@ -73,7 +74,8 @@ bool is_called_off(Conversation& source, int decided) {
 
 Expected<> check_can_live_here(const MoveRequest& request, const std::string& node, bool mixed_cpus) {
   if (!wire::kSpoken.has(request.version)) return failure(ErrorCode::unfit_for_program, wire::version_mismatch(node));
-  if (const auto why = why_unfit(request.platform, Platform::here(cpu_flags()), node, mixed_cpus))
+  if (request.platform.machine) return {};  // Adaptation::negotiate decides.
+  if (const auto why = why_unfit(request.platform, Platform::here(), node, mixed_cpus))
     return failure(ErrorCode::unfit, *why);
   return {};
 }
@@ -110,10 +112,14 @@ Expected<> Receiver::welcome() {
   if (auto room = check_room_for(*offer, arrived_.image.files.size(), visit_.facts().node); !room) return room;
   threads_ = field<u32>(*offer, "threads", 1);
   welcome_.extras = field(*offer, "extras", false);
+  Adaptation& adaptation = *visit_.facts().adaptation;
+  if (auto agreed = adaptation.negotiate(source_, request_, visit_.facts().node); !agreed) return agreed;
+  visit_.set_clock_offsets(adaptation.ahead());
+  if (adaptation.needs_proxy()) restore_.leave_vdso_aside();
   Expected<> ready = check_no_named_segments(request_.pid, arrived_.image.files).and_then([&] { return find_files(); });
   std::vector<int> fds;
   for (const Fd& file : files_) fds.push_back(file.get());
-  if (ready) ready = visit_.sandbox().start_guest(HomeTid{request_.pid}, clock_offsets(request_.ahead), fds);
+  if (ready) ready = visit_.sandbox().start_guest(HomeTid{request_.pid}, clock_offsets(adaptation.ahead()), fds);
   if (!ready) return ready;
   // The source may go on while the guest is being emptied.
   if (!source_.send(welcome_.to_json())) return broke_off();
@@ -198,10 +204,19 @@ Expected<> Receiver::restore() {
   if (!restore_.receive_pages(source_, image, arrived_.segments, files_, &has_guards)) return failure(page_failure);
   files_.clear();  // The guest maps them, so their memory counts as its own.
   if (has_guards) image.header.advised = 1;
+  if (auto adapted = adapt(has_guards); !adapted) return adapted;
   arrived_.tids = restore_.make_threads(image);
   fault_point("arrive-restored");
   if (!source_.send({{"ok", true}})) return broke_off();
   return {};
+}
+
+Expected<> Receiver::adapt(bool has_guards) {
+  if (has_guards && (own_kernel_abilities() & kKernelGuardRegions) == 0)
+    return failure(
+        ErrorCode::unfit_for_program,
+        fmt::format("it has guard regions (MADV_GUARD_INSTALL), which need Linux 6.13 on {}", visit_.facts().node));
+  return visit_.facts().adaptation->install(visit_.sandbox().guest(), engine_, restore_.aside(), &arrived_.image);
 }
 
 // If the mover has died before it diverted the threads, nobody will ever link. Diverted ones do so within milliseconds.
@@ -250,6 +265,7 @@ Expected<> Receiver::commit() {
   arrived_.listener = restore_.install_filter();
   restore_.load_registers(image, arrived_.tids);
   restore_.end_first_thread(image, arrived_.listener);
+  if (auto passed = visit_.facts().adaptation->await_clocks(image.header); !passed) return passed;
   fault_point("arrive-before-commit");
   if (!is_still_frozen(arrived_.tids.at(image.threads.front().tid)))
     return failure("it died while it arrived; see host.log on the target");

@@ -25,6 +25,7 @@ class Receiver {
         source_(source),
         request_(request),
         welcome_(std::move(welcome)),
+        engine_(engine),
         restore_(visit.sandbox(), engine) {}
 
   Expected<Arrived> run();
@@ -32,6 +33,7 @@ class Receiver {
  private:
   Expected<> welcome();
   Expected<> find_files();
+  Expected<> adapt(bool has_guards);
   Expected<> restore();
   Expected<std::vector<FilePlace>> place_files();
   Expected<> take_links();
@@ -45,6 +47,7 @@ class Receiver {
   const MoveRequest& request_;
   Welcome welcome_;
   u64 threads_ = 0;  // The offer has announced so many.
+  const EngineHead& engine_;
   Restore restore_;
   Arrived arrived_;
   std::vector<Fd> files_;

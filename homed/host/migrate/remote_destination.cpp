@@ -12,6 +12,7 @@
 #include "homed/host/memory/source.h"
 #include "homed/host/migrate/extras.h"
 #include "homed/host/net/connection_pool.h"
+#include "homed/host/platform/questions.h"
 #include "lib/base/fields.h"
 #include "lib/base/patience.h"
 #include "lib/cluster/refusal.h"
@@ -148,6 +149,9 @@ Expected<nlohmann::json> RemoteDestination::send_offer(std::span<const image::Fi
 Expected<> RemoteDestination::negotiate(const Offer& offer) {
   const std::vector<image::File> files = offer.files->files();
   auto answer = send_offer(files);
+  constexpr int kMostQuestions = 16;
+  for (int i = 0; i < kMostQuestions && answer && answer->contains("ask"); ++i)
+    answer = peer_.send(answer_question(*answer, request_, pid_)) ? receive_answer(kStepTimeout) : failure(broke_off());
   if (answer && answer->contains("send")) {
     if (auto sent = send_files(answer->at("send"), files, offer); !sent) return sent;
     answer = receive_answer(kStepTimeout);
@@ -209,6 +213,7 @@ Expected<> RemoteDestination::prepare(MoveSource& source, PageStatistics* sent) 
   const Expected<Offer> offer = source.offer();
   if (!offer) return failure(offer.error());
   request_ = offer->request;
+  pid_ = source.pid();
   request_.keeps = true;
   request_.rss_bytes = rss_bytes(source.pid());
   threads_ = list_tids(source.pid()).size();

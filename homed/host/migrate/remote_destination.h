@@ -65,6 +65,7 @@ class RemoteDestination final : public MoveDestination {
 
   const MoveTarget to_;
   const RemoteOptions options_;
+  pid_t pid_ = 0;
   MoveRequest request_;
   Conversation peer_;
   u64 earlier_moves_ = 0;  // The moves that peer_ has carried before this one.

@@ -6,10 +6,12 @@
 #include <algorithm>
 
 #include "homed/host/memory/source.h"
+#include "homed/host/platform/kernel_abilities.h"
 #include "homed/host/ptrace/proc.h"
 #include "lib/base/clocks.h"
 #include "lib/base/fields.h"
 #include "lib/image/xsave.h"
+#include "lib/os/proc.h"
 
 namespace omig::host {
 namespace {
@@ -35,7 +37,22 @@ std::optional<Platform> platform_from_json(const Json& json) {
     if (!pair.is_array() || pair.size() != 2 || !is_u32(pair[0]) || !is_u32(pair[1])) return std::nullopt;
     platform.xsave.emplace(pair[0].get<u32>(), pair[1].get<u32>());
   }
+  if (const auto machine = json.find("machine"); machine != json.end()) {
+    const std::optional<CpuFeatures> features = cpu_features_from(text_field(*machine, "features"));
+    if (!features) return std::nullopt;
+    platform.machine = Machine{*features, field<u64>(*machine, "xcr0", 0), field<u32>(*machine, "cpus", 0),
+                               field<u32>(*machine, "kernel", 0)};
+  }
   return platform;
+}
+
+// The bound lets no sum with an uptime overflow.
+std::optional<ClockShift> clocks_from_json(const Json& json) {
+  constexpr i64 kBound = i64{3} << 60;
+  const auto clocks = json.find("clocks");
+  if (clocks == json.end()) return std::nullopt;
+  const auto ns = [&](const char* key) { return std::clamp(field<i64>(*clocks, key, 0), -kBound, kBound); };
+  return ClockShift{ns("realtime"), ns("tai"), ns("raw")};
 }
 
 // As far as a time namespace goes (KTIME_SEC_MAX / 2, proc_timens_set_offset).
@@ -49,11 +66,16 @@ bool widens_registers(const std::string& flag) {
 
 }  // namespace
 
-Platform Platform::here(std::vector<std::string> cpu_flags) {
-  static const auto layout = image::xsave_layout();
-  // Two thirds of the flags say nothing about what a program can execute, and would travel with every move.
-  std::erase_if(cpu_flags, [](const std::string& flag) { return !is_instruction_set(flag); });
-  return {std::move(cpu_flags), {layout.begin(), layout.end()}, host::vdso_sha256(), host::vdso_id()};
+const Platform& Platform::here() {
+  static const Platform platform = [] {
+    const auto layout = image::xsave_layout();
+    // Two thirds of the flags say nothing about what a program can execute, and would travel with every move.
+    std::vector<std::string> flags = omig::cpu_flags();
+    std::erase_if(flags, [](const std::string& flag) { return !is_instruction_set(flag); });
+    const Machine machine{own_cpu_features(), enabled_xsave_components(), possible_cpus(), own_kernel_abilities()};
+    return Platform{std::move(flags), {layout.begin(), layout.end()}, host::vdso_sha256(), host::vdso_id(), machine};
+  }();
+  return platform;
 }
 
 std::optional<std::string> why_unfit(const Platform& theirs, const Platform& ours, const std::string& node,
@@ -89,24 +111,31 @@ std::string boot_id() {
 Uptime Uptime::now() { return {clock_ns(CLOCK_MONOTONIC), clock_ns(CLOCK_BOOTTIME)}; }
 
 Json MoveRequest::to_json(Uptime now) const {
-  return {{"op", "move"},
-          {"pid", pid},
-          {"home", home},
-          {"uid", uid},
-          {"version", version},
-          {"moves", moves},
-          {"job", job},
-          {"cpu_flags", platform.cpu_flags},
-          {"xsave", platform.xsave},
-          {"vdso", platform.vdso_sha256},
-          {"vdso_id", platform.vdso_id},
-          {"boot_id", boot_id},
-          {"monotonic_ns", now.monotonic_ns + ahead.monotonic_ns},
-          {"boottime_ns", now.boottime_ns + ahead.boottime_ns},
-          {"exports_token", exports_token},
-          {"keeps", keeps},
-          {"rss_bytes", rss_bytes},
-          {"may_cache", may_cache}};
+  Json json{{"op", "move"},
+            {"pid", pid},
+            {"home", home},
+            {"uid", uid},
+            {"version", version},
+            {"moves", moves},
+            {"job", job},
+            {"cpu_flags", platform.cpu_flags},
+            {"xsave", platform.xsave},
+            {"vdso", platform.vdso_sha256},
+            {"vdso_id", platform.vdso_id},
+            {"boot_id", boot_id},
+            {"monotonic_ns", now.monotonic_ns + ahead.monotonic_ns},
+            {"boottime_ns", now.boottime_ns + ahead.boottime_ns},
+            {"exports_token", exports_token},
+            {"keeps", keeps},
+            {"rss_bytes", rss_bytes},
+            {"may_cache", may_cache}};
+  if (const std::optional<Machine>& machine = platform.machine)
+    json["machine"] = {{"features", to_text(machine->features)},
+                       {"xcr0", machine->xsave_components},
+                       {"cpus", machine->possible_cpus},
+                       {"kernel", machine->kernel_abilities}};
+  if (clocks) json["clocks"] = {{"realtime", clocks->realtime_ns}, {"tai", clocks->tai_ns}, {"raw", clocks->raw_ns}};
+  return json;
 }
 
 std::optional<MoveRequest> MoveRequest::from_json(const Json& json, Uptime now) {
@@ -128,7 +157,8 @@ std::optional<MoveRequest> MoveRequest::from_json(const Json& json, Uptime now) 
                      .exports_token = field(json, "exports_token", false),
                      .keeps = field(json, "keeps", false),
                      .rss_bytes = field<u64>(json, "rss_bytes", 0),
-                     .may_cache = field(json, "may_cache", false)};
+                     .may_cache = field(json, "may_cache", false),
+                     .clocks = clocks_from_json(json)};
 }
 
 Json Welcome::to_json() const {
@@ -147,7 +177,7 @@ std::optional<Welcome> Welcome::from_json(const Json& json, size_t files) {
   const auto host = Endpoint::parse(text_field(json, "address"), 1);
   const u16 port = field<u16>(json, "port", 0);
   if (!host || port == 0) return std::nullopt;
-  Welcome welcome{{host->address, port}, {}, field(json, "file_runs", false)};
+  Welcome welcome{{host->address, port, host->ipv6}, {}, field(json, "file_runs", false)};
   for (const Json& there : list_field(json, "files")) welcome.files_there.push_back(there == 1);
   welcome.files_there.resize(files);
   welcome.keeps = field(json, "keeps", false);

@@ -10,23 +10,37 @@
 #include <string>
 #include <vector>
 
+#include "homed/host/platform/clock_shift.h"
 #include "lib/base/scheduling.h"
 #include "lib/link/conversation.h"
+#include "lib/os/cpu_features.h"
 #include "lib/wire/link.h"
 
 namespace omig::host {
+
+// What a node of an earlier release does not say of itself. A source that says it answers a target's questions
+// (homed/host/platform/questions.h).
+struct Machine {
+  CpuFeatures features;
+  u64 xsave_components = 0;  // The kernel has enabled these.
+  u32 possible_cpus = 0;
+  u32 kernel_abilities = 0;  // homed/host/platform/kernel_abilities.h
+  bool operator==(const Machine&) const = default;
+};
 
 // What a process takes for granted of its processor and its kernel.
 struct Platform {
   std::vector<std::string> cpu_flags;
   std::map<u32, u32> xsave;  // the offset of each component
   std::string vdso_sha256;
-  std::string vdso_id;                                       // empty: of an older node
-  static Platform here(std::vector<std::string> cpu_flags);  // a guest has those of its home
+  std::string vdso_id;  // empty: of an older node
+  std::optional<Machine> machine{};
+  static const Platform& here();  // A guest has that of its home.
   bool operator==(const Platform&) const = default;
 };
 
 // Why a process that is used to `theirs` cannot live on `node`, which has `ours` and that setting; nothing: it can.
+// These are the rules for a platform without a Machine, to which no node can adapt.
 std::optional<std::string> why_unfit(const Platform& theirs, const Platform& ours, const std::string& node,
                                      bool mixed_cpus);
 
@@ -53,6 +67,7 @@ struct MoveRequest {
   bool keeps = false;         // The source can keep the connection for its next move.
   u64 rss_bytes = 0;          // On a kept connection no ticket has told the target.
   bool may_cache = false;     // Its home has a file server, and allows caching.
+  std::optional<ClockShift> clocks{};  // A node of an earlier release does not tell them.
 
   // `now`: this node's clocks as it is sent, or has come. Nothing: it is malformed.
   nlohmann::json to_json(Uptime now) const;

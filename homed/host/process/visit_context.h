@@ -13,6 +13,7 @@
 
 namespace omig::host {
 
+class Adaptation;
 class Guest;
 class NameCache;
 class ProcessTable;
@@ -34,10 +35,10 @@ struct VisitFacts {
   std::string store;  // The host keeps files and hashes in this directory.
   std::string home_name;
   u32 home_uid = 0;
-  std::vector<std::string> cpu_flags;  // These are of home's processor.
-  u32 moves = 0;                       // This arrival is included.
-  u32 version = 0;                     // This is the deputy's (lib/wire/versions.h).
-  i64 monotonic_offset_ns = 0;         // These are home's clocks minus ours.
+  std::shared_ptr<Adaptation> adaptation;
+  u32 moves = 0;                // This arrival is included.
+  u32 version = 0;              // This is the deputy's (lib/wire/versions.h).
+  i64 monotonic_offset_ns = 0;  // These are home's clocks minus ours.
   i64 boottime_offset_ns = 0;
   bool may_cache = false;  // Its home allows that.
   std::array<u8, wire::kTokenBytes> token{};

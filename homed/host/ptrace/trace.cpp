@@ -426,8 +426,9 @@ std::vector<image::Pending> peek_pending(pid_t tid, i32 home_tid, bool shared) {
   }
 }
 
-std::vector<u8> make_signal_frame(const image::Thread& thread, u64 at) {
-  const auto [features, size] = image::shape_in_frame(thread.xsave, thread.xsave_bytes);
+std::vector<u8> make_signal_frame(const image::Thread& thread, u64 at, bool is_converted) {
+  const auto [features, needed] = image::shape_in_frame(thread.xsave, thread.xsave_bytes);
+  const u32 size = is_converted ? thread.xsave_bytes : needed;
   std::vector<u8> bytes(kFrameFpstateOffset + size + 64);
   SignalFrame frame;
   const user_regs_struct& r = thread.regs;

@@ -88,7 +88,8 @@ EngineHead load_engine_head(const std::string& engine_path);
 // Signals that wait for one stopped thread (home_tid names it) or, `shared`, for its process.
 std::vector<image::Pending> peek_pending(pid_t tid, i32 home_tid, bool shared);
 
-// The XSAVE image and registers of a thread as a frame for rt_sigreturn, to be placed at `at`.
-std::vector<u8> make_signal_frame(const image::Thread& thread, u64 at);
+// The XSAVE image and registers of a thread as a frame for rt_sigreturn, to be placed at `at`. `is_converted`: the
+// image has another processor's layout, and ends where the frame must end.
+std::vector<u8> make_signal_frame(const image::Thread& thread, u64 at, bool is_converted = false);
 
 }  // namespace omig::host

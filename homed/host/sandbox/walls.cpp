@@ -124,8 +124,13 @@ void give_up_calls() {
   if (!context) throw std::runtime_error("the host's seccomp program: out of memory");
   check(seccomp_attr_set(context.get(), SCMP_FLTATR_ACT_BADARCH, SCMP_ACT_KILL_PROCESS), "foreign architectures");
   for (const int nr : kGivenUp) check(seccomp_rule_add(context.get(), SCMP_ACT_ERRNO(EPERM), nr, 0), "refusing a call");
-  check(seccomp_rule_add(context.get(), SCMP_ACT_ERRNO(EPERM), SYS_socket, 1, SCMP_A0(SCMP_CMP_NE, AF_INET)),
-        "refusing sockets");
+  // A rule can compare an argument only once, so the families other than these two take several.
+  const auto refuse_sockets = [&](scmp_arg_cmp family) {
+    check(seccomp_rule_add_array(context.get(), SCMP_ACT_ERRNO(EPERM), SYS_socket, 1, &family), "refusing sockets");
+  };
+  refuse_sockets(SCMP_A0(SCMP_CMP_GT, AF_INET6));
+  for (scmp_datum_t family = 0; family < AF_INET6; ++family)
+    if (family != AF_INET) refuse_sockets(SCMP_A0(SCMP_CMP_EQ, family));
   check(seccomp_load(context.get()), "loading it");
 }
 

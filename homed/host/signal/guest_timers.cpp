@@ -6,6 +6,7 @@
 
 #include <climits>
 
+#include "homed/host/platform/adaptation.h"
 #include "homed/host/process/guest.h"
 #include "homed/host/signal/signal_relay.h"
 #include "lib/base/clocks.h"
@@ -82,8 +83,8 @@ i64 GuestTimers::program_time(const image::Timer& timer) const {
     case CLOCK_MONOTONIC: return clock_ns(CLOCK_MONOTONIC) + facts.monotonic_offset_ns;
     case CLOCK_BOOTTIME:
     case CLOCK_BOOTTIME_ALARM: return clock_ns(CLOCK_BOOTTIME) + facts.boottime_offset_ns;
-    case CLOCK_TAI: return clock_ns(CLOCK_TAI);
-    default: return clock_ns(CLOCK_REALTIME);
+    case CLOCK_TAI: return facts.adaptation->clocks().now_ns(CLOCK_TAI, facts.monotonic_offset_ns);
+    default: return facts.adaptation->clocks().now_ns(CLOCK_REALTIME, facts.monotonic_offset_ns);
   }
 }
 

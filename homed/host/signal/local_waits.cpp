@@ -23,14 +23,17 @@ bool point_to_rest(GuestThread& thread) {
   const auto wait = timed_wait(regs.rax, arguments_of(regs).data());
   const bool is_about_to = static_cast<long>(regs.orig_rax) < 0 && call == thread.restart.wait_call;
   if (!is_about_to || !wait || !is_local(regs.rax)) return false;
-  const timespec left = time_left(thread.restart.wait_deadline_ns);
-  const u64 at = kRests + thread.slot * sizeof left;
-  if (!write_memory(thread.tid, at, &left, sizeof left)) return false;
-  thread.trace.rest_pointer = {wait->argument, std::exchange(argument_of(regs, wait->argument), at)};
-  return set_registers(thread.tid, regs);
+  return replace_wait_argument(thread, regs, wait->argument, time_left(thread.restart.wait_deadline_ns));
 }
 
 }  // namespace
+
+bool replace_wait_argument(GuestThread& thread, user_regs_struct regs, u32 argument, const timespec& time) {
+  const u64 at = kRests + thread.slot * sizeof time;
+  if (!write_memory(thread.tid, at, &time, sizeof time)) return false;
+  thread.trace.rest_pointer = {argument, std::exchange(argument_of(regs, argument), at)};
+  return set_registers(thread.tid, regs);
+}
 
 timespec time_left(u64 deadline_ns) {
   const u64 left = deadline_ns - std::min(deadline_ns, monotonic_ns());

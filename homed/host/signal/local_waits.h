@@ -16,6 +16,8 @@ void probe_local_wait(GuestThread& thread);
 void note_local_wait(GuestThread& thread, const user_regs_struct& stop);
 // Lets a stopped thread go on. If its registers issue such a wait again, it waits for the rest only.
 void resume_with_rest_of_wait(GuestThread& thread);
+// Makes an argument of the call in `regs` point to this time until the next stop, and sets the registers.
+bool replace_wait_argument(GuestThread& thread, user_regs_struct regs, u32 argument, const timespec& time);
 // In any stop: gives the program its own pointer back.
 void restore_wait_argument(GuestThread& thread);
 

@@ -5,6 +5,7 @@
 #include <sys/ptrace.h>
 #include <sys/syscall.h>
 
+#include "homed/host/platform/traps.h"
 #include "homed/host/sandbox/listener.h"
 #include "homed/host/signal/local_waits.h"
 #include "homed/host/signal/siginfo.h"
@@ -199,6 +200,8 @@ void on_signal_stop(GuestThread& thread, int signal) {
   siginfo_t info{};
   const bool known = ptrace(PTRACE_GETSIGINFO, thread.tid, 0, &info) == 0;
   const bool internal = known && is_internal(info);
+  if (known && on_trapped_instruction(thread, info)) return;
+  leave_vdso_proxy(thread);
   if (known && decode_siginfo(&info)) ptrace(PTRACE_SETSIGINFO, thread.tid, 0, &info);
   restore_wait_argument(thread);
   Delivery delivery(thread, signal);

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "homed/host/syscall/handlers.h"
 
+#include "homed/host/platform/adaptation.h"
 #include "homed/host/syscall/cached_calls.h"
 
 namespace omig::host {
@@ -49,6 +50,9 @@ Verdict dispatch(Request& request) {
     case syscalls::Route::local: return Verdict::run_here();
     default: break;
   }
+  if (const auto unlike = request.guest().context.facts.adaptation->unlike(request.row.nr, request.args))
+    return unlike->result ? Verdict::answer(*unlike->result)
+                          : Verdict::go_home("the visited kernel lacks this kind of " + std::string(request.row.name));
   if (!request.guest().files.segments().empty())
     if (Verdict verdict = handlers::guard_segments(request); verdict.kind != Verdict::Kind::forward) return verdict;
   for (const auto step : {handlers::release_unmapped_files, cached::before_call, handlers::use_proc_file})

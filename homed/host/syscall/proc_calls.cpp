@@ -10,6 +10,7 @@
 #include <climits>
 
 #include "homed/host/files/procfs_text.h"
+#include "homed/host/platform/adaptation.h"
 #include "homed/host/syscall/buffers.h"
 #include "homed/host/syscall/cached_calls.h"
 #include "homed/host/syscall/handlers.h"
@@ -71,7 +72,7 @@ std::string compose(const Request& request, const std::string& path, const OwnFi
       own.thread ? fmt::format("/proc/{}/task/{}", guest.pid, own.thread->tid) : fmt::format("/proc/{}", guest.pid);
   std::string here = read_file(directory + "/" + own.name, kMostBytes);
   if (own.name == "maps" || own.name == "smaps") {
-    here = without_engine(here);
+    here = guest.context.facts.adaptation->with_vdso_names(without_engine(here));
     return guest.files.with_catalogue([&](const FileCatalogue& catalogue) { return with_home_names(here, catalogue); });
   }
   if (own.name == "status")

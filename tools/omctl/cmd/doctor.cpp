@@ -2,6 +2,7 @@
 #include <fmt/format.h>
 #include <unistd.h>
 
+#include <algorithm>
 #include <cerrno>
 #include <cstring>
 
@@ -11,6 +12,7 @@
 #include "tools/omctl/cmd/commands.h"
 #include "tools/omctl/cmd/preload.h"
 #include "tools/omctl/cmd/probes.h"
+#include "tools/omctl/cmd/trial_moves.h"
 
 namespace omig {
 
@@ -90,6 +92,7 @@ int doctor_main(const cli::Words& words) {
   probes.push_back(probe_library());
   probes.push_back(probe_homed(pong, client ? 0 : error));
   probes.push_back(probe_root());
+  if (pong) std::ranges::move(probe_moves(*client), std::back_inserter(probes));
   bool all = true;
   Json list = Json::array();
   for (const Probe& p : probes) {

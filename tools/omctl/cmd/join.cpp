@@ -10,19 +10,6 @@
 
 namespace omig {
 
-namespace {
-
-// HOST[:PORT]; a name is looked up here and not in homed, which has no time to wait for DNS.
-std::optional<Endpoint> endpoint_of(const std::string& text) {
-  const size_t colon = text.find(':');
-  const auto address = look_up(text.substr(0, colon));
-  if (!address) return std::nullopt;
-  const std::string port = colon == std::string::npos ? "" : text.substr(colon);
-  return Endpoint::parse(cluster::ipv4_text(*address) + port, cluster::kHomedPort);
-}
-
-}  // namespace
-
 int join_main(const cli::Words& words) {
   CLI::App app{"bring this node into the cluster of another one", "omctl join"};
   std::string where;
@@ -38,13 +25,14 @@ int join_main(const cli::Words& words) {
   nlohmann::json request{{"op", "join"}};
   // A host may be called omig-1. A token has a dash after its port, and must not be sent to a name server.
   if (where.starts_with(kTokenPrefix) &&
-      (where.find('-', where.find(':')) != std::string::npos || !endpoint_of(where))) {
+      (where.find('-', where.find(':')) != std::string::npos || !look_up_endpoint(where))) {
     request["token"] = where;
   } else {
-    const auto at = endpoint_of(where);
+    // A name is looked up here and not in homed, which has no time to wait for DNS.
+    const auto at = look_up_endpoint(where);
     if (!at) {
       say_reason(
-          fmt::format("{} is neither a join token nor a host with an IPv4 address; create a token with `omctl cluster "
+          fmt::format("{} is neither a join token nor a host with an address; create a token with `omctl cluster "
                       "invite` on the founding node",
                       where));
       return 1;

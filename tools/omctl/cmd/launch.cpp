@@ -157,6 +157,8 @@ int launch(const Launch& launch, const cli::Words& command) {
   if (job.locked && !job.node) job.node = "";
   const auto allow = allow_of_user(client ? &*client : nullptr);
   if (allow) job.held = true;
+  if (const auto settings = client ? client->ask({{"op", "settings"}}, kPatience) : std::nullopt)
+    start_under_baseline(settings->value("cpu_level", ""));
   // Last of all the place: from then on homed may move us.
   if (problem.empty()) tell_job(client ? &*client : nullptr, job);
   if (client && problem.empty() && !node.empty()) problem = place(*client, node);

@@ -6,6 +6,7 @@
 #include <cstdlib>
 
 #include "lib/base/paths.h"
+#include "lib/os/cpu_features.h"
 
 namespace omig {
 
@@ -43,6 +44,19 @@ std::string preload_libomig() {
     setenv("LD_PRELOAD", (library + ":" + present).c_str(), 1);
   reassure_asan();
   return "";
+}
+
+void start_under_baseline(const std::string& level) {
+  constexpr std::string_view kHwcaps = "glibc.cpu.hwcaps=";
+  if (!features_of_level(level) || !variable(kBaselineVariable).empty()) return;
+  // Only the last value of a tunable counts, so ours joins the user's.
+  std::string tunables = variable("GLIBC_TUNABLES");
+  if (const size_t at = tunables.rfind(kHwcaps); at != std::string::npos)
+    tunables.insert(at + kHwcaps.size(), glibc_hwcaps_for(level) + ",");
+  else
+    tunables += fmt::format("{}{}{}", tunables.empty() ? "" : ":", kHwcaps, glibc_hwcaps_for(level));
+  setenv("GLIBC_TUNABLES", tunables.c_str(), 1);
+  setenv(kBaselineVariable, level.c_str(), 1);
 }
 
 }  // namespace omig

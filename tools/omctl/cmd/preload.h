@@ -13,4 +13,8 @@ std::string why_not_preloaded(const std::string& library);
 // Puts libomig.so in front of what LD_PRELOAD holds, once. Empty: done; else why it cannot be.
 std::string preload_libomig();
 
+// Marks the program as one that may run on processors of this level, and has glibc use nothing beyond it. A text that
+// names no level has no effect, and neither has any for a program that inherits one.
+void start_under_baseline(const std::string& level);
+
 }  // namespace omig

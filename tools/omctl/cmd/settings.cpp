@@ -51,6 +51,7 @@ std::optional<Json> value_from(const std::string& name, const std::string& typed
   const std::string text = ascii_lower(trim_spaces(typed));
   if (name == "metrics" || name == "notify_command" || name == "notify_url") return text == "off" ? "" : typed;
   if (name == "policy") return text;
+  if (name == "cpu_baseline") return text == "off" ? "" : text;
   if (name == "decay") return decay_from(text);
   if (text == "on") return true;
   if (text == "off") return false;
@@ -236,12 +237,13 @@ int set_main(const cli::Words& words) {
                  "balance, policy, block, stay, lstay, quiet, mptcp, mixed_cpus, cache, speed, gateways, patience, "
                  "decay, or a limit: guests, "
                  "guests_per_home, guests_per_user, guest_mb, guest_cpu, owner_load, grace; or remote_admin, metrics, "
-                 "notify_command, notify_url (default: show all)");
+                 "notify_command, notify_url, cpu_baseline (default: show all)");
   app.add_option(
       "VALUE", text,
       "on or off; policy: its name; decay: SECONDS,SLOW,FAST; speed: a number, 1 is the reference, or measured; "
       "gateways: 0 to 2; patience: seconds; a limit: a "
-      "number, 0 is none; metrics: ADDRESS:PORT or off; notify_command, notify_url: a shell command, a URL, or off");
+      "number, 0 is none; metrics: ADDRESS:PORT or off; notify_command, notify_url: a shell command, a URL, or off; "
+      "cpu_baseline: x86-64-v2, x86-64-v3, x86-64-v4, auto or off");
   cli::json_flag(app, json);
   cli::example(app, "  omctl set\n  omctl set block on\n  omctl set speed measured");
   if (const auto end = cli::parse(app, words)) return *end;

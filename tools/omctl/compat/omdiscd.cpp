@@ -149,6 +149,7 @@ class Discovery {
     if (form == "alone" && joined_) throw Over(node + " has left its cluster");
     const auto at = Endpoint::parse(own->value("address", ""));
     if (!at) return;
+    if (at->ipv6) throw Over("discovery needs IPv4, but homed listens at " + at->text() + "; use omctl join instead");
     if (at->address[0] == 127)
       throw Over(fmt::format("homed listens at {}, where no other machine reaches it: start it with --listen ADDRESS",
                              at->text()));

@@ -1,0 +1,94 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "tools/omctl/cmd/trial_moves.h"
+
+#include <fmt/format.h>
+#include <sys/socket.h>
+#include <sys/wait.h>
+#include <unistd.h>
+
+#include <array>
+#include <csignal>
+
+#include "lib/base/error.h"
+#include "lib/base/printable.h"
+#include "lib/client/facts.h"
+#include "lib/link/peer.h"
+#include "tools/omctl/cmd/launch.h"
+
+namespace omig {
+namespace {
+
+// A `cat` that was started as by `omctl run`, and that only doctor moves.
+class EchoProgram {
+ public:
+  EchoProgram() {
+    std::array<int, 2> ends{};
+    if (socketpair(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0, ends.data()) != 0) return;
+    socket_ = Fd(ends[0]);
+    const Fd theirs(ends[1]);
+    pid_ = fork();
+    if (pid_ != 0) return;
+    dup2(theirs.get(), STDIN_FILENO);
+    dup2(theirs.get(), STDOUT_FILENO);
+    Launch locked;
+    locked.job.locked = true;
+    _exit(launch(locked, {"cat"}));
+  }
+  ~EchoProgram() {
+    if (pid_ <= 0) return;
+    kill(pid_, SIGKILL);
+    waitpid(pid_, nullptr, 0);
+  }
+  EchoProgram(const EchoProgram&) = delete;
+  EchoProgram& operator=(const EchoProgram&) = delete;
+
+  pid_t pid() const { return pid_; }
+  bool answers() const {
+    char byte = '?';
+    return pid_ > 0 && write_all(socket_.get(), &byte, 1) && read_exactly(socket_.get(), &byte, 1) && byte == '?';
+  }
+
+ private:
+  pid_t pid_ = -1;
+  Fd socket_;
+};
+
+Expected<> move_and_check(Client& homed, const EchoProgram& program, const std::string& to) {
+  constexpr milliseconds kLongestMove{90'000};
+  const auto answer = homed.ask({{"op", "migrate"}, {"pid", program.pid()}, {"to", to}}, kLongestMove);
+  if (!answer) return failure("homed does not answer");
+  if (!field(*answer, "ok", false)) return failure(text_field(*answer, "reason"));
+  if (!program.answers()) return failure("the program does not answer after its move");
+  return {};
+}
+
+Expected<> try_node(Client& homed, const NodeFacts& node) {
+  if ((node.status & kStatusVersion) != 0) return failure("it runs a release of omig that this one does not serve");
+  if (!node.up()) return failure("it is down");
+  const EchoProgram program;
+  if (!program.answers()) return failure("cat cannot be started here");
+  return move_and_check(homed, program, std::to_string(node.id)).and_then([&] {
+    return move_and_check(homed, program, "home");
+  });
+}
+
+}  // namespace
+
+std::vector<Probe> probe_moves(Client& homed) {
+  std::vector<Probe> probes;
+  const Json answer = homed.ask({{"op", "nodes"}}, kTellTimeout).value_or(Json::object());
+  for (const Json& entry : answer.value("nodes", Json::array())) {
+    const NodeFacts node = facts_of(entry);
+    if (node.self) continue;
+    const std::string name = printable(node.name);
+    const Expected<> moved = try_node(homed, node);
+    Probe& probe =
+        probes.emplace_back(Probe{fmt::format("a move to {} and back", name), false, moved.has_value(), "", ""});
+    if (moved) continue;
+    probe.detail = printable(moved.error().message);
+    probe.cure = fmt::format("remove that cause; omctl doctor and host.log on {} say more", name);
+  }
+  return probes;
+}
+
+}  // namespace omig
