@@ -114,6 +114,14 @@ host_sources = files(
   'migrate/page_stream.cpp',
   'process/page_link.cpp',
   'migrate/relatives.cpp',
+  'platform/adaptation.cpp',
+  'platform/clock_shift.cpp',
+  'platform/cpuid_table.cpp',
+  'platform/kernel_abilities.cpp',
+  'platform/questions.cpp',
+  'platform/registers.cpp',
+  'platform/traps.cpp',
+  'platform/vdso_proxy.cpp',
 )
 host_needs = [cluster_dep, syscalls_dep, image_dep, link_dep, ring_dep, workers_dep, reasons_dep, fmt_dep, json_dep, crypto_dep,
   seccomp_dep, thread_dep, lz4_dep, zydis_dep]

@@ -12,6 +12,7 @@
 #include "homed/host/migrate/extras.h"
 #include "homed/host/migrate/page_stream.h"
 #include "homed/host/migrate/relatives.h"
+#include "homed/host/platform/adaptation.h"
 #include "homed/process/named_files.h"
 #include "lib/base/fields.h"
 #include "lib/image/xsave.h"
@@ -75,7 +76,8 @@ bool is_called_off(Conversation& source, int decided) {
 
 Expected<> check_can_live_here(const MoveRequest& request, const std::string& node, bool mixed_cpus) {
   if (!wire::kSpoken.has(request.version)) return failure(ErrorCode::unfit_for_program, wire::version_mismatch(node));
-  if (const auto why = why_unfit(request.platform, Platform::here(cpu_flags()), node, mixed_cpus))
+  if (request.platform.machine) return {};  // Adaptation::negotiate decides.
+  if (const auto why = why_unfit(request.platform, Platform::here(), node, mixed_cpus))
     return failure(ErrorCode::unfit, *why);
   return {};
 }
@@ -118,10 +120,14 @@ Expected<> Receiver::welcome() {
     welcome_.stream = theirs == wire::Cipher::aes128_gcm ? best_cipher() : wire::Cipher::chacha20_poly1305;
   arrived_.family = text_field(*offer, "family");
   welcome_.relatives = welcome_.stream && !arrived_.family.empty();
+  Adaptation& adaptation = *visit_.facts().adaptation;
+  if (auto agreed = adaptation.negotiate(source_, request_, visit_.facts().node); !agreed) return agreed;
+  visit_.set_clock_offsets(adaptation.ahead());
+  if (adaptation.needs_proxy()) restore_.leave_vdso_aside();
   Expected<> ready = check_no_named_segments(request_.pid, arrived_.image.files).and_then([&] { return find_files(); });
   std::vector<int> fds;
   for (const Fd& file : files_) fds.push_back(file.get());
-  if (ready) ready = visit_.sandbox().start_guest(HomeTid{request_.pid}, clock_offsets(request_.ahead), fds);
+  if (ready) ready = visit_.sandbox().start_guest(HomeTid{request_.pid}, clock_offsets(adaptation.ahead()), fds);
   if (!ready) return ready;
   // The source may go on while the guest is being emptied.
   if (!source_.send(welcome_.to_json())) return broke_off();
@@ -230,6 +236,7 @@ Expected<> Receiver::restore(const FindRelative& find_relative) {
   if (!restore_.receive_pages(source_, image, arrived_.segments, files_, &has_guards)) return failure(page_failure);
   files_.clear();  // The guest maps them, so their memory counts as its own.
   if (has_guards) image.header.advised = 1;
+  if (auto adapted = adapt(has_guards); !adapted) return adapted;
   arrived_.tids = restore_.make_threads(image);
   fault_point("arrive-restored");
   // A source that keeps connections diverts the threads of a small program without waiting for this answer.
@@ -242,6 +249,14 @@ Expected<> Receiver::restore(const FindRelative& find_relative) {
 bool Receiver::acknowledge(bool may_wait) {
   static const std::string ok = frame_json({{"ok", true}});
   return may_wait ? source_.write_later(ok.data(), ok.size()) : source_.write(ok.data(), ok.size());
+}
+
+Expected<> Receiver::adapt(bool has_guards) {
+  if (has_guards && (own_kernel_abilities() & kKernelGuardRegions) == 0)
+    return failure(
+        ErrorCode::unfit_for_program,
+        fmt::format("it has guard regions (MADV_GUARD_INSTALL), which need Linux 6.13 on {}", visit_.facts().node));
+  return visit_.facts().adaptation->install(visit_.sandbox().guest(), engine_, restore_.aside(), &arrived_.image);
 }
 
 // If the mover has died before it diverted the threads, nobody will ever link. Diverted ones do so within milliseconds.
@@ -291,6 +306,7 @@ Expected<> Receiver::commit() {
   arrived_.listener = restore_.install_filter(image);
   restore_.load_registers(image, arrived_.tids);
   restore_.end_first_thread(image, arrived_.listener);
+  if (auto passed = visit_.facts().adaptation->await_clocks(image.header); !passed) return passed;
   fault_point("arrive-before-commit");
   if (!is_still_frozen(arrived_.tids.at(image.threads.front().tid)))
     return failure("it died while it arrived; see host.log on the target");

@@ -28,6 +28,7 @@ class Receiver {
         request_(request),
         welcome_(std::move(welcome)),
         earlier_moves_(earlier_moves),
+        engine_(engine),
         restore_(visit.sandbox(), engine) {}
 
   // Returns a thread of a guest that has come under this name (relatives.h), or 0.
@@ -38,6 +39,7 @@ class Receiver {
  private:
   Expected<> welcome();
   Expected<> find_files();
+  Expected<> adapt(bool has_guards);
   bool receive_ahead(const FindRelative& find_relative);
   Expected<> restore(const FindRelative& find_relative);
   bool acknowledge(bool may_wait);
@@ -54,6 +56,7 @@ class Receiver {
   Welcome welcome_;
   const u64 earlier_moves_;
   u64 threads_ = 0;  // The offer has announced so many.
+  const EngineHead& engine_;
   Restore restore_;
   Arrived arrived_;
   std::vector<Fd> files_;
