@@ -19,6 +19,7 @@
 #include "homed/node/capacity.h"
 #include "homed/node/directories.h"
 #include "homed/node/node.h"
+#include "homed/node/service.h"
 #include "homed/node/settings.h"
 #include "homed/node/speed.h"
 #include "homed/process/allow.h"
@@ -61,6 +62,7 @@ struct Start {
   Config config;
   cluster::Membership membership;
   bool listen_given = false;
+  bool is_service = false;
 };
 
 // Id, address and peers as the map has them.
@@ -83,6 +85,7 @@ Start parse_options(const cli::Words& words) {
   std::vector<std::string> peers;
   std::string map;
   bool no_balance = false;
+  bool is_service = false;
   std::string policy(config.policy->name);
   CLI::App app{"omig's daemon: one per node", "homed"};
   app.add_option("--state-dir", config.state_dir, "state directory (default: $OMIG_DIR and its defaults)")
@@ -114,6 +117,7 @@ Start parse_options(const cli::Words& words) {
       app.add_option("--policy", policy, "the policy that decides where programs run: " + policy_names())
           ->type_name("POLICY");
   app.add_flag("--foreground", config.foreground, "stay in the foreground, log to stderr");
+  app.add_flag("--service", is_service, "stay in the foreground, and tell systemd when it is ready (Type=notify)");
   app.add_flag("--no-balance", no_balance, "move no process automatically, and accept none from other schedulers");
   cli::example(app,
                "  homed --id 1 --listen 10.0.0.1\n  homed --id 2 --listen 10.0.0.2 && omctl join TOKEN\n"
@@ -154,7 +158,7 @@ Start parse_options(const cli::Words& words) {
     membership.listen = config.listen;
     membership.peers = config.peers;
   }
-  return {std::move(config), std::move(membership), listen_given};
+  return {std::move(config), std::move(membership), listen_given, is_service};
 }
 
 void write_pid(int fd) {
@@ -186,11 +190,15 @@ Fd detach(const std::string& dir) {
   return Fd(ends[1]);
 }
 
-void now_ready(Fd report, const std::string& dir) {
-  if (!report) return;
+void log_to_file(const std::string& dir) {
   const int log_fd = open((dir + "/homed.log").c_str(), O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0600);
   if (log_fd >= 0) dup2(log_fd, 2);
   if (log_fd > 2) close(log_fd);
+}
+
+void now_ready(Fd report, const std::string& dir) {
+  if (!report) return;
+  log_to_file(dir);
   [[maybe_unused]] const ssize_t put = write(report.get(), "+", 1);
 }
 
@@ -367,7 +375,8 @@ int run(Start start) {
   config.peers = membership.peers;
   Credentials credentials(config.kept_dir, config.name);
   Fd report;
-  if (!config.foreground) report = detach(config.state_dir);
+  if (const std::string warning = logout_warning(config.state_dir); !warning.empty()) log_line(warning);
+  if (!config.foreground && !start.is_service) report = detach(config.state_dir);
   write_pid(lock.get());
   raise_descriptor_limit();
   signal(SIGPIPE, SIG_IGN);
@@ -395,6 +404,8 @@ int run(Start start) {
   spawn(daemon, "utilisation", keep_utilisation(daemon));
   spawn(daemon, "signals", end_on_signal(daemon));
   now_ready(std::move(report), config.state_dir);
+  if (start.is_service && !notify_ready()) throw failure("cannot tell systemd that homed is ready");
+  if (start.is_service && !config.foreground) log_to_file(config.state_dir);
   log("homed {} ({}) at {} for {}, {:.2f} CPUs of speed {:.2f}{}", config.name, config.id, config.listen.text(),
       config.state_dir, config.cpus, config.speed, config.balance ? "" : ", no balancing");
   rooms.io.run();

@@ -27,6 +27,8 @@ node_sources = files(
   'node/speed.cpp',
   'node/utilisation.cpp',
   'cluster/overridden_flags.cpp',
+  'node/service.cpp',
+  'cluster/named_tokens.cpp',
 )
 node_lib = static_library('omig_node', node_sources, include_directories: root_inc,
   override_options: unity, cpp_args: unity_args,
@@ -96,6 +98,10 @@ install_symlink('homed', pointing_to: '../lib/omig/homed', install_dir: get_opti
 install_symlink('homed', pointing_to: '../lib/omig/homed', install_dir: get_option('bindir'))  # users start their own
 configure_file(input: 'omig.service.in', output: 'omig.service',
   configuration: {'homed': get_option('prefix') / get_option('sbindir') / 'homed', 'omctl': get_option('prefix') / get_option('bindir') / 'omctl'}, install_dir: 'lib/systemd/system')
+install_data('omig-guests.service', install_dir: 'lib/systemd/system')
+configure_file(input: 'apparmor.in', output: 'omig', install_dir: get_option('datadir') / 'omig/apparmor',
+  configuration: {'host': get_option('prefix') / 'lib/omig/omig-host',
+    'omctl': get_option('prefix') / get_option('bindir') / 'omctl'})
 
 if fs.is_file('host/meson.build')
   subdir('host')

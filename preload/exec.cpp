@@ -63,6 +63,30 @@ const Behind& functions() {
   return behind;
 }
 
+// The loader complains about a bare name wherever it cannot use it, even in setuid programs, for which it ignores a
+// path in silence. So children get the path at which it has found the library.
+void replace_bare_name(char** environment) {
+  static char variable[1024];  // NOLINT(modernize-avoid-c-arrays)
+  const PreloadEntry entry = find_preload_entry(environment, PreloadName::bare);
+  if (!entry.exists()) return;
+  struct {
+    const char* path;
+    const void *base, *symbol, *address;
+  } found{};  // This is a Dl_info.
+  int (*dladdr)(const void*, void*) = nullptr;
+  find(&dladdr, "dladdr");
+  if (dladdr == nullptr || dladdr(variable, &found) == 0 || found.path == nullptr || found.path[0] != '/') return;
+  const char* const old = environment[entry.index];
+  u64 length = 0;
+  for (; length < entry.begin && length < sizeof variable; ++length) variable[length] = old[length];
+  for (const char* at = found.path; *at != 0 && length < sizeof variable; ++at) {
+    if (*at == ' ' || *at == ':') return;
+    variable[length++] = *at;
+  }
+  for (const char* at = old + entry.end; *at != 0 && length < sizeof variable; ++at) variable[length++] = *at;
+  if (length < sizeof variable) environment[entry.index] = variable;
+}
+
 // A guest's anchor page is empty. Its deputy makes the same check, without a round trip for each step.
 bool is_away() {
   u8 resident = 0;
@@ -129,6 +153,7 @@ int exec_list(Exec exec, const char* path, const char* first, va_list rest, Envi
 
 void prepare_for_exec(char** environment) {
   functions();
+  replace_bare_name(environment);
   const PreloadEntry entry = find_preload_entry(environment);
   if (entry.end - entry.begin >= sizeof own_path) return;
   for (u64 i = entry.begin; i < entry.end; ++i) own_path[i - entry.begin] = environment[entry.index][i];

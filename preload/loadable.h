@@ -17,7 +17,7 @@ inline const char* behind_prefix(const char* text, const char* prefix) {
   return text;
 }
 
-// Where an environment's LD_PRELOAD names libomig.so by an absolute path.
+// Where an environment's LD_PRELOAD names libomig.so.
 struct PreloadEntry {
   u64 index = 0;  // This is the variable's place in the environment.
   u64 begin = 0;  // These are offsets in the variable's text. They are equal if there is no such entry.
@@ -28,15 +28,18 @@ struct PreloadEntry {
 
 inline constexpr u64 kPreloadPrefixBytes = sizeof "LD_PRELOAD=" - 1;
 
-inline PreloadEntry find_preload_entry(const char* const* environment) {
+enum class PreloadName { absolute, bare };
+
+inline PreloadEntry find_preload_entry(const char* const* environment, PreloadName kind = PreloadName::absolute) {
   constexpr u64 kNameBytes = sizeof "/libomig.so" - 1;
   for (u64 i = 0; environment != nullptr && environment[i] != nullptr; ++i) {
     const char* const text = environment[i];
     if (behind_prefix(text, "LD_PRELOAD=") == nullptr) continue;
     for (u64 begin = kPreloadPrefixBytes, end = begin;; ++end) {
       if (text[end] != 0 && text[end] != ':' && text[end] != ' ') continue;
-      if (text[begin] == '/' && end - begin >= kNameBytes &&
-          behind_prefix(text + end - kNameBytes, "/libomig.so") != nullptr)
+      if (kind == PreloadName::bare ? behind_prefix(text + begin, "libomig.so") == text + end
+                                    : text[begin] == '/' && end - begin >= kNameBytes &&
+                                          behind_prefix(text + end - kNameBytes, "/libomig.so") != nullptr)
         return {i, begin, end};
       if (text[end] == 0) break;
       begin = end + 1;

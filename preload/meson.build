@@ -39,6 +39,14 @@ libomig = shared_library('omig', 'libomig.cpp', 'start.cpp', 'cpu_time.cpp', 'ex
     '-Wl,--no-eh-frame-hdr', '-Wl,-s', '-Wl,--hash-style=gnu'],
   override_options: ['b_sanitize=none', 'b_coverage=false', 'b_lto=false', 'b_pgo=off'],
   install: true, install_dir: 'lib/omig')
+# This link lets LD_PRELOAD name the library without a path.
+up_to_prefix = ''
+foreach level : get_option('libdir').split('/')
+  up_to_prefix += '../'
+endforeach
+install_symlink('libomig.so', install_dir: get_option('libdir'),
+  pointing_to: (fs.is_absolute(get_option('libdir')) ? get_option('prefix') : up_to_prefix) / 'lib/omig/libomig.so')
+meson.add_install_script('register_library.sh', get_option('prefix') / get_option('libdir'))
 
 test('engine is freestanding', python, args: [check_image, 'engine', engine])
 test('libomig.so is small and alone', python, args: [check_image, 'library', libomig])

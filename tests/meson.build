@@ -5,7 +5,7 @@ unhurried = ['optimization=0']
 # __FILE__. With relative paths, ccache can share the objects between checkouts.
 relative_file_names = ['-fmacro-prefix-map=' + meson.project_build_root() + '/=']
 
-foreach room : ['unit', 'fuzz', 'engine', 'programs', 'system', 'manual', 'monitoring', 'commands', 'dev', 'storm', 'bench']
+foreach room : ['unit', 'fuzz', 'engine', 'programs', 'system', 'manual', 'monitoring', 'commands', 'dev', 'install', 'storm', 'bench']
   if fs.is_file(room / 'meson.build')
     subdir(room)
   endif

@@ -38,6 +38,12 @@ omctl_sources = files(
   'omctl/web/api.cpp',
   'omctl/web/site.cpp',
   'omctl/web/web.cpp',
+  'omctl/deploy/child.cpp',
+  'omctl/deploy/temporary_node.cpp',
+  'omctl/deploy/bundle.cpp',
+  'omctl/deploy/ssh_agent.cpp',
+  'omctl/deploy/ssh_cluster.cpp',
+  'omctl/deploy/slurm.cpp',
 )
 
 # The files of `omctl web` are part of the program.

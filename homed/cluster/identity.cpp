@@ -7,7 +7,9 @@
 #include <cstring>
 
 #include "homed/cluster/members.h"
+#include "homed/cluster/named_tokens.h"
 #include "homed/migrate/moves.h"
+#include "lib/link/derived_key.h"
 #include "lib/link/key_store.h"
 #include "lib/os/error_text.h"
 #include "lib/os/file.h"
@@ -23,6 +25,15 @@ constexpr u32 kShortest_s = 10, kUsual_s = 600, kLongest_s = 7 * 24 * 3600, kMos
 Json enroll_request(const std::string& secret, const std::string& public_key, const std::string& name) {
   return {{"op", "enroll"}, {"secret", secret}, {"public_key", public_key}, {"name", name}};
 }
+
+// A machine without a disk derives its key, so that it is the same node after every boot.
+std::string key_of_machine(const std::string& secret, const std::string& machine) {
+  ClusterKey key{};
+  std::memcpy(key.data(), secret.data(), std::min(secret.size(), key.size()));
+  return private_key_from(mac_of(key, machine));
+}
+
+NamedTokens named_tokens(const Daemon& d) { return {d.config.kept_dir, d.credentials.cluster()}; }
 
 // What the founder's answer makes of us; nothing: it is malformed.
 std::optional<Identity> identity_from(const Json& answer, const std::string& key, const std::string& fingerprint) {
@@ -65,6 +76,7 @@ Json Members::identity() const {
           {"cluster", own.cluster()},
           {"founder", founder_of(own.identity().cluster)},
           {"authority", own.may_admit()},
+          {"tokens", named_tokens(d_).describe()},
           {"revoked", own.revocations().nodes}};
 }
 
@@ -80,7 +92,7 @@ std::string Members::why_not_another_cluster() const {
 }
 
 // Leaves the new identity uncommitted: adopt() commits it, and the end of the Change takes it back otherwise.
-awaitable<Json> Members::enroll(std::string token, Endpoint* member) {
+awaitable<Json> Members::enroll(std::string token, std::string machine, Endpoint* member) {
   const auto invitation = invitation_in(token);
   if (!invitation)
     co_return refusal("invalid join token; create one with `omctl cluster invite` on the founding node",
@@ -97,7 +109,7 @@ awaitable<Json> Members::enroll(std::string token, Endpoint* member) {
     co_return refusal(
         fmt::format("{} is this node itself: use the token on the node that is to join", invitation->at.text()),
         ErrorCode::invalid);
-  const std::string key = new_private_key();
+  const std::string key = machine.empty() ? new_private_key() : key_of_machine(invitation->secret, machine);
   const Json request = enroll_request(invitation->secret, public_key_of(key), d_.config.name);
   std::optional<Json> answer;
   if (co_await net::send_json(*founder.stream, request, kReach))
@@ -136,6 +148,7 @@ awaitable<Json> Members::found() {
 Json Members::invite(const Json& request) {
   if (!d_.credentials.may_admit()) return no_authority(d_, "invite nodes");
   const u32 seconds = field<u32>(request, "seconds", kUsual_s), uses = field<u32>(request, "uses", 1);
+  if (request.contains("name")) return invite_by_name(text_field(request, "name"), uses);
   if (seconds < kShortest_s || seconds > kLongest_s || uses == 0 || uses > kMostUses)
     return refusal(
         fmt::format("an invitation must last from {} s to 7 days and admit from 1 to {} nodes", kShortest_s, kMostUses),
@@ -147,8 +160,35 @@ Json Members::invite(const Json& request) {
           {"address", d_.config.listen.text()}};
 }
 
+Json Members::invite_by_name(const std::string& name, u32 uses) {
+  const auto secret = named_tokens(d_).create(name, uses);
+  if (!secret) return refusal(secret.error().message, secret.error().code);
+  return {{"ok", true},
+          {"token", token_of({d_.config.listen, d_.credentials.cluster(), *secret})},
+          {"name", name},
+          {"uses", uses},
+          {"address", d_.config.listen.text()}};
+}
+
+// The token stays on record until all its nodes are revoked, so a command that fails can be repeated.
+Json Members::revoke_token(const std::string& name) {
+  NamedTokens tokens = named_tokens(d_);
+  const auto admitted = tokens.withdraw(name);
+  if (!admitted) return refusal(admitted.error().message, admitted.error().code);
+  std::string wrong;
+  // Nobody proves that a key is his when he enrolls it, so this node's own may be on the list.
+  for (const std::string& fingerprint : *admitted)
+    if (wrong.empty() && fingerprint != d_.credentials.fingerprint()) wrong = d_.credentials.revoke(fingerprint);
+  peers_.follow_revocations();
+  if (!wrong.empty()) return refusal(wrong);
+  if (const auto removed = tokens.remove(name); !removed) return refusal(removed.error().message);
+  log("revoked the token {} and its {} nodes", name, admitted->size());
+  return {{"ok", true}, {"identities", *admitted}};
+}
+
 Json Members::revoke(const Json& request) {
   if (!d_.credentials.may_admit()) return no_authority(d_, "revoke nodes");
+  if (request.contains("token_name")) return revoke_token(text_field(request, "token_name"));
   const std::string node = text_field(request, "node");
   const cluster::Seen* seen = d_.window.find(node);
   constexpr size_t kDigits = 32;
@@ -165,7 +205,9 @@ Json Members::revoke(const Json& request) {
   peers_.withdraw_invitations();  // it may know one that is not used up
   log("revoked {} ({})", node, fingerprint);
   peers_.follow_revocations();
-  return {{"ok", true}, {"identity", fingerprint}};
+  const auto withdrawn = named_tokens(d_).withdraw_known_to(fingerprint);
+  if (!withdrawn) return refusal(node + " is revoked, but its token is still valid: " + withdrawn.error().message);
+  return {{"ok", true}, {"identity", fingerprint}, {"withdrawn_tokens", *withdrawn}};
 }
 
 // Whoever holds a process of ours or has one here may be revoked when nobody knows it any more: after a restart of this

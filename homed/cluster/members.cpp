@@ -336,7 +336,7 @@ awaitable<Json> Members::join(Json request) {
   if (const std::string token = text_field(request, "token"); !token.empty()) {
     co_await settle();
     Endpoint inviting;
-    const Json enrolled = co_await enroll(token, &inviting);
+    const Json enrolled = co_await enroll(token, text_field(request, "machine"), &inviting);
     if (!field(enrolled, "ok", false)) co_return enrolled;
     if (peers_.membership().form == cluster::Form::map) co_return adopt(cluster::Membership(peers_.membership()));
     member = inviting;

@@ -81,7 +81,9 @@ class Members {
   awaitable<Json> go_home(Listener& listener);
   Json adopt(const cluster::Membership& wanted);
   std::string why_not_another_cluster() const;
-  awaitable<Json> enroll(std::string token, Endpoint* member);
+  awaitable<Json> enroll(std::string token, std::string machine, Endpoint* member);
+  Json invite_by_name(const std::string& name, u32 uses);
+  Json revoke_token(const std::string& name);
   awaitable<Json> join_member(Endpoint member, bool discovered);
   awaitable<void> send_home(VisitorKey key, std::string node);
 

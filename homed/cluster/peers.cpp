@@ -11,6 +11,7 @@
 
 #include "homed/cluster/file_sessions.h"
 #include "homed/cluster/hello.h"
+#include "homed/cluster/named_tokens.h"
 #include "homed/cluster/round_trip.h"
 #include "homed/node/node.h"
 #include "homed/sched/scheduler.h"
@@ -236,7 +237,10 @@ Json Peers::admit(const Json& request) {
   if (text_field(request, "op") != "enroll")
     return refusal("this request needs a certificate of this cluster; get one with omctl join TOKEN");
   const std::string name = plain_name(text_field(request, "name"));
-  if (!invitations_.use(digest_of(text_field(request, "secret")), now_ms()))
+  const std::string secret = text_field(request, "secret");
+  NamedTokens named(d_.config.kept_dir, d_.credentials.cluster());
+  const bool is_named = named.is_valid(secret);
+  if (!is_named && !invitations_.use(digest_of(secret), now_ms()))
     return refusal(fmt::format("{} does not know this token: it was used, is too old, or {} was started again since "
                                "(omctl cluster invite gives another)",
                                d_.config.name, d_.config.name),
@@ -246,6 +250,8 @@ Json Peers::admit(const Json& request) {
   if (certificate.empty())
     return refusal("the key is invalid, or this node cannot admit others; use a token from the founding node",
                    ErrorCode::invalid);
+  if (const auto noted = is_named ? named.admit(secret, fingerprint_of(certificate)) : Expected<>(); !noted)
+    return refusal(noted.error().message, noted.error().code);
   log("admitted {} to the cluster as {}", name, fingerprint_of(certificate));
   return {{"ok", true},
           {"certificate", certificate},
@@ -298,10 +304,12 @@ Json Peers::gossip(const Peer& peer, const Json& request) {
   const auto sender = request.find("entry");
   const auto entry = sender == request.end() ? std::nullopt : cluster::entry_from_json(*sender);
   const auto taken_by = [&](const std::string& name, const Endpoint& at) {  // an invitation has been used by now
-    return refusal(
+    Json taken = refusal(
         fmt::format("node id {} or name {} is already taken by {} at {}: start homed with another --id or "
                     "--name, then omctl join {}",
                     entry->id, entry->name, name, at.text(), d_.config.listen.address_text()));
+    taken["taken"] = true;
+    return taken;
   };
   if (entry && entry->incarnation != d_.incarnation && (entry->id == d_.config.id || entry->name == d_.config.name))
     return taken_by(d_.config.name, d_.config.listen);

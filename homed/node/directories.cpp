@@ -26,7 +26,7 @@ namespace {
 
 // The authority, which may be under its staging name (key_store.h), before the certificate that belongs to it.
 constexpr const char* kKept[] = {"authority.pem", "authority.pem.new", "identity.pem", "pending-identity.pem",
-                                 "revoked.json",  "membership.json",   "settings.json"};
+                                 "revoked.json",  "membership.json",   "settings.json", "tokens.json"};
 constexpr const char* kAllowances = "deputy.allow";  // a folder, with a file for each user
 
 std::runtime_error failure(const std::string& what) { return std::runtime_error(what + ": " + error_text()); }

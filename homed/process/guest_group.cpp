@@ -14,6 +14,7 @@
 
 #include "homed/host/sandbox/cell_fds.h"
 #include "homed/node/node.h"
+#include "homed/node/service.h"
 #include "homed/process/proc.h"
 #include "lib/base/cgroup.h"
 
@@ -32,6 +33,16 @@ bool limited(const std::string& folder) {
     return !read_text_file(folder + file).value_or("max").starts_with("max");
   };
   return limit("/cpu.max") || limit("/memory.max") || limit("/memory.high");
+}
+
+// The v2 cgroups in which those of guests may be made, best first. Guests must not escape a limit on homed's unit.
+std::vector<std::string> possible_parents(const std::string& root) {
+  std::vector<std::string> own = cgroup_folders(root, "");
+  const auto delegated = delegated_cgroup(root);
+  if (!delegated) return own;
+  if (limited(own.front())) return {own.front()};
+  move_processes_to_leaf(*delegated);
+  return {*delegated};
 }
 
 bool make_folder(const std::string& path) { return mkdir(path.c_str(), 0755) == 0 || errno == EEXIST; }
@@ -78,7 +89,7 @@ std::vector<GuestGroups::Hierarchy> GuestGroups::hierarchies(const Hold& hold, s
       return "";
     }
     std::string reason = fmt::format("no cgroups with the {} controller here", controller);
-    for (const std::string& folder : cgroup_folders(root_, "")) {
+    for (const std::string& folder : possible_parents(root_)) {
       if (grants_to_children(folder, controller) && access(folder.c_str(), W_OK) == 0) {
         if (found.empty() || found.back().parent != folder) found.push_back({folder, true});
         found.back().*which = true;

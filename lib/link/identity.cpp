@@ -12,6 +12,7 @@
 #include <stdexcept>
 
 #include "lib/base/typed_text.h"
+#include "lib/link/derived_key.h"
 
 namespace omig {
 
@@ -115,6 +116,12 @@ std::string what_is_signed(const Revocations& list) {
 }  // namespace
 
 std::string new_private_key() { return pem_of(new_key().get()); }
+
+std::string private_key_from(const Mac& seed) {
+  const Key key(EVP_PKEY_new_raw_private_key(EVP_PKEY_ED25519, nullptr, seed.data(), seed.size()));
+  must(key != nullptr);
+  return pem_of(key.get());
+}
 
 std::string public_key_of(const std::string& private_key) {
   const Key key = key_in(private_key);

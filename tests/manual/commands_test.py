@@ -12,9 +12,9 @@ from harness import OMCTL, leaves, omctl, tree
 
 # Nothing in their output that a script would pick apart: they do something, or print text for people and shells.
 NO_JSON = {"omctl run", "omctl help", "omctl completion", "omctl lab up", "omctl lab exec", "omctl lab restart",
-           "omctl lab down"}
-# They speak to no homed, or to the lab's.
-NO_HOMED = {"omctl run", "omctl help", "omctl completion", "omctl doctor"}
+           "omctl lab down", "omctl slurm"}
+# They speak to no homed, to the lab's, or to one that they start.
+NO_HOMED = {"omctl run", "omctl help", "omctl completion", "omctl doctor", "omctl cluster up", "omctl cluster down"}
 # They have the exit statuses of a Nagios plugin (tests/monitoring/commands_test.py).
 PLUGINS = {"omctl check"}
 VALUES = {"PID": str(os.getpid()), "WHERE": "home", "NODE": "node1"}

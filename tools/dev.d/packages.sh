@@ -32,6 +32,21 @@ need() {
     die "apt-get could not install ${missing[*]} without removing a package, or at all: see its message above"
 }
 
+# need_without_services PACKAGE...: like need, but the services of new packages neither start now nor at the next boot.
+# Each service is masked before its package comes, and Debian's scripts leave masked services alone.
+need_without_services() {
+  local package unit as_root=()
+  if ((EUID)); then as_root=(sudo); fi
+  for package in "$@"; do
+    unit=/etc/systemd/system/${package/openssh-server/ssh}.service
+    if ! is_installed "$package" && [[ -d /run/systemd/system && ! -e $unit ]]; then
+      say "masking ${unit##*/}, which the tests do not need; systemctl unmask takes that back"
+      "${as_root[@]}" systemctl --quiet mask "${unit##*/}"
+    fi
+  done
+  need "$@"
+}
+
 # unpack PACKAGE FOLDER: puts a package's files into a new folder without installing the package.
 unpack() {
   local package=$1 folder=$2 partial=$2-partial

@@ -11,6 +11,7 @@
 #include "tools/omctl/cmd/settings.h"
 #include "tools/omctl/cmd/sim.h"
 #include "tools/omctl/compat/omdiscd.h"
+#include "tools/omctl/deploy/slurm.h"
 #include "tools/omctl/help/completion.h"
 #include "tools/omctl/help/help.h"
 #include "tools/omctl/top/top.h"
@@ -29,7 +30,7 @@ constexpr auto kCommands = std::to_array<Entry>({
     {"top", top_main},         {"log", log_main},         {"map", map_main},
     {"join", join_main},       {"leave", leave_main},     {"cluster", cluster_main},
     {"allow", allow_main},     {"doctor", doctor_main},   {"web", web_main},
-    {"metrics", metrics_main}, {"check", check_main},
+    {"metrics", metrics_main}, {"check", check_main},     {"slurm", deploy::slurm_main},
 #ifdef OMIG_HAVE_LAB
     {"lab", lab_main},
 #endif

@@ -25,12 +25,14 @@ std::optional<Endpoint> endpoint_of(const std::string& text) {
 
 int join_main(const cli::Words& words) {
   CLI::App app{"bring this node into the cluster of another one", "omctl join"};
-  std::string where;
+  std::string where, machine;
   bool json = false;
   app.add_option("TOKEN|HOST", where,
                  "what omctl cluster invite has printed there; or, for a node that has been in that cluster before, "
                  "one of its nodes: address or name, and :PORT if it is not 7946")
       ->required();
+  app.add_option("--machine", machine, "derive this node's key from the token and this text, for a node without a disk")
+      ->type_name("TEXT");
   cli::json_flag(app, json);
   cli::example(app, "  omctl join omig-10.1.1.100:7946-5f0c...-91ab...\n  omctl join node1.example.org");
   if (const auto end = cli::parse(app, words)) return *end;
@@ -40,6 +42,7 @@ int join_main(const cli::Words& words) {
   if (where.starts_with(kTokenPrefix) &&
       (where.find('-', where.find(':')) != std::string::npos || !endpoint_of(where))) {
     request["token"] = where;
+    if (!machine.empty()) request["machine"] = machine;
   } else {
     const auto at = endpoint_of(where);
     if (!at) {

@@ -3,9 +3,11 @@
 
 #include <fmt/format.h>
 
+#include <algorithm>
 #include <cstdlib>
 
 #include "lib/base/paths.h"
+#include "lib/os/proc.h"
 
 namespace omig {
 
@@ -14,6 +16,14 @@ namespace {
 std::string variable(const char* name) {
   const char* value = std::getenv(name);
   return value == nullptr ? "" : value;
+}
+
+// An installed library has two paths, because of the link through which the loader finds it.
+bool names_file(std::string list, const std::string& path) {
+  std::ranges::replace(list, ' ', ':');
+  return std::ranges::any_of(split_at(list, ':'), [&](std::string_view entry) {
+    return canonical_path(std::string(entry)) == canonical_path(path);
+  });
 }
 
 // AddressSanitizer's runtime ends a program in which another library comes before it. It need not be the first one for
@@ -39,7 +49,7 @@ std::string preload_libomig() {
   const std::string present = variable("LD_PRELOAD");
   if (present.empty())
     setenv("LD_PRELOAD", library.c_str(), 1);
-  else if (present.find(library) == std::string::npos)
+  else if (!names_file(present, library))
     setenv("LD_PRELOAD", (library + ":" + present).c_str(), 1);
   reassure_asan();
   return "";

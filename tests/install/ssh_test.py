@@ -1,0 +1,119 @@
+#!/usr/bin/python3 -B
+# SPDX-License-Identifier: Apache-2.0
+"""omctl cluster up and down, by an ordinary user against that user's own sshd on each host."""
+import json
+import os
+import re
+import shutil
+import subprocess
+import unittest
+from pathlib import Path
+
+import support
+from hosts import SUMMING, Hosts, needs_root
+from support import OMCTL, Json, run, wait_for
+
+
+@needs_root
+@support.needs("ssh", "/usr/sbin/sshd")
+class ClusterUp(unittest.TestCase):
+    """Host 2 has omig. Host 3 has none, and its libfmt is unusable. Host 4 has no sshd."""
+
+    hosts: Hosts
+
+    @classmethod
+    def setUpClass(cls) -> None:
+        hosts = cls.hosts = cls.enterClassContext(Hosts(4))
+        hosts.shell("ssh-keygen -q -t ed25519 -N '' -f key")
+        key = hosts.home / "key"
+        (hosts.home / "known").write_text("* " + Path(f"{key}.pub").read_text())
+        (hosts.home / "ssh_config").write_text(
+            "".join(f"Host pc{number}\nHostName {hosts.ip(number)}\n" for number in (2, 3, 4))
+            + f"Host *\nPort 2222\nIdentityFile {key}\nUserKnownHostsFile {hosts.home}/known\n")
+        libfmt = re.search(r"libfmt\S* => (\S+)", run("ldd", OMCTL).stdout)
+        assert libfmt
+        cls.start_sshd(2, f"{Path(hosts.omctl).parent}:/usr/bin:/bin", ":")
+        cls.start_sshd(3, "/usr/bin:/bin", f"mount --bind /dev/null {os.path.realpath(libfmt[1])}")
+
+    @classmethod
+    def start_sshd(cls, number: int, path: str, setup: str) -> None:
+        hosts = cls.hosts
+        config = hosts.shared / f"sshd{number}"
+        config.write_text(f"ListenAddress {hosts.ip(number)}:2222\nHostKey {hosts.home}/key\nPidFile none\n"
+                          f"AuthorizedKeysFile {hosts.home}/key.pub\nStrictModes no\n"
+                          f"SetEnv PATH={path} TMPDIR={hosts.tmp[number]}\n")
+        hosts.spawn(hosts.as_user(number, "/usr/sbin/sshd", "-D", "-f", config, setup=setup))
+        wait_for("sshd", lambda: hosts.shell(f"ssh -F ssh_config pc{number} true", None).returncode == 0)
+
+    def tearDown(self) -> None:
+        self.hosts.shell("omctl cluster down")
+        self.assertEqual(self.hosts.leftovers(), [])
+
+    def up(self, words: str, status: int = 0) -> Json:
+        return json.loads(self.hosts.shell(f"omctl cluster up --json --ssh 'ssh -F ssh_config' {words}", status).stdout)
+
+    def members(self) -> list[str]:
+        nodes = json.loads(self.hosts.shell("omctl nodes --json").stdout)["nodes"]
+        return sorted(node["name"] for node in nodes if node["state"] == "up" and not node["self"])
+
+    def test_a_program_visits_the_new_nodes_and_is_home_after_down(self) -> None:
+        hosts = self.hosts
+        nodes = self.up("pc2 ann@pc3")["nodes"]
+        self.assertEqual(sorted((node["name"], node["copied"], node["address"].split(":")[0]) for node in nodes),
+                         [("pc2", False, hosts.ip(2)), ("pc3", True, hosts.ip(3))])
+        self.assertEqual(self.members(), ["pc2", "pc3"])
+        program = hosts.spawn(hosts.as_user(1, "omctl", "run", "--lock", "--", "perl", "-e", SUMMING),
+                              stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+        assert program.stdin and program.stdout
+        pid = int(program.stdout.readline())
+        for node in "pc2", "pc3":
+            hosts.shell(f"omctl migrate {pid} {node}")
+            self.assertEqual(hosts.shell(f"omctl where {pid}").stdout.strip(), node)
+            print(20, file=program.stdin, flush=True)
+        self.assertEqual(hosts.shell("omctl cluster down").stdout, "ann@pc3: is down\npc2: is down\n")
+        self.assertEqual(hosts.leftovers(), [])
+        self.assertEqual((program.communicate("2\n")[0], program.returncode), ("42\n", 0))
+
+    def test_nodes_come_and_go_one_by_one(self) -> None:
+        first = self.up("pc2")["nodes"]
+        self.assertEqual(self.up("pc2 pc3 pc3")["nodes"][:1], first)
+        self.hosts.shell("omctl cluster down pc2")
+        self.assertEqual(self.members(), ["pc3"])
+        self.up("pc2")
+        self.assertEqual(self.members(), ["pc2", "pc3"])
+        self.assertIn("has started no node on pc4", self.hosts.shell("omctl cluster down pc4", 1).stderr)
+
+    def test_a_host_that_fails_does_not_stop_the_others(self) -> None:
+        answer = self.up("pc4 pc2", 1)
+        self.assertEqual([each["host"] for each in answer["failed"]], ["pc4"])
+        self.assertIn("Connection refused", answer["failed"][0]["reason"])
+        self.assertEqual(self.members(), ["pc2"])
+
+    def test_nothing_stays_if_no_host_comes_up(self) -> None:
+        self.assertIn("No such file", self.up("--dir /nonexistent pc2", 1)["failed"][0]["reason"])
+        self.assertIn("cannot be reached", self.up("--listen 127.0.0.1 --port 0 pc3", 1)["failed"][0]["reason"])
+        self.assertEqual(self.hosts.leftovers(), [])
+
+    def test_a_directory_name_stays_text(self) -> None:
+        place = self.hosts.users_directory("it's $(touch x)")
+        self.assertEqual(Path(self.up(f'--dir "{place}" pc2')["nodes"][0]["dir"]).parent, place)
+        self.hosts.shell("omctl cluster down")
+        self.assertEqual((list(place.iterdir()), (self.hosts.home / "x").exists()), ([], False))
+
+    def test_a_node_that_cannot_be_stopped_is_revoked_only_by_force(self) -> None:
+        hosts = self.hosts
+        directory = self.up("pc2")["nodes"][0]["dir"]
+        shutil.move(hosts.home / "known", hosts.home / "unknown")
+        try:
+            self.assertIn("--force", hosts.shell("omctl cluster down", 1).stderr)
+            self.assertEqual(self.members(), ["pc2"])
+            self.assertIn("is revoked", hosts.shell("omctl cluster down --force").stdout)
+        finally:
+            shutil.move(hosts.home / "unknown", hosts.home / "known")
+        (revoked,) = hosts.home.glob(".local/state/omig/*/revoked.json")
+        self.assertIn(support.Node(directory).ask("cluster")["identity"], revoked.read_text())
+        run(*hosts.as_user(2, "env", f"OMIG_DIR={directory}", "omctl", "cluster", "--agent-1", "stop"), check=True)
+
+
+if __name__ == "__main__":
+    support.main()

@@ -1,0 +1,117 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "tools/omctl/deploy/ssh_agent.h"
+
+#include <fmt/format.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <cstdlib>
+#include <filesystem>
+
+#include "lib/base/fields.h"
+#include "lib/base/paths.h"
+#include "lib/os/file.h"
+#include "tools/omctl/cmd/probes.h"
+#include "tools/omctl/deploy/temporary_node.h"
+#include "tools/omctl/output.h"
+
+namespace omig::deploy {
+
+namespace {
+
+// The machine's own libraries are preferred to the bundle's, because they get its security updates.
+constexpr std::string_view kStartScript = R"sh(
+  if [ "$(uname -sm)" != "Linux x86_64" ]; then echo "omig needs Linux on x86-64, not $(uname -sm)" >&2; exit 1; fi;
+  OMIG_DIR=$(mktemp -d "${parent:-${TMPDIR:-/tmp}}/omig-node-XXXXXX") && export OMIG_DIR || exit 1;
+  trap 'rm -rf "$OMIG_DIR"' EXIT;
+  trap 'exit 1' HUP INT PIPE TERM;
+  omctl=omctl;
+  if ! omctl cluster $agent check </dev/null >/dev/null 2>&1; then
+    tar -xmof - -C "$OMIG_DIR" || exit 1;
+    omctl=$OMIG_DIR/bin/omctl;
+    if ! [ -x "$omctl" ]; then echo "no program can be run in $OMIG_DIR; choose another --dir" >&2; exit 1; fi;
+    for program in bin/omctl lib/omig/homed lib/omig/omig-host; do
+      "$OMIG_DIR/$program" --help >/dev/null 2>&1 || export LD_LIBRARY_PATH="$OMIG_DIR/lib/extra";
+    done;
+  fi;
+  printf %s "$order" | "$omctl" cluster $agent start && trap - EXIT
+)sh";
+
+// A directory that is gone, as after a reboot, leaves nothing to do.
+constexpr std::string_view kStopScript = R"sh(
+  [ -d "$OMIG_DIR" ] || exit 0;
+  export OMIG_DIR;
+  "$omctl" cluster $agent check >/dev/null 2>&1 || export LD_LIBRARY_PATH="$OMIG_DIR/lib/extra";
+  exec "$omctl" cluster $agent stop
+)sh";
+
+std::string shell_word(const std::string& text) {
+  std::string word = "'";
+  for (const char c : text) word += c == '\'' ? std::string("'\\''") : std::string(1, c);
+  return word + "'";
+}
+
+std::string one_line(const std::string& variables, std::string_view script) {
+  std::string line = fmt::format("agent={} {};{}", kAgentOption, variables, script);
+  std::ranges::replace(line, '\n', ' ');
+  return line + "\n";
+}
+
+// A node that joins but can take no guest would help nobody.
+Expected<> check_kernel() {
+  for (const Probe& probe : probe_kernel())
+    if (probe.needed && !probe.ok)
+      return failure(fmt::format("{} is missing ({}); cure: {}", probe.name, probe.detail, probe.cure));
+  return {};
+}
+
+Expected<> start_as_ordered(const std::string& dir) {
+  const Json order = json_from(read_to_end(STDIN_FILENO).value_or(""));
+  if (!order.is_object()) return failure("the order is not JSON; this command is only for omctl cluster up");
+  const NodeOptions options{field<u32>(order, "id", 0), text_field(order, "name"), "", field<u16>(order, "port", 0)};
+  const auto address =
+      check_kernel().and_then([&] { return start_and_join(dir, options, text_field(order, "token")); });
+  if (!address) {
+    stop_node(dir);
+    return failure(address.error());
+  }
+  const std::string omctl = canonical_path("/proc/self/exe");
+  // A login script may have printed an unfinished line.
+  fmt::print("\n");
+  print_json({{"dir", dir},
+              {"omctl", omctl},
+              {"copied", omctl.starts_with(dir + "/")},
+              {"address", *address},
+              {"identity", text_field(ask_node(dir, {{"op", "cluster"}}).value_or(Json::object()), "identity")}});
+  return {};
+}
+
+Expected<> act(const std::string& action) {
+  if (action == "check") return {};
+  const std::string dir = canonical_path(own_state_dir());
+  if (!std::filesystem::path(dir).filename().string().starts_with("omig-node-"))
+    return failure(dir + " was not made by omctl cluster up, so it is left alone");
+  if (action == "start") return start_as_ordered(dir);
+  if (action == "stop") return drain_node(dir).and_then([&] { return remove_node(dir); });
+  return failure("unknown action " + action + "; this command is only for omctl cluster up and down");
+}
+
+}  // namespace
+
+std::string start_script(const Json& order, const std::string& parent) {
+  return one_line(fmt::format("order={} parent={}", shell_word(json_line(order)), shell_word(parent)), kStartScript);
+}
+
+std::string stop_script(const Json& started) {
+  return one_line(fmt::format("OMIG_DIR={} omctl={}", shell_word(text_field(started, "dir")),
+                              shell_word(text_field(started, "omctl"))),
+                  kStopScript);
+}
+
+int agent_main(const std::string& action) {
+  const auto done = act(action);
+  if (!done) print_error_line("{}", done.error().message);
+  return done ? 0 : 1;
+}
+
+}  // namespace omig::deploy

@@ -1,0 +1,31 @@
+// SPDX-License-Identifier: Apache-2.0
+// omctl cluster up and down: nodes on other machines, started through ssh as an ordinary user.
+#pragma once
+
+#include <string>
+
+#include "lib/cli/command_line.h"
+
+namespace omig::deploy {
+
+struct UpOptions {
+  cli::Words hosts;
+  std::string ssh = "ssh";
+  std::string listen;
+  std::string port = "7946";
+  std::string dir;
+};
+
+struct DownOptions {
+  cli::Words hosts;
+  bool force = false;
+};
+
+void add_options(CLI::App& app, UpOptions& options);
+void add_options(CLI::App& app, DownOptions& options);
+
+// Both return the exit status.
+int cluster_up(const UpOptions& options, bool json);
+int cluster_down(const DownOptions& options, bool json);
+
+}  // namespace omig::deploy
