@@ -160,7 +160,7 @@ TEST_F(ProxyInThisProcess, TellsTheShiftedTime) {
   const time_t seconds = function<time_t(time_t*)>("time")(nullptr);
   EXPECT_TRUE(day.tv_sec - 1 <= seconds && seconds <= time(nullptr) - kBehindNs / 1'000'000'000 + 1) << seconds;
   EXPECT_EQ(function<int(clockid_t, timespec*)>("clock_gettime")(99, &precise), -EINVAL);
-  EXPECT_NEAR(shift().local_deadline(CLOCK_REALTIME, {5, 0}, 0).tv_sec, 5 + kBehindNs / 1'000'000'000, 1);
+  EXPECT_LE(std::abs(shift().local_deadline(CLOCK_REALTIME, {5, 0}, 0).tv_sec - 5 - kBehindNs / 1'000'000'000), 1);
 }
 
 // The child is stopped after one instruction of its call, then after two, and so on.
