@@ -27,6 +27,8 @@ enum { kSecond = 1000000000, kWait = kSecond / 5, kFutexWake = 454, kGuardInstal
 
 static atomic_int is_over;
 
+// Handlers call stdio only to report a failure, or while the signal has interrupted none of it.
+// NOLINTBEGIN(bugprone-signal-handler)
 static void fail(int line, const char* condition) {
   fprintf(stderr, "subject.c:%d: not true: %s (errno %d)\n", line, condition, errno);
   _exit(1);
@@ -46,6 +48,7 @@ static void await_moves(void) {
   const int go = open_fifo("go", O_RDONLY);
   while (read(go, &byte, 1) != 1) CHECK(errno == EINTR);
 }
+// NOLINTEND(bugprone-signal-handler)
 
 static int64_t nanoseconds(struct timespec time) { return time.tv_sec * kSecond + time.tv_nsec; }
 

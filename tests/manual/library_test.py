@@ -114,7 +114,9 @@ def test_an_installed_library_is_whole():
         told = run(root + "/cluster", env=here)
         assert told.returncode == 1 and told.stderr.startswith(f"cluster: no homed at {root}/homed.sock"), told
         assert os.path.realpath(libraries + "/libomig-client.so.0").startswith(os.path.realpath(root))
-        assert not os.path.exists(libraries + "/libomig.so"), "that name is the engine's, and must not be in the linker's path"
+        # LD_PRELOAD=libomig.so needs that name in the loader's path, but a client must not be linked with it.
+        assert os.path.realpath(libraries + "/libomig.so").endswith("/omig/libomig.so")
+        assert b"libomig.so\0" not in open(root + "/cluster", "rb").read()
         installed = {os.path.basename(path)[:-2] for path in glob.glob(root + "/**/man3/*.3", recursive=True)}
         assert functions() <= installed, functions() - installed
 
