@@ -81,13 +81,14 @@ TEST(MoveRefusal, AFileNameDoesNotMakeAProcessBusy) {
   EXPECT_EQ(output_of(shared_lab(), R"py(
 import tempfile
 with tempfile.NamedTemporaryFile(prefix="busy: try again", buffering=0) as file:
-    file.write(bytes(4096))
+    file.truncate(2 << 30)  # Without its name, so large a file cannot travel.
     child = subprocess.Popen(
-        [sys.executable, "-c", "import mmap, sys; f = open(sys.argv[1], 'r+b'); m = mmap.mmap(f.fileno(), 0); input('x')",
+        [sys.executable, "-c", "import mmap, sys; f = open(sys.argv[1]); "
+         "m = mmap.mmap(f.fileno(), 0, mmap.MAP_PRIVATE, mmap.PROT_READ); input('x')",
          file.name], stdin=subprocess.PIPE, stdout=subprocess.PIPE)
     child.stdout.read(1)
-    answer = homed({"op": "migrate", "pid": child.pid, "to": "node2"})
-    child.kill()
+answer = homed({"op": "migrate", "pid": child.pid, "to": "node2"})
+child.kill()
 print(answer["ok"], "busy: try again" in answer["reason"], answer.get("code"))
 )py"),
             "False True None\n");
