@@ -40,7 +40,7 @@ class Delivery {
   // Makes the interrupted call, if there is one, go on or end as it would natively.
   void settle_call(user_regs_struct regs) {
     if (std::exchange(thread_.trace.suspended, false))
-      end_suspension(regs);
+      end_suspension();
     else if (restart_.cut.how != wire::CutShort::no && static_cast<long>(regs.orig_rax) < 0 &&
              regs.rip == restart_.reissue_rip)
       interrupt_reissued_call(regs);
@@ -63,10 +63,10 @@ class Delivery {
   bool is_dropped() { return signal_ != SIGCONT && read_masks() && is_among(unwanted_signals(masks_)); }
 
   // The handler runs under the call's own mask. The kernel then makes ERESTARTNOHAND an EINTR and restores the old
-  // mask.
-  void end_suspension(const user_regs_struct& regs) {
+  // mask. The signal may come before the rt_sigsuspend has begun, when rax still holds that call's number.
+  void end_suspension() {
     user_regs_struct back = thread_.trace.saved_regs;
-    back.rax = regs.rax;
+    back.rax = static_cast<u64>(kRestartNoHand);
     set_registers(thread_.tid, back);
     thread_.call.set_mask(std::nullopt);
   }
