@@ -41,7 +41,9 @@ cat <&4
 def in_overlays(lab: Lab, script: str) -> list[str]:
     """Runs the script on the lab's first node, and returns its lines. It must print no error."""
     with tempfile.TemporaryDirectory() as place:
-        done = subprocess.run(lab.on(1, "env", "-u", "LD_PRELOAD", "PATH=/usr/local/bin:/usr/bin:/bin:/usr/sbin:/sbin",
+        # meson test puts the build's own library in LD_LIBRARY_PATH, where the loader would find it first.
+        done = subprocess.run(lab.on(1, "env", "-u", "LD_PRELOAD", "-u", "LD_LIBRARY_PATH",
+                                     "PATH=/usr/local/bin:/usr/bin:/bin:/usr/sbin:/sbin",
                                      "unshare", "--mount", "sh", "-ec", OVERLAYS + script, "sh", place),
                               stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False)
     assert (done.returncode, done.stderr) == (0, ""), done
