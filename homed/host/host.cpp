@@ -248,8 +248,7 @@ class Host final : public HomedLink::Events {
                      .moves = request.moves + 1,
                      .version = request.version,
                      .may_cache = request.may_cache,
-                     .token = source.conversation.link_token(source.moves),
-                     .offered_rss_bytes = request.rss_bytes};
+                     .token = source.conversation.link_token(source.moves)};
     try {
       auto visit = std::make_shared<Visit>(services_, std::move(facts), std::move(*sandbox));
       const std::lock_guard lock(mutex_);

@@ -96,13 +96,6 @@ Expected<> send_image_home(GuestSource& source, const Snapshot& snapshot, PageSt
 
 // Giving back takes 200 ms a GiB, and the program need not wait for that; only the next call on this link does.
 void discard_home_memory(Guest& guest) {
-  // So little is not worth a call for each mapping. It goes when the program ends or returns.
-  constexpr u64 kNegligibleBytes = 4U << 20;
-  const u64 offered = guest.context.facts.offered_rss_bytes;
-  if (offered != 0 && offered < kNegligibleBytes && rss_bytes(guest.lead()) < kNegligibleBytes) {
-    guest.home_memory.dirty = true;
-    return;
-  }
   HomeMemory& home = guest.home_memory;
   const Ranges kept = home.pages == HomeMemory::Pages::kept ? worth_keeping(guest) : Ranges();
   // A child that another thread forks meanwhile has some of the pages.

@@ -42,7 +42,6 @@ struct VisitFacts {
   i64 boottime_offset_ns = 0;
   bool may_cache = false;  // Its home allows that.
   std::array<u8, wire::kTokenBytes> token{};
-  u64 offered_rss_bytes = 0;  // It had so much memory when the move began. A source of release 540c51f says 0.
 
   // A deputy remembers the last call that it was told to abort, so different visits must use different numbers.
   u64 first_seq() const { return static_cast<u64>(moves) << 32; }
