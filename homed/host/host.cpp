@@ -7,6 +7,7 @@
 #include <sys/prctl.h>
 
 #include "homed/host/fault.h"
+#include "homed/host/files/pin_reads.h"
 #include "homed/host/migrate/receiver.h"
 #include "homed/host/net/callback.h"
 #include "homed/host/net/connection_pool.h"
@@ -30,6 +31,7 @@ constexpr size_t kStreamRings = 4;
 struct Equipment {
   Expected<std::unique_ptr<SandboxFactory>> sandboxes;
   EngineHead engine{};
+  FuseMount fuse;
 };
 
 // A connection from a mover, or from the host that a guest leaves.
@@ -47,9 +49,15 @@ class Host final : public HomedLink::Events {
         sandboxes_(std::move(equipment.sandboxes)),
         homed_(std::move(options_.listener)),
         door_(options_.token),
-        services_{loop, workers_, rings, kept_connections_, equipment.engine, [this](milliseconds limit) {
-                    return homed_.await_connected(limit);
-                  }} {
+        paged_files_(std::move(equipment.fuse), workers_,
+                     [this](const PagedRead& request) { return read_pages(request); }),
+        services_{loop,
+                  workers_,
+                  rings,
+                  kept_connections_,
+                  equipment.engine,
+                  [this](milliseconds limit) { return homed_.await_connected(limit); },
+                  &paged_files_} {
     workers_.submit([this] { homed_.run(*this); });
   }
 
@@ -134,6 +142,16 @@ class Host final : public HomedLink::Events {
     for (auto at = visits_.lower_bound(id); at != visits_.end() && (id == 0 || at->first == id); ++at)
       found.push_back(at->second);
     return found;
+  }
+
+  // The visits are held meanwhile, because their guests refer to them.
+  std::vector<u8> read_pages(const PagedRead& request) {
+    const OrderDesk::Visits all = visits(0);
+    ProcessTable::Guests paging;
+    for (const auto& visit : all)
+      for (auto& guest : visit->processes().guests())
+        if (guest->files.is_paging()) paging.push_back(std::move(guest));
+    return read_from_pins(paging, request);
   }
 
   void take_link(HostMessage message) {
@@ -334,6 +352,7 @@ class Host final : public HomedLink::Events {
   HomedLink homed_;
   Doorway door_;
   ConnectionPool kept_connections_;
+  PagedFiles paged_files_;
   const HostServices services_;
   std::atomic<bool> retired_ = false;  // It takes no more guests on kept connections, and ends with its last one.
   std::atomic<bool> has_made_sandbox_ = false;
@@ -347,7 +366,7 @@ class Host final : public HomedLink::Events {
 };
 
 Equipment equip(const HostOptions& options) {
-  Equipment equipment;
+  Equipment equipment{.fuse = mount_fuse(uid_of_host())};
   try {
     equipment.sandboxes = SandboxPrograms::open().and_then([&](const SandboxPrograms& programs) {
       equipment.engine = load_engine_head(find_binary("omig-engine"));

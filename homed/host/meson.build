@@ -122,6 +122,9 @@ host_sources = files(
   'platform/registers.cpp',
   'platform/traps.cpp',
   'platform/vdso_proxy.cpp',
+  'files/fuse_mount.cpp',
+  'files/paged_files.cpp',
+  'files/pin_reads.cpp',
 )
 host_needs = [cluster_dep, syscalls_dep, image_dep, link_dep, ring_dep, workers_dep, reasons_dep, fmt_dep, json_dep, crypto_dep,
   seccomp_dep, thread_dep, lz4_dep, zydis_dep]

@@ -18,6 +18,7 @@ struct HostServices {
   ConnectionPool& connections;
   EngineHead engine;
   std::function<bool(milliseconds)> await_homed;
+  PagedFiles* paged_files = nullptr;
 };
 
 // A guest that has been restored and whose deputy has committed. It does not run yet.

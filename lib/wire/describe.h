@@ -5,6 +5,7 @@
 
 #include "lib/wire/link.h"
 #include "lib/wire/pages.h"
+#include "lib/wire/pins.h"
 
 namespace omig::wire {
 
@@ -16,8 +17,8 @@ inline constexpr u32 kAbleToUpdate = 16;
 inline constexpr u32 kAbleToCheck = 32;
 // The engine links to IPv6 addresses, and takes an Ipv6Relink in place of a Relink.
 inline constexpr u32 kAbleToUseIpv6 = 1024;
-inline constexpr u32 kAllAbilities =
-    ThreadExtra().able | kAbleToDescribe | kAbleToUpdate | kAbleToCheck | kAbleToTakePages | kAbleToUseIpv6;
+inline constexpr u32 kAllAbilities = ThreadExtra().able | kAbleToDescribe | kAbleToUpdate | kAbleToCheck |
+                                     kAbleToTakePages | kAbleToUseIpv6 | kAbleToReadPins;
 
 struct Ipv6Relink {
   Relink relink;

@@ -6,6 +6,7 @@
 // own link carries signals one way and orders (abort a call, die, stop, exclude) the other.
 //
 // It is woken out of ppoll by kAbortSignal, which is unblocked only inside ppoll: no wake-up can get lost.
+#include "lib/wire/describe.h"
 #include "preload/engine/state.h"
 
 namespace omig::engine {
@@ -148,11 +149,32 @@ long serve_update(SlotBlock& ear, const wire::Frame& frame) {
   return 0;
 }
 
+// The kernel copies the bytes, because a file that has been truncated would end the deputy with SIGBUS.
+long serve_read_pin(SlotBlock& ear, const wire::Frame& frame) {
+  wire::PageRun run;
+  if (frame.bytes != sizeof run) return -EPROTO;
+  if (const long ret = recv_exact(ear, &run, sizeof run); ret != 0) return ret;
+  if (run.bytes > wire::kMostPinBytes) return -EPROTO;
+  if (const long ret = ensure_scratch(ear, run.bytes); ret != 0) return send_reply(ear, frame.seq, ret);
+  const auto bytes = static_cast<u32>(run.bytes);
+  struct {
+    wire::Frame frame;
+    wire::Reply reply;
+  } head{{wire::Type::reply, static_cast<u32>(sizeof(wire::Reply)) + bytes, frame.seq}, {0, bytes}};
+  Vector parts[2] = {{&head, sizeof head}, {reinterpret_cast<const void*>(ear.scratch), bytes}};
+  const Vector pinned{reinterpret_cast<const void*>(run.address), bytes};
+  const bool is_read = sys(__NR_process_vm_readv, ear.tid, addr(&parts[1]), 1, addr(&pinned), 1, 0) == bytes;
+  const long ret = is_read ? send_all(ear, parts, 2) : send_reply(ear, frame.seq, -EFAULT);
+  trim_scratch(ear, 0);
+  return ret;
+}
+
 long serve_order(SlotBlock& ear) {
   wire::Frame frame;
   if (const long ret = recv_exact(ear, &frame, sizeof frame); ret != 0) return ret == -EAGAIN ? 0 : ret;
   if (frame.type == wire::Type::account) return serve_account(ear, frame);
   if (frame.type == wire::Type::write_memory || frame.type == wire::Type::call) return serve_update(ear, frame);
+  if (frame.type == wire::kReadPin) return serve_read_pin(ear, frame);
   if (frame.type == wire::Type::heard) return frame.bytes == 0 ? 0 : -EPROTO;
   union {
     wire::AbortCall abort;

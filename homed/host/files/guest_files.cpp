@@ -17,7 +17,9 @@ void GuestFiles::adopt(const image::Image& image, std::span<const std::optional<
 void GuestFiles::inherit(const GuestFiles& parent, Pins pins) {
   const std::lock_guard lock(parent.mutex_);
   catalogue_ = parent.catalogue_;
+  paged_files_ = parent.paged_files_;
   pins_ = std::move(pins);
+  publish_paged_pins();
 }
 
 GuestFiles::Pins GuestFiles::pins() const {
@@ -28,6 +30,7 @@ GuestFiles::Pins GuestFiles::pins() const {
 void GuestFiles::set_pins(std::vector<image::Pin> list) {
   const std::lock_guard lock(mutex_);
   pins_.list = std::move(list);
+  publish_paged_pins();
 }
 
 std::optional<u64> GuestFiles::reserve_pin(u64 bytes) {
@@ -43,11 +46,13 @@ std::optional<u64> GuestFiles::reserve_pin(u64 bytes) {
   return std::exchange(pins_.next_address, pins_.next_address + bytes);
 }
 
-void GuestFiles::add_pin(image::Pin pin, const image::File& file, FileId copy) {
+void GuestFiles::add_pin(image::Pin pin, const image::File& file, FileId copy, bool is_paged) {
   const std::lock_guard lock(mutex_);
   const image::File* const known = catalogue_.find(copy);  // Another thread may have mapped the same copy.
   if (known != nullptr) {
     pin.file = static_cast<i32>(known - catalogue_.files().data());
+    // Home may have given the inode to another file since.
+    if (is_paged && spare_files_.contains(pin.file)) catalogue_.replace(pin.file, file, copy);
   } else if (!spare_files_.empty()) {
     catalogue_.replace(pin.file = *spare_files_.begin(), file, copy);
   } else {
@@ -55,6 +60,35 @@ void GuestFiles::add_pin(image::Pin pin, const image::File& file, FileId copy) {
   }
   spare_files_.erase(pin.file);
   pins_.list.push_back(pin);
+  if (is_paged)
+    paged_files_[pin.file] = copy;
+  else
+    paged_files_.erase(pin.file);
+  publish_paged_pins();
+}
+
+// The mutex is held.
+void GuestFiles::publish_paged_pins() {
+  if (paged_files_.empty() && !is_paging_) return;
+  const std::lock_guard lock(paged_mutex_);
+  paged_pins_.clear();
+  for (const image::Pin& pin : pins_.list)
+    if (const auto paged = paged_files_.find(pin.file); paged != paged_files_.end())
+      paged_pins_.emplace_back(paged->second, pin);
+  is_paging_ = !paged_pins_.empty();
+}
+
+std::optional<u64> GuestFiles::paged_address(FileId file, u64 offset, u64 bytes) const {
+  const std::lock_guard lock(paged_mutex_);
+  for (const auto& [id, pin] : paged_pins_)
+    if (id == file && pin.offset <= offset && offset + bytes <= pin.offset + pin.bytes)
+      return pin.address + offset - pin.offset;
+  return std::nullopt;
+}
+
+bool GuestFiles::is_paged(i32 file) const {
+  const std::lock_guard lock(mutex_);
+  return paged_files_.contains(file);
 }
 
 void GuestFiles::drop_pin(u64 address) {
@@ -65,18 +99,23 @@ void GuestFiles::drop_pin(u64 address) {
   pins_.list.erase(pin);
   if (pinned_here_.contains(file) && std::ranges::count(pins_.list, file, &image::Pin::file) == 0)
     spare_files_.insert(file);
+  publish_paged_pins();
 }
 
-std::shared_ptr<const Fd> GuestFiles::copy_to_map(HomeFd fd, const struct stat& status, u64 bytes) {
+std::shared_ptr<const Fd> GuestFiles::copy_to_map(HomeFd fd, const struct stat& status, Fd paged) {
   const std::lock_guard lock(mutex_);
   std::erase_if(copies_, [](const auto& each) { return each.second.expired(); });
   std::weak_ptr<const Fd>& known = copies_[{fd.value, status.st_dev, status.st_ino}];
   std::shared_ptr<const Fd> copy = known.lock();
-  if (!copy) known = copy = std::make_shared<const Fd>(empty_copy(bytes));
+  if (!copy) known = copy = std::make_shared<const Fd>(paged ? std::move(paged) : empty_copy(0));
+  return copy;
+}
+
+bool GuestFiles::grow_copy(int copy, u64 bytes) {
+  const std::lock_guard lock(mutex_);
   struct stat now {};
-  const bool fits = fstat(copy->get(), &now) == 0 &&
-                    (static_cast<u64>(now.st_size) >= bytes || ftruncate(copy->get(), static_cast<off_t>(bytes)) == 0);
-  return fits ? copy : nullptr;
+  return fstat(copy, &now) == 0 &&
+         (static_cast<u64>(now.st_size) >= bytes || ftruncate(copy, static_cast<off_t>(bytes)) == 0);
 }
 
 std::vector<image::File> GuestFiles::named_segments() const {

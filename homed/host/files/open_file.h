@@ -29,6 +29,7 @@ class OpenFile {
 
   bool is_released = false;  // Home has its offset again.
   bool is_sought = false;    // Its bytes have been looked for on this node.
+  bool is_paged = false;     // It has been mapped without the store, and threads must agree on that.
   u64 offset = 0;
   std::shared_ptr<const Listing> listing;  // A directory is read from this, from byte `listed` on.
   size_t listed = 0;

@@ -57,6 +57,12 @@ Expected<Snapshot> GuestSource::freeze() {
   } else if (guest_.signals->job_control().is_stopped_at_home()) {
     image = failure(kStopped);
   }
+  // What was mapped after the offer loses its pin before it is read.
+  const auto is_paged_and_late = [&](const image::Pin& pin) {
+    return offered_ && static_cast<size_t>(pin.file) >= offered_->files().size() && guest_.files.is_paged(pin.file);
+  };
+  if (image && std::ranges::any_of(image->pins, is_paged_and_late))
+    image = failure(ErrorCode::busy, "busy: it has just mapped a file, try again");
   if (!image) {
     if (frozen)
       resume();

@@ -11,6 +11,7 @@
 #include "lib/base/patience.h"
 #include "lib/link/keepalive.h"
 #include "lib/wire/versions.h"
+#include "lib/wire/pins.h"
 
 namespace omig::host {
 
@@ -218,8 +219,11 @@ std::optional<Heard> hear(SealedLink& ear) {
     static_assert(sizeof(siginfo_t) == sizeof directed.info);
     memcpy(&heard.signals.emplace_back(), directed.info, sizeof directed.info);
     heard.slot = directed.slot;
-  } else if (wire::Reply reply; frame.type == wire::Type::reply && frame.bytes == sizeof reply) {
+  } else if (wire::Reply reply; frame.type == wire::Type::reply && frame.bytes >= sizeof reply &&
+                                frame.bytes <= sizeof reply + wire::kMostPinBytes) {
+    heard.bytes.resize(frame.bytes - sizeof reply);
     if (!ear.receive(&reply, sizeof reply)) return std::nullopt;
+    if (!heard.bytes.empty() && !ear.receive(heard.bytes.data(), heard.bytes.size())) return std::nullopt;
     heard.ret = reply.ret;
   } else {
     return std::nullopt;

@@ -99,6 +99,7 @@ struct Heard {
   std::vector<siginfo_t> signals;  // all that came together, or the directed one
   u32 slot = 0;                    // of the thread that it is directed to
   i64 ret = 0;                     // of a reply
+  std::vector<u8> bytes;           // These are a reply's output.
 };
 // Waits for it. Nothing: the link is at its end, or that was not an ear's frame.
 std::optional<Heard> hear(SealedLink& ear);

@@ -16,6 +16,7 @@ namespace omig::host {
 class Adaptation;
 class Guest;
 class NameCache;
+class PagedFiles;
 class ProcessTable;
 
 // The way in which other parts have a guest taken home.
@@ -53,6 +54,7 @@ struct VisitContext {
   Tracer& tracer;
   ProcessTable& processes;
   Recaller& recaller;
+  PagedFiles* paged_files = nullptr;
   NameCache* names = nullptr;  // It is null if caching is off at either node.
 };
 

@@ -32,6 +32,8 @@ bool become(uid_t id) {
 
 }  // namespace
 
+uid_t uid_of_host() { return kFirstHostUid + static_cast<uid_t>(getpid()); }
+
 Expected<> drop_root_into(const std::string& store) {
   if (chdir(store.c_str()) != 0)
     return failure(ErrorCode::not_now, fmt::format("cannot enter {}: {}", store, error_text()));
@@ -42,9 +44,7 @@ Expected<> drop_root_into(const std::string& store) {
   if (geteuid() != 0) return {};
   const rlimit ordinary{20, 20};  // A guest that is reniced at home may go back to nice 0 and no further.
   setrlimit(RLIMIT_NICE, &ordinary);
-  if (setgroups(0, nullptr) == 0 &&
-      (become(kFirstHostUid + static_cast<uid_t>(getpid())) || (errno == EINVAL && become(kNobody))))
-    return {};
+  if (setgroups(0, nullptr) == 0 && (become(uid_of_host()) || (errno == EINVAL && become(kNobody)))) return {};
   return failure(ErrorCode::unfit, fmt::format("cannot drop root: {}", std::strerror(errno)));
 }
 

@@ -34,8 +34,16 @@ bool SignalLink::update_home(wire::Type type, std::span<const u8> body) {
   return left_ != kAll && !held_for_move_ && tell(type, body);
 }
 
-void SignalLink::on_answer(u64 seq) {
+void SignalLink::read_pin(const wire::PageRun& run, PinRead done) {
   const std::lock_guard lock(mutex_);
+  if (closed_ || run.bytes > wire::kMostPinBytes || !send_frame(link_, wire::kReadPin, ++seq_, &run, sizeof run))
+    return done({});
+  pin_reads_[seq_] = std::move(done);
+}
+
+void SignalLink::on_answer(u64 seq, std::vector<u8> bytes) {
+  const std::lock_guard lock(mutex_);
+  if (auto read = pin_reads_.extract(seq)) read.mapped()(std::move(bytes));
   answered_seq_ = std::max(answered_seq_, seq);
   answered_.notify_all();
 }
@@ -43,6 +51,7 @@ void SignalLink::on_answer(u64 seq) {
 void SignalLink::on_closed() {
   const std::lock_guard lock(mutex_);
   closed_ = true;
+  for (const auto& [seq, done] : std::exchange(pin_reads_, {})) done({});
   answered_.notify_all();
 }
 

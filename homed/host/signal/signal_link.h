@@ -6,15 +6,18 @@
 #include <atomic>
 #include <condition_variable>
 #include <functional>
+#include <map>
 #include <mutex>
 
 #include "lib/link/sealed.h"
+#include "lib/wire/pages.h"
 
 namespace omig::host {
 
 class SignalLink {
  public:
   static constexpr u64 kAll = ~0ULL;
+  using PinRead = std::function<void(std::vector<u8> bytes)>;
 
   // `signalfds` are the signals that a signalfd at home reads. `is_ending` ends waits for the deputy's answer.
   SignalLink(SealedLink link, u64 signalfds, std::function<bool()> is_ending)
@@ -28,7 +31,9 @@ class SignalLink {
   void take_directed(const wire::TakeDirected& order);
   // Sends a frame of wire::kAbleToUpdate. Returns false during a move or an exec, which it could overtake.
   bool update_home(wire::Type type, std::span<const u8> body);
-  void on_answer(u64 seq);
+  // `done` is called once, on any thread. It gets no bytes if the deputy cannot read them or is gone.
+  void read_pin(const wire::PageRun& run, PinRead done);
+  void on_answer(u64 seq, std::vector<u8> bytes);
   void on_closed();
   bool is_closed() const { return closed_; }
 
@@ -62,6 +67,7 @@ class SignalLink {
   u64 signalfds_;
   u64 left_;  // The deputy was last told to leave these.
   bool held_for_move_ = false;
+  std::map<u64, PinRead> pin_reads_;
 };
 
 }  // namespace omig::host

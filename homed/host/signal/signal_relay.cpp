@@ -101,7 +101,7 @@ void SignalRelay::take(const Heard& heard) {
   constexpr size_t kAcknowledgeAfter = 32;  // The deputy keeps the signals that it has sent until then.
   if (heard.type == wire::Type::reply) {
     job_control_.on_answer(heard.seq, heard.ret);
-    return link_.on_answer(heard.seq);
+    return link_.on_answer(heard.seq, heard.bytes);
   }
   guest_.protection.note_effect();
   guest_.cache.news().note();

@@ -138,7 +138,8 @@ bool ForwardedCall::reply_is_plain_and_here() {
   return head.frame.type == wire::Type::reply && head.frame.seq == seq_ &&
          head.frame.bytes == sizeof reply + reply.out_bytes && here.size() >= sizeof head + reply.out_bytes &&
          (reply.flags & ~wire::kReplyPastImage) == 0 && reply.ret != -EIO && !thread_.call.view().aborting &&
-         request_.guest().signals->has_queued(reply.signals) && !request_.guest().freezing;
+         request_.guest().signals->has_queued(reply.signals) && !request_.guest().freezing &&
+         !request_.guest().files.is_paging();
 }
 
 // Waits until a file's own time-out is over, and has the call given up then.

@@ -7,7 +7,10 @@
 #include <sys/syscall.h>
 #include <sys/sysinfo.h>
 
+#include "homed/host/files/content_fetch.h"
+#include "homed/host/files/paged_files.h"
 #include "homed/host/memory/advice.h"
+#include "homed/host/process/home_room.h"
 #include "homed/host/syscall/cached_calls.h"
 #include "homed/host/syscall/handlers.h"
 
@@ -15,6 +18,12 @@ namespace omig::host::handlers {
 namespace {
 
 constexpr u64 kMapDroppable = 8;  // Linux 6.11 has this type for the C library's random numbers.
+
+// Nobody hears of mremap, which makes a mapping longer, so a little more of the file is within reach. Behind that a
+// fault is better than zeros that are not the file's.
+constexpr u64 kMore = 2 * PagedFiles::kReadAhead;
+// Up to this size a copy is cheaper than a round trip for each fault.
+constexpr u64 kMostUnpaged = 512U << 10;
 
 struct Mapping {
   explicit Mapping(const Request& request)
@@ -115,27 +124,87 @@ void pin_file(const Request& request, const Mapping& mapping, const struct stat&
   files.add_pin({*at, bytes, mapping.offset}, file, id);
 }
 
-// The file's bytes are fetched into a memfd that takes the descriptor's place for the moment of the call, so that the
-// guest's own kernel maps it with all its flags (KERNEL.md 1, ADDFD).
-Verdict map_file(Request& request, const Mapping& mapping, u64* fetched) {
-  // Nobody hears of mremap, which makes a mapping longer, so a little more is fetched. Behind that the copy ends, for a
-  // fault is better than zeros that are not the file's.
-  constexpr u64 kMore = 256U << 10;
+// The pages of a paged file are read from its pin, so that also covers what the kernel reads around them.
+bool pin_paged_file(const Request& request, const Mapping& mapping, const struct stat& home_file,
+                    const std::shared_ptr<const Fd>& paged) {
+  GuestFiles& files = request.guest().files;
+  const u64 from = mapping.offset - std::min(mapping.offset, kMore);
+  const u64 bytes = mapping.offset - from + page_up(mapping.length) + kMore;
+  struct stat status {};
+  const std::optional<u64> at =
+      mapping.length <= kPinsBytes && fstat(paged->get(), &status) == 0 ? files.reserve_pin(bytes) : std::nullopt;
+  if (!at) return false;
+  const FileId id{status.st_dev, status.st_ino};
+  request.thread.mapped_copy = paged;
+  request.guest().held_files.note_mapping(id, paged);
+  const image::File file{request.home.path_of(mapping.fd), static_cast<u64>(home_file.st_size)};
+  if (request.home.call(SYS_mmap, {*at, bytes, PROT_READ, mapping.type() | MAP_FIXED_NOREPLACE, mapping.fd, from}) !=
+      static_cast<long>(*at))
+    return false;
+  files.add_pin({*at, bytes, from}, file, id, true);
+  return true;
+}
+
+// A checkpoint at home changes the mappings there while the guest runs.
+bool can_page(const Guest& guest) {
+  return guest.context.paged_files != nullptr && guest.deputy.can(wire::kAbleToReadPins) &&
+         protection_interval(guest).count() == 0;
+}
+
+Fd open_paged(const Request& request, HomeFd fd, const struct stat& status) {
+  const std::shared_ptr<OpenFile> file = request.guest().cache.descriptors.find(fd);
+  const bool is_settled =
+      file && file->description.is_settled() && file->description.stat().st_ctim.tv_sec == status.st_ctim.tv_sec;
+  return request.guest().context.paged_files->open(status, is_settled);
+}
+
+// Fetches the mapped bytes into a memfd. Returns nothing if the call can then run here.
+std::optional<Verdict> copy_file(Request& request, const Mapping& mapping, const struct stat& status,
+                                 const std::shared_ptr<const Fd>& copy, u64* fetched) {
   constexpr u64 kMost = 64U << 20;  // The copy takes the host's memory, and fetching it cannot be interrupted.
+  const u64 end = std::min(static_cast<u64>(status.st_size), mapping.offset + page_up(mapping.length) + kMore);
+  if (end > mapping.offset && end - mapping.offset > kMost) return Verdict::go_home("it maps a large file");
+  const long error = request.guest().files.grow_copy(copy->get(), end)
+                         ? fill_copy(request.home, mapping.fd, copy->get(), mapping.offset, end)
+                         : -ENOMEM;
+  if (error == -EBADF) return Verdict::answer(-EACCES);  // It is open for writing only.
+  if (error != 0) return Verdict::go_home("it cannot map a file there");
+  pin_file(request, mapping, status, copy);
+  *fetched = end - std::min(end, mapping.offset);
+  return std::nullopt;
+}
+
+// A paged file or a copy takes the descriptor's place for the moment of the call, so that the guest's own kernel maps
+// it with all its flags (KERNEL.md 1, ADDFD).
+Verdict map_file(Request& request, const Mapping& mapping, u64* fetched) {
+  Guest& guest = request.guest();
   struct stat status {};
   if (const long error = request.home.stat(mapping.fd, &status); error < 0) return Verdict::answer(error);
   if (!can_be_copied(request.home, mapping, status)) return Verdict::go_home("it needs a shared or device mapping");
-  const u64 end = std::min(static_cast<u64>(status.st_size), mapping.offset + page_up(mapping.length) + kMore);
-  if (end > mapping.offset && end - mapping.offset > kMost) return Verdict::go_home("it maps a large file");
-  const std::shared_ptr<const Fd> copy = request.guest().files.copy_to_map(mapping.fd, status, end);
-  const long error = copy ? fill_copy(request.home, mapping.fd, copy->get(), mapping.offset, end) : -ENOMEM;
-  if (error == -EBADF) return Verdict::answer(-EACCES);  // It is open for writing only.
-  if (error != 0) return Verdict::go_home("it cannot map a file there");
+  const bool is_large = can_page(guest) && static_cast<u64>(status.st_size) > kMostUnpaged;
+  const std::shared_ptr<const Fd> copy =
+      guest.files.copy_to_map(mapping.fd, status, is_large ? open_paged(request, mapping.fd, status) : Fd());
+  if (guest.context.paged_files != nullptr && guest.context.paged_files->contains(copy->get())) {
+    if (!is_large || !pin_paged_file(request, mapping, status, copy))
+      return Verdict::go_home("it cannot map a file there");
+    *fetched = kMostUnpaged;
+  } else if (std::optional<Verdict> refusal = copy_file(request, mapping, status, copy, fetched)) {
+    return *refusal;
+  }
   ++host_counters.cache_misses;
-  pin_file(request, mapping, status, copy);
-  *fetched = end - std::min(end, mapping.offset);
-  if (!is_read_only(request, mapping.fd)) request.guest().held_files.note_urgent();
+  if (!is_read_only(request, mapping.fd)) guest.held_files.note_urgent();
   return {.kind = Verdict::Kind::run_here, .value = mapping.fd.value, .descriptor = copy};
+}
+
+// Most of a library is used again and again. Of other large files perhaps little is, so only those are stored that need
+// not travel. The dynamic loader marks its first mapping of a library.
+bool is_better_paged(const Request& request, const Mapping& mapping, OpenFile& file) {
+  constexpr u64 kMostToCompare = 256U << 20;
+  if (!can_page(request.guest()) || !request.guest().context.paged_files->is_usable()) return false;
+  if (file.size() <= NameContent::kMostSmall || mapping.has(MAP_DENYWRITE) || file.content_at_hand()) return false;
+  if (file.size() <= kMostToCompare && may_have_own_copy(file.path, file.size()))
+    cached::seek_on_this_node(request, file);
+  return !file.content_at_hand();
 }
 
 // A settled file is mapped from the store, so that its pages are read only when they are touched, and are shared.
@@ -144,6 +213,8 @@ std::optional<Verdict> map_stored_file(Request& request, const Mapping& mapping)
   if (!file || file->is_directory()) return std::nullopt;
   const std::lock_guard lock(file->mutex);
   file->fd = mapping.fd;
+  file->is_paged = file->is_paged || is_better_paged(request, mapping, *file);
+  if (file->is_paged) return std::nullopt;
   if (!file->is_released) cached::seek_on_this_node(request, *file);
   const std::shared_ptr<const Fd> copy = file->is_released ? nullptr : file->stored_content(request.home);
   struct statfs store {};
@@ -165,7 +236,7 @@ Verdict mmap(Request& request) {
   u64 fetched = 0;
   std::optional<Verdict> stored = map_stored_file(request, mapping);
   Verdict verdict = stored ? std::move(*stored) : map_file(request, mapping, &fetched);
-  // A copy costs its whole length, however little of it is touched.
+  // Each mapping costs several round trips, and a copy its whole length.
   if (verdict.kind == Verdict::Kind::run_here &&
       request.guest().held_files.count_fetch(fetched, SteadyClock::now() - began))
     return Verdict::go_home("it maps and unmaps files faster than they can be fetched");

@@ -81,6 +81,8 @@ void SyscallServer::begin(const seccomp_notif& notification) {
 
 void SyscallServer::decide(const CallPtr& call) {
   if (call->request.may_block) call->thread->call.begin();
+  if (!call->request.may_block && call->thread->guest->files.is_paging())
+    return on_worker(call, &SyscallServer::decide);
   Verdict verdict = call->memory.review(dispatch(call->request));
   if (verdict.kind == Verdict::Kind::needs_worker) return on_worker(call, &SyscallServer::decide);
   const CutCall cut = std::exchange(call->thread->restart.cut, {});

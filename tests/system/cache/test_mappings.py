@@ -1,0 +1,78 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Large files that are mapped away from home are read page by page, and nobody can tell."""
+import os
+import random
+import signal
+import unittest
+from pathlib import Path
+
+from workers import Case
+
+MIB = 1 << 20
+MAP = "f = open('big', 'rb'); m = mmap.mmap(f.fileno(), 0, mmap.MAP_PRIVATE, 3); f.close()"
+
+
+@unittest.skipUnless(os.access("/dev/fuse", os.R_OK | os.W_OK), "this machine has no FUSE")
+class Paging(Case):
+    def setUp(self):
+        super().setUp()
+        Path("big").write_bytes(random.Random(1).randbytes(6 * MIB + 100))
+
+    def test_only_what_is_touched_travels(self):
+        with open("big", "r+b") as f:
+            f.seek(4 << 30)
+            f.write(b"the end")
+        self.once(MAP)
+        before = self.away.counts()["calls"]
+        self.once("m[5], m[3 << 20], m[2 << 30], m[-7:]")
+        self.assertIn(self.away.counts()["calls"] - before, range(4, 20))
+        self.stays_away()
+
+    def test_system_calls_touch_it_first(self):
+        self.once(MAP, "v = memoryview(m); r, w = os.pipe(); os.write(w, v[1 << 20:][:9000]); os.read(r, 9000)",
+                  "os.write(w, b'x' * 10); os.readv(r, [v[2 << 20:][:10]])", "m[(2 << 20) - 5:(2 << 20) + 15]",
+                  "ctypes.CDLL(None).getrandom(ctypes.byref(ctypes.c_char.from_buffer(m, 4 << 20)), 8, 0)")
+        self.stays_away()
+
+    def test_it_outlives_its_name_and_moves(self):
+        self.once(MAP, "import hashlib; m[100:104] = b'mine'")
+        os.unlink("big")
+        self.once("m[3 << 20]")
+        for node in ("node3", "home"):
+            self.away.move(node)
+            self.once("hashlib.sha256(m).hexdigest()")
+
+    def test_untouched_pages_are_the_files_after_the_return(self):
+        self.once(MAP, "m[0] = 1")
+        self.away.move("home")
+        with open("big", "r+b") as f:
+            f.seek(5 * MIB)
+            f.write(b"later")
+        self.assertEqual(self.once("m[0], m[5 << 20:][:5]"), ["(1, b'later')"])
+
+    def test_a_child_reads_what_its_parent_has_unmapped(self):
+        self.once(MAP, "r, w = os.pipe(); child = os.fork()\nif not child: os.read(r, 1); os._exit(m[5 << 20])",
+                  "m.close(); os.system('true'); os.write(w, b'x')", "os.waitpid(child, 0)[1]")
+        self.stays_away()
+
+    def test_a_new_mapping_shows_what_was_written(self):
+        self.once(MAP, "m[4 << 20:][:3]")
+        with open("big", "r+b") as f:
+            f.seek(4 * MIB)
+            f.write(b"new")
+            f.seek(8 * MIB)
+            f.write(b"longer")
+        self.assertEqual(self.once(MAP, "m[4 << 20:][:3], m[-6:]")[1], "(b'new', b'longer')")
+        self.stays_away()
+
+    def test_a_truncated_file_raises_sigbus(self):
+        self.once(MAP)
+        os.truncate("big", 3 * MIB)
+        self.once("m[(3 << 20) - 1]")
+        for worker in (self.native, self.away):
+            worker.send("resource.setrlimit(resource.RLIMIT_CORE, (0, 0))", "m[3 << 20]")
+            self.assertEqual(worker.process.wait(), -signal.SIGBUS)
+
+
+if __name__ == "__main__":
+    unittest.main()
