@@ -17,7 +17,8 @@ ENGINE_BASE = 0x480000000000
 ENGINE_HEAD_MARK = 0x656847494D4F  # the version is above it
 LIBRARY_BYTES = 256 * 1024
 EXPORTED = {'clock', 'clock_gettime', 'getrusage', 'times', 'wait3', 'wait4', '__asan_default_options', 'chroot',
-            'execl', 'execle', 'execlp', 'execv', 'execve', 'execvp', 'execvpe', 'fexecve', 'posix_spawn', 'posix_spawnp'}
+            'execl', 'execle', 'execlp', 'execv', 'execve', 'execvp', 'execvpe', 'fexecve', 'posix_spawn', 'posix_spawnp',
+            'process_vm_readv', 'process_vm_writev'}
 WEAK = {'dlsym', '__environ', '__errno_location', '__register_atfork', 'dlvsym', '__msan_init', '__tsan_init'}
 
 

@@ -11,6 +11,11 @@ struct LedgerPath {
 };
 // STATE/usage/PID of the calling process. False: it has none.
 bool find_own_ledger(LedgerPath* path);
+struct SocketPath {
+  char text[128];
+};
+// Gives homed's control socket, or returns false if the process has none.
+bool find_control_socket(SocketPath* path);
 void find_functions_behind();  // by the constructor
 // The constructor calls this for the functions that start programs (exec.cpp).
 void prepare_for_exec(char** environment);

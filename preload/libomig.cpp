@@ -3,7 +3,8 @@
 //
 // Its constructor puts the engine at its address and tells homed that the program exists. Nothing else: no thread, no
 // descriptor, no signal handler, no errno; no symbol that could take the place of the program's own but for the
-// functions of CPU time (cpu_time.cpp), those that start programs (exec.cpp) and AddressSanitizer's default options,
+// functions of CPU time (cpu_time.cpp), those that start programs (exec.cpp), those that reach into another process
+// (peer_memory.cpp) and AddressSanitizer's default options,
 // and no writable memory but for what those have to remember. The engine's pages
 // are moved out of this library's own mapping by one mremap: they stay file-backed and shared by all processes, and
 // cost no descriptor and no copy. A program whose address space is taken there stays at home.
@@ -210,6 +211,15 @@ void start(int, char**, char** passed) {
 [[gnu::section(".init_array"), gnu::used]] void (*const at_start)(int, char**, char**) = start;
 
 }  // namespace
+
+bool find_control_socket(SocketPath* path) {
+  Path full;
+  full.append(state_directory_at_start);
+  full.append("/homed.sock");
+  if (state_directory_at_start[0] == 0 || !full.good()) return false;
+  for (u64 i = 0; i <= full.bytes; ++i) path->text[i] = full.text[i];
+  return true;
+}
 
 bool find_own_ledger(LedgerPath* path) {
   if (state_directory_at_start[0] == 0) return false;

@@ -41,7 +41,7 @@ engine_checked = custom_target('engine-checked', input: engine, output: 'engine.
 engine_blob = custom_target('engine-blob', input: ['engine_blob.S', engine, engine_checked], output: 'engine_blob.o',
   command: cpp.cmd_array() + ['-c', '-DOMIG_ENGINE_IMAGE="@INPUT1@"', '-o', '@OUTPUT@', '@INPUT0@'])
 
-libomig = shared_library('omig', 'libomig.cpp', 'start.cpp', 'cpu_time.cpp', 'exec.cpp', engine_blob,
+libomig = shared_library('omig', 'libomig.cpp', 'start.cpp', 'cpu_time.cpp', 'exec.cpp', 'peer_memory.cpp', engine_blob,
   include_directories: root_inc,
   cpp_args: engine_flags + ['-fPIC'],
   link_args: ['-nostdlib', '-Wl,-z,defs', '-Wl,-z,noseparate-code', '-Wl,--build-id=none', '-Wl,-z,max-page-size=4096', '-Wl,-z,noexecstack',

@@ -91,10 +91,34 @@ void say_why_not(const char* answer) {
   sys(__NR_write, 2, addr(line.bytes), line.length);
 }
 
+// Replaces the message with homed's answer, which is empty if there is none.
+void ask_homed(const char* socket_path, u64 limit_s, Text* message) {
+  constexpr u64 kNoSignal = 0x4000;
+  long got = connect_to(socket_path, limit_s);
+  if (!failed(got)) {
+    const auto socket = static_cast<u64>(got);
+    got = sys(__NR_sendto, socket, addr(message->bytes), message->length, kNoSignal, 0, 0);
+    if (!failed(got)) got = sys(__NR_read, socket, addr(message->bytes), Text::kRoom - 1);
+    sys(__NR_close, socket);
+  }
+  message->bytes[got > 0 ? got : 0] = 0;
+}
+
 }  // namespace
 
+bool bring_home(u64 pid, const char* socket_path) {
+  constexpr u64 kLimitS = 15;
+  Text message;
+  message.append(R"({"op":"migrate","to":"home","pid":)");
+  u64 unit = 1;
+  while (pid / unit >= 10) unit *= 10;
+  for (; unit != 0; unit /= 10) message.append(static_cast<char>('0' + pid / unit % 10));
+  message.append("}\n");
+  ask_homed(socket_path, kLimitS, &message);
+  return after_first(message.bytes, R"("ok":true)") != nullptr;
+}
+
 void await_placement(const char* job, const char* start, const char* socket_path) {
-  constexpr u64 kNoSignal = 0x4000;
   const char* node = node_chosen_for_us(start);
   const bool is_sent = node != nullptr || (job != nullptr && after(job, "lock,node=") != nullptr);
   if (!is_sent && !is_known_program(socket_path)) return;
@@ -103,13 +127,7 @@ void await_placement(const char* job, const char* start, const char* socket_path
   for (; node != nullptr && *node >= ' ' && *node != '"' && *node != '\\' && message.length < 128; ++node)
     message.append(*node);
   message.append("\"}\n");
-  const long fd = connect_to(socket_path, is_sent ? 15 : 1);
-  if (failed(fd)) return;
-  const auto socket = static_cast<u64>(fd);
-  long got = sys(__NR_sendto, socket, addr(message.bytes), message.length, kNoSignal, 0, 0);
-  if (!failed(got)) got = sys(__NR_read, socket, addr(message.bytes), Text::kRoom - 1);
-  sys(__NR_close, socket);
-  message.bytes[got > 0 ? got : 0] = 0;
+  ask_homed(socket_path, is_sent ? 15 : 1, &message);
   say_why_not(message.bytes);
 }
 

@@ -125,6 +125,8 @@ host_sources = files(
   'files/fuse_mount.cpp',
   'files/paged_files.cpp',
   'files/pin_reads.cpp',
+  'shared/copy_checks.cpp',
+  'shared/jvm_counters.cpp',
 )
 host_needs = [cluster_dep, syscalls_dep, image_dep, link_dep, ring_dep, workers_dep, reasons_dep, fmt_dep, json_dep, crypto_dep,
   seccomp_dep, thread_dep, lz4_dep, zydis_dep]

@@ -8,6 +8,7 @@
 #include "homed/host/migrate/home_destination.h"
 #include "homed/host/platform/traps.h"
 #include "homed/host/process/home_room.h"
+#include "homed/host/shared/copy_checks.h"
 #include "homed/host/shared/robust_words.h"
 #include "homed/host/shared/shared_calls.h"
 #include "homed/host/signal/local_waits.h"
@@ -70,7 +71,8 @@ void Visit::adopt(Arrived arrived) {
   attach_signal_link(*guest, std::move(arrived.ear), arrived.links.front().thread.able, image.header.ear_excluded);
   guest->files.adopt(image, arrived.file_ids, std::move(arrived.segments));
   guest->remote.adopt(image);
-  guest->shared_copies.adopt(image);
+  guest->shared_copies.adopt(image, seconds_at_home(*guest));
+  guest->jvm_counters.adopt(*guest, image);
   HomeMemory& home = guest->home_memory;
   home.vmas = image.home_vmas;
   home.writes.userfaultfd = std::move(arrived.write_tracker);
@@ -129,10 +131,13 @@ void Visit::serve() {
     first->signals->link().announce_signalfds();  // Its former host has had all signals held at home.
     protector_.protect(*first, false);
   }
+  const std::optional<std::string> outdated = check_copies(*first->threads().front());
   serving_ = true;
   door_.expect_births();
   context_.executor.loop().serve({shared_from_this(), &*server_});
-  for (const auto& thread : first->threads()) resume_with_rest_of_wait(*thread);
+  for (const auto& thread : first->threads())
+    outdated ? execute_at_home(*thread, *outdated) : resume_with_rest_of_wait(*thread);
+  watch_copies(first, migrator_);
   first->signals->request_scan();
   first.reset();
   while (!processes_.empty()) tracer_.pump();
@@ -196,6 +201,7 @@ void Visit::on_tick() {
     guest->timers.on_tick();
     guest->signals->scan();
     guest->home_watch.on_tick();
+    watch_copies(guest, migrator_);
   }
 }
 

@@ -13,10 +13,12 @@ namespace omig {
 // Returns true if `path` is where the JVM with this pid keeps its performance counters.
 bool is_jvm_counters(pid_t pid, std::string_view path);
 
-// Packages replace their files, and do not write to them. So a read-only shared mapping of one is as good as a copy.
+// Packages replace their files, and do not write to them. So a copy of one is checked only now and then.
 bool is_installed_file(std::string_view path);
-// A file that has been written within the last minute may well be written again.
-bool has_just_changed(const struct stat& status);
+// A file that has changed within the last minute may have dirty pages, and a store to one of those changes no time.
+bool has_just_changed(const struct stat& status, time_t now_s);
+// Shortens a path for a reason, for which the anchor has 95 characters. Its end says most.
+std::string end_of_path(const std::string& path);
 
 // Says why one of these mappings keeps `pid` at home whoever else uses it: it can write to a file that has a name.
 std::optional<std::string> why_named_file(pid_t pid, const std::vector<SharedMapping>& mappings);

@@ -18,26 +18,25 @@ namespace omig {
 namespace {
 
 enum class Treatment {
-  installed,  // It is copied.
-  settled,    // It is copied, unless the process talks to others through memory, as a database's reader does.
-  own,        // It is a segment if nobody else uses it.
-  findable,   // It is the same, but others may come by at any time and find the outdated bytes.
+  copy,      // The guest goes home when the file changes.
+  own,       // It is a segment if nobody else uses it.
+  findable,  // It is the same, but others may come by at any time and find the outdated bytes.
   remote,
 };
 
-bool may_be_written_soon(pid_t pid, const SharedMapping& mapping) {
+// The host must be able to ask for the file by its name.
+bool is_settled(pid_t pid, const SharedMapping& mapping) {
   struct stat status {};
   if (stat((proc_file(pid, "root") + mapping.path).c_str(), &status) != 0) return false;
   const FileIdentity file{status.st_dev, status.st_ino, name_of_file(mapping.path), true};
-  return has_just_changed(status) || !descriptors_of(pid, {file}).empty();
+  return !has_just_changed(status, time(nullptr)) && descriptors_of(pid, {file}).empty();
 }
 
 // `view` is writable if any view of its file is.
 Treatment treatment_of(pid_t pid, const SharedMapping& view, const MemoryFiles& memory) {
   if (!view.writable) {
     if (memory.contains(view.path, view.device)) return Treatment::remote;
-    if (is_installed_file(view.path)) return Treatment::installed;
-    return may_be_written_soon(pid, view) ? Treatment::remote : Treatment::settled;
+    return is_installed_file(view.path) || is_settled(pid, view) ? Treatment::copy : Treatment::remote;
   }
   // Python unlinks its semaphores at once. They are there to be shared, so nobody is searched for.
   if (view.path.starts_with("/dev/shm/sem.") || why_named_file(pid, {view})) return Treatment::remote;
@@ -59,11 +58,8 @@ Expected<std::map<FileKey, Treatment>> treatments_of(pid_t pid, const std::vecto
   for (SharedMapping view : mappings) {
     if (treatments.contains(key_of(view))) continue;
     view.writable = written.contains({view.device, view.inode});
-    Treatment treatment = treatment_of(pid, view, memory);
-    if (treatment != Treatment::installed && !segment_of(pid, view)) {
-      if (treatment != Treatment::settled) return failure(described(view));
-      treatment = Treatment::installed;
-    }
+    const Treatment treatment = treatment_of(pid, view, memory);
+    if (treatment != Treatment::copy && !segment_of(pid, view)) return failure(described(view));
     treatments[key_of(view)] = treatment;
   }
   return treatments;
@@ -73,13 +69,18 @@ Expected<std::map<FileKey, Treatment>> treatments_of(pid_t pid, const std::vecto
 
 bool is_installed_file(std::string_view path) {
   constexpr std::array<std::string_view, 6> kFolders{"/usr/", "/lib/",       "/lib64/",
-                                                     "/etc/", "/var/cache/", "/nix/store/"};
+                                                     "/etc/", "/nix/store/", "/var/cache/fontconfig/"};
   return std::ranges::any_of(kFolders, [&](std::string_view folder) { return path.starts_with(folder); });
 }
 
-bool has_just_changed(const struct stat& status) {
+bool has_just_changed(const struct stat& status, time_t now_s) {
   constexpr time_t kSettledAfterS = 60;
-  return time(nullptr) - status.st_mtime < kSettledAfterS;
+  return now_s - status.st_ctime < kSettledAfterS;
+}
+
+std::string end_of_path(const std::string& path) {
+  constexpr size_t kMostBytes = 50;
+  return path.size() > kMostBytes ? "..." + path.substr(path.size() - kMostBytes + 3) : path;
 }
 
 // A process without an engine is given this release's.
@@ -95,7 +96,7 @@ Expected<std::vector<SharedMapping>> choose_remote_mappings(pid_t pid, std::vect
   const auto treatments = treatments_of(pid, mappings);
   if (!treatments) return failure(treatments.error());
   const auto treatment = [&](const SharedMapping& mapping) { return treatments->at(key_of(mapping)); };
-  bool has_remote = std::ranges::count(mappings, Treatment::remote, treatment) != 0;
+  const bool has_remote = std::ranges::count(mappings, Treatment::remote, treatment) != 0;
   const auto may_travel = [&](const SharedMapping& mapping) {
     return treatment(mapping) == Treatment::own || (treatment(mapping) == Treatment::findable && !has_remote);
   };
@@ -107,10 +108,7 @@ Expected<std::vector<SharedMapping>> choose_remote_mappings(pid_t pid, std::vect
       return failure(ErrorCode::needs_root, "only root can see who shares its memory");
     are_shared = why_shared(pid, segments, query.may_look).has_value();
   }
-  has_remote = has_remote || are_shared;
-  std::erase_if(mappings, [&](const SharedMapping& mapping) {
-    return treatment(mapping) == Treatment::installed || (treatment(mapping) == Treatment::settled && !has_remote);
-  });
+  std::erase_if(mappings, [&](const SharedMapping& mapping) { return treatment(mapping) == Treatment::copy; });
   for (SharedMapping& mapping : mappings) mapping.remote = are_shared || !may_travel(mapping);
   return mappings;
 }

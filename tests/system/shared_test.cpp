@@ -23,7 +23,8 @@ TEST_P(SharedMemory, WorksAsNatively) {
 }
 
 INSTANTIATE_TEST_SUITE_P(All, SharedMemory,
-                         testing::Values("Instructions", "Mappings", "Locks", "Libraries", "Stress", "Databases"),
+                         testing::Values("Instructions", "Mappings", "Copies", "Locks", "Libraries", "Stress",
+                                         "Databases"),
                          [](const auto& each) { return std::string(each.param); });
 
 }  // namespace

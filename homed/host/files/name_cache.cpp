@@ -211,6 +211,7 @@ void NameCache::listen(const std::shared_ptr<Session>& session) {
 
 void NameCache::take(Session& session, const NameMessage& message) {
   constexpr size_t kBytesPerNode = 256;
+  ++messages_;
   NameMessage consent;
   for (const NameItem& item : message) {
     if (item.kind == Kind::content && consent.empty()) consent.push_back(item);

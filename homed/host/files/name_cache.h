@@ -60,6 +60,8 @@ class NameCache {
   Walk look_up(NameMember& member, const Lookup& lookup, bool may_block);
   // Waits for the server's `content` item for a file that a lookup has found.
   std::optional<NameItem> fetch(NameMember& member, const Walk& file, bool wants_bytes);
+  // This counts the server's messages, each of which may tell of a change at home.
+  u64 messages() const { return messages_; }
 
  private:
   using Clock = News::Clock;
@@ -76,6 +78,7 @@ class NameCache {
   void end_session(const Session& session, Clock::duration pause);
 
   WorkerPool& workers_;
+  std::atomic<u64> messages_ = 0;
   std::mutex mutex_;  // Protects the following fields, and all of a session but what it receives.
   std::condition_variable answered_;
   std::optional<Endpoint> home_;

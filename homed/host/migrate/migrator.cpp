@@ -7,6 +7,7 @@
 #include "homed/host/net/connection_pool.h"
 #include "homed/host/process/home_room.h"
 #include "homed/host/process/process_table.h"
+#include "homed/host/shared/copy_checks.h"
 #include "homed/host/signal/signal_relay.h"
 
 namespace omig::host {
@@ -19,6 +20,11 @@ Expected<MoveFigures> Migrator::go_home(Guest& guest, u64 may_grow_bytes, const 
 }
 
 Expected<MoveFigures> Migrator::go_on(Guest& guest, const MoveTarget& to, u64 may_grow_bytes) {
+  // The next host could not tell an old change from none.
+  if (const std::optional<std::string> outdated = check_copies(guest)) {
+    recall(guest.shared_from_this(), *outdated);
+    return failure(ErrorCode::busy, "busy: it is going home by itself, try again");
+  }
   const std::lock_guard lock(guest.moving);
   if (guest.is_ending()) return guest_ended();
   const auto move_to = [&](const MoveTarget& target) {
@@ -47,6 +53,17 @@ Expected<> Migrator::renew_image(Guest& guest) {
   guest.protection.image_bytes = sent.bytes;
   guest.protection.image_us = static_cast<u64>((SteadyClock::now() - started_at) / std::chrono::microseconds(1));
   return renewed;
+}
+
+// If the guest cannot be frozen now, a later check finds the change.
+std::optional<std::string> Migrator::check_copies(Guest& guest) {
+  std::optional<std::string> reason;
+  if (!guest.shared_copies.has_data()) return reason;
+  const std::lock_guard lock(guest.moving);
+  if (guest.is_ending() || guest.is_leaving()) return reason;
+  GuestSource source(guest, engine_, freezes_, 0);
+  source.while_frozen([&] { reason = host::check_copies(*source.threads().front()); });
+  return reason;
 }
 
 void Migrator::recall_for_call(std::shared_ptr<Guest> guest, std::string reason, std::function<void()> freeze_begun) {

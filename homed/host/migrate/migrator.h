@@ -27,6 +27,8 @@ class Migrator final : public Recaller {
   Expected<MoveFigures> go_on(Guest& guest, const MoveTarget& to, u64 may_grow_bytes);
   // Gives home a new image, and lets the guest go on here.
   Expected<> renew_image(Guest& guest);
+  // Returns the reason to go home if a file that the guest maps shared has changed (shared/copy_checks.h).
+  std::optional<std::string> check_copies(Guest& guest);
 
   void recall_for_call(std::shared_ptr<Guest> guest, std::string reason, std::function<void()> freeze_begun) override;
   void recall(std::shared_ptr<Guest> guest, std::string reason) override;

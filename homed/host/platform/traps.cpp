@@ -11,6 +11,7 @@
 #include "homed/host/platform/adaptation.h"
 #include "homed/host/process/guest.h"
 #include "homed/host/signal/local_waits.h"
+#include "homed/host/signal/stops.h"
 #include "lib/syscalls/filter.h"
 
 namespace omig::host {
@@ -79,12 +80,6 @@ void continue_with(GuestThread& thread, const user_regs_struct& regs) {
   set_registers(thread.tid, regs);
   thread.renew_freeze();
   thread.resume();
-}
-
-// The thread stays stopped. If the move fails, it meets the same instruction again.
-void execute_at_home(GuestThread& thread, std::string reason) {
-  thread.trace.frozen = true;
-  thread.guest->context.recaller.recall_for_call(thread.guest, std::move(reason), {});
 }
 
 bool wait_by_local_clock(GuestThread& thread, const ClockShift& shift, user_regs_struct regs) {

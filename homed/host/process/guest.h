@@ -11,6 +11,7 @@
 #include "homed/host/process/memory_use.h"
 #include "homed/host/process/page_link.h"
 #include "homed/host/process/visit_context.h"
+#include "homed/host/shared/jvm_counters.h"
 #include "homed/host/shared/remote_memory.h"
 #include "homed/host/shared/shared_copies.h"
 #include "homed/host/signal/guest_timers.h"
@@ -101,6 +102,7 @@ class Guest final : public DeputyLink::Owner, public std::enable_shared_from_thi
   HomeMemory home_memory;
   RemoteMemory remote;
   SharedCopies shared_copies;
+  JvmCounters jvm_counters;
   PageLink page_link;
   std::mutex moving;  // It is held for the whole of a move or a checkpoint.
   Protection protection;

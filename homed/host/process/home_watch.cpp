@@ -56,6 +56,7 @@ void HomeWatch::on_tick() {
     // Home's memory must stay as it is while it is a checkpoint.
     if (is_active && !guest_.freezing && protection_interval(guest_).count() == 0) {
       send_title();
+      guest_.jvm_counters.send_changes(guest_);
       if (guest_.held_files.may_have_unmapped()) guest_.held_files.release_in_background();
     }
     const std::chrono::nanoseconds took(clock_ns(CLOCK_THREAD_CPUTIME_ID) - began_ns);

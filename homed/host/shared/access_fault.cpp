@@ -6,9 +6,11 @@
 #include <cstring>
 
 #include "homed/host/process/process_table.h"
+#include "homed/host/shared/copy_checks.h"
 #include "homed/host/shared/home_access.h"
 #include "homed/host/shared/robust_words.h"
 #include "homed/host/shared/trampoline.h"
+#include "homed/host/signal/stops.h"
 
 namespace omig::host {
 namespace {
@@ -45,12 +47,6 @@ std::optional<Instruction> instruction_at(pid_t tid, const user_regs_struct& reg
   return decode_instruction(std::span(code).first(bytes), regs);
 }
 
-// The thread does not run here again, and executes the instruction at home.
-void send_home_from_fault(GuestThread& thread, std::string reason) {
-  thread.trace.frozen = true;
-  thread.guest->context.recaller.recall_for_call(thread.guest, std::move(reason), {});
-}
-
 // Serves one instruction, on a worker, while its thread waits in the stop. A freeze waits for that too. So the
 // instruction has either had all its effects, or none.
 class RemoteAccess {
@@ -63,10 +59,12 @@ class RemoteAccess {
     guest_.cache.flush();
     const char* const obstacle = follow_robust_words(*thread_) ? access() : kTooManyRobustWords;
     guest_.cache.news().note();
+    const std::optional<std::string> outdated = check_copies(*thread_);
     guest_.calls.count_wait(SteadyClock::now() - began_);
     std::optional<std::string> reason = guest_.remote.count_access(fault_address_, began_);
     if (const RemoteUse use = RemoteUse::too_often; reason)
       store_at_home(home_, kAnchorAddress + offsetof(Anchor, remote_use), bytes_of(use));
+    if (outdated) reason = outdated;
     if (obstacle != nullptr) reason = obstacle;
     on_tracer([&] { finish(obstacle == nullptr, reason); });
   }
@@ -84,7 +82,7 @@ class RemoteAccess {
   void finish(bool is_done, const std::optional<std::string>& reason_to_leave) {
     if (!is_done && x87_before_) ptrace(PTRACE_SETFPREGS, thread_->tid, 0, &*x87_before_);
     if (!set_registers(thread_->tid, is_done ? after_ : regs_) || guest_.is_ending()) return;
-    if (reason_to_leave) return send_home_from_fault(*thread_, *reason_to_leave);
+    if (reason_to_leave) return execute_at_home(*thread_, *reason_to_leave);
     thread_->renew_freeze();
     thread_->resume();
   }
@@ -203,7 +201,7 @@ bool take_access_fault(GuestThread& thread, const siginfo_t& info) {
   }
   std::optional<Instruction> instruction = instruction_at(thread.tid, regs);
   if (!instruction) {
-    send_home_from_fault(thread, kCannotServe);
+    execute_at_home(thread, kCannotServe);
     return true;
   }
   const auto access = std::make_shared<RemoteAccess>(thread.shared_from_this(), std::move(*instruction), regs,

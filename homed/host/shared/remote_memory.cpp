@@ -6,7 +6,14 @@
 #include <algorithm>
 #include <csignal>
 
+#include "homed/process/named_files.h"
+
 namespace omig::host {
+namespace {
+
+constexpr int kShareOfAccesses = 4;
+
+}  // namespace
 
 void RemoteMemory::adopt(const image::Image& image) {
   filter_ = SharingFilter(image.vmas);
@@ -77,24 +84,32 @@ void RemoteMemory::set_bus_action(const wire::KernelSigaction& action) {
 
 // A guest may spend a quarter of its time on accesses. The count keeps one stall of the network from sending it home.
 std::optional<std::string> RemoteMemory::count_access(u64 address, Clock::time_point began) {
-  constexpr int kShareOfTime = 4;
   constexpr std::chrono::milliseconds kMostExcess{150};
   constexpr u64 kLeastAccesses = 200;
   const std::lock_guard lock(mutex_);
   const Clock::time_point now = Clock::now();
-  burst_.excess -= (now - burst_.last) / kShareOfTime;
-  if (burst_.excess + (now - began) / kShareOfTime <= Clock::duration()) burst_ = {.since = began};
+  burst_.excess -= (now - burst_.last) / kShareOfAccesses;
+  if (burst_.excess + (now - began) / kShareOfAccesses <= Clock::duration()) burst_ = {.since = began};
   burst_.excess = std::min<Clock::duration>(burst_.excess + (now - began), 2 * kMostExcess);
   burst_.last = now;
+  since_yield_.waited += now - began;
+  ++since_yield_.accesses;
   if (++burst_.accesses < kLeastAccesses || burst_.excess < kMostExcess) return std::nullopt;
   const Burst ended = std::exchange(burst_, {});
   const auto view = std::ranges::upper_bound(views_, address, {}, &View::end);
-  // The anchor has room for 95 characters, and the end of a path says most.
-  constexpr size_t kMostPath = 50;
-  std::string path = view != views_.end() ? view->path : "";
-  if (path.size() > kMostPath) path = "..." + path.substr(path.size() - kMostPath + 3);
+  const std::string path = view != views_.end() ? end_of_path(view->path) : "";
   const double rate = static_cast<double>(ended.accesses) / std::chrono::duration<double>(now - ended.since).count();
   return fmt::format("it used shared memory {:.0f} times a second: {}", rate, path);
+}
+
+void RemoteMemory::note_yield() {
+  constexpr u64 kMostInOnePoll = 32;
+  const std::lock_guard lock(mutex_);
+  const auto poll = std::exchange(since_yield_, {});
+  if (poll.accesses > kMostInOnePoll) return;
+  // The guest has earned an allowance meanwhile, which is not for its other accesses.
+  burst_.excess -= poll.waited - poll.waited / kShareOfAccesses;
+  burst_.accesses -= std::min(burst_.accesses, poll.accesses);
 }
 
 bool has_thread_state_in_remote_memory(const image::Image& image) {

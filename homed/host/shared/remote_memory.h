@@ -40,6 +40,8 @@ class RemoteMemory {
 
   // Accounts for an access that has just ended. Returns the reason to go home if the guest waits too much for them.
   std::optional<std::string> count_access(u64 address, Clock::time_point began);
+  // A program that makes a few accesses between two calls of sched_yield is polling, and would wait at home as well.
+  void note_yield();
 
  private:
   struct View {
@@ -59,6 +61,10 @@ class RemoteMemory {
   std::vector<View> views_;   // They are sorted.
   wire::KernelSigaction bus_action_;
   Burst burst_;
+  struct {
+    Clock::duration waited{};
+    u64 accesses = 0;
+  } since_yield_;
 };
 
 // The guest's kernel itself writes to a thread's stacks and registrations, so they cannot be remote.

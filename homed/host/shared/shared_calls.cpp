@@ -8,6 +8,7 @@
 #include <sys/uio.h>
 
 #include "homed/host/shared/robust_words.h"
+#include "homed/host/signal/stops.h"
 #include "homed/host/syscall/buffers.h"
 #include "homed/host/syscall/cached_calls.h"
 
@@ -160,6 +161,7 @@ std::optional<Verdict> guard_remote_memory(Request& request) {
     return change_mapping(request);
   if (local_call_points_to_remote(request) || shapes_point_to_remote(request)) return needs_home(request);
   if (nr == SYS_rt_sigaction) note_bus_action(request);
+  if (nr == SYS_sched_yield) request.guest().remote.note_yield();
   if (syscalls::notified(nr, request.args.data())) return std::nullopt;
   request.thread.restart.waits_here = is_futex_wait(nr, request.args);
   return Verdict::run_here();
@@ -177,8 +179,7 @@ bool take_traced_call(GuestThread& thread, user_regs_struct regs) {
                : std::ranges::none_of(std::span(args).first(3), is_remote))
     return false;
   rewind_call(&regs);
-  thread.trace.frozen = set_registers(thread.tid, regs);
-  thread.guest->context.recaller.recall_for_call(thread.guest, "it passes shared memory to a system call", {});
+  if (set_registers(thread.tid, regs)) execute_at_home(thread, "it passes shared memory to a system call");
   return true;
 }
 

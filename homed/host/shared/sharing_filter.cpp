@@ -31,8 +31,8 @@ constexpr auto kPointers = std::to_array<PointerArgument>({
     {SYS_set_robust_list, 0},
 });
 
-// The addresses that these use are in memory, where a filter cannot look.
-constexpr std::array<u32, 3> kAlwaysTrapped{kFutexWaitv, kFutexRequeue, SYS_sigaltstack};
+// The addresses that the first three use are in memory, where a filter cannot look. For the last, see note_yield().
+constexpr std::array<u32, 4> kAlwaysTrapped{kFutexWaitv, kFutexRequeue, SYS_sigaltstack, SYS_sched_yield};
 
 u32 unit_of(u64 bytes) { return static_cast<u32>(bytes >> kUnitBits); }
 

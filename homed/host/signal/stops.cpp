@@ -8,6 +8,7 @@
 #include "homed/host/platform/traps.h"
 #include "homed/host/sandbox/listener.h"
 #include "homed/host/shared/access_fault.h"
+#include "homed/host/shared/copy_checks.h"
 #include "homed/host/signal/local_waits.h"
 #include "homed/host/signal/siginfo.h"
 #include "homed/host/signal/signal_relay.h"
@@ -140,7 +141,24 @@ bool is_at_entry_of_call(pid_t tid) {
   return ptrace(PTRACE_GET_SYSCALL_INFO, tid, sizeof info, &info) > 0 && info.op == PTRACE_SYSCALL_INFO_ENTRY;
 }
 
+// A freeze that has begun stops the thread again before its next instruction.
+void resume_with_signal(GuestThread& thread, int signal) {
+  thread.renew_freeze();
+  thread.resume(signal);
+}
+
+// The signal may tell the program that a file has changed.
+void resume_after_news(GuestThread& thread, int signal) {
+  if (!copies_need_check(*thread.guest)) return resume_with_signal(thread, signal);
+  check_copies_then(thread, [&thread, signal] { resume_with_signal(thread, signal); });
+}
+
 }  // namespace
+
+void execute_at_home(GuestThread& thread, std::string reason) {
+  thread.trace.frozen = true;
+  thread.guest->context.recaller.recall_for_call(thread.guest, std::move(reason), {});
+}
 
 void on_event_stop(GuestThread& thread, int signal) {
   Guest& guest = *thread.guest;
@@ -186,7 +204,7 @@ void on_syscall_stop(GuestThread& thread) {
   if (thread.guest->freezing)
     thread.trace.frozen = true;  // This stop has used up the freeze's interrupt.
   else
-    thread.resume();
+    resume_after_news(thread, 0);
 }
 
 void on_sigtimedwait(GuestThread& thread, const user_regs_struct& regs) {
@@ -216,14 +234,10 @@ void on_signal_stop(GuestThread& thread, int signal) {
   if (delivery.is_among(kFaults) && info.si_code > 0 && delivery.acts_by_default())
     fmt::print(stderr, "omig-host: {} thread {}: signal {} code {} at {} rip {:x} rsp {:x}\n", guest.home_pid.value,
                thread.home_tid.value, signal, info.si_code, info.si_addr, regs.rip, regs.rsp);
-  if (signal == SIGCONT && internal) {
-    thread.renew_freeze();
-    return thread.resume();
-  }
+  if (signal == SIGCONT && internal) return resume_with_signal(thread, 0);
   if (delivery.must_die_at_home()) {
     thread.trace.fatal = info;
-    thread.trace.frozen = true;
-    return guest.context.recaller.recall_for_call(thread.guest, fmt::format("signal {} ends it", signal), {});
+    return execute_at_home(thread, fmt::format("signal {} ends it", signal));
   }
   // A guest's process group is always orphaned here, and a terminal's signals do not stop such a group. Whether they
   // stop the process is for home's kernel to say; here they become a SIGSTOP.
@@ -231,8 +245,8 @@ void on_signal_stop(GuestThread& thread, int signal) {
     guest.signals->job_control().on_stop_signal(internal ? 0 : signal);
     signal = SIGSTOP;
   }
-  thread.renew_freeze();  // It takes the signal and stops again before the handler's first instruction.
-  thread.resume(signal);
+  if (guest.shared_copies.has_data() && delivery.is_caught()) return resume_after_news(thread, signal);
+  resume_with_signal(thread, signal);
 }
 
 }  // namespace omig::host

@@ -15,4 +15,7 @@ void on_signal_stop(GuestThread& thread, int signal);
 // The seccomp stop before rt_sigtimedwait, which takes signals without any stop (SIGNALS.md fact 4).
 void on_sigtimedwait(GuestThread& thread, const user_regs_struct& regs);
 
+// The thread stays in its stop, and its process goes home. If that move fails, it meets the same instruction again.
+void execute_at_home(GuestThread& thread, std::string reason);
+
 }  // namespace omig::host

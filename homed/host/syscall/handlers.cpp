@@ -2,6 +2,7 @@
 #include "homed/host/syscall/handlers.h"
 
 #include "homed/host/platform/adaptation.h"
+#include "homed/host/shared/copy_checks.h"
 #include "homed/host/shared/shared_calls.h"
 #include "homed/host/syscall/cached_calls.h"
 

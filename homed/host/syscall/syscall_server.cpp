@@ -3,8 +3,10 @@
 
 #include <fmt/format.h>
 #include <poll.h>
+#include <sys/syscall.h>
 
 #include "homed/host/process/process_table.h"
+#include "homed/host/shared/copy_checks.h"
 #include "homed/host/shared/shared_calls.h"
 #include "homed/host/syscall/forwarded_call.h"
 
@@ -149,6 +151,9 @@ void SyscallServer::carry_out(const CallPtr& call, Verdict verdict, Step again) 
     case Verdict::Kind::go_home: return go_home(call->thread, call->id, std::move(verdict.reason));
     case Verdict::Kind::interrupt: return interrupt(call->thread, call->id, verdict.value != 0);
     case Verdict::Kind::answer:
+      // The tracer waits for the calls that it injects, which are those of a frozen thread and this one.
+      if (copies_need_check(*thread.guest) && !thread.trace.frozen && call->row.nr != SYS_rt_sigaction)
+        return answer_after_check(call, verdict.value);
       thread.call.end();
       thread.hand_over();
       return listener_.answer(call->id, verdict.value);
@@ -163,6 +168,16 @@ void SyscallServer::carry_out(const CallPtr& call, Verdict verdict, Step again) 
     case Verdict::Kind::forward:
     case Verdict::Kind::ended: return;
   }
+}
+
+// If the guest goes home instead, the thread stops before its next instruction.
+void SyscallServer::answer_after_check(const CallPtr& call, i64 result) {
+  call->thread->call.begin();
+  check_copies_then(*call->thread, [this, call, result] {
+    call->thread->renew_freeze();
+    call->thread->call.end();
+    listener_.answer(call->id, result);
+  });
 }
 
 // The call counts as in flight until the freeze is under way. Wherever the thread wakes up, it issues it again.

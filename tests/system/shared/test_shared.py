@@ -1,13 +1,16 @@
 # SPDX-License-Identifier: Apache-2.0
 """Programs whose shared memory stays at home while they are away. These tests run on node 1 of a lab."""
+import ctypes
 import json
 import mmap
 import os
 import random
+import shutil
 import signal
 import sqlite3
 import struct
 import sys
+import tempfile
 import time
 import unittest
 from multiprocessing.shared_memory import SharedMemory
@@ -112,19 +115,6 @@ class Mappings(SharedCase):
         self.assertEqual(self.value("memory[:3]"), "b'new'")
         self.assert_on("node2")
 
-    def test_a_copy_of_an_old_file_is_given_up_for_its_own_write(self):
-        mapping = "memory = mmap.mmap(os.open('data', os.O_RDONLY), 0, prot=mmap.PROT_READ)"
-        for number, (at_home, away) in enumerate([(mapping, ""), ("", mapping)]):
-            os.utime(self.data, (0, 0))
-            self.start_python()
-            self.tell("import mmap, os; " + at_home)
-            self.move("node2")
-            self.tell(away)
-            self.tell("sum(memory[i] for i in range(100_000)); open('other', 'w').close(); open('other', 'w').close()")
-            self.assert_on("node2")
-            self.tell(f"with open('data', 'r+b') as file: file.write(b'{number}')")
-            self.assertEqual(self.value("memory[:1]"), f"b'{number}'")
-
     def test_buffers_of_calls(self):
         self.start_mapper("out, into = os.pipe(); view = memoryview(memory); memory[:5] = b'bytes'")
         self.tell("os.write(into, view[:5]); libc.read(out, at(100), 5); memory.flush()")
@@ -196,6 +186,113 @@ class Mappings(SharedCase):
         self.assertRegex(self.reason(), r"^it used shared memory \d+ times a second: .*/data$")
 
 
+class Copies(SharedCase):
+    """A file that has not changed for a minute is copied. No call can set that time back, so these wait once."""
+    MAPPING = "memory = mmap.mmap(os.open({!r}, os.O_RDONLY), 0, prot=mmap.PROT_READ)"
+
+    @classmethod
+    def setUpClass(cls):
+        directory = Path(cls.enterClassContext(tempfile.TemporaryDirectory(dir="."))).resolve()
+        cls.old_files = [directory / str(number) for number in range(20)]
+        for file in cls.old_files:
+            file.write_bytes(b"old".ljust(1 << 20))
+        time.sleep(61)
+
+    def start_reader(self, *lines, maps_away=False):
+        self.data = self.old_files.pop()
+        mapping = self.MAPPING.format(str(self.data))
+        self.start_python()
+        for line in (PRELUDE, "" if maps_away else mapping, *lines):
+            self.tell(line)
+        self.move("node2")
+        self.tell(mapping if maps_away else "")
+        self.tell("sum(memory[i] for i in range(100_000)); open('other', 'w').close()")
+        self.assert_on("node2")
+
+    def write_here(self):
+        with open(self.data, "r+b") as file:
+            file.write(b"new")
+
+    def test_it_sees_a_change_that_it_is_told_of(self):
+        def store_here():
+            self.map_here()[:3] = b"new"
+        for change in (self.write_here, store_here):
+            for maps_away in (False, True):
+                self.start_reader(maps_away=maps_away)
+                change()
+                self.assertEqual(self.value("memory[:3]"), "b'new'")
+                self.assertRegex(self.reason(), f"^a file that it maps has changed: .*/{self.data.name}$")
+
+    def test_it_leaves_again_with_a_remote_mapping(self):
+        self.start_reader()
+        self.write_here()
+        self.tell("")
+        self.until(lambda: where(self.process.pid) == "node1")
+        self.move("node3")
+        self.map_here()[:3] = b"end"
+        self.assertEqual(self.value("memory[:3]"), "b'end'")
+        self.assert_on("node3")
+
+    def test_it_sees_its_own_write(self):
+        for maps_away in (False, True):
+            self.start_reader(maps_away=maps_away)
+            self.assertEqual(self.value(f"os.write(os.open({str(self.data)!r}, os.O_RDWR), b'own'), memory[:3]"),
+                             "3 b'own'")
+
+    def test_a_signal_tells_it(self):
+        for setup, wait in (("signal.pthread_sigmask(signal.SIG_BLOCK, [10])", "signal.sigwait([10])"),
+                            ("got = []; signal.signal(10, lambda *_: got.append(1))",
+                             "any(got for _ in iter(int, 1))")):
+            self.start_reader(setup)
+            self.tell(f"print('waits', flush=True); {wait}; print(memory[:3])", "waits")
+            self.write_here()
+            self.process.send_signal(10)
+            self.assertEqual(self.answer(), "b'new'")
+
+    def test_remote_memory_tells_it(self):
+        flag = self.map_here()
+        self.start_reader("flag = mmap.mmap(os.open('data', os.O_RDWR), 0)")
+        self.send("flag[1] = 1; any(time.sleep(0.02) or flag[0] for _ in iter(int, 1)); print(memory[:3])")
+        self.until(lambda: flag[1])
+        self.write_here()
+        flag[0] = 1
+        self.assertEqual(self.answer(), "b'new'")
+
+    def test_it_sees_a_change_that_nobody_tells_it_of(self):
+        for pause in ("0", "time.sleep(0.1)"):
+            self.start_reader()
+            self.tell(f"print('waits', flush=True); any({pause} or memory[:3] == b'new' for _ in iter(int, 1))",
+                      "waits")
+            self.write_here()
+            self.until(lambda: where(self.process.pid) == "node1")
+            self.assertEqual(self.process.stdout.readline(), "done\n")
+
+    def test_it_moves_on_only_with_a_current_copy(self):
+        self.start_reader()
+        self.move("node3")
+        self.assertEqual(self.value("memory[:3]"), "b'old'")
+        self.assert_on("node3")
+        self.write_here()
+        run(OMCTL, "migrate", self.process.pid, "node2")
+        self.assertEqual(self.value("memory[:3]"), "b'new'")
+
+    def test_an_installed_file_is_watched_too(self):
+        if not os.access("/usr/local/share", os.W_OK):
+            self.skipTest("only root can install a file")
+        self.data = Path(self.enterContext(tempfile.TemporaryDirectory(dir="/usr/local/share"))) / "table"
+        self.data.write_bytes(b"old")
+        self.start_python()
+        self.tell(PRELUDE + "; " + self.MAPPING.format(str(self.data)))
+        self.until(lambda: time.time() > self.data.stat().st_ctime + 6)
+        self.move("node2")
+        self.tell("end = time.time() + 2; any(memory[0] and time.time() > end for _ in iter(int, 1))")
+        self.assert_on("node2")
+        self.tell("print('waits', flush=True); any(memory[:3] == b'new' for _ in iter(int, 1))", "waits")
+        self.write_here()
+        self.until(lambda: where(self.process.pid) == "node1")
+        self.assertEqual(self.process.stdout.readline(), "done\n")
+
+
 class Locks(SharedCase):
     ROBUST = ("attributes = ctypes.create_string_buffer(8); libc.pthread_mutexattr_setpshared(attributes, 1); "
               "libc.pthread_mutexattr_setrobust(attributes, 1); "
@@ -261,12 +358,48 @@ class Libraries(SharedCase):
         block = SharedMemory(create=True, size=4096)
         self.addCleanup(block.unlink)
         self.start_python()
-        self.tell(f"import mmap, os; memory = mmap.mmap(os.open('/dev/shm/{block.name}', os.O_RDWR), 0)")
+        self.tell("from multiprocessing import resource_tracker, shared_memory")
+        self.tell("resource_tracker.register = lambda *_: None")  # The block is not for it to remove.
+        self.tell(f"block = shared_memory.SharedMemory({block.name!r}); memory = block.buf")
+        for number, node in enumerate(("node2", "node3")):
+            self.move(node)
+            block.buf[0] = 20 + number
+            self.tell("memory[1] = memory[0] + 1")
+            self.assertEqual(block.buf[1], 21 + number)
+            self.assert_on(node)
+
+    def test_a_process_is_brought_home_for_one_that_reads_its_memory(self):
+        self.start_python()
+        self.tell(PRELUDE + "; text = ctypes.create_string_buffer(b'at home')")
+        address = int(self.value("ctypes.addressof(text)"))
+        ours = ctypes.create_string_buffer(4)
+        vectors = [(ctypes.c_size_t * 2)(at, 4) for at in (ctypes.addressof(ours), address)]
+        one, libc = ctypes.c_long(1), ctypes.CDLL(None)
+        arguments = (self.process.pid, vectors[0], one, vectors[1], one, ctypes.c_long(0))
         self.move("node2")
-        block.buf[0] = 20
-        self.tell("memory[1] = memory[0] + 1")
-        self.assertEqual(block.buf[1], 21)
+        self.tell("text.value = b'away'")
+        self.assertEqual((libc.process_vm_readv(*arguments), ours.raw), (4, b"away"))
+        self.move("node3")
+        ours.raw = b"mine"
+        self.assertEqual((libc.process_vm_writev(*arguments), self.value("text.value")), (4, "b'mine'"))
+
+    def test_jstat_follows_a_moved_jvm(self):
+        if not shutil.which("jstat"):
+            self.skipTest("no JDK is installed")
+        (self.directory / "Collect.java").write_text("""class Collect { public static void main(String[] words) {
+            var lines = new java.util.Scanner(System.in);
+            for (System.out.println("ready"); lines.hasNextLine(); System.out.println("done"))
+                for (int left = Integer.parseInt(lines.nextLine()); left > 0; --left) System.gc(); } }""")
+        self.start("java", "-XX:+UseSerialGC", "-Xmx64m", "Collect.java")
+
+        def collections():
+            names, values = run("jstat", "-gc", self.process.pid, env=PLAIN)[1].splitlines()
+            return int(dict(zip(names.split(), values.split()))["FGC"])
+        before = collections()
+        self.move("node2")
+        self.tell("3")
         self.assert_on("node2")
+        self.until(lambda: collections() == before + 3)
 
 
 class Stress(SharedCase):
