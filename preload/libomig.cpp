@@ -4,10 +4,9 @@
 // Its constructor puts the engine at its address and tells homed that the program exists. Nothing else: no thread, no
 // descriptor, no signal handler, no errno; no symbol that could take the place of the program's own but for the
 // functions of CPU time (cpu_time.cpp), those that start programs (exec.cpp), those that reach into another process
-// (peer_memory.cpp) and AddressSanitizer's default options,
-// and no writable memory but for what those have to remember. The engine's pages
-// are moved out of this library's own mapping by one mremap: they stay file-backed and shared by all processes, and
-// cost no descriptor and no copy. A program whose address space is taken there stays at home.
+// (peer_memory.cpp) and AddressSanitizer's default options, and no writable memory but for what those have to remember.
+// The engine's pages are moved out of this library's own mapping by one mremap: they stay file-backed and shared by all
+// processes, and cost no descriptor and no copy. A program whose address space is taken there stays at home.
 //
 // Everything is best effort and silent: a program must never notice that it was preloaded. Only one that its user has
 // sent to a node, or that homed knows to be worth placing, waits here (start.h).

@@ -21,17 +21,15 @@ std::string path_in_index(const std::string& store, const Sha256& hash) {
   return store + "/by-hash/" + hex_encode(hash.data(), hash.size());
 }
 
-bool write_pieces(int out, u64 size, const std::function<std::span<const u8>(u64)>& next_piece, Sha256* hash) {
+std::optional<Sha256> write_pieces(int out, u64 size, const std::function<std::span<const u8>(u64)>& next_piece) {
   Sha256Hasher hasher;
   for (u64 done = 0; done < size;) {
     const std::span<const u8> piece = next_piece(done);
-    if (piece.empty() || write(out, piece.data(), piece.size()) != std::ssize(piece)) return false;
+    if (piece.empty() || write(out, piece.data(), piece.size()) != std::ssize(piece)) return std::nullopt;
     hasher.add(piece.data(), piece.size());
     done += piece.size();
   }
-  const std::optional<Sha256> whole = hasher.finish();
-  if (whole) *hash = *whole;
-  return whole.has_value();
+  return hasher.finish();
 }
 
 Fd store_if_same(const std::string& store, const std::string& source_path, const NameContent& content) {
@@ -81,15 +79,14 @@ Fd store_content(const std::string& store, const Described& file,
   const std::string temporary = fmt::format("{}.{}", path, gettid());
   mkdir((store + "/contents").c_str(), 0700);
   const Fd out(open(temporary.c_str(), O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC | O_NOFOLLOW, 0600));
-  Sha256 hash{};
-  if (!out || !write_pieces(out.get(), size, next_piece, &hash) || (expected != nullptr && hash != *expected) ||
-      rename(temporary.c_str(), path.c_str()) != 0) {
+  const std::optional<Sha256> hash = out ? write_pieces(out.get(), size, next_piece) : std::nullopt;
+  if (!hash || (expected != nullptr && *hash != *expected) || rename(temporary.c_str(), path.c_str()) != 0) {
     unlink(temporary.c_str());
     return {};
   }
   if (size > NameContent::kMostSentAlong) {
     mkdir((store + "/by-hash").c_str(), 0700);
-    write_file_in_place(path_in_index(store, hash), name);
+    write_file_in_place(path_in_index(store, *hash), name);
   }
   return open_stored_content(store, file);
 }

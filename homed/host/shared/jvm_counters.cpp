@@ -17,7 +17,8 @@ std::vector<u64> read_counters(const Guest& guest, const image::Vma& view) {
   const auto segment = guest.files.segments().find(view.file);
   if (segment == guest.files.segments().end() || view.bytes() > kMostBytes) return {};
   std::vector<u64> words(view.bytes() / sizeof(u64));
-  const bool is_whole = pread(segment->second.get(), words.data(), view.bytes(), 0) == static_cast<ssize_t>(view.bytes());
+  const bool is_whole =
+      pread(segment->second.get(), words.data(), view.bytes(), 0) == static_cast<ssize_t>(view.bytes());
   return is_whole && static_cast<u32>(words.front()) == kMagic ? words : std::vector<u64>();
 }
 

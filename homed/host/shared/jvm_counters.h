@@ -18,7 +18,7 @@ class JvmCounters {
   void send_changes(Guest& guest);
 
  private:
-  image::Vma view_;       // Home has this mapping of them.
+  image::Vma view_;        // Home has this mapping of them.
   std::vector<u64> sent_;  // It is empty if the guest has none.
 };
 
