@@ -45,11 +45,12 @@ print(sum(len(each) for each in all) >> 20)
 class GuestGroups : public testing::Test {
  protected:
   // Lets a program grow on a node that allows 64 MiB: it is sent home, and says what it must.
-  void expect_sent_home(const char* program, const std::string& says, u64 least_mb, u64 most_mb) {
+  void expect_sent_home(const char* program, const std::string& says, u64 least_mb, u64 most_mb,
+                        const std::string& job = "free") {
     Lab lab(2);
     ASSERT_TRUE(lab.omctl(2, {"set", "guest_mb", "64"}).succeeded());
     const fs::path directory = fresh_directory("grows");
-    Child grows({.words = lab.on_node(1, {"python3", "-c", program, directory})}, directory);
+    Child grows({.words = lab.on_node(1, {"env", "OMIG_JOB=" + job, "python3", "-c", program, directory})}, directory);
     ASSERT_NO_FATAL_FAILURE(until_there(directory / "begun"));
     ASSERT_EQ(migrate(lab, grows.pid(), "node2"), "");
     const bool v2 = !guest_groups(lab, 2, "memory.current").empty();
@@ -85,8 +86,10 @@ all = [mmap.mmap(file.fileno(), 0, mmap.MAP_PRIVATE) for _ in range(64)]
 print(sum(each[0] == ord("x") for each in all))
 )py";
 
-// It would take 2048 MiB. Its host's wall is at 704.
-TEST_F(GuestGroups, WhoMapsFilesWithoutEndIsSentHome) { expect_sent_home(kMapFiles, "64\n", 192, 1024); }
+// It would take 2048 MiB. Its host's wall is at 704. The mappings of a protected program are copied, not paged.
+TEST_F(GuestGroups, WhoMapsFilesWithoutEndIsSentHome) {
+  expect_sent_home(kMapFiles, "64\n", 192, 1024, "free,protect=3600");
+}
 
 // CPU time of all that live in the visit: guests, their init, and the host.
 u64 cpu_ticks(const fs::path& visit) {
