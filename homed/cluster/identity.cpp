@@ -10,6 +10,7 @@
 #include "homed/cluster/named_tokens.h"
 #include "homed/migrate/moves.h"
 #include "lib/link/derived_key.h"
+#include "lib/link/key_proof.h"
 #include "lib/link/key_store.h"
 #include "lib/os/error_text.h"
 #include "lib/os/file.h"
@@ -22,8 +23,12 @@ constexpr milliseconds kReach{5'000};
 constexpr i64 kPartWithin_ms = 30'000;
 constexpr u32 kShortest_s = 10, kUsual_s = 600, kLongest_s = 7 * 24 * 3600, kMostUses = 10'000;
 
-Json enroll_request(const std::string& secret, const std::string& public_key, const std::string& name) {
-  return {{"op", "enroll"}, {"secret", secret}, {"public_key", public_key}, {"name", name}};
+Json enroll_request(const std::string& secret, const std::string& key, const std::string& name) {
+  return {{"op", "enroll"},
+          {"secret", secret},
+          {"public_key", public_key_of(key)},
+          {"proof", prove_key(key, secret)},
+          {"name", name}};
 }
 
 // A machine without a disk derives its key, so that it is the same node after every boot.
@@ -110,7 +115,7 @@ awaitable<Json> Members::enroll(std::string token, std::string machine, Endpoint
         fmt::format("{} is this node itself: use the token on the node that is to join", invitation->at.text()),
         ErrorCode::invalid);
   const std::string key = machine.empty() ? new_private_key() : key_of_machine(invitation->secret, machine);
-  const Json request = enroll_request(invitation->secret, public_key_of(key), d_.config.name);
+  const Json request = enroll_request(invitation->secret, key, d_.config.name);
   std::optional<Json> answer;
   if (co_await net::send_json(*founder.stream, request, kReach))
     answer = co_await net::recv_json(*founder.stream, kReach);
@@ -176,7 +181,7 @@ Json Members::revoke_token(const std::string& name) {
   const auto admitted = tokens.withdraw(name);
   if (!admitted) return refusal(admitted.error().message, admitted.error().code);
   std::string wrong;
-  // Nobody proves that a key is his when he enrolls it, so this node's own may be on the list.
+  // This node's own key is on the list if it has joined by the token and has been given the authority since.
   for (const std::string& fingerprint : *admitted)
     if (wrong.empty() && fingerprint != d_.credentials.fingerprint()) wrong = d_.credentials.revoke(fingerprint);
   peers_.follow_revocations();

@@ -20,6 +20,7 @@
 #include "lib/base/paths.h"
 #include "lib/cluster/heartbeats.h"
 #include "lib/link/callback.h"
+#include "lib/link/key_proof.h"
 
 namespace omig {
 
@@ -247,6 +248,9 @@ Json Peers::admit(const Json& request) {
                                "(omctl cluster invite gives another)",
                                d_.config.name, d_.config.name),
                    ErrorCode::invalid);
+  // The key will be revoked with the token, so it must not be another member's.
+  if (is_named && !is_key_proven(text_field(request, "public_key"), secret, text_field(request, "proof")))
+    return refusal("the request does not prove that its key is the sender's; use omctl join", ErrorCode::invalid);
   const Identity& own = d_.credentials.identity();
   const std::string certificate = certify(own, text_field(request, "public_key"), name);
   if (certificate.empty())

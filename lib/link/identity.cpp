@@ -13,6 +13,7 @@
 
 #include "lib/base/typed_text.h"
 #include "lib/link/derived_key.h"
+#include "lib/link/key_proof.h"
 
 namespace omig {
 
@@ -113,7 +114,46 @@ std::string what_is_signed(const Revocations& list) {
   return text;
 }
 
+std::string enrollment_text(const std::string& secret) { return "omig enrollment " + secret; }
+
+Key public_key_in(const std::string& hex) {
+  u8 raw[kPublicKeyBytes];
+  if (!hex_decode(hex, raw, sizeof raw)) return nullptr;
+  return Key(EVP_PKEY_new_raw_public_key(EVP_PKEY_ED25519, nullptr, raw, sizeof raw));
+}
+
+std::string signature_of(EVP_PKEY* key, const std::string& text) {
+  const Digest digest(EVP_MD_CTX_new());
+  u8 signature[kSignatureBytes];
+  size_t bytes = sizeof signature;
+  must(digest && EVP_DigestSignInit(digest.get(), nullptr, nullptr, nullptr, key) == 1 &&
+       EVP_DigestSign(digest.get(), signature, &bytes, reinterpret_cast<const u8*>(text.data()), text.size()) == 1);
+  return hex_encode(signature, bytes);
+}
+
+bool is_signature_of(EVP_PKEY* key, const std::string& text, const std::string& signature_hex) {
+  u8 signature[kSignatureBytes];
+  if (!hex_decode(signature_hex, signature, sizeof signature)) return false;
+  const Digest digest(EVP_MD_CTX_new());
+  must(digest != nullptr);
+  const bool genuine = EVP_DigestVerifyInit(digest.get(), nullptr, nullptr, nullptr, key) == 1 &&
+                       EVP_DigestVerify(digest.get(), signature, sizeof signature,
+                                        reinterpret_cast<const u8*>(text.data()), text.size()) == 1;
+  ERR_clear_error();
+  return genuine;
+}
+
 }  // namespace
+
+std::string prove_key(const std::string& private_key, const std::string& secret) {
+  const Key key = key_in(private_key);
+  return key ? signature_of(key.get(), enrollment_text(secret)) : "";
+}
+
+bool is_key_proven(const std::string& public_key_hex, const std::string& secret, const std::string& proof) {
+  const Key key = public_key_in(public_key_hex);
+  return key && is_signature_of(key.get(), enrollment_text(secret), proof);
+}
 
 std::string new_private_key() { return pem_of(new_key().get()); }
 
@@ -154,12 +194,10 @@ Identity new_member(const Identity& founder, const std::string& node) {
 }
 
 std::string certify(const Identity& founder, const std::string& public_key_hex, const std::string& node) {
-  u8 raw[kPublicKeyBytes];
   const Key authority = key_in(founder.authority);
   const Certificate cluster = certificate_in(founder.cluster);
-  if (!authority || !cluster || !hex_decode(public_key_hex, raw, sizeof raw)) return "";
-  const Key key(EVP_PKEY_new_raw_public_key(EVP_PKEY_ED25519, nullptr, raw, sizeof raw));
-  if (!key) return "";
+  const Key key = public_key_in(public_key_hex);
+  if (!authority || !cluster || !key) return "";
   return pem_of(new_certificate(key.get(), node, authority.get(), cluster.get()).get());
 }
 
@@ -259,30 +297,14 @@ bool sign(Revocations* list, const Identity& founder) {
   const Key key = key_in(founder.authority);
   if (!key) return false;
   std::ranges::sort(list->nodes);
-  const std::string text = what_is_signed(*list);
-  const Digest digest(EVP_MD_CTX_new());
-  u8 signature[kSignatureBytes];
-  size_t bytes = sizeof signature;
-  must(digest && EVP_DigestSignInit(digest.get(), nullptr, nullptr, nullptr, key.get()) == 1 &&
-       EVP_DigestSign(digest.get(), signature, &bytes, reinterpret_cast<const u8*>(text.data()), text.size()) == 1);
-  list->signature = hex_encode(signature, bytes);
+  list->signature = signature_of(key.get(), what_is_signed(*list));
   return true;
 }
 
 bool is_signed(const Revocations& list, const std::string& cluster_pem) {
   const Certificate cluster = certificate_in(cluster_pem);
-  u8 signature[kSignatureBytes];
-  if (!cluster || !std::ranges::is_sorted(list.nodes) || !hex_decode(list.signature, signature, sizeof signature))
-    return false;
-  const std::string text = what_is_signed(list);
-  const Digest digest(EVP_MD_CTX_new());
-  must(digest != nullptr);
-  const bool genuine =
-      EVP_DigestVerifyInit(digest.get(), nullptr, nullptr, nullptr, X509_get0_pubkey(cluster.get())) == 1 &&
-      EVP_DigestVerify(digest.get(), signature, sizeof signature, reinterpret_cast<const u8*>(text.data()),
-                       text.size()) == 1;
-  ERR_clear_error();
-  return genuine;
+  return cluster && std::ranges::is_sorted(list.nodes) &&
+         is_signature_of(X509_get0_pubkey(cluster.get()), what_is_signed(list), list.signature);
 }
 
 nlohmann::json to_json(const Revocations& list) {

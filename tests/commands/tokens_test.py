@@ -1,8 +1,11 @@
 #!/usr/bin/python3 -B
 # SPDX-License-Identifier: Apache-2.0
 """Named join tokens, and homed as a service."""
+import json
 import os
 import socket
+import ssl
+import struct
 import subprocess
 import tempfile
 import unittest
@@ -50,6 +53,24 @@ class NamedTokens(unittest.TestCase):
         self.boot(2, self.token)
         self.assertIn("the token stick", self.founder.omctl("cluster", "revoke", "pc2").stdout)
         self.assertFalse(self.boot(3, self.token)[1]["ok"])
+
+    @support.needs("openssl")
+    def test_a_token_cannot_enroll_another_members_key(self) -> None:
+        member, _ = self.boot(2, self.founder.token())
+        key = subprocess.check_output(["openssl", "pkey", "-in", member.dir / "identity.pem", "-pubout", "-outform",
+                                       "DER"])[-32:]
+        request = json.dumps({"op": "enroll", "secret": self.token.split("-")[-1], "public_key": key.hex(),
+                              "proof": "00" * 64, "name": "pc3"}).encode()
+        newcomer = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        newcomer.check_hostname, newcomer.verify_mode = False, ssl.CERT_NONE
+        host, port = self.options[-1].split(":")
+        with newcomer.wrap_socket(socket.create_connection((host, int(port)), support.LIMIT_S)) as link:
+            link.sendall(struct.pack("<I", len(request)) + request)
+            with link.makefile("rb") as answers:
+                answer = json.loads(answers.read(*struct.unpack("<I", answers.read(4))))
+        self.assertIn("does not prove", answer["reason"])
+        self.founder.omctl("cluster", "revoke", "--token", "stick")
+        self.assertEqual(self.founder.ask("cluster")["revoked"], [])
 
     def test_a_taken_number_is_reported(self) -> None:
         self.assertTrue(self.boot(1, self.token)[1]["taken"])
