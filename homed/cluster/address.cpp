@@ -42,8 +42,8 @@ Endpoint address_to_advertise(const std::vector<Endpoint>& peers, u16 port) {
   destinations.push_back({{203, 0, 113, 1}, port});  // No network has it (RFC 5737), so the default route applies.
   for (const Endpoint& to : destinations)
     if (const auto ours = address_towards(to, port); ours && !is_wildcard(*ours) && !is_loopback(*ours)) return *ours;
-  for (const u32 address : own_addresses())
-    if (const Endpoint ours = cluster::endpoint_at(address, port); !is_loopback(ours)) return ours;
+  for (const cluster::IpAddress address : own_addresses())
+    if (const Endpoint ours = cluster::endpoint_of(address, port); !ours.ipv6 && !is_loopback(ours)) return ours;
   return cluster::endpoint_at(INADDR_LOOPBACK, port);
 }
 
@@ -51,7 +51,7 @@ cluster::Membership at_new_address(cluster::Membership membership, const Endpoin
                                    const std::string& file) {
   const u16 port = membership.listen.port;
   if (membership.form == cluster::Form::map) {
-    const std::vector<u32> ours = listen_given ? std::vector{cluster::address_in(listen)} : own_addresses();
+    const auto ours = listen_given ? std::vector{cluster::ip_address_of(listen)} : own_addresses();
     return membership_by(membership.map, ours, port, file);
   }
   if (listen_given || membership.peers.empty())

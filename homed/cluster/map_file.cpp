@@ -16,25 +16,17 @@
 
 namespace omig {
 
-namespace {
+using cluster::IpAddress;
 
-u32 address_of(const sockaddr* address) {
-  sockaddr_in in{};
-  std::memcpy(&in, address, sizeof in);
-  return ntohl(in.sin_addr.s_addr);
-}
-
-}  // namespace
-
-std::optional<u32> look_up(const std::string& name) {
-  addrinfo hints{};
-  hints.ai_family = AF_INET;
-  hints.ai_socktype = SOCK_STREAM;
+std::optional<IpAddress> look_up(const std::string& name) {
+  const addrinfo hints{.ai_socktype = SOCK_STREAM};
   addrinfo* found = nullptr;
   if (getaddrinfo(name.c_str(), nullptr, &hints, &found) != 0) return std::nullopt;
-  const std::optional<u32> address = found == nullptr ? std::nullopt : std::optional(address_of(found->ai_addr));
+  const addrinfo* chosen = found;  // IPv4 is preferred, because nodes of earlier releases know nothing else.
+  while (chosen != nullptr && chosen->ai_family != AF_INET) chosen = chosen->ai_next;
+  const Endpoint at = Endpoint::from_sockaddr(*(chosen != nullptr ? chosen : found)->ai_addr);
   freeaddrinfo(found);
-  return address;
+  return cluster::ip_address_of(at);
 }
 
 std::optional<Endpoint> look_up_endpoint(const std::string& text, u16 default_port) {
@@ -43,14 +35,9 @@ std::optional<Endpoint> look_up_endpoint(const std::string& text, u16 default_po
   // The resolver would take a mistyped address like 10.0.1 for an abbreviated one.
   if (text.find_first_not_of("0123456789.") >= colon || text.starts_with('[') || text.rfind(':') + 1 > colon + 1)
     return std::nullopt;
-  const addrinfo hints{.ai_socktype = SOCK_STREAM};
-  addrinfo* found = nullptr;
-  if (getaddrinfo(text.substr(0, colon).c_str(), nullptr, &hints, &found) != 0) return std::nullopt;
-  const addrinfo* chosen = found;  // IPv4 is preferred, because maps and nodes of earlier releases know nothing else.
-  while (chosen != nullptr && chosen->ai_family != AF_INET) chosen = chosen->ai_next;
-  const Endpoint at = Endpoint::from_sockaddr(*(chosen != nullptr ? chosen : found)->ai_addr);
-  freeaddrinfo(found);
-  return Endpoint::parse(at.address_text() + text.substr(colon), default_port);
+  const auto address = look_up(text.substr(0, colon));
+  if (!address) return std::nullopt;
+  return Endpoint::parse(cluster::endpoint_of(*address, 0).address_text() + text.substr(colon), default_port);
 }
 
 cluster::NodeMap read_map(const std::string& name) {
@@ -67,30 +54,32 @@ cluster::NodeMap read_map(const std::string& name) {
   throw std::runtime_error(message);
 }
 
-std::vector<u32> own_addresses() {
+std::vector<IpAddress> own_addresses() {
   ifaddrs* list = nullptr;
   if (getifaddrs(&list) != 0)
     throw std::runtime_error(fmt::format("cannot list this machine's addresses: {}", std::strerror(errno)));
-  std::vector<u32> addresses;
-  for (const ifaddrs* each = list; each != nullptr; each = each->ifa_next)
-    if (each->ifa_addr != nullptr && each->ifa_addr->sa_family == AF_INET && (each->ifa_flags & IFF_UP) != 0)
-      addresses.push_back(address_of(each->ifa_addr));
+  std::vector<IpAddress> addresses;
+  for (const ifaddrs* each = list; each != nullptr; each = each->ifa_next) {
+    if (each->ifa_addr == nullptr || (each->ifa_flags & IFF_UP) == 0) continue;
+    const IpAddress address = cluster::ip_address_of(Endpoint::from_sockaddr(*each->ifa_addr));
+    if (each->ifa_addr->sa_family == AF_INET || cluster::is_routable_ipv6(address)) addresses.push_back(address);
+  }
   freeifaddrs(list);
   return addresses;
 }
 
-MapPlace place_in_map(const cluster::NodeMap& map, const std::vector<u32>& own, const std::string& file) {
+MapPlace place_in_map(const cluster::NodeMap& map, const std::vector<IpAddress>& own, const std::string& file) {
   MapPlace place;
   std::string tried;
-  for (const u32 address : own) {
-    tried += (tried.empty() ? "" : ", ") + cluster::ipv4_text(address);
+  for (const IpAddress address : own) {
+    tried += (tried.empty() ? "" : ", ") + cluster::ip_address_text(address);
     const auto id = map.id_of(address);
     if (!id) continue;
     if (place.id != 0 && place.id != *id)
       throw std::runtime_error(
           fmt::format("the map {} has this machine twice: as node {} ({}) and as node {} ({}); "
                       "make one of them an ALIAS",
-                      file, place.id, cluster::ipv4_text(place.address), *id, cluster::ipv4_text(address)));
+                      file, place.id, cluster::ip_address_text(place.address), *id, cluster::ip_address_text(address)));
     if (place.id == 0 || map.address_of(*id) == address) place.address = address;
     place.id = *id;
   }
@@ -101,14 +90,14 @@ MapPlace place_in_map(const cluster::NodeMap& map, const std::vector<u32>& own, 
   return place;
 }
 
-cluster::Membership membership_by(const cluster::NodeMap& map, const std::vector<u32>& own, u16 port,
+cluster::Membership membership_by(const cluster::NodeMap& map, const std::vector<IpAddress>& own, u16 port,
                                   const std::string& file) {
   const MapPlace place = place_in_map(map, own, file);
   cluster::Membership membership;
   membership.form = cluster::Form::map;
   membership.id = place.id;
-  membership.listen = cluster::endpoint_at(place.address, port);
-  for (const u32 other : place.others) membership.peers.push_back(cluster::endpoint_at(other, port));
+  membership.listen = cluster::endpoint_of(place.address, port);
+  for (const IpAddress other : place.others) membership.peers.push_back(cluster::endpoint_of(other, port));
   membership.map = map;
   return membership;
 }

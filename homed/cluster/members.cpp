@@ -73,8 +73,8 @@ void Members::remember_peers() {
   replace_file(peers_file(d_.config.kept_dir), text.dump());
 }
 
-std::vector<u32> addresses_to_find(const Endpoint& listen, bool given) {
-  return given ? std::vector<u32>{cluster::address_in(listen)} : own_addresses();
+std::vector<cluster::IpAddress> addresses_to_find(const Endpoint& listen, bool given) {
+  return given ? std::vector{cluster::ip_address_of(listen)} : own_addresses();
 }
 
 cluster::Membership kept_membership(const std::string& kept_dir, cluster::Membership by_command_line,

@@ -14,7 +14,7 @@
 namespace omig {
 
 // This machine's addresses that a map may name: that of --listen if it was given, else all.
-std::vector<u32> addresses_to_find(const Endpoint& listen, bool given);
+std::vector<cluster::IpAddress> addresses_to_find(const Endpoint& listen, bool given);
 
 // What an earlier homed was told while it ran counts more than the command line. A file that cannot be understood is
 // logged and not used. An address that this machine has no more (DHCP, another network) is replaced (address.h).

@@ -362,7 +362,8 @@ awaitable<Json> Moves::admission(cluster::NodeEntry target, Json request, MoveRe
   const auto answer = co_await d_.callers.ask(target.endpoint, std::move(request), kReachTarget, &error);
   if (answer && field(*answer, "ok", false) && answer->contains("ticket")) co_return answer->at("ticket");
   *refusal = answer ? result_from(*answer)
-                    : refused(fmt::format("cannot reach {} at {}: {}", target.name, target.endpoint.text(), error));
+                    : refused(fmt::format("cannot reach {} at {}: {}", target.name, target.endpoint.text(), error),
+                              ErrorCode::node_down);
   refusal->ok = false;
   co_return Json();
 }
@@ -466,7 +467,7 @@ void Moves::note(VisitorKey key, const MoveResult& result, u32 target) {
   const bool targets_own = unfit != cluster::UnfitFor::nobody;
   if (targets_own) note_unfit(key, unfit, target);
   const cluster::Seen* const tried = d_.window.find(target);
-  const bool target_failed = tried != nullptr && result.code == ErrorCode::arrival_failed;
+  const bool target_failed = tried != nullptr && result.target_failed();
   if (target_failed) d_.unfit.arrival_failed(tried->entry, whose(d_, key), now_ms());
   if (result.ok) d_.unfit.arrived(target);
   const auto apply = [&](auto& entry) {

@@ -19,6 +19,7 @@ struct MoveResult {
   ErrorCode code = ErrorCode::failed;  // if not ok
 
   bool busy() const;  // it may be different in a moment
+  bool target_failed() const { return code == ErrorCode::arrival_failed || code == ErrorCode::node_down; }
   Json to_json() const;
 };
 

@@ -14,5 +14,7 @@ std::string baseline_in_force(const Daemon& d);
 cluster::Processor own_processor(const Daemon& d);
 // Returns the nodes that have refused the process or whose processors would, sorted.
 std::vector<u32> unfit_nodes(const Daemon& d, const cluster::Refused& process, i64 now_ms);
+// Returns a node's load as the programs from `home` meet it, which may be confined to some of its CPUs.
+cluster::NodeLoad load_for_guests(Daemon& d, const cluster::NodeEntry& node, const std::string& home);
 
 }  // namespace omig

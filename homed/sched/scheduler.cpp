@@ -87,14 +87,19 @@ bool within_reach(const Daemon& d, const cluster::Seen& node, i64 now_ms) {
 cluster::PlacementState placement_state(Daemon& d) {
   const i64 now = now_ms();
   cluster::PlacementState state;
-  state.self = own_entry(d);
   state.own_load = d.average.own();
   state.links = d.links;
   std::set<std::string> homes;
   for (const auto& [key, v] : d.visitors.all()) homes.insert(key.home);
+  // The policy knows one size of each node. It gets that for this node's programs, unless only one home's are busy.
+  const bool has_own_work = std::ranges::any_of(d.processes.all(), [](const auto& own) {
+    return own.second.where == Where::home && own.second.meter.demand() >= cluster::kMinDemand;
+  });
+  const std::string& home = homes.size() == 1 && !has_own_work ? *homes.begin() : d.config.name;
+  state.self = load_for_guests(d, own_entry(d), home);
   for (const auto& [id, seen] : d.window.all())
     if (within_reach(d, seen, now) && (seen.entry.accepts || homes.contains(seen.entry.name)))
-      state.others.push_back(seen.entry);
+      state.others.push_back(load_for_guests(d, seen.entry, home));
   for (const auto& [pid, p] : d.processes.all())
     if (p.where == Where::home) state.running.push_back(candidate_of(d, p, now));
   if (d.settings.stay || d.settings.lstay)

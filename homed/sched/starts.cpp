@@ -211,7 +211,7 @@ cluster::StartView Starts::view_of(const Process& p, const cluster::Program* pro
   view.job.unfit = unfit_nodes(d_, {d_.config.name, p.uid, p.pid}, now_ms());
   for (const auto& [id, seen] : d_.window.all()) {
     if (!within_reach(d_, seen, now_ms()) || !takes(seen.entry, view.job)) continue;
-    view.known.push_back(seen.entry);
+    view.known.push_back(load_for_guests(d_, seen.entry, d_.config.name));
     view.strangers.push_back(id);
   }
   if (!view.strangers.empty()) {
@@ -256,7 +256,8 @@ awaitable<void> Starts::place(pid_t pid, i64 began_ms, bool wait_a_while) {
     } else {
       cluster::PlacementState state;
       state.self = view.home;
-      if (const cluster::Seen* target = d_.window.find(step.offer.target_id)) state.others = {target->entry};
+      if (const cluster::Seen* target = d_.window.find(step.offer.target_id))
+        state.others = {load_for_guests(d_, target->entry, d_.config.name)};
       const auto name_of = [&](u32 id) { return node_name(d_, id); };
       MoveRecord record = record_of(d_, step.offer, key, "start", cluster::reason_of(step.offer, state, name_of));
       const OnItsWay counted(d_, 0);  // it has no memory yet
@@ -268,15 +269,14 @@ awaitable<void> Starts::place(pid_t pid, i64 began_ms, bool wait_a_while) {
         const cluster::Seen to = *target;
         const MoveResult result = co_await moves_.carry_out(key, to);
         d_.history.add(concluded(std::move(record), result));
-        const bool targets_own =
-            result.code == ErrorCode::arrival_failed || cluster::unfit_for(result.code) != cluster::UnfitFor::nobody;
+        const bool targets_own = result.target_failed() || cluster::unfit_for(result.code) != cluster::UnfitFor::nobody;
         if (result.ok || !targets_own) co_return;
         target = nullptr;  // The next node is asked, and this one is not among the last resorts.
       }
       if (step.offer.urgent) co_return;  // that rule would name the same node again
       view.asked.push_back(step.offer.target_id);
       std::erase_if(view.answers, [&](const cluster::NodeLoad& old) { return old.id == step.offer.target_id; });
-      if (target != nullptr) view.answers.push_back(target->entry);
+      if (target != nullptr) view.answers.push_back(load_for_guests(d_, target->entry, d_.config.name));
       if (!step.offer.own_cpu) ++view.last_offers;
     }
     p = still(pid, began_ms);

@@ -50,6 +50,8 @@ u32 digest_of(const NodeEntry& entry) {
   for (const u64 rate : {traffic.receive_bytes_per_s, traffic.transmit_bytes_per_s})
     add(std::bit_width(rate / kQuietBytes_per_s));
   for (const auto& [home, guests] : entry.activity.guest_homes) add(u64{home} << 32 | guests);
+  if (const std::optional<Processor>& cpu = entry.processor)  // Settings change these.
+    add(cpu->needed.count() << 2 | (cpu->takes_lesser ? 2U : 0U) | (cpu->lends_all_cpus ? 1U : 0U));
   return static_cast<u32>(digest);
 }
 

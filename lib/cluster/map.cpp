@@ -5,7 +5,6 @@
 
 #include <algorithm>
 #include <charconv>
-#include <limits>
 
 #include "lib/base/words.h"
 
@@ -13,9 +12,9 @@ namespace omig::cluster {
 
 namespace {
 
-constexpr u32 kLoopbackFirst = 0x7f000000, kLoopbackLast = 0x7fffffff;
-constexpr u32 kThisNetworkLast = 0x00ffffff;  // 0.0.0.0/8 is nobody's address
-constexpr u32 kMulticastFirst = 0xe0000000;   // and neither is anything from 224.0.0.0 on
+constexpr IpAddress kLoopbackFirst = mapped_ipv4(0x7f000000), kLoopbackLast = mapped_ipv4(0x7fffffff);
+constexpr IpAddress kThisNetworkLast = mapped_ipv4(0x00ffffff);  // 0.0.0.0/8 is nobody's address
+constexpr IpAddress kMulticastFirst = mapped_ipv4(0xe0000000);   // and neither is anything from 224.0.0.0 on
 
 std::optional<u32> number(std::string_view text) {
   u32 value = 0;
@@ -42,10 +41,10 @@ class Lines {
     const auto id = number(words[0]);
     if (!id || *id < 1 || *id > kMaxNodeId)
       return fmt::format("{} is not a node id; use a number from 1 to {}", quoted(words[0]), kMaxNodeId);
-    u32 address = 0;
+    IpAddress address = 0;
     if (std::string error = find(words[1], &address); !error.empty()) return error;
     if (ascii_lower(words[2]) == "alias") {
-      if (!usable(address, address)) return fmt::format("{} cannot be a machine's address", ipv4_text(address));
+      if (!usable(address, address)) return fmt::format("{} cannot be a machine's address", ip_address_text(address));
       map_.aliases.push_back({*id, address, line});
       return "";
     }
@@ -53,23 +52,27 @@ class Lines {
     if (!count || *count < 1) return fmt::format("{} is neither a count of nodes nor ALIAS", quoted(words[2]));
     if (*count > kMaxNodeId - *id + 1)
       return fmt::format("{} nodes do not fit after id {}, because the highest id is {}", *count, *id, kMaxNodeId);
-    if (*count - 1 > std::numeric_limits<u32>::max() - address || !usable(address, address + *count - 1))
+    if (!usable(address, address + *count - 1))
       return fmt::format("the range of {} from {} includes an address that no machine can have", *count,
-                         ipv4_text(address));
+                         ip_address_text(address));
     map_.ranges.push_back({*id, address, *count, line});
     return "";
   }
 
  private:
-  static bool usable(u32 first, u32 last) { return first > kThisNetworkLast && last < kMulticastFirst; }
+  static bool usable(IpAddress first, IpAddress last) {
+    return is_ipv4(first) ? first > kThisNetworkLast && last < kMulticastFirst : is_routable_ipv6(last);
+  }
 
-  std::string find(std::string_view word, u32* address) const {
+  std::string find(std::string_view word, IpAddress* address) const {
     const bool letters = std::ranges::any_of(word, [](char c) { return (c < '0' || c > '9') && c != '.'; });
-    auto found = letters ? std::nullopt : parse_ipv4(word);
+    auto found = parse_ip_address(word);
     if (!found && (!letters || !host_name(word)))
-      return fmt::format("{} is neither an IPv4 address nor a host name", quoted(word));
+      return fmt::format("{} is neither an IP address nor a host name", quoted(word));
     if (!found) found = resolve_(std::string(word));
-    if (!found) return fmt::format("host {} has no IPv4 address; check the name, or write the address", quoted(word));
+    if (!found) return fmt::format("host {} has no address; check the name, or write the address", quoted(word));
+    if (!is_ipv4(*found) && !is_routable_ipv6(*found))
+      return fmt::format("{} cannot be a node's address; use a global or a unique local one", ip_address_text(*found));
     *address = *found;
     return "";
   }
@@ -80,7 +83,7 @@ class Lines {
 
 // Something that takes the numbers first..last for itself.
 struct Claim {
-  u32 first = 0, last = 0;
+  IpAddress first = 0, last = 0;
   u32 line = 0;
 };
 
@@ -118,13 +121,13 @@ void check_addresses(const NodeMap& map, std::vector<MapError>& errors) {
   for (const MapAlias& alias : map.aliases) aliases.push_back({alias.address, alias.address, alias.line});
   const auto twice = [&](const Claim& later, const Claim& earlier) {
     errors.push_back(
-        {later.line, fmt::format("address {} is already in line {}", ipv4_text(later.first), earlier.line)});
+        {later.line, fmt::format("address {} is already in line {}", ip_address_text(later.first), earlier.line)});
   };
   find_overlaps(ranges, [&](const Claim& later, const Claim& earlier) {
     if (later.first == later.last) return twice(later, earlier);
     errors.push_back({later.line, fmt::format("addresses {}..{} overlap those of line {} ({}..{})",
-                                              ipv4_text(later.first), ipv4_text(later.last), earlier.line,
-                                              ipv4_text(earlier.first), ipv4_text(earlier.last))});
+                                              ip_address_text(later.first), ip_address_text(later.last), earlier.line,
+                                              ip_address_text(earlier.first), ip_address_text(earlier.last))});
   });
   find_overlaps(aliases, twice);
   std::ranges::sort(ranges, {}, &Claim::first);
@@ -132,8 +135,8 @@ void check_addresses(const NodeMap& map, std::vector<MapError>& errors) {
     auto after = std::ranges::upper_bound(ranges, alias.first, {}, &Claim::first);
     if (after == ranges.begin() || (--after)->last < alias.first) continue;
     errors.push_back({alias.line, fmt::format("ALIAS {} is inside the range of line {} ({}..{}): split that range",
-                                              ipv4_text(alias.first), after->line, ipv4_text(after->first),
-                                              ipv4_text(after->last))});
+                                              ip_address_text(alias.first), after->line, ip_address_text(after->first),
+                                              ip_address_text(after->last))});
   }
   if (map.nodes() < 2) return;
   for (const auto& claims : {ranges, aliases})
@@ -142,7 +145,7 @@ void check_addresses(const NodeMap& map, std::vector<MapError>& errors) {
         errors.push_back(
             {claim.line,
              fmt::format("{} is in 127.0.0.0/8, which other machines cannot reach, but this map has {} nodes",
-                         ipv4_text(std::max(claim.first, kLoopbackFirst)), map.nodes())});
+                         ip_address_text(std::max(claim.first, kLoopbackFirst)), map.nodes())});
 }
 
 }  // namespace
@@ -153,23 +156,23 @@ size_t NodeMap::nodes() const {
   return sum;
 }
 
-std::optional<u32> NodeMap::id_of(u32 address) const {
+std::optional<u32> NodeMap::id_of(IpAddress address) const {
   for (const MapRange& range : ranges)
     if (address >= range.first_address && address <= range.last_address())
-      return range.first_id + (address - range.first_address);
+      return range.first_id + static_cast<u32>(address - range.first_address);
   for (const MapAlias& alias : aliases)
     if (alias.address == address) return alias.id;
   return std::nullopt;
 }
 
-std::optional<u32> NodeMap::address_of(u32 id) const {
+std::optional<IpAddress> NodeMap::address_of(u32 id) const {
   for (const MapRange& range : ranges)
     if (id >= range.first_id && id <= range.last_id()) return range.first_address + (id - range.first_id);
   return std::nullopt;
 }
 
-std::vector<u32> NodeMap::others(u32 id) const {
-  std::vector<u32> addresses;
+std::vector<IpAddress> NodeMap::others(u32 id) const {
+  std::vector<IpAddress> addresses;
   for (const MapRange& range : ranges)
     for (u32 i = 0; i < range.count; ++i)
       if (range.first_id + i != id) addresses.push_back(range.first_address + i);
@@ -179,8 +182,8 @@ std::vector<u32> NodeMap::others(u32 id) const {
 std::string NodeMap::text() const {
   std::string text;
   for (const MapRange& range : ranges)
-    text += fmt::format("{} {} {}\n", range.first_id, ipv4_text(range.first_address), range.count);
-  for (const MapAlias& alias : aliases) text += fmt::format("{} {} ALIAS\n", alias.id, ipv4_text(alias.address));
+    text += fmt::format("{} {} {}\n", range.first_id, ip_address_text(range.first_address), range.count);
+  for (const MapAlias& alias : aliases) text += fmt::format("{} {} ALIAS\n", alias.id, ip_address_text(alias.address));
   return text;
 }
 

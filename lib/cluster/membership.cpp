@@ -24,7 +24,7 @@ bool admits(const Membership& membership, const NodeEntry& entry) {
   switch (membership.form) {
     case Form::peers:
     case Form::discovery: return true;
-    case Form::map: return membership.map.id_of(address_in(entry.endpoint)) == entry.id;
+    case Form::map: return membership.map.id_of(ip_address_of(entry.endpoint)) == entry.id;
     case Form::alone: return false;
   }
   return false;
@@ -58,9 +58,9 @@ std::optional<Membership> membership_from_json(const nlohmann::json& json) {
   membership.listen = *listen;
   if (membership.form == Form::map) {
     ParsedMap parsed = parse_resolved_map(text_field(json, "map"));
-    if (!parsed.errors.empty() || parsed.map.id_of(address_in(*listen)) != membership.id) return std::nullopt;
-    for (const u32 other : parsed.map.others(membership.id))
-      membership.peers.push_back(endpoint_at(other, listen->port));
+    if (!parsed.errors.empty() || parsed.map.id_of(ip_address_of(*listen)) != membership.id) return std::nullopt;
+    for (const IpAddress other : parsed.map.others(membership.id))
+      membership.peers.push_back(endpoint_of(other, listen->port));
     membership.map = std::move(parsed.map);
     return membership;
   }

@@ -60,6 +60,32 @@ class InANetworkOfItsOwn(unittest.TestCase):
             support.exchange(program)
         self.assertEqual(trial_moves(others[0]), [True, True])
 
+    def test_a_map_takes_ipv6_addresses(self):
+        for number in 1, 2:
+            subprocess.run(["ip", "address", "add", f"fd00::{number}/128", "dev", "lo", "nodad"], check=True)
+        file = Path(self.enterContext(tempfile.TemporaryDirectory(prefix="omig-commands-")), "map")
+        file.write_text("1 fd00::1 2\n")
+        home = start_node(self, 1, "--listen", "fd00::1", "--map", str(file))
+        other = start_node(self, 2, "--listen", "fd00::2")
+        other.omctl("join", home.token())
+        other.omctl("map", "load", file)
+        other.restart("--id", "2", "--name", "n2", "--no-balance", "--listen", "fd00::2")
+        self.assertEqual(other.omctl("map", "current").stdout, file.read_text())
+        for node in home, other:
+            wait_for("both", lambda: addresses(node) == ["[fd00::1]:7946", "[fd00::2]:7946"])
+        self.assertEqual(home.omctl("map", "show").stdout, "1 fd00::1 1\n2 fd00::2 1\n")
+        self.assertEqual(trial_moves(home), [True])
+
+    def test_a_move_to_a_node_that_has_just_died_fails_with_a_code(self):
+        home, other = start_node(self, 1), start_node(self, 2, "--listen", "127.0.0.2")
+        other.omctl("join", home.token())
+        program = subprocess.Popen([OMCTL, "run", "--", "cat"], stdin=subprocess.PIPE, stdout=subprocess.PIPE,
+                                   text=True, env=home.env)
+        self.addCleanup(support.end, program)
+        support.exchange(program)
+        other.stop()
+        self.assertEqual(home.ask("migrate", pid=program.pid, to="n2").get("code"), "node down")
+
     @support.needs("nft")
     def test_a_node_behind_a_forwarded_port_takes_guests_and_survives_a_restart(self):
         subprocess.run(["nft", "add table ip t; add chain ip t c { type nat hook output priority 0; }; "

@@ -8,10 +8,10 @@ const omig::fuzz::Goals goals{"map"};
 
 int LLVMFuzzerTestOneInput(const omig::u8* data, size_t bytes) {
   using namespace omig::cluster;
-  const auto resolve = [](const std::string& name) -> std::optional<omig::u32> {
+  const auto resolve = [](const std::string& name) -> std::optional<IpAddress> {
     CLAIM(!name.empty() && name.size() <= 253);
     if (name.size() % 7 == 0) return std::nullopt;
-    return 0x0a000000u + static_cast<omig::u32>(name.size());
+    return mapped_ipv4(0x0a000000u + static_cast<omig::u32>(name.size()));
   };
   const ParsedMap parsed = parse_map({reinterpret_cast<const char*>(data), bytes}, resolve);
   for (const MapError& error : parsed.errors) CLAIM(!error.text.empty() && error.text.find('\n') == std::string::npos);

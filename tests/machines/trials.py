@@ -49,7 +49,7 @@ def move(pid, node, deadline):
     while True:
         answer = homed({"op": "migrate", "pid": pid, "to": node})
         # An emulated machine may take longer to start a host than its peer waits.
-        may_pass = answer.get("code") in ("busy", "node down") or "cannot reach" in answer.get("reason", "")
+        may_pass = answer.get("code") in ("busy", "node down")
         if not may_pass or time.monotonic() > deadline:
             return "" if answer.get("ok") else answer["reason"]
         if answer.get("code") != "busy":

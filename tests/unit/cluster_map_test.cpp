@@ -8,10 +8,10 @@
 namespace omig::cluster {
 namespace {
 
-std::optional<u32> known_hosts(const std::string& name) {
-  if (name == "alpha") return parse_ipv4("10.0.0.1");
-  if (name == "beta.example.org") return parse_ipv4("10.0.0.2");
-  if (name == "debian") return parse_ipv4("127.0.1.1");
+std::optional<IpAddress> known_hosts(const std::string& name) {
+  if (name == "alpha") return parse_ip_address("10.0.0.1");
+  if (name == "beta.example.org") return parse_ip_address("10.0.0.2");
+  if (name == "debian") return parse_ip_address("127.0.1.1");
   return std::nullopt;
 }
 
@@ -31,11 +31,11 @@ TEST(Map, TwoNetworksAndAnAliasBetweenThem) {
   const ParsedMap parsed = parse(text);
   ASSERT_EQ(errors(text), "");
   EXPECT_EQ(parsed.map.nodes(), 124u);
-  EXPECT_EQ(parsed.map.id_of(*parse_ipv4("10.1.1.107")), 8u);
-  EXPECT_EQ(parsed.map.id_of(*parse_ipv4("10.1.2.107")), 8u);
-  EXPECT_EQ(parsed.map.id_of(*parse_ipv4("10.1.2.207")), 124u);
-  EXPECT_EQ(parsed.map.id_of(*parse_ipv4("10.1.2.208")), std::nullopt);
-  EXPECT_EQ(parsed.map.address_of(8), parse_ipv4("10.1.1.107"));
+  EXPECT_EQ(parsed.map.id_of(*parse_ip_address("10.1.1.107")), 8u);
+  EXPECT_EQ(parsed.map.id_of(*parse_ip_address("10.1.2.107")), 8u);
+  EXPECT_EQ(parsed.map.id_of(*parse_ip_address("10.1.2.207")), 124u);
+  EXPECT_EQ(parsed.map.id_of(*parse_ip_address("10.1.2.208")), std::nullopt);
+  EXPECT_EQ(parsed.map.address_of(8), parse_ip_address("10.1.1.107"));
   EXPECT_EQ(parsed.map.address_of(125), std::nullopt);
   EXPECT_EQ(parsed.map.text(),
             "1 10.1.1.100 16\n17 10.1.1.200 1\n18 10.1.2.100 7\n25 10.1.2.108 100\n8 10.1.2.107 ALIAS\n");
@@ -46,9 +46,21 @@ TEST(Map, HostNames) {
   const ParsedMap parsed = parse("1 alpha 1\n65535 beta.example.org 1\n");
   ASSERT_TRUE(parsed.errors.empty());
   EXPECT_EQ(parsed.map.text(), "1 10.0.0.1 1\n65535 10.0.0.2 1\n");
-  EXPECT_EQ(errors("1 alpha 1\n\n2 gamma 1\n"),
-            "3: host gamma has no IPv4 address; check the name, or write the address\n");
-  EXPECT_EQ(errors("1 al/pha 1\n"), "1: al/pha is neither an IPv4 address nor a host name\n");
+  EXPECT_EQ(errors("1 alpha 1\n\n2 gamma 1\n"), "3: host gamma has no address; check the name, or write the address\n");
+  EXPECT_EQ(errors("1 al/pha 1\n"), "1: al/pha is neither an IP address nor a host name\n");
+}
+
+TEST(Map, Ipv6) {
+  const ParsedMap parsed = parse("1 FD00::ffff 2\n3 [2001:db8::3] 1\n4 10.0.0.4 1\n4 fd00::4 ALIAS\n");
+  ASSERT_TRUE(parsed.errors.empty());
+  EXPECT_EQ(parsed.map.text(), "1 fd00::ffff 2\n3 2001:db8::3 1\n4 10.0.0.4 1\n4 fd00::4 ALIAS\n");
+  EXPECT_EQ(parsed.map.id_of(*parse_ip_address("fd00::1:0")), 2u);
+  EXPECT_EQ(parsed.map.id_of(*parse_ip_address("fd00::a00:4")), std::nullopt);
+  EXPECT_EQ(errors("1 fd00::1 8\n9 fd00::8 1\n"), "2: address fd00::8 is already in line 1\n");
+  EXPECT_EQ(errors("1 [fd00::1]:7946 1\n"), "1: [fd00::1]:7946 is neither an IP address nor a host name\n");
+  for (const std::string address : {"::", "::1", "fe80::1", "ff02::1"})
+    EXPECT_EQ(errors("1 " + address + " 1\n"),
+              "1: " + address + " cannot be a node's address; use a global or a unique local one\n");
 }
 
 TEST(Map, IdsAndAddressesTwice) {
@@ -92,8 +104,8 @@ TEST(Map, Limits) {
             "1: the range of 2 from 223.255.255.255 includes an address that no machine can have\n");
   EXPECT_EQ(errors("1 0.0.0.0 1\n"), "1: the range of 1 from 0.0.0.0 includes an address that no machine can have\n");
   EXPECT_EQ(errors("1 10.0.0.1 0\n"), "1: 0 is neither a count of nodes nor ALIAS\n");
-  EXPECT_EQ(errors("1 10.0.0.256 1\n"), "1: 10.0.0.256 is neither an IPv4 address nor a host name\n");
-  EXPECT_EQ(errors("1 10.0.0 1\n"), "1: 10.0.0 is neither an IPv4 address nor a host name\n");
+  EXPECT_EQ(errors("1 10.0.0.256 1\n"), "1: 10.0.0.256 is neither an IP address nor a host name\n");
+  EXPECT_EQ(errors("1 10.0.0 1\n"), "1: 10.0.0 is neither an IP address nor a host name\n");
   EXPECT_EQ(errors("1 10.0.0.1\n2 10.0.0.2 1 1\n"),
             "1: the line has 2 words; write FIRST-ID ADDRESS COUNT or ID ADDRESS ALIAS\n"
             "2: the line has 4 words; write FIRST-ID ADDRESS COUNT or ID ADDRESS ALIAS\n");
@@ -104,12 +116,12 @@ TEST(Map, Limits) {
 
 // The place of a machine with these addresses in a map, as text; else the error.
 std::string place(const std::string& text, const std::vector<std::string>& own) {
-  std::vector<u32> addresses;
-  for (const std::string& each : own) addresses.push_back(*parse_ipv4(each));
+  std::vector<IpAddress> addresses;
+  for (const std::string& each : own) addresses.push_back(*parse_ip_address(each));
   try {
     const MapPlace found = place_in_map(parse(text).map, addresses, "m");
-    std::string all = fmt::format("{} {}:", found.id, ipv4_text(found.address));
-    for (const u32 other : found.others) all += " " + ipv4_text(other);
+    std::string all = fmt::format("{} {}:", found.id, ip_address_text(found.address));
+    for (const IpAddress other : found.others) all += " " + ip_address_text(other);
     return all;
   } catch (const std::runtime_error& e) {
     return e.what();

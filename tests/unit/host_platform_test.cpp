@@ -74,6 +74,23 @@ TEST(Processors, GossipTellsTheSameBeforehand) {
   for (const char* text : {"", "1", "1:", "1:2:3", "x:1", "1:11111111111111111"}) EXPECT_FALSE(cpu_features_from(text));
 }
 
+TEST(Processors, GuestsOfASmallHomeSeeOnlyTheirPartOfALargeNode) {
+  const cluster::Processor small{.possible_cpus = 2};
+  const auto gossiped = [](const cluster::Processor& told) {
+    return cluster::processor_from_json(to_json(told)).value();
+  };
+  EXPECT_EQ(gossiped({.possible_cpus = 8}).cpus_for_guests_of(gossiped(small), 8), 2);
+  EXPECT_EQ(gossiped({.possible_cpus = 8, .lends_all_cpus = true}).cpus_for_guests_of(small, 8), 8);
+  EXPECT_EQ(small.cpus_for_guests_of({.possible_cpus = 8}, 2), 2);
+  const auto runnable = [](double all, double guests) {
+    return cluster::load_of_first_cpus({.cpus = 8, .runnable = all}, 2, guests).runnable;
+  };
+  EXPECT_EQ(runnable(6, 0), 0) << "the node's own work fits on the other CPUs";
+  EXPECT_EQ(runnable(4, 4), 4);
+  EXPECT_EQ(runnable(9, 1), 3);
+  EXPECT_EQ(runnable(1, 5), 1) << "sleeping guests are no load";
+}
+
 TEST(Processors, CpuidShowsOnlyTheChosenFeatures) {
   const CpuidTable table = CpuidTable::from_json(CpuidTable::of_this_processor().to_json()).value_or(CpuidTable());
   constexpr u32 kSse42 = 1U << 20;

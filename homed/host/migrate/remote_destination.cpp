@@ -122,7 +122,7 @@ Expected<> RemoteDestination::connect() {
     std::string error;
     peer_ = Conversation::call(to_.at, *to_.ticket, kConnectTimeout, &error);
     if (peer_) return {};
-    return failure(ErrorCode::arrival_failed, fmt::format("cannot reach {} at {}: {}", to_.node, to_.at.text(), error));
+    return failure(ErrorCode::node_down, fmt::format("cannot reach {} at {}: {}", to_.node, to_.at.text(), error));
   }
   auto kept = options_.connections != nullptr ? options_.connections->take({to_.at, request_.home, request_.uid})
                                               : std::nullopt;

@@ -34,10 +34,11 @@ Known known_from(const Json& answer) {
   Known known;
   for (const Json& node : answer.at("nodes")) {
     const std::string endpoint = node.value("endpoint", "");
-    const auto address = cluster::parse_ipv4(std::string_view(endpoint).substr(0, endpoint.rfind(':')));
+    const auto address = cluster::parse_ip_address(std::string_view(endpoint).substr(0, endpoint.rfind(':')));
     const u32 id = node.value("id", 0u);
     if (!address) continue;
-    known.nodes.push_back({{"id", id}, {"address", cluster::ipv4_text(*address)}, {"name", node.value("name", "")}});
+    known.nodes.push_back(
+        {{"id", id}, {"address", cluster::ip_address_text(*address)}, {"name", node.value("name", "")}});
     known.map.ranges.push_back({id, *address, 1, 0});
   }
   std::ranges::sort(known.map.ranges, {}, &cluster::MapRange::first_id);

@@ -159,7 +159,7 @@ std::string address_towards_host(const std::string& ssh, const std::string& host
   const std::string settings = CapturedChild(ssh_command(ssh, {"-G", "--", host})).finish().output;
   for (const std::string_view line : split_at(settings, '\n')) {
     const auto address = line.starts_with(kKey) ? look_up(std::string(line.substr(kKey.size()))) : std::nullopt;
-    if (const auto own = address ? address_towards(cluster::endpoint_at(*address, 1), 1) : std::nullopt)
+    if (const auto own = address ? address_towards(cluster::endpoint_of(*address, 1), 1) : std::nullopt)
       return own->address_text();
   }
   return "0.0.0.0";
