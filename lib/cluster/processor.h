@@ -12,9 +12,9 @@ namespace omig::cluster {
 
 struct Processor {
   CpuFeatures features;
-  CpuFeatures needed;         // A program that is started there now needs these. A baseline makes them fewer.
-  bool takes_lesser = false;  // The node takes programs from homes with fewer features.
-  u32 possible_cpus = 0;      // Its CPUs have numbers below this. It is 0 if that is not known.
+  CpuFeatures needed;           // A program that is started there now needs these. A baseline makes them fewer.
+  bool takes_lesser = false;    // The node takes programs from homes with fewer features.
+  u32 possible_cpus = 0;        // Its CPUs have numbers below this. It is 0 if that is not known.
   bool lends_all_cpus = false;  // Otherwise a guest uses only the CPUs whose numbers its home has.
 
   bool can_run_programs_of(const Processor& home) const;

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Virtual machines for the tests of the service and the live image. Their network consists of Unix sockets."""
+"""Virtual machines for the tests of the service and the live image."""
 import base64
 import contextlib
 import os
@@ -7,7 +7,7 @@ import shutil
 import socket
 import subprocess
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import TypeVar
 
@@ -15,14 +15,11 @@ from support import ROOT, end
 
 PARTS = ROOT / "build/image/parts"
 LIMIT_S = 900  # Emulated machines on a busy one are slow. This only keeps a failing test from hanging.
-CPU = "max,erms=off,fsrm=off,la57=off"  # These features are very slow in emulation.
-FAST_BOOT = "quiet console=ttyS0 panic=1 mitigations=off tsc=reliable no_timer_check"
+FAST_BOOT = "quiet console=ttyS0 panic=1 mitigations=off tsc=reliable no_timer_check systemd.mask=modprobe@.service"
 T = TypeVar("T")
 
 SERVER_FILES = {
     "etc/hostname": "server\n",
-    "etc/systemd/network/lan.network":
-        "[Match]\nType=ether\n[Network]\nAddress=192.0.2.1/24\nDHCPServer=yes\n[DHCPServer]\nEmitRouter=no\n",
     "etc/systemd/system/shell.service":
         "[Service]\nExecStart=/bin/bash /shell\nStandardInput=tty\nTTYPath=/dev/ttyS1\nStandardError=null\n",
     # It executes each line, which is in base64, and answers with a line of the status and the output.
@@ -44,12 +41,13 @@ def wait_long(what: str, probe: Callable[[], T | None]) -> T:
 
 
 class Machine:
-    def __init__(self, place: Path, name: str, *options: object) -> None:
+    def __init__(self, place: Path, name: str, *options: object, prefix: Sequence[str] = ()) -> None:
         self.console = place / f"{name}.console"
         self.monitor = place / f"{name}.monitor"
         self.console.write_text("")
         self.process = subprocess.Popen(
-            ["qemu-system-x86_64", "-accel", "kvm" if os.access("/dev/kvm", os.W_OK) else "tcg", "-cpu", CPU,
+            [*prefix, "setpriv", "--pdeathsig", "KILL",
+             "qemu-system-x86_64", "-accel", "kvm" if os.access("/dev/kvm", os.W_OK) else "tcg",
              "-nodefaults", "-vga", "std", "-display", "none", "-no-reboot", "-serial", f"file:{self.console}",
              "-monitor", f"unix:{self.monitor},server=on,wait=off", *map(str, options)], stdin=subprocess.DEVNULL)
 
@@ -74,12 +72,6 @@ class Machine:
             self.process.wait(LIMIT_S)
 
 
-def start_pc(place: Path, number: int, *boot: object) -> Machine:
-    return Machine(place, f"pc{number}", "-m", 1024, *boot,
-                   "-netdev", f"stream,id=lan,server=off,addr.type=unix,addr.path={place}/port{number}",
-                   "-device", f"e1000,netdev=lan,romfile=,mac=52:54:00:00:00:0{number}")
-
-
 def server_initrd(place: Path) -> Path:
     """Returns the live image's Debian without omig, and with what the test needs to command it."""
     files = place / "server"
@@ -97,21 +89,17 @@ def server_initrd(place: Path) -> Path:
 
 
 class Server(Machine):
-    """It has systemd, a DHCP server, two ports for PCs, and this machine's files in /host and behind its own /usr."""
+    """It has systemd, no network, and this machine's files in /host."""
 
     def __init__(self, place: Path) -> None:
-        ports = [word for number in (1, 2) for word in (
-            "-netdev", f"stream,id=port{number},server=on,addr.type=unix,addr.path={place}/port{number}",
-            "-netdev", f"hubport,id=hub{number},hubid=0,netdev=port{number}")]
         with socket.socket(socket.AF_UNIX) as listener, contextlib.ExitStack() as undo:
             listener.bind(str(place / "shell"))
             listener.listen()
             listener.settimeout(LIMIT_S)
             super().__init__(
-                place, "server", "-m", 3072, "-kernel", PARTS / "vmlinuz", "-initrd", server_initrd(place), "-append",
-                f"{FAST_BOOT} systemd.wants=shell.service systemd.wants=systemd-networkd.service",
-                "-serial", f"unix:{place}/shell", *ports, "-netdev", "hubport,id=lan,hubid=0",
-                "-device", "virtio-net-pci,netdev=lan,romfile=",
+                place, "server", "-cpu", "SandyBridge", "-m", 1536, "-kernel", PARTS / "vmlinuz", "-initrd",
+                server_initrd(place), "-append", f"{FAST_BOOT} systemd.wants=shell.service",
+                "-serial", f"unix:{place}/shell",
                 "-virtfs", "local,path=/,mount_tag=host,security_model=none,readonly=on,multidevs=remap")
             undo.push(self)
             link = listener.accept()[0]
@@ -119,15 +107,14 @@ class Server(Machine):
             self.shell = link.makefile("rw")
             assert self.shell.readline().endswith("ready\n")
             self.run(f"""
-                udevadm settle
+                modprobe virtio_pci
                 for module in {' '.join(SERVER_MODULES)}; do insmod /$module.ko*; done
                 mkdir -p /host /overlay/usr /overlay/work
                 mount -t 9p -o trans=virtio,version=9p2000.L,msize=262144,cache=loose,ro host /host""")
             undo.pop_all()
 
     def add_hosts_programs(self) -> None:
-        self.run("""mount -t overlay -o lowerdir=/usr:/host/usr,upperdir=/overlay/usr,workdir=/overlay/work none /usr
-                    cp -an /host/etc/alternatives/lib{blas,lapack}* /etc/alternatives""")
+        self.run("mount -t overlay -o lowerdir=/usr:/host/usr,upperdir=/overlay/usr,workdir=/overlay/work none /usr")
 
     def attempt(self, script: str) -> tuple[int, str]:
         print(base64.b64encode(script.encode()).decode(), file=self.shell, flush=True)
