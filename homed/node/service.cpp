@@ -60,7 +60,7 @@ std::string logout_warning(const std::string& state_dir) {
   if (access(fmt::format("/run/systemd/users/{}", geteuid()).c_str(), F_OK) != 0 ||
       access(fmt::format("/var/lib/systemd/linger/{}", user->pw_name).c_str(), F_OK) == 0)
     return "";
-  return fmt::format("your last logout will remove {} and cut this homed off; to keep it, run: loginctl enable-linger",
+  return fmt::format("your last logout may remove {} and cut this homed off; to keep it, run: loginctl enable-linger",
                      state_dir);
 }
 

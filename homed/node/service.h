@@ -21,7 +21,7 @@ std::optional<std::string> delegated_cgroup(const std::string& root);
 // Moves a cgroup's processes into a child, so that it can give controllers to its children.
 void move_processes_to_leaf(const std::string& cgroup);
 
-// Returns a warning if the user's last logout will remove this state directory, and otherwise an empty string.
+// Returns a warning if the user's last logout may remove this state directory, and otherwise an empty string.
 std::string logout_warning(const std::string& state_dir);
 
 }  // namespace omig

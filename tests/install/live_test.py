@@ -90,6 +90,7 @@ class LiveImage(unittest.TestCase):
         assert octave.stdout and octave.stdout.readline() == "1\n"
         for node in PC1, PC2:
             self.move(octave, node)
+            self.move(octave, "node1")
         end(octave)
 
     def run_thesis_job(self) -> None:

@@ -67,8 +67,10 @@ class Service(unittest.TestCase):
         login = "systemd-run --quiet --wait --pipe --uid=ann -p PAMName=test "
         start = login + "homed --id 9 --listen 127.0.0.1:"
         self.assertIn("loginctl enable-linger", server.run(start + "7001"))
-        server.wait_until("[[ ! -e /run/user/1000 ]]")
-        server.run("loginctl terminate-user ann || true; rm -rf /home/ann/.local; loginctl enable-linger ann")
+        # This is what a logout does where logind has KillUserProcesses=yes.
+        server.run("loginctl terminate-user ann")
+        server.wait_until("! test -e /run/user/1000")
+        server.run("rm -rf /home/ann/.local; loginctl enable-linger ann")
         self.assertNotIn("linger", server.run(start + "7002"))
         server.wait_until("[[ $(loginctl show-user --value -p State ann) != active ]]")
         self.assertIn("127.0.0.1:7002", server.run(login + "omctl nodes --json"))
