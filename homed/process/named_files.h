@@ -4,9 +4,8 @@
 // JVM writes.
 #pragma once
 
-#include <sys/stat.h>
-
 #include "homed/process/sharing.h"
+#include "lib/os/settled.h"
 
 namespace omig {
 
@@ -15,8 +14,6 @@ bool is_jvm_counters(pid_t pid, std::string_view path);
 
 // Packages replace their files, and do not write to them. So a copy of one is checked only now and then.
 bool is_installed_file(std::string_view path);
-// A file that has changed within the last minute may have dirty pages, and a store to one of those changes no time.
-bool has_just_changed(const struct stat& status, time_t now_s);
 // Shortens a path for a reason, for which the anchor has 95 characters. Its end says most.
 std::string end_of_path(const std::string& path);
 

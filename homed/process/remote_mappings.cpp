@@ -73,11 +73,6 @@ bool is_installed_file(std::string_view path) {
   return std::ranges::any_of(kFolders, [&](std::string_view folder) { return path.starts_with(folder); });
 }
 
-bool has_just_changed(const struct stat& status, time_t now_s) {
-  constexpr time_t kSettledAfterS = 60;
-  return now_s - status.st_ctime < kSettledAfterS;
-}
-
 std::string end_of_path(const std::string& path) {
   constexpr size_t kMostBytes = 50;
   return path.size() > kMostBytes ? "..." + path.substr(path.size() - kMostBytes + 3) : path;

@@ -11,13 +11,12 @@
 #include <array>
 #include <bit>
 
+#include "lib/os/settled.h"
 #include "lib/wire/describe.h"
 
 namespace omig::host {
 
 struct Described : wire::Description {
-  static constexpr i64 kSettledAfterS = 60;
-
   struct stat stat() const {
     return std::bit_cast<struct stat>(status);
   }
@@ -29,9 +28,8 @@ struct Described : wire::Description {
     return S_ISREG(stat().st_mode) && (is_on_disk() || std::ranges::find(kOthers, fs_type) != kOthers.end());
   }
 
-  // Any change of its bytes will change its ctime. A store through a mapping does so only if its page is clean, and the
-  // kernel cleans pages within 35 seconds.
-  bool is_settled() const { return is_on_disk() && now_s - stat().st_ctime >= kSettledAfterS; }
+  // Any change of its bytes will change its ctime.
+  bool is_settled() const { return is_on_disk() && !has_just_changed(stat(), now_s); }
 
   bool is_same_version(const Described& other) const {
     const struct stat ours = stat();

@@ -177,7 +177,7 @@ void NameTree::take_content(NameNode& node, const NameItem& item) {
   const std::optional<NameContent> content = item.as<NameContent>();
   const bool is_settled = content && content->opened.is_settled();
   node.content = is_settled ? std::make_shared<const NameContent>(*content) : nullptr;
-  if (!is_settled) node.no_fetch_until = time(nullptr) + Described::kSettledAfterS;
+  if (!is_settled) node.no_fetch_until = time(nullptr) + kSettledAfterS;
   if (content && !content->opened.is_on_disk()) unsettled_devices_.insert(content->opened.stat().st_dev);
 }
 
@@ -189,7 +189,7 @@ Walk NameTree::result_for(NameNode& node, Need need) const {
   if (need == Need::listing && !node.listing)
     return {.outcome = Walk::Outcome::miss, .question = Kind::list, .path = node.path};
   const struct statx& status = node.attributes->status;
-  const time_t earliest = std::max<time_t>(node.no_fetch_until, status.stx_ctime.tv_sec + Described::kSettledAfterS);
+  const time_t earliest = std::max<time_t>(node.no_fetch_until, status.stx_ctime.tv_sec + kSettledAfterS);
   return {.outcome = Walk::Outcome::found,
           .path = node.path,
           .name = node.weak_from_this(),

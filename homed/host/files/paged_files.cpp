@@ -168,12 +168,16 @@ void PagedFiles::dispatch_reads() {
   for (;;) {
     asked_.wait(lock, [this] { return !to_fetch_.empty(); });
     for (Read& read : std::exchange(to_fetch_, {})) {
-      workers_.submit([this, read = std::move(read)]() mutable {
+      WorkerPool::Job fetch = [this, read = std::move(read)]() mutable {
         read.bytes = fetch_(read.request);
         const std::lock_guard again(mutex_);
         fetched_.push_back(std::move(read));
         eventfd_write(wakeup_.get(), 1);
-      });
+      };
+      // At a limit of processes all other workers may be waiting for this very page.
+      lock.unlock();
+      if (!workers_.try_submit(fetch)) fetch();
+      lock.lock();
     }
   }
 }

@@ -48,7 +48,7 @@ PrefetchLists::List& PrefetchLists::list_of(const std::string& program) {
 // Temporary files would soon push everything else out.
 void PrefetchLists::add(const std::string& program, Kind kind, const std::string& path) {
   struct stat status {};
-  if (lstat(path.c_str(), &status) != 0 || time(nullptr) - status.st_ctime < Described::kSettledAfterS) return;
+  if (lstat(path.c_str(), &status) != 0 || has_just_changed(status, time(nullptr))) return;
   List& list = list_of(program);
   if (!list.known.emplace(kind, path).second) return;
   list.questions.push_back({kind, path});

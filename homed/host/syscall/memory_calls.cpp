@@ -97,52 +97,53 @@ long fill_copy(Deputy& home, HomeFd fd, int copy, u64 from, u64 to) {
   return 0;
 }
 
+struct PinPlan {
+  u64 offset = 0;
+  u64 bytes = 0;
+  std::string known_path;
+  bool is_paged = false;
+  bool is_posted = false;
+};
+
 // Home maps the same bytes of the file aside (image.h, Pin). Without that they are private memory after the return.
-void pin_file(const Request& request, const Mapping& mapping, const struct stat& home_file,
-              const std::shared_ptr<const Fd>& copy, const std::string& known_path = "", bool is_mappable = false) {
+bool pin_file(const Request& request, const Mapping& mapping, const struct stat& home_file,
+              const std::shared_ptr<const Fd>& copy, const PinPlan& plan) {
   GuestFiles& files = request.guest().files;
-  const u64 bytes = page_up(mapping.length);
   struct stat status {};
   const std::optional<u64> at =
-      bytes != 0 && fstat(copy->get(), &status) == 0 ? files.reserve_pin(bytes) : std::nullopt;
+      plan.bytes != 0 && fstat(copy->get(), &status) == 0 ? files.reserve_pin(plan.bytes) : std::nullopt;
   request.thread.mapped_copy = copy;
-  if (!at) return;
-  const FileId id = id_in_maps(copy->get(), status);
+  if (!at) return false;
+  const FileId id = plan.is_paged ? FileId{status.st_dev, status.st_ino} : id_in_maps(copy->get(), status);
   request.guest().held_files.note_mapping(id, copy);
-  const image::File file{known_path.empty() ? request.home.path_of(mapping.fd) : known_path,
+  const image::File file{plan.known_path.empty() ? request.home.path_of(mapping.fd) : plan.known_path,
                          static_cast<u64>(home_file.st_size)};
+  const u64 access = plan.is_paged ? PROT_READ : PROT_NONE;
   const std::initializer_list<Argument> arguments{
-      *at, bytes, PROT_NONE, mapping.type() | MAP_FIXED_NOREPLACE, mapping.fd, mapping.offset};
-  // Mapping a file on a local disk without access fails only at a limit.
-  const bool is_posted = is_mappable && request.guest().thread_count() == 1 && mapping.is_private() &&
-                         mapping.offset % kPageSize == 0 && mapping.offset < static_cast<u64>(home_file.st_size) &&
-                         request.guest().account.get().address_space_bytes.soft == RLIM_INFINITY;
-  if (is_posted)
+      *at, plan.bytes, access, mapping.type() | MAP_FIXED_NOREPLACE, mapping.fd, plan.offset};
+  if (plan.is_posted)
     request.home.post(SYS_mmap, arguments);
   else if (request.home.call(SYS_mmap, arguments) != static_cast<long>(*at))
-    return;
-  files.add_pin({*at, bytes, mapping.offset}, file, id);
+    return false;
+  files.add_pin({*at, plan.bytes, plan.offset}, file, id, plan.is_paged);
+  return true;
+}
+
+PinPlan plan_for_copy(const Mapping& mapping) { return {.offset = mapping.offset, .bytes = page_up(mapping.length)}; }
+
+// Mapping a file on a local disk without access fails only at a limit, so nobody has to wait for it.
+PinPlan plan_for_stored(const Guest& guest, const Mapping& mapping, const OpenFile& file) {
+  PinPlan plan = plan_for_copy(mapping);
+  if (!file.name.expired()) plan.known_path = file.path;
+  plan.is_posted = guest.thread_count() == 1 && mapping.is_private() && mapping.offset % kPageSize == 0 &&
+                   mapping.offset < file.size() && guest.account.get().address_space_bytes.soft == RLIM_INFINITY;
+  return plan;
 }
 
 // The pages of a paged file are read from its pin, so that also covers what the kernel reads around them.
-bool pin_paged_file(const Request& request, const Mapping& mapping, const struct stat& home_file,
-                    const std::shared_ptr<const Fd>& paged) {
-  GuestFiles& files = request.guest().files;
+PinPlan plan_for_paged(const Mapping& mapping) {
   const u64 from = mapping.offset - std::min(mapping.offset, kMore);
-  const u64 bytes = mapping.offset - from + page_up(mapping.length) + kMore;
-  struct stat status {};
-  const std::optional<u64> at =
-      mapping.length <= kPinsBytes && fstat(paged->get(), &status) == 0 ? files.reserve_pin(bytes) : std::nullopt;
-  if (!at) return false;
-  const FileId id{status.st_dev, status.st_ino};
-  request.thread.mapped_copy = paged;
-  request.guest().held_files.note_mapping(id, paged);
-  const image::File file{request.home.path_of(mapping.fd), static_cast<u64>(home_file.st_size)};
-  if (request.home.call(SYS_mmap, {*at, bytes, PROT_READ, mapping.type() | MAP_FIXED_NOREPLACE, mapping.fd, from}) !=
-      static_cast<long>(*at))
-    return false;
-  files.add_pin({*at, bytes, from}, file, id, true);
-  return true;
+  return {.offset = from, .bytes = mapping.offset - from + page_up(mapping.length) + kMore, .is_paged = true};
 }
 
 // A checkpoint at home changes the mappings there while the guest runs.
@@ -169,7 +170,7 @@ std::optional<Verdict> copy_file(Request& request, const Mapping& mapping, const
                          : -ENOMEM;
   if (error == -EBADF) return Verdict::answer(-EACCES);  // It is open for writing only.
   if (error != 0) return Verdict::go_home("it cannot map a file there");
-  pin_file(request, mapping, status, copy);
+  pin_file(request, mapping, status, copy, plan_for_copy(mapping));
   *fetched = end - std::min(end, mapping.offset);
   return std::nullopt;
 }
@@ -185,7 +186,7 @@ Verdict map_file(Request& request, const Mapping& mapping, u64* fetched) {
   const std::shared_ptr<const Fd> copy =
       guest.files.copy_to_map(mapping.fd, status, is_large ? open_paged(request, mapping.fd, status) : Fd());
   if (guest.context.paged_files != nullptr && guest.context.paged_files->contains(copy->get())) {
-    if (!is_large || !pin_paged_file(request, mapping, status, copy))
+    if (!is_large || mapping.length > kPinsBytes || !pin_file(request, mapping, status, copy, plan_for_paged(mapping)))
       return Verdict::go_home("it cannot map a file there");
     *fetched = kMostUnpaged;
   } else if (std::optional<Verdict> refusal = copy_file(request, mapping, status, copy, fetched)) {
@@ -219,7 +220,7 @@ std::optional<Verdict> map_stored_file(Request& request, const Mapping& mapping)
   const std::shared_ptr<const Fd> copy = file->is_released ? nullptr : file->stored_content(request.home);
   struct statfs store {};
   if (!copy || fstatfs(copy->get(), &store) != 0 || (store.f_flags & ST_NOEXEC) != 0) return std::nullopt;
-  pin_file(request, mapping, file->description.stat(), copy, file->name.expired() ? "" : file->path, true);
+  pin_file(request, mapping, file->description.stat(), copy, plan_for_stored(request.guest(), mapping, *file));
   request.is_quiet = true;
   return Verdict{.kind = Verdict::Kind::run_here, .value = mapping.fd.value, .descriptor = copy};
 }

@@ -65,6 +65,15 @@ Probe probe_homed(const std::optional<Json>& answer, int error) {
   return probe;
 }
 
+Probe probe_fuse() {
+  Probe probe{"/dev/fuse", false, access("/dev/fuse", R_OK | W_OK) == 0, "", ""};
+  if (!probe.ok) {
+    probe.detail = fmt::format("{}: files that guests map here are fetched whole", std::strerror(errno));
+    probe.cure = "modprobe fuse, and let homed's user read and write /dev/fuse";
+  }
+  return probe;
+}
+
 Probe probe_root() {
   Probe probe{"root", false, geteuid() == 0, "", ""};
   if (!probe.ok) {
@@ -88,6 +97,7 @@ int doctor_main(const cli::Words& words) {
   auto client = Client::connect(&error);
   const auto pong = client ? client->ask({{"op", "ping"}}, kTellTimeout) : std::nullopt;
   probes.push_back(probe_io_uring(pong));
+  probes.push_back(probe_fuse());
   for (const char* name : {"homed", "omig-host", "omig-stub", "omig-engine"}) probes.push_back(probe_binary(name));
   probes.push_back(probe_library());
   probes.push_back(probe_homed(pong, client ? 0 : error));
