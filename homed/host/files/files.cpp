@@ -34,6 +34,11 @@ constexpr milliseconds kSendLimit{20'000};  // for each chunk
 FileMemo<std::string> known_hashes;
 FileMemo<FileId> known_ids;  // What id_in_maps() has found.
 
+std::string hex_of(Sha256Hasher& hasher) {
+  const std::optional<Sha256> hash = hasher.finish();
+  return hash ? hex_encode(hash->data(), hash->size()) : "";
+}
+
 std::string sha256_of(int fd) {
   Sha256Hasher hasher;
   std::vector<u8> buffer(256 * 1024);
@@ -45,8 +50,7 @@ std::string sha256_of(int fd) {
     hasher.add(buffer.data(), static_cast<size_t>(got));
     at += got;
   }
-  const std::optional<Sha256> hash = hasher.finish();
-  return hash ? hex_encode(hash->data(), hash->size()) : "";
+  return hex_of(hasher);
 }
 
 // The name comes from another node: it may be a device's, which even opening would wake. `as_nobody`: with the rights
@@ -225,18 +229,22 @@ Fd FileCatalogue::receive(const image::File& file, Conversation& from, bool* ali
   mkdir((state_dir_ + "/files").c_str(), 0700);
   Fd out(open(temporary.c_str(), O_RDWR | O_CREAT | O_TRUNC | O_CLOEXEC, 0600));
   std::vector<u8> buffer(kSendChunk);
+  // The sender waits only so long for each chunk to be taken, and a slow node takes longer to hash a whole file.
+  Sha256Hasher hasher;
   for (u64 at = 0; at < bytes;) {
     const u64 here = std::min<u64>(buffer.size(), bytes - at);
     *alive = from.read(buffer.data(), here, kSendLimit);
     if (!*alive) break;
+    hasher.add(buffer.data(), here);
     // Out of room: the rest is read to nowhere, and the pages come as if there were no such file.
     if (out && write(out.get(), buffer.data(), here) != static_cast<ssize_t>(here)) out.reset();
     at += here;
   }
-  if (!out || !*alive || sha256_of(out.get()) != file.sha256_hex || rename(temporary.c_str(), path.c_str()) != 0) {
+  if (!out || !*alive || hex_of(hasher) != file.sha256_hex || rename(temporary.c_str(), path.c_str()) != 0) {
     unlink(temporary.c_str());
     return Fd();
   }
+  if (struct stat stored{}; fstat(out.get(), &stored) == 0) known_hashes.remember(stored, file.sha256_hex);
   out.reset();  // it must not be open for writing where it is mapped
   keep_newest(state_dir_ + "/files", ~size_t{0}, kMostFileBytes);
   return mappable(open_if_same(path, file), file.size_bytes);
