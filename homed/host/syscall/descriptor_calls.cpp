@@ -5,6 +5,7 @@
 #include <sys/uio.h>
 
 #include "homed/host/files/content_fetch.h"
+#include "homed/host/files/file_memo.h"
 #include "homed/host/syscall/cached_calls.h"
 
 namespace omig::host::cached {
@@ -50,6 +51,24 @@ std::optional<Verdict> make_readable(Request& request, OpenFile& file, u64 at, u
   if (!file.fetch(request.home, at, bytes)) return Verdict::forward();
   request.is_quiet = true;  // The file has noted any news itself.
   return std::nullopt;
+}
+
+// grep asks each large file for its holes. Most have none, and a host needs to hear that only once.
+Verdict seek_data_or_hole(Request& request, OpenFile& file, u32 whence) {
+  static FileMemo<bool> is_dense;
+  const u64 from = request.args[1];
+  if (!file.description.is_settled() || from >= file.size()) return Verdict::forward();
+  if (const auto verdict = make_readable(request, file, file.offset, 0)) return *verdict;
+  const struct stat status = file.description.stat();
+  if (!is_dense.find(status)) {
+    if (!await_flush(request) || !request.may_block) return Verdict::needs_worker();
+    is_dense.remember(status, request.home.call(SYS_lseek, {file.fd, 0, SEEK_HOLE}) == status.st_size);
+    post_to_home(request, SYS_lseek, {file.fd, 0, SEEK_SET});  // Home's offset is 0 while the host keeps it.
+    request.is_quiet = false;
+  }
+  if (is_dense.find(status) != true) return Verdict::forward();
+  file.offset = whence == SEEK_HOLE ? file.size() : from;
+  return Verdict::answer(static_cast<i64>(file.offset));
 }
 
 Verdict set_descriptor_flags(Request& request) {
@@ -125,7 +144,8 @@ Verdict read(Request& request) {
 Verdict seek(Request& request) {
   return with_file(request, [&](OpenFile& file) {
     const auto whence = static_cast<u32>(request.args[2]);
-    if (file.is_directory() || whence > SEEK_END) return Verdict::forward();
+    if (file.is_directory() || whence > SEEK_HOLE) return Verdict::forward();
+    if (whence > SEEK_END) return seek_data_or_hole(request, file, whence);
     if (whence == SEEK_END)
       if (const auto verdict = make_readable(request, file, file.offset, 0)) return *verdict;
     const u64 to = request.args[1] + (whence == SEEK_SET ? 0 : whence == SEEK_CUR ? file.offset : file.size());

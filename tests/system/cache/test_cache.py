@@ -158,6 +158,18 @@ class Reads(Case):
             self.away.move(node)
             self.once("os.read(f, 7)")
 
+    def test_holes_are_found_as_at_home(self):
+        with open("sparse", "wb") as sparse:
+            sparse.write(b"a")
+            sparse.seek(1 << 20)
+            sparse.write(b"b")
+        for path in ("sparse", SETTLED):
+            seeks = [f"os.lseek(f, {at}, {whence}), os.read(f, 3)" for whence in (os.SEEK_HOLE, os.SEEK_DATA)
+                     for at in (0, 8192, os.path.getsize(path), -1)]
+            self.same(f"f = os.open({path!r}, 0)", *seeks, "os.close(f)")
+        self.once(f"f = os.open({SETTLED!r}, 0)")
+        self.assertLess(self.away.calls_home_for("[os.lseek(f, 9, os.SEEK_HOLE) for _ in range(100)]"), 10)
+
     def test_duplicates_share_their_offset(self):
         self.once(f"f = os.open({SETTLED!r}, 0)", "g = os.dup(f)", "os.read(f, 9)", "os.close(f)", "os.read(g, 9)",
                   "h = os.dup2(g, 77)", "fcntl.flock(g, fcntl.LOCK_SH)", "os.read(h, 9)", "os.read(g, 9)")
