@@ -11,6 +11,7 @@
 #include <unistd.h>
 
 #include <algorithm>
+#include <atomic>
 #include <cstring>
 #include <memory>
 #include <nlohmann/json.hpp>
@@ -37,7 +38,7 @@ fs::path homed_path() {
 
 Lab::Lab(int nodes, std::vector<std::string> options, fs::path directory, const Variables& environment)
     : directory_(std::move(directory)), nodes_(nodes) {
-  static int count = 0;
+  static std::atomic<int> count = 0;  // Some tests start several labs at once.
   if (directory_.empty()) {
     directory_ = fresh_directory(fmt::format("lab{}", ++count));
     fs::remove(directory_);  // `lab up` makes it

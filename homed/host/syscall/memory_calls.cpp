@@ -119,8 +119,8 @@ bool pin_file(const Request& request, const Mapping& mapping, const struct stat&
   const image::File file{plan.known_path.empty() ? request.home.path_of(mapping.fd) : plan.known_path,
                          static_cast<u64>(home_file.st_size)};
   const u64 access = plan.is_paged ? PROT_READ : PROT_NONE;
-  const std::initializer_list<Argument> arguments{
-      *at, plan.bytes, access, mapping.type() | MAP_FIXED_NOREPLACE, mapping.fd, plan.offset};
+  const std::initializer_list<Argument> arguments{*at,        plan.bytes, access, mapping.type() | MAP_FIXED_NOREPLACE,
+                                                  mapping.fd, plan.offset};
   if (plan.is_posted)
     request.home.post(SYS_mmap, arguments);
   else if (request.home.call(SYS_mmap, arguments) != static_cast<long>(*at))
