@@ -102,6 +102,7 @@ void Visit::adopt(Arrived arrived) {
   for (const image::Pending& pending : image.pending) queue_pending(*guest, pending);
   server_.emplace(context_, std::move(arrived.listener));
   guest->signals->start();
+  guest->signals->await_queued(arrived.signals);
 }
 
 // Signals that waited for single threads at home have travelled with the image, so the deputies' own copies go.
@@ -128,7 +129,7 @@ void Visit::serve() {
   if (comes_from_home(first->header)) {
     settle_with_home(*first);
   } else {
-    first->signals->link().announce_signalfds();  // Its former host has had all signals held at home.
+    first->signals->end_silence();  // Its former host has had all signals held at home.
     protector_.protect(*first, false);
   }
   const std::optional<std::string> outdated = check_copies(*first->threads().front());

@@ -28,6 +28,7 @@ struct Arrived {
   std::map<i32, pid_t> tids;   // These map its numbers at home to those here.
   std::vector<Arrival> links;  // They are in the order of the image's threads.
   Arrival ear;
+  u32 signals = 0;  // This is wire::Reply::signals of the deputy's confirmation.
   std::vector<std::optional<FileId>> file_ids;
   Segments segments;
   Fd listener;

@@ -119,7 +119,8 @@ void copy_name(char* to, const char* from) {
   a.moves++;
   __atomic_store_n(reinterpret_cast<u32*>(&a.where), static_cast<u32>(Where::away), __ATOMIC_RELEASE);
   futex_wake_all(&st.phase);
-  if (send_reply(b, frame.seq, 0) != 0) lost(b);
+  // The freeze may have come between the end of a call and the handler of a signal that was raised before that.
+  if (send_reply(b, frame.seq, 0, 0, signals_before(b)) != 0) lost(b);
   serve(b);
 }
 

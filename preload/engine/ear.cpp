@@ -133,6 +133,8 @@ long serve_stop(SlotBlock& ear, const wire::Stop& order, bool whole, u64 seq) {
 long exclude(SlotBlock& ear, u64 mask, u64 seq) {
   state().excluded = mask;
   if (const long ret = settle_directed(ear); ret != 0) return ret;
+  // The host lets the guest go on when it has this answer, so what has been held comes first.
+  if (const long ret = load(&state().ear_hold) == 0 ? forward_signals(ear) : 0; ret != 0) return ret;
   const long ret = put_signalfd_mask();
   return send_reply(ear, seq, failed(ret) ? ret : 0);
 }

@@ -249,11 +249,11 @@ long drain(SlotBlock& b, u64 count) {
   }
 }
 
-long send_reply(SlotBlock& b, u64 seq, i64 ret, u32 flags) {
+long send_reply(SlotBlock& b, u64 seq, i64 ret, u32 flags, u32 signals) {
   struct {
     wire::Frame frame;
     wire::Reply reply;
-  } message{{wire::Type::reply, sizeof(wire::Reply), seq}, {ret, 0, flags}};
+  } message{{wire::Type::reply, sizeof(wire::Reply), seq}, {ret, 0, flags, signals}};
   Vector part{&message, sizeof message};
   return send_all(b, &part, 1);
 }

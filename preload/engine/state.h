@@ -208,7 +208,7 @@ long recv_into_memory(SlotBlock& b, u64 address, u64 count);  // to where the pr
 // *error: why some of it was not written, if so.
 long recv_into_file(SlotBlock& b, int fd, u64 offset, u64 count, i32* error);
 long drain(SlotBlock& b, u64 count);
-long send_reply(SlotBlock& b, u64 seq, i64 ret, u32 flags = 0);
+long send_reply(SlotBlock& b, u64 seq, i64 ret, u32 flags = 0, u32 signals = 0);
 
 // deputy.cpp
 [[noreturn]] void serve(SlotBlock& b);

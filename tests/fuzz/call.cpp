@@ -31,7 +31,7 @@ bool is_plain(u64) { return false; }
 // The target "frames" has these two, with a kernel that knows the memory.
 long access_memory(const SlotBlock&, const wire::Call&) { return -EFAULT; }
 long register_robust_words(SlotBlock&, u64, u64) { return 0; }
-long send_reply(SlotBlock&, u64, i64, u32) { return 0; }
+long send_reply(SlotBlock&, u64, i64, u32, u32) { return 0; }
 
 // What goes back is read by the kernel: every byte must be there.
 long send_all(SlotBlock&, Vector* parts, u64 count) {

@@ -117,7 +117,7 @@ long send_all(SlotBlock&, Vector* parts, u64 count) {
   CLAIM(static_cast<const wire::Frame*>(parts[0].base)->bytes + sizeof(wire::Frame) == bytes);
   return 0;
 }
-long send_reply(SlotBlock&, u64, i64, u32) { return 0; }
+long send_reply(SlotBlock&, u64, i64, u32, u32) { return 0; }
 bool has_input(SlotBlock&) { return false; }
 void forget_input(SlotBlock&) {}
 void trim_kept(SlotBlock&) {}

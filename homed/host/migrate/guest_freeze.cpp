@@ -11,17 +11,6 @@
 namespace omig::host {
 namespace {
 
-Expected<> check_can_stop(const Guest& guest) {
-  if (guest.vfork_children > 0) return failure(ErrorCode::in_vfork, "busy: vfork in progress, try again");
-  for (const auto& thread : guest.threads()) {
-    if (thread->trace.group_stopped) return failure(kStopped);
-    if (thread->restart.at_home && thread->call.view().in_call)
-      return failure(ErrorCode::busy,
-                     "busy: it sleeps in a call that began before it left home, try again when that ends");
-  }
-  return {};
-}
-
 // A thread may begin a call just after it was looked at, so the orders to abort are repeated.
 Expected<> await_stops(Guest& guest) {
   const milliseconds limit = milliseconds(2'000) + milliseconds(2) * static_cast<i64>(guest.thread_count());
@@ -38,6 +27,7 @@ Expected<> await_stops(Guest& guest) {
       if (interrupted.insert(thread->tid).second) thread->interrupt();
       guest.signals->abort_call(*thread);
     }
+    guest.signals->deferred_results().end();
     if (all) return {};
     guest.context.tracer.pump(kRepeatAfter);
   }
@@ -57,13 +47,21 @@ void reissue_sigtimedwait(GuestThread& thread) {
 
 }  // namespace
 
+Expected<> check_can_stop(const Guest& guest) {
+  if (guest.vfork_children > 0) return failure(ErrorCode::in_vfork, "busy: vfork in progress, try again");
+  for (const auto& thread : guest.threads()) {
+    if (thread->trace.group_stopped) return failure(kStopped);
+    if (thread->restart.at_home && thread->call.view().in_call)
+      return failure(ErrorCode::busy,
+                     "busy: it sleeps in a call that began before it left home, try again when that ends");
+  }
+  return {};
+}
+
 Expected<> freeze_guest(Guest& guest) {
-  if (Expected<> possible = check_can_stop(guest); !possible) return possible;
   for (const auto& thread : guest.threads()) probe_local_wait(*thread);
   guest.freezing = true;
-  Expected<> stopped = await_stops(guest);
-  if (!stopped) unfreeze_guest(guest);
-  return stopped;
+  return await_stops(guest);
 }
 
 void unfreeze_guest(Guest& guest) {

@@ -41,11 +41,13 @@ Expected<Snapshot> GuestSource::freeze() {
   freezes_.lock();
   if (guest_.is_ending()) return guest_ended();
   Expected<image::Image> image = failure("the link to its home broke");
-  bool frozen = false;
+  bool has_stopped_some = false;
   if (guest_.signals->silence()) {
     guest_.context.tracer.run([&] {
-      image = freeze_guest(guest_).and_then([&] {
-        frozen = true;
+      Expected<> frozen = check_can_stop(guest_);
+      has_stopped_some = frozen.has_value();
+      if (frozen) frozen = freeze_guest(guest_);
+      image = frozen.and_then([&] {
         threads_ = guest_.threads();
         std::stable_partition(threads_.begin(), threads_.end(),
                               [&](const auto& thread) { return thread->tid == guest_.lead(); });
@@ -64,10 +66,10 @@ Expected<Snapshot> GuestSource::freeze() {
   if (image && std::ranges::any_of(image->pins, is_paged_and_late))
     image = failure(ErrorCode::busy, "busy: it has just mapped a file, try again");
   if (!image) {
-    if (frozen)
+    if (has_stopped_some)
       resume();
     else
-      guest_.signals->link().release_after_move();
+      guest_.signals->end_silence();
     return failure(image.error());
   }
   guest_.idle_deputies.end_all();
@@ -125,9 +127,8 @@ Expected<> GuestSource::redirect(const Route& route) {
 
 void GuestSource::resume() {
   guest_.set_leaving(false);
-  SignalLink& link = guest_.signals->link();
-  if (link.is_closed()) guest_.on_deputy_lost();  // Its end was taken for a part of the move.
-  link.release_after_move();
+  if (guest_.signals->link().is_closed()) guest_.on_deputy_lost();  // Its end was taken for a part of the move.
+  guest_.signals->end_silence();
   guest_.context.tracer.run([&] { unfreeze_guest(guest_); });
   freezes_.unlock();
 }

@@ -57,7 +57,8 @@ class GuestSource final : public MoveSource {
 
 // Only the tracer may call the following.
 
-// Stops all threads. After a failure they run.
+Expected<> check_can_stop(const Guest& guest);
+// Stops all threads. After a failure some may have stopped, and need unfreeze_guest() too.
 Expected<> freeze_guest(Guest& guest);
 void unfreeze_guest(Guest& guest);
 // Reads a frozen guest, but for its pages. `threads` begins with its lead. Afterwards each could go on.

@@ -330,7 +330,11 @@ bool Receiver::await_commit(SealedLink& lead) {
   if (!send_frame(lead, wire::Type::running, 1, &running, sizeof running)) return false;
   wire::Reply reply;
   std::vector<u8> ignored;
-  const auto is_confirmed = [&] { return receive_reply(lead, 1, &reply, &ignored) && reply.ret == 0; };
+  const auto is_confirmed = [&] {
+    const bool confirmed = receive_reply(lead, 1, &reply, &ignored) && reply.ret == 0;
+    arrived_.signals = reply.signals;
+    return confirmed;
+  };
   pollfd answer{lead.get(), POLLIN, 0};
   std::array<u8, sizeof(wire::Frame) + sizeof(wire::Reply)> whole{};
   if (poll(&answer, 1, kUsuallyWithinMs) == 1 && lead.peek(whole.data(), whole.size())) return is_confirmed();

@@ -3,8 +3,10 @@
 #pragma once
 
 #include <linux/seccomp.h>
+#include <poll.h>
 #include <sys/ioctl.h>
 
+#include <cerrno>
 #include <optional>
 
 #include "lib/abi/seccomp.h"
@@ -24,6 +26,10 @@ class Listener {
   }
 
   int fd() const { return fd_.get(); }
+
+  // Takes poll(2)'s events, and returns true if the last guest is gone. POLLERR alone only says that the poll was
+  // interrupted while it waited for the listener's lock, which any completion of an io_uring can do.
+  static bool has_ended(long events) { return (events & POLLIN) == 0 && events != POLLERR; }
 
   // Does not block once poll(2) has reported POLLIN. Returns nothing if a signal has withdrawn the notification.
   std::optional<seccomp_notif> receive() const {
@@ -51,7 +57,10 @@ class Listener {
   }
 
  private:
-  void send(seccomp_notif_resp response) const { ioctl(fd(), SECCOMP_IOCTL_NOTIF_SEND, &response); }
+  // The thread would wait for ever for an answer that a signal has interrupted.
+  void send(seccomp_notif_resp response) const {
+    while (ioctl(fd(), SECCOMP_IOCTL_NOTIF_SEND, &response) != 0 && errno == EINTR) continue;
+  }
 
   Fd fd_;
 };

@@ -41,7 +41,7 @@ class SignalLink {
   // Returns true if this signal stays at home for a signalfd.
   bool is_for_signalfd(int signal) const;
   bool leaves_at_home(int signal) const;
-  // Tells a deputy that another host has silenced, or that is new, what its signalfds read.
+  // Tells a new deputy what its signalfds read.
   void announce_signalfds();
   void add_signalfd(u64 mask);
   // Leaves only these of the signalfds' signals at home. Returns those that were not left there before.

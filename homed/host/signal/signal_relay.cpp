@@ -196,20 +196,39 @@ void SignalRelay::fetch_directed(HomeTid tid, u64 pending) {
 }
 
 // Signals that are here must stay ahead of those that now wait at home. The wait is bounded: a signal that no thread
-// takes travels as pending. Real-time signals keep their order, so those of a handler that runs just now count too.
+// takes travels as pending.
 bool SignalRelay::silence() {
+  deferred_results_.begin();
   if (!link_.hold_for_move()) return false;
-  constexpr u64 kRealTime = ~0ULL << 33;
-  const auto has_signal = [](const std::shared_ptr<GuestThread>& thread) {
-    const auto masks = thread->masks();
-    return masks && ((masks->pending | masks->shared_pending) & (~masks->blocked | kRealTime)) != 0;
-  };
   Patience(milliseconds(20)).until([&](milliseconds) {
-    if (std::ranges::none_of(guest_.threads(), has_signal)) return true;
+    if (!let_handlers_run()) return true;
     std::this_thread::sleep_for(std::chrono::microseconds(200));
     return false;
   });
   return true;
+}
+
+// Returns true if a signal that is here may yet be taken. Real-time signals keep their order, so those of a handler
+// that runs just now count too, and that handler gets its results.
+bool SignalRelay::let_handlers_run() {
+  constexpr u64 kRealTime = ~0ULL << 33;
+  bool waiting = false;
+  for (const auto& thread : guest_.threads()) {
+    const auto masks = thread->masks();
+    if (!masks) continue;
+    const u64 pending = masks->pending | masks->shared_pending;
+    if ((pending & masks->blocked & kRealTime) != 0) {
+      deferred_results_.flush();
+      return true;
+    }
+    waiting = waiting || ((pending & ~masks->blocked) != 0 && !deferred_results_.has(thread->tid));
+  }
+  return waiting;
+}
+
+void SignalRelay::end_silence() {
+  link_.release_after_move();
+  deferred_results_.end();
 }
 
 void SignalRelay::request_scan() {

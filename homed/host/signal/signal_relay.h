@@ -7,6 +7,7 @@
 #pragma once
 
 #include "homed/host/process/guest.h"
+#include "homed/host/signal/deferred_results.h"
 #include "homed/host/signal/signal_link.h"
 
 namespace omig::host {
@@ -44,6 +45,7 @@ class SignalRelay {
 
   SignalLink& link() { return link_; }
   JobControl& job_control() { return job_control_; }
+  DeferredResults& deferred_results() { return deferred_results_; }
   // Begins to listen. From now on the end of the deputy is noticed.
   void start();
 
@@ -62,8 +64,11 @@ class SignalRelay {
 
   // homed has seen that these signals are pending at home for that thread alone.
   void fetch_directed(HomeTid tid, u64 pending);
-  // Before a freeze: no more signals come from home, and those that are here find their handlers first.
+  // Before a freeze: no more signals come from home, and those that are here find their handlers first. Results from
+  // home are deferred from now on.
   bool silence();
+  // After a move, or a failed one: what has waited at home meanwhile is queued here when this returns.
+  void end_silence();
 
   // Has the tracer call scan() soon, because a signal may be waiting for a thread that cannot see it.
   void request_scan();
@@ -74,11 +79,13 @@ class SignalRelay {
   void listen();
   void take(const Heard& heard);
   bool abort_calls_with_signals(const Guest::Threads& threads);
+  bool let_handlers_run();
   void follow_signalfds(const Guest::Threads& threads);
 
   Guest& guest_;
   SignalLink link_;
   JobControl job_control_;
+  DeferredResults deferred_results_;
   std::atomic<u32> seen_ = 0;
   std::atomic<bool> wants_scan_ = false;
   std::atomic<SteadyClock::time_point> requested_at_{};

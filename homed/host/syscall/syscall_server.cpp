@@ -8,6 +8,7 @@
 #include "homed/host/process/process_table.h"
 #include "homed/host/shared/copy_checks.h"
 #include "homed/host/shared/shared_calls.h"
+#include "homed/host/signal/signal_relay.h"
 #include "homed/host/syscall/forwarded_call.h"
 
 namespace omig::host {
@@ -25,14 +26,18 @@ struct SyscallServer::Call {
     std::ranges::copy(notification.data.args, request.args.begin());
   }
 
-  // This is done when its thread goes on. A worker that sends the thread's posted writes uses its link as well.
+  // A worker that sends the thread's posted writes uses its link as well.
+  bool was_at_home() const { return forwarded || (request.may_block && thread->deputy.last_seq() != seq_before); }
+  // The tracer waits for the calls that it injects, which are those of a frozen thread and this one.
+  bool may_be_injected() const { return thread->trace.frozen || row.nr == SYS_rt_sigaction; }
+
+  // This is done when its thread goes on.
   void account(Verdict::Kind outcome) const {
     Guest& guest = *thread->guest;
-    const bool was_at_home = forwarded || (request.may_block && thread->deputy.last_seq() != seq_before);
-    if (was_at_home && (!request.is_quiet || outcome == Verdict::Kind::interrupt)) guest.cache.news().note();
+    if (was_at_home() && (!request.is_quiet || outcome == Verdict::Kind::interrupt)) guest.cache.news().note();
     const u64 questions = request.may_block ? guest.cache.member.questions.exchange(0) : 0;
     guest.calls.count_home(questions);
-    if (!was_at_home && questions == 0) return guest.calls.count_local();
+    if (!was_at_home() && questions == 0) return guest.calls.count_local();
     const std::chrono::nanoseconds waited = SteadyClock::now() - began;
     guest.calls.count_wait(waited);
     static const bool is_traced = std::getenv("OMIG_TRACE_CALLS") != nullptr;
@@ -55,9 +60,8 @@ struct SyscallServer::Call {
 };
 
 bool SyscallServer::on_ready(long events) {
-  if ((events & POLLIN) == 0) return false;  // The last guest is gone.
-  if (const auto notification = listener_.receive()) begin(*notification);
-  return true;
+  if (const auto notification = (events & POLLIN) != 0 ? listener_.receive() : std::nullopt) begin(*notification);
+  return !Listener::has_ended(events);
 }
 
 bool SyscallServer::is_waiting_for_replies() const { return context_.processes.all_await_replies(); }
@@ -151,12 +155,12 @@ void SyscallServer::carry_out(const CallPtr& call, Verdict verdict, Step again) 
     case Verdict::Kind::go_home: return go_home(call->thread, call->id, std::move(verdict.reason));
     case Verdict::Kind::interrupt: return interrupt(call->thread, call->id, verdict.value != 0);
     case Verdict::Kind::answer:
-      // The tracer waits for the calls that it injects, which are those of a frozen thread and this one.
-      if (copies_need_check(*thread.guest) && !thread.trace.frozen && call->row.nr != SYS_rt_sigaction)
-        return answer_after_check(call, verdict.value);
-      thread.call.end();
-      thread.hand_over();
-      return listener_.answer(call->id, verdict.value);
+      if (DeferredResults& deferred = thread.guest->signals->deferred_results();
+          deferred.is_deferring() && call->was_at_home() && !call->may_be_injected()) {
+        thread.call.begin();  // There is nothing to abort any more.
+        return deferred.add(thread.tid, [this, call, result = verdict.value] { answer(call, result); });
+      }
+      return answer(call, verdict.value);
     case Verdict::Kind::run_here:
       if (verdict.descriptor && !listener_.install(call->id, verdict.descriptor->get(), home_fd(verdict.value)))
         return go_home(call->thread, call->id, "it cannot map a file there");
@@ -168,6 +172,14 @@ void SyscallServer::carry_out(const CallPtr& call, Verdict verdict, Step again) 
     case Verdict::Kind::forward:
     case Verdict::Kind::ended: return;
   }
+}
+
+void SyscallServer::answer(const CallPtr& call, i64 result) {
+  GuestThread& thread = *call->thread;
+  if (copies_need_check(*thread.guest) && !call->may_be_injected()) return answer_after_check(call, result);
+  thread.call.end();
+  thread.hand_over();
+  listener_.answer(call->id, result);
 }
 
 // If the guest goes home instead, the thread stops before its next instruction.

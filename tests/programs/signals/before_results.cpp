@@ -44,6 +44,9 @@ int main() {
     CHECK_EQ(read(back[0], &byte, 1), 1);
     CHECK_EQ(hints, asked);
   };
+  // The order also holds for calls that end while it is being moved.
+  for (int round = 0; round < 4; round++)
+    for (Go go; !go.done();) once();
   for (int round = 0; round < 3; round++) {
     ready_and_wait();
     for (int i = 0; i < 60; i++) once();
