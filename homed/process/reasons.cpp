@@ -129,10 +129,17 @@ void note_advice(const Mapping& m, std::vector<AdvisedRange>* advised) {
   if (range.dont_fork || range.wipe_on_fork || range.dont_dump || range.grows_down) advised->push_back(range);
 }
 
+constexpr const char* kEnded = "it has ended";
+
+bool has_ended(const std::optional<ProcStat>& stat) {
+  return !stat || stat->state == 'Z' || stat->state == 'X' || stat->exiting;
+}
+
 }  // namespace
 
 Expected<MemoryFacts> check_memory(pid_t pid, const ReasonsQuery& query, OtherProcesses others) {
   const auto smaps = read_text_file(proc_file(pid, "smaps"), 256 << 20);
+  if (!smaps && has_ended(read_stat(pid))) return failure(ErrorCode::no_process, kEnded);
   if (!smaps)
     return failure("its mappings cannot be read; it may be another user's or not dumpable, which needs root's homed");
   std::vector<SharedMapping> candidates;
@@ -190,12 +197,6 @@ Reason why_descriptors(pid_t pid) {
       if (file.ends_with(own)) return std::string("it has its own memory open (/proc/self") + own + ")";
   }
   return std::nullopt;
-}
-
-constexpr const char* kEnded = "it has ended";
-
-bool has_ended(const std::optional<ProcStat>& stat) {
-  return !stat || stat->state == 'Z' || stat->state == 'X' || stat->exiting;
 }
 
 // A process without the engine gets it when it is to move, if it can use it.
