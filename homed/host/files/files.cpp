@@ -23,6 +23,7 @@
 #include "homed/host/files/sha256.h"
 #include "homed/node/cache.h"
 #include "lib/base/patience.h"
+#include "lib/os/file.h"
 
 namespace omig::host {
 namespace {
@@ -51,6 +52,14 @@ std::string sha256_of(int fd) {
     at += got;
   }
   return hex_of(hasher);
+}
+
+// Returns where the hash of a file with this status is kept for later processes, and makes that directory.
+std::string make_hash_path(const std::string& state_dir, const struct stat& st) {
+  const std::string directory = state_dir + "/file-hashes";
+  mkdir(directory.c_str(), 0700);
+  return fmt::format("{}/{:x}-{}-{}-{}.{:09}-{}.{:09}", directory, st.st_dev, st.st_ino, st.st_size, st.st_mtim.tv_sec,
+                     st.st_mtim.tv_nsec, st.st_ctim.tv_sec, st.st_ctim.tv_nsec);
 }
 
 // The name comes from another node: it may be a device's, which even opening would wake. `as_nobody`: with the rights
@@ -138,11 +147,8 @@ std::string FileCatalogue::hash_of(int fd, const struct stat& st) const {
 }
 
 std::string FileCatalogue::stored_hash_of(int fd, const struct stat& st) const {
-  const std::string directory = state_dir_ + "/file-hashes";
-  const std::string name = fmt::format("{}/{:x}-{}-{}-{}.{:09}-{}.{:09}", directory, st.st_dev, st.st_ino, st.st_size,
-                                       st.st_mtim.tv_sec, st.st_mtim.tv_nsec, st.st_ctim.tv_sec, st.st_ctim.tv_nsec);
+  const std::string name = make_hash_path(state_dir_, st);
   if (std::string known = read_file(name, 64); known.size() == 64) return known;
-  mkdir(directory.c_str(), 0700);
   const std::string making = name + ".making";
   const Fd out(open(making.c_str(), O_WRONLY | O_CREAT | O_CLOEXEC, 0600));
   // Many programs of one kind leave at the same time: the first reads the libraries, the others wait for it.
@@ -244,7 +250,10 @@ Fd FileCatalogue::receive(const image::File& file, Conversation& from, bool* ali
     unlink(temporary.c_str());
     return Fd();
   }
-  if (struct stat stored{}; fstat(out.get(), &stored) == 0) known_hashes.remember(stored, file.sha256_hex);
+  if (struct stat stored{}; fstat(out.get(), &stored) == 0) {
+    known_hashes.remember(stored, file.sha256_hex);
+    write_file_in_place(make_hash_path(state_dir_, stored), file.sha256_hex);
+  }
   out.reset();  // it must not be open for writing where it is mapped
   keep_newest(state_dir_ + "/files", ~size_t{0}, kMostFileBytes);
   return mappable(open_if_same(path, file), file.size_bytes);
