@@ -33,7 +33,8 @@ MoveResult result_from(const Json& json) {
   result.reason = text_field(json, "reason");
   if (!result.ok && result.reason.empty()) result.reason = "refused without a reason";
   if (!result.ok) result.code = cluster::refusal_code(text_field(json, "code"), result.reason);
-  for (const char* key : {"freeze_ms", "total_ms", "bytes", "ahead_ms", "ahead_bytes", "link_bytes", "memory_bytes"})
+  for (const char* key :
+       {"freeze_ms", "total_ms", "bytes", "ahead_ms", "files_ms", "ahead_bytes", "link_bytes", "memory_bytes"})
     if (json.contains(key)) result.figures[key] = json[key];
   return result;
 }
@@ -451,7 +452,9 @@ void Moves::measure(u32 node, const MoveResult& result) {
   if (!result.ok || node == 0) return;
   // With rounds, compression and kept pages, the time of a move depends on the size and not on what has travelled.
   const u64 bytes = field<u64>(result.figures, "memory_bytes", field<u64>(result.figures, "bytes", 0));
-  d_.links.carried(node, bytes, field<double>(result.figures, "total_ms", 0) / 1000, now_ms());
+  // Libraries travel once, and would make the link look slow for all later moves.
+  const double ms = field<double>(result.figures, "total_ms", 0) - field<double>(result.figures, "files_ms", 0);
+  d_.links.carried(node, bytes, ms / 1000, now_ms());
 }
 
 void Moves::note_unfit(const VisitorKey& key, cluster::UnfitFor whom, u32 target) {

@@ -14,6 +14,7 @@ Expected<MoveFigures> run_move(MoveSource& source, MoveDestination& destination)
   PageStatistics sent;
   if (auto prepared = destination.prepare(source, &sent); !prepared) return failure(prepared.error());
   figures.ahead_ms = ms_since(started_at);
+  figures.files_ms = destination.files_ms();
   figures.ahead_bytes = sent.bytes;
   if (sent.bytes != 0) figures.memory_bytes = rss_bytes(source.pid());
 
@@ -47,6 +48,7 @@ nlohmann::json move_report(const Expected<MoveFigures>& result) {
           {"total_ms", result->total_ms},
           {"bytes", result->bytes},
           {"ahead_ms", result->ahead_ms},
+          {"files_ms", result->files_ms},
           {"ahead_bytes", result->ahead_bytes},
           {"link_bytes", result->link_bytes},
           {"memory_bytes", result->memory_bytes != 0 ? result->memory_bytes : result->bytes}};

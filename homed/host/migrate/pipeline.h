@@ -83,6 +83,8 @@ class MoveDestination {
   virtual Expected<> prepare(MoveSource& source, PageStatistics* sent) = 0;
   virtual Expected<> transfer(MoveSource& source, const Snapshot& snapshot, PageStatistics* sent) = 0;
   virtual Expected<> commit(MoveSource& source) = 0;
+  // Returns how long the target took to find or receive the mapped files, which it keeps for later moves.
+  virtual double files_ms() const { return 0; }
 };
 
 struct MoveFigures {
@@ -90,6 +92,7 @@ struct MoveFigures {
   double total_ms = 0;
   u64 bytes = 0;  // Includes ahead_bytes.
   double ahead_ms = 0;
+  double files_ms = 0;   // Is part of ahead_ms.
   u64 ahead_bytes = 0;   // Sent while the process still ran.
   u64 link_bytes = 0;    // What was left of `bytes` after compression.
   u64 memory_bytes = 0;  // Its size, if pages were sent ahead.

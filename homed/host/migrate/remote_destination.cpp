@@ -13,6 +13,7 @@
 #include "homed/host/migrate/extras.h"
 #include "homed/host/net/connection_pool.h"
 #include "homed/host/platform/questions.h"
+#include "lib/base/clocks.h"
 #include "lib/base/fields.h"
 #include "lib/base/patience.h"
 #include "lib/cluster/refusal.h"
@@ -245,7 +246,9 @@ Expected<> RemoteDestination::prepare(MoveSource& source, PageStatistics* sent) 
     request_.home_keeps = may_keep_pages(source.pid(), request_.rss_bytes, options_.may_grow_bytes);
     if (options_.may_grow_bytes >= kLittleRoom) family_ = family_name(source.pid(), to_.node);
   }
+  const auto offered_at = std::chrono::steady_clock::now();
   if (auto agreed = negotiate(*offer); !agreed) return agreed;
+  files_ms_ = ms_since(offered_at);
   if (offer->from_home && !welcome_.keeps)
     if (auto reachable = probe_link_port(); !reachable) return reachable;
   if (options_.rings != nullptr) peer_.use_ring(options_.rings->borrow());

@@ -40,6 +40,7 @@ class RemoteDestination final : public MoveDestination {
   Expected<> transfer(MoveSource& source, const Snapshot& snapshot, PageStatistics* sent) override;
   // Also fails if the deputies have not decided after 90 seconds.
   Expected<> commit(MoveSource& source) override;
+  double files_ms() const override { return files_ms_; }
 
  private:
   using Predicate = std::function<bool()>;
@@ -74,6 +75,7 @@ class RemoteDestination final : public MoveDestination {
   Conversation peer_;
   u64 earlier_moves_ = 0;  // The moves that peer_ has carried before this one.
   Welcome welcome_;
+  double files_ms_ = 0;
   size_t threads_ = 0, mappings_ = 0;  // The process had so many at the offer.
   std::vector<Preparation> prepared_;
   std::string family_;
