@@ -115,6 +115,8 @@ class Server(Machine):
 
     def add_hosts_programs(self) -> None:
         self.run("mount -t overlay -o lowerdir=/usr:/host/usr,upperdir=/overlay/usr,workdir=/overlay/work none /usr")
+        # A container has this file, and with it the server's dpkg would not restart services.
+        self.run("rm -f /usr/sbin/policy-rc.d")
 
     def attempt(self, script: str) -> tuple[int, str]:
         print(base64.b64encode(script.encode()).decode(), file=self.shell, flush=True)

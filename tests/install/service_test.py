@@ -68,7 +68,7 @@ class Service(unittest.TestCase):
         start = login + "homed --id 9 --listen 127.0.0.1:"
         self.assertIn("loginctl enable-linger", server.run(start + "7001"))
         # This is what a logout does where logind has KillUserProcesses=yes.
-        server.run("loginctl terminate-user ann")
+        server.run("loginctl kill-user ann")
         server.wait_until("! test -e /run/user/1000")
         server.run("rm -rf /home/ann/.local; loginctl enable-linger ann")
         self.assertNotIn("linger", server.run(start + "7002"))
@@ -93,7 +93,8 @@ class Service(unittest.TestCase):
         self.assertEqual(label, "omig-host (unconfined)")
         limits = "grep -H . $(find /sys/fs/cgroup -path '*/omig-guests-*/guests/memory.high')"
         limited = server.run(limits)
-        self.assertRegex(limited, rf"^/sys/fs/cgroup/system.slice/omig-guests.service/\S+:{300 << 20}$")
+        most_bytes = (2 * 300 + 64) << 20  # THREATS.md promises this bound.
+        self.assertRegex(limited, rf"^/sys/fs/cgroup/system.slice/omig-guests.service/\S+:{most_bytes}$")
         for disturbance in INSTALL, "systemctl kill --kill-whom=main --signal=KILL omig":
             before = self.state("MainPID")
             server.run(disturbance)
