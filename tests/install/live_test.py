@@ -94,7 +94,7 @@ class LiveImage(unittest.TestCase):
         end(octave)
 
     def run_thesis_job(self) -> None:
-        job = ["env", "ATMOSPHERE_LOOK_S=0", *OCTAVE, f"{ROOT}/examples/atmosphere.m", "2"]
+        job = ["env", "ATMOSPHERE_LOOK_S=0", *OCTAVE, f"{ROOT}/examples/atmosphere.m", "1"]
         self.home.omctl("set", "balance", "on")
         for name, prefix in {"native": [], "spread": self.lab.on(1, "omctl", "run", "--")}.items():
             (self.place / name).mkdir(exist_ok=True)
