@@ -53,12 +53,13 @@ Expected<Fd> unix_socket(const fs::path& path, bool listens) {
   return fd;
 }
 
-// The state directory is usually in memory. The persistent one is on a disk, unless it is in a home that is mounted.
+// The state directory is usually in /run, which is small. The persistent one may be in a home that is mounted.
 fs::path stores_directory(const Config& config) {
-  constexpr std::array<long, 4> kLocal{EXT4_SUPER_MAGIC, XFS_SUPER_MAGIC, BTRFS_SUPER_MAGIC, F2FS_SUPER_MAGIC};
+  constexpr std::array<long, 5> kLocal{EXT4_SUPER_MAGIC, XFS_SUPER_MAGIC, BTRFS_SUPER_MAGIC, F2FS_SUPER_MAGIC,
+                                       TMPFS_MAGIC};
   struct statfs kept {};
-  const bool is_on_disk = statfs(config.kept_dir.c_str(), &kept) == 0 && std::ranges::count(kLocal, kept.f_type) != 0;
-  return fs::path(is_on_disk ? config.kept_dir : config.state_dir) / "stores";
+  const bool is_local = statfs(config.kept_dir.c_str(), &kept) == 0 && std::ranges::count(kLocal, kept.f_type) != 0;
+  return fs::path(is_local ? config.kept_dir : config.state_dir) / "stores";
 }
 
 // A node's name comes from another node, and must not be taken for a path.
