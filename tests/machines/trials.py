@@ -61,8 +61,10 @@ def run(command, route):
     refusals = []
     with tempfile.TemporaryDirectory() as fifos, tempfile.TemporaryDirectory() as folder, \
             tempfile.TemporaryFile("w+") as out, tempfile.TemporaryFile("w+") as err:
+        os.chmod(fifos, 0o755)  # Some programs give root up.
         for name in ("ready", "go"):
             os.mkfifo(f"{fifos}/{name}")
+            os.chmod(f"{fifos}/{name}", 0o666)
         ready, go = (os.open(f"{fifos}/{name}", os.O_RDWR) for name in ("ready", "go"))
         deadline = time.monotonic() + LIMIT_S
         program = subprocess.Popen(([OMCTL, "run", "--"] if route else []) + command, cwd=folder,
@@ -88,6 +90,7 @@ def run(command, route):
 
 
 def main():
+    signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # A virtual machine's shell server ignores it.
     for trial in json.loads(sys.argv[1]):
         native, _ = run(trial["command"], [])
         moved, refusals = run(trial["command"], trial["route"])

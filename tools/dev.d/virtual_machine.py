@@ -22,6 +22,14 @@ class Model:
     cpus: int
     clock_ahead_s: int
 
+    @property
+    def folder(self) -> Path:
+        return Path(BUILD) / "machines" / self.name
+
+    def make_boot_files(self) -> None:
+        """This may download a kernel, which a lab's network cannot."""
+        subprocess.run([f"{ROOT}/tools/dev.d/boot_files", self.metapackage, self.folder], check=True)
+
 
 def is_offered(metapackage: str) -> bool:
     return subprocess.run(["apt-cache", "show", metapackage], capture_output=True, check=False).returncode == 0
@@ -33,8 +41,7 @@ class VirtualMachine:
     def __init__(self, model: Model, number: int, network: str, bridge_holder: int) -> None:
         self.name = model.name
         self.address = f"{network}.{number}"
-        self.folder = Path(BUILD) / "machines" / model.name
-        subprocess.run([f"{ROOT}/tools/dev.d/boot_files", model.metapackage, self.folder], check=True)
+        self.folder = model.folder
         (self.folder / "job").write_text(f"""
 export PATH={BUILD}/tools:/usr/sbin:/usr/bin:/sbin:/bin HOME=/root OMIG_DIR=/run/omig OMIG_BUILD={BUILD} TMPDIR=/run
 busybox ip addr add {self.address}/24 dev eth0 && busybox ip link set eth0 up
