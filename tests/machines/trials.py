@@ -18,7 +18,7 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "tools" / "dev.d"))
 from lab import OMCTL, ask  # noqa: E402
 
-LIMIT_S = 100  # The machines' clocks are further apart than this.
+LIMIT_S = 100  # This is for each step of a program. The machines' clocks are further apart.
 
 
 def homed(request):
@@ -79,7 +79,9 @@ def run(command, route):
                     if reason := move(int(pid), node, deadline):
                         refusals.append(f"{node}: {reason}")
             os.write(go, b"g" * len(parties))
+            deadline = time.monotonic() + LIMIT_S
         if program.poll() is None:
+            refusals.append(f"it has not gone on within {LIMIT_S} s, and is killed")
             os.killpg(program.pid, signal.SIGKILL)
         status = program.wait()
         os.close(ready)
