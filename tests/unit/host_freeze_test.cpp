@@ -106,8 +106,7 @@ TEST(Freeze, GivesUpOnAnExecThatWaitsForATracer) {
     if (read(go[0], &byte, 1) == 1) execl("/bin/true", "true", nullptr);
     _exit(1);
   }
-  // The thread sanitizer adds a thread of its own, and any but the first will do.
-  ASSERT_TRUE(test::wait_until([&] { return read_tasks(child).size() >= 2; }));
+  ASSERT_TRUE(test::wait_until([&] { return read_tasks(child).size() == 2; }));
   const pid_t second = read_tasks(child).back();
   std::thread([&] {
     ASSERT_EQ(ptrace(PTRACE_SEIZE, second, 0, 0), 0);
