@@ -116,24 +116,19 @@ void FileServer::join(WatchedTree& tree, Session& session, pid_t pid, const Toke
   constexpr size_t kMostMembers = 16'384;
   if (session.members.size() >= kMostMembers)
     std::erase_if(session.members, [](const auto& each) { return token_of_guest(each.first) != each.second.token; });
-  const auto earlier = session.members.extract(pid);
+  session.members.erase(pid);
   std::optional<NameItem> joined = membership_of(pid);
   if (!joined) return;
   answer->push_back(std::move(*joined));
   std::error_code ignored;
-  Member& member = session.members[pid] = {token, std::filesystem::read_symlink(proc_file(pid, "exe"), ignored)};
-  if (earlier && earlier.mapped().token == token) member.wide_confirmations = earlier.mapped().wide_confirmations;
+  const Member& member = session.members[pid] = {token, std::filesystem::read_symlink(proc_file(pid, "exe"), ignored)};
   if (session.prefetched.insert(member.program).second) lists_.replay(member.program, tree, answer);
 }
 
-// A program that starts opens files in many directories, and would otherwise wait for each of them.
-void FileServer::confirm(WatchedTree& tree, Member& member, const std::string& directory, NameMessage* answer) {
-  constexpr int kMostWide = 6;
+void FileServer::confirm(WatchedTree& tree, const Member& member, const std::string& directory, bool is_wide,
+                         NameMessage* answer) {
   std::set<std::string> directories;
-  if (member.wide_confirmations < kMostWide) {
-    ++member.wide_confirmations;
-    directories = lists_.directories_of(member.program);
-  }
+  if (is_wide) directories = lists_.directories_of(member.program);
   directories.insert(directory);
   for (const std::string& each : directories)
     if (tree.confirm(each)) answer->push_back({Kind::confirmed, each});
@@ -178,12 +173,12 @@ void FileServer::answer(WatchedTree& tree, Session& session, const NameItem& que
     join(tree, session, request.pid, *token, &answer);
   if (const auto found = session.members.find(request.pid);
       found != session.members.end() && found->second.token == token) {
-    Member& member = found->second;
+    const Member& member = found->second;
     session.used_at = Clock::now();
     if (question.kind == Kind::look_up) tree.look_up(path, request.known, &answer);
     if (question.kind == Kind::list) tree.list(path, &answer);
     if (question.kind == Kind::survey) tree.survey(path, &answer);
-    if (question.kind == Kind::confirm) confirm(tree, member, path, &answer);
+    if (question.kind == Kind::confirm) confirm(tree, member, path, request.is_wide != 0, &answer);
     if (question.kind == Kind::fetch && tree.note_fetched(path) && !fetch(session, path, request, &answer)) return;
     if (question.kind != Kind::join) lists_.note(member.program, question, answer);
   }

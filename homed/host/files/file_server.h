@@ -32,7 +32,6 @@ class FileServer {
   struct Member {
     Token token;
     std::string program;
-    int wide_confirmations = 0;  // So often all directories of its prefetch list have been confirmed.
   };
   // A large file that another thread is hashing.
   struct Hashing {
@@ -55,7 +54,8 @@ class FileServer {
   void serve_once(WatchedTree& tree, bool* resting);
   void answer(WatchedTree& tree, Session& session, const NameItem& question);
   void join(WatchedTree& tree, Session& session, pid_t pid, const Token& token, NameMessage* answer);
-  void confirm(WatchedTree& tree, Member& member, const std::string& directory, NameMessage* answer);
+  void confirm(WatchedTree& tree, const Member& member, const std::string& directory, bool is_wide,
+               NameMessage* answer);
   bool fetch(Session& session, const std::string& path, const NameRequest& request, NameMessage* answer);
   void answer_hashed(WatchedTree& tree, Session& session);
   void conclude(WatchedTree& tree, Session& session, u64 request, NameMessage answer);

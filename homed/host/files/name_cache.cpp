@@ -152,6 +152,12 @@ bool NameCache::ask(Lock& lock, NameMember& member, const Walk& miss) {
   if (miss.question == Kind::join) request.proof = member_proof(member.token_, session_->secret);
   const u64 directory_changes = member.directory_changes;
   const u64 news = member.news->count();
+  // A guest that goes from directory to directory without news would otherwise wait for each of them.
+  if (miss.question == Kind::confirm) {
+    constexpr u32 kWideEvery = 8;
+    if (std::exchange(member.news_at_confirm_, news) != news) member.confirms_ = 0;
+    request.is_wide = member.confirms_++ % kWideEvery == 1 ? 1 : 0;
+  }
   const std::optional<NameMessage> answer = exchange(lock, member, miss, request);
   if (!answer || miss.question != Kind::join) return answer.has_value();
 

@@ -33,6 +33,8 @@ class NameMember {
   u64 session_ = 0;  // It has asked to join this one.
   bool has_joined_ = false;
   u64 changes_at_join_ = 0, news_at_join_ = 0;
+  u64 news_at_confirm_ = 0;
+  u32 confirms_ = 0;  // It has asked for so many since that news.
   Membership membership_;
   std::string cwd_path_;  // It is emptied once it has been looked up.
   NameRef cwd_;

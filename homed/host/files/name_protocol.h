@@ -65,7 +65,8 @@ struct NameRequest {
   i32 pid = 0;          // The request is for this guest.
   u32 known = 0;        // The host needs no description of so many components of the path, counting the root.
   Mac proof{};          // Only a join has it.
-  u64 wants_bytes = 0;  // Only a fetch has it. The bytes come if there are at most NameContent::kMostSentAlong.
+  u32 wants_bytes = 0;  // Only a fetch has it. The bytes come if there are at most NameContent::kMostSentAlong.
+  u32 is_wide = 0;      // Only a confirm has it. All directories of the program's prefetch list are confirmed.
 };
 
 struct NameAttributes {
