@@ -6,6 +6,7 @@
 #include "lib/wire/link.h"
 #include "lib/wire/pages.h"
 #include "lib/wire/pins.h"
+#include "lib/wire/pipes.h"
 
 namespace omig::wire {
 
@@ -18,7 +19,7 @@ inline constexpr u32 kAbleToCheck = 32;
 // The engine links to IPv6 addresses, and takes an Ipv6Relink in place of a Relink.
 inline constexpr u32 kAbleToUseIpv6 = 1024;
 inline constexpr u32 kAllAbilities = ThreadExtra().able | kAbleToDescribe | kAbleToUpdate | kAbleToCheck |
-                                     kAbleToTakePages | kAbleToUseIpv6 | kAbleToReadPins;
+                                     kAbleToTakePages | kAbleToUseIpv6 | kAbleToReadPins | kAbleToFillPipes;
 
 struct Ipv6Relink {
   Relink relink;
@@ -44,7 +45,7 @@ struct Description {
   u64 status[18] = {};  // This is a struct stat.
   u64 fs_type = 0;
   u64 fs_id = 0;
-  u64 free_bytes = 0;  // An ordinary user may write so many more to its file system. Quotas make it 0.
+  u64 free_bytes = 0;  // An ordinary user may write so many more to its file system or pipe. Quotas make it 0.
   u64 open_flags = 0;
   u64 size_limit = 0;  // This is the process' RLIMIT_FSIZE.
   i64 now_s = 0;       // This is home's time of day.

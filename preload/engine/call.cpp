@@ -109,6 +109,11 @@ i64 execute(SlotBlock& b, const wire::Call& call, u64 seq, u32* flags) {
   i64 ret;
   if (call.nr == wire::kAccessCall) return access_memory(b, call);
   if (call.nr == wire::kRobustCall) return register_robust_words(b, call.args[0], call.args[1]);
+  if (call.nr == wire::kPipeCall) {
+    ret = write_to_pipe(b, call);
+    if (ret == -EPIPE) take_signal(kSigpipe);
+    return ret;
+  }
   if (is_as_it_was(b, call)) return 0;
   for (u32 tries = 0;; ++tries) {
     u32 not_run = 0;

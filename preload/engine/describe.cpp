@@ -43,6 +43,9 @@ void describe(const wire::Call& call, i64 result) {
     if ((described.open_flags & kAccessMode) != 0 && has_quotas(fd)) described.free_bytes = 0;
     described.size_limit = limit[0];
     described.now_s = sys(__NR_time, 0);
+  } else if (constexpr u64 kPipe = 0010000; (described.status[3] & kFormat) == kPipe) {
+    described.free_bytes = room_in_pipe(fd);
+    described.open_flags = static_cast<u64>(sys(__NR_fcntl, fd, kGetFlags));
   }
   memcpy(reinterpret_cast<void*>(call.args[5]), &described, sizeof described);
 }

@@ -250,6 +250,8 @@ inline bool in_scratch(const wire::Call& call, u64 offset, u64 bytes) {
 }
 long serve_call(SlotBlock& b, const wire::Frame& frame);
 void describe(const wire::Call& call, i64 result);  // for wire::kCallDescribes
+u64 room_in_pipe(u64 fd);
+long write_to_pipe(const SlotBlock& b, const wire::Call& call);  // for wire::kPipeCall
 long carry_out_call(SlotBlock& b, const wire::Frame& frame, Source source);  // its result; no answer, no aborts
 long ensure_scratch(SlotBlock& b, u64 bytes);
 void trim_scratch(SlotBlock& b, u64 keep_bytes);

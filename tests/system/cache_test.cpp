@@ -26,11 +26,11 @@ TEST_P(Cache, CannotBeNoticed) {
 }
 
 constexpr CacheClass kCacheClasses[] = {
-    {"test_cache.py", "Names"},     {"test_cache.py", "Reads"},    {"test_cache.py", "DeferredOpens"},
-    {"test_cache.py", "Writes"},    {"test_cache.py", "Starts"},   {"test_cache.py", "Random"},
-    {"test_local.py", "Constants"}, {"test_local.py", "Threads"},  {"test_local.py", "NewFiles"},
-    {"test_local.py", "Contents"},  {"test_local.py", "LostLink"}, {"test_local.py", "KnownPrograms"},
-    {"test_mappings.py", "Paging"}};
+    {"test_cache.py", "Names"},         {"test_cache.py", "Reads"},     {"test_cache.py", "DeferredOpens"},
+    {"test_cache.py", "Writes"},        {"test_cache.py", "Starts"},    {"test_cache.py", "Random"},
+    {"test_cache.py", "Pipes"},         {"test_local.py", "Constants"}, {"test_local.py", "Threads"},
+    {"test_local.py", "NewFiles"},      {"test_local.py", "Contents"},  {"test_local.py", "LostLink"},
+    {"test_local.py", "KnownPrograms"}, {"test_mappings.py", "Paging"}};
 
 INSTANTIATE_TEST_SUITE_P(All, Cache, testing::ValuesIn(kCacheClasses),
                          [](const auto& each) { return std::string(each.param.name); });

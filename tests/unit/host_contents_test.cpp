@@ -137,15 +137,17 @@ TEST(PostedWritesTest, JoinsNeighboursAndReportsALateErrorOnce) {
   home->text.clear();
   home->room = 5;
   std::function<void()> sender;
-  PostedWrites writes([&](std::function<void()> work) {
-    sender = std::move(work);
-    return true;
-  });
+  PostedWrites writes(
+      [&](std::function<void()> work) {
+        sender = std::move(work);
+        return true;
+      },
+      std::make_shared<News>());
   const HomeFd fd{3};
   const std::array<u8, 2> bytes{'a', 'b'};
   EXPECT_FALSE(writes.post(home, fd, bytes)) << "The first write must be executed at home.";
-  writes.note_written(fd);
-  writes.grant(fd, home->describe());
+  writes.note_written(fd, 0);
+  writes.grant(fd, home->describe(), 0);
   for (int i = 0; i < 3; ++i) ASSERT_TRUE(writes.post(home, fd, bytes));
   EXPECT_FALSE(writes.is_drained());
   const std::jthread worker(sender);

@@ -48,6 +48,10 @@ struct Described : wire::Description {
     return is_plain && free_bytes > kReserve ? std::min((free_bytes - kReserve) / 16, kMost) : 0;
   }
 
+  bool is_pipe() const { return S_ISFIFO(stat().st_mode); }
+  // Returns how many bytes a pipe takes without blocking. One with O_DIRECT keeps the bounds of each write.
+  u64 pipe_credit() const { return (open_flags & (O_NONBLOCK | O_DIRECT)) == 0 ? free_bytes : 0; }
+
   bool is_on_disk() const {
     constexpr std::array<u64, 5> kTypes{EXT4_SUPER_MAGIC, XFS_SUPER_MAGIC, BTRFS_SUPER_MAGIC, F2FS_SUPER_MAGIC,
                                         OVERLAYFS_SUPER_MAGIC};

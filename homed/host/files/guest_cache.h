@@ -18,7 +18,7 @@ struct GuestCache {
       : names(shared_names),
         member(pid, token, std::move(news)),
         opens(start),
-        writes(start, [this] { return opens.settle(); }) {}
+        writes(start, member.news, [this] { return opens.settle(); }) {}
 
   bool is_on() const { return names != nullptr; }
   News& news() const { return *member.news; }

@@ -18,12 +18,23 @@ int write_all_at_home(Deputy& home, HomeFd fd, std::span<const u8> bytes) {
   return 0;
 }
 
+void append_bytes(syscalls::Bytes* to, std::span<const u8> bytes) {
+  to->resize(to->size() + bytes.size());
+  std::memcpy(to->data() + to->size() - bytes.size(), bytes.data(), bytes.size());
+}
+
 }  // namespace
 
-void PostedWrites::note_written(HomeFd fd) {
+void PostedWrites::note_written(HomeFd fd, u64 news_count) {
   constexpr size_t kMostTargets = 1'024;
   const std::lock_guard lock(mutex_);
   if (targets_.size() < kMostTargets) targets_.try_emplace(fd.value);
+  if (const auto found = targets_.find(fd.value); found != targets_.end() && found->second.pipe)
+    found->second.pipe->note_reply(news_count + 1);
+}
+
+bool PostedWrites::covers(const Target& target, u64 bytes) const {
+  return target.pipe ? target.pipe->covers(news_->count(), bytes) : target.credit >= bytes;
 }
 
 PostedWrites::Readiness PostedWrites::readiness(HomeFd fd, u64 bytes, struct stat* inode) const {
@@ -34,34 +45,48 @@ PostedWrites::Readiness PostedWrites::readiness(HomeFd fd, u64 bytes, struct sta
   if (found == targets_.end() || found->second.is_refused || bytes == 0 || bytes > kMostAtOnce)
     return Readiness::at_home;
   const Target& target = found->second;
-  if (!target.is_described || target.credit < bytes) return Readiness::unknown;
+  if (target.pipe && !target.pipe->is_worth_asking(news_->count(), bytes)) return Readiness::at_home;
+  if (!covers(target, bytes)) return Readiness::unknown;
   inode->st_dev = target.device;
   inode->st_ino = target.inode;
   return queued_bytes_ > kMostQueuedBytes || queue_.size() >= kMostQueued ? Readiness::full : Readiness::ready;
 }
 
-void PostedWrites::grant(HomeFd fd, const Described& file) {
+// Room in a pipe is news, because it tells the guest that the reader has got on.
+void PostedWrites::grant(HomeFd fd, const Described& file, u64 news_count) {
+  if (file.is_pipe()) news_->note();
   const std::lock_guard lock(mutex_);
-  if (const auto found = targets_.find(fd.value); found != targets_.end())
-    found->second = {true, file.write_credit() < kMostAtOnce, file.write_credit(), file.stat().st_dev,
-                     file.stat().st_ino};
+  const auto found = targets_.find(fd.value);
+  if (found == targets_.end()) return;
+  Target& target = found->second;
+  target = {file.write_credit() < kMostAtOnce, file.write_credit(), file.stat().st_dev, file.stat().st_ino};
+  if (!file.is_pipe() || file.open_flags == 0) return;  // An older engine says nothing about a pipe.
+  target.is_refused = false;
+  target.pipe.emplace().note_reply(news_count + 1, file.pipe_credit());
+  if (file.pipe_credit() < wire::kMostPieceBytes) target.pipe->back_off();
 }
 
 bool PostedWrites::post(const std::shared_ptr<Deputy>& home, HomeFd fd, std::span<const u8> bytes) {
   const std::lock_guard lock(mutex_);
   const auto target = targets_.find(fd.value);
-  if (target == targets_.end() || target->second.is_refused || target->second.credit < bytes.size()) return false;
+  if (target == targets_.end() || target->second.is_refused || !covers(target->second, bytes.size())) return false;
   if (!is_sending_ && !start_([this] { send_all(); })) return false;
   is_sending_ = true;
-  target->second.credit -= bytes.size();
   if (queue_.empty() || queue_.back().fd != fd || queue_.back().home != home ||
       queue_.back().bytes.size() + bytes.size() > kMostJoinedBytes)
     queue_.push_back({home, fd});
-  syscalls::Bytes& joined = queue_.back().bytes;
-  joined.resize(joined.size() + bytes.size());
-  std::memcpy(joined.data() + joined.size() - bytes.size(), bytes.data(), bytes.size());
-  queue_.back().number = ++posted_;
-  queued_bytes_ += bytes.size();
+  Write& joined = queue_.back();
+  const size_t size_before = joined.bytes.size();
+  if (std::optional<PipeCredit>& pipe = target->second.pipe) {
+    pipe->spend(bytes.size());
+    joined.is_for_pipe = true;
+    append_bytes(&joined.bytes, bytes_of(wire::PipePiece{static_cast<u32>(bytes.size())}));
+  } else {
+    target->second.credit -= bytes.size();
+  }
+  append_bytes(&joined.bytes, bytes);
+  joined.number = ++posted_;
+  queued_bytes_ += joined.bytes.size() - size_before;
   if (queue_.size() > 1) changed_.notify_all();
   return true;
 }
@@ -78,7 +103,9 @@ void PostedWrites::send_all() {
     const bool has_failed = errors_.contains(write.fd.value);
     lock.unlock();
     std::unique_lock link = prepare_ ? prepare_() : std::unique_lock<std::mutex>();
-    const int error = has_failed ? 0 : write_all_at_home(*write.home, write.fd, write.bytes);
+    // Bytes for a reader that has just left are lost as if they had been in the pipe. The credit ends by itself.
+    if (write.is_for_pipe) write.home->call(wire::kPipeCall, {write.fd, Argument::in(write.bytes), write.bytes.size()});
+    const int error = has_failed || write.is_for_pipe ? 0 : write_all_at_home(*write.home, write.fd, write.bytes);
     link = {};
     lock.lock();
     if (error != 0) errors_[write.fd.value] = error;

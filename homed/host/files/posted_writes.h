@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Writes of one guest to regular files that have returned before home has executed them. A worker sends them in order,
-// with neighbours joined. Whatever else the guest has home do waits for them first. Any thread may use this class.
+// Writes of one guest to regular files and pipes that have returned before home has executed them. A worker sends them
+// in order, with neighbours joined. Whatever else the guest has home do waits for them first. Any thread may use this
+// class.
 #pragma once
 
 #include <condition_variable>
@@ -10,6 +11,7 @@
 #include <mutex>
 
 #include "homed/host/files/description.h"
+#include "homed/host/files/pipe_credit.h"
 #include "homed/host/net/deputy.h"
 #include "homed/host/net/start_worker.h"
 #include "lib/syscalls/marshal.h"
@@ -30,14 +32,15 @@ class PostedWrites {
   // Has home do what must come before a write, and returns a lock under which the worker may use the deputy's link.
   using Prepare = std::function<std::unique_lock<std::mutex>()>;
 
-  explicit PostedWrites(StartWorker start, Prepare prepare = {})
-      : start_(std::move(start)), prepare_(std::move(prepare)) {}
+  PostedWrites(StartWorker start, std::shared_ptr<News> news, Prepare prepare = {})
+      : start_(std::move(start)), news_(std::move(news)), prepare_(std::move(prepare)) {}
 
-  // The first write to a descriptor is never posted, so that it fails if writing is not possible at all.
-  void note_written(HomeFd fd);
+  // The first write to a descriptor is never posted, so that it fails if writing is not possible at all. Both here
+  // and in grant(), `news_count` is from before home was asked.
+  void note_written(HomeFd fd, u64 news_count);
   // `inode` gets the device and inode of a file that is ready.
   Readiness readiness(HomeFd fd, u64 bytes, struct stat* inode) const;
-  void grant(HomeFd fd, const Described& file);
+  void grant(HomeFd fd, const Described& file, u64 news_count);
   // `home` is the deputy of the thread that writes. Returns false if the write must be executed at home after all.
   bool post(const std::shared_ptr<Deputy>& home, HomeFd fd, std::span<const u8> bytes);
 
@@ -54,21 +57,24 @@ class PostedWrites {
 
  private:
   struct Target {
-    bool is_described = false;
     bool is_refused = false;
     u64 credit = 0;
     u64 device = 0, inode = 0;
+    std::optional<PipeCredit> pipe;  // A pipe has this in place of `credit`.
   };
   struct Write {
     std::shared_ptr<Deputy> home;
     HomeFd fd;
     syscalls::Bytes bytes;
-    u64 number = 0;  // The last of the posts that it holds has this number.
+    bool is_for_pipe = false;  // Then `bytes` are pieces (lib/wire/pipes.h).
+    u64 number = 0;            // The last of the posts that it holds has this number.
   };
 
+  bool covers(const Target& target, u64 bytes) const;
   void send_all();
 
   const StartWorker start_;
+  const std::shared_ptr<News> news_;
   const Prepare prepare_;
   std::atomic<u64> posted_ = 0, done_ = 0;  // They change with the mutex held.
 

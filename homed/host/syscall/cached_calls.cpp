@@ -174,7 +174,7 @@ i64 after_call(Request& request, i64 result) {
       cache.umask = request.guest().thread_count() == 1 ? request.int_arg(0) & ACCESSPERMS : -1;
       break;
     case Cached::write:
-      if (result > 0) cache.writes.note_written(request.fd_arg(0));
+      if (result > 0) cache.writes.note_written(request.fd_arg(0), request.news_count);
       break;
     case Cached::sync:
     case Cached::close:

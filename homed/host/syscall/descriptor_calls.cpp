@@ -252,9 +252,10 @@ Verdict write(Request& request) {
     if (!request.may_block) return Verdict::needs_worker();
     guest.cache.flush();
     if (readiness == Readiness::unknown) {
+      const u64 news_count = guest.cache.news().count();
       Described file;
       if (guest.can_keep_descriptors()) request.home.call(SYS_fcntl, {fd, F_GETFL, 0, 0, 0, Argument::describe(&file)});
-      writes.grant(fd, file);
+      writes.grant(fd, file, news_count);
     }
     readiness = writes.readiness(fd, bytes.size(), &inode);
   }

@@ -29,8 +29,8 @@ Verdict write_first(Request& request, const NewFile::Facts& facts) {
       cache.descriptors.has_inode(facts.description.stat()))
     return Verdict::forward();
   cache.new_file.note_written();
-  cache.writes.note_written(fd);
-  cache.writes.grant(fd, facts.description);
+  cache.writes.note_written(fd, cache.news().count());
+  cache.writes.grant(fd, facts.description, cache.news().count());
   request.guest().call_bytes += bytes.size();
   return post_checked(request, SYS_write, {fd, Argument::in(bytes), bytes.size()}, std::ssize(bytes));
 }

@@ -3,12 +3,14 @@
 
 Each gives the same steps to a worker at home and to one that is away, and compares what they see.
 """
+import fcntl
 import mmap
 import os
 import random
 import shutil
 import signal
 import subprocess
+import termios
 import unittest
 from pathlib import Path
 
@@ -313,6 +315,63 @@ class Writes(Case):
         self.addCleanup(subprocess.run, ["umount", self.root / "d"], check=True)
         self.once("out = os.open('d/full', os.O_WRONLY | os.O_CREAT)", *["os.write(out, b'x' * 10000)"] * 9,
                   "os.close(out)", "os.unlink('d/full')")
+
+
+class Pipes(Case):
+    def setUp(self):
+        super().setUp()
+        os.mkfifo("fifo")
+        self.reader = open(os.open("fifo", os.O_RDONLY | os.O_NONBLOCK), "rb", buffering=0)
+        self.addCleanup(self.reader.close)
+        self.once("out = os.open('fifo', os.O_WRONLY)")
+        os.set_blocking(self.reader.fileno(), True)
+
+    def test_lines_are_posted_and_there_before_the_next_word(self):
+        self.assertLess(self.away.calls_home_for(Writes.LINES), 1000)
+        self.assertEqual(self.reader.read(99999).decode(), Writes.TEXT)
+
+    def test_a_reader_that_is_known_to_be_gone_fails_the_next_write(self):
+        self.away.run(Writes.LINES)
+        self.reader.close()
+        self.assertEqual(self.once("os.write(out, b'x')", "os.write(out, b'x')"), ["EPIPE", "EPIPE"])
+
+    def test_a_reader_that_leaves_silently_ends_the_writer(self):
+        self.away.send("signal.signal(signal.SIGPIPE, signal.SIG_DFL)", "while True: os.write(out, b'line')")
+        for _ in range(50):
+            self.reader.read(4096)
+        self.reader.close()
+        self.assertEqual(self.away.process.wait(), -signal.SIGPIPE)
+
+    def test_a_writer_blocks_where_it_does_at_home(self):
+        step = "n = 0\ntry:\n while True: n += os.write(out, b'x' * 1024)\nexcept ZeroDivisionError: pass"
+        written = []
+        for worker in (self.native, self.away):
+            worker.send("signal.signal(signal.SIGUSR1, lambda *_: 1 / 0)", step, "n")
+            until(lambda: self.unread() >= 64 * 1024)
+            os.kill(worker.pid, signal.SIGUSR1)
+            worker.receive()
+            written.append(len(self.reader.read(1 << 20)))
+        self.assertEqual(written, [64 * 1024] * 2)
+
+    def test_lines_of_several_writers_stay_whole_and_in_order(self):
+        third = self.worker()
+        third.run("out = os.open('fifo', os.O_WRONLY)")
+        third.move("node3")
+        workers = (self.native, self.away, third)
+        for worker in workers:
+            worker.send("for i in range(3000): os.write(out, b'%d %d %s\\n' % (os.getpid(), i, b'x' * (i % 300)))",
+                        "os.close(out)")
+        chunks = []
+        for node in ("node3", "home", "node2"):  # The pipe is full during these moves.
+            chunks.append(self.reader.read(20000))
+            self.away.move(node)
+        lines = b"".join([*chunks, self.reader.readall()]).decode().splitlines()
+        for worker in workers:
+            self.assertEqual([line for line in lines if line.startswith(f"{worker.pid} ")],
+                             [f"{worker.pid} {i} {'x' * (i % 300)}" for i in range(3000)])
+
+    def unread(self):
+        return int.from_bytes(fcntl.ioctl(self.reader, termios.FIONREAD, bytes(4)), "little")
 
 
 class Starts(unittest.TestCase):
