@@ -305,15 +305,12 @@ class Host final : public HomedLink::Events {
     welcome.keeps = request.keeps && options_.uid >= 0 && !retired_;
     if (!request.exports_token) welcome.token = visit.token();
     Conversation& conversation = source->conversation;
-    conversation.use_ring(services_.rings.borrow());
+    const std::shared_ptr<Ring> ring = services_.rings.borrow();
+    conversation.use_ring(ring);
     Receiver receiver(visit, services_.engine, conversation, request, welcome, source->moves);
-    Expected<Arrived> arrived = receiver.run([this](const std::string& family) { return find_relative(family); });
+    Expected<Arrived> arrived = receiver.run(retired_ ? nullptr : &families_, ring);  // No relative follows then.
     conversation.use_ring(nullptr);
     if (!arrived) return failure(arrived.error());
-    if (!arrived->family.empty()) {
-      const std::lock_guard lock(mutex_);
-      families_[visit.id()] = arrived->family;
-    }
     visit.adopt(std::move(*arrived));
     const bool told = conversation.send({{"ok", true}, {"committed", true}});
     fault_point("arrive-committed");
@@ -322,22 +319,11 @@ class Host final : public HomedLink::Events {
     return {};
   }
 
-  pid_t find_relative(const std::string& family) {
-    const std::lock_guard lock(mutex_);
-    for (const auto& [id, name] : families_) {
-      if (name.size() != family.size() || CRYPTO_memcmp(name.data(), family.data(), name.size()) != 0) continue;
-      for (const auto& guest : visits_.at(id)->processes().guests())
-        if (!guest->is_ending()) return guest->lead();
-    }
-    return 0;
-  }
-
   // homed hears of it while the id still names this visit's init.
   void end_visit(Visit& visit) {
     {
       const std::lock_guard lock(mutex_);
       visits_.erase(visit.id());
-      families_.erase(visit.id());
       homed_.tell({{"op", "ended"}, {"visit", visit.id()}});
     }
     visit.end();
@@ -349,6 +335,7 @@ class Host final : public HomedLink::Events {
   const Expected<std::unique_ptr<SandboxFactory>> sandboxes_;
   WorkerPool workers_;
   NameCache names_{workers_};
+  Families families_{workers_, [this] { return (*sandboxes_)->make_template(); }};
   HomedLink homed_;
   Doorway door_;
   ConnectionPool kept_connections_;
@@ -359,7 +346,6 @@ class Host final : public HomedLink::Events {
 
   std::mutex mutex_;  // Protects the following fields, and keeps what homed is told about visits in order.
   std::map<pid_t, std::shared_ptr<Visit>> visits_;
-  std::map<pid_t, std::string> families_;  // The visits of large processes have come under these names.
   size_t activities_ = 0;
   u64 connections_ = 0;  // So many homeds have connected.
   std::optional<Endpoint> home_at_;

@@ -127,6 +127,9 @@ host_sources = files(
   'files/pin_reads.cpp',
   'shared/copy_checks.cpp',
   'shared/jvm_counters.cpp',
+  'sandbox/guest_template.cpp',
+  'migrate/families.cpp',
+  'ptrace/call_watch.cpp',
 )
 host_needs = [cluster_dep, syscalls_dep, image_dep, link_dep, ring_dep, workers_dep, reasons_dep, fmt_dep, json_dep, crypto_dep,
   seccomp_dep, thread_dep, lz4_dep, zydis_dep]
@@ -136,5 +139,6 @@ host_dep = declare_dependency(link_with: host_lib, dependencies: host_needs)
 omig_host = executable('omig-host', 'main.cpp', include_directories: root_inc, dependencies: [host_dep, cli_dep], install: true,
   install_dir: 'lib/omig')
 # Executed inside a fresh user namespace by an unprivileged user: static, so that it needs nothing from the file system.
-omig_stub = executable('omig-stub', 'sandbox/stub.cpp', include_directories: root_inc, link_args: ['-static'], install: true,
-  install_dir: 'lib/omig', override_options: ['b_sanitize=none', 'b_pie=false'])
+# At a fixed address it would be in the way of the heaps that its templates hold.
+omig_stub = executable('omig-stub', 'sandbox/stub.cpp', include_directories: root_inc, cpp_args: ['-fPIE'],
+  link_args: ['-static-pie'], install: true, install_dir: 'lib/omig', override_options: ['b_sanitize=none', 'b_pie=false'])

@@ -34,7 +34,6 @@ struct Arrived {
   Fd listener;
   Fd write_tracker;
   bool home_keeps = false;  // See MoveRequest.
-  std::string family;       // See migrate/relatives.h.
 };
 
 class Visit final : public Tracer::Events, public std::enable_shared_from_this<Visit> {

@@ -8,15 +8,11 @@
 #include <openssl/bio.h>
 
 #include <memory>
-#include <span>
 #include <vector>
 
-#include "lib/base/patience.h"
-#include "lib/base/types.h"
+#include "lib/link/ring_socket.h"
 
 namespace omig {
-
-class Ring;
 
 class SocketBio {
  public:
@@ -27,28 +23,20 @@ class SocketBio {
   // Returns a BIO that uses this object, or null if there is no memory. The caller owns it.
   BIO* make_bio();
   // Null selects plain system calls.
-  void use_ring(std::shared_ptr<Ring> ring) { ring_ = std::move(ring); }
+  void use_ring(std::shared_ptr<Ring> ring) { socket_.use_ring(std::move(ring)); }
   // Each read by OpenSSL waits for one slice of this patience, and then asks to be retried. Null forbids waiting.
   void charge(Patience* patience) { patience_ = patience; }
   // Sends all records that were written. After a failure errno says why.
   bool flush(Patience& patience);
 
  private:
-  enum class Direction { in, out };
-
   static int read(BIO* bio, char* data, size_t bytes, size_t* got);
   static int write(BIO* bio, const char* data, size_t bytes, size_t* put);
   static long control(BIO* bio, int command, long number, void* pointer);
 
-  // Each returns the number of bytes moved, -EAGAIN if the time ran out, or another negative errno.
-  long transfer(Direction direction, std::span<char> bytes, std::chrono::milliseconds timeout);
-  long transfer_plainly(Direction direction, std::span<char> bytes, std::chrono::milliseconds timeout) const;
-  long transfer_by_ring(Direction direction, std::span<char> bytes, std::chrono::milliseconds timeout);
-
-  const int socket_;
-  std::shared_ptr<Ring> ring_;
+  RingSocket socket_;
   Patience* patience_ = nullptr;
-  std::vector<char> unsent_;
+  std::vector<u8> unsent_;
   bool at_end_ = false;
 };
 

@@ -24,7 +24,7 @@ int restrict_and_enable(io_uring* ring) {
   }
   io_uring_restriction& flags = allowed.emplace_back();
   flags.opcode = IORING_RESTRICTION_SQE_FLAGS_ALLOWED;
-  flags.sqe_flags = IOSQE_IO_LINK | IOSQE_CQE_SKIP_SUCCESS;
+  flags.sqe_flags = IOSQE_IO_LINK | IOSQE_CQE_SKIP_SUCCESS | IOSQE_ASYNC;
   const auto fd = static_cast<unsigned>(ring->ring_fd);
   const int result =
       io_uring_register(fd, IORING_REGISTER_RESTRICTIONS, allowed.data(), static_cast<unsigned>(allowed.size()));

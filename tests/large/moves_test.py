@@ -12,7 +12,7 @@ import re
 import signal
 import subprocess
 import unittest
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from unittest import mock
 
@@ -125,7 +125,7 @@ class Rounds(Case):
         self.assertGreater(writer.move("home")["bytes"], SIZE / 4)
         self.assertEqual(writer.end(), 0)
 
-    def test_common_pages_of_children_travel_once(self) -> None:
+    def test_common_pages_of_children_travel_once_and_are_shared_there(self) -> None:
         parent = Writer(self.lab, pages_per_ms=0)
         children = [parent.ask("clone 100") for _ in range(4)]
         parent.ask("free 5")  # The next child lacks pages that its siblings have.
@@ -134,6 +134,9 @@ class Rounds(Case):
         sent = [json.loads(move.communicate()[0])["bytes"] for move in moves]
         sent.append(json.loads(parent.begin_move("node3", children[-1]).communicate()[0])["bytes"])
         self.assertLess(sum(sent), 1.3 * SIZE, sent)
+        self.assertLess(anonymous_bytes_below(int((self.lab[3].dir / "homed.pid").read_text())), 2 * SIZE)
+        for where in ("node2", "home"):
+            self.lab[1].omctl("migrate", children[0], where)
         self.assertEqual(parent.end(), 0)
 
     def test_memory_that_was_mapped_away(self) -> None:
@@ -251,11 +254,7 @@ class Failures(Case):
             with writer.begin_move("home") as move:
                 wait_for("the first round", lambda: is_stopped(host))
                 yield writer
-
-                def has_ended() -> bool:
-                    os.kill(host, signal.SIGCONT)
-                    return move.poll() is not None
-                wait_for("the end of the move", has_ended)
+                continue_until_end(host, move)
             self.after_move(writer, move.returncode)
 
     def after_move(self, writer: Writer, status: int) -> None:
@@ -274,6 +273,56 @@ class Failures(Case):
         with self.stopped_on_the_way_home() as writer:
             writer.process.kill()
             self.assertEqual(writer.end(), -signal.SIGKILL)
+
+    def move_out_with(self, writer: Writer, meanwhile: Callable[[], object]) -> None:
+        """Calls `meanwhile` when the mover has stopped at its fault point."""
+        homed = int((writer.lab[1].dir / "homed.pid").read_text())
+        with writer.begin_move("node2") as move:
+            mover = wait_for("the fault point", lambda: next(filter(is_stopped, children_of(homed)), None))
+            meanwhile()
+            continue_until_end(mover, move)
+        self.assertEqual(move.returncode, 0)
+
+    def test_a_mapping_that_relatives_share_grows_during_the_move(self) -> None:
+        with self.lab_with(1, "before-freeze:stop") as lab:
+            writer = Writer(lab, pages_per_ms=0)
+            writer.ask("clone 100")
+            self.move_out_with(writer, lambda: writer.ask("extend 1"))
+            writer.ask("extend 1")  # mremap takes only what is one mapping.
+            writer.ask("check")
+            self.assertEqual(writer.node(), "node2")
+            self.assertEqual(writer.end(), 0)
+
+    def test_advice_that_is_given_while_its_mappings_are_read(self) -> None:
+        with self.lab_with(1, "watched:stop") as lab:
+            writer = Writer(lab, pages_per_ms=0, mib=512)
+            self.move_out_with(writer, lambda: print("wipe", file=writer.process.stdin, flush=True))
+            writer.answer()
+            self.assertEqual(writer.ask("wiped"), 1)
+            self.assertEqual(writer.node(), "node2")
+            self.assertEqual(writer.end(), 0)
+
+
+def continue_until_end(stopping: int, move: subprocess.Popen[str]) -> None:
+    def has_ended() -> bool:
+        os.kill(stopping, signal.SIGCONT)
+        return move.poll() is not None
+    wait_for("the end of the move", has_ended)
+
+
+def children_of(pid: int) -> list[int]:
+    return [int(child) for path in Path(f"/proc/{pid}/task").glob("*/children") for child in path.read_text().split()]
+
+
+def anonymous_bytes_below(pid: int) -> int:
+    """Each page of the descendants counts once, however many of them share it."""
+    total = 0
+    for child in children_of(pid):
+        with contextlib.suppress(OSError):  # It may have ended, or be a host that is not dumpable.
+            found = re.search(r"^Pss_Anon:\s+(\d+)", Path(f"/proc/{child}/smaps_rollup").read_text(), re.MULTILINE)
+            total += 1024 * int(found[1]) if found else 0
+        total += anonymous_bytes_below(child)
+    return total
 
 
 def is_stopped(pid: int) -> bool:

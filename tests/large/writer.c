@@ -9,6 +9,9 @@
 //   change N       rewrites one page in N
 //   free N         gives one page in N back, which then holds zeros
 //   grow MIB       maps and fills more memory, as a new mapping
+//   extend MIB     makes the mapping longer where it is
+//   wipe           has children find zeros in place of the pages (MADV_WIPEONFORK)
+//   wiped          answers 1 if a child does
 //   read FILE      from now on the thread gets new pages by reading them from this file, which it creates
 //   fork           the child takes over and answers with its pid
 //   clone N        forks a child that rewrites one page in N, and answers with its pid; at the end of stdin it
@@ -28,7 +31,7 @@
 #include <time.h>
 #include <unistd.h>
 
-enum { kPageBytes = 4096, kWords = kPageBytes / 8, kPagesPerMib = 256, kFilePages = 256 };
+enum { kPageBytes = 4096, kWords = kPageBytes / 8, kPagesPerMib = 256, kFilePages = 256, kRoomPages = 1024 };
 
 static uint64_t* memory;
 static uint64_t* seeds;  // Each says what its page must hold; 0 stands for zeros.
@@ -151,6 +154,21 @@ static long long fork_clone(size_t one_in) {
   _exit(0);
 }
 
+static long long is_wiped(void) {
+  const pid_t child = fork();
+  if (child == 0) _exit(memory[0] == 0);
+  int status = 0;
+  require(waitpid(child, &status, 0) == child, "waitpid");
+  return WEXITSTATUS(status);
+}
+
+static void extend(size_t mib) {
+  static size_t added;
+  const size_t bytes = pages * kPageBytes + added;
+  added += mib << 20;
+  require(mremap(memory, bytes, pages * kPageBytes + added, 0) == memory, "mremap");
+}
+
 static long long obey(const char* command, const char* argument) {
   const size_t number = strtoul(argument, NULL, 10);
   if (strcmp(command, "fork") == 0) return fork_successor();
@@ -160,6 +178,9 @@ static long long obey(const char* command, const char* argument) {
     getrusage(RUSAGE_SELF, &usage);
     return usage.ru_maxrss / 1024;
   }
+  if (strcmp(command, "wiped") == 0) return is_wiped();
+  if (strcmp(command, "wipe") == 0) require(madvise(memory, pages * kPageBytes, MADV_WIPEONFORK) == 0, "madvise");
+  if (strcmp(command, "extend") == 0) extend(number);
   if (strcmp(command, "read") == 0) create_file(argument);
   if (strcmp(command, "grow") == 0) memset(map(number * kPagesPerMib), 1, number * kPagesPerMib * kPageBytes);
   for (size_t page = 0; strcmp(command, "check") == 0 && page < pages; ++page) verify(page);
@@ -178,7 +199,8 @@ int main(int argc, char** argv) {
   pages_per_ms = strtol(argv[2], NULL, 10);
   is_text = strcmp(argv[3], "text") == 0;
   seeds = map(pages / kWords + 1);
-  memory = map(pages);
+  memory = map(pages + kRoomPages);
+  munmap(memory + pages * kWords, (size_t)kRoomPages * kPageBytes);
   for (size_t page = 0; page < pages; ++page) generate(memory + page * kWords, seeds[page] = next_seed++);
   start_writing();
   printf("%d\n", getpid());

@@ -78,7 +78,7 @@ Fd open_regular(const std::string& path, bool as_nobody) {
 
 // False: whoever has it takes too long; it is faster not to wait.
 bool wait_for_turn(int lock) {
-  Patience patience(milliseconds(3'000));
+  Patience patience(milliseconds(15'000));
   return patience.until([&](milliseconds) {
     if (flock(lock, LOCK_EX | LOCK_NB) == 0) return true;
     poll(nullptr, 0, 5);

@@ -8,6 +8,7 @@
 #include <unistd.h>
 
 #include <cstring>
+#include <utility>
 
 #include "lib/abi/tcp_info.h"
 
@@ -58,7 +59,16 @@ void PageBatch::read(pid_t pid, const Fd& mem) {
   static_assert(sizeof(wire::PageRun) == sizeof(iovec));
   const iovec local{buffer_.data(), bytes_};
   const auto* const remote = reinterpret_cast<const iovec*>(runs_.data());
-  if (process_vm_readv(pid, &local, 1, remote, runs_.size(), 0) == static_cast<ssize_t>(bytes_)) return;
+  if (process_vm_readv(pid, &local, 1, remote, runs_.size(), 0) != static_cast<ssize_t>(bytes_)) read_shared(mem);
+}
+
+void PageBatch::read_shared(const Fd& mem) {
+  u8* next = buffer_.data();
+  const auto read_run = [&](const wire::PageRun& run) {
+    return pread(mem.get(), std::exchange(next, next + run.bytes), run.bytes, static_cast<off_t>(run.address)) ==
+           static_cast<ssize_t>(run.bytes);
+  };
+  if (std::ranges::all_of(runs_, read_run)) return;
   keep_if([&](u64 address, std::span<const u8> page) {
     u8* const to = buffer_.data() + (page.data() - buffer_.data());
     return pread(mem.get(), to, page.size(), static_cast<off_t>(address)) == static_cast<ssize_t>(page.size());

@@ -32,6 +32,8 @@ class PageBatch {
   bool for_each_of(const Ranges& pages, const std::function<bool()>& use);
   // Fills the batch from a process, whose /proc/PID/mem is `mem`. Pages that are not mapped any more are left out.
   void read(pid_t pid, const Fd& mem);
+  // The same, but slower. read() gives the process its own copy of each page that it shares with relatives.
+  void read_shared(const Fd& mem);
   void keep_if(const Filter& is_wanted);
 
  private:

@@ -60,4 +60,18 @@ bool walk_entries(const Fd& pagemap, Range range, const abi::PmScanArg& scan, co
   return end_run();
 }
 
+bool is_mostly_shared(const Fd& pagemap, Range range) {
+  constexpr u64 kExclusive = 1ull << 56, kPresent = 1ull << 63, kSamples = 64;
+  const u64 pages = (range.upper() - range.lower()) / kPageSize;
+  u64 present = 0, shared = 0;
+  for (u64 i = 0; i < kSamples; ++i) {
+    u64 entry = 0;
+    const u64 page = range.lower() / kPageSize + (2 * i + 1) * pages / (2 * kSamples);
+    if (pread(pagemap.get(), &entry, sizeof entry, static_cast<off_t>(page * sizeof entry)) <= 0) return false;
+    present += (entry & kPresent) != 0 ? 1 : 0;
+    shared += (entry & (kPresent | kExclusive)) == kPresent ? 1 : 0;
+  }
+  return 2 * shared > present;
+}
+
 }  // namespace omig::host

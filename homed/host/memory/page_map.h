@@ -21,4 +21,7 @@ bool walk(const Fd& pagemap, Range range, abi::PmScanArg scan, const PageVisit& 
 // nothing of marks and guards, and who is not root is not told which pages are the page of zeros.
 bool walk_entries(const Fd& pagemap, Range range, const abi::PmScanArg& scan, const PageVisit& visit);
 
+// Returns true if most of a sample of these pages is also mapped by another process, as it is after a fork.
+bool is_mostly_shared(const Fd& pagemap, Range range);
+
 }  // namespace omig::host

@@ -23,10 +23,11 @@ Ranges scan_areas(pid_t pid, const Ranges& areas, u64 required) {
   scan.category_anyof_mask = kPageIsThere;
   Ranges found;
   for (const Range& area : areas) {
-    walk(pagemap, area, scan, [&](Range range, u64 /*categories*/) {
+    const bool walked = walk(pagemap, area, scan, [&](Range range, u64 /*categories*/) {
       found.add(found.end(), range);
       return true;
     });
+    if (!walked) found += area;
   }
   return found;
 }
@@ -46,14 +47,14 @@ class PreCopy::Round {
         mem_(open_in_proc(pid, "mem")) {}
 
   // The first round does not ask for marks, which an earlier attempt or a checkpoint may have left.
-  End run(bool is_first, const Running* process = nullptr, u64 most_rss_bytes = 0) {
+  End run(const Ranges& areas, bool is_first, const Running* process = nullptr, u64 most_rss_bytes = 0) {
     constexpr u64 kLeastStep = 2 << 20;
     constexpr u64 kMostStep = 32 << 20;
     process_ = process;
     const u64 step = std::bit_floor(
         std::clamp(process != nullptr ? process->may_grow_bytes / 16 : kMostStep, kLeastStep, kMostStep));
     if (!mem_) return End::unreadable;
-    for (const Range& area : owner_.areas_) {
+    for (const Range& area : areas) {
       // In steps, because what is marked too early is written again before it is sent.
       for (u64 at = area.lower(); at < area.upper(); at += step) {
         const std::optional<Ranges> pages = select({at, std::min(at + step, area.upper())}, is_first);
@@ -94,7 +95,10 @@ class PreCopy::Round {
   }
 
   bool flush() {
-    batch_.read(pid_, mem_);
+    if (boost::icl::contains(owner_.shared_, batch_.runs().front().address))
+      batch_.read_shared(mem_);
+    else
+      batch_.read(pid_, mem_);
     batch_.keep_if([&](u64 address, std::span<const u8> page) { return owner_.is_needed(address, page); });
     const u64 bytes = batch_.bytes().size();
     const std::optional<u64> on_link = bytes != 0 ? target_.put(batch_) : std::optional<u64>(0);
@@ -140,6 +144,12 @@ u64 PreCopy::written_bytes(pid_t pid) const {
   return boost::icl::length(scan_areas(pid, areas_, abi::kPageIsWpAllowed | abi::kPageIsWritten));
 }
 
+bool PreCopy::send_early(pid_t pid, const Ranges& part, PageTarget& target) {
+  const Round::End end = Round(*this, pid, target).run(part, true);
+  if (end == Round::End::complete) sent_early_ = part;
+  return end != Round::End::target_failed && target.sync();
+}
+
 bool PreCopy::send_rounds(const Running& process, PageTarget& target) {
   using Milliseconds = std::chrono::duration<double, std::milli>;
   constexpr int kMostRounds = 30;
@@ -153,11 +163,16 @@ bool PreCopy::send_rounds(const Running& process, PageTarget& target) {
     const auto began = std::chrono::steady_clock::now();
     process.throttle.begin_round();
     Round round(*this, process.pid, target);
-    const Round::End end = round.run(number == 0, &process, most_rss_bytes);
+    const Round::End end =
+        round.run(number == 0 ? areas_ - sent_early_ : areas_, number == 0, &process, most_rss_bytes);
     fault_point("round-sent");
     if (end == Round::End::target_failed || !target.sync()) return false;
     has_lost_marks_ = end == Round::End::unreadable;
     if (end != Round::End::complete) break;
+    if (number == 0 && !sent_early_.empty()) {  // This round says nothing about the rest.
+      if (tracks_writes()) digests_.clear();
+      continue;
+    }
     if (!tracks_writes()) {
       if (round.sent_bytes() <= kNotWorthARound ||
           round.sent_bytes() > std::exchange(sent_before, round.sent_bytes()) / 2)
@@ -187,7 +202,7 @@ bool PreCopy::finish(pid_t pid, PageTarget& target, bool has_untracked_writes) {
   }
   is_last_round_ = true;
   Round round(*this, pid, target);
-  const bool failed = round.run(true) == Round::End::target_failed;
+  const bool failed = round.run(areas_, true) == Round::End::target_failed;
   copy_.verified = round.examined();
   return !failed;
 }

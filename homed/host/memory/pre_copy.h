@@ -33,12 +33,16 @@ class PreCopy {
   const PageDigests::Key& digest_key() const { return digests_.key(); }
   void assume(u64 address, const wire::PageDigest& digest);
 
+  // The process shares most pages there with relatives, and should go on doing so.
+  void note_shared(Ranges areas) { shared_ = std::move(areas); }
+
   struct Running {
     pid_t pid = 0;
     Throttle& throttle;
     u64 may_grow_bytes = 0;  // The rounds end if it grows by more.
   };
-  // Both return false if the target has failed.
+  // These return false if the target has failed. The first sends a part of the areas once, before all rounds.
+  bool send_early(pid_t pid, const Ranges& part, PageTarget& target);
   bool send_rounds(const Running& process, PageTarget& target);
   // The process is frozen. Afterwards copy() tells what the target has.
   bool finish(pid_t pid, PageTarget& target, bool has_untracked_writes);
@@ -54,11 +58,12 @@ class PreCopy {
   PageStatistics* const statistics_;
   PageDigests digests_;
   SentPages copy_;
+  Ranges shared_, sent_early_;
   bool is_last_round_ = false;
   bool has_lost_marks_ = false;  // A scan has failed, and may have marked pages without naming them.
 };
 
-// Returns the pages of these areas that the process has, in memory or in swap.
+// Returns the pages of these areas that the process has, in memory or in swap. If that cannot be told, it has all.
 Ranges pages_in(pid_t pid, const Ranges& areas);
 
 }  // namespace omig::host

@@ -23,6 +23,7 @@
 #include <thread>
 
 #include "homed/host/memory/advice.h"
+#include "homed/host/memory/pre_copy.h"
 #include "homed/host/process/usage.h"
 #include "homed/host/ptrace/proc.h"
 #include "homed/host/sandbox/cell_fds.h"
@@ -115,7 +116,8 @@ void Restore::batch(pid_t tid, std::vector<BatchOp>& ops, const char* what,
   }
 }
 
-void Restore::prepare() {
+void Restore::prepare(Ranges inherited) {
+  inherited_ = std::move(inherited);
   filter_program();
   set_mask(sandbox_.guest(), ~0ull);
   const u64 arguments[] = {kAnchorAddress, kWorkBytes, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS | MAP_FIXED,
@@ -136,7 +138,8 @@ void Restore::prepare() {
       spare += 0x100000;
       continue;
     }
-    ops.push_back(op(SYS_munmap, line.start, bytes));
+    for (const Range& r : Ranges(Range(line.start, line.end)) - inherited_)
+      ops.push_back(op(SYS_munmap, r.lower(), r.upper() - r.lower()));
   }
   // While it may: the filter lets nobody open one. Its own descriptor is closed with all others (register_threads).
   ops.push_back(op(SYS_userfaultfd, O_CLOEXEC | abi::kUffdUserModeOnly, 0, 0, 0, 0, 0, true));
@@ -149,13 +152,14 @@ void Restore::prepare() {
 void Restore::make_ready(std::vector<Preparation> preparations) {
   ready_ = std::move(preparations);
   std::vector<BatchOp> ops;
-  const Ranges areas = areas_of(ready_);
+  const Ranges areas = fresh_areas();
   for (auto first = areas.begin(); first != areas.end();) {
     auto end = std::next(first);
     u64 whole_end = first->upper();
     const auto joins = [&](const Range& r) {
       return r.upper() - first->lower() < unreserved_bytes() &&
-             (r.upper() <= kEngineBase || first->lower() >= kEngineEnd);
+             (r.upper() <= kEngineBase || first->lower() >= kEngineEnd) &&
+             !boost::icl::intersects(inherited_, Range(first->lower(), r.upper()));
     };
     for (; end != areas.end() && joins(*end); ++end) whole_end = end->upper();
     const u64 bytes = whole_end - first->lower();
@@ -181,6 +185,7 @@ void Restore::populate_during(const std::function<void()>& receive) {
   const u64 step = std::max<u64>(page_up(total / (kWorkOpsMax / 2)), 32 << 20);
   std::vector<BatchOp> ops;
   for (const Preparation& p : ready_) {
+    if (boost::icl::contains(inherited_, p.start)) continue;
     for (u64 at = p.used_start; at < p.used_end; at += step)
       ops.push_back(op(SYS_madvise, at, std::min(step, p.used_end - at), kPopulateWrite, 0, 0, 0, true));
   }
@@ -199,6 +204,33 @@ bool Restore::receive_ahead(Conversation& from) {
   };
   populate_during([&] { received = receive_runs(bytes_of(from), place, nullptr, nullptr); });
   return received;
+}
+
+// The kernel merges nothing with a mapping that was inherited by fork. One that has grown at home since the offer is
+// therefore made anew, with copies of its pages.
+void Restore::copy_inherited(const image::Vma& vma, const Ranges& stays) {
+  const Ranges parts = stays & Range(vma.start, vma.end);
+  const u64 shift = kPinsAddress - vma.start;
+  const Ranges pages = pages_in(sandbox_.guest(), parts);
+  if (vma.bytes() > kPinsBytes) throw failure("one of its mappings has grown too much during the move");
+  std::vector<BatchOp> ops;
+  for (const Preparation& p : ready_)
+    for (const Range& r : parts & Range(p.start, p.end))
+      ops.push_back(op(SYS_mremap, r.lower(), r.upper() - r.lower(), r.upper() - r.lower(),
+                       MREMAP_MAYMOVE | MREMAP_FIXED, r.lower() + shift));
+  ops.push_back(op(SYS_mmap, vma.start, vma.bytes(), vma.prot, kMapFlags | reservation_of(vma.bytes()), ~0ull, 0));
+  batch(sandbox_.guest(), ops, "inherited memory");
+  std::vector<u8> buffer(256 << 10);
+  for (const Range& r : pages) {
+    for (u64 at = r.lower(); at < r.upper(); at += buffer.size()) {
+      const u64 bytes = std::min<u64>(buffer.size(), r.upper() - at);
+      if (!read_memory(sandbox_.guest(), at + shift, buffer.data(), bytes) ||
+          !write_memory(sandbox_.guest(), at, buffer.data(), bytes))
+        throw failure(fmt::format("cannot copy its inherited memory: {}", strerror(errno)));
+    }
+  }
+  ops = {op(SYS_munmap, kPinsAddress, kPinsBytes)};
+  batch(sandbox_.guest(), ops, "inherited memory");
 }
 
 void Restore::place(const image::Image& image, const std::vector<FilePlace>& files) {
@@ -230,6 +262,11 @@ void Restore::place(const image::Image& image, const std::vector<FilePlace>& fil
       Ranges parts;
       parts += Range(v.start, v.end);
       parts -= stays;
+      const auto holds_it = [&](const Preparation& p) { return p.start <= v.start && v.end <= p.end; };
+      const bool is_heap = v.start < page_up(image.header.mm.brk) && v.end > image.header.mm.start_brk;
+      if (!is_heap && boost::icl::intersects(inherited_ & stays, Range(v.start, v.end)) &&
+          std::ranges::none_of(ready_, holds_it))
+        copy_inherited(v, stays);
       // What has changed since then is one mapping as at home, for mremap does not take two: all alike.
       u64 reserved_bytes = v.bytes();
       bool huge = false, as_prepared = false;
@@ -237,7 +274,7 @@ void Restore::place(const image::Image& image, const std::vector<FilePlace>& fil
         if (p.start >= v.end || p.end <= v.start) continue;
         reserved_bytes = std::min(reserved_bytes, p.end - p.start);
         huge = huge || p.used_start < p.used_end;
-        as_prepared = as_prepared || (p.start <= v.start && v.end <= p.end);
+        as_prepared = as_prepared || holds_it(p);
       }
       for (const Range& r : parts)
         ops.push_back(op(SYS_mmap, r.lower(), r.upper() - r.lower(), v.prot,

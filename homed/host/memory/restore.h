@@ -23,8 +23,9 @@ class Restore {
  public:
   Restore(Sandbox& sandbox, const EngineHead& head) : sandbox_(sandbox), head_(head) {}
 
-  // Work area, everything of the exec'ed image unmapped, vdso pages put aside. Before the freeze.
-  void prepare();
+  // Work area, everything of the exec'ed image unmapped, vdso pages put aside. Before the freeze. `inherited` are
+  // mappings that the guest has from its template and keeps.
+  void prepare(Ranges inherited = {});
   // place() then maps nothing where the program has its vdso, because a proxy will stand there.
   void leave_vdso_aside() { moves_vdso_ = false; }
   const std::map<image::VmaKind, u64>& aside() const { return aside_; }
@@ -54,6 +55,8 @@ class Restore {
   void end_first_thread(const image::Image& image, const Fd& listener);
 
  private:
+  Ranges fresh_areas() const { return ready_areas() - inherited_; }
+  void copy_inherited(const image::Vma& vma, const Ranges& stays);
   void register_rseq(pid_t tid, const image::Thread& thread);
   void batch(pid_t tid, std::vector<BatchOp>& ops, const char* what, const std::function<void()>& while_running = {});
 
@@ -62,6 +65,7 @@ class Restore {
   std::map<image::VmaKind, u64> aside_;
   bool moves_vdso_ = true;
   std::vector<Preparation> ready_;
+  Ranges inherited_;
   Fd write_tracker_;
 };
 

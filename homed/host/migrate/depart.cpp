@@ -21,6 +21,7 @@
 #include <time.h>
 
 #include <cstring>
+#include <future>
 #include <optional>
 #include <thread>
 
@@ -29,6 +30,7 @@
 #include "homed/host/migrate/extras.h"
 #include "homed/host/migrate/mover_rights.h"
 #include "homed/host/process/usage.h"
+#include "homed/host/ptrace/call_watch.h"
 #include "homed/host/ptrace/freeze.h"
 #include "homed/host/ptrace/inject.h"
 #include "homed/host/ptrace/proc.h"
@@ -123,6 +125,7 @@ class NativeSource final : public MoveSource {
 
   // A capture is what lets interrupted calls go on unharmed, and it needs the engine that was found.
   bool pause() override {
+    was_paused_ = true;
     if (!same_program() || !process_.freeze(options_.pid, kFreezeLimit)) return false;
     if (same_program() && process_.capture(head_)) return true;
     process_.release();
@@ -135,8 +138,10 @@ class NativeSource final : public MoveSource {
     const bool had_direct_io = has_userfaultfd_ && descriptor_facts(options_.pid).direct_io;
     fault_point("before-freeze");
     if (auto frozen = freeze_and_capture(); !frozen) return failure(frozen.error());
+    const Expected<bool> are_mappings_checked = check_mappings_while_running();
+    if (!are_mappings_checked) return failure(are_mappings_checked.error());
     fault_point("frozen");
-    Expected<Snapshot> snapshot = check_frozen()
+    Expected<Snapshot> snapshot = check_frozen(*are_mappings_checked)
                                       .and_then([&] { return map_engine_memory(); })
                                       .and_then([&] { return may_leave(); })
                                       .and_then([&] { return make_snapshot(); });
@@ -237,13 +242,41 @@ class NativeSource final : public MoveSource {
     return read_memory(options_.pid, kEngineHeadAddress, &head, sizeof head) && memcmp(&head, &head_, sizeof head) == 0;
   }
 
+  // The process is frozen before and afterwards. Returns true if facts_ are final. What a process writes meanwhile is
+  // sent while it is frozen, so one that had to be slowed does not run.
+  Expected<bool> check_mappings_while_running() {
+    constexpr u64 kWorthwhileBytes = 64 << 20;
+    constexpr size_t kMostThreads = 64;
+    if (!has_userfaultfd_ || was_paused_ || !facts_.shared.empty() || process_.tids().size() > kMostThreads ||
+        rss_bytes(options_.pid) < kWorthwhileBytes)
+      return false;
+    // A container's filter would see a call that is put off, and might answer it.
+    if (leading_integer<u64>(status_field(read_file(proc_file(options_.pid, "status")), "Seccomp")) != 0) return false;
+    std::future<Expected<>> checked;
+    try {
+      checked = std::async(std::launch::async, [this] { return check_mappings(); });
+    } catch (const std::system_error&) {  // There is no thread to be had.
+      return false;
+    }
+    bool has_remapped = false;
+    const auto is_done = [&] { return checked.wait_for(std::chrono::seconds(0)) == std::future_status::ready; };
+    const auto watch = [&](std::span<const pid_t> tids) {
+      fault_point("watched");
+      has_remapped = watch_calls(tids, is_done);
+    };
+    const auto frozen = process_.run_watched(watch, kFreezeLimit).and_then([&] { return process_.capture(head_); });
+    if (!frozen) return failure(frozen.error());
+    return checked.get() && facts_.shared.empty() && (facts_.advised.empty() || !has_remapped);
+  }
+
   // Only what is found while it is frozen is final.
-  Expected<> check_frozen() {
+  Expected<> check_frozen(bool are_mappings_checked) {
     if (auto movable = check_process(options_.pid, {.ignore_tracer = true, .held = held()}); !movable)
       return named(movable.error());
     if (const size_t threads = process_.tids().size(); threads > offered_threads_)
       if (auto fits = check_limits(options_.pid, threads, offered_mappings_); !fits) return named(fits.error());
-    if (auto checked = check_mappings(); !checked) return checked;
+    if (!are_mappings_checked)
+      if (auto checked = check_mappings(); !checked) return checked;
     if (!same_program()) return another_program();
     return {};
   }
@@ -463,6 +496,7 @@ class NativeSource final : public MoveSource {
   image::Extras extras_;
   long brk_ = 0, barrier_registrations_ = 0;  // may_leave() asks for these as well.
   bool has_checked_mappings_ = false;
+  bool was_paused_ = false;
   bool has_userfaultfd_ = false;  // We have opened one in it.
   u64 ear_excluded_ = 0;          // The signals that its signalfds read.
 };

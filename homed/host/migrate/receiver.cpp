@@ -10,8 +10,6 @@
 #include "homed/host/fault.h"
 #include "homed/host/memory/source.h"
 #include "homed/host/migrate/extras.h"
-#include "homed/host/migrate/page_stream.h"
-#include "homed/host/migrate/relatives.h"
 #include "homed/host/platform/adaptation.h"
 #include "homed/process/named_files.h"
 #include "lib/base/fields.h"
@@ -23,6 +21,9 @@ namespace omig::host {
 namespace {
 
 tl::unexpected<Error> broke_off() { return failure("the sending node broke off the move; see its host.log"); }
+tl::unexpected<Error> page_failure() {
+  return failure("the sending node broke off the move, or sent a page outside the process's memory");
+}
 
 // Returns what timens_offsets takes, or nothing if the guest's clocks are this node's.
 std::string clock_offsets(const Uptime& ahead) {
@@ -82,10 +83,12 @@ Expected<> check_can_live_here(const MoveRequest& request, const std::string& no
   return {};
 }
 
-Expected<Arrived> Receiver::run(const FindRelative& find_relative) {
+Expected<Arrived> Receiver::run(Families* families, std::shared_ptr<Ring> ring) {
+  ring_ = std::move(ring);
+  families_ = families;
   Expected<> received;
   try {
-    received = welcome().and_then([&] { return restore(find_relative); }).and_then([&] { return commit(); });
+    received = welcome().and_then([&] { return restore(); }).and_then([&] { return commit(); });
   } catch (const std::exception& error) {  // Restore reports its failures in this way.
     received = failure(error.what());
   }
@@ -118,22 +121,51 @@ Expected<> Receiver::welcome() {
   // AES is used only if both processors have instructions for it.
   if (const wire::Cipher theirs{field<u32>(*offer, "stream", 0)}; theirs != wire::Cipher{})
     welcome_.stream = theirs == wire::Cipher::aes128_gcm ? best_cipher() : wire::Cipher::chacha20_poly1305;
-  arrived_.family = text_field(*offer, "family");
-  welcome_.relatives = welcome_.stream && !arrived_.family.empty();
+  prepared_ = preparations_from_json(offer->value("prepare", nlohmann::json::array()));
+  family_ = Family::from_offer(*offer);
+  welcome_.relatives = welcome_.stream && families_ != nullptr && !family_.name.empty() &&
+                       (!family_.shared.empty() || families_->find(family_.name));
   Adaptation& adaptation = *visit_.facts().adaptation;
   if (auto agreed = adaptation.negotiate(source_, request_, visit_.facts().node); !agreed) return agreed;
   visit_.set_clock_offsets(adaptation.ahead());
   if (adaptation.needs_proxy()) restore_.leave_vdso_aside();
   Expected<> ready = check_no_named_segments(request_.pid, arrived_.image.files).and_then([&] { return find_files(); });
-  std::vector<int> fds;
-  for (const Fd& file : files_) fds.push_back(file.get());
-  if (ready) ready = visit_.sandbox().start_guest(HomeTid{request_.pid}, clock_offsets(adaptation.ahead()), fds);
+  if (ready && !welcome_.relatives) ready = start_guest(nullptr);
   if (!ready) return ready;
   // The source may go on while the guest is being emptied.
   if (!source_.send(welcome_.to_json())) return broke_off();
-  restore_.prepare();
-  restore_.make_ready(preparations_from_json(offer->value("prepare", nlohmann::json::array())));
+  if (!welcome_.relatives) prepare_guest({});
   return {};
+}
+
+Expected<> Receiver::start_guest(GuestTemplate* origin) {
+  std::vector<int> fds;
+  for (const Fd& file : files_) fds.push_back(file.get());
+  const std::string offsets = clock_offsets(visit_.facts().adaptation->ahead());
+  return visit_.sandbox().start_guest(HomeTid{request_.pid}, offsets, fds, origin);
+}
+
+void Receiver::prepare_guest(const Ranges& inherited) {
+  restore_.prepare(inherited);
+  restore_.make_ready(prepared_);
+}
+
+// This is the target's part of relatives.h.
+Expected<> Receiver::start_among_relatives(PageStreamReader& stream) {
+  const std::optional<PageDigests::Key> key = receive_digest_key(source_);
+  if (!key) return broke_off();
+  std::shared_ptr<GuestTemplate> origin = families_->find(family_.name);
+  const bool is_first = !origin && (origin = families_->make_template(family_.shared));
+  if (!source_.send({{"ok", true}, {"wants_shared", is_first}})) return broke_off();
+  if (is_first) {
+    if (stream.receive(origin->pid(), areas_of(family_.shared)) != StreamMark::round) return page_failure();
+    families_->add(family_.name, origin);
+  }
+  if (auto started = start_guest(origin.get()); !started) return started;
+  const Ranges inherited = origin ? inheritable(*origin, prepared_) : Ranges();
+  prepare_guest(inherited);
+  const bool is_told = is_first ? acknowledge(false) : tell_digests(source_, *key, visit_.sandbox().guest(), inherited);
+  return is_told ? Expected<>() : broke_off();
 }
 
 // Each file is this node's own copy, or one that the source sends now, or an empty one that the image fills.
@@ -146,6 +178,15 @@ Expected<> Receiver::find_files() {
     ++(files_.back() ? host_counters.cache_hits : host_counters.cache_misses);
     if (!files_.back() && FileCatalogue::can_be_sent(file)) wanted.push_back(files_.size() - 1);
   }
+  // Programs of one kind often arrive together. The first brings the libraries, and the others find them.
+  static std::timed_mutex receiving;
+  constexpr std::chrono::seconds kLongestTurn{20};
+  std::unique_lock turn(receiving, std::defer_lock);
+  if (!wanted.empty() && turn.try_lock_until(std::chrono::system_clock::now() + kLongestTurn))
+    std::erase_if(wanted, [&](size_t i) {
+      files_[i] = catalogue.open_same(offered[i], FileCatalogue::Reader::anybody);
+      return files_[i].valid();
+    });
   bool alive = wanted.empty() || source_.send({{"ok", true}, {"send", wanted}});
   for (const size_t i : wanted)
     if (alive) files_[i] = catalogue.receive(offered[i], source_, &alive);
@@ -192,28 +233,26 @@ Expected<std::vector<FilePlace>> Receiver::place_files() {
   return places;
 }
 
-bool Receiver::receive_ahead(const FindRelative& find_relative) {
-  if (!welcome_.stream) return restore_.receive_ahead(source_) && acknowledge(threads_ == 1);
-  PageStreamReader stream(source_.fd(), StreamKey::of(source_, earlier_moves_, *welcome_.stream),
-                          visit_.sandbox().guest(), restore_.ready_areas());
+Expected<> Receiver::receive_ahead() {
+  if (!welcome_.stream)
+    return restore_.receive_ahead(source_) && acknowledge(threads_ == 1) ? Expected<>() : page_failure();
+  PageStreamReader stream(source_.fd(), ring_, StreamKey::of(source_, earlier_moves_, *welcome_.stream));
+  if (welcome_.relatives)
+    if (auto started = start_among_relatives(stream); !started) return started;
+  const auto receive_round = [&] { return stream.receive(visit_.sandbox().guest(), restore_.ready_areas()); };
   std::optional<StreamMark> mark;
-  const auto relative = [&] { return find_relative(arrived_.family); };
-  restore_.populate_during([&] {
-    if (!welcome_.relatives || copy_relative_pages(source_, relative, visit_.sandbox().guest(), restore_.ready_areas()))
-      mark = stream.receive();
-  });
-  for (; mark == StreamMark::round; mark = stream.receive()) {
+  restore_.populate_during([&] { mark = receive_round(); });
+  for (; mark == StreamMark::round; mark = receive_round()) {
     fault_point("arrive-round");
-    if (!source_.send({{"ok", true}})) return false;
+    if (!source_.send({{"ok", true}})) return page_failure();
   }
-  return mark.has_value();
+  return mark ? Expected<>() : page_failure();
 }
 
-Expected<> Receiver::restore(const FindRelative& find_relative) {
-  const char* const page_failure = "the sending node broke off the move, or sent a page outside the process's memory";
+Expected<> Receiver::restore() {
   image::Image& image = arrived_.image;
   const u64 read_before = source_.bytes_read();
-  if (!receive_ahead(find_relative)) return failure(page_failure);
+  if (auto received = receive_ahead(); !received) return received;
   // To stop and read very many threads takes the source longer than a peer is otherwise waited for. Their image is too
   // large to have come already with the last message.
   constexpr u64 kManyThreads = 256;
@@ -233,7 +272,7 @@ Expected<> Receiver::restore(const FindRelative& find_relative) {
   restore_.place(image, *places);
   fault_point("arrive-placed");
   bool has_guards = false;
-  if (!restore_.receive_pages(source_, image, arrived_.segments, files_, &has_guards)) return failure(page_failure);
+  if (!restore_.receive_pages(source_, image, arrived_.segments, files_, &has_guards)) return page_failure();
   files_.clear();  // The guest maps them, so their memory counts as its own.
   if (has_guards) image.header.advised = 1;
   if (auto adapted = adapt(has_guards); !adapted) return adapted;

@@ -10,6 +10,8 @@
 #pragma once
 
 #include "homed/host/memory/restore.h"
+#include "homed/host/migrate/families.h"
+#include "homed/host/migrate/page_stream.h"
 #include "homed/host/visit.h"
 
 namespace omig::host {
@@ -31,17 +33,18 @@ class Receiver {
         engine_(engine),
         restore_(visit.sandbox(), engine) {}
 
-  // Returns a thread of a guest that has come under this name (relatives.h), or 0.
-  using FindRelative = std::function<pid_t(const std::string& family)>;
-
-  Expected<Arrived> run(const FindRelative& find_relative);
+  // Without `families`, the guest shares no memory with relatives. `ring` is the conversation's.
+  Expected<Arrived> run(Families* families, std::shared_ptr<Ring> ring);
 
  private:
   Expected<> welcome();
   Expected<> find_files();
   Expected<> adapt(bool has_guards);
-  bool receive_ahead(const FindRelative& find_relative);
-  Expected<> restore(const FindRelative& find_relative);
+  Expected<> start_guest(GuestTemplate* origin);
+  void prepare_guest(const Ranges& inherited);
+  Expected<> start_among_relatives(PageStreamReader& stream);
+  Expected<> receive_ahead();
+  Expected<> restore();
   bool acknowledge(bool may_wait);
   Expected<std::vector<FilePlace>> place_files();
   Expected<> take_links();
@@ -60,6 +63,10 @@ class Receiver {
   Restore restore_;
   Arrived arrived_;
   std::vector<Fd> files_;
+  std::vector<Preparation> prepared_;
+  Families* families_ = nullptr;
+  Family family_;
+  std::shared_ptr<Ring> ring_;
 };
 
 }  // namespace omig::host

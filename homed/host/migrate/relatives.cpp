@@ -17,7 +17,7 @@ constexpr milliseconds kLongestTurn{45'000};
 constexpr milliseconds kRelativesTimeout{60'000};
 
 // The target sends these by TLS, up to one with the address 0.
-struct CopiedPage {
+struct InheritedPage {
   u64 address = 0;
   wire::PageDigest digest;
 };
@@ -33,8 +33,6 @@ FirstMoves& first_moves() {
   return moves;
 }
 
-}  // namespace
-
 // A child has its parent's layout, and every exec chooses a new one. A false match only wastes time.
 std::string family_name(pid_t pid, const std::string& node) {
   static const Ticket secret = Ticket::fresh();
@@ -45,6 +43,28 @@ std::string family_name(pid_t pid, const std::string& node) {
   const bool made = HMAC(EVP_sha256(), secret.key.data(), static_cast<int>(secret.key.size()),
                          reinterpret_cast<const u8*>(text.data()), text.size(), name.data(), nullptr) != nullptr;
   return made ? hex_encode(name.data(), name.size()) : "";
+}
+
+}  // namespace
+
+Family Family::of(pid_t pid, const std::string& node, std::span<const Preparation> prepared) {
+  constexpr u64 kWorthSharingBytes = 16 << 20;
+  Family family{family_name(pid, node)};
+  const Fd pagemap(open(proc_file(pid, "pagemap").c_str(), O_RDONLY | O_CLOEXEC));
+  for (const Preparation& each : prepared)
+    if (is_mostly_shared(pagemap, {each.start, each.end})) family.shared.push_back(each);
+  if (boost::icl::length(areas_of(family.shared)) < kWorthSharingBytes) family.shared.clear();
+  return family;
+}
+
+Family Family::from_offer(const nlohmann::json& offer) {
+  return {text_field(offer, "family"), preparations_from_json(offer.value("shared", nlohmann::json::array()))};
+}
+
+void Family::add_to(nlohmann::json* offer) const {
+  if (name.empty()) return;
+  (*offer)["family"] = name;
+  (*offer)["shared"] = preparations_to_json(shared);
 }
 
 FamilyTurn::FamilyTurn(std::string family) : family_(std::move(family)) {
@@ -62,11 +82,21 @@ FamilyTurn::~FamilyTurn() {
   moves.ended.notify_all();
 }
 
-bool ask_for_relative_pages(Conversation& target, PreCopy& pre_copy) {
+bool send_digest_key(Conversation& target, const PreCopy& pre_copy) {
   const PageDigests::Key& key = pre_copy.digest_key();
-  if (!target.send({{"digest_key", hex_encode(key.data(), key.size())}})) return false;
+  return target.send({{"digest_key", hex_encode(key.data(), key.size())}});
+}
+
+std::optional<PageDigests::Key> receive_digest_key(Conversation& source) {
+  const std::optional<nlohmann::json> request = source.receive(kMaxMessageBytes, kRelativesTimeout);
+  PageDigests::Key key{};
+  if (!request || !hex_decode(text_field(*request, "digest_key"), key.data(), key.size())) return std::nullopt;
+  return key;
+}
+
+bool receive_digests(Conversation& target, PreCopy& pre_copy) {
   u64 last = 0;
-  for (CopiedPage page; target.read(&page, sizeof page, kRelativesTimeout); last = page.address) {
+  for (InheritedPage page; target.read(&page, sizeof page, kRelativesTimeout); last = page.address) {
     if (page.address == 0) return true;
     if (page.address <= last || page.address % kPageSize != 0 || !boost::icl::contains(pre_copy.areas(), page.address))
       break;
@@ -75,34 +105,29 @@ bool ask_for_relative_pages(Conversation& target, PreCopy& pre_copy) {
   return false;
 }
 
-// The relative may run, so each digest is made of the very bytes that are copied.
-bool copy_relative_pages(Conversation& source, const std::function<pid_t()>& find_relative, pid_t guest,
-                         const Ranges& areas) {
-  const std::optional<nlohmann::json> request = source.receive(kMaxMessageBytes, kRelativesTimeout);
-  PageDigests::Key key{};
-  if (!request || !hex_decode(text_field(*request, "digest_key"), key.data(), key.size())) return false;
+bool tell_digests(Conversation& source, const PageDigests::Key& key, pid_t guest, const Ranges& inherited) {
+  const Fd mem(open(proc_file(guest, "mem").c_str(), O_RDONLY | O_CLOEXEC));
   PageDigests digests(key);
-  const pid_t relative = find_relative();
-  const Fd mem(relative != 0 ? open(proc_file(relative, "mem").c_str(), O_RDONLY | O_CLOEXEC) : -1);
   PageBatch batch;
-  std::vector<CopiedPage> copied;
+  std::vector<InheritedPage> pages;
   const auto tell = [&] {
-    const bool told = source.write(copied.data(), copied.size() * sizeof(CopiedPage), kRelativesTimeout);
-    copied.clear();
+    const bool told = source.write(pages.data(), pages.size() * sizeof(InheritedPage), kRelativesTimeout);
+    pages.clear();
     return told;
   };
-  const auto copy = [&] {
+  const auto digest = [&] {
     constexpr size_t kToldTogether = 2048;
-    batch.read(relative, mem);
+    const size_t wanted = batch.bytes().size();
+    batch.read_shared(mem);
+    if (batch.bytes().size() != wanted) return false;  // The source would take a page that is left out for zeros.
     batch.keep_if([&](u64 address, std::span<const u8> page) {
-      if (is_zero_page(page.data())) return false;
-      copied.push_back({address, digests.of(page)});
+      if (!is_zero_page(page.data())) pages.push_back({address, digests.of(page)});
       return true;
     });
-    return write_pages(guest, batch.runs(), batch.bytes()) && (copied.size() < kToldTogether || tell());
+    return pages.size() < kToldTogether || tell();
   };
-  if (mem && !batch.for_each_of(pages_in(relative, areas), copy)) return false;
-  copied.emplace_back();
+  if (!batch.for_each_of(pages_in(guest, inherited), digest)) return false;
+  pages.emplace_back();
   return tell();
 }
 

@@ -1,8 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-// Processes that descend from one parent by fork have most pages in common, and these travel to a node only once.
+// Processes that descend from one parent by fork have most pages in common. These travel to a node only once, and are
+// shared there. This is what the two ends of a move say to each other for that:
 //
-// A large process that leaves home names its family. If the target has a guest that came under that name, it copies
-// that guest's pages into the new one and tells their digests. The pre-copy then sends only the pages that differ.
+//   1. The offer names the family, and the mappings that the process shares with relatives at home.
+//   2. After the welcome the source sends a key for digests, and the target answers whether it wants those mappings.
+//   3. If so they go into a new template (families.h). Otherwise the target has one already.
+//   4. The guest is forked from the template. Unless the source has just sent those pages, it gets their digests, and
+//      the pre-copy then sends only the ones that differ.
 #pragma once
 
 #include "homed/host/memory/pre_copy.h"
@@ -10,8 +14,15 @@
 
 namespace omig::host {
 
-// Whoever knows the name can get a copy of those guests' memory. So it is a secret of this mover and that node.
-std::string family_name(pid_t pid, const std::string& node);
+struct Family {
+  // Whoever knows the name can get a copy of the family's memory. So it is a secret of this mover and that node.
+  std::string name;
+  std::vector<Preparation> shared;
+
+  static Family of(pid_t pid, const std::string& node, std::span<const Preparation> prepared);
+  static Family from_offer(const nlohmann::json& offer);
+  void add_to(nlohmann::json* offer) const;
+};
 
 // The first move of a family to a node makes the others wait, for they can then use what it has brought.
 class FamilyTurn {
@@ -26,12 +37,10 @@ class FamilyTurn {
   bool is_first_ = false;
 };
 
-// The source's part, between the welcome and the first round. Returns false if the target is gone.
-bool ask_for_relative_pages(Conversation& target, PreCopy& pre_copy);
-
-// The target's part. `find_relative` returns 0 if there is none. Returns false if the source is gone, or if the guest
-// does not take the pages.
-bool copy_relative_pages(Conversation& source, const std::function<pid_t()>& find_relative, pid_t guest,
-                         const Ranges& areas);
+// These return false, or nothing, if the other end is gone.
+bool send_digest_key(Conversation& target, const PreCopy& pre_copy);
+std::optional<PageDigests::Key> receive_digest_key(Conversation& source);
+bool tell_digests(Conversation& source, const PageDigests::Key& key, pid_t guest, const Ranges& inherited);
+bool receive_digests(Conversation& target, PreCopy& pre_copy);
 
 }  // namespace omig::host

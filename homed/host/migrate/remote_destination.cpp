@@ -147,7 +147,7 @@ Expected<nlohmann::json> RemoteDestination::send_offer(std::span<const image::Fi
                              {"threads", threads_},
                              {"mappings", mappings_}};
   if (!prepared_.empty()) proposal["stream"] = static_cast<u32>(best_cipher());
-  if (!family_.empty()) proposal["family"] = family_;
+  family_.add_to(&proposal);
   const std::string offer = frame_json(proposal);
   if (offer.empty()) return failure(fmt::format("it maps too many files ({})", files.size()));
   const std::string frames = frame_json(request_.to_json(Uptime::now())) + offer;
@@ -244,14 +244,15 @@ Expected<> RemoteDestination::prepare(MoveSource& source, PageStatistics* sent) 
   prepared_ = preparations(source.pid(), offer->vmas);
   if (offer->from_home && !prepared_.empty() && request_.rss_bytes >= kWorthComparingBytes) {
     request_.home_keeps = may_keep_pages(source.pid(), request_.rss_bytes, options_.may_grow_bytes);
-    if (options_.may_grow_bytes >= kLittleRoom) family_ = family_name(source.pid(), to_.node);
+    if (options_.may_grow_bytes >= kLittleRoom) family_ = Family::of(source.pid(), to_.node, prepared_);
   }
   const auto offered_at = std::chrono::steady_clock::now();
   if (auto agreed = negotiate(*offer); !agreed) return agreed;
   files_ms_ = ms_since(offered_at);
   if (offer->from_home && !welcome_.keeps)
     if (auto reachable = probe_link_port(); !reachable) return reachable;
-  if (options_.rings != nullptr) peer_.use_ring(options_.rings->borrow());
+  if (options_.rings != nullptr) ring_ = options_.rings->borrow();
+  peer_.use_ring(ring_);
   return send_ahead(source, sent);
 }
 
@@ -277,7 +278,7 @@ class RemoteDestination::RunTarget final : public PageTarget {
 
 // The target fills prepared areas with fresh pages before it answers. The process should still run meanwhile.
 Expected<> RemoteDestination::send_ahead(MoveSource& source, PageStatistics* sent) {
-  if (welcome_.relatives && !family_.empty()) turn_.emplace(family_);
+  if (welcome_.relatives && !family_.name.empty()) turn_.emplace(family_.name);
   Expected<std::optional<WriteTracker>> tracker = source.track_writes(prepared_);
   if (!tracker) return failure(tracker.error());
   // If nothing goes ahead, the end mark can wait for the image, unless the target has to expect a long freeze.
@@ -286,7 +287,7 @@ Expected<> RemoteDestination::send_ahead(MoveSource& source, PageStatistics* sen
     return peer_.write_later(&end, sizeof end) ? Expected<>() : failure(broke_off());
   }
   if (welcome_.stream) {
-    stream_.emplace(peer_.fd(), StreamKey::of(peer_, earlier_moves_, *welcome_.stream), [this] {
+    stream_.emplace(peer_.fd(), ring_, StreamKey::of(peer_, earlier_moves_, *welcome_.stream), [this] {
       ++unacknowledged_;
       round_ = receive_acknowledgements(kStepTimeout);
       return round_.has_value();
@@ -294,7 +295,9 @@ Expected<> RemoteDestination::send_ahead(MoveSource& source, PageStatistics* sen
   }
   if (*tracker && (stream_ || !(*tracker)->areas.empty()))
     ahead_.emplace(areas_of(prepared_), std::move(**tracker), sent);
-  if (turn_ && !(ahead_ && ask_for_relative_pages(peer_, *ahead_))) return failure(broke_off());
+  if (ahead_) ahead_->note_shared(areas_of(family_.shared));
+  if (turn_)
+    if (auto joined = join_relatives(source.pid()); !joined) return joined;
   RunTarget runs(*this);
   PageTarget& target = stream_ ? static_cast<PageTarget&>(*stream_) : runs;
   Throttle throttle(source, source.pid());
@@ -303,6 +306,19 @@ Expected<> RemoteDestination::send_ahead(MoveSource& source, PageStatistics* sen
   if (!round_) return round_;
   if (!went || (!stream_ && !end_runs({}))) return failure(why_sending_failed(broke_off()));
   return prepared_.empty() ? Expected<>() : receive_acknowledgements(kStepTimeout);
+}
+
+// This is the source's part of relatives.h.
+Expected<> RemoteDestination::join_relatives(pid_t pid) {
+  if (!ahead_ || !stream_ || !send_digest_key(peer_, *ahead_)) return failure(broke_off());
+  const Expected<nlohmann::json> answer = receive_answer(kStepTimeout);
+  if (!answer) return failure(answer.error());
+  const bool is_done = field(*answer, "wants_shared", false)
+                           ? ahead_->send_early(pid, areas_of(family_.shared), *stream_)
+                           : receive_digests(peer_, *ahead_);
+  turn_.reset();
+  if (!round_) return round_;
+  return is_done ? Expected<>() : failure(why_sending_failed(broke_off()));
 }
 
 bool RemoteDestination::end_ahead(pid_t pid, const Snapshot& snapshot) {

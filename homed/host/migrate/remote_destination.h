@@ -53,6 +53,7 @@ class RemoteDestination final : public MoveDestination {
   Expected<> check_missing_files(std::span<const image::File> files, std::span<const image::Vma> vmas) const;
   Expected<> probe_link_port() const;
   Expected<> send_ahead(MoveSource& source, PageStatistics* sent);
+  Expected<> join_relatives(pid_t pid);
   bool end_ahead(pid_t pid, const Snapshot& snapshot);
   bool send_memory(pid_t pid, const Snapshot& snapshot, PageStatistics* sent);
 
@@ -73,12 +74,13 @@ class RemoteDestination final : public MoveDestination {
   pid_t pid_ = 0;
   MoveRequest request_;
   Conversation peer_;
+  std::shared_ptr<Ring> ring_;
   u64 earlier_moves_ = 0;  // The moves that peer_ has carried before this one.
   Welcome welcome_;
   double files_ms_ = 0;
   size_t threads_ = 0, mappings_ = 0;  // The process had so many at the offer.
   std::vector<Preparation> prepared_;
-  std::string family_;
+  Family family_;
   std::optional<FamilyTurn> turn_;
   std::optional<PreCopy> ahead_;
   std::optional<PageStreamWriter> stream_;

@@ -13,6 +13,7 @@
 #include <cstring>
 #include <thread>
 
+#include "homed/host/ptrace/call_watch.h"
 #include "homed/host/ptrace/proc.h"
 #include "lib/base/clocks.h"
 #include "lib/base/patience.h"
@@ -97,7 +98,7 @@ void restart_unless_handled(pid_t tid, user_regs_struct regs) {
 
 Expected<> FrozenProcess::stop_thread(pid_t tid, Clock::time_point deadline) {
   const auto sleep = probe_sleep(pid_, tid);
-  if (const int error = seize(tid); error != 0) {
+  if (const int error = watched_.erase(tid) != 0 ? 0 : seize(tid); error != 0) {
     if (error == ETIMEDOUT) return failure(ErrorCode::busy, "busy: a thread executes another program, try again");
     // A thread that is just ending is still listed, but cannot be traced any more (EPERM).
     if (error == ESRCH || (tid != pid_ && has_ended(pid_, tid))) return {};
@@ -131,8 +132,10 @@ Expected<> FrozenProcess::stop_thread(pid_t tid, Clock::time_point deadline) {
       }
       // About to take a signal: it takes it, and stops before the handler's first instruction. (Held back here it would
       // lose its siginfo and its place in the queue with the first injected call.)
+      const bool is_call = WSTOPSIG(status) == (SIGTRAP | 0x80);
+      if (is_call) put_off_call(tid);
       ptrace(PTRACE_INTERRUPT, tid, 0, 0);
-      ptrace(PTRACE_CONT, tid, 0, WSTOPSIG(status));
+      ptrace(PTRACE_CONT, tid, 0, is_call ? 0 : WSTOPSIG(status));
       continue;
     }
     if (got < 0 && errno != EINTR) {
@@ -173,6 +176,19 @@ Expected<> FrozenProcess::freeze(pid_t pid, std::chrono::milliseconds limit) {
   Expected<> stopped = stop_threads(Clock::now() + in_all);
   if (!stopped) release();
   return stopped;
+}
+
+Expected<> FrozenProcess::run_watched(const std::function<void(std::span<const pid_t>)>& watch,
+                                      std::chrono::milliseconds limit) {
+  const std::vector<pid_t> tids = tids_;
+  for (const pid_t tid : tids) {
+    if (const auto again = rewound_.extract(tid)) restart_unless_handled(tid, again.mapped());
+    ptrace(PTRACE_SYSCALL, tid, 0, 0);
+    watched_.insert(tid);
+  }
+  forget_threads();
+  watch(tids);
+  return freeze(pid_, limit);
 }
 
 bool FrozenProcess::signal_pending(pid_t tid) const {
@@ -339,6 +355,10 @@ void FrozenProcess::release() {
       std::this_thread::sleep_for(std::chrono::microseconds(100));
       return false;
     });
+  forget_threads();
+}
+
+void FrozenProcess::forget_threads() {
   tids_.clear();
   sleeps_.clear();
   stopped_ns_.clear();

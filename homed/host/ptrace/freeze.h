@@ -5,7 +5,9 @@
 #pragma once
 
 #include <chrono>
+#include <functional>
 #include <map>
+#include <set>
 #include <string>
 #include <vector>
 
@@ -42,6 +44,8 @@ class FrozenProcess {
   // Fills the image's threads with normalised registers, captures what injected syscalls must not disturb.
   // ErrorCode::busy means that a thread is still leaving the engine, which takes it microseconds once it runs.
   Expected<> capture(const EngineHead& head);
+  // Lets a captured process run while `watch` traces its calls (call_watch.h), and freezes it again as freeze() does.
+  Expected<> run_watched(const std::function<void(std::span<const pid_t>)>& watch, std::chrono::milliseconds limit);
   // Runs one syscall in the leader.
   long inject(u64 gadget, long nr, std::initializer_list<u64> args);
   // The same for several calls, which is cheaper than one after the other.
@@ -63,6 +67,7 @@ class FrozenProcess {
  private:
   Expected<> stop_threads(std::chrono::steady_clock::time_point deadline);
   Expected<> stop_thread(pid_t tid, std::chrono::steady_clock::time_point deadline);
+  void forget_threads();
   bool signal_pending(pid_t tid) const;
   void resume_wait(size_t index);  // of a thread that was stopped and not captured
   // A wait that our stop has ended; its registers, and what is left of its time. Returns the registers it got.
@@ -72,6 +77,7 @@ class FrozenProcess {
   u64 restorer_ = 0;
   bool own_gadget_ = true;
   std::vector<pid_t> tids_;
+  std::set<pid_t> watched_;  // These run, and are traced already.
   std::vector<std::optional<SleepProbe>> sleeps_;
   std::vector<u64> stopped_ns_;
   std::map<pid_t, u64> waits_;          // when a thread's wait ends, as an earlier stop has found out

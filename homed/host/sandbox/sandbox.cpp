@@ -15,7 +15,6 @@
 #include <vector>
 
 #include "homed/host/ptrace/proc.h"
-#include "homed/host/sandbox/cell_fds.h"
 #include "lib/base/paths.h"
 #include "lib/os/datagram.h"
 #include "lib/os/error_text.h"
@@ -65,13 +64,31 @@ void must(bool done, const char* what) {
   must(write_file_in_place("/proc/self/setgroups", "deny"), "/proc/self/setgroups");
   must(write_file_in_place("/proc/self/gid_map", fmt::format("0 {} 1", gid)), "/proc/self/gid_map");
   const std::array<const char*, 2> arguments{"omig-stub", nullptr};
-  const std::array<const char*, 1> environment{nullptr};
+  // A guest that is forked from a template would otherwise have the kernel write to the stub's memory.
+  const std::array<const char*, 2> environment{"GLIBC_TUNABLES=glibc.pthread.rseq=0", nullptr};
   syscall(SYS_execveat, fds[3], "", arguments.data(), environment.data(), AT_EMPTY_PATH);
   must(false, "omig-stub");
   _exit(1);
 }
 
 bool await_stop(pid_t pid, int* status) { return waitpid(pid, status, __WALL) == pid && WIFSTOPPED(*status); }
+
+bool send_start(int socket, HomeTid pid, int go, std::span<const int> files) {
+  std::vector<unsigned> indices;
+  std::vector<int> fds;
+  for (unsigned i = 0; i < files.size(); ++i) {
+    if (files[i] < 0) continue;
+    indices.push_back(i);
+    fds.push_back(files[i]);
+  }
+  const CellStart start{pid.value, static_cast<unsigned>(files.size()), static_cast<unsigned>(fds.size())};
+  bool sent = send_datagram(socket, &start, sizeof start, {&go, 1});
+  for (size_t at = 0; sent && at < fds.size(); at += kMostDescriptorsPerDatagram) {
+    const size_t count = std::min(fds.size() - at, kMostDescriptorsPerDatagram);
+    sent = send_datagram(socket, &indices[at], count * sizeof(unsigned), {&fds[at], count});
+  }
+  return sent;
+}
 
 }  // namespace
 
@@ -95,16 +112,28 @@ Expected<std::unique_ptr<SandboxFactory>> SandboxFactory::start(const SandboxPro
   return std::make_unique<SandboxFactory>(std::move(here));
 }
 
-Expected<std::unique_ptr<Sandbox>> SandboxFactory::make() {
-  int init = 0;
+Expected<std::pair<pid_t, Fd>> SandboxFactory::order(CellOrder what) {
+  int child = 0;
   int socket = -1;
-  if (!send_datagram(stub_.get(), "s", 1) ||
-      receive_datagram(stub_.get(), &init, sizeof init, {&socket, 1}) != sizeof init)
+  if (!send_datagram(stub_.get(), &what, sizeof what) ||
+      receive_datagram(stub_.get(), &child, sizeof child, {&socket, 1}) != sizeof child)
     return failure(ErrorCode::unfit_for_program, "cannot make namespaces for a guest here (omctl doctor says why)");
-  if (init < 0)
+  if (child < 0)
     return failure(ErrorCode::unfit_for_program,
-                   fmt::format("cannot make namespaces for a guest here: {}", std::strerror(-init)));
-  return std::make_unique<Sandbox>(init, Fd(socket));
+                   fmt::format("cannot make namespaces for a guest here: {}", std::strerror(-child)));
+  return std::pair(child, Fd(socket));
+}
+
+Expected<std::unique_ptr<Sandbox>> SandboxFactory::make() {
+  auto init = order(CellOrder::sandbox);
+  if (!init) return failure(init.error());
+  return std::make_unique<Sandbox>(init->first, std::move(init->second));
+}
+
+std::shared_ptr<GuestTemplate> SandboxFactory::make_template() {
+  const std::lock_guard lock(mutex_);
+  auto made = order(CellOrder::guest_template);
+  return made ? std::make_shared<GuestTemplate>(made->first, std::move(made->second)) : nullptr;
 }
 
 Expected<std::unique_ptr<Sandbox>> SandboxFactory::take() {
@@ -120,7 +149,8 @@ void SandboxFactory::make_ahead() {
 
 bool SandboxFactory::is_broken() const { return has_hung_up(stub_.get()); }
 
-Expected<> Sandbox::start_guest(HomeTid pid, const std::string& clock_offsets, std::span<const int> files) {
+Expected<> Sandbox::start_guest(HomeTid pid, const std::string& clock_offsets, std::span<const int> files,
+                                GuestTemplate* origin) {
   if (!init_has_answered())
     return failure(ErrorCode::unfit_for_program, "cannot make namespaces for a guest here (omctl doctor says why)");
   if (!clock_offsets.empty() && !write_file_in_place(proc_file(init_, "timens_offsets"), clock_offsets))
@@ -129,26 +159,13 @@ Expected<> Sandbox::start_guest(HomeTid pid, const std::string& clock_offsets, s
   if (pipe2(ends.data(), O_CLOEXEC) != 0) return failure("cannot create a pipe to the sandbox: " + error_text());
   const Fd go_there(ends[0]);
   const Fd go_here(ends[1]);
-  if (!send_start(pid, go_there.get(), files) || !init_has_answered())
-    return failure("the guest's init died (host.log there says why)");
+  const auto start = [&](int socket) { return send_start(socket, pid, go_there.get(), files); };
+  if (origin != nullptr && !origin->fork_guest(init_, start))
+    return failure(ErrorCode::busy, "busy: the target has just lost the memory of its relatives, try again");
+  const CellStart forked;
+  const bool is_sent = origin != nullptr ? send_datagram(socket_.get(), &forked, sizeof forked) : start(socket_.get());
+  if (!is_sent || !init_has_answered()) return failure("the guest's init died (host.log there says why)");
   return trace_guest(go_here.get());
-}
-
-bool Sandbox::send_start(HomeTid pid, int go, std::span<const int> files) {
-  std::vector<unsigned> indices;
-  std::vector<int> fds;
-  for (unsigned i = 0; i < files.size(); ++i) {
-    if (files[i] < 0) continue;
-    indices.push_back(i);
-    fds.push_back(files[i]);
-  }
-  const CellStart start{pid.value, static_cast<unsigned>(files.size()), static_cast<unsigned>(fds.size())};
-  bool sent = send_datagram(socket_.get(), &start, sizeof start, {&go, 1});
-  for (size_t at = 0; sent && at < fds.size(); at += kMostDescriptorsPerDatagram) {
-    const size_t count = std::min(fds.size() - at, kMostDescriptorsPerDatagram);
-    sent = send_datagram(socket_.get(), &indices[at], count * sizeof(unsigned), {&fds[at], count});
-  }
-  return sent;
 }
 
 Expected<> Sandbox::trace_guest(int go) {
@@ -159,6 +176,7 @@ Expected<> Sandbox::trace_guest(int go) {
     return failure(fmt::format("cannot trace the guest: {} (omctl doctor)", std::strerror(errno)));
   int status = 0;
   bool alive = write(go, "g", 1) == 1 && await_stop(guest_, &status);
+  if (alive && (status >> 8) == SIGTRAP) return {};  // A template's guest stops like this.
   while (alive && (status >> 16) != PTRACE_EVENT_EXEC)
     alive = ptrace(PTRACE_CONT, guest_, 0, 0) == 0 && await_stop(guest_, &status);
   // The exec call still has its exit to report. After that, injected calls count their stops right.

@@ -12,6 +12,7 @@
 #include <span>
 #include <string>
 
+#include "homed/host/sandbox/guest_template.h"
 #include "lib/base/error.h"
 #include "lib/base/types.h"
 #include "lib/os/fd.h"
@@ -27,8 +28,9 @@ class Sandbox {
 
   // Creates a process with this pid, stopped at the engine's first instruction and traced by the calling thread.
   // `clock_offsets` is for timens_offsets and may be empty. files[i] becomes descriptor kCellFiles + i; -1 leaves a
-  // gap.
-  Expected<> start_guest(HomeTid pid, const std::string& clock_offsets, std::span<const int> files);
+  // gap. With a template, the guest has that one's memory.
+  Expected<> start_guest(HomeTid pid, const std::string& clock_offsets, std::span<const int> files,
+                         GuestTemplate* origin = nullptr);
   // Makes the kernel give `pid` to the next process or thread that is created inside.
   bool choose_next_pid(HomeTid pid) { return ask_init(pid.value - 1) == 0; }
   void reap_inside() { ask_init(-1); }
@@ -41,7 +43,6 @@ class Sandbox {
   pid_t guest() const { return guest_; }
 
  private:
-  bool send_start(HomeTid pid, int go, std::span<const int> files);
   Expected<> trace_guest(int go);
   bool init_has_answered();
   int ask_init(int number);
@@ -69,10 +70,14 @@ class SandboxFactory {
   // Returns the sandbox that was made ahead, or a new one.
   Expected<std::unique_ptr<Sandbox>> take();
   void make_ahead();
+  // Returns null if there cannot be one.
+  std::shared_ptr<GuestTemplate> make_template();
   // Returns true if the stub is gone, so that no more sandboxes can be made.
   bool is_broken() const;
 
  private:
+  // Returns the pid and the socket of the stub's new child.
+  Expected<std::pair<pid_t, Fd>> order(CellOrder what);
   Expected<std::unique_ptr<Sandbox>> make();
 
   const Fd stub_;

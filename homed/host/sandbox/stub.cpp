@@ -5,9 +5,11 @@
 // copy of the host's (which holds tokens), and so that the host, the namespace's owner, may trace it. It makes the
 // namespaces that all guests of this host share, and throws the file system away. Then, for each sandbox, it clones
 // INIT (pid 1 of a new pid namespace, which lives to write ns_last_pid). When a process arrives, INIT clones the GUEST,
-// which becomes the engine's image and waits for its tracer.
+// which becomes the engine's image and waits for its tracer. A TEMPLATE is another clone of the stub, which holds
+// memory and forks guests with it into sandboxes (guest_template.h).
 //
 // Descriptors it is given: see cell_fds.h. It says what failed in one line on descriptor 2 (host.log).
+#include <elf.h>
 #include <fcntl.h>
 #include <linux/audit.h>
 #include <linux/capability.h>
@@ -16,6 +18,7 @@
 #include <linux/sched.h>
 #include <linux/seccomp.h>
 #include <sched.h>
+#include <sys/mman.h>
 #include <sys/mount.h>
 #include <sys/prctl.h>
 #include <sys/resource.h>
@@ -120,11 +123,26 @@ void keep_only_calls() {
   check(prctl(PR_SET_SECCOMP, SECCOMP_MODE_FILTER, &filter, 0, 0), "seccomp of pid 1");
 }
 
-[[noreturn]] void be_guest() {
-  prctl(PR_SET_PDEATHSIG, SIGKILL);
+// The guests of the calling process inherit this.
+void confine_guests() {
+  wall_in();
+  // Counted in this user namespace alone: threads and processes of the host's guests together.
+  // A small machine allows fewer, and only its root may say otherwise.
+  rlimit tasks{};
+  check(getrlimit(RLIMIT_NPROC, &tasks), "getrlimit");
+  tasks.rlim_cur = tasks.rlim_max = tasks.rlim_max < kMostGuestTasks ? tasks.rlim_max : kMostGuestTasks;
+  check(setrlimit(RLIMIT_NPROC, &tasks), "setrlimit");
+}
+
+void await_tracer() {
   check(setsid(), "setsid");  // else kill(0) and setpriority would reach the host (GUEST.md leak 1)
   char go = 0;
   check(read(kCellGo, &go, 1) == 1 ? 0 : -1, "host gone");
+}
+
+[[noreturn]] void be_guest() {
+  prctl(PR_SET_PDEATHSIG, SIGKILL);
+  await_tracer();
   char* const arguments[] = {const_cast<char*>("guest"), nullptr};
   char* const environment[] = {nullptr};
   syscall(SYS_execveat, kCellEngine, "", arguments, environment, AT_EMPTY_PATH);
@@ -141,6 +159,7 @@ pid_t await_guest() {
   CellStart start;
   int go = -1;
   if (omig::receive_datagram(kCellInit, &start, sizeof start, {&go, 1}) != sizeof start) _exit(0);
+  if (start.pid == 0) return 0;
   if (go != kCellGo) check(dup2(go, kCellGo), "dup2");
   // They come at the lowest free numbers, which may be another one's place.
   const int aside = kCellFiles + static_cast<int>(start.indices);
@@ -164,19 +183,15 @@ pid_t await_guest() {
 [[noreturn]] void be_init() {
   prctl(PR_SET_PDEATHSIG, SIGKILL);
   check(unshare(CLONE_NEWTIME), "unshare time (see omctl doctor)");  // The host writes its offsets.
-  wall_in();
-  // Counted in this user namespace alone: threads and processes of the host's guests together.
-  // A small machine allows fewer, and only its root may say otherwise.
-  rlimit tasks{};
-  check(getrlimit(RLIMIT_NPROC, &tasks), "getrlimit");
-  tasks.rlim_cur = tasks.rlim_max = tasks.rlim_max < kMostGuestTasks ? tasks.rlim_max : kMostGuestTasks;
-  check(setrlimit(RLIMIT_NPROC, &tasks), "setrlimit");
+  confine_guests();
   tell_host(0);
-  const long guest = clone3(0, SIGCHLD, await_guest());
-  check(guest, "clone guest with its pid");
-  if (guest == 0) be_guest();
-  // unshare(2) gives a new time namespace only to children, so INIT follows the guest into it.
-  check(setns(static_cast<int>(syscall(SYS_pidfd_open, guest, 0)), CLONE_NEWTIME), "setns time");
+  if (const pid_t pid = await_guest(); pid != 0) {
+    const long guest = clone3(0, SIGCHLD, pid);
+    check(guest, "clone guest with its pid");
+    if (guest == 0) be_guest();
+    // unshare(2) gives a new time namespace only to children, so INIT follows the guest into it.
+    check(setns(static_cast<int>(syscall(SYS_pidfd_open, guest, 0)), CLONE_NEWTIME), "setns time");
+  }
   close_range(0, kCellInit - 1, 0);
   close_range(kCellInit + 1, kCellLastPid - 1, 0);
   close_range(kCellLastPid + 1, ~0u, 0);
@@ -198,18 +213,75 @@ pid_t await_guest() {
   }
 }
 
-void make_sandbox() {
+// Executing the engine would drop the template's memory. So it is mapped instead, as the kernel would map it.
+void map_engine() {
+  Elf64_Ehdr head{};
+  Elf64_Phdr image{};
+  const bool is_read = pread(kCellEngine, &head, sizeof head, 0) == sizeof head &&
+                       pread(kCellEngine, &image, sizeof image, static_cast<off_t>(head.e_phoff)) == sizeof image;
+  check(is_read ? 0 : -1, "reading the engine");
+  check(syscall(SYS_mmap, image.p_vaddr, image.p_filesz, PROT_READ | PROT_EXEC, MAP_PRIVATE | MAP_FIXED_NOREPLACE,
+                kCellEngine, image.p_offset),
+        "mapping the engine");
+}
+
+int map_area(const CellArea& area) {
+  const long at = syscall(SYS_mmap, area.start, area.bytes, PROT_READ | PROT_WRITE,
+                          MAP_PRIVATE | MAP_ANONYMOUS | MAP_FIXED_NOREPLACE | area.map_flags, -1, 0);
+  if (at < 0) return -errno;
+  if (area.wants_huge_pages != 0) syscall(SYS_madvise, area.start, area.bytes, MADV_HUGEPAGE);
+  return 0;
+}
+
+// The guest's parent ends at once, so that the sandbox' INIT adopts it. After a failure the template ends too, because
+// the rest of a CellStart may be left in its socket.
+void fork_guest(int pid_namespace, int time_namespace) {
+  check(setns(pid_namespace, CLONE_NEWPID), "setns pid");
+  close(pid_namespace);
+  const long parent = clone3(0, SIGCHLD, 0);
+  check(parent, "clone into a sandbox");
+  if (parent == 0) {
+    check(setns(time_namespace, CLONE_NEWTIME), "setns time");
+    close(time_namespace);
+    confine_guests();
+    const long guest = clone3(0, SIGCHLD, await_guest());
+    check(guest, "clone guest with its pid");
+    if (guest != 0) _exit(0);
+    close(kCellInit);
+    await_tracer();
+    asm volatile("int3");  // The tracer takes over here.
+    _exit(21);
+  }
+  close(time_namespace);
+  int status = -1;
+  if (waitpid(static_cast<pid_t>(parent), &status, 0) != parent || status != 0) _exit(20);
+}
+
+[[noreturn]] void be_template() {
+  prctl(PR_SET_PDEATHSIG, SIGKILL);
+  prctl(PR_SET_NAME, "omig-template");
+  close(kCellLastPid);
+  map_engine();
+  CellArea area;
+  for (int spaces[2]; omig::receive_datagram(kCellInit, &area, sizeof area, spaces) == sizeof area;) {
+    if (area.bytes == 0) fork_guest(spaces[0], spaces[1]);
+    tell_host(area.bytes == 0 ? 0 : map_area(area));
+  }
+  _exit(0);
+}
+
+void obey(CellOrder order) {
   int ends[2] = {-1, -1};
   const bool paired = socketpair(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC, 0, ends) == 0;
-  const long init = paired ? clone3(CLONE_PARENT | CLONE_NEWPID, 0, 0) : -1;
-  if (init == 0) {
+  const long child = paired ? clone3(CLONE_PARENT | (order == CellOrder::sandbox ? CLONE_NEWPID : 0), 0, 0) : -1;
+  if (child == 0) {
     check(dup2(ends[1], kCellInit), "dup2");
     close(kCellHelper);
     close_range(kCellGo, ~0u, 0);
-    be_init();
+    order == CellOrder::sandbox ? be_init() : be_template();
   }
-  const int result = init < 0 ? -errno : static_cast<int>(init);
-  if (!omig::send_datagram(kCellHelper, &result, sizeof result, {ends, init < 0 ? 0u : 1u})) _exit(0);
+  const int result = child < 0 ? -errno : static_cast<int>(child);
+  if (!omig::send_datagram(kCellHelper, &result, sizeof result, {ends, child < 0 ? 0u : 1u})) _exit(0);
   close(ends[0]);
   close(ends[1]);
 }
@@ -223,6 +295,6 @@ int main() {
   }
   make_room();
   check(dup2(kCellHelper, kCellInit), "dup2");  // No other descriptor may get this number.
-  for (char order = 0; read(kCellHelper, &order, 1) == 1;) make_sandbox();
+  for (CellOrder order{}; read(kCellHelper, &order, sizeof order) == sizeof order;) obey(order);
   return 0;
 }
