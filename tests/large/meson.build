@@ -2,7 +2,8 @@
 # Programs with much memory, which run on while it travels. The same subject serves tools/dev bench large.
 large_writer = executable('large-writer', 'writer.c', dependencies: thread_dep, override_options: ['b_sanitize=none', 'optimization=2'])
 large_env = monitoring_env + ['OMIG_WRITER=' + large_writer.full_path()]
-test('large', find_program('moves_test.py'), args: ['Rounds.test_in_all_directions', 'Rounds.test_only_changed_pages_return_home'],
+test('large', find_program('moves_test.py'), args: ['Rounds.test_in_all_directions', 'Rounds.test_only_changed_pages_return_home',
+  'Rounds.test_common_pages_of_children_travel_once_and_are_shared_there'],
   protocol: 'tap', suite: 'system', timeout: 300, env: large_env, depends: [monitoring_needs, large_writer])
 test('large-all', find_program('moves_test.py'), protocol: 'tap', suite: ['system', 'slow'], timeout: 900, env: large_env,
   depends: [monitoring_needs, large_writer])

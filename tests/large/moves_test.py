@@ -4,6 +4,7 @@
 
 No test measures time. That a program ran while its memory travelled shows in the bytes that were left for the freeze.
 """
+import collections
 import contextlib
 import ctypes
 import json
@@ -26,6 +27,25 @@ SIZE = SIZE_MIB * MIB
 TOUR = ("node2", "node3", "home")
 AS_FAST_AS_IT_CAN = -1
 LIBC = ctypes.CDLL(None)
+# Each call must be executed exactly once, also those that have to wait for the freeze, and no wait may end early.
+BUSY = """
+import ctypes, fcntl, itertools, os, select, signal, termios, threading
+heap = os.urandom(1 << 20) * 256
+signal.signal(signal.SIGALRM, lambda *_: None)
+signal.setitimer(signal.ITIMER_REAL, 0.003, 0.003)
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGALRM])
+waited, events = [], select.epoll()
+wait = lambda: waited.append(ctypes.CDLL(None).epoll_wait(events.fileno(), ctypes.create_string_buffer(12), 1, -1))
+threading.Thread(target=wait, daemon=True).start()
+signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGALRM])
+r, w = os.pipe()
+print(os.getpid(), flush=True)
+for i in itertools.takewhile(lambda _: not select.select([0], [], [], 0)[0], itertools.count()):
+    os.write(w, b"%d" % i)
+    assert os.read(r, 99) == b"%d" % i and not waited
+    assert i % 50 or fcntl.ioctl(r, termios.FIONREAD, bytes(4)) == bytes(4)
+print("in order")
+"""
 
 
 def environment(**variables: str) -> contextlib.AbstractContextManager[object]:
@@ -134,10 +154,32 @@ class Rounds(Case):
         sent = [json.loads(move.communicate()[0])["bytes"] for move in moves]
         sent.append(json.loads(parent.begin_move("node3", children[-1]).communicate()[0])["bytes"])
         self.assertLess(sum(sent), 1.3 * SIZE, sent)
-        self.assertLess(anonymous_bytes_below(int((self.lab[3].dir / "homed.pid").read_text())), 2 * SIZE)
+        homed = int((self.lab[3].dir / "homed.pid").read_text())
+        self.assertLess(sum(map(share_of_anonymous_bytes, descendants_of(homed))), 2 * SIZE)
+        guest = next(pid for pid in descendants_of(homed) if status_of(pid)["NSpid"].endswith(f"\t{children[0]}"))
+        if os.geteuid() == 0:  # A guest is not dumpable.
+            self.assert_confined(guest)
         for where in ("node2", "home"):
             self.lab[1].omctl("migrate", children[0], where)
         self.assertEqual(parent.end(), 0)
+
+    def assert_confined(self, guest: int) -> None:
+        status = status_of(guest)
+        self.assertEqual([status[name] for name in ("CapPrm", "CapBnd", "NoNewPrivs", "Seccomp")],
+                         ["0" * 16, "0" * 16, "1", "2"])
+        self.assertEqual(os.listdir(f"/proc/{guest}/fd"), [])
+        self.assertEqual(Path(f"/proc/{guest}/oom_score_adj").read_text(), "500\n")
+        self.assertTrue(status_of(int(status["PPid"]))["NSpid"].endswith("\t1"))
+        for own, of_init in (("time", "time_for_children"), ("pid", "pid"), ("mnt", "mnt"), ("net", "net")):
+            self.assertEqual(os.readlink(f"/proc/{guest}/ns/{own}"), os.readlink(f"/proc/{status['PPid']}/ns/{of_init}"))
+
+    def test_calls_and_signals_while_its_mappings_are_read(self) -> None:
+        with self.lab.start(1, "/usr/bin/python3", "-c", BUSY, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as busy:
+            assert busy.stdout
+            pid = int(busy.stdout.readline())
+            for where in ("node2", "home") * 5:
+                self.lab[1].omctl("migrate", pid, where)
+            self.assertEqual(busy.communicate(timeout=support.LIMIT_S)[0], "in order\n")
 
     def test_memory_that_was_mapped_away(self) -> None:
         writer = Writer(self.lab)
@@ -235,8 +277,14 @@ class Failures(Case):
                 self.assertEqual(writer.end(), 0)
 
     def test_the_mover_dies_between_rounds(self) -> None:
-        with self.lab_with(1, "round-sent") as lab:
-            writer = Writer(lab)
+        self.lose_mover_at("round-sent", SIZE_MIB)
+
+    def test_the_mover_dies_while_it_watches_calls(self) -> None:
+        self.lose_mover_at("watched", 128)
+
+    def lose_mover_at(self, fault: str, mib: int) -> None:
+        with self.lab_with(1, fault) as lab:
+            writer = Writer(lab, mib=mib)
             self.assert_stays(writer, "node2")
             lab.stop_homed(1)
             lab.restart_homed(1)
@@ -314,15 +362,20 @@ def children_of(pid: int) -> list[int]:
     return [int(child) for path in Path(f"/proc/{pid}/task").glob("*/children") for child in path.read_text().split()]
 
 
-def anonymous_bytes_below(pid: int) -> int:
-    """Each page of the descendants counts once, however many of them share it."""
-    total = 0
-    for child in children_of(pid):
-        with contextlib.suppress(OSError):  # It may have ended, or be a host that is not dumpable.
-            found = re.search(r"^Pss_Anon:\s+(\d+)", Path(f"/proc/{child}/smaps_rollup").read_text(), re.MULTILINE)
-            total += 1024 * int(found[1]) if found else 0
-        total += anonymous_bytes_below(child)
-    return total
+def descendants_of(pid: int) -> list[int]:
+    return [each for child in children_of(pid) for each in (child, *descendants_of(child))]
+
+
+def status_of(pid: int, name: str = "status") -> dict[str, str]:
+    """It has only empty fields if the process has ended, or is a host that is not dumpable."""
+    fields: dict[str, str] = collections.defaultdict(str)
+    with contextlib.suppress(OSError):
+        fields.update(re.findall(r"^(\w+):\s+(.*)$", Path(f"/proc/{pid}/{name}").read_text(), re.MULTILINE))
+    return fields
+
+
+def share_of_anonymous_bytes(pid: int) -> int:
+    return 1024 * int(status_of(pid, "smaps_rollup")["Pss_Anon"].removesuffix("kB") or 0)
 
 
 def is_stopped(pid: int) -> bool:

@@ -9,6 +9,7 @@
 #include <csignal>
 
 #include "lib/os/datagram.h"
+#include "lib/os/file.h"
 #include "lib/os/proc.h"
 
 namespace omig::host {
@@ -41,10 +42,14 @@ bool GuestTemplate::fork_guest(pid_t init, const std::function<bool(int socket)>
   const std::array spaces{pids.get(), clocks.get()};
   const CellArea none;
   const std::lock_guard lock(mutex_);
-  if (!send_datagram(socket_.get(), &none, sizeof none, spaces)) return false;
-  if (send_start(socket_.get()) && has_obeyed()) return true;
-  shutdown(socket_.get(), SHUT_RDWR);  // It may have got half an order, and must not take another.
-  return false;
+  // A node that is short of memory should kill the template before any guest, and no guest must inherit that.
+  const std::string oom_score = proc_file(pid_, "oom_score_adj");
+  const bool is_forked = write_file_in_place(oom_score, read_file(proc_file(init, "oom_score_adj"))) &&
+                         send_datagram(socket_.get(), &none, sizeof none, spaces) && send_start(socket_.get()) &&
+                         has_obeyed();
+  write_file_in_place(oom_score, "1000");
+  if (!is_forked) shutdown(socket_.get(), SHUT_RDWR);  // It may have got half an order, and must not take another.
+  return is_forked;
 }
 
 }  // namespace omig::host
