@@ -28,9 +28,11 @@ bool begin_effect(const wire::Call&) { return false; }
 void end_effect(const wire::Call&, i64, u32) {}
 bool is_past_image() { return false; }
 bool is_plain(u64) { return false; }
-// The target "frames" has these two, with a kernel that knows the memory.
+// The target "frames" has these four, with a kernel that knows the memory.
 long access_memory(const SlotBlock&, const wire::Call&) { return -EFAULT; }
 long register_robust_words(SlotBlock&, u64, u64) { return 0; }
+u64 room_in_pipe(u64) { return 0; }
+long write_to_pipe(const SlotBlock&, const wire::Call&) { return -EINVAL; }
 long send_reply(SlotBlock&, u64, i64, u32, u32) { return 0; }
 
 // What goes back is read by the kernel: every byte must be there.

@@ -171,7 +171,8 @@ class Rounds(Case):
         self.assertEqual(Path(f"/proc/{guest}/oom_score_adj").read_text(), "500\n")
         self.assertTrue(status_of(int(status["PPid"]))["NSpid"].endswith("\t1"))
         for own, of_init in (("time", "time_for_children"), ("pid", "pid"), ("mnt", "mnt"), ("net", "net")):
-            self.assertEqual(os.readlink(f"/proc/{guest}/ns/{own}"), os.readlink(f"/proc/{status['PPid']}/ns/{of_init}"))
+            self.assertEqual(os.readlink(f"/proc/{guest}/ns/{own}"),
+                             os.readlink(f"/proc/{status['PPid']}/ns/{of_init}"))
 
     def test_calls_and_signals_while_its_mappings_are_read(self) -> None:
         with self.lab.start(1, "/usr/bin/python3", "-c", BUSY, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as busy:
