@@ -58,6 +58,8 @@ Verdict ForwardedCall::prepare() {
   if (transfers_all(request_.row.nr, args.data())) {
     args[1] += cut_.done_bytes;
     args[2] -= cut_.done_bytes;
+    // BoundedMemory would refuse it too, but only after a buffer of that size has been cleared.
+    if (!request_.may_block && args[2] > wire::kMaxRecord) return Verdict::needs_worker();
   }
   BoundedMemory memory(request_.memory, request_.may_block ? ~0ULL : wire::kMaxRecord);
   const syscalls::Gathered gathered =
