@@ -107,8 +107,14 @@ void take_from_ear(SealedLink& link, const Traffic& traffic) {
     for (size_t i = 0; i < std::max<size_t>(heard->signals.size(), 1); ++i) {
       u8 body[sizeof(wire::Directed)];
       CLAIM(said.take(&frame, sizeof frame) && frame.type == heard->type);
+      if (frame.type == wire::Type::reply) {
+        std::vector<u8> output(heard->bytes.size());
+        CLAIM(output.size() <= wire::kMostPinBytes && frame.bytes == sizeof(wire::Reply) + output.size());
+        CLAIM(said.take(body, sizeof(wire::Reply)) && (output.empty() || said.take(output.data(), output.size())));
+        CLAIM(output == heard->bytes);
+        break;
+      }
       CLAIM(frame.bytes <= sizeof body && said.take(body, frame.bytes));
-      if (frame.type == wire::Type::reply) break;
       goals.reached("signal");
       CLAIM(frame.bytes >= sizeof(siginfo_t));
       CLAIM(memcmp(&heard->signals[i], body + frame.bytes - sizeof(siginfo_t), sizeof(siginfo_t)) == 0);
