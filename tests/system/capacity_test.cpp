@@ -113,10 +113,14 @@ TEST(Capacity, TheLinkToANodeIsMeasured) {
             directory);
   const auto end = Clock::now() + std::chrono::seconds(60);
   while (!fs::exists(directory / "ready") && Clock::now() < end) poll(nullptr, 0, 10);
-  EXPECT_EQ(migrate(lab, big.pid(), "2"), "");
+  const Outcome moved = lab.omctl(1, {"migrate", "--json", std::to_string(big.pid()), "2"});
+  ASSERT_TRUE(moved.succeeded()) << moved.describe();
+  const auto figures = nlohmann::json::parse(moved.out);
   const double bytes_per_s = until_known("bytes_per_s");
   EXPECT_GT(bytes_per_s, 0);
-  EXPECT_LT(bytes_per_s, 200e6 / 8);  // without a limit it is 500e6
+  // The rate counts all resident bytes, but libraries do not travel and other pages may be compressed.
+  const double share_on_link = figures.at("link_bytes").get<double>() / figures.at("memory_bytes").get<double>();
+  EXPECT_LT(bytes_per_s * share_on_link, 200e6 / 8);  // without a limit it is 500e6
   std::ofstream(directory / "end") << "now";
   ASSERT_TRUE(big.wait_for_end(milliseconds(60'000)));
   EXPECT_EQ(big.outcome().out, std::to_string(48 << 20) + "\n") << big.outcome().describe();
