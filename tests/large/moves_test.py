@@ -155,8 +155,9 @@ class Rounds(Case):
         sent.append(json.loads(parent.begin_move("node3", children[-1]).communicate()[0])["bytes"])
         self.assertLess(sum(sent), 1.3 * SIZE, sent)
         homed = int((self.lab[3].dir / "homed.pid").read_text())
-        self.assertLess(sum(map(share_of_anonymous_bytes, descendants_of(homed))), 2 * SIZE)
-        guest = next(pid for pid in descendants_of(homed) if status_of(pid)["NSpid"].endswith(f"\t{children[0]}"))
+        below_hosts = [pid for host in children_of(homed) for pid in descendants_of(host)]
+        self.assertAlmostEqual(sum(map(share_of_anonymous_bytes, below_hosts)) / SIZE, 1.2, delta=0.3)
+        guest = next(pid for pid in below_hosts if status_of(pid)["NSpid"].endswith(f"\t{children[0]}"))
         if os.geteuid() == 0:  # A guest is not dumpable.
             self.assert_confined(guest)
         for where in ("node2", "home"):
@@ -368,7 +369,7 @@ def descendants_of(pid: int) -> list[int]:
 
 
 def status_of(pid: int, name: str = "status") -> dict[str, str]:
-    """It has only empty fields if the process has ended, or is a host that is not dumpable."""
+    """It has only empty fields if the process has ended."""
     fields: dict[str, str] = collections.defaultdict(str)
     with contextlib.suppress(OSError):
         fields.update(re.findall(r"^(\w+):\s+(.*)$", Path(f"/proc/{pid}/{name}").read_text(), re.MULTILINE))
