@@ -32,6 +32,12 @@ SERVER_FILES = {
 SERVER_MODULES = ["netfs", "fscache", "9pnet", "9pnet_virtio", "9p", "overlay"]
 
 
+def accelerator() -> str:
+    """Some virtual machines have a /dev/kvm without help from the processor, under which no ordinary kernel boots."""
+    has_help = not {"vmx", "svm"}.isdisjoint(Path("/proc/cpuinfo").read_text().split())
+    return "kvm" if has_help and os.access("/dev/kvm", os.W_OK) else "tcg"
+
+
 def wait_long(what: str, probe: Callable[[], T | None]) -> T:
     deadline = time.monotonic() + LIMIT_S
     while not (result := probe()):
@@ -47,7 +53,7 @@ class Machine:
         self.console.write_text("")
         self.process = subprocess.Popen(
             [*prefix, "setpriv", "--pdeathsig", "KILL",
-             "qemu-system-x86_64", "-accel", "kvm" if os.access("/dev/kvm", os.W_OK) else "tcg",
+             "qemu-system-x86_64", "-accel", accelerator(),
              "-nodefaults", "-vga", "std", "-display", "none", "-no-reboot", "-serial", f"file:{self.console}",
              "-monitor", f"unix:{self.monitor},server=on,wait=off", *map(str, options)], stdin=subprocess.DEVNULL)
 

@@ -14,6 +14,12 @@ from lab import BUILD, ROOT, Failed
 SHELL_PORT = 1000
 
 
+def accelerator() -> str:
+    """Some virtual machines have a /dev/kvm without help from the processor, under which no ordinary kernel boots."""
+    has_help = not {"vmx", "svm"}.isdisjoint(Path("/proc/cpuinfo").read_text().split())
+    return "kvm" if has_help and os.access("/dev/kvm", os.W_OK) else "tcg"
+
+
 @dataclass(frozen=True)
 class Model:
     name: str
@@ -57,7 +63,7 @@ exec busybox nc -ll -p {SHELL_PORT} -e /bin/bash
             self.qemu = subprocess.Popen([
                 *beside_bridge, "setpriv", "--pdeathsig", "KILL",
                 "qemu-system-x86_64", "-M", "pc", "-cpu", model.cpu, "-smp", str(model.cpus),
-                "-m", "768", "-accel", "kvm" if os.access("/dev/kvm", os.W_OK) else "tcg", "-nographic", "-no-reboot",
+                "-m", "768", "-accel", accelerator(), "-nographic", "-no-reboot",
                 "-rtc", f"base={clock:%Y-%m-%dT%H:%M:%S}", "-kernel", str(self.folder / "vmlinuz"),
                 "-initrd", str(self.folder / "initramfs"),
                 "-append", "console=ttyS0 quiet panic=1 mitigations=off tsc=reliable",
