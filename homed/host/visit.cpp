@@ -44,7 +44,8 @@ Visit::Visit(const HostServices& host, VisitFacts facts, std::unique_ptr<Sandbox
       door_(facts.token),
       migrator_(context_, host.engine, {.rings = &host.rings, .connections = &host.connections},
                 {door_, host.await_homed}),
-      context_{std::move(facts), {host.loop, host.workers}, tracer_, processes_, migrator_, host.paged_files},
+      context_{std::move(facts), {host.loop, host.workers}, tracer_, processes_, migrator_, host.paged_files,
+               &host.rings},
       births_(context_, *sandbox_, door_, host.await_homed) {}
 
 std::shared_ptr<GuestThread> Visit::adopt_thread(const std::shared_ptr<Guest>& guest, const image::Thread& captured,

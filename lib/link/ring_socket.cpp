@@ -21,11 +21,7 @@ constexpr u64 kTimeout = 2;
 using std::chrono::milliseconds;
 
 RingSocket::~RingSocket() {
-  if (!ring_ || sending_.empty()) return;
-  io_uring_cqe* done = nullptr;
-  io_uring_submit(ring_->get());
-  while (io_uring_wait_cqe(ring_->get(), &done) == -EINTR) continue;
-  io_uring_cqe_seen(ring_->get(), done);
+  if (ring_ && !sending_.empty()) await_transfer(1);
 }
 
 bool RingSocket::transfer_all(Direction direction, std::span<u8> bytes, Patience& patience) {

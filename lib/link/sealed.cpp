@@ -535,12 +535,14 @@ SealedLink::Inbox SealedLink::inbox() { return {state_->source, state_->make_roo
 
 void SealedLink::received(size_t bytes) { state_->end += bytes; }
 
-bool SealedLink::seal(std::span<const u8> plain, std::vector<u8>* record) {
+int SealedLink::source() const { return state_->source; }
+
+bool SealedLink::seal(std::span<const u8> plain, std::vector<u8>* records) {
   State& s = *state_;
   const std::unique_lock lock(s.sending, std::try_to_lock);
   if (!lock || s.over || s.seen != s.connection || plain.size() > wire::kMaxRecord) return false;
   const std::span<const u8> sealed = s.seal_and_keep(plain);
-  record->assign(sealed.begin(), sealed.end());
+  records->insert(records->end(), sealed.begin(), sealed.end());
   return true;
 }
 

@@ -137,8 +137,10 @@ class SealedLink {
   // Returns where the next bytes are to be received. All that has come must have been taken (has_input() is false).
   Inbox inbox();
   void received(size_t bytes);
-  // Seals at most kMaxRecord bytes, to be sent to the inbox' descriptor. False: use send().
-  bool seal(std::span<const u8> plain, std::vector<u8>* record);
+  // Returns the inbox' descriptor.
+  int source() const;
+  // Seals at most kMaxRecord bytes and appends the record, which is to be sent to that descriptor. False: use send().
+  bool seal(std::span<const u8> plain, std::vector<u8>* records);
   // Returns the bytes of the present record that have not been taken.
   std::span<const u8> buffered();
   // Returns true if receive() would fail without waiting for the socket.

@@ -42,15 +42,15 @@ Ranges DeputyPages::ask_for_digests(const Ranges& ranges, PreCopy& pre_copy) {
 
 // The link keeps what home has not confirmed, so home is asked to confirm as it goes.
 std::optional<u64> DeputyPages::put(const PageBatch& batch) {
-  constexpr u64 kAskAfterBytes = 1 << 20;
-  constexpr size_t kMostAwaited = 4;
+  constexpr u64 kAskAfterBytes = 2 << 20;
+  constexpr size_t kMostAwaited = 2;
   if (error_ == 0 && is_called_off_()) error_ = -ECANCELED;
   if (error_ != 0) return std::nullopt;
   const std::span<u8> message = encoder_.encode_for(deputy_.link().get(), batch);
   const wire::Frame frame{wire::kWritePages, static_cast<u32>(message.size()), deputy_.next_seq()};
   static_assert(sizeof frame <= kPageHeadroom);
   std::memcpy(message.data() - sizeof frame, &frame, sizeof frame);
-  if (!deputy_.link().send(message.data() - sizeof frame, sizeof frame + message.size())) error_ = -EPIPE;
+  if (!stream_.send({message.data() - sizeof frame, sizeof frame + message.size()})) error_ = -EPIPE;
   unasked_bytes_ += message.size();
   if (unasked_bytes_ >= kAskAfterBytes) ask_for_reply();
   if (!await_replies(kMostAwaited)) return std::nullopt;
@@ -64,10 +64,12 @@ bool DeputyPages::sync() {
 
 void DeputyPages::ask_for_reply() {
   unasked_bytes_ = 0;
+  stream_.flush();
   awaited_.push_back(deputy_.send(wire::kWritePages, bytes_of(wire::PagesHead())));
 }
 
 bool DeputyPages::await_replies(size_t may_remain) {
+  if (awaited_.size() > may_remain) stream_.flush();
   for (; awaited_.size() > may_remain; awaited_.pop_front()) {
     const std::optional<wire::Reply> reply = deputy_.await_reply(awaited_.front());
     if (error_ == 0) error_ = reply ? reply->ret : -EPIPE;

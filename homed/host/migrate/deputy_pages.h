@@ -7,14 +7,15 @@
 #include "homed/host/memory/pre_copy.h"
 #include "homed/host/net/deputy_link.h"
 #include "lib/base/error.h"
+#include "lib/link/sealed_stream.h"
 
 namespace omig::host {
 
 class DeputyPages final : public PageTarget {
  public:
   // All fails once `is_called_off` is true.
-  DeputyPages(DeputyLink& deputy, std::function<bool()> is_called_off)
-      : deputy_(deputy), is_called_off_(std::move(is_called_off)) {}
+  DeputyPages(DeputyLink& deputy, std::shared_ptr<Ring> ring, std::function<bool()> is_called_off)
+      : deputy_(deputy), stream_(deputy.link(), std::move(ring)), is_called_off_(std::move(is_called_off)) {}
   // Reads the replies that are still to come, so that the link can be used for other things.
   ~DeputyPages() override { await_replies(0); }
   DeputyPages(const DeputyPages&) = delete;
@@ -33,6 +34,7 @@ class DeputyPages final : public PageTarget {
   bool await_replies(size_t may_remain);
 
   DeputyLink& deputy_;
+  SealedStream stream_;
   const std::function<bool()> is_called_off_;
   BatchEncoder encoder_;
   std::deque<u64> awaited_;

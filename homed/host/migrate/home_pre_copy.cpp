@@ -10,6 +10,7 @@
 #include "homed/host/process/home_room.h"
 #include "homed/host/signal/signal_relay.h"
 #include "lib/os/proc.h"
+#include "lib/os/ring.h"
 
 namespace omig::host {
 namespace {
@@ -61,6 +62,10 @@ bool extend(Deputy& deputy, const image::Edit& edit, Range core) {
     const std::optional<MappingLine> line = parse_mapping_line(text);
     return line && line->start <= whole.lower() && line->end >= whole.upper();
   });
+}
+
+std::shared_ptr<Ring> borrow_ring(const Guest& guest) {
+  return guest.context.rings != nullptr ? guest.context.rings->borrow() : nullptr;
 }
 
 std::optional<Arrival> await_new_thread(const DeputyEntrance& entrance, Guest& guest, i32 tid) {
@@ -171,7 +176,7 @@ Expected<> HomePreCopy::stream(DeputyLink& link, WriteTracker tracker) {
   const auto edit = [&] { map_areas(link, plan); };
   if (Expected<> mapped = plan.edits.empty() ? Expected<>() : source_.while_frozen(edit); !mapped) return mapped;
   pre_copy_.emplace(areas_, std::move(tracker), sent_);
-  DeputyPages pages(link, [&] { return guest_.is_ending() || guest_.page_link.is_forbidden(); });
+  DeputyPages pages(link, borrow_ring(guest_), [&] { return guest_.is_ending() || guest_.page_link.is_forbidden(); });
   learn_of_kept_pages(link, pages, kept);
   raise_peak_at_home(guest_, link, rss_bytes(guest_.lead()));
   Throttle throttle(source_, guest_.pid);
@@ -209,7 +214,7 @@ Expected<> HomePreCopy::send_while_running() {
 Expected<> HomePreCopy::finish() {
   DeputyLink& deputy = source_.threads().front()->deputy;
   if (Expected<> room = check_room(deputy); !room) return room;
-  DeputyPages pages(deputy, [] { return false; });
+  DeputyPages pages(deputy, borrow_ring(guest_), [] { return false; });
   if (!pre_copy_) {
     areas_ = choose_areas();
     was_dirty_ = std::exchange(home_.dirty, true);

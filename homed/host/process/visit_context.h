@@ -11,6 +11,10 @@
 #include "homed/host/ptrace/tracer.h"
 #include "lib/wire/link.h"
 
+namespace omig {
+class RingPool;
+}
+
 namespace omig::host {
 
 class Adaptation;
@@ -55,6 +59,7 @@ struct VisitContext {
   ProcessTable& processes;
   Recaller& recaller;
   PagedFiles* paged_files = nullptr;
+  RingPool* rings = nullptr;
   NameCache* names = nullptr;  // It is null if caching is off at either node.
 };
 

@@ -111,6 +111,7 @@ void SyscallServer::prepare(const CallPtr& call) {
 
 void SyscallServer::send_from_loop(const CallPtr& call) {
   SealedLink& link = call->thread->deputy.link();
+  call->record.clear();
   if (link.has_input() || !link.seal(call->forwarded->message(), &call->record))
     return on_worker(call, &SyscallServer::send_from_worker);
   receive_on_loop(call, call->record);
