@@ -5,6 +5,7 @@ reasons_sources = files(
   'node/cache.cpp',
   'process/limits.cpp',
   'process/permission.cpp',
+  'process/descriptors.cpp',
   'process/reasons.cpp',
   'process/sharing.cpp',
   'process/remote_mappings.cpp',

@@ -13,6 +13,7 @@
 #include <utility>
 #include <vector>
 
+#include "homed/process/descriptors.h"
 #include "homed/process/movable.h"
 #include "homed/process/named_files.h"
 #include "homed/process/proc.h"
@@ -184,21 +185,6 @@ Expected<MemoryFacts> check_memory(pid_t pid, const ReasonsQuery& query, OtherPr
 
 namespace {
 
-// Its own memory as a file would be its deputy's away: code that a compiler writes that way (Julia's does) would not
-// arrive.
-Reason why_descriptors(pid_t pid) {
-  const std::string base = "/proc/" + std::to_string(pid);
-  for (const pid_t fd : list_numbers(base + "/fd")) {
-    char target[64];  // a longer one is another file
-    const ssize_t length = readlink((base + "/fd/" + std::to_string(fd)).c_str(), target, sizeof target);
-    const std::string_view file(target, static_cast<size_t>(std::max<ssize_t>(length, 0)));
-    if (!file.starts_with(base + "/")) continue;
-    for (const char* own : {"/mem", "/pagemap", "/clear_refs"})
-      if (file.ends_with(own)) return std::string("it has its own memory open (/proc/self") + own + ")";
-  }
-  return std::nullopt;
-}
-
 // A process without the engine gets it when it is to move, if it can use it.
 Expected<> check_engine_can_be_given(pid_t pid) {
   const std::string base = "/proc/" + std::to_string(pid);
@@ -258,7 +244,6 @@ Expected<> check_process(pid_t pid, const ReasonsQuery& query) {
     return failure("it is traced by " + std::string(tracer) + "; detach that debugger first");
   if (auto reason = is_alone ? why_thread(*status, *stat, query) : why_threads(pid, query)) return failure(*reason);
   if (leading_integer<u64>(status_field(*status, "VmLck")) != 0) return failure("it has locked memory (mlock)");
-  if (auto reason = why_descriptors(pid)) return failure(*reason);
   return {};
 }
 
@@ -267,7 +252,8 @@ std::optional<std::string> why_stays(pid_t pid, const ReasonsQuery& query, Memor
     const std::string maps = read_file(proc_file(pid, "maps"), 64 << 20);
     return check_limits(pid, list_tids(pid).size(), static_cast<u64>(std::ranges::count(maps, '\n')));
   };
-  auto found = check_process(pid, query).and_then(within_limits).and_then([&] {
+  const auto descriptors = [&] { return OpenDescriptors(pid).check_movable(); };
+  auto found = check_process(pid, query).and_then(descriptors).and_then(within_limits).and_then([&] {
     return check_memory(pid, query, OtherProcesses::visible);
   });
   if (!found) return found.error().message;

@@ -26,6 +26,7 @@
 #include "homed/host/memory/pre_copy.h"
 #include "homed/host/process/usage.h"
 #include "homed/host/ptrace/proc.h"
+#include "homed/host/ptrace/same_cpu.h"
 #include "homed/host/sandbox/cell_fds.h"
 #include "homed/host/shared/sharing_filter.h"
 #include "homed/host/shared/trampoline.h"
@@ -119,6 +120,7 @@ void Restore::batch(pid_t tid, std::vector<BatchOp>& ops, const char* what,
 void Restore::prepare(Ranges inherited) {
   inherited_ = std::move(inherited);
   filter_program();
+  const SameCpu together(sandbox_.guest());
   set_mask(sandbox_.guest(), ~0ull);
   const u64 arguments[] = {kAnchorAddress, kWorkBytes, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS | MAP_FIXED,
                            ~0ull,          0};
@@ -308,6 +310,7 @@ void Restore::place(const image::Image& image, const std::vector<FilePlace>& fil
   // While it has one thread: with more the kernel waits for all processors.
   for (const u32 command : abi::kRegistrations)
     if ((image.header.barriers & command) != 0) ops.push_back(op(SYS_membarrier, command, 0, 0, 0, 0, 0, true));
+  const SameCpu together(sandbox_.guest());
   batch(sandbox_.guest(), ops, "address space");
 }
 
@@ -400,11 +403,12 @@ void Restore::register_threads(const image::Image& image, const std::map<i32, pi
     if ((t.altstack_flags & 2) == 0 && t.altstack_bytes != 0) ops.push_back(op(SYS_sigaltstack, kWorkData, 0));
     ops.push_back(op(SYS_prctl, PR_SET_NAME, kWorkData + offsetof(ThreadData, name)));
     if (i == 0) {
+      constexpr u64 kActionsAt = kWorkData + 0x1000;
+      write_memory(sandbox_.guest(), kActionsAt, image.header.actions, sizeof image.header.actions);
       for (int signal = 1; signal <= 64; ++signal) {
         const wire::KernelSigaction& action = image.header.actions[signal - 1];
         if (signal == SIGKILL || signal == SIGSTOP || (action.handler == 0 && action.flags == 0)) continue;
-        const u64 at = kWorkData + 0x1000 + static_cast<u64>(signal) * sizeof action;
-        write_memory(sandbox_.guest(), at, &action, sizeof action);
+        const u64 at = kActionsAt + static_cast<u64>(signal - 1) * sizeof action;
         ops.push_back(op(SYS_rt_sigaction, static_cast<u64>(signal), at, 0, 8));
       }
       const image::ProfilingTimers& timers = image.extras.profiling;
@@ -414,9 +418,7 @@ void Restore::register_threads(const image::Image& image, const std::map<i32, pi
         if (timers[n].is_armed() && write_memory(sandbox_.guest(), at, &timers[n], sizeof timers[n]))
           ops.push_back(op(SYS_setitimer, ITIMER_VIRTUAL + n, at, 0));
       }
-      for (u64 capability = 0; capability <= 63; ++capability) {
-        ops.push_back(op(SYS_prctl, PR_CAPBSET_DROP, capability, 0, 0, 0, 0, true));
-      }
+      for (const u64 capability : kGuestCapabilities) ops.push_back(op(SYS_prctl, PR_CAPBSET_DROP, capability));
       ops.push_back(op(SYS_prctl, PR_SET_SECUREBITS, 0x2f | 0xc0, 0, 0, 0, 0, true));
       ops.push_back(op(SYS_close_range, 0, ~0u, 0));
       // A core_pattern that names a program has this node's root run it, whatever RLIMIT_CORE says (core(5)).

@@ -26,6 +26,7 @@
 #include <thread>
 
 #include "homed/host/fault.h"
+#include "homed/host/files/proc_files.h"
 #include "homed/host/memory/source.h"
 #include "homed/host/migrate/extras.h"
 #include "homed/host/migrate/mover_rights.h"
@@ -34,6 +35,7 @@
 #include "homed/host/ptrace/freeze.h"
 #include "homed/host/ptrace/inject.h"
 #include "homed/host/ptrace/proc.h"
+#include "homed/process/descriptors.h"
 #include "homed/process/movable.h"
 #include "lib/abi/membarrier.h"
 #include "lib/abi/userfaultfd.h"
@@ -103,6 +105,7 @@ class NativeSource final : public MoveSource {
     process_.release();
     WriteTracker tracker;
     if (!prepared.empty()) {
+      if (auto movable = OpenDescriptors(options_.pid).check_movable(); !movable) return named(movable.error());
       // Once we track writes, a userfaultfd of the program's own could not be told from ours.
       if (!has_checked_mappings_)
         if (auto checked = check_mappings(); !checked) return failure(checked.error());
@@ -135,16 +138,17 @@ class NativeSource final : public MoveSource {
 
   Expected<Snapshot> freeze() override {
     // A device may have written into pages that it held before they were marked: the kernel notes no such write.
-    const bool had_direct_io = has_userfaultfd_ && descriptor_facts(options_.pid).direct_io;
+    const bool had_direct_io = has_userfaultfd_ && OpenDescriptors(options_.pid).has_direct_io();
     fault_point("before-freeze");
     if (auto frozen = freeze_and_capture(); !frozen) return failure(frozen.error());
     const Expected<bool> are_mappings_checked = check_mappings_while_running();
     if (!are_mappings_checked) return failure(are_mappings_checked.error());
     fault_point("frozen");
-    Expected<Snapshot> snapshot = check_frozen(*are_mappings_checked)
+    const OpenDescriptors descriptors(options_.pid);
+    Expected<Snapshot> snapshot = check_frozen(*are_mappings_checked, descriptors)
                                       .and_then([&] { return map_engine_memory(); })
                                       .and_then([&] { return may_leave(); })
-                                      .and_then([&] { return make_snapshot(); });
+                                      .and_then([&] { return make_snapshot(descriptors); });
     if (snapshot)
       snapshot->has_untracked_writes |= had_direct_io;
     else
@@ -270,9 +274,10 @@ class NativeSource final : public MoveSource {
   }
 
   // Only what is found while it is frozen is final.
-  Expected<> check_frozen(bool are_mappings_checked) {
+  Expected<> check_frozen(bool are_mappings_checked, const OpenDescriptors& descriptors) {
     if (auto movable = check_process(options_.pid, {.ignore_tracer = true, .held = held()}); !movable)
       return named(movable.error());
+    if (auto movable = descriptors.check_movable(); !movable) return named(movable.error());
     if (const size_t threads = process_.tids().size(); threads > offered_threads_)
       if (auto fits = check_limits(options_.pid, threads, offered_mappings_); !fits) return named(fits.error());
     if (!are_mappings_checked)
@@ -343,7 +348,7 @@ class NativeSource final : public MoveSource {
     return now;
   }
 
-  Expected<Snapshot> make_snapshot() {
+  Expected<Snapshot> make_snapshot(const OpenDescriptors& descriptors) {
     auto mappings = final_mappings();
     if (!mappings) return failure(mappings.error());
     const auto mm = read_mm(options_.pid);
@@ -368,15 +373,14 @@ class NativeSource final : public MoveSource {
     h.pid = options_.pid;
     const auto ledger = image::read_ledger(options_.state_dir, options_.pid);
     h.account = open_account(options_.pid, options_.state_dir, ledger);
-    const DescriptorFacts descriptors = descriptor_facts(options_.pid);
-    h.ear_excluded = ear_excluded_ = descriptors.signalfd_mask;
-    snapshot.has_untracked_writes = descriptors.direct_io;
+    h.ear_excluded = ear_excluded_ = descriptors.signalfd_mask();
+    snapshot.has_untracked_writes = has_userfaultfd_ && descriptors.has_direct_io();
     for (const pid_t tid : process_.tids()) {
       for (const image::Pending& p : peek_pending(tid, tid, false)) image.pending.push_back(p);
     }
     h.pending = static_cast<u32>(image.pending.size());
     image.extras = std::move(extras_);
-    image.extras.proc_fds = own_proc_fds(options_.pid);
+    image.extras.proc_fds = descriptors.of_own_proc_files(has_composed_name);
     image.extras.elsewhere = memory_elsewhere(ledger, options_.pid);
     drop_expired_timers(&image);
     image.vmas = std::move(mappings->vmas);

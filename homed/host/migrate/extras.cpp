@@ -2,14 +2,12 @@
 #include "homed/host/migrate/extras.h"
 
 #include <fmt/format.h>
-#include <unistd.h>
 
 #include <algorithm>
 #include <csignal>
 #include <cstring>
 #include <nlohmann/json.hpp>
 
-#include "homed/host/files/proc_files.h"
 #include "homed/host/signal/guest_timers.h"
 #include "lib/os/proc.h"
 
@@ -95,18 +93,6 @@ void drop_expired_timers(image::Image* image) {
           timer.left_ns < kJustExpiredNs)
         timer.left_ns = 0;
   }
-}
-
-std::vector<i32> own_proc_fds(pid_t pid) {
-  const std::string own = proc_file(pid, "");
-  std::vector<i32> fds;
-  for (const i32 fd : list_numbers(own + "fd")) {
-    std::array<char, 64> target{};  // A longer path is of another file.
-    const ssize_t length = readlink(fmt::format("{}fd/{}", own, fd).c_str(), target.data(), target.size());
-    const std::string_view path(target.data(), static_cast<size_t>(std::max<ssize_t>(length, 0)));
-    if (path.starts_with(own) && has_composed_name(path)) fds.push_back(fd);
-  }
-  return fds;
 }
 
 image::MemoryUse memory_elsewhere(std::span<const image::UsageRecord> ledger, i32 pid) {

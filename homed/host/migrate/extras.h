@@ -23,8 +23,6 @@ Expected<std::vector<image::Timer>> read_timers(pid_t pid, std::span<const pid_t
 // A timer that has expired since it was read has its signal among the pending ones, and must not send another.
 void drop_expired_timers(image::Image* image);
 
-// Returns the descriptors of the process that are of files which the host composes while it is away.
-std::vector<i32> own_proc_fds(pid_t pid);
 image::MemoryUse memory_elsewhere(std::span<const image::UsageRecord> ledger, i32 pid);
 
 }  // namespace omig::host

@@ -11,6 +11,7 @@
 #include "homed/host/memory/source.h"
 #include "homed/host/migrate/extras.h"
 #include "homed/host/platform/adaptation.h"
+#include "homed/host/ptrace/same_cpu.h"
 #include "homed/process/named_files.h"
 #include "lib/base/fields.h"
 #include "lib/image/xsave.h"
@@ -341,9 +342,12 @@ Expected<> Receiver::commit() {
   if (Expected<> linked = take_links(); !linked) return linked;
   const image::Image& image = arrived_.image;
   if (has_thread_state_in_remote_memory(image)) return failure("one of its threads has its stack in shared memory");
-  restore_.register_threads(image, arrived_.tids);
-  arrived_.listener = restore_.install_filter(image);
-  restore_.load_registers(image, arrived_.tids);
+  {
+    const SameCpu together(visit_.sandbox().guest());
+    restore_.register_threads(image, arrived_.tids);
+    arrived_.listener = restore_.install_filter(image);
+    restore_.load_registers(image, arrived_.tids);
+  }
   restore_.end_first_thread(image, arrived_.listener);
   if (auto passed = visit_.facts().adaptation->await_clocks(image.header); !passed) return passed;
   fault_point("arrive-before-commit");

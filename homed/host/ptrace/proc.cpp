@@ -121,17 +121,6 @@ uid_t owner_of(pid_t pid) {
   return stat(proc_file(pid, "").c_str(), &st) == 0 ? st.st_uid : static_cast<uid_t>(-1);
 }
 
-DescriptorFacts descriptor_facts(pid_t pid) {
-  DescriptorFacts facts;
-  const std::string directory = proc_file(pid, "fdinfo/");
-  for (const int fd : list_numbers(directory)) {
-    const std::string text = read_file(directory + std::to_string(fd), 4096);
-    facts.direct_io = facts.direct_io || (leading_integer<u64>(status_field(text, "flags"), 8) & O_DIRECT) != 0;
-    facts.signalfd_mask |= leading_integer<u64>(status_field(text, "sigmask"), 16);
-  }
-  return facts;
-}
-
 char task_state(pid_t pid) {
   const auto stat = read_raw_stat(pid);
   return stat ? stat->state : 0;

@@ -64,10 +64,5 @@ char task_state(pid_t pid);
 inline bool is_still_frozen(pid_t tid) { return task_state(tid) == 't'; }
 bool has_ended(pid_t pid, pid_t tid);  // a thread that is gone, or is nothing but a name any more
 uid_t owner_of(pid_t pid);
-struct DescriptorFacts {
-  u64 signalfd_mask = 0;   // signals that a signalfd of the process reads
-  bool direct_io = false;  // one is open with O_DIRECT
-};
-DescriptorFacts descriptor_facts(pid_t pid);
 
 }  // namespace omig::host

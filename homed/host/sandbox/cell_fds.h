@@ -2,6 +2,8 @@
 // What a host and omig-stub say to each other, by which descriptors; and how many may live in a host's sandboxes.
 #pragma once
 
+#include <linux/capability.h>
+
 namespace omig::host {
 
 inline constexpr int kCellHelper = 3;   // a CellOrder asks the stub for a process: its pid and socket, or -errno
@@ -33,5 +35,9 @@ struct CellStart {
 inline constexpr unsigned kMostGuestTasks = 8192;
 // With their host's: a worker and an ear for each at most, and those at its door.
 inline constexpr unsigned kMostVisitTasks = 3 * kMostGuestTasks + 256;
+
+// These are all that is left of a new guest's bounding set: it needs them to give its threads their numbers, and to
+// give up both.
+inline constexpr unsigned kGuestCapabilities[] = {CAP_CHECKPOINT_RESTORE, CAP_SETPCAP};
 
 }  // namespace omig::host

@@ -15,6 +15,7 @@
 #include <vector>
 
 #include "homed/host/ptrace/proc.h"
+#include "homed/host/ptrace/same_cpu.h"
 #include "lib/base/paths.h"
 #include "lib/os/datagram.h"
 #include "lib/os/error_text.h"
@@ -174,6 +175,7 @@ Expected<> Sandbox::trace_guest(int go) {
   if (guest_ <= 0) return failure("the guest's init has no child");
   if (ptrace(PTRACE_SEIZE, guest_, 0, kTraceOptions) != 0)
     return failure(fmt::format("cannot trace the guest: {} (omctl doctor)", std::strerror(errno)));
+  const SameCpu together(guest_);
   int status = 0;
   bool alive = write(go, "g", 1) == 1 && await_stop(guest_, &status);
   if (alive && (status >> 8) == SIGTRAP) return {};  // A template's guest stops like this.

@@ -26,6 +26,7 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
+#include <algorithm>
 #include <cerrno>
 #include <csignal>
 #include <cstddef>
@@ -91,6 +92,13 @@ void make_room() {
         "remount");
   check(sethostname("omig-guest", 10), "sethostname");
   syscall(SYS_keyctl, KEYCTL_JOIN_SESSION_KEYRING, nullptr, 0, 0, 0);  // kernels without keyrings have nothing to hide
+}
+
+// The stub keeps what it has, but no guest gets more than these by executing the engine.
+void bound_capabilities() {
+  for (unsigned capability = 0; prctl(PR_CAPBSET_READ, capability) >= 0; ++capability)
+    if (std::ranges::count(kGuestCapabilities, capability) == 0)
+      check(prctl(PR_CAPBSET_DROP, capability), "dropping a capability");
 }
 
 // A second wall around all of the room: no file, no TCP, no signal and no abstract socket outside. A kernel without
@@ -294,6 +302,7 @@ int main() {
     return 2;
   }
   make_room();
+  bound_capabilities();
   check(dup2(kCellHelper, kCellInit), "dup2");  // No other descriptor may get this number.
   for (CellOrder order{}; read(kCellHelper, &order, sizeof order) == sizeof order;) obey(order);
   return 0;
