@@ -20,11 +20,11 @@ cluster::NodeEntry own_entry(Daemon& d) {
   entry.cpus = d.config.cpus;
   entry.speed = d.config.speed;
   for (const auto& [pid, p] : d.processes.all()) {
-    if (p.where != Where::home) ++entry.away;
+    if (p.where != Where::home && p.node != d.config.name) ++entry.away;
     if (!d.moving.contains({d.config.name, pid})) entry.runnable += p.meter.demand();
   }
   for (const auto& [key, v] : d.visitors.all()) {
-    ++entry.guests;
+    if (key.home != d.config.name) ++entry.guests;
     if (!d.moving.contains(key)) entry.runnable += v.meter.demand();
   }
   entry.runnable += d.other_work.threads();

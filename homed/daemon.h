@@ -75,8 +75,11 @@ struct Settings {
 
 struct MoveResult;
 
-// How the lower layers reach the monitor (homed/monitor/monitor.h), which sets all of these when it is constructed.
+// How the lower layers reach the lender (homed/lending/lender.h) and the monitor (homed/monitor/monitor.h), which set
+// these when they are constructed.
 struct Hooks {
+  std::function<Json(const Json& request)> borrow;  // It is asked by a guest whose home is this node.
+  std::function<void(pid_t)> coming_home;
   std::function<void(const VisitorKey&, const std::string& from, const std::string& to)> move_began;
   std::function<void(const VisitorKey&, const MoveResult&)> move_ended;
   std::function<void(Json& answer)> nodes_listed;  // Adds the nodes that are lost.

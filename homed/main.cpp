@@ -15,6 +15,7 @@
 
 #include "homed/cluster/address.h"
 #include "homed/cluster/map_file.h"
+#include "homed/migrate/notices.h"
 #include "homed/node/cache.h"
 #include "homed/node/capacity.h"
 #include "homed/node/directories.h"
@@ -290,12 +291,13 @@ awaitable<void> keep_watch(Rooms& rooms) {
     co_await d.scan_timer.wait(took, remote, !d.processes.all().empty());
     const milliseconds began = working_time();
     d.processes.scan(now_ms());
-    moves.tell_ends(d.processes.take_ended_away());
+    tell_ends(d, d.processes.take_ended_away());
     d.visitors.scan(now_ms());
     rooms.peers.hosts().review(now_ms());
     rooms.starts.observe();
     d.visitors.note_received(descendants_rss_bytes);
     d.memory = memory_now();
+    rooms.lender.review();
     rooms.usher.review();
     rooms.warden.review();
     rooms.members.part_from_revoked();
@@ -319,17 +321,17 @@ awaitable<void> keep_watch(Rooms& rooms) {
       if (!p.inspect) continue;
       const bool traced = p.state == 't';  // which says nothing of a stop
       const u64 stop = p.where != Where::away ? 0 : p.state == 'T' ? stop_number(pid) : traced ? p.stop_told : 0;
-      if (stop != 0 && stop != p.stop_told) spawn(d, "telling a stop", moves.tell_stop(pid, {p.host, p.token}));
+      if (stop != 0 && stop != p.stop_told) spawn(d, "telling a stop", tell_stop(d, pid, {p.host, p.token}));
       // A program that blocks SIGCONT and reads it (signalfd) goes on by it, but its guest gets none.
       if (stop == 0 && p.stop_told != 0 && p.where == Where::away)
-        spawn(d, "telling that it goes on", moves.tell_go_on(pid, {p.host, p.token}));
+        spawn(d, "telling that it goes on", tell_go_on(d, pid, {p.host, p.token}));
       p.stop_told = stop;
       if (p.where != Where::away || d.moving.contains({d.config.name, pid})) continue;
       if (auto changed = scheduling_to_tell(p); !changed.empty())
-        spawn(d, "telling a priority", moves.tell_scheduling(pid, {p.host, p.token}, std::move(changed)));
+        spawn(d, "telling a priority", tell_scheduling(d, pid, {p.host, p.token}, std::move(changed)));
       for (const DirectedSignals& pending : directed_signals(pid))
         if (d.directed_told.insert(pending.tid).second)
-          spawn(d, "telling a signal", moves.tell_directed(pid, {p.host, p.token}, pending));
+          spawn(d, "telling a signal", tell_directed(d, pid, {p.host, p.token}, pending));
     }
     if (has_anything_run(d)) d.scan_timer.note_activity();
     const cluster::NodeEntry own = own_entry(d);

@@ -9,6 +9,7 @@ reasons_sources = files(
   'process/reasons.cpp',
   'process/sharing.cpp',
   'process/remote_mappings.cpp',
+  'lending/users.cpp',
 )
 reasons_lib = static_library('omig_reasons', reasons_sources, include_directories: root_inc, dependencies: os_dep)
 reasons_dep = declare_dependency(link_with: reasons_lib, include_directories: root_inc, dependencies: os_dep)
@@ -31,10 +32,11 @@ node_sources = files(
   'cluster/overridden_flags.cpp',
   'node/service.cpp',
   'cluster/named_tokens.cpp',
+  'lending/directory.cpp',
 )
 node_lib = static_library('omig_node', node_sources, include_directories: root_inc,
   override_options: unity, cpp_args: unity_args,
-  dependencies: [cluster_dep, fmt_dep, json_dep, link_dep, reasons_dep])
+  dependencies: [boost_dep, cluster_dep, fmt_dep, json_dep, link_dep, reasons_dep])
 node_dep = declare_dependency(link_with: node_lib, include_directories: root_inc, dependencies: [cluster_dep, fmt_dep, json_dep, link_dep, reasons_dep])
 
 # GCC 12 mistakes the coroutine frames' own operator delete for a mismatch; clang 14 cannot check their functions' types.
@@ -92,6 +94,9 @@ rooms_sources = files(
   'cluster/neighbours.cpp',
   'migrate/room_to_grow.cpp',
   'node/processors.cpp',
+  'migrate/notices.cpp',
+  'lending/group.cpp',
+  'lending/lender.cpp',
 )
 rooms_lib = static_library('omig_rooms', rooms_sources, override_options: unity, dependencies: rooms_need)
 rooms_dep = declare_dependency(link_with: rooms_lib, dependencies: rooms_need)

@@ -5,6 +5,7 @@
 #include "homed/api/control.h"
 #include "homed/cluster/members.h"
 #include "homed/cluster/peers.h"
+#include "homed/lending/lender.h"
 #include "homed/monitor/monitor.h"
 #include "homed/sched/scheduler.h"
 #include "homed/sched/usher.h"
@@ -29,6 +30,7 @@ struct Rooms {
   Peers peers{daemon, [this] { scheduler.poke(); }};
   Starts starts{daemon, moves};
   Usher usher{daemon, moves};
+  lending::Lender lender{daemon, moves};
   Warden warden{daemon, moves};
   Members members;
   monitor::Monitor monitor{daemon, peers};

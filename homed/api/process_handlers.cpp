@@ -107,7 +107,7 @@ Json describe_processes(Daemon& d, const Listed& away, const Asker& asker) {
 Json describe_guests(Daemon& d) {
   Json guests = Json::array();
   for (const auto& [key, v] : d.visitors.all()) {
-    if (v.job.disclosure < cluster::kDiscloseNumber) continue;
+    if (v.job.disclosure < cluster::kDiscloseNumber || key.home == d.config.name) continue;
     Json item{{"pid", v.pid},
               {"home", v.home},
               {"threads", v.threads},
@@ -260,7 +260,7 @@ awaitable<Json> ProcessHandlers::why(const Request& request) {
     json["home_wait_ms"] = guest->second.home_wait_ms;
   }
   cluster::Explanation told;
-  if (p && p->where == Where::away) {
+  if (p && p->where == Where::away && p->node != d_.config.name) {
     const cluster::Seen* there = d_.window.find(p->node);
     if (there != nullptr) told = co_await ask_for_explanation(d_, moves_, there->entry.id, pid);
   } else if (field(json, "can_move", false)) {
@@ -268,6 +268,10 @@ awaitable<Json> ProcessHandlers::why(const Request& request) {
   }
   if (!told.detail.empty()) json["decision"] = told.detail;
   json["summary"] = told.summary.empty() ? summary_without_policy(d_, json, p) : told.summary;
+  if (away.contains(pid) && field(away.at(pid), "borrows", false)) {
+    json["borrows_memory"] = true;
+    json["summary"] = text_field(json, "summary") + " It borrows pages of the memory that it shares.";
+  }
   const MoveRecord* last = d_.history.last_of(pid, key.home);
   if (last != nullptr) json["last_move"] = redacted_for(asker, to_json(*last));
   co_return json;

@@ -467,11 +467,15 @@ std::optional<Peers::NotHere> Peers::why_not_here(const Json& request) const {
     return NotHere{
         fmt::format("{} knows no node {}: it is not in its map, or was not heard of yet", d_.config.name, home),
         UnfitFor::now};
-  if (d_.settings.block)
+  // A process of this node that borrows memory is a guest here, but none that the node's limits are meant for.
+  const bool is_own = text_field(request, "home") == d_.config.name &&
+                      d_.processes.all().contains(field<pid_t>(request, "pid", 0));
+  if (d_.settings.block && !is_own)
     return NotHere{fmt::format("{} takes no guests (block); run omctl set block off there", d_.config.name),
                    UnfitFor::now};
   const std::optional<uid_t> owner = request.contains("uid") ? std::optional(uid) : std::nullopt;
-  if (auto limit = limit_reached(d_, text_field(request, "home"), owner, field<u64>(request, "rss_bytes", 0)))
+  if (auto limit = limit_reached(d_, text_field(request, "home"), owner, field<u64>(request, "rss_bytes", 0));
+      limit && !is_own)
     return NotHere{*limit, UnfitFor::now};
   const VisitorKey key{text_field(request, "home"), field<i32>(request, "pid", 0)};
   if (auto lack = lack_of_memory(d_, key, field<u64>(request, "rss_bytes", 0))) return NotHere{*lack, UnfitFor::now};

@@ -57,7 +57,8 @@ class Host final : public HomedLink::Events {
                   kept_connections_,
                   equipment.engine,
                   [this](milliseconds limit) { return homed_.await_connected(limit); },
-                  &paged_files_} {
+                  &paged_files_,
+                  [this](Json question) { return homed_.ask(std::move(question)); }} {
     workers_.submit([this] { homed_.run(*this); });
   }
 

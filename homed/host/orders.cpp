@@ -41,6 +41,7 @@ Json describe(const Visit& visit, Guest& guest) {
           {"command", guest.command},
           {"uid", visit.facts().home_uid},
           {"job", guest.job()},
+          {"borrows", guest.borrowed.is_on()},
           {"image_bytes", guest.protection.image_bytes.load()},
           {"image_us", guest.protection.image_us.load()},
           {"image_holds", !guest.protection.past_image},
@@ -56,7 +57,7 @@ void close_visits(const Json& message, const Order& order, const OrderDesk::Visi
       visit->births().refuse_forks_for(kClosedFor);
 }
 
-Json obey_for(const Order& order, Visit& visit, Guest& guest) {
+Json obey_for(const Json& message, const Order& order, Visit& visit, Guest& guest) {
   const std::string& op = order.op;
   const u64 may_grow_bytes = order.may_grow_bytes.value_or(kUsualGrowthBytes);
   if (op == "home") return move_report(visit.migrator().go_home(guest, may_grow_bytes));
@@ -67,6 +68,11 @@ Json obey_for(const Order& order, Visit& visit, Guest& guest) {
     guest.signals->link().connection().expect_nobody();
   } else if (op == "stop" || op == "continue") {
     guest.signals->job_control().follow_home(op == "stop");
+  } else if (op == "recall") {
+    if (!visit.migrator().give_back(guest, lending::Recall::from_json(message)))
+      return refusal(ErrorCode::busy, "busy: it cannot be stopped to write its pages back, try again");
+  } else if (op == "lending_over") {
+    guest.borrowed.end();
   } else if (op == "job") {
     guest.set_job(order.job);
     visit.protector().protect(guest, false);
@@ -94,7 +100,7 @@ Json OrderDesk::obey(const Json& message, const Visits& visits) {
   for (const bool ending : {false, true})
     for (const auto& visit : visits)
       if (const auto guest = visit->processes().find_guest(HomeTid{order.pid}); guest && guest->is_ending() == ending)
-        return obey_for(order, *visit, *guest);
+        return obey_for(message, order, *visit, *guest);
   return refusal(ErrorCode::no_guest, fmt::format("no guest {} here", order.pid));
 }
 

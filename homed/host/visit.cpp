@@ -40,12 +40,13 @@ void queue_pending(const Guest& guest, const image::Pending& pending) {
 }  // namespace
 
 Visit::Visit(const HostServices& host, VisitFacts facts, std::unique_ptr<Sandbox> sandbox)
-    : sandbox_(std::move(sandbox)),
+    : host_(host),
+      sandbox_(std::move(sandbox)),
       door_(facts.token),
       migrator_(context_, host.engine, {.rings = &host.rings, .connections = &host.connections},
                 {door_, host.await_homed}),
-      context_{std::move(facts), {host.loop, host.workers}, tracer_, processes_, migrator_, host.paged_files,
-               &host.rings},
+      context_{std::move(facts), {host.loop, host.workers}, tracer_,    processes_,
+               migrator_,        host.paged_files,          &host.rings},
       births_(context_, *sandbox_, door_, host.await_homed) {}
 
 std::shared_ptr<GuestThread> Visit::adopt_thread(const std::shared_ptr<Guest>& guest, const image::Thread& captured,
@@ -72,6 +73,12 @@ void Visit::adopt(Arrived arrived) {
   attach_signal_link(*guest, std::move(arrived.ear), arrived.links.front().thread.able, image.header.ear_excluded);
   guest->files.adopt(image, arrived.file_ids, std::move(arrived.segments));
   guest->remote.adopt(image);
+  guest->borrowed.adopt(
+      std::move(arrived.borrowed), [&host = host_, pid = image.header.pid](const lending::Wish& wish) {
+        nlohmann::json question = wish.to_json();
+        question["pid"] = pid;
+        return lending::Grant::from_json(host.ask_homed(std::move(question)).value_or(nlohmann::json::object()));
+      });
   guest->shared_copies.adopt(image, seconds_at_home(*guest));
   guest->jvm_counters.adopt(*guest, image);
   HomeMemory& home = guest->home_memory;
@@ -126,7 +133,10 @@ void Visit::settle_with_home(Guest& guest) {
 void Visit::serve() {
   std::shared_ptr<Guest> first = processes_.guests().front();
   const std::chrono::seconds longest_absence = first->signals->link().connection().longest_absence();
-  if (!adopt_robust_words(*first)) migrator_.recall(first, kTooManyRobustWords);
+  if (!adopt_robust_words(*first))
+    migrator_.recall(first, kTooManyRobustWords);
+  else if (holds_borrowed_robust_mutex(*first))
+    migrator_.recall(first, kBorrowedRobustMutex);
   if (comes_from_home(first->header)) {
     settle_with_home(*first);
   } else {

@@ -19,6 +19,7 @@ struct HostServices {
   EngineHead engine;
   std::function<bool(milliseconds)> await_homed;
   PagedFiles* paged_files = nullptr;
+  std::function<std::optional<nlohmann::json>(nlohmann::json)> ask_homed;
 };
 
 // A guest that has been restored and whose deputy has committed. It does not run yet.
@@ -33,6 +34,7 @@ struct Arrived {
   Segments segments;
   Fd listener;
   Fd write_tracker;
+  LocalPages borrowed;
   bool home_keeps = false;  // See MoveRequest.
 };
 
@@ -74,6 +76,7 @@ class Visit final : public Tracer::Events, public std::enable_shared_from_this<V
   void on_exit(pid_t tid, int status, const rusage& used) override;
   void on_tick() override;
 
+  const HostServices& host_;
   const std::unique_ptr<Sandbox> sandbox_;
   Doorway door_;
   Tracer tracer_{*this};

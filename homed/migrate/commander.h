@@ -19,6 +19,8 @@ struct HostAddress {
 inline milliseconds move_timeout(u64 bytes) { return milliseconds(600'000 + bytes / 1'000); }
 inline constexpr milliseconds kHomecomingTimeout{3'600'000};
 
+inline Json order_of(const char* what, i32 pid) { return {{"op", what}, {"pid", pid}}; }
+
 // A conversation with a host, for one who has more than one order.
 class HostLine {
  public:

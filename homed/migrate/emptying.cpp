@@ -46,7 +46,8 @@ std::vector<VisitorKey> to_move(Daemon& d, const Emptying& all) {
     for (const auto& [pid, p] : d.processes.all())
       if (p.where != Where::home) add({d.config.name, pid});
   } else {
-    for (const auto& [key, v] : d.visitors.all()) add(key);
+    for (const auto& [key, v] : d.visitors.all())
+      if (key.home != d.config.name) add(key);
   }
   return keys;
 }

@@ -11,6 +11,7 @@
 #include "homed/node/cache.h"
 #include "lib/base/paths.h"
 #include "lib/link/host_message.h"
+#include "lib/link/lending.h"
 #include "lib/os/error_text.h"
 
 namespace omig {
@@ -276,6 +277,8 @@ void Hosts::take(const HostPtr& host, const Json& message) {
     Json answer = admit(host, message);
     answer["answers"] = field<u64>(message, "question", 0);
     spawn(d_, "answering a host", tell(host, host->socket, std::move(answer)));
+  } else if (op == "borrow") {
+    spawn(d_, "asking for lent memory", pass_wish(host, message));
   } else if (op == "visit") {
     std::set<i32> pids;
     for (const Json& pid : message.value("pids", Json::array()))
@@ -289,6 +292,23 @@ void Hosts::take(const HostPtr& host, const Json& message) {
   } else if (op == "retired") {
     host->is_retired = true;
   }
+}
+
+// The user is the host's own, so that it cannot speak for another one's guests.
+awaitable<void> Hosts::pass_wish(HostPtr host, Json wish) {
+  constexpr milliseconds kLimit{2'000};
+  wish["uid"] = host->uid.value_or(kNoUser);
+  std::optional<Json> answer;
+  if (host->home == d_.config.name) {
+    answer = d_.hooks.borrow(wish);
+  } else if (const cluster::Seen* const home = d_.window.find(host->home)) {
+    const Endpoint at = home->entry.endpoint;
+    std::string error;
+    answer = co_await d_.callers.ask(at, wish, kLimit, &error);
+  }
+  Json reply = lending::Grant::from_json(answer.value_or(Json::object())).to_json();
+  reply["answers"] = field<u64>(wish, "question", 0);
+  co_await tell(host, host->socket, std::move(reply));
 }
 
 bool Hosts::add_visit(Host& host, const Json& message, std::set<i32> pids) {
@@ -322,10 +342,10 @@ Json Hosts::admit(const HostPtr& host, const Json& message) {
   d_.visitors.host_started(key, uid, rss_bytes, field<pid_t>(message, "visit", 0), now_ms());
   log("receiving {} of {}: omig-host {}", key.pid, key.home, host->pid);
   const cluster::Seen* const home = d_.window.find(key.home);
-  return {{"ok", true},
-          {"mixed_cpus", d_.settings.mixed_cpus},
-          {"cache", d_.settings.cache},
-          {"home_at", home != nullptr ? home->entry.endpoint.text() : ""}};
+  const std::string home_at = key.home == d_.config.name ? d_.config.listen.text()
+                              : home != nullptr          ? home->entry.endpoint.text()
+                                                         : "";
+  return {{"ok", true}, {"mixed_cpus", d_.settings.mixed_cpus}, {"cache", d_.settings.cache}, {"home_at", home_at}};
 }
 
 void Hosts::retire(const HostPtr& host) {

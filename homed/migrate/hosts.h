@@ -49,6 +49,7 @@ class Hosts {
   void take(const HostPtr& host, const Json& message);
   bool add_visit(Host& host, const Json& message, std::set<i32> pids);
   Json admit(const HostPtr& host, const Json& message);
+  awaitable<void> pass_wish(HostPtr host, Json wish);
   bool fits(const Host& host) const;
   void retire(const HostPtr& host);
   void forget(const Host& host);

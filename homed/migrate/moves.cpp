@@ -52,21 +52,9 @@ Json ticket_request(const cluster::Refused& process, u64 rss_bytes) {
           {"rss_bytes", rss_bytes}};
 }
 
-Json directed_order(i32 pid, const DirectedSignals& pending) {
-  return {{"op", "directed"}, {"pid", pid}, {"tid", pending.tid}, {"mask", pending.mask}};
-}
-
-Json scheduling_order(i32 pid, const std::map<pid_t, Scheduling>& threads) {
-  Json list = Json::array();
-  for (const auto& [tid, s] : threads) list.push_back({{"tid", tid}, {"nice", s.nice}, {"policy", s.policy}});
-  return {{"op", "scheduling"}, {"pid", pid}, {"threads", list}};
-}
-
 Json job_order(i32 pid, const cluster::Job& job) {
   return {{"op", "job"}, {"pid", pid}, {"job", cluster::text_of(job)}};
 }
-
-Json order_of(const char* what, i32 pid) { return {{"op", what}, {"pid", pid}}; }
 
 Json offer_of(const cluster::MoveDecision& m, const std::string& home, const std::string& from) {
   return {{"op", "offer"},
@@ -262,8 +250,26 @@ awaitable<MoveResult> Moves::send_home(VisitorKey key) {
   co_return result;
 }
 
+awaitable<MoveResult> Moves::depart_to_borrow(pid_t pid, std::string node, std::vector<lending::Extent> borrowed) {
+  const VisitorKey key{d_.config.name, pid};
+  co_await wait_until_idle(key);
+  cluster::Seen target;
+  if (node == d_.config.name)
+    target.entry = own_entry(d_);
+  else if (MoveResult possible = reachable(node); !possible.ok)
+    co_return possible;
+  else
+    target = *d_.window.find(node);
+  const Process* const p = d_.processes.look_at(pid, now_ms());
+  if (p != nullptr && p->where != Where::home) co_return refused("busy: it has just been moved", ErrorCode::busy);
+  Json views = borrowed;
+  co_return co_await move_local(pid, p, &target, std::move(views));
+}
+
 awaitable<MoveResult> Moves::carry_out(VisitorKey key, cluster::Seen target) {
-  const bool home = target.entry.name == key.home;
+  // If one that borrows memory came home, the others would lose it.
+  const auto visitor = d_.visitors.all().find(key);
+  const bool home = target.entry.name == key.home && (visitor == d_.visitors.all().end() || !visitor->second.borrows);
   if (key.home == d_.config.name) {
     const Process* const p = d_.processes.look_at(key.pid, now_ms());
     if (p == nullptr) co_return refused("it has ended", ErrorCode::no_process);
@@ -272,12 +278,12 @@ awaitable<MoveResult> Moves::carry_out(VisitorKey key, cluster::Seen target) {
   co_return co_await move_visitor(key, home ? nullptr : &target);
 }
 
-awaitable<MoveResult> Moves::move_local(pid_t pid, const Process* p, const cluster::Seen* target) {
+awaitable<MoveResult> Moves::move_local(pid_t pid, const Process* p, const cluster::Seen* target, Json borrowed) {
   const VisitorKey key{d_.config.name, pid};
   if (p == nullptr) co_return refused(fmt::format("process {} has ended", pid), ErrorCode::no_process);
   const std::string wanted = target == nullptr ? d_.config.name : target->entry.name;
   if (target == nullptr && p->where == Where::home) co_return arrived(wanted);
-  if (p->where == Where::away && p->node == wanted) co_return arrived(wanted);
+  if (target != nullptr && p->where == Where::away && p->node == wanted) co_return arrived(wanted);
   if (p->where == Where::departing || p->where == Where::returning || d_.moving.contains(key))
     co_return refused(fmt::format("busy: process {} is on its way, try again", pid), ErrorCode::busy);
   const Moving moving(d_, key);
@@ -295,7 +301,7 @@ awaitable<MoveResult> Moves::move_local(pid_t pid, const Process* p, const clust
     if (reason) {
       result = refused(fmt::format("process {}: {}", pid, *reason));
     } else {
-      result = co_await depart(pid, to, job);
+      result = co_await depart(pid, to, job, borrowed);
       measure(to.id, result);
       // Said while it was on its way: the host knows what was said before.
       p = d_.processes.look_at(pid, now_ms());
@@ -310,6 +316,7 @@ awaitable<MoveResult> Moves::move_local(pid_t pid, const Process* p, const clust
     const HostAddress host{p->host, p->token};
     const std::string host_node = p->node;
     if (target == nullptr) {
+      d_.hooks.coming_home(pid);
       result = co_await command(host, key, nullptr, host_node);
     } else {
       const cluster::NodeEntry to = target->entry;
@@ -323,13 +330,14 @@ awaitable<MoveResult> Moves::move_local(pid_t pid, const Process* p, const clust
 }
 
 // The order is first given without a ticket, which a mover that has kept its connection to the target does not need.
-awaitable<MoveResult> Moves::depart(pid_t pid, cluster::NodeEntry target, cluster::Job job) {
+awaitable<MoveResult> Moves::depart(pid_t pid, cluster::NodeEntry target, cluster::Job job, Json borrowed) {
   std::optional<MoverUser> user = MoverUser::of(pid);
   if (!user) co_return refused(fmt::format("process {} has ended", pid), ErrorCode::no_process);
   const cluster::Refused who{d_.config.name, user->uid, pid};
   if (geteuid() != 0 || user->uid == 0) user.reset();
   const u64 bytes = rss_bytes_of(pid);
   Json order = depart_order(pid, target, job, d_);
+  if (!borrowed.is_null()) order["borrowed"] = std::move(borrowed);
   for (;;) {
     const Expected<Json> answer = co_await d_.movers.ask(user, order, move_timeout(bytes));
     if (!answer) co_return refused(answer.error().message, answer.error().code);
@@ -449,7 +457,7 @@ u32 Moves::id_of(const std::string& node) const {
 
 // What went from here to that node, and how fast.
 void Moves::measure(u32 node, const MoveResult& result) {
-  if (!result.ok || node == 0) return;
+  if (!result.ok || node == 0 || node == d_.config.id) return;
   // With rounds, compression and kept pages, the time of a move depends on the size and not on what has travelled.
   const u64 bytes = field<u64>(result.figures, "memory_bytes", field<u64>(result.figures, "bytes", 0));
   // Libraries travel once, and would make the link look slow for all later moves.
@@ -526,73 +534,6 @@ awaitable<std::string> Moves::reserve(cluster::MoveDecision decision, std::strin
   if (target != nullptr && !target->entry.accepts) whom = cluster::UnfitFor::now;
   note_unfit(key, whom, decision.target_id);
   co_return "the target declined it" + now;
-}
-
-awaitable<void> Moves::tell_scheduling(pid_t pid, HostAddress host, std::map<pid_t, Scheduling> threads) {
-  constexpr milliseconds kLimit{5'000};
-  const Json order = scheduling_order(pid, threads);
-  const auto answer = co_await d_.callbacks.command(host, order, kLimit);
-  // Not told: the next look finds that it differs from what the host knows.
-  if (answer && field(*answer, "ok", false)) co_return;
-  if (const auto it = d_.processes.all().find(pid); it != d_.processes.all().end()) it->second.scheduling_told.clear();
-}
-
-awaitable<void> Moves::tell_directed(pid_t pid, HostAddress host, DirectedSignals pending) {
-  constexpr milliseconds kLimit{5'000};
-  const Json order = directed_order(pid, pending);
-  co_await d_.callbacks.command(host, order, kLimit);  // without an answer: we look again in a moment
-  d_.directed_told.erase(pending.tid);
-}
-
-void Moves::tell_ends(std::vector<Process> ended) {
-  std::map<Endpoint, std::map<pid_t, Token>> by_node;
-  for (const Process& p : ended) by_node[p.host][p.pid] = p.token;
-  for (auto& [node, processes] : by_node) spawn(d_, "telling ends", tell_ends_at(node, std::move(processes)));
-}
-
-// Most hosts know, and their visits are over. One question to their homed saves a connection to each of those.
-awaitable<void> Moves::tell_ends_at(Endpoint node, std::map<pid_t, Token> ended) {
-  constexpr milliseconds kKnownBy{300}, kLimit{500};
-  asio::steady_timer timer(d_.io);
-  co_await net::pause(timer, kKnownBy);
-  Json question;
-  question["op"] = "ended";
-  for (const auto& [pid, token] : ended) question["pids"].push_back(pid);
-  const auto is_at = [&](const auto& known) { return known.second.entry.endpoint == node; };
-  std::string error;
-  std::optional<Json> answer;
-  if (std::ranges::any_of(d_.window.all(), is_at)) answer = co_await d_.callers.ask(node, question, kLimit, &error);
-  if (answer && answer->contains("pids") && answer->at("pids").is_array())
-    for (const Json& pid : answer->at("pids"))
-      if (pid.is_number_unsigned()) ended.erase(pid.get<i32>());
-  for (const auto& [pid, token] : ended) spawn(d_, "telling an end", tell_end(pid, {node, token}));
-}
-
-awaitable<void> Moves::tell_end(pid_t pid, HostAddress host) {
-  constexpr milliseconds kLimit{5'000};
-  const Json order = order_of("ended", pid);
-  co_await d_.callbacks.command(host, order, kLimit);
-}
-
-awaitable<void> Moves::tell_stop(pid_t pid, HostAddress host) {
-  constexpr milliseconds kLimit{5'000};
-  const Json stop = order_of("stop", pid);
-  const auto answer = co_await d_.callbacks.command(host, stop, kLimit);
-  if (!answer || !field(*answer, "ok", false))
-    log("process {} was stopped, but the node that it visits did not confirm that", pid);
-  // The SIGCONT may have overtaken us on its own way to the guest.
-  if (const auto stat = read_stat(pid); stat && stat->state != 'T') co_await tell_go_on(pid, host);
-}
-
-// The host lets the guest go on if it was we who had it stopped.
-awaitable<void> Moves::tell_go_on(pid_t pid, HostAddress host) {
-  constexpr milliseconds kLimit{5'000};
-  const Json go_on = order_of("continue", pid);
-  co_await d_.callbacks.command(host, go_on, kLimit);
-  // Stopped again meanwhile: that may have been told before this. The next look tells it once more.
-  const auto it = d_.processes.all().find(pid);
-  if (const auto stat = read_stat(pid); stat && stat->state == 'T' && it != d_.processes.all().end())
-    it->second.stop_told = 0;
 }
 
 }  // namespace omig

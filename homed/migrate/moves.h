@@ -8,6 +8,7 @@
 #include "homed/daemon.h"
 #include "lib/base/error.h"
 #include "lib/cluster/unfit.h"
+#include "lib/link/lending.h"
 
 namespace omig {
 
@@ -36,6 +37,8 @@ class Moves {
   awaitable<MoveResult> carry_out(VisitorKey process, cluster::Seen target);
   // Home, a process of ours or a guest, after whatever move it is in.
   awaitable<MoveResult> send_home(VisitorKey process);
+  // Sends a process that is at home to a node, which may be this one, as a guest that borrows these mappings' pages.
+  awaitable<MoveResult> depart_to_borrow(pid_t pid, std::string node, std::vector<lending::Extent> borrowed);
   // The guests of this node must be gone by then (expel --kill-after). Nothing means that there is no such time.
   void set_deadline(std::optional<i64> at_ms) { deadline_ms_ = at_ms; }
   // One request to another homed; nothing: no answer.
@@ -43,25 +46,16 @@ class Moves {
   // Asks the target for a place; merges its fresh entry into the window either way. Empty: it is reserved; else why
   // not.
   awaitable<std::string> reserve(cluster::MoveDecision decision, std::string home_name);
-  // Sees that the host of an away process knows that it was stopped at home, if it still is.
-  awaitable<void> tell_stop(pid_t pid, HostAddress host);
-  awaitable<void> tell_go_on(pid_t pid, HostAddress host);
-  // Sees that the hosts of processes that have ended do not wait for their deputies to come back.
-  void tell_ends(std::vector<Process> ended);
-  awaitable<void> tell_scheduling(pid_t pid, HostAddress host, std::map<pid_t, Scheduling> threads);
-  awaitable<void> tell_directed(pid_t pid, HostAddress host, DirectedSignals pending);
 
  private:
   // `p` is what look_at(pid) has just returned. A null target is home.
-  awaitable<MoveResult> move_local(pid_t pid, const Process* p, const cluster::Seen* target);
-  awaitable<MoveResult> depart(pid_t pid, cluster::NodeEntry target, cluster::Job job);
+  awaitable<MoveResult> move_local(pid_t pid, const Process* p, const cluster::Seen* target, Json borrowed = Json());
+  awaitable<MoveResult> depart(pid_t pid, cluster::NodeEntry target, cluster::Job job, Json borrowed);
   awaitable<Json> admission(cluster::NodeEntry target, Json request, MoveResult* refusal);
   awaitable<Json> listed_guest(HostAddress host, i32 pid);
   awaitable<MoveResult> command(const HostAddress& host, VisitorKey key, const cluster::NodeEntry* target,
                                 std::string host_node);
   awaitable<MoveResult> move_visitor(VisitorKey key, const cluster::Seen* target);
-  awaitable<void> tell_ends_at(Endpoint node, std::map<pid_t, Token> ended);
-  awaitable<void> tell_end(pid_t pid, HostAddress host);
   awaitable<bool> wait_until_idle(VisitorKey key);
   MoveResult check_arrival(pid_t pid, const Process* p, const std::string& node, MoveResult result);
   u32 id_of(const std::string& node) const;  // 0: not known here

@@ -26,7 +26,8 @@ void StayRecorder::review() {
   end_vanished(wall_clock_ms());
   for (const auto& [pid, process] : d_.processes.all())
     if (d_.moving.empty() || !d_.moving.contains({d_.config.name, pid})) follow(process, nullptr);
-  for (const auto& [key, guest] : d_.visitors.all()) follow(key, guest);
+  for (const auto& [key, guest] : d_.visitors.all())
+    if (key.home != d_.config.name) follow(key, guest);
 }
 
 void StayRecorder::moved(pid_t pid, const MoveCause& cause) {

@@ -20,6 +20,7 @@
 #include <cstring>
 #include <string_view>
 
+#include "homed/lending/users.h"
 #include "homed/process/named_files.h"
 #include "homed/process/proc.h"
 #include "homed/process/sharing.h"
@@ -98,6 +99,7 @@ std::string answer_to(const Question& q, const MayLook& may_look) {
           .value_or("");
     case Look::shared_by_now: return why_shared_by_now(q.pid, may_look).value_or("");
     case Look::shareable: return has_shareable_mappings(q.pid) ? "1" : "";
+    case Look::lendable: return lending::find_users(q.pid, may_look).to_text();
   }
   return "";
 }

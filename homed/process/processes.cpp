@@ -460,8 +460,10 @@ void Processes::read_where(Process& p, const Answer& answer, i64 now_ms) {
     // Nothing at home measures accesses to shared memory. So the process is tried again, ever more seldom.
     constexpr i64 kFirstStay_ms = 30'000;
     constexpr u32 kMostDoublings = 7;
-    if (anchor->where == Where::home && anchor->remote_use == RemoteUse::too_often)
+    if (anchor->where == Where::home && anchor->remote_use == RemoteUse::too_often) {
       p.stays_until_ms = now_ms + (kFirstStay_ms << std::min(p.returns_for_sharing++, kMostDoublings));
+      p.left_for_sharing = p.where == Where::home || p.node.empty() ? "home" : p.node;
+    }
   }
   if (anchor->where != p.where) {
     // A deputy that is seen running for its first moment is none the less one that mostly waits.

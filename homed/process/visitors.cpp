@@ -227,6 +227,7 @@ void Visitors::take_guest(pid_t host_pid, const Json& guest, i64 now_ms) {
   v.image_bytes = field<u64>(guest, "image_bytes", 0);
   v.image_us = field<u64>(guest, "image_us", 0);
   v.image_holds = field<bool>(guest, "image_holds", true);
+  v.borrows = field(guest, "borrows", false);
   v.moves = field<u32>(guest, "moves", 1);
   v.local_pid = field<pid_t>(guest, "guest_pid", 0);
   v.job = cluster::job_from(text_field(guest, "job"));

@@ -36,6 +36,7 @@ struct Visitor {
   u64 since_ms = 0;                   // how long it has been here
   u64 image_bytes = 0, image_us = 0;  // of the last image of it that home got from here
   bool image_holds = true;
+  bool borrows = false;  // It is lent pages of shared memory, so it is a guest even on its home node.
   u32 moves = 1;
   i64 listed_ms = 0;  // our clock, when its host last told about it
   cluster::DemandMeter meter;

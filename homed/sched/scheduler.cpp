@@ -52,11 +52,11 @@ cluster::Candidate candidate_of(const Daemon& d, const Process& p, i64 now) {
   // A shell that was seen running for its first moment is none the less one that mostly waits.
   const bool waits = c.age_ms < kShown_ms && cluster::waits_mostly(known);
   c.movable = !waits && now >= std::max(p.barred_until_ms, p.stays_until_ms) && p.state != 'T' && p.state != 't' &&
-              !d.moving.contains({d.config.name, p.pid});
+              !p.is_being_gathered && !d.moving.contains({d.config.name, p.pid});
   return c;
 }
 
-cluster::Candidate candidate_of(const Daemon& d, const VisitorKey& key, const Visitor& v, i64 now) {
+cluster::Candidate candidate_of(Daemon& d, const VisitorKey& key, const Visitor& v, i64 now) {
   cluster::Candidate c;
   c.pid = v.pid;
   const cluster::Seen* home = d.window.find(v.home);
@@ -75,6 +75,13 @@ cluster::Candidate candidate_of(const Daemon& d, const VisitorKey& key, const Vi
   c.locked = v.job.locked;
   c.kind = v.job.kind;
   c.movable = home != nullptr && now >= v.barred_until_ms && !d.moving.contains(key);
+  if (key.home != d.config.name) return c;
+  // It is a guest on its own home node, so as to borrow memory.
+  const auto own = d.processes.all().find(key.pid);
+  c.home_id = d.config.id;
+  c.away = false;
+  c.movable = own != d.processes.all().end() && own->second.node == d.config.name && !own->second.is_being_gathered &&
+              now >= own->second.barred_until_ms && !d.moving.contains(key) && !d.settings.lstay;
   return c;
 }
 
@@ -241,7 +248,7 @@ void Scheduler::decide() {
     return n.accepts && (is_idle || 1.5 * (n.load() + 1) / n.cpus <= state.self.load() / state.self.cpus);
   });
   for (cluster::Candidate& c : state.running)
-    if (!c.away && is_about_to_end(d_, d_.processes.all().at(c.pid), has_clear_target)) c.movable = false;
+    if (!c.away && c.movable && is_about_to_end(d_, d_.processes.all().at(c.pid), has_clear_target)) c.movable = false;
   for (const auto& decision : cluster::decide(state, d_.incarnation + rounds_++, *d_.config.policy)) {
     VisitorKey key{d_.config.name, decision.pid};
     if (decision.home_id != d_.config.id) {

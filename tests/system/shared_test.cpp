@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Runs the classes of shared/test_shared.py.
+// Runs the classes of shared/test_shared.py and shared/test_lending.py.
 #include <gtest/gtest.h>
 
 #include "tests/system/compare.h"
@@ -10,10 +10,11 @@ namespace {
 
 class SharedMemory : public testing::TestWithParam<const char*> {};
 
-TEST_P(SharedMemory, WorksAsNatively) {
-  const Lab& lab = shared_lab();
-  const std::string script = OMIG_SOURCE_DIR "/tests/system/shared/test_shared.py";
-  const Outcome outcome = run({.words = lab.on_node(1, {"python3", "-B", script, GetParam()}),
+class LentMemory : public SharedMemory {};
+
+void run_class(const Lab& lab, const std::string& file, const char* name) {
+  const std::string script = OMIG_SOURCE_DIR "/tests/system/shared/" + file;
+  const Outcome outcome = run({.words = lab.on_node(1, {"python3", "-B", script, name}),
                                .environment = {{"OMCTL", build_path("tools/omctl")},
                                                {"PYTHONPATH", OMIG_SOURCE_DIR},
                                                {"OMIG_TEST_SEED", std::to_string(run_seed())}},
@@ -22,6 +23,11 @@ TEST_P(SharedMemory, WorksAsNatively) {
   EXPECT_TRUE(outcome.succeeded()) << outcome.describe() << outcome.out << outcome.err << lab.logs();
 }
 
+TEST_P(SharedMemory, WorksAsNatively) { run_class(shared_lab(), "test_shared.py", GetParam()); }
+TEST_P(LentMemory, WorksAsNatively) { run_class(shared_lab(), "test_lending.py", GetParam()); }
+
+INSTANTIATE_TEST_SUITE_P(All, LentMemory, testing::Values("Pages", "Ends", "Refusals", "Restart", "LentStress"),
+                         [](const auto& each) { return std::string(each.param); });
 INSTANTIATE_TEST_SUITE_P(All, SharedMemory,
                          testing::Values("Instructions", "Mappings", "Copies", "Locks", "Libraries", "Stress",
                                          "Databases"),

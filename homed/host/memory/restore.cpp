@@ -149,6 +149,12 @@ void Restore::prepare(Ranges inherited) {
   if (ops.back().ret >= 0) write_tracker_ = fd_of(sandbox_.guest(), static_cast<u64>(ops.back().ret));
 }
 
+Fd Restore::open_userfaultfd() {
+  std::vector<BatchOp> ops{op(SYS_userfaultfd, O_CLOEXEC | abi::kUffdUserModeOnly, 0, 0, 0, 0, 0, true)};
+  batch(sandbox_.guest(), ops, "userfaultfd");
+  return ops.back().ret >= 0 ? fd_of(sandbox_.guest(), static_cast<u64>(ops.back().ret)) : Fd();
+}
+
 // Before it is frozen, the program may map one piece of memory over two of these and what lies between them. The kernel
 // makes that one mapping again only if both are of one origin: so neighbours are cut from one.
 void Restore::make_ready(std::vector<Preparation> preparations) {

@@ -38,6 +38,8 @@ class Restore {
   void populate_during(const std::function<void()>& receive);
   Ranges ready_areas() const { return areas_of(ready_); }
   void place(const image::Image& image, const std::vector<FilePlace>& files);
+  // Returns another userfaultfd of the guest, or none.
+  Fd open_userfaultfd();
   // Reads PageRuns from there until the end mark; `files` are this node's, as numbered in the image. *guards: whether
   // there were guard regions. False: the sender is gone or sent nonsense.
   bool receive_pages(Conversation& from, const image::Image& image, const Segments& segments, std::span<const Fd> files,

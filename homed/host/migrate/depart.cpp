@@ -95,7 +95,8 @@ class NativeSource final : public MoveSource {
                               .platform = Platform::here(),
                               .boot_id = boot_id(),
                               .may_cache = options_.may_cache,
-                              .clocks = ClockShift::here()};
+                              .clocks = ClockShift::here(),
+                              .borrowed = options_.borrowed};
     return Offer{.request = request, .files = &files_, .vmas = std::move(before.vmas), .from_home = true};
   }
 
@@ -394,6 +395,9 @@ class NativeSource final : public MoveSource {
       if (f.segment != image::File::Segment::no && f.segment != image::File::Segment::remote)
         segments.push_back({f.home_device, f.home_inode, name_of_file(f.path)});
     }
+    for (const SharedMapping& view : facts_.shared)
+      if (std::ranges::count(options_.borrowed, view.start, &lending::Extent::start) != 0)
+        segments.push_back({view.device, view.inode, name_of_file(view.path)});
     if (!segments.empty()) image.segment_fds = descriptors_of(options_.pid, segments);
     h.segment_fds = static_cast<u32>(image.segment_fds.size());
     h.vmas = static_cast<u32>(image.vmas.size());

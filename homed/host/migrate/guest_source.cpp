@@ -8,6 +8,7 @@
 #include "homed/host/memory/source.h"
 #include "homed/host/platform/adaptation.h"
 #include "homed/host/ptrace/freeze.h"
+#include "homed/host/shared/borrowing.h"
 #include "homed/host/signal/signal_relay.h"
 
 namespace omig::host {
@@ -33,7 +34,8 @@ Expected<Offer> GuestSource::offer() {
                             .rss_bytes = rss_bytes(guest_.lead()),
                             .may_cache = visit.may_cache,
                             .home_keeps = guest_.home_memory.pages != HomeMemory::Pages::none,
-                            .clocks = visit.adaptation->clocks()};
+                            .clocks = visit.adaptation->clocks(),
+                            .borrowed = guest_.borrowed.views()};
   return Offer{request, &*offered_, std::move(mappings.vmas)};
 }
 
@@ -75,6 +77,7 @@ Expected<Snapshot> GuestSource::freeze() {
   guest_.idle_deputies.end_all();
   guest_.cache.settle(threads_.front()->deputy);
   guest_.cache.await_writes();
+  write_back_pages(guest_, threads_.front()->deputy);
   guest_.proc_files.settle(threads_.front()->deputy);
   if (offered_) leave_out_unoffered_files(&*image);
   return Snapshot{std::move(*image), read_from(guest_.files.segments())};

@@ -4,6 +4,7 @@
 #include "homed/host/fault.h"
 #include "homed/host/migrate/home_pages.h"
 #include "homed/host/migrate/homecoming.h"
+#include "homed/host/shared/borrowing.h"
 
 namespace omig::host {
 namespace {
@@ -56,6 +57,7 @@ Expected<> HomeDestination::transfer(MoveSource& /*source*/, const Snapshot& sna
   } else if (reason_.empty()) {
     if (Expected<> room = check_room_at_home(guest, deputy); !room) return room;
   }
+  if (Expected<> ended = end_lending(guest); !ended) return ended;
   fault_point("home-captured");
   raise_peak_at_home(guest, deputy, rss_bytes(guest.lead()));
   homecoming_ = std::make_unique<Homecoming>(guest, source_.threads(), snapshot.image);

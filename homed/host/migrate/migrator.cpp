@@ -66,6 +66,17 @@ std::optional<std::string> Migrator::check_copies(Guest& guest) {
   return reason;
 }
 
+// A freeze writes all pages back. A move that is under way does so too, but may wait for this answer.
+bool Migrator::give_back(Guest& guest, const lending::Recall& recall) {
+  bool is_done = guest.borrowed.give_back(recall);
+  if (is_done) return true;
+  const std::unique_lock lock(guest.moving, std::try_to_lock);
+  if (!lock || guest.is_ending() || guest.is_leaving()) return false;
+  GuestSource source(guest, engine_, freezes_, 0);
+  source.while_frozen([&] { is_done = guest.borrowed.give_back(recall); });
+  return is_done;
+}
+
 void Migrator::recall_for_call(std::shared_ptr<Guest> guest, std::string reason, std::function<void()> freeze_begun) {
   fmt::print(stderr, "omig-host: {} goes home: {}\n", guest->home_pid.value, reason);
   context_.executor.on_worker([this, guest, reason, freeze_begun] {

@@ -29,6 +29,8 @@ class Migrator final : public Recaller {
   Expected<> renew_image(Guest& guest);
   // Returns the reason to go home if a file that the guest maps shared has changed (shared/copy_checks.h).
   std::optional<std::string> check_copies(Guest& guest);
+  // Returns false if the guest has written to those pages and cannot be frozen now.
+  bool give_back(Guest& guest, const lending::Recall& recall);
 
   void recall_for_call(std::shared_ptr<Guest> guest, std::string reason, std::function<void()> freeze_begun) override;
   void recall(std::shared_ptr<Guest> guest, std::string reason) override;

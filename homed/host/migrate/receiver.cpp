@@ -118,6 +118,7 @@ Expected<> Receiver::welcome() {
   if (auto room = check_room_for(*offer, arrived_.image.files.size(), visit_.facts().node); !room) return room;
   threads_ = field<u32>(*offer, "threads", 1);
   welcome_.remote_memory = true;
+  welcome_.borrows = !request_.borrowed.empty();
   welcome_.extras = field(*offer, "extras", false);
   // AES is used only if both processors have instructions for it.
   if (const wire::Cipher theirs{field<u32>(*offer, "stream", 0)}; theirs != wire::Cipher{})
@@ -234,6 +235,22 @@ Expected<std::vector<FilePlace>> Receiver::place_files() {
   return places;
 }
 
+Expected<> Receiver::arm_borrowed_views() {
+  if (request_.borrowed.empty()) return {};
+  const std::vector<image::Vma>& vmas = arrived_.image.vmas;
+  std::vector<LocalPages::View> views;
+  for (const auto& [start, end] : request_.borrowed) {
+    const auto vma = std::ranges::find(vmas, start, &image::Vma::start);
+    if (vma == vmas.end() || vma->end != end || (vma->flags & image::kRemote) == 0 ||
+        std::ranges::count(vmas, vma->file, &image::Vma::file) != 1)
+      return failure(ErrorCode::busy, "busy: it has just changed its shared memory, try again");
+    views.push_back({Range(start, end), vma->offset, std::move(files_[static_cast<size_t>(vma->file)])});
+  }
+  return LocalPages::arm(restore_.open_userfaultfd(), std::move(views)).map([&](LocalPages pages) {
+    arrived_.borrowed = std::move(pages);
+  });
+}
+
 Expected<> Receiver::receive_ahead() {
   if (!welcome_.stream)
     return restore_.receive_ahead(source_) && acknowledge(threads_ == 1) ? Expected<>() : page_failure();
@@ -274,6 +291,7 @@ Expected<> Receiver::restore() {
   fault_point("arrive-placed");
   bool has_guards = false;
   if (!restore_.receive_pages(source_, image, arrived_.segments, files_, &has_guards)) return page_failure();
+  if (auto armed = arm_borrowed_views(); !armed) return armed;
   files_.clear();  // The guest maps them, so their memory counts as its own.
   if (has_guards) image.header.advised = 1;
   if (auto adapted = adapt(has_guards); !adapted) return adapted;

@@ -47,6 +47,7 @@ class Receiver {
   Expected<> restore();
   bool acknowledge(bool may_wait);
   Expected<std::vector<FilePlace>> place_files();
+  Expected<> arm_borrowed_views();
   Expected<> take_links();
   std::optional<Arrival> await_link(wire::Role role, i32 tid);
   Expected<> commit();

@@ -181,7 +181,8 @@ Expected<> RemoteDestination::negotiate(const Offer& offer) {
     return failure(
         ErrorCode::unfit_for_program,
         fmt::format("it has {} threads, and {} takes at most {}; upgrade omig there", threads_, to_.node, kMaxSlots));
-  if (!welcome_.remote_memory && std::ranges::count(files, image::File::Segment::remote, &image::File::segment) != 0)
+  const bool has_remote = std::ranges::count(files, image::File::Segment::remote, &image::File::segment) != 0;
+  if ((has_remote && !welcome_.remote_memory) || (!offer.request.borrowed.empty() && !welcome_.borrows))
     return failure(ErrorCode::unfit_for_program,
                    fmt::format("{} cannot serve its shared memory; upgrade omig there", to_.node));
   return check_missing_files(files, offer.vmas);

@@ -135,6 +135,7 @@ Json MoveRequest::to_json(Uptime now) const {
                        {"xcr0", machine->xsave_components},
                        {"cpus", machine->possible_cpus},
                        {"kernel", machine->kernel_abilities}};
+  if (!borrowed.empty()) json["borrowed"] = borrowed;
   if (clocks) json["clocks"] = {{"realtime", clocks->realtime_ns}, {"tai", clocks->tai_ns}, {"raw", clocks->raw_ns}};
   return json;
 }
@@ -144,6 +145,8 @@ std::optional<MoveRequest> MoveRequest::from_json(const Json& json, Uptime now) 
   const i64 uid = field<i64>(json, "uid", -1);
   const Uptime its{field<i64>(json, "monotonic_ns", -1), field<i64>(json, "boottime_ns", -1)};
   auto platform = platform_from_json(json);
+  std::vector<lending::Extent> borrowed = lending::extents_field(json, "borrowed");
+  if (borrowed.empty() && json.contains("borrowed")) return std::nullopt;
   if (pid <= 0 || !std::in_range<u32>(uid) || !is_uptime(its.monotonic_ns) || !is_uptime(its.boottime_ns) || !platform)
     return std::nullopt;
   return MoveRequest{.pid = pid,
@@ -160,7 +163,8 @@ std::optional<MoveRequest> MoveRequest::from_json(const Json& json, Uptime now) 
                      .rss_bytes = field<u64>(json, "rss_bytes", 0),
                      .may_cache = field(json, "may_cache", false),
                      .home_keeps = field(json, "home_keeps", false),
-                     .clocks = clocks_from_json(json)};
+                     .clocks = clocks_from_json(json),
+                     .borrowed = std::move(borrowed)};
 }
 
 Json Welcome::to_json() const {
@@ -173,6 +177,7 @@ Json Welcome::to_json() const {
   if (keeps) json["keeps"] = true;
   if (extras) json["extras"] = true;
   if (remote_memory) json["remote_memory"] = true;
+  if (borrows) json["borrows"] = true;
   if (relatives) json["relatives"] = true;
   if (stream) json["stream"] = static_cast<u32>(*stream);
   return json;
@@ -188,6 +193,7 @@ std::optional<Welcome> Welcome::from_json(const Json& json, size_t files) {
   welcome.keeps = field(json, "keeps", false);
   welcome.extras = field(json, "extras", false);
   welcome.remote_memory = field(json, "remote_memory", false);
+  welcome.borrows = field(json, "borrows", false);
   welcome.relatives = field(json, "relatives", false);
   if (const wire::Cipher cipher{field<u32>(json, "stream", 0)};
       cipher == wire::Cipher::aes128_gcm || cipher == wire::Cipher::chacha20_poly1305)

@@ -13,6 +13,7 @@
 #include "homed/host/platform/clock_shift.h"
 #include "lib/base/scheduling.h"
 #include "lib/link/conversation.h"
+#include "lib/link/lending.h"
 #include "lib/os/cpu_features.h"
 #include "lib/wire/link.h"
 
@@ -69,6 +70,7 @@ struct MoveRequest {
   bool may_cache = false;     // Its home has a file server, and allows caching.
   bool home_keeps = false;    // Its home has enough memory to keep its pages.
   std::optional<ClockShift> clocks{};  // A node of an earlier release does not tell them.
+  std::vector<lending::Extent> borrowed{};  // The pages of these remote mappings are lent, and not to be used unasked.
 
   // `now`: this node's clocks as it is sent, or has come. Nothing: it is malformed.
   nlohmann::json to_json(Uptime now) const;
@@ -86,6 +88,7 @@ struct Welcome {
   bool extras = false;  // The image's extras are to follow it, as the offer has proposed.
   bool remote_memory = false;  // It serves image::kRemote mappings.
   std::optional<wire::Cipher> stream{};  // Pages come ahead as in migrate/page_stream.h, as the offer has proposed.
+  bool borrows = false;                  // It knows MoveRequest::borrowed.
   bool relatives = false;                // That begins as in migrate/relatives.h, for the offer has named a family.
 
   nlohmann::json to_json() const;

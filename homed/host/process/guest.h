@@ -11,6 +11,7 @@
 #include "homed/host/process/memory_use.h"
 #include "homed/host/process/page_link.h"
 #include "homed/host/process/visit_context.h"
+#include "homed/host/shared/borrowed_pages.h"
 #include "homed/host/shared/jvm_counters.h"
 #include "homed/host/shared/remote_memory.h"
 #include "homed/host/shared/shared_copies.h"
@@ -101,6 +102,7 @@ class Guest final : public DeputyLink::Owner, public std::enable_shared_from_thi
   HomeWatch home_watch{*this};
   HomeMemory home_memory;
   RemoteMemory remote;
+  BorrowedPages borrowed;
   SharedCopies shared_copies;
   JvmCounters jvm_counters;
   PageLink page_link;

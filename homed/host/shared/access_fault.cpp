@@ -6,6 +6,7 @@
 #include <cstring>
 
 #include "homed/host/process/process_table.h"
+#include "homed/host/shared/borrowing.h"
 #include "homed/host/shared/copy_checks.h"
 #include "homed/host/shared/home_access.h"
 #include "homed/host/shared/robust_words.h"
@@ -51,17 +52,22 @@ std::optional<Instruction> instruction_at(pid_t tid, const user_regs_struct& reg
 // instruction has either had all its effects, or none.
 class RemoteAccess {
  public:
-  RemoteAccess(std::shared_ptr<GuestThread> thread, Instruction instruction, const user_regs_struct& regs, u64 fault)
-      : thread_(std::move(thread)), instruction_(std::move(instruction)), regs_(regs), fault_address_(fault) {}
+  RemoteAccess(std::shared_ptr<GuestThread> thread, const std::optional<Instruction>& instruction,
+               const user_regs_struct& regs, u64 fault)
+      : thread_(std::move(thread)),
+        is_decoded_(instruction.has_value()),
+        instruction_(instruction.value_or(Instruction{})),
+        regs_(regs),
+        fault_address_(fault) {}
 
   // To the caches an access is a call at home: earlier writes come before it, and its result is news.
   void run() {
-    guest_.cache.flush();
-    const char* const obstacle = follow_robust_words(*thread_) ? access() : kTooManyRobustWords;
+    bool counts = false;
+    const char* const obstacle = serve(&counts);
     guest_.cache.news().note();
     const std::optional<std::string> outdated = check_copies(*thread_);
     guest_.calls.count_wait(SteadyClock::now() - began_);
-    std::optional<std::string> reason = guest_.remote.count_access(fault_address_, began_);
+    std::optional<std::string> reason = counts ? guest_.remote.count_access(fault_address_, began_) : std::nullopt;
     if (const RemoteUse use = RemoteUse::too_often; reason)
       store_at_home(home_, kAnchorAddress + offsetof(Anchor, remote_use), bytes_of(use));
     if (outdated) reason = outdated;
@@ -71,6 +77,23 @@ class RemoteAccess {
 
  private:
   using Operand = std::vector<u8>;
+
+  // Unless access() is called, the thread goes on with the same instruction.
+  const char* serve(bool* counts) {
+    if (guest_.borrowed.guards(fault_address_, 1))
+      return borrow_for_fault(*thread_, is_decoded_ ? std::optional(instruction_) : std::nullopt, regs_, fault_address_,
+                              counts);
+    if (!is_decoded_) return kCannotServe;
+    *counts = true;
+    guest_.cache.flush();
+    if (instruction_.kind != Instruction::Kind::load) write_back_pages(guest_, home_);
+    if (!is_string() && !await_pages_at_home(guest_, instruction_.address, instruction_.bytes)) return nullptr;
+    return follow_robust_words(*thread_) ? access() : kTooManyRobustWords;
+  }
+
+  bool is_string() const {
+    return instruction_.kind == Instruction::Kind::copy || instruction_.kind == Instruction::Kind::fill;
+  }
 
   // The number of a thread that was killed meanwhile may be another's.
   void on_tracer(const std::function<void()>& work) {
@@ -101,7 +124,7 @@ class RemoteAccess {
   // This and the following functions return null, or why the instruction is left to home.
   const char* access() {
     using Kind = Instruction::Kind;
-    if (instruction_.kind == Kind::copy || instruction_.kind == Kind::fill) return access_string();
+    if (is_string()) return access_string();
     const u64 address = instruction_.address;
     if (fault_address_ - address >= instruction_.bytes || !guest_.remote.covers(address, instruction_.bytes))
       return kCannotServe;
@@ -158,6 +181,10 @@ class RemoteAccess {
     bytes = remote.alike_bytes(regs_.rdi, copies ? remote.alike_bytes(regs_.rsi, bytes) : bytes) / element * element;
     const bool stores = remote.touches(regs_.rdi, bytes);
     if (stores == (copies && remote.touches(regs_.rsi, bytes))) return kCannotServe;
+    if (const u64 start = stores ? regs_.rdi : regs_.rsi; guest_.borrowed.guards(start, bytes)) {
+      bytes = std::min(bytes, std::max((kPageSize - start % kPageSize) / element, u64{1}) * element);
+      if (!await_pages_at_home(guest_, start, bytes)) return nullptr;
+    }
     Operand data(bytes);
     for (u64 at = 0; !copies && at < bytes; at += element) std::memcpy(&data[at], &regs_.rax, element);
     const bool is_done =
@@ -175,6 +202,7 @@ class RemoteAccess {
   const std::shared_ptr<GuestThread> thread_;
   Guest& guest_ = *thread_->guest;
   Deputy& home_ = thread_->deputy;
+  const bool is_decoded_;
   const Instruction instruction_;
   const user_regs_struct regs_;
   const u64 fault_address_;
@@ -199,12 +227,7 @@ bool take_access_fault(GuestThread& thread, const siginfo_t& info) {
     thread.trace.frozen = true;  // It faults again if it goes on away from home.
     return true;
   }
-  std::optional<Instruction> instruction = instruction_at(thread.tid, regs);
-  if (!instruction) {
-    execute_at_home(thread, kCannotServe);
-    return true;
-  }
-  const auto access = std::make_shared<RemoteAccess>(thread.shared_from_this(), std::move(*instruction), regs,
+  const auto access = std::make_shared<RemoteAccess>(thread.shared_from_this(), instruction_at(thread.tid, regs), regs,
                                                      reinterpret_cast<u64>(info.si_addr));
   guest.context.executor.on_worker([access] { access->run(); });
   return true;

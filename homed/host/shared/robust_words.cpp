@@ -71,6 +71,21 @@ bool adopt_words_of(GuestThread& thread) {
 
 }  // namespace
 
+// The walk ends at a page that is used at home. What lies behind it was seen before the access to that page.
+bool holds_borrowed_robust_mutex(const Guest& guest) {
+  return guest.borrowed.is_on() && std::ranges::any_of(guest.threads(), [&](const auto& thread) {
+           const std::optional<RobustHead> head = read_robust_head(*thread);
+           if (!head) return false;
+           const auto is_borrowed = [&](u64 entry) { return guest.borrowed.guards(entry + head->offset, 1); };
+           u64 entry = head->first;
+           for (int seen = 0; entry != head->address && seen < ROBUST_LIST_LIMIT; ++seen) {
+             if (is_borrowed(entry)) return true;
+             if (!read_memory(thread->tid, entry & ~kInheritsPriority, &entry, sizeof entry)) break;
+           }
+           return is_borrowed(head->pending);
+         });
+}
+
 bool adopt_robust_words(Guest& guest) {
   if (!guest.remote.filter().is_on()) return true;
   bool fit = true;

@@ -7,6 +7,8 @@
 #include <sys/syscall.h>
 #include <sys/uio.h>
 
+#include "homed/host/shared/borrowing.h"
+#include "homed/host/shared/direct_calls.h"
 #include "homed/host/shared/robust_words.h"
 #include "homed/host/signal/stops.h"
 #include "homed/host/syscall/buffers.h"
@@ -23,21 +25,6 @@ Verdict needs_home(const Request& request) {
   return Verdict::go_home("it uses shared memory in " + std::string(request.row.name));
 }
 
-struct FutexCommand {
-  explicit FutexCommand(u64 operation) : command(static_cast<u32>(operation) & FUTEX_CMD_MASK) {}
-
-  bool locks() const { return command == FUTEX_LOCK_PI || command == FUTEX_LOCK_PI2; }
-  bool requeues_to_lock() const { return command == FUTEX_WAIT_REQUEUE_PI || command == FUTEX_CMP_REQUEUE_PI; }
-  bool has_timeout() const {
-    return command == FUTEX_WAIT || command == FUTEX_WAIT_BITSET || command == FUTEX_WAIT_REQUEUE_PI || locks();
-  }
-  bool has_second_word() const {
-    return command == FUTEX_REQUEUE || command == FUTEX_CMP_REQUEUE || command == FUTEX_WAKE_OP || requeues_to_lock();
-  }
-
-  u32 command;
-};
-
 // The deputy's thread has the guest thread's id, so priority inheritance works at home too.
 syscalls::Row futex_row(const RemoteMemory& remote, syscalls::Row row, const seccomp_data& call) {
   const FutexCommand futex(call.args[1]);
@@ -50,11 +37,6 @@ syscalls::Row futex_row(const RemoteMemory& remote, syscalls::Row row, const sec
   row.restart = call.args[3] == 0 || futex.locks() ? Restart::restartable : Restart::block;
   if (!remote.touches(call.args[3], sizeof(timespec))) row.args[3] = {ShapeKind::in, 0, sizeof(timespec)};
   return row;
-}
-
-bool transfers_plain_buffer(u32 nr) {
-  constexpr std::array<u32, 6> kCalls{SYS_read, SYS_write, SYS_pread64, SYS_pwrite64, SYS_recvfrom, SYS_sendto};
-  return std::ranges::count(kCalls, nr) != 0;
 }
 
 // Home's mappings change first, so that whoever hears of this call finds them as it has left them.
@@ -153,6 +135,8 @@ syscalls::Row row_for_remote_memory(const Guest& guest, const syscalls::Row& row
 
 std::optional<Verdict> guard_remote_memory(Request& request) {
   const u32 nr = request.row.nr;
+  if (request.guest().borrowed.is_on())
+    if (std::optional<Verdict> verdict = guard_borrowed_pages(request)) return verdict;
   if (nr == SYS_futex && request.row.route == Route::home)
     return cached::await_flush(request) ? Verdict::forward() : Verdict::needs_worker();
   if (nr == SYS_exit || nr == SYS_exit_group) return before_end_of_thread(request);

@@ -109,6 +109,7 @@ class Births::Job {
     // A child of vfork uses the memory only while its parent stands still, but may be given a descriptor of it.
     if (!is_thread() && !guest_.files.segments().empty() && (!has(CLONE_VFORK) || !guest_.files.segment_fds().empty()))
       return "a child would share its memory";
+    if (!is_thread() && guest_.borrowed.is_on()) return "a child would share memory that is lent to guests";
     // Not every kernel has pidfds of threads, and clone refuses to write two things to the same place.
     const bool odd_pidfd = has(CLONE_PIDFD) && (is_thread() || has(CLONE_PARENT_SETTID));
     const bool odd_sharing =

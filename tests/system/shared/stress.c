@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// Usage: stress SEED. Workers of two threads each count and pass messages through a shared mapping of the file "data",
-// until somebody sets its first word. The words behind that are the workers' pids and their rounds so far.
+// Usage: stress SEED [lent]. Workers of two threads each count and pass messages through a shared mapping of the file
+// "data", until somebody sets its first word. The words behind that are the workers' pids, their rounds so far, and a
+// switch that has the first worker read memory without a pause. With "lent", only these are in the file, and the rest
+// is anonymous memory.
 #define _GNU_SOURCE  // NOLINT(bugprone-reserved-identifier)
 #include <fcntl.h>
 #include <pthread.h>
@@ -13,24 +15,30 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-enum { kWorkers = 4, kThreads = 2 * kWorkers, kGuards = 3, kLongestPauseUs = 8000 };
+enum { kWorkers = 4, kThreads = 2 * kWorkers, kGuards = 3, kPage = 4096, kAnonymousBytes = 1 << 20 };
 
+static struct { atomic_long stop, pids[kWorkers], rounds[kWorkers], hammers; } * control;
+// What must keep its order lies on different pages.
 static struct {
-  atomic_long stop, pids[kWorkers], rounds[kWorkers];
-  atomic_long signals, added, swapped, expected[2 + kGuards];
-  pthread_mutex_t mutexes[2];  // The first is robust, and the second inherits priority.
+  _Alignas(kPage) atomic_long signals, added;
+  atomic_long expected[2 + kGuards];
+  _Alignas(kPage) atomic_long swapped;
+  _Alignas(kPage) pthread_mutex_t mutexes[2];  // The first is robust unless it is lent. The second inherits priority.
   sem_t semaphore;
-  volatile long guarded[kGuards];
+  _Alignas(kPage) volatile long guarded[kGuards];
+  _Alignas(kPage) volatile long own_counts[kThreads];
   struct {
-    volatile long data, flag, wants, inside;
+    _Alignas(kPage) volatile long data, wants;
+    _Alignas(kPage) volatile long flag, inside;
   } threads[kThreads];
 } * shared;
 static unsigned seed;
+static int is_lent;
 
 static void check(int holds, const char* what) {
   if (holds) return;
   fprintf(stderr, "%d: %s\n", getpid(), what);
-  shared->stop = 1;
+  control->stop = 1;
   _exit(1);
 }
 
@@ -66,7 +74,10 @@ static void* work(void* argument) {
   const long self = (long)argument;
   unsigned random = seed + (unsigned)self;
   long done[2 + kGuards] = {0};
-  while (shared->stop == 0) {
+  for (long round = 0; control->stop == 0; ++round) {
+    while (self == 0 && control->hammers != 0)
+      for (int i = 0; i < 1000; ++i) (void)shared->guarded[0];
+    check(shared->own_counts[self]++ == round, "a store to a word that nobody else writes is lost");
     const int step = rand_r(&random) % (4 + kGuards);
     if (step == 0) ++shared->added;
     for (long seen = 0; step == 1 && !atomic_compare_exchange_weak(&shared->swapped, &seen, seen + 1);) {
@@ -75,8 +86,9 @@ static void* work(void* argument) {
     if (step < 2 + kGuards) ++done[step];
     if (step == 2 + kGuards) pass_message(self, rand_r(&random) % kThreads);
     if (step == 3 + kGuards) enter_alone(self);
-    ++shared->rounds[self / 2];
-    usleep((unsigned)rand_r(&random) % kLongestPauseUs);  // This is its work, which keeps it from being sent home.
+    ++control->rounds[self / 2];
+    // This is its work, which keeps it from being sent home.
+    usleep((unsigned)rand_r(&random) % (is_lent ? 80000 : 8000));
   }
   for (int i = 0; i < 2 + kGuards; ++i) shared->expected[i] += done[i];
   return NULL;
@@ -90,7 +102,7 @@ static void initialise(void) {
     pthread_mutexattr_t attributes;
     pthread_mutexattr_init(&attributes);
     pthread_mutexattr_setpshared(&attributes, PTHREAD_PROCESS_SHARED);
-    if (i == 0) pthread_mutexattr_setrobust(&attributes, PTHREAD_MUTEX_ROBUST);
+    if (i == 0 && !is_lent) pthread_mutexattr_setrobust(&attributes, PTHREAD_MUTEX_ROBUST);
     if (i == 1) pthread_mutexattr_setprotocol(&attributes, PTHREAD_PRIO_INHERIT);
     pthread_mutex_init(&shared->mutexes[i], &attributes);
   }
@@ -99,7 +111,11 @@ static void initialise(void) {
 
 int main(int count, char** words) {
   seed = count > 1 ? (unsigned)strtoul(words[1], NULL, 10) : 0;
-  shared = mmap(NULL, sizeof *shared, PROT_READ | PROT_WRITE, MAP_SHARED, open("data", O_RDWR), 0);
+  is_lent = count > 2;
+  const int data = open("data", O_RDWR);
+  control = mmap(NULL, kPage, PROT_READ | PROT_WRITE, MAP_SHARED, data, 0);
+  shared = is_lent ? mmap(NULL, kAnonymousBytes, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0)
+                   : mmap(NULL, sizeof *shared, PROT_READ | PROT_WRITE, MAP_SHARED, data, kPage);
   initialise();
   for (long i = 0; i < kWorkers; ++i) {
     const pid_t child = fork();
@@ -109,7 +125,7 @@ int main(int count, char** words) {
       work((void*)(2 * i));
       _exit(pthread_join(second, NULL));
     }
-    shared->pids[i] = child;
+    control->pids[i] = child;
   }
   puts("ready");
   fflush(stdout);

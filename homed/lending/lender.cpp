@@ -1,0 +1,223 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "homed/lending/lender.h"
+
+#include "homed/lending/group.h"
+
+namespace omig::lending {
+namespace {
+
+using State = Group::State;
+
+constexpr i64 kEnderRememberedMs = 10'000;
+constexpr i64 kBarRememberedMs = 3'600'000;
+
+std::vector<Extent> extents_of(const std::vector<View>& views) {
+  std::vector<Extent> extents;
+  extents.reserve(views.size());
+  for (const View& view : views) extents.push_back({view.start, view.end});
+  return extents;
+}
+
+std::string failure_of(pid_t pid, const MoveResult& result) {
+  return result.ok || result.code == ErrorCode::no_process ? "" : fmt::format("process {}: {}", pid, result.reason);
+}
+
+}  // namespace
+
+Lender::Lender(Daemon& daemon, Moves& moves) : d_(daemon), moves_(moves) {
+  d_.hooks.borrow = [this](const Json& request) { return answer(d_.credentials.fingerprint(), request); };
+  d_.peer_operations["borrow"] = [this](const Peer& peer, const Json& request) {
+    return answer(peer.fingerprint, request);
+  };
+  // The guest asks for this too, but it cannot while the homed of its node is down.
+  d_.hooks.coming_home = [this](pid_t pid) {
+    if (const GroupPtr group = group_of(pid)) group->end();
+  };
+}
+
+Lender::GroupPtr Lender::group_of(pid_t pid) const {
+  for (const Entry& entry : groups_)
+    if (entry.group->state() != State::gone && entry.group->members().contains(pid)) return entry.group;
+  return nullptr;
+}
+
+bool Lender::is_expected(pid_t pid) const {
+  return std::ranges::any_of(groups_, [&](const Entry& entry) { return std::ranges::count(entry.expected, pid) != 0; });
+}
+
+// `asker` is the fingerprint of a node, which speaks only for a process that runs there.
+Json Lender::answer(const std::string& asker, const Json& request) {
+  const auto pid = field<pid_t>(request, "pid", 0);
+  const auto is_there = [&](const Process* p) {
+    if (p == nullptr || p->where != Where::away || p->uid != field<uid_t>(request, "uid", kNoUser)) return false;
+    if (p->node == d_.config.name) return asker == d_.credentials.fingerprint();
+    const cluster::Seen* const node = d_.window.find(p->node);
+    return node != nullptr && node->entry.identity == asker;
+  };
+  const auto known = d_.processes.all().find(pid);
+  if (pid <= 0 || (!is_there(known == d_.processes.all().end() ? nullptr : &known->second) &&
+                   !is_there(d_.processes.look_at(pid, now_ms(), false))))
+    return refusal(fmt::format("process {} is no guest of that node", pid), ErrorCode::no_process);
+  GroupPtr group = group_of(pid);
+  if (!group) group = adopt_orphans(pid);
+  return (group ? group->answer(pid, Wish::from_json(request)) : Grant{}).to_json();
+}
+
+std::optional<Users> Lender::users_of(pid_t pid) {
+  const Answer text = d_.onlooker.ask(Question{Look::lendable, pid});
+  return text ? std::optional(Users::from_text(*text)) : std::nullopt;
+}
+
+// An earlier homed has lent the pages, and who has which is not known. So all users give back everything.
+Lender::GroupPtr Lender::adopt_orphans(pid_t pid) {
+  std::optional<Users> users = users_of(pid);
+  if (!users) return nullptr;
+  auto group = std::make_shared<Group>(d_);
+  users->views.try_emplace(pid);
+  for (auto& [user, views] : users->views)
+    if (const GroupPtr its = group_of(user); !its || its->is_ending()) group->enlist(user, std::move(views));
+  groups_.push_back({group});
+  group->end();
+  return group;
+}
+
+void Lender::bar(const std::vector<View>& views, i64 first_ms) {
+  constexpr u32 kMostDoublings = 7;
+  for (const View& view : views) {
+    Bar& bar = bars_[{view.device, view.inode}];
+    bar.until_ms = now_ms() + (first_ms << std::min(bar.count++, kMostDoublings));
+  }
+}
+
+// The process has come home from `node` because it used shared memory too often.
+void Lender::consider(pid_t pid, const std::string& node) {
+  constexpr size_t kMostMembers = 1'024;
+  constexpr i64 kBarAfterContentionMs = 30'000;
+  const std::optional<Users> users = users_of(pid);
+  if (!users || !users->views.contains(pid)) return;
+  if (enders_.erase(pid) != 0) return bar(users->views.at(pid), kBarAfterContentionMs);
+  const auto is_barred = [&](const View& view) {
+    const auto found = bars_.find({view.device, view.inode});
+    return found != bars_.end() && now_ms() < found->second.until_ms;
+  };
+  if (!users->are_all_plain || users->views.size() > kMostMembers ||
+      std::ranges::any_of(users->views.at(pid), is_barred))
+    return;
+  Entry entry{std::make_shared<Group>(d_), {}, now_ms()};
+  std::map<pid_t, std::string> nodes;
+  for (const auto& [user, views] : users->views) {
+    const Process* const process = d_.processes.look_at(user, now_ms());
+    const GroupPtr its = group_of(user);
+    if (process == nullptr || is_expected(user) || (its && !its->is_ending())) return;
+    nodes[user] = process->where == Where::away ? process->node : user == pid ? node : process->left_for_sharing;
+    entry.expected.push_back(user);
+  }
+  for (const pid_t user : entry.expected) d_.processes.all().at(user).is_being_gathered = true;
+  groups_.push_back(entry);
+  spawn(d_, "gathering the users of shared memory", gather(entry.group, pid, *users, std::move(nodes)));
+}
+
+awaitable<void> Lender::gather(GroupPtr group, pid_t first, Users users, std::map<pid_t, std::string> nodes) {
+  constexpr i64 kBarAfterFailureMs = 2'000;
+  std::string problem = co_await send_out(group, users, nodes);
+  // A process that forks and ends during one search hides its child from it.
+  for (int search = 0; search < 2 && problem.empty(); ++search)
+    if (!are_all_members(*group, first)) problem = "its users have changed meanwhile";
+  const auto entry = std::ranges::find(groups_, group, &Entry::group);
+  for (const pid_t pid : std::exchange(entry->expected, {})) {
+    const auto found = d_.processes.all().find(pid);
+    if (found == d_.processes.all().end()) continue;
+    found->second.is_being_gathered = false;
+    found->second.left_for_sharing.clear();
+    if (problem.empty()) found->second.stays_until_ms = found->second.returns_for_sharing = 0;
+  }
+  if (problem.empty()) {
+    log("the shared memory of {} is lent to its {} users", first, group->members().size());
+    entry->spread_ms = now_ms();
+    group->begin();
+  } else {
+    log("the shared memory of {} is not lent: {}", first, problem);
+    bar(users.views.at(first), kBarAfterFailureMs);
+    group->end();
+  }
+}
+
+// Only an arrival makes a guest one that asks before it uses the memory. So all come home, and leave again for where
+// they were. Returns what has gone wrong, or an empty string.
+awaitable<std::string> Lender::send_out(GroupPtr group, Users users, std::map<pid_t, std::string> nodes) {
+  for (const auto& user : users.views) {
+    const VisitorKey key{d_.config.name, user.first};
+    const MoveResult result = co_await moves_.send_home(key);
+    if (std::string problem = failure_of(user.first, result); !problem.empty()) co_return problem;
+  }
+  // The orders of an earlier group must not reach a member of this one.
+  asio::steady_timer timer(d_.io);
+  for (const auto& user : users.views)
+    while (group_of(user.first)) co_await net::pause(timer, milliseconds(5));
+  for (const auto& user : users.views) {
+    const pid_t pid = user.first;
+    if (group->is_ending()) co_return "one of its users has come home";
+    group->enlist(pid, user.second);
+    const std::vector<Extent> borrowed = extents_of(user.second);
+    const std::string node = nodes[pid].empty() ? d_.config.name : nodes[pid];
+    MoveResult result = co_await moves_.depart_to_borrow(pid, node, borrowed);
+    if (!result.ok && node != d_.config.name) result = co_await moves_.depart_to_borrow(pid, d_.config.name, borrowed);
+    if (std::string problem = failure_of(pid, result); !problem.empty()) co_return problem;
+  }
+  co_return "";
+}
+
+bool Lender::are_all_members(const Group& group, pid_t first) {
+  const std::optional<Users> users = users_of(first);
+  const auto is_member = [&](const auto& user) {
+    const auto member = group.members().find(user.first);
+    const Process* const process = d_.processes.look_at(user.first, now_ms(), false);
+    return member != group.members().end() && member->second == user.second && process != nullptr &&
+           process->where == Where::away;
+  };
+  return !group.is_ending() && users && users->are_all_plain && users->views.contains(first) &&
+         std::ranges::all_of(users->views, is_member);
+}
+
+// Guests that all run on this node are better off as ordinary processes.
+void Lender::review(Entry& entry) {
+  constexpr i64 kUselessAfterMs = 5'000;
+  Group& group = *entry.group;
+  if (group.state() != State::lending) return;
+  for (const auto& [pid, views] : std::map(group.members())) {
+    const auto found = d_.processes.all().find(pid);
+    if (found == d_.processes.all().end() || found->second.where == Where::home)
+      group.remove(pid);
+    else if (found->second.node != d_.config.name)
+      entry.spread_ms = now_ms();
+  }
+  if (group.members().empty() || now_ms() - entry.spread_ms > kUselessAfterMs) group.end();
+}
+
+awaitable<void> Lender::bring_home(pid_t pid) {
+  const VisitorKey key{d_.config.name, pid};
+  co_await moves_.send_home(key);
+}
+
+void Lender::review() {
+  for (Entry& entry : groups_) {
+    review(entry);
+    if (entry.group->ended_by() != 0) enders_[entry.group->ended_by()] = now_ms();
+  }
+  std::erase_if(groups_, [](const Entry& each) { return each.group->state() == State::gone && each.expected.empty(); });
+  std::erase_if(enders_, [](const auto& each) { return now_ms() - each.second > kEnderRememberedMs; });
+  std::erase_if(bars_, [](const auto& each) { return now_ms() - each.second.until_ms > kBarRememberedMs; });
+  std::vector<pid_t> returned;
+  for (auto& [pid, p] : d_.processes.all()) {
+    if (p.is_being_gathered) continue;
+    if (p.where == Where::home && !p.left_for_sharing.empty()) returned.push_back(pid);
+    if (p.where != Where::away || p.node != d_.config.name || now_ms() < p.barred_until_ms) continue;
+    const GroupPtr group = group_of(pid);
+    if (!group && !d_.moving.contains({d_.config.name, pid})) spawn(d_, "ending a visit at home", bring_home(pid));
+  }
+  for (const pid_t pid : returned)
+    if (const auto found = d_.processes.all().find(pid); found != d_.processes.all().end())
+      if (!found->second.is_being_gathered) consider(pid, std::exchange(found->second.left_for_sharing, {}));
+}
+
+}  // namespace omig::lending

@@ -1,0 +1,55 @@
+// SPDX-License-Identifier: Apache-2.0
+// Decides when the users of shared memory become a group that borrows its pages, and when they stop being one
+// (docs/internals/lending.md).
+#pragma once
+
+#include <memory>
+
+#include "homed/lending/users.h"
+#include "homed/migrate/moves.h"
+
+namespace omig::lending {
+
+class Group;
+
+class Lender {
+ public:
+  Lender(Daemon& daemon, Moves& moves);
+
+  // This is called after each scan.
+  void review();
+
+ private:
+  using GroupPtr = std::shared_ptr<Group>;
+  using File = std::pair<u64, u64>;  // These are a device and an inode.
+  struct Entry {
+    GroupPtr group;
+    std::vector<pid_t> expected;  // They are being gathered.
+    i64 spread_ms = 0;            // A member last ran on another node then.
+  };
+  struct Bar {
+    i64 until_ms = 0;
+    u32 count = 0;
+  };
+
+  Json answer(const std::string& asker, const Json& request);
+  GroupPtr group_of(pid_t pid) const;
+  bool is_expected(pid_t pid) const;
+  std::optional<Users> users_of(pid_t pid);
+  GroupPtr adopt_orphans(pid_t pid);
+  void consider(pid_t pid, const std::string& node);
+  void bar(const std::vector<View>& views, i64 first_ms);
+  awaitable<void> gather(GroupPtr group, pid_t first, Users users, std::map<pid_t, std::string> nodes);
+  awaitable<std::string> send_out(GroupPtr group, Users users, std::map<pid_t, std::string> nodes);
+  bool are_all_members(const Group& group, pid_t first);
+  void review(Entry& entry);
+  awaitable<void> bring_home(pid_t pid);
+
+  Daemon& d_;
+  Moves& moves_;
+  std::vector<Entry> groups_;
+  std::map<File, Bar> bars_;
+  std::map<pid_t, i64> enders_;  // The way home of each has ended a group at that time.
+};
+
+}  // namespace omig::lending

@@ -1,0 +1,277 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Processes that borrow the pages of the memory that they share. These tests run on node 1 of a lab."""
+import hashlib
+import json
+import os
+import random
+import signal
+import struct
+import unittest
+
+from tests.system.ordinary.test_ordinary import OMCTL, PLAIN, run
+from tests.system.shared.test_shared import OWNER_DIED, PRELUDE, SEED, SharedCase, where
+
+SIZE = 8 << 20
+MIDDLE = SIZE // 2
+# Each child executes the lines that its parent sends it, and answers with what they leave in `result`.
+CHILDREN = f"""
+import hashlib, random
+address = ctypes.addressof(ctypes.c_char.from_buffer(memory))
+at = lambda offset: ctypes.c_void_p(address + offset)
+view = memoryview(memory)
+digest = lambda: hashlib.sha256(view).hexdigest()
+memory[:] = random.Random({SEED}).randbytes({SIZE})
+def spawn():
+    orders, answers = os.pipe(), os.pipe()
+    pid = os.fork()
+    if pid == 0:
+        libc.prctl(1, signal.SIGKILL)
+        for line in open(orders[0]):
+            globals()["result"] = None
+            exec(line, globals())
+            os.write(answers[1], f"{{result}}\\n".encode())
+    os.close(answers[1])
+    return pid, open(orders[1], "w", 1), open(answers[0])
+children = [spawn(), spawn()]
+"""
+
+
+def why(pid):
+    return json.loads(run(OMCTL, "why", pid, "--json")[1])
+
+
+def borrows(pid):
+    return why(pid).get("borrows_memory", False)
+
+
+def listed(pid):
+    return next(each for each in json.loads(run(OMCTL, "ps", "--json")[1])["processes"] if each["pid"] == pid)
+
+
+class LendingCase(SharedCase):
+    """A parent at home, its first child on node2 and its second on node3. `model` is what their memory holds."""
+
+    def start_family(self, *lines):
+        self.start_python()
+        self.tell(PRELUDE)
+        for line in lines or [f"memory = mmap.mmap(-1, {SIZE})"]:
+            self.tell(line)
+        self.tell(f"exec({CHILDREN!r})")
+        self.model = bytearray(random.Random(SEED).randbytes(SIZE))
+        self.pids = json.loads(self.value("[child[0] for child in children]"))
+        for pid, node in zip(self.pids, ("node2", "node3")):
+            self.assertEqual(run(OMCTL, "migrate", pid, node), (0, ""))
+
+    def start_lending(self, *lines):
+        self.start_family(*lines)
+        self.child(0, "digest()")
+        self.until(lambda: all(borrows(pid) for pid in (self.process.pid, *self.pids)))
+        self.assert_still_lent()
+
+    def order(self, child, line):
+        self.tell(f"print({line!r}, file=children[{child}][1])")
+
+    def result(self, child):
+        return self.value(f"children[{child}][2].readline().strip()")
+
+    def child(self, child, line):
+        self.order(child, line)
+        return self.result(child)
+
+    def fill(self, start, count, byte):
+        self.model[start:start + count] = bytes([byte]) * count
+        return f"memory[{start}:{start + count}] = bytes([{byte}]) * {count}"
+
+    def assert_all_see_the_model(self, children=(0, 1)):
+        seen = [self.child(child, "result = digest()") for child in children] + [self.value("digest()")]
+        self.assertEqual(set(seen), {hashlib.sha256(self.model).hexdigest()}, f"seed {SEED}")
+
+    def assert_still_lent(self, nodes=("node2", "node3")):
+        self.assertEqual([(where(pid), borrows(pid)) for pid in self.pids], [(node, True) for node in nodes])
+
+    def assert_lending_ends(self):
+        self.until(lambda: listed(self.process.pid)["where"] == "home")
+
+
+class Pages(LendingCase):
+    def test_all_see_what_any_has_written(self):
+        self.start_lending()
+        choices = random.Random(SEED)
+        for number in range(12):
+            start = choices.randrange(SIZE)
+            line = self.fill(start, min(choices.choice([1, 100, 5000, 3 << 20]), SIZE - start), number)
+            writer = choices.choice([0, 1, None])
+            self.tell(line) if writer is None else self.child(writer, line)
+            self.assert_all_see_the_model()
+        self.assert_still_lent()
+
+    def test_pages_travel_once_and_in_large_pieces(self):
+        self.start_lending()
+        before = listed(self.pids[1])["calls"]
+        self.child(1, "[digest() for _ in range(20)]")
+        self.assertLess(listed(self.pids[1])["calls"] - before, 40)
+        self.assert_still_lent()
+
+    def test_processes_that_make_no_call_pass_messages(self):
+        self.start_lending()
+        self.tell(self.fill(0, 8, 0))
+        wait = "any(memory[{}] == {} for _ in iter(int, 1))".format
+        self.order(0, f"{self.fill(MIDDLE, 1 << 20, 7)}; memory[0] = 1; {wait(1, 2)}; result = memory[{SIZE - 1}]")
+        self.order(1, f"{wait(0, 1)}; result = memory[{MIDDLE + 99999}]; {self.fill(SIZE - 1, 1, 9)}; memory[1] = 2")
+        self.assertEqual([self.result(0), self.result(1)], ["9", "7"])
+        self.assert_still_lent()
+
+    def test_calls_on_lent_pages(self):
+        self.start_lending()
+        self.child(0, f"{self.fill(MIDDLE, 9000, 1)}; libc.sem_init(at(0), 1, 0)")
+        self.order(0, f"libc.sem_wait(at(0)); result = memory[{MIDDLE + 3}], memory[{SIZE - 1}]")
+        self.child(1, f"file = open('data', 'r+b', 0); file.write(view[{MIDDLE}:{MIDDLE + 9000}])")
+        self.assertEqual(self.data.read_bytes()[:9001], bytes([1]) * 9000 + b"\0")
+        self.child(1, f"libc.read(file.fileno(), at({MIDDLE}), 5); {self.fill(SIZE - 1, 1, 4)}; libc.sem_post(at(0))")
+        self.assertEqual(self.result(0), "(0, 4)")
+        self.assert_still_lent()
+
+    def test_a_member_moves_on_with_what_it_has_written(self):
+        self.start_lending()
+        self.tell(self.fill(0, 1, 0))
+        self.order(0, f"{self.fill(MIDDLE, 1 << 20, 3)}; memory[0] = 1; any(memory[0] == 2 for _ in iter(int, 1))")
+        self.until(lambda: self.value("memory[0]") == "1")
+        self.assertEqual(run(OMCTL, "migrate", self.pids[0], "node3"), (0, ""))
+        self.tell(self.fill(0, 1, 2))
+        self.result(0)
+        self.assert_all_see_the_model()
+        self.assert_still_lent(("node3", "node3"))
+
+
+class Ends(LendingCase):
+    def test_a_member_comes_home(self):
+        self.start_lending()
+        self.child(0, self.fill(100, 1 << 20, 1))
+        self.assertEqual(run(OMCTL, "migrate", self.pids[1], "home"), (0, ""))
+        self.assert_lending_ends()
+        self.child(1, self.fill(200, 8, 2))
+        self.assertEqual(self.child(0, "result = memory[199], memory[200]"), "(1, 2)")
+        self.assert_all_see_the_model()
+
+    def test_a_new_child_shares_it(self):
+        self.start_lending()
+        self.child(0, self.fill(100, 1 << 20, 1))
+        self.tell("children.append(spawn())")
+        self.child(2, self.fill(200, 8, 2))
+        self.assert_all_see_the_model((0, 1, 2))
+
+    def test_a_descriptor_agrees_with_the_mapping(self):
+        self.start_lending("file = os.memfd_create('array')", f"os.ftruncate(file, {SIZE})",
+                           f"memory = mmap.mmap(file, {SIZE})")
+        self.child(0, self.fill(0, 8, 1))
+        self.assertEqual(self.child(1, "result = os.pread(file, 2, 0); os.pwrite(file, b'\\2', 4)"), r"b'\x01\x01'")
+        self.assertEqual(self.child(0, "result = memory[4]"), "2")
+
+    def test_what_a_member_has_written_outlives_it(self):
+        for last_words in ("libc._exit(0)", "ctypes.string_at(0)", "os.execv('/bin/true', ['true'])", "killed"):
+            with self.subTest(last_words):
+                self.start_lending()
+                if last_words == "killed":  # It has told its parent by then.
+                    self.child(0, self.fill(MIDDLE, 1 << 20, 5))
+                    os.kill(self.pids[0], signal.SIGKILL)
+                else:
+                    self.order(0, f"{self.fill(MIDDLE, 1 << 20, 5)}; {last_words}")
+                self.tell(f"os.waitpid({self.pids[0]}, 0)")
+                self.assert_all_see_the_model([1])
+
+    def test_others_learn_that_the_owner_of_a_robust_mutex_has_died(self):
+        self.start_lending()
+        self.tell("attributes = ctypes.create_string_buffer(8); libc.pthread_mutexattr_setpshared(attributes, 1); "
+                  "libc.pthread_mutexattr_setrobust(attributes, 1); libc.pthread_mutex_init(at(0), attributes)")
+        self.assertEqual(self.child(0, "result = libc.pthread_mutex_lock(at(0))"), "0")
+        os.kill(self.pids[0], signal.SIGKILL)
+        self.tell(f"os.waitpid({self.pids[0]}, 0)")
+        self.assertEqual(self.child(1, "result = libc.pthread_mutex_trylock(at(0))"), str(OWNER_DIED))
+
+    def test_mappings_are_changed(self):
+        self.start_lending()
+        self.child(0, f"{self.fill(0, 1 << 20, 1)}; libc.munmap(at(0), {SIZE})")
+        self.assertEqual(where(self.pids[0]), "node2")
+        self.child(1, f"{self.fill(MIDDLE, 10, 2)}; libc.mprotect(at({MIDDLE}), 4096, 1)")
+        self.assert_all_see_the_model([1])
+
+    def test_those_who_fight_for_a_page_stay_at_home(self):
+        self.start_lending()
+        self.tell(self.fill(0, 8, 0))
+        for child in (0, 1):
+            self.order(child, f"[memory.__setitem__({child}, 1) for _ in iter(lambda: memory[2], 1) if time.sleep(0)"
+                              f" is None]")
+        self.assert_lending_ends()
+        self.until(lambda: all(listed(pid)["where"] == "home" for pid in self.pids))
+        self.tell("memory[2] = 1")
+        self.assertEqual([self.result(0), self.result(1), self.value("memory[:2].hex()")], ["None", "None", "0101"])
+
+
+class Refusals(LendingCase):
+    def assert_is_not_lent(self):
+        self.child(0, "digest()")
+        self.assertIn("used shared memory", why(self.pids[0])["came_home_for"])
+        # A second family is gathered by a later scan than the first would have been.
+        first = [self.process.pid, *self.pids]
+        self.start_lending()
+        self.assertEqual([listed(pid)["moves"] for pid in first], [0, 1, 1])
+
+    def test_memory_that_has_a_name(self):
+        self.start_family(f"file = open('data', 'r+b'); file.truncate({SIZE}); memory = mmap.mmap(file.fileno(), 0)")
+        self.assert_is_not_lent()
+
+    def test_memory_that_another_program_has_open(self):
+        self.start_family("import subprocess; file = os.memfd_create('array')", f"os.ftruncate(file, {SIZE})",
+                          f"memory = mmap.mmap(file, {SIZE})",
+                          "other = subprocess.Popen('cat', stdin=subprocess.PIPE, pass_fds=[file])")
+        self.assert_is_not_lent()
+
+
+class Restart(LendingCase):
+    def test_a_new_homed_takes_everything_back(self):
+        self.start_lending()
+        self.assert_all_see_the_model()
+        self.tell(self.fill(0, 1, 0))
+        self.order(0, f"{self.fill(MIDDLE, 4096, 6)}; any(memory[0] == 1 for _ in iter(int, 1))")
+        laboratory = dict(PLAIN, OMIG_DIR=os.path.dirname(os.environ["OMIG_DIR"]))
+        self.assertEqual(run(OMCTL, "lab", "restart", 1, env=laboratory)[0], 0)
+        self.child(1, self.fill(0, 1, 1))
+        self.result(0)
+        self.assert_all_see_the_model()
+
+
+class LentStress(SharedCase):
+    MOVES = int(os.environ.get("OMIG_STRESS_MOVES", "12"))
+    WORKERS = 4
+
+    def test_counters_and_messages_under_random_moves(self):
+        self.start(self.compile("stress"), str(SEED), "lent")
+        memory = self.map_here()
+        self.addCleanup(memory.__setitem__, 0, 1)
+        pids = struct.unpack_from(f"{self.WORKERS}q", memory, 8)
+        hammers = 8 * (1 + 2 * self.WORKERS)
+        for pid, node in zip(pids, ("node2", "node3", "node3")):
+            self.assertEqual(run(OMCTL, "migrate", pid, node), (0, ""))
+        memory[hammers] = 1
+        self.until(lambda: "came_home_for" in why(pids[0]))
+        memory[hammers] = 0
+        self.until(lambda: all(borrows(pid) for pid in pids))
+        choices = random.Random(SEED)
+        rounds_lent = 0
+        for _ in range(self.MOVES):
+            worker = choices.randrange(self.WORKERS)
+            run(OMCTL, "migrate", pids[worker], choices.choice(["node2", "node3"]))
+            for number in choices.choice([[], [signal.SIGUSR1] * 3, [signal.SIGSTOP, signal.SIGCONT]]):
+                os.kill(pids[worker], number)
+            at = 8 * (1 + self.WORKERS + worker)
+            before = struct.unpack_from("q", memory, at)[0]
+            self.until(lambda: memory[0] or struct.unpack_from("q", memory, at)[0] > before + 10)
+            rounds_lent += borrows(pids[worker])
+        run(OMCTL, "migrate", pids[0], "home")
+        memory[0] = 1
+        self.assertEqual((self.process.communicate()[0], self.process.returncode), ("", 0), f"seed {SEED}")
+        self.assertGreater(rounds_lent, self.MOVES // 3, f"seed {SEED}")
+
+
+if __name__ == "__main__":
+    unittest.main()
