@@ -22,10 +22,9 @@ void Group::begin() {
   if (state_ == State::gathering) state_ = State::lending;
 }
 
-void Group::end(pid_t by) {
+void Group::end() {
   if (is_ending()) return;
   state_ = State::ending;
-  ended_by_ = by;
   spawn(d_, "taking lent memory back", wind_up(shared_from_this()));
 }
 
@@ -43,13 +42,16 @@ Extent Group::extent_of(const View& view, Positions positions) const {
 
 Grant Group::answer(pid_t pid, const Wish& wish) {
   if (state_ >= State::over) return {Grant::Kind::over};
-  if (wish.mode == Mode::end) end(pid);
+  if (wish.mode == Mode::end) {
+    ended_by_.insert(pid);
+    end();
+  }
   if (state_ != State::lending) return {};
   const bool is_known = wish.mode == Mode::read || wish.mode == Mode::write || wish.mode == Mode::at_home;
   for (const View& view : members_.at(pid))
     if (is_known && lies_in(wish.needed, wish.wanted) && lies_in(wish.wanted, {view.start, view.end}))
       return lend(pid, view, wish);
-  end(pid);  // Its host and this daemon disagree, and at home all is right without them.
+  end();  // Its host and this daemon disagree, and at home all is right without them.
   return {};
 }
 

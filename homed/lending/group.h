@@ -25,15 +25,15 @@ class Group : public std::enable_shared_from_this<Group> {
   State state() const { return state_; }
   bool is_ending() const { return state_ >= State::ending; }
   const std::map<pid_t, std::vector<View>>& members() const { return members_; }
-  // Returns the member whose way home has ended the lending, or 0.
-  pid_t ended_by() const { return ended_by_; }
+  // Returns the members that have asked for the end, so as to come home.
+  const std::set<pid_t>& ended_by() const { return ended_by_; }
 
   void enlist(pid_t pid, std::vector<View> views);
   // Its process has ended or runs another program.
   void remove(pid_t pid) { members_.erase(pid); }
   // Nobody but the members uses the memory.
   void begin();
-  void end(pid_t by = 0);
+  void end();
 
   Grant answer(pid_t pid, const Wish& wish);
 
@@ -50,7 +50,7 @@ class Group : public std::enable_shared_from_this<Group> {
 
   Daemon& d_;
   State state_ = State::gathering;
-  pid_t ended_by_ = 0;
+  std::set<pid_t> ended_by_;
   std::map<pid_t, std::vector<View>> members_;
   std::map<std::pair<u64, u64>, u64> first_positions_;  // The key is a file's device and inode.
   Directory directory_;

@@ -8,6 +8,7 @@ namespace {
 
 using State = Group::State;
 
+constexpr milliseconds kLookEvery{5};
 constexpr i64 kEnderRememberedMs = 10'000;
 constexpr i64 kBarRememberedMs = 3'600'000;
 
@@ -16,10 +17,6 @@ std::vector<Extent> extents_of(const std::vector<View>& views) {
   extents.reserve(views.size());
   for (const View& view : views) extents.push_back({view.start, view.end});
   return extents;
-}
-
-std::string failure_of(pid_t pid, const MoveResult& result) {
-  return result.ok || result.code == ErrorCode::no_process ? "" : fmt::format("process {}: {}", pid, result.reason);
 }
 
 }  // namespace
@@ -95,6 +92,7 @@ void Lender::consider(pid_t pid, const std::string& node) {
   constexpr i64 kBarAfterContentionMs = 30'000;
   const std::optional<Users> users = users_of(pid);
   if (!users || !users->views.contains(pid)) return;
+  // If it did so even with borrowed pages, its users fight for them.
   if (enders_.erase(pid) != 0) return bar(users->views.at(pid), kBarAfterContentionMs);
   const auto is_barred = [&](const View& view) {
     const auto found = bars_.find({view.device, view.inode});
@@ -119,7 +117,17 @@ void Lender::consider(pid_t pid, const std::string& node) {
 
 awaitable<void> Lender::gather(GroupPtr group, pid_t first, Users users, std::map<pid_t, std::string> nodes) {
   constexpr i64 kBarAfterFailureMs = 2'000;
-  std::string problem = co_await send_out(group, users, nodes);
+  constexpr long kMostAtOnce = 8;
+  const auto progress = std::make_shared<Progress>();  // Each user that is on its way holds it.
+  asio::steady_timer timer(d_.io);
+  for (const auto& user : users.views) {
+    while (progress.use_count() > kMostAtOnce) co_await net::pause(timer, kLookEvery);
+    if (!progress->problem.empty()) break;
+    const std::string node = nodes[user.first].empty() ? d_.config.name : nodes[user.first];
+    spawn(d_, "making a borrower", send_out(group, user.first, user.second, node, progress));
+  }
+  while (progress.use_count() > 1) co_await net::pause(timer, kLookEvery);
+  std::string problem = progress->problem;
   // A process that forks and ends during one search hides its child from it.
   for (int search = 0; search < 2 && problem.empty(); ++search)
     if (!are_all_members(*group, first)) problem = "its users have changed meanwhile";
@@ -129,6 +137,7 @@ awaitable<void> Lender::gather(GroupPtr group, pid_t first, Users users, std::ma
     if (found == d_.processes.all().end()) continue;
     found->second.is_being_gathered = false;
     found->second.left_for_sharing.clear();
+    found->second.moves_when_gathered = found->second.moves;
     if (problem.empty()) found->second.stays_until_ms = found->second.returns_for_sharing = 0;
   }
   if (problem.empty()) {
@@ -142,29 +151,24 @@ awaitable<void> Lender::gather(GroupPtr group, pid_t first, Users users, std::ma
   }
 }
 
-// Only an arrival makes a guest one that asks before it uses the memory. So all come home, and leave again for where
-// they were. Returns what has gone wrong, or an empty string.
-awaitable<std::string> Lender::send_out(GroupPtr group, Users users, std::map<pid_t, std::string> nodes) {
-  for (const auto& user : users.views) {
-    const VisitorKey key{d_.config.name, user.first};
-    const MoveResult result = co_await moves_.send_home(key);
-    if (std::string problem = failure_of(user.first, result); !problem.empty()) co_return problem;
-  }
+// Only an arrival makes a guest one that asks before it uses the memory. So it comes home, and leaves again for `node`.
+awaitable<void> Lender::send_out(GroupPtr group, pid_t pid, std::vector<View> views, std::string node,
+                                 std::shared_ptr<Progress> progress) {
+  const VisitorKey key{d_.config.name, pid};
+  // It may be on its way home by itself, for the same reason as the first.
+  MoveResult result = co_await moves_.migrate(pid, "home", ourselves());
   // The orders of an earlier group must not reach a member of this one.
   asio::steady_timer timer(d_.io);
-  for (const auto& user : users.views)
-    while (group_of(user.first)) co_await net::pause(timer, milliseconds(5));
-  for (const auto& user : users.views) {
-    const pid_t pid = user.first;
-    if (group->is_ending()) co_return "one of its users has come home";
-    group->enlist(pid, user.second);
-    const std::vector<Extent> borrowed = extents_of(user.second);
-    const std::string node = nodes[pid].empty() ? d_.config.name : nodes[pid];
-    MoveResult result = co_await moves_.depart_to_borrow(pid, node, borrowed);
-    if (!result.ok && node != d_.config.name) result = co_await moves_.depart_to_borrow(pid, d_.config.name, borrowed);
-    if (std::string problem = failure_of(pid, result); !problem.empty()) co_return problem;
+  while (result.ok && group_of(pid)) co_await net::pause(timer, kLookEvery);
+  if (result.ok && !group->is_ending()) {
+    const std::vector<Extent> borrowed = extents_of(views);
+    group->enlist(pid, std::move(views));
+    enders_.erase(pid);
+    result = co_await moves_.depart_to_borrow(pid, node, borrowed);
+    if (!result.ok && node != key.home) result = co_await moves_.depart_to_borrow(pid, key.home, borrowed);
   }
-  co_return "";
+  if (!result.ok && result.code != ErrorCode::no_process)
+    progress->problem = fmt::format("process {}: {}", pid, result.reason);
 }
 
 bool Lender::are_all_members(const Group& group, pid_t first) {
@@ -184,6 +188,7 @@ void Lender::review(Entry& entry) {
   constexpr i64 kUselessAfterMs = 5'000;
   Group& group = *entry.group;
   if (group.state() != State::lending) return;
+  const i64 began_ms = now_ms();
   for (const auto& [pid, views] : std::map(group.members())) {
     const auto found = d_.processes.all().find(pid);
     if (found == d_.processes.all().end() || found->second.where == Where::home)
@@ -191,7 +196,8 @@ void Lender::review(Entry& entry) {
     else if (found->second.node != d_.config.name)
       entry.spread_ms = now_ms();
   }
-  if (group.members().empty() || now_ms() - entry.spread_ms > kUselessAfterMs) group.end();
+  if ((group.members().size() <= 1 && entry.spread_ms < began_ms) || now_ms() - entry.spread_ms > kUselessAfterMs)
+    group.end();
 }
 
 awaitable<void> Lender::bring_home(pid_t pid) {
@@ -202,7 +208,7 @@ awaitable<void> Lender::bring_home(pid_t pid) {
 void Lender::review() {
   for (Entry& entry : groups_) {
     review(entry);
-    if (entry.group->ended_by() != 0) enders_[entry.group->ended_by()] = now_ms();
+    for (const pid_t pid : entry.group->ended_by()) enders_[pid] = now_ms();
   }
   std::erase_if(groups_, [](const Entry& each) { return each.group->state() == State::gone && each.expected.empty(); });
   std::erase_if(enders_, [](const auto& each) { return now_ms() - each.second > kEnderRememberedMs; });
@@ -215,6 +221,7 @@ void Lender::review() {
     const GroupPtr group = group_of(pid);
     if (!group && !d_.moving.contains({d_.config.name, pid})) spawn(d_, "ending a visit at home", bring_home(pid));
   }
+  std::ranges::partition(returned, [&](pid_t pid) { return enders_.contains(pid); });
   for (const pid_t pid : returned)
     if (const auto found = d_.processes.all().find(pid); found != d_.processes.all().end())
       if (!found->second.is_being_gathered) consider(pid, std::exchange(found->second.left_for_sharing, {}));

@@ -27,6 +27,9 @@ class Lender {
     std::vector<pid_t> expected;  // They are being gathered.
     i64 spread_ms = 0;            // A member last ran on another node then.
   };
+  struct Progress {
+    std::string problem;
+  };
   struct Bar {
     i64 until_ms = 0;
     u32 count = 0;
@@ -40,7 +43,8 @@ class Lender {
   void consider(pid_t pid, const std::string& node);
   void bar(const std::vector<View>& views, i64 first_ms);
   awaitable<void> gather(GroupPtr group, pid_t first, Users users, std::map<pid_t, std::string> nodes);
-  awaitable<std::string> send_out(GroupPtr group, Users users, std::map<pid_t, std::string> nodes);
+  awaitable<void> send_out(GroupPtr group, pid_t pid, std::vector<View> views, std::string node,
+                           std::shared_ptr<Progress> progress);
   bool are_all_members(const Group& group, pid_t first);
   void review(Entry& entry);
   awaitable<void> bring_home(pid_t pid);

@@ -70,6 +70,7 @@ struct Process {
   u32 returns_for_sharing = 0;
   std::string left_for_sharing;                 // It has just come from this node for that (homed/lending/lender.h).
   bool is_being_gathered = false;               // The lender is moving it, and the scheduler must not.
+  u32 moves_when_gathered = 0;
   u32 images = 0;                               // of it that home was given since it left
   std::string came_home_for;                    // why it last came home by itself
   std::string refusal;                          // why it could not move when last tried

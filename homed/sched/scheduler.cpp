@@ -80,6 +80,10 @@ cluster::Candidate candidate_of(Daemon& d, const VisitorKey& key, const Visitor&
   const auto own = d.processes.all().find(key.pid);
   c.home_id = d.config.id;
   c.away = false;
+  if (own != d.processes.all().end() && own->second.moves == own->second.moves_when_gathered) {
+    c.moves = 0;  // Nobody has chosen this node for it.
+    c.age_ms = static_cast<i64>(own->second.age_ms);
+  }
   c.movable = own != d.processes.all().end() && own->second.node == d.config.name && !own->second.is_being_gathered &&
               now >= own->second.barred_until_ms && !d.moving.contains(key) && !d.settings.lstay;
   return c;

@@ -25,8 +25,9 @@ void run_class(const Lab& lab, const std::string& file, const char* name) {
 
 TEST_P(SharedMemory, WorksAsNatively) { run_class(shared_lab(), "test_shared.py", GetParam()); }
 TEST_P(LentMemory, WorksAsNatively) { run_class(shared_lab(), "test_lending.py", GetParam()); }
+TEST(LentMemoryWithoutHomed, IsTakenBack) { run_class(Lab(3), "test_lending.py", "Restart"); }
 
-INSTANTIATE_TEST_SUITE_P(All, LentMemory, testing::Values("Pages", "Ends", "Refusals", "Restart", "LentStress"),
+INSTANTIATE_TEST_SUITE_P(All, LentMemory, testing::Values("Pages", "Ends", "Refusals", "LentStress"),
                          [](const auto& each) { return std::string(each.param); });
 INSTANTIATE_TEST_SUITE_P(All, SharedMemory,
                          testing::Values("Instructions", "Mappings", "Copies", "Locks", "Libraries", "Stress",

@@ -36,8 +36,8 @@ int main(int count, char** words) {
 }
 """
 
-# Each of four workers reads all of one array for each element that it writes to its part of another. The first array
-# is the file that is named, or else anonymous memory.
+# Each of four workers fills its part of one array slice by slice, and reads all of another for each slice. The latter
+# is the file that is named, or else anonymous memory. Both have the same size.
 ARRAY_BYTES = 256 << 20
 ARRAYS = f"enum {{ kWords = {ARRAY_BYTES} / 8 }};" + r"""
 #include <fcntl.h>
@@ -49,23 +49,39 @@ ARRAYS = f"enum {{ kWords = {ARRAY_BYTES} / 8 }};" + r"""
 typedef unsigned long Word;
 static Word* share(Word words) { return mmap(0, 8 * words, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0); }
 int main(int count, char** words) {
-  const long part = atol(words[count - 1]);
+  const long part = atol(words[count - 1]), slice = kWords / (4 * part);
   Word* in = count > 2 ? mmap(0, 8L * kWords, PROT_READ, MAP_SHARED, open(words[1], O_RDONLY), 0) : share(kWords);
-  Word *out = share(4 * part), sum = 0;
+  Word *out = share(kWords), sum = 0;
   for (Word i = 0; count == 2 && i < kWords; ++i) in[i] = i * i;
   for (long worker = 0; worker < 4; ++worker) {
     if (fork() != 0) continue;
     for (long at = worker * part; at < (worker + 1) * part; ++at) {
       Word hash = at;
       for (Word i = 0; i < kWords; ++i) hash = ((hash ^ in[i]) * 0x9e3779b97f4a7c15) ^ (hash >> 29);
-      out[at] = hash;
+      for (long i = at * slice; i < (at + 1) * slice; ++i) out[i] = hash + in[i];
     }
     return 0;
   }
   while (wait(0) > 0) continue;
-  for (long at = 0; at < 4 * part; ++at) sum = 31 * sum + out[at];
+  for (long at = 0; at < kWords; ++at) sum = 31 * sum + out[at];
   printf("%lu\n", sum);
 }
+"""
+
+# The same with NumPy, in a pool. A task reads all of one array and writes its slice of another.
+NUMPY = f"WORDS = {ARRAY_BYTES} // 8" + """
+import multiprocessing, sys, zlib, numpy
+source, result = (numpy.frombuffer(multiprocessing.RawArray("d", WORDS)) for _ in range(2))
+source[:] = numpy.arange(WORDS)
+tasks = int(sys.argv[1])
+def task(number):
+    total = sum(numpy.log(block + number + 1).sum() for block in numpy.split(source, 4096))
+    part = slice(number * (WORDS // tasks), (number + 1) * (WORDS // tasks))
+    result[part] = source[part] / total
+multiprocessing.set_start_method("fork")
+with multiprocessing.Pool(4) as pool:
+    pool.map(task, range(tasks), chunksize=1)
+print(zlib.adler32(result))
 """
 
 # A task is a fixed amount of work here, because a rank that waits uses CPU time too.

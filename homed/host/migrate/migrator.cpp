@@ -8,6 +8,7 @@
 #include "homed/host/process/home_room.h"
 #include "homed/host/process/process_table.h"
 #include "homed/host/shared/copy_checks.h"
+#include "homed/host/shared/robust_words.h"
 #include "homed/host/signal/signal_relay.h"
 
 namespace omig::host {
@@ -73,7 +74,10 @@ bool Migrator::give_back(Guest& guest, const lending::Recall& recall) {
   const std::unique_lock lock(guest.moving, std::try_to_lock);
   if (!lock || guest.is_ending() || guest.is_leaving()) return false;
   GuestSource source(guest, engine_, freezes_, 0);
-  source.while_frozen([&] { is_done = guest.borrowed.give_back(recall); });
+  source.while_frozen([&] {
+    if (holds_borrowed_robust_mutex(guest)) this->recall(guest.shared_from_this(), kBorrowedRobustMutex);
+    is_done = guest.borrowed.give_back(recall);
+  });
   return is_done;
 }
 

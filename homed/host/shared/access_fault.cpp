@@ -86,7 +86,10 @@ class RemoteAccess {
     if (!is_decoded_) return kCannotServe;
     *counts = true;
     guest_.cache.flush();
-    if (instruction_.kind != Instruction::Kind::load) write_back_pages(guest_, home_);
+    if (instruction_.kind != Instruction::Kind::load && guest_.borrowed.is_dirty()) {
+      if (holds_borrowed_robust_mutex(guest_)) return kBorrowedRobustMutex;
+      write_back_pages(guest_, home_);
+    }
     if (!is_string() && !await_pages_at_home(guest_, instruction_.address, instruction_.bytes)) return nullptr;
     return follow_robust_words(*thread_) ? access() : kTooManyRobustWords;
   }

@@ -38,11 +38,12 @@ bool is_store(const BorrowedPages& pages, const std::optional<Instruction>& inst
   return instruction->kind != Instruction::Kind::load;
 }
 
-// Nobody can learn of these calls.
+// Nobody can learn of these calls. Among them are those that the tracer injects, and waits for.
 bool is_unobservable(const Request& request) {
   constexpr std::array kQuestions{Cached::stat,     Cached::access,   Cached::read_link,  Cached::get_cwd,
                                   Cached::identity, Cached::constant, Cached::local_first};
   const u32 nr = request.row.nr;
+  if (request.thread.trace.frozen || nr == SYS_rt_sigaction) return true;
   if (nr == SYS_munmap) return !request.guest().remote.touches(request.args[0], request.args[1]);
   return request.row.route == syscalls::Route::local || nr == SYS_clock_gettime || nr == SYS_getrusage ||
          nr == SYS_times || std::ranges::count(kQuestions, request.row.cached) != 0;
@@ -109,26 +110,22 @@ bool await_pages_at_home(Guest& guest, u64 address, u64 bytes) {
   return retry_unless_frozen(guest, [&] { return guest.borrowed.keep_at_home(address, bytes); });
 }
 
-// Home's kernel knows nothing of a robust mutex that was locked in a borrowed page, and would not free it.
 void write_back_pages(Guest& guest, Deputy& home) {
   if (!guest.borrowed.is_dirty()) return;
   guest.cache.flush();
   if (!guest.borrowed.write_back(home)) {
     if (!guest.is_ending()) fmt::print(stderr, "omig-host: the pages of {} did not get home\n", guest.home_pid.value);
-    return guest.on_deputy_lost();
+    guest.on_deputy_lost();
   }
-  if (holds_borrowed_robust_mutex(guest)) guest.context.recaller.recall(guest.shared_from_this(), kBorrowedRobustMutex);
 }
 
 std::optional<Verdict> guard_borrowed_pages(Request& request) {
   Guest& guest = request.guest();
   if (guest.borrowed.is_dirty() && !is_unobservable(request)) {
     if (!request.may_block) return Verdict::needs_worker();
+    if (holds_borrowed_robust_mutex(guest)) return Verdict::go_home(kBorrowedRobustMutex);
     write_back_pages(guest, request.home);
   }
-  const u32 nr = request.row.nr;
-  const bool ends = nr == SYS_exit || nr == SYS_exit_group || request.row.handler == syscalls::Handler::exec;
-  if (ends && holds_borrowed_robust_mutex(guest)) return Verdict::go_home(kBorrowedRobustMutex);
   for (const auto& [start, end] : used_by_deputy(request)) {
     if (!guest.borrowed.guards(start, end - start)) continue;
     if (!request.may_block) return Verdict::needs_worker();

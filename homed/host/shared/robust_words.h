@@ -11,6 +11,7 @@ namespace omig::host {
 inline constexpr const char* kTooManyRobustWords = "it holds more than two robust mutexes in shared memory";
 inline constexpr const char* kBorrowedRobustMutex = "it holds a robust mutex in memory that is lent to guests";
 
+// Home's kernel knows nothing of a robust mutex that was locked in a borrowed page, and would not free it.
 bool holds_borrowed_robust_mutex(const Guest& guest);
 
 // Registers what the threads of a guest hold when it arrives. Returns false if there is no room.

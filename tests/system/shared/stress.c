@@ -6,6 +6,7 @@
 #define _GNU_SOURCE  // NOLINT(bugprone-reserved-identifier)
 #include <fcntl.h>
 #include <pthread.h>
+#include <sched.h>
 #include <semaphore.h>
 #include <signal.h>
 #include <stdatomic.h>
@@ -15,7 +16,14 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-enum { kWorkers = 4, kThreads = 2 * kWorkers, kGuards = 3, kPage = 4096, kAnonymousBytes = 1 << 20 };
+enum {
+  kWorkers = 4,
+  kThreads = 2 * kWorkers,
+  kGuards = 3,
+  kLongestPauseUs = 8000,
+  kPage = 4096,
+  kAnonymousBytes = 1 << 20
+};
 
 static struct { atomic_long stop, pids[kWorkers], rounds[kWorkers], hammers; } * control;
 // What must keep its order lies on different pages.
@@ -87,8 +95,9 @@ static void* work(void* argument) {
     if (step == 2 + kGuards) pass_message(self, rand_r(&random) % kThreads);
     if (step == 3 + kGuards) enter_alone(self);
     ++control->rounds[self / 2];
-    // This is its work, which keeps it from being sent home.
-    usleep((unsigned)rand_r(&random) % (is_lent ? 80000 : 8000));
+    // Its work keeps it from being sent home, and so does looking like a program that polls.
+    usleep((unsigned)rand_r(&random) % kLongestPauseUs);
+    if (is_lent) sched_yield();
   }
   for (int i = 0; i < 2 + kGuards; ++i) shared->expected[i] += done[i];
   return NULL;

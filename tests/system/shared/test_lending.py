@@ -4,9 +4,11 @@ import hashlib
 import json
 import os
 import random
+import select
 import signal
 import struct
 import unittest
+from pathlib import Path
 
 from tests.system.ordinary.test_ordinary import OMCTL, PLAIN, run
 from tests.system.shared.test_shared import OWNER_DIED, PRELUDE, SEED, SharedCase, where
@@ -214,7 +216,7 @@ class Refusals(LendingCase):
         # A second family is gathered by a later scan than the first would have been.
         first = [self.process.pid, *self.pids]
         self.start_lending()
-        self.assertEqual([listed(pid)["moves"] for pid in first], [0, 1, 1])
+        self.assertEqual([listed(pid)["moves"] for pid in first], [0, 2, 1])
 
     def test_memory_that_has_a_name(self):
         self.start_family(f"file = open('data', 'r+b'); file.truncate({SIZE}); memory = mmap.mmap(file.fileno(), 0)")
@@ -233,6 +235,10 @@ class Restart(LendingCase):
         self.assert_all_see_the_model()
         self.tell(self.fill(0, 1, 0))
         self.order(0, f"{self.fill(MIDDLE, 4096, 6)}; any(memory[0] == 1 for _ in iter(int, 1))")
+        homed = os.pidfd_open(int(Path(os.environ["OMIG_DIR"], "homed.pid").read_text().split()[0]))
+        self.addCleanup(os.close, homed)
+        signal.pidfd_send_signal(homed, signal.SIGKILL)
+        select.select([homed], [], [])
         laboratory = dict(PLAIN, OMIG_DIR=os.path.dirname(os.environ["OMIG_DIR"]))
         self.assertEqual(run(OMCTL, "lab", "restart", 1, env=laboratory)[0], 0)
         self.child(1, self.fill(0, 1, 1))
