@@ -248,12 +248,14 @@ void Visitors::sample(Visitor& v, i64 now_ms) {
     v.meter = cluster::DemandMeter(0);
     return;
   }
-  double runnable = stat->state == 'R' ? 1 : 0;
+  // A borrower that stands at a fault wants the CPU as soon as its pages have come.
+  const auto wants_cpu = [&](char state) { return state == 'R' || (v.borrows && state == 't'); };
+  double runnable = wants_cpu(stat->state) ? 1 : 0;
   if (stat->threads > 1) {
     runnable = 0;
     for (const pid_t tid : list_tids(v.local_pid)) {
       const auto thread = read_thread_stat(v.local_pid, tid);
-      if (thread && thread->state == 'R') runnable += 1;
+      if (thread && wants_cpu(thread->state)) runnable += 1;
     }
   }
   v.asleep_at_cpu_ns = runnable == 0 ? cpu_ns : 0;

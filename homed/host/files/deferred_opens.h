@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Descriptors that the host has given to a guest with one thread, and that do not exist at home yet. Most are closed
 // again before home hears of them. The others are opened there before the deputy does anything else, and after 10 ms at
-// the latest. Any thread may use this class.
+// the latest. So are the calls on descriptors whose results the guest need not wait for. Any thread may use this class.
 #pragma once
 
 #include <atomic>
@@ -38,7 +38,11 @@ class DeferredOpens {
   std::optional<bool> closes_on_exec(HomeFd fd) const;
   bool set_closes_on_exec(HomeFd fd, bool closes);
 
-  // Returns true if home has all descriptors.
+  // These return false if too much is waiting. The call must not name a deferred descriptor, but the mmap may.
+  bool post(std::shared_ptr<Deputy> home, const PlainCall& call);
+  bool post_mmap(std::shared_ptr<Deputy> home, const PlainCall& call);
+
+  // Returns true if home has all descriptors and calls.
   bool is_settled() const { return unsettled_ == 0; }
   // Waits until that is so.
   LinkLock settle();
@@ -50,12 +54,15 @@ class DeferredOpens {
   struct Pending {
     File file;
     Clock::time_point opened_at;
+    std::vector<PlainCall> mmaps;
   };
   struct Descriptor {
-    std::shared_ptr<const Pending> pending;  // Duplicates share it.
+    std::shared_ptr<Pending> pending;  // Duplicates share it.
     bool closes_on_exec = false;
   };
 
+  bool wake_worker();
+  void send_posted();
   void send_opened_before(Clock::time_point moment);
   void send_when_due();
 
@@ -65,6 +72,9 @@ class DeferredOpens {
 
   mutable std::mutex mutex_;  // Protects the following fields.
   std::map<i32, Descriptor> descriptors_;
+  std::shared_ptr<Deputy> poster_;
+  std::vector<PlainCall> posted_;
+  std::vector<std::shared_ptr<Pending>> closed_;  // Home must still map them.
   bool has_worker_ = false;
   bool was_used_ = false;  // There was an open since the worker last looked.
 };

@@ -17,7 +17,19 @@ bool DescriptorTable::has_room() const {
 
 void DescriptorTable::add(HomeFd fd, std::shared_ptr<OpenFile> file, u64 generation_at_open) {
   const std::lock_guard lock(mutex_);
+  closes_on_exec_.erase(fd.value);
   if (generation_ == generation_at_open && files_.size() < kMostKept) files_[fd.value] = std::move(file);
+}
+
+std::optional<bool> DescriptorTable::closes_on_exec(HomeFd fd) const {
+  const std::lock_guard lock(mutex_);
+  const auto found = closes_on_exec_.find(fd.value);
+  return found != closes_on_exec_.end() && files_.contains(fd.value) ? found->second : std::nullopt;
+}
+
+void DescriptorTable::note_closes_on_exec(HomeFd fd, std::optional<bool> closes) {
+  const std::lock_guard lock(mutex_);
+  if (files_.contains(fd.value)) closes_on_exec_[fd.value] = closes;
 }
 
 std::shared_ptr<OpenFile> DescriptorTable::find(HomeFd fd) const {

@@ -16,6 +16,9 @@ class DescriptorTable {
   bool has_room() const;
   void add(HomeFd fd, std::shared_ptr<OpenFile> file, u64 generation_at_open);
   std::shared_ptr<OpenFile> find(HomeFd fd) const;
+  // A flag is known until its descriptor leaves the table.
+  std::optional<bool> closes_on_exec(HomeFd fd) const;
+  void note_closes_on_exec(HomeFd fd, std::optional<bool> closes);
   bool has_inode(const struct stat& status) const;
   // It is about to be closed, so its offset does not matter. Returns false if it is none of these.
   bool forget(HomeFd fd);
@@ -26,8 +29,9 @@ class DescriptorTable {
 
  private:
   std::atomic<u64> generation_ = 0;
-  mutable std::mutex mutex_;  // Protects files_.
+  mutable std::mutex mutex_;  // Protects the following fields.
   std::map<i32, std::shared_ptr<OpenFile>> files_;
+  std::map<i32, std::optional<bool>> closes_on_exec_;
 };
 
 }  // namespace omig::host

@@ -6,6 +6,7 @@
 #include <sys/stat.h>
 #include <sys/statfs.h>
 
+#include <array>
 #include <chrono>
 #include <concepts>
 #include <initializer_list>
@@ -68,6 +69,11 @@ struct Argument {
       : is_pointer(true), input(from), output(to), counted_by_result(counted) {}
 };
 
+struct PlainCall {
+  u32 nr = 0;
+  std::array<u64, 6> arguments{};
+};
+
 // Results are those of the system call: a negative errno on failure, and -EPIPE if the deputy is gone.
 class Deputy {
  public:
@@ -75,7 +81,17 @@ class Deputy {
 
   // Executes a system call at home. A signal of the guest's does not interrupt it.
   virtual long execute(u32 nr, std::span<const Argument> arguments) = 0;
-  // The same without waiting. Later calls of this thread are executed after it.
+  // The same for several calls, which travel together. Returns their results.
+  virtual std::vector<long> execute_all(u32 nr, std::span<const std::vector<Argument>> calls) {
+    std::vector<long> results;
+    for (const std::vector<Argument>& arguments : calls) results.push_back(execute(nr, arguments));
+    return results;
+  }
+  // Posts calls without buffers, which travel together.
+  virtual void post_all(std::span<const PlainCall> calls) {
+    for (const auto& [nr, a] : calls) post(nr, {a[0], a[1], a[2], a[3], a[4], a[5]});
+  }
+  // Executes a call without waiting. Later calls of this thread are executed after it.
   virtual void post(u32 nr, std::initializer_list<Argument> arguments) { execute(nr, arguments); }
   // The same, but a later reply tells if it has failed (wire::kCallChecked).
   virtual void post_checked(u32 nr, std::initializer_list<Argument> arguments) { post(nr, arguments); }

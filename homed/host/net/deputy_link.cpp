@@ -85,6 +85,41 @@ long DeputyLink::execute(u32 nr, std::span<const Argument> arguments) {
   return -EPIPE;
 }
 
+// A call that was not run is repeated behind the others.
+std::vector<long> DeputyLink::execute_all(u32 nr, std::span<const std::vector<Argument>> calls) {
+  std::vector<syscalls::Bytes> frames;
+  for (const std::vector<Argument>& arguments : calls) frames.push_back(encode_call(nr, arguments));
+  std::vector<long> results(calls.size(), -EPIPE);
+  std::vector<size_t> not_run;
+  std::vector<u8> output;
+  const std::vector<u64> seqs = send_calls(frames);
+  for (size_t i = 0; i < calls.size(); ++i) {
+    wire::Reply reply;
+    const bool has_come = receive_reply(link_, seqs[i], &reply, &output);
+    if (has_come) owner_.on_reply(reply);
+    if (has_come && (reply.flags & (wire::kReplyNotRun | wire::kReplyAborted)) != 0) {
+      not_run.push_back(i);
+    } else if (has_come && decode_outputs(reply.ret, calls[i], output)) {
+      results[i] = reply.ret;
+    } else {
+      owner_.on_deputy_lost();
+      return results;
+    }
+  }
+  for (const size_t i : not_run) results[i] = execute(nr, calls[i]);
+  return results;
+}
+
+void DeputyLink::post_all(std::span<const PlainCall> calls) {
+  std::vector<syscalls::Bytes> frames;
+  for (const auto& [nr, a] : calls) {
+    const std::array<Argument, 6> arguments{a[0], a[1], a[2], a[3], a[4], a[5]};
+    frames.push_back(encode_call(nr, arguments, 0, wire::kCallUnanswered));
+  }
+  has_posted_ = has_posted_ || !frames.empty();
+  send_calls(frames);
+}
+
 void DeputyLink::post_with(u32 flags, u32 nr, std::span<const Argument> arguments) {
   has_posted_ = true;
   const syscalls::Bytes frame = encode_call(nr, arguments, next_seq(), flags);

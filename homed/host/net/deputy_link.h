@@ -30,6 +30,8 @@ class DeputyLink final : public Deputy {
   DeputyLink(SealedLink link, u64 first_seq, Owner& owner) : link_(std::move(link)), seq_(first_seq), owner_(owner) {}
 
   long execute(u32 nr, std::span<const Argument> arguments) override;
+  std::vector<long> execute_all(u32 nr, std::span<const std::vector<Argument>> calls) override;
+  void post_all(std::span<const PlainCall> calls) override;
   void post(u32 nr, std::initializer_list<Argument> arguments) override;
   void post_checked(u32 nr, std::initializer_list<Argument> arguments) override;
   void await_posted() override;

@@ -4,6 +4,8 @@
 #include <sys/mman.h>
 #include <sys/syscall.h>
 
+#include "homed/host/syscall/handlers.h"
+
 namespace omig::host::cached {
 namespace {
 
@@ -25,6 +27,7 @@ Verdict answer_here(Request& request) {
     case Cached::control: return control(request);
     case Cached::advise: return advise(request);
     case Cached::close: return close(request);
+    case Cached::map: return handlers::map_file_at_hand(request);
     case Cached::write: return write(request);
     case Cached::identity:
     case Cached::constant:
@@ -179,6 +182,11 @@ i64 after_call(Request& request, i64 result) {
     case Cached::sync:
     case Cached::close:
       if (const int error = take_late_error(request); error != 0 && result == 0) result = -error;
+      break;
+    // What kind of thing a descriptor is, and its own flag, nobody else can change.
+    case Cached::seek: request.is_quiet |= result == -ESPIPE; break;
+    case Cached::control:
+      request.is_quiet |= request.row.nr == SYS_ioctl ? result == -ENOTTY : request.args[1] == F_GETFD;
       break;
     case Cached::changes_cwd: ++cache.member.directory_changes; break;
     case Cached::limit:

@@ -40,7 +40,9 @@ Verdict advise(Request& request);
 Verdict close(Request& request);
 Verdict write(Request& request);
 // Posts a call that cannot fail and that deferred opens need not come before. Returns false if it takes a worker.
-bool post_to_home(Request& request, u32 nr, std::initializer_list<Argument> arguments);
+bool post_to_home(Request& request, const PlainCall& call);
+// Returns true if this node has all present bytes of the file, which the caller has locked.
+bool is_at_hand(Request& request, OpenFile& file);
 // Returns the bytes of a write or writev, or none if they cannot be read or are too many.
 syscalls::Bytes bytes_to_write(const Request& request);
 // Puts a large file into the store if this node has the same bytes. The file is locked, and this may block.

@@ -90,7 +90,7 @@ Verdict umask(Request& request) {
   const i32 old = cache.umask;
   const i32 wanted = request.int_arg(0) & ACCESSPERMS;
   if (old < 0 || request.guest().thread_count() != 1) return Verdict::forward();
-  if (wanted != old && !post_to_home(request, SYS_umask, {wanted})) return Verdict::needs_worker();
+  if (wanted != old && !post_to_home(request, {SYS_umask, {static_cast<u64>(wanted)}})) return Verdict::needs_worker();
   cache.umask = wanted;
   return Verdict::answer(old);
 }

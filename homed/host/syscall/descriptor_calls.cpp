@@ -63,7 +63,7 @@ Verdict seek_data_or_hole(Request& request, OpenFile& file, u32 whence) {
   if (!is_dense.find(status)) {
     if (!await_flush(request) || !request.may_block) return Verdict::needs_worker();
     is_dense.remember(status, request.home.call(SYS_lseek, {file.fd, 0, SEEK_HOLE}) == status.st_size);
-    post_to_home(request, SYS_lseek, {file.fd, 0, SEEK_SET});  // Home's offset is 0 while the host keeps it.
+    request.home.post(SYS_lseek, {file.fd, 0, SEEK_SET});  // Home's offset is 0 while the host keeps it.
     request.is_quiet = false;
   }
   if (is_dense.find(status) != true) return Verdict::forward();
@@ -75,7 +75,8 @@ Verdict set_descriptor_flags(Request& request) {
   const HomeFd fd = request.fd_arg(0);
   const bool closes_on_exec = (request.args[2] & FD_CLOEXEC) != 0;
   const bool is_done = request.guest().cache.opens.set_closes_on_exec(fd, closes_on_exec) ||
-                       post_to_home(request, SYS_fcntl, {fd, F_SETFD, closes_on_exec ? FD_CLOEXEC : 0});
+                       post_to_home(request, {SYS_fcntl, {request.args[0], F_SETFD, request.args[2]}});
+  if (is_done) request.guest().cache.descriptors.note_closes_on_exec(fd, closes_on_exec);
   return is_done ? Verdict::answer(0) : Verdict::needs_worker();
 }
 
@@ -99,14 +100,22 @@ syscalls::Bytes bytes_to_write(const Request& request) {
   return bytes;
 }
 
-bool post_to_home(Request& request, u32 nr, std::initializer_list<Argument> arguments) {
-  if (!request.may_block) return false;
+bool post_to_home(Request& request, const PlainCall& call) {
   GuestCache& cache = request.guest().cache;
-  cache.writes.drain();
-  const DeferredOpens::LinkLock link = cache.opens.lock_link();
-  request.home.post(nr, arguments);
+  if (!cache.opens.post({request.thread.shared_from_this(), &request.home}, call)) {
+    if (!request.may_block) return false;
+    cache.flush();
+    const DeferredOpens::LinkLock link = cache.opens.lock_link();
+    request.home.post_all({&call, 1});
+  }
   request.is_quiet = true;
   return true;
+}
+
+bool is_at_hand(Request& request, OpenFile& file) {
+  if (file.is_released || file.is_directory() || file.name.expired() || !file.description.is_settled()) return false;
+  renew_by_name(request, file);
+  return file.is_current() && file.content_at_hand();
 }
 
 void seek_on_this_node(const Request& request, OpenFile& file) {
@@ -188,7 +197,8 @@ Verdict control(Request& request) {
   if (command == F_DUPFD || command == F_DUPFD_CLOEXEC)
     return duplicate(request, request.int_arg(2), command == F_DUPFD_CLOEXEC);
   if (command == F_SETFD && request.guest().thread_count() == 1) return set_descriptor_flags(request);
-  if (const auto closes = cache.opens.closes_on_exec(request.fd_arg(0)); closes && command == F_GETFD)
+  if (command == F_SETFD) cache.descriptors.note_closes_on_exec(request.fd_arg(0), std::nullopt);
+  if (const auto closes = cache.descriptors.closes_on_exec(request.fd_arg(0)); closes && command == F_GETFD)
     return Verdict::answer(*closes ? FD_CLOEXEC : 0);
   request.is_quiet = command == F_GETFD || command == F_SETFD;
   return Verdict::forward();
@@ -205,10 +215,12 @@ Verdict duplicate(Request& request, i32 at_least, bool closes_on_exec) {
   if (!to) return Verdict::forward();
   if (!cache.opens.duplicate(from, *to, closes_on_exec)) {
     if (cache.opens.closes_on_exec(from)) return Verdict::forward();  // Home does not have the original yet.
-    if (!post_to_home(request, SYS_dup3, {from, *to, closes_on_exec ? O_CLOEXEC : 0})) return Verdict::needs_worker();
+    const PlainCall copy{SYS_dup3, {request.args[0], static_cast<u64>(to->value), closes_on_exec ? u64{O_CLOEXEC} : 0}};
+    if (!post_to_home(request, copy)) return Verdict::needs_worker();
   }
   cache.numbers.note_taken(news_count, *to, at_least);
   cache.descriptors.add(*to, file, cache.descriptors.generation());
+  cache.descriptors.note_closes_on_exec(*to, closes_on_exec);
   --cache.member.spare_descriptors;
   return Verdict::answer(to->value);
 }
@@ -227,7 +239,8 @@ Verdict close(Request& request) {
   const HomeFd fd = request.fd_arg(0);
   if (!cache.descriptors.find(fd)) return Verdict::forward();
   const bool is_alone = request.guest().thread_count() == 1;
-  if (is_alone ? !cache.opens.close(fd) && !post_to_home(request, SYS_close, {fd}) : !await_flush(request))
+  if (is_alone ? !cache.opens.close(fd) && !post_to_home(request, {SYS_close, {request.args[0]}})
+               : !await_flush(request))
     return Verdict::needs_worker();
   if (!cache.descriptors.forget(fd) && !is_alone) return Verdict::forward();
   request.is_quiet = true;

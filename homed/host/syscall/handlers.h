@@ -21,6 +21,8 @@ Verdict after_signalfd(Request& request, i64 result);
 
 // memory_calls.cpp
 Verdict mmap(Request& request);
+// This comes first, and forwards the call unless it can do without waiting for home.
+Verdict map_file_at_hand(Request& request);
 // This applies to every call, and has home let go of files that the guest has unmapped, if the call could tell.
 Verdict release_unmapped_files(Request& request);
 Verdict madvise(Request& request);

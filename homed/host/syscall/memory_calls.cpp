@@ -110,22 +110,24 @@ bool pin_file(const Request& request, const Mapping& mapping, const struct stat&
               const std::shared_ptr<const Fd>& copy, const PinPlan& plan) {
   GuestFiles& files = request.guest().files;
   struct stat status {};
-  const std::optional<u64> at =
-      plan.bytes != 0 && fstat(copy->get(), &status) == 0 ? files.reserve_pin(plan.bytes) : std::nullopt;
+  const u64 at = plan.bytes != 0 && fstat(copy->get(), &status) == 0 ? files.reserve_pin(plan.bytes).value_or(0) : 0;
   request.thread.mapped_copy = copy;
-  if (!at) return false;
+  if (at == 0) return false;
   const FileId id = plan.is_paged ? FileId{status.st_dev, status.st_ino} : id_in_maps(copy->get(), status);
   request.guest().held_files.note_mapping(id, copy);
+  if (plan.known_path.empty()) request.guest().cache.flush();
   const image::File file{plan.known_path.empty() ? request.home.path_of(mapping.fd) : plan.known_path,
                          static_cast<u64>(home_file.st_size)};
   const u64 access = plan.is_paged ? PROT_READ : PROT_NONE;
-  const std::initializer_list<Argument> arguments{*at,        plan.bytes, access, mapping.type() | MAP_FIXED_NOREPLACE,
-                                                  mapping.fd, plan.offset};
-  if (plan.is_posted)
-    request.home.post(SYS_mmap, arguments);
-  else if (request.home.call(SYS_mmap, arguments) != static_cast<long>(*at))
-    return false;
-  files.add_pin({*at, plan.bytes, plan.offset}, file, id, plan.is_paged);
+  const u64 flags = mapping.type() | MAP_FIXED_NOREPLACE;
+  const PlainCall pin{SYS_mmap, {at, plan.bytes, access, flags, request.args[4], plan.offset}};
+  GuestCache& cache = request.guest().cache;
+  if (!plan.is_posted || !cache.opens.post_mmap({request.thread.shared_from_this(), &request.home}, pin)) {
+    cache.flush();
+    if (request.home.call(SYS_mmap, {at, plan.bytes, access, flags, mapping.fd, plan.offset}) != static_cast<long>(at))
+      return false;
+  }
+  files.add_pin({at, plan.bytes, plan.offset}, file, id, plan.is_paged);
   return true;
 }
 
@@ -208,6 +210,15 @@ bool is_better_paged(const Request& request, const Mapping& mapping, OpenFile& f
   return !file.content_at_hand();
 }
 
+std::optional<Verdict> map_copy(Request& request, const Mapping& mapping, const OpenFile& file,
+                                const std::shared_ptr<const Fd>& copy) {
+  struct statfs store {};
+  if (!copy || fstatfs(copy->get(), &store) != 0 || (store.f_flags & ST_NOEXEC) != 0) return std::nullopt;
+  pin_file(request, mapping, file.description.stat(), copy, plan_for_stored(request.guest(), mapping, file));
+  request.is_quiet = true;
+  return Verdict{.kind = Verdict::Kind::run_here, .value = mapping.fd.value, .descriptor = copy};
+}
+
 // A settled file is mapped from the store, so that its pages are read only when they are touched, and are shared.
 std::optional<Verdict> map_stored_file(Request& request, const Mapping& mapping) {
   const std::shared_ptr<OpenFile> file = request.guest().cache.descriptors.find(mapping.fd);
@@ -218,14 +229,32 @@ std::optional<Verdict> map_stored_file(Request& request, const Mapping& mapping)
   if (file->is_paged) return std::nullopt;
   if (!file->is_released) cached::seek_on_this_node(request, *file);
   const std::shared_ptr<const Fd> copy = file->is_released ? nullptr : file->stored_content(request.home);
-  struct statfs store {};
-  if (!copy || fstatfs(copy->get(), &store) != 0 || (store.f_flags & ST_NOEXEC) != 0) return std::nullopt;
-  pin_file(request, mapping, file->description.stat(), copy, plan_for_stored(request.guest(), mapping, *file));
-  request.is_quiet = true;
-  return Verdict{.kind = Verdict::Kind::run_here, .value = mapping.fd.value, .descriptor = copy};
+  return map_copy(request, mapping, *file, copy);
+}
+
+// Each mapping may cost several round trips, and a copy its whole length.
+Verdict unless_too_fast(Request& request, Verdict verdict, u64 fetched, SteadyClock::time_point began) {
+  if (verdict.kind == Verdict::Kind::run_here &&
+      request.guest().held_files.count_fetch(fetched, SteadyClock::now() - began))
+    return Verdict::go_home("it maps and unmaps files faster than they can be fetched");
+  return verdict;
 }
 
 }  // namespace
+
+Verdict map_file_at_hand(Request& request) {
+  const Mapping mapping(request);
+  const std::shared_ptr<OpenFile> file = request.guest().cache.descriptors.find(mapping.fd);
+  if (!file || mapping.has(MAP_ANONYMOUS)) return Verdict::forward();
+  if (!request.may_block) return Verdict::needs_worker();
+  const auto began = SteadyClock::now();
+  const std::lock_guard lock(file->mutex);
+  if (file->is_paged || !plan_for_stored(request.guest(), mapping, *file).is_posted ||
+      !cached::is_at_hand(request, *file))
+    return Verdict::forward();
+  std::optional<Verdict> verdict = map_copy(request, mapping, *file, file->content_at_hand());
+  return verdict ? unless_too_fast(request, std::move(*verdict), 0, began) : Verdict::forward();
+}
 
 Verdict mmap(Request& request) {
   const Mapping mapping(request);
@@ -237,11 +266,7 @@ Verdict mmap(Request& request) {
   u64 fetched = 0;
   std::optional<Verdict> stored = map_stored_file(request, mapping);
   Verdict verdict = stored ? std::move(*stored) : map_file(request, mapping, &fetched);
-  // Each mapping costs several round trips, and a copy its whole length.
-  if (verdict.kind == Verdict::Kind::run_here &&
-      request.guest().held_files.count_fetch(fetched, SteadyClock::now() - began))
-    return Verdict::go_home("it maps and unmaps files faster than they can be fetched");
-  return verdict;
+  return unless_too_fast(request, std::move(verdict), fetched, began);
 }
 
 // Calls that the tracer injects during a move must not touch the pins.

@@ -110,6 +110,7 @@ bool defer_open(Request& request, const Walk& walk, u32 flags, HomeFd fd, u64 ne
   if (!cache.opens.open(fd, std::move(later), (flags & O_CLOEXEC) != 0)) return false;
   cache.numbers.note_taken(news_count, fd);
   cache.descriptors.add(fd, file, cache.descriptors.generation());
+  cache.descriptors.note_closes_on_exec(fd, (flags & O_CLOEXEC) != 0);
   --cache.member.spare_descriptors;
   request.is_quiet = true;
   return true;
@@ -236,6 +237,8 @@ void after_open(Request& request, i64 result) {
   }
   if (guest.thread_count() == 1) cache.numbers.note_taken(cache.news().count(), home_fd(result));
   cache.descriptors.add(home_fd(result), file, request.generation);
+  if (guest.thread_count() == 1)
+    cache.descriptors.note_closes_on_exec(home_fd(result), (opening.flags & O_CLOEXEC) != 0);
 }
 
 // Shells look for a program by trying to execute it in each directory.
