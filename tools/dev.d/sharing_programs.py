@@ -16,7 +16,7 @@ with {} as pool:
 MCLAPPLY = """
 task <- function(number) {
   end <- sum(proc.time()[1:2]) + 0.3
-  while (sum(proc.time()[1:2]) < end) for (i in 1:200000) i * i
+  while (sum(proc.time()[1:2]) < end) for (i in 1:200000) sqrt(i)
   number * number
 }
 cat(sum(unlist(parallel::mclapply(seq_len(as.integer(commandArgs(TRUE)[1])), task, mc.cores = 4))))

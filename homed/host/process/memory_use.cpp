@@ -83,11 +83,12 @@ void raise_peak_at_home(Guest& guest, Deputy& home, u64 coming_bytes) {
   const auto is_in_the_way = [&](const image::Pin& pin) { return pin.aside() && pin.address + pin.bytes > start; };
   if (std::ranges::any_of(guest.files.pins().list, is_in_the_way)) return;
   const u64 piece = page_up(bytes / kViews);
-  home.post(SYS_mmap, {start, piece, PROT_READ, MAP_SHARED | MAP_ANONYMOUS | MAP_FIXED, -1, 0});
+  std::vector<PlainCall> calls{{SYS_mmap, {start, piece, PROT_READ, MAP_SHARED | MAP_ANONYMOUS | MAP_FIXED, ~u64{0}}}};
   for (u64 at = start + piece; at < kEnd; at += piece)
-    home.post(SYS_mremap, {start, 0, std::min(piece, kEnd - at), MREMAP_MAYMOVE | MREMAP_FIXED, at});
-  home.post(SYS_madvise, {start, bytes, kPopulateRead});
-  home.post(SYS_munmap, {start, bytes});
+    calls.push_back({SYS_mremap, {start, 0, std::min(piece, kEnd - at), MREMAP_MAYMOVE | MREMAP_FIXED, at}});
+  calls.push_back({SYS_madvise, {start, bytes, kPopulateRead}});
+  calls.push_back({SYS_munmap, {start, bytes}});
+  home.post_all(calls);
 }
 
 }  // namespace omig::host

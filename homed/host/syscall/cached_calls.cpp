@@ -46,6 +46,7 @@ bool spares_descriptor(const Request& request, size_t argument) {
       argument + 1 < request.args.size() && request.row.args.at(argument + 1).kind == ShapeKind::path;
   const u64 command = request.args[1];
   return starts_path || duplicates(request) || kind == Cached::stat || kind == Cached::map ||
+         request.row.nr == SYS_fstatfs || request.row.nr == SYS_fchdir ||
          (request.row.nr == SYS_fcntl && (command == F_GETFD || command == F_SETFD || command == F_GETFL));
 }
 

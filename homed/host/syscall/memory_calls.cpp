@@ -137,8 +137,10 @@ PinPlan plan_for_copy(const Mapping& mapping) { return {.offset = mapping.offset
 PinPlan plan_for_stored(const Guest& guest, const Mapping& mapping, const OpenFile& file) {
   PinPlan plan = plan_for_copy(mapping);
   if (!file.name.expired()) plan.known_path = file.path;
-  plan.is_posted = guest.thread_count() == 1 && mapping.is_private() && mapping.offset % kPageSize == 0 &&
-                   mapping.offset < file.size() && guest.account.get().address_space_bytes.soft == RLIM_INFINITY;
+  plan.is_posted = guest.thread_count() == 1 &&
+                   (mapping.is_private() || (mapping.type() == MAP_SHARED && (mapping.prot & PROT_WRITE) == 0)) &&
+                   mapping.offset % kPageSize == 0 && mapping.offset < file.size() &&
+                   guest.account.get().address_space_bytes.soft == RLIM_INFINITY;
   return plan;
 }
 
