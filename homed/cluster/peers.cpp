@@ -468,8 +468,9 @@ std::optional<Peers::NotHere> Peers::why_not_here(const Json& request) const {
         fmt::format("{} knows no node {}: it is not in its map, or was not heard of yet", d_.config.name, home),
         UnfitFor::now};
   // A process of this node that borrows memory is a guest here, but none that the node's limits are meant for.
-  const bool is_own = text_field(request, "home") == d_.config.name &&
-                      d_.processes.all().contains(field<pid_t>(request, "pid", 0));
+  const auto own = d_.processes.all().find(field<pid_t>(request, "pid", 0));
+  const bool is_own = text_field(request, "home") == d_.config.name && own != d_.processes.all().end() &&
+                      (own->second.is_being_gathered || own->second.where == Where::away);
   if (d_.settings.block && !is_own)
     return NotHere{fmt::format("{} takes no guests (block); run omctl set block off there", d_.config.name),
                    UnfitFor::now};

@@ -90,7 +90,7 @@ void Lender::bar(const std::vector<View>& views, i64 first_ms) {
 void Lender::consider(pid_t pid, const std::string& node) {
   constexpr size_t kMostMembers = 1'024;
   constexpr i64 kBarAfterContentionMs = 30'000;
-  const std::optional<Users> users = users_of(pid);
+  const std::optional<Users> users = d_.settings.stay || d_.settings.lstay ? std::nullopt : users_of(pid);
   if (!users || !users->views.contains(pid)) return;
   // If it did so even with borrowed pages, its users fight for them.
   if (enders_.erase(pid) != 0) return bar(users->views.at(pid), kBarAfterContentionMs);
@@ -101,7 +101,7 @@ void Lender::consider(pid_t pid, const std::string& node) {
   if (!users->are_all_plain || users->views.size() > kMostMembers ||
       std::ranges::any_of(users->views.at(pid), is_barred))
     return;
-  Entry entry{std::make_shared<Group>(d_), {}, now_ms()};
+  Entry entry{std::make_shared<Group>(d_)};
   std::map<pid_t, std::string> nodes;
   for (const auto& [user, views] : users->views) {
     const Process* const process = d_.processes.look_at(user, now_ms());
@@ -142,7 +142,7 @@ awaitable<void> Lender::gather(GroupPtr group, pid_t first, Users users, std::ma
   }
   if (problem.empty()) {
     log("the shared memory of {} is lent to its {} users", first, group->members().size());
-    entry->spread_ms = now_ms();
+    entry->began_ms = entry->spread_ms = now_ms();
     group->begin();
   } else {
     log("the shared memory of {} is not lent: {}", first, problem);
@@ -187,6 +187,13 @@ bool Lender::are_all_members(const Group& group, pid_t first) {
 void Lender::review(Entry& entry) {
   constexpr i64 kUselessAfterMs = 5'000;
   Group& group = *entry.group;
+  if (group.is_ending()) {
+    // A program that forks all the time would otherwise spend its time fetching the same pages.
+    constexpr i64 kWorthItMs = 3'000;
+    const i64 lent_ms = std::exchange(entry.began_ms, 0);
+    if (lent_ms != 0 && now_ms() - lent_ms < kWorthItMs && !group.ended_by().empty() && !group.members().empty())
+      bar(group.members().begin()->second, kWorthItMs);
+  }
   if (group.state() != State::lending) return;
   const i64 began_ms = now_ms();
   for (const auto& [pid, views] : std::map(group.members())) {

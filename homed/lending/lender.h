@@ -25,6 +25,7 @@ class Lender {
   struct Entry {
     GroupPtr group;
     std::vector<pid_t> expected;  // They are being gathered.
+    i64 began_ms = 0;             // This is 0 unless pages are lent, or were at the last review.
     i64 spread_ms = 0;            // A member last ran on another node then.
   };
   struct Progress {

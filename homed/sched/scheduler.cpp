@@ -77,15 +77,17 @@ cluster::Candidate candidate_of(Daemon& d, const VisitorKey& key, const Visitor&
   c.movable = home != nullptr && now >= v.barred_until_ms && !d.moving.contains(key);
   if (key.home != d.config.name) return c;
   // It is a guest on its own home node, so as to borrow memory.
-  const auto own = d.processes.all().find(key.pid);
   c.home_id = d.config.id;
   c.away = false;
-  if (own != d.processes.all().end() && own->second.moves == own->second.moves_when_gathered) {
-    c.moves = 0;  // Nobody has chosen this node for it.
-    c.age_ms = static_cast<i64>(own->second.age_ms);
+  const auto own = d.processes.all().find(key.pid);
+  if (own == d.processes.all().end()) return c;
+  const Process& p = own->second;
+  if (p.moves == p.moves_when_gathered) {  // Nobody has chosen this node for it.
+    c.moves = 0;
+    c.age_ms = static_cast<i64>(p.age_ms);
   }
-  c.movable = own != d.processes.all().end() && own->second.node == d.config.name && !own->second.is_being_gathered &&
-              now >= own->second.barred_until_ms && !d.moving.contains(key) && !d.settings.lstay;
+  c.movable = p.node == d.config.name && !p.is_being_gathered && now >= p.barred_until_ms && !d.moving.contains(key) &&
+              !d.settings.lstay;
   return c;
 }
 

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Deferred opens against a deputy that executes its calls in this process.
 #include <gtest/gtest.h>
+#include <sys/mman.h>
 #include <sys/syscall.h>
 
 #include <fstream>
@@ -21,7 +22,7 @@ class OwnProcessDeputy final : public Deputy {
     for (size_t i = 0; i < arguments.size(); ++i)
       values.at(i) = arguments[i].is_pointer ? reinterpret_cast<u64>(arguments[i].input.data()) : arguments[i].value;
     ++calls;
-    const long result = syscall(nr, values[0], values[1], values[2], values[3]);
+    const long result = syscall(nr, values[0], values[1], values[2], values[3], values[4], values[5]);
     if (result < 0) return -errno;
     if (arguments.back().describes)
       fstat(static_cast<int>(result), reinterpret_cast<struct stat*>(arguments.back().output.data()));
@@ -84,6 +85,30 @@ TEST_F(DeferredOpensTest, AFileThatIsRemovedMeanwhileKeepsItsBytes) {
   opens.settle();
   EXPECT_EQ(read_to_end(kFirst.value, 99), "the old bytes");
   EXPECT_EQ(fcntl(kFirst.value, F_GETFD), FD_CLOEXEC);
+}
+
+TEST_F(DeferredOpensTest, AFileThatWasOnlyMappedIsMappedAtHomeWithItsOldBytes) {
+  void* const page = mmap(nullptr, kPageSize, PROT_READ, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
+  const auto address = reinterpret_cast<u64>(page);
+  ASSERT_TRUE(
+      opens.post_mmap(home, {SYS_mmap, {address, kPageSize, PROT_READ, MAP_PRIVATE | MAP_FIXED, kFirst.value}}));
+  ASSERT_TRUE(opens.close(kFirst));
+  EXPECT_FALSE(opens.is_settled());
+  std::ofstream(directory / "new") << "new";
+  ASSERT_EQ(rename((directory / "new").c_str(), path.c_str()), 0);
+  opens.settle();
+  EXPECT_TRUE(opens.is_settled());
+  EXPECT_STREQ(static_cast<const char*>(page), "the old bytes");
+  EXPECT_EQ(fcntl(kFirst.value, F_GETFD), -1);
+  munmap(page, kPageSize);
+}
+
+TEST_F(DeferredOpensTest, APostedCloseComesBeforeTheOpenThatReusesItsNumber) {
+  ASSERT_EQ(dup2(STDIN_FILENO, kSecond.value), kSecond.value);
+  ASSERT_TRUE(opens.post(home, {SYS_close, {kSecond.value}}));
+  ASSERT_TRUE(opens.duplicate(kFirst, kSecond, false));
+  opens.settle();
+  EXPECT_EQ(read_to_end(kSecond.value, 99), "the old bytes");
 }
 
 TEST(FreeNumbers, AreKnownOnlyBelowWhatHomeHasGivenOutAndUntilNews) {

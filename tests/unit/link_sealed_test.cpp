@@ -13,6 +13,8 @@
 #include <thread>
 
 #include "lib/link/sealed.h"
+#include "lib/link/sealed_stream.h"
+#include "lib/os/ring.h"
 // After those: the engine's source has no includes of the C library.
 #include "preload/engine/seal.cpp"
 
@@ -227,6 +229,16 @@ class Caller {
     write_all(fd_.get(), &head, sizeof head);
     write_all(fd_.get(), record.data(), record.size());
   }
+  // Returns the bytes of the host's next record, or none if it is not the one that was sealed.
+  std::vector<u8> hear() {
+    wire::RecordHead head{};
+    if (!read_exactly(fd_.get(), &head, sizeof head, milliseconds(5'000))) return {};
+    std::vector<u8> record = with_room(std::vector<u8>(head.bytes));
+    const bool is_whole = read_exactly(fd_.get(), record.data(), record.size(), milliseconds(5'000)) &&
+                          engine::unseal(seals_.in, head, record.data());
+    record.resize(is_whole ? head.bytes : 0);
+    return record;
+  }
   void continue_as(const Caller& link) { seals_ = link.seals_; }
   void reset() {
     const linger at_once{1, 0};
@@ -238,6 +250,33 @@ class Caller {
   Fd fd_;
   engine::Seals seals_;
 };
+
+TEST(SealedStream, KeepsItsOrderWithTheLinksOwnMessages) {
+  Fd listener(socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0));
+  ASSERT_EQ(listen(listener.get(), 8), 0);
+  RingPool rings(1);
+  for (const bool by_ring : {true, false}) {
+    Ends ends(wire::Cipher::chacha20_poly1305);
+    ends.hello.extra_bytes = 1;
+    SealedLink link;
+    Caller deputy(listener, ends, "t", 1, &link);
+    constexpr size_t kPiece = 300'000;
+    const std::vector<u8> bytes = some(40 * kPiece, 5);  // That is more than the socket's buffers hold.
+    std::jthread host([&] {
+      SealedStream stream(link, by_ring ? rings.borrow() : nullptr);
+      for (size_t at = 0; at < bytes.size(); at += kPiece) {
+        const bool is_direct = at / kPiece % 7 == 3;
+        if (is_direct) stream.flush();
+        EXPECT_TRUE(is_direct ? link.send(&bytes[at], kPiece) : stream.send({&bytes[at], kPiece}));
+      }
+    });
+    std::vector<u8> heard;
+    for (std::vector<u8> record; heard.size() < bytes.size() && !(record = deputy.hear()).empty();)
+      heard.insert(heard.end(), record.begin(), record.end());
+    EXPECT_TRUE(heard == bytes);
+    deputy.reset();
+  }
+}
 
 // A deputy that got no answer on a new connection resets it, and comes again: that is not the reset by which its node
 // says that there is no deputy (which ends the ear's link after its patience, here a second).

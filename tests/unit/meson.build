@@ -52,6 +52,7 @@ unit_sources = files(
   'top_model_test.cpp',
   'host_event_loop_test.cpp',
   'host_handlers_test.cpp',
+  'lending_directory_test.cpp',
   'link_router_test.cpp',
   'link_conversation_test.cpp',
   'cluster_refusal_test.cpp',

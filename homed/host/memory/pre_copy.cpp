@@ -32,6 +32,10 @@ Ranges scan_areas(pid_t pid, const Ranges& areas, u64 required) {
   return found;
 }
 
+u64 written_bytes(pid_t pid, const Ranges& pages) {
+  return boost::icl::length(scan_areas(pid, pages, abi::kPageIsWpAllowed | abi::kPageIsWritten));
+}
+
 }  // namespace
 
 // One pass over the areas.
@@ -51,8 +55,10 @@ class PreCopy::Round {
     constexpr u64 kLeastStep = 2 << 20;
     constexpr u64 kMostStep = 32 << 20;
     process_ = process;
-    const u64 step = std::bit_floor(
-        std::clamp(process != nullptr ? process->may_grow_bytes / 16 : kMostStep, kLeastStep, kMostStep));
+    const u64 rss = process != nullptr ? rss_bytes(pid_) : 0;
+    const u64 step = std::bit_floor(std::clamp(
+        process != nullptr ? std::min(process->may_grow_bytes / 16, rss / 8) : kMostStep, kLeastStep, kMostStep));
+    bool has_looked = process == nullptr || !is_first || !owner_.tracks_writes();
     if (!mem_) return End::unreadable;
     for (const Range& area : areas) {
       // In steps, because what is marked too early is written again before it is sent.
@@ -60,6 +66,10 @@ class PreCopy::Round {
         const std::optional<Ranges> pages = select({at, std::min(at + step, area.upper())}, is_first);
         if (!pages) return End::unreadable;
         if (!send(*pages)) return End::target_failed;
+        if (!has_looked && sent_bytes_ >= std::max(rss / 4, kLeastStep * 4)) {
+          has_looked = true;
+          slow_if_rewriting(Range(0, std::min(at + step, area.upper())), areas);
+        }
         if (process != nullptr && !pages->empty() && rss_bytes(pid_) > most_rss_bytes) return End::outgrown;
       }
     }
@@ -70,6 +80,13 @@ class PreCopy::Round {
   u64 sent_bytes() const { return sent_bytes_; }
 
  private:
+  // A program that collects garbage rewrites its whole heap all the time. Two rounds would be lost in finding that out.
+  void slow_if_rewriting(Range so_far, const Ranges& areas) {
+    Ranges marked;
+    boost::icl::add_intersection(marked, areas, so_far);
+    if (3 * written_bytes(pid_, marked) > sent_bytes_ && !process_->throttle.has_started()) process_->throttle.start();
+  }
+
   // A scan that marks passes over mappings that have come since, so they are sent at the freeze.
   std::optional<Ranges> select(Range range, bool is_first) {
     abi::PmScanArg scan{};
@@ -140,10 +157,6 @@ bool PreCopy::is_needed(u64 address, std::span<const u8> page) {
   return digests_.exchange(address, digests_.of(page));
 }
 
-u64 PreCopy::written_bytes(pid_t pid) const {
-  return boost::icl::length(scan_areas(pid, areas_, abi::kPageIsWpAllowed | abi::kPageIsWritten));
-}
-
 bool PreCopy::send_early(pid_t pid, const Ranges& part, PageTarget& target) {
   const Round::End end = Round(*this, pid, target).run(part, true);
   if (end == Round::End::complete) sent_early_ = part;
@@ -180,7 +193,7 @@ bool PreCopy::send_rounds(const Running& process, PageTarget& target) {
       continue;
     }
     digests_.clear();  // Those were of the pages that the target had before. From now on the marks tell.
-    const u64 left = written_bytes(process.pid);
+    const u64 left = written_bytes(process.pid, areas_);
     const double share = static_cast<double>(left) / static_cast<double>(std::max(round.sent_bytes(), kPageSize));
     const Milliseconds pause = (std::chrono::steady_clock::now() - began) * share;
     if (left <= kNotWorthARound || pause <= kShortPause) break;

@@ -51,7 +51,6 @@ class PreCopy {
  private:
   class Round;
   bool is_needed(u64 address, std::span<const u8> page);
-  u64 written_bytes(pid_t pid) const;
 
   WriteTracker tracker_;
   const Ranges areas_;
