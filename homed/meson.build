@@ -5,11 +5,10 @@ reasons_sources = files(
   'node/cache.cpp',
   'process/limits.cpp',
   'process/permission.cpp',
-  'process/descriptors.cpp',
   'process/reasons.cpp',
   'process/sharing.cpp',
   'process/remote_mappings.cpp',
-  'lending/users.cpp',
+  'process/memory_users.cpp',
 )
 reasons_lib = static_library('omig_reasons', reasons_sources, include_directories: root_inc, dependencies: os_dep)
 reasons_dep = declare_dependency(link_with: reasons_lib, include_directories: root_inc, dependencies: os_dep)

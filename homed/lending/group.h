@@ -6,7 +6,7 @@
 
 #include "homed/daemon.h"
 #include "homed/lending/directory.h"
-#include "homed/lending/users.h"
+#include "homed/process/memory_users.h"
 
 namespace omig::lending {
 

@@ -5,8 +5,8 @@
 
 #include <memory>
 
-#include "homed/lending/users.h"
 #include "homed/migrate/moves.h"
+#include "homed/process/memory_users.h"
 
 namespace omig::lending {
 

@@ -20,7 +20,7 @@
 #include <cstring>
 #include <string_view>
 
-#include "homed/lending/users.h"
+#include "homed/process/memory_users.h"
 #include "homed/process/named_files.h"
 #include "homed/process/proc.h"
 #include "homed/process/sharing.h"

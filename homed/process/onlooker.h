@@ -38,7 +38,7 @@ enum class Look : u32 {
   stays,          // why_stays (reasons.h); "": it can move
   shared_by_now,  // why_shared_by_now (sharing.h); "": it is not
   shareable,      // has_shareable_mappings (named_files.h); "": it has none
-  lendable,       // find_users (homed/lending/users.h)
+  lendable,       // find_users (homed/process/memory_users.h)
 };
 
 struct Question {

@@ -13,11 +13,11 @@
 #include <utility>
 #include <vector>
 
-#include "homed/process/descriptors.h"
 #include "homed/process/movable.h"
 #include "homed/process/named_files.h"
 #include "homed/process/proc.h"
 #include "homed/process/remote_mappings.h"
+#include "lib/os/open_descriptors.h"
 
 namespace omig {
 

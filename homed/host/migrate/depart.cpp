@@ -35,13 +35,13 @@
 #include "homed/host/ptrace/freeze.h"
 #include "homed/host/ptrace/inject.h"
 #include "homed/host/ptrace/proc.h"
-#include "homed/process/descriptors.h"
 #include "homed/process/movable.h"
 #include "lib/abi/membarrier.h"
 #include "lib/abi/userfaultfd.h"
 #include "lib/base/clocks.h"
 #include "lib/cluster/job.h"
 #include "lib/image/sigframe.h"
+#include "lib/os/open_descriptors.h"
 #include "lib/wire/versions.h"
 
 namespace omig::host {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "homed/process/descriptors.h"
+#include "lib/os/open_descriptors.h"
 
 #include <fcntl.h>
 #include <unistd.h>

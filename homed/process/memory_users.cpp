@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "homed/lending/users.h"
+#include "homed/process/memory_users.h"
 
 #include <algorithm>
 #include <sstream>
