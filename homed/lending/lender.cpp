@@ -228,7 +228,7 @@ void Lender::review() {
     const GroupPtr group = group_of(pid);
     if (!group && !d_.moving.contains({d_.config.name, pid})) spawn(d_, "ending a visit at home", bring_home(pid));
   }
-  std::ranges::partition(returned, [&](pid_t pid) { return enders_.contains(pid); });
+  std::partition(returned.begin(), returned.end(), [&](pid_t pid) { return enders_.contains(pid); });
   for (const pid_t pid : returned)
     if (const auto found = d_.processes.all().find(pid); found != d_.processes.all().end())
       if (!found->second.is_being_gathered) consider(pid, std::exchange(found->second.left_for_sharing, {}));

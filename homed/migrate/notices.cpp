@@ -58,7 +58,7 @@ awaitable<void> tell_directed(Daemon& d, pid_t pid, HostAddress host, DirectedSi
   d.directed_told.erase(pending.tid);
 }
 
-void tell_ends(Daemon& d, std::vector<Process> ended) {
+void tell_ends(Daemon& d, const std::vector<Process>& ended) {
   std::map<Endpoint, std::map<pid_t, Token>> by_node;
   for (const Process& p : ended) by_node[p.host][p.pid] = p.token;
   for (auto& [node, processes] : by_node) spawn(d, "telling ends", tell_ends_at(d, node, std::move(processes)));

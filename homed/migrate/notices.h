@@ -10,7 +10,7 @@ namespace omig {
 awaitable<void> tell_stop(Daemon& d, pid_t pid, HostAddress host);
 awaitable<void> tell_go_on(Daemon& d, pid_t pid, HostAddress host);
 // Sees that the hosts of processes that have ended do not wait for their deputies to come back.
-void tell_ends(Daemon& d, std::vector<Process> ended);
+void tell_ends(Daemon& d, const std::vector<Process>& ended);
 awaitable<void> tell_scheduling(Daemon& d, pid_t pid, HostAddress host, std::map<pid_t, Scheduling> threads);
 awaitable<void> tell_directed(Daemon& d, pid_t pid, HostAddress host, DirectedSignals pending);
 
