@@ -60,6 +60,18 @@ bool walk_entries(const Fd& pagemap, Range range, const abi::PmScanArg& scan, co
   return end_run();
 }
 
+u64 first_page_in(const Fd& pagemap, Range range) {
+  abi::PmScanArg scan{};
+  scan.category_anyof_mask = abi::kPageIsPresent | abi::kPageIsSwapped;
+  scan.max_pages = 1;
+  u64 first = range.lower();
+  const bool is_empty = walk(pagemap, range, scan, [&](Range run, u64 /*categories*/) {
+    first = run.lower();
+    return false;
+  });
+  return is_empty ? range.upper() : first;
+}
+
 bool is_mostly_shared(const Fd& pagemap, Range range) {
   constexpr u64 kExclusive = 1ull << 56, kPresent = 1ull << 63, kSamples = 64;
   const u64 pages = (range.upper() - range.lower()) / kPageSize;

@@ -21,6 +21,10 @@ bool walk(const Fd& pagemap, Range range, abi::PmScanArg scan, const PageVisit& 
 // nothing of marks and guards, and who is not root is not told which pages are the page of zeros.
 bool walk_entries(const Fd& pagemap, Range range, const abi::PmScanArg& scan, const PageVisit& visit);
 
+// Returns the address of the first page that is in memory or in swap, or the end of the range if there is none. If the
+// kernel cannot tell, it returns the start.
+u64 first_page_in(const Fd& pagemap, Range range);
+
 // Returns true if most of a sample of these pages is also mapped by another process, as it is after a fork.
 bool is_mostly_shared(const Fd& pagemap, Range range);
 

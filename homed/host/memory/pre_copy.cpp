@@ -62,15 +62,18 @@ class PreCopy::Round {
     if (!mem_) return End::unreadable;
     for (const Range& area : areas) {
       // In steps, because what is marked too early is written again before it is sent.
-      for (u64 at = area.lower(); at < area.upper(); at += step) {
-        const std::optional<Ranges> pages = select({at, std::min(at + step, area.upper())}, is_first);
+      for (u64 at = area.lower(); at < area.upper();) {
+        const u64 end = std::min(at + step, area.upper());
+        const std::optional<Ranges> pages = select({at, end}, is_first);
         if (!pages) return End::unreadable;
         if (!send(*pages)) return End::target_failed;
         if (!has_looked && sent_bytes_ >= std::max(rss / 4, kLeastStep * 4)) {
           has_looked = true;
-          slow_if_rewriting(Range(0, std::min(at + step, area.upper())), areas);
+          slow_if_rewriting(Range(0, end), areas);
         }
         if (process != nullptr && !pages->empty() && rss_bytes(pid_) > most_rss_bytes) return End::outgrown;
+        // A sanitizer's shadow memory spans terabytes, nearly all of them untouched.
+        at = pages->empty() ? first_page_in(pagemap_, {end, area.upper()}) : end;
       }
     }
     return End::complete;
