@@ -105,6 +105,8 @@ assert homed({"op": "policy", "name": "home"})["ok"]
 busy = [start(BUSY) for _ in range(3)]
 try:
     limit = time.monotonic() + 30
+    # A program is no candidate between its exec and the start of libomig.so.
+    while "decision" not in homed({"op": "why", "pid": busy[0].pid}) and time.monotonic() < limit: time.sleep(0.01)
     while True:  # until it would have moved them: the other rule says so
         why = homed({"op": "why", "pid": busy[0].pid})
         assert why["policy"] == "home" and "moves nothing" in why.get("decision", ""), why
