@@ -79,6 +79,7 @@ struct MoveResult;
 // these when they are constructed.
 struct Hooks {
   std::function<Json(const Json& request)> borrow;  // It is asked by a guest whose home is this node.
+  std::function<bool(pid_t)> borrows;
   std::function<void(pid_t)> coming_home;
   std::function<void(const VisitorKey&, const std::string& from, const std::string& to)> move_began;
   std::function<void(const VisitorKey&, const MoveResult&)> move_ended;

@@ -61,6 +61,7 @@ rooms_sources = files(
   'process/guest_limits.cpp',
   'migrate/movers.cpp',
   'migrate/moves.cpp',
+  'cluster/admission.cpp',
   'cluster/peers.cpp',
   'process/processes.cpp',
   'sched/scheduler.cpp',

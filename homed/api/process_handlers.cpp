@@ -9,6 +9,7 @@
 #include "homed/migrate/commander.h"
 #include "homed/process/allow.h"
 #include "homed/process/bars.h"
+#include "homed/process/foreign_guests.h"
 #include "homed/process/ledger.h"
 #include "homed/sched/scheduler.h"
 
@@ -106,8 +107,8 @@ Json describe_processes(Daemon& d, const Listed& away, const Asker& asker) {
 
 Json describe_guests(Daemon& d) {
   Json guests = Json::array();
-  for (const auto& [key, v] : d.visitors.all()) {
-    if (v.job.disclosure < cluster::kDiscloseNumber || key.home == d.config.name) continue;
+  for (const auto& [key, v] : foreign_guests(d)) {
+    if (v.job.disclosure < cluster::kDiscloseNumber) continue;
     Json item{{"pid", v.pid},
               {"home", v.home},
               {"threads", v.threads},

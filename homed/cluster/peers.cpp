@@ -9,6 +9,7 @@
 #include <cctype>
 #include <set>
 
+#include "homed/cluster/admission.h"
 #include "homed/cluster/file_sessions.h"
 #include "homed/cluster/hello.h"
 #include "homed/cluster/named_tokens.h"
@@ -275,22 +276,12 @@ Json Peers::answer(const Peer& peer, const Json& request) {
   return refusal(fmt::format("unknown request {}; {} may run an older release of omig", op, d_.config.name));
 }
 
-namespace {
-
-// A program's own request names its one version.
-wire::Versions versions_in(const Json& request) {
-  const u32 newest = field<u32>(request, "version", 0);
-  return {field<u32>(request, "oldest_version", newest), newest};
-}
-
-}  // namespace
-
 Json Peers::give_ticket(const Peer& peer, const Json& request) {
   constexpr size_t kMostSaid = 4'096;  // it is kept, and passed on to the host
   if (request.dump(-1, ' ', false, Json::error_handler_t::replace).size() > kMostSaid)
     return refusal("malformed request", ErrorCode::invalid);
   expect_arrival(d_);
-  if (const auto refused = why_not_here(request)) {
+  if (const auto refused = why_not_admitted(d_, membership().form, peer.fingerprint, request)) {
     log("refused process {} of {}: {}", field<i32>(request, "pid", 0), text_field(request, "home"), refused->reason);
     return refusal(refused->reason, error_code_named(cluster::code_of(refused->whom)));
   }
@@ -451,50 +442,12 @@ Json Peers::explain(const Json& request) {
   return {{"ok", true}, {"text", told.detail}, {"summary", told.summary}};
 }
 
-std::optional<Peers::NotHere> Peers::why_not_here(const Json& request) const {
-  if (!versions_in(request).meet(wire::kSpoken))
-    return NotHere{wire::version_mismatch(d_.config.name), UnfitFor::everyone};
-  // A node of an earlier release does not say it of a guest that moves on; then our host does, when it asks again.
-  const uid_t uid = field<uid_t>(request, "uid", geteuid());
-  // A member that is rootless too has one user, who may have another number there.
-  const cluster::Seen* const its_home = d_.window.find(text_field(request, "home"));
-  if (geteuid() != 0 && uid != geteuid() && (its_home == nullptr || !its_home->entry.is_rootless))
-    return NotHere{fmt::format("{} serves only user {}: its homed does not run as root", d_.config.name, geteuid()),
-                   UnfitFor::user};
-  // A map says who belongs here, guests included.
-  if (const std::string home = text_field(request, "home");
-      membership().form == cluster::Form::map && home != d_.config.name && d_.window.find(home) == nullptr)
-    return NotHere{
-        fmt::format("{} knows no node {}: it is not in its map, or was not heard of yet", d_.config.name, home),
-        UnfitFor::now};
-  // A process of this node that borrows memory is a guest here, but none that the node's limits are meant for.
-  const auto own = d_.processes.all().find(field<pid_t>(request, "pid", 0));
-  const bool is_own = text_field(request, "home") == d_.config.name && own != d_.processes.all().end() &&
-                      (own->second.is_being_gathered || own->second.where == Where::away);
-  if (d_.settings.block && !is_own)
-    return NotHere{fmt::format("{} takes no guests (block); run omctl set block off there", d_.config.name),
-                   UnfitFor::now};
-  const std::optional<uid_t> owner = request.contains("uid") ? std::optional(uid) : std::nullopt;
-  if (auto limit = limit_reached(d_, text_field(request, "home"), owner, field<u64>(request, "rss_bytes", 0));
-      limit && !is_own)
-    return NotHere{*limit, UnfitFor::now};
-  const VisitorKey key{text_field(request, "home"), field<i32>(request, "pid", 0)};
-  if (auto lack = lack_of_memory(d_, key, field<u64>(request, "rss_bytes", 0))) return NotHere{*lack, UnfitFor::now};
-  if (const auto flags = request.find("cpu_flags"); flags != request.end() && flags->is_array()) {
-    for (const Json& flag : *flags)
-      if (flag.is_string() && !std::ranges::binary_search(cpu_flags(), flag.get<std::string>()))
-        return NotHere{fmt::format("missing CPU feature {} on {}", flag.get<std::string>(), d_.config.name),
-                       UnfitFor::everyone};
-  }
-  return std::nullopt;
-}
-
 // Much may have changed since the ticket was given, all the more for a connection that was kept.
 Expected<> Peers::admission(const Json& request, const Json& peer) const {
   if (membership().form == cluster::Form::alone || text_field(peer, "cluster") != d_.credentials.cluster() ||
       d_.credentials.revoked(text_field(peer, "fingerprint")))
     return failure(ErrorCode::needs_ticket, d_.config.name + " and the node that asks are no longer in one cluster");
-  const std::optional<NotHere> refused = why_not_here(request);
+  const auto refused = why_not_admitted(d_, membership().form, text_field(peer, "fingerprint"), request);
   if (refused) return failure(error_code_named(cluster::code_of(refused->whom)), refused->reason);
   return {};
 }

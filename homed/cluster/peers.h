@@ -76,11 +76,6 @@ class Peers {
   cluster::Differences take_heartbeats(const Json& message);
   Json offer(const Json& request);
   Json explain(const Json& request);
-  struct NotHere {
-    std::string reason;
-    cluster::UnfitFor whom;
-  };
-  std::optional<NotHere> why_not_here(const Json& request) const;
   struct Promise {
     Ticket ticket;
     Json request;

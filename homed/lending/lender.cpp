@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "homed/lending/lender.h"
 
+#include "homed/cluster/admission.h"
 #include "homed/lending/group.h"
 
 namespace omig::lending {
@@ -26,6 +27,7 @@ Lender::Lender(Daemon& daemon, Moves& moves) : d_(daemon), moves_(moves) {
   d_.peer_operations["borrow"] = [this](const Peer& peer, const Json& request) {
     return answer(peer.fingerprint, request);
   };
+  d_.hooks.borrows = [this](pid_t pid) { return group_of(pid) != nullptr; };
   // The guest asks for this too, but it cannot while the homed of its node is down.
   d_.hooks.coming_home = [this](pid_t pid) {
     if (const GroupPtr group = group_of(pid)) group->end();
@@ -46,10 +48,7 @@ bool Lender::is_expected(pid_t pid) const {
 Json Lender::answer(const std::string& asker, const Json& request) {
   const auto pid = field<pid_t>(request, "pid", 0);
   const auto is_there = [&](const Process* p) {
-    if (p == nullptr || p->where != Where::away || p->uid != field<uid_t>(request, "uid", kNoUser)) return false;
-    if (p->node == d_.config.name) return asker == d_.credentials.fingerprint();
-    const cluster::Seen* const node = d_.window.find(p->node);
-    return node != nullptr && node->entry.identity == asker;
+    return p != nullptr && p->uid == field<uid_t>(request, "uid", kNoUser) && is_guest_of(d_, *p, asker);
   };
   const auto known = d_.processes.all().find(pid);
   if (pid <= 0 || (!is_there(known == d_.processes.all().end() ? nullptr : &known->second) &&
@@ -107,7 +106,8 @@ void Lender::consider(pid_t pid, const std::string& node) {
     const Process* const process = d_.processes.look_at(user, now_ms());
     const GroupPtr its = group_of(user);
     if (process == nullptr || is_expected(user) || (its && !its->is_ending())) return;
-    nodes[user] = process->where == Where::away ? process->node : user == pid ? node : process->left_for_sharing;
+    const std::string left = user == pid ? node : process->left_for_sharing.value_or("");
+    nodes[user] = process->where == Where::away ? process->node : left;
     entry.expected.push_back(user);
   }
   for (const pid_t user : entry.expected) d_.processes.all().at(user).is_being_gathered = true;
@@ -136,7 +136,7 @@ awaitable<void> Lender::gather(GroupPtr group, pid_t first, Users users, std::ma
     const auto found = d_.processes.all().find(pid);
     if (found == d_.processes.all().end()) continue;
     found->second.is_being_gathered = false;
-    found->second.left_for_sharing.clear();
+    found->second.left_for_sharing.reset();
     found->second.moves_when_gathered = found->second.moves;
     if (problem.empty()) found->second.stays_until_ms = found->second.returns_for_sharing = 0;
   }
@@ -223,7 +223,7 @@ void Lender::review() {
   std::vector<pid_t> returned;
   for (auto& [pid, p] : d_.processes.all()) {
     if (p.is_being_gathered) continue;
-    if (p.where == Where::home && !p.left_for_sharing.empty()) returned.push_back(pid);
+    if (p.where == Where::home && p.left_for_sharing) returned.push_back(pid);
     if (p.where != Where::away || p.node != d_.config.name || now_ms() < p.barred_until_ms) continue;
     const GroupPtr group = group_of(pid);
     if (!group && !d_.moving.contains({d_.config.name, pid})) spawn(d_, "ending a visit at home", bring_home(pid));
@@ -231,7 +231,8 @@ void Lender::review() {
   std::partition(returned.begin(), returned.end(), [&](pid_t pid) { return enders_.contains(pid); });
   for (const pid_t pid : returned)
     if (const auto found = d_.processes.all().find(pid); found != d_.processes.all().end())
-      if (!found->second.is_being_gathered) consider(pid, std::exchange(found->second.left_for_sharing, {}));
+      if (!found->second.is_being_gathered)
+        consider(pid, std::exchange(found->second.left_for_sharing, {}).value_or(""));
 }
 
 }  // namespace omig::lending

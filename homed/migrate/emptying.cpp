@@ -5,6 +5,7 @@
 #include <set>
 
 #include "homed/migrate/moves.h"
+#include "homed/process/foreign_guests.h"
 
 namespace omig {
 
@@ -46,8 +47,7 @@ std::vector<VisitorKey> to_move(Daemon& d, const Emptying& all) {
     for (const auto& [pid, p] : d.processes.all())
       if (p.where != Where::home) add({d.config.name, pid});
   } else {
-    for (const auto& [key, v] : d.visitors.all())
-      if (key.home != d.config.name) add(key);
+    for (const auto& [key, v] : foreign_guests(d)) add(key);
   }
   return keys;
 }

@@ -5,6 +5,8 @@
 
 #include <algorithm>
 
+#include "homed/process/foreign_guests.h"
+
 namespace omig::monitor {
 
 void StayRecorder::load(i64 last_alive_ms) {
@@ -26,8 +28,7 @@ void StayRecorder::review() {
   end_vanished(wall_clock_ms());
   for (const auto& [pid, process] : d_.processes.all())
     if (d_.moving.empty() || !d_.moving.contains({d_.config.name, pid})) follow(process, nullptr);
-  for (const auto& [key, guest] : d_.visitors.all())
-    if (key.home != d_.config.name) follow(key, guest);
+  for (const auto& [key, guest] : foreign_guests(d_)) follow(key, guest);
 }
 
 void StayRecorder::moved(pid_t pid, const MoveCause& cause) {

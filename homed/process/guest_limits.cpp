@@ -6,6 +6,7 @@
 
 #include "homed/daemon.h"
 #include "homed/migrate/moves.h"
+#include "homed/process/foreign_guests.h"
 #include "homed/sched/scheduler.h"
 
 namespace omig {
@@ -22,8 +23,7 @@ constexpr double kAllClear = 0.8;     // of the limit, until guests may come aga
 // Percent of the CPUs that are used, and not by guests.
 double owner_use(const Daemon& d) {
   double guests = 0;
-  for (const auto& [key, v] : d.visitors.all())
-    if (key.home != d.config.name) guests += v.cpu_per_s;
+  for (const auto& [key, v] : foreign_guests(d)) guests += v.cpu_per_s;
   return 100 * std::max(0.0, d.utilisation - guests / d.config.cpus);
 }
 
@@ -59,8 +59,7 @@ std::map<VisitorKey, std::string> too_many(const Daemon& d) {
   const Limits& limits = d.settings.limits;
   if (limits.guests == 0 && limits.guests_per_home == 0 && limits.guests_per_user == 0) return {};
   std::multimap<i64, const Visitor*> by_arrival;
-  for (const auto& [key, v] : d.visitors.all())
-    if (key.home != d.config.name) by_arrival.emplace(v.listed_ms - static_cast<i64>(v.since_ms), &v);
+  for (const auto& [key, v] : foreign_guests(d)) by_arrival.emplace(v.listed_ms - static_cast<i64>(v.since_ms), &v);
   Census staying;
   std::map<VisitorKey, std::string> found;
   for (const auto& [came_ms, v] : by_arrival) {
@@ -100,8 +99,7 @@ std::optional<std::string> limit_reached(const Daemon& d, const std::string& hom
   if (limits.guest_mb != 0 && rss_bytes >> 20 >= limits.guest_mb)
     return fmt::format("{} takes no guest with more than {} MiB (omctl set guest_mb)", d.config.name, limits.guest_mb);
   Census here;
-  for (const auto& [key, v] : d.visitors.all())
-    if (key.home != d.config.name) here.add(key.home, v.uid);
+  for (const auto& [key, v] : foreign_guests(d)) here.add(key.home, v.uid);
   // Those that are just arriving as well, or several would be let in for the last place.
   for (const auto& [key, its] : d.visitors.just_arriving()) here.add(key.home, its);
   return here.no_place(d, home, uid);

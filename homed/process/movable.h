@@ -7,7 +7,7 @@
 
 namespace omig {
 
-// Checks everything but the mappings and the descriptors (descriptors.h).
+// Checks everything but the mappings and the descriptors (lib/os/open_descriptors.h).
 Expected<> check_process(pid_t pid, const ReasonsQuery& query);
 
 inline constexpr u32 kMostMappings = 70'000;  // vm.max_map_count is 65530 by default.

@@ -462,7 +462,7 @@ void Processes::read_where(Process& p, const Answer& answer, i64 now_ms) {
     constexpr u32 kMostDoublings = 7;
     if (anchor->where == Where::home && anchor->remote_use == RemoteUse::too_often) {
       p.stays_until_ms = now_ms + (kFirstStay_ms << std::min(p.returns_for_sharing++, kMostDoublings));
-      p.left_for_sharing = p.where == Where::home || p.node.empty() ? "home" : p.node;
+      p.left_for_sharing = p.where == Where::home ? "" : p.node;
     }
   }
   if (anchor->where != p.where) {

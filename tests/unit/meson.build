@@ -86,8 +86,9 @@ unit_tests = executable('unit_tests', unit_sources, include_directories: root_in
 test('unit', unit_tests, args: '--gtest_filter=-Simulation*', priority: 2, timeout: 900)
 test('unit-simulation', unit_tests, args: '--gtest_filter=Simulation*', priority: -1, timeout: 900)
 
-# The table of operations needs the whole daemon and Asio, which the other unit tests do without.
-api_tests = executable('api_tests', 'api_table_test.cpp', dependencies: [gtest_dep, rooms_dep], override_options: unhurried)
+# The table of operations and admission need the whole daemon and Asio, which the other unit tests do without.
+api_tests = executable('api_tests', 'api_table_test.cpp', 'admission_test.cpp', dependencies: [gtest_dep, rooms_dep],
+  override_options: unhurried)
 test('unit-api', api_tests, priority: 1, is_parallel: false)
 
 monitor_tests = executable('monitor_tests', 'monitor_test.cpp', dependencies: [gtest_dep, monitor_dep, link_dep],

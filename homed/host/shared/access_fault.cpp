@@ -54,11 +54,7 @@ class RemoteAccess {
  public:
   RemoteAccess(std::shared_ptr<GuestThread> thread, const std::optional<Instruction>& instruction,
                const user_regs_struct& regs, u64 fault)
-      : thread_(std::move(thread)),
-        is_decoded_(instruction.has_value()),
-        instruction_(instruction.value_or(Instruction{})),
-        regs_(regs),
-        fault_address_(fault) {}
+      : thread_(std::move(thread)), instruction_(instruction), regs_(regs), fault_address_(fault) {}
 
   // To the caches an access is a call at home: earlier writes come before it, and its result is news.
   void run() {
@@ -81,21 +77,20 @@ class RemoteAccess {
   // Unless access() is called, the thread goes on with the same instruction.
   const char* serve(bool* counts) {
     if (guest_.borrowed.guards(fault_address_, 1))
-      return borrow_for_fault(*thread_, is_decoded_ ? std::optional(instruction_) : std::nullopt, regs_, fault_address_,
-                              counts);
-    if (!is_decoded_) return kCannotServe;
+      return borrow_for_fault(*thread_, instruction_, regs_, fault_address_, counts);
+    if (!instruction_) return kCannotServe;
     *counts = true;
     guest_.cache.flush();
-    if (instruction_.kind != Instruction::Kind::load && guest_.borrowed.is_dirty()) {
+    if (instruction_->kind != Instruction::Kind::load && guest_.borrowed.is_dirty()) {
       if (holds_borrowed_robust_mutex(guest_)) return kBorrowedRobustMutex;
       write_back_pages(guest_, home_);
     }
-    if (!is_string() && !await_pages_at_home(guest_, instruction_.address, instruction_.bytes)) return nullptr;
+    if (!is_string() && !await_pages_at_home(guest_, instruction_->address, instruction_->bytes)) return nullptr;
     return follow_robust_words(*thread_) ? access() : kTooManyRobustWords;
   }
 
   bool is_string() const {
-    return instruction_.kind == Instruction::Kind::copy || instruction_.kind == Instruction::Kind::fill;
+    return instruction_->kind == Instruction::Kind::copy || instruction_->kind == Instruction::Kind::fill;
   }
 
   // The number of a thread that was killed meanwhile may be another's.
@@ -117,8 +112,8 @@ class RemoteAccess {
   bool execute(Operand* operand) {
     std::optional<user_regs_struct> after;
     on_tracer([&] {
-      if (instruction_.uses_x87) ptrace(PTRACE_GETFPREGS, thread_->tid, 0, &x87_before_.emplace());
-      after = execute_on_copy(*thread_, instruction_, regs_, *operand);
+      if (instruction_->uses_x87) ptrace(PTRACE_GETFPREGS, thread_->tid, 0, &x87_before_.emplace());
+      after = execute_on_copy(*thread_, *instruction_, regs_, *operand);
     });
     if (after) after_ = *after;
     return after.has_value();
@@ -128,19 +123,20 @@ class RemoteAccess {
   const char* access() {
     using Kind = Instruction::Kind;
     if (is_string()) return access_string();
-    const u64 address = instruction_.address;
-    if (fault_address_ - address >= instruction_.bytes || !guest_.remote.covers(address, instruction_.bytes))
+    const u64 address = instruction_->address;
+    if (fault_address_ - address >= instruction_->bytes || !guest_.remote.covers(address, instruction_->bytes))
       return kCannotServe;
-    Operand operand(instruction_.bytes);
-    if (instruction_.kind == Kind::masked_store) return store_masked();
-    if (instruction_.kind == Kind::atomic) {
-      if (!update_at_home(home_, instruction_.operation, address, instruction_.operands, operand)) return kFaultsAtHome;
-    } else if (instruction_.kind != Kind::store && !load_at_home(home_, address, operand)) {
+    Operand operand(instruction_->bytes);
+    if (instruction_->kind == Kind::masked_store) return store_masked();
+    if (instruction_->kind == Kind::atomic) {
+      if (!update_at_home(home_, instruction_->operation, address, instruction_->operands, operand))
+        return kFaultsAtHome;
+    } else if (instruction_->kind != Kind::store && !load_at_home(home_, address, operand)) {
       return kFaultsAtHome;
     }
-    if (instruction_.kind == Kind::locked_update) return update_atomically(operand);
+    if (instruction_->kind == Kind::locked_update) return update_atomically(operand);
     if (!execute(&operand)) return kFaultsAtHome;
-    const bool stores = instruction_.kind == Kind::store || instruction_.kind == Kind::update;
+    const bool stores = instruction_->kind == Kind::store || instruction_->kind == Kind::update;
     return !stores || store_at_home(home_, address, operand) ? nullptr : kFaultsAtHome;
   }
 
@@ -151,7 +147,7 @@ class RemoteAccess {
       Operand found(expected.size());
       if (!execute(&operands)) return kFaultsAtHome;
       std::ranges::copy(expected, std::back_inserter(operands));
-      if (!update_at_home(home_, wire::Access::compare_exchange, instruction_.address, operands, found))
+      if (!update_at_home(home_, wire::Access::compare_exchange, instruction_->address, operands, found))
         return kFaultsAtHome;
       if (found == expected) return nullptr;
       expected = std::move(found);
@@ -161,13 +157,13 @@ class RemoteAccess {
 
   // The bytes that it has stored are those that come out the same over two different backgrounds.
   const char* store_masked() {
-    Operand over_zeros(instruction_.bytes, 0);
-    Operand over_ones(instruction_.bytes, UINT8_MAX);
+    Operand over_zeros(instruction_->bytes, 0);
+    Operand over_ones(instruction_->bytes, UINT8_MAX);
     if (!execute(&over_zeros) || !execute(&over_ones)) return kFaultsAtHome;
     for (size_t from = 0, to = 0; from < over_zeros.size(); from = ++to) {
       while (to < over_zeros.size() && over_zeros[to] == over_ones[to]) ++to;
       if (to > from &&
-          !store_at_home(home_, instruction_.address + from, std::span(over_zeros).subspan(from, to - from)))
+          !store_at_home(home_, instruction_->address + from, std::span(over_zeros).subspan(from, to - from)))
         return kFaultsAtHome;
     }
     return nullptr;
@@ -178,9 +174,9 @@ class RemoteAccess {
   const char* access_string() {
     constexpr u64 kMostAtOnce = 256U << 10;
     const RemoteMemory& remote = guest_.remote;
-    const bool copies = instruction_.kind == Instruction::Kind::copy;
-    const u64 element = instruction_.bytes;
-    u64 bytes = std::min<u64>(instruction_.repeats ? regs_.rcx : 1, kMostAtOnce / element) * element;
+    const bool copies = instruction_->kind == Instruction::Kind::copy;
+    const u64 element = instruction_->bytes;
+    u64 bytes = std::min<u64>(instruction_->repeats ? regs_.rcx : 1, kMostAtOnce / element) * element;
     bytes = remote.alike_bytes(regs_.rdi, copies ? remote.alike_bytes(regs_.rsi, bytes) : bytes) / element * element;
     const bool stores = remote.touches(regs_.rdi, bytes);
     if (stores == (copies && remote.touches(regs_.rsi, bytes))) return kCannotServe;
@@ -197,16 +193,15 @@ class RemoteAccess {
     guest_.call_bytes += bytes;
     after_.rdi += bytes;
     if (copies) after_.rsi += bytes;
-    if (instruction_.repeats) after_.rcx -= bytes / element;
-    if (!instruction_.repeats || after_.rcx == 0) after_.rip += instruction_.length;
+    if (instruction_->repeats) after_.rcx -= bytes / element;
+    if (!instruction_->repeats || after_.rcx == 0) after_.rip += instruction_->length;
     return is_done ? nullptr : kFaultsAtHome;
   }
 
   const std::shared_ptr<GuestThread> thread_;
   Guest& guest_ = *thread_->guest;
   Deputy& home_ = thread_->deputy;
-  const bool is_decoded_;
-  const Instruction instruction_;
+  const std::optional<Instruction> instruction_;  // Only serve() is reached without one.
   const user_regs_struct regs_;
   const u64 fault_address_;
   const SteadyClock::time_point began_ = SteadyClock::now();

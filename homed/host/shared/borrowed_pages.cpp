@@ -59,12 +59,6 @@ bool BorrowedPages::continues_stream(u64 address) const {
   return wish_for(address, false).streams;
 }
 
-Range BorrowedPages::view_of(u64 address) const {
-  for (const Range& view : pages_.views())
-    if (contains(view, address)) return view;
-  return {};
-}
-
 // A set joins neighbouring views, which are different files.
 std::vector<Range> BorrowedPages::by_view(const Ranges& ranges) const {
   std::vector<Range> parts;
@@ -83,8 +77,8 @@ lending::Wish BorrowedPages::wish_for(u64 address, bool writes) const {
   const bool streams = before != streams_.end();
   const u64 start = streams ? page.lower() : address / block * block;
   const u64 bytes = streams ? std::min(kGrowth * length(*before), kMostWindow) : block;
-  return {writes ? Mode::write : Mode::read, extent_of(page), extent_of(Range(start, start + bytes) & view_of(address)),
-          streams};
+  return {writes ? Mode::write : Mode::read, extent_of(page),
+          extent_of(Range(start, start + bytes) & pages_.range_of(address)), streams};
 }
 
 void BorrowedPages::note_stream(Range range) {
@@ -128,7 +122,7 @@ BorrowedPages::Outcome BorrowedPages::borrow(Deputy& home, u64 address, bool wri
     const Grant grant = ask_(wish);
     if (take_permission(grant)) return Outcome::done;
     lock.lock();
-    got = got & range_of(grant.extent) & view_of(address);
+    got = got & range_of(grant.extent) & pages_.range_of(address);
     if (grant.kind != Grant::Kind::lent || grant.number < last_recall_ || !grant.extent.is_pages() ||
         !contains(got, address))
       return Outcome::later;

@@ -53,7 +53,6 @@ class BorrowedPages {
 
  private:
   // The following need `transfer_` to be held.
-  Range view_of(u64 address) const;
   std::vector<Range> by_view(const Ranges& ranges) const;
   lending::Wish wish_for(u64 address, bool writes) const;
   bool fetch(Deputy& home, Range range);

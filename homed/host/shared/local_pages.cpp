@@ -48,6 +48,11 @@ std::vector<Range> LocalPages::views() const {
   return ranges;
 }
 
+Range LocalPages::range_of(u64 address) const {
+  const View* const view = view_of(address);
+  return view != nullptr ? view->range : Range();
+}
+
 void LocalPages::remove_view(Range range) {
   std::erase_if(views_, [&](const View& view) { return view.range == range && ftruncate(view.memory.get(), 0) == 0; });
 }

@@ -28,6 +28,8 @@ class LocalPages {
   void disarm();
 
   std::vector<Range> views() const;
+  // Returns the view that contains this address, or an empty range.
+  Range range_of(u64 address) const;
   void remove_view(Range range);
 
   // Each range must lie in one view. New pages are protected.
