@@ -323,6 +323,8 @@ awaitable<MoveResult> Moves::move_local(pid_t pid, const Process* p, const clust
       result = co_await command(host, key, &to, host_node);
     }
     p = d_.processes.look_at(pid, now_ms());
+    // Its host does not answer for a guest that has just come home by itself.
+    if (!result.ok && target == nullptr && p != nullptr && p->where == Where::home) result = arrived(wanted);
   }
   result = check_arrival(pid, p, wanted, std::move(result));
   note(key, result, left_for);
