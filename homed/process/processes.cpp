@@ -20,6 +20,14 @@ namespace omig {
 
 namespace {
 
+// A parent that sleeps right after a fork has left the work to its children. If its demand only faded, it would be the
+// first to move, because it is the oldest.
+void note_asleep(Process& p, i64 now_ms) {
+  constexpr i64 kRightAfter_ms = 1'000;
+  p.asleep_ms = now_ms;
+  if (p.forked_ms != 0 && now_ms - p.forked_ms < kRightAfter_ms) p.meter.forget();
+}
+
 constexpr i64 kLookAgain_ms = 3'000;
 constexpr u64 kLoaded_ms = 300;
 
@@ -376,7 +384,11 @@ bool Processes::adopt(pid_t pid, const Sight& sight, i64 now_ms, bool asked) {
   p.bytes = counted.bytes;
   p.since_ms = 0;
   if (!sample(p, sight.anchor, sight.io, now_ms)) return false;
-  processes_[pid] = p;
+  const bool is_new = processes_.insert_or_assign(pid, p).second;
+  if (const auto parent = processes_.find(stat->ppid); is_new && parent != processes_.end()) {
+    parent->second.forked_ms = now_ms;
+    if (parent->second.asleep_ms == parent->second.sampled_ms) note_asleep(parent->second, parent->second.asleep_ms);
+  }
   return true;
 }
 
@@ -414,7 +426,7 @@ bool Processes::sample(Process& p, const Answer& anchor, const Answer& io, i64 n
   p.meter.sample(runnable, elapsed_ms);
   p.foreground = stat->foreground;
   p.leads_group = stat->leads_group;
-  if (runnable == 0 && stat->state != 'D') p.asleep_ms = now_ms;  // who waits for a disk talks to nobody
+  if (runnable == 0 && stat->state != 'D') note_asleep(p, now_ms);  // who waits for a disk talks to nobody
   if (elapsed_ms > 0) {
     const Counted counted = counted_calls(p, io);
     const auto more = [](u64 now, u64 before) { return now > before ? static_cast<double>(now - before) : 0; };
@@ -436,7 +448,7 @@ void Processes::sample_idle(Process& p, i64 now_ms) const {
   const i64 elapsed_ms = now_ms - std::exchange(p.sampled_ms, now_ms);
   p.age_ms = age_ms_of(p.start_ticks);
   p.meter.sample(0, elapsed_ms);
-  p.asleep_ms = now_ms;
+  note_asleep(p, now_ms);
   add_to_rates(p, 0, 0, p.where == Where::home ? 0 : static_cast<double>(elapsed_ms), now_ms);
 }
 

@@ -45,6 +45,7 @@ struct Process {
   bool foreground = false;  // of its terminal
   bool leads_group = false;
   i64 asleep_ms = 0;       // our clock, when it was last seen with nothing to do
+  i64 forked_ms = 0;       // Our clock when its latest child was found.
   double calls_per_s = 0;  // at home reads and writes only, what /proc/PID/io counts; away: forwarded ones
   u64 calls = 0;
   double bytes_per_s = 0;  // read and written

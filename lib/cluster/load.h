@@ -40,6 +40,8 @@ class DemandMeter {
   explicit DemandMeter(double believed) : level_(believed), samples_(1) {}
 
   void sample(double runnable_threads, i64 elapsed_ms);
+  // What it has wanted so far says nothing of what it wants now.
+  void forget() { level_ = 0; }
   // The level, with values a little below a whole number taken as that number: a CPU-bound thread that blocked once in
   // a while still is one thread's load, and placements do not tremble with it.
   double demand() const;

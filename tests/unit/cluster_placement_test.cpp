@@ -405,6 +405,14 @@ TEST(DemandMeter, ForgetsInSeconds) {
   EXPECT_LT(meter.demand(), 0.05);
 }
 
+TEST(DemandMeter, ForgetsAtOnceWhenToldAndStillLearns) {
+  DemandMeter meter(1);
+  meter.forget();
+  EXPECT_EQ(meter.demand(), 0);
+  for (int i = 0; i < 20; ++i) meter.sample(1, 250);
+  EXPECT_EQ(meter.demand(), 1);
+}
+
 // ---- the small cluster
 
 struct Job {
