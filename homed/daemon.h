@@ -97,7 +97,7 @@ struct Daemon {
         children(io, config.state_dir),
         movers(io, children, config.state_dir),
         processes(onlooker, config.state_dir, geteuid()),
-        visitors(io, config.state_dir),
+        visitors(io, config.state_dir, config.name),
         groups(config.state_dir),
         history(io) {}
 

@@ -101,14 +101,22 @@ void Lender::consider(pid_t pid, const std::string& node) {
       std::ranges::any_of(users->views.at(pid), is_barred))
     return;
   Entry entry{std::make_shared<Group>(d_)};
-  std::map<pid_t, std::string> nodes;
+  std::map<pid_t, std::string> nodes, returned;
   for (const auto& [user, views] : users->views) {
     const Process* const process = d_.processes.look_at(user, now_ms());
     const GroupPtr its = group_of(user);
     if (process == nullptr || is_expected(user) || (its && !its->is_ending())) return;
-    const std::string left = user == pid ? node : process->left_for_sharing.value_or("");
-    nodes[user] = process->where == Where::away ? process->node : left;
+    if (process->where == Where::away)
+      nodes[user] = process->node;
+    else
+      returned[user] = user == pid ? node : process->left_for_sharing.value_or("");
     entry.expected.push_back(user);
+  }
+  // The scheduler may have given a CPU to another user as soon as this one had left it.
+  for (const auto& [user, left] : returned) {
+    const cluster::Seen* const seen = left.empty() ? nullptr : d_.window.find(left);
+    const auto there = std::ranges::count(nodes, left, &decltype(nodes)::value_type::second);
+    nodes[user] = seen != nullptr && static_cast<double>(there) < seen->entry.cpus ? left : d_.config.name;
   }
   for (const pid_t user : entry.expected) d_.processes.all().at(user).is_being_gathered = true;
   groups_.push_back(entry);
@@ -123,8 +131,7 @@ awaitable<void> Lender::gather(GroupPtr group, pid_t first, Users users, std::ma
   for (const auto& user : users.views) {
     while (progress.use_count() > kMostAtOnce) co_await net::pause(timer, kLookEvery);
     if (!progress->problem.empty()) break;
-    const std::string node = nodes[user.first].empty() ? d_.config.name : nodes[user.first];
-    spawn(d_, "making a borrower", send_out(group, user.first, user.second, node, progress));
+    spawn(d_, "making a borrower", send_out(group, user.first, user.second, nodes.at(user.first), progress));
   }
   while (progress.use_count() > 1) co_await net::pause(timer, kLookEvery);
   std::string problem = progress->problem;

@@ -62,8 +62,8 @@ Json to_json(const GuestTotals& totals) {
   return json;
 }
 
-Visitors::Visitors(asio::io_context& io, std::string state_dir)
-    : io_(io), directory_(std::move(state_dir) + "/hosts") {}
+Visitors::Visitors(asio::io_context& io, std::string state_dir, std::string own_name)
+    : io_(io), directory_(std::move(state_dir) + "/hosts"), own_name_(std::move(own_name)) {}
 
 void Visitors::find_hosts() {
   std::vector<pid_t> files;
@@ -210,7 +210,8 @@ void Visitors::take_guest(pid_t host_pid, const Json& guest, i64 now_ms) {
     fresh.visit = visit;
     const auto kept = reservations_.find(key);
     // A forked guest comes with no reservation; it is believed to be busy as well until it is seen idle.
-    fresh.meter = cluster::DemandMeter(kept == reservations_.end() ? 1.0 : kept->second.demand);
+    // A process becomes a guest on its own node to borrow memory, busy or not, so its first sample decides.
+    if (home != own_name_) fresh.meter = cluster::DemandMeter(kept == reservations_.end() ? 1.0 : kept->second.demand);
     if (kept != reservations_.end()) reservations_.erase(kept);
     fresh.sampled_ms = now_ms;
     it = visitors_.insert_or_assign(key, fresh).first;

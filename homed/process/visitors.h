@@ -59,7 +59,7 @@ Json to_json(const GuestTotals& totals);
 // Those that are here, and the places of those that will be.
 class Visitors : public Reservations {
  public:
-  Visitors(asio::io_context& io, std::string state_dir);
+  Visitors(asio::io_context& io, std::string state_dir, std::string own_name);
 
   // Asks every host for its guests, then samples. Called often; hosts are asked at most twice a second.
   void scan(i64 now_ms);
@@ -109,6 +109,7 @@ class Visitors : public Reservations {
 
   asio::io_context& io_;
   std::string directory_;
+  std::string own_name_;
   std::map<pid_t, Host> hosts_;
   std::map<pid_t, pid_t> visits_;  // their hosts
   std::map<VisitorKey, Visitor> visitors_;

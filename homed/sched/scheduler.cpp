@@ -65,10 +65,12 @@ cluster::Candidate candidate_of(Daemon& d, const VisitorKey& key, const Visitor&
   c.samples = v.meter.samples();
   c.age_ms = static_cast<i64>(v.since_ms);
   c.resident_ms = static_cast<i64>(v.since_ms);
-  c.moves = std::max(1u, v.moves);
+  constexpr u32 kMovesToBorrow = 2;  // It has gone home and left again, which the scheduler has not chosen.
+  c.moves = std::max(1u, v.moves - (v.borrows ? std::min(v.moves, kMovesToBorrow) : 0));
   c.rss_bytes = v.rss_bytes;
-  c.calls_per_s = v.calls_per_s;
-  c.bytes_per_s = v.bytes_per_s;
+  // A borrower's calls fetch pages, which it would have to do again wherever it went.
+  c.calls_per_s = v.borrows ? 0 : v.calls_per_s;
+  c.bytes_per_s = v.borrows ? 0 : v.bytes_per_s;
   c.cpu_per_s = v.cpu_per_s;
   c.away = true;
   c.unfit = unfit_nodes(d, {key.home, v.uid, key.pid}, now);
