@@ -8,7 +8,9 @@
 
 namespace omig {
 
-cluster::NodeEntry own_entry(Daemon& d) {
+cluster::NodeEntry own_entry(Daemon& d) { return own_entry(d, d.serving.recent()); }
+
+cluster::NodeEntry own_entry(Daemon& d, double serving_cpus) {
   cluster::NodeEntry entry;
   entry.id = d.config.id;
   entry.name = d.config.name;
@@ -28,7 +30,7 @@ cluster::NodeEntry own_entry(Daemon& d) {
     if (!d.moving.contains(key)) entry.runnable += v.meter.demand();
   }
   entry.runnable += d.other_work.threads();
-  entry.runnable += cluster::load_of_serving(d.serving_cpus, entry.runnable, entry.cpus);
+  entry.runnable += cluster::load_of_serving(serving_cpus, entry.runnable, entry.cpus);
   entry.accepts = !d.settings.block && !d.settings.quiet && !d.owner_needs_it;
   entry.reserved = d.visitors.reserved(now_ms());
   entry.told = d.average.told();

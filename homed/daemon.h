@@ -119,7 +119,7 @@ struct Daemon {
   cluster::Window window;
   cluster::LoadAverage average;
   double utilisation = 0;                    // capacity.h keeps it
-  double serving_cpus = 0;                   // the same: used for its processes that are away, and by short programs
+  cluster::Serving serving;
   cluster::OtherWork other_work;             // the same
   Memory memory = memory_now();              // as of the last scan: ten files are read for it
   bool owner_needs_it = false;               // guest_limits.h keeps it: no guests now
@@ -146,6 +146,8 @@ struct Daemon {
 
 // Our own entry as of now, with a new sequence number.
 cluster::NodeEntry own_entry(Daemon& daemon);
+// The same, if serving its processes that are away took so many CPUs.
+cluster::NodeEntry own_entry(Daemon& daemon, double serving_cpus);
 
 // Somebody is about to send a process here. A node that was quiet reads its memory anew, and looks more often.
 void expect_arrival(Daemon& daemon);

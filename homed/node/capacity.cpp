@@ -91,7 +91,6 @@ class KnownWork {
 
 // Moves, deputies and short programs need the home of a parallel job, and no scan finds them runnable.
 void sample_serving(Daemon& d, double own_cpus) {
-  constexpr double kNewest = 0.5;
   double cpus = own_cpus - d.processes.take_computing_cpus();
   for (const auto& [key, guest] : d.visitors.all()) cpus -= guest.cpu_per_s;
   // Lent pages travel once. A worker that left to make room for that would only fetch all of them again.
@@ -99,7 +98,7 @@ void sample_serving(Daemon& d, double own_cpus) {
     return each.second.where != Where::home && !d.hooks.borrows(each.first);
   };
   if (std::ranges::none_of(d.processes.all(), is_away)) cpus = 0;
-  d.serving_cpus += kNewest * (cpus - d.serving_cpus);
+  d.serving.sample(cpus);
 }
 
 }  // namespace

@@ -111,7 +111,7 @@ cluster::PlacementState placement_state(Daemon& d) {
     return own.second.where == Where::home && own.second.meter.demand() >= cluster::kMinDemand;
   });
   const std::string& home = homes.size() == 1 && !has_own_work ? *homes.begin() : d.config.name;
-  state.self = load_for_guests(d, own_entry(d), home);
+  state.self = load_for_guests(d, own_entry(d, d.serving.lasting()), home);
   for (const auto& [id, seen] : d.window.all())
     if (within_reach(d, seen, now) && (seen.entry.accepts || homes.contains(seen.entry.name)))
       state.others.push_back(load_for_guests(d, seen.entry, home));

@@ -207,7 +207,7 @@ cluster::StartView Starts::view_of(const Process& p, const cluster::Program* pro
   view.home = own_entry(d_);
   view.home.runnable = std::max(0.0, view.home.runnable - p.meter.demand());
   // A start is the cheapest moment to leave, so a home that serves others does not keep a program for a tie.
-  if (cluster::load_of_serving(d_.serving_cpus, 0, view.home.cpus) > 0) view.home.runnable += 0.5;
+  if (cluster::load_of_serving(d_.serving.recent(), 0, view.home.cpus) > 0) view.home.runnable += 0.5;
   view.job.unfit = unfit_nodes(d_, {d_.config.name, p.uid, p.pid}, now_ms());
   for (const auto& [id, seen] : d_.window.all()) {
     if (!within_reach(d_, seen, now_ms()) || !takes(seen.entry, view.job)) continue;

@@ -37,6 +37,14 @@ double OtherWork::threads() const {
   return std::floor(sorted[sorted.size() / 2] + kSnapBelow);
 }
 
+void Serving::sample(double cpus) {
+  constexpr double kNewest = 0.5;
+  recent_ += kNewest * (cpus - recent_);
+  last_[next_++ % last_.size()] = cpus;
+}
+
+double Serving::lasting() const { return std::ranges::min(last_); }
+
 void LoadAverage::sample(double runnable, double cpus, double speed) {
   const double now = 100 * runnable / (cpus * speed);
   own_ = now > own_ ? (5 * own_ + 3 * now) / 8 : now;

@@ -66,6 +66,21 @@ class OtherWork {
   size_t next_ = 0;
 };
 
+// The CPUs that a home spends on its processes that are away, and on the short programs around them.
+class Serving {
+ public:
+  // Takes the CPUs that were so used in the last second.
+  void sample(double cpus);
+  double recent() const { return recent_; }
+  // This is the least of the last five seconds. Moves take less long, so they are no reason for further moves.
+  double lasting() const;
+
+ private:
+  double recent_ = 0;
+  std::array<double, 5> last_{};
+  size_t next_ = 0;
+};
+
 // openMosix' load, 100 = one runnable thread per reference CPU, sampled each second. What a node acts upon rises slowly
 // and falls at once; what it tells others rises at once and falls slowly. Both errors are on the side of leaving
 // processes where they are, and that is what prevents ping-pong.

@@ -413,6 +413,19 @@ TEST(DemandMeter, ForgetsAtOnceWhenToldAndStillLearns) {
   EXPECT_EQ(meter.demand(), 1);
 }
 
+TEST(Serving, ABurstIsRecentAtOnceButNeverLasting) {
+  Serving serving;
+  for (int second = 0; second < 4; ++second) {
+    serving.sample(1);
+    EXPECT_GE(serving.recent(), 0.5);
+    EXPECT_EQ(serving.lasting(), 0);
+  }
+  serving.sample(1);
+  EXPECT_EQ(serving.lasting(), 1);
+  serving.sample(0);
+  EXPECT_EQ(serving.lasting(), 0);
+}
+
 // ---- the small cluster
 
 struct Job {
