@@ -170,6 +170,7 @@ class GuestThread : public std::enable_shared_from_this<GuestThread> {
   rusage usage{};                          // This is what RUSAGE_THREAD said last, at usage_since.
   SteadyClock::time_point usage_since;
   KnownAnswer process_usage;                          // This is the deputy's answer to RUSAGE_SELF.
+  KnownAnswer children_usage;                         // This is the whole answer to RUSAGE_CHILDREN.
   std::map<std::array<u64, 5>, KnownAnswer> answers;  // The key is the call's number and its arguments.
 
   // The thread is about to change something that its children would inherit.

@@ -39,6 +39,27 @@ void add_children(const Request& request, u64 usage_at, const ChildrenUse& child
   request.write(usage_at, *usage);
 }
 
+bool still_holds(const Request& request, const KnownAnswer& known) {
+  return !known.output.empty() && request.guest().cache.is_on() &&
+         known.news_count == request.guest().cache.news().count();
+}
+
+rusage usage_in(const KnownAnswer& known) {
+  rusage usage{};
+  std::memcpy(&usage, known.output.data(), sizeof usage);
+  return usage;
+}
+
+// Only a wait changes what the children have used, and the result of a wait is news. An unchanged answer is none.
+void remember_children(Request& request) {
+  const std::optional<rusage> usage = request.read<rusage>(request.args[1]);
+  if (!usage) return;
+  const std::span<const u8> bytes = bytes_of(*usage);
+  KnownAnswer& known = request.thread.children_usage;
+  request.is_quiet = std::ranges::equal(bytes, known.output);
+  known = {0, {bytes.begin(), bytes.end()}, request.news_count, SteadyClock::now()};
+}
+
 image::CpuTime cpu_of(GuestThread& thread) { return thread.cpu.shown(thread_cpu(thread.guest->pid, thread.tid)); }
 
 }  // namespace
@@ -107,11 +128,11 @@ Verdict restart(Request& request) { return request.thread.restart.at_home ? Verd
 Verdict thread_usage(Request& request) {
   constexpr std::chrono::milliseconds kFresh{100};
   GuestThread& thread = request.thread;
+  if (request.int_arg(0) == RUSAGE_CHILDREN && still_holds(request, thread.children_usage))
+    return Verdict::answer(request.write(request.args[1], usage_in(thread.children_usage)) ? 0 : -EFAULT);
   if (const KnownAnswer& known = thread.process_usage;
-      request.int_arg(0) == RUSAGE_SELF && request.guest().cache.is_on() && SteadyClock::now() - known.at <= kFresh &&
-      known.news_count == request.guest().cache.news().count()) {
-    rusage usage{};
-    std::memcpy(&usage, known.output.data(), sizeof usage);
+      request.int_arg(0) == RUSAGE_SELF && still_holds(request, known) && SteadyClock::now() - known.at <= kFresh) {
+    rusage usage = usage_in(known);
     set_cpu(&usage, request.guest().cpu_time());
     add_memory(&usage, request.guest().memory_use.elsewhere());
     return Verdict::answer(request.write(request.args[1], usage) ? 0 : -EFAULT);
@@ -129,6 +150,7 @@ Verdict after_rusage(Request& request, i64 result) {
   if (who == RUSAGE_CHILDREN) {
     if (!request.may_block) return Verdict::needs_worker();
     add_children(request, request.args[1], children_elsewhere(request));
+    remember_children(request);
   } else if (std::optional<rusage> usage = request.read<rusage>(request.args[1])) {
     if (who == RUSAGE_SELF) {
       const std::span<const u8> bytes = bytes_of(*usage);

@@ -68,7 +68,8 @@ int main() {
   CHECK_EQ(waitid(P_PID, static_cast<id_t>(other), &info, WEXITED | WNOWAIT), 0);
   CHECK(children_used() < before + 0.1);
   ready_and_wait();
-  CHECK(children_used() < before + 0.1);
+  // A host that has given the same answer twice gives it by itself, until the wait.
+  for (int again = 0; again < 4; again++) CHECK(children_used() < before + 0.1);
   int status;
   rusage others;
   CHECK_EQ(wait4(other, &status, 0, &others), other);
