@@ -23,7 +23,9 @@ cluster::NodeEntry own_entry(Daemon& d, double serving_cpus) {
   entry.speed = d.config.speed;
   for (const auto& [pid, p] : d.processes.all()) {
     if (p.where != Where::home && p.node != d.config.name) ++entry.away;
-    if (!d.moving.contains({d.config.name, pid})) entry.runnable += p.meter.demand();
+    // A borrower's deputy is busy only while pages travel, which a move would start anew.
+    const bool sends_pages = p.where != Where::home && d.hooks.borrows(pid);
+    if (!sends_pages && !d.moving.contains({d.config.name, pid})) entry.runnable += p.meter.demand();
   }
   for (const auto& [key, v] : d.visitors.all()) {
     if (key.home != d.config.name) ++entry.guests;
