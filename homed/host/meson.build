@@ -85,6 +85,7 @@ host_sources = files(
   'process/home_watch.cpp',
   'process/memory_use.cpp',
   'signal/guest_timers.cpp',
+  'signal/home_signals.cpp',
   'syscall/buffers.cpp',
   'syscall/timer_calls.cpp',
   'files/content_fetch.cpp',

@@ -21,12 +21,6 @@ namespace {
 
 bool comes_from_home(const image::Header& header) { return header.actions_known == 0; }
 
-siginfo_t siginfo_of(const image::Pending& pending) {
-  siginfo_t info{};
-  std::memcpy(&info, pending.siginfo, sizeof info);
-  return info;
-}
-
 void queue_pending(const Guest& guest, const image::Pending& pending) {
   const siginfo_t info = encode_siginfo(siginfo_of(pending));
   const auto thread = guest.thread(HomeTid{pending.tid});
@@ -89,7 +83,7 @@ void Visit::adopt(Arrived arrived) {
   if (arrived.home_keeps && guest->deputy.can(wire::kAbleToTakePages)) home.pages = HomeMemory::Pages::kept;
   if (comes_from_home(image.header)) {
     home.segments_as_came = hashes_of(guest->files.segments());
-    pending_at_home_ = image.pending;
+    home_signals_ = HomeSignals(image);
   }
   const image::Account& account = image.header.account;
   const image::CpuTime here = process_cpu(guest->pid);
@@ -113,21 +107,14 @@ void Visit::adopt(Arrived arrived) {
   guest->signals->await_queued(arrived.signals);
 }
 
-// Signals that waited for single threads at home have travelled with the image, so the deputies' own copies go.
 void Visit::settle_with_home(Guest& guest) {
-  for (const image::Pending& pending : pending_at_home_) {
-    const u64 mask = signal_bit(siginfo_of(pending).si_signo);
-    const timespec no_wait{};
-    if (const auto thread = guest.thread(HomeTid{pending.tid}))
-      thread->deputy.call(SYS_rt_sigtimedwait,
-                          {Argument::in(bytes_of(mask)), 0, Argument::in(bytes_of(no_wait)), sizeof mask});
-  }
+  home_signals_.discard_duplicates(guest);
   const bool has_image = has_image_at_home(guest);
   if (has_image)
-    keep_home_memory(guest, pending_at_home_.empty());
+    keep_home_memory(guest, !home_signals_.has_pending());
   else
     discard_home_memory(guest);
-  protector_.protect(guest, has_image && pending_at_home_.empty());
+  protector_.protect(guest, has_image && !home_signals_.has_pending());
 }
 
 void Visit::serve() {

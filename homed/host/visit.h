@@ -5,6 +5,7 @@
 
 #include "homed/host/migrate/migrator.h"
 #include "homed/host/process/process_table.h"
+#include "homed/host/signal/home_signals.h"
 #include "homed/host/syscall/births.h"
 #include "homed/host/syscall/syscall_server.h"
 
@@ -86,7 +87,7 @@ class Visit final : public Tracer::Events, public std::enable_shared_from_this<V
   Births births_;
   Protector protector_{context_, migrator_};
   std::optional<SyscallServer> server_;
-  std::vector<image::Pending> pending_at_home_;
+  HomeSignals home_signals_;
   std::atomic<bool> serving_ = false;
 };
 

@@ -1,5 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // A timer that signals one thread reaches that thread only, once for each expiration, and keeps its time over moves.
+#include <array>
+
 #include "tests/programs/program.h"
 
 namespace {
@@ -31,6 +33,24 @@ void arm(timer_t timer, itimerspec setting, int flags = 0) {
   CHECK_EQ(timer_settime(timer, flags, &setting, nullptr), 0);
 }
 
+// The timers are so close together that some expire during any move that begins soon.
+class Series {
+ public:
+  Series() {
+    long due = 0;
+    for (timer_t& timer : timers_) arm(timer = make_timer(SIGRTMIN + 3), {{}, {0, due += kMs}});
+  }
+
+  void expect_each_once() {
+    for (size_t i = 0; i < timers_.size(); ++i) CHECK_EQ(take(SIGRTMIN + 3, {10, 0}), 1);
+    CHECK_EQ(take(SIGRTMIN + 3, {}), 0);
+    for (timer_t timer : timers_) CHECK_EQ(timer_delete(timer), 0);
+  }
+
+ private:
+  std::array<timer_t, 100> timers_{};
+};
+
 void* use_timers(void* /*unused*/) {
   sigset_t all;
   sigfillset(&all);
@@ -43,7 +63,9 @@ void* use_timers(void* /*unused*/) {
     timer_t periodic = make_timer(SIGRTMIN + 2);
     arm(once, {{}, {0, (20 + 40 * round) * kMs}});
     arm(periodic, {{0, 20 * kMs}, {0, 20 * kMs}});
+    Series series;
     ready_and_wait();
+    series.expect_each_once();
     CHECK_EQ(take(SIGRTMIN + 1, {10, 0}), 1);
     for (int ticks = 0; ticks < 5; ++ticks) CHECK(take(SIGRTMIN + 2, {10, 0}) > 0);
     CHECK_EQ(take(SIGRTMIN + 1, {}), 0);
