@@ -315,6 +315,7 @@ awaitable<MoveResult> Moves::move_local(pid_t pid, const Process* p, const clust
   } else {
     const HostAddress host{p->host, p->token};
     const std::string host_node = p->node;
+    const bool had_image = p->images != 0;
     if (target == nullptr) {
       d_.hooks.coming_home(pid);
       result = co_await command(host, key, nullptr, host_node);
@@ -323,8 +324,10 @@ awaitable<MoveResult> Moves::move_local(pid_t pid, const Process* p, const clust
       result = co_await command(host, key, &to, host_node);
     }
     p = d_.processes.look_at(pid, now_ms());
-    // Its host does not answer for a guest that has just come home by itself.
-    if (!result.ok && target == nullptr && p != nullptr && p->where == Where::home) result = arrived(wanted);
+    // Its host does not answer for a guest that has just come home by itself. One with an image at home may have lost
+    // its node and some work instead, which must not pass for a move.
+    if (!result.ok && target == nullptr && !had_image && p != nullptr && p->where == Where::home)
+      result = arrived(wanted);
   }
   result = check_arrival(pid, p, wanted, std::move(result));
   note(key, result, left_for);
