@@ -393,39 +393,6 @@ TEST(Placement, BalanceIgnoresResidence) {
   EXPECT_TRUE(decide_for(state, 100, 2, 1).empty());  // another home's process of that number
 }
 
-TEST(DemandMeter, AWholeThreadStaysWholeThroughShortPauses) {
-  DemandMeter meter;
-  for (int i = 0; i < 40; ++i) meter.sample(i % 10 == 9 ? 0 : 1, 250);
-  EXPECT_EQ(meter.demand(), 1);
-}
-
-TEST(DemandMeter, ForgetsInSeconds) {
-  DemandMeter meter(1);
-  for (int i = 0; i < 20; ++i) meter.sample(0, 250);
-  EXPECT_LT(meter.demand(), 0.05);
-}
-
-TEST(DemandMeter, ForgetsAtOnceWhenToldAndStillLearns) {
-  DemandMeter meter(1);
-  meter.forget();
-  EXPECT_EQ(meter.demand(), 0);
-  for (int i = 0; i < 20; ++i) meter.sample(1, 250);
-  EXPECT_EQ(meter.demand(), 1);
-}
-
-TEST(Serving, ABurstIsRecentAtOnceButNeverLasting) {
-  Serving serving;
-  for (int second = 0; second < 4; ++second) {
-    serving.sample(1);
-    EXPECT_GE(serving.recent(), 0.5);
-    EXPECT_EQ(serving.lasting(), 0);
-  }
-  serving.sample(1);
-  EXPECT_EQ(serving.lasting(), 1);
-  serving.sample(0);
-  EXPECT_EQ(serving.lasting(), 0);
-}
-
 // ---- the small cluster
 
 struct Job {

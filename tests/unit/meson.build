@@ -25,6 +25,7 @@ unit_sources = files(
   'syscalls_files_test.cpp',
   'syscalls_sockets_test.cpp',
   'syscalls_special_test.cpp',
+  'cluster_meters_test.cpp',
   'cluster_placement_test.cpp',
   'syscalls_table_test.cpp',
   'tree_test.cpp',
