@@ -27,8 +27,12 @@ def seen(pid): until(lambda: pid in processes(), lambda: "not seen")
 
 TEST(Scheduling, NicenessTravelsFromNodeToNode) {
   EXPECT_EQ(output_of(shared_lab(), std::string(kAsGuest) + R"py(
-child = subprocess.Popen(["nice", "-n", "7", sys.executable, "-c", BUSY])
-idle = subprocess.Popen(["chrt", "--idle", "0", sys.executable, "-c", BUSY])
+def start_through(*words):  # Python must run before the move, because the exec that starts it would bring it home.
+    child = subprocess.Popen([*words, sys.executable, "-c", "print(flush=True)\n" + BUSY], stdout=subprocess.PIPE)
+    child.stdout.readline()
+    return child
+child = start_through("nice", "-n", "7")
+idle = start_through("chrt", "--idle", "0")
 try:
     for pid in (child.pid, idle.pid): seen(pid)
     for node in ("node2", "node3"):
