@@ -4,6 +4,7 @@
 #include <fcntl.h>
 #include <poll.h>
 #include <sys/eventfd.h>
+#include <sys/syscall.h>
 #include <sys/uio.h>
 
 #include <cstring>
@@ -84,6 +85,7 @@ bool PagedFiles::start() {
 
 // A thread of the host that waits for an answer cannot be killed until the device is closed, and it would keep the
 // device open if it shared this thread's descriptors. For the same reason this thread must not start others.
+// The thread sanitizer assumes one table of descriptors, so the device is used through syscall(), which it ignores.
 void PagedFiles::serve(std::promise<bool> has_started) {
   const bool is_alone = keep_only(device_, wakeup_.get());
   has_started.set_value(is_alone);
@@ -92,7 +94,7 @@ void PagedFiles::serve(std::promise<bool> has_started) {
   while (is_alone && (waits[0].revents & POLLERR) == 0) {
     poll(waits.data(), waits.size(), -1);
     if (eventfd_t count = 0; waits[1].revents != 0) eventfd_read(wakeup_.get(), &count);
-    const ssize_t got = waits[0].revents != 0 ? read(device_, message.data(), message.size()) : 0;
+    const ssize_t got = waits[0].revents != 0 ? syscall(SYS_read, device_, message.data(), message.size()) : 0;
     const std::lock_guard lock(mutex_);
     if (got >= static_cast<ssize_t>(sizeof(fuse_in_header)))
       take(start_of<fuse_in_header>(message), std::span(message).first(got).subspan(sizeof(fuse_in_header)));
@@ -152,7 +154,7 @@ void PagedFiles::describe(const fuse_in_header& header, u64 number) {
 void PagedFiles::reply(u64 unique, int error, std::span<const u8> body) const {
   fuse_out_header header{static_cast<u32>(sizeof header + body.size()), -error, unique};
   const std::array<iovec, 2> parts{{{&header, sizeof header}, {const_cast<u8*>(body.data()), body.size()}}};
-  std::ignore = writev(device_, parts.data(), parts.size());  // It fails if the request has been withdrawn.
+  syscall(SYS_writev, device_, parts.data(), parts.size());  // It fails if the request has been withdrawn.
 }
 
 // The mutex is held.
