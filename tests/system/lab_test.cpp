@@ -87,6 +87,21 @@ class LabTest : public testing::Test {
     ASSERT_EQ(outcome.exit_code(), 0) << outcome.out;
   }
 
+  // The beginning of a shell command that runs `omctl lab` without root.
+  string lab_of_ordinary_user() {
+    // The build may lie where that user may not look.
+    fs::path bin = base_ / "bin";
+    fs::create_directory(bin);
+    fs::permissions(base_, fs::perms::all);
+    string here = fs::path(omctl()).parent_path();
+    for (string each :
+         {here + "/omctl", here + "/../homed/homed", here + "/../homed/host/omig-host",
+          here + "/../homed/host/omig-stub", here + "/../preload/libomig.so", here + "/../preload/omig-engine"})
+      if (fs::exists(each)) fs::copy_file(each, bin / fs::path(each).filename());
+    return "cd / && OMIG_LIBEXEC=" + bin.string() + " setpriv --reuid 65534 --regid 65534 --clear-groups " +
+           bin.string() + "/omctl lab ";
+  }
+
   nlohmann::json status() { return nlohmann::json::parse(lab("status --json").out); }
   bool has_namespaces() { return status()["mode"] == "namespaces"; }
 
@@ -388,19 +403,21 @@ TEST_F(LabTest, ErrorsNameTheCause) {
   EXPECT_EQ(lab("exec 1 -- true").exit_code(), 0) << "the lab that was there goes on";
 }
 
+TEST_F(LabTest, LabsWithoutRootThatStartTogetherGetOwnAddresses) {
+  if (geteuid() != 0) GTEST_SKIP() << "needs root to become another user";
+  const string as_user = lab_of_ordinary_user();
+  const auto for_all = [&](const string& command) {
+    return shell("for n in 1 2 3 4 5 6; do (" + as_user + command + " --dir " + dir_.string() +
+                 "$n 2>&1 >/dev/null && echo done) & done; wait");
+  };
+  const std::vector<string> all_done(6, "done");
+  EXPECT_EQ(for_all("up --nodes 2").lines(), all_done);
+  EXPECT_EQ(for_all("down").lines(), all_done);
+}
+
 TEST_F(LabTest, AnOrdinaryUserHasOneToo) {
   if (geteuid() != 0) GTEST_SKIP() << "every other test is this one when not run by root";
-  // The build may lie where that user may not look.
-  fs::path bin = base_ / "bin";
-  fs::create_directory(bin);
-  fs::permissions(base_, fs::perms::all);
-  string here = fs::path(omctl()).parent_path();
-  for (string each :
-       {here + "/omctl", here + "/../homed/homed", here + "/../homed/host/omig-host", here + "/../homed/host/omig-stub",
-        here + "/../preload/libomig.so", here + "/../preload/omig-engine"})
-    if (fs::exists(each)) fs::copy_file(each, bin / fs::path(each).filename());
-  string as_user = "cd / && OMIG_LIBEXEC=" + bin.string() + " setpriv --reuid 65534 --regid 65534 --clear-groups " +
-                   bin.string() + "/omctl lab ";
+  const string as_user = lab_of_ordinary_user();
   string dir = " --dir " + dir_.string();
   Outcome outcome = shell(as_user + "up" + dir + " --nodes 3 --delay 1 --private-tmp 2>&1");
   ASSERT_EQ(outcome.exit_code(), 0) << outcome.out;

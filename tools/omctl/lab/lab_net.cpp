@@ -7,6 +7,7 @@
 #include <sched.h>
 #include <sys/socket.h>
 #include <sys/syscall.h>
+#include <sys/un.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
@@ -99,7 +100,8 @@ std::string permanent_arp_entries(const Lab& lab, const Node& node) {
   std::string commands;
   for (const Node& other : lab.nodes)
     if (lab.nodes.size() > kMostWithArp && other.id != node.id)
-      commands += fmt::format("neigh add {} lladdr {} dev eth0 nud permanent\n", other.address, hardware_address(other));
+      commands +=
+          fmt::format("neigh add {} lladdr {} dev eth0 nud permanent\n", other.address, hardware_address(other));
   return commands;
 }
 
@@ -136,6 +138,15 @@ void wire_node(const Lab& lab, const Node& node) {
 bool loopback_free(const std::string& address) {
   auto endpoint = Endpoint::parse(address, kPort);
   return endpoint && listen_tcp(*endpoint).valid();
+}
+
+// An abstract socket name is unique among all users of a network namespace, and leaves nothing behind.
+Fd claim_loopback_network(const std::string& network) {
+  sockaddr_un name{.sun_family = AF_UNIX, .sun_path = {}};
+  ("omig-lab-" + network).copy(name.sun_path + 1, sizeof name.sun_path - 1);
+  Fd claim(socket(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0));
+  if (claim && bind(claim.get(), reinterpret_cast<const sockaddr*>(&name), sizeof name) != 0) claim.reset();
+  return claim;
 }
 
 }  // namespace omig::lab

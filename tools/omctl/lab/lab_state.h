@@ -154,5 +154,8 @@ void wait_until_complete(const Lab& lab, std::chrono::seconds limit);
 void wire_bridge(const Lab& lab);
 void wire_node(const Lab& lab, const Node& node);
 bool loopback_free(const std::string& address);
+// Labs that start at the same time find the same addresses free, so each claims its network until its daemons listen.
+// The claim lasts as long as the descriptor, which is invalid if another lab has it.
+Fd claim_loopback_network(const std::string& network);
 
 }  // namespace omig::lab

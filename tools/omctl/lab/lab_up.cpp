@@ -136,7 +136,7 @@ pid_t start_holder(const Lab& lab, int id, const fs::path& cgroup) {
 
 // Addresses on which nobody listens yet: 127.0.0.2, .3, ... or, with another lab (or another user's) there, a
 // corner of 127.0.0.0/8 that follows from DIR.
-std::vector<std::string> loopback_addresses(const Lab& lab, int nodes) {
+std::vector<std::string> loopback_addresses(const Lab& lab, int nodes, Fd* claim) {
   u32 seed = static_cast<u32>(std::stoul(lab_tag(lab.dir), nullptr, 16));
   for (int attempt = 0; attempt < 64; ++attempt) {
     std::string net = "127.0.0";
@@ -146,7 +146,8 @@ std::vector<std::string> loopback_addresses(const Lab& lab, int nodes) {
     }
     std::vector<std::string> addresses;
     for (int id = 1; id <= nodes; ++id) addresses.push_back(fmt::format("{}.{}", net, id + 1));
-    if (std::all_of(addresses.begin(), addresses.end(), loopback_free)) return addresses;
+    *claim = claim_loopback_network(net);
+    if (*claim && std::all_of(addresses.begin(), addresses.end(), loopback_free)) return addresses;
   }
   throw LabError(fmt::format("found no {} free loopback addresses for port {}", nodes, kPort));
 }
@@ -171,7 +172,7 @@ void check_directory(const fs::path& dir) {
   }
 }
 
-Lab plan(const Options& options) {
+Lab plan(const Options& options, Fd* network_claim) {
   Lab lab;
   lab.dir = options.dir;
   lab.rate_mbit = options.rate_mbit;
@@ -202,7 +203,7 @@ Lab plan(const Options& options) {
                cgroups.problem);
   }
   std::vector<std::string> addresses;
-  if (lab.mode == Mode::loopback) addresses = loopback_addresses(lab, options.nodes);
+  if (lab.mode == Mode::loopback) addresses = loopback_addresses(lab, options.nodes, network_claim);
   for (int id = 1; id <= options.nodes; ++id) {
     Node node;
     node.id = id;
@@ -328,7 +329,8 @@ int up(const Options& options) {
   check_directory(options.dir);  // again: it may have been another `up` that held the lock
   Lab lab;
   try {
-    lab = plan(options);
+    Fd network_claim;
+    lab = plan(options, &network_claim);
     build(lab);
   } catch (const std::exception& failure) {
     for (const std::string& each : dismantle(options.dir)) fmt::print(stderr, "omctl lab up: {}\n", each);
