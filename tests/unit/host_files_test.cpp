@@ -1,11 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 // Which of its own files a node lends a guest, and what may be said of files.
+#include <fcntl.h>
 #include <gtest/gtest.h>
+#include <sys/file.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
 #include <filesystem>
 #include <fstream>
+#include <future>
 
 #include "homed/host/files/files.h"
 #include "homed/host/memory/source.h"
@@ -53,6 +56,42 @@ TEST(HostFiles, HashesAreRememberedUntilTheFileChanges) {
   std::ofstream(path) << "abd";
   fs::last_write_time(path, fs::last_write_time(path) + std::chrono::seconds(1));
   EXPECT_FALSE(FileCatalogue(name).open_same(file));
+  fs::remove_all(name);
+}
+
+TEST(HostFiles, LaterFilesAreHashedWhileSomebodyElseHasTheFirst) {
+  char name[] = "/tmp/omig-files-XXXXXX";
+  ASSERT_NE(mkdtemp(name), nullptr);
+  const fs::path hashes = fs::path(name) / "file-hashes";
+  std::vector<MapsLine> lines;
+  struct stat status {};
+  for (const char* file : {"/first", "/second"}) {
+    const std::string path = name + std::string(file);
+    std::ofstream(path) << "abc";
+    const Fd fd(open(path.c_str(), O_RDONLY | O_CLOEXEC));
+    ASSERT_EQ(fstat(fd.get(), &status), 0);
+    const FileId id = id_in_maps(fd.get(), status);
+    lines.push_back({.device = id.first, .inode = id.second, .path = path});
+  }
+  // The name under which the first file's hash is made is learned from a child, whose memo is not ours.
+  EXPECT_EXIT(_exit(FileCatalogue(name).index_of(lines[0])), testing::ExitedWithCode(0), "");
+  const fs::path stored = fs::directory_iterator(hashes)->path();
+  const fs::path making = stored.string() + ".making";
+  fs::rename(stored, making);
+  Fd taken(open(making.c_str(), O_RDONLY | O_CLOEXEC));
+  ASSERT_EQ(flock(taken.get(), LOCK_EX), 0);
+
+  FileCatalogue catalogue(name);
+  auto index = std::async(std::launch::async, [&] { return catalogue.index_of(lines[0], {&lines[1], 1}); });
+  const auto has_hash = [&] {
+    return std::ranges::any_of(fs::directory_iterator(hashes),
+                               [](const auto& entry) { return entry.path().extension() != ".making"; });
+  };
+  while (!has_hash() && index.wait_for(std::chrono::milliseconds(1)) != std::future_status::ready) continue;
+  EXPECT_FALSE(fs::exists(stored)) << "It has only waited for the first file.";
+  taken.reset();
+  ASSERT_EQ(index.get(), 0);
+  EXPECT_EQ(catalogue.files()[0].sha256_hex, kHashOfAbc);
   fs::remove_all(name);
 }
 

@@ -76,6 +76,8 @@ Fd open_regular(const std::string& path, bool as_nobody) {
   return fd;
 }
 
+bool has_name(const MapsLine& line) { return line.inode != 0 && !line.deleted && line.path.starts_with('/'); }
+
 // False: whoever has it takes too long; it is faster not to wait.
 bool wait_for_turn(int lock) {
   Patience patience(milliseconds(15'000));
@@ -139,18 +141,21 @@ FileCatalogue::Contents& FileCatalogue::own_contents() {
   return *contents_;
 }
 
-std::string FileCatalogue::hash_of(int fd, const struct stat& st) const {
+std::string FileCatalogue::hash_of(int fd, const struct stat& st) const { return hash_of(fd, st, IfTaken::wait); }
+
+std::string FileCatalogue::hash_of(int fd, const struct stat& st, IfTaken if_taken) const {
   if (auto known = known_hashes.find(st)) return std::move(*known);
-  std::string hash = stored_hash_of(fd, st);
+  std::string hash = stored_hash_of(fd, st, if_taken);
   if (!hash.empty()) known_hashes.remember(st, hash);
   return hash;
 }
 
-std::string FileCatalogue::stored_hash_of(int fd, const struct stat& st) const {
+std::string FileCatalogue::stored_hash_of(int fd, const struct stat& st, IfTaken if_taken) const {
   const std::string name = make_hash_path(state_dir_, st);
   if (std::string known = read_file(name, 64); known.size() == 64) return known;
   const std::string making = name + ".making";
   const Fd out(open(making.c_str(), O_WRONLY | O_CREAT | O_CLOEXEC, 0600));
+  if (out && if_taken == IfTaken::give_up && flock(out.get(), LOCK_EX | LOCK_NB) != 0) return "";
   // Many programs of one kind leave at the same time: the first reads the libraries, the others wait for it.
   if (out && wait_for_turn(out.get()))
     if (std::string known = read_file(name, 64); known.size() == 64) return known;
@@ -161,11 +166,23 @@ std::string FileCatalogue::stored_hash_of(int fd, const struct stat& st) const {
   return hash;
 }
 
-i32 FileCatalogue::index_of(const MapsLine& line, const std::string& root) {
+// The moves of a parent's children need the same libraries. If they took turns, one thread would read them all, with
+// one thread's share of a node that is overloaded.
+void FileCatalogue::hash_untaken(std::span<const MapsLine> lines) const {
+  FileId previous;
+  for (const MapsLine& line : lines) {
+    const FileId id{line.device, line.inode};
+    if (line.shared || !has_name(line) || std::exchange(previous, id) == id) continue;
+    const Fd fd = open_regular(line.path, false);
+    if (struct stat st{}; fd && fstat(fd.get(), &st) == 0) hash_of(fd.get(), st, IfTaken::give_up);
+  }
+}
+
+i32 FileCatalogue::index_of(const MapsLine& line, std::span<const MapsLine> later) {
   const FileId id{line.device, line.inode};
   if (const auto known = contents().by_id.find(id); known != contents().by_id.end()) return known->second;
-  if (line.inode == 0 || line.deleted || line.path.empty() || line.path[0] != '/') return -1;
-  const std::string path = root + line.path;
+  if (!has_name(line)) return -1;
+  const std::string& path = line.path;
   struct stat st {};
   if (stat(path.c_str(), &st) != 0 || !S_ISREG(st.st_mode)) return -1;
   std::optional<std::string> hash = known_hashes.find(st);
@@ -173,7 +190,11 @@ i32 FileCatalogue::index_of(const MapsLine& line, const std::string& root) {
     const Fd fd(open(path.c_str(), O_RDONLY | O_CLOEXEC | O_NOCTTY | O_NONBLOCK));
     if (!fd || fstat(fd.get(), &st) != 0 || !S_ISREG(st.st_mode)) return -1;
     if (id_in_maps(fd.get(), st) != id) return -1;  // another file bears the name now
-    hash = hash_of(fd.get(), st);
+    hash = hash_of(fd.get(), st, IfTaken::give_up);
+    if (hash->empty()) {
+      hash_untaken(later);
+      hash = hash_of(fd.get(), st);
+    }
     if (hash->empty()) return -1;
   }
   const i32 index = adopt({line.path, static_cast<u64>(st.st_size), std::move(*hash)}, id);

@@ -47,7 +47,8 @@ class FileCatalogue {
 
   // Index in files() of the file behind a mapping, added (and hashed) at need. -1: not a file whose content can be
   // relied on (gone, special, changed under the mapping): then its bytes are shipped.
-  i32 index_of(const MapsLine& line, const std::string& root = "");
+  // `later` are the mappings that will be asked for next. It hashes their files while another thread has this one.
+  i32 index_of(const MapsLine& line, std::span<const MapsLine> later = {});
   // Opens this node's own copy of a file another node names, or the one it has been sent; an invalid Fd when there is
   // none with the same content.
   // `anybody`: root opens for a stranger, who may read only what everybody may.
@@ -90,7 +91,10 @@ class FileCatalogue {
   const Contents& contents() const;
   Contents& own_contents();
 
-  std::string stored_hash_of(int fd, const struct stat& st) const;
+  enum class IfTaken { wait, give_up };  // It says what to do about a file that somebody else is hashing.
+  std::string hash_of(int fd, const struct stat& st, IfTaken if_taken) const;
+  std::string stored_hash_of(int fd, const struct stat& st, IfTaken if_taken) const;
+  void hash_untaken(std::span<const MapsLine> lines) const;
 
   Fd open_if_same(const std::string& path, const image::File& file, Reader reader = Reader::self);
   std::string sent_path(const image::File& file) const;

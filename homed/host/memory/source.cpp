@@ -142,7 +142,7 @@ Mappings mappings_from(pid_t pid, std::vector<MapsLine> lines, FileCatalogue* fi
         }
         vma.flags |= image::kSharedReadOnly;
       }
-      vma.file = files->index_of(line);
+      vma.file = files->index_of(line, {&line + 1, std::to_address(result.lines.cend())});
       const bool known_by_name = vma.file >= 0 && !files->files()[static_cast<size_t>(vma.file)].sha256_hex.empty();
       if (!known_by_name && line.inode != 0) {  // how large it must be, each look says anew
         if (!mem) mem = Fd(open(proc_file(pid, "mem").c_str(), O_RDONLY | O_CLOEXEC));
