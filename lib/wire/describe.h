@@ -10,17 +10,6 @@
 
 namespace omig::wire {
 
-// ThreadExtra::able has this bit if the engine knows kCallDescribes.
-inline constexpr u32 kAbleToDescribe = 8;
-// It has this bit if the signal link takes Type::write_memory, and Type::call for munmap. Neither is answered.
-inline constexpr u32 kAbleToUpdate = 16;
-// It has this bit if the engine knows kCallChecked.
-inline constexpr u32 kAbleToCheck = 32;
-// The engine links to IPv6 addresses, and takes an Ipv6Relink in place of a Relink.
-inline constexpr u32 kAbleToUseIpv6 = 1024;
-inline constexpr u32 kAllAbilities = ThreadExtra().able | kAbleToDescribe | kAbleToUpdate | kAbleToCheck |
-                                     kAbleToTakePages | kAbleToUseIpv6 | kAbleToReadPins | kAbleToFillPipes;
-
 struct Ipv6Relink {
   Relink relink;
   u8 address[16] = {};
@@ -32,13 +21,6 @@ constexpr bool is_ipv6_address(const u8* address) {
     if (address[i] != 0) return true;
   return false;
 }
-
-// Call::flags: the sixth argument points to a Description, which the engine fills in after the call has succeeded. It
-// is of the call's result for open and openat, and of the first argument for all other calls.
-inline constexpr u32 kCallDescribes = 2048;
-// Call::flags, with kCallUnanswered: if the call fails, or is a write that falls short, the thread's next reply to a
-// call has the errno in Reply::checked_error.
-inline constexpr u32 kCallChecked = 4096;
 
 // What the engine could not find out is 0.
 struct Description {

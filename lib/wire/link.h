@@ -11,6 +11,7 @@
 #pragma once
 
 #include "lib/base/types.h"
+#include "lib/wire/numbers.h"
 
 namespace omig::wire {
 
@@ -91,13 +92,6 @@ struct Resumed {
 };
 inline constexpr u64 kNoSuchLink = ~0ull;  // it is over, or there never was one: so the visit is over
 
-inline constexpr u32 kAbleToStage = 1;  // Type::stage
-// To keep the program's close, close_range, dup2 and dup3 away from the engine's own descriptors. Of others the host
-// does that, which knows only where they may be (Hello::guard_first).
-inline constexpr u32 kAbleToHide = 2;
-// Type::stop with a whole Stop, not only its first word.
-inline constexpr u32 kAbleToBeLate = 4;
-
 // What only the thread itself can read about itself.
 struct ThreadExtra {
   u64 clear_child_tid = 0;
@@ -117,39 +111,6 @@ struct KernelSigaction {
 struct ProcessExtra {
   KernelSigaction actions[64];  // [signal - 1]
   u64 extended = 0;             // components of XSAVE that it may use (arch_prctl ARCH_GET_XCOMP_PERM)
-};
-
-enum class Type : u32 {
-  // host -> thread link
-  running = 1,        // Running: the guest runs, be its deputy from now on (commit)
-  call = 2,           // Call, Reloc[], Out[], input bytes
-  write_memory = 3,   // u64 address, then bytes: home memory is written directly (coming home)
-  fork = 4,           // Fork: make a child deputy
-  new_thread = 5,     // make a thread deputy
-  exec = 6,           // Exec, then strings
-  exit_group = 7,     // u64 status
-  exit_thread = 8,    // u64 status
-  relink = 9,         // Relink: serve another host from now on, if it says `running`
-  resume_state = 10,  // ResumeState + signal frame bytes: keep it, answer, wait for `go`
-  go = 11,            // KernelSigaction of the abort signal: every thread has its state, run at home
-  account = 12,       // Account, bytes, paths: append the bytes to each of the files; not answered
-  abandon = 13,       // the move failed before commit: run at home from the state kept
-  image = 14,  // KernelSigaction of the abort signal: memory and states at home are whole as of now, once what is
-               // staged has been carried out. Answered.
-  stage = 15,  // Staged, then a frame (call without outs, write_memory, resume_state) that `image` carries out;
-               // nothing: what is staged is dropped. Not answered.
-  // host -> ear link
-  abort_call = 32,  // AbortCall
-  die = 33,         // u64 signal: end the process as that signal's default action does
-  stop = 34,        // Stop (or its signal alone): stop the process as that signal's default action does
-  exclude =
-      35,  // u64 mask: leave these signals pending at home (a signalfd reads them; all: coming home). Acknowledged.
-  take_directed = 36,  // TakeDirected: fetch one signal of each number that is pending for that thread alone
-  heard = 37,          // nothing: the ear needs not keep what it has sent (its record says so)
-  // deputy -> host
-  reply = 64,     // Reply, then output bytes
-  signal = 65,    // 128 bytes of siginfo
-  directed = 66,  // Directed
 };
 
 // A datagram to homed's announce.sock: the sender is, or is about to become, a program that can move.
@@ -173,21 +134,6 @@ struct Call {
   u32 in_bytes = 0;       // placed at scratch offset 0
   u32 scratch_bytes = 0;  // total scratch needed (>= in_bytes); the rest is zeroed by the engine
 };
-
-inline constexpr u32 kCallProbeOnNotRun = 1;  // read/write: if aborted before it ran, probe once without blocking
-inline constexpr u32 kCallWantsSigpipe = 2;   // on EPIPE consume the SIGPIPE the kernel queued and say so in the reply
-
-inline constexpr u32 kCallStopsInBackground =
-    4;                                     // SIGTTIN (read) or SIGTTOU does what its default action does natively
-inline constexpr u32 kCallUnanswered = 8;  // no reply: nobody waits for its end
-inline constexpr u32 kCallTimesIn = 32;    // its end by a signal depends on args[0]'s SO_RCVTIMEO,
-inline constexpr u32 kCallTimesOut = 64;   // SO_SNDTIMEO: see kReplyTimesOut
-// What it does that matters if an older image is resumed (docs/internals/protocol.md, Protection). None: something.
-inline constexpr u32 kCallHarmless = 128;        // nothing
-inline constexpr u32 kCallReads = 256;           // it moves the position of args[0]
-inline constexpr u32 kCallOpens = 512;           // it makes a descriptor, of something that is only read
-inline constexpr u32 kCallCloses = 1024;         // args[0]
-inline constexpr u32 kCallMindsBackground = 16;  // not run if it would act on the terminal of a background process
 
 // Store the address of scratch[target] at argument `where` (where < 6) or, with kRelocScratch set, into the 8 bytes at
 // scratch offset (where & ~kRelocScratch).
@@ -215,16 +161,8 @@ struct Reply {
   // Of the last signal that the ear has sent before this reply (its frame's seq), if any since the thread's last one:
   // natively its handler would have run, so the host has it queued before the call ends. 0: none.
   u32 signals = 0;
-  u32 checked_error = 0;  // See kCallChecked (describe.h).
+  u32 checked_error = 0;  // See kCallChecked.
 };
-inline constexpr u32 kReplyNotRun = 1;    // aborted before the kernel began it: ret is meaningless
-inline constexpr u32 kReplySigpipe = 2;   // a SIGPIPE belongs to the caller
-inline constexpr u32 kReplySigxfsz = 32;  // a SIGXFSZ does
-inline constexpr u32 kReplyTimesOut =
-    16;  // with kReplyAborted: the socket has a time-out, EINTR whatever SA_RESTART says
-inline constexpr u32 kReplyPastImage = 64;    // since its image the process has done what must not be done twice
-inline constexpr u32 kReplyInBackground = 8;  // with kReplyNotRun: see kCallMindsBackground
-inline constexpr u32 kReplyAborted = 4;  // ret is -EINTR because of our abort (a signal of the guest's is the cause)
 
 struct Fork {
   u64 clone_flags = 0;  // exit signal in the low byte, plus the few flags that mean something to the deputy

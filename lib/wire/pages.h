@@ -34,16 +34,6 @@ constexpr u64 bytes_in(const PageRun* runs, u32 count) {
   return sum <= kBatchBytes ? sum : 0;
 }
 
-// ThreadExtra::able has this bit if the engine knows the following two frames.
-inline constexpr u32 kAbleToTakePages = 4096;
-
-// The body is a batch. Only a batch without runs is answered, with the first error since the last such answer.
-inline constexpr Type kWritePages{24};
-
-// The body is a DigestRequest, and the reply has a PageDigest for each page. Pages that were given back with MADV_FREE
-// and are still there become the process' own again, so that they stay as their digests say.
-inline constexpr Type kDigestPages{25};
-
 inline constexpr u32 kDigestKeyBytes = 16;
 inline constexpr u64 kMostDigestedBytes = 8U << 20;
 

@@ -6,11 +6,7 @@
 
 namespace omig::wire {
 
-// ThreadExtra::able has this bit if the signal link takes the following frame.
-inline constexpr u32 kAbleToReadPins = 1U << 20;
-
-// The body is a PageRun. The reply has all of its bytes, or none and -EFAULT where the program would get SIGBUS.
-inline constexpr Type kReadPin{40};
+// One kReadPin asks for at most so many.
 inline constexpr u64 kMostPinBytes = 256U << 10;
 
 }  // namespace omig::wire

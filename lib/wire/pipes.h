@@ -4,15 +4,9 @@
 #pragma once
 
 #include "lib/base/types.h"
+#include "lib/wire/numbers.h"
 
 namespace omig::wire {
-
-// ThreadExtra::able has this bit if the engine knows the following call, and describes the room in a pipe.
-inline constexpr u32 kAbleToFillPipes = 1U << 21;
-
-// The arguments are a descriptor, the address of pieces, and their length in all. Each piece is a write of its
-// own, because joined ones would fill the pipe's pages less well. The result is 0, or an errno without a signal.
-inline constexpr u32 kPipeCall = 0x10002;
 
 inline constexpr u32 kMostPieceBytes = 4096;  // This is PIPE_BUF, so each write is atomic.
 

@@ -1,0 +1,147 @@
+// SPDX-License-Identifier: Apache-2.0
+// Every number of the protocol between host and engine: frames, pseudo-calls, flags and abilities. A number that is
+// given out twice does not compile. Released engines know these values, so none may change or be used again.
+// This header is freestanding, as link.h is.
+#pragma once
+
+#include "lib/base/types.h"
+
+namespace omig::wire {
+
+enum class Space : u8 { frame, pseudo_call, call_flag, reply_flag, ability, head_ability };
+
+template <Space, u32>
+struct Number {};
+
+// Two lines that claim the same number both define the same friend, which the compiler refuses.
+template <Space kSpace, u32 kNumber, int kLine>
+struct Claim {
+  friend void number_is_used_twice(Number<kSpace, kNumber> /*number*/) {}
+  static constexpr u32 kValue = kNumber;
+};
+
+#define OMIG_NUMBER(space, number) (Claim<Space::space, number, __LINE__>::kValue)
+#define OMIG_BIT(space, bit) (1U << OMIG_NUMBER(space, bit))
+
+// Each comment begins with the frame's body.
+enum class Type : u32 {
+  // From the host, on a thread's link.
+  running = OMIG_NUMBER(frame, 1),        // Running. The answer commits the move.
+  call = OMIG_NUMBER(frame, 2),           // Call, Reloc[], Out[] and the input bytes.
+  write_memory = OMIG_NUMBER(frame, 3),   // A u64 address, and the bytes to write there.
+  fork = OMIG_NUMBER(frame, 4),           // Fork. It makes a child deputy.
+  new_thread = OMIG_NUMBER(frame, 5),     // Nothing. It makes a deputy thread.
+  exec = OMIG_NUMBER(frame, 6),           // Exec and its strings.
+  exit_group = OMIG_NUMBER(frame, 7),     // A u64 status.
+  exit_thread = OMIG_NUMBER(frame, 8),    // A u64 status.
+  relink = OMIG_NUMBER(frame, 9),         // Relink. The deputy serves that host once it says `running`.
+  resume_state = OMIG_NUMBER(frame, 10),  // ResumeState and a signal frame, which the thread keeps until `go`.
+  go = OMIG_NUMBER(frame, 11),            // The abort signal's KernelSigaction. The program continues at home.
+  account = OMIG_NUMBER(frame, 12),       // Account, bytes and the paths to append them to. It is not answered.
+  abandon = OMIG_NUMBER(frame, 13),       // Nothing. The move has failed before its commit.
+  image = OMIG_NUMBER(frame, 14),         // As for `go`. It carries out what is staged, which completes a checkpoint.
+  // Staged and a frame for `image` (a call without outputs, write_memory or resume_state), or nothing to drop what is
+  // staged. It is not answered.
+  stage = OMIG_NUMBER(frame, 15),
+
+  // From the host, on the signal link.
+  abort_call = OMIG_NUMBER(frame, 32),     // AbortCall.
+  die = OMIG_NUMBER(frame, 33),            // A u64 signal, whose default action ends the process.
+  stop = OMIG_NUMBER(frame, 34),           // Stop or only its signal, whose default action stops the process.
+  exclude = OMIG_NUMBER(frame, 35),        // A u64 mask of the signals to leave pending at home. It is answered.
+  take_directed = OMIG_NUMBER(frame, 36),  // TakeDirected. It fetches signals that are pending for one thread.
+  heard = OMIG_NUMBER(frame, 37),          // Nothing. Its record acknowledges what the relay has sent.
+
+  // From the deputy.
+  reply = OMIG_NUMBER(frame, 64),     // Reply and the output bytes.
+  signal = OMIG_NUMBER(frame, 65),    // 128 bytes of siginfo.
+  directed = OMIG_NUMBER(frame, 66),  // Directed.
+};
+
+// The body is a batch (pages.h). Only a batch without runs is answered, with the first error since the last answer.
+inline constexpr Type kWritePages{OMIG_NUMBER(frame, 24)};
+// The body is a DigestRequest, and the reply has a PageDigest for each page. Pages that were given back with MADV_FREE
+// and are still there become the process' own again, so that they stay as their digests say.
+inline constexpr Type kDigestPages{OMIG_NUMBER(frame, 25)};
+// The body is a PageRun. The reply has all of its bytes, or none and -EFAULT where the program would get SIGBUS.
+inline constexpr Type kReadPin{OMIG_NUMBER(frame, 40)};
+
+// Call::nr, for calls that no kernel has.
+
+// The arguments are an Access (access.h), an address, a count of bytes, the operands and a place for the bytes as they
+// were. The result is 0, or -EFAULT where the program's own instruction would raise a signal.
+inline constexpr u32 kAccessCall = OMIG_NUMBER(pseudo_call, 0x10000);
+// The arguments are the addresses of up to two futex words, with the lowest bit set for priority inheritance. Home's
+// kernel treats them as robust mutexes of the deputy's thread, and the first as the one that it is locking or
+// unlocking.
+inline constexpr u32 kRobustCall = OMIG_NUMBER(pseudo_call, 0x10001);
+// The arguments are a descriptor, the address of pieces (pipes.h), and their length in all. Each piece is a write of
+// its own, because joined ones would fill the pipe's pages less well. The result is 0, or an errno without a signal.
+inline constexpr u32 kPipeCall = OMIG_NUMBER(pseudo_call, 0x10002);
+
+// Call::flags.
+
+// A read or write that was aborted before it ran is tried once without blocking.
+inline constexpr u32 kCallProbeOnNotRun = OMIG_BIT(call_flag, 0);
+// After EPIPE the engine takes the SIGPIPE that the kernel has queued, and says so in the reply.
+inline constexpr u32 kCallWantsSigpipe = OMIG_BIT(call_flag, 1);
+// SIGTTOU, or SIGTTIN for a read, has its default action during the call.
+inline constexpr u32 kCallStopsInBackground = OMIG_BIT(call_flag, 2);
+inline constexpr u32 kCallUnanswered = OMIG_BIT(call_flag, 3);
+// The call does not run if it would act on the terminal of a background process.
+inline constexpr u32 kCallMindsBackground = OMIG_BIT(call_flag, 4);
+// How a signal ends the call depends on its first argument's SO_RCVTIMEO, or SO_SNDTIMEO. See kReplyTimesOut.
+inline constexpr u32 kCallTimesIn = OMIG_BIT(call_flag, 5);
+inline constexpr u32 kCallTimesOut = OMIG_BIT(call_flag, 6);
+// A call with none of these four has a side effect, after which an older checkpoint cannot be resumed.
+inline constexpr u32 kCallHarmless = OMIG_BIT(call_flag, 7);
+inline constexpr u32 kCallReads = OMIG_BIT(call_flag, 8);    // It moves the position of its first argument.
+inline constexpr u32 kCallOpens = OMIG_BIT(call_flag, 9);    // It makes a descriptor that is only read.
+inline constexpr u32 kCallCloses = OMIG_BIT(call_flag, 10);  // It closes its first argument.
+// The sixth argument points to a Description (describe.h), which the engine fills in after the call has succeeded. It
+// is of the call's result for open and openat, and of the first argument for all other calls.
+inline constexpr u32 kCallDescribes = OMIG_BIT(call_flag, 11);
+// With kCallUnanswered: if the call fails, or is a write that falls short, the thread's next reply to a call has the
+// errno in Reply::checked_error.
+inline constexpr u32 kCallChecked = OMIG_BIT(call_flag, 12);
+
+// Reply::flags.
+
+inline constexpr u32 kReplyNotRun = OMIG_BIT(reply_flag, 0);        // The call never began, and has no result.
+inline constexpr u32 kReplySigpipe = OMIG_BIT(reply_flag, 1);       // The caller is due a SIGPIPE.
+inline constexpr u32 kReplyAborted = OMIG_BIT(reply_flag, 2);       // The host's abort has caused the -EINTR.
+inline constexpr u32 kReplyInBackground = OMIG_BIT(reply_flag, 3);  // kCallMindsBackground has kept it from running.
+// With kReplyAborted: the socket has a timeout, so the result is EINTR even under SA_RESTART.
+inline constexpr u32 kReplyTimesOut = OMIG_BIT(reply_flag, 4);
+inline constexpr u32 kReplySigxfsz = OMIG_BIT(reply_flag, 5);    // The caller is due a SIGXFSZ.
+inline constexpr u32 kReplyPastImage = OMIG_BIT(reply_flag, 6);  // There was a side effect since the last checkpoint.
+
+// ThreadExtra::able: what an engine knows beyond its version.
+
+inline constexpr u32 kAbleToStage = OMIG_BIT(ability, 0);  // It knows Type::stage.
+// It keeps close, close_range, dup2 and dup3 away from its own descriptors. For other engines the host does that, which
+// knows only where they may be (Hello::guard_first).
+inline constexpr u32 kAbleToHide = OMIG_BIT(ability, 1);
+inline constexpr u32 kAbleToBeLate = OMIG_BIT(ability, 2);    // It takes a whole Stop, and not only its first word.
+inline constexpr u32 kAbleToDescribe = OMIG_BIT(ability, 3);  // It knows kCallDescribes.
+// Its signal link takes Type::write_memory, and Type::call for munmap. Neither is answered.
+inline constexpr u32 kAbleToUpdate = OMIG_BIT(ability, 4);
+inline constexpr u32 kAbleToCheck = OMIG_BIT(ability, 5);       // It knows kCallChecked.
+inline constexpr u32 kAbleToUseIpv6 = OMIG_BIT(ability, 10);    // It links to IPv6 addresses, and takes an Ipv6Relink.
+inline constexpr u32 kAbleToTakePages = OMIG_BIT(ability, 12);  // It knows kWritePages and kDigestPages.
+inline constexpr u32 kAbleToReadPins = OMIG_BIT(ability, 20);   // Its signal link takes kReadPin.
+inline constexpr u32 kAbleToFillPipes = OMIG_BIT(ability, 21);  // It knows kPipeCall, and describes a pipe's room.
+
+// Today's engine announces these.
+inline constexpr u32 kAllAbilities = kAbleToStage | kAbleToHide | kAbleToBeLate | kAbleToDescribe | kAbleToUpdate |
+                                     kAbleToCheck | kAbleToUseIpv6 | kAbleToTakePages | kAbleToReadPins |
+                                     kAbleToFillPipes;
+
+// EngineHead::abilities: what a mover must know before the move.
+
+inline constexpr u64 kAbleToAccess = OMIG_BIT(head_ability, 0);  // It knows kAccessCall and kRobustCall.
+
+#undef OMIG_BIT
+#undef OMIG_NUMBER
+
+}  // namespace omig::wire
