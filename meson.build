@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-project('omig', 'cpp', 'c', version: '0.1.0', license: 'Apache-2.0', meson_version: '>=1.0',
+project('omig', 'cpp', 'c', version: '0.3.0', license: 'Apache-2.0', meson_version: '>=1.0',
   default_options: ['cpp_std=c++20', 'c_std=c11', 'warning_level=3', 'werror=true', 'buildtype=debugoptimized', 'b_pie=true'])
 
 root_inc = include_directories('.')

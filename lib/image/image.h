@@ -97,7 +97,7 @@ struct Thread {
   u64 altstack_bytes = 0;
   i32 altstack_flags = 0;
   // 1: the thread slept in the home kernel (nanosleep) when it was frozen: its first call is restart_syscall, which
-  // only the deputy can finish (KERNEL.md 2).
+  // only the deputy can finish (kernel.md 2).
   u32 restart_at_home = 0;
   wire::CutShort cut_short = wire::CutShort::no;
   std::int16_t nice = 0;  // lib/base/scheduling.h

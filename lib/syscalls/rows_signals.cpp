@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Rows: signals. Masks, handlers and what is pending are the guest's kernel's; sending goes through home (SIGNALS.md).
+// Rows: signals. Masks, handlers and what is pending are the guest's kernel's; sending goes through home (signals.md).
 #include "lib/syscalls/rows.h"
 
 namespace omig::syscalls {

@@ -23,7 +23,7 @@ enum class Route : u8 {
   absent,     // answered -ENOSYS, as by a kernel without it; programs have a fallback (io_uring_setup, clone3)
 };
 
-// What the kernel does when a signal interrupts the call (KERNEL.md 2, SIGNALS.md): decides how a freeze or a
+// What the kernel does when a signal interrupts the call (kernel.md 2, signals.md): decides how a freeze or a
 // signal treats a call that was interrupted at home.
 enum class Restart : u8 {
   never,         // cannot be interrupted: never kicked
@@ -170,7 +170,7 @@ std::span<const Row> rows();
 // nullptr when there is none: come home.
 const Row* find(u32 nr);
 // Whether the guest's filter sends this call to the host (the same predicate as filter.h builds, arguments included;
-// SIGNALS.md "weak spots").
+// signals.md "weak spots").
 bool notified(u32 nr, const u64 args[6]);
 
 }  // namespace omig::syscalls

@@ -83,7 +83,7 @@ omig_clone_thread:            /* rdi = ThreadStart*, rsp 16-aligned */
   jmp park
 
 /* long omig_call(SlotBlock* b, const u64* args, long nr, u64 seq, u32* not_run)
- * One forwarded call, abortable without a race (SIGNALS.md R5): an abort that came before the syscall instruction is seen
+ * One forwarded call, abortable without a race (signals.md R5): an abort that came before the syscall instruction is seen
  * by the comparison, or the handler moves rip from [begin, syscall] to notrun. An abort after it makes the kernel give
  * EINTR. */
   .section .omig_call, "ax"

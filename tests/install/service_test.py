@@ -93,7 +93,7 @@ class Service(unittest.TestCase):
         self.assertEqual(label, "omig-host (unconfined)")
         limits = "grep -H . $(find /sys/fs/cgroup -path '*/omig-guests-*/guests/memory.high')"
         limited = server.run(limits)
-        most_bytes = (2 * 300 + 64) << 20  # THREATS.md promises this bound.
+        most_bytes = (2 * 300 + 64) << 20  # threats.md promises this bound.
         self.assertRegex(limited, rf"^/sys/fs/cgroup/system.slice/omig-guests.service/\S+:{most_bytes}$")
         for disturbance in INSTALL, "systemctl kill --kill-whom=main --signal=KILL omig":
             before = self.state("MainPID")

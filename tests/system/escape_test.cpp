@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Hostile guests (subjects/hostile.cpp) on a node that has something to lose. What they may reach is their home's; of
-// the visited node nothing: no file, no socket, no process, none of its calls. THREATS.md says which claim is
+// the visited node nothing: no file, no socket, no process, none of its calls. threats.md says which claim is
 // shown where.
 //
 // Home and the visited node are one machine here, so what is planted differs from node to node: a file of the same name

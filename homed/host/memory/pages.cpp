@@ -22,7 +22,7 @@
 namespace omig::host {
 namespace {
 
-constexpr size_t kChunkBytes = 128 * 1024;  // fastest block here for reading another process (KERNEL.md 6)
+constexpr size_t kChunkBytes = 128 * 1024;  // fastest block here for reading another process (kernel.md 6)
 constexpr u64 kThere = abi::kPageIsPresent | abi::kPageIsSwapped;
 
 Fd open_of(pid_t pid, const char* name) {
@@ -345,7 +345,7 @@ bool send_pages(pid_t pid, const PageRequest& request, const PageSink& sink, Pag
   return is_still_frozen(pid);  // pages of one that was killed meanwhile look as if it had never had them
 }
 
-// One warm buffer, filled with whatever has come, headers and pages alike (KERNEL.md 6).
+// One warm buffer, filled with whatever has come, headers and pages alike (kernel.md 6).
 bool receive_runs(const ReadSome& read_some, const PlaceRun& place, Ranges* gone, Ranges* guards, size_t buffer_bytes) {
   const auto storage = std::make_unique_for_overwrite<u8[]>(buffer_bytes);  // A small image touches little of it.
   const std::span<u8> buffer(storage.get(), buffer_bytes);

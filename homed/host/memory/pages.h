@@ -23,7 +23,7 @@ namespace omig::host {
 
 using Ranges = boost::icl::interval_set<u64, std::less, Range>;
 
-// Large writable anonymous mappings: the target makes them, fills the part in use with huge pages (KERNEL.md 6: that
+// Large writable anonymous mappings: the target makes them, fills the part in use with huge pages (kernel.md 6: that
 // makes the stream ten times as fast) and takes pages for them, all before the freeze.
 struct Preparation {
   u64 start = 0, end = 0;            // the mapping

@@ -185,7 +185,7 @@ void Restore::make_ready(std::vector<Preparation> preparations) {
   batch(sandbox_.guest(), ops, "preparing memory");
 }
 
-// Fresh memory is what costs most (KERNEL.md 6). The guest itself takes it, from the end backwards, while we write from
+// Fresh memory is what costs most (kernel.md 6). The guest itself takes it, from the end backwards, while we write from
 // the beginning: both take pages until they meet.
 void Restore::populate_during(const std::function<void()>& receive) {
   u64 total = 0;
@@ -452,7 +452,7 @@ Fd Restore::install_filter(const image::Image& image) {
   batch(sandbox_.guest(), ops, "seccomp filter");
   Fd listener = fd_of(sandbox_.guest(), static_cast<u64>(ops[0].ret));
   if (!listener) throw failure(fmt::format("taking the filter's listener: {}", strerror(errno)));
-  // The guest must not keep its own copy: it would hang instead of die when this host does (KERNEL.md 1). The close is
+  // The guest must not keep its own copy: it would hang instead of die when this host does (kernel.md 1). The close is
   // itself notified.
   std::vector<BatchOp> close_ops = {op(SYS_close, static_cast<u64>(ops[0].ret))};
   batch(sandbox_.guest(), close_ops, "closing the listener", [&] { let_pass(listener); });

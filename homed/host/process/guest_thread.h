@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// One thread of a guest. It runs, or is in a call that the host serves, or is stopped for its tracer. SIGNALS.md has
+// One thread of a guest. It runs, or is in a call that the host serves, or is stopped for its tracer. signals.md has
 // the state machine.
 #pragma once
 
@@ -85,7 +85,7 @@ struct CutCall {
   bool local = false;  // The guest's own kernel executes it, so it says nothing of a notified call.
 };
 
-// How an interrupted call is to go on (SIGNALS.md R6, R7). It belongs to whoever the thread stands still for: the
+// How an interrupted call is to go on (signals.md R6, R7). It belongs to whoever the thread stands still for: the
 // system-call server during a notification, the tracer during a stop.
 struct RestartState {
   bool eintr_ok = false;  // The call had begun, so the program may see EINTR.

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Freezing a program at home, and letting it go. homed's mover is not the program's parent: it attaches with ptrace for
-// the time of the freeze only (KERNEL.md 2), so nothing is visible to the program, and if the mover is killed the
+// the time of the freeze only (kernel.md 2), so nothing is visible to the program, and if the mover is killed the
 // kernel detaches it and the program runs on.
 #pragma once
 

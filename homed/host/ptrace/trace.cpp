@@ -452,7 +452,7 @@ std::vector<u8> make_signal_frame(const image::Thread& thread, u64 at, bool is_c
   frame.sigmask = thread.sigmask;
   frame.fpstate = at + kFrameFpstateOffset;
   memcpy(bytes.data(), &frame, sizeof frame);
-  // The software bytes at 464 of the XSAVE image tell rt_sigreturn its size and features (KERNEL.md 2).
+  // The software bytes at 464 of the XSAVE image tell rt_sigreturn its size and features (kernel.md 2).
   u8* x = bytes.data() + kFrameFpstateOffset;
   memcpy(x, thread.xsave, size);
   const u32 magic1 = 0x46505853, magic2 = 0x46505845, extended = size + 4;

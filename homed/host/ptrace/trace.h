@@ -19,7 +19,7 @@ namespace omig::host {
 bool capture_thread(pid_t tid, image::Thread* thread);
 
 // Turns the registers of a stop into ones that continue the program elsewhere: an interrupted syscall is re-issued
-// (KERNEL.md 2). `signal_pending`: an unblocked signal waits, so an -EINTR may be the program's own and stays.
+// (kernel.md 2). `signal_pending`: an unblocked signal waits, so an -EINTR may be the program's own and stays.
 void normalise_restart(pid_t pid, image::Thread* thread, bool signal_pending);
 // Before it, at home, with no signal pending: a blocking write (or a recv with MSG_WAITALL) that the freeze ended with
 // the count so far counts as interrupted, and done_bytes says how far it was; also in the engine's finish_write, which

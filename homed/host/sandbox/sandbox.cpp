@@ -55,7 +55,7 @@ void must(bool done, const char* what) {
   dup2(fds[0], kCellHelper);
   dup2(fds[1], kCellLastPid);
   dup2(fds[2], kCellEngine);
-  prctl(PR_SET_DUMPABLE, 1);  // Otherwise it could not write its own uid_map (GUEST.md 1.2).
+  prctl(PR_SET_DUMPABLE, 1);  // Otherwise it could not write its own uid_map (guest.md 1.2).
   // A node short of memory gives up its guests first, and them rather than the host that can report their loss.
   write_file_in_place("/proc/self/oom_score_adj", "500");
   const uid_t uid = getuid();

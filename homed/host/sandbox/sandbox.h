@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The namespaces in which guests live. They are made without root (GUEST.md) and need user namespaces.
+// The namespaces in which guests live. They are made without root (guest.md) and need user namespaces.
 //
 // All guests of a host share an empty user, mount, network, IPC, UTS and cgroup namespace, which omig-stub holds. Each
 // arrival gets a Sandbox: a pid and a time namespace of its own, with an init process.

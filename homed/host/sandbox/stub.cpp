@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// omig-stub: a small static program that makes the sandboxes in which a host's guests live (GUEST.md, steps 9-19).
+// omig-stub: a small static program that makes the sandboxes in which a host's guests live (guest.md, steps 9-19).
 //
 // The host's helper has made a fresh user namespace and executes this file there, so that a guest's memory is never a
 // copy of the host's (which holds tokens), and so that the host, the namespace's owner, may trace it. It makes the
@@ -143,7 +143,7 @@ void confine_guests() {
 }
 
 void await_tracer() {
-  check(setsid(), "setsid");  // else kill(0) and setpriority would reach the host (GUEST.md leak 1)
+  check(setsid(), "setsid");  // else kill(0) and setpriority would reach the host (guest.md leak 1)
   char go = 0;
   check(read(kCellGo, &go, 1) == 1 ? 0 : -1, "host gone");
 }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// What a host that serves a guest gives up, for the day on which a guest finds a mistake in it (THREATS.md).
+// What a host that serves a guest gives up, for the day on which a guest finds a mistake in it (threats.md).
 #pragma once
 
 namespace omig::host {

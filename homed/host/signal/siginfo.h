@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The kernel lets others send only some kinds of siginfo, and in every layout with a pid and a uid it replaces them
 // when the sender is in another namespace. SI_SIGIO's layout has neither. So signals are queued under that code, with
-// the true one in the padding behind si_code, which the kernel copies; the tracer decodes them (SIGNALS.md R0).
+// the true one in the padding behind si_code, which the kernel copies; the tracer decodes them (signals.md R0).
 #pragma once
 
 #include <csignal>

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Carries the signals of one guest from home into its kernel here (SIGNALS.md has the rules).
+// Carries the signals of one guest from home into its kernel here (signals.md has the rules).
 //
 // A signal is queued into the guest's own kernel (R2), which knows masks, merging and order. If the thread that ought
 // to take it sits in a forwarded call, that call is aborted at home (R3, R4). Any thread may use this class. It reads

@@ -120,7 +120,7 @@ class Delivery {
   bool has_masks_ = false;
 };
 
-// After an interrupted ppoll the handler must run under the call's own mask (SIGNALS.md fact 7), which only the kernel
+// After an interrupted ppoll the handler must run under the call's own mask (signals.md fact 7), which only the kernel
 // can arrange. So the thread calls rt_sigsuspend with that mask.
 void suspend_with_call_mask(GuestThread& thread) {
   user_regs_struct regs{};

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // What the tracer does in the stops of a guest's thread. Each is continued at once, unless the guest is being frozen:
-// then it is the freeze. At a signal's delivery the exact siginfo and the right restart are put in place (SIGNALS.md
+// then it is the freeze. At a signal's delivery the exact siginfo and the right restart are put in place (signals.md
 // R0, R7).
 #pragma once
 
@@ -12,7 +12,7 @@ namespace omig::host {
 void on_event_stop(GuestThread& thread, int signal);
 void on_syscall_stop(GuestThread& thread);
 void on_signal_stop(GuestThread& thread, int signal);
-// The seccomp stop before rt_sigtimedwait, which takes signals without any stop (SIGNALS.md fact 4).
+// The seccomp stop before rt_sigtimedwait, which takes signals without any stop (signals.md fact 4).
 void on_sigtimedwait(GuestThread& thread, const user_regs_struct& regs);
 
 // The thread stays in its stop, and its process goes home. If that move fails, it meets the same instruction again.

@@ -246,7 +246,7 @@ class Births::Job {
     Patience(kLimit).until([&](milliseconds slice) { return settled.wait_for(slice) == std::future_status::ready; });
   }
 
-  // Children here belong to init and make no SIGCHLD, for home's kernel tells of their ends (KERNEL.md 3). So fork and
+  // Children here belong to init and make no SIGCHLD, for home's kernel tells of their ends (kernel.md 3). So fork and
   // vfork become clone. Signals are held off, because clone refuses to start under a pending one.
   void let_call_run() {
     user_regs_struct regs{};

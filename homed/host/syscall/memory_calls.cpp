@@ -180,7 +180,7 @@ std::optional<Verdict> copy_file(Request& request, const Mapping& mapping, const
 }
 
 // A paged file or a copy takes the descriptor's place for the moment of the call, so that the guest's own kernel maps
-// it with all its flags (KERNEL.md 1, ADDFD).
+// it with all its flags (kernel.md 1, ADDFD).
 Verdict map_file(Request& request, const Mapping& mapping, u64* fetched) {
   Guest& guest = request.guest();
   struct stat status {};
