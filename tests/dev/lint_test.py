@@ -11,6 +11,8 @@ import tempfile
 import unittest
 from pathlib import Path
 
+import support
+
 ROOT = Path(__file__).resolve().parents[2]
 sys.path.insert(0, str(ROOT / "tools/dev.d"))
 import lint_cpp  # noqa: E402
@@ -81,4 +83,4 @@ class Batches(InScratchTree):
 
 
 if __name__ == "__main__":
-    unittest.main()
+    support.main()

@@ -8,6 +8,8 @@ import tempfile
 import unittest
 from pathlib import Path
 
+import support
+
 TOOLS = Path(__file__).resolve().parents[2] / "tools"
 FAKES = {
     "dpkg-query": '[[ " $MISSING " != *" ${!#} "* ]] && printf installed',
@@ -74,4 +76,4 @@ class Packages(unittest.TestCase):
 
 
 if __name__ == "__main__":
-    unittest.main()
+    support.main()

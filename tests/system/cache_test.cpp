@@ -2,7 +2,7 @@
 // Runs the classes of cache/test_*.py in a lab whose links are slow enough for a stale answer to show.
 #include <gtest/gtest.h>
 
-#include "tests/system/compare.h"
+#include "tests/system/python_class.h"
 
 namespace omig::test {
 
@@ -19,10 +19,10 @@ TEST_P(Cache, CannotBeNoticed) {
   Lab lab(3, {"--delay", "0.5"});
   const std::string script = std::string(OMIG_SOURCE_DIR "/tests/system/cache/") + GetParam().file;
   const Outcome outcome =
-      run({.words = lab.on_node(1, {"python3", "-B", script, GetParam().name}),
+      run({.words = lab.on_node(1, {"python3", "-B", script, "-v", GetParam().name}),
            .environment = {{"OMIG_TEST_SEED", std::to_string(run_seed())}, {"OMCTL", build_path("tools/omctl")}}},
           milliseconds(180'000));
-  EXPECT_TRUE(outcome.succeeded()) << outcome.describe() << outcome.out << outcome.err << lab.logs();
+  report_python_class(outcome, lab);
 }
 
 constexpr CacheClass kCacheClasses[] = {

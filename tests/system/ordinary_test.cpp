@@ -2,7 +2,7 @@
 // Runs the classes of ordinary/test_ordinary.py.
 #include <gtest/gtest.h>
 
-#include "tests/system/compare.h"
+#include "tests/system/python_class.h"
 
 namespace omig::test {
 
@@ -13,11 +13,11 @@ class Ordinary : public testing::TestWithParam<const char*> {};
 TEST_P(Ordinary, WorksAsNatively) {
   const Lab& lab = shared_lab();
   const std::string script = OMIG_SOURCE_DIR "/tests/system/ordinary/test_ordinary.py";
-  const Outcome outcome = run({.words = lab.on_node(1, {"python3", "-B", script, GetParam()}),
+  const Outcome outcome = run({.words = lab.on_node(1, {"python3", "-B", script, "-v", GetParam()}),
                                .environment = {{"OMCTL", build_path("tools/omctl")}},
                                .directory = fresh_directory("ordinary")},
                               milliseconds(300'000));
-  EXPECT_TRUE(outcome.succeeded()) << outcome.describe() << outcome.out << outcome.err << lab.logs();
+  report_python_class(outcome, lab);
 }
 
 INSTANTIATE_TEST_SUITE_P(All, Ordinary, testing::Values("Loader", "Instrumented", "Limits", "SeenFromHome"),

@@ -114,10 +114,12 @@ TEST_P(RealPrograms, MovedAsNative) {
   ASSERT_TRUE(want.outcome.succeeded()) << want.outcome.describe() << "\n" << want.outcome.err;
   Lab& lab = shared_lab();
   MovedRun got;
+  std::string problems;
   // One that is over in a moment may be gone whenever its turn comes.
-  for (int attempt = 0; attempt < 10 && got.succeeded == 0 && got.trouble.empty(); ++attempt)
+  for (int attempt = 0; attempt < 10 && got.succeeded == 0 && problems.empty(); ++attempt) {
     got = run_by_clock(command, lab, plan, program.family, native_time);
-  std::string problems = differences(got, want);
+    problems = differences(got, want);
+  }
   if (problems.empty() && got.succeeded == 0 && plan.may_stay.empty()) problems = "it was never moved\n";
   if (!problems.empty()) ADD_FAILURE() << problems << circumstances(got, &lab);
   RecordProperty("moves", got.succeeded);

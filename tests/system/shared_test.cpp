@@ -2,7 +2,7 @@
 // Runs the classes of shared/test_shared.py and shared/test_lending.py.
 #include <gtest/gtest.h>
 
-#include "tests/system/compare.h"
+#include "tests/system/python_class.h"
 
 namespace omig::test {
 
@@ -14,13 +14,13 @@ class LentMemory : public SharedMemory {};
 
 void run_class(const Lab& lab, const std::string& file, const char* name) {
   const std::string script = OMIG_SOURCE_DIR "/tests/system/shared/" + file;
-  const Outcome outcome = run({.words = lab.on_node(1, {"python3", "-B", script, name}),
+  const Outcome outcome = run({.words = lab.on_node(1, {"python3", "-B", script, "-v", name}),
                                .environment = {{"OMCTL", build_path("tools/omctl")},
                                                {"PYTHONPATH", OMIG_SOURCE_DIR},
                                                {"OMIG_TEST_SEED", std::to_string(run_seed())}},
                                .directory = fresh_directory("shared")},
                               milliseconds(300'000));
-  EXPECT_TRUE(outcome.succeeded()) << outcome.describe() << outcome.out << outcome.err << lab.logs();
+  report_python_class(outcome, lab);
 }
 
 TEST_P(SharedMemory, WorksAsNatively) { run_class(shared_lab(), "test_shared.py", GetParam()); }

@@ -14,7 +14,7 @@ import termios
 import unittest
 from pathlib import Path
 
-from workers import SETTLED, Case, homed, until
+from workers import SETTLED, Case, forced_returns, homed, until
 
 
 class Names(Case):
@@ -198,7 +198,6 @@ class Reads(Case):
 
     def test_a_mapped_library_comes_home(self):
         self.once("import decimal, _ssl", "decimal.Decimal(1) / 3")
-        self.stays_away()
         for node in ("node3", "home"):
             self.away.move(node)
             self.once("decimal.Decimal(2) / 3", "_ssl.OPENSSL_VERSION")
@@ -217,8 +216,10 @@ class DeferredOpens(Case):
     def test_a_tree_is_walked_here(self):
         find = ["find", os.path.dirname(SETTLED), "-maxdepth", "2", "-size", "+8k"]
         for _ in range(2):
-            away = subprocess.check_output([os.environ["OMCTL"], "run", "-n", "node2", "--", *find])
-            self.assertEqual(away, subprocess.check_output(find))
+            away = subprocess.Popen([os.environ["OMCTL"], "run", "-n", "node2", "--", *find], stdout=subprocess.PIPE,
+                                    stderr=subprocess.PIPE)
+            self.assertEqual(away.communicate(), (subprocess.check_output(find), b""))
+            self.assertEqual((away.returncode, forced_returns(away.pid)), (0, []))
 
     def test_home_gets_numbers_flags_and_offsets(self):
         facts = "[(fd, fcntl.fcntl(fd, fcntl.F_GETFD), fcntl.fcntl(fd, fcntl.F_GETFL)) for fd in (b, c, d)]"

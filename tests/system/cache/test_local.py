@@ -48,7 +48,6 @@ class Threads(Case):
     def test_creating_and_joining_does_not_wait_for_home(self):
         ids = self.away.run("len({run(threading.get_native_id) for _ in range(200)})")
         self.assertLess(int(ids[0]), 100, "each new id has taken a round trip")
-        self.stays_away()
 
     def test_an_ended_thread_cannot_be_found(self):
         for _ in range(20):
@@ -203,7 +202,6 @@ class LostLink(Case):
         count = int(self.away.receive()[-1])
         self.assertEqual(Path("out").read_text(), "".join(f"{i}\n" for i in range(count)))
         self.same(*steps)
-        self.stays_away()
 
 
 if __name__ == "__main__":

@@ -26,13 +26,11 @@ class Paging(Case):
         before = self.away.counts()["calls"]
         self.once("m[5], m[3 << 20], m[2 << 30], m[-7:]")
         self.assertIn(self.away.counts()["calls"] - before, range(4, 20))
-        self.stays_away()
 
     def test_system_calls_touch_it_first(self):
         self.once(MAP, "v = memoryview(m); r, w = os.pipe(); os.write(w, v[1 << 20:][:9000]); os.read(r, 9000)",
                   "os.write(w, b'x' * 10); os.readv(r, [v[2 << 20:][:10]])", "m[(2 << 20) - 5:(2 << 20) + 15]",
                   "ctypes.CDLL(None).getrandom(ctypes.byref(ctypes.c_char.from_buffer(m, 4 << 20)), 8, 0)")
-        self.stays_away()
 
     def test_it_outlives_its_name_and_moves(self):
         self.once(MAP, "import hashlib; m[100:104] = b'mine'")
@@ -53,7 +51,6 @@ class Paging(Case):
     def test_a_child_reads_what_its_parent_has_unmapped(self):
         self.once(MAP, "r, w = os.pipe(); child = os.fork()\nif not child: os.read(r, 1); os._exit(m[5 << 20])",
                   "m.close(); os.system('true'); os.write(w, b'x')", "os.waitpid(child, 0)[1]")
-        self.stays_away()
 
     def test_a_new_mapping_shows_what_was_written(self):
         self.once(MAP, "m[4 << 20:][:3]")
@@ -63,7 +60,6 @@ class Paging(Case):
             f.seek(8 * MIB)
             f.write(b"longer")
         self.assertEqual(self.once(MAP, "m[4 << 20:][:3], m[-6:]")[1], "(b'new', b'longer')")
-        self.stays_away()
 
     def test_a_truncated_file_raises_sigbus(self):
         self.once(MAP)

@@ -30,11 +30,19 @@ def until(condition):
         time.sleep(0.01)  # This is only the interval of asking.
 
 
+def forced_returns(pid):
+    """Returns the hosts' reasons for sending a process home. They outlast the process."""
+    logs = Path(os.environ["OMIG_DIR"]).parent.glob("node*/host.log")
+    lines = [line for log in logs for line in log.read_text(errors="replace").splitlines()]
+    return [line for line in lines if f" {pid} goes home: " in line]
+
+
 class Worker:
     def __init__(self, directory, **options):
         self.process = subprocess.Popen([sys.executable, "-S", Path(__file__).with_name("worker.py")], cwd=directory,
                                         stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, **options)
         self.pid = self.process.pid
+        self.place = None
         self.run()
 
     def send(self, *steps):
@@ -48,8 +56,17 @@ class Worker:
         return self.receive()
 
     def move(self, node):
+        self.check_place()
         answer = homed({"op": "migrate", "pid": self.pid, "to": node})
         assert answer["ok"], answer
+        self.place = answer["node"]
+
+    def check_place(self):
+        """A worker that has come home by itself would pass every comparison."""
+        assert not forced_returns(self.pid), forced_returns(self.pid)
+        if self.place and self.process.poll() is None:
+            answer = homed({"op": "where", "pid": self.pid})
+            assert answer.get("node") == self.place, f"the worker has left {self.place}: {answer}"
 
     def counts(self):
         return next(p for p in homed({"op": "ps"})["processes"] if p["pid"] == self.pid)
@@ -78,6 +95,7 @@ class Case(unittest.TestCase):
     def worker(self, **options):
         worker = Worker(self.root, **options)
         self.addCleanup(worker.close)
+        self.addCleanup(worker.check_place)
         return worker
 
     def same(self, *steps):
@@ -90,6 +108,3 @@ class Case(unittest.TestCase):
         got = self.away.run(*steps)
         self.assertEqual(list(zip(steps, got)), list(zip(steps, self.native.run(*steps))))
         return got
-
-    def stays_away(self):
-        self.assertEqual(self.away.counts()["node"], "node2")
