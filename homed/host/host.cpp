@@ -7,13 +7,13 @@
 #include <sys/prctl.h>
 
 #include "homed/host/fault.h"
-#include "homed/host/files/pin_reads.h"
-#include "homed/host/migrate/receiver.h"
 #include "homed/host/net/callback.h"
 #include "homed/host/net/connection_pool.h"
 #include "homed/host/net/homed_link.h"
 #include "homed/host/orders.h"
 #include "homed/host/platform/adaptation.h"
+#include "homed/host/process/pin_reads.h"
+#include "homed/host/receiver.h"
 #include "homed/host/sandbox/privileges.h"
 #include "homed/host/sandbox/walls.h"
 #include "lib/base/paths.h"

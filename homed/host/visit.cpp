@@ -5,16 +5,16 @@
 #include <sys/syscall.h>
 #include <sys/wait.h>
 
+#include "homed/host/coherence/copy_checks.h"
+#include "homed/host/coherence/robust_words.h"
 #include "homed/host/migrate/home_destination.h"
-#include "homed/host/platform/traps.h"
 #include "homed/host/process/home_room.h"
-#include "homed/host/shared/copy_checks.h"
-#include "homed/host/shared/robust_words.h"
-#include "homed/host/shared/shared_calls.h"
 #include "homed/host/signal/local_waits.h"
 #include "homed/host/signal/siginfo.h"
 #include "homed/host/signal/signal_relay.h"
-#include "homed/host/signal/stops.h"
+#include "homed/host/stops/stops.h"
+#include "homed/host/stops/traps.h"
+#include "homed/host/syscall/shared_calls.h"
 
 namespace omig::host {
 namespace {
@@ -136,7 +136,7 @@ void Visit::serve() {
   context_.executor.loop().serve({shared_from_this(), &*server_});
   for (const auto& thread : first->threads())
     outdated ? execute_at_home(*thread, *outdated) : resume_with_rest_of_wait(*thread);
-  watch_copies(first, migrator_);
+  watch_copies_of(first);
   first->signals->request_scan();
   first.reset();
   while (!processes_.empty()) tracer_.pump();
@@ -195,12 +195,16 @@ void Visit::on_exit(pid_t tid, int status, const rusage& used) {
   if (!processes_.empty()) sandbox_->reap_inside();
 }
 
+void Visit::watch_copies_of(const std::shared_ptr<Guest>& guest) {
+  watch_copies(guest, [this](Guest& watched) { return migrator_.check_copies(watched); });
+}
+
 void Visit::on_tick() {
   for (const auto& guest : processes_.guests()) {
     guest->timers.on_tick();
     guest->signals->scan();
     guest->home_watch.on_tick();
-    watch_copies(guest, migrator_);
+    watch_copies_of(guest);
   }
 }
 

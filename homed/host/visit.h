@@ -73,6 +73,7 @@ class Visit final : public Tracer::Events, public std::enable_shared_from_this<V
                                             pid_t tid, Arrival link);
   void settle_with_home(Guest& guest);
   void await_deputies(std::chrono::seconds longest_absence);
+  void watch_copies_of(const std::shared_ptr<Guest>& guest);
   void on_stop(pid_t tid, int status) override;
   void on_exit(pid_t tid, int status, const rusage& used) override;
   void on_tick() override;

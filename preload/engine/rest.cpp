@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // A wait with a time-out that a move has cut short, about to be issued again at home by the thread's registers: how
-// much is left of its time is known only now. (homed/host/signal/timed_wait.h has the whole picture.)
+// much is left of its time is known only now. (homed/host/ptrace/timed_wait.h has the whole picture.)
 //
 // The time-out of a socket or terminal cannot be changed for one call. So the thread first polls for what is left
 // (omig_wait_first, start.S), on a frame below its stack's red zone: if the file is ready, or was meanwhile, the call

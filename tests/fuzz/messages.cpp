@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // JSON from peers and from people, and the texts in it, as the libraries take them apart: gossip, moves, orders, jobs.
 // Fields may be missing, of another type, out of range. What the daemon makes of whole requests: requests.cpp.
-#include "homed/host/net/messages.h"
+#include "homed/host/platform/messages.h"
 
 #include "homed/host/memory/pages.h"
 #include "homed/host/memory/source.h"

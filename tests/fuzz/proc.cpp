@@ -3,7 +3,7 @@
 // dies while its file is read leaves half a line.
 #include "homed/host/ptrace/proc.h"
 
-#include "homed/host/files/procfs_text.h"
+#include "homed/host/syscall/procfs_text.h"
 #include "homed/process/permission.h"
 #include "homed/process/proc.h"
 #include "tests/fuzz/fuzz.h"

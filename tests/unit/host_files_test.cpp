@@ -10,8 +10,8 @@
 #include <fstream>
 #include <future>
 
-#include "homed/host/files/files.h"
 #include "homed/host/memory/source.h"
+#include "homed/host/store/files.h"
 
 namespace omig::host {
 namespace {

@@ -2,7 +2,7 @@
 // What no lab can show: its nodes have one processor, one kernel, and no ill will.
 #include <gtest/gtest.h>
 
-#include "homed/host/net/messages.h"
+#include "homed/host/platform/messages.h"
 
 namespace omig::host {
 namespace {

@@ -2,7 +2,7 @@
 #include "homed/host/files/content_fetch.h"
 
 #include "homed/host/files/content_store.h"
-#include "homed/host/files/files.h"
+#include "homed/host/store/files.h"
 
 namespace omig::host {
 namespace {

@@ -3,9 +3,9 @@
 
 #include <sys/vfs.h>
 
-#include "homed/host/files/file_memo.h"
-#include "homed/host/files/files.h"
-#include "homed/host/files/sha256.h"
+#include "homed/host/store/file_memo.h"
+#include "homed/host/store/files.h"
+#include "homed/host/store/sha256.h"
 #include "lib/os/file.h"
 
 namespace omig::host {

@@ -4,8 +4,8 @@
 #include <fmt/format.h>
 #include <sys/statvfs.h>
 
-#include "homed/host/files/files.h"
-#include "homed/host/files/sha256.h"
+#include "homed/host/store/files.h"
+#include "homed/host/store/sha256.h"
 #include "lib/os/file.h"
 
 namespace omig::host {

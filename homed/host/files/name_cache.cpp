@@ -4,7 +4,7 @@
 #include <poll.h>
 #include <sys/socket.h>
 
-#include "homed/host/process/counters.h"
+#include "homed/host/net/counters.h"
 #include "lib/link/file_hello.h"
 #include "lib/link/keepalive.h"
 

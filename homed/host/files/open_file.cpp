@@ -4,7 +4,7 @@
 #include <sys/syscall.h>
 
 #include "homed/host/files/content_store.h"
-#include "homed/host/process/counters.h"
+#include "homed/host/net/counters.h"
 
 namespace omig::host {
 

@@ -24,12 +24,10 @@
 
 #include "homed/host/memory/advice.h"
 #include "homed/host/memory/pre_copy.h"
-#include "homed/host/process/usage.h"
 #include "homed/host/ptrace/proc.h"
 #include "homed/host/ptrace/same_cpu.h"
 #include "homed/host/sandbox/cell_fds.h"
-#include "homed/host/shared/sharing_filter.h"
-#include "homed/host/shared/trampoline.h"
+#include "homed/host/sandbox/sharing_filter.h"
 #include "lib/abi/membarrier.h"
 #include "lib/abi/userfaultfd.h"
 #include "lib/base/scheduling.h"
@@ -223,7 +221,7 @@ void Restore::copy_inherited(const image::Vma& vma, const Ranges& stays) {
   if (vma.bytes() > kPinsBytes) throw failure("one of its mappings has grown too much during the move");
   std::vector<BatchOp> ops;
   for (const Preparation& p : ready_)
-    for (const Range& r : parts & Range(p.start, p.end))
+    for (const Range& r : parts& Range(p.start, p.end))
       ops.push_back(op(SYS_mremap, r.lower(), r.upper() - r.lower(), r.upper() - r.lower(),
                        MREMAP_MAYMOVE | MREMAP_FIXED, r.lower() + shift));
   ops.push_back(op(SYS_mmap, vma.start, vma.bytes(), vma.prot, kMapFlags | reservation_of(vma.bytes()), ~0ull, 0));

@@ -71,9 +71,4 @@ class Restore {
   Fd write_tracker_;
 };
 
-// A batch op from plain arguments.
-inline BatchOp op(i64 nr, u64 a = 0, u64 b = 0, u64 c = 0, u64 d = 0, u64 e = 0, u64 f = 0, bool may_fail = false) {
-  return BatchOp{nr, {a, b, c, d, e, f}, 0, may_fail ? 1ull : 0ull};
-}
-
 }  // namespace omig::host

@@ -11,7 +11,7 @@
 #include <string>
 #include <vector>
 
-#include "homed/host/files/files.h"
+#include "homed/host/store/files.h"
 #include "homed/process/reasons.h"
 #include "lib/base/error.h"
 #include "lib/image/image.h"

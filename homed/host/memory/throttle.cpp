@@ -5,7 +5,6 @@
 #include <chrono>
 #include <system_error>
 
-#include "homed/host/process/memory_use.h"
 #include "homed/host/ptrace/proc.h"
 
 namespace omig::host {

@@ -26,10 +26,10 @@
 #include <thread>
 
 #include "homed/host/fault.h"
-#include "homed/host/files/proc_files.h"
 #include "homed/host/memory/source.h"
 #include "homed/host/migrate/extras.h"
 #include "homed/host/migrate/mover_rights.h"
+#include "homed/host/process/proc_files.h"
 #include "homed/host/process/usage.h"
 #include "homed/host/ptrace/call_watch.h"
 #include "homed/host/ptrace/freeze.h"

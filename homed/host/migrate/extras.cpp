@@ -8,7 +8,7 @@
 #include <cstring>
 #include <nlohmann/json.hpp>
 
-#include "homed/host/signal/guest_timers.h"
+#include "homed/host/process/guest_timers.h"
 #include "lib/os/proc.h"
 
 namespace omig::image {

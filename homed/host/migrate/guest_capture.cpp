@@ -9,11 +9,11 @@
 #include "homed/host/memory/source.h"
 #include "homed/host/migrate/guest_source.h"
 #include "homed/host/platform/adaptation.h"
-#include "homed/host/platform/traps.h"
 #include "homed/host/sandbox/listener.h"
 #include "homed/host/signal/local_waits.h"
 #include "homed/host/signal/siginfo.h"
 #include "homed/host/signal/signal_relay.h"
+#include "homed/host/stops/traps.h"
 #include "lib/abi/membarrier.h"
 #include "lib/base/clocks.h"
 

@@ -6,7 +6,7 @@
 #include "homed/host/memory/restore.h"
 #include "homed/host/migrate/guest_source.h"
 #include "homed/host/process/home_room.h"
-#include "homed/host/signal/stops.h"
+#include "homed/host/stops/stops.h"
 #include "lib/abi/userfaultfd.h"
 
 namespace omig::host {

@@ -4,11 +4,11 @@
 #include <fmt/format.h>
 #include <sys/syscall.h>
 
+#include "homed/host/coherence/borrowing.h"
 #include "homed/host/fault.h"
 #include "homed/host/memory/source.h"
 #include "homed/host/platform/adaptation.h"
 #include "homed/host/ptrace/freeze.h"
-#include "homed/host/shared/borrowing.h"
 #include "homed/host/signal/signal_relay.h"
 
 namespace omig::host {

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "homed/host/migrate/home_destination.h"
 
+#include "homed/host/coherence/borrowing.h"
 #include "homed/host/fault.h"
-#include "homed/host/migrate/home_pages.h"
 #include "homed/host/migrate/homecoming.h"
-#include "homed/host/shared/borrowing.h"
+#include "homed/host/process/home_pages.h"
 
 namespace omig::host {
 namespace {

@@ -6,7 +6,7 @@
 
 #include "homed/host/memory/advice.h"
 #include "homed/host/memory/source.h"
-#include "homed/host/migrate/home_pages.h"
+#include "homed/host/process/home_pages.h"
 #include "homed/host/process/home_room.h"
 #include "homed/host/signal/signal_relay.h"
 #include "lib/os/proc.h"

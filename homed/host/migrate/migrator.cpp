@@ -3,12 +3,12 @@
 
 #include <fmt/format.h>
 
+#include "homed/host/coherence/copy_checks.h"
+#include "homed/host/coherence/robust_words.h"
 #include "homed/host/migrate/home_destination.h"
 #include "homed/host/net/connection_pool.h"
 #include "homed/host/process/home_room.h"
 #include "homed/host/process/process_table.h"
-#include "homed/host/shared/copy_checks.h"
-#include "homed/host/shared/robust_words.h"
 #include "homed/host/signal/signal_relay.h"
 
 namespace omig::host {

@@ -27,7 +27,7 @@ class Migrator final : public Recaller {
   Expected<MoveFigures> go_on(Guest& guest, const MoveTarget& to, u64 may_grow_bytes);
   // Gives home a new image, and lets the guest go on here.
   Expected<> renew_image(Guest& guest);
-  // Returns the reason to go home if a file that the guest maps shared has changed (shared/copy_checks.h).
+  // Returns the reason to go home if a file that the guest maps shared has changed (coherence/copy_checks.h).
   std::optional<std::string> check_copies(Guest& guest);
   // Returns false if the guest has written to those pages and cannot be frozen now.
   bool give_back(Guest& guest, const lending::Recall& recall);

@@ -15,11 +15,11 @@
 #include <string>
 #include <vector>
 
-#include "homed/host/files/files.h"
 #include "homed/host/memory/pages.h"
 #include "homed/host/memory/segments.h"
 #include "homed/host/memory/throttle.h"
-#include "homed/host/net/messages.h"
+#include "homed/host/platform/messages.h"
+#include "homed/host/store/files.h"
 #include "lib/base/error.h"
 
 namespace omig::host {

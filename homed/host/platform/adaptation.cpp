@@ -10,11 +10,11 @@
 
 #include <thread>
 
-#include "homed/host/memory/restore.h"
 #include "homed/host/platform/questions.h"
 #include "homed/host/platform/registers.h"
-#include "homed/host/platform/traps.h"
+#include "homed/host/platform/trap_filter.h"
 #include "homed/host/ptrace/proc.h"
+#include "homed/host/ptrace/trace.h"
 #include "lib/base/clocks.h"
 #include "lib/image/layout.h"
 #include "lib/os/error_text.h"

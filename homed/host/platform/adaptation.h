@@ -5,9 +5,9 @@
 // The tracer sets it up while the first guest arrives. From then on it does not change, and any thread may read it.
 #pragma once
 
-#include "homed/host/net/messages.h"
 #include "homed/host/platform/cpuid_table.h"
 #include "homed/host/platform/kernel_abilities.h"
+#include "homed/host/platform/messages.h"
 #include "homed/host/platform/vdso_proxy.h"
 #include "lib/image/image.h"
 #include "preload/engine/head.h"

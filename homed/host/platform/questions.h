@@ -6,8 +6,8 @@
 #include <memory>
 #include <vector>
 
-#include "homed/host/net/messages.h"
 #include "homed/host/platform/cpuid_table.h"
+#include "homed/host/platform/messages.h"
 #include "lib/base/error.h"
 
 namespace omig::host {

@@ -6,7 +6,6 @@
 
 #include "homed/host/process/home_room.h"
 #include "homed/host/process/process_table.h"
-#include "homed/host/signal/signal_relay.h"
 
 namespace omig::host {
 
@@ -104,7 +103,7 @@ void Guest::kill() {
 void Guest::on_reply(const wire::Reply& reply) {
   calls.count_home();
   cache.take_reply(reply);
-  signals->await_queued(reply.signals);
+  signal_port->await_queued(reply.signals);
   if ((reply.flags & wire::kReplyPastImage) != 0) protection.past_image = true;
 }
 
@@ -119,7 +118,7 @@ void Guest::on_deputy_lost() {
 }
 
 void Guest::end_links() {
-  signals->link().connection().end();
+  signal_port->link().connection().end();
   page_link.end();
   const std::lock_guard lock(mutex_);
   for (const auto& [tid, thread] : threads_) thread->deputy.link().end();
@@ -151,12 +150,12 @@ void Guest::report_death(int signal, const image::CpuTime& used) {
   // Only SIGKILL can end a thread while a call of it uses the link.
   signal == SIGKILL ? cache.writes.drain() : cache.await_writes();
   const std::vector<u8> record = account.settle(*this, used);
-  if (!record.empty()) signals->link().tell(wire::Type::account, record);
+  if (!record.empty()) signal_port->link().tell(wire::Type::account, record);
   if (signal == SIGKILL && !is_near_cpu_limit(account.get(), cpu.shown(used))) {
     fmt::print(stderr, "omig-host: {} was killed here, perhaps for lack of memory (see dmesg)\n", home_pid.value);
     end_links();
   } else {
-    signals->link().tell(wire::Type::die, bytes_of(static_cast<u64>(signal)));
+    signal_port->link().tell(wire::Type::die, bytes_of(static_cast<u64>(signal)));
   }
 }
 
@@ -174,7 +173,7 @@ void Guest::on_signal_link_closed() {
 
 void Guest::stop_waiting_for_ended_deputy() {
   const std::lock_guard lock(mutex_);
-  if (told_on_ && told_on_->deputy.link().is_over()) signals->link().connection().end();
+  if (told_on_ && told_on_->deputy.link().is_over()) signal_port->link().connection().end();
 }
 
 // Threads own their guest, so this breaks a cycle. Their links stay open until the deputy has closed its signal link:

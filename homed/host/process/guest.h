@@ -3,19 +3,20 @@
 #pragma once
 
 #include "homed/host/files/guest_cache.h"
-#include "homed/host/files/proc_files.h"
-#include "homed/host/memory/held_files.h"
-#include "homed/host/process/counters.h"
+#include "homed/host/net/counters.h"
 #include "homed/host/process/guest_thread.h"
+#include "homed/host/process/guest_timers.h"
+#include "homed/host/process/held_files.h"
 #include "homed/host/process/home_watch.h"
+#include "homed/host/process/jvm_counters.h"
 #include "homed/host/process/memory_use.h"
 #include "homed/host/process/page_link.h"
+#include "homed/host/process/proc_files.h"
+#include "homed/host/process/signal_port.h"
 #include "homed/host/process/visit_context.h"
 #include "homed/host/shared/borrowed_pages.h"
-#include "homed/host/shared/jvm_counters.h"
 #include "homed/host/shared/remote_memory.h"
 #include "homed/host/shared/shared_copies.h"
-#include "homed/host/signal/guest_timers.h"
 
 namespace omig::host {
 
@@ -109,6 +110,7 @@ class Guest final : public DeputyLink::Owner, public std::enable_shared_from_thi
   std::mutex moving;  // It is held for the whole of a move or a checkpoint.
   Protection protection;
   std::shared_ptr<SignalRelay> signals;
+  SignalPort* signal_port = nullptr;  // This is the same object, for the code below signal/.
   GuestCounters calls;
   std::atomic<u64> call_bytes = 0;
   std::atomic<bool> has_advised_mappings;

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "homed/host/process/guest_thread.h"
 
+#include <fcntl.h>
+#include <sys/mman.h>
 #include <sys/ptrace.h>
 
 #include "homed/host/process/guest.h"
@@ -68,6 +70,18 @@ void GuestThread::interrupt() const { ptrace(PTRACE_INTERRUPT, tid, 0, 0); }
 
 void GuestThread::renew_freeze() const {
   if (guest->freezing) interrupt();
+}
+
+void execute_at_home(GuestThread& thread, std::string reason) {
+  thread.trace.frozen = true;
+  thread.guest->context.recaller.recall_for_call(thread.guest, std::move(reason), {});
+}
+
+// The processor can read whatever it can write, but process_vm_readv asks for PROT_READ.
+bool GuestMemory::read_write_only(GuestAddr from, void* to, u64 bytes) const {
+  const Fd memory(open(proc_file(tid_, "mem").c_str(), O_RDONLY | O_CLOEXEC));
+  return pread(memory.get(), to, bytes, static_cast<off_t>(from.value)) == static_cast<ssize_t>(bytes) &&
+         accessible_bytes(read_maps(tid_), from.value, bytes, PROT_READ | PROT_WRITE) == bytes;
 }
 
 }  // namespace omig::host

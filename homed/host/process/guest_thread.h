@@ -10,7 +10,7 @@
 #include <memory>
 #include <mutex>
 
-#include "homed/host/files/guest_files.h"
+#include "homed/host/memory/guest_files.h"
 #include "homed/host/net/channel.h"
 #include "homed/host/net/deputy_link.h"
 #include "homed/host/process/idle_deputies.h"
@@ -160,7 +160,7 @@ class GuestThread : public std::enable_shared_from_this<GuestThread> {
   RestartState restart;
   TraceState trace;
   CpuMeter cpu;
-  std::array<u64, 2> robust_words{};        // Its deputy has registered these (shared/robust_words.h).
+  std::array<u64, 2> robust_words{};        // Its deputy has registered these (coherence/robust_words.h).
   std::atomic<long> injected_call = -1;     // The tracer has it make this call, which is to run here.
   std::atomic<bool> signal_queued = false;  // A signal for this thread alone may still be pending.
 
@@ -204,6 +204,9 @@ class GuestThread : public std::enable_shared_from_this<GuestThread> {
   std::atomic<u32> turns_ = 0;
 };
 
+// The thread stays in its stop, and its process goes home. If that move fails, it meets the same instruction again.
+void execute_at_home(GuestThread& thread, std::string reason);
+
 // The marshaller's view of a guest's memory, through a thread that lives.
 class GuestMemory final : public syscalls::Memory {
  public:
@@ -216,7 +219,7 @@ class GuestMemory final : public syscalls::Memory {
   }
 
  private:
-  bool read_write_only(GuestAddr from, void* to, u64 bytes) const;  // This is in syscall/buffers.cpp.
+  bool read_write_only(GuestAddr from, void* to, u64 bytes) const;
 
   pid_t tid_;
 };

@@ -5,7 +5,6 @@
 
 #include "homed/host/process/guest.h"
 #include "homed/host/process/home_room.h"
-#include "homed/host/signal/signal_relay.h"
 #include "lib/base/clocks.h"
 #include "lib/os/cpu_clock.h"
 #include "lib/wire/describe.h"
@@ -40,7 +39,8 @@ void HomeWatch::send_title() {
   if (body.empty()) return;
   const size_t hash = std::hash<std::string>()(body);
   const std::span<const u8> frame = Argument::text(body).input.first(body.size());
-  if (hash != title_hash_ && guest_.signals->link().update_home(wire::Type::write_memory, frame)) title_hash_ = hash;
+  if (hash != title_hash_ && guest_.signal_port->link().update_home(wire::Type::write_memory, frame))
+    title_hash_ = hash;
 }
 
 void HomeWatch::on_tick() {

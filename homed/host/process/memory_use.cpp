@@ -10,14 +10,6 @@
 
 namespace omig::host {
 
-image::MemoryUse faults_in(std::string_view stat) {
-  constexpr size_t kMinor = 8;  // These count the blanks behind the name.
-  constexpr size_t kMajor = 10;
-  const std::vector<std::string_view> fields = split_at(stat.substr(stat.rfind(')') + 1), ' ');
-  if (fields.size() <= kMajor) return {};
-  return {leading_integer<u64>(fields[kMinor]), leading_integer<u64>(fields[kMajor])};
-}
-
 // The faults so far are those of restoring it.
 void MemoryMeter::start(const image::Extras& extras) {
   const std::lock_guard lock(mutex_);

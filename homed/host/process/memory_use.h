@@ -15,9 +15,6 @@ namespace omig::host {
 
 class Guest;
 
-// Returns the faults in the text of a stat file.
-image::MemoryUse faults_in(std::string_view stat);
-
 class MemoryMeter {
  public:
   explicit MemoryMeter(const Guest& guest) : guest_(guest) {}

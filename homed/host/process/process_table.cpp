@@ -1,12 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "homed/host/process/process_table.h"
 
-#include "homed/host/signal/signal_relay.h"
-
 namespace omig::host {
 namespace {
 
-bool has_parted(const std::shared_ptr<Guest>& guest) { return guest->signals->link().is_closed(); }
+bool has_parted(const std::shared_ptr<Guest>& guest) { return guest->signal_port->link().is_closed(); }
 
 }  // namespace
 

@@ -161,14 +161,6 @@ std::vector<u8> account_frame(const image::Account& account, std::span<const ima
   return body;
 }
 
-void set_limit(pid_t pid, __rlimit_resource resource, image::Limit wanted) {
-  rlimit limit{};
-  if (prlimit(pid, resource, nullptr, &limit) != 0) return;
-  limit.rlim_max = std::min<rlim_t>(wanted.hard, limit.rlim_max);
-  limit.rlim_cur = std::min<rlim_t>(wanted.soft, limit.rlim_max);
-  prlimit(pid, resource, &limit, nullptr);
-}
-
 void apply_limits(pid_t guest, const image::Account& account, const image::CpuTime& shown, const image::CpuTime& here) {
   set_limit(guest, RLIMIT_DATA, account.data_bytes);
   set_limit(guest, RLIMIT_AS, account.address_space_bytes);

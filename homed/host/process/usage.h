@@ -53,8 +53,6 @@ image::UsageRecord record_of(const image::Account& account, i32 pid, i32 tid, co
 // The account of a child that it forks away from home.
 image::Account account_of_child(const image::Account& parent, i32 parent_pid);
 
-// As far as the process' hard limit there allows.
-void set_limit(pid_t pid, __rlimit_resource resource, image::Limit wanted);
 // Puts the limits on a guest that act where it runs; of CPU time what other nodes have left of it. `shown`: what it
 // has used all over; `here`: what this kernel has counted, and holds against the limit.
 void apply_limits(pid_t guest, const image::Account& account, const image::CpuTime& shown, const image::CpuTime& here);

@@ -131,4 +131,27 @@ bool has_ended(pid_t pid, pid_t tid) {
   return !stat || stat->state == 'Z' || stat->state == 'X';
 }
 
+void set_limit(pid_t pid, __rlimit_resource resource, image::Limit wanted) {
+  rlimit limit{};
+  if (prlimit(pid, resource, nullptr, &limit) != 0) return;
+  limit.rlim_max = std::min<rlim_t>(wanted.hard, limit.rlim_max);
+  limit.rlim_cur = std::min<rlim_t>(wanted.soft, limit.rlim_max);
+  prlimit(pid, resource, &limit, nullptr);
+}
+
+image::MemoryUse faults_in(std::string_view stat) {
+  constexpr size_t kMinor = 8;  // These count the blanks behind the name.
+  constexpr size_t kMajor = 10;
+  const std::vector<std::string_view> fields = split_at(stat.substr(stat.rfind(')') + 1), ' ');
+  if (fields.size() <= kMajor) return {};
+  return {leading_integer<u64>(fields[kMinor]), leading_integer<u64>(fields[kMajor])};
+}
+
+u64 accessible_bytes(std::span<const MapsLine> maps, u64 address, u64 bytes, u32 protections) {
+  u64 end = address;
+  for (const MapsLine& line : maps)
+    if (line.start <= end && end < line.end && (line.prot & protections) != 0) end = line.end;
+  return std::min(end - address, bytes);
+}
+
 }  // namespace omig::host

@@ -3,9 +3,11 @@
 #pragma once
 
 #include <signal.h>
+#include <sys/resource.h>
 #include <sys/types.h>
 
 #include <optional>
+#include <span>
 #include <string>
 #include <vector>
 
@@ -28,6 +30,8 @@ struct MapsLine {
 std::vector<MapsLine> read_maps(pid_t pid);
 // The same of its text. A line that is cut short (its process died while we read) is left out.
 std::vector<MapsLine> parse_maps(std::string_view text);
+// Returns how many bytes from this address on are in mappings that have one of these protections.
+u64 accessible_bytes(std::span<const MapsLine> maps, u64 address, u64 bytes, u32 protections);
 
 // All tids, the leader first. Empty when the process is gone.
 std::vector<pid_t> read_tasks(pid_t pid);
@@ -64,5 +68,11 @@ char task_state(pid_t pid);
 inline bool is_still_frozen(pid_t tid) { return task_state(tid) == 't'; }
 bool has_ended(pid_t pid, pid_t tid);  // a thread that is gone, or is nothing but a name any more
 uid_t owner_of(pid_t pid);
+
+// Returns the faults in the text of a stat file.
+image::MemoryUse faults_in(std::string_view stat);
+
+// As far as the process' hard limit there allows.
+void set_limit(pid_t pid, __rlimit_resource resource, image::Limit wanted);
 
 }  // namespace omig::host

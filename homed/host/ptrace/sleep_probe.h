@@ -7,7 +7,7 @@
 
 #include <array>
 
-#include "homed/host/signal/timed_wait.h"
+#include "homed/host/ptrace/timed_wait.h"
 
 namespace omig::host {
 

@@ -65,6 +65,13 @@ inline constexpr u64 kWorkOpsMax = 800;
 inline constexpr u64 kWorkData = kAnchorAddress + 0x10000;
 inline constexpr u64 kWorkDataBytes = 0x10000;
 inline constexpr u64 kWorkStackTop = kAnchorAddress + kWorkBytes;
+// A guest with remote memory executes single instructions on this page.
+inline constexpr u64 kTrampoline = kAnchorAddress + kWorkBytes;
+
+// A batch op from plain arguments.
+inline BatchOp op(i64 nr, u64 a = 0, u64 b = 0, u64 c = 0, u64 d = 0, u64 e = 0, u64 f = 0, bool may_fail = false) {
+  return BatchOp{nr, {a, b, c, d, e, f}, 0, may_fail ? 1ull : 0ull};
+}
 
 // Runs syscalls in a stopped guest thread by the engine's batch entry. The thread's registers and mask are changed and
 // not put back. 0, the first failing op's negative errno (`failed` says which), or -ESRCH when the thread died.

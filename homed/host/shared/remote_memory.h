@@ -9,7 +9,7 @@
 #include <string>
 #include <vector>
 
-#include "homed/host/shared/sharing_filter.h"
+#include "homed/host/sandbox/sharing_filter.h"
 
 namespace omig::host {
 

@@ -6,9 +6,9 @@
 // /proc without holding a lock.
 #pragma once
 
+#include "homed/host/net/signal_link.h"
 #include "homed/host/process/guest.h"
 #include "homed/host/signal/deferred_results.h"
-#include "homed/host/signal/signal_link.h"
 
 namespace omig::host {
 
@@ -39,27 +39,25 @@ class JobControl {
   bool stopped_at_home_ = false;
 };
 
-class SignalRelay {
+class SignalRelay final : public SignalPort {
  public:
   SignalRelay(Guest& guest, SealedLink link, u64 signalfds);
 
-  SignalLink& link() { return link_; }
+  SignalLink& link() override { return link_; }
   JobControl& job_control() { return job_control_; }
   DeferredResults& deferred_results() { return deferred_results_; }
   // Begins to listen. From now on the end of the deputy is noticed.
   void start();
 
-  // All of these are queued before any handler runs. `sender` is not interrupted for them.
-  void deliver(std::span<const siginfo_t> together, const GuestThread* sender = nullptr);
-  void deliver(GuestThread& thread, const siginfo_t& info);
+  void deliver(std::span<const siginfo_t> together, const GuestThread* sender = nullptr) override;
+  void deliver(GuestThread& thread, const siginfo_t& info) override;
   // The tracer calls this before it lets a signal be delivered.
   void await_batch() { const std::lock_guard lock(mutex_); }
   // Returns false if the thread is in no call that can still be aborted.
   bool abort_call(GuestThread& thread);
 
-  // `number` is from wire::Reply::signals. What was raised at home before a call ended is queued before its result.
   bool has_queued(u32 number) const { return number == 0 || static_cast<i32>(seen_ - number) >= 0; }
-  void await_queued(u32 number);
+  void await_queued(u32 number) override;
   u32 signals_seen() const { return seen_; }
 
   // homed has seen that these signals are pending at home for that thread alone.

@@ -7,7 +7,7 @@
 #include <sys/syscall.h>
 #include <sys/wait.h>
 
-#include "homed/host/migrate/home_pages.h"
+#include "homed/host/process/home_pages.h"
 #include "homed/host/process/home_room.h"
 #include "homed/host/process/process_table.h"
 #include "homed/host/sandbox/listener.h"
@@ -394,6 +394,7 @@ void attach_signal_link(Guest& guest, Arrival ear, u32 abilities, u64 signalfds)
   guest.deputy.abilities = abilities;
   ear.link.persist();
   guest.signals = std::make_shared<SignalRelay>(guest, std::move(ear.link), signalfds);
+  guest.signal_port = guest.signals.get();
 }
 
 }  // namespace omig::host

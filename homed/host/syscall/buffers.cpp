@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "homed/host/syscall/buffers.h"
 
-#include <fcntl.h>
 #include <sys/mman.h>
 #include <sys/syscall.h>
 
@@ -10,14 +9,6 @@
 
 namespace omig::host {
 namespace {
-
-// Returns how many bytes from this address on are in mappings that have one of these protections.
-u64 accessible_bytes(std::span<const MapsLine> maps, u64 address, u64 bytes, u32 protections) {
-  u64 end = address;
-  for (const MapsLine& line : maps)
-    if (line.start <= end && end < line.end && (line.prot & protections) != 0) end = line.end;
-  return std::min(end - address, bytes);
-}
 
 bool carries_data(const syscalls::Row& row) {
   using enum syscalls::ShapeKind;
@@ -46,13 +37,6 @@ bool reads_regular_file(const Request& request) {
 }
 
 }  // namespace
-
-// The processor can read whatever it can write, but process_vm_readv asks for PROT_READ.
-bool GuestMemory::read_write_only(GuestAddr from, void* to, u64 bytes) const {
-  const Fd memory(open(proc_file(tid_, "mem").c_str(), O_RDONLY | O_CLOEXEC));
-  return pread(memory.get(), to, bytes, static_cast<off_t>(from.value)) == static_cast<ssize_t>(bytes) &&
-         accessible_bytes(read_maps(tid_), from.value, bytes, PROT_READ | PROT_WRITE) == bytes;
-}
 
 std::vector<iovec> buffers_of_read(const Request& request) {
   const u32 nr = request.row.nr;

@@ -5,7 +5,7 @@
 #include <sys/uio.h>
 
 #include "homed/host/files/content_fetch.h"
-#include "homed/host/files/file_memo.h"
+#include "homed/host/store/file_memo.h"
 #include "homed/host/syscall/cached_calls.h"
 
 namespace omig::host::cached {

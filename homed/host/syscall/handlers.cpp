@@ -2,9 +2,9 @@
 #include "homed/host/syscall/handlers.h"
 
 #include "homed/host/platform/adaptation.h"
-#include "homed/host/shared/copy_checks.h"
-#include "homed/host/shared/shared_calls.h"
 #include "homed/host/syscall/cached_calls.h"
+#include "homed/host/syscall/shared_calls.h"
+#include "homed/host/syscall/sharing_guards.h"
 
 namespace omig::host {
 

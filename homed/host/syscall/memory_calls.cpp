@@ -8,9 +8,9 @@
 #include <sys/sysinfo.h>
 
 #include "homed/host/files/content_fetch.h"
-#include "homed/host/files/paged_files.h"
 #include "homed/host/memory/advice.h"
 #include "homed/host/process/home_room.h"
+#include "homed/host/store/paged_files.h"
 #include "homed/host/syscall/cached_calls.h"
 #include "homed/host/syscall/handlers.h"
 

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // What a guest reads about itself in /proc. Its identity is the deputy's; its memory, signals and CPU time are the
-// guest's. So the text is composed of both whenever the program reads it from its start (files/proc_files.h).
+// guest's. So the text is composed of both whenever the program reads it from its start (process/proc_files.h).
 #include <fcntl.h>
 #include <fmt/format.h>
 #include <sys/mman.h>
@@ -9,11 +9,11 @@
 #include <charconv>
 #include <climits>
 
-#include "homed/host/files/procfs_text.h"
 #include "homed/host/platform/adaptation.h"
 #include "homed/host/syscall/buffers.h"
 #include "homed/host/syscall/cached_calls.h"
 #include "homed/host/syscall/handlers.h"
+#include "homed/host/syscall/procfs_text.h"
 
 namespace omig::host::handlers {
 namespace {

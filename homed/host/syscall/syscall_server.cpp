@@ -5,11 +5,11 @@
 #include <poll.h>
 #include <sys/syscall.h>
 
+#include "homed/host/coherence/copy_checks.h"
 #include "homed/host/process/process_table.h"
-#include "homed/host/shared/copy_checks.h"
-#include "homed/host/shared/shared_calls.h"
 #include "homed/host/signal/signal_relay.h"
 #include "homed/host/syscall/forwarded_call.h"
+#include "homed/host/syscall/shared_calls.h"
 
 namespace omig::host {
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Calls on timers that home cannot run while their process is away (signal/guest_timers.h).
+// Calls on timers that home cannot run while their process is away (process/guest_timers.h).
 #include <sys/syscall.h>
 #include <sys/time.h>
 

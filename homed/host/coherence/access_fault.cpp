@@ -1,0 +1,242 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "homed/host/coherence/access_fault.h"
+
+#include <sys/ptrace.h>
+
+#include <cstring>
+
+#include "homed/host/coherence/borrowing.h"
+#include "homed/host/coherence/copy_checks.h"
+#include "homed/host/coherence/robust_words.h"
+#include "homed/host/coherence/trampoline.h"
+#include "homed/host/process/process_table.h"
+#include "homed/host/shared/home_access.h"
+
+namespace omig::host {
+namespace {
+
+constexpr const char* kCannotServe = "it uses shared memory with an instruction that only home can execute";
+constexpr const char* kFaultsAtHome = "its access to shared memory raises a signal";
+
+bool is_access_fault(const GuestThread& thread, const siginfo_t& info) {
+  return info.si_signo == SIGBUS && info.si_code == BUS_ADRERR &&
+         thread.guest->remote.touches(reinterpret_cast<u64>(info.si_addr), 1);
+}
+
+// The kernel would not abort a restartable sequence whose instruction is executed at another address.
+bool is_in_restartable_sequence(pid_t tid, u64 rip) {
+  constexpr u64 kSequenceAt = 8;
+  __ptrace_rseq_configuration rseq{};
+  u64 at = 0;
+  struct {
+    u64 version_and_flags, start, bytes;
+  } sequence{};
+  return ptrace(PTRACE_GET_RSEQ_CONFIGURATION, tid, sizeof rseq, &rseq) > 0 && rseq.rseq_abi_pointer != 0 &&
+         read_memory(tid, rseq.rseq_abi_pointer + kSequenceAt, &at, sizeof at) && at != 0 &&
+         read_memory(tid, at, &sequence, sizeof sequence) && rip - sequence.start < sequence.bytes;
+}
+
+std::optional<Instruction> instruction_at(pid_t tid, const user_regs_struct& regs) {
+  std::array<u8, kLongestInstruction> code{};
+  size_t bytes = code.size();
+  if (!read_memory(tid, regs.rip, code.data(), bytes)) {
+    bytes = std::min<size_t>(bytes, kPageSize - regs.rip % kPageSize);
+    if (!read_memory(tid, regs.rip, code.data(), bytes)) return std::nullopt;
+  }
+  if (is_in_restartable_sequence(tid, regs.rip)) return std::nullopt;
+  return decode_instruction(std::span(code).first(bytes), regs);
+}
+
+// Serves one instruction, on a worker, while its thread waits in the stop. A freeze waits for that too. So the
+// instruction has either had all its effects, or none.
+class RemoteAccess {
+ public:
+  RemoteAccess(std::shared_ptr<GuestThread> thread, const std::optional<Instruction>& instruction,
+               const user_regs_struct& regs, u64 fault)
+      : thread_(std::move(thread)), instruction_(instruction), regs_(regs), fault_address_(fault) {}
+
+  // To the caches an access is a call at home: earlier writes come before it, and its result is news.
+  void run() {
+    bool counts = false;
+    const char* const obstacle = serve(&counts);
+    guest_.cache.news().note();
+    const std::optional<std::string> outdated = check_copies(*thread_);
+    guest_.calls.count_wait(SteadyClock::now() - began_);
+    std::optional<std::string> reason = counts ? guest_.remote.count_access(fault_address_, began_) : std::nullopt;
+    if (const RemoteUse use = RemoteUse::too_often; reason)
+      store_at_home(home_, kAnchorAddress + offsetof(Anchor, remote_use), bytes_of(use));
+    if (outdated) reason = outdated;
+    if (obstacle != nullptr) reason = obstacle;
+    on_tracer([&] { finish(obstacle == nullptr, reason); });
+  }
+
+ private:
+  using Operand = std::vector<u8>;
+
+  // Unless access() is called, the thread goes on with the same instruction.
+  const char* serve(bool* counts) {
+    if (guest_.borrowed.guards(fault_address_, 1))
+      return borrow_for_fault(*thread_, instruction_, regs_, fault_address_, counts);
+    if (!instruction_) return kCannotServe;
+    *counts = true;
+    guest_.cache.flush();
+    if (instruction_->kind != Instruction::Kind::load && guest_.borrowed.is_dirty()) {
+      if (holds_borrowed_robust_mutex(guest_)) return kBorrowedRobustMutex;
+      write_back_pages(guest_, home_);
+    }
+    if (!is_string() && !await_pages_at_home(guest_, instruction_->address, instruction_->bytes)) return nullptr;
+    return follow_robust_words(*thread_) ? access() : kTooManyRobustWords;
+  }
+
+  bool is_string() const {
+    return instruction_->kind == Instruction::Kind::copy || instruction_->kind == Instruction::Kind::fill;
+  }
+
+  // The number of a thread that was killed meanwhile may be another's.
+  void on_tracer(const std::function<void()>& work) {
+    guest_.context.tracer.run([&] {
+      if (guest_.context.processes.find_thread(HostTid{thread_->tid}) == thread_) work();
+    });
+  }
+
+  void finish(bool is_done, const std::optional<std::string>& reason_to_leave) {
+    if (!is_done && x87_before_) ptrace(PTRACE_SETFPREGS, thread_->tid, 0, &*x87_before_);
+    if (!set_registers(thread_->tid, is_done ? after_ : regs_) || guest_.is_ending()) return;
+    if (reason_to_leave) return execute_at_home(*thread_, *reason_to_leave);
+    thread_->renew_freeze();
+    thread_->resume();
+  }
+
+  // Of the instructions that store, only those of the x87 change more than general registers.
+  bool execute(Operand* operand) {
+    std::optional<user_regs_struct> after;
+    on_tracer([&] {
+      if (instruction_->uses_x87) ptrace(PTRACE_GETFPREGS, thread_->tid, 0, &x87_before_.emplace());
+      after = execute_on_copy(*thread_, *instruction_, regs_, *operand);
+    });
+    if (after) after_ = *after;
+    return after.has_value();
+  }
+
+  // This and the following functions return null, or why the instruction is left to home.
+  const char* access() {
+    using Kind = Instruction::Kind;
+    if (is_string()) return access_string();
+    const u64 address = instruction_->address;
+    if (fault_address_ - address >= instruction_->bytes || !guest_.remote.covers(address, instruction_->bytes))
+      return kCannotServe;
+    Operand operand(instruction_->bytes);
+    if (instruction_->kind == Kind::masked_store) return store_masked();
+    if (instruction_->kind == Kind::atomic) {
+      if (!update_at_home(home_, instruction_->operation, address, instruction_->operands, operand))
+        return kFaultsAtHome;
+    } else if (instruction_->kind != Kind::store && !load_at_home(home_, address, operand)) {
+      return kFaultsAtHome;
+    }
+    if (instruction_->kind == Kind::locked_update) return update_atomically(operand);
+    if (!execute(&operand)) return kFaultsAtHome;
+    const bool stores = instruction_->kind == Kind::store || instruction_->kind == Kind::update;
+    return !stores || store_at_home(home_, address, operand) ? nullptr : kFaultsAtHome;
+  }
+
+  const char* update_atomically(Operand expected) {
+    constexpr int kMostAttempts = 16;
+    for (int attempt = 0; attempt < kMostAttempts; ++attempt) {
+      Operand operands = expected;
+      Operand found(expected.size());
+      if (!execute(&operands)) return kFaultsAtHome;
+      std::ranges::copy(expected, std::back_inserter(operands));
+      if (!update_at_home(home_, wire::Access::compare_exchange, instruction_->address, operands, found))
+        return kFaultsAtHome;
+      if (found == expected) return nullptr;
+      expected = std::move(found);
+    }
+    return "it competes with others for a word of shared memory";
+  }
+
+  // The bytes that it has stored are those that come out the same over two different backgrounds.
+  const char* store_masked() {
+    Operand over_zeros(instruction_->bytes, 0);
+    Operand over_ones(instruction_->bytes, UINT8_MAX);
+    if (!execute(&over_zeros) || !execute(&over_ones)) return kFaultsAtHome;
+    for (size_t from = 0, to = 0; from < over_zeros.size(); from = ++to) {
+      while (to < over_zeros.size() && over_zeros[to] == over_ones[to]) ++to;
+      if (to > from &&
+          !store_at_home(home_, instruction_->address + from, std::span(over_zeros).subspan(from, to - from)))
+        return kFaultsAtHome;
+    }
+    return nullptr;
+  }
+
+  // A long string takes several faults, as it does across pages natively. Two remote ranges may be views of the same
+  // bytes, so a copy between them is left to home.
+  const char* access_string() {
+    constexpr u64 kMostAtOnce = 256U << 10;
+    const RemoteMemory& remote = guest_.remote;
+    const bool copies = instruction_->kind == Instruction::Kind::copy;
+    const u64 element = instruction_->bytes;
+    u64 bytes = std::min<u64>(instruction_->repeats ? regs_.rcx : 1, kMostAtOnce / element) * element;
+    bytes = remote.alike_bytes(regs_.rdi, copies ? remote.alike_bytes(regs_.rsi, bytes) : bytes) / element * element;
+    const bool stores = remote.touches(regs_.rdi, bytes);
+    if (stores == (copies && remote.touches(regs_.rsi, bytes))) return kCannotServe;
+    if (const u64 start = stores ? regs_.rdi : regs_.rsi; guest_.borrowed.guards(start, bytes)) {
+      bytes = std::min(bytes, std::max((kPageSize - start % kPageSize) / element, u64{1}) * element);
+      if (!await_pages_at_home(guest_, start, bytes)) return nullptr;
+    }
+    Operand data(bytes);
+    for (u64 at = 0; !copies && at < bytes; at += element) std::memcpy(&data[at], &regs_.rax, element);
+    const bool is_done =
+        stores ? (!copies || read_memory(thread_->tid, regs_.rsi, data.data(), bytes)) &&
+                     store_at_home(home_, regs_.rdi, data)
+               : load_at_home(home_, regs_.rsi, data) && write_memory(thread_->tid, regs_.rdi, data.data(), bytes);
+    guest_.call_bytes += bytes;
+    after_.rdi += bytes;
+    if (copies) after_.rsi += bytes;
+    if (instruction_->repeats) after_.rcx -= bytes / element;
+    if (!instruction_->repeats || after_.rcx == 0) after_.rip += instruction_->length;
+    return is_done ? nullptr : kFaultsAtHome;
+  }
+
+  const std::shared_ptr<GuestThread> thread_;
+  Guest& guest_ = *thread_->guest;
+  Deputy& home_ = thread_->deputy;
+  const std::optional<Instruction> instruction_;  // Only serve() is reached without one.
+  const user_regs_struct regs_;
+  const u64 fault_address_;
+  const SteadyClock::time_point began_ = SteadyClock::now();
+  user_regs_struct after_ = regs_;
+  std::optional<user_fpregs_struct> x87_before_;
+};
+
+}  // namespace
+
+bool take_access_fault(GuestThread& thread, const siginfo_t& info) {
+  Guest& guest = *thread.guest;
+  if (!is_access_fault(thread, info)) {
+    if (info.si_signo == SIGBUS && (guest.remote.bus_action().flags & SA_RESETHAND) != 0)
+      guest.remote.set_bus_action({});
+    return false;
+  }
+  user_regs_struct regs{};
+  if (!get_registers(thread.tid, &regs)) return true;
+  undo_forced_sigbus(thread, regs);
+  if (guest.freezing) {
+    thread.trace.frozen = true;  // It faults again if it goes on away from home.
+    return true;
+  }
+  const auto access = std::make_shared<RemoteAccess>(thread.shared_from_this(), instruction_at(thread.tid, regs), regs,
+                                                     reinterpret_cast<u64>(info.si_addr));
+  guest.context.executor.on_worker([access] { access->run(); });
+  return true;
+}
+
+bool has_pending_access_fault(const GuestThread& thread) {
+  if (!thread.guest->remote.filter().is_on()) return false;
+  return std::ranges::any_of(peek_pending(thread.tid, 0, false), [&](const image::Pending& pending) {
+    siginfo_t info{};
+    std::memcpy(&info, std::data(pending.siginfo), sizeof info);
+    return is_access_fault(thread, info);
+  });
+}
+
+}  // namespace omig::host

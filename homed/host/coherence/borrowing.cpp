@@ -1,0 +1,74 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "homed/host/coherence/borrowing.h"
+
+#include <fmt/format.h>
+
+#include <thread>
+
+namespace omig::host {
+namespace {
+
+// Repeats `attempt` with growing pauses until it succeeds, or the wait is given up.
+bool retry(const std::function<bool()>& attempt, const std::function<bool()>& is_given_up) {
+  constexpr std::chrono::microseconds kLongestPause{20'000};
+  for (std::chrono::microseconds pause{500}; !attempt(); pause = std::min(pause * 3 / 2, kLongestPause)) {
+    if (is_given_up()) return false;
+    std::this_thread::sleep_for(pause);
+  }
+  return true;
+}
+
+// Home may need this guest frozen to get a page for the one that this guest waits for.
+bool retry_unless_frozen(const Guest& guest, const std::function<bool()>& attempt) {
+  return retry(attempt, [&] { return guest.freezing || guest.is_ending(); });
+}
+
+// An instruction that is not understood is taken for a load first, and faults again if it is none.
+bool is_store(const BorrowedPages& pages, const std::optional<Instruction>& instruction, const user_regs_struct& regs,
+              u64 address) {
+  if (!instruction) return pages.has_copy_of(address);
+  if (instruction->kind == Instruction::Kind::copy) return address - regs.rdi < instruction->bytes;
+  return instruction->kind != Instruction::Kind::load;
+}
+
+}  // namespace
+
+// To the caches a page is like an access: its contents are news.
+const char* borrow_for_fault(GuestThread& thread, const std::optional<Instruction>& instruction,
+                             const user_regs_struct& regs, u64 address, bool* was_contended) {
+  using Outcome = BorrowedPages::Outcome;
+  Guest& guest = *thread.guest;
+  const bool writes = is_store(guest.borrowed, instruction, regs, address);
+  const bool streams = guest.borrowed.continues_stream(address);
+  Outcome outcome = Outcome::later;
+  guest.cache.flush();
+  retry_unless_frozen(guest, [&] {
+    outcome = guest.borrowed.borrow(thread.deputy, address, writes);
+    *was_contended |= outcome == Outcome::later && !streams;
+    return outcome != Outcome::later;
+  });
+  return outcome == Outcome::failed ? "it cannot borrow a page of its shared memory" : nullptr;
+}
+
+bool await_pages_at_home(Guest& guest, u64 address, u64 bytes) {
+  return retry_unless_frozen(guest, [&] { return guest.borrowed.keep_at_home(address, bytes); });
+}
+
+void write_back_pages(Guest& guest, Deputy& home) {
+  if (!guest.borrowed.is_dirty()) return;
+  guest.cache.flush();
+  if (!guest.borrowed.write_back(home)) {
+    if (!guest.is_ending()) fmt::print(stderr, "omig-host: the pages of {} did not get home\n", guest.home_pid.value);
+    guest.on_deputy_lost();
+  }
+}
+
+Expected<> end_lending(Guest& guest) {
+  const auto give_up_at = SteadyClock::now() + std::chrono::seconds(10);
+  if (retry([&] { return guest.borrowed.ask_for_end(); },
+            [&] { return guest.is_ending() || SteadyClock::now() > give_up_at; }))
+    return {};
+  return failure(ErrorCode::busy, "busy: others have not given back its shared memory yet, try again");
+}
+
+}  // namespace omig::host

@@ -1,0 +1,24 @@
+// SPDX-License-Identifier: Apache-2.0
+// What a guest that borrows pages must do before its faults, calls and moves (docs/internals/lending.md).
+#pragma once
+
+#include "homed/host/process/guest.h"
+#include "homed/host/shared/instruction.h"
+
+namespace omig::host {
+
+// These wait on a worker while the thread stands still.
+
+// Returns null, or why only home can execute the access. The thread repeats its instruction, also if a freeze has ended
+// the wait. `was_contended` is set if it has had to wait for a single page that another guest had.
+const char* borrow_for_fault(GuestThread& thread, const std::optional<Instruction>& instruction,
+                             const user_regs_struct& regs, u64 address, bool* was_contended);
+// Returns false if a freeze has ended the wait.
+bool await_pages_at_home(Guest& guest, u64 address, u64 bytes);
+// `home` is a link that the caller may use.
+void write_back_pages(Guest& guest, Deputy& home);
+
+// The guest is frozen on its way home, where nothing would keep it from pages that others have borrowed.
+Expected<> end_lending(Guest& guest);
+
+}  // namespace omig::host

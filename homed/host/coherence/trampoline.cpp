@@ -1,0 +1,110 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "homed/host/coherence/trampoline.h"
+
+#include <sys/ptrace.h>
+#include <sys/syscall.h>
+
+#include <cstring>
+
+#include "homed/host/signal/siginfo.h"
+#include "homed/host/signal/signal_relay.h"
+
+namespace omig::host {
+namespace {
+
+constexpr u64 kCopyAt = kTrampoline + kPageSize / 2;
+constexpr u64 kInstructionFaults = signal_bit(SIGBUS) | signal_bit(SIGSEGV) | signal_bit(SIGFPE) | signal_bit(SIGILL);
+constexpr u64 kIgnoreAction = 1;
+
+// The end is marked by a second fault at the same address, `mov al, [address]`. A single step or an int3 would force a
+// SIGTRAP, and so have one more signal's mask and action to be repaired. An ud2 follows in case that does not fault.
+std::vector<u8> trampoline_code(const Instruction& instruction, u64 copy_at) {
+  constexpr u8 kLoadAbsolute = 0xa0;
+  constexpr std::array<u8, 2> kUndefined{0x0f, 0x0b};
+  std::vector<u8> code = instruction.relocated;
+  const auto displacement = static_cast<i32>(copy_at - kTrampoline - code.size());
+  std::memcpy(code.data() + instruction.displacement_at, &displacement, sizeof displacement);
+  code.push_back(kLoadAbsolute);
+  std::ranges::copy(bytes_of(instruction.address), std::back_inserter(code));
+  std::ranges::copy(kUndefined, std::back_inserter(code));
+  return code;
+}
+
+// Lets the thread run until an instruction faults. Returns false if it has died. A stop of the process takes effect,
+// but is reported only when the thread goes on, and so is a signal that somebody has sent.
+bool run_to_fault(GuestThread& thread) {
+  std::vector<siginfo_t> sent;
+  bool was_interrupted = false;
+  for (int pass = 0;;) {
+    const int status = ptrace(PTRACE_CONT, thread.tid, 0, std::exchange(pass, 0)) == 0 ? wait_stop(thread.tid) : -1;
+    siginfo_t info{};
+    if (status < 0 || ptrace(PTRACE_GETSIGINFO, thread.tid, 0, &info) != 0) return false;
+    if (status >> 16 != 0) {
+      was_interrupted = true;
+    } else if (info.si_signo == SIGSTOP) {
+      thread.guest->signals->job_control().on_stop_signal(is_internal(info) ? 0 : SIGSTOP);
+      pass = SIGSTOP;
+    } else if (info.si_code <= 0) {
+      sent.push_back(info.si_code == carrier::kCode ? info : encode_siginfo(info));
+    } else {
+      break;
+    }
+  }
+  for (const siginfo_t& info : sent)
+    syscall(SYS_rt_tgsigqueueinfo, thread.guest->pid, thread.tid, info.si_signo, &info);
+  if (was_interrupted) thread.interrupt();
+  return true;
+}
+
+void set_bus_action(GuestThread& thread, const wire::KernelSigaction& action) {
+  constexpr std::array<u8, 2> kSyscall{0x0f, 0x05};
+  const std::array<u64, 4> arguments{SIGBUS, kCopyAt, 0, sizeof action.mask};
+  if (!write_memory(thread.tid, kTrampoline, kSyscall.data(), kSyscall.size()) ||
+      !write_memory(thread.tid, kCopyAt, &action, sizeof action) || !set_mask(thread.tid, ~0ULL))
+    return;
+  thread.hand_over();
+  inject_syscall(thread.tid, kTrampoline, SYS_rt_sigaction, arguments);
+  thread.take_over();
+  thread.interrupt();  // The injection may have passed over a stop.
+}
+
+}  // namespace
+
+std::optional<user_regs_struct> execute_on_copy(GuestThread& thread, const Instruction& instruction,
+                                                const user_regs_struct& regs, std::span<u8> operand) {
+  const u64 copy_at = kCopyAt + instruction.address % kWidestOperand;  // It is aligned as the original is.
+  const std::vector<u8> code = trampoline_code(instruction, copy_at);
+  user_regs_struct after = regs;
+  after.rip = kTrampoline;
+  u64 mask = 0;
+  if (!write_memory(thread.tid, kTrampoline, code.data(), code.size()) ||
+      !write_memory(thread.tid, copy_at, operand.data(), operand.size()) || !get_mask(thread.tid, &mask) ||
+      !set_mask(thread.tid, ~kInstructionFaults) || !set_registers(thread.tid, after) || !run_to_fault(thread))
+    return std::nullopt;
+  const bool is_done = get_registers(thread.tid, &after) && after.rip == kTrampoline + instruction.relocated.size() &&
+                       read_memory(thread.tid, copy_at, operand.data(), operand.size());
+  if (const auto action = thread.guest->remote.bus_action(); action.handler == kIgnoreAction)
+    set_bus_action(thread, action);
+  set_mask(thread.tid, mask);
+  after.rip = regs.rip + instruction.length;
+  return is_done ? std::optional(after) : std::nullopt;
+}
+
+// The kernel keeps no record of the mask. With one thread, a handler that is gone shows that SIGBUS was blocked.
+// Otherwise it is taken to be as SIGSEGV is, for programs block all signals, or all but those of faults.
+void undo_forced_sigbus(GuestThread& thread, const user_regs_struct& regs) {
+  u64 mask = 0;
+  if (!get_mask(thread.tid, &mask)) return;
+  const wire::KernelSigaction action = thread.guest->remote.bus_action();
+  const std::optional<SignalMasks> masks = action.handler != 0 ? thread.masks() : std::nullopt;
+  const bool is_reset = masks && ((masks->caught | masks->ignored) & signal_bit(SIGBUS)) == 0;
+  const bool is_certain = action.handler > kIgnoreAction && thread.guest->thread_count() == 1;
+  const bool was_blocked = is_certain ? is_reset : (mask & signal_bit(SIGSEGV)) != 0;
+  if (is_reset) {
+    set_bus_action(thread, action);
+    set_registers(thread.tid, regs);
+  }
+  if (is_reset || was_blocked) set_mask(thread.tid, mask | (was_blocked ? signal_bit(SIGBUS) : 0));
+}
+
+}  // namespace omig::host

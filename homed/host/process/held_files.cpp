@@ -1,0 +1,133 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "homed/host/process/held_files.h"
+
+#include <sys/syscall.h>
+
+#include "homed/host/process/guest.h"
+#include "homed/host/process/home_room.h"
+#include "lib/os/proc.h"
+
+namespace omig::host {
+
+void HeldFiles::adopt() {
+  for (const image::Vma& vma : guest_.home_memory.vmas)
+    if (vma.kind == image::VmaKind::file && (vma.flags & image::kSegment) == 0)
+      original_.push_back({vma.start, vma.bytes(), vma.file});
+}
+
+void HeldFiles::inherit(const HeldFiles& parent) {
+  adopt();
+  has_had_image_ = parent.has_had_image_.load();
+  is_urgent_ = parent.is_urgent();
+  stamp_ = parent.stamp_.load();
+}
+
+void HeldFiles::note_mapping(FileId id, std::weak_ptr<const Fd> copy) {
+  const std::lock_guard lock(mutex_);
+  std::erase_if(coming_, [](const auto& each) { return each.second.expired(); });
+  coming_[id] = std::move(copy);
+  stamp_ = 0;
+}
+
+// An unmapping changes the total size, or else that of the writable part, unless a like mapping takes its place.
+u64 HeldFiles::read_stamp() const {
+  constexpr size_t kDataField = 5;
+  const std::string text = read_file(proc_file(guest_.lead(), "statm"), 256);
+  const std::vector<std::string_view> fields = split_at(text, ' ');
+  return fields.size() > kDataField ? leading_integer<u64>(fields[0]) << 28 ^ leading_integer<u64>(fields[kDataField])
+                                    : 0;
+}
+
+bool HeldFiles::may_have_unmapped() const { return stamp_ == 0 || stamp_ != read_stamp(); }
+
+// Returns a flag for each file of the catalogue, or none if the guest has ended. `is_final` is cleared if a file may
+// fall out of use without another munmap.
+std::vector<bool> HeldFiles::files_in_use(bool* is_final) {
+  std::erase_if(coming_, [](const auto& each) { return each.second.expired(); });
+  const std::vector<MapsLine> lines = read_maps(guest_.lead());
+  if (lines.empty()) return {};
+  return guest_.files.with_catalogue([&](const FileCatalogue& catalogue) {
+    std::vector<bool> in_use(catalogue.files().size());
+    const auto mark = [&](FileId id) {
+      const image::File* const file = catalogue.find(id);
+      if (file == nullptr || in_use[static_cast<size_t>(file - catalogue.files().data())]) return false;
+      in_use[static_cast<size_t>(file - catalogue.files().data())] = true;
+      return true;
+    };
+    for (const MapsLine& line : lines) mark({line.device, line.inode});
+    for (const auto& [id, copy] : coming_)
+      if (mark(id)) *is_final = false;
+    return in_use;
+  });
+}
+
+// The mutex is held. A checkpoint at home needs its mappings, and changes them.
+void HeldFiles::release_by(const std::function<bool(const Held&)>& unmap) {
+  const u64 stamp = read_stamp();
+  bool is_final = true;
+  std::vector<Held> unused;
+  if (!has_had_image_ && protection_interval(guest_).count() == 0) {
+    unused = original_;
+    for (const image::Pin& pin : guest_.files.pins().list)
+      if (pin.aside()) unused.push_back({pin.address, pin.bytes, pin.file});
+  }
+  // The list is read in pieces, and misses a mapping that mremap moves meanwhile. So a second look must agree.
+  for (int look = 0; look < 2 && !unused.empty(); ++look) {
+    const std::vector<bool> in_use = files_in_use(&is_final);
+    std::erase_if(unused, [&](const Held& held) {
+      return static_cast<size_t>(held.file) >= in_use.size() || in_use[static_cast<size_t>(held.file)];
+    });
+  }
+  for (const Held& held : unused) {
+    if (!unmap(held)) return;
+    if (std::erase_if(original_, [&](const Held& each) { return each.address == held.address; }) == 0)
+      guest_.files.drop_pin(held.address);
+  }
+  stamp_ = is_final && unconfirmed_.empty() ? stamp : 0;
+}
+
+void HeldFiles::release(Deputy& home) {
+  std::vector<Held> unused;
+  {
+    const std::lock_guard lock(mutex_);
+    unused.swap(unconfirmed_);
+    release_by([&](const Held& held) {
+      unused.push_back(held);
+      return true;
+    });
+  }
+  if (unused.empty()) return;
+  for (const Held& held : std::span(unused).subspan(1)) home.post(SYS_munmap, {held.address, held.bytes});
+  home.call(SYS_munmap, {unused.front().address, unused.front().bytes});
+}
+
+void HeldFiles::release_in_background() {
+  if (!guest_.cache.opens.is_settled()) return;  // Home may not have made a pin yet.
+  const std::lock_guard lock(mutex_);
+  unconfirmed_.clear();  // The deputy has had a whole interval for these.
+  release_by([&](const Held& held) {
+    const wire::Call call{.nr = SYS_munmap, .args = {held.address, held.bytes}};
+    if (!guest_.signal_port->link().update_home(wire::Type::call, bytes_of(call))) return false;
+    unconfirmed_.push_back(held);
+    return true;
+  });
+}
+
+// Libraries stay mapped, so a program that loads many is told apart by its list of mappings, which grows.
+bool HeldFiles::count_fetch(u64 bytes, std::chrono::nanoseconds took) {
+  constexpr u64 kWorthOfRoundTrips = 64U << 10;
+  constexpr u64 kLeastCostOfMove = 32U << 20;
+  constexpr u64 kFirstCounted = 8;
+  const std::lock_guard lock(mutex_);
+  const auto now = SteadyClock::now();
+  if (now - burst_.since > 3 * (burst_.waited + took) + milliseconds(50)) burst_ = {.since = now - took};
+  burst_.waited += took;
+  if (++burst_.mappings == kFirstCounted) burst_.lines_at_start = read_maps(guest_.lead()).size();
+  if (burst_.mappings <= kFirstCounted) return false;
+  burst_.bytes += std::max(bytes, kWorthOfRoundTrips);
+  if (burst_.bytes < kLeastCostOfMove || burst_.bytes < kLeastCostOfMove + rss_bytes(guest_.lead())) return false;
+  const Burst ended = std::exchange(burst_, {});
+  return read_maps(guest_.lead()).size() < ended.lines_at_start + (ended.mappings - kFirstCounted) / 4;
+}
+
+}  // namespace omig::host

@@ -1,0 +1,61 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "homed/host/process/pin_reads.h"
+
+namespace omig::host {
+namespace {
+
+struct PinHolder {
+  Guest* guest = nullptr;
+  u64 address = 0;
+};
+
+struct PinAnswers {
+  std::mutex mutex;
+  std::condition_variable changed;
+  size_t awaited = 0;
+  std::vector<u8> bytes;
+};
+
+// The guest that has touched the page comes first.
+std::vector<PinHolder> holders_of(std::span<const std::shared_ptr<Guest>> guests, const PagedRead& request) {
+  std::vector<PinHolder> holders;
+  for (const std::shared_ptr<Guest>& guest : guests) {
+    const std::optional<u64> address = guest->files.paged_address(request.file, request.offset, request.bytes);
+    if (!address) continue;
+    const auto has_touched = [&](const auto& thread) { return thread->tid == request.toucher; };
+    holders.insert(std::ranges::any_of(guest->threads(), has_touched) ? holders.begin() : holders.end(),
+                   {guest.get(), *address});
+  }
+  return holders;
+}
+
+}  // namespace
+
+// Several guests may wait for the same page. A deputy that is stopped must not hold up the others, so they are asked
+// too if it is slow.
+std::vector<u8> read_from_pins(std::span<const std::shared_ptr<Guest>> guests, const PagedRead& request) {
+  constexpr milliseconds kAskNextAfter{200};
+  const auto answers = std::make_shared<PinAnswers>();
+  const auto is_decided = [&] { return !answers->bytes.empty() || answers->awaited == 0; };
+  std::unique_lock lock(answers->mutex);
+  for (const PinHolder& holder : holders_of(guests, request)) {
+    ++answers->awaited;
+    lock.unlock();
+    holder.guest->calls.count_home();
+    holder.guest->call_bytes += request.bytes;
+    holder.guest->signal_port->link().read_pin({holder.address, request.bytes},
+                                               [answers, request](std::vector<u8> bytes) {
+                                                 const std::lock_guard again(answers->mutex);
+                                                 --answers->awaited;
+                                                 if (bytes.size() == request.bytes) answers->bytes = std::move(bytes);
+                                                 answers->changed.notify_one();
+                                               });
+    lock.lock();
+    answers->changed.wait_for(lock, kAskNextAfter, is_decided);
+    if (!answers->bytes.empty()) break;
+  }
+  answers->changed.wait(lock, is_decided);
+  return std::move(answers->bytes);
+}
+
+}  // namespace omig::host

@@ -1,0 +1,13 @@
+// SPDX-License-Identifier: Apache-2.0
+// Fetches the pages of a paged file from the deputy of any guest that maps them.
+#pragma once
+
+#include "homed/host/process/guest.h"
+#include "homed/host/store/paged_files.h"
+
+namespace omig::host {
+
+// Returns no bytes if none of these guests' deputies can read them.
+std::vector<u8> read_from_pins(std::span<const std::shared_ptr<Guest>> guests, const PagedRead& request);
+
+}  // namespace omig::host

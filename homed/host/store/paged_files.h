@@ -1,0 +1,84 @@
+// SPDX-License-Identifier: Apache-2.0
+// A file system with one file for each large file of home that the host's guests map. The guest's own kernel asks for
+// the pages that are touched, whoever touches them: the program, one of its system calls, or the host. Any thread may
+// use this class.
+#pragma once
+
+#include <linux/fuse.h>
+
+#include <condition_variable>
+#include <deque>
+#include <future>
+#include <mutex>
+
+#include "homed/host/store/files.h"
+#include "homed/host/store/fuse_mount.h"
+#include "lib/os/worker_pool.h"
+
+namespace omig::host {
+
+struct PagedRead {
+  FileId file;  // This is its id on this node.
+  u64 offset = 0;
+  u64 bytes = 0;
+  pid_t toucher = 0;  // This thread of this node is waiting for them.
+};
+
+class PagedFiles {
+ public:
+  // The kernel reads so far around a page that is touched, and twice as far ahead of sequential reads.
+  static constexpr u64 kReadAhead = 128U << 10;
+
+  // It runs on a worker, and returns all the bytes or none.
+  using Fetch = std::function<std::vector<u8>(const PagedRead& request)>;
+
+  // The object must live as long as the process.
+  PagedFiles(FuseMount mount, WorkerPool& workers, Fetch fetch);
+
+  bool is_usable();
+  // Returns the file that stands for home's, or none if this node cannot page. Pages that were read earlier are
+  // dropped, unless the file was settled then and has not changed.
+  Fd open(const struct stat& at_home, bool is_settled);
+  bool contains(int fd) const;
+
+ private:
+  struct File {
+    FileId at_home;
+    u64 size = 0;
+    std::optional<std::pair<time_t, long>> settled_ctime;
+    bool is_stale = false;
+    u64 references = 0;  // This counts the kernel's lookups, and the calls of open() that are under way.
+  };
+  struct Read {
+    u64 unique = 0;
+    PagedRead request;
+    std::vector<u8> bytes;
+  };
+
+  bool start();
+  void serve(std::promise<bool> has_started);
+  void take(const fuse_in_header& header, std::span<const u8> body);
+  void describe(const fuse_in_header& header, u64 number);
+  void reply(u64 unique, int error, std::span<const u8> body = {}) const;
+  void forget(u64 number, u64 count);
+  void dispatch_reads();
+
+  FuseMount mount_;
+  const int device_ = mount_.device.get();  // After the start only the server's thread has this descriptor.
+  WorkerPool& workers_;
+  const Fetch fetch_;
+  Fd wakeup_;
+  std::atomic<dev_t> device_number_ = 0;
+  std::once_flag starting_;
+  bool is_served_ = false;
+
+  std::mutex mutex_;  // Protects the following fields.
+  std::condition_variable asked_;
+  std::map<u64, File> files_;
+  std::map<FileId, u64> numbers_;
+  u64 last_number_ = FUSE_ROOT_ID;
+  std::deque<Read> to_fetch_;
+  std::deque<Read> fetched_;
+};
+
+}  // namespace omig::host

@@ -1,0 +1,119 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "homed/host/syscall/sharing_guards.h"
+
+#include <sys/mman.h>
+#include <sys/syscall.h>
+
+#include "homed/host/coherence/borrowing.h"
+#include "homed/host/coherence/copy_checks.h"
+#include "homed/host/coherence/robust_words.h"
+#include "homed/host/shared/direct_calls.h"
+#include "homed/host/syscall/cached_calls.h"
+#include "homed/host/syscall/handlers.h"
+#include "homed/process/named_files.h"
+
+namespace omig::host {
+namespace {
+
+using syscalls::Cached;
+
+constexpr size_t kMostCopies = 256;  // Home is asked about each at every check.
+
+// Nobody can learn of these calls. Among them are those that the tracer injects, and waits for.
+bool is_unobservable(const Request& request) {
+  constexpr std::array kQuestions{Cached::stat,     Cached::access,   Cached::read_link,  Cached::get_cwd,
+                                  Cached::identity, Cached::constant, Cached::local_first};
+  const u32 nr = request.row.nr;
+  if (request.thread.trace.frozen || nr == SYS_rt_sigaction) return true;
+  if (nr == SYS_munmap) return !request.guest().remote.touches(request.args[0], request.args[1]);
+  return request.row.route == syscalls::Route::local || nr == SYS_clock_gettime || nr == SYS_getrusage ||
+         nr == SYS_times || std::ranges::count(kQuestions, request.row.cached) != 0;
+}
+
+// Returns the parts of shared memory that the deputy would use for this call. row_for_remote_memory() knows the calls.
+std::vector<lending::Extent> used_by_deputy(const Request& request) {
+  const std::array<u64, 6>& args = request.args;
+  if (request.row.route != syscalls::Route::home) return {};
+  if (request.row.nr == SYS_futex) {
+    const FutexCommand futex(args[1]);
+    return {{args[0], args[0] + sizeof(u32)},
+            {args[3], args[3] + (futex.has_timeout() ? sizeof(timespec) : 0)},
+            {args[4], args[4] + (futex.has_second_word() ? sizeof(u32) : 0)}};
+  }
+  return transfers_plain_buffer(request.row.nr) ? std::vector<lending::Extent>{{args[1], args[1] + args[2]}}
+                                                : std::vector<lending::Extent>();
+}
+
+// A child or another program would be a user that home does not know of.
+std::optional<Verdict> guard_descriptors(Request& request) {
+  if (request.guest().files.segment_fds().empty()) return std::nullopt;
+  if (request.row.handler == syscalls::Handler::exec)
+    return Verdict::go_home("it executes a program that may inherit its shared memory");
+  const Verdict verdict = handlers::guard_segments(request);
+  return verdict.kind != Verdict::Kind::forward ? std::optional(verdict) : std::nullopt;
+}
+
+std::optional<Verdict> guard_mapping(Request& request) {
+  Guest& guest = request.guest();
+  const u32 nr = request.row.nr;
+  const u64 start = request.args[0];
+  if ((nr != SYS_munmap && nr != SYS_mprotect) || !guest.remote.touches(start, request.args[1])) return std::nullopt;
+  if (!request.may_block) return Verdict::needs_worker();
+  const bool is_valid = start % kPageSize == 0 && request.args[1] < lending::kEverything.end - start - kPageSize;
+  const Range range(start, page_up(start + request.args[1]));
+  const auto is_hit = [&](lending::Extent view) { return intersects(range, Range(view.start, view.end)); };
+  if (is_valid &&
+      (nr == SYS_munmap ? guest.borrowed.unmap(range) : std::ranges::none_of(guest.borrowed.views(), is_hit)))
+    return std::nullopt;
+  return Verdict::go_home("it changes a mapping whose pages it borrows");
+}
+
+// The rules are those by which home chooses between a copy and a remote mapping.
+Verdict before_shared_mapping(Request& request) {
+  Guest& guest = request.guest();
+  const HomeFd fd = request.fd_arg(4);
+  const std::shared_ptr<OpenFile> known = guest.cache.descriptors.find(fd);
+  std::string path = known ? known->path : "";
+  if (!is_installed_file(path)) {
+    if (!request.may_block) return Verdict::needs_worker();
+    cached::await_flush(request);
+    path = request.home.path_of(fd);
+  }
+  const i64 now_s = seconds_at_home(guest);
+  if (!is_installed_file(path)) {
+    struct stat status {};
+    if (request.home.stat(fd, &status) < 0) return Verdict::forward();
+    if (has_just_changed(status, now_s) || has_no_name(path) ||
+        guest.shared_copies.paths(SharedCopies::Kind::data).size() >= kMostCopies)
+      return Verdict::go_home("it needs shared memory");
+    guest.cache.writes.forget_all();  // A write that is posted brings no news, and may be to this file.
+  }
+  guest.shared_copies.add(path, now_s);
+  if (guest.shared_copies.has_data()) guest.context.tracer.request_tick(kCheckCopiesEvery);
+  return Verdict::forward();
+}
+
+}  // namespace
+
+std::optional<Verdict> guard_borrowed_pages(Request& request) {
+  Guest& guest = request.guest();
+  if (guest.borrowed.is_dirty() && !is_unobservable(request)) {
+    if (!request.may_block) return Verdict::needs_worker();
+    if (holds_borrowed_robust_mutex(guest)) return Verdict::go_home(kBorrowedRobustMutex);
+    write_back_pages(guest, request.home);
+  }
+  for (const auto& [start, end] : used_by_deputy(request)) {
+    if (!guest.borrowed.guards(start, end - start)) continue;
+    if (!request.may_block) return Verdict::needs_worker();
+    if (!await_pages_at_home(guest, start, end - start)) return Verdict::interrupt(false);
+  }
+  if (std::optional<Verdict> verdict = guard_descriptors(request)) return verdict;
+  return guard_mapping(request);
+}
+
+Verdict guard_shared_copies(Request& request) {
+  const bool maps_shared = request.row.nr == SYS_mmap && (request.args[3] & (MAP_SHARED | MAP_ANONYMOUS)) == MAP_SHARED;
+  return maps_shared && (request.args[2] & PROT_WRITE) == 0 ? before_shared_mapping(request) : Verdict::forward();
+}
+
+}  // namespace omig::host
