@@ -33,7 +33,7 @@ class HostPageBatch : public testing::Test {
 
   u64 address(size_t page) const { return reinterpret_cast<u64>(memory_) + page * kPageSize; }
   std::vector<u8> message(bool compresses) {
-    const std::span<u8> bytes = encoder_.encode(batch_, compresses);
+    const std::span<u8> bytes = encoder_.encode(batch_.pages(), compresses);
     return {bytes.begin(), bytes.end()};
   }
 

@@ -31,10 +31,10 @@ TEST(HostPages, OfAProcessThatIsKilledMeanwhileAreNoImage) {
   const image::Vma vma{.start = at, .end = at + kBytes, .prot = PROT_READ | PROT_WRITE};
   const std::vector<bool> no_files;
   for (const bool killed : {false, true}) {
-    const PageSink sink = [&](u64 address, std::span<u8>) {
+    RunTarget sink([&](u64 address, std::span<u8>) {
       if (killed && address == at) kill(child, SIGKILL), waitpid(child, nullptr, 0);
       return true;
-    };
+    });
     PageStatistics sent;
     Ranges guards;
     EXPECT_EQ(send_pages(child, {{&vma, 1}, no_files}, sink, &sent, &guards), !killed);

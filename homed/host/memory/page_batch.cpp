@@ -104,22 +104,22 @@ bool BatchEncoder::is_link_the_limit(int socket) {
   return info.unsent_bytes >= kBacklogBytes && info.peer_window_bytes > widest_window_ / 2;
 }
 
-std::span<u8> BatchEncoder::encode_for(int socket, const PageBatch& batch) {
+std::span<u8> BatchEncoder::encode_for(int socket, const PageRuns& batch) {
   const bool skips = to_skip_ > 0;
   if (skips) --to_skip_;
   return encode(batch, !skips && is_link_the_limit(socket));
 }
 
-std::span<u8> BatchEncoder::encode(const PageBatch& batch, bool compresses) {
+std::span<u8> BatchEncoder::encode(const PageRuns& batch, bool compresses) {
   constexpr u32 kMostSkipped = 16;
-  const std::span<u8> plain = batch.bytes();
-  if (!compresses) return message_around(plain, batch.runs(), false);
+  const std::span<u8> plain = batch.bytes;
+  if (!compresses) return message_around(plain, batch.runs, false);
   const int size = static_cast<int>(plain.size());
   const int got = LZ4_compress_default(reinterpret_cast<const char*>(plain.data()),
                                        reinterpret_cast<char*>(compressed_.data()), size, size - size / 16);
   to_skip_ = skipped_last_ = got > 0 ? 0 : std::min(2 * skipped_last_ + 1, kMostSkipped);
-  if (got <= 0) return message_around(plain, batch.runs(), false);
-  return message_around({compressed_.data(), static_cast<size_t>(got)}, batch.runs(), true);
+  if (got <= 0) return message_around(plain, batch.runs, false);
+  return message_around({compressed_.data(), static_cast<size_t>(got)}, batch.runs, true);
 }
 
 std::optional<BatchDecoder::Pages> BatchDecoder::decode(std::span<const u8> message) {

@@ -17,7 +17,8 @@ class BatchBuffer {
 
  private:
   static constexpr size_t kHeadroom = kPageSize;
-  static_assert(wire::kMostBatchMessage - wire::kBatchBytes + kPageHeadroom <= kHeadroom);
+  static_assert(wire::kMostBatchMessage - wire::kBatchBytes + sizeof(wire::Frame) <= kPageHeadroom);
+  static_assert(kPageHeadroom <= kHeadroom);
   std::unique_ptr<u8[]> storage_ = std::make_unique_for_overwrite<u8[]>(kHeadroom + wire::kBatchBytes);
 };
 
@@ -27,6 +28,7 @@ class PageBatch {
 
   std::span<const wire::PageRun> runs() const { return runs_; }
   std::span<u8> bytes() const { return {buffer_.data(), bytes_}; }
+  PageRuns pages() const { return {runs(), bytes()}; }
 
   // Makes the batch stand for these pages, part by part, and calls `use` for each until that returns false.
   bool for_each_of(const Ranges& pages, const std::function<bool()>& use);
@@ -53,9 +55,9 @@ bool write_pages(pid_t pid, std::span<const wire::PageRun> runs, std::span<const
 // the time for that not taken from sending.
 class BatchEncoder {
  public:
-  // The result has kPageHeadroom bytes in front of it, and is valid until the batch or this object is used again.
-  std::span<u8> encode_for(int socket, const PageBatch& batch);
-  std::span<u8> encode(const PageBatch& batch, bool compresses);
+  // The result has room for a wire::Frame before it, and is valid until the batch or this object is used again.
+  std::span<u8> encode_for(int socket, const PageRuns& batch);
+  std::span<u8> encode(const PageRuns& batch, bool compresses);
 
  private:
   bool is_link_the_limit(int socket);

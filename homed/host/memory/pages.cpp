@@ -31,7 +31,7 @@ Fd open_of(pid_t pid, const char* name) {
 
 class PageSender {
  public:
-  PageSender(pid_t pid, const PageSink& sink, PageStatistics* statistics)
+  PageSender(pid_t pid, PageTarget& sink, PageStatistics* statistics)
       : pid_(pid),
         sink_(sink),
         statistics_(statistics),
@@ -40,7 +40,7 @@ class PageSender {
         pagemap_(open_of(pid, "pagemap")) {}
 
   // Of the same process, to another sink.
-  PageSender(const PageSender& other, const PageSink& sink) : PageSender(other.pid_, sink, other.statistics_) {}
+  PageSender(const PageSender& other, PageTarget& sink) : PageSender(other.pid_, sink, other.statistics_) {}
 
   const Fd& pagemap() const { return pagemap_; }
 
@@ -60,7 +60,7 @@ class PageSender {
   // What the program has not written to goes to `file_sink`, where it is the file's: the program may give its pages
   // back (MADV_DONTNEED) and will see the file again. Its own pages stay its own, also those that it has filled with
   // zeros.
-  bool send_apart(Range range, bool readable, const PageSink& file_sink) {
+  bool send_apart(Range range, bool readable, PageTarget& file_sink) {
     Ranges own;
     abi::PmScanArg scan{};
     scan.category_anyof_mask = kThere;
@@ -120,13 +120,13 @@ class PageSender {
 
   bool emit(u64 address, u64 from, u64 to) {
     statistics_->bytes += to - from;
-    return sink_(address + from, std::span<u8>(data() + from, to - from));
+    return sink_.put_run(address + from, std::span<u8>(data() + from, to - from));
   }
 
   u8* data() { return buffer_.get() + kPageHeadroom; }
 
   pid_t pid_;
-  const PageSink& sink_;
+  PageTarget& sink_;
   PageStatistics* statistics_;
   std::unique_ptr<u8[]> buffer_;
   Fd mem_, pagemap_;
@@ -280,7 +280,7 @@ Ranges kept(std::span<const Preparation> prepared, std::span<const image::Vma> v
   return result;
 }
 
-bool send_pages(pid_t pid, const PageRequest& request, const PageSink& sink, PageStatistics* statistics, Ranges* guards,
+bool send_pages(pid_t pid, const PageRequest& request, PageTarget& sink, PageStatistics* statistics, Ranges* guards,
                 Ranges* gone) {
   static const SentPages kNothing;
   const SentPages& sent_ahead = request.ahead != nullptr ? *request.ahead : kNothing;
@@ -310,7 +310,8 @@ bool send_pages(pid_t pid, const PageRequest& request, const PageSink& sink, Pag
       // It may have taken the place of memory that was sent ahead, which is then overwritten, with zeros too.
       const bool zeros = keep || boost::icl::intersects(ahead, all);
       boost::icl::add_intersection(there, ahead, all);
-      if (!(apart ? sender.send_apart(all, readable, request.file_sink) : sender.send_file_range(all, readable, zeros)))
+      if (!(apart ? sender.send_apart(all, readable, *request.file_sink)
+                  : sender.send_file_range(all, readable, zeros)))
         return false;
       continue;
     }

@@ -15,6 +15,7 @@
 #include <vector>
 
 #include "homed/host/memory/page_map.h"
+#include "homed/host/memory/page_target.h"
 #include "homed/host/ptrace/proc.h"
 #include "lib/image/image.h"
 #include "lib/link/peer.h"
@@ -46,11 +47,6 @@ Ranges kept(std::span<const Preparation> prepared, std::span<const image::Vma> v
 u64 reservation_of(u64 bytes);
 u64 unreserved_bytes();  // from which size on it says so
 
-// Where page data goes. The kPageHeadroom bytes in front of `bytes` are for a header. false: the receiver is gone,
-// stop.
-inline constexpr size_t kPageHeadroom = 64;
-using PageSink = std::function<bool(u64 address, std::span<u8> bytes)>;
-
 struct PageStatistics {
   u64 bytes = 0;
   u64 zero_bytes = 0;
@@ -76,15 +72,15 @@ struct PageRequest {
   const std::vector<bool>& files_there;  // [i]: the receiver has files[i] mapped; only pages that differ are sent
   Range keep_zeros{0, 0};                // elsewhere pages of zeros are left out
   const SentPages* ahead = nullptr;      // what a PreCopy has sent and the receiver has kept
-  // Where the bytes of a file go that the receiver does not have. Empty: into the mapping, with the program's own.
-  PageSink file_sink;
+  // Where the bytes of a file go that the receiver does not have. Null: into the mapping, with the program's own.
+  PageTarget* file_sink = nullptr;
   std::span<const MapsLine> maps;  // Its /proc/PID/maps since the freeze. If this is empty, it is read.
 };
 
 // Sends what the receiver of a frozen process cannot know. `guards`: where a touch is to fail (MADV_GUARD_INSTALL);
 // with a kernel that can install but not name them they are lost. `gone`, with `ahead`: what is not there any more of
 // it. False: the sink said so, or the process was killed; what was sent is then not all of it.
-bool send_pages(pid_t pid, const PageRequest& request, const PageSink& sink, PageStatistics* statistics, Ranges* guards,
+bool send_pages(pid_t pid, const PageRequest& request, PageTarget& sink, PageStatistics* statistics, Ranges* guards,
                 Ranges* gone = nullptr);
 
 // The other end: takes image::PageRuns apart, up to their end mark. False: the sender is gone or sent nonsense, as are

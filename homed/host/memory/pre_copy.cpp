@@ -121,7 +121,7 @@ class PreCopy::Round {
       batch_.read(pid_, mem_);
     batch_.keep_if([&](u64 address, std::span<const u8> page) { return owner_.is_needed(address, page); });
     const u64 bytes = batch_.bytes().size();
-    const std::optional<u64> on_link = bytes != 0 ? target_.put(batch_) : std::optional<u64>(0);
+    const std::optional<u64> on_link = bytes != 0 ? target_.put(batch_.pages()) : std::optional<u64>(0);
     sent_bytes_ += bytes;
     owner_.statistics_->bytes += bytes;
     owner_.statistics_->saved_bytes += bytes - std::min(bytes, on_link.value_or(bytes));

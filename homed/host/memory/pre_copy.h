@@ -11,16 +11,7 @@
 
 namespace omig::host {
 
-// The other end, which has zeros in the areas unless PreCopy::assume() says otherwise. False means that it has failed.
-class PageTarget {
- public:
-  virtual ~PageTarget() = default;
-  // Returns the number of bytes that it has put on the link, or nothing after a failure.
-  virtual std::optional<u64> put(const PageBatch& batch) = 0;
-  // Waits until all that was put is in place.
-  virtual bool sync() = 0;
-};
-
+// The target has zeros in the areas unless assume() says otherwise.
 class PreCopy {
  public:
   // Pages are compared unless the tracker has started.

@@ -80,9 +80,10 @@ SegmentReader read_from(const Segments& segments) {
 }
 
 bool send_segments(std::span<const image::Vma> home_vmas, std::span<const image::File> files,
-                   const SegmentReader& reader, const PageSink& sink, const SegmentHashes* as_came,
+                   const SegmentReader& reader, PageTarget& sink, const SegmentHashes* as_came,
                    PageStatistics* statistics) {
   if (std::ranges::none_of(home_vmas, is_writable_view)) return true;
+  static_assert(kChunkBytes <= wire::kBatchBytes);
   std::vector<u8> buffer(kPageHeadroom + kChunkBytes);
   const std::span<u8> data(buffer.data() + kPageHeadroom, kChunkBytes);
   for (const image::Vma& v : home_vmas) {
@@ -105,7 +106,7 @@ bool send_segments(std::span<const image::Vma> home_vmas, std::span<const image:
         while (to < got && !nothing(to)) to += kPageSize;
         statistics->bytes += to - from;
         // The headroom in front of a later run is the page before it, which has been handed on by then.
-        if (to > from && !sink(v.start + at - v.offset + from, data.subspan(from, to - from))) return false;
+        if (to > from && !sink.put_run(v.start + at - v.offset + from, data.subspan(from, to - from))) return false;
         from = to + kPageSize;
       }
       at += got;

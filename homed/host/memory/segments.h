@@ -39,7 +39,7 @@ SegmentReader read_from(const Segments& segments);
 // (nullptr), or what there was when it came; of a segment without hashes it may have anything. False: the sink did not
 // take it.
 bool send_segments(std::span<const image::Vma> home_vmas, std::span<const image::File> files,
-                   const SegmentReader& reader, const PageSink& sink, const SegmentHashes* as_came,
+                   const SegmentReader& reader, PageTarget& sink, const SegmentHashes* as_came,
                    PageStatistics* statistics);
 
 // Puts bytes where `address` at home says; false: there is no segment.

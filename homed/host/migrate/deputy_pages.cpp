@@ -41,14 +41,13 @@ Ranges DeputyPages::ask_for_digests(const Ranges& ranges, PreCopy& pre_copy) {
 }
 
 // The link keeps what home has not confirmed, so home is asked to confirm as it goes.
-std::optional<u64> DeputyPages::put(const PageBatch& batch) {
+std::optional<u64> DeputyPages::put(const PageRuns& batch) {
   constexpr u64 kAskAfterBytes = 2 << 20;
   constexpr size_t kMostAwaited = 2;
   if (error_ == 0 && is_called_off_()) error_ = -ECANCELED;
   if (error_ != 0) return std::nullopt;
   const std::span<u8> message = encoder_.encode_for(deputy_.link().get(), batch);
   const wire::Frame frame{wire::kWritePages, static_cast<u32>(message.size()), deputy_.next_seq()};
-  static_assert(sizeof frame <= kPageHeadroom);
   std::memcpy(message.data() - sizeof frame, &frame, sizeof frame);
   if (!stream_.send({message.data() - sizeof frame, sizeof frame + message.size()})) error_ = -EPIPE;
   unasked_bytes_ += message.size();

@@ -24,7 +24,7 @@ class DeputyPages final : public PageTarget {
   // Tells the pre-copy what home has in these ranges. Returns those of them in which home may have other pages too.
   Ranges ask_for_digests(const Ranges& ranges, PreCopy& pre_copy);
 
-  std::optional<u64> put(const PageBatch& batch) override;
+  std::optional<u64> put(const PageRuns& batch) override;
   bool sync() override;
   // After a failure, this returns its cause.
   Error error() const;

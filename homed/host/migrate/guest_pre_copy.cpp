@@ -6,6 +6,7 @@
 #include "homed/host/memory/restore.h"
 #include "homed/host/migrate/guest_source.h"
 #include "homed/host/process/home_room.h"
+#include "homed/host/ptrace/saved_registers.h"
 #include "homed/host/stops/stops.h"
 #include "lib/abi/userfaultfd.h"
 
@@ -14,9 +15,8 @@ namespace {
 
 // The filter traps both calls. The server lets them pass while the tracer says that they are its own.
 Fd open_userfaultfd(GuestThread& thread, const EngineHead& engine) {
-  user_regs_struct regs{};
-  u64 mask = 0;
-  if (!get_registers(thread.tid, &regs) || !get_mask(thread.tid, &mask) || !set_mask(thread.tid, ~0ULL)) return {};
+  const SavedRegisters saved(thread.tid);
+  if (!saved) return {};
   const auto call = [&](long nr, u64 argument) {
     thread.injected_call = nr;
     const long result = inject_syscall(thread.tid, engine.gadget, nr, {&argument, 1});
@@ -28,8 +28,6 @@ Fd open_userfaultfd(GuestThread& thread, const EngineHead& engine) {
     copy = fd_of(thread.guest->pid, static_cast<u64>(fd));
     call(SYS_close, static_cast<u64>(fd));
   }
-  set_registers(thread.tid, regs);
-  set_mask(thread.tid, mask);
   return copy;
 }
 

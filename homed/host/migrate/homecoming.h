@@ -251,7 +251,7 @@ class Homecoming {
       }
       return error >= 0;
     };
-    const PageSink sink = [&](u64 address, std::span<u8> bytes) { return write_home(address, bytes); };
+    RunTarget sink([&](u64 address, std::span<u8> bytes) { return write_home(address, bytes); });
     if (!access(PROT_READ | PROT_WRITE)) return failed(reason, "shared memory", error);
     std::vector<image::Vma> views = home_.vmas;
     for (image::Vma& v : views)
@@ -345,13 +345,13 @@ class Homecoming {
     fresh_ -= home_.copy.areas;
     size_t at = 0;
     long error = 0;
-    const PageSink sink = [&](u64 address, std::span<u8> bytes) {
+    RunTarget sink([&](u64 address, std::span<u8> bytes) {
       while (at < plan_.result.size() && plan_.result[at].end <= address) ++at;
       if (at < plan_.result.size() && opened_ != plan_.result[at].start && writable_first(plan_.result[at], &error) < 0)
         return false;
       if (at < plan_.result.size()) take_memory(address, plan_.result[at].end);
       return write_home(address, bytes);
-    };
+    });
     const u64 kept_from = page_down(guest_.header.mm.arg_start), kept_to = page_up(guest_.header.mm.env_end);
     const PageRequest request{plan_.result, there, Range(kept_from, kept_to), &home_.copy};
     // Home's old guards would refuse the bytes.

@@ -31,7 +31,7 @@ bool PageStreamWriter::write(std::span<const u8> message) {
   return true;
 }
 
-std::optional<u64> PageStreamWriter::put(const PageBatch& batch) {
+std::optional<u64> PageStreamWriter::put(const PageRuns& batch) {
   if (!write(encoder_.encode_for(socket_.fd(), batch))) return std::nullopt;
   return sending_.size();
 }

@@ -35,7 +35,7 @@ class PageStreamWriter final : public PageTarget {
         await_acknowledgement_(std::move(await_acknowledgement)),
         socket_(socket, std::move(ring)) {}
 
-  std::optional<u64> put(const PageBatch& batch) override;
+  std::optional<u64> put(const PageRuns& batch) override;
   bool sync() override { return mark(StreamMark::round) && await_acknowledgement_(); }
   bool end() { return mark(StreamMark::end); }
 

@@ -257,26 +257,6 @@ Expected<> RemoteDestination::prepare(MoveSource& source, PageStatistics* sent) 
   return send_ahead(source, sent);
 }
 
-// A host of an earlier release takes pages as runs within TLS, and confirms no single round.
-class RemoteDestination::RunTarget final : public PageTarget {
- public:
-  explicit RunTarget(RemoteDestination& to) : to_(to) {}
-
-  // The header of each run overwrites the end of the one before, which has been sent by then.
-  std::optional<u64> put(const PageBatch& batch) override {
-    std::span<u8> rest = batch.bytes();
-    for (const wire::PageRun& run : batch.runs()) {
-      if (!to_.send_run(run.address, rest.first(run.bytes))) return std::nullopt;
-      rest = rest.subspan(run.bytes);
-    }
-    return batch.bytes().size();
-  }
-  bool sync() override { return to_.flush(); }
-
- private:
-  RemoteDestination& to_;
-};
-
 // The target fills prepared areas with fresh pages before it answers. The process should still run meanwhile.
 Expected<> RemoteDestination::send_ahead(MoveSource& source, PageStatistics* sent) {
   if (welcome_.relatives && !family_.name.empty()) turn_.emplace(family_.name);
@@ -299,7 +279,7 @@ Expected<> RemoteDestination::send_ahead(MoveSource& source, PageStatistics* sen
   if (ahead_) ahead_->note_shared(areas_of(family_.shared));
   if (turn_)
     if (auto joined = join_relatives(source.pid()); !joined) return joined;
-  RunTarget runs(*this);
+  RunTarget runs = runs_of(0);  // A host of the first release has no stream.
   PageTarget& target = stream_ ? static_cast<PageTarget&>(*stream_) : runs;
   Throttle throttle(source, source.pid());
   const bool went = ahead_ ? ahead_->send_rounds({source.pid(), throttle, options_.may_grow_bytes}, target)
@@ -323,13 +303,15 @@ Expected<> RemoteDestination::join_relatives(pid_t pid) {
 }
 
 bool RemoteDestination::end_ahead(pid_t pid, const Snapshot& snapshot) {
-  RunTarget runs(*this);  // It gets nothing, because pages are compared only for a stream.
+  RunTarget runs = runs_of(0);  // It gets nothing, because pages are compared only for a stream.
   PageTarget& target = stream_ ? static_cast<PageTarget&>(*stream_) : runs;
   return (!ahead_ || ahead_->finish(pid, target, snapshot.has_untracked_writes)) && (!stream_ || stream_->end());
 }
 
-PageSink RemoteDestination::sink(u64 kind) {
-  return [this, kind](u64 address, std::span<u8> bytes) { return send_run(address | kind, bytes); };
+// These runs travel within TLS, and no single round is confirmed.
+RunTarget RemoteDestination::runs_of(u64 kind) {
+  return RunTarget([this, kind](u64 address, std::span<u8> bytes) { return send_run(address | kind, bytes); },
+                   [this] { return flush(); });
 }
 
 bool RemoteDestination::send_run(u64 address, std::span<u8> bytes) {
@@ -361,14 +343,17 @@ bool RemoteDestination::flush() {
 bool RemoteDestination::send_memory(pid_t pid, const Snapshot& snapshot, PageStatistics* sent) {
   const image::Image& image = snapshot.image;
   const auto& views = image.home_vmas.empty() ? image.vmas : image.home_vmas;
-  if (!send_segments(views, image.files, snapshot.segments, sink(image::kRunSegment), nullptr, sent)) return false;
+  RunTarget segments = runs_of(image::kRunSegment);
+  RunTarget files = runs_of(image::kRunFile);
+  RunTarget own = runs_of(0);
+  if (!send_segments(views, image.files, snapshot.segments, segments, nullptr, sent)) return false;
   SentPages there = ahead_ ? ahead_->copy() : SentPages();
   there.pages &= kept(prepared_, image.vmas);
   PageRequest request{.vmas = image.vmas, .files_there = welcome_.files_there, .ahead = &there, .maps = snapshot.maps};
-  if (welcome_.file_runs) request.file_sink = sink(image::kRunFile);
+  if (welcome_.file_runs) request.file_sink = &files;
   Ranges gone;
   Ranges guards;
-  if (!send_pages(pid, request, sink(0), sent, &guards, &gone)) return false;
+  if (!send_pages(pid, request, own, sent, &guards, &gone)) return false;
   std::vector<image::PageRun> last;
   for (const Range& range : guards) last.push_back({range.lower() | image::kRunGuard, range.upper() - range.lower()});
   for (const Range& range : gone) last.push_back({range.lower() | image::kRunGone, range.upper() - range.lower()});

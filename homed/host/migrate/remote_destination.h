@@ -44,7 +44,6 @@ class RemoteDestination final : public MoveDestination {
 
  private:
   using Predicate = std::function<bool()>;
-  class RunTarget;
 
   Expected<> connect();
   Expected<nlohmann::json> send_offer(std::span<const image::File> files);
@@ -57,7 +56,7 @@ class RemoteDestination final : public MoveDestination {
   bool end_ahead(pid_t pid, const Snapshot& snapshot);
   bool send_memory(pid_t pid, const Snapshot& snapshot, PageStatistics* sent);
 
-  PageSink sink(u64 kind);
+  RunTarget runs_of(u64 kind);
   bool send_run(u64 address, std::span<u8> bytes);
   bool end_runs(std::span<const image::PageRun> last);
   bool flush();
