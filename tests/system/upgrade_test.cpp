@@ -73,7 +73,7 @@ TEST_F(Upgrade, ANodeOfThePreviousReleaseIsHome) {
   });
 }
 
-TEST_F(Upgrade, SharedMemoryNeedsThisReleaseOnBothSides) {
+TEST_F(Upgrade, SharedMemoryMovesOnlyIfBothSidesKnowIt) {
   restart(2, true);
   ASSERT_EQ(all_see_each_other(), "");
   const std::string script = std::string(kTools) + R"py(
@@ -93,6 +93,11 @@ with tempfile.NamedTemporaryFile() as file:
             milliseconds(60'000));
     return outcome.out + outcome.err;
   };
+  if (fs::exists(previous_ / "../lib/wire/access.h")) {  // Every release but the first has remote memory.
+    for (const fs::path& library : {fs::path(build_path("preload/libomig.so")), previous_ / "preload/libomig.so"})
+      EXPECT_EQ(output_with(library), "moved\nmoved\nmoved\nb'\\x03'\n") << library;
+    return;
+  }
   EXPECT_EQ(output_with(build_path("preload/libomig.so")), "upgrade omig there\nmoved\nupgrade omig there\nb'\\x03'\n");
   EXPECT_EQ(output_with(previous_ / "preload/libomig.so"), "can open\ncan open\ncan open\nb'\\x03'\n");
 }
