@@ -8,15 +8,18 @@ foreach part : ['access', 'account', 'call', 'deputy', 'describe', 'descriptors'
 endforeach
 deputy_dep = declare_dependency(sources: deputy_sources,
   compile_args: ['-DOMIG_PRETEND_KERNEL', '-fno-strict-aliasing', '-include', 'cstring'])
+decoder_dep = declare_dependency(sources: files('../../homed/host/shared/instruction.cpp'), dependencies: zydis_dep)
 if get_option('fuzz')
   json_mutator = static_library('json_mutator', 'json_mutator.cpp', include_directories: root_inc, dependencies: json_dep)
 else
-  corpus_main = static_library('corpus_main', 'corpus_main.cpp', include_directories: root_inc, dependencies: fuzz_deps,
+  corpus_main = static_library('corpus_main', 'corpus_main.cpp', include_directories: root_inc, dependencies: json_dep,
     override_options: unhurried)
 endif
 
-foreach name : ['call', 'discovery', 'frames', 'image', 'layout', 'link', 'map', 'marshal', 'messages', 'proc', 'records', 'requests']
+foreach name : ['call', 'discovery', 'frames', 'http', 'image', 'instruction', 'layout', 'link', 'map', 'marshal', 'messages', 'proc', 'records', 'requests']
   deps = fuzz_deps + {'frames': [deputy_dep], 'requests': [rooms_dep]}.get(name, [])
+  # These two need little of the product, and so are quick to build by themselves.
+  deps = {'http': [http_dep, fmt_dep, json_dep], 'instruction': [decoder_dep, fmt_dep, json_dep]}.get(name, deps)
   if get_option('fuzz')
     mutator = name in ['messages', 'requests'] ? [json_mutator] : []
     executable('fuzz_' + name, name + '.cpp', link_whole: mutator, include_directories: root_inc, dependencies: deps, link_args: '-fsanitize=fuzzer')
