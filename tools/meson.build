@@ -45,13 +45,16 @@ omctl_sources = files(
   'omctl/deploy/ssh_agent.cpp',
   'omctl/deploy/ssh_cluster.cpp',
   'omctl/deploy/slurm.cpp',
+  'omctl/web/shell.cpp',
+  'omctl/web/terminals.cpp',
+  'omctl/web/xterm.cpp',
 )
 
 # The files of `omctl web` are part of the program.
 web_assets = []
 foreach name : ['index.html', 'icon.svg', 'base.css', 'views.css', 'actions.js', 'app.js', 'chart.js', 'cluster.js', 'dom.js',
     'drag.js', 'explain.js', 'format.js', 'history.js', 'map.js', 'model.js', 'nodes.js', 'process.js', 'processes.js',
-    'store.js', 'timeline.js', 'widgets.js']
+    'shell.js', 'store.js', 'terminal.js', 'timeline.js', 'widgets.js']
   web_assets += files('omctl/web/assets' / name)
 endforeach
 web_assets_source = custom_target('web_assets.cpp', output: 'web_assets.cpp', input: web_assets, capture: true,

@@ -2,9 +2,12 @@
 # SPDX-License-Identifier: Apache-2.0
 """The page in headless Chromium, with mouse and keyboard, against a real lab."""
 import importlib.util
+import re
+import shlex
 import tempfile
 import unittest
 import urllib.parse
+from pathlib import Path
 
 import support
 from support import Lab, Web, exchange, wait_for
@@ -157,6 +160,56 @@ class InALab(WithBrowser):
         self.enterContext(Web(self.lab[1], *listen, "--secret-file", self.secret))
         self.page.find(".connection.live")
         self.assertEqual(self.page.texts(".banner[role=alert]"), [])
+
+
+@support.needs_xterm
+class WithATerminal(WithBrowser):
+    def setUp(self) -> None:
+        self.lab = self.enterContext(Lab(2))
+        self.node = self.lab[1]
+        self.node.env["SHELL"] = "/bin/sh"
+
+    def expect(self, pattern: str) -> re.Match[str]:
+        """The terminal may draw on a canvas, so its text is read by selecting it."""
+        script = ("import('./terminal.js').then(({terminal}) => { terminal.selectAll();"
+                  "const text = terminal.getSelection(); terminal.clearSelection(); return text; })")
+        return wait_for(pattern, lambda: re.search(pattern, self.page.evaluate(script)))
+
+    def open_terminal(self, width: int) -> None:
+        self.page.open(self.enterContext(Web(self.node, "--terminal")).url + "#terminal", width=width)
+        self.page.find(".connection.live")
+        self.page.find(".xterm")
+
+    def test_there_is_none_by_default(self) -> None:
+        self.page.open(self.enterContext(Web(self.node)).url + "#terminal")
+        self.page.find(".connection.live")
+        self.assertEqual(self.page.texts("nav a, .xterm"), ["Cluster", "Processes", "History"])
+
+    def test_a_program_that_is_typed_there_moves(self) -> None:
+        self.open_terminal(1360)
+        # The server and its shell are outside the network of root's lab.
+        command = self.lab.on(1, "sh", "-c", 'echo; echo pid=$$.; while read line; do echo "got $line"; done')
+        self.page.press(shlex.join(command), ENTER)
+        pid = self.expect(r"pid=(\d+)\.")[1]
+        self.node.omctl("migrate", pid, "node2")
+        self.page.click("nav a", "Processes")
+        self.page.find(f'tr[data-process="{pid}@node1"]', "node2")
+        self.page.click("nav a", "Terminal")
+        self.page.find("#terminal-frame:not([hidden])")
+        self.page.press(MARKUP, "\u00e9", ENTER)
+        self.expect(re.escape(f"got {MARKUP}\u00e9"))
+        self.assertEqual(self.page.texts("#terminal-frame img"), [])
+        self.assertEqual(self.node.omctl("where", pid).stdout, "node2\n")
+        self.page.driver.get("about:blank")
+        wait_for("the hangup", lambda: not Path(f"/proc/{pid}/exe").exists())
+
+    def test_it_fits_a_phone_and_starts_anew(self) -> None:
+        self.open_terminal(360)
+        self.page.press("exit", ENTER)
+        self.page.click("main button", "Start a new shell")
+        self.page.press("echo $(stty size).", ENTER)
+        self.assertIn(int(self.expect(r"\d+ (\d+)\.")[1]), range(25, 45))
+        self.assert_fits_the_window()
 
 
 class WithAThousandNodes(WithBrowser):

@@ -3,7 +3,7 @@
 # what waits for ten seconds of silence or history.
 monitoring_env = ['OMCTL=' + meson.project_build_root() / 'tools/omctl']
 monitoring_needs = [omctl_exe, homed_exe, omig_host, omig_stub, engine, libomig]
-quick_monitoring = {'commands': [], 'server': [], 'daemon': ['Metrics', 'OtherNodes',
+quick_monitoring = {'commands': [], 'server': [], 'terminal': [], 'daemon': ['Metrics', 'OtherNodes',
   'Events.test_a_guest_is_lost_but_a_program_that_ends_is_not', 'History.test_disclosure_levels_hold']}
 foreach name, cases : quick_monitoring
   test('monitoring-' + name, find_program(name + '_test.py'), args: cases, protocol: 'tap', suite: 'system', timeout: 600,

@@ -33,6 +33,9 @@ def needs(*programs: str) -> Callable[[Any], Any]:
     return unittest.skipIf(missing, f"needs {', '.join(missing)}, which tools/dev test --all installs")
 
 
+needs_xterm = unittest.skipUnless(Path("/usr/share/nodejs/xterm").exists(), "needs node-xterm")
+
+
 def wait_for(what: str, probe: Callable[[], T | None]) -> T:
     """Returns the first true result of `probe`."""
     deadline = time.monotonic() + LIMIT_S

@@ -18,10 +18,6 @@ namespace {
 
 constexpr milliseconds kQueryTimeout{10'000};
 
-Json refusal(const std::string& reason, const char* code) {
-  return {{"ok", false}, {"reason", reason}, {"code", code}};
-}
-
 bool is_ok(const Json& answer) { return field(answer, "ok", false); }
 
 // One connection, on which a failure to reach homed is an answer like any other refusal.

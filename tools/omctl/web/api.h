@@ -16,6 +16,10 @@ struct ApiCall {
   Json (*run)(const Json& arguments);
 };
 
+inline Json refusal(const std::string& reason, const char* code) {
+  return {{"ok", false}, {"reason", reason}, {"code", code}};
+}
+
 // Returns nullptr if there is no such call.
 const ApiCall* find_api_call(std::string_view name);
 

@@ -9,6 +9,7 @@
 #include "lib/base/printable.h"
 #include "tools/omctl/web/api.h"
 #include "tools/omctl/web/assets.h"
+#include "tools/omctl/web/terminals.h"
 
 namespace omig::web {
 namespace {
@@ -42,10 +43,13 @@ http::Response wrong_method(const char* allowed) {
 
 }  // namespace
 
-http::Headers Site::security_headers() {
+http::Headers Site::security_headers() const {
+  // Since version 5, xterm.js writes style sheets for its colours and sizes.
+  const std::string styles = terminals_ != nullptr ? "style-src 'self' 'unsafe-inline'" : "style-src 'self'";
   return {{"Content-Security-Policy",
-           "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; "
-           "base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'"},
+           "default-src 'none'; script-src 'self'; img-src 'self'; connect-src 'self'; "
+           "base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; " +
+               styles},
           {"X-Content-Type-Options", "nosniff"},
           {"Referrer-Policy", "same-origin"},
           {"Cross-Origin-Opener-Policy", "same-origin"},
@@ -73,22 +77,35 @@ void Site::handle(const http::Request& request, const http::Respond& respond) {
   if (path.empty()) return respond({.status = 307, .headers = {{"Location", request.path + "/"}}});
   if (constexpr std::string_view kApi = "/api/"; path.starts_with(kApi))
     return call_api(path.substr(kApi.size()), request, respond);
-  const auto asset = std::ranges::find(assets(), path == "/" ? "index.html" : path.substr(1), &Asset::name);
-  if (path.front() != '/' || asset == assets().end()) return respond(http::plain(404, "There is no such file."));
-  if (request.method != "GET") return respond(wrong_method("GET"));
-  respond({.content_type = std::string(asset->content_type), .body = std::string(asset->content)});
+  const std::optional<http::Response> file = file_named(path == "/" ? "index.html" : path.substr(1));
+  if (path.front() != '/' || !file) return respond(http::plain(404, "There is no such file."));
+  respond(request.method == "GET" ? *file : wrong_method("GET"));
+}
+
+std::optional<http::Response> Site::file_named(std::string_view name) const {
+  std::optional<Asset> asset = terminals_ != nullptr ? terminals_->find_asset(name) : std::nullopt;
+  if (const auto own = std::ranges::find(assets(), name, &Asset::name); own != assets().end()) asset = *own;
+  if (!asset) return std::nullopt;
+  std::string body(asset->content);
+  // The page offers a terminal if it finds the library.
+  if (name == "index.html" && terminals_ != nullptr)
+    body.insert(body.find("</head>"), R"(<link rel="stylesheet" href="xterm.css"><script src="xterm.js"></script>)");
+  return http::Response{.content_type = std::string(asset->content_type), .body = std::move(body)};
 }
 
 // A form or a link cannot send JSON, so even a browser that omits Origin cannot be tricked into a call.
 void Site::call_api(std::string_view name, const http::Request& request, const http::Respond& respond) {
   constexpr int kMaxAtOnce = 8;
   const ApiCall* const call = find_api_call(name);
-  if (call == nullptr) return respond(http::plain(404, "There is no such call."));
+  const bool is_for_terminal = name == "terminal" && terminals_ != nullptr;
+  if (call == nullptr && !is_for_terminal) return respond(http::plain(404, "There is no such call."));
   if (request.method != "POST") return respond(wrong_method("POST"));
   if (!request.header("content-type").starts_with("application/json"))
     return respond(http::plain(415, "The body must be application/json."));
   const Json arguments = json_from(request.body);
   if (!arguments.is_object()) return respond(http::plain(400, "The body must be a JSON object."));
+  if (is_for_terminal)
+    return terminals_->call(arguments, [respond](Json answer) { respond(json_response(std::move(answer))); });
   std::atomic<int>& running = call->is_action ? actions_ : queries_;
   if (running >= kMaxAtOnce)
     return respond(http::plain(429, fmt::format("{} such requests are under way already. Try again.", kMaxAtOnce)));

@@ -12,6 +12,8 @@
 
 namespace omig::web {
 
+class Terminals;
+
 struct Access {
   // Every path begins with it. A cookie would be sent to all other ports of the host as well.
   std::string secret;
@@ -21,17 +23,20 @@ struct Access {
 
 class Site {
  public:
-  explicit Site(Access access) : access_(std::move(access)) {}
+  // Without `terminals` the page has no shell.
+  Site(Access access, Terminals* terminals) : access_(std::move(access)), terminals_(terminals) {}
 
   // The headers that keep the page from running foreign code, from being framed and from leaking its URL.
-  static http::Headers security_headers();
+  http::Headers security_headers() const;
   void handle(const http::Request& request, const http::Respond& respond);
 
  private:
   std::optional<http::Response> refusal_of(const http::Request& request) const;
+  std::optional<http::Response> file_named(std::string_view name) const;
   void call_api(std::string_view name, const http::Request& request, const http::Respond& respond);
 
   Access access_;
+  Terminals* const terminals_;
   // Counted apart, so that long moves cannot keep the page from showing them.
   std::atomic<int> queries_ = 0, actions_ = 0;
   WorkerPool workers_;

@@ -15,6 +15,7 @@
 #include "tools/omctl/client.h"
 #include "tools/omctl/cmd/commands.h"
 #include "tools/omctl/web/site.h"
+#include "tools/omctl/web/terminals.h"
 
 namespace omig::web {
 namespace {
@@ -25,7 +26,7 @@ constexpr size_t kSecretDigits = 32;
 struct Arguments {
   std::string listen, certificate_file, key_file, secret_file;
   std::vector<std::string> hosts;
-  bool json = false;
+  bool json = false, terminal = false;
 };
 
 std::string fresh_secret() {
@@ -79,9 +80,15 @@ int serve(const Arguments& arguments, const http::Address& address) {
   const bool uses_tls = !arguments.certificate_file.empty();
   const std::vector<std::string> names = host_names(arguments, address);
   boost::asio::io_context io;
-  Site site({*secret, uses_tls, {names.begin(), names.end()}});
+  std::optional<Terminals> terminals;
+  if (arguments.terminal) {
+    Expected<Xterm> xterm = Xterm::load();
+    if (!xterm) return fail_with(xterm.error().message);
+    terminals.emplace(io, std::move(*xterm));
+  }
+  Site site({*secret, uses_tls, {names.begin(), names.end()}}, terminals ? &*terminals : nullptr);
   const http::Handler handler = std::bind_front(&Site::handle, &site);
-  http::Options options{address, arguments.certificate_file, arguments.key_file, Site::security_headers()};
+  http::Options options{address, arguments.certificate_file, arguments.key_file, site.security_headers()};
   options.handler_timeout = std::chrono::minutes(10);  // A move of many gigabytes takes minutes.
   auto server = http::Server::listen(io, options, handler);
   if (!server && server.error().code == ErrorCode::busy && arguments.listen.empty()) {
@@ -98,7 +105,8 @@ int serve(const Arguments& arguments, const http::Address& address) {
     fmt::print(stderr, "A browser cannot reach into a lab's node. Outside the lab, run: OMIG_DIR={} omctl web\n",
                default_state_dir());
   else if (isatty(STDERR_FILENO) != 0)
-    fmt::print(stderr, "Whoever has this URL can move processes as you. Press ^C to stop.\n");
+    fmt::print(stderr, "Whoever has this URL can {} as you. Press ^C to stop.\n",
+               terminals ? "run any command" : "move processes");
   std::signal(SIGPIPE, SIG_IGN);
   io.run();
   return 0;
@@ -137,6 +145,7 @@ int web_main(const cli::Words& words) {
       ->check(web::check_host_name);
   app.add_option("--secret-file", arguments.secret_file, "keep the URL's secret in this file, for the next start")
       ->type_name("FILE");
+  app.add_flag("--terminal", arguments.terminal, "add a shell to the page, for whoever has the URL");
   cli::json_flag(app, arguments.json);
   cli::example(app, "  omctl web\n  omctl web --listen 0.0.0.0:7947 --tls-cert cert.pem --tls-key key.pem");
   if (const auto end = cli::parse(app, words)) return *end;

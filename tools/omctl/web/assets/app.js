@@ -8,6 +8,7 @@ import { ago, sentence } from "./format.js";
 import { historyView } from "./history.js";
 import { processesView } from "./processes.js";
 import { changed, dismiss, linkTo, onChange, pollForever, route, store } from "./store.js";
+import { showTerminal, terminalView } from "./terminal.js";
 import { empty, icon } from "./widgets.js";
 
 /** @type {{name: string, title: string, draw: (cluster: Cluster, selected: string | undefined) => Child}[]} */
@@ -16,6 +17,7 @@ const VIEWS = [
   { name: "processes", title: "Processes", draw: processesView },
   { name: "history", title: "History", draw: historyView },
 ];
+if ("Terminal" in window) VIEWS.push({ name: "terminal", title: "Terminal", draw: terminalView });
 
 const root = /** @type {HTMLElement} */ (document.getElementById("app"));
 const dialog = /** @type {HTMLDialogElement} */ (document.getElementById("dialog"));
@@ -113,6 +115,7 @@ function draw() {
   const drawPage = () => patch(root, header(view.name), main(view, selected), dragLabel());
   drawPage();
   if (measure()) drawPage();
+  showTerminal(view.name === "terminal");
   // A dialog gives the focus back when it closes, so it must close before its contents go.
   if (!store.dialog && dialog.open) dialog.close();
   patch(dialog, store.dialog && store.dialog());

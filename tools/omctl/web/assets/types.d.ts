@@ -197,3 +197,27 @@ interface Chart {
   binary?: boolean;
   format: (value: number) => string;
 }
+
+/** Each action has one of these. */
+interface ShellAnswer extends Answer {
+  id: string;
+  data: string;
+  written: number;
+}
+
+/** What the page uses of xterm.js. Version 3 has on(), and later ones have onData(). */
+interface Xterm {
+  rows: number;
+  cols: number;
+  open(parent: HTMLElement): void;
+  write(text: string): void;
+  resize(columns: number, rows: number): void;
+  reset(): void;
+  focus(): void;
+  on(event: "data", listener: (text: string) => void): void;
+  onData?(listener: (text: string) => void): void;
+}
+
+interface Window {
+  Terminal: new (options: object) => Xterm;
+}
