@@ -5,7 +5,7 @@
 // descriptor, no signal handler, no errno; no symbol that could take the place of the program's own but for the
 // functions of CPU time (cpu_time.cpp), those that start programs (exec.cpp), those that reach into another process
 // (peer_memory.cpp) and AddressSanitizer's default options, and no writable memory but for what those have to remember.
-// The engine's pages are moved out of this library's own mapping by one mremap: they stay file-backed and shared by all
+// The engine's pages are taken from this library's own mapping by one mremap: they stay file-backed and shared by all
 // processes, and cost no descriptor and no copy. A program whose address space is taken there stays at home.
 //
 // Everything is best effort and silent: a program must never notice that it was preloaded. Only one that its user has
@@ -82,8 +82,10 @@ bool place_engine() {
     sys(__NR_munmap, static_cast<u64>(probe), bytes);
     return false;
   }
-  constexpr u64 kMayMoveFixed = 3;
-  const long moved = sys(__NR_mremap, from, bytes, bytes, kMayMoveFixed, kEngineBase);
+  // The library must keep its whole range. The loader and ThreadSanitizer would take what is mapped into a hole for our
+  // code. Kernels before 5.13 cannot do this, and no program moves there.
+  constexpr u64 kMayMoveFixedDontUnmap = 7;
+  const long moved = sys(__NR_mremap, from, bytes, bytes, kMayMoveFixedDontUnmap, kEngineBase);
   if (!failed(moved)) return true;
   sys(__NR_munmap, kEngineBase, bytes);
   return false;

@@ -57,6 +57,8 @@ __attribute__((noinline)) long burn(long ms) {
 
 int main(void) {
   char line[80] = "";
+  // A sanitizer maps memory for the first wait. So early, that would fill any hole that libomig.so has left.
+  if (start(2) != 2 || join() != 2) return 1;
   setvbuf(stdout, NULL, _IOLBF, 0);
   puts("ready");
   while (fgets(line, sizeof line, stdin) != NULL) {

@@ -118,6 +118,12 @@ os.system("echo by system")
 os.execve("/bin/sh", ["sh", "-c", "echo by execve"], os.environ)
 """)
 
+    def test_the_library_leaves_no_hole_for_other_mappings(self):
+        self.start_python()
+        lines = [line for line in self.proc("maps").splitlines() if "libomig" in line and not line.startswith("4800")]
+        starts, ends = zip(*(line.split()[0].split("-") for line in lines))
+        self.assertEqual(starts[1:], ends[:-1])
+
     def test_other_libraries_stay_preloaded(self):
         if not os.path.exists("/lib32/libc.so.6"):
             self.skipTest("no 32-bit C library is installed")
@@ -142,14 +148,15 @@ class Instrumented(Case):
     def test_address_sanitizer_with_options_of_its_own(self):
         self.travel(self.build("gcc", "-fsanitize=address"), ASAN_OPTIONS="detect_leaks=1")
 
-    def test_thread_sanitizer_of_gcc(self):
-        self.travel(self.build("gcc", "-fsanitize=thread"))
+    def test_every_sanitizer_of_gcc(self):
+        for kind in ("address", "leak", "thread", "undefined"):
+            with self.subTest(kind):
+                self.travel(self.build("gcc", "-fsanitize=" + kind))
 
-    def test_thread_sanitizer_of_clang(self):
-        self.travel(self.build("clang", "-fsanitize=thread"))
-
-    def test_memory_sanitizer(self):
-        self.travel(self.build("clang", "-fsanitize=memory"))
+    def test_every_sanitizer_of_clang(self):
+        for kind in ("address", "leak", "memory", "safe-stack", "thread", "undefined"):
+            with self.subTest(kind):
+                self.travel(self.build("clang", "-fsanitize=" + kind))
 
     def test_gprof_has_the_time_of_all_nodes(self):
         program = self.build("gcc", "-pg")
