@@ -31,7 +31,7 @@ programs = {
     'partial_buffers', 'peak', 'released_file',
     'registers', 'remap_joined', 'remap_pieces', 'reservation', 'shared_alone', 'shared_anonymous',
     'shared_appears_away', 'shared_file', 'shared_joined', 'shared_posix', 'shared_reader', 'shared_reader_away',
-    'shared_sysv', 'shared_views', 'stays_file', 'tls', 'vectors', 'zeroed_file',
+    'shared_sysv', 'shared_views', 'shared_with_private', 'stays_file', 'tls', 'vectors', 'zeroed_file',
   ],
   'processes': [
     'blocked_pidfd', 'blocked_spawned', 'blocked_wait', 'blocked_wait_signals', 'blocked_waitid', 'clone_pidfd', 'deaths',

@@ -150,6 +150,7 @@ constexpr Program kPrograms[] = {
     {.name = "memory_shared_reader_away"},
     {.name = "memory_shared_sysv"},
     {.name = "memory_shared_views", .core = true},
+    {.name = "memory_shared_with_private"},
     {.name = "memory_stays_file"},
     {.name = "memory_tls"},
     {.name = "memory_vectors", .core = true},

@@ -321,12 +321,13 @@ void Restore::place(const image::Image& image, const std::vector<FilePlace>& fil
 namespace {
 
 // A private mapping of this node's empty copy shows what is written to that. (Others are open for reading only.)
-bool place_in_file(std::span<const Fd> files, std::span<const image::Vma> vmas, PagePlacer& placer, u64 address,
-                   std::span<const u8> bytes) {
+bool place_in_file(std::span<const Fd> files, const Segments& segments, std::span<const image::Vma> vmas,
+                   PagePlacer& placer, u64 address, std::span<const u8> bytes) {
   const auto v = std::ranges::upper_bound(vmas, address, {}, [](const image::Vma& vma) { return vma.end; });
   if (v == vmas.end() || v->start > address || v->end - address < bytes.size() || v->kind != image::VmaKind::file)
     return false;
-  const Fd& file = files[static_cast<size_t>(v->file)];
+  const auto segment = segments.find(v->file);
+  const Fd& file = segment != segments.end() ? segment->second : files[static_cast<size_t>(v->file)];
   if (!file) return placer.place(address, bytes.data(), bytes.size());  // there was no room for a copy: it is memory
   const auto at = static_cast<off_t>(v->offset + (address - v->start));
   return pwrite(file.get(), bytes.data(), bytes.size(), at) == static_cast<ssize_t>(bytes.size());
@@ -341,7 +342,7 @@ bool Restore::receive_pages(Conversation& from, const image::Image& image, const
   const PlaceRun place = [&](u64 kind, u64 address, std::span<const u8> bytes) {
     if (kind == 0) return placer.place(address, bytes.data(), bytes.size());
     return kind == image::kRunSegment ? place_in_segment(segments, image.home_vmas, address, bytes)
-                                      : place_in_file(files, image.vmas, placer, address, bytes);
+                                      : place_in_file(files, segments, image.vmas, placer, address, bytes);
   };
   if (!receive_runs(bytes_of(from), place, &gone, &guards)) return false;
   *any_guards = !guards.empty();
