@@ -86,13 +86,9 @@ bool take_signal(int signal) {
 
 // A socket with a time-out of its own: the kernel would not restart the call (sock_intr_errno).
 bool times_out(const wire::Call& call) {
-  constexpr u64 kSocketLevel = 1, kReceiveTimeout = 20, kSendTimeout = 21;
+  constexpr u64 kReceiveTimeout = 20, kSendTimeout = 21;
   if ((call.flags & (wire::kCallTimesIn | wire::kCallTimesOut)) == 0) return false;
-  u64 wait[2] = {};
-  u32 bytes = sizeof wait;
-  const u64 name = call.flags & wire::kCallTimesIn ? kReceiveTimeout : kSendTimeout;
-  return !failed(sys(__NR_getsockopt, call.args[0], kSocketLevel, name, addr(wait), addr(&bytes))) &&
-         (wait[0] | wait[1]) != 0;
+  return has_socket_timeout(call.args[0], call.flags & wire::kCallTimesIn ? kReceiveTimeout : kSendTimeout);
 }
 
 // An action that is set once more: the kernel would throw away what is pending where the default is to ignore it

@@ -110,6 +110,7 @@ void finish_write(SlotBlock& b, SignalFrame& frame) {
   frame.rdx -= b.done_bytes;
   frame.rsp = at;
   frame.rip = addr(omig_finish_write);
+  poll_before_rest(frame);
 }
 
 }  // namespace

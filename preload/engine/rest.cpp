@@ -6,6 +6,7 @@
 // (omig_wait_first, start.S), on a frame below its stack's red zone: if the file is ready, or was meanwhile, the call
 // itself follows; if the time ends or a handler runs, the call has ended. A mover that finds a thread there takes the
 // call out of the frame again.
+#include "preload/engine/poll_first.h"
 #include "preload/engine/state.h"
 
 namespace omig::engine {
@@ -31,8 +32,9 @@ u64& argument_of(SignalFrame& frame, u32 number) {
   }
 }
 
-bool sends(u64 nr) {
-  return nr == __NR_write || nr == __NR_writev || nr == __NR_sendto || nr == __NR_sendmsg || nr == __NR_connect;
+bool store_frame(u64 at, const WaitFrame& wait) {
+  const Vector from{&wait, sizeof wait}, to{reinterpret_cast<const void*>(at), sizeof wait};
+  return sys(__NR_process_vm_writev, sys(__NR_gettid), addr(&from), 1, addr(&to), 1, 0) == sizeof wait;
 }
 
 // What the call returns when the time is over.
@@ -66,33 +68,22 @@ void wait_first(SlotBlock& b) {
   const Rest& rest = rest_of(b);
   if (rest.how != RestHow::file) return;
   SignalFrame& f = frame_of(b);
-  const u64 at = wait_frame_at(f.rsp);
-  WaitFrame wait;
-  wait.rip = f.rip;
-  wait.rax = f.rax;
-  wait.rdi = f.rdi;
-  wait.rsi = f.rsi;
-  wait.rdx = f.rdx;
-  wait.r10 = f.r10;
-  wait.r8 = f.r8;
-  wait.rsp = f.rsp;
-  wait.over = over(f);
-  wait.seconds = rest.seconds;
-  wait.nanoseconds = rest.nanoseconds;
-  wait.deadline_ns = rest.deadline_ns;
-  wait.fd = static_cast<i32>(f.rdi);
-  wait.events = sends(f.rax) ? kPollOut : kPollIn;
-  wait.revents = 0;
-  const Vector from{&wait, sizeof wait}, to{reinterpret_cast<const void*>(at), sizeof wait};
-  if (sys(__NR_process_vm_writev, sys(__NR_gettid), addr(&from), 1, addr(&to), 1, 0) != sizeof wait) return;
-  f.rax = __NR_ppoll;
-  f.rdi = at + offsetof(WaitFrame, fd);
-  f.rsi = 1;
-  f.rdx = at + offsetof(WaitFrame, seconds);
-  f.r10 = 0;
-  f.r8 = 8;
-  f.rsp = at;
-  f.rip = addr(omig_wait_first);
+  const WaitFrame wait{
+      .over = over(f), .seconds = rest.seconds, .nanoseconds = rest.nanoseconds, .deadline_ns = rest.deadline_ns};
+  poll_first(&f, wait, addr(omig_wait_first), store_frame);
+}
+
+bool has_socket_timeout(u64 fd, u64 option) {
+  constexpr u64 kSocketLevel = 1;
+  u64 wait[2] = {};
+  u32 bytes = sizeof wait;
+  return !failed(sys(__NR_getsockopt, fd, kSocketLevel, option, addr(wait), addr(&bytes))) && (wait[0] | wait[1]) != 0;
+}
+
+void poll_before_rest(SignalFrame& f) {
+  constexpr u64 kGetFlags = 3;
+  if (rest_needs_poll(f, sys(__NR_fcntl, f.rdi, kGetFlags), [&](u64 name) { return has_socket_timeout(f.rdi, name); }))
+    poll_first(&f, {}, addr(omig_wait_first), store_frame);
 }
 
 }  // namespace omig::engine

@@ -293,6 +293,8 @@ void leave_deputy_life(const wire::KernelSigaction& abort_action);  // by the la
 // rest.cpp
 void renew_rest(SlotBlock& b);
 void wait_first(SlotBlock& b);  // after end_cut_short, if the call is to be issued again
+bool has_socket_timeout(u64 fd, u64 option);
+void poll_before_rest(SignalFrame& f);  // `f` is about to issue the rest of a partly done transfer.
 
 // relink.cpp
 long serve_relink(SlotBlock& b, const wire::Frame& frame);

@@ -188,6 +188,7 @@ constexpr Program kPrograms[] = {
     {.name = "signals_before_results"},
     {.name = "signals_blocked_masks", .timed = true},
     {.name = "signals_blocked_pause"},
+    {.name = "signals_blocked_partly_done"},
     {.name = "signals_blocked_signalfd"},
     {.name = "signals_blocked_sigsuspend"},
     {.name = "signals_blocked_sigtimedwait",

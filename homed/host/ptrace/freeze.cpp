@@ -2,10 +2,12 @@
 #include "homed/host/ptrace/freeze.h"
 
 #include <errno.h>
+#include <fcntl.h>
 #include <fmt/format.h>
 #include <setjmp.h>
 #include <signal.h>
 #include <sys/ptrace.h>
+#include <sys/socket.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
@@ -18,6 +20,7 @@
 #include "lib/base/clocks.h"
 #include "lib/base/patience.h"
 #include "lib/os/proc.h"
+#include "preload/engine/poll_first.h"
 
 namespace omig::host {
 
@@ -87,11 +90,26 @@ bool has_its_calls_as_signals(pid_t tid) {
 
 // `regs` are about to issue a wait again. The kernel is to do that, or to end the wait with EINTR if a signal has come
 // meanwhile whose handler runs first (ERESTARTNOHAND).
-void restart_unless_handled(pid_t tid, user_regs_struct regs) {
+user_regs_struct as_interrupted(user_regs_struct regs) {
   regs.orig_rax = regs.rax;
   regs.rax = static_cast<u64>(-514L);
   regs.rip += 2;
-  set_registers(tid, regs);
+  return regs;
+}
+
+void restart_unless_handled(pid_t tid, const user_regs_struct& regs) { set_registers(tid, as_interrupted(regs)); }
+
+// `regs` are about to issue the rest of a partly done transfer.
+void poll_before_rest(pid_t pid, const EngineHead& head, user_regs_struct* regs) {
+  const Fd file = fd_of(pid, regs->rdi);
+  const auto has_timeout = [&](int option) {
+    timeval wait{};
+    socklen_t bytes = sizeof wait;
+    return getsockopt(file.get(), SOL_SOCKET, option, &wait, &bytes) == 0 && (wait.tv_sec != 0 || wait.tv_usec != 0);
+  };
+  const auto store = [&](u64 at, const WaitFrame& wait) { return write_memory(pid, at, &wait, sizeof wait); };
+  if (rest_needs_poll(*regs, fcntl(file.get(), F_GETFL), has_timeout) && poll_first(regs, {}, head.wait_first, store))
+    *regs = as_interrupted(*regs);
 }
 
 }  // namespace
@@ -222,9 +240,9 @@ Expected<> FrozenProcess::capture(const EngineHead& head) {
     }
     const bool pending = signal_pending(tids_[i]);
     user_regs_struct& here = here_.emplace_back(thread.regs);
-    if (!pending && head.finish_write != 0) cut_write(pid_, head.finish_write, &thread);
     u64 deadline = 0;
     const bool waited_first = leave_wait_first(pid_, head.wait_first, &thread.regs, &deadline);
+    if (!pending && head.finish_write != 0) cut_write(pid_, head.finish_write, &thread);
     const user_regs_struct at_stop = thread.regs;
     if (!waited_first && sleeps_[i]) deadline = sleep_deadline_ns(*sleeps_[i], pid_, tids_[i], at_stop, stopped_ns_[i]);
     if (in_engine(at_stop)) {
@@ -234,7 +252,10 @@ Expected<> FrozenProcess::capture(const EngineHead& head) {
     if (waited_first && deadline != 0) thread.cut_short = wire::CutShort::eintr;
     const long result = static_cast<long>(at_stop.rax);
     if (static_cast<long>(here.rax) > 0 && thread.done_bytes != 0) {  // also one that was cut in finish_write already
-      if (finish_write_here(pid_, head.finish_write, thread, &here)) set_registers(tids_[i], here);
+      if (finish_write_here(pid_, head.finish_write, thread, &here)) {
+        poll_before_rest(pid_, head, &here);
+        set_registers(tids_[i], here);
+      }
     } else if (result == -516) {
       // It was stopped before (pre-copy), and the kernel tells no more when it began to wait.
       if (at_stop.orig_rax == SYS_restart_syscall && thread.restart_at_home == 0)

@@ -220,7 +220,9 @@ void cut_write(pid_t pid, u64 finish_write, image::Thread* thread) {
   const bool resumed = r.rip == finish_write || r.rip == finish_write + 2;
   FinishFrame finish{};
   if (resumed && !read_memory(pid, r.rsp, &finish, sizeof finish)) return;
-  const bool in_call = static_cast<long>(r.orig_rax) >= 0;
+  // A call that the kernel has just rewound keeps its number in orig_rax, but rax is no result.
+  const bool in_call = static_cast<long>(r.orig_rax) >= 0 && r.rcx != r.rip + 2;
+  const bool has_begun = r.rip != finish_write;
   const u64 args[6] = {r.rdi, r.rsi, r.rdx, r.r10, r.r8, r.r9};
   const i64 result = static_cast<i64>(r.rax);
   if (in_call && transfers_all(r.orig_rax, args) && result > 0 && static_cast<u64>(result) < r.rdx &&
@@ -234,7 +236,7 @@ void cut_write(pid_t pid, u64 finish_write, image::Thread* thread) {
   r.rdx = finish.rdx;
   r.rsp = finish.rsp;
   r.rip = finish.rip;
-  if (!in_call) {  // it has not begun to write the rest
+  if (!has_begun) {
     r.rip -= 2;
     thread->cut_short = wire::CutShort::restart;
   } else if (static_cast<long>(r.rax) != -512) {  // it is done
