@@ -48,7 +48,7 @@ u64 stop_number(pid_t pid) {
 }
 
 std::vector<DirectedSignals> directed_signals(pid_t pid) {
-  constexpr u64 kNotFetched = 1ull << (SIGKILL - 1) | 1ull << (SIGSTOP - 1) | 1ull << (wire::kAbortSignal - 1);
+  constexpr u64 kNotFetched = 1ull << (SIGKILL - 1) | 1ull << (SIGSTOP - 1);
   std::vector<DirectedSignals> found;
   for (const pid_t tid : list_tids(pid)) {
     const auto status = read_text_file(task_file(pid, tid, "status"));

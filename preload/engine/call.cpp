@@ -101,6 +101,21 @@ bool is_as_it_was(const SlotBlock& b, const wire::Call& call) {
   return has_action(call.args[0], wanted);
 }
 
+// The host restores kAbortSignal like any other, but that must wait until the deputy has no more use for it.
+bool defers_abort_signal(SlotBlock& b, const wire::Call& call) {
+  const u64* const a = call.args;
+  wire::KernelSigaction& action = state().abort_action;
+  if (call.nr == __NR_rt_sigaction && a[0] == kAbortSignal && in_scratch(call, a[1] - b.scratch, sizeof action)) {
+    memcpy(&action, reinterpret_cast<const void*>(a[1]), sizeof action);
+    return true;
+  }
+  if (call.nr != __NR_rt_tgsigqueueinfo || a[1] != static_cast<u64>(b.tid) || a[2] != kAbortSignal ||
+      !in_scratch(call, a[3] - b.scratch, wire::kSiginfoBytes))
+    return false;
+  hold_abort_signal(b, reinterpret_cast<const void*>(a[3]));
+  return true;
+}
+
 i64 execute(SlotBlock& b, const wire::Call& call, u64 seq, u32* flags) {
   i64 ret;
   if (call.nr == wire::kAccessCall) return access_memory(b, call);
@@ -110,7 +125,7 @@ i64 execute(SlotBlock& b, const wire::Call& call, u64 seq, u32* flags) {
     if (ret == -EPIPE) take_signal(kSigpipe);
     return ret;
   }
-  if (is_as_it_was(b, call)) return 0;
+  if (defers_abort_signal(b, call) || is_as_it_was(b, call)) return 0;
   for (u32 tries = 0;; ++tries) {
     u32 not_run = 0;
     ret = omig_call(&b, call.args, call.nr, seq, &not_run);
@@ -264,8 +279,8 @@ bool has_action(u64 signal, const wire::KernelSigaction& wanted) {
 }
 
 void install_abort_handler() {
-  sys(__NR_rt_sigaction, wire::kAbortSignal, 0, addr(&state().abort_action), 8);
-  set_action(wire::kAbortSignal, addr(abort_handler), kSiginfo);
+  sys(__NR_rt_sigaction, kAbortSignal, 0, addr(&state().abort_action), 8);
+  set_action(kAbortSignal, addr(abort_handler), kSiginfo);
   state().abort_installed = 1;
 }
 

@@ -136,7 +136,7 @@ void take_down() {
   Private& st = state();
   lock();
   stop_ear();
-  if (st.abort_installed) sys(__NR_rt_sigaction, wire::kAbortSignal, addr(&st.abort_action), 0, 8);
+  if (st.abort_installed) sys(__NR_rt_sigaction, kAbortSignal, addr(&st.abort_action), 0, 8);
   st.abort_installed = 0;
   unlock();
   __atomic_store_n(reinterpret_cast<u32*>(&anchor().where), static_cast<u32>(Where::home), __ATOMIC_RELEASE);

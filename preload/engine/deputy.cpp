@@ -57,7 +57,7 @@ u64 append_number(char* line, u64 at, u64 number) {
 }
 
 void serve(SlotBlock& b) {
-  set_mask(~bit(wire::kAbortSignal));
+  set_mask(~bit(kAbortSignal));
   for (;;) {
     wire::Frame frame;
     if (recv_exact(b, &frame, sizeof frame) != 0 || frame.bytes > wire::kMaxFrame) lost(b);

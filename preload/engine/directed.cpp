@@ -10,7 +10,7 @@
 namespace omig::engine {
 namespace {
 
-enum Directed : u32 { kIdle = 0, kAsked = 1, kTaking = 2, kTaken = 3 };
+enum Directed : u32 { kIdle = 0, kAsked = 1, kTaking = 2, kTaken = 3, kHeld = 4 };
 
 bool become(SlotBlock& b, u32 from, u32 to) {
   return __atomic_compare_exchange_n(&b.directed_state, &from, to, false, __ATOMIC_SEQ_CST, __ATOMIC_SEQ_CST);
@@ -26,6 +26,13 @@ long send_one(SlotBlock& ear, SlotBlock& b) {
   memcpy(message.directed.info, b.directed_info, sizeof b.directed_info);
   Vector part{&message, sizeof message};
   return send_all(ear, &part, 1);
+}
+
+void queue_again(SlotBlock& b) {
+  i32 signal;
+  memcpy(&signal, b.directed_info, sizeof signal);
+  sys(__NR_rt_tgsigqueueinfo, sys(__NR_getpid), static_cast<u64>(b.tid), static_cast<u64>(signal),
+      addr(b.directed_info));
 }
 
 }  // namespace
@@ -50,11 +57,15 @@ bool take_directed(SlotBlock& b) {
 }
 
 void keep_directed(SlotBlock& b) {
-  if (!become(b, kTaken, kIdle)) return;
-  i32 signal;
-  memcpy(&signal, b.directed_info, sizeof signal);
-  sys(__NR_rt_tgsigqueueinfo, sys(__NR_getpid), static_cast<u64>(b.tid), static_cast<u64>(signal),
-      addr(b.directed_info));
+  if (become(b, kTaken, kIdle)) queue_again(b);
+}
+
+void hold_abort_signal(SlotBlock& b, const void* info) {
+  if (become(b, kIdle, kHeld)) memcpy(b.directed_info, info, sizeof b.directed_info);
+}
+
+void release_abort_signal(SlotBlock& b) {
+  if (become(b, kHeld, kIdle)) queue_again(b);
 }
 
 void ask_for_directed(const wire::TakeDirected& order) {

@@ -13,7 +13,7 @@ namespace omig::engine {
 namespace {
 
 constexpr int kSigkill = 9, kSigcont = 18, kSigstop = 19;
-constexpr u64 kNeverTaken = bit(kSigkill) | bit(kSigstop) | bit(wire::kAbortSignal);
+constexpr u64 kNeverTaken = bit(kSigkill) | bit(kSigstop) | bit(kAbortSignal);
 constexpr u64 kThreadFlags =
     0x100 | 0x200 | 0x400 | 0x800 | 0x10000 | 0x40000 | 0x100000 /* PARENT_SETTID */ | 0x200000 /* CHILD_CLEARTID */;
 
@@ -234,7 +234,7 @@ u32 wait_for_work(SlotBlock& ear, bool deaf) {
   if (!deaf && has_input(ear)) return 2;
   Pollfd polls[2] = {{load(&st.ear_hold) ? -1 : st.signal_fd - 1, kPollIn, 0},
                      {deaf ? -1 : ear.link_fd - 1, kPollIn, 0}};
-  const u64 mask = ~bit(wire::kAbortSignal);
+  const u64 mask = ~bit(kAbortSignal);
   constexpr Timespec kLookAgain{0, 100'000'000};  // whether the process has stayed, or a signal can be sent
   if (sys(__NR_ppoll, addr(polls), 2, deaf || st.poke_failed ? addr(&kLookAgain) : 0, addr(&mask), 8) <= 0) return 0;
   return (polls[0].revents ? 1u : 0u) | (polls[1].revents ? 2u : 0u);
@@ -274,7 +274,7 @@ void poke(const SlotBlock& b) {
   Private& st = state();
   __atomic_store_n(&st.ear_poking, 1, __ATOMIC_SEQ_CST);
   if (__atomic_load_n(&st.ear_hold, __ATOMIC_SEQ_CST) == 0) {
-    if (sys(__NR_tgkill, sys(__NR_getpid), static_cast<u64>(b.tid), wire::kAbortSignal) == -EAGAIN) st.poke_failed = 1;
+    if (sys(__NR_tgkill, sys(__NR_getpid), static_cast<u64>(b.tid), kAbortSignal) == -EAGAIN) st.poke_failed = 1;
   }
   __atomic_store_n(&st.ear_poking, 0, __ATOMIC_SEQ_CST);
 }
@@ -349,7 +349,7 @@ long start_ear() {
 
 void wake_ear() {
   const u32 tid = load(&state().ear_tid);
-  if (tid != 0) sys(__NR_tgkill, sys(__NR_getpid), tid, wire::kAbortSignal);
+  if (tid != 0) sys(__NR_tgkill, sys(__NR_getpid), tid, kAbortSignal);
 }
 
 // The link is shut down so that an ear that is blocked in it comes back, too.

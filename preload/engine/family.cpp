@@ -57,7 +57,7 @@ void become_child(SlotBlock& b) {
   sys(__NR_prctl, kSetPtracer, kAnybody);
   wire::ProcessExtra actions;
   fill_extra(&actions);
-  actions.actions[wire::kAbortSignal - 1] = st.abort_action;
+  actions.actions[kAbortSignal - 1] = st.abort_action;
   lock();
   const bool started = start_ear() == 0;
   unlock();
@@ -122,7 +122,7 @@ const char* fill_pointers(u64* pointers, u64 count, const char* text) {
 void set_actions_for_exec(const wire::Exec& exec) {
   constexpr u64 kIgnore = 1, kRestart = 0x10000000;
   for (int signal = 1; signal <= 64; ++signal) {
-    if (signal == wire::kAbortSignal && (exec.ignored & bit(signal)) == 0) continue;
+    if (signal == kAbortSignal && (exec.ignored & bit(signal)) == 0) continue;
     const u64 wanted = exec.ignored & bit(signal) ? kIgnore : exec.handled & bit(signal) ? noop_handler() : 0;
     wire::KernelSigaction now{};
     sys(__NR_rt_sigaction, static_cast<u64>(signal), 0, addr(&now), 8);
@@ -150,7 +150,7 @@ long run_exec(SlotBlock& b, const wire::Exec& exec, const char* path, const u64*
   const long ret = exec.is_at ? sys(__NR_execveat, static_cast<u64>(static_cast<i64>(exec.dirfd)), addr(path),
                                     argv_or_null, addr(envp), exec.at_flags)
                               : sys(__NR_execve, addr(path), argv_or_null, addr(envp));
-  set_mask(~bit(wire::kAbortSignal));
+  set_mask(~bit(kAbortSignal));
   for (u64 signal = 1; signal <= 64; ++signal) {
     const wire::KernelSigaction& before = kept.actions[signal - 1];
     if (!has_action(signal, before)) sys(__NR_rt_sigaction, signal, addr(&before), 0, 8);
@@ -160,7 +160,7 @@ long run_exec(SlotBlock& b, const wire::Exec& exec, const char* path, const u64*
   for (u32 slot = 0; is_thread_slot(slot); slot = next_slot(slot)) {
     SlotBlock& other = block(slot);
     if (slot != b.slot && is_aborted(other))
-      sys(__NR_tgkill, static_cast<u64>(sys(__NR_getpid)), static_cast<u64>(other.tid), wire::kAbortSignal);
+      sys(__NR_tgkill, static_cast<u64>(sys(__NR_getpid)), static_cast<u64>(other.tid), kAbortSignal);
   }
   return ret;
 }
@@ -202,7 +202,7 @@ long serve_new_thread(SlotBlock& b, const wire::Frame& frame) {
     SlotBlock& fresh = block(slot);
     __atomic_add_fetch(&st.alive, 1, __ATOMIC_SEQ_CST);
     fresh.relinks = b.relinks;
-    const u64 all = ~0ull, open = ~bit(wire::kAbortSignal);
+    const u64 all = ~0ull, open = ~bit(kAbortSignal);
     sys(__NR_rt_sigprocmask, kSetMask, addr(&all), 0, 8);
     tid = omig_clone(kThreadFlags, slot_address(slot) + kSlotStackTop, &fresh.tid, &fresh.in_use, live_as_thread, slot);
     sys(__NR_rt_sigprocmask, kSetMask, addr(&open), 0, 8);

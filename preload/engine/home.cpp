@@ -7,21 +7,27 @@
 namespace omig::engine {
 
 // Late aborts must not reach the program: they would find its own action of that signal.
-void drop_aborts() {
-  const u64 mask = bit(wire::kAbortSignal);
+void drop_aborts(SlotBlock& b) {
+  const u64 mask = bit(kAbortSignal);
   const Timespec now{};
-  while (sys(__NR_rt_sigtimedwait, addr(&mask), 0, addr(&now), 8) == wire::kAbortSignal) {
+  while (sys(__NR_rt_sigtimedwait, addr(&mask), 0, addr(&now), 8) == kAbortSignal) {
   }
+  release_abort_signal(b);
+}
+
+// Setting an action once more could discard a pending signal.
+void set_last_action(const wire::KernelSigaction& action) {
+  if (!has_action(wire::kAbortSignal, action)) sys(__NR_rt_sigaction, wire::kAbortSignal, addr(&action), 0, 8);
 }
 
 // Run by the last thread that got `go`.
-void leave_deputy_life(const wire::KernelSigaction& abort_action) {
+void leave_deputy_life() {
   Private& st = state();
   __atomic_store_n(&st.phase, static_cast<u32>(kGo), __ATOMIC_SEQ_CST);
   lock();
   stop_ear();
   unlock();
-  sys(__NR_rt_sigaction, wire::kAbortSignal, addr(&abort_action), 0, 8);
+  sys(__NR_rt_sigaction, kAbortSignal, addr(&st.abort_action), 0, 8);
   drop_stage();
   Anchor& a = anchor();
   a.moves++;
@@ -81,17 +87,20 @@ long serve_resume_state(SlotBlock& b, const wire::Frame& frame) {
 }
 
 long serve_go(SlotBlock& b, const wire::Frame& frame) {
-  wire::KernelSigaction abort_action;
-  if (frame.bytes != sizeof abort_action || !b.has_resume) return -EPROTO;
-  if (const long ret = recv_exact(b, &abort_action, sizeof abort_action); ret != 0) return ret;
+  wire::KernelSigaction last_action;
+  if (frame.bytes != sizeof last_action || !b.has_resume) return -EPROTO;
+  if (const long ret = recv_exact(b, &last_action, sizeof last_action); ret != 0) return ret;
   Private& st = state();
   set_mask(~0ull);
-  if (__atomic_add_fetch(&st.ready, 1, __ATOMIC_SEQ_CST) == b.resume_threads) leave_deputy_life(abort_action);
+  if (__atomic_add_fetch(&st.ready, 1, __ATOMIC_SEQ_CST) == b.resume_threads) {
+    set_last_action(last_action);
+    leave_deputy_life();
+  }
   // The host may die before it has told all of them.
   const Timespec look = look_interval();
   for (u32 phase; (phase = load(&st.phase)) != kResume; futex_wait(&st.phase, phase, &look))
     if (is_restarting()) restart(b);
-  drop_aborts();
+  drop_aborts(b);
   // Home is final now: whether the host still hears this is no longer our concern.
   send_reply(b, frame.seq, 0);
   close_fd(&b.link_fd);

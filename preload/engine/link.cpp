@@ -230,7 +230,7 @@ bool open_anew(SlotBlock& b) {
   Opening what{wire::Role::thread, b.slot, b.tid, &extra, sizeof extra};
   if (b.slot == kEarSlot) {
     fill_extra(&actions);
-    actions.actions[wire::kAbortSignal - 1] = state().abort_action;
+    actions.actions[kAbortSignal - 1] = state().abort_action;
     what = {wire::Role::ear, kEarSlot, b.tid, &actions, sizeof actions};
   }
   const int fd = b.next_link_fd - 1;

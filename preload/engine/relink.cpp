@@ -39,7 +39,7 @@ long open_ear_link(i32* holder, const Peer& peer) {
   Private& st = state();
   wire::ProcessExtra actions;
   fill_extra(&actions);
-  actions.actions[wire::kAbortSignal - 1] = st.abort_action;
+  actions.actions[kAbortSignal - 1] = st.abort_action;
   const i32 tid = static_cast<i32>(load(&st.ear_tid));
   return open_link({holder, seals_of(block(kEarSlot), 1)}, peer,
                    {wire::Role::ear, kEarSlot, tid, &actions, sizeof actions});

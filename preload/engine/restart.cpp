@@ -114,7 +114,7 @@ void fetch_the_others(const SlotBlock& own) {
     __atomic_store_n(&b.abort_seq, b.last_seq, __ATOMIC_SEQ_CST);
     const i32 holder = __atomic_load_n(&b.link_fd, __ATOMIC_SEQ_CST);
     if (holder > 0) sys(__NR_shutdown, static_cast<u64>(holder - 1), 2);
-    sys(__NR_tgkill, pid, static_cast<u64>(b.tid), wire::kAbortSignal);
+    sys(__NR_tgkill, pid, static_cast<u64>(b.tid), kAbortSignal);
   }
 }
 
@@ -139,13 +139,13 @@ bool decide() {
   take_back();
   sys(__NR_munmap, kPinsAddress, kPinsBytes);  // files that were mapped aside for the way home
   note_reason();
-  leave_deputy_life(st.abort_action);
+  leave_deputy_life();
   return true;
 }
 
 [[noreturn]] void go_on(SlotBlock& b) {
   set_mask(~0ull);
-  drop_aborts();
+  drop_aborts(b);
   close_fd(&b.link_fd);
   trim_scratch(b, 0);
   trim_kept(b);
@@ -194,14 +194,14 @@ bool is_past_image() {
 
 long serve_image(SlotBlock& b, const wire::Frame& frame) {
   Private& st = state();
-  wire::KernelSigaction abort_action;
-  if (frame.bytes != sizeof abort_action) return -EPROTO;
-  if (const long ret = recv_exact(b, &abort_action, sizeof abort_action); ret != 0) return ret;
+  wire::KernelSigaction last_action;
+  if (frame.bytes != sizeof last_action) return -EPROTO;
+  if (const long ret = recv_exact(b, &last_action, sizeof last_action); ret != 0) return ret;
   if (const i32 error = st.stage_error; error != 0) {  // so the older image stays
     drop_stage();
     return send_reply(b, frame.seq, error);
   }
-  st.abort_action = abort_action;
+  set_last_action(last_action);
   for (Touched& each : st.touched) each.holder = 0;
   st.image_ms = now_ms();
   // The image of a departure is declared a moment later. Signals that the ear has sent meanwhile are not in it.

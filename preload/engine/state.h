@@ -13,6 +13,10 @@
 
 namespace omig::engine {
 
+// The ear wakes a deputy thread out of a call with this signal. C libraries and Go reserve it for use between the
+// threads of a process, so no other process sends it.
+inline constexpr int kAbortSignal = 33;
+
 // How far a change of place has got; every thread waits for the next value with a futex.
 enum Phase : u32 {
   kUndecided = 0,   // departing: frozen state kept, the host has not confirmed
@@ -286,8 +290,9 @@ long serve_go(SlotBlock& b, const wire::Frame& frame);
 void end_cut_short(SlotBlock& b);
 // Returns to the program. A wait that the move has interrupted goes on for the time that is left.
 [[noreturn]] void continue_call(SlotBlock& b);
-void drop_aborts();                                                 // late ones, before the program's action is back
-void leave_deputy_life(const wire::KernelSigaction& abort_action);  // by the last of the threads that go home
+void drop_aborts(SlotBlock& b);  // late ones, before the program's action is back
+void leave_deputy_life();  // by the last of the threads that go home
+void set_last_action(const wire::KernelSigaction& action);  // of wire::kAbortSignal
 [[noreturn]] void resume_from_frame(SlotBlock& b);
 
 // rest.cpp
@@ -317,6 +322,9 @@ bool stop(int signal, u8* info);
 bool take_directed(SlotBlock& b);                        // by the thread itself; true: it has taken one
 void keep_directed(SlotBlock& b);                        // by the thread itself: what it has taken is its own again
 void ask_for_directed(const wire::TakeDirected& order);  // by the ear, as the rest
+// The program's own kAbortSignal comes home while the thread would still take it, so it waits in the slot.
+void hold_abort_signal(SlotBlock& b, const void* info);
+void release_abort_signal(SlotBlock& b);
 long send_directed(SlotBlock& ear);
 long settle_directed(SlotBlock& ear);  // afterwards no thread takes any until asked again
 

@@ -62,7 +62,7 @@ bool sleeps(long stat) {
   for (int looks = 0; looks < 100'000 && !sleeps(s.stat); ++looks) sys(__NR_sched_yield);
   const u64 pid = static_cast<u64>(sys(__NR_getpid)), ear = static_cast<u64>(s.ear);
   sys(__NR_tgkill, pid, ear, static_cast<u64>(s.signal));
-  if (sleeps(s.stat)) sys(__NR_tgkill, pid, ear, wire::kAbortSignal);  // no SIGCONT had come
+  if (sleeps(s.stat)) sys(__NR_tgkill, pid, ear, kAbortSignal);  // no SIGCONT had come
   exit_thread(0);
 }
 
@@ -78,11 +78,11 @@ bool is_continued(int signal, u8* info) {
     sys(__NR_tgkill, pid, static_cast<u64>(s.ear), static_cast<u64>(signal));
     return false;
   }
-  const u64 awaited = bit(kSigcont) | bit(wire::kAbortSignal);
+  const u64 awaited = bit(kSigcont) | bit(kAbortSignal);
   constexpr Timespec kLimit{1, 0};
   const long got = sys(__NR_rt_sigtimedwait, addr(&awaited), addr(info), addr(&kLimit), 8);
   for (u32 running; (running = load(&s.tid)) != 0;) futex_wait(&s.tid, running);
-  if (got == wire::kAbortSignal || got == -EAGAIN) return false;
+  if (got == kAbortSignal || got == -EAGAIN) return false;
   if (got != kSigcont) {  // forgotten: nobody knows who sent it
     constexpr int kFromKernel = 0x80;
     const int head[3] = {kSigcont, 0, kFromKernel};

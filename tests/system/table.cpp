@@ -205,6 +205,7 @@ constexpr Program kPrograms[] = {
     {.name = "signals_pending", .core = true},
     {.name = "signals_ppoll_threads"},
     {.name = "signals_queued_codes"},
+    {.name = "signals_queued_order"},
     {.name = "signals_realtime_order"},
     {.name = "signals_restart"},
     {.name = "signals_sigchld"},

@@ -20,6 +20,7 @@
 #include "homed/host/platform/adaptation.h"
 #include "homed/host/process/home_room.h"
 #include "homed/host/ptrace/proc.h"
+#include "homed/host/signal/home_signals.h"
 #include "lib/abi/membarrier.h"
 #include "lib/base/clocks.h"
 #include "lib/image/layout.h"
@@ -30,10 +31,10 @@ namespace omig::host {
 inline constexpr milliseconds kQuick{5000};  // what a healthy deputy needs for an answer, many times over
 
 // Tells home that what it has, or keeps aside, is a whole image. Returns 0 or -errno.
-inline long declare_image(GuestThread& lead, const wire::KernelSigaction& abort_action) {
+inline long declare_image(GuestThread& lead, const wire::KernelSigaction& last_action) {
   Protection& protection = lead.guest->protection;
   const u64 effects = protection.effects;
-  const std::optional<wire::Reply> reply = lead.deputy.request(wire::Type::image, bytes_of(abort_action));
+  const std::optional<wire::Reply> reply = lead.deputy.request(wire::Type::image, bytes_of(last_action));
   if (!reply || reply->ret < 0) return reply ? reply->ret : -EPIPE;
   protection.past_image = (reply->flags & wire::kReplyPastImage) != 0;
   if (protection.effects != effects) protection.past_image = true;  // A signal may be noted at any moment.
@@ -99,7 +100,7 @@ class Homecoming {
   void go(const std::string& why) {
     guest_.account.settle_with(guest_, lead_->deputy);
     if (!taken_leave_) take_leave(why);
-    queue_pending();
+    queue_at_home(guest_, image_);
     GuestTimers::arm_at_home(lead_->deputy, image_.extras);
     std::map<GuestThread*, u64> seqs;
     for (auto& [tid, t] : by_home_tid_)
@@ -456,36 +457,6 @@ class Homecoming {
       error = std::min<long>(error, reply->ret);
     }
     return error == 0 || failed(reason, "signal actions", error);
-  }
-
-  // The guest's signals are older than those of the same number that have waited at home since the ear was silenced,
-  // and more may come at any moment. The kernel takes a thread's own signals before the process': so each is given to a
-  // thread that does not block it. Where all threads do, it waits for all of them as it did.
-  void queue_pending() {
-    for (const image::Pending& pending : image_.pending) {
-      i32 signal = 0;
-      memcpy(&signal, pending.siginfo, sizeof signal);
-      queue(pending, signal, pending.tid != 0 ? pending.tid : taker_of(signal));
-    }
-  }
-
-  i32 taker_of(i32 signal) const {
-    for (const image::Thread& thread : image_.threads) {
-      if (image_.threads.size() == 1 || (thread.sigmask & (1ull << (signal - 1))) == 0) return thread.tid;
-    }
-    return 0;
-  }
-
-  // By the receiving thread itself: only to oneself may a siginfo say that it comes from the kernel.
-  void queue(const image::Pending& pending, i32 signal, i32 tid) {
-    const Argument info = Argument::in(pending.siginfo);
-    const u64 pid = static_cast<u64>(guest_.home_pid.value), number = static_cast<u64>(signal);
-    if (tid == 0) {
-      // Of all threads only the first may say so to the whole process. Once that has ended: the signal without details.
-      if (call(SYS_rt_sigqueueinfo, {pid, number, info}) == -EPERM) call(SYS_kill, {pid, number});
-    } else if (const auto receiver = by_home_tid_.find(tid); receiver != by_home_tid_.end()) {
-      receiver->second->deputy.call(SYS_rt_tgsigqueueinfo, {pid, tid, number, info});
-    }
   }
 
   bool hand_over_state(Error* reason) {

@@ -20,6 +20,9 @@ inline siginfo_t siginfo_of(const image::Pending& pending) {
   return info;
 }
 
+// Queues the pending signals of a frozen guest that is about to continue at home.
+void queue_at_home(Guest& guest, const image::Image& image);
+
 class HomeSignals {
  public:
   HomeSignals() = default;
