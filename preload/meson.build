@@ -13,8 +13,14 @@ engine_lz4_dep = cpp.find_library('lz4', static: true, has_headers: 'lz4.h')
 # See engine/bulk_gcm.h.
 static_crypto = cpp.find_library('crypto', static: true, required: false)
 bulk_gcm_dep = []
-if static_crypto.found() and crypto_dep.version().version_compare('<4') and cpp.has_function('aesni_gcm_decrypt', dependencies: static_crypto)
+gcm_checked = []
+gcm_trial = static_crypto.found() ? cpp.run(files('check_gcm.cpp'), args: ['-std=c++20', '-I' + meson.project_source_root()],
+  dependencies: static_crypto, name: 'known answers of OpenSSL\'s AES-GCM') : false
+if static_crypto.found() and gcm_trial.compiled() and gcm_trial.returncode() == 0
   bulk_gcm_dep = declare_dependency(dependencies: static_crypto, compile_args: '-DOMIG_OPENSSL_GCM')
+  # An update of the library links the engine again without a new setup.
+  gcm_checked = custom_target(output: 'gcm.checked', capture: true, command: executable('check-gcm', 'check_gcm.cpp',
+    include_directories: root_inc, dependencies: static_crypto, override_options: engine_options))
 endif
 
 engine_script = files('engine/engine.ld')
@@ -35,7 +41,7 @@ engine = executable('omig-engine',
 # The proof that it is freestanding, made at every build: libomig.so depends on its output.
 python = find_program('python3')
 check_image = files('check_image.py')
-engine_checked = custom_target('engine-checked', input: engine, output: 'engine.checked',
+engine_checked = custom_target('engine-checked', input: engine, output: 'engine.checked', depends: gcm_checked,
   command: [python, check_image, 'engine', '@INPUT@', '--stamp', '@OUTPUT@'])
 
 engine_blob = custom_target('engine-blob', input: ['engine_blob.S', engine, engine_checked], output: 'engine_blob.o',

@@ -2,8 +2,8 @@
 // OpenSSL's AES-GCM for large records. It encrypts and hashes in one pass, and so is about twice as fast as BearSSL's.
 //
 // These are the assembly routines from OpenSSL's static library, which need nothing of a C library. They are not part
-// of its public interface, so the build uses them only where it finds them. The engine's tests exchange large records
-// with a host that uses the public one.
+// of its public interface, so they must give known answers: in the build (check_gcm.cpp), and before a link first uses
+// them.
 #pragma once
 
 #include "lib/wire/link.h"
@@ -27,7 +27,9 @@ namespace omig::engine {
 class BulkGcm {
  public:
   // Asking the processor is slow in a virtual machine, so callers remember the answer.
-  static bool is_usable() {
+  static bool is_usable() { return runs_here() && gives_known_answers(); }
+
+  static bool runs_here() {
     constexpr u32 kNeeded = 1U << 22 | 1U << 27 | 1U << 28;  // MOVBE, OSXSAVE and AVX
     constexpr u32 kVectorState = 6;
     u32 a = 1;
@@ -38,6 +40,26 @@ class BulkGcm {
     if ((c & kNeeded) != kNeeded) return false;
     asm volatile("xgetbv" : "=a"(a), "=d"(d) : "c"(0));
     return (a & kVectorState) == kVectorState;
+  }
+
+  // The key is the bytes 0 to 15, the nonce its start, and the text counts up from 0. kHash is the ciphertext's GHASH
+  // by NIST SP 800-38D, so it vouches for every byte of that.
+  static bool gives_known_answers() {
+    constexpr u32 kBytes = 576;
+    constexpr u64 kKey[2] = {0x0706050403020100, 0x0f0e0d0c0b0a0908};
+    constexpr u64 kHashKey[2] = {0x825b8f87373ba1c6, 0x79d8c8a162814f6f};
+    constexpr u64 kHash[2] = {0x585ea1459d26b410, 0xdf0131e469c1c3db};
+    const auto* const key = reinterpret_cast<const u8*>(kKey);
+    BulkGcm gcm(key, reinterpret_cast<const u8*>(kHashKey));
+    u8 text[kBytes];
+    for (u32 i = 0; i < kBytes; ++i) text[i] = static_cast<u8>(i);
+    u8 hashes[3][sizeof kHash] = {};
+    bool is_right = gcm.run(true, key, 2, text, kBytes, hashes[0]) == kBytes;
+    gcm.absorb(text, kBytes, hashes[1]);
+    is_right = is_right && gcm.run(false, key, 2, text, kBytes, hashes[2]) == kBytes;
+    for (const auto& hash : hashes) is_right = is_right && __builtin_memcmp(hash, kHash, sizeof kHash) == 0;
+    for (u32 i = 0; i < kBytes; ++i) is_right = is_right && text[i] == static_cast<u8>(i);
+    return is_right;
   }
 
   BulkGcm(const u8* key, const u8* hash_key) {

@@ -5,11 +5,13 @@
 #include <lz4.h>
 
 #if !__STDC_HOSTED__
-// LZ4's object refers to these two for its streams, which the engine does not use.
+// LZ4's object refers to these for its streams, which the engine does not use.
 extern "C" {
+[[gnu::visibility("hidden")]] void* malloc(unsigned long bytes);
 [[gnu::visibility("hidden")]] void* calloc(unsigned long count, unsigned long bytes);
 [[gnu::visibility("hidden")]] void free(void* memory);
 }
+void* malloc(unsigned long /*bytes*/) { return nullptr; }
 void* calloc(unsigned long /*count*/, unsigned long /*bytes*/) { return nullptr; }
 void free(void* /*memory*/) {}
 #endif

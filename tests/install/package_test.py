@@ -89,6 +89,11 @@ class Packages(unittest.TestCase):
         version = support.run(support.OMCTL, "--version").stdout.split()[1]
         self.assertEqual({Path(package).name.split("_")[1] for package in self.packages}, {version})
 
+    def test_the_static_libraries_are_named(self) -> None:
+        (package,) = (each for each in self.packages if Path(each).name.startswith("omig_"))
+        sources = support.run("dpkg-deb", "--field", package, "Built-Using").stdout.split()
+        self.assertLessEqual({"bearssl", "glibc", "lz4", "openssl"}, set(sources))
+
     @needs_root
     def test_they_work_and_can_be_removed(self) -> None:
         lines = in_overlays(self.enterContext(Lab(2)), f"""
