@@ -14,6 +14,8 @@ extern "C" {
 [[gnu::weak]] extern char** __environ;
 [[gnu::weak]] void* dlsym(void* handle, const char* name);
 [[gnu::weak]] void* dlvsym(void* handle, const char* name, const char* version);
+[[gnu::weak]] void* __libc_dlopen_mode(const char* file, int mode);
+[[gnu::weak]] void* __libc_dlsym(void* handle, const char* name);
 }
 // NOLINTEND(bugprone-reserved-identifier,readability-identifier-naming)
 
@@ -46,6 +48,10 @@ void find(Function* function, const char* name, const char* version = nullptr) {
   void* const next = reinterpret_cast<void*>(-1L);
   void* found = version != nullptr && dlvsym != nullptr ? dlvsym(next, name, version) : nullptr;
   if (found == nullptr && dlsym != nullptr) found = dlsym(next, name);
+  // Before glibc 2.34, a program without libdl has no dlsym. Exactly those releases export these two.
+  constexpr int kLazyNoLoad = 5;
+  if (dlsym == nullptr && __libc_dlsym != nullptr)
+    found = __libc_dlsym(__libc_dlopen_mode("libc.so.6", kLazyNoLoad), name);
   *function = reinterpret_cast<Function>(found);
 }
 

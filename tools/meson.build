@@ -68,6 +68,11 @@ omctl_exe = executable('omctl', omctl_sources, include_directories: root_inc, cp
   dependencies: [command_line_dep, cli_dep, fmt_dep, json_dep, thread_dep, client_dep, cluster_dep, confine_dep, link_dep, node_dep, ring_dep, sim_dep, ncurses_dep,
     http_dep, workers_dep], link_with: web_assets_lib, install: true)
 
+# Nothing would apply relocations, so it has a fixed address.
+executable('omig-launcher', 'launcher/launcher.cpp', '../preload/engine/mem.cpp', include_directories: root_inc,
+  cpp_args: engine_flags + ['-U_GLIBCXX_ASSERTIONS'], link_args: ['-nostdlib', '-static', '-no-pie'], pie: false,
+  override_options: engine_options, install: true, install_dir: 'lib/omig')
+
 # What else it answers to (omctl/table.cpp). bash finds completions by the command's name.
 other_names = ['migrate', 'mosctl', 'mosmon', 'omdiscd', 'setpe', 'showmap', 'mosrun', 'cpujob', 'iojob', 'nomig', 'runhome', 'nunhome', 'runon', 'omrunon', 'omsh', 'fastdecay',
   'slowdecay', 'nodecay']

@@ -1,8 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "tools/omctl/deploy/bundle.h"
 
-#include <algorithm>
-#include <array>
 #include <filesystem>
 #include <map>
 
@@ -18,37 +16,43 @@ namespace {
 // Maps names in the archive to files here.
 using Contents = std::map<std::string, std::string>;
 
-// The C library must match the other machine's loader.
-bool is_c_library(std::string_view name) {
-  constexpr std::array kNames{"libc.so", "libm.so", "libdl.so", "libpthread.so", "librt.so", "ld-linux"};
-  return std::ranges::any_of(kNames, [&](const char* each) { return name.starts_with(each); });
-}
+constexpr const char* kRuntime = "lib/omig/runtime/";
 
-// ldd prints lines of the form "\tNAME => PATH (ADDRESS)".
-Expected<> add_libraries(const std::string& program, Contents& contents) {
-  constexpr std::string_view kArrow = " => /";
-  const CapturedChild::Result listed = CapturedChild({"ldd", program}).finish();
-  if (listed.status != 0) return failure("cannot list the libraries of " + program + ": " + listed.complaint());
+// ldd prints lines of the form "\tNAME => PATH (ADDRESS)", and "\tPATH (ADDRESS)" for the loader.
+Expected<> add_with_libraries(const std::filesystem::path& program, Contents& contents) {
+  const CapturedChild::Result listed = CapturedChild({"env", "-u", "LD_PRELOAD", "ldd", program}).finish();
+  if (listed.status != 0)
+    return failure("cannot list the libraries of " + program.string() + ": " + listed.complaint());
+  contents[kRuntime + program.filename().string()] = program;
   for (const std::string_view line : split_at(listed.output, '\n')) {
-    const size_t arrow = line.find(kArrow);
-    if (arrow == std::string_view::npos) continue;
-    const size_t path = arrow + kArrow.size() - 1;
-    const std::string name(line.substr(1, arrow - 1));
-    if (!is_c_library(name) && name.find('/') == std::string::npos)
-      contents["lib/extra/" + name] = line.substr(path, line.rfind(" (") - path);
+    const size_t arrow = line.find(" => ");
+    const size_t start = line.find('/', arrow == std::string_view::npos ? 0 : arrow);
+    if (start == std::string_view::npos) continue;
+    const std::filesystem::path library = line.substr(start, line.rfind(" (") - start);
+    contents[kRuntime + library.filename().string()] = library;
   }
   return {};
 }
 
 Expected<Contents> list_contents() {
   Contents contents{{"bin/omctl", canonical_path("/proc/self/exe")}};
-  for (const std::string name : {"homed", "omig-host", "omig-stub", "omig-engine", "libomig.so"}) {
+  for (const std::string name : {"homed", "omig-host", "omig-stub", "omig-engine", "omig-launcher", "libomig.so"}) {
     const std::string path = find_binary(name);
     if (path.empty()) return failure(name + " is not next to omctl (set OMIG_LIBEXEC)");
     contents["lib/omig/" + name] = canonical_path(path);
   }
-  for (const char* program : {"bin/omctl", "lib/omig/homed", "lib/omig/omig-host"})
-    if (const auto added = add_libraries(contents[program], contents); !added) return failure(added.error());
+  if (const std::string path = find_binary("omigfs"); !path.empty()) contents["bin/omigfs"] = canonical_path(path);
+  const std::filesystem::path launcher = contents["lib/omig/omig-launcher"];
+  // If this omig is a bundle itself, it is passed on as it is.
+  std::error_code no_bundle;
+  for (const auto& file : std::filesystem::directory_iterator(launcher.parent_path() / "runtime", no_bundle))
+    contents[kRuntime + file.path().filename().string()] = file.path();
+  if (!no_bundle) return contents;
+  for (const char* name : {"bin/omctl", "bin/omigfs", "lib/omig/homed", "lib/omig/omig-host"}) {
+    if (!contents.contains(name)) continue;
+    if (const auto added = add_with_libraries(contents[name], contents); !added) return failure(added.error());
+    contents[name] = launcher;
+  }
   return contents;
 }
 
@@ -59,7 +63,7 @@ Expected<std::string> pack(const Contents& contents, const std::filesystem::path
     std::filesystem::create_symlink(path, dir / name, error);
     if (error) return failure("cannot write to " + dir.string() + ": " + error.message());
   }
-  CapturedChild::Result packed = CapturedChild({"tar", "-chf", "-", "-C", dir, "bin", "lib"}).finish();
+  CapturedChild::Result packed = CapturedChild({"tar", "--hard-dereference", "-chf", "-", "-C", dir, "bin", "lib"}).finish();
   if (packed.status != 0) return failure("cannot pack omig's programs: " + packed.complaint());
   return std::move(packed.output);
 }

@@ -7,8 +7,9 @@
 
 namespace omig::deploy {
 
-// Returns a tar archive of this omig, for a machine that has none. It has an installation's bin/ and lib/omig/, and in
-// lib/extra/ the shared libraries that the programs need, except those of the C library.
+// Returns a tar archive of this omig that runs from any directory, whatever libraries the machine has. It has an
+// installation's bin/ and lib/omig/, with omig-launcher in the place of each dynamically linked program. Those are in
+// lib/omig/runtime/, with all their libraries and their loader.
 Expected<std::string> make_bundle();
 
 }  // namespace omig::deploy

@@ -12,6 +12,7 @@
 #include "lib/base/paths.h"
 #include "lib/os/file.h"
 #include "tools/omctl/cmd/probes.h"
+#include "tools/omctl/deploy/bundle.h"
 #include "tools/omctl/deploy/temporary_node.h"
 #include "tools/omctl/output.h"
 
@@ -19,7 +20,6 @@ namespace omig::deploy {
 
 namespace {
 
-// The machine's own libraries are preferred to the bundle's, because they get its security updates.
 constexpr std::string_view kStartScript = R"sh(
   if [ "$(uname -sm)" != "Linux x86_64" ]; then echo "omig needs Linux on x86-64, not $(uname -sm)" >&2; exit 1; fi;
   OMIG_DIR=$(mktemp -d "${parent:-${TMPDIR:-/tmp}}/omig-node-XXXXXX") && export OMIG_DIR || exit 1;
@@ -30,14 +30,11 @@ constexpr std::string_view kStartScript = R"sh(
     tar -xmof - -C "$OMIG_DIR" || exit 1;
     omctl=$OMIG_DIR/bin/omctl;
     if ! [ -x "$omctl" ]; then echo "no program can be run in $OMIG_DIR; choose another --dir" >&2; exit 1; fi;
-    for program in bin/omctl lib/omig/homed lib/omig/omig-host; do
-      "$OMIG_DIR/$program" --help >/dev/null 2>&1 || export LD_LIBRARY_PATH="$OMIG_DIR/lib/extra";
-    done;
   fi;
   printf %s "$order" | "$omctl" cluster $agent start && trap - EXIT
 )sh";
 
-// A directory that is gone, as after a reboot, leaves nothing to do.
+// A directory that is gone, as after a reboot, leaves nothing to do. Copies of release 0.2.0 have lib/extra.
 constexpr std::string_view kStopScript = R"sh(
   [ -d "$OMIG_DIR" ] || exit 0;
   export OMIG_DIR;
@@ -86,8 +83,15 @@ Expected<> start_as_ordered(const std::string& dir) {
   return {};
 }
 
+// The relocatable archive of `tools/dev package` is made of this.
+Expected<> print_bundle(const std::string& bundle) {
+  if (std::fwrite(bundle.data(), 1, bundle.size(), stdout) == bundle.size() && std::fflush(stdout) == 0) return {};
+  return failure("cannot write the bundle to the standard output");
+}
+
 Expected<> act(const std::string& action) {
   if (action == "check") return {};
+  if (action == "bundle") return make_bundle().and_then(print_bundle);
   const std::string dir = canonical_path(own_state_dir());
   if (!std::filesystem::path(dir).filename().string().starts_with("omig-node-"))
     return failure(dir + " was not made by omctl cluster up, so it is left alone");
