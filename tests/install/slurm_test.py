@@ -25,6 +25,8 @@ TaskProlog={dir}/prolog
 ProctrackType=proctrack/linuxproc
 TaskPlugin=task/none
 MpiDefault=none
+LaunchParameters=use_interactive_step
+InteractiveStepOptions="--interactive --preserve-env /bin/sh"
 MailProg=/bin/true
 MessageTimeout=60
 SelectType=select/cons_tres
@@ -95,6 +97,23 @@ class Slurm(unittest.TestCase):
     def test_a_batch_script_needs_no_srun(self) -> None:
         self.slurm("sbatch --wait -N 3 -c 2 -o batch.out --wrap 'omctl slurm -- sh ../tour node3 node2'")
         self.assertEqual((self.hosts.home / "batch.out").read_text().split(), ["3", "node3", "node2", "42"])
+
+    def test_the_shell_of_salloc_reaches_every_node(self) -> None:
+        typed = "printenv SLURM_STEP_NUM_NODES; omctl slurm -- sh ../tour node3 node2"
+        done = self.slurm(f"sh -c 'echo \"{typed}\" | salloc -N 3'")
+        self.assertEqual(done.stdout.split(), ["1", "3", "node3", "node2", "42"])
+
+    def test_a_node_that_cannot_host_names_the_sysctl(self) -> None:
+        # The limit is set in a user namespace of the worker's own, so this machine's stays as it is.
+        folder = self.hosts.users_directory("limited")
+        (folder / "srun").write_text("""#!/bin/bash
+            exec /usr/bin/srun "${@:1:$#-3}" unshare --map-root-user sh -c '
+              echo 0 >/proc/sys/user/max_net_namespaces && exec unshare --map-user=1 --map-group=1 "$@"' sh "${@: -3}"
+            """)
+        (folder / "srun").chmod(0o755)
+        done = self.slurm(f"srun -N 2 sh -c 'PATH={folder}:$PATH omctl slurm -- echo started'", 125)
+        self.assertEqual(done.stdout, "")
+        self.assertRegex(done.stderr, "node2: network namespace is missing .* sysctl user.max_net_namespaces=")
 
     def test_input_and_status_are_the_commands(self) -> None:
         done = self.slurm("sh -c 'echo exit 7 | srun -N 2 omctl slurm -- sh'", None)

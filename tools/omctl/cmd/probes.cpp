@@ -239,22 +239,32 @@ Probe probe_user_namespace() {
   return probe(kName, true,
                "sysctl kernel.apparmor_restrict_unprivileged_userns=0: one can be made, but gives no rights in it", [] {
                  const int code = become_nobody();
-                 return code != 0 ? code : code_of(unshare(CLONE_NEWUSER) == 0 && unshare(CLONE_NEWUTS) == 0);
+                 return code != 0 ? code : code_of(unshare(CLONE_NEWUSER) == 0 && (unshare(CLONE_NEWUTS) == 0 || errno == ENOSPC));
                });
+}
+
+// The kernel reports a limit on the number of namespaces as a lack of space.
+Probe probe_namespace(const char* name, const std::string& kind, int flag) {
+  Probe result = probe(name, true, "a kernel with this namespace compiled in, and user namespaces or root",
+                       [flag] { return flag == CLONE_NEWTIME ? try_time_namespace() : try_namespace(flag); });
+  if (result.detail != std::strerror(ENOSPC)) return result;
+  result.detail = "no more of them are allowed";
+  result.cure = "as root, sysctl user.max_" + kind + "_namespaces=10000";
+  return result;
 }
 
 }  // namespace
 
 std::vector<Probe> probe_kernel() {
-  const auto space = [](int flag) { return [flag] { return try_namespace(flag); }; };
-  constexpr const char* kSpace = "a kernel with this namespace compiled in, and user namespaces or root";
   return {
       probe_user_namespace(),
-      probe("pid namespace", true, kSpace, space(CLONE_NEWPID)),
-      probe("mount namespace", true, kSpace, space(CLONE_NEWNS)),
-      probe("network namespace", true, kSpace, space(CLONE_NEWNET)),
-      probe("ipc namespace", true, kSpace, space(CLONE_NEWIPC)),
-      probe("time namespace", true, "Linux 5.6 or later with CONFIG_TIME_NS", try_time_namespace),
+      probe_namespace("pid namespace", "pid", CLONE_NEWPID),
+      probe_namespace("mount namespace", "mnt", CLONE_NEWNS),
+      probe_namespace("network namespace", "net", CLONE_NEWNET),
+      probe_namespace("ipc namespace", "ipc", CLONE_NEWIPC),
+      probe_namespace("uts namespace", "uts", CLONE_NEWUTS),
+      probe_namespace("cgroup namespace", "cgroup", CLONE_NEWCGROUP),
+      probe_namespace("time namespace", "time", CLONE_NEWTIME),
       probe("clone3 with set_tid", true, "Linux 5.5 or later; a container must not filter clone3", try_set_tid),
       probe("ns_last_pid", true, "CONFIG_CHECKPOINT_RESTORE; /proc/sys must be writable (not so in many containers)",
             try_last_pid),

@@ -37,6 +37,14 @@ std::string slurm_variable(const char* name) {
   return value == nullptr ? "" : value;
 }
 
+// A batch script and the shell of salloc run in steps that Slurm makes on one node, under reserved numbers. There all
+// nodes of the job take part.
+bool is_in_users_step() {
+  constexpr i64 kFirstReserved = 0xfffffff0;
+  const auto step = leading_integer<i64>(slurm_variable("SLURM_STEP_ID"));
+  return !slurm_variable("SLURM_STEP_NODELIST").empty() && step >= 0 && step < kFirstReserved;
+}
+
 // The signals that would end this process before it has cleaned up. They are blocked, and read from a descriptor.
 class EndSignals {
  public:
@@ -118,8 +126,7 @@ class Workers {
   }
 
   Expected<> start() {
-    // In a batch script there is no step yet, and all nodes of the job take part.
-    const bool in_step = !slurm_variable("SLURM_STEP_NODELIST").empty();
+    const bool in_step = is_in_users_step();
     count_ = leading_integer<u32>(slurm_variable(in_step ? "SLURM_STEP_NUM_NODES" : "SLURM_JOB_NUM_NODES"));
     // srun would take these settings of the present step for the new one.
     Command command{"env"};

@@ -11,7 +11,6 @@
 #include "lib/base/fields.h"
 #include "lib/base/paths.h"
 #include "lib/os/file.h"
-#include "tools/omctl/cmd/probes.h"
 #include "tools/omctl/deploy/bundle.h"
 #include "tools/omctl/deploy/temporary_node.h"
 #include "tools/omctl/output.h"
@@ -54,20 +53,11 @@ std::string one_line(const std::string& variables, std::string_view script) {
   return line + "\n";
 }
 
-// A node that joins but can take no guest would help nobody.
-Expected<> check_kernel() {
-  for (const Probe& probe : probe_kernel())
-    if (probe.needed && !probe.ok)
-      return failure(fmt::format("{} is missing ({}); cure: {}", probe.name, probe.detail, probe.cure));
-  return {};
-}
-
 Expected<> start_as_ordered(const std::string& dir) {
   const Json order = json_from(read_to_end(STDIN_FILENO).value_or(""));
   if (!order.is_object()) return failure("the order is not JSON; this command is only for omctl cluster up");
   const NodeOptions options{field<u32>(order, "id", 0), text_field(order, "name"), "", field<u16>(order, "port", 0)};
-  const auto address =
-      check_kernel().and_then([&] { return start_and_join(dir, options, text_field(order, "token")); });
+  const auto address = start_and_join(dir, options, text_field(order, "token"));
   if (!address) {
     stop_node(dir);
     return failure(address.error());

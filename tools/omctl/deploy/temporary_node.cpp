@@ -18,6 +18,7 @@
 #include "lib/link/identity.h"
 #include "lib/os/error_text.h"
 #include "lib/os/proc.h"
+#include "tools/omctl/cmd/probes.h"
 #include "tools/omctl/deploy/child.h"
 
 namespace omig::deploy {
@@ -57,6 +58,14 @@ std::set<pid_t> with_descendants(std::set<pid_t> family) {
       if (family.contains(parent)) family.insert(pid);
   }
   return family;
+}
+
+// A node that joins but can take no guest would help nobody.
+Expected<> check_kernel() {
+  for (const Probe& probe : probe_kernel())
+    if (probe.needed && !probe.ok)
+      return failure(fmt::format("{} is missing ({}); cure: {}", probe.name, probe.detail, probe.cure));
+  return {};
 }
 
 Fd pidfd_of(pid_t pid) { return Fd(static_cast<int>(syscall(SYS_pidfd_open, pid, 0))); }
@@ -109,6 +118,7 @@ Expected<> start_node(const std::string& dir, const NodeOptions& options) {
 }
 
 Expected<std::string> start_and_join(const std::string& dir, NodeOptions options, const std::string& token) {
+  if (const auto fit = check_kernel(); !fit) return failure(fit.error());
   const auto invitation = invitation_in(token);
   if (!invitation) return failure("invalid join token; check that all machines have the same release of omig");
   const auto own = address_towards(invitation->at, 1);
