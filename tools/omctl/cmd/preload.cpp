@@ -8,6 +8,7 @@
 
 #include "lib/base/paths.h"
 #include "lib/os/cpu_features.h"
+#include "lib/os/file.h"
 #include "lib/os/proc.h"
 
 namespace omig {
@@ -36,6 +37,15 @@ void reassure_asan() {
   setenv(kOptions, fmt::format("{}{}{}=0", present, present.empty() ? "" : ":", kOrder).c_str(), 1);
 }
 
+// With XSAVEC masked, the loaders of these releases save more registers for a TLS descriptor than they have room for
+// (glibc's bug 32810). The fix has added a line to their diagnostics.
+bool loader_needs_xsavec() {
+  const std::string loader = read_file("/lib64/ld-linux-x86-64.so.2", 4 << 20);
+  const auto has = [&](const char* text) { return loader.find(text) != std::string::npos; };
+  return (has("release version 2.39") || has("release version 2.40") || has("release version 2.41")) &&
+         !has("tlsdesc_state_full_size");
+}
+
 }  // namespace
 
 std::string why_not_preloaded(const std::string& library) {
@@ -56,9 +66,11 @@ std::string preload_libomig() {
   return "";
 }
 
-void start_under_baseline(const std::string& level) {
+void start_under_baseline(const std::string& wanted) {
   constexpr std::string_view kHwcaps = "glibc.cpu.hwcaps=";
-  if (!features_of_level(level) || !variable(kBaselineVariable).empty()) return;
+  if (!features_of_level(wanted) || !variable(kBaselineVariable).empty()) return;
+  // Under the lower level the loader uses FXSAVE, whose size is fixed.
+  const std::string level = wanted == "x86-64-v3" && loader_needs_xsavec() ? "x86-64-v2" : wanted;
   // Only the last value of a tunable counts, so ours joins the user's.
   std::string tunables = variable("GLIBC_TUNABLES");
   if (const size_t at = tunables.rfind(kHwcaps); at != std::string::npos)

@@ -15,6 +15,6 @@ std::string preload_libomig();
 
 // Marks the program as one that may run on processors of this level, and has glibc use nothing beyond it. A text that
 // names no level has no effect, and neither has any for a program that inherits one.
-void start_under_baseline(const std::string& level);
+void start_under_baseline(const std::string& wanted);
 
 }  // namespace omig
