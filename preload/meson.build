@@ -8,7 +8,7 @@ engine_flags = ['-ffreestanding', '-fno-exceptions', '-fno-rtti', '-fno-stack-pr
 engine_options = ['b_sanitize=none', 'b_coverage=false', 'b_lundef=false', 'b_lto=false', 'b_pgo=off', 'b_asneeded=false']
 
 # Its static library: of what the engine takes of it nothing needs a C library (check_image.py proves it).
-bearssl_dep = cpp.find_library('bearssl', static: true, has_headers: 'bearssl/bearssl_block.h')
+bearssl_dep = cpp.find_library('bearssl', static: true, has_headers: 'bearssl.h')
 engine_lz4_dep = cpp.find_library('lz4', static: true, has_headers: 'lz4.h')
 # See engine/bulk_gcm.h.
 static_crypto = cpp.find_library('crypto', static: true, required: false)

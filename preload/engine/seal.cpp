@@ -1,8 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "preload/engine/seal.h"
 
-#include <bearssl/bearssl_hash.h>
-
 #include "preload/engine/bulk_gcm.h"
 #include "preload/engine/sys.h"
 

@@ -5,7 +5,7 @@
 // registers.
 #pragma once
 
-#include <bearssl/bearssl_block.h>
+#include <bearssl.h>
 
 #include "lib/wire/pages.h"
 

@@ -55,6 +55,19 @@ class Packages(unittest.TestCase):
         self.assertEqual(done.returncode, 1)
         self.assertIn("could not install meson without removing", done.stderr)
 
+    def test_without_apt_only_what_is_missing_is_named(self) -> None:
+        for name in ("apt-get", "dpkg-query", "ninja"):
+            (self.root / "bin" / name).unlink()
+        for name in ("dirname", "grep", "pkg-config"):
+            (self.root / "bin" / name).symlink_to(f"/usr/bin/{name}")
+        compiler = self.root / "bin/g++"
+        compiler.write_text('#!/bin/bash\nif [[ $1 == -E ]]; then ! grep -q liburing; else echo /found; fi\n')
+        compiler.chmod(0o755)
+        done = subprocess.run([self.root / "tools/dev", "build"], env={"PATH": f"{self.root}/bin"}, capture_output=True,
+                              text=True)
+        self.assertEqual(done.returncode, 1)
+        self.assertIn("missing ninja (ninja-build in Debian), liburing.h (liburing-dev in Debian), and ", done.stderr)
+
     @bookworm_only
     def test_the_newer_boost_is_installed_where_there_is_none(self) -> None:
         _, calls = self.build("libboost1.74-dev libboost1.81-dev")

@@ -12,17 +12,47 @@ apt_as_root() {
     </dev/null >&2
 }
 
+# What the build takes from each of these packages: headers, static libraries or commands.
+declare -A build_takes=(
+  [g++]='g++ libc.a libstdc++.a' [meson]=meson [ninja-build]=ninja [pkg-config]=pkg-config [libseccomp-dev]=seccomp.h
+  [liburing-dev]=liburing.h [libexpected-dev]=tl/expected.hpp [libfmt-dev]=fmt/format.h
+  [nlohmann-json3-dev]=nlohmann/json.hpp [libgtest-dev]=gtest/gtest.h [libcli11-dev]=CLI/CLI.hpp
+  [libssl-dev]=openssl/ssl.h [libbearssl-dev]='bearssl.h libbearssl.a' [liblz4-dev]='lz4.h liblz4.a'
+  [libncurses-dev]=curses.h [libzydis-dev]=Zydis/Decoder.h [libboost-dev]=boost/asio.hpp
+)
+
+is_found() {
+  case $1 in
+    *.h | *.hpp) printf '#if !__has_include(<%s>)\n#error\n#endif\n' "$1" | g++ -E -x c++ - ;;
+    *.a) [[ $(g++ -print-file-name="$1") == /* ]] ;;
+    *) command -v "$1" ;;
+  esac >/dev/null 2>&1
+}
+
+# name_missing PACKAGE...: stands in for need where there is no apt. It stops only for what the build cannot do without.
+name_missing() {
+  local package part missing=() unknown=()
+  for package in "$@"; do
+    [[ -n ${build_takes[$package]-} ]] || is_found "$package" || unknown+=("$package")
+    for part in ${build_takes[$package]-}; do
+      is_found "$part" || missing+=("$part ($package in Debian),")
+    done
+  done
+  ((${#missing[@]} == 0)) || die "missing ${missing[*]} and there is no apt-get; install this system's packages for them"
+  ((${#unknown[@]} == 0)) || say "there is no apt-get; some steps may need equivalents of Debian's ${unknown[*]}"
+}
+
 # need PACKAGE...: installs those that are missing. If none is, apt is not called.
 need() {
   local missing=() package
+  if ! command -v apt-get >/dev/null; then
+    name_missing "$@"
+    return
+  fi
   for package in "$@"; do
     is_installed "$package" || missing+=("$package")
   done
   ((${#missing[@]})) || return 0
-  if ! command -v apt-get >/dev/null; then
-    say "this system has no apt-get; it needs its equivalents of the Debian packages ${missing[*]}"
-    return 0
-  fi
   if ((EUID)) && ! command -v sudo >/dev/null; then
     die "missing ${missing[*]}: install them as root (there is no sudo here)"
   fi
