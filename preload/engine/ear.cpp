@@ -98,6 +98,10 @@ void poke_again() {
 }
 
 [[noreturn]] void die(int signal) {
+  constexpr int kSigsys = 31;
+  if (signal == kSigsys)
+    say("omig: the node ", anchor().node, static_cast<u64>(sys(__NR_getpid)),
+        " was visiting serves no 32-bit system call; the process ends (status 159): start it with runhome\n");
   if (wire::kDumpingSignals & bit(signal)) {
     const u64 none[2] = {0, 0};
     sys(__NR_prlimit64, 0, 4 /* RLIMIT_CORE */, addr(none), 0);

@@ -7,3 +7,5 @@ test('large', find_program('moves_test.py'), args: ['Rounds.test_in_all_directio
   protocol: 'tap', suite: 'system', timeout: 300, env: large_env, depends: [monitoring_needs, large_writer])
 test('large-all', find_program('moves_test.py'), protocol: 'tap', suite: ['system', 'slow'], timeout: 900, env: large_env,
   depends: [monitoring_needs, large_writer])
+test('forks', find_program('forks_test.py'), protocol: 'tap', suite: ['system', 'slow'], timeout: 900, env: large_env,
+  depends: monitoring_needs)

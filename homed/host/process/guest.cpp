@@ -155,6 +155,7 @@ void Guest::report_death(int signal, const image::CpuTime& used) {
     fmt::print(stderr, "omig-host: {} was killed here, perhaps for lack of memory (see dmesg)\n", home_pid.value);
     end_links();
   } else {
+    if (signal == SIGSYS) fmt::print(stderr, "omig-host: {} was killed for a 32-bit system call\n", home_pid.value);
     signal_port->link().tell(wire::Type::die, bytes_of(static_cast<u64>(signal)));
   }
 }

@@ -7,6 +7,7 @@
 #include <sys/syscall.h>
 #include <sys/wait.h>
 
+#include "homed/host/fault.h"
 #include "homed/host/process/home_pages.h"
 #include "homed/host/process/home_room.h"
 #include "homed/host/process/process_table.h"
@@ -51,6 +52,8 @@ void abandon(Birth& birth, u64 first_seq) {
     send_frame(birth.link->link, birth.is_thread ? wire::Type::exit_thread : wire::Type::exit_group, first_seq + 1,
                &status, sizeof status);
   }
+  // Its signal relay may see its own link end first, and would report a lost visit.
+  if (const u64 signal = SIGKILL; birth.ear) send_frame(birth.ear->link, wire::Type::die, 0, &signal, sizeof signal);
   birth.settled.set_value();
 }
 
@@ -61,6 +64,8 @@ void drop_birth(GuestThread& thread, user_regs_struct* regs) {
   if (!birth->is_thread) restore_arguments(regs, birth->original_args);
   set_registers(thread.tid, *regs);
   abandon(*birth, thread.guest->context.facts.first_seq());
+  // The program has no such child, and would take it for one of its own that has ended.
+  if (!birth->is_thread) thread.deputy.post(SYS_wait4, {birth->home_tid.value, 0, __WALL, 0});
 }
 
 }  // namespace
@@ -95,7 +100,9 @@ class Births::Job {
     if (!is_thread() && guest_.held_files.may_have_unmapped()) guest_.held_files.release(parent_->deputy);
     if (!is_thread()) drop_kept_pages(guest_, parent_->deputy);
     if (!is_thread()) birth_->pins = guest_.files.pins();
-    if (make_at_home() && await_links()) create_here();
+    if (!make_at_home() || !await_links()) return;
+    if (!is_thread()) fault_point("child-linked");
+    create_here();
   }
 
  private:

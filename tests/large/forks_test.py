@@ -1,0 +1,176 @@
+#!/usr/bin/python3 -B
+# SPDX-License-Identifier: Apache-2.0
+"""Workers that are forked during or after a move that is given up, and what omig says when it ends a process."""
+import contextlib
+import json
+import os
+import signal
+import subprocess
+import unittest
+
+import support
+from moves_test import children_of, environment, is_stopped
+from support import OMCTL, Lab, wait_for
+
+# It prints the value of each line. Only its workers use the libraries and the semaphores that it maps. They verify
+# those and the heap where they are, go home to map shared memory, and verify them again.
+PARENT = """
+import ctypes, mmap, os, sys, zlib, _multiprocessing
+heap = os.urandom(1 << 20) * 40
+expected = zlib.adler32(heap)
+uses = {"_bz2": "BZ2Compressor().flush()", "_decimal": "Decimal(2).sqrt()", "_lzma": "LZMACompressor().flush()",
+        "_json": "encode_basestring('x')", "_sqlite3": "connect(':memory:').execute('select 1')"}
+locks, (gate, opener) = [], os.pipe()
+
+def library():
+    __import__(next((name for name in uses if name not in sys.modules), "os"))
+
+def semaphore():
+    locks.append(_multiprocessing.SemLock(1, 1, 1, f"/omig-forks-{os.getpid()}", True))
+
+def worker():
+    if os.fork() == 0:
+        os.close(opener)
+        os.read(gate, 1)
+        for _ in range(2):
+            assert zlib.adler32(heap) == expected
+            assert all(eval(use, vars(sys.modules[name])) for name, use in uses.items() if name in sys.modules)
+            assert all(lock.acquire() and not lock.release() for lock in locks)
+            mmap.mmap(-1, 4096)
+        os._exit(7)
+
+def ends():
+    os.close(opener)
+    status = ctypes.c_int()
+    return [status.value for _ in iter(lambda: ctypes.CDLL(None).wait(ctypes.byref(status)), -1)]
+
+def call_32_bit():
+    code = mmap.mmap(-1, 4096, mmap.MAP_PRIVATE, 7)
+    code.write(bytes.fromhex("b814000000 cd80 c3"))
+    return ctypes.CFUNCTYPE(ctypes.c_int)(ctypes.addressof(ctypes.c_char.from_buffer(code)))() == os.getpid()
+
+for line in sys.stdin:
+    print(eval(line), flush=True)
+"""
+WELL = 7 << 8
+
+
+class Parent:
+    def __init__(self, lab: Lab) -> None:
+        self.lab = lab
+        self.workers = 0
+        self.process = lab.start(1, "/usr/bin/python3", "-S", "-c", PARENT, stdin=subprocess.PIPE,
+                                 stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+        self.pid = int(self.ask("os.getpid()"))
+
+    def ask(self, line: str) -> str:
+        assert self.process.stdout
+        self.workers += line.count("worker()")
+        print(line, file=self.process.stdin, flush=True)
+        return self.process.stdout.readline().strip()
+
+    def move(self, where: str, *at_stops: str) -> bool:
+        """Evaluates the next of `at_stops` whenever a mover or a host stands at its fault point."""
+        lines = list(at_stops)
+        homeds = [int((self.lab[number].dir / "homed.pid").read_text()) for number in (1, 2, 3) if lines]
+
+        def has_ended() -> bool:
+            with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # Other children come and go.
+                for stopped in (pid for homed in homeds for pid in children_of(homed) if is_stopped(pid)):
+                    if lines:
+                        self.ask(lines.pop(0))
+                    os.kill(stopped, signal.SIGCONT)
+            return move.poll() is not None
+
+        with subprocess.Popen([OMCTL, "migrate", str(self.pid), where], env=self.lab[1].env,
+                              stderr=subprocess.DEVNULL) as move:
+            wait_for("the end of the move", has_ended)
+        assert not lines, f"the move has not stopped for {lines}"
+        return move.returncode == 0
+
+    def last_words(self, line: str) -> tuple[str, int]:
+        return self.process.communicate(line + "\n", support.LIMIT_S)[0], self.process.returncode
+
+
+class Case(unittest.TestCase):
+    def lab_with(self, node: int, fault: str) -> Lab:
+        lab = self.enterContext(Lab(3))
+        lab.stop_homed(node)
+        with environment(OMIG_FAULT=fault):
+            lab.restart_homed(node)
+        return lab
+
+    def assert_workers_end_well(self, parent: Parent, node: str) -> None:
+        parent.ask("worker(), worker()")
+        self.assertEqual(parent.lab[1].omctl("where", parent.pid).stdout.strip(), node)
+        self.assertEqual(parent.last_words("ends()"), (json.dumps([WELL] * parent.workers) + "\n", 0))
+
+
+class GivenUp(Case):
+    def test_the_move_begins_anew(self) -> None:
+        for point in ("tracked", "before-freeze"):
+            # The fourth attempt is the last. It sends a new library as plain memory, and fails for a semaphore.
+            for mapping, times, node in (("semaphore", 1, "node2"), ("library", 4, "node2"), ("semaphore", 4, "node1")):
+                lab = self.lab_with(1, point + ":stop")
+                parent = Parent(lab)
+                parent.move("node2", *[f"{mapping}(), worker()"] * times)
+                log = (lab[1].dir / "host.log").read_text()
+                self.assertEqual(log.count(f"the move of {parent.pid} to node2 begins anew"), min(times, 3))
+                self.assert_workers_end_well(parent, node)
+                self.doCleanups()
+
+    def test_the_move_breaks(self) -> None:
+        for node, fault, start in ((1, "frozen", "node1"), (1, "pages-sent:cut", "node1"),
+                                   (3, "arrive-before-commit", "node1"), (3, "arrive-round", "node2"),
+                                   (3, "arrive-before-commit", "node2")):
+            parent = Parent(self.lab_with(node, fault))
+            parent.ask("semaphore()")
+            self.assertTrue(parent.move(start))
+            parent.ask("library(), worker()")
+            self.assertFalse(parent.move("node3"), fault)
+            self.assert_workers_end_well(parent, start)
+            self.doCleanups()
+
+    def test_a_guest_maps_and_forks_while_it_moves_on(self) -> None:
+        parent = Parent(self.lab_with(3, "arrive-round:stop"))
+        parent.ask("semaphore()")
+        self.assertTrue(parent.move("node2"))
+        self.assertTrue(parent.move("node3", "library(), worker(), library()"))
+        self.assert_workers_end_well(parent, "node3")
+
+    def test_parent_and_child_tell_of_a_host_that_dies_during_the_fork(self) -> None:
+        parent = Parent(self.lab_with(2, "child-linked"))
+        self.assertTrue(parent.move("node2"))
+        words, status = parent.last_words("worker()")
+        self.assertEqual((words.count("was visiting has killed it or is gone"), status), (2, -signal.SIGKILL), words)
+
+
+class Ends(Case):
+    def setUp(self) -> None:
+        self.lab = self.enterContext(Lab(3))
+        self.parent = Parent(self.lab)
+
+    def test_a_fork_that_the_visited_kernel_refuses_leaves_no_child(self) -> None:
+        self.assertTrue(self.parent.move("node2"))
+        guest = wait_for("the guest", lambda: self.lab[2].guest(self.parent.pid))
+        owner = os.stat(f"/proc/{guest['local_pid']}")
+        support.run("prlimit", f"--pid={guest['local_pid']}", "--nproc=1", user=owner.st_uid, group=owner.st_gid,
+                    check=True)
+        self.assertEqual(self.parent.ask("ctypes.CDLL(None).fork(), ends()"), "(-1, [])")
+
+    def test_a_32_bit_call_is_named(self) -> None:
+        if self.parent.ask("call_32_bit()") != "True":
+            self.skipTest("this kernel has no 32-bit calls")
+        self.assertTrue(self.parent.move("node2"))
+        words, status = self.parent.last_words("call_32_bit()")
+        self.assertIn("serves no 32-bit system call", words)
+        self.assertEqual(status, -signal.SIGSYS)
+        self.assertIn(f"{self.parent.pid} was killed for a 32-bit", (self.lab[2].dir / "host.log").read_text())
+
+    def test_a_programs_own_sigsys_is_not_blamed_on_omig(self) -> None:
+        self.assertTrue(self.parent.move("node2"))
+        self.assertEqual(self.parent.last_words(f"os.kill(os.getpid(), {signal.SIGSYS:d})"), ("", -signal.SIGSYS))
+
+
+if __name__ == "__main__":
+    support.main()
