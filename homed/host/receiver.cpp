@@ -11,6 +11,7 @@
 #include "homed/host/memory/source.h"
 #include "homed/host/migrate/extras.h"
 #include "homed/host/platform/adaptation.h"
+#include "homed/host/platform/guard_regions.h"
 #include "homed/host/ptrace/same_cpu.h"
 #include "homed/process/named_files.h"
 #include "lib/base/fields.h"
@@ -289,12 +290,12 @@ Expected<> Receiver::restore() {
   if (!places) return failure(places.error());
   restore_.place(image, *places);
   fault_point("arrive-placed");
-  bool has_guards = false;
-  if (!restore_.receive_pages(source_, image, arrived_.segments, files_, &has_guards)) return page_failure();
+  Ranges guards;
+  if (!restore_.receive_pages(source_, image, arrived_.segments, files_, &guards)) return page_failure();
   if (auto armed = arm_borrowed_views(); !armed) return armed;
   files_.clear();  // The guest maps them, so their memory counts as its own.
-  if (has_guards) image.header.advised = 1;
-  if (auto adapted = adapt(has_guards); !adapted) return adapted;
+  if (!guards.empty()) image.header.advised = 1;
+  if (auto adapted = adapt(guards); !adapted) return adapted;
   arrived_.tids = restore_.make_threads(image);
   fault_point("arrive-restored");
   // A source that keeps connections diverts the threads of a small program without waiting for this answer.
@@ -309,11 +310,11 @@ bool Receiver::acknowledge(bool may_wait) {
   return may_wait ? source_.write_later(ok.data(), ok.size()) : source_.write(ok.data(), ok.size());
 }
 
-Expected<> Receiver::adapt(bool has_guards) {
-  if (has_guards && (own_kernel_abilities() & kKernelGuardRegions) == 0)
-    return failure(
-        ErrorCode::unfit_for_program,
-        fmt::format("it has guard regions (MADV_GUARD_INSTALL), which need Linux 6.13 on {}", visit_.facts().node));
+Expected<> Receiver::adapt(const Ranges& guards) {
+  if (auto installed =
+          install_guards(visit_.sandbox().guest(), engine_, arrived_.image.vmas, guards, visit_.facts().node);
+      !installed)
+    return installed;
   return visit_.facts().adaptation->install(visit_.sandbox().guest(), engine_, restore_.aside(), &arrived_.image);
 }
 

@@ -39,7 +39,7 @@ class Receiver {
  private:
   Expected<> welcome();
   Expected<> find_files();
-  Expected<> adapt(bool has_guards);
+  Expected<> adapt(const Ranges& guards);
   Expected<> start_guest(GuestTemplate* origin);
   void prepare_guest(const Ranges& inherited);
   Expected<> start_among_relatives(PageStreamReader& stream);

@@ -9,3 +9,6 @@ test('large-all', find_program('moves_test.py'), protocol: 'tap', suite: ['syste
   depends: [monitoring_needs, large_writer])
 test('forks', find_program('forks_test.py'), protocol: 'tap', suite: ['system', 'slow'], timeout: 900, env: large_env,
   depends: monitoring_needs)
+stack_guards = executable('stack-guards', 'stack_guards.c', dependencies: thread_dep, override_options: ['b_sanitize=none'])
+test('guards', find_program('guards_test.py'), protocol: 'tap', suite: 'system', timeout: 300,
+  env: monitoring_env + ['OMIG_STACK_GUARDS=' + stack_guards.full_path()], depends: [monitoring_needs, stack_guards])

@@ -113,8 +113,9 @@ extern "C" [[noreturn, gnu::used]] void launch(u64* stack) {
   while (*environment_end != 0) ++environment_end;
   const u64 rest_bytes = addr(describe_loader(environment_end + 1, loader)) - addr(stack + 2);
   // The folder's own name might contain a colon, at which the loader would split it.
-  const std::array<u64, 7> front{stack[0] + 5, addr(loader_path.get()), addr("--library-path"), addr("$ORIGIN"),
-                                 addr("--argv0"), stack[1], addr(program.get())};
+  const std::array<u64, 7> front{stack[0] + 5,       addr(loader_path.get()), addr("--library-path"),
+                                 addr("$ORIGIN"),    addr("--argv0"),         stack[1],
+                                 addr(program.get())};
   auto* const fresh = static_cast<u64*>(__builtin_alloca(sizeof front + rest_bytes));
   memcpy(fresh, front.data(), sizeof front);
   memcpy(fresh + front.size(), stack + 2, rest_bytes);

@@ -336,21 +336,18 @@ bool place_in_file(std::span<const Fd> files, const Segments& segments, std::spa
 }  // namespace
 
 bool Restore::receive_pages(Conversation& from, const image::Image& image, const Segments& segments,
-                            std::span<const Fd> files, bool* any_guards) {
-  Ranges gone, guards;
+                            std::span<const Fd> files, Ranges* guards) {
+  Ranges gone;
   PagePlacer placer(sandbox_.guest(), image.vmas);
   const PlaceRun place = [&](u64 kind, u64 address, std::span<const u8> bytes) {
     if (kind == 0) return placer.place(address, bytes.data(), bytes.size());
     return kind == image::kRunSegment ? place_in_segment(segments, image.home_vmas, address, bytes)
                                       : place_in_file(files, segments, image.vmas, placer, address, bytes);
   };
-  if (!receive_runs(bytes_of(from), place, &gone, &guards)) return false;
-  *any_guards = !guards.empty();
+  if (!receive_runs(bytes_of(from), place, &gone, guards)) return false;
   gone &= kept(ready_, image.vmas);
   std::vector<BatchOp> ops;
   for (const Range& r : gone) ops.push_back(op(SYS_madvise, r.lower(), r.upper() - r.lower(), MADV_DONTNEED));
-  for (const Range& r : guards)
-    ops.push_back(op(SYS_madvise, r.lower(), r.upper() - r.lower(), kMadvGuardInstall, 0, 0, 0, true));
   batch(sandbox_.guest(), ops, "memory");
   return true;
 }

@@ -40,10 +40,10 @@ class Restore {
   void place(const image::Image& image, const std::vector<FilePlace>& files);
   // Returns another userfaultfd of the guest, or none.
   Fd open_userfaultfd();
-  // Reads PageRuns from there until the end mark; `files` are this node's, as numbered in the image. *guards: whether
-  // there were guard regions. False: the sender is gone or sent nonsense.
+  // Reads PageRuns from there until the end mark; `files` are this node's, as numbered in the image. *guards: the
+  // guard regions, which the caller installs. False: the sender is gone or sent nonsense.
   bool receive_pages(Conversation& from, const image::Image& image, const Segments& segments, std::span<const Fd> files,
-                     bool* guards);
+                     Ranges* guards);
   // Makes the other threads, stopped. home tid -> tid here. Where the program's first thread has ended, the image has
   // none with the process' number; here there is one until end_first_thread().
   std::map<i32, pid_t> make_threads(const image::Image& image);

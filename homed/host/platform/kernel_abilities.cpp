@@ -7,6 +7,7 @@
 #include <unistd.h>
 
 #include <cerrno>
+#include <cstdlib>
 
 #include "homed/host/memory/advice.h"
 
@@ -40,7 +41,8 @@ u32 own_kernel_abilities() {
   static const u32 abilities = [] {
     u32 found = 0;
     if (syscall(kSysFutexWake, nullptr, 0, 0, ~0U) != 0 && errno == EINVAL) found |= kKernelFutex2;
-    if (madvise(nullptr, 0, kMadvGuardInstall) == 0) found |= kKernelGuardRegions;
+    if (madvise(nullptr, 0, kMadvGuardInstall) == 0 && std::getenv("OMIG_NO_GUARD_REGIONS") == nullptr)
+      found |= kKernelGuardRegions;
     if (can_map_droppable()) found |= kKernelDroppable;
     if (prctl(PR_SET_VMA, PR_SET_VMA_ANON_NAME, 0, 0, 0) == 0) found |= kKernelMappingNames;
     return found;

@@ -1,12 +1,29 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "homed/host/syscall/handlers.h"
 
+#include <sys/syscall.h>
+
+#include "homed/host/memory/advice.h"
 #include "homed/host/platform/adaptation.h"
+#include "homed/host/platform/guard_regions.h"
 #include "homed/host/syscall/cached_calls.h"
 #include "homed/host/syscall/shared_calls.h"
 #include "homed/host/syscall/sharing_guards.h"
 
 namespace omig::host {
+namespace {
+
+// Only home's kernel has this kind of call. After one refusal of a guard region, glibc does without them.
+Verdict without_kernel(const Request& request) {
+  if (request.row.nr == SYS_madvise && static_cast<u32>(request.args[2]) == kMadvGuardInstall) {
+    if (!request.may_block) return Verdict::needs_worker();
+    const FileCatalogue files = request.guest().files.with_catalogue([](const FileCatalogue& all) { return all; });
+    if (is_glibcs_own_madvise(request.thread.tid, files)) return Verdict::answer(-EINVAL);
+  }
+  return Verdict::go_home("the visited kernel lacks this kind of " + std::string(request.row.name));
+}
+
+}  // namespace
 
 Handlers handlers_of(syscalls::Handler handler) {
   using syscalls::Handler;
@@ -55,8 +72,7 @@ Verdict dispatch(Request& request) {
     default: break;
   }
   if (const auto unlike = request.guest().context.facts.adaptation->unlike(request.row.nr, request.args))
-    return unlike->result ? Verdict::answer(*unlike->result)
-                          : Verdict::go_home("the visited kernel lacks this kind of " + std::string(request.row.name));
+    return unlike->result ? Verdict::answer(*unlike->result) : without_kernel(request);
   if (!request.guest().files.segments().empty())
     if (Verdict verdict = handlers::guard_segments(request); verdict.kind != Verdict::Kind::forward) return verdict;
   for (const auto step :

@@ -63,7 +63,8 @@ Expected<std::string> pack(const Contents& contents, const std::filesystem::path
     std::filesystem::create_symlink(path, dir / name, error);
     if (error) return failure("cannot write to " + dir.string() + ": " + error.message());
   }
-  CapturedChild::Result packed = CapturedChild({"tar", "--hard-dereference", "-chf", "-", "-C", dir, "bin", "lib"}).finish();
+  CapturedChild::Result packed =
+      CapturedChild({"tar", "--hard-dereference", "-chf", "-", "-C", dir, "bin", "lib"}).finish();
   if (packed.status != 0) return failure("cannot pack omig's programs: " + packed.complaint());
   return std::move(packed.output);
 }
