@@ -109,7 +109,8 @@ class OtherRelease(Case):
         cls.root = root_of(OTHER_RELEASE)
         check("sh", "-ec", 'mkdir -p "$1"; cd "$0"; git ls-files -co --exclude-standard | tar -cT - | tar -xC "$1"',
               ROOT, cls.root / "omig")
-        check(*inside(cls.root), "env", "OMIG_MESON_OPTIONS=-Doptimization=0 -Dcpp_args=-g0", "/omig/tools/dev", "build")
+        check(*inside(cls.root), "env", "OMIG_MESON_OPTIONS=-Doptimization=0 -Dcpp_args=-g0",
+              "/omig/tools/dev", "build")
 
     def setUp(self) -> None:
         super().setUp()
