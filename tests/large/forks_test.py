@@ -1,12 +1,13 @@
 #!/usr/bin/python3 -B
 # SPDX-License-Identifier: Apache-2.0
-"""Workers that are forked during or after a move that is given up, and what omig says when it ends a process."""
+"""Forks and signals at the fault points of a move, and what omig says when it ends a process."""
 import contextlib
 import json
 import os
 import signal
 import subprocess
 import unittest
+from collections.abc import Callable
 
 import support
 from moves_test import children_of, environment, is_stopped
@@ -69,8 +70,8 @@ class Parent:
         print(line, file=self.process.stdin, flush=True)
         return self.process.stdout.readline().strip()
 
-    def move(self, where: str, *at_stops: str) -> bool:
-        """Evaluates the next of `at_stops` whenever a mover or a host stands at its fault point."""
+    def move(self, where: str, *at_stops: str | Callable[[], object]) -> bool:
+        """Evaluates or calls the next of `at_stops` whenever a mover or a host stands at its fault point."""
         lines = list(at_stops)
         homeds = [int((self.lab[number].dir / "homed.pid").read_text()) for number in (1, 2, 3) if lines]
 
@@ -78,7 +79,8 @@ class Parent:
             with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # Other children come and go.
                 for stopped in (pid for homed in homeds for pid in children_of(homed) if is_stopped(pid)):
                     if lines:
-                        self.ask(lines.pop(0))
+                        step = lines.pop(0)
+                        step() if callable(step) else self.ask(step)
                     os.kill(stopped, signal.SIGCONT)
             return move.poll() is not None
 
@@ -143,6 +145,20 @@ class GivenUp(Case):
         self.assertTrue(parent.move("node2"))
         words, status = parent.last_words("worker()")
         self.assertEqual((words.count("was visiting has killed it or is gone"), status), (2, -signal.SIGKILL), words)
+
+
+class Signals(Case):
+    def test_one_that_comes_during_a_return_stays_behind_the_blocked_ones(self) -> None:
+        lab = self.lab_with(2, "home-captured:stop")
+        for threads in (0, 1):
+            parent = Parent(lab)
+            parent.ask("(signal := __import__('signal')).pthread_sigmask(signal.SIG_BLOCK, [40])")
+            parent.ask(f"[__import__('_thread').start_new_thread(os.read, (gate, 1)) for _ in range({threads})]")
+            self.assertTrue(parent.move("node2"))
+            parent.ask("os.kill(os.getpid(), 40)")
+            self.assertTrue(parent.move("home", lambda: os.kill(parent.pid, 40)))
+            senders = parent.ask("[signal.sigwaitinfo([40]).si_pid for _ in range(2)]")
+            self.assertEqual(senders, str([parent.pid, os.getpid()]))
 
 
 class Ends(Case):

@@ -36,7 +36,7 @@ void expect_unread(int fd, ssize_t count) {
 int main() {
   on_signal(
       SIGUSR1, +[](int /*signal*/) {}, SA_RESTART);
-  // Where the moves end is left to chance, and the rounds make it likely that home is among those places.
+  // Among faults, the rounds end at different points of the cycle of moves.
   for (int round = 0; round < 3; ++round) {
     std::array<int, 2> ends{};
     CHECK_EQ(pipe(ends.data()), 0);

@@ -3,7 +3,9 @@
 import fcntl
 import os
 import resource
+import select
 import shutil
+import signal
 import subprocess
 import sys
 import tempfile
@@ -250,6 +252,28 @@ class SeenFromHome(Case):
         print("m.close(); early.close(); all(iter(lambda: 1, 0))", file=self.process.stdin, flush=True)
         self.until(lambda: str(path.resolve()) not in self.proc("maps"))
         self.assert_on("node2")
+
+    def interrupt_partly_done_write(self, meanwhile):
+        os.mkfifo(self.directory / "fifo")
+        fifo = self.enterContext(open(self.directory / "fifo", "r+b", buffering=0))
+        self.tell("import os, signal as s; s.signal(s.SIGUSR1, lambda *_: 0); s.siginterrupt(s.SIGUSR1, False)")
+        print("print(os.write(os.open('fifo', 1), bytes(1 << 22)))", file=self.process.stdin, flush=True)
+        self.until(lambda: not select.select([], [fifo], [], 0)[1])
+        meanwhile()
+        self.until(lambda: "\nState:\tS" in self.proc("status"))
+        self.process.send_signal(signal.SIGUSR1)
+        self.assertEqual(self.process.communicate(timeout=30)[0], f"{fcntl.fcntl(fifo, fcntl.F_GETPIPE_SZ)}\ndone\n")
+
+    def test_a_handler_ends_a_partly_done_write_after_a_return(self):
+        self.start_python()
+        self.interrupt_partly_done_write(lambda: [self.move(node) for node in ("node2", "home", "node3", "home")])
+
+    def test_a_handler_ends_a_partly_done_write_after_a_refusal(self):
+        self.start_python()
+        # A timer on its parent's CPU time is found only after the freeze.
+        self.tell("import ctypes as c, os; c.CDLL(None).timer_create(~os.getppid() << 3 | 2, None, (c.c_long * 1)())")
+        self.interrupt_partly_done_write(
+            lambda: self.assertIn("a timer on a CPU clock", run(OMCTL, "migrate", self.process.pid, "node2")[1]))
 
     def test_a_lock_ends_with_its_mapping(self):
         self.start_python()
