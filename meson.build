@@ -49,7 +49,7 @@ common_pch = precompile ? [meson.project_source_root() / 'tools/pch/common.h'] :
 tests_pch = precompile ? [meson.project_source_root() / 'tools/pch/tests.h'] : []
 
 # Rooms in the order of their arrows (lib knows nobody, tests know everybody).
-foreach room : ['lib', 'preload', 'homed', 'tools', 'docs/man', 'examples', 'tests']
+foreach room : ['lib', 'preload', 'homed', 'tools', 'docs', 'examples', 'tests']
   if fs.is_file(room / 'meson.build')
     subdir(room)
   endif

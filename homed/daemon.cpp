@@ -43,6 +43,7 @@ cluster::NodeEntry own_entry(Daemon& d, double serving_cpus) {
   entry.utilisation = d.utilisation;
   entry.activity = d.activity;
   entry.activity.remote_admin = d.settings.remote_admin;
+  entry.activity.owner_busy = d.owner_needs_it && !d.settings.block;
   return entry;
 }
 

@@ -64,7 +64,7 @@ struct Settings {
   u32 patience_s = 60;  // for how long a broken link between a process of this node and its guest is made again
   cluster::DecaySettings decay;
   Limits limits;
-  bool remote_admin = false;               // The administrators of other nodes may block and drain this one.
+  bool remote_admin = false;               // The administrators of other nodes may drain and configure this one.
   std::string metrics;                     // Where /metrics is served; empty: nowhere.
   std::string notify_command, notify_url;  // Who is told of events; empty: nobody.
   std::string cpu_baseline;                // This is a level of kCpuLevels or "auto"; empty: none.
@@ -86,6 +86,7 @@ struct Hooks {
   std::function<void(Json& answer)> nodes_listed;  // Adds the nodes that are lost.
   // Prepares for these settings. Returns why that is not possible, or an empty string.
   std::function<std::string(const Settings&)> settings_changing;
+  std::function<void()> end = [] {};  // Ends homed. Only main() sets it.
 };
 
 struct Daemon {

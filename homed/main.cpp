@@ -404,6 +404,7 @@ int run(Start start) {
   Rooms rooms(config, std::move(credentials), start.listen_given);
   Daemon& daemon = rooms.daemon;
   daemon.incarnation = static_cast<u64>(std::chrono::system_clock::now().time_since_epoch() / milliseconds(1));
+  daemon.hooks.end = [&rooms] { rooms.io.stop(); };
   restore_settings(daemon);
   restore_allowances(daemon);
   daemon.processes.scan(now_ms());

@@ -97,6 +97,7 @@ rooms_sources = files(
   'migrate/notices.cpp',
   'lending/group.cpp',
   'lending/lender.cpp',
+  'api/remote_processes.cpp',
 )
 rooms_lib = static_library('omig_rooms', rooms_sources, override_options: unity, dependencies: rooms_need)
 rooms_dep = declare_dependency(link_with: rooms_lib, dependencies: rooms_need)

@@ -48,6 +48,14 @@ omctl_sources = files(
   'omctl/web/shell.cpp',
   'omctl/web/terminals.cpp',
   'omctl/web/xterm.cpp',
+  'omctl/deploy/ssh.cpp',
+  'omctl/deploy/host_list.cpp',
+  'omctl/quantity.cpp',
+  'omctl/cmd/setting_value.cpp',
+  'omctl/cmd/set.cpp',
+  'omctl/cmd/drain.cpp',
+  'omctl/cmd/status.cpp',
+  'omctl/cmd/why_tables.cpp',
 )
 
 # The files of `omctl web` are part of the program.

@@ -56,7 +56,9 @@ std::vector<Operation> all_operations(Daemon& d, Moves& moves, Peers& peers, Mem
                    [&](Req r) { return drain(d, moves, peers, Emptied::own, r); }, settings_writable},
       {"expel",    administrator("expel"),
                    [&](Req r) { return drain(d, moves, peers, Emptied::guests, r); }, expel_possible},
-      {"administer", administrator("block or drain other nodes"), [&](Req r) { return remote_admin.ask(r); }},
+      {"administer", administrator("administer other nodes"), [&](Req r) { return remote_admin.ask(r); }},
+      {"stop",     administrator("stop it"),
+                   [&](Req r) { return members.stop(progress_of(r), r.body, r.send_interim); }},
 
       {"map",      kUser, immediate([&](Req) { return members.tell(); })},
       {"cluster",  kUser, immediate([&](Req) { return members.identity(); })},

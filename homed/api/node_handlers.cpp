@@ -25,6 +25,8 @@ Json describe_node(const Daemon& d, const cluster::NodeEntry& entry, i64 age_ms,
   if (entry.id == d.config.id) {
     node["policy"] = d.config.policy->name;
     node["quiet"] = d.settings.quiet;
+    node["stay"] = d.settings.stay;
+    node["lstay"] = d.settings.lstay;
   }
   return node;
 }

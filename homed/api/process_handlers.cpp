@@ -202,6 +202,7 @@ awaitable<cluster::Explanation> ask_for_explanation(Daemon& d, Moves& moves, u32
     if (!answer || !field(*answer, "ok", false)) co_return told;
     told.summary = text_field(*answer, "summary");
     told.detail = text_field(*answer, "text");
+    told.figures = answer->value("figures", Json());
     if (!told.detail.empty() || now_ms() > deadline_ms) co_return told;
     co_await net::pause(timer, milliseconds(100));
   }
@@ -216,7 +217,9 @@ bool ProcessHandlers::is_foreign(pid_t pid, const Asker& asker) const {
 awaitable<Json> ProcessHandlers::list(const Request& request) {
   const Listed away = co_await list_away(d_);
   co_await d_.visitors.list_arrivals();
-  co_return ps_answer(d_, away, request.asker);
+  Json answer = ps_answer(d_, away, request.asker);
+  co_await remote_.complete(answer, request);
+  co_return answer;
 }
 
 awaitable<Json> ProcessHandlers::where(const Request& request) {
@@ -268,6 +271,7 @@ awaitable<Json> ProcessHandlers::why(const Request& request) {
     told = explanation(d_, key);
   }
   if (!told.detail.empty()) json["decision"] = told.detail;
+  if (told.figures.is_object()) json["figures"] = told.figures;
   json["summary"] = told.summary.empty() ? summary_without_policy(d_, json, p) : told.summary;
   if (away.contains(pid) && field(away.at(pid), "borrows", false)) {
     json["borrows_memory"] = true;

@@ -3,6 +3,7 @@
 #pragma once
 
 #include "homed/api/operation_table.h"
+#include "homed/api/remote_processes.h"
 #include "homed/api/turns.h"
 #include "homed/migrate/moves.h"
 
@@ -10,7 +11,7 @@ namespace omig::api {
 
 class ProcessHandlers {
  public:
-  ProcessHandlers(Daemon& daemon, Moves& moves) : d_(daemon), moves_(moves) {}
+  ProcessHandlers(Daemon& daemon, Moves& moves) : d_(daemon), moves_(moves), remote_(daemon) {}
 
   awaitable<Json> list(const Request& request);
   awaitable<Json> where(const Request& request);
@@ -25,6 +26,7 @@ class ProcessHandlers {
  private:
   Daemon& d_;
   Moves& moves_;
+  RemoteProcesses remote_;
   Turns why_rate_limit_;
 };
 

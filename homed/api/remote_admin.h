@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Blocking and draining another node. Nobody has rights on a node from elsewhere unless its own administrator has
-// turned on `remote_admin`.
+// Draining another node and changing its settings. Nobody has rights on a node from elsewhere unless its own
+// administrator has turned on `remote_admin`.
 #pragma once
 
 #include "homed/api/operation_table.h"

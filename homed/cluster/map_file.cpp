@@ -12,6 +12,7 @@
 #include <cstring>
 #include <stdexcept>
 
+#include "homed/cluster/address.h"
 #include "lib/os/file.h"
 
 namespace omig {
@@ -26,7 +27,9 @@ std::optional<IpAddress> look_up(const std::string& name) {
   while (chosen != nullptr && chosen->ai_family != AF_INET) chosen = chosen->ai_next;
   const Endpoint at = Endpoint::from_sockaddr(*(chosen != nullptr ? chosen : found)->ai_addr);
   freeaddrinfo(found);
-  return cluster::ip_address_of(at);
+  // Debian's /etc/hosts gives a machine's own name this address, at which no other machine reaches it.
+  const bool is_own_name = at.address_text() == "127.0.1.1" && name != "127.0.1.1";
+  return cluster::ip_address_of(is_own_name ? address_to_advertise({}, cluster::kHomedPort) : at);
 }
 
 std::optional<Endpoint> look_up_endpoint(const std::string& text, u16 default_port) {

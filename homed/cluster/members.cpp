@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <cerrno>
 #include <cstring>
+#include <filesystem>
 #include <stdexcept>
 
 #include "homed/cluster/address.h"
@@ -169,7 +170,7 @@ std::string Members::what_holds(const cluster::Membership& wanted, bool only_idl
   } else if (other_self) {
     what = fmt::format("this would make node {} at {} out of node {} at {} while processes depend on it", wanted.id,
                        wanted.listen.text(), d_.config.id, d_.config.listen.text());
-    if (wanted.form != cluster::Form::map) cure = "omctl bring and omctl expel send all home";
+    if (wanted.form != cluster::Form::map) cure = "omctl drain sends all home, and omctl resume undoes it";
   } else if (only_idle) {
     what = "setpe -w loads a map only when there are no guests and no process is away";
     cure = "setpe -W brings all home first; omctl map load only requires that no process is cut off";
@@ -326,6 +327,30 @@ awaitable<Json> Members::leave(Listener listener, Json request) {
   if (!field(answer, "ok", false))
     peers_.follow(cluster::Membership(peers_.membership()));  // as before: it is talked to the others again
   if (home.is_object() && field(answer, "ok", false)) answer.update(home);
+  co_return answer;
+}
+
+awaitable<Json> Members::stop(Listener listener, Json request, Listener::Send send) {
+  if (changing_) co_return already_changing();
+  Change change(*this);
+  change.hold_all();
+  peers_.hurry();
+  co_await settle();
+  Json answer = co_await go_home(listener);
+  if (!field(answer, "ok", false)) co_return answer;
+  if (field(request, "clear_cache", false)) {
+    std::error_code error;
+    std::filesystem::remove_all(d_.config.kept_dir + "/stores", error);
+    if (!error) std::filesystem::remove_all(d_.config.state_dir + "/stores", error);
+    if (error) answer["cache_error"] = error.message();
+  }
+  remember_peers();
+  answer["node"] = d_.config.name;
+  log("ending by omctl stop; no guest is here, and no process is away");
+  if (send) co_await send(answer);
+  d_.hooks.end();
+  // A stopped loop never resumes this, so the node stays closed and the answer is not sent twice.
+  co_await asio::post(d_.io, asio::use_awaitable);
   co_return answer;
 }
 

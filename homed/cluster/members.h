@@ -55,6 +55,9 @@ class Members {
   awaitable<Json> load_map(Listener listener, Json request);
   // {"op":"leave","force":BOOL}: out of the cluster; what is away or here goes home first (force) or is a refusal.
   awaitable<Json> leave(Listener listener, Json request);
+  // {"op":"stop","clear_cache":BOOL}: empties the node and ends homed, with its membership and settings unchanged. The
+  // answer goes through `send`, because it must be written before the end.
+  awaitable<Json> stop(Listener listener, Json request, Listener::Send send);
   // {"op":"join","member":"A.B.C.D:PORT","discovered":BOOL}: among the nodes of that one's cluster, which is ours.
   // {"op":"join","token":TEXT}: gets a certificate of the cluster that the token invites to, and joins its node.
   // The keys change only if the join succeeds; "replaced_keys" in the answer names the copy of the old ones.

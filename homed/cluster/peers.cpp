@@ -19,6 +19,7 @@
 #include "homed/sched/scheduler.h"
 #include "lib/base/node_name.h"
 #include "lib/base/paths.h"
+#include "lib/base/shell_word.h"
 #include "lib/cluster/heartbeats.h"
 #include "lib/link/callback.h"
 #include "lib/link/key_proof.h"
@@ -304,7 +305,7 @@ Json Peers::gossip(const Peer& peer, const Json& request) {
     Json taken = refusal(
         fmt::format("node id {} or name {} is already taken by {} at {}: start homed with another --id or "
                     "--name, then omctl join {}",
-                    entry->id, entry->name, name, at.text(), d_.config.listen.address_text()));
+                    entry->id, entry->name, name, at.text(), shell_word(d_.config.listen.text())));
     taken["taken"] = true;
     return taken;
   };
@@ -439,7 +440,7 @@ Json Peers::offer(const Json& request) {
 Json Peers::explain(const Json& request) {
   const VisitorKey key{text_field(request, "home"), field<i32>(request, "pid", 0)};
   const cluster::Explanation told = explanation(d_, key);
-  return {{"ok", true}, {"text", told.detail}, {"summary", told.summary}};
+  return {{"ok", true}, {"text", told.detail}, {"summary", told.summary}, {"figures", told.figures}};
 }
 
 // Much may have changed since the ticket was given, all the more for a connection that was kept.

@@ -52,6 +52,8 @@ void Monitor::resume_metrics_endpoint() {
 std::string Monitor::prepare(const Settings& wanted) {
   if (wanted.notify_url != d_.settings.notify_url && !wanted.notify_url.empty())
     if (std::string error = Notifier::check_url(wanted.notify_url); !error.empty()) return error;
+  if (wanted.notify_command != d_.settings.notify_command)
+    if (std::string error = Notifier::check_command(wanted.notify_command); !error.empty()) return error;
   const Expected<> listening = endpoint_.serve_at(wanted.metrics);
   return listening || wanted.metrics == d_.settings.metrics ? "" : listening.error().message;
 }
@@ -91,6 +93,7 @@ std::vector<api::Operation> Monitor::operations() {
       {"timeline", kAnyone, immediate([this](Req r) { return stays_.answer_timeline(r.body, r.asker); }), nullptr,
        cost_of_timeline},
       {"transfers", kAnyone, immediate([this](Req) { return moves_.answer_transfers(); })},
+      {"notify", api::administrator("send a test event"), [this](Req) { return notifier_.send_test(); }},
       {"forget", api::administrator("forget nodes"), immediate([this](Req r) { return nodes_.answer_forget(r.body); })},
   };
 }

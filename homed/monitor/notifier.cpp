@@ -2,11 +2,14 @@
 #include "homed/monitor/notifier.h"
 
 #include <fcntl.h>
+#include <sys/stat.h>
 
 #include <sstream>
 
 #include "lib/base/clocks.h"
 #include "lib/base/printable.h"
+#include "lib/base/typed_text.h"
+#include "lib/os/proc.h"
 
 namespace omig::monitor {
 namespace {
@@ -18,16 +21,53 @@ constexpr i64 kOrderHolds_ms = 2'000;
 // The time limit is the child's own, so it holds even if homed ends. `timeout` kills the receiver's process group.
 constexpr const char* kWrapper = R"(timeout -k 1 30 /bin/sh -c "$1" <&3 3<&- >&2; echo $?)";
 // The URL may hold a token, so it is passed in a descriptor and not on the command line, which all users can read.
+// curl counts a redirect as a success, so that is turned into its status for too many redirects.
 constexpr const char* kPostCommand =
-    "exec curl -q --silent --show-error --fail --globoff --output /dev/null --user-agent omig "
-    "--header 'Content-Type: application/json' --data-binary @- --config /dev/fd/4";
+    "code=$(curl -q --silent --show-error --fail --globoff --output /dev/null --write-out '%{http_code}' "
+    "--user-agent omig --header 'Content-Type: application/json' --data-binary @- --config /dev/fd/4) || exit; "
+    "case $code in 2*) ;; *) exit 47;; esac";
+
+const char* meaning_of_curl_status(int status) {
+  switch (status) {
+    case 6: return "its host name is unknown; check the URL";
+    case 7: return "its server cannot be reached; check the URL";
+    case 22: return "its server answered with an error, whose code is in host.log";
+    case 47: return "its server answered with a redirect; set the URL to which that leads";
+    case 60: return "its server's certificate is not trusted; install that of its authority";
+    default: return nullptr;
+  }
+}
+
+bool is_program(const std::string& path) {
+  struct stat file {};
+  return stat(path.c_str(), &file) == 0 && S_ISREG(file.st_mode) && access(path.c_str(), X_OK) == 0;
+}
 
 bool is_on_path(const std::string& program) {
   const char* const path = std::getenv("PATH");
   std::istringstream directories(path != nullptr ? path : "/usr/bin:/bin");
   for (std::string directory; std::getline(directories, directory, ':');)
-    if (access((directory + "/" + program).c_str(), X_OK) == 0) return true;
+    if (is_program(directory + "/" + program)) return true;
   return false;
+}
+
+// Returns the program with which a shell command begins, or an empty string if only the shell can tell.
+std::string first_program(std::string_view command) {
+  constexpr std::string_view kShellWords =
+      " ! . : alias case cd command eval exec exit export for if read readonly set source trap type ulimit umask unset "
+      "until while ";
+  std::string word;
+  char quote = 0;
+  for (const char c : skip_spaces(command)) {
+    if (quote == 0 && (c == ' ' || c == ';' || c == '|' || c == '&')) break;
+    if (quote == 0 ? c == '\'' || c == '"' : c == quote)
+      quote = quote == 0 ? c : '\0';
+    else
+      word += c;
+  }
+  if (const char* home = std::getenv("HOME"); home != nullptr && word.starts_with("~/")) word.replace(0, 1, home);
+  const bool is_plain = word.find_first_of("$`\\=(){}<>*?[~") == std::string::npos;
+  return is_plain && kShellWords.find(" " + word + " ") == std::string_view::npos ? word : "";
 }
 
 std::vector<std::string> wrapped(const std::string& command) { return {"/bin/sh", "-c", kWrapper, "notify", command}; }
@@ -43,16 +83,59 @@ std::string Notifier::check_url(const std::string& url) {
   return is_on_path("curl") ? "" : "notify_url needs curl, which is not in homed's PATH: install it";
 }
 
-void Notifier::notify(const char* event, const std::string& text, Json details) {
-  log("{}", text);
+std::string Notifier::check_command(const std::string& command) {
+  const std::string program = first_program(command);
+  if (program.empty()) return "";
+  if (program.find('/') == std::string::npos)
+    return is_on_path(program) ? ""
+                               : "notify_command: " + program + " is not in homed's PATH; install it, or give its path";
+  if (!program.starts_with('/')) return "notify_command: " + program + " is a relative path; give the absolute one";
+  return is_program(program) ? ""
+                             : "notify_command: " + program + " is not an executable file; check its path and mode";
+}
+
+Json Notifier::completed(const char* event, const std::string& text, Json details) const {
   details["event"] = event;
   details["at_ms"] = wall_clock_ms();
   details["observer"] = d_.config.name;
   details["text"] = printable(text);
-  const std::string line = details.dump(-1, ' ', false, Json::error_handler_t::replace) + "\n";
-  if (!d_.settings.notify_command.empty()) enqueue(command_, {line, d_.settings.notify_command, ""});
+  return details;
+}
+
+std::vector<std::pair<Notifier::Receiver*, Notifier::Delivery>> Notifier::deliveries_of(const Json& event) {
+  const std::string line = event.dump(-1, ' ', false, Json::error_handler_t::replace) + "\n";
+  std::vector<std::pair<Receiver*, Delivery>> all;
+  if (!d_.settings.notify_command.empty()) all.emplace_back(&command_, Delivery{line, d_.settings.notify_command, ""});
   if (!d_.settings.notify_url.empty())
-    enqueue(webhook_, {line, kPostCommand, "url = \"" + d_.settings.notify_url + "\"\n"});
+    all.emplace_back(&webhook_, Delivery{line, kPostCommand, "url = \"" + d_.settings.notify_url + "\"\n"});
+  return all;
+}
+
+void Notifier::notify(const char* event, const std::string& text, Json details) {
+  log("{}", text);
+  Json whole = completed(event, text, std::move(details));
+  for (auto& [receiver, delivery] : deliveries_of(whole)) enqueue(*receiver, std::move(delivery));
+  d_.history.add_event(std::move(whole));
+}
+
+awaitable<Json> Notifier::send_test() {
+  Json details;
+  details["node"] = d_.config.name;
+  const auto deliveries = deliveries_of(completed("test", "this is a test from " + d_.config.name, details));
+  if (deliveries.empty())
+    co_return refusal("no receiver is set; run omctl set notify_command COMMAND, or omctl set notify_url URL");
+  Json answer;
+  answer["ok"] = true;
+  for (const auto& each : deliveries) {
+    const std::string error = co_await run(each.second);
+    Json& result = answer["receivers"].emplace_back();
+    result["setting"] = each.first->setting;
+    result["ok"] = error.empty();
+    if (error.empty()) continue;
+    answer["ok"] = false;
+    answer["reason"] = result["reason"] = error;
+  }
+  co_return answer;
 }
 
 void Notifier::enqueue(Receiver& receiver, Delivery delivery) {
@@ -98,6 +181,8 @@ awaitable<std::string> Notifier::run(const Delivery& delivery) {
   co_await asio::async_read(status_pipe, asio::dynamic_buffer(output, 16), kCompletion);
   if (output == "0\n") co_return "";
   if (output == "124\n" || output == "137\n") co_return "it was killed after 30 s";
+  const char* const meaning = meaning_of_curl_status(leading_integer<int>(output));
+  if (meaning != nullptr && !delivery.curl_config.empty()) co_return meaning;
   co_return fmt::format("it ended with status {}; its output is in host.log", output.substr(0, output.find('\n')));
 }
 

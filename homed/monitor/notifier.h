@@ -22,9 +22,13 @@ class Notifier {
 
   // Returns why this cannot be the webhook, or an empty string.
   static std::string check_url(const std::string& url);
+  // The same for the command, of which only the first program is checked.
+  static std::string check_command(const std::string& command);
 
   // Logs the event and queues it. `details` is an object that gets the keys common to all events.
   void notify(const char* event, const std::string& text, Json details);
+  // Delivers a test event past the queues and the counters, and answers with the outcome for each receiver.
+  awaitable<Json> send_test();
   // Starts the deliveries that are due.
   void review();
   const Counts& counts() const { return counts_; }
@@ -42,6 +46,8 @@ class Notifier {
     i64 started_ms = 0;  // When the latest delivery began.
   };
 
+  Json completed(const char* event, const std::string& text, Json details) const;
+  std::vector<std::pair<Receiver*, Delivery>> deliveries_of(const Json& event);
   void enqueue(Receiver& receiver, Delivery delivery);
   awaitable<void> deliver(Receiver& receiver, Delivery delivery);
   awaitable<std::string> run(const Delivery& delivery);

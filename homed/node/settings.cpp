@@ -105,8 +105,8 @@ std::string take(const Json& json, Settings& settings) {
     } else if (const auto* limit = std::ranges::find(kLimits, name, &LimitName::name); limit != kLimits.end()) {
       const u64 number = value.is_number_unsigned() ? value.get<u64>() : ~0ull;
       if (number != 0 && (number < limit->least || number > limit->most))
-        return fmt::format("{} must be {} to {}, or 0 for no limit, not {}", name, limit->least, limit->most,
-                           value.dump());
+        return fmt::format("{} must be {} to {} {}, or 0 for no limit, not {}", name, limit->least, limit->most,
+                           limit->unit, value.dump());
       settings.limits.*limit->value = static_cast<u32>(number);
     } else if (name == "decay") {
       if (!value.is_object()) return "decay must be an object with interval, slow and fast, not " + value.dump();

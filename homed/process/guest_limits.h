@@ -31,14 +31,15 @@ struct LimitName {
   std::string_view name;
   u32 Limits::*value;
   u32 least, most;  // besides 0
+  std::string_view unit = "guests";
 };
 inline constexpr std::array kLimits{LimitName{"guests", &Limits::guests, 1, 100'000},
                                     LimitName{"guests_per_home", &Limits::guests_per_home, 1, 100'000},
                                     LimitName{"guests_per_user", &Limits::guests_per_user, 1, 100'000},
-                                    LimitName{"guest_mb", &Limits::guest_mb, 1, 1u << 30},
-                                    LimitName{"guest_cpu", &Limits::guest_cpu, 5, 100'000},
-                                    LimitName{"owner_load", &Limits::owner_load, 10, 100},
-                                    LimitName{"grace", &Limits::grace, 1, 1'000'000}};
+                                    LimitName{"guest_mb", &Limits::guest_mb, 1, 1u << 30, "MiB"},
+                                    LimitName{"guest_cpu", &Limits::guest_cpu, 5, 100'000, "percent"},
+                                    LimitName{"owner_load", &Limits::owner_load, 10, 100, "percent"},
+                                    LimitName{"grace", &Limits::grace, 1, 1'000'000, "seconds"}};
 
 // Why one more guest is too much; nothing: it is not. uid: if it is known.
 std::optional<std::string> limit_reached(const Daemon& daemon, const std::string& home, std::optional<uid_t> uid,

@@ -48,6 +48,20 @@ void History::add(MoveRecord record) {
   news_.cancel();
 }
 
+void History::add_event(Json event) {
+  event["seq"] = ++last_;
+  events_.push_back(std::move(event));
+  if (events_.size() > kMostKept) events_.pop_front();
+  news_.cancel();
+}
+
+Json History::events_after(u64 seq, size_t most) const {
+  Json list = Json::array();
+  for (size_t i = events_.size() - std::min(most, events_.size()); i < events_.size(); ++i)
+    if (field<u64>(events_[i], "seq", 0) > seq) list.push_back(events_[i]);
+  return list;
+}
+
 Json History::after(u64 seq, size_t most) const {
   Json list = Json::array();
   for (auto it = ring_.rbegin(); it != ring_.rend() && it->seq > seq && list.size() < most; ++it)
@@ -78,6 +92,7 @@ Json log_answer(const History& history, const Json& request, const std::string& 
   return {{"ok", true},
           {"node", node},
           {"last", history.last()},
+          {"events", history.events_after(field<u64>(request, "after", 0), most)},
           {"moves", history.after(field<u64>(request, "after", 0), most)}};
 }
 

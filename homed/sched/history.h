@@ -35,6 +35,9 @@ class History {
 
   // Numbers and dates it and writes it to the log; a try that fails as the last one of that process did only counts.
   void add(MoveRecord record);
+  // Numbers and keeps an event of the notifier, such as the loss of a node.
+  void add_event(Json event);
+  Json events_after(u64 seq, size_t most) const;
   // The newest `most` of those after `seq`, oldest first.
   Json after(u64 seq, size_t most) const;
   u64 last() const { return last_; }
@@ -44,6 +47,7 @@ class History {
 
  private:
   std::deque<MoveRecord> ring_;
+  std::deque<Json> events_;  // They have a ring of their own, so that the moves of one build do not push them out.
   u64 last_ = 0;
   asio::steady_timer news_;
 };

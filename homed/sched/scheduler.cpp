@@ -188,6 +188,7 @@ cluster::Explanation explanation(Daemon& d, const VisitorKey& key) {
     const auto overrule = [&](const std::string& reason, const std::string& detail) {
       told.summary = cluster::summary_of_staying(c.pid, d.config.name, reason);
       told.detail += detail;
+      told.figures.erase("outlook");
     };
     if (const auto own = d.processes.all().find(c.pid); !c.away && own != d.processes.all().end())
       if (const i64 left_s = (own->second.stays_until_ms - now_ms()) / 1000; left_s > 0)

@@ -114,7 +114,7 @@ std::optional<int> parse(CLI::App& app, const Words& words) {
 
 void example(CLI::App& app, const std::string& lines) { app.footer("Example:\n" + lines); }
 
-void json_flag(CLI::App& app, bool& json) { app.add_flag("--json", json, "print JSON (docs/reference/json.md)"); }
+void json_flag(CLI::App& app, bool& json) { app.add_flag("--json", json, "print JSON (omctl help json)"); }
 
 CLI::Validator whole_number(long long least, long long most) {
   const auto check = [least, most](const std::string& text) {

@@ -96,6 +96,32 @@ std::string loss_text(const MoveDecision& move, const NodeLoad& here, const Node
   return fmt::format("moving to {} {}, because {}", name, loss, cause);
 }
 
+nlohmann::json node_figures(const NodeLoad& node, const NameOf& name) {
+  return {{"name", name(node.id)},
+          {"load", node.load()},
+          {"cpus", node.cpus},
+          {"speed", node.speed},
+          {"free_bytes", node.free_bytes}};
+}
+
+nlohmann::json process_figures(const NodeLoad& here, const Candidate& c, const Policy& policy, const NameOf& name) {
+  return {{"policy", policy.name},
+          {"demand", c.demand},
+          {"age_ms", c.age_ms},
+          {"rss_bytes", c.rss_bytes},
+          {"calls_per_s", c.calls_per_s},
+          {"bytes_per_s", c.bytes_per_s},
+          {"nodes", nlohmann::json::array({node_figures(here, name)})}};
+}
+
+nlohmann::json target_figures(const Judgement& judged, const NodeLoad& target, const Links& links, const NameOf& name) {
+  nlohmann::json row = node_figures(target, name);
+  if (const Link* link = links.find(target.id); link != nullptr && link->rtt_s > 0) row["rtt_ms"] = link->rtt_s * 1000;
+  if (judged.verdict != Verdict::no_memory)
+    row.update({{"slowdown", judged.move.penalty}, {"move_s", judged.move.charge_s}, {"gain_s", judged.move.gain}});
+  return row;
+}
+
 }  // namespace
 
 std::string summary_of_staying(i32 pid, const std::string& node, const std::string& reason) {
@@ -123,12 +149,13 @@ Explanation explain_fully(const PlacementState& state, const Candidate& c, const
       c.calls_per_s, c.bytes_per_s / 1000);
   if (c.kind == JobKind::cpu) text += " It is marked as CPU-bound (mosrun -c): its calls home do not count.";
   if (c.kind == JobKind::io && c.away) text += " It is marked as I/O-bound (mosrun -i): it is drawn home.";
+  nlohmann::json figures = process_figures(state.self, c, policy, name);
   const auto stays = [&](const std::string& reason, const std::string& conclusion) {
-    return Explanation{summary_of_staying(c.pid, here, reason), text + conclusion};
+    return Explanation{summary_of_staying(c.pid, here, reason), text + conclusion, figures};
   };
   const auto goes = [&](const std::string& to, const char* condition) {
     return Explanation{fmt::format("Process {} can move, and is about to go from {} to {}.", c.pid, here, to),
-                       fmt::format("{} It is about to go to {}{}.", text, to, condition)};
+                       fmt::format("{} It is about to go to {}{}.", text, to, condition), figures};
   };
   if (policy.move == MoveRule::none)
     return stays(fmt::format("the policy {} moves no running process (omctl set policy)", policy.name),
@@ -156,6 +183,8 @@ Explanation explain_fully(const PlacementState& state, const Candidate& c, const
   const auto rank = [](const auto& a) { return std::pair(a.first.verdict == Verdict::no_memory, -a.first.move.gain); };
   std::ranges::stable_sort(list, {}, rank);
   text += " Considered: " + considered_text(list, state.links, name) + ".";
+  for (size_t i = 0; i < list.size() && i < kMostListed; ++i)
+    figures["nodes"].push_back(target_figures(list[i].first, *list[i].second, state.links, name));
   const auto& [best, target] = list.front();
   const std::string there = name(target->id);
   switch (best.verdict) {
@@ -170,7 +199,9 @@ Explanation explain_fully(const PlacementState& state, const Candidate& c, const
     case Verdict::no_better: text += " It stays: that would cost about as much as it relieves. "; break;
     case Verdict::not_worth_it: text += " It stays: the move itself would cost more than it brings. "; break;
   }
-  return stays(loss_text(best.move, state.self, *target, there), change_text(state, c, *target, policy, there, name));
+  const std::string outlook = change_text(state, c, *target, policy, there, name);
+  figures["outlook"] = outlook;
+  return stays(loss_text(best.move, state.self, *target, there), outlook);
 }
 
 }  // namespace omig::cluster

@@ -3,6 +3,7 @@
 #pragma once
 
 #include <functional>
+#include <nlohmann/json.hpp>
 #include <string>
 
 #include "lib/cluster/placement.h"
@@ -21,6 +22,7 @@ std::string explain(const PlacementState& state, const Candidate& candidate, con
 struct Explanation {
   std::string summary;  // This is the verdict in one sentence, without the formula.
   std::string detail;
+  nlohmann::json figures;  // The numbers of `detail` as an object (docs/reference/json.md), or null.
 };
 
 // Returns the summary, and as its detail the paragraph of explain().

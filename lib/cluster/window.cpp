@@ -30,6 +30,7 @@ void add_activity(nlohmann::json& json, const NodeActivity& activity) {
   }
   for (const auto& [id, guests] : activity.guest_homes) json["guest_homes"].push_back({{"id", id}, {"guests", guests}});
   if (activity.remote_admin) json["remote_admin"] = true;
+  if (activity.owner_busy) json["owner_busy"] = true;
 }
 
 // No decision rests on these fields, so a malformed one is left out and the entry stands.
@@ -48,6 +49,7 @@ NodeActivity activity_from(const nlohmann::json& json) {
     }
   }
   activity.remote_admin = field(json, "remote_admin", false);
+  activity.owner_busy = field(json, "owner_busy", false);
   return activity;
 }
 

@@ -29,7 +29,9 @@ struct NodeActivity {
   };
   std::optional<Traffic> traffic;                // Of the network interface that has its address.
   std::vector<std::pair<u32, u32>> guest_homes;  // A home's id and its number of guests, for the homes with the most.
-  bool remote_admin = false;                     // Other nodes may block and drain it.
+  bool remote_admin = false;                     // Other nodes may drain it and change its settings.
+  // It takes no guests only because of owner_load. Digests leave this out, because all releases must agree on them.
+  bool owner_busy = false;
 };
 
 struct NodeEntry : NodeLoad {

@@ -11,8 +11,8 @@ from support import FakeHomed, Lab, Web, node_entry, wait_for
 
 HOSTILE = "a\x1b[2J\nb\x7f\u009b\u202e\u2066ü"
 SHOWN = "a?[2J?b?" + "??" + "???" + "???" + "ü"
-MOVE = {"seq": 1, "at_ms": 1000, "pid": 7, "home": "node1", "command": "job", "from": "node1", "to": "node2",
-        "cause": "push", "reason": "relief 1.00", "ok": True, "outcome": "moved", "freeze_ms": 2.5}
+MOVE = {"seq": 1, "at_ms": 1000, "pid": 7, "home": "node1", "command": "/bin/job -o /tmp/x", "from": "node1",
+        "to": "node2", "cause": "push", "reason": "relief 1.00", "ok": True, "outcome": "moved", "freeze_ms": 2.5}
 
 
 def using_mib(count: int) -> str:
@@ -20,7 +20,7 @@ def using_mib(count: int) -> str:
 
 
 def assert_harmless(test: unittest.TestCase, text: str) -> None:
-    test.assertNotRegex(text, "[\x1b\x7f\u009b\u202e\u2066]|\nb")
+    test.assertNotRegex(text, "[\x1b\x7f\u009b\u202e\u2066]|\nb(?!lock)")
 
 
 class WithStandIn(unittest.TestCase):
@@ -52,11 +52,11 @@ class WithStandIn(unittest.TestCase):
         web = self.enterContext(Web(self.homed, stderr=subprocess.DEVNULL))
         self.assertEqual(web.call("state")["guests"][0]["command"], SHOWN)
 
-    def test_log_has_a_sentence_for_each_move_and_the_formula_on_request(self) -> None:
+    def test_log_has_a_short_line_for_each_move_and_the_formula_on_request(self) -> None:
         self.homed.answers["log"] = {"moves": [MOVE, {**MOVE, "ok": False, "outcome": "it has ended", "times": 3}]}
         self.assertEqual([line.split(None, 2)[2] for line in self.homed.omctl("log").stdout.splitlines()],
-                         ["Process 7 of node1 (job) moved from node1 to node2: it should finish sooner there.",
-                          "Process 7 of node1 (job) did not move from node1 to node2 in 3 attempts: it has ended."])
+                         ["job (7) node1 -> node2: it should finish sooner there",
+                          "job (7) node1 -> node2 failed 3 times: it has ended"])
         self.assertIn("\n    push: relief 1.00; frozen for 2.5 ms\n", self.homed.omctl("log", "--verbose").stdout)
 
     def test_why_has_a_sentence_for_the_answers_of_the_first_release(self) -> None:
@@ -89,7 +89,7 @@ class InALab(unittest.TestCase):
         tables = [node.omctl("ps").stdout for node in (self.home, self.visited)]
         self.visited.omctl("set", "guest_mb", 1)
         wait_for("its return", lambda: self.visited.ask("log")["moves"])
-        for text in *tables, self.visited.omctl("log").stdout, (self.visited.dir / "homed.log").read_text():
+        for text in *tables, self.visited.omctl("log", "-v").stdout, (self.visited.dir / "homed.log").read_text():
             self.assertRegex(text, r"a.\[2J.b")
             assert_harmless(self, text)
 
@@ -110,7 +110,8 @@ class InALab(unittest.TestCase):
             sentence = f"Process {program.pid} can move, but stays on {node}: automatic moves are off there " \
                        "(omctl set balance on).\n"
             self.assertEqual(self.home.omctl("why", program.pid).stdout, sentence)
-            self.assertIn(sentence + "Policy omig.", self.home.omctl("why", "--verbose", program.pid).stdout)
+            self.assertRegex(self.home.omctl("why", "--verbose", program.pid).stdout,
+                             rf"(?s)^{re.escape(sentence)}\npolicy +omig\n.*\nNODE +LOAD .*\n{node} +\d")
 
     def test_a_question_does_not_adopt_a_process(self) -> None:
         program = subprocess.Popen(["cat"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, env=self.home.env)

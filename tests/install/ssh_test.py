@@ -29,6 +29,7 @@ class ClusterUp(unittest.TestCase):
         (hosts.home / "known").write_text("* " + Path(f"{key}.pub").read_text())
         (hosts.home / "ssh_config").write_text(
             "".join(f"Host pc{number}\nHostName {hosts.ip(number)}\n" for number in (2, 3, 4))
+            + "Host desk\nPort 22\n"
             + f"Host *\nPort 2222\nIdentityFile {key}\nUserKnownHostsFile {hosts.home}/known\n")
         libfmt = re.search(r"libfmt\S* => (\S+)", run("ldd", OMCTL).stdout)
         assert libfmt
@@ -76,12 +77,38 @@ class ClusterUp(unittest.TestCase):
 
     def test_nodes_come_and_go_one_by_one(self) -> None:
         first = self.up("pc2")["nodes"]
-        self.assertEqual(self.up("pc2 pc3 pc3")["nodes"][:1], first)
+        self.assertIn(first[0], self.up("pc2 pc3 pc3")["nodes"])
         self.hosts.shell("omctl cluster down pc2")
         self.assertEqual(self.members(), ["pc3"])
         self.up("pc2")
         self.assertEqual(self.members(), ["pc2", "pc3"])
         self.assertIn("has started no node on pc4", self.hosts.shell("omctl cluster down pc4", 1).stderr)
+
+    def test_a_machine_gets_one_node_under_any_names(self) -> None:
+        hosts = self.hosts
+        (hosts.shared / "hosts").write_text("127.0.0.1 localhost\n127.0.1.1 desk\n")
+        names = f"desk,ann@pc2,{hosts.ip(2)},pc[2-3]"
+        done = run(*hosts.as_user(1, "omctl", "cluster", "up", "--json", "--ssh", "ssh -F ssh_config", names,
+                                  setup=f"mount --bind {hosts.shared}/hosts /etc/hosts"))
+        self.assertEqual(done.returncode, 0, done)
+        nodes = {node["host"]: node for node in json.loads(done.stdout)["nodes"]}
+        self.assertEqual({host: node["id"] for host, node in nodes.items()},
+                         {"desk": 1, "ann@pc2": 2, hosts.ip(2): 2, "pc2": 2, "pc3": 3})
+        self.assertEqual(nodes["desk"]["address"].split(":")[0], hosts.ip(1))
+        self.assertEqual(self.members(), ["pc2", "pc3"])
+        self.assertEqual(hosts.shell("omctl set --all guests 7").stdout.count("guests is now 7"), 3)
+        self.assertEqual(hosts.shell("omctl cluster down bob@PC3").stdout, "pc3: is down\n")
+        hosts.shell("omctl cluster down desk pc2")
+        self.assertEqual(hosts.leftovers(), [])
+
+    def test_homed_does_not_take_its_own_name_for_loopback(self) -> None:
+        hosts = self.hosts
+        (hosts.shared / "hosts").write_text("127.0.1.1 desk\n")
+        run(*hosts.as_user(1, Path(hosts.omctl).parent / "../sbin/homed", "--id", 1, "--speed", 1, "--listen",
+                           "desk:7001", setup=f"mount --bind {hosts.shared}/hosts /etc/hosts"), check=True)
+        token = hosts.shell("omctl cluster invite").stdout
+        hosts.shell("omctl stop")
+        self.assertIn(f"omig-{hosts.ip(1)}:7001-", token)
 
     def test_a_host_that_fails_does_not_stop_the_others(self) -> None:
         answer = self.up("pc4 pc2", 1)

@@ -59,6 +59,26 @@ class Check(unittest.TestCase):
         self.assertIn("node2 uses 75% of its memory", self.check(1, "--memory-warning", "74"))
         self.assertIn("- node2 uses 75% of its memory, node2 has", self.check(2, "--memory-critical", "74", "-w", "1"))
 
+    def test_a_default_gives_way_to_a_chosen_threshold(self) -> None:
+        self.nodes[2]["state"] = "down"
+        self.assertIn("nodes_down=1;1;;", self.check(0, "--down-warning", "1"))
+        self.nodes[1]["state"] = "down"
+        self.check(1, "--down-warning", "1")
+        self.assertIn("load=0.25;2;2;", self.check(0, "-H", "1", "-c", "2"))
+
+    def test_thresholds_are_taken_as_for_other_plugins(self) -> None:
+        self.assertIn("load=0.25;0.8;4;0 memory=25%;80;97;",
+                      self.check(0, "--warning=80%", "--critical=4", "--memory-warning", "80%", "-t", "10s"))
+        self.assertIn("--load-warning 10 is above --load-critical 5", self.check(3, "-w", "10", "-c", "5"))
+        self.check(3, "--memory-warning", "150")
+
+    def test_a_blocked_node_is_a_warning_unless_its_owner_needs_it(self) -> None:
+        self.nodes[1]["accepts"] = False
+        self.assertIn("node2 is blocked (omctl resume there)", self.check(1))
+        self.check(0, "--blocked-warning", "1")
+        self.nodes[1]["owner_busy"] = True
+        self.check(0)
+
     def test_other_faults_are_warnings(self) -> None:
         self.nodes[1]["state"] = "version mismatch"
         self.homed.answers["nodes"]["problems"] = [{"endpoint": "192.0.2.7:7946", "problem": "refused"}]
@@ -145,7 +165,8 @@ class Progress(unittest.TestCase):
             support.wait_for("its request", lambda: self.homed.asked("expel"))
             # By the time that a later command shows its line, the first would have shown its own.
             self.on_terminal("MiB", "bring")
-            self.assertEqual(piped.communicate(), (b"5 sent home\n", b""))
+            self.assertEqual(piped.communicate(), (b"5 sent home\n", b"block is on: no guest may come, also after a "
+                                                   b"restart; to undo: omctl resume\n"))
 
 
 if __name__ == "__main__":

@@ -146,6 +146,10 @@ class Events(WithLab):
         self.assertEqual((event["event"], event["pid"], event["home"], event["node"]),
                          ("guest_lost", pid, "node1", "node2"))
         self.assertFalse((self.scratch / "run").exists())
+        self.assertIn(f"process {pid} of node1 was lost on node2 (perl)", self.home.omctl("log").stdout)
+        self.assertEqual(json.loads(self.home.omctl("log", "--events", "--json").stdout)["pid"], pid)
+        self.assertEqual(self.home.omctl("log", "--json").stdout, "")
+        self.assertIn("a program was lost", self.home.omctl("status", check=False).stdout)
         self.assertEqual(self.home.metric("omig_guests_lost_total"), 1)
         self.assertEqual([stay["pid"] for stay in self.home.ask("timeline")["stays"] if stay.get("lost")], [pid])
 

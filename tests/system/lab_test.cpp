@@ -383,7 +383,7 @@ TEST_F(LabTest, ErrorsNameTheCause) {
   EXPECT_NE(lab("status 2>&1").out.find("there is no lab in " + dir_.string()), string::npos);
   EXPECT_EQ(lab("exec 1 -- true 2>/dev/null").exit_code(), 1);
   EXPECT_NE(lab("up --nodes 0 2>&1").out.find("--nodes: needs a whole number"), string::npos);
-  EXPECT_NE(lab("up --cpu 40% 2>&1").out.find("--cpu: needs a whole number"), string::npos);
+  EXPECT_NE(lab("up --cpu 40G 2>&1").out.find("--cpu: needs a whole number"), string::npos);
   for (const string bad : {"-1", "1001", "1ms", "0,5", "nan", "inf", "''"}) {
     const Outcome refused = lab("up --delay " + bad + " 2>&1");
     EXPECT_EQ(refused.exit_code(), 2) << bad;

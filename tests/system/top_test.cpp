@@ -31,7 +31,7 @@ TEST(Top, ShowsALab) {
   const std::string script = kTerminal + R"(
 start()
 try:
-    see("load (100", "nodes 1-4 of 4, 4 up")
+    see("load (runnable", "nodes 1-4 of 4, 4 up")
     key("m"); see("memory used", "++++")  # how much is used depends on the machine
     key("v"); see("node1 ", "node4 ")
     key("c"); see("COMMAND", "tmux -S", str(os.getpid()), "processes 1-")
@@ -73,26 +73,26 @@ def serve():
 listener = serve()
 start()
 try:
-    see("nodes 1-10 of 999, 999 up")
-    key("n"); see("nodes 2-11 of 999")
-    key("Left"); see("nodes 1-10 of 999")
-    key("d"); see("nodes 1-10 of 1000, 999 up", "DEAD")
-    key("D"); see("nodes 1-10 of 999")
-    key("h"); see("Enter redraws"); key("h"); see("nodes 1-10")
+    see("nodes 1-7 of 999, 999 up")
+    key("n"); see("nodes 2-8 of 999")
+    key("Left"); see("nodes 1-7 of 999")
+    key("d"); see("nodes 1-7 of 1000, 999 up", "DEAD")
+    key("D"); see("nodes 1-7 of 999")
+    key("h"); see("Enter redraws"); key("h"); see("nodes 1-7")
     key("u"); see("utilisation", " 50 ")
     key("m"); see("memory used", " 1024 "); key("r"); see("real memory", " 1536 ")
-    key("s"); see("speed times CPUs", " 10000")
-    tmux("resize-window", "-x", "120", "-y", "40"); see("nodes 1-15 of 999")
-    tmux("resize-window", "-x", "80", "-y", "24"); see("nodes 1-10 of 999")
+    key("s"); see("speed times CPUs", " 1.00")
+    tmux("resize-window", "-x", "120", "-y", "40"); see("nodes 1-12 of 999")
+    tmux("resize-window", "-x", "80", "-y", "24"); see("nodes 1-7 of 999")
     answering.clear(); see("homed does not answer")  # and the keys do not wait for it
     begun = time.monotonic()
     for i in range(4):
-        key("h"); see("Enter redraws"); key("h"); key("u"); see("utilisation,"); key("l"); see("load (100")
+        key("h"); see("Enter redraws"); key("h"); key("u"); see("utilisation,"); key("l"); see("load (runnable")
     assert time.monotonic() - begun < 12, time.monotonic() - begun
-    answering.set(); see("nodes 1-10 of 999")
+    answering.set(); see("nodes 1-7 of 999")
     os.unlink(place + "/homed.sock"); listener.close(); see("homed does not answer")
-    listener = serve(); see("nodes 1-10 of 999")
-    key("Enter"); see("nodes 1-10 of 999")
+    listener = serve(); see("nodes 1-7 of 999")
+    key("Enter"); see("nodes 1-7 of 999")
     key("q"); see("ended 0")
 finally: tmux("kill-server")
 page = subprocess.run([omctl, "top", "--once", "-d"], capture_output=True, text=True, check=True).stdout

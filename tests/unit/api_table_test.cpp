@@ -95,8 +95,8 @@ class DaemonTable : public testing::Test {
 };
 
 TEST_F(DaemonTable, OnlyAdministratorsChangeTheNode) {
-  const std::set<std::string_view> expected{"bring",    "expel",  "found",  "invite", "join",       "leave",
-                                            "load_map", "policy", "revoke", "set",    "administer", "forget"};
+  const std::set<std::string_view> expected{"bring",  "expel",  "found", "invite",     "join",   "leave",  "load_map",
+                                            "policy", "revoke", "set",   "administer", "forget", "notify", "stop"};
   std::set<std::string_view> all;
   std::set<std::string_view> restricted;
   for (const Operation& operation : table().operations()) {
@@ -113,8 +113,8 @@ TEST_F(DaemonTable, ASettingIsChangedAndReadBack) {
 }
 
 TEST_F(DaemonTable, OnlyAdministratorsSeeWhoIsNotified) {
-  EXPECT_EQ(call(kOwner, {{"op", "set"}, {"notify_command", "tell secret"}}).at("ok"), true);
-  EXPECT_EQ(call(kOwner, {{"op", "settings"}}).at("settings").at("notify_command"), "tell secret");
+  EXPECT_EQ(call(kOwner, {{"op", "set"}, {"notify_command", "echo secret"}}).at("ok"), true);
+  EXPECT_EQ(call(kOwner, {{"op", "settings"}}).at("settings").at("notify_command"), "echo secret");
   EXPECT_EQ(call(kStranger, {{"op", "settings"}}).at("settings").at("notify_command"), "(hidden)");
 }
 

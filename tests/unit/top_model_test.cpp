@@ -16,6 +16,7 @@ Json node(int id, double told, const std::string& state = "up") {
           {"name", "node" + std::to_string(id)},
           {"state", state},
           {"told", told},
+          {"runnable", told / 50},
           {"utilisation", std::min(1.0, told / 200)},
           {"cpus", 2.0},
           {"speed", 1.5},
@@ -42,7 +43,18 @@ TEST(TopModel, BarsAreAsLongAsTheLoad) {
   const auto lines = top_picture(Json{node(1, 100), node(2, 50)}, view, 24, 80, "");
   ASSERT_EQ(lines.size(), 24u);
   EXPECT_EQ(marks(lines, '#'), 4u * (20 + 10));
-  EXPECT_NE(lines[21].find(" 100    50"), std::string::npos) << lines[21];
+  EXPECT_EQ(lines[21], "         2.00   1.00  ");
+  EXPECT_EQ(lines[22], "         node1  node2 ");
+  view.openmosix_units = true;
+  EXPECT_EQ(top_picture(Json{node(1, 100), node(2, 50)}, view, 24, 80, "")[21], "         100    50    ");
+}
+
+TEST(TopModel, LongNamesKeepWhatTellsThemApart) {
+  Json nodes = many(2);
+  nodes[0]["name"] = "pc1.lab.example.org";
+  nodes[1]["name"] = "compute-rack-12-node-07";
+  TopView view;
+  EXPECT_EQ(top_picture(nodes, view, 24, 80, "")[22], "         pc1            compu~-node-07");
 }
 
 TEST(TopModel, MemoryIsUsedThenPlusUpToTheTotal) {
@@ -63,7 +75,7 @@ TEST(TopModel, MemoryIsUsedThenPlusUpToTheTotal) {
 TEST(TopModel, SpeedAndUtilisation) {
   TopView view;
   top_key(view, 's');
-  EXPECT_NE(top_picture(Json{node(1, 0)}, view, 24, 80, "")[21].find(" 30000"), std::string::npos);
+  EXPECT_NE(top_picture(Json{node(1, 0)}, view, 24, 80, "")[21].find(" 3.00"), std::string::npos);
   top_key(view, 'u');
   EXPECT_NE(top_picture(Json{node(1, 100)}, view, 24, 80, "")[21].find(" 50"), std::string::npos);
   EXPECT_NE(top_picture(Json{node(1, 900)}, view, 24, 80, "")[21].find(" 100"), std::string::npos);
@@ -86,18 +98,18 @@ TEST(TopModel, ScrollsAndStopsAtBothEnds) {
   const Json nodes = many(1000);
   TopView view;
   top_key(view, 'p');
-  EXPECT_EQ(top_picture(nodes, view, 24, 80, "").back().rfind("nodes 1-10 of 1000", 0), 0u);
+  EXPECT_EQ(top_picture(nodes, view, 24, 80, "").back().rfind("nodes 1-8 of 1000", 0), 0u);
   top_key(view, 'n');
-  EXPECT_EQ(top_picture(nodes, view, 24, 80, "").back().rfind("nodes 2-11 of 1000", 0), 0u);
+  EXPECT_EQ(top_picture(nodes, view, 24, 80, "").back().rfind("nodes 2-9 of 1000", 0), 0u);
   for (int i = 0; i < 2000; ++i) top_key(view, 'n');
-  EXPECT_EQ(top_picture(nodes, view, 24, 80, "").back().rfind("nodes 991-1000 of 1000", 0), 0u);
+  EXPECT_EQ(top_picture(nodes, view, 24, 80, "").back().rfind("nodes 993-1000 of 1000", 0), 0u);
   top_key(view, 'p');
-  EXPECT_EQ(top_picture(nodes, view, 24, 80, "").back().rfind("nodes 990-999 of 1000", 0), 0u);
+  EXPECT_EQ(top_picture(nodes, view, 24, 80, "").back().rfind("nodes 992-999 of 1000", 0), 0u);
 }
 
 TEST(TopModel, FitsEverySize) {
   Json nodes = many(30);
-  nodes[0]["told"] = 1e300;
+  nodes[0]["runnable"] = 1e300;
   nodes[1]["name"] = std::string(300, 'x') + "\033[2J";
   for (const char key : std::string("lmrsuhvlmrsuhd")) {
     TopView view;

@@ -4,10 +4,12 @@
 #include <fmt/format.h>
 #include <unistd.h>
 
+#include <algorithm>
 #include <cerrno>
 #include <cstring>
 
 #include "lib/base/paths.h"
+#include "lib/client/facts.h"
 #include "tools/omctl/progress.h"
 
 namespace omig {
@@ -35,6 +37,24 @@ std::optional<Json> ask_for_work(Json request, const char* what) {
   auto answer = client->send(request) ? receive_with_progress(*client, request, what) : std::nullopt;
   if (!answer) say_no_answer(*client);
   return answer;
+}
+
+ucred homed_process(const Client& client) {
+  ucred peer{0, static_cast<uid_t>(-1), static_cast<gid_t>(-1)};
+  socklen_t length = sizeof peer;
+  getsockopt(client.fd(), SOL_SOCKET, SO_PEERCRED, &peer, &length);
+  return peer;
+}
+
+std::vector<Json> expected_nodes(const Json& answer) {
+  const Json forgotten = answer.value("forgotten", Json::array());
+  std::vector<Json> nodes;
+  for (const Json& node : answer.value("nodes", Json::array()))
+    if (std::find(forgotten.begin(), forgotten.end(), text_field(node, "name")) == forgotten.end())
+      nodes.push_back(node);
+  for (const Json& lost : answer.value("lost", Json::array()))
+    if (node_named(answer, text_field(lost, "name")) == nullptr) nodes.emplace_back(lost)["state"] = "down";
+  return nodes;
 }
 
 int refused(const Json& answer) {

@@ -2,6 +2,8 @@
 // omctl's end of homed's control socket (lib/client), and the lines it says when that gives nothing.
 #pragma once
 
+#include <sys/socket.h>
+
 #include "lib/client/client.h"
 #include "tools/omctl/output.h"
 
@@ -11,6 +13,10 @@ namespace omig {
 std::optional<Json> ask_homed(const Json& request, milliseconds timeout = kTellTimeout);
 // For long work: shows how far it is ("WHAT: 3 moved, 2 left") where somebody looks, until the answer comes.
 std::optional<Json> ask_for_work(Json request, const char* what);
+// Returns the pid and the user of the homed at the other end. The pid is 0 if it is not visible from here.
+ucred homed_process(const Client& client);
+// Returns the nodes that homed lists, and those that it only remembers as lost. Forgotten ones are left out.
+std::vector<Json> expected_nodes(const Json& answer);
 // Says an answer's reason. Returns the exit status.
 int refused(const Json& answer);
 

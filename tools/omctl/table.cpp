@@ -5,11 +5,13 @@
 #include <array>
 
 #include "tools/omctl/cmd/commands.h"
+#include "tools/omctl/cmd/drain.h"
 #include "tools/omctl/cmd/log.h"
 #include "tools/omctl/cmd/map.h"
 #include "tools/omctl/cmd/run.h"
 #include "tools/omctl/cmd/settings.h"
 #include "tools/omctl/cmd/sim.h"
+#include "tools/omctl/cmd/status.h"
 #include "tools/omctl/compat/omdiscd.h"
 #include "tools/omctl/deploy/slurm.h"
 #include "tools/omctl/help/completion.h"
@@ -27,6 +29,8 @@ constexpr auto kCommands = std::to_array<Entry>({
     {"run", run_main},         {"migrate", migrate_main}, {"ps", ps_main},
     {"where", where_main},     {"why", why_main},         {"nodes", nodes_main},
     {"set", set_main},         {"bring", bring_main},     {"expel", expel_main},
+    {"drain", drain_main},     {"resume", resume_main},   {"stop", stop_main},
+    {"status", status_main},   {"notify", notify_main},
     {"top", top_main},         {"log", log_main},         {"map", map_main},
     {"join", join_main},       {"leave", leave_main},     {"cluster", cluster_main},
     {"allow", allow_main},     {"doctor", doctor_main},   {"web", web_main},

@@ -79,20 +79,24 @@ Expected<> check_processor(const Platform& home, const Platform& here, const std
   const CpuFeatures ours = here.machine.value_or(Machine{}).features;
   // Another program of that home may have been started under a baseline.
   const CpuFeatures missing = theirs & features_of_level(baseline).value_or(theirs) & ~ours;
+  // Home's setting is not known here. It may be right already, and the program was started without omctl run.
+  const auto cure = [&](const char* level) {
+    return baseline.empty()
+               ? fmt::format("it has no baseline, so start it with omctl run while cpu_baseline is {}", level)
+               : fmt::format("its baseline is {}, so start it again while cpu_baseline is lower", baseline);
+  };
   if (missing.any())
     return failure(ErrorCode::unfit_for_program,
-                   fmt::format("missing CPU feature {} on {}; start it after omctl set cpu_baseline auto",
-                               first_feature_name(missing), node));
+                   fmt::format("missing CPU feature {} on {}; {}", first_feature_name(missing), node, cure("auto")));
   if (const CpuFeatures surplus = surplus_features(theirs, ours); surplus.any() && !may_show_more)
     return failure(ErrorCode::unfit,
                    fmt::format("{} has a CPU feature that the program's node lacks, and cannot hide it: {} (omctl set "
                                "mixed_cpus there)",
                                node, first_feature_name(surplus)));
   if (!loader_has_room(loader_of(theirs, baseline), enabled_layout(home), enabled_layout(here)))
-    return failure(ErrorCode::unfit_for_program,
-                   fmt::format("{} has more registers than its C library has made room for; start it after omctl set "
-                               "cpu_baseline x86-64-v2",
-                               node));
+    return failure(
+        ErrorCode::unfit_for_program,
+        fmt::format("{} has more registers than its C library has made room for; {}", node, cure("x86-64-v2")));
   return {};
 }
 

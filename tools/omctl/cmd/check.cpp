@@ -13,8 +13,10 @@
 #include "lib/base/printable.h"
 #include "lib/client/client.h"
 #include "lib/client/facts.h"
+#include "tools/omctl/client.h"
 #include "tools/omctl/cmd/commands.h"
 #include "tools/omctl/output.h"
+#include "tools/omctl/quantity.h"
 
 namespace omig::check {
 namespace {
@@ -32,6 +34,7 @@ struct Threshold {
 struct Options {
   std::string node;
   Threshold down{0, 0}, load{4, 16}, memory{90, 97};
+  double blocked_warning = 0;
   u32 timeout_s = 10;
   bool json = false;
 };
@@ -56,18 +59,6 @@ struct Report {
   std::vector<Measurement> measurements;
 };
 
-// Returns the nodes that homed lists, and those that it only remembers as lost. Forgotten ones are left out.
-std::vector<Json> expected_nodes(const Json& answer) {
-  const Json forgotten = answer.value("forgotten", Json::array());
-  std::vector<Json> nodes;
-  for (const Json& node : answer.value("nodes", Json::array()))
-    if (std::find(forgotten.begin(), forgotten.end(), text_field(node, "name")) == forgotten.end())
-      nodes.push_back(node);
-  for (const Json& lost : answer.value("lost", Json::array()))
-    if (node_named(answer, text_field(lost, "name")) == nullptr) nodes.emplace_back(lost)["state"] = "down";
-  return nodes;
-}
-
 // A peer from the map or the command line that has never answered is in no list of nodes.
 void add_unreachable_peers(const Json& answer, Report& report) {
   std::set<std::string> known;
@@ -79,6 +70,24 @@ void add_unreachable_peers(const Json& answer, Report& report) {
       report.faults.push_back(
           {kWarning, endpoint, fmt::format("{} cannot be reached ({})", endpoint, text_field(problem, "problem")), 1});
   }
+}
+
+// These settings outlast restarts, so they are easily forgotten. Only this node's own entry has `stay` and `lstay`.
+void add_blocked_nodes(const std::vector<Json>& nodes, const Options& options, Report& report) {
+  std::vector<Fault> faults;
+  for (const Json& node : nodes) {
+    const NodeFacts facts = facts_of(node);
+    const bool is_blocked = (facts.status & kStatusBlock) != 0 && !field(node, "owner_busy", false);
+    const char* const state = is_blocked                    ? " is blocked (omctl resume"
+                              : field(node, "quiet", false) ? " gets no guests (omctl set quiet off"
+                              : field(node, "lstay", false) ? " keeps its programs (omctl resume"
+                              : field(node, "stay", false)  ? " keeps its programs (omctl set stay off"
+                                                            : nullptr;
+    if (facts.up() && state != nullptr)
+      faults.push_back({kWarning, facts.name, facts.name + state + (facts.self ? ")" : " there)"), 4});
+  }
+  if (static_cast<double>(faults.size()) > options.blocked_warning)
+    report.faults.insert(report.faults.end(), faults.begin(), faults.end());
 }
 
 Report judge(const std::vector<Json>& nodes, const Options& options) {
@@ -106,6 +115,7 @@ Report judge(const std::vector<Json>& nodes, const Options& options) {
   }
   const auto all = static_cast<double>(nodes.size()), lost = static_cast<double>(down.size());
   for (const std::string& name : down) report.faults.push_back({options.down.judge(lost), name, name + " is down"});
+  add_blocked_nodes(nodes, options, report);
   report.all_well = nodes.size() == 1 ? text_field(nodes.front(), "name") + " is up"
                                       : fmt::format("all {} nodes are up", nodes.size());
   report.measurements = {{"nodes_up", all - lost, "", std::nullopt, all},
@@ -113,6 +123,12 @@ Report judge(const std::vector<Json>& nodes, const Options& options) {
                          {"load", std::round(worst_load * 100) / 100, "", options.load},
                          {"memory", std::round(worst_memory * 10) / 10, "%", options.memory, 100},
                          {"guests", guests}};
+  return report;
+}
+
+Report judge_cluster(const Json& answer, const Options& options) {
+  Report report = judge(expected_nodes(answer), options);
+  add_unreachable_peers(answer, report);
   return report;
 }
 
@@ -134,12 +150,8 @@ Report examine(const Options& options) {
   const auto answer = client ? client->ask({{"op", "nodes"}}, std::chrono::seconds(options.timeout_s)) : std::nullopt;
   if (!answer) return single_fault(kCritical, host, fmt::format("homed on {} does not answer", host));
   if (!field(*answer, "ok", false)) return single_fault(kUnknown, host, text_field(*answer, "reason"));
+  if (options.node.empty()) return judge_cluster(*answer, options);
   const Json expected{{"nodes", expected_nodes(*answer)}};
-  if (options.node.empty()) {
-    Report report = judge(expected["nodes"], options);
-    add_unreachable_peers(*answer, report);
-    return report;
-  }
   if (const Json* node = node_named(expected, options.node)) return judge(std::vector<Json>(1, *node), options);
   return single_fault(kUnknown, options.node, fmt::format("no node {} is known here (see omctl nodes)", options.node));
 }
@@ -163,7 +175,7 @@ std::string summary_of(const Report& report) {
   return text;
 }
 
-int print_report(Report report, bool json) {
+Json json_of(Report report) {
   std::ranges::stable_sort(report.faults, {}, [](const Fault& fault) { return std::pair(-fault.status, fault.rank); });
   const Status status = report.faults.empty() ? kOk : report.faults.front().status;
   Json object{{"status", static_cast<int>(status)},
@@ -173,28 +185,56 @@ int print_report(Report report, bool json) {
               {"measurements", Json::object()}};
   for (const Fault& fault : report.faults)
     object["faults"].push_back({{"node", fault.node}, {"state", kStatusNames.at(fault.status)}, {"text", fault.text}});
+  for (const Measurement& each : report.measurements) object["measurements"][each.label] = each.value;
+  return object;
+}
+
+int print_report(const Report& report, bool json) {
+  const auto limit = [](double value) { return std::isinf(value) ? "" : fmt::format("{}", value); };
+  const Json object = json_of(report);
   std::string data;
-  for (const Measurement& each : report.measurements) {
-    object["measurements"][each.label] = each.value;
+  for (const Measurement& each : report.measurements)
     data += fmt::format(" {}={}{};{};0{}", each.label, each.value, each.unit,
-                        each.threshold ? fmt::format("{};{}", each.threshold->warning, each.threshold->critical) : ";",
+                        each.threshold ? limit(each.threshold->warning) + ";" + limit(each.threshold->critical) : ";",
                         each.maximum ? fmt::format(";{}", *each.maximum) : "");
-  }
   if (json)
     print_json(object);
   else
-    fmt::print("OMIG {} - {}{}{}\n", kStatusNames.at(status), summary_of(report), data.empty() ? "" : " |", data);
-  return status;
+    fmt::print("OMIG {} - {}{}{}\n", text_field(object, "state"), text_field(object, "summary"),
+               data.empty() ? "" : " |", data);
+  return field(object, "status", 0);
 }
 
-void add_threshold(CLI::App& app, const std::string& names, double& value, const char* unit, const std::string& help) {
-  const auto check = [](const std::string& text) {
-    char* end = nullptr;
-    const double number = std::strtod(text.c_str(), &end);
-    const bool is_valid = !text.empty() && *end == '\0' && number >= 0 && number <= 1e6;
-    return is_valid ? "" : "needs a number from 0 to 1000000, not " + text;
+void add_threshold(CLI::App& app, const std::string& names, double& value, const std::string& unit,
+                   const std::string& help) {
+  const bool is_percent = unit == "PERCENT";
+  const auto convert = [is_percent, unit](std::string& text) {
+    const int most = is_percent ? 100 : 1'000'000;
+    auto number = parse_quantity(text, unit == "N" ? Unit::none : Unit::percent);
+    // A load of 100% is one thread for each CPU.
+    if (number && !is_percent && !parse_quantity(text, Unit::none)) *number /= 100;
+    if (!number || *number > most)
+      return fmt::format("needs {} from 0 to {}, not {}", is_percent ? "a percentage" : "a number", most, text);
+    text = fmt::format("{}", *number);
+    return std::string();
   };
-  app.add_option(names, value, fmt::format("{} (default {})", help, value))->type_name(unit)->check(check);
+  app.add_option(names, value, fmt::format("{} (default {})", help, value))
+      ->type_name(unit)
+      ->transform(CLI::Validator(convert, ""));
+}
+
+// A default gives way to the threshold that the user has chosen. Returns the mistake if both were chosen and conflict.
+std::string reconcile(const CLI::App& app, const std::string& prefix, Threshold& threshold) {
+  const bool has_warning = app.count(prefix + "-warning") > 0, has_critical = app.count(prefix + "-critical") > 0;
+  if (has_warning && !has_critical && threshold.critical <= threshold.warning) threshold.critical = HUGE_VAL;
+  if (!has_warning) threshold.warning = std::min(threshold.warning, threshold.critical);
+  if (threshold.warning <= threshold.critical) return "";
+  return fmt::format("{0}-warning {1} is above {0}-critical {2}", prefix, threshold.warning, threshold.critical);
+}
+
+// To Nagios the usual status 2 would mean that the cluster is in trouble, and it does not show stderr.
+int report_misuse(const std::string& mistake, bool json) {
+  return print_report(single_fault(kUnknown, "", mistake + " (omctl check --help)"), json);
 }
 
 }  // namespace
@@ -202,28 +242,32 @@ void add_threshold(CLI::App& app, const std::string& names, double& value, const
 
 namespace omig {
 
+Json cluster_health(const Json& nodes) { return check::json_of(check::judge_cluster(nodes, {})); }
+
 int check_main(const cli::Words& words) {
-  using check::add_threshold;
+  using check::add_threshold, check::reconcile;
   CLI::App app{"the cluster's health in one line, as a plugin for Nagios and Icinga", "omctl check"};
   check::Options options;
   app.add_option("-H,--node", options.node, "check only this node: its name, number or address")->type_name("NODE");
   add_threshold(app, "--down-warning", options.down.warning, "N", "warn if more nodes are down");
   add_threshold(app, "--down-critical", options.down.critical, "N", "critical if more nodes are down");
-  add_threshold(app, "-w,--load-warning", options.load.warning, "LOAD", "warn above so many threads per CPU");
-  add_threshold(app, "-c,--load-critical", options.load.critical, "LOAD", "critical above so many threads per CPU");
+  add_threshold(app, "-w,--load-warning,--warning", options.load.warning, "LOAD", "warn above so many threads per CPU");
+  add_threshold(app, "-c,--load-critical,--critical", options.load.critical, "LOAD",
+                "critical above so many threads per CPU");
   add_threshold(app, "--memory-warning", options.memory.warning, "PERCENT", "warn if a node uses more memory");
   add_threshold(app, "--memory-critical", options.memory.critical, "PERCENT", "critical if a node uses more memory");
+  add_threshold(app, "--blocked-warning", options.blocked_warning, "N", "warn if more nodes are blocked or drained");
   app.add_option("-t,--timeout", options.timeout_s, "how long to wait for homed (default 10)")
       ->type_name("SECONDS")
-      ->check(cli::whole_number(1, 600));
+      ->transform(whole_quantity(Unit::seconds, 1, 600));
   cli::json_flag(app, options.json);
   cli::example(app, "  omctl check\n  omctl check --down-critical 2 -w 2 -c 8\n  omctl check --node node3");
-  const std::optional<int> end = cli::parse(app, words);
-  if (!end) return check::print_report(check::examine(options), options.json);
-  if (*end == 0) return 0;
-  // To Nagios the usual 2 would mean that the cluster is in trouble, and it does not show stderr.
-  return check::print_report(check::single_fault(check::kUnknown, "", "the command line is wrong (omctl check --help)"),
-                             false);
+  if (const auto end = cli::parse(app, words))
+    return *end == 0 ? 0 : check::report_misuse("the command line is wrong", false);
+  for (const std::string& mistake : {reconcile(app, "--down", options.down), reconcile(app, "--load", options.load),
+                                     reconcile(app, "--memory", options.memory)})
+    if (!mistake.empty()) return check::report_misuse(mistake, options.json);
+  return check::print_report(check::examine(options), options.json);
 }
 
 }  // namespace omig

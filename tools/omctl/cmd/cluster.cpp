@@ -2,11 +2,13 @@
 // omctl cluster: who belongs to it. All but `up` and `down` is done by homed.
 #include <fmt/format.h>
 
+#include "lib/base/shell_word.h"
 #include "tools/omctl/client.h"
 #include "tools/omctl/cmd/commands.h"
 #include "tools/omctl/cmd/map.h"
 #include "tools/omctl/deploy/ssh_agent.h"
 #include "tools/omctl/deploy/ssh_cluster.h"
+#include "tools/omctl/quantity.h"
 
 namespace omig {
 
@@ -48,7 +50,7 @@ int invite(const nlohmann::json& request, bool json) {
   if (!answer) return status;
   print_line("{}", answer->value("token", ""));
   if (answer->contains("name"))
-    print_error_line("it is valid until `omctl cluster revoke --token {}`", answer->value("name", ""));
+    print_error_line("it is valid until `omctl cluster revoke --token {}`", shell_word(answer->value("name", "")));
   else
     print_error_line("run `omctl join TOKEN` on the new node within {} s", answer->value("seconds", 0));
   if (answer->value("address", "").starts_with("127."))
@@ -105,7 +107,7 @@ int cluster_main(const cli::Words& words) {
           ->type_name("NAME");
   inviting->add_option("--seconds", seconds, "how long it can be used, up to 604800")
       ->type_name("N")
-      ->check(cli::whole_number(10, 604'800))
+      ->transform(whole_quantity(Unit::seconds, 10, 604'800))
       ->capture_default_str()
       ->excludes(named);
   inviting->add_option("--uses", uses, "how many nodes it brings in")

@@ -2,12 +2,14 @@
 #include "tools/omctl/cmd/commands.h"
 
 #include <fmt/format.h>
+#include <unistd.h>
 
 #include "lib/base/fields.h"
 #include "lib/client/facts.h"
 #include "lib/cluster/job.h"
 #include "tools/omctl/client.h"
 #include "tools/omctl/cmd/log.h"
+#include "tools/omctl/cmd/why_tables.h"
 
 namespace omig {
 
@@ -87,26 +89,58 @@ void print_why(const Json& answer, bool verbose) {
   }
   if (const cluster::Job job = job_of(answer); job != cluster::Job())
     print_line("Its user has set: {}.", cluster::told(job));
-  if (answer.contains("last_move")) print_move(answer.at("last_move"), verbose);
-  if (!verbose) return;
-  if (answer.contains("decision")) print_line("{}", answer.value("decision", ""));
-  if (answer.contains("calls_local"))
-    print_line("Since it arrived, {} calls were answered there and {} were sent home, which took {:.2f} s.",
-               answer.value("calls_local", u64{0}), answer.value("calls", u64{0}),
-               answer.value("home_wait_ms", 0.0) / 1000);
+  if (answer.contains("last_move")) print_move(answer.at("last_move"), false);
+  if (verbose) print_why_tables(answer);
+}
+
+// If the visited node has not answered, only the deputy's state and load are known, and those would mislead.
+bool knows_activity(const Json& process) {
+  return process.value("where", "") != "away" || process.contains("deputy_state");
+}
+
+std::string state_and_load(const Json& process) {
+  if (!knows_activity(process)) return fmt::format("{:<2} {:>5}", "?" + locked_mark(process), "-");
+  return fmt::format("{:<2} {:>5.2f}", process.value("state", "") + locked_mark(process), process.value("demand", 0.0));
+}
+
+int print_users_processes(const Json& answer, bool json) {
+  if (!answer.contains("elsewhere")) {
+    say_reason("this homed is of an older release and cannot ask the other nodes; restart it");
+    return 1;
+  }
+  Json rows = Json::array();
+  for (const Json& process : answer.at("processes"))
+    if (process.value("uid", uid_t{0}) == geteuid()) rows.emplace_back(process)["home"] = answer.at("node");
+  for (const Json& process : answer.at("elsewhere")) rows.push_back(process);
+  const auto incomplete = answer.value("incomplete", std::vector<std::string>());
+  if (!incomplete.empty())
+    say_reason(fmt::format("processes on {} may be missing (see omctl nodes)", fmt::join(incomplete, ", ")));
+  if (json) {
+    print_json({{"ok", true}, {"node", answer.at("node")}, {"processes", rows}, {"incomplete", incomplete}});
+    return 0;
+  }
+  const size_t width = column_width(rows, "home", column_width(rows, "node", 10));
+  print_line("{:>7} {:<{}} {:<{}} S   LOAD {:>9} {:>6} COMMAND", "PID", "HOME", width, "NODE", width, "CPU", "RSS");
+  for (const Json& p : rows)
+    print_line("{:>7} {:<{}} {:<{}} {} {:>9} {:>6} {}", p.value("pid", 0), p.value("home", ""), width,
+               p.value("node", ""), width, state_and_load(p), seconds(p.value("cpu_ms", u64{0})), memory_of(p),
+               p.value("command", ""));
+  return 0;
 }
 
 }  // namespace
 
 int ps_main(const cli::Words& words) {
   CLI::App app{"processes and where they are", "omctl ps"};
-  bool json = false;
+  bool json = false, all = false;
+  app.add_flag("-a,--all", all, "list your processes in the whole cluster, whichever node is their home");
   cli::json_flag(app, json);
   cli::example(app, "  omctl ps\n  omctl ps --json | jq '.processes[] | select(.where == \"away\") | .pid'");
   if (const auto end = cli::parse(app, words)) return *end;
-  const auto answer = ask_homed({{"op", "ps"}});
+  const auto answer = ask_homed({{"op", "ps"}, {"all", all}});
   if (!answer) return 1;
   if (!answer->value("ok", false)) return refused(*answer);
+  if (all) return print_users_processes(*answer, json);
   if (json) {
     print_json(*answer);
     return 0;
@@ -116,9 +150,9 @@ int ps_main(const cli::Words& words) {
   print_line("{:>7} {:<{}} {:<2} {:>5} {:>9} {:>6} {:>5} {}", "PID", "NODE", width, "S", "LOAD", "CPU", "RSS", "MOVES",
              "COMMAND");
   for (const Json& p : answer->at("processes")) {
-    print_line("{:>7} {:<{}} {:<2} {:>5.2f} {:>9} {:>6} {:>5} {}", p.value("pid", 0), p.value("node", ""), width,
-               p.value("state", "") + locked_mark(p), p.value("demand", 0.0), seconds(p.value("cpu_ms", u64{0})),
-               memory_of(p), p.value("moves", 0), p.value("command", ""));
+    print_line("{:>7} {:<{}} {} {:>9} {:>6} {:>5} {}", p.value("pid", 0), p.value("node", ""), width,
+               state_and_load(p), seconds(p.value("cpu_ms", u64{0})), memory_of(p), p.value("moves", 0),
+               p.value("command", ""));
   }
   const Json& guests = answer->at("guests");
   if (guests.empty()) return 0;

@@ -22,6 +22,9 @@ int check_main(const cli::Words& words);  // Its exit statuses are those of a Na
 
 int nodes_command(bool json);
 
+// Returns what `omctl check --json` would print for this answer to "nodes", with the default thresholds.
+nlohmann::json cluster_health(const nlohmann::json& nodes);
+
 // Tells the user where homed has kept the keys that a join or a new cluster has replaced.
 void say_replaced_keys(const std::string& backup_dir);
 

@@ -60,13 +60,15 @@ Probe probe_homed(const std::optional<Json>& answer, int error) {
     probe.detail = fmt::format("{} at {}", answer->value("node", ""), default_state_dir());
   } else {
     if (error != 0 && error != ENOTCONN) probe.detail += fmt::format(": {}", std::strerror(error));
-    probe.cure = "start it with: homed --id N, or omctl lab up";
+    probe.cure = "start it with homed --id N --listen ADDRESS, or a whole cluster with omctl cluster up HOST...";
+    if (error != ENOTCONN)
+      probe.cure = "run this as the user of that homed, and restart it if it still does not answer";
   }
   return probe;
 }
 
-Probe probe_fuse() {
-  Probe probe{"/dev/fuse", false, access("/dev/fuse", R_OK | W_OK) == 0, "", ""};
+Probe probe_fuse(uid_t homeds_user) {
+  Probe probe{"/dev/fuse", false, access("/dev/fuse", homeds_user == geteuid() ? R_OK | W_OK : F_OK) == 0, "", ""};
   if (!probe.ok) {
     probe.detail = fmt::format("{}: files that guests map here are fetched whole", std::strerror(errno));
     probe.cure = "modprobe fuse, and let homed's user read and write /dev/fuse";
@@ -74,14 +76,55 @@ Probe probe_fuse() {
   return probe;
 }
 
-Probe probe_root() {
-  Probe probe{"root", false, geteuid() == 0, "", ""};
+Probe probe_root(uid_t homeds_user) {
+  Probe probe{"root", false, homeds_user == 0, "", ""};
   if (!probe.ok) {
-    probe.detail =
-        "ordinary user: only your own programs move, and lab nodes are loopback addresses without CPU shares";
-    probe.cure = "run homed as root to serve all users";
+    probe.detail = "an ordinary user's homed moves only that user's programs";
+    probe.cure = "none is needed for one user; to serve all users, root starts homed";
   }
   return probe;
+}
+
+struct Diagnosis {
+  bool works;
+  std::string text;
+};
+
+Diagnosis diagnose(const std::vector<Probe>& local, const std::vector<Probe>& moves, bool has_homed,
+                   bool homed_answers) {
+  for (const Probe& probe : local)
+    if (probe.needed && !probe.ok) return {false, "omig does not work here; fix what is marked MISSING"};
+  if (!has_homed) return {true, "this machine can run omig, but no homed is running"};
+  if (!homed_answers) return {false, "omig does not work here: homed does not answer this user"};
+  if (moves.empty()) return {true, "this machine can run omig, but there is no other node to move to"};
+  const auto good = static_cast<size_t>(std::ranges::count_if(moves, &Probe::ok));
+  if (good == 0) return {false, "omig does not work here: every move to another node has failed"};
+  if (good < moves.size()) return {true, fmt::format("omig works with only {} of {} other nodes", good, moves.size())};
+  return {true, "omig works here: a program has moved to every other node and back"};
+}
+
+void print_probe(const Probe& p, const char* mark) {
+  print_line("{:<8} {}{}", mark, p.name, p.detail.empty() ? "" : " (" + p.detail + ")");
+  if (!p.ok) print_line("         cure: {}", p.cure);
+}
+
+void print_probes_worst_first(const std::vector<Probe>& local, const std::vector<Probe>& moves) {
+  for (const Probe& p : local)
+    if (!p.ok && p.needed) print_probe(p, "MISSING");
+  for (const Probe& p : moves)
+    if (!p.ok) print_probe(p, "FAILED");
+  for (const Probe& p : local)
+    if (!p.ok && !p.needed) print_probe(p, "absent");
+  for (const auto* probes : {&moves, &local})
+    for (const Probe& p : *probes)
+      if (p.ok) print_probe(p, "ok");
+}
+
+Json json_of_probe(const Probe& p) {
+  Json item{{"name", p.name}, {"needed", p.needed}, {"ok", p.ok}};
+  if (!p.detail.empty()) item["detail"] = p.detail;
+  if (!p.cure.empty()) item["cure"] = p.cure;
+  return item;
 }
 
 }  // namespace
@@ -97,34 +140,28 @@ int doctor_main(const cli::Words& words) {
   auto client = Client::connect(&error);
   const auto pong = client ? client->ask({{"op", "ping"}}, kTellTimeout) : std::nullopt;
   probes.push_back(probe_io_uring(pong));
-  probes.push_back(probe_fuse());
+  const uid_t homeds_user = client ? homed_process(*client).uid : geteuid();
+  probes.push_back(probe_fuse(homeds_user));
+  for (Probe& p : probes)
+    if (!p.ok && geteuid() != 0 && (p.name != "io_uring" || homeds_user == 0))
+      p.cure = "for this machine's administrator: " + p.cure;
   for (const char* name : {"homed", "omig-host", "omig-stub", "omig-engine"}) probes.push_back(probe_binary(name));
   probes.push_back(probe_library());
   probes.push_back(probe_homed(pong, client ? 0 : error));
-  probes.push_back(probe_root());
-  if (pong) std::ranges::move(probe_moves(*client), std::back_inserter(probes));
-  bool all = true;
-  Json list = Json::array();
-  for (const Probe& p : probes) {
-    all = all && (p.ok || !p.needed);
-    Json item{{"name", p.name}, {"needed", p.needed}, {"ok", p.ok}};
-    if (!p.detail.empty()) item["detail"] = p.detail;
-    if (!p.cure.empty()) item["cure"] = p.cure;
-    list.push_back(std::move(item));
-    if (json) continue;
-    fmt::print("{:<8} {}{}\n",
-               p.ok       ? "ok"
-               : p.needed ? "MISSING"
-                          : "absent",
-               p.name, p.detail.empty() ? "" : " (" + p.detail + ")");
-    if (!p.ok) fmt::print("         cure: {}\n", p.cure);
-  }
+  probes.push_back(probe_root(homeds_user));
+  const std::vector<Probe> moves =
+      pong ? probe_moves(*client, geteuid() == 0 || geteuid() == homeds_user) : std::vector<Probe>();
+  const Diagnosis diagnosis = diagnose(probes, moves, client || error != ENOTCONN, pong.has_value());
   if (json) {
-    fmt::print("{}\n", Json{{"ok", all}, {"probes", list}}.dump());
+    Json list = Json::array();
+    for (const Probe& p : probes) list.push_back(json_of_probe(p));
+    for (const Probe& p : moves) list.push_back(json_of_probe(p));
+    print_json({{"ok", diagnosis.works}, {"verdict", diagnosis.text}, {"probes", list}});
   } else {
-    fmt::print("{}\n", all ? "omig works here" : "omig does not work here; fix what is marked MISSING");
+    print_line("{}", diagnosis.text);
+    print_probes_worst_first(probes, moves);
   }
-  return all ? 0 : 1;
+  return diagnosis.works ? 0 : 1;
 }
 
 }  // namespace omig

@@ -137,6 +137,21 @@ int execute(const cli::Words& command, const std::optional<std::string>& allow) 
   return code == ENOENT ? 127 : 126;  // as shells do
 }
 
+// Returns why no program will leave this node by itself, or an empty string.
+std::string why_all_stay(Client* client) {
+  if (client == nullptr) return "no homed is running, so the program stays here (see omctl help troubleshooting)";
+  const auto answer = client->ask({{"op", "nodes"}}, kPatience);
+  if (!answer || !answer->contains("nodes")) return "";
+  bool has_peer = false, keeps_programs = false;
+  for (const Json& node : answer->at("nodes")) {
+    const NodeFacts facts = facts_of(node);
+    has_peer = has_peer || (!facts.self && facts.up());
+    keeps_programs = keeps_programs || field(node, "stay", false) || field(node, "lstay", false);
+  }
+  if (!has_peer) return "no other node is up, so the program stays here (see omctl status)";
+  return keeps_programs ? "this node is set to keep its programs, so this one stays here (see omctl status)" : "";
+}
+
 }  // namespace
 
 std::string users_home() {
@@ -152,6 +167,10 @@ int launch(const Launch& launch, const cli::Words& command) {
   auto client = Client::connect();
   std::string node = short_node_name(launch.node), problem;
   if (client && !launch.node_list.empty()) node = choose_node(*client, launch.node_list, &problem).value_or("");
+  // In a file or a pipe the line would change the program's output. Of a chosen node, homed says more below.
+  const bool is_placed = !node.empty() || !launch.node_list.empty() || launch.job.locked.value_or(false);
+  if (isatty(STDERR_FILENO) != 0 && (!client || !is_placed))
+    if (const std::string reason = why_all_stay(client ? &*client : nullptr); !reason.empty()) say_reason(reason);
   cluster::JobChange job = launch.job;
   if (!node.empty() && node != "home") job.node = node;
   if (job.locked && !job.node) job.node = "";

@@ -10,7 +10,7 @@ namespace omig {
 
 // words: the command line behind "log". The exit status.
 int log_main(const cli::Words& words);
-// One automatic move in a sentence, as homed tells of it (docs/reference/json.md). `verbose` adds the figures.
+// One automatic move in one line, as homed tells of it (docs/reference/json.md). `verbose` adds the figures.
 void print_move(const nlohmann::json& move, bool verbose);
 
 }  // namespace omig

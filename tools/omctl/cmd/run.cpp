@@ -6,6 +6,7 @@
 
 #include "tools/omctl/cmd/commands.h"
 #include "tools/omctl/cmd/launch.h"
+#include "tools/omctl/quantity.h"
 
 namespace omig {
 
@@ -63,11 +64,11 @@ int run_main(const cli::Words& words) {
          "--protect", protect,
          "keep a checkpoint at home, renewed this often, from which it continues if the visited node is lost; 0: none")
       ->type_name("SECONDS")
-      ->check(cli::whole_number(0, cluster::kMostProtect_s));
+      ->transform(whole_quantity(Unit::seconds, 0, cluster::kMostProtect_s));
   app.add_option("--protect-mb", protect_mb,
                  "with --protect, take no checkpoint while it has more memory than this; 0: no bound")
       ->type_name("MIB")
-      ->check(cli::whole_number(0, cluster::kMostProtect_mb));
+      ->transform(whole_quantity(Unit::mebibytes, 0, cluster::kMostProtect_mb));
   cli::carries_command(app);
   cli::example(app,
                "  omctl run -- octave model.m\n  omctl run -n node2 -- make -j 8\n"

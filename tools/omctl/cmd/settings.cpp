@@ -5,80 +5,17 @@
 
 #include <algorithm>
 #include <cmath>
-#include <cstdlib>
-#include <sstream>
 
-#include "lib/base/typed_text.h"
 #include "lib/client/facts.h"
 #include "tools/omctl/client.h"
 #include "tools/omctl/cmd/commands.h"
+#include "tools/omctl/cmd/drain.h"
 
 namespace omig {
 
 namespace {
 
 constexpr double kStandard = 10'000;  // openMosix' speed of a standard CPU, our 1
-
-// The name and how it reads: "block off".
-void print_settings(const Json& settings) {
-  for (const auto& [name, value] : settings.items()) {
-    if (value.is_boolean())
-      print_line("{:<15} {}", name, value.get<bool>() ? "on" : "off");
-    else if (name == "speed" && value == 0.0)
-      print_line("{:<15} measured", name);
-    else if (value == "")
-      print_line("{:<15} off", name);
-    else if (name == "decay")
-      print_line("{:<15} every {} s, slow keeps {}, fast {} of 1000", name, value.value("interval", 0) / 1000.0,
-                 value.value("slow", 0), value.value("fast", 0));
-    else
-      print_line("{:<15} {}", name, value.is_string() ? value.get<std::string>() : value.dump());
-  }
-}
-
-// "60,900,205": the interval in seconds, and how much of 1000 is kept slowly and fast.
-std::optional<Json> decay_from(std::string text) {
-  std::ranges::replace(text, ',', ' ');
-  std::istringstream parts(text);
-  double interval_s = 0;
-  i32 slow = 0, fast = 0;
-  if (!(parts >> interval_s >> slow >> fast) || !parts.eof() || std::abs(interval_s) > 1e9) return std::nullopt;
-  return Json{{"interval", std::llround(interval_s * 1000)}, {"slow", slow}, {"fast", fast}};
-}
-
-// on, off, a number, (speed) "measured", or the text of a setting that takes one; nothing: none of these.
-std::optional<Json> value_from(const std::string& name, const std::string& typed) {
-  const std::string text = ascii_lower(trim_spaces(typed));
-  if (name == "metrics" || name == "notify_command" || name == "notify_url") return text == "off" ? "" : typed;
-  if (name == "policy") return text;
-  if (name == "cpu_baseline") return text == "off" ? "" : text;
-  if (name == "decay") return decay_from(text);
-  if (text == "on") return true;
-  if (text == "off") return false;
-  if (name == "speed" && text == "measured") return 0;
-  char* end = nullptr;
-  const double number = std::strtod(text.c_str(), &end);
-  if (text.empty() || *end != '\0' || !std::isfinite(number)) return std::nullopt;
-  if (number == std::floor(number) && number >= 0 && number < 1e9) return static_cast<u64>(number);
-  return number;
-}
-
-// bring or expel.
-int empty_node(const char* op, bool json, std::optional<u32> kill_after_s = {}) {
-  Json request{{"op", op}};
-  if (kill_after_s) request["kill_after_s"] = *kill_after_s;
-  const auto answer = ask_for_work(request, op);
-  if (!answer) return 1;
-  if (json) print_json(*answer);
-  if (!answer->value("ok", false)) return refused(*answer);
-  if (json) return 0;
-  print_line("{} {}", answer->value("moved", 0), *op == 'b' ? "brought home" : "sent home");
-  for (const Json& guest : answer->value("ended", Json::array()))
-    print_line("process {} of {} was killed", guest.value("pid", 0), guest.value("home", ""));
-  return 0;
-}
-
-// ---- mosctl
 
 // The node that is meant: by number, name or address; empty: this one.
 std::optional<Json> node_of(const std::string& which) {
@@ -174,7 +111,7 @@ std::string status_of(const Json& node) {
   return fmt::format("up{}, {} guests here, {} of its processes elsewhere", limit, facts.guests, facts.away);
 }
 
-int status_main(const About& about) {
+int print_node_status(const About& about) {
   const auto node = node_of(about.node);
   if (!node) return 1;
   const NodeFacts facts = facts_of(*node);
@@ -229,79 +166,6 @@ int change_setting(const std::string& name, const Json& value) {
   return answer->value("ok", false) ? 0 : refused(*answer);
 }
 
-int set_main(const cli::Words& words) {
-  CLI::App app{"show or change this node's settings", "omctl set"};
-  std::string name, text;
-  bool json = false;
-  app.add_option("NAME", name,
-                 "balance, policy, block, stay, lstay, quiet, mptcp, mixed_cpus, cache, speed, gateways, patience, "
-                 "decay, or a limit: guests, "
-                 "guests_per_home, guests_per_user, guest_mb, guest_cpu, owner_load, grace; or remote_admin, metrics, "
-                 "notify_command, notify_url, cpu_baseline (default: show all)");
-  app.add_option(
-      "VALUE", text,
-      "on or off; policy: its name; decay: SECONDS,SLOW,FAST; speed: a number, 1 is the reference, or measured; "
-      "gateways: 0 to 2; patience: seconds; a limit: a "
-      "number, 0 is none; metrics: ADDRESS:PORT or off; notify_command, notify_url: a shell command, a URL, or off; "
-      "cpu_baseline: x86-64-v2, x86-64-v3, x86-64-v4, auto or off");
-  cli::json_flag(app, json);
-  cli::example(app, "  omctl set\n  omctl set block on\n  omctl set speed measured");
-  if (const auto end = cli::parse(app, words)) return *end;
-  Json request{{"op", "settings"}};
-  if (!text.empty()) {
-    const auto value = value_from(name, text);
-    if (!value) {
-      print_error_line("omctl set: the value of {} must be {}, not {} (omctl set --help)", name,
-                       name == "decay" ? "SECONDS,SLOW,FAST" : "on, off or a number", text);
-      return kUsageError;
-    }
-    request = {{"op", "set"}, {name, *value}};
-  }
-  const auto answer = ask_homed(request);
-  if (!answer) return 1;
-  if (!answer->value("ok", false)) {
-    if (json) print_json(*answer);
-    return refused(*answer);
-  }
-  Json settings = answer->at("settings");
-  if (!name.empty() && !settings.contains(name)) {
-    const std::string reason = fmt::format("there is no setting {}; omctl set lists them", name);
-    if (json) print_json(Json{{"ok", false}, {"reason", reason}});
-    say_reason(reason);
-    return 1;
-  }
-  if (json) {
-    print_json(*answer);
-  } else if (name.empty()) {
-    print_settings(settings);
-  } else if (text.empty()) {
-    print_settings({{name, settings[name]}});
-  }
-  return 0;
-}
-
-int bring_main(const cli::Words& words) {
-  CLI::App app{"bring all of this node's processes home and keep them here; returns when it is done", "omctl bring"};
-  bool json = false;
-  cli::json_flag(app, json);
-  cli::example(app, "  omctl bring && omctl expel && poweroff\n  omctl set lstay off    # they may leave again");
-  if (const auto end = cli::parse(app, words)) return *end;
-  return empty_node("bring", json);
-}
-
-int expel_main(const cli::Words& words) {
-  CLI::App app{"send all guests home and let none in; returns when it is done", "omctl expel"};
-  bool json = false;
-  std::optional<u32> kill_after_s;
-  app.add_option("--kill-after", kill_after_s, "kill the guests that are still here after this time")
-      ->type_name("SECONDS")
-      ->check(cli::whole_number(0, 600));
-  cli::json_flag(app, json);
-  cli::example(app, "  omctl expel\n  omctl expel --kill-after 60\n  omctl set block off    # guests may come again");
-  if (const auto end = cli::parse(app, words)) return *end;
-  return empty_node("expel", json, kill_after_s);
-}
-
 int mosctl_main(const cli::Words& words) {
   CLI::App app{"control and query a node with openMosix' commands", "mosctl"};
   app.require_subcommand(1);
@@ -336,7 +200,7 @@ int mosctl_main(const cli::Words& words) {
   for (const Question& each : kQuestions)
     about_node(each.name, each.summary, [&each](const About& which) { return answer_question(which, each); });
   about_node("isup", "yes or no; exit status 0 or 1", is_up);
-  about_node("getstatus", "whether it is up, and what it allows", status_main);
+  about_node("getstatus", "whether it is up, and what it allows", print_node_status);
   about_node("whois", "number, name and address", who_is);
   u64 speed = 0;
   add("setspeed", "set the speed of this node's CPUs",

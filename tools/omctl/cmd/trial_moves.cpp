@@ -11,8 +11,10 @@
 
 #include "lib/base/error.h"
 #include "lib/base/printable.h"
+#include "lib/base/shell_word.h"
 #include "lib/client/facts.h"
 #include "lib/link/peer.h"
+#include "tools/omctl/client.h"
 #include "tools/omctl/cmd/launch.h"
 
 namespace omig {
@@ -64,7 +66,7 @@ Expected<> move_and_check(Client& homed, const EchoProgram& program, const std::
 
 Expected<> try_node(Client& homed, const NodeFacts& node) {
   if ((node.status & kStatusVersion) != 0) return failure("it runs a release of omig that this one does not serve");
-  if (!node.up()) return failure("it is down");
+  if (!node.up()) return failure("it is down or cannot be reached");
   const EchoProgram program;
   if (!program.answers()) return failure("cat cannot be started here");
   return move_and_check(homed, program, std::to_string(node.id)).and_then([&] {
@@ -72,12 +74,30 @@ Expected<> try_node(Client& homed, const NodeFacts& node) {
   });
 }
 
+// The other node may be a PC without logins, so a cure is given from this side wherever there is one.
+std::string cure_for_node(const Json& entry, bool is_administrator) {
+  const NodeFacts node = facts_of(entry);
+  const std::string who = is_administrator ? "" : "for the cluster's administrator: ";
+  if ((node.status & kStatusVersion) != 0) return who + "install the same release on both nodes";
+  if (!node.up())
+    return who +
+           fmt::format("switch it on and open {} to this node; if it is gone for good, run: omctl nodes --forget {}",
+                       node.endpoint, shell_word(node.name));
+  if (field(entry, "owner_busy", false)) return "none is needed; it takes guests again when its own load has fallen";
+  const bool takes_orders = field(entry, "remote_admin", false);
+  const std::string set = fmt::format("omctl set --node {}", shell_word(node.name));
+  if ((node.status & kStatusBlock) != 0)
+    return who + (takes_orders ? "run: " + set + " block off" : "run omctl resume on that node");
+  return who + "look the reason up in omctl help troubleshooting" +
+         (takes_orders ? "; " + set + " changes its settings from here" : "");
+}
+
 }  // namespace
 
-std::vector<Probe> probe_moves(Client& homed) {
+std::vector<Probe> probe_moves(Client& homed, bool is_administrator) {
   std::vector<Probe> probes;
   const Json answer = homed.ask({{"op", "nodes"}}, kTellTimeout).value_or(Json::object());
-  for (const Json& entry : answer.value("nodes", Json::array())) {
+  for (const Json& entry : expected_nodes(answer)) {
     const NodeFacts node = facts_of(entry);
     if (node.self) continue;
     const std::string name = printable(node.name);
@@ -86,7 +106,7 @@ std::vector<Probe> probe_moves(Client& homed) {
         probes.emplace_back(Probe{fmt::format("a move to {} and back", name), false, moved.has_value(), "", ""});
     if (moved) continue;
     probe.detail = printable(moved.error().message);
-    probe.cure = fmt::format("remove that cause; omctl doctor and host.log on {} say more", name);
+    probe.cure = cure_for_node(entry, is_administrator);
   }
   return probes;
 }

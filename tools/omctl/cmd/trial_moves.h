@@ -9,6 +9,7 @@
 
 namespace omig {
 
-std::vector<Probe> probe_moves(Client& homed);
+// The cures depend on whether the reader may change the cluster.
+std::vector<Probe> probe_moves(Client& homed, bool is_administrator);
 
 }  // namespace omig

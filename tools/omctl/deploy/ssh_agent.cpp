@@ -10,6 +10,7 @@
 
 #include "lib/base/fields.h"
 #include "lib/base/paths.h"
+#include "lib/base/shell_word.h"
 #include "lib/os/file.h"
 #include "tools/omctl/deploy/bundle.h"
 #include "tools/omctl/deploy/temporary_node.h"
@@ -41,12 +42,6 @@ constexpr std::string_view kStopScript = R"sh(
   exec "$omctl" cluster $agent stop
 )sh";
 
-std::string shell_word(const std::string& text) {
-  std::string word = "'";
-  for (const char c : text) word += c == '\'' ? std::string("'\\''") : std::string(1, c);
-  return word + "'";
-}
-
 std::string one_line(const std::string& variables, std::string_view script) {
   std::string line = fmt::format("agent={} {};{}", kAgentOption, variables, script);
   std::ranges::replace(line, '\n', ' ');
@@ -62,6 +57,9 @@ Expected<> start_as_ordered(const std::string& dir) {
     stop_node(dir);
     return failure(address.error());
   }
+  // The node's directory has a random name, so its user can hardly run `omctl set` here.
+  if (const auto allowed = ask_node(dir, {{"op", "set"}, {"remote_admin", true}}); !allowed)
+    print_error_line("{}", allowed.error().message);
   const std::string omctl = canonical_path("/proc/self/exe");
   // A login script may have printed an unfinished line.
   fmt::print("\n");

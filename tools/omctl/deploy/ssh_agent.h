@@ -16,6 +16,10 @@ inline constexpr std::string_view kAgentOption = "--agent-1";
 // Every login shell understands this command. It executes the first line of its input.
 inline constexpr const char* kScriptReader = "sh -c 'IFS= read -r script && eval \"$script\"'";
 
+// Prints a last line that is the same under all names of a machine. Containers share a kernel, but not a network.
+inline constexpr const char* kIdentifyScript =
+    "echo; echo \"$(cat /proc/sys/kernel/random/boot_id || uname -n) $(readlink /proc/self/ns/net)\"\n";
+
 // Returns the line that starts a node in a new directory of `parent`. The bundle must follow it. The order has `id`,
 // `name`, `port` and `token`. The last line of the output is JSON with `dir`, `omctl`, `copied`, `address` and
 // `identity`.

@@ -5,26 +5,29 @@
 #include <sys/file.h>
 
 #include <algorithm>
-#include <csignal>
-#include <deque>
 #include <filesystem>
-#include <functional>
+#include <set>
 
 #include "homed/cluster/address.h"
-#include "homed/cluster/map_file.h"
 #include "lib/base/fields.h"
 #include "lib/base/paths.h"
+#include "lib/base/shell_word.h"
+#include "lib/base/typed_text.h"
 #include "lib/os/error_text.h"
 #include "lib/os/proc.h"
 #include "tools/omctl/client.h"
 #include "tools/omctl/deploy/bundle.h"
 #include "tools/omctl/deploy/child.h"
+#include "tools/omctl/deploy/host_list.h"
+#include "tools/omctl/deploy/ssh.h"
 #include "tools/omctl/deploy/ssh_agent.h"
 #include "tools/omctl/deploy/temporary_node.h"
 
 namespace omig::deploy {
 
 namespace {
+
+constexpr const char* kThisMachine = "this";
 
 // What `up` has started, kept in cluster-up.json for `down`. One command at a time has it open.
 class UpRecord {
@@ -46,20 +49,33 @@ class UpRecord {
       return failure(record.file_ + " is damaged; stop the nodes by hand, and remove it");
     record.nodes = kept["nodes"];
     record.started_homed = field(kept, "started_homed", false);
+    if (kept.contains("machines") && kept["machines"].is_object()) record.machines = kept["machines"];
     return record;
   }
 
   Expected<> save() const {
     if (nodes.empty() && !started_homed) {
       unlink(file_.c_str());
-    } else if (!replace_file(file_, json_line({{"nodes", nodes}, {"started_homed", started_homed}}))) {
+    } else if (!replace_file(file_,
+                             json_line({{"nodes", nodes}, {"started_homed", started_homed}, {"machines", machines}}))) {
       return failure(fmt::format("cannot write {}: {}", file_, error_text()));
     }
     return {};
   }
 
-  Json nodes = Json::object();  // By host: the agent's answer, with `id`, `name` and `ssh` added.
-  bool started_homed = false;   // This machine's homed was started by `up`.
+  std::string machine_of(const std::string& host) const { return text_field(machines, host.c_str()); }
+
+  // Returns the key under which `list` has this host or another name of its machine, or an empty string.
+  std::string find_in(const Json& list, const std::string& host) const {
+    if (list.contains(host)) return host;
+    for (const auto& [key, node] : list.items())
+      if (!machine_of(host).empty() && machine_of(key) == machine_of(host)) return key;
+    return "";
+  }
+
+  Json nodes = Json::object();     // By host: the agent's answer, with `id`, `name` and `ssh` added.
+  Json machines = Json::object();  // By every host that `up` was given: what kIdentifyScript prints, or kThisMachine.
+  bool started_homed = false;      // This machine's homed was started by `up`.
 
  private:
   std::string file_;
@@ -98,68 +114,35 @@ class Outcomes {
   Json nodes_ = Json::array(), failed_ = Json::array();
 };
 
-// `ssh` is a command for the shell, like $GIT_SSH_COMMAND. Several run at once, so none may ask for a password.
-Command ssh_command(const std::string& ssh, const Command& arguments) {
-  Command command{"sh", "-c", ssh + " -T -o BatchMode=yes -o ConnectTimeout=20 \"$@\"", "ssh"};
-  command.insert(command.end(), arguments.begin(), arguments.end());
-  return command;
-}
-
-struct SshTask {
-  std::string host, ssh, script;
-};
-
-using TaskDone = std::function<void(const std::string& host, const CapturedChild::Result&)>;
-
-// Delays ^C, which ends the running ssh commands at once, until the finished ones are on record.
-class DelayedInterrupt {
- public:
-  DelayedInterrupt() {
-    sigset_t interrupt;
-    sigemptyset(&interrupt);
-    sigaddset(&interrupt, SIGINT);
-    sigprocmask(SIG_BLOCK, &interrupt, &before_);
+// Records which machine each host is, and returns the hosts that can be reached. This machine needs no login.
+cli::Words identify_hosts(const UpOptions& options, UpRecord& record, Outcomes& outcomes) {
+  const std::string own = last_line(CapturedChild(Command{"sh", "-c", kIdentifyScript}).finish().output);
+  std::vector<SshTask> tasks;
+  for (const std::string& host : options.hosts) {
+    if (record.nodes.contains(host)) continue;
+    if (resolve_target(options.ssh, host).is_this_machine)
+      record.machines[host] = kThisMachine;
+    else
+      tasks.push_back({host, options.ssh, kIdentifyScript});
   }
-  DelayedInterrupt(const DelayedInterrupt&) = delete;
-  DelayedInterrupt& operator=(const DelayedInterrupt&) = delete;
-  ~DelayedInterrupt() {
-    std::fflush(stdout);
-    sigprocmask(SIG_SETMASK, &before_, nullptr);
-  }
-
-  bool has_come() const {
-    sigset_t pending;
-    return sigpending(&pending) == 0 && sigismember(&pending, SIGINT) == 1;
-  }
-
- private:
-  sigset_t before_{};
-};
-
-// `appendix` follows each script on stdin. sshd drops connections when more than ten are logging in.
-void run_tasks(const std::vector<SshTask>& tasks, const std::string& appendix, const TaskDone& done) {
-  constexpr size_t kAtOnce = 8;
-  const DelayedInterrupt interrupt;
-  std::deque<CapturedChild> running;
-  for (size_t started = 0, finished = 0; finished < tasks.size(); ++finished) {
-    for (; started < tasks.size() && running.size() < kAtOnce && !interrupt.has_come(); ++started) {
-      const SshTask& task = tasks[started];
-      running.emplace_back(ssh_command(task.ssh, {"--", task.host, kScriptReader}),
-                           memory_file(task.script + appendix));
+  cli::Words reached = options.hosts;
+  run_tasks(tasks, "", [&](const std::string& host, const CapturedChild::Result& result) {
+    if (result.status != 0) {
+      std::erase(reached, host);
+      return outcomes.failed(host, result.complaint());
     }
-    if (running.empty()) return;
-    done(tasks[finished].host, running.front().finish());
-    running.pop_front();
-  }
+    const std::string machine = last_line(result.output);
+    record.machines[host] = machine == own ? kThisMachine : machine;
+  });
+  return reached;
 }
 
-// Returns this machine's address on the way to the host, whose real name may be in ssh's configuration.
-std::string address_towards_host(const std::string& ssh, const std::string& host) {
-  constexpr std::string_view kKey = "hostname ";
-  const std::string settings = CapturedChild(ssh_command(ssh, {"-G", "--", host})).finish().output;
-  for (const std::string_view line : split_at(settings, '\n')) {
-    const auto address = line.starts_with(kKey) ? look_up(std::string(line.substr(kKey.size()))) : std::nullopt;
-    if (const auto own = address ? address_towards(cluster::endpoint_of(*address, 1), 1) : std::nullopt)
+// Returns this machine's address on the way to the first other one, or else the address with which homed chooses.
+std::string address_for_hosts(const UpOptions& options, const UpRecord& record) {
+  for (const std::string& host : options.hosts) {
+    if (record.machine_of(host) == kThisMachine) continue;
+    const auto there = resolve_target(options.ssh, host).address;
+    if (const auto own = there ? address_towards(*there, 1) : std::nullopt; own && !is_loopback(*own))
       return own->address_text();
   }
   return "0.0.0.0";
@@ -168,7 +151,7 @@ std::string address_towards_host(const std::string& ssh, const std::string& host
 Expected<> ensure_homed(const std::string& dir, const UpOptions& options, UpRecord& record) {
   if (Client::connect(dir)) return {};
   NodeOptions node{.address = options.listen, .preferred_port = leading_integer<u16>(options.port)};
-  if (node.address.empty()) node.address = address_towards_host(options.ssh, options.hosts.front());
+  if (node.address.empty()) node.address = address_for_hosts(options, record);
   return start_node(dir, node).and_then([&] {
     record.started_homed = true;
     return record.save();
@@ -186,33 +169,48 @@ Expected<Json> known_nodes(const std::string& dir) {
   return ask_node(dir, {{"op", "nodes"}}).map([](const Json& answer) { return answer.value("nodes", Json::array()); });
 }
 
-// Returns `id` and `name` for each host that needs a node. It reports the others.
-Json plan_nodes(const cli::Words& hosts, const UpRecord& record, const Json& known, Outcomes& outcomes) {
+// Returns `id` and `name` for the first host of each machine that needs a node.
+Json plan_nodes(const cli::Words& hosts, const UpRecord& record, const Json& known) {
   u32 id = 0;
   for (const Json* list : {&known, &record.nodes})
     for (const Json& node : *list) id = std::max(id, field<u32>(node, "id", 0));
   Json planned = Json::object();
-  for (const std::string& host : hosts) {
-    if (!record.nodes.contains(host)) {
-      if (!planned.contains(host)) planned[host] = {{"id", ++id}, {"name", host.substr(host.rfind('@') + 1)}};
-    } else if (text_field(entry_of(known, record.nodes[host]), "state") == "up") {
-      outcomes.succeeded(host, record.nodes[host], "is up already");
-    } else {
-      outcomes.failed(host, "its node was started before and is not up; run omctl cluster down " + host + " first");
-    }
-  }
+  for (const std::string& host : hosts)
+    if (record.machine_of(host) != kThisMachine && record.find_in(record.nodes, host).empty() &&
+        record.find_in(planned, host).empty())
+      planned[host] = {{"id", ++id}, {"name", without_user(host)}};
   return planned;
 }
 
-Expected<> start_nodes(const std::string& dir, const UpOptions& options, UpRecord& record, Outcomes& outcomes) {
-  const auto known = known_nodes(dir);
-  if (!known) return failure(known.error());
-  const Json planned = plan_nodes(options.hosts, record, *known, outcomes);
+void report_unplanned(const std::string& host, const UpRecord& record, const Json& known, Outcomes& outcomes) {
+  const std::string key = record.find_in(record.nodes, host);
+  if (record.machine_of(host) == kThisMachine) {
+    Json own = known.at(0);
+    own["address"] = text_field(own, "endpoint");
+    outcomes.succeeded(
+        host, own, fmt::format("is this machine, node {} at {}", field<u32>(own, "id", 0), text_field(own, "address")));
+  } else if (key.empty()) {
+    outcomes.failed(host, "the same machine has failed under another name");
+  } else if (text_field(entry_of(known, record.nodes[key]), "state") == "up") {
+    outcomes.succeeded(host, record.nodes[key], key == host ? "is up already" : "is the same machine as " + key);
+  } else {
+    outcomes.failed(host,
+                    "its node was started before and is not up; first run: omctl cluster down " + shell_word(key));
+  }
+}
+
+Expected<> start_planned(const std::string& dir, const Json& planned, const UpOptions& options, UpRecord& record,
+                         Outcomes& outcomes) {
   if (planned.empty()) return {};
   const auto bundle = make_bundle();
   if (!bundle) return failure(bundle.error());
   const auto invited = ask_node(dir, {{"op", "invite"}, {"uses", planned.size()}, {"seconds", 3600}});
   if (!invited) return failure(invited.error());
+  const auto own = Endpoint::parse(text_field(*invited, "address"));
+  const char* const cure =
+      own && is_loopback(*own)
+          ? " (homed listens only on loopback here; run omctl stop, then repeat this without --listen)"
+          : "";
   std::vector<SshTask> tasks;
   for (const auto& [host, node] : planned.items()) {
     Json order = node;
@@ -221,7 +219,7 @@ Expected<> start_nodes(const std::string& dir, const UpOptions& options, UpRecor
   }
   run_tasks(tasks, *bundle, [&](const std::string& host, const CapturedChild::Result& result) {
     Json node = json_from(last_line(result.output));
-    if (result.status != 0 || !node.is_object()) return outcomes.failed(host, result.complaint());
+    if (result.status != 0 || !node.is_object()) return outcomes.failed(host, result.complaint() + cure);
     node.update(planned[host]);
     node["ssh"] = options.ssh;
     record.nodes[host] = node;
@@ -231,6 +229,17 @@ Expected<> start_nodes(const std::string& dir, const UpOptions& options, UpRecor
                                    field(node, "copied", false) ? ", with a copy of omig" : ""));
   });
   return {};
+}
+
+Expected<> start_nodes(const std::string& dir, const UpOptions& options, UpRecord& record, Outcomes& outcomes) {
+  const auto before = known_nodes(dir);
+  if (!before) return failure(before.error());
+  const Json planned = plan_nodes(options.hosts, record, *before);
+  const auto after = start_planned(dir, planned, options, record, outcomes).and_then([&] { return known_nodes(dir); });
+  if (!after) return failure(after.error());
+  for (const std::string& host : options.hosts)
+    if (!planned.contains(host)) report_unplanned(host, record, *after, outcomes);
+  return record.save();
 }
 
 // A homed that `up` has started ends with the last of its nodes, unless others have joined it meanwhile.
@@ -249,12 +258,16 @@ Expected<> release_homed(const std::string& dir, UpRecord& record) {
   return record.save();
 }
 
-Expected<> bring_up(const UpOptions& options, Outcomes& outcomes) {
+Expected<> bring_up(UpOptions options, Outcomes& outcomes) {
   const std::string dir = own_state_dir();
   auto record = UpRecord::open_for(dir);
   if (!record) return failure(record.error());
+  options.hosts = identify_hosts(options, *record, outcomes);
+  if (options.hosts.empty()) return {};
   const auto started =
       ensure_homed(dir, options, *record).and_then([&] { return start_nodes(dir, options, *record, outcomes); });
+  const auto is_own = [&](const std::string& host) { return record->machine_of(host) == kThisMachine; };
+  if (started && std::ranges::any_of(options.hosts, is_own)) return {};
   const auto released = release_homed(dir, *record);
   return started ? released : started;
 }
@@ -264,15 +277,42 @@ Expected<> give_up_on(const std::string& dir, const Json& node) {
   return ask_node(dir, {{"op", "revoke"}, {"node", text_field(node, "identity")}}).map([](const Json&) {});
 }
 
+// Returns the key of the node that this name means, or an empty string for this machine. The user may differ from the
+// one that `up` was given, and so may the name.
+Expected<std::string> recorded_host(const UpRecord& record, const std::string& host) {
+  if (record.nodes.contains(host)) return host;
+  for (const Json* list : {&record.nodes, &record.machines})
+    for (const auto& [name, value] : list->items()) {
+      if (ascii_lower(without_user(name)) != ascii_lower(without_user(host))) continue;
+      std::string key = record.find_in(record.nodes, name);
+      if (!key.empty() || record.machine_of(name) == kThisMachine) return key;
+    }
+  const SshTarget target = resolve_target(record.nodes.empty() ? "ssh" : text_field(record.nodes.front(), "ssh"), host);
+  if (target.is_this_machine) return "";
+  for (const auto& [key, node] : record.nodes.items())
+    if (target.address && text_field(node, "address").starts_with(target.address->address_text() + ":")) return key;
+  return failure("omctl cluster up has started no node on " + host + " (see omctl nodes)");
+}
+
 Expected<> take_down(const DownOptions& options, Outcomes& outcomes) {
   const std::string dir = own_state_dir();
   auto record = UpRecord::open_for(dir);
   if (!record) return failure(record.error());
-  for (const std::string& host : options.hosts)
-    if (!record->nodes.contains(host)) return failure("omctl cluster up has started no node on " + host);
+  std::set<std::string> chosen;
+  for (const std::string& host : options.hosts) {
+    const auto key = recorded_host(*record, host);
+    if (!key)
+      outcomes.failed(host, key.error().message);
+    else if (!key->empty())
+      chosen.insert(*key);
+    else
+      outcomes.succeeded(host, Json::object(),
+                         record->started_homed ? "is this machine, whose homed ends with the last other node"
+                                               : "is this machine, whose homed is left running; omctl stop ends it");
+  }
   std::vector<SshTask> tasks;
   for (const auto& [host, node] : record->nodes.items())
-    if (options.hosts.empty() || std::ranges::find(options.hosts, host) != options.hosts.end())
+    if (options.hosts.empty() || chosen.contains(host))
       tasks.push_back({host, text_field(node, "ssh"), stop_script(node)});
   run_tasks(tasks, "", [&](const std::string& host, const CapturedChild::Result& result) {
     const Json node = record->nodes[host];
@@ -287,15 +327,34 @@ Expected<> take_down(const DownOptions& options, Outcomes& outcomes) {
   return record->save().and_then([&] { return release_homed(dir, *record); });
 }
 
+// Replaces the words by the hosts that they and the file name. Returns false after reporting a mistake.
+bool expand_hosts(const char* command, cli::Words& words, const std::string& file) {
+  auto hosts = read_hosts(words, file);
+  if (!hosts) {
+    print_error_line("omctl cluster {0}: {1} (omctl cluster {0} --help)", command, hosts.error().message);
+    return false;
+  }
+  words = std::move(*hosts);
+  return true;
+}
+
+void add_hostfile_option(CLI::App& app, std::optional<std::string>& file) {
+  app.add_option_function<std::string>(
+         "--hostfile", [&file](const std::string& name) { file = name; },
+         "a file with more hosts, such as MPI's; - is standard input")
+      ->type_name("FILE");
+}
+
 }  // namespace
 
 void add_options(CLI::App& app, UpOptions& options) {
-  app.add_option("HOST", options.hosts, "a machine as ssh knows it, such as pc1 or ann@pc1")->required();
+  app.add_option("HOST", options.hosts, "machines as ssh knows them, such as pc1, ann@pc1, pc1,pc2 or pc[01-20]");
+  add_hostfile_option(app, options.hostfile);
   app.add_option("--ssh", options.ssh, "the command that logs in, with its options")
       ->type_name("COMMAND")
       ->capture_default_str();
   app.add_option("--listen", options.listen,
-                 "this machine's address, if its homed must be started (default: the one that leads to the first HOST)")
+                 "this machine's address, if its homed must be started (default: the one that leads to the hosts)")
       ->type_name("ADDRESS");
   app.add_option("--port", options.port, "the port of new nodes; a free one is used if it is 0 or taken")
       ->type_name("N")
@@ -306,16 +365,20 @@ void add_options(CLI::App& app, UpOptions& options) {
 }
 
 void add_options(CLI::App& app, DownOptions& options) {
-  app.add_option("HOST", options.hosts, "as it was given to up (default: all)");
+  app.add_option("HOST", options.hosts, "machines, written as for up (default: all)");
+  add_hostfile_option(app, options.hostfile);
   app.add_flag("--force", options.force, "revoke and forget the nodes that cannot be stopped");
 }
 
-int cluster_up(const UpOptions& options, bool json) {
+int cluster_up(UpOptions options, bool json) {
+  if (!expand_hosts("up", options.hosts, options.hostfile.value_or(""))) return cli::kUsageError;
   Outcomes outcomes(json);
-  return outcomes.finish(bring_up(options, outcomes));
+  return outcomes.finish(bring_up(std::move(options), outcomes));
 }
 
-int cluster_down(const DownOptions& options, bool json) {
+int cluster_down(DownOptions options, bool json) {
+  const bool means_all = options.hosts.empty() && !options.hostfile;
+  if (!means_all && !expand_hosts("down", options.hosts, options.hostfile.value_or(""))) return cli::kUsageError;
   Outcomes outcomes(json);
   return outcomes.finish(take_down(options, outcomes));
 }

@@ -10,6 +10,7 @@ namespace omig::deploy {
 
 struct UpOptions {
   cli::Words hosts;
+  std::optional<std::string> hostfile;
   std::string ssh = "ssh";
   std::string listen;
   std::string port = "7946";
@@ -18,6 +19,7 @@ struct UpOptions {
 
 struct DownOptions {
   cli::Words hosts;
+  std::optional<std::string> hostfile;
   bool force = false;
 };
 
@@ -25,7 +27,7 @@ void add_options(CLI::App& app, UpOptions& options);
 void add_options(CLI::App& app, DownOptions& options);
 
 // Both return the exit status.
-int cluster_up(const UpOptions& options, bool json);
-int cluster_down(const DownOptions& options, bool json);
+int cluster_up(UpOptions options, bool json);
+int cluster_down(DownOptions options, bool json);
 
 }  // namespace omig::deploy

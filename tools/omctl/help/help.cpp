@@ -9,6 +9,7 @@
 #include <cstdio>
 
 #include "lib/base/paths.h"
+#include "lib/os/file.h"
 #include "tools/omctl/client.h"
 #include "tools/omctl/table.h"
 
@@ -45,20 +46,33 @@ bool show(const std::string& page, int section) {
   return !file.empty() && (succeeds({"man", "-l", file}) || succeeds({"mandoc", "-a", file}));
 }
 
+// Prints a page of the guide or the reference. It is installed, or in the source tree that holds the build folder.
+bool show_guide(const std::string& name) {
+  for (const char* root : {"../share/doc/omig", "../.."})
+    for (const char* part : {"guide", "reference"})
+      if (const auto text = read_text_file(fmt::format("{}/{}/docs/{}/{}.md", own_directory(), root, part, name))) {
+        fmt::print("{}", *text);
+        return true;
+      }
+  return false;
+}
+
 }  // namespace
 
 int help_main(const cli::Words& words) {
   CLI::App app{"the manual page of a command", "omctl help"};
   cli::Words name;
-  app.add_option("NAME", name, "a command of omctl, another name of it, homed, or omig")->expected(0, 2);
-  cli::example(app, "  omctl help migrate");
+  app.add_option("NAME", name, "a command of omctl, another name of it, homed, omig, or a page of the guide")
+      ->expected(0, 2);
+  cli::example(app, "  omctl help migrate\n  omctl help troubleshooting");
   if (const auto end = cli::parse(app, words)) return *end;
   const std::string first = name.empty() ? "omctl" : name[0];
   const Entry* command = entry_named(commands(), first);
   const Entry* other = entry_named(other_names(), first);
   const int section = first == "homed" ? 8 : first == "omig" ? 7 : 1;
   if (command == nullptr && other == nullptr && section == 1 && first != "omctl") {
-    say_reason(fmt::format("help: there is no command {} (omctl --help lists them)", first));
+    if (show_guide(first)) return 0;
+    say_reason(fmt::format("help: there is no command {}, nor such a page (omctl --help lists the commands)", first));
     return 1;
   }
   if (show(command != nullptr ? "omctl-" + first : first, section)) return 0;

@@ -20,6 +20,7 @@
 #include <iostream>
 
 #include "tools/omctl/lab/lab_state.h"
+#include "tools/omctl/quantity.h"
 
 using namespace omig;
 using namespace omig::lab;
@@ -126,7 +127,11 @@ int lab_main(const cli::Words& words) {
       ->type_name("PERCENT")
       ->delimiter(',')
       ->expected(1, kMaxNodes)
-      ->check(cli::whole_number(1, 100'000));
+      ->transform(whole_quantity(Unit::percent, 1, 100'000));
+  up->add_option("--pin", options.pinned_cores, "give each node so many cores of its own, without a quota")
+      ->type_name("CORES")
+      ->check(cli::whole_number(1, 1024))
+      ->excludes("--cpu");
   up->add_option("--rate", options.rate_mbit, "each node's network in both directions, in Mbit/s")
       ->type_name("MBIT")
       ->check(cli::whole_number(1, 1'000'000));
@@ -146,7 +151,7 @@ int lab_main(const cli::Words& words) {
   CLI::App* status = add("status", "the nodes; exit status 0 only if each sees all", "  omctl lab status --json",
                          [](const Parsed& p) { return lab::status(p.options); });
   cli::json_flag(*status, options.json);
-  with_node(add("restart", "start a node's homed again", "  omctl lab restart node2",
+  with_node(add("restart", "end a node's homed if it runs, and start it again", "  omctl lab restart node2",
                 [](const Parsed& p) { return lab::restart(p.options, p.node); }));
   add("down", "end everything in the lab and remove it", "  omctl lab down",
       [](const Parsed& p) { return lab::down(p.options); });

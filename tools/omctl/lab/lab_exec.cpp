@@ -11,6 +11,7 @@
 #include <cstring>
 
 #include "lib/base/paths.h"
+#include "lib/base/shell_word.h"
 #include "tools/omctl/cmd/preload.h"
 #include "tools/omctl/lab/delay_switch.h"
 #include "tools/omctl/lab/lab_state.h"
@@ -27,7 +28,7 @@ Fd open_namespaces(const Lab& lab, const Node& node) {
   throw LabError(
       fmt::format("{} is gone (neither its namespace holder {} nor its homed runs); run omctl lab down --dir {} and "
                   "start the lab again",
-                  node.name(), node.holder, lab.dir.string()));
+                  node.name(), node.holder, shell_word(lab.dir.string())));
 }
 
 void prepend_to_path(const std::string& directory) {
@@ -52,6 +53,10 @@ void enter_node(const Lab& lab, const Node& node) {
       throw LabError(fmt::format("cannot join {}: {}{}", node.cgroup.string(), std::strerror(-error),
                                  error == -EACCES ? " (the lab belongs to another user)" : ""));
   }
+  cpu_set_t cores{};
+  for (const int core : node.cores) CPU_SET(core, &cores);
+  if (!node.cores.empty() && sched_setaffinity(0, sizeof cores, &cores) != 0)
+    throw LabError(fmt::format("cannot run on the cores of {}: {}", node.name(), std::strerror(errno)));
   setenv("OMIG_DIR", node.state_dir.c_str(), 1);
   if (lab.mode == Mode::loopback) return;
   setenv("OMIG_LAB_PRIVATE", lab.common_private().c_str(), 1);  // for programs that want to know where they are

@@ -17,6 +17,7 @@
 
 #include "lib/base/cgroup.h"
 #include "lib/base/paths.h"
+#include "lib/base/shell_word.h"
 #include "lib/os/error_text.h"
 #include "lib/os/mounts.h"
 
@@ -80,6 +81,7 @@ nlohmann::json to_json(const Lab& lab) {
                      {"address", node.address},
                      {"state_dir", node.state_dir},
                      {"cgroup", node.cgroup},
+                     {"cores", node.cores},
                      {"holder_pid", node.holder},
                      {"homed_pid", node.homed}});
   return {{"dir", lab.dir},
@@ -128,6 +130,7 @@ Lab load(const fs::path& dir) {
       node.address = entry.at("address");
       node.state_dir = dir / node.name();
       node.cgroup = entry.at("cgroup").get<std::string>();
+      node.cores = entry.value("cores", std::vector<int>());
       node.holder = entry.at("holder_pid");
       node.homed = entry.at("homed_pid");
       lab.nodes.push_back(node);
@@ -135,7 +138,7 @@ Lab load(const fs::path& dir) {
     return lab;
   } catch (const nlohmann::json::exception& error) {
     throw LabError(fmt::format("{}/lab.json is damaged ({}): omctl lab down --dir {} clears it away", dir.string(),
-                               error.what(), dir.string()));
+                               error.what(), shell_word(dir.string())));
   }
 }
 

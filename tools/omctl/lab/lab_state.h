@@ -43,6 +43,7 @@ struct Node {
   fs::path cgroup;     // empty: none
   pid_t holder = 0;
   pid_t homed = 0;
+  std::vector<int> cores;  // Its processes run only on these. If it is empty, they run on all.
 
   std::string name() const { return "node" + std::to_string(id); }
   std::string port() const { return "port" + std::to_string(id); }  // Its interface in the bridge's namespace.
@@ -126,6 +127,7 @@ pid_t living_homed(const Lab& lab, const Node& node);
 struct Options {
   fs::path dir;
   int nodes = 4;
+  int pinned_cores = 0;  // For each node.
   std::vector<int> cpu_percents;
   std::optional<int> rate_mbit;
   std::optional<double> delay_ms;

@@ -11,6 +11,7 @@
 #include <signal.h>
 #include <sys/mount.h>
 #include <sys/stat.h>
+#include <sys/syscall.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
@@ -21,6 +22,7 @@
 #include <functional>
 
 #include "lib/base/paths.h"
+#include "lib/base/shell_word.h"
 #include "lib/link/identity.h"
 #include "lib/link/key_store.h"
 #include "lib/os/error_text.h"
@@ -163,13 +165,38 @@ void check_directory(const fs::path& dir) {
   if (has_lab(dir))
     throw LabError(
         fmt::format("there is a lab in {} already: omctl lab status shows it, omctl lab down --dir {} ends it",
-                    dir.string(), dir.string()));
+                    dir.string(), shell_word(dir.string())));
   std::error_code error;
   for (const auto& entry : fs::directory_iterator(dir, error)) {
     std::string name = entry.path().filename();
     if (name != "lab.lock" && name != "lab.json.new")
       throw LabError(fmt::format("{} is not empty (it has {}): choose another --dir", dir.string(), name));
   }
+}
+
+// Deals out the cores on which this command may run.
+void assign_cores(std::vector<Node>& nodes, int each) {
+  cpu_set_t allowed{};
+  sched_getaffinity(0, sizeof allowed, &allowed);
+  const int needed = each * static_cast<int>(nodes.size());
+  if (needed > CPU_COUNT(&allowed))
+    throw LabError(fmt::format("--pin {} needs {} cores, and there are {}; use fewer nodes, or --cpu", each, needed,
+                               CPU_COUNT(&allowed)));
+  for (int core = 0, dealt = 0; dealt < needed; ++core)
+    if (CPU_ISSET(core, &allowed)) nodes[static_cast<size_t>(dealt++ / each)].cores.push_back(core);
+}
+
+// Programs and guests run on without it. One that hangs or is stopped does not react to SIGTERM.
+void end_homed(const Lab& lab, const Node& node) {
+  constexpr int kEndLimit_ms = 10'000;
+  const Fd homed = open_member(living_homed(lab, node), lab.dir);
+  if (!homed) return;
+  for (const int signal : {SIGTERM, SIGKILL}) {
+    syscall(SYS_pidfd_send_signal, homed.get(), signal, nullptr, 0);
+    pollfd ended{homed.get(), POLLIN, 0};
+    if (poll(&ended, 1, kEndLimit_ms) == 1) return;
+  }
+  throw LabError(fmt::format("{}'s homed does not end; see its homed.log", node.name()));
 }
 
 Lab plan(const Options& options, Fd* network_claim) {
@@ -212,6 +239,7 @@ Lab plan(const Options& options, Fd* network_claim) {
     if (!lab.cgroup.empty()) node.cgroup = lab.cgroup / node.name();
     lab.nodes.push_back(node);
   }
+  assign_cores(lab.nodes, options.pinned_cores);
   return lab;
 }
 
@@ -338,8 +366,9 @@ int up(const Options& options) {
     throw LabError(failure.what());
   }
   for (const Node& node : lab.nodes) {
-    const std::string share =
-        lab.cpu_percents.empty() ? "no CPU limit" : fmt::format("{}% CPU", lab.cpu_percent_of(node));
+    const std::string share = !node.cores.empty()        ? fmt::format("cores {}", fmt::join(node.cores, ","))
+                              : lab.cpu_percents.empty() ? "no CPU limit"
+                                                         : fmt::format("{}% CPU", lab.cpu_percent_of(node));
     fmt::print("{:<8} {:<12} {:<12} homed {:<8} {}\n", node.name(), node.address, share, node.homed,
                node.state_dir.string());
   }
@@ -351,8 +380,7 @@ int restart(const Options& options, const std::string& node_text) {
   Lock lock(options.dir);
   lab = load(options.dir);
   const Node& wanted = lab.node(node_text);
-  if (pid_t pid = living_homed(lab, wanted))
-    throw LabError(fmt::format("{}'s homed is still running (pid {}); stop it first", wanted.name(), pid));
+  end_homed(lab, wanted);
   for (Node& node : lab.nodes)
     if (node.id == wanted.id) node.homed = start_homed(lab, node);
   save(lab);

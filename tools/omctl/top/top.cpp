@@ -6,6 +6,7 @@
 #include <unistd.h>
 
 #include <algorithm>
+#include <cerrno>
 #include <chrono>
 #include <optional>
 
@@ -127,6 +128,7 @@ int full_screen(TopView view, Json nodes) {
 int top_main(const cli::Words& words) {
   CLI::App app{"the cluster on a full screen, a bar per node; h tells the keys", "omctl top"};
   TopView view;
+  view.openmosix_units = std::string_view(program_invocation_short_name) == "mosmon";
   bool once = false, json = false;
   app.add_flag("-d", view.dead, "show nodes that are down");
   app.add_flag("-t", view.count, "tell how many nodes are up");
@@ -152,7 +154,7 @@ int top_main(const cli::Words& words) {
   }
   Json nodes = answer->at("nodes");
   if (!once) return full_screen(view, std::move(nodes));
-  view.vertical = false;
+  view.vertical = view.has_keys = false;
   for (const std::string& line : top_picture(nodes, view, nodes.size() + 2, 79, ""))
     if (!line.empty()) fmt::print("{}\n", line);
   return 0;

@@ -17,6 +17,8 @@ struct TopView {
   bool help = false;
   bool processes = false;  // this node's processes instead of the bars (`top_processes`)
   size_t first = 0;        // the first node, or process, in the picture, of those shown
+  bool has_keys = true;    // It is false for a page that is printed once.
+  bool openmosix_units = false;  // mosmon shows load and speed as openMosix did, and not as `omctl nodes` does.
 };
 
 enum class TopKey { none, redraw, quit };

@@ -1,0 +1,167 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "tools/omctl/cmd/drain.h"
+
+#include <poll.h>
+#include <sys/syscall.h>
+#include <unistd.h>
+
+#include "tools/omctl/client.h"
+#include "tools/omctl/cmd/status.h"
+#include "tools/omctl/progress.h"
+#include "tools/omctl/quantity.h"
+
+namespace omig {
+namespace {
+
+constexpr const char* kUntilResumed = "also after a restart; to undo: omctl resume";
+
+void add_kill_after(CLI::App& app, std::optional<u32>& seconds) {
+  app.add_option("--kill-after", seconds, "kill the guests that are still here after this time")
+      ->type_name("SECONDS")
+      ->transform(whole_quantity(Unit::seconds, 0, 600));
+}
+
+std::optional<Json> ask_to_empty(const std::string& op, std::optional<u32> kill_after_s = {}) {
+  Json request{{"op", op}};
+  if (kill_after_s) request["kill_after_s"] = *kill_after_s;
+  return ask_for_work(request, op.c_str());
+}
+
+void print_killed(const Json& answer) {
+  for (const Json& guest : answer.value("ended", Json::array()))
+    print_line("process {} of {} was killed", field(guest, "pid", 0), text_field(guest, "home"));
+}
+
+// Returns homed's answer if it has stored both settings.
+std::optional<Json> set_drained(bool is_drained, bool json) {
+  auto answer = ask_homed({{"op", "set"}, {"block", is_drained}, {"lstay", is_drained}});
+  if (!answer || field(*answer, "ok", false)) return answer;
+  if (json) print_json(*answer);
+  refused(*answer);
+  return std::nullopt;
+}
+
+}  // namespace
+
+int empty_node(const std::string& op, bool json, std::optional<u32> kill_after_s) {
+  const auto answer = ask_to_empty(op, kill_after_s);
+  if (!answer) return 1;
+  const int status = field(*answer, "ok", false) ? 0 : refused(*answer);
+  if (json) print_json(*answer);
+  // An answer with a count comes after the setting was stored, even if some process could not be moved.
+  if (json || (status != 0 && !answer->contains("moved"))) return status;
+  if (status == 0) print_line("{} {} home", field(*answer, "moved", 0), op == "bring" ? "brought" : "sent");
+  print_killed(*answer);
+  print_error_line("{}, {}",
+                   op == "bring" ? "lstay is on: no program leaves by itself" : "block is on: no guest may come",
+                   kUntilResumed);
+  return status;
+}
+
+int bring_main(const cli::Words& words) {
+  CLI::App app{"bring all of this node's processes home and keep them here; returns when it is done", "omctl bring"};
+  bool json = false;
+  cli::json_flag(app, json);
+  cli::example(app, "  omctl bring\n  omctl resume    # they may leave again");
+  if (const auto end = cli::parse(app, words)) return *end;
+  return empty_node("bring", json);
+}
+
+int expel_main(const cli::Words& words) {
+  CLI::App app{"send all guests home and let none in; returns when it is done", "omctl expel"};
+  bool json = false;
+  std::optional<u32> kill_after_s;
+  add_kill_after(app, kill_after_s);
+  cli::json_flag(app, json);
+  cli::example(app, "  omctl expel\n  omctl expel --kill-after 60\n  omctl resume    # guests may come again");
+  if (const auto end = cli::parse(app, words)) return *end;
+  return empty_node("expel", json, kill_after_s);
+}
+
+int drain_main(const cli::Words& words) {
+  CLI::App app{"take this node out of service: guests go, and its own processes come home", "omctl drain"};
+  bool json = false;
+  std::optional<u32> kill_after_s;
+  add_kill_after(app, kill_after_s);
+  cli::json_flag(app, json);
+  cli::example(app, "  omctl drain\n  omctl resume    # back in service");
+  if (const auto end = cli::parse(app, words)) return *end;
+  if (!set_drained(true, json)) return 1;
+  // This is said first, because it holds even if the rest fails or is interrupted.
+  if (!json) print_error_line("block and lstay are on: no guest comes and no program leaves, {}", kUntilResumed);
+  // The guests go first, to make room for the processes that come home.
+  const auto sent = ask_to_empty("expel", kill_after_s);
+  const auto brought = sent ? ask_to_empty("bring") : std::nullopt;
+  if (!sent || !brought) return 1;
+  Json whole{{"ok", true},
+             {"sent", field(*sent, "moved", 0)},
+             {"brought", field(*brought, "moved", 0)},
+             {"ended", sent->value("ended", Json::array())},
+             {"failed", Json::array()}};
+  for (const Json* part : {&*sent, &*brought}) {
+    for (const Json& process : part->value("failed", Json::array())) whole["failed"].push_back(process);
+    if (!field(*part, "ok", false)) whole.update({{"ok", false}, {"reason", text_field(*part, "reason")}});
+  }
+  if (json) {
+    print_json(whole);
+  } else {
+    print_line("{} brought home, {} sent home", field(whole, "brought", 0), field(whole, "sent", 0));
+    print_killed(whole);
+  }
+  return field(whole, "ok", false) ? 0 : refused(whole);
+}
+
+int resume_main(const cli::Words& words) {
+  CLI::App app{"put this node back in service after drain, expel or bring", "omctl resume"};
+  bool json = false;
+  cli::json_flag(app, json);
+  cli::example(app, "  omctl resume");
+  if (const auto end = cli::parse(app, words)) return *end;
+  const auto answer = set_drained(false, json);
+  if (!answer) return 1;
+  if (json)
+    print_json(*answer);
+  else
+    print_line("block and lstay are off; {} {}", text_field(*answer, "node"), describe_service(answer->at("settings")));
+  return 0;
+}
+
+int stop_main(const cli::Words& words) {
+  CLI::App app{"empty this node and end its homed, without losing a program", "omctl stop"};
+  bool json = false, clear_cache = false;
+  app.add_flag("--clear-cache", clear_cache, "also remove the files that were cached here for guests");
+  cli::json_flag(app, json);
+  cli::example(app, "  omctl stop && poweroff");
+  if (const auto end = cli::parse(app, words)) return *end;
+  int error = 0;
+  auto client = Client::connect(&error);
+  if (!client) {
+    say_no_homed(error);
+    return 1;
+  }
+  const pid_t pid = homed_process(*client).pid;
+  const Fd homed(static_cast<int>(syscall(SYS_pidfd_open, pid, 0)));
+  const Json request{{"op", "stop"}, {"clear_cache", clear_cache}, {"progress", true}};
+  auto answer = client->send(request) ? receive_with_progress(*client, request, "stop") : std::nullopt;
+  if (!answer) {
+    say_no_answer(*client);
+    return 1;
+  }
+  if (text_field(*answer, "code") == "unknown")
+    (*answer)["reason"] =
+        fmt::format("this homed is of an older release; run: omctl drain && omctl resume && kill {}", pid);
+  // The next command may start a new homed, which needs the lock and the port.
+  pollfd ended{homed ? homed.get() : client->fd(), POLLIN, 0};
+  if (field(*answer, "ok", false) && poll(&ended, 1, static_cast<int>(kTellTimeout.count())) != 1)
+    answer = Json{{"ok", false}, {"reason", "the node is empty, but homed has not ended; see its homed.log"}};
+  if (json) print_json(*answer);
+  if (!field(*answer, "ok", false)) return refused(*answer);
+  if (answer->contains("cache_error"))
+    say_reason("cannot remove all of stores/: " + text_field(*answer, "cache_error"));
+  if (!json)
+    print_line("{} brought home, {} sent home; homed has ended, and {} is down until it is started again",
+               field(*answer, "brought", 0), field(*answer, "sent", 0), text_field(*answer, "node"));
+  return 0;
+}
+
+}  // namespace omig

@@ -1,0 +1,19 @@
+// SPDX-License-Identifier: Apache-2.0
+// The commands that take a node out of service and put it back.
+#pragma once
+
+#include "lib/base/types.h"
+#include "lib/cli/command_line.h"
+
+namespace omig {
+
+// Runs the operation "bring" or "expel", and returns the exit status.
+int empty_node(const std::string& op, bool json, std::optional<u32> kill_after_s = {});
+
+int bring_main(const cli::Words& words);
+int expel_main(const cli::Words& words);
+int drain_main(const cli::Words& words);
+int resume_main(const cli::Words& words);
+int stop_main(const cli::Words& words);
+
+}  // namespace omig
