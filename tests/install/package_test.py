@@ -107,6 +107,27 @@ class Packages(unittest.TestCase):
             find usr etc -name '*omig*' ! -type c""")
         self.assertEqual(lines, ["node2", "42"] * 2)
 
+    @needs_root
+    def test_a_purge_ends_homeds_that_were_started_by_hand(self) -> None:
+        lines = in_overlays(self.enterContext(Lab(1)), f"""
+            dpkg --path-include '/usr/share/doc/*' --install {' '.join(self.packages)} >/dev/null
+            omctl help json | sed -n 1p
+            unset OMIG_DIR
+            homed --id 1 --speed 1 --listen 127.0.0.1:7001
+            install -d -o 54321 "ann's home"
+            as_ann() {{ setpriv --reuid 54321 --regid 54321 --clear-groups env -i HOME="$PWD/ann's home" \\
+              XDG_RUNTIME_DIR="$PWD/ann's home" "$@"; }}
+            as_ann /usr/bin/omctl doctor | grep ' root$'
+            as_ann /usr/sbin/homed --id 1 --speed 1 --listen 127.0.0.1:7002
+            mkdir -p /var/lib/omig/stores/cached
+            as_ann mkdir -p "ann's home/.local/state/omig/node1/stores/cached"
+            pids=$(cat /run/omig/homed.pid "ann's home/omig/homed.pid")
+            dpkg --purge omig libomig-dev libomig-client0 >/dev/null
+            for pid in $pids; do test -e /proc/$pid/exe || echo ended; done
+            find "ann's home" -name stores
+            ls /var/lib/omig | grep -v revoked.json""")
+        self.assertEqual(lines, ["# JSON output", "ok       root", "ended", "ended", "authority.pem", "identity.pem"])
+
 
 if __name__ == "__main__":
     support.main()
