@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// omig-bench: the budgets of design.md section 6, measured.
+// omig-bench: measures the costs of calls and moves (docs/reference/figures.md).
 //
 // Absolute figures mean nothing on a shared machine, so every row is a ratio of two things measured in turns within the
 // same run, and what is printed is the median of several rounds. All of it runs between two nodes of a fresh lab (root:

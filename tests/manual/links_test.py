@@ -9,9 +9,9 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[2]
 FOLDERS = [".ci", "docs", "examples", "homed", "lib", "preload", "share", "tests", "tools"]
 LINK = re.compile(r"\]\(([^)\s]+)\)")
-# A page is cited by its path below docs/, or by its bare name if that is in capitals. A bare name in quotes is part of
-# a path that a program builds.
-CITATION = re.compile(r'(?<![\w/$.-])(docs/[\w/-]+\.md|(?<!")[A-Z]+\.md)\b')
+# A page is cited by its path below docs/, or by its bare name. A bare name in quotes is part of a path that a program
+# builds.
+CITATION = re.compile(r'(?<![\w/$.-])(docs/[\w/-]+\.md|(?<!")[A-Za-z]+\.md)\b')
 SOURCE_PATH = re.compile(r"`((?:examples|homed|lib|preload|tests|tools)/[\w/.-]+\.(?:h|cpp|py|c))`")
 WIDTH = 100
 GENERATED = ROOT / "docs/reference/syscalls.md"
@@ -72,6 +72,19 @@ def cited_sources_exist():
             yield from (f"{place}: {name} does not exist" for name in missing)
 
 
+def page_names_are_in_lower_case():
+    yield from (f"{page}: rename it" for page in pages() if page.parent != ROOT and page.name != page.name.lower())
+
+
+def only_the_page_on_upgrading_names_commits():
+    upgrading = ROOT / "docs/guide/upgrading.md"
+    commits = re.findall(r"\| ([0-9a-f]{7}) \|", upgrading.read_text())
+    for path in files():
+        if path.suffix in (".md", ".mdoc") and path != upgrading:
+            yield from (f"{place}: use the release's number" for place, line in lines(path)
+                        if any(commit in line for commit in commits))
+
+
 def every_page_is_in_an_index():
     listed = {target for index in ("README.md", "ARCHITECTURE.md") for _, target, _ in links(ROOT / index)}
     for page in pages():
@@ -87,7 +100,8 @@ def lines_fit_a_terminal():
 
 
 def main():
-    checks = [links_resolve, cited_pages_exist, cited_sources_exist, every_page_is_in_an_index, lines_fit_a_terminal]
+    checks = [links_resolve, cited_pages_exist, cited_sources_exist, page_names_are_in_lower_case,
+              only_the_page_on_upgrading_names_commits, every_page_is_in_an_index, lines_fit_a_terminal]
     print(f"1..{len(checks)}")
     failed = False
     for number, check in enumerate(checks, 1):

@@ -120,6 +120,8 @@ def test_an_installed_omctl_is_whole():
             shown = run(f"{top}/bin/{name['name']}", "--help", env=environment)
             assert shown.returncode == 0 and "Example:" in shown.stdout, (name["name"], shown)
             assert os.path.exists(f"{top}/share/bash-completion/completions/{name['name']}"), name["name"]
+        for cited in "json", "troubleshooting", "control-socket":
+            assert run(top + "/bin/omctl", "help", cited, env=environment).stdout.startswith("# "), cited
         shown = run(top + "/bin/omctl", "help", "why", env={**environment, "MANPAGER": "cat"})
         assert shown.returncode == 0 and "EXAMPLES" in re.sub(r".\x08", "", shown.stdout), shown
 
