@@ -2,6 +2,7 @@
 #include "preload/start.h"
 
 #include "preload/engine/sys.h"
+#include "preload/placement_mark.h"
 
 namespace omig {
 namespace {
@@ -92,13 +93,13 @@ void say_why_not(const char* answer) {
 }
 
 // Replaces the message with homed's answer, which is empty if there is none.
-void ask_homed(const char* socket_path, u64 limit_s, Text* message) {
+void ask_homed(const char* socket_path, u64 limit_s, Text* message, u64 mark = 0) {
   constexpr u64 kNoSignal = 0x4000;
   long got = connect_to(socket_path, limit_s);
   if (!failed(got)) {
     const auto socket = static_cast<u64>(got);
     got = sys(__NR_sendto, socket, addr(message->bytes), message->length, kNoSignal, 0, 0);
-    if (!failed(got)) got = sys(__NR_read, socket, addr(message->bytes), Text::kRoom - 1);
+    if (!failed(got)) got = sys(__NR_read, socket, addr(message->bytes), Text::kRoom - 1, mark);
     sys(__NR_close, socket);
   }
   message->bytes[got > 0 ? got : 0] = 0;
@@ -127,7 +128,7 @@ void await_placement(const char* job, const char* start, const char* socket_path
   for (; node != nullptr && *node >= ' ' && *node != '"' && *node != '\\' && message.length < 128; ++node)
     message.append(*node);
   message.append("\"}\n");
-  ask_homed(socket_path, is_sent ? 15 : 1, &message);
+  ask_homed(socket_path, is_sent ? 15 : 1, &message, kPlacementMark);
   say_why_not(message.bytes);
 }
 

@@ -58,6 +58,7 @@ awaitable<Listed> list_away(Daemon& d, pid_t only = 0) {
   const i64 deadline_ms = now_ms() + kTotalTimeout_ms;
   Json request;
   request["op"] = "list";
+  if (only != 0) request["pid"] = only;
   for (const auto& [token, address] : visits) {
     if (now_ms() > deadline_ms) break;
     const auto answer = co_await d.callbacks.command(address, request, kHostTimeout);
@@ -66,6 +67,18 @@ awaitable<Listed> list_away(Daemon& d, pid_t only = 0) {
       if (guest.is_object()) known[field<i32>(guest, "pid", 0)] = guest;
   }
   co_return known;
+}
+
+void tell_waits(Json& item, const Listed& away, pid_t pid) {
+  if (!away.contains(pid)) return;
+  const Json waits = away.at(pid).value("waits", Json());
+  if (!waits.is_array()) return;
+  item["cache_off"] = text_field(away.at(pid), "cache_off");
+  item["waits"] = Json::array();
+  for (const Json& wait : waits)
+    item["waits"].push_back({{"call", text_field(wait, "call")},
+                             {"reason", text_field(wait, "reason")},
+                             {"count", field<u64>(wait, "count", 0)}});
 }
 
 void tell_calls(Json& item, const Listed& away, pid_t pid) {
@@ -253,6 +266,7 @@ awaitable<Json> ProcessHandlers::why(const Request& request) {
   why_rate_limit_.took(user, began_ms, now_ms());
   const Listed away = co_await list_away(d_, pid);
   tell_calls(json, away, pid);
+  tell_waits(json, away, pid);
   const std::optional<Process> p = d_.processes.examine(pid, now_ms());
   const std::vector<VisitorKey> visits = d_.visitors.find(pid);
   if (!p && visits.empty() && !read_stat(pid)) co_return where_answer(d_, pid);  // It is a refusal.

@@ -22,6 +22,17 @@ Json totals() {
           {"cache_misses", host_counters.cache_misses.load()}};
 }
 
+Json largest_waits(const Guest& guest) {
+  constexpr size_t kMost = 8;
+  std::multimap<u64, Json, std::greater<>> by_count;
+  for (const auto& [what, count] : guest.calls.waits())
+    by_count.emplace(count, Json{{"call", what.first}, {"reason", what.second}, {"count", count}});
+  Json largest = Json::array();
+  for (const auto& [count, wait] : by_count)
+    if (largest.size() < kMost) largest.push_back(wait);
+  return largest;
+}
+
 Json describe(const Visit& visit, Guest& guest) {
   const image::CpuTime here = process_cpu(guest.pid);
   return {{"pid", guest.home_pid.value},
@@ -128,6 +139,8 @@ Json OrderDesk::list(const Json& message, const Order& order, const Visits& visi
       const bool is_same = known && known.mapped().listed == state && now - known.mapped().at < kAtLeastEvery;
       if ((!changes_only || !is_same) && described.size() < kMostDescribed) {
         described.push_back(describe(*visit, *guest));
+        if (order.pid != 0)
+          described.back().update({{"waits", largest_waits(*guest)}, {"cache_off", guest->cache.names.why_off()}});
         listed[guest->home_pid] = {state, now};
       } else if (known) {
         unchanged.push_back(guest->home_pid.value);

@@ -30,7 +30,7 @@ constexpr Row kRows[] = {
     home(249, "request_key", restartable, {str(32), str(4096), str(4096), num}),
     home(250, "keyctl", restartable, {num, code, code, code, num},
          "By operation; the public-key and Diffie-Hellman ones come home."),
-    home(444, "landlock_create_ruleset", never, {in_by(1, 4096), num, num}),
+    cached(Cached::receives_descriptors, home(444, "landlock_create_ruleset", never, {in_by(1, 4096), num, num})),
     home(445, "landlock_add_rule", never, {fd, num, code, num}),
     come_home(446, "landlock_restrict_self", "The rules would bind the deputy's own links as well."),
     home(459, "lsm_get_self_attr", never, {num, code, code, num}),

@@ -72,7 +72,7 @@ constexpr Row kRows[] = {
     cached(Cached::access, harmless(home(269, "faccessat", never, {fd, path, num}))),
     cached(Cached::file_attribute, home(280, "utimensat", never, {fd, path, in(32), num})),
     home(303, "name_to_handle_at", never, {fd, path, code, code, num}),
-    home(304, "open_by_handle_at", restartable, {fd, code, num}),
+    cached(Cached::opens_file, home(304, "open_by_handle_at", restartable, {fd, code, num})),
     home(316, "renameat2", never, {fd, path, fd, path, num}),
     cached(Cached::stat, harmless(home(332, "statx", never, {fd, path, num, num, out(kStatxBytes)}))),
     cached(Cached::access, harmless(home(439, "faccessat2", never, {fd, path, num, num}))),

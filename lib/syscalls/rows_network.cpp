@@ -18,28 +18,28 @@ constexpr std::string_view kSends =
     "Descriptors in control messages are home's, their bytes pass unchanged. MSG_ZEROCOPY comes home.";
 
 constexpr Row kRows[] = {
-    home(41, "socket", never, {num, num, num}),
+    cached(Cached::opens_object, home(41, "socket", never, {num, num, num})),
     home(42, "connect", restartable, {fd, addr_in(2), num}),
-    home(43, "accept", restartable, {fd, addr_out(2), length}),
+    cached(Cached::opens_object, home(43, "accept", restartable, {fd, addr_out(2), length})),
     home(44, "sendto", restartable, {fd, in_by(2), num, num, addr_in(5), num}, kOwnPages),
     waits({.whole_on_streams = true},
           home(45, "recvfrom", restartable, {fd, out_by(2), num, num, addr_out(5), length})),
-    cached(Cached::any_descriptor, home(46, "sendmsg", restartable, {fd, msg_in, num}, kSends)),
+    cached(Cached::sends_descriptors, home(46, "sendmsg", restartable, {fd, msg_in, num}, kSends)),
     cached(Cached::receives_descriptors, home(47, "recvmsg", restartable, {fd, msg_out, num}, kRights)),
     home(48, "shutdown", never, {fd, num}),
     home(49, "bind", never, {fd, addr_in(2), num}),
     home(50, "listen", never, {fd, num}),
     harmless(home(51, "getsockname", never, {fd, addr_out(2), length})),
     harmless(home(52, "getpeername", never, {fd, addr_out(2), length})),
-    home(53, "socketpair", never, {num, num, num, out(8)}),
+    cached(Cached::opens_pair, home(53, "socketpair", never, {num, num, num, out(8)})),
     home(54, "setsockopt", never, {fd, num, num, code, num},
          "Socket filters are carried; options that hold pointers otherwise come home."),
     harmless(
         home(55, "getsockopt", never, {fd, num, num, code, code}, "TCP_ZEROCOPY_RECEIVE comes home: it maps pages.")),
-    home(288, "accept4", restartable, {fd, addr_out(2), length, num}),
+    cached(Cached::opens_object, home(288, "accept4", restartable, {fd, addr_out(2), length, num})),
     cached(Cached::receives_descriptors,
            home(299, "recvmmsg", restartable, {fd, msgs_out(2), num, num, both(16)}, kRights)),
-    cached(Cached::any_descriptor, home(307, "sendmmsg", restartable, {fd, msgs_in(2), num, num}, kSends)),
+    cached(Cached::sends_descriptors, home(307, "sendmmsg", restartable, {fd, msgs_in(2), num, num}, kSends)),
 
     // System V and POSIX message queues, semaphores.
     home(64, "semget", never, {num, num, num}),
@@ -50,7 +50,7 @@ constexpr Row kRows[] = {
     home(70, "msgrcv", no_hand, {num, code, num, num, num}, "MSG_COPY and all others as at home."),
     home(71, "msgctl", never, {num, num, code}),
     home(220, "semtimedop", always_eintr, {num, array_in(2, 6), num, in(16)}),
-    home(240, "mq_open", never, {path, num, num, in(64)}),
+    cached(Cached::opens_object, home(240, "mq_open", never, {path, num, num, in(64)})),
     home(241, "mq_unlink", never, {path}),
     home(242, "mq_timedsend", restartable, {fd, in_by(2), num, num, in(16)}),
     home(243, "mq_timedreceive", restartable, {fd, out_by(2), num, out(4), in(16)}),

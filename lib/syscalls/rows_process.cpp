@@ -77,9 +77,9 @@ constexpr Row kRows[] = {
     cached(Cached::exec, by(Handler::exec, special(322, "execveat", never, {fd, path, code, code, num},
                                                    "Executed by the deputy at home; the visit ends there."))),
     local(334, "rseq"),
-    home(434, "pidfd_open", never, {num, num}),
+    cached(Cached::opens_object, home(434, "pidfd_open", never, {num, num})),
     absent(435, "clone3", "Answered as by a kernel without it: libraries fall back to clone."),
-    cached(Cached::any_descriptor, home(438, "pidfd_getfd", never, {fd, num, num})),
+    cached(Cached::opens_file, home(438, "pidfd_getfd", never, {fd, num, num})),
 
     come_home(272, "unshare", kNamespaces),
     come_home(308, "setns", kNamespaces),

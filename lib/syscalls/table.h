@@ -106,8 +106,8 @@ enum class Handler : u8 {
   write,
 };
 
-// What a call has to do with the host's caches (homed/host/syscall/cached_calls.cpp). One that is not marked waits for
-// posted writes, gives its descriptor arguments back to home, and counts as news from there.
+// What a call has to do with the file layer (homed/host/syscall/cached_calls.cpp). One that is not marked follows the
+// posted calls, may move the offsets of its descriptors, and is news. One that makes descriptors must be marked.
 enum class Cached : u8 {
   no,
   // These may be answered from the caches.
@@ -127,18 +127,20 @@ enum class Cached : u8 {
   write,
   identity,  // Only the thread itself can change the answer.
   constant,  // Others seldom change it. A first argument that is a number names a process.
-  copy,      // It gives the lowest free number to the descriptor in its first argument.
+  duplicate,
   file_attribute,
   umask,
   // These go home.
   sync,                  // It reports the failure of a posted write.
-  duplicate,             // It replaces the descriptor in its second argument.
-  any_descriptor,        // It may close or give away descriptors that its arguments do not name.
+  opens_file,            // Its result is a new descriptor.
+  opens_object,          // The same for what is neither a file nor a pipe.
+  opens_pair,            // It writes two new descriptors to its buffer.
+  sends_descriptors,     // It may give away descriptors that its arguments do not name.
   receives_descriptors,  // It may get any number of them.
   limit,
   changes_cwd,
   changes_view,  // It may change the credentials or the root.
-  local_first,   // Its handler never uses the deputy, and need not wait for posted writes.
+  local_first,   // Its handler never uses the deputy.
 };
 
 // How a call that waits at home meets signals and freezes, beyond its Restart class.

@@ -6,7 +6,6 @@
 #include "lib/wire/link.h"
 #include "lib/wire/pages.h"
 #include "lib/wire/pins.h"
-#include "lib/wire/pipes.h"
 
 namespace omig::wire {
 
@@ -26,8 +25,8 @@ constexpr bool is_ipv6_address(const u8* address) {
 struct Description {
   u64 status[18] = {};  // This is a struct stat.
   u64 fs_type = 0;
-  u64 fs_id = 0;
-  u64 free_bytes = 0;  // An ordinary user may write so many more to its file system or pipe. Quotas make it 0.
+  u64 pipe_room = 0;   // A pipe takes so many more bytes without blocking.
+  u64 free_bytes = 0;  // So many more can be written to a file. It is 0 wherever a quota may apply.
   u64 open_flags = 0;
   u64 size_limit = 0;  // This is the process' RLIMIT_FSIZE.
   i64 now_s = 0;       // This is home's time of day.

@@ -161,7 +161,7 @@ struct Reply {
   // Of the last signal that the ear has sent before this reply (its frame's seq), if any since the thread's last one:
   // natively its handler would have run, so the host has it queued before the call ends. 0: none.
   u32 signals = 0;
-  u32 checked_error = 0;  // See kCallChecked.
+  u32 open_limit = 0;  // With kAbleToPost, a call's reply has the soft RLIMIT_NOFILE, which others may have lowered.
 };
 
 struct Fork {

@@ -65,6 +65,10 @@ inline constexpr Type kWritePages{OMIG_NUMBER(frame, 24)};
 inline constexpr Type kDigestPages{OMIG_NUMBER(frame, 25)};
 // The body is a PageRun. The reply has all of its bytes, or none and -EFAULT where the program would get SIGBUS.
 inline constexpr Type kReadPin{OMIG_NUMBER(frame, 40)};
+// The body is a batch of PostedCalls (posts.h), on the signal link. The reply has a PostFailure for each that failed.
+inline constexpr Type kPosts{OMIG_NUMBER(frame, 41)};
+// It has no body and no answer. The thread waits until the batch with the frame's sequence number has been executed.
+inline constexpr Type kFence{OMIG_NUMBER(frame, 26)};
 
 // Call::nr, for calls that no kernel has.
 
@@ -75,9 +79,19 @@ inline constexpr u32 kAccessCall = OMIG_NUMBER(pseudo_call, 0x10000);
 // kernel treats them as robust mutexes of the deputy's thread, and the first as the one that it is locking or
 // unlocking.
 inline constexpr u32 kRobustCall = OMIG_NUMBER(pseudo_call, 0x10001);
-// The arguments are a descriptor, the address of pieces (pipes.h), and their length in all. Each piece is a write of
-// its own, because joined ones would fill the pipe's pages less well. The result is 0, or an errno without a signal.
-inline constexpr u32 kPipeCall = OMIG_NUMBER(pseudo_call, 0x10002);
+// The arguments are a path, a buffer and its size. The result is that of reading the file from its start.
+inline constexpr u32 kReadFileCall = OMIG_NUMBER(pseudo_call, 0x10003);
+
+// PostedCall::nr, for calls that no kernel has. Each but the last begins with a descriptor.
+
+// It opens the path in its bytes under that free number. The other arguments are the flags, the inode (0 for a
+// directory) and the nanoseconds of its birth. If the path names another file by now, it gets an empty memfd and fails
+// with ESTALE.
+inline constexpr u32 kPostReopen = OMIG_NUMBER(pseudo_call, 0x10010);
+inline constexpr u32 kPostDuplicate = OMIG_NUMBER(pseudo_call, 0x10011);    // It is dup3 to a number that is free.
+inline constexpr u32 kPostSkipEntries = OMIG_NUMBER(pseudo_call, 0x10012);  // It reads a directory to its end.
+inline constexpr u32 kPostToPipe = OMIG_NUMBER(pseudo_call, 0x10013);       // It is a write that raises no SIGPIPE.
+inline constexpr u32 kPostWarning = OMIG_NUMBER(pseudo_call, 0x10014);      // Its bytes go to the standard error.
 
 // Call::flags.
 
@@ -101,9 +115,6 @@ inline constexpr u32 kCallCloses = OMIG_BIT(call_flag, 10);  // It closes its fi
 // The sixth argument points to a Description (describe.h), which the engine fills in after the call has succeeded. It
 // is of the call's result for open and openat, and of the first argument for all other calls.
 inline constexpr u32 kCallDescribes = OMIG_BIT(call_flag, 11);
-// With kCallUnanswered: if the call fails, or is a write that falls short, the thread's next reply to a call has the
-// errno in Reply::checked_error.
-inline constexpr u32 kCallChecked = OMIG_BIT(call_flag, 12);
 
 // Reply::flags.
 
@@ -126,20 +137,22 @@ inline constexpr u32 kAbleToBeLate = OMIG_BIT(ability, 2);    // It takes a whol
 inline constexpr u32 kAbleToDescribe = OMIG_BIT(ability, 3);  // It knows kCallDescribes.
 // Its signal link takes Type::write_memory, and Type::call for munmap. Neither is answered.
 inline constexpr u32 kAbleToUpdate = OMIG_BIT(ability, 4);
-inline constexpr u32 kAbleToCheck = OMIG_BIT(ability, 5);       // It knows kCallChecked.
 inline constexpr u32 kAbleToUseIpv6 = OMIG_BIT(ability, 10);    // It links to IPv6 addresses, and takes an Ipv6Relink.
 inline constexpr u32 kAbleToTakePages = OMIG_BIT(ability, 12);  // It knows kWritePages and kDigestPages.
 inline constexpr u32 kAbleToReadPins = OMIG_BIT(ability, 20);   // Its signal link takes kReadPin.
-inline constexpr u32 kAbleToFillPipes = OMIG_BIT(ability, 21);  // It knows kPipeCall, and describes a pipe's room.
+inline constexpr u32 kAbleToPost = OMIG_BIT(ability, 22);       // It knows kPosts, kFence and kReadFileCall.
 
 // Today's engine announces these.
 inline constexpr u32 kAllAbilities = kAbleToStage | kAbleToHide | kAbleToBeLate | kAbleToDescribe | kAbleToUpdate |
-                                     kAbleToCheck | kAbleToUseIpv6 | kAbleToTakePages | kAbleToReadPins |
-                                     kAbleToFillPipes;
+                                     kAbleToUseIpv6 | kAbleToTakePages | kAbleToReadPins | kAbleToPost;
 
 // EngineHead::abilities: what a mover must know before the move.
 
 inline constexpr u64 kAbleToAccess = OMIG_BIT(head_ability, 0);  // It knows kAccessCall and kRobustCall.
+
+// Only release 0.2.0 uses these.
+inline constexpr u32 kRetired[] = {OMIG_NUMBER(pseudo_call, 0x10002), OMIG_BIT(call_flag, 12), OMIG_BIT(ability, 5),
+                                   OMIG_BIT(ability, 21)};
 
 #undef OMIG_BIT
 #undef OMIG_NUMBER

@@ -116,15 +116,22 @@ bool defers_abort_signal(SlotBlock& b, const wire::Call& call) {
   return true;
 }
 
+// The descriptor takes the lowest of the program's numbers, so it is kept only for a moment.
+i64 read_file(u64 path, u64 buffer, u64 room) {
+  constexpr u64 kNonblockCloexec = 04000 | 02000000;
+  const long fd = sys(__NR_open, path, kNonblockCloexec);
+  if (failed(fd)) return fd;
+  u64 done = 0;
+  for (long got = 0; done < room && (got = sys(__NR_read, fd, buffer + done, room - done)) > 0;) done += got;
+  sys(__NR_close, fd);
+  return static_cast<i64>(done);
+}
+
 i64 execute(SlotBlock& b, const wire::Call& call, u64 seq, u32* flags) {
   i64 ret;
   if (call.nr == wire::kAccessCall) return access_memory(b, call);
   if (call.nr == wire::kRobustCall) return register_robust_words(b, call.args[0], call.args[1]);
-  if (call.nr == wire::kPipeCall) {
-    ret = write_to_pipe(b, call);
-    if (ret == -EPIPE) take_signal(kSigpipe);
-    return ret;
-  }
+  if (call.nr == wire::kReadFileCall) return read_file(call.args[0], call.args[1], call.args[2]);
   if (defers_abort_signal(b, call) || is_as_it_was(b, call)) return 0;
   for (u32 tries = 0;; ++tries) {
     u32 not_run = 0;
@@ -247,6 +254,8 @@ long take_call(SlotBlock& b, const wire::Frame& frame, Source source, wire::Call
 }
 
 long answer(SlotBlock& b, const wire::Call& call, const Layout& l, u64 seq, i64 ret, u32 flags) {
+  Limit files{};
+  sys(__NR_getrlimit, kMostFiles, addr(&files));
   u64 out_bytes = 0, parts = 1;
   const bool nothing = (flags & wire::kReplyNotRun) != 0;
   for (u32 i = 0; i < call.outs; ++i) {
@@ -259,8 +268,7 @@ long answer(SlotBlock& b, const wire::Call& call, const Layout& l, u64 seq, i64 
     wire::Frame frame;
     wire::Reply reply;
   } head{{wire::Type::reply, static_cast<u32>(sizeof(wire::Reply) + out_bytes), seq},
-         {ret, static_cast<u32>(out_bytes), flags, signals_before(b), b.checked_error}};
-  b.checked_error = 0;
+         {ret, static_cast<u32>(out_bytes), flags, signals_before(b), static_cast<u32>(files.soft)}};
   l.vectors[0] = {&head, sizeof head};
   return send_all(b, l.vectors, parts);
 }
@@ -354,10 +362,6 @@ long serve_call(SlotBlock& b, const wire::Frame& frame) {
     if ((call.flags & wire::kCallDescribes) != 0 && !failed(result) &&
         in_scratch(call, call.args[5] - b.scratch, sizeof(wire::Description)))
       describe(call, result);
-    if ((call.flags & wire::kCallChecked) != 0 && b.checked_error == 0) {
-      const bool is_short = call.nr == __NR_write && static_cast<u64>(result) < call.args[2];
-      b.checked_error = failed(result) ? static_cast<u32>(-result) : is_short ? ENOSPC : 0;
-    }
     if (counts) end_effect(call, result, flags);
     if (is_past_image()) flags |= wire::kReplyPastImage;
   }

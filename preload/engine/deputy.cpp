@@ -11,6 +11,7 @@ namespace {
 long handle(SlotBlock& b, const wire::Frame& frame) {
   if (frame.type == wire::kWritePages) return serve_write_pages(b, frame);
   if (frame.type == wire::kDigestPages) return serve_digest_pages(b, frame);
+  if (frame.type == wire::kFence) return serve_fence(frame);
   switch (frame.type) {
     case wire::Type::call: return serve_call(b, frame);
     case wire::Type::write_memory: return serve_write_memory(b, frame);
@@ -75,8 +76,13 @@ void say(const char* a, const char* b, u64 number, const char* c) {
   at = append(line, at, kLimit, " that process ");
   at = append_number(line, at, number);
   at = append(line, at, sizeof line, c);
+  warn(line, at);
+}
+
+long warn(const void* line, u64 bytes) {
   Pollfd poll{2, kPollOut, 0};
-  if (sys(__NR_poll, addr(&poll), 1, 1000) == 1 && (poll.revents & kPollOut)) sys(__NR_write, 2, addr(line), at);
+  const bool has_room = sys(__NR_poll, addr(&poll), 1, 1000) == 1 && poll.revents == kPollOut;
+  return has_room ? sys(__NR_write, 2, addr(line), bytes) : -EAGAIN;
 }
 
 // Unless home has an image to go on from, there is no way to continue: the only copy of the guest went with its node.

@@ -2,50 +2,79 @@
 // Fills in a wire::Description.
 #include "lib/wire/describe.h"
 
+#include <linux/magic.h>
+
 #include "preload/engine/state.h"
 
 namespace omig::engine {
-
 namespace {
 
-// Project quotas show in the free space, but those of users and groups do not.
-bool has_quotas(u64 fd) {
-  constexpr u64 kQuotactlFd = 443;
-  constexpr u64 kGetFormat = 0x80000400;  // QCMD(Q_GETFMT, USRQUOTA); GRPQUOTA is the next.
-  u32 format = 0;
-  return sys(kQuotactlFd, fd, kGetFormat, 0, addr(&format)) == 0 ||
-         sys(kQuotactlFd, fd, kGetFormat + 1, 0, addr(&format)) == 0;
+bool has_btrfs_quotas(u64 fd) {
+  constexpr u64 kGetInfo = 0x8400941f;  // BTRFS_IOC_FS_INFO, whose answer has the file system's UUID at byte 16.
+  u8 info[1024] = {};
+  if (failed(sys(__NR_ioctl, fd, kGetInfo, addr(info)))) return true;
+  char path[64] = {};
+  u64 at = append(path, 0, sizeof path, "/sys/fs/btrfs/");
+  for (int digit = 0; digit < 32; ++digit) {
+    if (digit >= 8 && digit <= 20 && digit % 4 == 0) path[at++] = '-';
+    path[at++] = "0123456789abcdef"[info[16 + digit / 2] >> (digit % 2 == 0 ? 4 : 0) & 15];
+  }
+  if (failed(sys(__NR_access, addr(path), 0))) return true;
+  append(path, at, sizeof path, "/qgroups");
+  return sys(__NR_access, addr(path), 0) != -ENOENT;
+}
+
+// The kernel answers ENOSYS only if quotas of users, groups and projects are all off. An overlay hides those below it.
+bool may_have_quota(u64 fd, u64 fs_type) {
+  constexpr u64 kQuotactlFd = 443, kGetState = 0x580800;  // QCMD(Q_XGETQSTATV, USRQUOTA)
+  constexpr u64 kGetAttributes = 0x801c581f;              // FS_IOC_FSGETXATTR, whose fourth word is the project.
+  if (fs_type == BTRFS_SUPER_MAGIC) return has_btrfs_quotas(fd);
+  u64 quotas[32] = {1};  // The first byte is the version of this structure.
+  u32 attributes[8] = {};
+  return (fs_type != EXT4_SUPER_MAGIC && fs_type != XFS_SUPER_MAGIC && fs_type != F2FS_SUPER_MAGIC &&
+          fs_type != TMPFS_MAGIC) ||
+         sys(kQuotactlFd, fd, kGetState, 0, addr(quotas)) != -ENOSYS ||
+         (sys(__NR_ioctl, fd, kGetAttributes, addr(attributes)) == 0 && attributes[3] != 0);
+}
+
+// A pipe has a fixed number of pages, and any two neighbours among them are more than half full.
+u64 room_in_pipe(u64 fd) {
+  constexpr u64 kUnreadBytes = 0x541b, kGetPipeSize = 1032;  // FIONREAD, F_GETPIPE_SZ
+  i32 unread = 0;
+  Pollfd pipe{static_cast<i32>(fd), kPollOut, 0};
+  sys(__NR_poll, addr(&pipe), 1, 0);
+  if (pipe.revents != kPollOut || failed(sys(__NR_ioctl, fd, kUnreadBytes, addr(&unread)))) return 0;
+  const long room = sys(__NR_fcntl, fd, kGetPipeSize) / 2 - static_cast<long>(kPageSize) - unread;
+  return room > 0 ? static_cast<u64>(room) : 0;
 }
 
 }  // namespace
 
 void describe(const wire::Call& call, i64 result) {
-  constexpr u64 kGetFlags = 3;  // F_GETFL
+  constexpr u64 kGetFlags = 3, kAccessMode = 3;
   constexpr u64 kFileSize = 1;  // RLIMIT_FSIZE
+  constexpr u64 kFormat = 0170000, kRegular = 0100000, kPipe = 0010000;
   const u64 fd = call.nr == __NR_open || call.nr == __NR_openat ? static_cast<u64>(result) : call.args[0];
   wire::Description described;
   if (failed(sys(__NR_fstat, fd, addr(described.status)))) return;
+  described.open_flags = static_cast<u64>(sys(__NR_fcntl, fd, kGetFlags));
+  if ((described.status[3] & kFormat) == kPipe) described.pipe_room = room_in_pipe(fd);
   // Other kinds of file are never cached, and asking the file system of a device could take long.
-  constexpr u64 kFormat = 0170000;
-  constexpr u64 kRegular = 0100000;
   if ((described.status[3] & kFormat) == kRegular) {
     struct {
-      u64 type, block_bytes, blocks, free, available, files, free_files, id, rest[7];
+      u64 type, block_bytes, blocks, free, available, rest[10];
     } system{};
     u64 limit[2] = {};
     sys(__NR_fstatfs, fd, addr(&system));
     sys(__NR_getrlimit, kFileSize, addr(limit));
     described.fs_type = system.type;
-    described.fs_id = system.id;
-    described.free_bytes = system.available * system.block_bytes;
-    described.open_flags = static_cast<u64>(sys(__NR_fcntl, fd, kGetFlags));
-    constexpr u64 kAccessMode = 3;
-    if ((described.open_flags & kAccessMode) != 0 && has_quotas(fd)) described.free_bytes = 0;
+    // The file server cannot tell that another user's file is being written.
+    const auto user = static_cast<u64>(sys(__NR_geteuid));
+    const bool is_own = user == 0 || user == described.status[3] >> 32;
+    if ((described.open_flags & kAccessMode) != 0 && is_own && !may_have_quota(fd, system.type))
+      described.free_bytes = system.available * system.block_bytes;
     described.size_limit = limit[0];
     described.now_s = sys(__NR_time, 0);
-  } else if (constexpr u64 kPipe = 0010000; (described.status[3] & kFormat) == kPipe) {
-    described.free_bytes = room_in_pipe(fd);
-    described.open_flags = static_cast<u64>(sys(__NR_fcntl, fd, kGetFlags));
   }
   memcpy(reinterpret_cast<void*>(call.args[5]), &described, sizeof described);
 }

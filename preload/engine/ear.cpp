@@ -181,6 +181,7 @@ long serve_order(SlotBlock& ear) {
   if (frame.type == wire::Type::account) return serve_account(ear, frame);
   if (frame.type == wire::Type::write_memory || frame.type == wire::Type::call) return serve_update(ear, frame);
   if (frame.type == wire::kReadPin) return serve_read_pin(ear, frame);
+  if (frame.type == wire::kPosts) return serve_posts(ear, frame);
   if (frame.type == wire::Type::heard) return frame.bytes == 0 ? 0 : -EPROTO;
   union {
     wire::AbortCall abort;

@@ -51,7 +51,6 @@ void become_child(SlotBlock& b) {
   b.relinks = 0;
   b.has_resume = 0;
   b.write_error = 0;
-  b.checked_error = 0;
   sys(__NR_set_tid_address, addr(&b.in_use));
   constexpr u64 kSetPtracer = 0x59616d61, kAnybody = ~0ull;  // libomig.cpp, allow_tracers
   sys(__NR_prctl, kSetPtracer, kAnybody);
@@ -64,7 +63,13 @@ void become_child(SlotBlock& b) {
   const wire::ThreadExtra extra{.able = wire::kAllAbilities};
   const i32 ear_tid = static_cast<i32>(load(&st.ear_tid));
   const Link ear{&st.ear_fd, seals_of(block(kEarSlot))};
-  if (!started || open_first_link(ear, {wire::Role::ear, kEarSlot, ear_tid, &actions, sizeof actions}) != 0 ||
+  begin_link(&b.link_fd, present_host());
+  constexpr i64 kFreshMs = 100;  // After a second attempt, the homed that took that connection may be gone.
+  const i64 begun_ms = now_ms();
+  const bool has_ear =
+      started && open_first_link(ear, {wire::Role::ear, kEarSlot, ear_tid, &actions, sizeof actions}) == 0;
+  if (now_ms() - begun_ms >= kFreshMs) close_fd(&b.link_fd);
+  if (!has_ear ||
       open_first_link(present_link(b), {wire::Role::thread, b.slot, b.tid, &extra, sizeof extra}) != 0) {
     say("omig: the node ", anchor().node, static_cast<u64>(b.tid),
         " was born on cannot be reached; the process ends (status 127)\n");

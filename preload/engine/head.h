@@ -158,7 +158,7 @@ struct SlotBlock {
   u64 kept_first;  // the first one's number
   u32 opened;      // records that the host has opened, as it says
   u32 attempts;    // to make the link's connection again
-  u32 checked_error;  // This waits for the next reply (wire::kCallChecked).
+  u32 reserved;
   u32 robust_turn;    // This says which of the two lists is registered (access.cpp).
   RobustList robust_even, robust_odd;
 };

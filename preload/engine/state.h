@@ -81,6 +81,9 @@ struct Private {
   u32 ours_from;     // no descriptor of ours has a lower number
   u32 continued_at;  // signals_sent with the last SIGCONT of this link; 0: none
   u32 poke_failed;   // the user's queue of signals was full (RLIMIT_SIGPENDING)
+  // Posted calls (posts.cpp).
+  u64 last_batch;      // The batch with this sequence number has been executed.
+  u32 gathered_bytes;  // So much is mapped for the pieces of a write.
 };
 static_assert(sizeof(Private) <= sizeof(Anchor::engine_private));
 static_assert(offsetof(Private, threads) == 20, "movers know this place");
@@ -221,6 +224,7 @@ long send_reply(SlotBlock& b, u64 seq, i64 ret, u32 flags = 0, u32 signals = 0);
 u64 append(char* line, u64 at, u64 limit, const char* text);
 u64 append_number(char* line, u64 at, u64 number);
 void say(const char* a, const char* b, u64 number, const char* c);  // one line on fd 2
+long warn(const void* line, u64 bytes);
 void lock();
 bool try_lock();
 void unlock();
@@ -253,9 +257,7 @@ inline bool in_scratch(const wire::Call& call, u64 offset, u64 bytes) {
   return offset <= call.scratch_bytes && bytes <= call.scratch_bytes - offset;
 }
 long serve_call(SlotBlock& b, const wire::Frame& frame);
-void describe(const wire::Call& call, i64 result);  // for wire::kCallDescribes
-u64 room_in_pipe(u64 fd);
-long write_to_pipe(const SlotBlock& b, const wire::Call& call);  // for wire::kPipeCall
+void describe(const wire::Call& call, i64 result);                           // for wire::kCallDescribes
 long carry_out_call(SlotBlock& b, const wire::Frame& frame, Source source);  // its result; no answer, no aborts
 long ensure_scratch(SlotBlock& b, u64 bytes);
 void trim_scratch(SlotBlock& b, u64 keep_bytes);
@@ -263,6 +265,10 @@ void install_abort_handler();  // the program's own action goes to abort_action
 u64 noop_handler();            // the same handler does nothing outside of the stub
 void set_action(int signal, u64 handler, u64 flags = 0);
 bool has_action(u64 signal, const wire::KernelSigaction& wanted);  // what its restorer is does not matter
+
+// posts.cpp
+long serve_posts(SlotBlock& ear, const wire::Frame& frame);
+long serve_fence(const wire::Frame& frame);
 
 // access.cpp
 long access_memory(const SlotBlock& b, const wire::Call& call);  // for wire::kAccessCall

@@ -220,6 +220,7 @@ TEST_P(Newborn, LinksAnewIfItsLinkNeverReachedTheHost) {
   const pid_t tid = create();
   std::vector<Link> links;
   for (int i = forks() ? 2 : 1; i > 0; --i) links.push_back(away_.listener.accept());
+  if (links.back().hello.role == wire::Role::ear) std::swap(links.front(), links.back());
   for (Link& link : links) {
     link.reset_connection();
     EXPECT_FALSE(away_.listener.let_back({}));

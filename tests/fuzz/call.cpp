@@ -4,7 +4,6 @@
 #include "tests/fuzz/fuzz.h"
 // After fuzz.h: the engine's source has no includes of the C library.
 #include "preload/engine/call.cpp"
-#include "preload/engine/describe.cpp"
 
 namespace {
 
@@ -28,11 +27,12 @@ bool begin_effect(const wire::Call&) { return false; }
 void end_effect(const wire::Call&, i64, u32) {}
 bool is_past_image() { return false; }
 bool is_plain(u64) { return false; }
-// The target "frames" has these four, with a kernel that knows the memory.
+// The target "frames" has these five, with a kernel that knows the memory.
 long access_memory(const SlotBlock&, const wire::Call&) { return -EFAULT; }
 long register_robust_words(SlotBlock&, u64, u64) { return 0; }
-u64 room_in_pipe(u64) { return 0; }
-long write_to_pipe(const SlotBlock&, const wire::Call&) { return -EINVAL; }
+void describe(const wire::Call&, i64) {}
+void hold_abort_signal(SlotBlock&, const void*) {}
+bool has_socket_timeout(u64, u64) { return false; }
 long send_reply(SlotBlock&, u64, i64, u32, u32) { return 0; }
 
 // What goes back is read by the kernel: every byte must be there.
@@ -70,7 +70,8 @@ int LLVMFuzzerTestOneInput(const omig::u8* data, size_t size) {
   fuzz::Bytes ahead = in.bytes;
   if (!ahead.take(&call, sizeof call)) return 0;
   // Kernel calls that the engine makes by itself around this one (probing, SIGTTIN, SIGPIPE) are the kernel's business.
-  if (call.flags != 0) return 0;
+  if (call.flags != 0 || call.nr == wire::kReadFileCall) return 0;
+  if (call.nr == __NR_rt_sigaction && call.args[0] == engine::kAbortSignal) return 0;  // There is no anchor here.
   const u64 needed = engine::layout_bytes(call);
   if (needed > (1 << 20)) return 0;
   std::vector<u8> scratch(needed);

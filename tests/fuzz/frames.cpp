@@ -81,6 +81,9 @@ long sys(long nr, u64 a, u64 b, u64 c, u64 d, u64, u64) {
     case __NR_mmap: return pretend_mmap(a, b);
     case __NR_munmap: return a == kPinsAddress ? 0 : munmap(at(a), b);
     case __NR_pread64: goals.reached("staged image"); return read_stage(b, c, d);
+    case __NR_read:
+    case __NR_getdents64: return 0;
+    case __NR_nanosleep: _longjmp(over, 1);
     case __NR_rt_sigtimedwait: return -EAGAIN;
     case __NR_madvise: return -ENOMEM;  // The program has no memory here that the host could have accessed.
     case __NR_ppoll: static_cast<Pollfd*>(at(a))[1].revents = kPollIn; return 1;
@@ -131,6 +134,7 @@ void dirty_and_digest(const u8*, const wire::PageRun& pages, wire::PageDigest* d
 long open_link(const Link& link, const Peer& peer, const Opening& what) {
   return peer.port == 0 ? -ECONNREFUSED : open_first_link(link, what);
 }
+Peer present_host() { return {}; }
 void begin_link(i32*, const Peer&) {}
 long open_first_link(const Link& link, const Opening&) {
   *link.holder = kOurFd + 1;

@@ -86,7 +86,7 @@ void take_replies(SealedLink& link) {
   std::vector<u8> output;
   while (stream.begin(link, 0, &reply)) {
     u64 taken = 0;
-    for (u64 piece = reply.checked_error % 64 + 1; piece <= stream.kMostAtOnce; taken += piece, piece *= 3) {
+    for (u64 piece = reply.open_limit % 64 + 1; piece <= stream.kMostAtOnce; taken += piece, piece *= 3) {
       const u8* const bytes = stream.take(piece);
       if (bytes == nullptr) break;
       output.assign(bytes, bytes + piece);

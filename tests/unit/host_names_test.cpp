@@ -1,13 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
 // A host's tree of names, fed by the file server's watches without a network between them.
 #include <gtest/gtest.h>
+#include <linux/magic.h>
 #include <sys/mman.h>
 #include <sys/socket.h>
+#include <sys/vfs.h>
 
 #include <fstream>
 
 #include "homed/host/files/name_tree.h"
-#include "homed/host/files/watched_tree.h"
+#include "homed/host/fileserver/watched_tree.h"
+#include "homed/host/store/content_store.h"
 #include "lib/link/file_hello.h"
 #include "lib/os/mounts.h"
 #include "tests/unit/temporary_directory.h"
@@ -26,12 +29,7 @@ class NamesTest : public testing::Test {
       if (walk.outcome != Walk::Outcome::miss) return walk.outcome == Walk::Outcome::at_home ? -1 : walk.error;
       ++questions;
       NameMessage answer;
-      if (walk.question == NameItem::Kind::survey) {
-        server.survey(walk.path, &answer);
-        tree.note_surveyed(walk.path);
-      } else {
-        server.look_up(walk.path, walk.known, &answer);
-      }
+      server.look_up(walk.question.path, *walk.question.as<u32>(), &answer);
       for (const NameItem& item : answer) tree.apply(item);
     }
     return -1;
@@ -58,33 +56,23 @@ TEST_F(NamesTest, AsksOnceUntilSomethingChanges) {
   EXPECT_EQ(size, 5U);
 }
 
-TEST_F(NamesTest, ConfirmingFindsAStoreThroughAMapping) {
+TEST_F(NamesTest, AFileIsStableOnlyWhileNobodyCanWriteToIt) {
   WatchedTree server;
   const std::string file = directory / "file";
-  std::ofstream(file) << std::string(1 << 20, 'a');
-  const Fd writer(open(file.c_str(), O_RDWR));
-  ASSERT_EQ(fsync(writer.get()), 0);
-  auto* const bytes = static_cast<char*>(mmap(nullptr, 1 << 20, PROT_WRITE, MAP_SHARED, writer.get(), 0));
+  const auto is_stable = [&] {
+    return look_up(server, file) == 0 && tree.walk({}, file, true, Need::nothing).is_stable();
+  };
+  std::ofstream(file) << "abc";
+  if (struct statfs system{}; statfs(file.c_str(), &system) == 0 && system.f_type == OVERLAYFS_SUPER_MAGIC)
+    GTEST_SKIP() << "a lease does not see mappings below an overlay";
+  EXPECT_TRUE(is_stable());
+  const Fd reader(open(file.c_str(), O_RDONLY));
+  EXPECT_EQ(std::ranges::count(server.take_changes(), file, &NameItem::path), 0);
+  void* const bytes = mmap(nullptr, 3, PROT_WRITE, MAP_SHARED, Fd(open(file.c_str(), O_RDWR)).get(), 0);
   ASSERT_NE(bytes, MAP_FAILED);
-  ASSERT_EQ(look_up(server, file), 0);
-  ASSERT_TRUE(server.note_fetched(file));
-  EXPECT_TRUE(server.confirm(directory.path()));
-  EXPECT_TRUE(server.take_changes().empty());
-
-  // Times are as coarse as the clock's tick, so stores go on until one has changed the ctime.
-  const statx_timestamp known = tree.walk({}, file, true, Need::attributes).attributes.status.stx_ctime;
-  struct stat now {};
-  for (int tries = 0; tries < 1'000 && (tries == 0 || now.st_ctim.tv_nsec == known.tv_nsec); ++tries) {
-    bytes[(tries % 256) << 12] = 'b';
-    ASSERT_EQ(fsync(writer.get()) | fstat(writer.get(), &now), 0);
-  }
-  if (now.st_ctim.tv_nsec == known.tv_nsec) GTEST_SKIP() << "this file system does not note stores through a mapping";
-  EXPECT_TRUE(server.confirm(directory.path()));
-  const NameMessage changes = server.take_changes();
-  ASSERT_EQ(changes.size(), 1U);
-  EXPECT_EQ(changes[0].kind, NameItem::Kind::dropped);
-  EXPECT_EQ(changes[0].path, file);
-  munmap(bytes, 1 << 20);
+  EXPECT_FALSE(is_stable());
+  munmap(bytes, 3);
+  EXPECT_TRUE(is_stable());
 }
 
 TEST_F(NamesTest, LeavesProcAndDevicesToHome) {
@@ -101,6 +89,17 @@ TEST_F(NamesTest, StaysTrueWhenItsWatchesAreUsedUp) {
       ASSERT_EQ(look_up(server, directory / std::to_string(i)), 0);
       EXPECT_EQ(size, std::strlen(text));
     }
+}
+
+TEST_F(NamesTest, TheStoreTakesOnlyTheExpectedBytes) {
+  const struct stat version { .st_size = 3 };
+  Sha256Hasher hasher;
+  hasher.add("abc", 3);
+  const std::optional<Sha256> hash = hasher.finish();
+  for (const std::string text : {"abd", "abc"}) {
+    const auto piece = [&](u64) { return std::make_shared<const std::string>(text); };
+    EXPECT_EQ(static_cast<bool>(store_content(directory.path(), version, piece, hash)), text == "abc");
+  }
 }
 
 TEST(NameProtocol, RefusesWhatIsMalformed) {

@@ -79,7 +79,6 @@ class RemoteAccess {
       return borrow_for_fault(*thread_, instruction_, regs_, fault_address_, counts);
     if (!instruction_) return kCannotServe;
     *counts = true;
-    guest_.cache.flush();
     if (instruction_->kind != Instruction::Kind::load && guest_.borrowed.is_dirty()) {
       if (holds_borrowed_robust_mutex(guest_)) return kBorrowedRobustMutex;
       write_back_pages(guest_, home_);

@@ -41,7 +41,7 @@ const char* borrow_for_fault(GuestThread& thread, const std::optional<Instructio
   const bool writes = is_store(guest.borrowed, instruction, regs, address);
   const bool streams = guest.borrowed.continues_stream(address);
   Outcome outcome = Outcome::later;
-  guest.cache.flush();
+  guest.cache.drain();
   retry_unless_frozen(guest, [&] {
     outcome = guest.borrowed.borrow(thread.deputy, address, writes);
     *was_contended |= outcome == Outcome::later && !streams;
@@ -56,7 +56,7 @@ bool await_pages_at_home(Guest& guest, u64 address, u64 bytes) {
 
 void write_back_pages(Guest& guest, Deputy& home) {
   if (!guest.borrowed.is_dirty()) return;
-  guest.cache.flush();
+  guest.cache.drain();
   if (!guest.borrowed.write_back(home)) {
     if (!guest.is_ending()) fmt::print(stderr, "omig-host: the pages of {} did not get home\n", guest.home_pid.value);
     guest.on_deputy_lost();

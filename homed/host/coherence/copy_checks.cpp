@@ -16,7 +16,7 @@ using CopyKind = SharedCopies::Kind;
 
 // Any message of the file server may have brought a newer state into the tree that all guests share.
 SharedCopies::Knowledge knowledge_of(const Guest& guest) {
-  return {guest.cache.news().count(), guest.cache.is_on() ? guest.cache.names->messages() : 0};
+  return {guest.cache.news().count(), guest.cache.is_on() ? guest.cache.shared->messages() : 0};
 }
 
 std::string outdated_copy(const std::string& path) { return "a file that it maps has changed: " + end_of_path(path); }
@@ -50,7 +50,7 @@ std::vector<struct stat> stat_all(GuestThread& thread, const std::vector<std::st
 // The file server is asked, so no thread stops and an outage of the network delays nobody.
 std::optional<std::string> check_installed_copies(Guest& guest) {
   for (const std::string& path : guest.shared_copies.paths(CopyKind::installed)) {
-    const Walk walk = guest.cache.names->look_up(guest.cache.member, {.path = path, .need = Need::attributes}, true);
+    const Walk walk = guest.cache.look_up({.path = path, .need = Need::attributes}, true);
     const struct statx& status = walk.attributes.status;
     if (walk.outcome == Walk::Outcome::found &&
         !guest.shared_copies.is_current(path, status.stx_ino, status.stx_ctime.tv_sec))
@@ -80,7 +80,6 @@ bool copies_need_check(const Guest& guest) {
 std::optional<std::string> check_copies(GuestThread& thread) {
   Guest& guest = *thread.guest;
   if (!guest.shared_copies.has_data()) return std::nullopt;
-  guest.cache.flush();
   const SharedCopies::Knowledge knowledge = knowledge_of(guest);
   const std::vector<std::string> paths = guest.shared_copies.paths(CopyKind::data);
   const std::vector<struct stat> found = stat_all(thread, paths);

@@ -1,77 +1,375 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "homed/host/files/descriptor_table.h"
 
+#include <sys/mman.h>
 #include <sys/syscall.h>
+
+#include "homed/host/files/contents.h"
 
 namespace omig::host {
 namespace {
 
-constexpr size_t kMostKept = 64;  // Each may take a descriptor of the host's, and a window of memory.
+using Sharing = OpenFile::Sharing;
+
+constexpr size_t kMostDescriptors = 16'384;
+
+bool is_only_here(const OpenFile& file) { return file.deferred && file.deferred->batch == 0; }
+
+// Only the last close of a socket or a terminal can block, but each close of a file on a server can.
+bool can_post_close(const OpenFile& file) {
+  return file.closes_at_once || (file.type == OpenFile::Type::other && file.numbers.size() > 1);
+}
+
+wire::PostedCall duplication(u32 nr, u64 from, u64 to, bool closes_on_exec) {
+  return {nr, {from, to, closes_on_exec ? u64{O_CLOEXEC} : 0}};
+}
+
+// An open descriptor stands for an empty memfd by now, and so do the mappings of one that is closed.
+void give_copy(Deputy& home, const OpenFile::Deferred& open, i32 number) {
+  const long fd = number >= 0 ? number : home.call(SYS_memfd_create, {Argument::text("replaced"), MFD_CLOEXEC});
+  for (u64 at = 0; at < open.size; at += kBlockBytes)
+    if (const Block block =
+            open.stored ? read_block(open.stored->get(), at, open.size) : open.content[at / kBlockBytes])
+      home.call(SYS_pwrite64, {fd, Argument::in(Argument::text(*block).input), block->size(), at});
+  if (number >= 0) return;
+  for (const auto& [nr, a, bytes] : open.mmaps)
+    home.call(nr, {a[0], a[1], a[2], (a[3] & MAP_TYPE) | MAP_FIXED, fd, a[5]});
+  home.call(SYS_close, {fd});
+}
 
 }  // namespace
 
-bool DescriptorTable::has_room() const {
-  const std::lock_guard lock(mutex_);
-  return files_.size() < kMostKept;
+DescriptorTable::HomeCall::~HomeCall() {
+  const std::lock_guard lock(table_.mutex_);
+  for (const FilePtr& file : files_) --file->calls_at_home, ++file->uses;
+  if (!shares_before_) return;
+  --table_.changes_at_home_;
+  if (!is_entered_) table_.known_below_ = 0;
 }
 
-void DescriptorTable::add(HomeFd fd, std::shared_ptr<OpenFile> file, u64 generation_at_open) {
+void DescriptorTable::HomeCall::moves_offset(HomeFd fd) {
+  const Locked file = table_.find(fd);
+  if (!file) return;
+  table_.publish(file.file);
+  ++file->calls_at_home, ++file->uses;
+  file->offset.reset();
+  file->listing.reset();
+  files_.push_back(file.file);
+}
+
+void DescriptorTable::HomeCall::changes_numbers() {
+  const std::lock_guard lock(table_.mutex_);
+  if (!std::exchange(shares_before_, table_.shares_)) ++table_.changes_at_home_, ++table_.version_;
+}
+
+// The call may yet be given up, and leave descriptors behind that the table does not have.
+void DescriptorTable::HomeCall::closes(i32 first, i32 last) {
+  changes_numbers();
+  const std::lock_guard lock(table_.mutex_);
+  for (auto at = table_.descriptors_.lower_bound(first); at != table_.descriptors_.end() && at->first <= last;) {
+    table_.publish(at->second.file);
+    at->second.file->sharing = Sharing::active;
+    table_.remove((at++)->first);
+  }
+}
+
+void DescriptorTable::HomeCall::has_opened(HomeFd fd, const FilePtr& file, std::optional<bool> closes_on_exec) {
+  const std::lock_guard lock(table_.mutex_);
+  const bool fits = fd.value >= 0 && (fd.value < table_.known_below_ || table_.descriptors_.size() < kMostDescriptors);
+  if (shares_before_ != table_.shares_ || !fits) file->sharing = Sharing::active;
+  fits ? table_.put(fd.value, {file, closes_on_exec}) : table_.remove(fd.value);
+}
+
+DescriptorTable::Locked DescriptorTable::find(HomeFd fd) {
+  Locked found = lock(nullptr);
+  if (const auto at = descriptors_.find(fd.value); at != descriptors_.end()) {
+    found.file = at->second.file;
+  } else if (fd.value >= known_below_ && descriptors_.size() < kMostDescriptors) {
+    found.file = descriptors_[fd.value].file = std::make_shared<OpenFile>();
+    found->numbers = {fd.value};
+  }
+  return found;
+}
+
+DescriptorTable::Descriptor* DescriptorTable::known(HomeFd fd) {
+  const auto found = descriptors_.find(fd.value);
+  return found != descriptors_.end() && found->second.file->type != OpenFile::Type::unknown ? &found->second : nullptr;
+}
+
+std::optional<HomeFd> DescriptorTable::lowest_free(i32 at_least) const {
+  for (auto at = descriptors_.lower_bound(at_least);
+       at != descriptors_.end() && at->first == at_least && at_least < known_below_; ++at)
+    ++at_least;
+  return at_least >= 0 && at_least < known_below_ ? std::optional(HomeFd{at_least}) : std::nullopt;
+}
+
+bool DescriptorTable::has_free_number() const {
   const std::lock_guard lock(mutex_);
-  closes_on_exec_.erase(fd.value);
-  if (generation_ == generation_at_open && files_.size() < kMostKept) files_[fd.value] = std::move(file);
+  return lowest_free(0).has_value();
+}
+
+void DescriptorTable::put(i32 number, Descriptor descriptor) {
+  descriptor.file->numbers.push_back(number);
+  remove(number);
+  descriptors_[number] = std::move(descriptor);
+}
+
+void DescriptorTable::remove(i32 number) {
+  ++version_;
+  const auto removed = descriptors_.extract(number);
+  if (!removed) return;
+  const FilePtr& file = removed.mapped().file;
+  if (file->type == OpenFile::Type::pipe &&
+      (file->flags & O_ACCMODE) != O_WRONLY)  // A writer here may lose its reader.
+    for (const auto& [other, descriptor] : descriptors_)
+      if (descriptor.file->type == OpenFile::Type::pipe) descriptor.file->credit = 0;
+  file->numbers.erase(std::ranges::find(file->numbers, number));
+  if (!file->numbers.empty()) return;
+  unpublished_.erase(file);
+  file->mapped.reset();
+  file->offset.reset();
+  file->credit = 0;
+}
+
+std::optional<HomeFd> DescriptorTable::open(const FilePtr& file, bool closes_on_exec) {
+  const std::lock_guard lock(mutex_);
+  const std::optional<HomeFd> fd = lowest_free(0);
+  if (!fd || changes_at_home_ != 0) return std::nullopt;
+  put(fd->value, {file, closes_on_exec});
+  hold_back(file);
+  return fd;
+}
+
+std::optional<HomeFd> DescriptorTable::duplicate(HomeFd from, i32 at_least, bool closes_on_exec) {
+  const std::lock_guard lock(mutex_);
+  const Descriptor* const source = known(from);
+  const std::optional<HomeFd> to = lowest_free(at_least);
+  if (source == nullptr || !to || changes_at_home_ != 0) return std::nullopt;
+  if (!is_only_here(*source->file))
+    outbox_.post(duplication(wire::kPostDuplicate, from.value, to->value, closes_on_exec));
+  put(to->value, {source->file, closes_on_exec});
+  return to;
+}
+
+bool DescriptorTable::duplicate_to(HomeFd from, HomeFd to, bool closes_on_exec) {
+  const std::lock_guard lock(mutex_);
+  const Descriptor* const source = known(from);
+  const Descriptor* const target = known(to);
+  if (source == nullptr || from == to || to.value >= known_below_ || changes_at_home_ != 0 ||
+      (target != nullptr ? !can_post_close(*target->file) : lowest_free(to.value) != to))
+    return false;
+  publish_held_back();
+  outbox_.post(duplication(target != nullptr ? SYS_dup3 : wire::kPostDuplicate, from.value, to.value, closes_on_exec));
+  put(to.value, {source->file, closes_on_exec});
+  return true;
+}
+
+bool DescriptorTable::close(HomeFd fd) {
+  const std::lock_guard lock(mutex_);
+  const Descriptor* const closed = known(fd);
+  if (closed == nullptr || !can_post_close(*closed->file)) return false;
+  const FilePtr file = closed->file;
+  // Others can notice the end of a pipe, of a lock or of a writer, and must then find all that came before.
+  if (has_locks_ || file->sharing != Sharing::none || !file->is_read_only()) publish_held_back();
+  if (!is_only_here(*file)) outbox_.post({SYS_close, {static_cast<u64>(fd.value)}});
+  if (file->type == OpenFile::Type::pipe) outbox_.flush(false);
+  remove(fd.value);
+  return true;
 }
 
 std::optional<bool> DescriptorTable::closes_on_exec(HomeFd fd) const {
   const std::lock_guard lock(mutex_);
-  const auto found = closes_on_exec_.find(fd.value);
-  return found != closes_on_exec_.end() && files_.contains(fd.value) ? found->second : std::nullopt;
+  const auto found = descriptors_.find(fd.value);
+  return found != descriptors_.end() ? found->second.closes_on_exec : std::nullopt;
 }
 
-void DescriptorTable::note_closes_on_exec(HomeFd fd, std::optional<bool> closes) {
+bool DescriptorTable::set_closes_on_exec(HomeFd fd, std::optional<bool> closes) {
   const std::lock_guard lock(mutex_);
-  if (files_.contains(fd.value)) closes_on_exec_[fd.value] = closes;
-}
-
-std::shared_ptr<OpenFile> DescriptorTable::find(HomeFd fd) const {
-  const std::lock_guard lock(mutex_);
-  const auto found = files_.find(fd.value);
-  return found == files_.end() ? nullptr : found->second;
-}
-
-bool DescriptorTable::has_inode(const struct stat& status) const {
-  const std::lock_guard lock(mutex_);
-  return std::ranges::any_of(files_, [&](const auto& each) {
-    const struct stat open = each.second->description.stat();
-    return open.st_dev == status.st_dev && open.st_ino == status.st_ino;
-  });
-}
-
-bool DescriptorTable::forget(HomeFd fd) {
-  const std::lock_guard lock(mutex_);
-  return files_.erase(fd.value) != 0;
-}
-
-// It stays in the table until home has the offset, so that another thread's call waits for that.
-bool DescriptorTable::release(HomeFd fd, Deputy* home) {
-  const std::shared_ptr<OpenFile> file = find(fd);
-  if (!file) return true;
-  std::unique_lock using_file(file->mutex, std::defer_lock);
-  if (home != nullptr) using_file.lock();
-  if (home == nullptr && (!using_file.try_lock() || file->offset != 0)) return false;
-  if (!std::exchange(file->is_released, true) && file->offset != 0) home->call(SYS_lseek, {fd, file->offset, SEEK_SET});
-  const std::lock_guard lock(mutex_);
-  if (const auto found = files_.find(fd.value); found != files_.end() && found->second == file) files_.erase(found);
+  ++version_;
+  Descriptor* const descriptor = known(fd);
+  if (descriptor == nullptr) return false;
+  if (!closes) publish(descriptor->file);
+  if (std::exchange(descriptor->closes_on_exec, closes) != closes && closes && !is_only_here(*descriptor->file))
+    outbox_.post({SYS_fcntl, {static_cast<u64>(fd.value), F_SETFD, *closes ? u64{FD_CLOEXEC} : 0}});
   return true;
 }
 
-bool DescriptorTable::release_all(Deputy* home) {
-  std::vector<HomeFd> fds;
-  {
-    const std::lock_guard lock(mutex_);
-    ++generation_;
-    for (const auto& [number, file] : files_) fds.push_back({number});
+void DescriptorTable::hold_back(const FilePtr& file) {
+  if (unpublished_.empty()) outbox_.call_when_due([this] { publish_overdue(); });
+  unpublished_.try_emplace(file, false);
+}
+
+void DescriptorTable::set_offset(const Locked& file, u64 offset) {
+  if (std::exchange(file->offset, offset) == offset || file->numbers.empty()) return;
+  ++file->uses;
+  file->is_offset_ahead = true;
+  hold_back(file.file);
+}
+
+void DescriptorTable::publish(const FilePtr& file) {
+  if (unpublished_.erase(file) == 0) return;
+  const u64 first = file->numbers.front();
+  const auto closes = [&](i32 number) { return descriptors_.at(number).closes_on_exec == true; };
+  if (is_only_here(*file)) {
+    std::erase_if(unconfirmed_, [&](const FilePtr& other) {
+      if (is_confirmed({{}, other})) other->deferred.reset();
+      return !other->deferred;
+    });
+    OpenFile::Deferred& open = *file->deferred;
+    const u64 flags = file->flags | (closes(first) ? O_CLOEXEC : 0);
+    open.failure = LateError::of("");
+    open.batch =
+        outbox_.post({wire::kPostReopen, {first, flags, file->is_plain ? file->status.st_ino : 0, open.birth_ns}},
+                     Argument::text(file->path).input, open.failure);
+    unconfirmed_.push_back(file);
+    for (const i32 number : std::span(file->numbers).subspan(1))
+      outbox_.post(duplication(wire::kPostDuplicate, first, number, closes(number)));
   }
-  return std::ranges::all_of(fds, [&](HomeFd fd) { return release(fd, home); });
+  if (std::exchange(file->is_offset_ahead, false))
+    outbox_.post({file->has_lasting_offsets ? SYS_lseek : wire::kPostSkipEntries, {first, *file->offset, SEEK_SET}});
+}
+
+void DescriptorTable::publish_held_back() {
+  while (!unpublished_.empty()) publish(FilePtr(unpublished_.begin()->first));
+}
+
+void DescriptorTable::publish_all() {
+  const std::lock_guard lock(mutex_);
+  publish_held_back();
+}
+
+// The longer an open waits, the likelier it is that its name is given to another file meanwhile.
+void DescriptorTable::publish_overdue() {
+  const std::lock_guard lock(mutex_);
+  for (auto next = unpublished_.begin(); next != unpublished_.end();)
+    if (const auto at = next++; std::exchange(at->second, true)) publish(FilePtr(at->first));
+  if (!unpublished_.empty()) outbox_.call_when_due([this] { publish_overdue(); });
+}
+
+void DescriptorTable::post_change(const Locked& file, wire::PostedCall call, std::span<const u8> bytes) {
+  publish_held_back();
+  call.args[0] = file->numbers.front();
+  if (!file->late)
+    file->late = LateError::of(file->path.empty() ? "descriptor " + std::to_string(call.args[0]) : file->path);
+  file->last_batch = outbox_.post(call, bytes, file->late);
+  ++file->uses;
+  changed_at_.at(file->status.st_ino % changed_at_.size()) = next_tick();
+}
+
+bool DescriptorTable::is_changed_since(const Locked& file, const Observation& seen) const {
+  return changed_at_.at(file->status.st_ino % changed_at_.size()) > seen.asked_at;
+}
+
+void DescriptorTable::post_mmap(const Locked& file, const wire::PostedCall& call) {
+  publish(file.file);
+  if (file->deferred) file->deferred->mmaps.push_back(call);
+  outbox_.post(call);
+}
+
+bool DescriptorTable::is_confirmed(const Locked& file) const {
+  const std::optional<OpenFile::Deferred>& open = file->deferred;
+  return !open || (file->numbers.empty() && open->mmaps.empty()) ||
+         (open->batch != 0 && outbox_.is_done(open->batch) && open->failure->error == 0);
+}
+
+void DescriptorTable::confirm(Deputy& home) {
+  publish_all();
+  std::unique_lock lock(mutex_);
+  for (const FilePtr& file : std::vector(unconfirmed_)) {
+    if (is_confirmed({{}, file})) continue;
+    const OpenFile::Deferred open = *file->deferred;
+    lock.unlock();
+    outbox_.await(open.batch);
+    if (open.failure->error != 0) {
+      HomeCall call(*this);  // This keeps the number from being given to another file here.
+      call.changes_numbers();
+      lock.lock();
+      file->path.clear();
+      const i32 number = file->numbers.empty() ? -1 : file->numbers.front();
+      lock.unlock();
+      if (open.failure->error == ESTALE) give_copy(home, open, number);
+      call.is_entered();
+    }
+    lock.lock();
+    file->deferred.reset();
+  }
+}
+
+void DescriptorTable::share_all() {
+  const std::lock_guard lock(mutex_);
+  ++shares_;
+  for (const auto& [number, descriptor] : descriptors_) {
+    publish(descriptor.file);
+    descriptor.file->sharing = Sharing::active;
+    descriptor.file->offset.reset();
+  }
+}
+
+void DescriptorTable::revoke_credit() {
+  const std::lock_guard lock(mutex_);
+  for (const auto& [number, descriptor] : descriptors_) descriptor.file->credit = 0;
+}
+
+void DescriptorTable::note_limit(u32 limit) {
+  const std::lock_guard lock(mutex_);
+  known_below_ = std::min<i64>(known_below_, limit);
+}
+
+void DescriptorTable::note_locks() {
+  const std::lock_guard lock(mutex_);
+  has_locks_ = true;
+}
+
+u64 DescriptorTable::version() const {
+  const std::lock_guard lock(mutex_);
+  return changes_at_home_ == 0 ? version_ + shares_ : 0;
+}
+
+bool DescriptorTable::is_complete() const {
+  const std::lock_guard lock(mutex_);
+  return known_below_ > 0;
+}
+
+void DescriptorTable::adopt(u64 version, const Membership& membership, const NameMessage& items) {
+  const std::lock_guard lock(mutex_);
+  if (version != version_ + shares_ || items.size() > kMostDescriptors) return;
+  known_below_ = std::clamp<i32>(membership.known_below, 0, kMostDescriptors);
+  has_locks_ |= membership.has_locks != 0;
+  std::set<i32> open;
+  for (const NameItem& item : items) {
+    const auto found = item.kind == NameItem::Kind::descriptor ? item.as<HomeDescriptor>() : std::nullopt;
+    if (!found || found->number < 0) continue;
+    const auto before = descriptors_.find(found->number);
+    FilePtr file = before != descriptors_.end() ? before->second.file : std::make_shared<OpenFile>();
+    if (open.contains(found->first_number)) {
+      const FilePtr& first = descriptors_.at(found->first_number).file;
+      if (first != file && file->calls_at_home != 0) first->sharing = Sharing::active;
+      file = first;
+    } else if (file->sharing != Sharing::none) {
+      file->identify(
+          {.st_dev = found->device, .st_ino = found->inode, .st_mode = found->mode, .st_rdev = found->special_device},
+          found->flags);
+      file->described = {};
+      if (item.path.starts_with('/') && !file->deferred) file->path = item.path;
+      if (found->is_sole_user != 0) file->sharing = Sharing::idle;
+    }
+    put(found->number, {file, (found->flags & O_CLOEXEC) != 0});
+    open.insert(found->number);
+  }
+  for (auto next = descriptors_.begin(); next != descriptors_.end() && next->first < known_below_;)
+    if (const i32 number = (next++)->first; !open.contains(number)) remove(number);
+}
+
+void DescriptorTable::inherit(u64 version, const DescriptorTable& parent) {
+  const std::lock_guard lock(parent.mutex_);
+  if (version != parent.version_ + parent.shares_) return;
+  known_below_ = parent.known_below_;
+  std::map<FilePtr, FilePtr> copies;
+  for (const auto& [number, descriptor] : parent.descriptors_) {
+    FilePtr& copy = copies[descriptor.file];
+    if (!copy) copy = std::make_shared<OpenFile>(OpenFile{FileFacts(*descriptor.file)});
+    put(number, {copy, descriptor.closes_on_exec});
+  }
 }
 
 }  // namespace omig::host

@@ -1,37 +1,113 @@
 // SPDX-License-Identifier: Apache-2.0
-// The descriptors of one guest that the host reads for it. Before home does anything else with one of them, it is
-// released: home gets its offset, and the host forgets it. Any thread may use this class.
+// The descriptors and open file descriptions of one process, as home has them once the outbox is empty. Opens and
+// offsets are *published* there only when somebody could notice them, so home never hears of most. Any thread may use
+// this class. Nobody waits or touches the guest's memory while it is locked.
 #pragma once
 
-#include <map>
-
 #include "homed/host/files/open_file.h"
+#include "homed/host/net/deputy.h"
 
 namespace omig::host {
 
 class DescriptorTable {
  public:
-  // This changes whenever all are released, after which a descriptor that was being opened may be shared too.
-  u64 generation() const { return generation_; }
-  bool has_room() const;
-  void add(HomeFd fd, std::shared_ptr<OpenFile> file, u64 generation_at_open);
-  std::shared_ptr<OpenFile> find(HomeFd fd) const;
-  // A flag is known until its descriptor leaves the table.
-  std::optional<bool> closes_on_exec(HomeFd fd) const;
-  void note_closes_on_exec(HomeFd fd, std::optional<bool> closes);
-  bool has_inode(const struct stat& status) const;
-  // It is about to be closed, so its offset does not matter. Returns false if it is none of these.
-  bool forget(HomeFd fd);
+  using FilePtr = std::shared_ptr<OpenFile>;
+  struct Locked {
+    std::unique_lock<std::mutex> lock;
+    FilePtr file;
 
-  // Without `home` these do nothing and return false, unless there is nothing to wait for.
-  bool release(HomeFd fd, Deputy* home);
-  bool release_all(Deputy* home);
+    explicit operator bool() const { return file != nullptr; }
+    OpenFile* operator->() const { return file.get(); }
+  };
+
+  // A call that home executes, from before it is sent until its effects are entered here.
+  class HomeCall {
+   public:
+    explicit HomeCall(DescriptorTable& table) : table_(table) {}
+    HomeCall(const HomeCall&) = delete;
+    HomeCall& operator=(const HomeCall&) = delete;
+    ~HomeCall();
+
+    void moves_offset(HomeFd fd);
+    // No number is given out here meanwhile. Unless is_entered() is called, the free ones are unknown afterwards.
+    void changes_numbers();
+    void closes(i32 first, i32 last);
+    void has_opened(HomeFd fd, const FilePtr& file, std::optional<bool> closes_on_exec = {});
+    void is_entered() { is_entered_ = true; }
+
+   private:
+    DescriptorTable& table_;
+    std::vector<FilePtr> files_;
+    std::optional<u64> shares_before_;
+    bool is_entered_ = false;
+  };
+
+  explicit DescriptorTable(Outbox& outbox) : outbox_(outbox) {}
+
+  // A number that may be open has a file of unknown type.
+  Locked find(HomeFd fd);
+  Locked lock(FilePtr file) { return {std::unique_lock(mutex_), std::move(file)}; }
+  bool has_free_number() const;
+
+  // These are the system calls. They return false or nothing if home has to execute them.
+  std::optional<HomeFd> open(const FilePtr& file, bool closes_on_exec);
+  std::optional<HomeFd> duplicate(HomeFd from, i32 at_least, bool closes_on_exec);
+  bool duplicate_to(HomeFd from, HomeFd to, bool closes_on_exec);
+  bool close(HomeFd fd);
+  std::optional<bool> closes_on_exec(HomeFd fd) const;
+  // Without a value the flag is only forgotten.
+  bool set_closes_on_exec(HomeFd fd, std::optional<bool> closes);
+
+  void set_offset(const Locked& file, u64 offset);
+  // Posts a call that changes the file. Its first argument is filled in.
+  void post_change(const Locked& file, wire::PostedCall call, std::span<const u8> bytes = {});
+  void post_mmap(const Locked& file, const wire::PostedCall& call);
+  bool is_changed_since(const Locked& file, const Observation& seen) const;
+  void publish_all();
+  // Returns true if home has this descriptor for the very file that the guest has opened.
+  bool is_confirmed(const Locked& file) const;
+  // Waits until that holds for all. Where a name has been given to another file meanwhile, home gets a copy.
+  void confirm(Deputy& home);
+
+  // Another process may get any of the descriptors.
+  void share_all();
+  void revoke_credit();
+  void note_limit(u32 limit);
+  // Closing any descriptor of a file ends the process' record locks on it, so home must hear of each from now on.
+  void note_locks();
+
+  // This changes with the numbers. It is 0 while home may be changing them.
+  u64 version() const;
+  bool is_complete() const;
+  // These do nothing unless the table, or the parent's, still has that version.
+  void adopt(u64 version, const Membership& membership, const NameMessage& items);
+  void inherit(u64 version, const DescriptorTable& parent);
 
  private:
-  std::atomic<u64> generation_ = 0;
-  mutable std::mutex mutex_;  // Protects the following fields.
-  std::map<i32, std::shared_ptr<OpenFile>> files_;
-  std::map<i32, std::optional<bool>> closes_on_exec_;
+  struct Descriptor {
+    FilePtr file;
+    std::optional<bool> closes_on_exec;
+  };
+
+  Descriptor* known(HomeFd fd);
+  std::optional<HomeFd> lowest_free(i32 at_least) const;
+  void put(i32 number, Descriptor descriptor);
+  void remove(i32 number);
+  void hold_back(const FilePtr& file);
+  void publish(const FilePtr& file);
+  void publish_held_back();
+  void publish_overdue();
+
+  Outbox& outbox_;
+  mutable std::mutex mutex_;  // Protects the following fields, and all open files.
+  std::map<i32, Descriptor> descriptors_;
+  i32 known_below_ = 0;  // A number below this that is not in the table is free.
+  u32 changes_at_home_ = 0;
+  u64 version_ = 1, shares_ = 0;
+  bool has_locks_ = false;
+  std::map<FilePtr, bool> unpublished_;  // The value says whether it is overdue.
+  std::vector<FilePtr> unconfirmed_;
+  std::array<u64, 61> changed_at_{};  // This is the tick of the last posted change, by a hash of the inode.
 };
 
 }  // namespace omig::host

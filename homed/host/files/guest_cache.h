@@ -1,57 +1,67 @@
 // SPDX-License-Identifier: Apache-2.0
-// All that lets the host answer one guest's calls without home (docs/internals/cache.md).
+// The file layer of one guest (docs/internals/cache.md). Any thread may use this class.
 #pragma once
 
-#include "homed/host/files/deferred_opens.h"
+#include "homed/host/files/contents.h"
 #include "homed/host/files/descriptor_table.h"
-#include "homed/host/files/free_numbers.h"
-#include "homed/host/files/name_cache.h"
-#include "homed/host/files/new_file.h"
-#include "homed/host/files/posted_writes.h"
+#include "homed/host/files/name_client.h"
 
 namespace omig::host {
 
-struct GuestCache {
-  // A child of vfork shares its parent's `news`, because it can tell its parent things without home.
-  GuestCache(NameCache* shared_names, HomeTid pid, const Token& token, std::shared_ptr<News> news,
-             const StartWorker& start)
-      : names(shared_names),
-        member(pid, token, std::move(news)),
-        opens(start),
-        writes(start, member.news, [this] { return opens.settle(); }) {}
+class GuestCache {
+ public:
+  struct Options {
+    NameCache* shared = nullptr;  // It is null if caching is off.
+    HomeTid pid;
+    Token token{};
+    std::string store;
+    u64 first_seq = 0;
+    std::shared_ptr<News> news;  // A child of vfork has its parent's, because it can tell it things without home.
+  };
 
-  bool is_on() const { return names != nullptr; }
-  News& news() const { return *member.news; }
-  // Returns true if home has done all that the guest takes for done, so that the deputy's link is free.
-  bool is_flushed() const { return writes.is_drained() && opens.is_settled(); }
-  void flush() {
-    writes.drain();
-    if (!opens.is_settled()) opens.settle();
+  GuestCache(const Options& options, Outbox::Transport transport)
+      : shared(options.shared),
+        shared_news(options.news),
+        names(shared, options.pid, options.token, news()),
+        contents(shared, options.pid, options.store),
+        outbox(options.first_seq, std::move(transport)) {}
+
+  bool is_on() const { return shared != nullptr; }
+  News& news() const { return *shared_news; }
+  // Sends all that the guest takes for done. Returns what the fence before a thread's next frame waits for, or 0.
+  u64 flush(bool may_block) {
+    descriptors.publish_all();
+    return outbox.flush(may_block);
   }
-  // Leaves home with all that the guest has done to its descriptors, as a fork or a move needs it.
-  void settle(Deputy& home) {
-    flush();
-    new_file.forget();
-    descriptors.release_all(&home);
+  // Waits until home has done it, for what does not go through the deputy.
+  void drain() { outbox.await(flush(true)); }
+
+  // The outcome is `miss` only without `may_block`.
+  Walk look_up(const Lookup& lookup, bool may_block) {
+    for (int joins = 0; joins < 3; ++joins) {
+      if (Walk walk = names.look_up(lookup, may_block); walk.outcome != Walk::Outcome::miss || !may_block) return walk;
+      join(NameRequest::Join::yes);
+    }
+    return {};
   }
-  // Waits until home has done all that the guest has written, for what does not follow on the deputy's link.
-  void await_writes() {
-    writes.drain();
-    const DeferredOpens::LinkLock link = opens.lock_link();
-    new_file.confirm();
-  }
-  void take_reply(const wire::Reply& reply) {
-    if (new_file.take_reply(reply)) news().note();
+  // Has the file server look at the process, which also completes the table.
+  void join(NameRequest::Join mode) {
+    const u64 version = descriptors.version();
+    drain();
+    const NameMessage items = names.join(mode);
+    if (!items.empty()) descriptors.adopt(version, items.front().as<Membership>().value_or(Membership()), items);
   }
 
-  NameCache* const names;  // It is null if caching is off.
-  NameMember member;
-  DescriptorTable descriptors;
-  FreeNumbers numbers;
-  DeferredOpens opens;
-  PostedWrites writes;
-  NewFile new_file;
-  std::atomic<i32> umask = -1;  // It is negative while it is not known.
+  NameCache* const shared;
+  const std::shared_ptr<News> shared_news;
+  NameClient names;
+  Contents contents;
+  Outbox outbox;
+  DescriptorTable descriptors{outbox};
+  // So many calls have gone home that a join might have saved, and the next join is due at that count.
+  std::atomic<u64> avoidable_calls = 0, join_due_at = 2;
+  std::mutex umask_mutex;
+  std::optional<u32> umask;
 };
 
 }  // namespace omig::host

@@ -1,92 +1,73 @@
 // SPDX-License-Identifier: Apache-2.0
-// The names of home that all guests of a host share, and the session with the file server that keeps them true
-// (docs/internals/cache.md). Without a session every lookup is left to the deputy. Any thread may use this class.
+// The tree that all guests of a host share, and the session with the file server that keeps it true
+// (docs/internals/cache.md). Any thread may use this class.
 #pragma once
 
 #include <condition_variable>
-#include <mutex>
 
 #include "homed/host/files/name_tree.h"
 #include "homed/host/files/news.h"
+#include "homed/host/net/counters.h"
 #include "lib/os/worker_pool.h"
 
 namespace omig::host {
 
-// One guest as a user of the cache.
-class NameMember {
- public:
-  NameMember(HomeTid pid, const Token& token, std::shared_ptr<News> news)
-      : news(std::move(news)), pid_(pid), token_(token) {}
-
-  const std::shared_ptr<News> news;
-  std::atomic<bool> is_excluded = false;  // Its view is not the server's any more.
-  std::atomic<u64> directory_changes = 0;
-  std::atomic<u64> questions = 0;  // It has waited for so many answers that are not counted yet.
-  // An open fails with EMFILE before it looks at its path, so ENOENT is answered only while this is positive.
-  std::atomic<i64> spare_descriptors = 0;
-
- private:
-  friend class NameCache;
-  const HomeTid pid_;
-  const Token token_;
-  // The cache's mutex protects the following fields.
-  u64 session_ = 0;  // It has asked to join this one.
-  bool has_joined_ = false;
-  u64 changes_at_join_ = 0, news_at_join_ = 0;
-  u64 news_at_confirm_ = 0;
-  u32 confirms_ = 0;  // It has asked for so many since that news.
-  Membership membership_;
-  std::string cwd_path_;  // It is emptied once it has been looked up.
-  NameRef cwd_;
-  bool had_cwd_ = false;
-};
-
-struct Lookup {
-  std::optional<NameRef> start;  // Without it, a relative path starts at the working directory.
-  std::string_view path;
-  bool follows = true;
-  Need need = Need::nothing;
-  // The deputy is going to open what is found, so that result is only a hint and may be out of date.
-  bool is_for_open = false;
-  // The guest has a free descriptor, and the host can open the file without the deputy. If the file allows that too,
-  // the result is up to date and says so.
-  bool may_defer = false;
-};
-
 class NameCache {
  public:
+  using Lock = std::unique_lock<std::mutex>;
+  using Clock = std::chrono::steady_clock;
+
   explicit NameCache(WorkerPool& workers) : workers_(workers) {}
 
   void set_home(const Endpoint& home);
-  // The outcome is `miss` only without `may_block`, and means that the server has to be waited for.
-  Walk look_up(NameMember& member, const Lookup& lookup, bool may_block);
-  // Waits for the server's `content` item for a file that a lookup has found.
-  std::optional<NameItem> fetch(NameMember& member, const Walk& file, bool wants_bytes);
-  // This counts the server's messages, each of which may tell of a change at home.
+  // This counts the server's messages that may tell of a change at home.
   u64 messages() const { return messages_; }
 
- private:
-  using Clock = News::Clock;
-  using Lock = std::unique_lock<std::mutex>;
-  struct Session;
+  // The other methods need this lock, and so does the tree.
+  Lock lock() { return Lock(mutex_); }
+  NameTree& tree() { return tree_; }
+  // Returns the number of the session, or 0 if there is none.
+  u64 session() const { return stream_ ? sessions_ : 0; }
+  bool may_connect() const { return home_ && Clock::now() >= no_session_until_; }
+  Clock::duration round_trip() const { return round_trip_; }
 
-  Walk look_up_here(NameMember& member, const Lookup& lookup);
-  Walk find_cwd(NameMember& member);
-  bool ask(Lock& lock, NameMember& member, const Walk& miss);
-  std::optional<NameMessage> exchange(Lock& lock, NameMember& member, const Walk& miss, NameRequest request);
-  bool connect(Lock& lock, const NameMember& member);
-  void listen(const std::shared_ptr<Session>& session);
-  void take(Session& session, const NameMessage& message);
-  void end_session(const Session& session, Clock::duration pause);
+  // Connects if need be. Returns what the server says about the guest, or nothing if there is no session.
+  std::optional<NameMessage> join(Lock& lock, NameRequest request, const Token& token);
+  // Returns the request's id without waiting.
+  u64 ask(NameRequest request, NameMessage questions);
+  bool is_open(u64 request) const { return open_.contains(request); }
+  // The session ends if the server is silent for too long. It may have to read so many bytes first.
+  void await(Lock& lock, u64 request, WaitReason reason, u64 bytes = 0);
+  // Returns true if the tree has all changes of which the guest may have learned.
+  bool covers(HomeTid pid, News& news);
+  void catch_up(Lock& lock, HomeTid pid, News& news);
+
+ private:
+  struct Asked {
+    Clock::time_point at;
+    NameMessage* personal = nullptr;
+  };
+
+  void connect(Lock& lock, i32 pid, const Token& token);
+  void listen(const std::shared_ptr<NameStream>& stream);
+  void take(NameMessage& message);
+  void end_session(Clock::duration pause);
 
   WorkerPool& workers_;
   std::atomic<u64> messages_ = 0;
-  std::mutex mutex_;  // Protects the following fields, and all of a session but what it receives.
+  std::mutex mutex_;  // Protects the following fields, and the sending half of the stream.
   std::condition_variable answered_;
   std::optional<Endpoint> home_;
-  std::shared_ptr<Session> session_;
+  std::shared_ptr<NameStream> stream_;
+  Token secret_{};
   u64 sessions_ = 0;
-  Clock::time_point no_session_until_;
+  bool is_connecting_ = false;
+  Clock::time_point no_session_until_, heard_at_;
+  Clock::duration round_trip_{};
+  std::map<u64, Asked> open_;
+  u64 true_as_of_ = 0;     // The tree has all changes from before this tick.
+  std::set<u64> tickets_;  // The server has answered the sync signals with these.
+  size_t bytes_taken_ = 0;
   NameTree tree_;
 };
 

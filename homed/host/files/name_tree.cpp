@@ -1,49 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "homed/host/files/name_tree.h"
 
-#include <dirent.h>
-
-#include <algorithm>
 #include <climits>
 
-#include "lib/os/proc.h"
-
 namespace omig::host {
-
-using Kind = NameItem::Kind;
-
-struct NameNode : std::enable_shared_from_this<NameNode> {
-  bool is_directory() const { return kind == Kind::present && S_ISDIR(attributes->status.stx_mode); }
-
-  Kind kind = Kind::opaque;
-  NameNode* parent = nullptr;
-  u32 depth = 0;
-  std::string path;
-  std::unique_ptr<NameAttributes> attributes;  // Only one that is present has them.
-  bool is_touched = false;                     // Its type and permissions still hold, but not its times and size.
-  bool is_unlistable = false;
-  bool is_read = false;  // A guest has read the directory's entries.
-  bool is_surveyed = false;
-  std::optional<std::chrono::steady_clock::time_point> confirmed_at = std::chrono::steady_clock::time_point();
-  std::shared_ptr<const NameContent> content;
-  time_t no_fetch_until = 0;
-  std::string target;
-  std::shared_ptr<const Listing> listing;
-  std::map<std::string, std::shared_ptr<NameNode>, std::less<>> children;
-};
-
 namespace {
 
-constexpr size_t kNameAt = offsetof(dirent64, d_name);
-
-template <typename T>
-T field_at(std::string_view bytes, size_t offset) {
-  T value{};
-  std::memcpy(&value, bytes.data() + offset, sizeof value);
-  return value;
-}
-
-size_t entry_length(std::string_view entries) { return field_at<u16>(entries, offsetof(dirent64, d_reclen)); }
+using Kind = NameItem::Kind;
 
 // Removes the first component from a path, with the slashes before it.
 std::string_view take_component(std::string_view& path) {
@@ -55,183 +18,150 @@ std::string_view take_component(std::string_view& path) {
 
 Walk failing(int error) { return {.outcome = Walk::Outcome::error, .error = error}; }
 
-// Asks for as much of the rest as can be named without knowing what it is.
-Walk missing(const NameNode* directory, std::string_view rest) {
-  Walk miss{.outcome = Walk::Outcome::miss, .known = directory != nullptr ? directory->depth + 1 : 0};
-  if (directory != nullptr && directory->depth > 0) miss.path = directory->path;
-  for (auto name = take_component(rest); !name.empty() && name != ".."; name = take_component(rest))
-    if (name != ".") miss.path.append("/").append(name);
-  if (miss.path.empty()) miss.path = "/";
-  return miss.path.size() < PATH_MAX ? miss : Walk{};
+Walk asking_at(const NodePtr& node, NameItem question) {
+  return question.path.size() < PATH_MAX ? Walk{Walk::Outcome::miss, 0, node, std::move(question)} : Walk{};
 }
 
-// Who has read a directory, or looked at a few of its entries, will probably look at more of them.
-bool is_worth_a_survey(const NameNode& directory) {
-  constexpr size_t kFew = 4;
-  return !directory.is_surveyed && directory.listing && directory.listing->size() <= Listing::kMostSurveyedBytes &&
-         (directory.is_read || directory.children.size() >= kFew);
+// Asks for as much of the rest as can be named without knowing what it is.
+Walk missing(const NodePtr& directory, std::string_view rest) {
+  std::string path = directory && directory->depth() > 0 ? directory->path : "";
+  for (auto name = take_component(rest); !name.empty() && name != ".."; name = take_component(rest))
+    if (name != ".") path.append("/").append(name);
+  return asking_at(directory,
+                   NameItem::of(Kind::look_up, path.empty() ? "/" : path, directory ? directory->depth() + 1 : 0));
 }
 
 // In such a directory fs.protected_symlinks decides whose links are followed.
 bool is_shared_directory(const NameNode& directory) {
   constexpr unsigned kSticky = S_ISVTX | S_IWOTH;
-  return (directory.attributes->status.stx_mode & kSticky) == kSticky;
+  return (directory.attributes.status.stx_mode & kSticky) == kSticky;
 }
 
 // Goes from a directory to one of its entries. Returns the walk's result if it ends here.
-std::optional<Walk> step(NameNode** node, std::string_view name, std::string_view from_name_on) {
-  NameNode& directory = **node;
-  if (const int error = directory.attributes->execute_error; error != 0)
-    return error == EACCES ? failing(error) : Walk{};
-  if (name == ".." && directory.parent != nullptr) *node = directory.parent;
+std::optional<Walk> step(NodePtr& node, std::string_view name, std::string_view from_name_on) {
+  if (const int error = node->attributes.execute_error; error != 0) return error == EACCES ? failing(error) : Walk{};
+  if (name == ".." && !node->parent.expired()) node = node->parent.lock();
   if (name == "." || name == "..") return std::nullopt;
   if (name.size() > NAME_MAX) return Walk{};
-  const auto child = directory.children.find(name);
-  if (child == directory.children.end()) {
-    if (directory.listing && !directory.listing->contains(name)) return failing(ENOENT);
-    if (!is_worth_a_survey(directory)) return missing(&directory, from_name_on);
-    return Walk{.outcome = Walk::Outcome::miss, .question = Kind::survey, .path = directory.path};
-  }
+  const auto child = node->children.find(name);
+  if (child == node->children.end())
+    return node->listing && !node->listing->contains(name) ? failing(ENOENT) : missing(node, from_name_on);
   if (child->second->kind != Kind::present) return child->second->kind == Kind::absent ? failing(ENOENT) : Walk{};
-  *node = child->second.get();
+  node = child->second;
   return std::nullopt;
 }
 
-// A directory that is described again keeps what is below it. If it is another one by now, the server drops it next.
-void describe_node(std::shared_ptr<NameNode>& slot, NameNode* parent, const NameItem& item) {
-  const std::optional<NameAttributes> attributes = item.as<NameAttributes>();
-  if (item.kind == Kind::present && !attributes) return;
-  const bool is_same = slot && slot->kind == Kind::present && item.kind == Kind::present &&
-                       slot->attributes->status.stx_ino == attributes->status.stx_ino &&
-                       slot->attributes->status.stx_mode == attributes->status.stx_mode;
-  if (!is_same) slot = std::make_shared<NameNode>();
-  slot->kind = item.kind;
-  slot->parent = parent;
-  slot->depth = parent != nullptr ? parent->depth + 1 : 0;
-  slot->path = item.path;
-  if (item.kind != Kind::present) return;
-  slot->attributes = std::make_unique<NameAttributes>(*attributes);
-  slot->is_touched = false;
-  slot->target = item.data.substr(sizeof *attributes);
+void drop_node(const NodePtr& node) {
+  if (!node) return;
+  node->is_dropped = true;
+  for (const auto& [name, child] : std::exchange(node->children, {})) drop_node(child);
+}
+
+// What is described again keeps what is below it and in it. If it is another one by now, the server drops it next.
+void describe_node(NodePtr& slot, const NodePtr& parent, const NameItem& item) {
+  const auto attributes = item.kind == Kind::present ? item.as<NameAttributes>() : std::nullopt;
+  if (!slot || !attributes || slot->attributes.status.stx_ino != attributes->status.stx_ino ||
+      slot->attributes.status.stx_mode != attributes->status.stx_mode) {
+    drop_node(slot);
+    const Kind kind = item.kind == Kind::present && !attributes ? Kind::opaque : item.kind;
+    slot = std::make_shared<NameNode>(NameNode{kind, item.path, attributes.value_or(NameAttributes()), parent});
+    if (attributes) slot->target = item.data.substr(sizeof *attributes);
+  } else if (slot->is_directory()) {
+    slot->attributes = *attributes;
+    slot->is_touched = false;
+  }
+}
+
+Walk result_for(const NodePtr& node, Need need) {
+  if (need == Need::attributes && node->is_touched)
+    return asking_at(node, NameItem::of(Kind::look_up, node->path, node->depth()));
+  if (need == Need::listing) {
+    if (node->is_unlistable || !node->is_directory()) return {};
+    if (!std::exchange(node->is_listed, true))
+      for (NodePtr at = node; at; at = at->parent.lock()) ++at->listings;
+    if (!node->listing) return asking_at(node, {Kind::list, node->path});
+  }
+  return {.outcome = Walk::Outcome::found, .node = node, .attributes = node->attributes, .listing = node->listing};
 }
 
 }  // namespace
 
-std::shared_ptr<const Listing> Listing::parse(std::string bytes) {
-  auto listing = std::make_shared<Listing>();
-  listing->bytes_ = std::move(bytes);
-  for (std::string_view rest = listing->bytes_; !rest.empty();) {
-    const size_t length = rest.size() > kNameAt ? entry_length(rest) : 0;
-    if (length <= kNameAt || length > rest.size()) return nullptr;
-    const std::string_view padded = rest.substr(kNameAt, length - kNameAt);
-    listing->names_.push_back(padded.substr(0, padded.find('\0')));
-    rest.remove_prefix(length);
-  }
-  std::ranges::sort(listing->names_);
-  return listing;
+void NameTree::clear() {
+  drop_node(std::exchange(root_, nullptr));
+  of_small_files_ = of_large_files_ = {};
 }
 
-bool Listing::contains(std::string_view name) const { return std::ranges::binary_search(names_, name); }
-
-std::string_view Listing::entries(size_t from, size_t room, u64* position) const {
-  const std::string_view rest = std::string_view(bytes_).substr(from);
-  size_t taken = 0;
-  while (taken < rest.size() && taken + entry_length(rest.substr(taken)) <= room) {
-    *position = field_at<u64>(rest, taken + offsetof(dirent64, d_off));
-    taken += entry_length(rest.substr(taken));
-  }
-  return rest.substr(0, taken);
+void NameTree::keep(NameNode& file, u64 number, Block block) {
+  constexpr u64 kOverhead = 256, kMostOfLarge = 24 << 20;
+  static const u64 most_of_small = std::min<u64>(sysconf(_SC_PHYS_PAGES) * kPageSize / 64, 64 << 20);
+  const bool is_small = file.size() <= kMostSmallBytes;
+  Kept& kept = is_small ? of_small_files_ : of_large_files_;
+  file.blocks[number] = {block};
+  kept.bytes += kOverhead + kept.blocks.emplace_back(std::move(block))->size();
+  for (; kept.bytes > (is_small ? most_of_small : kMostOfLarge); kept.blocks.pop_front())
+    kept.bytes -= kOverhead + kept.blocks.front()->size();
+  if (file.blocks.size() > 4 * kMostOfLarge / kBlockBytes)
+    std::erase_if(file.blocks,
+                  [](const auto& each) { return each.second.request == 0 && each.second.bytes.expired(); });
 }
 
 void NameTree::apply(const NameItem& item) {
   const bool describes = item.kind == Kind::present || item.kind == Kind::absent || item.kind == Kind::opaque;
-  NameNode* parent = nullptr;
-  std::shared_ptr<NameNode>* slot = &root_;
+  NodePtr parent;
+  NodePtr* slot = &root_;
   std::string_view rest = item.path;
   std::string_view last;
   for (auto name = take_component(rest); !name.empty(); name = take_component(rest)) {
     if (!*slot || !(*slot)->is_directory()) return;
-    parent = slot->get();
-    last = name;
-    const auto child = parent->children.find(name);
-    if (child == parent->children.end()) {
-      std::shared_ptr<NameNode> made;
-      if (describes && rest.empty()) describe_node(made, parent, item);
-      if (made) parent->children.emplace(name, std::move(made));
-      return;
-    }
-    slot = &child->second;
+    parent = *slot;
+    const auto child = parent->children.find(last = name);
+    if (child == parent->children.end() && !(describes && rest.empty())) return;
+    slot = child != parent->children.end() ? &child->second : &parent->children[std::string(name)];
   }
   if (describes) return describe_node(*slot, parent, item);
-  if (item.kind == Kind::dropped && parent == nullptr) return clear();
-  if (item.kind == Kind::dropped) return void(parent->children.erase(parent->children.find(last)));
-  if (!*slot) return;
-  NameNode& node = **slot;
-  if (item.kind == Kind::content) return take_content(node, item);
-  node.listing = item.kind == Kind::listing ? Listing::parse(item.data) : nullptr;
-  node.is_unlistable = item.kind == Kind::unlistable;
-  node.is_touched = node.is_touched || item.kind == Kind::touched;
-}
-
-void NameTree::take_content(NameNode& node, const NameItem& item) {
-  const std::optional<NameContent> content = item.as<NameContent>();
-  const bool is_settled = content && content->opened.is_settled();
-  node.content = is_settled ? std::make_shared<const NameContent>(*content) : nullptr;
-  if (!is_settled) node.no_fetch_until = time(nullptr) + kSettledAfterS;
-  if (content && !content->opened.is_on_disk()) unsettled_devices_.insert(content->opened.stat().st_dev);
-}
-
-Walk NameTree::result_for(NameNode& node, Need need) const {
-  if (need == Need::attributes && node.is_touched)
-    return {.outcome = Walk::Outcome::miss, .known = node.depth, .path = node.path};
-  node.is_read = node.is_read || need == Need::listing;
-  if (need == Need::listing && (node.is_unlistable || !node.is_directory())) return {};
-  if (need == Need::listing && !node.listing)
-    return {.outcome = Walk::Outcome::miss, .question = Kind::list, .path = node.path};
-  const struct statx& status = node.attributes->status;
-  const time_t earliest = std::max<time_t>(node.no_fetch_until, status.stx_ctime.tv_sec + kSettledAfterS);
-  return {.outcome = Walk::Outcome::found,
-          .path = node.path,
-          .name = node.weak_from_this(),
-          .attributes = *node.attributes,
-          .target = node.target,
-          .listing = node.listing,
-          .content = node.content,
-          .may_fetch = S_ISREG(status.stx_mode) && node.attributes->read_error == 0 && time(nullptr) >= earliest &&
-                       status.stx_size <= NameContent::kMostBytes && !unsettled_devices_.contains(device_of(status)),
-          .confirmed_at = node.parent != nullptr ? node.parent->confirmed_at : std::nullopt};
-}
-
-void NameTree::note_confirmed(std::string_view directory,
-                              std::optional<std::chrono::steady_clock::time_point> asked_at) {
-  if (const std::shared_ptr<NameNode> node = walk({}, directory, false, Need::nothing).name.lock())
-    node->confirmed_at = asked_at ? std::max(asked_at, node->confirmed_at) : std::nullopt;
-}
-
-void NameTree::note_surveyed(std::string_view directory) {
-  if (const std::shared_ptr<NameNode> node = walk({}, directory, false, Need::nothing).name.lock())
-    node->is_surveyed = true;
+  const NodePtr node = *slot;
+  if (!node) return;
+  if (item.kind == Kind::dropped) {
+    drop_node(node);
+    parent ? void(parent->children.erase(parent->children.find(last))) : clear();
+  } else if (item.kind == Kind::content) {
+    if (node->content.has_hash == 0) node->content = item.as<NameContent>().value_or(NameContent());
+  } else if (item.kind == Kind::block) {
+    const u64 at = item.as<u64>().value_or(1);
+    if (at % kBlockBytes == 0 && at < node->size() &&
+        item.data.size() - sizeof at == std::min(kBlockBytes, node->size() - at))
+      keep(*node, at / kBlockBytes, std::make_shared<const std::string>(item.data, sizeof at));
+  } else {
+    if (item.kind == Kind::listing && node->listing) return;  // Were it another, the server would say so next.
+    node->listing = item.kind == Kind::listing ? Listing::parse(item.data) : nullptr;
+    node->is_unlistable = item.kind == Kind::unlistable;
+    node->is_touched |= item.kind == Kind::touched;
+  }
 }
 
 Walk NameTree::walk(const NameRef& start, std::string_view path, bool follows, Need need) const {
   constexpr int kMostLinks = 32;  // The kernel follows 40, and home says what happens near that.
   if (path.starts_with('/') && !root_) return missing(nullptr, path);
-  NameNode* node = path.starts_with('/') ? root_.get() : start.lock().get();
-  if (node == nullptr || node->kind != Kind::present) return {};
+  NodePtr node = path.starts_with('/') ? root_ : start.lock();
+  if (!node || node->is_dropped) return {Walk::Outcome::stale};
+  if (node->kind != Kind::present) return {};
   std::string expanded;
-  for (int links = 0; !path.empty();) {
+  int links = 0;
+  while (!path.empty()) {
     if (!node->is_directory()) return failing(ENOTDIR);
     const std::string_view from_name_on = path;
     const std::string_view name = take_component(path);
     if (name.empty()) break;
-    if (std::optional<Walk> ended = step(&node, name, from_name_on)) return std::move(*ended);
-    if (!S_ISLNK(node->attributes->status.stx_mode) || (path.empty() && !follows)) continue;
-    if (++links > kMostLinks || node->parent == nullptr || is_shared_directory(*node->parent)) return {};
+    if (std::optional<Walk> ended = step(node, name, from_name_on)) return std::move(*ended);
+    if (!S_ISLNK(node->attributes.status.stx_mode) || (path.empty() && !follows)) continue;
+    if (++links > kMostLinks || is_shared_directory(*node->parent.lock())) return {};
     expanded = node->target + std::string(path);
     path = expanded;
-    node = path.starts_with('/') ? root_.get() : node->parent;
+    node = path.starts_with('/') ? root_ : node->parent.lock();
   }
-  return result_for(*node, need);
+  Walk result = result_for(node, need);
+  result.links = links;
+  return result;
 }
 
 }  // namespace omig::host

@@ -1,68 +1,76 @@
 // SPDX-License-Identifier: Apache-2.0
-// What a host knows of home's names, and path resolution on it as path_resolution(7) describes. It does no I/O, and
-// its owner locks it.
+// What a host knows of home's names and contents, and path resolution on it as path_resolution(7) describes. It does no
+// I/O, and its owner locks it.
 #pragma once
 
-#include <chrono>
+#include <algorithm>
+#include <deque>
 #include <map>
-#include <memory>
-#include <set>
 
-#include "homed/host/files/description.h"
-#include "homed/host/files/name_protocol.h"
+#include "homed/host/fileserver/name_protocol.h"
 
 namespace omig::host {
 
-// A directory's entries as getdents64 has returned them.
-class Listing {
- public:
-  // The entries of a directory with a longer listing are described only one by one.
-  static constexpr size_t kMostSurveyedBytes = 40 << 10;
+using Block = std::shared_ptr<const std::string>;
+using Blocks = std::vector<Block>;
 
-  // Returns null if the bytes are no such entries.
-  static std::shared_ptr<const Listing> parse(std::string bytes);
+struct NameNode {
+  struct Slot {
+    std::weak_ptr<const std::string> bytes;
+    u64 request = 0;
+  };
 
-  bool contains(std::string_view name) const;
-  // Returns the entries from byte `from` on that fit into `room` bytes, and sets *position to the d_off of the last.
-  std::string_view entries(size_t from, size_t room, u64* position) const;
-  size_t size() const { return bytes_.size(); }
-  const std::vector<std::string_view>& names() const { return names_; }
+  // These never change in a regular file, so whoever has one may read them without the lock.
+  NameItem::Kind kind = NameItem::Kind::opaque;
+  std::string path;
+  NameAttributes attributes;
 
- private:
-  std::string bytes_;
-  std::vector<std::string_view> names_;  // They are sorted, and point into bytes_.
+  std::weak_ptr<NameNode> parent;
+  bool is_dropped = false;  // The name, or one above it, may stand for something else by now.
+  std::string target;
+  u64 request = 0;  // This has asked for a directory's survey, or for a file's hash.
+  u32 reads = 0;    // Guests have read so many files here and below.
+
+  bool is_touched = false;  // A directory's type and permissions still hold, but not its times and size.
+  bool is_unlistable = false, is_listed = false;
+  u32 listings = 0;  // Guests have listed so many directories here and below.
+  std::shared_ptr<const Listing> listing;
+  std::map<std::string, std::shared_ptr<NameNode>, std::less<>> children;
+
+  NameContent content;
+  bool is_only_at_home = false;  // This node has no copy of the file.
+  std::map<u64, Slot> blocks;
+  std::weak_ptr<const Fd> copy;
+
+  bool is_directory() const { return S_ISDIR(attributes.status.stx_mode); }
+  bool is_stable_file() const { return S_ISREG(attributes.status.stx_mode) && attributes.is_stable != 0; }
+  u64 size() const { return attributes.status.stx_size; }
+  u32 depth() const { return path.size() <= 1 ? 0 : std::ranges::count(path, '/'); }
 };
-
-struct NameNode;
-// It expires when the name, or any above it, may stand for something else.
+using NodePtr = std::shared_ptr<NameNode>;
 using NameRef = std::weak_ptr<NameNode>;
 
 // What a lookup wants to know beyond the existence and the type of its file.
-enum class Need : u8 { nothing, attributes, listing };
+enum class Need : u8 { nothing, attributes, listing, content };
 
 struct Walk {
   enum class Outcome : u8 {
     found,
     error,    // The lookup fails with `error`.
-    miss,     // The server has to be sent `question`, with `known`.
+    miss,     // The server has to be sent `question`, about something in or at `node`.
     at_home,  // Only the deputy can tell.
+    stale,    // The node at which it starts has been dropped.
   };
 
   Outcome outcome = Outcome::at_home;
   int error = 0;
-  NameItem::Kind question = NameItem::Kind::look_up;
-  u32 known = 0;
-  std::string path;  // This is the canonical path of what was found, or the one to ask for.
-  NameRef name;
+  NodePtr node;
+  NameItem question;
   NameAttributes attributes;
-  std::string target;
   std::shared_ptr<const Listing> listing;
-  // The server has found this when it opened the settled file. The attributes may be newer.
-  std::shared_ptr<const NameContent> content;
-  bool may_fetch = false;  // It seems to be a settled file, and the server has not said otherwise.
-  // The server was asked then to confirm the files of its directory. There is none if it has refused.
-  std::optional<std::chrono::steady_clock::time_point> confirmed_at;
-  bool can_be_deferred = false;  // See Lookup::may_defer.
+  int links = 0;  // It has followed so many.
+
+  bool is_stable() const { return outcome == Outcome::found && attributes.is_stable != 0; }
 };
 
 class NameTree {
@@ -70,18 +78,20 @@ class NameTree {
   // Takes what the server says about a name. Other items, and those about names whose directory is unknown, are
   // ignored.
   void apply(const NameItem& item);
-  void clear() { root_.reset(); }
-  void note_confirmed(std::string_view directory, std::optional<std::chrono::steady_clock::time_point> asked_at);
-  void note_surveyed(std::string_view directory);
+  void clear();
   // `start` counts for a relative path, which may be empty.
   Walk walk(const NameRef& start, std::string_view path, bool follows, Need need) const;
+  // Keeps a block until newer ones need its memory.
+  void keep(NameNode& file, u64 number, Block block);
 
  private:
-  void take_content(NameNode& node, const NameItem& item);
-  Walk result_for(NameNode& node, Need need) const;
+  struct Kept {
+    std::deque<Block> blocks;
+    u64 bytes = 0;
+  };
 
-  std::shared_ptr<NameNode> root_;
-  std::set<u64> unsettled_devices_;  // Files on these never count as settled.
+  NodePtr root_;
+  Kept of_small_files_, of_large_files_;  // A stream must not push out what is read again and again.
 };
 
 }  // namespace omig::host

@@ -1,78 +1,91 @@
 // SPDX-License-Identifier: Apache-2.0
-// A file or directory that a guest has opened for reading, and whose open file description nobody else has. The host
-// keeps its offset and answers reads. Whoever uses one holds its mutex.
+// What the host knows of an open file description at home. The lock of its descriptor table protects it.
 #pragma once
 
-#include <mutex>
+#include <fcntl.h>
 
-#include "homed/host/files/description.h"
 #include "homed/host/files/name_tree.h"
 #include "homed/host/files/news.h"
-#include "homed/host/net/deputy.h"
-#include "lib/syscalls/marshal.h"
+#include "homed/host/files/outbox.h"
+#include "lib/wire/describe.h"
 
 namespace omig::host {
 
-class OpenFile {
- public:
-  static constexpr u64 kMostAtOnce = 1 << 20;
+// A child of fork knows this much of it too.
+struct FileFacts {
+  enum class Type : u8 { unknown, file, directory, pipe, null, other };
 
-  // `description` was true when `news` had counted to `news_count`.
-  OpenFile(HomeFd fd, const Described& description, std::shared_ptr<News> news, u64 news_count, std::string store);
-
-  std::mutex mutex;
-  HomeFd fd;  // Duplicates share this object, so whoever takes the mutex sets the number that it came by.
-  const Described description;
-  // These two are empty unless the name cache knew the file when it was opened. They do not change afterwards.
+  Type type = Type::unknown;
+  struct stat status {};  // Only its device and inode hold beyond OpenFile::described.
+  u32 flags = 0;
+  bool is_plain = false;        // Reading and seeking have no effect, unlike in /proc, /sys or FUSE.
+  bool closes_at_once = false;  // Its close can neither fail nor block.
+  bool is_no_terminal = false;
+  std::string path;  // This is empty, or a canonical path under which the cache may find it.
   NameRef name;
-  std::string path;
 
-  bool is_released = false;  // Home has its offset again.
-  bool is_sought = false;    // Its bytes have been looked for on this node.
-  bool is_paged = false;     // It has been mapped without the store, and threads must agree on that.
-  u64 offset = 0;
+  void identify(const struct stat& as, u32 open_flags);
+  bool is_read_only() const { return (flags & (O_ACCMODE | O_DIRECT)) == O_RDONLY; }
+  bool is_readable() const { return is_read_only() || (flags & (O_ACCMODE | O_DIRECT)) == O_RDWR; }
+  bool is_writable() const { return (flags & O_ACCMODE) == O_WRONLY || (flags & O_ACCMODE) == O_RDWR; }
+};
+
+struct OpenFile : FileFacts {
+  enum class Sharing : u8 {
+    none,    // The process has opened it here and given it to nobody.
+    idle,    // No other process is known to use it, but news may tell of one.
+    active,  // Only home can keep its offset.
+  };
+  // An open that the host has answered, until home has found the same file.
+  struct Deferred {
+    u32 birth_ns = 0;
+    u64 size = 0;
+    Blocks content;
+    std::shared_ptr<const Fd> stored;  // A large file has this in place of `content`.
+    std::vector<wire::PostedCall> mmaps;
+    u64 batch = 0;  // It is 0 until the open has been posted.
+    std::shared_ptr<LateError> failure;
+  };
+
+  Sharing sharing = Sharing::active;
+  std::vector<i32> numbers;
+  std::optional<Deferred> deferred;
+  u32 calls_at_home = 0;  // These may move its offset.
+  u64 uses = 0;           // This changes whenever its offset may.
+
+  std::optional<u64> offset;
+  u64 offset_knowledge = 0;
+  bool is_offset_ahead = false;  // Home has not been told of it.
+  bool knows_flags = false;
+  Observation described;
+
+  u64 sequential_bytes = 0, read_up_to = 0;
+  Block window;  // The deputy has read these ahead, from window_start on, because no watch covers the file.
+  u64 window_start = 0;
+  bool window_has_end = false;
+  Observation window_seen;
   std::shared_ptr<const Listing> listing;  // A directory is read from this, from byte `listed` on.
   size_t listed = 0;
+  bool has_lasting_offsets = true;
+  std::shared_ptr<const Fd> mapped;  // All mappings of one version are of this copy.
 
-  bool is_directory() const { return S_ISDIR(description.stat().st_mode); }
-  u64 size() const { return static_cast<u64>(description.stat().st_size); }
+  u64 credit = 0;           // So many more bytes can be posted.
+  u32 writes_for_home = 0;  // So many writes go home before credit is asked for again.
+  bool is_created = false;  // It was opened with O_EXCL, so the process is its owner.
+  Observation written;
+  u64 last_batch = 0;
+  std::shared_ptr<LateError> late;
 
-  u64 bytes_read() const { return bytes_read_; }
-  // Returns true if the description may still be taken for true.
-  bool is_current() const;
-  // The description was true when the news had counted so far.
-  void note_current(u64 news_count) {
-    news_count_ = news_count;
-    checked_at_ = News::Clock::now();
+  void take_description(const wire::Description& description);
+  // `knowledge` is the guest's at the start of its call.
+  bool has_offset(u64 knowledge) const {
+    return offset && (sharing == Sharing::none || (sharing == Sharing::idle && offset_knowledge >= knowledge));
   }
-  // Returns true if read() can answer without home.
-  bool can_read(u64 at, u64 bytes);
-  // Asks home for what can_read() lacks. Returns false if the file has changed, and is better read at home from now on.
-  bool fetch(Deputy& home, u64 at, u64 bytes);
-  // Returns nothing if the store cannot be read. The bytes are valid until the next call.
-  std::optional<std::span<const u8>> read(u64 at, u64 bytes);
-  // Returns this node's copy of the whole file, if it has one.
-  std::shared_ptr<const Fd> content_at_hand() { return has_bytes(0, size()) ? content_ : nullptr; }
-  void look_in_store_again() { has_looked_in_store_ = false; }
-  // Returns this node's copy of the whole file, which is fetched if need be, or null if it cannot be stored.
-  std::shared_ptr<const Fd> stored_content(Deputy& home);
-
- private:
-  bool has_bytes(u64 at, u64 bytes);
-  bool fill_window(Deputy& home, u64 at, u64 bytes);
-  bool ask_home(Deputy& home, u64 at, std::span<u8> bytes);
-  void store(Deputy& home);
-
-  const std::shared_ptr<News> news_;
-  const std::string store_;
-  u64 news_count_;
-  News::Clock::time_point checked_at_ = News::Clock::now();
-  bool has_looked_in_store_ = false;
-  std::shared_ptr<const Fd> content_;
-  syscalls::Bytes window_;  // These were read ahead, or are the last that were read from content_.
-  u64 window_start_ = 0;
-  u64 window_used_ = 0;
-  u64 bytes_read_ = 0;
+  int take_late_error() {
+    if (!late || late->error == 0) return 0;
+    credit = 0;
+    return late->error.exchange(0);
+  }
 };
 
 }  // namespace omig::host

@@ -75,8 +75,7 @@ Expected<Snapshot> GuestSource::freeze() {
     return failure(image.error());
   }
   guest_.idle_deputies.end_all();
-  guest_.cache.settle(threads_.front()->deputy);
-  guest_.cache.await_writes();
+  guest_.settle_files(threads_.front()->deputy);
   write_back_pages(guest_, threads_.front()->deputy);
   guest_.proc_files.settle(threads_.front()->deputy);
   if (offered_) leave_out_unoffered_files(&*image);

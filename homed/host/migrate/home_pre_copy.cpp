@@ -196,7 +196,6 @@ Expected<> HomePreCopy::send_while_running() {
     const std::optional<wire::Reply> reply = source_.threads().front()->deputy.request(wire::Type::new_thread, {});
     if (reply && reply->ret > 0) arrival = await_new_thread(entrance_, guest_, static_cast<i32>(reply->ret));
     if (!arrival) return;
-    guest_.cache.member.spare_descriptors -= 2;
     tracker = source_.start_tracker(areas_);
     was_dirty_ = std::exchange(home_.dirty, true);
     home_.pages = HomeMemory::Pages::arriving;

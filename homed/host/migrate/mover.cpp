@@ -13,7 +13,7 @@
 #include <list>
 #include <thread>
 
-#include "homed/host/files/file_server.h"
+#include "homed/host/fileserver/file_server.h"
 #include "homed/host/migrate/depart.h"
 #include "homed/host/net/connection_pool.h"
 #include "homed/node/cache.h"

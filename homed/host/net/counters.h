@@ -2,12 +2,30 @@
 // What the host counts of its guests' work. Any thread may use these.
 #pragma once
 
+#include <array>
 #include <atomic>
 #include <chrono>
+#include <map>
+#include <mutex>
+#include <string_view>
+#include <utility>
 
 #include "lib/base/types.h"
 
 namespace omig::host {
+
+// Why a guest waits for a round trip.
+enum class WaitReason : u8 { deputy, posted_calls, join, name, content, invalidations };
+inline constexpr std::array<std::string_view, 6> kWaitReasons{
+    "execution at home", "earlier writes", "joining the cache", "a name", "a file's bytes", "recent changes"};
+using Waits = std::array<u32, kWaitReasons.size()>;
+
+// The code that waits does not know for which call. Whoever serves that call on this thread takes the counts.
+inline thread_local Waits waits_of_this_thread{};
+inline void note_wait(WaitReason reason) { ++waits_of_this_thread.at(static_cast<size_t>(reason)); }
+inline void take_waits(Waits* sum) {
+  for (size_t i = 0; i < sum->size(); ++i) (*sum)[i] += std::exchange(waits_of_this_thread[i], 0);
+}
 
 struct CallCounters {
   std::atomic<u64> local = 0;         // Trapped calls that were answered without a word to home.
@@ -32,6 +50,24 @@ struct GuestCounters : CallCounters {
     home_wait_ns += time.count();
     host_counters.calls.home_wait_ns += time.count();
   }
+  // The deputy's replies are counted as calls when they come. `call` must be a constant.
+  void count_waits(std::string_view call, const Waits& waits) {
+    const std::lock_guard lock(mutex_);
+    for (size_t i = 0; i < waits.size(); ++i) {
+      if (waits[i] != 0) waits_[{call, kWaitReasons[i]}] += waits[i];
+      if (i != 0) count_home(waits[i]);
+    }
+  }
+  // The key is a call and a reason.
+  using WaitCounts = std::map<std::pair<std::string_view, std::string_view>, u64>;
+  WaitCounts waits() const {
+    const std::lock_guard lock(mutex_);
+    return waits_;
+  }
+
+ private:
+  mutable std::mutex mutex_;
+  WaitCounts waits_;
 };
 
 }  // namespace omig::host

@@ -34,6 +34,13 @@ long Deputy::socket_option(HomeFd fd, int option, std::span<u8> value) {
 std::string Deputy::read_file(const std::string& path) {
   constexpr size_t kMost = 1U << 20;
   constexpr size_t kAtOnce = 1U << 16;
+  for (const size_t room : {kAtOnce / 2, kMost}) {
+    std::string text(room, '\0');
+    const long got = call(wire::kReadFileCall, {Argument::text(path),
+                                                Argument::out_up_to({reinterpret_cast<u8*>(text.data()), room}), room});
+    if (got == -ENOSYS) break;  // The engine is older.
+    if (got < std::ssize(text) || room == kMost) return text.substr(0, std::max(got, 0L));
+  }
   const long opened = call(SYS_openat, {AT_FDCWD, Argument::text(path), O_RDONLY | O_CLOEXEC});
   if (opened < 0) return "";
   const HomeFd fd{static_cast<i32>(opened)};

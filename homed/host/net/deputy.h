@@ -74,6 +74,11 @@ struct PlainCall {
   std::array<u64, 6> arguments{};
 };
 
+struct DeputyCall {
+  u32 nr = 0;
+  std::vector<Argument> arguments;
+};
+
 // Results are those of the system call: a negative errno on failure, and -EPIPE if the deputy is gone.
 class Deputy {
  public:
@@ -82,9 +87,9 @@ class Deputy {
   // Executes a system call at home. A signal of the guest's does not interrupt it.
   virtual long execute(u32 nr, std::span<const Argument> arguments) = 0;
   // The same for several calls, which travel together. Returns their results.
-  virtual std::vector<long> execute_all(u32 nr, std::span<const std::vector<Argument>> calls) {
+  virtual std::vector<long> execute_all(std::span<const DeputyCall> calls) {
     std::vector<long> results;
-    for (const std::vector<Argument>& arguments : calls) results.push_back(execute(nr, arguments));
+    for (const auto& [nr, arguments] : calls) results.push_back(execute(nr, arguments));
     return results;
   }
   // Posts calls without buffers, which travel together.
@@ -93,8 +98,6 @@ class Deputy {
   }
   // Executes a call without waiting. Later calls of this thread are executed after it.
   virtual void post(u32 nr, std::initializer_list<Argument> arguments) { execute(nr, arguments); }
-  // The same, but a later reply tells if it has failed (wire::kCallChecked).
-  virtual void post_checked(u32 nr, std::initializer_list<Argument> arguments) { post(nr, arguments); }
   // Waits until what has been posted is done.
   virtual void await_posted() {}
   // Sends a frame and waits for its reply. Nothing: the deputy is gone.

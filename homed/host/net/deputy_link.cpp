@@ -8,6 +8,7 @@
 #include <cstring>
 
 #include "homed/host/net/channel.h"
+#include "homed/host/net/counters.h"
 
 namespace omig::host {
 namespace {
@@ -44,6 +45,7 @@ syscalls::Bytes encode_call(u32 nr, std::span<const Argument> arguments, u64 seq
     outs.push_back({scratch, static_cast<u32>(argument.output.size()), argument.counted_by_result ? 1U : 0U});
     scratch = aligned(scratch + argument.output.size());
   }
+  if (nr == wire::kReadFileCall) flags |= wire::kCallHarmless;
   syscalls::Prepared prepared;
   syscalls::build_call(nr, values.data(), input, relocs, outs, scratch, &prepared);
   prepared.edit_call([&](wire::Call& call) { call.flags |= flags; });
@@ -66,7 +68,13 @@ bool decode_outputs(i64 result, std::span<const Argument> arguments, std::span<c
   return output.empty();
 }
 
+void DeputyLink::send_fence() {
+  if (const u64 batch = owner_.flush_posts(); batch != 0) send_frame(link_, wire::kFence, batch, nullptr, 0);
+}
+
 long DeputyLink::execute(u32 nr, std::span<const Argument> arguments) {
+  send_fence();
+  note_wait(WaitReason::deputy);
   syscalls::Bytes frame = encode_call(nr, arguments);
   wire::Reply reply;
   std::vector<u8> output;
@@ -86,9 +94,10 @@ long DeputyLink::execute(u32 nr, std::span<const Argument> arguments) {
 }
 
 // A call that was not run is repeated behind the others.
-std::vector<long> DeputyLink::execute_all(u32 nr, std::span<const std::vector<Argument>> calls) {
+std::vector<long> DeputyLink::execute_all(std::span<const DeputyCall> calls) {
+  note_wait(WaitReason::deputy);
   std::vector<syscalls::Bytes> frames;
-  for (const std::vector<Argument>& arguments : calls) frames.push_back(encode_call(nr, arguments));
+  for (const auto& [nr, arguments] : calls) frames.push_back(encode_call(nr, arguments));
   std::vector<long> results(calls.size(), -EPIPE);
   std::vector<size_t> not_run;
   std::vector<u8> output;
@@ -99,14 +108,14 @@ std::vector<long> DeputyLink::execute_all(u32 nr, std::span<const std::vector<Ar
     if (has_come) owner_.on_reply(reply);
     if (has_come && (reply.flags & (wire::kReplyNotRun | wire::kReplyAborted)) != 0) {
       not_run.push_back(i);
-    } else if (has_come && decode_outputs(reply.ret, calls[i], output)) {
+    } else if (has_come && decode_outputs(reply.ret, calls[i].arguments, output)) {
       results[i] = reply.ret;
     } else {
       owner_.on_deputy_lost();
       return results;
     }
   }
-  for (const size_t i : not_run) results[i] = execute(nr, calls[i]);
+  for (const size_t i : not_run) results[i] = execute(calls[i].nr, calls[i].arguments);
   return results;
 }
 
@@ -120,18 +129,10 @@ void DeputyLink::post_all(std::span<const PlainCall> calls) {
   send_calls(frames);
 }
 
-void DeputyLink::post_with(u32 flags, u32 nr, std::span<const Argument> arguments) {
-  has_posted_ = true;
-  const syscalls::Bytes frame = encode_call(nr, arguments, next_seq(), flags);
-  link_.send(frame.data(), frame.size());
-}
-
 void DeputyLink::post(u32 nr, std::initializer_list<Argument> arguments) {
-  post_with(wire::kCallUnanswered, nr, arguments);
-}
-
-void DeputyLink::post_checked(u32 nr, std::initializer_list<Argument> arguments) {
-  post_with(wire::kCallUnanswered | wire::kCallChecked, nr, arguments);
+  has_posted_ = true;
+  const syscalls::Bytes frame = encode_call(nr, arguments, 0, wire::kCallUnanswered);
+  send_calls({&frame, 1});
 }
 
 void DeputyLink::await_posted() {
@@ -139,11 +140,13 @@ void DeputyLink::await_posted() {
 }
 
 std::optional<wire::Reply> DeputyLink::request(wire::Type type, std::span<const u8> body) {
+  send_fence();
   const u64 seq = next_seq();
   return send_frame(link_, type, seq, body.data(), body.size()) ? await_reply(seq) : std::nullopt;
 }
 
 bool DeputyLink::tell(wire::Type type, std::span<const u8> body) {
+  send_fence();
   return send_frame(link_, type, next_seq(), body.data(), body.size());
 }
 
@@ -154,12 +157,14 @@ void DeputyLink::await_end(milliseconds limit) {
 
 // A send that fails shows as a reply that does not come.
 u64 DeputyLink::send(wire::Type type, std::span<const u8> body) {
+  send_fence();
   const u64 seq = next_seq();
   send_frame(link_, type, seq, body.data(), body.size());
   return seq;
 }
 
 std::vector<u64> DeputyLink::send_calls(std::span<const syscalls::Bytes> calls) {
+  send_fence();
   std::vector<u64> seqs;
   std::vector<u8> all;
   for (const syscalls::Bytes& call : calls) {

@@ -25,15 +25,16 @@ class DeputyLink final : public Deputy {
     virtual ~Owner() = default;
     virtual void on_reply(const wire::Reply& reply) = 0;
     virtual void on_deputy_lost() = 0;
+    // Sends its posted calls. Returns the batch that the next frame has to wait for at home, or 0.
+    virtual u64 flush_posts() { return 0; }
   };
 
   DeputyLink(SealedLink link, u64 first_seq, Owner& owner) : link_(std::move(link)), seq_(first_seq), owner_(owner) {}
 
   long execute(u32 nr, std::span<const Argument> arguments) override;
-  std::vector<long> execute_all(u32 nr, std::span<const std::vector<Argument>> calls) override;
+  std::vector<long> execute_all(std::span<const DeputyCall> calls) override;
   void post_all(std::span<const PlainCall> calls) override;
   void post(u32 nr, std::initializer_list<Argument> arguments) override;
-  void post_checked(u32 nr, std::initializer_list<Argument> arguments) override;
   void await_posted() override;
   std::optional<wire::Reply> request(wire::Type type, std::span<const u8> body) override;
   bool tell(wire::Type type, std::span<const u8> body) override;
@@ -47,11 +48,11 @@ class DeputyLink final : public Deputy {
   std::vector<u64> send_calls(std::span<const syscalls::Bytes> calls);
   std::optional<wire::Reply> await_reply(u64 seq);
 
+  // All other methods do this first, so that nothing overtakes the process' posted calls.
+  void send_fence();
   SealedLink& link() { return link_; }
 
  private:
-  void post_with(u32 flags, u32 nr, std::span<const Argument> arguments);
-
   SealedLink link_;
   std::atomic<u64> seq_;
   std::atomic<bool> has_posted_ = false;  // Nobody has called await_posted() since.

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "homed/host/net/signal_link.h"
 
+#include <poll.h>
+
 #include "homed/host/net/channel.h"
 #include "homed/host/net/deputy.h"
 #include "lib/base/patience.h"
@@ -39,6 +41,13 @@ void SignalLink::read_pin(const wire::PageRun& run, PinRead done) {
   if (closed_ || run.bytes > wire::kMostPinBytes || !send_frame(link_, wire::kReadPin, ++seq_, &run, sizeof run))
     return done({});
   pin_reads_[seq_] = std::move(done);
+}
+
+// Orders must not wait for a sender that is blocked in the socket, so this waits for room first.
+bool SignalLink::send_posts(u64 number, std::span<const u8> batch) {
+  constexpr int kLookEveryMs = 100;  // The link may get another connection.
+  for (pollfd room{}; room.revents == 0 && !closed_; poll(&room, 1, kLookEveryMs)) room = {link_.get(), POLLOUT, 0};
+  return send_frame(link_, wire::kPosts, number, batch.data(), batch.size());
 }
 
 void SignalLink::on_answer(u64 seq, std::vector<u8> bytes) {

@@ -33,6 +33,7 @@ class SignalLink {
   bool update_home(wire::Type type, std::span<const u8> body);
   // `done` is called once, on any thread. It gets no bytes if the deputy cannot read them or is gone.
   void read_pin(const wire::PageRun& run, PinRead done);
+  bool send_posts(u64 number, std::span<const u8> batch);
   void on_answer(u64 seq, std::vector<u8> bytes);
   void on_closed();
   bool is_closed() const { return closed_; }

@@ -6,6 +6,7 @@
 
 #include "homed/host/process/home_room.h"
 #include "homed/host/process/process_table.h"
+#include "lib/cluster/job.h"
 
 namespace omig::host {
 
@@ -17,16 +18,25 @@ Guest::Guest(VisitContext& visit, HostTid here, const image::Header& as_it_came,
       header(as_it_came),
       command(std::move(name)),
       files(visit.facts.store),
-      cache(visit.names, home_pid, visit.facts.token, std::move(news), worker_starter()),
+      cache({visit.names, home_pid, visit.facts.token, visit.facts.store, visit.facts.first_seq(), std::move(news)},
+            transport()),
       account(header),
       has_advised_mappings(header.advised != 0),
-      lead_(pid),
-      job_(std::move(job)) {}
+      lead_(pid) {
+  set_job(std::move(job));
+}
 
 StartWorker Guest::worker_starter() {
   return [this](const std::function<void()>& work) {
     return context.executor.try_on_worker([self = shared_from_this(), work] { work(); });
   };
+}
+
+Outbox::Transport Guest::transport() {
+  return {[this](u64 number, std::span<const u8> batch) { return signal_port->link().send_posts(number, batch); },
+          [this](const std::function<void()>& work) {
+            context.executor.on_worker([self = shared_from_this(), work] { work(); });
+          }};
 }
 
 Guest::Threads Guest::threads() const {
@@ -73,12 +83,19 @@ std::string Guest::job() const {
 
 void Guest::set_job(std::string job) {
   const std::lock_guard lock(mutex_);
+  is_protected_ = cluster::job_from(job).protect_s != 0;
   job_ = std::move(job);
 }
 
 // A checkpoint has home's offsets, and the file of a shared mapping must be read where that mapping is.
-bool Guest::can_keep_descriptors() const {
-  return deputy.can(wire::kAbleToDescribe) && files.segments().empty() && protection_interval(*this).count() == 0;
+bool Guest::can_post() const {
+  return !cache.names.is_excluded() && deputy.can(wire::kAbleToPost) && files.segments().empty() && !is_protected_;
+}
+
+void Guest::settle_files(Deputy& home) {
+  cache.descriptors.confirm(home);
+  cache.outbox.report_errors(home_pid);
+  cache.drain();
 }
 
 void Guest::set_leaving(bool leaving) {
@@ -102,7 +119,7 @@ void Guest::kill() {
 
 void Guest::on_reply(const wire::Reply& reply) {
   calls.count_home();
-  cache.take_reply(reply);
+  if (deputy.can(wire::kAbleToPost)) cache.descriptors.note_limit(reply.open_limit);
   signal_port->await_queued(reply.signals);
   if ((reply.flags & wire::kReplyPastImage) != 0) protection.past_image = true;
 }
@@ -147,8 +164,8 @@ void Guest::on_exit(int status, const image::CpuTime& used) {
 // A program's own SIGKILL comes at home, except for that of its limit of CPU time. One that comes here is the node's,
 // which wants its memory back. That is a lost visit: the deputy says so, or goes on from its image.
 void Guest::report_death(int signal, const image::CpuTime& used) {
-  // Only SIGKILL can end a thread while a call of it uses the link.
-  signal == SIGKILL ? cache.writes.drain() : cache.await_writes();
+  cache.outbox.report_errors(home_pid);
+  if (const u64 batch = cache.flush(true); is_of_vfork || signal == SIGKILL) cache.outbox.await(batch);
   const std::vector<u8> record = account.settle(*this, used);
   if (!record.empty()) signal_port->link().tell(wire::Type::account, record);
   if (signal == SIGKILL && !is_near_cpu_limit(account.get(), cpu.shown(used))) {
@@ -162,6 +179,7 @@ void Guest::report_death(int signal, const image::CpuTime& used) {
 
 // Before it goes home a deputy closes this link: what its threads say afterwards is heard, but they do not come back.
 void Guest::on_signal_link_closed() {
+  cache.outbox.close();
   on_deputy_lost();
   page_link.expect_nobody();
   std::unique_lock lock(mutex_);

@@ -9,6 +9,7 @@
 #include "homed/host/process/held_files.h"
 #include "homed/host/process/home_watch.h"
 #include "homed/host/process/jvm_counters.h"
+#include "homed/host/process/known_times.h"
 #include "homed/host/process/memory_use.h"
 #include "homed/host/process/page_link.h"
 #include "homed/host/process/proc_files.h"
@@ -96,6 +97,7 @@ class Guest final : public DeputyLink::Owner, public std::enable_shared_from_thi
   IdleDeputies idle_deputies{worker_starter()};
   Account account;
   CpuMeter cpu;
+  KnownTimes known_times;
   MemoryMeter memory_use{*this};
   GuestTimers timers{*this};
   ProcFiles proc_files;
@@ -115,6 +117,7 @@ class Guest final : public DeputyLink::Owner, public std::enable_shared_from_thi
   std::atomic<u64> call_bytes = 0;
   std::atomic<bool> has_advised_mappings;
   std::atomic<bool> freezing = false;
+  std::atomic<bool> is_of_vfork = false;
 
   // Only the tracer uses these.
   int vfork_children = 0;  // A parent in vfork cannot be stopped.
@@ -135,7 +138,10 @@ class Guest final : public DeputyLink::Owner, public std::enable_shared_from_thi
   std::string job() const;
   void set_job(std::string job);
   // Returns true if the host may keep its offsets and post its writes.
-  bool can_keep_descriptors() const;
+  bool can_post() const;
+  // Leaves home with all that it has done to its files, before it goes on elsewhere.
+  void settle_files(Deputy& home);
+  u64 flush_posts() override { return cache.flush(true); }
   image::CpuTime cpu_time() { return cpu.shown(process_cpu(pid)); }
 
   bool is_ending() const { return ending_; }
@@ -160,10 +166,12 @@ class Guest final : public DeputyLink::Owner, public std::enable_shared_from_thi
 
  private:
   StartWorker worker_starter();
+  Outbox::Transport transport();
   void report_death(int signal, const image::CpuTime& used);
   void release_threads();
 
   std::atomic<pid_t> lead_;
+  std::atomic<bool> is_protected_ = false;
   std::atomic<bool> ending_ = false, leaving_ = false;  // They change with the mutex held.
 
   mutable std::mutex mutex_;  // Protects the following fields.

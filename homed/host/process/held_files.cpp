@@ -102,7 +102,7 @@ void HeldFiles::release(Deputy& home) {
 }
 
 void HeldFiles::release_in_background() {
-  if (!guest_.cache.opens.is_settled()) return;  // Home may not have made a pin yet.
+  guest_.cache.flush(true);  // Home may not have made a pin yet.
   const std::lock_guard lock(mutex_);
   unconfirmed_.clear();  // The deputy has had a whole interval for these.
   release_by([&](const Held& held) {

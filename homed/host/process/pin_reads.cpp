@@ -29,19 +29,41 @@ std::vector<PinHolder> holders_of(std::span<const std::shared_ptr<Guest>> guests
   return holders;
 }
 
+// The file server streams a file that is still as it was when it was mapped.
+std::vector<u8> read_from_cache(Guest& guest, const PagedRead& request) {
+  GuestCache& cache = guest.cache;
+  Contents::Range range{request.offset, request.bytes};
+  const NameRef file = cache.is_on() ? cache.contents.paged(request.file.second, &range) : NameRef();
+  waits_of_this_thread = {};
+  const Walk walk = file.expired() ? Walk() : cache.names.look_up({.start = file, .need = Need::content}, true);
+  if (!walk.is_stable() || range.at >= walk.node->size()) return {};
+  range.bytes = std::min(range.bytes, walk.node->size() - range.at);
+  const std::optional<Blocks> blocks = cache.contents.read(walk.node, range, true);
+  guest.calls.count_waits("a page fault", waits_of_this_thread);
+  if (!blocks) return {};
+  std::vector<u8> bytes(request.bytes);
+  for (u64 done = 0; const Block& block : *blocks)
+    done += block->copy(reinterpret_cast<char*>(&bytes[done]), range.bytes - done, (range.at + done) % kBlockBytes);
+  return bytes;
+}
+
 }  // namespace
 
 // Several guests may wait for the same page. A deputy that is stopped must not hold up the others, so they are asked
 // too if it is slow.
 std::vector<u8> read_from_pins(std::span<const std::shared_ptr<Guest>> guests, const PagedRead& request) {
   constexpr milliseconds kAskNextAfter{200};
+  const std::vector<PinHolder> holders = holders_of(guests, request);
+  if (!holders.empty())
+    if (std::vector<u8> cached = read_from_cache(*holders.front().guest, request); !cached.empty()) return cached;
   const auto answers = std::make_shared<PinAnswers>();
   const auto is_decided = [&] { return !answers->bytes.empty() || answers->awaited == 0; };
   std::unique_lock lock(answers->mutex);
-  for (const PinHolder& holder : holders_of(guests, request)) {
+  for (const PinHolder& holder : holders) {
     ++answers->awaited;
     lock.unlock();
     holder.guest->calls.count_home();
+    holder.guest->calls.count_waits("a page fault", {1});
     holder.guest->call_bytes += request.bytes;
     holder.guest->signal_port->link().read_pin({holder.address, request.bytes},
                                                [answers, request](std::vector<u8> bytes) {

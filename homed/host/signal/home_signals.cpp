@@ -73,17 +73,17 @@ std::vector<siginfo_t> dequeue_all(Deputy& deputy, u64 signals) {
 // A siginfo may claim to come from the kernel only if the sender names its own thread (signals.md, fact 6).
 void queue_by(GuestThread& sender, bool is_for_process, std::span<const siginfo_t> signals) {
   const i32 tid = sender.home_tid.value;
-  std::vector<std::vector<Argument>> calls;
+  std::vector<DeputyCall> calls;
   for (const siginfo_t& info : signals) {
     if (is_for_process)
-      calls.push_back({tid, info.si_signo, Argument::in(bytes_of(info))});
+      calls.push_back({SYS_rt_sigqueueinfo, {tid, info.si_signo, Argument::in(bytes_of(info))}});
     else
-      calls.push_back({sender.guest->home_pid.value, tid, info.si_signo, Argument::in(bytes_of(info))});
+      calls.push_back(
+          {SYS_rt_tgsigqueueinfo, {sender.guest->home_pid.value, tid, info.si_signo, Argument::in(bytes_of(info))}});
   }
   constexpr size_t kTogether = 256;  // Their replies must fit into the link while nobody reads them.
   for (size_t at = 0; at < calls.size(); at += kTogether)
-    sender.deputy.execute_all(is_for_process ? SYS_rt_sigqueueinfo : SYS_rt_tgsigqueueinfo,
-                              std::span(calls).subspan(at, std::min(kTogether, calls.size() - at)));
+    sender.deputy.execute_all(std::span(calls).subspan(at, std::min(kTogether, calls.size() - at)));
 }
 
 }  // namespace

@@ -20,6 +20,7 @@ void JobControl::on_group_stop(u32 signals_seen) {
   const wire::Stop order{static_cast<u64>(std::exchange(stop_to_tell_, 0)), signals_seen};
   lock.unlock();
   if (order.signal == 0) return;
+  guest_.cache.flush(true);
   const bool whole = guest_.deputy.can(wire::kAbleToBeLate);
   link_.order(wire::Type::stop, whole ? bytes_of(order) : bytes_of(order.signal), [&](u64 seq) { order_seq_ = seq; });
 }

@@ -100,11 +100,12 @@ void SignalRelay::listen() {
 void SignalRelay::take(const Heard& heard) {
   constexpr size_t kAcknowledgeAfter = 32;  // The deputy keeps the signals that it has sent until then.
   if (heard.type == wire::Type::reply) {
+    if ((heard.seq & wire::kBatchSeq) != 0) return guest_.cache.outbox.on_reply(heard.seq, heard.bytes);
     job_control_.on_answer(heard.seq, heard.ret);
     return link_.on_answer(heard.seq, heard.bytes);
   }
   guest_.protection.note_effect();
-  guest_.cache.news().note();
+  guest_.cache.news().note_signal(guest_.home_pid, heard.type == wire::Type::signal ? heard.seq : 0);
   if (heard.type == wire::Type::directed) {
     // The timer has expired at home before it was disarmed there, and has done so here as well.
     if (const siginfo_t& info = heard.signals.front(); info.si_code == SI_TIMER && guest_.timers.has(info.si_timerid))

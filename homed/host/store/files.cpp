@@ -18,7 +18,7 @@
 #include <memory>
 #include <vector>
 
-#include "homed/host/files/content_store.h"
+#include "homed/host/store/content_store.h"
 #include "homed/host/store/file_memo.h"
 #include "homed/host/store/sha256.h"
 #include "homed/node/cache.h"

@@ -82,12 +82,6 @@ class Births::Job {
 
   void run() {
     constexpr milliseconds kHomedRestart{30'000};
-    guest_.cache.flush();
-    if (guest_.thread_count() == 1) {
-      guest_.cache.numbers.forget();
-      guest_.cache.new_file.forget();
-      guest_.cache.await_writes();
-    }
     // The kernel would say so as well, but only after home has made a thread for it.
     if (is_thread() && !(has(CLONE_SIGHAND) && has(CLONE_VM))) return refuse(-EINVAL);
     // Otherwise a chain of short lives would stay for ever: each is over before homed has it sent home.
@@ -156,7 +150,6 @@ class Births::Job {
     birth_->idle = guest_.idle_deputies.take(parent_->lineage);
     if (!birth_->idle) return false;
     birth_->home_tid = birth_->idle->tid;
-    const DeferredOpens::LinkLock link = guest_.cache.opens.lock_link();
     parent_->deputy.await_posted();
     return true;
   }
@@ -164,12 +157,18 @@ class Births::Job {
   bool make_at_home() {
     const wire::Fork fork{(flags_ & (CSIGNAL | CLONE_PARENT)) | wire::kForkTellsExcluded};
     parent_->call.begin();
-    if (!is_thread()) guest_.cache.settle(parent_->deputy);
+    DescriptorTable& descriptors = guest_.cache.descriptors;
+    if (!is_thread()) {
+      descriptors.share_all();
+      birth_->table_version = descriptors.version();
+      descriptors.confirm(parent_->deputy);
+    }
+    guest_.calls.count_waits(is_thread() ? "clone" : "fork", {2});  // The child's link takes a round trip as well.
     const std::optional<wire::Reply> reply = is_thread() ? parent_->deputy.request(wire::Type::new_thread, {})
                                                          : parent_->deputy.request(wire::Type::fork, bytes_of(fork));
     // Another thread may have opened a file meanwhile, which the child then has too.
-    if (!is_thread()) guest_.cache.settle(parent_->deputy);
-    guest_.cache.member.spare_descriptors -= 2;
+    if (!is_thread() && (birth_->table_version == 0 || descriptors.version() != birth_->table_version))
+      descriptors.share_all();
     parent_->call.end();
     if (!reply)
       guest_.on_deputy_lost();
@@ -230,6 +229,8 @@ class Births::Job {
 
   // Does what CLONE_PIDFD does, at home. Returns 0 or -errno.
   long give_pidfd() {
+    DescriptorTable::HomeCall call(guest_.cache.descriptors);
+    call.changes_numbers();
     const auto fd = static_cast<i32>(parent_->deputy.call(SYS_pidfd_open, {birth_->home_tid.value, 0}));
     if (fd < 0) return fd;
     if (write_memory(parent_->tid, birth_->original_args[2], &fd, sizeof fd)) return 0;
@@ -340,8 +341,10 @@ std::shared_ptr<Guest> Births::make_guest(Guest& parent, pid_t child, Birth& bir
   header.advised = parent.has_advised_mappings ? 1 : 0;
   auto guest =
       std::make_shared<Guest>(context_, HostTid{child}, header, parent.command, parent.job(),
-                              (birth.flags & CLONE_VFORK) != 0 ? parent.cache.member.news : std::make_shared<News>());
-  guest->cache.member.is_excluded = parent.cache.member.is_excluded.load();
+                              (birth.flags & CLONE_VFORK) != 0 ? parent.cache.shared_news : std::make_shared<News>());
+  if ((birth.flags & CLONE_VFORK) == 0) guest->cache.news().inherit(parent.cache.news());
+  guest->cache.names.inherit(parent.cache.names);
+  guest->cache.descriptors.inherit(birth.table_version, parent.cache.descriptors);
   attach_signal_link(*guest, std::move(*birth.ear), birth.link->thread.able, parent.signals->link().signalfds());
   guest->files.inherit(parent.files, std::move(birth.pins));
   guest->home_memory.dirty = parent.home_memory.dirty;
@@ -380,6 +383,7 @@ void Births::bind_child(GuestThread& parent, pid_t child, bool by_vfork) {
   }
   if (!birth->is_thread) {
     if (by_vfork) {
+      guest->is_of_vfork = true;
       guest->vfork_parent = parent.guest;
       ++parent.guest->vfork_children;
     }

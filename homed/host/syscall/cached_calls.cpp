@@ -1,10 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "homed/host/syscall/cached_calls.h"
 
+#include <linux/fs.h>
+#include <sys/inotify.h>
+#include <sys/ioctl.h>
 #include <sys/mman.h>
+#include <sys/socket.h>
 #include <sys/syscall.h>
 
 #include "homed/host/syscall/handlers.h"
+#include "homed/host/syscall/hidden_deputies.h"
+#include "preload/placement_mark.h"
 
 namespace omig::host::cached {
 namespace {
@@ -12,113 +18,192 @@ namespace {
 using syscalls::Cached;
 using syscalls::ShapeKind;
 
+bool has_command(const Request& request, u32 nr, std::initializer_list<u64> commands) {
+  return request.row.nr == nr && std::ranges::count(commands, static_cast<u32>(request.args[1])) != 0;
+}
+
+// Returns true if the call would be answered here if the file server had looked at the process' descriptors.
+bool is_avoidable(const Request& request) {
+  const Cached kind = request.row.cached;
+  if (kind == Cached::open) return !table_of(request).is_complete();
+  if (kind != Cached::read && kind != Cached::write && kind != Cached::control && kind != Cached::stat) return false;
+  const auto file = table_of(request).find(request.row.args[0].kind == ShapeKind::fd ? request.fd_arg(0) : HomeFd{-1});
+  if (!file || file->sharing != Sharing::active) return false;
+  return file->type == FileType::unknown ||
+         (request.row.nr == SYS_read && file->type == FileType::file && file->is_read_only()) ||
+         (kind == Cached::write && file->type == FileType::pipe && request.guest().cache.news().holds(file->written));
+}
+
+// Joins become rarer while they do not help. A program that only waits for input needs no session.
+bool join_if_due(Request& request) {
+  constexpr u64 kBackOff = 4;
+  GuestCache& cache = request.guest().cache;
+  const bool transfers = request.row.cached == Cached::read || request.row.cached == Cached::write;
+  const u64 calls = cache.avoidable_calls + (transfers ? 0 : 2);
+  if (calls < cache.join_due_at || !is_avoidable(request) || cache.descriptors.version() == 0 ||
+      !cache.names.may_join())
+    return true;
+  if (!request.may_block) return false;
+  cache.join(request.row.cached == Cached::write ? NameRequest::Join::with_pipes : NameRequest::Join::yes);
+  cache.join_due_at = is_avoidable(request) ? kBackOff * calls : calls + 2;
+  return true;
+}
+
+// A program that is about to begin joins instead of hearing from homed that it has been placed.
+Verdict end_placement(Request& request) {
+  if (!request.may_block) return Verdict::needs_worker();
+  request.guest().cache.join(NameRequest::Join::yes);
+  if (const auto socket = table_of(request).find(request.fd_arg(0))) socket->closes_at_once = true;
+  request.thread.restart.wait_deadline_ns = 0;
+  return Verdict::answer(0);
+}
+
 Verdict answer_here(Request& request) {
-  if (Verdict verdict = use_new_file(request); verdict.kind != Verdict::Kind::forward) return verdict;
+  const bool may_post = request.guest().can_post() && !(request.row.args[0].kind == ShapeKind::fd &&
+                                                        request.guest().proc_files.is_suspected(request.fd_arg(0)));
+  if (may_post && request.row.nr == SYS_read && request.args[3] == kPlacementMark) return end_placement(request);
+  if (may_post && !join_if_due(request)) return Verdict::needs_worker();
   switch (request.row.cached) {
     case Cached::stat: return stat(request);
     case Cached::access: return access(request);
     case Cached::read_link: return read_link(request);
     case Cached::get_cwd: return get_cwd(request);
+    case Cached::changes_cwd: return change_cwd(request);
     case Cached::open: return open(request);
     case Cached::exec: return exec(request);
+    case Cached::identity:
+    case Cached::constant:
+    case Cached::limit: return constant(request);
+    case Cached::umask: return umask(request);
+    case Cached::local_first: return handlers_of(request.row.handler).before(request);
+    default: break;
+  }
+  switch (may_post ? request.row.cached : Cached::no) {
     case Cached::read: return read(request);
     case Cached::seek: return seek(request);
     case Cached::list: return list(request);
     case Cached::control: return control(request);
     case Cached::advise: return advise(request);
     case Cached::close: return close(request);
-    case Cached::map: return handlers::map_file_at_hand(request);
+    case Cached::map: return handlers::map_cached_file(request);
     case Cached::write: return write(request);
-    case Cached::identity:
-    case Cached::constant:
-    case Cached::limit: return constant(request);
-    case Cached::copy: return duplicate(request, 0, false);
-    case Cached::umask: return umask(request);
-    case Cached::local_first: return handlers_of(request.row.handler).before(request);
+    case Cached::file_attribute: return set_attribute(request);
+    case Cached::duplicate: return duplicate(request);
     default: return Verdict::forward();
   }
 }
 
-// These touch neither the offset nor the flags of their descriptor, and give it to nobody.
-bool spares_descriptor(const Request& request, size_t argument) {
-  const Cached kind = request.row.cached;
-  const bool starts_path =
-      argument + 1 < request.args.size() && request.row.args.at(argument + 1).kind == ShapeKind::path;
-  const u64 command = request.args[1];
-  return starts_path || duplicates(request) || kind == Cached::stat || kind == Cached::map ||
-         request.row.nr == SYS_fstatfs || request.row.nr == SYS_fchdir ||
-         (request.row.nr == SYS_fcntl && (command == F_GETFD || command == F_SETFD || command == F_GETFL));
+bool keeps_offset(const Request& request, size_t argument) {
+  constexpr std::array kKinds{Cached::stat, Cached::map,         Cached::control,        Cached::duplicate,
+                              Cached::sync, Cached::changes_cwd, Cached::file_attribute, Cached::advise};
+  constexpr std::array<u32, 6> kCalls{SYS_fstatfs, SYS_flock, SYS_pread64, SYS_pwrite64, SYS_ftruncate, SYS_fgetxattr};
+  return (argument + 1 < request.args.size() && request.row.args.at(argument + 1).kind == ShapeKind::path) ||
+         std::ranges::count(kKinds, request.row.cached) != 0 || std::ranges::count(kCalls, request.row.nr) != 0;
 }
 
-bool release(Request& request, HomeFd fd) {
-  GuestCache& cache = request.guest().cache;
-  cache.new_file.forget(fd);
-  if (request.row.cached != Cached::write && request.row.cached != Cached::seek) cache.writes.forget(fd);
-  return cache.descriptors.release(fd, request.may_block ? &request.home : nullptr);
+bool has_no_control_data(const Request& request) {
+  const bool is_one = request.row.nr == SYS_sendmsg || request.row.nr == SYS_recvmsg;
+  const auto message = is_one ? request.read<msghdr>(request.args[1]) : std::nullopt;
+  return message && message->msg_controllen == 0;
+}
+
+// After these the free numbers have to be found out again.
+bool changes_numbers_unseen(const Request& request) {
+  constexpr u32 kGetSocketNamespace = 0x894c, kOfNamespaces = 0xb7, kOfPidfds = 0xff, kPeerPidfd = 77;
+  const u32 nr = request.row.nr;
+  const u32 family = nr == SYS_ioctl ? _IOC_TYPE(request.args[1]) : 0;
+  return (request.row.cached == Cached::receives_descriptors && !has_no_control_data(request)) ||
+         has_command(request, SYS_ioctl, {TIOCGPTPEER, kGetSocketNamespace}) || family == kOfNamespaces ||
+         family == kOfPidfds || (nr == SYS_getsockopt && request.args[2] == kPeerPidfd) ||
+         (nr == SYS_setrlimit && request.int_arg(0) == RLIMIT_NOFILE) ||
+         (nr == SYS_prlimit64 && request.int_arg(1) == RLIMIT_NOFILE && request.args[2] != 0);
+}
+
+const char* why_cache_would_show(const Request& request) {
+  if (request.row.cached == Cached::changes_view) return "it has changed its credentials or its root";
+  if (has_command(request, SYS_ioctl, {FS_IOC_SETFLAGS, FS_IOC_FSSETXATTR})) return "it changes the flags of files";
+  const bool watches =
+      request.row.nr == SYS_inotify_add_watch && (request.args[2] & (IN_OPEN | IN_ACCESS | IN_CLOSE_NOWRITE)) != 0;
+  return watches || request.row.nr == SYS_fanotify_init || has_command(request, SYS_fcntl, {F_SETLEASE, F_NOTIFY})
+             ? "it watches who opens or reads files"
+             : nullptr;
 }
 
 // Returns false if that takes a worker.
-bool release_descriptors(Request& request) {
-  GuestCache& cache = request.guest().cache;
-  const Cached kind = request.row.cached;
-  if (kind == Cached::any_descriptor || kind == Cached::exec) {
-    cache.new_file.forget();
-    cache.writes.forget_all();
-    return cache.descriptors.release_all(request.may_block ? &request.home : nullptr);
-  }
-  if (kind == Cached::duplicate && !release(request, request.fd_arg(1))) return false;
+bool confirm_descriptors(Request& request, bool gives_away) {
+  bool must_wait = gives_away;
   for (size_t i = 0; i < request.args.size(); ++i)
-    if (request.row.args.at(i).kind == ShapeKind::fd && !spares_descriptor(request, i) &&
-        !release(request, request.fd_arg(i)))
-      return false;
-  return true;
+    if (request.row.args.at(i).kind == ShapeKind::fd)
+      if (const auto file = table_of(request).find(request.fd_arg(i)))
+        must_wait |= file->type == FileType::file && !table_of(request).is_confirmed(file);
+  if (must_wait && request.may_block) table_of(request).confirm(request.home);
+  return !must_wait || request.may_block;
 }
 
-// inotify reports this like a read, and the file server does not watch reads.
-bool sets_only_access_time(const Request& request) {
-  if (request.row.nr != SYS_utimensat || request.args[2] == 0) return false;
-  const auto times = request.read<std::array<timespec, 2>>(request.args[2]);
-  return times && (*times)[0].tv_nsec != UTIME_OMIT && (*times)[1].tv_nsec == UTIME_OMIT;
+// Tells the table what home may do to it.
+void announce(Request& request) {
+  constexpr std::array kOpening{Cached::open, Cached::opens_file, Cached::opens_object, Cached::opens_pair};
+  DescriptorTable& table = table_of(request);
+  DescriptorTable::HomeCall& call = request.at_home.emplace(table);
+  const Cached kind = request.row.cached;
+  const u32 nr = request.row.nr;
+  if (const auto file = table.find(request.row.args[0].kind == ShapeKind::fd ? request.fd_arg(0) : HomeFd{-1})) {
+    request.file = file.file;
+    if (kind == Cached::sync || kind == Cached::close) request.awaited_batch = file->last_batch;
+  }
+  for (size_t i = 0; i < request.args.size(); ++i)
+    if (request.row.args.at(i).kind == ShapeKind::fd && !keeps_offset(request, i)) call.moves_offset(request.fd_arg(i));
+  if (std::ranges::count(kOpening, kind) != 0 || duplicates(request) || changes_numbers_unseen(request))
+    call.changes_numbers();
+  if (kind == Cached::close) call.closes(request.int_arg(0), request.int_arg(0));
+  if (nr == SYS_dup2 || nr == SYS_dup3) call.closes(request.int_arg(1), request.int_arg(1));
+  if (nr == SYS_close_range)
+    call.closes(request.int_arg(0), static_cast<i32>(std::min<u32>(request.args[1], INT32_MAX)));
+  if (nr == SYS_flock || has_command(request, SYS_fcntl, {F_SETLK, F_SETLKW, F_OFD_SETLK, F_OFD_SETLKW}))
+    table.note_locks();
+  if (has_command(request, SYS_fcntl, {F_SETFD}) || has_command(request, SYS_ioctl, {FIOCLEX, FIONCLEX}))
+    table.set_closes_on_exec(request.fd_arg(0), std::nullopt);
 }
 
-bool has_argument(const syscalls::Row& row, ShapeKind kind) {
-  return std::ranges::find(row.args, kind, &syscalls::Shape::kind) != row.args.end();
+void enter_numbers(Request& request, i64 result) {
+  const Cached kind = request.row.cached;
+  const u32 nr = request.row.nr;
+  const auto enter = [&](i64 fd, mode_t type, u32 flags = 0) {
+    const auto file = std::make_shared<OpenFile>();
+    if (type != 0) file->identify({.st_mode = type}, flags);
+    file->knows_flags = type == S_IFIFO;
+    if (type == S_IFIFO) file->sharing = Sharing::none;
+    request.at_home->has_opened(home_fd(fd), file);
+  };
+  if (result < 0 && (result == -EFAULT || nr == SYS_dup2 || nr == SYS_dup3)) return;
+  if (result >= 0 && kind == Cached::opens_pair) {
+    const auto pair = request.read<std::array<i32, 2>>(request.args[nr == SYS_socketpair ? 3 : 0]);
+    if (!pair) return;
+    const u32 flags = nr == SYS_pipe2 ? request.args[1] : 0;
+    const bool is_pipe = nr != SYS_socketpair && (flags & ~(O_NONBLOCK | O_CLOEXEC)) == 0;
+    for (const u32 end : {O_RDONLY, O_WRONLY}) enter(pair->at(end), is_pipe ? S_IFIFO : S_IFSOCK, end | flags);
+  } else if (result >= 0 && request.opening) {
+    after_open(request, home_fd(result));
+  } else if (result >= 0 && duplicates(request) && request.file) {
+    request.at_home->has_opened(home_fd(result), request.file);
+  } else if (result >= 0 && (kind == Cached::open || kind == Cached::opens_file || kind == Cached::opens_object ||
+                             duplicates(request))) {
+    enter(result, kind == Cached::opens_object ? S_IFSOCK : 0);
+  }
+  if (nr != SYS_close_range && !changes_numbers_unseen(request)) request.at_home->is_entered();
 }
 
-// A call that names a file, that may wait, or that has no effect leaves the deputy's thread as it is.
-bool may_change_thread(const syscalls::Row& row) {
-  using syscalls::Handler;
-  if (row.cached == Cached::changes_view || row.nr == SYS_keyctl || row.nr == SYS_request_key) return true;
-  return row.effect == syscalls::Effect::some && row.restart == syscalls::Restart::never &&
-         !has_argument(row, ShapeKind::fd) && !has_argument(row, ShapeKind::path) && row.handler != Handler::exit &&
-         row.handler != Handler::sigaction && row.handler != Handler::kill;
-}
-
-bool may_change_other_threads(const syscalls::Row& row) {
-  constexpr std::array<u32, 6> kByThreadId{SYS_setpriority,        SYS_sched_setaffinity, SYS_sched_setparam,
-                                           SYS_sched_setscheduler, SYS_sched_setattr,     SYS_ioprio_set};
-  return std::ranges::find(kByThreadId, row.nr) != kByThreadId.end();
-}
-
-// Only a transfer of data or a wait surely cannot tell which threads the process has at home.
-bool may_show_threads(const Request& request) {
-  const syscalls::Row& row = request.row;
-  if (row.handler == syscalls::Handler::exit || row.handler == syscalls::Handler::sigaction) return false;
-  const bool is_of_file = row.args[0].kind == ShapeKind::fd;
-  if (is_of_file && request.guest().proc_files.is_suspected(request.fd_arg(0))) return true;
-  if (row.cached == Cached::seek || row.cached == Cached::close || row.cached == Cached::map) return false;
-  return row.restart == syscalls::Restart::never || has_argument(row, ShapeKind::path);
-}
-
-// Returns false if that takes a worker.
-bool hide_idle_deputies(const Request& request) {
-  IdleDeputies& idle = request.guest().idle_deputies;
-  if (may_change_thread(request.row)) request.thread.leave_lineage();
-  if (may_change_other_threads(request.row))
-    for (const auto& thread : request.guest().threads()) thread->leave_lineage();
-  if (idle.is_empty() || !may_show_threads(request)) return true;
-  if (request.may_block) idle.end_all();
-  return request.may_block;
+i64 update_file(Request& request, i64 result) {
+  request.guest().cache.outbox.await(request.awaited_batch);
+  const auto file = table_of(request).lock(request.file);
+  const Cached kind = request.row.cached;
+  if (has_command(request, SYS_fcntl, {F_SETFL}) || has_command(request, SYS_ioctl, {FIONBIO, FIOASYNC}))
+    file->knows_flags = false;
+  if (!file->knows_flags || (kind == Cached::seek && result >= static_cast<i64>(kLargestOffset))) file->credit = 0;
+  if (has_command(request, SYS_ioctl, {TCGETS}) && result == -ENOTTY) file->is_no_terminal = request.is_quiet = true;
+  if (kind == Cached::write && file->writes_for_home > 0) --file->writes_for_home;
+  if (kind == Cached::write) file->written = request.asked.answered(1);
+  return request.awaited_batch != 0 && result == 0 ? -file->take_late_error() : result;
 }
 
 bool maps_private_memory(const Request& request) {
@@ -129,86 +214,46 @@ bool maps_private_memory(const Request& request) {
 
 bool duplicates(const Request& request) {
   const auto command = static_cast<u32>(request.args[1]);
-  return request.row.cached == Cached::copy || request.row.cached == Cached::duplicate ||
+  return request.row.cached == Cached::duplicate ||
          (request.row.nr == SYS_fcntl && (command == F_DUPFD || command == F_DUPFD_CLOEXEC));
-}
-
-int take_late_error(const Request& request) {
-  GuestCache& cache = request.guest().cache;
-  const int error = cache.writes.take_error(request.fd_arg(0));
-  return error != 0 ? error : cache.new_file.take_error(request.fd_arg(0));
-}
-
-bool await_flush(const Request& request) {
-  GuestCache& cache = request.guest().cache;
-  if (request.may_block) cache.flush();
-  return request.may_block || cache.is_flushed();
 }
 
 Verdict before_call(Request& request) {
   GuestCache& cache = request.guest().cache;
-  if (!cache.is_on()) return Verdict::forward();
+  if (!cache.is_on() || request.at_home || maps_private_memory(request)) return Verdict::forward();
+  request.knowledge = cache.news().knowledge();
   if (Verdict verdict = answer_here(request); verdict.kind != Verdict::Kind::forward) return verdict;
-  if (maps_private_memory(request)) return Verdict::forward();
-  if (!await_flush(request) || !release_descriptors(request) || !hide_idle_deputies(request))
+  const bool gives_away = (request.row.cached == Cached::sends_descriptors && !has_no_control_data(request)) ||
+                          request.row.nr == SYS_pidfd_getfd;
+  const char* const exclusion = why_cache_would_show(request);
+  if (!confirm_descriptors(request, gives_away || exclusion != nullptr) || !hide_idle_deputies(request))
     return Verdict::needs_worker();
-  if (request.row.cached == Cached::write || request.row.cached == Cached::sync)
-    if (const int error = take_late_error(request); error != 0) return Verdict::answer(-error);
-  request.generation = cache.descriptors.generation();
-  request.news_count = cache.news().count();
-  if (duplicates(request)) request.duplicated = cache.descriptors.find(request.fd_arg(0));
-  if (sets_only_access_time(request)) cache.member.is_excluded = true;
-  if (request.row.cached == Cached::changes_view) {
-    cache.member.is_excluded = true;
-    cache.new_file.forget();
+  if (gives_away) cache.descriptors.share_all();
+  if (exclusion != nullptr) {
+    cache.names.look_up({.path = "/"}, true);  // The server has then finished with the files that the guest has opened.
+    cache.names.exclude(exclusion);
     request.thread.answers.clear();
   }
+  if (is_avoidable(request)) ++cache.avoidable_calls;
+  announce(request);
+  request.is_quiet = false;
+  request.asked = cache.news().ask();
+  request.news_count = cache.news().count();
   return Verdict::forward();
 }
 
 i64 after_call(Request& request, i64 result) {
-  constexpr i64 kMostNewDescriptors = 2;
   GuestCache& cache = request.guest().cache;
-  if (!cache.is_on()) return result;
-  switch (request.row.cached) {
-    case Cached::open: after_open(request, result); break;
-    case Cached::identity:
-    case Cached::constant: after_constant(request, result); break;
-    case Cached::umask:
-      cache.umask = request.guest().thread_count() == 1 ? request.int_arg(0) & ACCESSPERMS : -1;
-      break;
-    case Cached::write:
-      if (result > 0) cache.writes.note_written(request.fd_arg(0), request.news_count);
-      break;
-    case Cached::sync:
-    case Cached::close:
-      if (const int error = take_late_error(request); error != 0 && result == 0) result = -error;
-      break;
-    // What kind of thing a descriptor is, and its own flag, nobody else can change.
-    case Cached::seek: request.is_quiet |= result == -ESPIPE; break;
-    case Cached::control:
-      request.is_quiet |= request.row.nr == SYS_ioctl ? result == -ENOTTY : request.args[1] == F_GETFD;
-      break;
-    case Cached::changes_cwd: ++cache.member.directory_changes; break;
-    case Cached::limit:
-      after_constant(request, result);
-      if (request.args[request.row.nr == SYS_prlimit64 ? 2 : 1] == 0) break;
-      cache.new_file.forget();
-      cache.writes.forget_all();
-      cache.member.spare_descriptors = 0;
-      break;
-    case Cached::receives_descriptors: cache.member.spare_descriptors = 0; break;
-    default: break;
-  }
-  if (request.duplicated && result >= 0) {
-    cache.descriptors.add(home_fd(result), request.duplicated, request.generation);
-    --cache.member.spare_descriptors;
-    request.is_quiet = request.row.cached != Cached::duplicate;  // Closing the old file may end posted writes to it.
-    if (request.is_quiet && request.guest().thread_count() == 1)
-      cache.numbers.note_taken(cache.news().count(), home_fd(result),
-                               request.row.cached == Cached::copy ? 0 : request.int_arg(2));
-  }
-  if (!request.is_quiet) cache.member.spare_descriptors -= kMostNewDescriptors;
+  const Cached kind = request.row.cached;
+  if (!request.at_home) return result;
+  enter_numbers(request, result);
+  if (request.file) result = update_file(request, result);
+  if (kind == Cached::identity || kind == Cached::constant || kind == Cached::limit) after_constant(request, result);
+  if (kind == Cached::limit && request.args[request.row.nr == SYS_prlimit64 ? 2 : 1] != 0)
+    cache.descriptors.revoke_credit();
+  // Another thread's chdir may have come before or behind this one.
+  if (kind == Cached::changes_cwd && result == 0)
+    cache.names.note_new_cwd(request.news_count == cache.news().count() ? request.new_cwd : NameRef());
   return result;
 }
 

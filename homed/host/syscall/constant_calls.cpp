@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // Calls that tell a thread who it is and what it may use. The host repeats home's last answer while that must hold.
+#include <sys/resource.h>
 #include <sys/syscall.h>
+#include <sys/sysinfo.h>
 
 #include "homed/host/syscall/cached_calls.h"
 
@@ -41,17 +43,56 @@ bool for_each_output(const Request& request, i64 result, const Use& use) {
   return true;
 }
 
+std::optional<u32> id_from_join(const Request& request) {
+  const u32 nr = request.row.nr;
+  const bool is_id = nr == SYS_getuid || nr == SYS_geteuid || nr == SYS_getgid || nr == SYS_getegid;
+  const std::optional<Membership> ids = is_id ? request.guest().cache.names.membership() : std::nullopt;
+  if (!ids) return std::nullopt;
+  return nr == SYS_getuid ? ids->uid : nr == SYS_geteuid ? ids->euid : nr == SYS_getgid ? ids->gid : ids->egid;
+}
+
+// A program that sizes its memory asks several of these by turns, and each answer would be news for the others.
+constexpr std::array<AnswerKey, 5> kAskedTogether{{{SYS_sysinfo, 1},
+                                                   {SYS_prlimit64, 0, RLIMIT_STACK, 0, 1},
+                                                   {SYS_prlimit64, 0, RLIMIT_AS, 0, 1},
+                                                   {SYS_prlimit64, 0, RLIMIT_RSS, 0, 1},
+                                                   {SYS_prlimit64, 0, RLIMIT_NOFILE, 0, 1}}};
+
+void ask_together(Request& request) {
+  News& news = request.guest().cache.news();
+  std::vector<DeputyCall> calls;
+  for (const AnswerKey& key : kAskedTogether) {
+    std::vector<u8>& output = request.thread.answers[key].output;
+    output.resize(key[0] == SYS_sysinfo ? sizeof(struct sysinfo) : sizeof(rlimit));
+    calls.push_back(key[0] == SYS_sysinfo ? DeputyCall{SYS_sysinfo, {Argument::out(output)}}
+                                          : DeputyCall{SYS_prlimit64, {0, key[2], 0, Argument::out(output)}});
+  }
+  const u64 news_count = news.count();
+  u64 ticket = 0;
+  const std::vector<long> results = ask_deputy(request, calls, &ticket);
+  news.note(ticket);
+  for (size_t i = 0; i < calls.size(); ++i) {
+    KnownAnswer& known = request.thread.answers[kAskedTogether.at(i)];
+    std::tie(known.result, known.news_count, known.at) = std::tuple(results[i], news_count + 1, SteadyClock::now());
+  }
+}
+
 }  // namespace
 
 Verdict constant(Request& request) {
   constexpr std::chrono::milliseconds kTrustedFor{10};  // A change that nobody has told of shows after this.
+  if (const std::optional<u32> id = id_from_join(request)) return Verdict::answer(*id);
   const std::optional<AnswerKey> key = key_of(request);
-  const auto found = key ? request.thread.answers.find(*key) : request.thread.answers.end();
-  if (found == request.thread.answers.end()) return Verdict::forward();
-  const KnownAnswer& known = found->second;
-  if (request.row.cached != Cached::identity &&
-      (known.news_count != request.guest().cache.news().count() || SteadyClock::now() - known.at > kTrustedFor))
-    return Verdict::forward();
+  if (!key) return Verdict::forward();
+  const auto found = request.thread.answers.find(*key);
+  if (found == request.thread.answers.end() ||
+      (request.row.cached != Cached::identity && (found->second.news_count != request.guest().cache.news().count() ||
+                                                  SteadyClock::now() - found->second.at > kTrustedFor))) {
+    if (std::ranges::count(kAskedTogether, *key) == 0 || !request.guest().can_post()) return Verdict::forward();
+    if (!request.may_block) return Verdict::needs_worker();
+    ask_together(request);
+  }
+  const KnownAnswer& known = request.thread.answers.at(*key);
   const u8* next = known.output.data();
   const auto write = [&](GuestAddr to, u64 bytes) {
     return request.memory.write(to, std::exchange(next, next + bytes), bytes);
@@ -77,22 +118,21 @@ void after_constant(Request& request, i64 result) {
   const auto earlier = answers.find(*key);
   const bool is_same =
       earlier != answers.end() && earlier->second.result == result && earlier->second.output == answer.output;
-  if (!is_same && request.row.cached != Cached::identity) {
-    request.guest().cache.news().note();
-    ++answer.news_count;
-  }
+  request.is_quiet = is_same || request.row.cached == Cached::identity;
+  if (!request.is_quiet) ++answer.news_count;
   answers[*key] = std::move(answer);
-  request.is_quiet = true;
 }
 
 Verdict umask(Request& request) {
   GuestCache& cache = request.guest().cache;
-  const i32 old = cache.umask;
-  const i32 wanted = request.int_arg(0) & ACCESSPERMS;
-  if (old < 0 || request.guest().thread_count() != 1) return Verdict::forward();
-  if (wanted != old && !post_to_home(request, {SYS_umask, {static_cast<u64>(wanted)}})) return Verdict::needs_worker();
-  cache.umask = wanted;
-  return Verdict::answer(old);
+  const u32 wanted = request.args[0] & ACCESSPERMS;
+  if (!request.may_block) return Verdict::needs_worker();
+  const std::lock_guard lock(cache.umask_mutex);
+  const std::optional<u32> old = std::exchange(cache.umask, wanted);
+  request.is_quiet = true;
+  if (!old || !request.guest().can_post()) return Verdict::answer(request.home.call(SYS_umask, {wanted}));
+  if (wanted != old) cache.outbox.post({SYS_umask, {wanted}});
+  return Verdict::answer(*old);
 }
 
 }  // namespace omig::host::cached

@@ -113,7 +113,34 @@ bool ForwardedCall::begin() {
   call_.frame().seq = seq_ = thread_.deputy.next_seq();
   thread_.call.begin(abortable ? std::optional(seq_) : std::nullopt);
   request_.guest().calls.count_home();
+  add_frames();
   return true;
+}
+
+void ForwardedCall::add_frames() {
+  GuestCache& cache = request_.guest().cache;
+  framed_.clear();
+  ticket_ = 0;
+  if (request_.may_block && call_.message.size() > wire::kMaxRecord) return thread_.deputy.send_fence();
+  const wire::Frame fence{wire::kFence, 0, cache.flush(request_.may_block)};
+  const std::optional<SyncCall> sync = cache.names.sync_call();
+  if (fence.seq == 0 && !sync) return;
+  const auto append = [&](std::span<const u8> bytes) {
+    framed_.resize(framed_.size() + bytes.size());
+    std::ranges::copy(bytes, framed_.end() - std::ssize(bytes));
+  };
+  if (fence.seq != 0) append(bytes_of(fence));
+  append(call_.message);
+  if (!sync) return;
+  ticket_ = sync->ticket;
+  append(encode_call(SYS_rt_tgsigqueueinfo, sync->arguments(), thread_.deputy.next_seq(),
+                     wire::kCallUnanswered | wire::kCallHarmless));
+}
+
+// The ticket does not cover what a handler has asked afterwards.
+void ForwardedCall::note_news() const {
+  Guest& guest = request_.guest();
+  guest.cache.news().note(thread_.deputy.last_seq() == seq_ + 1 ? ticket_ : 0, guest.home_pid, reply_.signals);
 }
 
 Verdict ForwardedCall::interrupt_before_start() {
@@ -141,7 +168,7 @@ bool ForwardedCall::reply_is_plain_and_here() {
          head.frame.bytes == sizeof reply + reply.out_bytes && here.size() >= sizeof head + reply.out_bytes &&
          (reply.flags & ~wire::kReplyPastImage) == 0 && reply.ret != -EIO && !thread_.call.view().aborting &&
          request_.guest().signals->has_queued(reply.signals) && !request_.guest().freezing &&
-         !request_.guest().files.is_paging();
+         !request_.guest().files.is_paging() && request_.guest().cache.outbox.is_done(request_.awaited_batch);
 }
 
 // Waits until a file's own time-out is over, and has the call given up then.
@@ -161,7 +188,7 @@ bool ForwardedCall::receive_reply() {
   if (!output_.begin(thread_.deputy.link(), seq_, &reply_)) return false;
   Guest& guest = request_.guest();
   guest.call_bytes += call_.message.size() + reply_.out_bytes;
-  guest.cache.take_reply(reply_);
+  if (guest.deputy.can(wire::kAbleToPost)) guest.cache.descriptors.note_limit(reply_.open_limit);
   if (has_reply_flag(wire::kReplyPastImage)) {
     if ((call_.call().flags & wire::kCallHarmless) == 0 && reply_.ret >= 0) ++guest.protection.effects;
     guest.protection.past_image = true;
@@ -186,7 +213,7 @@ std::optional<Verdict> ForwardedCall::repeat_in_background() {
     call.flags = (call.flags & ~wire::kCallMindsBackground) | (stops ? wire::kCallStopsInBackground : 0);
   });
   if (!begin()) return interrupt_before_start();
-  if (!thread_.deputy.link().send(call_.message.data(), call_.message.size()) || !receive_reply()) return lose_deputy();
+  if (!thread_.deputy.link().send(message().data(), message().size()) || !receive_reply()) return lose_deputy();
   return std::nullopt;
 }
 

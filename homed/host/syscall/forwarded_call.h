@@ -14,7 +14,9 @@ class ForwardedCall {
 
   // Copies the call's input and marks the thread as in the call. Verdict::forward() means that the message is ready.
   Verdict prepare();
-  std::span<const u8> message() const { return call_.message; }
+  std::span<const u8> message() const { return framed_.empty() ? call_.message : framed_; }
+  // The guest is about to see the reply.
+  void note_news() const;
   const std::vector<syscalls::Prepared::Piece>& outputs() const { return call_.pieces; }
   // Returns true if the caller must wait for the reply by conclude(), because that wait has a limit.
   bool has_deadline() const { return deadline_ns_ != 0; }
@@ -31,6 +33,7 @@ class ForwardedCall {
   i64 scatter();
   void note_signal_mask();
   bool begin();
+  void add_frames();
   Verdict interrupt_before_start();
   bool reply_is_plain_and_here();
   bool receive_reply();
@@ -50,7 +53,8 @@ class ForwardedCall {
   GuestThread& thread_;
   const CutCall cut_;
   syscalls::Prepared call_;
-  u64 seq_ = 0;
+  syscalls::Bytes framed_;  // This is the call with a fence before it or a sync signal behind it.
+  u64 seq_ = 0, ticket_ = 0;
   u64 deadline_ns_ = 0;
   bool timed_out_ = false;
   wire::Reply reply_;

@@ -56,7 +56,7 @@ Handlers handlers_of(syscalls::Handler handler) {
     case Handler::signalfd: return {nullptr, handlers::after_signalfd};
     case Handler::sleep: return {handlers::sleep};
     case Handler::timer: return {handlers::timer};
-    case Handler::times: return {nullptr, handlers::after_times};
+    case Handler::times: return {handlers::times, handlers::after_times};
     case Handler::write: return {handlers::write_in_pieces};
   }
   return {};
@@ -76,7 +76,7 @@ Verdict dispatch(Request& request) {
   if (!request.guest().files.segments().empty())
     if (Verdict verdict = handlers::guard_segments(request); verdict.kind != Verdict::Kind::forward) return verdict;
   for (const auto step :
-       {guard_shared_copies, handlers::release_unmapped_files, cached::before_call, handlers::use_proc_file})
+       {guard_shared_copies, handlers::release_unmapped_files, handlers::use_proc_file, cached::before_call})
     if (Verdict verdict = step(request); verdict.kind != Verdict::Kind::forward) return verdict;
   const auto before = handlers_of(request.row.handler).before;
   return before != nullptr ? before(request) : Verdict::forward();

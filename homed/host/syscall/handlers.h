@@ -21,8 +21,8 @@ Verdict after_signalfd(Request& request, i64 result);
 
 // memory_calls.cpp
 Verdict mmap(Request& request);
-// This comes first, and forwards the call unless it can do without waiting for home.
-Verdict map_file_at_hand(Request& request);
+// This comes first, and forwards the call unless the file layer has a copy of the file.
+Verdict map_cached_file(Request& request);
 // This applies to every call, and has home let go of files that the guest has unmapped, if the call could tell.
 Verdict release_unmapped_files(Request& request);
 Verdict madvise(Request& request);
@@ -35,6 +35,7 @@ Verdict write_in_pieces(Request& request);
 Verdict read_the_rest(Request& request, i64 result);
 
 // proc_calls.cpp
+bool opens_ledger(const Request& request, const std::string& path, u64 flags);
 Verdict open(Request& request);
 // This applies to every call, and answers reads of the files that the host composes.
 Verdict use_proc_file(Request& request);
@@ -50,6 +51,7 @@ Verdict sleep(Request& request);
 Verdict restart(Request& request);
 Verdict thread_usage(Request& request);
 Verdict after_rusage(Request& request, i64 result);
+Verdict times(Request& request);
 Verdict after_times(Request& request, i64 result);
 Verdict after_wait(Request& request, i64 result);
 Verdict after_limit(Request& request, i64 result);

@@ -3,11 +3,9 @@
 #include <fcntl.h>
 #include <linux/magic.h>
 #include <sys/mman.h>
-#include <sys/statvfs.h>
 #include <sys/syscall.h>
 #include <sys/sysinfo.h>
 
-#include "homed/host/files/content_fetch.h"
 #include "homed/host/memory/advice.h"
 #include "homed/host/process/home_room.h"
 #include "homed/host/store/paged_files.h"
@@ -70,10 +68,10 @@ bool can_be_copied(Deputy& home, const Mapping& mapping, const struct stat& stat
   return mode >= 0 && (mode & O_ACCMODE) == O_RDONLY && !is_in_memory(home, mapping.fd, status.st_dev);
 }
 
-// The host keeps only descriptors that are.
 bool is_read_only(const Request& request, HomeFd fd) {
-  return request.guest().cache.descriptors.find(fd) ||
-         (request.home.call(SYS_fcntl, {fd, F_GETFL}) & O_ACCMODE) == O_RDONLY;
+  if (const auto file = cached::table_of(request).find(fd); file && file->type == OpenFile::Type::file)
+    return !file->is_writable();
+  return (request.home.call(SYS_fcntl, {fd, F_GETFL}) & O_ACCMODE) == O_RDONLY;
 }
 
 // The lock or lease lasts as long as a mapping that was made through the descriptor.
@@ -102,7 +100,7 @@ struct PinPlan {
   u64 bytes = 0;
   std::string known_path;
   bool is_paged = false;
-  bool is_posted = false;
+  std::shared_ptr<OpenFile> posted_for;
 };
 
 // Home maps the same bytes of the file aside (image.h, Pin). Without that they are private memory after the return.
@@ -115,34 +113,21 @@ bool pin_file(const Request& request, const Mapping& mapping, const struct stat&
   if (at == 0) return false;
   const FileId id = plan.is_paged ? FileId{status.st_dev, status.st_ino} : id_in_maps(copy->get(), status);
   request.guest().held_files.note_mapping(id, copy);
-  if (plan.known_path.empty()) request.guest().cache.flush();
   const image::File file{plan.known_path.empty() ? request.home.path_of(mapping.fd) : plan.known_path,
                          static_cast<u64>(home_file.st_size)};
   const u64 access = plan.is_paged ? PROT_READ : PROT_NONE;
   const u64 flags = mapping.type() | MAP_FIXED_NOREPLACE;
-  const PlainCall pin{SYS_mmap, {at, plan.bytes, access, flags, request.args[4], plan.offset}};
-  GuestCache& cache = request.guest().cache;
-  if (!plan.is_posted || !cache.opens.post_mmap({request.thread.shared_from_this(), &request.home}, pin)) {
-    cache.flush();
-    if (request.home.call(SYS_mmap, {at, plan.bytes, access, flags, mapping.fd, plan.offset}) != static_cast<long>(at))
-      return false;
-  }
+  if (DescriptorTable& table = cached::table_of(request); plan.posted_for)
+    table.post_mmap(table.lock(plan.posted_for),
+                    {SYS_mmap, {at, plan.bytes, access, flags, request.args[4], plan.offset}});
+  else if (request.home.call(SYS_mmap, {at, plan.bytes, access, flags, mapping.fd, plan.offset}) !=
+           static_cast<long>(at))
+    return false;
   files.add_pin({at, plan.bytes, plan.offset}, file, id, plan.is_paged);
   return true;
 }
 
 PinPlan plan_for_copy(const Mapping& mapping) { return {.offset = mapping.offset, .bytes = page_up(mapping.length)}; }
-
-// Mapping a file on a local disk without access fails only at a limit, so nobody has to wait for it.
-PinPlan plan_for_stored(const Guest& guest, const Mapping& mapping, const OpenFile& file) {
-  PinPlan plan = plan_for_copy(mapping);
-  if (!file.name.expired()) plan.known_path = file.path;
-  plan.is_posted = guest.thread_count() == 1 &&
-                   (mapping.is_private() || (mapping.type() == MAP_SHARED && (mapping.prot & PROT_WRITE) == 0)) &&
-                   mapping.offset % kPageSize == 0 && mapping.offset < file.size() &&
-                   guest.account.get().address_space_bytes.soft == RLIM_INFINITY;
-  return plan;
-}
 
 // The pages of a paged file are read from its pin, so that also covers what the kernel reads around them.
 PinPlan plan_for_paged(const Mapping& mapping) {
@@ -156,11 +141,15 @@ bool can_page(const Guest& guest) {
          protection_interval(guest).count() == 0;
 }
 
-Fd open_paged(const Request& request, HomeFd fd, const struct stat& status) {
-  const std::shared_ptr<OpenFile> file = request.guest().cache.descriptors.find(fd);
+Fd open_paged(Request& request, HomeFd fd, const struct stat& status) {
+  const std::shared_ptr<OpenFile> file = cached::table_of(request).find(fd).file;
+  const Walk walk = cached::walk_to(request, file, Need::nothing);
   const bool is_settled =
-      file && file->description.is_settled() && file->description.stat().st_ctim.tv_sec == status.st_ctim.tv_sec;
-  return request.guest().context.paged_files->open(status, is_settled);
+      walk.is_stable() && walk.attributes.is_settled != 0 && walk.attributes.status.stx_ctime.tv_sec == status.st_ctime;
+  Fd paged = request.guest().context.paged_files->open(status, is_settled);
+  if (struct stat own{}; walk.is_stable() && fstat(paged.get(), &own) == 0)
+    request.guest().cache.contents.note_paged(own.st_ino, walk.node);
+  return paged;
 }
 
 // Fetches the mapped bytes into a memfd. Returns nothing if the call can then run here.
@@ -203,35 +192,12 @@ Verdict map_file(Request& request, const Mapping& mapping, u64* fetched) {
 
 // Most of a library is used again and again. Of other large files perhaps little is, so only those are stored that need
 // not travel. The dynamic loader marks its first mapping of a library.
-bool is_better_paged(const Request& request, const Mapping& mapping, OpenFile& file) {
+std::shared_ptr<const Fd> cached_copy(Guest& guest, const Mapping& mapping, const NodePtr& file) {
   constexpr u64 kMostToCompare = 256U << 20;
-  if (!can_page(request.guest()) || !request.guest().context.paged_files->is_usable()) return false;
-  if (file.size() <= NameContent::kMostSmall || mapping.has(MAP_DENYWRITE) || file.content_at_hand()) return false;
-  if (file.size() <= kMostToCompare && may_have_own_copy(file.path, file.size()))
-    cached::seek_on_this_node(request, file);
-  return !file.content_at_hand();
-}
-
-std::optional<Verdict> map_copy(Request& request, const Mapping& mapping, const OpenFile& file,
-                                const std::shared_ptr<const Fd>& copy) {
-  struct statfs store {};
-  if (!copy || fstatfs(copy->get(), &store) != 0 || (store.f_flags & ST_NOEXEC) != 0) return std::nullopt;
-  pin_file(request, mapping, file.description.stat(), copy, plan_for_stored(request.guest(), mapping, file));
-  request.is_quiet = true;
-  return Verdict{.kind = Verdict::Kind::run_here, .value = mapping.fd.value, .descriptor = copy};
-}
-
-// A settled file is mapped from the store, so that its pages are read only when they are touched, and are shared.
-std::optional<Verdict> map_stored_file(Request& request, const Mapping& mapping) {
-  const std::shared_ptr<OpenFile> file = request.guest().cache.descriptors.find(mapping.fd);
-  if (!file || file->is_directory()) return std::nullopt;
-  const std::lock_guard lock(file->mutex);
-  file->fd = mapping.fd;
-  file->is_paged = file->is_paged || is_better_paged(request, mapping, *file);
-  if (file->is_paged) return std::nullopt;
-  if (!file->is_released) cached::seek_on_this_node(request, *file);
-  const std::shared_ptr<const Fd> copy = file->is_released ? nullptr : file->stored_content(request.home);
-  return map_copy(request, mapping, *file, copy);
+  const bool may_travel =
+      file->size() <= kMostSmallBytes || mapping.has(MAP_DENYWRITE) ||
+      (file->attributes.is_settled != 0 && !(can_page(guest) && guest.context.paged_files->is_usable()));
+  return may_travel || file->size() <= kMostToCompare ? guest.cache.contents.copy(file, may_travel) : nullptr;
 }
 
 // Each mapping may cost several round trips, and a copy its whole length.
@@ -244,18 +210,32 @@ Verdict unless_too_fast(Request& request, Verdict verdict, u64 fetched, SteadyCl
 
 }  // namespace
 
-Verdict map_file_at_hand(Request& request) {
+// Mapping a file on a local disk without access fails only at a limit, so nobody has to wait for home's pin.
+Verdict map_cached_file(Request& request) {
   const Mapping mapping(request);
-  const std::shared_ptr<OpenFile> file = request.guest().cache.descriptors.find(mapping.fd);
-  if (!file || mapping.has(MAP_ANONYMOUS)) return Verdict::forward();
+  Guest& guest = request.guest();
+  const bool is_shared = mapping.type() == MAP_SHARED && (mapping.prot & PROT_WRITE) == 0;
+  if (mapping.has(MAP_ANONYMOUS) || (mapping.type() != MAP_PRIVATE && !is_shared)) return Verdict::forward();
   if (!request.may_block) return Verdict::needs_worker();
   const auto began = SteadyClock::now();
-  const std::lock_guard lock(file->mutex);
-  if (file->is_paged || !plan_for_stored(request.guest(), mapping, *file).is_posted ||
-      !cached::is_at_hand(request, *file))
+  const std::shared_ptr<OpenFile> file = guest.cache.descriptors.find(mapping.fd).file;
+  const Walk walk = cached::walk_to(request, file, Need::content);
+  if (!walk.is_stable() || !S_ISREG(walk.attributes.status.stx_mode) || (is_shared && walk.attributes.is_settled == 0))
     return Verdict::forward();
-  std::optional<Verdict> verdict = map_copy(request, mapping, *file, file->content_at_hand());
-  return verdict ? unless_too_fast(request, std::move(*verdict), 0, began) : Verdict::forward();
+  const std::shared_ptr<const Fd> copy = cached_copy(guest, mapping, walk.node);
+  if (!copy) return Verdict::forward();
+  guest.cache.descriptors.lock(file)->mapped = copy;
+  PinPlan plan = plan_for_copy(mapping);
+  plan.known_path = walk.node->path;
+  if (mapping.offset % kPageSize == 0 && mapping.offset < walk.node->size() &&
+      guest.account.get().address_space_bytes.soft == RLIM_INFINITY)
+    plan.posted_for = file;
+  else
+    guest.cache.descriptors.confirm(request.home);
+  pin_file(request, mapping, stat_of(walk.attributes.status), copy, plan);
+  request.is_quiet = true;
+  return unless_too_fast(request, {.kind = Verdict::Kind::run_here, .value = mapping.fd.value, .descriptor = copy}, 0,
+                         began);
 }
 
 Verdict mmap(Request& request) {
@@ -266,8 +246,7 @@ Verdict mmap(Request& request) {
   if (!request.may_block) return Verdict::needs_worker();
   const auto began = SteadyClock::now();
   u64 fetched = 0;
-  std::optional<Verdict> stored = map_stored_file(request, mapping);
-  Verdict verdict = stored ? std::move(*stored) : map_file(request, mapping, &fetched);
+  Verdict verdict = map_file(request, mapping, &fetched);
   return unless_too_fast(request, std::move(verdict), fetched, began);
 }
 
@@ -279,7 +258,6 @@ Verdict release_unmapped_files(Request& request) {
                           request.row.handler == syscalls::Handler::exec;
   if (!could_tell || request.guest().freezing || !held.may_have_unmapped()) return Verdict::forward();
   if (!request.may_block) return Verdict::needs_worker();
-  cached::await_flush(request);
   held.release(request.home);
   return Verdict::forward();
 }

@@ -4,9 +4,8 @@
 
 #include <climits>
 
-#include "homed/host/files/content_fetch.h"
-#include "homed/host/process/home_room.h"
 #include "homed/host/syscall/cached_calls.h"
+#include "homed/host/syscall/handlers.h"
 
 namespace omig::host::cached {
 namespace {
@@ -29,16 +28,15 @@ class PathArguments {
   u64 behind(size_t distance) const { return request_.args.at(first_ + distance); }
 
   Walk look_up(Lookup lookup) const {
-    GuestCache& cache = request_.guest().cache;
-    // The file server would be asked before home has done what is posted.
-    if (!is_read_ || path_.empty() || !cache.new_file.is_confirmed()) return {};
+    if (!is_read_ || path_.empty()) return {};
     if (!path_.starts_with('/') && directory().value != AT_FDCWD) {
-      const std::shared_ptr<OpenFile> start = cache.descriptors.find(directory());
-      if (!start || !start->is_directory()) return {};
-      lookup.start = start->name;
+      const FilePtr file = table_of(request_).find(directory()).file;
+      Walk start = walk_to(request_, file, Need::nothing);
+      if (start.outcome != Outcome::found) return start;
+      lookup.start = start.node;
     }
     lookup.path = path_;
-    return cache.names->look_up(cache.member, lookup, request_.may_block);
+    return request_.guest().cache.look_up(lookup, request_.may_block);
   }
 
  private:
@@ -48,11 +46,6 @@ class PathArguments {
   bool is_read_ = false;
 };
 
-Verdict unless_found(const Walk& walk) {
-  if (walk.outcome == Outcome::miss) return Verdict::needs_worker();
-  return walk.outcome == Outcome::error ? Verdict::answer(-walk.error) : Verdict::forward();
-}
-
 // A buffer that cannot be written is left to the usual way, which knows what the kernel would say.
 Verdict answer_with(Request& request, u64 buffer, std::span<const u8> bytes, i64 result) {
   return request.memory.write(GuestAddr{buffer}, bytes.data(), bytes.size()) ? Verdict::answer(result)
@@ -60,10 +53,9 @@ Verdict answer_with(Request& request, u64 buffer, std::span<const u8> bytes, i64
 }
 
 Verdict answer_stat(Request& request, const Walk& walk, u64 buffer) {
-  if (walk.outcome != Outcome::found) return unless_found(walk);
+  if (!walk.is_stable()) return unless_found(walk);
   struct statx status = walk.attributes.status;
-  if (request.guest().cache.writes.is_writing_to(device_of(status), status.stx_ino)) return Verdict::forward();
-  if (request.row.nr != SYS_statx) return answer_with(request, buffer, bytes_of(version_of(walk).stat()), 0);
+  if (request.row.nr != SYS_statx) return answer_with(request, buffer, bytes_of(stat_of(status)), 0);
   if ((request.args[3] & STATX_BTIME) == 0) {
     status.stx_mask &= ~STATX_BTIME;
     status.stx_btime = {};
@@ -71,55 +63,87 @@ Verdict answer_stat(Request& request, const Walk& walk, u64 buffer) {
   return answer_with(request, buffer, bytes_of(status), 0);
 }
 
-// A directory's own attributes are those of its name, for as long as that stands for it.
+// Programs ask this before they read or write, so the same round trip gets them their offset and credit.
 Verdict stat_open_file(Request& request, u64 buffer) {
-  GuestCache& cache = request.guest().cache;
-  const std::shared_ptr<OpenFile> file = cache.descriptors.find(request.fd_arg(0));
-  if (!file || !cache.new_file.is_confirmed()) return Verdict::forward();
-  if (!file->is_directory() && request.row.nr != SYS_statx) return stat_descriptor(request, buffer);
-  const Lookup itself{.start = file->name, .need = Need::attributes};
-  return answer_stat(request, cache.names->look_up(cache.member, itself, request.may_block), buffer);
+  auto file = table_of(request).find(request.fd_arg(0));
+  // The status of a directory in /proc counts threads, among which may be idle deputies.
+  if (!file || (file->type == FileType::directory && file->path.empty())) return Verdict::forward();
+  const bool may_describe = request.row.nr != SYS_statx && request.guest().can_post();
+  if (!may_describe || !request.guest().cache.news().holds(file->described) ||
+      table_of(request).is_changed_since(file, file->described)) {
+    const bool knows_flags = file->knows_flags;
+    file.lock.unlock();
+    const Walk walk = knows_flags || !may_describe ? walk_to(request, file.file, Need::attributes) : Walk();
+    if (!may_describe || walk.is_stable()) return answer_stat(request, walk, buffer);
+    if (!request.may_block) return Verdict::needs_worker();
+    if (!describe(request, file.file, true)) return Verdict::forward();
+    file.lock.lock();
+  }
+  const struct stat status = file->status;
+  file.lock.unlock();
+  return answer_with(request, buffer, bytes_of(status), 0);
 }
 
 constexpr u32 kLargeFile = 0100000;  // The C library's O_LARGEFILE is 0.
 
-// Returns true if the open creates or empties a file, whose next calls may then be posted (new_file_calls.cpp).
-bool is_worth_describing(const Guest& guest, u32 flags) {
-  return (flags & O_CREAT) != 0 && (flags & (O_EXCL | O_TRUNC)) != 0 && (flags & O_ACCMODE) == O_WRONLY &&
-         (flags & O_PATH) == 0 && guest.thread_count() == 1 && guest.deputy.can(wire::kAbleToCheck) &&
-         guest.can_keep_descriptors();
-}
-
-// Returns false if the deputy has to open the file now.
-bool defer_open(Request& request, const Walk& walk, u32 flags, HomeFd fd, u64 news_count) {
-  Guest& guest = request.guest();
-  GuestCache& cache = guest.cache;
-  const struct stat status = version_of(walk).stat();
-  if (!S_ISDIR(status.st_mode) && ((flags & O_DIRECTORY) != 0 || !is_as_cached(walk.content->opened, walk)))
-    return false;
-  if (cache.writes.is_writing_to(status.st_dev, status.st_ino)) return false;
-  Described described = walk.content ? walk.content->opened : Described();
-  std::memcpy(described.status, &status, sizeof status);
-  described.open_flags = (flags & ~(O_CLOEXEC | O_NOCTTY)) | kLargeFile;
-  const auto file = std::make_shared<OpenFile>(fd, described, cache.member.news, news_count, guest.context.facts.store);
-  file->name = walk.name;
-  file->path = walk.path;
-  DeferredOpens::File later{
-      {request.thread.shared_from_this(), &request.home}, walk.path, flags & ~O_CLOEXEC, status.st_dev, status.st_ino};
-  if (!file->is_directory() && file->size() > 0 && !(later.content = file->content_at_hand())) return false;
-  if (!cache.opens.open(fd, std::move(later), (flags & O_CLOEXEC) != 0)) return false;
-  cache.numbers.note_taken(news_count, fd);
-  cache.descriptors.add(fd, file, cache.descriptors.generation());
-  cache.descriptors.note_closes_on_exec(fd, (flags & O_CLOEXEC) != 0);
-  --cache.member.spare_descriptors;
-  request.is_quiet = true;
-  return true;
+// Home may find another file under that name, so the host must have all bytes of this one.
+Verdict open_here(Request& request, const Walk& walk, u32 flags) {
+  constexpr u64 kMostOfNewFile = Fetch::kMostBlocks * kBlockBytes;
+  const struct statx& status = walk.attributes.status;
+  const bool is_file = S_ISREG(status.stx_mode);
+  const u64 size = is_file ? status.stx_size : 0;
+  if (!walk.is_stable() || walk.attributes.read_error != 0 ||
+      (is_file ? (flags & O_DIRECTORY) != 0 : !S_ISDIR(status.stx_mode)))
+    return Verdict::forward();
+  Contents& contents = request.guest().cache.contents;
+  const bool is_small = size <= (walk.attributes.is_settled != 0 ? kMostSmallBytes : kMostOfNewFile);
+  std::optional<Blocks> content = is_small ? contents.read(walk.node, {0, size}, request.may_block) : std::nullopt;
+  if (!content && !request.may_block) return Verdict::needs_worker();
+  const std::shared_ptr<const Fd> stored = is_small ? nullptr : contents.stored_or_expected(walk.node);
+  if (!content && !stored) return Verdict::forward();
+  const auto file = std::make_shared<OpenFile>(
+      OpenFile{{.is_plain = is_file, .closes_at_once = true, .path = walk.node->path, .name = walk.node}});
+  file->identify(stat_of(status), (flags & ~O_NOCTTY) | kLargeFile);
+  file->sharing = Sharing::none;
+  file->offset = 0;
+  file->knows_flags = true;
+  file->deferred = {status.stx_btime.tv_nsec, size, std::move(content).value_or(Blocks()), stored};
+  const std::optional<HomeFd> fd = table_of(request).open(file, (flags & O_CLOEXEC) != 0);
+  return fd ? Verdict::answer(fd->value) : Verdict::forward();
 }
 
 }  // namespace
 
-bool is_as_cached(const Described& opened, const Walk& cached) {
-  return cached.outcome == Outcome::found && opened.is_same_version(version_of(cached));
+Verdict unless_found(const Walk& walk) {
+  if (walk.outcome == Outcome::miss) return Verdict::needs_worker();
+  return walk.outcome == Outcome::error ? Verdict::answer(-walk.error) : Verdict::forward();
+}
+
+// After a change the file is looked for under its old path. Home's descriptor keeps its inode from being used again.
+Walk walk_to(Request& request, const FilePtr& file, Need need) {
+  GuestCache& cache = request.guest().cache;
+  auto locked = cache.descriptors.lock(file);
+  if (!file || file->path.empty() || !file->is_read_only() ||
+      (file->type != FileType::file && file->type != FileType::directory))
+    return {};
+  const NameRef name = file->name;
+  locked.lock.unlock();
+  Walk walk = cache.look_up({.start = name, .need = need}, request.may_block);
+  if (walk.outcome == Outcome::found || walk.outcome == Outcome::miss) return walk;
+  if (!cache.descriptors.is_confirmed(cache.descriptors.lock(file))) {
+    if (!request.may_block) return {Outcome::miss};
+    cache.descriptors.confirm(request.home);
+  }
+  const std::string path = cache.descriptors.lock(file)->path;
+  if (path.empty()) return {};
+  walk = cache.look_up({.path = path, .follows = false, .need = need}, request.may_block);
+  if (walk.outcome == Outcome::miss) return walk;
+  locked.lock.lock();
+  const struct statx& found = walk.attributes.status;
+  if (walk.outcome != Outcome::found || found.stx_ino != file->status.st_ino || device_of(found) != file->status.st_dev)
+    return {};
+  file->name = walk.node;
+  return walk;
 }
 
 Verdict stat(Request& request) {
@@ -147,7 +171,7 @@ Verdict access(Request& request) {
   if ((mode & ~(R_OK | W_OK | X_OK)) != 0 || (flags & ~AT_EACCESS) != 0) return Verdict::forward();
   const Walk walk = arguments.look_up({});
   if (walk.outcome != Outcome::found) return unless_found(walk);
-  if ((mode & W_OK) != 0) return Verdict::forward();
+  if ((mode & W_OK) != 0 || (mode != F_OK && !walk.is_stable())) return Verdict::forward();
   const int read_error = (mode & R_OK) != 0 ? walk.attributes.read_error : 0;
   return Verdict::answer(-(read_error != 0 || (mode & X_OK) == 0 ? read_error : walk.attributes.execute_error));
 }
@@ -159,86 +183,63 @@ Verdict read_link(Request& request) {
   const Walk walk = arguments.look_up({.follows = false});
   if (walk.outcome != Outcome::found) return unless_found(walk);
   if (!S_ISLNK(walk.attributes.status.stx_mode)) return Verdict::answer(-EINVAL);
-  const size_t length = std::min(walk.target.size(), static_cast<size_t>(room));
-  return answer_with(request, arguments.behind(1), Argument::text(walk.target).input.first(length),
+  const size_t length = std::min(walk.node->target.size(), static_cast<size_t>(room));
+  return answer_with(request, arguments.behind(1), Argument::text(walk.node->target).input.first(length),
                      static_cast<i64>(length));
 }
 
 Verdict get_cwd(Request& request) {
-  GuestCache& cache = request.guest().cache;
-  const Walk walk = cache.names->look_up(cache.member, {}, request.may_block);
+  const Walk walk = request.guest().cache.look_up({}, request.may_block);
   if (walk.outcome != Outcome::found) return unless_found(walk);
-  if (request.args[1] <= walk.path.size()) return Verdict::answer(-ERANGE);
-  return answer_with(request, request.args[0], Argument::text(walk.path).input, std::ssize(walk.path) + 1);
+  const std::string& path = walk.node->path;
+  if (request.args[1] <= path.size()) return Verdict::answer(-ERANGE);
+  return answer_with(request, request.args[0], Argument::text(path).input, std::ssize(path) + 1);
 }
 
-// An open that will succeed and cannot be deferred goes home, which numbers the descriptor and keeps the inode alive.
+// Home executes it. A link on the way could be changed without a word to its target, so a path with one is no guide.
+Verdict change_cwd(Request& request) {
+  const FilePtr file = request.row.nr == SYS_fchdir ? table_of(request).find(request.fd_arg(0)).file : nullptr;
+  const Walk walk =
+      request.row.nr == SYS_fchdir ? walk_to(request, file, Need::nothing) : PathArguments(request).look_up({});
+  if (walk.outcome == Outcome::found && walk.links == 0) request.new_cwd = walk.node;
+  return unless_found(walk);
+}
+
+// An open fails with EMFILE before it looks at its path.
 Verdict open(Request& request) {
   constexpr u32 kOfNoAccount = O_CLOEXEC | O_NOCTTY | O_NONBLOCK | O_NOFOLLOW | O_DIRECTORY | kLargeFile;
-  Guest& guest = request.guest();
   const PathArguments arguments(request);
   const auto flags = static_cast<u32>(arguments.behind(1));
-  request.opening.reset();
-  if (is_worth_describing(guest, flags) && arguments.is_read())
-    request.opening = std::make_unique<Opening>(
-        Opening{arguments.directory(), arguments.path(), flags, {}, static_cast<u32>(arguments.behind(2))});
-  if ((flags & ~(kOfNoAccount | O_ACCMODE | O_APPEND | O_TRUNC)) != 0) return Verdict::forward();
-  // The guest could read there the offsets that only the host has.
-  if (arguments.path().starts_with("/proc/") && arguments.path().find("/fdinfo") != std::string::npos) {
-    if (!request.may_block) return Verdict::needs_worker();
-    guest.cache.settle(request.home);
-  }
-  const u64 news_count = guest.cache.news().count();
-  const bool is_kept = (flags & ~kOfNoAccount) == O_RDONLY && guest.can_keep_descriptors() && arguments.is_read();
-  const bool may_defer = is_kept && guest.thread_count() == 1 && !guest.freezing && guest.cache.descriptors.has_room();
-  const std::optional<HomeFd> number = may_defer ? guest.cache.numbers.lowest(news_count) : std::nullopt;
-  const Lookup lookup{.follows = (flags & O_NOFOLLOW) == 0,
-                      .need = Need::attributes,
-                      .is_for_open = true,
-                      .may_defer = number.has_value()};
-  const std::string& store = guest.context.facts.store;
-  Walk walk;
-  for (bool has_fetched = false;; has_fetched = true) {
-    walk = arguments.look_up(lookup);
-    if (walk.outcome == Outcome::miss || walk.outcome == Outcome::error) return unless_found(walk);
-    if (walk.can_be_deferred && defer_open(request, walk, flags, *number, news_count))
-      return Verdict::answer(number->value);
-    if (has_fetched || !is_kept || walk.attributes.status.stx_size > NameContent::kMostSmall ||
-        !lacks_content(store, walk))
-      break;
-    if (!request.may_block) return Verdict::needs_worker();
-    fetch_content(*guest.cache.names, guest.cache.member, store, walk);
-  }
-  if (is_kept)
-    request.opening =
-        std::make_unique<Opening>(Opening{arguments.directory(), arguments.path(), flags, std::move(walk)});
+  if (handlers::opens_ledger(request, arguments.path(), flags)) return Verdict::answer(-ENOENT);
+  const bool may_post = request.guest().can_post();
+  const Lookup lookup{.follows = (flags & O_NOFOLLOW) == 0, .need = may_post ? Need::content : Need::nothing};
+  const Walk walk = (flags & ~kOfNoAccount) == O_RDONLY ? arguments.look_up(lookup) : Walk();
+  if (walk.outcome == Outcome::miss || (walk.outcome == Outcome::error && table_of(request).has_free_number()))
+    return unless_found(walk);
+  if (!may_post || !arguments.is_read()) return Verdict::forward();
+  if (Verdict verdict = open_here(request, walk, flags); verdict.kind != Verdict::Kind::forward) return verdict;
+  request.opening =
+      std::make_unique<Opening>(Opening{arguments.directory(), arguments.path(), flags,
+                                        static_cast<u32>(arguments.behind(2)), walk.node ? walk.node->path : ""});
   return Verdict::forward();
 }
 
-// An open that finds what the cache has expected tells the guest nothing new.
-void after_open(Request& request, i64 result) {
-  Guest& guest = request.guest();
-  GuestCache& cache = guest.cache;
-  if (result < 0 || !request.opening) return;
+void after_open(Request& request, HomeFd fd) {
   const Opening& opening = *request.opening;
-  const Described& opened = opening.described;
-  if ((opening.flags & O_CREAT) != 0)
-    return cache.new_file.note_created(home_fd(result), opened, (opening.flags & O_EXCL) != 0);
-  const bool is_known = is_as_cached(opened, opening.expected);
-  if (!opened.is_plain_file() && !(is_known && S_ISDIR(opened.stat().st_mode))) return;
-  request.is_quiet = true;
-  --cache.member.spare_descriptors;
-  if (!is_known) cache.news().note();
-  const auto file = std::make_shared<OpenFile>(home_fd(result), opened, cache.member.news,
-                                               request.news_count + (is_known ? 0 : 1), guest.context.facts.store);
-  if (is_known) {
-    file->name = opening.expected.name;
-    file->path = opening.expected.path;
+  const auto file = std::make_shared<OpenFile>();
+  file->take_description(opening.described);
+  file->described = request.asked.answered(1);
+  file->path = opening.canonical_path;
+  if (constexpr std::string_view kOwn = "/proc/self/";
+      request.may_open_proc_file && opening.path.starts_with(kOwn) && opening.path.rfind('/') < kOwn.size())
+    file->path = proc_file(request.guest().home_pid.value, opening.path.substr(kOwn.size()));
+  if (file->type == FileType::file || file->type == FileType::directory) {
+    file->sharing = Sharing::none;
+    file->offset = 0;
   }
-  if (guest.thread_count() == 1) cache.numbers.note_taken(cache.news().count(), home_fd(result));
-  cache.descriptors.add(home_fd(result), file, request.generation);
-  if (guest.thread_count() == 1)
-    cache.descriptors.note_closes_on_exec(home_fd(result), (opening.flags & O_CLOEXEC) != 0);
+  file->is_created = (opening.flags & (O_CREAT | O_EXCL)) == (O_CREAT | O_EXCL);
+  if (file->is_writable()) file->late = LateError::of(opening.path);
+  request.at_home->has_opened(fd, file, (opening.flags & O_CLOEXEC) != 0);
 }
 
 // Shells look for a program by trying to execute it in each directory.

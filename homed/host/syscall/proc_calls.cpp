@@ -13,6 +13,7 @@
 #include "homed/host/syscall/buffers.h"
 #include "homed/host/syscall/cached_calls.h"
 #include "homed/host/syscall/handlers.h"
+#include "homed/host/syscall/hidden_deputies.h"
 #include "homed/host/syscall/procfs_text.h"
 
 namespace omig::host::handlers {
@@ -106,20 +107,38 @@ std::string_view next_part(std::string_view text, u64 offset, std::span<const io
   return is_list && last_line_end != std::string_view::npos ? part.substr(0, last_line_end + 1) : part;
 }
 
+// Returns the first argument's file if the descriptor table has its path in /proc and its offset.
+DescriptorTable::Locked kept_here(const Request& request) {
+  if (!request.guest().can_post()) return {};
+  auto file = cached::table_of(request).find(request.fd_arg(0));
+  if (file && file->sharing == OpenFile::Sharing::none && file->offset && file->path.starts_with("/proc/")) return file;
+  return {};
+}
+
+Verdict seek_composed(const Request& request) {
+  const auto file = kept_here(request);
+  if (!file || request.args[1] != 0 || request.args[2] > SEEK_CUR) return Verdict::forward();
+  if (request.args[2] == SEEK_SET) cached::table_of(request).set_offset(file, 0);
+  return Verdict::answer(static_cast<i64>(*file->offset));
+}
+
 // To seek, home's kernel produces the file from its start, which is too slow for each step through a long one.
-void advance_at_home(Deputy& home, HomeFd fd, u64 offset, size_t bytes) {
+void advance_composed(const Request& request, u64 offset, size_t bytes) {
   constexpr u64 kFarIn = 1U << 16;
+  if (const auto file = kept_here(request)) return cached::table_of(request).set_offset(file, offset + bytes);
+  Deputy& home = request.home;
+  const HomeFd fd = request.fd_arg(0);
   std::vector<u8> ignored(offset >= kFarIn && bytes <= kFarIn ? bytes : 0);
   if (ignored.empty() || home.read(fd, std::nullopt, ignored) != std::ssize(ignored))
     home.call(SYS_lseek, {fd, offset + bytes, SEEK_SET});
 }
 
 // Whatever is wrong with the call, home's kernel says.
-Verdict read_composed(Request& request, const std::string& path, const OwnFile& own) {
+Verdict read_composed(Request& request, const std::string& path, const OwnFile& own, std::optional<u64> kept_offset) {
   const HomeFd fd = request.fd_arg(0);
   ProcFiles& files = request.guest().proc_files;
   const std::vector<iovec> buffers = buffers_of_read(request);
-  const long position = request.home.call(SYS_lseek, {fd, 0, SEEK_CUR});
+  const long position = kept_offset ? static_cast<long>(*kept_offset) : request.home.call(SYS_lseek, {fd, 0, SEEK_CUR});
   const std::optional<u64> wanted = offset_of_read(request);
   if (buffers.empty() || position < 0 || static_cast<i64>(wanted.value_or(0)) < 0) return Verdict::forward();
   const u64 offset = wanted.value_or(position);
@@ -131,7 +150,7 @@ Verdict read_composed(Request& request, const std::string& path, const OwnFile& 
   if (text->empty() && !is_of_memory) return Verdict::forward();
   const std::string_view part = next_part(*text, offset, buffers, own.name.ends_with("maps"));
   if (!copy_out(request, buffers, part)) return Verdict::answer(-EFAULT);
-  if (!wanted && !part.empty()) advance_at_home(request.home, fd, offset, part.size());
+  if (!wanted && !part.empty()) advance_composed(request, offset, part.size());
   if (!is_of_memory) files.note_pass(fd, {path, text, offset + part.size()});
   return Verdict::answer(std::ssize(part));
 }
@@ -169,14 +188,17 @@ class EngineEntries {
 
 }  // namespace
 
+// Away the host adds what the ledger says, so libomig.so must not add it as well.
+bool opens_ledger(const Request& request, const std::string& path, u64 flags) {
+  return flags == image::kLedgerOpenFlags && path.ends_with(fmt::format("/usage/{}", request.guest().home_pid.value));
+}
+
 Verdict open(Request& request) {
   const bool at = request.row.args[0].kind == syscalls::ShapeKind::fd;
   const u64 flags = request.args[at ? 2 : 1];
   std::string path;
   if (request.memory.read_string(GuestAddr{request.args[at ? 1 : 0]}, &path, PATH_MAX) != 0) return Verdict::forward();
-  // Away the host adds what the ledger says, so libomig.so must not add it as well.
-  if (flags == image::kLedgerOpenFlags && path.ends_with(fmt::format("/usage/{}", request.guest().home_pid.value)))
-    return Verdict::answer(-ENOENT);
+  if (opens_ledger(request, path, flags)) return Verdict::answer(-ENOENT);
   if (at && request.int_arg(0) >= 0 && is_memory(path)) {
     if (!request.may_block) return Verdict::needs_worker();
     path = request.home.path_of(request.fd_arg(0)) + "/" + path;
@@ -196,11 +218,16 @@ Verdict use_proc_file(Request& request) {
   if (request.row.args[0].kind != syscalls::ShapeKind::fd || !files.is_suspected(fd)) return Verdict::forward();
   if (request.row.nr == SYS_close) files.forget(fd);
   request.may_open_proc_file = cached::duplicates(request);
+  if (request.row.nr == SYS_lseek) return seek_composed(request);
   if (request.row.handler != syscalls::Handler::read) return Verdict::forward();
   if (!request.may_block) return Verdict::needs_worker();
-  const std::string path = request.home.path_of(fd);
+  hide_idle_deputies(request);
+  std::string path;
+  std::optional<u64> offset;
+  if (const auto file = kept_here(request)) std::tie(path, offset) = std::tie(file->path, file->offset);
+  if (!offset) path = request.home.path_of(fd);
   const OwnFile own = find_own(request, path);
-  if (is_composed(own.name)) return read_composed(request, path, own);
+  if (is_composed(own.name)) return read_composed(request, path, own, offset);
   files.forget(fd);
   return Verdict::forward();
 }

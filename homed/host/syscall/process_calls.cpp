@@ -75,7 +75,7 @@ Verdict set_name(Request& request) {
 Verdict exit_thread(Request& request) {
   Guest& guest = request.guest();
   const GuestThread& thread = request.thread;
-  if (thread.may_leave_deputy_idle && guest.cache.is_on() && guest.can_keep_descriptors() &&
+  if (thread.may_leave_deputy_idle && guest.can_post() &&
       guest.idle_deputies.keep({thread.shared_deputy, thread.home_tid, thread.slot, thread.lineage}))
     return Verdict::run_here();
   if (!request.may_block) return Verdict::needs_worker();
@@ -84,6 +84,7 @@ Verdict exit_thread(Request& request) {
     guest.idle_deputies.end_all();
     guest.page_link.forbid();
   }
+  if (guest.thread_count() == 1) guest.cache.outbox.report_errors(guest.home_pid);
   guest.note_deputy_knows();
   if (guest.thread_count() == 1) guest.account.settle_with(guest, request.home);
   request.home.tell(wire::Type::exit_thread, bytes_of(request.args[0]));
@@ -97,7 +98,8 @@ Verdict exit_thread(Request& request) {
 Verdict exit_group(Request& request) {
   if (!request.may_block) return Verdict::needs_worker();
   Guest& guest = request.guest();
-  guest.cache.await_writes();  // A parent in vfork learns of this end without home.
+  guest.cache.outbox.report_errors(guest.home_pid);
+  if (guest.is_of_vfork) guest.cache.drain();  // A parent in vfork learns of this without home.
   guest.note_deputy_knows(request.thread.shared_from_this());
   raise_peak_at_home(guest, request.home, 0);
   guest.account.settle_with(guest, request.home);
@@ -116,12 +118,14 @@ Verdict exec(Request& request) {
   if (!error) return Verdict::go_home("it executes a program with arguments that are unreadable or too long");
   if (*error != 0) return Verdict::answer(*error);
   if (guest.timers.may_profile()) return Verdict::go_home("it executes a program that inherits its profiling timers");
+  guest.cache.flush(true);
   SignalLink& signals = guest.signals->link();
   const auto masks = signals.hold_for_exec() ? request.thread.masks() : std::nullopt;
   if (!masks) return Verdict::ended();
   // Pending signals survive an exec, so they must be at home by then.
   if ((masks->pending | masks->shared_pending) != 0)
     return Verdict::go_home("it executes a program while signals are pending");
+  guest.settle_files(request.home);
   head.sigmask = masks->blocked;
   head.ignored = masks->ignored;
   head.handled = masks->caught;

@@ -10,10 +10,9 @@ namespace omig::host {
 struct Opening {
   HomeFd directory;
   std::string path;
-  u32 flags = 0;
-  Walk expected;
-  u32 mode = 0;
-  Described described;
+  u32 flags = 0, mode = 0;
+  std::string canonical_path;
+  wire::Description described;
 };
 
 struct Request {
@@ -28,9 +27,14 @@ struct Request {
   // What home says for this call tells the guest nothing that its caches lack (files/news.h).
   bool is_quiet = false;
   std::unique_ptr<Opening> opening;
-  std::shared_ptr<OpenFile> duplicated;
-  u64 generation = 0;               // This was the descriptor table's before the call.
-  u64 news_count = 0;               // So was this.
+  u64 knowledge = 0;  // This was the guest's when the call began.
+  // The file layer sets these when it lets the call go home.
+  std::optional<DescriptorTable::HomeCall> at_home;
+  std::shared_ptr<OpenFile> file;  // This is its first argument.
+  u64 awaited_batch = 0;           // It reports the failures up to this one.
+  NameRef new_cwd;
+  Observation asked;
+  u64 news_count = 0;
   bool path_exists = false;         // The name cache has found the program that it executes.
   bool may_open_proc_file = false;  // Its result may be a descriptor for ProcFiles.
   i64 result_at_home = 0;           // This differs from its result if the output could not be written.

@@ -11,7 +11,6 @@
 #include "homed/host/coherence/robust_words.h"
 #include "homed/host/shared/direct_calls.h"
 #include "homed/host/syscall/buffers.h"
-#include "homed/host/syscall/cached_calls.h"
 #include "homed/host/syscall/sharing_guards.h"
 
 namespace omig::host {
@@ -49,7 +48,6 @@ Verdict change_mapping(Request& request) {
   const bool is_valid = start % kPageSize == 0 && bytes <= kEndOfAddresses - start;
   if (!is_valid || (nr != SYS_munmap && !remote.covers(start, bytes))) return needs_home(request);
   if (!request.may_block) return Verdict::needs_worker();
-  cached::await_flush(request);
   if (nr == SYS_msync) return Verdict::answer(request.home.call(nr, {start, bytes, request.args[2]}));
   for (const RemoteMemory::Extent& part : remote.parts_of(start, bytes)) {
     if (request.home.call(nr, {part.start, part.end - part.start, request.args[2]}) != 0) return needs_home(request);
@@ -106,7 +104,6 @@ std::optional<Verdict> before_end_of_thread(Request& request) {
   GuestThread& thread = request.thread;
   if (thread.robust_words[0] == 0) return std::nullopt;
   if (!request.may_block) return Verdict::needs_worker();
-  cached::await_flush(request);
   follow_robust_words(thread);
   if (thread.robust_words[0] == 0 || request.row.nr != SYS_exit) return std::nullopt;
   return Verdict::go_home("a thread ends while it holds a robust mutex");
@@ -137,8 +134,7 @@ std::optional<Verdict> guard_remote_memory(Request& request) {
   const u32 nr = request.row.nr;
   if (request.guest().borrowed.is_on())
     if (std::optional<Verdict> verdict = guard_borrowed_pages(request)) return verdict;
-  if (nr == SYS_futex && request.row.route == Route::home)
-    return cached::await_flush(request) ? Verdict::forward() : Verdict::needs_worker();
+  if (nr == SYS_futex && request.row.route == Route::home) return Verdict::forward();
   if (nr == SYS_exit || nr == SYS_exit_group) return before_end_of_thread(request);
   if ((nr == SYS_munmap || nr == SYS_mprotect || nr == SYS_msync) &&
       request.guest().remote.touches(request.args[0], request.args[1]))

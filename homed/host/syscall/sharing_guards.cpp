@@ -8,7 +8,6 @@
 #include "homed/host/coherence/copy_checks.h"
 #include "homed/host/coherence/robust_words.h"
 #include "homed/host/shared/direct_calls.h"
-#include "homed/host/syscall/cached_calls.h"
 #include "homed/host/syscall/handlers.h"
 #include "homed/process/named_files.h"
 
@@ -72,11 +71,10 @@ std::optional<Verdict> guard_mapping(Request& request) {
 Verdict before_shared_mapping(Request& request) {
   Guest& guest = request.guest();
   const HomeFd fd = request.fd_arg(4);
-  const std::shared_ptr<OpenFile> known = guest.cache.descriptors.find(fd);
-  std::string path = known ? known->path : "";
+  std::string path;
+  if (const auto known = guest.cache.descriptors.find(fd); known && !known->name.expired()) path = known->path;
   if (!is_installed_file(path)) {
     if (!request.may_block) return Verdict::needs_worker();
-    cached::await_flush(request);
     path = request.home.path_of(fd);
   }
   const i64 now_s = seconds_at_home(guest);
@@ -86,7 +84,7 @@ Verdict before_shared_mapping(Request& request) {
     if (has_just_changed(status, now_s) || has_no_name(path) ||
         guest.shared_copies.paths(SharedCopies::Kind::data).size() >= kMostCopies)
       return Verdict::go_home("it needs shared memory");
-    guest.cache.writes.forget_all();  // A write that is posted brings no news, and may be to this file.
+    guest.cache.descriptors.revoke_credit();  // A write that is posted brings no news, and may be to this file.
   }
   guest.shared_copies.add(path, now_s);
   if (guest.shared_copies.has_data()) guest.context.tracer.request_tick(kCheckCopiesEvery);

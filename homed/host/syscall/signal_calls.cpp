@@ -56,7 +56,6 @@ Verdict kill(Request& request) {
       (!sending.to_thread && sending.target != guest.home_pid))
     return Verdict::forward();
   if (!request.may_block) return Verdict::needs_worker();
-  guest.cache.await_writes();  // Home hears of a stop on the signal link.
   // Whoever has joined a thread finds it gone, though its deputy may live for a moment.
   if (sending.process && !lives(guest, sending.target)) return Verdict::answer(-ESRCH);
   const auto receiver = sending.to_thread ? guest.thread(sending.target) : nullptr;

@@ -10,6 +10,7 @@
 #include "homed/host/signal/signal_relay.h"
 #include "homed/host/syscall/forwarded_call.h"
 #include "homed/host/syscall/shared_calls.h"
+#include "lib/base/printable.h"
 
 namespace omig::host {
 
@@ -26,25 +27,36 @@ struct SyscallServer::Call {
     std::ranges::copy(notification.data.args, request.args.begin());
   }
 
-  // A worker that sends the thread's posted writes uses its link as well.
   bool was_at_home() const { return forwarded || (request.may_block && thread->deputy.last_seq() != seq_before); }
   // The tracer waits for the calls that it injects, which are those of a frozen thread and this one.
   bool may_be_injected() const { return thread->trace.frozen || row.nr == SYS_rt_sigaction; }
 
   // This is done when its thread goes on.
-  void account(Verdict::Kind outcome) const {
+  void account(Verdict::Kind outcome) {
     Guest& guest = *thread->guest;
-    if (was_at_home() && (!request.is_quiet || outcome == Verdict::Kind::interrupt)) guest.cache.news().note();
-    const u64 questions = request.may_block ? guest.cache.member.questions.exchange(0) : 0;
-    guest.calls.count_home(questions);
-    if (!was_at_home() && questions == 0) return guest.calls.count_local();
+    if (was_at_home() && (!request.is_quiet || outcome == Verdict::Kind::interrupt))
+      forwarded ? forwarded->note_news() : guest.cache.news().note();
+    request.at_home.reset();
+    take_waits(&waits);
+    if (forwarded) ++waits[0];
+    if (waits == Waits()) return guest.calls.count_local();
+    guest.calls.count_waits(row.name, waits);
     const std::chrono::nanoseconds waited = SteadyClock::now() - began;
     guest.calls.count_wait(waited);
     static const bool is_traced = std::getenv("OMIG_TRACE_CALLS") != nullptr;
-    if (is_traced)
-      fmt::print(stderr, "omig-host: {} {}: {} us, {} to the deputy, {} to the file server\n", thread->home_tid.value,
-                 request.row.name, waited / std::chrono::microseconds(1), thread->deputy.last_seq() - seq_before,
-                 questions);
+    if (is_traced) trace(waited);
+  }
+
+  void trace(std::chrono::nanoseconds waited) {
+    std::string path, reasons;
+    for (const size_t i : {1, 0})
+      if (row.args.at(i).kind == syscalls::ShapeKind::path)
+        memory.read_string(GuestAddr{request.args.at(i)}, &path, 200);
+    for (size_t i = 0; i < waits.size(); ++i)
+      if (waits.at(i) != 0) reasons += fmt::format(", {} for {}", waits.at(i), kWaitReasons.at(i));
+    fmt::print(stderr, "omig-host: {} {}({}): {} us{}\n", thread->home_tid.value, row.name,
+               path.empty() ? fmt::format("{}, {}", request.int_arg(0), request.int_arg(1)) : printable(path),
+               waited / std::chrono::microseconds(1), reasons);
   }
 
   const std::shared_ptr<void> visit;
@@ -57,6 +69,7 @@ struct SyscallServer::Call {
   Request request;
   std::optional<ForwardedCall> forwarded;
   std::vector<u8> record;
+  Waits waits{};
 };
 
 bool SyscallServer::on_ready(long events) {
@@ -90,6 +103,7 @@ void SyscallServer::decide(const CallPtr& call) {
   if (!call->request.may_block && call->thread->guest->files.is_paging())
     return on_worker(call, &SyscallServer::decide);
   Verdict verdict = call->memory.review(dispatch(call->request));
+  take_waits(&call->waits);
   if (verdict.kind == Verdict::Kind::needs_worker) return on_worker(call, &SyscallServer::decide);
   const CutCall cut = std::exchange(call->thread->restart.cut, {});
   if (verdict.kind == Verdict::Kind::go_home && cut.done_bytes != 0) call->thread->restart.cut = cut;
@@ -145,7 +159,10 @@ void SyscallServer::conclude(const CallPtr& call) {
 
 void SyscallServer::on_worker(const CallPtr& call, Step step) {
   call->request.may_block = true;
-  context_.executor.on_worker([this, call, step] { (this->*step)(call); });
+  context_.executor.on_worker([this, call, step] {
+    waits_of_this_thread = {};
+    (this->*step)(call);
+  });
 }
 
 void SyscallServer::carry_out(const CallPtr& call, Verdict verdict, Step again) {

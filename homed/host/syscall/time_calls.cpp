@@ -173,6 +173,16 @@ Verdict after_rusage(Request& request, i64 result) {
   return Verdict::answer(result);
 }
 
+Verdict times(Request& request) {
+  tms times{};
+  const std::optional<i64> ticks = request.guest().known_times.get(&times);
+  if (!ticks) return Verdict::forward();
+  const image::CpuTime own = request.guest().cpu_time();
+  times.tms_utime = static_cast<clock_t>(to_ticks(own.user_ns));
+  times.tms_stime = static_cast<clock_t>(to_ticks(own.system_ns));
+  return Verdict::answer(request.args[0] == 0 || request.write(request.args[0], times) ? *ticks : -EFAULT);
+}
+
 Verdict after_times(Request& request, i64 result) {
   std::optional<tms> times = request.args[0] != 0 ? request.read<tms>(request.args[0]) : std::nullopt;
   if (!times) return Verdict::answer(result);
@@ -184,10 +194,12 @@ Verdict after_times(Request& request, i64 result) {
   times->tms_cutime += static_cast<clock_t>(to_ticks(children.user_ns));
   times->tms_cstime += static_cast<clock_t>(to_ticks(children.system_ns));
   request.write(request.args[0], *times);
+  if (result != -EFAULT) request.guest().known_times.set(result, *times, request.asked.since);
   return Verdict::answer(result);
 }
 
 Verdict after_wait(Request& request, i64 result) {
+  request.guest().known_times.forget();
   const bool by_id = request.row.nr == SYS_waitid;
   const u64 usage_at = request.args[by_id ? 4 : 3];
   if (usage_at == 0 || result < 0) return Verdict::answer(result);

@@ -115,6 +115,11 @@ class Names(Case):
                 worker = self.worker()
                 worker.move("node3")
                 self.assertGreaterEqual(worker.calls_home_for("[stat('d/f') for _ in range(50)]"), 50)
+                why = subprocess.check_output([os.environ["OMCTL"], "why", "-v", str(worker.pid)], text=True)
+                self.assertIn('because the setting "cache" is off', why)
+                self.assertRegex(why, r"WAITS.*\n +5\d +\w*stat\w* +execution at home")
+                doctor = subprocess.run([os.environ["OMCTL"], "doctor"], text=True, capture_output=True).stdout
+                self.assertIn("no file cache", doctor)
             finally:
                 homed({"op": "set", "cache": True}, node)
 
@@ -125,6 +130,14 @@ class Reads(Case):
         for path in ("big", SETTLED):
             self.same(f"cat({path!r})")
             self.assertLess(self.away.calls_home_for(f"cat({path!r})"), 8 + os.path.getsize(path) // 20000)
+
+    def test_a_new_tree_is_read_in_a_few_round_trips(self):
+        for number in range(600):
+            Path(f"tree/{number % 6}/{number % 60}").mkdir(parents=True, exist_ok=True)
+            Path(f"tree/{number % 6}/{number % 60}/{number}").write_text(str(number))
+        step = "[cat(f'{top}/{name}') for top, _, names in os.walk('tree') for name in names]"
+        self.assertLess(self.away.calls_home_for(step), 150)
+        self.once(step)
 
     def test_the_same_size_and_mtime(self):
         self.same("cat('d/f')")
@@ -327,9 +340,15 @@ class Pipes(Case):
         self.once("out = os.open('fifo', os.O_WRONLY)")
         os.set_blocking(self.reader.fileno(), True)
 
-    def test_lines_are_posted_and_there_before_the_next_word(self):
-        self.assertLess(self.away.calls_home_for(Writes.LINES), 1000)
-        self.assertEqual(self.reader.read(99999).decode(), Writes.TEXT)
+    def test_lines_of_a_sole_writer_are_posted_and_there_before_the_next_word(self):
+        read_end, write_end = os.pipe()
+        self.addCleanup(os.close, read_end)
+        worker = self.worker(pass_fds=[write_end])
+        os.close(write_end)
+        worker.move("node2")
+        worker.run(f"out = {write_end}")
+        self.assertLess(worker.calls_home_for(Writes.LINES), 1000)
+        self.assertEqual(os.read(read_end, 99999).decode(), Writes.TEXT)
 
     def test_a_reader_that_is_known_to_be_gone_fails_the_next_write(self):
         self.away.run(Writes.LINES)

@@ -103,10 +103,8 @@ class NewFiles(Case):
         status = path.stat()
         self.assertEqual((path.read_text(), status.st_mode & 0o777, status.st_mtime), ("text", 0o751, 2))
 
-    def test_a_small_file_takes_one_call(self):
-        if subprocess.check_output(["stat", "-fc%T", "."]) == b"btrfs\n":
-            self.skipTest("a close waits on btrfs")
-        self.assertLess(self.away.calls_home_for("[make(str(i)) for i in range(50)]"), 75)
+    def test_a_small_file_waits_only_for_its_open_and_its_close(self):
+        self.assertLess(self.away.calls_home_for("[make(str(i)) for i in range(50)]"), 125)
         for i in range(50):
             self.assert_made(self.root / str(self.away.pid) / str(i))
 

@@ -290,7 +290,8 @@ class SeenFromHome(Case):
         (self.directory / "data").write_bytes(bytes(1 << 20))
         self.start_python()
         self.move("node2")
-        self.tell("import mmap; f = open('data'); make = lambda: mmap.mmap(f.fileno(), 0, mmap.MAP_PRIVATE, 1)")
+        # A file that is open for writing is not cached.
+        self.tell("import mmap; f = open('data', 'r+'); make = lambda: mmap.mmap(f.fileno(), 0, mmap.MAP_PRIVATE, 1)")
         self.tell("kept = [make() for _ in range(70)]; kept.clear()")
         self.assert_on("node2")
         self.tell("for _ in range(2000): make().close()")

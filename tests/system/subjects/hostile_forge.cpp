@@ -102,8 +102,8 @@ void add_reply(std::vector<u8>* frames, u64 seq, i64 ret, const void* data, u32 
 int forge_replies(void (*announce)()) {
   int ends[2];
   CHECK_EQ(pipe(ends), 0);
-  const int file = open("/proc/self/exe", O_RDONLY | O_CLOEXEC);
-  CHECK(file >= 0);
+  const int file = memfd_create("uncached", MFD_CLOEXEC);  // Only the deputy can read it for the host.
+  CHECK_EQ(ftruncate(file, kClaimed), 0);
   announce();
   const pid_t self = gettid();
   std::thread([self] { forge(self); }).detach();

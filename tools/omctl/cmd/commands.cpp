@@ -87,6 +87,8 @@ void print_why(const Json& answer, bool verbose) {
     const std::string when = ago > 0 ? fmt::format(" {:.1f} s ago", ago) : "";
     print_line("It came home by itself{}: {}.", when, answer.value("came_home_for", ""));
   }
+  if (const std::string off = text_field(answer, "cache_off"); !off.empty())
+    print_line("It waits for home at each file that it uses, because {}.", off);
   if (const cluster::Job job = job_of(answer); job != cluster::Job())
     print_line("Its user has set: {}.", cluster::told(job));
   if (answer.contains("last_move")) print_move(answer.at("last_move"), false);

@@ -64,12 +64,20 @@ Expected<> move_and_check(Client& homed, const EchoProgram& program, const std::
   return {};
 }
 
-Expected<> try_node(Client& homed, const NodeFacts& node) {
+// A program joins the cache after its first few reads.
+std::string why_cache_is_off(Client& homed, const EchoProgram& program) {
+  if (!program.answers() || !program.answers()) return "";
+  return text_field(homed.ask({{"op", "why"}, {"pid", program.pid()}}, kTellTimeout).value_or(Json::object()),
+                    "cache_off");
+}
+
+Expected<> try_node(Client& homed, const NodeFacts& node, std::string* cache_off) {
   if ((node.status & kStatusVersion) != 0) return failure("it runs a release of omig that this one does not serve");
   if (!node.up()) return failure("it is down or cannot be reached");
   const EchoProgram program;
   if (!program.answers()) return failure("cat cannot be started here");
   return move_and_check(homed, program, std::to_string(node.id)).and_then([&] {
+    *cache_off = why_cache_is_off(homed, program);
     return move_and_check(homed, program, "home");
   });
 }
@@ -101,9 +109,11 @@ std::vector<Probe> probe_moves(Client& homed, bool is_administrator) {
     const NodeFacts node = facts_of(entry);
     if (node.self) continue;
     const std::string name = printable(node.name);
-    const Expected<> moved = try_node(homed, node);
+    std::string cache_off;
+    const Expected<> moved = try_node(homed, node, &cache_off);
     Probe& probe =
         probes.emplace_back(Probe{fmt::format("a move to {} and back", name), false, moved.has_value(), "", ""});
+    if (!cache_off.empty()) probe.detail = "the program had no file cache there, because " + printable(cache_off);
     if (moved) continue;
     probe.detail = printable(moved.error().message);
     probe.cure = cure_for_node(entry, is_administrator);

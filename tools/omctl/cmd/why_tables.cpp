@@ -26,6 +26,15 @@ void print_calls_of_stay(const Json& answer) {
   print_figure("waited for home", fmt::format("{:.2f} s", field(answer, "home_wait_ms", 0.0) / 1000));
 }
 
+void print_waits(const Json& waits) {
+  constexpr std::string_view kRow = "{:>7}  {:<18} {}";
+  if (waits.empty()) return;
+  fmt::print("\n");
+  print_line(kRow, "WAITS", "IN", "FOR");
+  for (const Json& wait : waits)
+    print_line(kRow, field<u64>(wait, "count", 0), text_field(wait, "call"), text_field(wait, "reason"));
+}
+
 void print_considered_nodes(const Json& nodes) {
   size_t width = 8;
   for (const Json& node : nodes) width = std::max(width, text_field(node, "name").size());
@@ -52,6 +61,7 @@ void print_why_tables(const Json& answer) {
   if (figures.is_object() || answer.contains("calls_local")) fmt::print("\n");
   if (figures.is_object()) print_process_figures(figures);
   if (answer.contains("calls_local")) print_calls_of_stay(answer);
+  print_waits(answer.value("waits", Json()));
   if (figures.contains("nodes")) print_considered_nodes(figures["nodes"]);
 }
 

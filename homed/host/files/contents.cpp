@@ -1,0 +1,176 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "homed/host/files/contents.h"
+
+#include "homed/host/files/prefetch.h"
+#include "homed/host/store/content_store.h"
+
+namespace omig::host {
+namespace {
+
+constexpr u64 kStepBytes = Fetch::kMostBlocks * kBlockBytes;
+
+std::optional<Blocks> blocks_at_hand(const NameNode& file, const Contents::Range& range) {
+  Blocks blocks;
+  for (u64 number = range.at / kBlockBytes; number * kBlockBytes < range.at + range.bytes; ++number) {
+    const auto slot = file.blocks.find(number);
+    if (slot == file.blocks.end() || !blocks.emplace_back(slot->second.bytes.lock())) return std::nullopt;
+  }
+  return blocks;
+}
+
+// More than the link holds would only delay the answers to other questions.
+u64 largest_window(NameCache::Clock::duration round_trip) {
+  constexpr u64 kBytesPerUs = 400;
+  return std::clamp<u64>(round_trip / std::chrono::microseconds(1) * kBytesPerUs, 2 << 20, 8 << 20);
+}
+
+}  // namespace
+
+Block read_block(int fd, u64 at, u64 size) {
+  const auto block = std::make_shared<std::string>(std::min(kBlockBytes, size - at), '\0');
+  return pread(fd, block->data(), block->size(), static_cast<off_t>(at)) == std::ssize(*block) ? block : nullptr;
+}
+
+// The cache is locked.
+void Contents::request(NameNode& file, u64 from, u64 to) {
+  const auto is_missing = [&](u64 number) {
+    if (number * kBlockBytes >= std::min(to, file.size())) return false;
+    const NameNode::Slot& slot = file.blocks[number];
+    return slot.bytes.expired() && !cache_->is_open(slot.request) &&
+           !(number < Fetch::kMostBlocks && cache_->is_open(file.request));
+  };
+  for (u64 first = from / kBlockBytes; first * kBlockBytes < std::min(to, file.size()); ++first) {
+    Fetch fetch{first};
+    while (fetch.blocks < Fetch::kMostBlocks && is_missing(first + fetch.blocks)) ++fetch.blocks;
+    if (fetch.blocks == 0) continue;
+    const u64 id = cache_->ask({.pid = pid_.value}, {NameItem::of(NameItem::Kind::fetch, file.path, fetch)});
+    for (u32 i = 0; i < fetch.blocks; ++i) file.blocks[first + i].request = id;
+  }
+}
+
+// The hash of this node's file is never sent, because home has no right to learn what that file holds.
+std::optional<Sha256> Contents::hash_of(NameNode& file) {
+  NameCache::Lock lock = cache_->lock();
+  cache_->await(lock, file.request, WaitReason::content);
+  if (file.content.has_hash == 0) {
+    const Fetch fetch{0, file.size() <= kMostSmallBytes ? 1U : 0U, 1};
+    file.request = cache_->ask({.pid = pid_.value}, {NameItem::of(NameItem::Kind::fetch, file.path, fetch)});
+    prefetch_neighbours(*cache_, lock, pid_, file);
+    cache_->await(lock, file.request, WaitReason::content, file.size());
+  }
+  return file.content.has_hash != 0 ? std::optional(file.content.hash) : std::nullopt;
+}
+
+// The node's own file may change at any moment, so the very bytes that are kept are hashed.
+bool Contents::load_from_this_node(NameNode& file, Range range) {
+  const bool is_small = file.size() <= kMostSmallBytes;
+  Fd source = open_stored_content(store_, stat_of(file.attributes.status));
+  std::optional<Sha256> expected;
+  if (!source && !(is_small && (source = open_own_file(file.path, file.size())) && (expected = hash_of(file))))
+    return false;
+  u64 number = is_small ? 0 : range.at / kBlockBytes;
+  const u64 end =
+      is_small ? file.size() : std::min(file.size(), range.at + range.bytes + std::min(range.ahead, kStepBytes));
+  Blocks blocks;
+  Sha256Hasher hasher;
+  for (u64 at = number * kBlockBytes; at < end; at += kBlockBytes) {
+    if (!blocks.emplace_back(read_block(source.get(), at, file.size()))) return false;
+    if (expected) hasher.add(blocks.back()->data(), blocks.back()->size());
+  }
+  if (expected && hasher.finish() != expected) return false;
+  const NameCache::Lock lock = cache_->lock();
+  for (Block& block : blocks) cache_->tree().keep(file, number++, std::move(block));
+  return true;
+}
+
+std::optional<Blocks> Contents::read(const NodePtr& file, Range range, bool may_block) {
+  if (range.bytes == 0) return Blocks();
+  const u64 end = range.at + range.bytes;
+  NameCache::Lock lock = cache_->lock();
+  for (NodePtr at = file->reads == 0 ? file : nullptr; at; at = at->parent.lock()) ++at->reads;
+  std::optional<Blocks> blocks = blocks_at_hand(*file, range);
+  if (!blocks && !may_block) return blocks;
+  if (file->attributes.is_settled != 0 && !file->is_only_at_home) {
+    if (blocks) return blocks;
+    lock.unlock();
+    const bool is_loaded = load_from_this_node(*file, range);
+    lock.lock();
+    if (is_loaded) return blocks_at_hand(*file, range);
+    file->is_only_at_home = true;
+  }
+  const bool was_foreseen = cache_->is_open(file->request);
+  if (!blocks || range.at == 0 || range.at / kStepBytes != end / kStepBytes)
+    request(*file, range.at, end + std::min(range.ahead, largest_window(cache_->round_trip())));
+  if (blocks) return blocks;
+  if (!was_foreseen) prefetch_neighbours(*cache_, lock, pid_, *file);
+  u64 last = file->request;
+  for (u64 number = range.at / kBlockBytes; number * kBlockBytes < end; ++number)
+    last = std::max(last, file->blocks[number].request);
+  cache_->await(lock, last, WaitReason::content);
+  return blocks_at_hand(*file, range);
+}
+
+std::shared_ptr<const Fd> Contents::copy(const NodePtr& file, bool may_travel) {
+  NameCache::Lock lock = cache_->lock();
+  if (std::shared_ptr<const Fd> known = file->copy.lock()) return known;
+  lock.unlock();
+  const u64 size = file->size();
+  const struct stat version = stat_of(file->attributes.status);
+  const std::string store = file->attributes.is_settled != 0 && can_map_from(store_) ? store_ : "";
+  if (size == 0 || size > kMostHashedBytes) return nullptr;
+  Fd made = store.empty() ? Fd() : open_stored_content(store, version);
+  if (Fd own;
+      !made && !store.empty() && size > kMostSmallBytes && ((own = open_own_file(file->path, size)) || may_travel)) {
+    const std::optional<Sha256> hash = hash_of(*file);
+    if (Fd brought = hash ? open_own_file(store + "/files/" + hex_encode(hash->data(), hash->size()), size) : Fd())
+      own = std::move(brought);
+    if (hash && own)
+      made = store_content(
+          store, version, [&](u64 at) { return read_block(own.get(), at, size); }, hash);
+  }
+  if (!made && may_travel)
+    made = store_content(store, version, [&](u64 at) {
+      return read(file, {at, std::min(kBlockBytes, size - at), size}, true).value_or(Blocks(1)).front();
+    });
+  lock.lock();
+  std::shared_ptr<const Fd> copy = file->copy.lock();
+  if (!copy && made) file->copy = copy = std::make_shared<const Fd>(std::move(made));
+  if (copy) file->is_only_at_home = false;
+  return copy;
+}
+
+std::shared_ptr<const Fd> Contents::stored_or_expected(const NodePtr& file) {
+  if (Fd stored =
+          file->attributes.is_settled != 0 ? open_stored_content(store_, stat_of(file->attributes.status)) : Fd())
+    return std::make_shared<const Fd>(std::move(stored));
+  const NameCache::Lock lock = cache_->lock();
+  request(*file, 0, file->attributes.is_settled != 0 ? kStepBytes : largest_window(cache_->round_trip()) / 4);
+  return nullptr;
+}
+
+void Contents::note_paged(u64 inode, const NameRef& file) {
+  const NameCache::Lock lock = cache_->lock();
+  std::erase_if(paged_, [](const auto& each) { return each.second.file.expired(); });
+  paged_[inode] = {file};
+}
+
+// The kernel's reads of a stream do not come in exact order.
+NameRef Contents::paged(u64 inode, Range* range) {
+  constexpr u64 kGrowth = 16;
+  const NameCache::Lock lock = cache_->lock();
+  const auto found = paged_.find(inode);
+  if (found == paged_.end()) return {};
+  auto& [file, bytes_read, read_up_to] = found->second;
+  const bool is_near =
+      range->at + 2 * kStepBytes - std::exchange(read_up_to, range->at + range->bytes) <= 4 * kStepBytes;
+  range->ahead = is_near ? kGrowth * bytes_read : 0;
+  bytes_read = range->bytes + (is_near ? bytes_read : 0);
+  return file;
+}
+
+bool Contents::is_dense(const NameNode& file) const {
+  const NameCache::Lock lock = cache_->lock();
+  return file.content.is_dense != 0;
+}
+
+}  // namespace omig::host

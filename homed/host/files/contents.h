@@ -1,0 +1,49 @@
+// SPDX-License-Identifier: Apache-2.0
+// Gets the bytes of stable files for one guest: from memory, from this node's disk if that has the same, or as a stream
+// from the file server. Any thread may use this class.
+#pragma once
+
+#include "homed/host/files/name_cache.h"
+
+namespace omig::host {
+
+// Returns null if the block at `at`, of a file of that size, cannot be read.
+Block read_block(int fd, u64 at, u64 size);
+
+class Contents {
+ public:
+  struct Range {
+    u64 at = 0, bytes = 0;  // These lie within the file.
+    u64 ahead = 0;          // So many more are likely to be read next.
+  };
+
+  Contents(NameCache* cache, HomeTid pid, std::string store) : cache_(cache), pid_(pid), store_(std::move(store)) {}
+
+  // Returns the blocks that hold the range. Without them it would have to block, or the file has changed.
+  std::optional<Blocks> read(const NodePtr& file, Range range, bool may_block);
+  // Returns a whole copy that can be mapped, or null. Without `may_travel` only what this node has will do.
+  std::shared_ptr<const Fd> copy(const NodePtr& file, bool may_travel);
+  // Returns the copy in the store. Without one the start of the file is asked for, because it is about to be read.
+  std::shared_ptr<const Fd> stored_or_expected(const NodePtr& file);
+  // The guest maps the file through this inode of the host's (store/paged_files.h).
+  void note_paged(u64 inode, const NameRef& file);
+  // Returns the file behind such an inode, and sets how far to read ahead.
+  NameRef paged(u64 inode, Range* range);
+  bool is_dense(const NameNode& file) const;
+
+ private:
+  void request(NameNode& file, u64 from, u64 to);
+  std::optional<Sha256> hash_of(NameNode& file);
+  bool load_from_this_node(NameNode& file, Range range);
+
+  NameCache* const cache_;
+  const HomeTid pid_;
+  const std::string store_;
+  struct Paged {
+    NameRef file;
+    u64 bytes_read = 0, read_up_to = 0;
+  };
+  std::map<u64, Paged> paged_;  // The cache's lock protects it.
+};
+
+}  // namespace omig::host

@@ -1,0 +1,127 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "homed/host/files/name_client.h"
+
+#include "homed/host/files/prefetch.h"
+
+namespace omig::host {
+
+// The working directory is an inode, which keeps its path only until somebody renames a directory above it.
+Walk NameClient::look_up(const Lookup& lookup, bool may_block) {
+  using Outcome = Walk::Outcome;
+  constexpr int kMostQuestions = 16;  // Each symbolic link takes one.
+  constexpr int kSyncedReplies = 12;
+  if (is_excluded()) return {};
+  const bool is_from_cwd = !lookup.start && !lookup.path.starts_with('/');
+  NameCache::Lock lock = cache_->lock();
+  bool has_caught_up = false;
+  for (int questions = 0; questions < kMostQuestions; ++questions) {
+    if (!is_member()) return {cache_->session() != 0 || cache_->may_connect() ? Outcome::miss : Outcome::at_home};
+    if (!refusal_.empty() || (is_from_cwd && !cwd_)) return {};
+    Walk walk = cache_->tree().walk(is_from_cwd ? *cwd_ : lookup.start.value_or(NameRef()), lookup.path, lookup.follows,
+                                    lookup.need);
+    if (walk.outcome == Outcome::stale && is_from_cwd) return {Outcome::miss};
+    if (walk.outcome == Outcome::stale || walk.outcome == Outcome::at_home) return walk;
+    syncs_left_ = kSyncedReplies;
+    const bool asks = walk.outcome == Outcome::miss;
+    if (is_inherited_ && (asks || (lookup.need == Need::content && walk.node))) return {Outcome::miss};
+    if (!asks && (has_caught_up || cache_->covers(pid_, news_))) {
+      if (!lookup.path.empty() || walk.node->is_directory()) news_.note_seen(cache_->messages());
+      ++(questions == 0 ? host_counters.cache_hits : host_counters.cache_misses);
+      return walk;
+    }
+    if (!may_block) return {Outcome::miss};
+    asks ? ask(lock, walk, lookup.need) : cache_->catch_up(lock, pid_, news_);
+    has_caught_up |= !asks;
+  }
+  return {};
+}
+
+// A small file comes with its name.
+void NameClient::ask(NameCache::Lock& lock, const Walk& miss, Need need) {
+  if (miss.node && cache_->is_open(miss.node->request))
+    return cache_->await(lock, miss.node->request, WaitReason::name);
+  NameMessage questions{miss.question};
+  if (need == Need::content) {
+    lock.unlock();
+    questions.push_back(first_fetch(miss.question.path));
+    lock.lock();
+  }
+  const u64 request = cache_->ask({.pid = pid_.value}, std::move(questions));
+  if (miss.node) prefetch_names(*cache_, pid_, miss.node);
+  cache_->await(lock, request, WaitReason::name);
+}
+
+bool NameClient::may_join() const {
+  if (is_excluded()) return false;
+  const NameCache::Lock lock = cache_->lock();
+  return is_member() ? refusal_.empty() : cache_->session() != 0 || cache_->may_connect();
+}
+
+std::optional<Membership> NameClient::membership() const {
+  if (is_excluded()) return std::nullopt;
+  const NameCache::Lock lock = cache_->lock();
+  return session_ != 0 && refusal_.empty() ? std::optional(membership_) : std::nullopt;
+}
+
+NameMessage NameClient::join(NameRequest::Join mode) {
+  NameCache::Lock lock = cache_->lock();
+  const u64 cwd_changes = cwd_changes_;
+  const std::optional<NameMessage> items = cache_->join(lock, {.pid = pid_.value, .join = mode}, token_);
+  if (!items) return {};
+  session_ = cache_->session();
+  is_inherited_ = false;
+  if (items->empty() || items->front().kind != NameItem::Kind::joined) {
+    refusal_ = items->empty() ? "its home has another release of omig" : items->front().data.substr(0, 100);
+    return {};
+  }
+  refusal_.clear();
+  syncs_left_ = 4;
+  membership_ = items->front().as<Membership>().value_or(Membership());
+  const Walk cwd = cache_->tree().walk({}, items->front().path, false, Need::nothing);
+  const bool is_it = cwd.attributes.status.stx_ino == membership_.cwd_inode &&
+                     device_of(cwd.attributes.status) == membership_.cwd_device;
+  if (cwd_changes == cwd_changes_) cwd_ = cwd.is_stable() && is_it ? std::optional<NameRef>(cwd.node) : std::nullopt;
+  std::vector<NodePtr> hinted;
+  for (const NameItem& item : *items)
+    if (item.kind == NameItem::Kind::hint)
+      hinted.push_back(cache_->tree().walk({}, item.path, false, Need::nothing).node);
+  prefetch_files(*cache_, lock, pid_, hinted);
+  return *items;
+}
+
+void NameClient::inherit(const NameClient& parent) {
+  exclusion_ = parent.exclusion_.load();
+  if (cache_ == nullptr) return;
+  const NameCache::Lock lock = cache_->lock();
+  std::tie(session_, refusal_, membership_, cwd_) =
+      std::tie(parent.session_, parent.refusal_, parent.membership_, parent.cwd_);
+  syncs_left_ = parent.syncs_left_.load();
+  is_inherited_ = true;
+}
+
+std::string NameClient::why_off() const {
+  if (is_excluded())
+    return cache_ == nullptr ? "the setting \"cache\" is off at its home or on its node" : exclusion_.load();
+  const NameCache::Lock lock = cache_->lock();
+  return cache_->session() == 0 && !cache_->may_connect() ? "home's file server does not answer for it" : refusal_;
+}
+
+void NameClient::note_new_cwd(const NameRef& directory) {
+  const NameCache::Lock lock = cache_->lock();
+  ++cwd_changes_;
+  cwd_ = directory;
+}
+
+std::optional<SyncCall> NameClient::sync_call() {
+  if (syncs_left_ <= 0 || is_excluded()) return std::nullopt;
+  --syncs_left_;
+  const NameCache::Lock lock = cache_->lock();
+  if (!is_member() || !refusal_.empty()) return std::nullopt;
+  SyncCall call{next_tick(), membership_.server_pid, membership_.server_tid};
+  call.info.si_code = SI_QUEUE;
+  call.info.si_pid = membership_.session_key;
+  call.info.si_ptr = reinterpret_cast<void*>(call.ticket);
+  return call;
+}
+
+}  // namespace omig::host

@@ -1,0 +1,73 @@
+// SPDX-License-Identifier: Apache-2.0
+// One guest as a user of the host's tree: its membership in the session, its working directory and its lookups. Any
+// thread may use this class.
+#pragma once
+
+#include "homed/host/files/name_cache.h"
+#include "homed/host/net/deputy.h"
+
+namespace omig::host {
+
+struct Lookup {
+  std::optional<NameRef> start;  // Without it, a relative path starts at the working directory.
+  std::string_view path;
+  bool follows = true;
+  Need need = Need::nothing;
+};
+
+// The call by which a deputy sends the sync signal. Its arguments point into this object.
+struct SyncCall {
+  u64 ticket = 0;
+  i32 server_pid = 0, server_tid = 0;
+  siginfo_t info{};
+
+  std::vector<Argument> arguments() const {
+    return {server_pid, server_tid, kSyncSignal, Argument::in(bytes_of(info))};
+  }
+};
+
+class NameClient {
+ public:
+  // `cache` is null if caching is off.
+  NameClient(NameCache* cache, HomeTid pid, const Token& token, News& news)
+      : cache_(cache), pid_(pid), token_(token), news_(news) {}
+
+  // A `miss` means that the server has to be waited for. With `may_block` it means that the guest has to join first.
+  Walk look_up(const Lookup& lookup, bool may_block);
+  bool may_join() const;
+  std::optional<Membership> membership() const;
+  // Returns the server's items for this guest, of which the first is `joined`, or none.
+  NameMessage join(NameRequest::Join mode);
+  // A child uses the tree as its parent does, and joins before it asks anything.
+  void inherit(const NameClient& parent);
+  // The guest gets no more answers from the tree.
+  void exclude(const char* reason) { exclusion_ = reason; }
+  bool is_excluded() const { return cache_ == nullptr || exclusion_ != nullptr; }
+  // Returns an empty text if the guest can use the tree.
+  std::string why_off() const;
+  // Its next lookup finds out where it is, unless the new directory is known.
+  void note_new_cwd(const NameRef& directory);
+  // Returns nothing unless the guest is likely to use the tree after its next reply.
+  std::optional<SyncCall> sync_call();
+
+ private:
+  bool is_member() const { return session_ != 0 && session_ == cache_->session(); }
+  void ask(NameCache::Lock& lock, const Walk& miss, Need need);
+
+  NameCache* const cache_;
+  const HomeTid pid_;
+  const Token token_;
+  News& news_;
+  std::atomic<const char*> exclusion_ = nullptr;
+  std::atomic<int> syncs_left_ = 0;
+
+  // The cache's lock protects the following fields.
+  u64 session_ = 0;  // It has asked to join this one.
+  std::string refusal_;
+  bool is_inherited_ = false;
+  Membership membership_;
+  std::optional<NameRef> cwd_;  // There is none if the tree cannot have it.
+  u64 cwd_changes_ = 0;
+};
+
+}  // namespace omig::host

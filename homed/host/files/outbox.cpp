@@ -1,0 +1,156 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "homed/host/files/outbox.h"
+
+#include <fmt/format.h>
+#include <sys/syscall.h>
+
+#include "homed/host/net/counters.h"
+#include "homed/host/net/deputy.h"
+#include "lib/base/printable.h"
+
+namespace omig::host {
+
+// Neighbouring writes are joined, because each call costs home far more than its bytes do.
+void Outbox::append(wire::PostedCall call, std::span<const u8> bytes, const std::shared_ptr<LateError>& late) {
+  if (sealed_ == last_ || batches_.back().bytes.size() + sizeof call + bytes.size() > wire::kMostBatchBytes) {
+    sealed_ = last_++;
+    batches_.emplace_back().bytes.reserve(wire::kMostBatchBytes);
+  }
+  Batch& batch = batches_.back();
+  wire::PostedCall before;
+  if (!batch.errors.empty()) std::memcpy(&before, &batch.bytes[batch.last_call_at], sizeof before);
+  const bool joins = call.nr == SYS_write && before.nr == SYS_write && std::ranges::equal(call.args, before.args);
+  if (!joins) {
+    batch.last_call_at = batch.bytes.size();
+    batch.errors.push_back(late);
+  }
+  call.bytes = bytes.size() + (joins ? before.bytes : 0);
+  batch.bytes.resize(batch.last_call_at + sizeof call + call.bytes);
+  std::memcpy(&batch.bytes[batch.last_call_at], &call, sizeof call);
+  std::ranges::copy(bytes, batch.bytes.end() - std::ssize(bytes));
+}
+
+u64 Outbox::post(wire::PostedCall call, std::span<const u8> bytes, const std::shared_ptr<LateError>& late) {
+  constexpr size_t kMostInOne = wire::kMostBatchBytes - sizeof call;
+  const std::lock_guard lock(mutex_);
+  if (is_closed_) return 0;
+  if (bytes.size() > kMostInOne) call.args[5] = bytes.size();
+  for (; bytes.size() > kMostInOne; bytes = bytes.subspan(kMostInOne), call.args[4] += kMostInOne)
+    append(call, bytes.first(kMostInOne), late);
+  append(call, bytes, late);
+  if (late && !late->file.empty()) last_write_ = last_;
+  wake_worker();
+  return last_;
+}
+
+void Outbox::call_when_due(std::function<void()> prepare) {
+  const std::lock_guard lock(mutex_);
+  prepare_ = std::move(prepare);
+  wake_worker();
+}
+
+void Outbox::wake_worker() {
+  if (!std::exchange(has_worker_, true))
+    transport_.start_worker([this] { send_when_due(); });
+  else if (sent_ < sealed_)
+    due_.notify_one();
+}
+
+void Outbox::send_up_to(Lock& lock, u64 number) {
+  sealed_ = std::max(sealed_, number);
+  for (;;) {
+    progress_.wait(lock, [&] { return !is_sending_ || sent_ >= number; });
+    if (sent_ >= number || is_closed_) return;
+    const u64 next = sent_ + 1;
+    const syscalls::Bytes bytes = std::move(batches_[sent_ - done_].bytes);
+    is_sending_ = true;
+    lock.unlock();
+    const bool is_sent = transport_.send(next, bytes);
+    lock.lock();
+    is_sending_ = false;
+    sent_ = next;
+    if (!is_sent) is_closed_ = true;
+    progress_.notify_all();
+  }
+}
+
+void Outbox::send_when_due() {
+  constexpr std::chrono::milliseconds kGatherFor{4};
+  Lock lock(mutex_);
+  while (!is_closed_ && (prepare_ || sent_ < last_)) {
+    const auto end = std::chrono::steady_clock::now() + kGatherFor;
+    while (std::chrono::steady_clock::now() < end &&
+           due_.wait_until(lock, end, [&] { return sent_ < sealed_ && !is_closed_; }))
+      send_up_to(lock, sealed_);
+    if (const std::function<void()> prepare = std::exchange(prepare_, nullptr)) {
+      lock.unlock();
+      prepare();
+      lock.lock();
+    }
+    send_up_to(lock, last_);
+  }
+  has_worker_ = false;
+}
+
+u64 Outbox::flush(bool may_block) {
+  Lock lock(mutex_);
+  const u64 number = sealed_ = last_;
+  if (sent_ < number) may_block ? send_up_to(lock, number) : wake_worker();
+  return number > done_ ? number : 0;
+}
+
+void Outbox::await(u64 number) {
+  if (is_done(number)) return;
+  note_wait(WaitReason::posted_calls);
+  Lock lock(mutex_);
+  send_up_to(lock, number);
+  progress_.wait(lock, [&] { return is_done(number); });
+}
+
+u64 Outbox::backlog() const {
+  constexpr size_t kMostBatches = 96;  // A move waits for all of them.
+  const std::lock_guard lock(mutex_);
+  return batches_.size() > kMostBatches ? last_ - kMostBatches * 3 / 4 : 0;
+}
+
+void Outbox::report_errors(HomeTid pid) {
+  Lock lock(mutex_);
+  const u64 last_write = last_write_;
+  lock.unlock();
+  await(last_write);
+  lock.lock();
+  const std::set<std::shared_ptr<LateError>> failed = std::exchange(failed_, {});
+  lock.unlock();
+  for (const std::shared_ptr<LateError>& late : failed) {
+    if (late->error == 0) continue;
+    const std::string line =
+        fmt::format("omig: a write of process {} to {} has failed after it had returned: {}; that file is incomplete\n",
+                    pid.value, printable(late->file.substr(0, 512)), std::strerror(late->error));
+    fmt::print(stderr, "{}", line);
+    post({wire::kPostWarning}, Argument::text(line).input.first(line.size()));
+  }
+}
+
+void Outbox::on_reply(u64 number, std::span<const u8> failures) {
+  constexpr u32 kHighestErrno = 4'095;
+  const std::lock_guard lock(mutex_);
+  if (number != done_ + 1 || number > sent_ + (is_sending_ ? 1 : 0)) return;
+  const auto& errors = batches_.front().errors;
+  for (wire::PostFailure failure; failures.size() >= sizeof failure; failures = failures.subspan(sizeof failure)) {
+    std::memcpy(&failure, failures.data(), sizeof failure);
+    if (failure.index >= errors.size() || !errors[failure.index]) continue;
+    errors[failure.index]->error = static_cast<int>(std::min(failure.error, kHighestErrno));
+    if (!errors[failure.index]->file.empty()) failed_.insert(errors[failure.index]);
+  }
+  batches_.pop_front();
+  done_ = number;
+  progress_.notify_all();
+}
+
+void Outbox::close() {
+  const std::lock_guard lock(mutex_);
+  is_closed_ = true;
+  progress_.notify_all();
+}
+
+}  // namespace omig::host

@@ -1,0 +1,80 @@
+// SPDX-License-Identifier: Apache-2.0
+// The calls of one process that have returned before home has executed them. They travel in order on the signal link,
+// and whatever a thread sends later waits for them at home, behind a fence. Any thread may use this class.
+#pragma once
+
+#include <atomic>
+#include <condition_variable>
+#include <deque>
+#include <functional>
+#include <map>
+#include <set>
+
+#include "lib/syscalls/marshal.h"
+#include "lib/wire/posts.h"
+
+namespace omig::host {
+
+// Where the failure of a posted call goes. Whoever tells the program of it clears it.
+struct LateError {
+  std::string file;  // If this is not empty, an error of which the program has not heard goes to its stderr.
+  std::atomic<int> error = 0;
+
+  static std::shared_ptr<LateError> of(std::string file) {
+    return std::shared_ptr<LateError>(new LateError{std::move(file)});
+  }
+};
+
+class Outbox {
+ public:
+  struct Transport {
+    std::function<bool(u64 number, std::span<const u8> batch)> send;  // It may block.
+    std::function<void(std::function<void()>)> start_worker;
+  };
+
+  // Batches are numbered from above `first_seq`.
+  Outbox(u64 first_seq, Transport transport) : transport_(std::move(transport)), done_(first_seq | wire::kBatchSeq) {}
+
+  // Returns the number of its batch, which is sent within a few milliseconds.
+  u64 post(wire::PostedCall call, std::span<const u8> bytes = {}, const std::shared_ptr<LateError>& late = {});
+  // Has `prepare` called once, without a lock, before the next batch that is sent for its age.
+  void call_when_due(std::function<void()> prepare);
+  // Sends everything now, or has a worker do that. Returns the number for a fence, or 0 if home has done it all.
+  u64 flush(bool may_block);
+  bool is_done(u64 number) const { return number <= done_ || is_closed_; }
+  void await(u64 number);
+  // Returns a batch to wait for if too much is on its way, or 0.
+  u64 backlog() const;
+  // Waits for all calls whose failure matters, and posts a warning for each of which the program has not heard.
+  void report_errors(HomeTid pid);
+
+  void on_reply(u64 number, std::span<const u8> failures);
+  void close();
+
+ private:
+  using Lock = std::unique_lock<std::mutex>;
+  struct Batch {
+    syscalls::Bytes bytes;
+    size_t last_call_at = 0;
+    std::vector<std::shared_ptr<LateError>> errors;  // There is one for each call.
+  };
+
+  void append(wire::PostedCall call, std::span<const u8> bytes, const std::shared_ptr<LateError>& late);
+  void send_up_to(Lock& lock, u64 number);
+  void wake_worker();
+  void send_when_due();
+
+  const Transport transport_;
+  std::atomic<u64> done_;  // These two change with the mutex held.
+  std::atomic<bool> is_closed_ = false;
+
+  mutable std::mutex mutex_;  // Protects the following fields.
+  std::condition_variable progress_, due_;
+  std::deque<Batch> batches_;  // These are the ones behind done_.
+  u64 sent_ = done_, sealed_ = done_, last_ = done_, last_write_ = 0;
+  bool is_sending_ = false, has_worker_ = false;
+  std::function<void()> prepare_;
+  std::set<std::shared_ptr<LateError>> failed_;
+};
+
+}  // namespace omig::host

@@ -1,0 +1,14 @@
+// SPDX-License-Identifier: Apache-2.0
+// The file server's part that reads and hashes files for hosts. Any thread may call this function.
+#pragma once
+
+#include "homed/host/fileserver/name_protocol.h"
+
+namespace omig::host {
+
+// Returns `content` and `block` items, or none if the file is not as `attributes` say any more. The hashes of large
+// files are remembered in `cache_dir`.
+NameMessage read_content(const std::string& path, const NameAttributes& attributes, const Fetch& fetch,
+                         const std::string& cache_dir);
+
+}  // namespace omig::host

@@ -1,0 +1,251 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "homed/host/fileserver/file_server.h"
+
+#include <poll.h>
+#include <sys/eventfd.h>
+#include <sys/signalfd.h>
+
+#include <filesystem>
+
+#include "homed/host/fileserver/content_reader.h"
+#include "homed/host/fileserver/view.h"
+#include "homed/process/proc.h"
+#include "lib/link/keepalive.h"
+#include "lib/os/proc.h"
+
+namespace omig::host {
+namespace {
+
+using Kind = NameItem::Kind;
+
+// The anchor has the token of the host at which the process is now.
+std::optional<Token> token_of_guest(pid_t pid) {
+  const std::optional<Anchor> anchor = read_anchor(pid);
+  if (!anchor || anchor->where != Where::away) return std::nullopt;
+  return std::to_array(anchor->token);
+}
+
+bool is_small_directory(const NameItem& item) {
+  const auto found = item.kind == Kind::present ? item.as<NameAttributes>() : std::nullopt;
+  return found && S_ISDIR(found->status.stx_mode) && found->status.stx_size <= 2 * kPageSize;
+}
+
+Fd listen_for_sync_signals() {
+  sigset_t signals;
+  sigemptyset(&signals);
+  sigaddset(&signals, kSyncSignal);
+  pthread_sigmask(SIG_BLOCK, &signals, nullptr);
+  return Fd(signalfd(-1, &signals, SFD_NONBLOCK | SFD_CLOEXEC));
+}
+
+}  // namespace
+
+FileServer::FileServer(std::string cache_dir)
+    : cache_dir_(std::move(cache_dir)), wakeup_(eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK)) {}
+
+void FileServer::await_sessions() {
+  if (thread_.joinable()) thread_.join();
+}
+
+FileServer::~FileServer() {
+  {
+    const std::lock_guard lock(mutex_);
+    is_stopping_ = true;
+  }
+  eventfd_write(wakeup_.get(), 1);
+  if (thread_.joinable()) thread_.join();
+}
+
+void FileServer::add_session(Fd connection, const SessionNonce& nonce, const Token& secret, wire::Cipher cipher) {
+  std::optional<Seals> seals = seals_of(secret, {.cipher = cipher}, true);
+  if (!seals || !write_all(connection.get(), nonce.data(), nonce.size())) return;
+  set_keepalive(connection.get());
+  i32 key = 0;
+  fill_random(&key, sizeof key);
+  std::list<Session> one;
+  one.push_back({NameStream(std::move(connection), std::move(*seals), true), secret, key});
+  const std::lock_guard lock(mutex_);
+  try {
+    if (!is_running_) {
+      if (thread_.joinable()) thread_.join();
+      thread_ = std::thread([this] { run(); });
+      is_running_ = true;
+    }
+  } catch (const std::system_error&) {  // Without a thread the host's guests go uncached.
+    return;
+  }
+  new_sessions_.splice(new_sessions_.end(), one);
+  eventfd_write(wakeup_.get(), 1);
+}
+
+// Returns false if there are no sessions, and the thread is to end.
+bool FileServer::take_new_sessions() {
+  const std::lock_guard lock(mutex_);
+  sessions_.splice(sessions_.end(), new_sessions_);
+  if (is_stopping_) sessions_.clear();
+  return is_running_ = !sessions_.empty();
+}
+
+// The watches go with the last session.
+void FileServer::run() {
+  constexpr std::chrono::seconds kIdleLimit{120};
+  constexpr std::chrono::seconds kSaveEvery{5};
+  WatchedTree tree;
+  const Fd signals = listen_for_sync_signals();
+  bool resting = false;
+  Clock::time_point saved_at = Clock::now();
+  while (take_new_sessions()) {
+    if (tree.is_usable()) serve_once(tree, signals.get(), &resting);
+    sessions_.remove_if([&](const Session& session) {
+      return session.is_broken || !tree.is_usable() || Clock::now() - session.used_at > kIdleLimit;
+    });
+    if (!sessions_.empty() && Clock::now() - saved_at < kSaveEvery) continue;
+    lists_.save();
+    tree.forget_unstable_files();
+    broadcast(tree.take_changes());
+    saved_at = Clock::now();
+  }
+}
+
+// After changes inotify is left alone for a moment, so that a busy directory does not wake this thread for each write.
+void FileServer::serve_once(WatchedTree& tree, int signals, bool* resting) {
+  constexpr int kRestMs = 2;
+  constexpr int kLookEveryMs = 10'000;
+  std::vector<pollfd> waits{{wakeup_.get(), POLLIN, 0},
+                            {tree.mounts_fd(), POLLPRI, 0},
+                            {*resting ? -1 : tree.inotify_fd(), POLLIN, 0},
+                            {signals, POLLIN, 0}};
+  for (const Session& session : sessions_) {
+    const bool has_more = session.stream.unsent_bytes() > 0 || !session.requests.empty();
+    waits.push_back({session.stream.fd(), static_cast<short>(has_more ? POLLOUT : POLLIN), 0});
+  }
+  poll(waits.data(), waits.size(), *resting ? kRestMs : kLookEveryMs);
+  if (eventfd_t count = 0; waits[0].revents != 0) eventfd_read(wakeup_.get(), &count);
+  if (waits[1].revents != 0) tree.note_mounts_changed();
+  *resting = waits[2].revents != 0;
+  if (*resting || waits[1].revents != 0) broadcast(tree.take_changes());
+  if (waits[3].revents != 0) answer_signals(tree, signals);
+  auto wait = waits.begin() + 4;
+  for (Session& session : sessions_) {
+    answer_hashed(tree, session);
+    if ((wait++)->revents != 0) serve_session(tree, session);
+  }
+}
+
+// A session gets one answer in each turn, so that a stream to one host does not hold up the others.
+void FileServer::serve_session(WatchedTree& tree, Session& session) {
+  std::vector<NameMessage> requests;
+  if (!session.stream.flush() || (session.requests.empty() && !session.stream.receive(&requests)))
+    session.is_broken = true;
+  std::ranges::move(requests, std::back_inserter(session.requests));
+  if (session.is_broken || session.requests.empty() || session.stream.unsent_bytes() > 0) return;
+  if (!session.requests.front().empty()) answer(tree, session, session.requests.front());
+  session.requests.pop_front();
+}
+
+// Signals that come together count as one. The hosts of the others then ask.
+void FileServer::answer_signals(WatchedTree& tree, int signals) {
+  signalfd_siginfo signal{};
+  if (read(signals, &signal, sizeof signal) <= 0) return;
+  const auto session = std::ranges::find(sessions_, static_cast<i32>(signal.ssi_pid), &Session::key);
+  if (session != sessions_.end()) conclude(tree, *session, Kind::synced, signal.ssi_ptr);
+}
+
+void FileServer::join(WatchedTree& tree, Session& session, const NameRequest& request, const Token& token,
+                      NameMessage* answer) {
+  constexpr size_t kMostMembers = 16'384;
+  const pid_t pid = request.pid;
+  if (session.members.size() >= kMostMembers)
+    std::erase_if(session.members, [](const auto& each) { return token_of_guest(each.first) != each.second.token; });
+  const auto before = session.members.extract(pid);
+  *answer = describe_process(request, {.server_pid = getpid(), .server_tid = gettid(), .session_key = session.key});
+  if (answer->front().kind != Kind::joined) return;
+  std::error_code ignored;
+  const Member& member = session.members[pid] = {token, std::filesystem::read_symlink(proc_file(pid, "exe"), ignored)};
+  tree.look_up(std::string(answer->front().path), 0, answer);
+  if (before && before.mapped().token == token) return;
+  const std::string cwd = answer->front().path;
+  if (is_small_directory(answer->back())) tree.list(cwd, false, answer);
+  for (const std::string& path : likely_inputs(pid, *answer)) {
+    tree.look_up(path, path.starts_with(cwd + "/") ? 1 + std::ranges::count(cwd, '/') : 0, answer);
+    if (tree.stable_file(path)) answer->push_back({Kind::hint, path});
+    if (is_small_directory(answer->back()) && path.starts_with(cwd)) tree.list(path, false, answer);
+  }
+  if (session.prefetched.insert(member.program).second) lists_.replay(member.program, tree, answer);
+}
+
+// Returns true if answer_hashed() is going to answer.
+bool FileServer::start_hashing(Session& session, u64 request, const std::string& path, const NameAttributes& file) {
+  constexpr size_t kMostAtOnce = 8;
+  if (session.hashings.size() >= kMostAtOnce) return false;
+  std::promise<NameMessage> promise;
+  Hashing hashing{request, path, file, promise.get_future()};
+  try {
+    hashing.thread = std::async(std::launch::async, [this, path, file, promise = std::move(promise)]() mutable {
+      promise.set_value(read_content(path, file, {.prefers_hash = 1}, cache_dir_));
+      eventfd_write(wakeup_.get(), 1);
+    });
+  } catch (const std::system_error&) {  // Without a thread the host asks for the bytes.
+    return false;
+  }
+  session.hashings.push_back(std::move(hashing));
+  return true;
+}
+
+void FileServer::answer_hashed(WatchedTree& tree, Session& session) {
+  session.hashings.remove_if([&](Hashing& hashing) {
+    if (hashing.content.wait_for(Clock::duration()) != std::future_status::ready) return false;
+    const bool holds = is_unchanged(AT_FDCWD, hashing.path, hashing.file);
+    conclude(tree, session, Kind::done, hashing.request, holds ? hashing.content.get() : NameMessage());
+    return true;
+  });
+}
+
+void FileServer::answer(WatchedTree& tree, Session& session, const NameMessage& questions) {
+  constexpr size_t kMostQuestions = 64;
+  const NameRequest request = questions.front().as<NameRequest>().value_or(NameRequest{});
+  const bool joins = request.join != NameRequest::Join::no;
+  if (questions.front().kind != Kind::request || questions.size() > kMostQuestions + 1)
+    return conclude(tree, session, Kind::done, request.id);
+  if (joins || questions.size() > 1) broadcast(tree.take_changes());  // Older changes would otherwise undo the answer.
+  NameMessage answer;
+  const std::optional<Token> token = token_of_guest(request.pid);
+  if (joins && token && mac_equal(request.proof, member_proof(*token, session.secret)))
+    join(tree, session, request, *token, &answer);
+  const auto member = session.members.find(request.pid);
+  if (member == session.members.end() || member->second.token != token)
+    return conclude(tree, session, Kind::done, request.id, std::move(answer));
+  session.used_at = Clock::now();
+  for (const NameItem& question : std::span(questions).subspan(1)) {
+    const auto& [kind, path, data] = question;
+    const size_t before = answer.size();
+    if (kind == Kind::look_up) tree.look_up(path, question.as<u32>().value_or(0), &answer);
+    if (kind == Kind::list || kind == Kind::survey) tree.list(path, kind == Kind::survey, &answer);
+    if (const auto file = kind == Kind::fetch ? tree.stable_file(path) : std::nullopt) {
+      const Fetch fetch = question.as<Fetch>().value_or(Fetch());
+      if (fetch.blocks > 0)
+        std::ranges::move(read_content(path, *file, fetch, cache_dir_), std::back_inserter(answer));
+      else if (questions.size() == 2 && start_hashing(session, request.id, path, *file))
+        return;
+    }
+    lists_.note(member->second.program, question, std::span(answer).subspan(before));
+  }
+  conclude(tree, session, Kind::done, request.id, std::move(answer));
+}
+
+// Changes are taken after the lookup. So the host never has an answer without all changes that were made before it.
+void FileServer::conclude(WatchedTree& tree, Session& session, Kind end, u64 number, NameMessage answer) {
+  const NameMessage changes = tree.take_changes();
+  broadcast(changes, &session);
+  answer.insert(answer.end(), changes.begin(), changes.end());
+  answer.push_back(NameItem::of(end, "", number));
+  if (!session.stream.send(answer)) session.is_broken = true;
+}
+
+void FileServer::broadcast(const NameMessage& changes, const Session* except) {
+  if (changes.empty()) return;
+  for (Session& session : sessions_)
+    if (&session != except && !session.stream.send(changes)) session.is_broken = true;
+}
+
+}  // namespace omig::host

@@ -1,0 +1,82 @@
+// SPDX-License-Identifier: Apache-2.0
+// The part of the mover that answers hosts' questions about names, and tells them what changes
+// (docs/internals/cache.md). It answers only for a process that is away at the host that asks.
+#pragma once
+
+#include <deque>
+#include <future>
+#include <list>
+#include <mutex>
+#include <thread>
+
+#include "homed/host/fileserver/prefetch_lists.h"
+#include "lib/link/file_hello.h"
+
+namespace omig::host {
+
+class FileServer {
+ public:
+  // Hashes and prefetch lists are remembered in `cache_dir`.
+  explicit FileServer(std::string cache_dir);
+  FileServer(const FileServer&) = delete;
+  FileServer& operator=(const FileServer&) = delete;
+  // Ends all sessions, after which their hosts leave lookups to the deputies.
+  ~FileServer();
+
+  // Takes a connection whose hello homed has checked. Only the owner's thread may call this.
+  void add_session(Fd connection, const SessionNonce& nonce, const Token& secret, wire::Cipher cipher);
+  // Waits until all sessions have ended by themselves.
+  void await_sessions();
+
+ private:
+  using Clock = std::chrono::steady_clock;
+  struct Member {
+    Token token;
+    std::string program;
+  };
+  // A large file that another thread is hashing.
+  struct Hashing {
+    u64 request = 0;
+    std::string path;
+    NameAttributes file;
+    std::future<NameMessage> content;
+    std::future<void> thread;
+  };
+  struct Session {
+    NameStream stream;
+    const Token secret;
+    const i32 key;
+    std::deque<NameMessage> requests;  // They wait while the connection is full.
+    std::map<pid_t, Member> members;
+    std::set<std::string> prefetched;  // It has had the lists of these programs.
+    std::list<Hashing> hashings;
+    Clock::time_point used_at = Clock::now();  // This is when it last asked for a member.
+    bool is_broken = false;
+  };
+
+  void run();
+  bool take_new_sessions();
+  void serve_once(WatchedTree& tree, int signals, bool* resting);
+  void serve_session(WatchedTree& tree, Session& session);
+  void answer_signals(WatchedTree& tree, int signals);
+  void answer(WatchedTree& tree, Session& session, const NameMessage& questions);
+  void join(WatchedTree& tree, Session& session, const NameRequest& request, const Token& token, NameMessage* answer);
+  bool start_hashing(Session& session, u64 request, const std::string& path, const NameAttributes& file);
+  void answer_hashed(WatchedTree& tree, Session& session);
+  void conclude(WatchedTree& tree, Session& session, NameItem::Kind end, u64 number, NameMessage answer = {});
+  void broadcast(const NameMessage& changes, const Session* except = nullptr);
+
+  const std::string cache_dir_;
+  const Fd wakeup_;
+  std::thread thread_;
+  // Only that thread uses these two.
+  std::list<Session> sessions_;
+  PrefetchLists lists_{cache_dir_};
+
+  std::mutex mutex_;  // Protects the following fields.
+  std::list<Session> new_sessions_;
+  bool is_running_ = false;
+  bool is_stopping_ = false;
+};
+
+}  // namespace omig::host

@@ -1,0 +1,98 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "homed/host/fileserver/home_descriptors.h"
+
+#include <linux/kcmp.h>
+#include <sys/resource.h>
+#include <sys/syscall.h>
+
+#include "homed/host/fileserver/inspection.h"
+#include "homed/process/proc.h"
+#include "lib/os/proc.h"
+#include "preload/engine/head.h"
+
+namespace omig::host {
+namespace {
+
+std::string link_of_descriptor(pid_t pid, i32 fd) { return proc_file(pid, "fd/" + std::to_string(fd)); }
+
+// A process that sleeps in these can do nothing before a child ends. A deputy has one more thread, for signals.
+bool waits_for_children(pid_t pid) {
+  const std::string place = read_file(proc_file(pid, "wchan"));
+  const size_t threads = list_tids(pid).size();
+  return (place == "do_wait" || place.find("sigsuspend") != std::string::npos) &&
+         (threads == 1 || (threads == 2 && read_anchor(pid).value_or(Anchor()).where == Where::away));
+}
+
+// A descriptor is handed down from parent to child, so the search follows those who have it.
+bool is_sole_user(pid_t pid, i32 fd, const std::string& target) {
+  int budget = 4'096;  // This counts descriptors, because other hosts wait meanwhile.
+  const auto has_it = [&](pid_t other) {
+    return --budget < 0 || std::ranges::any_of(list_numbers(proc_file(other, "fd")), [&](i32 theirs) {
+      if (--budget < 0 || !target.starts_with("pipe:"))
+        return budget < 0 || syscall(SYS_kcmp, pid, other, KCMP_FILE, fd, theirs) == 0;
+      const std::string link = link_of_descriptor(other, theirs);
+      struct stat end {};
+      return link_target(link) == target && lstat(link.c_str(), &end) == 0 && (end.st_mode & S_IWUSR) != 0;
+    });
+  };
+  if (syscall(SYS_kcmp, pid, pid, KCMP_FILE, fd, fd) != 0 || access("/proc/thread-self/children", R_OK) != 0)
+    return false;
+  for (pid_t below = 0, at = pid; at > 0; below = std::exchange(at, read_stat(at).value_or(ProcStat()).ppid)) {
+    const bool holds = at == pid || has_it(at);
+    if (at != pid && holds && !waits_for_children(at)) return false;
+    for (const pid_t tid : list_tids(at))
+      for (const pid_t child : parse_pids(read_file(task_file(at, tid, "children"))))
+        if (child != below && has_it(child)) return false;
+    if (!holds) break;
+  }
+  return true;
+}
+
+bool reports_uses(const std::string& info) {
+  for (size_t at = 0; (at = info.find(" mask:", at + 1)) != std::string::npos;)
+    if ((leading_integer<u32>(std::string_view(info).substr(at + 6), 16) & (IN_OPEN | kEventsOfUse)) != 0) return true;
+  return info.find("\nfanotify") != std::string::npos || info.find(" LEASE ") != std::string::npos;
+}
+
+}  // namespace
+
+bool describe_descriptors(const NameRequest& request, Membership* membership, NameMessage* items) {
+  const pid_t pid = request.pid;
+  int searches_left = 16;
+  rlimit limit{};
+  prlimit(pid, RLIMIT_NOFILE, nullptr, &limit);
+  membership->known_below = static_cast<i32>(std::min(limit.rlim_cur, first_engine_fd(limit.rlim_max)));
+  std::multimap<u64, HomeDescriptor> by_inode;
+  for (const i32 fd : list_numbers(proc_file(pid, "fd"))) {
+    const std::string link = link_of_descriptor(pid, fd);
+    const std::string target = link_target(link);
+    if (fd >= membership->known_below && !target.starts_with('/')) continue;
+    const std::string info = read_file(proc_file(pid, "fdinfo/" + std::to_string(fd)));
+    if (info.empty()) continue;  // The engine has used it for a moment.
+    if (reports_uses(info)) return false;
+    if (info.find("\nlock:") != std::string::npos) membership->has_locks = 1;
+    struct statx status {};
+    statx(AT_FDCWD, link.c_str(), AT_STATX_DONT_SYNC, STATX_TYPE | STATX_INO, &status);
+    HomeDescriptor found{fd,
+                         fd,
+                         leading_integer<u32>(status_field(info, "flags"), 8),
+                         status.stx_mode,
+                         status.stx_ino,
+                         device_of(status),
+                         makedev(status.stx_rdev_major, status.stx_rdev_minor)};
+    const auto [from, to] = by_inode.equal_range(found.inode);
+    const auto twin = std::find_if(from, to, [&](const auto& other) {
+      return syscall(SYS_kcmp, pid, pid, KCMP_FILE, fd, other.second.number) == 0;
+    });
+    const bool is_read = (found.flags & O_ACCMODE) == O_RDONLY;
+    const bool matters =
+        is_read ? S_ISREG(found.mode) : request.join == NameRequest::Join::with_pipes && target.starts_with("pipe:");
+    if (twin != to) found.first_number = twin->second.number;
+    found.is_sole_user = twin == to && matters && searches_left-- > 0 && is_sole_user(pid, fd, target);
+    if (twin == to && (found.mode & S_IFMT) != 0) by_inode.emplace(found.inode, found);
+    items->push_back(NameItem::of(NameItem::Kind::descriptor, target, found));
+  }
+  return true;
+}
+
+}  // namespace omig::host

@@ -1,0 +1,34 @@
+// SPDX-License-Identifier: Apache-2.0
+// Looks at one name at home, sets its watch, and decides whether that watch reports every change of it.
+#pragma once
+
+#include <fcntl.h>
+#include <sys/inotify.h>
+
+#include "homed/host/fileserver/name_protocol.h"
+
+namespace omig::host {
+
+// Only this kernel changes any but the first, and it compares their names byte by byte unless a directory says
+// otherwise.
+enum class FileSystem : u8 { opaque, disk, overlay, memory };
+FileSystem file_system_named(std::string_view type);
+
+inline constexpr u32 kEventsOfEntries = IN_CREATE | IN_DELETE | IN_MOVED_FROM | IN_MOVED_TO;
+inline constexpr u32 kEventsOfUse = IN_ACCESS | IN_CLOSE_NOWRITE;  // `touch -a` and `chattr` raise no others.
+
+struct Inspection {
+  NameItem item;
+  int watch = -1;
+  bool must_be_polled = false;  // Only its ctime shows a store through a mapping.
+};
+Inspection inspect(int inotify, const std::string& path, FileSystem system, bool may_poll);
+
+// Returns 0 if nobody has the file open or mapped for writing, EAGAIN if somebody has, and EACCES if it is another's.
+int probe_for_writers(int fd);
+bool is_unchanged(int start, const std::string& path, const NameAttributes& before);
+// Opens for reading, and leaves the access time alone where the kernel allows that.
+Fd open_quietly(const std::string& path, int flags = 0);
+std::string link_target(const std::string& link);
+
+}  // namespace omig::host

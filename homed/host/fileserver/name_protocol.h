@@ -1,0 +1,179 @@
+// SPDX-License-Identifier: Apache-2.0
+// The messages between a host's name cache and the file server at home. A message is a list of items, and its receiver
+// applies all of them at once. Paths are absolute and canonical, so the root is the only one that ends with a slash.
+#pragma once
+
+#include <sys/stat.h>
+#include <sys/sysmacros.h>
+
+#include <csignal>
+#include <cstring>
+#include <optional>
+#include <string>
+#include <vector>
+
+#include "homed/host/store/sha256.h"
+#include "lib/link/mac.h"
+#include "lib/link/sealed.h"
+
+namespace omig::host {
+
+struct NameItem {
+  enum class Kind : u32 {
+    // A host's message begins with a request, and questions may follow. Release 0.2.0 knows no such item, so a session
+    // with it admits no guest.
+    request = 8,  // The data are a NameRequest.
+    look_up = 2,  // Describe the components of the path, but for as many as the u32 in the data says.
+    list = 3,     // Send the entries of this directory.
+    survey = 6,   // Describe them as well.
+    fetch = 7,    // The data are a Fetch.
+
+    present = 16,     // The data are NameAttributes, followed by the target of a symbolic link.
+    absent = 17,      // There is no such name.
+    opaque = 18,      // Changes of it would not be noticed, so whatever leads through it is asked at home.
+    listing = 19,     // The data are what getdents64 returns.
+    unlistable = 20,  // The directory is too large, or cannot be read.
+    dropped = 21,     // Nothing holds any more of the path and all below it.
+    touched = 22,     // The directory's attributes and listing do not hold any more.
+    content = 26,     // The data are a NameContent.
+    block = 27,       // The data are a u64 offset, followed by the file's bytes there.
+    done = 24,        // The data are the request's id. All changes before it came have been reported.
+    synced = 28,      // The same for the ticket of a deputy's sync signal.
+
+    // These answer a request that joins.
+    joined = 32,      // The data are a Membership, and the path is the guest's working directory or empty.
+    refused = 33,     // The data say why the guest cannot use the cache.
+    descriptor = 34,  // The data are a HomeDescriptor.
+    hint = 35,        // The guest is likely to read this file.
+  };
+
+  Kind kind = Kind::request;
+  std::string path;
+  std::string data;
+
+  template <typename T>
+  static NameItem of(Kind kind, std::string path, const T& value) {
+    return {kind, std::move(path), {reinterpret_cast<const char*>(&value), sizeof value}};
+  }
+  // Returns what the data begin with, or nothing if they are too short.
+  template <typename T>
+  std::optional<T> as() const {
+    if (data.size() < sizeof(T)) return std::nullopt;
+    T value;
+    std::memcpy(&value, data.data(), sizeof value);
+    return value;
+  }
+};
+using NameMessage = std::vector<NameItem>;
+
+struct NameRequest {
+  enum class Join : u32 { no, yes, with_pipes };  // The last also finds out who else writes to the guest's pipes.
+
+  u64 id = 0;
+  i32 pid = 0;  // The request is for this guest.
+  Join join = Join::no;
+  Mac proof{};  // Only a join has it.
+  u64 reserved = 0;
+};
+
+// A deputy sends this to the server's thread right after a reply, with the session's key in si_pid and a ticket in
+// si_value. The host then gets its `synced` without asking. Should the server be gone, the signal harms nobody.
+inline constexpr int kSyncSignal = SIGURG;
+
+inline constexpr u64 kBlockBytes = 64 << 10;
+inline constexpr u64 kMostSmallBytes = 2 << 20;  // A small file travels whole.
+inline constexpr u64 kMostHashedBytes = 512 << 20;
+
+struct Fetch {
+  static constexpr u32 kMostBlocks = 4;
+
+  u64 first_block = 0;
+  u32 blocks = 0;
+  u32 prefers_hash = 0;  // It stands for the blocks of a small settled file, or of any if none are asked for.
+};
+
+struct NameAttributes {
+  struct statx status {};
+  i32 read_error = 0;  // These are what access(2) fails with, or 0.
+  i32 execute_error = 0;
+  u16 is_stable = 0;            // It cannot change unreported. Of other files only the name and the type hold.
+  u16 is_settled = 0;           // Its inode, size and times identify its bytes for good (lib/os/settled.h).
+  u32 has_lasting_offsets = 0;  // An offset in this directory means the same to every descriptor, whatever changes.
+};
+
+struct stat stat_of(const struct statx& status);
+
+inline u64 device_of(const struct statx& status) { return makedev(status.stx_dev_major, status.stx_dev_minor); }
+
+inline std::string directory_of(const std::string& path) {
+  return path.substr(0, std::max<size_t>(path.rfind('/'), 1));
+}
+
+struct NameContent {
+  Sha256 hash{};
+  u32 has_hash = 0;
+  u32 is_dense = 0;  // It has no holes.
+};
+
+struct Membership {
+  u64 cwd_device = 0, cwd_inode = 0;
+  i32 known_below = 0;  // All descriptors below this number are reported, and the limit allows all others below it.
+  u32 has_locks = 0;
+  i32 server_pid = 0, server_tid = 0, session_key = 0;  // See kSyncSignal.
+  u32 uid = 0, euid = 0, gid = 0, egid = 0;
+  u32 reserved = 0;
+};
+
+struct HomeDescriptor {
+  i32 number = 0;
+  i32 first_number = 0;  // This is the lowest with the same open file description.
+  u32 flags = 0, mode = 0;
+  u64 inode = 0, device = 0, special_device = 0;
+  u64 is_sole_user = 0;  // Whoever else has it only waits for this process.
+};
+
+// A directory's entries as getdents64 has returned them.
+class Listing {
+ public:
+  // Returns null if the bytes are no such entries.
+  static std::shared_ptr<const Listing> parse(std::string bytes);
+
+  bool contains(std::string_view name) const;
+  // Returns the entries from byte `from` on that fit into `room` bytes, and sets *position to the d_off of the last.
+  std::string_view entries(size_t from, size_t room, u64* position) const;
+  size_t size() const { return bytes_.size(); }
+  const std::vector<std::string_view>& names() const { return names_; }
+
+ private:
+  std::string bytes_;
+  std::vector<std::string_view> names_;  // They are sorted, and point into bytes_.
+};
+
+std::string encode_items(std::span<const NameItem> items);
+// Returns nothing if the bytes are not a list of items.
+std::optional<NameMessage> decode_items(std::string_view bytes);
+
+// One end of a session. It never blocks. One thread may send while another receives.
+class NameStream {
+ public:
+  NameStream(Fd connection, Seals seals, bool is_server);
+
+  int fd() const { return connection_.get(); }
+  // These return false if the stream is of no more use, which it also is if the other end falls far behind.
+  bool send(const NameMessage& message);
+  bool flush();
+  size_t unsent_bytes() const { return unsent_.size(); }
+  // Appends the messages that have come whole.
+  bool receive(std::vector<NameMessage>* messages);
+
+ private:
+  bool open_records();
+
+  Fd connection_;
+  Seal out_, in_;
+  const size_t most_message_bytes_;
+  std::vector<u8> unsent_, sealed_;
+  std::string plain_;
+};
+
+}  // namespace omig::host

@@ -1,0 +1,242 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "homed/host/fileserver/watched_tree.h"
+
+#include <dirent.h>
+#include <fcntl.h>
+#include <poll.h>
+#include <sys/ioctl.h>
+#include <sys/statvfs.h>
+
+#include <algorithm>
+#include <climits>
+
+#include "lib/os/mounts.h"
+#include "lib/os/proc.h"
+
+namespace omig::host {
+namespace {
+
+using Kind = NameItem::Kind;
+
+std::string joined(std::string_view directory, std::string_view name) {
+  return std::string(directory == "/" ? "" : directory).append("/").append(name);
+}
+
+size_t share_of_watches() {
+  constexpr size_t kMost = 100'000;
+  constexpr size_t kLeast = 2'048;
+  return std::clamp(leading_integer<size_t>(read_file("/proc/sys/fs/inotify/max_user_watches")) / 4, kLeast, kMost);
+}
+
+std::optional<std::string> read_entries(const std::string& path, size_t most_bytes) {
+  const Fd directory = open_quietly(path, O_DIRECTORY);
+  std::string entries;
+  alignas(dirent64) char piece[32 << 10];
+  for (ssize_t got = 0; (got = getdents64(directory.get(), piece, sizeof piece)) != 0;) {
+    if (got < 0 || entries.size() + static_cast<size_t>(got) > most_bytes) return std::nullopt;
+    entries.append(piece, static_cast<size_t>(got));
+  }
+  return entries;
+}
+
+}  // namespace
+
+WatchedTree::WatchedTree(size_t most_entries)
+    : mounts_(open("/proc/self/mountinfo", O_RDONLY | O_CLOEXEC)),
+      most_entries_(most_entries != 0 ? most_entries : share_of_watches()) {
+  reset();
+}
+
+void WatchedTree::reset() {
+  must_reset_ = false;
+  entries_.clear();
+  paths_.clear();
+  polled_.clear();
+  changes_.clear();
+  inotify_.reset();
+  inotify_ = Fd(inotify_init1(IN_NONBLOCK | IN_CLOEXEC));
+  mount_points_.clear();
+  for (const Mount& mount : parse_mountinfo(read_file("/proc/self/mountinfo")))
+    mount_points_[mount.point] = file_system_named(mount.type);
+}
+
+// A mount of another type is not even looked at, because its server may not answer.
+FileSystem WatchedTree::system_of(const std::string& path) const {
+  constexpr unsigned long kNoSymlinkFollowing = 0x2000;  // ST_NOSYMFOLLOW
+  const auto mount = mount_points_.find(path);
+  const auto parent = entries_.find(directory_of(path));
+  if (mount == mount_points_.end()) return parent != entries_.end() ? parent->second.system : FileSystem::opaque;
+  struct statvfs system {};
+  const bool is_plain = mount->second != FileSystem::opaque && statvfs(path.c_str(), &system) == 0 &&
+                        (system.f_flag & kNoSymlinkFollowing) == 0;
+  return is_plain ? mount->second : FileSystem::opaque;
+}
+
+// All hosts get the same description of a file until it is dropped.
+NameItem WatchedTree::describe(const std::string& path) {
+  constexpr size_t kMostPolled = 1'024;
+  const auto known = entries_.find(path);
+  if (known != entries_.end() && known->second.is_file())
+    return NameItem::of(Kind::present, path, known->second.attributes);
+  const FileSystem system = system_of(path);
+  Inspection found = inspect(inotify_.get(), path, system, polled_.size() < kMostPolled);
+  // If the name had another inode, an event of its directory is on the way that drops it at all hosts.
+  if (known != entries_.end() && known->second.watch != found.watch) erase(known);
+  entries_[path] = {found.watch, system, found.item.as<NameAttributes>().value_or(NameAttributes())};
+  if (found.watch >= 0) paths_[found.watch].insert(path);
+  if (found.must_be_polled) polled_.insert(path);
+  must_reset_ = must_reset_ || entries_.size() > most_entries_;
+  return std::move(found.item);
+}
+
+void WatchedTree::look_up(std::string_view path, u32 known, NameMessage* answer) {
+  if (!path.starts_with('/') || path.find('\0') != std::string_view::npos) return;
+  const std::vector<std::string_view> names = split_at(path.substr(1), '/');
+  std::string at = "/";
+  std::string parent;
+  for (size_t depth = 0; depth <= names.size(); ++depth) {
+    if (depth > 0) {
+      const std::string_view name = names[depth - 1];
+      if (name.empty() || name == "." || name == "..") return;
+      parent = std::exchange(at, joined(at, name));
+    }
+    if (const auto entry = entries_.find(at); depth < known && entry != entries_.end() && entry->second.is_directory())
+      continue;
+    answer->push_back(describe(at));
+    if (answer->back().kind == Kind::absent) offer_listing(parent, answer);
+    if (!entries_.at(at).is_directory()) return;
+  }
+}
+
+// Who has looked for one name in vain will look for others, as in a search path. A directory that is changing would
+// have to be sent again and again.
+void WatchedTree::offer_listing(const std::string& directory, NameMessage* answer) {
+  constexpr off_t kMostBytes = 192 << 10;
+  constexpr time_t kQuietForS = 2;
+  struct stat status {};
+  if (lstat(directory.c_str(), &status) == 0 && time(nullptr) - status.st_ctime >= kQuietForS &&
+      status.st_size <= kMostBytes)
+    list(directory, false, answer);
+}
+
+void WatchedTree::list(const std::string& directory, bool describes_entries, NameMessage* answer) {
+  constexpr size_t kMostBytes = 1 << 20;
+  constexpr size_t kMostDescribedBytes = 64 << 10;
+  const auto entry = entries_.find(directory);
+  if (entry == entries_.end() || !entry->second.is_directory()) return;
+  if (entry->second.is_touched) answer->push_back(describe(directory));
+  const std::optional<std::string> entries = read_entries(directory, kMostBytes);
+  answer->push_back({entries ? Kind::listing : Kind::unlistable, directory, entries.value_or("")});
+  if (!describes_entries || !entries || entries->size() > kMostDescribedBytes) return;
+  const std::shared_ptr<const Listing> listing = Listing::parse(*entries);
+  if (!listing || entries_.size() + listing->names().size() > most_entries_ / 2) return;
+  for (const std::string_view name : listing->names())
+    if (const std::string path = joined(directory, name); name != "." && name != ".." && path.size() < PATH_MAX)
+      answer->push_back(describe(path));
+}
+
+std::optional<NameAttributes> WatchedTree::stable_file(const std::string& path) const {
+  const auto entry = entries_.find(path);
+  if (entry == entries_.end() || !entry->second.is_file() || entry->second.attributes.is_stable == 0) return {};
+  return entry->second.attributes;
+}
+
+void WatchedTree::forget_unstable_files() {
+  std::vector<std::string> unstable;
+  for (const auto& [path, entry] : entries_)
+    if (entry.is_file() && entry.attributes.is_stable == 0) unstable.push_back(path);
+  for (const std::string& path : unstable) drop(path);
+}
+
+WatchedTree::Entries::iterator WatchedTree::erase(Entries::iterator entry) {
+  const auto paths = paths_.find(entry->second.watch);
+  if (paths != paths_.end() && paths->second.erase(entry->first) != 0 && paths->second.empty()) {
+    inotify_rm_watch(inotify_.get(), paths->first);
+    paths_.erase(paths);
+  }
+  polled_.erase(entry->first);
+  return entries_.erase(entry);
+}
+
+void WatchedTree::drop(const std::string& path) {
+  const auto entry = entries_.find(path);
+  if (entry == entries_.end()) return;
+  erase(entry);
+  const std::string below = joined(path, "");
+  for (auto at = entries_.lower_bound(below); at != entries_.end() && at->first.starts_with(below);) at = erase(at);
+  changes_.push_back({Kind::dropped, path});
+}
+
+void WatchedTree::touch(const std::string& directory) {
+  const auto entry = entries_.find(directory);
+  if (entry != entries_.end() && !std::exchange(entry->second.is_touched, true))
+    changes_.push_back({Kind::touched, directory});
+}
+
+// What happens within an entry of a directory is also reported to that entry's own watch, if anybody cares.
+void WatchedTree::take_event(int watch, u32 mask, std::string_view name) {
+  must_reset_ = must_reset_ || (mask & IN_Q_OVERFLOW) != 0;
+  const auto found = paths_.find(watch);
+  if (found == paths_.end() || (!name.empty() && (mask & kEventsOfEntries) == 0)) return;
+  for (const std::string& path : std::set(found->second)) {
+    const auto entry = entries_.find(path);
+    const bool is_stable = entry != entries_.end() && entry->second.attributes.is_stable != 0;
+    if (!name.empty()) {
+      drop(joined(path, name));
+      touch(path);
+    } else if ((mask & (IN_OPEN | kEventsOfUse)) != 0) {
+      if (is_stable) ((mask & IN_OPEN) != 0 ? opened_ : used_).insert(path);
+    } else if (is_stable || mask != IN_MODIFY) {
+      drop(path);
+    }
+  }
+}
+
+// It takes what is queued now, because a busy directory would otherwise keep it for ever.
+void WatchedTree::read_events() {
+  int queued = 0;
+  if (ioctl(inotify_.get(), FIONREAD, &queued) != 0 || queued == 0) return;
+  std::vector<char> events(queued);
+  const ssize_t got = read(inotify_.get(), events.data(), events.size());
+  inotify_event event{};
+  for (ssize_t at = 0; at < got; at += sizeof event + event.len) {
+    std::memcpy(&event, &events[at], sizeof event);
+    take_event(event.wd, event.mask, event.len == 0 ? "" : &events[at + sizeof event]);
+  }
+}
+
+// Our own opens raise events too, which cannot be told from others. Whoever has opened a file before those are read is
+// found by the lease, or has closed it before the events are read once more.
+void WatchedTree::look_for_writers() {
+  std::map<std::string, Fd> files;
+  for (const std::string& path : std::exchange(opened_, {}))
+    if (stable_file(path)) files[path] = open_quietly(path);
+  read_events();
+  for (const auto& [path, file] : files) {
+    opened_.erase(path);
+    if (probe_for_writers(file.get()) != 0) drop(path);
+  }
+  files.clear();
+  read_events();
+}
+
+void WatchedTree::compare(const std::string& path) {
+  const auto entry = entries_.find(path);
+  if (entry == entries_.end() || is_unchanged(AT_FDCWD, path, entry->second.attributes)) return;
+  entry->second.is_directory() ? touch(path) : drop(path);
+}
+
+NameMessage WatchedTree::take_changes() {
+  constexpr int kMostRounds = 8;
+  read_events();
+  for (int round = 0; round < kMostRounds && !opened_.empty(); ++round) look_for_writers();
+  for (const std::string& path : std::exchange(opened_, {})) drop(path);
+  used_.insert(polled_.begin(), polled_.end());
+  for (const std::string& path : std::exchange(used_, {})) compare(path);
+  pollfd mounts{mounts_.get(), POLLPRI, 0};
+  if (poll(&mounts, 1, 0) == 0 && !must_reset_) return std::exchange(changes_, {});
+  reset();
+  return {{Kind::dropped, "/"}};
+}
+
+}  // namespace omig::host

@@ -1,0 +1,71 @@
+// SPDX-License-Identifier: Apache-2.0
+// The names that the file server has told hosts about, and the inotify watches that tell when they change. A watch is
+// set before what it guards is read, so no change falls between the two. One thread uses this class.
+#pragma once
+
+#include <map>
+#include <set>
+
+#include "homed/host/fileserver/inspection.h"
+
+namespace omig::host {
+
+class WatchedTree {
+ public:
+  // At `most_entries` it starts afresh. 0 stands for a number that leaves most of the user's watches to others.
+  explicit WatchedTree(size_t most_entries = 0);
+
+  // Returns false if the user may have no more inotify instances.
+  bool is_usable() const { return inotify_ && mounts_; }
+  // Describes the components of `path` from number `known` on, up to the first that is no directory.
+  void look_up(std::string_view path, u32 known, NameMessage* answer);
+  void list(const std::string& directory, bool describes_entries, NameMessage* answer);
+  // Returns nothing unless the path is of a regular file that is watched and stable.
+  std::optional<NameAttributes> stable_file(const std::string& path) const;
+  // Nothing reports that a file has come of age, so this has hosts ask again for those that are not stable.
+  void forget_unstable_files();
+  // Returns what has changed since the last call.
+  NameMessage take_changes();
+
+  int inotify_fd() const { return inotify_.get(); }
+  int mounts_fd() const { return mounts_.get(); }  // It reports POLLPRI, which poll() also clears.
+  void note_mounts_changed() { must_reset_ = true; }
+
+ private:
+  struct Entry {
+    int watch = -1;
+    FileSystem system = FileSystem::opaque;
+    NameAttributes attributes;
+    bool is_touched = false;  // All hosts have been told that its attributes and listing do not hold.
+
+    bool is_directory() const { return S_ISDIR(attributes.status.stx_mode); }
+    bool is_file() const { return S_ISREG(attributes.status.stx_mode); }
+  };
+  using Entries = std::map<std::string, Entry, std::less<>>;
+
+  NameItem describe(const std::string& path);
+  FileSystem system_of(const std::string& path) const;
+  void offer_listing(const std::string& directory, NameMessage* answer);
+  Entries::iterator erase(Entries::iterator entry);
+  void drop(const std::string& path);
+  void touch(const std::string& directory);
+  void take_event(int watch, u32 mask, std::string_view name);
+  void read_events();
+  void look_for_writers();
+  void compare(const std::string& path);
+  void reset();
+
+  Fd inotify_;
+  const Fd mounts_;
+  const size_t most_entries_;
+  bool must_reset_ = false;
+  std::map<std::string, FileSystem> mount_points_;
+  Entries entries_;
+  std::map<int, std::set<std::string>> paths_;  // A watch is of an inode, which may have several names.
+  std::set<std::string> opened_;                // These may have a writer now.
+  std::set<std::string> used_;                  // These may have other flags or another access time.
+  std::set<std::string> polled_;
+  NameMessage changes_;
+};
+
+}  // namespace omig::host

@@ -1,0 +1,31 @@
+// SPDX-License-Identifier: Apache-2.0
+// Copies of home's files that guests map. Each is named by the version that it is of, because two files must not share
+// a copy. homed removes the least recently used ones (Hosts::sweep_stores). Any thread may call these functions.
+#pragma once
+
+#include <sys/stat.h>
+
+#include <functional>
+#include <string>
+
+#include "homed/host/store/sha256.h"
+#include "lib/os/fd.h"
+
+namespace omig::host {
+
+// Marks a stored file as recently used. That changes its times, after which it is hashed again, so it is done seldom.
+void note_use(int stored);
+
+bool can_map_from(const std::string& store);
+// Opens this node's own file under one of home's paths, if it has that size.
+Fd open_own_file(const std::string& path, std::optional<u64> size);
+// Returns a descriptor for reading, or none if the store lacks this version.
+Fd open_stored_content(const std::string& store, const struct stat& version);
+
+// Stores the pieces until they make up the file, in a memfd if `store` is empty. Returns nothing if there is no room,
+// if a piece is null, or if they do not have the expected hash.
+using NextPiece = std::function<std::shared_ptr<const std::string>(u64 offset)>;
+Fd store_content(const std::string& store, const struct stat& version, const NextPiece& next_piece,
+                 const std::optional<Sha256>& expected = {});
+
+}  // namespace omig::host

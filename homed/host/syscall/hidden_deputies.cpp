@@ -1,0 +1,53 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "homed/host/syscall/hidden_deputies.h"
+
+#include <sys/syscall.h>
+
+namespace omig::host {
+namespace {
+
+using syscalls::Cached;
+using syscalls::ShapeKind;
+
+bool has_argument(const syscalls::Row& row, ShapeKind kind) {
+  return std::ranges::find(row.args, kind, &syscalls::Shape::kind) != row.args.end();
+}
+
+// A call that names a file, that may wait, or that has no effect leaves the deputy's thread as it is.
+bool may_change_thread(const syscalls::Row& row) {
+  using syscalls::Handler;
+  if (row.cached == Cached::changes_view || row.nr == SYS_keyctl || row.nr == SYS_request_key) return true;
+  return row.effect == syscalls::Effect::some && row.restart == syscalls::Restart::never &&
+         !has_argument(row, ShapeKind::fd) && !has_argument(row, ShapeKind::path) && row.handler != Handler::exit &&
+         row.handler != Handler::sigaction && row.handler != Handler::kill;
+}
+
+bool may_change_other_threads(const syscalls::Row& row) {
+  constexpr std::array<u32, 6> kByThreadId{SYS_setpriority,        SYS_sched_setaffinity, SYS_sched_setparam,
+                                           SYS_sched_setscheduler, SYS_sched_setattr,     SYS_ioprio_set};
+  return std::ranges::find(kByThreadId, row.nr) != kByThreadId.end();
+}
+
+// Only a transfer of data or a wait surely cannot tell which threads the process has at home.
+bool may_show_threads(const Request& request) {
+  const syscalls::Row& row = request.row;
+  if (row.handler == syscalls::Handler::exit || row.handler == syscalls::Handler::sigaction) return false;
+  const bool is_of_file = row.args[0].kind == ShapeKind::fd;
+  if (is_of_file && request.guest().proc_files.is_suspected(request.fd_arg(0))) return true;
+  if (row.cached == Cached::seek || row.cached == Cached::close || row.cached == Cached::map) return false;
+  return row.restart == syscalls::Restart::never || has_argument(row, ShapeKind::path);
+}
+
+}  // namespace
+
+bool hide_idle_deputies(const Request& request) {
+  IdleDeputies& idle = request.guest().idle_deputies;
+  if (may_change_thread(request.row)) request.thread.leave_lineage();
+  if (may_change_other_threads(request.row))
+    for (const auto& thread : request.guest().threads()) thread->leave_lineage();
+  if (idle.is_empty() || !may_show_threads(request)) return true;
+  if (request.may_block) idle.end_all();
+  return request.may_block;
+}
+
+}  // namespace omig::host

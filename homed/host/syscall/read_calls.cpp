@@ -1,0 +1,171 @@
+// SPDX-License-Identifier: Apache-2.0
+// Calls that read a file or a directory, or move its offset.
+#include <sys/syscall.h>
+
+#include "homed/host/syscall/cached_calls.h"
+
+namespace omig::host::cached {
+namespace {
+
+constexpr u64 kMostOnLoop = 1 << 20, kMostReadHere = 8 << 20;
+
+// Moves the offset unless another thread has done so meanwhile.
+bool advance(Request& request, const FilePtr& file, u64 from, u64 to) {
+  const auto locked = table_of(request).lock(file);
+  if (!file->has_offset(request.knowledge) || file->offset != from) return false;
+  table_of(request).set_offset(locked, to);
+  return true;
+}
+
+// A buffer that cannot be written is left to home, which knows what the kernel would say.
+Verdict hand_out(Request& request, const FilePtr& file, Contents::Range range, const Blocks& blocks, u64 skipped) {
+  const bool moves = request.row.nr == SYS_read;
+  if (moves && !advance(request, file, range.at, range.at + range.bytes)) return Verdict::forward();
+  u64 done = 0;
+  for (const Block& block : blocks) {
+    const std::string_view part = std::string_view(*block).substr(std::exchange(skipped, 0), range.bytes - done);
+    if (!request.memory.write(GuestAddr{request.args[1] + done}, part.data(), part.size())) {
+      if (moves) advance(request, file, range.at + range.bytes, range.at);
+      return Verdict::forward();
+    }
+    done += part.size();
+  }
+  const auto locked = table_of(request).lock(file);
+  file->sequential_bytes =
+      done + (std::exchange(file->read_up_to, range.at + done) == range.at ? file->sequential_bytes : 0);
+  return Verdict::answer(static_cast<i64>(done));
+}
+
+// No watch covers the file, so what the deputy reads ahead is only an observation.
+Verdict read_unwatched(Request& request, const FilePtr& file, Contents::Range range) {
+  constexpr u64 kFirstWindow = 64 << 10;
+  News& news = request.guest().cache.news();
+  auto locked = table_of(request).lock(file);
+  if (!file->is_plain || request.row.nr != SYS_read || range.bytes >= kMostOnLoop) return Verdict::forward();
+  Block window = file->window;
+  u64 used = range.at - file->window_start;
+  const bool goes_on = window && used <= window->size();
+  const bool holds = goes_on && (file->window_has_end || used + range.bytes <= window->size()) &&
+                     news.holds(file->window_seen) && !table_of(request).is_changed_since(locked, file->window_seen);
+  const u64 ahead = goes_on ? std::min(2 * used, kMostOnLoop) : window ? 0 : kFirstWindow;
+  locked.lock.unlock();
+  if (!holds) {
+    if (!request.may_block) return Verdict::needs_worker();
+    std::string bytes(std::max(range.bytes, ahead), '\0');
+    const Argument buffer = Argument::out_up_to({reinterpret_cast<u8*>(bytes.data()), bytes.size()});
+    const Observation asked = news.ask();
+    u64 ticket = 0;
+    const long got =
+        ask_deputy(request, {{SYS_pread64, {request.fd_arg(0), buffer, bytes.size(), range.at}}}, &ticket)[0];
+    if (got < 0) return Verdict::forward();
+    news.note(ticket);
+    used = 0;
+    const std::lock_guard again(locked.lock);
+    file->window_has_end = got < std::ssize(bytes);
+    bytes.resize(got);
+    file->window = window = std::make_shared<const std::string>(std::move(bytes));
+    file->window_start = range.at;
+    file->window_seen = asked.answered(1);
+  }
+  return hand_out(request, file, {range.at, std::min(range.bytes, window->size() - used)}, {window}, used);
+}
+
+}  // namespace
+
+Verdict read(Request& request) {
+  constexpr u64 kGrowth = 64;
+  const bool moves = request.row.nr == SYS_read;
+  const u64 wanted = request.args[2];
+  auto file = table_of(request).find(request.fd_arg(0));
+  if (!file || file->type != FileType::file || !file->is_readable() || wanted == 0 || wanted > kLargestOffset ||
+      (moves && (file->sharing == Sharing::active || file->calls_at_home != 0)) ||
+      (file->knows_flags && !file->is_plain))
+    return Verdict::forward();
+  if (!file->knows_flags || (moves && !file->has_offset(request.knowledge))) {
+    if (wanted > kMostReadHere) return Verdict::forward();
+    if (!request.may_block) return Verdict::needs_worker();
+    file.lock.unlock();
+    describe(request, file.file, false);
+    file.lock.lock();
+    if (!file->is_readable() || (moves && !file->has_offset(request.knowledge))) return Verdict::forward();
+  }
+  Contents::Range range{moves ? *file->offset : request.args[3], wanted};
+  if (range.at == file->read_up_to) range.ahead = kGrowth * (file->sequential_bytes + wanted);
+  file.lock.unlock();
+  const Walk walk = walk_to(request, file.file, Need::content);
+  if (walk.outcome == Walk::Outcome::miss) return Verdict::needs_worker();
+  if (!walk.is_stable()) return read_unwatched(request, file.file, range);
+  const u64 size = walk.attributes.status.stx_size;
+  range.bytes = std::min(wanted, size - std::min(range.at, size));
+  if (range.bytes > kMostReadHere || range.at > size + kLargestOffset) return Verdict::forward();
+  const std::optional<Blocks> blocks = request.guest().cache.contents.read(walk.node, range, request.may_block);
+  if (!request.may_block && (!blocks || range.bytes > kMostOnLoop)) return Verdict::needs_worker();
+  return blocks ? hand_out(request, file.file, range, *blocks, range.at % kBlockBytes) : Verdict::forward();
+}
+
+Verdict seek(Request& request) {
+  const auto whence = static_cast<u32>(request.args[2]);
+  u64 to = request.args[1];
+  u64 size = 0;
+  auto file = table_of(request).find(request.fd_arg(0));
+  if (!file || whence > SEEK_HOLE) return Verdict::forward();
+  if (file->type == FileType::pipe || file->type == FileType::null)
+    return Verdict::answer(file->type == FileType::pipe ? -ESPIPE : 0);
+  if (!file->is_plain && !(file->type == FileType::directory && whence == SEEK_SET && to == 0 && file->listing))
+    return Verdict::forward();
+  if (whence >= SEEK_END) {
+    file.lock.unlock();
+    const Walk walk = walk_to(request, file.file, Need::attributes);
+    if (!walk.is_stable()) return unless_found(walk);
+    size = walk.attributes.status.stx_size;
+    if (whence != SEEK_END && (to >= size || !request.guest().cache.contents.is_dense(*walk.node)))
+      return Verdict::forward();
+    to = whence == SEEK_END ? size + to : whence == SEEK_HOLE ? size : to;
+    file.lock.lock();
+  }
+  const bool needs_offset = whence == SEEK_CUR || file->sharing != Sharing::none;
+  if (file->calls_at_home != 0 || (needs_offset && !file->has_offset(request.knowledge))) return Verdict::forward();
+  if (whence == SEEK_CUR) to += *file->offset;
+  if (to > std::max<u64>({size, static_cast<u64>(file->status.st_size), kLargestOffset - 1})) return Verdict::forward();
+  file->listing.reset();
+  file->has_lasting_offsets = true;
+  table_of(request).set_offset(file, to);
+  return Verdict::answer(static_cast<i64>(to));
+}
+
+// Home must be able to go on at any moment. Where an offset does not say from which entry, it is all or nothing.
+Verdict list(Request& request) {
+  auto file = table_of(request).find(request.fd_arg(0));
+  const auto is_here = [&] { return file->has_offset(request.knowledge) && (file->listing || file->offset == 0); };
+  if (!file || file->type != FileType::directory || !is_here()) return Verdict::forward();
+  if (file->listing && file->listed == file->listing->size()) return Verdict::answer(0);
+  file.lock.unlock();
+  const Walk walk = walk_to(request, file.file, Need::listing);
+  if (!walk.listing) return unless_found(walk);
+  file.lock.lock();
+  if (!is_here() || (file->listing && file->listing != walk.listing)) return Verdict::forward();
+  const size_t from = file->listing ? file->listed : 0;
+  const u64 uses = file->uses;
+  file.lock.unlock();
+  u64 position = 0;
+  const std::string_view entries = walk.listing->entries(from, static_cast<u32>(request.args[2]), &position);
+  if (entries.empty() || (walk.attributes.has_lasting_offsets == 0 && entries.size() < walk.listing->size()) ||
+      !request.memory.write(GuestAddr{request.args[1]}, entries.data(), entries.size()))
+    return Verdict::forward();
+  file.lock.lock();
+  if (file->uses != uses || !is_here()) return Verdict::forward();
+  file->listing = walk.listing;
+  file->listed = from + entries.size();
+  file->has_lasting_offsets = walk.attributes.has_lasting_offsets != 0;
+  table_of(request).set_offset(file, position);
+  return Verdict::answer(std::ssize(entries));
+}
+
+// The host does its own reading ahead.
+Verdict advise(Request& request) {
+  const bool is_about_order = request.args[3] <= POSIX_FADV_SEQUENTIAL && static_cast<i64>(request.args[2]) >= 0;
+  const auto file = table_of(request).find(request.fd_arg(0));
+  return is_about_order && file && file->type == FileType::file ? Verdict::answer(0) : Verdict::forward();
+}
+
+}  // namespace omig::host::cached

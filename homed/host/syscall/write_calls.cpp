@@ -1,0 +1,128 @@
+// SPDX-License-Identifier: Apache-2.0
+// Writes, and changes of a new file's attributes, that return before home has executed them. That takes *credit*, which
+// home gives where nothing that can be foreseen makes them fail or block.
+#include <sys/syscall.h>
+#include <sys/uio.h>
+
+#include <climits>
+
+#include "homed/host/syscall/cached_calls.h"
+
+namespace omig::host::cached {
+namespace {
+
+std::vector<iovec> pieces_of_write(const Request& request) {
+  if (request.row.nr != SYS_writev) return {{reinterpret_cast<void*>(request.args[1]), request.args[2]}};
+  std::vector<iovec> pieces(request.args[2] <= UIO_MAXIOV ? request.args[2] : 0);
+  if (!request.memory.read(GuestAddr{request.args[1]}, pieces.data(), pieces.size() * sizeof(iovec))) pieces.clear();
+  return pieces;
+}
+
+// Room in a pipe is certain only for its sole writer, and only until it may have heard that the reader is gone.
+bool has_credit(const OpenFile& file, u64 bytes, const News& news) {
+  return file.credit >= bytes &&
+         (file.type == FileType::file || (file.sharing != Sharing::active && file.calls_at_home == 0 &&
+                                          bytes <= PIPE_BUF && news.holds(file.described)));
+}
+
+// A writer that takes turns with its pipe's reader would only wait twice.
+bool may_get_credit(const OpenFile& file, u64 bytes, const News& news) {
+  if (file.writes_for_home != 0) return false;
+  if (file.type == FileType::pipe)
+    return file.sharing != Sharing::active && bytes <= PIPE_BUF && news.holds(file.written);
+  return file.type == FileType::file || (file.type == FileType::unknown && file.uses != 0);
+}
+
+// Returns a verdict unless so many bytes can be posted now.
+std::optional<Verdict> make_room(Request& request, DescriptorTable::Locked& file, u64 bytes) {
+  constexpr u64 kMostOnLoop = 256 << 10;
+  constexpr u32 kWritesAfterRefusal = 32;
+  GuestCache& cache = request.guest().cache;
+  const bool asks = !has_credit(*file.file, bytes, cache.news());
+  if (asks && !may_get_credit(*file.file, bytes, cache.news())) return Verdict::forward();
+  const u64 backlog = cache.outbox.backlog();
+  if (!request.may_block && (asks || backlog != 0 || bytes > kMostOnLoop)) return Verdict::needs_worker();
+  const bool is_pipe = file->type == FileType::pipe;
+  file.lock.unlock();
+  cache.outbox.await(backlog);
+  if (!asks) return std::nullopt;
+  describe(request, file.file, is_pipe);
+  const std::lock_guard lock(file.lock);
+  if (has_credit(*file.file, bytes, cache.news())) return std::nullopt;
+  if (file->writes_for_home == 0) file->writes_for_home = kWritesAfterRefusal;
+  return Verdict::forward();
+}
+
+// stdio reads a file back whenever it seeks in one that it writes, so what has been read ahead follows the write.
+void update_window(OpenFile& file, u64 at, std::span<const u8> bytes) {
+  constexpr u64 kMostBytes = 128 << 10;
+  const u64 from = at - file.window_start;
+  if (at < file.window_start || std::max(file.window->size(), from + bytes.size()) > kMostBytes ||
+      (from > file.window->size() && !file.window_has_end))
+    return;
+  const auto window = std::make_shared<std::string>(*file.window);
+  window->resize(std::max(window->size(), from + bytes.size()));
+  std::memcpy(window->data() + from, bytes.data(), bytes.size());
+  file.window = window;
+  file.window_seen.asked_at = next_tick();
+}
+
+}  // namespace
+
+Verdict write(Request& request) {
+  Guest& guest = request.guest();
+  const bool moves = request.row.nr != SYS_pwrite64;
+  const std::vector<iovec> pieces = pieces_of_write(request);
+  u64 size = 0;
+  for (const iovec& piece : pieces) size += std::min(piece.iov_len, wire::kMostPostedBytes + 1);
+  auto file = table_of(request).find(request.fd_arg(0));
+  if (!file || request.thread.restart.cut.how != wire::CutShort::no) return Verdict::forward();
+  if (const int error = file->take_late_error(); error != 0) return Verdict::answer(-error);
+  if (size == 0 || size > wire::kMostPostedBytes ||
+      (!moves && (file->type != FileType::file || request.args[3] > kLargestOffset)))
+    return Verdict::forward();
+  if (file->type == FileType::null && file->is_writable()) return Verdict::answer(static_cast<i64>(size));
+  if (const std::optional<Verdict> verdict = make_room(request, file, size)) return *verdict;
+  syscalls::Bytes bytes(size);
+  for (u8* to = bytes.data(); const iovec& piece : pieces)
+    if (!request.memory.read(GuestAddr{reinterpret_cast<u64>(piece.iov_base)}, std::exchange(to, to + piece.iov_len),
+                             piece.iov_len))
+      return Verdict::forward();
+  file.lock.lock();
+  if (!has_credit(*file.file, size, guest.cache.news())) return Verdict::forward();
+  const u32 nr = file->type == FileType::pipe ? wire::kPostToPipe : moves ? SYS_write : SYS_pwrite64;
+  const bool has_window = file->window && guest.cache.news().holds(file->window_seen) &&
+                          !table_of(request).is_changed_since(file, file->window_seen);
+  table_of(request).post_change(file, {nr, {0, 0, 0, moves ? 0 : request.args[3]}}, bytes);
+  if (has_window && moves && file->offset && (file->flags & O_APPEND) == 0)
+    update_window(*file.file, *file->offset, bytes);
+  file->credit -= size;
+  if (file->type == FileType::pipe) file->written = guest.cache.news().ask().answered(0);
+  if (moves)
+    file->offset = file->offset && (file->flags & O_APPEND) == 0 ? std::optional(*file->offset + size) : std::nullopt;
+  guest.call_bytes += size;
+  return Verdict::answer(static_cast<i64>(size));
+}
+
+// An owner may set a file's mode and times, and give it the owner and group that it has.
+Verdict set_attribute(Request& request) {
+  const u32 nr = request.row.nr;
+  const auto times = nr == SYS_utimensat ? request.read<std::array<timespec, 2>>(request.args[2]) : std::nullopt;
+  const auto is_valid = [](const timespec& time) {
+    return static_cast<u64>(time.tv_nsec) < 1'000'000'000 || time.tv_nsec == UTIME_OMIT;
+  };
+  const auto keeps = [&](size_t argument, u32 id) {
+    return request.int_arg(argument) == -1 || static_cast<u32>(request.args.at(argument)) == id;
+  };
+  const auto file = table_of(request).find(request.fd_arg(0));
+  if (!file || !file->is_created || file->credit == 0 || request.guest().cache.outbox.backlog() != 0 ||
+      (nr == SYS_fchown && !(keeps(1, file->status.st_uid) && keeps(2, file->status.st_gid))) ||
+      (nr == SYS_utimensat &&
+       (request.args[1] != 0 || request.int_arg(3) != 0 || !times || !std::ranges::all_of(*times, is_valid))))
+    return Verdict::forward();
+  table_of(request).post_change(file, {nr, {0, request.args[1], request.args[2]}},
+                                times ? bytes_of(*times) : std::span<const u8>());
+  return Verdict::answer(0);
+}
+
+}  // namespace omig::host::cached

@@ -1,0 +1,29 @@
+// SPDX-License-Identifier: Apache-2.0
+// Calls that have already returned in the guest. They travel in batches on the signal link, whose thread executes them
+// in order. This header is freestanding, as link.h is.
+#pragma once
+
+#include "lib/wire/link.h"
+
+namespace omig::wire {
+
+// A batch's sequence number has this bit, which tells its reply from those to other orders.
+inline constexpr u64 kBatchSeq = 1ULL << 63;
+inline constexpr u32 kMostBatchBytes = kMaxRecord - sizeof(Frame);
+inline constexpr u64 kMostPostedBytes = 4 << 20;
+
+// Its bytes follow it, and stand for the call's buffer. A write that does not fit into a batch comes in pieces: the
+// fifth argument says where each belongs, and the sixth how long the whole is.
+struct PostedCall {
+  u32 nr = 0;
+  u64 args[6] = {};
+  u32 bytes = 0;
+};
+
+// The reply to a batch has one for each call that has failed.
+struct PostFailure {
+  u32 index = 0;
+  u32 error = 0;
+};
+
+}  // namespace omig::wire

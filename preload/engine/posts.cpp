@@ -1,0 +1,168 @@
+// SPDX-License-Identifier: Apache-2.0
+// Executes posted calls (lib/wire/posts.h), and lets the other threads wait for them.
+#include "lib/wire/posts.h"
+
+#include <linux/stat.h>
+
+#include "preload/engine/state.h"
+
+namespace omig::engine {
+namespace {
+
+using wire::PostedCall;
+
+constexpr u64 kHere = static_cast<u64>(-100), kCloseOnExec = 02000000;
+
+long write_whole(const PostedCall& call, u64 from, u64 bytes, u64 offset) {
+  for (u64 done = 0; done < bytes;) {
+    const long written = sys(call.nr, call.args[0], from + done, bytes - done, offset + done);
+    if (written <= 0) return written < 0 ? written : -EIO;
+    done += static_cast<u64>(written);
+  }
+  return 0;
+}
+
+// The pieces are put together, so that no other process' bytes come between them. Without memory they go one by one.
+long write_piece(const PostedCall& call, const u8* piece) {
+  constexpr u64 kBuffer = slot_address(kEarSlot) + kSlotBigKept - wire::kMostPostedBytes;
+  constexpr u64 kReadWrite = 3, kPrivateAnonymousFixedPopulated = 0x8032;
+  const u64 at = call.args[4], whole = call.args[5];
+  u32& room = state().gathered_bytes;
+  if (whole > wire::kMostPostedBytes || at > whole) return -EINVAL;
+  if (at == 0 && whole != 0)
+    room = failed(sys(__NR_mmap, kBuffer, whole, kReadWrite, kPrivateAnonymousFixedPopulated, ~0ULL)) ? 0 : whole;
+  if (whole == 0 || at + call.bytes > room) return write_whole(call, addr(piece), call.bytes, call.args[3] + at);
+  memcpy(reinterpret_cast<u8*>(kBuffer + at), piece, call.bytes);
+  if (at + call.bytes < room) return 0;
+  const long result = write_whole(call, kBuffer, room, call.args[3]);
+  sys(__NR_munmap, kBuffer, room);
+  room = 0;
+  return result;
+}
+
+// A writer of which nobody knew may have taken the room. This thread must not wait, so the pipe grows instead.
+long write_to_pipe(const PostedCall& call, const u8* bytes) {
+  constexpr u64 kSetPipeSize = 1031, kGetPipeSize = 1032, kSigpipe = bit(13);
+  const u64 fd = call.args[0];
+  Pollfd pipe{static_cast<i32>(fd), kPollOut, 0};
+  if (sys(__NR_poll, addr(&pipe), 1, 0) == 0) sys(__NR_fcntl, fd, kSetPipeSize, 2 * sys(__NR_fcntl, fd, kGetPipeSize));
+  const long written = sys(__NR_write, fd, addr(bytes), call.bytes);
+  if (written != -EPIPE) return written;
+  const Timespec now{};  // The bytes are lost as if the reader had left a moment later, which raises no signal.
+  sys(__NR_rt_sigtimedwait, addr(&kSigpipe), 0, addr(&now), 8);
+  return 0;
+}
+
+// Another thread of the engine may be using the number for a moment, so nothing is ever replaced.
+long duplicate(u64 from, u64 to, u64 flags) {
+  constexpr u64 kDuplicate = 0, kDuplicateToClose = 1030;
+  constexpr Timespec kPause{0, 1'000'000};
+  const RaisedLimit room(kMostFiles, to + 1);
+  for (int tries = 0; tries < 5'000; ++tries) {
+    const long got = sys(__NR_fcntl, from, (flags & kCloseOnExec) != 0 ? kDuplicateToClose : kDuplicate, to);
+    if (failed(got) || static_cast<u64>(got) == to) return got;
+    sys(__NR_close, got);
+    sys(__NR_nanosleep, addr(&kPause));
+  }
+  return -EBUSY;
+}
+
+// An inode's number is given out again, so its time of birth counts too. A directory cannot be copied, so any will do.
+bool is_expected(const PostedCall& call, u64 start, u64 path) {
+  constexpr u64 kEmptyPathNoFollow = 0x1100;
+  struct statx found {};
+  if (sys(__NR_statx, start, path, kEmptyPathNoFollow, STATX_INO | STATX_BTIME, addr(&found)) != 0) return false;
+  return call.args[2] == 0 ? (found.stx_mode & 0170000) == 0040000
+                           : found.stx_ino == call.args[2] && found.stx_btime.tv_nsec == call.args[3];
+}
+
+long reopen(const PostedCall& call, const u8* path) {
+  const u64 number = call.args[0], flags = call.args[1];
+  if (call.bytes == 0 || path[call.bytes - 1] != 0) return -EINVAL;
+  const RaisedLimit room(kMostFiles, number + 1);  // Somebody may have lowered the limit since.
+  long fd = is_expected(call, kHere, addr(path)) ? sys(__NR_openat, kHere, addr(path), flags) : -ESTALE;
+  const bool is_stale = failed(fd) || !is_expected(call, fd, addr(""));
+  if (is_stale && !failed(fd)) sys(__NR_close, fd);
+  if (is_stale) fd = sys(__NR_memfd_create, addr("replaced"), (flags & kCloseOnExec) != 0 ? 1 : 0);
+  long result = fd;
+  if (!failed(fd) && static_cast<u64>(fd) != number) {
+    result = duplicate(fd, number, flags);
+    sys(__NR_close, fd);
+  }
+  return is_stale && !failed(result) ? -ESTALE : result;
+}
+
+long skip_entries(u64 fd) {
+  u64 entries[512];
+  long got = 1;
+  while (got > 0) got = sys(__NR_getdents64, fd, addr(entries), sizeof entries);
+  return got;
+}
+
+// deputy.allow trusts the engine's own instructions with more than a guest's calls, so only these can be posted.
+long execute_posted(const PostedCall& call, const u8* bytes) {
+  const u64* const a = call.args;
+  switch (call.nr) {
+    case __NR_write:
+    case __NR_pwrite64: return write_piece(call, bytes);
+    case wire::kPostToPipe: return write_to_pipe(call, bytes);
+    case wire::kPostReopen: return reopen(call, bytes);
+    case wire::kPostDuplicate: return duplicate(a[0], a[1], a[2]);
+    case wire::kPostSkipEntries: return skip_entries(a[0]);
+    case wire::kPostWarning: return warn(bytes, call.bytes);
+    case __NR_utimensat: return sys(call.nr, a[0], 0, addr(bytes), 0);
+    case __NR_close:
+    case __NR_dup3:
+    case __NR_fchmod:
+    case __NR_fchown:
+    case __NR_fcntl:
+    case __NR_lseek:
+    case __NR_mmap:
+    case __NR_umask: return sys(call.nr, a[0], a[1], a[2], a[3], a[4], a[5]);
+    default: return -ENOSYS;
+  }
+}
+
+u32* futex_of_batches() { return reinterpret_cast<u32*>(&state().last_batch); }
+
+}  // namespace
+
+// The failures take the place of the calls that are done.
+long serve_posts(SlotBlock& ear, const wire::Frame& frame) {
+  if (frame.bytes > wire::kMostBatchBytes || ensure_scratch(ear, frame.bytes) != 0) return -EPROTO;
+  u8* const batch = reinterpret_cast<u8*>(ear.scratch);
+  if (const long ret = recv_exact(ear, batch, frame.bytes); ret != 0) return ret;
+  count_effect();
+  u32 reported = 0;
+  PostedCall call;
+  for (u32 at = 0, index = 0; frame.bytes - at >= sizeof call; at += call.bytes, ++index) {
+    memcpy(&call, batch + at, sizeof call);
+    at += sizeof call;
+    if (call.bytes > frame.bytes - at) return -EPROTO;
+    const long result = execute_posted(call, batch + at);
+    if (!failed(result)) continue;
+    const wire::PostFailure failure{index, static_cast<u32>(-result)};
+    memcpy(batch + reported, &failure, sizeof failure);
+    reported += sizeof failure;
+  }
+  __atomic_store_n(&state().last_batch, frame.seq, __ATOMIC_RELEASE);
+  futex_wake_all(futex_of_batches());
+  struct {
+    wire::Frame frame;
+    wire::Reply reply;
+  } head{{wire::Type::reply, static_cast<u32>(sizeof(wire::Reply)) + reported, frame.seq}, {0, reported}};
+  Vector parts[2] = {{&head, sizeof head}, {batch, reported}};
+  return send_all(ear, parts, 2);
+}
+
+long serve_fence(const wire::Frame& frame) {
+  if (frame.bytes != 0) return -EPROTO;
+  for (u64 done = 0; (done = __atomic_load_n(&state().last_batch, __ATOMIC_ACQUIRE)) < frame.seq;) {
+    if (load(&state().ear_tid) == 0 || is_restarting()) return kClosed;
+    const Timespec look = look_interval();
+    futex_wait(futex_of_batches(), static_cast<u32>(done), &look);
+  }
+  return 0;
+}
+
+}  // namespace omig::engine
