@@ -11,12 +11,13 @@ namespace {
 struct CacheClass {
   const char* file;
   const char* name;
+  const char* delay_ms = "0.5";
 };
 
 class Cache : public testing::TestWithParam<CacheClass> {};
 
 TEST_P(Cache, CannotBeNoticed) {
-  Lab lab(3, {"--delay", "0.5"});
+  Lab lab(3, {"--delay", GetParam().delay_ms});
   const std::string script = std::string(OMIG_SOURCE_DIR "/tests/system/cache/") + GetParam().file;
   const Outcome outcome =
       run({.words = lab.on_node(1, {"python3", "-B", script, "-v", GetParam().name}),
@@ -26,11 +27,18 @@ TEST_P(Cache, CannotBeNoticed) {
 }
 
 constexpr CacheClass kCacheClasses[] = {
-    {"test_cache.py", "Names"},         {"test_cache.py", "Reads"},     {"test_cache.py", "DeferredOpens"},
-    {"test_cache.py", "Writes"},        {"test_cache.py", "Starts"},    {"test_cache.py", "Random"},
-    {"test_cache.py", "Pipes"},         {"test_local.py", "Constants"}, {"test_local.py", "Threads"},
-    {"test_local.py", "NewFiles"},      {"test_local.py", "Contents"},  {"test_local.py", "LostLink"},
-    {"test_local.py", "KnownPrograms"}, {"test_mappings.py", "Paging"}};
+    {"test_cache.py", "Names"},         {"test_cache.py", "Reads"},
+    {"test_cache.py", "DeferredOpens"}, {"test_cache.py", "Writes"},
+    {"test_cache.py", "Starts"},        {"test_cache.py", "Random"},
+    {"test_cache.py", "Pipes"},         {"test_local.py", "Constants"},
+    {"test_local.py", "Threads"},       {"test_local.py", "NewFiles"},
+    {"test_local.py", "Contents"},      {"test_local.py", "LostLink"},
+    {"test_local.py", "KnownPrograms"}, {"test_mappings.py", "Paging"},
+    {"test_exact.py", "Descriptors"},   {"test_exact.py", "Order"},
+    {"test_exact.py", "FullPipe"},      {"test_exact.py", "Times"},
+    {"test_space.py", "Quotas"},        {"test_space.py", "LateErrors"},
+    {"test_model.py", "Model"},         {"test_model.py", "ModelOnSlowLink", "5"},
+};
 
 INSTANTIATE_TEST_SUITE_P(All, Cache, testing::ValuesIn(kCacheClasses),
                          [](const auto& each) { return std::string(each.param.name); });

@@ -1,0 +1,156 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Cases in which a cache easily loses data, hangs or shows an old state. Most are fixed scripts of the model test."""
+import os
+import select
+import shutil
+import signal
+import subprocess
+import unittest
+
+from model.worlds import Move, can_mount, first_difference
+from workers import Case, Worker, until
+
+
+class Scripted(unittest.TestCase):
+    def as_natively(self, *steps: str | Move, file_system: str = "plain") -> None:
+        if not can_mount(file_system):
+            self.skipTest(f"cannot mount {file_system}")
+        if difference := first_difference(list(steps), file_system):
+            self.fail("\n" + difference.report(list(steps)))
+
+
+def at_home(step: str) -> str:
+    return f"on('home', {step!r})"
+
+
+class Descriptors(Scripted):
+    def test_a_duplicate_shares_the_offset_however_many_files_are_open(self) -> None:
+        self.as_natively(*(step for count in (0, 61, 62, 63, 64, 300) for step in (
+            "open_as('a', 't/f')", f"crowd({count}, 't/f')", "read('a', 3)", "dup('a', 'b')", "read('b', 3)",
+            "read('a', 3)", "close('a')", "close('b')", "crowd(0, '')")))
+
+    def test_a_duplicate_shares_the_status_flags(self) -> None:
+        self.as_natively(*(step for path in ("'t/f'", "OLD") for step in (
+            f"open_as('a', {path})", "dup('a', 'b')", "os.set_blocking(fd('a'), False)", "flags('b')",
+            "fcntl.fcntl(fd('b'), fcntl.F_SETFL, os.O_APPEND)", "flags('a')")))
+
+    def test_the_flags_of_an_open_are_kept(self) -> None:
+        opens = [("'t/d'", "DIRECTORY NONBLOCK"), ("os.path.dirname(OLD)", "DIRECTORY"), ("'t/f'", "NOFOLLOW"),
+                 ("OLD", "NOFOLLOW NOCTTY CLOEXEC")]
+        self.as_natively(*(f"open_as('a', {path}, {flags!r}), flags('a')" for path, flags in opens * 2))
+
+    def test_a_lock_ends_with_the_last_duplicate(self) -> None:
+        cases = [("'t/f'", "flock"), ("'t/f'", "ofd"), ("OLD", "ofd")]
+        self.as_natively(*(step for path, family in cases for step in (
+            *[f"cat({path})"] * 3, f"open_as('a', {path})", "dup('a', 'b')", f"lock('a', {family!r}, 'SH')",
+            "close('a')", at_home(f"locks_on({path})"), "close('b')", at_home(f"locks_on({path})"))))
+
+    def test_a_record_lock_ends_with_any_close_of_its_file(self) -> None:
+        self.as_natively(*(step for path in ("OLD", "'t/f'") * 3 for step in (
+            *[f"cat({path})"] * 3, f"open_as('a', {path})", "lock('a', 'record', 'SH')", at_home(f"locks_on({path})"),
+            "cat(contextlib.__file__)", f"cat({path})", at_home(f"locks_on({path})"), "close('a')")))
+
+    def empty_while_reading(self, file_system: str) -> None:
+        events = {"full0": "None", "full1": "end('child')", "full2": Move("node3")}
+        self.as_natively(*(step for name, event in events.items()
+                           for step in (f"delete_some({name!r})", event, f"delete_rest({name!r})")),
+                         file_system=file_system)
+
+    def test_a_directory_is_emptied_while_it_is_read(self) -> None:
+        self.empty_while_reading("plain")
+
+    def test_a_directory_on_overlayfs_is_emptied_while_it_is_read(self) -> None:
+        self.empty_while_reading("overlay")
+
+    def test_a_directory_on_ramfs_is_emptied_while_it_is_read(self) -> None:
+        self.empty_while_reading("ramfs")
+
+
+class Order(Scripted):
+    def test_whoever_sees_the_marker_finds_the_last_line(self) -> None:
+        self.as_natively(*["race('home', 'main', 'append/read', 'create/exists', 15, reopens='on change')"] * 4)
+
+    def test_a_thread_finds_what_another_has_written(self) -> None:
+        self.as_natively(*["race('thread1', 'main', 'write/tail', 'memory/memory', 0.5, reopens='always')"] * 6)
+
+    def test_a_write_by_aio_is_seen(self) -> None:
+        grow = [at_home("aio_append(fd('a'), b'more')"), "stat('t/f')", "cat('t/f')"]
+        self.as_natively(at_home("open_as('a', 't/f', 'WRONLY')"), "stat('t/f')", *grow * 3)
+
+    def test_a_fifo_whose_reader_reopens_it_loses_nothing(self) -> None:
+        self.as_natively(*["stream(reader='home', reopens=True)"] * 3)
+
+
+class FullPipe(Case):
+    """Another process fills a pipe while a guest's lines are on their way to it."""
+    ROUNDS = 8
+
+    def flood_between_lines(self, *preparation: str) -> Worker:
+        """Returns the guest once the pipe is full."""
+        ends = os.pipe()
+        for number in ends:
+            self.addCleanup(os.close, number)
+        guest, flooder = self.worker(pass_fds=ends), self.worker(pass_fds=ends)
+        # On one CPU, the other writer often runs as soon as there is room.
+        for worker in (guest, flooder):
+            worker.run(f"r, w = {ends}", "os.sched_setaffinity(0, [min(os.sched_getaffinity(0))])")
+        guest.move("node2")
+        guest.run("go = True", *preparation)
+        guest.send("while go: os.write(w, b'line'); sum(range(5000))")
+        flooder.send("for _ in range(30): os.read(r, 4)", "os.write(w, bytes(4 << 20))", "os.write(w, b'!')")
+        until(lambda: not select.select([], [ends[1]], [], 0)[1])
+        return guest
+
+    def test_the_guests_own_thread_can_drain_it(self) -> None:
+        drain = ("def drain():\n global go; signal.sigwait([signal.SIGUSR1])\n"
+                 " while True: go = b'!' not in os.read(r, 1 << 20) and go")
+        for _ in range(self.ROUNDS):
+            guest = self.flood_between_lines(
+                "signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGUSR1])", drain,
+                "import _thread; _thread.start_new_thread(drain, ())")
+            guest.process.send_signal(signal.SIGUSR1)
+            self.assertTrue(select.select([guest.process.stdout], [], [], 30)[0], "it hangs")
+            self.assertEqual(guest.receive(), ["None"])
+
+    def test_sigterm_ends_the_guest(self) -> None:
+        for _ in range(self.ROUNDS):
+            guest = self.flood_between_lines()
+            guest.process.terminate()
+            self.assertEqual(guest.process.wait(30), -signal.SIGTERM)
+
+
+class Times(Case):
+    def seen_after(self, *command: str) -> None:
+        look = "stat('d/f'), os.stat('d/f').st_atime_ns"
+        before = self.same(look)
+        # The clock of file times may be coarse, and a change within its tick would not show.
+        until(lambda: os.utime("d/e") or os.stat("d/e").st_ctime_ns > os.stat("d/f").st_ctime_ns)
+        subprocess.run([*command, "d/f"], check=True)
+        self.assertNotEqual(self.same(look), before)
+
+    def test_chattr_is_seen(self) -> None:
+        if not shutil.which("chattr") or subprocess.run(["chattr", "+d", "d/e"], capture_output=True).returncode:
+            self.skipTest("chattr is missing, or this file system has no such flags")
+        self.seen_after("chattr", "+d")
+
+    def test_a_new_access_time_is_seen(self) -> None:
+        self.seen_after("touch", "-a", "-d", "@1000")
+        self.seen_after("touch", "-a", "--no-create", "-d", "@2000")  # This one does not open the file.
+
+    def assert_never_newer(self, finish: str, clean_up: str) -> None:
+        self.once("def is_newer(writes):\n"
+                  " f = os.open('saved', os.O_WRONLY | os.O_CREAT | os.O_TRUNC)\n"
+                  " for _ in range(writes): os.write(f, b'text')\n"
+                  f" {finish}; now = time.time_ns(); {clean_up}\n"
+                  " return os.stat('saved').st_mtime_ns > now")
+        self.assertEqual(self.once("sum(is_newer(1 + i % 4) for i in range(40))"), ["0"])
+
+    def test_a_file_is_not_newer_than_a_clock_read_after_its_close(self) -> None:
+        self.assert_never_newer("os.close(f)", "pass")
+
+    def test_a_file_is_not_newer_than_a_clock_read_after_its_fsync(self) -> None:
+        self.assert_never_newer("os.fsync(f)", "os.close(f)")
+
+
+if __name__ == "__main__":
+    unittest.main()

@@ -1,0 +1,116 @@
+# SPDX-License-Identifier: Apache-2.0
+"""No write that fails for lack of space goes unreported. Each test has a file system of its own, on a loop device."""
+import errno
+import os
+import shutil
+import subprocess
+import unittest
+from pathlib import Path
+
+from workers import Case
+
+OWNER = 54321  # XFS applies this owner's quota to root's writes too.
+
+
+class OwnDisk(Case):
+    def mount(self, mkfs: list[str], options: str) -> None:
+        """The image is sparse, and so large that lack of room is no reason to wait for a write."""
+        if os.getuid() != 0 or not shutil.which(mkfs[0]):
+            self.skipTest(f"needs root and {mkfs[0]}")
+        with open("image", "wb") as image:
+            image.truncate(4 << 30)
+        subprocess.run([*mkfs, "-q", "image"], check=True)
+        os.mkdir("disk")
+        if subprocess.run(["mount", "-o", options, "image", "disk"], capture_output=True).returncode:
+            self.skipTest(f"this machine cannot mount the image of {mkfs[0]} with {options}")
+        self.addCleanup(subprocess.run, ["umount", "--lazy", self.root / "disk"], check=True)
+
+    def fill(self, path: str) -> None:
+        with open(path, "ab", buffering=0) as file:
+            size = 1 << 30
+            while size >= 4096:
+                try:
+                    os.posix_fallocate(file.fileno(), os.path.getsize(path), size)
+                except OSError as error:
+                    self.assertIn(error.errno, (errno.ENOSPC, errno.EDQUOT))
+                    size //= 2
+
+
+class Quotas(OwnDisk):
+    def assert_writes_fail(self, kind: str, error: str) -> None:
+        self.mount(["mkfs.xfs"], f"loop,{kind}quota")
+        os.mkdir("disk/d")
+        commands = [f"project -s -p {self.root}/disk/d {OWNER}"] if kind == "p" else []
+        for command in [*commands, f"limit -{kind} bhard=1m {OWNER}"]:
+            subprocess.run(["xfs_quota", "-x", "-c", command, self.root / "disk"], check=True, capture_output=True)
+        for path in ("disk/d/filler", "disk/d/empty", "disk/d/begun"):
+            Path(path).touch()
+            os.chown(path, OWNER, OWNER)
+        self.once("begun = os.open('disk/d/begun', os.O_WRONLY)", *["os.write(begun, b'text')"] * 3, "os.fsync(begun)")
+        self.fill("disk/d/filler")
+        # The failure must come at the same call as natively.
+        self.assertEqual(self.once("f = os.open('disk/d/empty', os.O_WRONLY | os.O_CREAT | os.O_TRUNC)",
+                                   "os.write(f, bytes(65536))", "os.close(f)"), ["None", error, "None"])
+        self.assertEqual(self.once("os.lseek(begun, 1 << 20, 0)", *["os.write(begun, bytes(65536))"] * 3,
+                                   "os.close(begun)")[1:4], [error] * 3)
+
+    def test_of_a_user(self) -> None:
+        self.assert_writes_fail("u", "EDQUOT")
+
+    def test_of_a_group(self) -> None:
+        self.assert_writes_fail("g", "EDQUOT")
+
+    def test_of_a_project(self) -> None:
+        self.assert_writes_fail("p", "ENOSPC")
+
+
+class LateErrors(OwnDisk):
+    """Another process fills the disk after a guest's first writes have found plenty of room."""
+
+    def assert_reported(self, last_step: str, moves_to: str = "", may_use_stderr: bool = True) -> None:
+        self.mount(["mkfs.ext4", "-m0", "-N64", "-O", "^has_journal"], "loop")
+        with open("stderr", "w") as stderr:
+            guest = self.worker(stderr=stderr)
+        guest.move("node2")
+        guest.run("out = os.open('disk/out', os.O_WRONLY | os.O_CREAT)", *["os.write(out, bytes(4096))"] * 4)
+        self.fill("disk/filler")
+        write = f"if os.write(out, bytes(65536)) < 65536: os._exit({errno.ENOSPC})"
+        steps = [f"try:\n {step}\nexcept OSError as error: os._exit(error.errno)" for step in (write, last_step)]
+        if moves_to:
+            guest.send(steps.pop(0))
+            if guest.process.stdout.readline():
+                guest.move(moves_to)
+                guest.send(*steps, "os._exit(0)")
+        else:
+            guest.send(*steps, "os._exit(0)")
+        status = guest.process.wait(30)
+        self.assertLess(os.path.getsize("disk/out"), 4 * 4096 + 65536, "the disk was not full")
+        if not may_use_stderr:
+            self.assertEqual(status, errno.ENOSPC)
+        elif status != errno.ENOSPC:
+            self.assertIn(os.strerror(errno.ENOSPC), Path("stderr").read_text(), f"it has ended with status {status}")
+
+    def test_before_fsync_returns(self) -> None:
+        self.assert_reported("os.fsync(out)", may_use_stderr=False)
+
+    def test_when_the_file_is_closed(self) -> None:
+        self.assert_reported("os.close(out)")
+
+    def test_when_its_descriptor_is_replaced(self) -> None:
+        self.assert_reported("os.dup2(0, out)")
+
+    def test_when_the_program_exits(self) -> None:
+        self.assert_reported("pass")
+
+    def test_when_the_program_executes_another(self) -> None:
+        self.assert_reported("os.execv('/bin/true', ['true'])")
+
+    def test_when_the_program_moves_on(self) -> None:
+        self.assert_reported("os.close(out)", moves_to="node3")
+
+    def test_when_the_program_goes_home(self) -> None:
+        self.assert_reported("os.close(out)", moves_to="home")
+
+
+if __name__ == "__main__":
+    unittest.main()
