@@ -241,7 +241,7 @@ struct Running {
   char node[32] = {};
 };
 
-// The signal by which the ear wakes a deputy thread out of a call. The program's own disposition of it is kept away.
+// Engines before 0.3.0 abort calls with this signal, so the program's action for it travels in `go` and `image`.
 inline constexpr int kAbortSignal = 64;
 
 // Signals whose default action leaves a core, by signal(7): QUIT ILL TRAP ABRT BUS FPE SEGV XCPU XFSZ SYS; bit
