@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 project('omig', 'cpp', 'c', version: '0.3.0', license: 'Apache-2.0', meson_version: '>=1.0',
-  default_options: ['cpp_std=c++20', 'c_std=c11', 'warning_level=3', 'werror=true', 'buildtype=debugoptimized', 'b_pie=true'])
+  default_options: ['cpp_std=c++20', 'c_std=c11', 'warning_level=3', 'buildtype=debugoptimized', 'b_pie=true'])
 
 root_inc = include_directories('.')
 cpp = meson.get_compiler('cpp')
