@@ -118,6 +118,7 @@ long execute_posted(const PostedCall& call, const u8* bytes) {
     case __NR_fcntl:
     case __NR_lseek:
     case __NR_mmap:
+    case __NR_munmap:
     case __NR_umask: return sys(call.nr, a[0], a[1], a[2], a[3], a[4], a[5]);
     default: return -ENOSYS;
   }

@@ -21,7 +21,9 @@ struct LateError {
   std::atomic<int> error = 0;
 
   static std::shared_ptr<LateError> of(std::string file) {
-    return std::shared_ptr<LateError>(new LateError{std::move(file)});
+    auto made = std::make_shared<LateError>();
+    made->file = std::move(file);
+    return made;
   }
 };
 

@@ -102,10 +102,12 @@ void HeldFiles::release(Deputy& home) {
 }
 
 void HeldFiles::release_in_background() {
-  guest_.cache.flush(true);  // Home may not have made a pin yet.
   const std::lock_guard lock(mutex_);
   unconfirmed_.clear();  // The deputy has had a whole interval for these.
   release_by([&](const Held& held) {
+    // The outbox keeps it behind the making of the pin, and before the next call that could tell.
+    if (guest_.deputy.can(wire::kAbleToPost))
+      return guest_.cache.outbox.post({SYS_munmap, {held.address, held.bytes}}) != 0;
     const wire::Call call{.nr = SYS_munmap, .args = {held.address, held.bytes}};
     if (!guest_.signal_port->link().update_home(wire::Type::call, bytes_of(call))) return false;
     unconfirmed_.push_back(held);

@@ -39,7 +39,7 @@ struct SyscallServer::Call {
     request.at_home.reset();
     take_waits(&waits);
     if (forwarded) ++waits[0];
-    if (waits == Waits()) return guest.calls.count_local();
+    if (std::ranges::max(waits) == 0) return guest.calls.count_local();
     guest.calls.count_waits(row.name, waits);
     const std::chrono::nanoseconds waited = SteadyClock::now() - began;
     guest.calls.count_wait(waited);
