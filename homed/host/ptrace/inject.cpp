@@ -62,6 +62,19 @@ bool is_reserved_by_sanitizer(const MapsLine& line) {
   return line.start <= 0x400000000000 && line.end >= 0x500000000000 && line.prot == PROT_NONE && line.inode == 0;
 }
 
+// They also end a program that has the engine before they have started. Their shadow memory shows that they have,
+// and libomig.so starts them itself.
+bool awaits_sanitizer(pid_t pid) {
+  constexpr u64 kLeastShadowBytes = 1ULL << 40;
+  const std::string head = read_file(proc_file(pid, "exe"), 512 << 10);
+  const auto names = [&](const std::string& symbol) { return head.find('\0' + symbol + '\0') != std::string::npos; };
+  if (!names("__msan_init") && !names("__tsan_init")) return false;
+  const std::vector<MapsLine> lines = read_maps(pid);
+  if (std::ranges::any_of(lines, is_reserved_by_sanitizer)) return false;
+  return std::ranges::any_of(lines, [](const MapsLine& line) { return line.path.ends_with("/libomig.so"); }) ||
+         std::ranges::none_of(lines, [](const MapsLine& line) { return line.end - line.start >= kLeastShadowBytes; });
+}
+
 }  // namespace
 
 Expected<> inject_engine(pid_t pid) {
@@ -81,6 +94,7 @@ Expected<> inject_engine(pid_t pid) {
   u8 code[2] = {};
   u64 magic = 0;
   if (read_memory(pid, kEngineHeadAddress, &magic, sizeof magic)) return {};
+  if (awaits_sanitizer(pid)) return failure(ErrorCode::busy, "busy: its sanitizer has not started yet, try again");
   const bool safe = gadgets.call != 0 && gadgets.back != 0;
   const u64 call = safe ? gadgets.call : gadgets.any;
   if (!read_memory(pid, call, code, sizeof code) || code[0] != 0x0f || code[1] != 0x05) {

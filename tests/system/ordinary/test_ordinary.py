@@ -160,6 +160,18 @@ class Instrumented(Case):
             with self.subTest(kind):
                 self.travel(self.build("clang", "-fsanitize=" + kind))
 
+    def test_a_move_before_the_sanitizer_has_started_does_no_harm(self):
+        """The loader waits at a FIFO that it is to preload, and goes on without it."""
+        gate = self.directory / "gate"
+        os.mkfifo(gate)
+        with subprocess.Popen([self.build("gcc", "-fsanitize=thread")], env=PLAIN | {"LD_PRELOAD": str(gate)},
+                              stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as process:
+            self.addCleanup(process.kill)
+            with open(gate, "wb"):
+                refusal = run(OMCTL, "migrate", process.pid, "node2")[1]
+            self.assertEqual(process.stdout.readline(), b"ready\n")
+            self.assertIn("its sanitizer has not started yet", refusal)
+
     def test_gprof_has_the_time_of_all_nodes(self):
         program = self.build("gcc", "-pg")
         self.start(program)
