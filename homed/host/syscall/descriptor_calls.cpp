@@ -22,7 +22,8 @@ bool describe(Request& request, const FilePtr& file, bool is_shown) {
   const HomeFd fd = request.fd_arg(0);
   const u64 uses = table_of(request).lock(file)->uses;
   std::map<i32, std::pair<FilePtr, wire::Description>> asked_for{{fd.value, {file, {}}}};
-  for (i32 number = 0; is_shown && fd.value <= STDERR_FILENO && number <= STDERR_FILENO; ++number)
+  const bool asks_others = request.row.cached == syscalls::Cached::stat && fd.value <= STDERR_FILENO;
+  for (i32 number = 0; asks_others && number <= STDERR_FILENO; ++number)
     if (const auto other = table_of(request).find(HomeFd{number}); other && !other->deferred)
       asked_for.insert({number, {other.file, {}}});
   std::vector<DeputyCall> calls{{SYS_lseek, {fd, 0, SEEK_CUR}}};

@@ -42,4 +42,6 @@ def attempt(step, names):
 
 NAMES = {each.__name__: each for each in (ctypes, fcntl, mmap, os, resource, signal, time, status, stat, cat)}
 for line in sys.stdin:
-    print(json.dumps([attempt(step, NAMES) for step in json.loads(line)]), flush=True)
+    # Under PYTHONUNBUFFERED print() writes twice, which would add to the calls that tests count.
+    sys.stdout.write(json.dumps([attempt(step, NAMES) for step in json.loads(line)]) + "\n")
+    sys.stdout.flush()
