@@ -76,7 +76,11 @@ lending::Wish BorrowedPages::wish_for(u64 address, bool writes) const {
   const auto before = std::ranges::find(streams_, page.lower(), [](const Range& each) { return each.upper(); });
   const bool streams = before != streams_.end();
   const u64 start = streams ? page.lower() : address / block * block;
-  const u64 bytes = streams ? std::min(kGrowth * length(*before), kMostWindow) : block;
+  // What lies behind a writer's slice is often another's, and would travel both ways for nothing.
+  const auto written = dirty_.find(page.lower() - 1);
+  const u64 slice = written != dirty_.end() ? length(*written) : 0;
+  const u64 most = writes ? page_down(std::max(kMostWindow, slice) / kGrowth) : kMostWindow;
+  const u64 bytes = streams ? std::min({kGrowth * length(*before), kMostWindow, most}) : block;
   return {writes ? Mode::write : Mode::read, extent_of(page),
           extent_of(Range(start, start + bytes) & pages_.range_of(address)), streams};
 }
