@@ -87,10 +87,8 @@ void Guest::set_job(std::string job) {
   job_ = std::move(job);
 }
 
-// A checkpoint has home's offsets, and the file of a shared mapping must be read where that mapping is.
-bool Guest::can_post() const {
-  return !cache.names.is_excluded() && deputy.can(wire::kAbleToPost) && files.segments().empty() && !is_protected_;
-}
+// A checkpoint has home's offsets.
+bool Guest::can_post() const { return !cache.names.is_excluded() && deputy.can(wire::kAbleToPost) && !is_protected_; }
 
 void Guest::settle_files(Deputy& home) {
   cache.descriptors.confirm(home);
