@@ -141,6 +141,10 @@ host_sources = files(
   'platform/trap_filter.cpp',
   'syscall/sharing_guards.cpp',
   'platform/guard_regions.cpp',
+  'shared/block_store.cpp',
+  'shared/block_reader.cpp',
+  'shared/replicas.cpp',
+  'syscall/remote_mmap.cpp',
 )
 host_needs = [cluster_dep, syscalls_dep, image_dep, link_dep, ring_dep, workers_dep, reasons_dep, fmt_dep, json_dep, crypto_dep,
   seccomp_dep, thread_dep, lz4_dep, zydis_dep]

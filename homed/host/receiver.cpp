@@ -13,6 +13,7 @@
 #include "homed/host/platform/adaptation.h"
 #include "homed/host/platform/guard_regions.h"
 #include "homed/host/ptrace/same_cpu.h"
+#include "homed/host/shared/replicas.h"
 #include "homed/process/named_files.h"
 #include "lib/base/fields.h"
 #include "lib/image/xsave.h"
@@ -293,6 +294,10 @@ Expected<> Receiver::restore() {
   Ranges guards;
   if (!restore_.receive_pages(source_, image, arrived_.segments, files_, &guards)) return page_failure();
   if (auto armed = arm_borrowed_views(); !armed) return armed;
+  // A guest can do without replicas, so a node without userfaultfd takes it all the same.
+  if (std::ranges::count(image.files, image::File::Segment::remote, &image::File::segment) != 0)
+    if (auto pages = LocalPages::arm(restore_.open_userfaultfd(), views_to_replicate(image, files_)))
+      arrived_.replicated = std::move(*pages);
   files_.clear();  // The guest maps them, so their memory counts as its own.
   if (!guards.empty()) image.header.advised = 1;
   if (auto adapted = adapt(guards); !adapted) return adapted;

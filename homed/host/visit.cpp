@@ -9,6 +9,7 @@
 #include "homed/host/coherence/robust_words.h"
 #include "homed/host/migrate/home_destination.h"
 #include "homed/host/process/home_room.h"
+#include "homed/host/shared/replicas.h"
 #include "homed/host/signal/local_waits.h"
 #include "homed/host/signal/siginfo.h"
 #include "homed/host/signal/signal_relay.h"
@@ -73,6 +74,9 @@ void Visit::adopt(Arrived arrived) {
         question["pid"] = pid;
         return lending::Grant::from_json(host.ask_homed(std::move(question)).value_or(nlohmann::json::object()));
       });
+  if (arrived.replicated)
+    guest->replicas =
+        std::make_shared<Replicas>(std::move(*arrived.replicated), [&news = guest->cache.news()] { news.note(); });
   guest->shared_copies.adopt(image, seconds_at_home(*guest));
   guest->jvm_counters.adopt(*guest, image);
   HomeMemory& home = guest->home_memory;

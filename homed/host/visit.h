@@ -36,6 +36,7 @@ struct Arrived {
   Fd listener;
   Fd write_tracker;
   LocalPages borrowed;
+  std::optional<LocalPages> replicated;
   bool home_keeps = false;  // See MoveRequest.
 };
 

@@ -18,6 +18,11 @@ enum class Access : u64 {
   bit_or = 5,
   bit_xor = 6,
   compare_exchange = 7,  // The expected value follows the new one. It also takes 16 aligned bytes.
+  // The operand is a key. It returns a PageDigest (pages.h) for each block, of which the last may be shorter. That of a
+  // block which cannot be read is all zeros. The sixth argument is room for a block. Older engines fail with EINVAL.
+  digest = 8,
 };
+
+inline constexpr u64 kDigestBlockBytes = 64U << 10;
 
 }  // namespace omig::wire

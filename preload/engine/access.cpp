@@ -86,11 +86,24 @@ long access_bytes(const Operation& op) {
   return done == static_cast<long>(op.bytes) ? 0 : -EFAULT;
 }
 
+long digest_blocks(SlotBlock& b, const wire::Call& call, const Operation& op) {
+  if (op.bytes == 0 || (op.address | op.bytes) % kPageSize != 0) return -EINVAL;
+  const u64 blocks = (op.bytes - 1) / wire::kDigestBlockBytes + 1;
+  if (!in_scratch(call, call.args[3] - b.scratch, wire::kDigestKeyBytes) ||
+      !in_scratch(call, call.args[4] - b.scratch, blocks * sizeof(wire::PageDigest)) ||
+      !in_scratch(call, call.args[5] - b.scratch, wire::kDigestBlockBytes))
+    return -EINVAL;
+  if (seals_of(b).in.cipher != wire::Cipher::aes128_gcm) return -ENOSYS;
+  copy_and_digest(op.operands, {op.address, op.bytes}, reinterpret_cast<u8*>(call.args[5]), op.before);
+  return 0;
+}
+
 }  // namespace
 
-long access_memory(const SlotBlock& b, const wire::Call& call) {
+long access_memory(SlotBlock& b, const wire::Call& call) {
   const Operation op{static_cast<Access>(call.args[0]), call.args[1], call.args[2],
                      reinterpret_cast<const u8*>(call.args[3]), reinterpret_cast<u8*>(call.args[4])};
+  if (op.kind == Access::digest) return digest_blocks(b, call, op);
   const u64 operand_bytes = op.kind == Access::compare_exchange ? 2 * op.bytes : op.bytes;
   if (op.bytes == 0 || op.bytes > call.scratch_bytes ||
       (op.kind != Access::load && !in_scratch(call, call.args[3] - b.scratch, operand_bytes)) ||

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "preload/engine/seal.h"
 
+#include "lib/wire/access.h"
 #include "preload/engine/bulk_gcm.h"
 #include "preload/engine/sys.h"
 
@@ -115,6 +116,27 @@ bool same(const u8* a, const u8* b) {
   return differs == 0;
 }
 
+// Calls `use` with a function that writes the wire::PageDigest of some bytes. It will be used for `total_bytes`.
+template <typename Use>
+void with_digest(const u8* key, u64 total_bytes, const Use& use) {
+  constexpr u8 kNonce[wire::kNonceBytes] = {};
+  constexpr u64 kManyBytes = 256 << 10;
+  u8 long_key[wire::kKeyBytes] = {};
+  memcpy(long_key, key, wire::kDigestKeyBytes);
+  Direction d;
+  begin(d, long_key, wire::Cipher::aes128_gcm);
+  const auto use_with = [&](const BulkGcm* bulk) {
+    use([&](const u8* bytes, u32 count, u8* digest) {
+      u8 hash[16] = {};
+      bulk != nullptr ? bulk->absorb(bytes, count, hash) : br_ghash_pclmul(hash, d.hash_key, bytes, count);
+      end_tag(d, kNonce, 0, count, hash, digest);
+    });
+  };
+  if (total_bytes < kManyBytes || !has_bulk(d)) return use_with(nullptr);
+  const BulkGcm bulk(d.key, d.hash_key);
+  use_with(&bulk);
+}
+
 }  // namespace
 
 void use_our_fs() { sys(__NR_arch_prctl, kSetFs, addr(kOurFs)); }
@@ -163,24 +185,28 @@ bool unseal(Direction& d, const wire::RecordHead& head, u8* bytes) {
 }
 
 void dirty_and_digest(const u8* key, const wire::PageRun& pages, wire::PageDigest* digests) {
-  constexpr u8 kNonce[wire::kNonceBytes] = {};
-  constexpr u64 kManyBytes = 256 << 10;
-  u8 long_key[wire::kKeyBytes] = {};
-  memcpy(long_key, key, wire::kDigestKeyBytes);
-  Direction d;
-  begin(d, long_key, wire::Cipher::aes128_gcm);
-  const auto each_page = [&](const auto& absorb) {
+  with_digest(key, pages.bytes, [&](const auto& digest) {
     for (u64 at = pages.address; at < pages.address + pages.bytes; at += kPageSize) {
       asm volatile("lock orb $0, (%0)" : : "r"(at) : "memory", "cc");
-      u8 hash[16] = {};
-      absorb(reinterpret_cast<const u8*>(at), hash);
-      end_tag(d, kNonce, 0, kPageSize, hash, reinterpret_cast<u8*>(digests++));
+      digest(reinterpret_cast<const u8*>(at), kPageSize, reinterpret_cast<u8*>(digests++));
     }
-  };
-  if (pages.bytes < kManyBytes || !has_bulk(d))
-    return each_page([&](const u8* page, u8* hash) { br_ghash_pclmul(hash, d.hash_key, page, kPageSize); });
-  const BulkGcm bulk(d.key, d.hash_key);
-  each_page([&](const u8* page, u8* hash) { bulk.absorb(page, kPageSize, hash); });
+  });
+}
+
+// The kernel copies each block, because a file that is truncated meanwhile would kill the deputy.
+void copy_and_digest(const u8* key, const wire::PageRun& pages, u8* buffer, u8* digests) {
+  const long self = sys(__NR_gettid);
+  with_digest(key, pages.bytes, [&](const auto& digest) {
+    for (u64 done = 0, bytes = 0; done < pages.bytes; done += bytes, digests += sizeof(wire::PageDigest)) {
+      bytes = pages.bytes - done < wire::kDigestBlockBytes ? pages.bytes - done : wire::kDigestBlockBytes;
+      const wire::PageRun ours{addr(buffer), bytes};
+      const wire::PageRun shared{pages.address + done, bytes};
+      if (sys(__NR_process_vm_readv, self, addr(&ours), 1, addr(&shared), 1, 0) == static_cast<long>(bytes))
+        digest(buffer, static_cast<u32>(bytes), digests);
+      else
+        memset(digests, 0, sizeof(wire::PageDigest));
+    }
+  });
 }
 
 }  // namespace omig::engine

@@ -271,7 +271,7 @@ long serve_posts(SlotBlock& ear, const wire::Frame& frame);
 long serve_fence(const wire::Frame& frame);
 
 // access.cpp
-long access_memory(const SlotBlock& b, const wire::Call& call);  // for wire::kAccessCall
+long access_memory(SlotBlock& b, const wire::Call& call);         // for wire::kAccessCall
 long register_robust_words(SlotBlock& b, u64 pending, u64 held);  // for wire::kRobustCall
 
 // descriptors.cpp: a call that might close one of ours, or put another in its place. False: this one cannot.
@@ -296,8 +296,8 @@ long serve_go(SlotBlock& b, const wire::Frame& frame);
 void end_cut_short(SlotBlock& b);
 // Returns to the program. A wait that the move has interrupted goes on for the time that is left.
 [[noreturn]] void continue_call(SlotBlock& b);
-void drop_aborts(SlotBlock& b);  // late ones, before the program's action is back
-void leave_deputy_life();  // by the last of the threads that go home
+void drop_aborts(SlotBlock& b);                             // late ones, before the program's action is back
+void leave_deputy_life();                                   // by the last of the threads that go home
 void set_last_action(const wire::KernelSigaction& action);  // of wire::kAbortSignal
 [[noreturn]] void resume_from_frame(SlotBlock& b);
 

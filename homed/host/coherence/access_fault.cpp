@@ -9,8 +9,8 @@
 #include "homed/host/coherence/copy_checks.h"
 #include "homed/host/coherence/robust_words.h"
 #include "homed/host/coherence/trampoline.h"
-#include "homed/host/process/process_table.h"
 #include "homed/host/shared/home_access.h"
+#include "homed/host/shared/replicas.h"
 
 namespace omig::host {
 namespace {
@@ -58,16 +58,21 @@ class RemoteAccess {
   // To the caches an access is a call at home: earlier writes come before it, and its result is news.
   void run() {
     bool counts = false;
+    waits_of_this_thread = {};
     const char* const obstacle = serve(&counts);
     guest_.cache.news().note();
     const std::optional<std::string> outdated = check_copies(*thread_);
+    Waits waits{};
+    take_waits(&waits);
+    guest_.calls.count_waits("shared memory", waits);
     guest_.calls.count_wait(SteadyClock::now() - began_);
-    std::optional<std::string> reason = counts ? guest_.remote.count_access(fault_address_, began_) : std::nullopt;
-    if (const RemoteUse use = RemoteUse::too_often; reason)
+    std::optional<std::string> reason =
+        counts ? guest_.remote.count_access(fault_address_, began_ + excused_) : std::nullopt;
+    if (const RemoteUse use = RemoteUse::too_often; reason && !would_replicate_after_move())
       store_at_home(home_, kAnchorAddress + offsetof(Anchor, remote_use), bytes_of(use));
     if (outdated) reason = outdated;
     if (obstacle != nullptr) reason = obstacle;
-    on_tracer([&] { finish(obstacle == nullptr, reason); });
+    run_on_tracer(*thread_, [&] { finish(obstacle == nullptr, reason); });
   }
 
  private:
@@ -75,27 +80,47 @@ class RemoteAccess {
 
   // Unless access() is called, the thread goes on with the same instruction.
   const char* serve(bool* counts) {
-    if (guest_.borrowed.guards(fault_address_, 1))
+    if (guest_.borrowed.guards(fault_address_, 1)) {
+      const auto suspended = suspend_replicas();
       return borrow_for_fault(*thread_, instruction_, regs_, fault_address_, counts);
-    if (!instruction_) return kCannotServe;
+    }
     *counts = true;
+    if (replicate()) return nullptr;
+    if (!instruction_) return kCannotServe;
     if (instruction_->kind != Instruction::Kind::load && guest_.borrowed.is_dirty()) {
       if (holds_borrowed_robust_mutex(guest_)) return kBorrowedRobustMutex;
       write_back_pages(guest_, home_);
     }
     if (!is_string() && !await_pages_at_home(guest_, instruction_->address, instruction_->bytes)) return nullptr;
+    const auto suspended = suspend_replicas();
     return follow_robust_words(*thread_) ? access() : kTooManyRobustWords;
+  }
+
+  // An instruction that is not understood is taken for a load, and faults again if it is none.
+  bool is_load() const { return !instruction_ || !instruction_->stores_to(fault_address_, regs_); }
+
+  // Only two thirds of the time count against the guest, because much of it is this node's own work.
+  bool replicate() {
+    Replicas* const replicas = guest_.replicas.get();
+    if (replicas == nullptr || !is_load() || !replicas->is_wanted(fault_address_) ||
+        !replicas->extend(home_, thread_->tid, fault_address_, guest_.freezing))
+      return false;
+    expire_replicas(guest_);
+    excused_ = (SteadyClock::now() - began_) / 3;
+    return true;
+  }
+
+  std::shared_lock<std::shared_mutex> suspend_replicas() const {
+    return guest_.replicas ? guest_.replicas->suspend(is_load()) : std::shared_lock<std::shared_mutex>();
+  }
+
+  // A child that was born here has no replicas, so the scheduler is free to send it out again.
+  bool would_replicate_after_move() const {
+    return guest_.remote.is_inherited() && is_load() && may_be_replicated(guest_.remote.path_at(fault_address_));
   }
 
   bool is_string() const {
     return instruction_->kind == Instruction::Kind::copy || instruction_->kind == Instruction::Kind::fill;
-  }
-
-  // The number of a thread that was killed meanwhile may be another's.
-  void on_tracer(const std::function<void()>& work) {
-    guest_.context.tracer.run([&] {
-      if (guest_.context.processes.find_thread(HostTid{thread_->tid}) == thread_) work();
-    });
   }
 
   void finish(bool is_done, const std::optional<std::string>& reason_to_leave) {
@@ -109,7 +134,7 @@ class RemoteAccess {
   // Of the instructions that store, only those of the x87 change more than general registers.
   bool execute(Operand* operand) {
     std::optional<user_regs_struct> after;
-    on_tracer([&] {
+    run_on_tracer(*thread_, [&] {
       if (instruction_->uses_x87) ptrace(PTRACE_GETFPREGS, thread_->tid, 0, &x87_before_.emplace());
       after = execute_on_copy(*thread_, *instruction_, regs_, *operand);
     });
@@ -203,6 +228,7 @@ class RemoteAccess {
   const user_regs_struct regs_;
   const u64 fault_address_;
   const SteadyClock::time_point began_ = SteadyClock::now();
+  SteadyClock::duration excused_{};
   user_regs_struct after_ = regs_;
   std::optional<user_fpregs_struct> x87_before_;
 };

@@ -26,9 +26,7 @@ bool retry_unless_frozen(const Guest& guest, const std::function<bool()>& attemp
 // An instruction that is not understood is taken for a load first, and faults again if it is none.
 bool is_store(const BorrowedPages& pages, const std::optional<Instruction>& instruction, const user_regs_struct& regs,
               u64 address) {
-  if (!instruction) return pages.has_copy_of(address);
-  if (instruction->kind == Instruction::Kind::copy) return address - regs.rdi < instruction->bytes;
-  return instruction->kind != Instruction::Kind::load;
+  return instruction ? instruction->stores_to(address, regs) : pages.has_copy_of(address);
 }
 
 }  // namespace

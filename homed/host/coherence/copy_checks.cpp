@@ -6,6 +6,7 @@
 
 #include "homed/host/platform/adaptation.h"
 #include "homed/host/process/process_table.h"
+#include "homed/host/shared/replicas.h"
 #include "homed/process/named_files.h"
 #include "lib/os/cpu_clock.h"
 
@@ -106,8 +107,14 @@ void check_copies_then(GuestThread& thread, std::function<void()> go_on) {
   });
 }
 
+void expire_replicas(Guest& guest) {
+  if (const auto left = guest.replicas ? guest.replicas->expire() : std::nullopt)
+    guest.context.tracer.request_tick(*left);
+}
+
 void watch_copies(const std::shared_ptr<Guest>& guest, const CheckWhileStopped& check) {
   constexpr u64 kLeastCpuNs = 10'000'000;  // A guest that mostly sleeps is not worth a session with the file server.
+  expire_replicas(*guest);
   const SharedCopies& copies = guest->shared_copies;
   auto& last = guest->shared_copies.periodic_check;
   const auto now = SteadyClock::now();

@@ -18,6 +18,9 @@ std::optional<std::string> check_copies(GuestThread& thread);
 // Does that on a worker, and then has the tracer call `go_on`. If the guest must go home, it is being frozen by then.
 void check_copies_then(GuestThread& thread, std::function<void()> go_on);
 
+// Drops its replicas if they are too old, and otherwise asks for a tick when they will be.
+void expire_replicas(Guest& guest);
+
 // Stops a guest for check_copies(), and returns its result.
 using CheckWhileStopped = std::function<std::optional<std::string>(Guest&)>;
 // The tracer calls this at each tick, so that a guest which hears nothing from home sees changes too.

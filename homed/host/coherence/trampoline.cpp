@@ -6,6 +6,8 @@
 
 #include <cstring>
 
+#include "homed/host/ptrace/saved_registers.h"
+#include "homed/host/sandbox/listener.h"
 #include "homed/host/signal/siginfo.h"
 #include "homed/host/signal/signal_relay.h"
 
@@ -15,6 +17,7 @@ namespace {
 constexpr u64 kCopyAt = kTrampoline + kPageSize / 2;
 constexpr u64 kInstructionFaults = signal_bit(SIGBUS) | signal_bit(SIGSEGV) | signal_bit(SIGFPE) | signal_bit(SIGILL);
 constexpr u64 kIgnoreAction = 1;
+constexpr std::array<u8, 2> kSyscallCode{0x0f, 0x05};
 
 // The end is marked by a second fault at the same address, `mov al, [address]`. A single step or an int3 would force a
 // SIGTRAP, and so have one more signal's mask and action to be repaired. An ud2 follows in case that does not fault.
@@ -30,13 +33,14 @@ std::vector<u8> trampoline_code(const Instruction& instruction, u64 copy_at) {
   return code;
 }
 
-// Lets the thread run until an instruction faults. Returns false if it has died. A stop of the process takes effect,
-// but is reported only when the thread goes on, and so is a signal that somebody has sent.
-bool run_to_fault(GuestThread& thread) {
+// Lets the thread run until an instruction faults, or through one system call. Returns false if it has died. A stop of
+// the process takes effect, but is reported only when the thread goes on, and so is a signal that somebody has sent.
+bool run_trampoline(GuestThread& thread, bool is_call) {
+  const auto request = is_call ? PTRACE_SYSCALL : PTRACE_CONT;
   std::vector<siginfo_t> sent;
   bool was_interrupted = false;
-  for (int pass = 0;;) {
-    const int status = ptrace(PTRACE_CONT, thread.tid, 0, std::exchange(pass, 0)) == 0 ? wait_stop(thread.tid) : -1;
+  for (int pass = 0, stops = is_call ? 2 : 1; stops > 0;) {
+    const int status = ptrace(request, thread.tid, 0, std::exchange(pass, 0)) == 0 ? wait_stop(thread.tid) : -1;
     siginfo_t info{};
     if (status < 0 || ptrace(PTRACE_GETSIGINFO, thread.tid, 0, &info) != 0) return false;
     if (status >> 16 != 0) {
@@ -47,7 +51,7 @@ bool run_to_fault(GuestThread& thread) {
     } else if (info.si_code <= 0) {
       sent.push_back(info.si_code == carrier::kCode ? info : encode_siginfo(info));
     } else {
-      break;
+      --stops;
     }
   }
   for (const siginfo_t& info : sent)
@@ -57,9 +61,8 @@ bool run_to_fault(GuestThread& thread) {
 }
 
 void set_bus_action(GuestThread& thread, const wire::KernelSigaction& action) {
-  constexpr std::array<u8, 2> kSyscall{0x0f, 0x05};
   const std::array<u64, 4> arguments{SIGBUS, kCopyAt, 0, sizeof action.mask};
-  if (!write_memory(thread.tid, kTrampoline, kSyscall.data(), kSyscall.size()) ||
+  if (!write_memory(thread.tid, kTrampoline, kSyscallCode.data(), kSyscallCode.size()) ||
       !write_memory(thread.tid, kCopyAt, &action, sizeof action) || !set_mask(thread.tid, ~0ULL))
     return;
   thread.hand_over();
@@ -79,7 +82,7 @@ std::optional<user_regs_struct> execute_on_copy(GuestThread& thread, const Instr
   u64 mask = 0;
   if (!write_memory(thread.tid, kTrampoline, code.data(), code.size()) ||
       !write_memory(thread.tid, copy_at, operand.data(), operand.size()) || !get_mask(thread.tid, &mask) ||
-      !set_mask(thread.tid, ~kInstructionFaults) || !set_registers(thread.tid, after) || !run_to_fault(thread))
+      !set_mask(thread.tid, ~kInstructionFaults) || !set_registers(thread.tid, after) || !run_trampoline(thread, false))
     return std::nullopt;
   const bool is_done = get_registers(thread.tid, &after) && after.rip == kTrampoline + instruction.relocated.size() &&
                        read_memory(thread.tid, copy_at, operand.data(), operand.size());
@@ -88,6 +91,20 @@ std::optional<user_regs_struct> execute_on_copy(GuestThread& thread, const Instr
   set_mask(thread.tid, mask);
   after.rip = regs.rip + instruction.length;
   return is_done ? std::optional(after) : std::nullopt;
+}
+
+// A stop of the process interrupts the call while it waits for the server to let it pass.
+long execute_call(GuestThread& thread, long nr, const std::array<u64, 6>& arguments) {
+  const SavedRegisters saved(thread.tid);
+  user_regs_struct regs{};
+  bool is_alive = saved && write_memory(thread.tid, kTrampoline, kSyscallCode.data(), kSyscallCode.size());
+  thread.injected_call = nr;
+  do {
+    is_alive = is_alive && prepare_injection(thread.tid, kTrampoline, nr, arguments, 0) &&
+               run_trampoline(thread, true) && get_registers(thread.tid, &regs);
+  } while (is_alive && static_cast<long>(regs.rax) == kRestartSys);
+  thread.injected_call = -1;
+  return is_alive ? static_cast<long>(regs.rax) : -ESRCH;
 }
 
 // The kernel keeps no record of the mask. With one thread, a handler that is gone shows that SIGBUS was blocked.

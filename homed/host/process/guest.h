@@ -21,6 +21,7 @@
 
 namespace omig::host {
 
+class Replicas;
 class SignalRelay;
 
 // What its engine has said about itself.
@@ -106,6 +107,7 @@ class Guest final : public DeputyLink::Owner, public std::enable_shared_from_thi
   HomeMemory home_memory;
   RemoteMemory remote;
   BorrowedPages borrowed;
+  std::shared_ptr<Replicas> replicas;  // It is null unless the guest has arrived with remote mappings.
   SharedCopies shared_copies;
   JvmCounters jvm_counters;
   PageLink page_link;

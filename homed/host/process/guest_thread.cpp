@@ -6,6 +6,7 @@
 #include <sys/ptrace.h>
 
 #include "homed/host/process/guest.h"
+#include "homed/host/process/process_table.h"
 
 namespace omig::host {
 
@@ -70,6 +71,13 @@ void GuestThread::interrupt() const { ptrace(PTRACE_INTERRUPT, tid, 0, 0); }
 
 void GuestThread::renew_freeze() const {
   if (guest->freezing) interrupt();
+}
+
+void run_on_tracer(const GuestThread& thread, const std::function<void()>& work) {
+  VisitContext& context = thread.guest->context;
+  context.tracer.run([&] {
+    if (context.processes.find_thread(HostTid{thread.tid}).get() == &thread) work();
+  });
 }
 
 void execute_at_home(GuestThread& thread, std::string reason) {

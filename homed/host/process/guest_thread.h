@@ -208,6 +208,9 @@ class GuestThread : public std::enable_shared_from_this<GuestThread> {
 // The thread stays in its stop, and its process goes home. If that move fails, it meets the same instruction again.
 void execute_at_home(GuestThread& thread, std::string reason);
 
+// Has the tracer do `work` and waits for it, unless the thread was killed: its number may then be another's.
+void run_on_tracer(const GuestThread& thread, const std::function<void()>& work);
+
 // The marshaller's view of a guest's memory, through a thread that lives.
 class GuestMemory final : public syscalls::Memory {
  public:

@@ -13,6 +13,8 @@
 namespace omig::host {
 namespace {
 
+static_assert(kRemoteSlotsStart >= kEngineEnd);
+
 constexpr u32 kUnitBits = 16;
 constexpr size_t kMostSpans = 8;
 constexpr u32 kFutexWaitv = 449;
@@ -76,6 +78,7 @@ SharingFilter::SharingFilter(std::span<const image::Vma> vmas) {
     if (spans_.empty() || span.first - spans_.back().last > widest_closed) spans_.push_back(span);
     spans_.back().last = span.last;
   }
+  if (is_on()) spans_.push_back({unit_of(kRemoteSlotsStart), unit_of(kRemoteSlotsEnd - 1)});
 }
 
 bool SharingFilter::traps(u32 nr, const std::array<u64, 6>& args) const {

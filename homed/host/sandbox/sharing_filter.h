@@ -13,6 +13,14 @@
 
 namespace omig::host {
 
+// A filter cannot be changed. So each one also covers these slots, for remote mappings that are made during the visit.
+inline constexpr u64 kRemoteSlotBytes = u64{1} << 35;
+inline constexpr u64 kRemoteSlotsStart = 0x4c0000000000;
+inline constexpr u64 kRemoteSlotsEnd = kRemoteSlotsStart + 128 * kRemoteSlotBytes;
+inline bool touches_remote_slots(const image::Vma& vma) {
+  return vma.start < kRemoteSlotsEnd && vma.end > kRemoteSlotsStart;
+}
+
 // What an argument of a call, which the guest's kernel would execute, points to.
 struct PointerArgument {
   u32 nr = 0;

@@ -39,6 +39,11 @@ struct Instruction {
   // This is the same instruction with an address relative to rip, which is to be filled in at `displacement_at`.
   std::vector<u8> relocated;
   size_t displacement_at = 0;
+
+  // Returns false if it has faulted at this address only to read it.
+  bool stores_to(u64 fault, const user_regs_struct& regs) const {
+    return kind == Kind::copy ? fault - regs.rdi < bytes : kind != Kind::load;
+  }
 };
 
 // Returns nothing for an instruction that cannot be executed on a copy of its operand.

@@ -21,19 +21,22 @@ uffdio_range as_uffd(Range range) { return {range.lower(), range.upper() - range
 
 Expected<LocalPages> LocalPages::arm(Fd userfaultfd, std::vector<View> views) {
   uffdio_api api{.api = UFFD_API, .features = UFFD_FEATURE_SIGBUS | UFFD_FEATURE_WP_HUGETLBFS_SHMEM};
-  bool is_armed = ioctl(userfaultfd.get(), UFFDIO_API, &api) == 0;
-  for (const View& view : views) {
-    uffdio_register whole{as_uffd(view.range), UFFDIO_REGISTER_MODE_MISSING | UFFDIO_REGISTER_MODE_WP};
-    is_armed = is_armed && ioctl(userfaultfd.get(), UFFDIO_REGISTER, &whole) == 0 &&
-               ftruncate(view.memory.get(), offset_of(view, view.range.upper())) == 0;
-  }
+  LocalPages pages;
+  pages.userfaultfd_ = std::move(userfaultfd);
+  bool is_armed = ioctl(pages.userfaultfd_.get(), UFFDIO_API, &api) == 0;
+  for (View& view : views) is_armed = is_armed && pages.add_view(std::move(view));
   if (!is_armed)
     return failure(ErrorCode::unfit_for_program,
                    "the target cannot borrow shared memory, which takes userfaultfd: " + error_text());
-  LocalPages pages;
-  pages.userfaultfd_ = std::move(userfaultfd);
-  pages.views_ = std::move(views);
   return pages;
+}
+
+bool LocalPages::add_view(View view) {
+  const u64 mode = UFFDIO_REGISTER_MODE_MISSING | UFFDIO_REGISTER_MODE_WP;
+  uffdio_register whole{as_uffd(view.range), mode | (view.has_siblings ? UFFDIO_REGISTER_MODE_MINOR : 0)};
+  if (!view.memory || ioctl(userfaultfd_.get(), UFFDIO_REGISTER, &whole) != 0) return false;
+  views_.push_back(std::move(view));
+  return true;
 }
 
 void LocalPages::disarm() {
@@ -63,6 +66,12 @@ const LocalPages::View* LocalPages::view_of(u64 address) const {
 }
 
 bool LocalPages::install(u64 address, std::span<const u8> bytes) {
+  const auto view = std::ranges::find_if(views_, [&](const View& each) { return contains(each.range, address); });
+  if (view == views_.end()) return false;
+  const off_t end = offset_of(*view, view->range.upper());
+  if (view->is_empty && lseek(view->memory.get(), 0, SEEK_END) < end && ftruncate(view->memory.get(), end) != 0)
+    return false;
+  view->is_empty = false;
   while (!bytes.empty()) {
     uffdio_copy copy{address, reinterpret_cast<u64>(bytes.data()), bytes.size(), UFFDIO_COPY_MODE_WP};
     if (ioctl(userfaultfd_.get(), UFFDIO_COPY, &copy) != 0 && errno != EAGAIN) return false;
@@ -88,6 +97,10 @@ bool LocalPages::drop(Range range) {
   const View* const view = view_of(range.lower());
   return view != nullptr && fallocate(view->memory.get(), FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE,
                                       offset_of(*view, range.lower()), static_cast<off_t>(length(range))) == 0;
+}
+
+void LocalPages::drop_all() {
+  for (View& view : views_) view.is_empty = view.is_empty || ftruncate(view.memory.get(), 0) == 0;
 }
 
 }  // namespace omig::host

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// This node's copies of the pages that a guest has borrowed.
+// This node's copies of the pages that a guest has borrowed or replicated.
 //
 // Each view maps a memfd that the host holds too, under a userfaultfd that raises SIGBUS for a missing page and for a
 // store to a protected one. So the host gives, protects and takes pages while the guest runs.
@@ -19,6 +19,8 @@ class LocalPages {
     Range range;
     u64 offset = 0;
     Fd memory;
+    bool has_siblings = false;  // Other views may map the same file, and their pages must not show in this one.
+    bool is_empty = true;       // Its file gets a size only with its first page.
   };
 
   LocalPages() = default;
@@ -30,6 +32,7 @@ class LocalPages {
   std::vector<Range> views() const;
   // Returns the view that contains this address, or an empty range.
   Range range_of(u64 address) const;
+  bool add_view(View view);
   void remove_view(Range range);
 
   // Each range must lie in one view. New pages are protected.
@@ -37,6 +40,7 @@ class LocalPages {
   bool protect(Range range, bool is_protected);
   bool read(u64 address, std::span<u8> bytes) const;
   bool drop(Range range);
+  void drop_all();
 
  private:
   const View* view_of(u64 address) const;

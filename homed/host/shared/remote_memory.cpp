@@ -12,12 +12,16 @@
 namespace omig::host {
 namespace {
 
-constexpr int kShareOfAccesses = 4;
+constexpr int kShareOfAccesses = 2;
 
 }  // namespace
 
 void RemoteMemory::adopt(const image::Image& image) {
   filter_ = SharingFilter(image.vmas);
+  const auto is_in_the_way = [](const image::Vma& vma) {
+    return touches_remote_slots(vma) && (vma.flags & image::kRemote) == 0;
+  };
+  has_slots_ = filter_.is_on() && std::ranges::none_of(image.home_vmas, is_in_the_way);
   bus_action_ = image.header.actions[SIGBUS - 1];
   for (const image::Vma& vma : image.vmas)
     if ((vma.flags & image::kRemote) != 0)
@@ -28,6 +32,8 @@ void RemoteMemory::adopt(const image::Image& image) {
 void RemoteMemory::inherit(const RemoteMemory& parent) {
   const std::lock_guard lock(parent.mutex_);
   filter_ = parent.filter_;
+  has_slots_ = parent.has_slots_;
+  is_inherited_ = true;
   bus_action_ = parent.bus_action_;
   std::ranges::copy_if(parent.views_, std::back_inserter(views_), &View::is_inherited);
 }
@@ -61,6 +67,34 @@ u64 RemoteMemory::alike_bytes(u64 address, u64 bytes) const {
   return (parts.front().start == address ? parts.front().end : parts.front().start) - address;
 }
 
+std::string RemoteMemory::path_at(u64 address) const {
+  const std::lock_guard lock(mutex_);
+  const auto view = std::ranges::upper_bound(views_, address, {}, &View::end);
+  return view != views_.end() ? view->path : "";
+}
+
+std::optional<u64> RemoteMemory::free_slot() const {
+  for (u64 slot = kRemoteSlotsStart; has_slots_ && slot < kRemoteSlotsEnd; slot += kRemoteSlotBytes)
+    if (!touches(slot, kRemoteSlotBytes)) return slot;
+  return std::nullopt;
+}
+
+void RemoteMemory::add(Extent extent, std::string path) {
+  const std::lock_guard lock(mutex_);
+  views_.insert(std::ranges::upper_bound(views_, extent.start, {}, &View::start),
+                {extent.start, extent.end, true, std::move(path)});
+}
+
+void RemoteMemory::update_slots(std::span<const image::Vma> here, std::vector<image::Vma>* at_home) const {
+  const auto is_in_slot = [](const image::Vma& vma) {
+    return touches_remote_slots(vma) && (vma.flags & image::kRemote) != 0;
+  };
+  if (!has_slots_ || std::ranges::none_of(here, is_in_slot)) return;
+  std::erase_if(*at_home, is_in_slot);
+  std::ranges::copy_if(here, std::back_inserter(*at_home), is_in_slot);
+  std::ranges::sort(*at_home, {}, &image::Vma::start);
+}
+
 void RemoteMemory::remove(Extent extent) {
   const std::lock_guard lock(mutex_);
   std::vector<View> left;
@@ -83,11 +117,11 @@ void RemoteMemory::set_bus_action(const wire::KernelSigaction& action) {
   bus_action_ = action;
 }
 
-// A guest may spend a quarter of its time on accesses. The count keeps one stall of the network from sending it home.
+// A guest may spend half of its time on accesses. The count keeps one stall of the network from sending it home.
 std::optional<std::string> RemoteMemory::count_access(u64 address, Clock::time_point began) {
   constexpr std::chrono::milliseconds kMostExcess{150};
   constexpr u64 kLeastAccesses = 200;
-  const std::lock_guard lock(mutex_);
+  std::unique_lock lock(mutex_);
   const Clock::time_point now = Clock::now();
   burst_.excess -= (now - burst_.last) / kShareOfAccesses;
   if (burst_.excess + (now - began) / kShareOfAccesses <= Clock::duration()) burst_ = {.since = began};
@@ -97,10 +131,9 @@ std::optional<std::string> RemoteMemory::count_access(u64 address, Clock::time_p
   ++since_yield_.accesses;
   if (++burst_.accesses < kLeastAccesses || burst_.excess < kMostExcess) return std::nullopt;
   const Burst ended = std::exchange(burst_, {});
-  const auto view = std::ranges::upper_bound(views_, address, {}, &View::end);
-  const std::string path = view != views_.end() ? end_of_path(view->path) : "";
+  lock.unlock();
   const double rate = static_cast<double>(ended.accesses) / std::chrono::duration<double>(now - ended.since).count();
-  return fmt::format("it used shared memory {:.0f} times a second: {}", rate, path);
+  return fmt::format("it used shared memory {:.0f} times a second: {}", rate, end_of_path(path_at(address)));
 }
 
 void RemoteMemory::note_yield() {

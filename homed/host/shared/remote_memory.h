@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 // The shared mappings of one guest whose bytes are at home, at the same addresses (docs/internals/shared-memory.md).
-// They only shrink during a visit. Any thread may use this class.
+// Any thread may use this class.
 #pragma once
 
 #include <chrono>
+#include <map>
 #include <mutex>
 #include <optional>
 #include <string>
@@ -32,7 +33,15 @@ class RemoteMemory {
   u64 alike_bytes(u64 address, u64 bytes) const;
   // Returns the remote parts of a range, with neighbours joined.
   std::vector<Extent> parts_of(u64 address, u64 bytes) const;
+  std::string path_at(u64 address) const;
   void remove(Extent extent);
+
+  // Returns an address for a new mapping that the filter covers.
+  std::optional<u64> free_slot() const;
+  void add(Extent extent, std::string path);
+  // Brings home's list of mappings up to date with those that were made and removed in the slots.
+  void update_slots(std::span<const image::Vma> here, std::vector<image::Vma>* at_home) const;
+  bool is_inherited() const { return is_inherited_; }
 
   // This is the action that the program has set. A fault may reset the one in the guest's kernel.
   wire::KernelSigaction bus_action() const;
@@ -42,6 +51,10 @@ class RemoteMemory {
   std::optional<std::string> count_access(u64 address, Clock::time_point began);
   // A program that makes a few accesses between two calls of sched_yield is polling, and would wait at home as well.
   void note_yield();
+
+  // A new mapping and a fork each take a step on both nodes, and hold this meanwhile. It protects files_of_slots.
+  std::mutex growing;
+  std::map<u64, i32> files_of_slots;  // These are indexes in the guest's catalogue, by address.
 
  private:
   struct View {
@@ -57,6 +70,8 @@ class RemoteMemory {
   };
 
   SharingFilter filter_;
+  bool has_slots_ = false;  // The program has nothing of its own at their addresses.
+  bool is_inherited_ = false;
   mutable std::mutex mutex_;  // Protects the following fields.
   std::vector<View> views_;   // They are sorted.
   wire::KernelSigaction bus_action_;

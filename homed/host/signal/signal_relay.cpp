@@ -4,6 +4,7 @@
 #include <fmt/format.h>
 #include <sys/syscall.h>
 
+#include "homed/host/shared/replicas.h"
 #include "homed/host/signal/siginfo.h"
 #include "lib/base/patience.h"
 
@@ -106,6 +107,7 @@ void SignalRelay::take(const Heard& heard) {
   }
   guest_.protection.note_effect();
   guest_.cache.news().note_signal(guest_.home_pid, heard.type == wire::Type::signal ? heard.seq : 0);
+  if (guest_.replicas) guest_.replicas->drop();
   if (heard.type == wire::Type::directed) {
     // The timer has expired at home before it was disarmed there, and has done so here as well.
     if (const siginfo_t& info = heard.signals.front(); info.si_code == SI_TIMER && guest_.timers.has(info.si_timerid))

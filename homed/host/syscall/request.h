@@ -70,7 +70,8 @@ struct Verdict {
   std::string reason;
   // With run_here: the guest gets this descriptor at number `value` first.
   std::shared_ptr<const Fd> descriptor;
-  // With run_here: this runs on the same worker after the call has been let go.
+  // With run_here: this runs on the same worker after the call has been let go. With an answer, the guest gets the
+  // descriptor at kRemoteMmapFd, and its thread stops behind the call until this resumes it.
   std::function<void()> afterwards;
 
   static Verdict forward() { return {}; }

@@ -10,7 +10,9 @@
 #include "homed/host/coherence/borrowing.h"
 #include "homed/host/coherence/robust_words.h"
 #include "homed/host/shared/direct_calls.h"
+#include "homed/host/shared/replicas.h"
 #include "homed/host/syscall/buffers.h"
+#include "homed/host/syscall/remote_mmap.h"
 #include "homed/host/syscall/sharing_guards.h"
 
 namespace omig::host {
@@ -49,6 +51,8 @@ Verdict change_mapping(Request& request) {
   if (!is_valid || (nr != SYS_munmap && !remote.covers(start, bytes))) return needs_home(request);
   if (!request.may_block) return Verdict::needs_worker();
   if (nr == SYS_msync) return Verdict::answer(request.home.call(nr, {start, bytes, request.args[2]}));
+  if (const auto& replicas = request.guest().replicas; replicas && nr == SYS_munmap)
+    replicas->remove_views(Range(start, start + bytes));
   for (const RemoteMemory::Extent& part : remote.parts_of(start, bytes)) {
     if (request.home.call(nr, {part.start, part.end - part.start, request.args[2]}) != 0) return needs_home(request);
     if (nr == SYS_munmap) remote.remove(part);
@@ -140,11 +144,33 @@ std::optional<Verdict> guard_remote_memory(Request& request) {
       request.guest().remote.touches(request.args[0], request.args[1]))
     return change_mapping(request);
   if (local_call_points_to_remote(request) || shapes_point_to_remote(request)) return needs_home(request);
+  if (nr == SYS_mmap && (request.args[3] & MAP_ANONYMOUS) == 0 && request.int_arg(4) == kRemoteMmapFd.value)
+    return Verdict::go_home("it maps its standard error");
   if (nr == SYS_rt_sigaction) note_bus_action(request);
   if (nr == SYS_sched_yield) request.guest().remote.note_yield();
   if (syscalls::notified(nr, request.args.data())) return std::nullopt;
   request.thread.restart.waits_here = is_futex_wait(nr, request.args);
   return Verdict::run_here();
+}
+
+// Only a call that neither tells nor learns anything leaves them. A program that yields or sleeps expects a change.
+void drop_replicas_after(const Request& request, bool was_at_home) {
+  using syscalls::Cached;
+  constexpr std::array<u32, 4> kOwnAffairs{SYS_clock_gettime, SYS_getrusage, SYS_times, SYS_rt_sigaction};
+  const auto& replicas = request.guest().replicas;
+  if (!replicas) return;
+  const syscalls::Row& row = request.row;
+  const bool is_silent = row.route == Route::local || row.cached == Cached::identity || row.nr == SYS_madvise ||
+                         (row.nr == SYS_mmap && (request.args[3] & MAP_ANONYMOUS) != 0) ||
+                         std::ranges::count(kOwnAffairs, row.nr) != 0;
+  if (was_at_home || !is_silent || row.nr == SYS_sched_yield) replicas->drop();
+}
+
+// The child maps the same files without a userfaultfd, so they must stay empty.
+std::unique_lock<std::mutex> share_remote_mappings(Guest& guest) {
+  std::unique_lock growing(guest.remote.growing);
+  if (guest.replicas) guest.replicas->remove_views(Range(0, lending::kEverything.end));
+  return growing;
 }
 
 bool take_traced_call(GuestThread& thread, user_regs_struct regs) {

@@ -1,6 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "homed/host/syscall/sharing_guards.h"
 
+#include <fcntl.h>
+#include <linux/limits.h>
+#include <linux/magic.h>
 #include <sys/mman.h>
 #include <sys/syscall.h>
 
@@ -9,6 +12,7 @@
 #include "homed/host/coherence/robust_words.h"
 #include "homed/host/shared/direct_calls.h"
 #include "homed/host/syscall/handlers.h"
+#include "homed/host/syscall/remote_mmap.h"
 #include "homed/process/named_files.h"
 
 namespace omig::host {
@@ -67,24 +71,52 @@ std::optional<Verdict> guard_mapping(Request& request) {
   return Verdict::go_home("it changes a mapping whose pages it borrows");
 }
 
+struct FileToMap {
+  std::string path;
+  struct stat status {};
+  bool is_read_only = false, is_in_memory = false;
+};
+
+std::optional<FileToMap> describe_file_to_map(Deputy& home, HomeFd fd) {
+  FileToMap file;
+  struct statfs system {};
+  std::array<u8, PATH_MAX> path{};
+  const std::string link = "/proc/thread-self/fd/" + std::to_string(fd.value);
+  const std::array<DeputyCall, 4> calls{{{SYS_readlink, {Argument::text(link), Argument::out_up_to(path), path.size()}},
+                                         {SYS_fstat, {fd, Argument::out(writable_bytes_of(&file.status))}},
+                                         {SYS_fstatfs, {fd, Argument::out(writable_bytes_of(&system))}},
+                                         {SYS_fcntl, {fd, F_GETFL}}}};
+  const std::vector<long> results = home.execute_all(calls);
+  if (results[1] < 0) return std::nullopt;
+  file.path.assign(path.begin(), path.begin() + std::max(results[0], 0L));
+  file.is_read_only = (results[3] & O_ACCMODE) == O_RDONLY;
+  file.is_in_memory = system.f_type == TMPFS_MAGIC || system.f_type == RAMFS_MAGIC;
+  if (system.f_type == HUGETLBFS_MAGIC) file.path.clear();  // Its mappings are longer than was asked for.
+  return file;
+}
+
 // The rules are those by which home chooses between a copy and a remote mapping.
 Verdict before_shared_mapping(Request& request) {
   Guest& guest = request.guest();
   const HomeFd fd = request.fd_arg(4);
+  const bool writes = (request.args[2] & PROT_WRITE) != 0;
+  if (writes && !guest.replicas) return Verdict::forward();
+  const i64 now_s = seconds_at_home(guest);
   std::string path;
   if (const auto known = guest.cache.descriptors.find(fd); known && !known->name.expired()) path = known->path;
-  if (!is_installed_file(path)) {
+  if (writes || !is_installed_file(path)) {
     if (!request.may_block) return Verdict::needs_worker();
-    path = request.home.path_of(fd);
-  }
-  const i64 now_s = seconds_at_home(guest);
-  if (!is_installed_file(path)) {
-    struct stat status {};
-    if (request.home.stat(fd, &status) < 0) return Verdict::forward();
-    if (has_just_changed(status, now_s) || has_no_name(path) ||
-        guest.shared_copies.paths(SharedCopies::Kind::data).size() >= kMostCopies)
-      return Verdict::go_home("it needs shared memory");
-    guest.cache.descriptors.revoke_credit();  // A write that is posted brings no news, and may be to this file.
+    const std::optional<FileToMap> file = describe_file_to_map(request.home, fd);
+    if (!file) return Verdict::forward();
+    path = file->path;
+    const bool is_data = !is_installed_file(path);
+    const bool may_change = has_just_changed(file->status, now_s) || has_no_name(path) || path.empty() ||
+                            (file->is_in_memory && guest.replicas);
+    if (writes || !file->is_read_only ||
+        (is_data && (may_change || guest.shared_copies.paths(SharedCopies::Kind::data).size() >= kMostCopies)))
+      return map_remotely(request, path, file->status);
+    // A write that is posted brings no news, and may be to this file.
+    if (is_data) guest.cache.descriptors.revoke_credit();
   }
   guest.shared_copies.add(path, now_s);
   if (guest.shared_copies.has_data()) guest.context.tracer.request_tick(kCheckCopiesEvery);
@@ -111,7 +143,7 @@ std::optional<Verdict> guard_borrowed_pages(Request& request) {
 
 Verdict guard_shared_copies(Request& request) {
   const bool maps_shared = request.row.nr == SYS_mmap && (request.args[3] & (MAP_SHARED | MAP_ANONYMOUS)) == MAP_SHARED;
-  return maps_shared && (request.args[2] & PROT_WRITE) == 0 ? before_shared_mapping(request) : Verdict::forward();
+  return maps_shared ? before_shared_mapping(request) : Verdict::forward();
 }
 
 }  // namespace omig::host

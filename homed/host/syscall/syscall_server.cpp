@@ -9,6 +9,7 @@
 #include "homed/host/process/process_table.h"
 #include "homed/host/signal/signal_relay.h"
 #include "homed/host/syscall/forwarded_call.h"
+#include "homed/host/syscall/remote_mmap.h"
 #include "homed/host/syscall/shared_calls.h"
 #include "lib/base/printable.h"
 
@@ -36,6 +37,7 @@ struct SyscallServer::Call {
     Guest& guest = *thread->guest;
     if (was_at_home() && (!request.is_quiet || outcome == Verdict::Kind::interrupt))
       forwarded ? forwarded->note_news() : guest.cache.news().note();
+    drop_replicas_after(request, was_at_home());
     request.at_home.reset();
     take_waits(&waits);
     if (forwarded) ++waits[0];
@@ -173,6 +175,7 @@ void SyscallServer::carry_out(const CallPtr& call, Verdict verdict, Step again) 
     case Verdict::Kind::go_home: return go_home(call->thread, call->id, std::move(verdict.reason));
     case Verdict::Kind::interrupt: return interrupt(call->thread, call->id, verdict.value != 0);
     case Verdict::Kind::answer:
+      if (verdict.afterwards) return answer_and_stop(call, verdict);
       if (DeferredResults& deferred = thread.guest->signals->deferred_results();
           deferred.is_deferring() && call->was_at_home() && !call->may_be_injected()) {
         thread.call.begin();  // There is nothing to abort any more.
@@ -198,6 +201,21 @@ void SyscallServer::answer(const CallPtr& call, i64 result) {
   thread.call.end();
   thread.hand_over();
   listener_.answer(call->id, result);
+}
+
+// The interrupt stops the thread before it takes a signal or executes an instruction.
+void SyscallServer::answer_and_stop(const CallPtr& call, const Verdict& verdict) {
+  GuestThread& thread = *call->thread;
+  if (!listener_.install(call->id, verdict.descriptor->get(), kRemoteMmapFd))
+    return go_home(call->thread, call->id, "it cannot map a file there");
+  bool is_stopped = false;
+  run_on_tracer(thread, [&] {
+    thread.interrupt();
+    thread.call.end();
+    listener_.answer(call->id, verdict.value);
+    is_stopped = thread.trace.stopped = wait_stop(thread.tid) >= 0;
+  });
+  if (is_stopped) verdict.afterwards();
 }
 
 // If the guest goes home instead, the thread stops before its next instruction.

@@ -31,6 +31,7 @@ class SyscallServer final : public EventLoop::Source {
   void carry_out(const CallPtr& call, Verdict verdict, Step again);
   void on_worker(const CallPtr& call, Step step);
   void answer(const CallPtr& call, i64 result);
+  void answer_and_stop(const CallPtr& call, const Verdict& verdict);
   void answer_after_check(const CallPtr& call, i64 result);
   void go_home(const std::shared_ptr<GuestThread>& thread, u64 id, std::string reason);
   void interrupt(const std::shared_ptr<GuestThread>& thread, u64 id, bool had_begun);

@@ -11,7 +11,7 @@ import unittest
 from pathlib import Path
 
 from tests.system.ordinary.test_ordinary import OMCTL, PLAIN, run
-from tests.system.shared.test_shared import OWNER_DIED, PRELUDE, SEED, SharedCase, where
+from tests.system.shared.test_shared import OWNER_DIED, PRELUDE, SEED, SharedCase, listed, where
 
 SIZE = 8 << 20
 MIDDLE = SIZE // 2
@@ -44,10 +44,6 @@ def why(pid):
 
 def borrows(pid):
     return why(pid).get("borrows_memory", False)
-
-
-def listed(pid):
-    return next(each for each in json.loads(run(OMCTL, "ps", "--json")[1])["processes"] if each["pid"] == pid)
 
 
 class LendingCase(SharedCase):
@@ -211,7 +207,7 @@ class Ends(LendingCase):
 
 class Refusals(LendingCase):
     def assert_is_not_lent(self):
-        self.child(0, "digest()")
+        self.child(0, "for i in range(20_000): memory[0] = 1")
         self.assertIn("used shared memory", why(self.pids[0])["came_home_for"])
         # A second family is gathered by a later scan than the first would have been.
         first = [self.process.pid, *self.pids]

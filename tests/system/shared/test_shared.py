@@ -28,6 +28,10 @@ def where(pid):
     return run(OMCTL, "where", pid)[1].strip()
 
 
+def listed(pid):
+    return next(each for each in json.loads(run(OMCTL, "ps", "--json")[1])["processes"] if each["pid"] == pid)
+
+
 class SharedCase(Case):
     def setUp(self):
         super().setUp()
@@ -139,6 +143,15 @@ class Mappings(SharedCase):
         self.move("node3")
         self.send("memory[0] = 1")
         self.assertEqual(self.process.wait(), -signal.SIGSEGV)
+
+    def test_memory_of_its_own_leaves_it_the_file_layer(self):
+        self.start_python()
+        self.tell("import mmap, os; own = os.memfd_create('own'); os.ftruncate(own, 4096); memory = mmap.mmap(own, 0)")
+        self.move("node2")
+        self.tell("file = open('data', 'rb', 0); [file.read(1) for _ in range(5000)]; memory[:3] = b'new'")
+        self.assert_on("node2")
+        self.assertLess(listed(self.process.pid)["calls"], 1000)
+        self.assertEqual(self.value("open(f'/proc/self/fd/{own}', 'rb').read(3), file.tell()"), "b'new' 5000")
 
     def test_growing_goes_home(self):
         self.start_mapper("other = mmap.mmap(file.fileno(), 4096)")

@@ -1,0 +1,174 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "homed/host/shared/replicas.h"
+
+#include <fcntl.h>
+
+#include "homed/process/sharing.h"
+#include "lib/wire/access.h"
+
+namespace omig::host {
+namespace {
+
+u64 start_of_block(Range view, u64 address) { return address - (address - view.lower()) % wire::kDigestBlockBytes; }
+
+// Renewing replicas is to take a twentieth of the guest's time.
+Replicas::Clock::duration lifetime_for(Replicas::Clock::duration cost) {
+  constexpr int kTimesTheCost = 20;
+  constexpr Replicas::Clock::duration kShortest = std::chrono::milliseconds(100), kLongest = std::chrono::seconds(5);
+  return std::clamp(kTimesTheCost * cost, kShortest, kLongest);
+}
+
+}  // namespace
+
+bool may_be_replicated(std::string_view path) {
+  return path.starts_with("/SYSV") ||
+         (path.starts_with('/') && !has_no_name(path) && !path.starts_with("/dev/shm/sem."));
+}
+
+// Each view takes a descriptor of the host's. A file has all its views replicated, or none.
+std::vector<LocalPages::View> views_to_replicate(const image::Image& image, std::span<const Fd> files) {
+  constexpr size_t kMostViews = 128;
+  std::vector<LocalPages::View> views;
+  for (const image::Vma& vma : image.vmas) {
+    const auto file = static_cast<size_t>(vma.file);
+    if ((vma.flags & image::kRemote) == 0 || !may_be_replicated(image.files[file].path)) continue;
+    if (views.size() == kMostViews) return {};
+    views.push_back({Range(vma.start, vma.end), vma.offset, Fd(fcntl(files[file].get(), F_DUPFD_CLOEXEC, 0)),
+                     std::ranges::count(image.vmas, vma.file, &image::Vma::file) > 1});
+  }
+  return views;
+}
+
+// A view that cannot be added stays a plain remote mapping.
+void Replicas::add_view(LocalPages::View view) {
+  const std::lock_guard lock(mutex_);
+  pages_.add_view(std::move(view));
+}
+
+void Replicas::remove_views(Range range) {
+  const std::lock_guard lock(mutex_);
+  drop_pages();
+  for (const Range& view : pages_.views())
+    if (intersects(view, range)) pages_.remove_view(view);
+}
+
+// A program that polls loads the same few words again and again, and so gets no replica of them.
+bool Replicas::is_wanted(u64 address) {
+  const std::lock_guard lock(mutex_);
+  if (is_empty(pages_.range_of(address))) return false;
+  if (loads_.size() < loads_needed_) loads_.insert(address);
+  return loads_.size() >= loads_needed_;
+}
+
+// Returns absent blocks from this address to the end of its view, and then backwards from it.
+std::vector<ViewBlock> Replicas::choose_blocks(u64 address, u64 bytes) const {
+  constexpr u64 kStep = wire::kDigestBlockBytes;
+  const Range view = pages_.range_of(address);
+  std::vector<ViewBlock> blocks;
+  const auto takes = [&](u64 at) {
+    if (!contains(view, at) || blocks.size() * kStep >= bytes) return false;
+    if (!present_.contains(at)) blocks.push_back({Range(at, at + kStep) & view});
+    return true;
+  };
+  const u64 first = start_of_block(view, address);
+  for (u64 at = first; takes(at);) at += kStep;
+  for (u64 at = first - kStep; takes(at);) at -= kStep;
+  return blocks;
+}
+
+// Each step compares all present blocks again, so the steps grow with them.
+bool Replicas::extend(Deputy& home, pid_t thread, u64 address, const std::atomic<bool>& is_freezing) {
+  constexpr u64 kFirstBytes = 1 << 20;
+  constexpr size_t kMostLoads = 4096;
+  const std::lock_guard transfer(transfer_);
+  if (!reader_) reader_ = std::make_unique<BlockReader>(note_news_);
+  std::unique_lock lock(mutex_);
+  const Range view = pages_.range_of(address);
+  if (is_empty(view)) return false;
+  const u64 needed = start_of_block(view, address);
+  // Another thread has just brought it, or else the instruction stores or the kernel has swapped the page out.
+  if (present_.contains(needed)) return repeating_.insert(thread).second;
+  const u64 present = present_.size() * wire::kDigestBlockBytes;
+  if (present >= reader_->capacity()) return false;
+  const u64 wanted = std::max(kFirstBytes, has_just_fetched_ ? present : 3 * present);
+  std::vector<ViewBlock> blocks = choose_blocks(address, std::min(wanted, reader_->capacity() - present));
+  const u64 epoch = epoch_;
+  lock.unlock();
+
+  const Clock::time_point began = Clock::now();
+  reader_->digest(home, blocks);
+  const Clock::time_point digested = Clock::now();
+  const auto goes_on = [&] { return epoch == epoch_ && !is_freezing; };
+  has_just_fetched_ = reader_->fill(home, &blocks, std::max(kFirstBytes, present), goes_on) != 0;
+  const Clock::time_point filled = Clock::now();
+  if (is_freezing) return true;
+  const bool is_installed = !blocks.empty() && goes_on() && validate_and_install(home, std::move(blocks), epoch);
+
+  lock.lock();
+  if (epoch != epoch_) return false;
+  if (!is_installed || !present_.contains(needed)) {
+    loads_needed_ = std::clamp(2 * loads_needed_, kFirstLoads, kMostLoads);
+    drop_pages();
+    return false;
+  }
+  loads_needed_ = kLaterLoads;
+  repeating_.clear();
+  cost_ += (digested - began) + (Clock::now() - filled);
+  expires_at_ = Clock::now() + lifetime_for(cost_);
+  return true;
+}
+
+// A new block may tell of a store to any other. So all are compared with home's after the last has been read, and the
+// outdated ones go before the first new one comes.
+bool Replicas::validate_and_install(Deputy& home, std::vector<ViewBlock> blocks, u64 epoch) {
+  std::unique_lock lock(mutex_);
+  for (const auto& [address, block] : present_) blocks.push_back(block);
+  lock.unlock();
+  std::vector<ViewBlock> now = blocks;
+  reader_->digest(home, now);
+  for (size_t i = blocks.size(); i-- > 0;) {
+    ViewBlock& block = blocks[i];
+    const std::lock_guard each(mutex_);
+    if (epoch != epoch_) return false;
+    if (block.digest != now[i].digest) {
+      if (present_.contains(block.range.lower()) && !pages_.drop(block.range)) return false;
+      present_.erase(block.range.lower());
+    } else if (const BlockStore::Bytes bytes = std::exchange(block.bytes, {})) {
+      present_[block.range.lower()] = block;
+      expires_at_ = Clock::time_point::max();
+      if (!pages_.install(block.range.lower(), *bytes)) return false;
+    }
+  }
+  return true;
+}
+
+void Replicas::drop_pages() {
+  ++epoch_;
+  pages_.drop_all();
+  present_.clear();
+  loads_.clear();
+  cost_ = {};
+}
+
+void Replicas::drop() {
+  const std::lock_guard lock(mutex_);
+  drop_pages();
+}
+
+std::shared_lock<std::shared_mutex> Replicas::suspend(bool is_load) {
+  std::shared_lock transfer(transfer_);
+  const std::lock_guard lock(mutex_);
+  if (!is_load || !present_.empty()) drop_pages();
+  return transfer;
+}
+
+std::optional<std::chrono::milliseconds> Replicas::expire() {
+  const std::lock_guard lock(mutex_);
+  if (present_.empty() || expires_at_ == Clock::time_point::max()) return std::nullopt;
+  const Clock::duration left = expires_at_ - Clock::now();
+  if (left > Clock::duration()) return std::chrono::ceil<std::chrono::milliseconds>(left);
+  drop_pages();
+  return std::nullopt;
+}
+
+}  // namespace omig::host

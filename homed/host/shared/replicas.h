@@ -1,0 +1,68 @@
+// SPDX-License-Identifier: Apache-2.0
+// Read-only copies of blocks of a guest's remote mappings, which it keeps until it may have learned of a store
+// (docs/internals/replicas.md). Any thread may use this class. Only extend() and suspend() wait for the network.
+#pragma once
+
+#include <atomic>
+#include <set>
+#include <shared_mutex>
+
+#include "homed/host/shared/block_reader.h"
+#include "homed/host/shared/local_pages.h"
+
+namespace omig::host {
+
+// Memory without a name is lent instead, and a semaphore is only read in order to be written.
+bool may_be_replicated(std::string_view path);
+
+// Returns the views of an image that may be replicated. `files` are the empty files that its guest maps.
+std::vector<LocalPages::View> views_to_replicate(const image::Image& image, std::span<const Fd> files);
+
+class Replicas {
+ public:
+  using Clock = std::chrono::steady_clock;
+
+  Replicas(LocalPages pages, std::function<void()> note_news)
+      : note_news_(std::move(note_news)), pages_(std::move(pages)) {}
+
+  void add_view(LocalPages::View view);
+  // The views that this range touches become plain remote mappings.
+  void remove_views(Range range);
+
+  // Counts a load that has faulted. Returns true if the guest reads enough for extend() to be worth its cost.
+  bool is_wanted(u64 address);
+  // Returns true if the thread is to repeat its load, and false if home must execute it.
+  bool extend(Deputy& home, pid_t thread, u64 address, const std::atomic<bool>& is_freezing);
+
+  void drop();
+  // The guest has no replicas while the result is held for an access at home.
+  std::shared_lock<std::shared_mutex> suspend(bool is_load);
+  // Drops them if they are too old. Otherwise it returns how long they have left, if there are any.
+  std::optional<std::chrono::milliseconds> expire();
+
+ private:
+  static constexpr size_t kFirstLoads = 64, kLaterLoads = 4;
+
+  // These need `mutex_` to be held.
+  std::vector<ViewBlock> choose_blocks(u64 address, u64 bytes) const;
+  void drop_pages();
+
+  bool validate_and_install(Deputy& home, std::vector<ViewBlock> blocks, u64 epoch);
+
+  const std::function<void()> note_news_;
+  std::shared_mutex transfer_;  // Accesses share it, and extend() has it alone. It protects the next two fields.
+  std::unique_ptr<BlockReader> reader_;  // A guest that never needs one does not keep the block store alive.
+  bool has_just_fetched_ = false;
+
+  std::mutex mutex_;  // Protects the following fields.
+  LocalPages pages_;
+  std::map<u64, ViewBlock> present_;  // The key is a block's address.
+  std::atomic<u64> epoch_ = 0;        // Each drop() begins a new one.
+  std::set<u64> loads_;               // The guest has loaded from these addresses in this epoch.
+  size_t loads_needed_ = kFirstLoads;
+  std::set<pid_t> repeating_;  // These threads have faulted on a block that is present.
+  Clock::duration cost_{};     // It would take this long to get the present blocks again.
+  Clock::time_point expires_at_;
+};
+
+}  // namespace omig::host

@@ -1,0 +1,94 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "homed/host/syscall/remote_mmap.h"
+
+#include <sys/mman.h>
+#include <sys/syscall.h>
+
+#include "homed/host/coherence/trampoline.h"
+#include "homed/host/shared/replicas.h"
+
+namespace omig::host {
+namespace {
+
+constexpr const char* kNeedsSharedMemory = "it needs shared memory";
+
+bool is_plain_mapping(const Request& request) {
+  const auto& [address, bytes, prot, flags, fd, offset] = request.args;
+  return address == 0 && bytes != 0 && bytes <= kRemoteSlotBytes && (prot & ~u64{PROT_READ | PROT_WRITE}) == 0 &&
+         (flags & ~u64{MAP_POPULATE | MAP_NORESERVE}) == MAP_SHARED;
+}
+
+struct NewRemoteMapping {
+  std::unique_lock<std::mutex> growing;
+  std::shared_ptr<GuestThread> thread;
+  std::array<u64, 6> arguments{};  // These are for home's mmap.
+  std::string path;
+  Fd memory = empty_copy(0);
+  struct stat memory_status {};
+
+  // A slot keeps its entry in the catalogue, which would otherwise grow with each mapping.
+  void enter() {
+    Guest& guest = *thread->guest;
+    const Range range(arguments[0], arguments[0] + page_up(arguments[1]));
+    const image::File file{.path = path, .segment = image::File::Segment::remote};
+    const FileId id{memory_status.st_dev, memory_status.st_ino};
+    guest.files.with_catalogue([&](FileCatalogue& catalogue) {
+      const auto [entry, is_new] = guest.remote.files_of_slots.try_emplace(range.lower());
+      if (is_new)
+        entry->second = catalogue.adopt(file, id);
+      else
+        catalogue.replace(entry->second, file, id);
+    });
+    guest.remote.add({range.lower(), range.upper()}, path);
+    guest.replicas->add_view({range, arguments[5], std::move(memory)});
+  }
+
+  bool map_on_both_nodes() const {
+    const auto& [start, bytes, prot, flags, fd, offset] = arguments;
+    thread->guest->calls.count_waits("mmap", {1});
+    if (thread->deputy.call(SYS_mmap, {start, bytes, prot, flags, fd, offset}) < 0) return false;
+    const std::array<u64, 6> here{start, bytes, prot, flags, kRemoteMmapFd.value, offset};
+    long result = -ESRCH;
+    run_on_tracer(*thread, [&] { result = execute_call(*thread, SYS_mmap, here); });
+    if (result < 0) thread->deputy.call(SYS_munmap, {start, bytes});
+    return result >= 0;
+  }
+
+  // The thread stands behind its call, with the address as the result.
+  void finish() {
+    const bool is_mapped = map_on_both_nodes();
+    if (is_mapped) enter();
+    run_on_tracer(*thread, [&] {
+      if (user_regs_struct regs{}; !is_mapped && get_registers(thread->tid, &regs)) {
+        rewind_call(&regs);
+        if (set_registers(thread->tid, regs)) execute_at_home(*thread, kNeedsSharedMemory);
+        return;
+      }
+      thread->interrupt();  // The stop may also have been for a freeze, or for job control.
+      thread->resume();
+    });
+  }
+};
+
+}  // namespace
+
+// Home reports any error itself when the process repeats the call there.
+Verdict map_remotely(Request& request, const std::string& path, const struct stat& status) {
+  Guest& guest = request.guest();
+  if (!guest.replicas || !is_plain_mapping(request) || !S_ISREG(status.st_mode) || !may_be_replicated(path))
+    return Verdict::go_home(kNeedsSharedMemory);
+  const auto& [address, bytes, prot, flags, fd, offset] = request.args;
+  const auto made = std::make_shared<NewRemoteMapping>();
+  made->growing = std::unique_lock(guest.remote.growing);
+  const std::optional<u64> start = guest.remote.free_slot();
+  if (!start || fstat(made->memory.get(), &made->memory_status) != 0) return Verdict::go_home(kNeedsSharedMemory);
+  made->thread = request.thread.shared_from_this();
+  made->arguments = {*start, bytes, prot, flags | MAP_FIXED_NOREPLACE, fd, offset};
+  made->path = path;
+  return {.kind = Verdict::Kind::answer,
+          .value = static_cast<i64>(*start),
+          .descriptor = std::shared_ptr<const Fd>(made, &made->memory),
+          .afterwards = [made] { made->finish(); }};
+}
+
+}  // namespace omig::host

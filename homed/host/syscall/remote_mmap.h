@@ -1,0 +1,15 @@
+// SPDX-License-Identifier: Apache-2.0
+// Makes a remote mapping of a file while its process is away (docs/internals/shared-memory.md).
+#pragma once
+
+#include "homed/host/syscall/request.h"
+
+namespace omig::host {
+
+// The guest gets the mapping's empty file at this number, so it must not map another through it.
+inline constexpr HomeFd kRemoteMmapFd{2};
+
+// Serves a shared mmap of the file with this path and status, on a worker. Unusual ones send the process home.
+Verdict map_remotely(Request& request, const std::string& path, const struct stat& status);
+
+}  // namespace omig::host

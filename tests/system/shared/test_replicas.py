@@ -1,0 +1,231 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Guests that read shared memory which has a name. These tests run on node 1 of a lab, and play the stranger."""
+import ctypes
+import os
+import random
+import signal
+import threading
+import unittest
+import zlib
+
+from tests.system.ordinary.test_ordinary import INTERPRETER, OMCTL, PLAIN, run
+from tests.system.shared.test_lending import why
+from tests.system.shared.test_shared import SEED, SharedCase, listed, where
+
+SIZE = (3 << 20) + 5000
+FEW_CALLS = 2000  # Without replicas, reading the memory once would take hundreds of thousands.
+
+
+class ReplicaCase(SharedCase):
+    def start_reader(self, *lines: str) -> None:
+        self.data.write_bytes(random.Random(SEED).randbytes(SIZE))
+        self.start_mapper("from zlib import crc32", *lines)
+        self.assert_reads()
+
+    def assert_reads(self, memory: str = "memory", expected: bytes | None = None, node: str = "node2") -> None:
+        seen = self.value(f"crc32({memory})")
+        self.assertEqual(seen, str(zlib.crc32(expected or self.data.read_bytes())), f"seed {SEED}")
+        self.assertEqual(where(self.process.pid), node, self.reason())
+
+    def await_first_byte(self, byte: int) -> None:
+        self.until(lambda: self.data.read_bytes()[0] == byte)
+
+
+class Strangers(ReplicaCase):
+    def test_it_sees_stores_and_writes(self) -> None:
+        self.start_reader()
+        self.map_here()[SIZE - 1] ^= 1
+        self.assert_reads()
+        with open(self.data, "r+b") as file:
+            file.write(b"written")
+        self.assert_reads()
+
+    def test_a_stranger_sees_its_stores(self) -> None:
+        self.start_reader("other = mmap.mmap(file.fileno(), 0)")
+        self.tell("crc32(memory); memory[0] = 1; crc32(memory); other[1] = 2; seen = memory[:2].hex()")
+        self.assertEqual((self.value("seen"), self.data.read_bytes()[:2].hex()), ("0102", "0102"))
+        self.assert_reads("other")
+
+    def test_a_read_only_file_gets_a_writer_and_loses_its_name(self) -> None:
+        self.start_reader()
+        quiet = self.directory / "quiet"
+        self.data.rename(quiet)
+        self.data.write_bytes(random.Random(SEED + 1).randbytes(SIZE))
+        self.tell("other = mmap.mmap(os.open('data', os.O_RDONLY), 0, prot=mmap.PROT_READ)")
+        self.assert_reads("other")
+        with self.map_here() as memory:
+            memory[70000] ^= 1
+        self.assert_reads("other")
+        memory = self.map_here()
+        quiet.rename(self.data)
+        memory[0] ^= 1
+        self.assert_reads("other", memory[:])
+
+    def test_a_system_v_segment(self) -> None:
+        libc = ctypes.CDLL(None)
+        libc.shmat.restype = ctypes.c_void_p
+        segment = libc.shmget(0, SIZE, 0o600)
+        self.addCleanup(libc.shmctl, segment, 0, None)
+        self.start_reader("libc.shmat.restype = ctypes.c_void_p",
+                          f"segment = (ctypes.c_char * {SIZE}).from_address(libc.shmat({segment}, None, 0))")
+        self.assert_reads("segment", bytes(SIZE))
+        ctypes.memmove(libc.shmat(segment, None, 0), self.data.read_bytes(), SIZE)
+        self.assert_reads("segment")
+
+
+class Changes(ReplicaCase):
+    def test_it_sees_its_own_posted_writes(self) -> None:
+        self.start_reader()
+        self.assertEqual(self.value("[(crc32(memory), file.write(bytes([i])), memory[i])[2] for i in range(5)]"),
+                         "[0, 1, 2, 3, 4]")
+        self.assert_reads()
+
+    def test_a_signal_tells_it(self) -> None:
+        self.start_reader("signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGUSR1])")
+        memory = self.map_here()
+        for number in range(1, 5):
+            self.send(f"memory[0] = {number}; crc32(memory); signal.sigwait([signal.SIGUSR1]); print(memory[1])")
+            self.await_first_byte(number)
+            self.assert_on("node2")
+            memory[1] = number
+            self.process.send_signal(signal.SIGUSR1)
+            self.assertEqual(self.answer(), str(number))
+
+    def test_it_sees_a_store_that_nobody_tells_it_of(self) -> None:
+        self.start_reader("memory[:2] = bytes(2)")
+        before = listed(self.process.pid)["calls"]
+        self.send("print(all(crc32(memory) >= 0 for _ in iter(lambda: memory[1], 1)))")
+        self.until(lambda: listed(self.process.pid)["calls"] > before + 10)
+        self.map_here()[1] = 1
+        self.assertEqual(self.answer(), "True")
+
+    def test_a_truncated_file_raises_sigbus(self) -> None:
+        self.start_reader()
+        os.truncate(self.data, 1 << 19)
+        self.assert_reads(f"memoryview(memory)[:{1 << 19}]")
+        self.send("crc32(memory)")
+        self.assertEqual(self.process.wait(), -signal.SIGBUS)
+
+    def test_a_child_shares_the_memory_and_not_the_replicas(self) -> None:
+        self.start_reader()
+        self.tell("other = mmap.mmap(file.fileno(), 0)")
+        self.tell("if crc32(memory) + crc32(other) and not os.fork(): memory[0] = 1; other[1] = 2; os._exit(0)")
+        self.assertEqual(self.value("os.wait()[1], other[0], memory[1]"), "0 1 2")
+        self.assertEqual(self.data.read_bytes()[:2].hex(), "0102")
+
+
+class NewMappings(ReplicaCase):
+    def test_they_move_with_their_process(self) -> None:
+        self.start_reader()
+        here = "node2"
+        for number, node in enumerate(("node3", "node2", "node1", "node3", "node1")):
+            self.tell(f"other = None; other = mmap.mmap(file.fileno(), 0, offset={4096 * number})")
+            self.assert_on(here)
+            self.move(here := node)
+            self.tell(f"other[0] = {number}")
+            self.assertEqual(self.data.read_bytes()[4096 * number], number)
+            self.assert_reads("other", self.data.read_bytes()[4096 * number:], node)
+            self.assertEqual(self.proc("maps").count("/data\n"), 2)
+
+    def test_errors_are_as_at_home(self) -> None:
+        self.start_reader()
+        for flags, offset in ((os.O_RDONLY, 0), (os.O_WRONLY, 0), (os.O_RDWR, 1)):
+            call = f"libc.syscall(9, None, 4096, 3, 1, os.open('data', {flags}), ctypes.c_long({offset}))"
+            away = self.value(f"{call}, ctypes.get_errno()")
+            self.assert_on("node1")
+            self.assertEqual(away, self.value(f"{call}, ctypes.get_errno()"))
+            self.move("node2")
+
+    def test_a_read_only_one_cannot_be_written(self) -> None:
+        self.start_reader("libc.mmap.restype = ctypes.c_void_p")
+        self.tell(f"start = libc.mmap(None, {SIZE}, 1, 1, file.fileno(), None)")
+        self.send(f"crc32((ctypes.c_char * {SIZE}).from_address(start)); ctypes.memset(start, 0, 1)")
+        self.assertEqual(self.process.wait(), -signal.SIGSEGV)
+
+
+JOBLIB = """
+import joblib, multiprocessing, numpy
+array = numpy.arange(1 << 19, dtype=float)
+parallel = joblib.Parallel(2, batch_size=1).__enter__()
+work = lambda: parallel(joblib.delayed(numpy.percentile)(array, each) for each in range(4))
+end = lambda: parallel.__exit__(None, None, None)
+while len(set(parallel(joblib.delayed(lambda _: os.getpid())(array) for _ in range(20)))) < 2: pass
+"""
+SHARED_MEMORY = """
+import multiprocessing.shared_memory, numpy
+block = multiprocessing.shared_memory.SharedMemory(create=True, size=8 << 19)
+numpy.frombuffer(block.buf)[:] = numpy.arange(1 << 19)
+def task(number):
+    own = multiprocessing.shared_memory.SharedMemory(block.name)
+    return numpy.frombuffer(own.buf)[number:].sum()
+pool = multiprocessing.get_context("fork").Pool(2)
+def work():
+    numpy.frombuffer(block.buf)[::50000] += 1
+    return pool.map(task, range(4), 1)
+end = lambda: (pool.close(), pool.join(), block.unlink())
+"""
+
+
+class Pools(SharedCase):
+    def results(self, source: str, nodes: tuple[str, ...]) -> list[str]:
+        self.start("/usr/bin/python3", "-c", INTERPRETER, env=None if nodes else PLAIN)
+        self.tell(f"import os; exec({source!r})")
+        pids = self.value("*[child.pid for child in multiprocessing.active_children()]").split()
+        workers = dict(zip(map(int, pids), nodes))
+        for pid, node in workers.items():
+            self.assertEqual(run(OMCTL, "migrate", pid, node), (0, ""))
+        results = [self.value("work()")]
+        for pid, node in workers.items():
+            self.assertEqual(where(pid), node, why(pid))
+            self.assertLess(listed(pid)["calls"], FEW_CALLS)
+        results.append(self.value("work()"))
+        self.tell("end()")
+        self.finish()
+        return results
+
+    def compare(self, source: str) -> None:
+        if run("/usr/bin/python3", "-c", source.splitlines()[1])[0] != 0:
+            self.skipTest("NumPy or joblib is not installed")
+        self.assertEqual(self.results(source, ("node2", "node3")), self.results(source, ()))
+
+    def test_joblib(self) -> None:
+        self.compare(JOBLIB)
+
+    def test_shared_memory(self) -> None:
+        self.compare(SHARED_MEMORY)
+
+
+class ReplicaStress(SharedCase):
+    MOVES = int(os.environ.get("OMIG_STRESS_MOVES", "12"))
+
+    def raise_numbers(self, words: memoryview, is_over: threading.Event) -> None:
+        pauses = random.Random(SEED)
+        with words:
+            while not is_over.wait(pauses.expovariate(20)):
+                for at in range(0, len(words), 512):
+                    words[at] += 1
+
+    def test_stores_are_seen_in_their_order(self) -> None:
+        os.truncate(self.data, 4 << 20)
+        self.start(self.compile("snapshots"))
+        is_over = threading.Event()
+        writer = threading.Thread(target=self.raise_numbers, args=(memoryview(self.map_here()).cast("q"), is_over))
+        writer.start()
+        self.addCleanup(writer.join)
+        self.addCleanup(is_over.set)
+        self.send("")
+        choices = random.Random(SEED)
+        rounds_away = 0
+        for _ in range(self.MOVES):
+            run(OMCTL, "migrate", self.process.pid, choices.choice(["node2", "node3"]))
+            for _ in range(8):
+                for number in choices.choice([[], [signal.SIGUSR1], [signal.SIGSTOP, signal.SIGCONT]]):
+                    self.process.send_signal(number)
+                self.assertEqual(self.process.stdout.readline(), "\n", f"seed {SEED}")
+            rounds_away += where(self.process.pid) != "node1"
+        self.assertEqual((self.process.communicate()[0].strip(), self.process.returncode), ("", 0), f"seed {SEED}")
+        self.assertGreater(rounds_away, 0, f"seed {SEED}")
+
+
+if __name__ == "__main__":
+    unittest.main()
