@@ -70,16 +70,17 @@ long send_signals(SlotBlock& ear, const u8* taken) {
     if (count == 0) break;
     count_effect();  // they are taken, whatever becomes of them
     if (const long ret = send_all(ear, &part, 1); ret != 0) return ret;
-    store_and_wake(&st.signals_sent, st.signals_sent + static_cast<u32>(count));
+    __atomic_add_fetch(&st.signals_sent, static_cast<u32>(count), __ATOMIC_RELEASE);
   }
   return 0;
 }
 
 // A thread that sees no signal pending and the ear not taking any knows that all that came were sent (call.cpp).
 long forward_signals(SlotBlock& ear, const u8* taken = nullptr) {
-  __atomic_store_n(&state().ear_taking, 1, __ATOMIC_SEQ_CST);
+  __atomic_store_n(&state().pass_wanted, 0, __ATOMIC_SEQ_CST);
+  const u32 pass = __atomic_add_fetch(&state().ear_passes, 1, __ATOMIC_SEQ_CST);
   const long ret = send_signals(ear, taken);
-  __atomic_store_n(&state().ear_taking, 0, __ATOMIC_SEQ_CST);
+  store_and_wake(&state().ear_passes, pass + 1);
   return ret;
 }
 
@@ -236,13 +237,16 @@ void take_next_link(SlotBlock& ear) {
 // Waits for something to do. Bit 0: signals, bit 1: the link. `deaf`: the link is known to be at its end.
 u32 wait_for_work(SlotBlock& ear, bool deaf) {
   Private& st = state();
-  if (!deaf && has_input(ear)) return 2;
+  const u32 asked = load(&st.pass_wanted) != 0 && load(&st.ear_hold) == 0 ? 1 : 0;
+  if (!deaf && has_input(ear)) return 2 | asked;
   Pollfd polls[2] = {{load(&st.ear_hold) ? -1 : st.signal_fd - 1, kPollIn, 0},
                      {deaf ? -1 : ear.link_fd - 1, kPollIn, 0}};
   const u64 mask = ~bit(kAbortSignal);
   constexpr Timespec kLookAgain{0, 100'000'000};  // whether the process has stayed, or a signal can be sent
-  if (sys(__NR_ppoll, addr(polls), 2, deaf || st.poke_failed ? addr(&kLookAgain) : 0, addr(&mask), 8) <= 0) return 0;
-  return (polls[0].revents ? 1u : 0u) | (polls[1].revents ? 2u : 0u);
+  constexpr Timespec kAtOnce{};
+  const u64 limit = asked != 0 ? addr(&kAtOnce) : deaf || st.poke_failed ? addr(&kLookAgain) : 0;
+  if (sys(__NR_ppoll, addr(polls), 2, limit, addr(&mask), 8) <= 0) return asked;
+  return (polls[0].revents ? 1u : asked) | (polls[1].revents ? 2u : 0u);
 }
 
 [[noreturn]] void ear_main(u64) {
@@ -293,26 +297,27 @@ u64 wanted() { return ~(kNeverTaken | state().excluded); }
 
 // A signal that the kernel raised before the call ended (SIGCHLD before wait4 returns, one sent by who then wrote to
 // our pipe) is handled before the program sees the result. So the reply waits until the ear has sent it, and says how
-// far the host must have read. What stays pending nevertheless (it was sent to one thread: directed.cpp) is waited for
-// once.
+// far the host must have read. What is still pending after a whole pass of the ear was sent to one thread
+// (directed.cpp). No short time limit could tell the two apart, because the ear may have to wait for a CPU.
 u32 signals_before(SlotBlock& b) {
   Private& st = state();
-  constexpr Timespec kLook{0, 1'000'000};
-  constexpr int kLooks = 20, kYields = 10'000;  // a link that is stuck may keep the ear
-  for (int looks = 0, yields = 0; load(&st.ear_hold) == 0 && load(&st.ear_stop) == 0;) {
-    const u32 sent = load(&st.signals_sent);
-    u64 pending = 0;
-    sys(__NR_rt_sigpending, addr(&pending), 8);
-    pending &= wanted();
-    b.left_pending &= pending;
-    if ((pending & ~b.left_pending) != 0) {
-      if (++looks > kLooks) b.left_pending = pending;
-      futex_wait(&st.signals_sent, sent, &kLook);
-    } else if (__atomic_load_n(&st.ear_taking, __ATOMIC_SEQ_CST) != 0 && ++yields < kYields) {
-      sys(__NR_sched_yield);
-    } else {
+  constexpr Timespec kLook{0, 5'000'000};
+  constexpr int kMostLooks = 600;  // A link that is stuck may keep the ear.
+  u64 pending = 0;
+  sys(__NR_rt_sigpending, addr(&pending), 8);
+  pending &= wanted();
+  b.left_pending &= pending;
+  const bool needs_pass = pending != b.left_pending;
+  const u32 last = (__atomic_load_n(&st.ear_passes, __ATOMIC_SEQ_CST) + (needs_pass ? 3 : 1)) & ~1U;
+  for (int looks = 0; load(&st.ear_hold) == 0 && load(&st.ear_stop) == 0; ++looks) {
+    const u32 passes = load(&st.ear_passes);
+    if (static_cast<i32>(passes - last) >= 0) break;
+    if (looks == kMostLooks) {
+      b.left_pending = pending;
       break;
     }
+    if (last - passes > 1 && __atomic_exchange_n(&st.pass_wanted, 1, __ATOMIC_SEQ_CST) == 0) wake_ear();
+    futex_wait(&st.ear_passes, passes, &kLook);
   }
   const u32 sent = load(&st.signals_sent);
   return __atomic_exchange_n(&b.signals_told, sent, __ATOMIC_RELAXED) == sent ? 0 : sent;
@@ -339,7 +344,7 @@ long start_ear() {
   fd = move_high(static_cast<int>(fd));
   if (fd < 0) return fd;
   st.signal_fd = static_cast<i32>(fd + 1);
-  st.ear_stop = st.ear_hold = st.ear_poking = 0;
+  st.ear_stop = st.ear_hold = st.ear_poking = st.pass_wanted = 0;
   const u64 kept = ~0ull;
   u64 before;
   sys(__NR_rt_sigprocmask, kSetMask, addr(&kept), addr(&before), 8);

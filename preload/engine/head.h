@@ -147,7 +147,7 @@ struct SlotBlock {
   u32 directed_state;  // Directed
   u64 directed_mask;   // which to take
   // Order of signals and replies (call.cpp).
-  u64 left_pending;  // seen pending, and not for the ear
+  u64 left_pending;  // The ear has been waited for in vain for these.
   u32 signals_told;  // Private::signals_sent as of the last reply
   u8 directed_info[wire::kSiginfoBytes];
   u32 raw_begin, raw_end;  // of the incoming buffer: what has come and is still sealed

@@ -61,7 +61,7 @@ struct Private {
   wire::KernelSigaction abort_action;  // the program's own action of kAbortSignal
   u32 directed;                        // a thread has taken a signal for the ear
   u32 signals_sent;                    // counts what the ear has sent to the host
-  u32 ear_taking;                      // the ear may hold signals that it has not yet sent
+  u32 ear_passes;                      // This is odd while the ear may hold signals that it has not yet sent.
   u32 ear_poking;                      // the ear may be about to send kAbortSignal to a thread
   // Protection (restart.cpp).
   u32 image_is_whole;     // home has all that it takes to go on without the guest
@@ -84,6 +84,7 @@ struct Private {
   // Posted calls (posts.cpp).
   u64 last_batch;      // The batch with this sequence number has been executed.
   u32 gathered_bytes;  // So much is mapped for the pieces of a write.
+  u32 pass_wanted;     // A thread waits for the ear to take whatever signals are pending.
 };
 static_assert(sizeof(Private) <= sizeof(Anchor::engine_private));
 static_assert(offsetof(Private, threads) == 20, "movers know this place");

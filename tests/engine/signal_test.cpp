@@ -2,8 +2,11 @@
 // The ear: every signal, once, in order, with its siginfo.
 #include <gtest/gtest.h>
 #include <signal.h>
+#include <sys/ptrace.h>
 #include <sys/wait.h>
 #include <unistd.h>
+
+#include <future>
 
 #include "tests/engine/away.h"
 
@@ -95,6 +98,23 @@ TEST(Ear, RepliesNameTheSignalsBeforeThem) {
   const Result result = away.leader().call(CallSpec(SYS_kill, {pid, SIGUSR1}));
   EXPECT_EQ(result.ret(), 0);
   EXPECT_EQ(result.reply.signals, 0u);
+}
+
+// A tracer holds the ear, as a busy machine may.
+TEST(Ear, AReplyWaitsForAnEarThatGetsNoCpu) {
+  Away away(1);
+  const pid_t pid = away.subject.pid();
+  const pid_t ear = away.ear().hello.tid;
+  ASSERT_EQ(ptrace(PTRACE_SEIZE, ear, 0, 0), 0);
+  ASSERT_EQ(ptrace(PTRACE_INTERRUPT, ear, 0, 0), 0);
+  ASSERT_EQ(waitpid(ear, nullptr, __WALL), ear);
+  auto result = std::async(std::launch::async, [&] {
+    return away.leader().call(CallSpec(SYS_kill, {static_cast<u64>(pid), SIGUSR1}));
+  });
+  EXPECT_EQ(result.wait_for(std::chrono::milliseconds(100)), std::future_status::timeout);
+  ASSERT_EQ(ptrace(PTRACE_DETACH, ear, 0, 0), 0);
+  ASSERT_EQ(away.ear().signal().si_signo, SIGUSR1);
+  EXPECT_EQ(result.get().reply.signals, away.ear().signals_sent);
 }
 
 }  // namespace
