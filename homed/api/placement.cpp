@@ -76,6 +76,7 @@ awaitable<Json> Placement::place(const Request& request) {
   const Asker& asker = request.asker;
   const std::string to = short_node_name(text_field(request.body, "to"));
   if (const auto refused = refusal_of(pid, to, asker)) co_return *refused;
+  const u64 announcements = d_.processes.announcements(pid);
   const Json waiting = waiting_message();
   if (!co_await request.send_interim(waiting))
     co_return refuse(ErrorCode::failed, "the client has closed the connection");
@@ -92,6 +93,9 @@ awaitable<Json> Placement::place(const Request& request) {
   const std::shared_ptr<char> counted = of_user;  // NOLINT(performance-unnecessary-copy-initialization)
 
   const i64 deadline_ms = now_ms() + kPlacementTimeout_ms;
+  // A move of a program whose libraries are still being loaded would have to start over.
+  if (asker.pid == pid && d_.processes.announcements(pid) == announcements)
+    co_await wait_for_announcement(milliseconds(100));
   while (d_.processes.look_at(pid, now_ms(), false) == nullptr) {
     if (now_ms() > deadline_ms)
       co_return refuse(ErrorCode::failed, fmt::format("process {} did not start a program that can move", pid));
