@@ -12,13 +12,13 @@
 
 #include "lib/image/anchor.h"
 #include "lib/image/usage.h"
+#include "preload/direct_calls.h"
 #include "preload/engine/sys.h"
 #include "preload/ledger.h"
 
 extern "C" {
 // Of the C library, if it has them: nothing here may keep a program from starting.
 [[gnu::weak]] void* dlsym(void* handle, const char* name);
-[[gnu::weak]] int* __errno_location();
 }
 
 namespace omig {
@@ -34,23 +34,9 @@ constexpr u64 kTicksPerSecond = 100;  // USER_HZ, part of the interface
 constexpr i32 kSelf = 0, kChildren = -1, kThread = 1;
 constexpr i32 kProcessClock = 2, kThreadClock = 3;
 
-struct Timeval {
-  i64 seconds, microseconds;
-};
-struct Rusage {
-  Timeval user, system;
-  i64 peak_kib, unused[3], minor_faults, major_faults, rest[8];
-};
-static_assert(sizeof(Rusage) == 144);
 struct Tms {
   i64 user, system, children_user, children_system;
 };
-
-long result(long ret) {
-  if (!failed(ret)) return ret;
-  if (__errno_location != nullptr) *__errno_location() = static_cast<int>(-ret);
-  return -1;
-}
 
 void add(Timeval* to, u64 ns) {
   const u64 all = static_cast<u64>(to->seconds) * kSecond + static_cast<u64>(to->microseconds) * 1000 + ns;
@@ -96,9 +82,9 @@ bool is_ours(long fd) {
 // Changes whenever the process has moved, and with that what the ledger says of it. The guest's page there is empty.
 u64 moves_known() {
   u8 there;
-  if (failed(sys(__NR_mincore, kAnchorAddress, kPageSize, addr(&there)))) return 1;  // it never left
+  if (!has_anchor_page() && failed(sys(__NR_mincore, kAnchorAddress, kPageSize, addr(&there)))) return 1;
   const Anchor& anchor = *reinterpret_cast<const Anchor*>(kAnchorAddress);
-  return anchor.magic == kAnchorMagic ? anchor.moves + 2 : 0;
+  return anchor.magic == kAnchorMagic ? anchor.moves + 2 : is_away() ? 0 : 1;
 }
 
 // What the ledger last said of the process or of one thread: some programs ask for their CPU time thousands of times a
@@ -230,6 +216,7 @@ int clock_gettime(int clock, engine::Timespec* time) {
                ? clock_behind(clock, time)
                : static_cast<int>(result(sys(__NR_clock_gettime, static_cast<u64>(clock), addr(time))));
   };
+  if ((clock == kProcessClock || clock == kThreadClock) && read_clock_directly(clock, time)) return 0;
   Wanted wanted;
   bool only_user = false;
   if (!is_own_clock(clock, &wanted, &only_user)) return kernel();
@@ -251,6 +238,7 @@ long clock() {
 int getrusage(int who, Rusage* usage) {
   if (usage == nullptr || (who != kSelf && who != kChildren && who != kThread))
     return static_cast<int>(result(sys(__NR_getrusage, static_cast<u64>(who), addr(usage))));
+  if (who == kSelf && read_usage_directly(usage, false)) return 0;
   long ret = 0;
   Wanted wanted;
   wanted.own = who != kChildren;
@@ -258,6 +246,7 @@ int getrusage(int who, Rusage* usage) {
   if (who == kThread) wanted.tid = static_cast<i32>(sys(__NR_gettid));
   const Elsewhere more =
       together(wanted, [&] { ret = sys(__NR_getrusage, static_cast<u64>(static_cast<i64>(who)), addr(usage)); });
+  if (ret == 0 && who == kSelf && read_usage_directly(usage, true)) return 0;
   if (ret == 0) add(usage, who == kChildren ? more.children : more.own);
   if (ret == 0) add(usage, who == kThread ? image::MemoryUse{.peak_kib = more.memory.peak_kib} : more.memory);
   return static_cast<int>(result(ret));

@@ -5,19 +5,13 @@
 // They run between fork and exec, so they take no lock and allocate nothing.
 #include <cstdarg>
 
-#include "lib/image/anchor.h"
+#include "preload/direct_calls.h"
 #include "preload/ledger.h"
 #include "preload/loadable.h"
+#include "preload/next_function.h"
 
-// NOLINTBEGIN(bugprone-reserved-identifier,readability-identifier-naming): These are the C library's names.
-extern "C" {
-[[gnu::weak]] extern char** __environ;
-[[gnu::weak]] void* dlsym(void* handle, const char* name);
-[[gnu::weak]] void* dlvsym(void* handle, const char* name, const char* version);
-[[gnu::weak]] void* __libc_dlopen_mode(const char* file, int mode);
-[[gnu::weak]] void* __libc_dlsym(void* handle, const char* name);
-}
-// NOLINTEND(bugprone-reserved-identifier,readability-identifier-naming)
+// NOLINTNEXTLINE(bugprone-reserved-identifier,readability-identifier-naming): This is the C library's name.
+extern "C" [[gnu::weak]] char** __environ;
 
 namespace omig {
 namespace {
@@ -42,30 +36,17 @@ struct Behind {
 Behind behind;
 char own_path[512];  // NOLINT(modernize-avoid-c-arrays): It is empty if LD_PRELOAD has not named the library.
 
-// Before glibc 2.36, dlsym finds the oldest version of a function.
-template <typename Function>
-void find(Function* function, const char* name, const char* version = nullptr) {
-  void* const next = reinterpret_cast<void*>(-1L);
-  void* found = version != nullptr && dlvsym != nullptr ? dlvsym(next, name, version) : nullptr;
-  if (found == nullptr && dlsym != nullptr) found = dlsym(next, name);
-  // Before glibc 2.34, a program without libdl has no dlsym. Exactly those releases export these two.
-  constexpr int kLazyNoLoad = 5;
-  if (dlsym == nullptr && __libc_dlsym != nullptr)
-    found = __libc_dlsym(__libc_dlopen_mode("libc.so.6", kLazyNoLoad), name);
-  *function = reinterpret_cast<Function>(found);
-}
-
 // Another library's constructor may start a program before ours has run.
 const Behind& functions() {
   if (behind.chroot != nullptr) return behind;
-  find(&behind.execve, "execve");
-  find(&behind.execvpe, "execvpe");
-  find(&behind.execv, "execv");
-  find(&behind.execvp, "execvp");
-  find(&behind.fexecve, "fexecve");
-  find(&behind.spawn, "posix_spawn", "GLIBC_2.15");
-  find(&behind.spawnp, "posix_spawnp", "GLIBC_2.15");
-  find(&behind.chroot, "chroot");
+  find_next(&behind.execve, "execve");
+  find_next(&behind.execvpe, "execvpe");
+  find_next(&behind.execv, "execv");
+  find_next(&behind.execvp, "execvp");
+  find_next(&behind.fexecve, "fexecve");
+  find_next(&behind.spawn, "posix_spawn", "GLIBC_2.15");
+  find_next(&behind.spawnp, "posix_spawnp", "GLIBC_2.15");
+  find_next(&behind.chroot, "chroot");
   return behind;
 }
 
@@ -80,7 +61,7 @@ void replace_bare_name(char** environment) {
     const void *base, *symbol, *address;
   } found{};  // This is a Dl_info.
   int (*dladdr)(const void*, void*) = nullptr;
-  find(&dladdr, "dladdr");
+  find_next(&dladdr, "dladdr");
   if (dladdr == nullptr || dladdr(variable, &found) == 0 || found.path == nullptr || found.path[0] != '/') return;
   const char* const old = environment[entry.index];
   u64 length = 0;
@@ -93,15 +74,9 @@ void replace_bare_name(char** environment) {
   if (length < sizeof variable) environment[entry.index] = variable;
 }
 
-// A guest's anchor page is empty. Its deputy makes the same check, without a round trip for each step.
-bool is_away() {
-  u8 resident = 0;
-  return sys(__NR_mincore, kAnchorAddress, kPageSize, addr(&resident)) == 0 &&
-         reinterpret_cast<const Anchor*>(kAnchorAddress)->magic == 0;
-}
-
 // Calls `start` with the environment that the program can use. The caller's is read only if it must change, because
-// the kernel answers a bad pointer with EFAULT.
+// the kernel answers a bad pointer with EFAULT. A guest's deputy makes the same check, without a round trip for each
+// step.
 template <typename Is32Bit, typename Start>
 int start_with(List environment, const Is32Bit& is_32_bit_program, const Start& start) {
   if (own_path[0] == 0 || is_away() || (is_readable(own_path) && !(has_32_bit_loader() && is_32_bit_program())))

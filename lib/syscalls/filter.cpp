@@ -7,12 +7,14 @@
 #include <signal.h>
 #include <string.h>
 #include <sys/mman.h>
+#include <time.h>
 #include <unistd.h>
 
 #include <memory>
 #include <stdexcept>
 #include <string>
 
+#include "lib/abi/direct_calls.h"
 #include "lib/base/types.h"
 #include "lib/syscalls/predicates.h"
 #include "lib/syscalls/table.h"
@@ -59,6 +61,12 @@ void allow_by_arguments(const Context& context) {
   allow_if(context, __NR_clock_gettime, "clock_gettime", SCMP_CMP64(0, SCMP_CMP_MASKED_EQ, kClockMask & ~u64{1}, 0));
   for (u64 bit : kClockBits)
     allow_if(context, __NR_clock_gettime, "clock_gettime", SCMP_CMP64(0, SCMP_CMP_MASKED_EQ, kClockSign | bit, bit));
+  for (const u64 clock : {CLOCK_PROCESS_CPUTIME_ID, CLOCK_THREAD_CPUTIME_ID})
+    allow_if(context, __NR_clock_gettime, "clock_gettime", SCMP_CMP64(0, SCMP_CMP_EQ, direct::kMark | clock));
+  allow_if(context, __NR_getrusage, "getrusage", SCMP_CMP64(0, SCMP_CMP_EQ, direct::kMark));
+  allow_if(context, __NR_sendto, "sendto",
+           {SCMP_CMP64(0, SCMP_CMP_MASKED_EQ, direct::kMarkMask, direct::kMark),
+            SCMP_CMP64(3, SCMP_CMP_EQ, direct::kSendFlags), SCMP_CMP64(4, SCMP_CMP_EQ, 0)});
 }
 
 std::vector<sock_filter> exported(const Context& context) {

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The five rows whose arguments decide whether the host sees the call. table.cpp (notified) and filter.cpp (the
-// guest's program) both read these constants, and a test runs one against the other.
+// guest's program) both read these constants, and a test runs one against the other. See also lib/abi/direct_calls.h.
 #pragma once
 
 #include <sys/mman.h>

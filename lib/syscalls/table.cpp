@@ -8,6 +8,7 @@
 #include <algorithm>
 #include <vector>
 
+#include "lib/abi/direct_calls.h"
 #include "lib/syscalls/predicates.h"
 #include "lib/syscalls/rows.h"
 
@@ -36,6 +37,13 @@ const Table& table() {
   return instance;
 }
 
+bool is_direct(u32 nr, const u64 args[6]) {
+  if (nr == __NR_clock_gettime) return (args[0] | 1) == (direct::kMark | 3);
+  if (nr == __NR_getrusage) return args[0] == direct::kMark;
+  return nr == __NR_sendto && (args[0] & direct::kMarkMask) == direct::kMark && args[3] == direct::kSendFlags &&
+         args[4] == 0;
+}
+
 }  // namespace
 
 std::span<const Row> rows() { return table().rows; }
@@ -48,7 +56,7 @@ const Row* find(u32 nr) {
 bool notified(u32 nr, const u64 args[6]) {
   const Row* row = find(nr);
   if (row == nullptr) return true;
-  if (row->route == Route::local) return false;
+  if (row->route == Route::local || is_direct(nr, args)) return false;
   if (nr == __NR_mmap) return (args[3] & kMapKindMask) != kMapPrivateAnonymous || args[1] >= kLongMapping;
   if (row->route == Route::traced) return false;
   if (nr == __NR_clock_nanosleep) return (args[1] & kAbsoluteTime) == 0;

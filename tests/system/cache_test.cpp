@@ -27,17 +27,18 @@ TEST_P(Cache, CannotBeNoticed) {
 }
 
 constexpr CacheClass kCacheClasses[] = {
-    {"test_cache.py", "Names"},         {"test_cache.py", "Reads"},
-    {"test_cache.py", "DeferredOpens"}, {"test_cache.py", "Writes"},
-    {"test_cache.py", "Starts"},        {"test_cache.py", "Random"},
-    {"test_cache.py", "Pipes"},         {"test_local.py", "Constants"},
-    {"test_local.py", "Threads"},       {"test_local.py", "NewFiles"},
-    {"test_local.py", "Contents"},      {"test_local.py", "LostLink"},
-    {"test_local.py", "KnownPrograms"}, {"test_mappings.py", "Paging"},
-    {"test_exact.py", "Descriptors"},   {"test_exact.py", "Order"},
-    {"test_exact.py", "FullPipe"},      {"test_exact.py", "Times"},
-    {"test_space.py", "Quotas"},        {"test_space.py", "LateErrors"},
-    {"test_model.py", "Model"},         {"test_model.py", "ModelOnSlowLink", "5"},
+    {"test_cache.py", "Names"},          {"test_cache.py", "Reads"},
+    {"test_cache.py", "DeferredOpens"},  {"test_cache.py", "Writes"},
+    {"test_cache.py", "Starts"},         {"test_cache.py", "Random"},
+    {"test_cache.py", "Pipes"},          {"test_local.py", "Constants"},
+    {"test_local.py", "Threads"},        {"test_local.py", "NewFiles"},
+    {"test_local.py", "Contents"},       {"test_local.py", "LostLink"},
+    {"test_local.py", "KnownPrograms"},  {"test_mappings.py", "Paging"},
+    {"test_exact.py", "Descriptors"},    {"test_exact.py", "Order"},
+    {"test_exact.py", "FullPipe"},       {"test_exact.py", "Times"},
+    {"test_space.py", "Quotas"},         {"test_space.py", "LateErrors"},
+    {"test_model.py", "Model"},          {"test_model.py", "ModelOnSlowLink", "5"},
+    {"test_direct.py", "WriteChannels"}, {"test_direct.py", "CpuClocks"},
 };
 
 INSTANTIATE_TEST_SUITE_P(All, Cache, testing::ValuesIn(kCacheClasses),

@@ -77,7 +77,7 @@ TEST(FullDisk, UnderTheStateDirectoriesEndsNoMoveBadly) {
 
 // Its engine's memory is mapped by the mover that has it frozen, never before.
 bool was_ever_frozen(pid_t pid) {
-  return read_file(fmt::format("/proc/{}/maps", pid)).find(fmt::format("{:x}-", kAnchorAddress)) != std::string::npos;
+  return read_file(fmt::format("/proc/{}/maps", pid)).find(fmt::format("{:x}-", kSlotsAddress)) != std::string::npos;
 }
 
 class SmallNode : public testing::Test {

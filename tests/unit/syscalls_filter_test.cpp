@@ -11,6 +11,7 @@
 #include <cstddef>
 #include <cstring>
 
+#include "lib/abi/direct_calls.h"
 #include "lib/syscalls/filter.h"
 #include "lib/syscalls/table.h"
 
@@ -101,6 +102,16 @@ TEST_F(Filter, AgreesOnEveryNumber) {
   }
   // x32's numbers and -1 aside: they are killed, see below.
   for (const u32 nr : {5000u, 0x3fffffffu}) expect_agreement(nr, {});
+}
+
+TEST_F(Filter, AgreesOnDirectCalls) {
+  for (u32 nr = 0; nr < 500; ++nr)
+    for (const u64 upper : {u64{0}, direct::kMark, direct::kMark ^ u64{1} << 32})
+      for (const u64 first : {0U, 1U, 2U, 3U, 4U, 7U, ~0U, ~5U})
+        for (const u64 flags : {u64{0}, direct::kSendFlags, direct::kSendFlags | 1})
+          for (const u64 address : {u64{0}, u64{1} << 32}) expect_agreement(nr, {upper | first, 8, 8, flags, address});
+  EXPECT_EQ(verdict(__NR_sendto, {direct::kMark | 1, 8, 8, direct::kSendFlags}), SECCOMP_RET_ALLOW);
+  EXPECT_EQ(verdict(__NR_sendto, {direct::kMark | 1, 8, 8, direct::kSendFlags, 8}), SECCOMP_RET_USER_NOTIF);
 }
 
 TEST_F(Filter, AgreesOnMappings) {

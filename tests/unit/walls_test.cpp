@@ -43,6 +43,8 @@ TEST(Walls, AHostKeepsOnlyWhatServingNeeds) {
               if (said(refused(execve("/bin/true", nothing, nothing)))) return at;
               if (said(refused(socket(AF_UNIX, SOCK_STREAM, 0)))) return at;
               if (said(refused(socket(AF_NETLINK, SOCK_RAW, 0)))) return at;
+              int pair[2];
+              if (said(refused(socketpair(AF_UNIX, SOCK_DGRAM | SOCK_NONBLOCK, 0, pair)))) return at;
               if (said(refused(unshare(CLONE_NEWUSER)))) return at;
               if (said(refused(setresuid(0, 0, 0)))) return at;
               if (said(refused(syscall(SYS_bpf, 0, nullptr, 0)))) return at;

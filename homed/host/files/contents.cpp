@@ -7,8 +7,6 @@
 namespace omig::host {
 namespace {
 
-constexpr u64 kStepBytes = Fetch::kMostBlocks * kBlockBytes;
-
 std::optional<Blocks> blocks_at_hand(const NameNode& file, const Contents::Range& range) {
   Blocks blocks;
   for (u64 number = range.at / kBlockBytes; number * kBlockBytes < range.at + range.bytes; ++number) {
@@ -70,7 +68,7 @@ bool Contents::load_from_this_node(NameNode& file, Range range) {
     return false;
   u64 number = is_small ? 0 : range.at / kBlockBytes;
   const u64 end =
-      is_small ? file.size() : std::min(file.size(), range.at + range.bytes + std::min(range.ahead, kStepBytes));
+      is_small ? file.size() : std::min(file.size(), range.at + range.bytes + std::min(range.ahead, Fetch::kMostBytes));
   Blocks blocks;
   Sha256Hasher hasher;
   for (u64 at = number * kBlockBytes; at < end; at += kBlockBytes) {
@@ -99,7 +97,7 @@ std::optional<Blocks> Contents::read(const NodePtr& file, Range range, bool may_
     file->is_only_at_home = true;
   }
   const bool was_foreseen = cache_->is_open(file->request);
-  if (!blocks || range.at == 0 || range.at / kStepBytes != end / kStepBytes)
+  if (!blocks || range.at == 0 || range.at / Fetch::kMostBytes != end / Fetch::kMostBytes)
     request(*file, range.at, end + std::min(range.ahead, largest_window(cache_->round_trip())));
   if (blocks) return blocks;
   if (!was_foreseen) prefetch_neighbours(*cache_, lock, pid_, *file);
@@ -144,7 +142,7 @@ std::shared_ptr<const Fd> Contents::stored_or_expected(const NodePtr& file) {
           file->attributes.is_settled != 0 ? open_stored_content(store_, stat_of(file->attributes.status)) : Fd())
     return std::make_shared<const Fd>(std::move(stored));
   const NameCache::Lock lock = cache_->lock();
-  request(*file, 0, file->attributes.is_settled != 0 ? kStepBytes : largest_window(cache_->round_trip()) / 4);
+  request(*file, 0, file->attributes.is_settled != 0 ? Fetch::kMostBytes : largest_window(cache_->round_trip()) / 4);
   return nullptr;
 }
 
@@ -162,7 +160,7 @@ NameRef Contents::paged(u64 inode, Range* range) {
   if (found == paged_.end()) return {};
   auto& [file, bytes_read, read_up_to] = found->second;
   const bool is_near =
-      range->at + 2 * kStepBytes - std::exchange(read_up_to, range->at + range->bytes) <= 4 * kStepBytes;
+      range->at + 2 * Fetch::kMostBytes - std::exchange(read_up_to, range->at + range->bytes) <= 4 * Fetch::kMostBytes;
   range->ahead = is_near ? kGrowth * bytes_read : 0;
   bytes_read = range->bytes + (is_near ? bytes_read : 0);
   return file;

@@ -116,6 +116,7 @@ void DescriptorTable::put(i32 number, Descriptor descriptor) {
 
 void DescriptorTable::remove(i32 number) {
   ++version_;
+  if (channel_file_ && std::ranges::count(channel_file_->numbers, number) != 0) empty_channel(true);
   const auto removed = descriptors_.extract(number);
   if (!removed) return;
   const FilePtr& file = removed.mapped().file;
@@ -158,6 +159,7 @@ bool DescriptorTable::duplicate_to(HomeFd from, HomeFd to, bool closes_on_exec) 
   if (source == nullptr || from == to || to.value >= known_below_ || changes_at_home_ != 0 ||
       (target != nullptr ? !can_post_close(*target->file) : lowest_free(to.value) != to))
     return false;
+  empty_channel(true);
   publish_held_back();
   outbox_.post(duplication(target != nullptr ? SYS_dup3 : wire::kPostDuplicate, from.value, to.value, closes_on_exec));
   put(to.value, {source->file, closes_on_exec});
@@ -169,6 +171,7 @@ bool DescriptorTable::close(HomeFd fd) {
   const Descriptor* const closed = known(fd);
   if (closed == nullptr || !can_post_close(*closed->file)) return false;
   const FilePtr file = closed->file;
+  if (file == channel_file_) empty_channel(true);
   // Others can notice the end of a pipe, of a lock or of a writer, and must then find all that came before.
   if (has_locks_ || file->sharing != Sharing::none || !file->is_read_only()) publish_held_back();
   if (!is_only_here(*file)) outbox_.post({SYS_close, {static_cast<u64>(fd.value)}});
@@ -235,15 +238,18 @@ void DescriptorTable::publish_held_back() {
 
 void DescriptorTable::publish_all() {
   const std::lock_guard lock(mutex_);
+  empty_channel(false);
   publish_held_back();
 }
 
 // The longer an open waits, the likelier it is that its name is given to another file meanwhile.
 void DescriptorTable::publish_overdue() {
+  constexpr u32 kMostIdleTurns = 4;
   const std::lock_guard lock(mutex_);
+  empty_channel(++channel_idle_turns_ > kMostIdleTurns);
   for (auto next = unpublished_.begin(); next != unpublished_.end();)
     if (const auto at = next++; std::exchange(at->second, true)) publish(FilePtr(at->first));
-  if (!unpublished_.empty()) outbox_.call_when_due([this] { publish_overdue(); });
+  if (!unpublished_.empty() || channel_file_) outbox_.call_when_due([this] { publish_overdue(); });
 }
 
 void DescriptorTable::post_change(const Locked& file, wire::PostedCall call, std::span<const u8> bytes) {
@@ -254,6 +260,51 @@ void DescriptorTable::post_change(const Locked& file, wire::PostedCall call, std
   file->last_batch = outbox_.post(call, bytes, file->late);
   ++file->uses;
   changed_at_.at(file->status.st_ino % changed_at_.size()) = next_tick();
+}
+
+void DescriptorTable::post_write(const Locked& file, const wire::PostedCall& call, std::span<const u8> bytes) {
+  post_change(file, call, bytes);
+  file->credit -= std::min(file->credit, bytes.size());
+  if (call.nr == SYS_pwrite64) return;
+  if ((file->flags & O_APPEND) != 0) file->offset.reset();
+  if (file->offset) *file->offset += bytes.size();
+}
+
+// A descriptor that can be read may need its number in the guest for a mapping.
+bool DescriptorTable::may_have_channel(const OpenFile& file) const {
+  return file.type == OpenFile::Type::file && (file.flags & O_ACCMODE) == O_WRONLY &&
+         file.credit > 2 * u64{WriteChannel::kMostBytes} && file.late && file.late->error == 0 &&
+         outbox_.backlog() == 0;
+}
+
+bool DescriptorTable::is_channel_due(const Locked& file) const {
+  return !channel_file_ && file->small_writes >= file->channel_due_at && may_have_channel(*file.file);
+}
+
+Fd DescriptorTable::open_channel(const Locked& file, HomeFd fd) {
+  if (!is_channel_due(file) || std::ranges::count(file->numbers, fd.value) == 0) return {};
+  file->channel_due_at = 4 * file->small_writes;
+  Fd guests_end = channel_.open();
+  if (guests_end) channel_file_ = file.file;
+  channel_idle_turns_ = 0;
+  outbox_.call_when_due([this] { publish_overdue(); });
+  return guests_end;
+}
+
+void DescriptorTable::empty_channel(bool closes) {
+  if (!channel_file_) return;
+  closes = closes || !may_have_channel(*channel_file_);
+  if (const syscalls::Bytes bytes = channel_.take(closes); !bytes.empty()) {
+    post_write({{}, channel_file_}, {SYS_write}, bytes);
+    channel_file_->small_writes = channel_idle_turns_ = 0;
+    channel_file_->channel_due_at = OpenFile::kFirstChannelAt;
+  }
+  if (closes) channel_file_.reset();
+}
+
+void DescriptorTable::collect_writes() {
+  const std::lock_guard lock(mutex_);
+  empty_channel(false);
 }
 
 bool DescriptorTable::is_changed_since(const Locked& file, const Observation& seen) const {
@@ -273,8 +324,9 @@ bool DescriptorTable::is_confirmed(const Locked& file) const {
 }
 
 void DescriptorTable::confirm(Deputy& home) {
-  publish_all();
   std::unique_lock lock(mutex_);
+  empty_channel(true);
+  publish_held_back();
   for (const FilePtr& file : std::vector(unconfirmed_)) {
     if (is_confirmed({{}, file})) continue;
     const OpenFile::Deferred open = *file->deferred;
@@ -307,6 +359,7 @@ void DescriptorTable::share_all() {
 
 void DescriptorTable::revoke_credit() {
   const std::lock_guard lock(mutex_);
+  empty_channel(true);
   for (const auto& [number, descriptor] : descriptors_) descriptor.file->credit = 0;
 }
 
@@ -360,8 +413,9 @@ void DescriptorTable::adopt(u64 version, const Membership& membership, const Nam
     if (const i32 number = (next++)->first; !open.contains(number)) remove(number);
 }
 
-void DescriptorTable::inherit(u64 version, const DescriptorTable& parent) {
+void DescriptorTable::inherit(u64 version, DescriptorTable& parent) {
   const std::lock_guard lock(parent.mutex_);
+  parent.empty_channel(true);  // The child has its socket too.
   if (version != parent.version_ + parent.shares_) return;
   known_below_ = parent.known_below_;
   std::map<FilePtr, FilePtr> copies;

@@ -5,6 +5,7 @@
 #pragma once
 
 #include "homed/host/files/open_file.h"
+#include "homed/host/files/write_channel.h"
 #include "homed/host/net/deputy.h"
 
 namespace omig::host {
@@ -61,6 +62,14 @@ class DescriptorTable {
   void set_offset(const Locked& file, u64 offset);
   // Posts a call that changes the file. Its first argument is filled in.
   void post_change(const Locked& file, wire::PostedCall call, std::span<const u8> bytes = {});
+  // The same for a write, which uses up credit and may move the offset.
+  void post_write(const Locked& file, const wire::PostedCall& call, std::span<const u8> bytes);
+  // One file at a time has a channel, because the order between two would be lost.
+  bool is_channel_due(const Locked& file) const;
+  // Returns the guest's end, or none if no channel is due.
+  Fd open_channel(const Locked& file, HomeFd fd);
+  // Posts what the guest has written into the channel.
+  void collect_writes();
   void post_mmap(const Locked& file, const wire::PostedCall& call);
   bool is_changed_since(const Locked& file, const Observation& seen) const;
   void publish_all();
@@ -81,7 +90,7 @@ class DescriptorTable {
   bool is_complete() const;
   // These do nothing unless the table, or the parent's, still has that version.
   void adopt(u64 version, const Membership& membership, const NameMessage& items);
-  void inherit(u64 version, const DescriptorTable& parent);
+  void inherit(u64 version, DescriptorTable& parent);
 
  private:
   struct Descriptor {
@@ -97,6 +106,8 @@ class DescriptorTable {
   void publish(const FilePtr& file);
   void publish_held_back();
   void publish_overdue();
+  bool may_have_channel(const OpenFile& file) const;
+  void empty_channel(bool closes);
 
   Outbox& outbox_;
   mutable std::mutex mutex_;  // Protects the following fields, and all open files.
@@ -107,6 +118,9 @@ class DescriptorTable {
   bool has_locks_ = false;
   std::map<FilePtr, bool> unpublished_;  // The value says whether it is overdue.
   std::vector<FilePtr> unconfirmed_;
+  WriteChannel channel_;
+  FilePtr channel_file_;
+  u32 channel_idle_turns_ = 0;
   std::array<u64, 61> changed_at_{};  // This is the tick of the last posted change, by a hash of the inode.
 };
 

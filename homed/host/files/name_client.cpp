@@ -26,7 +26,7 @@ Walk NameClient::look_up(const Lookup& lookup, bool may_block) {
     if (is_inherited_ && (asks || (lookup.need == Need::content && walk.node))) return {Outcome::miss};
     if (!asks && (has_caught_up || cache_->covers(pid_, news_))) {
       if (!lookup.path.empty() || walk.node->is_directory()) news_.note_seen(cache_->messages());
-      ++(questions == 0 ? host_counters.cache_hits : host_counters.cache_misses);
+      if (!lookup.path.empty()) ++(questions == 0 ? host_counters.cache_hits : host_counters.cache_misses);
       return walk;
     }
     if (!may_block) return {Outcome::miss};

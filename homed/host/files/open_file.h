@@ -72,6 +72,9 @@ struct OpenFile : FileFacts {
   u64 credit = 0;           // So many more bytes can be posted.
   u32 writes_for_home = 0;  // So many writes go home before credit is asked for again.
   bool is_created = false;  // It was opened with O_EXCL, so the process is its owner.
+  // A write channel is due after so many small writes. Each that carries nothing makes the next wait longer.
+  static constexpr u64 kFirstChannelAt = 16;
+  u64 small_writes = 0, channel_due_at = kFirstChannelAt;
   Observation written;
   u64 last_batch = 0;
   std::shared_ptr<LateError> late;

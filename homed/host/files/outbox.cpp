@@ -27,7 +27,7 @@ void Outbox::append(wire::PostedCall call, std::span<const u8> bytes, const std:
   call.bytes = bytes.size() + (joins ? before.bytes : 0);
   batch.bytes.resize(batch.last_call_at + sizeof call + call.bytes);
   std::memcpy(&batch.bytes[batch.last_call_at], &call, sizeof call);
-  std::ranges::copy(bytes, batch.bytes.end() - std::ssize(bytes));
+  std::copy_n(bytes.data(), bytes.size(), batch.bytes.data() + batch.bytes.size() - bytes.size());
 }
 
 u64 Outbox::post(wire::PostedCall call, std::span<const u8> bytes, const std::shared_ptr<LateError>& late) {

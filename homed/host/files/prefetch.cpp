@@ -6,8 +6,6 @@
 namespace omig::host {
 namespace {
 
-constexpr u64 kFirstBytes = Fetch::kMostBlocks * kBlockBytes;
-
 // A program that lists a directory and its parent is probably walking a tree.
 NodePtr top_of_walk(NodePtr directory) {
   for (NodePtr parent; (parent = directory->parent.lock()) && parent->is_listed;) directory = parent;
@@ -65,12 +63,12 @@ void prefetch_files(NameCache& cache, NameCache::Lock& lock, HomeTid pid, std::v
   constexpr size_t kMostTogether = 32;
   u64 bytes = 0;
   std::erase_if(files, [&](const NodePtr& file) {
-    return !file || !is_unasked_file(*file) || (bytes += std::min(file->size(), kFirstBytes)) > kMostBytes;
+    return !file || !is_unasked_file(*file) || (bytes += std::min(file->size(), Fetch::kMostBytes)) > kMostBytes;
   });
   for (std::span rest(files); !rest.empty();) {
     NameMessage questions;
     lock.unlock();
-    for (bytes = 0; questions.size() < std::min(rest.size(), kMostTogether) && bytes < kFirstBytes;) {
+    for (bytes = 0; questions.size() < std::min(rest.size(), kMostTogether) && bytes < Fetch::kMostBytes;) {
       const NameNode& file = *rest[questions.size()];
       questions.push_back(first_fetch(file.path, file.size()));
       bytes += file.size();
@@ -85,9 +83,9 @@ void prefetch_files(NameCache& cache, NameCache::Lock& lock, HomeTid pid, std::v
 void prefetch_neighbours(NameCache& cache, NameCache::Lock& lock, HomeTid pid, const NameNode& file) {
   constexpr size_t kFactor = 32, kMost = 2'048;
   const NodePtr directory = file.parent.lock();
-  if (!directory || file.size() > kFirstBytes) return;
+  if (!directory || file.size() > Fetch::kMostBytes) return;
   const size_t others_read = std::max(top_of_walk(directory)->reads, 1U) - 1;
-  const auto is_wanted = [](const NameNode& node) { return node.size() <= kFirstBytes && is_unasked_file(node); };
+  const auto is_wanted = [](const NameNode& node) { return node.size() <= Fetch::kMostBytes && is_unasked_file(node); };
   prefetch_files(cache, lock, pid, nearest(directory, std::min(kFactor * others_read, kMost), is_wanted));
 }
 

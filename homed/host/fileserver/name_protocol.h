@@ -86,6 +86,7 @@ inline constexpr u64 kMostHashedBytes = 512 << 20;
 
 struct Fetch {
   static constexpr u32 kMostBlocks = 4;
+  static constexpr u64 kMostBytes = kMostBlocks * kBlockBytes;
 
   u64 first_block = 0;
   u32 blocks = 0;

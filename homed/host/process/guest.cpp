@@ -162,6 +162,7 @@ void Guest::on_exit(int status, const image::CpuTime& used) {
 // A program's own SIGKILL comes at home, except for that of its limit of CPU time. One that comes here is the node's,
 // which wants its memory back. That is a lost visit: the deputy says so, or goes on from its image.
 void Guest::report_death(int signal, const image::CpuTime& used) {
+  cache.descriptors.collect_writes();
   cache.outbox.report_errors(home_pid);
   if (const u64 batch = cache.flush(true); is_of_vfork || signal == SIGKILL) cache.outbox.await(batch);
   const std::vector<u8> record = account.settle(*this, used);

@@ -43,6 +43,12 @@ image::MemoryUse MemoryMeter::elsewhere() {
   return elsewhere_;
 }
 
+image::MemoryUse MemoryMeter::offset() {
+  const std::lock_guard lock(mutex_);
+  return {elsewhere_.minor_faults - counted_.minor_faults, elsewhere_.major_faults - counted_.major_faults,
+          elsewhere_.peak_kib};
+}
+
 image::MemoryUse MemoryMeter::unrecorded() {
   const std::lock_guard lock(mutex_);
   update();
@@ -53,6 +59,12 @@ image::MemoryUse MemoryMeter::take_unrecorded() {
   const std::lock_guard lock(mutex_);
   update();
   return std::exchange(unrecorded_, {});
+}
+
+void add_memory(rusage* usage, const image::MemoryUse& use) {
+  usage->ru_maxrss = std::max(usage->ru_maxrss, static_cast<long>(use.peak_kib));
+  usage->ru_minflt += static_cast<long>(use.minor_faults);
+  usage->ru_majflt += static_cast<long>(use.major_faults);
 }
 
 // No call sets that figure, but a page counts once for each place where it is mapped. So the deputy maps one small

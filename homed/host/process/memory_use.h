@@ -26,6 +26,8 @@ class MemoryMeter {
 
   // Returns what it has used on all nodes but home.
   image::MemoryUse elsewhere();
+  // The same less the faults that this kernel has counted. The differences wrap around.
+  image::MemoryUse offset();
   image::MemoryUse unrecorded();
   // The same, for a caller that puts it into the ledger.
   image::MemoryUse take_unrecorded();
@@ -40,6 +42,8 @@ class MemoryMeter {
   image::MemoryUse counted_;  // This kernel's figures were these when the two above were last brought up to date.
   bool has_exited_ = false;
 };
+
+void add_memory(rusage* usage, const image::MemoryUse& use);
 
 // Makes home's kernel note the peak that the guest has had away, so that it is in VmHWM there and in what any parent
 // gets from wait4. Home is about to have `coming_bytes` of the guest's memory.

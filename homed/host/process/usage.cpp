@@ -92,6 +92,11 @@ image::CpuTime CpuMeter::shown(const image::CpuTime& here) {
   return last_;
 }
 
+std::pair<image::CpuTime, image::CpuTime> CpuMeter::origin() const {
+  const std::lock_guard lock(mutex_);
+  return {base_, started_at_};
+}
+
 void CpuMeter::recorded(const image::CpuTime& here) {
   const std::lock_guard lock(mutex_);
   unrecorded_ = {};

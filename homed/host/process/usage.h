@@ -34,6 +34,8 @@ class CpuMeter {
   image::CpuTime shown(const image::CpuTime& here);
   image::CpuTime unrecorded(const image::CpuTime& here) const;
   void recorded(const image::CpuTime& here);
+  // Returns `shown` and `here` of its start.
+  std::pair<image::CpuTime, image::CpuTime> origin() const;
 
  private:
   mutable std::mutex mutex_;

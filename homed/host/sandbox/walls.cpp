@@ -84,7 +84,6 @@ constexpr int kGivenUp[] = {
     SYS_setfsuid,
     SYS_setfsgid,
     SYS_capset,
-    SYS_socketpair,
     SYS_bind,
     SYS_listen,
     SYS_fork,
@@ -131,6 +130,9 @@ void give_up_calls() {
   refuse_sockets(SCMP_A0(SCMP_CMP_GT, AF_INET6));
   for (scmp_datum_t family = 0; family < AF_INET6; ++family)
     if (family != AF_INET) refuse_sockets(SCMP_A0(SCMP_CMP_EQ, family));
+  // A pair of stream sockets, as a write channel has, can never be connected to anything else.
+  for (const scmp_arg_cmp other : {SCMP_A0(SCMP_CMP_NE, AF_UNIX), SCMP_A1(SCMP_CMP_NE, SOCK_STREAM | SOCK_NONBLOCK)})
+    check(seccomp_rule_add_array(context.get(), SCMP_ACT_ERRNO(EPERM), SYS_socketpair, 1, &other), "refusing pairs");
   check(seccomp_load(context.get()), "loading it");
 }
 

@@ -38,9 +38,10 @@ bool reads_regular_file(const Request& request) {
 
 }  // namespace
 
-std::vector<iovec> buffers_of_read(const Request& request) {
+std::vector<iovec> buffers_of(const Request& request) {
   const u32 nr = request.row.nr;
-  if (nr == SYS_read || nr == SYS_pread64) return {{reinterpret_cast<void*>(request.args[1]), request.args[2]}};
+  if (nr == SYS_read || nr == SYS_pread64 || nr == SYS_write || nr == SYS_pwrite64)
+    return {{reinterpret_cast<void*>(request.args[1]), request.args[2]}};
   std::vector<iovec> buffers(request.args[2] <= UIO_MAXIOV ? request.args[2] : 0);
   if (!request.memory.read(GuestAddr{request.args[1]}, buffers.data(), buffers.size() * sizeof(iovec))) return {};
   return buffers;
@@ -70,7 +71,7 @@ Verdict shorten_read(Request& request) {
   if (!reads_regular_file(request)) return Verdict::answer(-EFAULT);
   const std::vector<MapsLine> maps = read_maps(request.thread.tid);
   i64 fitted = 0;
-  for (const iovec& buffer : buffers_of_read(request)) {
+  for (const iovec& buffer : buffers_of(request)) {
     const u64 bytes = accessible_bytes(maps, reinterpret_cast<u64>(buffer.iov_base), buffer.iov_len, PROT_WRITE);
     fitted += static_cast<i64>(bytes);
     if (bytes < buffer.iov_len) break;

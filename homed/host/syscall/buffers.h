@@ -11,8 +11,10 @@
 
 namespace omig::host {
 
-// These two take read and its siblings. There are no buffers if the kernel would refuse their list.
-std::vector<iovec> buffers_of_read(const Request& request);
+inline constexpr u64 kMostBytesPerCall = 0x7ffff000;  // MAX_RW_COUNT
+
+// This takes a read or a write of any kind. There are no buffers if the kernel would refuse their list.
+std::vector<iovec> buffers_of(const Request& request);
 std::optional<u64> offset_of_read(const Request& request);
 
 // What the kernel does with data that ends in a fault depends on the kind of file, and a deputy's buffer has no such

@@ -200,7 +200,8 @@ i64 update_file(Request& request, i64 result) {
   if (has_command(request, SYS_fcntl, {F_SETFL}) || has_command(request, SYS_ioctl, {FIONBIO, FIOASYNC}))
     file->knows_flags = false;
   if (!file->knows_flags || (kind == Cached::seek && result >= static_cast<i64>(kLargestOffset))) file->credit = 0;
-  if (has_command(request, SYS_ioctl, {TCGETS}) && result == -ENOTTY) file->is_no_terminal = request.is_quiet = true;
+  if (has_command(request, SYS_ioctl, {TCGETS, kTcgets2}) && result == -ENOTTY)
+    file->is_no_terminal = request.is_quiet = true;
   if (kind == Cached::write && file->writes_for_home > 0) --file->writes_for_home;
   if (kind == Cached::write) file->written = request.asked.answered(1);
   return request.awaited_batch != 0 && result == 0 ? -file->take_late_error() : result;
@@ -221,6 +222,7 @@ bool duplicates(const Request& request) {
 Verdict before_call(Request& request) {
   GuestCache& cache = request.guest().cache;
   if (!cache.is_on() || request.at_home || maps_private_memory(request)) return Verdict::forward();
+  cache.descriptors.collect_writes();
   request.knowledge = cache.news().knowledge();
   if (Verdict verdict = answer_here(request); verdict.kind != Verdict::Kind::forward) return verdict;
   const bool gives_away = (request.row.cached == Cached::sends_descriptors && !has_no_control_data(request)) ||
@@ -248,6 +250,7 @@ i64 after_call(Request& request, i64 result) {
   if (!request.at_home) return result;
   enter_numbers(request, result);
   if (request.file) result = update_file(request, result);
+  if (request.file) cache.descriptors.collect_writes();  // Without credit the channel closes.
   if (kind == Cached::identity || kind == Cached::constant || kind == Cached::limit) after_constant(request, result);
   if (kind == Cached::limit && request.args[request.row.nr == SYS_prlimit64 ? 2 : 1] != 0)
     cache.descriptors.revoke_credit();

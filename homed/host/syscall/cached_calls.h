@@ -13,7 +13,13 @@ using Sharing = OpenFile::Sharing;
 
 inline constexpr u64 kLargestOffset = 1ULL << 32;  // Some file systems refuse to go far beyond this.
 
+inline constexpr u32 kTcgets2 = 0x802c542a;  // glibc 2.42 asks this in isatty().
+
 inline DescriptorTable& table_of(const Request& request) { return request.guest().cache.descriptors; }
+
+inline bool still_holds(const Request& request, const DescriptorTable::Locked& file, const Observation& seen) {
+  return request.guest().cache.news().holds(seen) && !table_of(request).is_changed_since(file, seen);
+}
 
 // Verdict::forward() means that the call takes its usual way.
 Verdict before_call(Request& request);

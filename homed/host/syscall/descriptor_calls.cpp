@@ -54,7 +54,6 @@ bool describe(Request& request, const FilePtr& file, bool is_shown) {
 }
 
 Verdict control(Request& request) {
-  constexpr u32 kTcgets2 = 0x802c542a;  // glibc 2.42 asks this in isatty().
   DescriptorTable& table = table_of(request);
   const HomeFd fd = request.fd_arg(0);
   const auto command = static_cast<u32>(request.args[1]);

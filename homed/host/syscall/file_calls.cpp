@@ -11,8 +11,6 @@
 namespace omig::host::handlers {
 namespace {
 
-constexpr u64 kMostBytesPerCall = 0x7ffff000;  // MAX_RW_COUNT
-
 struct Piece {
   u64 address = 0, bytes = 0;
 };
@@ -21,7 +19,7 @@ struct Piece {
 std::vector<Piece> rest_of_read(const Request& request) {
   if (request.row.nr == SYS_preadv2 && request.args[5] != 0) return {};
   std::vector<Piece> pieces;
-  for (const iovec& buffer : buffers_of_read(request))
+  for (const iovec& buffer : buffers_of(request))
     pieces.push_back({reinterpret_cast<u64>(buffer.iov_base), buffer.iov_len});
   u64 done = syscalls::kMaxTransfer;
   u64 room = kMostBytesPerCall - done;

@@ -127,7 +127,7 @@ void ForwardedCall::add_frames() {
   if (fence.seq == 0 && !sync) return;
   const auto append = [&](std::span<const u8> bytes) {
     framed_.resize(framed_.size() + bytes.size());
-    std::ranges::copy(bytes, framed_.end() - std::ssize(bytes));
+    std::copy_n(bytes.data(), bytes.size(), framed_.data() + framed_.size() - bytes.size());
   };
   if (fence.seq != 0) append(bytes_of(fence));
   append(call_.message);

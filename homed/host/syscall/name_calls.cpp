@@ -69,8 +69,7 @@ Verdict stat_open_file(Request& request, u64 buffer) {
   // The status of a directory in /proc counts threads, among which may be idle deputies.
   if (!file || (file->type == FileType::directory && file->path.empty())) return Verdict::forward();
   const bool may_describe = request.row.nr != SYS_statx && request.guest().can_post();
-  if (!may_describe || !request.guest().cache.news().holds(file->described) ||
-      table_of(request).is_changed_since(file, file->described)) {
+  if (!may_describe || !still_holds(request, file, file->described)) {
     const bool knows_flags = file->knows_flags;
     file.lock.unlock();
     const Walk walk = knows_flags || !may_describe ? walk_to(request, file.file, Need::attributes) : Walk();
@@ -88,7 +87,6 @@ constexpr u32 kLargeFile = 0100000;  // The C library's O_LARGEFILE is 0.
 
 // Home may find another file under that name, so the host must have all bytes of this one.
 Verdict open_here(Request& request, const Walk& walk, u32 flags) {
-  constexpr u64 kMostOfNewFile = Fetch::kMostBlocks * kBlockBytes;
   const struct statx& status = walk.attributes.status;
   const bool is_file = S_ISREG(status.stx_mode);
   const u64 size = is_file ? status.stx_size : 0;
@@ -96,7 +94,7 @@ Verdict open_here(Request& request, const Walk& walk, u32 flags) {
       (is_file ? (flags & O_DIRECTORY) != 0 : !S_ISDIR(status.stx_mode)))
     return Verdict::forward();
   Contents& contents = request.guest().cache.contents;
-  const bool is_small = size <= (walk.attributes.is_settled != 0 ? kMostSmallBytes : kMostOfNewFile);
+  const bool is_small = size <= (walk.attributes.is_settled != 0 ? kMostSmallBytes : Fetch::kMostBytes);
   std::optional<Blocks> content = is_small ? contents.read(walk.node, {0, size}, request.may_block) : std::nullopt;
   if (!content && !request.may_block) return Verdict::needs_worker();
   const std::shared_ptr<const Fd> stored = is_small ? nullptr : contents.stored_or_expected(walk.node);

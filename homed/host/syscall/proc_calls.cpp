@@ -137,7 +137,7 @@ void advance_composed(const Request& request, u64 offset, size_t bytes) {
 Verdict read_composed(Request& request, const std::string& path, const OwnFile& own, std::optional<u64> kept_offset) {
   const HomeFd fd = request.fd_arg(0);
   ProcFiles& files = request.guest().proc_files;
-  const std::vector<iovec> buffers = buffers_of_read(request);
+  const std::vector<iovec> buffers = buffers_of(request);
   const long position = kept_offset ? static_cast<long>(*kept_offset) : request.home.call(SYS_lseek, {fd, 0, SEEK_CUR});
   const std::optional<u64> wanted = offset_of_read(request);
   if (buffers.empty() || position < 0 || static_cast<i64>(wanted.value_or(0)) < 0) return Verdict::forward();

@@ -8,6 +8,7 @@
 
 #include "homed/host/process/process_table.h"
 #include "homed/host/signal/signal_relay.h"
+#include "homed/host/syscall/guest_page.h"
 #include "homed/host/syscall/handlers.h"
 
 namespace omig::host::handlers {
@@ -75,6 +76,7 @@ Verdict set_name(Request& request) {
 Verdict exit_thread(Request& request) {
   Guest& guest = request.guest();
   const GuestThread& thread = request.thread;
+  withdraw_clock(request);
   if (thread.may_leave_deputy_idle && guest.can_post() &&
       guest.idle_deputies.keep({thread.shared_deputy, thread.home_tid, thread.slot, thread.lineage}))
     return Verdict::run_here();

@@ -2,12 +2,13 @@
 // Calls that read a file or a directory, or move its offset.
 #include <sys/syscall.h>
 
+#include "homed/host/syscall/buffers.h"
 #include "homed/host/syscall/cached_calls.h"
 
 namespace omig::host::cached {
 namespace {
 
-constexpr u64 kMostOnLoop = 1 << 20, kMostReadHere = 8 << 20;
+constexpr u64 kMostOnLoop = 1 << 20;
 
 // Moves the offset unless another thread has done so meanwhile.
 bool advance(Request& request, const FilePtr& file, u64 from, u64 to) {
@@ -18,22 +19,40 @@ bool advance(Request& request, const FilePtr& file, u64 from, u64 to) {
 }
 
 // A buffer that cannot be written is left to home, which knows what the kernel would say.
-Verdict hand_out(Request& request, const FilePtr& file, Contents::Range range, const Blocks& blocks, u64 skipped) {
+Verdict hand_out(Request& request, const FilePtr& file, Contents::Range range, const auto& fill) {
   const bool moves = request.row.nr == SYS_read;
-  if (moves && !advance(request, file, range.at, range.at + range.bytes)) return Verdict::forward();
-  u64 done = 0;
-  for (const Block& block : blocks) {
-    const std::string_view part = std::string_view(*block).substr(std::exchange(skipped, 0), range.bytes - done);
-    if (!request.memory.write(GuestAddr{request.args[1] + done}, part.data(), part.size())) {
-      if (moves) advance(request, file, range.at + range.bytes, range.at);
-      return Verdict::forward();
-    }
-    done += part.size();
+  const u64 end = range.at + range.bytes;
+  if (moves && !advance(request, file, range.at, end)) return Verdict::forward();
+  if (!fill(GuestAddr{request.args[1]})) {
+    if (moves) advance(request, file, end, range.at);
+    return Verdict::forward();
   }
   const auto locked = table_of(request).lock(file);
   file->sequential_bytes =
-      done + (std::exchange(file->read_up_to, range.at + done) == range.at ? file->sequential_bytes : 0);
-  return Verdict::answer(static_cast<i64>(done));
+      range.bytes + (std::exchange(file->read_up_to, end) == range.at ? file->sequential_bytes : 0);
+  return Verdict::answer(static_cast<i64>(range.bytes));
+}
+
+// The cache cannot hold all of a large read, so that is taken in parts.
+Verdict read_stable(Request& request, const FilePtr& file, const NodePtr& node, const Contents::Range& range) {
+  const auto part_at = [&](u64 done) {
+    const u64 bytes = std::min(range.bytes - done, kMostOnLoop);
+    const Contents::Range part{range.at + done, bytes, range.bytes - done - bytes + range.ahead};
+    return request.guest().cache.contents.read(node, part, request.may_block);
+  };
+  std::optional<Blocks> blocks = part_at(0);
+  if (!request.may_block && (!blocks || range.bytes > kMostOnLoop)) return Verdict::needs_worker();
+  if (!blocks) return Verdict::forward();
+  return hand_out(request, file, range, [&](GuestAddr to) {
+    for (u64 done = 0; blocks && done < range.bytes; blocks = part_at(done)) {
+      for (const Block& block : *blocks) {
+        const auto bytes = std::string_view(*block).substr((range.at + done) % kBlockBytes, range.bytes - done);
+        if (!request.memory.write(to + done, bytes.data(), bytes.size())) return false;
+        done += bytes.size();
+      }
+    }
+    return blocks.has_value();
+  });
 }
 
 // No watch covers the file, so what the deputy reads ahead is only an observation.
@@ -46,7 +65,7 @@ Verdict read_unwatched(Request& request, const FilePtr& file, Contents::Range ra
   u64 used = range.at - file->window_start;
   const bool goes_on = window && used <= window->size();
   const bool holds = goes_on && (file->window_has_end || used + range.bytes <= window->size()) &&
-                     news.holds(file->window_seen) && !table_of(request).is_changed_since(locked, file->window_seen);
+                     still_holds(request, locked, file->window_seen);
   const u64 ahead = goes_on ? std::min(2 * used, kMostOnLoop) : window ? 0 : kFirstWindow;
   locked.lock.unlock();
   if (!holds) {
@@ -67,7 +86,9 @@ Verdict read_unwatched(Request& request, const FilePtr& file, Contents::Range ra
     file->window_start = range.at;
     file->window_seen = asked.answered(1);
   }
-  return hand_out(request, file, {range.at, std::min(range.bytes, window->size() - used)}, {window}, used);
+  range.bytes = std::min(range.bytes, window->size() - used);
+  return hand_out(request, file, range,
+                  [&](GuestAddr to) { return request.memory.write(to, window->data() + used, range.bytes); });
 }
 
 }  // namespace
@@ -75,14 +96,13 @@ Verdict read_unwatched(Request& request, const FilePtr& file, Contents::Range ra
 Verdict read(Request& request) {
   constexpr u64 kGrowth = 64;
   const bool moves = request.row.nr == SYS_read;
-  const u64 wanted = request.args[2];
+  const u64 wanted = std::min(request.args[2], kMostBytesPerCall);
   auto file = table_of(request).find(request.fd_arg(0));
-  if (!file || file->type != FileType::file || !file->is_readable() || wanted == 0 || wanted > kLargestOffset ||
-      (moves && (file->sharing == Sharing::active || file->calls_at_home != 0)) ||
+  if (!file || file->type != FileType::file || !file->is_readable() || wanted == 0 ||
+      request.args[2] > kLargestOffset || (moves && (file->sharing == Sharing::active || file->calls_at_home != 0)) ||
       (file->knows_flags && !file->is_plain))
     return Verdict::forward();
   if (!file->knows_flags || (moves && !file->has_offset(request.knowledge))) {
-    if (wanted > kMostReadHere) return Verdict::forward();
     if (!request.may_block) return Verdict::needs_worker();
     file.lock.unlock();
     describe(request, file.file, false);
@@ -97,10 +117,7 @@ Verdict read(Request& request) {
   if (!walk.is_stable()) return read_unwatched(request, file.file, range);
   const u64 size = walk.attributes.status.stx_size;
   range.bytes = std::min(wanted, size - std::min(range.at, size));
-  if (range.bytes > kMostReadHere || range.at > size + kLargestOffset) return Verdict::forward();
-  const std::optional<Blocks> blocks = request.guest().cache.contents.read(walk.node, range, request.may_block);
-  if (!request.may_block && (!blocks || range.bytes > kMostOnLoop)) return Verdict::needs_worker();
-  return blocks ? hand_out(request, file.file, range, *blocks, range.at % kBlockBytes) : Verdict::forward();
+  return range.at > size + kLargestOffset ? Verdict::forward() : read_stable(request, file.file, walk.node, range);
 }
 
 Verdict seek(Request& request) {

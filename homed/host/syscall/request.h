@@ -68,7 +68,7 @@ struct Verdict {
   Kind kind = Kind::forward;
   i64 value = 0;
   std::string reason;
-  // With run_here: the guest gets this descriptor at number `value` first.
+  // With run_here: the guest gets this descriptor at number `value` first. With answer: at its first argument.
   std::shared_ptr<const Fd> descriptor;
   // With run_here: this runs on the same worker after the call has been let go. With an answer, the guest gets the
   // descriptor at kRemoteMmapFd, and its thread stops behind the call until this resumes it.

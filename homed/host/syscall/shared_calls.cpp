@@ -97,7 +97,7 @@ bool shapes_point_to_remote(const Request& request) {
     const u64 bytes = has_length ? request.args.at(shape.len_arg) : 1;
     if (remote.touches(request.args.at(i), bytes)) return true;
     if (shape.kind != ShapeKind::iov_out || i != 1) continue;
-    for (const iovec& buffer : buffers_of_read(request))
+    for (const iovec& buffer : buffers_of(request))
       if (remote.touches(reinterpret_cast<u64>(buffer.iov_base), buffer.iov_len)) return true;
   }
   return false;

@@ -176,6 +176,7 @@ void SyscallServer::carry_out(const CallPtr& call, Verdict verdict, Step again) 
     case Verdict::Kind::interrupt: return interrupt(call->thread, call->id, verdict.value != 0);
     case Verdict::Kind::answer:
       if (verdict.afterwards) return answer_and_stop(call, verdict);
+      if (verdict.descriptor) listener_.install(call->id, verdict.descriptor->get(), call->request.fd_arg(0));
       if (DeferredResults& deferred = thread.guest->signals->deferred_results();
           deferred.is_deferring() && call->was_at_home() && !call->may_be_injected()) {
         thread.call.begin();  // There is nothing to abort any more.

@@ -6,6 +6,7 @@
 #include <sys/times.h>
 
 #include "homed/host/signal/signal_relay.h"
+#include "homed/host/syscall/guest_page.h"
 #include "homed/host/syscall/handlers.h"
 #include "lib/os/proc.h"
 
@@ -21,12 +22,6 @@ timeval to_timeval(u64 ns) {
 void set_cpu(rusage* usage, const image::CpuTime& used) {
   usage->ru_utime = to_timeval(used.user_ns);
   usage->ru_stime = to_timeval(used.system_ns);
-}
-
-void add_memory(rusage* usage, const image::MemoryUse& use) {
-  usage->ru_maxrss = std::max(usage->ru_maxrss, static_cast<long>(use.peak_kib));
-  usage->ru_minflt += static_cast<long>(use.minor_faults);
-  usage->ru_majflt += static_cast<long>(use.major_faults);
 }
 
 void add_children(const Request& request, u64 usage_at, const ChildrenUse& children) {
@@ -99,6 +94,7 @@ Verdict cpu_clock(Request& request) {
   const auto thread = of_thread && named.value != 0 ? guest.thread(named) : request.thread.shared_from_this();
   const bool of_another = of_thread ? !thread : named.value != 0 && named != guest.home_pid;
   if (of_another || (clock < 0 && (clock & kKindMask) == kOfFile)) return Verdict::forward();
+  if (clock >= 0) publish_clocks(request);
   const image::CpuTime used = of_thread ? cpu_of(*thread) : guest.cpu_time();
   const u64 ns = clock < 0 && (clock & kKindMask) == kUserOnly ? used.user_ns : used.total_ns();
   const timespec value{static_cast<time_t>(ns / kNsPerSecond), static_cast<long>(ns % kNsPerSecond)};
@@ -156,6 +152,7 @@ Verdict after_rusage(Request& request, i64 result) {
       const std::span<const u8> bytes = bytes_of(*usage);
       request.thread.process_usage = {0, {bytes.begin(), bytes.end()}, request.news_count, SteadyClock::now()};
       request.is_quiet = true;
+      publish_usage(request, *usage);
     }
     set_cpu(&*usage, who == RUSAGE_THREAD ? cpu_of(request.thread) : request.guest().cpu_time());
     image::MemoryUse memory = request.guest().memory_use.elsewhere();

@@ -6,17 +6,12 @@
 
 #include <climits>
 
+#include "homed/host/syscall/buffers.h"
 #include "homed/host/syscall/cached_calls.h"
+#include "homed/host/syscall/guest_page.h"
 
 namespace omig::host::cached {
 namespace {
-
-std::vector<iovec> pieces_of_write(const Request& request) {
-  if (request.row.nr != SYS_writev) return {{reinterpret_cast<void*>(request.args[1]), request.args[2]}};
-  std::vector<iovec> pieces(request.args[2] <= UIO_MAXIOV ? request.args[2] : 0);
-  if (!request.memory.read(GuestAddr{request.args[1]}, pieces.data(), pieces.size() * sizeof(iovec))) pieces.clear();
-  return pieces;
-}
 
 // Room in a pipe is certain only for its sole writer, and only until it may have heard that the reader is gone.
 bool has_credit(const OpenFile& file, u64 bytes, const News& news) {
@@ -72,7 +67,7 @@ void update_window(OpenFile& file, u64 at, std::span<const u8> bytes) {
 Verdict write(Request& request) {
   Guest& guest = request.guest();
   const bool moves = request.row.nr != SYS_pwrite64;
-  const std::vector<iovec> pieces = pieces_of_write(request);
+  const std::vector<iovec> pieces = buffers_of(request);
   u64 size = 0;
   for (const iovec& piece : pieces) size += std::min(piece.iov_len, wire::kMostPostedBytes + 1);
   auto file = table_of(request).find(request.fd_arg(0));
@@ -82,6 +77,9 @@ Verdict write(Request& request) {
       (!moves && (file->type != FileType::file || request.args[3] > kLargestOffset)))
     return Verdict::forward();
   if (file->type == FileType::null && file->is_writable()) return Verdict::answer(static_cast<i64>(size));
+  // A write may be to a file of which the guest has replicas, and only a trap drops those.
+  const bool fits_channel = request.row.nr == SYS_write && size <= direct::kMostBytes && !guest.replicas;
+  if (fits_channel && !request.may_block && table_of(request).is_channel_due(file)) return Verdict::needs_worker();
   if (const std::optional<Verdict> verdict = make_room(request, file, size)) return *verdict;
   syscalls::Bytes bytes(size);
   for (u8* to = bytes.data(); const iovec& piece : pieces)
@@ -91,17 +89,17 @@ Verdict write(Request& request) {
   file.lock.lock();
   if (!has_credit(*file.file, size, guest.cache.news())) return Verdict::forward();
   const u32 nr = file->type == FileType::pipe ? wire::kPostToPipe : moves ? SYS_write : SYS_pwrite64;
-  const bool has_window = file->window && guest.cache.news().holds(file->window_seen) &&
-                          !table_of(request).is_changed_since(file, file->window_seen);
-  table_of(request).post_change(file, {nr, {0, 0, 0, moves ? 0 : request.args[3]}}, bytes);
-  if (has_window && moves && file->offset && (file->flags & O_APPEND) == 0)
-    update_window(*file.file, *file->offset, bytes);
-  file->credit -= size;
+  const bool has_window = file->window && still_holds(request, file, file->window_seen);
+  table_of(request).post_write(file, {nr, {0, 0, 0, moves ? 0 : request.args[3]}}, bytes);
+  if (has_window && moves && file->offset) update_window(*file.file, *file->offset - size, bytes);
   if (file->type == FileType::pipe) file->written = guest.cache.news().ask().answered(0);
-  if (moves)
-    file->offset = file->offset && (file->flags & O_APPEND) == 0 ? std::optional(*file->offset + size) : std::nullopt;
   guest.call_bytes += size;
-  return Verdict::answer(static_cast<i64>(size));
+  file->small_writes += fits_channel ? 1 : 0;
+  Verdict verdict = Verdict::answer(static_cast<i64>(size));
+  Fd channel = fits_channel && request.may_block ? table_of(request).open_channel(file, request.fd_arg(0)) : Fd();
+  file.lock.unlock();
+  if (channel && publish_channel(request)) verdict.descriptor = std::make_shared<const Fd>(std::move(channel));
+  return verdict;
 }
 
 // An owner may set a file's mode and times, and give it the owner and group that it has.

@@ -14,6 +14,16 @@ void* work(void*) {
   pthread_cleanup_pop(0);
   return nullptr;
 }
+
+// This one is cancelled inside a function of libomig.so.
+std::atomic<int> written{0};
+
+void* write_on(void*) {
+  pthread_cleanup_push([](void*) { cleaned++; }, nullptr);
+  const int file = open("written", O_WRONLY | O_CREAT, 0600);
+  for (;; written++) CHECK_EQ(write(file, "x", 1), 1);
+  pthread_cleanup_pop(0);
+}
 }  // namespace
 
 int main() {
@@ -27,6 +37,10 @@ int main() {
     CHECK_EQ(pthread_join(thread, &result), 0);
     CHECK(result == PTHREAD_CANCELED);
   }
-  CHECK_EQ(cleaned.load(), 3);
+  CHECK_EQ(pthread_create(&threads[0], nullptr, write_on, nullptr), 0);
+  while (written < 200) sched_yield();
+  CHECK_EQ(pthread_cancel(threads[0]), 0);
+  CHECK_EQ(pthread_join(threads[0], nullptr), 0);
+  CHECK_EQ(cleaned.load(), 4);
   return 0;
 }

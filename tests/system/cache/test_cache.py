@@ -125,6 +125,12 @@ class Names(Case):
 
 
 class Reads(Case):
+    def test_one_read_takes_more_than_the_cache_holds(self):
+        Path("large").write_bytes(os.urandom(30 << 20))
+        self.once("import zlib; large = os.open('large', os.O_RDONLY)", "os.read(large, 7)",
+                  "zlib.crc32(os.read(large, 29 << 20))", "zlib.crc32(os.read(large, 9 << 20))",
+                  "os.lseek(large, 0, os.SEEK_CUR)")
+
     def test_reads_are_answered_here(self):
         Path("big").write_bytes(random.randbytes(3 << 20))
         for path in ("big", SETTLED):

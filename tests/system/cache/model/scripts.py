@@ -30,6 +30,7 @@ TOPICS = {
         "os.ftruncate(fd($any), $offset)", "os.truncate($file, $offset)", "save($file, $tag, $size); any:cat($file)",
         "os.fdatasync(fd($any))", "os.sendfile(fd($any), fd('i'), None, 100)", "read($slot, 32768, 30)",
         "read($slot, $size); any:save($file, $tag, $offset); read($slot, $size)",
+        "open_as($slot, $file, 'WRONLY CREAT'); write($slot, $tag, $small, 80); write($any, $tag, $small, 80)",
         "open_as($slot, $file, 'WRONLY CREAT'); write($slot, $tag, $size, 5); any:cat($file)"],
     "inherited": [
         "read('i', $small, $times); any:read('i', $small); read('i', $small)", "os.lseek(fd('i'), $offset, 0)",

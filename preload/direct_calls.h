@@ -1,0 +1,32 @@
+// SPDX-License-Identifier: Apache-2.0
+// The library's side of direct calls (lib/abi/direct_calls.h). The functions that read return false if the call has
+// to take its usual way, as it always has at home.
+#pragma once
+
+#include "lib/base/types.h"
+
+namespace omig {
+
+struct Timeval {
+  i64 seconds, microseconds;
+};
+struct Rusage {
+  Timeval user, system;
+  i64 peak_kib, unused[3], minor_faults, major_faults, rest[6], sleeps,
+      preemptions;  // NOLINT(modernize-avoid-c-arrays)
+};
+static_assert(sizeof(Rusage) == 144);
+
+// The constructor calls this once the engine is in its place.
+void prepare_direct_calls();
+bool has_anchor_page();
+bool is_away();
+// Turns a kernel's result into the C library's.
+long result(long ret);
+
+// `clock` is CLOCK_PROCESS_CPUTIME_ID or CLOCK_THREAD_CPUTIME_ID.
+bool read_clock_directly(int clock, void* time);
+// The host has to be asked first, and again whenever the process has slept. `has_asked` says that it just has been.
+bool read_usage_directly(Rusage* usage, bool has_asked);
+
+}  // namespace omig

@@ -1,0 +1,29 @@
+// SPDX-License-Identifier: Apache-2.0
+// Finds the function whose place one of libomig.so has taken.
+#pragma once
+
+// NOLINTBEGIN(bugprone-reserved-identifier,readability-identifier-naming): These are the C library's names.
+extern "C" {
+[[gnu::weak]] void* dlsym(void* handle, const char* name);
+[[gnu::weak]] void* dlvsym(void* handle, const char* name, const char* version);
+[[gnu::weak]] void* __libc_dlopen_mode(const char* file, int mode);
+[[gnu::weak]] void* __libc_dlsym(void* handle, const char* name);
+}
+// NOLINTEND(bugprone-reserved-identifier,readability-identifier-naming)
+
+namespace omig {
+
+// Before glibc 2.36, dlsym finds the oldest version of a function.
+template <typename Function>
+void find_next(Function* function, const char* name, const char* version = nullptr) {
+  void* const next = reinterpret_cast<void*>(-1L);
+  void* found = version != nullptr && dlvsym != nullptr ? dlvsym(next, name, version) : nullptr;
+  if (found == nullptr && dlsym != nullptr) found = dlsym(next, name);
+  // Before glibc 2.34, a program without libdl has no dlsym. Exactly those releases export these two.
+  constexpr int kLazyNoLoad = 5;
+  if (dlsym == nullptr && __libc_dlsym != nullptr)
+    found = __libc_dlsym(__libc_dlopen_mode("libc.so.6", kLazyNoLoad), name);
+  *function = reinterpret_cast<Function>(found);
+}
+
+}  // namespace omig
