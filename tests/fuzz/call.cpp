@@ -28,7 +28,7 @@ void end_effect(const wire::Call&, i64, u32) {}
 bool is_past_image() { return false; }
 bool is_plain(u64) { return false; }
 // The target "frames" has these five, with a kernel that knows the memory.
-long access_memory(const SlotBlock&, const wire::Call&) { return -EFAULT; }
+long access_memory(SlotBlock&, const wire::Call&) { return -EFAULT; }
 long register_robust_words(SlotBlock&, u64, u64) { return 0; }
 void describe(const wire::Call&, i64) {}
 void hold_abort_signal(SlotBlock&, const void*) {}
