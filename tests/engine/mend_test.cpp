@@ -112,7 +112,8 @@ TEST(Mend, WhateverIsResetWhenever) {
     const std::string path = "/tmp/omig-engine-mend-" + std::to_string(getpid()) + "-" + std::to_string(thread);
     const u64 fd = static_cast<u64>(link.call(open_spec(path.c_str(), O_RDWR | O_CREAT | O_TRUNC)).ret());
     std::string expected;
-    for (int i = 0; i < 60; ++i) {
+    // How many resets fall into a round depends on the scheduler.
+    for (int i = 0; i < 60 || made <= 10; ++i) {
       static constexpr size_t kSizes[] = {1, 100, 5'000, 70'000, 1 << 20, 3 << 20};
       const size_t bytes = kSizes[random() % std::size(kSizes)];
       std::string text(bytes, 0);
@@ -137,7 +138,6 @@ TEST(Mend, WhateverIsResetWhenever) {
   over = true;
   network.join();
   door.join();
-  EXPECT_GT(made, 10);
 }
 
 // A door that is crowded ends connections without a word: that is not the end of the visit.

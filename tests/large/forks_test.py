@@ -122,7 +122,7 @@ class GivenUp(Case):
                 self.doCleanups()
 
     def test_the_move_breaks(self) -> None:
-        for node, fault, start in ((1, "frozen", "node1"), (1, "pages-sent:cut", "node1"),
+        for node, fault, start in ((1, "frozen", "node1"), (1, "image-sent:cut", "node1"),
                                    (3, "arrive-before-commit", "node1"), (3, "arrive-round", "node2"),
                                    (3, "arrive-before-commit", "node2")):
             parent = Parent(self.lab_with(node, fault))
@@ -132,6 +132,12 @@ class GivenUp(Case):
             self.assertFalse(parent.move("node3"), fault)
             self.assert_workers_end_well(parent, start)
             self.doCleanups()
+
+    def test_the_connection_ends_behind_the_last_page(self) -> None:
+        """The target has all that it needs by then. The move succeeds if its answer has come before the cut."""
+        parent = Parent(self.lab_with(1, "pages-sent:cut"))
+        parent.ask("semaphore(), library(), worker()")
+        self.assert_workers_end_well(parent, "node3" if parent.move("node3") else "node1")
 
     def test_a_guest_maps_and_forks_while_it_moves_on(self) -> None:
         parent = Parent(self.lab_with(3, "arrive-round:stop"))
