@@ -22,6 +22,16 @@ class Constants(Case):
         self.assertLess(self.away.calls_home_for(f"[({self.ALL}) for _ in range(100)] and None"), 250)
         self.assertGreater(self.away.counts()["calls_local"] - before, 300)
 
+    def test_isatty_is_answered_here_as_old_and_new_c_libraries_ask_it(self):
+        tcgets, tcgets2 = 0x5401, 0x802c542a
+        self.once("libc = ctypes.CDLL(None); room = ctypes.create_string_buffer(64)")
+        for command in (tcgets, tcgets2):
+            ask = f"{{libc.ioctl(fd, {command}, room) for _ in range(100)}}"
+            for opening in ("os.open('d/f', 0)", "os.pipe()[0]", "os.open('/dev/zero', 0)"):
+                self.once(f"fd = {opening}", f"fcntl.ioctl(fd, {command}, room)", ask)
+                self.assertLess(self.away.calls_home_for(ask), 50, (hex(command), opening))
+            self.assertEqual(self.once("fd = os.openpty()[1]", ask)[1], "{0}")
+
     def test_a_change_from_outside_is_seen_once_it_is_told(self):
         for limit in range(5000, 4990, -1):
             for worker in (self.native, self.away):
