@@ -14,10 +14,10 @@
 namespace omig::host {
 namespace {
 
-// AppArmor and SELinux have many labels that confine nothing.
+// AppArmor and SELinux have many labels that confine nothing. A profile in complain mode still enforces `deny`.
 std::string confining_label(const std::string& directory) {
   const std::string label = read_file(directory + "attr/current");
-  for (const char* const mark : {" (unconfined)", " (complain)", ":unconfined_t:", ":unconfined_service_t:"})
+  for (const char* const mark : {" (unconfined)", ":unconfined_t:", ":unconfined_service_t:"})
     if (label.find(mark) != std::string::npos) return "";
   return label == "unconfined\n" ? "" : label;
 }

@@ -24,6 +24,10 @@ bool is_composed(std::string_view name) { return name.find('/') == std::string_v
 // The deputy's would be another memory.
 bool is_memory(std::string_view name) { return name == "mem" || name == "pagemap" || name == "clear_refs"; }
 
+bool is_security_label(std::string_view path) {
+  return path.ends_with("/attr/current") || path.ends_with("/attr/apparmor/current");
+}
+
 // Returns -1 if the text is not a number.
 i32 number_in(std::string_view text) {
   i32 number = -1;
@@ -205,7 +209,10 @@ Verdict open(Request& request) {
   }
   const bool is_in_proc = path.starts_with("/proc/");
   const OwnFile own = is_in_proc ? find_own(request, path) : OwnFile();
-  if (own.thread && own.name == "comm" && (flags & O_ACCMODE) != O_RDONLY) own.thread->leave_lineage();
+  const bool writes = (flags & O_ACCMODE) != O_RDONLY;
+  if (own.thread && own.name == "comm" && writes) own.thread->leave_lineage();
+  // The new rules would bind the deputy's links, and would not bind the file cache.
+  if (is_in_proc && writes && is_security_label(path)) return Verdict::go_home("it changes its security label");
   // At home it then stays until it has closed the file (homed/process/reasons.cpp).
   if (is_memory(own.name)) return Verdict::go_home("it needs its memory as a file (/proc/self)");
   request.may_open_proc_file = has_composed_name(path) && (!is_in_proc || !own.name.empty());
