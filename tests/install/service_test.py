@@ -84,8 +84,11 @@ class Service(unittest.TestCase):
 
     def test_5_a_limited_guest_outlives_an_upgrade_and_a_crash_and_is_sent_home_at_removal(self) -> None:
         server, home = self.server, "OMIG_DIR=/run/home"
+        # Home stands for another machine, so it runs a copy: the removal stops every homed of the package.
         server.run(f"""{CONFIGURE}; omctl set guest_mb 300
-                       {home} OMIG_SHARED_MACHINE=1 homed --id 2 --name home --speed 1 --no-balance --listen 127.0.0.2
+                       mkdir -p /opt/lib; cp -a /usr/lib/omig /opt/lib
+                       {home} OMIG_SHARED_MACHINE=1 /opt/lib/omig/homed --id 2 --name home --speed 1 --no-balance \
+                         --listen 127.0.0.2
                        {home} omctl join $(omctl cluster invite 2>/dev/null)""")
         pid = self.start_summing(home)
         server.wait_until(f"{home} omctl migrate {pid} server")
