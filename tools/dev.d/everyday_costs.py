@@ -13,17 +13,19 @@ STEPS = 40
 THREADS = "import sys, threading\nfor _ in range(int(sys.argv[1])): t = threading.Thread(); t.start(); t.join()"
 
 
+def process_cpu_s(pid: int) -> float:
+    """Returns 0 for a process that is gone."""
+    try:
+        return time.clock_gettime(~pid << 3 | 2)  # This is what clock_getcpuclockid(3) returns.
+    except OSError:
+        return 0
+
+
 def home_cpu_s(lab: Lab) -> float:
     """Returns the CPU time of node 1's homed and of its children, among which is the mover."""
     homed = Path(lab.state_dir(1), "homed.pid").read_text().strip()
     children = Path(f"/proc/{homed}/task/{homed}/children").read_text().split()
-    seconds = 0.0
-    for pid in map(int, [homed, *children]):
-        try:
-            seconds += time.clock_gettime(~pid << 3 | 2)  # This is what clock_getcpuclockid(3) returns.
-        except OSError:
-            pass
-    return seconds
+    return sum(process_cpu_s(int(pid)) for pid in [homed, *children])
 
 
 def seconds_away(lab: Lab, directory: Path, words: list[str]) -> float:

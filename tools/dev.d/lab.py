@@ -33,7 +33,7 @@ class Lab:
 
     `cpu` is a percentage or a list of them, one per node, or None. `limited` says whether the nodes have shares."""
 
-    def __init__(self, directory, nodes, cpu, rate=None, options=()):
+    def __init__(self, directory, nodes, cpu, rate=None, options=(), stdout=None):
         self.dir = directory
         self.nodes = nodes
         percents = [str(each) for each in cpu] if isinstance(cpu, (list, tuple)) else [str(cpu)]
@@ -43,7 +43,7 @@ class Lab:
         self.up_words += options
         if rate:
             self.up_words += ["--rate", str(rate)]
-        if subprocess.run(self.up_words, start_new_session=True).returncode != 0:
+        if subprocess.run(self.up_words, stdout=stdout, start_new_session=True).returncode != 0:
             raise Failed("the lab did not come up")
         status = subprocess.run([OMCTL, "lab", "status", "--json", "--dir", self.dir], capture_output=True, check=True)
         self.status = json.loads(status.stdout)

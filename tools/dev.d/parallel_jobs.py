@@ -1,0 +1,156 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The jobs of `tools/dev bench parallel`. At size 1, each takes roughly 12 s of CPU time and needs no network."""
+import random
+import subprocess
+import wave
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+
+C_SOURCE = "".join(f"#include <{name}.h>\n" for name in "stdio stdlib string math signal unistd pthread time".split())
+C_SOURCE += "".join(f"double f{i}(double* a, int n) {{ double s = 0; for (int i = 1; i < n; ++i) "
+                    f"s += a[i] > {i} ? sin(a[i - 1]) : printf(\"%d\", i); return s; }}\n" for i in range(30))
+CPP_SOURCE = "".join(f"#include <{name}>\n" for name in "algorithm iostream map sstream string vector".split())
+CPP_SOURCE += 'void f(std::map<std::string, std::vector<int>>& m) { std::sort(m["a"].begin(), m["a"].end()); }\n'
+CPP_FILES = 16
+IMPORTS = "import argparse, asyncio, decimal, email.message, json, logging, sqlite3, ssl, unittest"
+MAKEFILE = """all: $(patsubst %.c,%.o,$(wildcard *.c)) $(patsubst %.cpp,%.o,$(wildcard *.cpp))
+CFLAGS = -O2
+"""
+CMAKE_LISTS = """cmake_minimum_required(VERSION 3.16)
+project(job CXX)
+file(GLOB sources *.cpp)
+add_library(job STATIC ${sources})
+"""
+RUST_FUNCTION = """pub fn f%d(words: &[String]) -> String {
+    let mut seen = std::collections::BTreeMap::new();
+    for word in words { *seen.entry(word.clone()).or_insert(%du64) += 1; }
+    let mut all: Vec<_> = seen.into_iter().collect();
+    all.sort_by_key(|pair| pair.1);
+    format!("{:?}", all)
+}
+"""
+TESTS = """import pytest
+@pytest.mark.parametrize("n", range(4))
+def test_squares(n):
+    n += 2_000_000
+    assert sum(i * i for i in range(n)) == (n - 1) * n * (2 * n - 1) // 6
+"""
+JOBLIB = """import joblib, numpy
+def work(data, n): return sum(float(numpy.sin(part + n).sum()) for part in list(data) * 12)
+data = numpy.random.default_rng(1).random((100, 20_000))
+print(joblib.Parallel(n_jobs=4)(joblib.delayed(work)(data, n) for n in range(%d)))
+"""
+SHARED_MEMORY = """import multiprocessing, numpy
+from multiprocessing.shared_memory import SharedMemory
+def view(memory): return numpy.ndarray((100, 20_000), buffer=memory.buf)
+def attach(name):
+    global attached
+    attached = SharedMemory(name)
+def work(n): return sum(float(numpy.sin(part + n).sum()) for part in list(view(attached)) * 12)
+made = SharedMemory(create=True, size=16_000_000)
+numpy.random.default_rng(1).random(out=view(made))
+with multiprocessing.get_context("fork").Pool(4, attach, [made.name]) as pool: print(pool.map(work, range(%d), 1))
+made.unlink()
+"""
+
+
+@dataclass(frozen=True)
+class Inputs:
+    """Writes the files for one run. A larger size means more pieces of work, and not larger ones."""
+    directory: Path
+    chance: random.Random
+    size: float
+
+    def count(self, usual: int) -> int:
+        return max(1, round(usual * self.size))
+
+    def paths(self, pattern: str, usual: int) -> list[Path]:
+        return [self.directory / (pattern % number) for number in range(self.count(usual))]
+
+    def sources(self, pattern: str, usual: int, text: str) -> None:
+        (self.directory / "Makefile").write_text(MAKEFILE)
+        for path in self.paths(pattern, usual):
+            path.write_text(f"{text}int {path.stem}_mark = {self.chance.randrange(10**6)};\n")
+
+    def c(self) -> None:
+        self.sources("f%d.c", 3 * CPP_FILES, C_SOURCE)
+
+    def cpp(self) -> None:
+        self.sources("f%d.cpp", CPP_FILES, CPP_SOURCE)
+        (self.directory / "CMakeLists.txt").write_text(CMAKE_LISTS)
+
+    def crates(self) -> None:
+        (self.directory / "Cargo.toml").write_text('[workspace]\nmembers = ["part*"]\n')
+        for crate in self.paths("part%d", 16):
+            (crate / "src").mkdir(parents=True)
+            (crate / "Cargo.toml").write_text(f'[package]\nname = "{crate.name}"\nversion = "1.0.0"\n')
+            functions = (RUST_FUNCTION % (number, self.chance.randrange(10**6)) for number in range(3))
+            (crate / "src/lib.rs").write_text("".join(functions))
+
+    def tests(self) -> None:
+        for path in self.paths("test_%d.py", 16):
+            path.write_text(TESTS)
+
+    def sounds(self) -> None:
+        for path in self.paths("%d.wav", 16):
+            with wave.open(str(path), "wb") as file:
+                file.setparams((2, 2, 44100, 0, "NONE", ""))
+                file.writeframes(self.chance.randbytes(5_000_000))
+
+    def pictures(self) -> None:
+        for path in self.paths("%d.ppm", 24):
+            path.write_bytes(b"P6 1600 1200 255\n" + self.chance.randbytes(3 * 1600 * 1200))
+
+    def joblib(self) -> None:
+        (self.directory / "job.py").write_text(JOBLIB % self.count(32))
+
+    def shared_memory(self) -> None:
+        (self.directory / "job.py").write_text(SHARED_MEMORY % self.count(32))
+
+    def scripts(self) -> None:
+        for path in self.paths("job%d.py", 32):
+            path.write_text(f"{IMPORTS}\nopen(__file__ + '.out', 'w').write(str(sum(i * i for i in range(2_000_000))))")
+
+    def repository(self) -> None:
+        """This job is shorter than the others, so that omig's fixed costs show."""
+        files = [[self.chance.randbytes(24).hex() for _ in range(400)] for _ in range(200)]
+        stream = []
+        for moment in range(self.count(200)):
+            stream.append(f"commit refs/heads/main\ncommitter A <a@example.org> {moment} +0000\ndata 0\n")
+            for number in self.chance.sample(range(len(files)), 10):
+                files[number][self.chance.randrange(400)] = self.chance.randbytes(24).hex()
+                stream.append(f"M 644 inline {number}.txt\ndata <<END\n" + "\n".join(files[number]) + "\nEND\n")
+        origin = self.directory / "origin"
+        subprocess.run(["git", "init", "-q", "--bare", "-b", "main", origin], check=True)
+        subprocess.run(["git", "-C", origin, "fast-import", "--quiet"], input="".join(stream), text=True, check=True)
+
+
+@dataclass(frozen=True)
+class Job:
+    write_inputs: Callable[[Inputs], None]
+    command: str
+    results: str  # These files must be the same as without omig.
+
+
+# These are the jobs whose mean is reported.
+USUAL = {
+    "make": Job(Inputs.c, "make -s -j8", "*.o"),
+    "ninja": Job(Inputs.cpp, "cmake -G Ninja -B build && ninja -j8 -C build", "build/*.a"),
+    "pytest": Job(Inputs.tests, "python3 -m pytest -q -n4 >log && grep -o '[0-9]* passed' log >out", "out"),
+    "lame": Job(Inputs.sounds, "parallel --will-cite -j8 lame --quiet {} {.}.mp3 ::: *.wav", "*.mp3"),
+    "cargo": Job(Inputs.crates, "cargo build -q -j8 --release --offline", "target/release/*.rlib"),
+    "convert": Job(Inputs.pictures, "ls *.ppm | xargs -P8 -I{} convert {} -resize 50% -sharpen 0x1 {}.jpg", "*.jpg"),
+    "joblib": Job(Inputs.joblib, "python3 job.py >out", "out"),
+    "shared-memory": Job(Inputs.shared_memory, "python3 job.py >out", "out"),
+}
+ON_FOUR = USUAL | {
+    "make-c++": Job(Inputs.cpp, "make -s -j8", "*.o"),
+    "python": Job(Inputs.scripts, "ls *.py | xargs -P8 -n1 python3", "*.out"),
+}
+PINNED = {
+    "pinned-lame": Job(Inputs.sounds, "ls *.wav | xargs -P8 -n1 lame --quiet", "*.mp3"),
+    "pinned-flac": Job(Inputs.sounds, "ls *.wav | xargs -P8 -n1 flac --silent -8 -e", "*.flac"),
+    "pinned-bzip2": Job(Inputs.sounds, "ls *.wav | xargs -P8 -n1 bzip2", "*.bz2"),
+    "git": Job(Inputs.repository, "git clone -q --no-local origin copy && git -C copy gc -q --aggressive", "copy/*.txt"),
+}
