@@ -6,6 +6,7 @@
 #include <signal.h>
 #include <sys/mman.h>
 #include <sys/resource.h>
+#include <sys/syscall.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
@@ -13,6 +14,7 @@
 #include <cstring>
 
 #include "homed/process/proc.h"
+#include "lib/abi/sched_attr.h"
 #include "lib/os/error_text.h"
 #include "lib/os/log.h"
 
@@ -29,12 +31,22 @@ constexpr int kInherit = -100;  // not a priority: leave it
   _exit(127);
 }
 
+void set_slice(u64 slice_ns) {
+  SchedAttr own;
+  if (syscall(SYS_sched_getattr, 0, &own, sizeof own, 0) != 0) return;
+  own = own.with_slice(slice_ns);
+  syscall(SYS_sched_setattr, 0, &own, 0);
+}
+
 // Between fork and exec: only system calls. Failure is reported through `report`, which exec closes.
 [[noreturn]] void become(char* const* argv, char* const* envp, const char* log_path, std::span<int> passed, int output,
                          int report, int nice, std::span<const Fd> joined) {
   for (const Fd& group : joined)
     if (write(group.get(), "0", 1) != 1) fail(report);
-  if (nice >= -20) setpriority(PRIO_PROCESS, 0, nice);
+  if (nice != kInherit) {
+    setpriority(PRIO_PROCESS, 0, nice);
+    set_slice(0);
+  }
   sigset_t none;
   sigemptyset(&none);
   sigprocmask(SIG_SETMASK, &none, nullptr);
@@ -72,6 +84,7 @@ Children::Children(asio::io_context& io, std::string state_dir)
     : io_(io), state_dir_(std::move(state_dir)), ordinary_nice_(getpriority(PRIO_PROCESS, 0)), signals_(io, SIGCHLD) {
   // On an overloaded node the daemon that is to relieve it must not wait its turn. Only root may; others do without.
   setpriority(PRIO_PROCESS, 0, kUrgentNice);
+  set_slice(kShortSlice_ns);  // This needs no root. Movers inherit both, and so their file servers.
   asio::co_spawn(io_, reap(), asio::detached);
 }
 

@@ -12,6 +12,7 @@
 
 #include "lib/wire/access.h"
 #include "lib/wire/describe.h"
+#include "preload/engine/slice.h"
 #include "preload/engine/state.h"
 
 namespace omig::engine {
@@ -133,6 +134,8 @@ i64 execute(SlotBlock& b, const wire::Call& call, u64 seq, u32* flags) {
   if (call.nr == wire::kRobustCall) return register_robust_words(b, call.args[0], call.args[1]);
   if (call.nr == wire::kReadFileCall) return read_file(call.args[0], call.args[1], call.args[2]);
   if (defers_abort_signal(b, call) || is_as_it_was(b, call)) return 0;
+  // Under SCHED_IDLE a slice could not be changed back.
+  if (call.nr == __NR_sched_setscheduler || call.nr == __NR_sched_setattr) restore_slice(call.args[0]);
   for (u32 tries = 0;; ++tries) {
     u32 not_run = 0;
     ret = omig_call(&b, call.args, call.nr, seq, &not_run);
@@ -150,6 +153,7 @@ i64 execute(SlotBlock& b, const wire::Call& call, u64 seq, u32* flags) {
     // themselves.
     if (call.nr == __NR_close || tries == kMaxReissues) break;
   }
+  if (call.nr == __NR_sched_getattr && ret == 0) hide_slice(call.args[1]);
   // recvmmsg keeps the interruption for the next call (SO_ERROR), which would fail by it.
   if (call.nr == __NR_recvmmsg && ret > 0 && aborted(b, seq)) {
     i32 error;

@@ -7,6 +7,7 @@
 // kRolledBack. What the leader has set up (ear, abort handler) only the leader takes down: a thread that calls off a
 // move wakes it by shutting its links down. Then kResume lets everybody go.
 #include "lib/wire/describe.h"
+#include "preload/engine/slice.h"
 #include "preload/engine/state.h"
 
 extern "C" [[noreturn, gnu::visibility("hidden")]] void omig_depart(omig::u64 slot);
@@ -176,6 +177,7 @@ void roll_back(SlotBlock& b) {
 
 void resume_as_departed(SlotBlock& b) {
   put_registrations_back(b);
+  restore_slice();
   end_cut_short(b);
   __atomic_store_n(&b.in_use, 0, __ATOMIC_RELEASE);
   omig_sigreturn(&frame_of(b));
@@ -196,6 +198,7 @@ void omig_depart(omig::u64 slot) {
   sys(__NR_arch_prctl, kGetFs, addr(&b.fs_base));
   use_our_fs();
   if (!undecided()) roll_back(b);
+  shorten_slice();
   omig::wire::ThreadExtra extra{.able = omig::wire::kAllAbilities};
   const bool off = take_registrations_off(b, &extra) == 0;
   if (__atomic_add_fetch(&st.arrived, 1, __ATOMIC_SEQ_CST) >= st.threads) futex_wake_all(&st.arrived);

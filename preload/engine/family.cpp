@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // What makes and ends processes and threads at home, in step with the guest's.
 #include "lib/wire/describe.h"
+#include "preload/engine/slice.h"
 #include "preload/engine/state.h"
 #include "preload/loadable.h"
 
@@ -31,7 +32,9 @@ void forget_the_parent(SlotBlock& b) {
   // It has the same signalfds; the host says so again. All: the parent is about to be moved, and that is not its
   // affair.
   const u64 excluded = st.excluded == ~0ull ? 0 : st.excluded;
+  const u32 default_slice_ns = st.default_slice_ns;
   st = {};
+  st.default_slice_ns = default_slice_ns;
   st.abort_action = abort_action;
   st.excluded = excluded;
   st.leader_slot = b.slot;
@@ -151,6 +154,7 @@ long run_exec(SlotBlock& b, const wire::Exec& exec, const char* path, const u64*
   hold_ear(1);
   keep_directed(b);
   set_actions_for_exec(exec);
+  restore_slice();
   set_mask(exec.sigmask);
   const long ret = exec.is_at ? sys(__NR_execveat, static_cast<u64>(static_cast<i64>(exec.dirfd)), addr(path),
                                     argv_or_null, addr(envp), exec.at_flags)
@@ -160,6 +164,7 @@ long run_exec(SlotBlock& b, const wire::Exec& exec, const char* path, const u64*
     const wire::KernelSigaction& before = kept.actions[signal - 1];
     if (!has_action(signal, before)) sys(__NR_rt_sigaction, signal, addr(&before), 0, 8);
   }
+  shorten_slice();
   hold_ear(0);
   // Aborts that came meanwhile were noted only.
   for (u32 slot = 0; is_thread_slot(slot); slot = next_slot(slot)) {

@@ -2,6 +2,7 @@
 // Coming home. Memory and layout come by write_memory and ordinary calls; each thread's registers by resume_state.
 // Until `go` all of it is reversible. `go` reaches every thread; the last one takes the ear and the abort handler down,
 // then all of them become the program again.
+#include "preload/engine/slice.h"
 #include "preload/engine/state.h"
 
 namespace omig::engine {
@@ -92,6 +93,7 @@ long serve_go(SlotBlock& b, const wire::Frame& frame) {
   if (const long ret = recv_exact(b, &last_action, sizeof last_action); ret != 0) return ret;
   Private& st = state();
   set_mask(~0ull);
+  restore_slice();  // No thread may have it by the time that the first one runs the program again.
   if (__atomic_add_fetch(&st.ready, 1, __ATOMIC_SEQ_CST) == b.resume_threads) {
     set_last_action(last_action);
     leave_deputy_life();
@@ -165,6 +167,7 @@ void resume_from_frame(SlotBlock& b) {
 }
 
 void continue_call(SlotBlock& b) {
+  restore_slice();
   renew_rest(b);
   const u64 call_at = frame_of(b).rip;
   end_cut_short(b);

@@ -85,6 +85,8 @@ struct Private {
   u64 last_batch;      // The batch with this sequence number has been executed.
   u32 gathered_bytes;  // So much is mapped for the pieces of a write.
   u32 pass_wanted;     // A thread waits for the ear to take whatever signals are pending.
+
+  u32 default_slice_ns;  // It is 0 if no thread has been given a short slice (slice.h).
 };
 static_assert(sizeof(Private) <= sizeof(Anchor::engine_private));
 static_assert(offsetof(Private, threads) == 20, "movers know this place");

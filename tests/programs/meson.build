@@ -18,6 +18,7 @@ programs = {
     'raw_directory', 'rename_flags', 'sizes', 'standard_names', 'stdio', 'timerfd', 'tty', 'vectors', 'vmsplice',
   ],
   'identity': [
+    'time_slice',
     'affinity', 'blocked_settings', 'capabilities', 'environment', 'host', 'ids', 'keys', 'limit_descriptors',
     'limit_cpu', 'limit_file_size', 'limit_memory', 'limit_of_child', 'limits', 'maps', 'namespaces', 'parent_death',
     'priorities', 'proc_descriptors', 'proc_kept_open', 'proc_of_child', 'proc_self', 'proc_tasks', 'proc_times', 'program_deleted',

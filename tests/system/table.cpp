@@ -77,6 +77,7 @@ constexpr Program kPrograms[] = {
     {.name = "files_vmsplice"},
     {.name = "identity_affinity"},
     {.name = "identity_blocked_settings"},
+    {.name = "identity_time_slice"},
     {.name = "identity_capabilities"},
     {.name = "identity_environment"},
     {.name = "identity_host"},
