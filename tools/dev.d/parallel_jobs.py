@@ -152,5 +152,5 @@ PINNED = {
     "pinned-lame": Job(Inputs.sounds, "ls *.wav | xargs -P8 -n1 lame --quiet", "*.mp3"),
     "pinned-flac": Job(Inputs.sounds, "ls *.wav | xargs -P8 -n1 flac --silent -8 -e", "*.flac"),
     "pinned-bzip2": Job(Inputs.sounds, "ls *.wav | xargs -P8 -n1 bzip2", "*.bz2"),
-    "git": Job(Inputs.repository, "git clone -q --no-local origin copy && git -C copy gc -q --aggressive", "copy/*.txt"),
+    "git": Job(Inputs.repository, "git clone -q --no-local origin copy && git -C copy gc -q", "copy/*.txt"),
 }
