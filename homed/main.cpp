@@ -427,6 +427,7 @@ int run(Start start) {
   log("homed {} ({}) at {} for {}, {:.2f} CPUs of speed {:.2f}{}", config.name, config.id, config.listen.text(),
       config.state_dir, config.cpus, config.speed, config.balance ? "" : ", no balancing");
   rooms.io.run();
+  rooms.starts.save_programs();
   return 0;
 }
 

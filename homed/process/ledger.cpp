@@ -11,7 +11,6 @@
 
 #include "homed/process/proc.h"
 #include "lib/base/paths.h"
-#include "lib/image/ledger.h"
 
 namespace omig {
 namespace {
@@ -64,9 +63,13 @@ void LedgerSweep::sweep(i64 booted_s) {
   }
 }
 
-u64 ledger_cpu_ms(const std::string& state_dir, pid_t pid) {
+std::vector<image::UsageRecord> ledger_of(const std::string& state_dir, pid_t pid, uid_t user) {
   constexpr off_t kMostBytes = 1 << 20;  // homed's one thread reads it
-  return image::used_elsewhere(image::read_ledger(state_dir, pid, kMostBytes), pid).total_ns() / 1'000'000;
+  return image::read_ledger(state_dir, pid, kMostBytes, user);
+}
+
+u64 ledger_cpu_ms(const std::string& state_dir, pid_t pid) {
+  return image::used_elsewhere(ledger_of(state_dir, pid), pid).total_ns() / 1'000'000;
 }
 
 }  // namespace omig

@@ -8,7 +8,7 @@
 #include <limits>
 #include <string>
 
-#include "lib/base/types.h"
+#include "lib/image/ledger.h"
 
 namespace omig {
 
@@ -36,6 +36,8 @@ class LedgerSweep {
   i64 booted_s_ = std::numeric_limits<i64>::max();
 };
 
+// Reads as much of a process' ledger as homed has time for.
+std::vector<image::UsageRecord> ledger_of(const std::string& state_dir, pid_t pid, uid_t user = 0);
 // What a process itself has used on other nodes, in visits that have ended.
 u64 ledger_cpu_ms(const std::string& state_dir, pid_t pid);
 

@@ -27,10 +27,6 @@ bool read_memory(pid_t pid, u64 address, void* data, size_t bytes) {
 
 }  // namespace
 
-double main_thread_cpu_ms(pid_t pid) {
-  return static_cast<double>(leading_integer<u64>(read_file(proc_file(pid, "schedstat")))) / 1e6;
-}
-
 u64 descendants_rss_bytes(pid_t pid) {
   u64 sum = 0;
   for (const pid_t child : parse_pids(read_file(task_file(pid, pid, "children"))))

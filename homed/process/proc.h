@@ -17,8 +17,6 @@
 
 namespace omig {
 
-// CPU time of its main thread so far, exact to the microsecond; 0: it has ended.
-double main_thread_cpu_ms(pid_t pid);
 // Resident memory of the children that a process' first thread has, and of theirs.
 u64 descendants_rss_bytes(pid_t pid);
 

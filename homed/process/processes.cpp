@@ -47,6 +47,11 @@ u64 age_ms_of(u64 start_ticks) {
   return now_ms > started_ms ? now_ms - started_ms : 0;
 }
 
+// Returns how often its first thread has given up its CPU to wait.
+u64 sleeps_of(pid_t pid) {
+  return leading_integer<u64>(status_field(read_file(proc_file(pid, "status")), "voluntary_ctxt_switches"));
+}
+
 struct Counted {
   u64 calls = 0, bytes = 0;
 };
@@ -85,6 +90,15 @@ bool was_reniced(const Process& p) {
   return told != p.scheduling_told.end() && getpriority(PRIO_PROCESS, static_cast<id_t>(p.pid)) != told->second.nice;
 }
 
+void note_steadiness(Process& p) {
+  const bool runs_here = p.state == 'R' && p.where == Where::home;
+  const auto before = std::exchange(p.sleeps, runs_here ? std::optional(sleeps_of(p.pid)) : std::nullopt);
+  p.is_steady = runs_here && before == p.sleeps;
+  if (p.is_steady) p.meter.note_steady_thread();
+}
+
+}  // namespace
+
 double runnable_threads(pid_t pid, const ProcStat& stat) {
   if (stat.threads <= 1) return stat.state == 'R' ? 1 : 0;
   double runnable = 0;
@@ -93,12 +107,6 @@ double runnable_threads(pid_t pid, const ProcStat& stat) {
     if (thread && thread->state == 'R') runnable += 1;
   }
   return runnable;
-}
-
-}  // namespace
-
-u64 sleeps_of(pid_t pid) {
-  return leading_integer<u64>(status_field(read_file(proc_file(pid, "status")), "voluntary_ctxt_switches"));
 }
 
 std::map<pid_t, Scheduling> scheduling_to_tell(Process& process) {
@@ -117,7 +125,7 @@ std::map<pid_t, Scheduling> scheduling_to_tell(Process& process) {
 
 bool interactive(const Process& p, i64 now_ms) {
   constexpr i64 kLately_ms = 10'000;
-  if (!p.foreground) return false;
+  if (!p.foreground || p.is_worker) return false;
   const bool slept = p.asleep_ms != 0 && now_ms - p.asleep_ms < kLately_ms;
   return slept || (p.leads_group && static_cast<i64>(p.age_ms) < kLately_ms);
 }
@@ -159,10 +167,38 @@ bool Processes::scan(i64 now_ms) {
   bool changed = sample_known(now_ms);
   changed = find_new(now_ms) || changed;
   changed = leave_to_users_own(now_ms) || changed;
+  find_workers();
   std::erase_if(announcements_,
                 [&](const auto& item) { return !processes_.contains(item.first) && !others_.tracks(item.first); });
   std::erase_if(announced_, [&](pid_t pid) { return processes_.contains(pid) || !others_.tracks(pid); });
   return changed;
+}
+
+// What one worker of a pool has shown goes for the others. They have slept while they waited for work, and not for
+// somebody at the terminal.
+void Processes::find_workers() {
+  std::map<std::pair<pid_t, std::string_view>, std::vector<Process*>> pools;
+  for (const auto& [pid, p] : processes_)
+    if (p.is_steady && !p.leads_group) pools.try_emplace({p.parent_pid, p.name});
+  for (auto& [pid, p] : processes_)
+    if (const auto pool = pools.find({p.parent_pid, p.name}); pool != pools.end() && !p.leads_group)
+      pool->second.push_back(&p);
+  for (const auto& [key, siblings] : pools) {
+    for (Process* const p : siblings) {
+      if (siblings.size() < 2 || p->state != 'R' || p->where != Where::home) continue;
+      p->is_worker = true;
+      p->meter.note_steady_thread();
+    }
+  }
+}
+
+void Processes::discount_waiting_ancestors(const Process& p) {
+  constexpr int kMostGenerations = 8;
+  auto it = processes_.find(p.parent_pid);
+  for (int i = 0; i < kMostGenerations && it != processes_.end(); ++i, it = processes_.find(it->second.parent_pid)) {
+    const auto stat = it->second.meter.demand() > 0 ? read_stat(it->first) : std::nullopt;
+    if (stat && runnable_threads(it->first, *stat) == 0) it->second.meter.forget();
+  }
 }
 
 double Processes::take_computing_cpus() {
@@ -386,6 +422,7 @@ bool Processes::adopt(pid_t pid, const Sight& sight, i64 now_ms, bool asked) {
   if (!sample(p, sight.anchor, sight.io, now_ms)) return false;
   const bool is_new = processes_.insert_or_assign(pid, p).second;
   if (const auto parent = processes_.find(stat->ppid); is_new && parent != processes_.end()) {
+    ++parent->second.children;
     parent->second.forked_ms = now_ms;
     if (parent->second.asleep_ms == parent->second.sampled_ms) note_asleep(parent->second, parent->second.asleep_ms);
   }
@@ -424,6 +461,9 @@ bool Processes::sample(Process& p, const Answer& anchor, const Answer& io, i64 n
   p.age_ms = age_ms_of(stat->start_ticks);
   const double runnable = runnable_threads(p.pid, *stat);
   p.meter.sample(runnable, elapsed_ms);
+  if (elapsed_ms > 0) note_steadiness(p);
+  p.parent_pid = stat->ppid;
+  p.name = stat->name;
   p.foreground = stat->foreground;
   p.leads_group = stat->leads_group;
   if (runnable == 0 && stat->state != 'D') note_asleep(p, now_ms);  // who waits for a disk talks to nobody
@@ -448,6 +488,7 @@ void Processes::sample_idle(Process& p, i64 now_ms) const {
   const i64 elapsed_ms = now_ms - std::exchange(p.sampled_ms, now_ms);
   p.age_ms = age_ms_of(p.start_ticks);
   p.meter.sample(0, elapsed_ms);
+  p.meter.forget();
   note_asleep(p, now_ms);
   add_to_rates(p, 0, 0, p.where == Where::home ? 0 : static_cast<double>(elapsed_ms), now_ms);
 }

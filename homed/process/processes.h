@@ -45,6 +45,12 @@ struct Process {
   bool foreground = false;  // of its terminal
   bool leads_group = false;
   i64 asleep_ms = 0;       // our clock, when it was last seen with nothing to do
+  u32 children = 0;  // So many have been found since its last exec.
+  pid_t parent_pid = 0;
+  std::string name;             // This is the kernel's, which tells one script of an interpreter from another.
+  std::optional<u64> sleeps;    // Of its first thread, if the last sample found that runnable at home.
+  bool is_steady = false;       // That thread has not slept between the last two samples.
+  bool is_worker = false;       // It has siblings of its name, and one of them all has computed steadily.
   i64 forked_ms = 0;       // Our clock when its latest child was found.
   double calls_per_s = 0;  // at home reads and writes only, what /proc/PID/io counts; away: forwarded ones
   u64 calls = 0;
@@ -66,6 +72,8 @@ struct Process {
   u32 moves = 0;
   i64 since_ms = 0;  // our clock: when it came to be where it is (0: always was)
   // The scheduler's notes.
+  double waits_per_cpu_s = 0;  // Hosts have counted this in its visits, up to the move with the following number.
+  u32 moves_when_counted = 0;
   i64 barred_until_ms = 0;
   i64 stays_until_ms = 0;                       // It has come home for its use of shared memory (RemoteUse).
   u32 returns_for_sharing = 0;
@@ -88,8 +96,7 @@ bool interactive(const Process& process, i64 now_ms);
 // is taken for told.
 std::map<pid_t, Scheduling> scheduling_to_tell(Process& process);
 
-// Returns how often its first thread has given up its CPU to wait.
-u64 sleeps_of(pid_t pid);
+double runnable_threads(pid_t pid, const ProcStat& stat);
 
 class Processes {
  public:
@@ -112,6 +119,8 @@ class Processes {
   Process* look_at(pid_t pid, i64 now_ms, bool asked = true);
   // Finds what look_at() would, but a question does not put a process under the scheduler.
   std::optional<Process> examine(pid_t pid, i64 now_ms);
+  // Shells and drivers that sleep while this process runs are no load, although they have just been running.
+  void discount_waiting_ancestors(const Process& p);
   // Returns the CPUs that all but short programs have used at home, over the scans since the last call.
   double take_computing_cpus();
   std::map<pid_t, Process>& all() { return processes_; }
@@ -138,6 +147,7 @@ class Processes {
   bool sample(Process& p, const Answer& anchor, const Answer& io, i64 now_ms);  // false: gone
   void sample_idle(Process& p, i64 now_ms) const;
   void add_to_rates(Process& p, double calls, double bytes, double cpu_ms, i64 now_ms) const;
+  void find_workers();
   void choose_idle(Where where, size_t count, pid_t* cursor);
   bool sample_known(i64 now_ms);  // Returns true if one has ended.
   bool find_new(i64 now_ms);      // Returns true if there was one.

@@ -240,6 +240,7 @@ void Visitors::sample(Visitor& v, i64 now_ms) {
   v.has_run = cpu_ns == 0 || cpu_ns != v.asleep_at_cpu_ns;
   if (!v.has_run) {  // It sleeps on, which /proc need not be read for.
     v.meter.sample(0, now_ms - std::exchange(v.sampled_ms, now_ms));
+    v.meter.forget();
     return;
   }
   const auto stat = read_stat(v.local_pid);
@@ -259,6 +260,8 @@ void Visitors::sample(Visitor& v, i64 now_ms) {
       if (thread && wants_cpu(thread->state)) runnable += 1;
     }
   }
+  // Every trapped call is a sleep, so two samples in a row must do.
+  if (runnable > 0 && v.asleep_at_cpu_ns == 0) v.meter.note_steady_thread();
   v.asleep_at_cpu_ns = runnable == 0 ? cpu_ns : 0;
   v.meter.sample(runnable, now_ms - v.sampled_ms);
   v.sampled_ms = now_ms;

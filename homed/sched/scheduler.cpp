@@ -2,6 +2,7 @@
 #include "homed/sched/scheduler.h"
 
 #include <algorithm>
+#include <cmath>
 #include <set>
 
 #include "homed/node/processors.h"
@@ -26,6 +27,23 @@ bool is_about_to_end(const Daemon& d, const Process& p, bool has_clear_target) {
   return done < 2 && (!has_clear_target || done > 0.6);
 }
 
+// Says what a process at home would do away, per second of CPU time. Its reads and writes are taken to be answered by
+// the file layer. How often it waits for home is known only from what hosts have counted, of it or else of its program.
+void foresee_calls(const Daemon& d, const Process& p, const cluster::Program* known, cluster::Candidate* c) {
+  const cluster::Program seen = rates_at_home(d, p);
+  const cluster::Program& rates = c->age_ms < kShown_ms && known != nullptr ? *known : seen;
+  c->local_calls_per_s = std::max(seen.local_calls_per_s, rates.local_calls_per_s);
+  c->bytes_per_s = std::max(seen.bytes_per_s, rates.bytes_per_s);
+  double counted = 0;
+  if (p.moves > 0) {  // It may have turned to other work since, so it is tried again, ever more seldom.
+    constexpr double kHalfLifePerMove_ms = 5'000;
+    counted = p.waits_per_cpu_s * std::exp2(-static_cast<double>(c->resident_ms) / (kHalfLifePerMove_ms * p.moves));
+  } else if (known != nullptr) {  // Most waits come with the start, so a longer run is not taken to have more of them.
+    counted = known->calls_per_s * std::min(1.0, known->cpu_ms / static_cast<double>(p.cpu_ms + 1));
+  }
+  c->calls_per_s = std::max(seen.calls_per_s, counted);
+}
+
 cluster::Candidate candidate_of(const Daemon& d, const Process& p, i64 now) {
   cluster::Candidate c;
   c.pid = p.pid;
@@ -36,23 +54,19 @@ cluster::Candidate candidate_of(const Daemon& d, const Process& p, i64 now) {
   c.resident_ms = p.since_ms == 0 ? c.age_ms : now - p.since_ms;
   c.moves = p.moves;
   c.rss_bytes = p.rss_bytes;
-  c.calls_per_s = p.calls_per_s;
-  c.bytes_per_s = p.bytes_per_s;
-  c.cpu_per_s = p.cpu_per_s;
   const cluster::Program* known = d.programs.find(p.program);
-  if (c.age_ms < kShown_ms && known != nullptr) {  // what it did before, with a CPU, says more
-    c.calls_per_s = std::max(c.calls_per_s, known->calls_per_s);
-    c.bytes_per_s = std::max(c.bytes_per_s, known->bytes_per_s);
-    c.cpu_per_s = 1;
-  }
+  foresee_calls(d, p, known, &c);
   c.unfit = unfit_nodes(d, {d.config.name, p.uid, p.pid}, now);
   c.interactive = interactive(p, now);
   c.locked = p.job.locked;
   c.kind = p.job.kind;
   // A shell that was seen running for its first moment is none the less one that mostly waits.
-  const bool waits = c.age_ms < kShown_ms && cluster::waits_mostly(known);
-  c.movable = !waits && now >= std::max(p.barred_until_ms, p.stays_until_ms) && p.state != 'T' && p.state != 't' &&
-              !p.is_being_gathered && !d.moving.contains({d.config.name, p.pid});
+  // On a crowded node that moment is long.
+  const bool waits = c.age_ms < kShown_ms && (cluster::waits_mostly(known) || (known == nullptr && p.cpu_ms == 0));
+  // The whole job waits for the process that starts its programs, however much that has computed before.
+  const bool starts_others = p.children > 1 && now - p.forked_ms < kShown_ms;
+  c.movable = !waits && !starts_others && now >= std::max(p.barred_until_ms, p.stays_until_ms) && p.state != 'T' &&
+              p.state != 't' && !p.is_being_gathered && !d.moving.contains({d.config.name, p.pid});
   return c;
 }
 
@@ -94,6 +108,16 @@ cluster::Candidate candidate_of(Daemon& d, const VisitorKey& key, const Visitor&
 }
 
 }  // namespace
+
+cluster::Program rates_at_home(const Daemon& d, const Process& p) {
+  const double cpu = std::max(p.cpu_per_s, cluster::kLeastCpu_per_s);
+  cluster::Program rates{.bytes_per_s = p.bytes_per_s / cpu};
+  (d.settings.cache ? rates.local_calls_per_s : rates.calls_per_s) = p.calls_per_s / cpu;
+  // The child of a guest is born twice, and comes home to execute its program. That costs as much as this many calls.
+  constexpr double kCallsPerChild = 60;
+  rates.calls_per_s += 1000 * kCallsPerChild * p.children / static_cast<double>(std::max<u64>(p.cpu_ms, 10));
+  return rates;
+}
 
 bool within_reach(const Daemon& d, const cluster::Seen& node, i64 now_ms) {
   return node.alive(now_ms) && node.entry.versions.meet(wire::kSpoken) && speaks_with_us(d, node.entry);

@@ -15,6 +15,7 @@
 #include "homed/sched/scheduler.h"
 #include "lib/cluster/explain.h"
 #include "lib/cluster/refusal.h"
+#include "lib/os/cpu_clock.h"
 #include "lib/os/proc.h"
 
 namespace omig {
@@ -26,6 +27,7 @@ constexpr u32 kMostLooks = 20;    // at one that is unknown, until it computes
 constexpr std::array kEarlyLooks{milliseconds(30), milliseconds(90)};
 constexpr milliseconds kForTurn{15};
 constexpr u32 kMostSteps = 40;  // asking and waiting for one process
+constexpr i64 kFreshEntry_ms = 1'500;  // A busy node tells its load every second.
 
 std::string program_of(pid_t pid) {
   char path[PATH_MAX];
@@ -45,17 +47,29 @@ size_t most_watched() {
 // Where it starts is not for the policy to say.
 bool stays_by_order(const cluster::Job& job) { return job.locked || job.kind == cluster::JobKind::io; }
 
+double cpu_ms_of(pid_t pid) { return static_cast<double>(process_cpu_ns(pid).value_or(0)) / 1e6; }
+
+// What comes with every arrival would make the rates of a very short visit look high.
+double per_cpu_s(u64 count, const image::VisitCounts& visit) {
+  constexpr u64 kLeastCpu_ms = 100;
+  return 1000 * static_cast<double>(count) / static_cast<double>(std::max(visit.cpu_ms, kLeastCpu_ms));
+}
+
 bool computes(pid_t pid) {
-  const auto stat = read_stat(pid);
-  return stat && stat->state == 'R' && main_thread_cpu_ms(pid) >= cluster::kShowsByCpu_ms;
+  const auto stat = cpu_ms_of(pid) >= cluster::kShowsByCpu_ms ? read_stat(pid) : std::nullopt;
+  return stat && runnable_threads(pid, *stat) > 0;
 }
 
 }  // namespace
 
 void Starts::announced(pid_t pid) {
-  const std::string name = program_of(pid);
+  std::string name = program_of(pid);
   if (name.empty()) return;
   const auto process = d_.processes.all().find(pid);
+  const bool is_omctl = name.ends_with("/omctl");
+  // Each script is a program of its own.
+  if (process != d_.processes.all().end() && name.find('/' + process->second.name) == std::string::npos)
+    name += ' ' + process->second.name;
   const bool watched = runs_.contains(pid);
   if (watched) conclude(pid);  // it has become another program
   const cluster::Program* known = d_.programs.find(name);
@@ -65,7 +79,8 @@ void Starts::announced(pid_t pid) {
     if (known != nullptr) process->second.meter = cluster::DemandMeter(known->demand);
   }
   const i64 began_ms = now_ms();
-  if (watched || runs_.size() < most_watched()) runs_[pid] = {name, began_ms, {}};
+  const uid_t uid = process != d_.processes.all().end() ? process->second.uid : 0;
+  if (watched || runs_.size() < most_watched()) runs_[pid] = {.name = name, .began_ms = began_ms, .uid = uid};
   if (!watched && runs_.contains(pid)) {
     const int fd = static_cast<int>(syscall(SYS_pidfd_open, pid, 0));
     if (fd < 0) {
@@ -77,7 +92,7 @@ void Starts::announced(pid_t pid) {
   d_.coming.add(cluster::coming_weight(known), began_ms, cluster::DecayKind::fast, {});
   const auto wish = cluster::start_wish(known);
   // One of ours that starts another program says soon what it is.
-  const bool by_hand = d_.placed_by_hand.contains(pid) || name.ends_with("/omctl") ||
+  const bool by_hand = d_.placed_by_hand.contains(pid) || is_omctl ||
                        (process != d_.processes.all().end() && stays_by_order(process->second.job));
   if (!d_.config.balance || d_.settings.stay || d_.settings.lstay || by_hand ||
       d_.config.policy->start == cluster::StartRule::home || wish == cluster::StartWish::never ||
@@ -107,32 +122,30 @@ awaitable<void> Starts::await_placement(pid_t pid) {
   process->second.meter = cluster::DemandMeter(program->demand);
 }
 
-// At home only reads and writes can be counted, and the caches answer most of those on another node. Away, the deputy
-// sleeps once for each call that reaches it.
-void Starts::note_calls(Run& run, const Process& p) const {
-  constexpr double kShareSentHome = 0.1;
-  if (p.where == Where::away) {
-    run.so_far.was_away = true;
-    run.calls_away = p.calls - std::min(p.calls, run.sleeps_at_home);
-    run.bytes_away = p.bytes - std::min(p.bytes, run.bytes_at_home);
-  } else if (!run.so_far.was_away) {
-    // As it would be with a CPU to itself.
-    const double cpu = std::clamp(p.cpu_per_s, cluster::kLeastCpu_per_s, 1.0);
-    run.so_far.calls_per_s = (d_.settings.cache ? kShareSentHome : 1) * p.calls_per_s / cpu;
-    run.so_far.bytes_per_s = p.bytes_per_s / cpu;
-    run.bytes_at_home = p.bytes;
-    if (p.has_run) run.sleeps_at_home = sleeps_of(p.pid);
-  }
+void Starts::count_waits(Process& p) const {
+  const image::VisitCounts visit = image::last_visit(ledger_of(d_.config.state_dir, p.pid), p.pid);
+  p.waits_per_cpu_s = per_cpu_s(visit.waits, visit);
+  p.moves_when_counted = p.moves;
 }
 
 void Starts::observe() {
+  file_.save_if_due(now_ms());
+  std::erase_if(ends_, [](const End& end) { return now_ms() - end.at_ms > kFreshEntry_ms; });
+  for (auto& [pid, p] : d_.processes.all())
+    if (p.where == Where::home && p.moves != p.moves_when_counted) count_waits(p);
   for (auto& [pid, run] : runs_) {
     const auto it = d_.processes.all().find(pid);
     if (it == d_.processes.all().end()) continue;
     const Process& p = it->second;
     cluster::Program& seen = run.so_far;
-    note_calls(run, p);
+    if (!p.has_run && p.where != Where::home) continue;
     if (p.has_run) note_cpu(pid);
+    const cluster::Seen* const node = p.where == Where::away ? d_.window.find(p.node) : nullptr;
+    if (!d_.moving.contains({d_.config.name, pid})) run.node = node != nullptr ? node->entry.id : 0;
+    if (p.where == Where::home) {
+      const cluster::Program rates = rates_at_home(d_, p);
+      for (const auto rate : cluster::kProgramRates) seen.*rate = rates.*rate;
+    }
     seen.rss_bytes = std::max(seen.rss_bytes, static_cast<double>(p.rss_bytes));
     if (p.where == Where::home && p.meter.samples() >= 2) seen.demand = p.meter.demand();
   }
@@ -142,7 +155,7 @@ void Starts::note_cpu(pid_t pid) {
   const auto it = runs_.find(pid);
   if (it == runs_.end()) return;
   it->second.observed = true;
-  it->second.so_far.cpu_ms = std::max(it->second.so_far.cpu_ms, main_thread_cpu_ms(pid));
+  it->second.so_far.cpu_ms = std::max(it->second.so_far.cpu_ms, cpu_ms_of(pid));
 }
 
 void Starts::conclude(pid_t pid) {
@@ -152,13 +165,16 @@ void Starts::conclude(pid_t pid) {
   run.life_ms = static_cast<double>(now_ms() - it->second.began_ms);
   // It was too short to be looked at. On a crowded node its end is noticed late, which is no time of its own.
   if (!it->second.observed) run.cpu_ms = std::min(run.life_ms, static_cast<double>(kEarlyLooks.front().count()));
-  const auto away_ms = static_cast<double>(ledger_cpu_ms(d_.config.state_dir, pid));
-  run.cpu_ms += away_ms;
-  run.was_away = run.was_away && away_ms > 0;
-  if (run.was_away) {
-    run.calls_per_s = 1000 * static_cast<double>(it->second.calls_away) / away_ms;
-    run.bytes_per_s = 1000 * static_cast<double>(it->second.bytes_away) / away_ms;
+  const std::vector<image::UsageRecord> ledger = ledger_of(d_.config.state_dir, pid, it->second.uid);
+  run.cpu_ms += static_cast<double>(image::used_elsewhere(ledger, pid).total_ns()) / 1e6;
+  if (const image::VisitCounts visit = image::last_visit(ledger, pid); visit.cpu_ms > 0) {
+    run.was_away = true;
+    run.calls_per_s = per_cpu_s(visit.waits, visit);
+    run.local_calls_per_s = per_cpu_s(visit.local_calls, visit);
+    run.bytes_per_s = per_cpu_s(visit.bytes, visit);
   }
+  if (it->second.node != 0) ends_.push_back({it->second.node, it->second.demand, now_ms()});
+  file_.note_change();
   d_.programs.ended(it->second.name, run, now_ms());
   runs_.erase(it);
 }
@@ -199,9 +215,21 @@ const Process* Starts::still(pid_t pid, i64 began_ms) {
   return here && !d_.moving.contains({d_.config.name, pid}) ? p : nullptr;
 }
 
-cluster::StartView Starts::view_of(const Process& p, const cluster::Program* program) {
-  cluster::StartView view;
-  view.job = cluster::start_candidate(program, p.pid, d_.config.id);
+// A home knows of its own processes sooner than gossip does.
+cluster::NodeLoad Starts::load_of(const cluster::Seen& node) {
+  cluster::NodeLoad load = load_for_guests(d_, node.entry, d_.config.name);
+  load.runnable += std::exchange(load.reserved, 0);
+  for (const End& end : ends_)
+    if (end.node == load.id && end.at_ms > node.produced_ms) load.runnable = std::max(0.0, load.runnable - end.demand);
+  for (const auto& [pid, move] : offers_)
+    if (move.target_id == load.id) load.reserved += move.demand;
+  return load;
+}
+
+cluster::StartView Starts::view_of(const Process& p, const Search& search) {
+  d_.processes.discount_waiting_ancestors(p);
+  cluster::StartView view{.asked = search.asked, .waited_s = search.waited_s, .last_offers = search.last_offers};
+  view.job = cluster::start_candidate(d_.programs.find(p.program), p.pid, d_.config.id);
   view.job.kind = p.job.kind;
   view.links = d_.links;
   view.home = own_entry(d_);
@@ -209,16 +237,58 @@ cluster::StartView Starts::view_of(const Process& p, const cluster::Program* pro
   // A start is the cheapest moment to leave, so a home that serves others does not keep a program for a tie.
   if (cluster::load_of_serving(d_.serving.recent(), 0, view.home.cpus) > 0) view.home.runnable += 0.5;
   view.job.unfit = unfit_nodes(d_, {d_.config.name, p.uid, p.pid}, now_ms());
+  std::map<u32, double> ours;
+  for (const auto& [pid, run] : runs_) ours[run.node] += run.demand;
+  for (const auto& [pid, move] : offers_) ours[move.target_id] += move.demand;
   for (const auto& [id, seen] : d_.window.all()) {
-    if (!within_reach(d_, seen, now_ms()) || !takes(seen.entry, view.job)) continue;
-    view.known.push_back(load_for_guests(d_, seen.entry, d_.config.name));
+    if (!within_reach(d_, seen, now_ms()) || !takes(seen.entry, view.job) || std::ranges::count(search.failed, id) != 0)
+      continue;
+    const cluster::NodeLoad load = load_of(seen);
+    // A node that our own programs fill need not be asked for a free CPU: we would be the first to know of one.
+    const bool is_full = d_.config.policy->start == cluster::StartRule::probe &&
+                         now_ms() - seen.produced_ms < kFreshEntry_ms &&
+                         std::min(ours[id], load.load()) + view.job.demand > std::max(load.cpus, view.job.demand);
+    if (is_full || std::ranges::count(search.asked, id) != 0) view.answers.push_back(load);
+    if (is_full) continue;
+    view.known.push_back(load);
     view.strangers.push_back(id);
   }
+  // If all are, it queues at once. A node whose next program is there already does not idle during a move.
+  if (view.known.empty()) view.waited_s = std::max(view.waited_s, d_.config.policy->longest_wait_s);
   if (!view.strangers.empty()) {
     const auto first = static_cast<std::ptrdiff_t>(turn_++ % view.strangers.size());
     std::rotate(view.strangers.begin(), view.strangers.begin() + first, view.strangers.end());
   }
   return view;
+}
+
+awaitable<bool> Starts::offer(cluster::MoveDecision move, cluster::NodeLoad home, i64 began_ms, Search* search) {
+  const VisitorKey key{d_.config.name, move.pid};
+  cluster::PlacementState state;
+  state.self = home;
+  if (const cluster::Seen* target = d_.window.find(move.target_id)) state.others.push_back(load_of(*target));
+  const auto name_of = [&](u32 id) { return node_name(d_, id); };
+  MoveRecord record = record_of(d_, move, key, "start", cluster::reason_of(move, state, name_of));
+  const OnItsWay counted(d_, 0);  // it has no memory yet
+  d_.moving[key] = now_ms();      // nobody else may pick it meanwhile
+  offers_[move.pid] = move;
+  const std::string declined = co_await moves_.reserve(move, d_.config.name);
+  offers_.erase(move.pid);
+  d_.moving.erase(key);
+  const cluster::Seen* target = d_.window.find(move.target_id);
+  if (declined.empty() && target != nullptr && still(move.pid, began_ms) != nullptr) {
+    runs_.at(move.pid).node = move.target_id;
+    runs_.at(move.pid).demand = move.demand;
+    const cluster::Seen to = *target;
+    const MoveResult result = co_await moves_.carry_out(key, to);
+    d_.history.add(concluded(std::move(record), result));
+    const bool targets_own = result.target_failed() || cluster::unfit_for(result.code) != cluster::UnfitFor::nobody;
+    if (result.ok || !targets_own) co_return true;
+    search->failed.push_back(move.target_id);
+  }
+  search->asked.push_back(move.target_id);
+  if (!move.own_cpu) ++search->last_offers;
+  co_return move.urgent;  // that rule would name the same node again
 }
 
 awaitable<void> Starts::place(pid_t pid, i64 began_ms, bool wait_a_while) {
@@ -234,58 +304,30 @@ awaitable<void> Starts::place(pid_t pid, i64 began_ms, bool wait_a_while) {
       if (placed) placed->cancel();
     }
   } const placing{*this, pid, began_ms, runs_.contains(pid) ? runs_.at(pid).placed : nullptr};
-  const VisitorKey key{d_.config.name, pid};
   asio::steady_timer timer(d_.io);
   for (u32 i = 0; wait_a_while && i < kMostLooks && (i == 0 || !computes(pid)); ++i)
     co_await net::pause(timer, milliseconds(cluster::kAWhile_ms));
-  const Process* p = still(pid, began_ms);
-  if (p == nullptr || (wait_a_while && !computes(pid))) co_return;
-  const std::string name = runs_.at(pid).name;
-  cluster::StartView view = view_of(*p, d_.programs.find(name));
-  for (u32 i = 0; i < kMostSteps; ++i) {
-    while (d_.on_their_way >= kMovesAtOnce) {
+  Search search;
+  for (u32 steps = 0; steps < kMostSteps;) {
+    const Process* const p = still(pid, began_ms);
+    if (p == nullptr || p->children > 0 || (wait_a_while && !computes(pid))) co_return;
+    if (d_.on_their_way >= kMovesAtOnce) {
       co_await net::pause(timer, kForTurn);
-      p = still(pid, began_ms);
-      if (p == nullptr || (wait_a_while && !computes(pid))) co_return;
-      view = view_of(*p, d_.programs.find(name));
+      continue;
     }
+    ++steps;
+    const cluster::StartView view = view_of(*p, search);
     const cluster::StartStep step = cluster::next_step(view, d_.incarnation + turn_, *d_.config.policy);
     if (step.kind == cluster::StartStep::Kind::here) co_return;
-    if (step.kind == cluster::StartStep::Kind::wait) {
-      co_await net::pause(timer, milliseconds(std::max<i64>(1, std::lround(step.wait_s * 1000))));
-    } else {
-      cluster::PlacementState state;
-      state.self = view.home;
-      if (const cluster::Seen* target = d_.window.find(step.offer.target_id))
-        state.others = {load_for_guests(d_, target->entry, d_.config.name)};
-      const auto name_of = [&](u32 id) { return node_name(d_, id); };
-      MoveRecord record = record_of(d_, step.offer, key, "start", cluster::reason_of(step.offer, state, name_of));
-      const OnItsWay counted(d_, 0);  // it has no memory yet
-      d_.moving[key] = now_ms();      // nobody else may pick it meanwhile
-      const std::string declined = co_await moves_.reserve(step.offer, d_.config.name);
-      d_.moving.erase(key);
-      const cluster::Seen* target = d_.window.find(step.offer.target_id);
-      if (declined.empty() && target != nullptr && still(pid, began_ms) != nullptr) {
-        const cluster::Seen to = *target;
-        const MoveResult result = co_await moves_.carry_out(key, to);
-        d_.history.add(concluded(std::move(record), result));
-        const bool targets_own = result.target_failed() || cluster::unfit_for(result.code) != cluster::UnfitFor::nobody;
-        if (result.ok || !targets_own) co_return;
-        target = nullptr;  // The next node is asked, and this one is not among the last resorts.
-      }
-      if (step.offer.urgent) co_return;  // that rule would name the same node again
-      view.asked.push_back(step.offer.target_id);
-      std::erase_if(view.answers, [&](const cluster::NodeLoad& old) { return old.id == step.offer.target_id; });
-      if (target != nullptr) view.answers.push_back(load_for_guests(d_, target->entry, d_.config.name));
-      if (!step.offer.own_cpu) ++view.last_offers;
+    if (step.kind == cluster::StartStep::Kind::offer) {
+      const bool is_over = co_await offer(step.offer, view.home, began_ms, &search);
+      if (is_over) co_return;
+      continue;
     }
-    p = still(pid, began_ms);
-    if (p == nullptr) co_return;
-    if (step.kind == cluster::StartStep::Kind::wait) {
-      const double waited_s = view.waited_s + step.wait_s;
-      view = view_of(*p, d_.programs.find(name));
-      view.waited_s = waited_s;
-    }
+    co_await net::pause(timer, milliseconds(std::max<i64>(1, std::lround(step.wait_s * 1000))));
+    search.asked.clear();
+    search.last_offers = 0;
+    search.waited_s = view.waited_s + step.wait_s;
   }
 }
 

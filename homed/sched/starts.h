@@ -12,6 +12,7 @@
 
 #include "homed/migrate/moves.h"
 #include "homed/sched/known_programs.h"
+#include "homed/sched/programs_file.h"
 #include "lib/cluster/start.h"
 
 namespace omig {
@@ -25,6 +26,7 @@ class Starts {
   awaitable<void> await_placement(pid_t pid);
   // Processes were looked at: what they do is noted for when they are gone.
   void observe();
+  void save_programs() { file_.save(); }
 
  private:
   struct Run {
@@ -33,24 +35,43 @@ class Starts {
     bool observed = false;
     cluster::Program so_far;
     std::shared_ptr<asio::steady_timer> placed;  // It exists while the process is placed at once, and is then cancelled.
-    u64 sleeps_at_home = 0, bytes_at_home = 0;
-    u64 calls_away = 0, bytes_away = 0;
+    uid_t uid = 0;
+    u32 node = 0;       // This is where it was last seen, or 0 at home.
+    double demand = 1;  // It was placed with this.
+  };
+  // One of our processes has ended on a node, which that node's entry may not tell yet.
+  struct End {
+    u32 node = 0;
+    double demand = 0;
+    i64 at_ms = 0;
+  };
+  // What the search for one process' place has found so far.
+  struct Search {
+    std::vector<u32> asked, failed;
+    double waited_s = 0;
+    u32 last_offers = 0;
   };
 
   void note_cpu(pid_t pid);
-  void note_calls(Run& run, const Process& p) const;
+  void count_waits(Process& p) const;
   void conclude(pid_t pid);
   void ended(pid_t pid);
   awaitable<void> watch(pid_t pid, asio::posix::stream_descriptor end);
   awaitable<void> place(pid_t pid, i64 began_ms, bool wait_a_while);
   // The process, if it still is what it was and may be placed.
   const Process* still(pid_t pid, i64 began_ms);
-  cluster::StartView view_of(const Process& p, const cluster::Program* program);
+  cluster::NodeLoad load_of(const cluster::Seen& node);
+  cluster::StartView view_of(const Process& p, const Search& search);
+  // Returns true if the search is over.
+  awaitable<bool> offer(cluster::MoveDecision move, cluster::NodeLoad home, i64 began_ms, Search* search);
 
   Daemon& d_;
   Moves& moves_;
   std::map<pid_t, Run> runs_;
   KnownPrograms known_{d_.config.state_dir};
+  ProgramsFile file_{d_.config.kept_dir, d_.programs};
+  std::vector<End> ends_;
+  std::map<pid_t, cluster::MoveDecision> offers_;  // These have not been answered yet.
   u32 placing_ = 0;
   u32 turn_ = 0;
 };

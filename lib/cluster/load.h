@@ -42,6 +42,8 @@ class DemandMeter {
   void sample(double runnable_threads, i64 elapsed_ms);
   // What it has wanted so far says nothing of what it wants now.
   void forget() { level_ = 0; }
+  // A thread has been runnable ever since the last sample, which needs no smoothing.
+  void note_steady_thread() { level_ = level_ < 1 ? 1 : level_; }
   // The level, with values a little below a whole number taken as that number: a CPU-bound thread that blocked once in
   // a while still is one thread's load, and placements do not tremble with it.
   double demand() const;

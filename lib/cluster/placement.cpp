@@ -19,8 +19,10 @@ constexpr double kUnknownPenalty = 1.1;  // nobody knows yet how much it calls h
 constexpr double kLeastPenalty = 1.01;   // a tie is no reason to leave
 constexpr double kMostPenalty = 100;
 constexpr double kByte_s = 8e-9;  // each byte that it reads or writes, over the network
+constexpr double kLocalCall_s = 12e-6;
 constexpr double kQuiet = 0.04;   // of its time spent with that: a guest that does no more does not miss its home
 constexpr double kHorizon_s = 4;  // of starts at a target count as if they were there already
+constexpr double kLargeProcessBytes = 200e6;
 constexpr double kMoveFixed_s = 0.005;
 constexpr double kMoveBytes_per_s = 1e9;
 constexpr double kLeastExpected_s = 1, kMostExpected_s = 10;  // of its life, once it is there
@@ -29,8 +31,10 @@ constexpr size_t kMostWeighed = 48;
 
 // How full a node is for something that has memory to carry there. Where processes start all the time, a CPU that is
 // free for a moment belongs to the next of them: what moves there stays long, and all that come meanwhile are the worse
-// for it.
-double lasting_load(const NodeLoad& n) { return n.load() + n.coming * kHorizon_s; }
+// for it. A small process can leave again as easily as a new one starts elsewhere.
+double lasting_load(const NodeLoad& n, double bytes = kLargeProcessBytes) {
+  return n.load() + n.coming * kHorizon_s * std::clamp(2 * bytes / kLargeProcessBytes - 1, 0.0, 1.0);
+}
 
 // Seconds a second that its calls take longer at that node than at home, at the rate of now.
 double waits_away(const Candidate& c, u32 target_id, const Links& links) {
@@ -38,7 +42,9 @@ double waits_away(const Candidate& c, u32 target_id, const Links& links) {
   if (c.kind == JobKind::io) return kMostPenalty - 1;
   const double now_s = links.call_s(c.away ? c.home_id : target_id);
   const double call_s = target_id == c.home_id ? now_s : std::max(now_s, links.call_s(target_id));
-  return c.calls_per_s * call_s + c.bytes_per_s * std::max(kByte_s, links.move_s(c.away ? c.home_id : target_id, 1));
+  // Bytes travel while it computes, so a link holds it up only by what it cannot carry in that time.
+  const double behind_s = links.move_s(c.away ? c.home_id : target_id, c.bytes_per_s) - c.cpu_per_s;
+  return c.calls_per_s * call_s + c.local_calls_per_s * kLocalCall_s + std::max(c.bytes_per_s * kByte_s, behind_s);
 }
 // The same for each second that it computes: one that gets a tenth of a CPU makes a tenth of the calls, and all of them
 // where it has a CPU to itself.
@@ -175,7 +181,7 @@ Judgement judge(const PlacementState& state, const Candidate& c, const NodeLoad&
   if (target.id == self.id) return judged;
   MoveDecision& m = judged.move;
   m.relief = relief_of_removing(self.load() + waits, w, self.cpus, self.speed);
-  m.cost = cost_of_adding(c.started ? lasting_load(target) : target.load(), w, target.cpus, target.speed);
+  m.cost = cost_of_adding(lasting_load(target, bytes), w, target.cpus, target.speed);
   m.penalty = penalty_of(c, target.id, state.links);
   // It goes on here while its memory travels: what is saved is saved of the time after that. Who has lived for longer
   // than that takes is worth it however slow the network.

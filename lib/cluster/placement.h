@@ -35,7 +35,8 @@ struct Candidate {
   i64 resident_ms = 0;  // since it came to this node (natives that never left: age)
   u32 moves = 0;        // completed so far
   u64 rss_bytes = 0;
-  double calls_per_s = 0;        // system calls that are, or would be, forwarded
+  double calls_per_s = 0;        // how often it waits for its home while it is away
+  double local_calls_per_s = 0;  // calls that a host answers without asking home
   double bytes_per_s = 0;        // read and written by them
   double cpu_per_s = 1;          // CPU seconds that it gets a second; one that is starved also calls less
   bool calls_known = true;       // measured, or remembered of its program

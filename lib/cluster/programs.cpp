@@ -17,7 +17,7 @@ constexpr u32 kSure = 2;              // runs
 constexpr u64 kUnknownBytes = 32 << 20;
 constexpr double kHorizon_s = 4;  // of NodeLoad::coming
 
-void mix_in(double& mean, double value, u32 runs) { mean += std::max(kNewestRun, 1.0 / (runs + 1)) * (value - mean); }
+void mix_in(double& mean, double value, u32 runs) { mean += std::max(kNewestRun, 1.0 / (runs + 1.0)) * (value - mean); }
 
 }  // namespace
 
@@ -31,7 +31,7 @@ void Programs::ended(const std::string& name, const Program& run, i64 now_ms) {
   // On a crowded node everybody looks busy while it waits its turn to be loaded.
   const bool idler = run.cpu_ms < kIdlerCpu_ms && run.cpu_ms < kIdler * run.life_ms;
   mix_in(p.demand, idler ? run.cpu_ms / run.life_ms : run.demand, p.runs);
-  for (double Program::*const rate : {&Program::calls_per_s, &Program::bytes_per_s}) {
+  for (double Program::*const rate : kProgramRates) {
     // A measurement replaces an estimate. It may have been made with cold caches, so a lower one counts at once, and
     // it fades while the program stays at home, until it is made again.
     if (run.was_away && (!p.was_away || run.*rate < p.*rate))
@@ -51,6 +51,17 @@ const Program* Programs::find(const std::string& name) const {
   return it == known_.end() ? nullptr : &it->second.program;
 }
 
+void Programs::add_older(const std::string& name, const Program& program) {
+  if (known_.size() < most_) known_.emplace(name, Known{program, -1 - std::ssize(known_)});
+}
+
+std::vector<std::string> Programs::names_by_last_use() const {
+  std::vector<std::string> names;
+  for (const auto& [name, known] : known_) names.push_back(name);
+  std::ranges::sort(names, std::greater(), [&](const std::string& name) { return known_.at(name).used_ms; });
+  return names;
+}
+
 bool waits_mostly(const Program* p) { return p != nullptr && p->runs >= kSure && p->demand < kLeastDemand; }
 
 StartWish start_wish(const Program* p) {
@@ -66,6 +77,7 @@ Candidate start_candidate(const Program* p, i32 pid, u32 home_id) {
   c.calls_known = p != nullptr;
   c.demand = p == nullptr ? 1 : std::clamp(p->demand, 0.5, 64.0);
   c.calls_per_s = p == nullptr ? 0 : p->calls_per_s;
+  c.local_calls_per_s = p == nullptr ? 0 : p->local_calls_per_s;
   c.bytes_per_s = p == nullptr ? 0 : p->bytes_per_s;
   c.rss_bytes = p == nullptr ? kUnknownBytes : static_cast<u64>(p->rss_bytes);
   return c;

@@ -16,17 +16,24 @@ struct Program {
   double life_ms = 0;      // from its start to its end, or to the exec of another program
   double cpu_ms = 0;       // used in it, here and elsewhere
   double demand = 1;       // threads that want to run; 1 if it was too short to be looked at
-  double calls_per_s = 0;  // system calls that would be, or were, forwarded
-  double bytes_per_s = 0;  // read and written
-  double rss_bytes = 0;    // at its largest
-  bool was_away = false;   // The calls and bytes are those that did go home, and no estimate.
+  // These three are per second of CPU time, and mean the same as a Candidate's.
+  double calls_per_s = 0;
+  double local_calls_per_s = 0;
+  double bytes_per_s = 0;
+  double rss_bytes = 0;   // at its largest
+  bool was_away = false;  // A host has counted the calls and bytes, so they are no estimate.
 };
+
+inline constexpr std::array kProgramRates{&Program::calls_per_s, &Program::local_calls_per_s, &Program::bytes_per_s};
 
 class Programs {
  public:
   explicit Programs(size_t most = 1'000) : most_(most) {}
   void ended(const std::string& name, const Program& run, i64 now_ms);
   const Program* find(const std::string& name) const;  // nullptr: not known
+  // Adds a program that was used before all the others, if there is room.
+  void add_older(const std::string& name, const Program& program);
+  std::vector<std::string> names_by_last_use() const;  // The latest comes first.
   size_t size() const { return known_.size(); }
 
  private:

@@ -73,8 +73,13 @@ class Start {
     return std::get<2>(best);
   }
   // A crowd is slow until somebody in it ends; calls that travel are slow for a life, and keep a CPU for longer.
+  // That goes for the work of a call. While it is on the wire, the CPU is free for others.
   double penalty_at(u32 id) const {
-    return id == v_.home.id ? 1 : 1 + policy_.calls_cost * (penalty_of(v_.job, id, v_.links) - 1);
+    if (id == v_.home.id) return 1;
+    const Candidate& job = v_.job;
+    const Candidate calls{.home_id = job.home_id, .calls_per_s = job.calls_per_s, .calls_known = job.calls_known};
+    const double work = penalty_of(job.kind == JobKind::none ? calls : job, id) - 1;
+    return penalty_of(job, id, v_.links) + (policy_.calls_cost - 1) * work;
   }
   // A CPU of the fastest kind for it alone, away from home: behind that node's link, or else behind a usual one.
   double ideal(u32 id = 0) const { return best_alone_ * penalty_at(id); }

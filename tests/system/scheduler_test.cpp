@@ -95,6 +95,63 @@ TEST(Scheduler, NewProgramsStartWhereACpuIsFree) {
   EXPECT_GE(started, 3) << Json(moves_told(lab)).dump(1) << lab.logs();
 }
 
+TEST(Scheduler, ProgramsAreRememberedAcrossRestartsAndDamageIsSurvived) {
+  Lab lab(2);
+  const fs::path file = lab.state_dir(1) / "programs.json";
+  // This runs a program away, and ends homed once that has seen its end.
+  const auto remembered_after_a_run = [&] {
+    EXPECT_EQ(output_of(lab, R"py(
+words = ["perl", "-e", "$| = 1; print qq(\\n); <STDIN>; 1 for 1 .. 2e6; kill 0, getppid for 1 .. 50"]
+child = subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+child.stdout.readline()
+until(lambda: homed({"op": "migrate", "pid": child.pid, "to": "node2"})["ok"], processes)
+child.stdin.close()
+os.waitid(os.P_PID, child.pid, os.WEXITED | os.WNOWAIT)  # Its ledger lasts as long as its zombie.
+until(lambda: child.pid not in processes(), processes)
+import select
+daemon = os.pidfd_open(int(open(os.environ["OMIG_DIR"] + "/homed.pid").read()))
+signal.pidfd_send_signal(daemon, signal.SIGTERM)
+select.select([daemon], [], [])
+)py"),
+              "");
+    const Json programs = Json::parse(read_file(file)).at("programs");
+    for (const Json& program : programs)
+      if (program.value("name", "").ends_with("/perl")) return program;
+    return Json::object();
+  };
+  const Json first = remembered_after_a_run();
+  EXPECT_TRUE(first.value("was_away", false)) << first;
+  EXPECT_GE(first.value("calls_per_s", 0.0) * std::max(0.1, first.value("cpu_ms", 0.0) / 1000), 50) << first;
+  lab.restart_homed(1);
+  EXPECT_EQ(remembered_after_a_run().value("runs", 0), 2);
+  fs::resize_file(file, fs::file_size(file) / 2);
+  lab.restart_homed(1);
+  EXPECT_NE(read_file(lab.state_dir(1) / "homed.log").find("programs.json is damaged"), std::string::npos);
+  EXPECT_EQ(remembered_after_a_run().value("runs", 0), 1);
+}
+
+TEST(Scheduler, WorkersAtATerminalAreNotInteractive) {
+  Lab lab(2, {"--balance", "--cpu", "20"});
+  EXPECT_EQ(output_of(lab, R"py(
+parent, terminal = pty.fork()
+if parent == 0:
+    for _ in range(2):
+        if os.fork() == 0:
+            while True:  # It never computes for the 10 s after which any process counts as a job.
+                time.sleep(0.6)
+                end = time.monotonic() + 5
+                while time.monotonic() < end: pass
+    os.wait()
+    os._exit(1)
+try:
+    until(lambda: any(p["where"] == "away" and os.getpgid(pid) == parent for pid, p in processes().items()), processes)
+    print("parent's moves:", processes()[parent]["moves"])
+finally:
+    os.killpg(parent, signal.SIGKILL)
+)py"),
+            "parent's moves: 0\n");
+}
+
 // Three busy programs on 0.4 of a CPU, under a policy that leaves them there until it is changed while they run.
 TEST(Scheduler, ThePolicyCanBeChangedWhileItRuns) {
   Lab lab(2, {"--balance", "--cpu", "40"});

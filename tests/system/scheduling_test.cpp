@@ -49,6 +49,27 @@ finally:
             "nice\n");
 }
 
+TEST(Scheduling, OnlyTheDeputyHasAShortSlice) {
+  const std::string output = output_of(shared_lab(), std::string(kAsGuest) + R"py(
+import ctypes
+def slice_ns(pid):
+    attributes = (ctypes.c_uint64 * 6)()
+    assert ctypes.CDLL(None).syscall(315, pid, attributes, 48, 0) == 0  # sched_getattr
+    return attributes[3]
+usual = slice_ns(0)
+if usual == 0 or "Seccomp:\t2" in open("/proc/self/status").read(): sys.exit(print("no slices"))
+child = subprocess.Popen(["cat"], stdin=subprocess.PIPE)
+seen(child.pid)
+move(child.pid, "node2")
+as_guest(child.pid, "node2")
+print(slice_ns(child.pid) < usual, slice_ns(guest(child.pid, "node2")) == usual)
+move(child.pid, "home")
+print(slice_ns(child.pid) == usual)
+)py");
+  if (output == "no slices\n") GTEST_SKIP() << "needs Linux 6.12, and no seccomp filter";
+  EXPECT_EQ(output, "True True\nTrue\n");
+}
+
 TEST(Scheduling, ReniceAtHomeReachesTheGuest) {
   EXPECT_EQ(output_of(shared_lab(), std::string(kAsGuest) + R"py(
 child = start(BUSY)

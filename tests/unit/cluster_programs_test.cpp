@@ -4,6 +4,8 @@
 
 #include "lib/cluster/programs.h"
 #include "lib/cluster/start.h"
+#include "lib/cluster/stored_programs.h"
+#include "lib/image/ledger.h"
 
 namespace omig::cluster {
 namespace {
@@ -102,6 +104,72 @@ TEST(ProgramCalls, AMeasurementReplacesTheEstimateAndFadesAtHome) {
   EXPECT_NEAR(programs.find("cc")->calls_per_s, 810, 1);
   programs.ended("cc", {.calls_per_s = 20, .was_away = true}, 0);
   EXPECT_EQ(programs.find("cc")->calls_per_s, 20);
+}
+
+TEST(ProgramCalls, HalfSpeedOnAnIdleNodeBeatsAFifthOfACpu) {
+  StartView view{.home = {.id = 1, .runnable = 4}, .known = {{.id = 2}}};
+  view.links.round_trip(2, 0.85e-3);
+  for (const Program& each : {Program{.calls_per_s = 1'000}, {.local_calls_per_s = 83'333}, {.bytes_per_s = 125e6}}) {
+    view.job = start_candidate(&each, 100, 1);
+    ASSERT_NEAR(penalty_of(view.job, 2, view.links), 2, 0.01);
+    for (const double others : {4, 2}) {
+      view.home.runnable = others;
+      const StartStep step = next_step(view, 1);
+      ASSERT_EQ(step.kind, StartStep::Kind::offer) << others;
+      EXPECT_TRUE(accepts(view.known[0], step.offer));
+    }
+    view.home.runnable = 0;
+    EXPECT_EQ(next_step(view, 1).kind, StartStep::Kind::here);
+  }
+}
+
+TEST(ProgramCalls, TheLedgerHasThoseOfTheLastVisitAndNotAChilds) {
+  const std::vector<image::UsageRecord> ledger{{.used = {5, 0}, .pid = 7}, image::counts_record({1, 1, 1, 1}),
+                                               {.used = {5, 0}, .pid = 7}, image::memory_record({}),
+                                               image::counts_record({900, 40, 3'000, 1ULL << 40}),
+                                               {.pid = 8, .ancestors = {7}}, image::counts_record({2, 2, 2, 2})};
+  const image::VisitCounts visit = image::last_visit(ledger, 7);
+  EXPECT_EQ((std::vector{visit.cpu_ms, visit.waits, visit.local_calls, visit.bytes}),
+            (std::vector<u64>{900, 40, 3'000, 1ULL << 40}));
+  EXPECT_EQ(image::last_visit(ledger, 9).cpu_ms, 0U);
+  EXPECT_EQ(image::used_elsewhere(ledger, 7).total_ns(), 10U);
+}
+
+constexpr std::string_view kStoredVersion1 = R"({"version":1,"programs":[{"name":"/bin/cc","runs":2,"life_ms":900,
+  "cpu_ms":700,"demand":1,"calls_per_s":40,"local_calls_per_s":2000,"bytes_per_s":5,"rss_bytes":6,"was_away":true}]})";
+
+TEST(StoredPrograms, Version1IsReadAndWrittenAgain) {
+  const Programs programs = load_programs(store_programs(load_programs(kStoredVersion1).value())).value();
+  const Program* const cc = programs.find("/bin/cc");
+  ASSERT_EQ(start_wish(cc), StartWish::at_once);
+  EXPECT_EQ(cc->calls_per_s, 40);
+  EXPECT_EQ(cc->local_calls_per_s, 2000);
+  EXPECT_TRUE(cc->was_away);
+}
+
+TEST(StoredPrograms, DamageIsRefused) {
+  for (size_t size = 0; size < kStoredVersion1.size(); ++size)
+    EXPECT_FALSE(load_programs(kStoredVersion1.substr(0, size))) << size;
+  for (const char* text : {"[]", "7", R"({"version":2,"programs":[]})", R"({"version":1,"programs":{}})"})
+    EXPECT_FALSE(load_programs(text)) << text;
+  EXPECT_EQ(load_programs(R"({"version":1,"programs":[1,null,[],{}]})").value().size(), 0U);
+  for (const char* figure : {"-1", "1e300", "null", "\"700\""}) {
+    std::string text(kStoredVersion1);
+    EXPECT_EQ(load_programs(text.replace(text.find("700"), 3, figure)).value().size(), 0U) << figure;
+  }
+}
+
+TEST(StoredPrograms, TheLatestAreKeptWithinTheBounds) {
+  for (const size_t length : {1, 4'000}) {
+    Programs programs(1'200);
+    for (int i = 0; i < 1'200; ++i) programs.ended(std::to_string(i) + '\xff' + std::string(length, 'x'), {}, i);
+    programs.ended("latest", {}, 1'200);
+    const std::string text = store_programs(programs);
+    EXPECT_LE(text.size(), kMostStoredProgramsBytes);
+    const Programs loaded = load_programs(text).value();
+    EXPECT_LE(loaded.size(), 1'000U);
+    EXPECT_EQ(loaded.names_by_last_use().at(0), "latest");
+  }
 }
 
 TEST(ServingLoad, LeavesTheNextProcessWhatIsReallyLeft) {

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "homed/host/process/guest.h"
+#include "lib/image/ledger.h"
 
 namespace omig::host {
 
@@ -52,8 +53,11 @@ std::vector<u8> Account::settle(Guest& guest, const image::CpuTime& here) {
     records.assign(all.total_ns() != 0 ? 1 : 0, record_of(account_, pid, pid, all));
   else if (rest.total_ns() != 0)
     records.push_back(record_of(account_, pid, 0, rest));
-  if (!records.empty()) records.push_back(image::memory_record(guest.memory_use.take_unrecorded()));
-  return records.empty() ? std::vector<u8>() : account_frame(account_, records);
+  if (records.empty()) return {};
+  records.push_back(image::memory_record(guest.memory_use.take_unrecorded()));
+  const u64 cpu_ms = here.total_ns() / 1'000'000;
+  records.push_back(image::counts_record({cpu_ms, guest.calls.home, guest.calls.local, guest.call_bytes}));
+  return account_frame(account_, records);
 }
 
 void Account::settle_with(Guest& guest, Deputy& deputy) {
