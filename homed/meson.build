@@ -98,6 +98,10 @@ rooms_sources = files(
   'lending/group.cpp',
   'lending/lender.cpp',
   'api/remote_processes.cpp',
+  'monitor/job_list.cpp',
+  'monitor/job_obstacles.cpp',
+  'monitor/job_watch.cpp',
+  'monitor/report_reader.cpp',
 )
 rooms_lib = static_library('omig_rooms', rooms_sources, override_options: unity, dependencies: rooms_need)
 rooms_dep = declare_dependency(link_with: rooms_lib, dependencies: rooms_need)

@@ -56,12 +56,14 @@ omctl_sources = files(
   'omctl/cmd/drain.cpp',
   'omctl/cmd/status.cpp',
   'omctl/cmd/why_tables.cpp',
+  'omctl/cmd/jobs.cpp',
+  'omctl/cmd/proxy_parent.cpp',
 )
 
 # The files of `omctl web` are part of the program.
 web_assets = []
 foreach name : ['index.html', 'icon.svg', 'base.css', 'views.css', 'actions.js', 'app.js', 'chart.js', 'cluster.js', 'dom.js',
-    'drag.js', 'explain.js', 'format.js', 'history.js', 'map.js', 'model.js', 'nodes.js', 'process.js', 'processes.js',
+    'drag.js', 'explain.js', 'format.js', 'history.js', 'jobs.js', 'map.js', 'model.js', 'nodes.js', 'process.js', 'processes.js',
     'shell.js', 'store.js', 'terminal.js', 'timeline.js', 'widgets.js']
   web_assets += files('omctl/web/assets' / name)
 endforeach

@@ -14,7 +14,7 @@ endif
 foreach page : pages_of_omigfs + ['omctl.1', 'omctl-run.1', 'omctl-migrate.1', 'omctl-ps.1', 'omctl-where.1', 'omctl-why.1', 'omctl-nodes.1', 'omctl-set.1', 'omctl-bring.1', 'omctl-expel.1',
     'omctl-top.1', 'omctl-log.1', 'omctl-map.1', 'omctl-join.1', 'omctl-leave.1', 'omctl-cluster.1', 'omctl-allow.1', 'omctl-doctor.1', 'omctl-lab.1', 'omctl-sim.1', 'omctl-help.1', 'omctl-completion.1',
     'omctl-web.1', 'omctl-metrics.1', 'omctl-check.1', 'omctl-slurm.1',
-    'omctl-drain.1', 'omctl-resume.1', 'omctl-stop.1', 'omctl-status.1', 'omctl-notify.1',
+    'omctl-drain.1', 'omctl-resume.1', 'omctl-stop.1', 'omctl-status.1', 'omctl-notify.1', 'omctl-jobs.1',
     'migrate.1', 'mosctl.1', 'mosmon.1', 'omdiscd.1', 'setpe.1', 'showmap.1', 'mosrun.1', 'cpujob.1', 'iojob.1', 'nomig.1', 'runhome.1', 'nunhome.1', 'runon.1',
     'omrunon.1', 'omsh.1', 'fastdecay.1', 'slowdecay.1', 'nodecay.1', 'homed.8', 'omig.7']
   prose = files(fs.stem(page) + '.mdoc')

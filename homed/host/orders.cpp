@@ -75,6 +75,7 @@ Json obey_for(const Json& message, const Order& order, Visit& visit, Guest& gues
   if (op == "migrate")
     return order.target ? move_report(visit.migrator().go_on(guest, *order.target, may_grow_bytes))
                         : refusal(ErrorCode::invalid, "migrate: no address, or no ticket");
+  if (op == "usage") return {{"ok", true}, {"usage", guest.job_meter.unreported(process_cpu(guest.pid)).to_report()}};
   if (op == "ended") {
     guest.signals->link().connection().expect_nobody();
   } else if (op == "stop" || op == "continue") {

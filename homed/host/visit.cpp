@@ -92,6 +92,7 @@ void Visit::adopt(Arrived arrived) {
   const image::Account& account = image.header.account;
   const image::CpuTime here = process_cpu(guest->pid);
   guest->cpu.start(account.shown, account.unrecorded, here);
+  guest->job_meter.count_move();
   apply_limits(guest->pid, account, account.shown, here);
   for (size_t i = 0; i < image.threads.size(); ++i) {
     const image::Thread& captured = image.threads[i];

@@ -34,6 +34,7 @@ void Monitor::start() {
 void Monitor::review() {
   moves_.settle();
   stays_.review();
+  jobs_.review();
   nodes_.review();
   notifier_.review();
   resume_metrics_endpoint();
@@ -86,12 +87,15 @@ std::vector<api::Operation> Monitor::operations() {
   // A short list is asked for every second, and a long one takes its time to put together.
   const auto cost_of_timeline = [](const Json& body) -> i64 { return field<u32>(body, "n", ~0U) <= 100 ? 2 : 100; };
   const auto cost_of_history = [](const Json&) -> i64 { return 20; };
+  const auto cost_of_jobs = [](const Json& body) -> i64 { return body.contains("pid") ? 20 : 250; };
   return {
       {"metrics", kAnyone, immediate(answer_metrics)},
       {"history", kAnyone, immediate([this](Req r) { return nodes_.answer_history(r.body); }), nullptr,
        cost_of_history},
       {"timeline", kAnyone, immediate([this](Req r) { return stays_.answer_timeline(r.body, r.asker); }), nullptr,
        cost_of_timeline},
+      {"jobs", kAnyone, [this](Req r) { return jobs_.answer_list(r); }, nullptr, cost_of_jobs},
+      {"begin_job", kAnyone, immediate([this](Req r) { return jobs_.answer_begin(r); })},
       {"transfers", kAnyone, immediate([this](Req) { return moves_.answer_transfers(); })},
       {"notify", api::administrator("send a test event"), [this](Req) { return notifier_.send_test(); }},
       {"forget", api::administrator("forget nodes"), immediate([this](Req r) { return nodes_.answer_forget(r.body); })},

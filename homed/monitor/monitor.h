@@ -7,6 +7,7 @@
 #include <vector>
 
 #include "homed/api/operation_table.h"
+#include "homed/monitor/job_watch.h"
 #include "homed/monitor/metrics_endpoint.h"
 #include "homed/monitor/move_tracker.h"
 #include "homed/monitor/node_watch.h"
@@ -38,6 +39,7 @@ class Monitor {
   NodeWatch nodes_;
   StayRecorder stays_;
   MoveTracker moves_;
+  JobWatch jobs_{d_};
   NetworkMeter network_;
   MetricsEndpoint endpoint_;
   i64 started_wall_ms_ = wall_clock_ms();

@@ -11,6 +11,7 @@
 
 #include "homed/process/proc.h"
 #include "lib/base/paths.h"
+#include "lib/monitor/job_usage.h"
 
 namespace omig {
 namespace {
@@ -25,9 +26,11 @@ bool is_to_go(const std::string& file, pid_t pid, i64 booted_s) {
   const auto stat = read_stat(pid);
   struct stat info {};
   if (lstat(file.c_str(), &info) != 0 || !S_ISREG(info.st_mode)) return true;
-  // The mark of a lost guest outlives its process until the monitor has seen it.
+  // The mark of a lost guest and the reports of hosts stay until the monitor has seen them.
   constexpr i64 kMarkLasts_s = 10;
-  if (file.ends_with(".lost") && std::abs(time(nullptr) - info.st_mtime) < kMarkLasts_s) return false;
+  const bool is_for_monitor =
+      file.ends_with(".lost") || file.substr(file.rfind('/') + 1).starts_with(monitor::kReportsPrefix);
+  if (is_for_monitor && std::abs(time(nullptr) - info.st_mtime) < kMarkLasts_s) return false;
   if (!stat) return true;
   const i64 started_s = booted_s + static_cast<i64>(stat->start_ticks) / sysconf(_SC_CLK_TCK);
   // A second of doubt: both times are whole ones.

@@ -27,6 +27,7 @@
 #include "lib/base/paths.h"
 #include "lib/base/patience.h"
 #include "lib/cluster/job.h"
+#include "lib/monitor/job_usage.h"
 
 namespace omig {
 
@@ -62,7 +63,7 @@ constexpr size_t kMostText = 4'096;  // of what a process says of itself: homed 
 // Users' environments may be megabytes.
 std::string said_to_homed(std::string_view environment) {
   std::string said;
-  for (const char* name : {"OMIG_DIR", cluster::kJobVariable})
+  for (const char* name : {"OMIG_DIR", cluster::kJobVariable, monitor::kJobIdVariable})
     if (const auto value = environment_variable(environment, name))
       said += std::string(name) + "=" + value->substr(0, kMostText) + '\0';
   return said;

@@ -32,7 +32,7 @@ enum class Look : u32 {
   engine,         // kHasEngine: it is mapped in it; or ""
   anchor,         // its bytes (anchor_in); "": it never left home
   io,             // /proc/PID/io
-  environment,    // what it says to homed: OMIG_DIR and OMIG_JOB, as in /proc/PID/environ
+  environment,    // what it says to homed: OMIG_DIR, OMIG_JOB and OMIG_JOB_ID, as in /proc/PID/environ
   state_dir,      // which its environment names, without links; "": that cannot be read
   command,        // command_line (proc.h)
   stays,          // why_stays (reasons.h); "": it can move

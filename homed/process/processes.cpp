@@ -149,6 +149,7 @@ u64 Processes::announcements(pid_t pid) const {
 }
 
 void Processes::ended(pid_t pid) {
+  if (on_exit) on_exit(pid);
   if (const auto it = processes_.find(pid); it != processes_.end()) forget(it);
 }
 
@@ -421,6 +422,7 @@ bool Processes::adopt(pid_t pid, const Sight& sight, i64 now_ms, bool asked) {
   p.since_ms = 0;
   if (!sample(p, sight.anchor, sight.io, now_ms)) return false;
   const bool is_new = processes_.insert_or_assign(pid, p).second;
+  if (on_found && !asked) on_found(p, *stat, *sight.environment);
   if (const auto parent = processes_.find(stat->ppid); is_new && parent != processes_.end()) {
     ++parent->second.children;
     parent->second.forked_ms = now_ms;

@@ -10,6 +10,7 @@
 
 #include <sys/types.h>
 
+#include <functional>
 #include <map>
 #include <optional>
 #include <set>
@@ -125,6 +126,9 @@ class Processes {
   double take_computing_cpus();
   std::map<pid_t, Process>& all() { return processes_; }
   cluster::DecaySettings decay;  // how fast what processes did is forgotten
+  // The monitor sets these. The first is called for each program that starts or is found, and the second by ended().
+  std::function<void(const Process&, const ProcStat&, const std::string& environment)> on_found;
+  std::function<void(pid_t)> on_exit;
 
  private:
   // What the onlooker says of a process that may be a new one of ours.

@@ -48,6 +48,17 @@ class InALab(WithBrowser):
         wait_for(f"{pid} on {node}", lambda: self.lab[1].omctl("where", pid).stdout == node + "\n")
         self.page.find(".toast:last-child", f"({pid}) now runs on {node}")
 
+    def test_a_job_shows_its_nodes_and_its_end(self) -> None:
+        program = self.lab.echo(1, MARKUP, job=("-n", "node2"))
+        self.page.open(self.web.url + "#jobs")
+        self.page.click("table.jobs tbody tr", "Running")
+        self.page.find(".process-panel .command-line", MARKUP)
+        self.page.find(".process-panel .node-name", "node2")
+        self.page.find('table.users .shares[title*="node2"]')
+        self.assert_fits_the_window()
+        program.communicate()
+        self.page.find("table.jobs tr[aria-current]", "Ended")
+
     def test_a_drag_moves_the_process(self) -> None:
         program = self.lab.echo(1)
         row = f'tr[data-process="{program.pid}@node1"]'

@@ -78,6 +78,22 @@ $nobody sh -c 'ls /run/omig || ls /run/omig/hosts || ls /run/omig/usage || cat /
       << outcome.err;
 }
 
+TEST(RootsHomed, KeepsEachUsersJobsAndHidesTheDetailsOfOthers) {
+  if (geteuid() != 0) GTEST_SKIP() << "needs root to be two users";
+  const Outcome outcome = run_as_root(R"SH(
+join_two
+omctl run -- true private
+$nobody omctl run --stats -n two -- true own 2>&1 | grep -c 'by node: .*two'
+for user in env "$nobody"; do
+  $user omctl jobs --json | grep -oE '"command":"[^"]*"|held_back|"jobs":1' | xargs
+done
+)SH");
+  EXPECT_EQ(outcome.out,
+            "1\ncommand:true private held_back command:true own held_back jobs:1 jobs:1\n"
+            "command:true command:true own held_back jobs:1 jobs:1\n")
+      << outcome.describe();
+}
+
 TEST(RootsHomed, GivesEachUserAHost) {
   if (geteuid() != 0) GTEST_SKIP() << "needs root to be two users";
   const Outcome outcome = run_as_root(R"SH(

@@ -91,6 +91,6 @@ api_tests = executable('api_tests', 'api_table_test.cpp', 'admission_test.cpp', 
   override_options: unhurried)
 test('unit-api', api_tests, priority: 1, is_parallel: false)
 
-monitor_tests = executable('monitor_tests', 'monitor_test.cpp', dependencies: [gtest_dep, monitor_dep, link_dep],
-  override_options: unhurried)
+monitor_tests = executable('monitor_tests', 'monitor_test.cpp', 'job_table_test.cpp',
+  dependencies: [gtest_dep, monitor_dep, link_dep], override_options: unhurried)
 test('unit-monitor', monitor_tests, protocol: 'gtest')

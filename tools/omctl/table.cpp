@@ -6,6 +6,7 @@
 
 #include "tools/omctl/cmd/commands.h"
 #include "tools/omctl/cmd/drain.h"
+#include "tools/omctl/cmd/jobs.h"
 #include "tools/omctl/cmd/log.h"
 #include "tools/omctl/cmd/map.h"
 #include "tools/omctl/cmd/run.h"
@@ -30,7 +31,7 @@ constexpr auto kCommands = std::to_array<Entry>({
     {"where", where_main},     {"why", why_main},         {"nodes", nodes_main},
     {"set", set_main},         {"bring", bring_main},     {"expel", expel_main},
     {"drain", drain_main},     {"resume", resume_main},   {"stop", stop_main},
-    {"status", status_main},   {"notify", notify_main},
+    {"status", status_main},   {"notify", notify_main},   {"jobs", jobs_main},
     {"top", top_main},         {"log", log_main},         {"map", map_main},
     {"join", join_main},       {"leave", leave_main},     {"cluster", cluster_main},
     {"allow", allow_main},     {"doctor", doctor_main},   {"web", web_main},

@@ -107,6 +107,7 @@ void GuestSource::leave_out_unoffered_files(image::Image* image) {
 // A deputy answers only if it stays with this host. Otherwise it closes the link.
 Expected<> GuestSource::redirect(const Route& route) {
   if (route.at.ipv6 && !guest_.deputy.can(wire::kAbleToUseIpv6)) return cannot_use_ipv6(route.node);
+  guest_.job_meter.report_to(threads_.front()->deputy, process_cpu(guest_.pid));
   guest_.set_leaving(true);
   wire::Ipv6Relink order{{.port = route.at.port, .leader = 1}};
   wire::Relink& relink = order.relink;

@@ -98,6 +98,7 @@ class Homecoming {
   // The last word: from here on the guest never runs again.
   // `why`: it comes by itself, kept for those who ask (omctl why); empty: it was told to.
   void go(const std::string& why) {
+    guest_.job_meter.count_move();
     guest_.account.settle_with(guest_, lead_->deputy);
     if (!taken_leave_) take_leave(why);
     queue_at_home(guest_, image_);

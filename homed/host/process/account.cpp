@@ -61,7 +61,9 @@ std::vector<u8> Account::settle(Guest& guest, const image::CpuTime& here) {
 }
 
 void Account::settle_with(Guest& guest, Deputy& deputy) {
-  const std::vector<u8> body = settle(guest, process_cpu(guest.pid));
+  const image::CpuTime here = process_cpu(guest.pid);
+  guest.job_meter.report_to(deputy, here);
+  const std::vector<u8> body = settle(guest, here);
   if (!body.empty()) deputy.tell(wire::Type::account, body);
 }
 

@@ -165,8 +165,8 @@ void Guest::report_death(int signal, const image::CpuTime& used) {
   cache.descriptors.collect_writes();
   cache.outbox.report_errors(home_pid);
   if (const u64 batch = cache.flush(true); is_of_vfork || signal == SIGKILL) cache.outbox.await(batch);
-  const std::vector<u8> record = account.settle(*this, used);
-  if (!record.empty()) signal_port->link().tell(wire::Type::account, record);
+  for (const std::vector<u8>& body : {job_meter.take_report(used), account.settle(*this, used)})
+    if (!body.empty()) signal_port->link().tell(wire::Type::account, body);
   if (signal == SIGKILL && !is_near_cpu_limit(account.get(), cpu.shown(used))) {
     fmt::print(stderr, "omig-host: {} was killed here, perhaps for lack of memory (see dmesg)\n", home_pid.value);
     end_links();

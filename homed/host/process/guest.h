@@ -8,6 +8,7 @@
 #include "homed/host/process/guest_timers.h"
 #include "homed/host/process/held_files.h"
 #include "homed/host/process/home_watch.h"
+#include "homed/host/process/job_meter.h"
 #include "homed/host/process/jvm_counters.h"
 #include "homed/host/process/known_times.h"
 #include "homed/host/process/memory_use.h"
@@ -69,7 +70,7 @@ class Account {
   // Returns the body of a wire::Account frame with what the guest has used here since the last one; it may be empty.
   // `here` is what this kernel has counted for the process.
   std::vector<u8> settle(Guest& guest, const image::CpuTime& here);
-  // Sends that frame, so that whatever follows on this deputy's link finds it written.
+  // Sends that frame and the report for its job, so that whatever follows on this deputy's link finds them written.
   void settle_with(Guest& guest, Deputy& deputy);
 
  private:
@@ -98,6 +99,7 @@ class Guest final : public DeputyLink::Owner, public std::enable_shared_from_thi
   IdleDeputies idle_deputies{worker_starter()};
   Account account;
   CpuMeter cpu;
+  JobMeter job_meter{*this};
   KnownTimes known_times;
   MemoryMeter memory_use{*this};
   GuestTimers timers{*this};

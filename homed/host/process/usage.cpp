@@ -149,21 +149,24 @@ image::UsageRecord record_of(const image::Account& account, i32 pid, i32 tid, co
   return record;
 }
 
+std::vector<u8> append_frame(std::span<const std::byte> bytes, std::string_view paths) {
+  wire::Account head;
+  head.paths = static_cast<u32>(std::ranges::count(paths, '\0'));
+  head.bytes = static_cast<u32>(bytes.size());
+  std::vector<u8> body(sizeof head + bytes.size() + paths.size());
+  memcpy(body.data(), &head, sizeof head);
+  memcpy(body.data() + sizeof head, bytes.data(), bytes.size());
+  memcpy(body.data() + sizeof head + bytes.size(), paths.data(), paths.size());
+  return body;
+}
+
 std::vector<u8> account_frame(const image::Account& account, std::span<const image::UsageRecord> records) {
   std::string paths = fmt::format("{}/{}", account.directory, records.front().pid) + '\0';
-  wire::Account head;
-  head.paths = 1;
   for (u32 i = 0; i < image::kMaxAncestors && account.ancestors[i] != 0; ++i) {
     if ((account.readers >> i & 1) == 0) continue;
     paths += fmt::format("{}/{}", account.directory, account.ancestors[i]) + '\0';
-    ++head.paths;
   }
-  head.bytes = static_cast<u32>(records.size_bytes());
-  std::vector<u8> body(sizeof head + records.size_bytes() + paths.size());
-  memcpy(body.data(), &head, sizeof head);
-  memcpy(body.data() + sizeof head, records.data(), records.size_bytes());
-  memcpy(body.data() + sizeof head + records.size_bytes(), paths.data(), paths.size());
-  return body;
+  return append_frame(std::as_bytes(records), paths);
 }
 
 void apply_limits(pid_t guest, const image::Account& account, const image::CpuTime& shown, const image::CpuTime& here) {

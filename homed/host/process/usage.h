@@ -48,6 +48,8 @@ image::Account open_account(pid_t pid, const std::string& state_dir, std::span<c
 // The same of one thread, with what the ledger says of it.
 image::CpuTime shown_at_home(pid_t pid, pid_t tid, std::span<const image::UsageRecord> ledger);
 
+// Returns the body of a wire::Account frame that appends the bytes to files at home. A NUL ends each of the paths.
+std::vector<u8> append_frame(std::span<const std::byte> bytes, std::string_view paths);
 // The body of a wire::Account frame: these records, for everybody whom they concern.
 std::vector<u8> account_frame(const image::Account& account, std::span<const image::UsageRecord> records);
 // A record of `pid` (its thread `tid`), with the account's ancestors.

@@ -5,6 +5,8 @@
 #include <poll.h>
 #include <sys/syscall.h>
 
+#include <numeric>
+
 #include "homed/host/coherence/copy_checks.h"
 #include "homed/host/process/process_table.h"
 #include "homed/host/signal/signal_relay.h"
@@ -45,6 +47,9 @@ struct SyscallServer::Call {
     guest.calls.count_waits(row.name, waits);
     const std::chrono::nanoseconds waited = SteadyClock::now() - began;
     guest.calls.count_wait(waited);
+    const bool may_block =
+        waits[0] != 0 && row.restart != syscalls::Restart::never && row.handler != syscalls::Handler::open;
+    guest.job_meter.count_wait(row.name, std::reduce(waits.begin(), waits.end()), waited, may_block);
     static const bool is_traced = std::getenv("OMIG_TRACE_CALLS") != nullptr;
     if (is_traced) trace(waited);
   }

@@ -24,6 +24,7 @@
 #include "lib/base/paths.h"
 #include "lib/client/facts.h"
 #include "lib/confine/confine.h"
+#include "lib/monitor/job_usage.h"
 #include "lib/wire/link.h"
 #include "preload/loadable.h"
 #include "tools/omctl/client.h"
@@ -89,6 +90,13 @@ void tell_job(Client* client, const cluster::JobChange& change) {
   const auto answer = client == nullptr ? std::nullopt : client->ask(request, kPatience);
   if (answer && answer->value("ok", false)) text = answer->value("job", text);
   setenv(cluster::kJobVariable, text.c_str(), 1);
+}
+
+// From here on homed accounts for this process and its descendants as one job.
+void begin_job(Client& client, const cli::Words& command) {
+  const std::string line = printable(fmt::format("{}", fmt::join(command, " ")), monitor::kLongestJobCommand);
+  const auto answer = client.ask({{"op", "begin_job"}, {"command", line}}, kPatience);
+  if (answer && answer->contains("variable")) setenv(monitor::kJobIdVariable, text_field(*answer, "variable").c_str(), 1);
 }
 
 // Empty: it will be sent there, or there is nobody to ask.
@@ -178,6 +186,7 @@ int launch(const Launch& launch, const cli::Words& command) {
   if (allow) job.held = true;
   if (const auto settings = client ? client->ask({{"op", "settings"}}, kPatience) : std::nullopt)
     start_under_baseline(settings->value("cpu_level", ""));
+  if (client && client->error() == 0) begin_job(*client, command);
   // Last of all the place: from then on homed may move us.
   if (problem.empty()) tell_job(client ? &*client : nullptr, job);
   if (client && problem.empty() && !node.empty()) problem = place(*client, node);

@@ -5,6 +5,7 @@
 #include <algorithm>
 
 #include "tools/omctl/cmd/commands.h"
+#include "tools/omctl/cmd/jobs.h"
 #include "tools/omctl/cmd/launch.h"
 #include "tools/omctl/quantity.h"
 
@@ -40,7 +41,7 @@ int run_main(const cli::Words& words) {
   CLI::App app{"start a command that can move", "omctl run"};
   Launch launch;
   std::string kind, decay, disclosure, protect, protect_mb;
-  bool home = false, lock = false, unlock = false;
+  bool home = false, lock = false, unlock = false, stats = false;
   CLI::Option* node =
       app.add_option("-n,--node", launch.node, "start it there, a node's name or number (default: here)");
   node->type_name("NODE");
@@ -69,10 +70,12 @@ int run_main(const cli::Words& words) {
                  "with --protect, take no checkpoint while it has more memory than this; 0: no bound")
       ->type_name("MIB")
       ->transform(whole_quantity(Unit::mebibytes, 0, cluster::kMostProtect_mb));
+  app.add_flag("--stats", stats, "when it ends, print its CPU time by node and what held it back on stderr");
   cli::carries_command(app);
   cli::example(app,
                "  omctl run -- octave model.m\n  omctl run -n node2 -- make -j 8\n"
-               "  omctl run --lock --on 2,4-6 -- ./model\n  omctl run --protect 60 -- ./model");
+               "  omctl run --lock --on 2,4-6 -- ./model\n  omctl run --protect 60 -- ./model\n"
+               "  omctl run --stats -- make -j 8");
   cli::Words own = words;
   const cli::Words command = cli::cut_command(app, own);
   if (const auto end = cli::parse(app, own)) return *end;
@@ -83,7 +86,7 @@ int run_main(const cli::Words& words) {
   if (!protect_mb.empty()) launch.job.protect_mb = static_cast<u32>(std::stoul(protect_mb));
   if (!decay.empty()) launch.job.decay = cluster::decay_kind_named(decay);
   if (home) stay_at_home(launch);
-  return omig::launch(launch, command);
+  return stats ? launch_with_stats(launch, command) : omig::launch(launch, command);
 }
 
 int mosrun_main(const cli::Words& words) {

@@ -42,6 +42,8 @@ int print_choices(const char* op) {
   for (const Json& g : answer->value("guests", Json::array()))
     print_choice(fmt::format("{}", g.value("pid", 0)),
                  "guest of " + g.value("home", "") + ": " + g.value("command", ""));
+  for (const Json& job : answer->value("jobs", Json::array()))
+    print_choice(fmt::format("{}", job.value("id", 0)), job.value("state", "") + ": " + job.value("command", ""));
   return 0;
 }
 
@@ -63,12 +65,12 @@ int print_lab_nodes() {
 int completion_main(const cli::Words& words) {
   CLI::App app{"what a shell needs to complete omctl", "omctl completion"};
   std::string what;
-  app.add_option("WHAT", what, "a shell's script; or what can follow now: nodes, processes, the lab's nodes")
+  app.add_option("WHAT", what, "a shell's script; or what can follow now: nodes, processes, jobs, the lab's nodes")
       ->required()
-      ->check(CLI::IsMember({"bash", "zsh", "nodes", "processes", "lab-nodes"}));
+      ->check(CLI::IsMember({"bash", "zsh", "nodes", "processes", "jobs", "lab-nodes"}));
   cli::example(app, "  source <(omctl completion bash)");
   if (const auto end = cli::parse(app, words)) return *end;
-  if (what == "nodes") return print_choices("nodes");
+  if (what == "nodes" || what == "jobs") return print_choices(what.c_str());
   if (what == "processes") return print_choices("ps");
   if (what == "lab-nodes") return print_lab_nodes();
   const Json tree = describe_omctl();

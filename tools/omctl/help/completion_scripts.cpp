@@ -5,7 +5,7 @@
 //   subcommands=('up:start the nodes' ...)   flags=('--dir=DIR:the directory' '--json:print JSON' ...)
 //   arguments=('NODE' ...)                   carried=1: then comes somebody else's command
 //
-// A flag's or argument's kind says what its values are: NODE, WHERE, PID, DIR, FILE, or a choice, a|b|c; of other
+// A flag's or argument's kind says what its values are: NODE, WHERE, PID, JOB, DIR, FILE, or a choice, a|b|c; of other
 // kinds nothing is known. The names avoid those that zsh has taken (path, commands, options).
 #include <fmt/format.h>
 
@@ -120,6 +120,7 @@ _omctl_values() {
   case $1 in
     NODE) COMPREPLY=($(compgen -W "$(_omctl_ask $nodes)" -- "$cur")) ;;
     WHERE) COMPREPLY=($(compgen -W $'home\nbalance\n'"$(_omctl_ask nodes)" -- "$cur")) ;;
+    JOB) COMPREPLY=($(compgen -W "$(_omctl_ask jobs)" -- "$cur")) ;;
     PID) COMPREPLY=($(compgen -W "$(_omctl_ask processes)" -- "$cur")) ;;
     DIR) compopt -o filenames 2>/dev/null; COMPREPLY=($(compgen -d -- "$cur")) ;;
     FILE) compopt -o filenames 2>/dev/null; COMPREPLY=($(compgen -f -- "$cur")) ;;
@@ -203,6 +204,7 @@ _omctl_values() {
   case $1 in
     NODE) _omctl_ask $nodes ;;
     WHERE) _omctl_ask nodes 'home:where it was started' 'balance:let the policy choose' ;;
+    JOB) _omctl_ask jobs ;;
     PID) _omctl_ask processes ;;
     DIR) _files -/ ;;
     FILE) _files ;;

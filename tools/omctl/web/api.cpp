@@ -2,7 +2,6 @@
 #include "tools/omctl/web/api.h"
 
 #include <fmt/format.h>
-#include <pwd.h>
 #include <sys/socket.h>
 
 #include <algorithm>
@@ -12,6 +11,8 @@
 
 #include "lib/base/error.h"
 #include "lib/base/paths.h"
+#include "tools/omctl/cmd/jobs.h"
+#include "tools/omctl/user_name.h"
 
 namespace omig::web {
 namespace {
@@ -55,14 +56,6 @@ Json only(const Json& object, std::initializer_list<const char*> keys) {
   for (const char* key : keys)
     if (object.contains(key)) chosen[key] = object[key];
   return chosen;
-}
-
-std::string user_name(uid_t uid) {
-  passwd entry{};
-  passwd* found = nullptr;
-  std::array<char, 4096> buffer{};
-  getpwuid_r(uid, &entry, buffer.data(), buffer.size(), &found);
-  return found != nullptr ? found->pw_name : std::to_string(uid);
 }
 
 // A guest's uid belongs to its home, so only the users of this node's own processes get names.
@@ -160,6 +153,12 @@ Json call_timeline(const Json& arguments) {
   return Homed().ask({{"op", "timeline"}, {"span_s", field<u32>(arguments, "span_s", 3'600)}});
 }
 
+Json call_jobs(const Json&) {
+  Json answer = Homed().ask({{"op", "jobs"}});
+  add_user_names(answer);
+  return answer;
+}
+
 Json order_process(const Json& arguments, Json request) {
   Homed homed;
   const Expected<i32> pid = resolve_process(homed, arguments);
@@ -193,6 +192,7 @@ constexpr auto kApiCalls = std::to_array<ApiCall>({
     {"process", false, call_process},
     {"history", false, call_history},
     {"timeline", false, call_timeline},
+    {"jobs", false, call_jobs},
     {"move", true, call_move},
     {"lock", true, call_lock},
     {"node", true, call_node},

@@ -6,6 +6,7 @@ import { h, measure, patch } from "./dom.js";
 import { dragLabel } from "./drag.js";
 import { ago, sentence } from "./format.js";
 import { historyView } from "./history.js";
+import { jobsView } from "./jobs.js";
 import { processesView } from "./processes.js";
 import { changed, dismiss, linkTo, onChange, pollForever, route, store } from "./store.js";
 import { showTerminal, terminalView } from "./terminal.js";
@@ -15,6 +16,7 @@ import { empty, icon } from "./widgets.js";
 const VIEWS = [
   { name: "cluster", title: "Cluster", draw: clusterView },
   { name: "processes", title: "Processes", draw: processesView },
+  { name: "jobs", title: "Jobs", draw: jobsView },
   { name: "history", title: "History", draw: historyView },
 ];
 if ("Terminal" in window) VIEWS.push({ name: "terminal", title: "Terminal", draw: terminalView });

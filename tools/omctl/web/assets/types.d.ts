@@ -174,6 +174,35 @@ interface Column<T> {
   cell: (row: T) => Child;
 }
 
+interface Usage {
+  uid: number;
+  user: string;
+  cpu_ms: number;
+  nodes: { node: string; cpu_ms: number }[];
+  moves: number;
+}
+
+interface UserUsage extends Usage {
+  jobs: number;
+}
+
+interface Job extends Usage {
+  id: number;
+  command: string;
+  state: "running" | "ended";
+  processes: number;
+  partial: boolean;
+  began_ms: number;
+  elapsed_ms: number;
+  cpus: number;
+  held_back?: string;
+}
+
+interface JobsAnswer extends Answer {
+  jobs: Job[];
+  users: UserUsage[];
+}
+
 interface Point {
   x: number;
   y: number;

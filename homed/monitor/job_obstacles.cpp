@@ -1,0 +1,66 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "homed/monitor/job_obstacles.h"
+
+#include <algorithm>
+
+#include "homed/sched/scheduler.h"
+#include "lib/base/printable.h"
+
+namespace omig::monitor {
+
+JobObstacles::JobObstacles(Daemon& daemon) : d_(daemon) {
+  double runnable = d_.other_work.threads();
+  for (const auto& [pid, process] : d_.processes.all()) runnable += process.meter.demand();
+  for (const auto& [key, guest] : d_.visitors.all()) runnable += guest.meter.demand();
+  is_crowded_ = runnable > std::max(d_.config.cpus, 1.0) + 0.5;
+  bool has_peer = false;
+  for (const auto& [id, seen] : d_.window.all()) {
+    if (!within_reach(d_, seen, now_ms()) || !seen.entry.accepts) continue;
+    has_peer = true;
+    has_idle_peer_ = has_idle_peer_ || seen.entry.load() + 0.5 < std::max(seen.entry.cpus, 1.0);
+  }
+  if (!has_peer)
+    of_node_ = "no other node took guests (see omctl status)";
+  else if (d_.settings.stay || d_.settings.lstay)
+    of_node_ = "this node was set to keep its programs (see omctl status)";
+  else if (!d_.config.balance)
+    of_node_ = "automatic moves were off (omctl set balance on)";
+}
+
+std::string JobObstacles::of_process(const Process& process) const {
+  if (!process.refusal.empty()) return process.refusal;
+  if (!process.came_home_for.empty()) return process.came_home_for;
+  if (process.job.locked) return "";  // That is said of all its programs together.
+  if (process.job.kind == cluster::JobKind::io) return "it was started with --kind io";
+  if (!of_node_.empty() || !is_crowded_ || !has_idle_peer_) return "";
+  if (process.meter.demand() > std::max(d_.config.cpus, 1.0) + 0.5) return "all threads of a process run on one node";
+  if (interactive(process, now_ms())) return "it seemed to be interactive";
+  return "no move seemed worth its cost, although a node was idle (see omctl why)";
+}
+
+JobUsage JobObstacles::explain(const JobTable::Gain& gain, uid_t uid) const {
+  constexpr size_t kLongestReason = 200;
+  JobUsage usage;
+  const auto known = d_.processes.all().find(gain.pid);
+  const Process* const process = known != d_.processes.all().end() ? &known->second : nullptr;
+  // A deputy's time, and that of programs on their way to a node, is the price of being away.
+  if (process != nullptr && (process->where != Where::home || !process->job.node.empty()) && process->refusal.empty())
+    return usage;
+  u64 rest_us = gain.own_us + gain.children_us;
+  if (!is_crowded_) usage.uncrowded_us = rest_us;
+  const std::string reason = process != nullptr && process->uid == uid ? of_process(*process) : "";
+  if (const auto stat = reason.empty() ? std::nullopt : read_raw_stat(gain.pid)) {
+    usage.stayed_us[{printable(stat->name), printable(reason, kLongestReason)}] = gain.own_us;
+    rest_us = gain.children_us;
+  }
+  if (rest_us == 0) return usage;
+  if (process != nullptr && process->job.locked && process->job.node.empty())
+    usage.stayed_us[{"", "they were locked there"}] = rest_us;
+  else if (!of_node_.empty())
+    usage.stayed_us[{"", of_node_}] = rest_us;
+  else if (is_crowded_ && has_idle_peer_)
+    usage.stayed_us[{"", "they ended too soon to be moved"}] = rest_us;
+  return usage;
+}
+
+}  // namespace omig::monitor

@@ -1,0 +1,186 @@
+#!/usr/bin/python3 -B
+# SPDX-License-Identifier: Apache-2.0
+"""`omctl jobs` and `omctl run --stats`. Accounts are compared with the programs' own CPU clocks, never with a time."""
+import json
+import os
+import signal
+import subprocess
+import tempfile
+import unittest
+from pathlib import Path
+from typing import Any
+
+import support
+from support import OMCTL, Json, Lab, exchange, wait_for
+
+BURN = "sub burn { my $end = (times)[0] + shift; while ((times)[0] < $end) { my $x; $x++ for 1..1e5 } } $| = 1;"
+PIPES: dict[str, Any] = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
+# It names each signal that it takes, lowest first. Real-time signals queue, so a duplicate would show.
+LISTENER = """
+import os, signal
+wanted = {signal.SIGRTMIN, signal.SIGRTMAX}
+signal.pthread_sigmask(signal.SIG_BLOCK, wanted)
+print(os.getpid(), flush=True)
+while True:
+    print(int(signal.sigwait(wanted)), flush=True)
+"""
+
+
+def by_node(job: Json) -> dict[str, int]:
+    return {each["node"]: each["cpu_ms"] for each in job["nodes"]}
+
+
+def next_number(process: subprocess.Popen[str]) -> int:
+    assert process.stdout
+    return int(process.stdout.readline())
+
+
+class Accounts(unittest.TestCase):
+    lab: Lab
+
+    @classmethod
+    def setUpClass(cls) -> None:
+        cls.lab = cls.enterClassContext(Lab(3))
+
+    def job(self, pid: int) -> Json:
+        return self.lab[1].ask("jobs", pid=pid)["jobs"][0]
+
+    def timed(self, script: str, *options: str) -> tuple[Json, int, str]:
+        """Returns the job of a Perl script, the CPU time that it has seen of itself and its children, and stderr."""
+        tell = "; my $sum; $sum += $_ for times; printf '%d %d', $$, 1000 * $sum"
+        done = support.run(*self.lab.on(1, "omctl", "run", "--stats", *options, "perl", "-e", BURN + script + tell))
+        self.assertEqual(done.returncode, 0, done)
+        pid, cpu_ms = map(int, done.stdout.split())
+        return self.job(pid), cpu_ms, done.stderr
+
+    def make(self, targets: int) -> str:
+        path = Path(self.enterContext(tempfile.TemporaryDirectory(dir=self.lab.dir))) / "Makefile"
+        path.write_text(f"all: $(shell seq -f t%g {targets})\nt%:\n\t@perl -e '$$x++ for 1..1e5'; true\n")
+        return f"system('make -j4 -f {path}') == 0 or die"
+
+    @support.needs("make")
+    def test_hundreds_of_short_children_at_home(self) -> None:
+        job, cpu_ms, said = self.timed(self.make(150))
+        self.assertAlmostEqual(job["cpu_ms"], cpu_ms, delta=60 + cpu_ms / 10)
+        self.assertEqual((job["state"], job["moves"], list(by_node(job))), ("ended", 0, ["node1"]))
+        self.assertIn("automatic moves were off", said)
+
+    @support.needs("make")
+    def test_short_children_away(self) -> None:
+        job, cpu_ms, said = self.timed(self.make(10) + "; for (1..10) { fork or burn(0.05), exit; wait }",
+                                       "--lock", "-n", "node2")
+        # A program that is away does not see what its own deputy uses meanwhile.
+        self.assertAlmostEqual(job["cpu_ms"], cpu_ms, delta=100 + cpu_ms / 4)
+        self.assertGreaterEqual(by_node(job)["node2"], 450)
+        self.assertGreaterEqual(job["moves"], 11)
+        self.assertRegex(said, r"^omig: .* elapsed, .* CPUs, \d+ moves\nomig: CPU time by node: .*node2 ")
+
+    def test_each_node_gets_its_part_while_the_job_runs_and_after_a_kill(self) -> None:
+        script = BURN + "while (<STDIN>) { burn(0.3); mkdir '/' for 1..50; print }"
+        program = self.lab.start(1, "omctl", "run", "perl", "-e", script, **PIPES)
+        exchange(program)
+        for node in "node2", "node3", "home", "node2":
+            self.lab[1].omctl("migrate", program.pid, node)
+            exchange(program)
+        wait_for("the host's figures", lambda: by_node(self.job(program.pid))["node2"] > 500)
+        support.end(program)
+        job = self.job(program.pid)
+        self.assertEqual((job["state"], job["moves"]), ("ended", 4))
+        self.assertGreater(min(by_node(job)["node1"], by_node(job)["node2"], 2 * by_node(job)["node3"]), 500)
+        self.assertTrue(job["waits"])
+
+    def test_an_inner_job_does_not_count_for_the_outer_one(self) -> None:
+        job, cpu_ms, _ = self.timed(f"system qw(env -u LD_PRELOAD omctl run --stats perl -e), '{BURN} burn(0.6)'")
+        self.assertLess(job["cpu_ms"], cpu_ms - 400)
+
+    def test_an_orphan_stays_in_its_job(self) -> None:
+        script = "exec 3<&0; (read line; exec cat) <&3 &"
+        shell = self.lab.start(1, "omctl", "run", "sh", "-c", script, **PIPES)
+        shell.wait()
+        print(file=shell.stdin)
+        exchange(shell)
+        wait_for("the orphan", lambda: self.job(shell.pid)["processes"] == 1)
+        shell.communicate()
+        wait_for("its end", lambda: self.job(shell.pid)["state"] == "ended")
+
+    def test_a_preloaded_program_is_a_job_and_its_obstacle_is_named(self) -> None:
+        lock_a_page = "syscall(149, my $page = 'x', 1) == 0 or die;"
+        program = self.lab.start(1, "perl", "-e", BURN + lock_a_page + "while (<STDIN>) { burn(0.1); print }", **PIPES)
+        exchange(program)
+        self.assertIn("mlock", self.lab[1].omctl("migrate", program.pid, "node2", check=False).stderr)
+        exchange(program, 3)
+        self.assertRegex(self.lab[1].omctl("jobs", self.job(program.pid)["id"]).stdout,
+                         r"perl -e (.*\n)+.*perl computed .* at home: .*locked memory")
+        support.end(program)
+
+    def test_the_list_is_plain_text_and_sums_by_user(self) -> None:
+        support.run(*self.lab.on(1, "omctl", "run", "true", "\x1b[2J"))
+        self.assertRegex(self.lab[1].omctl("jobs").stdout, r"ended .* true \?\[2J\n(.*\n)*USER +JOBS")
+        self.assertIn("\tended: true", self.lab[1].omctl("completion", "jobs").stdout)
+        answer = json.loads(self.lab[1].omctl("jobs", "--json").stdout)
+        self.assertEqual([user["uid"] for user in answer["users"]], [os.geteuid()])
+        self.assertGreaterEqual(answer["users"][0]["cpu_ms"], sum(job["cpu_ms"] for job in answer["jobs"]))
+        self.assertIn("no running or recent job 99999", self.lab[1].omctl("jobs", 99999, check=False).stderr)
+
+
+class Stats(unittest.TestCase):
+    """The process that `--stats` adds must not show. None of this needs a homed."""
+
+    def start(self, *command: str, **options: Any) -> subprocess.Popen[str]:
+        environment = {**os.environ, "OMIG_DIR": self.enterContext(tempfile.TemporaryDirectory())}
+        process = subprocess.Popen([OMCTL, "run", "--stats", "--", *command], env=environment, text=True,
+                                   process_group=0, **{**PIPES, **options})
+        self.addCleanup(support.end, process)
+        return process
+
+    def listener(self, *prefix: str) -> tuple[subprocess.Popen[str], int]:
+        process = self.start("env", "--default-signal", *prefix, "python3", "-c", LISTENER)
+        return process, next_number(process)
+
+    def test_it_ends_as_the_command_does(self) -> None:
+        for command, status in (["sh", "-c", "exit 7"], 7), (["sh", "-c", "kill $$"], -15), (["/no/such"], 127):
+            process = self.start(*command)
+            self.assertRegex(process.communicate()[1], r"elapsed.*\n.*no homed is running")
+            self.assertEqual(process.returncode, status)
+        with open("/dev/full", "w") as full:
+            self.assertEqual(self.start("true", stderr=full).wait(), 0)
+
+    def test_each_signal_arrives_once(self) -> None:
+        for prefix in (), ("perl", "-e", "setpgrp; exec @ARGV"):
+            process, _ = self.listener(*prefix)
+            for send in os.kill, os.killpg, os.kill:
+                send(process.pid, signal.SIGRTMIN)
+                os.kill(process.pid, signal.SIGRTMAX)
+                self.assertEqual([next_number(process), next_number(process)], [signal.SIGRTMIN, signal.SIGRTMAX])
+
+    def test_it_stops_and_continues_with_the_command(self) -> None:
+        process, child = self.listener()
+        own, group = process.pid, -process.pid
+        for stop, stopped, continued in ((signal.SIGTSTP, group, group), (signal.SIGTSTP, own, own),
+                                         (signal.SIGSTOP, child, child), (signal.SIGSTOP, group, own)):
+            os.kill(stopped, stop)
+            self.assertEqual(os.WSTOPSIG(os.waitpid(own, os.WUNTRACED)[1]), stop)
+            os.kill(continued, signal.SIGCONT)
+            os.kill(own, signal.SIGRTMAX)
+            self.assertEqual(next_number(process), signal.SIGRTMAX)
+
+    def test_a_kill_ends_the_command_too(self) -> None:
+        process, _ = self.listener()
+        process.kill()
+        self.assertEqual(process.communicate(timeout=support.LIMIT_S), ("", ""))
+
+    def test_the_command_inherits_signals_and_alone_holds_its_pipes(self) -> None:
+        def prepare() -> None:
+            signal.signal(signal.SIGCHLD, signal.SIG_IGN)
+            signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGUSR1})
+
+        for command in ("grep", "^Sig[BI]", "/proc/self/status"), ("ls", "/proc/self/fd"):
+            self.assertEqual(self.start(*command, preexec_fn=prepare).communicate()[0],
+                             support.run(*command, preexec_fn=prepare).stdout)
+        process = self.start("sh", "-c", "exec >&-; read line")
+        assert process.stdout
+        self.assertEqual((process.stdout.read(), process.poll()), ("", None))
+
+
+if __name__ == "__main__":
+    support.main()
