@@ -68,7 +68,9 @@ class Exchange {
     const int on = 1;
     setsockopt(client.get(), IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
     const sockaddr_in address{AF_INET, htons(server_->address().port), {htonl(INADDR_LOOPBACK)}, {}};
-    CLAIM(connect(client.get(), reinterpret_cast<const sockaddr*>(&address), sizeof address) == 0);
+    // libFuzzer's timer interrupts calls.
+    while (connect(client.get(), reinterpret_cast<const sockaddr*>(&address), sizeof address) != 0)
+      CLAIM(errno == EINTR);
     return client;
   }
 
