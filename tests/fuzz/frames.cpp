@@ -10,6 +10,7 @@
 
 #include <utility>
 
+#include "lib/wire/access.h"
 #include "preload/engine/state.h"
 #include "tests/fuzz/fuzz.h"
 
@@ -128,6 +129,11 @@ void trim_kept(SlotBlock&) {}
 // seal.cpp
 void dirty_and_digest(const u8*, const wire::PageRun& pages, wire::PageDigest* digests) {
   std::fill_n(digests, pages.bytes / kPageSize, wire::PageDigest{1, 1});
+}
+void copy_and_digest(const u8*, const wire::PageRun& pages, u8* buffer, u8* digests) {
+  std::fill_n(buffer, wire::kDigestBlockBytes, 1);
+  const u64 blocks = (pages.bytes + wire::kDigestBlockBytes - 1) / wire::kDigestBlockBytes;
+  std::fill_n(digests, blocks * sizeof(wire::PageDigest), 1);
 }
 
 // link.cpp
