@@ -27,6 +27,8 @@ bool begin_effect(const wire::Call&) { return false; }
 void end_effect(const wire::Call&, i64, u32) {}
 bool is_past_image() { return false; }
 bool is_plain(u64) { return false; }
+void restore_slice(u64) {}
+void hide_slice(u64) {}
 // The target "frames" has these five, with a kernel that knows the memory.
 long access_memory(SlotBlock&, const wire::Call&) { return -EFAULT; }
 long register_robust_words(SlotBlock&, u64, u64) { return 0; }

@@ -136,6 +136,11 @@ void copy_and_digest(const u8*, const wire::PageRun& pages, u8* buffer, u8* dige
   std::fill_n(digests, blocks * sizeof(wire::PageDigest), 1);
 }
 
+// slice.cpp
+void shorten_slice() {}
+void restore_slice(u64) {}
+void hide_slice(u64) {}
+
 // link.cpp
 long open_link(const Link& link, const Peer& peer, const Opening& what) {
   return peer.port == 0 ? -ECONNREFUSED : open_first_link(link, what);
