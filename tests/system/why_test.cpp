@@ -40,15 +40,18 @@ TEST(Why, SaysNothingOfAReturnThatWasAskedFor) {
 // At home and away: the numbers that the node where it runs would decide by, said by that node.
 TEST(Why, TellsWhatThePolicyMakesOfIt) {
   const std::string script = R"(
-import json, os, subprocess, sys, time
-omctl, pid = sys.argv[1], str(os.getpid())
+import atexit, json, subprocess, sys, time
+# Neither an idle process nor one that keeps starting others is considered.
+busy = subprocess.Popen(["sh", "-c", "while :; do :; done"])
+atexit.register(lambda: (busy.kill(), busy.wait()))
+omctl, pid = sys.argv[1], str(busy.pid)
 def why(node):
     limit = time.monotonic() + 20
     while True:
         text = json.loads(subprocess.run([omctl, "why", pid, "--json"], capture_output=True).stdout).get("decision", "")
         if "Considered: node" in text and f"on {node}'s" in text: return
         assert time.monotonic() < limit, text
-        for _ in range(1000000): pass  # be busy: an idle one is not considered
+        time.sleep(0.05)  # This is only the interval of asking.
 why("node1")
 subprocess.run([omctl, "migrate", pid, "node2"], check=True)
 why("node2")
