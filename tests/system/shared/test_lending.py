@@ -97,7 +97,10 @@ class Pages(LendingCase):
         choices = random.Random(SEED)
         for number in range(12):
             start = choices.randrange(SIZE)
-            line = self.fill(start, min(choices.choice([1, 100, 5000, 3 << 20]), SIZE - start), number)
+            count = min(choices.choice([1, 100, 5000, 3 << 20]), SIZE - start)
+            self.fill(start, count, number)
+            # memcpy may run backwards, and a writer that takes others' pages out of order is sent home.
+            line = f"libc.memset(at({start}), {number}, {count})"
             writer = choices.choice([0, 1, None])
             self.tell(line) if writer is None else self.child(writer, line)
             self.assert_all_see_the_model()
