@@ -15,11 +15,7 @@
 #include "preload/direct_calls.h"
 #include "preload/engine/sys.h"
 #include "preload/ledger.h"
-
-extern "C" {
-// Of the C library, if it has them: nothing here may keep a program from starting.
-[[gnu::weak]] void* dlsym(void* handle, const char* name);
-}
+#include "preload/next_function.h"
 
 namespace omig {
 namespace {
@@ -190,18 +186,12 @@ bool is_own_clock(int clock, Wanted* wanted, bool* only_user) {
   return (clock & kWhat) != kDescriptor && (wanted->tid != 0 || number == 0 || number == sys(__NR_getpid));
 }
 
-template <typename Function>
-Function behind(const char* name) {
-  constexpr long kNext = -1;
-  return dlsym != nullptr ? reinterpret_cast<Function>(dlsym(reinterpret_cast<void*>(kNext), name)) : nullptr;
-}
-
 using ClockGettime = int (*)(int, engine::Timespec*);
 ClockGettime clock_behind;  // asked often, and answered by the vdso: found once
 
 }  // namespace
 
-void find_functions_behind() { clock_behind = behind<ClockGettime>("clock_gettime"); }
+void find_functions_behind() { find_next(&clock_behind, "clock_gettime"); }
 
 }  // namespace omig
 
@@ -270,7 +260,8 @@ long times(Tms* times) {
 // A cancellation point: the library's own waits.
 int wait4(int pid, int* status, int options, Rusage* usage) {
   using Wait4 = int (*)(int, int*, int, Rusage*);
-  const Wait4 library = behind<Wait4>("wait4");
+  Wait4 library = nullptr;
+  find_next(&library, "wait4");
   const int child = library != nullptr
                         ? library(pid, status, options, usage)
                         : static_cast<int>(result(sys(__NR_wait4, static_cast<u64>(static_cast<i64>(pid)), addr(status),

@@ -386,7 +386,7 @@ void Hosts::sweep_stores() const {
   for (const fs::path& store : stores) {
     keep_newest(store / "files", kMostHashes, all_bytes / in_use);
     keep_newest(store / "contents", 4 * kMostHashes, all_bytes / in_use);
-    keep_newest(store / "by-hash", kMostHashes, ~0ULL);
+    fs::remove_all(store / "by-hash", ignored);  // Only release 0.2.0 has used it.
     keep_newest(store / "file-hashes", kMostHashes, ~0ULL);
   }
 }

@@ -99,6 +99,14 @@ constexpr Row cached(Cached kind, Row row) {
   row.cached = kind;
   return row;
 }
+constexpr Row keeps_offset(Row row) {
+  row.keeps_offset = true;
+  return row;
+}
+constexpr Row changes_numbers_if(decltype(Row::changes_numbers) condition, Row row) {
+  row.changes_numbers = condition;
+  return row;
+}
 constexpr Row waits(Waiting waiting, Row row) {
   row.waiting = waiting;
   return row;

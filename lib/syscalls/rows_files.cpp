@@ -12,6 +12,15 @@ constexpr std::string_view kVectorCut = "More than 64 MiB in one call comes home
 constexpr std::string_view kWriteCut =
     "64 MiB to 512 MiB go to a file in pieces; anything else of more than 64 MiB comes home, so that no write is cut.";
 
+bool returns_descriptor(const std::array<u64, 6>& args) {
+  constexpr u32 kGetPseudoTerminal = 0x5441, kGetSocketNamespace = 0x894c;
+  constexpr u8 kOfNamespaces = 0xb7, kOfPidfds = 0xff;
+  const auto command = static_cast<u32>(args[1]);
+  const auto family = static_cast<u8>(command >> 8);
+  return command == kGetPseudoTerminal || command == kGetSocketNamespace || family == kOfNamespaces ||
+         family == kOfPidfds;
+}
+
 constexpr Row kRows[] = {
     cached(Cached::read, reads(by(Handler::read, waits({.stops_in_background = true},
                                                        home(0, "read", restartable, {fd, out_by(2), num}, kReadCut))))),
@@ -21,31 +30,33 @@ constexpr Row kRows[] = {
                                            "/proc/self and the guest's own /proc files show the guest.")))),
     cached(Cached::close, closes(by(Handler::descriptor, home(3, "close", never, {fd})))),
     cached(Cached::seek, reads(home(8, "lseek", never, {fd, num, num}))),
-    cached(Cached::control,
-           home(16, "ioctl", restartable, {fd, num, code},
-                "By request: terminals, sockets and files are served; a request whose layout is unknown comes home.")),
-    cached(Cached::read,
-           harmless(by(Handler::read, home(17, "pread64", restartable, {fd, out_by(2), num, num}, kReadCut)))),
-    cached(Cached::write, by(Handler::write, home(18, "pwrite64", restartable, {fd, in_by(2), num, num}, kWriteCut))),
+    cached(Cached::control, keeps_offset(changes_numbers_if(returns_descriptor,
+                                                            home(16, "ioctl", restartable, {fd, num, code},
+                                                                 "By request: terminals, sockets and files are served; "
+                                                                 "a request whose layout is unknown comes home.")))),
+    cached(Cached::read, harmless(by(Handler::read, keeps_offset(home(17, "pread64", restartable,
+                                                                      {fd, out_by(2), num, num}, kReadCut))))),
+    cached(Cached::write,
+           by(Handler::write, keeps_offset(home(18, "pwrite64", restartable, {fd, in_by(2), num, num}, kWriteCut)))),
     reads(by(Handler::read, home(19, "readv", restartable, {fd, iov_out(2), num}, kReadCut))),
     cached(Cached::write, home(20, "writev", restartable, {fd, iov_in(2), num}, kVectorCut)),
     cached(Cached::opens_pair, home(22, "pipe", never, {out(8)})),
-    cached(Cached::duplicate, home(32, "dup", never, {fd})),
-    cached(Cached::duplicate, by(Handler::descriptor, home(33, "dup2", never, {fd, num}))),
+    cached(Cached::duplicate, keeps_offset(home(32, "dup", never, {fd}))),
+    cached(Cached::duplicate, by(Handler::descriptor, keeps_offset(home(33, "dup2", never, {fd, num})))),
     home(40, "sendfile", restartable, {fd, fd, both(8), num}, "Both files are home's: no data crosses the link."),
     cached(Cached::control,
-           home(72, "fcntl", restartable, {fd, num, code}, "By command; an unknown command comes home.")),
-    home(73, "flock", restartable, {fd, num}),
-    cached(Cached::sync, harmless(home(74, "fsync", never, {fd}))),
-    cached(Cached::sync, harmless(home(75, "fdatasync", never, {fd}))),
-    home(77, "ftruncate", never, {fd, num}),
+           keeps_offset(home(72, "fcntl", restartable, {fd, num, code}, "By command; an unknown command comes home."))),
+    keeps_offset(home(73, "flock", restartable, {fd, num})),
+    cached(Cached::sync, harmless(keeps_offset(home(74, "fsync", never, {fd})))),
+    cached(Cached::sync, harmless(keeps_offset(home(75, "fdatasync", never, {fd})))),
+    keeps_offset(home(77, "ftruncate", never, {fd, num})),
     reads(home(78, "getdents", never, {fd, out_by(2), num})),
     cached(Cached::opens_file, by(Handler::open_other, home(85, "creat", restartable, {path, num}))),
     harmless(home(162, "sync", never)),
     harmless(home(187, "readahead", never, {fd, num, num})),
     cached(Cached::list, reads(by(Handler::directory, home(217, "getdents64", never, {fd, out_by(2), num},
                                                            "The engine's thread and descriptors are not listed.")))),
-    cached(Cached::advise, harmless(home(221, "fadvise64", never, {fd, num, num, num}))),
+    cached(Cached::advise, harmless(keeps_offset(home(221, "fadvise64", never, {fd, num, num, num})))),
     cached(Cached::open,
            opens(by(Handler::open, special(257, "openat", restartable, {fd, path, num, num},
                                            "/proc/self and the guest's own /proc files show the guest.")))),
@@ -54,7 +65,7 @@ constexpr Row kRows[] = {
     harmless(home(277, "sync_file_range", never, {fd, num, num, num})),
     come_home(278, "vmsplice", "The pipe would share pages with the program's memory."),
     home(285, "fallocate", never, {fd, num, num, num}),
-    cached(Cached::duplicate, by(Handler::descriptor, home(292, "dup3", never, {fd, num, num}))),
+    cached(Cached::duplicate, by(Handler::descriptor, keeps_offset(home(292, "dup3", never, {fd, num, num})))),
     cached(Cached::opens_pair, home(293, "pipe2", never, {out(8), num})),
     harmless(by(Handler::read, home(295, "preadv", restartable, {fd, iov_out(2), num, num, num}, kReadCut))),
     home(296, "pwritev", restartable, {fd, iov_in(2), num, num, num}, kVectorCut),

@@ -13,11 +13,12 @@ constexpr std::string_view kKeys = "Protection keys are not carried.";
 constexpr std::string_view kNuma = "Memory policy is a matter of home's nodes.";
 
 constexpr Row kRows[] = {
-    cached(Cached::map, by(Handler::mmap, special(9, "mmap", never, {num, num, num, num, fd, num},
+    cached(Cached::map,
+           by(Handler::mmap, keeps_offset(special(9, "mmap", never, {num, num, num, num, fd, num},
                                                   "Private anonymous memory is local. A private file mapping is made "
                                                   "from home's file; shared ones are made "
                                                   "at home, and "
-                                                  "travel from there as long as one process alone uses them."))),
+                                                  "travel from there as long as one process alone uses them.")))),
     local(10, "mprotect"),
     local(11, "munmap"),
     local(12, "brk"),

@@ -17,6 +17,11 @@ constexpr std::string_view kOwnPages =
 constexpr std::string_view kSends =
     "Descriptors in control messages are home's, their bytes pass unchanged. MSG_ZEROCOPY comes home.";
 
+bool asks_for_pidfd(const std::array<u64, 6>& args) {
+  constexpr u32 kPeerPidfd = 77;
+  return static_cast<u32>(args[2]) == kPeerPidfd;
+}
+
 constexpr Row kRows[] = {
     cached(Cached::opens_object, home(41, "socket", never, {num, num, num})),
     home(42, "connect", restartable, {fd, addr_in(2), num}),
@@ -34,8 +39,8 @@ constexpr Row kRows[] = {
     cached(Cached::opens_pair, home(53, "socketpair", never, {num, num, num, out(8)})),
     home(54, "setsockopt", never, {fd, num, num, code, num},
          "Socket filters are carried; options that hold pointers otherwise come home."),
-    harmless(
-        home(55, "getsockopt", never, {fd, num, num, code, code}, "TCP_ZEROCOPY_RECEIVE comes home: it maps pages.")),
+    harmless(changes_numbers_if(asks_for_pidfd, home(55, "getsockopt", never, {fd, num, num, code, code},
+                                                     "TCP_ZEROCOPY_RECEIVE comes home: it maps pages."))),
     cached(Cached::opens_object, home(288, "accept4", restartable, {fd, addr_out(2), length, num})),
     cached(Cached::receives_descriptors,
            home(299, "recvmmsg", restartable, {fd, msgs_out(2), num, num, both(16)}, kRights)),

@@ -1,5 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Rows: processes and threads, their scheduling and their limits.
+#include <sys/resource.h>
+
 #include "lib/syscalls/rows.h"
 
 namespace omig::syscalls {
@@ -11,6 +13,11 @@ constexpr u32 kRusageBytes = 144;
 constexpr std::string_view kDebugger = "One process looks into another: both must be at home.";
 constexpr std::string_view kNamespaces = "Changes what the program itself lives in.";
 constexpr std::string_view kDeputyScheduling = "The deputy's own value at home.";
+
+template <size_t kResourceAt>
+bool limits_descriptors(const std::array<u64, 6>& args) {
+  return static_cast<u32>(args[kResourceAt]) == RLIMIT_NOFILE && args[kResourceAt + 1] != 0;
+}
 
 constexpr Row kRows[] = {
     local(24, "sched_yield"),
@@ -55,8 +62,10 @@ constexpr Row kRows[] = {
                "By option: names and the like here and at home, the rest at home; options about memory come home.")),
     by(Handler::arch_prctl,
        special(158, "arch_prctl", never, {code, num}, "Here; asking for AMX (ARCH_REQ_XCOMP_PERM) comes home.")),
-    cached(Cached::limit, by(Handler::limit, special(160, "setrlimit", never, {num, in(16)},
-                                                     "Limits that act on memory are set here as well."))),
+    cached(Cached::limit,
+           by(Handler::limit,
+              changes_numbers_if(limits_descriptors<0>, special(160, "setrlimit", never, {num, in(16)},
+                                                                "Limits that act on memory are set here as well.")))),
     local(186, "gettid", never, "The guest's pid namespace gives it home's number."),
     home(203, "sched_setaffinity", never, {num, num, code}, kDeputyScheduling),
     cached(Cached::constant,
@@ -69,8 +78,10 @@ constexpr Row kRows[] = {
     harmless(home(252, "ioprio_get", never, {num, num})),
     local(273, "set_robust_list"),
     local(274, "get_robust_list"),
-    cached(Cached::limit, by(Handler::limit, special(302, "prlimit64", never, {num, num, in(16), out(16)},
-                                                     "Limits that act on memory are set here as well."))),
+    cached(Cached::limit,
+           by(Handler::limit,
+              changes_numbers_if(limits_descriptors<1>, special(302, "prlimit64", never, {num, num, in(16), out(16)},
+                                                                "Limits that act on memory are set here as well.")))),
     local(309, "getcpu"),
     home(314, "sched_setattr", never, {num, code, num}, "A real-time or deadline policy comes home."),
     harmless(home(315, "sched_getattr", never, {num, cap_by(2, 4096), num, num}, kDeputyScheduling)),

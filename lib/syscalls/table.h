@@ -107,7 +107,7 @@ enum class Handler : u8 {
 };
 
 // What a call has to do with the file layer (homed/host/syscall/cached_calls.cpp). One that is not marked follows the
-// posted calls, may move the offsets of its descriptors, and is news. One that makes descriptors must be marked.
+// posted calls, and is news. One that makes descriptors must be marked.
 enum class Cached : u8 {
   no,
   // These may be answered from the caches.
@@ -165,6 +165,9 @@ struct Row {
   Handler handler = Handler::none;
   Waiting waiting{};
   Cached cached = Cached::no;
+  bool keeps_offset = false;  // It moves no descriptor's offset. No call moves that of a path's directory.
+  // If this returns true, the call changes which descriptor numbers are free in a way that `cached` does not describe.
+  bool (*changes_numbers)(const std::array<u64, 6>& args) = nullptr;
 };
 
 // All rows, sorted by number.

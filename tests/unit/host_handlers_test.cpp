@@ -85,7 +85,7 @@ TEST_F(HandlersTest, APrivateMappingGetsACopyOfHomesBytes) {
   const Fd file = file_with("the file's bytes");
   const Verdict verdict = trap(SYS_mmap, {0, 4096, PROT_READ, MAP_PRIVATE, static_cast<u64>(file.get()), 0});
   ASSERT_EQ(verdict.kind, Verdict::Kind::run_here);
-  EXPECT_EQ(verdict.value, file.get());
+  EXPECT_EQ(verdict.descriptor_at.value, file.get());
   std::string copy(64, 0);
   copy.resize(static_cast<size_t>(pread(verdict.descriptor->get(), copy.data(), copy.size(), 0)));
   EXPECT_EQ(copy, "the file's bytes");

@@ -17,7 +17,7 @@ using CopyKind = SharedCopies::Kind;
 
 // Any message of the file server may have brought a newer state into the tree that all guests share.
 SharedCopies::Knowledge knowledge_of(const Guest& guest) {
-  return {guest.cache.news().count(), guest.cache.is_on() ? guest.cache.shared->messages() : 0};
+  return {guest.cache.news().knowledge(), guest.cache.is_on() ? guest.cache.shared->messages() : 0};
 }
 
 std::string outdated_copy(const std::string& path) { return "a file that it maps has changed: " + end_of_path(path); }

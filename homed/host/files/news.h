@@ -47,15 +47,14 @@ class News {
     add({0, 0, pid, number}, [&](const Event& e) { return number == 0 || (e.signal != 0 && e.pid == pid); });
   }
   // The guest has had an answer from the cache, which had taken so many messages.
-  void note_seen(u64 messages) { views_ += seen_.exchange(messages) != messages ? 1 : 0; }
+  void note_seen(u64 messages) { knowledge_ += seen_.exchange(messages) != messages ? 1 : 0; }
   void inherit(News& parent) {
     const std::lock_guard lock(parent.mutex_);
     events_ = parent.events_;
   }
 
-  u64 count() const { return count_; }
   // This changes whenever the guest may have learned anything, from the cache too.
-  u64 knowledge() const { return count_ + views_; }
+  u64 knowledge() const { return knowledge_; }
   Observation ask() const { return {knowledge(), next_tick(), std::chrono::steady_clock::now()}; }
   bool holds(const Observation& seen) const {
     return seen.knowledge == knowledge() && std::chrono::steady_clock::now() < seen.until;
@@ -80,10 +79,10 @@ class News {
     const std::lock_guard lock(mutex_);
     std::erase_if(events_, is_superseded);
     events_.emplace_back(event).at = next_tick();
-    ++count_;
+    ++knowledge_;
   }
 
-  std::atomic<u64> count_ = 0, views_ = 0, seen_ = 0;
+  std::atomic<u64> knowledge_ = 0, seen_ = 0;
   std::mutex mutex_;  // Protects events_.
   std::vector<Event> events_{{next_tick()}};
 };

@@ -65,7 +65,7 @@ NameMessage describe_process(const NameRequest& request, Membership membership) 
   membership.cwd_device = device_of(place);
   membership.cwd_inode = place.stx_ino;
   NameMessage description(1);
-  if (!describe_descriptors(request, &membership, &description)) return refusal("it watches who opens or reads files");
+  if (!describe_descriptors(request, &membership, &description)) return refusal(kWatchesFiles);
   description.front() = NameItem::of(NameItem::Kind::joined, cwd, membership);
   return description;
 }

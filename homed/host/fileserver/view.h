@@ -7,6 +7,8 @@
 
 namespace omig::host {
 
+inline constexpr const char* kWatchesFiles = "it watches who opens or reads files";
+
 // Returns `joined` and the descriptors of a process all of whose threads have this process' view, or else `refused`.
 NameMessage describe_process(const NameRequest& request, Membership membership);
 

@@ -117,9 +117,13 @@ void Guest::kill() {
 
 void Guest::on_reply(const wire::Reply& reply) {
   calls.count_home();
+  take_reply(reply);
+}
+
+void Guest::take_reply(const wire::Reply& reply) {
   if (deputy.can(wire::kAbleToPost)) cache.descriptors.note_limit(reply.open_limit);
-  signal_port->await_queued(reply.signals);
   if ((reply.flags & wire::kReplyPastImage) != 0) protection.past_image = true;
+  signal_port->await_queued(reply.signals);
 }
 
 void Guest::on_deputy_lost() {

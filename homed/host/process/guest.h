@@ -145,6 +145,8 @@ class Guest final : public DeputyLink::Owner, public std::enable_shared_from_thi
   bool can_post() const;
   // Leaves home with all that it has done to its files, before it goes on elsewhere.
   void settle_files(Deputy& home);
+  // Notes what any reply says about the process, and waits for the signals that precede it.
+  void take_reply(const wire::Reply& reply);
   u64 flush_posts() override { return cache.flush(true); }
   image::CpuTime cpu_time() { return cpu.shown(process_cpu(pid)); }
 

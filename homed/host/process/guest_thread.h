@@ -10,6 +10,7 @@
 #include <memory>
 #include <mutex>
 
+#include "homed/host/files/news.h"
 #include "homed/host/memory/guest_files.h"
 #include "homed/host/net/channel.h"
 #include "homed/host/net/deputy_link.h"
@@ -138,8 +139,7 @@ struct TraceState {
 struct KnownAnswer {
   i64 result = 0;
   std::vector<u8> output;
-  u64 news_count = 0;
-  SteadyClock::time_point at;
+  Observation seen;
 };
 
 class GuestThread : public std::enable_shared_from_this<GuestThread> {

@@ -8,6 +8,7 @@
 #include <sys/socket.h>
 #include <sys/syscall.h>
 
+#include "homed/host/fileserver/view.h"
 #include "homed/host/syscall/handlers.h"
 #include "homed/host/syscall/hidden_deputies.h"
 #include "preload/placement_mark.h"
@@ -93,12 +94,9 @@ Verdict answer_here(Request& request) {
   }
 }
 
-bool keeps_offset(const Request& request, size_t argument) {
-  constexpr std::array kKinds{Cached::stat, Cached::map,         Cached::control,        Cached::duplicate,
-                              Cached::sync, Cached::changes_cwd, Cached::file_attribute, Cached::advise};
-  constexpr std::array<u32, 6> kCalls{SYS_fstatfs, SYS_flock, SYS_pread64, SYS_pwrite64, SYS_ftruncate, SYS_fgetxattr};
-  return (argument + 1 < request.args.size() && request.row.args.at(argument + 1).kind == ShapeKind::path) ||
-         std::ranges::count(kKinds, request.row.cached) != 0 || std::ranges::count(kCalls, request.row.nr) != 0;
+bool moves_offset(const syscalls::Row& row, size_t argument) {
+  return !row.keeps_offset && row.args.at(argument).kind == ShapeKind::fd &&
+         (argument + 1 == row.args.size() || row.args.at(argument + 1).kind != ShapeKind::path);
 }
 
 bool has_no_control_data(const Request& request) {
@@ -109,14 +107,8 @@ bool has_no_control_data(const Request& request) {
 
 // After these the free numbers have to be found out again.
 bool changes_numbers_unseen(const Request& request) {
-  constexpr u32 kGetSocketNamespace = 0x894c, kOfNamespaces = 0xb7, kOfPidfds = 0xff, kPeerPidfd = 77;
-  const u32 nr = request.row.nr;
-  const u32 family = nr == SYS_ioctl ? _IOC_TYPE(request.args[1]) : 0;
   return (request.row.cached == Cached::receives_descriptors && !has_no_control_data(request)) ||
-         has_command(request, SYS_ioctl, {TIOCGPTPEER, kGetSocketNamespace}) || family == kOfNamespaces ||
-         family == kOfPidfds || (nr == SYS_getsockopt && request.args[2] == kPeerPidfd) ||
-         (nr == SYS_setrlimit && request.int_arg(0) == RLIMIT_NOFILE) ||
-         (nr == SYS_prlimit64 && request.int_arg(1) == RLIMIT_NOFILE && request.args[2] != 0);
+         (request.row.changes_numbers != nullptr && request.row.changes_numbers(request.args));
 }
 
 const char* why_cache_would_show(const Request& request) {
@@ -125,7 +117,7 @@ const char* why_cache_would_show(const Request& request) {
   const bool watches =
       request.row.nr == SYS_inotify_add_watch && (request.args[2] & (IN_OPEN | IN_ACCESS | IN_CLOSE_NOWRITE)) != 0;
   return watches || request.row.nr == SYS_fanotify_init || has_command(request, SYS_fcntl, {F_SETLEASE, F_NOTIFY})
-             ? "it watches who opens or reads files"
+             ? kWatchesFiles
              : nullptr;
 }
 
@@ -152,7 +144,7 @@ void announce(Request& request) {
     if (kind == Cached::sync || kind == Cached::close) request.awaited_batch = file->last_batch;
   }
   for (size_t i = 0; i < request.args.size(); ++i)
-    if (request.row.args.at(i).kind == ShapeKind::fd && !keeps_offset(request, i)) call.moves_offset(request.fd_arg(i));
+    if (moves_offset(request.row, i)) call.moves_offset(request.fd_arg(i));
   if (std::ranges::count(kOpening, kind) != 0 || duplicates(request) || changes_numbers_unseen(request))
     call.changes_numbers();
   if (kind == Cached::close) call.closes(request.int_arg(0), request.int_arg(0));
@@ -214,9 +206,7 @@ bool maps_private_memory(const Request& request) {
 }  // namespace
 
 bool duplicates(const Request& request) {
-  const auto command = static_cast<u32>(request.args[1]);
-  return request.row.cached == Cached::duplicate ||
-         (request.row.nr == SYS_fcntl && (command == F_DUPFD || command == F_DUPFD_CLOEXEC));
+  return request.row.cached == Cached::duplicate || has_command(request, SYS_fcntl, {F_DUPFD, F_DUPFD_CLOEXEC});
 }
 
 Verdict before_call(Request& request) {
@@ -240,7 +230,6 @@ Verdict before_call(Request& request) {
   announce(request);
   request.is_quiet = false;
   request.asked = cache.news().ask();
-  request.news_count = cache.news().count();
   return Verdict::forward();
 }
 
@@ -256,7 +245,7 @@ i64 after_call(Request& request, i64 result) {
     cache.descriptors.revoke_credit();
   // Another thread's chdir may have come before or behind this one.
   if (kind == Cached::changes_cwd && result == 0)
-    cache.names.note_new_cwd(request.news_count == cache.news().count() ? request.new_cwd : NameRef());
+    cache.names.note_new_cwd(request.asked.knowledge == cache.news().knowledge() ? request.new_cwd : NameRef());
   return result;
 }
 

@@ -67,27 +67,26 @@ void ask_together(Request& request) {
     calls.push_back(key[0] == SYS_sysinfo ? DeputyCall{SYS_sysinfo, {Argument::out(output)}}
                                           : DeputyCall{SYS_prlimit64, {0, key[2], 0, Argument::out(output)}});
   }
-  const u64 news_count = news.count();
+  const Observation asked = news.ask();
   u64 ticket = 0;
   const std::vector<long> results = ask_deputy(request, calls, &ticket);
   news.note(ticket);
   for (size_t i = 0; i < calls.size(); ++i) {
     KnownAnswer& known = request.thread.answers[kAskedTogether.at(i)];
-    std::tie(known.result, known.news_count, known.at) = std::tuple(results[i], news_count + 1, SteadyClock::now());
+    known.result = results[i];
+    known.seen = asked.answered(1);
   }
 }
 
 }  // namespace
 
 Verdict constant(Request& request) {
-  constexpr std::chrono::milliseconds kTrustedFor{10};  // A change that nobody has told of shows after this.
   if (const std::optional<u32> id = id_from_join(request)) return Verdict::answer(*id);
   const std::optional<AnswerKey> key = key_of(request);
   if (!key) return Verdict::forward();
   const auto found = request.thread.answers.find(*key);
   if (found == request.thread.answers.end() ||
-      (request.row.cached != Cached::identity && (found->second.news_count != request.guest().cache.news().count() ||
-                                                  SteadyClock::now() - found->second.at > kTrustedFor))) {
+      (request.row.cached != Cached::identity && !request.guest().cache.news().holds(found->second.seen))) {
     if (std::ranges::count(kAskedTogether, *key) == 0 || !request.guest().can_post()) return Verdict::forward();
     if (!request.may_block) return Verdict::needs_worker();
     ask_together(request);
@@ -106,7 +105,7 @@ void after_constant(Request& request, i64 result) {
   constexpr u64 kMostBytes = 4'096;
   const std::optional<AnswerKey> key = key_of(request);
   if (!key || result < 0) return;
-  KnownAnswer answer{result, {}, request.news_count, SteadyClock::now()};
+  KnownAnswer answer{result};
   const auto read = [&](GuestAddr from, u64 bytes) {
     if (bytes > kMostBytes) return false;
     answer.output.resize(answer.output.size() + bytes);
@@ -119,20 +118,22 @@ void after_constant(Request& request, i64 result) {
   const bool is_same =
       earlier != answers.end() && earlier->second.result == result && earlier->second.output == answer.output;
   request.is_quiet = is_same || request.row.cached == Cached::identity;
-  if (!request.is_quiet) ++answer.news_count;
+  answer.seen = request.asked.answered(request.is_quiet ? 0 : 1);
   answers[*key] = std::move(answer);
 }
 
 Verdict umask(Request& request) {
   GuestCache& cache = request.guest().cache;
   const u32 wanted = request.args[0] & ACCESSPERMS;
-  if (!request.may_block) return Verdict::needs_worker();
-  const std::lock_guard lock(cache.umask_mutex);
-  const std::optional<u32> old = std::exchange(cache.umask, wanted);
+  const auto lock =
+      request.may_block ? std::unique_lock(cache.umask_mutex) : std::unique_lock(cache.umask_mutex, std::try_to_lock);
+  const bool waits = !lock || !cache.umask || !request.guest().can_post();
+  if (waits && !request.may_block) return Verdict::needs_worker();
+  const u32 old = std::exchange(cache.umask, wanted).value_or(0);
   request.is_quiet = true;
-  if (!old || !request.guest().can_post()) return Verdict::answer(request.home.call(SYS_umask, {wanted}));
+  if (waits) return Verdict::answer(request.home.call(SYS_umask, {wanted}));
   if (wanted != old) cache.outbox.post({SYS_umask, {wanted}});
-  return Verdict::answer(*old);
+  return Verdict::answer(old);
 }
 
 }  // namespace omig::host::cached

@@ -188,12 +188,9 @@ bool ForwardedCall::receive_reply() {
   if (!output_.begin(thread_.deputy.link(), seq_, &reply_)) return false;
   Guest& guest = request_.guest();
   guest.call_bytes += call_.message.size() + reply_.out_bytes;
-  if (guest.deputy.can(wire::kAbleToPost)) guest.cache.descriptors.note_limit(reply_.open_limit);
-  if (has_reply_flag(wire::kReplyPastImage)) {
-    if ((call_.call().flags & wire::kCallHarmless) == 0 && reply_.ret >= 0) ++guest.protection.effects;
-    guest.protection.past_image = true;
-  }
-  guest.signals->await_queued(reply_.signals);
+  if (has_reply_flag(wire::kReplyPastImage) && (call_.call().flags & wire::kCallHarmless) == 0 && reply_.ret >= 0)
+    ++guest.protection.effects;
+  guest.take_reply(reply_);
   return true;
 }
 

@@ -187,7 +187,7 @@ Verdict map_file(Request& request, const Mapping& mapping, u64* fetched) {
   }
   ++host_counters.cache_misses;
   if (!is_read_only(request, mapping.fd)) guest.held_files.note_urgent();
-  return {.kind = Verdict::Kind::run_here, .value = mapping.fd.value, .descriptor = copy};
+  return {.kind = Verdict::Kind::run_here, .descriptor = copy, .descriptor_at = mapping.fd};
 }
 
 // Most of a library is used again and again. Of other large files perhaps little is, so only those are stored that need
@@ -234,7 +234,7 @@ Verdict map_cached_file(Request& request) {
     guest.cache.descriptors.confirm(request.home);
   pin_file(request, mapping, stat_of(walk.attributes.status), copy, plan);
   request.is_quiet = true;
-  return unless_too_fast(request, {.kind = Verdict::Kind::run_here, .value = mapping.fd.value, .descriptor = copy}, 0,
+  return unless_too_fast(request, {.kind = Verdict::Kind::run_here, .descriptor = copy, .descriptor_at = mapping.fd}, 0,
                          began);
 }
 

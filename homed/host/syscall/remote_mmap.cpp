@@ -88,6 +88,7 @@ Verdict map_remotely(Request& request, const std::string& path, const struct sta
   return {.kind = Verdict::Kind::answer,
           .value = static_cast<i64>(*start),
           .descriptor = std::shared_ptr<const Fd>(made, &made->memory),
+          .descriptor_at = kRemoteMmapFd,
           .afterwards = [made] { made->finish(); }};
 }
 

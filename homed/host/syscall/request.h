@@ -34,7 +34,6 @@ struct Request {
   u64 awaited_batch = 0;           // It reports the failures up to this one.
   NameRef new_cwd;
   Observation asked;
-  u64 news_count = 0;
   bool path_exists = false;         // The name cache has found the program that it executes.
   bool may_open_proc_file = false;  // Its result may be a descriptor for ProcFiles.
   i64 result_at_home = 0;           // This differs from its result if the output could not be written.
@@ -68,10 +67,10 @@ struct Verdict {
   Kind kind = Kind::forward;
   i64 value = 0;
   std::string reason;
-  // With run_here: the guest gets this descriptor at number `value` first. With answer: at its first argument.
-  std::shared_ptr<const Fd> descriptor;
-  // With run_here: this runs on the same worker after the call has been let go. With an answer, the guest gets the
-  // descriptor at kRemoteMmapFd, and its thread stops behind the call until this resumes it.
+  std::shared_ptr<const Fd> descriptor;  // The guest's own kernel gets this first, at `descriptor_at`.
+  HomeFd descriptor_at;
+  // This runs on the same worker after the call has been let go. After an answer, the thread stops until this resumes
+  // it.
   std::function<void()> afterwards;
 
   static Verdict forward() { return {}; }

@@ -175,13 +175,15 @@ void SyscallServer::on_worker(const CallPtr& call, Step step) {
 void SyscallServer::carry_out(const CallPtr& call, Verdict verdict, Step again) {
   GuestThread& thread = *call->thread;
   if (verdict.kind != Verdict::Kind::needs_worker) call->account(verdict.kind);
+  const bool is_done = verdict.kind == Verdict::Kind::answer && !verdict.afterwards;
+  if (verdict.descriptor && !listener_.install(call->id, verdict.descriptor->get(), verdict.descriptor_at) && !is_done)
+    return go_home(call->thread, call->id, "it cannot map a file there");
   switch (verdict.kind) {
     case Verdict::Kind::needs_worker: return on_worker(call, again);
     case Verdict::Kind::go_home: return go_home(call->thread, call->id, std::move(verdict.reason));
     case Verdict::Kind::interrupt: return interrupt(call->thread, call->id, verdict.value != 0);
     case Verdict::Kind::answer:
       if (verdict.afterwards) return answer_and_stop(call, verdict);
-      if (verdict.descriptor) listener_.install(call->id, verdict.descriptor->get(), call->request.fd_arg(0));
       if (DeferredResults& deferred = thread.guest->signals->deferred_results();
           deferred.is_deferring() && call->was_at_home() && !call->may_be_injected()) {
         thread.call.begin();  // There is nothing to abort any more.
@@ -189,8 +191,6 @@ void SyscallServer::carry_out(const CallPtr& call, Verdict verdict, Step again) 
       }
       return answer(call, verdict.value);
     case Verdict::Kind::run_here:
-      if (verdict.descriptor && !listener_.install(call->id, verdict.descriptor->get(), home_fd(verdict.value)))
-        return go_home(call->thread, call->id, "it cannot map a file there");
       thread.call.end();
       thread.hand_over();
       listener_.let_run(call->id);
@@ -212,8 +212,6 @@ void SyscallServer::answer(const CallPtr& call, i64 result) {
 // The interrupt stops the thread before it takes a signal or executes an instruction.
 void SyscallServer::answer_and_stop(const CallPtr& call, const Verdict& verdict) {
   GuestThread& thread = *call->thread;
-  if (!listener_.install(call->id, verdict.descriptor->get(), kRemoteMmapFd))
-    return go_home(call->thread, call->id, "it cannot map a file there");
   bool is_stopped = false;
   run_on_tracer(thread, [&] {
     thread.interrupt();

@@ -36,7 +36,7 @@ void add_children(const Request& request, u64 usage_at, const ChildrenUse& child
 
 bool still_holds(const Request& request, const KnownAnswer& known) {
   return !known.output.empty() && request.guest().cache.is_on() &&
-         known.news_count == request.guest().cache.news().count();
+         known.seen.knowledge == request.guest().cache.news().knowledge();
 }
 
 rusage usage_in(const KnownAnswer& known) {
@@ -52,7 +52,7 @@ void remember_children(Request& request) {
   const std::span<const u8> bytes = bytes_of(*usage);
   KnownAnswer& known = request.thread.children_usage;
   request.is_quiet = std::ranges::equal(bytes, known.output);
-  known = {0, {bytes.begin(), bytes.end()}, request.news_count, SteadyClock::now()};
+  known = {0, {bytes.begin(), bytes.end()}, request.asked};
 }
 
 image::CpuTime cpu_of(GuestThread& thread) { return thread.cpu.shown(thread_cpu(thread.guest->pid, thread.tid)); }
@@ -126,8 +126,9 @@ Verdict thread_usage(Request& request) {
   GuestThread& thread = request.thread;
   if (request.int_arg(0) == RUSAGE_CHILDREN && still_holds(request, thread.children_usage))
     return Verdict::answer(request.write(request.args[1], usage_in(thread.children_usage)) ? 0 : -EFAULT);
-  if (const KnownAnswer& known = thread.process_usage;
-      request.int_arg(0) == RUSAGE_SELF && still_holds(request, known) && SteadyClock::now() - known.at <= kFresh) {
+  if (const KnownAnswer& known = thread.process_usage; request.int_arg(0) == RUSAGE_SELF &&
+                                                       still_holds(request, known) &&
+                                                       SteadyClock::now() - known.seen.since <= kFresh) {
     rusage usage = usage_in(known);
     set_cpu(&usage, request.guest().cpu_time());
     add_memory(&usage, request.guest().memory_use.elsewhere());
@@ -150,7 +151,7 @@ Verdict after_rusage(Request& request, i64 result) {
   } else if (std::optional<rusage> usage = request.read<rusage>(request.args[1])) {
     if (who == RUSAGE_SELF) {
       const std::span<const u8> bytes = bytes_of(*usage);
-      request.thread.process_usage = {0, {bytes.begin(), bytes.end()}, request.news_count, SteadyClock::now()};
+      request.thread.process_usage = {0, {bytes.begin(), bytes.end()}, request.asked};
       request.is_quiet = true;
       publish_usage(request, *usage);
     }

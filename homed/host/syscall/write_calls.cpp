@@ -98,6 +98,7 @@ Verdict write(Request& request) {
   Verdict verdict = Verdict::answer(static_cast<i64>(size));
   Fd channel = fits_channel && request.may_block ? table_of(request).open_channel(file, request.fd_arg(0)) : Fd();
   file.lock.unlock();
+  verdict.descriptor_at = request.fd_arg(0);
   if (channel && publish_channel(request)) verdict.descriptor = std::make_shared<const Fd>(std::move(channel));
   return verdict;
 }
