@@ -3,7 +3,6 @@
 // has said is confirmed after it.
 #include "preload/direct_calls.h"
 
-#include "lib/abi/direct_calls.h"
 #include "lib/image/anchor.h"
 #include "preload/engine/sys.h"
 #include "preload/next_function.h"
@@ -11,6 +10,8 @@
 // NOLINTBEGIN(bugprone-reserved-identifier,readability-identifier-naming): These are the C library's names.
 extern "C" {
 [[gnu::weak]] int* __errno_location();
+[[gnu::weak]] extern char __libc_single_threaded;
+[[gnu::weak]] long __read(int fd, void* bytes, omig::u64 count);
 [[gnu::weak]] long __write(int fd, const void* bytes, omig::u64 count);
 [[gnu::weak]] void pthread_testcancel();
 }
@@ -24,16 +25,16 @@ using engine::sys;
 
 constexpr i64 kNsPerSecond = 1'000'000'000;
 
-const volatile direct::GuestPage* page;
+long (*next_read)(int, void*, u64);
 long (*next_write)(int, const void*, u64);
 i64 sleeps_when_asked;
 
-bool has_guest_page() { return page != nullptr && page->anchor_magic == 0; }
+bool has_guest_page() { return guest_page != nullptr && guest_page->anchor_magic == 0; }
 
 // Returns true if `ask` has succeeded on a node for which the offset holds.
 template <typename Ask>
 bool with_offset(u64 pid, u64 tid, i64* offset_ns, const Ask& ask) {
-  const volatile direct::ClockOffset& entry = page->clocks[direct::GuestPage::clock_index(tid)];
+  const volatile direct::ClockOffset& entry = guest_page->clocks[direct::GuestPage::clock_index(tid)];
   const u64 ns = entry.ns;
   const auto holds = [&] { return (entry.check ^ ns) == direct::clock_key(pid, tid); };
   *offset_ns = static_cast<i64>(ns);
@@ -61,12 +62,14 @@ long result(long ret) {
 // The page is mapped at home too, so that looking at it takes no system call.
 void prepare_direct_calls() {
   constexpr u64 kReadWrite = 3, kPrivateAnonymousFixedNoReplace = 0x100022;
+  find_next(&next_read, "read");
   find_next(&next_write, "write");
+  find_stdio_functions();
   if (sys(__NR_mmap, kAnchorAddress, kPageSize, kReadWrite, kPrivateAnonymousFixedNoReplace, ~0ULL) == kAnchorAddress)
-    page = reinterpret_cast<const direct::GuestPage*>(kAnchorAddress);
+    guest_page = reinterpret_cast<const direct::GuestPage*>(kAnchorAddress);
 }
 
-bool has_anchor_page() { return page != nullptr; }
+bool has_anchor_page() { return guest_page != nullptr; }
 
 // Only a guest has its host's work area behind the anchor.
 bool is_away() {
@@ -76,7 +79,7 @@ bool is_away() {
 
 bool read_clock_directly(int clock, void* time) {
   constexpr int kOfThread = 3;
-  if (!has_guest_page() || page->clocks[0].check == 0) return false;
+  if (!has_guest_page() || guest_page->clocks[0].check == 0) return false;
   i64 ns = 0;
   const auto ask = [&] { return sys(__NR_clock_gettime, direct::kMark | clock, addr(time)) == 0; };
   if (!with_offset(sys(__NR_getpid), clock == kOfThread ? sys(__NR_gettid) : 0, &ns, ask)) return false;
@@ -88,16 +91,16 @@ bool read_clock_directly(int clock, void* time) {
 
 // Only a trapped call changes what the deputy has counted, and the process sleeps in each.
 bool read_usage_directly(Rusage* usage, bool has_asked) {
-  if (!has_guest_page() || page->usage_pid == 0) return false;
+  if (!has_guest_page() || guest_page->usage_pid == 0) return false;
   const u64 pid = sys(__NR_getpid);
   Rusage here, sum;
   i64 total_ns = 0;
   const auto ask = [&] {
     // The kernel finds out whether the program's buffer can be written.
-    if (page->usage_pid != pid || sys(__NR_getrusage, direct::kMark, addr(has_asked ? &here : usage)) != 0)
+    if (guest_page->usage_pid != pid || sys(__NR_getrusage, direct::kMark, addr(has_asked ? &here : usage)) != 0)
       return false;
     if (!has_asked) here = *usage;
-    const volatile direct::UsageOffset& offset = page->usage;
+    const volatile direct::UsageOffset& offset = guest_page->usage;
     for (i64* to = &sum.peak_kib; const volatile i64& count : offset.counts) *to++ = count;
     total_ns += to_ns(here.user) + to_ns(here.system);
     const i64 user_ns = larger(to_ns(here.user) + offset.user_ns, offset.least_user_ns);
@@ -116,15 +119,34 @@ bool read_usage_directly(Rusage* usage, bool has_asked) {
   return true;
 }
 
-// Another library that wraps `write` must see every call. Its constructor may write before ours has run.
+bool has_one_thread() { return &__libc_single_threaded != nullptr && __libc_single_threaded != 0; }
+
+// Another library that wraps `read` or `write` must see every call.
+u64 read_directly(int fd, void* bytes, u64 count) {
+  if (!has_read_channel(fd) || count - 1 >= direct::kMostBytes || next_read != __read || !has_one_thread()) return 0;
+  return larger(sys(__NR_recvfrom, direct::kMark | fd, addr(bytes), count, direct::kReceiveFlags), 0);
+}
+
+long write_directly(int fd, const void* bytes, u64 count) {
+  if (!has_write_channel(fd) || count - 1 >= direct::kMostBytes || next_write != __write ||
+      pthread_testcancel == nullptr)
+    return 0;
+  pthread_testcancel();
+  const long sent = sys(__NR_sendto, direct::kMark | fd, addr(bytes), count, direct::kSendFlags);
+  return sent > 0 || !can_be_repeated(sent) ? result(sent) : 0;
+}
+
+// Another library's constructor may call these before ours has run.
+extern "C" [[gnu::visibility("default")]] long read(int fd, void* bytes, u64 count) {
+  if (next_read == nullptr) find_next(&next_read, "read");
+  if (const u64 got = read_directly(fd, bytes, count); got != 0)
+    return static_cast<long>(got) + (got < count ? larger(sys(__NR_read, fd, addr(bytes) + got, count - got), 0) : 0);
+  return next_read != nullptr ? next_read(fd, bytes, count) : result(sys(__NR_read, fd, addr(bytes), count));
+}
+
 extern "C" [[gnu::visibility("default")]] long write(int fd, const void* bytes, u64 count) {
   if (next_write == nullptr) find_next(&next_write, "write");
-  if (has_guest_page() && fd >= 0 && page->channel_end == fd + 1U && count - 1 < direct::kMostBytes &&
-      next_write == __write && pthread_testcancel != nullptr) {
-    pthread_testcancel();
-    const long sent = sys(__NR_sendto, direct::kMark | fd, addr(bytes), count, direct::kSendFlags);
-    if (sent > 0 || !can_be_repeated(sent)) return result(sent);
-  }
+  if (const long written = write_directly(fd, bytes, count); written != 0) return written;
   return next_write != nullptr ? next_write(fd, bytes, count) : result(sys(__NR_write, fd, addr(bytes), count));
 }
 

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// The library's side of direct calls (lib/abi/direct_calls.h). The functions that read return false if the call has
+// The library's side of direct calls (lib/abi/direct_calls.h). The functions return false or 0 if the call has
 // to take its usual way, as it always has at home.
 #pragma once
 
-#include "lib/base/types.h"
+#include "lib/abi/direct_calls.h"
 
 namespace omig {
 
@@ -17,13 +17,29 @@ struct Rusage {
 };
 static_assert(sizeof(Rusage) == 144);
 
+inline const volatile direct::GuestPage* guest_page;
+
+// At home the page is the anchor, so its magic number is read last.
+inline bool has_read_channel(int fd) {
+  return guest_page != nullptr && guest_page->read_channel_end == fd + 1U && fd >= 0 && guest_page->anchor_magic == 0;
+}
+inline bool has_write_channel(int fd) {
+  return guest_page != nullptr && guest_page->channel_end == fd + 1U && fd >= 0 && guest_page->anchor_magic == 0;
+}
+
 // The constructor calls this once the engine is in its place.
 void prepare_direct_calls();
+void find_stdio_functions();
+bool has_one_thread();
 bool has_anchor_page();
 bool is_away();
 // Turns a kernel's result into the C library's.
 long result(long ret);
 
+// It may return fewer bytes than the file has.
+u64 read_directly(int fd, void* bytes, u64 count);
+// It writes all or nothing, or fails as `write` does.
+long write_directly(int fd, const void* bytes, u64 count);
 // `clock` is CLOCK_PROCESS_CPUTIME_ID or CLOCK_THREAD_CPUTIME_ID.
 bool read_clock_directly(int clock, void* time);
 // The host has to be asked first, and again whenever the process has slept. `has_asked` says that it just has been.

@@ -12,6 +12,7 @@ namespace omig::direct {
 inline constexpr u64 kMark = 0xd1ec7ca1ULL << 32, kMarkMask = ~0ULL << 32;
 
 inline constexpr u64 kSendFlags = 0x4000;     // MSG_NOSIGNAL
+inline constexpr u64 kReceiveFlags = 0x40;    // MSG_DONTWAIT
 inline constexpr u64 kMostBytes = 16U << 10;  // A socket takes all of such a write or nothing.
 
 // What a CPU clock has counted before the guest's kernel began to count.
@@ -40,6 +41,7 @@ struct GuestPage {
   u32 usage_pid;     // `usage` is of this process, and not of its parent.
   UsageOffset usage;
   ClockOffset clocks[kClocks];  // NOLINT(modernize-avoid-c-arrays): There is no C++ library here.
+  u32 read_channel_end;         // This is 0, or one more than the descriptor that has a read channel.
 };
 static_assert(sizeof(GuestPage) <= kPageSize);
 

@@ -39,6 +39,7 @@ constexpr CacheClass kCacheClasses[] = {
     {"test_space.py", "Quotas"},         {"test_space.py", "LateErrors"},
     {"test_model.py", "Model"},          {"test_model.py", "ModelOnSlowLink", "5"},
     {"test_direct.py", "WriteChannels"}, {"test_direct.py", "CpuClocks"},
+    {"test_direct.py", "ReadChannels"},  {"test_direct.py", "Streams"},
 };
 
 INSTANTIATE_TEST_SUITE_P(All, Cache, testing::ValuesIn(kCacheClasses),

@@ -117,6 +117,7 @@ void DescriptorTable::put(i32 number, Descriptor descriptor) {
 void DescriptorTable::remove(i32 number) {
   ++version_;
   if (channel_file_ && std::ranges::count(channel_file_->numbers, number) != 0) empty_channel(true);
+  if (reading_.file && std::ranges::count(reading_.file->numbers, number) != 0) empty_read_channel(true);
   const auto removed = descriptors_.extract(number);
   if (!removed) return;
   const FilePtr& file = removed.mapped().file;
@@ -233,12 +234,15 @@ void DescriptorTable::publish(const FilePtr& file) {
 }
 
 void DescriptorTable::publish_held_back() {
+  if (const FilePtr& file = reading_.file; reading_.channel.is_filled() && file->sharing != Sharing::none)
+    set_offset({{}, file}, file->read_up_to + reading_.channel.bytes_read());
   while (!unpublished_.empty()) publish(FilePtr(unpublished_.begin()->first));
 }
 
 void DescriptorTable::publish_all() {
   const std::lock_guard lock(mutex_);
   empty_channel(false);
+  empty_read_channel(false);
   publish_held_back();
 }
 
@@ -247,9 +251,11 @@ void DescriptorTable::publish_overdue() {
   constexpr u32 kMostIdleTurns = 4;
   const std::lock_guard lock(mutex_);
   empty_channel(++channel_idle_turns_ > kMostIdleTurns);
+  if (std::exchange(reading_.is_overdue, true)) empty_read_channel(false);  // The file may have changed.
   for (auto next = unpublished_.begin(); next != unpublished_.end();)
     if (const auto at = next++; std::exchange(at->second, true)) publish(FilePtr(at->first));
-  if (!unpublished_.empty() || channel_file_) outbox_.call_when_due([this] { publish_overdue(); });
+  if (!unpublished_.empty() || channel_file_ || reading_.channel.is_filled())
+    outbox_.call_when_due([this] { publish_overdue(); });
 }
 
 void DescriptorTable::post_change(const Locked& file, wire::PostedCall call, std::span<const u8> bytes) {
@@ -270,20 +276,19 @@ void DescriptorTable::post_write(const Locked& file, const wire::PostedCall& cal
   if (file->offset) *file->offset += bytes.size();
 }
 
-// A descriptor that can be read may need its number in the guest for a mapping.
+// What has been read ahead follows only trapped writes.
 bool DescriptorTable::may_have_channel(const OpenFile& file) const {
-  return file.type == OpenFile::Type::file && (file.flags & O_ACCMODE) == O_WRONLY &&
-         file.credit > 2 * u64{WriteChannel::kMostBytes} && file.late && file.late->error == 0 &&
-         outbox_.backlog() == 0;
+  return file.type == OpenFile::Type::file && !file.window && file.credit > 2 * u64{WriteChannel::kMostBytes} &&
+         file.late && file.late->error == 0 && outbox_.backlog() == 0;
 }
 
 bool DescriptorTable::is_channel_due(const Locked& file) const {
-  return !channel_file_ && file->small_writes >= file->channel_due_at && may_have_channel(*file.file);
+  return !channel_file_ && file->small_writes.is_channel_due() && may_have_channel(*file.file);
 }
 
 Fd DescriptorTable::open_channel(const Locked& file, HomeFd fd) {
   if (!is_channel_due(file) || std::ranges::count(file->numbers, fd.value) == 0) return {};
-  file->channel_due_at = 4 * file->small_writes;
+  file->small_writes.note_channel();
   Fd guests_end = channel_.open();
   if (guests_end) channel_file_ = file.file;
   channel_idle_turns_ = 0;
@@ -296,8 +301,8 @@ void DescriptorTable::empty_channel(bool closes) {
   closes = closes || !may_have_channel(*channel_file_);
   if (const syscalls::Bytes bytes = channel_.take(closes); !bytes.empty()) {
     post_write({{}, channel_file_}, {SYS_write}, bytes);
-    channel_file_->small_writes = channel_idle_turns_ = 0;
-    channel_file_->channel_due_at = OpenFile::kFirstChannelAt;
+    channel_file_->small_writes = {};
+    channel_idle_turns_ = 0;
   }
   if (closes) channel_file_.reset();
 }
@@ -305,6 +310,42 @@ void DescriptorTable::empty_channel(bool closes) {
 void DescriptorTable::collect_writes() {
   const std::lock_guard lock(mutex_);
   empty_channel(false);
+}
+
+Fd DescriptorTable::open_read_channel(const Locked& file, u64 call_bytes) {
+  constexpr u64 kFirstCalls = 16;
+  file->small_reads.note_channel();
+  reading_ = {file.file, call_bytes, kFirstCalls * call_bytes};
+  has_closed_read_channel_ = false;
+  return reading_.channel.open();
+}
+
+void DescriptorTable::fill_read_channel(const Locked& file, std::span<iovec> pieces) {
+  if (file.file != reading_.file) return;
+  reading_.channel.fill(pieces);
+  reading_.is_overdue = false;
+  outbox_.call_when_due([this] { publish_overdue(); });
+}
+
+// Filling it costs about as much as one trap.
+void DescriptorTable::empty_read_channel(bool closes) {
+  if (const FilePtr& file = reading_.file; reading_.channel.is_filled()) {
+    const u64 used = reading_.channel.take_back();
+    file->sequential_bytes += used;
+    set_offset({{}, file}, file->read_up_to += used);
+    if (used > reading_.call_bytes) {
+      reading_.room = std::min<u64>(2 * used, ReadChannel::kMostBytes);
+      file->small_reads = {};
+    } else if (!reading_.is_overdue) {  // Otherwise the guest may only have waited for a CPU.
+      reading_.room = 0;
+    }
+  }
+  if (closes && std::exchange(reading_, {}).file) has_closed_read_channel_ = true;
+}
+
+void DescriptorTable::collect_reads() {
+  const std::lock_guard lock(mutex_);
+  empty_read_channel(false);
 }
 
 bool DescriptorTable::is_changed_since(const Locked& file, const Observation& seen) const {
@@ -350,6 +391,7 @@ void DescriptorTable::confirm(Deputy& home) {
 void DescriptorTable::share_all() {
   const std::lock_guard lock(mutex_);
   ++shares_;
+  empty_read_channel(true);
   for (const auto& [number, descriptor] : descriptors_) {
     publish(descriptor.file);
     descriptor.file->sharing = Sharing::active;
@@ -416,6 +458,7 @@ void DescriptorTable::adopt(u64 version, const Membership& membership, const Nam
 void DescriptorTable::inherit(u64 version, DescriptorTable& parent) {
   const std::lock_guard lock(parent.mutex_);
   parent.empty_channel(true);  // The child has its socket too.
+  has_closed_read_channel_ = parent.has_closed_read_channel_.load();
   if (version != parent.version_ + parent.shares_) return;
   known_below_ = parent.known_below_;
   std::map<FilePtr, FilePtr> copies;

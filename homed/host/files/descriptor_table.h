@@ -5,6 +5,7 @@
 #pragma once
 
 #include "homed/host/files/open_file.h"
+#include "homed/host/files/read_channel.h"
 #include "homed/host/files/write_channel.h"
 #include "homed/host/net/deputy.h"
 
@@ -64,12 +65,22 @@ class DescriptorTable {
   void post_change(const Locked& file, wire::PostedCall call, std::span<const u8> bytes = {});
   // The same for a write, which uses up credit and may move the offset.
   void post_write(const Locked& file, const wire::PostedCall& call, std::span<const u8> bytes);
-  // One file at a time has a channel, because the order between two would be lost.
+  // One file at a time has a write channel, because the order between two would be lost.
   bool is_channel_due(const Locked& file) const;
   // Returns the guest's end, or none if no channel is due.
   Fd open_channel(const Locked& file, HomeFd fd);
   // Posts what the guest has written into the channel.
   void collect_writes();
+  // Returns the guest's end of a new read channel for calls of that size, or none. It replaces the last.
+  Fd open_read_channel(const Locked& file, u64 call_bytes);
+  // Returns how many bytes are worth putting into the file's read channel, or 0.
+  u64 read_channel_room(const Locked& file) const { return file.file == reading_.file ? reading_.room : 0; }
+  // These are the bytes at the file's offset, which is then out of date until collect_reads().
+  void fill_read_channel(const Locked& file, std::span<iovec> pieces);
+  // Empties the read channel. This must be done before the guest learns anything.
+  void collect_reads();
+  // Returns true once after a read channel has been closed.
+  bool has_closed_read_channel() { return has_closed_read_channel_.exchange(false); }
   void post_mmap(const Locked& file, const wire::PostedCall& call);
   bool is_changed_since(const Locked& file, const Observation& seen) const;
   void publish_all();
@@ -98,6 +109,13 @@ class DescriptorTable {
     std::optional<bool> closes_on_exec;
   };
 
+  struct Reading {
+    FilePtr file;
+    u64 call_bytes = 0, room = 0;
+    bool is_overdue = false;
+    ReadChannel channel;
+  };
+
   Descriptor* known(HomeFd fd);
   std::optional<HomeFd> lowest_free(i32 at_least) const;
   void put(i32 number, Descriptor descriptor);
@@ -108,8 +126,10 @@ class DescriptorTable {
   void publish_overdue();
   bool may_have_channel(const OpenFile& file) const;
   void empty_channel(bool closes);
+  void empty_read_channel(bool closes);
 
   Outbox& outbox_;
+  std::atomic<bool> has_closed_read_channel_ = false;
   mutable std::mutex mutex_;  // Protects the following fields, and all open files.
   std::map<i32, Descriptor> descriptors_;
   i32 known_below_ = 0;  // A number below this that is not in the table is free.
@@ -118,6 +138,7 @@ class DescriptorTable {
   bool has_locks_ = false;
   std::map<FilePtr, bool> unpublished_;  // The value says whether it is overdue.
   std::vector<FilePtr> unconfirmed_;
+  Reading reading_;
   WriteChannel channel_;
   FilePtr channel_file_;
   u32 channel_idle_turns_ = 0;

@@ -30,6 +30,14 @@ struct FileFacts {
   bool is_writable() const { return (flags & O_ACCMODE) == O_WRONLY || (flags & O_ACCMODE) == O_RDWR; }
 };
 
+// A channel is due after some trapped calls that could have used it. Each that is of no use makes the next wait longer.
+struct SmallCalls {
+  u64 count = 0, channel_due_at = 16;
+
+  bool is_channel_due() const { return count >= channel_due_at; }
+  void note_channel() { channel_due_at = 4 * count; }
+};
+
 struct OpenFile : FileFacts {
   enum class Sharing : u8 {
     none,    // The process has opened it here and given it to nobody.
@@ -72,9 +80,7 @@ struct OpenFile : FileFacts {
   u64 credit = 0;           // So many more bytes can be posted.
   u32 writes_for_home = 0;  // So many writes go home before credit is asked for again.
   bool is_created = false;  // It was opened with O_EXCL, so the process is its owner.
-  // A write channel is due after so many small writes. Each that carries nothing makes the next wait longer.
-  static constexpr u64 kFirstChannelAt = 16;
-  u64 small_writes = 0, channel_due_at = kFirstChannelAt;
+  SmallCalls small_reads, small_writes;
   Observation written;
   u64 last_batch = 0;
   std::shared_ptr<LateError> late;

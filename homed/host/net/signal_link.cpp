@@ -64,14 +64,9 @@ void SignalLink::on_closed() {
   answered_.notify_all();
 }
 
-u64 SignalLink::signalfds() const {
-  const std::lock_guard lock(mutex_);
-  return signalfds_;
-}
-
 bool SignalLink::is_for_signalfd(int signal) const {
   const std::lock_guard lock(mutex_);
-  return has(left_ == kAll ? signalfds_ : left_, signal);
+  return has(left_ == kAll ? signalfds() : left_, signal);
 }
 
 bool SignalLink::leaves_at_home(int signal) const {

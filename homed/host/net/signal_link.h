@@ -38,7 +38,7 @@ class SignalLink {
   void on_closed();
   bool is_closed() const { return closed_; }
 
-  u64 signalfds() const;
+  u64 signalfds() const { return signalfds_; }
   // Returns true if this signal stays at home for a signalfd.
   bool is_for_signalfd(int signal) const;
   bool leaves_at_home(int signal) const;
@@ -65,8 +65,8 @@ class SignalLink {
   mutable std::mutex mutex_;  // Protects the following fields, and keeps orders in the sequence of their numbers.
   std::condition_variable answered_;
   u64 seq_ = 0, answered_seq_ = 0;
-  u64 signalfds_;
-  u64 left_;  // The deputy was last told to leave these.
+  std::atomic<u64> signalfds_;  // It may be read without the lock.
+  u64 left_;                    // The deputy was last told to leave these.
   bool held_for_move_ = false;
   std::map<u64, PinRead> pin_reads_;
 };

@@ -9,6 +9,7 @@
 #include <sys/syscall.h>
 
 #include "homed/host/fileserver/view.h"
+#include "homed/host/syscall/guest_page.h"
 #include "homed/host/syscall/handlers.h"
 #include "homed/host/syscall/hidden_deputies.h"
 #include "preload/placement_mark.h"
@@ -213,8 +214,13 @@ Verdict before_call(Request& request) {
   GuestCache& cache = request.guest().cache;
   if (!cache.is_on() || request.at_home || maps_private_memory(request)) return Verdict::forward();
   cache.descriptors.collect_writes();
+  const bool writes = request.row.cached == Cached::write;  // If it is posted, it tells the guest nothing.
+  if (!writes) cache.descriptors.collect_reads();
   request.knowledge = cache.news().knowledge();
-  if (Verdict verdict = answer_here(request); verdict.kind != Verdict::Kind::forward) return verdict;
+  Verdict verdict = answer_here(request);
+  if (cache.descriptors.has_closed_read_channel()) withdraw_read_channel(request);
+  if (verdict.kind != Verdict::Kind::forward) return verdict;
+  if (writes) cache.descriptors.collect_reads();
   const bool gives_away = (request.row.cached == Cached::sends_descriptors && !has_no_control_data(request)) ||
                           request.row.nr == SYS_pidfd_getfd;
   const char* const exclusion = why_cache_would_show(request);
@@ -238,6 +244,7 @@ i64 after_call(Request& request, i64 result) {
   const Cached kind = request.row.cached;
   if (!request.at_home) return result;
   enter_numbers(request, result);
+  if (cache.descriptors.has_closed_read_channel()) withdraw_read_channel(request);
   if (request.file) result = update_file(request, result);
   if (request.file) cache.descriptors.collect_writes();  // Without credit the channel closes.
   if (kind == Cached::identity || kind == Cached::constant || kind == Cached::limit) after_constant(request, result);

@@ -8,7 +8,10 @@
 
 namespace omig::host {
 
-bool publish_channel(const Request& request);
+// These have the verdict give the guest its end of a channel, if there is one, at the call's descriptor.
+void publish_write_channel(const Request& request, Fd end, Verdict* verdict);
+void publish_read_channel(const Request& request, Fd end, Verdict* verdict);
+void withdraw_read_channel(const Request& request);
 void publish_clocks(const Request& request);
 // A new thread may get the id of the one that is exiting.
 void withdraw_clock(const Request& request);

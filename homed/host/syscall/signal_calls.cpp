@@ -55,12 +55,15 @@ Verdict kill(Request& request) {
   if (sending.process.value_or(guest.home_pid) != guest.home_pid || signal < 0 || signal > kHighestSignal ||
       (!sending.to_thread && sending.target != guest.home_pid))
     return Verdict::forward();
-  if (!request.may_block) return Verdict::needs_worker();
+  // No other thread's call has to be aborted for raise(3), so nothing waits.
+  const bool is_raised = sending.to_thread && sending.target == request.thread.home_tid && signal != SIGCONT &&
+                         guest.signals->link().signalfds() == 0;
+  if (!request.may_block && !is_raised) return Verdict::needs_worker();
   // Whoever has joined a thread finds it gone, though its deputy may live for a moment.
-  if (sending.process && !lives(guest, sending.target)) return Verdict::answer(-ESRCH);
+  if (sending.process && !is_raised && !lives(guest, sending.target)) return Verdict::answer(-ESRCH);
   const auto receiver = sending.to_thread ? guest.thread(sending.target) : nullptr;
   if (signal == 0 || signal == SIGKILL || (sending.to_thread && !receiver) ||
-      guest.signals->link().is_for_signalfd(signal))
+      (!is_raised && guest.signals->link().is_for_signalfd(signal)))
     return Verdict::forward();
   std::optional<siginfo_t> info = sending.info_at ? request.read<siginfo_t>(*sending.info_at) : siginfo_t{};
   if (!info) return Verdict::answer(-EFAULT);

@@ -70,6 +70,7 @@ Verdict write(Request& request) {
   const std::vector<iovec> pieces = buffers_of(request);
   u64 size = 0;
   for (const iovec& piece : pieces) size += std::min(piece.iov_len, wire::kMostPostedBytes + 1);
+  const bool has_one_thread = guest.thread_count() == 1;
   auto file = table_of(request).find(request.fd_arg(0));
   if (!file || request.thread.restart.cut.how != wire::CutShort::no) return Verdict::forward();
   if (const int error = file->take_late_error(); error != 0) return Verdict::answer(-error);
@@ -77,8 +78,10 @@ Verdict write(Request& request) {
       (!moves && (file->type != FileType::file || request.args[3] > kLargestOffset)))
     return Verdict::forward();
   if (file->type == FileType::null && file->is_writable()) return Verdict::answer(static_cast<i64>(size));
-  // A write may be to a file of which the guest has replicas, and only a trap drops those.
-  const bool fits_channel = request.row.nr == SYS_write && size <= direct::kMostBytes && !guest.replicas;
+  // A write may be to a file of which the guest has replicas, and only a trap drops those. Another thread may
+  // need the number of a readable descriptor for a mapping.
+  const bool fits_channel = request.row.nr == SYS_write && size <= direct::kMostBytes && !guest.replicas &&
+                            (has_one_thread || !file->is_readable());
   if (fits_channel && !request.may_block && table_of(request).is_channel_due(file)) return Verdict::needs_worker();
   if (const std::optional<Verdict> verdict = make_room(request, file, size)) return *verdict;
   syscalls::Bytes bytes(size);
@@ -94,12 +97,11 @@ Verdict write(Request& request) {
   if (has_window && moves && file->offset) update_window(*file.file, *file->offset - size, bytes);
   if (file->type == FileType::pipe) file->written = guest.cache.news().ask().answered(0);
   guest.call_bytes += size;
-  file->small_writes += fits_channel ? 1 : 0;
+  file->small_writes.count += fits_channel ? 1 : 0;
   Verdict verdict = Verdict::answer(static_cast<i64>(size));
   Fd channel = fits_channel && request.may_block ? table_of(request).open_channel(file, request.fd_arg(0)) : Fd();
   file.lock.unlock();
-  verdict.descriptor_at = request.fd_arg(0);
-  if (channel && publish_channel(request)) verdict.descriptor = std::make_shared<const Fd>(std::move(channel));
+  publish_write_channel(request, std::move(channel), &verdict);
   return verdict;
 }
 

@@ -1,10 +1,14 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Calls that libomig.so makes without a trap: small writes to a file, CPU clocks and getrusage."""
+"""Calls that libomig.so makes without a trap: small reads and writes of files, CPU clocks and getrusage."""
+import os
+import random
 import signal
+import subprocess
+import sys
 import unittest
 from pathlib import Path
 
-from workers import Case
+from workers import Case, until
 
 LOG = """
 import threading
@@ -73,6 +77,102 @@ class WriteChannels(Direct):
         counts = self.away.run("done = True", "for thread in threads: thread.join()", "counts['a']", "counts['b']")
         for tag, count in zip("ab", counts[2:]):
             self.assertTrue([line for line in self.logged() if line[0] == tag] == lines(200, tag) * int(count))
+
+
+class ReadChannels(Direct):
+    def setUp(self) -> None:
+        super().setUp()
+        self.data = random.Random(1).randbytes(2_000_003)
+        Path("in").write_bytes(self.data)
+        self.once("import zlib", "fd = os.open('in', os.O_RDONLY)",
+                  "def take(count=100, size=50): return zlib.crc32(b''.join(os.read(fd, size) for _ in range(count)))")
+
+    def test_small_reads_are_seldom_trapped(self) -> None:
+        if self.away.calls_home_for("[os.pread(fd, 1, at) for at in range(100)]") > 50:
+            self.skipTest("new files of this file system are not cached")
+        self.assertLess(self.traps_for("take(20000)"), 5000)
+
+    def test_every_other_call_finds_the_offset(self) -> None:
+        for step in ("os.lseek(fd, 7, os.SEEK_SET)", "take(1, 70000)", "take(9, 16001)", "os.read(os.dup(fd), 9)",
+                     "os.readv(fd, [bytearray(5)])", "os.write(fd, b'x')", "ctypes.CDLL(None).read(fd, None, 5)",
+                     "open(f'/proc/self/fdinfo/{fd}').readline()", "os.read(fd, 0)",
+                     "mmap.mmap(fd, 9, mmap.MAP_PRIVATE)[:]", "os.lseek(fd, -4001, os.SEEK_END)"):
+            self.once("take()", step, "take()", "os.lseek(fd, 0, os.SEEK_CUR)")
+
+    def test_the_number_is_used_for_another_file(self) -> None:
+        self.once("take()", "os.close(fd)", "take()", "os.open('in', os.O_RDONLY)", "other = os.open('d/f', 0)",
+                  "take()", "os.dup2(other, fd)", "take()")
+
+    def test_a_child_shares_the_offset(self) -> None:
+        self.once("take()", "os.waitpid(os.fork() or os._exit(take() % 256), 0)[1]", "take()")
+
+    def test_a_change_shows_after_a_signal(self) -> None:
+        self.away.run("signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGUSR1])",
+                      "out = os.open('ready', os.O_WRONLY | os.O_CREAT)")
+        self.away.send("take(), os.write(out, b'x'), signal.sigwait([signal.SIGUSR1])", "os.read(fd, 3)")
+        until(lambda: os.path.getsize("ready"))
+        with open("in", "r+b") as file:
+            os.pwrite(file.fileno(), b"new", 5000)
+        os.kill(self.away.pid, signal.SIGUSR1)
+        self.assertEqual(self.away.receive()[1], "b'new'")
+
+    def test_a_crash_leaves_the_offset_to_the_parent(self) -> None:
+        code = "import ctypes, os; [os.read(0, 50) for _ in range(999)]; ctypes.string_at(0)"
+        script = 'ulimit -c 0; exec <in; "$0" run -n node2 -- "$1" -Sc "$2"; head -c 20'
+        done = subprocess.run(["sh", "-c", script, os.environ["OMCTL"], sys.executable, code], capture_output=True)
+        self.assertEqual(done.stdout, self.data[999 * 50:][:20])
+
+    def test_moves_lose_and_repeat_nothing(self) -> None:
+        self.away.run("right = take(50000)", "done, seen = [], set()",
+                      "signal.signal(signal.SIGUSR1, lambda *_: done.append(1))")
+        self.away.send("while not (done and seen): os.lseek(fd, 0, 0); seen.add(take(40001))", "seen == {right}")
+        for node in ("node3", "home", "node2", "node3"):
+            self.away.move(node)
+        os.kill(self.away.pid, signal.SIGUSR1)
+        self.assertEqual(self.away.receive()[1], "True")
+
+
+class Streams(Direct):
+    """The worker at home shows what glibc itself leaves in the buffers and the files."""
+
+    COPY = """
+import random, zlib
+libc, buffer, name = ctypes.CDLL(None), ctypes.create_string_buffer(40000), b'out%d' % os.getpid()
+libc.fopen.restype = ctypes.c_void_p
+def copy(seed, mode, sizes, others):
+    chance, seen = random.Random(seed), []
+    source, target = ctypes.c_void_p(libc.fopen(b'in', b'r')), ctypes.c_void_p(libc.fopen(name, mode))
+    while not libc.feof(source):
+        unit, size = chance.choice([1, 4]), chance.choice(sizes)
+        got = chance.choice([libc.fread, libc.fread_unlocked])(buffer, unit, size // unit, source)
+        seen += [chance.choice([libc.fwrite, libc.fwrite_unlocked])(buffer, unit, got, target), libc.__fpending(target)]
+        if chance.random() < others:
+            either = chance.choice([source, target])
+            seen.append(chance.choice([
+                lambda: libc.ftell(either), lambda: libc.fseek(either, ctypes.c_long(-9), os.SEEK_CUR),
+                lambda: os.lseek(libc.fileno(either), 0, os.SEEK_CUR), lambda: libc.fflush(target),
+                lambda: libc.ungetc(7, source), lambda: libc.fputc(libc.fgetc(source), target)])())
+    return libc.fclose(source), libc.fclose(target), zlib.crc32(repr(seen).encode())
+"""
+
+    def setUp(self) -> None:
+        super().setUp()
+        Path("in").write_bytes(random.Random(1).randbytes(8_000_003))
+        self.once(self.COPY)
+
+    def test_they_are_seldom_trapped(self) -> None:
+        probe = "[os.pwrite(out, os.pread(fd, 1, at), at) for at in range(100)]"
+        self.away.run("fd, out = os.open('in', os.O_RDONLY), os.open(name, os.O_WRONLY | os.O_CREAT)")
+        if self.away.calls_home_for(probe) > 50:
+            self.skipTest("this file system is not cached")
+        # Either direction has 1954 blocks.
+        self.assertTrue(any(self.traps_for("copy(0, b'w+', [3000], 0)") < 1500 for _ in range(5)))
+
+    def test_buffers_and_offsets_are_as_at_home(self) -> None:
+        seed = int(os.environ.get("OMIG_TEST_SEED", random.randrange(1 << 30)))
+        print(f"OMIG_TEST_SEED={seed}", file=sys.stderr)
+        for mode, sizes in (("w", [1024, 4096, 8192]), ("w+", [0, 5, 700, 4608, 9000]), ("a", [999] * 50 + [40000])):
+            self.once(f"copy({seed}, b'{mode}', {sizes}, 0.02)", "cat(name)")
 
 
 class CpuClocks(Direct):

@@ -1,0 +1,151 @@
+// SPDX-License-Identifier: Apache-2.0
+// glibc's streams do not call `read` and `write` by name. So where `fread` or `fwrite` is about to fill or empty a
+// buffer, these wrappers do that through a channel, and leave the stream as glibc would have. They use the fields of
+// FILE, which are part of glibc's ABI. All else, and whatever a channel refuses, is left to the real functions.
+#include <sys/types.h>
+// This needs size_t. All of <stdio.h> would declare the functions that are defined here.
+#include <bits/types/struct_FILE.h>
+
+#include "preload/direct_calls.h"
+#include "preload/next_function.h"
+
+// NOLINTBEGIN(bugprone-reserved-identifier,readability-identifier-naming): These are the C library's names.
+extern "C" {
+[[gnu::weak]] extern const char _IO_file_jumps;
+[[gnu::weak]] omig::u64 _IO_fread(char*, omig::u64, omig::u64, _IO_FILE*);
+[[gnu::weak]] omig::u64 _IO_fwrite(char*, omig::u64, omig::u64, _IO_FILE*);
+[[gnu::weak]] void __chk_fail();
+}
+// NOLINTEND(bugprone-reserved-identifier,readability-identifier-naming)
+
+namespace omig {
+namespace {
+
+using Stream = _IO_FILE;
+using Transfer = u64 (*)(char* bytes, u64 size, u64 count, Stream* stream);
+
+constexpr int kUnbuffered = 0x2, kNoReads = 0x4, kInBackup = 0x100, kLineBuffered = 0x200, kPutting = 0x800,
+              kAppending = 0x1000;
+
+Transfer next_fread, next_fread_unlocked, next_fwrite, next_fwrite_unlocked;
+bool is_only_wrapper;  // The C library is glibc, and no other library wants to see these calls whole.
+
+u64 buffer_bytes(const Stream& stream) { return stream._IO_buf_end - stream._IO_buf_base; }
+
+// Returns true for a fully buffered stream of bytes on a descriptor, which no other thread can use meanwhile.
+bool is_plain(const Stream& stream, int direction) {
+  constexpr int kState = kUnbuffered | kInBackup | kLineBuffered | kPutting | _IO_EOF_SEEN | _IO_ERR_SEEN;
+  constexpr u64 kLeastBufferBytes = 128;  // glibc does not keep to whole blocks below this.
+  const void* const functions = *reinterpret_cast<const void* const*>(&stream + 1);
+  return has_one_thread() && functions == &_IO_file_jumps && (stream._flags & kState) == direction &&
+         stream._mode < 0 && stream._IO_save_base == nullptr && stream._markers == nullptr && stream._cur_column == 0 &&
+         buffer_bytes(stream) >= kLeastBufferBytes;
+}
+
+u64 receive(Stream& stream, char* bytes, u64 count) {
+  const u64 got = read_directly(stream._fileno, bytes, count);
+  if (stream._offset >= 0) stream._offset += static_cast<i64>(got);
+  return got;
+}
+
+bool send(Stream& stream, const char* bytes, u64 count) {
+  if (write_directly(stream._fileno, bytes, count) <= 0) return false;
+  if ((stream._flags & kAppending) != 0) stream._offset = -1;
+  if (stream._offset >= 0) stream._offset += static_cast<i64>(count);
+  return true;
+}
+
+// glibc uses up the buffer, reads whole blocks past it, and fills it for the rest. Returns the bytes that are done.
+u64 begin_read(char* bytes, u64 count, Stream& stream) {
+  if (!is_plain(stream, 0) || (stream._flags & kNoReads) != 0) return 0;
+  const u64 buffered = next_fread(bytes, 1, stream._IO_read_end - stream._IO_read_ptr, &stream);
+  stream._IO_read_base = stream._IO_read_ptr = stream._IO_read_end = stream._IO_buf_base;
+  stream._IO_write_base = stream._IO_write_ptr = stream._IO_write_end = stream._IO_buf_base;
+  const u64 rest = (count - buffered) % buffer_bytes(stream);
+  const u64 done = buffered + receive(stream, bytes + buffered, count - buffered - rest);
+  if (rest != 0 && done + rest == count)
+    stream._IO_read_end += receive(stream, stream._IO_buf_base, buffer_bytes(stream));
+  return done;
+}
+
+// glibc fills the buffer, writes it, writes whole blocks past it, and buffers the rest. Returns the bytes that are
+// done.
+u64 begin_write(char* bytes, u64 count, Stream& stream) {
+  const char* const buffer = stream._IO_buf_base;
+  if (!is_plain(stream, kPutting) || stream._IO_write_base != buffer || stream._IO_read_end != buffer ||
+      stream._IO_write_end != stream._IO_buf_end)
+    return 0;
+  const u64 buffered = next_fwrite(bytes, 1, stream._IO_write_end - stream._IO_write_ptr, &stream);
+  if (!send(stream, buffer, buffer_bytes(stream))) return buffered;
+  stream._IO_write_ptr = stream._IO_buf_base;
+  const u64 blocks = (count - buffered) / buffer_bytes(stream) * buffer_bytes(stream);
+  if (blocks == 0 || send(stream, bytes + buffered, blocks)) return buffered + blocks;
+  stream._IO_write_end = stream._IO_write_ptr;  // Without room, glibc writes those blocks at once and resets this.
+  return buffered;
+}
+
+[[gnu::noinline]] u64 in_two_steps(char* bytes, u64 size, u64 count, Stream* stream, decltype(begin_read) begin,
+                                   Transfer next) {
+  const u64 all = size * count;
+  u64 done = begin(bytes, all, *stream);
+  done += next(bytes + done, 1, all - done, stream);
+  return done == all ? count : done / size;
+}
+
+// Programs make millions of these calls, also at home, so the usual way is short. With no bytes, glibc does not look
+// at the stream.
+[[gnu::always_inline]] inline u64 read_with(const Transfer& next, char* bytes, u64 size, u64 count, Stream* stream) {
+  if (next == nullptr) find_stdio_functions();
+  if (is_only_wrapper && size * count != 0 &&
+      size * count > static_cast<u64>(stream->_IO_read_end - stream->_IO_read_ptr) && has_read_channel(stream->_fileno))
+    return in_two_steps(bytes, size, count, stream, begin_read, next);
+  return next(bytes, size, count, stream);
+}
+
+[[gnu::always_inline]] inline u64 write_with(const Transfer& next, char* bytes, u64 size, u64 count, Stream* stream) {
+  if (next == nullptr) find_stdio_functions();
+  if (is_only_wrapper && size * count != 0 &&
+      size * count > static_cast<u64>(stream->_IO_write_end - stream->_IO_write_ptr) &&
+      has_write_channel(stream->_fileno))
+    return in_two_steps(bytes, size, count, stream, begin_write, next);
+  return next(bytes, size, count, stream);
+}
+
+}  // namespace
+
+[[gnu::cold, gnu::noinline]] void find_stdio_functions() {
+  find_next(&next_fread, "fread");
+  find_next(&next_fread_unlocked, "fread_unlocked");
+  find_next(&next_fwrite, "fwrite");
+  find_next(&next_fwrite_unlocked, "fwrite_unlocked");
+  is_only_wrapper = next_fread == _IO_fread && next_fwrite == _IO_fwrite;
+}
+
+#pragma GCC visibility push(default)
+extern "C" {
+
+u64 fread(char* bytes, u64 size, u64 count, Stream* stream) {
+  return read_with(next_fread, bytes, size, count, stream);
+}
+
+u64 fread_unlocked(char* bytes, u64 size, u64 count, Stream* stream) {
+  return read_with(next_fread_unlocked, bytes, size, count, stream);
+}
+
+// NOLINTNEXTLINE(bugprone-reserved-identifier,readability-identifier-naming): This is `fread` under _FORTIFY_SOURCE.
+u64 __fread_chk(char* bytes, u64 room, u64 size, u64 count, Stream* stream) {
+  if (u64 all = 0; __builtin_mul_overflow(size, count, &all) || all > room) __chk_fail();
+  return read_with(next_fread, bytes, size, count, stream);
+}
+
+u64 fwrite(char* bytes, u64 size, u64 count, Stream* stream) {
+  return write_with(next_fwrite, bytes, size, count, stream);
+}
+
+u64 fwrite_unlocked(char* bytes, u64 size, u64 count, Stream* stream) {
+  return write_with(next_fwrite_unlocked, bytes, size, count, stream);
+}
+}
+#pragma GCC visibility pop
+
+}  // namespace omig
