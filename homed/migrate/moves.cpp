@@ -270,12 +270,21 @@ awaitable<MoveResult> Moves::carry_out(VisitorKey key, cluster::Seen target) {
   // If one that borrows memory came home, the others would lose it.
   const auto visitor = d_.visitors.all().find(key);
   const bool home = target.entry.name == key.home && (visitor == d_.visitors.all().end() || !visitor->second.borrows);
-  if (key.home == d_.config.name) {
-    const Process* const p = d_.processes.look_at(key.pid, now_ms());
-    if (p == nullptr) co_return refused("it has ended", ErrorCode::no_process);
-    co_return co_await move_local(key.pid, p, &target);
-  }
-  co_return co_await move_visitor(key, home ? nullptr : &target);
+  MoveResult result = refused("it has ended", ErrorCode::no_process);
+  if (key.home != d_.config.name)
+    result = co_await move_visitor(key, home ? nullptr : &target);
+  else if (const Process* const p = d_.processes.look_at(key.pid, now_ms()))
+    result = co_await move_local(key.pid, p, &target);
+  if (!result.ok && result.code != ErrorCode::node_down) release(key, target.entry.id);
+  co_return result;
+}
+
+// A new offer replaces the old one in every release of omig, so this offers nothing.
+void Moves::release(const VisitorKey& key, u32 target_id) {
+  const auto send = [](Moves& moves, cluster::MoveDecision nothing, std::string home) -> awaitable<void> {
+    co_await moves.reserve(nothing, std::move(home));
+  };
+  spawn(d_, "giving up a place", send(*this, {.pid = key.pid, .target_id = target_id, .urgent = true}, key.home));
 }
 
 awaitable<MoveResult> Moves::move_local(pid_t pid, const Process* p, const cluster::Seen* target, Json borrowed) {

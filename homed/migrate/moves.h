@@ -46,6 +46,8 @@ class Moves {
   // Asks the target for a place; merges its fresh entry into the window either way. Empty: it is reserved; else why
   // not.
   awaitable<std::string> reserve(cluster::MoveDecision decision, std::string home_name);
+  // Gives such a place up. The target would otherwise look busy for seconds.
+  void release(const VisitorKey& process, u32 target_id);
 
  private:
   // `p` is what look_at(pid) has just returned. A null target is home.

@@ -47,11 +47,6 @@ u64 age_ms_of(u64 start_ticks) {
   return now_ms > started_ms ? now_ms - started_ms : 0;
 }
 
-// Returns how often its first thread has given up its CPU to wait.
-u64 sleeps_of(pid_t pid) {
-  return leading_integer<u64>(status_field(read_file(proc_file(pid, "status")), "voluntary_ctxt_switches"));
-}
-
 struct Counted {
   u64 calls = 0, bytes = 0;
 };
@@ -90,14 +85,28 @@ bool was_reniced(const Process& p) {
   return told != p.scheduling_told.end() && getpriority(PRIO_PROCESS, static_cast<id_t>(p.pid)) != told->second.nice;
 }
 
+// A stat might wait for a file server, and the link's text says enough.
+bool reads_from_stream(pid_t pid) {
+  std::array<char, 8> start{};
+  const std::string_view text(start.data(), start.size());
+  return readlink(proc_file(pid, "fd/0").c_str(), start.data(), start.size()) > 0 &&
+         (text.starts_with("pipe:") || text.starts_with("socket:"));
+}
+
 void note_steadiness(Process& p) {
   const bool runs_here = p.state == 'R' && p.where == Where::home;
   const auto before = std::exchange(p.sleeps, runs_here ? std::optional(sleeps_of(p.pid)) : std::nullopt);
   p.is_steady = runs_here && before == p.sleeps;
   if (p.is_steady) p.meter.note_steady_thread();
+  constexpr u64 kFewSleeps = 8;  // So many may come from its start.
+  if (runs_here) p.waits_for_input = *p.sleeps > before.value_or(0) + kFewSleeps && reads_from_stream(p.pid);
 }
 
 }  // namespace
+
+u64 sleeps_of(pid_t pid) {
+  return leading_integer<u64>(status_field(read_file(proc_file(pid, "status")), "voluntary_ctxt_switches"));
+}
 
 double runnable_threads(pid_t pid, const ProcStat& stat) {
   if (stat.threads <= 1) return stat.state == 'R' ? 1 : 0;
@@ -523,6 +532,8 @@ void Processes::read_where(Process& p, const Answer& answer, i64 now_ms) {
   if (anchor->where != p.where) {
     // A deputy that is seen running for its first moment is none the less one that mostly waits.
     p.meter = anchor->where == Where::away ? cluster::DemandMeter(0) : cluster::DemandMeter();
+    // Its reservation ends now, and another guest would be offered the same CPU.
+    if (anchor->where == Where::home && p.state == 'R') p.meter.note_steady_thread();
     p.recount = true;
   }
   p.where = anchor->where;

@@ -51,6 +51,7 @@ struct Process {
   std::string name;             // This is the kernel's, which tells one script of an interpreter from another.
   std::optional<u64> sleeps;    // Of its first thread, if the last sample found that runnable at home.
   bool is_steady = false;       // That thread has not slept between the last two samples.
+  bool waits_for_input = false;  // It has slept instead, and its standard input is a pipe or a socket.
   bool is_worker = false;       // It has siblings of its name, and one of them all has computed steadily.
   i64 forked_ms = 0;       // Our clock when its latest child was found.
   double calls_per_s = 0;  // at home reads and writes only, what /proc/PID/io counts; away: forwarded ones
@@ -97,6 +98,8 @@ bool interactive(const Process& process, i64 now_ms);
 // is taken for told.
 std::map<pid_t, Scheduling> scheduling_to_tell(Process& process);
 
+// Returns how often its first thread has given up its CPU to wait.
+u64 sleeps_of(pid_t pid);
 double runnable_threads(pid_t pid, const ProcStat& stat);
 
 class Processes {

@@ -40,6 +40,12 @@ void count(Visitor& v, u64 cpu_ms, u64 calls, u64 bytes, i64 now_ms) {
   v.listed_ms = now_ms;
 }
 
+// Returns 0 on a kernel without these statistics.
+u64 runnable_ns_of(pid_t pid) {
+  const std::string times = read_file(proc_file(pid, "schedstat"));
+  return leading_integer<u64>(times) + leading_integer<u64>(std::string_view(times).substr(times.find(' ') + 1));
+}
+
 constexpr std::array<std::pair<const char*, u64 GuestTotals::*>, 5> kTotals{{{"calls_local", &GuestTotals::calls_local},
                                                                              {"calls_home", &GuestTotals::calls_home},
                                                                              {"home_wait_ms", &GuestTotals::home_wait_ms},
@@ -260,7 +266,10 @@ void Visitors::sample(Visitor& v, i64 now_ms) {
       if (thread && wants_cpu(thread->state)) runnable += 1;
     }
   }
-  // Every trapped call is a sleep, so two samples in a row must do.
+  // Every trapped call is a sleep, so a third of the time or two samples in a row must do.
+  const u64 before_ns = std::exchange(v.runnable_ns, runnable_ns_of(v.local_pid));
+  if (before_ns != 0 && 3 * static_cast<i64>(v.runnable_ns - before_ns) / 1'000'000 > now_ms - v.sampled_ms)
+    runnable = std::max(runnable, 1.0);
   if (runnable > 0 && v.asleep_at_cpu_ns == 0) v.meter.note_steady_thread();
   v.asleep_at_cpu_ns = runnable == 0 ? cpu_ns : 0;
   v.meter.sample(runnable, now_ms - v.sampled_ms);

@@ -41,6 +41,7 @@ struct Visitor {
   i64 listed_ms = 0;  // our clock, when its host last told about it
   cluster::DemandMeter meter;
   i64 sampled_ms = 0;
+  u64 runnable_ns = 0;       // Its first thread had run or waited for a CPU this long at the last sample.
   u64 asleep_at_cpu_ns = 0;  // its CPU time when it was last seen asleep; 0: it was not
   bool has_run = true;  // It may have run between the last two scans.
   i64 barred_until_ms = 0;

@@ -16,6 +16,7 @@ constexpr i64 kTick_ms = 1'000;
 constexpr i64 kSoonest_ms = 200;  // between two decisions, however much news there is
 constexpr i64 kBarAfterNoPlace_ms = 700;
 constexpr i64 kShown_ms = 1'000;  // until then a process is judged by what its program did before
+constexpr i64 kHandsOutWork_ms = 5'000;
 
 // A short program has been placed at its start, and its memory has grown since. Moving it then only evens out the
 // waiting, at a cost in CPU time, unless another node is idle or far emptier for most of its remaining work.
@@ -52,7 +53,9 @@ cluster::Candidate candidate_of(const Daemon& d, const Process& p, i64 now) {
   c.samples = p.meter.samples();
   c.age_ms = static_cast<i64>(p.age_ms);
   c.resident_ms = p.since_ms == 0 ? c.age_ms : now - p.since_ms;
-  c.moves = p.moves;
+  // A call that brings it home, such as the first sem_open, is mostly made only once. Otherwise the way out and back
+  // counts as one move.
+  c.moves = p.moves == 2 && !p.came_home_for.empty() ? 0 : p.moves - std::min(p.moves, 1U);
   c.rss_bytes = p.rss_bytes;
   const cluster::Program* known = d.programs.find(p.program);
   foresee_calls(d, p, known, &c);
@@ -64,7 +67,8 @@ cluster::Candidate candidate_of(const Daemon& d, const Process& p, i64 now) {
   // On a crowded node that moment is long.
   const bool waits = c.age_ms < kShown_ms && (cluster::waits_mostly(known) || (known == nullptr && p.cpu_ms == 0));
   // The whole job waits for the process that starts its programs, however much that has computed before.
-  const bool starts_others = p.children > 1 && now - p.forked_ms < kShown_ms;
+  // It is then taken to hand out their work.
+  const bool starts_others = p.children > 1 && now - p.forked_ms < kHandsOutWork_ms;
   c.movable = !waits && !starts_others && now >= std::max(p.barred_until_ms, p.stays_until_ms) && p.state != 'T' &&
               p.state != 't' && !p.is_being_gathered && !d.moving.contains({d.config.name, p.pid});
   return c;
@@ -112,7 +116,7 @@ cluster::Candidate candidate_of(Daemon& d, const VisitorKey& key, const Visitor&
 cluster::Program rates_at_home(const Daemon& d, const Process& p) {
   const double cpu = std::max(p.cpu_per_s, cluster::kLeastCpu_per_s);
   cluster::Program rates{.bytes_per_s = p.bytes_per_s / cpu};
-  (d.settings.cache ? rates.local_calls_per_s : rates.calls_per_s) = p.calls_per_s / cpu;
+  (d.settings.cache && !p.waits_for_input ? rates.local_calls_per_s : rates.calls_per_s) = p.calls_per_s / cpu;
   // The child of a guest is born twice, and comes home to execute its program. That costs as much as this many calls.
   constexpr double kCallsPerChild = 60;
   rates.calls_per_s += 1000 * kCallsPerChild * p.children / static_cast<double>(std::max<u64>(p.cpu_ms, 10));
@@ -135,7 +139,7 @@ cluster::PlacementState placement_state(Daemon& d) {
     return own.second.where == Where::home && own.second.meter.demand() >= cluster::kMinDemand;
   });
   const std::string& home = homes.size() == 1 && !has_own_work ? *homes.begin() : d.config.name;
-  state.self = load_for_guests(d, own_entry(d, d.serving.lasting()), home);
+  state.self = load_for_guests(d, own_entry(d), home);
   for (const auto& [id, seen] : d.window.all())
     if (within_reach(d, seen, now) && (seen.entry.accepts || homes.contains(seen.entry.name)))
       state.others.push_back(load_for_guests(d, seen.entry, home));
@@ -277,7 +281,7 @@ void Scheduler::decide() {
   if (state.others.empty() || d_.on_their_way >= kMovesAtOnce) return;
   state.moves_left = kMovesAtOnce - d_.on_their_way;
   const bool has_clear_target = std::ranges::any_of(state.others, [&](const cluster::NodeLoad& n) {
-    const bool is_idle = n.load() + 0.5 < std::max(n.cpus, 1.0);
+    const bool is_idle = cluster::has_free_cpu(n.load(), 1, n.cpus);
     return n.accepts && (is_idle || 1.5 * (n.load() + 1) / n.cpus <= state.self.load() / state.self.cpus);
   });
   for (cluster::Candidate& c : state.running)

@@ -60,6 +60,32 @@ bool computes(pid_t pid) {
   return stat && runnable_threads(pid, *stat) > 0;
 }
 
+// Returns this node's load as a new program is to be weighed against it.
+cluster::NodeLoad home_without(Daemon& d, const Process& p, double demand) {
+  cluster::NodeLoad home = own_entry(d, 0);
+  home.runnable = std::max(0.0, home.runnable - p.meter.demand());
+  const double serving = d.serving.recent();
+  if (cluster::has_free_cpu(home.load() + serving / std::min(home.cpus, 1.0), demand, home.cpus)) {
+    home.runnable = std::min(home.runnable, std::max(0.0, home.cpus - demand));
+  } else if (const double more = cluster::load_of_serving(serving, home.runnable, home.cpus); more > 0) {
+    // A start is the cheapest moment to leave, so a home that serves others does not keep a program for a tie.
+    home.runnable += more + 0.5;
+  }
+  return home;
+}
+
+// A stage of a pipeline is runnable most of the time too, but it sleeps in between, and away it would wait each time.
+awaitable<bool> turns_out_to_compute(pid_t pid, asio::steady_timer& timer) {
+  std::optional<u64> sleeps;
+  for (u32 i = 0; i < kMostLooks; ++i) {
+    co_await net::pause(timer, milliseconds(cluster::kAWhile_ms));
+    if (!process_cpu_ns(pid)) break;
+    const u64 now = sleeps_of(pid);
+    if (std::exchange(sleeps, now) == now && computes(pid)) co_return true;
+  }
+  co_return false;
+}
+
 }  // namespace
 
 void Starts::announced(pid_t pid) {
@@ -232,10 +258,7 @@ cluster::StartView Starts::view_of(const Process& p, const Search& search) {
   view.job = cluster::start_candidate(d_.programs.find(p.program), p.pid, d_.config.id);
   view.job.kind = p.job.kind;
   view.links = d_.links;
-  view.home = own_entry(d_);
-  view.home.runnable = std::max(0.0, view.home.runnable - p.meter.demand());
-  // A start is the cheapest moment to leave, so a home that serves others does not keep a program for a tie.
-  if (cluster::load_of_serving(d_.serving.recent(), 0, view.home.cpus) > 0) view.home.runnable += 0.5;
+  view.home = home_without(d_, p, view.job.demand);
   view.job.unfit = unfit_nodes(d_, {d_.config.name, p.uid, p.pid}, now_ms());
   std::map<u32, double> ours;
   for (const auto& [pid, run] : runs_) ours[run.node] += run.demand;
@@ -285,6 +308,8 @@ awaitable<bool> Starts::offer(cluster::MoveDecision move, cluster::NodeLoad home
     const bool targets_own = result.target_failed() || cluster::unfit_for(result.code) != cluster::UnfitFor::nobody;
     if (result.ok || !targets_own) co_return true;
     search->failed.push_back(move.target_id);
+  } else if (declined.empty()) {
+    moves_.release(key, move.target_id);
   }
   search->asked.push_back(move.target_id);
   if (!move.own_cpu) ++search->last_offers;
@@ -305,8 +330,10 @@ awaitable<void> Starts::place(pid_t pid, i64 began_ms, bool wait_a_while) {
     }
   } const placing{*this, pid, began_ms, runs_.contains(pid) ? runs_.at(pid).placed : nullptr};
   asio::steady_timer timer(d_.io);
-  for (u32 i = 0; wait_a_while && i < kMostLooks && (i == 0 || !computes(pid)); ++i)
-    co_await net::pause(timer, milliseconds(cluster::kAWhile_ms));
+  if (wait_a_while) {
+    const bool is_worth_placing = co_await turns_out_to_compute(pid, timer);
+    if (!is_worth_placing) co_return;
+  }
   Search search;
   for (u32 steps = 0; steps < kMostSteps;) {
     const Process* const p = still(pid, began_ms);

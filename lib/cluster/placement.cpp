@@ -55,6 +55,13 @@ double slower_away(const Candidate& c, u32 target_id, const Links& links) {
 // A guest that waits for its home more than it computes looks idle where it is; it is none the less badly placed.
 bool misses_home(const Candidate& c, const Links& links) { return c.away && waits_away(c, c.home_id, links) > kQuiet; }
 
+// A move is work for both nodes. At a target without a free CPU it takes its turn like one more process, and slows all
+// the others meanwhile. Returns what a second of that work costs there, and as much again for the source.
+double cost_of_working_in_crowd(const NodeLoad& n) {
+  if (has_free_cpu(n.load(), 1, n.cpus)) return 0;
+  return 2 * cost_of_adding(n.load(), 1, n.cpus, n.speed) * (n.load() + 1) / n.cpus;
+}
+
 bool worthwhile(double relief, double cost, double penalty) { return relief * (1 - kMargin) > cost * penalty; }
 
 struct Best {
@@ -163,6 +170,10 @@ Unripe unripe(const Candidate& c, const Links& links) {
   return c.resident_ms < needed_ms ? Unripe::just_came : Unripe::no;
 }
 
+bool has_free_cpu(double load, double demand, double cpus) {
+  return load + demand < std::max({cpus, demand, 1.0}) + kMinDemand;
+}
+
 bool takes(const NodeLoad& target, const Candidate& c) {
   return (target.accepts || target.id == c.home_id) && !std::ranges::binary_search(c.unfit, target.id);
 }
@@ -188,12 +199,19 @@ Judgement judge(const PlacementState& state, const Candidate& c, const NodeLoad&
   const double move_s = state.links.move_s(target.id, bytes), age_s = static_cast<double>(c.age_ms) / 1000;
   m.expected_s = std::clamp(age_s, kLeastExpected_s, kMostExpected_s + move_s) - move_s;
   m.expected_s = std::max(0.0, m.expected_s);
-  m.charge_s = policy.charge * (kMoveFixed_s + bytes / kMoveBytes_per_s + state.link_wait_s);
+  const double work_s = kMoveFixed_s + bytes / kMoveBytes_per_s;
+  // An old process pays that back over more time than its gain is reckoned for.
+  const double in_crowd = cost_of_working_in_crowd(target) * kMostExpected_s / std::max(age_s, kMostExpected_s);
+  m.charge_s = std::max(policy.charge, in_crowd) * work_s + policy.charge * state.link_wait_s;
   m.gain = (m.relief - m.penalty * m.cost) * m.expected_s - m.charge_s;
-  const bool astray = c.kind == JobKind::io && target.id != c.home_id;
+  const bool only_waits = c.kind == JobKind::io || (c.demand < kMinDemand && misses_home(c, state.links));
+  const bool astray = only_waits && target.id != c.home_id;
+  // Loads are uncertain by half a thread, and a move between two busy nodes gets no more work done.
+  const double cost_if_fuller = cost_of_adding(target.load() + kMinDemand, w, target.cpus, target.speed);
+  const bool is_within_noise = in_crowd > 0 && m.relief <= std::min(m.penalty, 1.0) * cost_if_fuller;
   judged.verdict = !takes(target, c)                          ? Verdict::closed
                    : !has_memory(target, c.rss_bytes)         ? Verdict::no_memory
-                   : astray                                   ? Verdict::no_better
+                   : astray || is_within_noise                ? Verdict::no_better
                    : !worthwhile(m.relief, m.cost, m.penalty) ? Verdict::no_better
                    : m.gain <= 0                              ? Verdict::not_worth_it
                                                               : Verdict::move;

@@ -83,6 +83,9 @@ inline constexpr i64 kMinAge_ms = 250;  // a child that will end at once is not 
 inline constexpr double kMinDemand = 0.5;
 inline constexpr double kLeastCpu_per_s = 0.02;  // less is not measured: /proc counts in hundredths of a second
 
+// Less than half a thread of load is noise, and a part of a CPU counts as one slow CPU.
+bool has_free_cpu(double load, double demand, double cpus);
+
 // Does that node take it at all? Its home always does, or it would never come home from where it has to leave.
 bool takes(const NodeLoad& target, const Candidate& candidate);
 

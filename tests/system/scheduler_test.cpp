@@ -95,6 +95,15 @@ TEST(Scheduler, NewProgramsStartWhereACpuIsFree) {
   EXPECT_GE(started, 3) << Json(moves_told(lab)).dump(1) << lab.logs();
 }
 
+// Both stages are runnable nearly all the time, but away the reader would wait for home at every read.
+TEST(Scheduler, AShortPipelineStaysAtHome) {
+  Lab lab(2, {"--balance", "--cpu", "40", "--delay", "2"});
+  const Outcome outcome = run({.words = lab.on_node(1, {"sh", "-c", "head -c 60000000 /dev/zero | dd bs=512 of=/dev/null"})},
+                              milliseconds(120'000));
+  EXPECT_TRUE(outcome.succeeded()) << outcome.describe() << lab.logs();
+  for (const Json& move : moves_told(lab)) EXPECT_FALSE(move.value("command", "").starts_with("dd")) << move;
+}
+
 TEST(Scheduler, ProgramsAreRememberedAcrossRestartsAndDamageIsSurvived) {
   Lab lab(2);
   const fs::path file = lab.state_dir(1) / "programs.json";

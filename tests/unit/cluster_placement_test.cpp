@@ -55,6 +55,38 @@ TEST(Placement, HalfOfThemGo) {
   EXPECT_EQ(decide(crowded(5), 1).size(), 2u);
 }
 
+TEST(Placement, ALargeProcessJoinsACrowdOnlyIfItIsOld) {
+  PlacementState state = crowded(4);
+  for (Candidate& c : state.running) c.rss_bytes = 300 << 20;
+  EXPECT_FALSE(decide(state, 1).empty());
+  state.others[0].runnable = 2;
+  EXPECT_TRUE(decide(state, 1).empty());
+  for (Candidate& c : state.running) c.age_ms = 600'000, c.rss_bytes = 2ULL << 30;
+  EXPECT_EQ(decide(state, 1).size(), 1u);
+}
+
+TEST(Placement, BusyNodesDoNotTradeOverAFractionOfAThread) {
+  PlacementState state = crowded(3);
+  for (Candidate& c : state.running) c.age_ms = 600'000;
+  state.others[0].runnable = 1.6;
+  EXPECT_TRUE(decide(state, 1).empty());
+  state.others[0].runnable = 1.2;
+  EXPECT_EQ(decide(state, 1).size(), 1u);
+}
+
+TEST(Placement, AGuestThatOnlyWaitsIsNotPassedOn) {
+  PlacementState state;
+  state.self = node(2, 1, 3.3);
+  state.others = {node(3, 1, 0)};
+  state.running = {busy(100, 1)};
+  Candidate& guest = state.running[0];
+  guest.away = true;
+  guest.calls_per_s = 1'000;
+  EXPECT_EQ(decide(state, 1).size(), 1u);
+  guest.demand = 0.3;
+  EXPECT_TRUE(decide(state, 1).empty());
+}
+
 TEST(Placement, NoMoreThanAllowedAtOnce) {
   PlacementState state = crowded(20);
   state.moves_left = 3;
