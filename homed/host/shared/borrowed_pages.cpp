@@ -73,21 +73,28 @@ lending::Wish BorrowedPages::wish_for(u64 address, bool writes) const {
   constexpr u64 kGrowth = 4;
   const u64 block = writes ? 64 << 10 : 256 << 10;
   const Range page = pages_of(address, 1);
-  const auto before = std::ranges::find(streams_, page.lower(), [](const Range& each) { return each.upper(); });
+  // memcpy goes downwards on some processors.
+  auto before = std::ranges::find(streams_, page.lower(), [](const Range& each) { return each.upper(); });
+  const bool goes_up = before != streams_.end();
+  if (!goes_up) before = std::ranges::find(streams_, page.upper(), [](const Range& each) { return each.lower(); });
   const bool streams = before != streams_.end();
-  const u64 start = streams ? page.lower() : address / block * block;
   // What lies behind a writer's slice is often another's, and would travel both ways for nothing.
-  const auto written = dirty_.find(page.lower() - 1);
+  const auto written = dirty_.find(goes_up ? page.lower() - 1 : page.upper());
   const u64 slice = written != dirty_.end() ? length(*written) : 0;
   const u64 most = writes ? page_down(std::max(kMostWindow, slice) / kGrowth) : kMostWindow;
   const u64 bytes = streams ? std::min({kGrowth * length(*before), kMostWindow, most}) : block;
+  const u64 start = !streams  ? address / block * block
+                    : goes_up ? page.lower()
+                              : page.upper() - std::min(bytes, page.upper());
   return {writes ? Mode::write : Mode::read, extent_of(page),
           extent_of(Range(start, start + bytes) & pages_.range_of(address)), streams};
 }
 
 void BorrowedPages::note_stream(Range range) {
   constexpr size_t kMostStreams = 32;
-  std::erase_if(streams_, [&](const Range& each) { return each.upper() == range.lower() || each == range; });
+  std::erase_if(streams_, [&](const Range& each) {
+    return each.upper() == range.lower() || each.lower() == range.upper() || each == range;
+  });
   streams_.push_front(range);
   if (streams_.size() > kMostStreams) streams_.pop_back();
 }

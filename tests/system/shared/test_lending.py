@@ -97,12 +97,17 @@ class Pages(LendingCase):
         choices = random.Random(SEED)
         for number in range(12):
             start = choices.randrange(SIZE)
-            count = min(choices.choice([1, 100, 5000, 3 << 20]), SIZE - start)
-            self.fill(start, count, number)
-            # memcpy may run backwards, and a writer that takes others' pages out of order is sent home.
-            line = f"libc.memset(at({start}), {number}, {count})"
+            line = self.fill(start, min(choices.choice([1, 100, 5000, 3 << 20]), SIZE - start), number)
             writer = choices.choice([0, 1, None])
             self.tell(line) if writer is None else self.child(writer, line)
+            self.assert_all_see_the_model()
+        self.assert_still_lent()
+
+    def test_a_writer_may_go_downwards(self):
+        self.start_lending()
+        for writer in (0, 1):
+            self.fill(0, 3 << 20, writer + 1)
+            self.child(writer, f"[libc.memset(at(page), {writer + 1}, 4096) for page in range(0, 3 << 20, 4096)[::-1]]")
             self.assert_all_see_the_model()
         self.assert_still_lent()
 
