@@ -295,7 +295,8 @@ Expected<> Receiver::restore() {
   if (!restore_.receive_pages(source_, image, arrived_.segments, files_, &guards)) return page_failure();
   if (auto armed = arm_borrowed_views(); !armed) return armed;
   // A guest can do without replicas, so a node without userfaultfd takes it all the same.
-  if (std::ranges::count(image.files, image::File::Segment::remote, &image::File::segment) != 0)
+  if (std::ranges::count(image.files, image::File::Segment::remote, &image::File::segment) != 0 ||
+      (request_.expects_sharing && arrived_.segments.empty()))
     if (auto pages = LocalPages::arm(restore_.open_userfaultfd(), views_to_replicate(image, files_)))
       arrived_.replicated = std::move(*pages);
   files_.clear();  // The guest maps them, so their memory counts as its own.
@@ -369,7 +370,7 @@ Expected<> Receiver::commit() {
   {
     const SameCpu together(visit_.sandbox().guest());
     restore_.register_threads(image, arrived_.tids);
-    arrived_.listener = restore_.install_filter(image);
+    arrived_.listener = restore_.install_filter(image, arrived_.replicated.has_value());
     restore_.load_registers(image, arrived_.tids);
   }
   restore_.end_first_thread(image, arrived_.listener);

@@ -67,7 +67,7 @@ void Visit::adopt(Arrived arrived) {
                                              image.threads.front().name, std::move(arrived.job));
   attach_signal_link(*guest, std::move(arrived.ear), arrived.links.front().thread.able, image.header.ear_excluded);
   guest->files.adopt(image, arrived.file_ids, std::move(arrived.segments));
-  guest->remote.adopt(image);
+  guest->remote.adopt(image, arrived.replicated.has_value());
   guest->borrowed.adopt(
       std::move(arrived.borrowed), [&host = host_, pid = image.header.pid](const lending::Wish& wish) {
         nlohmann::json question = wish.to_json();

@@ -86,6 +86,12 @@ bool can_have_remote_mappings(pid_t pid) {
   return process_vm_readv(pid, &ours, 1, &theirs, 1, 0) != sizeof head || (head.abilities & wire::kAbleToAccess) != 0;
 }
 
+bool is_likely_to_share(pid_t pid) {
+  const std::optional<ProcStat> stat = read_stat(pid);
+  return stat && read_file(proc_file(stat->ppid, "maps")).find(" /dev/shm/") != std::string::npos &&
+         can_have_remote_mappings(pid);
+}
+
 Expected<std::vector<SharedMapping>> choose_remote_mappings(pid_t pid, std::vector<SharedMapping> mappings,
                                                             const ReasonsQuery& query, OtherProcesses others) {
   const auto treatments = treatments_of(pid, mappings);

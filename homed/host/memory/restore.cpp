@@ -299,8 +299,6 @@ void Restore::place(const image::Image& image, const std::vector<FilePlace>& fil
     for (const Advice& a : kAdvices)
       if ((v.flags & a.flag) != 0) ops.push_back(op(SYS_madvise, v.start, v.bytes(), a.on));
   }
-  if (std::ranges::count(files, FilePlace::remote) != 0)
-    ops.push_back(op(SYS_mmap, kTrampoline, kPageSize, PROT_READ | PROT_WRITE | PROT_EXEC, kMapFlags, ~0ull, 0));
   // PR_SET_MM_MAP (struct prctl_mm_map): brk, arguments, environment, auxv.
   struct {
     image::MmMap mm;
@@ -432,8 +430,12 @@ void Restore::register_threads(const image::Image& image, const std::map<i32, pi
   }
 }
 
-Fd Restore::install_filter(const image::Image& image) {
-  std::vector<sock_filter> program = SharingFilter(image.vmas).program();
+Fd Restore::install_filter(const image::Image& image, bool has_remote_slots) {
+  std::vector<sock_filter> program = SharingFilter(image.vmas, has_remote_slots).program();
+  if (!program.empty()) {
+    std::vector map{op(SYS_mmap, kTrampoline, kPageSize, PROT_READ | PROT_WRITE | PROT_EXEC, kMapFlags, ~0ull, 0)};
+    batch(sandbox_.guest(), map, "the trampoline");
+  }
   program.insert(program.end(), filter_program().begin(), filter_program().end());
   struct {
     u16 length;

@@ -50,7 +50,7 @@ class Restore {
   // Kernel registrations of every thread and the process' signal actions; `image.threads` must be complete by now.
   void register_threads(const image::Image& image, const std::map<i32, pid_t>& tids);
   // Drops the last privileges and installs the filter in all threads; returns the listener.
-  Fd install_filter(const image::Image& image);
+  Fd install_filter(const image::Image& image, bool has_remote_slots);
   // Registers, extended state, mask and rseq of every thread; the next PTRACE_CONT runs the program.
   void load_registers(const image::Image& image, const std::map<i32, pid_t>& tids);
   // Last of all. Nothing, if the program has its own.

@@ -36,6 +36,7 @@
 #include "homed/host/ptrace/inject.h"
 #include "homed/host/ptrace/proc.h"
 #include "homed/process/movable.h"
+#include "homed/process/remote_mappings.h"
 #include "lib/abi/membarrier.h"
 #include "lib/abi/userfaultfd.h"
 #include "lib/base/clocks.h"
@@ -86,6 +87,7 @@ class NativeSource final : public MoveSource {
     Mappings before = mappings_from(options_.pid, std::move(maps), &files_, facts_);
     if (before.refusal) return failure(*before.refusal);
     offered_ = files_.files();
+    expects_sharing_ = cluster::job_from(options_.job).protect_s == 0 && is_likely_to_share(options_.pid);
     const MoveRequest request{.pid = options_.pid,
                               .home = options_.home_name,
                               .uid = owner_of(options_.pid),
@@ -95,6 +97,7 @@ class NativeSource final : public MoveSource {
                               .platform = Platform::here(),
                               .boot_id = boot_id(),
                               .may_cache = options_.may_cache,
+                              .expects_sharing = expects_sharing_,
                               .clocks = ClockShift::here(),
                               .borrowed = options_.borrowed};
     return Offer{.request = request, .files = &files_, .vmas = std::move(before.vmas), .from_home = true};
@@ -455,7 +458,8 @@ class NativeSource final : public MoveSource {
     anchor.host_port = route.at.port;
     anchor.patience_s = options_.patience_s;
     anchor.multipath = options_.multipath ? 1 : 0;
-    if (std::ranges::any_of(facts_.shared, &SharedMapping::remote)) anchor.remote_use = RemoteUse::some;
+    if (std::ranges::any_of(facts_.shared, &SharedMapping::remote) || (expects_sharing_ && facts_.shared.empty()))
+      anchor.remote_use = RemoteUse::some;
     if (const std::string usage = options_.state_dir + "/usage/"; usage.size() < sizeof anchor.loss_directory)
       usage.copy(anchor.loss_directory, usage.size());
     memcpy(anchor.token, route.token.data(), sizeof anchor.token);
@@ -505,6 +509,7 @@ class NativeSource final : public MoveSource {
   long brk_ = 0, barrier_registrations_ = 0;  // may_leave() asks for these as well.
   bool has_checked_mappings_ = false;
   bool was_paused_ = false;
+  bool expects_sharing_ = false;
   bool has_userfaultfd_ = false;  // We have opened one in it.
   u64 ear_excluded_ = 0;          // The signals that its signalfds read.
 };

@@ -129,6 +129,7 @@ Json MoveRequest::to_json(Uptime now) const {
             {"keeps", keeps},
             {"rss_bytes", rss_bytes},
             {"may_cache", may_cache},
+            {"expects_sharing", expects_sharing},
             {"home_keeps", home_keeps}};
   if (const std::optional<Machine>& machine = platform.machine)
     json["machine"] = {{"features", to_text(machine->features)},
@@ -162,6 +163,7 @@ std::optional<MoveRequest> MoveRequest::from_json(const Json& json, Uptime now) 
                      .keeps = field(json, "keeps", false),
                      .rss_bytes = field<u64>(json, "rss_bytes", 0),
                      .may_cache = field(json, "may_cache", false),
+                     .expects_sharing = field(json, "expects_sharing", false),
                      .home_keeps = field(json, "home_keeps", false),
                      .clocks = clocks_from_json(json),
                      .borrowed = std::move(borrowed)};

@@ -68,6 +68,7 @@ struct MoveRequest {
   bool keeps = false;                       // The source can keep the connection for its next move.
   u64 rss_bytes = 0;                        // On a kept connection no ticket has told the target.
   bool may_cache = false;                   // Its home has a file server, and allows caching.
+  bool expects_sharing = false;             // It is likely to map shared memory that has a name.
   bool home_keeps = false;                  // Its home has enough memory to keep its pages.
   std::optional<ClockShift> clocks{};       // A node of an earlier release does not tell them.
   std::vector<lending::Extent> borrowed{};  // The pages of these remote mappings are lent, and not to be used unasked.

@@ -66,7 +66,7 @@ bool is_futex_wait(u32 nr, const std::array<u64, 6>& args) {
 }
 
 // Where there are too many spans, the smallest gaps are closed.
-SharingFilter::SharingFilter(std::span<const image::Vma> vmas) {
+SharingFilter::SharingFilter(std::span<const image::Vma> vmas, bool has_slots) {
   std::vector<Span> all;
   for (const image::Vma& vma : vmas)
     if ((vma.flags & image::kRemote) != 0) all.push_back({unit_of(vma.start), unit_of(vma.end - 1)});
@@ -78,7 +78,7 @@ SharingFilter::SharingFilter(std::span<const image::Vma> vmas) {
     if (spans_.empty() || span.first - spans_.back().last > widest_closed) spans_.push_back(span);
     spans_.back().last = span.last;
   }
-  if (is_on()) spans_.push_back({unit_of(kRemoteSlotsStart), unit_of(kRemoteSlotsEnd - 1)});
+  if (is_on() || has_slots) spans_.push_back({unit_of(kRemoteSlotsStart), unit_of(kRemoteSlotsEnd - 1)});
 }
 
 bool SharingFilter::traps(u32 nr, const std::array<u64, 6>& args) const {

@@ -34,7 +34,8 @@ bool is_futex_wait(u32 nr, const std::array<u64, 6>& args);
 class SharingFilter {
  public:
   SharingFilter() = default;
-  explicit SharingFilter(std::span<const image::Vma> vmas);
+  // With `has_slots` it is on even without remote mappings.
+  SharingFilter(std::span<const image::Vma> vmas, bool has_slots);
 
   bool is_on() const { return !spans_.empty(); }
   // Returns instructions that go before the guest's ordinary filter, and fall through to it.

@@ -16,8 +16,8 @@ constexpr int kShareOfAccesses = 2;
 
 }  // namespace
 
-void RemoteMemory::adopt(const image::Image& image) {
-  filter_ = SharingFilter(image.vmas);
+void RemoteMemory::adopt(const image::Image& image, bool has_slots) {
+  filter_ = SharingFilter(image.vmas, has_slots);
   const auto is_in_the_way = [](const image::Vma& vma) {
     return touches_remote_slots(vma) && (vma.flags & image::kRemote) == 0;
   };
@@ -148,7 +148,7 @@ void RemoteMemory::note_yield() {
 
 bool has_thread_state_in_remote_memory(const image::Image& image) {
   RemoteMemory remote;
-  remote.adopt(image);
+  remote.adopt(image, false);
   return std::ranges::any_of(image.threads, [&](const image::Thread& thread) {
     return remote.touches(thread.regs.rsp - 1, 1) || remote.touches(thread.altstack_sp, thread.altstack_bytes) ||
            remote.touches(thread.clear_child_tid, 1) || remote.touches(thread.robust_list, 1) ||

@@ -22,7 +22,7 @@ class RemoteMemory {
   };
 
   // One of these is called before the guest runs.
-  void adopt(const image::Image& image);
+  void adopt(const image::Image& image, bool has_slots);
   void inherit(const RemoteMemory& parent);
 
   const SharingFilter& filter() const { return filter_; }

@@ -6,6 +6,7 @@
 
 #include "homed/host/coherence/trampoline.h"
 #include "homed/host/shared/replicas.h"
+#include "homed/process/sharing.h"
 
 namespace omig::host {
 namespace {
@@ -40,7 +41,7 @@ struct NewRemoteMapping {
         catalogue.replace(entry->second, file, id);
     });
     guest.remote.add({range.lower(), range.upper()}, path);
-    guest.replicas->add_view({range, arguments[5], std::move(memory)});
+    if (may_be_replicated(path)) guest.replicas->add_view({range, arguments[5], std::move(memory)});
   }
 
   bool map_on_both_nodes() const {
@@ -75,7 +76,8 @@ struct NewRemoteMapping {
 // Home reports any error itself when the process repeats the call there.
 Verdict map_remotely(Request& request, const std::string& path, const struct stat& status) {
   Guest& guest = request.guest();
-  if (!guest.replicas || !is_plain_mapping(request) || !S_ISREG(status.st_mode) || !may_be_replicated(path))
+  if (!guest.replicas || !is_plain_mapping(request) || !S_ISREG(status.st_mode) || !path.starts_with('/') ||
+      has_no_name(path))
     return Verdict::go_home(kNeedsSharedMemory);
   const auto& [address, bytes, prot, flags, fd, offset] = request.args;
   const auto made = std::make_shared<NewRemoteMapping>();

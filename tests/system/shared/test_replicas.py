@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Guests that read shared memory which has a name. These tests run on node 1 of a lab, and play the stranger."""
 import ctypes
+import multiprocessing
 import os
 import random
 import signal
@@ -126,6 +127,20 @@ class NewMappings(ReplicaCase):
             self.assertEqual(self.data.read_bytes()[4096 * number], number)
             self.assert_reads("other", self.data.read_bytes()[4096 * number:], node)
             self.assertEqual(self.proc("maps").count("/data\n"), 2)
+
+    def test_a_spawned_worker_opens_its_parents_semaphore(self) -> None:
+        semaphore = multiprocessing.get_context("spawn").Semaphore(0)
+        self.start("/usr/bin/python3", "-c", INTERPRETER)
+        self.tell("import ctypes; libc = ctypes.CDLL(None); libc.sem_open.restype = ctypes.POINTER(ctypes.c_int)")
+        self.move("node2")
+        self.tell(f"semaphore = libc.sem_open({semaphore._semlock.name.encode()}, 0)")
+        self.assert_on("node2")
+        for node in ("node2", "node3", "node1"):
+            self.move(node)
+            semaphore.release()
+            self.tell("libc.sem_wait(semaphore); libc.sem_post(semaphore); libc.sem_post(semaphore)")
+            self.assertEqual([semaphore.acquire(False) for _ in range(3)], [True, True, False])
+            self.assert_on(node)
 
     def test_errors_are_as_at_home(self) -> None:
         self.start_reader()
