@@ -82,28 +82,28 @@ class Inputs:
 
     def crates(self) -> None:
         (self.directory / "Cargo.toml").write_text('[workspace]\nmembers = ["part*"]\n')
-        for crate in self.paths("part%d", 16):
+        for crate in self.paths("part%d", 12):
             (crate / "src").mkdir(parents=True)
             (crate / "Cargo.toml").write_text(f'[package]\nname = "{crate.name}"\nversion = "1.0.0"\n')
-            functions = (RUST_FUNCTION % (number, self.chance.randrange(10**6)) for number in range(3))
+            functions = (RUST_FUNCTION % (number, self.chance.randrange(10**6)) for number in range(2))
             (crate / "src/lib.rs").write_text("".join(functions))
 
     def tests(self) -> None:
-        for path in self.paths("test_%d.py", 16):
+        for path in self.paths("test_%d.py", 24):
             path.write_text(TESTS)
 
     def sounds(self) -> None:
-        for path in self.paths("%d.wav", 16):
+        for path in self.paths("%d.wav", 24):
             with wave.open(str(path), "wb") as file:
                 file.setparams((2, 2, 44100, 0, "NONE", ""))
                 file.writeframes(self.chance.randbytes(5_000_000))
 
     def pictures(self) -> None:
-        for path in self.paths("%d.ppm", 24):
+        for path in self.paths("%d.ppm", 44):
             path.write_bytes(b"P6 1600 1200 255\n" + self.chance.randbytes(3 * 1600 * 1200))
 
     def joblib(self) -> None:
-        (self.directory / "job.py").write_text(JOBLIB % self.count(32))
+        (self.directory / "job.py").write_text(JOBLIB % self.count(24))
 
     def shared_memory(self) -> None:
         (self.directory / "job.py").write_text(SHARED_MEMORY % self.count(32))
