@@ -30,6 +30,7 @@ inline bool has_write_channel(int fd) {
 // The constructor calls this once the engine is in its place.
 void prepare_direct_calls();
 void find_stdio_functions();
+void find_realpath();
 bool has_one_thread();
 bool has_anchor_page();
 bool is_away();

@@ -42,6 +42,8 @@ struct GuestPage {
   UsageOffset usage;
   ClockOffset clocks[kClocks];  // NOLINT(modernize-avoid-c-arrays): There is no C++ library here.
   u32 read_channel_end;         // This is 0, or one more than the descriptor that has a read channel.
+  // The host takes `readlink(path, buffer, 0, kMark)`, which any kernel refuses with EINVAL, for a call of realpath.
+  u32 resolves_paths;
 };
 static_assert(sizeof(GuestPage) <= kPageSize);
 

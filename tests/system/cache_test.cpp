@@ -40,6 +40,7 @@ constexpr CacheClass kCacheClasses[] = {
     {"test_model.py", "Model"},          {"test_model.py", "ModelOnSlowLink", "5"},
     {"test_direct.py", "WriteChannels"}, {"test_direct.py", "CpuClocks"},
     {"test_direct.py", "ReadChannels"},  {"test_direct.py", "Streams"},
+    {"test_direct.py", "RealPaths"},     {"test_direct.py", "ScratchFiles"},
 };
 
 INSTANTIATE_TEST_SUITE_P(All, Cache, testing::ValuesIn(kCacheClasses),

@@ -146,6 +146,13 @@ std::shared_ptr<const Fd> Contents::stored_or_expected(const NodePtr& file) {
   return nullptr;
 }
 
+void Contents::note_channel(NameNode& file, const std::shared_ptr<ReadChannel>& channel) {
+  const NameCache::Lock lock = cache_->lock();
+  std::erase_if(file.channels, [&](const auto& each) { return each.expired() || each.lock() == channel; });
+  file.channels.push_back(channel);
+  if (file.is_dropped) channel->revoke();
+}
+
 void Contents::note_paged(u64 inode, const NameRef& file) {
   const NameCache::Lock lock = cache_->lock();
   std::erase_if(paged_, [](const auto& each) { return each.second.file.expired(); });

@@ -30,6 +30,8 @@ class Contents {
   // Returns the file behind such an inode, and sets how far to read ahead.
   NameRef paged(u64 inode, Range* range);
   bool is_dense(const NameNode& file) const;
+  // The channel has been filled from this file, and is emptied when that changes.
+  void note_channel(NameNode& file, const std::shared_ptr<ReadChannel>& channel);
 
  private:
   void request(NameNode& file, u64 from, u64 to);

@@ -234,8 +234,8 @@ void DescriptorTable::publish(const FilePtr& file) {
 }
 
 void DescriptorTable::publish_held_back() {
-  if (const FilePtr& file = reading_.file; reading_.channel.is_filled() && file->sharing != Sharing::none)
-    set_offset({{}, file}, file->read_up_to + reading_.channel.bytes_read());
+  if (const FilePtr& file = reading_.file; reading_.has_shared_offset())
+    set_offset({{}, file}, file->read_up_to + reading_.channel->bytes_read());
   while (!unpublished_.empty()) publish(FilePtr(unpublished_.begin()->first));
 }
 
@@ -251,10 +251,10 @@ void DescriptorTable::publish_overdue() {
   constexpr u32 kMostIdleTurns = 4;
   const std::lock_guard lock(mutex_);
   empty_channel(++channel_idle_turns_ > kMostIdleTurns);
-  if (std::exchange(reading_.is_overdue, true)) empty_read_channel(false);  // The file may have changed.
+  if (reading_.has_shared_offset() && std::exchange(reading_.is_overdue, true)) empty_read_channel(false);
   for (auto next = unpublished_.begin(); next != unpublished_.end();)
     if (const auto at = next++; std::exchange(at->second, true)) publish(FilePtr(at->first));
-  if (!unpublished_.empty() || channel_file_ || reading_.channel.is_filled())
+  if (!unpublished_.empty() || channel_file_ || reading_.has_shared_offset())
     outbox_.call_when_due([this] { publish_overdue(); });
 }
 
@@ -315,22 +315,23 @@ void DescriptorTable::collect_writes() {
 Fd DescriptorTable::open_read_channel(const Locked& file, u64 call_bytes) {
   constexpr u64 kFirstCalls = 16;
   file->small_reads.note_channel();
-  reading_ = {file.file, call_bytes, kFirstCalls * call_bytes};
+  reading_ = {file.file, call_bytes, kFirstCalls * call_bytes, false, std::make_shared<ReadChannel>()};
   has_closed_read_channel_ = false;
-  return reading_.channel.open();
+  return reading_.channel->open();
 }
 
-void DescriptorTable::fill_read_channel(const Locked& file, std::span<iovec> pieces) {
-  if (file.file != reading_.file) return;
-  reading_.channel.fill(pieces);
+std::shared_ptr<ReadChannel> DescriptorTable::fill_read_channel(const Locked& file, std::span<iovec> pieces) {
+  if (file.file != reading_.file) return nullptr;
+  reading_.channel->fill(pieces);
   reading_.is_overdue = false;
-  outbox_.call_when_due([this] { publish_overdue(); });
+  if (reading_.has_shared_offset()) outbox_.call_when_due([this] { publish_overdue(); });
+  return reading_.channel;
 }
 
 // Filling it costs about as much as one trap.
 void DescriptorTable::empty_read_channel(bool closes) {
-  if (const FilePtr& file = reading_.file; reading_.channel.is_filled()) {
-    const u64 used = reading_.channel.take_back();
+  if (const FilePtr& file = reading_.file; reading_.is_filled()) {
+    const u64 used = reading_.channel->take_back();
     file->sequential_bytes += used;
     set_offset({{}, file}, file->read_up_to += used);
     if (used > reading_.call_bytes) {

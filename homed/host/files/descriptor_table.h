@@ -76,7 +76,7 @@ class DescriptorTable {
   // Returns how many bytes are worth putting into the file's read channel, or 0.
   u64 read_channel_room(const Locked& file) const { return file.file == reading_.file ? reading_.room : 0; }
   // These are the bytes at the file's offset, which is then out of date until collect_reads().
-  void fill_read_channel(const Locked& file, std::span<iovec> pieces);
+  std::shared_ptr<ReadChannel> fill_read_channel(const Locked& file, std::span<iovec> pieces);
   // Empties the read channel. This must be done before the guest learns anything.
   void collect_reads();
   // Returns true once after a read channel has been closed.
@@ -113,7 +113,10 @@ class DescriptorTable {
     FilePtr file;
     u64 call_bytes = 0, room = 0;
     bool is_overdue = false;
-    ReadChannel channel;
+    std::shared_ptr<ReadChannel> channel;
+
+    bool is_filled() const { return channel && channel->is_filled(); }
+    bool has_shared_offset() const { return is_filled() && file->sharing != OpenFile::Sharing::none; }
   };
 
   Descriptor* known(HomeFd fd);

@@ -18,6 +18,11 @@ std::string_view take_component(std::string_view& path) {
 
 Walk failing(int error) { return {.outcome = Walk::Outcome::error, .error = error}; }
 
+Walk absent_in(const NameNode& directory, std::string_view name) {
+  std::string path = directory.depth() > 0 ? directory.path : "";
+  return {.outcome = Walk::Outcome::error, .error = ENOENT, .absent_path = std::move(path.append("/").append(name))};
+}
+
 Walk asking_at(const NodePtr& node, NameItem question) {
   return question.path.size() < PATH_MAX ? Walk{Walk::Outcome::miss, 0, node, std::move(question)} : Walk{};
 }
@@ -45,8 +50,9 @@ std::optional<Walk> step(NodePtr& node, std::string_view name, std::string_view 
   if (name.size() > NAME_MAX) return Walk{};
   const auto child = node->children.find(name);
   if (child == node->children.end())
-    return node->listing && !node->listing->contains(name) ? failing(ENOENT) : missing(node, from_name_on);
-  if (child->second->kind != Kind::present) return child->second->kind == Kind::absent ? failing(ENOENT) : Walk{};
+    return node->listing && !node->listing->contains(name) ? absent_in(*node, name) : missing(node, from_name_on);
+  if (child->second->kind != Kind::present)
+    return child->second->kind == Kind::absent ? absent_in(*node, name) : Walk{};
   node = child->second;
   return std::nullopt;
 }
@@ -54,6 +60,8 @@ std::optional<Walk> step(NodePtr& node, std::string_view name, std::string_view 
 void drop_node(const NodePtr& node) {
   if (!node) return;
   node->is_dropped = true;
+  for (const std::weak_ptr<ReadChannel>& each : std::exchange(node->channels, {}))
+    if (const auto channel = each.lock()) channel->revoke();
   for (const auto& [name, child] : std::exchange(node->children, {})) drop_node(child);
 }
 

@@ -7,6 +7,7 @@
 #include <deque>
 #include <map>
 
+#include "homed/host/files/read_channel.h"
 #include "homed/host/fileserver/name_protocol.h"
 
 namespace omig::host {
@@ -41,6 +42,7 @@ struct NameNode {
   bool is_only_at_home = false;  // This node has no copy of the file.
   std::map<u64, Slot> blocks;
   std::weak_ptr<const Fd> copy;
+  std::vector<std::weak_ptr<ReadChannel>> channels;  // These may hold some of its bytes.
 
   bool is_directory() const { return S_ISDIR(attributes.status.stx_mode); }
   bool is_stable_file() const { return S_ISREG(attributes.status.stx_mode) && attributes.is_stable != 0; }
@@ -68,7 +70,8 @@ struct Walk {
   NameItem question;
   NameAttributes attributes;
   std::shared_ptr<const Listing> listing;
-  int links = 0;  // It has followed so many.
+  int links = 0;            // It has followed so many.
+  std::string absent_path;  // After ENOENT this is the canonical path of the name that is absent.
 
   bool is_stable() const { return outcome == Outcome::found && attributes.is_stable != 0; }
 };

@@ -84,7 +84,7 @@ bool describe_descriptors(const NameRequest& request, Membership* membership, Na
     const auto twin = std::find_if(from, to, [&](const auto& other) {
       return syscall(SYS_kcmp, pid, pid, KCMP_FILE, fd, other.second.number) == 0;
     });
-    const bool is_read = (found.flags & O_ACCMODE) == O_RDONLY;
+    const bool is_read = (found.flags & O_ACCMODE) != O_WRONLY;
     const bool matters =
         is_read ? S_ISREG(found.mode) : request.join == NameRequest::Join::with_pipes && target.starts_with("pipe:");
     if (twin != to) found.first_number = twin->second.number;

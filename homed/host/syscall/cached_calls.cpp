@@ -32,7 +32,7 @@ bool is_avoidable(const Request& request) {
   const auto file = table_of(request).find(request.row.args[0].kind == ShapeKind::fd ? request.fd_arg(0) : HomeFd{-1});
   if (!file || file->sharing != Sharing::active) return false;
   return file->type == FileType::unknown ||
-         (request.row.nr == SYS_read && file->type == FileType::file && file->is_read_only()) ||
+         (request.row.nr == SYS_read && file->type == FileType::file && file->is_readable()) ||
          (kind == Cached::write && file->type == FileType::pipe && request.guest().cache.news().holds(file->written));
 }
 

@@ -44,6 +44,8 @@ void withdraw_read_channel(const Request& request) {
   write_to_page(request, offsetof(GuestPage, read_channel_end), 0U);
 }
 
+void publish_realpath(const Request& request) { write_to_page(request, offsetof(GuestPage, resolves_paths), 1U); }
+
 void publish_clocks(const Request& request) {
   publish_clock(request, 0, request.guest().cpu);
   publish_clock(request, request.thread.home_tid.value, request.thread.cpu);

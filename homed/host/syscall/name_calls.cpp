@@ -5,6 +5,7 @@
 #include <climits>
 
 #include "homed/host/syscall/cached_calls.h"
+#include "homed/host/syscall/guest_page.h"
 #include "homed/host/syscall/handlers.h"
 
 namespace omig::host::cached {
@@ -81,6 +82,15 @@ Verdict stat_open_file(Request& request, u64 buffer) {
   const struct stat status = file->status;
   file.lock.unlock();
   return answer_with(request, buffer, bytes_of(status), 0);
+}
+
+// If a name is absent, glibc leaves the path up to that name in the buffer. EINVAL has libomig.so call glibc.
+Verdict real_path(Request& request, const PathArguments& arguments) {
+  const Walk walk = arguments.path().starts_with('/') ? arguments.look_up({}) : Walk();
+  if (walk.outcome == Outcome::miss) return Verdict::needs_worker();
+  const std::string& path = walk.outcome == Outcome::found ? walk.node->path : walk.absent_path;
+  if (path.size() <= 1 || path.size() >= PATH_MAX) return Verdict::answer(-EINVAL);
+  return answer_with(request, request.args[1], Argument::text(path).input, walk.error != 0 ? -walk.error : 1);
 }
 
 constexpr u32 kLargeFile = 0100000;  // The C library's O_LARGEFILE is 0.
@@ -177,9 +187,12 @@ Verdict access(Request& request) {
 Verdict read_link(Request& request) {
   const PathArguments arguments(request);
   const auto room = static_cast<i32>(arguments.behind(2));
+  if (room == 0 && request.args[3] == direct::kMark && request.row.nr == SYS_readlink)
+    return real_path(request, arguments);
   if (room <= 0) return Verdict::forward();
   const Walk walk = arguments.look_up({.follows = false});
   if (walk.outcome != Outcome::found) return unless_found(walk);
+  if (walk.node->depth() == 1) publish_realpath(request);  // This is how realpath begins.
   if (!S_ISLNK(walk.attributes.status.stx_mode)) return Verdict::answer(-EINVAL);
   const size_t length = std::min(walk.node->target.size(), static_cast<size_t>(room));
   return answer_with(request, arguments.behind(1), Argument::text(walk.node->target).input.first(length),

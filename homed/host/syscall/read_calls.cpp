@@ -74,7 +74,9 @@ void fill_channel(Request& request, const FilePtr& file, const NodePtr& node, co
     done += bytes.size();
   }
   const auto locked = cache.descriptors.lock(file);
-  if (cache.news().knowledge() == request.knowledge) cache.descriptors.fill_read_channel(locked, pieces);
+  if (cache.news().knowledge() != request.knowledge) return;
+  if (const auto channel = cache.descriptors.fill_read_channel(locked, pieces))
+    cache.contents.note_channel(*node, channel);
 }
 
 // A read that empties the channel takes two steps, between which another thread must not read. Shared memory brings
@@ -105,6 +107,8 @@ Verdict read_unwatched(Request& request, const FilePtr& file, Contents::Range ra
   News& news = request.guest().cache.news();
   auto locked = table_of(request).lock(file);
   if (!file->is_plain || request.row.nr != SYS_read || range.bytes >= kMostOnLoop) return Verdict::forward();
+  if (std::cmp_equal(range.at, file->status.st_size) && still_holds(request, locked, file->described))
+    return Verdict::answer(0);
   Block window = file->window;
   u64 used = range.at - file->window_start;
   const bool goes_on = window && used <= window->size();
@@ -185,10 +189,12 @@ Verdict seek(Request& request) {
     to = whence == SEEK_END ? size + to : whence == SEEK_HOLE ? size : to;
     file.lock.lock();
   }
-  const bool needs_offset = whence == SEEK_CUR || file->sharing != Sharing::none;
+  const bool needs_offset = whence == SEEK_CUR || file->sharing == Sharing::active;
   if (file->calls_at_home != 0 || (needs_offset && !file->has_offset(request.knowledge))) return Verdict::forward();
   if (whence == SEEK_CUR) to += *file->offset;
   if (to > std::max<u64>({size, static_cast<u64>(file->status.st_size), kLargestOffset - 1})) return Verdict::forward();
+  if (!file->has_offset(request.knowledge)) file->offset.reset();  // Home is told even if it seems to be there.
+  file->offset_knowledge = std::max(file->offset_knowledge, request.knowledge);
   file->listing.reset();
   file->has_lasting_offsets = true;
   table_of(request).set_offset(file, to);

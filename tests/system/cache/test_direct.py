@@ -116,6 +116,16 @@ class ReadChannels(Direct):
         os.kill(self.away.pid, signal.SIGUSR1)
         self.assertEqual(self.away.receive()[1], "b'new'")
 
+    def test_a_change_reaches_a_slow_reader_that_hears_nothing(self) -> None:
+        """It would take minutes to use up what its channel holds."""
+        self.away.run("out = os.open('ready', os.O_WRONLY | os.O_CREAT)",
+                      "def follow():\n while os.read(fd, 4) != bytes(4): sum(range(3_000_000))")
+        self.away.send("take(3000), os.write(out, b'x'), follow()")
+        until(lambda: os.path.getsize("ready"))
+        with open("in", "r+b") as file:
+            file.write(bytes(len(self.data)))
+        self.assertTrue(self.away.receive()[0].endswith("1, None)"))
+
     def test_a_crash_leaves_the_offset_to_the_parent(self) -> None:
         code = "import ctypes, os; [os.read(0, 50) for _ in range(999)]; ctypes.string_at(0)"
         script = 'ulimit -c 0; exec <in; "$0" run -n node2 -- "$1" -Sc "$2"; head -c 20'
@@ -173,6 +183,54 @@ def copy(seed, mode, sizes, others):
         print(f"OMIG_TEST_SEED={seed}", file=sys.stderr)
         for mode, sizes in (("w", [1024, 4096, 8192]), ("w+", [0, 5, 700, 4608, 9000]), ("a", [999] * 50 + [40000])):
             self.once(f"copy({seed}, b'{mode}', {sizes}, 0.02)", "cat(name)")
+
+
+class RealPaths(Direct):
+    REAL = """
+libc = ctypes.CDLL(None, use_errno=True)
+libc.realpath.restype = ctypes.c_char_p
+def real(path):
+    buffer = ctypes.create_string_buffer(4096)
+    ctypes.set_errno(0)
+    return libc.realpath(path and path.encode(), buffer), buffer.value, ctypes.get_errno()
+"""
+
+    def test_a_path_takes_one_trap(self):
+        self.once(self.REAL)
+        for name in ("f", "absent"):
+            self.assertLess(self.traps_for(f"for _ in range(200): real('{self.root}/d/e/../{name}')"), 300)
+
+    def test_results_buffers_and_errors_are_native(self):
+        links = {"up": "..", "far": self.root / "d/e", "dangling": "absent/x", "loop": "loop", "file": "f", "top": "/"}
+        for name, target in links.items():
+            Path("d", name).symlink_to(target)
+        names = [*links, "", ".", "..", "d", "e", "f", "absent", "x" * 300]
+        paths = [f"{self.root}/d/{first}/{second}{end}" for first in names for second in names for end in ("", "/.")]
+        self.once(self.REAL)
+        self.same(*(f"real({path!r})" for path in [*paths, None, "", "/", "//", "/..", "/absent", "d/f", "/proc/1"]))
+        Path("d/e").rename("d/absent")
+        self.once(*(f"real({path!r})" for path in paths))
+
+
+class ScratchFiles(Direct):
+    """pytest captures output in this way."""
+    CAPTURE = """
+import tempfile
+scratch = tempfile.TemporaryFile(buffering=0)
+def taken(): scratch.seek(0); text = scratch.read(); scratch.seek(0); scratch.truncate(); return text
+def child(): return os.waitpid(os.fork() or os._exit(scratch.write(b'child')), 0)[1]
+"""
+
+    def test_most_calls_need_no_answer_after_a_move(self):
+        self.once(self.CAPTURE)
+        self.away.move("node3")
+        self.assertLess(self.away.calls_home_for("for _ in range(100): taken()"), 450)
+
+    def test_others_move_the_offset(self):
+        self.once(self.CAPTURE)
+        for _ in range(3):
+            self.once("[taken() for _ in range(50)]", "scratch.write(b'own')", "taken()", "scratch.seek(2)", "child()",
+                      "scratch.tell()", "scratch.seek(2)", "scratch.read()", "taken()")
 
 
 class CpuClocks(Direct):

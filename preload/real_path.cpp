@@ -1,0 +1,39 @@
+// SPDX-License-Identifier: Apache-2.0
+// glibc's realpath reads each component of a path as a link, which is two thirds of a compiler's calls. A host answers
+// for the whole path in one (lib/abi/direct_calls.h), and leaves every unusual case to glibc.
+#include "preload/direct_calls.h"
+#include "preload/engine/sys.h"
+#include "preload/next_function.h"
+
+namespace omig {
+namespace {
+
+char* (*next_realpath)(const char* path, char* resolved);
+bool is_glibc_next;  // No other library wants to see this call.
+
+}  // namespace
+
+// Asking for a version skips other wrappers, and not asking may find glibc's obsolete function.
+void find_realpath() {
+  decltype(next_realpath) next = nullptr, current = nullptr, obsolete = nullptr;
+  find_next(&next, "realpath");
+  find_next(&current, "realpath", "GLIBC_2.3");
+  find_next(&obsolete, "realpath", "GLIBC_2.2.5");
+  next_realpath = next == obsolete ? current : next;
+  is_glibc_next = next_realpath == current && current != obsolete;
+}
+
+extern "C" [[gnu::visibility("default")]] char* realpath(const char* path, char* resolved) {
+  if (next_realpath == nullptr) find_realpath();
+  if (is_glibc_next && resolved != nullptr && guest_page != nullptr && guest_page->resolves_paths != 0 &&
+      guest_page->anchor_magic == 0) {
+    const long found = engine::sys(__NR_readlink, engine::addr(path), engine::addr(resolved), 0, direct::kMark);
+    if (found > 0 || found == -ENOENT) {
+      result(found > 0 ? -EINVAL : found);  // glibc leaves the error of its last readlink.
+      return found > 0 ? resolved : nullptr;
+    }
+  }
+  return next_realpath(path, resolved);
+}
+
+}  // namespace omig
