@@ -20,6 +20,9 @@ std::string end_of_path(const std::string& path);
 // Says why one of these mappings keeps `pid` at home whoever else uses it: it can write to a file that has a name.
 std::optional<std::string> why_named_file(pid_t pid, const std::vector<SharedMapping>& mappings);
 
+// A worker of a pool that is spawned, and not forked, opens its parent's semaphores only once it has started.
+bool is_likely_to_share(pid_t pid);
+
 // False if why_shared_by_now can find nothing, whatever other processes do, until this one changes its mappings.
 bool has_shareable_mappings(pid_t pid);
 

@@ -9,9 +9,6 @@ namespace omig {
 // Returns false for a process whose engine is too old to access memory for a guest.
 bool can_have_remote_mappings(pid_t pid);
 
-// A worker of a pool that is spawned, and not forked, opens its parent's semaphores only once it has started.
-bool is_likely_to_share(pid_t pid);
-
 // Takes all shared mappings of a process, and returns its segments and its remote mappings. The others are copied.
 Expected<std::vector<SharedMapping>> choose_remote_mappings(pid_t pid, std::vector<SharedMapping> mappings,
                                                             const ReasonsQuery& query, OtherProcesses others);

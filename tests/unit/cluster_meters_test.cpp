@@ -2,6 +2,7 @@
 // These tests cover the meters that turn samples of CPU use into the scheduler's figures.
 #include <gtest/gtest.h>
 
+#include "lib/cluster/links.h"
 #include "lib/cluster/load.h"
 
 namespace omig::cluster {
@@ -38,6 +39,35 @@ TEST(Serving, ABurstIsRecentAtOnceButNeverLasting) {
   EXPECT_EQ(serving.lasting(), 1);
   serving.sample(0);
   EXPECT_EQ(serving.lasting(), 0);
+}
+
+TEST(Links, OneSlowMoveIsForgotten) {
+  Links links;
+  links.round_trip(1, 1e-3);
+  links.carried(1, 100'000'000, 100, 0);
+  links.forget_old(60'000);
+  EXPECT_GT(links.move_s(1, 1e9), 100);
+  links.forget_old(600'000);
+  EXPECT_EQ(links.move_s(1, 1e9), 0);
+  EXPECT_NE(links.find(1), nullptr) << "how far it is does not change";
+}
+
+TEST(Links, AreMeasuredNotBelieved) {
+  Links links;
+  EXPECT_EQ(links.find(1), nullptr);
+  EXPECT_EQ(links.move_s(1, 1e9), 0);
+  const double unknown = links.call_s(1);
+  links.assume_gateways(2);
+  EXPECT_GT(links.call_s(1), unknown);
+  links.round_trip(1, 1e-6);
+  EXPECT_LT(links.call_s(1), unknown);  // and then nobody need assume anything
+  links.carried(1, 1 << 10, 1, 0);
+  EXPECT_EQ(links.move_s(1, 1e9), 0);  // too small to tell
+  links.carried(1, 100'000'000, 1, 0);
+  EXPECT_DOUBLE_EQ(links.move_s(1, 1e9), 10);
+  links.carried(1, 200'000'000, 1, 0);
+  EXPECT_LT(links.move_s(1, 1e9), 10);
+  EXPECT_GT(links.move_s(1, 1e9), 5);
 }
 
 }  // namespace

@@ -36,7 +36,7 @@
 #include "homed/host/ptrace/inject.h"
 #include "homed/host/ptrace/proc.h"
 #include "homed/process/movable.h"
-#include "homed/process/remote_mappings.h"
+#include "homed/process/named_files.h"
 #include "lib/abi/membarrier.h"
 #include "lib/abi/userfaultfd.h"
 #include "lib/base/clocks.h"
