@@ -29,15 +29,24 @@ void append(std::vector<Vma>* to, const Vma& v, u64 whole_start) {
   to->push_back(v);
 }
 
-// Where home has the file's bytes that `g` maps, aside; 0: it has not, or has given them away.
-u64 take_pin(std::vector<Pin>* pins, const Vma& g) {
-  for (const Pin& p : *pins) {
-    if (p.file != g.file || g.offset < p.offset || g.offset + g.bytes() > p.offset + p.bytes) continue;
-    const u64 from = p.address + (g.offset - p.offset);
-    *pins = moved_pin(*pins, from, g.bytes(), 0);
-    return from;
+// Returns the edits that make `g` of what home has aside of its file; none: it has not all, or has given them away.
+// Nothing says for which mapping a pin was made. The smallest that will do is most likely its own, and if another
+// mapping has taken a part of that, it has left its own pin instead.
+std::vector<Edit> take_pins(std::vector<Pin>* pins, const Vma& g) {
+  std::vector<Edit> edits;
+  for (u64 done = 0; g.kind == VmaKind::file && done < g.bytes(); done += edits.back().bytes) {
+    const u64 offset = g.offset + done;
+    const auto covered = [&](const Pin& p) {
+      const bool has = p.file == g.file && offset - p.offset < p.bytes;
+      return has ? std::min(p.offset + p.bytes - offset, g.bytes() - done) : 0;
+    };
+    const auto best = std::ranges::max_element(*pins, {}, [&](const Pin& p) { return std::pair(covered(p), ~p.bytes); });
+    if (best == pins->end() || covered(*best) == 0) return {};
+    edits.push_back(
+        {EditKind::map_pin, g.start + done, covered(*best), g.prot, g.flags, best->address + (offset - best->offset)});
   }
-  return 0;
+  for (const Edit& edit : edits) *pins = moved_pin(*pins, edit.from, edit.bytes, 0);
+  return edits;
 }
 
 // Where home views what `g` views of a segment; 0: nowhere.
@@ -144,8 +153,8 @@ LayoutPlan plan_layout(const std::vector<Vma>& home, const std::vector<Vma>& gue
       append(&plan.result, g, whole_start);
       continue;
     }
-    if (const u64 from = g.kind == VmaKind::file ? take_pin(&unused, g) : 0; from != 0) {
-      plan.edits.push_back({EditKind::map_pin, start, end - start, g.prot, g.flags, from});
+    if (const std::vector<Edit> pinned = take_pins(&unused, g); !pinned.empty()) {
+      plan.edits.insert(plan.edits.end(), pinned.begin(), pinned.end());
       advise(0, g);
       append(&plan.result, g, whole_start);
       continue;

@@ -101,6 +101,13 @@ TEST(Layout, APinThatAnAttemptHasMovedIsFoundWhereItIs) {
   EXPECT_EQ(plan.edits[0].from, 50 * kPage);
 }
 
+TEST(Layout, MappingsThatOverlapInTheirFileAllGetPins) {
+  const std::vector<Pin> pins = {{1000 * kPage, 10 * kPage, 0, 3}, {1010 * kPage, 4 * kPage, 8 * kPage, 3}};
+  for (const std::vector<Vma>& guest : {std::vector{vma(40, 2, kRw, 3, 8), vma(50, 10, kRw, 3, 0)},
+                                        std::vector{vma(40, 2, kRw, 3, 8), vma(50, 4, kRw, 3, 8)}})
+    EXPECT_TRUE(space_of(plan_layout({}, guest, pins).result) == space_of(guest));
+}
+
 TEST(Layout, ASegmentThatTheGuestHasMovedIsViewedBeforeItsOldPlaceGoes) {
   Vma home = vma(10, 8, kRw, 0, 0), guest = vma(40, 2, PROT_READ, 0, 3);
   home.flags = guest.flags = kSegment;

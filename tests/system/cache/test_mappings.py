@@ -32,6 +32,11 @@ class Paging(Case):
                   "os.write(w, b'x' * 10); os.readv(r, [v[2 << 20:][:10]])", "m[(2 << 20) - 5:(2 << 20) + 15]",
                   "ctypes.CDLL(None).getrandom(ctypes.byref(ctypes.c_char.from_buffer(m, 4 << 20)), 8, 0)")
 
+    def test_two_mappings_of_the_same_bytes_are_the_files_at_home_too(self):
+        self.once("f = open('big', 'rb')", "m = [mmap.mmap(f.fileno(), n << 20, mmap.MAP_PRIVATE) for n in (6, 4)]")
+        self.away.move("home")
+        self.once("open('/proc/self/maps').read().count('/big')")
+
     def test_it_outlives_its_name_and_moves(self):
         self.once(MAP, "import hashlib; m[100:104] = b'mine'")
         os.unlink("big")
