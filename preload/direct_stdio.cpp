@@ -142,7 +142,13 @@ u64 fwrite(char* bytes, u64 size, u64 count, Stream* stream) {
   return write_with(next_fwrite, bytes, size, count, stream);
 }
 
+// awk and sed write each separator by itself. Doing that as putc_unlocked does saves more than the wrapper costs them.
 u64 fwrite_unlocked(char* bytes, u64 size, u64 count, Stream* stream) {
+  if (is_only_wrapper && size == 1 && count == 1 && stream->_mode < 0 &&
+      stream->_IO_write_ptr < stream->_IO_write_end) {
+    *stream->_IO_write_ptr++ = *bytes;
+    return 1;
+  }
   return write_with(next_fwrite_unlocked, bytes, size, count, stream);
 }
 }

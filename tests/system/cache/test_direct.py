@@ -181,7 +181,7 @@ def copy(seed, mode, sizes, others):
     def test_buffers_and_offsets_are_as_at_home(self) -> None:
         seed = int(os.environ.get("OMIG_TEST_SEED", random.randrange(1 << 30)))
         print(f"OMIG_TEST_SEED={seed}", file=sys.stderr)
-        for mode, sizes in (("w", [1024, 4096, 8192]), ("w+", [0, 5, 700, 4608, 9000]), ("a", [999] * 50 + [40000])):
+        for mode, sizes in (("w", [1024, 4096, 8192]), ("w+", [0, 1, 700, 4608, 9000]), ("a", [999] * 50 + [40000])):
             self.once(f"copy({seed}, b'{mode}', {sizes}, 0.02)", "cat(name)")
 
 
