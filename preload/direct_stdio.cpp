@@ -62,8 +62,11 @@ u64 begin_read(char* bytes, u64 count, Stream& stream) {
   stream._IO_read_base = stream._IO_read_ptr = stream._IO_read_end = stream._IO_buf_base;
   stream._IO_write_base = stream._IO_write_ptr = stream._IO_write_end = stream._IO_buf_base;
   const u64 rest = (count - buffered) % buffer_bytes(stream);
-  const u64 done = buffered + receive(stream, bytes + buffered, count - buffered - rest);
-  if (rest != 0 && done + rest == count)
+  u64 done = buffered + receive(stream, bytes + buffered, count - buffered - rest);
+  // If this traps, the host fills the channel again, and the rest can come from there.
+  if (done + rest < count && (done - buffered) % buffer_bytes(stream) == 0)
+    done += next_fread(bytes + done, 1, count - rest - done, &stream);
+  if (rest != 0 && done + rest == count && stream._IO_read_end == stream._IO_buf_base)
     stream._IO_read_end += receive(stream, stream._IO_buf_base, buffer_bytes(stream));
   return done;
 }

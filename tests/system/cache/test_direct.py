@@ -175,8 +175,8 @@ def copy(seed, mode, sizes, others):
         self.away.run("fd, out = os.open('in', os.O_RDONLY), os.open(name, os.O_WRONLY | os.O_CREAT)")
         if self.away.calls_home_for(probe) > 50:
             self.skipTest("this file system is not cached")
-        # Either direction has 1954 blocks.
-        self.assertTrue(any(self.traps_for("copy(0, b'w+', [3000], 0)") < 1500 for _ in range(5)))
+        for size in (3000, 8000):  # Either direction takes about 1950 calls.
+            self.assertTrue(any(self.traps_for(f"copy(0, b'w+', [{size}], 0)") < 1500 for _ in range(5)))
 
     def test_buffers_and_offsets_are_as_at_home(self) -> None:
         seed = int(os.environ.get("OMIG_TEST_SEED", random.randrange(1 << 30)))
