@@ -49,15 +49,22 @@ TEST(Inject, AProgramWithItsOwnPreload) {
   std::ofstream(directory / "own.c") << "int getppid(void) { return 4711; }\n";
   const fs::path library = directory / "own.so";
   ASSERT_TRUE(run({.words = {"gcc", "-shared", "-fPIC", "-o", library, directory / "own.c"}}).succeeded());
-  const std::string script = "LD_PRELOAD=\"" + library.string() +
-                             " $LD_PRELOAD\" python3 -c 'import os,time\nfor i in range(20):\n  time.sleep(0.02)\n  "
-                             "print(os.getppid())'";
+  const std::string script =
+      "LD_PRELOAD=\"" + library.string() +
+      " $LD_PRELOAD\" python3 -c 'import os,time\nfor i in range(20):\n  time.sleep('$0'/1000)\n  "
+      "print(os.getppid())'";
   MovePlan plan;
   plan.seed = run_seed();
-  const Command command{.words = {"/bin/sh", "-c", script}};
-  const MovedRun want = run_program(command, Flavour::native, nullptr, plan);
-  const MovedRun got = run_by_clock(command, shared_lab(), plan, true, milliseconds(500));
-  EXPECT_EQ(differences(got, want), "") << circumstances(got, &shared_lab());
+  const auto command = [&](int pause_ms) {
+    return Command{.words = {"/bin/sh", "-c", script, std::to_string(pause_ms)}};
+  };
+  const MovedRun want = run_program(command(0), Flavour::native, nullptr, plan);
+  MovedRun got;
+  // On a busy machine the program may end before any move has.
+  for (int pause_ms = 20; got.succeeded == 0 && pause_ms < 2'000; pause_ms *= 4) {
+    got = run_by_clock(command(pause_ms), shared_lab(), plan, true, milliseconds(500));
+    EXPECT_EQ(differences(got, want), "") << circumstances(got, &shared_lab());
+  }
   EXPECT_NE(want.outcome.out.find("4711"), std::string::npos) << want.outcome.out;
   EXPECT_GT(got.succeeded, 0);
 }
