@@ -147,6 +147,7 @@ host_sources = files(
   'syscall/remote_mmap.cpp',
   'syscall/guest_page.cpp',
   'process/job_meter.cpp',
+  'files/confirmations.cpp',
 )
 host_needs = [cluster_dep, syscalls_dep, image_dep, link_dep, ring_dep, workers_dep, reasons_dep, fmt_dep, json_dep, crypto_dep,
   seccomp_dep, thread_dep, lz4_dep, zydis_dep, monitor_dep]

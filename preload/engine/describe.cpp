@@ -24,6 +24,29 @@ bool has_btrfs_quotas(u64 fd) {
   return sys(__NR_access, addr(path), 0) != -ENOENT;
 }
 
+bool shows_quotas(u64 fs_type) {
+  return fs_type == EXT4_SUPER_MAGIC || fs_type == XFS_SUPER_MAGIC || fs_type == F2FS_SUPER_MAGIC ||
+         fs_type == TMPFS_MAGIC || fs_type == BTRFS_SUPER_MAGIC;
+}
+
+struct FileSystemStatus {
+  u64 type, block_bytes, blocks, free, available, rest[10];
+};
+
+// On NFS and FUSE each fstatfs is a request to the server, so the type is remembered where nothing else matters. That
+// lasts up to 16 s, because a later mount may get the same device number.
+FileSystemStatus file_system_of(u64 fd, u64 device, u64 now_s) {
+  u64* const slot = &state().file_systems[device % (sizeof state().file_systems / sizeof(u64))];
+  const u64 key = static_cast<u32>(device + now_s / 16 * 0x9e3779b1);
+  const u64 known = __atomic_load_n(slot, __ATOMIC_RELAXED);
+  FileSystemStatus system{};
+  if (known >> 32 == key)
+    system.type = static_cast<u32>(known);
+  else if (sys(__NR_fstatfs, fd, addr(&system)) == 0 && !shows_quotas(system.type))
+    __atomic_store_n(slot, key << 32 | static_cast<u32>(system.type), __ATOMIC_RELAXED);
+  return system;
+}
+
 // The kernel answers ENOSYS only if quotas of users, groups and projects are all off. An overlay hides those below it.
 bool may_have_quota(u64 fd, u64 fs_type) {
   constexpr u64 kQuotactlFd = 443, kGetState = 0x580800;  // QCMD(Q_XGETQSTATV, USRQUOTA)
@@ -31,9 +54,7 @@ bool may_have_quota(u64 fd, u64 fs_type) {
   if (fs_type == BTRFS_SUPER_MAGIC) return has_btrfs_quotas(fd);
   u64 quotas[32] = {1};  // The first byte is the version of this structure.
   u32 attributes[8] = {};
-  return (fs_type != EXT4_SUPER_MAGIC && fs_type != XFS_SUPER_MAGIC && fs_type != F2FS_SUPER_MAGIC &&
-          fs_type != TMPFS_MAGIC) ||
-         sys(kQuotactlFd, fd, kGetState, 0, addr(quotas)) != -ENOSYS ||
+  return !shows_quotas(fs_type) || sys(kQuotactlFd, fd, kGetState, 0, addr(quotas)) != -ENOSYS ||
          (sys(__NR_ioctl, fd, kGetAttributes, addr(attributes)) == 0 && attributes[3] != 0);
 }
 
@@ -61,11 +82,9 @@ void describe(const wire::Call& call, i64 result) {
   if ((described.status[3] & kFormat) == kPipe) described.pipe_room = room_in_pipe(fd);
   // Other kinds of file are never cached, and asking the file system of a device could take long.
   if ((described.status[3] & kFormat) == kRegular) {
-    struct {
-      u64 type, block_bytes, blocks, free, available, rest[10];
-    } system{};
+    described.now_s = sys(__NR_time, 0);
+    const FileSystemStatus system = file_system_of(fd, described.status[0], static_cast<u64>(described.now_s));
     u64 limit[2] = {};
-    sys(__NR_fstatfs, fd, addr(&system));
     sys(__NR_getrlimit, kFileSize, addr(limit));
     described.fs_type = system.type;
     // The file server cannot tell that another user's file is being written.
@@ -74,7 +93,6 @@ void describe(const wire::Call& call, i64 result) {
     if ((described.open_flags & kAccessMode) != 0 && is_own && !may_have_quota(fd, system.type))
       described.free_bytes = system.available * system.block_bytes;
     described.size_limit = limit[0];
-    described.now_s = sys(__NR_time, 0);
   }
   memcpy(reinterpret_cast<void*>(call.args[5]), &described, sizeof described);
 }

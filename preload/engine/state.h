@@ -87,6 +87,7 @@ struct Private {
   u32 pass_wanted;     // A thread waits for the ear to take whatever signals are pending.
 
   u32 default_slice_ns;  // It is 0 if no thread has been given a short slice (slice.h).
+  u64 file_systems[4];   // These remember the types of devices (describe.cpp).
 };
 static_assert(sizeof(Private) <= sizeof(Anchor::engine_private));
 static_assert(offsetof(Private, threads) == 20, "movers know this place");

@@ -41,6 +41,7 @@ constexpr CacheClass kCacheClasses[] = {
     {"test_direct.py", "WriteChannels"}, {"test_direct.py", "CpuClocks"},
     {"test_direct.py", "ReadChannels"},  {"test_direct.py", "Streams"},
     {"test_direct.py", "RealPaths"},     {"test_direct.py", "ScratchFiles"},
+    {"test_servers.py", "DevShm"},       {"test_servers.py", "FileServers"},
 };
 
 INSTANTIATE_TEST_SUITE_P(All, Cache, testing::ValuesIn(kCacheClasses),

@@ -64,7 +64,8 @@ bool Contents::load_from_this_node(NameNode& file, Range range) {
   const bool is_small = file.size() <= kMostSmallBytes;
   Fd source = open_stored_content(store_, stat_of(file.attributes.status));
   std::optional<Sha256> expected;
-  if (!source && !(is_small && (source = open_own_file(file.path, file.size())) && (expected = hash_of(file))))
+  if (!source && !(is_small && file.attributes.is_shared == 0 && (source = open_own_file(file.path, file.size())) &&
+                   (expected = hash_of(file))))
     return false;
   u64 number = is_small ? 0 : range.at / kBlockBytes;
   const u64 end =

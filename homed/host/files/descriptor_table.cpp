@@ -353,6 +353,14 @@ bool DescriptorTable::is_changed_since(const Locked& file, const Observation& se
   return changed_at_.at(file->status.st_ino % changed_at_.size()) > seen.asked_at;
 }
 
+bool DescriptorTable::has_posted_to(u64 inode) const {
+  const std::lock_guard lock(mutex_);
+  return changed_at_.at(inode % changed_at_.size()) != 0 && std::ranges::any_of(descriptors_, [&](const auto& each) {
+           const OpenFile& file = *each.second.file;
+           return file.status.st_ino == inode && file.is_writable() && file.last_batch != 0;
+         });
+}
+
 void DescriptorTable::post_mmap(const Locked& file, const wire::PostedCall& call) {
   publish(file.file);
   if (file->deferred) file->deferred->mmaps.push_back(call);

@@ -83,6 +83,8 @@ class DescriptorTable {
   bool has_closed_read_channel() { return has_closed_read_channel_.exchange(false); }
   void post_mmap(const Locked& file, const wire::PostedCall& call);
   bool is_changed_since(const Locked& file, const Observation& seen) const;
+  // Returns true if changes have been posted through a descriptor of that inode which is still open.
+  bool has_posted_to(u64 inode) const;
   void publish_all();
   // Returns true if home has this descriptor for the very file that the guest has opened.
   bool is_confirmed(const Locked& file) const;

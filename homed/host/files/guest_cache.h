@@ -39,7 +39,10 @@ class GuestCache {
   // The outcome is `miss` only without `may_block`.
   Walk look_up(const Lookup& lookup, bool may_block) {
     for (int joins = 0; joins < 3; ++joins) {
-      if (Walk walk = names.look_up(lookup, may_block); walk.outcome != Walk::Outcome::miss || !may_block) return walk;
+      Walk walk = names.look_up(lookup, may_block);
+      // A file on NFS is stable even while it has a writer, and the tree knows nothing of posted writes.
+      if (walk.attributes.is_shared != 0 && descriptors.has_posted_to(walk.attributes.status.stx_ino)) return {};
+      if (walk.outcome != Walk::Outcome::miss || !may_block) return walk;
       join(NameRequest::Join::yes);
     }
     return {};

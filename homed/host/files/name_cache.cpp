@@ -38,6 +38,7 @@ std::optional<NameMessage> NameCache::join(Lock& lock, NameRequest request, cons
 u64 NameCache::ask(NameRequest request, NameMessage questions) {
   if (!stream_) return 0;
   if (open_.empty()) heard_at_ = Clock::now();
+  expire_confirmations();  // If that is due, it must not take this request's answer along.
   open_[request.id = next_tick()] = {Clock::now()};
   questions.insert(questions.begin(), NameItem::of(Kind::request, "", request));
   if (!stream_->send(questions)) end_session(kPauseAfterFailure);
@@ -67,6 +68,14 @@ void NameCache::catch_up(Lock& lock, HomeTid pid, News& news) {
   const auto is_decided = [&] { return news.coverage(true_as_of_, tickets_) != News::Coverage::announced; };
   answered_.wait_for(lock, round_trip_ + std::chrono::microseconds(200), is_decided);
   if (!covers(pid, news)) await(lock, ask({.pid = pid.value}, {}), WaitReason::invalidations);
+}
+
+u64 NameCache::expire_confirmations() {
+  if (const Clock::time_point now = Clock::now(); now >= next_expiry_) {
+    next_expiry_ = now + kConfirmationLifetime;
+    expired_before_ = next_tick();
+  }
+  return expired_before_;
 }
 
 void NameCache::connect(Lock& lock, i32 pid, const Token& token) {
@@ -117,6 +126,7 @@ void NameCache::listen(const std::shared_ptr<NameStream>& stream) {
 
 void NameCache::take(NameMessage& message) {
   constexpr size_t kMostTickets = 1'024;
+  const u64 request = !message.empty() && message.back().kind == Kind::done ? message.back().as<u64>().value_or(0) : 0;
   NameMessage personal;
   for (NameItem& item : message) {
     const u64 number = item.as<u64>().value_or(0);
@@ -125,8 +135,10 @@ void NameCache::take(NameMessage& message) {
     } else if (item.kind == Kind::synced) {
       if (number != 0) tickets_.insert(number);
       if (tickets_.size() > kMostTickets) tickets_.erase(tickets_.begin());
+    } else if (item.kind == Kind::recent) {
+      next_expiry_ = {};
     } else if (item.kind != Kind::done) {
-      tree_.apply(item);
+      tree_.apply(item, request);
       if (item.kind > Kind::listing) continue;
       ++messages_;
       bytes_taken_ += sizeof(NameNode) + 2 * item.path.size() + item.data.size();

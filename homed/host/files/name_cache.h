@@ -41,6 +41,8 @@ class NameCache {
   // Returns true if the tree has all changes of which the guest may have learned.
   bool covers(HomeTid pid, News& news);
   void catch_up(Lock& lock, HomeTid pid, News& news);
+  // Returns the tick before which confirmations have expired for all guests.
+  u64 expire_confirmations();
 
  private:
   struct Asked {
@@ -67,6 +69,8 @@ class NameCache {
   std::map<u64, Asked> open_;
   u64 true_as_of_ = 0;     // The tree has all changes from before this tick.
   std::set<u64> tickets_;  // The server has answered the sync signals with these.
+  u64 expired_before_ = 0;
+  Clock::time_point next_expiry_;
   size_t bytes_taken_ = 0;
   NameTree tree_;
 };

@@ -14,15 +14,19 @@ Walk NameClient::look_up(const Lookup& lookup, bool may_block) {
   const bool is_from_cwd = !lookup.start && !lookup.path.starts_with('/');
   NameCache::Lock lock = cache_->lock();
   bool has_caught_up = false;
+  const u64 since = std::max(news_.latest(), cache_->expire_confirmations());
   for (int questions = 0; questions < kMostQuestions; ++questions) {
     if (!is_member()) return {cache_->session() != 0 || cache_->may_connect() ? Outcome::miss : Outcome::at_home};
     if (!refusal_.empty() || (is_from_cwd && !cwd_)) return {};
+    std::vector<NodePtr> shared;
     Walk walk = cache_->tree().walk(is_from_cwd ? *cwd_ : lookup.start.value_or(NameRef()), lookup.path, lookup.follows,
-                                    lookup.need);
+                                    lookup.need, &shared);
     if (walk.outcome == Outcome::stale && is_from_cwd) return {Outcome::miss};
     if (walk.outcome == Outcome::stale || walk.outcome == Outcome::at_home) return walk;
     syncs_left_ = kSyncedReplies;
-    const bool asks = walk.outcome == Outcome::miss;
+    const bool is_confirmed = confirmations_.cover(shared, since);
+    if (!is_confirmed && walk.outcome == Outcome::found && !walk.is_stable()) return {};  // It would only wait twice.
+    const bool asks = walk.outcome == Outcome::miss || !is_confirmed;
     if (is_inherited_ && (asks || (lookup.need == Need::content && walk.node))) return {Outcome::miss};
     if (!asks && (has_caught_up || cache_->covers(pid_, news_))) {
       if (!lookup.path.empty() || walk.node->is_directory()) news_.note_seen(cache_->messages());
@@ -30,20 +34,24 @@ Walk NameClient::look_up(const Lookup& lookup, bool may_block) {
       return walk;
     }
     if (!may_block) return {Outcome::miss};
-    asks ? ask(lock, walk, lookup.need) : cache_->catch_up(lock, pid_, news_);
+    const NameMessage first = is_confirmed ? NameMessage() : NameMessage{confirmations_.question(shared, since)};
+    asks ? ask(lock, walk, lookup.need, first) : cache_->catch_up(lock, pid_, news_);
     has_caught_up |= !asks;
   }
   return {};
 }
 
 // A small file comes with its name.
-void NameClient::ask(NameCache::Lock& lock, const Walk& miss, Need need) {
+void NameClient::ask(NameCache::Lock& lock, const Walk& miss, Need need, NameMessage questions) {
+  if (miss.outcome != Walk::Outcome::miss)
+    return cache_->await(lock, cache_->ask({.pid = pid_.value}, std::move(questions)), WaitReason::invalidations);
   if (miss.node && cache_->is_open(miss.node->request))
     return cache_->await(lock, miss.node->request, WaitReason::name);
-  NameMessage questions{miss.question};
+  questions.push_back(miss.question);
   if (need == Need::content) {
+    const bool is_shared = miss.node && miss.node->attributes.is_shared != 0;
     lock.unlock();
-    questions.push_back(first_fetch(miss.question.path));
+    questions.push_back(first_fetch(miss.question.path, is_shared));
     lock.lock();
   }
   const u64 request = cache_->ask({.pid = pid_.value}, std::move(questions));

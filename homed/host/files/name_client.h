@@ -3,6 +3,7 @@
 // thread may use this class.
 #pragma once
 
+#include "homed/host/files/confirmations.h"
 #include "homed/host/files/name_cache.h"
 #include "homed/host/net/deputy.h"
 
@@ -52,7 +53,7 @@ class NameClient {
 
  private:
   bool is_member() const { return session_ != 0 && session_ == cache_->session(); }
-  void ask(NameCache::Lock& lock, const Walk& miss, Need need);
+  void ask(NameCache::Lock& lock, const Walk& miss, Need need, NameMessage questions);
 
   NameCache* const cache_;
   const HomeTid pid_;
@@ -68,6 +69,7 @@ class NameClient {
   Membership membership_;
   std::optional<NameRef> cwd_;  // There is none if the tree cannot have it.
   u64 cwd_changes_ = 0;
+  Confirmations confirmations_;
 };
 
 }  // namespace omig::host

@@ -42,15 +42,26 @@ bool is_shared_directory(const NameNode& directory) {
   return (directory.attributes.status.stx_mode & kSticky) == kSticky;
 }
 
+// A shared file system may fold case or have hidden names, and ZFS has one such name.
+bool listing_rules_out(const NameNode& directory, std::string_view name) {
+  return directory.listing && directory.attributes.is_shared == 0 && name != ".zfs" &&
+         !directory.listing->contains(name);
+}
+
 // Goes from a directory to one of its entries. Returns the walk's result if it ends here.
-std::optional<Walk> step(NodePtr& node, std::string_view name, std::string_view from_name_on) {
+std::optional<Walk> step(NodePtr& node, std::string_view name, std::string_view from_name_on,
+                         std::vector<NodePtr>* shared) {
   if (const int error = node->attributes.execute_error; error != 0) return error == EACCES ? failing(error) : Walk{};
   if (name == ".." && !node->parent.expired()) node = node->parent.lock();
   if (name == "." || name == "..") return std::nullopt;
-  if (name.size() > NAME_MAX) return Walk{};
+  if (name.size() > NAME_MAX || (node->attributes.has_only_mounts != 0 &&
+                                 node->target.find(std::string("/").append(name) + '/') == std::string::npos))
+    return Walk{};
   const auto child = node->children.find(name);
   if (child == node->children.end())
-    return node->listing && !node->listing->contains(name) ? absent_in(*node, name) : missing(node, from_name_on);
+    return listing_rules_out(*node, name) ? absent_in(*node, name) : missing(node, from_name_on);
+  if (shared != nullptr && node->attributes.is_shared != 0 && child->second->kind == Kind::absent)
+    shared->push_back(child->second);
   if (child->second->kind != Kind::present)
     return child->second->kind == Kind::absent ? absent_in(*node, name) : Walk{};
   node = child->second;
@@ -113,7 +124,7 @@ void NameTree::keep(NameNode& file, u64 number, Block block) {
                   [](const auto& each) { return each.second.request == 0 && each.second.bytes.expired(); });
 }
 
-void NameTree::apply(const NameItem& item) {
+void NameTree::apply(const NameItem& item, u64 request) {
   const bool describes = item.kind == Kind::present || item.kind == Kind::absent || item.kind == Kind::opaque;
   NodePtr parent;
   NodePtr* slot = &root_;
@@ -126,10 +137,12 @@ void NameTree::apply(const NameItem& item) {
     if (child == parent->children.end() && !(describes && rest.empty())) return;
     slot = child != parent->children.end() ? &child->second : &parent->children[std::string(name)];
   }
-  if (describes) return describe_node(*slot, parent, item);
+  if (describes) describe_node(*slot, parent, item);
   const NodePtr node = *slot;
   if (!node) return;
-  if (item.kind == Kind::dropped) {
+  if (describes || item.kind == Kind::confirmed) {
+    node->confirmed = request;
+  } else if (item.kind == Kind::dropped) {
     drop_node(node);
     parent ? void(parent->children.erase(parent->children.find(last))) : clear();
   } else if (item.kind == Kind::content) {
@@ -147,7 +160,8 @@ void NameTree::apply(const NameItem& item) {
   }
 }
 
-Walk NameTree::walk(const NameRef& start, std::string_view path, bool follows, Need need) const {
+Walk NameTree::walk(const NameRef& start, std::string_view path, bool follows, Need need,
+                    std::vector<NodePtr>* shared) const {
   constexpr int kMostLinks = 32;  // The kernel follows 40, and home says what happens near that.
   if (path.starts_with('/') && !root_) return missing(nullptr, path);
   NodePtr node = path.starts_with('/') ? root_ : start.lock();
@@ -155,12 +169,17 @@ Walk NameTree::walk(const NameRef& start, std::string_view path, bool follows, N
   if (node->kind != Kind::present) return {};
   std::string expanded;
   int links = 0;
+  const auto note_node = [&] {
+    if (shared != nullptr && node->attributes.is_shared != 0) shared->push_back(node);
+  };
+  note_node();
   while (!path.empty()) {
     if (!node->is_directory()) return failing(ENOTDIR);
     const std::string_view from_name_on = path;
     const std::string_view name = take_component(path);
     if (name.empty()) break;
-    if (std::optional<Walk> ended = step(node, name, from_name_on)) return std::move(*ended);
+    if (std::optional<Walk> ended = step(node, name, from_name_on, shared)) return std::move(*ended);
+    note_node();
     if (!S_ISLNK(node->attributes.status.stx_mode) || (path.empty() && !follows)) continue;
     if (++links > kMostLinks || is_shared_directory(*node->parent.lock())) return {};
     expanded = node->target + std::string(path);

@@ -29,8 +29,10 @@ struct NameNode {
   std::weak_ptr<NameNode> parent;
   bool is_dropped = false;  // The name, or one above it, may stand for something else by now.
   std::string target;
-  u64 request = 0;  // This has asked for a directory's survey, or for a file's hash.
-  u32 reads = 0;    // Guests have read so many files here and below.
+  u64 request = 0;       // This has asked for a directory's survey, or for a file's hash.
+  u32 reads = 0;         // Guests have read so many files here and below.
+  u64 confirmed = 0;     // Other clients' changes from before this request have been reported.
+  bool is_used = false;  // A lookup has passed it. This is noted only on shared file systems.
 
   bool is_touched = false;  // A directory's type and permissions still hold, but not its times and size.
   bool is_unlistable = false, is_listed = false;
@@ -79,11 +81,13 @@ struct Walk {
 class NameTree {
  public:
   // Takes what the server says about a name. Other items, and those about names whose directory is unknown, are
-  // ignored.
-  void apply(const NameItem& item);
+  // ignored. `request` is the one that the item answers.
+  void apply(const NameItem& item, u64 request = 0);
   void clear();
-  // `start` counts for a relative path, which may be empty.
-  Walk walk(const NameRef& start, std::string_view path, bool follows, Need need) const;
+  // `start` counts for a relative path, which may be empty. `shared` gets the nodes on the way that other clients
+  // can change.
+  Walk walk(const NameRef& start, std::string_view path, bool follows, Need need,
+            std::vector<NodePtr>* shared = nullptr) const;
   // Keeps a block until newer ones need its memory.
   void keep(NameNode& file, u64 number, Block block);
 

@@ -51,8 +51,10 @@ class News {
   void inherit(News& parent) {
     const std::lock_guard lock(parent.mutex_);
     events_ = parent.events_;
+    latest_ = parent.latest();
   }
 
+  u64 latest() const { return latest_; }  // This is a tick.
   // This changes whenever the guest may have learned anything, from the cache too.
   u64 knowledge() const { return knowledge_; }
   Observation ask() const { return {knowledge(), next_tick(), std::chrono::steady_clock::now()}; }
@@ -78,11 +80,11 @@ class News {
   void add(Event event, const auto& is_superseded) {
     const std::lock_guard lock(mutex_);
     std::erase_if(events_, is_superseded);
-    events_.emplace_back(event).at = next_tick();
+    latest_ = events_.emplace_back(event).at = next_tick();
     ++knowledge_;
   }
 
-  std::atomic<u64> knowledge_ = 0, seen_ = 0;
+  std::atomic<u64> knowledge_ = 0, seen_ = 0, latest_ = next_tick();
   std::mutex mutex_;  // Protects events_.
   std::vector<Event> events_{{next_tick()}};
 };

@@ -23,18 +23,31 @@ void FileFacts::identify(const struct stat& as, u32 open_flags) {
 }
 
 void OpenFile::take_description(const wire::Description& description) {
-  constexpr std::array<u64, 10> kLocal{EXT4_SUPER_MAGIC,      XFS_SUPER_MAGIC,     BTRFS_SUPER_MAGIC, F2FS_SUPER_MAGIC,
-                                       OVERLAYFS_SUPER_MAGIC, TMPFS_MAGIC,         RAMFS_MAGIC,       SQUASHFS_MAGIC,
-                                       ISOFS_SUPER_MAGIC,     EROFS_SUPER_MAGIC_V1};
+  constexpr u64 kZfs = 0x2fc12fc1, kBcachefs = 0xca451a4e;
+  constexpr std::array<u64, 12> kLocal{EXT4_SUPER_MAGIC,
+                                       XFS_SUPER_MAGIC,
+                                       BTRFS_SUPER_MAGIC,
+                                       F2FS_SUPER_MAGIC,
+                                       OVERLAYFS_SUPER_MAGIC,
+                                       TMPFS_MAGIC,
+                                       RAMFS_MAGIC,
+                                       SQUASHFS_MAGIC,
+                                       ISOFS_SUPER_MAGIC,
+                                       EROFS_SUPER_MAGIC_V1,
+                                       kZfs,
+                                       kBcachefs};
   constexpr u64 kReserve = 256 << 20, kMostCredit = 256 << 20;
   identify(std::bit_cast<struct stat>(description.status), description.open_flags);
   knows_flags = type != Type::other;
   const bool is_local = type == Type::file && std::ranges::count(kLocal, description.fs_type) != 0;
-  is_plain = is_local || (type == Type::file && description.fs_type == NFS_SUPER_MAGIC);
+  const bool is_nfs = type == Type::file && description.fs_type == NFS_SUPER_MAGIC;
+  is_plain |= is_local || is_nfs;
   closes_at_once |= is_local || (type == Type::file && is_read_only() && description.fs_type != FUSE_SUPER_MAGIC);
   credit = 0;
   if (!is_writable() || (flags & (O_SYNC | O_DIRECT)) != 0) return;
   if (type == Type::pipe && (flags & O_NONBLOCK) == 0) credit = description.pipe_room;
+  // NFS itself reports a lack of space only at a later write, at fsync or at close.
+  if (is_nfs && description.size_limit == RLIM_INFINITY) credit = kMostCredit;
   // An old file may be cached for its age alone, so a write at home must first make it young.
   if (is_local && !has_just_changed(status, description.now_s))
     writes_for_home = 1;

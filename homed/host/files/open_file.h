@@ -18,7 +18,7 @@ struct FileFacts {
   Type type = Type::unknown;
   struct stat status {};  // Only its device and inode hold beyond OpenFile::described.
   u32 flags = 0;
-  bool is_plain = false;        // Reading and seeking have no effect, unlike in /proc, /sys or FUSE.
+  bool is_plain = false;        // Reading and seeking have no effect, unlike in /proc, /sys and some of FUSE.
   bool closes_at_once = false;  // Its close can neither fail nor block.
   bool is_no_terminal = false;
   std::string path;  // This is empty, or a canonical path under which the cache may find it.

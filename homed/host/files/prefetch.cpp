@@ -38,8 +38,10 @@ bool is_unasked_file(const NameNode& node) {
 
 }  // namespace
 
-NameItem first_fetch(const std::string& path, std::optional<u64> size) {
-  return NameItem::of(NameItem::Kind::fetch, path, Fetch{0, Fetch::kMostBlocks, open_own_file(path, size) ? 1U : 0U});
+// Looking for this node's copy of a shared file would cost its server more than the bytes cost home.
+NameItem first_fetch(const std::string& path, bool is_shared, std::optional<u64> size) {
+  return NameItem::of(NameItem::Kind::fetch, path,
+                      Fetch{0, Fetch::kMostBlocks, !is_shared && open_own_file(path, size) ? 1U : 0U});
 }
 
 // Who has read a directory, or looked at a few of its entries, will probably look at more of them.
@@ -70,7 +72,7 @@ void prefetch_files(NameCache& cache, NameCache::Lock& lock, HomeTid pid, std::v
     lock.unlock();
     for (bytes = 0; questions.size() < std::min(rest.size(), kMostTogether) && bytes < Fetch::kMostBytes;) {
       const NameNode& file = *rest[questions.size()];
-      questions.push_back(first_fetch(file.path, file.size()));
+      questions.push_back(first_fetch(file.path, file.attributes.is_shared != 0, file.size()));
       bytes += file.size();
     }
     lock.lock();

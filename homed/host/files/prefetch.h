@@ -8,7 +8,7 @@
 namespace omig::host {
 
 // Returns the question for a file's start, or for its hash if this node may have it. Call it without the lock.
-NameItem first_fetch(const std::string& path, std::optional<u64> size = {});
+NameItem first_fetch(const std::string& path, bool is_shared, std::optional<u64> size = {});
 
 // The cache is locked for these. Those that are given the lock release it while they look at this node's files.
 void prefetch_names(NameCache& cache, HomeTid pid, const NodePtr& directory);

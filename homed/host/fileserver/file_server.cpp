@@ -65,6 +65,9 @@ void FileServer::add_session(Fd connection, const SessionNonce& nonce, const Tok
   std::list<Session> one;
   one.push_back({NameStream(std::move(connection), std::move(*seals), true), secret, key});
   const std::lock_guard lock(mutex_);
+  // While the thread hangs in a file system whose server is down, hosts had better not wait for it.
+  constexpr std::chrono::seconds kHungAfter{3};
+  if (!new_sessions_.empty() && Clock::now() - new_sessions_.front().used_at > kHungAfter) return;
   try {
     if (!is_running_) {
       if (thread_.joinable()) thread_.join();
@@ -220,6 +223,7 @@ void FileServer::answer(WatchedTree& tree, Session& session, const NameMessage& 
     const auto& [kind, path, data] = question;
     const size_t before = answer.size();
     if (kind == Kind::look_up) tree.look_up(path, question.as<u32>().value_or(0), &answer);
+    if (kind == Kind::confirm) tree.confirm(data, &answer);
     if (kind == Kind::list || kind == Kind::survey) tree.list(path, kind == Kind::survey, &answer);
     if (const auto file = kind == Kind::fetch ? tree.stable_file(path) : std::nullopt) {
       const Fetch fetch = question.as<Fetch>().value_or(Fetch());
@@ -235,6 +239,7 @@ void FileServer::answer(WatchedTree& tree, Session& session, const NameMessage& 
 
 // Changes are taken after the lookup. So the host never has an answer without all changes that were made before it.
 void FileServer::conclude(WatchedTree& tree, Session& session, Kind end, u64 number, NameMessage answer) {
+  if (tree.has_shared_names() && std::ranges::any_of(answer, shows_recent_change)) answer.push_back({Kind::recent});
   const NameMessage changes = tree.take_changes();
   broadcast(changes, &session);
   answer.insert(answer.end(), changes.begin(), changes.end());

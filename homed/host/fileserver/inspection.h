@@ -6,13 +6,24 @@
 #include <sys/inotify.h>
 
 #include "homed/host/fileserver/name_protocol.h"
+#include "lib/os/mounts.h"
 
 namespace omig::host {
 
-// Only this kernel changes any but the first, and it compares their names byte by byte unless a directory says
-// otherwise.
-enum class FileSystem : u8 { opaque, disk, overlay, memory };
-FileSystem file_system_named(std::string_view type);
+enum class FileSystem : u8 {
+  opaque,
+  mounts,  // Only what is mounted in its root is cached.
+  // Only this kernel changes these, and it compares their names byte by byte unless a directory says otherwise.
+  disk,
+  overlay,
+  memory,
+  // Others change these too, without an event.
+  nfs,
+  cluster,
+  fuse,
+};
+FileSystem file_system_of(const Mount& mount);
+inline bool is_shared(FileSystem system) { return system >= FileSystem::nfs; }
 
 inline constexpr u32 kEventsOfEntries = IN_CREATE | IN_DELETE | IN_MOVED_FROM | IN_MOVED_TO;
 inline constexpr u32 kEventsOfUse = IN_ACCESS | IN_CLOSE_NOWRITE;  // `touch -a` and `chattr` raise no others.
@@ -23,6 +34,13 @@ struct Inspection {
   bool must_be_polled = false;  // Only its ctime shows a store through a mapping.
 };
 Inspection inspect(int inotify, const std::string& path, FileSystem system, bool may_poll);
+
+enum class Difference : u8 { none, entries, all };
+// Asks a shared file system how a name differs from its description, in which an absent one has no mode. A directory's
+// attributes are brought up to date.
+Difference revalidate(const std::string& path, NameAttributes* described);
+// Returns true if the item may show a change of the last seconds.
+bool shows_recent_change(const NameItem& item);
 
 // Returns 0 if nobody has the file open or mapped for writing, EAGAIN if somebody has, and EACCES if it is another's.
 int probe_for_writers(int fd);

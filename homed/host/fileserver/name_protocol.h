@@ -27,6 +27,7 @@ struct NameItem {
     list = 3,     // Send the entries of this directory.
     survey = 6,   // Describe them as well.
     fetch = 7,    // The data are a Fetch.
+    confirm = 9,  // Look for other clients' changes of the paths in the data, each of which ends with a zero.
 
     present = 16,     // The data are NameAttributes, followed by the target of a symbolic link.
     absent = 17,      // There is no such name.
@@ -39,6 +40,8 @@ struct NameItem {
     block = 27,       // The data are a u64 offset, followed by the file's bytes there.
     done = 24,        // The data are the request's id. All changes before it came have been reported.
     synced = 28,      // The same for the ticket of a deputy's sync signal.
+    confirmed = 29,   // Any change of the path from before the request has been reported, whoever has made it.
+    recent = 30,      // This answer may show a change that is later than confirmations which have not expired.
 
     // These answer a request that joins.
     joined = 32,      // The data are a Membership, and the path is the guest's working directory or empty.
@@ -80,6 +83,8 @@ struct NameRequest {
 // si_value. The host then gets its `synced` without asking. Should the server be gone, the signal harms nobody.
 inline constexpr int kSyncSignal = SIGURG;
 
+inline constexpr std::chrono::seconds kConfirmationLifetime{1};
+
 inline constexpr u64 kBlockBytes = 64 << 10;
 inline constexpr u64 kMostSmallBytes = 2 << 20;  // A small file travels whole.
 inline constexpr u64 kMostHashedBytes = 512 << 20;
@@ -99,7 +104,9 @@ struct NameAttributes {
   i32 execute_error = 0;
   u16 is_stable = 0;            // It cannot change unreported. Of other files only the name and the type hold.
   u16 is_settled = 0;           // Its inode, size and times identify its bytes for good (lib/os/settled.h).
-  u32 has_lasting_offsets = 0;  // An offset in this directory means the same to every descriptor, whatever changes.
+  u16 has_lasting_offsets = 0;  // An offset in this directory means the same to every descriptor, whatever changes.
+  u8 is_shared = 0;             // Other clients of its file system can change it, which only `confirm` finds out.
+  u8 has_only_mounts = 0;  // Only the entries that are named in place of a link's target, as in "/a/b/", are cached.
 };
 
 struct stat stat_of(const struct statx& status);

@@ -10,13 +10,15 @@
 #include <algorithm>
 #include <climits>
 
-#include "lib/os/mounts.h"
 #include "lib/os/proc.h"
 
 namespace omig::host {
 namespace {
 
 using Kind = NameItem::Kind;
+
+// One question keeps a shared file system busy for so long at most, because all other hosts wait meanwhile.
+constexpr milliseconds kLongestAtServer{100};
 
 std::string joined(std::string_view directory, std::string_view name) {
   return std::string(directory == "/" ? "" : directory).append("/").append(name);
@@ -28,15 +30,24 @@ size_t share_of_watches() {
   return std::clamp(leading_integer<size_t>(read_file("/proc/sys/fs/inotify/max_user_watches")) / 4, kLeast, kMost);
 }
 
-std::optional<std::string> read_entries(const std::string& path, size_t most_bytes) {
+std::optional<std::string> read_entries(const std::string& path) {
+  constexpr size_t kMostBytes = 1 << 20;
   const Fd directory = open_quietly(path, O_DIRECTORY);
   std::string entries;
   alignas(dirent64) char piece[32 << 10];
   for (ssize_t got = 0; (got = getdents64(directory.get(), piece, sizeof piece)) != 0;) {
-    if (got < 0 || entries.size() + static_cast<size_t>(got) > most_bytes) return std::nullopt;
+    if (got < 0 || entries.size() + static_cast<size_t>(got) > kMostBytes) return std::nullopt;
     entries.append(piece, static_cast<size_t>(got));
   }
   return entries;
+}
+
+// The kernel leaves the padding behind each name as it finds it.
+size_t hash_of_names(const std::optional<std::string>& entries) {
+  std::string names;
+  if (const std::shared_ptr<const Listing> listing = Listing::parse(entries.value_or("")))
+    for (const std::string_view name : listing->names()) names.append(name).push_back('/');
+  return std::hash<std::string>()(names);
 }
 
 }  // namespace
@@ -48,7 +59,7 @@ WatchedTree::WatchedTree(size_t most_entries)
 }
 
 void WatchedTree::reset() {
-  must_reset_ = false;
+  must_reset_ = has_shared_names_ = false;
   entries_.clear();
   paths_.clear();
   polled_.clear();
@@ -57,7 +68,7 @@ void WatchedTree::reset() {
   inotify_ = Fd(inotify_init1(IN_NONBLOCK | IN_CLOEXEC));
   mount_points_.clear();
   for (const Mount& mount : parse_mountinfo(read_file("/proc/self/mountinfo")))
-    mount_points_[mount.point] = file_system_named(mount.type);
+    mount_points_[mount.point] = file_system_of(mount);
 }
 
 // A mount of another type is not even looked at, because its server may not answer.
@@ -65,7 +76,15 @@ FileSystem WatchedTree::system_of(const std::string& path) const {
   constexpr unsigned long kNoSymlinkFollowing = 0x2000;  // ST_NOSYMFOLLOW
   const auto mount = mount_points_.find(path);
   const auto parent = entries_.find(directory_of(path));
-  if (mount == mount_points_.end()) return parent != entries_.end() ? parent->second.system : FileSystem::opaque;
+  const FileSystem above = parent != entries_.end() ? parent->second.system : FileSystem::opaque;
+  // ZFS mounts a snapshot when somebody looks into its hidden directory.
+  if (mount == mount_points_.end())
+    return above == FileSystem::mounts || path.ends_with("/.zfs") ? FileSystem::opaque : above;
+  // Looking at an automount point that has no mounts in it could mount it.
+  const auto next = mount_points_.lower_bound(joined(path, ""));
+  if (mount->second == FileSystem::mounts &&
+      (next == mount_points_.end() || !next->first.starts_with(joined(path, ""))))
+    return FileSystem::opaque;
   struct statvfs system {};
   const bool is_plain = mount->second != FileSystem::opaque && statvfs(path.c_str(), &system) == 0 &&
                         (system.f_flag & kNoSymlinkFollowing) == 0;
@@ -76,17 +95,60 @@ FileSystem WatchedTree::system_of(const std::string& path) const {
 NameItem WatchedTree::describe(const std::string& path) {
   constexpr size_t kMostPolled = 1'024;
   const auto known = entries_.find(path);
+  if (known != entries_.end() && is_shared(known->second.system)) return describe_again(path);
   if (known != entries_.end() && known->second.is_file())
     return NameItem::of(Kind::present, path, known->second.attributes);
   const FileSystem system = system_of(path);
   Inspection found = inspect(inotify_.get(), path, system, polled_.size() < kMostPolled);
   // If the name had another inode, an event of its directory is on the way that drops it at all hosts.
   if (known != entries_.end() && known->second.watch != found.watch) erase(known);
-  entries_[path] = {found.watch, system, found.item.as<NameAttributes>().value_or(NameAttributes())};
+  Entry& entry = entries_[path] = {found.watch, system, found.item.as<NameAttributes>().value_or(NameAttributes())};
+  entry.kind = found.item.kind;
+  if (entry.attributes.is_shared != 0) entry.target = found.item.data.substr(sizeof entry.attributes);
+  has_shared_names_ |= is_shared(system);
+  if (entry.attributes.has_only_mounts != 0)
+    for (const auto& [point, mounted] : mount_points_)
+      if (mounted != FileSystem::opaque && directory_of(point) == path)
+        found.item.data.append(point, path.size()).push_back('/');
   if (found.watch >= 0) paths_[found.watch].insert(path);
   if (found.must_be_polled) polled_.insert(path);
   must_reset_ = must_reset_ || entries_.size() > most_entries_;
   return std::move(found.item);
+}
+
+// No event would tell the other hosts of a difference, so a change ends the old description for all of them.
+NameItem WatchedTree::describe_again(const std::string& path) {
+  const bool was_touched = entries_.at(path).is_touched;
+  look_for_foreign_change(path);
+  const auto known = entries_.find(path);
+  if (known == entries_.end()) return {Kind::dropped, path};
+  Entry& entry = known->second;
+  if (was_touched) entry.is_touched = false;
+  if (entry.kind != Kind::present) return {entry.kind, path};
+  NameItem item = NameItem::of(Kind::present, path, entry.attributes);
+  item.data += entry.target;
+  return item;
+}
+
+// Not every file system changes a directory's times with its entries.
+void WatchedTree::look_for_foreign_change(const std::string& path) {
+  Entry& entry = entries_.at(path);
+  if (!is_shared(entry.system) || entry.kind == Kind::opaque) return;
+  const Difference difference = revalidate(path, &entry.attributes);
+  if (difference == Difference::all) return drop(path);
+  if (difference == Difference::entries ||
+      (entry.listing_hash && entry.listing_hash != hash_of_names(read_entries(path))))
+    touch(path);
+}
+
+void WatchedTree::confirm(std::string_view paths, NameMessage* answer) {
+  const auto end = std::chrono::steady_clock::now() + kLongestAtServer;
+  for (const std::string_view each : split_at(paths, '\0')) {
+    if (!entries_.contains(each)) continue;  // The host is about to hear that it has been dropped.
+    answer->push_back({Kind::confirmed, std::string(each)});
+    look_for_foreign_change(answer->back().path);
+    if (std::chrono::steady_clock::now() > end) return;
+  }
 }
 
 void WatchedTree::look_up(std::string_view path, u32 known, NameMessage* answer) {
@@ -103,7 +165,8 @@ void WatchedTree::look_up(std::string_view path, u32 known, NameMessage* answer)
     if (const auto entry = entries_.find(at); depth < known && entry != entries_.end() && entry->second.is_directory())
       continue;
     answer->push_back(describe(at));
-    if (answer->back().kind == Kind::absent) offer_listing(parent, answer);
+    if (answer->back().kind == Kind::dropped) return;
+    if (answer->back().kind == Kind::absent && !is_shared(entries_.at(at).system)) offer_listing(parent, answer);
     if (!entries_.at(at).is_directory()) return;
   }
 }
@@ -120,19 +183,28 @@ void WatchedTree::offer_listing(const std::string& directory, NameMessage* answe
 }
 
 void WatchedTree::list(const std::string& directory, bool describes_entries, NameMessage* answer) {
-  constexpr size_t kMostBytes = 1 << 20;
   constexpr size_t kMostDescribedBytes = 64 << 10;
   const auto entry = entries_.find(directory);
   if (entry == entries_.end() || !entry->second.is_directory()) return;
-  if (entry->second.is_touched) answer->push_back(describe(directory));
-  const std::optional<std::string> entries = read_entries(directory, kMostBytes);
+  const FileSystem system = entry->second.system;
+  if (entry->second.is_touched && answer->emplace_back(describe(directory)).kind == Kind::dropped) return;
+  const std::optional<std::string> entries = system == FileSystem::mounts ? std::nullopt : read_entries(directory);
+  if (entries && is_shared(system)) {
+    const size_t hash = hash_of_names(entries);
+    if (std::exchange(entry->second.listing_hash, hash).value_or(hash) != hash) return touch(directory);
+  }
   answer->push_back({entries ? Kind::listing : Kind::unlistable, directory, entries.value_or("")});
   if (!describes_entries || !entries || entries->size() > kMostDescribedBytes) return;
   const std::shared_ptr<const Listing> listing = Listing::parse(*entries);
   if (!listing || entries_.size() + listing->names().size() > most_entries_ / 2) return;
-  for (const std::string_view name : listing->names())
-    if (const std::string path = joined(directory, name); name != "." && name != ".." && path.size() < PATH_MAX)
-      answer->push_back(describe(path));
+  const auto end = std::chrono::steady_clock::now() + kLongestAtServer;
+  for (const std::string_view name : listing->names()) {
+    const std::string path = joined(directory, name);
+    // A server that no guest has asked for may be down.
+    if (const auto mount = mount_points_.find(path); mount != mount_points_.end() && is_shared(mount->second)) continue;
+    if (is_shared(system) && std::chrono::steady_clock::now() > end) return;
+    if (name != "." && name != ".." && path.size() < PATH_MAX) answer->push_back(describe(path));
+  }
 }
 
 std::optional<NameAttributes> WatchedTree::stable_file(const std::string& path) const {
@@ -169,8 +241,9 @@ void WatchedTree::drop(const std::string& path) {
 
 void WatchedTree::touch(const std::string& directory) {
   const auto entry = entries_.find(directory);
-  if (entry != entries_.end() && !std::exchange(entry->second.is_touched, true))
-    changes_.push_back({Kind::touched, directory});
+  if (entry == entries_.end()) return;
+  entry->second.listing_hash.reset();
+  if (!std::exchange(entry->second.is_touched, true)) changes_.push_back({Kind::touched, directory});
 }
 
 // What happens within an entry of a directory is also reported to that entry's own watch, if anybody cares.

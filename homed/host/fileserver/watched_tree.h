@@ -20,6 +20,9 @@ class WatchedTree {
   // Describes the components of `path` from number `known` on, up to the first that is no directory.
   void look_up(std::string_view path, u32 known, NameMessage* answer);
   void list(const std::string& directory, bool describes_entries, NameMessage* answer);
+  // Takes the data of a `confirm` question. If the file system is slow, only the first paths are confirmed.
+  void confirm(std::string_view paths, NameMessage* answer);
+  bool has_shared_names() const { return has_shared_names_; }
   // Returns nothing unless the path is of a regular file that is watched and stable.
   std::optional<NameAttributes> stable_file(const std::string& path) const;
   // Nothing reports that a file has come of age, so this has hosts ask again for those that are not stable.
@@ -37,6 +40,10 @@ class WatchedTree {
     FileSystem system = FileSystem::opaque;
     NameAttributes attributes;
     bool is_touched = false;  // All hosts have been told that its attributes and listing do not hold.
+    // These are only for shared file systems.
+    NameItem::Kind kind = NameItem::Kind::opaque;
+    std::string target;
+    std::optional<size_t> listing_hash;
 
     bool is_directory() const { return S_ISDIR(attributes.status.stx_mode); }
     bool is_file() const { return S_ISREG(attributes.status.stx_mode); }
@@ -44,6 +51,8 @@ class WatchedTree {
   using Entries = std::map<std::string, Entry, std::less<>>;
 
   NameItem describe(const std::string& path);
+  NameItem describe_again(const std::string& path);
+  void look_for_foreign_change(const std::string& path);
   FileSystem system_of(const std::string& path) const;
   void offer_listing(const std::string& directory, NameMessage* answer);
   Entries::iterator erase(Entries::iterator entry);
@@ -59,6 +68,7 @@ class WatchedTree {
   const Fd mounts_;
   const size_t most_entries_;
   bool must_reset_ = false;
+  bool has_shared_names_ = false;
   std::map<std::string, FileSystem> mount_points_;
   Entries entries_;
   std::map<int, std::set<std::string>> paths_;  // A watch is of an inode, which may have several names.

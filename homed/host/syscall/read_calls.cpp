@@ -147,9 +147,14 @@ Verdict read(Request& request) {
   const u64 wanted = std::min(request.args[2], kMostBytesPerCall);
   auto file = table_of(request).find(request.fd_arg(0));
   if (!file || file->type != FileType::file || !file->is_readable() || wanted == 0 ||
-      request.args[2] > kLargestOffset || (moves && (file->sharing == Sharing::active || file->calls_at_home != 0)) ||
-      (file->knows_flags && !file->is_plain))
+      request.args[2] > kLargestOffset || (moves && (file->sharing == Sharing::active || file->calls_at_home != 0)))
     return Verdict::forward();
+  if (file->knows_flags && !file->is_plain) {  // Only the file server can tell that of a file on FUSE.
+    file.lock.unlock();
+    if (const Walk walk = walk_to(request, file.file, Need::content); !walk.is_stable()) return unless_found(walk);
+    file.lock.lock();
+    file->is_plain = true;
+  }
   if (!file->knows_flags || (moves && !file->has_offset(request.knowledge))) {
     if (!request.may_block) return Verdict::needs_worker();
     file.lock.unlock();

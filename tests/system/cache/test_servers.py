@@ -1,0 +1,150 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Files on a server, and in /dev/shm, are cached, and a guest sees them as a program at home does."""
+import hashlib
+import mmap
+import os
+import time
+import unittest
+from collections.abc import Callable
+from pathlib import Path
+
+from servers import USES_NFS, Server, common_directory
+from workers import Case, until
+
+
+class Cached(Case):
+    def await_cached(self, step: str) -> None:
+        """A file that has changed in the last moments is not cached yet, and confirmations expire each second."""
+        def is_cached() -> bool:
+            began = time.monotonic()
+            calls: int = self.away.calls_home_for(f"[{step} for _ in range(50)] and None")
+            return calls < 12 + time.monotonic() - began
+        until(is_cached)
+
+
+class DevShm(Cached):
+    def test_it_is_cached_like_any_tmpfs(self) -> None:
+        file = common_directory(self) / "f"
+        file.write_text("first")
+        self.await_cached(f"cat('{file}')")
+        with open(file, "r+b") as opened, mmap.mmap(opened.fileno(), 0) as mapped:
+            for text in (b"other", b"third"):
+                mapped[:] = text
+                self.same(f"cat('{file}')")
+        file.unlink()
+        self.same(f"cat('{file}')")
+
+    def test_the_rest_of_dev_is_left_to_home(self) -> None:
+        self.same("stat('/dev/shm/../null')[:2]", "stat('/dev/sh')", "'null' in os.listdir('/dev')", "cat('/dev/null')",
+                  "os.readlink('/dev/fd')", "stat('/dev')[:2]", "os.chdir('/dev')", "os.getcwd()", "stat('zero')[:2]")
+
+
+def await_tick(path: Path) -> None:
+    until(lambda: time.time() - path.stat().st_ctime > 0.03)
+
+
+class FileServers(Cached):
+    def mount(self, fuse_options: str = "rw", nfs_options: str = "rw") -> Path:
+        server = Server(self)
+        (server.disk / "d").mkdir()
+        (server.disk / "d/f").write_text("first")
+        os.mkdir("m")
+        server.mount(1, self.root / "m", fuse_options, nfs_options)
+        await_tick(server.disk / "d/f")
+        return server.disk
+
+    def await_loop(self) -> None:
+        """The guest has said that it begins a loop, and the cache has answered some rounds of that."""
+        self.away.receive()
+        counts: list[int] = []
+
+        def has_gone_round() -> bool:
+            if (count := self.away.counts().get("calls_local")) is not None:
+                counts.append(count)
+            return bool(counts) and counts[-1] > counts[0] + 20
+        until(has_gone_round)
+
+    def check_changes(self, top: Path) -> None:
+        changes: list[Callable[[], object]] = [
+            lambda: (top / "d/f").write_text("other"), lambda: (top / "d/new").write_text("x"),
+            lambda: (top / "d/f").chmod(0o700), lambda: (top / "link").symlink_to("d"),
+            lambda: (top / "d/new").rename(top / "d/f"), lambda: (top / "d").rename(top / "e"),
+            lambda: (top / "d").mkdir(), lambda: (top / "link").unlink()]
+        self.await_cached("(cat('m/d/f'), os.listdir('m/d'), os.access('m/d/new', 0))")
+        for change in [lambda: None, *changes]:
+            change()
+            self.same("cat('m/d/f')", "stat('m/d/f')", "cat('m/d/new')", "sorted(os.listdir('m/d'))", "stat('m/d')",
+                      "cat('m/link/f')", "os.access('m/d/f', os.X_OK)")
+
+    def test_changes_at_home(self) -> None:
+        self.mount("attr_timeout=0", "actimeo=0")
+        self.check_changes(Path("m"))
+
+    def test_changes_by_another_client(self) -> None:
+        self.check_changes(self.mount("attr_timeout=0,entry_timeout=0", "actimeo=0,lookupcache=none"))
+
+    def test_an_open_finds_what_another_client_has_closed(self) -> None:
+        """Home's kernel would go on using the attributes that it has, but for the open."""
+        disk = self.mount("attr_timeout=600", "actimeo=600")
+        for text in (b"other", b"third"):
+            self.await_cached("cat('m/d/f')")
+            (disk / "d/f").write_bytes(text)
+            await_tick(disk / "d/f")
+            self.assertEqual(self.away.run("cat('m/d/f')"), [repr(hashlib.sha256(text).hexdigest())])
+
+    def test_a_change_is_seen_once_another_file_tells_of_it(self) -> None:
+        disk = self.mount()
+        self.away.send("os.write(1, b'[]\\n')", "while not os.path.exists('flag'): cat('m/d/f')", "cat('m/d/f')")
+        self.await_loop()
+        (disk / "d/f").write_text("other")
+        Path("flag").touch()
+        self.assertEqual(self.away.receive()[-1], repr(hashlib.sha256(b"other").hexdigest()))
+
+    def test_a_change_that_nobody_tells_of_arrives(self) -> None:
+        disk = self.mount()
+        self.away.send("old = cat('m/d/f')", "os.write(1, b'[]\\n')", "while cat('m/d/f') == old: time.sleep(0.001)")
+        self.await_loop()
+        (disk / "d/f").write_text("other")
+        self.away.receive()
+
+    def test_a_store_through_a_mapping_at_home(self) -> None:
+        self.mount()
+        self.await_cached("cat('m/d/f')")
+        with open("m/d/f", "r+b") as opened, mmap.mmap(opened.fileno(), 0) as mapped:
+            for text in (b"other", b"third"):
+                mapped[:] = text
+                self.same("cat('m/d/f')")
+
+    def test_names_are_confirmed_in_batches(self) -> None:
+        disk = self.mount()
+        for number in range(100):
+            (disk / f"d/{number}").write_text(str(number))
+        await_tick(disk / "d/99")
+        step = "[cat(f'm/d/{number}') for number in range(100)]"
+        self.same(step)
+        until(lambda: self.away.calls_home_for(step) < 50)
+
+    def test_a_large_file_is_streamed(self) -> None:
+        disk = self.mount()
+        (disk / "large").write_bytes(os.urandom(5 << 20))
+        await_tick(disk / "large")
+        until(lambda: self.away.calls_home_for("cat('m/large')") < 200)  # It takes 1049 reads.
+        self.same("cat('m/large')")
+
+    def test_a_guest_reads_what_it_has_written(self) -> None:
+        self.mount()
+        self.once("f = os.open('m/d/f', os.O_WRONLY)")
+        self.assertEqual(self.away.run("cat('m/d/f') and None", "os.write(f, b'longer')", "os.stat('m/d/f').st_size",
+                                       "open('m/d/f').read()"), ["None", "6", "6", "'longer'"])
+        if USES_NFS:
+            self.assertLess(self.away.calls_home_for("[os.write(f, b'x') for _ in range(100)], os.close(f)"), 10)
+            self.assertEqual(Path("m/d/f").read_text(), "longer" + 100 * "x")
+
+    if not USES_NFS:
+        def test_files_that_bypass_the_page_cache_are_read_at_home(self) -> None:
+            self.mount("direct_io")
+            self.assertGreater(self.away.calls_home_for("[cat('m/d/f') for _ in range(20)]"), 40)
+
+
+if __name__ == "__main__":
+    unittest.main()
