@@ -68,6 +68,8 @@ struct Settings {
   std::string metrics;                     // Where /metrics is served; empty: nowhere.
   std::string notify_command, notify_url;  // Who is told of events; empty: nobody.
   std::string cpu_baseline;                // This is a level of kCpuLevels or "auto"; empty: none.
+  bool mfs = true;                         // The directories in mfs_exports are served.
+  std::string mfs_exports, dfsa;           // These are directories, separated by colons.
   // These override the command line once they have been set. What is in force is in Config.
   std::optional<bool> balance;
   const cluster::Policy* policy = nullptr;
@@ -75,8 +77,8 @@ struct Settings {
 
 struct MoveResult;
 
-// How the lower layers reach the lender (homed/lending/lender.h) and the monitor (homed/monitor/monitor.h), which set
-// these when they are constructed.
+// How the lower layers reach the lender (homed/lending/lender.h), the monitor (homed/monitor/monitor.h) and the exports
+// (homed/api/mfs_exports.h), which set these when they are constructed.
 struct Hooks {
   std::function<Json(const Json& request)> borrow;  // It is asked by a guest whose home is this node.
   std::function<bool(pid_t)> borrows;
@@ -86,6 +88,8 @@ struct Hooks {
   std::function<void(Json& answer)> nodes_listed;  // Adds the nodes that are lost.
   // Prepares for these settings. Returns why that is not possible, or an empty string.
   std::function<std::string(const Settings&)> settings_changing;
+  std::function<void()> settings_changed = [] {};
+  std::function<void(const std::array<u8, 16>& ticket, Fd connection)> serve_exports;
   std::function<void()> end = [] {};  // Ends homed. Only main() sets it.
 };
 

@@ -102,6 +102,8 @@ rooms_sources = files(
   'monitor/job_obstacles.cpp',
   'monitor/job_watch.cpp',
   'monitor/report_reader.cpp',
+  'api/mfs_exports.cpp',
+  'api/mfs_use.cpp',
 )
 rooms_lib = static_library('omig_rooms', rooms_sources, override_options: unity, dependencies: rooms_need)
 rooms_dep = declare_dependency(link_with: rooms_lib, dependencies: rooms_need)

@@ -98,7 +98,8 @@ tree_lib = static_library('omig_tree', 'omigfs/tree.cpp', 'omigfs/caller.cpp', i
 tree_dep = declare_dependency(link_with: tree_lib, dependencies: [client_dep, json_dep, thread_dep])
 fuse_dep = dependency('fuse3', version: '>=3.12', required: get_option('omigfs'))
 if fuse_dep.found()
-  omigfs_exe = executable('omigfs', 'omigfs/main.cpp', include_directories: root_inc,
-    dependencies: [tree_dep, command_line_dep, cli_dep, fmt_dep, link_dep, fuse_dep], install: true)
+  omigfs_exe = executable('omigfs', 'omigfs/main.cpp', 'omigfs/mfs_nodes.cpp', 'omigfs/mfs_operations.cpp',
+    include_directories: root_inc,
+    dependencies: [tree_dep, command_line_dep, cli_dep, fmt_dep, link_dep, mfs_dep, fuse_dep], install: true)
 endif
 subdir('monitoring')

@@ -3,6 +3,7 @@
 
 #include "homed/api/decay.h"
 #include "homed/api/job.h"
+#include "homed/api/mfs_use.h"
 #include "homed/api/node_handlers.h"
 #include "homed/node/settings.h"
 #include "homed/process/allow.h"
@@ -20,7 +21,7 @@ i64 cost_of_allow(const Json& body) { return body.contains("text") ? 1'000 : Ope
 
 std::vector<Operation> all_operations(Daemon& d, Moves& moves, Peers& peers, Members& members,
                                       ProcessHandlers& processes, Placement& placement, RemoteAdmin& remote_admin,
-                                      std::vector<Operation> operations) {
+                                      MfsExports& exports, std::vector<Operation> operations) {
   // A change of the cluster overrides the settings while it empties the node, and restores them afterwards.
   const auto settings_writable = [&](Req) -> std::optional<Json> {
     if (!members.emptying()) return std::nullopt;
@@ -47,6 +48,8 @@ std::vector<Operation> all_operations(Daemon& d, Moves& moves, Peers& peers, Mem
       {"job",      kUser, [&](Req r) { return set_job(d, r.body, r.asker); }},
       {"decay",    kUser, immediate([&](Req r) { return set_decay(d, r.body, r.asker); }), decay_writable},
       {"allow",    kUser, immediate([&](Req r) { return answer_allow(d, r.body, r.asker); }), nullptr, cost_of_allow},
+      {"mfs_ticket", kUser, [&](Req r) { return exports.ask_for_ticket(r); }},
+      {"mfs_use",  kUser, immediate([&](Req r) { return note_mfs_use(d, moves, r); })},
 
       {"settings", kUser, immediate([&](Req r) { return answer_settings(d, may_administer(r.asker.uid)); })},
       {"set",      administrator("change its settings"),
@@ -81,7 +84,9 @@ Control::Control(Daemon& daemon, Moves& moves, Peers& peers, Members& members, S
     : processes_(daemon, moves),
       placement_(daemon, moves, starts),
       remote_admin_(daemon, moves, peers, members),
-      table_(api::all_operations(daemon, moves, peers, members, processes_, placement_, remote_admin_, std::move(more)),
+      exports_(daemon, moves, peers),
+      table_(api::all_operations(daemon, moves, peers, members, processes_, placement_, remote_admin_, exports_,
+                                 std::move(more)),
              [this](pid_t pid, const Asker& asker) { return processes_.is_foreign(pid, asker); }),
       control_socket_(daemon, table_),
       announce_socket_(daemon, starts, placement_) {}

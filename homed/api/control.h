@@ -5,6 +5,7 @@
 
 #include "homed/api/announce_socket.h"
 #include "homed/api/control_socket.h"
+#include "homed/api/mfs_exports.h"
 #include "homed/api/operation_table.h"
 #include "homed/api/placement.h"
 #include "homed/api/process_handlers.h"
@@ -30,6 +31,7 @@ class Control {
   api::ProcessHandlers processes_;
   api::Placement placement_;
   api::RemoteAdmin remote_admin_;
+  api::MfsExports exports_;
   api::OperationTable table_;
   api::ControlSocket control_socket_;
   api::AnnounceSocket announce_socket_;

@@ -74,6 +74,8 @@ void tell_waits(Json& item, const Listed& away, pid_t pid) {
   const Json waits = away.at(pid).value("waits", Json());
   if (!waits.is_array()) return;
   item["cache_off"] = text_field(away.at(pid), "cache_off");
+  item["direct_off"] = text_field(away.at(pid), "direct_off");
+  item["direct_bytes"] = field<u64>(away.at(pid), "direct_bytes", 0);
   item["waits"] = Json::array();
   for (const Json& wait : waits)
     item["waits"].push_back({{"call", text_field(wait, "call")},

@@ -192,6 +192,8 @@ awaitable<void> Peers::serve_for_host(tcp::socket socket) {
     standing.is_known();
     if (promise)
       co_await hosts_.pass_source(Fd(socket.release(ignored)), promise->ticket, promise->request, promise->peer);
+    else
+      d_.hooks.serve_exports(ticket.name, Fd(socket.release(ignored)));
     co_return;
   }
   if (ticket.version == CallbackHello::kVersion)

@@ -13,6 +13,7 @@
 #include "homed/host/log.h"
 #include "homed/host/migrate/depart.h"
 #include "homed/host/migrate/mover.h"
+#include "lib/mfs/server.h"
 
 namespace {
 
@@ -83,8 +84,10 @@ int main(int argc, char** argv) {
   serve->add_option("--node", host.node, "this node's name")->required();
   serve->add_option("--home", host.home, "the home node's name")->required();
   serve->add_option("--uid", host.uid, "the user at home; without one the host takes a single process");
+  CLI::App* exports = app.add_subcommand("export", "serves files to the client at descriptor 3, as homed says at 4");
   CLI11_PARSE(app, argc, argv);
 
+  if (exports->parsed()) return omig::mfs::run_server(omig::Fd(3), omig::Fd(4));
   if (move->parsed()) {
     mover.orders.reset(orders_fd);
     if (uid->count() > 0) mover.user = user;

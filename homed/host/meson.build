@@ -148,9 +148,11 @@ host_sources = files(
   'syscall/guest_page.cpp',
   'process/job_meter.cpp',
   'files/confirmations.cpp',
+  'files/direct_reads.cpp',
+  'fileserver/direct_source.cpp',
 )
 host_needs = [cluster_dep, syscalls_dep, image_dep, link_dep, ring_dep, workers_dep, reasons_dep, fmt_dep, json_dep, crypto_dep,
-  seccomp_dep, thread_dep, lz4_dep, zydis_dep, monitor_dep]
+  seccomp_dep, thread_dep, lz4_dep, zydis_dep, monitor_dep, mfs_dep, client_dep]
 host_lib = static_library('omig_host', host_sources, include_directories: root_inc, dependencies: host_needs,
   cpp_pch: common_pch, cpp_args: unity_args, override_options: unity)
 host_dep = declare_dependency(link_with: host_lib, dependencies: host_needs)

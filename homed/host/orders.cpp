@@ -141,7 +141,10 @@ Json OrderDesk::list(const Json& message, const Order& order, const Visits& visi
       if ((!changes_only || !is_same) && described.size() < kMostDescribed) {
         described.push_back(describe(*visit, *guest));
         if (order.pid != 0)
-          described.back().update({{"waits", largest_waits(*guest)}, {"cache_off", guest->cache.names.why_off()}});
+          described.back().update({{"waits", largest_waits(*guest)},
+                                   {"cache_off", guest->cache.names.why_off()},
+                                   {"direct_off", guest->cache.contents.direct().why_off()},
+                                   {"direct_bytes", guest->cache.contents.direct().bytes()}});
         listed[guest->home_pid] = {state, now};
       } else if (known) {
         unchanged.push_back(guest->home_pid.value);

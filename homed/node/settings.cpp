@@ -11,6 +11,7 @@
 #include "lib/link/peer.h"
 #include "lib/os/error_text.h"
 #include "lib/os/file.h"
+#include "lib/os/proc.h"
 #include "lib/wire/link.h"
 
 namespace omig {
@@ -31,7 +32,8 @@ constexpr std::array kSwitches{
     Switch{"block", &Settings::block},       Switch{"stay", &Settings::stay},
     Switch{"lstay", &Settings::lstay},       Switch{"quiet", &Settings::quiet},
     Switch{"mptcp", &Settings::mptcp},       Switch{"mixed_cpus", &Settings::mixed_cpus},
-    Switch{"cache", &Settings::cache, true}, Switch{"remote_admin", &Settings::remote_admin, true}};
+    Switch{"cache", &Settings::cache, true}, Switch{"remote_admin", &Settings::remote_admin, true},
+    Switch{"mfs", &Settings::mfs, true}};
 
 struct TextSetting {
   std::string_view name;
@@ -41,7 +43,9 @@ struct TextSetting {
 constexpr std::array kTexts{TextSetting{"metrics", &Settings::metrics, false},
                             TextSetting{"notify_command", &Settings::notify_command, true},
                             TextSetting{"notify_url", &Settings::notify_url, true},
-                            TextSetting{"cpu_baseline", &Settings::cpu_baseline, false}};
+                            TextSetting{"cpu_baseline", &Settings::cpu_baseline, false},
+                            TextSetting{"mfs_exports", &Settings::mfs_exports, false},
+                            TextSetting{"dfsa", &Settings::dfsa, false}};
 constexpr size_t kMostTextBytes = 2'000;
 
 std::string file_of(const std::string& kept_dir) { return kept_dir + "/settings.json"; }
@@ -66,6 +70,13 @@ Json to_json(const Settings& settings) {
   return json;
 }
 
+bool is_list_of_directories(std::string_view text) {
+  return text.empty() || std::ranges::all_of(split_at(text, ':'), [](std::string_view path) {
+           return path.starts_with('/') && !path.ends_with(' ') && path.find(" /") == std::string_view::npos &&
+                  path.find(",/") == std::string_view::npos;
+         });
+}
+
 // Takes what `json` says into `settings`. Empty: done; else what is wrong with it, and `settings` is half changed.
 std::string take(const Json& json, Settings& settings) {
   for (const auto& [name, value] : json.items()) {
@@ -86,6 +97,8 @@ std::string take(const Json& json, Settings& settings) {
         return fmt::format("{} must be one line of text of at most {} bytes, or off (empty in JSON)", name,
                            kMostTextBytes);
       settings.*text->value = value.get<std::string>();
+      if (!is_list_of_directories(settings.mfs_exports) || !is_list_of_directories(settings.dfsa))
+        return name + " must be absolute paths with colons between them, as in /data:/scratch, not " + value.dump();
       const std::string& level = settings.cpu_baseline;
       if (!level.empty() && level != "auto" && !features_of_level(level))
         return "cpu_baseline must be x86-64-v2, x86-64-v3, x86-64-v4, auto or off, not " + level;
@@ -143,6 +156,7 @@ void adopt(Daemon& d, const Settings& settings) {
   d.config.balance = settings.balance.value_or(d.config.balance);
   d.processes.decay = settings.decay;
   d.links.assume_gateways(settings.gateways);
+  d.hooks.settings_changed();
 }
 
 void log_overridden_flags(const Config& flags, const Settings& stored) {

@@ -178,7 +178,7 @@ TEST(Tree, Administration) {
   EXPECT_EQ(wrote("version", "1"), Json(-EACCES));
   EXPECT_EQ(text_of(homed, "/admin/nomfs"), "1\n");
   EXPECT_EQ(write(homed.ask(), "/admin/nomfs", "1\n"), 0);
-  EXPECT_EQ(wrote("nomfs", "0"), Json(-EOPNOTSUPP));
+  EXPECT_EQ(wrote("nomfs", "0"), (Json{{"op", "set"}, {"mfs", true}}));
   homed.answers["nodes"] = {{"ok", true},
                             {"nodes", {{{"id", 1}, {"rtt_ms", 0.25}, {"bytes_per_s", 12'500'000.0}}, {{"id", 2}}}}};
   EXPECT_EQ(text_of(homed, "/admin/overheads"), "1 250 12500000\n2 - -\n");

@@ -1,11 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // omigfs: the tree (tree.h) as a file system, by libfuse's high-level interface. A file's text is made when it is
 // opened, so that a reader sees one state of things; a write is one order, and returns what became of it.
-#define FUSE_USE_VERSION 312
 #include <fcntl.h>
 #include <fmt/format.h>
-#include <fuse.h>
-#include <fuse_log.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
@@ -20,45 +17,18 @@
 #include "lib/base/paths.h"
 #include "lib/base/printable.h"
 #include "lib/cli/command_line.h"
-#include "lib/os/proc.h"
 #include "tools/omigfs/caller.h"
+#include "tools/omigfs/mfs_operations.h"
 #include "tools/omigfs/tree.h"
 
 namespace {
 
 using namespace omig;
+using tree::caller, tree::guarded, tree::process_of;
 
 std::string state_dir;  // set before the mount
 
-tree::Caller caller() {
-  const fuse_context* context = fuse_get_context();
-  tree::Caller caller{context->uid, context->gid, {}};
-  if (caller.uid == 0 || geteuid() != 0) return caller;
-  caller.groups.resize(1024);
-  const int count = fuse_getgroups(static_cast<int>(caller.groups.size()), caller.groups.data());
-  caller.groups.resize(static_cast<size_t>(std::clamp(count, 0, 1024)));
-  return caller;
-}
-
 tree::Ask ask() { return tree::ask_as(state_dir, caller()); }
-
-// The process of a thread; FUSE tells the thread.
-pid_t process_of(pid_t thread) {
-  return leading_integer<pid_t>(status_field(omig::read_file(proc_file(thread, "status")), "Tgid"));
-}
-
-// The kernel takes ENOSYS for "this file system has no such operation", and never asks again.
-template <class Body>
-int guarded(Body&& body) noexcept {
-  try {
-    const int status = body();
-    return status == -ENOSYS ? -EOPNOTSUPP : status;
-  } catch (const std::bad_alloc&) {
-    return -ENOMEM;
-  } catch (...) {
-    return -EIO;
-  }
-}
 
 int get_attributes(const char* path, struct stat* into, fuse_file_info*) {
   return guarded([&] {
@@ -176,7 +146,7 @@ int serve(const std::string& place, bool foreground) {
   fuse_opt_add_arg(&arguments, "omigfs");
   fuse_opt_add_arg(&arguments, "-ofsname=omig,subtype=omigfs");
   if (geteuid() == 0) fuse_opt_add_arg(&arguments, "-oallow_other");
-  const fuse_operations all = operations();
+  const fuse_operations all = tree::with_mfs(operations(), state_dir, place);
   struct fuse* fuse = fuse_new(&arguments, &all, sizeof all, nullptr);
   fuse_opt_free_args(&arguments);
   if (fuse == nullptr) return say("cannot start: " + last_complaint);

@@ -338,8 +338,10 @@ int read(const Ask& ask, std::string_view path, std::string* text) {
     *text = "0";
     status = 0;
   } else if (place.name == "nomfs") {
-    *text = "1";
-    status = 0;
+    int error = 0;
+    const auto answer = ask({{"op", "settings"}}, kRead, &error);
+    *text = answer && field(answer->value("settings", Json()), "mfs", false) ? "0" : "1";
+    status = answer ? 0 : -error;
   } else if (place.name == "overheads") {
     status = read_overheads(ask, text);
   } else if (place.name == "version") {
@@ -378,7 +380,10 @@ int write(const Ask& ask, std::string_view path, std::string_view raw) {
     const auto moved = ask({{"op", "migrate"}, {"pid", place.id}, {"to", to}}, kAnswerTimeout, &error);
     return moved ? 0 : -error;
   }
-  if (place.name == "nomfs") return text == "1" ? 0 : text == "0" ? -EOPNOTSUPP : -EINVAL;
+  if (place.name == "nomfs") {
+    if (text != "0" && text != "1") return -EINVAL;
+    return ask({{"op", "set"}, {"mfs", text == "0"}}, kTellTimeout, &error) ? 0 : -error;
+  }
   if (place.name == "bring" || place.name == "expel") {
     if (text != "1") return text == "0" ? 0 : -EINVAL;
     return ask({{"op", place.name}}, kAnswerTimeout, &error) ? 0 : -error;

@@ -7,7 +7,7 @@
 //   admin/{speed,gateways}                   a number (speed: 10000 = the reference; 0 = as measured)
 //   admin/{decay-interval,slow-decay,fast-decay}   seconds; per mille kept in each
 //   admin/{bring,expel}                      1 written: does it, the write returns when it is done; read: always 0
-//   admin/nomfs                              1: there is no MFS; 0 cannot be written
+//   admin/nomfs                              1: the setting mfs is off
 //   admin/overheads                          a line per node: number, round trip in microseconds, bytes per second of
 //   moves;
 //                                            - where nothing is measured yet

@@ -97,6 +97,14 @@ std::optional<Blocks> Contents::read(const NodePtr& file, Range range, bool may_
     if (is_loaded) return blocks_at_hand(*file, range);
     file->is_only_at_home = true;
   }
+  if (direct_.takes(*file, range.bytes)) {
+    if (blocks) return blocks;
+    lock.unlock();
+    direct_.load(file, range.at, end + range.ahead);
+    lock.lock();
+    blocks = blocks_at_hand(*file, range);
+    if (blocks) return blocks;
+  }
   const bool was_foreseen = cache_->is_open(file->request);
   if (!blocks || range.at == 0 || range.at / Fetch::kMostBytes != end / Fetch::kMostBytes)
     request(*file, range.at, end + std::min(range.ahead, largest_window(cache_->round_trip())));

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// Gets the bytes of stable files for one guest: from memory, from this node's disk if that has the same, or as a stream
-// from the file server. Any thread may use this class.
+// Gets the bytes of stable files for one guest: from memory, from this node's disk if that has the same, straight from
+// a shared file's server, or as a stream from the file server. Any thread may use this class.
 #pragma once
 
-#include "homed/host/files/name_cache.h"
+#include "homed/host/files/direct_reads.h"
 
 namespace omig::host {
 
@@ -17,7 +17,8 @@ class Contents {
     u64 ahead = 0;          // So many more are likely to be read next.
   };
 
-  Contents(NameCache* cache, HomeTid pid, std::string store) : cache_(cache), pid_(pid), store_(std::move(store)) {}
+  Contents(NameCache* cache, HomeTid pid, std::string store, std::string node)
+      : cache_(cache), pid_(pid), store_(std::move(store)), direct_(cache, pid, std::move(node)) {}
 
   // Returns the blocks that hold the range. Without them it would have to block, or the file has changed.
   std::optional<Blocks> read(const NodePtr& file, Range range, bool may_block);
@@ -32,6 +33,7 @@ class Contents {
   bool is_dense(const NameNode& file) const;
   // The channel has been filled from this file, and is emptied when that changes.
   void note_channel(NameNode& file, const std::shared_ptr<ReadChannel>& channel);
+  const DirectReads& direct() const { return direct_; }
 
  private:
   void request(NameNode& file, u64 from, u64 to);
@@ -41,6 +43,7 @@ class Contents {
   NameCache* const cache_;
   const HomeTid pid_;
   const std::string store_;
+  DirectReads direct_;
   struct Paged {
     NameRef file;
     u64 bytes_read = 0, read_up_to = 0;

@@ -14,7 +14,7 @@ class GuestCache {
     NameCache* shared = nullptr;  // It is null if caching is off.
     HomeTid pid;
     Token token{};
-    std::string store;
+    std::string store, node;
     u64 first_seq = 0;
     std::shared_ptr<News> news;  // A child of vfork has its parent's, because it can tell it things without home.
   };
@@ -23,7 +23,7 @@ class GuestCache {
       : shared(options.shared),
         shared_news(options.news),
         names(shared, options.pid, options.token, news()),
-        contents(shared, options.pid, options.store),
+        contents(shared, options.pid, options.store, options.node),
         outbox(options.first_seq, std::move(transport)) {}
 
   bool is_on() const { return shared != nullptr; }

@@ -28,10 +28,7 @@ std::optional<NameMessage> NameCache::join(Lock& lock, NameRequest request, cons
   if (!stream_ && may_connect()) connect(lock, request.pid, token);
   const u64 joined_session = session();
   request.proof = member_proof(token, secret_);
-  NameMessage personal;
-  const u64 id = ask(request, {});
-  if (is_open(id)) open_[id].personal = &personal;
-  await(lock, id, WaitReason::join);
+  NameMessage personal = await_personal(lock, ask(request, {}), WaitReason::join);
   return stream_ && session() == joined_session ? std::optional(std::move(personal)) : std::nullopt;
 }
 
@@ -52,6 +49,13 @@ void NameCache::await(Lock& lock, u64 request, WaitReason reason, u64 bytes) {
   heard_at_ = std::max(heard_at_, Clock::now() + milliseconds(static_cast<i64>(bytes / kBytesPerMs)));
   while (!answered_.wait_until(lock, heard_at_ + kLongestSilence, [&] { return !is_open(request); }))
     if (Clock::now() >= heard_at_ + kLongestSilence) end_session(kPauseAfterFailure);
+}
+
+NameMessage NameCache::await_personal(Lock& lock, u64 request, WaitReason reason, u64 bytes) {
+  NameMessage personal;
+  if (is_open(request)) open_[request].personal = &personal;
+  await(lock, request, reason, bytes);
+  return personal;
 }
 
 // Silence may mean that the server hangs, so it is asked now and then. Nobody waits for that answer.

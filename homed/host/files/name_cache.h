@@ -38,6 +38,8 @@ class NameCache {
   bool is_open(u64 request) const { return open_.contains(request); }
   // The session ends if the server is silent for too long. It may have to read so many bytes first.
   void await(Lock& lock, u64 request, WaitReason reason, u64 bytes = 0);
+  // The same. Returns those items of the answer that are not for the tree.
+  NameMessage await_personal(Lock& lock, u64 request, WaitReason reason, u64 bytes = 0);
   // Returns true if the tree has all changes of which the guest may have learned.
   bool covers(HomeTid pid, News& news);
   void catch_up(Lock& lock, HomeTid pid, News& news);

@@ -8,6 +8,7 @@
 #include <filesystem>
 
 #include "homed/host/fileserver/content_reader.h"
+#include "homed/host/fileserver/direct_source.h"
 #include "homed/host/fileserver/view.h"
 #include "homed/process/proc.h"
 #include "lib/link/keepalive.h"
@@ -40,8 +41,10 @@ Fd listen_for_sync_signals() {
 
 }  // namespace
 
-FileServer::FileServer(std::string cache_dir)
-    : cache_dir_(std::move(cache_dir)), wakeup_(eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK)) {}
+FileServer::FileServer(std::string cache_dir, std::string state_dir)
+    : cache_dir_(std::move(cache_dir)),
+      state_dir_(std::move(state_dir)),
+      wakeup_(eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK)) {}
 
 void FileServer::await_sessions() {
   if (thread_.joinable()) thread_.join();
@@ -130,7 +133,7 @@ void FileServer::serve_once(WatchedTree& tree, int signals, bool* resting) {
   if (waits[3].revents != 0) answer_signals(tree, signals);
   auto wait = waits.begin() + 4;
   for (Session& session : sessions_) {
-    answer_hashed(tree, session);
+    answer_jobs(tree, session);
     if ((wait++)->revents != 0) serve_session(tree, session);
   }
 }
@@ -177,29 +180,30 @@ void FileServer::join(WatchedTree& tree, Session& session, const NameRequest& re
   if (session.prefetched.insert(member.program).second) lists_.replay(member.program, tree, answer);
 }
 
-// Returns true if answer_hashed() is going to answer.
-bool FileServer::start_hashing(Session& session, u64 request, const std::string& path, const NameAttributes& file) {
+// Returns true if answer_jobs() is going to answer.
+bool FileServer::start_job(Session& session, u64 request, const std::string& path, const NameAttributes& file,
+                           std::function<NameMessage()> work) {
   constexpr size_t kMostAtOnce = 8;
-  if (session.hashings.size() >= kMostAtOnce) return false;
+  if (session.jobs.size() >= kMostAtOnce) return false;
   std::promise<NameMessage> promise;
-  Hashing hashing{request, path, file, promise.get_future()};
+  Job job{request, path, file, promise.get_future()};
   try {
-    hashing.thread = std::async(std::launch::async, [this, path, file, promise = std::move(promise)]() mutable {
-      promise.set_value(read_content(path, file, {.prefers_hash = 1}, cache_dir_));
+    job.thread = std::async(std::launch::async, [this, work = std::move(work), promise = std::move(promise)]() mutable {
+      promise.set_value(work());
       eventfd_write(wakeup_.get(), 1);
     });
   } catch (const std::system_error&) {  // Without a thread the host asks for the bytes.
     return false;
   }
-  session.hashings.push_back(std::move(hashing));
+  session.jobs.push_back(std::move(job));
   return true;
 }
 
-void FileServer::answer_hashed(WatchedTree& tree, Session& session) {
-  session.hashings.remove_if([&](Hashing& hashing) {
-    if (hashing.content.wait_for(Clock::duration()) != std::future_status::ready) return false;
-    const bool holds = is_unchanged(AT_FDCWD, hashing.path, hashing.file);
-    conclude(tree, session, Kind::done, hashing.request, holds ? hashing.content.get() : NameMessage());
+void FileServer::answer_jobs(WatchedTree& tree, Session& session) {
+  session.jobs.remove_if([&](Job& job) {
+    if (job.content.wait_for(Clock::duration()) != std::future_status::ready) return false;
+    const bool holds = is_unchanged(AT_FDCWD, job.path, job.file);
+    conclude(tree, session, Kind::done, job.request, holds ? job.content.get() : NameMessage());
     return true;
   });
 }
@@ -227,10 +231,19 @@ void FileServer::answer(WatchedTree& tree, Session& session, const NameMessage& 
     if (kind == Kind::list || kind == Kind::survey) tree.list(path, kind == Kind::survey, &answer);
     if (const auto file = kind == Kind::fetch ? tree.stable_file(path) : std::nullopt) {
       const Fetch fetch = question.as<Fetch>().value_or(Fetch());
+      const auto hash = [this, question, file] {
+        return read_content(question.path, *file, {.prefers_hash = 1}, cache_dir_);
+      };
       if (fetch.blocks > 0)
         std::ranges::move(read_content(path, *file, fetch, cache_dir_), std::back_inserter(answer));
-      else if (questions.size() == 2 && start_hashing(session, request.id, path, *file))
+      else if (questions.size() == 2 && start_job(session, request.id, path, *file, hash))
         return;
+    }
+    if (const auto file = kind == Kind::locate && questions.size() == 2 ? tree.stable_file(path) : std::nullopt) {
+      const auto locate = [this, question, file, in_mfs = tree.path_in_mfs(question.path)] {
+        return NameMessage{locate_source(question, *file, in_mfs, state_dir_)};
+      };
+      if (start_job(session, request.id, path, *file, locate)) return;
     }
     lists_.note(member->second.program, question, std::span(answer).subspan(before));
   }

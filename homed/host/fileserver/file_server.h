@@ -16,8 +16,8 @@ namespace omig::host {
 
 class FileServer {
  public:
-  // Hashes and prefetch lists are remembered in `cache_dir`.
-  explicit FileServer(std::string cache_dir);
+  // Hashes and prefetch lists are remembered in `cache_dir`. `state_dir` is homed's.
+  FileServer(std::string cache_dir, std::string state_dir);
   FileServer(const FileServer&) = delete;
   FileServer& operator=(const FileServer&) = delete;
   // Ends all sessions, after which their hosts leave lookups to the deputies.
@@ -34,8 +34,8 @@ class FileServer {
     Token token;
     std::string program;
   };
-  // A large file that another thread is hashing.
-  struct Hashing {
+  // A large file that another thread is hashing or locating.
+  struct Job {
     u64 request = 0;
     std::string path;
     NameAttributes file;
@@ -49,7 +49,7 @@ class FileServer {
     std::deque<NameMessage> requests;  // They wait while the connection is full.
     std::map<pid_t, Member> members;
     std::set<std::string> prefetched;  // It has had the lists of these programs.
-    std::list<Hashing> hashings;
+    std::list<Job> jobs;
     Clock::time_point used_at = Clock::now();  // This is when it last asked for a member.
     bool is_broken = false;
   };
@@ -61,12 +61,13 @@ class FileServer {
   void answer_signals(WatchedTree& tree, int signals);
   void answer(WatchedTree& tree, Session& session, const NameMessage& questions);
   void join(WatchedTree& tree, Session& session, const NameRequest& request, const Token& token, NameMessage* answer);
-  bool start_hashing(Session& session, u64 request, const std::string& path, const NameAttributes& file);
-  void answer_hashed(WatchedTree& tree, Session& session);
+  bool start_job(Session& session, u64 request, const std::string& path, const NameAttributes& file,
+                 std::function<NameMessage()> work);
+  void answer_jobs(WatchedTree& tree, Session& session);
   void conclude(WatchedTree& tree, Session& session, NameItem::Kind end, u64 number, NameMessage answer = {});
   void broadcast(const NameMessage& changes, const Session* except = nullptr);
 
-  const std::string cache_dir_;
+  const std::string cache_dir_, state_dir_;
   const Fd wakeup_;
   std::thread thread_;
   // Only that thread uses these two.

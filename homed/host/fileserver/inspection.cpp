@@ -65,12 +65,15 @@ bool uses_page_cache(int fd) {
   return page != MAP_FAILED && munmap(page, kPageSize) == 0;
 }
 
-// A second change within one tick of the server's clock would leave the ctime as it is. NFS has no leases to speak of,
-// but it writes dirty pages back before it tells the ctime. FUSE servers with whole seconds pass the mtime off as it.
+// NFS has no leases to speak of, but it writes dirty pages back before it tells the ctime. MFS has no such pages.
+bool ctime_shows_stores(FileSystem system) { return system == FileSystem::nfs || system == FileSystem::mfs; }
+
+// A second change within one tick of the server's clock would leave the ctime as it is. FUSE servers with whole seconds
+// pass the mtime off as it.
 bool ctime_shows_changes(FileSystem system, int fd, const struct statx& status) {
   const bool has_fractions = status.stx_ctime.tv_nsec != 0;
   if (time_since_change(status) < milliseconds(has_fractions ? 20 : 2'000)) return false;
-  if (system == FileSystem::nfs) return true;
+  if (ctime_shows_stores(system)) return true;
   if (system == FileSystem::fuse && !(has_fractions && uses_page_cache(fd))) return false;
   const int writers = probe_for_writers(fd);
   return writers == 0 || (writers != EAGAIN && is_old(status));
@@ -86,14 +89,14 @@ Inspection inspect_shared(int inotify, const std::string& path, FileSystem syste
   if ((type != S_IFREG && type != S_IFDIR && type != S_IFLNK) || status.stx_ctime.tv_sec == 0 ||
       (status.stx_attributes & (STATX_ATTR_ENCRYPTED | STATX_ATTR_AUTOMOUNT)) != 0)
     return result;
-  const Fd file = type == S_IFREG && system != FileSystem::nfs ? open_quietly(path) : Fd();
+  const Fd file = type == S_IFREG && !ctime_shows_stores(system) ? open_quietly(path) : Fd();
   const bool may_lease = file && probe_for_writers(file.get()) == 0;
   result.watch = inotify_add_watch(inotify, path.c_str(), kEventsOfChange | (may_lease ? IN_OPEN : 0));
   if (result.watch < 0 || !read_status(AT_FDCWD, path, &found.status, AT_STATX_FORCE_SYNC) ||
       (status.stx_mode & S_IFMT) != type)
     return result;
   found.is_stable = type != S_IFREG || ctime_shows_changes(system, file.get(), status);
-  found.is_settled = is_old(status);
+  found.is_settled = system != FileSystem::mfs && is_old(status);
   result.item = present_item(path, found);
   return result;
 }
@@ -119,7 +122,7 @@ FileSystem file_system_of(const Mount& mount) {
       (mount.type == "zfs" && mount.has_option("casesensitive")))
     return FileSystem::disk;
   if (is_among({"tmpfs", "ramfs", "squashfs", "erofs"})) return FileSystem::memory;
-  if (is_among({"devtmpfs", "autofs"})) return FileSystem::mounts;
+  if (is_among({"devtmpfs", "autofs", "fuse.omigfs"})) return FileSystem::mounts;
   if (is_among({"nfs", "nfs4"})) return FileSystem::nfs;
   if (is_among({"lustre", "gpfs", "ceph", "gfs2", "ocfs2", "zfs", "jfs"})) return FileSystem::cluster;
   if (is_among({"fuse", "fuseblk", "virtiofs"}) || mount.type.starts_with("fuse.")) return FileSystem::fuse;

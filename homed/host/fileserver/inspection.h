@@ -19,6 +19,7 @@ enum class FileSystem : u8 {
   memory,
   // Others change these too, without an event.
   nfs,
+  mfs,
   cluster,
   fuse,
 };

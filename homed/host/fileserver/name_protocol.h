@@ -28,6 +28,7 @@ struct NameItem {
     survey = 6,   // Describe them as well.
     fetch = 7,    // The data are a Fetch.
     confirm = 9,  // Look for other clients' changes of the paths in the data, each of which ends with a zero.
+    locate = 10,  // Say where else this shared file can be read. The data are JSON (direct_source.h).
 
     present = 16,     // The data are NameAttributes, followed by the target of a symbolic link.
     absent = 17,      // There is no such name.
@@ -48,6 +49,8 @@ struct NameItem {
     refused = 33,     // The data say why the guest cannot use the cache.
     descriptor = 34,  // The data are a HomeDescriptor.
     hint = 35,        // The guest is likely to read this file.
+
+    source = 36,  // It answers `locate`, and is for one guest too.
   };
 
   Kind kind = Kind::request;

@@ -67,8 +67,16 @@ void WatchedTree::reset() {
   inotify_.reset();
   inotify_ = Fd(inotify_init1(IN_NONBLOCK | IN_CLOEXEC));
   mount_points_.clear();
-  for (const Mount& mount : parse_mountinfo(read_file("/proc/self/mountinfo")))
+  for (const Mount& mount : parse_mountinfo(read_file("/proc/self/mountinfo"))) {
     mount_points_[mount.point] = file_system_of(mount);
+    if (mount.type == "fuse.omigfs") mount_points_[joined(mount.point, "mfs")] = FileSystem::mfs;
+  }
+}
+
+std::string WatchedTree::path_in_mfs(const std::string& path) const {
+  for (const auto& [point, system] : mount_points_)
+    if (system == FileSystem::mfs && path.starts_with(joined(point, ""))) return path.substr(point.size() + 1);
+  return "";
 }
 
 // A mount of another type is not even looked at, because its server may not answer.
@@ -201,7 +209,9 @@ void WatchedTree::list(const std::string& directory, bool describes_entries, Nam
   for (const std::string_view name : listing->names()) {
     const std::string path = joined(directory, name);
     // A server that no guest has asked for may be down.
-    if (const auto mount = mount_points_.find(path); mount != mount_points_.end() && is_shared(mount->second)) continue;
+    if (const auto mount = mount_points_.find(path);
+        mount != mount_points_.end() && (is_shared(mount->second) || mount->second == FileSystem::mounts))
+      continue;
     if (is_shared(system) && std::chrono::steady_clock::now() > end) return;
     if (name != "." && name != ".." && path.size() < PATH_MAX) answer->push_back(describe(path));
   }

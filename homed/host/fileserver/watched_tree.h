@@ -22,6 +22,8 @@ class WatchedTree {
   void list(const std::string& directory, bool describes_entries, NameMessage* answer);
   // Takes the data of a `confirm` question. If the file system is slow, only the first paths are confirmed.
   void confirm(std::string_view paths, NameMessage* answer);
+  // Returns "N/PATH" for a file of node N in MFS, and otherwise an empty text.
+  std::string path_in_mfs(const std::string& path) const;
   bool has_shared_names() const { return has_shared_names_; }
   // Returns nothing unless the path is of a regular file that is watched and stable.
   std::optional<NameAttributes> stable_file(const std::string& path) const;

@@ -48,7 +48,7 @@ Expected<DepartOptions> parse_order(const Json& order, DepartOptions options) {
 class Mover {
  public:
   Mover(Fd orders, DepartOptions defaults)
-      : files_(defaults.cache_dir), orders_(std::move(orders)), defaults_(std::move(defaults)) {
+      : files_(defaults.cache_dir, defaults.state_dir), orders_(std::move(orders)), defaults_(std::move(defaults)) {
     defaults_.remote.rings = &rings_;
     defaults_.remote.connections = &connections_;
   }

@@ -5,8 +5,11 @@ import os
 import shutil
 import subprocess
 import tempfile
+import time
 import unittest
 from pathlib import Path
+
+from workers import until
 
 LAB = Path(os.environ["OMIG_DIR"]).parent
 NODES = json.loads((LAB / "lab.json").read_text())["nodes"]
@@ -20,7 +23,8 @@ def on_node(number: int, *words: str | Path) -> list[str]:
 
 
 def require_mounts(case: unittest.TestCase) -> None:
-    if os.getuid() != 0 or not NODES[0].get("holder_pid"):
+    has_all_users = int(Path("/proc/self/uid_map").read_text().split()[2]) >= 65536
+    if os.getuid() != 0 or not has_all_users or not NODES[0].get("holder_pid"):
         case.skipTest("needs a lab of root's, with namespaces")
     try:
         os.close(os.open("/dev/fuse", os.O_RDWR))
@@ -28,12 +32,17 @@ def require_mounts(case: unittest.TestCase) -> None:
         case.skipTest(f"needs FUSE: {error}")
 
 
-def common_directory(case: unittest.TestCase) -> Path:
-    """All nodes see it, unlike what is in /tmp."""
-    path = Path(tempfile.mkdtemp(prefix="omig-files-", dir="/dev/shm"))
+def common_directory(case: unittest.TestCase, parent: str = "/dev/shm" if USES_NFS else "/var/tmp") -> Path:
+    """All nodes see it. A container's /dev/shm is small, and a virtual machine's overlay cannot be exported."""
+    path = Path(tempfile.mkdtemp(prefix="omig-files-", dir=parent))
     case.addCleanup(shutil.rmtree, path)
     path.chmod(0o755)
     return path
+
+
+def await_tick(path: Path) -> None:
+    """A shared file is not cached in the first 20 ms after a change."""
+    until(lambda: time.time() - path.stat().st_ctime > 0.03)
 
 
 class Server:

@@ -8,7 +8,7 @@ import unittest
 from collections.abc import Callable
 from pathlib import Path
 
-from servers import USES_NFS, Server, common_directory
+from servers import USES_NFS, Server, await_tick, common_directory
 from workers import Case, until
 
 
@@ -24,7 +24,7 @@ class Cached(Case):
 
 class DevShm(Cached):
     def test_it_is_cached_like_any_tmpfs(self) -> None:
-        file = common_directory(self) / "f"
+        file = common_directory(self, "/dev/shm") / "f"
         file.write_text("first")
         self.await_cached(f"cat('{file}')")
         with open(file, "r+b") as opened, mmap.mmap(opened.fileno(), 0) as mapped:
@@ -37,10 +37,6 @@ class DevShm(Cached):
     def test_the_rest_of_dev_is_left_to_home(self) -> None:
         self.same("stat('/dev/shm/../null')[:2]", "stat('/dev/sh')", "'null' in os.listdir('/dev')", "cat('/dev/null')",
                   "os.readlink('/dev/fd')", "stat('/dev')[:2]", "os.chdir('/dev')", "os.getcwd()", "stat('zero')[:2]")
-
-
-def await_tick(path: Path) -> None:
-    until(lambda: time.time() - path.stat().st_ctime > 0.03)
 
 
 class FileServers(Cached):
@@ -77,7 +73,7 @@ class FileServers(Cached):
                       "cat('m/link/f')", "os.access('m/d/f', os.X_OK)")
 
     def test_changes_at_home(self) -> None:
-        self.mount("attr_timeout=0", "actimeo=0")
+        self.mount("attr_timeout=0,hard_remove", "actimeo=0")
         self.check_changes(Path("m"))
 
     def test_changes_by_another_client(self) -> None:

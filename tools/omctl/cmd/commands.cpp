@@ -89,6 +89,10 @@ void print_why(const Json& answer, bool verbose) {
   }
   if (const std::string off = text_field(answer, "cache_off"); !off.empty())
     print_line("It waits for home at each file that it uses, because {}.", off);
+  if (const u64 mib = field<u64>(answer, "direct_bytes", 0) >> 20; mib > 0)
+    print_line("It has read {} MiB of shared files without going through home.", mib);
+  if (const std::string off = text_field(answer, "direct_off"); !off.empty())
+    print_line("It has read a large shared file through home, because {}.", off);
   if (const cluster::Job job = job_of(answer); job != cluster::Job())
     print_line("Its user has set: {}.", cluster::told(job));
   if (answer.contains("last_move")) print_move(answer.at("last_move"), false);

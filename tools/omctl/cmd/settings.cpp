@@ -191,9 +191,8 @@ int mosctl_main(const cli::Words& words) {
   add("nolstay", "its own processes may leave", [] { return change_setting("lstay", false); });
   add("quiet", "do not tell the others this node's load", [] { return change_setting("quiet", true); });
   add("noquiet", "tell the others this node's load", [] { return change_setting("quiet", false); });
-  for (const char* name : {"mfs", "nomfs"})
-    add(name, "the cluster's file system: omig has none",
-        [name] { return without_meaning(name, "a process uses the files of its home node"); });
+  add("mfs", "serve the directories of the setting mfs_exports", [] { return change_setting("mfs", true); });
+  add("nomfs", "serve none of them", [] { return change_setting("mfs", false); });
   add("bring", "bring this node's processes home and keep them here (lstay)",
       [] { return empty_node("bring", false); });
   add("expel", "send all guests home and accept no more (block)", [] { return empty_node("expel", false); });

@@ -1,0 +1,85 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "homed/host/files/direct_reads.h"
+
+#include <fmt/format.h>
+
+#include "lib/mfs/connection.h"
+#include "lib/os/error_text.h"
+
+namespace omig::host {
+
+// A connection costs two round trips and a process, which a guest that reads little would not get back.
+bool DirectReads::takes(const NameNode& file, u64 bytes) {
+  constexpr u64 kWorthFrom = 1 << 20, kMostAtOnce = mfs::kMostTransferBytes - kBlockBytes;
+  return file.attributes.is_shared != 0 && file.size() > kMostSmallBytes && (wanted_bytes_ += bytes) > kWorthFrom &&
+         bytes <= kMostAtOnce && NameCache::Clock::now() >= paused_until_[device_of(file.attributes.status)];
+}
+
+Expected<DirectReads::Source> DirectReads::source_of(const NodePtr& file) {
+  constexpr size_t kMostOpen = 32;
+  constexpr milliseconds kLongestSilence{5'000};  // The guest can be neither frozen nor signalled meanwhile.
+  constexpr u64 kAsLongAsBytes = 40 << 20;        // Home may wait for a ticket as long as reading these would take.
+  for (const Source& source : sources_)
+    if (source.file.lock() == file && source.connection->is_usable()) return source;
+  for (; !sources_.empty() && (sources_.size() >= kMostOpen || sources_.front().file.expired()); sources_.pop_front())
+    sources_.front().connection->call({.op = mfs::Op::close, .handle = sources_.front().handle});
+  std::erase_if(connections_, [](const auto& each) { return !each.second->is_usable(); });
+  nlohmann::json question{{"node", node_}};
+  for (const auto& [server, connection] : connections_) question["servers"][server] = true;
+  NameCache::Lock lock = cache_->lock();
+  const u64 request = cache_->ask({.pid = pid_.value}, {{NameItem::Kind::locate, file->path, question.dump()}});
+  const NameMessage items = cache_->await_personal(lock, request, WaitReason::content, kAsLongAsBytes);
+  // If the file has been dropped, the answer may be about its successor.
+  if (items.empty() || file->is_dropped) return failure("the file was changing, or home was busy");
+  lock.unlock();
+  const nlohmann::json answer = json_from(items.front().data);
+  if (answer.contains("reason")) return failure(text_field(answer, "reason"));
+  const std::string server = text_field(answer, "server");
+  std::shared_ptr<mfs::Connection>& connection = connections_[server];
+  if (!connection) connection = std::make_shared<mfs::Connection>(answer, kLongestSilence);
+  const i64 handle = connection
+                         ->call({mfs::Op::open_version,
+                                 items.front().path,
+                                 {field<u32>(answer, "proof", 0)},
+                                 text_field(answer, "fingerprint")})
+                         .result;
+  if (handle == -ESTALE) return failure(fmt::format("{} has another file as {}", server, items.front().path));
+  if (handle < 0)
+    return failure(
+        fmt::format("{} does not serve {}: {}", server, items.front().path, error_text(static_cast<int>(-handle))));
+  return sources_.emplace_back(Source{file, connection, static_cast<u32>(handle)});
+}
+
+void DirectReads::load(const NodePtr& file, u64 from, u64 to) {
+  constexpr std::chrono::seconds kPause{5};
+  constexpr size_t kMostReasonBytes = 300;
+  from -= from % kBlockBytes;
+  const u64 bytes = std::min(
+      {(to - from + kBlockBytes - 1) / kBlockBytes * kBlockBytes, mfs::kMostTransferBytes, file->size() - from});
+  const std::lock_guard one_at_a_time(mutex_);
+  const Expected<Source> source = source_of(file);
+  const mfs::Reply reply =
+      source ? source->connection->call({.op = mfs::Op::read, .args = {from, bytes}, .handle = source->handle})
+             : mfs::Reply();
+  Blocks blocks;
+  for (u64 at = 0; reply.data.size() == bytes && at < bytes; at += kBlockBytes)
+    blocks.push_back(std::make_shared<const std::string>(reply.data, at, kBlockBytes));
+  const NameCache::Lock lock = cache_->lock();
+  if (blocks.empty()) {
+    failure_ = source ? "the file has changed, or its server has not answered"
+                      : source.error().message.substr(0, kMostReasonBytes);
+    paused_until_[device_of(file->attributes.status)] = NameCache::Clock::now() + kPause;
+    return;
+  }
+  failure_.clear();
+  direct_bytes_ += bytes;
+  for (u64 number = from / kBlockBytes; Block & block : blocks) cache_->tree().keep(*file, number++, std::move(block));
+}
+
+std::string DirectReads::why_off() const {
+  if (cache_ == nullptr) return "";
+  const NameCache::Lock lock = cache_->lock();
+  return failure_;
+}
+
+}  // namespace omig::host

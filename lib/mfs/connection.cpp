@@ -1,0 +1,50 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "lib/mfs/connection.h"
+
+#include <poll.h>
+
+#include <climits>
+
+#include "lib/link/keepalive.h"
+
+namespace omig::mfs {
+
+Connection::Connection(const nlohmann::json& admission, milliseconds timeout) : timeout_(timeout) {
+  const auto at = Endpoint::parse(text_field(admission, "endpoint"));
+  const auto ticket = at ? Ticket::from_json(admission.value("ticket", nlohmann::json())) : std::nullopt;
+  std::string ignored;
+  if (ticket) server_ = Conversation::call(*at, *ticket, timeout, &ignored);
+  if (server_) set_keepalive(server_.fd());
+}
+
+Reply Connection::call(const Call& call) {
+  constexpr i64 kLastErrno = 511;
+  constexpr int kLongerForSync = 10;
+  if (call.path.size() >= PATH_MAX) return {-ENAMETOOLONG};
+  const CallHead head{call.op, call.handle, static_cast<u32>(call.path.size()), static_cast<u32>(call.data.size()),
+                      call.args};
+  const std::string bytes = std::string(reinterpret_cast<const char*>(&head), sizeof head) + call.path + call.data;
+  const std::lock_guard lock(mutex_);
+  if (ReplyHead answer{};
+      server_.write(bytes.data(), bytes.size(), timeout_) &&
+      server_.read(&answer, sizeof answer, call.op == Op::sync ? kLongerForSync * timeout_ : timeout_) &&
+      answer.result >= -kLastErrno && answer.result <= INT_MAX && answer.data_bytes <= kMostReplyBytes) {
+    Reply reply{answer.result, std::string(answer.data_bytes, '\0')};
+    used_at_ = std::chrono::steady_clock::now();
+    if ((call.op == Op::open || call.op == Op::open_version) && reply.result > 0) ++open_files_;
+    if (call.op == Op::close) --open_files_;
+    if (server_.read(reply.data.data(), reply.data.size(), timeout_)) return reply;
+  }
+  server_.end();
+  return {-EIO};
+}
+
+bool Connection::is_usable() {
+  const std::unique_lock lock(mutex_, std::try_to_lock);
+  if (!lock) return true;
+  pollfd end{server_.fd(), POLLRDHUP, 0};
+  return server_ && poll(&end, 1, 0) <= 0 &&
+         (open_files_ > 0 || std::chrono::steady_clock::now() - used_at_ < kIdleLimit / 2);
+}
+
+}  // namespace omig::mfs

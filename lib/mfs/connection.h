@@ -1,0 +1,30 @@
+// SPDX-License-Identifier: Apache-2.0
+// The client's end of a connection to a node's exports. Any thread may use this class.
+#pragma once
+
+#include <mutex>
+
+#include "lib/link/conversation.h"
+#include "lib/mfs/protocol.h"
+
+namespace omig::mfs {
+
+class Connection {
+ public:
+  // `admission` is homed's answer to `mfs_ticket`. The connection breaks if the server is silent for `timeout`.
+  Connection(const nlohmann::json& admission, milliseconds timeout);
+
+  // Returns -EIO if the connection is or gets broken. No call is ever repeated.
+  Reply call(const Call& call);
+  // Returns false if it is broken, or if the server has ended or may be about to.
+  bool is_usable();
+
+ private:
+  const milliseconds timeout_;
+  std::mutex mutex_;  // It is held for a whole call, and protects the following fields.
+  Conversation server_;
+  std::chrono::steady_clock::time_point used_at_ = std::chrono::steady_clock::now();
+  size_t open_files_ = 0;
+};
+
+}  // namespace omig::mfs

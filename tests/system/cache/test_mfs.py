@@ -1,0 +1,261 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Other nodes' files under omigfs (MFS), and reads that do not pass through home (DFSA)."""
+import contextlib
+import errno
+import os
+import shutil
+import subprocess
+import unittest
+import zlib
+from collections.abc import Iterator
+from pathlib import Path
+
+from servers import NODES, Server, await_tick, common_directory, on_node, require_mounts
+from workers import Case, homed, until
+
+OMCTL = os.environ["OMCTL"]
+USER, OTHER, GROUP, NOBODY = 54321, 54322, 54323, 65534
+LARGE = 32 << 20
+CHECKSUM = """
+import zlib
+def checksum(path):
+    with open(path, 'rb', 0) as file:
+        total = 0
+        while piece := file.read(100_000): total = zlib.crc32(piece, total)
+        return total
+"""
+WORK = """
+set -e; umask 027
+mkdir -p a/b; seq 50000 >a/f; echo more >>a/f; cp -p a/f copy; truncate -s 9 copy; mv copy a/b/g; ln a/f hard
+ln -s a/b soft; chmod 604 hard; touch -d @5.25 hard; touch -h -d @7 soft; sync a/f; cp /bin/echo e; ./e runs; rm e
+stat -c '%n %a %h %s %u %g %.2Y' a/f soft; cksum hard soft/g; test hard -ef a/f; readlink soft; stat -fc %l .
+rmdir a || mkdir a || cat none || test -x hard || find . ! -name '.fuse*' -printf '%p %y %m\\n' | sort
+until rm -rf a soft hard 2>/dev/null; do :; done; ls  # FUSE releases a closed file a moment later.
+"""
+
+
+@contextlib.contextmanager
+def acting_as(user: int, *groups: int) -> Iterator[None]:
+    before = os.getgroups()
+    os.setgroups(groups)
+    os.setegid(user)
+    os.seteuid(user)
+    try:
+        yield
+    finally:
+        os.seteuid(0)
+        os.setegid(0)
+        os.setgroups(before)
+
+
+def bytes_on_homes_link() -> int:
+    rows = [line.replace(":", " ").split() for line in Path("/proc/net/dev").read_text().splitlines()[2:]]
+    return sum(int(row[1]) + int(row[9]) for row in rows if row[0] != "lo")
+
+
+def write_large(path: Path) -> str:
+    data = os.urandom(100_003) * (LARGE // 100_003)
+    path.write_bytes(data)
+    path.chmod(0o644)
+    await_tick(path)
+    return str(zlib.crc32(data))
+
+
+class Exporting(Case):
+    def setUp(self) -> None:
+        require_mounts(self)
+        os.umask(0o022)
+        super().setUp()
+        self.once(CHECKSUM)
+
+    def set(self, node: str, name: str, value: object) -> None:
+        self.addCleanup(homed, {"op": "set", name: homed({"op": "settings"}, node)["settings"][name]}, node)
+        self.assertTrue(homed({"op": "set", name: value}, node)["ok"])
+
+    def why_after_reading(self, path: Path, checksum: str) -> str:
+        self.assertEqual(self.away.run(f"checksum('{path}')"), [checksum])
+        return subprocess.check_output([OMCTL, "why", str(self.away.pid)], text=True)
+
+    def assert_read_without_home(self, path: Path, checksum: str) -> None:
+        """The first megabytes pass through home, and on a busy machine a direct read may time out."""
+        def is_direct() -> bool:
+            before = bytes_on_homes_link()
+            why = self.why_after_reading(path, checksum)
+            return "without going through home" in why and bytes_on_homes_link() - before < LARGE // 20
+        if not is_direct():
+            until(is_direct)
+
+
+class WithMfs(Exporting):
+    def setUp(self) -> None:
+        super().setUp()
+        self.top = common_directory(self)
+        subprocess.run(on_node(3, "mount", "-t", "tmpfs", "none", self.top), check=True)  # Only node 3 has these files.
+        self.disk = Path(f"/proc/{NODES[2]['holder_pid']}/root{self.top}/data")
+        self.disk.mkdir()
+        self.disk.chmod(0o777)
+        (self.disk / "f").write_text("on node 3")
+        (self.disk / "../secret").write_text("not exported")
+        self.set("node3", "mfs_exports", f"{self.top}/data/")
+        mount, omigfs = common_directory(self), Path(OMCTL).with_name("omigfs")
+        if not omigfs.exists() or subprocess.run(on_node(1, omigfs, mount)).returncode != 0:
+            self.skipTest("omigfs is not built, or cannot mount")
+        self.addCleanup(subprocess.run, ["umount", "--lazy", mount], check=True)
+        self.mfs = mount / "mfs"
+        self.data = Path(f"{self.mfs}/3{self.top}/data")
+        until(lambda: os.path.exists(self.data))
+
+
+class Mfs(WithMfs):
+    def test_programs_work_as_on_a_disk(self) -> None:
+        outputs = []
+        self.top.chmod(0o777)
+        for place in (self.top, self.data):
+            outputs.append(subprocess.check_output(["sh", "-c", f"mkdir {place}/w && cd {place}/w || exit {WORK}"],
+                                                   user=USER, group=USER, extra_groups=[], stderr=subprocess.STDOUT,
+                                                   env={"PATH": "/usr/bin:/bin"}, cwd="/"))
+        self.assertEqual(*outputs)
+
+    def test_a_file_that_is_removed_while_open(self) -> None:
+        with acting_as(USER):
+            (self.data / "own").mkdir(0o700)
+            with open(self.data / "own/f", "w+b", 0) as file:
+                os.unlink(file.name)
+                file.write(b"text")
+                self.assertEqual((os.pread(file.fileno(), 9, 0), os.fstat(file.fileno()).st_size), (b"text", 4))
+        until(lambda: not os.listdir(self.disk / "own"))
+
+    def test_nodes_have_names(self) -> None:
+        self.assertEqual(sorted(os.listdir(self.mfs)), ["1", "2", "3", "here", "home", "node1", "node2", "node3"])
+        steps = [f"os.readlink('{self.mfs}/{name}')" for name in ("here", "home", "node3", "9")]
+        self.assertEqual(self.native.run(*steps), ["'1'", "'1'", "'3'", "ENOENT"])
+        self.assertEqual(self.away.run(*steps), ["'2'", "'1'", "'3'", "ENOENT"])
+        self.set("node1", "mfs_exports", str(self.top))
+        (self.top / "own").touch()
+        self.assertEqual(os.listdir(f"{self.mfs}/home{self.top}"), ["own"])
+
+    def test_a_guest_sees_changes(self) -> None:
+        for text in ("first", "other"):
+            (self.disk / "f").write_text(text)
+            await_tick(self.disk / "f")
+            self.assertEqual(self.same(f"open('{self.data}/f').read()"), [repr(text)])
+
+    def test_nothing_is_served_unless_it_is_named_and_switched_on(self) -> None:
+        self.assertRaises(PermissionError, os.listdir, self.mfs / "2")
+        for wrong in ("data", "/a::/b", "/a /b", "/a,/b"):
+            self.assertIn("absolute paths", homed({"op": "set", "mfs_exports": wrong}, "node2")["reason"])
+        self.set("node3", "mfs", True)
+        mosctl = ["bash", "-c", 'exec -a mosctl "$0" "$1"', OMCTL]
+        with open(self.data / "f", "rb", 0) as file:
+            subprocess.run(on_node(3, *mosctl, "nomfs"), check=True)
+            self.assertRaises(OSError, file.read, 1)
+        self.assertRaises(PermissionError, os.listdir, self.data)
+        subprocess.run(on_node(3, *mosctl, "mfs"), check=True)
+        self.assertEqual((self.data / "f").read_text(), "on node 3")
+
+    def test_users_have_their_own_rights_and_root_none(self) -> None:
+        with acting_as(USER, GROUP):
+            (self.data / "own").mkdir(0o750)
+            os.chown(self.data / "own", -1, GROUP)
+            (self.data / "own/f").touch()
+        with acting_as(OTHER, GROUP):
+            os.stat(self.data / "own/f")
+        (self.disk / "f").chmod(0o660)
+        for user in (OTHER, 0):
+            with acting_as(user, 0):
+                self.assertRaises(PermissionError, os.stat, self.data / "own/f")
+                self.assertRaises(PermissionError, open, self.data / "f")
+        (self.data / "roots").touch()
+        self.assertEqual([(self.disk / name).stat().st_uid for name in ("own", "roots")], [USER, NOBODY])
+
+    def test_nothing_leads_out(self) -> None:
+        for name, target in {"up": "../secret", "absolute": f"{self.top}/secret", "in": f"{self.top}/data/f"}.items():
+            (self.disk / name).symlink_to(target)
+        for name in ("../secret", "up", "absolute"):
+            self.assertRaises(FileNotFoundError, open, self.data / name)
+        self.assertEqual((self.data / "in").read_text(), "on node 3")
+        self.assertEqual(os.listdir(self.data / ".."), ["data"])
+        self.assertRaises(OSError, os.rename, self.data / "f", self.data / "../f")
+        # Only the server can stop this one, because the client's kernel has resolved the directory before.
+        (self.disk / "d").mkdir()
+        directory = os.open(self.data / "d", os.O_RDONLY)
+        self.addCleanup(os.close, directory)
+        (self.disk / "d").rmdir()
+        (self.disk / "d").symlink_to("..")
+        self.assertRaises(OSError, os.open, "secret", os.O_RDONLY, dir_fd=directory)
+        (self.disk / "mount").mkdir()
+        subprocess.run(on_node(3, "mount", "--bind", self.top, self.top / "data/mount"), check=True)
+        self.assertRaises(OSError, open, self.data / "mount/secret")
+
+    def test_a_guest_reads_straight_from_the_files_node(self) -> None:
+        self.assert_read_without_home(self.data / "large", write_large(self.disk / "large"))
+
+
+class MfsAndNodes(WithMfs):
+    """The first test needs a node with a CPU to spare, and the second takes half a minute."""
+
+    def test_a_reader_is_drawn_to_its_files(self) -> None:
+        checksum = write_large(self.disk / "large")
+        self.away.place = None
+        self.set("node1", "balance", True)
+
+        def has_gone() -> bool:
+            self.assertEqual(self.native.run(f"checksum('{self.data}/large')"), [checksum])
+            return any("files of node3" in move["reason"] and move["ok"] for move in homed({"op": "log"})["moves"])
+        until(has_gone)
+        self.away = self.native
+        self.assert_read_without_home(self.data / "large", checksum)
+
+    def test_a_silent_node_gives_an_error(self) -> None:
+        with open(self.data / "f", "rb", 0) as file:
+            subprocess.run(on_node(3, "ip", "link", "set", "eth0", "down"), check=True)
+            try:
+                with self.assertRaises(OSError) as raised:
+                    file.read(1)
+                self.assertEqual(raised.exception.errno, errno.EIO)
+                self.assertRaises(OSError, os.listdir, self.data)
+            finally:
+                subprocess.run(on_node(3, "ip", "link", "set", "eth0", "up"), check=True)
+        until(lambda: os.path.exists(self.data / "f"))
+
+
+class Dfsa(Exporting):
+    def setUp(self) -> None:
+        super().setUp()
+        self.server, self.place = Server(self), common_directory(self)
+        self.checksum = write_large(self.server.disk / "large")
+        self.server.mount(1, self.place)
+        self.set("node2", "dfsa", str(self.place))
+
+    def assert_falls_back(self, reason: str) -> None:
+        until(lambda: reason in self.why_after_reading(self.place / "large", self.checksum))
+        self.assertEqual(homed({"op": "why", "pid": self.away.pid})["direct_bytes"], 0)
+
+    def test_reads_go_to_the_nodes_own_mount_and_follow_changes(self) -> None:
+        self.server.mount(2, self.place)
+        self.assert_read_without_home(self.place / "large", self.checksum)
+        self.once(f"f = os.open('{self.place}/large', os.O_RDONLY)", "os.pread(f, 9, 5 << 20)")
+        with open(self.place / "large", "r+b", 0) as file:
+            os.pwrite(file.fileno(), b"from home", 5 << 20)
+            self.assertEqual(self.same("os.pread(f, 9, 5 << 20)"), ["b'from home'"])
+
+    def test_it_is_off_until_the_directory_is_named(self) -> None:
+        self.server.mount(2, self.place)
+        self.set("node2", "dfsa", "")
+        self.assert_falls_back('the setting "dfsa" is off on node2')
+
+    def test_another_file_with_that_path_size_and_mtime_is_not_taken(self) -> None:
+        other = Server(self)
+        write_large(other.disk / "large")
+        shutil.copystat(self.server.disk / "large", other.disk / "large")
+        other.mount(2, self.place)
+        self.assert_falls_back("has another file")
+
+    def test_root_has_no_rights_there(self) -> None:
+        (self.server.disk / "large").chmod(0o600)
+        self.server.mount(2, self.place)
+        self.assert_falls_back("Permission denied")
+
+
+if __name__ == "__main__":
+    unittest.main()
