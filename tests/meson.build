@@ -6,7 +6,7 @@ unhurried = ['optimization=0']
 relative_file_names = ['-fmacro-prefix-map=' + meson.project_build_root() + '/=']
 
 foreach room : ['unit', 'fuzz', 'engine', 'programs', 'system', 'manual', 'monitoring', 'commands', 'large', 'dev',
-    'install', 'storm', 'bench']
+    'install', 'storm', 'protect', 'bench']
   if fs.is_file(room / 'meson.build')
     subdir(room)
   endif

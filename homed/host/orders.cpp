@@ -86,8 +86,7 @@ Json obey_for(const Json& message, const Order& order, Visit& visit, Guest& gues
   } else if (op == "lending_over") {
     guest.borrowed.end();
   } else if (op == "job") {
-    guest.set_job(order.job);
-    visit.protector().protect(guest, false);
+    visit.protector().change_job(guest, order.job);
   } else if (op == "directed") {
     // Until then, what waits at home may be the original of what has come with the image.
     if (visit.is_serving()) guest.signals->fetch_directed(HomeTid{order.tid}, order.mask);

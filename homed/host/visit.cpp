@@ -9,6 +9,7 @@
 #include "homed/host/coherence/robust_words.h"
 #include "homed/host/migrate/home_destination.h"
 #include "homed/host/process/home_room.h"
+#include "homed/host/process/recovery.h"
 #include "homed/host/shared/replicas.h"
 #include "homed/host/signal/local_waits.h"
 #include "homed/host/signal/siginfo.h"
@@ -108,6 +109,7 @@ void Visit::adopt(Arrived arrived) {
     GuestTimers::disarm_at_home(guest->thread(HomeTid{image.threads.front().tid})->deputy, image.extras);
   for (const image::Pending& pending : image.pending) queue_pending(*guest, pending);
   server_.emplace(context_, std::move(arrived.listener));
+  begin_recovery(*guest);
   guest->signals->start();
   guest->signals->await_queued(arrived.signals);
 }

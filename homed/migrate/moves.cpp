@@ -77,7 +77,9 @@ std::string why_down(const Daemon& d, const cluster::NodeEntry& node) {
                      speaks_with_us(d, node) ? "" : " (" + d.problems.at(node.endpoint) + ")");
 }
 
-Json depart_order(pid_t pid, const cluster::NodeEntry& target, const cluster::Job& job, const Daemon& d) {
+Json depart_order(pid_t pid, const cluster::NodeEntry& target, cluster::Job job, const Daemon& d) {
+  constexpr u32 kUsualProtect_s = 60;
+  if (d.settings.protect && job.protect_s == 0) job.protect_s = kUsualProtect_s;
   return {{"pid", pid},
           {"to", target.endpoint.text()},
           {"node", target.name},

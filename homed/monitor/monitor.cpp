@@ -67,6 +67,8 @@ Metrics Monitor::collect() {
   add_guest_metrics(metrics, d_);
   metrics.counter("guests_lost_total", "This node's own processes that were lost while they were away.")
       .sample(stays_.guests_lost());
+  metrics.counter("guests_recovered_total", "This node's own processes that have continued from a checkpoint.")
+      .sample(stays_.guests_recovered());
   moves_.add_metrics(metrics);
   add_peer_metrics(metrics, d_, nodes_.roster());
   const Notifier::Counts& told = notifier_.counts();

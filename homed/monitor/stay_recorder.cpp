@@ -36,12 +36,29 @@ void StayRecorder::moved(pid_t pid, const MoveCause& cause) {
 }
 
 // Where all users may create files, only the mark that the process' own user has made counts.
-bool StayRecorder::take_loss_mark(const Stay& stay) const {
-  const std::string path = fmt::format("{}/usage/{}.lost", d_.config.state_dir, stay.pid);
+bool StayRecorder::take_mark(const Stay& stay, const char* kind) const {
+  if (stay.node == stay.home) return false;
+  const std::string path = fmt::format("{}/usage/{}.{}", d_.config.state_dir, stay.pid, kind);
   struct stat mark {};
   if (lstat(path.c_str(), &mark) != 0) return false;
   unlink(path.c_str());
   return mark.st_uid == stay.uid || mark.st_uid == 0;
+}
+
+void StayRecorder::notify(const char* event, const Stay& stay, const char* outcome) {
+  notifier_.notify(event, fmt::format("process {} of {} {} {}", stay.pid, stay.home, outcome, stay.node),
+                   {{"pid", stay.pid},
+                    {"uid", stay.uid.value_or(0)},
+                    {"command", stay.command},
+                    {"home", stay.home},
+                    {"node", stay.node}});
+}
+
+bool StayRecorder::report_recovery(const Stay& stay) {
+  if (!take_mark(stay, "recovered")) return false;
+  ++guests_recovered_;
+  notify("guest_recovered", stay, "continues from its checkpoint after it was lost on");
+  return true;
 }
 
 void StayRecorder::end_vanished(i64 ended_ms) {
@@ -56,16 +73,12 @@ void StayRecorder::end_vanished(i64 ended_ms) {
       ++it;
       continue;
     }
-    stay.lost = stay.node != stay.home && take_loss_mark(stay);
+    report_recovery(stay);
+    stay.lost = take_mark(stay, "lost");
     end(stay);
     if (stay.lost) {
       ++guests_lost_;
-      notifier_.notify("guest_lost", fmt::format("process {} of {} was lost on {}", stay.pid, stay.home, stay.node),
-                       {{"pid", stay.pid},
-                        {"uid", stay.uid.value_or(0)},
-                        {"command", stay.command},
-                        {"home", stay.home},
-                        {"node", stay.node}});
+      notify("guest_lost", stay, "was lost on");
     }
     it = own_.erase(it);
   }
@@ -103,6 +116,7 @@ void StayRecorder::follow(const Process& process, const MoveCause* cause) {
   const i64 born_ms = now - static_cast<i64>(process.age_ms) - (now_ms() - process.sampled_ms);
   Stay stay{.home = d_.config.name, .pid = process.pid, .start_ticks = process.start_ticks, .uid = process.uid};
   stay.command = d_.onlooker.ask({Look::command, process.pid, process.answerable}).value_or("?");
+  const bool has_recovered = has_previous && report_recovery(open->second);
   if (has_previous || cause != nullptr) {
     Stay previous = has_previous ? open->second : stay;
     if (!has_previous) {
@@ -116,7 +130,7 @@ void StayRecorder::follow(const Process& process, const MoveCause* cause) {
   }
   const MoveCause why = cause != nullptr ? *cause : infer_cause(process, has_previous);
   stay.node = node;
-  stay.cause = why.cause;
+  stay.cause = has_recovered && process.where == Where::home ? "recovery" : why.cause;
   stay.reason = why.reason;
   stay.freeze_ms = why.freeze_ms;
   stay.began_ms = why.cause == "birth" || why.cause == "fork" ? born_ms : now;

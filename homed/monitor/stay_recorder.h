@@ -30,11 +30,14 @@ class StayRecorder {
   void moved(pid_t pid, const MoveCause& cause);
 
   u64 guests_lost() const { return guests_lost_; }
+  u64 guests_recovered() const { return guests_recovered_; }
   Json answer_timeline(const Json& request, const Asker& asker) const;
 
  private:
   void end_vanished(i64 ended_ms);
-  bool take_loss_mark(const Stay& stay) const;
+  bool take_mark(const Stay& stay, const char* kind) const;
+  void notify(const char* event, const Stay& stay, const char* outcome);
+  bool report_recovery(const Stay& stay);
   void follow(const Process& process, const MoveCause* cause);
   MoveCause infer_cause(const Process& process, bool has_previous) const;
   void follow(const VisitorKey& key, const Visitor& guest);
@@ -45,7 +48,7 @@ class StayRecorder {
   std::map<pid_t, Stay> own_;  // The open stays.
   std::map<VisitorKey, Stay> guests_;
   i64 started_ms_ = now_ms();
-  u64 guests_lost_ = 0;
+  u64 guests_lost_ = 0, guests_recovered_ = 0;
 };
 
 }  // namespace omig::monitor

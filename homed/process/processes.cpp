@@ -524,9 +524,10 @@ void Processes::read_where(Process& p, const Answer& answer, i64 now_ms) {
     // Nothing at home measures accesses to shared memory. So the process is tried again, ever more seldom.
     constexpr i64 kFirstStay_ms = 30'000;
     constexpr u32 kMostDoublings = 7;
-    if (anchor->where == Where::home && anchor->remote_use == RemoteUse::too_often) {
+    p.stays_for_checkpoints = anchor->protection == Protected::too_dear;
+    if (anchor->where == Where::home && (anchor->remote_use == RemoteUse::too_often || p.stays_for_checkpoints)) {
       p.stays_until_ms = now_ms + (kFirstStay_ms << std::min(p.returns_for_sharing++, kMostDoublings));
-      p.left_for_sharing = p.where == Where::home ? "" : p.node;
+      if (anchor->protection == Protected::no) p.left_for_sharing = p.where == Where::home ? "" : p.node;
     }
   }
   if (anchor->where != p.where) {

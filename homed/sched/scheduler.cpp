@@ -220,8 +220,9 @@ cluster::Explanation explanation(Daemon& d, const VisitorKey& key) {
     };
     if (const auto own = d.processes.all().find(c.pid); !c.away && own != d.processes.all().end())
       if (const i64 left_s = (own->second.stays_until_ms - now_ms()) / 1000; left_s > 0)
-        overrule(fmt::format("it used shared memory too often while away, and is tried again in {} s", left_s),
-                 " It stays with those that share its memory.");
+        overrule(fmt::format("it {} too often while away, and is tried again in {} s",
+                             own->second.stays_for_checkpoints ? "needed checkpoints" : "used shared memory", left_s),
+                 own->second.stays_for_checkpoints ? "" : " It stays with those that share its memory.");
     const char* const stay = d.settings.stay ? "stay" : "lstay";
     if (d.settings.stay || (d.settings.lstay && !c.away))
       overrule(

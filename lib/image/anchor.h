@@ -47,6 +47,13 @@ enum class RemoteUse : u32 {
   too_often = 2,  // Its host has sent it home for the rate of its accesses.
 };
 
+// Whether the process has last left under protection (docs/internals/checkpoints.md).
+enum class Protected : u32 {
+  no = 0,
+  yes = 1,       // Its state is a checkpoint from the commit on, and a silent node is given up soon.
+  too_dear = 2,  // Its host has sent it home for the time that its checkpoints take.
+};
+
 struct Anchor {
   u64 magic = kAnchorMagic;
   u32 version = wire::kVersion;
@@ -65,9 +72,11 @@ struct Anchor {
   // What came later stands at the end, where older engines have nothing (lib/wire/versions.h).
   u32 multipath = 0;  // its links are MPTCP, where both nodes have it
   RemoteUse remote_use = RemoteUse::none;
-  // The state directory's usage/, with its slash. A deputy whose guest is lost creates PID.lost there before it ends.
+  // The state directory's usage/, with its slash. A deputy whose guest is lost creates PID.lost there before it ends,
+  // or PID.recovered if it continues from a checkpoint.
   char loss_directory[256] = {};
   u8 host_ipv6[16] = {};  // Unless this is all zero, it counts instead of host_address.
+  Protected protection = Protected::no;
 
   constexpr bool has_ipv6_host() const { return wire::is_ipv6_address(host_ipv6); }
 };

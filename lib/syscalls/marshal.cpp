@@ -133,22 +133,6 @@ Gathered gather_shape(Plan& plan, u32 index, const Shape& shape) {
   return Gathered::ready;
 }
 
-u32 effect_flags(const Row& row, const u64 args[6]) {
-  switch (row.effect) {
-    case Effect::some: break;
-    case Effect::none: return wire::kCallHarmless;
-    case Effect::reads: return wire::kCallReads;
-    case Effect::closes: return wire::kCallCloses;
-    case Effect::opens: {
-      constexpr u64 kMayWrite = O_ACCMODE | O_CREAT | O_TRUNC;
-      return (args[row.nr == __NR_open ? 1 : 2] & kMayWrite) == O_RDONLY ? wire::kCallOpens : 0;
-    }
-  }
-  const bool asks = (row.nr == __NR_fcntl && (args[1] == F_GETFD || args[1] == F_GETFL)) ||
-                    (row.nr == __NR_ioctl && (args[1] == TCGETS || args[1] == TIOCGWINSZ || args[1] == FIONREAD));
-  return asks || (row.nr == __NR_prlimit64 && args[2] == 0) ? wire::kCallHarmless : 0;
-}
-
 u32 call_flags(u32 nr, const u64 args[6]) {
   switch (nr) {
     case __NR_read:
@@ -192,6 +176,25 @@ bool write_changed(Memory& memory, GuestAddr to, const u8* now, const u8* before
 }
 
 }  // namespace
+
+u32 effect_flags(const Row& row, const u64 args[6]) {
+  switch (row.effect) {
+    case Effect::some: break;
+    case Effect::none: return wire::kCallHarmless;
+    case Effect::reads:
+      return row.nr == __NR_lseek && args[1] == 0 && args[2] == SEEK_CUR ? wire::kCallHarmless : wire::kCallReads;
+    case Effect::closes: return wire::kCallCloses;
+    case Effect::opens: {
+      constexpr u64 kMayWrite = O_ACCMODE | O_CREAT | O_TRUNC;
+      return (args[row.nr == __NR_open ? 1 : 2] & kMayWrite) == O_RDONLY ? wire::kCallOpens : 0;
+    }
+  }
+  constexpr u64 kTcgets2 = 0x802c542a;
+  const bool asks = (row.nr == __NR_fcntl && (args[1] == F_GETFD || args[1] == F_GETFL)) ||
+                    (row.nr == __NR_ioctl &&
+                     (args[1] == TCGETS || args[1] == kTcgets2 || args[1] == TIOCGWINSZ || args[1] == FIONREAD));
+  return asks || (row.nr == __NR_prlimit64 && args[2] == 0) ? wire::kCallHarmless : 0;
+}
 
 long Memory::read_string(GuestAddr from, std::string* out, u64 max_bytes) {
   out->clear();

@@ -100,6 +100,9 @@ inline constexpr u64 kMaxTransfer = 64u << 20;
 // structures of the guest's own address space (execve's arrays) answer come_home.
 Gathered gather(const Row& row, const u64 args[6], Memory& memory, Prepared* out);
 
+// Returns the flag from wire::kCallHarmless to wire::kCallCloses that fits this call, or 0 if it has a side effect.
+u32 effect_flags(const Row& row, const u64 args[6]);
+
 // A reply's output stream, taken from its beginning to its end, while the rest of it may still be on its way.
 class Stream {
  public:

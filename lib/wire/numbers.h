@@ -41,7 +41,8 @@ enum class Type : u32 {
   abandon = OMIG_NUMBER(frame, 13),       // Nothing. The move has failed before its commit.
   image = OMIG_NUMBER(frame, 14),         // As for `go`. It carries out what is staged, which completes a checkpoint.
   // Staged and a frame for `image` (a call without outputs, write_memory or resume_state), or nothing to drop what is
-  // staged. It is not answered.
+  // staged. It is not answered. With kAbleToRecover the frame may also be `directed` for a pending signal, or kPosts
+  // with one held call of any size; and `exit_group` carries out what is staged too.
   stage = OMIG_NUMBER(frame, 15),
 
   // From the host, on the signal link.
@@ -115,6 +116,9 @@ inline constexpr u32 kCallCloses = OMIG_BIT(call_flag, 10);  // It closes its fi
 // The sixth argument points to a Description (describe.h), which the engine fills in after the call has succeeded. It
 // is of the call's result for open and openat, and of the first argument for all other calls.
 inline constexpr u32 kCallDescribes = OMIG_BIT(call_flag, 11);
+// In the checkpoint the thread is about to make this very call. The engine enters the result and the output there, so
+// the call is no side effect. See completion.h.
+inline constexpr u32 kCallCompletes = OMIG_BIT(call_flag, 13);
 
 // Reply::flags.
 
@@ -141,14 +145,17 @@ inline constexpr u32 kAbleToUseIpv6 = OMIG_BIT(ability, 10);    // It links to I
 inline constexpr u32 kAbleToTakePages = OMIG_BIT(ability, 12);  // It knows kWritePages and kDigestPages.
 inline constexpr u32 kAbleToReadPins = OMIG_BIT(ability, 20);   // Its signal link takes kReadPin.
 inline constexpr u32 kAbleToPost = OMIG_BIT(ability, 22);       // It knows kPosts, kFence and kReadFileCall.
+inline constexpr u32 kAbleToRecover = OMIG_BIT(ability, 24);    // It keeps a journal, and knows kCallCompletes.
 
 // Today's engine announces these.
 inline constexpr u32 kAllAbilities = kAbleToStage | kAbleToHide | kAbleToBeLate | kAbleToDescribe | kAbleToUpdate |
-                                     kAbleToUseIpv6 | kAbleToTakePages | kAbleToReadPins | kAbleToPost;
+                                     kAbleToUseIpv6 | kAbleToTakePages | kAbleToReadPins | kAbleToPost | kAbleToRecover;
 
 // EngineHead::abilities: what a mover must know before the move.
 
 inline constexpr u64 kAbleToAccess = OMIG_BIT(head_ability, 0);  // It knows kAccessCall and kRobustCall.
+// It has kAbleToRecover, and knows Anchor::protection.
+inline constexpr u64 kAbleToLeaveProtected = OMIG_BIT(head_ability, 1);
 
 // Only release 0.2.0 uses these.
 inline constexpr u32 kRetired[] = {OMIG_NUMBER(pseudo_call, 0x10002), OMIG_BIT(call_flag, 12), OMIG_BIT(ability, 5),

@@ -11,6 +11,7 @@
 #include <cstddef>
 
 #include "lib/wire/access.h"
+#include "lib/wire/completion.h"
 #include "lib/wire/describe.h"
 #include "preload/engine/slice.h"
 #include "preload/engine/state.h"
@@ -175,6 +176,8 @@ struct Layout {
   wire::Out* outs;
   u32* lengths;
   Vector* vectors;  // 1 + 2 * outs
+  wire::Completion* completion;  // Its destinations follow it.
+  u64 completion_bytes;
 };
 
 constexpr u64 align16(u64 x) { return (x + 15) & ~15ull; }
@@ -191,6 +194,8 @@ Layout layout(SlotBlock& b, const wire::Call& call) {
   l.outs = reinterpret_cast<wire::Out*>(at += align16(8ull * call.relocs));
   l.lengths = reinterpret_cast<u32*>(at += align16(20ull * call.outs));
   l.vectors = reinterpret_cast<Vector*>(at += align16(4ull * call.outs));
+  l.completion = reinterpret_cast<wire::Completion*>(b.scratch + layout_bytes(call));
+  l.completion_bytes = 0;
   return l;
 }
 static_assert(sizeof(wire::Reloc) == 8 && sizeof(wire::Out) == 20 && sizeof(Vector) == 16);
@@ -248,13 +253,49 @@ constexpr long kNoRoom = 1;
 long take_call(SlotBlock& b, const wire::Frame& frame, Source source, wire::Call* call, Layout* l) {
   if (frame.bytes < sizeof *call) return -EPROTO;
   if (const long ret = source(b, call, sizeof *call); ret != 0) return ret;
-  if (frame.bytes != sizeof *call + bytes_behind(*call) || call->in_bytes > call->scratch_bytes) return -EPROTO;
-  if (ensure_scratch(b, layout_bytes(*call)) != 0) return kNoRoom;
+  if (frame.bytes < sizeof *call + bytes_behind(*call) || call->in_bytes > call->scratch_bytes) return -EPROTO;
+  const u64 more = frame.bytes - sizeof *call - bytes_behind(*call);
+  if ((call->flags & wire::kCallCompletes) != 0 ? more < sizeof(wire::Completion) : more != 0) return -EPROTO;
+  if (ensure_scratch(b, layout_bytes(*call) + more) != 0) return kNoRoom;
   *l = layout(b, *call);
+  l->completion_bytes = more;
   long ret = source(b, l->relocs, 8ull * call->relocs);
   if (ret == 0) ret = source(b, l->outs, 20ull * call->outs);
   if (ret == 0) ret = source(b, l->scratch, call->in_bytes);
+  if (ret == 0 && more != 0) ret = source(b, l->completion, more);
   return ret == 0 && !prepare(*call, *l) ? -EPROTO : ret;
+}
+
+// Returns false if the program's memory does not take all of it.
+bool store_output(const SlotBlock& b, const wire::Call& call, const Layout& l, i64 ret) {
+  const auto* const destinations = reinterpret_cast<const wire::Destination*>(l.completion + 1);
+  bool is_whole = true;
+  for (u64 i = 0; i < (l.completion_bytes - sizeof *l.completion) / sizeof *destinations; ++i) {
+    const wire::Destination& to = destinations[i];
+    const u64 length = to.out < call.outs && ret >= to.least_result ? length_of(l.outs[to.out], l, ret) : 0;
+    if (length <= to.offset) continue;
+    const u64 bytes = length - to.offset < to.bytes ? length - to.offset : to.bytes;
+    const Vector from{l.scratch + l.outs[to.out].offset + to.offset, bytes};
+    const Vector place{reinterpret_cast<const void*>(to.address), bytes};
+    const long written = sys(__NR_process_vm_writev, b.tid, addr(&from), 1, addr(&place), 1, 0);
+    is_whole = is_whole && (written == static_cast<long>(bytes) || to.is_optional != 0);
+  }
+  return is_whole;
+}
+
+// Advances the thread of the checkpoint past this call. One that has raised a signal is left to raise it again.
+void complete_in_checkpoint(SlotBlock& b, const wire::Call& call, const Layout& l, i64 ret, u32 flags) {
+  const bool has_raised = (flags & (wire::kReplySigpipe | wire::kReplySigxfsz)) != 0;
+  if ((flags & wire::kReplyAborted) != 0 && call.nr != __NR_close) {
+    b.cut_short = (flags & wire::kReplyTimesOut) != 0 ? wire::CutShort::eintr : l.completion->if_aborted;
+    return;
+  }
+  if ((flags & wire::kReplyNotRun) != 0 || (ret < 0 && (has_raised || did_nothing(call, ret)))) return;
+  if (!store_output(b, call, l, ret)) ret = -EFAULT;
+  const bool is_partial = l.completion->transfers_all != 0 && ret > 0 && static_cast<u64>(ret) < call.args[2];
+  if (!is_partial || !(has_raised || aborted(b, b.last_seq))) return end_call(b, ret);
+  b.done_bytes += static_cast<u64>(ret);
+  b.cut_short = wire::CutShort::restart;
 }
 
 long answer(SlotBlock& b, const wire::Call& call, const Layout& l, u64 seq, i64 ret, u32 flags) {
@@ -348,11 +389,12 @@ long serve_call(SlotBlock& b, const wire::Frame& frame) {
   Layout l;
   long ret = take_call(b, frame, recv_exact, &call, &l);
   if (ret == kNoRoom) {
-    if (ret = drain(b, bytes_behind(call)); ret != 0) return ret;
+    if (ret = drain(b, frame.bytes - sizeof call); ret != 0) return ret;
     return send_reply(b, frame.seq, -ENOMEM);
   }
   if (ret != 0) return ret;
-  __atomic_store_n(&b.last_seq, frame.seq, __ATOMIC_RELEASE);
+  __atomic_store_n(&b.last_seq, frame.seq, __ATOMIC_SEQ_CST);
+  if (is_restarting()) return kClosed;  // Nobody would abort this call any more.
   u32 flags = 0;
   const bool stops = (call.flags & wire::kCallStopsInBackground) != 0;
   i64 result = -EINTR;
@@ -366,7 +408,8 @@ long serve_call(SlotBlock& b, const wire::Frame& frame) {
     if ((call.flags & wire::kCallDescribes) != 0 && !failed(result) &&
         in_scratch(call, call.args[5] - b.scratch, sizeof(wire::Description)))
       describe(call, result);
-    if (counts) end_effect(call, result, flags);
+    if (counts) end_effect(b, call, result, flags);
+    if (l.completion_bytes != 0) complete_in_checkpoint(b, call, l, result, flags);
     if (is_past_image()) flags |= wire::kReplyPastImage;
   }
   if ((call.flags & wire::kCallUnanswered) == 0) ret = answer(b, call, l, frame.seq, result, flags);

@@ -114,6 +114,10 @@ void copy_name(char* to, const char* from) {
   wire::Running running;
   if (frame.bytes != sizeof running || recv_exact(b, &running, sizeof running) != 0) roll_back(b);
   st.alive = st.threads;
+  if (is_protected()) {
+    st.image_is_whole = 1;
+    st.image_ms = now_ms();
+  }
   if (!decide(kCommitted)) roll_back(b);
   Anchor& a = anchor();
   copy_name(a.node, running.node);

@@ -30,18 +30,19 @@ long handle(SlotBlock& b, const wire::Frame& frame) {
   }
 }
 
+}  // namespace
+
 // Leaves an empty file by which homed tells a lost guest from a program that was killed. It needs no descriptor and no
 // socket, so it works at the limit of open files and under deputy.allow.
-void mark_loss(u64 pid) {
+void mark_loss(const char* suffix) {
+  const u64 pid = static_cast<u64>(sys(__NR_getpid));
   constexpr u64 kRegularFile = 0100600, kDirectoryBytes = sizeof(Anchor::loss_directory);
   char path[kDirectoryBytes + 32];
   if (anchor().loss_directory[0] != '/') return;
   const u64 at = append_number(path, append(path, 0, kDirectoryBytes, anchor().loss_directory), pid);
-  path[append(path, at, sizeof path - 1, ".lost")] = 0;
+  path[append(path, at, sizeof path - 1, suffix)] = 0;
   sys(__NR_mknod, addr(path), kRegularFile, 0);
 }
-
-}  // namespace
 
 u64 append(char* line, u64 at, u64 limit, const char* text) {
   while (*text != 0 && at < limit) line[at++] = *text++;
@@ -99,7 +100,7 @@ void lost(SlotBlock& b) {
   const u64 pid = static_cast<u64>(sys(__NR_getpid));
   u32 nobody = 0;
   if (__atomic_compare_exchange_n(&state().lost_announced, &nobody, 1, false, __ATOMIC_SEQ_CST, __ATOMIC_SEQ_CST)) {
-    mark_loss(pid);
+    mark_loss(".lost");
     const bool was_protected = state().image_ms != 0;
     say("omig: the node ", anchor().node, pid,
         was_protected ? " was visiting has killed it or is gone; the process ends (status 137): it has had side "

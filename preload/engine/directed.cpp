@@ -5,6 +5,7 @@
 //
 // A slot's state goes idle -> asked (ear) -> taking (thread) -> taken (thread) -> idle (ear). A wake-up that finds the
 // thread on its way into a call is lost; homed asks again while the signal is pending.
+#include "preload/engine/journal.h"
 #include "preload/engine/state.h"
 
 namespace omig::engine {
@@ -22,7 +23,7 @@ long send_one(SlotBlock& ear, SlotBlock& b) {
     wire::Directed directed;
   } message{{wire::Type::directed, sizeof(wire::Directed), 0}, {}};
   message.directed.slot = b.slot;
-  count_effect();
+  journal_signal(b.slot, b.directed_info);
   memcpy(message.directed.info, b.directed_info, sizeof b.directed_info);
   Vector part{&message, sizeof message};
   return send_all(ear, &part, 1);
@@ -86,7 +87,10 @@ long send_directed(SlotBlock& ear) {
   for (u32 slot = 0; is_thread_slot(slot); slot = next_slot(slot)) {
     SlotBlock& b = block(slot);
     if (load(&b.directed_state) != kTaken) continue;
-    if (const long ret = send_one(ear, b); ret != 0) return ret;
+    if (const long ret = send_one(ear, b); ret != 0) {
+      if (load(&state().image_is_whole) != 0) become(b, kTaken, kIdle);  // The journal has it.
+      return ret;
+    }
     const bool more = b.directed_mask != 0;
     if (become(b, kTaken, more ? kAsked : kIdle) && more) poke(b);
   }

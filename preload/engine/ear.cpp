@@ -7,6 +7,7 @@
 //
 // It is woken out of ppoll by kAbortSignal, which is unblocked only inside ppoll: no wake-up can get lost.
 #include "lib/wire/describe.h"
+#include "preload/engine/journal.h"
 #include "preload/engine/state.h"
 
 namespace omig::engine {
@@ -68,7 +69,7 @@ long send_signals(SlotBlock& ear, const u8* taken) {
     more = count == kTogether;
     Vector part{messages, count * sizeof(Message)};
     if (count == 0) break;
-    count_effect();  // they are taken, whatever becomes of them
+    for (u64 i = 0; i < count; ++i) journal_signal(kEarSlot, messages[i].info);
     if (const long ret = send_all(ear, &part, 1); ret != 0) return ret;
     __atomic_add_fetch(&st.signals_sent, static_cast<u32>(count), __ATOMIC_RELEASE);
   }

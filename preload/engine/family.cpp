@@ -226,7 +226,6 @@ long serve_new_thread(SlotBlock& b, const wire::Frame& frame) {
 }
 
 long serve_exec(SlotBlock& b, const wire::Frame& frame) {
-  count_effect();
   wire::Exec exec;
   if (frame.bytes <= sizeof exec) return -EPROTO;
   const u64 bytes = frame.bytes - sizeof exec;
@@ -254,10 +253,13 @@ long serve_exec(SlotBlock& b, const wire::Frame& frame) {
 
 // The ear must not outlive the last deputy thread: it would keep the process alive.
 long serve_exit(SlotBlock& b, const wire::Frame& frame) {
-  count_effect();
   u64 status;
   if (frame.bytes != sizeof status) return -EPROTO;
   if (const long ret = recv_exact(b, &status, sizeof status); ret != 0) return ret;
+  // Without its held calls the program must not end, so it continues from its checkpoint.
+  if (state().stage_error != 0) return state().stage_error;
+  count_effect();
+  if (frame.type == wire::Type::exit_group && has_stage()) carry_out_stage(b);
   if (frame.type == wire::Type::exit_group) exit_group(static_cast<int>(status));
   end_thread(b, static_cast<int>(status));
 }

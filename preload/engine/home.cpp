@@ -2,6 +2,7 @@
 // Coming home. Memory and layout come by write_memory and ordinary calls; each thread's registers by resume_state.
 // Until `go` all of it is reversible. `go` reaches every thread; the last one takes the ear and the abort handler down,
 // then all of them become the program again.
+#include "preload/engine/journal.h"
 #include "preload/engine/slice.h"
 #include "preload/engine/state.h"
 
@@ -14,6 +15,7 @@ void drop_aborts(SlotBlock& b) {
   while (sys(__NR_rt_sigtimedwait, addr(&mask), 0, addr(&now), 8) == kAbortSignal) {
   }
   release_abort_signal(b);
+  requeue_own_signals(b);
 }
 
 // Setting an action once more could discard a pending signal.
@@ -30,6 +32,7 @@ void leave_deputy_life() {
   unlock();
   sys(__NR_rt_sigaction, kAbortSignal, addr(&st.abort_action), 0, 8);
   drop_stage();
+  load(&st.image_is_whole) != 0 ? rewind_journal() : clear_journal();
   Anchor& a = anchor();
   a.moves++;
   __atomic_store_n(reinterpret_cast<u32*>(&a.where), static_cast<u32>(Where::home), __ATOMIC_RELEASE);

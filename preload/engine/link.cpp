@@ -51,13 +51,13 @@ void set_timeout(int fd, u64 which, i64 seconds) {
   sys(__NR_setsockopt, fd, kSocketLevel, which, addr(timeval), sizeof timeval);
 }
 
-// A node that vanished without a word is noticed within about 25 seconds.
+// A node that vanished without a word is noticed within about 25 seconds, or 3 under protection.
 void set_keepalive(int fd) {
   set_option(fd, kTcp, 1 /* TCP_NODELAY */, 1);
-  set_option(fd, kTcp, 4 /* TCP_KEEPIDLE */, 10);
-  set_option(fd, kTcp, 5 /* TCP_KEEPINTVL */, 5);
+  set_option(fd, kTcp, 4 /* TCP_KEEPIDLE */, is_protected() ? 1 : 10);
+  set_option(fd, kTcp, 5 /* TCP_KEEPINTVL */, is_protected() ? 1 : 5);
   set_option(fd, kTcp, 6 /* TCP_KEEPCNT */, 3);
-  set_option(fd, kTcp, 18 /* TCP_USER_TIMEOUT, ms */, 25000);
+  set_option(fd, kTcp, 18 /* TCP_USER_TIMEOUT, ms */, is_protected() ? 3000 : 25000);
   set_option(fd, kSocketLevel, 9 /* SO_KEEPALIVE */, 1);
 }
 
@@ -192,7 +192,7 @@ Attempt knock(SlotBlock& b, wire::Resumed* resumed) {
   const int fd = (fresh ? b.next_link_fd : b.link_fd) - 1;
   const Peer peer = present_host();
   // A refused connection is not final: the port is homed's, and the host outlives a restart of homed.
-  if (connect_to(fd, peer, kReconnectSeconds) != 0) return Attempt::failed;
+  if (connect_to(fd, peer, is_protected() ? 1 : kReconnectSeconds) != 0) return Attempt::failed;
   set_timeout(fd, kReceiveTimeout, kReconnectSeconds);
   Seals seals;  // of this conversation
   wire::Resume resume;

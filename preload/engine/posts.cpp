@@ -4,6 +4,7 @@
 
 #include <linux/stat.h>
 
+#include "preload/engine/journal.h"
 #include "preload/engine/state.h"
 
 namespace omig::engine {
@@ -133,13 +134,13 @@ long serve_posts(SlotBlock& ear, const wire::Frame& frame) {
   if (frame.bytes > wire::kMostBatchBytes || ensure_scratch(ear, frame.bytes) != 0) return -EPROTO;
   u8* const batch = reinterpret_cast<u8*>(ear.scratch);
   if (const long ret = recv_exact(ear, batch, frame.bytes); ret != 0) return ret;
-  count_effect();
   u32 reported = 0;
   PostedCall call;
   for (u32 at = 0, index = 0; frame.bytes - at >= sizeof call; at += call.bytes, ++index) {
     memcpy(&call, batch + at, sizeof call);
     at += sizeof call;
     if (call.bytes > frame.bytes - at) return -EPROTO;
+    if (!journal_post(call)) count_effect();
     const long result = execute_posted(call, batch + at);
     if (!failed(result)) continue;
     const wire::PostFailure failure{index, static_cast<u32>(-result)};
@@ -154,6 +155,20 @@ long serve_posts(SlotBlock& ear, const wire::Frame& frame) {
   } head{{wire::Type::reply, static_cast<u32>(sizeof(wire::Reply)) + reported, frame.seq}, {0, reported}};
   Vector parts[2] = {{&head, sizeof head}, {batch, reported}};
   return send_all(ear, parts, 2);
+}
+
+// The node may be gone before it hears of a failure, so that is said here.
+long carry_out_held(SlotBlock& b, const wire::Frame& frame, Source source) {
+  PostedCall call;
+  if (frame.bytes < sizeof call || source(b, &call, sizeof call) != 0 || frame.bytes - sizeof call != call.bytes)
+    return -EPROTO;
+  long result = ensure_scratch(b, call.bytes);
+  if (result == 0) result = source(b, reinterpret_cast<u8*>(b.scratch), call.bytes);
+  if (result == 0) result = execute_posted(call, reinterpret_cast<u8*>(b.scratch));
+  if (!failed(result) || state().held_error != 0) return 0;
+  state().held_error = static_cast<u32>(-result);
+  say("omig: a file", "", sys(__NR_getpid), " has written is incomplete: a write has failed after it had returned\n");
+  return 0;
 }
 
 long serve_fence(const wire::Frame& frame) {

@@ -64,6 +64,18 @@ void renew_rest(SlotBlock& b) {
   sys(__NR_process_vm_writev, sys(__NR_gettid), addr(&from), 1, addr(&to), 1, 0);
 }
 
+void end_call(SlotBlock& b, i64 result) {
+  Rest& rest = rest_of(b);
+  SignalFrame& frame = frame_of(b);
+  if (rest.how == RestHow::milliseconds || rest.how == RestHow::own_timespec)
+    argument_of(frame, rest.argument) = rest.original;
+  rest = {};
+  frame.rax = b.done_bytes != 0 && result < 0 ? b.done_bytes : b.done_bytes + static_cast<u64>(result);
+  frame.rip += 2;
+  b.cut_short = wire::CutShort::no;
+  b.done_bytes = 0;
+}
+
 void wait_first(SlotBlock& b) {
   const Rest& rest = rest_of(b);
   if (rest.how != RestHow::file) return;

@@ -3,10 +3,11 @@
 //
 // Only if nobody can tell: since the image was made the deputy has done nothing that somebody else could have seen or
 // that changed the process itself. So everything is counted that is not marked by the host as harmless and that did not
-// fail; what can be taken back (positions of files, descriptors that were opened for reading) is noted instead. What
-// the guest was told meanwhile it asks for again.
+// fail; what can be taken back is in the journal instead, and the result of a covered call in the image. What the
+// guest was told meanwhile it asks for again.
 //
 // All threads must come here: the ones that sit in a call are fetched out of it, as for a move.
+#include "preload/engine/journal.h"
 #include "preload/engine/state.h"
 
 namespace omig::engine {
@@ -14,97 +15,6 @@ namespace {
 
 constexpr i64 kPatienceMs = 10'000;  // for threads that sit in a call which cannot be interrupted
 enum Restarting : u32 { kNot = 0, kComing = 1, kRefused = 2 };
-constexpr u64 kSeekCurrent = 1, kSeekSet = 0;
-
-struct TouchedLock {
-  TouchedLock() {
-    while (__atomic_exchange_n(&state().touched_lock, 1, __ATOMIC_ACQUIRE) != 0) sys(__NR_sched_yield);
-  }
-  ~TouchedLock() { __atomic_store_n(&state().touched_lock, 0, __ATOMIC_RELEASE); }
-};
-
-Touched* touched(i32 holder) {
-  for (Touched& each : state().touched)
-    if (each.holder == holder) return &each;
-  return nullptr;
-}
-
-// Behind all others, so that they stand in the order in which things were done.
-Touched* next_touched() {
-  Touched* next = nullptr;
-  for (Touched& each : state().touched) {
-    if (each.holder != 0)
-      next = nullptr;
-    else if (next == nullptr)
-      next = &each;
-  }
-  return next;
-}
-
-bool note_position(u64 fd) {
-  const i32 holder = static_cast<i32>(fd + 1);
-  const TouchedLock lock;
-  if (touched(holder) != nullptr) return true;
-  Touched* const free = next_touched();
-  const long position = free != nullptr && is_plain(fd) ? sys(__NR_lseek, fd, 0, kSeekCurrent) : -1;
-  if (position < 0) return false;
-  *free = {holder, 0, position};
-  return true;
-}
-
-bool note_opened(u64 fd) {
-  const TouchedLock lock;
-  Touched* const free = is_plain(fd) ? next_touched() : nullptr;
-  if (free == nullptr) return false;
-  *free = {static_cast<i32>(fd + 1), 1, 0};
-  return true;
-}
-
-bool closes_what_was_opened(u64 fd) {
-  const TouchedLock lock;
-  Touched* const known = touched(static_cast<i32>(fd + 1));
-  if (known == nullptr || known->opened == 0) return false;
-  known->holder = 0;
-  return true;
-}
-
-// The last thing first: two descriptors may share a position.
-void take_back() {
-  Private& st = state();
-  for (u64 i = sizeof st.touched / sizeof *st.touched; i-- > 0;) {
-    Touched& each = st.touched[i];
-    if (each.holder == 0) continue;
-    const u64 fd = static_cast<u64>(each.holder - 1);
-    if (each.opened != 0)
-      sys(__NR_close, fd);
-    else
-      sys(__NR_lseek, fd, static_cast<u64>(each.position), kSeekSet);
-    each.holder = 0;
-  }
-}
-
-// Errors after which nothing has changed. A connect that was interrupted goes on; a close has closed.
-bool did_nothing(const wire::Call& call, i64 ret) {
-  if (call.nr == __NR_connect || call.nr == __NR_close) return false;
-  switch (-ret) {
-    case EINTR:
-    case EAGAIN:
-    case ENOENT:
-    case EEXIST:
-    case ENOTDIR:
-    case EISDIR:
-    case EACCES:
-    case EPERM:
-    case EBADF:
-    case EINVAL:
-    case ENOTTY:
-    case ESRCH:
-    case ECHILD:
-    case ENOSYS:
-    case EFAULT: return true;
-    default: return false;
-  }
-}
 
 void fetch_the_others(const SlotBlock& own) {
   const u64 pid = static_cast<u64>(sys(__NR_getpid));
@@ -132,11 +42,14 @@ void note_reason() {
 // By the last thread that has come.
 bool decide() {
   Private& st = state();
+  lock();
+  stop_ear();  // It may still be executing posted calls.
+  unlock();
   if (load(&st.image_is_whole) == 0 || load(&st.effects) != 0) {
     store_and_wake(&st.restarting, static_cast<u32>(kRefused));
     return false;
   }
-  take_back();
+  mark_loss(".recovered");
   sys(__NR_munmap, kPinsAddress, kPinsBytes);  // files that were mapped aside for the way home
   note_reason();
   leave_deputy_life();
@@ -144,8 +57,8 @@ bool decide() {
 }
 
 [[noreturn]] void go_on(SlotBlock& b) {
-  set_mask(~0ull);
   drop_aborts(b);
+  keep_directed(b);
   close_fd(&b.link_fd);
   trim_scratch(b, 0);
   trim_kept(b);
@@ -168,19 +81,40 @@ bool is_plain(u64 fd) {
   return (status.mode & kFormat) == kRegular || (status.mode & kFormat) == kDirectory;
 }
 
+// Errors after which nothing has changed. A connect that was interrupted goes on; a close has closed.
+bool did_nothing(const wire::Call& call, i64 ret) {
+  if (call.nr == __NR_connect || call.nr == __NR_close) return false;
+  switch (-ret) {
+    case EINTR:
+    case EAGAIN:
+    case ENOENT:
+    case EEXIST:
+    case ENOTDIR:
+    case EISDIR:
+    case EACCES:
+    case EPERM:
+    case EBADF:
+    case EINVAL:
+    case ENOTTY:
+    case ESRCH:
+    case ECHILD:
+    case ENOSYS:
+    case EFAULT: return true;
+    default: return false;
+  }
+}
+
 bool begin_effect(const wire::Call& call) {
-  if (load(&state().image_is_whole) == 0 || (call.flags & wire::kCallHarmless) != 0) return false;
-  if ((call.flags & wire::kCallReads) != 0 && note_position(call.args[0])) return false;
-  if ((call.flags & wire::kCallCloses) != 0 && closes_what_was_opened(call.args[0])) return false;
+  constexpr u32 kNoEffect = wire::kCallHarmless | wire::kCallCompletes;
+  if (load(&state().image_is_whole) == 0 || (call.flags & kNoEffect) != 0 || journal_call(call)) return false;
   __atomic_add_fetch(&state().effects_under_way, 1, __ATOMIC_SEQ_CST);
   count_effect();
   return true;
 }
 
-void end_effect(const wire::Call& call, i64 ret, u32 reply_flags) {
+void end_effect(const SlotBlock& b, const wire::Call& call, i64 ret, u32 reply_flags) {
   const bool nothing = (reply_flags & wire::kReplyNotRun) != 0 || (ret < 0 && did_nothing(call, ret));
-  const bool undone = ret >= 0 && (call.flags & wire::kCallOpens) != 0 && note_opened(static_cast<u64>(ret));
-  if (nothing || undone) __atomic_sub_fetch(&state().effects, 1, __ATOMIC_SEQ_CST);
+  if (nothing || journal_result(b, call, ret)) __atomic_sub_fetch(&state().effects, 1, __ATOMIC_SEQ_CST);
   __atomic_sub_fetch(&state().effects_under_way, 1, __ATOMIC_SEQ_CST);
 }
 
@@ -202,10 +136,13 @@ long serve_image(SlotBlock& b, const wire::Frame& frame) {
     return send_reply(b, frame.seq, error);
   }
   set_last_action(last_action);
-  for (Touched& each : st.touched) each.holder = 0;
   st.image_ms = now_ms();
   // The image of a departure is declared a moment later. Signals that the ear has sent meanwhile are not in it.
-  if (has_stage() || b.has_resume != 0) __atomic_store_n(&st.effects, 0, __ATOMIC_SEQ_CST);
+  if (has_stage() || b.has_resume != 0) {
+    __atomic_store_n(&st.effects, 0, __ATOMIC_SEQ_CST);
+    clear_journal();
+  }
+  st.held_error = 0;
   __atomic_store_n(&st.image_is_whole, 1, __ATOMIC_SEQ_CST);
   // All that it takes is here: from now on whoever wants to go on waits for us.
   const long ret = has_stage() ? carry_out_stage(b) : 0;
@@ -213,11 +150,12 @@ long serve_image(SlotBlock& b, const wire::Frame& frame) {
     anchor().images++;
   else
     __atomic_store_n(&st.image_is_whole, 0, __ATOMIC_SEQ_CST);
-  return send_reply(b, frame.seq, ret, is_past_image() ? wire::kReplyPastImage : 0);
+  return send_reply(b, frame.seq, ret != 0 ? ret : st.held_error, is_past_image() ? wire::kReplyPastImage : 0);
 }
 
 void restart(SlotBlock& b) {
   Private& st = state();
+  set_mask(~0ull);  // The abort signal is about to get the program's own action.
   if (b.slot == kEarSlot && load(&st.phase) >= kGo) {  // the others are going on, and the last one stops the ear
     while (load(&st.ear_stop) == 0) doze();
     exit_thread(0);
@@ -234,7 +172,7 @@ void restart(SlotBlock& b) {
   while (load(&st.restarting) == kComing) {
     if (!counts && load(&st.ear_stop) != 0) exit_thread(0);
     if (counts && load(&st.phase) == kResume) go_on(b);
-    if (load(&st.carrying_out) != 0) deadline = now_ms() + kPatienceMs;
+    if (load(&st.carrying_out) != 0 || (is_protected() && !is_past_image())) deadline = now_ms() + kPatienceMs;
     if (now_ms() > deadline) store_and_wake(&st.restarting, static_cast<u32>(kRefused));
     doze();
   }

@@ -4,6 +4,7 @@
 //
 // A stage is a sequence of frames as a deputy serves them otherwise, each behind a wire::Staged. All come on the link
 // of one thread, and that thread carries them out.
+#include "preload/engine/journal.h"
 #include "preload/engine/state.h"
 
 namespace omig::engine {
@@ -45,8 +46,17 @@ long carry_out_write(const wire::Frame& frame) {
   return ret != 0 ? ret : read_to(address, frame.bytes - sizeof address);
 }
 
+long keep_pending(const wire::Frame& frame) {
+  wire::Directed signal;
+  if (frame.bytes != sizeof signal || read_to(addr(&signal), sizeof signal) != 0) return -EPROTO;
+  journal_signal(signal.slot, signal.info);
+  return 0;
+}
+
 long carry_out(SlotBlock& b, u32 slot, const wire::Frame& frame) {
+  if (frame.type == wire::kPosts) return carry_out_held(b, frame, read_stage);
   switch (frame.type) {
+    case wire::Type::directed: return keep_pending(frame);
     case wire::Type::call: return carry_out_call(b, frame, read_stage);
     case wire::Type::write_memory: return carry_out_write(frame);
     case wire::Type::resume_state:

@@ -24,7 +24,7 @@
   .quad omig_wait_first
   .quad omig_home_gadget
   .quad 5120                  /* kMaxThreads */
-  .quad 1                     /* wire::kAbleToAccess */
+  .quad 3                     /* wire::kAbleToAccess, wire::kAbleToLeaveProtected */
 
   .text
 /* A tracer points rip here and steps with PTRACE_SYSCALL: an injected call. */

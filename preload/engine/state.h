@@ -26,13 +26,6 @@ enum Phase : u32 {
   kResume = 5,  // nothing of the engine is left in the process: every thread goes on natively (home, or rolled back)
 };
 
-// A file of the process' that is not as it was when the image was made, and can be so again.
-struct Touched {
-  i32 holder;    // descriptor + 1
-  u32 opened;    // it was not open, else `position` is where it was
-  i64 position;  // bytes
-};
-
 // What a mover must write before it diverts: phase = kUndecided, leader_slot, threads; all else zero.
 struct Private {
   // A mover knows the places of these (homed/host/migrate/depart.cpp).
@@ -70,8 +63,8 @@ struct Private {
   u32 restarting;         // the host is gone: kNot, kComing, kRefused
   u32 came_back;          // threads that know
   i64 image_ms;           // CLOCK_MONOTONIC
-  u32 touched_lock;
-  Touched touched[48];
+  u32 journal_lock, journal_entries, journal_bytes;  // See journal.h.
+  u32 held_error;  // A held call of this stage has failed with this errno.
   // What of a new image has come (stage.cpp).
   i32 stage_fd;      // + 1
   i32 stage_error;   // why it cannot become an image
@@ -229,6 +222,7 @@ u64 append(char* line, u64 at, u64 limit, const char* text);
 u64 append_number(char* line, u64 at, u64 number);
 void say(const char* a, const char* b, u64 number, const char* c);  // one line on fd 2
 long warn(const void* line, u64 bytes);
+void mark_loss(const char* suffix);
 void lock();
 bool try_lock();
 void unlock();
@@ -239,7 +233,9 @@ void unlock();
 
 // restart.cpp
 bool begin_effect(const wire::Call& call);  // true: it counts, and end_effect must follow
-void end_effect(const wire::Call& call, i64 ret, u32 reply_flags);
+void end_effect(const SlotBlock& b, const wire::Call& call, i64 ret, u32 reply_flags);
+bool did_nothing(const wire::Call& call, i64 ret);
+inline bool is_protected() { return anchor().protection != Protected::no; }
 void count_effect();  // of anything else
 bool is_plain(u64 fd);
 bool is_past_image();  // something counts; calls that have not ended do not
@@ -273,6 +269,7 @@ bool has_action(u64 signal, const wire::KernelSigaction& wanted);  // what its r
 // posts.cpp
 long serve_posts(SlotBlock& ear, const wire::Frame& frame);
 long serve_fence(const wire::Frame& frame);
+long carry_out_held(SlotBlock& b, const wire::Frame& frame, Source source);
 
 // access.cpp
 long access_memory(SlotBlock& b, const wire::Call& call);         // for wire::kAccessCall
@@ -308,6 +305,7 @@ void set_last_action(const wire::KernelSigaction& action);  // of wire::kAbortSi
 // rest.cpp
 void renew_rest(SlotBlock& b);
 void wait_first(SlotBlock& b);  // after end_cut_short, if the call is to be issued again
+void end_call(SlotBlock& b, i64 result);  // The call that its frame is about to make has returned.
 bool has_socket_timeout(u64 fd, u64 option);
 void poll_before_rest(SignalFrame& f);  // `f` is about to issue the rest of a partly done transfer.
 

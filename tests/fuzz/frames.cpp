@@ -11,6 +11,7 @@
 #include <utility>
 
 #include "lib/wire/access.h"
+#include "preload/engine/journal.h"
 #include "preload/engine/state.h"
 #include "tests/fuzz/fuzz.h"
 
@@ -50,7 +51,7 @@ bool map_engine() {
 }
 
 long pretend_mmap(u64 address, u64 bytes) {
-  if (address % kSlotWindow == kSlotBigScratch)
+  if (address % kSlotWindow == kSlotBigScratch || address == kJournalAddress)
     return bytes <= 2 * kLeftMapped && map_at(address, bytes) ? static_cast<long>(address) : -ENOMEM;
   return address < slot_address(kSlots) || address == slot_address(kEarSlot) ? -EEXIST : -ENOMEM;
 }
@@ -195,6 +196,7 @@ int LLVMFuzzerTestOneInput(const omig::u8* data, size_t size) {
     trim_scratch(block(slot), 0);
     block(slot) = {};
   }
+  clear_journal();
   anchor() = {.where = Where::away, .slots_used = 1};
   state() = {.phase = kCommitted, .threads = 1, .alive = 1, .ours_from = kOurFd};
   block(0) = {.in_use = 1, .link_fd = kOurFd + 1};

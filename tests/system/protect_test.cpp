@@ -171,7 +171,7 @@ TEST(ProtectedOnItsWay, ASignalThatWaitedForItIsNotLost) {
   std::ofstream(directory / "look").close();
   EXPECT_TRUE(program.wait_for_end(milliseconds(30'000)));
   const Outcome outcome = program.outcome();
-  EXPECT_TRUE(outcome.out == "1\n" || outcome.describe() == "killed by signal 9") << outcome.describe() << outcome.out;
+  EXPECT_EQ(outcome.out, "1\n") << outcome.describe();
 }
 
 TEST_F(WhatOnlyComputes, GoesOnFromItsDeparture) {
@@ -244,6 +244,8 @@ TEST_F(Protect, ThreadsGoOnTogether) {
       "range(3)]\n"
       "for t in threads: t.start()\nat_work_until_told()\nfor t in threads: t.join()\nprint(results)\n",
       1);
+  ASSERT_TRUE(wait_until([&] { return fs::exists(directory_ / "at-work"); }));
+  migrate(lab, program_->pid(), "node2");  // It has come home to start its threads.
   ASSERT_TRUE(outlives_its_host()) << lab.logs();
   const Outcome got = told_to_go_on();
   EXPECT_TRUE(got.succeeded()) << got.describe() << got.err << lab.logs();
@@ -358,12 +360,12 @@ TEST_F(Protect, FilesMappedMeanwhileAreInTheImage) {
 // Of its own files: what is staged is none of them, but the kernel does not know.
 TEST_F(Protect, ALimitOfFilesIsNoObstacle) {
   start(
-      "import resource\nresource.setrlimit(resource.RLIMIT_FSIZE, (4096, 4096))\nat_work_until_told()\n"
+      "import resource\nresource.setrlimit(resource.RLIMIT_FSIZE, (4096, -1))\nat_work_until_told()\n"
       "print('went on', resource.getrlimit(resource.RLIMIT_FSIZE))\n",
       1);
   ASSERT_TRUE(outlives_its_host()) << lab.logs();
   const Outcome got = told_to_go_on();
-  EXPECT_EQ(got.out, "went on (4096, 4096)\n") << got.describe() << got.err << lab.logs();
+  EXPECT_EQ(got.out, "went on (4096, -1)\n") << got.describe() << got.err << lab.logs();
 }
 
 // The interval is long: it is what was written that calls for an image.
@@ -420,7 +422,7 @@ TEST_F(Protect, WhatCannotBeDoneTwiceEndsIt) {
   const Outcome got = program_->outcome();
   EXPECT_TRUE(WIFSIGNALED(got.status) && WTERMSIG(got.status) == SIGKILL) << got.describe();
   EXPECT_EQ(got.out, "written\n");
-  EXPECT_NE(got.err.find("node2"), std::string::npos) << got.err;
+  EXPECT_NE(got.err.find("is larger than --protect-mb, and may be lost with node2"), std::string::npos) << got.err;
   EXPECT_NE(got.err.find("(status 137): it has had side effects since its last checkpoint\n"), std::string::npos)
       << got.err;
 }

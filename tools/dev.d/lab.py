@@ -1,7 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
 """A lab (`omctl lab`) as tools/dev's scripts use it: up, programs on its nodes, questions to its daemons, down."""
+import contextlib
+import glob
 import json
 import os
+import signal
 import socket
 import subprocess
 import sys
@@ -65,6 +68,24 @@ class Lab:
     def processes(self):
         """Node 1's programs, wherever they are."""
         return (self.ask(1, {"op": "ps"}) or {}).get("processes", [])
+
+    def visited_nodes(self) -> list[int]:
+        return sorted({int(process["node"].removeprefix("node")) for process in self.processes()} - {1})
+
+    def pull_plug(self, node: int) -> None:
+        """Kills the node's daemon and hosts. Where it has a network of its own, nobody hears of that."""
+        homed = self.ask(node, {"op": "ping"})["pid"]
+        network = subprocess.check_output(self.on_node(node, ["readlink", "/proc/self/ns/net"]), text=True)
+        if network.strip() != os.readlink("/proc/self/ns/net"):
+            subprocess.run(self.on_node(node, ["ip", "link", "set", "eth0", "down"]), check=True)
+        os.kill(homed, signal.SIGKILL)
+        for record in glob.glob("*.json", root_dir=os.path.join(self.state_dir(node), "hosts")):
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(int(record.removesuffix(".json")), signal.SIGKILL)
+
+    def recoveries(self) -> int:
+        """Counts node 1's processes that have continued from a checkpoint."""
+        return sum(event["event"] == "guest_recovered" for event in self.ask(1, {"op": "log", "n": 1000})["events"])
 
     def show_logs(self):
         for number in range(1, self.nodes + 1):

@@ -80,6 +80,7 @@ class RemoteAccess {
 
   // Unless access() is called, the thread goes on with the same instruction.
   const char* serve(bool* counts) {
+    if (guest_.protection.is_exact && !is_load()) return "it is protected, and writes to shared memory";
     if (guest_.borrowed.guards(fault_address_, 1)) {
       const auto suspended = suspend_replicas();
       return borrow_for_fault(*thread_, instruction_, regs_, fault_address_, counts);

@@ -100,7 +100,11 @@ class NativeSource final : public MoveSource {
                               .expects_sharing = expects_sharing_,
                               .clocks = ClockShift::here(),
                               .borrowed = options_.borrowed};
-    return Offer{.request = request, .files = &files_, .vmas = std::move(before.vmas), .from_home = true};
+    return Offer{.request = request,
+                 .files = &files_,
+                 .vmas = std::move(before.vmas),
+                 .from_home = true,
+                 .recovers = recovers()};
   }
 
   Expected<> hold() override { return process_.freeze(options_.pid, kFreezeLimit); }
@@ -192,6 +196,20 @@ class NativeSource final : public MoveSource {
 
  private:
   bool held() const { return cluster::job_from(options_.job).held; }
+  bool recovers() const {
+    return (head_.abilities & wire::kAbleToLeaveProtected) != 0 && cluster::job_from(options_.job).protect_s != 0;
+  }
+
+  // Home collects a checkpoint in a file.
+  Expected<> check_can_recover(bool takes_shared_memory) const {
+    constexpr u64 kSpareBytes = 64 << 20;
+    if (!recovers()) return {};
+    if (takes_shared_memory) return failure("it has shared memory that checkpoints lack; run it without protection");
+    if (rlimit size{}; prlimit(options_.pid, RLIMIT_FSIZE, nullptr, &size) == 0 && size.rlim_max != RLIM_INFINITY &&
+                       size.rlim_max < rss_bytes(options_.pid) + kSpareBytes)
+      return failure("its checkpoints exceed its limit for files; raise ulimit -f, or run it without protection");
+    return {};
+  }
 
   tl::unexpected<Error> named(const Error& error) const {
     return failure(error.code, fmt::format("process {}: {}", options_.pid, error.message));
@@ -401,6 +419,7 @@ class NativeSource final : public MoveSource {
     for (const SharedMapping& view : facts_.shared)
       if (std::ranges::count(options_.borrowed, view.start, &lending::Extent::start) != 0)
         segments.push_back({view.device, view.inode, name_of_file(view.path)});
+    if (auto can = check_can_recover(!segments.empty()); !can) return failure(can.error());
     if (!segments.empty()) image.segment_fds = descriptors_of(options_.pid, segments);
     h.segment_fds = static_cast<u32>(image.segment_fds.size());
     h.vmas = static_cast<u32>(image.vmas.size());
@@ -457,6 +476,11 @@ class NativeSource final : public MoveSource {
     if (route.at.ipv6) std::ranges::copy(*route.at.ipv6, std::begin(anchor.host_ipv6));
     anchor.host_port = route.at.port;
     anchor.patience_s = options_.patience_s;
+    // One that may outgrow its checkpoints must not give its node up early.
+    if (recovers() && cluster::job_from(options_.job).protect_mb == 0) {
+      anchor.protection = Protected::yes;
+      anchor.patience_s = std::min(anchor.patience_s, 1U);
+    }
     anchor.multipath = options_.multipath ? 1 : 0;
     if (std::ranges::any_of(facts_.shared, &SharedMapping::remote) || (expects_sharing_ && facts_.shared.empty()))
       anchor.remote_use = RemoteUse::some;

@@ -36,7 +36,7 @@ Expected<Offer> GuestSource::offer() {
                             .home_keeps = guest_.home_memory.pages != HomeMemory::Pages::none,
                             .clocks = visit.adaptation->clocks(),
                             .borrowed = guest_.borrowed.views()};
-  return Offer{request, &*offered_, std::move(mappings.vmas)};
+  return Offer{request, &*offered_, std::move(mappings.vmas), false, guest_.protection.is_exact};
 }
 
 Expected<Snapshot> GuestSource::freeze() {

@@ -81,8 +81,11 @@ Expected<> HomeDestination::commit(MoveSource& /*source*/) {
 
 Expected<> send_image_home(GuestSource& source, const Snapshot& snapshot, PageStatistics* sent) {
   Guest& guest = source.guest();
-  if (!snapshot.image.pending.empty()) return failure("signals wait for it");
-  if (!guest.files.segments().empty() || !guest.remote.is_empty()) return failure("it shares memory");
+  Recovery* const recovery = recovery_of(guest);
+  if (recovery != nullptr && !guest.deputy.can(wire::kAbleToStage)) return failure("home has no room for one");
+  if (recovery == nullptr && !snapshot.image.pending.empty()) return failure("signals wait for it");
+  if (!guest.files.segments().empty() || (recovery == nullptr && !guest.remote.is_empty()))
+    return failure("it shares memory");
   if (snapshot.image.extras.has_timers()) return failure("it has timers of CPU time or for single threads");
   guest.held_files.note_image();
   guest.home_memory.pages = HomeMemory::Pages::none;  // The image takes their place.
@@ -91,6 +94,8 @@ Expected<> send_image_home(GuestSource& source, const Snapshot& snapshot, PageSt
   if (!homecoming.prepare(&error, sent)) return failure(error);
   fault_point("image-prepared");
   if (!homecoming.declare(&error)) return failure(error);
+  fault_point("image-declared");
+  if (recovery != nullptr) recovery->note_checkpoint(snapshot.image.threads);
   homecoming.keep_layout();
   track_writes_from_here(guest);
   return {};

@@ -16,9 +16,11 @@
 #include <algorithm>
 #include <cstring>
 
+#include "homed/host/fault.h"
 #include "homed/host/memory/advice.h"
 #include "homed/host/platform/adaptation.h"
 #include "homed/host/process/home_room.h"
+#include "homed/host/process/recovery.h"
 #include "homed/host/ptrace/proc.h"
 #include "homed/host/signal/home_signals.h"
 #include "lib/abi/membarrier.h"
@@ -38,6 +40,8 @@ inline long declare_image(GuestThread& lead, const wire::KernelSigaction& last_a
   if (!reply || reply->ret < 0) return reply ? reply->ret : -EPIPE;
   protection.past_image = (reply->flags & wire::kReplyPastImage) != 0;
   if (protection.effects != effects) protection.past_image = true;  // A signal may be noted at any moment.
+  if (Recovery* const recovery = recovery_of(*lead.guest))
+    recovery->held().note_executed(static_cast<int>(std::min<i64>(reply->ret, 4'095)));
   return 0;
 }
 
@@ -47,14 +51,21 @@ class Homecoming {
   Homecoming(Guest& guest, const Guest::Threads& threads, const image::Image& image) : guest_(guest), image_(image) {
     for (const auto& t : threads) by_home_tid_[t->home_tid.value] = t;
     lead_ = by_home_tid_.at(image.threads.front().tid);
-    // What is staged is there twice, and pending signals are not in it.
-    staging_ = guest.deputy.can(wire::kAbleToStage) && has_image_at_home(guest) && image.pending.empty();
+    // What is staged is there twice, and only a journal has a place for pending signals.
+    staging_ = guest.deputy.can(wire::kAbleToStage) && has_image_at_home(guest) &&
+               (recovery_ != nullptr || image.pending.empty());
+    if (guest.protection.recovery) home_.copy.pages += guest.protection.recovery->take_outputs() & home_.copy.areas;
   }
   ~Homecoming() { guest_.files.set_pins(std::move(pins_)); }
 
   bool prepare(Error* reason, PageStatistics* statistics) {
-    if (bring_memory(reason, statistics) && hand_over_state(reason)) return true;
+    if (recovery_ != nullptr && !staging_) {
+      recovery_->held().post();
+      guest_.settle_files(lead_->deputy);
+    }
+    if (bring_memory(reason, statistics) && hand_over_state(reason) && (flush() || broken(reason))) return true;
     if (staging_) {
+      flush();
       lead_->deputy.tell(wire::Type::stage, {});  // of nothing: what has come is dropped
       pins_ = pins_before_;
     }
@@ -66,6 +77,9 @@ class Homecoming {
 
   // After prepare(): it is an image from which the program can go on at home.
   bool declare(Error* reason) {
+    has_journal_ = staging_ && recovery_ != nullptr;
+    if ((has_journal_ && !stage_signals_and_held_calls()) || !flush()) return broken(reason);
+    fault_point("image-staged");
     const long result = declare_image(*lead_, image_.header.actions[wire::kAbortSignal - 1]);
     staging_ = false;
     if (result == 0) return true;
@@ -101,7 +115,7 @@ class Homecoming {
     guest_.job_meter.count_move();
     guest_.account.settle_with(guest_, lead_->deputy);
     if (!taken_leave_) take_leave(why);
-    queue_at_home(guest_, image_);
+    if (!has_journal_) queue_at_home(guest_, image_);
     GuestTimers::arm_at_home(lead_->deputy, image_.extras);
     std::map<GuestThread*, u64> seqs;
     for (auto& [tid, t] : by_home_tid_)
@@ -123,6 +137,10 @@ class Homecoming {
     std::vector<u8> text(kPageHeadroom + sizeof(Anchor::came_home_for));
     why.copy(reinterpret_cast<char*>(text.data() + kPageHeadroom), sizeof(Anchor::came_home_for) - 1);
     write_home(kAnchorAddress + offsetof(Anchor, came_home_for), std::span(text).subspan(kPageHeadroom));
+    if (const Protected mark = Protected::too_dear; recovery_ != nullptr && recovery_->is_too_dear()) {
+      memcpy(text.data() + kPageHeadroom, &mark, sizeof mark);
+      write_home(kAnchorAddress + offsetof(Anchor, protection), std::span(text).subspan(kPageHeadroom, sizeof mark));
+    }
     // Files that lie aside; a child may have some that its parent was just mapping.
     call(SYS_munmap, {kPinsAddress, kPinsBytes});
     taken_leave_ = true;
@@ -148,11 +166,31 @@ class Homecoming {
 
   bool stage(const wire::Staged& staged, std::span<const u8> frame) {
     const wire::Frame head{wire::Type::stage, static_cast<u32>(sizeof staged + frame.size()), lead_->deputy.next_seq()};
-    std::vector<u8> whole(sizeof head + sizeof staged + frame.size());
-    memcpy(whole.data(), &head, sizeof head);
-    memcpy(whole.data() + sizeof head, &staged, sizeof staged);
-    memcpy(whole.data() + sizeof head + sizeof staged, frame.data(), frame.size());
-    return lead_->deputy.link().send(whole.data(), whole.size());
+    return send(bytes_of(head)) && send(bytes_of(staged)) && send(frame);
+  }
+
+  // A checkpoint has hundreds of small frames, which travel together.
+  bool send(std::span<const u8> bytes) {
+    if (unsent_.size() + bytes.size() > wire::kMaxRecord && !flush()) return false;
+    if (!staging_ || bytes.size() > wire::kMaxRecord) return lead_->deputy.link().send(bytes.data(), bytes.size());
+    unsent_.insert(unsent_.end(), bytes.begin(), bytes.end());
+    return true;
+  }
+
+  bool flush() {
+    const bool is_sent = unsent_.empty() || lead_->deputy.link().send(unsent_.data(), unsent_.size());
+    unsent_.clear();
+    return is_sent;
+  }
+
+  // The held calls come last, so that they are executed only if the checkpoint counts.
+  bool stage_signals_and_held_calls() {
+    for (const image::Pending& pending : image_.pending) {
+      wire::Directed signal{pending.tid != 0 ? by_home_tid_.at(pending.tid)->slot : kMaxSlots};
+      memcpy(signal.info, pending.siginfo, sizeof signal.info);
+      if (!stage_frame(*lead_, wire::Type::directed, bytes_of(signal))) return false;
+    }
+    return recovery_->held().stage([&](wire::Type type, auto body) { return stage_frame(*lead_, type, body); });
   }
 
   bool bring_memory(Error* reason, PageStatistics* statistics) {
@@ -226,6 +264,7 @@ class Homecoming {
   // Of a view of a file at home that somebody has cut off: behind its end no byte has a place, natively either.
   u64 bytes_there(const image::Vma& v) {
     constexpr u64 kPopulateRead = 22;  // MADV_POPULATE_READ: EFAULT where a touch is a SIGBUS
+    flush();
     const auto there = [&](u64 page) {
       return lead_->deputy.call(SYS_madvise, {v.start + page * kPageSize, kPageSize, kPopulateRead}) != -EFAULT;
     };
@@ -271,7 +310,8 @@ class Homecoming {
     constexpr u64 kUnheard = 8 << 20;
     if ((unheard_ += bytes.size()) >= kUnheard) {
       unheard_ = 0;
-      lead_->deputy.call(SYS_getpid, {});
+      flush();
+      lead_->deputy.call(SYS_getppid, {});
     }
     struct Head {
       wire::Frame stage;
@@ -288,7 +328,7 @@ class Homecoming {
     u8* const at = bytes.data() - sizeof head;
     memcpy(at, &head, sizeof head);
     const size_t skipped = staging_ ? 0 : offsetof(Head, write);
-    return lead_->deputy.link().send(at + skipped, sizeof head - skipped + bytes.size());
+    return send({at + skipped, sizeof head - skipped + bytes.size()});
   }
 
   bool edit(Error* reason) {
@@ -451,6 +491,7 @@ class Homecoming {
       else if (call(SYS_rt_sigaction, args) != 0)
         return broken(reason);
     }
+    if (staging_) return true;
     long error = 0;  // all answers are read: it may go on here
     for (const u64 seq : lead_->deputy.send_calls(calls)) {
       const std::optional<wire::Reply> reply = lead_->deputy.await_reply(seq);
@@ -493,7 +534,7 @@ class Homecoming {
       memcpy(body.data(), &state, sizeof state);
       memcpy(body.data() + sizeof state, frame.data(), frame.size());
       if (staging_) {
-        if (!stage_state(*t, body)) return broken(reason);
+        if (!stage_frame(*t, wire::Type::resume_state, body)) return broken(reason);
         continue;
       }
       seqs[t.get()] = t->deputy.send(wire::Type::resume_state, body);
@@ -507,11 +548,11 @@ class Homecoming {
     return error == 0 || failed(reason, "thread state", error);
   }
 
-  bool stage_state(const GuestThread& t, std::span<const u8> state) {
-    const wire::Frame frame{wire::Type::resume_state, static_cast<u32>(state.size()), lead_->deputy.next_seq()};
-    std::vector<u8> whole(sizeof frame + state.size());
+  bool stage_frame(const GuestThread& t, wire::Type type, std::span<const u8> body) {
+    const wire::Frame frame{type, static_cast<u32>(body.size()), lead_->deputy.next_seq()};
+    std::vector<u8> whole(sizeof frame + body.size());
     memcpy(whole.data(), &frame, sizeof frame);
-    memcpy(whole.data() + sizeof frame, state.data(), state.size());
+    memcpy(whole.data() + sizeof frame, body.data(), body.size());
     return stage({t.slot}, whole);
   }
 
@@ -533,6 +574,8 @@ class Homecoming {
 
   Guest& guest_;
   HomeMemory& home_ = guest_.home_memory;
+  Recovery* const recovery_ = recovery_of(guest_);
+  std::vector<u8> unsent_;
   std::vector<image::Pin> pins_ = guest_.files.pins().list;
   const image::Image& image_;
   std::map<i32, std::shared_ptr<GuestThread>> by_home_tid_;
@@ -541,6 +584,7 @@ class Homecoming {
   std::vector<Protect> reprotect_;
   const std::vector<image::Pin> pins_before_ = pins_;
   bool staging_ = false;      // what is said to home is staged there
+  bool has_journal_ = false;  // Home queues the pending signals itself.
   bool edited_ = false;       // home's layout is no longer what it was
   bool taken_leave_ = false;  // home has the reason, and nothing lies aside
   u64 opened_ = ~0ull;

@@ -33,9 +33,14 @@ class Migrator final : public Recaller {
   bool give_back(Guest& guest, const lending::Recall& recall);
 
   void recall_for_call(std::shared_ptr<Guest> guest, std::string reason, std::function<void()> freeze_begun) override;
+  void checkpoint_for_call(std::shared_ptr<Guest> guest, std::function<void()> freeze_begun) override;
   void recall(std::shared_ptr<Guest> guest, std::string reason) override;
 
  private:
+  Expected<MoveFigures> move_on(Guest& guest, const MoveTarget& to, u64 may_grow_bytes);
+  void go_home_for_call(Guest& guest, const std::string& reason);
+  void let_call_repeat(Guest& guest);
+
   VisitContext& context_;
   const EngineHead& engine_;
   const RemoteOptions remote_;
@@ -52,6 +57,7 @@ class Protector {
 
   // Begins to watch the visit if this guest's job asks for protection. `has_image` says that home has one as of now.
   void protect(const Guest& guest, bool has_image);
+  void change_job(Guest& guest, const std::string& job);
 
  private:
   struct Schedule {
@@ -61,6 +67,7 @@ class Protector {
   };
   void watch();
   void review(Guest& guest, Schedule& schedule);
+  static bool is_due(const Guest& guest, Schedule& schedule);
 
   VisitContext& context_;
   Migrator& migrator_;

@@ -30,6 +30,7 @@ struct Offer {
   FileCatalogue* files = nullptr;  // The source owns it.
   std::vector<image::Vma> vmas;
   bool from_home = false;  // The deputies will connect from this node.
+  bool recovers = false;   // The target must keep it able to continue at home at any moment.
 };
 
 // A frozen process, but for its pages.

@@ -185,6 +185,8 @@ Expected<> RemoteDestination::negotiate(const Offer& offer) {
   if ((has_remote && !welcome_.remote_memory) || (!offer.request.borrowed.empty() && !welcome_.borrows))
     return failure(ErrorCode::unfit_for_program,
                    fmt::format("{} cannot serve its shared memory; upgrade omig there", to_.node));
+  if (offer.recovers && !welcome_.recovers)
+    return failure(ErrorCode::unfit_for_program, fmt::format("{} cannot protect it; upgrade omig there", to_.node));
   return check_missing_files(files, offer.vmas);
 }
 

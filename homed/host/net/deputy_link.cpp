@@ -3,6 +3,7 @@
 
 #include <fmt/format.h>
 #include <poll.h>
+#include <sys/prctl.h>
 #include <sys/syscall.h>
 
 #include <cstring>
@@ -45,7 +46,10 @@ syscalls::Bytes encode_call(u32 nr, std::span<const Argument> arguments, u64 seq
     outs.push_back({scratch, static_cast<u32>(argument.output.size()), argument.counted_by_result ? 1U : 0U});
     scratch = aligned(scratch + argument.output.size());
   }
-  if (nr == wire::kReadFileCall) flags |= wire::kCallHarmless;
+  // While home has a checkpoint, the host's own signals go only to the file server.
+  if (nr == wire::kReadFileCall || nr == SYS_rt_tgsigqueueinfo || (nr == SYS_prctl && values[0] == PR_SET_NAME))
+    flags |= wire::kCallHarmless;
+  if (nr == SYS_memfd_create) flags |= wire::kCallOpens;
   syscalls::Prepared prepared;
   syscalls::build_call(nr, values.data(), input, relocs, outs, scratch, &prepared);
   prepared.edit_call([&](wire::Call& call) { call.flags |= flags; });

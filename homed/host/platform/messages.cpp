@@ -179,6 +179,7 @@ Json Welcome::to_json() const {
   if (keeps) json["keeps"] = true;
   if (extras) json["extras"] = true;
   if (remote_memory) json["remote_memory"] = true;
+  if (recovers) json["recovers"] = true;
   if (borrows) json["borrows"] = true;
   if (relatives) json["relatives"] = true;
   if (stream) json["stream"] = static_cast<u32>(*stream);
@@ -195,6 +196,7 @@ std::optional<Welcome> Welcome::from_json(const Json& json, size_t files) {
   welcome.keeps = field(json, "keeps", false);
   welcome.extras = field(json, "extras", false);
   welcome.remote_memory = field(json, "remote_memory", false);
+  welcome.recovers = field(json, "recovers", false);
   welcome.borrows = field(json, "borrows", false);
   welcome.relatives = field(json, "relatives", false);
   if (const wire::Cipher cipher{field<u32>(json, "stream", 0)};

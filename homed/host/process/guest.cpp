@@ -6,7 +6,7 @@
 
 #include "homed/host/process/home_room.h"
 #include "homed/host/process/process_table.h"
-#include "lib/cluster/job.h"
+#include "homed/host/process/recovery.h"
 
 namespace omig::host {
 
@@ -84,12 +84,10 @@ std::string Guest::job() const {
 
 void Guest::set_job(std::string job) {
   const std::lock_guard lock(mutex_);
-  is_protected_ = cluster::job_from(job).protect_s != 0;
   job_ = std::move(job);
 }
 
-// A checkpoint has home's offsets.
-bool Guest::can_post() const { return !cache.names.is_excluded() && deputy.can(wire::kAbleToPost) && !is_protected_; }
+bool Guest::can_post() const { return !cache.names.is_excluded() && deputy.can(wire::kAbleToPost); }
 
 void Guest::settle_files(Deputy& home) {
   cache.descriptors.confirm(home);
@@ -123,7 +121,8 @@ void Guest::on_reply(const wire::Reply& reply) {
 
 void Guest::take_reply(const wire::Reply& reply) {
   if (deputy.can(wire::kAbleToPost)) cache.descriptors.note_limit(reply.open_limit);
-  if ((reply.flags & wire::kReplyPastImage) != 0) protection.past_image = true;
+  if ((reply.flags & wire::kReplyPastImage) != 0 && !protection.past_image.exchange(true) && protection.is_exact)
+    fmt::print(stderr, "omig-host: {} is unprotected until its next checkpoint\n", home_pid.value);
   signal_port->await_queued(reply.signals);
 }
 
@@ -175,6 +174,8 @@ void Guest::report_death(int signal, const image::CpuTime& used) {
   if (signal == SIGKILL && !is_near_cpu_limit(account.get(), cpu.shown(used))) {
     fmt::print(stderr, "omig-host: {} was killed here, perhaps for lack of memory (see dmesg)\n", home_pid.value);
     end_links();
+  } else if (signal != SIGKILL && has_held_calls(*this)) {
+    end_links();  // It could not go home to die, so it gets there from its checkpoint.
   } else {
     if (signal == SIGSYS) fmt::print(stderr, "omig-host: {} was killed for a 32-bit system call\n", home_pid.value);
     signal_port->link().tell(wire::Type::die, bytes_of(static_cast<u64>(signal)));

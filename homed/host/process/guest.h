@@ -22,6 +22,7 @@
 
 namespace omig::host {
 
+class Recovery;
 class Replicas;
 class SignalRelay;
 
@@ -51,6 +52,8 @@ struct Protection {
   std::atomic<bool> past_image = false;  // The process has had a side effect since its last image.
   std::atomic<u64> effects = 0;          // This counts the calls that may have been one.
   std::atomic<u64> image_bytes = 0, image_us = 0;
+  std::shared_ptr<Recovery> recovery;  // See recovery_of().
+  std::atomic<bool> is_exact = false;
 
   void note_effect() {
     ++effects;
@@ -177,7 +180,6 @@ class Guest final : public DeputyLink::Owner, public std::enable_shared_from_thi
   void release_threads();
 
   std::atomic<pid_t> lead_;
-  std::atomic<bool> is_protected_ = false;
   std::atomic<bool> ending_ = false, leaving_ = false;  // They change with the mutex held.
 
   mutable std::mutex mutex_;  // Protects the following fields.

@@ -18,7 +18,7 @@ Expected<> check_image_fits(const Guest& guest) {
 }
 
 bool has_image_at_home(const Guest& guest) {
-  return protection_interval(guest).count() != 0 && check_image_fits(guest);
+  return guest.protection.is_exact || (protection_interval(guest).count() != 0 && check_image_fits(guest));
 }
 
 // A guest that shares memory always goes, because somebody at home may be waiting for it.

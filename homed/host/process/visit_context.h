@@ -31,6 +31,8 @@ class Recaller {
   // stopped. If the attempt fails, the threads go on and that call is issued again.
   virtual void recall_for_call(std::shared_ptr<Guest> guest, std::string reason,
                                std::function<void()> freeze_begun) = 0;
+  // The same for a call that needs a checkpoint first. The guest goes home only if it cannot have one.
+  virtual void checkpoint_for_call(std::shared_ptr<Guest> guest, std::function<void()> freeze_begun) = 0;
   // Tries until the guest is at home or has ended.
   virtual void recall(std::shared_ptr<Guest> guest, std::string reason) = 0;
 };

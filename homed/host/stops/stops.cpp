@@ -7,6 +7,7 @@
 
 #include "homed/host/coherence/access_fault.h"
 #include "homed/host/coherence/copy_checks.h"
+#include "homed/host/process/recovery.h"
 #include "homed/host/sandbox/listener.h"
 #include "homed/host/signal/local_waits.h"
 #include "homed/host/signal/siginfo.h"
@@ -30,13 +31,14 @@ class Delivery {
   bool acts_by_default() { return read_masks() && !is_among(masks_.caught | masks_.ignored); }
 
   // Where home's limits ask for a core, the process dies at home, whose kernel writes it. So does one whose shared
-  // mappings of files must reach the files, and one that has written to borrowed pages. A SIGSYS that ends a
-  // guest here is thus the filter's, and the deputy says so.
+  // mappings of files must reach the files, and one that has written to borrowed pages or has held calls. A SIGSYS that
+  // ends a guest here is thus the filter's, and the deputy says so.
   bool must_die_at_home() {
     const Guest& guest = *thread_.guest;
     if (guest.dies_here || is_among(kIgnoredByDefault | kStops)) return false;
     const bool dumps = is_among(wire::kDumpingSignals) && guest.account.get().wants_core();
-    return (dumps || signal_ == SIGSYS || !guest.files.named_segments().empty() || guest.borrowed.is_dirty()) &&
+    return (dumps || signal_ == SIGSYS || !guest.files.named_segments().empty() || guest.borrowed.is_dirty() ||
+            has_held_calls(guest)) &&
            acts_by_default();
   }
 
@@ -216,6 +218,7 @@ void on_sigtimedwait(GuestThread& thread, const user_regs_struct& regs) {
 void on_signal_stop(GuestThread& thread, int signal) {
   Guest& guest = *thread.guest;
   guest.signals->await_batch();
+  if (Recovery* const recovery = recovery_of(guest)) recovery->drop_cover(thread.home_tid);
   siginfo_t info{};
   const bool known = ptrace(PTRACE_GETSIGINFO, thread.tid, 0, &info) == 0;
   if (known && take_access_fault(thread, info)) return;

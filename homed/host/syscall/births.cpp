@@ -109,6 +109,7 @@ class Births::Job {
   const char* why_only_at_home() const {
     constexpr u64 kNeverAway = CLONE_NEWNS | CLONE_NEWCGROUP | CLONE_NEWUTS | CLONE_NEWIPC | CLONE_NEWUSER |
                                CLONE_NEWPID | CLONE_NEWNET | CLONE_PTRACE;
+    if (guest_.protection.is_exact) return is_thread() ? "it is protected, and starts a thread" : "it is protected, and forks";
     // A child of vfork uses the memory only while its parent stands still, but may be given a descriptor of it.
     if (!is_thread() && !guest_.files.segments().empty() && (!has(CLONE_VFORK) || !guest_.files.segment_fds().empty()))
       return "a child would share its memory";

@@ -80,7 +80,7 @@ Verdict answer_here(Request& request) {
     case Cached::local_first: return handlers_of(request.row.handler).before(request);
     default: break;
   }
-  switch (may_post ? request.row.cached : Cached::no) {
+  switch (may_post && !request.completes_checkpoint ? request.row.cached : Cached::no) {
     case Cached::read: return read(request);
     case Cached::seek: return seek(request);
     case Cached::list: return list(request);

@@ -10,6 +10,7 @@
 #include "homed/host/syscall/buffers.h"
 #include "homed/host/syscall/cached_calls.h"
 #include "homed/host/syscall/home_waits.h"
+#include "homed/host/syscall/protected_calls.h"
 
 namespace omig::host {
 namespace {
@@ -75,6 +76,7 @@ Verdict ForwardedCall::prepare() {
     return verdict;
   }
   deadline_ns_ = shorten_wait(request_, &call_);
+  if (request_.completes_checkpoint) add_completion(request_, &call_);
   note_signal_mask();
   if (!begin()) return interrupt_before_start();
   if (thread_.has_signal_for_poll()) {  // The call must end at once, and the scan sees to that.

@@ -10,6 +10,7 @@
 #include "homed/host/signal/signal_relay.h"
 #include "homed/host/syscall/guest_page.h"
 #include "homed/host/syscall/handlers.h"
+#include "homed/host/syscall/protected_calls.h"
 
 namespace omig::host::handlers {
 namespace {
@@ -102,6 +103,7 @@ Verdict exit_group(Request& request) {
   Guest& guest = request.guest();
   guest.cache.outbox.report_errors(guest.home_pid);
   if (guest.is_of_vfork) guest.cache.drain();  // A parent in vfork learns of this without home.
+  stage_held_calls(request);
   guest.note_deputy_knows(request.thread.shared_from_this());
   raise_peak_at_home(guest, request.home, 0);
   guest.account.settle_with(guest, request.home);

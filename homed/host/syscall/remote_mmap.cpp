@@ -77,7 +77,7 @@ struct NewRemoteMapping {
 Verdict map_remotely(Request& request, const std::string& path, const struct stat& status) {
   Guest& guest = request.guest();
   if (!guest.replicas || !is_plain_mapping(request) || !S_ISREG(status.st_mode) || !path.starts_with('/') ||
-      has_no_name(path))
+      has_no_name(path) || guest.protection.is_exact)
     return Verdict::go_home(kNeedsSharedMemory);
   const auto& [address, bytes, prot, flags, fd, offset] = request.args;
   const auto made = std::make_shared<NewRemoteMapping>();

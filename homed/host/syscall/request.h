@@ -37,6 +37,8 @@ struct Request {
   bool path_exists = false;         // The name cache has found the program that it executes.
   bool may_open_proc_file = false;  // Its result may be a descriptor for ProcFiles.
   i64 result_at_home = 0;           // This differs from its result if the output could not be written.
+  // These two are for a protected guest (protected_calls.h). With the second, the caches leave the call to home.
+  bool is_covered = false, completes_checkpoint = false;
 
   Guest& guest() const { return *thread.guest; }
   i32 int_arg(size_t index) const { return static_cast<i32>(args.at(index)); }
@@ -59,6 +61,7 @@ struct Verdict {
     answer,        // It returns `value`.
     run_here,      // The guest's own kernel executes it.
     go_home,       // The process goes home, for `reason`, and executes it there.
+    checkpoint,    // It is issued again after a checkpoint.
     interrupt,     // It was given up at home; `value` says whether it had begun.
     needs_worker,  // See Request::may_block.
     ended,         // The guest is being killed, and the call with it.
@@ -77,6 +80,7 @@ struct Verdict {
   static Verdict answer(i64 result) { return {Kind::answer, result}; }
   static Verdict run_here() { return {Kind::run_here}; }
   static Verdict go_home(std::string why) { return {Kind::go_home, 0, std::move(why)}; }
+  static Verdict checkpoint() { return {Kind::checkpoint}; }
   static Verdict interrupt(bool had_begun) { return {Kind::interrupt, had_begun ? 1 : 0}; }
   static Verdict needs_worker() { return {Kind::needs_worker}; }
   static Verdict ended() { return {Kind::ended}; }

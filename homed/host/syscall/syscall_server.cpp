@@ -11,6 +11,7 @@
 #include "homed/host/process/process_table.h"
 #include "homed/host/signal/signal_relay.h"
 #include "homed/host/syscall/forwarded_call.h"
+#include "homed/host/syscall/protected_calls.h"
 #include "homed/host/syscall/remote_mmap.h"
 #include "homed/host/syscall/shared_calls.h"
 #include "lib/base/printable.h"
@@ -28,6 +29,9 @@ struct SyscallServer::Call {
         row(row_for_remote_memory(*thread->guest, table_row, notification.data)),
         request{row, {}, *thread, thread->deputy, memory} {
     std::ranges::copy(notification.data.args, request.args.begin());
+    if (recovery != nullptr)
+      request.is_covered =
+          recovery->take_cover(thread->home_tid, row.nr, request.args, notification.data.instruction_pointer);
   }
 
   bool was_at_home() const { return forwarded || (request.may_block && thread->deputy.last_seq() != seq_before); }
@@ -69,6 +73,7 @@ struct SyscallServer::Call {
   const std::shared_ptr<void> visit;
   const std::shared_ptr<GuestThread> thread;
   const u64 id;
+  Recovery* const recovery = recovery_of(*thread->guest);
   const u64 seq_before = thread->deputy.last_seq();
   const SteadyClock::time_point began = SteadyClock::now();
   GuardedMemory memory;
@@ -109,11 +114,13 @@ void SyscallServer::decide(const CallPtr& call) {
   if (call->request.may_block) call->thread->call.begin();
   if (!call->request.may_block && call->thread->guest->files.is_paging())
     return on_worker(call, &SyscallServer::decide);
-  Verdict verdict = call->memory.review(dispatch(call->request));
+  Verdict verdict = call->memory.review(call->recovery != nullptr ? dispatch_protected(call->request, *call->recovery)
+                                                                  : dispatch(call->request));
   take_waits(&call->waits);
   if (verdict.kind == Verdict::Kind::needs_worker) return on_worker(call, &SyscallServer::decide);
   const CutCall cut = std::exchange(call->thread->restart.cut, {});
-  if (verdict.kind == Verdict::Kind::go_home && cut.done_bytes != 0) call->thread->restart.cut = cut;
+  if (verdict.kind == Verdict::Kind::checkpoint || (verdict.kind == Verdict::Kind::go_home && cut.done_bytes != 0))
+    call->thread->restart.cut = cut;
   if (verdict.kind != Verdict::Kind::forward) return carry_out(call, std::move(verdict), nullptr);
   call->forwarded.emplace(call->request, cut);
   prepare(call);
@@ -182,7 +189,12 @@ void SyscallServer::carry_out(const CallPtr& call, Verdict verdict, Step again) 
     case Verdict::Kind::needs_worker: return on_worker(call, again);
     case Verdict::Kind::go_home: return go_home(call->thread, call->id, std::move(verdict.reason));
     case Verdict::Kind::interrupt: return interrupt(call->thread, call->id, verdict.value != 0);
+    case Verdict::Kind::checkpoint:
+      thread.call.begin();
+      return context_.recaller.checkpoint_for_call(thread.guest,
+                                                   [this, call] { interrupt(call->thread, call->id, false); });
     case Verdict::Kind::answer:
+      if (call->recovery != nullptr) note_protected_result(call->request, *call->recovery, verdict.value);
       if (verdict.afterwards) return answer_and_stop(call, verdict);
       if (DeferredResults& deferred = thread.guest->signals->deferred_results();
           deferred.is_deferring() && call->was_at_home() && !call->may_be_injected()) {

@@ -13,6 +13,7 @@ const CAUSES = new Map([
   ["limit", "over a guest limit"],
   ["home", "to share memory"],
   ["return", "came home by itself"],
+  ["recovery", "recovered from a checkpoint"],
   ["exec", "to run a new program"],
   ["guest", "arrived as a guest"],
 ]);
@@ -45,6 +46,8 @@ function reasonForArrival(stay) {
       return "another process at home got access to its shared memory";
     case "return":
       return `it had to leave ${from}${reason ? `: ${reason}` : ""}`;
+    case "recovery":
+      return `it was lost on ${from}, and continued from its checkpoint`;
     case "exec":
       return "it executed a new program, which always starts at home";
     case "remote":

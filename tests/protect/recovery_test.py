@@ -1,0 +1,205 @@
+#!/usr/bin/python3 -B
+# SPDX-License-Identifier: Apache-2.0
+"""A protected program loses its node at each step of each kind of side effect, and ends as it does natively."""
+import contextlib
+import functools
+import itertools
+import os
+import signal
+import subprocess
+import tempfile
+import unittest
+from pathlib import Path
+from unittest import mock
+
+import effects
+import support
+from support import LIMIT_S, Lab, exchange, wait_for
+
+PYTHON = ("/usr/bin/python3", "-S", "-B")
+PROTECT = ("--protect", "3600")
+RUN = ("omctl", "run", *PROTECT, "--")
+Outcome = tuple[int, str, str, bytes]
+
+
+def outcome_of(process: subprocess.Popen[str], directory: str) -> Outcome:
+    Path(directory, "away").touch()
+    out, err = process.communicate(timeout=LIMIT_S)
+    return process.returncode, out, err, b"".join(path.read_bytes() for path in Path(directory).glob("result"))
+
+
+@functools.cache
+def native(kind: str) -> Outcome:
+    with tempfile.TemporaryDirectory() as directory:
+        process = subprocess.Popen([*PYTHON, effects.__file__, kind], cwd=directory, text=True,
+                                   stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
+        return outcome_of(process, directory)
+
+
+def is_host(pid: int) -> bool:
+    with contextlib.suppress(OSError):
+        return b"omig-host" in Path(f"/proc/{pid}/cmdline").read_bytes()
+    return False
+
+
+class InALab(unittest.TestCase):
+    nodes = 2
+
+    def setUp(self) -> None:
+        self.lab = self.enterContext(Lab(self.nodes))
+        self.home = self.lab[1]
+
+    def tearDown(self) -> None:
+        for log in Path(self.lab.dir).glob("node*/host.log"):
+            self.assertNotIn("is unprotected", log.read_text())
+
+    def kill_hosts(self, node: int = 2) -> bool:
+        """Returns false if they were dead already."""
+        records = list(self.lab[node].dir.glob("hosts/*.json"))
+        alive = [int(record.stem) for record in records if is_host(int(record.stem))]
+        for pid in alive:
+            os.kill(pid, signal.SIGKILL)
+        wait_for("homed to miss them", lambda: not any(record.exists() for record in records))
+        return bool(alive)
+
+    def send(self, pid: int, node: str = "node2") -> None:
+        wait_for(f"a move to {node}", lambda: self.home.ask("migrate", pid=pid, to=node)["ok"])
+
+    def why(self, pid: int) -> str:
+        return self.home.omctl("why", pid).stdout
+
+
+class Steps(InALab):
+    def dies_in(self, kind: str, point: str) -> bool:
+        with tempfile.TemporaryDirectory() as directory:
+            process = self.lab.start(1, *RUN, *PYTHON, effects.__file__, kind, cwd=directory, stdout=subprocess.PIPE,
+                                     stderr=subprocess.PIPE)
+            ready = wait_for("its start", lambda: next(Path(directory).glob("ready-*"), None))
+            pid = int(ready.name.removeprefix("ready-"))
+            moved = self.home.omctl("migrate", pid, "node2", check=False)
+            self.assertTrue(moved.returncode == 0 or point.startswith("arrive"), (kind, moved))
+            self.assertEqual(native(kind)[2], "")
+            self.assertEqual(outcome_of(process, directory), native(kind), f"{kind} at {point}")
+        return not self.kill_hosts()
+
+    def victims(self, point: str, kinds: list[str]) -> list[str]:
+        self.lab.stop_homed(2)
+        with mock.patch.dict(os.environ, OMIG_FAULT=point):
+            self.lab.restart_homed(2)
+        return [kind for kind in kinds if self.dies_in(kind, point)]
+
+    def each_time(self, point: str, *spared: str) -> None:
+        """The host dies when it first gets there, then the second time, and so on until no program lasts so long."""
+        kinds = self.victims(point, effects.KINDS)
+        self.assertLessEqual(set(effects.KINDS) - set(kinds), set(spared))
+        for time in itertools.takewhile(lambda _: kinds, itertools.count(2)):
+            kinds = self.victims(f"{point}:{time}", kinds)
+
+    def test_some(self) -> None:
+        kinds = ["prints", "appends", "reads_a_pipe", "takes_signals", "waits"]
+        self.assertEqual(self.victims("call-completed:2", kinds), kinds)
+
+    def test_at_the_commit(self) -> None:
+        self.assertEqual(self.victims("arrive-committed", effects.KINDS), effects.KINDS)
+
+    def test_before_a_checkpoint_counts(self) -> None:
+        self.each_time("image-staged", "exits")
+
+    def test_after_a_checkpoint(self) -> None:
+        self.each_time("image-declared", "exits", "crashes", "forks", "starts_a_thread")
+
+    def test_after_a_call(self) -> None:
+        self.each_time("call-completed", "exits", "crashes", "executes", "forks", "starts_a_thread")
+
+    def test_without_caches(self) -> None:
+        self.home.omctl("set", "cache", "off")
+        kinds = ["appends", "overwrites", "reads_files"]
+        for time in (2, 3):
+            self.assertEqual(self.victims(f"image-staged:{time}", kinds), kinds)
+
+    def test_on_the_way_home(self) -> None:
+        kinds = ["forks", "starts_a_thread", "takes_a_semaphore"]
+        for point in ("home-captured", "home-prepared"):
+            self.assertEqual(self.victims(point, [*kinds, "crashes"])[:len(kinds)], kinds)
+
+    def test_at_the_exit(self) -> None:
+        if not self.victims("exit-staged", ["exits"]):
+            self.skipTest("writes to this file system are not held")
+
+
+class Losses(InALab):
+    nodes = 3
+
+    def test_it_leaves_again_and_each_recovery_is_reported(self) -> None:
+        self.home.omctl("set", "protect", "on")
+        process = self.lab.echo(1)
+        for count in (1, 2):
+            self.send(process.pid)
+            exchange(process)
+            self.kill_hosts()
+            exchange(process)
+            wait_for("the metric", lambda: self.home.metric("omig_guests_recovered_total") == count)
+        self.assertIn("node2 is gone", self.why(process.pid))
+        self.assertEqual(self.home.omctl("log").stdout.count("continues from its checkpoint"), 2)
+        self.assertEqual(self.home.ask("timeline", pid=process.pid)["stays"][-1]["cause"], "recovery")
+        self.assertEqual(self.home.metric("omig_guests_lost_total"), 0)
+
+    def test_held_writes_survive_moves_and_appear_by_themselves(self) -> None:
+        directory = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        script = ("import os, time\nfd = os.open('log', os.O_WRONLY | os.O_CREAT | os.O_APPEND)\nn = 0\n"
+                  "while not os.path.exists('away'):\n  os.write(fd, b'%d ' % n)\n  n += 1\n  time.sleep(0.001)\nprint(n)")
+        process = self.lab.start(1, *RUN, *PYTHON, "-c", script, cwd=directory, stdout=subprocess.PIPE)
+        log = directory / "log"
+        wait_for("its start", log.exists)
+        for node in ("node2", "node3", "home", "node2", "node3"):
+            self.send(process.pid, node)
+            size = log.stat().st_size
+            wait_for("more lines", lambda: log.stat().st_size > size)
+        self.kill_hosts(3)
+        count = int(outcome_of(process, str(directory))[1])
+        self.assertEqual(log.read_text().split(), [str(number) for number in range(count)])
+
+    def test_a_program_with_many_effects_comes_home(self) -> None:
+        process = self.lab.echo(1, job=PROTECT)
+        self.send(process.pid)
+
+        def is_home() -> bool:
+            exchange(process, 50)
+            return "has side effects too often" in self.why(process.pid)
+
+        wait_for("its return", is_home)
+
+    def test_a_guest_comes_home_to_become_protected(self) -> None:
+        process = self.lab.echo(1)
+        self.send(process.pid)
+        self.home.ask("job", pid=process.pid, protect=60)
+        wait_for("its return", lambda: "is to be protected" in self.why(process.pid))
+        exchange(process)
+
+    def test_what_can_have_no_checkpoint_stays(self) -> None:
+        for setup, reason in (("syscall(9, 0, 4096, 3, 0x21, -1, 0);", "shared memory that checkpoints lack"),
+                              ("syscall(160, 1, $limit = pack('QQ', 4096, 4096));", "ulimit -f")):
+            process = self.lab.echo(1, job=PROTECT, setup=setup)
+            self.assertIn(reason, self.home.omctl("migrate", process.pid, "node2", check=False).stderr)
+
+    def test_a_silent_node_is_given_up_and_its_guest_ends(self) -> None:
+        if support.run(*self.lab.on(2, "readlink", "/proc/self/ns/net")).stdout.strip() in (
+                "", os.readlink("/proc/self/ns/net")):
+            self.skipTest("needs a lab with network namespaces")
+        self.home.omctl("set", "patience", "3600")
+        protected, other = self.lab.echo(1, job=PROTECT), self.lab.echo(1)
+        for process in (protected, other):
+            self.send(process.pid)
+            exchange(process)
+        support.run(*self.lab.on(2, "ip", "link", "set", "eth0", "down"), check=True)
+        wait_for("its return", lambda: self.home.metric("omig_guests_recovered_total"))
+        exchange(protected)
+        support.run(*self.lab.on(2, "ip", "link", "set", "eth0", "up"), check=True)
+        wait_for("the guest's end", lambda: not self.lab[2].guest(protected.pid))
+        self.send(protected.pid)
+        for process in (protected, other):
+            exchange(process)
+
+
+if __name__ == "__main__":
+    support.main()
