@@ -541,6 +541,7 @@ void Processes::read_where(Process& p, const Answer& answer, i64 now_ms) {
   p.moves = anchor->moves;
   p.node = anchor->node;
   p.images = anchor->images;
+  p.parked_bytes = anchor->where == Where::home && anchor->protection == Protected::yes ? anchor->parked_bytes : 0;
   p.came_home_for = anchor->came_home_for;
   std::memcpy(p.host.address.data(), anchor->host_address, 4);
   p.host.ipv6.reset();

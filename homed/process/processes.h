@@ -79,6 +79,7 @@ struct Process {
   i64 barred_until_ms = 0;
   i64 stays_until_ms = 0;                       // It has come home for its use of shared memory (RemoteUse).
   u32 returns_for_sharing = 0;
+  u64 parked_bytes = 0;                         // It waits for a node with so much room (Anchor::parked_bytes).
   bool stays_for_checkpoints = false;           // It has come for their cost instead.
   std::optional<std::string> left_for_sharing;  // It has just come for that from this node, whose name may be unknown.
   bool is_being_gathered = false;               // The lender is moving it, and the scheduler must not.

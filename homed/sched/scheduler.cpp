@@ -231,6 +231,11 @@ cluster::Explanation explanation(Daemon& d, const VisitorKey& key) {
     if (!d.config.balance)
       overrule("automatic moves are off there (omctl set balance on)",
                " But this node moves nothing by itself (--no-balance).");
+    if (const auto own = d.processes.all().find(c.pid);
+        !c.away && own != d.processes.all().end() && own->second.parked_bytes != 0)
+      overrule(fmt::format("its checkpoint is on disk, and it waits for a node with {} MiB free",
+                           own->second.parked_bytes >> 20),
+               "");
     return told;
   }
   return {};
@@ -272,7 +277,28 @@ awaitable<void> Scheduler::run() {
           decided_ms_);
       d_.average.sample(own_entry(d_).load(), d_.config.cpus, d_.config.speed);
     }
-    if (d_.config.balance) decide();
+    if (!d_.config.balance) continue;
+    place_parked();
+    decide();
+  }
+}
+
+// These cannot run at home at all, so they go where most memory is free, whatever the load.
+void Scheduler::place_parked() {
+  for (const auto& [pid, p] : d_.processes.all()) {
+    if (p.parked_bytes == 0) continue;
+    const VisitorKey key{d_.config.name, pid};
+    if (d_.moving.contains(key) || now_ms() < p.barred_until_ms || !has_turn(d_, p.parked_bytes)) continue;
+    const std::vector<u32> unfit = unfit_nodes(d_, {key.home, p.uid, pid}, now_ms());
+    std::vector<cluster::NodeLoad> nodes = placement_state(d_).others;
+    std::erase_if(nodes, [&](const auto& node) { return !node.accepts || std::ranges::count(unfit, node.id) != 0; });
+    const auto best = std::ranges::max_element(nodes, {}, &cluster::NodeLoad::free_bytes);
+    if (best == nodes.end() || best->free_bytes < p.parked_bytes) continue;
+    const cluster::MoveDecision decision{
+        .pid = pid, .home_id = d_.config.id, .target_id = best->id, .demand = 1, .rss_bytes = p.parked_bytes, .urgent = true};
+    spawn(d_, fmt::format("moving {} of {}", key.pid, key.home),
+          carry_out(decision, key, record_of(d_, decision, key, "push", "home lacks the memory for its checkpoint"),
+                    std::make_shared<OnItsWay>(d_, p.parked_bytes)));
   }
 }
 

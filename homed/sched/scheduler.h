@@ -69,6 +69,7 @@ class Scheduler {
 
  private:
   void decide();
+  void place_parked();
   awaitable<void> carry_out(cluster::MoveDecision decision, VisitorKey key, MoveRecord record,
                             std::shared_ptr<OnItsWay> counted);
 

@@ -77,6 +77,8 @@ struct Anchor {
   char loss_directory[256] = {};
   u8 host_ipv6[16] = {};  // Unless this is all zero, it counts instead of host_address.
   Protected protection = Protected::no;
+  // Files may stand in for its memory (disk_checkpoint.h). At home it then does not run, and needs so much room to.
+  u64 parked_bytes = 0;
 
   constexpr bool has_ipv6_host() const { return wire::is_ipv6_address(host_ipv6); }
 };

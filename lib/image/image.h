@@ -33,6 +33,7 @@ inline constexpr u32 kAdvice = kDontFork | kWipeOnFork | kDontDump;
 inline constexpr u32 kExtensible = 64, kExtensibleUnreserved = 128;
 // Of home's: it is a private mapping of a file there, but anonymous memory to the guest.
 inline constexpr u32 kFileAtHome = 256;
+inline constexpr u32 kOnDisk = 1024;  // With kFileAtHome: that file is a checkpoint's (disk_checkpoint.h).
 inline constexpr u32 kSegment = 4;  // of shared memory that this process alone uses (homed/process/sharing.h)
 // With kSegment: of shared memory whose bytes stay at home, whoever uses it. Away it maps an empty file.
 inline constexpr u32 kRemote = 512;

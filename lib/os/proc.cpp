@@ -11,6 +11,7 @@
 #include <array>
 #include <cstring>
 
+#include "lib/image/disk_checkpoint.h"
 #include "lib/os/fd.h"
 
 namespace omig {
@@ -186,6 +187,8 @@ std::optional<MappingLine> parse_mapping_line(std::string_view line) {
   if (code != std::errc{}) return std::nullopt;
   line.remove_prefix(static_cast<size_t>(next - line.data()));
   mapping.path = line.substr(std::min(line.find_first_not_of(' '), line.size()));
+  // A checkpoint's file stands for private memory.
+  if (mapping.shared && mapping.path.find(kCheckpointName) != std::string_view::npos) mapping.shared = false;
   return mapping;
 }
 

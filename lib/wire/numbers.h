@@ -82,6 +82,11 @@ inline constexpr u32 kAccessCall = OMIG_NUMBER(pseudo_call, 0x10000);
 inline constexpr u32 kRobustCall = OMIG_NUMBER(pseudo_call, 0x10001);
 // The arguments are a path, a buffer and its size. The result is that of reading the file from its start.
 inline constexpr u32 kReadFileCall = OMIG_NUMBER(pseudo_call, 0x10003);
+// The argument is the guest's resident bytes. The result is 0 if memory has room for its checkpoint, 1 if that is
+// staged on disk and may use kMapOnDiskCall, or the errno for which neither can take it.
+inline constexpr u32 kBeginStageCall = OMIG_NUMBER(pseudo_call, 0x10004);
+// The arguments are an address and a count of bytes. An empty file is mapped there (lib/image/disk_checkpoint.h).
+inline constexpr u32 kMapOnDiskCall = OMIG_NUMBER(pseudo_call, 0x10005);
 
 // PostedCall::nr, for calls that no kernel has. Each but the last begins with a descriptor.
 
@@ -145,7 +150,7 @@ inline constexpr u32 kAbleToUseIpv6 = OMIG_BIT(ability, 10);    // It links to I
 inline constexpr u32 kAbleToTakePages = OMIG_BIT(ability, 12);  // It knows kWritePages and kDigestPages.
 inline constexpr u32 kAbleToReadPins = OMIG_BIT(ability, 20);   // Its signal link takes kReadPin.
 inline constexpr u32 kAbleToPost = OMIG_BIT(ability, 22);       // It knows kPosts, kFence and kReadFileCall.
-inline constexpr u32 kAbleToRecover = OMIG_BIT(ability, 24);    // It keeps a journal, and knows kCallCompletes.
+inline constexpr u32 kAbleToRecover = OMIG_BIT(ability, 24);    // It knows kCallCompletes and kBeginStageCall.
 
 // Today's engine announces these.
 inline constexpr u32 kAllAbilities = kAbleToStage | kAbleToHide | kAbleToBeLate | kAbleToDescribe | kAbleToUpdate |

@@ -7,6 +7,7 @@
 // kRolledBack. What the leader has set up (ear, abort handler) only the leader takes down: a thread that calls off a
 // move wakes it by shutting its links down. Then kResume lets everybody go.
 #include "lib/wire/describe.h"
+#include "preload/engine/disk.h"
 #include "preload/engine/slice.h"
 #include "preload/engine/state.h"
 
@@ -182,6 +183,8 @@ void roll_back(SlotBlock& b) {
 void resume_as_departed(SlotBlock& b) {
   put_registrations_back(b);
   restore_slice();
+  park_while_on_disk(b);
+  renew_rest(b);
   end_cut_short(b);
   __atomic_store_n(&b.in_use, 0, __ATOMIC_RELEASE);
   omig_sigreturn(&frame_of(b));

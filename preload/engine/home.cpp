@@ -2,6 +2,7 @@
 // Coming home. Memory and layout come by write_memory and ordinary calls; each thread's registers by resume_state.
 // Until `go` all of it is reversible. `go` reaches every thread; the last one takes the ear and the abort handler down,
 // then all of them become the program again.
+#include "preload/engine/disk.h"
 #include "preload/engine/journal.h"
 #include "preload/engine/slice.h"
 #include "preload/engine/state.h"
@@ -33,6 +34,7 @@ void leave_deputy_life() {
   sys(__NR_rt_sigaction, kAbortSignal, addr(&st.abort_action), 0, 8);
   drop_stage();
   load(&st.image_is_whole) != 0 ? rewind_journal() : clear_journal();
+  load_from_disk();
   Anchor& a = anchor();
   a.moves++;
   __atomic_store_n(reinterpret_cast<u32*>(&a.where), static_cast<u32>(Where::home), __ATOMIC_RELEASE);
@@ -171,6 +173,7 @@ void resume_from_frame(SlotBlock& b) {
 
 void continue_call(SlotBlock& b) {
   restore_slice();
+  park_while_on_disk(b);
   renew_rest(b);
   const u64 call_at = frame_of(b).rip;
   end_cut_short(b);

@@ -116,7 +116,7 @@ bool note_change(u32 nr, const u64* args) {
     case __NR_umask: return note_umask(args[0]);
     case __NR_rt_sigaction: return args[0] == kSigchld && note_action(args[0]);
     case wire::kAccessCall: return wire::Access{args[0]} == wire::Access::load || page_down(args[1]) == kAnchorAddress;
-    default: return nr == wire::kRobustCall;
+    default: return nr == wire::kRobustCall || nr == wire::kBeginStageCall;
   }
 }
 

@@ -63,7 +63,6 @@ bool decide() {
   trim_scratch(b, 0);
   trim_kept(b);
   if (b.has_resume != 0) resume_from_frame(b);
-  renew_rest(b);
   resume_as_departed(b);
 }
 

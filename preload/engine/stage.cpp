@@ -1,28 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
-// What comes of a new image is staged: kept in a file in memory, and carried out when all of it is here. So a host that
+// What comes of a new image is staged: kept in a file, and carried out when all of it is here. So a host that
 // is lost while it sends leaves the older image as it was, and one that has sent all of it has left a new one.
 //
 // A stage is a sequence of frames as a deputy serves them otherwise, each behind a wire::Staged. All come on the link
 // of one thread, and that thread carries them out.
+#include "preload/engine/disk.h"
 #include "preload/engine/journal.h"
 #include "preload/engine/state.h"
 
 namespace omig::engine {
 namespace {
-
-long open_stage() {
-  constexpr u64 kCloseOnExec = 1;
-  lock();
-  long fd = -EMFILE;
-  {
-    const RoomForOurs room;
-    fd = sys(__NR_memfd_create, addr("omig-image"), kCloseOnExec);
-    if (fd >= 0) fd = move_high(static_cast<int>(fd));
-  }
-  if (fd >= 0) __atomic_store_n(&state().stage_fd, static_cast<i32>(fd + 1), __ATOMIC_SEQ_CST);
-  unlock();
-  return fd < 0 ? fd : 0;
-}
 
 // To anywhere: the kernel writes, and says so if it cannot.
 long read_to(u64 address, u64 count) {
@@ -68,6 +55,20 @@ long carry_out(SlotBlock& b, u32 slot, const wire::Frame& frame) {
 
 }  // namespace
 
+long open_stage(StagePlace place) {
+  constexpr u64 kCloseOnExec = 1;
+  lock();
+  long fd = -EMFILE;
+  {
+    const RoomForOurs room;
+    fd = place == StagePlace::disk ? create_checkpoint_file() : sys(__NR_memfd_create, addr("omig-image"), kCloseOnExec);
+    if (fd >= 0) fd = move_high(static_cast<int>(fd));
+  }
+  if (fd >= 0) __atomic_store_n(&state().stage_fd, static_cast<i32>(fd + 1), __ATOMIC_SEQ_CST);
+  unlock();
+  return fd < 0 ? fd : 0;
+}
+
 bool has_stage() { return state().stage_fd != 0; }
 
 void drop_stage() {
@@ -83,7 +84,7 @@ long serve_stage(SlotBlock& b, const wire::Frame& frame) {
     drop_stage();
     return 0;
   }
-  if (!has_stage() && st.stage_error == 0) st.stage_error = static_cast<i32>(open_stage());
+  if (!has_stage() && st.stage_error == 0) st.stage_error = static_cast<i32>(open_stage(StagePlace::memory));
   // The program's own limit for its files holds for this one as well, and whoever goes beyond it gets SIGXFSZ. The
   // process does nothing else meanwhile: its guest stands still.
   constexpr u64 kFileSize = 1;  // RLIMIT_FSIZE

@@ -244,6 +244,8 @@ bool is_restarting();        // some thread has come here and waits for the othe
 void restart(SlotBlock& b);  // returns if the process cannot go on
 
 // stage.cpp
+enum class StagePlace : u8 { memory, disk };
+long open_stage(StagePlace place);
 long serve_stage(SlotBlock& b, const wire::Frame& frame);
 bool has_stage();
 long carry_out_stage(SlotBlock& b);  // 0, or why what is there now is no image

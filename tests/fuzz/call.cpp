@@ -24,7 +24,12 @@ bool take_directed(SlotBlock&) { return false; }
 bool call_around_ours(const wire::Call&, i64*) { return false; }
 u32 signals_before(SlotBlock&) { return 0; }
 bool begin_effect(const wire::Call&) { return false; }
-void end_effect(const wire::Call&, i64, u32) {}
+void end_effect(const SlotBlock&, const wire::Call&, i64, u32) {}
+bool did_nothing(const wire::Call&, i64) { return false; }
+void end_call(SlotBlock&, i64) {}
+bool is_restarting() { return false; }
+long begin_stage(u64) { return 0; }
+long map_on_disk(u64, u64) { return -ENOSPC; }
 bool is_past_image() { return false; }
 bool is_plain(u64) { return false; }
 void restore_slice(u64) {}

@@ -5,6 +5,7 @@ import contextlib
 import functools
 import itertools
 import os
+import select
 import signal
 import subprocess
 import tempfile
@@ -199,6 +200,94 @@ class Losses(InALab):
         self.send(protected.pid)
         for process in (protected, other):
             exchange(process)
+
+
+class SmallHome(InALab):
+    """The same program runs natively and on node 2, and home says that it has 20 MB free."""
+    nodes = 3
+
+    def setUp(self) -> None:
+        super().setUp()
+        if support.run(*self.lab.on(1, "readlink", "/proc/self/ns/mnt")).stdout.strip() in (
+                "", os.readlink("/proc/self/ns/mnt")):
+            self.skipTest("needs a lab with mount namespaces")
+        command = [*PYTHON, str(Path(__file__).with_name("large.py"))]
+        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
+        self.twin = self.enterContext(subprocess.Popen(command, text=True, **pipes))
+        self.process = self.lab.start(1, *RUN, *command, **pipes)
+        self.both("look")
+        self.send(self.process.pid)
+        meminfo = Path(self.lab.dir, "meminfo")
+        meminfo.write_text("MemTotal: 1000000 kB\nMemAvailable: 20000 kB\n")
+        self.at_home("mount", "--bind", str(meminfo), "/proc/meminfo")
+
+    def at_home(self, *command: str) -> None:
+        support.run("nsenter", "--mount", "--target", str(self.process.pid), *command, check=True)
+
+    def both(self, *orders: str) -> None:
+        for order in orders:
+            for process in (self.process, self.twin):
+                print(order, file=process.stdin, flush=True)
+            self.assertTrue(select.select([self.process.stdout], [], [], LIMIT_S)[0], f"no answer to {order}")
+            self.assertEqual(self.process.stdout.readline(), self.twin.stdout.readline() or "an answer", order)
+
+    def mib_at_home(self) -> int:
+        return int(Path(f"/proc/{self.process.pid}/status").read_text().split("RssAnon:")[1].split()[0]) >> 10
+
+    def lose(self, node: int) -> None:
+        self.kill_hosts(node)
+        wait_for("its return", lambda: "its checkpoint is on disk" in self.why(self.process.pid))
+        self.assertLess(self.mib_at_home(), 20)
+
+    def test_it_continues_on_another_node(self) -> None:
+        self.both("grow", "change", "grow", "change")
+        self.lose(2)
+        self.send(self.process.pid, "node3")
+        self.lose(3)
+        for process in (self.process, self.twin):
+            process.send_signal(signal.SIGUSR1)
+        for node in (2, 1):
+            self.lab[node].omctl("set", "balance", "on")
+        self.both("look", "change", "grow", "change")
+        self.assertLess(self.mib_at_home(), 20)
+        self.assertIn("MiB free", self.home.omctl("migrate", self.process.pid, "home", check=False).stderr)
+        self.at_home("umount", "--lazy", "/proc/meminfo")
+        self.both("fork", "change", "grow")
+
+    def test_it_continues_at_home_once_there_is_room(self) -> None:
+        self.both("grow", "change")
+        self.send(self.process.pid, "node3")
+        self.both("grow", "change")
+        self.lose(3)
+        self.at_home("umount", "--lazy", "/proc/meminfo")
+        self.both("change", "grow", "fork")
+
+    def test_it_waits_again_after_a_move_that_fails_and_can_be_ended(self) -> None:
+        self.both("grow")
+        self.lose(2)
+        for node, point in ((1, "frozen"), (1, "before-divert"), (3, "arrive-restored"), (3, "arrive-committed")):
+            for fault in (point, ""):
+                self.lab.stop_homed(node)
+                with mock.patch.dict(os.environ, OMIG_FAULT=fault):
+                    self.lab.restart_homed(node)
+                if fault:
+                    self.home.omctl("migrate", self.process.pid, "node3", check=False)
+            self.lose(3)
+        self.send(self.process.pid)
+        self.both("change")
+        self.lose(2)
+        self.process.terminate()
+        self.assertEqual(self.process.wait(LIMIT_S), -signal.SIGTERM)
+
+    def test_it_says_so_if_it_cannot_stay_protected(self) -> None:
+        self.both("grow", "fork", "change")
+        self.assertLess(self.mib_at_home(), 20)
+        self.assertIn("is too large, and may be lost", self.process.communicate(timeout=LIMIT_S)[1])
+
+    def test_it_says_so_if_there_is_no_disk(self) -> None:
+        self.at_home("mount", "-t", "tmpfs", "none", "/var/tmp")
+        self.both("grow", "change")
+        self.assertIn("nor into /var/tmp", self.process.communicate(timeout=LIMIT_S)[1])
 
 
 if __name__ == "__main__":

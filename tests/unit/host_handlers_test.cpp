@@ -76,6 +76,7 @@ class HandlersTest : public testing::Test, Tracer::Events, Recaller {
   void on_stop(pid_t /*tid*/, int /*status*/) override {}
   void on_exit(pid_t /*tid*/, int /*status*/, const rusage& /*used*/) override {}
   void on_tick() override {}
+  void checkpoint_for_call(std::shared_ptr<Guest> /*guest*/, std::function<void()> /*freeze_begun*/) override {}
   void recall_for_call(std::shared_ptr<Guest> /*guest*/, std::string /*reason*/,
                        std::function<void()> /*begun*/) override {}
   void recall(std::shared_ptr<Guest> /*guest*/, std::string /*reason*/) override {}

@@ -266,7 +266,8 @@ Ranges notable(std::span<const image::Vma> vmas) {
   constexpr u64 kWorthwhileBytes = 256 << 10;
   Ranges result;
   for (const image::Vma& v : vmas) {
-    if (plain(v) && v.bytes() >= kWorthwhileBytes) result += Range(v.start, v.end);
+    if ((plain(v) || (v.flags & image::kOnDisk) != 0) && v.bytes() >= kWorthwhileBytes)
+      result += Range(v.start, v.end);
   }
   return result;
 }

@@ -20,6 +20,7 @@
 #include "homed/process/movable.h"
 #include "lib/abi/pagemap_scan.h"
 #include "lib/image/anchor.h"
+#include "lib/image/disk_checkpoint.h"
 #include "lib/os/proc.h"
 
 namespace omig::host {
@@ -128,6 +129,12 @@ Mappings mappings_from(pid_t pid, std::vector<MapsLine> lines, FileCatalogue* fi
       vma.kind = image::VmaKind::vvar_vclock;
     } else if (line.path == "[stack]") {
       vma.flags |= image::kGrowsDown;
+    } else if (line.path.find(kCheckpointName) != std::string::npos) {
+      vma.flags = image::kFileAtHome | image::kOnDisk;
+      if (!result.vmas.empty() && result.vmas.back().flags == vma.flags && result.vmas.back().end == vma.start) {
+        result.vmas.back().end = vma.end;  // It has grown between two checkpoints.
+        continue;
+      }
     } else if (line.inode != 0 || line.shared) {
       if (line.shared) {
         if (!mem) mem = Fd(open(proc_file(pid, "mem").c_str(), O_RDONLY | O_CLOEXEC));

@@ -34,6 +34,7 @@
 #include "homed/host/ptrace/call_watch.h"
 #include "homed/host/ptrace/freeze.h"
 #include "homed/host/ptrace/inject.h"
+#include "homed/host/ptrace/parked.h"
 #include "homed/host/ptrace/proc.h"
 #include "homed/process/movable.h"
 #include "homed/process/named_files.h"
@@ -170,7 +171,7 @@ class NativeSource final : public MoveSource {
     fault_point("before-divert");
     mapped_.clear();
     for (size_t i = 0; i < process_.threads().size(); ++i) {
-      const u32 slot = slot_at(static_cast<u32>(i));
+      const u32 slot = slot_of(i);
       if (!process_.divert(i, head_.depart_entry, slot, slot_address(slot) + kSlotStackTop - 8)) return process_ended();
     }
     process_.release();
@@ -198,6 +199,12 @@ class NativeSource final : public MoveSource {
   bool held() const { return cluster::job_from(options_.job).held; }
   bool recovers() const {
     return (head_.abilities & wire::kAbleToLeaveProtected) != 0 && cluster::job_from(options_.job).protect_s != 0;
+  }
+
+  // A parked thread keeps its slot, from which it continues if the move breaks off.
+  u32 slot_of(size_t thread) {
+    const user_regs_struct& regs = process_.threads()[thread].regs;
+    return is_parked(regs) ? slot_of_parked(regs) : slot_at(static_cast<u32>(thread));
   }
 
   // Home collects a checkpoint in a file.
@@ -408,7 +415,10 @@ class NativeSource final : public MoveSource {
     image.vmas = std::move(mappings->vmas);
     snapshot.maps = std::move(mappings->lines);
     h.advised = facts_.advised.empty() ? 0 : 1;
-    image.threads = process_.threads();
+    threads_ = process_.threads();
+    for (image::Thread& t : threads_)
+      if (is_parked(t.regs) && !read_parked_state(options_.pid, &t)) return process_ended();
+    image.threads = threads_;
     for (image::Thread& t : image.threads) t.shown = shown_at_home(options_.pid, t.tid, ledger);
     image.files = files_.files();
     std::vector<FileIdentity> segments;
@@ -467,7 +477,11 @@ class NativeSource final : public MoveSource {
       anchor.slots_used = old.slots_used;
       memcpy(anchor.came_home_for, old.came_home_for, sizeof anchor.came_home_for);
     }
-    const auto& threads = process_.threads();
+    const auto& threads = threads_;
+    if (is_parked(process_.threads().front().regs)) {
+      anchor.protection = Protected::yes;
+      anchor.parked_bytes = old.parked_bytes;
+    }
     anchor.where =
         Where::home;  // until the engine says otherwise: if we die before the threads are diverted, it never left
     anchor.slots_used = std::max<u32>(anchor.slots_used, static_cast<u32>(threads.size()));
@@ -489,12 +503,12 @@ class NativeSource final : public MoveSource {
     memcpy(anchor.token, route.token.data(), sizeof anchor.token);
     u32* words = reinterpret_cast<u32*>(anchor.engine_private);
     words[kPrivatePhase] = kUndecided;
-    words[kPrivateLeaderSlot] = 0;
+    words[kPrivateLeaderSlot] = slot_of(0);
     memcpy(words + kPrivateExcluded, &ear_excluded_, sizeof(u64));
     words[kPrivateThreads] = static_cast<u32>(threads.size());
     bool ok = write_memory(options_.pid, kAnchorAddress, &anchor, sizeof anchor);
     for (u32 i = 0; ok && i < threads.size(); ++i) {
-      const u32 slot = slot_at(i);
+      const u32 slot = slot_of(i);
       SlotBlock block{};
       image::Thread t = threads[i];
       Rest rest{};
@@ -526,6 +540,7 @@ class NativeSource final : public MoveSource {
   std::vector<image::File> offered_;
   EngineHead head_{};
   FrozenProcess process_;
+  std::vector<image::Thread> threads_;  // The program continues with these.
   size_t offered_threads_ = 0, offered_mappings_ = 0;
   std::vector<InjectedCall> mapped_;  // These calls take back what this attempt has mapped.
   u32 slots_before_ = 0;

@@ -5,6 +5,7 @@
 #include "homed/host/fault.h"
 #include "homed/host/migrate/homecoming.h"
 #include "homed/host/process/home_pages.h"
+#include "lib/image/disk_checkpoint.h"
 
 namespace omig::host {
 namespace {
@@ -54,13 +55,17 @@ Expected<> HomeDestination::transfer(MoveSource& /*source*/, const Snapshot& sna
   Deputy& deputy = source_.threads().front()->deputy;
   if (ahead_) {
     if (Expected<> finished = ahead_->finish(); !finished) return finished;
-  } else if (reason_.empty()) {
-    if (Expected<> room = check_room_at_home(guest, deputy); !room) return room;
+  } else if (reason_.empty() || is_for_protection(reason_)) {
+    Expected<> room = check_room_at_home(guest, deputy);
+    if (!room && !reason_.empty() && guest.protection.is_exact)
+      end_recovery(guest, "would have to go home to stay protected, but is too large");
+    if (!room) return room;
   }
   if (Expected<> ended = end_lending(guest); !ended) return ended;
   fault_point("home-captured");
   raise_peak_at_home(guest, deputy, rss_bytes(guest.lead()));
   homecoming_ = std::make_unique<Homecoming>(guest, source_.threads(), snapshot.image);
+  homecoming_->make_room(false);
   Error error;
   bool ready = homecoming_->prepare(&error, sent);
   if (ready && guest.context.facts.monotonic_offset_ns != 0)
@@ -90,6 +95,12 @@ Expected<> send_image_home(GuestSource& source, const Snapshot& snapshot, PageSt
   guest.held_files.note_image();
   guest.home_memory.pages = HomeMemory::Pages::none;  // The image takes their place.
   Homecoming homecoming(guest, source.threads(), snapshot.image);
+  if (const long room = homecoming.make_room(true); room != 0) {
+    const std::string why = fmt::format("fits neither into home's memory nor into {} ({})", kCheckpointDirectory,
+                                        std::strerror(static_cast<int>(-room)));
+    if (recovery != nullptr && room != -EPIPE) end_recovery(guest, why);
+    return failure("it " + why);
+  }
   Error error;
   if (!homecoming.prepare(&error, sent)) return failure(error);
   fault_point("image-prepared");
@@ -97,6 +108,7 @@ Expected<> send_image_home(GuestSource& source, const Snapshot& snapshot, PageSt
   fault_point("image-declared");
   if (recovery != nullptr) recovery->note_checkpoint(snapshot.image.threads);
   homecoming.keep_layout();
+  guest.protection.is_on_disk = homecoming.is_on_disk();
   track_writes_from_here(guest);
   return {};
 }

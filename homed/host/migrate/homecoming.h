@@ -18,6 +18,7 @@
 
 #include "homed/host/fault.h"
 #include "homed/host/memory/advice.h"
+#include "homed/host/migrate/disk_layout.h"
 #include "homed/host/platform/adaptation.h"
 #include "homed/host/process/home_room.h"
 #include "homed/host/process/recovery.h"
@@ -32,19 +33,6 @@ namespace omig::host {
 
 inline constexpr milliseconds kQuick{5000};  // what a healthy deputy needs for an answer, many times over
 
-// Tells home that what it has, or keeps aside, is a whole image. Returns 0 or -errno.
-inline long declare_image(GuestThread& lead, const wire::KernelSigaction& last_action) {
-  Protection& protection = lead.guest->protection;
-  const u64 effects = protection.effects;
-  const std::optional<wire::Reply> reply = lead.deputy.request(wire::Type::image, bytes_of(last_action));
-  if (!reply || reply->ret < 0) return reply ? reply->ret : -EPIPE;
-  protection.past_image = (reply->flags & wire::kReplyPastImage) != 0;
-  if (protection.effects != effects) protection.past_image = true;  // A signal may be noted at any moment.
-  if (Recovery* const recovery = recovery_of(*lead.guest))
-    recovery->held().note_executed(static_cast<int>(std::min<i64>(reply->ret, 4'095)));
-  return 0;
-}
-
 class Homecoming {
  public:
   // The guest is frozen for as long as this object exists.
@@ -57,6 +45,18 @@ class Homecoming {
     if (guest.protection.recovery) home_.copy.pages += guest.protection.recovery->take_outputs() & home_.copy.areas;
   }
   ~Homecoming() { guest_.files.set_pins(std::move(pins_)); }
+
+  // Before prepare(): has home choose between memory and disk for the stage, and for the mappings of a checkpoint.
+  // Returns 0, or the negative errno for which neither has room.
+  long make_room(bool is_checkpoint) {
+    const u64 bytes = rss_bytes(guest_.lead());
+    if (!staging_ || bytes < kFitsAnyHomeBytes || !guest_.deputy.can(wire::kAbleToRecover)) return 0;
+    const long place = lead_->deputy.call(wire::kBeginStageCall, {bytes});
+    if (place > 0 && is_checkpoint) disk_ = DiskLayout(lead_->tid, image_.vmas);
+    return std::min(place, 0L);
+  }
+
+  bool is_on_disk() const { return !disk_.ranges().empty(); }
 
   bool prepare(Error* reason, PageStatistics* statistics) {
     if (recovery_ != nullptr && !staging_) {
@@ -105,7 +105,7 @@ class Homecoming {
 
   // After declare(): home maps all of it now. Only the pins that are not in use are left; a restart removes them.
   void keep_layout() {
-    home_.vmas = plan_.result;
+    home_.vmas = disk_.after(plan_.result);
     std::erase_if(pins_, [](const image::Pin& pin) { return !pin.aside(); });
   }
 
@@ -198,7 +198,7 @@ class Homecoming {
     // this.
     constexpr u64 kSurelyThere = 1 << 30;
     const u64 unreserved = staging_ ? std::min(unreserved_bytes(), kSurelyThere) : unreserved_bytes();
-    plan_ = image::plan_layout(home_.vmas, image_.vmas, pins_, unreserved);
+    plan_ = image::plan_layout(disk_.before(home_.vmas, home_.copy.areas), image_.vmas, pins_, unreserved);
     for (const image::Edit& e : plan_.edits) {
       if (e.kind != image::EditKind::protect && e.kind != image::EditKind::advise)
         home_.copy.forget(Range(e.start, e.start + e.bytes));
@@ -337,6 +337,8 @@ class Homecoming {
       long result = 0;
       if (e.kind == image::EditKind::unmap) {
         result = call(SYS_munmap, {e.start, e.bytes});
+      } else if (e.kind == image::EditKind::map_anonymous && disk_.has(e.start)) {
+        result = call(wire::kMapOnDiskCall, {e.start, e.bytes});
       } else if (e.kind == image::EditKind::map_anonymous) {
         const u64 flags =
             MAP_PRIVATE | MAP_ANONYMOUS | MAP_FIXED | ((e.flags & image::kGrowsDown) != 0 ? MAP_GROWSDOWN : 0);
@@ -384,7 +386,7 @@ class Homecoming {
     std::vector<image::Vma> others = plan_.result;
     std::erase_if(others, [&](const image::Vma& v) { return contains(home_.copy.areas, Range(v.start, v.end)); });
     for (const Preparation& p : preparations(lead_->tid, others)) fresh_ += Range(p.used_start, p.used_end);
-    fresh_ -= home_.copy.areas;
+    fresh_ -= home_.copy.areas + disk_.ranges();
     size_t at = 0;
     long error = 0;
     RunTarget sink([&](u64 address, std::span<u8> bytes) {
@@ -414,7 +416,8 @@ class Homecoming {
       Ranges here;
       boost::icl::add_intersection(here, gone, Range(v.start, v.end));
       for (const Range& r : here) {
-        const long error = call(SYS_madvise, {r.lower(), r.upper() - r.lower(), MADV_DONTNEED});
+        const int advice = disk_.has(r.lower()) ? MADV_REMOVE : MADV_DONTNEED;
+        const long error = call(SYS_madvise, {r.lower(), r.upper() - r.lower(), advice});
         if (error < 0) return failed(reason, "memory", error);
       }
     }
@@ -580,6 +583,7 @@ class Homecoming {
   const image::Image& image_;
   std::map<i32, std::shared_ptr<GuestThread>> by_home_tid_;
   std::shared_ptr<GuestThread> lead_;
+  DiskLayout disk_;
   image::LayoutPlan plan_;
   std::vector<Protect> reprotect_;
   const std::vector<image::Pin> pins_before_ = pins_;

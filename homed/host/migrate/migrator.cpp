@@ -139,8 +139,9 @@ void Migrator::checkpoint_for_call(std::shared_ptr<Guest> guest, std::function<v
     if (!is_first) return;
     const Expected<> renewed = renew_image(*guest);
     if (renewed)
-      return guest->protection.recovery->count_wait(std::chrono::microseconds(guest->protection.image_us),
-                                                    cluster::job_from(guest->job()).locked);
+      return guest->protection.recovery->count_wait(
+          std::chrono::microseconds(guest->protection.image_us),
+          cluster::job_from(guest->job()).locked || guest->protection.is_on_disk);
     const std::optional<std::string> reason = why_without_checkpoint(*guest, renewed.error());
     reason ? go_home_for_call(*guest, *reason) : let_call_repeat(*guest);
   });

@@ -54,6 +54,7 @@ struct Protection {
   std::atomic<u64> image_bytes = 0, image_us = 0;
   std::shared_ptr<Recovery> recovery;  // See recovery_of().
   std::atomic<bool> is_exact = false;
+  std::atomic<bool> is_on_disk = false;  // Home is short of memory for it.
 
   void note_effect() {
     ++effects;

@@ -23,13 +23,14 @@ bool has_image_at_home(const Guest& guest) {
 
 // A guest that shares memory always goes, because somebody at home may be waiting for it.
 Expected<> check_room_at_home(const Guest& guest, Deputy& deputy) {
-  constexpr u64 kLittle = 64U << 20;
   const u64 needed = rss_bytes(guest.lead());
-  if (needed < kLittle || has_image_at_home(guest) || !guest.files.segments().empty()) return {};
+  if (needed < kFitsAnyHomeBytes || !guest.files.segments().empty()) return {};
+  const std::string status = has_image_at_home(guest) ? deputy.read_file("/proc/thread-self/status") : "";
+  const u64 checkpoint_kib = leading_integer<u64>(status_field(status, "RssAnon"));
   const std::string meminfo = deputy.read_file("/proc/meminfo");
   const u64 free_kib = leading_integer<u64>(status_field(meminfo, "MemAvailable")) +
                        leading_integer<u64>(status_field(meminfo, "SwapFree"));
-  if (free_kib == 0 || needed >> 10 < free_kib) return {};
+  if (free_kib == 0 || needed >> 10 < free_kib + checkpoint_kib) return {};
   return failure(fmt::format("it has {} MiB, and its home only {} MiB free", needed >> 20, free_kib >> 10));
 }
 

@@ -75,6 +75,18 @@ bool Recovery::is_too_dear() const {
   return waits_in_vain_ >= kMostWaits || (waits_in_excess_ >= kMostWaits && excess_ > kMostExcess);
 }
 
+long declare_image(GuestThread& lead, const wire::KernelSigaction& last_action) {
+  Protection& protection = lead.guest->protection;
+  const u64 effects = protection.effects;
+  const std::optional<wire::Reply> reply = lead.deputy.request(wire::Type::image, bytes_of(last_action));
+  if (!reply || reply->ret < 0) return reply ? reply->ret : -EPIPE;
+  protection.past_image = (reply->flags & wire::kReplyPastImage) != 0;
+  if (protection.effects != effects) protection.past_image = true;  // A signal may be noted at any moment.
+  if (Recovery* const recovery = recovery_of(*lead.guest))
+    recovery->held().note_executed(static_cast<int>(std::min<i64>(reply->ret, 4'095)));
+  return 0;
+}
+
 void begin_recovery(Guest& guest) {
   if (protection_interval(guest).count() == 0) return;
   if (!guest.deputy.can(wire::kAbleToRecover))
@@ -85,11 +97,11 @@ void begin_recovery(Guest& guest) {
   if (!check_image_fits(guest)) end_recovery(guest);
 }
 
-void end_recovery(Guest& guest) {
+void end_recovery(Guest& guest, std::string_view why) {
   guest.protection.is_exact = false;
   guest.protection.recovery->held().post();
-  const std::string line = fmt::format("omig: process {} is larger than --protect-mb, and may be lost with {}\n",
-                                       guest.home_pid.value, guest.context.facts.node);
+  const std::string line = fmt::format("omig: process {} {}, and may be lost with {}\n", guest.home_pid.value, why,
+                                       guest.context.facts.node);
   guest.cache.outbox.post({wire::kPostWarning}, Argument::text(line).input.first(line.size()));
 }
 

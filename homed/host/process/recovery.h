@@ -30,7 +30,7 @@ class Recovery {
   void note_output(Range pages);
   Ranges take_outputs();
 
-  // A call has waited so long for a checkpoint. `may_be_dear` is for a guest that is locked to this node.
+  // A call has waited so long for a checkpoint. `may_be_dear` is for a guest that is not to go home.
   void count_wait(SteadyClock::duration waited, bool may_be_dear);
   bool is_too_dear() const;
 
@@ -55,9 +55,14 @@ inline bool has_held_calls(const Guest& guest) {
   return recovery != nullptr && !recovery->held().is_empty();
 }
 
+// Tells home that what it has, or keeps aside, is a whole image. Returns 0 or -errno.
+long declare_image(GuestThread& lead, const wire::KernelSigaction& last_action);
+
 // The guest has just arrived.
 void begin_recovery(Guest& guest);
-// The frozen guest has outgrown --protect-mb.
-void end_recovery(Guest& guest);
+// The frozen guest has outgrown --protect-mb or its home. `why` is said of it on its standard error.
+void end_recovery(Guest& guest, std::string_view why = "is larger than --protect-mb");
+// Returns true if a guest that goes home for this reason could stay away without its protection.
+inline bool is_for_protection(std::string_view reason) { return reason.starts_with("it is protected, and"); }
 
 }  // namespace omig::host

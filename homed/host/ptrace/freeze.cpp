@@ -16,6 +16,7 @@
 #include <thread>
 
 #include "homed/host/ptrace/call_watch.h"
+#include "homed/host/ptrace/parked.h"
 #include "homed/host/ptrace/proc.h"
 #include "lib/base/clocks.h"
 #include "lib/base/patience.h"
@@ -245,8 +246,13 @@ Expected<> FrozenProcess::capture(const EngineHead& head) {
     if (!pending && head.finish_write != 0) cut_write(pid_, head.finish_write, &thread);
     const user_regs_struct at_stop = thread.regs;
     if (!waited_first && sleeps_[i]) deadline = sleep_deadline_ns(*sleeps_[i], pid_, tids_[i], at_stop, stopped_ns_[i]);
-    if (in_engine(at_stop)) {
+    if (is_parked(here_.front()) ? !is_parked(at_stop) : in_engine(at_stop)) {
       return failure(ErrorCode::busy, "busy: it is just coming home, try again");
+    }
+    if (is_parked(at_stop)) {
+      threads_.push_back(thread);
+      diverted_.push_back(false);
+      continue;
     }
     normalise_restart(pid_, &thread, pending);
     if (waited_first && deadline != 0) thread.cut_short = wire::CutShort::eintr;

@@ -8,6 +8,7 @@
 #include <sys/syscall.h>
 #include <sys/wait.h>
 
+#include "lib/base/types.h"
 #include "lib/os/file.h"
 
 namespace omig::host {

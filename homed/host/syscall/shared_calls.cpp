@@ -19,7 +19,6 @@ namespace omig::host {
 namespace {
 
 using syscalls::Restart;
-using syscalls::Route;
 using syscalls::ShapeKind;
 
 Verdict needs_home(const Request& request) {
@@ -32,7 +31,7 @@ syscalls::Row futex_row(const RemoteMemory& remote, syscalls::Row row, const sec
   if (!remote.touches(call.args[0], 1) || futex.requeues_to_lock() ||
       (futex.has_second_word() && !remote.touches(call.args[4], 1)))
     return row;
-  row.route = Route::home;
+  row.route = syscalls::Route::home;
   row.restart = Restart::never;
   if (!futex.has_timeout()) return row;
   row.restart = call.args[3] == 0 || futex.locks() ? Restart::restartable : Restart::block;
@@ -138,7 +137,7 @@ std::optional<Verdict> guard_remote_memory(Request& request) {
   const u32 nr = request.row.nr;
   if (request.guest().borrowed.is_on())
     if (std::optional<Verdict> verdict = guard_borrowed_pages(request)) return verdict;
-  if (nr == SYS_futex && request.row.route == Route::home) return Verdict::forward();
+  if (nr == SYS_futex && request.row.route == syscalls::Route::home) return Verdict::forward();
   if (nr == SYS_exit || nr == SYS_exit_group) return before_end_of_thread(request);
   if ((nr == SYS_munmap || nr == SYS_mprotect || nr == SYS_msync) &&
       request.guest().remote.touches(request.args[0], request.args[1]))
@@ -160,8 +159,8 @@ void drop_replicas_after(const Request& request, bool was_at_home) {
   const auto& replicas = request.guest().replicas;
   if (!replicas) return;
   const syscalls::Row& row = request.row;
-  const bool is_silent = row.route == Route::local || row.cached == Cached::identity || row.nr == SYS_madvise ||
-                         (row.nr == SYS_mmap && (request.args[3] & MAP_ANONYMOUS) != 0) ||
+  const bool is_silent = row.route == syscalls::Route::local || row.cached == Cached::identity ||
+                         row.nr == SYS_madvise || (row.nr == SYS_mmap && (request.args[3] & MAP_ANONYMOUS) != 0) ||
                          std::ranges::count(kOwnAffairs, row.nr) != 0;
   if (was_at_home || !is_silent || row.nr == SYS_sched_yield) replicas->drop();
 }
