@@ -25,4 +25,8 @@ enum class Access : u64 {
 
 inline constexpr u64 kDigestBlockBytes = 64U << 10;
 
+// With kAbleToRecover, the sixth argument of a compare_exchange may point to so many registers, from SignalFrame::r8
+// on. If it succeeds they replace those of the thread's checkpoint, so it is no side effect.
+inline constexpr u64 kCompletedRegisters = 18;
+
 }  // namespace omig::wire

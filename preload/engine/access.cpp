@@ -98,6 +98,25 @@ long digest_blocks(SlotBlock& b, const wire::Call& call, const Operation& op) {
   return 0;
 }
 
+// The checkpoint moves behind the instruction if, and only if, its store has taken place.
+void complete_store(SlotBlock& b, const Operation& op, const void* registers) {
+  static_assert(offsetof(SignalFrame, cs) - offsetof(SignalFrame, r8) == wire::kCompletedRegisters * sizeof(u64));
+  if (memcmp(op.before, op.operands + op.bytes, op.bytes) != 0) return;
+  memcpy(reinterpret_cast<u8*>(&frame_of(b)) + offsetof(SignalFrame, r8), registers,
+         wire::kCompletedRegisters * sizeof(u64));
+}
+
+long perform(const Operation& op) {
+  if (!is_accessible(op)) return -EFAULT;
+  switch (op.bytes) {
+    case sizeof(u8): return access_word<u8>(op);
+    case sizeof(u16): return access_word<u16>(op);
+    case sizeof(u32): return access_word<u32>(op);
+    case sizeof(u64): return access_word<u64>(op);
+    default: return op.bytes == kVectorBytes && op.address % kVectorBytes == 0 ? access_vector(op) : access_bytes(op);
+  }
+}
+
 }  // namespace
 
 long access_memory(SlotBlock& b, const wire::Call& call) {
@@ -109,14 +128,11 @@ long access_memory(SlotBlock& b, const wire::Call& call) {
       (op.kind != Access::load && !in_scratch(call, call.args[3] - b.scratch, operand_bytes)) ||
       (op.kind != Access::store && !in_scratch(call, call.args[4] - b.scratch, op.bytes)))
     return -EINVAL;
-  if (!is_accessible(op)) return -EFAULT;
-  switch (op.bytes) {
-    case sizeof(u8): return access_word<u8>(op);
-    case sizeof(u16): return access_word<u16>(op);
-    case sizeof(u32): return access_word<u32>(op);
-    case sizeof(u64): return access_word<u64>(op);
-    default: return op.bytes == kVectorBytes && op.address % kVectorBytes == 0 ? access_vector(op) : access_bytes(op);
-  }
+  if (op.kind != Access::compare_exchange || call.args[5] == 0) return perform(op);
+  if (!in_scratch(call, call.args[5] - b.scratch, wire::kCompletedRegisters * sizeof(u64))) return -EINVAL;
+  const long ret = perform(op);
+  if (ret == 0) complete_store(b, op, reinterpret_cast<const void*>(call.args[5]));
+  return ret;
 }
 
 // The kernel finds each word at one offset from its entry (set_robust_list(2)), and never reads the pending entry. So a

@@ -115,7 +115,9 @@ bool note_change(u32 nr, const u64* args) {
     case __NR_pwrite64: return was_opened(args[0]);  // Of those only the copy of a replaced file can be written.
     case __NR_umask: return note_umask(args[0]);
     case __NR_rt_sigaction: return args[0] == kSigchld && note_action(args[0]);
-    case wire::kAccessCall: return wire::Access{args[0]} == wire::Access::load || page_down(args[1]) == kAnchorAddress;
+    case wire::kAccessCall:
+      return wire::Access{args[0]} == wire::Access::load || page_down(args[1]) == kAnchorAddress ||
+             (wire::Access{args[0]} == wire::Access::compare_exchange && args[5] != 0);
     default: return nr == wire::kRobustCall || nr == wire::kBeginStageCall;
   }
 }

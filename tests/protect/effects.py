@@ -210,7 +210,7 @@ def takes_a_semaphore() -> None:
         os._exit(len(os.read(gate, 1)))
     leave()
     say(semaphore._get_value())
-    say(semaphore.acquire(), semaphore._get_value())
+    say(semaphore.acquire(), semaphore.acquire(), semaphore.release(), semaphore._get_value())
 
 
 KINDS = [kind.__name__ for kind in (

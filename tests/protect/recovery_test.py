@@ -119,7 +119,7 @@ class Steps(InALab):
             self.assertEqual(self.victims(f"image-staged:{time}", kinds), kinds)
 
     def test_on_the_way_home(self) -> None:
-        kinds = ["forks", "starts_a_thread", "takes_a_semaphore"]
+        kinds = ["forks", "starts_a_thread"]
         for point in ("home-captured", "home-prepared"):
             self.assertEqual(self.victims(point, [*kinds, "crashes"])[:len(kinds)], kinds)
 

@@ -3,12 +3,15 @@
 
 #include <sys/ptrace.h>
 
+#include <bit>
 #include <cstring>
 
 #include "homed/host/coherence/borrowing.h"
 #include "homed/host/coherence/copy_checks.h"
 #include "homed/host/coherence/robust_words.h"
 #include "homed/host/coherence/trampoline.h"
+#include "homed/host/fault.h"
+#include "homed/host/process/recovery.h"
 #include "homed/host/shared/home_access.h"
 #include "homed/host/shared/replicas.h"
 
@@ -57,6 +60,8 @@ class RemoteAccess {
 
   // To the caches an access is a call at home: earlier writes come before it, and its result is news.
   void run() {
+    const bool is_covered = recovery_ != nullptr && recovery_->take_cover(thread_->home_tid, regs_);
+    if (completes_checkpoint() && !is_covered) return run_on_tracer(*thread_, [&] { await_checkpoint(); });
     bool counts = false;
     waits_of_this_thread = {};
     const char* const obstacle = serve(&counts);
@@ -78,9 +83,24 @@ class RemoteAccess {
  private:
   using Operand = std::vector<u8>;
 
+  // Only the store of a word can be made to depend on what it replaces, and nothing but general registers may change.
+  bool completes_checkpoint() const {
+    return recovery_ != nullptr && !is_load() && !is_string() &&
+           instruction_->kind != Instruction::Kind::masked_store && !instruction_->uses_x87 &&
+           instruction_->bytes <= sizeof(u64) && std::has_single_bit(instruction_->bytes);
+  }
+
+  // The thread faults again afterwards.
+  void await_checkpoint() {
+    if (guest_.is_ending()) return;
+    thread_->trace.frozen = true;
+    guest_.context.recaller.checkpoint_for_call(thread_->guest, [] {});
+  }
+
   // Unless access() is called, the thread goes on with the same instruction.
   const char* serve(bool* counts) {
-    if (guest_.protection.is_exact && !is_load()) return "it is protected, and writes to shared memory";
+    if (recovery_ != nullptr && !is_load() && !completes_checkpoint())
+      return "it is protected, and writes more than a word of shared memory";
     if (guest_.borrowed.guards(fault_address_, 1)) {
       const auto suspended = suspend_replicas();
       return borrow_for_fault(*thread_, instruction_, regs_, fault_address_, counts);
@@ -151,6 +171,8 @@ class RemoteAccess {
     if (fault_address_ - address >= instruction_->bytes || !guest_.remote.covers(address, instruction_->bytes))
       return kCannotServe;
     Operand operand(instruction_->bytes);
+    if (completes_checkpoint())
+      return load_at_home(home_, address, operand) ? update_atomically(operand) : kFaultsAtHome;
     if (instruction_->kind == Kind::masked_store) return store_masked();
     if (instruction_->kind == Kind::atomic) {
       if (!update_at_home(home_, instruction_->operation, address, instruction_->operands, operand))
@@ -164,6 +186,17 @@ class RemoteAccess {
     return !stores || store_at_home(home_, address, operand) ? nullptr : kFaultsAtHome;
   }
 
+  bool compare_and_exchange(const Operand& operands, Operand& found) {
+    constexpr auto kOperation = wire::Access::compare_exchange;
+    if (!completes_checkpoint()) return update_at_home(home_, kOperation, instruction_->address, operands, found);
+    const GeneralRegisters registers = in_frame_order(after_);
+    const long result =
+        home_.call(wire::kAccessCall, {kOperation, instruction_->address, found.size(), Argument::in(operands),
+                                       Argument::out(found), Argument::in(bytes_of(registers))});
+    fault_point("call-completed");
+    return result == 0;
+  }
+
   const char* update_atomically(Operand expected) {
     constexpr int kMostAttempts = 16;
     for (int attempt = 0; attempt < kMostAttempts; ++attempt) {
@@ -171,8 +204,7 @@ class RemoteAccess {
       Operand found(expected.size());
       if (!execute(&operands)) return kFaultsAtHome;
       std::ranges::copy(expected, std::back_inserter(operands));
-      if (!update_at_home(home_, wire::Access::compare_exchange, instruction_->address, operands, found))
-        return kFaultsAtHome;
+      if (!compare_and_exchange(operands, found)) return kFaultsAtHome;
       if (found == expected) return nullptr;
       expected = std::move(found);
     }
@@ -224,6 +256,7 @@ class RemoteAccess {
 
   const std::shared_ptr<GuestThread> thread_;
   Guest& guest_ = *thread_->guest;
+  Recovery* const recovery_ = recovery_of(guest_);
   Deputy& home_ = thread_->deputy;
   const std::optional<Instruction> instruction_;  // Only serve() is reached without one.
   const user_regs_struct regs_;

@@ -8,6 +8,11 @@
 
 namespace omig::host {
 
+GeneralRegisters in_frame_order(const user_regs_struct& r) {
+  return {r.r8,  r.r9,  r.r10, r.r11, r.r12, r.r13, r.r14, r.r15, r.rdi,
+          r.rsi, r.rbp, r.rbx, r.rdx, r.rax, r.rcx, r.rsp, r.rip, r.eflags};
+}
+
 void Recovery::note_checkpoint(std::span<const image::Thread> threads) {
   const std::lock_guard lock(mutex_);
   checkpoint_at_ = SteadyClock::now();
@@ -26,6 +31,14 @@ bool Recovery::take_cover(HomeTid thread, u64 nr, const std::array<u64, 6>& args
   const auto cover = covers_.extract(thread.value);
   return cover && cover.mapped().rip + kSyscallBytes == return_address && static_cast<u32>(cover.mapped().rax) == nr &&
          arguments_of(cover.mapped()) == args;
+}
+
+bool Recovery::take_cover(HomeTid thread, const user_regs_struct& regs) {
+  const std::lock_guard lock(mutex_);
+  const auto cover = covers_.extract(thread.value);
+  if (!cover) return false;
+  cover.mapped().eflags = regs.eflags;  // A fault sets the resume flag.
+  return in_frame_order(cover.mapped()) == in_frame_order(regs);
 }
 
 void Recovery::drop_cover(HomeTid thread) {

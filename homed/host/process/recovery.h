@@ -5,8 +5,12 @@
 
 #include "homed/host/process/guest.h"
 #include "homed/host/process/held_calls.h"
+#include "lib/wire/access.h"
 
 namespace omig::host {
+
+using GeneralRegisters = std::array<u64, wire::kCompletedRegisters>;
+GeneralRegisters in_frame_order(const user_regs_struct& r);
 
 class Recovery {
  public:
@@ -20,6 +24,7 @@ class Recovery {
 
   // A call is *covered* if its thread is about to make it in the checkpoint, and has executed nothing since.
   bool take_cover(HomeTid thread, u64 nr, const std::array<u64, 6>& args, u64 return_address);
+  bool take_cover(HomeTid thread, const user_regs_struct& regs);  // The same holds for an instruction.
   void drop_cover(HomeTid thread);
 
   // A descriptor is *new* if a plain file has been opened for reading under it since the checkpoint.

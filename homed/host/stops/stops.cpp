@@ -218,10 +218,10 @@ void on_sigtimedwait(GuestThread& thread, const user_regs_struct& regs) {
 void on_signal_stop(GuestThread& thread, int signal) {
   Guest& guest = *thread.guest;
   guest.signals->await_batch();
-  if (Recovery* const recovery = recovery_of(guest)) recovery->drop_cover(thread.home_tid);
   siginfo_t info{};
   const bool known = ptrace(PTRACE_GETSIGINFO, thread.tid, 0, &info) == 0;
   if (known && take_access_fault(thread, info)) return;
+  if (Recovery* const recovery = recovery_of(guest)) recovery->drop_cover(thread.home_tid);
   const bool internal = known && is_internal(info);
   if (known && on_trapped_instruction(thread, info)) return;
   leave_vdso_proxy(thread);
