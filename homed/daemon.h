@@ -60,6 +60,7 @@ struct Settings {
   bool mixed_cpus = false;  // guests may see instructions and CPU numbers here that their home lacks
   bool cache = true;        // hosts may answer the calls of this node's processes and guests without their deputies
   bool protect = false;     // This node's processes leave protected, even if their jobs do not ask for it.
+  bool protect_guests = false;  // Other homes protect the processes that they send here.
   double speed = 0;         // instead of the measured one; 0: none
   u32 gateways = 0;
   u32 patience_s = 60;  // for how long a broken link between a process of this node and its guest is made again

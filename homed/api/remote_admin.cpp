@@ -10,9 +10,9 @@ namespace {
 
 // A setting that runs a command, opens a port or names a receiver must never be listed here.
 bool may_be_set_remotely(std::string_view name) {
-  constexpr auto kNames = std::to_array<std::string_view>({"balance", "block", "cache", "cpu_baseline", "decay",
-                                                           "gateways", "lstay", "mixed_cpus", "mptcp", "patience",
-                                                           "policy", "protect", "quiet", "speed", "stay"});
+  constexpr auto kNames = std::to_array<std::string_view>(
+      {"balance", "block", "cache", "cpu_baseline", "decay", "gateways", "lstay", "mixed_cpus", "mptcp", "patience",
+       "policy", "protect", "protect_guests", "quiet", "speed", "stay"});
   return std::ranges::count(kNames, name) > 0 || std::ranges::count(kLimits, name, &LimitName::name) > 0;
 }
 

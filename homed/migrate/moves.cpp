@@ -79,7 +79,7 @@ std::string why_down(const Daemon& d, const cluster::NodeEntry& node) {
 
 Json depart_order(pid_t pid, const cluster::NodeEntry& target, cluster::Job job, const Daemon& d) {
   constexpr u32 kUsualProtect_s = 60;
-  if (d.settings.protect && job.protect_s == 0) job.protect_s = kUsualProtect_s;
+  if ((d.settings.protect || target.protects_guests) && job.protect_s == 0) job.protect_s = kUsualProtect_s;
   return {{"pid", pid},
           {"to", target.endpoint.text()},
           {"node", target.name},
@@ -403,6 +403,9 @@ awaitable<MoveResult> Moves::command(const HostAddress& host, VisitorKey key, co
     const cluster::NodeEntry to = *target;
     MoveResult refusal;
     const Json guest = co_await listed_guest(at, pid);
+    // Protection begins only at a departure.
+    if (to.protects_guests && guest.is_object() && cluster::job_from(text_field(guest, "job")).protect_s == 0)
+      co_return refused(to.name + " takes only protected guests; bring it home first", ErrorCode::unfit_for_program);
     const u64 bytes = field<u64>(guest, "rss_bytes", 0);
     cluster::Refused who = whose(d_, key);
     who.uid = field<u32>(guest, "uid", who.uid);

@@ -33,7 +33,8 @@ constexpr std::array kSwitches{
     Switch{"lstay", &Settings::lstay},       Switch{"quiet", &Settings::quiet},
     Switch{"mptcp", &Settings::mptcp},       Switch{"mixed_cpus", &Settings::mixed_cpus},
     Switch{"cache", &Settings::cache, true}, Switch{"remote_admin", &Settings::remote_admin, true},
-    Switch{"mfs", &Settings::mfs, true},     Switch{"protect", &Settings::protect, true}};
+    Switch{"mfs", &Settings::mfs, true},     Switch{"protect", &Settings::protect, true},
+    Switch{"protect_guests", &Settings::protect_guests, true}};
 
 struct TextSetting {
   std::string_view name;

@@ -40,6 +40,7 @@ u32 digest_of(const NodeEntry& entry) {
   add(u64{entry.guests} << 32 | entry.away);
   add(entry.total_bytes);
   add((entry.accepts ? 1U : 0U) | (entry.quiet ? 2U : 0U) | (entry.activity.remote_admin ? 4U : 0U));
+  if (entry.protects_guests) add(1);  // Older releases lack it, and so fetch such an entry each time.
   for (const double threads : {entry.runnable, entry.held, entry.reserved, entry.coming}) add_steps(threads, 0.25);
   for (const double exact : {entry.cpus, entry.speed}) add_steps(exact, 0.01);
   add_steps(entry.told, 25);

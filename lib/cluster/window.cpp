@@ -81,6 +81,7 @@ nlohmann::json to_json(const NodeEntry& e) {
                       {"identity", e.identity}};
   add_activity(json, e.activity);
   if (e.processor) json["cpu"] = to_json(*e.processor);
+  if (e.protects_guests) json["protect_guests"] = true;
   if (e.is_rootless) json["rootless"] = true;
   return json;
 }
@@ -122,6 +123,7 @@ std::optional<NodeEntry> entry_from_json(const nlohmann::json& json) {
   e.identity = identity->get<std::string>();
   e.activity = activity_from(json);
   if (const auto cpu = json.find("cpu"); cpu != json.end()) e.processor = processor_from_json(*cpu);
+  e.protects_guests = field(json, "protect_guests", false);
   e.is_rootless = field(json, "rootless", false);
   return e;
 }

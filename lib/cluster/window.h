@@ -45,6 +45,7 @@ struct NodeEntry : NodeLoad {
   NodeActivity activity;
   std::optional<Processor> processor;  // A node of an earlier release does not tell it.
   bool is_rootless = false;            // Its homed serves only the user who runs it.
+  bool protects_guests = false;        // It may be switched off at any time, so processes come to it protected.
 };
 
 // A node is known by its certificate and name, whatever its address. Cloned disks share a certificate, but not a name.

@@ -145,6 +145,18 @@ class Losses(InALab):
         self.assertEqual(self.home.ask("timeline", pid=process.pid)["stays"][-1]["cause"], "recovery")
         self.assertEqual(self.home.metric("omig_guests_lost_total"), 0)
 
+    def test_a_node_asks_for_protected_guests(self) -> None:
+        self.lab[3].omctl("set", "protect_guests", "on")
+        wait_for("the news", lambda: any(node.get("protect_guests") for node in self.home.ask("nodes")["nodes"]))
+        process = self.lab.echo(1)
+        self.send(process.pid)
+        self.assertIn("only protected guests", self.home.omctl("migrate", process.pid, "node3", check=False).stderr)
+        for node in ("home", "node3", "node2", "node3"):
+            self.send(process.pid, node)
+            exchange(process)
+        self.kill_hosts(3)
+        exchange(process)
+
     def test_held_writes_survive_moves_and_appear_by_themselves(self) -> None:
         directory = Path(self.enterContext(tempfile.TemporaryDirectory()))
         script = ("import os, time\nfd = os.open('log', os.O_WRONLY | os.O_CREAT | os.O_APPEND)\nn = 0\n"

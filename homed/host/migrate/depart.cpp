@@ -211,10 +211,13 @@ class NativeSource final : public MoveSource {
   Expected<> check_can_recover(bool takes_shared_memory) const {
     constexpr u64 kSpareBytes = 64 << 20;
     if (!recovers()) return {};
-    if (takes_shared_memory) return failure("it has shared memory that checkpoints lack; run it without protection");
+    if (takes_shared_memory)
+      return failure(ErrorCode::unfit_for_program,
+                     "it has shared memory that checkpoints lack; run it without protection");
     if (rlimit size{}; prlimit(options_.pid, RLIMIT_FSIZE, nullptr, &size) == 0 && size.rlim_max != RLIM_INFINITY &&
                        size.rlim_max < rss_bytes(options_.pid) + kSpareBytes)
-      return failure("its checkpoints exceed its limit for files; raise ulimit -f, or run it without protection");
+      return failure(ErrorCode::unfit_for_program,
+                     "its checkpoints exceed its limit for files; raise ulimit -f, or run it without protection");
     return {};
   }
 

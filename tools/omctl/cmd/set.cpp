@@ -127,8 +127,8 @@ int set_main(const cli::Words& words) {
   app.add_option("NAME", options.name,
                  "balance, policy, block, stay, lstay, quiet, mptcp, mixed_cpus, cache, speed, gateways, patience, "
                  "decay, or a limit: guests, guests_per_home, guests_per_user, guest_mb, guest_cpu, owner_load, grace; "
-                 "or remote_admin, metrics, notify_command, notify_url, cpu_baseline, mfs, mfs_exports, dfsa, protect "
-                 "(default: show all)");
+                 "or remote_admin, metrics, notify_command, notify_url, cpu_baseline, mfs, mfs_exports, dfsa, protect, "
+                 "protect_guests (default: show all)");
   CLI::Option* const value =
       app.add_option("VALUE", options.text,
                      "on, off, a number such as 4, 2G, 50% or 60s, or a text; omctl help set has each setting's");
