@@ -45,7 +45,18 @@ void foresee_calls(const Daemon& d, const Process& p, const cluster::Program* kn
   c->calls_per_s = std::max(seen.calls_per_s, counted);
 }
 
-cluster::Candidate candidate_of(const Daemon& d, const Process& p, i64 now) {
+// The whole job waits for the process that starts its programs or feeds its workers, however busy that looks on a
+// crowded home.
+bool hands_out_work(Daemon& d, const Process& p, i64 now) {
+  if (p.children <= 1) return false;
+  if (now - p.forked_ms < kHandsOutWork_ms) return true;
+  const auto is_child_away = [&](const auto& other) {
+    return other.second.parent_pid == p.pid && other.second.where == Where::away;
+  };
+  return p.has_run && !p.is_steady && std::ranges::count_if(d.processes.all(), is_child_away) > 1;
+}
+
+cluster::Candidate candidate_of(Daemon& d, const Process& p, i64 now) {
   cluster::Candidate c;
   c.pid = p.pid;
   c.home_id = d.config.id;
@@ -66,11 +77,8 @@ cluster::Candidate candidate_of(const Daemon& d, const Process& p, i64 now) {
   // A shell that was seen running for its first moment is none the less one that mostly waits.
   // On a crowded node that moment is long.
   const bool waits = c.age_ms < kShown_ms && (cluster::waits_mostly(known) || (known == nullptr && p.cpu_ms == 0));
-  // The whole job waits for the process that starts its programs, however much that has computed before.
-  // It is then taken to hand out their work.
-  const bool starts_others = p.children > 1 && now - p.forked_ms < kHandsOutWork_ms;
-  c.movable = !waits && !starts_others && now >= std::max(p.barred_until_ms, p.stays_until_ms) && p.state != 'T' &&
-              p.state != 't' && !p.is_being_gathered && !d.moving.contains({d.config.name, p.pid});
+  c.movable = !waits && now >= std::max(p.barred_until_ms, p.stays_until_ms) && p.state != 'T' && p.state != 't' &&
+              !p.is_being_gathered && !d.moving.contains({d.config.name, p.pid}) && !hands_out_work(d, p, now);
   return c;
 }
 
