@@ -100,6 +100,15 @@ user_regs_struct as_interrupted(user_regs_struct regs) {
 
 void restart_unless_handled(pid_t tid, const user_regs_struct& regs) { set_registers(tid, as_interrupted(regs)); }
 
+// A sleep that has begun between the probe and the stop is known only by the time left that the kernel has written.
+u64 deadline_from_rest_ns(pid_t tid, const user_regs_struct& regs, u64 stopped_ns) {
+  const auto args = arguments_of(regs);
+  const auto wait = static_cast<long>(regs.rax) == -516 ? timed_wait(regs.orig_rax, args.data()) : std::nullopt;
+  timespec rest{};
+  if (!wait || !wait->rest_at || !read_memory(tid, args[*wait->rest_at], &rest, sizeof rest)) return 0;
+  return stopped_ns + rest.tv_sec * 1'000'000'000ULL + rest.tv_nsec;
+}
+
 // `regs` are about to issue the rest of a partly done transfer.
 void poll_before_rest(pid_t pid, const EngineHead& head, user_regs_struct* regs) {
   const Fd file = fd_of(pid, regs->rdi);
@@ -246,6 +255,7 @@ Expected<> FrozenProcess::capture(const EngineHead& head) {
     if (!pending && head.finish_write != 0) cut_write(pid_, head.finish_write, &thread);
     const user_regs_struct at_stop = thread.regs;
     if (!waited_first && sleeps_[i]) deadline = sleep_deadline_ns(*sleeps_[i], pid_, tids_[i], at_stop, stopped_ns_[i]);
+    if (!waited_first && deadline == 0) deadline = deadline_from_rest_ns(tids_[i], at_stop, stopped_ns_[i]);
     if (is_parked(here_.front()) ? !is_parked(at_stop) : in_engine(at_stop)) {
       return failure(ErrorCode::busy, "busy: it is just coming home, try again");
     }
