@@ -194,7 +194,7 @@ class WithATerminal(WithBrowser):
     def test_there_is_none_by_default(self) -> None:
         self.page.open(self.enterContext(Web(self.node)).url + "#terminal")
         self.page.find(".connection.live")
-        self.assertEqual(self.page.texts("nav a, .xterm"), ["Cluster", "Processes", "History"])
+        self.assertEqual(self.page.texts("nav a, .xterm"), ["Cluster", "Processes", "Jobs", "History"])
 
     def test_a_program_that_is_typed_there_moves(self) -> None:
         self.open_terminal(1360)

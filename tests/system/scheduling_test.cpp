@@ -13,7 +13,7 @@ constexpr const char* kAsGuest = R"py(
 def guest(pid, node): return {g["pid"]: g for g in homed({"op": "ps"}, node)["guests"]}.get(pid, {}).get("local_pid", 0)
 def as_guest(pid, node):
     until(lambda: guest(pid, node) > 0, lambda: homed({"op": "ps"}, node))
-    tids = sorted(int(tid) for tid in os.listdir("/proc/%d/task" % guest(pid, node)))
+    tids = [int(tid) for tid in os.listdir("/proc/%d/task" % guest(pid, node))]  # by age, even if the numbers wrap
     return [(os.getpriority(os.PRIO_PROCESS, tid), os.sched_getscheduler(tid)) for tid in tids]
 moved = {}
 def move(pid, to):  # one that only gets what others leave over may be too slow to stop: it is asked again
