@@ -1,7 +1,6 @@
 #!/usr/bin/python3 -B
 # SPDX-License-Identifier: Apache-2.0
 """The file cache under AppArmor. This loads profiles, so tools/dev.d/machines runs it in a virtual machine."""
-import signal
 import subprocess
 import sys
 import tempfile
@@ -69,5 +68,4 @@ class Labels(unittest.TestCase):
 
 
 if __name__ == "__main__":
-    signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # A virtual machine's shell server ignores it.
     unittest.main()

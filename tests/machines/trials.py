@@ -92,7 +92,6 @@ def run(command, route):
 
 
 def main():
-    signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # A virtual machine's shell server ignores it.
     for trial in json.loads(sys.argv[1]):
         native, _ = run(trial["command"], [])
         moved, refusals = run(trial["command"], trial["route"])

@@ -85,7 +85,8 @@ exec busybox nc -ll -p {SHELL_PORT} -e /bin/bash
     def run(self, words: list[str]) -> str:
         """Returns all that the command has printed."""
         with socket.create_connection((self.address, SHELL_PORT), 3600) as link, link.makefile() as output:
-            link.sendall(f"exec {shlex.join(words)} </dev/null 2>&1\n".encode())
+            # busybox nc ignores SIGCHLD, under which no exit status can be had.
+            link.sendall(f"exec env --default-signal=CHLD {shlex.join(words)} </dev/null 2>&1\n".encode())
             return output.read()
 
     def stop(self) -> None:

@@ -206,6 +206,7 @@ Lab plan(const Options& options, Fd* network_claim) {
   if (options.delay_ms > 0.0) lab.delay_ms = options.delay_ms;
   lab.private_tmp = options.private_tmp;
   lab.balance = options.balance;
+  signal(SIGCHLD, SIG_DFL);  // If our parent ignores it, every helper would seem to fail.
   lab.mode = geteuid() == 0 && namespaces_allowed() ? Mode::namespaces : Mode::loopback;
   if (lab.mode == Mode::loopback && geteuid() == 0)
     fmt::print(stderr, "omctl lab: no namespaces can be made here: the nodes are loopback addresses instead\n");
