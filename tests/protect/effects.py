@@ -214,8 +214,9 @@ def takes_a_semaphore() -> None:
 
 
 KINDS = [kind.__name__ for kind in (
-    prints, appends, overwrites, exits, crashes, executes, reads_files, reads_a_pipe, reads_into_new_pages, fills_a_pipe,
-    uses_sockets, changes_names, takes_signals, breaks_a_pipe, waits, forks, starts_a_thread, takes_a_semaphore)]
+    prints, appends, overwrites, exits, crashes, executes, reads_files, reads_a_pipe, reads_into_new_pages,
+    fills_a_pipe, uses_sockets, changes_names, takes_signals, breaks_a_pipe, waits, forks, starts_a_thread,
+    takes_a_semaphore)]
 
 if __name__ == "__main__":
     globals()[sys.argv[1]]()

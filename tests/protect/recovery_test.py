@@ -160,7 +160,8 @@ class Losses(InALab):
     def test_held_writes_survive_moves_and_appear_by_themselves(self) -> None:
         directory = Path(self.enterContext(tempfile.TemporaryDirectory()))
         script = ("import os, time\nfd = os.open('log', os.O_WRONLY | os.O_CREAT | os.O_APPEND)\nn = 0\n"
-                  "while not os.path.exists('away'):\n  os.write(fd, b'%d ' % n)\n  n += 1\n  time.sleep(0.001)\nprint(n)")
+                  "while not os.path.exists('away'):\n  os.write(fd, b'%d ' % n)\n  n += 1\n"
+                  "  time.sleep(0.001)\nprint(n)")
         process = self.lab.start(1, *RUN, *PYTHON, "-c", script, cwd=directory, stdout=subprocess.PIPE)
         log = directory / "log"
         wait_for("its start", log.exists)
