@@ -196,10 +196,26 @@ class Losses(InALab):
             process = self.lab.echo(1, job=PROTECT, setup=setup)
             self.assertIn(reason, self.home.omctl("migrate", process.pid, "node2", check=False).stderr)
 
-    def test_a_silent_node_is_given_up_and_its_guest_ends(self) -> None:
+    def need_networks(self) -> None:
         if support.run(*self.lab.on(2, "readlink", "/proc/self/ns/net")).stdout.strip() in (
                 "", os.readlink("/proc/self/ns/net")):
             self.skipTest("needs a lab with network namespaces")
+
+    def test_a_target_that_falls_silent_does_not_keep_it_frozen(self) -> None:
+        self.need_networks()
+        self.lab.stop_homed(2)
+        with mock.patch.dict(os.environ, OMIG_FAULT="arrive-placed:stop"):
+            self.lab.restart_homed(2)
+        process = self.lab.echo(1, job=PROTECT, setup="$large = 'x' x 20e6;")
+        move = self.lab.start(1, "omctl", "migrate", str(process.pid), "node2", stderr=subprocess.DEVNULL)
+        wait_for("the host's stop", lambda: any(") T " in Path(f"/proc/{record.stem}/stat").read_text()
+                                                for record in self.lab[2].dir.glob("hosts/*.json")))
+        support.run(*self.lab.on(2, "ip", "link", "set", "eth0", "down"), check=True)
+        self.assertNotEqual(move.wait(45), 0)  # A target that is only slow gets a minute.
+        exchange(process)
+
+    def test_a_silent_node_is_given_up_and_its_guest_ends(self) -> None:
+        self.need_networks()
         self.home.omctl("set", "patience", "3600")
         protected, other = self.lab.echo(1, job=PROTECT), self.lab.echo(1)
         for process in (protected, other):
