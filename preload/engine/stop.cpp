@@ -14,6 +14,9 @@ namespace omig::engine {
 namespace {
 
 constexpr int kSigcont = 18, kSigstop = 19, kSigtstp = 20;
+// Ends the ear's wait. With kAbortSignal, which other threads send at any time, the wait could end before the stop
+// signal is sent. The C library keeps this one from programs as well.
+constexpr int kSentSignal = 32;
 constexpr u32 kThreadFlags = 0x100 | 0x200 | 0x400 | 0x800 | 0x10000 | 0x40000 | 0x100000 | 0x200000;  // as the ear's
 constexpr u64 kStopperStackTop = kSlotStackTop / 2;  // of the ear's stack the lower half, which it does not need
 
@@ -22,6 +25,7 @@ struct Stopper {
   int signal;
   long stat;  // the ear's in /proc, or why there is none
   u32 tid;    // cleared by the kernel when the stopper is gone (futex)
+  bool woke;  // It has sent kSentSignal.
 };
 
 // A descriptor of the calling thread's stat, among our own. It is noted nowhere: with the lock held nobody forks, or
@@ -58,11 +62,11 @@ bool sleeps(long stat) {
 }
 
 [[noreturn]] void stopper_main(u64 at) {
-  const Stopper& s = *reinterpret_cast<Stopper*>(at);
+  Stopper& s = *reinterpret_cast<Stopper*>(at);
   for (int looks = 0; looks < 100'000 && !sleeps(s.stat); ++looks) sys(__NR_sched_yield);
   const u64 pid = static_cast<u64>(sys(__NR_getpid)), ear = static_cast<u64>(s.ear);
   sys(__NR_tgkill, pid, ear, static_cast<u64>(s.signal));
-  if (sleeps(s.stat)) sys(__NR_tgkill, pid, ear, kAbortSignal);  // no SIGCONT had come
+  s.woke = sleeps(s.stat) && sys(__NR_tgkill, pid, ear, kSentSignal) == 0;  // no SIGCONT had come
   exit_thread(0);
 }
 
@@ -70,7 +74,7 @@ bool sleeps(long stat) {
 // it is in `info`, and the ear throws the signal away when it finds it.
 bool is_continued(int signal, u8* info) {
   const Stat stat;
-  Stopper s{static_cast<i32>(sys(__NR_gettid)), signal, stat.fd(), 0};
+  Stopper s{static_cast<i32>(sys(__NR_gettid)), signal, stat.fd(), 0, false};
   const u64 pid = static_cast<u64>(sys(__NR_getpid));
   const long tid =
       omig_clone(kThreadFlags, slot_address(kEarSlot) + kStopperStackTop, &s.tid, &s.tid, stopper_main, addr(&s));
@@ -78,11 +82,12 @@ bool is_continued(int signal, u8* info) {
     sys(__NR_tgkill, pid, static_cast<u64>(s.ear), static_cast<u64>(signal));
     return false;
   }
-  const u64 awaited = bit(kSigcont) | bit(kAbortSignal);
-  constexpr Timespec kLimit{1, 0};
+  const u64 sent = bit(kSentSignal), awaited = bit(kSigcont) | sent;
+  constexpr Timespec kLimit{1, 0}, kAtOnce{};
   const long got = sys(__NR_rt_sigtimedwait, addr(&awaited), addr(info), addr(&kLimit), 8);
   for (u32 running; (running = load(&s.tid)) != 0;) futex_wait(&s.tid, running);
-  if (got == kAbortSignal || got == -EAGAIN) return false;
+  if (s.woke && got != kSentSignal) sys(__NR_rt_sigtimedwait, addr(&sent), 0, addr(&kAtOnce), 8);
+  if (got == kSentSignal || got == -EAGAIN) return false;
   if (got != kSigcont) {  // forgotten: nobody knows who sent it
     constexpr int kFromKernel = 0x80;
     const int head[3] = {kSigcont, 0, kFromKernel};

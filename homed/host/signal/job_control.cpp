@@ -9,7 +9,6 @@ namespace omig::host {
 void JobControl::on_stop_signal(int signal) {
   const std::lock_guard lock(mutex_);
   stop_to_tell_ = signal;
-  if (signal != 0) stopped_at_home_ = false;
 }
 
 // Every thread reports the stop, perhaps long after a SIGCONT. The first to do so after the signal's delivery has
@@ -18,18 +17,23 @@ void JobControl::on_group_stop(u32 signals_seen) {
   link_.connection().stand_still(true);
   std::unique_lock lock(mutex_);
   const wire::Stop order{static_cast<u64>(std::exchange(stop_to_tell_, 0)), signals_seen};
-  lock.unlock();
   if (order.signal == 0) return;
+  stopped_at_home_ = false;  // Only now is it certain that no SIGCONT has made the program's own stop void.
+  lock.unlock();
   guest_.cache.flush(true);
   const bool whole = guest_.deputy.can(wire::kAbleToBeLate);
   link_.order(wire::Type::stop, whole ? bytes_of(order) : bytes_of(order.signal), [&](u64 seq) { order_seq_ = seq; });
 }
 
-void JobControl::on_continue_signal() {
-  const std::lock_guard lock(mutex_);
+// A stop that was noted between this and the sending of a SIGCONT would pass for the later of the two, and nobody would
+// continue home's process.
+std::unique_lock<std::mutex> JobControl::before_sending(int signal) {
+  if (signal != SIGCONT) return {};
+  std::unique_lock lock(mutex_);
   stop_to_tell_ = 0;
   stopped_at_home_ = false;
   link_.connection().stand_still(false);
+  return lock;
 }
 
 // Either home's process did not stop, so the guest must not; or it goes on, and a signalfd there reads the SIGCONT.

@@ -144,7 +144,7 @@ void SignalRelay::deliver(std::span<const siginfo_t> together, const GuestThread
     const std::lock_guard lock(mutex_);
     if (wanted.empty() || guest_.is_ending()) return;  // Its number may be another's.
     for (const siginfo_t& info : wanted) {
-      if (info.si_signo == SIGCONT) job_control_.on_continue_signal();
+      const auto sending = job_control_.before_sending(info.si_signo);
       const siginfo_t encoded = encode_siginfo(info);
       // With a full queue it gets a plain signal at least, as it would from the kernel itself.
       if (syscall(SYS_rt_sigqueueinfo, guest_.pid, info.si_signo, &encoded) != 0 && errno == EAGAIN)
@@ -162,12 +162,14 @@ void SignalRelay::deliver(GuestThread& thread, const siginfo_t& info) {
   const CallState::View call = thread.call.view();
   const u64 blocked = blocked_in(call, masks);
   const u64 bit = signal_bit(signal);
-  if (signal == SIGCONT)
-    job_control_.on_continue_signal();
-  else if (masks && ((blocked | masks->blocked | call.awaited) & bit) == 0 && (unwanted_signals(*masks) & bit) != 0)
+  if (signal != SIGCONT && masks && ((blocked | masks->blocked | call.awaited) & bit) == 0 &&
+      (unwanted_signals(*masks) & bit) != 0)
     return;  // R10
   const siginfo_t encoded = encode_siginfo(info);
-  syscall(SYS_rt_tgsigqueueinfo, guest_.pid, thread.tid, signal, &encoded);
+  {
+    const auto sending = job_control_.before_sending(signal);
+    syscall(SYS_rt_tgsigqueueinfo, guest_.pid, thread.tid, signal, &encoded);
+  }
   thread.signal_queued = true;
   if (call.in_call && (blocked & bit) == 0) abort_call(thread);
   request_scan();

@@ -21,7 +21,8 @@ class JobControl {
   void on_stop_signal(int signal);
   // A thread reports the group stop. `signals_seen` is the number of the last signal that has come from home.
   void on_group_stop(u32 signals_seen);
-  void on_continue_signal();
+  // The caller holds the result until the guest has the signal.
+  [[nodiscard]] std::unique_lock<std::mutex> before_sending(int signal);
   void on_answer(u64 seq, i64 result);
   // homed has seen that home's process is stopped, or is so no longer.
   void follow_home(bool stopped);
