@@ -68,13 +68,19 @@ bool uses_page_cache(int fd) {
 // NFS has no leases to speak of, but it writes dirty pages back before it tells the ctime. MFS has no such pages.
 bool ctime_shows_stores(FileSystem system) { return system == FileSystem::nfs || system == FileSystem::mfs; }
 
-// A second change within one tick of the server's clock would leave the ctime as it is. FUSE servers with whole seconds
-// pass the mtime off as it.
-bool ctime_shows_changes(FileSystem system, int fd, const struct statx& status) {
+// FUSE servers with whole seconds pass the mtime off as the ctime.
+bool has_true_ctime(FileSystem system, const struct statx& status) {
+  return system != FileSystem::fuse || status.stx_ctime.tv_nsec != 0;
+}
+
+// A second change within one tick of the server's clock would leave the ctime as it is. For a system file the mtime
+// will do, because each version of a package has its own.
+bool ctime_shows_changes(FileSystem system, const std::string& path, int fd, const struct statx& status) {
   const bool has_fractions = status.stx_ctime.tv_nsec != 0;
   if (time_since_change(status) < milliseconds(has_fractions ? 20 : 2'000)) return false;
   if (ctime_shows_stores(system)) return true;
-  if (system == FileSystem::fuse && !(has_fractions && uses_page_cache(fd))) return false;
+  if (!has_true_ctime(system, status) && !is_system_file(path, status)) return false;
+  if (system == FileSystem::fuse && !uses_page_cache(fd)) return false;
   const int writers = probe_for_writers(fd);
   return writers == 0 || (writers != EAGAIN && is_old(status));
 }
@@ -95,8 +101,8 @@ Inspection inspect_shared(int inotify, const std::string& path, FileSystem syste
   if (result.watch < 0 || !read_status(AT_FDCWD, path, &found.status, AT_STATX_FORCE_SYNC) ||
       (status.stx_mode & S_IFMT) != type)
     return result;
-  found.is_stable = type != S_IFREG || ctime_shows_changes(system, file.get(), status);
-  found.is_settled = system != FileSystem::mfs && is_old(status);
+  found.is_stable = type != S_IFREG || ctime_shows_changes(system, path, file.get(), status);
+  found.is_settled = system != FileSystem::mfs && has_true_ctime(system, status) && is_old(status);
   result.item = present_item(path, found);
   return result;
 }

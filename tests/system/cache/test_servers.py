@@ -3,13 +3,20 @@
 import hashlib
 import mmap
 import os
+import subprocess
 import time
 import unittest
 from collections.abc import Callable
 from pathlib import Path
 
-from servers import USES_NFS, Server, await_tick, common_directory
+from servers import USES_NFS, Server, await_tick, common_directory, on_node, require_mounts
 from workers import Case, until
+
+
+def write_dated(file: Path, text: str, mtime_s: int) -> None:
+    file.write_text(text)
+    file.chmod(0o644)
+    os.utime(file, (mtime_s, mtime_s))
 
 
 class Cached(Case):
@@ -140,6 +147,29 @@ class FileServers(Cached):
         def test_files_that_bypass_the_page_cache_are_read_at_home(self) -> None:
             self.mount("direct_io")
             self.assertGreater(self.away.calls_home_for("[cat('m/d/f') for _ in range(20)]"), 40)
+
+        def mount_without_ctime(self, place: Path) -> Path:
+            """Like sshfs, it tells the mtime in whole seconds instead. Returns a file on its disk."""
+            server = Server(self)
+            write_dated(server.disk / "f", "first", 1000)
+            server.mount(1, place, "ctime-from-mtime,attr_timeout=0")
+            return server.disk / "f"
+
+        def test_without_a_ctime_a_change_that_keeps_the_mtime_is_seen(self) -> None:
+            os.mkdir("m")
+            file = self.mount_without_ctime(self.root / "m")
+            for text in ("other", "third"):
+                self.same("cat('m/f')", "cat('m/f')")
+                write_dated(file, text, 1000)
+
+        def test_without_a_ctime_installed_files_are_cached(self) -> None:
+            require_mounts(self)
+            subprocess.run(on_node(1, "mount", "-t", "tmpfs", "none", "/usr/src"), check=True)
+            self.addCleanup(subprocess.run, on_node(1, "umount", "--lazy", "/usr/src"), check=True)
+            file = self.mount_without_ctime(Path("/usr/src"))
+            self.await_cached("cat('/usr/src/f')")
+            write_dated(file, "other", 2000)
+            self.same("cat('/usr/src/f')")
 
 
 if __name__ == "__main__":
