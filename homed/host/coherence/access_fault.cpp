@@ -120,14 +120,15 @@ class RemoteAccess {
   // An instruction that is not understood is taken for a load, and faults again if it is none.
   bool is_load() const { return !instruction_ || !instruction_->stores_to(fault_address_, regs_); }
 
-  // Only two thirds of the time count against the guest, because much of it is this node's own work.
+  // Only two thirds of the time count against the guest, because much of it is this node's own work. The first
+  // fetch does not count at all, or a busy home would get its workers back just when they are ready.
   bool replicate() {
     Replicas* const replicas = guest_.replicas.get();
     if (replicas == nullptr || !is_load() || !replicas->is_wanted(fault_address_) ||
         !replicas->extend(home_, thread_->tid, fault_address_, guest_.freezing))
       return false;
     expire_replicas(guest_);
-    excused_ = (SteadyClock::now() - began_) / 3;
+    excused_ = (SteadyClock::now() - began_) / (replicas->is_warming_up() ? 1 : 3);
     return true;
   }
 

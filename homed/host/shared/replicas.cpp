@@ -78,7 +78,7 @@ std::vector<ViewBlock> Replicas::choose_blocks(u64 address, u64 bytes) const {
 
 // Each step compares all present blocks again, so the steps grow with them.
 bool Replicas::extend(Deputy& home, pid_t thread, u64 address, const std::atomic<bool>& is_freezing) {
-  constexpr u64 kFirstBytes = 1 << 20;
+  constexpr u64 kFirstBytes = 1 << 20, kMostWarmUpBytes = 64 << 20;
   constexpr size_t kMostLoads = 4096;
   const std::lock_guard transfer(transfer_);
   if (!reader_) reader_ = std::make_unique<BlockReader>(note_news_);
@@ -99,7 +99,10 @@ bool Replicas::extend(Deputy& home, pid_t thread, u64 address, const std::atomic
   reader_->digest(home, blocks);
   const Clock::time_point digested = Clock::now();
   const auto goes_on = [&] { return epoch == epoch_ && !is_freezing; };
-  has_just_fetched_ = reader_->fill(home, &blocks, std::max(kFirstBytes, present), goes_on) != 0;
+  const u64 fetched = reader_->fill(home, &blocks, std::max(kFirstBytes, present), goes_on);
+  has_just_fetched_ = fetched != 0;
+  fetched_bytes_ += fetched;
+  is_warming_up_ = has_just_fetched_ && fetched_bytes_ <= std::min(length(view), kMostWarmUpBytes);
   const Clock::time_point filled = Clock::now();
   if (is_freezing) return true;
   const bool is_installed = !blocks.empty() && goes_on() && validate_and_install(home, std::move(blocks), epoch);

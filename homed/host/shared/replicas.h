@@ -33,6 +33,8 @@ class Replicas {
   bool is_wanted(u64 address);
   // Returns true if the thread is to repeat its load, and false if home must execute it.
   bool extend(Deputy& home, pid_t thread, u64 address, const std::atomic<bool>& is_freezing);
+  // Returns true if the latest extension has fetched bytes that every reader needs once.
+  bool is_warming_up() const { return is_warming_up_; }
 
   void drop();
   // The guest has no replicas while the result is held for an access at home.
@@ -50,9 +52,11 @@ class Replicas {
   bool validate_and_install(Deputy& home, std::vector<ViewBlock> blocks, u64 epoch);
 
   const std::function<void()> note_news_;
-  std::shared_mutex transfer_;  // Accesses share it, and extend() has it alone. It protects the next two fields.
+  std::shared_mutex transfer_;  // Accesses share it, and extend() has it alone. It protects the next three fields.
   std::unique_ptr<BlockReader> reader_;  // A guest that never needs one does not keep the block store alive.
   bool has_just_fetched_ = false;
+  u64 fetched_bytes_ = 0;
+  std::atomic<bool> is_warming_up_ = false;
 
   std::mutex mutex_;  // Protects the following fields.
   LocalPages pages_;
