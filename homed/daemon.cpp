@@ -21,21 +21,17 @@ cluster::NodeEntry own_entry(Daemon& d, double serving_cpus) {
   entry.seq = ++d.entry_seq;
   entry.cpus = d.config.cpus;
   entry.speed = d.config.speed;
-  double deputies = 0;
   for (const auto& [pid, p] : d.processes.all()) {
     if (p.where != Where::home && p.node != d.config.name) ++entry.away;
-    // A borrower's deputy is busy only while pages travel, which a move would start anew.
-    const bool sends_pages = p.where != Where::home && d.hooks.borrows(pid);
-    if (sends_pages || d.moving.contains({d.config.name, pid})) continue;
-    (p.where == Where::home ? entry.runnable : deputies) += p.meter.demand();
+    if (p.where == Where::home && !d.moving.contains({d.config.name, pid})) entry.runnable += p.meter.demand();
   }
   for (const auto& [key, v] : d.visitors.all()) {
     if (key.home != d.config.name) ++entry.guests;
     if (!d.moving.contains(key)) entry.runnable += v.meter.demand();
   }
   entry.runnable += d.other_work.threads();
-  // Both figures measure the deputies' work.
-  entry.runnable += std::max(deputies, cluster::load_of_serving(serving_cpus, entry.runnable, entry.cpus));
+  // Deputies count by the CPU time that they use. On a busy home they are mostly runnable, however little they need.
+  entry.runnable += cluster::load_of_serving(serving_cpus, entry.runnable, entry.cpus);
   entry.accepts = !d.settings.block && !d.settings.quiet && !d.owner_needs_it;
   entry.reserved = d.visitors.reserved(now_ms());
   entry.told = d.average.told();

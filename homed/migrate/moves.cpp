@@ -312,8 +312,9 @@ awaitable<MoveResult> Moves::move_local(pid_t pid, const Process* p, const clust
     if (reason) {
       result = refused(fmt::format("process {}: {}", pid, *reason));
     } else {
+      const u32 at_once = d_.on_their_way;
       result = co_await depart(pid, to, job, borrowed);
-      measure(to.id, result);
+      measure(to.id, result, at_once);
       // Said while it was on its way: the host knows what was said before.
       p = d_.processes.look_at(pid, now_ms());
       if (p != nullptr && p->where == Where::away && p->job != job) {
@@ -452,6 +453,7 @@ awaitable<MoveResult> Moves::move_visitor(VisitorKey key, const cluster::Seen* t
   const std::string wanted = target == nullptr ? key.home : target->entry.name;
   const u32 to_id = target != nullptr ? target->entry.id : id_of(key.home);
   d_.hooks.move_began(key, d_.config.name, wanted);
+  const u32 at_once = d_.on_their_way;
   MoveResult result;
   if (target == nullptr) {
     result = co_await command(at, key, nullptr, d_.config.name);
@@ -460,7 +462,7 @@ awaitable<MoveResult> Moves::move_visitor(VisitorKey key, const cluster::Seen* t
     result = co_await command(at, key, &to, d_.config.name);
   }
   if (result.ok) {
-    measure(to_id, result);
+    measure(to_id, result, at_once);
     result.node = wanted;
   }
   // Until its host lists it again, should it come back.
@@ -474,14 +476,14 @@ u32 Moves::id_of(const std::string& node) const {
   return seen == nullptr ? 0 : seen->entry.id;
 }
 
-// What went from here to that node, and how fast.
-void Moves::measure(u32 node, const MoveResult& result) {
+// What went from here to that node, and how fast. Moves that leave at once share this node's link and CPUs.
+void Moves::measure(u32 node, const MoveResult& result, u32 at_once) {
   if (!result.ok || node == 0 || node == d_.config.id) return;
   // With rounds, compression and kept pages, the time of a move depends on the size and not on what has travelled.
   const u64 bytes = field<u64>(result.figures, "memory_bytes", field<u64>(result.figures, "bytes", 0));
   // Libraries travel once, and would make the link look slow for all later moves.
   const double ms = field<double>(result.figures, "total_ms", 0) - field<double>(result.figures, "files_ms", 0);
-  d_.links.carried(node, bytes, ms / 1000, now_ms());
+  d_.links.carried(node, bytes, ms / 1000 / std::max(at_once, 1U), now_ms());
 }
 
 void Moves::note_unfit(const VisitorKey& key, cluster::UnfitFor whom, u32 target) {

@@ -61,7 +61,7 @@ class Moves {
   awaitable<bool> wait_until_idle(VisitorKey key);
   MoveResult check_arrival(pid_t pid, const Process* p, const std::string& node, MoveResult result);
   u32 id_of(const std::string& node) const;  // 0: not known here
-  void measure(u32 node, const MoveResult& result);
+  void measure(u32 node, const MoveResult& result, u32 at_once);
   void note(VisitorKey key, const MoveResult& result, u32 target);
   void note_unfit(const VisitorKey& key, cluster::UnfitFor whom, u32 target);
 

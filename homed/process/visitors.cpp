@@ -256,8 +256,10 @@ void Visitors::sample(Visitor& v, i64 now_ms) {
     v.meter = cluster::DemandMeter(0);
     return;
   }
-  // A borrower that stands at a fault wants the CPU as soon as its pages have come.
-  const auto wants_cpu = [&](char state) { return state == 'R' || (v.borrows && state == 't'); };
+  // A guest that stands at a fault wants the CPU as soon as its pages have come.
+  const bool is_warming_up = v.since_ms < cluster::kWarmUp_ms;
+  const bool may_fault = v.borrows || is_warming_up || v.calls_per_s >= 1;  // A stopped one has the same state.
+  const auto wants_cpu = [&](char state) { return state == 'R' || (may_fault && state == 't'); };
   double runnable = wants_cpu(stat->state) ? 1 : 0;
   if (stat->threads > 1) {
     runnable = 0;
@@ -272,7 +274,7 @@ void Visitors::sample(Visitor& v, i64 now_ms) {
     runnable = std::max(runnable, 1.0);
   if (runnable > 0 && v.asleep_at_cpu_ns == 0) v.meter.note_steady_thread();
   v.asleep_at_cpu_ns = runnable == 0 ? cpu_ns : 0;
-  v.meter.sample(runnable, now_ms - v.sampled_ms);
+  v.meter.sample(is_warming_up ? std::max(runnable, std::min(v.meter.demand(), 1.0)) : runnable, now_ms - v.sampled_ms);
   v.sampled_ms = now_ms;
 }
 

@@ -48,7 +48,7 @@ void foresee_calls(const Daemon& d, const Process& p, const cluster::Program* kn
 // The whole job waits for the process that starts its programs or feeds its workers, however busy that looks on a
 // crowded home.
 bool hands_out_work(Daemon& d, const Process& p, i64 now) {
-  if (p.children <= 1) return false;
+  if (p.children <= 1) return p.children == 1 && now - p.forked_ms < kShown_ms;  // More may follow.
   if (now - p.forked_ms < kHandsOutWork_ms) return true;
   const auto is_child_away = [&](const auto& other) {
     return other.second.parent_pid == p.pid && other.second.where == Where::away;
@@ -95,8 +95,11 @@ cluster::Candidate candidate_of(Daemon& d, const VisitorKey& key, const Visitor&
   c.moves = std::max(1u, v.moves - (v.borrows ? std::min(v.moves, kMovesToBorrow) : 0));
   c.rss_bytes = v.rss_bytes;
   // A borrower's calls fetch pages, which it would have to do again wherever it went.
-  c.calls_per_s = v.borrows ? 0 : v.calls_per_s;
-  c.bytes_per_s = v.borrows ? 0 : v.bytes_per_s;
+  // Those that fill the caches linger in the rates, so at first they count only if they take most of its time.
+  const bool calls_count =
+      !v.borrows && (c.resident_ms >= 2 * cluster::kWarmUp_ms || v.calls_per_s * d.links.call_s(c.home_id) > 0.5);
+  c.calls_per_s = calls_count ? v.calls_per_s : 0;
+  c.bytes_per_s = calls_count ? v.bytes_per_s : 0;
   c.cpu_per_s = v.cpu_per_s;
   c.away = true;
   c.unfit = unfit_nodes(d, {key.home, v.uid, key.pid}, now);

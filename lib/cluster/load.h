@@ -32,6 +32,10 @@ struct NodeLoad {
   double load() const { return runnable + held + reserved; }
 };
 
+// For so long after its arrival a guest fills its caches. It waits for home far more often than it will, and uses less
+// of its CPU, so what is measured of it would only cause further moves.
+inline constexpr i64 kWarmUp_ms = 3'000;
+
 // Smoothed number of runnable threads of one process.
 class DemandMeter {
  public:
