@@ -93,13 +93,22 @@ bool reads_from_stream(pid_t pid) {
          (text.starts_with("pipe:") || text.starts_with("socket:"));
 }
 
-void note_steadiness(Process& p) {
+// A stage of a pipeline never sleeps while its pipe stays full. These reads may as well be of files, so they keep only
+// a young process at home. Compilers and interpreters that load their files make fewer.
+bool mostly_reads(const Process& p, const Answer& io) {
+  constexpr u64 kYoung_ms = 3'000, kMostCpuPerRead_ns = 300'000;
+  return io && p.age_ms < kYoung_ms &&
+         leading_integer<u64>(status_field(*io, "syscr")) * kMostCpuPerRead_ns > process_cpu_ns(p.pid);
+}
+
+void note_steadiness(Process& p, const Answer& io) {
   const bool runs_here = p.state == 'R' && p.where == Where::home;
   const auto before = std::exchange(p.sleeps, runs_here ? std::optional(sleeps_of(p.pid)) : std::nullopt);
   p.is_steady = runs_here && before == p.sleeps;
   if (p.is_steady) p.meter.note_steady_thread();
   constexpr u64 kFewSleeps = 8;  // So many may come from its start.
-  if (runs_here) p.waits_for_input = *p.sleeps > before.value_or(0) + kFewSleeps && reads_from_stream(p.pid);
+  if (!runs_here) return;
+  p.waits_for_input = (*p.sleeps > before.value_or(0) + kFewSleeps || mostly_reads(p, io)) && reads_from_stream(p.pid);
 }
 
 }  // namespace
@@ -200,6 +209,10 @@ void Processes::find_workers() {
       p->meter.note_steady_thread();
     }
   }
+}
+
+bool Processes::consumes_stream(const Process& p) {
+  return reads_from_stream(p.pid) && mostly_reads(p, onlooker_.ask({Look::io, p.pid, p.answerable}));
 }
 
 void Processes::discount_waiting_ancestors(const Process& p) {
@@ -472,7 +485,7 @@ bool Processes::sample(Process& p, const Answer& anchor, const Answer& io, i64 n
   p.age_ms = age_ms_of(stat->start_ticks);
   const double runnable = runnable_threads(p.pid, *stat);
   p.meter.sample(runnable, elapsed_ms);
-  if (elapsed_ms > 0) note_steadiness(p);
+  if (elapsed_ms > 0) note_steadiness(p, io);
   p.parent_pid = stat->ppid;
   p.name = stat->name;
   p.foreground = stat->foreground;

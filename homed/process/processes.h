@@ -127,6 +127,8 @@ class Processes {
   std::optional<Process> examine(pid_t pid, i64 now_ms);
   // Shells and drivers that sleep while this process runs are no load, although they have just been running.
   void discount_waiting_ancestors(const Process& p);
+  // Returns true if it seems to read a pipe or socket all the time, even if that never makes it sleep.
+  bool consumes_stream(const Process& p);
   // Returns the CPUs that all but short programs have used at home, over the scans since the last call.
   double take_computing_cpus();
   std::map<pid_t, Process>& all() { return processes_; }

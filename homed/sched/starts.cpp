@@ -338,6 +338,7 @@ awaitable<void> Starts::place(pid_t pid, i64 began_ms, bool wait_a_while) {
   for (u32 steps = 0; steps < kMostSteps;) {
     const Process* const p = still(pid, began_ms);
     if (p == nullptr || p->children > 0 || (wait_a_while && !computes(pid))) co_return;
+    if (wait_a_while && d_.processes.consumes_stream(*p)) co_return;
     if (d_.on_their_way >= kMovesAtOnce) {
       co_await net::pause(timer, kForTurn);
       continue;

@@ -104,6 +104,21 @@ TEST(Scheduler, AShortPipelineStaysAtHome) {
   for (const Json& move : moves_told(lab)) EXPECT_FALSE(move.value("command", "").starts_with("dd")) << move;
 }
 
+// All its input is in the pipe before it starts, so it never sleeps. It is ended before it counts as old.
+TEST(Scheduler, TheReaderOfAFullPipeIsNotSentAway) {
+  Lab lab(2, {"--balance", "--cpu", "40", "--delay", "2"});
+  output_of(lab, R"py(
+import fcntl, subprocess
+def start_reader():
+    source, sink = os.pipe()
+    os.write(sink, bytes(fcntl.fcntl(sink, fcntl.F_SETPIPE_SZ, 1 << 20)))
+    os.close(sink)
+    return subprocess.Popen(["timeout", "2", "dd", "bs=1", "of=/dev/null", "status=none"], stdin=source)
+for reader in [start_reader() for _ in range(3)]: assert reader.wait() in (0, 124)
+)py");
+  for (const Json& move : moves_told(lab)) EXPECT_FALSE(move.value("command", "").starts_with("dd")) << move;
+}
+
 TEST(Scheduler, ProgramsAreRememberedAcrossRestartsAndDamageIsSurvived) {
   Lab lab(2);
   const fs::path file = lab.state_dir(1) / "programs.json";
