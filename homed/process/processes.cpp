@@ -85,14 +85,6 @@ bool was_reniced(const Process& p) {
   return told != p.scheduling_told.end() && getpriority(PRIO_PROCESS, static_cast<id_t>(p.pid)) != told->second.nice;
 }
 
-// A stat might wait for a file server, and the link's text says enough.
-bool reads_from_stream(pid_t pid) {
-  std::array<char, 8> start{};
-  const std::string_view text(start.data(), start.size());
-  return readlink(proc_file(pid, "fd/0").c_str(), start.data(), start.size()) > 0 &&
-         (text.starts_with("pipe:") || text.starts_with("socket:"));
-}
-
 // A stage of a pipeline never sleeps while its pipe stays full. These reads may as well be of files, so they keep only
 // a young process at home. Compilers and interpreters that load their files make fewer.
 bool mostly_reads(const Process& p, const Answer& io) {
@@ -112,6 +104,14 @@ void note_steadiness(Process& p, const Answer& io) {
 }
 
 }  // namespace
+
+// A stat might wait for a file server, and the link's text says enough.
+bool reads_from_stream(pid_t pid) {
+  std::array<char, 8> start{};
+  const std::string_view text(start.data(), start.size());
+  return readlink(proc_file(pid, "fd/0").c_str(), start.data(), start.size()) > 0 &&
+         (text.starts_with("pipe:") || text.starts_with("socket:"));
+}
 
 u64 sleeps_of(pid_t pid) {
   return leading_integer<u64>(status_field(read_file(proc_file(pid, "status")), "voluntary_ctxt_switches"));

@@ -102,6 +102,8 @@ std::map<pid_t, Scheduling> scheduling_to_tell(Process& process);
 
 // Returns how often its first thread has given up its CPU to wait.
 u64 sleeps_of(pid_t pid);
+// Returns true if its standard input is a pipe or a socket.
+bool reads_from_stream(pid_t pid);
 double runnable_threads(pid_t pid, const ProcStat& stat);
 
 class Processes {

@@ -78,7 +78,8 @@ cluster::Candidate candidate_of(Daemon& d, const Process& p, i64 now) {
   // On a crowded node that moment is long.
   const bool waits = c.age_ms < kShown_ms && (cluster::waits_mostly(known) || (known == nullptr && p.cpu_ms == 0));
   // A pipeline is as slow as its slowest stage, and a short one would be over before a bad move is undone.
-  const bool is_young_stage = p.waits_for_input && c.age_ms < cluster::kWarmUp_ms;
+  const bool is_young_stage = c.age_ms < cluster::kWarmUp_ms &&
+                              (p.waits_for_input || (!p.is_steady && !p.is_worker && reads_from_stream(p.pid)));
   c.movable = !waits && !is_young_stage && now >= std::max(p.barred_until_ms, p.stays_until_ms) && p.state != 'T' &&
               p.state != 't' && !p.is_being_gathered && !d.moving.contains({d.config.name, p.pid}) &&
               !hands_out_work(d, p, now);
