@@ -207,6 +207,13 @@ class PinnedLab(unittest.TestCase):
         self.assertEqual([os.sched_getaffinity(pid) for pid in (program.pid, guest["local_pid"])], [{first}, {second}])
         self.assertEqual([node["cpus"] for node in lab[1].ask("nodes")["nodes"]], [1, 1])
 
+    @unittest.skipIf(os.geteuid() != 0, "needs root for quotas")
+    def test_nodes_with_quotas_take_the_cores_in_turn(self) -> None:
+        lab = self.enterContext(Lab(3, "--cpu", "40", "--pin", "1"))
+        cores = sorted(os.sched_getaffinity(0))
+        self.assertEqual([os.sched_getaffinity(lab.echo(node).pid) for node in (1, 2, 3)],
+                         [{cores[turn % len(cores)]} for turn in range(3)])
+
     def test_too_few_cores_are_an_error(self) -> None:
         self.assertRaisesRegex(AssertionError, "needs 2048 cores", Lab, 2, "--pin", "1024")
 

@@ -128,10 +128,9 @@ int lab_main(const cli::Words& words) {
       ->delimiter(',')
       ->expected(1, kMaxNodes)
       ->transform(whole_quantity(Unit::percent, 1, 100'000));
-  up->add_option("--pin", options.pinned_cores, "give each node so many cores of its own, without a quota")
+  up->add_option("--pin", options.pinned_cores, "give each node so many cores; with --cpu, nodes may share them")
       ->type_name("CORES")
-      ->check(cli::whole_number(1, 1024))
-      ->excludes("--cpu");
+      ->check(cli::whole_number(1, 1024));
   up->add_option("--rate", options.rate_mbit, "each node's network in both directions, in Mbit/s")
       ->type_name("MBIT")
       ->check(cli::whole_number(1, 1'000'000));

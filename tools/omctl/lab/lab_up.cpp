@@ -174,16 +174,20 @@ void check_directory(const fs::path& dir) {
   }
 }
 
-// Deals out the cores on which this command may run.
-void assign_cores(std::vector<Node>& nodes, int each) {
+// Deals out the cores on which this command may run. Nodes with quotas share them as far as those fit.
+void assign_cores(Lab& lab, int each) {
   cpu_set_t allowed{};
   sched_getaffinity(0, sizeof allowed, &allowed);
-  const int needed = each * static_cast<int>(nodes.size());
-  if (needed > CPU_COUNT(&allowed))
-    throw LabError(fmt::format("--pin {} needs {} cores, and there are {}; use fewer nodes, or --cpu", each, needed,
-                               CPU_COUNT(&allowed)));
-  for (int core = 0, dealt = 0; dealt < needed; ++core)
-    if (CPU_ISSET(core, &allowed)) nodes[static_cast<size_t>(dealt++ / each)].cores.push_back(core);
+  std::vector<int> cores;
+  for (int core = 0; core < CPU_SETSIZE; ++core)
+    if (CPU_ISSET(core, &allowed)) cores.push_back(core);
+  const int sharers = lab.cpu_percents.empty() ? 1 : std::max(1, 100 * each / std::ranges::max(lab.cpu_percents));
+  const i64 needed = each * ((std::ssize(lab.nodes) + sharers - 1) / sharers);
+  if (needed > std::ssize(cores))
+    throw LabError(fmt::format("--pin {} needs {} cores, and there are {}; use fewer nodes, or a small --cpu", each,
+                               needed, cores.size()));
+  for (size_t dealt = 0; dealt < each * lab.nodes.size(); ++dealt)
+    lab.nodes[dealt / each].cores.push_back(cores[dealt % (cores.size() / each * each)]);
 }
 
 // Programs and guests run on without it. One that hangs or is stopped does not react to SIGTERM.
@@ -240,7 +244,7 @@ Lab plan(const Options& options, Fd* network_claim) {
     if (!lab.cgroup.empty()) node.cgroup = lab.cgroup / node.name();
     lab.nodes.push_back(node);
   }
-  assign_cores(lab.nodes, options.pinned_cores);
+  assign_cores(lab, options.pinned_cores);
   return lab;
 }
 
@@ -367,9 +371,10 @@ int up(const Options& options) {
     throw LabError(failure.what());
   }
   for (const Node& node : lab.nodes) {
-    const std::string share = !node.cores.empty()        ? fmt::format("cores {}", fmt::join(node.cores, ","))
-                              : lab.cpu_percents.empty() ? "no CPU limit"
-                                                         : fmt::format("{}% CPU", lab.cpu_percent_of(node));
+    const std::string cores = node.cores.empty() ? "" : fmt::format("cores {}", fmt::join(node.cores, ","));
+    const std::string share = lab.cpu_percents.empty()
+                                  ? (cores.empty() ? "no CPU limit" : cores)
+                                  : fmt::format("{}% {}", lab.cpu_percent_of(node), cores.empty() ? "CPU" : "of " + cores);
     fmt::print("{:<8} {:<12} {:<12} homed {:<8} {}\n", node.name(), node.address, share, node.homed,
                node.state_dir.string());
   }
