@@ -39,6 +39,24 @@ Reply Connection::call(const Call& call) {
   return {-EIO};
 }
 
+std::vector<std::string> Connection::read_blocks(u32 handle, u64 from, u64 bytes, u64 block_bytes) {
+  std::vector<std::string> blocks;
+  if (const std::lock_guard lock(mutex_); is_within_machine(server_.fd())) {
+    const CallHead head{Op::read_plain, handle, 0, 0, {from, bytes}};
+    bool is_whole = server_.write(&head, sizeof head, timeout_);
+    for (; is_whole && bytes > 0; bytes -= blocks.back().size()) {
+      std::string& block = blocks.emplace_back(std::min(bytes, block_bytes), '\0');
+      is_whole = read_exactly(server_.fd(), block.data(), block.size(), timeout_);
+    }
+    if (!is_whole) server_.end();
+  }
+  // After a plain read this asks for nothing, and only has the version compared.
+  const Reply reply = call({.op = Op::read, .args = {from, bytes}, .handle = handle});
+  if (reply.result != 0 || reply.data.size() != bytes) return {};
+  for (u64 at = 0; at < bytes; at += block_bytes) blocks.emplace_back(reply.data, at, block_bytes);
+  return blocks;
+}
+
 bool Connection::is_usable() {
   const std::unique_lock lock(mutex_, std::try_to_lock);
   if (!lock) return true;

@@ -16,6 +16,8 @@ class Connection {
 
   // Returns -EIO if the connection is or gets broken. No call is ever repeated.
   Reply call(const Call& call);
+  // Returns all these bytes in blocks of that size, or none. Within one machine they come without the cipher.
+  std::vector<std::string> read_blocks(u32 handle, u64 from, u64 bytes, u64 block_bytes);
   // Returns false if it is broken, or if the server has ended or may be about to.
   bool is_usable();
 

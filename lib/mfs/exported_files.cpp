@@ -148,6 +148,13 @@ Reply ExportedFiles::open_file(const Call& call) {
   return {handle};
 }
 
+int ExportedFiles::current_file(u32 handle) const {
+  const auto found = files_.find(handle);
+  if (found == files_.end()) return -1;
+  const auto& [fd, version] = found->second;
+  return version.empty() || version == fingerprint(fd.get(), Proof::version) ? fd.get() : -1;
+}
+
 Reply ExportedFiles::use_handle(const Call& call) {
   const auto found = files_.find(call.handle);
   if (found == files_.end()) return {-EBADF};
@@ -157,8 +164,7 @@ Reply ExportedFiles::use_handle(const Call& call) {
     case Op::read: {
       std::string bytes(std::min(call.args[1], kMostTransferBytes), '\0');
       Reply reply = bytes_or_error(pread(fd, bytes.data(), bytes.size(), offset), bytes);
-      const std::string& version = found->second.version;
-      return version.empty() || version == fingerprint(fd, Proof::version) ? std::move(reply) : Reply{-ESTALE};
+      return current_file(call.handle) >= 0 ? std::move(reply) : Reply{-ESTALE};
     }
     case Op::write: return result_of(pwrite(fd, call.data.data(), call.data.size(), offset));
     case Op::truncate: return result_of(ftruncate(fd, offset));

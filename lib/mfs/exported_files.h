@@ -18,6 +18,8 @@ class ExportedFiles {
   ExportedFiles(std::string_view directories, bool only_versions);
 
   Reply execute(const Call& call);
+  // Returns the descriptor behind a handle, or -1 if there is none or its file has another version by now.
+  int current_file(u32 handle) const;
   bool has_open_files() const { return !files_.empty(); }
 
  private:

@@ -3,7 +3,10 @@
 
 #include <fcntl.h>
 #include <fmt/format.h>
+#include <netinet/in.h>
 #include <sys/stat.h>
+
+#include <cstring>
 
 #include "lib/link/peer.h"
 
@@ -22,6 +25,16 @@ std::string servers_handle(int fd) {
 }
 
 }  // namespace
+
+bool is_within_machine(int socket) {
+  sockaddr_in6 ours{}, theirs{};  // An IPv4 address fits, and has its port at the same place.
+  socklen_t bytes = sizeof ours;
+  if (getsockname(socket, reinterpret_cast<sockaddr*>(&ours), &bytes) != 0 ||
+      getpeername(socket, reinterpret_cast<sockaddr*>(&theirs), &bytes) != 0)
+    return false;
+  theirs.sin6_port = ours.sin6_port;
+  return std::memcmp(&ours, &theirs, sizeof ours) == 0;
+}
 
 std::string fingerprint(int fd, Proof proof) {
   struct statx s {};

@@ -36,6 +36,9 @@ enum class Op : u32 {
   symlink,         // The data are the target.
   link,            // The data are the new path.
   rename,          // the flags of renameat2. The data are the new path.
+  // This takes a handle, an offset and a length. It is served only within one machine, and has no reply: just those
+  // bytes follow, outside TLS, or else the connection ends. They are of the right version if a later read succeeds.
+  read_plain,
 };
 
 struct Call {
@@ -65,6 +68,9 @@ struct ReplyHead {
 inline constexpr u64 kMostTransferBytes = 2 << 20;
 inline constexpr u64 kMostReplyBytes = 32 << 20;
 inline constexpr std::chrono::seconds kIdleLimit{60};  // A server without open files ends then.
+
+// Returns true if both ends of a connection have one address, so that its packets do not leave the machine.
+bool is_within_machine(int socket);
 
 enum class Proof : u8 {
   version,  // The file is known to be the same, so its size and times are enough.

@@ -5,9 +5,11 @@
 #include <grp.h>
 #include <poll.h>
 #include <sys/prctl.h>
+#include <sys/sendfile.h>
 #include <sys/stat.h>
 
 #include <climits>
+#include <csignal>
 
 #include "lib/link/conversation.h"
 #include "lib/link/keepalive.h"
@@ -47,6 +49,26 @@ std::optional<Call> next_call(Conversation& client, const Fd& homed, bool may_id
   return call;
 }
 
+bool send_reply(Conversation& client, const Reply& reply) {
+  const ReplyHead head{reply.result, reply.data.size()};
+  return reply.data.empty()
+             ? client.write(&head, sizeof head)
+             : client.write_later(&head, sizeof head) && client.write(reply.data.data(), reply.data.size(), kIdleLimit);
+}
+
+bool send_plain(int socket, int file, const Call& call) {
+  if (call.args[1] > kMostTransferBytes || !is_within_machine(socket)) return false;
+  auto at = static_cast<off_t>(call.args[0]);
+  for (u64 left = call.args[1]; left > 0;) {
+    pollfd room{socket, POLLOUT, 0};
+    if (const ssize_t sent = sendfile(socket, file, &at, left); sent > 0)
+      left -= sent;
+    else if (sent == 0 || errno != EAGAIN || poll(&room, 1, kIdleLimit / milliseconds(1)) != 1)
+      return false;
+  }
+  return true;
+}
+
 }  // namespace
 
 int run_server(Fd connection, const Fd& homed) {
@@ -58,17 +80,15 @@ int run_server(Fd connection, const Fd& homed) {
     fmt::print(stderr, "omig-host: cannot serve exports with their user's rights: {}\n", error_text());
     return 1;
   }
+  std::signal(SIGPIPE, SIG_IGN);
   umask(0);  // The client's kernel has applied its own.
   set_keepalive(connection.get());
   std::string ignored;
   Conversation client = Conversation::answer(std::move(connection), *ticket, kPeerTimeout, &ignored);
   ExportedFiles files(text_field(*grant, "directories"), text_field(*grant, "purpose") != "mount");
   while (const std::optional<Call> call = client ? next_call(client, homed, files.has_open_files()) : std::nullopt) {
-    const Reply reply = files.execute(*call);
-    const ReplyHead head{reply.result, reply.data.size()};
-    const bool is_sent = reply.data.empty() ? client.write(&head, sizeof head)
-                                            : client.write_later(&head, sizeof head) &&
-                                                  client.write(reply.data.data(), reply.data.size(), kIdleLimit);
+    const bool is_sent = call->op == Op::read_plain ? send_plain(client.fd(), files.current_file(call->handle), *call)
+                                                    : send_reply(client, files.execute(*call));
     if (!is_sent) break;
   }
   return 0;

@@ -16,10 +16,11 @@ else
     override_options: unhurried)
 endif
 
-foreach name : ['call', 'discovery', 'files', 'frames', 'http', 'image', 'instruction', 'layout', 'link', 'map', 'marshal', 'messages', 'proc', 'records', 'requests']
+foreach name : ['call', 'discovery', 'exports', 'files', 'frames', 'http', 'image', 'instruction', 'layout', 'link', 'map', 'marshal', 'messages', 'proc', 'records', 'requests']
   deps = fuzz_deps + {'frames': [deputy_dep], 'requests': [rooms_dep]}.get(name, [])
-  # These two need little of the product, and so are quick to build by themselves.
-  deps = {'http': [http_dep, fmt_dep, json_dep], 'instruction': [decoder_dep, fmt_dep, json_dep]}.get(name, deps)
+  # These need little of the product, and so are quick to build by themselves.
+  deps = {'exports': [mfs_dep, link_dep, fmt_dep, json_dep],
+    'http': [http_dep, fmt_dep, json_dep], 'instruction': [decoder_dep, fmt_dep, json_dep]}.get(name, deps)
   if get_option('fuzz')
     mutator = name in ['messages', 'requests'] ? [json_mutator] : []
     executable('fuzz_' + name, name + '.cpp', link_whole: mutator, include_directories: root_inc, dependencies: deps, link_args: '-fsanitize=fuzzer')

@@ -58,12 +58,8 @@ void DirectReads::load(const NodePtr& file, u64 from, u64 to) {
       {(to - from + kBlockBytes - 1) / kBlockBytes * kBlockBytes, mfs::kMostTransferBytes, file->size() - from});
   const std::lock_guard one_at_a_time(mutex_);
   const Expected<Source> source = source_of(file);
-  const mfs::Reply reply =
-      source ? source->connection->call({.op = mfs::Op::read, .args = {from, bytes}, .handle = source->handle})
-             : mfs::Reply();
-  Blocks blocks;
-  for (u64 at = 0; reply.data.size() == bytes && at < bytes; at += kBlockBytes)
-    blocks.push_back(std::make_shared<const std::string>(reply.data, at, kBlockBytes));
+  std::vector<std::string> blocks;
+  if (source) blocks = source->connection->read_blocks(source->handle, from, bytes, kBlockBytes);
   const NameCache::Lock lock = cache_->lock();
   if (blocks.empty()) {
     failure_ = source ? "the file has changed, or its server has not answered"
@@ -73,7 +69,8 @@ void DirectReads::load(const NodePtr& file, u64 from, u64 to) {
   }
   failure_.clear();
   direct_bytes_ += bytes;
-  for (u64 number = from / kBlockBytes; Block & block : blocks) cache_->tree().keep(*file, number++, std::move(block));
+  for (u64 number = from / kBlockBytes; std::string & block : blocks)
+    cache_->tree().keep(*file, number++, std::make_shared<const std::string>(std::move(block)));
 }
 
 std::string DirectReads::why_off() const {
