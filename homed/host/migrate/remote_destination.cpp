@@ -17,6 +17,7 @@
 #include "lib/base/fields.h"
 #include "lib/base/patience.h"
 #include "lib/cluster/refusal.h"
+#include "lib/link/keepalive.h"
 #include "lib/os/proc.h"
 #include "lib/os/ring.h"
 
@@ -65,17 +66,6 @@ std::optional<bool> await_decision(MoveSource& source) {
     return left.has_value();
   });
   return left;
-}
-
-// A target that loses its power would otherwise keep a protected process frozen for kStepTimeout. The kernel of one
-// that is only slow answers the probes.
-void probe_target(const Conversation& peer, bool is_on) {
-  constexpr milliseconds kLongestSilence{5'000};
-  const int on = is_on ? 1 : 0, every_s = 1;
-  for (const int option : {TCP_KEEPIDLE, TCP_KEEPINTVL})
-    setsockopt(peer.fd(), IPPROTO_TCP, option, &every_s, sizeof every_s);
-  setsockopt(peer.fd(), SOL_SOCKET, SO_KEEPALIVE, &on, sizeof on);
-  set_delivery_timeout(peer, is_on ? kLongestSilence : milliseconds(0));
 }
 
 }  // namespace
@@ -147,7 +137,7 @@ Expected<> RemoteDestination::connect() {
 void RemoteDestination::keep_connection() {
   if (options_.connections == nullptr || !welcome_.keeps) return;
   peer_.use_ring(nullptr);
-  probe_target(peer_, false);
+  if (is_probed_) clear_keepalive(peer_.fd());
   options_.connections->put({to_.at, request_.home, request_.uid}, {std::move(peer_), earlier_moves_ + 1});
 }
 
@@ -176,7 +166,10 @@ Expected<nlohmann::json> RemoteDestination::send_offer(std::span<const image::Fi
 Expected<> RemoteDestination::negotiate(const Offer& offer) {
   const std::vector<image::File> files = offer.files->files();
   auto answer = send_offer(files);
-  if (offer.recovers) probe_target(peer_, true);
+  // A target that loses its power would otherwise keep a protected process frozen for kStepTimeout. The kernel of one
+  // that is only slow answers the probes.
+  is_probed_ = offer.recovers;
+  if (is_probed_) set_keepalive(peer_.fd(), 1);
   constexpr int kMostQuestions = 16;
   for (int i = 0; i < kMostQuestions && answer && answer->contains("ask"); ++i)
     answer = peer_.send(answer_question(*answer, request_, pid_)) ? receive_answer(kStepTimeout) : failure(broke_off());
