@@ -90,7 +90,10 @@ bool Replicas::extend(Deputy& home, pid_t thread, u64 address, const std::atomic
   if (present_.contains(needed)) return repeating_.insert(thread).second;
   const u64 present = present_.size() * wire::kDigestBlockBytes;
   if (present >= reader_->capacity()) return false;
-  const u64 wanted = std::max(kFirstBytes, has_just_fetched_ ? present : 3 * present);
+  // A pool's worker reads about as much for each task. Now and then it starts small, in case that has become less.
+  constexpr u32 kStartsSmallEvery = 8;
+  const u64 expected = present == 0 && ++first_steps_ % kStartsSmallEvery != 0 ? dropped_bytes_ : 0;
+  const u64 wanted = std::max({kFirstBytes, expected, has_just_fetched_ ? present : 3 * present});
   std::vector<ViewBlock> blocks = choose_blocks(address, std::min(wanted, reader_->capacity() - present));
   const u64 epoch = epoch_;
   lock.unlock();
@@ -148,6 +151,8 @@ bool Replicas::validate_and_install(Deputy& home, std::vector<ViewBlock> blocks,
 void Replicas::drop_pages() {
   ++epoch_;
   pages_.drop_all();
+  constexpr u64 kMostExpected = 32 << 20;
+  if (!present_.empty()) dropped_bytes_ = std::min(present_.size() * wire::kDigestBlockBytes, kMostExpected);
   present_.clear();
   loads_.clear();
   cost_ = {};

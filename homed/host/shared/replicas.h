@@ -64,6 +64,8 @@ class Replicas {
   std::atomic<u64> epoch_ = 0;        // Each drop() begins a new one.
   std::set<u64> loads_;               // The guest has loaded from these addresses in this epoch.
   size_t loads_needed_ = kFirstLoads;
+  u64 dropped_bytes_ = 0;  // The guest had so many when it last lost its replicas.
+  u32 first_steps_ = 0;
   std::set<pid_t> repeating_;  // These threads have faulted on a block that is present.
   Clock::duration cost_{};     // It would take this long to get the present blocks again.
   Clock::time_point expires_at_;
