@@ -37,6 +37,7 @@ host_sources = files(
   'process/process_table.cpp',
   'process/usage.cpp',
   'ptrace/freeze.cpp',
+  'ptrace/home_batch.cpp',
   'ptrace/inject.cpp',
   'ptrace/proc.cpp',
   'ptrace/sleep_probe.cpp',

@@ -12,12 +12,12 @@
 #include "homed/host/migrate/extras.h"
 #include "homed/host/platform/adaptation.h"
 #include "homed/host/platform/guard_regions.h"
-#include "homed/host/ptrace/same_cpu.h"
 #include "homed/host/shared/replicas.h"
 #include "homed/process/named_files.h"
 #include "lib/base/fields.h"
 #include "lib/image/xsave.h"
 #include "lib/os/proc.h"
+#include "lib/os/same_cpu.h"
 #include "lib/wire/versions.h"
 
 namespace omig::host {

@@ -223,7 +223,7 @@ bool Onlooker::start() {
   return pid_ > 0;
 }
 
-bool Onlooker::begin(const std::vector<Question>& questions) {
+bool Onlooker::begin(const std::vector<Question>& questions, std::optional<SameCpu>* together) {
   if (!call_) {
     const bool started = start();
     if (!started && !told_)
@@ -231,11 +231,14 @@ bool Onlooker::begin(const std::vector<Question>& questions) {
     told_ = !started;
     if (!started) return false;
   }
+  // The pid of a child that has hung up may be another process' by now.
+  if (pollfd state{call_.get(), 0, 0}; poll(&state, 1, 0) == 0) together->emplace(pid_);
   const size_t bytes = questions.size() * sizeof(Question);
   const auto count = static_cast<u32>(questions.size());
   const bool begun = ftruncate(sheet_.get(), static_cast<off_t>(bytes)) == 0 &&
                      pwrite(sheet_.get(), questions.data(), bytes, 0) == static_cast<ssize_t>(bytes) &&
                      send(call_.get(), &count, sizeof count, MSG_NOSIGNAL) == sizeof count;
+  if (!begun) together->reset();
   if (!begun) call_.reset();  // which ends it
   return begun;
 }
@@ -295,9 +298,11 @@ std::vector<Answer> Onlooker::ask(std::vector<Question> questions) {
     asked.push_back(q);
     places.push_back(&answers[i]);
   }
+  std::optional<SameCpu> together;
   // A child that has ended since the last time is noticed by the first attempt.
-  if (asked.empty() || (!begin(asked) && !begin(asked))) return answers;
+  if (asked.empty() || (!begin(asked, &together) && !begin(asked, &together))) return answers;
   const End end = wait_for_end();
+  together.reset();
   if (end == End::silent) kill(pid_, SIGKILL);  // it holds its end of the call, so it is still the same process
   Sheet sheet = read_sheet(sheet_.get(), asked);
   for (size_t i = 0; i < sheet.answers.size(); ++i) *places[i] = std::move(sheet.answers[i]);

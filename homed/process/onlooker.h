@@ -25,6 +25,7 @@
 #include "homed/process/reasons.h"
 #include "lib/image/anchor.h"
 #include "lib/link/peer.h"
+#include "lib/os/same_cpu.h"
 
 namespace omig {
 
@@ -77,7 +78,8 @@ class Onlooker {
  private:
   enum class End { answered, silent, overworked, died };
 
-  bool begin(const std::vector<Question>& questions);  // false: there is no child that could be asked
+  // Returns false if there is no child that could be asked.
+  bool begin(const std::vector<Question>& questions, std::optional<SameCpu>* together);
   bool start();
   End wait_for_end();
   void blame(pid_t pid, uid_t user, End end);

@@ -161,6 +161,7 @@ inline constexpr u32 kAllAbilities = kAbleToStage | kAbleToHide | kAbleToBeLate 
 inline constexpr u64 kAbleToAccess = OMIG_BIT(head_ability, 0);  // It knows kAccessCall and kRobustCall.
 // It has kAbleToRecover, and knows Anchor::protection.
 inline constexpr u64 kAbleToLeaveProtected = OMIG_BIT(head_ability, 1);
+inline constexpr u64 kAbleToBatchAtHome = OMIG_BIT(head_ability, 2);  // It has EngineHead::home_batch.
 
 // Only release 0.2.0 uses these.
 inline constexpr u32 kRetired[] = {OMIG_NUMBER(pseudo_call, 0x10002), OMIG_BIT(call_flag, 12), OMIG_BIT(ability, 5),

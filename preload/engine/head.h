@@ -26,6 +26,7 @@ struct EngineHead {
   u64 home_gadget;   // another `syscall`, for movers at home: rt_sigreturn follows, with the frame that rsp names
   u64 max_threads;   // Older engines have 0 here; see max_threads_of.
   u64 abilities;     // What a mover must know before the move (lib/wire/numbers.h). Older engines have 0 here.
+  u64 home_batch;    // With wire::kAbleToBatchAtHome, this is home_gadget for the rbp calls (BatchOp) at rbx.
 };
 
 constexpr u64 max_threads_of(const EngineHead& head) { return head.max_threads != 0 ? head.max_threads : kMaxSlots; }

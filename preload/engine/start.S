@@ -24,7 +24,8 @@
   .quad omig_wait_first
   .quad omig_home_gadget
   .quad 5120                  /* kMaxThreads */
-  .quad 3                     /* wire::kAbleToAccess, wire::kAbleToLeaveProtected */
+  .quad 7                     /* wire::kAbleToAccess, kAbleToLeaveProtected, kAbleToBatchAtHome */
+  .quad omig_home_batch
 
   .text
 /* A tracer points rip here and steps with PTRACE_SYSCALL: an injected call. */
@@ -147,6 +148,21 @@ omig_clone:
   .globl omig_sigreturn
 omig_sigreturn:               /* rdi = SignalFrame*: rsp is just behind its return address */
   lea 8(%rdi), %rsp
+  jmp omig_restorer
+/* As omig_home_gadget, for the rbp calls (BatchOp) at rbx. It uses no stack, and goes on after a failure. */
+omig_home_batch:
+  mov (%rbx), %rax
+  mov 8(%rbx), %rdi
+  mov 16(%rbx), %rsi
+  mov 24(%rbx), %rdx
+  mov 32(%rbx), %r10
+  mov 40(%rbx), %r8
+  mov 48(%rbx), %r9
+  syscall
+  mov %rax, 56(%rbx)
+  add $72, %rbx
+  dec %rbp
+  jnz omig_home_batch
   jmp omig_restorer
 /* A mover points rip here, and rsp just behind the return address of a signal frame: an injected call that finds back to
  * the program by itself should the mover die. */

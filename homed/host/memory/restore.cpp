@@ -25,7 +25,7 @@
 #include "homed/host/memory/advice.h"
 #include "homed/host/memory/pre_copy.h"
 #include "homed/host/ptrace/proc.h"
-#include "homed/host/ptrace/same_cpu.h"
+#include "lib/os/same_cpu.h"
 #include "homed/host/sandbox/cell_fds.h"
 #include "homed/host/sandbox/sharing_filter.h"
 #include "lib/abi/membarrier.h"

@@ -296,6 +296,9 @@ Expected<> FrozenProcess::capture(const EngineHead& head) {
     threads_.push_back(thread);
     diverted_.push_back(false);
   }
+  u64 blocked = 0;
+  for (const image::Thread& thread : threads_) blocked |= thread.sigmask;
+  batch_ = HomeBatch::of(pid_, head, blocked);
   return {};
 }
 
@@ -307,26 +310,30 @@ std::vector<long> FrozenProcess::inject_all(u64 gadget, std::span<const Injected
   back.regs = here_[0];
   back.done_bytes = 0;
   normalise_restart(pid_, &back, true);
-  const u64 at = (back.regs.rsp - kRedZoneBytes - make_signal_frame(back, 0).size()) & ~63ull;
+  constexpr size_t kMostInBatch = 8;
+  const u64 list_bytes = batch_ && calls.size() <= kMostInBatch ? HomeBatch::bytes_for(calls.size()) : 0;
+  const u64 list_at = back.regs.rsp - kRedZoneBytes - list_bytes;
+  const u64 at = (list_at - make_signal_frame(back, 0).size()) & ~63ull;
   const std::vector<u8> frame = make_signal_frame(back, at);
   // What lies below its stack need not be stack: goroutines have small ones. So it is put back.
-  std::vector<u8> kept(frame.size());
+  std::vector<u8> kept(list_at + list_bytes - at);
   const bool mapped = read_memory(pid_, at, kept.data(), kept.size());
   bool safe = mapped && write_memory(pid_, at, frame.data(), frame.size()) && (own_gadget_ || restorer_ != 0);
   // The frame begins with the address that a handler returns to.
   if (!own_gadget_ && safe) safe = write_memory(pid_, at, &restorer_, sizeof restorer_);
   const u64 stack = own_gadget_ ? at + 8 : at;
-  std::vector<long> results(calls.size(), -ESRCH);
-  for (size_t i = 0; i < calls.size(); ++i) {
+  const auto together = safe && list_bytes != 0 ? batch_->run(calls, at, list_at) : std::nullopt;
+  std::vector<long> results = together.value_or(std::vector<long>(calls.size(), -ESRCH));
+  for (size_t i = 0; !together && i < calls.size(); ++i) {
     if (!prepare_injection(pid_, gadget, calls[i].nr, calls[i].args, safe ? stack : 0)) return results;
     if (i == 0) set_mask(pid_, ~0ull);
     results[i] = run_injection(pid_);
   }
-  if (mapped) write_memory(pid_, at, kept.data(), kept.size());
   // With the kernel's own code of an interrupted call, if any: being let go makes it look for signals, and then it
   // restarts the call or ends it, with its restart block, as if nothing had been (signal.c, __ptrace_unlink).
   set_mask(pid_, threads_[0].sigmask);
   set_registers(pid_, here_[0]);
+  if (mapped) write_memory(pid_, at, kept.data(), kept.size());
   return results;
 }
 

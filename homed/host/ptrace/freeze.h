@@ -11,6 +11,7 @@
 #include <string>
 #include <vector>
 
+#include "homed/host/ptrace/home_batch.h"
 #include "homed/host/ptrace/sleep_probe.h"
 #include "homed/host/ptrace/trace.h"
 #include "lib/base/error.h"
@@ -25,11 +26,6 @@ inline tl::unexpected<Error> process_ended() { return failure(ErrorCode::no_proc
 inline tl::unexpected<Error> another_program() {
   return failure(ErrorCode::busy, "busy: it has just executed another program, try again");
 }
-
-struct InjectedCall {
-  long nr = 0;
-  std::array<u64, 6> args{};
-};
 
 class FrozenProcess {
  public:
@@ -76,6 +72,7 @@ class FrozenProcess {
   pid_t pid_ = 0;
   u64 restorer_ = 0;
   bool own_gadget_ = true;
+  std::optional<HomeBatch> batch_;
   std::vector<pid_t> tids_;
   std::set<pid_t> watched_;  // These run, and are traced already.
   std::vector<std::optional<SleepProbe>> sleeps_;

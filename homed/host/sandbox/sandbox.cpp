@@ -15,10 +15,10 @@
 #include <vector>
 
 #include "homed/host/ptrace/proc.h"
-#include "homed/host/ptrace/same_cpu.h"
 #include "lib/base/paths.h"
 #include "lib/os/datagram.h"
 #include "lib/os/error_text.h"
+#include "lib/os/same_cpu.h"
 
 namespace omig::host {
 namespace {
