@@ -341,6 +341,8 @@ awaitable<void> keep_watch(Rooms& rooms) {
       told = load;
       rooms.peers.hurry();
       rooms.scheduler.poke();
+    } else if (has_queue_beside_idle_node(d, own)) {  // A scan may have shown that a process can move by now.
+      rooms.scheduler.poke();
     }
     took = working_time() - began;
   }

@@ -58,8 +58,10 @@ cluster::NodeLoad load_for_guests(Daemon& d, const cluster::NodeEntry& node, con
   const auto at_home =
       home == d.config.name ? cluster::Processor{.possible_cpus = possible_cpus()} : processor_of(d, home);
   const double cpus = visited && at_home ? visited->cpus_for_guests_of(*at_home, node.cpus) : node.cpus;
-  if (cpus >= node.cpus) return node;
-  return cluster::load_of_first_cpus(node, cpus, count_guests(d, node, home));
+  cluster::NodeLoad load = node;
+  if (cpus < node.cpus) load = cluster::load_of_first_cpus(node, cpus, count_guests(d, node, home));
+  load.dependents = node.guests + node.away;
+  return load;
 }
 
 std::vector<u32> unfit_nodes(const Daemon& d, const cluster::Refused& process, i64 now_ms) {

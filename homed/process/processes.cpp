@@ -5,6 +5,8 @@
 // decides.
 #include "homed/process/processes.h"
 
+#include <fcntl.h>
+#include <poll.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
@@ -85,12 +87,35 @@ bool was_reniced(const Process& p) {
   return told != p.scheduling_told.end() && getpriority(PRIO_PROCESS, static_cast<id_t>(p.pid)) != told->second.nice;
 }
 
-// A stage of a pipeline never sleeps while its pipe stays full. These reads may as well be of files, so they keep only
-// a young process at home. Compilers and interpreters that load their files make fewer.
-bool mostly_reads(const Process& p, const Answer& io) {
-  constexpr u64 kYoung_ms = 3'000, kMostCpuPerRead_ns = 300'000;
-  return io && p.age_ms < kYoung_ms &&
-         leading_integer<u64>(status_field(*io, "syscr")) * kMostCpuPerRead_ns > process_cpu_ns(p.pid);
+constexpr u64 kYoung_ms = 3'000;
+
+// A stat might wait for a file server, and the link's text says enough.
+bool is_link_to(const std::string& link, std::string_view kind) {
+  std::array<char, 8> start{};
+  return readlink(link.c_str(), start.data(), start.size()) > 0 &&
+         std::string_view(start.data(), start.size()).starts_with(kind);
+}
+
+// Returns true if its standard input is a socket, or a pipe that has not ended. GNU parallel gives each job one that
+// is empty and has no writer.
+bool reads_from_stream(pid_t pid) {
+  const std::string input = proc_file(pid, "fd/0");
+  if (!is_link_to(input, "pipe:")) return is_link_to(input, "socket:");
+  const Fd named(open(input.c_str(), O_PATH | O_CLOEXEC));
+  const std::string own = "/proc/self/fd/" + std::to_string(named.get());
+  const Fd pipe(is_link_to(own, "pipe:") ? open(own.c_str(), O_RDONLY | O_NONBLOCK | O_CLOEXEC) : -1);
+  pollfd state{pipe.get(), POLLIN, 0};
+  poll(&state, 1, 0);
+  return state.revents != POLLHUP;
+}
+
+// A stage of a pipeline never sleeps while its pipe stays full. Its reads may as well be of files, so they count only
+// while it is young. Compilers and interpreters that load their files make fewer.
+Input input_of(const Process& p, bool keeps_sleeping, const Answer& io) {
+  constexpr u64 kMostCpuPerRead_ns = 300'000;
+  if ((!keeps_sleeping && p.age_ms >= kYoung_ms) || !reads_from_stream(p.pid)) return Input::other;
+  const u64 reads = io ? leading_integer<u64>(status_field(*io, "syscr")) : 0;
+  return keeps_sleeping || reads * kMostCpuPerRead_ns > process_cpu_ns(p.pid) ? Input::busy_stream : Input::stream;
 }
 
 void note_steadiness(Process& p, const Answer& io) {
@@ -99,18 +124,15 @@ void note_steadiness(Process& p, const Answer& io) {
   p.is_steady = runs_here && before == p.sleeps;
   if (p.is_steady) p.meter.note_steady_thread();
   constexpr u64 kFewSleeps = 8;  // So many may come from its start.
-  if (!runs_here) return;
-  p.waits_for_input = (*p.sleeps > before.value_or(0) + kFewSleeps || mostly_reads(p, io)) && reads_from_stream(p.pid);
+  if (runs_here || (p.where == Where::home && p.input == Input::other))
+    p.input = input_of(p, p.sleeps > before.value_or(0) + kFewSleeps, io);
 }
 
 }  // namespace
 
-// A stat might wait for a file server, and the link's text says enough.
-bool reads_from_stream(pid_t pid) {
-  std::array<char, 8> start{};
-  const std::string_view text(start.data(), start.size());
-  return readlink(proc_file(pid, "fd/0").c_str(), start.data(), start.size()) > 0 &&
-         (text.starts_with("pipe:") || text.starts_with("socket:"));
+bool is_young_stage(const Process& p) {
+  return p.age_ms < kYoung_ms &&
+         (p.input == Input::busy_stream || (p.input == Input::stream && !p.is_steady && !p.is_worker));
 }
 
 u64 sleeps_of(pid_t pid) {
@@ -212,7 +234,7 @@ void Processes::find_workers() {
 }
 
 bool Processes::consumes_stream(const Process& p) {
-  return reads_from_stream(p.pid) && mostly_reads(p, onlooker_.ask({Look::io, p.pid, p.answerable}));
+  return input_of(p, false, onlooker_.ask({Look::io, p.pid, p.answerable})) == Input::busy_stream;
 }
 
 void Processes::discount_waiting_ancestors(const Process& p) {
@@ -544,8 +566,7 @@ void Processes::read_where(Process& p, const Answer& answer, i64 now_ms) {
     }
   }
   if (anchor->where != p.where) {
-    // A deputy that is seen running for its first moment is none the less one that mostly waits.
-    p.meter = anchor->where == Where::away ? cluster::DemandMeter(0) : cluster::DemandMeter();
+    p.meter = cluster::DemandMeter();
     // Its reservation ends now, and another guest would be offered the same CPU.
     if (anchor->where == Where::home && p.state == 'R') p.meter.note_steady_thread();
     p.recount = true;

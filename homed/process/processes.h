@@ -28,6 +28,13 @@
 
 namespace omig {
 
+// What a process' standard input says about how often it would wait for home.
+enum class Input : u8 {
+  other,
+  stream,       // It is a pipe or a socket.
+  busy_stream,  // The process also seems to read that all the time.
+};
+
 struct Process {
   pid_t pid = 0;
   u64 start_ticks = 0;
@@ -51,7 +58,7 @@ struct Process {
   std::string name;             // This is the kernel's, which tells one script of an interpreter from another.
   std::optional<u64> sleeps;    // Of its first thread, if the last sample found that runnable at home.
   bool is_steady = false;       // That thread has not slept between the last two samples.
-  bool waits_for_input = false;  // It has slept instead, and its standard input is a pipe or a socket.
+  Input input = Input::other;
   bool is_worker = false;       // It has siblings of its name, and one of them all has computed steadily.
   i64 forked_ms = 0;       // Our clock when its latest child was found.
   double calls_per_s = 0;  // at home reads and writes only, what /proc/PID/io counts; away: forwarded ones
@@ -102,8 +109,8 @@ std::map<pid_t, Scheduling> scheduling_to_tell(Process& process);
 
 // Returns how often its first thread has given up its CPU to wait.
 u64 sleeps_of(pid_t pid);
-// Returns true if its standard input is a pipe or a socket.
-bool reads_from_stream(pid_t pid);
+// A pipeline is as slow as its slowest stage, and a short one would be over before a bad move is undone.
+bool is_young_stage(const Process& p);
 double runnable_threads(pid_t pid, const ProcStat& stat);
 
 class Processes {

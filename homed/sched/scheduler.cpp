@@ -77,10 +77,7 @@ cluster::Candidate candidate_of(Daemon& d, const Process& p, i64 now) {
   // A shell that was seen running for its first moment is none the less one that mostly waits.
   // On a crowded node that moment is long.
   const bool waits = c.age_ms < kShown_ms && (cluster::waits_mostly(known) || (known == nullptr && p.cpu_ms == 0));
-  // A pipeline is as slow as its slowest stage, and a short one would be over before a bad move is undone.
-  const bool is_young_stage = c.age_ms < cluster::kWarmUp_ms &&
-                              (p.waits_for_input || (!p.is_steady && !p.is_worker && reads_from_stream(p.pid)));
-  c.movable = !waits && !is_young_stage && now >= std::max(p.barred_until_ms, p.stays_until_ms) && p.state != 'T' &&
+  c.movable = !waits && !is_young_stage(p) && now >= std::max(p.barred_until_ms, p.stays_until_ms) && p.state != 'T' &&
               p.state != 't' && !p.is_being_gathered && !d.moving.contains({d.config.name, p.pid}) &&
               !hands_out_work(d, p, now);
   return c;
@@ -131,7 +128,8 @@ cluster::Candidate candidate_of(Daemon& d, const VisitorKey& key, const Visitor&
 cluster::Program rates_at_home(const Daemon& d, const Process& p) {
   const double cpu = std::max(p.cpu_per_s, cluster::kLeastCpu_per_s);
   cluster::Program rates{.bytes_per_s = p.bytes_per_s / cpu};
-  (d.settings.cache && !p.waits_for_input ? rates.local_calls_per_s : rates.calls_per_s) = p.calls_per_s / cpu;
+  (d.settings.cache && p.input != Input::busy_stream ? rates.local_calls_per_s : rates.calls_per_s) =
+      p.calls_per_s / cpu;
   // The child of a guest is born twice, and comes home to execute its program. That costs as much as this many calls.
   constexpr double kCallsPerChild = 60;
   rates.calls_per_s += 1000 * kCallsPerChild * p.children / static_cast<double>(std::max<u64>(p.cpu_ms, 10));
@@ -140,6 +138,13 @@ cluster::Program rates_at_home(const Daemon& d, const Process& p) {
 
 bool within_reach(const Daemon& d, const cluster::Seen& node, i64 now_ms) {
   return node.alive(now_ms) && node.entry.versions.meet(wire::kSpoken) && speaks_with_us(d, node.entry);
+}
+
+bool has_queue_beside_idle_node(const Daemon& d, const cluster::NodeLoad& own) {
+  return !cluster::has_free_cpu(own.load(), 0, own.cpus) && std::ranges::any_of(d.window.all(), [&](const auto& each) {
+    const cluster::NodeLoad& node = each.second.entry;
+    return node.accepts && cluster::has_free_cpu(node.load(), 1, node.cpus) && within_reach(d, each.second, now_ms());
+  });
 }
 
 cluster::PlacementState placement_state(Daemon& d) {

@@ -15,6 +15,7 @@ cluster::Program rates_at_home(const Daemon& daemon, const Process& process);
 // Whether processes could go there: it is alive, speaks with us, and can be reached. One whose own news arrive, but
 // that nobody reaches (a packet filter), looks idle, and every move to it would keep others from theirs for seconds.
 bool within_reach(const Daemon& daemon, const cluster::Seen& node, i64 now_ms);
+bool has_queue_beside_idle_node(const Daemon& d, const cluster::NodeLoad& own);
 // What lib/cluster needs to know of this moment.
 cluster::PlacementState placement_state(Daemon& daemon);
 // Where one process would be best off; nothing: where it is.

@@ -180,7 +180,10 @@ Explanation explain_fully(const PlacementState& state, const Candidate& c, const
   for (const NodeLoad& target : state.others)
     if (takes(target, c)) list.emplace_back(judge(state, c, target, policy), &target);
   if (list.empty()) return stays("no other node that is up takes it", " It stays: no other node that is up takes it.");
-  const auto rank = [](const auto& a) { return std::pair(a.first.verdict == Verdict::no_memory, -a.first.move.gain); };
+  const auto rank = [](const auto& a) {
+    const double gain = a.first.move.gain;
+    return std::pair(a.first.verdict == Verdict::no_memory, gain > 0 ? -gain / a.second->handicap() : -gain);
+  };
   std::ranges::stable_sort(list, {}, rank);
   text += " Considered: " + considered_text(list, state.links, name) + ".";
   for (size_t i = 0; i < list.size() && i < kMostListed; ++i)

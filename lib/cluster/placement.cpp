@@ -80,7 +80,7 @@ struct Weigh {
   void consider(const Candidate& c, NodeLoad& target, Best& best) const {
     const Judgement judged = judge(state, c, target, policy);
     if (judged.verdict != Judgement::Verdict::move) return;
-    const double gain = judged.move.gain;
+    const double gain = judged.move.gain / target.handicap();
     // Ties between equal targets must not fall the same way on every node.
     const u64 tie = mix(seed ^ (u64{target.id} << 32) ^ static_cast<u32>(c.pid));
     if (best.candidate != nullptr && std::pair(gain, tie) <= std::pair(best.gain, best.tie)) return;

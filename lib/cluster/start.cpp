@@ -96,10 +96,11 @@ class Start {
   // 0: everybody who should be asked has been.
   u32 next_to_ask() const {
     if (v_.asked.size() < policy_.shortlist) {
-      std::tuple best{home_cost_, u64{0}, u32{0}};
+      std::tuple best{kNowhere, u64{0}, u32{0}};
       for (const NodeLoad& n : v_.known)
-        if (may_ask(n.id)) best = std::min(best, std::tuple(cost_at(n), mix(seed_ ^ n.id), n.id));
-      if (std::get<0>(best) < home_cost_) return std::get<2>(best);
+        if (may_ask(n.id) && cost_at(n) < home_cost_)
+          best = std::min(best, std::tuple(cost_at(n) * n.handicap(), mix(seed_ ^ n.id), n.id));
+      if (std::get<2>(best) != 0) return std::get<2>(best);
     }
     if (v_.asked.size() < policy_.shortlist + policy_.strangers) {
       const auto it = std::ranges::find_if(v_.strangers, [&](u32 id) { return may_ask(id); });

@@ -119,6 +119,22 @@ for reader in [start_reader() for _ in range(3)]: assert reader.wait() in (0, 12
   for (const Json& move : moves_told(lab)) EXPECT_FALSE(move.value("command", "").starts_with("dd")) << move;
 }
 
+// This is the input that GNU parallel gives its jobs. Their many reads are of files.
+TEST(Scheduler, AnEndedPipeAsInputDoesNotDelayPlacement) {
+  Lab lab(2, {"--balance", "--cpu", "40"});
+  output_of(lab, R"py(
+import subprocess
+source, sink = os.pipe()
+os.close(sink)
+jobs = [subprocess.Popen(["timeout", "4", "sha512sum", "/dev/zero"], stdin=source) for _ in range(3)]
+for job in jobs: assert job.wait() == 124
+)py");
+  const auto is_start = [](const Json& move) {
+    return move.value("command", "").starts_with("sha512sum") && move.value("cause", "") == "start";
+  };
+  EXPECT_TRUE(std::ranges::any_of(moves_told(lab), is_start)) << lab.logs();
+}
+
 TEST(Scheduler, ProgramsAreRememberedAcrossRestartsAndDamageIsSurvived) {
   Lab lab(2);
   const fs::path file = lab.state_dir(1) / "programs.json";

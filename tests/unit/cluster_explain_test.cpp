@@ -52,6 +52,16 @@ TEST(Explain, WhatMovesIsSaidToMove) {
       << reason_of(moves[0], state, name_of);
 }
 
+TEST(Explain, OfIdleNodesOneWithoutSleepingGuestsIsNamedAndChosen) {
+  PlacementState state;
+  state.self = node(1, 1, 3);
+  state.others = {node(2, 1, 0), node(3, 1, 0), node(4, 1, 0)};
+  state.others[0].dependents = state.others[2].dependents = 1;
+  state.running = {busy()};
+  EXPECT_TRUE(has(told(state, busy()), "about to go to node3")) << told(state, busy());
+  for (u64 seed = 0; seed < 20; ++seed) EXPECT_EQ(decide(state, seed).at(0).target_id, 3U);
+}
+
 TEST(Explain, TheSummaryIsOneSentenceWithoutTheFormula) {
   PlacementState state;
   state.self = node(1, 1, 3);
