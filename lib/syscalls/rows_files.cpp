@@ -49,7 +49,7 @@ constexpr Row kRows[] = {
     keeps_offset(home(73, "flock", restartable, {fd, num})),
     cached(Cached::sync, harmless(keeps_offset(home(74, "fsync", never, {fd})))),
     cached(Cached::sync, harmless(keeps_offset(home(75, "fdatasync", never, {fd})))),
-    keeps_offset(home(77, "ftruncate", never, {fd, num})),
+    cached(Cached::file_attribute, keeps_offset(home(77, "ftruncate", never, {fd, num}))),
     reads(home(78, "getdents", never, {fd, out_by(2), num})),
     cached(Cached::opens_file, by(Handler::open_other, home(85, "creat", restartable, {path, num}))),
     harmless(home(162, "sync", never)),

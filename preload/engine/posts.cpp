@@ -117,6 +117,7 @@ long execute_posted(const PostedCall& call, const u8* bytes) {
     case __NR_fchmod:
     case __NR_fchown:
     case __NR_fcntl:
+    case __NR_ftruncate:
     case __NR_lseek:
     case __NR_mmap:
     case __NR_munmap:

@@ -40,6 +40,8 @@ constexpr CacheClass kCacheClasses[] = {
     {"test_local.py", "Contents"},
     {"test_local.py", "LostLink"},
     {"test_local.py", "KnownPrograms"},
+    {"test_habits.py", "FileHabits"},
+    {"test_habits.py", "RepeatedMoves"},
     {"test_mappings.py", "Paging"},
     {"test_exact.py", "Descriptors"},
     {"test_exact.py", "Order"},

@@ -126,11 +126,11 @@ std::shared_ptr<const Fd> Contents::copy(const NodePtr& file, bool may_travel) {
   const std::string store = file->attributes.is_settled != 0 && can_map_from(store_) ? store_ : "";
   if (size == 0 || size > kMostHashedBytes) return nullptr;
   Fd made = store.empty() ? Fd() : open_stored_content(store, version);
+  if (made && size > kMostSmallBytes) hash_of(*file);  // Without it the bytes would travel with the next move.
   if (Fd own;
       !made && !store.empty() && size > kMostSmallBytes && ((own = open_own_file(file->path, size)) || may_travel)) {
     const std::optional<Sha256> hash = hash_of(*file);
-    if (Fd brought = hash ? open_own_file(store + "/files/" + hex_encode(hash->data(), hash->size()), size) : Fd())
-      own = std::move(brought);
+    if (Fd brought = hash ? open_own_file(store + "/files/" + known_hash(*file), size) : Fd()) own = std::move(brought);
     if (hash && own)
       made = store_content(
           store, version, [&](u64 at) { return read_block(own.get(), at, size); }, hash);
@@ -180,6 +180,11 @@ NameRef Contents::paged(u64 inode, Range* range) {
   range->ahead = is_near ? kGrowth * bytes_read : 0;
   bytes_read = range->bytes + (is_near ? bytes_read : 0);
   return file;
+}
+
+std::string Contents::known_hash(const NameNode& file) const {
+  const NameCache::Lock lock = cache_->lock();
+  return file.content.has_hash != 0 ? hex_encode(file.content.hash.data(), file.content.hash.size()) : "";
 }
 
 bool Contents::is_dense(const NameNode& file) const {

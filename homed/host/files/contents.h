@@ -30,6 +30,8 @@ class Contents {
   void note_paged(u64 inode, const NameRef& file);
   // Returns the file behind such an inode, and sets how far to read ahead.
   NameRef paged(u64 inode, Range* range);
+  // Returns the SHA-256 in hex if home has sent it, and otherwise an empty string.
+  std::string known_hash(const NameNode& file) const;
   bool is_dense(const NameNode& file) const;
   // The channel has been filled from this file, and is emptied when that changes.
   void note_channel(NameNode& file, const std::shared_ptr<ReadChannel>& channel);

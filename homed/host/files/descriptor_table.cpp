@@ -108,6 +108,20 @@ bool DescriptorTable::has_free_number() const {
   return lowest_free(0).has_value();
 }
 
+std::map<i32, DescriptorTable::FilePtr> DescriptorTable::to_describe_with(HomeFd fd) {
+  constexpr i32 kHighest = 64;
+  const std::lock_guard lock(mutex_);
+  std::map<i32, FilePtr> others;
+  for (auto at = descriptors_.begin(); at != descriptors_.end() && at->first <= kHighest; ++at) {
+    OpenFile& file = *at->second.file;
+    const bool is_recent = file.recent_stats > 0 && file.numbers.front() == at->first && file.closes_at_once;
+    if (is_recent) --file.recent_stats;
+    if (!file.deferred && (is_recent || std::max(fd.value, at->first) <= STDERR_FILENO))
+      others[at->first] = at->second.file;
+  }
+  return others;
+}
+
 void DescriptorTable::put(i32 number, Descriptor descriptor) {
   descriptor.file->numbers.push_back(number);
   remove(number);

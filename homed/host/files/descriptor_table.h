@@ -50,6 +50,8 @@ class DescriptorTable {
   Locked find(HomeFd fd);
   Locked lock(FilePtr file) { return {std::unique_lock(mutex_), std::move(file)}; }
   bool has_free_number() const;
+  // Returns the descriptors whose status is likely to be asked for soon after this one's.
+  std::map<i32, FilePtr> to_describe_with(HomeFd fd);
 
   // These are the system calls. They return false or nothing if home has to execute them.
   std::optional<HomeFd> open(const FilePtr& file, bool closes_on_exec);

@@ -80,6 +80,8 @@ struct OpenFile : FileFacts {
   u64 credit = 0;           // So many more bytes can be posted.
   u32 writes_for_home = 0;  // So many writes go home before credit is asked for again.
   bool is_created = false;  // It was opened with O_EXCL, so the process is its owner.
+  bool can_shrink = false;  // Home has emptied it, so no rule forbids that.
+  u32 recent_stats = 0;     // It is described along with so many more files.
   SmallCalls small_reads, small_writes;
   Observation written;
   u64 last_batch = 0;

@@ -85,8 +85,9 @@ bool describe_descriptors(const NameRequest& request, Membership* membership, Na
       return syscall(SYS_kcmp, pid, pid, KCMP_FILE, fd, other.second.number) == 0;
     });
     const bool is_read = (found.flags & O_ACCMODE) != O_WRONLY;
-    const bool matters =
-        is_read ? S_ISREG(found.mode) : request.join == NameRequest::Join::with_pipes && target.starts_with("pipe:");
+    const bool matters = is_read ? S_ISREG(found.mode)
+                                 : request.join == NameRequest::Join::with_outputs &&
+                                       (S_ISREG(found.mode) || target.starts_with("pipe:"));
     if (twin != to) found.first_number = twin->second.number;
     found.is_sole_user = twin == to && matters && searches_left-- > 0 && is_sole_user(pid, fd, target);
     if (twin == to && (found.mode & S_IFMT) != 0) by_inode.emplace(found.inode, found);

@@ -79,8 +79,11 @@ std::string_view Listing::entries(size_t from, size_t room, u64* position) const
   return rest.substr(0, taken);
 }
 
-std::string encode_items(std::span<const NameItem> items) {
-  std::string bytes;
+std::string encode_items(std::span<const NameItem> items, size_t headroom) {
+  size_t size = headroom;
+  for (const NameItem& item : items) size += sizeof(ItemHead) + item.path.size() + item.data.size();
+  std::string bytes(headroom, '\0');
+  bytes.reserve(size);
   for (const NameItem& item : items) {
     append_value(&bytes, ItemHead{item.kind, static_cast<u32>(item.path.size()), static_cast<u32>(item.data.size())});
     bytes.append(item.path).append(item.data);
@@ -110,7 +113,7 @@ NameStream::NameStream(Fd connection, Seals seals, bool is_server)
       most_message_bytes_(is_server ? kMostRequestBytes : kMostUnsentBytes) {}
 
 bool NameStream::send(const NameMessage& message) {
-  std::string bytes = std::string(sizeof(u32), '\0') + encode_items(message);
+  std::string bytes = encode_items(message, sizeof(u32));
   const auto length = static_cast<u32>(bytes.size() - sizeof(u32));
   std::memcpy(bytes.data(), &length, sizeof length);
   for (std::span rest(reinterpret_cast<const u8*>(bytes.data()), bytes.size()); !rest.empty();) {

@@ -73,7 +73,7 @@ struct NameItem {
 using NameMessage = std::vector<NameItem>;
 
 struct NameRequest {
-  enum class Join : u32 { no, yes, with_pipes };  // The last also finds out who else writes to the guest's pipes.
+  enum class Join : u32 { no, yes, with_outputs };  // The last also finds out who else uses the guest's outputs.
 
   u64 id = 0;
   i32 pid = 0;  // The request is for this guest.
@@ -160,7 +160,7 @@ class Listing {
   std::vector<std::string_view> names_;  // They are sorted, and point into bytes_.
 };
 
-std::string encode_items(std::span<const NameItem> items);
+std::string encode_items(std::span<const NameItem> items, size_t headroom = 0);
 // Returns nothing if the bytes are not a list of items.
 std::optional<NameMessage> decode_items(std::string_view bytes);
 

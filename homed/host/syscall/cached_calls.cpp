@@ -28,10 +28,13 @@ bool has_command(const Request& request, u32 nr, std::initializer_list<u64> comm
 bool is_avoidable(const Request& request) {
   const Cached kind = request.row.cached;
   if (kind == Cached::open) return !table_of(request).is_complete();
-  if (kind != Cached::read && kind != Cached::write && kind != Cached::control && kind != Cached::stat) return false;
+  if (kind != Cached::read && kind != Cached::write && kind != Cached::control && kind != Cached::stat &&
+      kind != Cached::seek)
+    return false;
   const auto file = table_of(request).find(request.row.args[0].kind == ShapeKind::fd ? request.fd_arg(0) : HomeFd{-1});
   if (!file || file->sharing != Sharing::active) return false;
   return file->type == FileType::unknown ||
+         (kind == Cached::seek && file->type == FileType::file && (file->flags & O_APPEND) == 0) ||
          (request.row.nr == SYS_read && file->type == FileType::file && file->is_readable()) ||
          (kind == Cached::write && file->type == FileType::pipe && request.guest().cache.news().holds(file->written));
 }
@@ -40,13 +43,14 @@ bool is_avoidable(const Request& request) {
 bool join_if_due(Request& request) {
   constexpr u64 kBackOff = 4;
   GuestCache& cache = request.guest().cache;
-  const bool transfers = request.row.cached == Cached::read || request.row.cached == Cached::write;
+  const bool writes_or_seeks = request.row.cached == Cached::write || request.row.cached == Cached::seek;
+  const bool transfers = request.row.cached == Cached::read || writes_or_seeks;
   const u64 calls = cache.avoidable_calls + (transfers ? 0 : 2);
   if (calls < cache.join_due_at || !is_avoidable(request) || cache.descriptors.version() == 0 ||
       !cache.names.may_join())
     return true;
   if (!request.may_block) return false;
-  cache.join(request.row.cached == Cached::write ? NameRequest::Join::with_pipes : NameRequest::Join::yes);
+  cache.join(writes_or_seeks ? NameRequest::Join::with_outputs : NameRequest::Join::yes);
   cache.join_due_at = is_avoidable(request) ? kBackOff * calls : calls + 2;
   return true;
 }
@@ -195,6 +199,7 @@ i64 update_file(Request& request, i64 result) {
   if (!file->knows_flags || (kind == Cached::seek && result >= static_cast<i64>(kLargestOffset))) file->credit = 0;
   if (has_command(request, SYS_ioctl, {TCGETS, kTcgets2}) && result == -ENOTTY)
     file->is_no_terminal = request.is_quiet = true;
+  if (request.row.nr == SYS_ftruncate) file->can_shrink = result == 0 && request.args[1] == 0;
   if (kind == Cached::write && file->writes_for_home > 0) --file->writes_for_home;
   if (kind == Cached::write) file->written = request.asked.answered(1);
   return request.awaited_batch != 0 && result == 0 ? -file->take_late_error() : result;

@@ -15,17 +15,16 @@ std::vector<long> ask_deputy(Request& request, std::vector<DeputyCall> calls, u6
   return request.home.execute_all(calls);
 }
 
-// Who asks about one of the standard descriptors will ask about the others.
+// Who asks about one of the standard descriptors will ask about the others, and who has asked about several files by
+// turns will go on doing so. Each answer alone would be news that ends the others.
 bool describe(Request& request, const FilePtr& file, bool is_shown) {
   constexpr u64 kFarOut = 1ULL << 40;
   News& news = request.guest().cache.news();
   const HomeFd fd = request.fd_arg(0);
   const u64 uses = table_of(request).lock(file)->uses;
   std::map<i32, std::pair<FilePtr, wire::Description>> asked_for{{fd.value, {file, {}}}};
-  const bool asks_others = request.row.cached == syscalls::Cached::stat && fd.value <= STDERR_FILENO;
-  for (i32 number = 0; asks_others && number <= STDERR_FILENO; ++number)
-    if (const auto other = table_of(request).find(HomeFd{number}); other && !other->deferred)
-      asked_for.insert({number, {other.file, {}}});
+  if (request.row.cached == syscalls::Cached::stat)
+    for (const auto& [number, other] : table_of(request).to_describe_with(fd)) asked_for.insert({number, {other, {}}});
   std::vector<DeputyCall> calls{{SYS_lseek, {fd, 0, SEEK_CUR}}};
   for (auto& [number, each] : asked_for)
     calls.push_back({SYS_fcntl, {number, F_GETFL, 0, 0, 0, Argument::describe(&each.second)}});

@@ -99,6 +99,7 @@ struct PinPlan {
   u64 offset = 0;
   u64 bytes = 0;
   std::string known_path;
+  std::string sha256_hex;  // With this the next node can map a copy of its own.
   bool is_paged = false;
   std::shared_ptr<OpenFile> posted_for;
 };
@@ -114,7 +115,7 @@ bool pin_file(const Request& request, const Mapping& mapping, const struct stat&
   const FileId id = plan.is_paged ? FileId{status.st_dev, status.st_ino} : id_in_maps(copy->get(), status);
   request.guest().held_files.note_mapping(id, copy);
   const image::File file{plan.known_path.empty() ? request.home.path_of(mapping.fd) : plan.known_path,
-                         static_cast<u64>(home_file.st_size)};
+                         static_cast<u64>(home_file.st_size), plan.sha256_hex};
   const u64 access = plan.is_paged ? PROT_READ : PROT_NONE;
   const u64 flags = mapping.type() | MAP_FIXED_NOREPLACE;
   if (DescriptorTable& table = cached::table_of(request); plan.posted_for)
@@ -130,9 +131,12 @@ bool pin_file(const Request& request, const Mapping& mapping, const struct stat&
 PinPlan plan_for_copy(const Mapping& mapping) { return {.offset = mapping.offset, .bytes = page_up(mapping.length)}; }
 
 // The pages of a paged file are read from its pin, so that also covers what the kernel reads around them.
-PinPlan plan_for_paged(const Mapping& mapping) {
+PinPlan plan_for_paged(const Mapping& mapping, const Walk& walk) {
   const u64 from = mapping.offset - std::min(mapping.offset, kMore);
-  return {.offset = from, .bytes = mapping.offset - from + page_up(mapping.length) + kMore, .is_paged = true};
+  return {.offset = from,
+          .bytes = mapping.offset - from + page_up(mapping.length) + kMore,
+          .known_path = walk.is_stable() ? walk.node->path : "",
+          .is_paged = true};
 }
 
 // A checkpoint at home changes the mappings there while the guest runs.
@@ -141,11 +145,8 @@ bool can_page(const Guest& guest) {
          protection_interval(guest).count() == 0;
 }
 
-Fd open_paged(Request& request, HomeFd fd, const struct stat& status) {
-  const std::shared_ptr<OpenFile> file = cached::table_of(request).find(fd).file;
-  const Walk walk = cached::walk_to(request, file, Need::nothing);
-  const bool is_settled =
-      walk.is_stable() && walk.attributes.is_settled != 0 && walk.attributes.status.stx_ctime.tv_sec == status.st_ctime;
+Fd open_paged(Request& request, const Walk& walk, const struct stat& status) {
+  const bool is_settled = walk.is_stable() && walk.attributes.is_settled != 0;
   Fd paged = request.guest().context.paged_files->open(status, is_settled);
   if (struct stat own{}; walk.is_stable() && fstat(paged.get(), &own) == 0)
     request.guest().cache.contents.note_paged(own.st_ino, walk.node);
@@ -172,14 +173,18 @@ std::optional<Verdict> copy_file(Request& request, const Mapping& mapping, const
 // it with all its flags (kernel.md 1, ADDFD).
 Verdict map_file(Request& request, const Mapping& mapping, u64* fetched) {
   Guest& guest = request.guest();
-  struct stat status {};
-  if (const long error = request.home.stat(mapping.fd, &status); error < 0) return Verdict::answer(error);
+  const std::shared_ptr<OpenFile> file = cached::table_of(request).find(mapping.fd).file;
+  const Walk walk = cached::walk_to(request, file, Need::attributes);
+  struct stat status = stat_of(walk.attributes.status);
+  if (const long error = walk.is_stable() ? 0 : request.home.stat(mapping.fd, &status); error < 0)
+    return Verdict::answer(error);
   if (!can_be_copied(request.home, mapping, status)) return Verdict::go_home("it needs a shared or device mapping");
   const bool is_large = can_page(guest) && static_cast<u64>(status.st_size) > kMostUnpaged;
   const std::shared_ptr<const Fd> copy =
-      guest.files.copy_to_map(mapping.fd, status, is_large ? open_paged(request, mapping.fd, status) : Fd());
+      guest.files.copy_to_map(mapping.fd, status, is_large ? open_paged(request, walk, status) : Fd());
   if (guest.context.paged_files != nullptr && guest.context.paged_files->contains(copy->get())) {
-    if (!is_large || mapping.length > kPinsBytes || !pin_file(request, mapping, status, copy, plan_for_paged(mapping)))
+    if (!is_large || mapping.length > kPinsBytes ||
+        !pin_file(request, mapping, status, copy, plan_for_paged(mapping, walk)))
       return Verdict::go_home("it cannot map a file there");
     *fetched = kMostUnpaged;
   } else if (std::optional<Verdict> refusal = copy_file(request, mapping, status, copy, fetched)) {
@@ -227,6 +232,7 @@ Verdict map_cached_file(Request& request) {
   guest.cache.descriptors.lock(file)->mapped = copy;
   PinPlan plan = plan_for_copy(mapping);
   plan.known_path = walk.node->path;
+  plan.sha256_hex = guest.cache.contents.known_hash(*walk.node);
   if (mapping.offset % kPageSize == 0 && mapping.offset < walk.node->size() &&
       guest.account.get().address_space_bytes.soft == RLIM_INFINITY)
     plan.posted_for = file;

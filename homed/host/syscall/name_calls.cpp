@@ -79,6 +79,8 @@ Verdict stat_open_file(Request& request, u64 buffer) {
     if (!describe(request, file.file, true)) return Verdict::forward();
     file.lock.lock();
   }
+  constexpr u32 kTurns = 3;
+  file->recent_stats = kTurns;
   const struct stat status = file->status;
   file.lock.unlock();
   return answer_with(request, buffer, bytes_of(status), 0);
@@ -241,9 +243,10 @@ void after_open(Request& request, HomeFd fd) {
   file->take_description(opening.described);
   file->described = request.asked.answered(1);
   file->path = opening.canonical_path;
-  if (constexpr std::string_view kOwn = "/proc/self/";
-      request.may_open_proc_file && opening.path.starts_with(kOwn) && opening.path.rfind('/') < kOwn.size())
-    file->path = proc_file(request.guest().home_pid.value, opening.path.substr(kOwn.size()));
+  const std::string own = proc_file(request.guest().home_pid.value, "");
+  if (const std::string directory = opening.path.substr(0, opening.path.rfind('/') + 1);
+      request.may_open_proc_file && (directory == "/proc/self/" || directory == own))
+    file->path = own + opening.path.substr(directory.size());
   if (file->type == FileType::file || file->type == FileType::directory) {
     file->sharing = Sharing::none;
     file->offset = 0;

@@ -182,6 +182,14 @@ Verdict seek(Request& request) {
   if (!file || whence > SEEK_HOLE) return Verdict::forward();
   if (file->type == FileType::pipe || file->type == FileType::null)
     return Verdict::answer(file->type == FileType::pipe ? -ESPIPE : 0);
+  // If home executed it, its answer would be news, which would end what is known of every inherited offset.
+  if (file->type == FileType::file && file->sharing == Sharing::idle && (file->flags & O_APPEND) == 0 &&
+      (!file->knows_flags || (file->is_plain && whence == SEEK_CUR && !file->has_offset(request.knowledge)))) {
+    if (!request.may_block) return Verdict::needs_worker();
+    file.lock.unlock();
+    describe(request, file.file, false);
+    file.lock.lock();
+  }
   if (!file->is_plain && !(file->type == FileType::directory && whence == SEEK_SET && to == 0 && file->listing))
     return Verdict::forward();
   if (whence >= SEEK_END) {

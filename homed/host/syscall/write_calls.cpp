@@ -106,6 +106,7 @@ Verdict write(Request& request) {
 }
 
 // An owner may set a file's mode and times, and give it the owner and group that it has, unless a server objects.
+// A file that could be emptied can be emptied again.
 Verdict set_attribute(Request& request) {
   const u32 nr = request.row.nr;
   const auto times = nr == SYS_utimensat ? request.read<std::array<timespec, 2>>(request.args[2]) : std::nullopt;
@@ -116,8 +117,8 @@ Verdict set_attribute(Request& request) {
     return request.int_arg(argument) == -1 || static_cast<u32>(request.args.at(argument)) == id;
   };
   const auto file = table_of(request).find(request.fd_arg(0));
-  if (!file || !file->is_created || !file->closes_at_once || file->credit == 0 ||
-      request.guest().cache.outbox.backlog() != 0 ||
+  if (!file || !(nr == SYS_ftruncate ? file->can_shrink && request.args[1] == 0 : file->is_created) ||
+      !file->closes_at_once || file->credit == 0 || request.guest().cache.outbox.backlog() != 0 ||
       (nr == SYS_fchown && !(keeps(1, file->status.st_uid) && keeps(2, file->status.st_gid))) ||
       (nr == SYS_utimensat &&
        (request.args[1] != 0 || request.int_arg(3) != 0 || !times || !std::ranges::all_of(*times, is_valid))))

@@ -158,9 +158,10 @@ class FileServers(Cached):
         def test_without_a_ctime_a_change_that_keeps_the_mtime_is_seen(self) -> None:
             os.mkdir("m")
             file = self.mount_without_ctime(self.root / "m")
+            self.same("cat('m/f')", "cat('m/f')")
             for text in ("other", "third"):
-                self.same("cat('m/f')", "cat('m/f')")
                 write_dated(file, text, 1000)
+                self.same("cat('m/f')", "cat('m/f')")
 
         def test_without_a_ctime_installed_files_are_cached(self) -> None:
             require_mounts(self)

@@ -1,0 +1,77 @@
+# SPDX-License-Identifier: Apache-2.0
+"""What ordinary programs do again and again: its results, and how often it waits for home."""
+import os
+import sysconfig
+import unittest
+
+from workers import Case, homed
+
+
+class FileHabits(Case):
+    def open_two(self, flags):
+        self.once(f"a, b = (os.open(f'{{os.getpid()}}-{{n}}', os.O_CREAT | {flags}) for n in 'ab')")
+
+    def test_captured_output_is_read_back_and_emptied(self):
+        self.open_two("os.O_RDWR")
+        self.once("def take(fd):\n size = os.fstat(fd).st_size; os.lseek(fd, 0, 0)\n"
+                  " text = os.read(fd, 99); os.lseek(fd, 0, 0); os.ftruncate(fd, 0)\n return size, text")
+        self.same("os.write(a, b'first')", "take(a), take(b), take(a)", "os.write(b, b'x')", "take(a), take(b)",
+                  "os.write(a, b'long')", "os.ftruncate(a, 0)", "os.write(a, b'y')", "take(a)")
+        self.assertEqual(os.path.getsize(f"{self.away.pid}-a"), 0)
+        # One round trip describes both files, with three calls.
+        self.assertLess(self.away.calls_home_for("for _ in range(50): take(a), take(b)"), 240)
+
+    def test_a_seal_holds_at_once(self):
+        self.once("fd = os.memfd_create('m', os.MFD_ALLOW_SEALING)", "os.fstat(fd).st_size",
+                  *["os.ftruncate(fd, 0)", "os.write(fd, b'abc')"] * 3)
+        results = self.once("fcntl.fcntl(fd, fcntl.F_ADD_SEALS, fcntl.F_SEAL_SHRINK | fcntl.F_SEAL_WRITE)",
+                            "os.write(fd, b'abc')", "os.ftruncate(fd, 0)")
+        self.assertEqual(results[1:], ["EPERM", "EPERM"])
+
+    def test_offsets_from_before_a_move_are_told_here(self):
+        step = "[(os.write(fd, b'abc'), os.lseek(fd, 0, os.SEEK_CUR)) for fd in [a, b] * 100]"
+        for flags in ("os.O_RDWR", "os.O_WRONLY"):
+            self.away.move("home")
+            self.open_two(flags)
+            self.away.move("node2")
+            self.same(step)
+            self.assertLess(self.away.calls_home_for(step), 30, flags)
+
+    def test_an_output_that_its_parent_shares_has_one_offset(self):
+        with open("shared", "wb", buffering=0) as file:
+            worker = self.worker(pass_fds=[file.fileno()])
+            worker.move("node2")
+            for turn in range(1, 20):
+                file.write(b"ab")
+                told = worker.run(f"os.write({file.fileno()}, b'c')", f"os.lseek({file.fileno()}, 0, os.SEEK_CUR)")
+                self.assertEqual((told[1], file.tell()), (str(3 * turn), 3 * turn))
+
+
+class RepeatedMoves(Case):
+    def move_on(self, node):
+        answer = homed({"op": "migrate", "pid": self.away.pid, "to": node})
+        self.away.place = answer["node"]
+        return answer["bytes"]
+
+    def test_a_library_that_was_loaded_away_does_not_travel_on(self):
+        library = f"/usr/lib/{sysconfig.get_config_var('MULTIARCH')}/libstdc++.so.6"
+        before = self.move_on("node3")
+        self.once(f"demangle = ctypes.CDLL('{library}')['__cxa_demangle']; demangle.restype = ctypes.c_char_p")
+        self.assertLess(self.move_on("node2") - before, os.path.getsize(library) / 2)
+        for node in ("node3", "home"):
+            self.away.move(node)
+            self.assertEqual(self.once("demangle(b'_Z1fv', None, None, None)"), ["b'f()'"])
+
+    def test_the_signal_that_ends_injected_calls_never_shows(self):
+        self.once("got = []; note = lambda number, frame: got.append(number)")
+        for step in ("signal.signal(signal.SIGURG, note)",
+                     "signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGWINCH])",
+                     "signal.raise_signal(signal.SIGWINCH)"):
+            self.away.move("home")
+            self.once(step)
+            self.away.move("node2")
+            self.once("got, signal.sigpending(), signal.pthread_sigmask(signal.SIG_BLOCK, [])")
+
+
+if __name__ == "__main__":
+    unittest.main()
