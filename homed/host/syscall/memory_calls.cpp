@@ -187,6 +187,7 @@ Verdict map_file(Request& request, const Mapping& mapping, u64* fetched) {
         !pin_file(request, mapping, status, copy, plan_for_paged(mapping, walk)))
       return Verdict::go_home("it cannot map a file there");
     *fetched = kMostUnpaged;
+    request.is_quiet = walk.is_stable();
   } else if (std::optional<Verdict> refusal = copy_file(request, mapping, status, copy, fetched)) {
     return *refusal;
   }

@@ -231,9 +231,8 @@ Verdict open(Request& request) {
     return unless_found(walk);
   if (!may_post || !arguments.is_read()) return Verdict::forward();
   if (Verdict verdict = open_here(request, walk, flags); verdict.kind != Verdict::Kind::forward) return verdict;
-  request.opening =
-      std::make_unique<Opening>(Opening{arguments.directory(), arguments.path(), flags,
-                                        static_cast<u32>(arguments.behind(2)), walk.node ? walk.node->path : ""});
+  request.opening = std::make_unique<Opening>(
+      Opening{arguments.directory(), arguments.path(), flags, static_cast<u32>(arguments.behind(2)), walk});
   return Verdict::forward();
 }
 
@@ -241,8 +240,14 @@ void after_open(Request& request, HomeFd fd) {
   const Opening& opening = *request.opening;
   const auto file = std::make_shared<OpenFile>();
   file->take_description(opening.described);
-  file->described = request.asked.answered(1);
-  file->path = opening.canonical_path;
+  // To find the very version that the tree has is no news.
+  const auto version = [](const struct stat& s) {
+    return std::tuple(s.st_dev, s.st_ino, s.st_mode, s.st_nlink, s.st_size, s.st_ctim.tv_sec, s.st_ctim.tv_nsec);
+  };
+  request.is_quiet = opening.expected.is_stable() && opening.expected.attributes.is_shared == 0 &&
+                     version(file->status) == version(stat_of(opening.expected.attributes.status));
+  file->described = request.asked.answered(request.is_quiet ? 0 : 1);
+  if (opening.expected.node) file->path = opening.expected.node->path;
   const std::string own = proc_file(request.guest().home_pid.value, "");
   if (const std::string directory = opening.path.substr(0, opening.path.rfind('/') + 1);
       request.may_open_proc_file && (directory == "/proc/self/" || directory == own))

@@ -11,7 +11,7 @@ struct Opening {
   HomeFd directory;
   std::string path;
   u32 flags = 0, mode = 0;
-  std::string canonical_path;
+  Walk expected;  // The tree has this under the path.
   wire::Description described;
 };
 

@@ -192,6 +192,7 @@ Verdict after_times(Request& request, i64 result) {
   times->tms_cutime += static_cast<clock_t>(to_ticks(children.user_ns));
   times->tms_cstime += static_cast<clock_t>(to_ticks(children.system_ns));
   request.write(request.args[0], *times);
+  request.is_quiet = times->tms_cutime == 0 && times->tms_cstime == 0;  // Then it tells only of clocks.
   if (result != -EFAULT) request.guest().known_times.set(result, *times, request.asked.since);
   return Verdict::answer(result);
 }
