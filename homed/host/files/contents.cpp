@@ -97,10 +97,11 @@ std::optional<Blocks> Contents::read(const NodePtr& file, Range range, bool may_
     if (is_loaded) return blocks_at_hand(*file, range);
     file->is_only_at_home = true;
   }
-  if (direct_.takes(*file, range.bytes)) {
+  if (direct_->takes(*file, range.bytes)) {
+    if (blocks) direct_->load_ahead(file, end, range.ahead);
     if (blocks) return blocks;
     lock.unlock();
-    direct_.load(file, range.at, end + range.ahead);
+    direct_->load(file, range.at, end, range.ahead);
     lock.lock();
     blocks = blocks_at_hand(*file, range);
     if (blocks) return blocks;

@@ -18,7 +18,10 @@ class Contents {
   };
 
   Contents(NameCache* cache, HomeTid pid, std::string store, std::string node)
-      : cache_(cache), pid_(pid), store_(std::move(store)), direct_(cache, pid, std::move(node)) {}
+      : cache_(cache),
+        pid_(pid),
+        store_(std::move(store)),
+        direct_(std::make_shared<DirectReads>(cache, pid, std::move(node))) {}
 
   // Returns the blocks that hold the range. Without them it would have to block, or the file has changed.
   std::optional<Blocks> read(const NodePtr& file, Range range, bool may_block);
@@ -35,7 +38,7 @@ class Contents {
   bool is_dense(const NameNode& file) const;
   // The channel has been filled from this file, and is emptied when that changes.
   void note_channel(NameNode& file, const std::shared_ptr<ReadChannel>& channel);
-  const DirectReads& direct() const { return direct_; }
+  const DirectReads& direct() const { return *direct_; }
 
  private:
   void request(NameNode& file, u64 from, u64 to);
@@ -45,7 +48,7 @@ class Contents {
   NameCache* const cache_;
   const HomeTid pid_;
   const std::string store_;
-  DirectReads direct_;
+  const std::shared_ptr<DirectReads> direct_;
   struct Paged {
     NameRef file;
     u64 bytes_read = 0, read_up_to = 0;

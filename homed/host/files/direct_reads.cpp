@@ -7,6 +7,17 @@
 #include "lib/os/error_text.h"
 
 namespace omig::host {
+namespace {
+
+// Returns the offset of a block. The cache is locked.
+std::optional<u64> first_missing(const NameNode& file, u64 from, u64 to) {
+  for (u64 number = from / kBlockBytes; number * kBlockBytes < std::min(to, file.size()); ++number)
+    if (const auto slot = file.blocks.find(number); slot == file.blocks.end() || slot->second.bytes.expired())
+      return number * kBlockBytes;
+  return std::nullopt;
+}
+
+}  // namespace
 
 // A connection costs two round trips and a process, which a guest that reads little would not get back.
 bool DirectReads::takes(const NameNode& file, u64 bytes) {
@@ -50,17 +61,32 @@ Expected<DirectReads::Source> DirectReads::source_of(const NodePtr& file) {
   return sources_.emplace_back(Source{file, connection, static_cast<u32>(handle)});
 }
 
-void DirectReads::load(const NodePtr& file, u64 from, u64 to) {
+void DirectReads::load_ahead(const NodePtr& file, u64 from, u64 ahead) {
+  constexpr u64 kStep = mfs::kMostTransferBytes;
+  if (ahead < 2 * kStep || is_loading_ahead_ || !first_missing(*file, from, from + kStep)) return;
+  is_loading_ahead_ = true;
+  const auto work = [self = shared_from_this(), file, from] {
+    self->load(file, from, from + kStep, kStep);
+    self->is_loading_ahead_ = false;
+  };
+  if (!cache_->workers().try_submit(work)) is_loading_ahead_ = false;
+}
+
+void DirectReads::load(const NodePtr& file, u64 from, u64 to, u64 ahead) {
   constexpr std::chrono::seconds kPause{5};
   constexpr size_t kMostReasonBytes = 300;
-  from -= from % kBlockBytes;
-  const u64 bytes = std::min(
-      {(to - from + kBlockBytes - 1) / kBlockBytes * kBlockBytes, mfs::kMostTransferBytes, file->size() - from});
   const std::lock_guard one_at_a_time(mutex_);
+  NameCache::Lock lock = cache_->lock();
+  const std::optional<u64> missing = first_missing(*file, from, to);
+  if (!missing || !takes(*file, 0)) return;  // The load before this one may have failed.
+  lock.unlock();
+  from = *missing;
+  const u64 bytes = std::min({(to + ahead - from + kBlockBytes - 1) / kBlockBytes * kBlockBytes,
+                              mfs::kMostTransferBytes, file->size() - from});
   const Expected<Source> source = source_of(file);
   std::vector<std::string> blocks;
   if (source) blocks = source->connection->read_blocks(source->handle, from, bytes, kBlockBytes);
-  const NameCache::Lock lock = cache_->lock();
+  lock.lock();
   if (blocks.empty()) {
     failure_ = source ? "the file has changed, or its server has not answered"
                       : source.error().message.substr(0, kMostReasonBytes);

@@ -12,14 +12,17 @@ class Connection;
 
 namespace omig::host {
 
-class DirectReads {
+class DirectReads : public std::enable_shared_from_this<DirectReads> {
  public:
   DirectReads(NameCache* cache, HomeTid pid, std::string node) : cache_(cache), pid_(pid), node_(std::move(node)) {}
 
   // Returns true if a read of so many bytes should not ask home. The cache is locked.
   bool takes(const NameNode& file, u64 bytes);
-  // Puts the blocks between these offsets into the tree, or as many as one call carries. The cache is not locked.
-  void load(const NodePtr& file, u64 from, u64 to);
+  // If the tree lacks a block between these offsets, this loads it and those behind it, up to `ahead` bytes beyond `to`
+  // or as many as one call carries. The cache is not locked.
+  void load(const NodePtr& file, u64 from, u64 to, u64 ahead);
+  // Has a worker load what a stream reads next, while the guest computes. The cache is locked.
+  void load_ahead(const NodePtr& file, u64 from, u64 ahead);
 
   u64 bytes() const { return direct_bytes_; }
   // Returns why the latest attempt has failed, or an empty text.
@@ -38,6 +41,7 @@ class DirectReads {
   const HomeTid pid_;
   const std::string node_;
   std::atomic<u64> direct_bytes_ = 0;
+  std::atomic<bool> is_loading_ahead_ = false;
 
   // The cache's lock protects these.
   u64 wanted_bytes_ = 0;

@@ -19,6 +19,7 @@ class NameCache {
 
   explicit NameCache(WorkerPool& workers) : workers_(workers) {}
 
+  WorkerPool& workers() { return workers_; }
   void set_home(const Endpoint& home);
   // This counts the server's messages that may tell of a change at home.
   u64 messages() const { return messages_; }
