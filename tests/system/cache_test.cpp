@@ -66,7 +66,9 @@ constexpr CacheClass kCacheClasses[] = {
 INSTANTIATE_TEST_SUITE_P(All, Cache, testing::ValuesIn(kCacheClasses),
                          [](const auto& each) { return std::string(each.param.name); });
 // The quick tier leaves these out.
-INSTANTIATE_TEST_SUITE_P(Slow, Cache, testing::Values(CacheClass{"test_mfs.py", "MfsAndNodes"}),
+INSTANTIATE_TEST_SUITE_P(Slow, Cache,
+                         testing::Values(CacheClass{"test_mfs.py", "MfsAndNodes"},
+                                         CacheClass{"test_habits.py", "CrowdedHome"}),
                          [](const auto& each) { return std::string(each.param.name); });
 
 }  // namespace

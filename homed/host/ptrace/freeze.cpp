@@ -124,7 +124,7 @@ void poll_before_rest(pid_t pid, const EngineHead& head, user_regs_struct* regs)
 
 }  // namespace
 
-Expected<> FrozenProcess::stop_thread(pid_t tid, Clock::time_point deadline) {
+Expected<> FrozenProcess::interrupt(pid_t tid) {
   const auto sleep = probe_sleep(pid_, tid);
   if (const int error = watched_.erase(tid) != 0 ? 0 : seize(tid); error != 0) {
     if (error == ETIMEDOUT) return failure(ErrorCode::busy, "busy: a thread executes another program, try again");
@@ -140,53 +140,76 @@ Expected<> FrozenProcess::stop_thread(pid_t tid, Clock::time_point deadline) {
   if (ptrace(PTRACE_INTERRUPT, tid, 0, 0) != 0 && errno != ESRCH) {
     return failure(fmt::format("cannot stop thread {}: {}", tid, strerror(errno)));
   }
+  return {};
+}
+
+// Returns true if the thread has stopped or ended.
+Expected<bool> FrozenProcess::poll_stop(pid_t tid) {
+  int status = 0;
+  const pid_t got = waitpid(tid, &status, __WALL | WNOHANG);
+  if (got < 0 && errno != EINTR) return process_ended();
+  if (got != tid) return false;
+  const auto index = std::ranges::find(tids_, tid) - tids_.begin();
+  if (!WIFSTOPPED(status)) {
+    tids_.erase(tids_.begin() + index);
+    sleeps_.erase(sleeps_.begin() + index);
+    stopped_ns_.erase(stopped_ns_.begin() + index);
+    if (tid == pid_) return process_ended();
+    return true;
+  }
+  if ((status >> 16) == PTRACE_EVENT_STOP) {
+    if (WSTOPSIG(status) != SIGTRAP) return failure(kStopped);
+    stopped_ns_[index] = monotonic_ns();
+    return true;
+  }
+  // About to take a signal: it takes it, and stops before the handler's first instruction. (Held back here it would
+  // lose its siginfo and its place in the queue with the first injected call.)
+  const bool is_call = WSTOPSIG(status) == (SIGTRAP | 0x80);
+  if (is_call) put_off_call(tid);
+  ptrace(PTRACE_INTERRUPT, tid, 0, 0);
+  ptrace(PTRACE_CONT, tid, 0, is_call ? 0 : WSTOPSIG(status));
+  return false;
+}
+
+// A thread needs a CPU to stop, which takes long just where a move is needed most. So they wait for it together, and
+// runnable ones get more time. All are waited for even after a failure, or their waits could not be resumed.
+Expected<> FrozenProcess::stop_together(std::span<const pid_t> tids, Clock::time_point deadline) {
+  constexpr std::chrono::seconds kLongestForCpu{3};
+  const auto first = std::ssize(tids_);
+  Expected<> outcome;
+  for (size_t i = 0; outcome && i < tids.size(); ++i) outcome = interrupt(tids[i]);
+  std::vector<pid_t> running(tids_.begin() + first, tids_.end());
+  const auto is_runnable = [&](pid_t tid) { return read_thread_stat(pid_, tid).value_or(ProcStat()).state == 'R'; };
+  const auto is_settled = [&](pid_t tid) {
+    const Expected<bool> has_stopped = poll_stop(tid);
+    if (!has_stopped && outcome) outcome = failure(has_stopped.error());
+    return has_stopped.value_or(true);
+  };
+  const Clock::time_point began = Clock::now();
   for (;;) {
-    int status = 0;
-    const pid_t got = waitpid(tid, &status, __WALL | WNOHANG);
-    if (got == tid && !WIFSTOPPED(status)) {
-      tids_.pop_back();
-      sleeps_.pop_back();
-      stopped_ns_.pop_back();
-      if (tid != pid_) return {};  // only this thread has ended
-      return process_ended();
-    }
-    if (got == tid) {
-      if ((status >> 16) == PTRACE_EVENT_STOP) {
-        if (WSTOPSIG(status) == SIGTRAP) {
-          stopped_ns_.back() = monotonic_ns();
-          return {};
-        }
-        return failure(kStopped);
-      }
-      // About to take a signal: it takes it, and stops before the handler's first instruction. (Held back here it would
-      // lose its siginfo and its place in the queue with the first injected call.)
-      const bool is_call = WSTOPSIG(status) == (SIGTRAP | 0x80);
-      if (is_call) put_off_call(tid);
-      ptrace(PTRACE_INTERRUPT, tid, 0, 0);
-      ptrace(PTRACE_CONT, tid, 0, is_call ? 0 : WSTOPSIG(status));
-      continue;
-    }
-    if (got < 0 && errno != EINTR) {
-      return process_ended();
-    }
-    if (Clock::now() > deadline) {
+    const Clock::time_point now = Clock::now();
+    const bool is_last = now > deadline && (now > deadline + kLongestForCpu || std::ranges::none_of(running, is_runnable));
+    std::erase_if(running, is_settled);
+    if (running.empty() || (is_last && !outcome)) return outcome;
+    if (is_last)
       return failure(ErrorCode::busy,
                      "busy: a thread does not stop now (vfork in progress or waiting for a device), try again");
-    }
-    std::this_thread::sleep_for(std::chrono::microseconds(100));  // waitpid has no time-out of its own
+    // waitpid has no time-out of its own. Asking often would take the CPU that the threads are waiting for.
+    std::this_thread::sleep_for(std::clamp<Clock::duration>((now - began) / 4, std::chrono::microseconds(100), std::chrono::milliseconds(2)));
   }
 }
 
 Expected<> FrozenProcess::stop_threads(Clock::time_point deadline) {
   for (bool found_new = true; found_new;) {
-    found_new = false;
     const bool is_first_pass = tids_.empty();
-    const auto tasks = read_tasks(pid_);
+    std::vector<pid_t> tasks = read_tasks(pid_);
     if (tasks.empty()) return process_ended();
-    for (const pid_t tid : tasks) {
-      if (std::find(tids_.begin(), tids_.end(), tid) != tids_.end()) continue;
-      found_new = true;
-      if (auto stopped = stop_thread(tid, std::min(deadline, Clock::now() + kFreezeLimit)); !stopped) return stopped;
+    std::erase_if(tasks, [&](pid_t tid) { return std::ranges::find(tids_, tid) != tids_.end(); });
+    found_new = !tasks.empty();
+    constexpr size_t kMostTogether = 32;
+    for (size_t at = 0; at < tasks.size(); at += kMostTogether) {
+      const auto group = std::span(tasks).subspan(at, std::min(kMostTogether, tasks.size() - at));
+      if (auto stopped = stop_together(group, std::min(deadline, Clock::now() + kFreezeLimit)); !stopped) return stopped;
     }
     if (found_new && !is_first_pass && Clock::now() > deadline)
       return failure(ErrorCode::busy, "busy: its threads come and go faster than they can be stopped, try again");

@@ -34,8 +34,8 @@ class FrozenProcess {
   FrozenProcess& operator=(const FrozenProcess&) = delete;
   ~FrozenProcess() { abandon(); }  // a move that has not released it has failed
 
-  // Stops every thread within the time given. After a failure the calling thread must end: only that detaches a thread
-  // that has not stopped yet.
+  // Stops every thread within the time given, and 3 s more for those that wait for a CPU. After a failure the calling
+  // thread must end: only that detaches a thread that has not stopped yet.
   Expected<> freeze(pid_t pid, std::chrono::milliseconds limit);
   // Fills the image's threads with normalised registers, captures what injected syscalls must not disturb.
   // ErrorCode::busy means that a thread is still leaving the engine, which takes it microseconds once it runs.
@@ -62,7 +62,9 @@ class FrozenProcess {
 
  private:
   Expected<> stop_threads(std::chrono::steady_clock::time_point deadline);
-  Expected<> stop_thread(pid_t tid, std::chrono::steady_clock::time_point deadline);
+  Expected<> stop_together(std::span<const pid_t> tids, std::chrono::steady_clock::time_point deadline);
+  Expected<> interrupt(pid_t tid);
+  Expected<bool> poll_stop(pid_t tid);
   void forget_threads();
   bool signal_pending(pid_t tid) const;
   void resume_wait(size_t index);  // of a thread that was stopped and not captured

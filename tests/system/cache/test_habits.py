@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """What ordinary programs do again and again: its results, and how often it waits for home."""
 import os
+import subprocess
 import sysconfig
 import unittest
 
@@ -71,6 +72,24 @@ class RepeatedMoves(Case):
             self.once(step)
             self.away.move("node2")
             self.once("got, signal.sigpending(), signal.pthread_sigmask(signal.SIG_BLOCK, [])")
+
+
+class CrowdedHome(Case):
+    def test_threads_that_wait_long_for_a_cpu_can_leave(self):
+        cpu = {min(os.sched_getaffinity(0))}
+        self.away.move("home")
+        self.away.run("import hashlib, threading", f"os.sched_setaffinity(0, {cpu})",
+                      "def work(): hashlib.pbkdf2_hmac('sha256', b'', b'', 10**9)",
+                      "for _ in range(8): threading.Thread(target=work).start()")
+        gate, opener = os.pipe()
+        loops = [subprocess.Popen(["sh", "-c", "read x; while :; do :; done"], stdin=gate) for _ in range(160)]
+        for loop in loops:
+            self.addCleanup(loop.wait)
+            os.sched_setaffinity(loop.pid, cpu)
+        self.addCleanup(lambda: [loop.kill() for loop in loops])
+        os.close(gate)
+        os.close(opener)
+        self.away.move("node2")
 
 
 if __name__ == "__main__":
