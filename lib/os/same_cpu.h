@@ -19,10 +19,9 @@ class SameCpu {
     if (cpu < 0 || cpu >= CPU_SETSIZE || sched_getaffinity(0, sizeof ours_, &ours_) != 0 ||
         sched_getaffinity(other, sizeof theirs_, &theirs_) != 0 || !CPU_ISSET(cpu, &theirs_))
       return;
-    cpu_set_t one{};
-    CPU_SET(cpu, &one);
-    is_pinned_ = sched_setaffinity(other, sizeof one, &one) == 0;
-    if (is_pinned_) sched_setaffinity(0, sizeof one, &one);
+    CPU_SET(cpu, &one_);
+    is_pinned_ = sched_setaffinity(other, sizeof one_, &one_) == 0;
+    if (is_pinned_) sched_setaffinity(0, sizeof one_, &one_);
   }
   SameCpu(const SameCpu&) = delete;
   SameCpu& operator=(const SameCpu&) = delete;
@@ -34,8 +33,10 @@ class SameCpu {
 
  private:
   // The kernel remembers the request, and a task that only its cpuset has limited must follow when that grows.
-  static void restore(pid_t task, const cpu_set_t& before) {
+  void restore(pid_t task, const cpu_set_t& before) const {
     cpu_set_t all;
+    // A set that its user has chosen meanwhile stays.
+    if (sched_getaffinity(task, sizeof all, &all) == 0 && !CPU_EQUAL(&all, &one_)) return;
     std::memset(&all, 0xff, sizeof all);
     if (sched_setaffinity(task, sizeof all, &all) != 0 || sched_getaffinity(task, sizeof all, &all) != 0 ||
         !CPU_EQUAL(&all, &before))
@@ -43,7 +44,7 @@ class SameCpu {
   }
 
   const pid_t other_;
-  cpu_set_t ours_{}, theirs_{};
+  cpu_set_t ours_{}, theirs_{}, one_{};
   bool is_pinned_ = false;
 };
 

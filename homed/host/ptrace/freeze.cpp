@@ -188,14 +188,16 @@ Expected<> FrozenProcess::stop_together(std::span<const pid_t> tids, Clock::time
   const Clock::time_point began = Clock::now();
   for (;;) {
     const Clock::time_point now = Clock::now();
-    const bool is_last = now > deadline && (now > deadline + kLongestForCpu || std::ranges::none_of(running, is_runnable));
+    const bool is_last =
+        now > deadline && (now > deadline + kLongestForCpu || std::ranges::none_of(running, is_runnable));
     std::erase_if(running, is_settled);
     if (running.empty() || (is_last && !outcome)) return outcome;
     if (is_last)
       return failure(ErrorCode::busy,
                      "busy: a thread does not stop now (vfork in progress or waiting for a device), try again");
     // waitpid has no time-out of its own. Asking often would take the CPU that the threads are waiting for.
-    std::this_thread::sleep_for(std::clamp<Clock::duration>((now - began) / 4, std::chrono::microseconds(100), std::chrono::milliseconds(2)));
+    std::this_thread::sleep_for(
+        std::clamp<Clock::duration>((now - began) / 4, std::chrono::microseconds(100), std::chrono::milliseconds(2)));
   }
 }
 
@@ -209,7 +211,8 @@ Expected<> FrozenProcess::stop_threads(Clock::time_point deadline) {
     constexpr size_t kMostTogether = 32;
     for (size_t at = 0; at < tasks.size(); at += kMostTogether) {
       const auto group = std::span(tasks).subspan(at, std::min(kMostTogether, tasks.size() - at));
-      if (auto stopped = stop_together(group, std::min(deadline, Clock::now() + kFreezeLimit)); !stopped) return stopped;
+      if (auto stopped = stop_together(group, std::min(deadline, Clock::now() + kFreezeLimit)); !stopped)
+        return stopped;
     }
     if (found_new && !is_first_pass && Clock::now() > deadline)
       return failure(ErrorCode::busy, "busy: its threads come and go faster than they can be stopped, try again");
@@ -350,7 +353,7 @@ std::vector<long> FrozenProcess::inject_all(u64 gadget, std::span<const Injected
   for (size_t i = 0; !together && i < calls.size(); ++i) {
     if (!prepare_injection(pid_, gadget, calls[i].nr, calls[i].args, safe ? stack : 0)) return results;
     if (i == 0) set_mask(pid_, ~0ull);
-    results[i] = run_injection(pid_);
+    results[i] = run_injection(pid_, true);
   }
   // With the kernel's own code of an interrupted call, if any: being let go makes it look for signals, and then it
   // restarts the call or ends it, with its restart block, as if nothing had been (signal.c, __ptrace_unlink).

@@ -277,13 +277,14 @@ bool prepare_injection(pid_t tid, u64 gadget, long nr, std::span<const u64> args
   return set_registers(tid, regs);
 }
 
-long run_injection(pid_t tid) {
-  for (int syscall_stops = 0; syscall_stops < 2;) {
-    if (ptrace(PTRACE_SYSCALL, tid, 0, 0) != 0) return -ESRCH;
+long run_injection(pid_t tid, bool delivers_stop) {
+  for (int syscall_stops = 0, delivered = 0; syscall_stops < 2;) {
+    if (ptrace(PTRACE_SYSCALL, tid, 0, delivered) != 0) return -ESRCH;
     const int status = wait_stop(tid);
     if (status < 0) return -ESRCH;
     if (WSTOPSIG(status) == (SIGTRAP | 0x80)) ++syscall_stops;
     // Anything else (a group stop passing by) is passed over: all signals but SIGKILL and SIGSTOP are blocked.
+    delivered = delivers_stop && status >> 8 == SIGSTOP ? SIGSTOP : 0;
   }
   user_regs_struct regs{};
   if (!get_registers(tid, &regs)) return -ESRCH;

@@ -56,7 +56,8 @@ long inject_syscall(pid_t tid, u64 gadget, long nr, std::span<const u64> args);
 // Its two halves: the registers of the call (rsp 0: as it is), and the two stops; the call's result is a negative errno
 // or not, -ESRCH when the thread has died.
 bool prepare_injection(pid_t tid, u64 gadget, long nr, std::span<const u64> args, u64 rsp);
-long run_injection(pid_t tid);
+// With `delivers_stop`, a SIGSTOP that comes meanwhile stops the process once its tracer has let go.
+long run_injection(pid_t tid, bool delivers_stop = false);
 
 // Where the guest's tracer works inside the guest: mapped at kAnchorAddress there.
 inline constexpr u64 kWorkBytes = 0x50000;
