@@ -234,7 +234,8 @@ void Processes::find_workers() {
 }
 
 bool Processes::consumes_stream(const Process& p) {
-  return input_of(p, false, onlooker_.ask({Look::io, p.pid, p.answerable})) == Input::busy_stream;
+  return reads_from_stream(p.pid) &&
+         input_of(p, false, onlooker_.ask({Look::io, p.pid, p.answerable})) == Input::busy_stream;
 }
 
 void Processes::discount_waiting_ancestors(const Process& p) {
