@@ -27,6 +27,7 @@ class Model:
     cpu: str
     cpus: int
     clock_ahead_s: int
+    security_module: str
 
     @property
     def folder(self) -> Path:
@@ -46,6 +47,7 @@ class VirtualMachine:
 
     def __init__(self, model: Model, number: int, network: str, bridge_holder: int) -> None:
         self.name = model.name
+        self.security_module = model.security_module
         self.address = f"{network}.{number}"
         self.folder = model.folder
         (self.folder / "job").write_text(f"""
@@ -66,7 +68,8 @@ exec busybox nc -ll -p {SHELL_PORT} -e /bin/bash
                 "-m", "768", "-accel", accelerator(), "-nographic", "-no-reboot",
                 "-rtc", f"base={clock:%Y-%m-%dT%H:%M:%S}", "-kernel", str(self.folder / "vmlinuz"),
                 "-initrd", str(self.folder / "initramfs"),
-                "-append", "console=ttyS0 quiet panic=1 mitigations=off tsc=reliable",
+                "-append", "console=ttyS0 quiet panic=1 mitigations=off tsc=reliable "
+                f"security={model.security_module.lower()}",
                 "-netdev", f"tap,id=net,ifname={tap},script=no,downscript=no",
                 "-device", f"virtio-net-pci,netdev=net,romfile=,mac=02:77:00:01:00:{number:02x}",
                 "-virtfs", "local,path=/,mount_tag=root,security_model=none,readonly=on,multidevs=remap",
