@@ -72,6 +72,7 @@ struct Settings {
   std::string cpu_baseline;                // This is a level of kCpuLevels or "auto"; empty: none.
   bool mfs = true;                         // The directories in mfs_exports are served.
   std::string mfs_exports, dfsa;           // These are directories, separated by colons.
+  std::string quota_free;                  // These are mount points, separated by colons.
   // These override the command line once they have been set. What is in force is in Config.
   std::optional<bool> balance;
   const cluster::Policy* policy = nullptr;

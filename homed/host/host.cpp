@@ -267,6 +267,7 @@ class Host final : public HomedLink::Events {
                      .moves = request.moves + 1,
                      .version = request.version,
                      .may_cache = request.may_cache,
+                     .quota_free_devices = request.quota_free_devices,
                      .token = source.conversation.link_token(source.moves)};
     try {
       auto visit = std::make_shared<Visit>(services_, std::move(facts), std::move(*sandbox));

@@ -83,6 +83,7 @@ host_sources = files(
   'files/open_file.cpp',
   'files/outbox.cpp',
   'files/prefetch.cpp',
+  'files/quota_free_mounts.cpp',
   'syscall/cached_calls.cpp',
   'syscall/constant_calls.cpp',
   'syscall/descriptor_calls.cpp',

@@ -10,6 +10,7 @@
 #include "homed/sched/scheduler.h"
 #include "lib/base/node_name.h"
 #include "lib/cluster/refusal.h"
+#include "lib/os/mounts.h"
 
 namespace omig {
 
@@ -88,6 +89,7 @@ Json depart_order(pid_t pid, const cluster::NodeEntry& target, cluster::Job job,
           {"patience", d.settings.patience_s},
           {"multipath", d.settings.mptcp},
           {"cache", d.settings.cache},
+          {"quota_free", devices_mounted_at(d.settings.quota_free)},
           {"may_grow", d.memory.free_bytes / 4}};
 }
 

@@ -46,7 +46,8 @@ constexpr std::array kTexts{TextSetting{"metrics", &Settings::metrics, false},
                             TextSetting{"notify_url", &Settings::notify_url, true},
                             TextSetting{"cpu_baseline", &Settings::cpu_baseline, false},
                             TextSetting{"mfs_exports", &Settings::mfs_exports, false},
-                            TextSetting{"dfsa", &Settings::dfsa, false}};
+                            TextSetting{"dfsa", &Settings::dfsa, false},
+                            TextSetting{"quota_free", &Settings::quota_free, false}};
 constexpr size_t kMostTextBytes = 2'000;
 
 std::string file_of(const std::string& kept_dir) { return kept_dir + "/settings.json"; }
@@ -98,7 +99,8 @@ std::string take(const Json& json, Settings& settings) {
         return fmt::format("{} must be one line of text of at most {} bytes, or off (empty in JSON)", name,
                            kMostTextBytes);
       settings.*text->value = value.get<std::string>();
-      if (!is_list_of_directories(settings.mfs_exports) || !is_list_of_directories(settings.dfsa))
+      if (!is_list_of_directories(settings.mfs_exports) || !is_list_of_directories(settings.dfsa) ||
+          !is_list_of_directories(settings.quota_free))
         return name + " must be absolute paths with colons between them, as in /data:/scratch, not " + value.dump();
       const std::string& level = settings.cpu_baseline;
       if (!level.empty() && level != "auto" && !features_of_level(level))

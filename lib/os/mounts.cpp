@@ -5,6 +5,7 @@
 
 #include <algorithm>
 
+#include "lib/os/file.h"
 #include "lib/os/proc.h"
 
 namespace omig {
@@ -57,6 +58,19 @@ std::vector<Mount> parse_mountinfo(std::string_view text) {
 }
 
 // A line is "number:controllers:path".
+// Of several mounts at one point the last is on top.
+std::vector<u64> devices_mounted_at(std::string_view points) {
+  if (points.empty()) return {};
+  const std::vector<Mount> mounts = parse_mountinfo(read_file("/proc/self/mountinfo"));
+  std::vector<u64> devices;
+  for (std::string_view point : split_at(points, ':')) {
+    while (point.size() > 1 && point.ends_with('/')) point.remove_suffix(1);
+    const auto found = std::ranges::find(mounts.rbegin(), mounts.rend(), point, &Mount::point);
+    if (found != mounts.rend()) devices.push_back(found->device);
+  }
+  return devices;
+}
+
 std::optional<std::string> cgroup_path(std::string_view text, std::string_view controller) {
   for (const std::string_view line : split_at(text, '\n')) {
     const size_t first = line.find(':');

@@ -23,6 +23,10 @@ struct Mount {
 std::vector<Mount> parse_mounts(std::string_view text);     // /proc/PID/mounts
 std::vector<Mount> parse_mountinfo(std::string_view text);  // /proc/PID/mountinfo
 
+// Returns the devices at these mount points, which are separated by colons, and leaves out other paths. Unlike stat,
+// it does not hang with a file server.
+std::vector<u64> devices_mounted_at(std::string_view points);
+
 // Returns the path in /proc/PID/cgroup for a v1 controller, or that in the v2 hierarchy if `controller` is empty.
 std::optional<std::string> cgroup_path(std::string_view text, std::string_view controller);
 

@@ -59,6 +59,7 @@ constexpr CacheClass kCacheClasses[] = {
     {"test_direct.py", "ScratchFiles"},
     {"test_servers.py", "DevShm"},
     {"test_servers.py", "FileServers"},
+    {"test_servers.py", "QuotaFree"},
     {"test_mfs.py", "Mfs"},
     {"test_mfs.py", "Dfsa"},
 };

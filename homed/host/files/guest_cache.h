@@ -5,6 +5,7 @@
 #include "homed/host/files/contents.h"
 #include "homed/host/files/descriptor_table.h"
 #include "homed/host/files/name_client.h"
+#include "homed/host/files/quota_free_mounts.h"
 
 namespace omig::host {
 
@@ -17,6 +18,8 @@ class GuestCache {
     std::string store, node;
     u64 first_seq = 0;
     std::shared_ptr<News> news;  // A child of vfork has its parent's, because it can tell it things without home.
+    std::vector<u64> quota_free_devices;
+    u32 user = 0;
   };
 
   GuestCache(const Options& options, Outbox::Transport transport)
@@ -24,6 +27,7 @@ class GuestCache {
         shared_news(options.news),
         names(shared, options.pid, options.token, news()),
         contents(shared, options.pid, options.store, options.node),
+        quota_free(options.quota_free_devices, options.user),
         outbox(options.first_seq, std::move(transport)) {}
 
   bool is_on() const { return shared != nullptr; }
@@ -59,6 +63,7 @@ class GuestCache {
   const std::shared_ptr<News> shared_news;
   NameClient names;
   Contents contents;
+  QuotaFreeMounts quota_free;
   Outbox outbox;
   DescriptorTable descriptors{outbox};
   // So many calls have gone home that a join might have saved, and the next join is due at that count.

@@ -8,6 +8,11 @@
 
 namespace omig::host {
 
+u64 credit_for(u64 free_bytes) {
+  constexpr u64 kReserve = 256 << 20, kMostCredit = 256 << 20, kShares = 16;
+  return free_bytes > kReserve ? std::min((free_bytes - kReserve) / kShares, kMostCredit) : 0;
+}
+
 void FileFacts::identify(const struct stat& as, u32 open_flags) {
   status = as;
   flags = open_flags & ~O_CLOEXEC;
@@ -36,23 +41,22 @@ void OpenFile::take_description(const wire::Description& description) {
                                        EROFS_SUPER_MAGIC_V1,
                                        kZfs,
                                        kBcachefs};
-  constexpr u64 kReserve = 256 << 20, kMostCredit = 256 << 20;
   identify(std::bit_cast<struct stat>(description.status), description.open_flags);
   knows_flags = type != Type::other;
   const bool is_local = type == Type::file && std::ranges::count(kLocal, description.fs_type) != 0;
   const bool is_nfs = type == Type::file && description.fs_type == NFS_SUPER_MAGIC;
-  is_plain |= is_local || is_nfs;
+  is_plain |= is_local || is_nfs || (type == Type::file && description.free_bytes != 0);
   closes_at_once |= is_local || (type == Type::file && is_read_only() && description.fs_type != FUSE_SUPER_MAGIC);
   credit = 0;
   if (!is_writable() || (flags & (O_SYNC | O_DIRECT)) != 0) return;
   if (type == Type::pipe && (flags & O_NONBLOCK) == 0) credit = description.pipe_room;
-  // NFS itself reports a lack of space only at a later write, at fsync or at close.
-  if (is_nfs && description.size_limit == RLIM_INFINITY) credit = kMostCredit;
-  // An old file may be cached for its age alone, so a write at home must first make it young.
-  if (is_local && !has_just_changed(status, description.now_s))
-    writes_for_home = 1;
-  else if (is_local && description.size_limit == RLIM_INFINITY && description.free_bytes > kReserve)
-    credit = std::min((description.free_bytes - kReserve) / 16, kMostCredit);
+  if (type != Type::file || description.size_limit != RLIM_INFINITY) return;
+  if (is_nfs)
+    credit = credit_for(UINT64_MAX);  // NFS itself reports a lack of space only at a later write, fsync or close.
+  else if (has_just_changed(status, description.now_s))
+    credit = credit_for(description.free_bytes);
+  else if (description.free_bytes != 0)
+    writes_for_home = 1;  // An old file may be cached for its age alone, so a write at home must first make it young.
 }
 
 }  // namespace omig::host

@@ -11,6 +11,9 @@
 
 namespace omig::host {
 
+// Returns how much may be posted to one file of a file system with so much room.
+u64 credit_for(u64 free_bytes);
+
 // A child of fork knows this much of it too.
 struct FileFacts {
   enum class Type : u8 { unknown, file, directory, pipe, null, other };

@@ -98,6 +98,7 @@ class NativeSource final : public MoveSource {
                               .platform = Platform::here(),
                               .boot_id = boot_id(),
                               .may_cache = options_.may_cache,
+                              .quota_free_devices = options_.quota_free_devices,
                               .expects_sharing = expects_sharing_,
                               .clocks = ClockShift::here(),
                               .borrowed = options_.borrowed};

@@ -19,6 +19,7 @@ struct DepartOptions {
   u32 patience_s = 0;      // wire::Hello
   bool multipath = false;  // links by MPTCP
   bool may_cache = false;
+  std::vector<u64> quota_free_devices;
   std::vector<lending::Extent> borrowed;  // See MoveRequest.
   std::string job;         // what its user said of it (lib/cluster/job.h), for the target
 };

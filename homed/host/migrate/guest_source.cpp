@@ -33,6 +33,7 @@ Expected<Offer> GuestSource::offer() {
                             .ahead = {visit.monotonic_offset_ns, visit.boottime_offset_ns},
                             .rss_bytes = rss_bytes(guest_.lead()),
                             .may_cache = visit.may_cache,
+                            .quota_free_devices = visit.quota_free_devices,
                             .home_keeps = guest_.home_memory.pages != HomeMemory::Pages::none,
                             .clocks = visit.adaptation->clocks(),
                             .borrowed = guest_.borrowed.views()};

@@ -38,6 +38,7 @@ Expected<DepartOptions> parse_order(const Json& order, DepartOptions options) {
   options.job = text_field(order, "job");
   options.patience_s = field<u32>(order, "patience", 0);
   options.may_cache = field(order, "cache", false);
+  options.quota_free_devices = quota_free_devices_in(order);
   options.borrowed = lending::extents_field(order, "borrowed");
   options.multipath = field(order, "multipath", false);
   options.remote.may_grow_bytes = field<u64>(order, "may_grow", 0);

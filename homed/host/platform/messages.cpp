@@ -136,9 +136,18 @@ Json MoveRequest::to_json(Uptime now) const {
                        {"xcr0", machine->xsave_components},
                        {"cpus", machine->possible_cpus},
                        {"kernel", machine->kernel_abilities}};
+  if (!quota_free_devices.empty()) json["quota_free"] = quota_free_devices;
   if (!borrowed.empty()) json["borrowed"] = borrowed;
   if (clocks) json["clocks"] = {{"realtime", clocks->realtime_ns}, {"tai", clocks->tai_ns}, {"raw", clocks->raw_ns}};
   return json;
+}
+
+std::vector<u64> quota_free_devices_in(const Json& json) {
+  constexpr size_t kMost = 1'000;  // The setting cannot name more.
+  std::vector<u64> devices;
+  for (const Json& each : json.value("quota_free", Json()))
+    if (each.is_number_unsigned() && devices.size() < kMost) devices.push_back(each.get<u64>());
+  return devices;
 }
 
 std::optional<MoveRequest> MoveRequest::from_json(const Json& json, Uptime now) {
@@ -163,6 +172,7 @@ std::optional<MoveRequest> MoveRequest::from_json(const Json& json, Uptime now) 
                      .keeps = field(json, "keeps", false),
                      .rss_bytes = field<u64>(json, "rss_bytes", 0),
                      .may_cache = field(json, "may_cache", false),
+                     .quota_free_devices = quota_free_devices_in(json),
                      .expects_sharing = field(json, "expects_sharing", false),
                      .home_keeps = field(json, "home_keeps", false),
                      .clocks = clocks_from_json(json),

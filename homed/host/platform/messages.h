@@ -68,6 +68,7 @@ struct MoveRequest {
   bool keeps = false;                       // The source can keep the connection for its next move.
   u64 rss_bytes = 0;                        // On a kept connection no ticket has told the target.
   bool may_cache = false;                   // Its home has a file server, and allows caching.
+  std::vector<u64> quota_free_devices;
   bool expects_sharing = false;             // It is likely to map shared memory that has a name.
   bool home_keeps = false;                  // Its home has enough memory to keep its pages.
   std::optional<ClockShift> clocks{};       // A node of an earlier release does not tell them.
@@ -78,6 +79,9 @@ struct MoveRequest {
   static std::optional<MoveRequest> from_json(const nlohmann::json& json, Uptime now);
   bool operator==(const MoveRequest&) const = default;
 };
+
+// Returns the devices of home's setting `quota_free`, from a request or an order to depart.
+std::vector<u64> quota_free_devices_in(const nlohmann::json& json);
 
 // The answer of a target that has made a cell.
 struct Welcome {

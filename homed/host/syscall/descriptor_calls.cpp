@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Calls that duplicate and close descriptors, or ask what they are.
 #include <sys/ioctl.h>
+#include <sys/statfs.h>
 #include <sys/syscall.h>
 
 #include "homed/host/syscall/cached_calls.h"
@@ -28,6 +29,10 @@ bool describe(Request& request, const FilePtr& file, bool is_shown) {
   std::vector<DeputyCall> calls{{SYS_lseek, {fd, 0, SEEK_CUR}}};
   for (auto& [number, each] : asked_for)
     calls.push_back({SYS_fcntl, {number, F_GETFL, 0, 0, 0, Argument::describe(&each.second)}});
+  QuotaFreeMounts& quota_free = request.guest().cache.quota_free;
+  struct statfs space {};
+  const bool needs_space = quota_free.needs_space(*table_of(request).lock(file).file);
+  if (needs_space) calls.push_back({SYS_fstatfs, {fd, Argument::out(writable_bytes_of(&space))}});
   const Observation asked = news.ask();
   u64 ticket = 0;
   const long position = ask_deputy(request, calls, &ticket)[0];
@@ -36,7 +41,8 @@ bool describe(Request& request, const FilePtr& file, bool is_shown) {
   for (const auto& [number, each] : asked_for) {
     const auto found = table_of(request).find(HomeFd{number});
     if (found.file != each.first || std::bit_cast<struct stat>(each.second.status).st_mode == 0) continue;
-    found->take_description(each.second);
+    if (needs_space && number == fd.value) quota_free.note_space(*file, space.f_bavail * space.f_frsize);
+    found->take_description(quota_free.complete(each.second));
     found->described = is_shown ? asked.answered(1) : Observation();
     is_open |= number == fd.value;
   }

@@ -239,7 +239,7 @@ Verdict open(Request& request) {
 void after_open(Request& request, HomeFd fd) {
   const Opening& opening = *request.opening;
   const auto file = std::make_shared<OpenFile>();
-  file->take_description(opening.described);
+  file->take_description(request.guest().cache.quota_free.complete(opening.described));
   // To find the very version that the tree has is no news.
   const auto version = [](const struct stat& s) {
     return std::tuple(s.st_dev, s.st_ino, s.st_mode, s.st_nlink, s.st_size, s.st_ctim.tv_sec, s.st_ctim.tv_nsec);
@@ -248,10 +248,11 @@ void after_open(Request& request, HomeFd fd) {
                      version(file->status) == version(stat_of(opening.expected.attributes.status));
   file->described = request.asked.answered(request.is_quiet ? 0 : 1);
   if (opening.expected.node) file->path = opening.expected.node->path;
-  const std::string own = proc_file(request.guest().home_pid.value, "");
-  if (const std::string directory = opening.path.substr(0, opening.path.rfind('/') + 1);
-      request.may_open_proc_file && (directory == "/proc/self/" || directory == own))
-    file->path = own + opening.path.substr(directory.size());
+  if (request.may_open_proc_file) {
+    const std::string own = proc_file(request.guest().home_pid.value, "");
+    const std::string directory = opening.path.substr(0, opening.path.rfind('/') + 1);
+    if (directory == "/proc/self/" || directory == own) file->path = own + opening.path.substr(directory.size());
+  }
   if (file->type == FileType::file || file->type == FileType::directory) {
     file->sharing = Sharing::none;
     file->offset = 0;

@@ -44,7 +44,9 @@ std::optional<Verdict> make_room(Request& request, DescriptorTable::Locked& file
   describe(request, file.file, is_pipe);
   const std::lock_guard lock(file.lock);
   if (has_credit(*file.file, bytes, cache.news())) return std::nullopt;
-  if (file->writes_for_home == 0) file->writes_for_home = kWritesAfterRefusal;
+  // Only now may it have turned out that the file's free space has to be asked for.
+  if (file->writes_for_home == 0)
+    file->writes_for_home = cache.quota_free.needs_space(*file.file) ? 1 : kWritesAfterRefusal;
   return Verdict::forward();
 }
 

@@ -22,6 +22,14 @@ class FileHabits(Case):
         # One round trip describes both files, with three calls.
         self.assertLess(self.away.calls_home_for("for _ in range(50): take(a), take(b)"), 240)
 
+    def test_a_mapping_shows_at_once_that_its_file_was_emptied(self):
+        self.away.move("home")
+        self.open_two("os.O_RDWR")
+        self.once("import mmap", "os.write(a, b'old bytes')", "mapped = mmap.mmap(a, 9)")
+        self.away.move("node2")
+        self.once(*["os.ftruncate(a, 0)", "os.pwrite(a, b'x', 0)", "mapped[:]", "os.pwrite(a, b'old bytes', 0)",
+                    "mapped[:]"] * 5)
+
     def test_a_seal_holds_at_once(self):
         self.once("fd = os.memfd_create('m', os.MFD_ALLOW_SEALING)", "os.fstat(fd).st_size",
                   *["os.ftruncate(fd, 0)", "os.write(fd, b'abc')"] * 3)

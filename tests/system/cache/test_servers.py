@@ -10,7 +10,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from servers import USES_NFS, Server, await_tick, common_directory, on_node, require_mounts
-from workers import Case, until
+from workers import Case, homed, until
 
 
 def write_dated(file: Path, text: str, mtime_s: int) -> None:
@@ -171,6 +171,58 @@ class FileServers(Cached):
             self.await_cached("cat('/usr/src/f')")
             write_dated(file, "other", 2000)
             self.same("cat('/usr/src/f')")
+
+
+class QuotaFree(Case):
+    WRITES = "[os.write(f, b'line\\n') for _ in range(200)] and None"
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.server = Server(self)
+        os.mkdir("m")
+
+    def declare(self, *points: str) -> str:
+        """The guest arrives anew, and by way of another node. Returns what omctl has said."""
+        self.addCleanup(homed, {"op": "set", "quota_free": ""})
+        said = subprocess.run([os.environ["OMCTL"], "set", "quota_free", ":".join(f"{self.root}/{p}" for p in points)],
+                              check=True, capture_output=True, text=True).stderr
+        for node in ("home", "node3", "node2"):
+            self.away.move(node)
+        return said
+
+    def create(self, directory: str = "m") -> None:
+        self.once(f"name = f'{directory}/{{os.getpid()}}'; f = os.open(name, os.O_RDWR | os.O_CREAT | os.O_TRUNC)")
+
+    def test_writes_wait_only_on_other_mounts(self) -> None:
+        os.mkdir("other")
+        for point in ("m", "other"):
+            self.server.mount(1, self.root / point)
+        os.mkdir("other/below")
+        said = self.declare("m/", "other/below")
+        self.assertEqual([line.split()[2] for line in said.splitlines() if "no effect" in line],
+                         [f"{self.root}/other/below"])
+        self.create("other/below")
+        self.assertGreaterEqual(self.away.calls_home_for(self.WRITES), 200)
+        self.create()
+        self.assertLess(self.away.calls_home_for(self.WRITES), 15)
+        self.assertEqual((self.server.disk / str(self.away.pid)).read_text(), 200 * "line\n")
+
+    def test_a_guest_finds_its_writes_by_any_way(self) -> None:
+        self.server.mount(1, self.root / "m")
+        self.declare("m")
+        self.create()
+        self.same(self.WRITES, "os.stat(name).st_size", "os.write(f, b'end')", "open(name).read()", "os.lseek(f, 2, 0)",
+                  "os.write(f, b'X')", "os.read(f, 9)", "os.pread(f, 9, 0)", "os.fstat(f).st_size", "os.lseek(f, 0, 2)")
+        self.once(self.WRITES, "os.close(f)", "open(name).read()")
+
+    def test_a_disk_fills_at_the_same_write_as_at_home(self) -> None:
+        subprocess.run(on_node(1, "mount", "-t", "tmpfs", "-o", "size=300m", "none", self.server.disk), check=True)
+        self.addCleanup(subprocess.run, on_node(1, "umount", "--lazy", self.server.disk), check=True)
+        self.server.mount(1, self.root / "m", "big_writes")
+        self.declare("m")
+        self.create()
+        results = self.once(*["os.write(f, bytes(1 << 20))"] * 302, "os.ftruncate(f, 0)", "os.close(f)")
+        self.assertEqual(results[299:301], [str(1 << 20), "ENOSPC"])
 
 
 if __name__ == "__main__":

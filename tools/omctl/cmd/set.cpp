@@ -4,6 +4,8 @@
 
 #include "lib/base/shell_word.h"
 #include "lib/client/facts.h"
+#include "lib/os/mounts.h"
+#include "lib/os/proc.h"
 #include "tools/omctl/client.h"
 #include "tools/omctl/cmd/setting_value.h"
 #include "tools/omctl/cmd/settings.h"
@@ -39,6 +41,14 @@ std::string describe_change(const std::string& name, const Json& before, const J
                      shell_word(setting_text(name, before)));
 }
 
+// They are not refused, because an automounter may mount them later.
+void warn_unless_mounted(std::string_view points) {
+  for (const std::string_view point : split_at(points, ':'))
+    if (!point.empty() && devices_mounted_at(point).empty())
+      print_error_line("omctl set: {} has no effect until a file system is mounted at that very path (see findmnt)",
+                       point);
+}
+
 int set_here(const SetOptions& options, const Json& before, const Json& value) {
   const auto answer = ask_homed({{"op", "set"}, {options.name, value}});
   if (!answer) return 1;
@@ -47,6 +57,7 @@ int set_here(const SetOptions& options, const Json& before, const Json& value) {
     print_json(*answer);
   else
     print_error_line("{}", describe_change(options.name, before, value, ""));
+  if (options.name == "quota_free") warn_unless_mounted(value.get<std::string>());
   return 0;
 }
 
@@ -128,7 +139,7 @@ int set_main(const cli::Words& words) {
                  "balance, policy, block, stay, lstay, quiet, mptcp, mixed_cpus, cache, speed, gateways, patience, "
                  "decay, or a limit: guests, guests_per_home, guests_per_user, guest_mb, guest_cpu, owner_load, grace; "
                  "or remote_admin, metrics, notify_command, notify_url, cpu_baseline, mfs, mfs_exports, dfsa, protect, "
-                 "protect_guests (default: show all)");
+                 "protect_guests, quota_free (default: show all)");
   CLI::Option* const value =
       app.add_option("VALUE", options.text,
                      "on, off, a number such as 4, 2G, 50% or 60s, or a text; omctl help set has each setting's");

@@ -1,0 +1,41 @@
+// SPDX-License-Identifier: Apache-2.0
+// The file systems at home that its administrator has declared free of quotas, because the kernel cannot show that.
+// Any thread may use this class.
+#pragma once
+
+#include <map>
+#include <mutex>
+#include <vector>
+
+#include "homed/host/files/open_file.h"
+
+namespace omig::host {
+
+class QuotaFreeMounts {
+ public:
+  QuotaFreeMounts(std::vector<u64> devices, u32 user) : devices_(std::move(devices)), user_(user) {}
+
+  // Returns true if the file is on one of them, and its free space has to be asked for again.
+  bool needs_space(const OpenFile& file) const;
+  void note_space(const OpenFile& file, u64 free_bytes);
+  // Fills in the free space of a file on one of them, which the deputy leaves out.
+  wire::Description complete(wire::Description description);
+
+ private:
+  // An fstatfs is a request to the server, so one answer serves several files. Each gets a share of what is left.
+  struct Space {
+    u64 measured = 0, left = 0;
+    std::chrono::steady_clock::time_point expires_at;
+
+    bool holds() const { return left >= measured / 2 && std::chrono::steady_clock::now() < expires_at; }
+  };
+
+  bool covers(const struct stat& status, u64 flags) const;
+
+  const std::vector<u64> devices_;
+  const u32 user_;
+  mutable std::mutex mutex_;  // No other lock is taken while it is held.
+  std::map<u64, Space> spaces_;
+};
+
+}  // namespace omig::host
