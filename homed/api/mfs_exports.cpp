@@ -81,7 +81,7 @@ Json MfsExports::give_ticket(const Peer& peer, const Json& request) {
   Json terms = squashed_user(request);
   terms.update({{"purpose", purpose}, {"directories", directories}, {"ticket", ticket.to_json()}});
   tickets_.give(ticket.name, {std::move(terms), peer.fingerprint, peer.generation}, now_ms() + kValidForMs);
-  return {{"ok", true}, {"ticket", ticket.to_json()}};
+  return {{"ok", true}, {"ticket", ticket.to_json()}, {"node", d_.config.name}};
 }
 
 bool MfsExports::holds(const Grant& grant) const {

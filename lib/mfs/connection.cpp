@@ -9,12 +9,15 @@
 
 namespace omig::mfs {
 
-Connection::Connection(const nlohmann::json& admission, milliseconds timeout) : timeout_(timeout) {
+Connection::Connection(const nlohmann::json& admission, milliseconds timeout, std::string_view node)
+    : timeout_(timeout) {
   const auto at = Endpoint::parse(text_field(admission, "endpoint"));
   const auto ticket = at ? Ticket::from_json(admission.value("ticket", nlohmann::json())) : std::nullopt;
   std::string ignored;
   if (ticket) server_ = Conversation::call(*at, *ticket, timeout, &ignored);
   if (server_) set_keepalive(server_.fd());
+  // The addresses alone could be those of a tunnel to another node.
+  is_local_ = server_ && !node.empty() && node == text_field(admission, "node") && is_within_machine(server_.fd());
 }
 
 Reply Connection::call(const Call& call) {
@@ -41,7 +44,8 @@ Reply Connection::call(const Call& call) {
 
 std::vector<std::string> Connection::read_blocks(u32 handle, u64 from, u64 bytes, u64 block_bytes) {
   std::vector<std::string> blocks;
-  if (const std::lock_guard lock(mutex_); is_within_machine(server_.fd())) {
+  if (is_local_) {
+    const std::lock_guard lock(mutex_);
     const CallHead head{Op::read_plain, handle, 0, 0, {from, bytes}};
     bool is_whole = server_.write(&head, sizeof head, timeout_);
     for (; is_whole && bytes > 0; bytes -= blocks.back().size()) {

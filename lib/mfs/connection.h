@@ -12,7 +12,8 @@ namespace omig::mfs {
 class Connection {
  public:
   // `admission` is homed's answer to `mfs_ticket`. The connection breaks if the server is silent for `timeout`.
-  Connection(const nlohmann::json& admission, milliseconds timeout);
+  // `node` is the caller's own, if it reads blocks.
+  Connection(const nlohmann::json& admission, milliseconds timeout, std::string_view node = "");
 
   // Returns -EIO if the connection is or gets broken. No call is ever repeated.
   Reply call(const Call& call);
@@ -23,6 +24,7 @@ class Connection {
 
  private:
   const milliseconds timeout_;
+  bool is_local_ = false;
   std::mutex mutex_;  // It is held for a whole call, and protects the following fields.
   Conversation server_;
   std::chrono::steady_clock::time_point used_at_ = std::chrono::steady_clock::now();

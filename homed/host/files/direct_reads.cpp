@@ -47,7 +47,7 @@ Expected<DirectReads::Source> DirectReads::source_of(const NodePtr& file) {
   if (answer.contains("reason")) return failure(text_field(answer, "reason"));
   const std::string server = text_field(answer, "server");
   std::shared_ptr<mfs::Connection>& connection = connections_[server];
-  if (!connection) connection = std::make_shared<mfs::Connection>(answer, kLongestSilence);
+  if (!connection) connection = std::make_shared<mfs::Connection>(answer, kLongestSilence, node_);
   const i64 handle = connection
                          ->call({mfs::Op::open_version,
                                  items.front().path,
