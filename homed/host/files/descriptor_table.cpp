@@ -214,7 +214,7 @@ bool DescriptorTable::set_closes_on_exec(HomeFd fd, std::optional<bool> closes) 
 
 void DescriptorTable::hold_back(const FilePtr& file) {
   if (unpublished_.empty()) outbox_.call_when_due([this] { publish_overdue(); });
-  unpublished_.try_emplace(file, false);
+  unpublished_.insert(file);
 }
 
 void DescriptorTable::set_offset(const Locked& file, u64 offset) {
@@ -250,7 +250,7 @@ void DescriptorTable::publish(const FilePtr& file) {
 void DescriptorTable::publish_held_back() {
   if (const FilePtr& file = reading_.file; reading_.has_shared_offset())
     set_offset({{}, file}, file->read_up_to + reading_.channel->bytes_read());
-  while (!unpublished_.empty()) publish(FilePtr(unpublished_.begin()->first));
+  while (!unpublished_.empty()) publish(FilePtr(*unpublished_.begin()));
 }
 
 void DescriptorTable::publish_all() {
@@ -262,14 +262,13 @@ void DescriptorTable::publish_all() {
 
 // The longer an open waits, the likelier it is that its name is given to another file meanwhile.
 void DescriptorTable::publish_overdue() {
-  constexpr u32 kMostIdleTurns = 4;
+  constexpr u32 kMostIdleTurns = 2;
   const std::lock_guard lock(mutex_);
   empty_channel(++channel_idle_turns_ > kMostIdleTurns);
-  if (reading_.has_shared_offset() && std::exchange(reading_.is_overdue, true)) empty_read_channel(false);
-  for (auto next = unpublished_.begin(); next != unpublished_.end();)
-    if (const auto at = next++; std::exchange(at->second, true)) publish(FilePtr(at->first));
-  if (!unpublished_.empty() || channel_file_ || reading_.has_shared_offset())
-    outbox_.call_when_due([this] { publish_overdue(); });
+  reading_.is_overdue = reading_.has_shared_offset();
+  if (reading_.is_overdue) empty_read_channel(false);
+  publish_held_back();
+  if (channel_file_) outbox_.call_when_due([this] { publish_overdue(); });
 }
 
 void DescriptorTable::post_change(const Locked& file, wire::PostedCall call, std::span<const u8> bytes) {

@@ -143,7 +143,7 @@ class DescriptorTable {
   u32 changes_at_home_ = 0;
   u64 version_ = 1, shares_ = 0;
   bool has_locks_ = false;
-  std::map<FilePtr, bool> unpublished_;  // The value says whether it is overdue.
+  std::set<FilePtr> unpublished_;
   std::vector<FilePtr> unconfirmed_;
   Reading reading_;
   WriteChannel channel_;

@@ -75,7 +75,7 @@ void Outbox::send_up_to(Lock& lock, u64 number) {
 }
 
 void Outbox::send_when_due() {
-  constexpr std::chrono::milliseconds kGatherFor{4};
+  constexpr std::chrono::milliseconds kGatherFor{8};
   Lock lock(mutex_);
   while (!is_closed_ && (prepare_ || sent_ < last_)) {
     const auto end = std::chrono::steady_clock::now() + kGatherFor;

@@ -205,6 +205,14 @@ i64 update_file(Request& request, i64 result) {
   return request.awaited_batch != 0 && result == 0 ? -file->take_late_error() : result;
 }
 
+// Returns true if an answer from here neither depends on how far the guest has read, nor tells it of any change.
+// Encoders ask for their output's offset before each frame.
+bool spares_read_channel(const Request& request) {
+  if (request.row.cached != Cached::seek) return request.row.cached == Cached::write;
+  const auto file = table_of(request).find(request.fd_arg(0));
+  return file && file->is_writable() && request.int_arg(2) == SEEK_CUR;  // Only read-only files have read channels.
+}
+
 bool maps_private_memory(const Request& request) {
   return request.row.cached == Cached::map && (request.args[3] & (MAP_ANONYMOUS | MAP_SHARED)) == MAP_ANONYMOUS;
 }
@@ -219,13 +227,13 @@ Verdict before_call(Request& request) {
   GuestCache& cache = request.guest().cache;
   if (!cache.is_on() || request.at_home || maps_private_memory(request)) return Verdict::forward();
   cache.descriptors.collect_writes();
-  const bool writes = request.row.cached == Cached::write;  // If it is posted, it tells the guest nothing.
-  if (!writes) cache.descriptors.collect_reads();
+  const bool keeps_reading = spares_read_channel(request);
+  if (!keeps_reading) cache.descriptors.collect_reads();
   request.knowledge = cache.news().knowledge();
   Verdict verdict = answer_here(request);
   if (cache.descriptors.has_closed_read_channel()) withdraw_read_channel(request);
   if (verdict.kind != Verdict::Kind::forward) return verdict;
-  if (writes) cache.descriptors.collect_reads();
+  if (keeps_reading) cache.descriptors.collect_reads();
   const bool gives_away = (request.row.cached == Cached::sends_descriptors && !has_no_control_data(request)) ||
                           request.row.nr == SYS_pidfd_getfd;
   const char* const exclusion = why_cache_would_show(request);

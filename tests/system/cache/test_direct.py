@@ -91,6 +91,11 @@ class ReadChannels(Direct):
         if self.away.calls_home_for("[os.pread(fd, 1, at) for at in range(100)]") > 50:
             self.skipTest("new files of this file system are not cached")
         self.assertLess(self.traps_for("take(20000)"), 5000)
+        # Each frame of an encoder takes one trap, for its output's offset.
+        self.once("os.lseek(fd, 0, os.SEEK_SET)", "out = os.open(f'out{os.getpid()}', os.O_RDWR | os.O_CREAT)")
+        frames = "[(take(4), os.lseek(out, 0, os.SEEK_CUR), os.write(out, b'frame')) for _ in range(2000)]"
+        self.once(frames)
+        self.assertLess(self.traps_for(frames), 3500)
 
     def test_every_other_call_finds_the_offset(self) -> None:
         for step in ("os.lseek(fd, 7, os.SEEK_SET)", "take(1, 70000)", "take(9, 16001)", "os.read(os.dup(fd), 9)",
