@@ -34,6 +34,7 @@ Expected<Offer> GuestSource::offer() {
                             .rss_bytes = rss_bytes(guest_.lead()),
                             .may_cache = visit.may_cache,
                             .quota_free_devices = visit.quota_free_devices,
+                            .expects_sharing = guest_.replicas != nullptr,
                             .home_keeps = guest_.home_memory.pages != HomeMemory::Pages::none,
                             .clocks = visit.adaptation->clocks(),
                             .borrowed = guest_.borrowed.views()};

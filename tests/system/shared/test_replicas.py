@@ -132,6 +132,7 @@ class NewMappings(ReplicaCase):
         semaphore = multiprocessing.get_context("spawn").Semaphore(0)
         self.start("/usr/bin/python3", "-c", INTERPRETER)
         self.tell("import ctypes; libc = ctypes.CDLL(None); libc.sem_open.restype = ctypes.POINTER(ctypes.c_int)")
+        self.move("node3")
         self.move("node2")
         self.tell(f"semaphore = libc.sem_open({semaphore._semlock.name.encode()}, 0)")
         self.assert_on("node2")
