@@ -58,6 +58,7 @@ constexpr CacheClass kCacheClasses[] = {
     {"test_direct.py", "RealPaths"},
     {"test_direct.py", "ScratchFiles"},
     {"test_servers.py", "DevShm"},
+    {"test_habits.py", "LearnedNames"},
     {"test_servers.py", "FileServers"},
     {"test_servers.py", "QuotaFree"},
     {"test_mfs.py", "Mfs"},

@@ -86,7 +86,9 @@ std::optional<Blocks> Contents::read(const NodePtr& file, Range range, bool may_
   if (range.bytes == 0) return Blocks();
   const u64 end = range.at + range.bytes;
   NameCache::Lock lock = cache_->lock();
-  for (NodePtr at = file->reads == 0 ? file : nullptr; at; at = at->parent.lock()) ++at->reads;
+  for (NodePtr at = file->reads == 0 ? file : nullptr; at;
+       at = at == file || at->is_listed ? at->parent.lock() : nullptr)
+    ++at->reads;
   std::optional<Blocks> blocks = blocks_at_hand(*file, range);
   if (!blocks && !may_block) return blocks;
   if (file->attributes.is_settled != 0 && !file->is_only_at_home) {

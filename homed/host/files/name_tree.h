@@ -30,7 +30,7 @@ struct NameNode {
   bool is_dropped = false;  // The name, or one above it, may stand for something else by now.
   std::string target;
   u64 request = 0;       // This has asked for a directory's survey, or for a file's hash.
-  u32 reads = 0;         // Guests have read so many files here and below.
+  u32 reads = 0;         // Guests have read so many files here, and in listed directories below.
   u64 confirmed = 0;     // Other clients' changes from before this request have been reported.
   bool is_used = false;  // A lookup has passed it. This is noted only on shared file systems.
 

@@ -8,22 +8,24 @@ namespace {
 
 // A program that lists a directory and its parent is probably walking a tree.
 NodePtr top_of_walk(NodePtr directory) {
-  for (NodePtr parent; (parent = directory->parent.lock()) && parent->is_listed;) directory = parent;
+  for (NodePtr parent; directory->is_listed && (parent = directory->parent.lock()) && parent->is_listed;)
+    directory = parent;
   return directory;
 }
 
-// Returns what is wanted of the directory's entries, and then of the rest of the tree that is being walked.
-std::vector<NodePtr> nearest(NodePtr directory, size_t most, bool (*is_wanted)(const NameNode&)) {
+// Returns what is wanted of the directory's entries, and then of the rest of the tree that is being walked from `top`.
+// Without one, only the entries count.
+std::vector<NodePtr> nearest(NodePtr directory, const NodePtr& top, size_t most, bool (*is_wanted)(const NameNode&)) {
   constexpr size_t kMostVisited = 2'048;
-  const NodePtr top = top_of_walk(directory);
   std::vector<NodePtr> found, queue{directory};
   NodePtr came_from;
   for (size_t i = 0; i < queue.size() && i < kMostVisited && found.size() < most; ++i) {
     for (const auto& [name, child] : queue[i]->children) {
       if (found.size() < most && is_wanted(*child)) found.push_back(child);
-      if (child->is_directory() && child != came_from && top->listings > 1 && top->is_listed) queue.push_back(child);
+      if (child->is_directory() && child != came_from && top && top->listings > 1 && top->is_listed)
+        queue.push_back(child);
     }
-    if (i + 1 < queue.size() || directory == top) continue;
+    if (i + 1 < queue.size() || !top || directory == top) continue;
     came_from = std::exchange(directory, directory->parent.lock());
     queue.push_back(directory);
   }
@@ -56,8 +58,8 @@ void prefetch_names(NameCache& cache, HomeTid pid, const NodePtr& directory) {
   };
   const bool is_public = (directory->attributes.status.stx_mode & S_ISVTX) != 0;
   if (directory->is_listed || (directory->children.size() >= kFew && !is_public)) survey(directory);
-  if (const NodePtr top = top_of_walk(directory); top != directory && directory->is_listed)
-    std::ranges::for_each(nearest(directory, std::min(kFactor * top->listings, kMost), is_wanted), survey);
+  if (const NodePtr top = top_of_walk(directory); top != directory)
+    std::ranges::for_each(nearest(directory, top, std::min(kFactor * top->listings, kMost), is_wanted), survey);
 }
 
 void prefetch_files(NameCache& cache, NameCache::Lock& lock, HomeTid pid, std::vector<NodePtr> files) {
@@ -86,9 +88,12 @@ void prefetch_neighbours(NameCache& cache, NameCache::Lock& lock, HomeTid pid, c
   constexpr size_t kFactor = 32, kMost = 2'048;
   const NodePtr directory = file.parent.lock();
   if (!directory || file.size() > Fetch::kMostBytes) return;
-  const size_t others_read = std::max(top_of_walk(directory)->reads, 1U) - 1;
+  NodePtr top = top_of_walk(directory);
+  // An interpreter lists its packages, but reads little of what it finds.
+  if (top->reads <= top->listings) top.reset();
+  const size_t others_read = std::max((top ? top : directory)->reads, 1U) - 1;
   const auto is_wanted = [](const NameNode& node) { return node.size() <= Fetch::kMostBytes && is_unasked_file(node); };
-  prefetch_files(cache, lock, pid, nearest(directory, std::min(kFactor * others_read, kMost), is_wanted));
+  prefetch_files(cache, lock, pid, nearest(directory, top, std::min(kFactor * others_read, kMost), is_wanted));
 }
 
 }  // namespace omig::host

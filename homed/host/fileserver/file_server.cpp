@@ -177,7 +177,7 @@ void FileServer::join(WatchedTree& tree, Session& session, const NameRequest& re
     if (tree.stable_file(path)) answer->push_back({Kind::hint, path});
     if (is_small_directory(answer->back()) && path.starts_with(cwd)) tree.list(path, false, answer);
   }
-  if (session.prefetched.insert(member.program).second) lists_.replay(member.program, tree, answer);
+  lists_.replay(session.prefetched, member.program, tree, answer);
 }
 
 // Returns true if answer_jobs() is going to answer.
@@ -245,7 +245,7 @@ void FileServer::answer(WatchedTree& tree, Session& session, const NameMessage& 
       };
       if (start_job(session, request.id, path, *file, locate)) return;
     }
-    lists_.note(member->second.program, question, std::span(answer).subspan(before));
+    lists_.note(session.prefetched, member->second.program, question, std::span(answer).subspan(before));
   }
   conclude(tree, session, Kind::done, request.id, std::move(answer));
 }

@@ -48,7 +48,7 @@ class FileServer {
     const i32 key;
     std::deque<NameMessage> requests;  // They wait while the connection is full.
     std::map<pid_t, Member> members;
-    std::set<std::string> prefetched;  // It has had the lists of these programs.
+    PrefetchLists::Reader prefetched;
     std::list<Job> jobs;
     Clock::time_point used_at = Clock::now();  // This is when it last asked for a member.
     bool is_broken = false;

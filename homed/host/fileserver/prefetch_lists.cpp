@@ -27,6 +27,11 @@ u32 described_components(const std::set<std::string, std::less<>>& described, st
 
 }  // namespace
 
+bool PrefetchLists::Reader::take(Kind kind, const std::string& path) {
+  if (questions.size() >= 8 * kMostListed) questions.clear();
+  return questions.insert(std::hash<std::string>()(path) + static_cast<size_t>(kind)).second;
+}
+
 std::string PrefetchLists::file_of(const std::string& program) const {
   return fmt::format("{}/prefetch/{:016x}", cache_dir_, std::hash<std::string>()(program));
 }
@@ -40,44 +45,51 @@ PrefetchLists::List& PrefetchLists::list_of(const std::string& program) {
     lists_.clear();
   }
   List& list = lists_[program];
+  list.version = ++last_version_;
   list.questions = decode_items(read_file(file_of(program))).value_or(NameMessage());
   for (const NameItem& question : list.questions) list.known.emplace(question.kind, question.path);
   return list;
 }
 
 // Temporary files would soon push everything else out.
-void PrefetchLists::add(const std::string& program, Kind kind, const std::string& path) {
+void PrefetchLists::add(Reader& host, const std::string& program, Kind kind, const std::string& path) {
   struct stat status {};
   if (lstat(path.c_str(), &status) != 0 || has_just_changed(status, time(nullptr))) return;
+  host.take(kind, path);
   List& list = list_of(program);
   if (!list.known.emplace(kind, path).second) return;
   list.questions.push_back({kind, path});
   list.is_changed = true;
+  list.version = ++last_version_;
   if (list.questions.size() <= kMostListed) return;
   const auto oldest = std::span(list.questions).first(kMostListed / 4);
   for (const NameItem& question : oldest) list.known.erase({question.kind, question.path});
   list.questions.erase(list.questions.begin(), list.questions.begin() + std::ssize(oldest));
 }
 
-void PrefetchLists::note(const std::string& program, const NameItem& question, std::span<const NameItem> answer) {
+void PrefetchLists::note(Reader& host, const std::string& program, const NameItem& question,
+                         std::span<const NameItem> answer) {
   if (answer.empty()) return;
   const NameItem& last = answer.back();
   if (question.kind == Kind::survey || question.kind == Kind::fetch)
-    add(program, question.kind, question.path);
+    add(host, program, question.kind, question.path);
   else if (last.kind == Kind::listing)
-    add(program, Kind::list, last.path);
+    add(host, program, Kind::list, last.path);
   else if (last.kind == Kind::present)
-    add(program, Kind::look_up, last.path);
+    add(host, program, Kind::look_up, last.path);
 }
 
-void PrefetchLists::replay(const std::string& program, WatchedTree& tree, NameMessage* answer) {
+void PrefetchLists::replay(Reader& host, const std::string& program, WatchedTree& tree, NameMessage* answer) {
   constexpr std::chrono::milliseconds kLongest{150};  // The guest waits, and so do all other hosts.
   constexpr size_t kMostItems = 8'192;
   const auto end = std::chrono::steady_clock::now() + kLongest;
   std::set<std::string, std::less<>> described;
-  for (const NameItem& question : list_of(program).questions) {
+  const List& list = list_of(program);
+  if (host.versions[program] == list.version) return;
+  for (const NameItem& question : list.questions) {
     if (answer->size() > kMostItems || std::chrono::steady_clock::now() > end) return;
     const std::string& path = question.path;
+    if (!host.take(question.kind, path)) continue;
     const size_t before = answer->size();
     if (!described.contains(path)) tree.look_up(path, described_components(described, path), answer);
     if (question.kind == Kind::list || question.kind == Kind::survey)
@@ -86,6 +98,7 @@ void PrefetchLists::replay(const std::string& program, WatchedTree& tree, NameMe
       if (item.kind == Kind::present) described.insert(item.path);
     if (question.kind == Kind::fetch) answer->push_back({Kind::hint, path});
   }
+  host.versions[program] = list.version;
 }
 
 void PrefetchLists::save() {

@@ -56,6 +56,25 @@ class FileHabits(Case):
                 self.assertEqual((told[1], file.tell()), (str(3 * turn), 3 * turn))
 
 
+class LearnedNames(Case):
+    def waits_of_import(self, node):
+        worker = self.worker()
+        worker.move(node)
+        worker.run("import asyncio, email.mime.text, http.client, logging.handlers, unittest, xml.dom.minidom")
+        return sum(wait["count"] for wait in homed({"op": "why", "pid": worker.pid})["waits"]
+                   if wait["reason"] == "a name")
+
+    def test_a_node_gets_what_the_program_has_since_used_on_another(self):
+        self.same("stat('d/f')")
+        first = self.waits_of_import("node3")
+        self.assertGreater(first, 15)
+        for _ in range(4):  # A slow home gets through only a part of its list at each join.
+            self.away.move("home")
+            self.away.move("node2")
+            self.same("stat('d/f')")
+        self.assertLess(self.waits_of_import("node2"), first / 2)
+
+
 class RepeatedMoves(Case):
     def move_on(self, node):
         answer = homed({"op": "migrate", "pid": self.away.pid, "to": node})
