@@ -174,6 +174,8 @@ for p in pids:
 
 TEST(Mosrun, WhatBelongsToItsFilesGoesHomeAndWhatComputesDoesNot) {
   Lab lab(2, {"--balance"});
+  // If the script itself were sent to node2, that would be crowded, and any of its guests might have to leave.
+  ASSERT_TRUE(lab.omctl(1, {"set", "lstay", "on"}).succeeded());
   EXPECT_EQ(output_of(lab, with_names(R"py(
 def away(child):
     known(child)
@@ -189,6 +191,7 @@ try:
     assert "marked as CPU-bound" in homed({"op": "why", "pid": computes.pid})["decision"]
     computes.kill()
     calls.kill()
+    assert homed({"op": "set", "lstay": False})["ok"]
     calls = away(busy("iojob"))
     goes_home(calls)
     assert "marked as I/O-bound" in homed({"op": "why", "pid": calls.pid})["decision"]
