@@ -78,7 +78,9 @@ int LLVMFuzzerTestOneInput(const omig::u8* data, size_t size) {
   if (!ahead.take(&call, sizeof call)) return 0;
   // Kernel calls that the engine makes by itself around this one (probing, SIGTTIN, SIGPIPE) are the kernel's business.
   if (call.flags != 0 || call.nr == wire::kReadFileCall) return 0;
-  if (call.nr == __NR_rt_sigaction && call.args[0] == engine::kAbortSignal) return 0;  // There is no anchor here.
+  // These use the anchor, which only the target "frames" has.
+  if (call.nr == wire::kBeginStageCall || (call.nr == __NR_rt_sigaction && call.args[0] == engine::kAbortSignal))
+    return 0;
   const u64 needed = engine::layout_bytes(call);
   if (needed > (1 << 20)) return 0;
   std::vector<u8> scratch(needed);
