@@ -112,10 +112,10 @@ void begin_recovery(Guest& guest) {
 
 void end_recovery(Guest& guest, std::string_view why) {
   guest.protection.is_exact = false;
-  guest.protection.recovery->held().post();
   const std::string line = fmt::format("omig: process {} {}, and may be lost with {}\n", guest.home_pid.value, why,
                                        guest.context.facts.node);
   guest.cache.outbox.post({wire::kPostWarning}, Argument::text(line).input.first(line.size()));
+  guest.protection.recovery->held().post();  // These outdate the last checkpoint, so they follow the warning.
 }
 
 }  // namespace omig::host
