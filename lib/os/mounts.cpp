@@ -57,7 +57,6 @@ std::vector<Mount> parse_mountinfo(std::string_view text) {
   return mounts;
 }
 
-// A line is "number:controllers:path".
 // Of several mounts at one point the last is on top.
 std::vector<u64> devices_mounted_at(std::string_view points) {
   if (points.empty()) return {};
@@ -71,6 +70,7 @@ std::vector<u64> devices_mounted_at(std::string_view points) {
   return devices;
 }
 
+// A line is "number:controllers:path".
 std::optional<std::string> cgroup_path(std::string_view text, std::string_view controller) {
   for (const std::string_view line : split_at(text, '\n')) {
     const size_t first = line.find(':');
