@@ -109,13 +109,18 @@ bool reads_from_stream(pid_t pid) {
   return state.revents != POLLHUP;
 }
 
-// A stage of a pipeline never sleeps while its pipe stays full. Its reads may as well be of files, so they count only
-// while it is young. Compilers and interpreters that load their files make fewer.
-Input input_of(const Process& p, bool keeps_sleeping, const Answer& io) {
+// Compilers and interpreters that load their files make fewer reads.
+bool reads_often(pid_t pid, const Answer& io) {
   constexpr u64 kMostCpuPerRead_ns = 300'000;
-  if ((!keeps_sleeping && p.age_ms >= kYoung_ms) || !reads_from_stream(p.pid)) return Input::other;
   const u64 reads = io ? leading_integer<u64>(status_field(*io, "syscr")) : 0;
-  return keeps_sleeping || reads * kMostCpuPerRead_ns > process_cpu_ns(p.pid) ? Input::busy_stream : Input::stream;
+  return reads * kMostCpuPerRead_ns > process_cpu_ns(pid);
+}
+
+// A stage of a pipeline never sleeps while its pipe stays full. Its reads may as well be of files, so they count only
+// while it is young.
+Input input_of(const Process& p, bool keeps_sleeping, const Answer& io) {
+  if ((!keeps_sleeping && p.age_ms >= kYoung_ms) || !reads_from_stream(p.pid)) return Input::other;
+  return keeps_sleeping || reads_often(p.pid, io) ? Input::busy_stream : Input::stream;
 }
 
 void note_steadiness(Process& p, const Answer& io) {
@@ -234,8 +239,8 @@ void Processes::find_workers() {
 }
 
 bool Processes::consumes_stream(const Process& p) {
-  return reads_from_stream(p.pid) &&
-         input_of(p, false, onlooker_.ask({Look::io, p.pid, p.answerable})) == Input::busy_stream;
+  return p.age_ms < kYoung_ms && reads_from_stream(p.pid) &&
+         reads_often(p.pid, onlooker_.ask({Look::io, p.pid, p.answerable}));
 }
 
 void Processes::discount_waiting_ancestors(const Process& p) {
