@@ -17,7 +17,7 @@ class QuotaFreeMounts {
 
   // Returns true if the file is on one of them, and its free space has to be asked for again.
   bool needs_space(const OpenFile& file) const;
-  void note_space(const OpenFile& file, u64 free_bytes);
+  static void note_space(const OpenFile& file, u64 free_bytes);
   // Fills in the free space of a file on one of them, which the deputy leaves out.
   wire::Description complete(wire::Description description);
 
@@ -34,8 +34,9 @@ class QuotaFreeMounts {
 
   const std::vector<u64> devices_;
   const u32 user_;
-  mutable std::mutex mutex_;  // No other lock is taken while it is held.
-  std::map<u64, Space> spaces_;
+  // All guests of a host have one home, so they share what is known of its space.
+  inline static std::mutex mutex_;  // No other lock is taken while it is held.
+  inline static std::map<u64, Space> spaces_;
 };
 
 }  // namespace omig::host
