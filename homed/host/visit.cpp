@@ -12,7 +12,6 @@
 #include "homed/host/process/recovery.h"
 #include "homed/host/shared/replicas.h"
 #include "homed/host/signal/local_waits.h"
-#include "homed/host/signal/siginfo.h"
 #include "homed/host/signal/signal_relay.h"
 #include "homed/host/stops/stops.h"
 #include "homed/host/stops/traps.h"
@@ -24,12 +23,8 @@ namespace {
 bool comes_from_home(const image::Header& header) { return header.actions_known == 0; }
 
 void queue_pending(const Guest& guest, const image::Pending& pending) {
-  const siginfo_t info = encode_siginfo(siginfo_of(pending));
   const auto thread = guest.thread(HomeTid{pending.tid});
-  if (pending.tid == 0)
-    syscall(SYS_rt_sigqueueinfo, guest.pid, info.si_signo, &info);
-  else
-    syscall(SYS_rt_tgsigqueueinfo, guest.pid, thread ? thread->tid : guest.pid, info.si_signo, &info);
+  guest.signals->queue().add(thread.get(), siginfo_of(pending));
   if (thread) thread->signal_queued = true;
 }
 

@@ -63,6 +63,7 @@ constexpr CacheClass kCacheClasses[] = {
     {"test_servers.py", "QuotaFree"},
     {"test_mfs.py", "Mfs"},
     {"test_mfs.py", "Dfsa"},
+    {"test_signal_queue.py", "FullSignalQueue"},
 };
 
 INSTANTIATE_TEST_SUITE_P(All, Cache, testing::ValuesIn(kCacheClasses),

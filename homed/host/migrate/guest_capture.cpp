@@ -111,6 +111,7 @@ Expected<> add_thread(GuestThread& thread, const EngineHead& engine, image::Imag
   const bool is_lead = image->threads.empty();
   image::Thread& captured = image->threads.emplace_back();
   add_pending(image, peek_pending(thread.tid, thread.home_tid.value, false));
+  thread.guest->signals->queue().capture(thread.home_tid, &image->pending);
   if (!capture_thread(thread.tid, &captured)) return guest_ended();
   captured.tid = thread.home_tid.value;
   if (const siginfo_t& fatal = thread.trace.fatal; fatal.si_signo != 0) {
@@ -184,6 +185,7 @@ Expected<image::Image> capture_guest(Guest& guest, const Guest::Threads& threads
     if (Expected<> added = add_thread(*thread, engine, &image); !added) return failure(added.error());
   // The process' own signals come last, as the kernel takes them, for at home both kinds may end in one queue.
   add_pending(&image, peek_pending(lead, 0, true));
+  guest.signals->queue().capture(HomeTid{0}, &image.pending);
   ignore_sigtrap_again(lead, engine, header.actions[SIGTRAP - 1]);
   set_registers(lead, image.threads.front().regs);
   set_mask(lead, image.threads.front().sigmask);

@@ -77,6 +77,7 @@ bool SignalLink::leaves_at_home(int signal) const {
 // The mutex is held. Returns the order's sequence number, or 0 if it could not be sent.
 u64 SignalLink::send_exclusion(u64 mask) {
   left_ = mask;
+  mask |= backlog_;
   return send_frame(link_, wire::Type::exclude, ++seq_, &mask, sizeof mask) ? seq_ : 0;
 }
 
@@ -105,6 +106,13 @@ u64 SignalLink::narrow_to(u64 mask) {
   if (before == kAll || before == mask) return 0;
   send_exclusion(mask);
   return mask & ~before;
+}
+
+void SignalLink::set_backlog(u64 mask) {
+  const std::lock_guard lock(mutex_);
+  backlog_ = mask;
+  has_had_backlog_ = true;
+  if (left_ != kAll) send_exclusion(left_);
 }
 
 // The network may be gone for a while, and an exec has no way to fail for that.

@@ -47,6 +47,10 @@ class SignalLink {
   void add_signalfd(u64 mask);
   // Leaves only these of the signalfds' signals at home. Returns those that were not left there before.
   u64 narrow_to(u64 mask);
+  // These stay at home as well, because the guest has no room for them.
+  void set_backlog(u64 mask);
+  // Returns true if a child of its deputy may have inherited an order to leave signals at home.
+  bool may_leave_any() const { return signalfds_ != 0 || has_had_backlog_; }
 
   // From now on all signals stay pending at home. These wait for the deputy's answer, and return false without one.
   bool hold_for_exec();
@@ -60,13 +64,14 @@ class SignalLink {
 
   SealedLink link_;
   const std::function<bool()> is_ending_;
-  std::atomic<bool> closed_ = false;
+  std::atomic<bool> closed_ = false, has_had_backlog_ = false;
 
   mutable std::mutex mutex_;  // Protects the following fields, and keeps orders in the sequence of their numbers.
   std::condition_variable answered_;
   u64 seq_ = 0, answered_seq_ = 0;
   std::atomic<u64> signalfds_;  // It may be read without the lock.
-  u64 left_;                    // The deputy was last told to leave these.
+  u64 left_;                    // The deputy was last told to leave these, and the next.
+  u64 backlog_ = 0;
   bool held_for_move_ = false;
   std::map<u64, PinRead> pin_reads_;
 };

@@ -16,8 +16,8 @@ class SignalPort {
   virtual ~SignalPort() = default;
 
   virtual SignalLink& link() = 0;
-  // All of these are queued before any handler runs. `sender` is not interrupted for them.
-  virtual void deliver(std::span<const siginfo_t> together, const GuestThread* sender = nullptr) = 0;
+  // All of these are queued before any handler runs.
+  virtual void deliver(std::span<const siginfo_t> together) = 0;
   virtual void deliver(GuestThread& thread, const siginfo_t& info) = 0;
   // `number` is from wire::Reply::signals. What was raised at home before a call ended is queued before its result.
   virtual void await_queued(u32 number) = 0;

@@ -2,10 +2,8 @@
 #include "homed/host/signal/signal_relay.h"
 
 #include <fmt/format.h>
-#include <sys/syscall.h>
 
 #include "homed/host/shared/replicas.h"
-#include "homed/host/signal/siginfo.h"
 #include "lib/base/patience.h"
 
 namespace omig::host {
@@ -129,7 +127,7 @@ void SignalRelay::take(const Heard& heard) {
   link_.tell(wire::Type::heard);
 }
 
-void SignalRelay::deliver(std::span<const siginfo_t> together, const GuestThread* sender) {
+bool SignalRelay::send(std::span<const siginfo_t> together, const GuestThread* sender, WhenFull when_full) {
   ThreadMasks masks(guest_.threads());
   std::vector<siginfo_t> wanted;
   for (const siginfo_t& info : together) {
@@ -140,39 +138,35 @@ void SignalRelay::deliver(std::span<const siginfo_t> together, const GuestThread
   Guest::Threads takers;
   for (const siginfo_t& info : wanted)
     if (auto taker = masks.taker_in_call(info.si_signo, sender)) takers.push_back(std::move(taker));
+  bool has_all = true;
   {
     const std::lock_guard lock(mutex_);
-    if (wanted.empty() || guest_.is_ending()) return;  // Its number may be another's.
+    if (wanted.empty() || guest_.is_ending()) return true;  // Its number may be another's.
     for (const siginfo_t& info : wanted) {
       const auto sending = job_control_.before_sending(info.si_signo);
-      const siginfo_t encoded = encode_siginfo(info);
-      // With a full queue it gets a plain signal at least, as it would from the kernel itself.
-      if (syscall(SYS_rt_sigqueueinfo, guest_.pid, info.si_signo, &encoded) != 0 && errno == EAGAIN)
-        kill(guest_.pid, info.si_signo);
+      has_all &= queue_.add(nullptr, info, when_full);
     }
   }
   for (const auto& taker : takers) abort_call(*taker);
   request_scan();
+  return has_all;
 }
 
-void SignalRelay::deliver(GuestThread& thread, const siginfo_t& info) {
+bool SignalRelay::send(GuestThread& thread, const siginfo_t& info, WhenFull when_full) {
   const int signal = info.si_signo;
-  if (signal <= 0 || signal > kHighestSignal || guest_.is_ending()) return;
+  if (signal <= 0 || signal > kHighestSignal || guest_.is_ending()) return true;
   const auto masks = thread.masks();
   const CallState::View call = thread.call.view();
   const u64 blocked = blocked_in(call, masks);
   const u64 bit = signal_bit(signal);
   if (signal != SIGCONT && masks && ((blocked | masks->blocked | call.awaited) & bit) == 0 &&
       (unwanted_signals(*masks) & bit) != 0)
-    return;  // R10
-  const siginfo_t encoded = encode_siginfo(info);
-  {
-    const auto sending = job_control_.before_sending(signal);
-    syscall(SYS_rt_tgsigqueueinfo, guest_.pid, thread.tid, signal, &encoded);
-  }
+    return true;  // R10
+  if (const auto sending = job_control_.before_sending(signal); !queue_.add(&thread, info, when_full)) return false;
   thread.signal_queued = true;
   if (call.in_call && (blocked & bit) == 0) abort_call(thread);
   request_scan();
+  return true;
 }
 
 bool SignalRelay::abort_call(GuestThread& thread) {
@@ -248,13 +242,29 @@ void SignalRelay::request_scan() {
 void SignalRelay::scan() {
   if (!wants_scan_.exchange(false) || guest_.is_ending()) return;
   const Guest::Threads threads = guest_.threads();
-  const bool waiting = abort_calls_with_signals(threads);
+  if (queue_.backlog() != 0 && !guest_.freezing) drain_backlog(threads);
+  const bool waiting = abort_calls_with_signals(threads) || queue_.backlog() != 0;
   const bool has_signalfds = link_.signalfds() != 0;
   if (has_signalfds) follow_signalfds(threads);
   if (!waiting && !has_signalfds && guest_.account.get().cpu_s.soft == RLIM_INFINITY) return;
   wants_scan_ = true;
   const bool soon = waiting && SteadyClock::now() - requested_at_.load() < kSoonFor;
   guest_.context.tracer.request_tick(soon ? kScanSoon : kScanLater);
+}
+
+// A signal of which the kernel has no instance cannot be seen by the program, however long that waits for it.
+void SignalRelay::drain_backlog(const Guest::Threads& threads) {
+  constexpr u32 kMostStarvedScans = 10;
+  const bool has_progressed = queue_.retry();
+  u64 unseen = queue_.backlog();
+  for (const auto& thread : threads) {
+    thread->signal_queued = true;
+    if (const auto masks = thread->masks()) unseen &= ~(masks->pending | masks->shared_pending);
+  }
+  if (has_progressed) requested_at_ = SteadyClock::now();
+  starved_scans_ = has_progressed || unseen == 0 ? 0 : starved_scans_ + 1;
+  if (starved_scans_ == kMostStarvedScans)
+    guest_.context.recaller.recall(guest_.shared_from_this(), "this node has no room for its signals (ulimit -i)");
 }
 
 // R4: a thread in a received call cannot see its own pending signals. Returns true if a thread has one yet to take.

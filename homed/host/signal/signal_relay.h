@@ -9,6 +9,7 @@
 #include "homed/host/net/signal_link.h"
 #include "homed/host/process/guest.h"
 #include "homed/host/signal/deferred_results.h"
+#include "homed/host/signal/signal_queue.h"
 
 namespace omig::host {
 
@@ -47,11 +48,15 @@ class SignalRelay final : public SignalPort {
   SignalLink& link() override { return link_; }
   JobControl& job_control() { return job_control_; }
   DeferredResults& deferred_results() { return deferred_results_; }
+  SignalQueue& queue() { return queue_; }
   // Begins to listen. From now on the end of the deputy is noticed.
   void start();
 
-  void deliver(std::span<const siginfo_t> together, const GuestThread* sender = nullptr) override;
-  void deliver(GuestThread& thread, const siginfo_t& info) override;
+  void deliver(std::span<const siginfo_t> together) override { send(together, nullptr, WhenFull::keep); }
+  void deliver(GuestThread& thread, const siginfo_t& info) override { send(thread, info, WhenFull::keep); }
+  // These return false if a signal is refused. `sender` is not interrupted.
+  bool send(std::span<const siginfo_t> together, const GuestThread* sender, WhenFull when_full);
+  bool send(GuestThread& thread, const siginfo_t& info, WhenFull when_full);
   // The tracer calls this before it lets a signal be delivered.
   void await_batch() { const std::lock_guard lock(mutex_); }
   // Returns false if the thread is in no call that can still be aborted.
@@ -79,10 +84,12 @@ class SignalRelay final : public SignalPort {
   void take(const Heard& heard);
   bool abort_calls_with_signals(const Guest::Threads& threads);
   bool let_handlers_run();
+  void drain_backlog(const Guest::Threads& threads);
   void follow_signalfds(const Guest::Threads& threads);
 
   Guest& guest_;
   SignalLink link_;
+  SignalQueue queue_{guest_, link_};
   JobControl job_control_;
   DeferredResults deferred_results_;
   std::atomic<u32> seen_ = 0;
@@ -91,6 +98,7 @@ class SignalRelay final : public SignalPort {
   size_t unacknowledged_ = 0;  // Only the worker that listens uses this.
   u64 scanned_cpu_ns_ = 0;     // Only the tracer uses these.
   bool had_run_ = true;
+  u32 starved_scans_ = 0;
 
   std::mutex mutex_;  // It is held while signals that came together are queued.
   std::condition_variable queued_;

@@ -391,7 +391,7 @@ void Births::bind_child(GuestThread& parent, pid_t child, bool by_vfork) {
       ++parent.guest->vfork_children;
     }
     guest->signals->start();
-    if (guest->signals->link().signalfds() != 0) guest->signals->link().announce_signalfds();
+    if (parent.guest->signals->link().may_leave_any()) guest->signals->link().announce_signalfds();
     guest->signals->request_scan();
   }
   birth->settled.set_value();

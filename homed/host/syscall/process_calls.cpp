@@ -124,10 +124,12 @@ Verdict exec(Request& request) {
   if (guest.timers.may_profile()) return Verdict::go_home("it executes a program that inherits its profiling timers");
   guest.cache.flush(true);
   SignalLink& signals = guest.signals->link();
-  const auto masks = signals.hold_for_exec() ? request.thread.masks() : std::nullopt;
+  if (!signals.hold_for_exec()) return Verdict::ended();
+  const u64 backlog = guest.signals->queue().backlog();
+  const auto masks = request.thread.masks();
   if (!masks) return Verdict::ended();
   // Pending signals survive an exec, so they must be at home by then.
-  if ((masks->pending | masks->shared_pending) != 0)
+  if ((backlog | masks->pending | masks->shared_pending) != 0)
     return Verdict::go_home("it executes a program while signals are pending");
   guest.settle_files(request.home);
   head.sigmask = masks->blocked;

@@ -75,11 +75,10 @@ Verdict kill(Request& request) {
     info->si_uid = guest.context.facts.home_uid;
   }
   info->si_signo = signal;
-  if (receiver)
-    guest.signals->deliver(*receiver, *info);
-  else
-    guest.signals->deliver({&*info, 1}, &request.thread);
-  return Verdict::answer(0);
+  const WhenFull when_full = info->si_code == SI_USER ? WhenFull::keep : WhenFull::refuse;  // kill(2) never fails so.
+  const bool is_sent = receiver ? guest.signals->send(*receiver, *info, when_full)
+                                : guest.signals->send({&*info, 1}, &request.thread, when_full);
+  return Verdict::answer(is_sent || when_full == WhenFull::keep ? 0 : -EAGAIN);
 }
 
 // SIGCHLD's action decides at home whether children become zombies; the handler itself runs here.

@@ -1,0 +1,54 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "homed/host/signal/signal_queue.h"
+
+#include <sys/syscall.h>
+
+#include "homed/host/signal/siginfo.h"
+
+namespace omig::host {
+
+// Returns false only for lack of room. A signal for a thread that has ended is gone, as it is natively.
+bool SignalQueue::pass_on(const Entry& entry) const {
+  const siginfo_t encoded = encode_siginfo(entry.info);
+  const long result = entry.tid != 0 ? syscall(SYS_rt_tgsigqueueinfo, guest_.pid, entry.tid, encoded.si_signo, &encoded)
+                                     : syscall(SYS_rt_sigqueueinfo, guest_.pid, encoded.si_signo, &encoded);
+  return result == 0 || errno != EAGAIN;
+}
+
+void SignalQueue::set_mask(u64 mask) {
+  if (mask_.exchange(mask) != mask) link_.set_backlog(mask);
+}
+
+bool SignalQueue::add(const GuestThread* thread, const siginfo_t& info, WhenFull when_full) {
+  constexpr size_t kMostWaiting = 65'536;  // This is more than a link holds until home has heard of the backlog.
+  const Entry entry = thread != nullptr ? Entry{thread->tid, thread->home_tid, info} : Entry{.info = info};
+  const u64 bit = signal_bit(info.si_signo);
+  const std::lock_guard lock(mutex_);
+  if ((mask_ & bit) == 0 && pass_on(entry)) return true;
+  if (when_full == WhenFull::refuse || waiting_.size() >= kMostWaiting) return false;
+  waiting_.push_back(entry);
+  set_mask(mask_ | bit);
+  return true;
+}
+
+bool SignalQueue::retry() {
+  const std::lock_guard lock(mutex_);
+  const size_t before = waiting_.size();
+  while (!waiting_.empty() && pass_on(waiting_.front())) waiting_.pop_front();
+  if (waiting_.size() == before) return false;
+  u64 mask = 0;
+  for (const Entry& entry : waiting_) mask |= signal_bit(entry.info.si_signo);
+  set_mask(mask);
+  return true;
+}
+
+void SignalQueue::capture(HomeTid target, std::vector<image::Pending>* pending) const {
+  const std::lock_guard lock(mutex_);
+  for (const Entry& entry : waiting_) {
+    if (entry.home_tid != target) continue;
+    pending->push_back({.tid = target.value});
+    std::memcpy(pending->back().siginfo, &entry.info, sizeof entry.info);
+  }
+}
+
+}  // namespace omig::host

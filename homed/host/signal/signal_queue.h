@@ -1,0 +1,45 @@
+// SPDX-License-Identifier: Apache-2.0
+// Queues signals in a guest's kernel. Real-time signals for which that has no room (RLIMIT_SIGPENDING) wait here in
+// order, because their senders have been told that they were sent. Any thread may use this class.
+#pragma once
+
+#include <deque>
+
+#include "homed/host/process/guest.h"
+
+namespace omig::host {
+
+// Only the guest itself can still be told that there is no room for a signal that it sends.
+enum class WhenFull : u8 { keep, refuse };
+
+class SignalQueue {
+ public:
+  SignalQueue(const Guest& guest, SignalLink& link) : guest_(guest), link_(link) {}
+
+  // Without a thread the signal is for the process. Returns false if it is refused.
+  bool add(const GuestThread* thread, const siginfo_t& info, WhenFull when_full = WhenFull::keep);
+  // Passes on what has room by now. Returns true if that was any.
+  bool retry();
+  // Returns the mask of the signals that wait. Home keeps further ones of these, so its limit holds their senders back.
+  u64 backlog() const { return mask_; }
+  // Appends those that wait for this thread, or with 0 for the process.
+  void capture(HomeTid target, std::vector<image::Pending>* pending) const;
+
+ private:
+  struct Entry {
+    pid_t tid = 0;
+    HomeTid home_tid;
+    siginfo_t info{};
+  };
+
+  bool pass_on(const Entry& entry) const;
+  void set_mask(u64 mask);
+
+  const Guest& guest_;
+  SignalLink& link_;
+  std::atomic<u64> mask_ = 0;
+  mutable std::mutex mutex_;  // Protects the next field, and is taken before the link's.
+  std::deque<Entry> waiting_;
+};
+
+}  // namespace omig::host
