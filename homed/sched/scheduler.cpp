@@ -28,6 +28,17 @@ bool is_about_to_end(const Daemon& d, const Process& p, bool has_clear_target) {
   return done < 2 && (!has_clear_target || done > 0.6);
 }
 
+bool mostly_waits(const Daemon& d, double calls_per_s, u32 home_id) {
+  return calls_per_s * d.links.call_s(home_id) > 0.5;
+}
+
+// Only its home knows a guest's program, so each that computes is taken for a short one at first.
+bool may_be_short(const Daemon& d, const cluster::Candidate& guest) {
+  constexpr i64 kShortVisit_ms = 10'000;
+  return guest.resident_ms < kShortVisit_ms && guest.kind != cluster::JobKind::io &&
+         !mostly_waits(d, guest.calls_per_s, guest.home_id);
+}
+
 // Says what a process at home would do away, per second of CPU time. Its reads and writes are taken to be answered by
 // the file layer. How often it waits for home is known only from what hosts have counted, of it or else of its program.
 void foresee_calls(const Daemon& d, const Process& p, const cluster::Program* known, cluster::Candidate* c) {
@@ -98,7 +109,7 @@ cluster::Candidate candidate_of(Daemon& d, const VisitorKey& key, const Visitor&
   // A borrower's calls fetch pages, which it would have to do again wherever it went.
   // Those that fill the caches linger in the rates, so at first they count only if they take most of its time.
   const bool calls_count =
-      !v.borrows && (c.resident_ms >= 2 * cluster::kWarmUp_ms || v.calls_per_s * d.links.call_s(c.home_id) > 0.5);
+      !v.borrows && (c.resident_ms >= 2 * cluster::kWarmUp_ms || mostly_waits(d, v.calls_per_s, c.home_id));
   c.calls_per_s = calls_count ? v.calls_per_s : 0;
   c.bytes_per_s = calls_count ? v.bytes_per_s : 0;
   c.cpu_per_s = v.cpu_per_s;
@@ -329,10 +340,12 @@ void Scheduler::decide() {
   state.moves_left = kMovesAtOnce - d_.on_their_way;
   const bool has_clear_target = std::ranges::any_of(state.others, [&](const cluster::NodeLoad& n) {
     const bool is_idle = cluster::has_free_cpu(n.load(), 1, n.cpus);
-    return n.accepts && (is_idle || 1.5 * (n.load() + 1) / n.cpus <= state.self.load() / state.self.cpus);
+    return n.accepts && (is_idle || 2.5 * (n.load() + 1) / n.cpus <= state.self.load() / state.self.cpus);
   });
   for (cluster::Candidate& c : state.running)
-    if (!c.away && c.movable && is_about_to_end(d_, d_.processes.all().at(c.pid), has_clear_target)) c.movable = false;
+    if (c.movable && (c.away ? !has_clear_target && may_be_short(d_, c)
+                             : is_about_to_end(d_, d_.processes.all().at(c.pid), has_clear_target)))
+      c.movable = false;
   for (const auto& decision : cluster::decide(state, d_.incarnation + rounds_++, *d_.config.policy)) {
     VisitorKey key{d_.config.name, decision.pid};
     if (decision.home_id != d_.config.id) {

@@ -62,9 +62,9 @@ bool computes(pid_t pid) {
 
 // Returns this node's load as a new program is to be weighed against it.
 cluster::NodeLoad home_without(Daemon& d, const Process& p, double demand) {
-  cluster::NodeLoad home = own_entry(d, 0);
+  cluster::NodeEntry home = own_entry(d, 0);
   home.runnable = std::max(0.0, home.runnable - p.meter.demand());
-  const double serving = d.serving.recent();
+  const double serving = home.away > 0 ? d.serving.recent() : 0;
   if (cluster::has_free_cpu(home.load() + serving / std::min(home.cpus, 1.0), demand, home.cpus)) {
     home.runnable = std::min(home.runnable, std::max(0.0, home.cpus - demand));
   } else if (const double more = cluster::load_of_serving(serving, home.runnable, home.cpus); more > 0) {
@@ -122,7 +122,7 @@ void Starts::announced(pid_t pid) {
                        (process != d_.processes.all().end() && stays_by_order(process->second.job));
   if (!d_.config.balance || d_.settings.stay || d_.settings.lstay || by_hand ||
       d_.config.policy->start == cluster::StartRule::home || wish == cluster::StartWish::never ||
-      placing_ >= kMostPlacing)
+      placing_ >= kMostPlacing + held_.size())
     return;
   ++placing_;
   if (wish == cluster::StartWish::at_once && runs_.contains(pid) && !d_.window.all().empty()) {
@@ -161,7 +161,8 @@ void Starts::observe() {
     if (p.where == Where::home && p.moves != p.moves_when_counted) count_waits(p);
   for (auto& [pid, run] : runs_) {
     const auto it = d_.processes.all().find(pid);
-    if (it == d_.processes.all().end()) continue;
+    // One that waits for its place shows nothing of its program.
+    if (it == d_.processes.all().end() || run.placed) continue;
     const Process& p = it->second;
     cluster::Program& seen = run.so_far;
     if (!p.has_run && p.where != Where::home) continue;
@@ -200,6 +201,7 @@ void Starts::conclude(pid_t pid) {
     run.bytes_per_s = per_cpu_s(visit.bytes, visit);
   }
   if (it->second.node != 0) ends_.push_back({it->second.node, it->second.demand, now_ms()});
+  if (stagger_.ended(pid) && !held_.empty()) held_.begin()->second->cancel();
   file_.note_change();
   d_.programs.ended(it->second.name, run, now_ms());
   runs_.erase(it);
@@ -249,6 +251,9 @@ cluster::NodeLoad Starts::load_of(const cluster::Seen& node) {
     if (end.node == load.id && end.at_ms > node.produced_ms) load.runnable = std::max(0.0, load.runnable - end.demand);
   for (const auto& [pid, move] : offers_)
     if (move.target_id == load.id) load.reserved += move.demand;
+  // Of equally full nodes, the one that is ready first is chosen.
+  constexpr double kTieBreak = 0.2;
+  load.reserved += kTieBreak * static_cast<double>(stagger_.wait_ms(load, now_ms())) / cluster::Stagger::kLongest_ms;
   return load;
 }
 
@@ -285,6 +290,29 @@ cluster::StartView Starts::view_of(const Process& p, const Search& search) {
   return view;
 }
 
+milliseconds Starts::claim_start(pid_t pid, const cluster::StartView& view, const cluster::StartStep& step) {
+  constexpr size_t kMostHeld = 256;
+  if (step.kind == cluster::StartStep::Kind::wait) return {};
+  const cluster::Seen* const target = d_.window.find(step.offer.target_id);
+  const cluster::NodeLoad node = target != nullptr ? load_of(*target) : view.home;
+  const Run& run = runs_.at(pid);
+  const cluster::Program* const program = d_.programs.find(run.name);
+  if (!run.placed || program == nullptr || d_.config.policy->start != cluster::StartRule::probe) return {};
+  const i64 now = now_ms();
+  const i64 wait_ms =
+      std::min(stagger_.wait_ms(node, now), run.began_ms + cluster::Stagger::patience_ms(node, program->cpu_ms) - now);
+  if (wait_ms > 0 && held_.size() < kMostHeld) return milliseconds(wait_ms);
+  stagger_.started(pid, node, program->cpu_ms, now);
+  return {};
+}
+
+awaitable<void> Starts::hold(pid_t pid, milliseconds wait) {
+  d_.processes.all().at(pid).meter.forget();
+  const auto timer = held_[pid] = std::make_shared<asio::steady_timer>(d_.io);
+  co_await net::pause(*timer, wait);
+  held_.erase(pid);
+}
+
 awaitable<bool> Starts::offer(cluster::MoveDecision move, cluster::NodeLoad home, i64 began_ms, Search* search) {
   const VisitorKey key{d_.config.name, move.pid};
   cluster::PlacementState state;
@@ -311,6 +339,7 @@ awaitable<bool> Starts::offer(cluster::MoveDecision move, cluster::NodeLoad home
   } else if (declined.empty()) {
     moves_.release(key, move.target_id);
   }
+  stagger_.ended(move.pid);
   search->asked.push_back(move.target_id);
   if (!move.own_cpu) ++search->last_offers;
   co_return move.urgent;  // that rule would name the same node again
@@ -346,6 +375,10 @@ awaitable<void> Starts::place(pid_t pid, i64 began_ms, bool wait_a_while) {
     ++steps;
     const cluster::StartView view = view_of(*p, search);
     const cluster::StartStep step = cluster::next_step(view, d_.incarnation + turn_, *d_.config.policy);
+    if (const milliseconds wait = claim_start(pid, view, step); wait.count() > 0) {
+      co_await hold(pid, wait);
+      continue;
+    }
     if (step.kind == cluster::StartStep::Kind::here) co_return;
     if (step.kind == cluster::StartStep::Kind::offer) {
       const bool is_over = co_await offer(step.offer, view.home, began_ms, &search);

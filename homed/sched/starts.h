@@ -13,6 +13,7 @@
 #include "homed/migrate/moves.h"
 #include "homed/sched/known_programs.h"
 #include "homed/sched/programs_file.h"
+#include "lib/cluster/stagger.h"
 #include "lib/cluster/start.h"
 
 namespace omig {
@@ -62,6 +63,10 @@ class Starts {
   const Process* still(pid_t pid, i64 began_ms);
   cluster::NodeLoad load_of(const cluster::Seen& node);
   cluster::StartView view_of(const Process& p, const Search& search);
+  // Returns how long the process is to wait before this step. With 0 it counts as started.
+  milliseconds claim_start(pid_t pid, const cluster::StartView& view, const cluster::StartStep& step);
+  // The wait ends early if another program's head start does.
+  awaitable<void> hold(pid_t pid, milliseconds wait);
   // Returns true if the search is over.
   awaitable<bool> offer(cluster::MoveDecision move, cluster::NodeLoad home, i64 began_ms, Search* search);
 
@@ -72,7 +77,9 @@ class Starts {
   ProgramsFile file_{d_.config.kept_dir, d_.programs};
   std::vector<End> ends_;
   std::map<pid_t, cluster::MoveDecision> offers_;  // These have not been answered yet.
-  u32 placing_ = 0;
+  cluster::Stagger stagger_;
+  std::map<pid_t, std::shared_ptr<asio::steady_timer>> held_;
+  u32 placing_ = 0;  // This includes those that are held.
   u32 turn_ = 0;
 };
 
