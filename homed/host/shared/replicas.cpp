@@ -11,11 +11,13 @@ namespace {
 
 u64 start_of_block(Range view, u64 address) { return address - (address - view.lower()) % wire::kDigestBlockBytes; }
 
+constexpr std::chrono::milliseconds kShortestLife{100};
+
 // Renewing replicas is to take a twentieth of the guest's time.
 Replicas::Clock::duration lifetime_for(Replicas::Clock::duration cost) {
   constexpr int kTimesTheCost = 20;
-  constexpr Replicas::Clock::duration kShortest = std::chrono::milliseconds(100), kLongest = std::chrono::seconds(5);
-  return std::clamp(kTimesTheCost * cost, kShortest, kLongest);
+  constexpr Replicas::Clock::duration kLongest = std::chrono::seconds(5);
+  return std::clamp<Replicas::Clock::duration>(kTimesTheCost * cost, kShortestLife, kLongest);
 }
 
 }  // namespace
@@ -40,12 +42,14 @@ std::vector<LocalPages::View> views_to_replicate(const image::Image& image, std:
 }
 
 // A view that cannot be added stays a plain remote mapping.
-void Replicas::add_view(LocalPages::View view) {
+void Replicas::add_view(LocalPages::View view, std::optional<FileVersion> version) {
+  if (version) watched_.add(view.range, view.offset, std::move(*version));
   const std::lock_guard lock(mutex_);
   pages_.add_view(std::move(view));
 }
 
 void Replicas::remove_views(Range range) {
+  watched_.remove(range);
   const std::lock_guard lock(mutex_);
   drop_pages();
   for (const Range& view : pages_.views())
@@ -76,6 +80,10 @@ std::vector<ViewBlock> Replicas::choose_blocks(u64 address, u64 bytes) const {
   return blocks;
 }
 
+void Replicas::digest(Deputy& home, std::span<ViewBlock> blocks) {
+  watched_.digest(blocks, [&] { reader_->digest(home, blocks); });
+}
+
 // Each step compares all present blocks again, so the steps grow with them.
 bool Replicas::extend(Deputy& home, pid_t thread, u64 address, const std::atomic<bool>& is_freezing) {
   constexpr u64 kFirstBytes = 1 << 20, kMostWarmUpBytes = 64 << 20;
@@ -99,7 +107,7 @@ bool Replicas::extend(Deputy& home, pid_t thread, u64 address, const std::atomic
   lock.unlock();
 
   const Clock::time_point began = Clock::now();
-  reader_->digest(home, blocks);
+  digest(home, blocks);
   const Clock::time_point digested = Clock::now();
   const auto goes_on = [&] { return epoch == epoch_ && !is_freezing; };
   const u64 fetched = reader_->fill(home, &blocks, std::max(kFirstBytes, present), goes_on);
@@ -131,7 +139,7 @@ bool Replicas::validate_and_install(Deputy& home, std::vector<ViewBlock> blocks,
   for (const auto& [address, block] : present_) blocks.push_back(block);
   lock.unlock();
   std::vector<ViewBlock> now = blocks;
-  reader_->digest(home, now);
+  digest(home, now);
   for (size_t i = blocks.size(); i-- > 0;) {
     ViewBlock& block = blocks[i];
     const std::lock_guard each(mutex_);
@@ -171,10 +179,19 @@ std::shared_lock<std::shared_mutex> Replicas::suspend(bool is_load) {
 }
 
 std::optional<std::chrono::milliseconds> Replicas::expire() {
-  const std::lock_guard lock(mutex_);
+  std::unique_lock lock(mutex_);
   if (present_.empty() || expires_at_ == Clock::time_point::max()) return std::nullopt;
   const Clock::duration left = expires_at_ - Clock::now();
   if (left > Clock::duration()) return std::chrono::ceil<std::chrono::milliseconds>(left);
+  std::vector<ViewBlock> blocks;
+  for (const auto& [address, block] : present_) blocks.push_back(block);
+  lock.unlock();
+  const bool are_current = watched_.are_current(blocks);
+  lock.lock();
+  if (are_current) {
+    expires_at_ = Clock::now() + kShortestLife;
+    return kShortestLife;
+  }
   drop_pages();
   return std::nullopt;
 }
