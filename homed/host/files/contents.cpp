@@ -134,7 +134,11 @@ std::shared_ptr<const Fd> Contents::copy(const NodePtr& file, bool may_travel) {
       !made && !store.empty() && size > kMostSmallBytes && ((own = open_own_file(file->path, size)) || may_travel)) {
     const std::optional<Sha256> hash = hash_of(*file);
     if (Fd brought = hash ? open_own_file(store + "/files/" + known_hash(*file), size) : Fd()) own = std::move(brought);
-    if (hash && own)
+    // Programs of one kind start together. The first makes the copy, and the others find it.
+    static std::mutex copying;
+    const std::lock_guard turn(copying);
+    made = open_stored_content(store, version);
+    if (!made && hash && own)
       made = store_content(
           store, version, [&](u64 at) { return read_block(own.get(), at, size); }, hash);
   }

@@ -114,8 +114,8 @@ std::map<i32, DescriptorTable::FilePtr> DescriptorTable::to_describe_with(HomeFd
   std::map<i32, FilePtr> others;
   for (auto at = descriptors_.begin(); at != descriptors_.end() && at->first <= kHighest; ++at) {
     OpenFile& file = *at->second.file;
-    const bool is_recent = file.recent_stats > 0 && file.numbers.front() == at->first && file.closes_at_once;
-    if (is_recent) --file.recent_stats;
+    const bool is_recent = file.turns_described > 0 && file.numbers.front() == at->first && file.closes_at_once;
+    if (is_recent) --file.turns_described;
     if (!file.deferred && (is_recent || std::max(fd.value, at->first) <= STDERR_FILENO))
       others[at->first] = at->second.file;
   }

@@ -41,6 +41,13 @@ Walk NameClient::look_up(const Lookup& lookup, bool may_block) {
   return {};
 }
 
+// A linker reads what has been made in a directory since its survey, so that is worth another.
+bool NameClient::finds_many_new_names(const NodePtr& directory) {
+  constexpr u32 kMany = 3;
+  if (misses_.directory.lock() != directory || misses_.news != news_.latest()) misses_ = {directory, news_.latest()};
+  return ++misses_.count == kMany;
+}
+
 // A small file comes with its name.
 void NameClient::ask(NameCache::Lock& lock, const Walk& miss, Need need, NameMessage questions) {
   if (miss.outcome != Walk::Outcome::miss)
@@ -55,6 +62,7 @@ void NameClient::ask(NameCache::Lock& lock, const Walk& miss, Need need, NameMes
     lock.lock();
   }
   const u64 request = cache_->ask({.pid = pid_.value}, std::move(questions));
+  if (miss.node && finds_many_new_names(miss.node)) miss.node->request = 0;
   if (miss.node) prefetch_names(*cache_, pid_, miss.node);
   cache_->await(lock, request, WaitReason::name);
 }

@@ -53,6 +53,7 @@ class NameClient {
 
  private:
   bool is_member() const { return session_ != 0 && session_ == cache_->session(); }
+  bool finds_many_new_names(const NodePtr& directory);
   void ask(NameCache::Lock& lock, const Walk& miss, Need need, NameMessage questions);
 
   NameCache* const cache_;
@@ -70,6 +71,11 @@ class NameClient {
   std::optional<NameRef> cwd_;  // There is none if the tree cannot have it.
   u64 cwd_changes_ = 0;
   Confirmations confirmations_;
+  struct Misses {
+    NameRef directory;
+    u64 news = 0;
+    u32 count = 0;
+  } misses_;  // The last questions were all about this directory, without news in between.
 };
 
 }  // namespace omig::host

@@ -84,12 +84,14 @@ struct OpenFile : FileFacts {
   u32 writes_for_home = 0;  // So many writes go home before credit is asked for again.
   bool is_created = false;  // It was opened with O_EXCL, so the process is its owner.
   bool can_shrink = false;  // Home has emptied it, so no rule forbids that.
-  u32 recent_stats = 0;     // It is described along with so many more files.
+  u32 turns_described = 0;  // It is described along with so many more files.
   SmallCalls small_reads, small_writes;
   Observation written;
   u64 last_batch = 0;
   std::shared_ptr<LateError> late;
 
+  // The guest is likely to need its status or its room again soon.
+  void expect_description() { turns_described = 3; }
   void take_description(const wire::Description& description);
   // `knowledge` is the guest's at the start of its call.
   bool has_offset(u64 knowledge) const {

@@ -24,7 +24,7 @@ bool describe(Request& request, const FilePtr& file, bool is_shown) {
   const HomeFd fd = request.fd_arg(0);
   const u64 uses = table_of(request).lock(file)->uses;
   std::map<i32, std::pair<FilePtr, wire::Description>> asked_for{{fd.value, {file, {}}}};
-  if (request.row.cached == syscalls::Cached::stat)
+  if (is_shown)
     for (const auto& [number, other] : table_of(request).to_describe_with(fd)) asked_for.insert({number, {other, {}}});
   std::vector<DeputyCall> calls{{SYS_lseek, {fd, 0, SEEK_CUR}}};
   for (auto& [number, each] : asked_for)

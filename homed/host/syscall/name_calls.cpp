@@ -79,8 +79,7 @@ Verdict stat_open_file(Request& request, u64 buffer) {
     if (!describe(request, file.file, true)) return Verdict::forward();
     file.lock.lock();
   }
-  constexpr u32 kTurns = 3;
-  file->recent_stats = kTurns;
+  file->expect_description();
   const struct stat status = file->status;
   file.lock.unlock();
   return answer_with(request, buffer, bytes_of(status), 0);

@@ -8,6 +8,11 @@ import unittest
 from workers import Case, homed
 
 
+def waits_of(worker, **wanted):
+    return sum(wait["count"] for wait in homed({"op": "why", "pid": worker.pid})["waits"]
+               if wanted.items() <= wait.items())
+
+
 class FileHabits(Case):
     def open_two(self, flags):
         self.once(f"a, b = (os.open(f'{{os.getpid()}}-{{n}}', os.O_CREAT | {flags}) for n in 'ab')")
@@ -21,6 +26,20 @@ class FileHabits(Case):
         self.assertEqual(os.path.getsize(f"{self.away.pid}-a"), 0)
         # One round trip describes both files, with three calls.
         self.assertLess(self.away.calls_home_for("for _ in range(50): take(a), take(b)"), 240)
+
+    def test_reports_between_captures_do_not_wait(self):
+        self.open_two("os.O_RDWR")
+        self.once("r, w = os.pipe()")
+        self.once("[(os.fstat(a).st_size, os.write(w, b'%d' % n)) for n in range(200)]", "os.read(r, 999)")
+        self.assertLess(waits_of(self.away, call="write"), 50)
+
+    def test_the_new_files_of_a_known_directory_come_together(self):
+        for turn in range(3):
+            for number in range(40):
+                os.mknod(f"d/{turn}-{number}")
+            before = waits_of(self.away, reason="a name")
+            self.once(f"[stat(f'd/{turn}-{{n}}') for n in range(40)]")
+            self.assertLess(waits_of(self.away, reason="a name") - before, 10)
 
     def test_a_mapping_shows_at_once_that_its_file_was_emptied(self):
         self.away.move("home")
@@ -61,8 +80,7 @@ class LearnedNames(Case):
         worker = self.worker()
         worker.move(node)
         worker.run("import asyncio, email.mime.text, http.client, logging.handlers, unittest, xml.dom.minidom")
-        return sum(wait["count"] for wait in homed({"op": "why", "pid": worker.pid})["waits"]
-                   if wait["reason"] == "a name")
+        return waits_of(worker, reason="a name")
 
     def test_a_node_gets_what_the_program_has_since_used_on_another(self):
         self.same("stat('d/f')")
