@@ -75,6 +75,19 @@ TEST_F(NamesTest, AFileIsStableOnlyWhileNobodyCanWriteToIt) {
   EXPECT_TRUE(is_stable());
 }
 
+TEST_F(NamesTest, ASweepFindsChangesWithoutAnEvent) {
+  WatchedTree server;
+  const std::string before = directory / "before", after = directory / "after";
+  std::ofstream(before) << "abc";
+  const auto errors = [&] { return std::pair(look_up(server, before), look_up(server, after)); };
+  ASSERT_EQ(errors(), std::pair(0, ENOENT));
+  ASSERT_EQ(rename(before.c_str(), after.c_str()), 0);
+  for (std::array<char, 4096> lost{}; read(server.inotify_fd(), lost.data(), lost.size()) > 0;) continue;
+  ASSERT_EQ(errors(), std::pair(0, ENOENT));
+  server.sweep();
+  EXPECT_EQ(errors(), std::pair(ENOENT, 0));
+}
+
 TEST_F(NamesTest, LeavesProcAndDevicesToHome) {
   WatchedTree server;
   EXPECT_EQ(look_up(server, "/proc/self/status"), -1);

@@ -107,7 +107,7 @@ void FileServer::run() {
     });
     if (!sessions_.empty() && Clock::now() - saved_at < kSaveEvery) continue;
     lists_.save();
-    tree.forget_unstable_files();
+    tree.sweep();
     broadcast(tree.take_changes());
     saved_at = Clock::now();
   }

@@ -37,7 +37,7 @@ struct Inspection {
 Inspection inspect(int inotify, const std::string& path, FileSystem system, bool may_poll);
 
 enum class Difference : u8 { none, entries, all };
-// Asks a shared file system how a name differs from its description, in which an absent one has no mode. A directory's
+// Asks its file system how a name differs from its description, in which an absent one has no mode. A directory's
 // attributes are brought up to date.
 Difference revalidate(const std::string& path, NameAttributes* described);
 // Returns true if the item may show a change of the last seconds.

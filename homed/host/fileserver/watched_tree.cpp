@@ -112,6 +112,8 @@ NameItem WatchedTree::describe(const std::string& path) {
   if (known != entries_.end() && known->second.watch != found.watch) erase(known);
   Entry& entry = entries_[path] = {found.watch, system, found.item.as<NameAttributes>().value_or(NameAttributes())};
   entry.kind = found.item.kind;
+  const auto parent = entries_.find(directory_of(path));
+  entry.is_behind_server = is_shared(system) || (parent != entries_.end() && parent->second.is_behind_server);
   if (entry.attributes.is_shared != 0) entry.target = found.item.data.substr(sizeof entry.attributes);
   has_shared_names_ |= is_shared(system);
   if (entry.attributes.has_only_mounts != 0)
@@ -127,7 +129,7 @@ NameItem WatchedTree::describe(const std::string& path) {
 // No event would tell the other hosts of a difference, so a change ends the old description for all of them.
 NameItem WatchedTree::describe_again(const std::string& path) {
   const bool was_touched = entries_.at(path).is_touched;
-  look_for_foreign_change(path);
+  look_for_unreported_change(path);
   const auto known = entries_.find(path);
   if (known == entries_.end()) return {Kind::dropped, path};
   Entry& entry = known->second;
@@ -139,9 +141,9 @@ NameItem WatchedTree::describe_again(const std::string& path) {
 }
 
 // Not every file system changes a directory's times with its entries.
-void WatchedTree::look_for_foreign_change(const std::string& path) {
+void WatchedTree::look_for_unreported_change(const std::string& path) {
   Entry& entry = entries_.at(path);
-  if (!is_shared(entry.system) || entry.kind == Kind::opaque) return;
+  if (entry.system == FileSystem::mounts || entry.kind == Kind::opaque) return;
   const Difference difference = revalidate(path, &entry.attributes);
   if (difference == Difference::all) return drop(path);
   if (difference == Difference::entries ||
@@ -154,7 +156,7 @@ void WatchedTree::confirm(std::string_view paths, NameMessage* answer) {
   for (const std::string_view each : split_at(paths, '\0')) {
     if (!entries_.contains(each)) continue;  // The host is about to hear that it has been dropped.
     answer->push_back({Kind::confirmed, std::string(each)});
-    look_for_foreign_change(answer->back().path);
+    look_for_unreported_change(answer->back().path);
     if (std::chrono::steady_clock::now() > end) return;
   }
 }
@@ -223,11 +225,18 @@ std::optional<NameAttributes> WatchedTree::stable_file(const std::string& path) 
   return entry->second.attributes;
 }
 
-void WatchedTree::forget_unstable_files() {
+void WatchedTree::sweep() {
+  constexpr size_t kMostCompared = 2'048;
   std::vector<std::string> unstable;
   for (const auto& [path, entry] : entries_)
     if (entry.is_file() && entry.attributes.is_stable == 0) unstable.push_back(path);
   for (const std::string& path : unstable) drop(path);
+  for (size_t left = std::min(entries_.size(), kMostCompared); left > 0 && !entries_.empty(); --left) {
+    const auto next = entries_.upper_bound(swept_);
+    const auto& [path, entry] = next != entries_.end() ? *next : *entries_.begin();
+    swept_ = path;
+    if (!entry.is_behind_server) look_for_unreported_change(swept_);
+  }
 }
 
 WatchedTree::Entries::iterator WatchedTree::erase(Entries::iterator entry) {

@@ -27,8 +27,9 @@ class WatchedTree {
   bool has_shared_names() const { return has_shared_names_; }
   // Returns nothing unless the path is of a regular file that is watched and stable.
   std::optional<NameAttributes> stable_file(const std::string& path) const;
-  // Nothing reports that a file has come of age, so this has hosts ask again for those that are not stable.
-  void forget_unstable_files();
+  // Nothing reports that a file has come of age, so this has hosts ask again for those that are not stable. It also
+  // compares the next local names, because a few changes raise no event, such as `zfs rollback`.
+  void sweep();
   // Returns what has changed since the last call.
   NameMessage take_changes();
 
@@ -41,9 +42,10 @@ class WatchedTree {
     int watch = -1;
     FileSystem system = FileSystem::opaque;
     NameAttributes attributes;
-    bool is_touched = false;  // All hosts have been told that its attributes and listing do not hold.
-    // These are only for shared file systems.
+    bool is_touched = false;        // All hosts have been told that its attributes and listing do not hold.
+    bool is_behind_server = false;  // Looking at it may cost a request, or hang.
     NameItem::Kind kind = NameItem::Kind::opaque;
+    // These are only for shared file systems.
     std::string target;
     std::optional<size_t> listing_hash;
 
@@ -54,7 +56,7 @@ class WatchedTree {
 
   NameItem describe(const std::string& path);
   NameItem describe_again(const std::string& path);
-  void look_for_foreign_change(const std::string& path);
+  void look_for_unreported_change(const std::string& path);
   FileSystem system_of(const std::string& path) const;
   void offer_listing(const std::string& directory, NameMessage* answer);
   Entries::iterator erase(Entries::iterator entry);
@@ -77,6 +79,7 @@ class WatchedTree {
   std::set<std::string> opened_;                // These may have a writer now.
   std::set<std::string> used_;                  // These may have other flags or another access time.
   std::set<std::string> polled_;
+  std::string swept_;  // The next sweep goes on behind this path.
   NameMessage changes_;
 };
 
