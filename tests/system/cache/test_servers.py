@@ -28,6 +28,25 @@ class Cached(Case):
             return calls < 12 + time.monotonic() - began
         until(is_cached)
 
+    def check_changes(self, top: Path) -> None:
+        changes: list[Callable[[], object]] = [
+            lambda: (top / "d/f").write_text("other"), lambda: (top / "d/new").write_text("x"),
+            lambda: (top / "d/f").chmod(0o700), lambda: (top / "link").symlink_to("d"),
+            lambda: (top / "d/new").rename(top / "d/f"), lambda: (top / "d").rename(top / "e"),
+            lambda: (top / "d").mkdir(), lambda: (top / "link").unlink()]
+        self.await_cached("(cat('m/d/f'), os.listdir('m/d'), os.access('m/d/new', 0))")
+        for change in [lambda: None, *changes]:
+            change()
+            self.same("cat('m/d/f')", "stat('m/d/f')", "cat('m/d/new')", "sorted(os.listdir('m/d'))", "stat('m/d')",
+                      "cat('m/link/f')", "os.access('m/d/f', os.X_OK)")
+
+    def check_stores(self) -> None:
+        self.await_cached("cat('m/d/f')")
+        with open("m/d/f", "r+b") as opened, mmap.mmap(opened.fileno(), 0) as mapped:
+            for text in (b"other", b"third"):
+                mapped[:] = text
+                self.same("cat('m/d/f')")
+
 
 class DevShm(Cached):
     def test_it_is_cached_like_any_tmpfs(self) -> None:
@@ -44,6 +63,31 @@ class DevShm(Cached):
     def test_the_rest_of_dev_is_left_to_home(self) -> None:
         self.same("stat('/dev/shm/../null')[:2]", "stat('/dev/sh')", "'null' in os.listdir('/dev')", "cat('/dev/null')",
                   "os.readlink('/dev/fd')", "stat('/dev')[:2]", "os.chdir('/dev')", "os.getcwd()", "stat('zero')[:2]")
+
+
+@unittest.skipUnless(os.environ.get("OMIG_TEST_MOUNTS"), "needs mount points in OMIG_TEST_MOUNTS")
+class GivenMounts(Cached):
+    """The mount points are separated by colons. Each needs 300 MiB of room, and gets a temporary directory."""
+
+    def check_writes(self) -> None:
+        self.away.run("f = os.open('m/written', os.O_WRONLY | os.O_CREAT)")
+        self.assertLess(self.away.calls_home_for("[os.write(f, b'x') for _ in range(200)], os.close(f)"), 15)
+        self.assertEqual(Path("m/written").read_text(), 200 * "x")
+
+    def test_each_is_cached_and_exact(self) -> None:
+        self.addCleanup(homed, {"op": "set", "quota_free": ""})
+        homed({"op": "set", "quota_free": os.environ["OMIG_TEST_MOUNTS"]})
+        for node in ("home", "node2"):
+            self.away.move(node)
+        for point in os.environ["OMIG_TEST_MOUNTS"].split(":"):
+            with self.subTest(point):
+                Path("m").unlink(missing_ok=True)
+                Path("m").symlink_to(common_directory(self, point))
+                Path("m/d").mkdir()
+                Path("m/d/f").write_text("first")
+                self.check_stores()
+                self.check_changes(Path("m"))
+                self.check_writes()
 
 
 class FileServers(Cached):
@@ -66,18 +110,6 @@ class FileServers(Cached):
                 counts.append(count)
             return bool(counts) and counts[-1] > counts[0] + 20
         until(has_gone_round)
-
-    def check_changes(self, top: Path) -> None:
-        changes: list[Callable[[], object]] = [
-            lambda: (top / "d/f").write_text("other"), lambda: (top / "d/new").write_text("x"),
-            lambda: (top / "d/f").chmod(0o700), lambda: (top / "link").symlink_to("d"),
-            lambda: (top / "d/new").rename(top / "d/f"), lambda: (top / "d").rename(top / "e"),
-            lambda: (top / "d").mkdir(), lambda: (top / "link").unlink()]
-        self.await_cached("(cat('m/d/f'), os.listdir('m/d'), os.access('m/d/new', 0))")
-        for change in [lambda: None, *changes]:
-            change()
-            self.same("cat('m/d/f')", "stat('m/d/f')", "cat('m/d/new')", "sorted(os.listdir('m/d'))", "stat('m/d')",
-                      "cat('m/link/f')", "os.access('m/d/f', os.X_OK)")
 
     def test_changes_at_home(self) -> None:
         self.mount("attr_timeout=0,hard_remove", "actimeo=0")
@@ -112,11 +144,7 @@ class FileServers(Cached):
 
     def test_a_store_through_a_mapping_at_home(self) -> None:
         self.mount()
-        self.await_cached("cat('m/d/f')")
-        with open("m/d/f", "r+b") as opened, mmap.mmap(opened.fileno(), 0) as mapped:
-            for text in (b"other", b"third"):
-                mapped[:] = text
-                self.same("cat('m/d/f')")
+        self.check_stores()
 
     def test_names_are_confirmed_in_batches(self) -> None:
         disk = self.mount()
