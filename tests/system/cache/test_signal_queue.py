@@ -24,7 +24,8 @@ def take(number):
 
 
 def send(worker: Worker, number: int, count: int) -> None:
-    script = f"import ctypes; assert not any(ctypes.CDLL(None).sigqueue({worker.pid}, {number}, n) for n in range({count}))"
+    call = f"ctypes.CDLL(None).sigqueue({worker.pid}, {number}, n)"
+    script = f"import ctypes; assert not any({call} for n in range({count}))"
     subprocess.run([sys.executable, "-c", script], check=True)
     worker.run()
 
