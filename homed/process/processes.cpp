@@ -116,11 +116,20 @@ bool reads_often(pid_t pid, const Answer& io) {
   return reads * kMostCpuPerRead_ns > process_cpu_ns(pid);
 }
 
+// Build tools give each job a pipe for its few messages.
+bool feeds_stream(pid_t pid, const Answer& io) {
+  constexpr u64 kLeastBytes = 256 << 10;
+  if (!io || leading_integer<u64>(status_field(*io, "wchar")) < kLeastBytes) return false;
+  const std::string output = proc_file(pid, "fd/1");
+  return is_link_to(output, "pipe:") || is_link_to(output, "socket:");
+}
+
 // A stage of a pipeline never sleeps while its pipe stays full. Its reads may as well be of files, so they count only
 // while it is young.
-Input input_of(const Process& p, bool keeps_sleeping, const Answer& io) {
-  if ((!keeps_sleeping && p.age_ms >= kYoung_ms) || !reads_from_stream(p.pid)) return Input::other;
-  return keeps_sleeping || reads_often(p.pid, io) ? Input::busy_stream : Input::stream;
+StreamUse stream_use_of(const Process& p, bool keeps_sleeping, const Answer& io) {
+  if (!keeps_sleeping && p.age_ms >= kYoung_ms) return StreamUse::none;
+  if (!reads_from_stream(p.pid)) return feeds_stream(p.pid, io) ? StreamUse::stage : StreamUse::none;
+  return keeps_sleeping || reads_often(p.pid, io) ? StreamUse::busy_reader : StreamUse::stage;
 }
 
 void note_steadiness(Process& p, const Answer& io) {
@@ -129,15 +138,15 @@ void note_steadiness(Process& p, const Answer& io) {
   p.is_steady = runs_here && before == p.sleeps;
   if (p.is_steady) p.meter.note_steady_thread();
   constexpr u64 kFewSleeps = 8;  // So many may come from its start.
-  if (runs_here || (p.where == Where::home && p.input == Input::other))
-    p.input = input_of(p, p.sleeps > before.value_or(0) + kFewSleeps, io);
+  if (runs_here || (p.where == Where::home && p.stream_use == StreamUse::none))
+    p.stream_use = stream_use_of(p, p.sleeps > before.value_or(0) + kFewSleeps, io);
 }
 
 }  // namespace
 
 bool is_young_stage(const Process& p) {
-  return p.age_ms < kYoung_ms &&
-         (p.input == Input::busy_stream || (p.input == Input::stream && !p.is_steady && !p.is_worker));
+  if (p.age_ms >= kYoung_ms || p.stream_use == StreamUse::none) return false;
+  return p.stream_use == StreamUse::busy_reader || (!p.is_steady && !p.is_worker);
 }
 
 u64 sleeps_of(pid_t pid) {

@@ -28,11 +28,11 @@
 
 namespace omig {
 
-// What a process' standard input says about how often it would wait for home.
-enum class Input : u8 {
-  other,
-  stream,       // It is a pipe or a socket.
-  busy_stream,  // The process also seems to read that all the time.
+// What a process' standard input and output say about how often it would wait for home.
+enum class StreamUse : u8 {
+  none,
+  stage,        // It reads from a pipe or a socket, or seems to write much to one.
+  busy_reader,  // It seems to read one all the time.
 };
 
 struct Process {
@@ -58,7 +58,7 @@ struct Process {
   std::string name;             // This is the kernel's, which tells one script of an interpreter from another.
   std::optional<u64> sleeps;    // Of its first thread, if the last sample found that runnable at home.
   bool is_steady = false;       // That thread has not slept between the last two samples.
-  Input input = Input::other;
+  StreamUse stream_use = StreamUse::none;
   bool is_worker = false;       // It has siblings of its name, and one of them all has computed steadily.
   i64 forked_ms = 0;       // Our clock when its latest child was found.
   double calls_per_s = 0;  // at home reads and writes only, what /proc/PID/io counts; away: forwarded ones

@@ -139,7 +139,7 @@ cluster::Candidate candidate_of(Daemon& d, const VisitorKey& key, const Visitor&
 cluster::Program rates_at_home(const Daemon& d, const Process& p) {
   const double cpu = std::max(p.cpu_per_s, cluster::kLeastCpu_per_s);
   cluster::Program rates{.bytes_per_s = p.bytes_per_s / cpu};
-  (d.settings.cache && p.input != Input::busy_stream ? rates.local_calls_per_s : rates.calls_per_s) =
+  (d.settings.cache && p.stream_use != StreamUse::busy_reader ? rates.local_calls_per_s : rates.calls_per_s) =
       p.calls_per_s / cpu;
   // The child of a guest is born twice, and comes home to execute its program. That costs as much as this many calls.
   constexpr double kCallsPerChild = 60;

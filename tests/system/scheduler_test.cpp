@@ -104,6 +104,16 @@ TEST(Scheduler, AShortPipelineStaysAtHome) {
   for (const Json& move : moves_told(lab)) EXPECT_FALSE(move.value("command", "").starts_with("dd")) << move;
 }
 
+// The others would gain its CPU time, and then wait for its output. It is ended before it counts as old.
+TEST(Scheduler, TheWriterOfAShortPipelineStaysAtHome) {
+  Lab lab(2, {"--balance", "--cpu", "40"});
+  output_of(lab, R"py(
+for _ in range(3): assert os.system("timeout 2.5 gzip -1 </dev/urandom | gzip -9 | gzip -8 >/dev/null") == 0
+)py");
+  for (const Json& move : moves_told(lab))
+    EXPECT_FALSE(move.value("command", "") == "gzip -1" && move.value("cause", "") == "push") << move;
+}
+
 // All its input is in the pipe before it starts, so it never sleeps. It is ended before it counts as old.
 TEST(Scheduler, TheReaderOfAFullPipeIsNotSentAway) {
   Lab lab(2, {"--balance", "--cpu", "40", "--delay", "2"});
