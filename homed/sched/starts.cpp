@@ -251,9 +251,6 @@ cluster::NodeLoad Starts::load_of(const cluster::Seen& node) {
     if (end.node == load.id && end.at_ms > node.produced_ms) load.runnable = std::max(0.0, load.runnable - end.demand);
   for (const auto& [pid, move] : offers_)
     if (move.target_id == load.id) load.reserved += move.demand;
-  // Of equally full nodes, the one that is ready first is chosen.
-  constexpr double kTieBreak = 0.2;
-  load.reserved += kTieBreak * static_cast<double>(stagger_.wait_ms(load, now_ms())) / cluster::Stagger::kLongest_ms;
   return load;
 }
 
@@ -271,7 +268,10 @@ cluster::StartView Starts::view_of(const Process& p, const Search& search) {
   for (const auto& [id, seen] : d_.window.all()) {
     if (!within_reach(d_, seen, now_ms()) || !takes(seen.entry, view.job) || std::ranges::count(search.failed, id) != 0)
       continue;
-    const cluster::NodeLoad load = load_of(seen);
+    cluster::NodeLoad load = load_of(seen);
+    // Of equally full nodes, the one that is ready first is chosen.
+    constexpr double kTieBreak = 0.2;
+    load.reserved += kTieBreak * static_cast<double>(stagger_.wait_ms(load, now_ms())) / cluster::Stagger::kLongest_ms;
     // A node that our own programs fill need not be asked for a free CPU: we would be the first to know of one.
     const bool is_full = d_.config.policy->start == cluster::StartRule::probe &&
                          now_ms() - seen.produced_ms < kFreshEntry_ms &&
@@ -293,11 +293,11 @@ cluster::StartView Starts::view_of(const Process& p, const Search& search) {
 milliseconds Starts::claim_start(pid_t pid, const cluster::StartView& view, const cluster::StartStep& step) {
   constexpr size_t kMostHeld = 256;
   if (step.kind == cluster::StartStep::Kind::wait) return {};
-  const cluster::Seen* const target = d_.window.find(step.offer.target_id);
-  const cluster::NodeLoad node = target != nullptr ? load_of(*target) : view.home;
   const Run& run = runs_.at(pid);
   const cluster::Program* const program = d_.programs.find(run.name);
   if (!run.placed || program == nullptr || d_.config.policy->start != cluster::StartRule::probe) return {};
+  const cluster::Seen* const target = d_.window.find(step.offer.target_id);
+  const cluster::NodeLoad node = target != nullptr ? load_of(*target) : view.home;
   const i64 now = now_ms();
   const i64 wait_ms =
       std::min(stagger_.wait_ms(node, now), run.began_ms + cluster::Stagger::patience_ms(node, program->cpu_ms) - now);
