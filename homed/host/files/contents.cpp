@@ -135,8 +135,8 @@ std::shared_ptr<const Fd> Contents::copy(const NodePtr& file, bool may_travel) {
     const std::optional<Sha256> hash = hash_of(*file);
     if (Fd brought = hash ? open_own_file(store + "/files/" + known_hash(*file), size) : Fd()) own = std::move(brought);
     // Programs of one kind start together. The first makes the copy, and the others find it.
-    static std::mutex copying;
-    const std::lock_guard turn(copying);
+    static std::array<std::mutex, 61> copying;
+    const std::lock_guard turn(copying.at(version.st_ino % copying.size()));
     made = open_stored_content(store, version);
     if (!made && hash && own)
       made = store_content(
