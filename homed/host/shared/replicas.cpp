@@ -183,8 +183,10 @@ std::optional<std::chrono::milliseconds> Replicas::expire() {
   if (present_.empty() || expires_at_ == Clock::time_point::max()) return std::nullopt;
   const Clock::duration left = expires_at_ - Clock::now();
   if (left > Clock::duration()) return std::chrono::ceil<std::chrono::milliseconds>(left);
-  std::vector<ViewBlock> blocks;
-  for (const auto& [address, block] : present_) blocks.push_back(block);
+  std::vector<ViewBlock> blocks;  // One stands for all of its view.
+  for (const Range& view : pages_.views())
+    if (const auto first = present_.lower_bound(view.lower()); first != present_.end() && contains(view, first->first))
+      blocks.push_back(first->second);
   lock.unlock();
   const bool are_current = watched_.are_current(blocks);
   lock.lock();
