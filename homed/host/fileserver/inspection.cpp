@@ -82,7 +82,10 @@ bool ctime_shows_changes(FileSystem system, const std::string& path, int fd, con
   if (!has_true_ctime(system, status) && !is_system_file(path, status)) return false;
   if (system == FileSystem::fuse && !uses_page_cache(fd)) return false;
   const int writers = probe_for_writers(fd);
-  return writers == 0 || (writers != EAGAIN && is_old(status));
+  if (writers == 0 || (writers != EAGAIN && is_old(status))) return true;
+  // CephFS and GFS2 have no leases. Once the pages are clean, the next store through a mapping changes the ctime.
+  return writers == EINVAL && system == FileSystem::cluster &&
+         sync_file_range(fd, 0, 0, SYNC_FILE_RANGE_WRITE_AND_WAIT) == 0;
 }
 
 // What has no ctime is made up by its server, perhaps for each caller.
