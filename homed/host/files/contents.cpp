@@ -157,6 +157,7 @@ std::shared_ptr<const Fd> Contents::stored_or_expected(const NodePtr& file) {
   if (Fd stored =
           file->attributes.is_settled != 0 ? open_stored_content(store_, stat_of(file->attributes.status)) : Fd())
     return std::make_shared<const Fd>(std::move(stored));
+  if (prefers_direct_reads(*file)) return nullptr;
   const NameCache::Lock lock = cache_->lock();
   request(*file, 0, file->attributes.is_settled != 0 ? Fetch::kMostBytes : largest_window(cache_->round_trip()) / 4);
   return nullptr;

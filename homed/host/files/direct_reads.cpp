@@ -3,6 +3,7 @@
 
 #include <fmt/format.h>
 
+#include "homed/host/files/prefetch.h"
 #include "lib/mfs/connection.h"
 #include "lib/os/error_text.h"
 
@@ -22,8 +23,9 @@ std::optional<u64> first_missing(const NameNode& file, u64 from, u64 to) {
 // A connection costs two round trips and a process, which a guest that reads little would not get back.
 bool DirectReads::takes(const NameNode& file, u64 bytes) {
   constexpr u64 kWorthFrom = 1 << 20, kMostAtOnce = mfs::kMostTransferBytes - kBlockBytes;
-  return file.attributes.is_shared != 0 && file.size() > kMostSmallBytes && (wanted_bytes_ += bytes) > kWorthFrom &&
-         bytes <= kMostAtOnce && NameCache::Clock::now() >= paused_until_[device_of(file.attributes.status)];
+  return file.attributes.is_shared != 0 && file.size() > kMostSmallBytes &&
+         ((wanted_bytes_ += bytes) > kWorthFrom || prefers_direct_reads(file)) && bytes <= kMostAtOnce &&
+         NameCache::Clock::now() >= paused_until_[device_of(file.attributes.status)];
 }
 
 Expected<DirectReads::Source> DirectReads::source_of(const NodePtr& file) {

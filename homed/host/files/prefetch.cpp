@@ -35,10 +35,15 @@ std::vector<NodePtr> nearest(NodePtr directory, const NodePtr& top, size_t most,
 bool is_unasked_file(const NameNode& node) {
   const auto first = node.blocks.find(0);
   return node.is_stable_file() && node.size() > 0 && node.attributes.read_error == 0 && node.request == 0 &&
-         node.content.has_hash == 0 && first == node.blocks.end();
+         node.content.has_hash == 0 && first == node.blocks.end() && !prefers_direct_reads(node);
 }
 
 }  // namespace
+
+bool prefers_direct_reads(const NameNode& file) {
+  constexpr u64 kLeastBytes = 64 << 20;
+  return file.attributes.is_shared != 0 && file.size() >= kLeastBytes;
+}
 
 // Looking for this node's copy of a shared file would cost its server more than the bytes cost home.
 NameItem first_fetch(const std::string& path, bool is_shared, std::optional<u64> size) {

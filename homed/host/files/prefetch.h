@@ -7,6 +7,8 @@
 
 namespace omig::host {
 
+// Returns true if a direct read is tried for any part of the file, so that asking home ahead would only delay it.
+bool prefers_direct_reads(const NameNode& file);
 // Returns the question for a file's start, or for its hash if this node may have it. Call it without the lock.
 NameItem first_fetch(const std::string& path, bool is_shared, std::optional<u64> size = {});
 

@@ -231,6 +231,17 @@ class Dfsa(Exporting):
         until(lambda: reason in self.why_after_reading(self.place / "large", self.checksum))
         self.assertEqual(homed({"op": "why", "pid": self.away.pid})["direct_bytes"], 0)
 
+    def test_even_a_few_bytes_of_a_very_large_file_are_read_directly(self) -> None:
+        os.truncate(self.server.disk / "large", 64 << 20)
+        self.server.mount(2, self.place)
+
+        def is_direct() -> bool:
+            os.utime(self.place / "large")  # This drops what a read that has timed out has left in the cache.
+            await_tick(self.server.disk / "large")
+            self.once(f"f = open('{self.place}/large', 'rb', 0)", "os.pread(f.fileno(), 9, 5 << 20)")
+            return bool(homed({"op": "why", "pid": self.away.pid})["direct_bytes"] > 0)
+        until(is_direct)
+
     def test_reads_go_to_the_nodes_own_mount_and_follow_changes(self) -> None:
         self.server.mount(2, self.place)
         self.assert_read_without_home(self.place / "large", self.checksum)
