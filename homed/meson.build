@@ -64,6 +64,7 @@ rooms_sources = files(
   'cluster/admission.cpp',
   'cluster/peers.cpp',
   'process/processes.cpp',
+  'process/streams.cpp',
   'sched/scheduler.cpp',
   'sched/starts.cpp',
   'cluster/stream.cpp',
