@@ -39,6 +39,31 @@ bool may_be_short(const Daemon& d, const cluster::Candidate& guest) {
          !mostly_waits(d, guest.calls_per_s, guest.home_id);
 }
 
+bool has_clear_target(const cluster::PlacementState& state) {
+  return std::ranges::any_of(state.others, [&](const cluster::NodeLoad& n) {
+    const bool is_idle = cluster::has_free_cpu(n.load(), 1, n.cpus);
+    return n.accepts && (is_idle || 2.5 * (n.load() + 1) / n.cpus <= state.self.load() / state.self.cpus);
+  });
+}
+
+bool is_too_short_to_move(Daemon& d, const cluster::Candidate& c, bool is_target_clear) {
+  if (c.away) return !is_target_clear && may_be_short(d, c);
+  const auto own = d.processes.all().find(c.pid);
+  return own != d.processes.all().end() && is_about_to_end(d, own->second, is_target_clear);
+}
+
+// Returns which of homed's own rules keeps it here, or null. The policy does not know of those.
+const char* rule_against_move(Daemon& d, const cluster::PlacementState& state, const cluster::Candidate& c) {
+  if (c.locked) return nullptr;
+  const auto own = d.processes.all().find(c.pid);
+  if (!c.away && own != d.processes.all().end() && c.demand >= cluster::kMinDemand && is_young_stage(own->second))
+    return "it is part of a pipeline that has only just started";
+  const bool would_move = cluster::unripe(c, state.links) == cluster::Unripe::no &&
+                          !cluster::decide_for(state, c.pid, c.home_id, 0).empty();
+  return would_move && is_too_short_to_move(d, c, has_clear_target(state)) ? "it may end before a move pays off"
+                                                                           : nullptr;
+}
+
 // Says what a process at home would do away, per second of CPU time. Its reads and writes are taken to be answered by
 // the file layer. How often it waits for home is known only from what hosts have counted, of it or else of its program.
 void foresee_calls(const Daemon& d, const Process& p, const cluster::Program* known, cluster::Candidate* c) {
@@ -249,6 +274,7 @@ cluster::Explanation explanation(Daemon& d, const VisitorKey& key) {
       told.detail += detail;
       told.figures.erase("outlook");
     };
+    if (const char* const rule = rule_against_move(d, state, c)) overrule(rule, fmt::format(" But {}.", rule));
     if (const auto own = d.processes.all().find(c.pid); !c.away && own != d.processes.all().end())
       if (const i64 left_s = (own->second.stays_until_ms - now_ms()) / 1000; left_s > 0)
         overrule(fmt::format("it {} too often while away, and is tried again in {} s",
@@ -338,14 +364,8 @@ void Scheduler::decide() {
   cluster::PlacementState state = placement_state(d_);
   if (state.others.empty() || d_.on_their_way >= kMovesAtOnce) return;
   state.moves_left = kMovesAtOnce - d_.on_their_way;
-  const bool has_clear_target = std::ranges::any_of(state.others, [&](const cluster::NodeLoad& n) {
-    const bool is_idle = cluster::has_free_cpu(n.load(), 1, n.cpus);
-    return n.accepts && (is_idle || 2.5 * (n.load() + 1) / n.cpus <= state.self.load() / state.self.cpus);
-  });
-  for (cluster::Candidate& c : state.running)
-    if (c.movable && (c.away ? !has_clear_target && may_be_short(d_, c)
-                             : is_about_to_end(d_, d_.processes.all().at(c.pid), has_clear_target)))
-      c.movable = false;
+  const bool is_clear = has_clear_target(state);
+  for (cluster::Candidate& c : state.running) c.movable = c.movable && !is_too_short_to_move(d_, c, is_clear);
   for (const auto& decision : cluster::decide(state, d_.incarnation + rounds_++, *d_.config.policy)) {
     VisitorKey key{d_.config.name, decision.pid};
     if (decision.home_id != d_.config.id) {

@@ -114,6 +114,34 @@ for _ in range(3): assert os.system("timeout 2.5 gzip -1 </dev/urandom | gzip -9
     EXPECT_FALSE(move.value("command", "") == "gzip -1" && move.value("cause", "") == "push") << move;
 }
 
+TEST(Scheduler, WhyNamesThePipeline) {
+  Lab lab(2, {"--balance", "--cpu", "40"});
+  EXPECT_EQ(output_of(lab, R"py(
+def is_named():
+    writer = subprocess.Popen(["timeout", "2.5", "yes"], stdout=subprocess.PIPE)
+    reader = subprocess.Popen(["dd", "bs=64", "of=/dev/null", "status=none"], stdin=writer.stdout)
+    said = []
+    until(lambda: said.append(homed({"op": "why", "pid": reader.pid})) or reader.poll() is not None, lambda: said)
+    return "part of a pipeline" in str(said)
+until(is_named, processes)
+)py"), "");
+}
+
+// Four guests against one program at home would be evened out if they were old.
+TEST(Scheduler, WhySaysThatAYoungGuestMayBeShort) {
+  Lab lab(2, {"--cpu", "40"});
+  EXPECT_EQ(output_of(lab, R"py(
+programs = [start(BUSY) for _ in range(5)]
+def why(): return homed({"op": "why", "pid": programs[-1].pid})
+try:
+    for guest in programs[1:]:
+        until(lambda: homed({"op": "migrate", "pid": guest.pid, "to": "node2"})["ok"], processes)
+    until(lambda: "may end before a move pays off" in str(why()), why, 20)
+finally:
+    for program in programs: program.kill()
+)py"), "");
+}
+
 // All its input is in the pipe before it starts, so it never sleeps. It is ended before it counts as old.
 TEST(Scheduler, TheReaderOfAFullPipeIsNotSentAway) {
   Lab lab(2, {"--balance", "--cpu", "40", "--delay", "2"});
