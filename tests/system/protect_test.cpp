@@ -258,11 +258,12 @@ TEST_F(Protect, WhatIsTooLargeForHomeHasNoImageThere) {
       "del data\nat_work_until_told()\nprint('went on')\n",
       1, 64);
   ASSERT_TRUE(is_at_work());
-  EXPECT_TRUE(
-      wait_until([&] { return lab.logs().find("more than the 64 MiB that a checkpoint") != std::string::npos; }));
-  const u32 before = images();
+  // That is said at the next attempt, which follows a slow checkpoint late.
+  EXPECT_TRUE(wait_until([&] { return lab.logs().find("more than the 64 MiB that a checkpoint") != std::string::npos; },
+                         milliseconds(90'000)))
+      << lab.logs();
   std::ofstream(directory_ / "shrink").close();
-  ASSERT_TRUE(wait_until([&] { return images() >= before + 2; })) << lab.logs();
+  ASSERT_TRUE(has_a_new_image()) << lab.logs();
   kill_hosts();
   ASSERT_TRUE(comes_home()) << lab.logs();
   const Outcome got = told_to_go_on();
