@@ -10,16 +10,17 @@
 namespace omig::abi {
 
 // Global, private, and private with serialised cores or with restarted sequences; each the command that registers.
-inline constexpr std::array<u32, 4> kRegistrations = {4, 16, 64, 256};
+inline constexpr u32 kRegisterGlobal = 4;
+inline constexpr std::array<u32, 4> kRegistrations = {kRegisterGlobal, 16, 64, 256};
 
 // What to ask, in this order: what is registered (6.3), and the private barriers themselves, which older kernels refuse
 // to those that are not registered.
 inline constexpr std::array<u32, 4> kBarrierQuestions = {512, 8, 32, 128};
 
-// From the answers. The global one refuses nobody, and is taken to be registered: one too many harms nobody.
-constexpr u32 registrations_from(const std::array<i64, 4>& answers) {
+// The global barrier refuses nobody, so on an older kernel only the caller can rule that registration out.
+constexpr u32 registrations_from(const std::array<i64, 4>& answers, bool may_be_global = true) {
   if (answers[0] >= 0) return static_cast<u32>(answers[0]);
-  u32 registered = kRegistrations[0];
+  u32 registered = may_be_global ? kRegisterGlobal : 0;
   for (size_t i = 1; i < answers.size(); ++i)
     if (answers[i] == 0) registered |= kRegistrations[i];
   return registered;

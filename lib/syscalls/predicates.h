@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-// The five rows whose arguments decide whether the host sees the call. table.cpp (notified) and filter.cpp (the
+// The six rows whose arguments decide whether the host sees the call. table.cpp (notified) and filter.cpp (the
 // guest's program) both read these constants, and a test runs one against the other. See also lib/abi/direct_calls.h.
 #pragma once
 
 #include <sys/mman.h>
 
+#include "lib/abi/membarrier.h"
 #include "lib/base/types.h"
 
 namespace omig::syscalls {
@@ -31,5 +32,8 @@ inline constexpr u64 kAbsoluteTime = 1;  // TIMER_ABSTIME
 // madvise is local when it gives memory back or says how it will be used; what changes a mapping's nature, which a move
 // has to carry, is above MADV_FREE.
 inline constexpr u64 kAdviceHigh = 0xfffffff8, kAdviceFree = MADV_FREE;
+
+// membarrier is local unless its command has this bit, because older kernels do not tell of that registration later.
+inline constexpr u64 kBarrierBit = abi::kRegisterGlobal;
 
 }  // namespace omig::syscalls

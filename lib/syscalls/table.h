@@ -90,6 +90,7 @@ enum class Handler : u8 {
   limit,
   madvise,
   mbind,
+  membarrier,
   mmap,
   msync,
   open,

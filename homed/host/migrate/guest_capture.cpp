@@ -96,7 +96,7 @@ long ask_about_process(GuestThread& lead, const EngineHead& engine, image::Heade
   header->mm.brk = static_cast<u64>(calls.front().ret);
   std::array<i64, abi::kBarrierQuestions.size()> answers{};
   std::ranges::transform(std::span(calls).subspan(1, answers.size()), answers.begin(), &BatchOp::ret);
-  header->barriers = abi::registrations_from(answers);
+  header->barriers = abi::registrations_from(answers, (lead.guest->barriers & abi::kRegisterGlobal) != 0);
   return 0;
 }
 

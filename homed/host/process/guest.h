@@ -124,6 +124,7 @@ class Guest final : public DeputyLink::Owner, public std::enable_shared_from_thi
   GuestCounters calls;
   std::atomic<u64> call_bytes = 0;
   std::atomic<bool> has_advised_mappings;
+  std::atomic<u32> barriers = header.barriers;  // Of these registrations only the global one is kept up to date.
   std::atomic<bool> freezing = false;
   std::atomic<bool> is_of_vfork = false;
 

@@ -341,6 +341,7 @@ std::shared_ptr<Guest> Births::make_guest(Guest& parent, pid_t child, Birth& bir
   header.pid = birth.home_tid.value;
   header.account = account_of_child(parent.account.get(), parent.home_pid.value);
   header.stack_limit_bytes = parent.account.stack_limit_bytes();
+  header.barriers = parent.barriers;
   header.advised = parent.has_advised_mappings ? 1 : 0;
   auto guest =
       std::make_shared<Guest>(context_, HostTid{child}, header, parent.command, parent.job(),

@@ -43,6 +43,7 @@ Handlers handlers_of(syscalls::Handler handler) {
     case Handler::limit: return {nullptr, handlers::after_limit};
     case Handler::madvise: return {handlers::madvise};
     case Handler::mbind: return {handlers::mbind};
+    case Handler::membarrier: return {handlers::membarrier};
     case Handler::mmap: return {handlers::mmap};
     // Where a file at home must be brought up to date, guard_segments has sent the process there.
     case Handler::msync: return {[](Request&) { return Verdict::run_here(); }};

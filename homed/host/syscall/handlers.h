@@ -27,6 +27,7 @@ Verdict map_cached_file(Request& request);
 Verdict release_unmapped_files(Request& request);
 Verdict madvise(Request& request);
 Verdict mbind(Request& request);
+Verdict membarrier(Request& request);
 
 // file_calls.cpp
 Verdict guard_descriptor(Request& request);

@@ -11,6 +11,7 @@
 #include "homed/host/store/paged_files.h"
 #include "homed/host/syscall/cached_calls.h"
 #include "homed/host/syscall/handlers.h"
+#include "lib/abi/membarrier.h"
 
 namespace omig::host::handlers {
 namespace {
@@ -271,6 +272,12 @@ Verdict release_unmapped_files(Request& request) {
 
 Verdict madvise(Request& request) {
   if (changes_mapping(request.args[2])) request.guest().has_advised_mappings = true;
+  return Verdict::run_here();
+}
+
+Verdict membarrier(Request& request) {
+  if (request.int_arg(0) == abi::kRegisterGlobal && request.int_arg(1) == 0)
+    request.guest().barriers |= abi::kRegisterGlobal;
   return Verdict::run_here();
 }
 

@@ -75,7 +75,8 @@ class ProtectedCall {
   // Returns true if it has nothing to do with files, and no effect at home that the journal lacks.
   bool is_private() const {
     return !is_among(row_.route, {syscalls::Route::home, syscalls::Route::special}) ||
-           is_among(row_.handler, {Handler::madvise, Handler::mbind, Handler::sigaction, Handler::arch_prctl}) ||
+           is_among(row_.handler,
+                    {Handler::madvise, Handler::mbind, Handler::membarrier, Handler::sigaction, Handler::arch_prctl}) ||
            (row_.nr == SYS_mmap && (request_.args[3] & MAP_ANONYMOUS) != 0) ||
            (effect_ == wire::kCallHarmless &&
             (is_among(row_.cached, {Cached::identity, Cached::constant, Cached::limit, Cached::local_first}) ||

@@ -34,5 +34,9 @@ int main() {
     if ((supported & kGetRegistrations) != 0) CHECK_EQ(membarrier(kGetRegistrations), registered);
     EXPECT_END(child([&] { return membarrier(kind.command) == 0 ? 0 : 1; }), 0);
   }
+  CHECK_EQ(membarrier(MEMBARRIER_CMD_REGISTER_GLOBAL_EXPEDITED), 0);
+  ready_and_wait();
+  if ((supported & kGetRegistrations) != 0)
+    CHECK_EQ(membarrier(kGetRegistrations), registered | MEMBARRIER_CMD_REGISTER_GLOBAL_EXPEDITED);
   return 0;
 }
