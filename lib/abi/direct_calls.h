@@ -44,6 +44,7 @@ struct GuestPage {
   u32 read_channel_end;         // This is 0, or one more than the descriptor that has a read channel.
   // The host takes `readlink(path, buffer, 0, kMark)`, which any kernel refuses with EINVAL, for a call of realpath.
   u32 resolves_paths;
+  u32 has_raised;  // A thread has sent itself a signal on this node.
 };
 static_assert(sizeof(GuestPage) <= kPageSize);
 

@@ -43,7 +43,7 @@ programs = {
   'signals': [
     'altstack', 'before_results', 'blocked_masks', 'blocked_pause', 'blocked_partly_done', 'blocked_signalfd', 'blocked_sigsuspend',
     'blocked_sigtimedwait', 'blocked_sigwaitinfo', 'child_awaited', 'directed', 'dispositions', 'eintr', 'faults', 'ignored', 'nested',
-    'pending', 'ppoll_threads', 'queued_codes', 'queued_order', 'realtime_order', 'restart', 'sigchld', 'siginfo', 'signalfd', 'signalfd_late', 'sigpipe', 'sigsuspend', 'sigwait',
+    'pending', 'ppoll_threads', 'queued_codes', 'queued_order', 'raised', 'realtime_order', 'restart', 'sigchld', 'siginfo', 'signalfd', 'signalfd_late', 'sigpipe', 'sigsuspend', 'sigwait',
     'stop_again', 'stop_continue', 'stop_overtaken', 'stop_signalfd', 'storm', 'storm_eintr', 'storm_restart', 'timers',
   ],
   'sockets': [

@@ -207,6 +207,7 @@ constexpr Program kPrograms[] = {
     {.name = "signals_ppoll_threads"},
     {.name = "signals_queued_codes"},
     {.name = "signals_queued_order"},
+    {.name = "signals_raised"},
     {.name = "signals_realtime_order"},
     {.name = "signals_restart"},
     {.name = "signals_sigchld"},

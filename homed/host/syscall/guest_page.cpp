@@ -46,6 +46,8 @@ void withdraw_read_channel(const Request& request) {
 
 void publish_realpath(const Request& request) { write_to_page(request, offsetof(GuestPage, resolves_paths), 1U); }
 
+void publish_raise(const Request& request) { write_to_page(request, offsetof(GuestPage, has_raised), 1U); }
+
 void publish_clocks(const Request& request) {
   publish_clock(request, 0, request.guest().cpu);
   publish_clock(request, request.thread.home_tid.value, request.thread.cpu);

@@ -13,6 +13,7 @@ void publish_write_channel(const Request& request, Fd end, Verdict* verdict);
 void publish_read_channel(const Request& request, Fd end, Verdict* verdict);
 void withdraw_read_channel(const Request& request);
 void publish_realpath(const Request& request);
+void publish_raise(const Request& request);
 void publish_clocks(const Request& request);
 // A new thread may get the id of the one that is exiting.
 void withdraw_clock(const Request& request);

@@ -3,6 +3,7 @@
 #include <sys/syscall.h>
 
 #include "homed/host/signal/signal_relay.h"
+#include "homed/host/syscall/guest_page.h"
 #include "homed/host/syscall/handlers.h"
 
 namespace omig::host::handlers {
@@ -75,6 +76,7 @@ Verdict kill(Request& request) {
     info->si_uid = guest.context.facts.home_uid;
   }
   info->si_signo = signal;
+  if (is_raised) publish_raise(request);
   const WhenFull when_full = info->si_code == SI_USER ? WhenFull::keep : WhenFull::refuse;  // kill(2) never fails so.
   const bool is_sent = receiver ? guest.signals->send(*receiver, *info, when_full)
                                 : guest.signals->send({&*info, 1}, &request.thread, when_full);

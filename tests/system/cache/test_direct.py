@@ -238,6 +238,25 @@ def child(): return os.waitpid(os.fork() or os._exit(scratch.write(b'child')), 0
                       "scratch.tell()", "scratch.seek(2)", "scratch.read()", "taken()")
 
 
+class RaisedSignals(Direct):
+    def setUp(self):
+        super().setUp()
+        self.once("taken = []", "signal.signal(signal.SIGUSR1, lambda number, _: taken.append(number))")
+
+    def test_they_are_seldom_trapped(self):
+        self.assertLess(self.traps_for("for _ in range(2000): signal.raise_signal(signal.SIGUSR1)"), 100)
+        self.assertEqual(self.away.run("len(taken)"), ["2000"])
+
+    def test_moves_lose_and_repeat_none(self):
+        self.away.run("done, raised = [], 0", "signal.signal(signal.SIGUSR2, lambda *_: done.append(1))")
+        self.away.send("while not done: signal.raise_signal(signal.SIGUSR1); raised += 1",
+                       "len(taken) == raised > 0, signal.pthread_sigmask(signal.SIG_BLOCK, [])")
+        for node in ("node3", "home", "node2", "node3"):
+            self.away.move(node)
+        os.kill(self.away.pid, signal.SIGUSR2)
+        self.assertEqual(self.away.receive()[1], "(True, set())")
+
+
 class CpuClocks(Direct):
     CLOCKS = """
 def trapped(clock):
