@@ -123,6 +123,7 @@ host_sources = files(
   'process/home_pages.cpp',
   'migrate/disk_layout.cpp',
   'migrate/home_pre_copy.cpp',
+  'migrate/home_writer.cpp',
   'migrate/page_stream.cpp',
   'process/page_link.cpp',
   'migrate/relatives.cpp',
