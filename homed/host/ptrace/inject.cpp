@@ -45,7 +45,12 @@ Gadgets find_gadgets(pid_t pid) {
   constexpr u64 kPiece = 1 << 20, kOverlap = 16;
   Gadgets found;
   std::string code(kPiece, '\0');
-  for (const MapsLine& line : read_maps(pid)) {
+  std::vector<MapsLine> lines = read_maps(pid);
+  // The dynamic loader has both, and is far smaller than the libraries of a compiler that it may be loading.
+  std::ranges::stable_sort(lines, {}, [](const MapsLine& line) {
+    return std::pair(line.inode == 0, line.end - line.start);
+  });
+  for (const MapsLine& line : lines) {
     if ((line.prot & PROT_EXEC) == 0 || line.path == "[vsyscall]") continue;
     for (u64 at = line.start; at < line.end; at += kPiece - kOverlap) {
       const u64 bytes = std::min(kPiece, line.end - at);
