@@ -3,7 +3,6 @@
 
 #include <fmt/format.h>
 
-#include "homed/host/files/prefetch.h"
 #include "lib/mfs/connection.h"
 #include "lib/os/error_text.h"
 

@@ -12,6 +12,12 @@ class Connection;
 
 namespace omig::host {
 
+// Returns true if a direct read is tried for any part of the file, so that asking home ahead would only delay it.
+inline bool prefers_direct_reads(const NameNode& file) {
+  constexpr u64 kLeastBytes = 64 << 20;
+  return file.attributes.is_shared != 0 && file.size() >= kLeastBytes;
+}
+
 class DirectReads : public std::enable_shared_from_this<DirectReads> {
  public:
   DirectReads(NameCache* cache, HomeTid pid, std::string node) : cache_(cache), pid_(pid), node_(std::move(node)) {}

@@ -64,7 +64,7 @@ void NameClient::ask(NameCache::Lock& lock, const Walk& miss, Need need, NameMes
   const u64 request = cache_->ask({.pid = pid_.value}, std::move(questions));
   if (miss.node && finds_many_new_names(miss.node)) miss.node->request = 0;
   if (miss.node) prefetch_names(*cache_, pid_, miss.node);
-  cache_->await(lock, request, WaitReason::name);
+  prefetch_hinted(*cache_, lock, pid_, cache_->await_personal(lock, request, WaitReason::name));
 }
 
 bool NameClient::may_join() const {
@@ -97,11 +97,7 @@ NameMessage NameClient::join(NameRequest::Join mode) {
   const bool is_it = cwd.attributes.status.stx_ino == membership_.cwd_inode &&
                      device_of(cwd.attributes.status) == membership_.cwd_device;
   if (cwd_changes == cwd_changes_) cwd_ = cwd.is_stable() && is_it ? std::optional<NameRef>(cwd.node) : std::nullopt;
-  std::vector<NodePtr> hinted;
-  for (const NameItem& item : *items)
-    if (item.kind == NameItem::Kind::hint)
-      hinted.push_back(cache_->tree().walk({}, item.path, false, Need::nothing).node);
-  prefetch_files(*cache_, lock, pid_, hinted);
+  prefetch_hinted(*cache_, lock, pid_, *items);
   return *items;
 }
 

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "homed/host/files/prefetch.h"
 
+#include "homed/host/files/direct_reads.h"
 #include "homed/host/store/content_store.h"
 
 namespace omig::host {
@@ -39,11 +40,6 @@ bool is_unasked_file(const NameNode& node) {
 }
 
 }  // namespace
-
-bool prefers_direct_reads(const NameNode& file) {
-  constexpr u64 kLeastBytes = 64 << 20;
-  return file.attributes.is_shared != 0 && file.size() >= kLeastBytes;
-}
 
 // Looking for this node's copy of a shared file would cost its server more than the bytes cost home.
 NameItem first_fetch(const std::string& path, bool is_shared, std::optional<u64> size) {
@@ -87,6 +83,14 @@ void prefetch_files(NameCache& cache, NameCache::Lock& lock, HomeTid pid, std::v
     for (const NodePtr& file : rest.first(questions.size())) file->request = request;
     rest = rest.subspan(questions.size());
   }
+}
+
+void prefetch_hinted(NameCache& cache, NameCache::Lock& lock, HomeTid pid, const NameMessage& items) {
+  std::vector<NodePtr> hinted;
+  for (const NameItem& item : items)
+    if (item.kind == NameItem::Kind::hint)
+      hinted.push_back(cache.tree().walk({}, item.path, false, Need::nothing).node);
+  prefetch_files(cache, lock, pid, std::move(hinted));
 }
 
 void prefetch_neighbours(NameCache& cache, NameCache::Lock& lock, HomeTid pid, const NameNode& file) {

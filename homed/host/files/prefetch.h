@@ -7,14 +7,13 @@
 
 namespace omig::host {
 
-// Returns true if a direct read is tried for any part of the file, so that asking home ahead would only delay it.
-bool prefers_direct_reads(const NameNode& file);
 // Returns the question for a file's start, or for its hash if this node may have it. Call it without the lock.
 NameItem first_fetch(const std::string& path, bool is_shared, std::optional<u64> size = {});
 
 // The cache is locked for these. Those that are given the lock release it while they look at this node's files.
 void prefetch_names(NameCache& cache, HomeTid pid, const NodePtr& directory);
 void prefetch_files(NameCache& cache, NameCache::Lock& lock, HomeTid pid, std::vector<NodePtr> files);
+void prefetch_hinted(NameCache& cache, NameCache::Lock& lock, HomeTid pid, const NameMessage& items);
 void prefetch_neighbours(NameCache& cache, NameCache::Lock& lock, HomeTid pid, const NameNode& file);
 
 }  // namespace omig::host

@@ -19,6 +19,9 @@ namespace {
 
 using Kind = NameItem::Kind;
 
+// The guest waits for so long, and so do all other hosts.
+constexpr milliseconds kReplayAtJoin{150}, kReplayAtMiss{50};
+
 // The anchor has the token of the host at which the process is now.
 std::optional<Token> token_of_guest(pid_t pid) {
   const std::optional<Anchor> anchor = read_anchor(pid);
@@ -115,7 +118,7 @@ void FileServer::run() {
 
 // After changes inotify is left alone for a moment, so that a busy directory does not wake this thread for each write.
 void FileServer::serve_once(WatchedTree& tree, int signals, bool* resting) {
-  constexpr int kRestMs = 2;
+  constexpr int kRestMs = 8;
   constexpr int kLookEveryMs = 10'000;
   std::vector<pollfd> waits{{wakeup_.get(), POLLIN, 0},
                             {tree.mounts_fd(), POLLPRI, 0},
@@ -177,7 +180,7 @@ void FileServer::join(WatchedTree& tree, Session& session, const NameRequest& re
     if (tree.stable_file(path)) answer->push_back({Kind::hint, path});
     if (is_small_directory(answer->back()) && path.starts_with(cwd)) tree.list(path, false, answer);
   }
-  lists_.replay(session.prefetched, member.program, tree, answer);
+  lists_.replay(session.prefetched, member.program, kReplayAtJoin, tree, answer);
 }
 
 // Returns true if answer_jobs() is going to answer.
@@ -247,6 +250,9 @@ void FileServer::answer(WatchedTree& tree, Session& session, const NameMessage& 
     }
     lists_.note(session.prefetched, member->second.program, question, std::span(answer).subspan(before));
   }
+  // A busy home gets through little of the list at the join, and guests on other nodes may have added to it since.
+  if (std::ranges::count(questions, Kind::look_up, &NameItem::kind) != 0)
+    lists_.replay(session.prefetched, member->second.program, kReplayAtMiss, tree, &answer);
   conclude(tree, session, Kind::done, request.id, std::move(answer));
 }
 

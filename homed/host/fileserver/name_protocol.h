@@ -48,7 +48,7 @@ struct NameItem {
     joined = 32,      // The data are a Membership, and the path is the guest's working directory or empty.
     refused = 33,     // The data say why the guest cannot use the cache.
     descriptor = 34,  // The data are a HomeDescriptor.
-    hint = 35,        // The guest is likely to read this file.
+    hint = 35,        // The guest is likely to read this file. It may also answer `look_up`.
 
     source = 36,  // It answers `locate`, and is for one guest too.
   };

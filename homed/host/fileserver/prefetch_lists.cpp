@@ -60,7 +60,7 @@ void PrefetchLists::add(Reader& host, const std::string& program, Kind kind, con
   if (!list.known.emplace(kind, path).second) return;
   list.questions.push_back({kind, path});
   list.is_changed = true;
-  list.version = ++last_version_;
+  if (u64& had = host.versions[program]; had == std::exchange(list.version, ++last_version_)) had = list.version;
   if (list.questions.size() <= kMostListed) return;
   const auto oldest = std::span(list.questions).first(kMostListed / 4);
   for (const NameItem& question : oldest) list.known.erase({question.kind, question.path});
@@ -79,10 +79,10 @@ void PrefetchLists::note(Reader& host, const std::string& program, const NameIte
     add(host, program, Kind::look_up, last.path);
 }
 
-void PrefetchLists::replay(Reader& host, const std::string& program, WatchedTree& tree, NameMessage* answer) {
-  constexpr std::chrono::milliseconds kLongest{150};  // The guest waits, and so do all other hosts.
+void PrefetchLists::replay(Reader& host, const std::string& program, milliseconds limit, WatchedTree& tree,
+                           NameMessage* answer) {
   constexpr size_t kMostItems = 8'192;
-  const auto end = std::chrono::steady_clock::now() + kLongest;
+  const auto end = std::chrono::steady_clock::now() + limit;
   std::set<std::string, std::less<>> described;
   const List& list = list_of(program);
   if (host.versions[program] == list.version) return;

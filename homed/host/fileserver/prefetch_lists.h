@@ -26,8 +26,8 @@ class PrefetchLists {
 
   // Remembers what of an answer is likely to be of use again.
   void note(Reader& host, const std::string& program, const NameItem& question, std::span<const NameItem> answer);
-  // Appends the present answers to the program's earlier questions that are new to the host, as far as that is quick.
-  void replay(Reader& host, const std::string& program, WatchedTree& tree, NameMessage* answer);
+  // Appends the present answers to the program's earlier questions that are new to the host, within the limit.
+  void replay(Reader& host, const std::string& program, milliseconds limit, WatchedTree& tree, NameMessage* answer);
   // Writes the lists that have changed.
   void save();
 

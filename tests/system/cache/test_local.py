@@ -166,6 +166,16 @@ class Contents(Case):
         self.assertLess(self.away.calls_home_for(step), len(list(Path(self.HEADERS, "netfilter").glob("*.h"))) / 3)
         self.once(step)
 
+    def test_a_running_guest_gets_what_its_sibling_has_asked_for_since(self):
+        one_per_folder = {path.parent: str(path) for path in Path("/usr/include/c++").rglob("*.h*")}
+        step = f"[cat(path) for path in {list(one_per_folder.values())}]"
+        sibling = self.worker()
+        sibling.move("node3")
+        sibling.run("stat('d/f')")
+        first = self.away.calls_home_for(step)
+        self.assertLess(sibling.calls_home_for(step), first / 2)
+        self.assertEqual(sibling.run(step), self.native.run(step))
+
 
 class KnownPrograms(unittest.TestCase):
     def test_one_that_has_computed_before_begins_its_main_on_a_free_node(self):
