@@ -68,6 +68,7 @@ Verdict set_name(Request& request) {
   if (request.memory.read_string(GuestAddr{request.args[1]}, &name, kNameBytes) == -EFAULT)
     return Verdict::answer(-EFAULT);
   name.resize(kNameBytes - 1);
+  request.is_quiet = true;
   request.home.call(SYS_prctl, {PR_SET_NAME, Argument::text(name)});
   return Verdict::run_here();
 }
