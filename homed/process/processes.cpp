@@ -92,8 +92,9 @@ constexpr u64 kYoung_ms = 3'000;
 // A stage of a pipeline never sleeps while its pipe stays full. Its reads may as well be of files, so they count only
 // while it is young.
 StreamUse stream_use_of(const Process& p, bool keeps_sleeping, const Answer& io) {
-  if (!keeps_sleeping && p.age_ms >= kYoung_ms) return StreamUse::none;
-  if (!reads_from_stream(p.pid)) return feeds_stream(p.pid, io) ? StreamUse::stage : StreamUse::none;
+  const bool is_young = p.age_ms < kYoung_ms;
+  if (!keeps_sleeping && !is_young) return StreamUse::none;
+  if (!reads_from_stream(p.pid)) return is_young && feeds_stream(p.pid, io) ? StreamUse::stage : StreamUse::none;
   return keeps_sleeping || reads_often(p.pid, io) ? StreamUse::busy_reader : StreamUse::stage;
 }
 

@@ -13,21 +13,25 @@
 namespace omig {
 namespace {
 
+enum class FileKind { other, pipe, socket };
+
 // A stat might wait for a file server, and the link's text says enough.
-bool is_link_to(const std::string& link, std::string_view kind) {
+FileKind kind_behind(const std::string& link) {
   std::array<char, 8> start{};
-  return readlink(link.c_str(), start.data(), start.size()) > 0 &&
-         std::string_view(start.data(), start.size()).starts_with(kind);
+  if (readlink(link.c_str(), start.data(), start.size()) <= 0) return FileKind::other;
+  const std::string_view text(start.data(), start.size());
+  if (text.starts_with("pipe:")) return FileKind::pipe;
+  return text.starts_with("socket:") ? FileKind::socket : FileKind::other;
 }
 
 }  // namespace
 
 bool reads_from_stream(pid_t pid) {
   const std::string input = proc_file(pid, "fd/0");
-  if (!is_link_to(input, "pipe:")) return is_link_to(input, "socket:");
+  if (const FileKind kind = kind_behind(input); kind != FileKind::pipe) return kind == FileKind::socket;
   const Fd named(open(input.c_str(), O_PATH | O_CLOEXEC));
   const std::string own = "/proc/self/fd/" + std::to_string(named.get());
-  const Fd pipe(is_link_to(own, "pipe:") ? open(own.c_str(), O_RDONLY | O_NONBLOCK | O_CLOEXEC) : -1);
+  const Fd pipe(kind_behind(own) == FileKind::pipe ? open(own.c_str(), O_RDONLY | O_NONBLOCK | O_CLOEXEC) : -1);
   pollfd state{pipe.get(), POLLIN, 0};
   poll(&state, 1, 0);
   return state.revents != POLLHUP;
@@ -44,8 +48,7 @@ bool reads_often(pid_t pid, const Answer& io) {
 bool feeds_stream(pid_t pid, const Answer& io) {
   constexpr u64 kLeastBytes = 256 << 10;
   if (!io || leading_integer<u64>(status_field(*io, "wchar")) < kLeastBytes) return false;
-  const std::string output = proc_file(pid, "fd/1");
-  return is_link_to(output, "pipe:") || is_link_to(output, "socket:");
+  return kind_behind(proc_file(pid, "fd/1")) != FileKind::other;
 }
 
 }  // namespace omig

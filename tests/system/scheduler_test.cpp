@@ -107,9 +107,9 @@ TEST(Scheduler, AShortPipelineStaysAtHome) {
 // The others would gain its CPU time, and then wait for its output. It is ended before it counts as old.
 TEST(Scheduler, TheWriterOfAShortPipelineStaysAtHome) {
   Lab lab(2, {"--balance", "--cpu", "40"});
-  output_of(lab, R"py(
+  EXPECT_EQ(output_of(lab, R"py(
 for _ in range(3): assert os.system("timeout 2.5 gzip -1 </dev/urandom | gzip -9 | gzip -8 >/dev/null") == 0
-)py");
+)py"), "");
   for (const Json& move : moves_told(lab))
     EXPECT_FALSE(move.value("command", "") == "gzip -1" && move.value("cause", "") == "push") << move;
 }
@@ -122,6 +122,22 @@ def is_named():
     reader = subprocess.Popen(["dd", "bs=64", "of=/dev/null", "status=none"], stdin=writer.stdout)
     said = []
     until(lambda: said.append(homed({"op": "why", "pid": reader.pid})) or reader.poll() is not None, lambda: said)
+    return "part of a pipeline" in str(said)
+until(is_named, processes)
+)py"), "");
+}
+
+// The reader takes its time, so the writer is mostly runnable but keeps sleeping.
+TEST(Scheduler, WhyNamesThePipelineOfAWriter) {
+  Lab lab(2, {"--balance", "--cpu", "40"});
+  EXPECT_EQ(output_of(lab, R"py(
+def is_named():
+    writer = subprocess.Popen(["gzip", "-1"], stdin=open("/dev/urandom"), stdout=subprocess.PIPE)
+    reader = subprocess.Popen(["timeout", "2.5", "gzip", "-9"], stdin=writer.stdout, stdout=subprocess.DEVNULL)
+    writer.stdout.close()
+    said = []
+    until(lambda: said.append(homed({"op": "why", "pid": writer.pid})) or reader.poll() is not None, lambda: said)
+    writer.wait()
     return "part of a pipeline" in str(said)
 until(is_named, processes)
 )py"), "");
@@ -145,7 +161,7 @@ finally:
 // All its input is in the pipe before it starts, so it never sleeps. It is ended before it counts as old.
 TEST(Scheduler, TheReaderOfAFullPipeIsNotSentAway) {
   Lab lab(2, {"--balance", "--cpu", "40", "--delay", "2"});
-  output_of(lab, R"py(
+  EXPECT_EQ(output_of(lab, R"py(
 import fcntl, subprocess
 def start_reader():
     source, sink = os.pipe()
@@ -153,20 +169,20 @@ def start_reader():
     os.close(sink)
     return subprocess.Popen(["timeout", "2", "dd", "bs=1", "of=/dev/null", "status=none"], stdin=source)
 for reader in [start_reader() for _ in range(3)]: assert reader.wait() in (0, 124)
-)py");
+)py"), "");
   for (const Json& move : moves_told(lab)) EXPECT_FALSE(move.value("command", "").starts_with("dd")) << move;
 }
 
 // This is the input that GNU parallel gives its jobs. Their many reads are of files.
 TEST(Scheduler, AnEndedPipeAsInputDoesNotDelayPlacement) {
   Lab lab(2, {"--balance", "--cpu", "40"});
-  output_of(lab, R"py(
+  EXPECT_EQ(output_of(lab, R"py(
 import subprocess
 source, sink = os.pipe()
 os.close(sink)
 jobs = [subprocess.Popen(["timeout", "4", "sha512sum", "/dev/zero"], stdin=source) for _ in range(3)]
 for job in jobs: assert job.wait() == 124
-)py");
+)py"), "");
   const auto is_start = [](const Json& move) {
     return move.value("command", "").starts_with("sha512sum") && move.value("cause", "") == "start";
   };
