@@ -27,6 +27,16 @@ def move_all(source: Path, target: Path) -> None:
             (target / "cgroup.procs").write_text(str(pid))
 
 
+def remove_group(group: Path) -> None:
+    """A process that is just being born or ending stays behind for a moment."""
+    for _ in range(100):
+        move_all(group, CPUACCT)
+        with suppress(OSError):
+            return group.rmdir()
+        time.sleep(0.05)
+    return group.rmdir()
+
+
 @contextmanager
 def counting_groups(lab: Lab) -> Iterator[list[Path]]:
     """Gives a cgroup for each node that counts its CPU time. Under cgroup v1 the lab's own may not."""
@@ -39,8 +49,7 @@ def counting_groups(lab: Lab) -> Iterator[list[Path]]:
             if not (own / "cgroup.controllers").exists() and not (own / "cpuacct.usage").exists():
                 group = CPUACCT / f"{own.parent.name}-{own.name}"
                 group.mkdir()
-                stack.callback(group.rmdir)
-                stack.callback(move_all, group, CPUACCT)
+                stack.callback(remove_group, group)
                 move_all(own, group)
             groups.append(group)
         yield groups
