@@ -432,7 +432,9 @@ Json Peers::offer(const Json& request) {
   const bool agreed = possible && cluster::accepts(own, move) && tokens_.take(now_ms());
   // No host renews the place of one that comes home: it is kept for as long as 50 MB a second take.
   const i64 way_ms = comes_home ? static_cast<i64>(move.rss_bytes / 50'000) : 0;
-  if (agreed) d_.visitors.reserve({home, move.pid}, move.demand, move.rss_bytes, now_ms() + kReservation_ms + way_ms);
+  if (agreed)
+    d_.visitors.reserve({home, move.pid}, move.demand, move.rss_bytes, now_ms() + kReservation_ms + way_ms,
+                        field<double>(request, "usual_cpu_ms", 0));
   Json reply{{"ok", agreed}, {"entry", cluster::to_json(told_entry())}};
   // By what our entry says the asker would choose us again at once.
   if (!possible) reply["code"] = cluster::code_of(UnfitFor::now);

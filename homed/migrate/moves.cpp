@@ -68,6 +68,7 @@ Json offer_of(const cluster::MoveDecision& m, const std::string& home, const std
           {"rss_bytes", m.rss_bytes},
           {"relief", m.relief},
           {"penalty", m.penalty},
+          {"usual_cpu_ms", m.usual_cpu_ms},
           {"own_cpu", m.own_cpu},
           {"urgent", m.urgent}};
 }

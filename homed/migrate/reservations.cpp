@@ -11,8 +11,8 @@ bool holds(const Reservation& r, i64 now_ms) { return r.host_pid != 0 || now_ms 
 
 }  // namespace
 
-void Reservations::reserve(const VisitorKey& key, double demand, u64 bytes, i64 until_ms) {
-  reservations_[key] = {.demand = demand, .bytes = bytes, .until_ms = until_ms};
+void Reservations::reserve(const VisitorKey& key, double demand, u64 bytes, i64 until_ms, double usual_cpu_ms) {
+  reservations_[key] = {.demand = demand, .bytes = bytes, .until_ms = until_ms, .usual_cpu_ms = usual_cpu_ms};
 }
 
 void Reservations::host_started(const VisitorKey& key, uid_t uid, u64 bytes, pid_t host_pid, i64 now_ms) {

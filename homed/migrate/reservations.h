@@ -25,11 +25,12 @@ struct Reservation {
   i64 until_ms = 0;
   pid_t host_pid = 0;  // its visit, once that was admitted: kept until it is listed or the visit ends
   uid_t uid = 0;       // at home; known from then on
+  double usual_cpu_ms = 0;
 };
 
 class Reservations {
  public:
-  void reserve(const VisitorKey& key, double demand, u64 bytes, i64 until_ms);
+  void reserve(const VisitorKey& key, double demand, u64 bytes, i64 until_ms, double usual_cpu_ms = 0);
   // It may have had no place until now: who is sent by hand is not announced by an offer. `bytes`: 0 if nobody says.
   void host_started(const VisitorKey& key, uid_t uid, u64 bytes, pid_t host_pid, i64 now_ms);
   // How much has arrived of those that are on their way: `received` tells of each host. Right before the free memory is

@@ -218,7 +218,7 @@ void Visitors::take_guest(pid_t host_pid, const Json& guest, i64 now_ms) {
     // A forked guest comes with no reservation; it is believed to be busy as well until it is seen idle.
     // A process becomes a guest on its own node to borrow memory, busy or not, so its first sample decides.
     if (home != own_name_) fresh.meter = cluster::DemandMeter(kept == reservations_.end() ? 1.0 : kept->second.demand);
-    if (kept != reservations_.end()) reservations_.erase(kept);
+    if (kept != reservations_.end()) fresh.usual_cpu_ms = reservations_.extract(kept).mapped().usual_cpu_ms;
     fresh.sampled_ms = now_ms;
     it = visitors_.insert_or_assign(key, fresh).first;
   }

@@ -25,6 +25,7 @@ struct Visitor {
   pid_t local_pid = 0;  // as this node sees it; 0: its host did not say (then demand follows from CPU time)
   u32 threads = 1;
   u64 cpu_ms = 0;
+  double usual_cpu_ms = 0;  // See cluster::Candidate.
   u64 rss_bytes = 0;
   u64 calls = 0, call_bytes = 0;
   u64 calls_local = 0, home_wait_ms = 0;

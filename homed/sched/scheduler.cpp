@@ -7,6 +7,7 @@
 
 #include "homed/node/processors.h"
 #include "lib/cluster/explain.h"
+#include "lib/cluster/short_runs.h"
 
 namespace omig {
 
@@ -17,51 +18,19 @@ constexpr i64 kSoonest_ms = 200;  // between two decisions, however much news th
 constexpr i64 kBarAfterNoPlace_ms = 700;
 constexpr i64 kShown_ms = 1'000;  // until then a process is judged by what its program did before
 constexpr i64 kHandsOutWork_ms = 5'000;
-
-// A short program has been placed at its start, and its memory has grown since. Moving it then only evens out the
-// waiting, at a cost in CPU time, unless another node is idle or far emptier for most of its remaining work.
-bool is_about_to_end(const Daemon& d, const Process& p, bool has_clear_target) {
-  constexpr double kShort_ms = 2'000;
-  const cluster::Program* const known = d.programs.find(p.program);
-  if (cluster::start_wish(known) != cluster::StartWish::at_once || known->cpu_ms > kShort_ms) return false;
-  const double done = static_cast<double>(p.cpu_ms) / known->cpu_ms;
-  return done < 2 && (!has_clear_target || done > 0.6);
-}
+constexpr i64 kShortVisit_ms = 10'000;
+constexpr const char* kInYoungPipeline = "it is part of a pipeline that has only just started";
 
 bool mostly_waits(const Daemon& d, double calls_per_s, u32 home_id) {
   return calls_per_s * d.links.call_s(home_id) > 0.5;
 }
 
-// Only its home knows a guest's program, so each that computes is taken for a short one at first.
-bool may_be_short(const Daemon& d, const cluster::Candidate& guest) {
-  constexpr i64 kShortVisit_ms = 10'000;
-  return guest.resident_ms < kShortVisit_ms && guest.kind != cluster::JobKind::io &&
-         !mostly_waits(d, guest.calls_per_s, guest.home_id);
-}
-
-bool has_clear_target(const cluster::PlacementState& state) {
-  return std::ranges::any_of(state.others, [&](const cluster::NodeLoad& n) {
-    const bool is_idle = cluster::has_free_cpu(n.load(), 1, n.cpus);
-    return n.accepts && (is_idle || 2.5 * (n.load() + 1) / n.cpus <= state.self.load() / state.self.cpus);
-  });
-}
-
-bool is_too_short_to_move(Daemon& d, const cluster::Candidate& c, bool is_target_clear) {
-  if (c.away) return !is_target_clear && may_be_short(d, c);
-  const auto own = d.processes.all().find(c.pid);
-  return own != d.processes.all().end() && is_about_to_end(d, own->second, is_target_clear);
-}
-
-// Returns which of homed's own rules keeps it here, or null. The policy does not know of those.
-const char* rule_against_move(Daemon& d, const cluster::PlacementState& state, const cluster::Candidate& c) {
-  if (c.locked) return nullptr;
-  const auto own = d.processes.all().find(c.pid);
-  if (!c.away && own != d.processes.all().end() && c.demand >= cluster::kMinDemand && is_young_stage(own->second))
-    return "it is part of a pipeline that has only just started";
-  const bool would_move = cluster::unripe(c, state.links) == cluster::Unripe::no &&
-                          !cluster::decide_for(state, c.pid, c.home_id, 0).empty();
-  return would_move && is_too_short_to_move(d, c, has_clear_target(state)) ? "it may end before a move pays off"
-                                                                           : nullptr;
+// Most of a compiler's resident memory may be its libraries, which the target has.
+void measure_progress(pid_t pid, u64 cpu_ms, double usual_cpu_ms, cluster::Candidate* c) {
+  c->cpu_ms = static_cast<double>(cpu_ms);
+  c->usual_cpu_ms = usual_cpu_ms;
+  if (c->demand >= cluster::kMinDemand && cluster::is_known_short(*c))
+    c->anonymous_bytes = leading_integer<u64>(status_field(read_file(proc_file(pid, "status")), "RssAnon")) << 10;
 }
 
 // Says what a process at home would do away, per second of CPU time. Its reads and writes are taken to be answered by
@@ -106,6 +75,7 @@ cluster::Candidate candidate_of(Daemon& d, const Process& p, i64 now) {
   c.rss_bytes = p.rss_bytes;
   const cluster::Program* known = d.programs.find(p.program);
   foresee_calls(d, p, known, &c);
+  measure_progress(p.pid, p.cpu_ms, cluster::usual_cpu_ms(known), &c);
   c.unfit = unfit_nodes(d, {d.config.name, p.uid, p.pid}, now);
   c.interactive = interactive(p, now);
   c.locked = p.job.locked;
@@ -143,7 +113,12 @@ cluster::Candidate candidate_of(Daemon& d, const VisitorKey& key, const Visitor&
   c.locked = v.job.locked;
   c.kind = v.job.kind;
   c.movable = home != nullptr && now >= v.barred_until_ms && !d.moving.contains(key);
-  if (key.home != d.config.name) return c;
+  if (key.home != d.config.name) {
+    const bool computes = c.kind != cluster::JobKind::io && !mostly_waits(d, c.calls_per_s, c.home_id);
+    c.may_be_short = computes && c.resident_ms < kShortVisit_ms;
+    if (c.may_be_short) measure_progress(v.local_pid, v.cpu_ms, v.usual_cpu_ms, &c);
+    return c;
+  }
   // It is a guest on its own home node, so as to borrow memory.
   c.home_id = d.config.id;
   c.away = false;
@@ -274,7 +249,9 @@ cluster::Explanation explanation(Daemon& d, const VisitorKey& key) {
       told.detail += detail;
       told.figures.erase("outlook");
     };
-    if (const char* const rule = rule_against_move(d, state, c)) overrule(rule, fmt::format(" But {}.", rule));
+    if (const auto own = d.processes.all().find(c.pid); !c.away && !c.locked && own != d.processes.all().end() &&
+                                                        c.demand >= cluster::kMinDemand && is_young_stage(own->second))
+      overrule(kInYoungPipeline, fmt::format(" But {}.", kInYoungPipeline));
     if (const auto own = d.processes.all().find(c.pid); !c.away && own != d.processes.all().end())
       if (const i64 left_s = (own->second.stays_until_ms - now_ms()) / 1000; left_s > 0)
         overrule(fmt::format("it {} too often while away, and is tried again in {} s",
@@ -364,8 +341,6 @@ void Scheduler::decide() {
   cluster::PlacementState state = placement_state(d_);
   if (state.others.empty() || d_.on_their_way >= kMovesAtOnce) return;
   state.moves_left = kMovesAtOnce - d_.on_their_way;
-  const bool is_clear = has_clear_target(state);
-  for (cluster::Candidate& c : state.running) c.movable = c.movable && !is_too_short_to_move(d_, c, is_clear);
   for (const auto& decision : cluster::decide(state, d_.incarnation + rounds_++, *d_.config.policy)) {
     VisitorKey key{d_.config.name, decision.pid};
     if (decision.home_id != d_.config.id) {

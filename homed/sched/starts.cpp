@@ -67,9 +67,9 @@ cluster::NodeLoad home_without(Daemon& d, const Process& p, double demand) {
   const double serving = home.away > 0 ? d.serving.recent() : 0;
   if (cluster::has_free_cpu(home.load() + serving / std::min(home.cpus, 1.0), demand, home.cpus)) {
     home.runnable = std::min(home.runnable, std::max(0.0, home.cpus - demand));
-  } else if (const double more = cluster::load_of_serving(serving, home.runnable, home.cpus); more > 0) {
-    // A start is the cheapest moment to leave, so a home that serves others does not keep a program for a tie.
-    home.runnable += more + 0.5;
+  } else if (home.away > 0) {
+    // A start is the cheapest moment to leave, and a queue at home delays the answers to all who are away.
+    home.runnable += std::max(cluster::load_of_serving(serving, home.runnable, home.cpus) + 0.5, 0.9);
   }
   return home;
 }
@@ -301,7 +301,10 @@ milliseconds Starts::claim_start(pid_t pid, const cluster::StartView& view, cons
   const i64 now = now_ms();
   const i64 wait_ms =
       std::min(stagger_.wait_ms(node, now), run.began_ms + cluster::Stagger::patience_ms(node, program->cpu_ms) - now);
-  if (wait_ms > 0 && held_.size() < kMostHeld) return milliseconds(wait_ms);
+  // A program may go to sleep in its head start, so those that wait look again: the more seldom, the more they are.
+  const i64 next_look_ms = 100 + 50 * std::ssize(held_);
+  if (wait_ms > 0 && held_.size() < kMostHeld && !cluster::has_free_cpu(node.load(), 1, node.cpus))
+    return milliseconds(std::min(wait_ms, next_look_ms));
   stagger_.started(pid, node, program->cpu_ms, now);
   return {};
 }

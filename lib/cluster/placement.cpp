@@ -2,10 +2,12 @@
 #include "lib/cluster/placement.h"
 
 #include <algorithm>
+#include <cmath>
 #include <tuple>
 
 #include "lib/cluster/classic.h"
 #include "lib/cluster/seed.h"
+#include "lib/cluster/short_runs.h"
 
 namespace omig::cluster {
 
@@ -191,7 +193,11 @@ Judgement judge(const PlacementState& state, const Candidate& c, const NodeLoad&
   Judgement judged{Verdict::here_already, {c.pid, c.home_id, target.id, w, c.rss_bytes}};
   if (target.id == self.id) return judged;
   MoveDecision& m = judged.move;
-  m.relief = relief_of_removing(self.load() + waits, w, self.cpus, self.speed);
+  m.usual_cpu_ms = c.usual_cpu_ms;
+  // What is left of the load of programs that have ended is no reason to leave a CPU that it has to itself.
+  const bool has_own_cpu = has_free_cpu(self.load() + waits - w, w, self.cpus);
+  const double load = std::min(self.load() + waits, has_own_cpu ? std::max(w, self.cpus) : HUGE_VAL);
+  m.relief = relief_of_removing(load, w, self.cpus, self.speed);
   m.cost = cost_of_adding(lasting_load(target, bytes), w, target.cpus, target.speed);
   m.penalty = penalty_of(c, target.id, state.links);
   // It goes on here while its memory travels: what is saved is saved of the time after that. Who has lived for longer
@@ -238,7 +244,10 @@ std::vector<MoveDecision> decide(const PlacementState& state, u64 seed, const Po
     case MoveRule::opportunity: return decide_by_opportunity(state, seed);
     case MoveRule::gain: break;
   }
-  const auto ripe = [&](const Candidate& c) { return unripe(c, state.links) == Unripe::no; };
+  const bool is_clear = has_clear_target(state);
+  const auto ripe = [&](const Candidate& c) {
+    return unripe(c, state.links) == Unripe::no && !may_end_too_soon(c, is_clear);
+  };
   return choose(state, seed, state.moves_left, policy, ripe);
 }
 

@@ -48,6 +48,10 @@ struct Candidate {
   bool locked = false;           // only who asks moves it; but out of a node without memory it goes home
   JobKind kind = JobKind::none;  // as its user says: cpu: its calls do not count; io: it belongs at home
   std::vector<u32> unfit;        // nodes that cannot take it (unfit.h), sorted
+  double cpu_ms = 0;             // It has used this much so far.
+  double usual_cpu_ms = 0;       // Its program's runs have taken this long; 0 if they are not known.
+  u64 anonymous_bytes = 0;       // Only these travel. They are measured only if it is known to be short.
+  bool may_be_short = false;     // It is taken for a short program even if that is not known.
 };
 
 struct PlacementState {
@@ -73,6 +77,7 @@ struct MoveDecision {
   // Why, for the log: what the target loses, the seconds it is expected to go on, the charge for the move in seconds of
   // slowness, and what is left.
   double cost = 0, expected_s = 0, charge_s = 0, gain = 0;
+  double usual_cpu_ms = 0;  // Only its home knows its program, so each target is told.
 };
 
 // Is there anything that speaks against moving it at all now, wherever to?

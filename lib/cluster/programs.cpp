@@ -9,7 +9,6 @@ namespace {
 
 constexpr double kNewestRun = 0.3;   // weight of the newest run
 constexpr double kFading = 0.9;
-constexpr double kShortest_ms = 100;  // A move and the first lookups cost about a third of this.
 constexpr double kIdler = 0.1;       // who uses less of its life than this, and not much at all, does not want a CPU
 constexpr double kIdlerCpu_ms = 50;
 constexpr double kLeastDemand = 0.3;  // below it a program mostly waits for others: a shell, a driver of compilers
@@ -64,9 +63,11 @@ std::vector<std::string> Programs::names_by_last_use() const {
 
 bool waits_mostly(const Program* p) { return p != nullptr && p->runs >= kSure && p->demand < kLeastDemand; }
 
+double usual_cpu_ms(const Program* p) { return p != nullptr && p->runs >= kSure && !waits_mostly(p) ? p->cpu_ms : 0; }
+
 StartWish start_wish(const Program* p) {
   if (p == nullptr || p->runs < kSure) return StartWish::after_a_while;
-  return p->cpu_ms < kShortest_ms || waits_mostly(p) ? StartWish::never : StartWish::at_once;
+  return p->cpu_ms < kShortestPlaced_ms || waits_mostly(p) ? StartWish::never : StartWish::at_once;
 }
 
 Candidate start_candidate(const Program* p, i32 pid, u32 home_id) {
@@ -74,6 +75,7 @@ Candidate start_candidate(const Program* p, i32 pid, u32 home_id) {
   c.pid = pid;
   c.home_id = home_id;
   c.started = false;
+  c.usual_cpu_ms = usual_cpu_ms(p);
   c.calls_known = p != nullptr;
   c.demand = p == nullptr ? 1 : std::clamp(p->demand, 0.5, 64.0);
   c.calls_per_s = p == nullptr ? 0 : p->calls_per_s;

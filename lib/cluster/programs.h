@@ -51,6 +51,9 @@ class Programs {
 enum class StartWish : u8 { at_once, after_a_while, never };
 StartWish start_wish(const Program* program);
 bool waits_mostly(const Program* program);  // as a shell does; false: not known to
+// Returns 0 if its runs say nothing of how long the next will compute.
+double usual_cpu_ms(const Program* program);
+inline constexpr double kShortestPlaced_ms = 100;  // A move and the first lookups cost about a third of this.
 inline constexpr i64 kAWhile_ms = 50;
 inline constexpr double kShowsByCpu_ms = 15;  // a program is loaded and has begun by then
 

@@ -87,6 +87,7 @@ class Start {
   MoveDecision offer_to(u32 id, double limit) const {
     MoveDecision offer{v_.job.pid, v_.job.home_id, id, v_.job.demand, v_.job.rss_bytes};
     offer.relief = limit;
+    offer.usual_cpu_ms = v_.job.usual_cpu_ms;
     offer.penalty = penalty_at(id);
     return offer;
   }

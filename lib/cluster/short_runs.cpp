@@ -1,0 +1,32 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "lib/cluster/short_runs.h"
+
+#include <algorithm>
+
+#include "lib/cluster/programs.h"
+
+namespace omig::cluster {
+
+bool has_clear_target(const PlacementState& state) {
+  return std::ranges::any_of(state.others, [&](const NodeLoad& n) {
+    const bool is_idle = has_free_cpu(n.load(), 1, n.cpus);
+    return n.accepts && (is_idle || 2.5 * (n.load() + 1) / n.cpus <= state.self.load() / state.self.cpus);
+  });
+}
+
+bool is_known_short(const Candidate& c) {
+  constexpr double kShort_ms = 2'000;
+  return c.usual_cpu_ms <= kShort_ms && c.cpu_ms < 2 * c.usual_cpu_ms;
+}
+
+bool may_end_too_soon(const Candidate& c, bool is_target_clear) {
+  constexpr double kLeastShareLeft = 0.4, kSentBytesPerCpu_ms = 250e3;
+  if (!is_target_clear) return is_known_short(c) || c.may_be_short;
+  // Very short runs say little: a build first tries its compiler on empty files.
+  if (!is_known_short(c) || c.usual_cpu_ms < kShortestPlaced_ms) return false;
+  // Sending competes with the program and its neighbour, so the last of the two ends later by twice that time.
+  const double sending_ms = static_cast<double>(c.anonymous_bytes) / kSentBytesPerCpu_ms;
+  return c.usual_cpu_ms - c.cpu_ms < std::max(kLeastShareLeft * c.usual_cpu_ms, 2 * sending_ms);
+}
+
+}  // namespace omig::cluster

@@ -1,0 +1,16 @@
+// SPDX-License-Identifier: Apache-2.0
+// A short program has been placed at its start, and its memory has grown since. Moving it then only evens out the
+// waiting, at a cost in CPU time, unless another node is idle or far emptier for most of its remaining work.
+#pragma once
+
+#include "lib/cluster/placement.h"
+
+namespace omig::cluster {
+
+// Returns true if another node is idle, or would run a program 2.5 times as fast.
+bool has_clear_target(const PlacementState& state);
+// Returns true if its program is short, and it has not taken twice as long as usual.
+bool is_known_short(const Candidate& c);
+bool may_end_too_soon(const Candidate& c, bool is_target_clear);
+
+}  // namespace omig::cluster
