@@ -17,10 +17,16 @@ constexpr Kind kKinds[] = {
     {MEMBARRIER_CMD_REGISTER_PRIVATE_EXPEDITED_SYNC_CORE, MEMBARRIER_CMD_PRIVATE_EXPEDITED_SYNC_CORE},
     {MEMBARRIER_CMD_REGISTER_PRIVATE_EXPEDITED_RSEQ, MEMBARRIER_CMD_PRIVATE_EXPEDITED_RSEQ},
 };
+
+// Only Linux 6.3 and later can be asked, and the list of commands is that of the visited kernel.
+void check_registrations(long supported_at_home, long expected) {
+  constexpr int kGetRegistrations = 512;
+  if ((supported_at_home & membarrier(MEMBARRIER_CMD_QUERY) & kGetRegistrations) != 0)
+    CHECK_EQ(membarrier(kGetRegistrations), expected);
+}
 }  // namespace
 
 int main() {
-  constexpr int kGetRegistrations = 512;  // Linux 6.3
   const long supported = membarrier(MEMBARRIER_CMD_QUERY);
   CHECK(supported >= 0);
   long registered = 0;
@@ -31,12 +37,11 @@ int main() {
     ready_and_wait();
     for (const Kind& before : kKinds)
       if ((registered & before.registers) != 0) CHECK_EQ(membarrier(before.command), 0);
-    if ((supported & kGetRegistrations) != 0) CHECK_EQ(membarrier(kGetRegistrations), registered);
+    check_registrations(supported, registered);
     EXPECT_END(child([&] { return membarrier(kind.command) == 0 ? 0 : 1; }), 0);
   }
   CHECK_EQ(membarrier(MEMBARRIER_CMD_REGISTER_GLOBAL_EXPEDITED), 0);
   ready_and_wait();
-  if ((supported & kGetRegistrations) != 0)
-    CHECK_EQ(membarrier(kGetRegistrations), registered | MEMBARRIER_CMD_REGISTER_GLOBAL_EXPEDITED);
+  check_registrations(supported, registered | MEMBARRIER_CMD_REGISTER_GLOBAL_EXPEDITED);
   return 0;
 }
