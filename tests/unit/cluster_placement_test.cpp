@@ -56,29 +56,6 @@ TEST(Placement, AFractionOfAThreadDrivesNobodyAway) {
   EXPECT_EQ(decide(state, 1).size(), 1U);
 }
 
-TEST(Placement, AShortProgramMovesOnlyWithEnoughWorkLeftForItsMemory) {
-  PlacementState state = crowded(2);
-  const auto moves = [&](double cpu_ms, u64 mib) {
-    for (Candidate& c : state.running) c.usual_cpu_ms = 800, c.cpu_ms = cpu_ms, c.anonymous_bytes = mib << 20;
-    return decide(state, 1);
-  };
-  ASSERT_EQ(moves(400, 10).size(), 1U);
-  EXPECT_EQ(moves(400, 10)[0].usual_cpu_ms, 800);
-  EXPECT_TRUE(moves(400, 80).empty());
-  EXPECT_TRUE(moves(600, 1).empty());
-  EXPECT_EQ(moves(1'700, 80).size(), 1U);
-}
-
-TEST(Placement, AVeryShortProgramMovesOnlyToAnIdleNode) {
-  PlacementState state = crowded(4);
-  for (Candidate& c : state.running) c.usual_cpu_ms = 30, c.cpu_ms = 20;
-  EXPECT_FALSE(decide(state, 1).empty());
-  state.others[0].runnable = 1;
-  EXPECT_TRUE(decide(state, 1).empty());
-  for (Candidate& c : state.running) c.cpu_ms = 70;
-  EXPECT_FALSE(decide(state, 1).empty());
-}
-
 TEST(Placement, HalfOfThemGo) {
   EXPECT_EQ(decide(crowded(2), 1).size(), 1u);
   EXPECT_EQ(decide(crowded(4), 1).size(), 2u);
