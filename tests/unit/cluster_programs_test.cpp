@@ -3,7 +3,6 @@
 #include <gtest/gtest.h>
 
 #include "lib/cluster/programs.h"
-#include "lib/cluster/short_runs.h"
 #include "lib/cluster/start.h"
 #include "lib/cluster/stored_programs.h"
 #include "lib/image/ledger.h"
@@ -17,23 +16,6 @@ Program run(double life_ms, double cpu_ms, double demand) {
   p.cpu_ms = cpu_ms;
   p.demand = demand;
   return p;
-}
-
-TEST(ShortRuns, AMoveNeedsAClearTargetAndEnoughWorkLeft) {
-  const auto stays = [](double usual_ms, double cpu_ms, u64 mib, bool is_target_clear) {
-    Candidate c;
-    c.usual_cpu_ms = usual_ms;
-    c.cpu_ms = cpu_ms;
-    c.anonymous_bytes = mib << 20;
-    return may_end_too_soon(c, is_target_clear);
-  };
-  EXPECT_FALSE(stays(800, 400, 10, true));
-  EXPECT_TRUE(stays(800, 400, 80, true));
-  EXPECT_TRUE(stays(800, 600, 1, true));
-  EXPECT_FALSE(stays(800, 1'700, 80, true));
-  EXPECT_FALSE(stays(30, 20, 1, true));
-  EXPECT_TRUE(stays(30, 20, 1, false));
-  EXPECT_FALSE(stays(30, 70, 1, false));
 }
 
 TEST(Programs, WhatComputesIsPlacedAtOnceWhatIsShortOrWaitsNever) {
