@@ -1,93 +1,90 @@
 // SPDX-License-Identifier: Apache-2.0
 // Away, a signal costs a trap and a stop under ptrace. So where a thread raises one again and would take it at once,
-// this wrapper calls the handler as the kernel would. Each step is right on any node, so a move may come in between.
+// this wrapper builds the signal frame itself. Each step is right on any node, so a move may come in between.
+#include "lib/image/sigframe.h"
+#include "lib/wire/link.h"
 #include "preload/direct_calls.h"
 #include "preload/engine/sys.h"
 #include "preload/next_function.h"
 
-extern "C" {
-[[gnu::weak]] int gsignal(int signal);  // This is another name of glibc's `raise`.
-[[gnu::weak]] int getcontext(void* context);
-}
+extern "C" [[gnu::weak]] int gsignal(int signal);  // This is another name of glibc's `raise`.
 
 namespace omig {
 namespace {
 
 using engine::addr;
+using engine::bit;
 using engine::sys;
 
-struct Action {
-  u64 handler, flags, restorer, mask;
-};
-
+// Only FXSAVE has one layout on all processors, and no other registers need to survive a function call.
 // NOLINTBEGIN(modernize-avoid-c-arrays): There is no C++ library here.
-struct Context {
-  u64 flags, link;
-  struct {
-    u64 start;
-    u32 flags;
-    u64 bytes;
-  } alternate_stack;
-  u64 registers[32], mask, rest[96];
-};
-struct FloatingPointState {
-  u32 x87[7], sse;
+struct HandlerStack {
+  u64 padding = 0;  // A function begins with its stack 8 bytes off the alignment.
+  SignalFrame frame{.uc_flags = 6, .cs = 0x33, .ss = 0x2b};
+  u8 siginfo[wire::kSiginfoBytes] = {};
+  alignas(16) u8 fxsave[512] = {};
 };
 // NOLINTEND(modernize-avoid-c-arrays)
 
 int (*next_raise)(int signal);
 u64 raised_signals;
 
-constexpr u64 bit_of(int signal) { return 1ULL << (signal - 1); }
-
-void set_mask(u64 mask) {
-  constexpr u64 kSet = 2;
-  sys(__NR_rt_sigprocmask, kSet, addr(&mask), 0, sizeof mask);
-}
-
 // The first of each number is left to the kernel, so that a crash report has the usual frames. Sending a signal of job
 // control discards others, and a real-time signal can be refused.
 bool is_repeated_plain_signal(int signal) {
   constexpr int kContinue = 18, kLastStop = 22, kFirstRealTime = 32;
   return signal > 0 && signal < kFirstRealTime && (signal < kContinue || signal > kLastStop) &&
-         (__atomic_fetch_or(&raised_signals, bit_of(signal), __ATOMIC_RELAXED) & bit_of(signal)) != 0;
+         (__atomic_fetch_or(&raised_signals, bit(signal), __ATOMIC_RELAXED) & bit(signal)) != 0;
 }
 
-// A handler with SA_SIGINFO may examine and change the kernel's own frame.
-bool has_plain_handler(const Action& action, const Context& context) {
-  constexpr u64 kIgnore = 1, kWithInfo = 4, kOnStack = 0x08000000, kOnlyOnce = 0x80000000;
+bool has_plain_handler(const wire::KernelSigaction& action, const SignalFrame& frame) {
+  constexpr u64 kIgnore = 1, kWithInfo = 4, kHasRestorer = 0x04000000, kOnStack = 0x08000000, kOnlyOnce = 0x80000000;
   constexpr u32 kDisarmsItself = 0x80000000;
-  return action.handler > kIgnore && (action.flags & (kWithInfo | kOnlyOnce)) == 0 &&
-         (context.alternate_stack.flags & kDisarmsItself) == 0 &&
-         ((action.flags & kOnStack) == 0 || context.alternate_stack.bytes == 0);
+  return action.handler > kIgnore && (action.flags & (kWithInfo | kOnlyOnce | kHasRestorer)) == kHasRestorer &&
+         (frame.altstack_flags & kDisarmsItself) == 0 && ((action.flags & kOnStack) == 0 || frame.altstack_bytes == 0);
 }
 
-// Linux passes a context to every handler, and a place for a siginfo that it does not fill.
-void call_handler(int signal, const Action& action, Context* context) {
-  constexpr u64 kMayNest = 0x40000000;
-  constexpr u32 kUsualSse = 0x1f80;
-  FloatingPointState saved;
-  asm volatile("fnstenv %0; stmxcsr %1; fninit; ldmxcsr %2" : "=m"(saved.x87), "=m"(saved.sse) : "m"(kUsualSse));
-  set_mask(context->mask | action.mask | ((action.flags & kMayNest) != 0 ? 0 : bit_of(signal)));
-  reinterpret_cast<void (*)(int, void*, void*)>(action.handler)(signal, context->rest, context);
-  asm volatile("fninit; fldenv %0; ldmxcsr %1" : : "m"(saved.x87), "m"(saved.sse));
-  sys(__NR_sigaltstack, addr(&context->alternate_stack));
+// The handler returns to the restorer, whose rt_sigreturn continues here. Nothing below `stack` may be in use.
+[[gnu::always_inline]] inline void run_on(HandlerStack* stack, u64 handler, int signal) {
+  SignalFrame* frame = &stack->frame;
+  void* info = stack->siginfo;
+  void* context = &frame->uc_flags;
+  asm volatile(
+      "lea 1f(%%rip), %%r8; mov %%r8, %c[rip](%0); mov %%rsp, %c[rsp](%0); mov %%rbp, %c[rbp](%0);"
+      "mov %0, %%rsp; xor %%eax, %%eax; jmp *%1; 1:"
+      : "+a"(frame), "+c"(handler), "+D"(signal), "+S"(info), "+d"(context)
+      : [rip] "i"(__builtin_offsetof(SignalFrame, rip)), [rsp] "i"(__builtin_offsetof(SignalFrame, rsp)),
+        [rbp] "i"(__builtin_offsetof(SignalFrame, rbp))
+      : "rbx", "r8", "r9", "r10", "r11", "r12", "r13", "r14", "r15", "cc", "memory");
 }
 
 // Signals are blocked until the handler begins, because another handler could change the action.
 [[gnu::noinline]] bool raise_directly(int signal) {
-  constexpr u64 kBlock = 0, kProgramsSignals = ~(bit_of(32) | bit_of(33));
-  Context context;
-  context.flags = context.link = 0;
-  getcontext(&context);
-  Action action{};
-  sys(__NR_rt_sigprocmask, kBlock, addr(&kProgramsSignals), addr(&context.mask), sizeof context.mask);
+  constexpr u64 kProgramsSignals = ~(bit(32) | bit(33)), kMayNest = 0x40000000;
+  constexpr u32 kUsualSse = 0x1f80;
+  auto* const stack = static_cast<HandlerStack*>(__builtin_alloca(sizeof(HandlerStack)));
+  *stack = {};
+  SignalFrame& frame = stack->frame;
+  wire::KernelSigaction action;
+  sys(__NR_rt_sigprocmask, engine::kBlock, addr(&kProgramsSignals), addr(&frame.sigmask), sizeof frame.sigmask);
   sys(__NR_rt_sigaction, signal, 0, addr(&action), sizeof action.mask);
-  sys(__NR_sigaltstack, 0, addr(&context.alternate_stack));
-  const bool is_taken = (context.mask & bit_of(signal)) == 0 && has_plain_handler(action, context);
-  if (is_taken) call_handler(signal, action, &context);
-  set_mask(context.mask);
-  return is_taken;
+  sys(__NR_sigaltstack, 0, addr(&frame.altstack_sp));
+  if ((frame.sigmask & bit(signal)) != 0 || !has_plain_handler(action, frame)) {
+    engine::set_mask(frame.sigmask);
+    return false;
+  }
+  frame.return_address = action.restorer;
+  frame.oldmask = frame.sigmask;
+  frame.fpstate = addr(stack->fxsave);
+  asm volatile("fxsave64 %0; fninit; ldmxcsr %1" : "+m"(stack->fxsave) : "m"(kUsualSse));
+  engine::set_mask(frame.sigmask | action.mask | ((action.flags & kMayNest) != 0 ? 0 : bit(signal)));
+  run_on(stack, action.handler, signal);
+  // That return has cleared the protection keys' register. One without extended state gives it its usual value again.
+  frame.fpstate = 0;
+  frame.return_address = action.restorer;
+  run_on(stack, reinterpret_cast<u64>(+[] {}), 0);
+  asm volatile("fxrstor64 %0" : : "m"(stack->fxsave));
+  return true;
 }
 
 }  // namespace

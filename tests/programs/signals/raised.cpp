@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // A signal that is raised again and again has its handler run as the kernel runs it, whatever the action's flags.
+#include <cpuid.h>
 #include <ucontext.h>
+#include <unwind.h>
 
 #include <cfenv>
 #include <csetjmp>
@@ -93,11 +95,40 @@ void check_blocked_and_left() {
   change_mask(SIG_UNBLOCK, SIGUSR2);
 }
 
+unsigned protection_keys() {
+  unsigned value = 0, unused = 0, features = 0;
+  __get_cpuid_count(7, 0, &unused, &unused, &features, &unused);
+  if ((features & bit_OSPKE) != 0) asm volatile("rdpkru" : "=a"(value) : "c"(0) : "rdx");
+  return value;
+}
+
+_Unwind_Reason_Code count_signal_frame(_Unwind_Context* frame, void* /*unused*/) {
+  int is_interrupted = 0;
+  _Unwind_GetIPInfo(frame, &is_interrupted);
+  seen.calls += is_interrupted;
+  return _URC_NO_REASON;
+}
+
+void examine_frame(int /*signal*/, siginfo_t* /*info*/, void* context) {
+  CHECK_EQ(_Unwind_Backtrace(count_signal_frame, nullptr), _URC_END_OF_STACK);
+  static_cast<ucontext_t*>(context)->uc_mcontext.fpregs->cwd |= FE_TOWARDZERO;
+}
+
+void check_frame() {
+  const unsigned keys = protection_keys();
+  install(examine_frame, 0);
+  send();
+  CHECK_EQ(seen.calls, 1);
+  CHECK_EQ(fegetround(), FE_TOWARDZERO);
+  CHECK_EQ(protection_keys(), keys);
+}
+
 }  // namespace
 
 int main() {
   for (int round = 0; round < 2; ++round) {
     ready_and_wait();
+    for (int turn = 0; turn < 3; ++turn) check_frame();
     for (const unsigned flags : std::initializer_list<unsigned>{0, SA_NODEFER, SA_ONSTACK, SA_RESETHAND, SA_SIGINFO})
       for (const bool has_stack : {true, false}) check_flags(flags, has_stack);
     check_blocked_and_left();
