@@ -10,17 +10,11 @@
 namespace omig::host {
 
 std::vector<long> HomeWriter::call_all(const std::vector<DeputyCall>& calls) {
-  constexpr size_t kMostAtOnce = 128;  // Their replies must fit into the sockets while nobody reads them.
+  if (!is_staging_) return deputy_.execute_all(calls);
   std::vector<long> results;
-  if (is_staging_) {
-    for (const auto& [nr, arguments] : calls)
-      results.push_back(stage({slot_}, encode_call(nr, arguments, deputy_.next_seq())) ? 0 : -EPIPE);
-    return results;
-  }
-  while (results.size() < calls.size()) {
-    const auto part = std::span(calls).subspan(results.size(), std::min(kMostAtOnce, calls.size() - results.size()));
-    std::ranges::copy(deputy_.execute_all(part), std::back_inserter(results));
-  }
+  results.reserve(calls.size());
+  for (const auto& [nr, arguments] : calls)
+    results.push_back(stage({slot_}, encode_call(nr, arguments, deputy_.next_seq())) ? 0 : -EPIPE);
   return results;
 }
 
@@ -31,12 +25,8 @@ long HomeWriter::first_error_of(const std::vector<DeputyCall>& calls) {
 }
 
 void HomeWriter::try_call(u32 nr, std::initializer_list<Argument> arguments) {
-  if (is_staging_) {
-    stage({slot_, 1}, encode_call(nr, arguments, deputy_.next_seq()));
-  } else {
-    const syscalls::Bytes frame = encode_call(nr, arguments, 0, wire::kCallUnanswered);
-    deputy_.send_calls({&frame, 1});
-  }
+  if (!is_staging_) return deputy_.post(nr, arguments);
+  stage({slot_, 1}, encode_call(nr, arguments, deputy_.next_seq()));
 }
 
 bool HomeWriter::write(u64 address, std::span<u8> bytes) {

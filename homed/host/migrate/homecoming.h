@@ -350,6 +350,7 @@ class Homecoming {
       while (at < plan_.result.size() && plan_.result[at].end <= address) ++at;
       if (at < plan_.result.size() && opened_ != plan_.result[at].start) writable_first(plan_.result[at]);
       if (at < plan_.result.size()) take_memory(address, plan_.result[at].end);
+      if (writer_.is_staging() && !send_held(&error)) return false;  // A staged call takes no round trip.
       return unprotect_.empty() ? writer_.write(address, bytes) : hold(address, bytes, &error);
     });
     const u64 kept_from = page_down(guest_.header.mm.arg_start), kept_to = page_up(guest_.header.mm.env_end);

@@ -97,8 +97,18 @@ long DeputyLink::execute(u32 nr, std::span<const Argument> arguments) {
   return -EPIPE;
 }
 
-// A call that was not run is repeated behind the others.
 std::vector<long> DeputyLink::execute_all(std::span<const DeputyCall> calls) {
+  constexpr size_t kMostAtOnce = 256;  // Their frames must fit into the sockets while nobody reads the replies.
+  std::vector<long> results;
+  while (results.size() < calls.size()) {
+    const auto batch = calls.subspan(results.size(), std::min(kMostAtOnce, calls.size() - results.size()));
+    std::ranges::copy(execute_batch(batch), std::back_inserter(results));
+  }
+  return results;
+}
+
+// A call that was not run is repeated behind the others.
+std::vector<long> DeputyLink::execute_batch(std::span<const DeputyCall> calls) {
   note_wait(WaitReason::deputy);
   std::vector<syscalls::Bytes> frames;
   for (const auto& [nr, arguments] : calls) frames.push_back(encode_call(nr, arguments));

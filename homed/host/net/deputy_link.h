@@ -53,6 +53,8 @@ class DeputyLink final : public Deputy {
   SealedLink& link() { return link_; }
 
  private:
+  std::vector<long> execute_batch(std::span<const DeputyCall> calls);
+
   SealedLink link_;
   std::atomic<u64> seq_;
   std::atomic<bool> has_posted_ = false;  // Nobody has called await_posted() since.
