@@ -249,14 +249,14 @@ cluster::Explanation explanation(Daemon& d, const VisitorKey& key) {
       told.detail += detail;
       told.figures.erase("outlook");
     };
-    if (const auto own = d.processes.all().find(c.pid); !c.away && !c.locked && own != d.processes.all().end() &&
-                                                        c.demand >= cluster::kMinDemand && is_young_stage(own->second))
+    const auto found = d.processes.all().find(c.pid);
+    const Process* const own = c.away || found == d.processes.all().end() ? nullptr : &found->second;
+    if (own != nullptr && !c.locked && c.demand >= cluster::kMinDemand && is_young_stage(*own))
       overrule(kInYoungPipeline, fmt::format(" But {}.", kInYoungPipeline));
-    if (const auto own = d.processes.all().find(c.pid); !c.away && own != d.processes.all().end())
-      if (const i64 left_s = (own->second.stays_until_ms - now_ms()) / 1000; left_s > 0)
-        overrule(fmt::format("it {} too often while away, and is tried again in {} s",
-                             own->second.stays_for_checkpoints ? "needed checkpoints" : "used shared memory", left_s),
-                 own->second.stays_for_checkpoints ? "" : " It stays with those that share its memory.");
+    if (const i64 left_s = own != nullptr ? (own->stays_until_ms - now_ms()) / 1000 : 0; left_s > 0)
+      overrule(fmt::format("it {} too often while away, and is tried again in {} s",
+                           own->stays_for_checkpoints ? "needed checkpoints" : "used shared memory", left_s),
+               own->stays_for_checkpoints ? "" : " It stays with those that share its memory.");
     const char* const stay = d.settings.stay ? "stay" : "lstay";
     if (d.settings.stay || (d.settings.lstay && !c.away))
       overrule(
@@ -265,10 +265,9 @@ cluster::Explanation explanation(Daemon& d, const VisitorKey& key) {
     if (!d.config.balance)
       overrule("automatic moves are off there (omctl set balance on)",
                " But this node moves nothing by itself (--no-balance).");
-    if (const auto own = d.processes.all().find(c.pid);
-        !c.away && own != d.processes.all().end() && own->second.parked_bytes != 0)
+    if (own != nullptr && own->parked_bytes != 0)
       overrule(fmt::format("its checkpoint is on disk, and it waits for a node with {} MiB free",
-                           own->second.parked_bytes >> 20),
+                           own->parked_bytes >> 20),
                "");
     return told;
   }
