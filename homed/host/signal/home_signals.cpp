@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "homed/host/signal/home_signals.h"
 
+#include <fmt/format.h>
 #include <sys/syscall.h>
 
 #include <algorithm>
@@ -81,9 +82,9 @@ void queue_by(GuestThread& sender, bool is_for_process, std::span<const siginfo_
       calls.push_back(
           {SYS_rt_tgsigqueueinfo, {sender.guest->home_pid.value, tid, info.si_signo, Argument::in(bytes_of(info))}});
   }
-  constexpr size_t kTogether = 256;  // Their replies must fit into the link while nobody reads them.
-  for (size_t at = 0; at < calls.size(); at += kTogether)
-    sender.deputy.execute_all(std::span(calls).subspan(at, std::min(kTogether, calls.size() - at)));
+  if (const auto lost = std::ranges::count(sender.deputy.execute_all(calls), -EAGAIN); lost != 0)
+    fmt::print(stderr, "omig-host: {}: {} pending signals are lost, because home has no room for them (ulimit -i)\n",
+               sender.guest->home_pid.value, lost);
 }
 
 }  // namespace

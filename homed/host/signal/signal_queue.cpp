@@ -42,6 +42,12 @@ bool SignalQueue::retry() {
   return true;
 }
 
+size_t SignalQueue::length() const {
+  const auto in_kernel = leading_integer<size_t>(status_field(read_file(proc_file(guest_.pid, "status")), "SigQ"));
+  const std::lock_guard lock(mutex_);
+  return in_kernel + waiting_.size();
+}
+
 void SignalQueue::capture(HomeTid target, std::vector<image::Pending>* pending) const {
   const std::lock_guard lock(mutex_);
   for (const Entry& entry : waiting_) {

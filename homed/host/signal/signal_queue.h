@@ -22,6 +22,8 @@ class SignalQueue {
   bool retry();
   // Returns the mask of the signals that wait. Home keeps further ones of these, so its limit holds their senders back.
   u64 backlog() const { return mask_; }
+  // Counts those that wait here, and those that the kernel has for the guest's whole visit.
+  size_t length() const;
   // Appends those that wait for this thread, or with 0 for the process.
   void capture(HomeTid target, std::vector<image::Pending>* pending) const;
 

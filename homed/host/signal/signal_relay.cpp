@@ -195,14 +195,24 @@ void SignalRelay::fetch_directed(HomeTid tid, u64 pending) {
   if (order.mask != 0) link_.take_directed(order);
 }
 
-// Signals that are here must stay ahead of those that now wait at home. The wait is bounded: a signal that no thread
-// takes travels as pending.
+// Signals that are here must stay ahead of those that now wait at home, and these may fill home's queue. So the guest
+// runs on while its own queue shrinks. The wait is bounded: a signal that no thread takes travels as pending.
 bool SignalRelay::silence() {
+  constexpr milliseconds kForFew{20}, kForMany{200}, kInAll{5'000};
+  constexpr size_t kFew = 16;
   deferred_results_.begin();
   if (!link_.hold_for_move()) return false;
-  Patience(milliseconds(20)).until([&](milliseconds) {
-    if (!let_handlers_run()) return true;
-    std::this_thread::sleep_for(std::chrono::microseconds(200));
+  Patience for_next(kForFew);
+  size_t shortest = SIZE_MAX;
+  bool had_many = false;
+  Patience(kInAll).until([&](milliseconds) {
+    if (for_next.over() || !let_handlers_run()) return true;
+    if (const size_t length = queue_.length(); length < shortest) {
+      shortest = length;
+      had_many |= length > kFew;
+      for_next = Patience(had_many ? kForMany : kForFew);
+    }
+    for_next.spend([](milliseconds) { std::this_thread::sleep_for(std::chrono::microseconds(200)); });
     return false;
   });
   return true;
@@ -212,7 +222,7 @@ bool SignalRelay::silence() {
 // that runs just now count too, and that handler gets its results.
 bool SignalRelay::let_handlers_run() {
   constexpr u64 kRealTime = ~0ULL << 33;
-  bool waiting = false;
+  bool waiting = queue_.backlog() != 0;
   for (const auto& thread : guest_.threads()) {
     const auto masks = thread->masks();
     if (!masks) continue;

@@ -73,6 +73,13 @@ class FullSignalQueue(Case):
         self.away.move("home")
         self.check_all_come()
 
+    def test_a_return_waits_for_those_that_home_has_no_room_for(self) -> None:
+        self.fill()
+        resource.prlimit(self.away.pid, resource.RLIMIT_SIGPENDING, (COUNT // 2, COUNT // 2))
+        self.away.send(f"[time.sleep(0.004) or take({FIRST}) for _ in range({COUNT})]")
+        self.away.move("home")
+        self.assertEqual(self.away.receive(), [repr(list(range(COUNT)))])
+
     def test_a_guest_is_told_that_its_own_has_no_room(self) -> None:
         sent, = self.away.run(f"[libc.sigqueue(os.getpid(), {FIRST}, n) for n in range({COUNT})].count(0)")
         self.assertEqual(self.away.run(f"[take({FIRST}) for _ in range({sent})]"), [repr(list(range(ROOM)))])
