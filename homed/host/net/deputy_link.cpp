@@ -98,7 +98,7 @@ long DeputyLink::execute(u32 nr, std::span<const Argument> arguments) {
 }
 
 std::vector<long> DeputyLink::execute_all(std::span<const DeputyCall> calls) {
-  constexpr size_t kMostAtOnce = 256;  // Their frames must fit into the sockets while nobody reads the replies.
+  constexpr size_t kMostAtOnce = 128;  // Their frames must fit into the sockets while nobody reads the replies.
   std::vector<long> results;
   while (results.size() < calls.size()) {
     const auto batch = calls.subspan(results.size(), std::min(kMostAtOnce, calls.size() - results.size()));
