@@ -46,7 +46,7 @@ Expected<Snapshot> GuestSource::freeze() {
   if (guest_.is_ending()) return guest_ended();
   Expected<image::Image> image = failure("the link to its home broke");
   bool has_stopped_some = false;
-  if (guest_.signals->silence()) {
+  if (guest_.signals->silence(goes_home_)) {
     guest_.context.tracer.run([&] {
       Expected<> frozen = check_can_stop(guest_);
       has_stopped_some = frozen.has_value();

@@ -32,6 +32,7 @@ class GuestSource final : public MoveSource {
   void resume() override;
   void finish() override { guest_.kill(); }
 
+  void note_goes_home() { goes_home_ = true; }
   u64 may_grow_bytes() const { return may_grow_bytes_; }
   // Returns false if it has so little room that it must stand still while its memory travels.
   bool may_run_on() const { return may_grow_bytes_ >= kLargeGuestBytes; }
@@ -51,6 +52,7 @@ class GuestSource final : public MoveSource {
   const EngineHead& engine_;
   std::unique_lock<std::mutex> freezes_;
   const u64 may_grow_bytes_;
+  bool goes_home_ = false;
   std::optional<FileCatalogue> offered_;  // It is a copy, for workers use the guest's meanwhile.
   Guest::Threads threads_;
 };

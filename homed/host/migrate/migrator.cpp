@@ -29,6 +29,7 @@ std::optional<std::string> why_without_checkpoint(const Guest& guest, const Erro
 Expected<MoveFigures> Migrator::go_home(Guest& guest, u64 may_grow_bytes, const std::string& reason) {
   const std::lock_guard lock(guest.moving);
   GuestSource source(guest, engine_, freezes_, may_grow_bytes);
+  source.note_goes_home();
   HomeDestination home(source, reason, entrance_);
   return run_move(source, home);
 }

@@ -195,9 +195,9 @@ void SignalRelay::fetch_directed(HomeTid tid, u64 pending) {
   if (order.mask != 0) link_.take_directed(order);
 }
 
-// Signals that are here must stay ahead of those that now wait at home, and these may fill home's queue. So the guest
-// runs on while its own queue shrinks. The wait is bounded: a signal that no thread takes travels as pending.
-bool SignalRelay::silence() {
+// Signals that are here must stay ahead of those that now wait at home, and these may fill home's queue. So a guest
+// that goes there runs on while its own queue shrinks. A signal that no thread takes in time travels as pending.
+bool SignalRelay::silence(bool goes_home) {
   constexpr milliseconds kForFew{20}, kForMany{200}, kInAll{5'000};
   constexpr size_t kFew = 16;
   deferred_results_.begin();
@@ -207,7 +207,7 @@ bool SignalRelay::silence() {
   bool had_many = false;
   Patience(kInAll).until([&](milliseconds) {
     if (for_next.over() || !let_handlers_run()) return true;
-    if (const size_t length = queue_.length(); length < shortest) {
+    if (const size_t length = goes_home ? queue_.length() : shortest; length < shortest) {
       shortest = length;
       had_many |= length > kFew;
       for_next = Patience(had_many ? kForMany : kForFew);

@@ -70,7 +70,7 @@ class SignalRelay final : public SignalPort {
   void fetch_directed(HomeTid tid, u64 pending);
   // Before a freeze: no more signals come from home, and those that are here find their handlers first. Results from
   // home are deferred from now on.
-  bool silence();
+  bool silence(bool goes_home);
   // After a move, or a failed one: what has waited at home meanwhile is queued here when this returns.
   void end_silence();
 
