@@ -7,6 +7,7 @@ reasons_sources = files(
   'process/permission.cpp',
   'process/reasons.cpp',
   'process/sharing.cpp',
+  'process/locked_memory.cpp',
   'process/remote_mappings.cpp',
   'process/memory_users.cpp',
 )

@@ -13,6 +13,7 @@
 #include "homed/host/platform/adaptation.h"
 #include "homed/host/platform/guard_regions.h"
 #include "homed/host/shared/replicas.h"
+#include "homed/process/locked_memory.h"
 #include "homed/process/named_files.h"
 #include "lib/base/fields.h"
 #include "lib/image/xsave.h"
@@ -295,8 +296,10 @@ Expected<> Receiver::restore() {
   if (!restore_.receive_pages(source_, image, arrived_.segments, files_, &guards)) return page_failure();
   if (auto armed = arm_borrowed_views(); !armed) return armed;
   // A guest can do without replicas, so a node without userfaultfd takes it all the same.
-  if (std::ranges::count(image.files, image::File::Segment::remote, &image::File::segment) != 0 ||
-      (request_.expects_sharing && arrived_.segments.empty()))
+  const auto is_shared = [](const image::File& file) {
+    return file.segment == image::File::Segment::remote && file.path != kLockedPath;
+  };
+  if (std::ranges::any_of(image.files, is_shared) || (request_.expects_sharing && arrived_.segments.empty()))
     if (auto pages = LocalPages::arm(restore_.open_userfaultfd(), views_to_replicate(image, files_)))
       arrived_.replicated = std::move(*pages);
   files_.clear();  // The guest maps them, so their memory counts as its own.

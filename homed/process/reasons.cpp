@@ -13,6 +13,7 @@
 #include <utility>
 #include <vector>
 
+#include "homed/process/locked_memory.h"
 #include "homed/process/movable.h"
 #include "homed/process/named_files.h"
 #include "homed/process/proc.h"
@@ -91,7 +92,6 @@ Reason why_mapping(const Mapping& m, const ReasonsQuery& query) {
   const std::string where = " " + m.range + (m.seen.path.empty() ? "" : " " + m.seen.path);
   if (m.shared && m.seen.path.starts_with("anon_inode:[io_uring]")) return "it uses io_uring";
   if (m.shared && m.seen.path.starts_with("/[aio]")) return "it uses asynchronous I/O (io_setup)";
-  if (m.flag("lo") && m.seen.path != "[vdso]") return "it has locked memory (mlock)";
   if (m.flag("sl") && !m.seen.path.starts_with("[v")) return "it has sealed memory (mseal)";
   if (m.flag("ht")) return "it has the huge-page mapping" + where;
   if (m.flag("um") || m.flag("ui") || (m.flag("uw") && !query.ignore_tracer)) return "it uses userfaultfd";
@@ -131,6 +131,14 @@ void note_advice(const Mapping& m, std::vector<AdvisedRange>* advised) {
 }
 
 constexpr const char* kEnded = "it has ended";
+constexpr const char* kLocked = "it has locked memory (mlock)";
+
+// The guest maps a file in its place, which can neither grow nor be wiped.
+bool can_stay_behind(pid_t pid, const Mapping& locked) {
+  const bool is_engines = locked.seen.start >= kEngineBase && locked.seen.start < kEngineEnd;
+  return !is_engines && !locked.shared && !locked.flag("gd") && !locked.flag("wf") && can_have_remote_mappings(pid) &&
+         is_unused_pool(pid, locked.seen);
+}
 
 bool has_ended(const std::optional<ProcStat>& stat) {
   return !stat || stat->state == 'Z' || stat->state == 'X' || stat->exiting;
@@ -143,9 +151,13 @@ Expected<MemoryFacts> check_memory(pid_t pid, const ReasonsQuery& query, OtherPr
   if (!smaps && has_ended(read_stat(pid))) return failure(ErrorCode::no_process, kEnded);
   if (!smaps)
     return failure("its mappings cannot be read; it may be another user's or not dumpable, which needs root's homed");
-  std::vector<SharedMapping> candidates;
+  std::vector<SharedMapping> candidates, locked;
   std::vector<AdvisedRange> advised;
-  auto reason = for_each_mapping(*smaps, [&](const Mapping& m) {
+  auto reason = for_each_mapping(*smaps, [&](const Mapping& m) -> Reason {
+    if (m.flag("lo") && m.seen.path != "[vdso]") {
+      if (!can_stay_behind(pid, m)) return kLocked;
+      locked.push_back({.start = m.seen.start, .end = m.seen.end, .path = kLockedPath, .remote = true});
+    }
     note_advice(m, &advised);
     if (m.shared) {
       candidates.push_back(m.seen);
@@ -154,10 +166,11 @@ Expected<MemoryFacts> check_memory(pid_t pid, const ReasonsQuery& query, OtherPr
     return why_mapping(m, query);
   });
   if (reason) return failure(*reason);
-  if (candidates.empty()) return MemoryFacts{{}, std::move(advised)};
+  if (candidates.empty()) return MemoryFacts{std::move(locked), std::move(advised)};
   if (can_have_remote_mappings(pid)) {
     auto chosen = choose_remote_mappings(pid, std::move(candidates), query, others);
     if (!chosen) return failure(chosen.error());
+    std::ranges::copy(locked, std::back_inserter(*chosen));
     return MemoryFacts{std::move(*chosen), std::move(advised)};
   }
   reason = why_named_file(pid, candidates);
@@ -243,7 +256,7 @@ Expected<> check_process(pid_t pid, const ReasonsQuery& query) {
   if (!query.ignore_tracer && tracer != "0" && !tracer.empty())
     return failure("it is traced by " + std::string(tracer) + "; detach that debugger first");
   if (auto reason = is_alone ? why_thread(*status, *stat, query) : why_threads(pid, query)) return failure(*reason);
-  if (leading_integer<u64>(status_field(*status, "VmLck")) != 0) return failure("it has locked memory (mlock)");
+  if (locked_bytes(*status) > kMostLockedBytes) return failure(kLocked);
   return {};
 }
 

@@ -66,7 +66,7 @@ const std::vector<RealProgram>& real_programs() {
       {"povray", "povray", {"bash", "render.sh", "povray"}},
       {"john", "john", {"bash", "guess.sh"}},
       {"lame", "lame", {"bash", "encode.sh", "lame"}},
-      {"ffmpeg", "ffmpeg", {"bash", "encode.sh", "ffmpeg"}, true, "locked memory"},
+      {"ffmpeg", "ffmpeg", {"bash", "encode.sh", "ffmpeg"}},
       {"sox", "sox", {"bash", "encode.sh", "sox"}},
       {"pigz", "pigz", {"bash", "encode.sh", "pigz"}},
       {"zstd", "zstd", {"bash", "encode.sh", "zstd"}},

@@ -14,6 +14,7 @@
 #include "homed/host/process/recovery.h"
 #include "homed/host/shared/home_access.h"
 #include "homed/host/shared/replicas.h"
+#include "homed/process/locked_memory.h"
 
 namespace omig::host {
 namespace {
@@ -99,6 +100,9 @@ class RemoteAccess {
 
   // Unless access() is called, the thread goes on with the same instruction.
   const char* serve(bool* counts) {
+    // A library wipes its pool at exit, and that carries no secret.
+    const bool wipes = instruction_ && instruction_->kind == Instruction::Kind::fill && instruction_->repeats;
+    if (!wipes && guest_.remote.path_at(fault_address_) == kLockedPath) return "it uses its locked memory";
     if (recovery_ != nullptr && !is_load() && !completes_checkpoint())
       return "it is protected, and writes more than a word of shared memory";
     if (guest_.borrowed.guards(fault_address_, 1)) {

@@ -17,6 +17,7 @@
 #include <cstring>
 
 #include "homed/host/ptrace/trace.h"
+#include "homed/process/locked_memory.h"
 #include "homed/process/movable.h"
 #include "lib/abi/pagemap_scan.h"
 #include "lib/image/anchor.h"
@@ -61,6 +62,11 @@ u64 readable_bytes(int mem, const MapsLine& line) {
 u32 flags_of(const AdvisedRange& a) {
   return (a.dont_fork ? image::kDontFork : 0) | (a.wipe_on_fork ? image::kWipeOnFork : 0) |
          (a.dont_dump ? image::kDontDump : 0) | (a.grows_down ? image::kGrowsDown : 0);
+}
+
+bool is_locked(const MapsLine& line, const MemoryFacts& facts) {
+  const auto is_it = [&](const SharedMapping& m) { return m.start == line.start && m.path == kLockedPath; };
+  return line.path.empty() && line.end - line.start <= kMostLockedBytes && std::ranges::any_of(facts.shared, is_it);
 }
 
 // Whether the line is a view of a segment, and which.
@@ -135,6 +141,10 @@ Mappings mappings_from(pid_t pid, std::vector<MapsLine> lines, FileCatalogue* fi
         result.vmas.back().end = vma.end;  // It has grown between two checkpoints.
         continue;
       }
+    } else if (is_locked(line, facts)) {
+      vma.kind = image::VmaKind::file;
+      vma.file = files->remote({.path = kLockedPath});
+      vma.flags |= image::kSegment | image::kRemote;
     } else if (line.inode != 0 || line.shared) {
       if (line.shared) {
         if (!mem) mem = Fd(open(proc_file(pid, "mem").c_str(), O_RDONLY | O_CLOEXEC));

@@ -36,6 +36,7 @@
 #include "homed/host/ptrace/inject.h"
 #include "homed/host/ptrace/parked.h"
 #include "homed/host/ptrace/proc.h"
+#include "homed/process/locked_memory.h"
 #include "homed/process/movable.h"
 #include "homed/process/named_files.h"
 #include "lib/abi/membarrier.h"
@@ -87,6 +88,7 @@ class NativeSource final : public MoveSource {
     if (auto found = find_engine(&maps); !found) return failure(found.error());
     Mappings before = mappings_from(options_.pid, std::move(maps), &files_, facts_);
     if (before.refusal) return failure(*before.refusal);
+    if (locked_bytes(read_file(proc_file(options_.pid, "status"))) != 0) files_.remote({.path = kLockedPath});
     offered_ = files_.files();
     expects_sharing_ = cluster::job_from(options_.job).protect_s == 0 && is_likely_to_share(options_.pid);
     const MoveRequest request{.pid = options_.pid,

@@ -20,6 +20,7 @@ namespace {
 bool is_guests_line(std::string_view line) {
   static constexpr std::array kNames = {
       "Vm", "Rss", "HugetlbPages", "Threads:", "SigQ:", "SigPnd:", "ShdPnd:", "SigBlk:", "SigIgn:", "SigCgt:"};
+  if (line.starts_with("VmLck:")) return false;  // Locked memory stays at home.
   return std::any_of(kNames.begin(), kNames.end(), [&](const char* name) { return line.starts_with(name); });
 }
 

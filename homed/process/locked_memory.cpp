@@ -1,0 +1,27 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "homed/process/locked_memory.h"
+
+#include <sys/uio.h>
+
+#include <algorithm>
+#include <cstring>
+
+#include "lib/os/proc.h"
+
+namespace omig {
+
+u64 locked_bytes(std::string_view status) { return leading_integer<u64>(status_field(status, "VmLck")) << 10; }
+
+bool is_unused_pool(pid_t pid, const SharedMapping& mapping) {
+  const u64 bytes = mapping.end - mapping.start;
+  if (!mapping.path.empty() || bytes > kMostLockedBytes) return false;
+  std::vector<u64> words(bytes / sizeof(u64));
+  const iovec ours{words.data(), bytes};
+  const iovec theirs{reinterpret_cast<void*>(mapping.start), bytes};
+  const bool is_unused = process_vm_readv(pid, &ours, 1, &theirs, 1, 0) == static_cast<ssize_t>(bytes) &&
+                         words.front() <= bytes && std::all_of(words.begin() + 1, words.end(), std::logical_not());
+  explicit_bzero(words.data(), bytes);  // This copy could be swapped out.
+  return is_unused;
+}
+
+}  // namespace omig
