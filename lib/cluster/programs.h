@@ -53,7 +53,7 @@ StartWish start_wish(const Program* program);
 bool waits_mostly(const Program* program);  // as a shell does; false: not known to
 // Returns 0 if its runs say nothing of how long the next will compute.
 double usual_cpu_ms(const Program* program);
-inline constexpr double kShortestPlaced_ms = 100;  // A move and the first lookups cost about a third of this.
+inline constexpr double kShortestPlaced_ms = 40;  // A move before its main function costs home about a fifth of this.
 inline constexpr i64 kAWhile_ms = 50;
 inline constexpr double kShowsByCpu_ms = 15;  // a program is loaded and has begun by then
 
