@@ -4,6 +4,7 @@
 
 #include <linux/magic.h>
 
+#include "preload/engine/pipes.h"
 #include "preload/engine/state.h"
 
 namespace omig::engine {
@@ -56,17 +57,6 @@ bool may_have_quota(u64 fd, u64 fs_type) {
   u32 attributes[8] = {};
   return !shows_quotas(fs_type) || sys(kQuotactlFd, fd, kGetState, 0, addr(quotas)) != -ENOSYS ||
          (sys(__NR_ioctl, fd, kGetAttributes, addr(attributes)) == 0 && attributes[3] != 0);
-}
-
-// A pipe has a fixed number of pages, and any two neighbours among them are more than half full.
-u64 room_in_pipe(u64 fd) {
-  constexpr u64 kUnreadBytes = 0x541b, kGetPipeSize = 1032;  // FIONREAD, F_GETPIPE_SZ
-  i32 unread = 0;
-  Pollfd pipe{static_cast<i32>(fd), kPollOut, 0};
-  sys(__NR_poll, addr(&pipe), 1, 0);
-  if (pipe.revents != kPollOut || failed(sys(__NR_ioctl, fd, kUnreadBytes, addr(&unread)))) return 0;
-  const long room = sys(__NR_fcntl, fd, kGetPipeSize) / 2 - static_cast<long>(kPageSize) - unread;
-  return room > 0 ? static_cast<u64>(room) : 0;
 }
 
 }  // namespace

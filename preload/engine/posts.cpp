@@ -5,6 +5,7 @@
 #include <linux/stat.h>
 
 #include "preload/engine/journal.h"
+#include "preload/engine/pipes.h"
 #include "preload/engine/state.h"
 
 namespace omig::engine {
@@ -39,19 +40,6 @@ long write_piece(const PostedCall& call, const u8* piece) {
   sys(__NR_munmap, kBuffer, room);
   room = 0;
   return result;
-}
-
-// A writer of which nobody knew may have taken the room. This thread must not wait, so the pipe grows instead.
-long write_to_pipe(const PostedCall& call, const u8* bytes) {
-  constexpr u64 kSetPipeSize = 1031, kGetPipeSize = 1032, kSigpipe = bit(13);
-  const u64 fd = call.args[0];
-  Pollfd pipe{static_cast<i32>(fd), kPollOut, 0};
-  if (sys(__NR_poll, addr(&pipe), 1, 0) == 0) sys(__NR_fcntl, fd, kSetPipeSize, 2 * sys(__NR_fcntl, fd, kGetPipeSize));
-  const long written = sys(__NR_write, fd, addr(bytes), call.bytes);
-  if (written != -EPIPE) return written;
-  const Timespec now{};  // The bytes are lost as if the reader had left a moment later, which raises no signal.
-  sys(__NR_rt_sigtimedwait, addr(&kSigpipe), 0, addr(&now), 8);
-  return 0;
 }
 
 // Another thread of the engine may be using the number for a moment, so nothing is ever replaced.
@@ -106,7 +94,8 @@ long execute_posted(const PostedCall& call, const u8* bytes) {
   switch (call.nr) {
     case __NR_write:
     case __NR_pwrite64: return write_piece(call, bytes);
-    case wire::kPostToPipe: return write_to_pipe(call, bytes);
+    case wire::kPostToPipe: return write_to_pipe(a[0], bytes, call.bytes);
+    case wire::kPostFromPipe: return discard_from_pipe(a[0], a[1]);
     case wire::kPostReopen: return reopen(call, bytes);
     case wire::kPostDuplicate: return duplicate(a[0], a[1], a[2]);
     case wire::kPostSkipEntries: return skip_entries(a[0]);

@@ -42,6 +42,7 @@ constexpr CacheClass kCacheClasses[] = {
     {"test_local.py", "KnownPrograms"},
     {"test_habits.py", "FileHabits"},
     {"test_habits.py", "RepeatedMoves"},
+    {"test_pipes.py", "PipeReads"},
     {"test_locked.py", "LockedPool"},
     {"test_mappings.py", "Paging"},
     {"test_exact.py", "Descriptors"},

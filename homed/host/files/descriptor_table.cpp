@@ -54,6 +54,7 @@ void DescriptorTable::HomeCall::moves_offset(HomeFd fd) {
   ++file->calls_at_home, ++file->uses;
   file->offset.reset();
   file->listing.reset();
+  if (file->type == OpenFile::Type::pipe && file->is_readable()) table_.clear_pipe_input(file);
   files_.push_back(file.file);
 }
 
@@ -143,6 +144,7 @@ void DescriptorTable::remove(i32 number) {
   if (!file->numbers.empty()) return;
   unpublished_.erase(file);
   file->mapped.reset();
+  file->pipe_input.clear();
   file->offset.reset();
   file->credit = 0;
 }
@@ -289,6 +291,25 @@ void DescriptorTable::post_write(const Locked& file, const wire::PostedCall& cal
   if (file->offset) *file->offset += bytes.size();
 }
 
+std::optional<u64> DescriptorTable::clear_pipe_input(const Locked& pipe) {
+  u64 uses = version_ + shares_, at_home = 0;
+  for (const auto& [number, descriptor] : descriptors_) {
+    OpenFile& file = *descriptor.file;
+    if (file.type != OpenFile::Type::pipe || file.status.st_ino != pipe->status.st_ino) continue;
+    file.pipe_input.clear();
+    uses += file.uses;
+    at_home += file.calls_at_home;
+  }
+  return at_home == 0 ? std::optional(uses) : std::nullopt;
+}
+
+void DescriptorTable::post_pipe_read(const Locked& pipe, u64 bytes) {
+  publish_held_back();
+  outbox_.post({wire::kPostFromPipe, {static_cast<u64>(pipe->numbers.front()), bytes}});
+  pipe->pipe_input.take(bytes);
+  ++pipe->uses;
+}
+
 // What has been read ahead follows only trapped writes.
 bool DescriptorTable::may_have_channel(const OpenFile& file) const {
   return file.type == OpenFile::Type::file && !file.window && file.credit > 2 * u64{WriteChannel::kMostBytes} &&
@@ -418,6 +439,7 @@ void DescriptorTable::share_all() {
     publish(descriptor.file);
     descriptor.file->sharing = Sharing::active;
     descriptor.file->offset.reset();
+    descriptor.file->pipe_input.clear();
   }
 }
 

@@ -7,6 +7,7 @@
 #include "homed/host/files/name_tree.h"
 #include "homed/host/files/news.h"
 #include "homed/host/files/outbox.h"
+#include "homed/host/files/pipe_input.h"
 #include "lib/wire/describe.h"
 
 namespace omig::host {
@@ -68,6 +69,7 @@ struct OpenFile : FileFacts {
   u64 offset_knowledge = 0;
   bool is_offset_ahead = false;  // Home has not been told of it.
   bool knows_flags = false;
+  bool has_name_of_open = false;  // `name` is the very node that was opened, and no later link to the same inode.
   Observation described;
 
   u64 sequential_bytes = 0, read_up_to = 0;
@@ -75,6 +77,7 @@ struct OpenFile : FileFacts {
   u64 window_start = 0;
   bool window_has_end = false;
   Observation window_seen;
+  PipeInput pipe_input;
   std::shared_ptr<const Listing> listing;  // A directory is read from this, from byte `listed` on.
   size_t listed = 0;
   bool has_lasting_offsets = true;

@@ -64,6 +64,7 @@ Verdict set_attribute(Request& request);
 // constant_calls.cpp
 Verdict constant(Request& request);
 void after_constant(Request& request, i64 result);
+void set_name_at_home(Request& request, const std::string& name);
 Verdict umask(Request& request);
 
 }  // namespace omig::host::cached

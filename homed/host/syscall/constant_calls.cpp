@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Calls that tell a thread who it is and what it may use. The host repeats home's last answer while that must hold.
+#include <sys/prctl.h>
 #include <sys/resource.h>
 #include <sys/syscall.h>
 #include <sys/sysinfo.h>
@@ -18,7 +19,8 @@ std::optional<AnswerKey> key_of(const Request& request) {
   const syscalls::Row& row = request.row;
   const bool names_process =
       row.cached != Cached::identity && row.nr != SYS_getpgrp && row.args[0].kind == ShapeKind::value;
-  if (row.nr == SYS_setrlimit || (names_process && request.int_arg(0) != 0)) return std::nullopt;
+  const bool names_itself = row.nr == SYS_sched_getaffinity && request.int_arg(0) == request.thread.home_tid.value;
+  if (row.nr == SYS_setrlimit || (names_process && request.int_arg(0) != 0 && !names_itself)) return std::nullopt;
   AnswerKey key{row.nr};
   size_t count = key.size() - 1;  // The registers behind the last pointer hold nothing of use.
   while (count > 0 && row.args.at(count - 1).kind == ShapeKind::value) --count;
@@ -120,6 +122,25 @@ void after_constant(Request& request, i64 result) {
   request.is_quiet = is_same || request.row.cached == Cached::identity;
   answer.seen = request.asked.answered(request.is_quiet ? 0 : 1);
   answers[*key] = std::move(answer);
+}
+
+// A thread of Rust names itself and then calls pthread_getattr_np, which asks for so many bytes of its affinity.
+void set_name_at_home(Request& request, const std::string& name) {
+  constexpr u64 kMaskBytes = 32;
+  News& news = request.guest().cache.news();
+  KnownAnswer affinity{.output = std::vector<u8>(kMaskBytes)};
+  const Observation asked = news.ask();
+  u64 ticket = 0;
+  affinity.result = ask_deputy(request,
+                               {{SYS_prctl, {PR_SET_NAME, Argument::text(name)}},
+                                {SYS_sched_getaffinity, {0, kMaskBytes, Argument::out_up_to(affinity.output)}}},
+                               &ticket)[1];
+  news.note(ticket);
+  if (affinity.result < 0) return;
+  affinity.output.resize(affinity.result);
+  affinity.seen = asked.answered(1);
+  request.thread.answers[{SYS_sched_getaffinity, static_cast<u64>(request.thread.home_tid.value), kMaskBytes, 1}] =
+      std::move(affinity);
 }
 
 Verdict umask(Request& request) {

@@ -94,6 +94,24 @@ Verdict real_path(Request& request, const PathArguments& arguments) {
   return answer_with(request, request.args[1], Argument::text(path).input, walk.error != 0 ? -walk.error : 1);
 }
 
+// LLVM finds the canonical path of each file that it opens in /proc. Returns nothing for any other link.
+std::optional<NameRef> name_behind_link(const Request& request, const std::string& link) {
+  constexpr std::string_view kDirectory = "/proc/self/fd/";
+  if (!link.starts_with(kDirectory)) return std::nullopt;
+  const std::string number = link.substr(kDirectory.size());
+  const HomeFd fd{leading_integer<i32>(number)};
+  // The directory is empty once the first thread has ended.
+  if (number != std::to_string(fd.value) || !request.guest().thread(request.guest().home_pid)) return std::nullopt;
+  const auto file = table_of(request).find(fd);
+  return file && file->has_name_of_open ? std::optional(file->name) : std::nullopt;
+}
+
+Verdict answer_link(Request& request, const PathArguments& arguments, const std::string& target) {
+  const size_t length = std::min<size_t>(target.size(), static_cast<u32>(arguments.behind(2)));
+  return answer_with(request, arguments.behind(1), Argument::text(target).input.first(length),
+                     static_cast<i64>(length));
+}
+
 constexpr u32 kLargeFile = 0100000;  // The C library's O_LARGEFILE is 0.
 
 // Home may find another file under that name, so the host must have all bytes of this one.
@@ -115,7 +133,7 @@ Verdict open_here(Request& request, const Walk& walk, u32 flags) {
   file->identify(stat_of(status), (flags & ~O_NOCTTY) | kLargeFile);
   file->sharing = Sharing::none;
   file->offset = 0;
-  file->knows_flags = true;
+  file->knows_flags = file->has_name_of_open = true;
   file->deferred = {status.stx_btime.tv_nsec, size, std::move(content).value_or(Blocks()), stored};
   const std::optional<HomeFd> fd = table_of(request).open(file, (flags & O_CLOEXEC) != 0);
   return fd ? Verdict::answer(fd->value) : Verdict::forward();
@@ -152,6 +170,7 @@ Walk walk_to(Request& request, const FilePtr& file, Need need) {
   if (walk.outcome != Outcome::found || found.stx_ino != file->status.st_ino || device_of(found) != file->status.st_dev)
     return {};
   file->name = walk.node;
+  file->has_name_of_open = false;
   return walk;
 }
 
@@ -191,13 +210,16 @@ Verdict read_link(Request& request) {
   if (room == 0 && request.args[3] == direct::kMark && request.row.nr == SYS_readlink)
     return real_path(request, arguments);
   if (room <= 0) return Verdict::forward();
+  if (const std::optional<NameRef> name = name_behind_link(request, arguments.path())) {
+    const Walk walk = request.guest().cache.look_up({.start = name}, request.may_block);
+    if (walk.outcome == Outcome::miss) return Verdict::needs_worker();
+    return walk.is_stable() ? answer_link(request, arguments, walk.node->path) : Verdict::forward();
+  }
   const Walk walk = arguments.look_up({.follows = false});
   if (walk.outcome != Outcome::found) return unless_found(walk);
   if (walk.node->depth() == 1) publish_realpath(request);  // This is how realpath begins.
   if (!S_ISLNK(walk.attributes.status.stx_mode)) return Verdict::answer(-EINVAL);
-  const size_t length = std::min(walk.node->target.size(), static_cast<size_t>(room));
-  return answer_with(request, arguments.behind(1), Argument::text(walk.node->target).input.first(length),
-                     static_cast<i64>(length));
+  return answer_link(request, arguments, walk.node->target);
 }
 
 Verdict get_cwd(Request& request) {

@@ -8,6 +8,7 @@
 
 #include "homed/host/process/process_table.h"
 #include "homed/host/signal/signal_relay.h"
+#include "homed/host/syscall/cached_calls.h"
 #include "homed/host/syscall/guest_page.h"
 #include "homed/host/syscall/handlers.h"
 #include "homed/host/syscall/protected_calls.h"
@@ -68,8 +69,7 @@ Verdict set_name(Request& request) {
   if (request.memory.read_string(GuestAddr{request.args[1]}, &name, kNameBytes) == -EFAULT)
     return Verdict::answer(-EFAULT);
   name.resize(kNameBytes - 1);
-  request.is_quiet = true;
-  request.home.call(SYS_prctl, {PR_SET_NAME, Argument::text(name)});
+  cached::set_name_at_home(request, name);
   return Verdict::run_here();
 }
 

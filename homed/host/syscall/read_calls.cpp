@@ -5,6 +5,7 @@
 #include "homed/host/syscall/buffers.h"
 #include "homed/host/syscall/cached_calls.h"
 #include "homed/host/syscall/guest_page.h"
+#include "homed/host/syscall/pipe_reads.h"
 
 namespace omig::host::cached {
 namespace {
@@ -106,7 +107,11 @@ Verdict read_unwatched(Request& request, const FilePtr& file, Contents::Range ra
   constexpr u64 kFirstWindow = 64 << 10;
   News& news = request.guest().cache.news();
   auto locked = table_of(request).lock(file);
-  if (!file->is_plain || request.row.nr != SYS_read || range.bytes >= kMostOnLoop) return Verdict::forward();
+  if (!file->is_plain || range.bytes >= kMostOnLoop) return Verdict::forward();
+  if (request.row.nr != SYS_read && (range.at == 0 || range.at != file->read_up_to)) {  // It does not read in sequence.
+    file->read_up_to = range.at + range.bytes;
+    return Verdict::forward();
+  }
   if (std::cmp_equal(range.at, file->status.st_size) && still_holds(request, locked, file->described))
     return Verdict::answer(0);
   Block window = file->window;
@@ -114,7 +119,8 @@ Verdict read_unwatched(Request& request, const FilePtr& file, Contents::Range ra
   const bool goes_on = window && used <= window->size();
   const bool holds = goes_on && (file->window_has_end || used + range.bytes <= window->size()) &&
                      still_holds(request, locked, file->window_seen);
-  const u64 ahead = goes_on ? std::min(2 * used, kMostOnLoop) : window ? 0 : kFirstWindow;
+  const u64 after_jump = request.row.nr == SYS_read ? 0 : std::min(4 * range.bytes, kFirstWindow);
+  const u64 ahead = goes_on ? std::min(2 * used, kMostOnLoop) : window ? after_jump : kFirstWindow;
   locked.lock.unlock();
   if (!holds) {
     if (!request.may_block) return Verdict::needs_worker();
@@ -146,6 +152,7 @@ Verdict read(Request& request) {
   const bool moves = request.row.nr == SYS_read;
   const u64 wanted = std::min(request.args[2], kMostBytesPerCall);
   auto file = table_of(request).find(request.fd_arg(0));
+  if (file && file->type == FileType::pipe) return read_pipe(request, std::move(file));
   if (!file || file->type != FileType::file || !file->is_readable() || wanted == 0 ||
       request.args[2] > kLargestOffset || (moves && (file->sharing == Sharing::active || file->calls_at_home != 0)))
     return Verdict::forward();

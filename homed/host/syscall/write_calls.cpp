@@ -16,15 +16,14 @@ namespace {
 // Room in a pipe is certain only for its sole writer, and only until it may have heard that the reader is gone.
 bool has_credit(const OpenFile& file, u64 bytes, const News& news) {
   return file.credit >= bytes &&
-         (file.type == FileType::file || (file.sharing != Sharing::active && file.calls_at_home == 0 &&
-                                          bytes <= PIPE_BUF && news.holds(file.described)));
+         (file.type == FileType::file ||
+          (file.sharing != Sharing::active && file.calls_at_home == 0 && news.holds(file.described)));
 }
 
 // A writer that takes turns with its pipe's reader would only wait twice.
-bool may_get_credit(const OpenFile& file, u64 bytes, const News& news) {
+bool may_get_credit(const OpenFile& file, const News& news) {
   if (file.writes_for_home != 0) return false;
-  if (file.type == FileType::pipe)
-    return file.sharing != Sharing::active && bytes <= PIPE_BUF && news.holds(file.written);
+  if (file.type == FileType::pipe) return file.sharing != Sharing::active && news.holds(file.written);
   return file.type == FileType::file || (file.type == FileType::unknown && file.uses != 0);
 }
 
@@ -34,7 +33,7 @@ std::optional<Verdict> make_room(Request& request, DescriptorTable::Locked& file
   constexpr u32 kWritesAfterRefusal = 32;
   GuestCache& cache = request.guest().cache;
   const bool asks = !has_credit(*file.file, bytes, cache.news());
-  if (asks && !may_get_credit(*file.file, bytes, cache.news())) return Verdict::forward();
+  if (asks && !may_get_credit(*file.file, cache.news())) return Verdict::forward();
   const u64 backlog = cache.outbox.backlog();
   if (!request.may_block && (asks || backlog != 0 || bytes > kMostOnLoop)) return Verdict::needs_worker();
   const bool is_pipe = file->type == FileType::pipe;
@@ -76,8 +75,11 @@ Verdict write(Request& request) {
   auto file = table_of(request).find(request.fd_arg(0));
   if (!file || request.thread.restart.cut.how != wire::CutShort::no) return Verdict::forward();
   if (const int error = file->take_late_error(); error != 0) return Verdict::answer(-error);
-  if (size == 0 || size > wire::kMostPostedBytes ||
-      (!moves && (file->type != FileType::file || request.args[3] > kLargestOffset)))
+  const u64 most_to_pipe = guest.deputy.can(wire::kAbleToPeek) ? 3 * PIPE_BUF : PIPE_BUF;  // Two fit into its credit.
+  const auto is_too_large = [&] {
+    return size > (file->type == FileType::pipe ? most_to_pipe : wire::kMostPostedBytes);
+  };
+  if (size == 0 || is_too_large() || (!moves && (file->type != FileType::file || request.args[3] > kLargestOffset)))
     return Verdict::forward();
   if (file->type == FileType::null && file->is_writable()) return Verdict::answer(static_cast<i64>(size));
   if (file->type == FileType::pipe && file->sharing != Sharing::active) file->expect_description();
@@ -93,7 +95,7 @@ Verdict write(Request& request) {
                              piece.iov_len))
       return Verdict::forward();
   file.lock.lock();
-  if (!has_credit(*file.file, size, guest.cache.news())) return Verdict::forward();
+  if (is_too_large() || !has_credit(*file.file, size, guest.cache.news())) return Verdict::forward();
   const u32 nr = file->type == FileType::pipe ? wire::kPostToPipe : moves ? SYS_write : SYS_pwrite64;
   const bool has_window = file->window && still_holds(request, file, file->window_seen);
   table_of(request).post_write(file, {nr, {0, 0, 0, moves ? 0 : request.args[3]}}, bytes);

@@ -5,12 +5,7 @@ import subprocess
 import sysconfig
 import unittest
 
-from workers import Case, homed
-
-
-def waits_of(worker, **wanted):
-    return sum(wait["count"] for wait in homed({"op": "why", "pid": worker.pid})["waits"]
-               if wanted.items() <= wait.items())
+from workers import Case, homed, waits_of
 
 
 class FileHabits(Case):
@@ -48,6 +43,38 @@ class FileHabits(Case):
         self.away.move("node2")
         self.once(*["os.ftruncate(a, 0)", "os.pwrite(a, b'x', 0)", "mapped[:]", "os.pwrite(a, b'old bytes', 0)",
                     "mapped[:]"] * 5)
+
+    def test_the_path_of_a_descriptor_follows_its_name(self):
+        self.once("def link(fd): return os.readlink(f'/proc/self/fd/{fd}')")
+        os.symlink("d", "alias")
+        self.once("[link(os.open('alias/f', os.O_RDONLY)) for _ in range(40)]")
+        self.assertLess(waits_of(self.away, call="readlink"), 5)
+        for change in ("mv d/f d/g", "mv d e; mkdir d", "rm d/f", "ln d/f d/h; rm d/f; ln d/h d/f"):
+            subprocess.run("echo new >d/f", shell=True, check=True)
+            self.once("fd = os.open('d/f', os.O_RDONLY)", "link(fd)", "link(f'0{fd}')", "link(os.dup(fd))")
+            subprocess.run(change, shell=True, check=True)
+            self.once("link(fd)", "os.read(fd, 9)", "link(fd)", "os.close(fd)", "link(fd)")
+
+    def test_a_database_is_scanned_ahead(self):
+        self.open_two("os.O_RDWR")
+        self.once("os.write(a, b''.join(b'%8d' % n for n in range(200_000)))",
+                  "def scan(*pages): return [os.pread(a, 4096, 4096 * n)[:8] for n in range(*pages)]", "scan(400)")
+        self.assertLess(waits_of(self.away, call="pread64"), 100)
+        self.once("scan(10)", "os.pwrite(a, b'own', 40960)", "scan(10, 12)")
+        for worker in (self.away, self.native):
+            with open(f"{worker.pid}-a", "r+b") as file:
+                os.pwrite(file.fileno(), b"another", 12 * 4096)
+        self.once("scan(12, 14)")
+
+    def test_a_thread_that_has_named_itself_knows_its_affinity(self):
+        self.once("libc = ctypes.CDLL(None); mask = ctypes.create_string_buffer(32)",
+                  "def name(): return libc.prctl(15, b'named')",
+                  "def cpus(): return libc.sched_getaffinity(os.getpid(), 32, mask), mask.raw",
+                  "[(name(), cpus()) for _ in range(40)]", "name()")
+        self.assertLess(waits_of(self.away, call="sched_getaffinity"), 20)
+        for worker in (self.away, self.native):
+            os.sched_setaffinity(worker.pid, [min(os.sched_getaffinity(0))])
+        self.once("cpus()", "open('/proc/self/comm').read()")
 
     def test_a_seal_holds_at_once(self):
         self.once("fd = os.memfd_create('m', os.MFD_ALLOW_SEALING)", "os.fstat(fd).st_size",

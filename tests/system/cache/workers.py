@@ -23,6 +23,11 @@ def homed(request, node=None):
             return json.loads(f.readline())
 
 
+def waits_of(worker, **wanted):
+    return sum(wait["count"] for wait in homed({"op": "why", "pid": worker.pid})["waits"]
+               if wanted.items() <= wait.items())
+
+
 def until(condition):
     end = time.monotonic() + 30
     while not condition():
