@@ -41,7 +41,7 @@ constexpr Row kRows[] = {
     home(133, "mknod", never, {path, num, num}),
     home(136, "ustat", never, {num, out(32)}),
     harmless(home(137, "statfs", never, {path, out(kStatfsBytes)})),
-    harmless(keeps_offset(home(138, "fstatfs", never, {fd, out(kStatfsBytes)}))),
+    cached(Cached::constant, harmless(keeps_offset(home(138, "fstatfs", never, {fd, out(kStatfsBytes)})))),
     come_home(139, "sysfs", "Obsolete: its buffer's size is not known."),
     cached(Cached::changes_view,
            home(161, "chroot", never, {path}, "The deputy's root changes, and with it every later name.")),

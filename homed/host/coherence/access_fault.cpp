@@ -128,7 +128,8 @@ class RemoteAccess {
   // fetch does not count at all, or a busy home would get its workers back just when they are ready.
   bool replicate() {
     Replicas* const replicas = guest_.replicas.get();
-    if (replicas == nullptr || !is_load() || !replicas->is_wanted(fault_address_) ||
+    if (replicas == nullptr || !is_load() ||
+        !replicas->is_wanted(fault_address_, instruction_ ? instruction_->bytes : 1) ||
         !replicas->extend(home_, thread_->tid, fault_address_, guest_.freezing))
       return false;
     expire_replicas(guest_);

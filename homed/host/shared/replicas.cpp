@@ -56,12 +56,17 @@ void Replicas::remove_views(Range range) {
     if (intersects(view, range)) pages_.remove_view(view);
 }
 
-// A program that polls loads the same few words again and again, and so gets no replica of them.
-bool Replicas::is_wanted(u64 address) {
+// A program that polls loads the same few words again and again, and so gets no replica of them. Nobody polls with
+// loads that are too wide to be atomic, and a change of a watched file is reported.
+bool Replicas::is_wanted(u64 address, u64 bytes) {
+  constexpr u64 kWidestAtomic = 16, kWord = 4;
+  const ViewBlock first_byte{Range(address, address + 1)};
+  const bool is_watched = watched_.are_current({&first_byte, 1}, true);
   const std::lock_guard lock(mutex_);
   if (is_empty(pages_.range_of(address))) return false;
-  if (loads_.size() < loads_needed_) loads_.insert(address);
-  return loads_.size() >= loads_needed_;
+  for (u64 at = 0; at < (bytes > kWidestAtomic ? bytes : 1) && loads_.size() < loads_needed_; at += kWord)
+    loads_.insert(address + at);
+  return loads_.size() >= loads_needed_ || (is_watched && loads_needed_ <= kFirstLoads);
 }
 
 // Returns absent blocks from this address to the end of its view, and then backwards from it.
@@ -188,7 +193,7 @@ std::optional<std::chrono::milliseconds> Replicas::expire() {
     if (const auto first = present_.lower_bound(view.lower()); first != present_.end() && contains(view, first->first))
       blocks.push_back(first->second);
   lock.unlock();
-  const bool are_current = watched_.are_current(blocks);
+  const bool are_current = watched_.are_current(blocks, false);
   lock.lock();
   if (are_current) {
     expires_at_ = Clock::now() + kShortestLife;

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Read-only copies of blocks of a guest's remote mappings, which it keeps until it may have learned of a store
-// (docs/internals/replicas.md). Any thread may use this class. Only extend() and suspend() wait for the network.
+// (docs/internals/replicas.md). Any thread may use this class. Only the three functions for a fault wait for the
+// network.
 #pragma once
 
 #include <atomic>
@@ -32,7 +33,7 @@ class Replicas {
   void remove_views(Range range);
 
   // Counts a load that has faulted. Returns true if the guest reads enough for extend() to be worth its cost.
-  bool is_wanted(u64 address);
+  bool is_wanted(u64 address, u64 bytes);
   // Returns true if the thread is to repeat its load, and false if home must execute it.
   bool extend(Deputy& home, pid_t thread, u64 address, const std::atomic<bool>& is_freezing);
   // Returns true if the latest extension has fetched bytes that every reader needs once.

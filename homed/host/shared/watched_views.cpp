@@ -60,8 +60,8 @@ void WatchedViews::digest(std::span<ViewBlock> blocks, const std::function<void(
       digests[views[i]->extent_of(blocks[i])] = blocks[i].digest;
 }
 
-bool WatchedViews::are_current(std::span<const ViewBlock> blocks) {
-  return have_current_files(views_of(blocks), false);
+bool WatchedViews::are_current(std::span<const ViewBlock> blocks, bool may_block) {
+  return have_current_files(views_of(blocks), may_block);
 }
 
 }  // namespace omig::host

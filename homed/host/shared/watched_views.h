@@ -23,8 +23,8 @@ class WatchedViews {
 
   // Sets the blocks' digests from memory if it has them all, and otherwise calls `ask_home` for that.
   void digest(std::span<ViewBlock> blocks, const std::function<void()>& ask_home);
-  // Returns true if it is known without a wait that these blocks still have their digests.
-  bool are_current(std::span<const ViewBlock> blocks);
+  // Returns true if these blocks are known to still have their digests.
+  bool are_current(std::span<const ViewBlock> blocks, bool may_block);
 
  private:
   using Extent = std::pair<u64, u64>;  // These are an offset in the file and a length.

@@ -124,8 +124,28 @@ bool changes_numbers_unseen(const Request& request) {
          (request.row.changes_numbers != nullptr && request.row.changes_numbers(request.args));
 }
 
+// Programs that might be setuid begin by taking the ids that they already have.
+bool keeps_ids(const Request& request) {
+  const std::optional<Membership> ids = request.guest().cache.names.membership();
+  if (!ids || ids->uid != ids->euid || ids->gid != ids->egid) return false;
+  const auto are_all = [&](size_t count, u32 id) {
+    return std::ranges::all_of(std::span(request.args).first(count),
+                               [&](u32 each) { return each == id || each == ~0U; });
+  };
+  switch (request.row.nr) {
+    case SYS_setuid: return are_all(1, ids->uid);
+    case SYS_setreuid: return are_all(2, ids->uid);
+    case SYS_setresuid: return are_all(3, ids->uid);
+    case SYS_setgid: return are_all(1, ids->gid);
+    case SYS_setregid: return are_all(2, ids->gid);
+    case SYS_setresgid: return are_all(3, ids->gid);
+    default: return false;
+  }
+}
+
 const char* why_cache_would_show(const Request& request) {
-  if (request.row.cached == Cached::changes_view) return "it has changed its credentials or its root";
+  if (request.row.cached == Cached::changes_view && !keeps_ids(request))
+    return "it has changed its credentials or its root";
   if (has_command(request, SYS_ioctl, {FS_IOC_SETFLAGS, FS_IOC_FSSETXATTR})) return "it changes the flags of files";
   const bool watches =
       request.row.nr == SYS_inotify_add_watch && (request.args[2] & (IN_OPEN | IN_ACCESS | IN_CLOSE_NOWRITE)) != 0;

@@ -6,6 +6,7 @@
 #include <sys/sysinfo.h>
 
 #include "homed/host/syscall/cached_calls.h"
+#include "homed/process/named_files.h"
 
 namespace omig::host::cached {
 namespace {
@@ -14,9 +15,17 @@ using syscalls::Cached;
 using syscalls::ShapeKind;
 using AnswerKey = decltype(GuestThread::answers)::key_type;
 
+// fontconfig asks this of each of its directories. Among a user's files, project quotas could give each its own answer.
+std::optional<AnswerKey> key_of_file_system(const Request& request) {
+  const auto file = table_of(request).find(request.fd_arg(0));
+  if (!file || file->mount_id == 0 || !is_installed_file(file->path) || request.args[1] == 0) return std::nullopt;
+  return AnswerKey{SYS_fstatfs, file->mount_id, file->status.st_dev};
+}
+
 // Returns nothing if the call changes something, or is about another process. Of a pointer only its presence counts.
 std::optional<AnswerKey> key_of(const Request& request) {
   const syscalls::Row& row = request.row;
+  if (row.nr == SYS_fstatfs) return key_of_file_system(request);
   const bool names_process =
       row.cached != Cached::identity && row.nr != SYS_getpgrp && row.args[0].kind == ShapeKind::value;
   const bool names_itself = row.nr == SYS_sched_getaffinity && request.int_arg(0) == request.thread.home_tid.value;

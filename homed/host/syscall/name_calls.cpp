@@ -134,6 +134,7 @@ Verdict open_here(Request& request, const Walk& walk, u32 flags) {
   file->sharing = Sharing::none;
   file->offset = 0;
   file->knows_flags = file->has_name_of_open = true;
+  file->mount_id = status.stx_mnt_id;
   file->deferred = {status.stx_btime.tv_nsec, size, std::move(content).value_or(Blocks()), stored};
   const std::optional<HomeFd> fd = table_of(request).open(file, (flags & O_CLOEXEC) != 0);
   return fd ? Verdict::answer(fd->value) : Verdict::forward();

@@ -76,6 +76,16 @@ class FileHabits(Case):
             os.sched_setaffinity(worker.pid, [min(os.sched_getaffinity(0))])
         self.once("cpus()", "open('/proc/self/comm').read()")
 
+    def test_taking_its_own_ids_keeps_the_cache(self):
+        self.once("stat('d/f')", "os.setuid(os.getuid())", "os.setegid(os.getgid())")
+        self.assertLess(self.away.calls_home_for("[stat('d/f') for _ in range(50)]"), 10)
+
+    def test_installed_files_share_their_file_systems_status(self):
+        self.once("def system(path): s = os.fstatvfs(os.open(path, os.O_RDONLY)); return s.f_blocks, s.f_fsid",
+                  "[system(path) for path in ['/usr/share', '/usr/lib'] * 25]")
+        self.assertLess(waits_of(self.away, call="fstatfs"), 25)
+        self.once("[system(path) for path in ['/usr/share', '/dev/shm', 'd']]")
+
     def test_a_seal_holds_at_once(self):
         self.once("fd = os.memfd_create('m', os.MFD_ALLOW_SEALING)", "os.fstat(fd).st_size",
                   *["os.ftruncate(fd, 0)", "os.write(fd, b'abc')"] * 3)
