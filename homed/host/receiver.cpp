@@ -13,7 +13,7 @@
 #include "homed/host/platform/adaptation.h"
 #include "homed/host/platform/guard_regions.h"
 #include "homed/host/shared/replicas.h"
-#include "homed/process/locked_memory.h"
+#include "homed/process/movable.h"
 #include "homed/process/named_files.h"
 #include "lib/base/fields.h"
 #include "lib/image/xsave.h"

@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "homed/process/locked_memory.h"
-
+// Programs lock the memory that holds their secrets, so its bytes never leave home. But libraries also lock a pool that
+// their program never uses, as libgcrypt does in ffmpeg. Such a pool stays behind as a remote mapping.
 #include <sys/uio.h>
 
 #include <algorithm>
 #include <cstring>
 
+#include "homed/process/movable.h"
 #include "lib/os/proc.h"
 
 namespace omig {

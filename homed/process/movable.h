@@ -23,4 +23,12 @@ enum class OtherProcesses {
 // Checks the mappings. It reads smaps, for which the kernel walks all page tables of the process.
 Expected<MemoryFacts> check_memory(pid_t pid, const ReasonsQuery& query, OtherProcesses others);
 
+// An unused pool of locked memory is a remote mapping with this path.
+inline constexpr const char* kLockedPath = "[locked]";
+inline constexpr u64 kMostLockedBytes = 256 << 10;
+// `status` is the text of /proc/PID/status.
+u64 locked_bytes(std::string_view status);
+// Returns true if this private mapping has no file, and holds no more than an allocator's note of its size.
+bool is_unused_pool(pid_t pid, const SharedMapping& mapping);
+
 }  // namespace omig

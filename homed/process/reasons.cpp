@@ -13,7 +13,6 @@
 #include <utility>
 #include <vector>
 
-#include "homed/process/locked_memory.h"
 #include "homed/process/movable.h"
 #include "homed/process/named_files.h"
 #include "homed/process/proc.h"

@@ -14,7 +14,7 @@
 #include "homed/host/process/recovery.h"
 #include "homed/host/shared/home_access.h"
 #include "homed/host/shared/replicas.h"
-#include "homed/process/locked_memory.h"
+#include "homed/process/movable.h"
 
 namespace omig::host {
 namespace {

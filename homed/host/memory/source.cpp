@@ -17,7 +17,6 @@
 #include <cstring>
 
 #include "homed/host/ptrace/trace.h"
-#include "homed/process/locked_memory.h"
 #include "homed/process/movable.h"
 #include "lib/abi/pagemap_scan.h"
 #include "lib/image/anchor.h"

@@ -36,7 +36,6 @@
 #include "homed/host/ptrace/inject.h"
 #include "homed/host/ptrace/parked.h"
 #include "homed/host/ptrace/proc.h"
-#include "homed/process/locked_memory.h"
 #include "homed/process/movable.h"
 #include "homed/process/named_files.h"
 #include "lib/abi/membarrier.h"
