@@ -89,6 +89,7 @@ host_sources = files(
   'syscall/descriptor_calls.cpp',
   'syscall/hidden_deputies.cpp',
   'syscall/name_calls.cpp',
+  'syscall/output_reads.cpp',
   'syscall/pipe_reads.cpp',
   'syscall/read_calls.cpp',
   'syscall/write_calls.cpp',

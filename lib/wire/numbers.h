@@ -89,6 +89,8 @@ inline constexpr u32 kBeginStageCall = OMIG_NUMBER(pseudo_call, 0x10004);
 inline constexpr u32 kMapOnDiskCall = OMIG_NUMBER(pseudo_call, 0x10005);
 // The arguments are those of a read from a pipe. It leaves the bytes there, and never waits.
 inline constexpr u32 kPeekPipeCall = OMIG_NUMBER(pseudo_call, 0x10006);
+// The arguments are a FileDigestRequest (pages.h), a place for its digests, and room for a block. The result is 0.
+inline constexpr u32 kDigestFileCall = OMIG_NUMBER(pseudo_call, 0x10007);
 
 // PostedCall::nr, for calls that no kernel has. Each but the last begins with a descriptor.
 
@@ -154,7 +156,7 @@ inline constexpr u32 kAbleToTakePages = OMIG_BIT(ability, 12);  // It knows kWri
 inline constexpr u32 kAbleToReadPins = OMIG_BIT(ability, 20);   // Its signal link takes kReadPin.
 inline constexpr u32 kAbleToPost = OMIG_BIT(ability, 22);       // It knows kPosts, kFence and kReadFileCall.
 inline constexpr u32 kAbleToRecover = OMIG_BIT(ability, 24);    // It knows kCallCompletes and kBeginStageCall.
-// It knows kPeekPipeCall and kPostFromPipe, and takes a kPostToPipe of more than PIPE_BUF.
+// It knows kDigestFileCall, kPeekPipeCall and kPostFromPipe, and takes a kPostToPipe of more than PIPE_BUF.
 inline constexpr u32 kAbleToPeek = OMIG_BIT(ability, 25);
 
 // Today's engine announces these.

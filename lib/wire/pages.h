@@ -49,4 +49,13 @@ struct PageDigest {
   bool operator==(const PageDigest&) const = default;
 };
 
+// The digest of a block covers its bytes up to the file's end. It is all zeros if they cannot be read.
+struct FileDigestRequest {
+  static constexpr u32 kBlockBytes = 32 << 10, kMostBlocks = 24;
+
+  u8 key[kDigestKeyBytes] = {};
+  u32 fd = 0, blocks = 0;
+  u64 offsets[kMostBlocks] = {};
+};
+
 }  // namespace omig::wire

@@ -136,6 +136,7 @@ i64 execute(SlotBlock& b, const wire::Call& call, u64 seq, u32* flags) {
   if (call.nr == wire::kAccessCall) return access_memory(b, call);
   if (call.nr == wire::kRobustCall) return register_robust_words(b, call.args[0], call.args[1]);
   if (call.nr == wire::kReadFileCall) return read_file(call.args[0], call.args[1], call.args[2]);
+  if (call.nr == wire::kDigestFileCall) return digest_file(b, call);
   if (call.nr == wire::kPeekPipeCall) return peek_pipe(call.args[0], call.args[1], call.args[2]);
   if (call.nr == wire::kBeginStageCall) return load(&state().carrying_out) != 0 ? -EPROTO : begin_stage(call.args[0]);
   if (call.nr == wire::kMapOnDiskCall) return map_on_disk(call.args[0], call.args[1]);

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Fills in a wire::Description.
+// Tells the host what an open file is and holds.
 #include "lib/wire/describe.h"
 
 #include <linux/magic.h>
@@ -85,6 +85,20 @@ void describe(const wire::Call& call, i64 result) {
     described.size_limit = limit[0];
   }
   memcpy(reinterpret_cast<void*>(call.args[5]), &described, sizeof described);
+}
+
+long digest_file(SlotBlock& b, const wire::Call& call) {
+  using Request = wire::FileDigestRequest;
+  Request request;
+  if (!in_scratch(call, call.args[0] - b.scratch, sizeof request)) return -EINVAL;
+  memcpy(&request, reinterpret_cast<const void*>(call.args[0]), sizeof request);
+  if (request.blocks > Request::kMostBlocks ||
+      !in_scratch(call, call.args[1] - b.scratch, request.blocks * sizeof(wire::PageDigest)) ||
+      !in_scratch(call, call.args[2] - b.scratch, Request::kBlockBytes))
+    return -EINVAL;
+  if (seals_of(b).in.cipher != wire::Cipher::aes128_gcm) return -ENOSYS;
+  read_and_digest(request, reinterpret_cast<u8*>(call.args[2]), reinterpret_cast<u8*>(call.args[1]));
+  return 0;
 }
 
 }  // namespace omig::engine

@@ -128,7 +128,9 @@ void with_digest(const u8* key, u64 total_bytes, const Use& use) {
   const auto use_with = [&](const BulkGcm* bulk) {
     use([&](const u8* bytes, u32 count, u8* digest) {
       u8 hash[16] = {};
-      bulk != nullptr ? bulk->absorb(bytes, count, hash) : br_ghash_pclmul(hash, d.hash_key, bytes, count);
+      const u32 whole_blocks = bulk != nullptr ? count - count % sizeof hash : 0;
+      if (whole_blocks != 0) bulk->absorb(bytes, whole_blocks, hash);
+      br_ghash_pclmul(hash, d.hash_key, bytes + whole_blocks, count - whole_blocks);
       end_tag(d, kNonce, 0, count, hash, digest);
     });
   };
@@ -206,6 +208,15 @@ void copy_and_digest(const u8* key, const wire::PageRun& pages, u8* buffer, u8* 
       else
         memset(digests, 0, sizeof(wire::PageDigest));
     }
+  });
+}
+
+void read_and_digest(const wire::FileDigestRequest& request, u8* buffer, u8* digests) {
+  constexpr u64 kBytes = wire::FileDigestRequest::kBlockBytes;
+  with_digest(request.key, request.blocks * kBytes, [&](const auto& digest) {
+    for (u32 i = 0; i < request.blocks; ++i)
+      if (const long got = sys(__NR_pread64, request.fd, addr(buffer), kBytes, request.offsets[i]); got >= 0)
+        digest(buffer, static_cast<u32>(got), digests + i * sizeof(wire::PageDigest));
   });
 }
 

@@ -41,5 +41,6 @@ bool unseal(Direction& d, const wire::RecordHead& head, u8* bytes);
 void dirty_and_digest(const u8* key, const wire::PageRun& pages, wire::PageDigest* digests);
 // Gives the digests for wire::Access::digest. `buffer` has room for one block.
 void copy_and_digest(const u8* key, const wire::PageRun& pages, u8* buffer, u8* digests);
+void read_and_digest(const wire::FileDigestRequest& request, u8* buffer, u8* digests);
 
 }  // namespace omig::engine

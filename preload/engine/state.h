@@ -275,6 +275,7 @@ long serve_fence(const wire::Frame& frame);
 long carry_out_held(SlotBlock& b, const wire::Frame& frame, Source source);
 
 // access.cpp
+long digest_file(SlotBlock& b, const wire::Call& call);           // for wire::kDigestFileCall
 long access_memory(SlotBlock& b, const wire::Call& call);         // for wire::kAccessCall
 long register_robust_words(SlotBlock& b, u64 pending, u64 held);  // for wire::kRobustCall
 

@@ -144,6 +144,7 @@ void DescriptorTable::remove(i32 number) {
   if (!file->numbers.empty()) return;
   unpublished_.erase(file);
   file->mapped.reset();
+  file->output_blocks.clear();
   file->pipe_input.clear();
   file->offset.reset();
   file->credit = 0;
@@ -284,7 +285,15 @@ void DescriptorTable::post_change(const Locked& file, wire::PostedCall call, std
 }
 
 void DescriptorTable::post_write(const Locked& file, const wire::PostedCall& call, std::span<const u8> bytes) {
+  const u64 changed_before = changed_at_.at(file->status.st_ino % changed_at_.size());
   post_change(file, call, bytes);
+  const std::optional<u64> at = call.nr == SYS_pwrite64 ? call.args[3] : file->offset;
+  if (!at || (file->flags & O_APPEND) != 0) file->output_blocks.clear();
+  for (OutputBlock& block : file->output_blocks) {
+    block.apply(*at, bytes);
+    const bool is_sure = call.nr == SYS_pwrite64 || file->has_offset(block.seen.knowledge);
+    if (is_sure && block.seen.asked_at >= changed_before) block.seen.asked_at = next_tick();
+  }
   file->credit -= std::min(file->credit, bytes.size());
   if (call.nr == SYS_pwrite64) return;
   if ((file->flags & O_APPEND) != 0) file->offset.reset();
@@ -310,10 +319,9 @@ void DescriptorTable::post_pipe_read(const Locked& pipe, u64 bytes) {
   ++pipe->uses;
 }
 
-// What has been read ahead follows only trapped writes.
 bool DescriptorTable::may_have_channel(const OpenFile& file) const {
-  return file.type == OpenFile::Type::file && !file.window && file.credit > 2 * u64{WriteChannel::kMostBytes} &&
-         file.late && file.late->error == 0 && outbox_.backlog() == 0;
+  return file.type == OpenFile::Type::file && file.credit > 2 * u64{WriteChannel::kMostBytes} && file.late &&
+         file.late->error == 0 && outbox_.backlog() == 0;
 }
 
 bool DescriptorTable::is_channel_due(const Locked& file) const {

@@ -7,6 +7,7 @@
 #include "homed/host/files/name_tree.h"
 #include "homed/host/files/news.h"
 #include "homed/host/files/outbox.h"
+#include "homed/host/files/output_block.h"
 #include "homed/host/files/pipe_input.h"
 #include "lib/wire/describe.h"
 
@@ -78,6 +79,7 @@ struct OpenFile : FileFacts {
   u64 window_start = 0;
   bool window_has_end = false;
   Observation window_seen;
+  std::vector<OutputBlock> output_blocks;  // The one that was read last comes first.
   PipeInput pipe_input;
   std::shared_ptr<const Listing> listing;  // A directory is read from this, from byte `listed` on.
   size_t listed = 0;

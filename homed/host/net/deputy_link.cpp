@@ -47,7 +47,8 @@ syscalls::Bytes encode_call(u32 nr, std::span<const Argument> arguments, u64 seq
     scratch = aligned(scratch + argument.output.size());
   }
   // While home has a checkpoint, the host's own signals go only to the file server.
-  if (nr == wire::kReadFileCall || nr == SYS_rt_tgsigqueueinfo || (nr == SYS_prctl && values[0] == PR_SET_NAME))
+  if (nr == wire::kReadFileCall || nr == wire::kDigestFileCall || nr == SYS_rt_tgsigqueueinfo ||
+      (nr == SYS_prctl && values[0] == PR_SET_NAME))
     flags |= wire::kCallHarmless;
   if (nr == SYS_memfd_create) flags |= wire::kCallOpens;
   syscalls::Prepared prepared;

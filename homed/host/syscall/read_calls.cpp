@@ -5,6 +5,7 @@
 #include "homed/host/syscall/buffers.h"
 #include "homed/host/syscall/cached_calls.h"
 #include "homed/host/syscall/guest_page.h"
+#include "homed/host/syscall/output_reads.h"
 #include "homed/host/syscall/pipe_reads.h"
 
 namespace omig::host::cached {
@@ -114,6 +115,12 @@ Verdict read_unwatched(Request& request, const FilePtr& file, Contents::Range ra
   }
   if (std::cmp_equal(range.at, file->status.st_size) && still_holds(request, locked, file->described))
     return Verdict::answer(0);
+  if (reads_own_output(request, *file, range)) {
+    const std::optional<std::string> bytes = read_own_output(request, std::move(locked), range);
+    if (!bytes) return request.may_block ? Verdict::forward() : Verdict::needs_worker();
+    return hand_out(request, file, {range.at, bytes->size()},
+                    [&](GuestAddr to) { return request.memory.write(to, bytes->data(), bytes->size()); });
+  }
   Block window = file->window;
   u64 used = range.at - file->window_start;
   const bool goes_on = window && used <= window->size();

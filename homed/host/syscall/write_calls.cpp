@@ -49,20 +49,6 @@ std::optional<Verdict> make_room(Request& request, DescriptorTable::Locked& file
   return Verdict::forward();
 }
 
-// stdio reads a file back whenever it seeks in one that it writes, so what has been read ahead follows the write.
-void update_window(OpenFile& file, u64 at, std::span<const u8> bytes) {
-  constexpr u64 kMostBytes = 128 << 10;
-  const u64 from = at - file.window_start;
-  if (at < file.window_start || std::max(file.window->size(), from + bytes.size()) > kMostBytes ||
-      (from > file.window->size() && !file.window_has_end))
-    return;
-  const auto window = std::make_shared<std::string>(*file.window);
-  window->resize(std::max(window->size(), from + bytes.size()));
-  std::memcpy(window->data() + from, bytes.data(), bytes.size());
-  file.window = window;
-  file.window_seen.asked_at = next_tick();
-}
-
 }  // namespace
 
 Verdict write(Request& request) {
@@ -97,9 +83,7 @@ Verdict write(Request& request) {
   file.lock.lock();
   if (is_too_large() || !has_credit(*file.file, size, guest.cache.news())) return Verdict::forward();
   const u32 nr = file->type == FileType::pipe ? wire::kPostToPipe : moves ? SYS_write : SYS_pwrite64;
-  const bool has_window = file->window && still_holds(request, file, file->window_seen);
   table_of(request).post_write(file, {nr, {0, 0, 0, moves ? 0 : request.args[3]}}, bytes);
-  if (has_window && moves && file->offset) update_window(*file.file, *file->offset - size, bytes);
   if (file->type == FileType::pipe) file->written = guest.cache.news().ask().answered(0);
   guest.call_bytes += size;
   file->small_writes.count += fits_channel ? 1 : 0;

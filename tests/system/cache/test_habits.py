@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """What ordinary programs do again and again: its results, and how often it waits for home."""
 import os
+import random
 import subprocess
 import sysconfig
 import unittest
@@ -85,6 +86,25 @@ class FileHabits(Case):
                   "[system(path) for path in ['/usr/share', '/usr/lib'] * 25]")
         self.assertLess(waits_of(self.away, call="fstatfs"), 25)
         self.once("[system(path) for path in ['/usr/share', '/dev/shm', 'd']]")
+
+    def test_a_linker_reads_its_sections_back(self):
+        seed = int(os.environ.get("OMIG_TEST_SEED", random.randrange(1 << 30)))
+        print(f"OMIG_TEST_SEED={seed}")
+        self.open_two("os.O_RDWR")
+        self.once(f"import random, zlib; random.seed({seed})", "twin = os.open(f'{os.getpid()}-a', os.O_RDWR)",
+                  "def place(): return random.randrange(6) * 98304 + random.randrange(30000, 35000)",
+                  "def piece(): return random.randbytes(random.randrange(1, 900))",
+                  "def patch():\n at = place(); os.lseek(a, at & ~4095, 0); old = os.read(a, 4096)\n"
+                  " os.lseek(a, at, 0); os.write(a, piece()); return old",
+                  "def link(count): return zlib.crc32(repr([patch() for _ in range(count)]).encode())", "link(600)")
+        self.assertLess(waits_of(self.away, call="read"), 200)
+        for change in ("os.pwrite(a, piece(), place())", "os.pwrite(twin, piece(), place())", "os.ftruncate(a, 0)",
+                       "os.ftruncate(twin, place())"):
+            self.once(*[change, "link(20)"] * 10)
+        for worker in (self.away, self.native):
+            with open(f"{worker.pid}-a", "r+b") as file:
+                file.write(b"another" * 90000)
+        self.once("link(50)", "fcntl.fcntl(a, fcntl.F_SETFL, os.O_APPEND)", "link(50)", "cat(f'{os.getpid()}-a')")
 
     def test_a_seal_holds_at_once(self):
         self.once("fd = os.memfd_create('m', os.MFD_ALLOW_SEALING)", "os.fstat(fd).st_size",
