@@ -76,6 +76,12 @@ class Inputs:
     def c(self) -> None:
         self.sources("f%d.c", 3 * CPP_FILES, C_SOURCE)
 
+    def small_c(self) -> None:
+        self.sources("f%d.c", 120, C_SOURCE.partition("double f6(")[0])
+
+    def programs(self) -> None:
+        self.sources("f%d.c", 40, C_SOURCE.partition("double f12(")[0] + "int main() {}\n")
+
     def cpp(self) -> None:
         self.sources("f%d.cpp", CPP_FILES, CPP_SOURCE)
         (self.directory / "CMakeLists.txt").write_text(CMAKE_LISTS)
@@ -97,6 +103,17 @@ class Inputs:
             with wave.open(str(path), "wb") as file:
                 file.setparams((2, 2, 44100, 0, "NONE", ""))
                 file.writeframes(self.chance.randbytes(5_000_000))
+
+    def compressed_sounds(self) -> None:
+        self.sounds()
+        subprocess.run(["flac", "--silent", "-0", "--delete-input-file", *self.directory.glob("*.wav")], check=True)
+
+    def films(self) -> None:
+        first, *others = self.paths("%d.mp4", 16)
+        subprocess.run(["ffmpeg", "-nostdin", "-v", "error", "-f", "lavfi", "-i", "testsrc2=d=3:s=640x360", first],
+                       check=True)
+        for path in others:
+            path.write_bytes(first.read_bytes())
 
     def pictures(self) -> None:
         for path in self.paths("%d.ppm", 44):
@@ -147,6 +164,12 @@ USUAL = {
 ON_FOUR = USUAL | {
     "make-c++": Job(Inputs.cpp, "make -s -j8", "*.o"),
     "python": Job(Inputs.scripts, "ls *.py | xargs -P8 -n1 python3", "*.out"),
+    "make-small": Job(Inputs.small_c, "make -s -j8", "*.o"),
+    "clang": Job(Inputs.c, "make -s -j8 CC=clang", "*.o"),
+    "links": Job(Inputs.programs, "make -s -j8 LDLIBS='-static -lm' $(basename -s .c *.c)", "f*[0-9]"),
+    "ffmpeg": Job(Inputs.films, "ls *.mp4 | xargs -P8 -I{} ffmpeg -v error -i {} {}.mov", "*.mov"),
+    "pipelines": Job(Inputs.compressed_sounds,
+                     "ls *.flac | xargs -P8 -I{} sh -c 'flac -dcs {} | lame --quiet - {}.mp3'", "*.mp3"),
 }
 PINNED = {
     "pinned-lame": Job(Inputs.sounds, "ls *.wav | xargs -P8 -n1 lame --quiet", "*.mp3"),
