@@ -45,7 +45,7 @@ constexpr Row kRows[] = {
     cached(Cached::local_first,
            by(Handler::mbind, special(237, "mbind", never, {},
                                       "Local if it names no node. Else memory policy is a matter of home's nodes."))),
-    come_home(238, "set_mempolicy", kNuma),
+    home(238, "set_mempolicy", never, {num, code, num}, "The policy names home's nodes, and holds only there."),
     home(239, "get_mempolicy", never, {code, code, num, num, num},
          "The thread's own policy; a question about an address comes home."),
     come_home(256, "migrate_pages", kNuma),

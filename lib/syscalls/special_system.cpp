@@ -273,6 +273,16 @@ Gathered gather_get_mempolicy(Plan& plan) {
   return Gathered::ready;
 }
 
+// set_mempolicy(mode, mask, bits)
+Gathered gather_set_mempolicy(Plan& plan) {
+  constexpr u64 kMostBits = 8 * 4096;
+  const u64 bits = plan.arg(2) - 1;
+  if (plan.arg(1) == 0) return Gathered::ready;
+  if (bits == 0 || bits > kMostBits) return Gathered::come_home;
+  plan.input(argument(1), plan.arg(1), (bits + 63) / 64 * 8);
+  return Gathered::ready;
+}
+
 // lsm_get_self_attr(attr, list, bytes, flags) and lsm_list_modules(ids, bytes, flags): the u32 of `bytes` goes both
 // ways, also when the kernel says E2BIG.
 Gathered gather_lsm(Plan& plan, u32 list, u32 length_index) {
@@ -363,6 +373,7 @@ Gathered gather_system(u32 nr, Plan& plan) {
     case __NR_msgrcv: return gather_msgrcv(plan);
     case __NR_syslog: return gather_syslog(plan);
     case __NR_keyctl: return gather_keyctl(plan);
+    case __NR_set_mempolicy: return gather_set_mempolicy(plan);
     case __NR_get_mempolicy: return gather_get_mempolicy(plan);
     case __NR_landlock_add_rule: return gather_landlock_rule(plan);
     case __NR_prctl: return gather_prctl(plan);

@@ -59,11 +59,10 @@ enum class Attempt {
   last,  // Mapped files that have changed since the offer are sent as anonymous memory.
 };
 
-// A read-only mapping of an ordinary file can be one too. The look at the frozen process finds that, and the move then
-// begins anew.
+// An installed file can be one too, if it was opened for writing. The look at the frozen process finds that, and the
+// move then begins anew.
 bool may_be_segment(const MapsLine& line) {
-  return line.shared && ((line.prot & PROT_WRITE) != 0 || line.deleted || !line.path.starts_with('/') ||
-                         line.path.starts_with("/dev/"));
+  return line.shared && ((line.prot & PROT_WRITE) != 0 || line.deleted || !is_installed_file(line.path));
 }
 
 class NativeSource final : public MoveSource {

@@ -106,6 +106,14 @@ class FileHabits(Case):
                 file.write(b"another" * 90000)
         self.once("link(50)", "fcntl.fcntl(a, fcntl.F_SETFL, os.O_APPEND)", "link(50)", "cat(f'{os.getpid()}-a')")
 
+    def test_a_memory_policy_is_kept_for_home(self):
+        self.once("libc = ctypes.CDLL(None); mode, nodes = ctypes.c_int(), (ctypes.c_long * 16)(1)",
+                  "def policy(): return libc.syscall(239, ctypes.byref(mode), nodes, 1025, 0, 0), mode, nodes[0]",
+                  "libc.syscall(238, 0, None, 0)", "libc.syscall(238, 3, 8, 1025)", "libc.syscall(238, 3, nodes, 1025)",
+                  "policy()")
+        self.away.move("home")
+        self.once("policy()")
+
     def test_a_seal_holds_at_once(self):
         self.once("fd = os.memfd_create('m', os.MFD_ALLOW_SEALING)", "os.fstat(fd).st_size",
                   *["os.ftruncate(fd, 0)", "os.write(fd, b'abc')"] * 3)
@@ -164,6 +172,14 @@ class RepeatedMoves(Case):
         for node in ("node3", "home"):
             self.away.move(node)
             self.assertEqual(self.once("demangle(b'_Z1fv', None, None, None)"), ["b'f()'"])
+
+    def test_a_new_file_that_is_mapped_for_reading_takes_one_attempt(self):
+        self.away.move("home")
+        self.once("mapped = mmap.mmap(os.open('d/f', os.O_RDONLY), 0, prot=mmap.PROT_READ)")
+        self.away.move("node3")
+        with open(os.environ["OMIG_DIR"] + "/host.log") as log:
+            self.assertNotIn(f"{self.away.pid} to node3 begins anew", log.read())
+        self.once("mapped[:]")
 
     def test_the_signal_that_ends_injected_calls_never_shows(self):
         self.once("got = []; note = lambda number, frame: got.append(number)")
