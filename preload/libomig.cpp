@@ -94,14 +94,13 @@ bool place_engine() {
 }
 
 // Somebody who moved this process before it came here has put the engine there already (homed/host/ptrace/inject.h).
+// A futex call that wakes nobody compares a word without a fault, and does not bring a guest home.
 bool engine_is_there() {
-  u64 magic = 0;
-  struct {
-    u64 base, bytes;
-  } here{addr(&magic), sizeof magic}, there{kEngineHeadAddress, sizeof magic};
-  return sys(__NR_process_vm_readv, static_cast<u64>(sys(__NR_getpid)), addr(&here), 1, addr(&there), 1, 0) ==
-             static_cast<long>(sizeof magic) &&
-         magic == kEngineHeadMagic;
+  constexpr u64 kCompareAndRequeuePrivate = 4 | 128;
+  const auto holds = [](u64 at, u64 word) {
+    return sys(__NR_futex, at, kCompareAndRequeuePrivate, 0, 0, at, static_cast<u32>(word)) == 0;
+  };
+  return holds(kEngineHeadAddress, kEngineHeadMagic) && holds(kEngineHeadAddress + 4, kEngineHeadMagic >> 32);
 }
 
 constexpr u64 kDirectory = 0040000, kRegular = 0100000;

@@ -1,11 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "homed/process/proc.h"
 
+#include <elf.h>
 #include <signal.h>
 #include <sys/uio.h>
 #include <unistd.h>
 
 #include <algorithm>
+#include <array>
 #include <cerrno>
 
 #include "preload/engine/head.h"
@@ -59,6 +61,12 @@ std::map<pid_t, Scheduling> thread_scheduling(pid_t pid) {
   std::map<pid_t, Scheduling> found;
   for (const pid_t tid : list_tids(pid)) found.emplace(tid, scheduling_of(tid));
   return found;
+}
+
+bool has_loader(pid_t pid) {
+  std::array<Elf64_auxv_t, 64> entries{};
+  read_file(proc_file(pid, "auxv")).copy(reinterpret_cast<char*>(entries.data()), sizeof entries);
+  return std::ranges::any_of(entries, [](const auto& each) { return each.a_type == AT_BASE && each.a_un.a_val != 0; });
 }
 
 std::string command_line(pid_t pid) {

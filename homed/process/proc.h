@@ -32,6 +32,7 @@ struct DirectedSignals {
 std::vector<DirectedSignals> directed_signals(pid_t pid);
 // How each of its threads is scheduled.
 std::map<pid_t, Scheduling> thread_scheduling(pid_t pid);
+bool has_loader(pid_t pid);           // It is linked dynamically.
 std::string command_line(pid_t pid);  // arguments joined by spaces; [name] if there are none
 
 // What follows may wait for ever for a file system that the process uses, and so may whoever reads environ, maps,

@@ -49,6 +49,13 @@ u64 age_ms_of(u64 start_ticks) {
   return now_ms > started_ms ? now_ms - started_ms : 0;
 }
 
+// On a crowded node, ld.so takes seconds for a program with hundreds of libraries. It is cheaper to move afterwards.
+bool may_be_loading(pid_t pid, const ProcStat& stat) {
+  constexpr u64 kLoadersCpu_ms = 200;
+  if (age_ms_of(stat.start_ticks) < kLoaded_ms) return true;
+  return stat.state == 'R' && stat.threads == 1 && ticks_to_ms(stat.cpu_ticks) < kLoadersCpu_ms && has_loader(pid);
+}
+
 struct Counted {
   u64 calls = 0, bytes = 0;
 };
@@ -295,7 +302,7 @@ bool Processes::find_new(i64 now_ms) {
   // Whose parent has just been found.
   std::erase_if(without, [&](pid_t pid) {
     const auto stat = read_stat(pid);
-    if (stat && age_ms_of(stat->start_ticks) < kLoaded_ms) others_.retry(pid);
+    if (stat && may_be_loading(pid, *stat)) others_.retry(pid);
     if (stat && stat->is_kernel_thread) others_.ignore(pid);
     if (stat && answers[std::ranges::lower_bound(due, pid) - due.begin()]) note_without_engine(pid, *stat);
     return !stat || !can_be_given_the_engine(pid, *stat);
@@ -389,8 +396,7 @@ bool Processes::has_known_ancestor(const ProcStat& stat) const {
 // engine in a moment.
 bool Processes::can_be_given_the_engine(pid_t pid, const ProcStat& stat) const {
   if (!announced_.contains(pid) && !has_known_ancestor(stat)) return false;
-  const u64 started_ms = ticks_to_ms(stat.start_ticks);
-  if (boot_ms() < started_ms + kLoaded_ms) return false;
+  if (may_be_loading(pid, stat)) return false;
   char exe[PATH_MAX];
   const ssize_t length = readlink(proc_file(pid, "exe").c_str(), exe, sizeof exe);
   return length > 0 && !std::string_view(exe, static_cast<size_t>(length)).ends_with("/omctl");

@@ -181,6 +181,16 @@ class RepeatedMoves(Case):
             self.assertNotIn(f"{self.away.pid} to node3 begins anew", log.read())
         self.once("mapped[:]")
 
+    def test_a_program_that_leaves_before_the_library_starts_stays_away(self):
+        # This constructor runs first. It answers the worker's empty steps, and waits for one more byte.
+        early = """#include <unistd.h>
+            __attribute__((constructor)) void wait_early() { char c[3]; write(1, c, read(0, c, 3)); read(0, c, 1); }"""
+        subprocess.run("cc -shared -fPIC -xc - -o early.so".split(), input=early, text=True, check=True)
+        worker = self.worker(env=os.environ | {"LD_PRELOAD": f"{os.environ['LD_PRELOAD']} {self.root}/early.so"})
+        worker.move("node2")
+        print(file=worker.process.stdin, flush=True)
+        self.assertEqual(worker.run("1 + 1"), ["2"])
+
     def test_the_signal_that_ends_injected_calls_never_shows(self):
         self.once("got = []; note = lambda number, frame: got.append(number)")
         for step in ("signal.signal(signal.SIGURG, note)",
