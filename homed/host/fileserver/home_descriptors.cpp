@@ -48,12 +48,15 @@ bool is_sole_user(pid_t pid, i32 fd, const std::string& target, bool reads_pipe)
   };
   if (syscall(SYS_kcmp, pid, pid, KCMP_FILE, fd, fd) != 0 || access("/proc/thread-self/children", R_OK) != 0)
     return false;
+  const auto may_have_it = [&](pid_t relative) {
+    return has_it(relative) || (reads_pipe && access(proc_file(relative, "fd").c_str(), R_OK) != 0 && errno == EACCES);
+  };
   std::set<pid_t> holders;
   for (pid_t below = 0, at = pid; at > 0; below = std::exchange(at, read_stat(at).value_or(ProcStat()).ppid)) {
-    const bool holds = at == pid || has_it(at);
+    const bool holds = at == pid || may_have_it(at);
     const std::vector<pid_t> children = children_of(at);
     if (at != pid && holds && (!waits_for_children(at) || (reads_pipe && children.size() > 1))) return false;
-    if (std::ranges::any_of(children, [&](pid_t child) { return child != below && has_it(child); })) return false;
+    if (std::ranges::any_of(children, [&](pid_t child) { return child != below && may_have_it(child); })) return false;
     if (!holds) break;
     holders.insert(at);
   }
