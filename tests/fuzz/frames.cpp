@@ -131,7 +131,10 @@ void trim_kept(SlotBlock&) {}
 void dirty_and_digest(const u8*, const wire::PageRun& pages, wire::PageDigest* digests) {
   std::fill_n(digests, pages.bytes / kPageSize, wire::PageDigest{1, 1});
 }
-void read_and_digest(const wire::FileDigestRequest&, u8*, u8*) {}
+void read_and_digest(const wire::FileDigestRequest& request, u8* buffer, u8* digests) {
+  std::fill_n(buffer, wire::FileDigestRequest::kBlockBytes, 1);
+  std::fill_n(digests, request.blocks * sizeof(wire::PageDigest), 1);
+}
 void copy_and_digest(const u8*, const wire::PageRun& pages, u8* buffer, u8* digests) {
   std::fill_n(buffer, wire::kDigestBlockBytes, 1);
   const u64 blocks = (pages.bytes + wire::kDigestBlockBytes - 1) / wire::kDigestBlockBytes;

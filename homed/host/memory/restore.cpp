@@ -40,6 +40,7 @@ namespace {
 constexpr u64 kAside = kSlotsAddress;
 constexpr u64 kMapFlags = MAP_PRIVATE | MAP_ANONYMOUS | MAP_FIXED;
 constexpr u64 kPopulateWrite = 23;  // MADV_POPULATE_WRITE, Linux 5.14
+constexpr size_t kMostRejoined = 256;  // Each takes a stop of the guest while the program is frozen.
 
 std::runtime_error failure(const std::string& what) { return std::runtime_error(what); }
 
@@ -337,14 +338,29 @@ bool Restore::receive_pages(Conversation& from, const image::Image& image, const
                             std::span<const Fd> files, Ranges* guards) {
   Ranges gone;
   PagePlacer placer(sandbox_.guest(), image.vmas);
+  std::vector<BatchOp> ops;
+  u64 opened_up_to = 0;
+  // A protected part of a mapping must get its pages as one with the rest, or the kernel would never join them again.
+  const auto unprotect = [&](u64 start, u64 end) {
+    auto v = std::ranges::upper_bound(image.vmas, std::max(start, opened_up_to), {}, &image::Vma::end);
+    for (; v != image.vmas.end() && v->start < end; ++v) {
+      opened_up_to = v->end;
+      if (v->kind != image::VmaKind::anonymous || (v->prot & ~PROT_READ) != 0 || ops.size() >= kMostRejoined) continue;
+      std::vector<BatchOp> now{op(SYS_mprotect, v->start, v->bytes(), PROT_READ | PROT_WRITE, 0, 0, 0, true)};
+      batch(sandbox_.guest(), now, "memory protection");
+      ops.push_back(op(SYS_mprotect, v->start, v->bytes(), v->prot));
+    }
+  };
   const PlaceRun place = [&](u64 kind, u64 address, std::span<const u8> bytes) {
-    if (kind == 0) return placer.place(address, bytes.data(), bytes.size());
+    if (kind == 0) {
+      unprotect(address, address + bytes.size());
+      return placer.place(address, bytes.data(), bytes.size());
+    }
     return kind == image::kRunSegment ? place_in_segment(segments, image.home_vmas, address, bytes)
                                       : place_in_file(files, segments, image.vmas, placer, address, bytes);
   };
   if (!receive_runs(bytes_of(from), place, &gone, guards)) return false;
   gone &= kept(ready_, image.vmas);
-  std::vector<BatchOp> ops;
   for (const Range& r : gone) ops.push_back(op(SYS_madvise, r.lower(), r.upper() - r.lower(), MADV_DONTNEED));
   batch(sandbox_.guest(), ops, "memory");
   return true;

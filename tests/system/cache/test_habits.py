@@ -191,6 +191,17 @@ class RepeatedMoves(Case):
         print(file=worker.process.stdin, flush=True)
         self.assertEqual(worker.run("1 + 1"), ["2"])
 
+    def test_a_mapping_that_was_partly_protected_can_grow(self):
+        self.away.move("home")
+        for node, protection in (("node2", 0), ("node3", 1), ("home", 0)):
+            self.once("libc = ctypes.CDLL(None); area = mmap.mmap(-1, 1 << 17, mmap.MAP_PRIVATE)",
+                      "area[:] = b'x' * len(area)",
+                      "part = ctypes.c_void_p(ctypes.addressof(ctypes.c_char.from_buffer(area)) + 8192)",
+                      f"libc.mprotect(part, 8192, {protection})")
+            self.away.move(node)
+            self.once("libc.getrandom(part, 1, 0)", "libc.mprotect(part, 8192, 3)", "area.resize(1 << 20)",
+                      "area[:].count(b'x')")
+
     def test_the_signal_that_ends_injected_calls_never_shows(self):
         self.once("got = []; note = lambda number, frame: got.append(number)")
         for step in ("signal.signal(signal.SIGURG, note)",
