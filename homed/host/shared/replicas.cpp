@@ -56,16 +56,16 @@ void Replicas::remove_views(Range range) {
     if (intersects(view, range)) pages_.remove_view(view);
 }
 
-// A program that polls loads the same few words again and again, and so gets no replica of them. Nobody polls with
-// loads that are too wide to be atomic, and a change of a watched file is reported.
+// A program that polls loads the same few words again and again, and so gets no replica of them. It may do so with
+// one wide load, in memcmp, so such a load alone must never be enough. A change of a watched file is reported.
 bool Replicas::is_wanted(u64 address, u64 bytes) {
   constexpr u64 kWidestAtomic = 16, kWord = 4;
   const ViewBlock first_byte{Range(address, address + 1)};
   const bool is_watched = watched_.are_current({&first_byte, 1}, true);
   const std::lock_guard lock(mutex_);
   if (is_empty(pages_.range_of(address))) return false;
-  for (u64 at = 0; at < (bytes > kWidestAtomic ? bytes : 1) && loads_.size() < loads_needed_; at += kWord)
-    loads_.insert(address + at);
+  const u64 counted = bytes > kWidestAtomic && loads_needed_ >= kFirstLoads ? bytes : 1;
+  for (u64 at = 0; at < counted && loads_.size() < loads_needed_; at += kWord) loads_.insert(address + at);
   return loads_.size() >= loads_needed_ || (is_watched && loads_needed_ <= kFirstLoads);
 }
 
