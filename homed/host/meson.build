@@ -90,7 +90,6 @@ host_sources = files(
   'syscall/hidden_deputies.cpp',
   'syscall/name_calls.cpp',
   'syscall/output_reads.cpp',
-  'syscall/pipe_reads.cpp',
   'syscall/read_calls.cpp',
   'syscall/write_calls.cpp',
   'net/callback.cpp',

@@ -87,8 +87,6 @@ inline constexpr u32 kReadFileCall = OMIG_NUMBER(pseudo_call, 0x10003);
 inline constexpr u32 kBeginStageCall = OMIG_NUMBER(pseudo_call, 0x10004);
 // The arguments are an address and a count of bytes. An empty file is mapped there (lib/image/disk_checkpoint.h).
 inline constexpr u32 kMapOnDiskCall = OMIG_NUMBER(pseudo_call, 0x10005);
-// The arguments are those of a read from a pipe. It leaves the bytes there, and never waits.
-inline constexpr u32 kPeekPipeCall = OMIG_NUMBER(pseudo_call, 0x10006);
 // The arguments are a FileDigestRequest (pages.h), a place for its digests, and room for a block. The result is 0.
 inline constexpr u32 kDigestFileCall = OMIG_NUMBER(pseudo_call, 0x10007);
 
@@ -101,7 +99,6 @@ inline constexpr u32 kPostReopen = OMIG_NUMBER(pseudo_call, 0x10010);
 inline constexpr u32 kPostDuplicate = OMIG_NUMBER(pseudo_call, 0x10011);    // It is dup3 to a number that is free.
 inline constexpr u32 kPostSkipEntries = OMIG_NUMBER(pseudo_call, 0x10012);  // It reads a directory to its end.
 inline constexpr u32 kPostToPipe = OMIG_NUMBER(pseudo_call, 0x10013);       // It is a write that raises no SIGPIPE.
-inline constexpr u32 kPostFromPipe = OMIG_NUMBER(pseudo_call, 0x10015);     // It reads and drops so many bytes.
 inline constexpr u32 kPostWarning = OMIG_NUMBER(pseudo_call, 0x10014);      // Its bytes go to the standard error.
 
 // Call::flags.
@@ -156,13 +153,13 @@ inline constexpr u32 kAbleToTakePages = OMIG_BIT(ability, 12);  // It knows kWri
 inline constexpr u32 kAbleToReadPins = OMIG_BIT(ability, 20);   // Its signal link takes kReadPin.
 inline constexpr u32 kAbleToPost = OMIG_BIT(ability, 22);       // It knows kPosts, kFence and kReadFileCall.
 inline constexpr u32 kAbleToRecover = OMIG_BIT(ability, 24);    // It knows kCallCompletes and kBeginStageCall.
-// It knows kDigestFileCall, kPeekPipeCall and kPostFromPipe, and takes a kPostToPipe of more than PIPE_BUF.
-inline constexpr u32 kAbleToPeek = OMIG_BIT(ability, 25);
+// It knows kDigestFileCall, and takes a kPostToPipe of more than PIPE_BUF.
+inline constexpr u32 kAbleToDigestFiles = OMIG_BIT(ability, 25);
 
 // Today's engine announces these.
 inline constexpr u32 kAllAbilities = kAbleToStage | kAbleToHide | kAbleToBeLate | kAbleToDescribe | kAbleToUpdate |
                                      kAbleToUseIpv6 | kAbleToTakePages | kAbleToReadPins | kAbleToPost |
-                                     kAbleToRecover | kAbleToPeek;
+                                     kAbleToRecover | kAbleToDigestFiles;
 
 // EngineHead::abilities: what a mover must know before the move.
 

@@ -14,7 +14,6 @@
 #include "lib/wire/completion.h"
 #include "lib/wire/describe.h"
 #include "preload/engine/disk.h"
-#include "preload/engine/pipes.h"
 #include "preload/engine/slice.h"
 #include "preload/engine/state.h"
 
@@ -137,7 +136,6 @@ i64 execute(SlotBlock& b, const wire::Call& call, u64 seq, u32* flags) {
   if (call.nr == wire::kRobustCall) return register_robust_words(b, call.args[0], call.args[1]);
   if (call.nr == wire::kReadFileCall) return read_file(call.args[0], call.args[1], call.args[2]);
   if (call.nr == wire::kDigestFileCall) return digest_file(b, call);
-  if (call.nr == wire::kPeekPipeCall) return peek_pipe(call.args[0], call.args[1], call.args[2]);
   if (call.nr == wire::kBeginStageCall) return load(&state().carrying_out) != 0 ? -EPROTO : begin_stage(call.args[0]);
   if (call.nr == wire::kMapOnDiskCall) return map_on_disk(call.args[0], call.args[1]);
   if (defers_abort_signal(b, call) || is_as_it_was(b, call)) return 0;

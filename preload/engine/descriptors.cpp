@@ -30,7 +30,6 @@ u32 next_of_ours(u32 from) {
   look(&st.signal_fd);
   look(&st.relink_fd);
   look(&st.stage_fd);
-  for (i32& end : st.scratch_pipe) look(&end);
   return found;
 }
 

@@ -8,7 +8,6 @@
 // It is woken out of ppoll by kAbortSignal, which is unblocked only inside ppoll: no wake-up can get lost.
 #include "lib/wire/describe.h"
 #include "preload/engine/journal.h"
-#include "preload/engine/pipes.h"
 #include "preload/engine/state.h"
 
 namespace omig::engine {
@@ -375,7 +374,6 @@ void stop_ear() {
   close_fd(&st.ear_fd);
   close_fd(&st.ear_next_fd);
   close_fd(&st.signal_fd);
-  close_scratch_pipe();
 }
 
 }  // namespace omig::engine

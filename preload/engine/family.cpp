@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // What makes and ends processes and threads at home, in step with the guest's.
 #include "lib/wire/describe.h"
-#include "preload/engine/pipes.h"
 #include "preload/engine/slice.h"
 #include "preload/engine/state.h"
 #include "preload/loadable.h"
@@ -27,7 +26,6 @@ void forget_the_parent(SlotBlock& b) {
   close_fd(&st.ear_fd);
   close_fd(&st.ear_next_fd);
   close_fd(&st.signal_fd);
-  close_scratch_pipe();
   close_fd(&st.relink_fd);
   close_fd(&st.stage_fd);
   const wire::KernelSigaction abort_action = st.abort_action;

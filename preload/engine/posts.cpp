@@ -95,7 +95,6 @@ long execute_posted(const PostedCall& call, const u8* bytes) {
     case __NR_write:
     case __NR_pwrite64: return write_piece(call, bytes);
     case wire::kPostToPipe: return write_to_pipe(a[0], bytes, call.bytes);
-    case wire::kPostFromPipe: return discard_from_pipe(a[0], a[1]);
     case wire::kPostReopen: return reopen(call, bytes);
     case wire::kPostDuplicate: return duplicate(a[0], a[1], a[2]);
     case wire::kPostSkipEntries: return skip_entries(a[0]);

@@ -81,7 +81,6 @@ struct Private {
 
   u32 default_slice_ns;  // It is 0 if no thread has been given a short slice (slice.h).
   u64 file_systems[4];   // These remember the types of devices (describe.cpp).
-  i32 scratch_pipe[2];   // + 1 (pipes.cpp)
 };
 static_assert(sizeof(Private) <= sizeof(Anchor::engine_private));
 static_assert(offsetof(Private, threads) == 20, "movers know this place");

@@ -38,7 +38,6 @@ void hide_slice(u64) {}
 long access_memory(SlotBlock&, const wire::Call&) { return -EFAULT; }
 long register_robust_words(SlotBlock&, u64, u64) { return 0; }
 long digest_file(SlotBlock&, const wire::Call&) { return 0; }
-long peek_pipe(u64, u64, u64) { return 0; }
 void describe(const wire::Call&, i64) {}
 void hold_abort_signal(SlotBlock&, const void*) {}
 bool has_socket_timeout(u64, u64) { return false; }

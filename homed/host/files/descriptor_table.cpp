@@ -54,7 +54,6 @@ void DescriptorTable::HomeCall::moves_offset(HomeFd fd) {
   ++file->calls_at_home, ++file->uses;
   file->offset.reset();
   file->listing.reset();
-  if (file->type == OpenFile::Type::pipe && file->is_readable()) table_.clear_pipe_input(file);
   files_.push_back(file.file);
 }
 
@@ -145,7 +144,6 @@ void DescriptorTable::remove(i32 number) {
   unpublished_.erase(file);
   file->mapped.reset();
   file->output_blocks.clear();
-  file->pipe_input.clear();
   file->offset.reset();
   file->credit = 0;
 }
@@ -300,25 +298,6 @@ void DescriptorTable::post_write(const Locked& file, const wire::PostedCall& cal
   if (file->offset) *file->offset += bytes.size();
 }
 
-std::optional<u64> DescriptorTable::clear_pipe_input(const Locked& pipe) {
-  u64 uses = version_ + shares_, at_home = 0;
-  for (const auto& [number, descriptor] : descriptors_) {
-    OpenFile& file = *descriptor.file;
-    if (file.type != OpenFile::Type::pipe || file.status.st_ino != pipe->status.st_ino) continue;
-    file.pipe_input.clear();
-    uses += file.uses;
-    at_home += file.calls_at_home;
-  }
-  return at_home == 0 ? std::optional(uses) : std::nullopt;
-}
-
-void DescriptorTable::post_pipe_read(const Locked& pipe, u64 bytes) {
-  publish_held_back();
-  outbox_.post({wire::kPostFromPipe, {static_cast<u64>(pipe->numbers.front()), bytes}});
-  pipe->pipe_input.take(bytes);
-  ++pipe->uses;
-}
-
 bool DescriptorTable::may_have_channel(const OpenFile& file) const {
   return file.type == OpenFile::Type::file && file.credit > 2 * u64{WriteChannel::kMostBytes} && file.late &&
          file.late->error == 0 && outbox_.backlog() == 0;
@@ -447,7 +426,6 @@ void DescriptorTable::share_all() {
     publish(descriptor.file);
     descriptor.file->sharing = Sharing::active;
     descriptor.file->offset.reset();
-    descriptor.file->pipe_input.clear();
   }
 }
 

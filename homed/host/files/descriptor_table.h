@@ -67,11 +67,6 @@ class DescriptorTable {
   void post_change(const Locked& file, wire::PostedCall call, std::span<const u8> bytes = {});
   // The same for a write, which uses up credit and may move the offset.
   void post_write(const Locked& file, const wire::PostedCall& call, std::span<const u8> bytes);
-  // The process may have opened one pipe several times. This makes all of those forget their copies. It returns a
-  // number that changes with each read from the pipe, or nothing while one is at home.
-  std::optional<u64> clear_pipe_input(const Locked& pipe);
-  // The guest has read so many bytes of the pipe's copy.
-  void post_pipe_read(const Locked& pipe, u64 bytes);
   // One file at a time has a write channel, because the order between two would be lost.
   bool is_channel_due(const Locked& file) const;
   // Returns the guest's end, or none if no channel is due.

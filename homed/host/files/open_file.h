@@ -8,7 +8,6 @@
 #include "homed/host/files/news.h"
 #include "homed/host/files/outbox.h"
 #include "homed/host/files/output_block.h"
-#include "homed/host/files/pipe_input.h"
 #include "lib/wire/describe.h"
 
 namespace omig::host {
@@ -80,7 +79,6 @@ struct OpenFile : FileFacts {
   bool window_has_end = false;
   Observation window_seen;
   std::vector<OutputBlock> output_blocks;  // The one that was read last comes first.
-  PipeInput pipe_input;
   std::shared_ptr<const Listing> listing;  // A directory is read from this, from byte `listed` on.
   size_t listed = 0;
   bool has_lasting_offsets = true;

@@ -10,7 +10,7 @@
 
 namespace omig::host {
 
-// Neighbouring writes or reads are joined, because each call costs home far more than its bytes do.
+// Neighbouring writes are joined, because each call costs home far more than its bytes do.
 void Outbox::append(wire::PostedCall call, std::span<const u8> bytes, const std::shared_ptr<LateError>& late) {
   if (sealed_ == last_ || batches_.back().bytes.size() + sizeof call + bytes.size() > wire::kMostBatchBytes) {
     sealed_ = last_++;
@@ -19,10 +19,7 @@ void Outbox::append(wire::PostedCall call, std::span<const u8> bytes, const std:
   Batch& batch = batches_.back();
   wire::PostedCall before;
   if (!batch.errors.empty()) std::memcpy(&before, &batch.bytes[batch.last_call_at], sizeof before);
-  const bool reads_on = call.nr == wire::kPostFromPipe && call.args[0] == before.args[0];
-  const bool joins =
-      call.nr == before.nr && (reads_on || (call.nr == SYS_write && std::ranges::equal(call.args, before.args)));
-  if (joins && reads_on) call.args[1] += before.args[1];
+  const bool joins = call.nr == SYS_write && before.nr == SYS_write && std::ranges::equal(call.args, before.args);
   if (!joins) {
     batch.last_call_at = batch.bytes.size();
     batch.errors.push_back(late);

@@ -5,8 +5,6 @@
 #include <sys/resource.h>
 #include <sys/syscall.h>
 
-#include <set>
-
 #include "homed/host/fileserver/inspection.h"
 #include "homed/process/proc.h"
 #include "lib/os/proc.h"
@@ -25,16 +23,8 @@ bool waits_for_children(pid_t pid) {
          (threads == 1 || (threads == 2 && read_anchor(pid).value_or(Anchor()).where == Where::away));
 }
 
-std::vector<pid_t> children_of(pid_t pid) {
-  std::vector<pid_t> all;
-  for (const pid_t tid : list_tids(pid))
-    std::ranges::copy(parse_pids(read_file(task_file(pid, tid, "children"))), std::back_inserter(all));
-  return all;
-}
-
-// A descriptor is handed down from parent to child, so the search follows those who have it. Two readers of a pipe
-// would lose bytes, so for those it also covers the whole session and all later processes, among which orphans are.
-bool is_sole_user(pid_t pid, i32 fd, const std::string& target, bool reads_pipe) {
+// A descriptor is handed down from parent to child, so the search follows those who have it.
+bool is_sole_user(pid_t pid, i32 fd, const std::string& target) {
   int budget = 4'096;  // This counts descriptors, because other hosts wait meanwhile.
   const auto has_it = [&](pid_t other) {
     return --budget < 0 || std::ranges::any_of(list_numbers(proc_file(other, "fd")), [&](i32 theirs) {
@@ -42,28 +32,20 @@ bool is_sole_user(pid_t pid, i32 fd, const std::string& target, bool reads_pipe)
         return budget < 0 || syscall(SYS_kcmp, pid, other, KCMP_FILE, fd, theirs) == 0;
       const std::string link = link_of_descriptor(other, theirs);
       struct stat end {};
-      return link_target(link) == target && lstat(link.c_str(), &end) == 0 &&
-             (end.st_mode & (reads_pipe ? S_IRUSR : S_IWUSR)) != 0;
+      return link_target(link) == target && lstat(link.c_str(), &end) == 0 && (end.st_mode & S_IWUSR) != 0;
     });
   };
   if (syscall(SYS_kcmp, pid, pid, KCMP_FILE, fd, fd) != 0 || access("/proc/thread-self/children", R_OK) != 0)
     return false;
-  const auto may_have_it = [&](pid_t relative) {
-    return has_it(relative) || (reads_pipe && access(proc_file(relative, "fd").c_str(), R_OK) != 0 && errno == EACCES);
-  };
-  std::set<pid_t> holders;
   for (pid_t below = 0, at = pid; at > 0; below = std::exchange(at, read_stat(at).value_or(ProcStat()).ppid)) {
-    const bool holds = at == pid || may_have_it(at);
-    const std::vector<pid_t> children = children_of(at);
-    if (at != pid && holds && (!waits_for_children(at) || (reads_pipe && children.size() > 1))) return false;
-    if (std::ranges::any_of(children, [&](pid_t child) { return child != below && may_have_it(child); })) return false;
+    const bool holds = at == pid || has_it(at);
+    if (at != pid && holds && !waits_for_children(at)) return false;
+    for (const pid_t tid : list_tids(at))
+      for (const pid_t child : parse_pids(read_file(task_file(at, tid, "children"))))
+        if (child != below && has_it(child)) return false;
     if (!holds) break;
-    holders.insert(at);
   }
-  const pid_t session = getsid(pid);
-  return !reads_pipe || std::ranges::none_of(list_pids(), [&](pid_t other) {
-    return !holders.contains(other) && (other > *holders.begin() || getsid(other) == session) && has_it(other);
-  });
+  return true;
 }
 
 bool reports_uses(const std::string& info) {
@@ -103,13 +85,11 @@ bool describe_descriptors(const NameRequest& request, Membership* membership, Na
       return syscall(SYS_kcmp, pid, pid, KCMP_FILE, fd, other.second.number) == 0;
     });
     const bool is_read = (found.flags & O_ACCMODE) != O_WRONLY;
-    const bool is_pipe = target.starts_with("pipe:");
-    const bool reads_pipe =
-        is_pipe && (found.flags & O_ACCMODE) == O_RDONLY && request.join == NameRequest::Join::with_pipes;
-    const bool matters = is_read ? S_ISREG(found.mode) || reads_pipe
-                                 : request.join >= NameRequest::Join::with_outputs && (S_ISREG(found.mode) || is_pipe);
+    const bool matters = is_read ? S_ISREG(found.mode)
+                                 : request.join == NameRequest::Join::with_outputs &&
+                                       (S_ISREG(found.mode) || target.starts_with("pipe:"));
     if (twin != to) found.first_number = twin->second.number;
-    found.is_sole_user = twin == to && matters && searches_left-- > 0 && is_sole_user(pid, fd, target, reads_pipe);
+    found.is_sole_user = twin == to && matters && searches_left-- > 0 && is_sole_user(pid, fd, target);
     if (twin == to && (found.mode & S_IFMT) != 0) by_inode.emplace(found.inode, found);
     items->push_back(NameItem::of(NameItem::Kind::descriptor, target, found));
   }

@@ -73,8 +73,7 @@ struct NameItem {
 using NameMessage = std::vector<NameItem>;
 
 struct NameRequest {
-  // The third also finds out who else uses the guest's outputs, and the last adds the pipes that it reads.
-  enum class Join : u32 { no, yes, with_outputs, with_pipes };
+  enum class Join : u32 { no, yes, with_outputs };  // The last also finds out who else uses the guest's outputs.
 
   u64 id = 0;
   i32 pid = 0;  // The request is for this guest.

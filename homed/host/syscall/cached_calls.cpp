@@ -12,7 +12,6 @@
 #include "homed/host/syscall/guest_page.h"
 #include "homed/host/syscall/handlers.h"
 #include "homed/host/syscall/hidden_deputies.h"
-#include "homed/host/syscall/pipe_reads.h"
 #include "preload/placement_mark.h"
 
 namespace omig::host::cached {
@@ -37,13 +36,7 @@ bool is_avoidable(const Request& request) {
   return file->type == FileType::unknown ||
          (kind == Cached::seek && file->type == FileType::file && (file->flags & O_APPEND) == 0) ||
          (request.row.nr == SYS_read && file->type == FileType::file && file->is_readable()) ||
-         (request.row.nr == SYS_read && wants_pipe_copy(request.guest(), *file.file)) ||
          (kind == Cached::write && file->type == FileType::pipe && request.guest().cache.news().holds(file->written));
-}
-
-bool streams_from_pipe(const Request& request) {
-  const auto file = table_of(request).find(request.row.nr == SYS_read ? request.fd_arg(0) : HomeFd{-1});
-  return file && wants_pipe_copy(request.guest(), *file.file);
 }
 
 // Joins become rarer while they do not help. A program that only waits for input needs no session.
@@ -58,7 +51,7 @@ bool join_if_due(Request& request) {
     return true;
   if (!request.may_block) return false;
   using Join = NameRequest::Join;
-  cache.join(writes_or_seeks ? Join::with_outputs : streams_from_pipe(request) ? Join::with_pipes : Join::yes);
+  cache.join(writes_or_seeks ? Join::with_outputs : Join::yes);
   cache.join_due_at = is_avoidable(request) ? kBackOff * calls : calls + 2;
   return true;
 }
@@ -227,7 +220,6 @@ i64 update_file(Request& request, i64 result) {
   if (!file->knows_flags || (kind == Cached::seek && result >= static_cast<i64>(kLargestOffset))) file->credit = 0;
   if (has_command(request, SYS_ioctl, {TCGETS, kTcgets2}) && result == -ENOTTY)
     file->is_no_terminal = request.is_quiet = true;
-  if (request.row.nr == SYS_read) file->pipe_input.note_read_at_home(request.args[2], result);
   if (request.row.nr == SYS_ftruncate) file->can_shrink = result == 0 && request.args[1] == 0;
   if (kind == Cached::write && file->writes_for_home > 0) --file->writes_for_home;
   if (kind == Cached::write) file->written = request.asked.answered(1);

@@ -4,10 +4,7 @@
 #include <sys/statfs.h>
 #include <sys/syscall.h>
 
-#include <list>
-
 #include "homed/host/syscall/cached_calls.h"
-#include "homed/host/syscall/pipe_reads.h"
 
 namespace omig::host::cached {
 
@@ -32,21 +29,14 @@ bool describe(Request& request, const FilePtr& file, bool is_shown) {
   std::vector<DeputyCall> calls{{SYS_lseek, {fd, 0, SEEK_CUR}}};
   for (auto& [number, each] : asked_for)
     calls.push_back({SYS_fcntl, {number, F_GETFL, 0, 0, 0, Argument::describe(&each.second)}});
-  std::list<PipeCopy> copies;
-  for (const auto& [number, each] : asked_for)
-    if (const auto pipe = table_of(request).find(HomeFd{number}); is_shown && pipe && pipe->sharing == Sharing::idle &&
-                                                                  pipe->turns_described > 0 &&
-                                                                  wants_pipe_copy(request.guest(), *pipe.file))
-      copies.emplace_back(request, pipe, &calls);
   QuotaFreeMounts& quota_free = request.guest().cache.quota_free;
   struct statfs space {};
   const bool needs_space = quota_free.needs_space(*table_of(request).lock(file).file);
   if (needs_space) calls.push_back({SYS_fstatfs, {fd, Argument::out(writable_bytes_of(&space))}});
   const Observation asked = news.ask();
   u64 ticket = 0;
-  const std::vector<long> results = ask_deputy(request, calls, &ticket);
-  for (PipeCopy& copy : copies) copy.finish(results, asked.knowledge + 1);
-  const auto offset = results[0] >= 0 ? std::optional<u64>(results[0]) : std::nullopt;
+  const long position = ask_deputy(request, calls, &ticket)[0];
+  const auto offset = position >= 0 ? std::optional<u64>(position) : std::nullopt;
   bool is_open = false;
   for (const auto& [number, each] : asked_for) {
     const auto found = table_of(request).find(HomeFd{number});

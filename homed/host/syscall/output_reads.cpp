@@ -24,7 +24,7 @@ bool fetch_block(Request& request, DescriptorTable::Locked& file, OutputBlock bl
   std::vector<u8> bytes(OutputBlock::kBytes), room(OutputBlock::kBytes);
   std::array<wire::PageDigest, kMostBlocks> found{};
   std::vector<DeputyCall> calls{{SYS_pread64, {compared.fd, Argument::out_up_to(bytes), bytes.size(), block.start}}};
-  if (compared.blocks != 0 && request.guest().deputy.can(wire::kAbleToPeek))
+  if (compared.blocks != 0 && request.guest().deputy.can(wire::kAbleToDigestFiles))
     calls.push_back(
         {wire::kDigestFileCall,
          {Argument::in(bytes_of(compared)), Argument::out(writable_bytes_of(&found)), Argument::out_up_to(room)}});

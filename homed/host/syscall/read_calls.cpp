@@ -6,7 +6,6 @@
 #include "homed/host/syscall/cached_calls.h"
 #include "homed/host/syscall/guest_page.h"
 #include "homed/host/syscall/output_reads.h"
-#include "homed/host/syscall/pipe_reads.h"
 
 namespace omig::host::cached {
 namespace {
@@ -159,7 +158,6 @@ Verdict read(Request& request) {
   const bool moves = request.row.nr == SYS_read;
   const u64 wanted = std::min(request.args[2], kMostBytesPerCall);
   auto file = table_of(request).find(request.fd_arg(0));
-  if (file && file->type == FileType::pipe) return read_pipe(request, std::move(file));
   if (!file || file->type != FileType::file || !file->is_readable() || wanted == 0 ||
       request.args[2] > kLargestOffset || (moves && (file->sharing == Sharing::active || file->calls_at_home != 0)))
     return Verdict::forward();

@@ -61,7 +61,8 @@ Verdict write(Request& request) {
   auto file = table_of(request).find(request.fd_arg(0));
   if (!file || request.thread.restart.cut.how != wire::CutShort::no) return Verdict::forward();
   if (const int error = file->take_late_error(); error != 0) return Verdict::answer(-error);
-  const u64 most_to_pipe = guest.deputy.can(wire::kAbleToPeek) ? 3 * PIPE_BUF : PIPE_BUF;  // Two fit into its credit.
+  const u64 most_to_pipe =
+      guest.deputy.can(wire::kAbleToDigestFiles) ? 3 * PIPE_BUF : PIPE_BUF;  // Two fit into its credit.
   const auto is_too_large = [&] {
     return size > (file->type == FileType::pipe ? most_to_pipe : wire::kMostPostedBytes);
   };

@@ -1,13 +1,14 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Stages of pipelines: each byte is read once and in its turn, and most reads do not wait for home."""
+"""Stages of pipelines: each byte is read once and in its turn."""
 import fcntl
+import json
 import os
 import random
-import subprocess
+import termios
 import threading
 import unittest
 
-from workers import Case, waits_of
+from workers import Case
 
 RECORDS = 6000  # These fit into a pipe.
 
@@ -17,13 +18,12 @@ def records(count):
 
 
 class PipeReads(Case):
-    def start(self, flags=0, share=lambda fd: None):
+    def start(self):
         """Gives each of two new workers a pipe as `fd`, and returns the other ends."""
         ends = []
         for role in ("native", "away"):
-            fd, end = os.pipe2(flags)
+            fd, end = os.pipe()
             worker = self.worker(pass_fds=[fd])
-            share(fd)
             os.close(fd)
             worker.run(f"fd = {fd}", "def take(count, size=8): return [os.read(fd, size) for _ in range(count)]")
             setattr(self, role, worker)
@@ -37,7 +37,6 @@ class PipeReads(Case):
         for end in ends:
             end.write(records(RECORDS))
         self.once("take(1000)")
-        self.assertLess(waits_of(self.away, call="read"), 100)
         return ends
 
     def test_what_is_unread_stays_in_the_pipe(self):
@@ -82,14 +81,17 @@ class PipeReads(Case):
                   "got = list(ThreadPoolExecutor(4).map(work, [fd, fd, twin, twin]))",
                   "sorted(sum(got, [])) == list(range(1000, 5800))", "[each == sorted(each) for each in got]")
 
-    def test_a_pipe_that_an_orphan_shares_is_read_at_home(self):
-        gate, opener = os.pipe()
-        self.addCleanup(os.close, opener)
-        for end in self.start(share=lambda fd: subprocess.run(["setsid", "-f", "cat"], stdin=gate, pass_fds=[fd])):
-            end.write(records(200))
-        os.close(gate)
-        self.once("take(200)")
-        self.assertGreaterEqual(waits_of(self.away, call="read"), 200)
+    def test_a_reader_that_comes_later_shares_the_records(self):
+        end = self.start_streaming()[1]
+        with open(f"/proc/self/fd/{end.fileno()}", "rb", buffering=0) as stranger:
+            def unread():
+                return fcntl.ioctl(stranger, termios.FIONREAD, bytes(4))
+            before = unread()
+            self.away.send("[int(take(1)[0]) for _ in range(2000) if sum(range(5000))]")
+            while unread() == before:
+                os.sched_yield()
+            ours = [int(stranger.read(8)) for _ in range(1000)]
+        self.assertTrue(sorted(ours + json.loads(self.away.receive()[0])) == list(range(1000, 4000)))
 
     def test_a_filter_passes_everything_on_while_it_moves(self):
         seed = int(os.environ.get("OMIG_TEST_SEED", random.randrange(10**6)))
