@@ -162,6 +162,8 @@ Ranges unchanged_in(const Fd& pagemap, Range mapping, const Ranges& ahead) {
 }
 
 // Which mappings can be made ready before the program's layout is final, and can keep what was put there.
+constexpr u64 kLeastPreparedBytes = 4 << 20;
+
 bool plain(const image::Vma& v) {
   return v.kind == image::VmaKind::anonymous && (v.flags & ~kOfPlainMemory) == 0 && v.prot == (PROT_READ | PROT_WRITE);
 }
@@ -203,34 +205,63 @@ static void add_small_ones(std::span<const image::Vma> vmas, size_t most, std::v
   std::ranges::sort(*list, {}, &Preparation::start);
 }
 
+// Returns nothing if too little of the area is in use.
+static std::optional<Preparation> preparation_of(const Fd& pagemap, Range area) {
+  constexpr u64 kHugePage = 2 << 20;
+  if (length(area) < kLeastPreparedBytes) return std::nullopt;
+  u64 there = 0;
+  std::optional<Range> first_run;  // of used pages: a heap that fills up
+  abi::PmScanArg scan{};
+  scan.category_anyof_mask = kThere;
+  scan.return_mask = kThere | abi::kPageIsPfnzero;
+  walk(pagemap, area, scan, [&](Range range, u64 categories) {
+    if ((categories & abi::kPageIsPfnzero) != 0) return true;  // only read so far
+    there += range.upper() - range.lower();
+    if (!first_run) {
+      first_run = range;
+    } else if (range.lower() - first_run->upper() < kHugePage) {
+      first_run = Range(first_run->lower(), range.upper());
+    }
+    return true;
+  });
+  if (there < kLeastPreparedBytes) return std::nullopt;
+  // Huge pages for all of a mapping or none of it (half of one would be two mappings, which mremap does not take as
+  // one): where most is in use, and so would be most of each huge page. All of that is then there.
+  const bool dense = 2 * std::min(there, length(*first_run)) >= length(area);
+  return Preparation{area.lower(), area.upper(), first_run->lower(), dense ? first_run->upper() : first_run->lower()};
+}
+
+// Returns the first mappings, as far as they may be the parts into which mprotect has split one.
+static std::span<const image::Vma> leading_parts(std::span<const image::Vma> vmas) {
+  const auto is_memory = [](const image::Vma& v) {
+    return v.kind == image::VmaKind::anonymous && (v.flags & ~kOfPlainMemory) == 0 && (v.prot & PROT_EXEC) == 0;
+  };
+  const auto last = std::ranges::adjacent_find(vmas, [&](const image::Vma& a, const image::Vma& b) {
+    return a.end != b.start || a.prot == b.prot || !is_memory(a) || !is_memory(b);
+  });
+  return last == vmas.end() ? vmas : std::span(vmas.begin(), last + 1);
+}
+
 std::vector<Preparation> preparations(pid_t pid, std::span<const image::Vma> vmas) {
-  constexpr u64 kWorthwhileBytes = 4 << 20, kHugePage = 2 << 20;
   constexpr size_t kMost = 256;
+  const auto is_large = [](const image::Vma& v) { return plain(v) && v.bytes() >= kLeastPreparedBytes; };
   std::vector<Preparation> list;
   Fd pagemap;
-  for (const image::Vma& v : vmas) {
-    if (!plain(v) || v.bytes() < kWorthwhileBytes || list.size() == kMost) continue;
+  for (std::span<const image::Vma> rest = vmas; !rest.empty() && list.size() < kMost;) {
+    const std::span<const image::Vma> parts = leading_parts(rest);
+    rest = rest.subspan(parts.size());
+    if (std::ranges::none_of(parts, is_large)) continue;
     if (!pagemap) pagemap = open_of(pid, "pagemap");
-    u64 there = 0;
-    std::optional<Range> first_run;  // of used pages: a heap that fills up
-    abi::PmScanArg scan{};
-    scan.category_anyof_mask = kThere;
-    scan.return_mask = kThere | abi::kPageIsPfnzero;
-    walk(pagemap, {v.start, v.end}, scan, [&](Range range, u64 categories) {
-      if ((categories & abi::kPageIsPfnzero) != 0) return true;  // only read so far
-      there += range.upper() - range.lower();
-      if (!first_run) {
-        first_run = range;
-      } else if (range.lower() - first_run->upper() < kHugePage) {
-        first_run = Range(first_run->lower(), range.upper());
-      }
-      return true;
-    });
-    if (there < kWorthwhileBytes) continue;
-    // Huge pages for all of a mapping or none of it (half of one would be two mappings, which mremap does not take as
-    // one): where most is in use, and so would be most of each huge page. All of that is then there.
-    const bool dense = 2 * std::min(there, first_run->upper() - first_run->lower()) >= v.bytes();
-    list.push_back({v.start, v.end, first_run->lower(), dense ? first_run->upper() : first_run->lower()});
+    // Parts can join again only if they are prepared as one. A reserve that is mostly unused is not worth its room.
+    const std::optional<Preparation> whole = preparation_of(pagemap, {parts.front().start, parts.back().end});
+    if (!whole) continue;
+    if (parts.size() == 1 || whole->used_start < whole->used_end) {
+      list.push_back(*whole);
+      continue;
+    }
+    for (const image::Vma& v : parts)
+      if (const auto part = plain(v) && list.size() < kMost ? preparation_of(pagemap, {v.start, v.end}) : std::nullopt)
+        list.push_back(*part);
   }
   add_small_ones(vmas, kMost, &list);
   return list;

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """What ordinary programs do again and again: its results, and how often it waits for home."""
+import itertools
 import os
 import random
 import subprocess
@@ -193,13 +194,14 @@ class RepeatedMoves(Case):
 
     def test_a_mapping_that_was_partly_protected_can_grow(self):
         self.away.move("home")
-        for node, protection in (("node2", 0), ("node3", 1), ("home", 0)):
-            self.once("libc = ctypes.CDLL(None); area = mmap.mmap(-1, 1 << 17, mmap.MAP_PRIVATE)",
-                      "area[:] = b'x' * len(area)",
-                      "part = ctypes.c_void_p(ctypes.addressof(ctypes.c_char.from_buffer(area)) + 8192)",
-                      f"libc.mprotect(part, 8192, {protection})")
+        for size, protection, node in itertools.product((1 << 17, 8 << 20, 32 << 20), (0, 1),
+                                                        ("node2", "node3", "home")):
+            self.once(f"libc = ctypes.CDLL(None); n = {size}; area = mmap.mmap(-1, n, mmap.MAP_PRIVATE)",
+                      "area[:] = b'x' * n",
+                      "part = ctypes.c_void_p(ctypes.addressof(ctypes.c_char.from_buffer(area)) + n // 4)",
+                      f"libc.mprotect(part, n // 4, {protection})")
             self.away.move(node)
-            self.once("libc.getrandom(part, 1, 0)", "libc.mprotect(part, 8192, 3)", "area.resize(1 << 20)",
+            self.once("libc.getrandom(part, 1, 0)", "libc.mprotect(part, n // 4, 3)", "area.resize(2 * n)",
                       "area[:].count(b'x')")
 
     def test_the_signal_that_ends_injected_calls_never_shows(self):
