@@ -260,6 +260,7 @@ inline bool in_scratch(const wire::Call& call, u64 offset, u64 bytes) {
 }
 long serve_call(SlotBlock& b, const wire::Frame& frame);
 void describe(const wire::Call& call, i64 result);                           // for wire::kCallDescribes
+long digest_file(SlotBlock& b, const wire::Call& call);                      // for wire::kDigestFileCall
 long carry_out_call(SlotBlock& b, const wire::Frame& frame, Source source);  // its result; no answer, no aborts
 long ensure_scratch(SlotBlock& b, u64 bytes);
 void trim_scratch(SlotBlock& b, u64 keep_bytes);
@@ -274,7 +275,6 @@ long serve_fence(const wire::Frame& frame);
 long carry_out_held(SlotBlock& b, const wire::Frame& frame, Source source);
 
 // access.cpp
-long digest_file(SlotBlock& b, const wire::Call& call);           // for wire::kDigestFileCall
 long access_memory(SlotBlock& b, const wire::Call& call);         // for wire::kAccessCall
 long register_robust_words(SlotBlock& b, u64 pending, u64 held);  // for wire::kRobustCall
 

@@ -143,7 +143,7 @@ void DescriptorTable::remove(i32 number) {
   if (!file->numbers.empty()) return;
   unpublished_.erase(file);
   file->mapped.reset();
-  file->output_blocks.clear();
+  file->windows.clear();
   file->offset.reset();
   file->credit = 0;
 }
@@ -286,11 +286,11 @@ void DescriptorTable::post_write(const Locked& file, const wire::PostedCall& cal
   const u64 changed_before = changed_at_.at(file->status.st_ino % changed_at_.size());
   post_change(file, call, bytes);
   const std::optional<u64> at = call.nr == SYS_pwrite64 ? call.args[3] : file->offset;
-  if (!at || (file->flags & O_APPEND) != 0) file->output_blocks.clear();
-  for (OutputBlock& block : file->output_blocks) {
-    block.apply(*at, bytes);
-    const bool is_sure = call.nr == SYS_pwrite64 || file->has_offset(block.seen.knowledge);
-    if (is_sure && block.seen.asked_at >= changed_before) block.seen.asked_at = next_tick();
+  if (!at || (file->flags & O_APPEND) != 0) file->windows.clear();
+  for (ReadWindow& window : file->windows) {
+    window.apply(*at, bytes);
+    const bool is_sure = call.nr == SYS_pwrite64 || file->has_offset(window.seen.knowledge);
+    if (is_sure && window.seen.asked_at >= changed_before) window.seen.asked_at = next_tick();
   }
   file->credit -= std::min(file->credit, bytes.size());
   if (call.nr == SYS_pwrite64) return;

@@ -7,7 +7,7 @@
 #include "homed/host/files/name_tree.h"
 #include "homed/host/files/news.h"
 #include "homed/host/files/outbox.h"
-#include "homed/host/files/output_block.h"
+#include "homed/host/files/read_window.h"
 #include "lib/wire/describe.h"
 
 namespace omig::host {
@@ -74,11 +74,7 @@ struct OpenFile : FileFacts {
   Observation described;
 
   u64 sequential_bytes = 0, read_up_to = 0;
-  Block window;  // The deputy has read these ahead, from window_start on, because no watch covers the file.
-  u64 window_start = 0;
-  bool window_has_end = false;
-  Observation window_seen;
-  std::vector<OutputBlock> output_blocks;  // The one that was read last comes first.
+  std::vector<ReadWindow> windows;         // The one that was read last comes first.
   std::shared_ptr<const Listing> listing;  // A directory is read from this, from byte `listed` on.
   size_t listed = 0;
   bool has_lasting_offsets = true;

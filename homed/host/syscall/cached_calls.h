@@ -12,6 +12,7 @@ using FileType = OpenFile::Type;
 using Sharing = OpenFile::Sharing;
 
 inline constexpr u64 kLargestOffset = 1ULL << 32;  // Some file systems refuse to go far beyond this.
+inline constexpr u64 kMostReadOnLoop = 1 << 20;
 
 inline constexpr u32 kTcgets2 = 0x802c542a;  // glibc 2.42 asks this in isatty().
 
@@ -42,8 +43,8 @@ void after_open(Request& request, HomeFd fd);
 Verdict exec(Request& request);
 
 // descriptor_calls.cpp
-// Has the deputy execute these together. `ticket` is for the news that their results may be.
-std::vector<long> ask_deputy(Request& request, std::vector<DeputyCall> calls, u64* ticket);
+// Has the deputy execute these together, and takes their results as news. `seen` tells how long they hold.
+std::vector<long> observe(Request& request, std::vector<DeputyCall> calls, Observation* seen);
 // Asks for the first argument's status, offset and credit. With `is_shown` the guest learns of them. Returns false if
 // it is not open.
 bool describe(Request& request, const FilePtr& file, bool is_shown);
@@ -56,6 +57,11 @@ Verdict read(Request& request);
 Verdict seek(Request& request);
 Verdict list(Request& request);
 Verdict advise(Request& request);
+
+// unwatched_reads.cpp
+// Returns the range's bytes up to the file's end, or nothing if that takes a worker or has failed.
+std::optional<std::string> read_from_window(Request& request, DescriptorTable::Locked file,
+                                            const Contents::Range& range);
 
 // write_calls.cpp
 Verdict write(Request& request);

@@ -70,7 +70,6 @@ constexpr std::array<AnswerKey, 5> kAskedTogether{{{SYS_sysinfo, 1},
                                                    {SYS_prlimit64, 0, RLIMIT_NOFILE, 0, 1}}};
 
 void ask_together(Request& request) {
-  News& news = request.guest().cache.news();
   std::vector<DeputyCall> calls;
   for (const AnswerKey& key : kAskedTogether) {
     std::vector<u8>& output = request.thread.answers[key].output;
@@ -78,14 +77,12 @@ void ask_together(Request& request) {
     calls.push_back(key[0] == SYS_sysinfo ? DeputyCall{SYS_sysinfo, {Argument::out(output)}}
                                           : DeputyCall{SYS_prlimit64, {0, key[2], 0, Argument::out(output)}});
   }
-  const Observation asked = news.ask();
-  u64 ticket = 0;
-  const std::vector<long> results = ask_deputy(request, calls, &ticket);
-  news.note(ticket);
+  Observation seen;
+  const std::vector<long> results = observe(request, calls, &seen);
   for (size_t i = 0; i < calls.size(); ++i) {
     KnownAnswer& known = request.thread.answers[kAskedTogether.at(i)];
     known.result = results[i];
-    known.seen = asked.answered(1);
+    known.seen = seen;
   }
 }
 
@@ -136,18 +133,13 @@ void after_constant(Request& request, i64 result) {
 // A thread of Rust names itself and then calls pthread_getattr_np, which asks for so many bytes of its affinity.
 void set_name_at_home(Request& request, const std::string& name) {
   constexpr u64 kMaskBytes = 32;
-  News& news = request.guest().cache.news();
   KnownAnswer affinity{.output = std::vector<u8>(kMaskBytes)};
-  const Observation asked = news.ask();
-  u64 ticket = 0;
-  affinity.result = ask_deputy(request,
-                               {{SYS_prctl, {PR_SET_NAME, Argument::text(name)}},
-                                {SYS_sched_getaffinity, {0, kMaskBytes, Argument::out_up_to(affinity.output)}}},
-                               &ticket)[1];
-  news.note(ticket);
+  affinity.result = observe(request,
+                            {{SYS_prctl, {PR_SET_NAME, Argument::text(name)}},
+                             {SYS_sched_getaffinity, {0, kMaskBytes, Argument::out_up_to(affinity.output)}}},
+                            &affinity.seen)[1];
   if (affinity.result < 0) return;
   affinity.output.resize(affinity.result);
-  affinity.seen = asked.answered(1);
   request.thread.answers[{SYS_sched_getaffinity, static_cast<u64>(request.thread.home_tid.value), kMaskBytes, 1}] =
       std::move(affinity);
 }

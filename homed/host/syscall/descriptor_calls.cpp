@@ -7,13 +7,27 @@
 #include "homed/host/syscall/cached_calls.h"
 
 namespace omig::host::cached {
+namespace {
 
+// `ticket` is for the news that the results may be.
 std::vector<long> ask_deputy(Request& request, std::vector<DeputyCall> calls, u64* ticket) {
   const std::optional<SyncCall> sync = request.guest().cache.names.sync_call();
   if (sync) calls.push_back({SYS_rt_tgsigqueueinfo, sync->arguments()});
   *ticket = sync ? sync->ticket : 0;
   request.is_quiet = true;
   return request.home.execute_all(calls);
+}
+
+}  // namespace
+
+std::vector<long> observe(Request& request, std::vector<DeputyCall> calls, Observation* seen) {
+  News& news = request.guest().cache.news();
+  const Observation asked = news.ask();
+  u64 ticket = 0;
+  std::vector<long> results = ask_deputy(request, std::move(calls), &ticket);
+  news.note(ticket);
+  *seen = asked.answered(1);
+  return results;
 }
 
 // Who asks about one of the standard descriptors will ask about the others, and who has asked about several files by

@@ -5,12 +5,9 @@
 #include "homed/host/syscall/buffers.h"
 #include "homed/host/syscall/cached_calls.h"
 #include "homed/host/syscall/guest_page.h"
-#include "homed/host/syscall/output_reads.h"
 
 namespace omig::host::cached {
 namespace {
-
-constexpr u64 kMostOnLoop = 1 << 20;
 
 // Moves the offset unless another thread has done so meanwhile.
 bool advance(Request& request, const FilePtr& file, u64 from, u64 to) {
@@ -38,12 +35,12 @@ Verdict hand_out(Request& request, const FilePtr& file, Contents::Range range, c
 // The cache cannot hold all of a large read, so that is taken in parts.
 Verdict read_stable(Request& request, const FilePtr& file, const NodePtr& node, const Contents::Range& range) {
   const auto part_at = [&](u64 done) {
-    const u64 bytes = std::min(range.bytes - done, kMostOnLoop);
+    const u64 bytes = std::min(range.bytes - done, kMostReadOnLoop);
     const Contents::Range part{range.at + done, bytes, range.bytes - done - bytes + range.ahead};
     return request.guest().cache.contents.read(node, part, request.may_block);
   };
   std::optional<Blocks> blocks = part_at(0);
-  if (!request.may_block && (!blocks || range.bytes > kMostOnLoop)) return Verdict::needs_worker();
+  if (!request.may_block && (!blocks || range.bytes > kMostReadOnLoop)) return Verdict::needs_worker();
   if (!blocks) return Verdict::forward();
   return hand_out(request, file, range, [&](GuestAddr to) {
     for (u64 done = 0; blocks && done < range.bytes; blocks = part_at(done)) {
@@ -102,53 +99,19 @@ Verdict read_stream(Request& request, const FilePtr& file, const NodePtr& node, 
   return verdict;
 }
 
-// No watch covers the file, so what the deputy reads ahead is only an observation.
-Verdict read_unwatched(Request& request, const FilePtr& file, Contents::Range range) {
-  constexpr u64 kFirstWindow = 64 << 10;
-  News& news = request.guest().cache.news();
+Verdict read_unwatched(Request& request, const FilePtr& file, const Contents::Range& range) {
   auto locked = table_of(request).lock(file);
-  if (!file->is_plain || range.bytes >= kMostOnLoop) return Verdict::forward();
+  if (!file->is_plain || range.bytes >= kMostReadOnLoop) return Verdict::forward();
   if (request.row.nr != SYS_read && (range.at == 0 || range.at != file->read_up_to)) {  // It does not read in sequence.
     file->read_up_to = range.at + range.bytes;
     return Verdict::forward();
   }
   if (std::cmp_equal(range.at, file->status.st_size) && still_holds(request, locked, file->described))
     return Verdict::answer(0);
-  if (reads_own_output(request, *file, range)) {
-    const std::optional<std::string> bytes = read_own_output(request, std::move(locked), range);
-    if (!bytes) return request.may_block ? Verdict::forward() : Verdict::needs_worker();
-    return hand_out(request, file, {range.at, bytes->size()},
-                    [&](GuestAddr to) { return request.memory.write(to, bytes->data(), bytes->size()); });
-  }
-  Block window = file->window;
-  u64 used = range.at - file->window_start;
-  const bool goes_on = window && used <= window->size();
-  const bool holds = goes_on && (file->window_has_end || used + range.bytes <= window->size()) &&
-                     still_holds(request, locked, file->window_seen);
-  const u64 after_jump = request.row.nr == SYS_read ? 0 : std::min(4 * range.bytes, kFirstWindow);
-  const u64 ahead = goes_on ? std::min(2 * used, kMostOnLoop) : window ? after_jump : kFirstWindow;
-  locked.lock.unlock();
-  if (!holds) {
-    if (!request.may_block) return Verdict::needs_worker();
-    std::string bytes(std::max(range.bytes, ahead), '\0');
-    const Argument buffer = Argument::out_up_to({reinterpret_cast<u8*>(bytes.data()), bytes.size()});
-    const Observation asked = news.ask();
-    u64 ticket = 0;
-    const long got =
-        ask_deputy(request, {{SYS_pread64, {request.fd_arg(0), buffer, bytes.size(), range.at}}}, &ticket)[0];
-    if (got < 0) return Verdict::forward();
-    news.note(ticket);
-    used = 0;
-    const std::lock_guard again(locked.lock);
-    file->window_has_end = got < std::ssize(bytes);
-    bytes.resize(got);
-    file->window = window = std::make_shared<const std::string>(std::move(bytes));
-    file->window_start = range.at;
-    file->window_seen = asked.answered(1);
-  }
-  range.bytes = std::min(range.bytes, window->size() - used);
-  return hand_out(request, file, range,
-                  [&](GuestAddr to) { return request.memory.write(to, window->data() + used, range.bytes); });
+  const std::optional<std::string> bytes = read_from_window(request, std::move(locked), range);
+  if (!bytes) return request.may_block ? Verdict::forward() : Verdict::needs_worker();
+  return hand_out(request, file, {range.at, bytes->size()},
+                  [&](GuestAddr to) { return request.memory.write(to, bytes->data(), bytes->size()); });
 }
 
 }  // namespace
