@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Two fields of struct tcp_info (Linux 5.4, include/uapi/linux/tcp.h). glibc's version of it ends before them, and the
-// two headers cannot be included together.
+// Three fields of struct tcp_info (Linux 5.4, include/uapi/linux/tcp.h). glibc's version of it ends before them, and
+// the two headers cannot be included together.
 #pragma once
 
 #include "lib/base/types.h"
@@ -12,7 +12,9 @@ inline constexpr int kTcpInfo = 11;
 struct TcpInfo {
   u8 before[144];
   u32 unsent_bytes;  // tcpi_notsent_bytes
-  u8 between[80];
+  u8 counters[12];
+  u64 bytes_per_s;  // tcpi_delivery_rate
+  u8 between[60];
   u32 peer_window_bytes;  // tcpi_snd_wnd
 };
 

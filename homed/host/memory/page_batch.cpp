@@ -97,11 +97,13 @@ bool write_pages(pid_t pid, std::span<const wire::PageRun> runs, std::span<const
 // A receiver that cannot keep up causes a backlog too, but it closes its window.
 bool BatchEncoder::is_link_the_limit(int socket) {
   constexpr u32 kBacklogBytes = 128 << 10;
+  constexpr u64 kCompressedBytesPerS = 400 << 20;  // LZ4 could not keep a faster link busy.
   abi::TcpInfo info{};
   socklen_t bytes = sizeof info;
   if (getsockopt(socket, IPPROTO_TCP, abi::kTcpInfo, &info, &bytes) != 0 || bytes < sizeof info) return false;
   widest_window_ = std::max(widest_window_, info.peer_window_bytes);
-  return info.unsent_bytes >= kBacklogBytes && info.peer_window_bytes > widest_window_ / 2;
+  return info.unsent_bytes >= kBacklogBytes && info.peer_window_bytes > widest_window_ / 2 &&
+         info.bytes_per_s < kCompressedBytesPerS;
 }
 
 std::span<u8> BatchEncoder::encode_for(int socket, const PageRuns& batch) {

@@ -27,7 +27,9 @@ std::shared_ptr<GuestTemplate> Families::find(const std::string& name) {
 }
 
 std::shared_ptr<GuestTemplate> Families::make_template(std::span<const Preparation> mappings) {
-  if (const std::lock_guard lock(mutex_); mappings.empty() || entries_.size() >= kMostTemplates) return nullptr;
+  constexpr u64 kSmallBytes = 16 << 20;  // Such templates must leave places for those that save more.
+  const size_t most = boost::icl::length(areas_of(mappings)) < kSmallBytes ? kMostTemplates / 2 : kMostTemplates;
+  if (const std::lock_guard lock(mutex_); mappings.empty() || entries_.size() >= most) return nullptr;
   const std::shared_ptr<GuestTemplate> made = factory_();
   const auto map = [&](const Preparation& each) {
     const u64 bytes = each.end - each.start;

@@ -34,26 +34,35 @@ FirstMoves& first_moves() {
 }
 
 // A child has its parent's layout, and every exec chooses a new one. A false match only wastes time.
-std::string family_name(pid_t pid, const std::string& node) {
+std::string family_name(const image::MmMap& mm, const std::string& node) {
   static const Ticket secret = Ticket::fresh();
-  const std::optional<image::MmMap> mm = read_mm(pid);
-  if (!mm) return "";
-  const std::string text = fmt::format("{:x} {:x} {:x} {}", mm->start_code, mm->start_brk, mm->start_stack, node);
+  const std::string text = fmt::format("{:x} {:x} {:x} {}", mm.start_code, mm.start_brk, mm.start_stack, node);
   std::array<u8, 32> name{};
   const bool made = HMAC(EVP_sha256(), secret.key.data(), static_cast<int>(secret.key.size()),
                          reinterpret_cast<const u8*>(text.data()), text.size(), name.data(), nullptr) != nullptr;
   return made ? hex_encode(name.data(), name.size()) : "";
 }
 
+// A relative inherits a mapping only if the template's contains it, and a parent's heap grows between its forks.
+void leave_room_for_heap(const image::MmMap& mm, std::vector<Preparation>* shared) {
+  const auto heap = std::ranges::upper_bound(*shared, mm.start_brk, {}, &Preparation::end);
+  if (heap == shared->end() || heap->start > mm.start_brk) return;
+  const Range room(heap->end, heap->end + (heap->end - heap->start) / 2 / kPageSize * kPageSize);
+  if (!boost::icl::intersects(areas_of(*shared), room)) heap->end = room.upper();
+}
+
 }  // namespace
 
 Family Family::of(pid_t pid, const std::string& node, std::span<const Preparation> prepared) {
-  constexpr u64 kWorthSharingBytes = 16 << 20;
-  Family family{family_name(pid, node)};
+  constexpr u64 kWorthSharingBytes = 4 << 20;
+  const std::optional<image::MmMap> mm = read_mm(pid);
+  if (!mm) return {};
+  Family family{family_name(*mm, node)};
   const Fd pagemap(open(proc_file(pid, "pagemap").c_str(), O_RDONLY | O_CLOEXEC));
   for (const Preparation& each : prepared)
     if (is_mostly_shared(pagemap, {each.start, each.end})) family.shared.push_back(each);
   if (boost::icl::length(areas_of(family.shared)) < kWorthSharingBytes) family.shared.clear();
+  leave_room_for_heap(*mm, &family.shared);
   return family;
 }
 

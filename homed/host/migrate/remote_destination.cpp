@@ -31,7 +31,7 @@ constexpr milliseconds kDecisionTimeout{30'000};  // The engine's keepalive ends
 constexpr size_t kBatchBytes = 64 << 10;
 // A larger image may still be in flight when the deputies connect, and its packets would delay theirs.
 constexpr u64 kMostEarlyBytes = 8 << 20;
-// Less memory than this is not looked for at home or among relatives.
+// Less memory than this is not looked for at home.
 constexpr u64 kWorthComparingBytes = 32 << 20;
 
 // Makes the connection fail if the other machine does not acknowledge data in time. Zero restores the default.
@@ -251,9 +251,10 @@ Expected<> RemoteDestination::prepare(MoveSource& source, PageStatistics* sent) 
     if (auto held = source.hold(); !held) return held;
   if (auto connected = connect(); !connected) return connected;
   prepared_ = preparations(source.pid(), offer->vmas);
-  if (offer->from_home && !prepared_.empty() && request_.rss_bytes >= kWorthComparingBytes) {
-    request_.home_keeps = may_keep_pages(source.pid(), request_.rss_bytes, options_.may_grow_bytes);
+  if (offer->from_home && !prepared_.empty()) {
     if (options_.may_grow_bytes >= kLittleRoom) family_ = Family::of(source.pid(), to_.node, prepared_);
+    request_.home_keeps = request_.rss_bytes >= kWorthComparingBytes && family_.shared.empty() &&
+                          may_keep_pages(source.pid(), request_.rss_bytes, options_.may_grow_bytes);
   }
   const auto offered_at = std::chrono::steady_clock::now();
   if (auto agreed = negotiate(*offer); !agreed) return agreed;
@@ -303,7 +304,7 @@ Expected<> RemoteDestination::join_relatives(pid_t pid) {
   const Expected<nlohmann::json> answer = receive_answer(kStepTimeout);
   if (!answer) return failure(answer.error());
   const bool is_done = field(*answer, "wants_shared", false)
-                           ? ahead_->send_early(pid, areas_of(family_.shared), *stream_)
+                           ? ahead_->send_early(pid, areas_of(family_.shared) & ahead_->areas(), *stream_)
                            : receive_digests(peer_, *ahead_);
   turn_.reset();
   if (!round_) return round_;

@@ -204,6 +204,18 @@ class RepeatedMoves(Case):
             self.once("libc.getrandom(part, 1, 0)", "libc.mprotect(part, n // 4, 3)", "area.resize(2 * n)",
                       "area[:].count(b'x')")
 
+    def test_later_children_share_a_heap_that_has_grown(self):
+        parent = self.worker()
+        parent.run("import zlib; heap = [os.urandom(4000) for _ in range(3000)]", "gate, opener = os.pipe()",
+                   "def digest(): return zlib.crc32(b''.join(heap))",
+                   "def fork(was): return os.fork() or os._exit(os.read(gate, 1) and digest() != was)")
+        sent = []
+        for _ in range(3):
+            child = parent.run("heap[:1] = [os.urandom(4000) for _ in range(100)]", "fork(digest())")[-1]
+            sent.append(homed({"op": "migrate", "pid": int(child), "to": "node2"})["bytes"])
+            self.assertEqual(parent.run("os.write(opener, b'x')", "os.wait()[1]")[-1], "0")
+        self.assertLess(max(sent[1:]), sent[0] - 10_000_000)
+
     def test_the_signal_that_ends_injected_calls_never_shows(self):
         self.once("got = []; note = lambda number, frame: got.append(number)")
         for step in ("signal.signal(signal.SIGURG, note)",
