@@ -53,6 +53,22 @@ numpy.random.default_rng(1).random(out=view(made))
 with multiprocessing.get_context("fork").Pool(4, attach, [made.name]) as pool: print(pool.map(work, range(%d), 1))
 made.unlink()
 """
+SUBSHELLS = """for n in $(seq %d); do
+  (for ((i = 0; i < 60000; i++)); do ((sum += i * n)); done; echo $sum >$n.out) &
+  ((n < 8)) || wait -n
+done
+wait
+"""
+FORKS = """import os, random
+table = random.Random(1).randbytes(20_000_000)
+for n in range(count := %d):
+    if os.fork() == 0:
+        with open(f"{n}.out", "w") as out: print(sum(table[i] * n for i in range(0, len(table), 3)), file=out)
+        os._exit(0)
+    if n >= 7: os.wait()
+for _ in range(min(count, 7)): os.wait()
+"""
+CONFIGURE_AC = "AC_INIT(job, 1)\nLT_INIT\nAC_CHECK_FUNCS(fork mmap)\nAC_CONFIG_HEADERS(config.h)\nAC_OUTPUT\n"
 
 
 @dataclass(frozen=True)
@@ -125,6 +141,16 @@ class Inputs:
     def shared_memory(self) -> None:
         (self.directory / "job.py").write_text(SHARED_MEMORY % self.count(32))
 
+    def subshells(self) -> None:
+        (self.directory / "job.sh").write_text(SUBSHELLS % self.count(64))
+
+    def forks(self) -> None:
+        (self.directory / "job.py").write_text(FORKS % self.count(28))
+
+    def configure(self) -> None:
+        (self.directory / "configure.ac").write_text(CONFIGURE_AC)
+        subprocess.run(["autoreconf", "--install"], cwd=self.directory, check=True, capture_output=True)
+
     def scripts(self) -> None:
         for path in self.paths("job%d.py", 32):
             path.write_text(f"{IMPORTS}\nopen(__file__ + '.out', 'w').write(str(sum(i * i for i in range(2_000_000))))")
@@ -170,10 +196,13 @@ ON_FOUR = USUAL | {
     "ffmpeg": Job(Inputs.films, "ls *.mp4 | xargs -P8 -I{} ffmpeg -v error -i {} {}.mov", "*.mov"),
     "pipelines": Job(Inputs.compressed_sounds,
                      "ls *.flac | xargs -P8 -I{} sh -c 'flac -dcs {} | lame --quiet - {}.mp3'", "*.mp3"),
+    "subshells": Job(Inputs.subshells, "bash job.sh", "*.out"),
+    "forks": Job(Inputs.forks, "python3 job.py", "*.out"),
 }
 PINNED = {
     "pinned-lame": Job(Inputs.sounds, "ls *.wav | xargs -P8 -n1 lame --quiet", "*.mp3"),
     "pinned-flac": Job(Inputs.sounds, "ls *.wav | xargs -P8 -n1 flac --silent -8 -e", "*.flac"),
     "pinned-bzip2": Job(Inputs.sounds, "ls *.wav | xargs -P8 -n1 bzip2", "*.bz2"),
     "git": Job(Inputs.repository, "git clone -q --no-local origin copy && git -C copy gc -q", "copy/*.txt"),
+    "configure": Job(Inputs.configure, "./configure -q", "config.h"),
 }
