@@ -54,6 +54,7 @@ rooms_sources = files(
   'daemon.cpp',
   'api/decay.cpp',
   'migrate/emptying.cpp',
+  'sched/fork_watch.cpp',
   'sched/history.cpp',
   'cluster/identity.cpp',
   'api/job.cpp',

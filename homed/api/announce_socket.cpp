@@ -9,17 +9,14 @@
 #include <vector>
 
 #include "homed/process/bars.h"
+#include "lib/os/cpu_clock.h"
 
 namespace omig::api {
 
-namespace {
-
-using Announcer = std::pair<pid_t, uid_t>;
-
-// Reads one batch, so that a flood cannot starve the rest of homed. Each sender is listed once.
-std::vector<Announcer> read_announcements(int socket) {
+// Reads one batch, so that a flood cannot starve the rest of homed. Returns true if an announcement cannot wait.
+bool AnnounceSocket::read_batch() {
   constexpr int kBatch = 64;
-  std::vector<Announcer> announcers;
+  bool is_urgent = false;
   for (int i = 0; i < kBatch; ++i) {
     wire::Announcement text{.magic = 0};
     iovec io{&text, sizeof(text)};
@@ -29,7 +26,7 @@ std::vector<Announcer> read_announcements(int socket) {
     message.msg_iovlen = 1;
     message.msg_control = control;
     message.msg_controllen = sizeof(control);
-    const ssize_t got = recvmsg(socket, &message, MSG_DONTWAIT | MSG_CMSG_CLOEXEC);
+    const ssize_t got = recvmsg(socket_.native_handle(), &message, MSG_DONTWAIT | MSG_CMSG_CLOEXEC);
     if (got < 0) break;
     const cmsghdr* header = CMSG_FIRSTHDR(&message);
     if (got != sizeof(text) || text.magic != wire::kMagic || header == nullptr || header->cmsg_type != SCM_CREDENTIALS)
@@ -38,12 +35,12 @@ std::vector<Announcer> read_announcements(int socket) {
     ucred sender{};
     std::memcpy(&sender, CMSG_DATA(header), sizeof(sender));
     const Announcer announcer{sender.pid, sender.uid};
-    if (std::ranges::find(announcers, announcer) == announcers.end()) announcers.push_back(announcer);
+    if (std::ranges::count(pending_, announcer) == 0) pending_.push_back(announcer);
+    is_urgent = is_urgent || d_.processes.all().contains(sender.pid) || d_.placed_by_hand.contains(sender.pid);
   }
-  return announcers;
+  if (!pending_.empty()) d_.scan_timer.note_activity();
+  return is_urgent || std::ssize(pending_) >= kBatch;
 }
-
-}  // namespace
 
 void AnnounceSocket::start() {
   file_.emplace(d_.config.state_dir, "announce.sock", [this](const std::string& address) {
@@ -59,12 +56,32 @@ awaitable<void> AnnounceSocket::receive() {
   for (;;) {
     const auto [code] = co_await socket_.async_wait(asio::socket_base::wait_read, kCompletion);
     if (code) co_return;
-    const std::vector<Announcer> announcers = read_announcements(socket_.native_handle());
-    for (const auto& [pid, uid] : announcers) handle(pid, uid);
-    if (announcers.empty()) continue;
-    placement_.wake_waiters();
-    d_.scan_timer.note_activity();
+    if (read_batch()) flush();
+    if (!pending_.empty() && !std::exchange(is_flush_planned_, true)) spawn(d_, "new programs", flush_when_due());
   }
+}
+
+// Programs that only sleep are left to the next scan.
+awaitable<void> AnnounceSocket::flush_when_due() {
+  constexpr milliseconds kLook{30};
+  const auto computes = [](const Announcer& each) {
+    return static_cast<double>(process_cpu_ns(each.pid).value_or(0)) / 1e6 >= cluster::kShowsByCpu_ms;
+  };
+  asio::steady_timer timer(d_.io);
+  while (!pending_.empty()) {
+    co_await net::pause(timer, kLook);
+    std::erase_if(pending_, [](const Announcer& each) { return !process_cpu_ns(each.pid); });
+    if (std::ranges::any_of(pending_, computes)) flush();
+  }
+  is_flush_planned_ = false;
+}
+
+void AnnounceSocket::flush() {
+  if (socket_.is_open()) read_batch();
+  if (pending_.empty()) return;
+  for (const auto& [pid, uid] : std::exchange(pending_, {}))
+    if (process_cpu_ns(pid)) handle(pid, uid);
+  placement_.wake_waiters();
 }
 
 // A process with thousands of threads could keep homed busy by announcing itself in a loop. So only its first few
@@ -76,7 +93,7 @@ void AnnounceSocket::handle(pid_t pid, uid_t uid) {
   if (repeats && !may_administer(uid) && rate_limit_.owes_ms(user, now_ms()) > 0) return;
   const i64 began_ms = now_ms();
   d_.processes.announced(pid, began_ms);
-  starts_.announced(pid);
+  starts_.begin_run(pid);
   placement_.follow_lock(pid);
   rate_limit_.took(user, began_ms, now_ms());
 }

@@ -1,8 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-// Receives the datagram that libomig's constructor sends to announce.sock when a program starts.
+// Receives the datagram that libomig's constructor sends to announce.sock when a program starts. Examining a program
+// costs about as much as running a trivial one, so that waits until it has computed for a while or somebody may ask.
 #pragma once
 
 #include <optional>
+#include <vector>
 
 #include "homed/api/placement.h"
 #include "homed/api/socket_file.h"
@@ -17,9 +19,19 @@ class AnnounceSocket {
       : d_(daemon), starts_(starts), placement_(placement), socket_(daemon.io) {}
 
   void start();
+  // Examines all programs that have announced themselves and still exist.
+  void flush();
 
  private:
+  struct Announcer {
+    pid_t pid = 0;
+    uid_t uid = 0;
+    bool operator==(const Announcer&) const = default;
+  };
+
   awaitable<void> receive();
+  bool read_batch();
+  awaitable<void> flush_when_due();
   void handle(pid_t pid, uid_t uid);
 
   Daemon& d_;
@@ -28,6 +40,8 @@ class AnnounceSocket {
   asio::local::datagram_protocol::socket socket_;
   std::optional<SocketFile> file_;
   Turns rate_limit_;
+  std::vector<Announcer> pending_;  // Parents come before their children.
+  bool is_flush_planned_ = false;
 };
 
 }  // namespace omig::api

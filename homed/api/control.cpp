@@ -88,7 +88,7 @@ Control::Control(Daemon& daemon, Moves& moves, Peers& peers, Members& members, S
       table_(api::all_operations(daemon, moves, peers, members, processes_, placement_, remote_admin_, exports_,
                                  std::move(more)),
              [this](pid_t pid, const Asker& asker) { return processes_.is_foreign(pid, asker); }),
-      control_socket_(daemon, table_),
+      control_socket_(daemon, table_, [this] { flush_announcements(); }),
       announce_socket_(daemon, starts, placement_) {}
 
 void Control::start() {

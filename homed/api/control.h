@@ -25,6 +25,7 @@ class Control {
 
   // Opens both sockets. The table works without them.
   void start();
+  void flush_announcements() { announce_socket_.flush(); }
   const api::OperationTable& table() const { return table_; }
 
  private:

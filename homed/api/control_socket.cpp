@@ -80,6 +80,7 @@ awaitable<void> ControlSocket::serve(Protocol::socket socket) {
     const i64 cost_ms = table_.cost_ms(request.body);
     Turns& budget = cost_ms >= kExpensive_ms ? expensive_requests_ : cheap_requests_;
     if (!administers) co_await net::pause(timer, milliseconds(budget.take(user, cost_ms, now_ms())));
+    before_request_();
     const Json answer = co_await table_.call(request);
     const std::string text = as_line(answer);
     budget.take(user, static_cast<i64>(text.size() / kAnswerBytesPerMs), now_ms());

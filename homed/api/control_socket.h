@@ -3,6 +3,7 @@
 // kernel says who the client is. Users who do not administer the node are limited in connections and in request rate.
 #pragma once
 
+#include <functional>
 #include <map>
 #include <memory>
 #include <optional>
@@ -16,7 +17,8 @@ namespace omig::api {
 
 class ControlSocket {
  public:
-  ControlSocket(Daemon& daemon, const OperationTable& table) : d_(daemon), table_(table), acceptor_(daemon.io) {}
+  ControlSocket(Daemon& daemon, const OperationTable& table, std::function<void()> before_request)
+      : d_(daemon), table_(table), before_request_(std::move(before_request)), acceptor_(daemon.io) {}
 
   void start();
 
@@ -28,6 +30,7 @@ class ControlSocket {
 
   Daemon& d_;
   const OperationTable& table_;
+  const std::function<void()> before_request_;
   Protocol::acceptor acceptor_;
   std::optional<SocketFile> file_;
   // Each connection holds a reference to its user's entry, so use_count() is the number of connections plus one.

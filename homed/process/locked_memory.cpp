@@ -1,13 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 // Programs lock the memory that holds their secrets, so its bytes never leave home. But libraries also lock a pool that
 // their program never uses, as libgcrypt does in ffmpeg. Such a pool stays behind as a remote mapping.
-#include <sys/uio.h>
-
 #include <algorithm>
 #include <cstring>
 
 #include "homed/process/movable.h"
-#include "lib/os/proc.h"
+#include "homed/process/proc.h"
 
 namespace omig {
 
@@ -17,10 +15,8 @@ bool is_unused_pool(pid_t pid, const SharedMapping& mapping) {
   const u64 bytes = mapping.end - mapping.start;
   if (!mapping.path.empty() || bytes > kMostLockedBytes) return false;
   std::vector<u64> words(bytes / sizeof(u64));
-  const iovec ours{words.data(), bytes};
-  const iovec theirs{reinterpret_cast<void*>(mapping.start), bytes};
-  const bool is_unused = process_vm_readv(pid, &ours, 1, &theirs, 1, 0) == static_cast<ssize_t>(bytes) &&
-                         words.front() <= bytes && std::all_of(words.begin() + 1, words.end(), std::logical_not());
+  const bool is_unused = read_process_memory(pid, mapping.start, words.data(), bytes) && words.front() <= bytes &&
+                         std::all_of(words.begin() + 1, words.end(), std::logical_not());
   explicit_bzero(words.data(), bytes);  // This copy could be swapped out.
   return is_unused;
 }

@@ -14,10 +14,8 @@
 
 namespace omig {
 
-namespace {
-
 // A first thread that has ended before the others has no memory any more: theirs is the process'.
-bool read_memory(pid_t pid, u64 address, void* data, size_t bytes) {
+bool read_process_memory(pid_t pid, u64 address, void* data, size_t bytes) {
   const iovec local{data, bytes};
   const iovec remote{reinterpret_cast<void*>(address), bytes};
   const auto read_by = [&](pid_t tid) {
@@ -26,8 +24,6 @@ bool read_memory(pid_t pid, u64 address, void* data, size_t bytes) {
   if (read_by(pid)) return true;
   return errno == ESRCH && std::ranges::any_of(list_tids(pid), [&](pid_t tid) { return tid != pid && read_by(tid); });
 }
-
-}  // namespace
 
 u64 descendants_rss_bytes(pid_t pid) {
   u64 sum = 0;
@@ -81,7 +77,7 @@ std::string command_line(pid_t pid) {
 
 bool has_engine(pid_t pid) {
   u64 magic = 0;
-  if (read_memory(pid, kEngineHeadAddress, &magic, sizeof(magic)))
+  if (read_process_memory(pid, kEngineHeadAddress, &magic, sizeof(magic)))
     return (magic & kEngineHeadMarkMask) == kEngineHeadMark;
   if (errno != EPERM) return false;
   const auto maps = read_text_file(proc_file(pid, "maps"));
@@ -90,7 +86,7 @@ bool has_engine(pid_t pid) {
 
 std::optional<Anchor> read_anchor(pid_t pid) {
   Anchor anchor;
-  if (!read_memory(pid, kAnchorAddress, &anchor, sizeof(anchor)) || anchor.magic != kAnchorMagic) return std::nullopt;
+  if (!read_process_memory(pid, kAnchorAddress, &anchor, sizeof(anchor)) || anchor.magic != kAnchorMagic) return std::nullopt;
   anchor.node[sizeof(anchor.node) - 1] = '\0';
   anchor.came_home_for[sizeof(anchor.came_home_for) - 1] = '\0';
   return anchor;

@@ -38,6 +38,7 @@ std::string command_line(pid_t pid);  // arguments joined by spaces; [name] if t
 // What follows may wait for ever for a file system that the process uses, and so may whoever reads environ, maps,
 // smaps, cmdline or io: homed leaves all that to its onlooker (onlooker.h).
 
+bool read_process_memory(pid_t pid, u64 address, void* data, size_t bytes);
 // Is the engine mapped in it? Asks memory first, then (not allowed) the list of mappings.
 bool has_engine(pid_t pid);
 // Nothing: the process never left home, or may not be read.

@@ -30,6 +30,14 @@ void note_asleep(Process& p, i64 now_ms) {
   if (p.forked_ms != 0 && now_ms - p.forked_ms < kRightAfter_ms) p.meter.forget();
 }
 
+// Most children of a shell script end before they are found.
+void count_unseen_children(Process& p, const ProcStat& stat, bool is_first_sample, i64 now_ms) {
+  if (std::exchange(p.reaped_faults, stat.reaped_faults) == stat.reaped_faults || is_first_sample) return;
+  if (++p.reapings <= p.children) return;
+  p.children = p.reapings;
+  p.forked_ms = now_ms;
+}
+
 constexpr i64 kLookAgain_ms = 3'000;
 constexpr u64 kLoaded_ms = 300;
 
@@ -302,10 +310,11 @@ bool Processes::find_new(i64 now_ms) {
   // Whose parent has just been found.
   std::erase_if(without, [&](pid_t pid) {
     const auto stat = read_stat(pid);
-    if (stat && may_be_loading(pid, *stat)) others_.retry(pid);
+    const bool is_loading = stat && may_be_loading(pid, *stat);
+    if (is_loading) others_.retry(pid);
     if (stat && stat->is_kernel_thread) others_.ignore(pid);
     if (stat && answers[std::ranges::lower_bound(due, pid) - due.begin()]) note_without_engine(pid, *stat);
-    return !stat || !can_be_given_the_engine(pid, *stat);
+    return !stat || is_loading || !can_be_given_the_engine(pid, *stat);
   });
   return adopt_ours(without, now_ms) || any;
 }
@@ -495,6 +504,8 @@ bool Processes::sample(Process& p, const Answer& anchor, const Answer& io, i64 n
   const double runnable = runnable_threads(p.pid, *stat);
   p.meter.sample(runnable, elapsed_ms);
   if (elapsed_ms > 0) note_steadiness(p, io);
+  count_unseen_children(p, *stat, elapsed_ms == 0, now_ms);
+  p.is_fork = stat->is_fork;
   p.parent_pid = stat->ppid;
   p.name = stat->name;
   p.foreground = stat->foreground;

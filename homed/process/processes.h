@@ -38,7 +38,7 @@ enum class StreamUse : u8 {
 struct Process {
   pid_t pid = 0;
   u64 start_ticks = 0;
-  std::string program;  // its executable, if it was announced
+  std::string program;  // its executable, if its run is watched
   uid_t uid = 0;
   uid_t answerable = kNoUser;  // bars.h
   char state = '?';
@@ -53,7 +53,10 @@ struct Process {
   bool foreground = false;  // of its terminal
   bool leads_group = false;
   i64 asleep_ms = 0;       // our clock, when it was last seen with nothing to do
-  u32 children = 0;  // So many have been found since its last exec.
+  bool is_fork = false;    // It still runs the program of the process that has forked it.
+  u32 children = 0;        // It has had at least so many since its last exec.
+  u32 reapings = 0;        // So many samples have shown that it has waited for a child.
+  u64 reaped_faults = 0;
   pid_t parent_pid = 0;
   std::string name;             // This is the kernel's, which tells one script of an interpreter from another.
   std::optional<u64> sleeps;    // Of its first thread, if the last sample found that runnable at home.

@@ -15,6 +15,7 @@
 #include "homed/sched/scheduler.h"
 #include "lib/cluster/explain.h"
 #include "lib/cluster/refusal.h"
+#include "lib/cluster/short_runs.h"
 #include "lib/os/cpu_clock.h"
 #include "lib/os/proc.h"
 
@@ -47,6 +48,15 @@ size_t most_watched() {
 // Where it starts is not for the policy to say.
 bool stays_by_order(const cluster::Job& job) { return job.locked || job.kind == cluster::JobKind::io; }
 
+// Such a script looks busy on a crowded node, but each of its children would come home.
+bool mostly_starts_others(const Process& p) {
+  constexpr u64 kCpuPerChild_ms = 100;
+  return p.where == Where::home && p.moves == 0 && p.children > 1 && p.children * kCpuPerChild_ms > p.cpu_ms;
+}
+
+// A new program has no memory yet.
+u64 bytes_to_carry(const Process& p) { return p.is_fork ? p.rss_bytes : 0; }
+
 double cpu_ms_of(pid_t pid) { return static_cast<double>(process_cpu_ns(pid).value_or(0)) / 1e6; }
 
 // What comes with every arrival would make the rates of a very short visit look high.
@@ -55,8 +65,8 @@ double per_cpu_s(u64 count, const image::VisitCounts& visit) {
   return 1000 * static_cast<double>(count) / static_cast<double>(std::max(visit.cpu_ms, kLeastCpu_ms));
 }
 
-bool computes(pid_t pid) {
-  const auto stat = cpu_ms_of(pid) >= cluster::kShowsByCpu_ms ? read_stat(pid) : std::nullopt;
+bool is_runnable(pid_t pid) {
+  const auto stat = read_stat(pid);
   return stat && runnable_threads(pid, *stat) > 0;
 }
 
@@ -76,33 +86,39 @@ cluster::NodeLoad home_without(Daemon& d, const Process& p, double demand) {
 
 // A stage of a pipeline is runnable most of the time too, but it sleeps in between, and away it would wait each time.
 awaitable<bool> turns_out_to_compute(pid_t pid, asio::steady_timer& timer) {
-  std::optional<u64> sleeps;
+  u64 sleeps = sleeps_of(pid);
   for (u32 i = 0; i < kMostLooks; ++i) {
     co_await net::pause(timer, milliseconds(cluster::kAWhile_ms));
     if (!process_cpu_ns(pid)) break;
     const u64 now = sleeps_of(pid);
-    if (std::exchange(sleeps, now) == now && computes(pid)) co_return true;
+    if (std::exchange(sleeps, now) == now && cpu_ms_of(pid) >= cluster::kShowsByCpu_ms && is_runnable(pid))
+      co_return true;
   }
   co_return false;
 }
 
 }  // namespace
 
-void Starts::announced(pid_t pid) {
+bool Starts::begin_run(pid_t pid) {
   std::string name = program_of(pid);
-  if (name.empty()) return;
+  if (name.empty()) return false;
   const auto process = d_.processes.all().find(pid);
   const bool is_omctl = name.ends_with("/omctl");
-  // Each script is a program of its own.
+  const bool is_fork = process != d_.processes.all().end() && process->second.is_fork;
+  // Each script is a program of its own, and so are the children of each.
   if (process != d_.processes.all().end() && name.find('/' + process->second.name) == std::string::npos)
     name += ' ' + process->second.name;
+  if (is_fork) name += " (fork)";
   const bool watched = runs_.contains(pid);
   if (watched) conclude(pid);  // it has become another program
   const cluster::Program* known = d_.programs.find(name);
+  const auto wish =
+      is_fork ? cluster::fork_wish(known, cpu_ms_of(pid), process->second.rss_bytes) : cluster::start_wish(known);
   if (process != d_.processes.all().end()) {
     process->second.program = name;
     // It runs just now, of course: it has told us so.
-    if (known != nullptr) process->second.meter = cluster::DemandMeter(known->demand);
+    if (known != nullptr && (!is_fork || wish == cluster::StartWish::at_once))
+      process->second.meter = cluster::DemandMeter(known->demand);
   }
   const i64 began_ms = now_ms();
   const uid_t uid = process != d_.processes.all().end() ? process->second.uid : 0;
@@ -111,25 +127,25 @@ void Starts::announced(pid_t pid) {
     const int fd = static_cast<int>(syscall(SYS_pidfd_open, pid, 0));
     if (fd < 0) {
       runs_.erase(pid);  // it has ended
-      return;
+      return false;
     }
     spawn(d_, "watching a program", watch(pid, asio::posix::stream_descriptor(d_.io, fd)));
   }
   d_.coming.add(cluster::coming_weight(known), began_ms, cluster::DecayKind::fast, {});
-  const auto wish = cluster::start_wish(known);
   // One of ours that starts another program says soon what it is.
   const bool by_hand = d_.placed_by_hand.contains(pid) || is_omctl ||
                        (process != d_.processes.all().end() && stays_by_order(process->second.job));
   if (!d_.config.balance || d_.settings.stay || d_.settings.lstay || by_hand ||
       d_.config.policy->start == cluster::StartRule::home || wish == cluster::StartWish::never ||
       placing_ >= kMostPlacing + held_.size())
-    return;
+    return false;
   ++placing_;
-  if (wish == cluster::StartWish::at_once && runs_.contains(pid) && !d_.window.all().empty()) {
+  if (wish == cluster::StartWish::at_once && !is_fork && runs_.contains(pid) && !d_.window.all().empty()) {
     known_.set(pid, true);
     runs_.at(pid).placed = std::make_shared<asio::steady_timer>(d_.io, std::chrono::steady_clock::time_point::max());
   }
   spawn(d_, fmt::format("placing {}", pid), place(pid, began_ms, wish == cluster::StartWish::after_a_while));
+  return true;
 }
 
 awaitable<void> Starts::await_placement(pid_t pid) {
@@ -175,6 +191,7 @@ void Starts::observe() {
     }
     seen.rss_bytes = std::max(seen.rss_bytes, static_cast<double>(p.rss_bytes));
     if (p.where == Where::home && p.meter.samples() >= 2) seen.demand = p.meter.demand();
+    if (mostly_starts_others(p)) seen.demand = 0;
   }
 }
 
@@ -258,6 +275,7 @@ cluster::StartView Starts::view_of(const Process& p, const Search& search) {
   d_.processes.discount_waiting_ancestors(p);
   cluster::StartView view{.asked = search.asked, .waited_s = search.waited_s, .last_offers = search.last_offers};
   view.job = cluster::start_candidate(d_.programs.find(p.program), p.pid, d_.config.id);
+  view.job.rss_bytes = std::max(view.job.rss_bytes, bytes_to_carry(p));
   view.job.kind = p.job.kind;
   view.links = d_.links;
   view.home = home_without(d_, p, view.job.demand);
@@ -323,8 +341,8 @@ awaitable<bool> Starts::offer(cluster::MoveDecision move, cluster::NodeLoad home
   if (const cluster::Seen* target = d_.window.find(move.target_id)) state.others.push_back(load_of(*target));
   const auto name_of = [&](u32 id) { return node_name(d_, id); };
   MoveRecord record = record_of(d_, move, key, "start", cluster::reason_of(move, state, name_of));
-  const OnItsWay counted(d_, 0);  // it has no memory yet
-  d_.moving[key] = now_ms();      // nobody else may pick it meanwhile
+  const OnItsWay counted(d_, bytes_to_carry(d_.processes.all().at(move.pid)));
+  d_.moving[key] = now_ms();  // nobody else may pick it meanwhile
   offers_[move.pid] = move;
   const std::string declined = co_await moves_.reserve(move, d_.config.name);
   offers_.erase(move.pid);
@@ -369,8 +387,9 @@ awaitable<void> Starts::place(pid_t pid, i64 began_ms, bool wait_a_while) {
   Search search;
   for (u32 steps = 0; steps < kMostSteps;) {
     const Process* const p = still(pid, began_ms);
-    if (p == nullptr || p->children > 0 || (wait_a_while && !computes(pid))) co_return;
-    if (wait_a_while && d_.processes.consumes_stream(*p)) co_return;
+    if (p == nullptr || p->children > 0) co_return;
+    if ((wait_a_while || p->is_fork) && (!is_runnable(pid) || d_.processes.consumes_stream(*p))) co_return;
+    if (p->is_fork && !has_turn(d_, p->rss_bytes)) co_return;
     if (d_.on_their_way >= kMovesAtOnce) {
       co_await net::pause(timer, kForTurn);
       continue;

@@ -22,7 +22,8 @@ class Starts {
  public:
   Starts(Daemon& daemon, Moves& moves) : d_(daemon), moves_(moves) {}
 
-  void announced(pid_t pid);
+  // The process has announced itself, or is a fork that computes. Returns true if a place is sought for it.
+  bool begin_run(pid_t pid);
   // The process has announced itself and waits before its main function. Returns when it is where it is to run.
   awaitable<void> await_placement(pid_t pid);
   // Processes were looked at: what they do is noted for when they are gone.

@@ -3,9 +3,15 @@
 
 #include <algorithm>
 
-#include "lib/cluster/programs.h"
-
 namespace omig::cluster {
+namespace {
+
+double sending_ms(u64 bytes) {
+  constexpr double kSentBytesPerCpu_ms = 250e3;
+  return static_cast<double>(bytes) / kSentBytesPerCpu_ms;
+}
+
+}  // namespace
 
 bool has_clear_target(const PlacementState& state) {
   return std::ranges::any_of(state.others, [&](const NodeLoad& n) {
@@ -20,13 +26,18 @@ bool is_known_short(const Candidate& c) {
 }
 
 bool may_end_too_soon(const Candidate& c, bool is_target_clear) {
-  constexpr double kLeastShareLeft = 0.4, kSentBytesPerCpu_ms = 250e3;
+  constexpr double kLeastShareLeft = 0.4;
   if (!is_target_clear) return is_known_short(c) || c.may_be_short;
   // Very short runs say little: a build first tries its compiler on empty files.
   if (!is_known_short(c) || c.usual_cpu_ms < kShortestPlaced_ms) return false;
   // Sending competes with the program and its neighbour, so the last of the two ends later by twice that time.
-  const double sending_ms = static_cast<double>(c.anonymous_bytes) / kSentBytesPerCpu_ms;
-  return c.usual_cpu_ms - c.cpu_ms < std::max(kLeastShareLeft * c.usual_cpu_ms, 2 * sending_ms);
+  return c.usual_cpu_ms - c.cpu_ms < std::max(kLeastShareLeft * c.usual_cpu_ms, 2 * sending_ms(c.anonymous_bytes));
+}
+
+StartWish fork_wish(const Program* siblings, double cpu_ms, u64 rss_bytes) {
+  constexpr u64 kMostBytes = 256 << 20;  // Those runs may have been of another script, and an error must be cheap.
+  const bool pays = usual_cpu_ms(siblings) - cpu_ms >= kShortestPlaced_ms + sending_ms(rss_bytes);
+  return pays && rss_bytes < kMostBytes ? StartWish::at_once : StartWish::never;
 }
 
 }  // namespace omig::cluster

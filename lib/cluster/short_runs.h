@@ -3,7 +3,7 @@
 // waiting, at a cost in CPU time, unless another node is idle or far emptier for most of its remaining work.
 #pragma once
 
-#include "lib/cluster/placement.h"
+#include "lib/cluster/programs.h"
 
 namespace omig::cluster {
 
@@ -12,5 +12,9 @@ bool has_clear_target(const PlacementState& state);
 // Returns true if its program is short, and it has not taken twice as long as usual.
 bool is_known_short(const Candidate& c);
 bool may_end_too_soon(const Candidate& c, bool is_target_clear);
+
+// A forked child has memory to carry, so it is placed at once only if its siblings' runs say that this pays. Any other
+// is left to balancing.
+StartWish fork_wish(const Program* siblings, double cpu_ms, u64 rss_bytes);
 
 }  // namespace omig::cluster

@@ -106,6 +106,9 @@ std::optional<ProcStat> parse_stat(std::string_view text) {
   stat.exiting = (number(9) & kPfExiting) != 0;
   constexpr u64 kPfKernelThread = 0x200000;
   stat.is_kernel_thread = (number(9) & kPfKernelThread) != 0;
+  constexpr u64 kPfForkNoExec = 0x40;
+  stat.is_fork = (number(9) & kPfForkNoExec) != 0;
+  stat.reaped_faults = number(11);
   stat.user_ticks = number(14);
   stat.system_ticks = number(15);
   stat.cpu_ticks = stat.user_ticks + stat.system_ticks;

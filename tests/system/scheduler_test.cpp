@@ -95,6 +95,39 @@ TEST(Scheduler, NewProgramsStartWhereACpuIsFree) {
   EXPECT_GE(started, 3) << Json(moves_told(lab)).dump(1) << lab.logs();
 }
 
+TEST(Scheduler, ForkedChildrenArePlacedLikeNewPrograms) {
+  Lab lab(3, {"--balance", "--cpu", "40"});
+  const Outcome outcome = run({.words = lab.on_node(1, {"perl", "-e", R"(
+    for $n (1 .. 24) {
+      if (!fork) { while ((times)[0] < 0.12) { 1 for 1 .. 3e5 } exit $n }
+      $sum += $? >> 8 if $n > 5 && wait > 0;
+    }
+    $sum += $? >> 8 while wait > 0;
+    print $sum)"})},
+                              milliseconds(120'000));
+  EXPECT_EQ(outcome.out, "300") << outcome.describe() << lab.logs();
+  const auto is_placed = [](const Json& m) { return m.value("cause", "") == "start" && m.value("ok", false); };
+  EXPECT_GE(std::ranges::count_if(moves_told(lab), is_placed), 3) << lab.logs();
+}
+
+// Only a program that homed has examined gets into its history.
+TEST(Scheduler, TrivialProgramsAreNotExaminedAndTheirScriptCountsAsWaiting) {
+  Lab lab(2);
+  EXPECT_EQ(output_of(lab, R"py(
+script = "while ((n < 300 || SECONDS < 3)); do /bin/true; ((++n)); done; echo $n"
+runs = int(subprocess.check_output(["bash", "-c", script]))
+import select
+processes()
+daemon = os.pidfd_open(int(open(os.environ["OMIG_DIR"] + "/homed.pid").read()))
+signal.pidfd_send_signal(daemon, signal.SIGTERM)
+select.select([daemon], [], [])
+stored = json.load(open(os.environ["OMIG_DIR"] + "/programs.json"))["programs"]
+known = {os.path.basename(each["name"]): each for each in stored}
+assert known.get("true", {"runs": 0})["runs"] < runs / 5 and known["bash"]["demand"] == 0, (runs, known)
+)py"),
+            "");
+}
+
 // Both stages are runnable nearly all the time, but away the reader would wait for home at every read.
 TEST(Scheduler, AShortPipelineStaysAtHome) {
   Lab lab(2, {"--balance", "--cpu", "40", "--delay", "2"});
