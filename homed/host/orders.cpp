@@ -62,6 +62,7 @@ Json describe(const Visit& visit, Guest& guest) {
 // homed repeats this twice a second. It lapses by itself, for an order to end it could come from the guest's user too.
 void close_visits(const Json& message, const Order& order, const OrderDesk::Visits& visits) {
   constexpr std::chrono::seconds kClosedFor{10};
+  if (message.contains("most_children")) Births::set_most_children(field<u32>(message, "most_children", 0));
   const Json named = message.value("closed_visits", Json::array());
   for (const auto& visit : visits)
     if (order.closed || std::find(named.begin(), named.end(), visit->id()) != named.end())

@@ -1,10 +1,22 @@
 // SPDX-License-Identifier: Apache-2.0
-// Whether a guest of this node may run on while its memory travels, and by how much it may grow meanwhile.
+// Whether a process on this node may run on while its memory travels, and by how much it may grow meanwhile.
 #include <algorithm>
 
 #include "homed/migrate/moves.h"
 
 namespace omig {
+
+// While a worker stands still, its siblings use its CPU time. If it ran on, it would queue behind them at each stop of
+// its move, and rewrite what has been sent.
+bool Moves::is_small_worker_in_queue(pid_t pid) const {
+  constexpr u64 kMostBytes = 64 << 20;
+  const auto runs_here = [](const auto& each) { return each.second.where == Where::home && each.second.state == 'R'; };
+  const auto found = d_.processes.all().find(pid);
+  if (!d_.config.balance || found == d_.processes.all().end() || !runs_here(*found)) return false;
+  const Process& p = found->second;
+  const auto runnable = static_cast<double>(std::ranges::count_if(d_.processes.all(), runs_here));
+  return (p.is_worker || p.is_fork) && p.rss_bytes <= kMostBytes && !cluster::has_free_cpu(runnable, 0, d_.config.cpus);
+}
 
 // Returns nothing for a process that is on another node. A guest that is frozen at once is gone soonest, because no
 // page travels twice. So it is not let run if it could be killed for that: by a deadline, or for the CPU time it uses.

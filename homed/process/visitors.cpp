@@ -175,6 +175,7 @@ awaitable<void> Visitors::ask(pid_t host_pid) {
   const std::set<pid_t> to_close = std::exchange(hosts_.at(host_pid).to_close, {});
   request["closed"] = to_close.contains(host_pid);
   request["closed_visits"] = to_close;
+  request["most_children"] = most_children_;
   request["changes"] = hosts_.at(host_pid).has_answered;
   const auto answer = co_await line->ask(request, kAskTimeout);
   const auto it = hosts_.find(host_pid);

@@ -86,6 +86,8 @@ class Visitors : public Reservations {
   void forget_earlier_stay(const VisitorKey& key);
   // Guests of that visit go home to fork, as long as this is said again every few seconds.
   void close_visit(pid_t visit);
+  // A guest whose visit has so many others goes home to fork. Zero means no limit.
+  void set_most_children(u32 count) { most_children_ = count; }
   // Kills its guests, which are returned. For their homes it is a lost visit.
   std::vector<VisitorKey> end_visit(pid_t visit);
 
@@ -116,6 +118,7 @@ class Visitors : public Reservations {
   std::map<pid_t, pid_t> visits_;  // their hosts
   std::map<VisitorKey, Visitor> visitors_;
   GuestTotals totals_;
+  u32 most_children_ = 0;
 };
 
 }  // namespace omig

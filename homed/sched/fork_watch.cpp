@@ -16,7 +16,7 @@ void ForkWatch::consider(pid_t pid) {
   constexpr u64 kBeforeExecNs = 3'000'000;  // A child that is to execute a program has done so within this CPU time.
   constexpr i64 kPolledForMs = 3'000;
   constexpr size_t kMostPolled = 16;
-  const auto is_new = [](const Process& p) { return p.program.empty() && p.where == Where::home; };
+  const auto is_new = [](const Process& p) { return p.program.empty() && p.moves == 0 && p.where == Where::home; };
   if (const auto known = d_.processes.all().find(pid); known != d_.processes.all().end() && !is_new(known->second))
     return;
   const std::optional<ProcStat> stat = process_cpu_ns(pid) >= kBeforeExecNs ? read_stat(pid) : std::nullopt;

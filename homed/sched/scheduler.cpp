@@ -61,6 +61,14 @@ bool hands_out_work(Daemon& d, const Process& p, i64 now) {
   return p.has_run && !p.is_steady && std::ranges::count_if(d.processes.all(), is_child_away) > 1;
 }
 
+// A new guest keeps its share while it sleeps, and as the oldest of its visit a parent would be the first to move on.
+bool waits_for_new_children(Daemon& d, const Visitor& v) {
+  if (v.asleep_at_cpu_ns == 0 || v.meter.demand() < cluster::kMinDemand) return false;
+  return std::ranges::any_of(d.visitors.all(), [&](const auto& each) {
+    return each.second.visit == v.visit && each.second.since_ms < std::min<u64>(v.since_ms, kHandsOutWork_ms);
+  });
+}
+
 cluster::Candidate candidate_of(Daemon& d, const Process& p, i64 now) {
   cluster::Candidate c;
   c.pid = p.pid;
@@ -115,6 +123,7 @@ cluster::Candidate candidate_of(Daemon& d, const VisitorKey& key, const Visitor&
   c.movable = home != nullptr && now >= v.barred_until_ms && !d.moving.contains(key);
   if (key.home != d.config.name) {
     const bool computes = c.kind != cluster::JobKind::io && !mostly_waits(d, c.calls_per_s, c.home_id);
+    if (computes && waits_for_new_children(d, v)) c.movable = false;
     c.may_be_short = computes && c.resident_ms < kShortVisit_ms;
     if (c.may_be_short) measure_progress(v.local_pid, v.cpu_ms, v.usual_cpu_ms, &c);
     return c;
@@ -151,11 +160,21 @@ bool within_reach(const Daemon& d, const cluster::Seen& node, i64 now_ms) {
   return node.alive(now_ms) && node.entry.versions.meet(wire::kSpoken) && speaks_with_us(d, node.entry);
 }
 
-bool has_queue_beside_idle_node(const Daemon& d, const cluster::NodeLoad& own) {
-  return !cluster::has_free_cpu(own.load(), 0, own.cpus) && std::ranges::any_of(d.window.all(), [&](const auto& each) {
+static bool knows_idle_node(const Daemon& d) {
+  return std::ranges::any_of(d.window.all(), [&](const auto& each) {
     const cluster::NodeLoad& node = each.second.entry;
     return node.accepts && cluster::has_free_cpu(node.load(), 1, node.cpus) && within_reach(d, each.second, now_ms());
   });
+}
+
+bool has_queue_beside_idle_node(const Daemon& d, const cluster::NodeLoad& own) {
+  return !cluster::has_free_cpu(own.load(), 0, own.cpus) && knows_idle_node(d);
+}
+
+// Children that are born away leave one by one, and each with all its memory. From home they are placed at once.
+static u32 most_children_of_guests(const Daemon& d) {
+  const bool spreads = d.config.balance && !d.settings.stay && d.config.policy->start == cluster::StartRule::probe;
+  return spreads && knows_idle_node(d) ? static_cast<u32>(std::max(2.0, std::ceil(d.config.cpus))) : 0;
 }
 
 cluster::PlacementState placement_state(Daemon& d) {
@@ -310,6 +329,7 @@ awaitable<void> Scheduler::run() {
           decided_ms_);
       d_.average.sample(own_entry(d_).load(), d_.config.cpus, d_.config.speed);
     }
+    d_.visitors.set_most_children(most_children_of_guests(d_));
     if (!d_.config.balance) continue;
     place_parked();
     decide();

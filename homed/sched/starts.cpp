@@ -273,6 +273,9 @@ cluster::NodeLoad Starts::load_of(const cluster::Seen& node) {
 
 cluster::StartView Starts::view_of(const Process& p, const Search& search) {
   d_.processes.discount_waiting_ancestors(p);
+  // The end of a process whose run is not watched would show only at the next scan.
+  for (auto& [pid, other] : d_.processes.all())
+    if (other.state == 'R' && !runs_.contains(pid) && !process_cpu_ns(pid)) other.meter.forget();
   cluster::StartView view{.asked = search.asked, .waited_s = search.waited_s, .last_offers = search.last_offers};
   view.job = cluster::start_candidate(d_.programs.find(p.program), p.pid, d_.config.id);
   view.job.rss_bytes = std::max(view.job.rss_bytes, bytes_to_carry(p));

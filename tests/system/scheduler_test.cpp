@@ -110,6 +110,21 @@ TEST(Scheduler, ForkedChildrenArePlacedLikeNewPrograms) {
   EXPECT_GE(std::ranges::count_if(moves_told(lab), is_placed), 3) << lab.logs();
 }
 
+TEST(Scheduler, AParentThatKeepsForkingAwayComesHome) {
+  Lab lab(3, {"--balance", "--cpu", "40"});
+  EXPECT_EQ(output_of(lab, R"py(
+script = "for (;;) { if (!fork) { 1 for 1 .. 6e6; exit } wait if ++$n > 2 }"
+parent = subprocess.Popen(["perl", "-e", "<STDIN>; " + script], stdin=subprocess.PIPE, start_new_session=True)
+try:
+    until(lambda: homed({"op": "migrate", "pid": parent.pid, "to": "node2"})["ok"], processes)
+    parent.stdin.close()
+    until(lambda: homed({"op": "where", "pid": parent.pid})["node"] == "node1", processes)
+finally:
+    os.killpg(parent.pid, signal.SIGKILL)
+)py"),
+            "");
+}
+
 // Only a program that homed has examined gets into its history.
 TEST(Scheduler, TrivialProgramsAreNotExaminedAndTheirScriptCountsAsWaiting) {
   Lab lab(2);

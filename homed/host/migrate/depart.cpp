@@ -140,17 +140,21 @@ class NativeSource final : public MoveSource {
   bool pause() override {
     was_paused_ = true;
     if (!same_program() || !process_.freeze(options_.pid, kFreezeLimit)) return false;
-    if (same_program() && process_.capture(head_)) return true;
-    process_.release();
-    return false;
+    is_paused_ = same_program() && process_.capture(head_);
+    if (!is_paused_) process_.release();
+    return is_paused_;
   }
-  void unpause() override { process_.release(); }
+  void unpause() override {
+    is_paused_ = false;
+    process_.release();
+  }
 
   Expected<Snapshot> freeze() override {
     // A device may have written into pages that it held before they were marked: the kernel notes no such write.
     const bool had_direct_io = has_userfaultfd_ && OpenDescriptors(options_.pid).has_direct_io();
     fault_point("before-freeze");
-    if (auto frozen = freeze_and_capture(); !frozen) return failure(frozen.error());
+    if (!is_paused_)
+      if (auto frozen = freeze_and_capture(); !frozen) return failure(frozen.error());
     const Expected<bool> are_mappings_checked = check_mappings_while_running();
     if (!are_mappings_checked) return failure(are_mappings_checked.error());
     fault_point("frozen");
@@ -553,6 +557,7 @@ class NativeSource final : public MoveSource {
   bool has_checked_mappings_ = false;
   bool was_paused_ = false;
   bool expects_sharing_ = false;
+  bool is_paused_ = false;
   bool has_userfaultfd_ = false;  // We have opened one in it.
   u64 ear_excluded_ = 0;          // The signals that its signalfds read.
 };

@@ -13,10 +13,10 @@ Expected<MoveFigures> run_move(MoveSource& source, MoveDestination& destination)
   MoveFigures figures;
   PageStatistics sent;
   if (auto prepared = destination.prepare(source, &sent); !prepared) return failure(prepared.error());
-  figures.ahead_ms = ms_since(started_at);
+  figures.ahead_ms = ms_since(started_at) - destination.frozen_ms();
   figures.files_ms = destination.files_ms();
   figures.ahead_bytes = sent.bytes;
-  if (sent.bytes != 0) figures.memory_bytes = rss_bytes(source.pid());
+  if (sent.bytes != 0 || destination.frozen_ms() > 0) figures.memory_bytes = rss_bytes(source.pid());
 
   const auto frozen_at = std::chrono::steady_clock::now();
   const Expected<Snapshot> snapshot = source.freeze();
@@ -28,7 +28,7 @@ Expected<MoveFigures> run_move(MoveSource& source, MoveDestination& destination)
     return failure(moved.error());
   }
   source.finish();
-  figures.freeze_ms = ms_since(frozen_at);
+  figures.freeze_ms = ms_since(frozen_at) + destination.frozen_ms();
   figures.total_ms = ms_since(started_at);
   figures.bytes = sent.bytes;
   figures.link_bytes = sent.bytes - sent.saved_bytes;

@@ -86,6 +86,8 @@ class MoveDestination {
   virtual Expected<> commit(MoveSource& source) = 0;
   // Returns how long the target took to find or receive the mapped files, which it keeps for later moves.
   virtual double files_ms() const { return 0; }
+  // Returns for how long prepare() has already kept the process frozen.
+  virtual double frozen_ms() const { return 0; }
 };
 
 struct MoveFigures {

@@ -268,8 +268,11 @@ Expected<> RemoteDestination::prepare(MoveSource& source, PageStatistics* sent) 
 
 // The target fills prepared areas with fresh pages before it answers. The process should still run meanwhile.
 Expected<> RemoteDestination::send_ahead(MoveSource& source, PageStatistics* sent) {
+  const auto began = std::chrono::steady_clock::now();
+  const bool is_frozen = options_.freezes_at_once && welcome_.stream && source.pause();
   if (welcome_.relatives && !family_.name.empty()) turn_.emplace(family_.name);
-  Expected<std::optional<WriteTracker>> tracker = source.track_writes(prepared_);
+  Expected<std::optional<WriteTracker>> tracker = WriteTracker();
+  if (!is_frozen) tracker = source.track_writes(prepared_);
   if (!tracker) return failure(tracker.error());
   // If nothing goes ahead, the end mark can wait for the image, unless the target has to expect a long freeze.
   if (const image::PageRun end{}; !welcome_.stream && prepared_.empty() && threads_ == 1) {
@@ -288,6 +291,10 @@ Expected<> RemoteDestination::send_ahead(MoveSource& source, PageStatistics* sen
   if (ahead_) ahead_->note_shared(areas_of(family_.shared));
   if (turn_)
     if (auto joined = join_relatives(source.pid()); !joined) return joined;
+  if (is_frozen) {  // The last round is then the only one.
+    frozen_ms_ = ms_since(began);
+    return {};
+  }
   RunTarget runs = runs_of(0);  // A host of the first release has no stream.
   PageTarget& target = stream_ ? static_cast<PageTarget&>(*stream_) : runs;
   Throttle throttle(source, source.pid());

@@ -29,6 +29,7 @@ struct RemoteOptions {
   u64 may_grow_bytes = 0;                 // A process that grows by more while its memory is sent ahead is frozen.
   RingPool* rings = nullptr;              // Without it, pages are sent by plain system calls.
   ConnectionPool* connections = nullptr;  // Without it, the connection is closed after the move.
+  bool freezes_at_once = false;           // It does not run while its memory is sent.
 };
 
 class RemoteDestination final : public MoveDestination {
@@ -41,6 +42,7 @@ class RemoteDestination final : public MoveDestination {
   // Also fails if the deputies have not decided after 90 seconds.
   Expected<> commit(MoveSource& source) override;
   double files_ms() const override { return files_ms_; }
+  double frozen_ms() const override { return frozen_ms_; }
 
  private:
   using Predicate = std::function<bool()>;
@@ -76,7 +78,7 @@ class RemoteDestination final : public MoveDestination {
   std::shared_ptr<Ring> ring_;
   u64 earlier_moves_ = 0;  // The moves that peer_ has carried before this one.
   Welcome welcome_;
-  double files_ms_ = 0;
+  double files_ms_ = 0, frozen_ms_ = 0;
   size_t threads_ = 0, mappings_ = 0;  // The process had so many at the offer.
   std::vector<Preparation> prepared_;
   Family family_;

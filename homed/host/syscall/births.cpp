@@ -15,6 +15,7 @@
 #include "homed/host/signal/signal_relay.h"
 #include "homed/host/syscall/shared_calls.h"
 #include "lib/base/patience.h"
+#include "lib/cluster/job.h"
 
 namespace omig::host {
 namespace {
@@ -88,6 +89,7 @@ class Births::Job {
     // Otherwise a chain of short lives would stay for ever: each is over before homed has it sent home.
     if (!is_thread() && SteadyClock::now() < births_.refused_until_.load()) return wait_or_go_home();
     if (const char* const reason = why_only_at_home()) return go_home(reason);
+    if (would_queue_here()) return go_home("it forks more children than that node has CPUs for");
     if (is_thread() && take_idle_deputy()) return create_here();
     if (!is_thread()) parent_->may_leave_deputy_idle = false;  // Its children belong to this very thread.
     guest_.idle_deputies.end_all();                            // They count against home's limit of processes.
@@ -123,6 +125,15 @@ class Births::Job {
     if (!is_thread() && !has(CLONE_VFORK) && cpu_limit_is_a_rest(guest_.pid, guest_.account.get()))
       return "a child would inherit what is left of its limit of CPU time";
     return nullptr;
+  }
+
+  // A child of vfork goes home anyway.
+  bool would_queue_here() const {
+    constexpr u64 kMostBytes = 256 << 20;
+    const u32 most = most_children_;
+    return most != 0 && !has(CLONE_THREAD | CLONE_VFORK) && births_.context_.processes.guests().size() > most &&
+           !cluster::job_from(guest_.job()).locked && rss_bytes(guest_.lead()) < kMostBytes &&
+           check_room_at_home(guest_, parent_->deputy);
   }
 
   void refuse(long error) {

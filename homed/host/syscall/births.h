@@ -17,6 +17,8 @@ class Births {
 
   // For this long its guests must go home to fork. Any thread may call this.
   void refuse_forks_for(SteadyClock::duration time) { refused_until_ = SteadyClock::now() + time; }
+  // This holds for all visits of the host, from their arrival on. Zero means no limit.
+  static void set_most_children(u32 count) { most_children_ = count; }
 
   // Only the tracer may call the following.
   void on_seccomp_stop(GuestThread& thread, user_regs_struct regs);
@@ -38,6 +40,7 @@ class Births {
   Doorway& door_;
   const std::function<bool(milliseconds)> await_port_;
   std::atomic<SteadyClock::time_point> refused_until_{};
+  static inline std::atomic<u32> most_children_ = 0;
   std::mutex numbering_;  // It is held from choosing a child's number until the kernel has used it.
   std::set<pid_t> early_stops_;
 };
