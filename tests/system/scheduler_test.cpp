@@ -130,7 +130,8 @@ TEST(Scheduler, TrivialProgramsAreNotExaminedAndTheirScriptCountsAsWaiting) {
   Lab lab(2);
   EXPECT_EQ(output_of(lab, R"py(
 script = "while ((n < 300 || SECONDS < 3)); do /bin/true; ((++n)); done; echo $n"
-runs = int(subprocess.check_output(["bash", "-c", script]))
+os.symlink("/bin/bash", shell := os.environ["OMIG_DIR"] + "/loop")  # Under this name it has a history of its own.
+runs = int(subprocess.check_output([shell, "-c", script]))
 import select
 processes()
 daemon = os.pidfd_open(int(open(os.environ["OMIG_DIR"] + "/homed.pid").read()))
@@ -138,7 +139,7 @@ signal.pidfd_send_signal(daemon, signal.SIGTERM)
 select.select([daemon], [], [])
 stored = json.load(open(os.environ["OMIG_DIR"] + "/programs.json"))["programs"]
 known = {os.path.basename(each["name"]): each for each in stored}
-assert known.get("true", {"runs": 0})["runs"] < runs / 5 and known["bash"]["demand"] == 0, (runs, known)
+assert known.get("true", {"runs": 0})["runs"] < runs / 5 and known["bash loop"]["demand"] == 0, (runs, known)
 )py"),
             "");
 }
