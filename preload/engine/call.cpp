@@ -60,7 +60,7 @@ bool probe(const wire::Call& call, i64* ret) {
   }
   if (!reads && !writes) return false;
   Pollfd poll{static_cast<i32>(call.args[0]), reads ? kPollIn : kPollOut, 0};
-  if (sys(__NR_poll, addr(&poll), 1, 0) != 1) return false;
+  if (poll_for(&poll, 0) != 1) return false;
   const Vector one{reinterpret_cast<const void*>(call.args[1]), call.args[2]};
   const bool vector = call.nr == __NR_readv || call.nr == __NR_writev;
   constexpr u64 kNoWait = 8, kCurrentPosition = ~0ull;

@@ -109,7 +109,7 @@ void copy_name(char* to, const char* from) {
   Private& st = state();
   // The mover may divert the threads before the host is ready, and cannot call them back from one that hangs.
   Pollfd word{b.link_fd - 1, kPollIn, 0};
-  if (sys(__NR_poll, addr(&word), 1, kRunningMilliseconds) == 0) roll_back(b);
+  if (poll_for(&word, kRunningMilliseconds) == 0) roll_back(b);
   wire::Frame frame;
   if (recv_exact(b, &frame, sizeof frame) != 0 || frame.type != wire::Type::running) roll_back(b);
   wire::Running running;

@@ -82,7 +82,7 @@ void say(const char* a, const char* b, u64 number, const char* c) {
 
 long warn(const void* line, u64 bytes) {
   Pollfd poll{2, kPollOut, 0};
-  const bool has_room = sys(__NR_poll, addr(&poll), 1, 1000) == 1 && poll.revents == kPollOut;
+  const bool has_room = poll_for(&poll, 1000) == 1 && poll.revents == kPollOut;
   return has_room ? sys(__NR_write, 2, addr(line), bytes) : -EAGAIN;
 }
 

@@ -251,7 +251,7 @@ bool open_anew(SlotBlock& b) {
 
 void doze() {
   constexpr u64 kMilliseconds = 100;
-  sys(__NR_poll, 0, 0, kMilliseconds);
+  poll_for(nullptr, kMilliseconds);
 }
 
 i64 now_ms() {
@@ -263,7 +263,7 @@ i64 now_ms() {
 // One side of it is closed, or both are. (TCP_INFO would do for TCP; of MPTCP it tells the first subflow's state.)
 long end_of(int fd) {
   Pollfd poll{fd, 0, 0};
-  sys(__NR_poll, addr(&poll), 1, 0);
+  poll_for(&poll, 0);
   return poll.revents & kPollHup ? -ECONNRESET : kClosed;
 }
 

@@ -10,7 +10,7 @@ constexpr u64 kSetPipeSize = 1031, kGetPipeSize = 1032;
 
 bool is_ready(u64 fd, decltype(Pollfd::events) events) {
   Pollfd pipe{static_cast<i32>(fd), events, 0};
-  return sys(__NR_poll, addr(&pipe), 1, 0) != 0;
+  return poll_for(&pipe, 0) != 0;
 }
 
 }  // namespace
@@ -20,7 +20,7 @@ u64 room_in_pipe(u64 fd) {
   constexpr u64 kUnreadBytes = 0x541b;  // FIONREAD
   i32 unread = 0;
   Pollfd pipe{static_cast<i32>(fd), kPollOut, 0};
-  sys(__NR_poll, addr(&pipe), 1, 0);
+  poll_for(&pipe, 0);
   if (pipe.revents != kPollOut || failed(sys(__NR_ioctl, fd, kUnreadBytes, addr(&unread)))) return 0;
   const long room = sys(__NR_fcntl, fd, kGetPipeSize) / 2 - static_cast<long>(kPageSize) - unread;
   return room > 0 ? static_cast<u64>(room) : 0;

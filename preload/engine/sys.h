@@ -45,7 +45,20 @@ struct Timespec {
   i64 seconds;
   i64 nanoseconds;
 };
+
+// The rest of a sleep that a stop has interrupted may be only in the thread's restart block (restart_syscall(2)). A
+// further stop in poll or in a futex wait with a timeout would overwrite that, so the engine waits by other calls.
+inline constexpr long kFutexWaitv = 449;  // Linux 5.16
 inline long futex_wait(u32* word, u32 value, const Timespec* timeout = nullptr) {
+  constexpr u64 kMonotonic = 1, kSize32 = 2;
+  constexpr i64 kSecond = 1'000'000'000;
+  if (Timespec end{}; timeout != nullptr && sys(__NR_clock_gettime, kMonotonic, addr(&end)) == 0) {
+    const i64 ns = end.nanoseconds + timeout->nanoseconds;
+    end = {end.seconds + timeout->seconds + ns / kSecond, ns % kSecond};
+    const u64 waiter[] = {value, addr(word), kSize32};
+    const long result = sys(kFutexWaitv, addr(waiter), 1, 0, addr(&end), kMonotonic);
+    if (result != -ENOSYS && result != -EPERM) return result;
+  }
   return sys(__NR_futex, addr(word), 0, value, addr(timeout));
 }
 inline void futex_wake_all(u32* word) { sys(__NR_futex, addr(word), 1, 0x7fffffff); }
@@ -61,6 +74,11 @@ struct Pollfd {
   std::int16_t events, revents;
 };
 inline constexpr std::int16_t kPollIn = 1, kPollOut = 4, kPollHup = 16;
+// Without a descriptor it only sleeps.
+inline long poll_for(Pollfd* fd, i64 milliseconds) {
+  Timespec left{milliseconds / 1000, milliseconds % 1000 * 1'000'000};
+  return sys(__NR_ppoll, addr(fd), fd != nullptr ? 1 : 0, addr(&left));
+}
 
 inline bool failed(long ret) { return ret < 0 && ret >= -4095; }
 

@@ -169,7 +169,7 @@ bool backs_off(pid_t tid) {
   for (; std::chrono::steady_clock::now() < end; sched_yield()) {
     std::string number, descriptors;
     std::ifstream("/proc/" + std::to_string(tid) + "/syscall") >> number >> descriptors;
-    if (number == std::to_string(SYS_poll) && descriptors == "0x0") return true;
+    if (number == std::to_string(SYS_ppoll) && descriptors == "0x0") return true;
   }
   return false;
 }

@@ -85,10 +85,13 @@ long sys(long nr, u64 a, u64 b, u64 c, u64 d, u64, u64) {
     case __NR_pread64: goals.reached("staged image"); return read_stage(b, c, d);
     case __NR_read:
     case __NR_getdents64: return 0;
+    case kFutexWaitv:
     case __NR_nanosleep: _longjmp(over, 1);
     case __NR_rt_sigtimedwait: return -EAGAIN;
     case __NR_madvise: return -ENOMEM;  // The program has no memory here that the host could have accessed.
-    case __NR_ppoll: static_cast<Pollfd*>(at(a))[1].revents = kPollIn; return 1;
+    case __NR_ppoll:
+      if (b > 1) static_cast<Pollfd*>(at(a))[1].revents = kPollIn;
+      return 1;
     case __NR_prlimit64:
       if (d != 0) *static_cast<Limit*>(at(d)) = {~0ull, ~0ull};
       return 0;

@@ -4,6 +4,7 @@
 #include <fmt/format.h>
 #include <gtest/gtest.h>
 #include <signal.h>
+#include <sys/syscall.h>
 
 #include <random>
 
@@ -47,6 +48,28 @@ TEST_F(Stall, ADeputyThatConfirmsLateIsWaitedFor) {
     if (!mover->outcome().succeeded()) return mover->outcome().err;
     return where(lab, pid) == "node2" ? "" : "it is on " + where(lab, pid);
   });
+}
+
+// After the first stop only the kernel knows the rest of the sleep, and it has room for one such call in each thread.
+TEST_F(Stall, AStopDuringTheDepartureLeavesAnInterruptedSleepAlone) {
+  lab.kill_homed(2);
+  lab.restart_homed(2, "arrive-before-commit:stop");
+  Child sleeper({.words = lab.on_node(1, {"sleep", "8"})}, fresh_directory("sleeper"));
+  const pid_t pid = sleeper.pid();
+  const auto is_in = [&](long nr) {
+    return read_file(fmt::format("/proc/{}/syscall", pid)).starts_with(fmt::format("{} ", nr));
+  };
+  const auto stop_and_continue = [&] {
+    return kill(pid, SIGSTOP) == 0 && wait_until([&] { return is_stopped(pid); }) && kill(pid, SIGCONT) == 0;
+  };
+  ASSERT_TRUE(wait_until([&] { return is_in(SYS_clock_nanosleep); }) && stop_and_continue());
+  ASSERT_TRUE(wait_until([&] { return is_in(SYS_restart_syscall); }));
+  std::string trouble;
+  const auto mover = migrate_until_stopped(lab, pid, "node2", 2, &trouble);
+  ASSERT_TRUE(mover && stop_and_continue()) << trouble;
+  kill(stopped_host(lab, 2), SIGCONT);
+  ASSERT_TRUE(sleeper.wait_for_end(milliseconds(25'000))) << lab.logs();
+  EXPECT_TRUE(sleeper.outcome().succeeded()) << sleeper.outcome().describe();
 }
 
 TEST_F(Stall, AMachineThatStandsStillDuringAMoveLosesNothing) {
