@@ -198,7 +198,7 @@ void SignalRelay::fetch_directed(HomeTid tid, u64 pending) {
 // Signals that are here must stay ahead of those that now wait at home, and these may fill home's queue. So a guest
 // that goes there runs on while its own queue shrinks. A signal that no thread takes in time travels as pending.
 bool SignalRelay::silence(bool goes_home) {
-  constexpr milliseconds kForFew{20}, kForMany{200}, kInAll{5'000};
+  constexpr milliseconds kForFew{20}, kForMany{1'000}, kInAll{60'000};
   constexpr size_t kFew = 16;
   deferred_results_.begin();
   if (!link_.hold_for_move()) return false;
