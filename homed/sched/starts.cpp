@@ -405,6 +405,8 @@ awaitable<void> Starts::place(pid_t pid, i64 began_ms, bool wait_a_while) {
       continue;
     }
     if (step.kind == cluster::StartStep::Kind::here) co_return;
+    // A long fork would stay in a wrong queue for seconds, and its parent may only seem busy just now.
+    if (p->is_fork && !step.offer.own_cpu && !cluster::is_known_short(view.job)) co_return;
     if (step.kind == cluster::StartStep::Kind::offer) {
       const bool is_over = co_await offer(step.offer, view.home, began_ms, &search);
       if (is_over) co_return;
