@@ -34,6 +34,11 @@ Credentials::Credentials(std::string kept_dir, const std::string& node) : kept_d
         file);
 }
 
+std::string Credentials::digest_secret(uid_t user) const {
+  const Mac secret = mac_of(mac_of(ClusterKey{}, identity_.key), "omig file digests " + std::to_string(user));
+  return hex_encode(secret.data(), secret.size());
+}
+
 void Credentials::use(Identity identity) {
   context_ = std::make_unique<asio::ssl::context>(member_context(identity));
   identity_ = std::move(identity);

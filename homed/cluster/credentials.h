@@ -23,6 +23,9 @@ class Credentials {
   const std::string& fingerprint() const { return fingerprint_; }  // of this node
   const std::string& cluster() const { return cluster_; }          // fingerprint of the authority
   bool may_admit() const { return !identity_.authority.empty(); }
+  // Returns the secret for the digests of this user's files, in hexadecimal. It lasts as long as the node's key, so
+  // other nodes find the files that they have stored.
+  std::string digest_secret(uid_t user) const;
   // Another identity since? Conversations begun under an older one are over.
   u64 generation() const { return generation_; }
 

@@ -31,9 +31,11 @@ awaitable<void> pass_to_file_server(Daemon& d, tcp::socket& socket, TicketHello 
   const Process* const process = d.settings.cache && d.file_hellos.take(now_ms()) ? proven_guest(d, *hello) : nullptr;
   std::optional<MoverUser> user = process != nullptr ? MoverUser::of(process->pid) : std::nullopt;
   if (!user || process->job.held) co_return;
+  Json order = session_order(*hello, process->token);
+  order["digest_secret"] = d.credentials.digest_secret(user->uid);
   if (geteuid() != 0 || user->uid == 0) user.reset();
   error_code ignored;
-  d.movers.pass(user, session_order(*hello, process->token), Fd(socket.release(ignored)));
+  d.movers.pass(user, order, Fd(socket.release(ignored)));
 }
 
 }  // namespace omig

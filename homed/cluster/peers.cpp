@@ -377,6 +377,7 @@ cluster::NodeEntry Peers::told_entry() {
   cluster::NodeEntry entry = own_entry(d_);
   entry.processor = own_processor(d_);
   entry.is_rootless = geteuid() != 0;
+  entry.checks_keyed_digests = true;
   entry.protects_guests = d_.settings.protect_guests;
   entry.quiet = d_.settings.quiet;
   if (entry.quiet) entry.runnable = entry.held = entry.reserved = entry.told = entry.coming = entry.utilisation = 0;

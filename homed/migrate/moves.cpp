@@ -357,6 +357,7 @@ awaitable<MoveResult> Moves::depart(pid_t pid, cluster::NodeEntry target, cluste
   if (geteuid() != 0 || user->uid == 0) user.reset();
   const u64 bytes = rss_bytes_of(pid);
   Json order = depart_order(pid, target, job, d_);
+  if (target.checks_keyed_digests) order["digest_secret"] = d_.credentials.digest_secret(who.uid);
   order["freeze_at_once"] = is_small_worker_in_queue(pid);
   if (!borrowed.is_null()) order["borrowed"] = std::move(borrowed);
   for (;;) {

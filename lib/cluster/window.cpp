@@ -83,6 +83,7 @@ nlohmann::json to_json(const NodeEntry& e) {
   if (e.processor) json["cpu"] = to_json(*e.processor);
   if (e.protects_guests) json["protect_guests"] = true;
   if (e.is_rootless) json["rootless"] = true;
+  if (e.checks_keyed_digests) json["gmac"] = true;
   return json;
 }
 
@@ -125,6 +126,7 @@ std::optional<NodeEntry> entry_from_json(const nlohmann::json& json) {
   if (const auto cpu = json.find("cpu"); cpu != json.end()) e.processor = processor_from_json(*cpu);
   e.protects_guests = field(json, "protect_guests", false);
   e.is_rootless = field(json, "rootless", false);
+  e.checks_keyed_digests = field(json, "gmac", false);
   return e;
 }
 

@@ -46,6 +46,7 @@ struct NodeEntry : NodeLoad {
   std::optional<Processor> processor;  // A node of an earlier release does not tell it.
   bool is_rootless = false;            // Its homed serves only the user who runs it.
   bool protects_guests = false;        // It may be switched off at any time, so processes come to it protected.
+  bool checks_keyed_digests = false;   // Its hosts need no SHA-256 of a file (homed/host/store/file_digest.h).
 };
 
 // A node is known by its certificate and name, whatever its address. Cloned disks share a certificate, but not a name.

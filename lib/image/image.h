@@ -53,7 +53,7 @@ struct Vma {
 struct File {
   std::string path;  // as home knows it
   u64 size_bytes = 0;
-  std::string sha256_hex;  // empty: nobody else's copy will do (it was mapped while away)
+  std::string digest_hex;  // empty: nobody else's copy will do (it was mapped while away)
   enum class Segment : u32 {
     no = 0,
     memory = 1,  // nobody can see it but through the mapping

@@ -11,7 +11,11 @@
 #include <future>
 
 #include "homed/host/memory/source.h"
+#include "homed/host/store/content_store.h"
 #include "homed/host/store/files.h"
+#include "homed/process/named_files.h"
+#include "lib/os/file.h"
+#include "tests/unit/temporary_directory.h"
 
 namespace omig::host {
 namespace {
@@ -59,6 +63,56 @@ TEST(HostFiles, HashesAreRememberedUntilTheFileChanges) {
   fs::remove_all(name);
 }
 
+TEST(HostFiles, AKeyedDigestIsCheckedWithoutKnowingItsKey) {
+  const test::TemporaryDirectory directory;
+  const std::string path = directory / "file";
+  std::ofstream(path) << "abc";
+  const Fd fd(open(path.c_str(), O_RDONLY | O_CLOEXEC));
+  struct stat status {};
+  ASSERT_EQ(fstat(fd.get(), &status), 0);
+  const auto digest_under = [&](const std::string& secret) {
+    return FileCatalogue(directory.path(), DigestMethod::keyed_by(secret)).hash_of(fd.get(), status);
+  };
+  // The tag is that of `openssl mac -cipher AES-128-GCM` with the key before it and a nonce of zeros.
+  const std::string keyed = "676d6163111111111111111111111111f988cd0131eb057e2619ed22f6dbc0b1";
+  EXPECT_EQ(digest_under(std::string(64, '1')), keyed);
+  EXPECT_NE(digest_under(std::string(64, '2')).substr(32), keyed.substr(32));
+  EXPECT_EQ(digest_under(""), kHashOfAbc);
+
+  FileCatalogue target(directory.path());
+  for (const std::string& digest : {keyed, kHashOfAbc}) EXPECT_TRUE(target.open_same({path, 3, digest})) << digest;
+  std::ofstream(path) << "abd";
+  fs::last_write_time(path, fs::last_write_time(path) + std::chrono::seconds(1));
+  for (const std::string& digest : {keyed, kHashOfAbc}) EXPECT_FALSE(target.open_same({path, 3, digest})) << digest;
+}
+
+TEST(HostFiles, AReferenceHoldsOnlyForTheFileThatWasCompared) {
+  const test::TemporaryDirectory store;
+  const std::string path = fs::canonical("/bin/sh");
+  const Fd own(open(path.c_str(), O_RDONLY | O_CLOEXEC));
+  struct stat status {};
+  ASSERT_EQ(fstat(own.get(), &status), 0);
+  const struct stat at_home { .st_ino = 7, .st_size = status.st_size };
+  const image::File file{path, static_cast<u64>(status.st_size), FileCatalogue(store.path()).hash_of(own.get(), status)};
+  EXPECT_FALSE(refer_to_own_file(store.path(), at_home, {path, file.size_bytes, kHashOfAbc}));
+  EXPECT_FALSE(open_stored_content(store.path(), at_home));
+  if (!is_installed_file(path)) GTEST_SKIP() << path << " does not count as installed";
+
+  ASSERT_TRUE(refer_to_own_file(store.path(), at_home, file));
+  struct stat found {};
+  ASSERT_EQ(fstat(open_stored_content(store.path(), at_home).get(), &found), 0);
+  EXPECT_EQ(found.st_ino, status.st_ino);
+
+  const fs::path reference = fs::directory_iterator(store / "contents")->path();
+  const std::string text = read_file(reference);
+  std::ofstream(reference) << "1" << text;
+  EXPECT_FALSE(open_stored_content(store.path(), at_home)) << "It is of another version.";
+  std::ofstream(reference) << text;
+  ASSERT_TRUE(open_stored_content(store.path(), at_home));
+  chmod(reference.c_str(), 0600);
+  EXPECT_FALSE(open_stored_content(store.path(), at_home)) << "It is the beginning of a copy.";
+}
+
 TEST(HostFiles, LaterFilesAreHashedWhileSomebodyElseHasTheFirst) {
   char name[] = "/tmp/omig-files-XXXXXX";
   ASSERT_NE(mkdtemp(name), nullptr);
@@ -91,7 +145,7 @@ TEST(HostFiles, LaterFilesAreHashedWhileSomebodyElseHasTheFirst) {
   EXPECT_FALSE(fs::exists(stored)) << "It has only waited for the first file.";
   taken.reset();
   ASSERT_EQ(index.get(), 0);
-  EXPECT_EQ(catalogue.files()[0].sha256_hex, kHashOfAbc);
+  EXPECT_EQ(catalogue.files()[0].digest_hex, kHashOfAbc);
   fs::remove_all(name);
 }
 

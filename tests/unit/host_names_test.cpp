@@ -106,9 +106,9 @@ TEST_F(NamesTest, StaysTrueWhenItsWatchesAreUsedUp) {
 
 TEST_F(NamesTest, TheStoreTakesOnlyTheExpectedBytes) {
   const struct stat version { .st_size = 3 };
-  Sha256Hasher hasher;
+  FileHasher hasher(DigestMethod::keyed_by(std::string(64, '1')));
   hasher.add("abc", 3);
-  const std::optional<Sha256> hash = hasher.finish();
+  const std::optional<FileDigest> hash = hasher.finish();
   for (const std::string text : {"abd", "abc"}) {
     const auto piece = [&](u64) { return std::make_shared<const std::string>(text); };
     EXPECT_EQ(static_cast<bool>(store_content(directory.path(), version, piece, hash)), text == "abc");

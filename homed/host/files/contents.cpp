@@ -47,7 +47,7 @@ void Contents::request(NameNode& file, u64 from, u64 to) {
 }
 
 // The hash of this node's file is never sent, because home has no right to learn what that file holds.
-std::optional<Sha256> Contents::hash_of(NameNode& file) {
+std::optional<FileDigest> Contents::hash_of(NameNode& file) {
   NameCache::Lock lock = cache_->lock();
   cache_->await(lock, file.request, WaitReason::content);
   if (file.content.has_hash == 0) {
@@ -63,7 +63,7 @@ std::optional<Sha256> Contents::hash_of(NameNode& file) {
 bool Contents::load_from_this_node(NameNode& file, Range range) {
   const bool is_small = file.size() <= kMostSmallBytes;
   Fd source = open_stored_content(store_, stat_of(file.attributes.status));
-  std::optional<Sha256> expected;
+  std::optional<FileDigest> expected;
   if (!source && !(is_small && file.attributes.is_shared == 0 && (source = open_own_file(file.path, file.size())) &&
                    (expected = hash_of(file))))
     return false;
@@ -71,12 +71,13 @@ bool Contents::load_from_this_node(NameNode& file, Range range) {
   const u64 end =
       is_small ? file.size() : std::min(file.size(), range.at + range.bytes + std::min(range.ahead, Fetch::kMostBytes));
   Blocks blocks;
-  Sha256Hasher hasher;
+  std::optional<FileHasher> hasher;
+  if (expected) hasher.emplace(DigestMethod::of(*expected));
   for (u64 at = number * kBlockBytes; at < end; at += kBlockBytes) {
     if (!blocks.emplace_back(read_block(source.get(), at, file.size()))) return false;
-    if (expected) hasher.add(blocks.back()->data(), blocks.back()->size());
+    if (hasher) hasher->add(blocks.back()->data(), blocks.back()->size());
   }
-  if (expected && hasher.finish() != expected) return false;
+  if (hasher && hasher->finish() != expected) return false;
   const NameCache::Lock lock = cache_->lock();
   for (Block& block : blocks) cache_->tree().keep(file, number++, std::move(block));
   return true;
@@ -132,12 +133,13 @@ std::shared_ptr<const Fd> Contents::copy(const NodePtr& file, bool may_travel) {
   if (made && size > kMostSmallBytes) hash_of(*file);  // Without it the bytes would travel with the next move.
   if (Fd own;
       !made && !store.empty() && size > kMostSmallBytes && ((own = open_own_file(file->path, size)) || may_travel)) {
-    const std::optional<Sha256> hash = hash_of(*file);
+    const std::optional<FileDigest> hash = hash_of(*file);
     if (Fd brought = hash ? open_own_file(store + "/files/" + known_hash(*file), size) : Fd()) own = std::move(brought);
     // Programs of one kind start together. The first makes the copy, and the others find it.
     static std::array<std::mutex, 61> copying;
     const std::lock_guard turn(copying.at(version.st_ino % copying.size()));
     made = open_stored_content(store, version);
+    if (!made && hash) made = refer_to_own_file(store, version, {file->path, size, known_hash(*file)});
     if (!made && hash && own)
       made = store_content(
           store, version, [&](u64 at) { return read_block(own.get(), at, size); }, hash);

@@ -33,7 +33,7 @@ class Contents {
   void note_paged(u64 inode, const NameRef& file);
   // Returns the file behind such an inode, and sets how far to read ahead.
   NameRef paged(u64 inode, Range* range);
-  // Returns the SHA-256 in hex if home has sent it, and otherwise an empty string.
+  // Returns the digest in hex if home has sent it, and otherwise an empty string.
   std::string known_hash(const NameNode& file) const;
   bool is_dense(const NameNode& file) const;
   // The channel has been filled from this file, and is emptied when that changes.
@@ -42,7 +42,7 @@ class Contents {
 
  private:
   void request(NameNode& file, u64 from, u64 to);
-  std::optional<Sha256> hash_of(NameNode& file);
+  std::optional<FileDigest> hash_of(NameNode& file);
   bool load_from_this_node(NameNode& file, Range range);
 
   NameCache* const cache_;

@@ -3,41 +3,40 @@
 
 #include "homed/host/fileserver/inspection.h"
 #include "homed/host/store/file_memo.h"
-#include "homed/host/store/files.h"
 
 namespace omig::host {
 namespace {
 
-std::optional<Sha256> hash_of_version(int fd, const struct stat& status, const std::string& cache_dir) {
-  static FileMemo<std::optional<Sha256>> small_files;
-  if (Sha256 hash; static_cast<u64>(status.st_size) > kMostSmallBytes) {
-    const std::string text = FileCatalogue(cache_dir).hash_of(fd, status);
+std::optional<FileDigest> hash_of_version(int fd, const struct stat& status, const FileCatalogue& hashes) {
+  static FileMemo<FileDigest> small_files;
+  if (FileDigest hash; static_cast<u64>(status.st_size) > kMostSmallBytes) {
+    const std::string text = hashes.hash_of(fd, status);
     return hex_decode(text, hash.data(), hash.size()) ? std::optional(hash) : std::nullopt;
   }
-  if (const auto known = small_files.find(status)) return *known;
+  if (const auto known = small_files.find(status); known && DigestMethod::of(*known) == hashes.method()) return known;
   const std::string bytes = read_to_end(fd, kMostSmallBytes).value_or("");
-  Sha256Hasher hasher;
+  FileHasher hasher(hashes.method());
   hasher.add(bytes.data(), bytes.size());
-  const std::optional<Sha256> hash = std::ssize(bytes) == status.st_size ? hasher.finish() : std::nullopt;
-  small_files.remember(status, hash);
+  const std::optional<FileDigest> hash = std::ssize(bytes) == status.st_size ? hasher.finish() : std::nullopt;
+  if (hash) small_files.remember(status, *hash);
   return hash;
 }
 
 }  // namespace
 
 NameMessage read_content(const std::string& path, const NameAttributes& attributes, const Fetch& fetch,
-                         const std::string& cache_dir) {
+                         const FileCatalogue& hashes) {
   const Fd file = open_quietly(path);
   if (!file || !is_unchanged(file.get(), "", attributes)) return {};
   const u64 size = attributes.status.stx_size;
-  const bool hashes = fetch.prefers_hash != 0 && attributes.is_settled != 0 &&
-                      size <= (fetch.blocks == 0 ? kMostHashedBytes : kMostSmallBytes);
-  const auto hash = hashes ? hash_of_version(file.get(), stat_of(attributes.status), cache_dir) : std::nullopt;
+  const bool is_hashed = fetch.prefers_hash != 0 && attributes.is_settled != 0 &&
+                         size <= (fetch.blocks == 0 ? kMostHashedBytes : kMostSmallBytes);
+  const auto hash = is_hashed ? hash_of_version(file.get(), stat_of(attributes.status), hashes) : std::nullopt;
   NameMessage items;
   if (fetch.first_block == 0) {
     const bool is_dense = lseek(file.get(), 0, SEEK_HOLE) == static_cast<off_t>(size);
-    items = {
-        NameItem::of(NameItem::Kind::content, path, NameContent{hash.value_or(Sha256()), hash.has_value(), is_dense})};
+    items = {NameItem::of(NameItem::Kind::content, path,
+                          NameContent{hash.value_or(FileDigest()), hash.has_value(), is_dense})};
   }
   u64 at = fetch.first_block * kBlockBytes;
   for (u32 left = hash ? 0 : std::min(fetch.blocks, Fetch::kMostBlocks); left > 0 && at < size; --left) {

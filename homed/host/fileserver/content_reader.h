@@ -3,12 +3,12 @@
 #pragma once
 
 #include "homed/host/fileserver/name_protocol.h"
+#include "homed/host/store/files.h"
 
 namespace omig::host {
 
-// Returns `content` and `block` items, or none if the file is not as `attributes` say any more. The hashes of large
-// files are remembered in `cache_dir`.
+// Returns `content` and `block` items, or none if the file is not as `attributes` say any more.
 NameMessage read_content(const std::string& path, const NameAttributes& attributes, const Fetch& fetch,
-                         const std::string& cache_dir);
+                         const FileCatalogue& hashes);
 
 }  // namespace omig::host

@@ -62,14 +62,15 @@ FileServer::~FileServer() {
   if (thread_.joinable()) thread_.join();
 }
 
-void FileServer::add_session(Fd connection, const SessionNonce& nonce, const Token& secret, wire::Cipher cipher) {
+void FileServer::add_session(Fd connection, const SessionNonce& nonce, const Token& secret, wire::Cipher cipher,
+                             const DigestMethod& digests) {
   std::optional<Seals> seals = seals_of(secret, {.cipher = cipher}, true);
   if (!seals || !write_all(connection.get(), nonce.data(), nonce.size())) return;
   set_keepalive(connection.get());
   i32 key = 0;
   fill_random(&key, sizeof key);
   std::list<Session> one;
-  one.push_back({NameStream(std::move(connection), std::move(*seals), true), secret, key});
+  one.push_back({NameStream(std::move(connection), std::move(*seals), true), secret, key, digests});
   const std::lock_guard lock(mutex_);
   // While the thread hangs in a file system whose server is down, hosts had better not wait for it.
   constexpr std::chrono::seconds kHungAfter{3};
@@ -234,11 +235,12 @@ void FileServer::answer(WatchedTree& tree, Session& session, const NameMessage& 
     if (kind == Kind::list || kind == Kind::survey) tree.list(path, kind == Kind::survey, &answer);
     if (const auto file = kind == Kind::fetch ? tree.stable_file(path) : std::nullopt) {
       const Fetch fetch = question.as<Fetch>().value_or(Fetch());
-      const auto hash = [this, question, file] {
-        return read_content(question.path, *file, {.prefers_hash = 1}, cache_dir_);
+      const FileCatalogue hashes(cache_dir_, session.digests);
+      const auto hash = [question, file, hashes] {
+        return read_content(question.path, *file, {.prefers_hash = 1}, hashes);
       };
       if (fetch.blocks > 0)
-        std::ranges::move(read_content(path, *file, fetch, cache_dir_), std::back_inserter(answer));
+        std::ranges::move(read_content(path, *file, fetch, hashes), std::back_inserter(answer));
       else if (questions.size() == 2 && start_job(session, request.id, path, *file, hash))
         return;
     }

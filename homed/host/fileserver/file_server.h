@@ -24,7 +24,8 @@ class FileServer {
   ~FileServer();
 
   // Takes a connection whose hello homed has checked. Only the owner's thread may call this.
-  void add_session(Fd connection, const SessionNonce& nonce, const Token& secret, wire::Cipher cipher);
+  void add_session(Fd connection, const SessionNonce& nonce, const Token& secret, wire::Cipher cipher,
+                   const DigestMethod& digests);
   // Waits until all sessions have ended by themselves.
   void await_sessions();
 
@@ -46,6 +47,7 @@ class FileServer {
     NameStream stream;
     const Token secret;
     const i32 key;
+    const DigestMethod digests;
     std::deque<NameMessage> requests;  // They wait while the connection is full.
     std::map<pid_t, Member> members;
     PrefetchLists::Reader prefetched;

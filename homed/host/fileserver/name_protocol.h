@@ -12,7 +12,7 @@
 #include <string>
 #include <vector>
 
-#include "homed/host/store/sha256.h"
+#include "homed/host/store/file_digest.h"
 #include "lib/link/mac.h"
 #include "lib/link/sealed.h"
 
@@ -121,7 +121,7 @@ inline std::string directory_of(const std::string& path) {
 }
 
 struct NameContent {
-  Sha256 hash{};
+  FileDigest hash{};
   u32 has_hash = 0;
   u32 is_dense = 0;  // It has no holes.
 };

@@ -159,7 +159,7 @@ Mappings mappings_from(pid_t pid, std::vector<MapsLine> lines, FileCatalogue* fi
         vma.flags |= image::kSharedReadOnly;
       }
       vma.file = files->index_of(line, {&line + 1, std::to_address(result.lines.cend())});
-      const bool known_by_name = vma.file >= 0 && !files->files()[static_cast<size_t>(vma.file)].sha256_hex.empty();
+      const bool known_by_name = vma.file >= 0 && !files->files()[static_cast<size_t>(vma.file)].digest_hex.empty();
       if (!known_by_name && line.inode != 0) {  // how large it must be, each look says anew
         if (!mem) mem = Fd(open(proc_file(pid, "mem").c_str(), O_RDONLY | O_CLOEXEC));
         vma.file = files->nameless(line, line.offset + readable_bytes(mem.get(), line));
@@ -180,7 +180,7 @@ nlohmann::json files_to_json(std::span<const image::File> files) {
   nlohmann::json list = nlohmann::json::array();
   for (const image::File& f : files) {
     const u32 segment = f.segment == image::File::Segment::remote ? 0 : static_cast<u32>(f.segment);
-    list.push_back({f.path, f.size_bytes, f.sha256_hex, segment, f.home_device, f.home_inode});
+    list.push_back({f.path, f.size_bytes, f.digest_hex, segment, f.home_device, f.home_inode});
   }
   return list;
 }

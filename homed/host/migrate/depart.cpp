@@ -68,7 +68,7 @@ bool may_be_segment(const MapsLine& line) {
 class NativeSource final : public MoveSource {
  public:
   NativeSource(const DepartOptions& options, Attempt attempt)
-      : options_(options), attempt_(attempt), files_(options.cache_dir) {}
+      : options_(options), attempt_(attempt), files_(options.cache_dir, options.digests) {}
 
   pid_t pid() const override { return options_.pid; }
 

@@ -5,6 +5,7 @@
 
 #include "homed/host/migrate/pipeline.h"
 #include "homed/host/migrate/remote_destination.h"
+#include "homed/host/store/file_digest.h"
 
 namespace omig::host {
 
@@ -14,6 +15,7 @@ struct DepartOptions {
   RemoteOptions remote;
   std::string state_dir;       // of this node
   std::string cache_dir;       // Hashes of files are kept here.
+  DigestMethod digests;
   bool root_can_help = false;  // The caller has one user's rights, and root's mover takes what fails with needs_root.
   std::string home_name;
   u32 patience_s = 0;      // wire::Hello

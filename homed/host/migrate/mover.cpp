@@ -35,6 +35,7 @@ Expected<DepartOptions> parse_order(const Json& order, DepartOptions options) {
   if (!to || options.pid <= 0) return failure(ErrorCode::invalid, "the order to the mover is malformed");
   options.to = {*to, text_field(order, "node"), Ticket::from_json(order.value("ticket", Json()))};
   options.home_name = text_field(order, "home");
+  options.digests = DigestMethod::keyed_by(text_field(order, "digest_secret"));
   options.job = text_field(order, "job");
   options.patience_s = field<u32>(order, "patience", 0);
   options.may_cache = field(order, "cache", false);
@@ -116,7 +117,8 @@ class Mover {
     Token secret{};
     if (hex_decode(text_field(order, "nonce"), nonce.data(), nonce.size()) &&
         hex_decode(text_field(order, "secret"), secret.data(), secret.size()))
-      files_.add_session(std::move(connection), nonce, secret, wire::Cipher{field<u32>(order, "cipher", 0)});
+      files_.add_session(std::move(connection), nonce, secret, wire::Cipher{field<u32>(order, "cipher", 0)},
+                         DigestMethod::keyed_by(text_field(order, "digest_secret")));
   }
 
   void start(u64 id, DepartOptions options) {

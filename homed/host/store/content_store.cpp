@@ -5,18 +5,38 @@
 #include <fmt/format.h>
 #include <sys/statvfs.h>
 
+#include <climits>
+
 #include "homed/host/store/files.h"
+#include "homed/process/named_files.h"
+#include "lib/os/file.h"
 
 namespace omig::host {
 namespace {
 
-std::string path_of_content(const std::string& store, const struct stat& status) {
-  return fmt::format("{}/contents/{:x}-{}-{}-{}.{}-{}.{}", store, status.st_dev, status.st_ino, status.st_size,
-                     status.st_mtim.tv_sec, status.st_mtim.tv_nsec, status.st_ctim.tv_sec, status.st_ctim.tv_nsec);
+// A reference has the version of this node's file, and its path. It has the sticky bit, and is shorter than the file.
+constexpr off_t kMostReferenceBytes = 2 * PATH_MAX;
+
+std::string name_of_version(const struct stat& status) {
+  return fmt::format("{:x}-{}-{}-{}.{}-{}.{}", status.st_dev, status.st_ino, status.st_size, status.st_mtim.tv_sec,
+                     status.st_mtim.tv_nsec, status.st_ctim.tv_sec, status.st_ctim.tv_nsec);
 }
 
-bool write_pieces(int out, u64 size, const NextPiece& next_piece, const std::optional<Sha256>& expected) {
-  Sha256Hasher hasher;
+std::string path_of_content(const std::string& store, const struct stat& status) {
+  return store + "/contents/" + name_of_version(status);
+}
+
+Fd follow_reference(int reference) {
+  const std::string text = read_to_end(reference, kMostReferenceBytes).value_or("");
+  const size_t path_at = std::min(text.find('/'), text.size());
+  Fd own = open_named_file(text.substr(path_at));
+  struct stat status {};
+  return own && fstat(own.get(), &status) == 0 && name_of_version(status) == text.substr(0, path_at) ? std::move(own)
+                                                                                                     : Fd();
+}
+
+bool write_pieces(int out, u64 size, const NextPiece& next_piece, const std::optional<FileDigest>& expected) {
+  FileHasher hasher(expected ? DigestMethod::of(*expected) : DigestMethod());
   for (u64 done = 0; done < size;) {
     const std::shared_ptr<const std::string> piece = next_piece(done);
     if (!piece || write(out, piece->data(), piece->size()) != std::ssize(*piece)) return false;
@@ -24,6 +44,16 @@ bool write_pieces(int out, u64 size, const NextPiece& next_piece, const std::opt
     done += piece->size();
   }
   return !expected || hasher.finish() == expected;
+}
+
+void put_in_store(const std::string& store, const struct stat& version, mode_t mode,
+                  const std::function<bool(int out)>& fill) {
+  const std::string path = path_of_content(store, version);
+  const std::string temporary = fmt::format("{}.{}", path, gettid());
+  mkdir((store + "/contents").c_str(), 0700);
+  unlink(temporary.c_str());  // A leftover would keep its mode.
+  const Fd out(open(temporary.c_str(), O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, mode));
+  if (!out || !fill(out.get()) || rename(temporary.c_str(), path.c_str()) != 0) unlink(temporary.c_str());
 }
 
 // The store may be in memory, and homed trims it only now and then.
@@ -54,14 +84,28 @@ Fd open_own_file(const std::string& path, std::optional<u64> size) {
 
 Fd open_stored_content(const std::string& store, const struct stat& version) {
   Fd content(open(path_of_content(store, version).c_str(), O_RDONLY | O_CLOEXEC | O_NOFOLLOW));
-  if (!content || lseek(content.get(), 0, SEEK_END) != version.st_size)
-    return {};  // A power failure may leave it short.
+  struct stat status {};
+  if (!content || fstat(content.get(), &status) != 0) return {};
   note_use(content.get());
-  return content;
+  if (status.st_size == version.st_size) return content;
+  // A power failure may have left a copy short, and its bytes must not be taken for a reference.
+  return (status.st_mode & S_ISVTX) != 0 ? follow_reference(content.get()) : Fd();
+}
+
+Fd refer_to_own_file(const std::string& store, const struct stat& version, const image::File& file) {
+  if (version.st_size <= kMostReferenceBytes || !is_installed_file(file.path)) return {};
+  struct stat before {};
+  if (lstat(file.path.c_str(), &before) != 0 || !can_map_from(file.path) ||
+      !FileCatalogue(store).open_if_same(file.path, file, FileCatalogue::Reader::anybody))
+    return {};
+  const std::string text = name_of_version(before) + file.path;
+  put_in_store(store, version, S_ISVTX | 0600,
+               [&](int out) { return write(out, text.data(), text.size()) == std::ssize(text); });
+  return open_stored_content(store, version);
 }
 
 Fd store_content(const std::string& store, const struct stat& version, const NextPiece& next_piece,
-                 const std::optional<Sha256>& expected) {
+                 const std::optional<FileDigest>& expected) {
   constexpr u64 kMostInMemory = 64 << 20;
   const auto size = static_cast<u64>(version.st_size);
   if (store.empty() || !has_room_for(store, size)) {
@@ -69,12 +113,7 @@ Fd store_content(const std::string& store, const struct stat& version, const Nex
     if (!out || !write_pieces(out.get(), size, next_piece, expected)) return {};
     return Fd(open(fmt::format("/proc/self/fd/{}", out.get()).c_str(), O_RDONLY | O_CLOEXEC));
   }
-  const std::string path = path_of_content(store, version);
-  const std::string temporary = fmt::format("{}.{}", path, gettid());
-  mkdir((store + "/contents").c_str(), 0700);
-  const Fd out(open(temporary.c_str(), O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC | O_NOFOLLOW, 0600));
-  if (!out || !write_pieces(out.get(), size, next_piece, expected) || rename(temporary.c_str(), path.c_str()) != 0)
-    unlink(temporary.c_str());
+  put_in_store(store, version, 0600, [&](int out) { return write_pieces(out, size, next_piece, expected); });
   return open_stored_content(store, version);
 }
 

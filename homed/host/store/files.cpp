@@ -20,7 +20,7 @@
 
 #include "homed/host/store/content_store.h"
 #include "homed/host/store/file_memo.h"
-#include "homed/host/store/sha256.h"
+#include "homed/host/store/file_digest.h"
 #include "homed/node/cache.h"
 #include "lib/base/patience.h"
 #include "lib/os/file.h"
@@ -35,13 +35,13 @@ constexpr milliseconds kSendLimit{20'000};  // for each chunk
 FileMemo<std::string> known_hashes;
 FileMemo<FileId> known_ids;  // What id_in_maps() has found.
 
-std::string hex_of(Sha256Hasher& hasher) {
-  const std::optional<Sha256> hash = hasher.finish();
+std::string hex_of(FileHasher& hasher) {
+  const std::optional<FileDigest> hash = hasher.finish();
   return hash ? hex_encode(hash->data(), hash->size()) : "";
 }
 
-std::string sha256_of(int fd) {
-  Sha256Hasher hasher;
+std::string read_and_hash(int fd, const DigestMethod& method) {
+  FileHasher hasher(method);
   std::vector<u8> buffer(256 * 1024);
   off_t at = 0;
   for (;;) {
@@ -55,11 +55,17 @@ std::string sha256_of(int fd) {
 }
 
 // Returns where the hash of a file with this status is kept for later processes, and makes that directory.
-std::string make_hash_path(const std::string& state_dir, const struct stat& st) {
+std::string make_hash_path(const std::string& state_dir, const struct stat& st, const DigestMethod& method) {
   const std::string directory = state_dir + "/file-hashes";
   mkdir(directory.c_str(), 0700);
-  return fmt::format("{}/{:x}-{}-{}-{}.{:09}-{}.{:09}", directory, st.st_dev, st.st_ino, st.st_size, st.st_mtim.tv_sec,
-                     st.st_mtim.tv_nsec, st.st_ctim.tv_sec, st.st_ctim.tv_nsec);
+  return fmt::format("{}/{:x}-{}-{}-{}.{:09}-{}.{:09}{}", directory, st.st_dev, st.st_ino, st.st_size,
+                     st.st_mtim.tv_sec, st.st_mtim.tv_nsec, st.st_ctim.tv_sec, st.st_ctim.tv_nsec,
+                     hex_encode(method.key().data(), method.key().size()));
+}
+
+std::optional<std::string> known_hash(const struct stat& st, const DigestMethod& method) {
+  std::optional<std::string> hash = known_hashes.find(st);
+  return hash && DigestMethod::of(*hash) == method ? std::move(hash) : std::nullopt;
 }
 
 // The name comes from another node: it may be a device's, which even opening would wake. `as_nobody`: with the rights
@@ -144,14 +150,14 @@ FileCatalogue::Contents& FileCatalogue::own_contents() {
 std::string FileCatalogue::hash_of(int fd, const struct stat& st) const { return hash_of(fd, st, IfTaken::wait); }
 
 std::string FileCatalogue::hash_of(int fd, const struct stat& st, IfTaken if_taken) const {
-  if (auto known = known_hashes.find(st)) return std::move(*known);
+  if (auto known = known_hash(st, method_)) return std::move(*known);
   std::string hash = stored_hash_of(fd, st, if_taken);
   if (!hash.empty()) known_hashes.remember(st, hash);
   return hash;
 }
 
 std::string FileCatalogue::stored_hash_of(int fd, const struct stat& st, IfTaken if_taken) const {
-  const std::string name = make_hash_path(state_dir_, st);
+  const std::string name = make_hash_path(state_dir_, st, method_);
   if (std::string known = read_file(name, 64); known.size() == 64) return known;
   const std::string making = name + ".making";
   const Fd out(open(making.c_str(), O_WRONLY | O_CREAT | O_CLOEXEC, 0600));
@@ -159,7 +165,7 @@ std::string FileCatalogue::stored_hash_of(int fd, const struct stat& st, IfTaken
   // Many programs of one kind leave at the same time: the first reads the libraries, the others wait for it.
   if (out && wait_for_turn(out.get()))
     if (std::string known = read_file(name, 64); known.size() == 64) return known;
-  std::string hash = sha256_of(fd);
+  std::string hash = read_and_hash(fd, method_);
   if (hash.empty() || !out) return hash;
   const bool written = pwrite(out.get(), hash.data(), hash.size(), 0) == static_cast<ssize_t>(hash.size());
   if (!written || rename(making.c_str(), name.c_str()) != 0) unlink(making.c_str());
@@ -185,7 +191,7 @@ i32 FileCatalogue::index_of(const MapsLine& line, std::span<const MapsLine> late
   const std::string& path = line.path;
   struct stat st {};
   if (stat(path.c_str(), &st) != 0 || !S_ISREG(st.st_mode)) return -1;
-  std::optional<std::string> hash = known_hashes.find(st);
+  std::optional<std::string> hash = known_hash(st, method_);
   if (!hash || (id != FileId{st.st_dev, st.st_ino} && id != known_ids.find(st))) {
     const Fd fd(open(path.c_str(), O_RDONLY | O_CLOEXEC | O_NOCTTY | O_NONBLOCK));
     if (!fd || fstat(fd.get(), &st) != 0 || !S_ISREG(st.st_mode)) return -1;
@@ -221,14 +227,14 @@ std::vector<bool> FileCatalogue::same_as(std::span<const image::File> offered) c
 }
 
 Fd FileCatalogue::open_same(const image::File& file, Reader reader) {
-  if (file.sha256_hex.empty()) return Fd();
+  if (file.digest_hex.empty()) return Fd();
   if (Fd fd = open_if_same(file.path, file, reader)) return fd;
   Fd sent = open_if_same(sent_path(file), file);
   if (sent) note_use(sent.get());
   return mappable(std::move(sent), file.size_bytes);
 }
 
-Fd FileCatalogue::open_if_same(const std::string& path, const image::File& file, Reader reader) {
+Fd FileCatalogue::open_if_same(const std::string& path, const image::File& file, Reader reader) const {
   Fd fd = open_regular(path, reader == Reader::anybody && geteuid() == 0);
   struct stat st {};
   if (!fd || fstat(fd.get(), &st) != 0 || !S_ISREG(st.st_mode)) return Fd();
@@ -236,16 +242,18 @@ Fd FileCatalogue::open_if_same(const std::string& path, const image::File& file,
   // may be somebody else at the guest's home.
   const bool others_write = (st.st_mode & 022) != 0 || (st.st_uid != 0 && st.st_uid != geteuid());
   if (reader == Reader::anybody && others_write) return Fd();
-  if (static_cast<u64>(st.st_size) != file.size_bytes || hash_of(fd.get(), st) != file.sha256_hex) return Fd();
+  if (static_cast<u64>(st.st_size) != file.size_bytes) return Fd();
+  const FileCatalogue as_theirs(state_dir_, DigestMethod::of(file.digest_hex));
+  if (as_theirs.hash_of(fd.get(), st) != file.digest_hex) return Fd();
   return fd;
 }
 
 std::string FileCatalogue::sent_path(const image::File& file) const {
-  return fmt::format("{}/files/{}", state_dir_, file.sha256_hex);
+  return fmt::format("{}/files/{}", state_dir_, file.digest_hex);
 }
 
 bool FileCatalogue::can_be_sent(const image::File& file) {
-  return !file.sha256_hex.empty() && file.size_bytes > 0 && file.size_bytes <= kMostSentBytes;
+  return !file.digest_hex.empty() && file.size_bytes > 0 && file.size_bytes <= kMostSentBytes;
 }
 
 Fd FileCatalogue::receive(const image::File& file, Conversation& from, bool* alive) {
@@ -257,7 +265,8 @@ Fd FileCatalogue::receive(const image::File& file, Conversation& from, bool* ali
   Fd out(open(temporary.c_str(), O_RDWR | O_CREAT | O_TRUNC | O_CLOEXEC, 0600));
   std::vector<u8> buffer(kSendChunk);
   // The sender waits only so long for each chunk to be taken, and a slow node takes longer to hash a whole file.
-  Sha256Hasher hasher;
+  const DigestMethod method = DigestMethod::of(file.digest_hex);
+  FileHasher hasher(method);
   for (u64 at = 0; at < bytes;) {
     const u64 here = std::min<u64>(buffer.size(), bytes - at);
     *alive = from.read(buffer.data(), here, kSendLimit);
@@ -267,13 +276,13 @@ Fd FileCatalogue::receive(const image::File& file, Conversation& from, bool* ali
     if (out && write(out.get(), buffer.data(), here) != static_cast<ssize_t>(here)) out.reset();
     at += here;
   }
-  if (!out || !*alive || hex_of(hasher) != file.sha256_hex || rename(temporary.c_str(), path.c_str()) != 0) {
+  if (!out || !*alive || hex_of(hasher) != file.digest_hex || rename(temporary.c_str(), path.c_str()) != 0) {
     unlink(temporary.c_str());
     return Fd();
   }
   if (struct stat stored{}; fstat(out.get(), &stored) == 0) {
-    known_hashes.remember(stored, file.sha256_hex);
-    write_file_in_place(make_hash_path(state_dir_, stored), file.sha256_hex);
+    known_hashes.remember(stored, file.digest_hex);
+    write_file_in_place(make_hash_path(state_dir_, stored, method), file.digest_hex);
   }
   out.reset();  // it must not be open for writing where it is mapped
   keep_newest(state_dir_ + "/files", ~size_t{0}, kMostFileBytes);
@@ -324,7 +333,7 @@ i32 FileCatalogue::nameless(const MapsLine& line, u64 size_bytes) {
 i32 FileCatalogue::segment(const MapsLine& line, u64 size_bytes, const Segment& segment) {
   const i32 index = nameless(line, size_bytes);
   image::File& file = own_contents().files[static_cast<size_t>(index)];
-  file.sha256_hex.clear();
+  file.digest_hex.clear();
   own_contents().seen.erase(index);  // what lies in it is sent
   file.segment = segment.named ? image::File::Segment::file : image::File::Segment::memory;
   file.home_device = segment.file.device;

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 // Files verified by content. A library that both nodes have is mapped on each from its own disk instead of being
-// shipped; "the same" means size and SHA-256, never the name alone. Hashes are remembered in memory and in the state
+// shipped; "the same" means size and digest, never the name alone. Hashes are remembered in memory and in the state
 // directory by device, inode, size and the times of its last change, so a library is read once.
 //
 // A file that the target has not got, or another one under its name, is sent whole before the program is frozen, if it
-// is not too large, and kept in the state directory by its SHA-256: the next program that has it mapped finds it.
+// is not too large, and kept in the state directory by its digest: the next program that has it mapped finds it.
 #pragma once
 
 #include <sys/stat.h>
@@ -18,6 +18,7 @@
 #include <vector>
 
 #include "homed/host/ptrace/proc.h"
+#include "homed/host/store/file_digest.h"
 #include "homed/process/sharing.h"
 #include "lib/image/image.h"
 #include "lib/link/conversation.h"
@@ -43,7 +44,11 @@ bool send_file(Conversation& to, int fd, const image::File& file);
 // several threads may call open_same() and receive() of one catalogue at once.
 class FileCatalogue {
  public:
-  explicit FileCatalogue(std::string state_dir) : state_dir_(std::move(state_dir)) {}
+  // `method` is for the files that it adds. Those that another node names are checked as their digests say.
+  explicit FileCatalogue(std::string state_dir, const DigestMethod& method = {})
+      : state_dir_(std::move(state_dir)), method_(method) {}
+
+  const DigestMethod& method() const { return method_; }
 
   // Index in files() of the file behind a mapping, added (and hashed) at need. -1: not a file whose content can be
   // relied on (gone, special, changed under the mapping): then its bytes are shipped.
@@ -54,7 +59,9 @@ class FileCatalogue {
   // `anybody`: root opens for a stranger, who may read only what everybody may.
   enum class Reader { self, anybody };
   Fd open_same(const image::File& file, Reader reader = Reader::self);
-  // Returns the SHA-256 in hexadecimal, or an empty text if the file cannot be read.
+  // The same, but only under this path.
+  Fd open_if_same(const std::string& path, const image::File& file, Reader reader = Reader::self) const;
+  // Returns the digest in hexadecimal, or an empty text if the file cannot be read.
   std::string hash_of(int fd, const struct stat& st) const;
   // Whether it is worth being sent.
   static bool can_be_sent(const image::File& file);
@@ -96,10 +103,10 @@ class FileCatalogue {
   std::string stored_hash_of(int fd, const struct stat& st, IfTaken if_taken) const;
   void hash_untaken(std::span<const MapsLine> lines) const;
 
-  Fd open_if_same(const std::string& path, const image::File& file, Reader reader = Reader::self);
   std::string sent_path(const image::File& file) const;
 
   std::string state_dir_;
+  DigestMethod method_;
   std::shared_ptr<Contents> contents_;  // Null while the catalogue is empty.
 };
 

@@ -100,7 +100,7 @@ struct PinPlan {
   u64 offset = 0;
   u64 bytes = 0;
   std::string known_path;
-  std::string sha256_hex;  // With this the next node can map a copy of its own.
+  std::string digest_hex;  // With this the next node can map a copy of its own.
   bool is_paged = false;
   std::shared_ptr<OpenFile> posted_for;
 };
@@ -116,7 +116,7 @@ bool pin_file(const Request& request, const Mapping& mapping, const struct stat&
   const FileId id = plan.is_paged ? FileId{status.st_dev, status.st_ino} : id_in_maps(copy->get(), status);
   request.guest().held_files.note_mapping(id, copy);
   const image::File file{plan.known_path.empty() ? request.home.path_of(mapping.fd) : plan.known_path,
-                         static_cast<u64>(home_file.st_size), plan.sha256_hex};
+                         static_cast<u64>(home_file.st_size), plan.digest_hex};
   const u64 access = plan.is_paged ? PROT_READ : PROT_NONE;
   const u64 flags = mapping.type() | MAP_FIXED_NOREPLACE;
   if (DescriptorTable& table = cached::table_of(request); plan.posted_for)
@@ -234,7 +234,7 @@ Verdict map_cached_file(Request& request) {
   guest.cache.descriptors.lock(file)->mapped = copy;
   PinPlan plan = plan_for_copy(mapping);
   plan.known_path = walk.node->path;
-  plan.sha256_hex = guest.cache.contents.known_hash(*walk.node);
+  plan.digest_hex = guest.cache.contents.known_hash(*walk.node);
   if (mapping.offset % kPageSize == 0 && mapping.offset < walk.node->size() &&
       guest.account.get().address_space_bytes.soft == RLIM_INFINITY)
     plan.posted_for = file;
