@@ -4,6 +4,7 @@
 #include <sys/syscall.h>
 
 #include <random>
+#include <thread>
 
 #include "homed/host/files/descriptor_table.h"
 
@@ -139,6 +140,24 @@ TEST_F(FileLayerTest, HomeEndsWithTheTableThatTheKernelWouldHave) {
       ASSERT_EQ(text_of(home), text_of(model)) << "step " << step;
     }
   }
+}
+
+TEST_F(FileLayerTest, ACallThatMayWaitLongHoldsUpNoOther) {
+  constexpr std::chrono::hours kLong{1};
+  for (const bool is_posted : {true, false}) {
+    const u64 batch = outbox.post({SYS_umask}, {}, {}, kLong);
+    std::thread sender(std::exchange(worker, nullptr));
+    outbox.call_when_due([] {}, kLong);
+    EXPECT_EQ(outbox.post({SYS_umask}, {}, {}, kLong), batch);
+    EXPECT_FALSE(outbox.is_done(batch));
+    if (is_posted)
+      outbox.post({SYS_umask});
+    else
+      outbox.call_when_due([] {});
+    sender.join();
+    EXPECT_TRUE(outbox.is_done(batch));
+  }
+  EXPECT_EQ(calls, 5);
 }
 
 TEST_F(FileLayerTest, HomeHearsOnlyOfWhatStaysOpenOrMayEndALock) {

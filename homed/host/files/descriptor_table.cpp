@@ -20,6 +20,12 @@ bool can_post_close(const OpenFile& file) {
   return file.closes_at_once || (file.type == OpenFile::Type::other && file.numbers.size() > 1);
 }
 
+// A program that writes whole buffers to a file leaves its readers behind by itself.
+std::chrono::milliseconds delay_of_write(const OpenFile& file, size_t bytes) {
+  constexpr size_t kBufferBytes = 4'096;
+  return file.type == OpenFile::Type::file && bytes >= kBufferBytes ? Outbox::kLater : Outbox::kSoon;
+}
+
 wire::PostedCall duplication(u32 nr, u64 from, u64 to, bool closes_on_exec) {
   return {nr, {from, to, closes_on_exec ? u64{O_CLOEXEC} : 0}};
 }
@@ -213,9 +219,11 @@ bool DescriptorTable::set_closes_on_exec(HomeFd fd, std::optional<bool> closes) 
   return true;
 }
 
+// An offset that no other process shares shows only in /proc.
 void DescriptorTable::hold_back(const FilePtr& file) {
-  if (unpublished_.empty()) outbox_.call_when_due([this] { publish_overdue(); });
-  unpublished_.insert(file);
+  if (!unpublished_.insert(file).second) return;
+  const bool is_private_offset = file->sharing == Sharing::none && !is_only_here(*file);
+  outbox_.call_when_due([this] { publish_overdue(); }, is_private_offset ? Outbox::kLater : Outbox::kSoon);
 }
 
 void DescriptorTable::set_offset(const Locked& file, u64 offset) {
@@ -245,7 +253,8 @@ void DescriptorTable::publish(const FilePtr& file) {
       outbox_.post(duplication(wire::kPostDuplicate, first, number, closes(number)));
   }
   if (std::exchange(file->is_offset_ahead, false))
-    outbox_.post({file->has_lasting_offsets ? SYS_lseek : wire::kPostSkipEntries, {first, *file->offset, SEEK_SET}});
+    outbox_.post({file->has_lasting_offsets ? SYS_lseek : wire::kPostSkipEntries, {first, *file->offset, SEEK_SET}}, {},
+                 {}, file->sharing == Sharing::none ? Outbox::kLater : Outbox::kSoon);
 }
 
 void DescriptorTable::publish_held_back() {
@@ -269,7 +278,7 @@ void DescriptorTable::publish_overdue() {
   reading_.is_overdue = reading_.has_shared_offset();
   if (reading_.is_overdue) empty_read_channel(false);
   publish_held_back();
-  if (channel_file_) outbox_.call_when_due([this] { publish_overdue(); });
+  if (channel_file_) outbox_.call_when_due([this] { publish_overdue(); }, channel_delay_);
 }
 
 void DescriptorTable::post_change(const Locked& file, wire::PostedCall call, std::span<const u8> bytes) {
@@ -277,7 +286,7 @@ void DescriptorTable::post_change(const Locked& file, wire::PostedCall call, std
   call.args[0] = file->numbers.front();
   if (!file->late)
     file->late = LateError::of(file->path.empty() ? "descriptor " + std::to_string(call.args[0]) : file->path);
-  file->last_batch = outbox_.post(call, bytes, file->late);
+  file->last_batch = outbox_.post(call, bytes, file->late, delay_of_write(*file.file, bytes.size()));
   ++file->uses;
   changed_at_.at(file->status.st_ino % changed_at_.size()) = next_tick();
 }
@@ -313,6 +322,7 @@ Fd DescriptorTable::open_channel(const Locked& file, HomeFd fd) {
   Fd guests_end = channel_.open();
   if (guests_end) channel_file_ = file.file;
   channel_idle_turns_ = 0;
+  channel_delay_ = Outbox::kSoon;
   outbox_.call_when_due([this] { publish_overdue(); });
   return guests_end;
 }
@@ -323,6 +333,7 @@ void DescriptorTable::empty_channel(bool closes) {
   if (const syscalls::Bytes bytes = channel_.take(closes); !bytes.empty()) {
     post_write({{}, channel_file_}, {SYS_write}, bytes);
     channel_file_->small_writes = {};
+    channel_delay_ = delay_of_write(*channel_file_, bytes.size());
     channel_idle_turns_ = 0;
   }
   if (closes) channel_file_.reset();

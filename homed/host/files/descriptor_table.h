@@ -149,7 +149,8 @@ class DescriptorTable {
   WriteChannel channel_;
   FilePtr channel_file_;
   u32 channel_idle_turns_ = 0;
-  std::array<u64, 61> changed_at_{};  // This is the tick of the last posted change, by a hash of the inode.
+  std::chrono::milliseconds channel_delay_{};  // The next writes are expected to be like the last.
+  std::array<u64, 61> changed_at_{};           // This is the tick of the last posted change, by a hash of the inode.
 };
 
 }  // namespace omig::host

@@ -30,7 +30,8 @@ void Outbox::append(wire::PostedCall call, std::span<const u8> bytes, const std:
   std::copy_n(bytes.data(), bytes.size(), batch.bytes.data() + batch.bytes.size() - bytes.size());
 }
 
-u64 Outbox::post(wire::PostedCall call, std::span<const u8> bytes, const std::shared_ptr<LateError>& late) {
+u64 Outbox::post(wire::PostedCall call, std::span<const u8> bytes, const std::shared_ptr<LateError>& late,
+                 std::chrono::milliseconds within) {
   constexpr size_t kMostInOne = wire::kMostBatchBytes - sizeof call;
   const std::lock_guard lock(mutex_);
   if (is_closed_) return 0;
@@ -38,21 +39,29 @@ u64 Outbox::post(wire::PostedCall call, std::span<const u8> bytes, const std::sh
   for (; bytes.size() > kMostInOne; bytes = bytes.subspan(kMostInOne), call.args[4] += kMostInOne)
     append(call, bytes.first(kMostInOne), late);
   append(call, bytes, late);
+  batches_.back().due = std::min(batches_.back().due, Clock::now() + within);
   if (late && !late->file.empty()) last_write_ = last_;
   wake_worker();
   return last_;
 }
 
-void Outbox::call_when_due(std::function<void()> prepare) {
+void Outbox::call_when_due(std::function<void()> prepare, std::chrono::milliseconds within) {
   const std::lock_guard lock(mutex_);
+  prepare_due_ = std::min(prepare_ ? prepare_due_ : Clock::time_point::max(), Clock::now() + within);
   prepare_ = std::move(prepare);
   wake_worker();
+}
+
+// Sealed batches do not count, because they are sent at once.
+Outbox::Clock::time_point Outbox::next_due() const {
+  return std::min(prepare_ ? prepare_due_ : Clock::time_point::max(),
+                  sealed_ < last_ ? batches_.back().due : Clock::time_point::max());
 }
 
 void Outbox::wake_worker() {
   if (!std::exchange(has_worker_, true))
     transport_.start_worker([this] { send_when_due(); });
-  else if (sent_ < sealed_)
+  else if (sent_ < sealed_ || next_due() < worker_wakes_at_)
     due_.notify_one();
 }
 
@@ -75,13 +84,12 @@ void Outbox::send_up_to(Lock& lock, u64 number) {
 }
 
 void Outbox::send_when_due() {
-  constexpr std::chrono::milliseconds kGatherFor{8};
   Lock lock(mutex_);
   while (!is_closed_ && (prepare_ || sent_ < last_)) {
-    const auto end = std::chrono::steady_clock::now() + kGatherFor;
-    while (std::chrono::steady_clock::now() < end &&
-           due_.wait_until(lock, end, [&] { return sent_ < sealed_ && !is_closed_; }))
-      send_up_to(lock, sealed_);
+    if (worker_wakes_at_ = next_due(); Clock::now() < worker_wakes_at_) {
+      sent_ < sealed_ ? send_up_to(lock, sealed_) : void(due_.wait_until(lock, worker_wakes_at_));
+      continue;
+    }
     if (const std::function<void()> prepare = std::exchange(prepare_, nullptr)) {
       lock.unlock();
       prepare();
@@ -151,6 +159,7 @@ void Outbox::close() {
   const std::lock_guard lock(mutex_);
   is_closed_ = true;
   progress_.notify_all();
+  due_.notify_one();
 }
 
 }  // namespace omig::host

@@ -4,6 +4,7 @@
 #pragma once
 
 #include <atomic>
+#include <chrono>
 #include <condition_variable>
 #include <deque>
 #include <functional>
@@ -34,13 +35,18 @@ class Outbox {
     std::function<void(std::function<void()>)> start_worker;
   };
 
+  // These say for how long a call may wait for others to travel with it. Each batch wakes threads on both nodes, so
+  // what nobody follows closely waits longer.
+  static constexpr std::chrono::milliseconds kSoon{8}, kLater{50};
+
   // Batches are numbered from above `first_seq`.
   Outbox(u64 first_seq, Transport transport) : transport_(std::move(transport)), done_(first_seq | wire::kBatchSeq) {}
 
-  // Returns the number of its batch, which is sent within a few milliseconds.
-  u64 post(wire::PostedCall call, std::span<const u8> bytes = {}, const std::shared_ptr<LateError>& late = {});
-  // Has `prepare` called once, without a lock, before the next batch that is sent for its age.
-  void call_when_due(std::function<void()> prepare);
+  // Returns the number of its batch.
+  u64 post(wire::PostedCall call, std::span<const u8> bytes = {}, const std::shared_ptr<LateError>& late = {},
+           std::chrono::milliseconds within = kSoon);
+  // Has `prepare` called once, without a lock, at the latest before the next batch that is sent for its age.
+  void call_when_due(std::function<void()> prepare, std::chrono::milliseconds within = kSoon);
   // Sends everything now, or has a worker do that. Returns the number for a fence, or 0 if home has done it all.
   u64 flush(bool may_block);
   bool is_done(u64 number) const { return number <= done_ || is_closed_; }
@@ -55,7 +61,9 @@ class Outbox {
 
  private:
   using Lock = std::unique_lock<std::mutex>;
+  using Clock = std::chrono::steady_clock;
   struct Batch {
+    Clock::time_point due = Clock::time_point::max();
     syscalls::Bytes bytes;
     size_t last_call_at = 0;
     std::vector<std::shared_ptr<LateError>> errors;  // There is one for each call.
@@ -63,6 +71,7 @@ class Outbox {
 
   void append(wire::PostedCall call, std::span<const u8> bytes, const std::shared_ptr<LateError>& late);
   void send_up_to(Lock& lock, u64 number);
+  Clock::time_point next_due() const;
   void wake_worker();
   void send_when_due();
 
@@ -76,6 +85,7 @@ class Outbox {
   u64 sent_ = done_, sealed_ = done_, last_ = done_, last_write_ = 0;
   bool is_sending_ = false, has_worker_ = false;
   std::function<void()> prepare_;
+  Clock::time_point prepare_due_, worker_wakes_at_;
   std::set<std::shared_ptr<LateError>> failed_;
 };
 
