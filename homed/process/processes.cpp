@@ -104,13 +104,15 @@ bool was_reniced(const Process& p) {
 
 constexpr u64 kYoung_ms = 3'000;
 
-// A stage of a pipeline never sleeps while its pipe stays full. Its reads may as well be of files, so they count only
-// while it is young.
+// A stage of a pipeline never sleeps while its pipe stays full. Its reads may as well be of files, so outside a shell's
+// pipeline they count only while it is young.
 StreamUse stream_use_of(const Process& p, bool keeps_sleeping, const Answer& io) {
+  if (writes_often(p.pid, io) && writes_to_sibling(p.pid, p.parent_pid)) return StreamUse::busy_stage;
+  if (reads_often(p.pid, io) && reads_from_sibling(p.pid, p.parent_pid)) return StreamUse::busy_stage;
   const bool is_young = p.age_ms < kYoung_ms;
   if (!keeps_sleeping && !is_young) return StreamUse::none;
   if (!reads_from_stream(p.pid)) return is_young && feeds_stream(p.pid, io) ? StreamUse::stage : StreamUse::none;
-  return keeps_sleeping || reads_often(p.pid, io) ? StreamUse::busy_reader : StreamUse::stage;
+  return keeps_sleeping || reads_often(p.pid, io) ? StreamUse::busy_stage : StreamUse::stage;
 }
 
 void note_steadiness(Process& p, const Answer& io) {
@@ -127,7 +129,7 @@ void note_steadiness(Process& p, const Answer& io) {
 
 bool is_young_stage(const Process& p) {
   if (p.age_ms >= kYoung_ms || p.stream_use == StreamUse::none) return false;
-  return p.stream_use == StreamUse::busy_reader || (!p.is_steady && !p.is_worker);
+  return p.stream_use == StreamUse::busy_stage || (!p.is_steady && !p.is_worker);
 }
 
 u64 sleeps_of(pid_t pid) {
@@ -228,9 +230,11 @@ void Processes::find_workers() {
   }
 }
 
-bool Processes::consumes_stream(const Process& p) {
-  return p.age_ms < kYoung_ms && reads_from_stream(p.pid) &&
-         reads_often(p.pid, onlooker_.ask({Look::io, p.pid, p.answerable}));
+bool Processes::uses_stream(const Process& p) {
+  if (p.age_ms >= kYoung_ms) return false;
+  const bool reads = reads_from_stream(p.pid), writes = has_own_output_pipe(p.pid, p.parent_pid);
+  const Answer io = reads || writes ? onlooker_.ask({Look::io, p.pid, p.answerable}) : Answer();
+  return (reads && reads_often(p.pid, io)) || (writes && feeds_stream(p.pid, io));
 }
 
 void Processes::discount_waiting_ancestors(const Process& p) {

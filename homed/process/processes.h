@@ -31,8 +31,8 @@ namespace omig {
 // What a process' standard input and output say about how often it would wait for home.
 enum class StreamUse : u8 {
   none,
-  stage,        // It reads from a pipe or a socket, or seems to write much to one.
-  busy_reader,  // It seems to read one all the time.
+  stage,       // It reads from a pipe or a socket, or seems to write much to one.
+  busy_stage,  // It seems to read one all the time, or to write as often to the next stage of a pipeline.
 };
 
 struct Process {
@@ -139,8 +139,8 @@ class Processes {
   std::optional<Process> examine(pid_t pid, i64 now_ms);
   // Shells and drivers that sleep while this process runs are no load, although they have just been running.
   void discount_waiting_ancestors(const Process& p);
-  // Returns true if it seems to read a pipe or socket all the time, even if that never makes it sleep.
-  bool consumes_stream(const Process& p);
+  // Returns true if it seems to read or feed a pipe or socket all the time, even if that never makes it sleep.
+  bool uses_stream(const Process& p);
   // Returns the CPUs that all but short programs have used at home, over the scans since the last call.
   double take_computing_cpus();
   std::map<pid_t, Process>& all() { return processes_; }

@@ -5,6 +5,7 @@
 #include <poll.h>
 #include <unistd.h>
 
+#include <algorithm>
 #include <array>
 
 #include "homed/process/proc.h"
@@ -24,6 +25,31 @@ FileKind kind_behind(const std::string& link) {
   return text.starts_with("socket:") ? FileKind::socket : FileKind::other;
 }
 
+std::string pipe_behind(const std::string& link) {
+  std::array<char, 32> text{};
+  const ssize_t length = readlink(link.c_str(), text.data(), text.size() - 1);
+  return length > 0 && std::string_view(text.data()).starts_with("pipe:") ? text.data() : "";
+}
+
+// A shell starts the stages one after the other, so only neighbours are looked at.
+bool shares_pipe_with_sibling(pid_t pid, pid_t parent, const char* own_end, const char* other_end) {
+  constexpr std::ptrdiff_t kMostDistance = 2;
+  const std::string pipe = pipe_behind(proc_file(pid, own_end));
+  if (pipe.empty()) return false;
+  const std::vector<pid_t> siblings = parse_pids(read_file(task_file(parent, parent, "children")));
+  const std::ptrdiff_t own = std::ranges::find(siblings, pid) - siblings.begin();
+  return std::any_of(siblings.begin() + std::max<std::ptrdiff_t>(own - kMostDistance, 0),
+                     siblings.begin() + std::min(own + kMostDistance + 1, std::ssize(siblings)),
+                     [&](pid_t other) { return other != pid && pipe_behind(proc_file(other, other_end)) == pipe; });
+}
+
+// Compilers and interpreters that load their files make fewer calls.
+bool calls_often(pid_t pid, const Answer& io, const char* counter) {
+  constexpr u64 kMostCpuPerCall_ns = 300'000;
+  const u64 calls = io ? leading_integer<u64>(status_field(*io, counter)) : 0;
+  return calls * kMostCpuPerCall_ns > process_cpu_ns(pid);
+}
+
 }  // namespace
 
 bool reads_from_stream(pid_t pid) {
@@ -37,11 +63,15 @@ bool reads_from_stream(pid_t pid) {
   return state.revents != POLLHUP;
 }
 
-// Compilers and interpreters that load their files make fewer reads.
-bool reads_often(pid_t pid, const Answer& io) {
-  constexpr u64 kMostCpuPerRead_ns = 300'000;
-  const u64 reads = io ? leading_integer<u64>(status_field(*io, "syscr")) : 0;
-  return reads * kMostCpuPerRead_ns > process_cpu_ns(pid);
+bool reads_often(pid_t pid, const Answer& io) { return calls_often(pid, io, "syscr"); }
+bool writes_often(pid_t pid, const Answer& io) { return calls_often(pid, io, "syscw"); }
+
+bool writes_to_sibling(pid_t pid, pid_t parent) { return shares_pipe_with_sibling(pid, parent, "fd/1", "fd/0"); }
+bool reads_from_sibling(pid_t pid, pid_t parent) { return shares_pipe_with_sibling(pid, parent, "fd/0", "fd/1"); }
+
+bool has_own_output_pipe(pid_t pid, pid_t parent) {
+  const std::string pipe = pipe_behind(proc_file(pid, "fd/1"));
+  return !pipe.empty() && pipe != pipe_behind(proc_file(parent, "fd/1"));
 }
 
 // Build tools give each job a pipe for its few messages.

@@ -10,7 +10,14 @@ namespace omig {
 // is empty and has no writer.
 bool reads_from_stream(pid_t pid);
 bool reads_often(pid_t pid, const Answer& io);
+bool writes_often(pid_t pid, const Answer& io);
 // Returns true if its standard output is a pipe or a socket, and it has written much, wherever to.
 bool feeds_stream(pid_t pid, const Answer& io);
+// These return true if a pipe leads from its standard output to a sibling's standard input, or the other way round.
+// That is a shell's pipeline, unlike the pipes through which build tools collect their jobs' messages.
+bool writes_to_sibling(pid_t pid, pid_t parent);
+bool reads_from_sibling(pid_t pid, pid_t parent);
+// Returns true if its standard output is a pipe, and not the one that its parent has there.
+bool has_own_output_pipe(pid_t pid, pid_t parent);
 
 }  // namespace omig

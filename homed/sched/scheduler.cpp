@@ -6,6 +6,7 @@
 #include <set>
 
 #include "homed/node/processors.h"
+#include "homed/sched/system_time.h"
 #include "lib/cluster/explain.h"
 #include "lib/cluster/short_runs.h"
 
@@ -148,8 +149,10 @@ cluster::Candidate candidate_of(Daemon& d, const VisitorKey& key, const Visitor&
 cluster::Program rates_at_home(const Daemon& d, const Process& p) {
   const double cpu = std::max(p.cpu_per_s, cluster::kLeastCpu_per_s);
   cluster::Program rates{.bytes_per_s = p.bytes_per_s / cpu};
-  (d.settings.cache && p.stream_use != StreamUse::busy_reader ? rates.local_calls_per_s : rates.calls_per_s) =
+  (d.settings.cache && p.stream_use != StreamUse::busy_stage ? rates.local_calls_per_s : rates.calls_per_s) =
       p.calls_per_s / cpu;
+  if (p.has_run && p.moves == 0)
+    rates.local_calls_per_s = std::max(rates.local_calls_per_s, system_time_of(p.pid).calls_per_s());
   // The child of a guest is born twice, and comes home to execute its program. That costs as much as this many calls.
   constexpr double kCallsPerChild = 60;
   rates.calls_per_s += 1000 * kCallsPerChild * p.children / static_cast<double>(std::max<u64>(p.cpu_ms, 10));

@@ -12,7 +12,9 @@
 
 #include "homed/node/processors.h"
 #include "homed/process/ledger.h"
+#include "homed/process/streams.h"
 #include "homed/sched/scheduler.h"
+#include "homed/sched/system_time.h"
 #include "lib/cluster/explain.h"
 #include "lib/cluster/refusal.h"
 #include "lib/cluster/short_runs.h"
@@ -34,6 +36,28 @@ std::string program_of(pid_t pid) {
   char path[PATH_MAX];
   const ssize_t length = readlink((proc_file(pid, "exe")).c_str(), path, sizeof(path));
   return length > 0 ? std::string(path, static_cast<size_t>(length)) : "";
+}
+
+// Runs that read a pipe or a socket, or were given a pipe to write to, have a history of their own. Its name ends so.
+const std::string kOnStream = " (on a stream)";
+
+bool is_stage(const Process& p) {
+  return writes_to_sibling(p.pid, p.parent_pid) || reads_from_sibling(p.pid, p.parent_pid);
+}
+
+// At home, the calls on a pipe look like those on a file. So only a visit shows that such runs seldom wait away.
+cluster::StartWish wish_of(const cluster::Programs& programs, const std::string& name) {
+  const cluster::Program* const known = programs.find(name);
+  const cluster::StartWish wish = cluster::start_wish(known);
+  const bool is_untried = wish == cluster::StartWish::at_once && name.ends_with(kOnStream) && !known->was_away;
+  return is_untried ? cluster::StartWish::after_a_while : wish;
+}
+
+// libomig.so knows only the program, and not its input.
+bool is_ever_placed_at_once(const cluster::Programs& programs, std::string name) {
+  if (name.ends_with(kOnStream)) name.resize(name.size() - kOnStream.size());
+  return wish_of(programs, name) == cluster::StartWish::at_once ||
+         wish_of(programs, name + kOnStream) == cluster::StartWish::at_once;
 }
 
 // A descriptor each, and the others need some too.
@@ -91,7 +115,8 @@ awaitable<bool> turns_out_to_compute(pid_t pid, asio::steady_timer& timer) {
     co_await net::pause(timer, milliseconds(cluster::kAWhile_ms));
     if (!process_cpu_ns(pid)) break;
     const u64 now = sleeps_of(pid);
-    if (std::exchange(sleeps, now) == now && cpu_ms_of(pid) >= cluster::kShowsByCpu_ms && is_runnable(pid))
+    if (std::exchange(sleeps, now) == now && cpu_ms_of(pid) >= cluster::kShowsByCpu_ms && is_runnable(pid) &&
+        !system_time_of(pid).may_be_high())
       co_return true;
   }
   co_return false;
@@ -108,12 +133,16 @@ bool Starts::begin_run(pid_t pid) {
   // Each script is a program of its own, and so are the children of each.
   if (process != d_.processes.all().end() && name.find('/' + process->second.name) == std::string::npos)
     name += ' ' + process->second.name;
-  if (is_fork) name += " (fork)";
+  if (is_fork)
+    name += " (fork)";
+  else if (reads_from_stream(pid) ||
+           (process != d_.processes.all().end() && has_own_output_pipe(pid, process->second.parent_pid)))
+    name += kOnStream;
   const bool watched = runs_.contains(pid);
   if (watched) conclude(pid);  // it has become another program
   const cluster::Program* known = d_.programs.find(name);
   const auto wish =
-      is_fork ? cluster::fork_wish(known, cpu_ms_of(pid), process->second.rss_bytes) : cluster::start_wish(known);
+      is_fork ? cluster::fork_wish(known, cpu_ms_of(pid), process->second.rss_bytes) : wish_of(d_.programs, name);
   if (process != d_.processes.all().end()) {
     process->second.program = name;
     // It runs just now, of course: it has told us so.
@@ -154,7 +183,7 @@ awaitable<void> Starts::await_placement(pid_t pid) {
   const std::string name = run->second.name;
   if (const std::shared_ptr<asio::steady_timer> placed = run->second.placed)
     co_await placed->async_wait(kCompletion);
-  else if (cluster::start_wish(d_.programs.find(name)) != cluster::StartWish::at_once || !d_.config.balance)
+  else if (!is_ever_placed_at_once(d_.programs, name) || !d_.config.balance)
     known_.set(pid, false);
   // It has slept for our sake, and is none the less a program that computes and talks to nobody.
   const auto process = d_.processes.all().find(pid);
@@ -237,6 +266,8 @@ awaitable<void> Starts::watch(pid_t pid, asio::posix::stream_descriptor end) {
       co_return;
     }
     note_cpu(pid);
+    if (const auto run = runs_.find(pid); run != runs_.end() && run->second.node == 0)
+      run->second.so_far.local_calls_per_s = system_time_of(pid).calls_per_s();
   }
   co_await end.async_wait(asio::posix::stream_descriptor::wait_read, kCompletion);
   ended(pid);
@@ -276,6 +307,12 @@ cluster::StartView Starts::view_of(const Process& p, const Search& search) {
   // The end of a process whose run is not watched would show only at the next scan.
   for (auto& [pid, other] : d_.processes.all())
     if (other.state == 'R' && !runs_.contains(pid) && !process_cpu_ns(pid)) other.meter.forget();
+  // A new stage of a pipeline has its program's demand, although it may only be waiting for this very process.
+  for (auto& [pid, other] : d_.processes.all())
+    if (const auto run = runs_.find(pid); pid != p.pid && other.where == Where::home && other.meter.demand() > 0 &&
+                                          run != runs_.end() && !run->second.placed &&
+                                          run->second.name.ends_with(kOnStream) && !is_runnable(pid))
+      other.meter.forget();
   cluster::StartView view{.asked = search.asked, .waited_s = search.waited_s, .last_offers = search.last_offers};
   view.job = cluster::start_candidate(d_.programs.find(p.program), p.pid, d_.config.id);
   view.job.rss_bytes = std::max(view.job.rss_bytes, bytes_to_carry(p));
@@ -391,7 +428,9 @@ awaitable<void> Starts::place(pid_t pid, i64 began_ms, bool wait_a_while) {
   for (u32 steps = 0; steps < kMostSteps;) {
     const Process* const p = still(pid, began_ms);
     if (p == nullptr || p->children > 0) co_return;
-    if ((wait_a_while || p->is_fork) && (!is_runnable(pid) || d_.processes.consumes_stream(*p))) co_return;
+    if ((wait_a_while || p->is_fork) && (!is_runnable(pid) || d_.processes.uses_stream(*p))) co_return;
+    // Most pipelines are over before a move has paid, so an untried stage is left to balancing.
+    if ((wait_a_while || p->is_fork) && steps == 0 && is_stage(*p)) co_return;
     if (p->is_fork && !has_turn(d_, p->rss_bytes)) co_return;
     if (d_.on_their_way >= kMovesAtOnce) {
       co_await net::pause(timer, kForTurn);

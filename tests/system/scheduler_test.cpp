@@ -222,6 +222,32 @@ for reader in [start_reader() for _ in range(3)]: assert reader.wait() in (0, 12
   for (const Json& move : moves_told(lab)) EXPECT_FALSE(move.value("command", "").starts_with("dd")) << move;
 }
 
+// Its runs on a file make the program known as one that computes, and the last run shows that this has worked.
+TEST(Scheduler, AKnownProgramIsNotPlacedAsAStageOfAPipeline) {
+  Lab lab(2, {"--balance", "--cpu", "40", "--delay", "2"});
+  EXPECT_EQ(output_of(lab, R"py(
+import tempfile
+source = tempfile.NamedTemporaryFile(buffering=0)
+source.write(os.urandom(8 << 20))
+def run(command): subprocess.run(command.replace("FILE", source.name) + " >/dev/null", shell=True, check=True)
+for _ in range(3): run("gzip -1 <FILE")
+busy = start(BUSY)
+try:
+    until(lambda: homed({"op": "job", "pid": busy.pid, "lock": True})["ok"], processes)
+    until(lambda: processes()[busy.pid]["demand"] > 0.9, processes)
+    for command in ("cat FILE | gzip -2", "gzip -2 <FILE | cat", "gzip -3 <FILE"): run(command)
+finally:
+    busy.kill()
+)py"), "");
+  const auto was_placed = [&](const char* command) {
+    return std::ranges::any_of(moves_told(lab), [&](const Json& move) {
+      return move.value("command", "") == command && move.value("cause", "") == "start";
+    });
+  };
+  EXPECT_FALSE(was_placed("gzip -2")) << lab.logs();
+  EXPECT_TRUE(was_placed("gzip -3")) << lab.logs();
+}
+
 // This is the input that GNU parallel gives its jobs. Their many reads are of files.
 TEST(Scheduler, AnEndedPipeAsInputDoesNotDelayPlacement) {
   Lab lab(2, {"--balance", "--cpu", "40"});

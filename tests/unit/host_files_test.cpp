@@ -93,7 +93,8 @@ TEST(HostFiles, AReferenceHoldsOnlyForTheFileThatWasCompared) {
   struct stat status {};
   ASSERT_EQ(fstat(own.get(), &status), 0);
   const struct stat at_home { .st_ino = 7, .st_size = status.st_size };
-  const image::File file{path, static_cast<u64>(status.st_size), FileCatalogue(store.path()).hash_of(own.get(), status)};
+  const std::string digest = FileCatalogue(store.path()).hash_of(own.get(), status);
+  const image::File file{path, static_cast<u64>(status.st_size), digest};
   EXPECT_FALSE(refer_to_own_file(store.path(), at_home, {path, file.size_bytes, kHashOfAbc}));
   EXPECT_FALSE(open_stored_content(store.path(), at_home));
   if (!is_installed_file(path)) GTEST_SKIP() << path << " does not count as installed";

@@ -1,0 +1,53 @@
+// SPDX-License-Identifier: Apache-2.0
+// Tells a short program that works on files, as rm, cp and git do, from one that computes. Nothing at home counts most
+// of its calls, and by the time that a visit has counted them, the move has cost more than the program's whole run.
+#pragma once
+
+#include <algorithm>
+#include <ctime>
+
+#include "lib/os/file.h"
+#include "lib/os/proc.h"
+
+namespace omig {
+
+struct SystemTime {
+  double cpu_ms = 0;
+  double share = 0;  // System calls have taken so much of that.
+
+  // The kernel samples these times at its ticks, so a young process must show very little.
+  bool may_be_high() const { return share >= (cpu_ms < 40 ? 0.15 : kHighShare); }
+  // Whether a host answers a call or forwards it, that takes about ten times as long as at home.
+  double calls_per_s() const {
+    constexpr double kCall_s = 1.2e-6;
+    return share >= kHighShare && cpu_ms >= 20 ? share / kCall_s : 0;
+  }
+
+  static constexpr double kHighShare = 0.3;
+};
+
+// The share is 0 for a process that has run long enough to be worth a trial. So it is for a large one, whose system
+// time may be that of clearing huge pages.
+inline SystemTime system_time_of(pid_t pid) {
+  constexpr double kWorthATrial_ms = 2'000, kFault_ms = 0.003;
+  constexpr u64 kLargeBytes = 32 << 20;
+  constexpr int kUserAndSystem = 0, kUser = 1;  // These are the kernel's CPUCLOCK_PROF and CPUCLOCK_VIRT.
+  const auto clock_ms = [pid](int kind) {
+    timespec time{};
+    clock_gettime(static_cast<clockid_t>(~static_cast<u32>(pid) << 3 | kind), &time);
+    return static_cast<double>(time.tv_sec) * 1e3 + static_cast<double>(time.tv_nsec) / 1e6;
+  };
+  const double cpu_ms = clock_ms(kUserAndSystem);
+  if (cpu_ms == 0 || cpu_ms > kWorthATrial_ms) return {cpu_ms};
+  const double system_ms = cpu_ms - clock_ms(kUser);
+  if (!SystemTime{cpu_ms, system_ms / cpu_ms}.may_be_high()) return {cpu_ms};
+  const std::string text = read_file(proc_file(pid, "stat"));
+  const std::optional<ProcStat> stat = parse_stat(text);
+  if (!stat || stat->rss_bytes > kLargeBytes) return {cpu_ms};
+  constexpr size_t kMinorFaults = 8;  // This counts from the end of the name.
+  const auto faults =
+      leading_integer<u64>(split_at(std::string_view(text).substr(text.rfind(')')), ' ').at(kMinorFaults));
+  return {cpu_ms, std::max(system_ms - static_cast<double>(faults) * kFault_ms, 0.0) / cpu_ms};
+}
+
+}  // namespace omig
