@@ -139,7 +139,8 @@ signal.pidfd_send_signal(daemon, signal.SIGTERM)
 select.select([daemon], [], [])
 stored = json.load(open(os.environ["OMIG_DIR"] + "/programs.json"))["programs"]
 known = {os.path.basename(each["name"]): each for each in stored}
-assert known.get("true", {"runs": 0})["runs"] < runs / 5 and known["bash loop"]["demand"] == 0, (runs, known)
+assert sum(each["runs"] for name, each in known.items() if name.startswith("true")) < runs / 5, (runs, known)
+assert known["bash loop (on a stream)"]["demand"] == 0, known
 )py"),
             "");
 }

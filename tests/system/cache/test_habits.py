@@ -4,7 +4,6 @@ import itertools
 import os
 import random
 import subprocess
-import sys
 import sysconfig
 import unittest
 from pathlib import Path
@@ -177,21 +176,23 @@ class RepeatedMoves(Case):
             self.assertEqual(self.once("demangle(b'_Z1fv', None, None, None)"), ["b'f()'"])
 
     def test_an_installed_file_is_mapped_without_a_copy(self):
-        # The worker has arrived with a mapping of this file, so the new ones share it with that.
-        program = os.path.realpath(sys.executable)
-        size = os.path.getsize(program)
-        if size <= 2 << 20:
-            self.skipTest("this Python's executable is small")
-        self.once(f"import zlib; fd = os.open('{program}', os.O_RDONLY)",
+        library = os.path.realpath(f"/usr/lib/{sysconfig.get_config_var('MULTIARCH')}/libstdc++.so.6")
+        if os.path.getsize(library) <= 2 << 20:
+            self.skipTest("this libstdc++ is small enough to be copied")
+        # The worker arrives with a mapping of the file, which the new ones then share.
+        self.away.move("home")
+        self.once(f"import zlib; library = ctypes.CDLL('{library}')")
+        self.away.move("node2")
+        self.once(f"fd = os.open('{library}', os.O_RDONLY)",
                   "views = [mmap.mmap(fd, 0, kind, mmap.PROT_READ) for kind in (mmap.MAP_PRIVATE, mmap.MAP_SHARED)]",
                   "edited = mmap.mmap(fd, 8192, mmap.MAP_PRIVATE, offset=4096); edited[:3] = b'new'; os.close(fd)")
         stored = Path(os.environ["OMIG_DIR"]).parent.glob("node2/stores/*/contents/*")
-        (reference,) = (path for path in stored if f"-{os.stat(program).st_ino}-" in path.name)
-        self.assertLess(reference.stat().st_size, size)
+        (reference,) = (path for path in stored if f"-{os.stat(library).st_ino}-" in path.name)
+        self.assertLess(reference.stat().st_size, os.path.getsize(library))
         for node in ("node2", "node3", "home"):
             self.away.move(node)
             self.once("[zlib.crc32(view) for view in (*views, edited)]",
-                      f"sum('{program}' in line for line in open('/proc/self/maps'))")
+                      f"sum('{library}' in line for line in open('/proc/self/maps'))")
 
     def test_a_new_file_that_is_mapped_for_reading_takes_one_attempt(self):
         self.away.move("home")
