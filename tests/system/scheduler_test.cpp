@@ -286,7 +286,7 @@ select.select([daemon], [], [])
               "");
     const Json programs = Json::parse(read_file(file)).at("programs");
     for (const Json& program : programs)
-      if (program.value("name", "").ends_with("/perl")) return program;
+      if (program.value("name", "").ends_with("/perl (on a stream)")) return program;
     return Json::object();
   };
   const Json first = remembered_after_a_run();

@@ -192,7 +192,8 @@ class RepeatedMoves(Case):
         for node in ("node2", "node3", "home"):
             self.away.move(node)
             self.once("[zlib.crc32(view) for view in (*views, edited)]",
-                      f"sum('{library}' in line for line in open('/proc/self/maps'))")
+                      f"ranges = [m.split()[0].split('-') for m in open('/proc/self/maps') if '{library}' in m]",
+                      "sum(int(end, 16) - int(start, 16) for start, end in ranges)")
 
     def test_a_new_file_that_is_mapped_for_reading_takes_one_attempt(self):
         self.away.move("home")
