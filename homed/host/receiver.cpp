@@ -77,6 +77,20 @@ bool is_called_off(Conversation& source, int decided) {
   return message && message->is_object() && message->contains("called_off");
 }
 
+// Two of the source's files may be one here, as when a library was mapped again away. All their mappings then show as
+// the last of the two (FileCatalogue::adopt), and home's mappings and pins must still match them on the return.
+void merge_equal_files(std::span<const std::optional<FileId>> ids, image::Image* image) {
+  std::map<FileId, i32> last;
+  for (size_t i = 0; i < ids.size(); ++i)
+    if (const std::optional<FileId>& id = ids[i]) last[*id] = static_cast<i32>(i);
+  const auto merge = [&](i32* file) {
+    const std::optional<FileId> id = *file >= 0 && *file < std::ssize(ids) ? ids[*file] : std::nullopt;
+    if (id) *file = last.at(*id);
+  };
+  for (image::Vma& vma : image->home_vmas) merge(&vma.file);
+  for (image::Pin& pin : image->pins) merge(&pin.file);
+}
+
 }  // namespace
 
 Expected<> check_can_live_here(const MoveRequest& request, const std::string& node, bool mixed_cpus) {
@@ -290,6 +304,7 @@ Expected<> Receiver::restore() {
     return failure("the target received a malformed image of it; see host.log there");
   const Expected<std::vector<FilePlace>> places = place_files();
   if (!places) return failure(places.error());
+  merge_equal_files(arrived_.file_ids, &image);
   restore_.place(image, *places);
   fault_point("arrive-placed");
   Ranges guards;

@@ -195,6 +195,17 @@ class RepeatedMoves(Case):
                       f"ranges = [m.split()[0].split('-') for m in open('/proc/self/maps') if '{library}' in m]",
                       "sum(int(end, 16) - int(start, 16) for start, end in ranges)")
 
+    def test_a_small_library_that_is_mapped_again_away_keeps_its_name(self):
+        library = os.path.realpath(f"/usr/lib/{sysconfig.get_config_var('MULTIARCH')}/libz.so.1")
+        self.away.move("home")
+        self.once(f"library = ctypes.CDLL('{library}')")
+        self.away.move("node2")
+        self.once(f"view = mmap.mmap(os.open('{library}', os.O_RDONLY), 0, mmap.MAP_PRIVATE, mmap.PROT_READ)")
+        for node in ("node3", "home"):
+            self.away.move(node)
+            self.once(f"ranges = [m.split()[0].split('-') for m in open('/proc/self/maps') if '{library}' in m]",
+                      "sum(int(end, 16) - int(start, 16) for start, end in ranges)")
+
     def test_a_new_file_that_is_mapped_for_reading_takes_one_attempt(self):
         self.away.move("home")
         self.once("mapped = mmap.mmap(os.open('d/f', os.O_RDONLY), 0, prot=mmap.PROT_READ)")
