@@ -16,19 +16,21 @@ namespace {
 
 enum class FileKind { other, pipe, socket };
 
-// A stat might wait for a file server, and the link's text says enough.
+// A stat might wait for a file server, and the start of the link's text says enough.
+std::string name_behind(const std::string& link) {
+  std::array<char, 32> text{};
+  return readlink(link.c_str(), text.data(), text.size() - 1) > 0 ? text.data() : "";
+}
+
 FileKind kind_behind(const std::string& link) {
-  std::array<char, 8> start{};
-  if (readlink(link.c_str(), start.data(), start.size()) <= 0) return FileKind::other;
-  const std::string_view text(start.data(), start.size());
-  if (text.starts_with("pipe:")) return FileKind::pipe;
-  return text.starts_with("socket:") ? FileKind::socket : FileKind::other;
+  const std::string name = name_behind(link);
+  if (name.starts_with("pipe:")) return FileKind::pipe;
+  return name.starts_with("socket:") ? FileKind::socket : FileKind::other;
 }
 
 std::string pipe_behind(const std::string& link) {
-  std::array<char, 32> text{};
-  const ssize_t length = readlink(link.c_str(), text.data(), text.size() - 1);
-  return length > 0 && std::string_view(text.data()).starts_with("pipe:") ? text.data() : "";
+  const std::string name = name_behind(link);
+  return name.starts_with("pipe:") ? name : "";
 }
 
 // A shell starts the stages one after the other, so only neighbours are looked at.

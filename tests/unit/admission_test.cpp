@@ -63,6 +63,15 @@ TEST_F(AdmissionTest, ABorrowerPassesTheBlockOnlyFromHomeOrFromWhereItRuns) {
   EXPECT_FALSE(admits_from("key of node3"));
 }
 
+TEST(DigestSecret, DiffersByHomeAndUserAndOutlastsARestart) {
+  const test::TemporaryDirectory home, other;
+  const std::string secret = Credentials(home / ".", "node1").digest_secret(1000);
+  const Credentials restarted(home / ".", "node1");
+  EXPECT_EQ(restarted.digest_secret(1000), secret);
+  EXPECT_NE(restarted.digest_secret(1001), secret);
+  EXPECT_NE(Credentials(other / ".", "node1").digest_secret(1000), secret);
+}
+
 TEST_F(AdmissionTest, AProcessThatBorrowsNothingIsBlockedLikeAnyGuest) {
   EXPECT_FALSE(admits_from("key of node2"));
   d.settings.block = false;

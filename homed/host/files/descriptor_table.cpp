@@ -26,6 +26,11 @@ std::chrono::milliseconds delay_of_write(const OpenFile& file, size_t bytes) {
   return file.type == OpenFile::Type::file && bytes >= kBufferBytes ? Outbox::kLater : Outbox::kSoon;
 }
 
+// An offset that no other process shares shows only in /proc.
+std::chrono::milliseconds delay_of_offset(const OpenFile& file) {
+  return file.sharing == Sharing::none && !is_only_here(file) ? Outbox::kLater : Outbox::kSoon;
+}
+
 wire::PostedCall duplication(u32 nr, u64 from, u64 to, bool closes_on_exec) {
   return {nr, {from, to, closes_on_exec ? u64{O_CLOEXEC} : 0}};
 }
@@ -219,11 +224,8 @@ bool DescriptorTable::set_closes_on_exec(HomeFd fd, std::optional<bool> closes) 
   return true;
 }
 
-// An offset that no other process shares shows only in /proc.
 void DescriptorTable::hold_back(const FilePtr& file) {
-  if (!unpublished_.insert(file).second) return;
-  const bool is_private_offset = file->sharing == Sharing::none && !is_only_here(*file);
-  outbox_.call_when_due([this] { publish_overdue(); }, is_private_offset ? Outbox::kLater : Outbox::kSoon);
+  if (unpublished_.insert(file).second) outbox_.call_when_due([this] { publish_overdue(); }, delay_of_offset(*file));
 }
 
 void DescriptorTable::set_offset(const Locked& file, u64 offset) {
@@ -254,7 +256,7 @@ void DescriptorTable::publish(const FilePtr& file) {
   }
   if (std::exchange(file->is_offset_ahead, false))
     outbox_.post({file->has_lasting_offsets ? SYS_lseek : wire::kPostSkipEntries, {first, *file->offset, SEEK_SET}}, {},
-                 {}, file->sharing == Sharing::none ? Outbox::kLater : Outbox::kSoon);
+                 {}, delay_of_offset(*file));
 }
 
 void DescriptorTable::publish_held_back() {
