@@ -194,7 +194,8 @@ try:
     assert homed({"op": "set", "lstay": False})["ok"]
     calls = away(busy("iojob"))
     goes_home(calls)
-    assert "marked as I/O-bound" in homed({"op": "why", "pid": calls.pid})["decision"]
+    # It is listed at home as soon as it is returning, and has a decision only once it runs there.
+    until(lambda: "marked as I/O-bound" in homed({"op": "why", "pid": calls.pid}).get("decision", ""), processes)
     print("apart")
 finally:
     for child in (computes, calls): child.kill()
