@@ -336,6 +336,7 @@ awaitable<void> keep_watch(Rooms& rooms) {
           spawn(d, "telling a signal", tell_directed(d, pid, {p.host, p.token}, pending));
     }
     if (has_anything_run(d)) d.scan_timer.note_activity();
+    rooms.scheduler.review_guests();
     const cluster::NodeEntry own = own_entry(d);
     remote = own.away + own.guests;
     const double load = own.load();

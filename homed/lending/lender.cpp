@@ -145,7 +145,7 @@ awaitable<void> Lender::gather(GroupPtr group, pid_t first, Users users, std::ma
     found->second.is_being_gathered = false;
     found->second.left_for_sharing.reset();
     found->second.moves_when_gathered = found->second.moves;
-    if (problem.empty()) found->second.stays_until_ms = found->second.returns_for_sharing = 0;
+    if (problem.empty()) end_stay(d_.processes.all(), found->second);
   }
   if (problem.empty()) {
     log("the shared memory of {} is lent to its {} users", first, group->members().size());

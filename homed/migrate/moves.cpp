@@ -70,6 +70,7 @@ Json offer_of(const cluster::MoveDecision& m, const std::string& home, const std
           {"penalty", m.penalty},
           {"usual_cpu_ms", m.usual_cpu_ms},
           {"own_cpu", m.own_cpu},
+          {"lags", m.lags},
           {"urgent", m.urgent}};
 }
 

@@ -15,6 +15,7 @@
 #include <ctime>
 
 #include "homed/process/streams.h"
+#include "homed/process/system_time.h"
 #include "lib/base/paths.h"
 #include "lib/os/cpu_clock.h"
 
@@ -64,17 +65,10 @@ bool may_be_loading(pid_t pid, const ProcStat& stat) {
   return stat.state == 'R' && stat.threads == 1 && ticks_to_ms(stat.cpu_ticks) < kLoadersCpu_ms && has_loader(pid);
 }
 
-struct Counted {
-  u64 calls = 0, bytes = 0;
-};
-
 // While it is away its deputy sleeps between the calls that it executes: so many sleeps, so many calls. No answer: as
 // many as before.
-Counted counted_calls(const Process& p, const Answer& io) {
-  const auto sum = [&](const char* a, const char* b) {
-    return leading_integer<u64>(status_field(*io, a)) + leading_integer<u64>(status_field(*io, b));
-  };
-  Counted counted = io ? Counted{sum("syscr", "syscw"), sum("rchar", "wchar")} : Counted{p.calls, p.bytes};
+Transfers counted_calls(const Process& p, const Answer& io) {
+  Transfers counted = io ? transfers_in(*io) : Transfers{p.calls, p.bytes};
   if (p.where != Where::away) return counted;
   counted.calls = sleeps_of(p.pid);
   return counted;
@@ -130,6 +124,11 @@ void note_steadiness(Process& p, const Answer& io) {
 bool is_young_stage(const Process& p) {
   if (p.age_ms >= kYoung_ms || p.stream_use == StreamUse::none) return false;
   return p.stream_use == StreamUse::busy_stage || (!p.is_steady && !p.is_worker);
+}
+
+Transfers transfers_in(const std::string& io) {
+  const auto count = [&](const char* name) { return leading_integer<u64>(status_field(io, name)); };
+  return {count("syscr") + count("syscw"), count("rchar") + count("wchar")};
 }
 
 u64 sleeps_of(pid_t pid) {
@@ -460,7 +459,7 @@ bool Processes::adopt(pid_t pid, const Sight& sight, i64 now_ms, bool asked) {
   p.answerable = answerable_user(pid);
   take_job(p, stat->ppid, *sight.environment);
   read_where(p, sight.anchor, now_ms);
-  const Counted counted = counted_calls(p, sight.io);
+  const Transfers counted = counted_calls(p, sight.io);
   p.calls = counted.calls;
   p.bytes = counted.bytes;
   p.since_ms = 0;
@@ -508,6 +507,7 @@ bool Processes::sample(Process& p, const Answer& anchor, const Answer& io, i64 n
   const double runnable = runnable_threads(p.pid, *stat);
   p.meter.sample(runnable, elapsed_ms);
   if (elapsed_ms > 0) note_steadiness(p, io);
+  if (elapsed_ms > 0) p.system_calls_per_s = p.moves == 0 ? system_time_of(p.pid).calls_per_s() : 0;
   count_unseen_children(p, *stat, elapsed_ms == 0, now_ms);
   p.is_fork = stat->is_fork;
   p.parent_pid = stat->ppid;
@@ -516,7 +516,7 @@ bool Processes::sample(Process& p, const Answer& anchor, const Answer& io, i64 n
   p.leads_group = stat->leads_group;
   if (runnable == 0 && stat->state != 'D') note_asleep(p, now_ms);  // who waits for a disk talks to nobody
   if (elapsed_ms > 0) {
-    const Counted counted = counted_calls(p, io);
+    const Transfers counted = counted_calls(p, io);
     const auto more = [](u64 now, u64 before) { return now > before ? static_cast<double>(now - before) : 0; };
     // What its deputy uses while it is away says nothing.
     const double cpu_ms = p.where == Where::home ? more(p.cpu_ms, cpu_before_ms) : static_cast<double>(elapsed_ms);
@@ -558,12 +558,9 @@ void Processes::read_where(Process& p, const Answer& answer, i64 now_ms) {
     p.since_ms = now_ms;
     p.scheduling_told.clear();
     p.idle_at_cpu_ns.reset();  // The next scan inspects it in its new place.
-    // Nothing at home measures accesses to shared memory. So the process is tried again, ever more seldom.
-    constexpr i64 kFirstStay_ms = 30'000;
-    constexpr u32 kMostDoublings = 7;
-    p.stays_for_checkpoints = anchor->protection == Protected::too_dear;
-    if (anchor->where == Where::home && (anchor->remote_use == RemoteUse::too_often || p.stays_for_checkpoints)) {
-      p.stays_until_ms = now_ms + (kFirstStay_ms << std::min(p.returns_for_sharing++, kMostDoublings));
+    const bool is_too_dear = anchor->protection == Protected::too_dear;
+    if (anchor->where == Where::home && (anchor->remote_use == RemoteUse::too_often || is_too_dear)) {
+      begin_stay(processes_, p, is_too_dear ? Stay::Reason::checkpoints : Stay::Reason::shared_memory, now_ms);
       if (anchor->protection == Protected::no) p.left_for_sharing = p.where == Where::home ? "" : p.node;
     }
   }

@@ -21,6 +21,7 @@
 #include "homed/process/onlooker.h"
 #include "homed/process/pid_scanner.h"
 #include "homed/process/proc.h"
+#include "homed/process/stay.h"
 #include "lib/cluster/job.h"
 #include "lib/cluster/load.h"
 #include "lib/cluster/statistics.h"
@@ -68,6 +69,7 @@ struct Process {
   u64 calls = 0;
   double bytes_per_s = 0;  // read and written
   double cpu_per_s = 1;    // CPU seconds a second; while away it is taken to have a CPU
+  double system_calls_per_s = 0;  // Its system time stands for these (system_time.h).
   u64 bytes = 0;
   bool recount = false;                   // it moved: another counter of calls from here on
   i64 sampled_ms = 0;                     // Our clock at the last scan, or zero before the first.
@@ -87,11 +89,10 @@ struct Process {
   double waits_per_cpu_s = 0;  // Hosts have counted this in its visits, up to the move with the following number.
   u32 moves_when_counted = 0;
   i64 barred_until_ms = 0;
-  i64 stays_until_ms = 0;                       // It has come home for its use of shared memory (RemoteUse).
-  u32 returns_for_sharing = 0;
+  Stay stay;
+  std::map<std::string, Stay> stays_of_children;  // What one child has shown goes for all of that name.
   u64 parked_bytes = 0;                         // It waits for a node with so much room (Anchor::parked_bytes).
-  bool stays_for_checkpoints = false;           // It has come for their cost instead.
-  std::optional<std::string> left_for_sharing;  // It has just come for that from this node, whose name may be unknown.
+  std::optional<std::string> left_for_sharing;  // It has just come for shared memory from this node, or an unknown one.
   bool is_being_gathered = false;               // The lender is moving it, and the scheduler must not.
   u32 moves_when_gathered = 0;
   u32 images = 0;                               // of it that home was given since it left
@@ -110,6 +111,11 @@ bool interactive(const Process& process, i64 now_ms);
 // is taken for told.
 std::map<pid_t, Scheduling> scheduling_to_tell(Process& process);
 
+struct Transfers {
+  u64 calls = 0, bytes = 0;
+};
+// Returns the reads and writes in the text of /proc/PID/io.
+Transfers transfers_in(const std::string& io);
 // Returns how often its first thread has given up its CPU to wait.
 u64 sleeps_of(pid_t pid);
 // A pipeline is as slow as its slowest stage, and a short one would be over before a bad move is undone.

@@ -40,6 +40,18 @@ void count(Visitor& v, u64 cpu_ms, u64 calls, u64 bytes, i64 now_ms) {
   v.listed_ms = now_ms;
 }
 
+// A host of an earlier release does not tell these, and its guests are judged by their rates alone.
+void count_totals(Visitor& v, const Json& guest) {
+  if (!guest.contains("work_ms")) return;
+  const auto count = [&](const char* key) { return static_cast<double>(field<u64>(guest, key, 0)); };
+  if (v.since_ms < 2 * cluster::kWarmUp_ms) v.first_misses = field<u64>(guest, "call_misses", 0);
+  const double waits = count("call_waits") + count("call_misses") - static_cast<double>(v.first_misses);
+  v.totals = {.calls = {waits, count("calls_local"), count("call_bytes") - count("fault_bytes")},
+              .work_s = count("work_ms") / 1000,
+              .elapsed_s = count("since_ms") / 1000,
+              .waited_s = count("home_wait_ms") / 1000};
+}
+
 // Returns 0 on a kernel without these statistics.
 u64 runnable_ns_of(pid_t pid) {
   const std::string times = read_file(proc_file(pid, "schedstat"));
@@ -232,6 +244,7 @@ void Visitors::take_guest(pid_t host_pid, const Json& guest, i64 now_ms) {
   v.command = text_field(guest, "command");
   v.uid = field<uid_t>(guest, "uid", 0);
   v.since_ms = field<u64>(guest, "since_ms", 0);
+  count_totals(v, guest);
   v.image_bytes = field<u64>(guest, "image_bytes", 0);
   v.image_us = field<u64>(guest, "image_us", 0);
   v.image_holds = field<bool>(guest, "image_holds", true);

@@ -12,6 +12,7 @@
 #include "homed/migrate/commander.h"
 #include "homed/migrate/reservations.h"
 #include "homed/process/proc.h"
+#include "lib/cluster/away_cost.h"
 #include "lib/cluster/job.h"
 #include "lib/cluster/load.h"
 
@@ -29,6 +30,9 @@ struct Visitor {
   u64 rss_bytes = 0;
   u64 calls = 0, call_bytes = 0;
   u64 calls_local = 0, home_wait_ms = 0;
+  cluster::Lag::Totals totals;  // These leave out its page faults, and its first misses.
+  u64 first_misses = 0;         // With these it has filled its caches after its arrival.
+  cluster::Lag lag;
   double calls_per_s = 0;
   double bytes_per_s = 0;  // by those calls
   double cpu_per_s = 1;    // as calls_per_s: lately; until it is known it is taken to have a CPU

@@ -6,7 +6,7 @@
 #include <set>
 
 #include "homed/node/processors.h"
-#include "homed/sched/system_time.h"
+#include "homed/sched/call_forecast.h"
 #include "lib/cluster/explain.h"
 #include "lib/cluster/short_runs.h"
 
@@ -17,7 +17,6 @@ namespace {
 constexpr i64 kTick_ms = 1'000;
 constexpr i64 kSoonest_ms = 200;  // between two decisions, however much news there is
 constexpr i64 kBarAfterNoPlace_ms = 700;
-constexpr i64 kShown_ms = 1'000;  // until then a process is judged by what its program did before
 constexpr i64 kHandsOutWork_ms = 5'000;
 constexpr i64 kShortVisit_ms = 10'000;
 constexpr const char* kInYoungPipeline = "it is part of a pipeline that has only just started";
@@ -32,23 +31,6 @@ void measure_progress(pid_t pid, u64 cpu_ms, double usual_cpu_ms, cluster::Candi
   c->usual_cpu_ms = usual_cpu_ms;
   if (c->demand >= cluster::kMinDemand && cluster::is_known_short(*c))
     c->anonymous_bytes = leading_integer<u64>(status_field(read_file(proc_file(pid, "status")), "RssAnon")) << 10;
-}
-
-// Says what a process at home would do away, per second of CPU time. Its reads and writes are taken to be answered by
-// the file layer. How often it waits for home is known only from what hosts have counted, of it or else of its program.
-void foresee_calls(const Daemon& d, const Process& p, const cluster::Program* known, cluster::Candidate* c) {
-  const cluster::Program seen = rates_at_home(d, p);
-  const cluster::Program& rates = c->age_ms < kShown_ms && known != nullptr ? *known : seen;
-  c->local_calls_per_s = std::max(seen.local_calls_per_s, rates.local_calls_per_s);
-  c->bytes_per_s = std::max(seen.bytes_per_s, rates.bytes_per_s);
-  double counted = 0;
-  if (p.moves > 0) {  // It may have turned to other work since, so it is tried again, ever more seldom.
-    constexpr double kHalfLifePerMove_ms = 5'000;
-    counted = p.waits_per_cpu_s * std::exp2(-static_cast<double>(c->resident_ms) / (kHalfLifePerMove_ms * p.moves));
-  } else if (known != nullptr) {  // Most waits come with the start, so a longer run is not taken to have more of them.
-    counted = known->calls_per_s * std::min(1.0, known->cpu_ms / static_cast<double>(p.cpu_ms + 1));
-  }
-  c->calls_per_s = std::max(seen.calls_per_s, counted);
 }
 
 // The whole job waits for the process that starts its programs or feeds its workers, however busy that looks on a
@@ -68,6 +50,12 @@ bool waits_for_new_children(Daemon& d, const Visitor& v) {
   return std::ranges::any_of(d.visitors.all(), [&](const auto& each) {
     return each.second.visit == v.visit && each.second.since_ms < std::min<u64>(v.since_ms, kHandsOutWork_ms);
   });
+}
+
+const char* text_of(Stay::Reason reason) {
+  return reason == Stay::Reason::calls         ? "made system calls"
+         : reason == Stay::Reason::checkpoints ? "needed checkpoints"
+                                               : "used shared memory";
 }
 
 cluster::Candidate candidate_of(Daemon& d, const Process& p, i64 now) {
@@ -92,7 +80,8 @@ cluster::Candidate candidate_of(Daemon& d, const Process& p, i64 now) {
   // A shell that was seen running for its first moment is none the less one that mostly waits.
   // On a crowded node that moment is long.
   const bool waits = c.age_ms < kShown_ms && (cluster::waits_mostly(known) || (known == nullptr && p.cpu_ms == 0));
-  c.movable = !waits && !is_young_stage(p) && now >= std::max(p.barred_until_ms, p.stays_until_ms) && p.state != 'T' &&
+  c.movable = !waits && !is_young_stage(p) &&
+              now >= std::max(p.barred_until_ms, stay_of(d.processes.all(), p).until_ms) && p.state != 'T' &&
               p.state != 't' && !p.is_being_gathered && !d.moving.contains({d.config.name, p.pid}) &&
               !hands_out_work(d, p, now);
   return c;
@@ -125,6 +114,7 @@ cluster::Candidate candidate_of(Daemon& d, const VisitorKey& key, const Visitor&
   if (key.home != d.config.name) {
     const bool computes = c.kind != cluster::JobKind::io && !mostly_waits(d, c.calls_per_s, c.home_id);
     if (computes && waits_for_new_children(d, v)) c.movable = false;
+    c.lags = v.lag.is_worth_a_return(v.rss_bytes);
     c.may_be_short = computes && c.resident_ms < kShortVisit_ms;
     if (c.may_be_short) measure_progress(v.local_pid, v.cpu_ms, v.usual_cpu_ms, &c);
     return c;
@@ -145,19 +135,6 @@ cluster::Candidate candidate_of(Daemon& d, const VisitorKey& key, const Visitor&
 }
 
 }  // namespace
-
-cluster::Program rates_at_home(const Daemon& d, const Process& p) {
-  const double cpu = std::max(p.cpu_per_s, cluster::kLeastCpu_per_s);
-  cluster::Program rates{.bytes_per_s = p.bytes_per_s / cpu};
-  (d.settings.cache && p.stream_use != StreamUse::busy_stage ? rates.local_calls_per_s : rates.calls_per_s) =
-      p.calls_per_s / cpu;
-  if (p.has_run && p.moves == 0)
-    rates.local_calls_per_s = std::max(rates.local_calls_per_s, system_time_of(p.pid).calls_per_s());
-  // The child of a guest is born twice, and comes home to execute its program. That costs as much as this many calls.
-  constexpr double kCallsPerChild = 60;
-  rates.calls_per_s += 1000 * kCallsPerChild * p.children / static_cast<double>(std::max<u64>(p.cpu_ms, 10));
-  return rates;
-}
 
 bool within_reach(const Daemon& d, const cluster::Seen& node, i64 now_ms) {
   return node.alive(now_ms) && node.entry.versions.meet(wire::kSpoken) && speaks_with_us(d, node.entry);
@@ -275,10 +252,11 @@ cluster::Explanation explanation(Daemon& d, const VisitorKey& key) {
     const Process* const own = c.away || found == d.processes.all().end() ? nullptr : &found->second;
     if (own != nullptr && !c.locked && c.demand >= cluster::kMinDemand && is_young_stage(*own))
       overrule(kInYoungPipeline, fmt::format(" But {}.", kInYoungPipeline));
-    if (const i64 left_s = own != nullptr ? (own->stays_until_ms - now_ms()) / 1000 : 0; left_s > 0)
-      overrule(fmt::format("it {} too often while away, and is tried again in {} s",
-                           own->stays_for_checkpoints ? "needed checkpoints" : "used shared memory", left_s),
-               own->stays_for_checkpoints ? "" : " It stays with those that share its memory.");
+    if (const Stay stay = own != nullptr ? stay_of(d.processes.all(), *own) : Stay{}; stay.until_ms - now_ms() >= 1000)
+      overrule(fmt::format("{} {} too often while away, and {} tried again in {} s",
+                           stay.until_ms == own->stay.until_ms ? "it" : "one of its siblings", text_of(stay.reason),
+                           stay.until_ms == own->stay.until_ms ? "is" : "they are", (stay.until_ms - now_ms()) / 1000),
+               stay.reason == Stay::Reason::shared_memory ? " It stays with those that share its memory." : "");
     const char* const stay = d.settings.stay ? "stay" : "lstay";
     if (d.settings.stay || (d.settings.lstay && !c.away))
       overrule(
@@ -301,6 +279,24 @@ bool has_turn(const Daemon& d, u64 bytes) {
   if (bytes >= kHuge) return d.huge_on_their_way == 0 && d.bytes_on_their_way < kBytesAtOnce;
   // Beside a large one there is as much room again for small ones.
   return bytes >= kBytesAtOnce ? d.bytes_on_their_way < kBytesAtOnce : d.bytes_on_their_way + bytes <= 2 * kBytesAtOnce;
+}
+
+void Scheduler::review_guests() {
+  const cluster::NodeLoad own{.cpus = d_.config.cpus, .speed = d_.config.speed};
+  for (auto& [key, v] : d_.visitors.all()) {
+    const cluster::Seen* const home = d_.window.find(key.home);
+    // A borrower cannot leave its group, and its user may have said that a guest's calls do not count.
+    if (home == nullptr || key.home == d_.config.name || v.borrows || v.job.locked ||
+        v.job.kind != cluster::JobKind::none) {
+      v.lag.forget();
+      continue;
+    }
+    cluster::Lag::Totals totals = v.totals;
+    totals.waited_s *= std::min(own.cpus, 1.0);  // On a part of a CPU, its work takes longer than its CPU time too.
+    v.lag.sample(totals, d_.links.call_s(home->entry.id),
+                 cluster::tolerable_slowdown(home->entry, home->entry.away, own));
+    if (v.has_run && v.lag.is_worth_a_return(v.rss_bytes)) poke();
+  }
 }
 
 // A node on which nothing wants to run has nothing to send away.

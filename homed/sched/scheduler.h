@@ -10,8 +10,6 @@
 
 namespace omig {
 
-// Returns the calls and bytes that a process makes at home, as they would be with a CPU to itself.
-cluster::Program rates_at_home(const Daemon& daemon, const Process& process);
 // Whether processes could go there: it is alive, speaks with us, and can be reached. One whose own news arrive, but
 // that nobody reaches (a packet filter), looks idle, and every move to it would keep others from theirs for seconds.
 bool within_reach(const Daemon& daemon, const cluster::Seen& node, i64 now_ms);
@@ -67,6 +65,8 @@ class Scheduler {
   awaitable<void> run();
   // There is news about loads: decide soon instead of at the next tick.
   void poke();
+  // Follows how far each guest has fallen behind. This is called after each scan.
+  void review_guests();
 
  private:
   void decide();

@@ -13,8 +13,9 @@
 #include "homed/node/processors.h"
 #include "homed/process/ledger.h"
 #include "homed/process/streams.h"
+#include "homed/process/system_time.h"
+#include "homed/sched/call_forecast.h"
 #include "homed/sched/scheduler.h"
-#include "homed/sched/system_time.h"
 #include "lib/cluster/explain.h"
 #include "lib/cluster/refusal.h"
 #include "lib/cluster/short_runs.h"
@@ -87,6 +88,28 @@ double cpu_ms_of(pid_t pid) { return static_cast<double>(process_cpu_ns(pid).val
 double per_cpu_s(u64 count, const image::VisitCounts& visit) {
   constexpr u64 kLeastCpu_ms = 100;
   return 1000 * static_cast<double>(count) / static_cast<double>(std::max(visit.cpu_ms, kLeastCpu_ms));
+}
+
+// A short program ends before its host has seen it lag, and its many runs at home soon make the history forget. The
+// first visit of a program does not count, because it fills caches.
+void review_ended_visit(Daemon& d, pid_t pid, const cluster::Program* known, const image::VisitCounts& visit) {
+  const auto found = d.processes.all().find(pid);
+  if (found == d.processes.all().end() || known == nullptr || !known->was_away) return;
+  Process& p = found->second;
+  const cluster::Seen* const node = p.where == Where::away ? d.window.find(p.node) : nullptr;
+  if (node == nullptr || p.job.locked || p.job.kind != cluster::JobKind::none) return;
+  const auto count = [](u64 number) { return static_cast<double>(number); };
+  const cluster::NodeEntry home = own_entry(d, 0);
+  cluster::Lag lag;
+  lag.sample({{count(visit.waits), count(visit.local_calls), count(visit.bytes)}, count(visit.cpu_ms) / 1000},
+             d.links.call_s(node->entry.id), cluster::tolerable_slowdown(home, home.away, node->entry));
+  if (lag.is_worth_a_return(0)) begin_stay(d.processes.all(), p, Stay::Reason::calls, now_ms());
+}
+
+void note_calls(const cluster::Calls& calls, cluster::Program* run) {
+  run->calls_per_s = calls.waits;
+  run->local_calls_per_s = calls.local;
+  run->bytes_per_s = calls.bytes;
 }
 
 bool is_runnable(pid_t pid) {
@@ -214,10 +237,8 @@ void Starts::observe() {
     if (p.has_run) note_cpu(pid);
     const cluster::Seen* const node = p.where == Where::away ? d_.window.find(p.node) : nullptr;
     if (!d_.moving.contains({d_.config.name, pid})) run.node = node != nullptr ? node->entry.id : 0;
-    if (p.where == Where::home) {
-      const cluster::Program rates = rates_at_home(d_, p);
-      for (const auto rate : cluster::kProgramRates) seen.*rate = rates.*rate;
-    }
+    if (p.where == Where::home && p.cpu_sum.value(now_ms(), p.job.decay, d_.processes.decay) > 0)
+      note_calls(calls_lately(d_, p), &seen);
     seen.rss_bytes = std::max(seen.rss_bytes, static_cast<double>(p.rss_bytes));
     if (p.where == Where::home && p.meter.samples() >= 2) seen.demand = p.meter.demand();
     if (mostly_starts_others(p)) seen.demand = 0;
@@ -242,6 +263,7 @@ void Starts::conclude(pid_t pid) {
   run.cpu_ms += static_cast<double>(image::used_elsewhere(ledger, pid).total_ns()) / 1e6;
   if (const image::VisitCounts visit = image::last_visit(ledger, pid); visit.cpu_ms > 0) {
     run.was_away = true;
+    review_ended_visit(d_, pid, d_.programs.find(it->second.name), visit);
     run.calls_per_s = per_cpu_s(visit.waits, visit);
     run.local_calls_per_s = per_cpu_s(visit.local_calls, visit);
     run.bytes_per_s = per_cpu_s(visit.bytes, visit);
@@ -266,8 +288,12 @@ awaitable<void> Starts::watch(pid_t pid, asio::posix::stream_descriptor end) {
       co_return;
     }
     note_cpu(pid);
-    if (const auto run = runs_.find(pid); run != runs_.end() && run->second.node == 0)
-      run->second.so_far.local_calls_per_s = system_time_of(pid).calls_per_s();
+    const auto run = runs_.find(pid);
+    const auto process = d_.processes.all().find(pid);
+    if (run == runs_.end() || process == d_.processes.all().end() || run->second.placed || run->second.node != 0 ||
+        process->second.moves != 0)
+      continue;
+    note_calls(calls_so_far(d_, process->second), &run->second.so_far);
   }
   co_await end.async_wait(asio::posix::stream_descriptor::wait_read, kCompletion);
   ended(pid);
@@ -287,7 +313,7 @@ const Process* Starts::still(pid_t pid, i64 began_ms) {
   Process* p = d_.processes.look_at(pid, now_ms());
   if (p != nullptr && run->second.placed) p->asleep_ms = 0;  // It may be waiting for us.
   const bool here = p != nullptr && !stays_by_order(p->job) && !interactive(*p, now_ms()) && p->where == Where::home &&
-                    p->state != 'T' && p->state != 't';
+                    p->state != 'T' && p->state != 't' && now_ms() >= stay_of(d_.processes.all(), *p).until_ms;
   return here && !d_.moving.contains({d_.config.name, pid}) ? p : nullptr;
 }
 
@@ -317,6 +343,12 @@ cluster::StartView Starts::view_of(const Process& p, const Search& search) {
   view.job = cluster::start_candidate(d_.programs.find(p.program), p.pid, d_.config.id);
   view.job.rss_bytes = std::max(view.job.rss_bytes, bytes_to_carry(p));
   view.job.kind = p.job.kind;
+  if (!runs_.at(p.pid).placed) {  // It has run already, and may be quite unlike its program's other runs.
+    const cluster::Calls calls = calls_so_far(d_, p);
+    view.job.calls_per_s = std::max(view.job.calls_per_s, calls.waits);
+    view.job.local_calls_per_s = std::max(view.job.local_calls_per_s, calls.local);
+    view.job.bytes_per_s = std::max(view.job.bytes_per_s, calls.bytes);
+  }
   view.links = d_.links;
   view.home = home_without(d_, p, view.job.demand);
   view.job.unfit = unfit_nodes(d_, {d_.config.name, p.uid, p.pid}, now_ms());
@@ -428,9 +460,10 @@ awaitable<void> Starts::place(pid_t pid, i64 began_ms, bool wait_a_while) {
   for (u32 steps = 0; steps < kMostSteps;) {
     const Process* const p = still(pid, began_ms);
     if (p == nullptr || p->children > 0) co_return;
-    if ((wait_a_while || p->is_fork) && (!is_runnable(pid) || d_.processes.uses_stream(*p))) co_return;
     // Most pipelines are over before a move has paid, so an untried stage is left to balancing.
-    if ((wait_a_while || p->is_fork) && steps == 0 && is_stage(*p)) co_return;
+    if ((wait_a_while || p->is_fork) &&
+        (!is_runnable(pid) || d_.processes.uses_stream(*p) || (steps == 0 && is_stage(*p))))
+      co_return;
     if (p->is_fork && !has_turn(d_, p->rss_bytes)) co_return;
     if (d_.on_their_way >= kMovesAtOnce) {
       co_await net::pause(timer, kForTurn);

@@ -134,6 +134,7 @@ std::string reason_of(const MoveDecision& m, const PlacementState& state, const 
   std::string text = load_text(state.self, name(state.self.id));
   for (const NodeLoad& n : state.others)
     if (n.id == m.target_id) text += ", " + load_text(n, name(n.id));
+  if (m.lags) return text + "; its calls make it slower here than it would be in the queue at home";
   if (m.expected_s > 0) text += "; " + worth_text(m);
   return text;
 }

@@ -5,6 +5,7 @@
 #include <cmath>
 #include <tuple>
 
+#include "lib/cluster/away_cost.h"
 #include "lib/cluster/classic.h"
 #include "lib/cluster/seed.h"
 #include "lib/cluster/short_runs.h"
@@ -20,8 +21,6 @@ constexpr double kMargin = 0.05;         // of the source's relief, kept as hyst
 constexpr double kUnknownPenalty = 1.1;  // nobody knows yet how much it calls home
 constexpr double kLeastPenalty = 1.01;   // a tie is no reason to leave
 constexpr double kMostPenalty = 100;
-constexpr double kByte_s = 8e-9;  // each byte that it reads or writes, over the network
-constexpr double kLocalCall_s = 12e-6;
 constexpr double kQuiet = 0.04;   // of its time spent with that: a guest that does no more does not miss its home
 constexpr double kHorizon_s = 4;  // of starts at a target count as if they were there already
 constexpr double kLargeProcessBytes = 200e6;
@@ -161,6 +160,7 @@ Unripe unripe(const Candidate& c, const Links& links) {
   if (c.locked) return Unripe::locked;
   if (c.kind == JobKind::io && !c.away) return Unripe::io_bound;
   if (c.interactive) return Unripe::interactive;
+  if (c.lags) return Unripe::no;
   if (!c.started) return Unripe::no;  // nothing has to be known of it, and it costs nothing
   if (c.held) return Unripe::held;
   if (c.age_ms < kMinAge_ms) return Unripe::too_young;
@@ -210,13 +210,19 @@ Judgement judge(const PlacementState& state, const Candidate& c, const NodeLoad&
   const double in_crowd = cost_of_working_in_crowd(target) * kMostExpected_s / std::max(age_s, kMostExpected_s);
   m.charge_s = std::max(policy.charge, in_crowd) * work_s + policy.charge * state.link_wait_s;
   m.gain = (m.relief - m.penalty * m.cost) * m.expected_s - m.charge_s;
-  const bool only_waits = c.kind == JobKind::io || (c.demand < kMinDemand && misses_home(c, state.links));
-  const bool astray = only_waits && target.id != c.home_id;
+  const bool only_waits = c.kind == JobKind::io || c.lags || (c.demand < kMinDemand && misses_home(c, state.links));
+  NodeLoad without = self;
+  without.runnable -= w;
+  const bool astray =
+      target.id != c.home_id && (only_waits || (!c.away && belongs_at_home(c, without, target, state.links)));
+  m.urgent = m.lags = c.lags && !astray;
+  if (m.lags) m.gain = std::max(m.gain, m.expected_s);
   // Loads are uncertain by half a thread, and a move between two busy nodes gets no more work done.
   const double cost_if_fuller = cost_of_adding(target.load() + kMinDemand, w, target.cpus, target.speed);
   const bool is_within_noise = in_crowd > 0 && m.relief <= std::min(m.penalty, 1.0) * cost_if_fuller;
   judged.verdict = !takes(target, c)                          ? Verdict::closed
                    : !has_memory(target, c.rss_bytes)         ? Verdict::no_memory
+                   : m.lags                                   ? Verdict::move
                    : astray || is_within_noise                ? Verdict::no_better
                    : !worthwhile(m.relief, m.cost, m.penalty) ? Verdict::no_better
                    : m.gain <= 0                              ? Verdict::not_worth_it
@@ -229,6 +235,11 @@ double penalty_of(const Candidate& c, u32 target_id, const Links& links) {
   const double away = std::clamp(1 + slower, kLeastPenalty, kMostPenalty);
   if (target_id != c.home_id) return c.calls_known || c.kind != JobKind::none ? away : std::max(away, kUnknownPenalty);
   return slower > kQuiet ? 1 / away : 1.0;
+}
+
+bool belongs_at_home(const Candidate& c, const NodeLoad& home, const NodeLoad& target, const Links& links) {
+  const Calls rates{c.calls_per_s, c.local_calls_per_s, c.bytes_per_s};
+  return c.kind == JobKind::none && belongs_at_home(rates, links.call_s(target.id), tolerable_slowdown(home, target));
 }
 
 bool has_memory(const NodeLoad& node, u64 bytes, double left_free) {

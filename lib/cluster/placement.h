@@ -52,6 +52,7 @@ struct Candidate {
   double usual_cpu_ms = 0;       // Its program's runs have taken this long; 0 if they are not known.
   u64 anonymous_bytes = 0;       // Only these travel. They are measured only if it is known to be short.
   bool may_be_short = false;     // It is taken for a short program even if that is not known.
+  bool lags = false;             // It is a guest that would have got further at home (away_cost.h).
 };
 
 struct PlacementState {
@@ -73,11 +74,12 @@ struct MoveDecision {
   double relief = 0;     // what this node gains
   double penalty = 1;    // factor on what the target loses: > 1 away from home, < 1 towards home
   bool own_cpu = false;  // only if the target has a CPU for it alone
-  bool urgent = false;   // for memory: whatever the target's load
+  bool urgent = false;   // for memory, or because it lags: whatever the target's load
   // Why, for the log: what the target loses, the seconds it is expected to go on, the charge for the move in seconds of
   // slowness, and what is left.
   double cost = 0, expected_s = 0, charge_s = 0, gain = 0;
   double usual_cpu_ms = 0;  // Only its home knows its program, so each target is told.
+  bool lags = false;        // It goes home because of its calls, and is to stay there for a while.
 };
 
 // Is there anything that speaks against moving it at all now, wherever to?
@@ -130,6 +132,8 @@ std::vector<bool> may_run(std::span<const u64> bytes_oldest_first, u64 room_byte
 // are those of the node where it runs. From there to its home and from there to the target are known; between those two
 // we take the longer of both.
 double penalty_of(const Candidate& candidate, u32 target_id, const Links& links = {});
+// Returns true if its calls would make it slower on `target` than its turn at `home` does, whose load is without it.
+bool belongs_at_home(const Candidate& c, const NodeLoad& home, const NodeLoad& target, const Links& links);
 // Is there memory for so much more, and this share of all of it still free then? Nobody who comes may make a node short
 // of memory (memory.h). Who comes because another node was short must leave this one with enough: else it would be sent
 // back as soon as anything grows, and so for ever.

@@ -4,14 +4,11 @@
 #include <algorithm>
 
 namespace omig::cluster {
-namespace {
 
 double sending_ms(u64 bytes) {
   constexpr double kSentBytesPerCpu_ms = 250e3;
   return static_cast<double>(bytes) / kSentBytesPerCpu_ms;
 }
-
-}  // namespace
 
 bool has_clear_target(const PlacementState& state) {
   return std::ranges::any_of(state.others, [&](const NodeLoad& n) {
@@ -27,6 +24,7 @@ bool is_known_short(const Candidate& c) {
 
 bool may_end_too_soon(const Candidate& c, bool is_target_clear) {
   constexpr double kLeastShareLeft = 0.4;
+  if (c.lags) return false;
   if (!is_target_clear) return is_known_short(c) || c.may_be_short;
   // Very short runs say little: a build first tries its compiler on empty files.
   if (!is_known_short(c) || c.usual_cpu_ms < kShortestPlaced_ms) return false;

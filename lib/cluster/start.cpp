@@ -41,6 +41,7 @@ class Start {
       offer.own_cpu = true;
       return {StartStep::Kind::offer, offer};
     }
+    if (home_cost_ != kNowhere && is_too_slow_away()) return {};
     if (const u32 next = next_to_ask(); next != 0) {
       MoveDecision offer = offer_to(next, 1.1 * ideal(next));  // the target wants a margin; between speeds lies more
       offer.own_cpu = true;
@@ -58,6 +59,11 @@ class Start {
   double cost_at(const NodeLoad& n) const {
     if (!has_memory(n, v_.job.rss_bytes, n.id == v_.home.id ? kStartsLeave : kArrivalsLeave)) return kNowhere;
     return penalty_at(n.id) * cost_of_adding(n.load(), v_.job.demand, n.cpus, n.speed);
+  }
+  bool is_too_slow_away() const {
+    const auto is_too_slow = [&](const NodeLoad& n) { return belongs_at_home(v_.job, v_.home, n, v_.links); };
+    return !(v_.known.empty() && v_.answers.empty()) && std::ranges::all_of(v_.known, is_too_slow) &&
+           std::ranges::all_of(v_.answers, is_too_slow);
   }
   // The home of many needs its CPUs for those that are slow elsewhere.
   bool leaves_easily() const {

@@ -24,7 +24,7 @@ CpuTime used_elsewhere(std::span<const UsageRecord> ledger, i32 pid, i32 tid = 0
 
 // What a host has counted of a guest since it arrived there.
 struct VisitCounts {
-  u64 cpu_ms = 0;
+  u64 cpu_ms = 0;  // This is without the time of its traps.
   u64 waits = 0;  // For its home.
   u64 local_calls = 0;
   u64 bytes = 0;

@@ -108,6 +108,7 @@ std::optional<ProcStat> parse_stat(std::string_view text) {
   stat.is_kernel_thread = (number(9) & kPfKernelThread) != 0;
   constexpr u64 kPfForkNoExec = 0x40;
   stat.is_fork = (number(9) & kPfForkNoExec) != 0;
+  stat.minor_faults = number(10);
   stat.reaped_faults = number(11);
   stat.user_ticks = number(14);
   stat.system_ticks = number(15);

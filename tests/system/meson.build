@@ -55,6 +55,7 @@ system_sources = files(
   'top_test.cpp',
   'omigfs_test.cpp',
   'scheduler_test.cpp',
+  'slow_away_test.cpp',
   'self_move_test.cpp',
   'upgrade_test.cpp',
   'why_test.cpp',

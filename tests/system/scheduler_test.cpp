@@ -256,11 +256,11 @@ TEST(Scheduler, AnEndedPipeAsInputDoesNotDelayPlacement) {
 import subprocess
 source, sink = os.pipe()
 os.close(sink)
-jobs = [subprocess.Popen(["timeout", "4", "sha512sum", "/dev/zero"], stdin=source) for _ in range(3)]
+jobs = [subprocess.Popen(["timeout", "4", "perl", "-e", "1 while 1"], stdin=source) for _ in range(3)]
 for job in jobs: assert job.wait() == 124
 )py"), "");
   const auto is_start = [](const Json& move) {
-    return move.value("command", "").starts_with("sha512sum") && move.value("cause", "") == "start";
+    return move.value("command", "").starts_with("perl") && move.value("cause", "") == "start";
   };
   EXPECT_TRUE(std::ranges::any_of(moves_told(lab), is_start)) << lab.logs();
 }

@@ -69,6 +69,7 @@ unit_sources = files(
   'host_platform_test.cpp',
   'cluster_stagger_test.cpp',
   'cluster_short_runs_test.cpp',
+  'cluster_away_cost_test.cpp',
   'system_time_test.cpp',
 )
 unit_deps = [gtest_dep, thread_dep, fmt_dep, json_dep, bearssl_dep]

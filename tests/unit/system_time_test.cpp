@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "homed/sched/system_time.h"
+#include "homed/process/system_time.h"
 
 #include <gtest/gtest.h>
 #include <spawn.h>

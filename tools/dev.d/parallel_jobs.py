@@ -68,6 +68,10 @@ for n in range(count := %d):
     if n >= 7: os.wait()
 for _ in range(min(count, 7)): os.wait()
 """
+TINY_TASKS = """import multiprocessing
+def work(n): return sum(range(n %% 500))
+with multiprocessing.get_context("fork").Pool(4) as pool: print(sum(pool.imap_unordered(work, range(%d))))
+"""
 CONFIGURE_AC = "AC_INIT(job, 1)\nLT_INIT\nAC_CHECK_FUNCS(fork mmap)\nAC_CONFIG_HEADERS(config.h)\nAC_OUTPUT\n"
 
 
@@ -147,6 +151,15 @@ class Inputs:
     def forks(self) -> None:
         (self.directory / "job.py").write_text(FORKS % self.count(28))
 
+    def tiny_tasks(self) -> None:
+        (self.directory / "job.py").write_text(TINY_TASKS % self.count(50_000))
+
+    def tree(self) -> None:
+        for folder in self.paths("tree/%d", 1000):
+            folder.mkdir(parents=True)
+            for number in range(10):
+                (folder / f"{number}.txt").write_text(self.chance.randbytes(4000).hex("\n", 30))
+
     def configure(self) -> None:
         (self.directory / "configure.ac").write_text(CONFIGURE_AC)
         subprocess.run(["autoreconf", "--install"], cwd=self.directory, check=True, capture_output=True)
@@ -205,4 +218,9 @@ PINNED = {
     "pinned-bzip2": Job(Inputs.sounds, "ls *.wav | xargs -P8 -n1 bzip2", "*.bz2"),
     "git": Job(Inputs.repository, "git clone -q --no-local origin copy && git -C copy gc -q", "copy/*.txt"),
     "configure": Job(Inputs.configure, "./configure -q", "config.h"),
+    # These three have a queue at home, but make too many calls to gain from another node.
+    "grep": Job(Inputs.tree, "for n in 1 2 3 4; do grep -rh $n'ab.*cd' tree tree tree | sort >$n.out & done; wait",
+                "*.out"),
+    "checksums": Job(Inputs.tree, "find tree tree tree tree -type f | xargs -P4 -n2000 sha256sum | wc -c >out", "out"),
+    "tiny-tasks": Job(Inputs.tiny_tasks, "python3 job.py >out", "out"),
 }

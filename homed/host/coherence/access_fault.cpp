@@ -117,6 +117,9 @@ class RemoteAccess {
       write_back_pages(guest_, home_);
     }
     if (!is_string() && !await_pages_at_home(guest_, instruction_->address, instruction_->bytes)) return nullptr;
+    // Others at home may wait for a lock while its holder does, so these weigh like system calls.
+    if (instruction_->kind == Instruction::Kind::atomic || instruction_->kind == Instruction::Kind::locked_update)
+      ++guest_.calls.call_waits;
     const auto suspended = suspend_replicas();
     return follow_robust_words(*thread_) ? access() : kTooManyRobustWords;
   }
@@ -253,6 +256,7 @@ class RemoteAccess {
                      store_at_home(home_, regs_.rdi, data)
                : load_at_home(home_, regs_.rsi, data) && write_memory(thread_->tid, regs_.rdi, data.data(), bytes);
     guest_.call_bytes += bytes;
+    guest_.calls.fault_bytes += bytes;
     after_.rdi += bytes;
     if (copies) after_.rsi += bytes;
     if (instruction_->repeats) after_.rcx -= bytes / element;

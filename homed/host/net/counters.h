@@ -58,12 +58,26 @@ struct GuestCounters : CallCounters {
       if (i != 0) count_home(waits[i]);
     }
   }
+  void count_system_call(std::string_view call, const Waits& waits) {
+    count_waits(call, waits);
+    for (size_t i = 0; i < waits.size(); ++i)
+      (i < static_cast<size_t>(WaitReason::join) ? call_waits : call_misses) += waits[i];
+  }
+  // Returns about the CPU time that the guest would have needed at home. Its traps add to its system time.
+  u64 work_ms(u64 user_ns, u64 system_ns) const {
+    constexpr u64 kTrapNs = 20'000;
+    return (user_ns + system_ns - std::min(system_ns, kTrapNs * (local + home))) / 1'000'000;
+  }
   // The key is a call and a reason.
   using WaitCounts = std::map<std::pair<std::string_view, std::string_view>, u64>;
   WaitCounts waits() const {
     const std::lock_guard lock(mutex_);
     return waits_;
   }
+
+  std::atomic<u64> call_waits = 0;   // Its system calls have waited so often for home to execute something.
+  std::atomic<u64> call_misses = 0;  // They have waited so often for the file server.
+  std::atomic<u64> fault_bytes = 0;  // This part of its bytes has travelled for page faults.
 
  private:
   mutable std::mutex mutex_;

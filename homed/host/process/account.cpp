@@ -55,7 +55,7 @@ std::vector<u8> Account::settle(Guest& guest, const image::CpuTime& here) {
     records.push_back(record_of(account_, pid, 0, rest));
   if (records.empty()) return {};
   records.push_back(image::memory_record(guest.memory_use.take_unrecorded()));
-  const u64 cpu_ms = here.total_ns() / 1'000'000;
+  const u64 cpu_ms = std::max<u64>(guest.calls.work_ms(here.user_ns, here.system_ns), 1);
   records.push_back(image::counts_record({cpu_ms, guest.calls.home, guest.calls.local, guest.call_bytes}));
   return account_frame(account_, records);
 }

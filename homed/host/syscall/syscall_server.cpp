@@ -48,7 +48,7 @@ struct SyscallServer::Call {
     take_waits(&waits);
     if (forwarded) ++waits[0];
     if (std::ranges::max(waits) == 0) return guest.calls.count_local();
-    guest.calls.count_waits(row.name, waits);
+    guest.calls.count_system_call(row.name, waits);
     const std::chrono::nanoseconds waited = SteadyClock::now() - began;
     guest.calls.count_wait(waited);
     const bool may_block =

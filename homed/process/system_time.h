@@ -4,9 +4,8 @@
 #pragma once
 
 #include <algorithm>
-#include <ctime>
 
-#include "lib/os/file.h"
+#include "lib/os/cpu_clock.h"
 #include "lib/os/proc.h"
 
 namespace omig {
@@ -19,7 +18,7 @@ struct SystemTime {
   bool may_be_high() const { return share >= (cpu_ms < 40 ? 0.15 : kHighShare); }
   // Whether a host answers a call or forwards it, that takes about ten times as long as at home.
   double calls_per_s() const {
-    constexpr double kCall_s = 1.2e-6;
+    constexpr double kCall_s = 3e-6;
     return share >= kHighShare && cpu_ms >= 20 ? share / kCall_s : 0;
   }
 
@@ -31,23 +30,16 @@ struct SystemTime {
 inline SystemTime system_time_of(pid_t pid) {
   constexpr double kWorthATrial_ms = 2'000, kFault_ms = 0.003;
   constexpr u64 kLargeBytes = 32 << 20;
-  constexpr int kUserAndSystem = 0, kUser = 1;  // These are the kernel's CPUCLOCK_PROF and CPUCLOCK_VIRT.
-  const auto clock_ms = [pid](int kind) {
-    timespec time{};
-    clock_gettime(static_cast<clockid_t>(~static_cast<u32>(pid) << 3 | kind), &time);
-    return static_cast<double>(time.tv_sec) * 1e3 + static_cast<double>(time.tv_nsec) / 1e6;
+  const auto clock_ms = [pid](CpuClock kind) {
+    return static_cast<double>(process_cpu_ns(pid, kind).value_or(0)) / 1e6;
   };
-  const double cpu_ms = clock_ms(kUserAndSystem);
+  const double cpu_ms = clock_ms(CpuClock::user_and_system);
   if (cpu_ms == 0 || cpu_ms > kWorthATrial_ms) return {cpu_ms};
-  const double system_ms = cpu_ms - clock_ms(kUser);
+  const double system_ms = cpu_ms - clock_ms(CpuClock::user);
   if (!SystemTime{cpu_ms, system_ms / cpu_ms}.may_be_high()) return {cpu_ms};
-  const std::string text = read_file(proc_file(pid, "stat"));
-  const std::optional<ProcStat> stat = parse_stat(text);
+  const std::optional<ProcStat> stat = read_raw_stat(pid);
   if (!stat || stat->rss_bytes > kLargeBytes) return {cpu_ms};
-  constexpr size_t kMinorFaults = 8;  // This counts from the end of the name.
-  const auto faults =
-      leading_integer<u64>(split_at(std::string_view(text).substr(text.rfind(')')), ' ').at(kMinorFaults));
-  return {cpu_ms, std::max(system_ms - static_cast<double>(faults) * kFault_ms, 0.0) / cpu_ms};
+  return {cpu_ms, std::max(system_ms - static_cast<double>(stat->minor_faults) * kFault_ms, 0.0) / cpu_ms};
 }
 
 }  // namespace omig

@@ -1,0 +1,59 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "homed/sched/call_forecast.h"
+
+#include <algorithm>
+#include <cmath>
+
+#include "homed/process/system_time.h"
+#include "lib/os/cpu_clock.h"
+
+namespace omig {
+namespace {
+
+double counted_waits(const Process& p, const cluster::Program* known, const cluster::Calls& seen,
+                     const cluster::Candidate& c) {
+  if (p.moves > 0) {  // It may have turned to other work since, so it is tried again, ever more seldom.
+    constexpr double kHalfLifePerMove_ms = 5'000;
+    return p.waits_per_cpu_s * std::exp2(-static_cast<double>(c.resident_ms) / (kHalfLifePerMove_ms * p.moves));
+  }
+  if (known == nullptr) return 0;
+  // Most waits come with the start, so a longer run is not taken to have more of them.
+  const double waits = known->calls_per_s * std::min(1.0, known->cpu_ms / static_cast<double>(p.cpu_ms + 1));
+  if (c.age_ms < kShown_ms) return waits;
+  // The other runs may have been of another script, and one that hardly reads or writes is unlikely to wait as often.
+  constexpr double kMostWaitsPerTransfer = 20, kUnseenWaits_per_s = 1'000;
+  return std::min(waits, kUnseenWaits_per_s + kMostWaitsPerTransfer * (seen.waits + seen.local));
+}
+
+}  // namespace
+
+cluster::Calls calls_lately(const Daemon& d, const Process& p) {
+  const double cpu = std::max(p.cpu_per_s, cluster::kLeastCpu_per_s);
+  const bool all_wait = !d.settings.cache || p.stream_use == StreamUse::busy_stage;
+  cluster::Calls calls = cluster::calls_foreseen(p.calls_per_s / cpu, p.bytes_per_s / cpu, all_wait);
+  calls.local = std::max(calls.local, p.system_calls_per_s);
+  // The child of a guest is born twice, and comes home to execute its program. That costs as much as this many waits.
+  constexpr double kWaitsPerChild = 60;
+  calls.waits += 1000 * kWaitsPerChild * p.children / static_cast<double>(std::max<u64>(p.cpu_ms, 10));
+  return calls;
+}
+
+cluster::Calls calls_so_far(Daemon& d, const Process& p) {
+  constexpr double kLeastCpu_s = 0.02;  // The calls of its start would make any shorter time look busy.
+  const Transfers made = transfers_in(d.onlooker.ask({Look::io, p.pid, p.answerable}).value_or(""));
+  const double cpu_s = std::max(kLeastCpu_s, static_cast<double>(process_cpu_ns(p.pid).value_or(0)) / 1e9);
+  cluster::Calls calls = cluster::calls_foreseen(static_cast<double>(made.calls) / cpu_s,
+                                                 static_cast<double>(made.bytes) / cpu_s, !d.settings.cache);
+  calls.local = std::max(calls.local, system_time_of(p.pid).calls_per_s());
+  return calls;
+}
+
+void foresee_calls(const Daemon& d, const Process& p, const cluster::Program* known, cluster::Candidate* c) {
+  const cluster::Calls seen = calls_lately(d, p);
+  const bool is_as_before = c->age_ms < kShown_ms && known != nullptr;
+  c->local_calls_per_s = std::max(seen.local, is_as_before ? known->local_calls_per_s : 0);
+  c->bytes_per_s = std::max(seen.bytes, is_as_before ? known->bytes_per_s : 0);
+  c->calls_per_s = std::max(seen.waits, counted_waits(p, known, seen, *c));
+}
+
+}  // namespace omig

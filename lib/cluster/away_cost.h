@@ -1,0 +1,60 @@
+// SPDX-License-Identifier: Apache-2.0
+// What a process' calls cost when it is away, and whether that is more than its turn in the queue at home would cost.
+//
+// The sum that placement.h lowers would give up one process for the others' sake. But a job ends with its slowest
+// process, and a worker that crawls holds up the others at their queues and locks. So these rules come first.
+#pragma once
+
+#include "lib/cluster/load.h"
+
+namespace omig::cluster {
+
+inline constexpr double kLocalCall_s = 30e-6;  // A host answers a trapped call in this time, or in half on a fast PC.
+inline constexpr double kByte_s = 8e-9;
+
+// These are either counts, or rates per second of the process' own work.
+struct Calls {
+  double waits = 0;  // The process waits for its home so often.
+  double local = 0;  // Its host answers these.
+  double bytes = 0;
+
+  // `wait_s` is the time of one wait.
+  double delay_s(double wait_s) const { return waits * wait_s + local * kLocalCall_s + bytes * kByte_s; }
+  // Returns the CPU time that its home spends on them.
+  double serving_s() const;
+};
+
+// Foresees what a process would do away from the reads and writes that it makes at home. Large ones are taken to be of
+// files, and small ones to be messages. With `all_wait`, none is answered by a host.
+Calls calls_foreseen(double transfers, double bytes, bool all_wait);
+
+// Returns how many times slower a process may be on `away`, before it would do better in the queue at `home`. The load
+// of `home` is without the process.
+double tolerable_slowdown(const NodeLoad& home, const NodeLoad& away);
+// Returns the same for one that is there already. It is compared with a home to which all `absent` have returned,
+// itself included, because the queue there is short only as long as they stay away.
+double tolerable_slowdown(NodeLoad home, u32 absent, const NodeLoad& away);
+bool belongs_at_home(const Calls& rates, double wait_s, double tolerable);
+
+// How far a guest has fallen behind what it would have done at home. This is a cumulative sum that stops at zero, so a
+// short burst of calls is forgiven, and hours of computing excuse no later crawl.
+class Lag {
+ public:
+  struct Totals {
+    Calls calls;
+    double work_s = 0, elapsed_s = 0;
+    double waited_s = 0;  // This may include the time for which its calls would have blocked at home too.
+  };
+
+  // `wait_s` is the time of one wait for an idle home.
+  void sample(const Totals& since_arrival, double wait_s, double tolerable);
+  void forget() { lag_s_ = 0; }
+  // Returns true once it has lost more than its way home and a later departure would cost.
+  bool is_worth_a_return(u64 rss_bytes) const;
+
+ private:
+  Totals before_;
+  double lag_s_ = 0;
+};
+
+}  // namespace omig::cluster
