@@ -119,6 +119,16 @@ void note_steadiness(Process& p, const Answer& io) {
     p.stream_use = stream_use_of(p, p.sleeps > before.value_or(0) + kFewSleeps, io);
 }
 
+// Threads mostly wait for each other, which they do away as well.
+double new_sleeps(Process& p) {
+  if (p.threads > 1 || p.recount)
+    p.sleeps_summed.reset();
+  else if (!p.sleeps_summed && p.moves == 0 && p.age_ms < kYoung_ms)
+    p.sleeps_summed = 0;
+  if (p.threads > 1 || !p.sleeps) return 0;
+  return static_cast<double>(*p.sleeps - std::exchange(p.sleeps_summed, p.sleeps).value_or(*p.sleeps));
+}
+
 }  // namespace
 
 bool is_young_stage(const Process& p) {
@@ -520,6 +530,7 @@ bool Processes::sample(Process& p, const Answer& anchor, const Answer& io, i64 n
     const auto more = [](u64 now, u64 before) { return now > before ? static_cast<double>(now - before) : 0; };
     // What its deputy uses while it is away says nothing.
     const double cpu_ms = p.where == Where::home ? more(p.cpu_ms, cpu_before_ms) : static_cast<double>(elapsed_ms);
+    p.sleep_sum.add(new_sleeps(p), now_ms, p.job.decay, decay);
     add_to_rates(p, more(counted.calls, p.calls), more(counted.bytes, p.bytes), cpu_ms, now_ms);
     p.recount = false;
     p.calls = counted.calls;

@@ -50,7 +50,7 @@ struct Process {
   cluster::DemandMeter meter;
   cluster::Job job;      // as its parent's, until somebody says otherwise
   std::string job_said;  // in its environment, as last read
-  cluster::DecayingSum call_sum, byte_sum, cpu_sum;
+  cluster::DecayingSum call_sum, byte_sum, cpu_sum, sleep_sum;
   bool foreground = false;  // of its terminal
   bool leads_group = false;
   i64 asleep_ms = 0;       // our clock, when it was last seen with nothing to do
@@ -61,6 +61,7 @@ struct Process {
   pid_t parent_pid = 0;
   std::string name;             // This is the kernel's, which tells one script of an interpreter from another.
   std::optional<u64> sleeps;    // Of its first thread, if the last sample found that runnable at home.
+  std::optional<u64> sleeps_summed;  // `sleep_sum` has them up to here, if it has one thread and has not moved since.
   bool is_steady = false;       // That thread has not slept between the last two samples.
   StreamUse stream_use = StreamUse::none;
   bool is_worker = false;       // It has siblings of its name, and one of them all has computed steadily.

@@ -10,6 +10,9 @@
 namespace omig {
 namespace {
 
+// Sockets and locks in shared memory show in no count of reads and writes, but their users keep sleeping.
+constexpr double kWaitsPerSleep = 3;
+
 double counted_waits(const Process& p, const cluster::Program* known, const cluster::Calls& seen,
                      const cluster::Candidate& c) {
   if (p.moves > 0) {  // It may have turned to other work since, so it is tried again, ever more seldom.
@@ -32,6 +35,8 @@ cluster::Calls calls_lately(const Daemon& d, const Process& p) {
   const bool all_wait = !d.settings.cache || p.stream_use == StreamUse::busy_stage;
   cluster::Calls calls = cluster::calls_foreseen(p.calls_per_s / cpu, p.bytes_per_s / cpu, all_wait);
   calls.local = std::max(calls.local, p.system_calls_per_s);
+  calls.waits =
+      std::max(calls.waits, kWaitsPerSleep * p.sleep_sum.per_s(now_ms(), p.job.decay, d.processes.decay) / cpu);
   // The child of a guest is born twice, and comes home to execute its program. That costs as much as this many waits.
   constexpr double kWaitsPerChild = 60;
   calls.waits += 1000 * kWaitsPerChild * p.children / static_cast<double>(std::max<u64>(p.cpu_ms, 10));

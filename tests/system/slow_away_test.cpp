@@ -23,12 +23,15 @@ def why(program): return str(homed({"op": "why", "pid": program.pid}))
 TEST(SlowAway, WorkersThatKeepSendingMessagesStayAtHome) {
   Lab lab(3, {"--balance", "--cpu", "40", "--delay", "0.5"});
   EXPECT_EQ(output_of(lab, kScripts + R"py(
-script = "pipe R, W; while (1) { 1 for 1 .. 1e4; syswrite W, 'task'; sysread R, $_, 4 }"
-workers = [perl("messenger", script) for _ in range(3)]
+script = "pipe R, W; while (1) { syswrite W, 'task'; sysread R, $_, 4; 1 for 1 .. 1e4 }"
+over_socket = """$task = 'task'; socketpair A, B, 1, 1, 0;
+if (!fork) { close A; send B, $_, 0 while defined recv(B, $_, 4, 0) and length; exit }
+while (1) { send A, $task, 0; recv A, $_, 4, 0; 1 for 1 .. 1e4 }"""
+workers = [perl("messenger", script), perl("messenger", script), perl("client", over_socket)]
 until(lambda: all(shown(each).get("cpu_ms", 0) > 250 for each in workers), processes)
 computer = perl("computer", "1 while 1")
 until(lambda: shown(computer).get("moves", 0) > 0, processes)
-assert [shown(each)["moves"] for each in workers] == [0, 0, 0], homed({"op": "log"})
+assert all(each["moves"] == 0 for each in processes().values() if "task" in each["command"]), homed({"op": "log"})
 )py"),
             "");
 }
