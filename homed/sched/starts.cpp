@@ -290,10 +290,10 @@ awaitable<void> Starts::watch(pid_t pid, asio::posix::stream_descriptor end) {
     note_cpu(pid);
     const auto run = runs_.find(pid);
     const auto process = d_.processes.all().find(pid);
-    if (run == runs_.end() || process == d_.processes.all().end() || run->second.placed || run->second.node != 0 ||
-        process->second.moves != 0)
-      continue;
-    note_calls(calls_so_far(d_, process->second), &run->second.so_far);
+    if (run == runs_.end() || process == d_.processes.all().end()) continue;
+    // Asking costs a tiny program more than the answer could gain, because it is never placed.
+    if (run->second.so_far.cpu_ms >= cluster::kShowsByCpu_ms && run->second.node == 0 && process->second.moves == 0)
+      note_calls(calls_so_far(d_, process->second), &run->second.so_far);
   }
   co_await end.async_wait(asio::posix::stream_descriptor::wait_read, kCompletion);
   ended(pid);
@@ -332,7 +332,7 @@ cluster::StartView Starts::view_of(const Process& p, const Search& search) {
   d_.processes.discount_waiting_ancestors(p);
   // The end of a process whose run is not watched would show only at the next scan.
   for (auto& [pid, other] : d_.processes.all())
-    if (other.state == 'R' && !runs_.contains(pid) && !process_cpu_ns(pid)) other.meter.forget();
+    if (other.meter.demand() > 0 && !runs_.contains(pid) && !process_cpu_ns(pid)) other.meter.forget();
   // A new stage of a pipeline has its program's demand, although it may only be waiting for this very process.
   for (auto& [pid, other] : d_.processes.all())
     if (const auto run = runs_.find(pid); pid != p.pid && other.where == Where::home && other.meter.demand() > 0 &&
