@@ -46,6 +46,18 @@ for i in itertools.takewhile(lambda _: not select.select([0], [], [], 0)[0], ite
     assert i % 50 or fcntl.ioctl(r, termios.FIONREAD, bytes(4)) == bytes(4)
 print("in order")
 """
+# The child's part of the heap is a mapping of its own, which reaches beyond the room that a template has for growth.
+GROWING_CHILD = """
+import os
+inherited = [os.urandom(4000) for _ in range(2000)]
+if os.fork() == 0:
+    added = [bytes([n % 250 + 1]) * 4000 for n in range(2500)]
+    print(os.getpid(), flush=True)
+    input()
+    print("wrong blocks:", sum(block != bytes([n % 250 + 1]) * 4000 for n, block in enumerate(added)), flush=True)
+    os._exit(0)
+os.wait()
+"""
 
 
 def environment(**variables: str) -> contextlib.AbstractContextManager[object]:
@@ -163,6 +175,12 @@ class Rounds(Case):
         for where in ("node2", "home"):
             self.lab[1].omctl("migrate", children[0], where)
         self.assertEqual(parent.end(), 0)
+
+    def test_a_child_keeps_the_heap_that_it_has_added_to_its_parents(self) -> None:
+        program = self.lab.start(1, "python3", "-c", GROWING_CHILD, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+        assert program.stdout
+        self.lab[1].omctl("migrate", int(program.stdout.readline()), "node2")
+        self.assertEqual(program.communicate("\n")[0], "wrong blocks: 0\n")
 
     def assert_confined(self, guest: int) -> None:
         status = status_of(guest)

@@ -61,14 +61,9 @@ void Families::expire_all() {
 }
 
 Ranges inheritable(const GuestTemplate& origin, std::span<const Preparation> prepared) {
-  Ranges inherited;
-  for (const Preparation& each : prepared) {
-    const auto holds_it = [&](const CellArea& area) {
-      return area.start <= each.start && each.end <= area.start + area.bytes;
-    };
-    if (std::ranges::any_of(origin.areas(), holds_it)) inherited += Range(each.start, each.end);
-  }
-  return inherited;
+  std::vector<Preparation> in_template;
+  for (const CellArea& area : origin.areas()) in_template.push_back({area.start, area.start + area.bytes});
+  return inheritable(in_template, prepared);
 }
 
 }  // namespace omig::host

@@ -76,6 +76,15 @@ void Family::add_to(nlohmann::json* offer) const {
   (*offer)["shared"] = preparations_to_json(shared);
 }
 
+Ranges inheritable(std::span<const Preparation> in_template, std::span<const Preparation> prepared) {
+  Ranges inherited;
+  for (const Preparation& each : prepared) {
+    const auto holds_it = [&](const Preparation& area) { return area.start <= each.start && each.end <= area.end; };
+    if (std::ranges::any_of(in_template, holds_it)) inherited += Range(each.start, each.end);
+  }
+  return inherited;
+}
+
 FamilyTurn::FamilyTurn(std::string family) : family_(std::move(family)) {
   FirstMoves& moves = first_moves();
   std::unique_lock lock(moves.mutex);

@@ -24,6 +24,10 @@ struct Family {
   void add_to(nlohmann::json* offer) const;
 };
 
+// Returns those of a process' prepared mappings that lie within one of a template's. Its guest inherits no others, so
+// only their pages may go into the template.
+Ranges inheritable(std::span<const Preparation> in_template, std::span<const Preparation> prepared);
+
 // The first move of a family to a node makes the others wait, for they can then use what it has brought.
 class FamilyTurn {
  public:

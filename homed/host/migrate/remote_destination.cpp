@@ -311,7 +311,7 @@ Expected<> RemoteDestination::join_relatives(pid_t pid) {
   const Expected<nlohmann::json> answer = receive_answer(kStepTimeout);
   if (!answer) return failure(answer.error());
   const bool is_done = field(*answer, "wants_shared", false)
-                           ? ahead_->send_early(pid, areas_of(family_.shared) & ahead_->areas(), *stream_)
+                           ? ahead_->send_early(pid, inheritable(family_.shared, prepared_), *stream_)
                            : receive_digests(peer_, *ahead_);
   turn_.reset();
   if (!round_) return round_;
