@@ -38,7 +38,9 @@ Calls calls_foreseen(double transfers, double bytes, bool all_wait) {
 // A process that is about as fast in both places adds little to the job, and its calls are only estimated.
 double tolerable_slowdown(const NodeLoad& home, const NodeLoad& away) {
   constexpr double kMargin = 0.7;
-  return std::max(kAlwaysTolerable, kMargin * slowdown_in_queue(home, away));
+  constexpr double kHalfSpeedWithServing = 2.5;  // The margin must not keep that from beating a third of a CPU.
+  const double in_queue = slowdown_in_queue(home, away);
+  return std::max({kAlwaysTolerable, kMargin * in_queue, std::min(in_queue, kHalfSpeedWithServing)});
 }
 
 double tolerable_slowdown(NodeLoad home, u32 absent, const NodeLoad& away) {

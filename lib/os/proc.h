@@ -48,7 +48,7 @@ struct ProcStat {
   bool foreground = false;  // Its process group is the foreground group of its terminal.
   bool leads_group = false;
   bool is_kernel_thread = false;
-  bool is_fork = false;   // It has executed no program since it was forked.
+  bool is_fork = false;  // It has executed no program since it was forked.
   u64 minor_faults = 0;
   u64 reaped_faults = 0;  // These page faults grow with each child that it waits for.
   u64 user_ticks = 0, system_ticks = 0;

@@ -109,7 +109,7 @@ TEST(ProgramCalls, AMeasurementReplacesTheEstimateAndFadesAtHome) {
 TEST(ProgramCalls, HalfSpeedOnAnIdleNodeBeatsAFifthOfACpu) {
   StartView view{.home = {.id = 1, .runnable = 4}, .known = {{.id = 2}}};
   view.links.round_trip(2, 0.85e-3);
-  for (const Program& each : {Program{.calls_per_s = 1'000}, {.local_calls_per_s = 83'333}, {.bytes_per_s = 125e6}}) {
+  for (const Program& each : {Program{.calls_per_s = 1'000}, {.local_calls_per_s = 33'333}, {.bytes_per_s = 125e6}}) {
     view.job = start_candidate(&each, 100, 1);
     ASSERT_NEAR(penalty_of(view.job, 2, view.links), 2, 0.01);
     for (const double others : {4, 2}) {
