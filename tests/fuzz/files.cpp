@@ -3,6 +3,7 @@
 #include <sys/syscall.h>
 
 #include "homed/host/files/descriptor_table.h"
+#include "homed/host/fileserver/access_list.h"
 #include "tests/fuzz/fuzz.h"
 
 namespace omig::host {
@@ -56,5 +57,8 @@ extern "C" int LLVMFuzzerTestOneInput(const omig::u8* data, size_t bytes) {
     walk_everywhere(tree, item.path);
   }
   use_descriptors(*items);
+  AccessList list;
+  list.add_encoded(text);
+  for (auto at = list.begin(); at < list.end(); ++at) CLAIM(list.find(list.at(at).kind, list.at(at).path) == at);
   return 0;
 }

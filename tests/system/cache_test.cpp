@@ -62,6 +62,8 @@ constexpr CacheClass kCacheClasses[] = {
     {"test_direct.py", "ScratchFiles"},
     {"test_servers.py", "DevShm"},
     {"test_habits.py", "LearnedNames"},
+    {"test_prefetch.py", "AccessLists"},
+    {"test_prefetch.py", "NewDirectories"},
     {"test_returns.py", "Returns"},
     {"test_servers.py", "FileServers"},
     {"test_servers.py", "QuotaFree"},
@@ -75,6 +77,7 @@ INSTANTIATE_TEST_SUITE_P(All, Cache, testing::ValuesIn(kCacheClasses),
 // The quick tier leaves these out.
 INSTANTIATE_TEST_SUITE_P(Slow, Cache,
                          testing::Values(CacheClass{"test_mfs.py", "MfsAndNodes"},
+                                         CacheClass{"test_prefetch.py", "EvictedFiles"},
                                          CacheClass{"test_habits.py", "CrowdedHome"}),
                          [](const auto& each) { return std::string(each.param.name); });
 

@@ -9,6 +9,7 @@
 #include <fstream>
 
 #include "homed/host/files/name_tree.h"
+#include "homed/host/fileserver/prefetch_lists.h"
 #include "homed/host/fileserver/watched_tree.h"
 #include "homed/host/store/content_store.h"
 #include "lib/link/file_hello.h"
@@ -102,6 +103,59 @@ TEST_F(NamesTest, StaysTrueWhenItsWatchesAreUsedUp) {
       ASSERT_EQ(look_up(server, directory / std::to_string(i)), 0);
       EXPECT_EQ(size, std::strlen(text));
     }
+}
+
+TEST_F(NamesTest, SurveysGoOnWhenMostWatchesAreInUse) {
+  WatchedTree server(100);
+  for (int number = 0; number < 70; ++number) look_up(server, directory / std::to_string(number));
+  mkdir((directory / "small").c_str(), 0700);
+  for (const char* const name : {"small/a", "small/b"}) std::ofstream(directory / name) << "";
+  EXPECT_EQ(look_up(server, directory / "small"), 0);
+  for (const size_t most : {3, 4}) {  // Its listing has "." and "..".
+    NameMessage answer;
+    server.survey(directory / "small", most, &answer);
+    EXPECT_EQ(std::ranges::count(answer, NameItem::Kind::present, &NameItem::kind), most == 4 ? 2 : 0);
+  }
+}
+
+TEST(AccessList, KeepsThePositionsOfItsNewestEntries) {
+  using enum NameItem::Kind;
+  AccessList entries;
+  for (size_t number = 0; number <= AccessList::kMostEntries; ++number)
+    entries.add(fetch, "/" + std::to_string(number));
+  EXPECT_EQ(entries.add(fetch, "/7"), nullptr);
+  EXPECT_EQ(entries.add(fetch, "relative"), nullptr);
+  EXPECT_EQ(entries.add(confirm, "/7"), nullptr);
+  EXPECT_EQ(entries.find(fetch, "/0"), std::nullopt);
+  EXPECT_EQ(entries.find(list, "/7"), std::nullopt);
+  EXPECT_EQ(entries.find(fetch, "/7"), 7U);
+  EXPECT_EQ(entries.at(7).path, "/7");
+}
+
+TEST_F(NamesTest, AHostGetsEachEntryOfAListOnceAndAddsOnlyToItsOwnPrograms) {
+  const auto report = [](const std::string& path) {
+    return NameItem{NameItem::Kind::accessed, "/bin/cc", encode_items(NameMessage{{NameItem::Kind::fetch, path}})};
+  };
+  const auto sent_to = [](PrefetchLists& lists, PrefetchLists::Positions& host) {
+    NameMessage answer;
+    lists.pass_on(host, "/bin/cc", &answer);
+    std::string paths;
+    for (const NameItem& item : answer)
+      for (const NameItem& entry : decode_items(item.data).value_or(NameMessage())) paths += entry.path;
+    return paths;
+  };
+  PrefetchLists lists(directory / ".");
+  PrefetchLists::Positions first, second, stranger;
+  EXPECT_EQ(sent_to(lists, first), "");
+  lists.take_report(first, report("/a"));
+  lists.take_report(stranger, report("/wrong"));
+  EXPECT_EQ(sent_to(lists, first), "");
+  EXPECT_EQ(sent_to(lists, second), "/a");
+  lists.take_report(second, report("/b"));
+  EXPECT_EQ(sent_to(lists, first), "/b");
+  lists.save();
+  PrefetchLists restarted(directory / ".");
+  EXPECT_EQ(sent_to(restarted, stranger), "/a/b");
 }
 
 TEST_F(NamesTest, TheStoreTakesOnlyTheExpectedBytes) {

@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "homed/host/files/contents.h"
 
-#include "homed/host/files/prefetch.h"
 #include "homed/host/store/content_store.h"
 
 namespace omig::host {
@@ -49,11 +48,11 @@ void Contents::request(NameNode& file, u64 from, u64 to) {
 // The hash of this node's file is never sent, because home has no right to learn what that file holds.
 std::optional<FileDigest> Contents::hash_of(NameNode& file) {
   NameCache::Lock lock = cache_->lock();
-  cache_->await(lock, file.request, WaitReason::content);
+  cache_->await(lock, file.request, WaitReason::content, file.size());
   if (file.content.has_hash == 0) {
     const Fetch fetch{0, file.size() <= kMostSmallBytes ? 1U : 0U, 1};
     file.request = cache_->ask({.pid = pid_.value}, {NameItem::of(NameItem::Kind::fetch, file.path, fetch)});
-    prefetch_neighbours(*cache_, lock, pid_, file);
+    prefetcher_.on_missing_file(lock, file);
     cache_->await(lock, file.request, WaitReason::content, file.size());
   }
   return file.content.has_hash != 0 ? std::optional(file.content.hash) : std::nullopt;
@@ -113,7 +112,7 @@ std::optional<Blocks> Contents::read(const NodePtr& file, Range range, bool may_
   if (!blocks || range.at == 0 || range.at / Fetch::kMostBytes != end / Fetch::kMostBytes)
     request(*file, range.at, end + std::min(range.ahead, largest_window(cache_->round_trip())));
   if (blocks) return blocks;
-  if (!was_foreseen) prefetch_neighbours(*cache_, lock, pid_, *file);
+  if (!was_foreseen && range.at == 0) prefetcher_.on_missing_file(lock, *file);
   u64 last = file->request;
   for (u64 number = range.at / kBlockBytes; number * kBlockBytes < end; ++number)
     last = std::max(last, file->blocks[number].request);

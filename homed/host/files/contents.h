@@ -4,6 +4,7 @@
 #pragma once
 
 #include "homed/host/files/direct_reads.h"
+#include "homed/host/files/prefetch.h"
 
 namespace omig::host {
 
@@ -17,10 +18,11 @@ class Contents {
     u64 ahead = 0;          // So many more are likely to be read next.
   };
 
-  Contents(NameCache* cache, HomeTid pid, std::string store, std::string node)
+  Contents(NameCache* cache, HomeTid pid, std::string store, std::string node, Prefetcher& prefetcher)
       : cache_(cache),
         pid_(pid),
         store_(std::move(store)),
+        prefetcher_(prefetcher),
         direct_(std::make_shared<DirectReads>(cache, pid, std::move(node))) {}
 
   // Returns the blocks that hold the range. Without them it would have to block, or the file has changed.
@@ -48,6 +50,7 @@ class Contents {
   NameCache* const cache_;
   const HomeTid pid_;
   const std::string store_;
+  Prefetcher& prefetcher_;
   const std::shared_ptr<DirectReads> direct_;
   struct Paged {
     NameRef file;

@@ -25,8 +25,9 @@ class GuestCache {
   GuestCache(const Options& options, Outbox::Transport transport)
       : shared(options.shared),
         shared_news(options.news),
-        names(shared, options.pid, options.token, news()),
-        contents(shared, options.pid, options.store, options.node),
+        prefetcher(shared, options.pid, options.store),
+        names(shared, options.pid, options.token, news(), prefetcher),
+        contents(shared, options.pid, options.store, options.node, prefetcher),
         quota_free(options.quota_free_devices, options.user),
         outbox(options.first_seq, std::move(transport)) {}
 
@@ -61,6 +62,7 @@ class GuestCache {
 
   NameCache* const shared;
   const std::shared_ptr<News> shared_news;
+  Prefetcher prefetcher;
   NameClient names;
   Contents contents;
   QuotaFreeMounts quota_free;

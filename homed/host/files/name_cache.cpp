@@ -16,11 +16,23 @@ using Kind = NameItem::Kind;
 constexpr milliseconds kLongestSilence{1'500};
 constexpr std::chrono::seconds kPauseAfterFailure{5};
 
+// An entry with its index takes about three times the bytes that it takes in a message.
+size_t memory_for(const NameItem& accessed) { return 3 * accessed.data.size(); }
+
 }  // namespace
 
 void NameCache::set_home(const Endpoint& home) {
   const std::lock_guard lock(mutex_);
   home_ = home;
+}
+
+const std::shared_ptr<NameCache::Program>& NameCache::program(const std::string& path) {
+  std::shared_ptr<Program>& program = programs_[path];
+  if (program) return program;
+  program = std::make_shared<Program>();
+  program->path = path;
+  bytes_taken_ += sizeof(Program) + 2 * path.size();
+  return program;
 }
 
 std::optional<NameMessage> NameCache::join(Lock& lock, NameRequest request, const Token& token) {
@@ -37,6 +49,7 @@ u64 NameCache::ask(NameRequest request, NameMessage questions) {
   if (open_.empty()) heard_at_ = Clock::now();
   expire_confirmations();  // If that is due, it must not take this request's answer along.
   open_[request.id = next_tick()] = {Clock::now()};
+  if (!questions.empty() && questions.back().kind == Kind::accessed) bytes_taken_ += memory_for(questions.back());
   questions.insert(questions.begin(), NameItem::of(Kind::request, "", request));
   if (!stream_->send(questions)) end_session(kPauseAfterFailure);
   return request.id;
@@ -139,6 +152,9 @@ void NameCache::take(NameMessage& message) {
     } else if (item.kind == Kind::synced) {
       if (number != 0) tickets_.insert(number);
       if (tickets_.size() > kMostTickets) tickets_.erase(tickets_.begin());
+    } else if (item.kind == Kind::accessed) {
+      program(item.path)->accessed.add_encoded(item.data);
+      bytes_taken_ += memory_for(item);
     } else if (item.kind == Kind::recent) {
       next_expiry_ = {};
     } else if (item.kind != Kind::done) {
@@ -158,6 +174,7 @@ void NameCache::end_session(Clock::duration pause) {
   shutdown(std::exchange(stream_, nullptr)->fd(), SHUT_RDWR);
   open_.clear();
   tree_.clear();
+  programs_.clear();
   bytes_taken_ = 0;
   no_session_until_ = Clock::now() + pause;
   answered_.notify_all();

@@ -7,6 +7,7 @@
 
 #include "homed/host/files/name_tree.h"
 #include "homed/host/files/news.h"
+#include "homed/host/fileserver/access_list.h"
 #include "homed/host/net/counters.h"
 #include "lib/os/worker_pool.h"
 
@@ -16,6 +17,12 @@ class NameCache {
  public:
   using Lock = std::unique_lock<std::mutex>;
   using Clock = std::chrono::steady_clock;
+
+  struct Program {
+    std::string path;
+    AccessList accessed;
+    NameMessage unreported;  // Guests here have added these entries, and home has yet to hear of them.
+  };
 
   explicit NameCache(WorkerPool& workers) : workers_(workers) {}
 
@@ -27,6 +34,7 @@ class NameCache {
   // The other methods need this lock, and so does the tree.
   Lock lock() { return Lock(mutex_); }
   NameTree& tree() { return tree_; }
+  const std::shared_ptr<Program>& program(const std::string& path);
   // Returns the number of the session, or 0 if there is none.
   u64 session() const { return stream_ ? sessions_ : 0; }
   bool may_connect() const { return home_ && Clock::now() >= no_session_until_; }
@@ -76,6 +84,7 @@ class NameCache {
   Clock::time_point next_expiry_;
   size_t bytes_taken_ = 0;
   NameTree tree_;
+  std::map<std::string, std::shared_ptr<Program>> programs_;
 };
 
 }  // namespace omig::host

@@ -1,21 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "homed/host/files/name_client.h"
 
-#include "homed/host/files/prefetch.h"
-
 namespace omig::host {
 
 // The working directory is an inode, which keeps its path only until somebody renames a directory above it.
 Walk NameClient::look_up(const Lookup& lookup, bool may_block) {
   using Outcome = Walk::Outcome;
-  constexpr int kMostQuestions = 16;  // Each symbolic link takes one.
+  constexpr int kMostWaits = 16;  // Each symbolic link takes one.
   constexpr int kSyncedReplies = 12;
   if (is_excluded()) return {};
   const bool is_from_cwd = !lookup.start && !lookup.path.starts_with('/');
   NameCache::Lock lock = cache_->lock();
   bool has_caught_up = false;
   const u64 since = std::max(news_.latest(), cache_->expire_confirmations());
-  for (int questions = 0; questions < kMostQuestions; ++questions) {
+  for (int questions = 0; questions < kMostWaits; ++questions) {
     if (!is_member()) return {cache_->session() != 0 || cache_->may_connect() ? Outcome::miss : Outcome::at_home};
     if (!refusal_.empty() || (is_from_cwd && !cwd_)) return {};
     std::vector<NodePtr> shared;
@@ -31,6 +29,7 @@ Walk NameClient::look_up(const Lookup& lookup, bool may_block) {
     if (!asks && (has_caught_up || cache_->covers(pid_, news_))) {
       if (!lookup.path.empty() || walk.node->is_directory()) news_.note_seen(cache_->messages());
       if (!lookup.path.empty()) ++(questions == 0 ? host_counters.cache_hits : host_counters.cache_misses);
+      if (!lookup.path.empty() || lookup.need == Need::listing) prefetcher_.note_use(walk, lookup.need);
       return walk;
     }
     if (!may_block) return {Outcome::miss};
@@ -41,30 +40,19 @@ Walk NameClient::look_up(const Lookup& lookup, bool may_block) {
   return {};
 }
 
-// A linker reads what has been made in a directory since its survey, so that is worth another.
-bool NameClient::finds_many_new_names(const NodePtr& directory) {
-  constexpr u32 kMany = 3;
-  if (misses_.directory.lock() != directory || misses_.news != news_.latest()) misses_ = {directory, news_.latest()};
-  return ++misses_.count == kMany;
-}
-
 // A small file comes with its name.
 void NameClient::ask(NameCache::Lock& lock, const Walk& miss, Need need, NameMessage questions) {
   if (miss.outcome != Walk::Outcome::miss)
     return cache_->await(lock, cache_->ask({.pid = pid_.value}, std::move(questions)), WaitReason::invalidations);
-  if (miss.node && cache_->is_open(miss.node->request))
-    return cache_->await(lock, miss.node->request, WaitReason::name);
+  if (const u64 request = prefetcher_.request_for(miss)) return cache_->await(lock, request, WaitReason::name);
   questions.push_back(miss.question);
   if (need == Need::content) {
     const bool is_shared = miss.node && miss.node->attributes.is_shared != 0;
     lock.unlock();
-    questions.push_back(first_fetch(miss.question.path, is_shared));
+    questions.push_back(first_fetch(miss.question.path, !is_shared));
     lock.lock();
   }
-  const u64 request = cache_->ask({.pid = pid_.value}, std::move(questions));
-  if (miss.node && finds_many_new_names(miss.node)) miss.node->request = 0;
-  if (miss.node) prefetch_names(*cache_, pid_, miss.node);
-  prefetch_hinted(*cache_, lock, pid_, cache_->await_personal(lock, request, WaitReason::name));
+  cache_->await(lock, prefetcher_.ask_with(lock, miss, std::move(questions), news_.latest()), WaitReason::name);
 }
 
 bool NameClient::may_join() const {
@@ -97,7 +85,7 @@ NameMessage NameClient::join(NameRequest::Join mode) {
   const bool is_it = cwd.attributes.status.stx_ino == membership_.cwd_inode &&
                      device_of(cwd.attributes.status) == membership_.cwd_device;
   if (cwd_changes == cwd_changes_) cwd_ = cwd.is_stable() && is_it ? std::optional<NameRef>(cwd.node) : std::nullopt;
-  prefetch_hinted(*cache_, lock, pid_, *items);
+  prefetcher_.on_join(lock, *items);
   return *items;
 }
 
@@ -108,6 +96,7 @@ void NameClient::inherit(const NameClient& parent) {
   std::tie(session_, refusal_, membership_, cwd_) =
       std::tie(parent.session_, parent.refusal_, parent.membership_, parent.cwd_);
   syncs_left_ = parent.syncs_left_.load();
+  prefetcher_.inherit(parent.prefetcher_);
   is_inherited_ = true;
 }
 

@@ -4,7 +4,7 @@
 #pragma once
 
 #include "homed/host/files/confirmations.h"
-#include "homed/host/files/name_cache.h"
+#include "homed/host/files/prefetch.h"
 #include "homed/host/net/deputy.h"
 
 namespace omig::host {
@@ -30,8 +30,8 @@ struct SyncCall {
 class NameClient {
  public:
   // `cache` is null if caching is off.
-  NameClient(NameCache* cache, HomeTid pid, const Token& token, News& news)
-      : cache_(cache), pid_(pid), token_(token), news_(news) {}
+  NameClient(NameCache* cache, HomeTid pid, const Token& token, News& news, Prefetcher& prefetcher)
+      : cache_(cache), pid_(pid), token_(token), news_(news), prefetcher_(prefetcher) {}
 
   // A `miss` means that the server has to be waited for. With `may_block` it means that the guest has to join first.
   Walk look_up(const Lookup& lookup, bool may_block);
@@ -53,13 +53,13 @@ class NameClient {
 
  private:
   bool is_member() const { return session_ != 0 && session_ == cache_->session(); }
-  bool finds_many_new_names(const NodePtr& directory);
   void ask(NameCache::Lock& lock, const Walk& miss, Need need, NameMessage questions);
 
   NameCache* const cache_;
   const HomeTid pid_;
   const Token token_;
   News& news_;
+  Prefetcher& prefetcher_;
   std::atomic<const char*> exclusion_ = nullptr;
   std::atomic<int> syncs_left_ = 0;
 
@@ -71,11 +71,6 @@ class NameClient {
   std::optional<NameRef> cwd_;  // There is none if the tree cannot have it.
   u64 cwd_changes_ = 0;
   Confirmations confirmations_;
-  struct Misses {
-    NameRef directory;
-    u64 news = 0;
-    u32 count = 0;
-  } misses_;  // The last questions were all about this directory, without news in between.
 };
 
 }  // namespace omig::host

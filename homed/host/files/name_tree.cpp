@@ -18,9 +18,10 @@ std::string_view take_component(std::string_view& path) {
 
 Walk failing(int error) { return {.outcome = Walk::Outcome::error, .error = error}; }
 
-Walk absent_in(const NameNode& directory, std::string_view name) {
-  std::string path = directory.depth() > 0 ? directory.path : "";
-  return {.outcome = Walk::Outcome::error, .error = ENOENT, .absent_path = std::move(path.append("/").append(name))};
+Walk absent_in(const NodePtr& directory, std::string_view name) {
+  std::string path = directory->depth() > 0 ? directory->path : "";
+  path.append("/").append(name);
+  return {.outcome = Walk::Outcome::error, .error = ENOENT, .absent_path = std::move(path), .searched = directory};
 }
 
 Walk asking_at(const NodePtr& node, NameItem question) {
@@ -59,11 +60,10 @@ std::optional<Walk> step(NodePtr& node, std::string_view name, std::string_view 
     return Walk{};
   const auto child = node->children.find(name);
   if (child == node->children.end())
-    return listing_rules_out(*node, name) ? absent_in(*node, name) : missing(node, from_name_on);
+    return listing_rules_out(*node, name) ? absent_in(node, name) : missing(node, from_name_on);
   if (shared != nullptr && node->attributes.is_shared != 0 && child->second->kind == Kind::absent)
     shared->push_back(child->second);
-  if (child->second->kind != Kind::present)
-    return child->second->kind == Kind::absent ? absent_in(*node, name) : Walk{};
+  if (child->second->kind != Kind::present) return child->second->kind == Kind::absent ? absent_in(node, name) : Walk{};
   node = child->second;
   return std::nullopt;
 }
@@ -112,7 +112,7 @@ void NameTree::clear() {
 
 void NameTree::keep(NameNode& file, u64 number, Block block) {
   constexpr u64 kOverhead = 256, kMostOfLarge = 24 << 20;
-  static const u64 most_of_small = std::min<u64>(sysconf(_SC_PHYS_PAGES) * kPageSize / 64, 64 << 20);
+  static const u64 most_of_small = std::min<u64>(sysconf(_SC_PHYS_PAGES) * kPageSize / 64, 256 << 20);
   const bool is_small = file.size() <= kMostSmallBytes;
   Kept& kept = is_small ? of_small_files_ : of_large_files_;
   file.blocks[number] = {block};
@@ -169,6 +169,12 @@ Walk NameTree::walk(const NameRef& start, std::string_view path, bool follows, N
   if (node->kind != Kind::present) return {};
   std::string expanded;
   int links = 0;
+  std::vector<NodePtr> detours;
+  const auto ending = [&](Walk result) {
+    result.links = links;
+    result.detours = std::move(detours);
+    return result;
+  };
   const auto note_node = [&] {
     if (shared != nullptr && node->attributes.is_shared != 0) shared->push_back(node);
   };
@@ -178,17 +184,17 @@ Walk NameTree::walk(const NameRef& start, std::string_view path, bool follows, N
     const std::string_view from_name_on = path;
     const std::string_view name = take_component(path);
     if (name.empty()) break;
-    if (std::optional<Walk> ended = step(node, name, from_name_on, shared)) return std::move(*ended);
+    if (name == "..") detours.push_back(node);
+    if (std::optional<Walk> ended = step(node, name, from_name_on, shared)) return ending(std::move(*ended));
     note_node();
     if (!S_ISLNK(node->attributes.status.stx_mode) || (path.empty() && !follows)) continue;
     if (++links > kMostLinks || is_shared_directory(*node->parent.lock())) return {};
+    detours.push_back(node);
     expanded = node->target + std::string(path);
     path = expanded;
     node = path.starts_with('/') ? root_ : node->parent.lock();
   }
-  Walk result = result_for(node, need);
-  result.links = links;
-  return result;
+  return ending(result_for(node, need));
 }
 
 }  // namespace omig::host

@@ -29,7 +29,7 @@ struct NameNode {
   std::weak_ptr<NameNode> parent;
   bool is_dropped = false;  // The name, or one above it, may stand for something else by now.
   std::string target;
-  u64 request = 0;       // This has asked for a directory's survey, or for a file's hash.
+  u64 request = 0;       // This has asked for a directory's survey, or for a file's start or hash.
   u32 reads = 0;         // Guests have read so many files here, and in listed directories below.
   u64 confirmed = 0;     // Other clients' changes from before this request have been reported.
   bool is_used = false;  // A lookup has passed it. This is noted only on shared file systems.
@@ -47,6 +47,7 @@ struct NameNode {
   std::vector<std::weak_ptr<ReadChannel>> channels;  // These may hold some of its bytes.
 
   bool is_directory() const { return S_ISDIR(attributes.status.stx_mode); }
+  bool needs_listing() const { return is_directory() && !listing && !is_unlistable; }
   bool is_stable_file() const { return S_ISREG(attributes.status.stx_mode) && attributes.is_stable != 0; }
   u64 size() const { return attributes.status.stx_size; }
   u32 depth() const { return path.size() <= 1 ? 0 : std::ranges::count(path, '/'); }
@@ -72,8 +73,10 @@ struct Walk {
   NameItem question;
   NameAttributes attributes;
   std::shared_ptr<const Listing> listing;
-  int links = 0;            // It has followed so many.
-  std::string absent_path;  // After ENOENT this is the canonical path of the name that is absent.
+  int links = 0;                 // It has followed so many.
+  std::string absent_path;       // After ENOENT this is the canonical path of the name that is absent.
+  NodePtr searched;              // That name is absent from this directory.
+  std::vector<NodePtr> detours;  // It has needed these links, and these directories that it has left by "..".
 
   bool is_stable() const { return outcome == Outcome::found && attributes.is_stable != 0; }
 };

@@ -3,9 +3,12 @@
 
 #include "homed/host/files/direct_reads.h"
 #include "homed/host/store/content_store.h"
+#include "lib/os/settled.h"
 
 namespace omig::host {
 namespace {
+
+using Kind = NameItem::Kind;
 
 // A program that lists a directory and its parent is probably walking a tree.
 NodePtr top_of_walk(NodePtr directory) {
@@ -16,7 +19,7 @@ NodePtr top_of_walk(NodePtr directory) {
 
 // Returns what is wanted of the directory's entries, and then of the rest of the tree that is being walked from `top`.
 // Without one, only the entries count.
-std::vector<NodePtr> nearest(NodePtr directory, const NodePtr& top, size_t most, bool (*is_wanted)(const NameNode&)) {
+std::vector<NodePtr> nearest(NodePtr directory, const NodePtr& top, size_t most, const auto& is_wanted) {
   constexpr size_t kMostVisited = 2'048;
   std::vector<NodePtr> found, queue{directory};
   NodePtr came_from;
@@ -33,29 +36,170 @@ std::vector<NodePtr> nearest(NodePtr directory, const NodePtr& top, size_t most,
   return found;
 }
 
-bool is_unasked_file(const NameNode& node) {
+bool is_worth_fetching(const NameCache& cache, const NameNode& node) {
   const auto first = node.blocks.find(0);
-  return node.is_stable_file() && node.size() > 0 && node.attributes.read_error == 0 && node.request == 0 &&
-         node.content.has_hash == 0 && first == node.blocks.end() && !prefers_direct_reads(node);
+  return node.is_stable_file() && node.size() > 0 && node.attributes.read_error == 0 && !cache.is_open(node.request) &&
+         (node.content.has_hash == 0 || node.is_only_at_home) && !prefers_direct_reads(node) &&
+         (first == node.blocks.end() || (first->second.bytes.expired() && !cache.is_open(first->second.request)));
+}
+
+// Returns true if no guest has looked into a directory that is `known` or lies below it.
+bool is_unexplored(const NameNode& known, const std::string& directory) {
+  if (directory != known.path) return directory.size() > known.path.size();
+  return known.children.empty() && !known.listing && !known.is_touched;
+}
+
+// Adds a question for a missing name. `asked` has the paths that earlier questions describe, which the server skips.
+void add_look_up(const NameItem& question, std::set<std::string>& asked, NameMessage* questions) {
+  std::string known = question.path;
+  while (known.size() > 1 && asked.insert(known).second) known = directory_of(known);
+  if (known.size() > 1 && known == question.path) return;
+  const u32 described = known.size() > 1 ? 1 + std::ranges::count(known, '/') : 0;
+  questions->push_back(NameItem::of(Kind::look_up, question.path, std::max(described, question.as<u32>().value_or(0))));
+}
+
+// Returns the questions for what this node lacks of a file before it can open and map it. The cache is not locked.
+NameMessage questions_about(const NameNode& file, bool may_be_here, const std::string& store) {
+  const bool is_small = file.size() <= kMostSmallBytes;
+  if (file.attributes.is_settled == 0) return {first_fetch(file.path, false)};
+  if (open_stored_content(store, stat_of(file.attributes.status)))
+    return is_small ? NameMessage() : NameMessage{NameItem::of(Kind::fetch, file.path, Fetch{.prefers_hash = 1})};
+  NameMessage questions{first_fetch(file.path, may_be_here, file.size())};
+  if (!is_small || questions.front().as<Fetch>()->prefers_hash != 0) return questions;
+  for (u64 block = Fetch::kMostBlocks; block * kBlockBytes < file.size(); block += Fetch::kMostBlocks)
+    questions.push_back(NameItem::of(Kind::fetch, file.path, Fetch{block, Fetch::kMostBlocks}));
+  return questions;
 }
 
 }  // namespace
 
-// Looking for this node's copy of a shared file would cost its server more than the bytes cost home.
-NameItem first_fetch(const std::string& path, bool is_shared, std::optional<u64> size) {
-  return NameItem::of(NameItem::Kind::fetch, path,
-                      Fetch{0, Fetch::kMostBlocks, !is_shared && open_own_file(path, size) ? 1U : 0U});
+NameItem first_fetch(const std::string& path, bool may_be_here, std::optional<u64> size) {
+  return NameItem::of(Kind::fetch, path,
+                      Fetch{0, Fetch::kMostBlocks, may_be_here && open_own_file(path, size) ? 1U : 0U});
 }
 
-// Who has read a directory, or looked at a few of its entries, will probably look at more of them.
-void prefetch_names(NameCache& cache, HomeTid pid, const NodePtr& directory) {
-  constexpr size_t kFew = 2, kFactor = 16, kMost = 256;
+Prefetcher::~Prefetcher() {
+  if (!program_) return;
+  const Lock lock = cache_->lock();
+  report();
+}
+
+void Prefetcher::on_join(Lock& lock, const NameMessage& items) {
+  std::vector<NodePtr> hinted;
+  for (const NameItem& item : items) {
+    if (item.kind == Kind::program) program_ = cache_->program(item.path);
+    if (item.kind == Kind::hint) hinted.push_back(cache_->tree().walk({}, item.path, false, Need::nothing).node);
+  }
+  fetch(lock, hinted);
+}
+
+// Temporary files would soon push everything else out.
+void Prefetcher::note(Kind kind, const NameNode& node) {
+  if (has_just_changed(stat_of(node.attributes.status), time(nullptr))) return;
+  if (AccessList::Entry* const entry = program_->accessed.add(kind, node.path)) {
+    entry->added_by = pid_.value;
+    program_->unreported.push_back({kind, node.path});
+  }
+}
+
+void Prefetcher::report() {
+  if (!program_->unreported.empty())
+    cache_->ask({.pid = pid_.value},
+                {{Kind::accessed, program_->path, encode_items(std::exchange(program_->unreported, {}))}});
+}
+
+void Prefetcher::note_use(const Walk& walk, Need need) {
+  constexpr size_t kMostUnreported = 16;
+  if (need == Need::content && walk.node)
+    refetch_bytes_ = std::min(refetch_bytes_ + 2 * std::min(walk.node->size(), kMostSmallBytes), 2 * kMostFetchBytes);
+  if (!program_) return;
+  for (const NodePtr& node : walk.detours) note(Kind::look_up, *node);
+  if (walk.searched && walk.searched->listing && walk.searched->attributes.is_shared == 0)
+    note(Kind::list, *walk.searched);
+  if (walk.node && need == Need::listing)
+    note(Kind::list, *walk.node);
+  else if (walk.node)
+    note(need == Need::content && walk.node->is_stable_file() ? Kind::fetch : Kind::look_up, *walk.node);
+  if (program_->unreported.size() >= kMostUnreported) report();
+}
+
+// The question may go on beyond a link that is listed. The listing of a changing directory would be of no lasting use.
+std::optional<u64> Prefetcher::position_of(const Walk& miss) const {
+  if (!program_) return std::nullopt;
+  const AccessList& list = program_->accessed;
+  const size_t known = miss.node ? miss.node->path.size() : 1;
+  std::string path = miss.question.path;
+  for (; path.size() > known; path = directory_of(path))
+    for (const Kind kind : {Kind::look_up, Kind::fetch, Kind::list})
+      if (const std::optional<u64> position = list.find(kind, path)) return position;
+  return miss.node && !miss.node->listing && !miss.node->is_touched ? list.find(Kind::list, path) : std::nullopt;
+}
+
+u64 Prefetcher::request_for(const Walk& miss) const {
+  const std::optional<u64> position = position_of(miss);
+  for (const u64 request :
+       {miss.node ? miss.node->request : 0, position ? program_->accessed.at(*position).request : 0})
+    if (cache_->is_open(request)) return request;
+  return 0;
+}
+
+// Who looks into a new directory will look at more of it, which is cheap if it is small.
+u64 Prefetcher::ask_with(Lock& lock, const Walk& miss, NameMessage questions, u64 news) {
+  constexpr u32 kSmallDirectory = 64;
+  const std::optional<u64> position = position_of(miss);
+  const std::string directory = directory_of(miss.question.path);
+  if (!position && miss.node && miss.node->attributes.is_shared == 0 && is_unexplored(*miss.node, directory))
+    questions.push_back(NameItem::of(Kind::survey, directory, kSmallDirectory));
+  const u64 request = cache_->ask({.pid = pid_.value}, std::move(questions));
+  if (position)
+    follow_list(lock, *position);
+  else if (miss.node)
+    survey_near(miss.node, news);
+  return request;
+}
+
+// Only a file's attributes tell whether this node has its bytes. So those whose names are missing wait for a later
+// miss.
+void Prefetcher::follow_list(Lock& lock, u64 position) {
+  constexpr u64 kGrowth = 8, kLargestWindow = 4'096;
+  AccessList& list = program_->accessed;
+  std::set<std::string> asked;
+  std::vector<NodePtr> files;
+  u64 missing = 0;
+  for (const u64 end = std::min(list.end(), position + window_); position < end;) {
+    NameMessage questions;
+    std::vector<AccessList::Entry*> entries;
+    for (; position < end && questions.size() + 2 <= kMostQuestions; ++position) {
+      AccessList::Entry& entry = list.at(position);
+      if (cache_->is_open(entry.request)) continue;
+      const Walk walk = cache_->tree().walk({}, entry.path, false, Need::nothing);
+      const bool lacks_name = walk.outcome == Walk::Outcome::miss;
+      const bool lacks_listing = entry.kind == Kind::list && (lacks_name || (walk.node && walk.node->needs_listing()));
+      if (lacks_name) add_look_up(walk.question, asked, &questions);
+      if (lacks_listing) questions.push_back({Kind::list, entry.path});
+      if (lacks_name || lacks_listing) entries.push_back(&entry);
+      if (!lacks_name && entry.kind == Kind::fetch) files.push_back(walk.node);
+    }
+    const u64 request = questions.empty() ? 0 : cache_->ask({.pid = pid_.value}, std::move(questions));
+    for (AccessList::Entry* const entry : entries) entry->request = request;
+    missing += entries.size();
+  }
+  missing += fetch(lock, files);
+  window_ = std::clamp(kGrowth * missing, kLeastWindow, kLargestWindow);
+}
+
+// Who has read a directory, or looked at a few of its entries, will probably look at more of them. A linker reads what
+// has been made in a directory since its survey, so that is worth another.
+void Prefetcher::survey_near(const NodePtr& directory, u64 news) {
+  constexpr size_t kFew = 2, kManyNew = 3, kFactor = 16, kMost = 256;
   constexpr u64 kMostBytes = 96 << 10;
+  if (misses_.directory.lock() != directory || misses_.news != news) misses_ = {directory, news};
+  if (++misses_.count == kManyNew) directory->request = 0;
   const auto is_wanted = [](const NameNode& node) {
     return node.is_directory() && node.request == 0 && node.size() <= kMostBytes;
   };
   const auto survey = [&](const NodePtr& node) {
-    if (is_wanted(*node)) node->request = cache.ask({.pid = pid.value}, {{NameItem::Kind::survey, node->path}});
+    if (is_wanted(*node)) node->request = cache_->ask({.pid = pid_.value}, {{Kind::survey, node->path}});
   };
   const bool is_public = (directory->attributes.status.stx_mode & S_ISVTX) != 0;
   if (directory->is_listed || (directory->children.size() >= kFew && !is_public)) survey(directory);
@@ -63,46 +207,63 @@ void prefetch_names(NameCache& cache, HomeTid pid, const NodePtr& directory) {
     std::ranges::for_each(nearest(directory, top, std::min(kFactor * top->listings, kMost), is_wanted), survey);
 }
 
-void prefetch_files(NameCache& cache, NameCache::Lock& lock, HomeTid pid, std::vector<NodePtr> files) {
-  constexpr u64 kMostBytes = 12 << 20;
-  constexpr size_t kMostTogether = 32;
-  u64 bytes = 0;
-  std::erase_if(files, [&](const NodePtr& file) {
-    return !file || !is_unasked_file(*file) || (bytes += std::min(file->size(), Fetch::kMostBytes)) > kMostBytes;
-  });
-  for (std::span rest(files); !rest.empty();) {
-    NameMessage questions;
-    lock.unlock();
-    for (bytes = 0; questions.size() < std::min(rest.size(), kMostTogether) && bytes < Fetch::kMostBytes;) {
-      const NameNode& file = *rest[questions.size()];
-      questions.push_back(first_fetch(file.path, file.attributes.is_shared != 0, file.size()));
-      bytes += file.size();
+// Returns how many of the files it has taken up. Looking for this node's copy of a shared file would cost its server
+// more than the bytes cost home.
+size_t Prefetcher::fetch(Lock& lock, const std::vector<NodePtr>& files) {
+  constexpr size_t kMostTogether = kMostQuestions / 2;
+  NameMessage questions;
+  std::vector<std::pair<NodePtr, u64>> blocks;  // Each question is for these.
+  u64 bytes = 0, sent_bytes = 0;
+  size_t taken = 0;
+  const auto send = [&] {
+    const u64 request = questions.empty() ? 0 : cache_->ask({.pid = pid_.value}, std::exchange(questions, {}));
+    for (const auto& [file, first] : std::exchange(blocks, {})) {
+      file->request = request;
+      for (u64 number = first; first > 0 && number < first + Fetch::kMostBlocks; ++number)
+        file->blocks[number].request = request;
     }
+    sent_bytes = bytes;
+  };
+  for (const NodePtr& file : files) {
+    if (!file || bytes > kMostFetchBytes || !is_worth_fetching(*cache_, *file)) continue;
+    // Otherwise a guest that reads at random in more than the cache holds would fetch all that it can at each miss.
+    const bool is_again = file->request != 0 || !file->blocks.empty();
+    if (is_again && refetch_bytes_ == 0) continue;
+    ++taken;
+    const bool may_be_here = file->attributes.is_shared == 0 && !file->is_only_at_home;
+    lock.unlock();
+    const NameMessage more = questions_about(*file, may_be_here, store_);
     lock.lock();
-    const u64 request = cache.ask({.pid = pid.value}, questions);
-    for (const NodePtr& file : rest.first(questions.size())) file->request = request;
-    rest = rest.subspan(questions.size());
+    const bool goes_alone = !more.empty() && more.front().as<Fetch>()->blocks == 0;  // The server hashes in a thread.
+    if (goes_alone) send();
+    for (const NameItem& question : more) {
+      blocks.emplace_back(file, question.as<Fetch>()->first_block);
+      questions.push_back(question);
+      const u64 size = goes_alone ? 0 : std::min(file->size(), Fetch::kMostBytes);
+      bytes += size;
+      if (is_again) refetch_bytes_ -= std::min(refetch_bytes_, size);
+    }
+    if (goes_alone || questions.size() >= kMostTogether || bytes - sent_bytes >= Fetch::kMostBytes) send();
   }
+  send();
+  return taken;
 }
 
-void prefetch_hinted(NameCache& cache, NameCache::Lock& lock, HomeTid pid, const NameMessage& items) {
-  std::vector<NodePtr> hinted;
-  for (const NameItem& item : items)
-    if (item.kind == NameItem::Kind::hint)
-      hinted.push_back(cache.tree().walk({}, item.path, false, Need::nothing).node);
-  prefetch_files(cache, lock, pid, std::move(hinted));
-}
-
-void prefetch_neighbours(NameCache& cache, NameCache::Lock& lock, HomeTid pid, const NameNode& file) {
+void Prefetcher::on_missing_file(Lock& lock, const NameNode& file) {
   constexpr size_t kFactor = 32, kMost = 2'048;
+  if (const auto position = program_ ? program_->accessed.find(Kind::fetch, file.path) : std::nullopt;
+      position && program_->accessed.at(*position).added_by != pid_.value)
+    return follow_list(lock, *position + 1);
   const NodePtr directory = file.parent.lock();
   if (!directory || file.size() > Fetch::kMostBytes) return;
   NodePtr top = top_of_walk(directory);
   // An interpreter lists its packages, but reads little of what it finds.
   if (top->reads <= top->listings) top.reset();
   const size_t others_read = std::max((top ? top : directory)->reads, 1U) - 1;
-  const auto is_wanted = [](const NameNode& node) { return node.size() <= Fetch::kMostBytes && is_unasked_file(node); };
-  prefetch_files(cache, lock, pid, nearest(directory, top, std::min(kFactor * others_read, kMost), is_wanted));
+  const auto is_wanted = [&](const NameNode& node) {
+    return node.size() <= Fetch::kMostBytes && is_worth_fetching(*cache_, node);
+  };
+  fetch(lock, nearest(directory, top, std::min(kFactor * others_read, kMost), is_wanted));
 }
 
 }  // namespace omig::host

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Asks the file server for what a guest is likely to need next, without waiting for it. The amount grows with what
-// guests have used nearby, so a walk through a large tree waits only a few times.
+// Asks the file server for what one guest is likely to need next, without waiting for it. A miss that is in its
+// program's access list brings what follows it there, and any other brings its neighbours. Both amounts grow with use,
+// so a guest waits only a few times however much it reads. Any thread may use this class.
 #pragma once
 
 #include "homed/host/files/name_cache.h"
@@ -8,12 +9,56 @@
 namespace omig::host {
 
 // Returns the question for a file's start, or for its hash if this node may have it. Call it without the lock.
-NameItem first_fetch(const std::string& path, bool is_shared, std::optional<u64> size = {});
+NameItem first_fetch(const std::string& path, bool may_be_here, std::optional<u64> size = {});
 
-// The cache is locked for these. Those that are given the lock release it while they look at this node's files.
-void prefetch_names(NameCache& cache, HomeTid pid, const NodePtr& directory);
-void prefetch_files(NameCache& cache, NameCache::Lock& lock, HomeTid pid, std::vector<NodePtr> files);
-void prefetch_hinted(NameCache& cache, NameCache::Lock& lock, HomeTid pid, const NameMessage& items);
-void prefetch_neighbours(NameCache& cache, NameCache::Lock& lock, HomeTid pid, const NameNode& file);
+// The cache is locked for all methods. Those that are given the lock release it while they look at this node's files.
+class Prefetcher {
+ public:
+  using Lock = NameCache::Lock;
+
+  Prefetcher(NameCache* cache, HomeTid pid, std::string store) : cache_(cache), pid_(pid), store_(std::move(store)) {}
+  Prefetcher(const Prefetcher&) = delete;
+  Prefetcher& operator=(const Prefetcher&) = delete;
+  ~Prefetcher();
+
+  // Takes the server's items for a guest that joins.
+  void on_join(Lock& lock, const NameMessage& items);
+  void inherit(const Prefetcher& parent) { program_ = parent.program_; }
+  // The guest has had this answer from the tree.
+  void note_use(const Walk& walk, Need need);
+
+  // Returns the open request that will bring what a lookup has missed, or 0.
+  u64 request_for(const Walk& miss) const;
+  // Sends the questions of a miss, and others behind them. Returns the request of the former. `news` is the guest's
+  // latest.
+  u64 ask_with(Lock& lock, const Walk& miss, NameMessage questions, u64 news);
+  // The guest has just asked for the start or the hash of this file.
+  void on_missing_file(Lock& lock, const NameNode& file);
+
+ private:
+  struct Misses {
+    NameRef directory;
+    u64 news = 0;
+    u32 count = 0;
+  };
+
+  void note(NameItem::Kind kind, const NameNode& node);
+  void report();
+  std::optional<u64> position_of(const Walk& miss) const;
+  void follow_list(Lock& lock, u64 position);
+  void survey_near(const NodePtr& directory, u64 news);
+  size_t fetch(Lock& lock, const std::vector<NodePtr>& files);
+
+  static constexpr u64 kLeastWindow = 256;
+  static constexpr u64 kMostFetchBytes = 12 << 20;
+
+  NameCache* const cache_;
+  const HomeTid pid_;
+  const std::string store_;
+  std::shared_ptr<NameCache::Program> program_;
+  u64 window_ = kLeastWindow;            // The next miss in the list looks at so many entries.
+  u64 refetch_bytes_ = kMostFetchBytes;  // It may prefetch so much more of files that the tree has had before.
+  Misses misses_;                        // The last questions were all about this directory, without news in between.
+};
 
 }  // namespace omig::host

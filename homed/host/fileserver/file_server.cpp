@@ -19,9 +19,6 @@ namespace {
 
 using Kind = NameItem::Kind;
 
-// The guest waits for so long, and so do all other hosts.
-constexpr milliseconds kReplayAtJoin{150}, kReplayAtMiss{50};
-
 // The anchor has the token of the host at which the process is now.
 std::optional<Token> token_of_guest(pid_t pid) {
   const std::optional<Anchor> anchor = read_anchor(pid);
@@ -172,16 +169,16 @@ void FileServer::join(WatchedTree& tree, Session& session, const NameRequest& re
   if (answer->front().kind != Kind::joined) return;
   std::error_code ignored;
   const Member& member = session.members[pid] = {token, std::filesystem::read_symlink(proc_file(pid, "exe"), ignored)};
+  answer->push_back({Kind::program, member.program});
   tree.look_up(std::string(answer->front().path), 0, answer);
   if (before && before.mapped().token == token) return;
   const std::string cwd = answer->front().path;
-  if (is_small_directory(answer->back())) tree.list(cwd, false, answer);
+  if (is_small_directory(answer->back())) tree.list(cwd, answer);
   for (const std::string& path : likely_inputs(pid, *answer)) {
     tree.look_up(path, path.starts_with(cwd + "/") ? 1 + std::ranges::count(cwd, '/') : 0, answer);
     if (tree.stable_file(path)) answer->push_back({Kind::hint, path});
-    if (is_small_directory(answer->back()) && path.starts_with(cwd)) tree.list(path, false, answer);
+    if (is_small_directory(answer->back()) && path.starts_with(cwd)) tree.list(path, answer);
   }
-  lists_.replay(session.prefetched, member.program, kReplayAtJoin, tree, answer);
 }
 
 // Returns true if answer_jobs() is going to answer.
@@ -213,11 +210,14 @@ void FileServer::answer_jobs(WatchedTree& tree, Session& session) {
 }
 
 void FileServer::answer(WatchedTree& tree, Session& session, const NameMessage& questions) {
-  constexpr size_t kMostQuestions = 64;
   const NameRequest request = questions.front().as<NameRequest>().value_or(NameRequest{});
   const bool joins = request.join != NameRequest::Join::no;
   if (questions.front().kind != Kind::request || questions.size() > kMostQuestions + 1)
     return conclude(tree, session, Kind::done, request.id);
+  if (questions.back().kind == Kind::accessed) {  // The guest may be gone by now.
+    lists_.take_report(session.lists_sent, questions.back());
+    return conclude(tree, session, Kind::done, request.id);
+  }
   if (joins || questions.size() > 1) broadcast(tree.take_changes());  // Older changes would otherwise undo the answer.
   NameMessage answer;
   const std::optional<Token> token = token_of_guest(request.pid);
@@ -229,10 +229,10 @@ void FileServer::answer(WatchedTree& tree, Session& session, const NameMessage& 
   session.used_at = Clock::now();
   for (const NameItem& question : std::span(questions).subspan(1)) {
     const auto& [kind, path, data] = question;
-    const size_t before = answer.size();
     if (kind == Kind::look_up) tree.look_up(path, question.as<u32>().value_or(0), &answer);
     if (kind == Kind::confirm) tree.confirm(data, &answer);
-    if (kind == Kind::list || kind == Kind::survey) tree.list(path, kind == Kind::survey, &answer);
+    if (kind == Kind::list) tree.list(path, &answer);
+    if (kind == Kind::survey) tree.survey(path, question.as<u32>().value_or(UINT32_MAX), &answer);
     if (const auto file = kind == Kind::fetch ? tree.stable_file(path) : std::nullopt) {
       const Fetch fetch = question.as<Fetch>().value_or(Fetch());
       const FileCatalogue hashes(cache_dir_, session.digests);
@@ -250,11 +250,8 @@ void FileServer::answer(WatchedTree& tree, Session& session, const NameMessage& 
       };
       if (start_job(session, request.id, path, *file, locate)) return;
     }
-    lists_.note(session.prefetched, member->second.program, question, std::span(answer).subspan(before));
   }
-  // A busy home gets through little of the list at the join, and guests on other nodes may have added to it since.
-  if (std::ranges::count(questions, Kind::look_up, &NameItem::kind) != 0)
-    lists_.replay(session.prefetched, member->second.program, kReplayAtMiss, tree, &answer);
+  lists_.pass_on(session.lists_sent, member->second.program, &answer);
   conclude(tree, session, Kind::done, request.id, std::move(answer));
 }
 

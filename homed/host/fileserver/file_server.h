@@ -10,6 +10,7 @@
 #include <thread>
 
 #include "homed/host/fileserver/prefetch_lists.h"
+#include "homed/host/fileserver/watched_tree.h"
 #include "lib/link/file_hello.h"
 
 namespace omig::host {
@@ -50,7 +51,7 @@ class FileServer {
     const DigestMethod digests;
     std::deque<NameMessage> requests;  // They wait while the connection is full.
     std::map<pid_t, Member> members;
-    PrefetchLists::Reader prefetched;
+    PrefetchLists::Positions lists_sent;
     std::list<Job> jobs;
     Clock::time_point used_at = Clock::now();  // This is when it last asked for a member.
     bool is_broken = false;

@@ -25,10 +25,12 @@ struct NameItem {
     request = 8,  // The data are a NameRequest.
     look_up = 2,  // Describe the components of the path, but for as many as the u32 in the data says.
     list = 3,     // Send the entries of this directory.
-    survey = 6,   // Describe them as well.
+    survey = 6,   // Describe them as well, unless there are more than a u32 in the data says.
     fetch = 7,    // The data are a Fetch.
     confirm = 9,  // Look for other clients' changes of the paths in the data, each of which ends with a zero.
     locate = 10,  // Say where else this shared file can be read. The data are JSON (direct_source.h).
+    // Both ends send this. The path is a program's, and the data are more entries of its AccessList.
+    accessed = 11,
 
     present = 16,     // The data are NameAttributes, followed by the target of a symbolic link.
     absent = 17,      // There is no such name.
@@ -48,7 +50,8 @@ struct NameItem {
     joined = 32,      // The data are a Membership, and the path is the guest's working directory or empty.
     refused = 33,     // The data say why the guest cannot use the cache.
     descriptor = 34,  // The data are a HomeDescriptor.
-    hint = 35,        // The guest is likely to read this file. It may also answer `look_up`.
+    hint = 35,        // The guest is likely to read this file.
+    program = 37,     // The path is that of its executable.
 
     source = 36,  // It answers `locate`, and is for one guest too.
   };
@@ -87,6 +90,8 @@ struct NameRequest {
 inline constexpr int kSyncSignal = SIGURG;
 
 inline constexpr std::chrono::seconds kConfirmationLifetime{1};
+
+inline constexpr size_t kMostQuestions = 64;  // The server answers a request with more as if it had none.
 
 inline constexpr u64 kBlockBytes = 64 << 10;
 inline constexpr u64 kMostSmallBytes = 2 << 20;  // A small file travels whole.

@@ -5,108 +5,56 @@
 
 #include "homed/node/cache.h"
 #include "lib/os/file.h"
-#include "lib/os/settled.h"
 
 namespace omig::host {
 namespace {
 
-using Kind = NameItem::Kind;
-
-constexpr size_t kMostListed = 4'096;
 constexpr size_t kMostPrograms = 256;
 
-// Returns how many components of the path, counting the root, are among those that have been described.
-u32 described_components(const std::set<std::string, std::less<>>& described, std::string_view path) {
-  if (!described.contains("/")) return 0;
-  u32 count = 1;
-  for (size_t end = path.find('/', 1); end != std::string_view::npos && described.contains(path.substr(0, end));
-       end = path.find('/', end + 1))
-    ++count;
-  return count;
-}
-
 }  // namespace
-
-bool PrefetchLists::Reader::take(Kind kind, const std::string& path) {
-  if (questions.size() >= 8 * kMostListed) questions.clear();
-  return questions.insert(std::hash<std::string>()(path) + static_cast<size_t>(kind)).second;
-}
 
 std::string PrefetchLists::file_of(const std::string& program) const {
   return fmt::format("{}/prefetch/{:016x}", cache_dir_, std::hash<std::string>()(program));
 }
 
-// A file that is damaged or of another format counts as empty.
-PrefetchLists::List& PrefetchLists::list_of(const std::string& program) {
-  constexpr size_t kMostInMemory = 32;
-  if (const auto found = lists_.find(program); found != lists_.end()) return found->second;
-  if (lists_.size() >= kMostInMemory) {
+AccessList& PrefetchLists::list_of(const std::string& program) {
+  constexpr u64 kMostInMemory = 4 * AccessList::kMostEntries;
+  if (const auto found = lists_.find(program); found != lists_.end()) return found->second.entries;
+  u64 in_memory = 0;
+  for (const auto& [name, list] : lists_) in_memory += list.entries.end() - list.entries.begin();
+  if (lists_.size() >= kMostPrograms || in_memory > kMostInMemory) {
     save();
+    for (const auto& [name, list] : lists_) first_position_ = std::max(first_position_, list.entries.end());
     lists_.clear();
   }
-  List& list = lists_[program];
-  list.version = ++last_version_;
-  list.questions = decode_items(read_file(file_of(program))).value_or(NameMessage());
-  for (const NameItem& question : list.questions) list.known.emplace(question.kind, question.path);
-  return list;
+  List& list = lists_.try_emplace(program, first_position_).first->second;
+  list.entries.add_encoded(read_file(file_of(program)));
+  list.saved_up_to = list.entries.end();
+  return list.entries;
 }
 
-// Temporary files would soon push everything else out.
-void PrefetchLists::add(Reader& host, const std::string& program, Kind kind, const std::string& path) {
-  struct stat status {};
-  if (lstat(path.c_str(), &status) != 0 || has_just_changed(status, time(nullptr))) return;
-  host.take(kind, path);
-  List& list = list_of(program);
-  if (!list.known.emplace(kind, path).second) return;
-  list.questions.push_back({kind, path});
-  list.is_changed = true;
-  if (u64& had = host.versions[program]; had == std::exchange(list.version, ++last_version_)) had = list.version;
-  if (list.questions.size() <= kMostListed) return;
-  const auto oldest = std::span(list.questions).first(kMostListed / 4);
-  for (const NameItem& question : oldest) list.known.erase({question.kind, question.path});
-  list.questions.erase(list.questions.begin(), list.questions.begin() + std::ssize(oldest));
+void PrefetchLists::take_report(Positions& host, const NameItem& report) {
+  const auto had = host.find(report.path);
+  if (had == host.end()) return;
+  AccessList& list = list_of(report.path);
+  const bool has_all = had->second == list.end();
+  list.add_encoded(report.data);
+  if (has_all) had->second = list.end();
 }
 
-void PrefetchLists::note(Reader& host, const std::string& program, const NameItem& question,
-                         std::span<const NameItem> answer) {
-  if (answer.empty()) return;
-  const NameItem& last = answer.back();
-  if (question.kind == Kind::survey || question.kind == Kind::fetch)
-    add(host, program, question.kind, question.path);
-  else if (last.kind == Kind::listing)
-    add(host, program, Kind::list, last.path);
-  else if (last.kind == Kind::present)
-    add(host, program, Kind::look_up, last.path);
-}
-
-void PrefetchLists::replay(Reader& host, const std::string& program, milliseconds limit, WatchedTree& tree,
-                           NameMessage* answer) {
-  constexpr size_t kMostItems = 8'192;
-  const auto end = std::chrono::steady_clock::now() + limit;
-  std::set<std::string, std::less<>> described;
-  const List& list = list_of(program);
-  if (host.versions[program] == list.version) return;
-  for (const NameItem& question : list.questions) {
-    if (answer->size() > kMostItems || std::chrono::steady_clock::now() > end) return;
-    const std::string& path = question.path;
-    if (!host.take(question.kind, path)) continue;
-    const size_t before = answer->size();
-    if (!described.contains(path)) tree.look_up(path, described_components(described, path), answer);
-    if (question.kind == Kind::list || question.kind == Kind::survey)
-      tree.list(path, question.kind == Kind::survey, answer);
-    for (const NameItem& item : std::span(*answer).subspan(before))
-      if (item.kind == Kind::present) described.insert(item.path);
-    if (question.kind == Kind::fetch) answer->push_back({Kind::hint, path});
-  }
-  host.versions[program] = list.version;
+void PrefetchLists::pass_on(Positions& host, const std::string& program, NameMessage* answer) {
+  if (host.size() > 16 * kMostPrograms) host.clear();
+  const AccessList& list = list_of(program);
+  if (const u64 had = std::exchange(host[program], list.end()); std::max(had, list.begin()) < list.end())
+    answer->push_back({NameItem::Kind::accessed, program, list.encode_from(had)});
 }
 
 void PrefetchLists::save() {
   bool has_written = false;
   for (auto& [program, list] : lists_) {
-    if (!std::exchange(list.is_changed, false)) continue;
+    if (std::exchange(list.saved_up_to, list.entries.end()) == list.entries.end()) continue;
     mkdir((cache_dir_ + "/prefetch").c_str(), 0700);
-    has_written = replace_file_for_now(file_of(program), encode_items(list.questions)) || has_written;
+    has_written = replace_file_for_now(file_of(program), list.entries.encode_from(0)) || has_written;
   }
   if (has_written) keep_newest(cache_dir_ + "/prefetch", kMostPrograms, ~0ULL);
 }

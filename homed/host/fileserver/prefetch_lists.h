@@ -1,51 +1,42 @@
 // SPDX-License-Identifier: Apache-2.0
-// What the guests of each executable have asked the file server for, so that a host gets all of it in one message when
-// the next one starts there. The lists are kept on disk. One thread uses this class.
+// Home's copies of the access lists. It collects what hosts report, passes that on to the others, and keeps the lists
+// on disk. One thread uses this class.
 #pragma once
 
 #include <map>
-#include <set>
-#include <unordered_set>
 
-#include "homed/host/fileserver/watched_tree.h"
+#include "homed/host/fileserver/access_list.h"
 
 namespace omig::host {
 
 class PrefetchLists {
  public:
-  // What one host has had. A collision of hashes costs it only a round trip.
-  struct Reader {
-    std::map<std::string, u64> versions;  // It has had all of these programs' lists at these versions.
-    std::unordered_set<size_t> questions;
-
-    // Returns false if it has had that answer before.
-    bool take(NameItem::Kind kind, const std::string& path);
-  };
+  // One host has had the list of each of these programs up to that position.
+  using Positions = std::map<std::string, u64>;
 
   explicit PrefetchLists(std::string cache_dir) : cache_dir_(std::move(cache_dir)) {}
 
-  // Remembers what of an answer is likely to be of use again.
-  void note(Reader& host, const std::string& program, const NameItem& question, std::span<const NameItem> answer);
-  // Appends the present answers to the program's earlier questions that are new to the host, within the limit.
-  void replay(Reader& host, const std::string& program, milliseconds limit, WatchedTree& tree, NameMessage* answer);
+  // Takes an `accessed` item. A host can add only to the lists of programs that it has had as guests.
+  void take_report(Positions& host, const NameItem& report);
+  // Appends what the host has not had of the program's list.
+  void pass_on(Positions& host, const std::string& program, NameMessage* answer);
   // Writes the lists that have changed.
   void save();
 
  private:
   struct List {
-    NameMessage questions;  // The oldest comes first.
-    std::set<std::pair<NameItem::Kind, std::string>> known;
-    u64 version = 0;
-    bool is_changed = false;
+    explicit List(u64 first_position) : entries(first_position) {}
+
+    AccessList entries;
+    u64 saved_up_to = 0;
   };
 
   std::string file_of(const std::string& program) const;
-  List& list_of(const std::string& program);
-  void add(Reader& host, const std::string& program, NameItem::Kind kind, const std::string& path);
+  AccessList& list_of(const std::string& program);
 
   const std::string cache_dir_;
   std::map<std::string, List> lists_;
-  u64 last_version_ = 0;
+  u64 first_position_ = 0;  // A list that is loaded again is new to all hosts.
 };
 
 }  // namespace omig::host

@@ -186,27 +186,37 @@ void WatchedTree::look_up(std::string_view path, u32 known, NameMessage* answer)
 void WatchedTree::offer_listing(const std::string& directory, NameMessage* answer) {
   constexpr off_t kMostBytes = 192 << 10;
   constexpr time_t kQuietForS = 2;
+  const auto entry = entries_.find(directory);
   struct stat status {};
-  if (lstat(directory.c_str(), &status) == 0 && time(nullptr) - status.st_ctime >= kQuietForS &&
-      status.st_size <= kMostBytes)
-    list(directory, false, answer);
+  if (entry != entries_.end() && lstat(directory.c_str(), &status) == 0 && status.st_size <= kMostBytes &&
+      (!entry->second.is_touched || time(nullptr) - status.st_ctime >= kQuietForS))
+    list(directory, answer);
 }
 
-void WatchedTree::list(const std::string& directory, bool describes_entries, NameMessage* answer) {
-  constexpr size_t kMostDescribedBytes = 64 << 10;
+bool WatchedTree::list(const std::string& directory, NameMessage* answer) {
   const auto entry = entries_.find(directory);
-  if (entry == entries_.end() || !entry->second.is_directory()) return;
+  if (entry == entries_.end() || !entry->second.is_directory()) return false;
   const FileSystem system = entry->second.system;
-  if (entry->second.is_touched && answer->emplace_back(describe(directory)).kind == Kind::dropped) return;
+  if (entry->second.is_touched && answer->emplace_back(describe(directory)).kind == Kind::dropped) return false;
   const std::optional<std::string> entries = system == FileSystem::mounts ? std::nullopt : read_entries(directory);
   if (entries && is_shared(system)) {
     const size_t hash = hash_of_names(entries);
-    if (std::exchange(entry->second.listing_hash, hash).value_or(hash) != hash) return touch(directory);
+    if (std::exchange(entry->second.listing_hash, hash).value_or(hash) != hash) {
+      touch(directory);
+      return false;
+    }
   }
   answer->push_back({entries ? Kind::listing : Kind::unlistable, directory, entries.value_or("")});
-  if (!describes_entries || !entries || entries->size() > kMostDescribedBytes) return;
-  const std::shared_ptr<const Listing> listing = Listing::parse(*entries);
-  if (!listing || entries_.size() + listing->names().size() > most_entries_ / 2) return;
+  return entries.has_value();
+}
+
+// A tree that is full starts afresh. That costs fewer waits than going on without surveys would.
+void WatchedTree::survey(const std::string& directory, size_t most, NameMessage* answer) {
+  constexpr size_t kMostDescribedBytes = 64 << 10;
+  if (!list(directory, answer) || answer->back().data.size() > kMostDescribedBytes) return;
+  const std::shared_ptr<const Listing> listing = Listing::parse(answer->back().data);
+  if (!listing || listing->names().size() > std::min(most, most_entries_ / 2)) return;
+  const FileSystem system = entries_.at(directory).system;
   const auto end = std::chrono::steady_clock::now() + kLongestAtServer;
   for (const std::string_view name : listing->names()) {
     const std::string path = joined(directory, name);

@@ -19,7 +19,10 @@ class WatchedTree {
   bool is_usable() const { return inotify_ && mounts_; }
   // Describes the components of `path` from number `known` on, up to the first that is no directory.
   void look_up(std::string_view path, u32 known, NameMessage* answer);
-  void list(const std::string& directory, bool describes_entries, NameMessage* answer);
+  // Returns false if the answer has not gained a listing.
+  bool list(const std::string& directory, NameMessage* answer);
+  // Lists a directory, and describes its entries unless it has more than `most`.
+  void survey(const std::string& directory, size_t most, NameMessage* answer);
   // Takes the data of a `confirm` question. If the file system is slow, only the first paths are confirmed.
   void confirm(std::string_view paths, NameMessage* answer);
   // Returns "N/PATH" for a file of node N in MFS, and otherwise an empty text.

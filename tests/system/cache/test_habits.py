@@ -153,10 +153,6 @@ class LearnedNames(Case):
         self.same("stat('d/f')")
         first = self.waits_of_import("node3")
         self.assertGreater(first, 15)
-        for _ in range(4):  # A slow home gets through only a part of its list at each join.
-            self.away.move("home")
-            self.away.move("node2")
-            self.same("stat('d/f')")
         self.assertLess(self.waits_of_import("node2"), first / 2)
 
 

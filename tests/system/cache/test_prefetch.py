@@ -1,0 +1,68 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Prefetch keeps the waits few on a node that has lost what it had, or that never had it."""
+import os
+import subprocess
+import unittest
+from pathlib import Path
+
+from workers import Case, waits_of
+
+# Only files that are a minute old enter an access list. No guess from a file's neighbours finds the next of these.
+SCATTERED = sorted({path.parent: str(path) for path in Path("/usr/include").rglob("*.h*")}.values())[:100]
+READ_SCATTERED = f"[cat(path) for path in {SCATTERED}]"
+
+
+def misses_in(worker, step):
+    def misses():
+        return waits_of(worker, reason="a name") + waits_of(worker, reason="a file's bytes")
+    before = misses()
+    worker.run(step)
+    return misses() - before
+
+
+class AccessLists(Case):
+    def test_a_program_gets_its_files_back_after_a_mount_has_ended_the_tree(self):
+        self.once(READ_SCATTERED)
+        for _ in range(2):
+            if subprocess.run(["mount", "-t", "tmpfs", "none", "d"], stderr=subprocess.DEVNULL).returncode != 0:
+                self.skipTest("only root can mount")
+            subprocess.run(["umount", "d"], check=True)
+            worker = self.worker()
+            worker.move("node2")
+            self.assertIn(misses_in(worker, READ_SCATTERED), range(1, len(SCATTERED) // 3))
+        self.once(READ_SCATTERED)
+
+    def test_absent_names_are_answered_on_another_node_too(self):
+        step = f"[os.path.exists(path + '.absent') for path in {SCATTERED[::-1]}]"
+        self.once(step)
+        self.away.move("node3")
+        self.assertLess(misses_in(self.away, step), len(SCATTERED) // 3)
+        self.once(step)
+
+
+class NewDirectories(Case):
+    def test_a_small_one_comes_described(self):
+        for number in range(20):
+            Path(f"package{number}").mkdir()
+            for name in "abc":
+                Path(f"package{number}/{name}").touch()
+        step = "[os.path.exists(f'package{n}/{name}') for n in range(20) for name in 'xaybzc']"
+        self.assertLess(misses_in(self.away, step), 30)
+        self.once(step)
+
+
+class EvictedFiles(Case):
+    def test_a_tree_that_is_larger_than_the_cache_is_prefetched_again(self):
+        for number in range(18_000):
+            Path(f"tree/{number // 100}").mkdir(parents=True, exist_ok=True)
+            with open(f"tree/{number // 100}/{number}", "w") as file:
+                file.write(str(number))
+                os.ftruncate(file.fileno(), 16 << 10)
+        step = "hash(tuple(int(cat(f'{top}/{name}'), 16) for top, _, names in os.walk('tree') for name in names))"
+        self.once(step)
+        self.assertLess(misses_in(self.away, step), 2_000)
+        self.once(step)
+
+
+if __name__ == "__main__":
+    unittest.main()
