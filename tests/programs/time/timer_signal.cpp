@@ -24,12 +24,13 @@ int main() {
   double start = seconds();
   itimerspec spec = {{0, 5'000'000}, {0, 5'000'000}}, off = {}, old = {};
   CHECK_EQ(timer_settime(timer, 0, &spec, nullptr), 0);
+  double armed = seconds();  // A busy machine may have run others in between.
   long work = 0;
   {
     Go go;
     for (; !go.done(); work++) fill(&off, 0, 1);
   }
-  double before = seconds() - start;
+  double before = seconds() - armed;
   CHECK_EQ(timer_settime(timer, 0, &off, &old), 0);
   double after = seconds() - start;
   CHECK(old.it_interval.tv_nsec == 5'000'000 && old.it_value.tv_sec == 0 && old.it_value.tv_nsec <= 5'000'000);
