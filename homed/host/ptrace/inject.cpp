@@ -27,18 +27,17 @@ struct Gadgets {
   u64 any = 0;   // just a syscall
 };
 
-void look_for(const std::string& code, u64 at, Gadgets* found) {
-  static const std::string kCall("\x0f\x05\xc3", 3), kAny("\x0f\x05", 2);
-  static const std::string kBack("\x48\xc7\xc0\x0f\x00\x00\x00\x0f\x05", 9),
-      kShortBack("\xb8\x0f\x00\x00\x00\x0f\x05", 7);
-  const auto place = [&](const std::string& bytes) {
-    const size_t where = code.find(bytes);
-    return where == std::string::npos ? 0 : at + where;
-  };
-  if (found->call == 0) found->call = place(kCall);
-  if (found->back == 0) found->back = place(kBack);
-  if (found->back == 0) found->back = place(kShortBack);
-  if (found->any == 0) found->any = place(kAny);
+// The second byte of `syscall` is by far the rarest of these.
+void look_for(std::string_view code, u64 at, Gadgets* found) {
+  using namespace std::string_view_literals;
+  for (size_t last = 0; (last = code.find('\x05', last + 1)) != std::string_view::npos;) {
+    if (code[last - 1] != '\x0f') continue;
+    const size_t call = last - 1;
+    if (found->any == 0) found->any = at + call;
+    if (found->call == 0 && code.substr(last + 1).starts_with('\xc3')) found->call = at + call;
+    for (const std::string_view load : {"\x48\xc7\xc0\x0f\x00\x00\x00"sv, "\xb8\x0f\x00\x00\x00"sv})
+      if (found->back == 0 && code.substr(0, call).ends_with(load)) found->back = at + call - load.size();
+  }
 }
 
 Gadgets find_gadgets(pid_t pid) {
@@ -52,11 +51,13 @@ Gadgets find_gadgets(pid_t pid) {
   });
   for (const MapsLine& line : lines) {
     if ((line.prot & PROT_EXEC) == 0 || line.path == "[vsyscall]") continue;
-    for (u64 at = line.start; at < line.end; at += kPiece - kOverlap) {
+    // A static program has its C library last, and Go has its runtime first, so the search goes inward from both ends.
+    const u64 pieces = (line.end - line.start - 1) / (kPiece - kOverlap) + 1;
+    for (u64 turn = 0; turn < pieces; ++turn) {
+      const u64 at = line.start + (turn % 2 == 0 ? turn / 2 : pieces - 1 - turn / 2) * (kPiece - kOverlap);
       const u64 bytes = std::min(kPiece, line.end - at);
-      if (read_memory(pid, at, code.data(), bytes)) look_for(code.substr(0, bytes), at, &found);
+      if (read_memory(pid, at, code.data(), bytes)) look_for(std::string_view(code).substr(0, bytes), at, &found);
       if (found.call != 0 && found.back != 0) return found;
-      if (bytes < kPiece) break;
     }
   }
   return found;
