@@ -296,7 +296,7 @@ awaitable<void> keep_watch(Rooms& rooms) {
     d.visitors.scan(now_ms());
     rooms.peers.hosts().review(now_ms());
     rooms.starts.observe();
-    rooms.forks.review();
+    rooms.children.review();
     d.visitors.note_received(descendants_rss_bytes);
     d.memory = memory_now();
     rooms.lender.review();

@@ -55,7 +55,7 @@ rooms_sources = files(
   'api/decay.cpp',
   'migrate/emptying.cpp',
   'sched/call_forecast.cpp',
-  'sched/fork_watch.cpp',
+  'sched/child_watch.cpp',
   'sched/history.cpp',
   'cluster/identity.cpp',
   'api/job.cpp',

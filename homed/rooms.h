@@ -7,7 +7,7 @@
 #include "homed/cluster/peers.h"
 #include "homed/lending/lender.h"
 #include "homed/monitor/monitor.h"
-#include "homed/sched/fork_watch.h"
+#include "homed/sched/child_watch.h"
 #include "homed/sched/scheduler.h"
 #include "homed/sched/usher.h"
 
@@ -30,7 +30,7 @@ struct Rooms {
   Scheduler scheduler{daemon, moves};
   Peers peers{daemon, [this] { scheduler.poke(); }};
   Starts starts{daemon, moves};
-  ForkWatch forks{daemon, starts};
+  ChildWatch children{daemon, starts};
   Usher usher{daemon, moves};
   lending::Lender lender{daemon, moves};
   Warden warden{daemon, moves};

@@ -11,11 +11,11 @@ bool gains_by_move(const Daemon& d, const Process& p, u64 bytes) {
   return d.settings.cache && p.where == Where::home && 2 * bytes >= p.bytes && bytes >= p.rss_bytes;
 }
 
-bool may_leave_by_itself(const Daemon& d, const Process& p) {
+bool may_leave_by_itself(Daemon& d, const Process& p) {
   return d.config.balance && !d.settings.stay && !d.settings.lstay && !p.job.locked &&
          p.job.kind != cluster::JobKind::io && !p.is_being_gathered &&
-         now_ms() >= std::max(p.barred_until_ms, p.stay.until_ms) && !d.moving.contains({d.config.name, p.pid}) &&
-         has_turn(d, p.rss_bytes);
+         now_ms() >= std::max(p.barred_until_ms, stay_of(d.processes.all(), p).until_ms) &&
+         !d.moving.contains({d.config.name, p.pid}) && has_turn(d, p.rss_bytes);
 }
 
 bool has_cpu_for_one_more(Daemon& d, const cluster::NodeEntry& node) {

@@ -59,10 +59,12 @@ std::map<pid_t, Scheduling> thread_scheduling(pid_t pid) {
   return found;
 }
 
-bool has_loader(pid_t pid) {
+Linking linking_of(pid_t pid) {
   std::array<Elf64_auxv_t, 64> entries{};
   read_file(proc_file(pid, "auxv")).copy(reinterpret_cast<char*>(entries.data()), sizeof entries);
-  return std::ranges::any_of(entries, [](const auto& each) { return each.a_type == AT_BASE && each.a_un.a_val != 0; });
+  const auto* const loader = std::ranges::find(entries, AT_BASE, &Elf64_auxv_t::a_type);
+  if (loader == entries.end()) return Linking::unknown;
+  return loader->a_un.a_val != 0 ? Linking::dynamic : Linking::static_program;
 }
 
 std::string command_line(pid_t pid) {

@@ -32,7 +32,9 @@ struct DirectedSignals {
 std::vector<DirectedSignals> directed_signals(pid_t pid);
 // How each of its threads is scheduled.
 std::map<pid_t, Scheduling> thread_scheduling(pid_t pid);
-bool has_loader(pid_t pid);           // It is linked dynamically.
+// It is unknown in the middle of an exec, and if the process may not be inspected.
+enum class Linking : u8 { unknown, dynamic, static_program };
+Linking linking_of(pid_t pid);
 std::string command_line(pid_t pid);  // arguments joined by spaces; [name] if there are none
 
 // What follows may wait for ever for a file system that the process uses, and so may whoever reads environ, maps,

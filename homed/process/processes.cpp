@@ -61,8 +61,10 @@ u64 age_ms_of(u64 start_ticks) {
 // On a crowded node, ld.so takes seconds for a program with hundreds of libraries. It is cheaper to move afterwards.
 bool may_be_loading(pid_t pid, const ProcStat& stat) {
   constexpr u64 kLoadersCpu_ms = 200;
-  if (age_ms_of(stat.start_ticks) < kLoaded_ms) return true;
-  return stat.state == 'R' && stat.threads == 1 && ticks_to_ms(stat.cpu_ticks) < kLoadersCpu_ms && has_loader(pid);
+  if (age_ms_of(stat.start_ticks) < kLoaded_ms)
+    return stat.is_fork || stat.cpu_ticks == 0 || linking_of(pid) != Linking::static_program;
+  return stat.state == 'R' && stat.threads == 1 && ticks_to_ms(stat.cpu_ticks) < kLoadersCpu_ms &&
+         linking_of(pid) == Linking::dynamic;
 }
 
 // While it is away its deputy sleeps between the calls that it executes: so many sleeps, so many calls. No answer: as

@@ -285,16 +285,16 @@ void Scheduler::review_guests() {
   const cluster::NodeLoad own{.cpus = d_.config.cpus, .speed = d_.config.speed};
   for (auto& [key, v] : d_.visitors.all()) {
     const cluster::Seen* const home = d_.window.find(key.home);
-    // A borrower cannot leave its group, and its user may have said that a guest's calls do not count.
-    if (home == nullptr || key.home == d_.config.name || v.borrows || v.job.locked ||
-        v.job.kind != cluster::JobKind::none) {
+    // A borrower cannot leave its group.
+    if (home == nullptr || key.home == d_.config.name || v.borrows || !cluster::Lag::applies_to(v.job)) {
       v.lag.forget();
       continue;
     }
     cluster::Lag::Totals totals = v.totals;
     totals.waited_s *= std::min(own.cpus, 1.0);  // On a part of a CPU, its work takes longer than its CPU time too.
     v.lag.sample(totals, d_.links.call_s(home->entry.id),
-                 cluster::tolerable_slowdown(home->entry, home->entry.away, own));
+                 cluster::tolerable_guest_slowdown(home->entry, home->entry.away, own));
+    v.lag.limit(v.rss_bytes);
     if (v.has_run && v.lag.is_worth_a_return(v.rss_bytes)) poke();
   }
 }

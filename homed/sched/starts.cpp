@@ -97,12 +97,12 @@ void review_ended_visit(Daemon& d, pid_t pid, const cluster::Program* known, con
   if (found == d.processes.all().end() || known == nullptr || !known->was_away) return;
   Process& p = found->second;
   const cluster::Seen* const node = p.where == Where::away ? d.window.find(p.node) : nullptr;
-  if (node == nullptr || p.job.locked || p.job.kind != cluster::JobKind::none) return;
+  if (node == nullptr || !cluster::Lag::applies_to(p.job)) return;
   const auto count = [](u64 number) { return static_cast<double>(number); };
   const cluster::NodeEntry home = own_entry(d, 0);
   cluster::Lag lag;
   lag.sample({{count(visit.waits), count(visit.local_calls), count(visit.bytes)}, count(visit.cpu_ms) / 1000},
-             d.links.call_s(node->entry.id), cluster::tolerable_slowdown(home, home.away, node->entry));
+             d.links.call_s(node->entry.id), cluster::tolerable_guest_slowdown(home, home.away, node->entry));
   if (lag.is_worth_a_return(0)) begin_stay(d.processes.all(), p, Stay::Reason::calls, now_ms());
 }
 
@@ -192,7 +192,8 @@ bool Starts::begin_run(pid_t pid) {
       placing_ >= kMostPlacing + held_.size())
     return false;
   ++placing_;
-  if (wish == cluster::StartWish::at_once && !is_fork && runs_.contains(pid) && !d_.window.all().empty()) {
+  const bool can_wait = !is_fork && d_.processes.announcements(pid) > 0;
+  if (wish == cluster::StartWish::at_once && can_wait && runs_.contains(pid) && !d_.window.all().empty()) {
     known_.set(pid, true);
     runs_.at(pid).placed = std::make_shared<asio::steady_timer>(d_.io, std::chrono::steady_clock::time_point::max());
   }
@@ -461,8 +462,7 @@ awaitable<void> Starts::place(pid_t pid, i64 began_ms, bool wait_a_while) {
     const Process* const p = still(pid, began_ms);
     if (p == nullptr || p->children > 0) co_return;
     // Most pipelines are over before a move has paid, so an untried stage is left to balancing.
-    if ((wait_a_while || p->is_fork) &&
-        (!is_runnable(pid) || d_.processes.uses_stream(*p) || (steps == 0 && is_stage(*p))))
+    if (!placing.placed && (!is_runnable(pid) || d_.processes.uses_stream(*p) || (steps == 0 && is_stage(*p))))
       co_return;
     if (p->is_fork && !has_turn(d_, p->rss_bytes)) co_return;
     if (d_.on_their_way >= kMovesAtOnce) {

@@ -20,6 +20,11 @@ double excess_s(const Calls& calls, double work_s, double wait_s, double tolerab
   return work_s + calls.delay_s(wait_s) - tolerable * (work_s - calls.serving_s());
 }
 
+double two_moves_s(u64 rss_bytes) {
+  constexpr double kTwoSmallMoves_s = 0.2;
+  return kTwoSmallMoves_s + 2 * sending_ms(rss_bytes) / 1000;
+}
+
 }  // namespace
 
 double Calls::serving_s() const {
@@ -43,7 +48,7 @@ double tolerable_slowdown(const NodeLoad& home, const NodeLoad& away) {
   return std::max({kAlwaysTolerable, kMargin * in_queue, std::min(in_queue, kHalfSpeedWithServing)});
 }
 
-double tolerable_slowdown(NodeLoad home, u32 absent, const NodeLoad& away) {
+double tolerable_guest_slowdown(NodeLoad home, u32 absent, const NodeLoad& away) {
   home.runnable += std::max(absent, 1U) - 1;
   return std::max(kAlwaysTolerable, slowdown_in_queue(home, away));
 }
@@ -66,9 +71,8 @@ void Lag::sample(const Totals& since_arrival, double wait_s, double tolerable) {
   lag_s_ = std::max(0.0, lag_s_ - kForgivenShare * growth(then.elapsed_s, now.elapsed_s));
 }
 
-bool Lag::is_worth_a_return(u64 rss_bytes) const {
-  constexpr double kTwoSmallMoves_s = 0.2;
-  return lag_s_ > kTwoSmallMoves_s + 2 * sending_ms(rss_bytes) / 1000;
-}
+void Lag::limit(u64 rss_bytes) { lag_s_ = std::min(lag_s_, 4 * two_moves_s(rss_bytes)); }
+
+bool Lag::is_worth_a_return(u64 rss_bytes) const { return lag_s_ > two_moves_s(rss_bytes); }
 
 }  // namespace omig::cluster

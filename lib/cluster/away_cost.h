@@ -5,6 +5,7 @@
 // process, and a worker that crawls holds up the others at their queues and locks. So these rules come first.
 #pragma once
 
+#include "lib/cluster/job.h"
 #include "lib/cluster/load.h"
 
 namespace omig::cluster {
@@ -33,7 +34,7 @@ Calls calls_foreseen(double transfers, double bytes, bool all_wait);
 double tolerable_slowdown(const NodeLoad& home, const NodeLoad& away);
 // Returns the same for one that is there already. It is compared with a home to which all `absent` have returned,
 // itself included, because the queue there is short only as long as they stay away.
-double tolerable_slowdown(NodeLoad home, u32 absent, const NodeLoad& away);
+double tolerable_guest_slowdown(NodeLoad home, u32 absent, const NodeLoad& away);
 bool belongs_at_home(const Calls& rates, double wait_s, double tolerable);
 
 // How far a guest has fallen behind what it would have done at home. This is a cumulative sum that stops at zero, so a
@@ -46,8 +47,13 @@ class Lag {
     double waited_s = 0;  // This may include the time for which its calls would have blocked at home too.
   };
 
+  // Its user may have placed it, or have said what its calls count for.
+  static bool applies_to(const Job& job) { return !job.locked && job.kind == JobKind::none; }
+
   // `wait_s` is the time of one wait for an idle home.
   void sample(const Totals& since_arrival, double wait_s, double tolerable);
+  // A guest that cannot go home for long must not be sent there for what it did long ago.
+  void limit(u64 rss_bytes);
   void forget() { lag_s_ = 0; }
   // Returns true once it has lost more than its way home and a later departure would cost.
   bool is_worth_a_return(u64 rss_bytes) const;

@@ -87,6 +87,8 @@ endforeach
 subjects += executable('subject_hostile', 'subjects/hostile.cpp', 'subjects/hostile_batches.cpp', 'subjects/hostile_births.cpp',
   'subjects/hostile_forge.cpp', include_directories: root_inc, dependencies: [syscalls_dep, link_dep, thread_dep], override_options: ['b_sanitize=none'])
 
+subjects += executable('static_compute', 'subjects/compute.cpp', link_args: ['-static'], override_options: ['b_sanitize=none'])
+
 if fuse_dep.found()
   subjects += executable('subject_silent_files', 'subjects/silent_files.cpp', dependencies: [fuse_dep], override_options: ['b_sanitize=none'])
 endif

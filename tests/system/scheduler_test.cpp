@@ -110,6 +110,16 @@ TEST(Scheduler, ForkedChildrenArePlacedLikeNewPrograms) {
   EXPECT_GE(std::ranges::count_if(moves_told(lab), is_placed), 3) << lab.logs();
 }
 
+TEST(Scheduler, StaticProgramsArePlacedLikeOthers) {
+  Lab lab(3, {"--balance", "--cpu", "40"});
+  const Outcome outcome = run({.words = lab.on_node(1, {"sh", "-c", "seq 20 | xargs -P5 -n1 $0 | grep -c done",
+                                                        build_path("tests/system/static_compute")})},
+                              milliseconds(120'000));
+  EXPECT_EQ(outcome.out, "20\n") << outcome.describe() << lab.logs();
+  const auto is_placed = [](const Json& m) { return m.value("cause", "") == "start" && m.value("ok", false); };
+  EXPECT_GE(std::ranges::count_if(moves_told(lab), is_placed), 3) << lab.logs();
+}
+
 TEST(Scheduler, AParentThatKeepsForkingAwayComesHome) {
   Lab lab(3, {"--balance", "--cpu", "40"});
   EXPECT_EQ(output_of(lab, R"py(

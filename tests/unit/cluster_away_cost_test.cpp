@@ -72,6 +72,15 @@ TEST(Lag, BurstsBetweenComputingAndASleepersCallsAreForgiven) {
   }
 }
 
+TEST(Lag, ALongCrawlIsSoonForgottenOnceTheGuestComputes) {
+  Lag lag;
+  lag.sample({{.waits = 1e6}, 1, 600}, kWait_s, 4);
+  lag.limit(kSmall);
+  EXPECT_TRUE(lag.is_worth_a_return(kSmall));
+  lag.sample({{.waits = 1e6}, 2, 601}, kWait_s, 4);
+  EXPECT_FALSE(lag.is_worth_a_return(kSmall));
+}
+
 TEST(Lag, ABusyHomeMakesWaitsWeighMore) {
   for (const double waited_s : {0.1, 0.4}) {
     Lag lag;
@@ -81,8 +90,8 @@ TEST(Lag, ABusyHomeMakesWaitsWeighMore) {
 }
 
 TEST(Lag, AGuestIsComparedWithAHomeWithoutOmig) {
-  EXPECT_EQ(tolerable_slowdown(node_with(1, 1), 7, node_with(2, 0)), 8);
-  EXPECT_EQ(tolerable_slowdown(node_with(1, 0), 1, node_with(2, 0)), 2);
+  EXPECT_EQ(tolerable_guest_slowdown(node_with(1, 1), 7, node_with(2, 0)), 8);
+  EXPECT_EQ(tolerable_guest_slowdown(node_with(1, 0), 1, node_with(2, 0)), 2);
 }
 
 TEST(Lag, ALaggingGuestGoesHomeAtOnceAndNowhereElse) {

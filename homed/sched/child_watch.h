@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Finds forked children that compute without an exec, so that they are placed like new programs. They do not announce
-// themselves: a call in the child of every fork would cost all programs time, and a sandbox may forbid it.
+// Finds children that compute and do not announce themselves, so that they are placed like other new programs. Static
+// programs do not load libomig.so. A call in the child of every fork would cost all programs time, and a sandbox may
+// forbid it.
 #pragma once
 
 #include <map>
@@ -9,9 +10,9 @@
 
 namespace omig {
 
-class ForkWatch {
+class ChildWatch {
  public:
-  ForkWatch(Daemon& daemon, Starts& starts) : d_(daemon), starts_(starts) {}
+  ChildWatch(Daemon& daemon, Starts& starts) : d_(daemon), starts_(starts) {}
 
   // Call this after each scan.
   void review();
