@@ -13,6 +13,7 @@
 #include "homed/host/platform/adaptation.h"
 #include "homed/host/platform/guard_regions.h"
 #include "homed/host/shared/replicas.h"
+#include "homed/host/store/content_store.h"
 #include "homed/process/movable.h"
 #include "homed/process/named_files.h"
 #include "lib/base/fields.h"
@@ -202,7 +203,8 @@ Expected<> Receiver::find_files() {
   constexpr std::chrono::seconds kLongestTurn{20};
   std::unique_lock turn(receiving, std::defer_lock);
   if (!wanted.empty() && turn.try_lock_until(std::chrono::system_clock::now() + kLongestTurn))
-    std::erase_if(wanted, [&](size_t i) {
+    std::erase_if(wanted, [&, copies = stored_contents(visit_.facts().store)](size_t i) {
+      catalogue.adopt_copy(offered[i], copies);
       files_[i] = catalogue.open_same(offered[i], FileCatalogue::Reader::anybody);
       return files_[i].valid();
     });

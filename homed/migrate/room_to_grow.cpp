@@ -8,14 +8,13 @@ namespace omig {
 
 // While a worker stands still, its siblings use its CPU time. If it ran on, it would queue behind them at each stop of
 // its move, and rewrite what has been sent.
-bool Moves::is_small_worker_in_queue(pid_t pid) const {
-  constexpr u64 kMostBytes = 64 << 20;
+bool Moves::is_worker_in_queue(pid_t pid, u64 most_bytes) const {
   const auto runs_here = [](const auto& each) { return each.second.where == Where::home && each.second.state == 'R'; };
   const auto found = d_.processes.all().find(pid);
   if (!d_.config.balance || found == d_.processes.all().end() || !runs_here(*found)) return false;
   const Process& p = found->second;
   const auto runnable = static_cast<double>(std::ranges::count_if(d_.processes.all(), runs_here));
-  return (p.is_worker || p.is_fork) && p.rss_bytes <= kMostBytes && !cluster::has_free_cpu(runnable, 0, d_.config.cpus);
+  return (p.is_worker || p.is_fork) && p.rss_bytes <= most_bytes && !cluster::has_free_cpu(runnable, 0, d_.config.cpus);
 }
 
 // Returns nothing for a process that is on another node. A guest that is frozen at once is gone soonest, because no

@@ -120,6 +120,31 @@ TEST(Scheduler, StaticProgramsArePlacedLikeOthers) {
   EXPECT_GE(std::ranges::count_if(moves_told(lab), is_placed), 3) << lab.logs();
 }
 
+// Without the freeze each attempt would find another new mapping.
+TEST(Scheduler, AWorkerThatKeepsMappingFilesLeavesAtItsSecondAttempt) {
+  Lab lab(2, {"--balance", "--cpu", "40"});
+  EXPECT_EQ(output_of(lab, R"py(
+import atexit, sys
+assert homed({"op": "set", "stay": True})["ok"]
+script = """import glob, mmap, os
+memory, kept = os.urandom(70 << 20), []
+files = [path for path in glob.glob('/usr/include/*/*.h') if os.path.getsize(path)]
+while True:
+    for path in files:
+        with open(path) as file: kept = kept[-50:] + [mmap.mmap(file.fileno(), 0, mmap.MAP_PRIVATE)]
+        sum(range(100_000))
+"""
+workers = [subprocess.Popen([sys.executable, "-c", script]) for _ in range(4)]
+for each in workers: atexit.register(each.kill)
+until(lambda: all(processes().get(each.pid, {}).get("cpu_ms", 0) > 600 for each in workers), processes)
+pid = workers[0].pid
+assert homed({"op": "migrate", "pid": pid, "to": "node2"})["ok"]
+log = open(os.environ["OMIG_DIR"] + "/host.log").read()
+assert log.count(f"the move of {pid} to node2 begins anew") == 1, log
+)py"),
+            "");
+}
+
 TEST(Scheduler, AParentThatKeepsForkingAwayComesHome) {
   Lab lab(3, {"--balance", "--cpu", "40"});
   EXPECT_EQ(output_of(lab, R"py(

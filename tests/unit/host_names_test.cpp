@@ -12,6 +12,7 @@
 #include "homed/host/fileserver/prefetch_lists.h"
 #include "homed/host/fileserver/watched_tree.h"
 #include "homed/host/store/content_store.h"
+#include "homed/host/store/files.h"
 #include "lib/link/file_hello.h"
 #include "lib/os/mounts.h"
 #include "tests/unit/temporary_directory.h"
@@ -156,6 +157,25 @@ TEST_F(NamesTest, AHostGetsEachEntryOfAListOnceAndAddsOnlyToItsOwnPrograms) {
   lists.save();
   PrefetchLists restarted(directory / ".");
   EXPECT_EQ(sent_to(restarted, stranger), "/a/b");
+}
+
+TEST_F(NamesTest, AFileThatAGuestHasMappedNeedNotComeWithAMove) {
+  const std::string store = directory / ".";
+  FileCatalogue catalogue(store);
+  const auto offer_of = [&](const std::string& bytes) {
+    std::ofstream(directory / bytes) << bytes;
+    const Fd fd(open((directory / bytes).c_str(), O_RDONLY));
+    struct stat status {};
+    fstat(fd.get(), &status);
+    return image::File{"/only/at/home", bytes.size(), catalogue.hash_of(fd.get(), status)};
+  };
+  ASSERT_TRUE(
+      store_content(store, {.st_ino = 7, .st_size = 4}, [](u64) { return std::make_shared<std::string>("same"); }));
+  for (const std::string bytes : {"else", "same"}) {
+    const image::File file = offer_of(bytes);
+    catalogue.adopt_copy(file, stored_contents(store));
+    EXPECT_EQ(catalogue.open_same(file).valid(), bytes == "same");
+  }
 }
 
 TEST_F(NamesTest, TheStoreTakesOnlyTheExpectedBytes) {

@@ -56,7 +56,8 @@ constexpr u32 kUndecided = 0, kCommitted = 1;  // enum Phase
 enum class Attempt {
   first,
   later,
-  last,  // Mapped files that have changed since the offer are sent as anonymous memory.
+  frozen,  // The process cannot map more files, because it stands still from the offer on.
+  last,    // Mapped files that have changed since the offer are sent as anonymous memory.
 };
 
 // An installed file can be one too, if it was opened for writing. The look at the frozen process finds that, and the
@@ -84,6 +85,7 @@ class NativeSource final : public MoveSource {
     if (attempt_ != Attempt::first || std::ranges::any_of(maps, may_be_segment))
       if (auto checked = check_mappings(); !checked) return failure(checked.error());
     if (auto found = find_engine(&maps); !found) return failure(found.error());
+    if (attempt_ == Attempt::frozen && pause()) maps = read_maps(options_.pid);
     Mappings before = mappings_from(options_.pid, std::move(maps), &files_, facts_);
     if (before.refusal) return failure(*before.refusal);
     if (locked_bytes(read_file(proc_file(options_.pid, "status"))) != 0) files_.remote({.path = kLockedPath});
@@ -109,10 +111,10 @@ class NativeSource final : public MoveSource {
                  .recovers = recovers()};
   }
 
-  Expected<> hold() override { return process_.freeze(options_.pid, kFreezeLimit); }
+  Expected<> hold() override { return is_paused_ ? Expected<>() : process_.freeze(options_.pid, kFreezeLimit); }
 
   Expected<std::optional<WriteTracker>> track_writes(std::span<const Preparation> prepared) override {
-    process_.release();
+    unpause();
     WriteTracker tracker;
     if (!prepared.empty()) {
       if (auto movable = OpenDescriptors(options_.pid).check_movable(); !movable) return named(movable.error());
@@ -138,6 +140,7 @@ class NativeSource final : public MoveSource {
 
   // A capture is what lets interrupted calls go on unharmed, and it needs the engine that was found.
   bool pause() override {
+    if (is_paused_) return true;
     was_paused_ = true;
     if (!same_program() || !process_.freeze(options_.pid, kFreezeLimit)) return false;
     is_paused_ = same_program() && process_.capture(head_);
@@ -572,9 +575,13 @@ Expected<MoveFigures> depart(const DepartOptions& options) {
   for (u32 attempt = 1;; ++attempt) {
     if (options.to.ticket) fault_point("promised");
     const bool is_last = changed || attempt == kMoveAttempts;
-    NativeSource source(options, is_last ? Attempt::last : attempt == 1 ? Attempt::first : Attempt::later);
-    RemoteDestination destination(options.to, options.remote);
+    const Attempt retry = options.freezes_on_retry ? Attempt::frozen : Attempt::later;
+    NativeSource source(options, is_last ? Attempt::last : attempt == 1 ? Attempt::first : retry);
+    RemoteOptions remote = options.remote;
+    remote.freezes_at_once |= attempt > 1 && options.freezes_on_retry;
+    RemoteDestination destination(options.to, remote);
     Expected<MoveFigures> moved = run_move(source, destination);
+    if (moved && !is_last && attempt > 1 && options.freezes_on_retry) moved->freeze_ms = moved->total_ms;
     if (moved || attempt == kMoveAttempts) return moved;
     const Error& error = moved.error();
     if (error.code != ErrorCode::mappings_changed && error.code != ErrorCode::file_changed) return moved;

@@ -21,6 +21,8 @@ struct DepartOptions {
   u32 patience_s = 0;      // wire::Hello
   bool multipath = false;  // links by MPTCP
   bool may_cache = false;
+  // A program that has mapped a file during its move stands still for all of the next attempt.
+  bool freezes_on_retry = false;
   std::vector<u64> quota_free_devices;
   std::vector<lending::Extent> borrowed;  // See MoveRequest.
   std::string job;         // what its user said of it (lib/cluster/job.h), for the target

@@ -6,10 +6,12 @@
 #include <sys/statvfs.h>
 
 #include <climits>
+#include <filesystem>
 
 #include "homed/host/store/files.h"
 #include "homed/process/named_files.h"
 #include "lib/os/file.h"
+#include "lib/os/proc.h"
 
 namespace omig::host {
 namespace {
@@ -102,6 +104,18 @@ Fd refer_to_own_file(const std::string& store, const struct stat& version, const
   put_in_store(store, version, S_ISVTX | 0600,
                [&](int out) { return write(out, text.data(), text.size()) == std::ssize(text); });
   return open_stored_content(store, version);
+}
+
+std::multimap<u64, std::string> stored_contents(const std::string& store) {
+  std::multimap<u64, std::string> paths;
+  std::error_code error;
+  for (std::filesystem::directory_iterator each(store + "/contents", error), end; !error && each != end;
+       each.increment(error)) {
+    const std::string name = each->path().filename();
+    if (const std::vector<std::string_view> fields = split_at(name, '-'); fields.size() > 2)
+      paths.emplace(leading_integer<u64>(fields[2]), each->path());
+  }
+  return paths;
 }
 
 Fd store_content(const std::string& store, const struct stat& version, const NextPiece& next_piece,

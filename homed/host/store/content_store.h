@@ -7,6 +7,7 @@
 #include <sys/stat.h>
 
 #include <functional>
+#include <map>
 #include <string>
 
 #include "homed/host/store/file_digest.h"
@@ -25,6 +26,9 @@ Fd open_own_file(const std::string& path, std::optional<u64> size);
 Fd open_stored_content(const std::string& store, const struct stat& version);
 // Lets this node's file of that path stand for the version, if it has that digest and is safe to map. Returns it open.
 Fd refer_to_own_file(const std::string& store, const struct stat& version, const image::File& file);
+
+// Returns the paths of the copies by their sizes. Among them may be a file that a move would otherwise bring.
+std::multimap<u64, std::string> stored_contents(const std::string& store);
 
 // Stores the pieces until they make up the file, in a memfd if `store` is empty. Returns nothing if there is no room,
 // if a piece is null, or if they do not have the expected hash.

@@ -248,6 +248,13 @@ Fd FileCatalogue::open_if_same(const std::string& path, const image::File& file,
   return fd;
 }
 
+// The link changes the file's ctime, so it is hashed once more when it is opened.
+void FileCatalogue::adopt_copy(const image::File& file, const std::multimap<u64, std::string>& copies) const {
+  mkdir((state_dir_ + "/files").c_str(), 0700);
+  for (auto [copy, end] = copies.equal_range(file.size_bytes); copy != end; ++copy)
+    if (open_if_same(copy->second, file) && link(copy->second.c_str(), sent_path(file).c_str()) == 0) return;
+}
+
 std::string FileCatalogue::sent_path(const image::File& file) const {
   return fmt::format("{}/files/{}", state_dir_, file.digest_hex);
 }

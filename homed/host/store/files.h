@@ -59,7 +59,9 @@ class FileCatalogue {
   // `anybody`: root opens for a stranger, who may read only what everybody may.
   enum class Reader { self, anybody };
   Fd open_same(const image::File& file, Reader reader = Reader::self);
-  // The same, but only under this path.
+  // Keeps one of these copies as if it had been sent, if it has the same content. They are stored_contents().
+  void adopt_copy(const image::File& file, const std::multimap<u64, std::string>& copies) const;
+  // The same as open_same(), but only under this path.
   Fd open_if_same(const std::string& path, const image::File& file, Reader reader = Reader::self) const;
   // Returns the digest in hexadecimal, or an empty text if the file cannot be read.
   std::string hash_of(int fd, const struct stat& st) const;
