@@ -78,6 +78,7 @@ INSTANTIATE_TEST_SUITE_P(All, Cache, testing::ValuesIn(kCacheClasses),
 INSTANTIATE_TEST_SUITE_P(Slow, Cache,
                          testing::Values(CacheClass{"test_mfs.py", "MfsAndNodes"},
                                          CacheClass{"test_prefetch.py", "EvictedFiles"},
+                                         CacheClass{"test_prefetch.py", "NewLibraries"},
                                          CacheClass{"test_habits.py", "CrowdedHome"}),
                          [](const auto& each) { return std::string(each.param.name); });
 

@@ -2,6 +2,7 @@
 #include "homed/host/files/contents.h"
 
 #include "homed/host/store/content_store.h"
+#include "lib/os/settled.h"
 
 namespace omig::host {
 namespace {
@@ -120,18 +121,22 @@ std::optional<Blocks> Contents::read(const NodePtr& file, Range range, bool may_
   return blocks_at_hand(*file, range);
 }
 
-std::shared_ptr<const Fd> Contents::copy(const NodePtr& file, bool may_travel) {
+std::shared_ptr<const Fd> Contents::copy(const NodePtr& file, bool may_travel, i64 now_s) {
   NameCache::Lock lock = cache_->lock();
   if (std::shared_ptr<const Fd> known = file->copy.lock()) return known;
   lock.unlock();
   const u64 size = file->size();
   const struct stat version = stat_of(file->attributes.status);
-  const std::string store = file->attributes.is_settled != 0 && can_map_from(store_) ? store_ : "";
+  // A file that was new when it was described has settled by staying as it was, but home sends no digest of it.
+  const bool has_digest = file->attributes.is_settled != 0;
+  const bool is_settled =
+      has_digest || (file->attributes.has_lasting_offsets != 0 && !has_just_changed(version, now_s));
+  const std::string store = is_settled && can_map_from(store_) ? store_ : "";
   if (size == 0 || size > kMostHashedBytes) return nullptr;
   Fd made = store.empty() ? Fd() : open_stored_content(store, version);
-  if (made && size > kMostSmallBytes) hash_of(*file);  // Without it the bytes would travel with the next move.
-  if (Fd own;
-      !made && !store.empty() && size > kMostSmallBytes && ((own = open_own_file(file->path, size)) || may_travel)) {
+  const bool is_compared = has_digest && !store.empty() && size > kMostSmallBytes;
+  if (made && is_compared) hash_of(*file);  // Without it the bytes would travel with the next move.
+  if (Fd own; !made && is_compared && ((own = open_own_file(file->path, size)) || may_travel)) {
     const std::optional<FileDigest> hash = hash_of(*file);
     if (Fd brought = hash ? open_own_file(store + "/files/" + known_hash(*file), size) : Fd()) own = std::move(brought);
     // Programs of one kind start together. The first makes the copy, and the others find it.

@@ -28,7 +28,8 @@ class Contents {
   // Returns the blocks that hold the range. Without them it would have to block, or the file has changed.
   std::optional<Blocks> read(const NodePtr& file, Range range, bool may_block);
   // Returns a whole copy that can be mapped, or null. Without `may_travel` only what this node has will do.
-  std::shared_ptr<const Fd> copy(const NodePtr& file, bool may_travel);
+  // `now_s` is home's time.
+  std::shared_ptr<const Fd> copy(const NodePtr& file, bool may_travel, i64 now_s);
   // Returns the copy in the store. Without one the start of the file is asked for, because it is about to be read.
   std::shared_ptr<const Fd> stored_or_expected(const NodePtr& file);
   // The guest maps the file through this inode of the host's (store/paged_files.h).

@@ -6,6 +6,7 @@
 #include <sys/syscall.h>
 #include <sys/sysinfo.h>
 
+#include "homed/host/coherence/copy_checks.h"
 #include "homed/host/memory/advice.h"
 #include "homed/host/process/home_room.h"
 #include "homed/host/store/paged_files.h"
@@ -204,7 +205,9 @@ std::shared_ptr<const Fd> cached_copy(Guest& guest, const Mapping& mapping, cons
   const bool may_travel =
       file->size() <= kMostSmallBytes || mapping.has(MAP_DENYWRITE) ||
       (file->attributes.is_settled != 0 && !(can_page(guest) && guest.context.paged_files->is_usable()));
-  return may_travel || file->size() <= kMostToCompare ? guest.cache.contents.copy(file, may_travel) : nullptr;
+  return may_travel || file->size() <= kMostToCompare
+             ? guest.cache.contents.copy(file, may_travel, seconds_at_home(guest))
+             : nullptr;
 }
 
 // Each mapping may cost several round trips, and a copy its whole length.

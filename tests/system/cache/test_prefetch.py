@@ -2,6 +2,7 @@
 """Prefetch keeps the waits few on a node that has lost what it had, or that never had it."""
 import os
 import subprocess
+import time
 import unittest
 from pathlib import Path
 
@@ -62,6 +63,25 @@ class EvictedFiles(Case):
         self.once(step)
         self.assertLess(misses_in(self.away, step), 2_000)
         self.once(step)
+
+
+class NewLibraries(Case):
+    def test_one_that_was_new_at_its_first_use_is_stored_once_it_has_settled(self):
+        Path("library").write_bytes(os.urandom(100_000))
+        step = ("file = open('library'); mapped = mmap.mmap(file.fileno(), 0, mmap.MAP_PRIVATE)",
+                "hash(int.from_bytes(mapped[:], 'big'))", "file.close(), mapped.close()")
+        status = os.stat("library")
+        stores = Path(os.environ["OMIG_DIR"]).with_name("node2")
+        copies = f"stores/*/contents/*-{status.st_ino}-{status.st_size}-*"
+        self.once(*step)
+        self.assertEqual(list(stores.glob(copies)), [])
+        if subprocess.check_output(["stat", "-f", "-c", "%T", "."], text=True).strip() in ("tmpfs", "overlayfs"):
+            self.skipTest("the temporary directory is on no disk of its own")
+        time.sleep(status.st_ctime + 62 - time.time())  # Nothing can set a ctime back.
+        self.once(*step)
+        self.assertEqual([path.read_bytes() for path in stores.glob(copies)], [Path("library").read_bytes()])
+        Path("library").write_bytes(os.urandom(100_000))
+        self.once(*step)
 
 
 if __name__ == "__main__":
