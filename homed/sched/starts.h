@@ -22,7 +22,7 @@ class Starts {
  public:
   Starts(Daemon& daemon, Moves& moves) : d_(daemon), moves_(moves) {}
 
-  // The process has announced itself, or is a child that computes without. Returns true if a place is sought for it.
+  // The process has announced itself, or ChildWatch has found it. Returns true if a place is sought for it.
   bool begin_run(pid_t pid);
   // The process has announced itself and waits before its main function. Returns when it is where it is to run.
   awaitable<void> await_placement(pid_t pid);

@@ -576,12 +576,13 @@ Expected<MoveFigures> depart(const DepartOptions& options) {
     if (options.to.ticket) fault_point("promised");
     const bool is_last = changed || attempt == kMoveAttempts;
     const Attempt retry = options.freezes_on_retry ? Attempt::frozen : Attempt::later;
-    NativeSource source(options, is_last ? Attempt::last : attempt == 1 ? Attempt::first : retry);
+    const Attempt kind = is_last ? Attempt::last : attempt == 1 ? Attempt::first : retry;
+    NativeSource source(options, kind);
     RemoteOptions remote = options.remote;
-    remote.freezes_at_once |= attempt > 1 && options.freezes_on_retry;
+    remote.freezes_at_once |= kind == Attempt::frozen;
     RemoteDestination destination(options.to, remote);
     Expected<MoveFigures> moved = run_move(source, destination);
-    if (moved && !is_last && attempt > 1 && options.freezes_on_retry) moved->freeze_ms = moved->total_ms;
+    if (moved && kind == Attempt::frozen) moved->freeze_ms = moved->total_ms;
     if (moved || attempt == kMoveAttempts) return moved;
     const Error& error = moved.error();
     if (error.code != ErrorCode::mappings_changed && error.code != ErrorCode::file_changed) return moved;

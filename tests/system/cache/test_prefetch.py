@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Prefetch keeps the waits few on a node that has lost what it had, or that never had it."""
+"""Prefetch and the store keep the waits few on a node that has lost what it had, or that never had it."""
 import os
 import subprocess
 import time
