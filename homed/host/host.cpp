@@ -6,6 +6,7 @@
 #include <poll.h>
 #include <sys/prctl.h>
 
+#include "homed/host/coherence/copy_checks.h"
 #include "homed/host/fault.h"
 #include "homed/host/net/callback.h"
 #include "homed/host/net/connection_pool.h"
@@ -152,7 +153,7 @@ class Host final : public HomedLink::Events {
     for (const auto& visit : all)
       for (auto& guest : visit->processes().guests())
         if (guest->files.is_paging()) paging.push_back(std::move(guest));
-    return read_from_pins(paging, request);
+    return read_from_pins(paging, request, check_copy_after_fault);
   }
 
   void take_link(HostMessage message) {

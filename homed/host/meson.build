@@ -160,7 +160,6 @@ host_sources = files(
   'process/recovery.cpp',
   'syscall/protected_calls.cpp',
   'signal/signal_queue.cpp',
-  'shared/watched_views.cpp',
   'store/file_digest.cpp',
   'fileserver/access_list.cpp',
 )

@@ -149,7 +149,9 @@ Expected<> Receiver::welcome() {
   if (auto agreed = adaptation.negotiate(source_, request_, visit_.facts().node); !agreed) return agreed;
   visit_.set_clock_offsets(adaptation.ahead());
   if (adaptation.needs_proxy()) restore_.leave_vdso_aside();
-  Expected<> ready = check_no_named_segments(request_.pid, arrived_.image.files).and_then([&] { return find_files(); });
+  Expected<> ready = check_no_named_segments(request_.pid, arrived_.image.files).and_then([&] {
+    return find_files(offer->value("versions", nlohmann::json()));
+  });
   if (ready && !welcome_.relatives) ready = start_guest(nullptr);
   if (!ready) return ready;
   // The source may go on while the guest is being emptied.
@@ -189,22 +191,24 @@ Expected<> Receiver::start_among_relatives(PageStreamReader& stream) {
 }
 
 // Each file is this node's own copy, or one that the source sends now, or an empty one that the image fills.
-Expected<> Receiver::find_files() {
+Expected<> Receiver::find_files(const nlohmann::json& versions) {
   FileCatalogue catalogue(visit_.facts().store);
   const std::vector<image::File>& offered = arrived_.image.files;
   std::vector<size_t> wanted;
   for (const image::File& file : offered) {
-    files_.push_back(catalogue.open_same(file, FileCatalogue::Reader::anybody));
+    const size_t i = files_.size();
+    const std::string version =
+        versions.is_array() && i < versions.size() && versions[i].is_string() ? versions[i] : "";
+    files_.push_back(catalogue.open_same(file, FileCatalogue::Reader::anybody, version));
     ++(files_.back() ? host_counters.cache_hits : host_counters.cache_misses);
-    if (!files_.back() && FileCatalogue::can_be_sent(file)) wanted.push_back(files_.size() - 1);
+    if (!files_.back() && FileCatalogue::can_be_sent(file)) wanted.push_back(i);
   }
   // Programs of one kind often arrive together. The first brings the libraries, and the others find them.
   static std::timed_mutex receiving;
   constexpr std::chrono::seconds kLongestTurn{20};
   std::unique_lock turn(receiving, std::defer_lock);
   if (!wanted.empty() && turn.try_lock_until(std::chrono::system_clock::now() + kLongestTurn))
-    std::erase_if(wanted, [&, copies = stored_contents(visit_.facts().store)](size_t i) {
-      catalogue.adopt_copy(offered[i], copies);
+    std::erase_if(wanted, [&](size_t i) {
       files_[i] = catalogue.open_same(offered[i], FileCatalogue::Reader::anybody);
       return files_[i].valid();
     });
@@ -212,7 +216,11 @@ Expected<> Receiver::find_files() {
   for (const size_t i : wanted)
     if (alive) files_[i] = catalogue.receive(offered[i], source_, &alive);
   if (!alive) return broke_off();
+  std::set<FileId> taken;
   for (size_t i = 0; i < files_.size(); ++i) {
+    // Mappings are told apart by their inodes, so two equal files must not share one.
+    if (struct stat same{}; fstat(files_[i].get(), &same) == 0 && !taken.emplace(same.st_dev, same.st_ino).second)
+      files_[i].reset();
     welcome_.files_there.push_back(files_[i].valid());
     if (!files_[i]) files_[i] = empty_copy(offered[i].size_bytes);
     struct stat status {};

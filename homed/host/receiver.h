@@ -38,7 +38,7 @@ class Receiver {
 
  private:
   Expected<> welcome();
-  Expected<> find_files();
+  Expected<> find_files(const nlohmann::json& versions);
   Expected<> adapt(const Ranges& guards);
   Expected<> start_guest(GuestTemplate* origin);
   void prepare_guest(const Ranges& inherited);

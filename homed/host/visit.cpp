@@ -73,7 +73,7 @@ void Visit::adopt(Arrived arrived) {
   if (arrived.replicated)
     guest->replicas =
         std::make_shared<Replicas>(std::move(*arrived.replicated), [&news = guest->cache.news()] { news.note(); });
-  guest->shared_copies.adopt(image, seconds_at_home(*guest));
+  guest->shared_copies.adopt(image, arrived.file_ids, seconds_at_home(*guest));
   guest->jvm_counters.adopt(*guest, image);
   HomeMemory& home = guest->home_memory;
   home.vmas = image.home_vmas;

@@ -13,6 +13,7 @@ class SharedMemory : public testing::TestWithParam<const char*> {};
 class LentMemory : public SharedMemory {};
 
 class ReplicatedMemory : public SharedMemory {};
+class CopiedFiles : public SharedMemory {};
 
 void run_class(const Lab& lab, const std::string& file, const char* name) {
   const std::string script = OMIG_SOURCE_DIR "/tests/system/shared/" + file;
@@ -28,13 +29,15 @@ void run_class(const Lab& lab, const std::string& file, const char* name) {
 TEST_P(SharedMemory, WorksAsNatively) { run_class(shared_lab(), "test_shared.py", GetParam()); }
 TEST_P(LentMemory, WorksAsNatively) { run_class(shared_lab(), "test_lending.py", GetParam()); }
 TEST_P(ReplicatedMemory, WorksAsNatively) { run_class(shared_lab(), "test_replicas.py", GetParam()); }
+TEST_P(CopiedFiles, WorksAsNatively) { run_class(shared_lab(), "test_copies.py", GetParam()); }
 TEST(LentMemoryWithoutHomed, IsTakenBack) { run_class(Lab(3), "test_lending.py", "Restart"); }
 
 INSTANTIATE_TEST_SUITE_P(All, LentMemory, testing::Values("Pages", "Ends", "Refusals", "LentStress"),
                          [](const auto& each) { return std::string(each.param); });
 INSTANTIATE_TEST_SUITE_P(All, ReplicatedMemory,
-                         testing::Values("Strangers", "Changes", "WatchedFiles", "NewMappings", "Pools",
-                                         "ReplicaStress"),
+                         testing::Values("Strangers", "Changes", "NewMappings", "Pools", "ReplicaStress"),
+                         [](const auto& each) { return std::string(each.param); });
+INSTANTIATE_TEST_SUITE_P(All, CopiedFiles, testing::Values("NewCopies", "PagedCopies", "EqualFiles"),
                          [](const auto& each) { return std::string(each.param); });
 INSTANTIATE_TEST_SUITE_P(All, SharedMemory,
                          testing::Values("Instructions", "Mappings", "Copies", "Locks", "Libraries", "Stress",

@@ -169,13 +169,15 @@ TEST_F(NamesTest, AFileThatAGuestHasMappedNeedNotComeWithAMove) {
     fstat(fd.get(), &status);
     return image::File{"/only/at/home", bytes.size(), catalogue.hash_of(fd.get(), status)};
   };
-  ASSERT_TRUE(
-      store_content(store, {.st_ino = 7, .st_size = 4}, [](u64) { return std::make_shared<std::string>("same"); }));
-  for (const std::string bytes : {"else", "same"}) {
-    const image::File file = offer_of(bytes);
-    catalogue.adopt_copy(file, stored_contents(store));
-    EXPECT_EQ(catalogue.open_same(file).valid(), bytes == "same");
-  }
+  const struct stat version { .st_ino = 7, .st_size = 4 };
+  ASSERT_TRUE(store_content(store, version, [](u64) { return std::make_shared<std::string>("same"); }));
+  const auto finds = [&](const std::string& bytes, const std::string& name) {
+    return catalogue.open_same(offer_of(bytes), FileCatalogue::Reader::self, name).valid();
+  };
+  EXPECT_TRUE(finds("same", name_of_version(version)));
+  EXPECT_FALSE(finds("else", name_of_version(version)));
+  EXPECT_FALSE(finds("same", name_of_version({.st_ino = 8, .st_size = 4})));
+  EXPECT_FALSE(finds("same", "../same"));
 }
 
 TEST_F(NamesTest, TheStoreTakesOnlyTheExpectedBytes) {

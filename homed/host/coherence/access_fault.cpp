@@ -11,6 +11,7 @@
 #include "homed/host/coherence/robust_words.h"
 #include "homed/host/coherence/trampoline.h"
 #include "homed/host/fault.h"
+#include "homed/host/files/syncing_deputy.h"
 #include "homed/host/process/recovery.h"
 #include "homed/host/shared/home_access.h"
 #include "homed/host/shared/replicas.h"
@@ -66,7 +67,7 @@ class RemoteAccess {
     bool counts = false;
     waits_of_this_thread = {};
     const char* const obstacle = serve(&counts);
-    guest_.cache.news().note();
+    guest_.cache.news().note(syncing_.ticket());
     const std::optional<std::string> outdated = check_copies(*thread_);
     Waits waits{};
     take_waits(&waits);
@@ -181,27 +182,27 @@ class RemoteAccess {
       return kCannotServe;
     Operand operand(instruction_->bytes);
     if (completes_checkpoint())
-      return load_at_home(home_, address, operand) ? update_atomically(operand) : kFaultsAtHome;
+      return load_at_home(accessor_, address, operand) ? update_atomically(operand) : kFaultsAtHome;
     if (instruction_->kind == Kind::masked_store) return store_masked();
     if (instruction_->kind == Kind::atomic) {
-      if (!update_at_home(home_, instruction_->operation, address, instruction_->operands, operand))
+      if (!update_at_home(accessor_, instruction_->operation, address, instruction_->operands, operand))
         return kFaultsAtHome;
-    } else if (instruction_->kind != Kind::store && !load_at_home(home_, address, operand)) {
+    } else if (instruction_->kind != Kind::store && !load_at_home(accessor_, address, operand)) {
       return kFaultsAtHome;
     }
     if (instruction_->kind == Kind::locked_update) return update_atomically(operand);
     if (!execute(&operand)) return kFaultsAtHome;
     const bool stores = instruction_->kind == Kind::store || instruction_->kind == Kind::update;
-    return !stores || store_at_home(home_, address, operand) ? nullptr : kFaultsAtHome;
+    return !stores || store_at_home(accessor_, address, operand) ? nullptr : kFaultsAtHome;
   }
 
   bool compare_and_exchange(const Operand& operands, Operand& found) {
     constexpr auto kOperation = wire::Access::compare_exchange;
-    if (!completes_checkpoint()) return update_at_home(home_, kOperation, instruction_->address, operands, found);
+    if (!completes_checkpoint()) return update_at_home(accessor_, kOperation, instruction_->address, operands, found);
     const GeneralRegisters registers = in_frame_order(after_);
     const long result =
-        home_.call(wire::kAccessCall, {kOperation, instruction_->address, found.size(), Argument::in(operands),
-                                       Argument::out(found), Argument::in(bytes_of(registers))});
+        accessor_.call(wire::kAccessCall, {kOperation, instruction_->address, found.size(), Argument::in(operands),
+                                           Argument::out(found), Argument::in(bytes_of(registers))});
     fault_point("call-completed");
     return result == 0;
   }
@@ -228,7 +229,7 @@ class RemoteAccess {
     for (size_t from = 0, to = 0; from < over_zeros.size(); from = ++to) {
       while (to < over_zeros.size() && over_zeros[to] == over_ones[to]) ++to;
       if (to > from &&
-          !store_at_home(home_, instruction_->address + from, std::span(over_zeros).subspan(from, to - from)))
+          !store_at_home(accessor_, instruction_->address + from, std::span(over_zeros).subspan(from, to - from)))
         return kFaultsAtHome;
     }
     return nullptr;
@@ -253,8 +254,8 @@ class RemoteAccess {
     for (u64 at = 0; !copies && at < bytes; at += element) std::memcpy(&data[at], &regs_.rax, element);
     const bool is_done =
         stores ? (!copies || read_memory(thread_->tid, regs_.rsi, data.data(), bytes)) &&
-                     store_at_home(home_, regs_.rdi, data)
-               : load_at_home(home_, regs_.rsi, data) && write_memory(thread_->tid, regs_.rdi, data.data(), bytes);
+                     store_at_home(accessor_, regs_.rdi, data)
+               : load_at_home(accessor_, regs_.rsi, data) && write_memory(thread_->tid, regs_.rdi, data.data(), bytes);
     guest_.call_bytes += bytes;
     guest_.calls.fault_bytes += bytes;
     after_.rdi += bytes;
@@ -268,6 +269,9 @@ class RemoteAccess {
   Guest& guest_ = *thread_->guest;
   Recovery* const recovery_ = recovery_of(guest_);
   Deputy& home_ = thread_->deputy;
+  // The check of a guest's copies follows each access, and would otherwise take a round trip of its own.
+  SyncingDeputy syncing_{home_, guest_.cache.names};
+  Deputy& accessor_ = guest_.shared_copies.has_data() && recovery_ == nullptr ? syncing_ : home_;
   const std::optional<Instruction> instruction_;  // Only serve() is reached without one.
   const user_regs_struct regs_;
   const u64 fault_address_;

@@ -4,23 +4,31 @@
 #include <fcntl.h>
 #include <sys/syscall.h>
 
+#include <future>
+
 #include "homed/host/platform/adaptation.h"
 #include "homed/host/process/process_table.h"
 #include "homed/host/shared/replicas.h"
+#include "homed/host/store/paged_files.h"
 #include "homed/process/named_files.h"
 #include "lib/os/cpu_clock.h"
 
 namespace omig::host {
 namespace {
 
-using CopyKind = SharedCopies::Kind;
+using CopyKind = SharedCopy::Kind;
+
+constexpr std::chrono::seconds kCheckCopiesEvery{1};
 
 // Any message of the file server may have brought a newer state into the tree that all guests share.
 SharedCopies::Knowledge knowledge_of(const Guest& guest) {
   return {guest.cache.news().knowledge(), guest.cache.is_on() ? guest.cache.shared->messages() : 0};
 }
 
-std::string outdated_copy(const std::string& path) { return "a file that it maps has changed: " + end_of_path(path); }
+std::string outdated_copy(const SharedCopy& copy) {
+  return fmt::format("a file that it maps {} changed: {}", copy.is_recent() ? "may have" : "has",
+                     end_of_path(copy.path));
+}
 
 // The questions travel together. A file that cannot be asked has the inode number 0.
 std::vector<struct stat> stat_all(GuestThread& thread, const std::vector<std::string>& paths) {
@@ -48,16 +56,62 @@ std::vector<struct stat> stat_all(GuestThread& thread, const std::vector<std::st
   return found;
 }
 
+// Returns true if the tree has the file as it was copied, and has all invalidations that the guest could know of.
+bool is_in_tree(Guest& guest, SharedCopy* copy, bool may_block) {
+  const Walk walk = copy->name ? guest.cache.names.look_up({.start = *copy->name}, may_block) : Walk();
+  if (walk.is_stable()) copy->confirm(walk, seconds_at_home(guest));
+  return walk.is_stable();
+}
+
+// Has the tree watch a settled file that came with a move, or whose node was dropped without a change.
+bool find_in_tree(Guest& guest, SharedCopy* copy) {
+  if (copy->is_recent() || !copy->may_get_name) return false;
+  const Walk walk = guest.cache.names.look_up({.path = copy->path, .need = Need::attributes}, true);
+  const bool is_found =
+      walk.is_stable() && walk.attributes.is_shared == 0 && copy->matches(stat_of(walk.attributes.status));
+  copy->may_get_name = is_found || walk.outcome == Walk::Outcome::miss;
+  if (is_found) copy->confirm(walk, seconds_at_home(guest));
+  return is_found;
+}
+
+// A file is often deleted just before it is unmapped. If it is paged, going home can wait until it is touched again.
+bool drop_pages(Guest& guest, FileId id, SharedCopy* copy) {
+  PagedFiles* const paged = guest.context.paged_files;
+  copy->has_lost_pages = paged != nullptr && copy->name &&
+                         guest.cache.names.look_up({.start = *copy->name}, false).outcome == Walk::Outcome::stale &&
+                         paged->drop_pages(id);
+  return copy->has_lost_pages;
+}
+
+// This waits for nothing. It returns false if only check_copies() can tell.
+bool are_all_in_tree(Guest& guest) {
+  const SharedCopies::Knowledge knowledge = knowledge_of(guest);
+  SharedCopies::List copies = guest.shared_copies.list(CopyKind::data);
+  for (auto& [id, copy] : copies)
+    if (!copy.has_lost_pages && !is_in_tree(guest, &copy, false)) return false;
+  guest.shared_copies.update(copies);
+  guest.shared_copies.note_checked(knowledge);
+  return true;
+}
+
+// Returns the reason to go home if the guest still maps one of these.
+std::optional<std::string> unless_unmapped(Guest& guest, const std::vector<FileId>& outdated) {
+  if (!outdated.empty()) forget_unmapped_copies(guest);
+  for (const FileId& id : outdated)
+    if (const std::optional<SharedCopy> copy = guest.shared_copies.find(id)) return outdated_copy(*copy);
+  return std::nullopt;
+}
+
 // The file server is asked, so no thread stops and an outage of the network delays nobody.
 std::optional<std::string> check_installed_copies(Guest& guest) {
-  for (const std::string& path : guest.shared_copies.paths(CopyKind::installed)) {
-    const Walk walk = guest.cache.look_up({.path = path, .need = Need::attributes}, true);
-    const struct statx& status = walk.attributes.status;
-    if (walk.outcome == Walk::Outcome::found &&
-        !guest.shared_copies.is_current(path, status.stx_ino, status.stx_ctime.tv_sec))
-      return outdated_copy(path);
+  SharedCopies::List copies = guest.shared_copies.list(CopyKind::installed);
+  std::vector<FileId> outdated;
+  for (auto& [id, copy] : copies) {
+    const Walk walk = guest.cache.look_up({.path = copy.path, .need = Need::attributes}, true);
+    if (walk.outcome == Walk::Outcome::found && !copy.matches(stat_of(walk.attributes.status))) outdated.push_back(id);
   }
-  return std::nullopt;
+  guest.shared_copies.update(copies);
+  return unless_unmapped(guest, outdated);
 }
 
 // The answer to a call at home is news, and is followed by a check anyway.
@@ -74,21 +128,68 @@ i64 seconds_at_home(const Guest& guest) {
   return std::chrono::nanoseconds(shift->now_ns(CLOCK_REALTIME, facts.monotonic_offset_ns)) / std::chrono::seconds(1);
 }
 
-bool copies_need_check(const Guest& guest) {
-  return guest.shared_copies.has_data() && !guest.shared_copies.is_checked(knowledge_of(guest));
+void forget_unmapped_copies(Guest& guest) {
+  guest.shared_copies.forget_unmapped([&] { return guest.held_files.mapped_files(); });
+}
+
+bool copies_need_check(Guest& guest) {
+  return guest.shared_copies.has_data() && !guest.shared_copies.is_checked(knowledge_of(guest)) &&
+         !are_all_in_tree(guest);
 }
 
 std::optional<std::string> check_copies(GuestThread& thread) {
   Guest& guest = *thread.guest;
   if (!guest.shared_copies.has_data()) return std::nullopt;
   const SharedCopies::Knowledge knowledge = knowledge_of(guest);
-  const std::vector<std::string> paths = guest.shared_copies.paths(CopyKind::data);
+  SharedCopies::List copies = guest.shared_copies.list(CopyKind::data);
+  std::vector<FileId> outdated, asked;
+  std::vector<std::string> paths;
+  for (auto& [id, copy] : copies) {
+    if (copy.has_lost_pages || is_in_tree(guest, &copy, true) || find_in_tree(guest, &copy)) continue;
+    if (copy.is_recent()) {
+      if (!drop_pages(guest, id, &copy)) outdated.push_back(id);
+      continue;
+    }
+    asked.push_back(id);
+    paths.push_back(copy.path);
+    // The guest itself may be the new writer, and a write that is posted brings no news.
+    if (std::exchange(copy.name, std::nullopt)) guest.cache.descriptors.revoke_credit();
+  }
   const std::vector<struct stat> found = stat_all(thread, paths);
-  for (size_t i = 0; i < paths.size(); ++i)
-    if (found[i].st_ino == 0 || !guest.shared_copies.is_current(paths[i], found[i].st_ino, found[i].st_ctime))
-      return outdated_copy(paths[i]);
-  guest.shared_copies.note_checked(knowledge);
+  for (size_t i = 0; i < asked.size(); ++i)
+    if (!copies.at(asked[i]).matches(found[i])) outdated.push_back(asked[i]);
+  guest.shared_copies.update(copies);
+  std::optional<std::string> reason = unless_unmapped(guest, outdated);
+  if (!reason) guest.shared_copies.note_checked(knowledge);
+  return reason;
+}
+
+// The next host would compare ctimes.
+std::optional<std::string> why_copies_cannot_move(Guest& guest) {
+  if (guest.shared_copies.has_data()) forget_unmapped_copies(guest);
+  for (const auto& [id, copy] : guest.shared_copies.list(CopyKind::data))
+    if (copy.is_recent()) return "it maps a new file, and moves on by way of home: " + end_of_path(copy.path);
   return std::nullopt;
+}
+
+// The threads are interrupted before the page reaches any of them. The tracer itself may be waiting for that page.
+void check_copy_after_fault(const std::shared_ptr<Guest>& guest, FileId id) {
+  constexpr std::chrono::milliseconds kLongestWait{200};
+  std::optional<SharedCopy> copy = guest->shared_copies.find(id);
+  if (!copy || !copy->is_recent()) return;
+  guest->cache.news().note();
+  if (is_in_tree(*guest, &*copy, true) || guest->freezing) return;
+  const std::optional<std::string> reason = unless_unmapped(*guest, {id});
+  if (!reason) return;
+  const auto interrupted = std::make_shared<std::promise<void>>();
+  const std::future<void> is_interrupted = interrupted->get_future();
+  guest->context.recaller.recall_for_call(guest, *reason, [guest, interrupted] {
+    guest->context.tracer.post([guest, interrupted] {
+      for (const auto& thread : guest->threads()) thread->renew_freeze();
+      interrupted->set_value();
+    });
+  });
+  is_interrupted.wait_for(kLongestWait);
 }
 
 void check_copies_then(GuestThread& thread, std::function<void()> go_on) {
@@ -118,12 +219,17 @@ void watch_copies(const std::shared_ptr<Guest>& guest, const CheckWhileStopped& 
   const SharedCopies& copies = guest->shared_copies;
   auto& last = guest->shared_copies.periodic_check;
   const auto now = SteadyClock::now();
-  if (copies.has_data()) guest->context.tracer.request_tick(kCheckCopiesEvery);
-  if (last.is_running || now - last.at < kCheckCopiesEvery || guest->is_ending()) return;
-  last.at = now;
+  const bool has_recent = copies.has_data() && std::ranges::any_of(copies.list(CopyKind::data), [](const auto& each) {
+                            return each.second.is_recent() && !each.second.has_lost_pages;
+                          });
+  const std::chrono::milliseconds interval = has_recent ? kCheckRecentCopiesEvery : kCheckCopiesEvery;
+  if (copies.has_data()) guest->context.tracer.request_tick(interval);
+  if (last.is_running || guest->is_ending()) return;
   const bool checks_data =
-      copies.has_data() && now - copies.checked_at() >= kCheckCopiesEvery && !waits_for_home(*guest);
-  const bool has_installed = guest->cache.is_on() && !copies.paths(CopyKind::installed).empty();
+      copies.has_data() && !are_all_in_tree(*guest) && now - copies.checked_at() >= interval && !waits_for_home(*guest);
+  const bool is_due = now - last.at >= kCheckCopiesEvery;
+  if (is_due) last.at = now;
+  const bool has_installed = is_due && guest->cache.is_on() && !copies.list(CopyKind::installed).empty();
   const u64 cpu_ns = has_installed ? process_cpu_ns(guest->pid).value_or(0) : 0;
   const bool checks_installed = cpu_ns >= last.cpu_ns + kLeastCpuNs;
   if (!checks_data && !checks_installed) return;

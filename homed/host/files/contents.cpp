@@ -2,7 +2,6 @@
 #include "homed/host/files/contents.h"
 
 #include "homed/host/store/content_store.h"
-#include "lib/os/settled.h"
 
 namespace omig::host {
 namespace {
@@ -127,11 +126,9 @@ std::shared_ptr<const Fd> Contents::copy(const NodePtr& file, bool may_travel, i
   lock.unlock();
   const u64 size = file->size();
   const struct stat version = stat_of(file->attributes.status);
-  // A file that was new when it was described has settled by staying as it was, but home sends no digest of it.
+  // Home sends no digest of a file that was new when it was described.
   const bool has_digest = file->attributes.is_settled != 0;
-  const bool is_settled =
-      has_digest || (file->attributes.has_lasting_offsets != 0 && !has_just_changed(version, now_s));
-  const std::string store = is_settled && can_map_from(store_) ? store_ : "";
+  const std::string store = file->attributes.has_settled_by(now_s) && can_map_from(store_) ? store_ : "";
   if (size == 0 || size > kMostHashedBytes) return nullptr;
   Fd made = store.empty() ? Fd() : open_stored_content(store, version);
   const bool is_compared = has_digest && !store.empty() && size > kMostSmallBytes;

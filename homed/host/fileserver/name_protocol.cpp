@@ -7,6 +7,8 @@
 #include <algorithm>
 #include <climits>
 
+#include "lib/os/settled.h"
+
 namespace omig::host {
 namespace {
 
@@ -36,6 +38,10 @@ T field_at(std::string_view bytes, size_t offset) {
 size_t entry_length(std::string_view entries) { return field_at<u16>(entries, offsetof(dirent64, d_reclen)); }
 
 }  // namespace
+
+bool NameAttributes::has_settled_by(i64 now_s) const {
+  return is_settled != 0 || (has_lasting_offsets != 0 && !has_just_changed(stat_of(status), now_s));
+}
 
 struct stat stat_of(const struct statx& status) {
   const auto time = [](const statx_timestamp& t) { return timespec{t.tv_sec, t.tv_nsec}; };

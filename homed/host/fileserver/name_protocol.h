@@ -115,6 +115,9 @@ struct NameAttributes {
   u16 has_lasting_offsets = 0;  // An offset in this directory means the same to every descriptor, whatever changes.
   u8 is_shared = 0;             // Other clients of its file system can change it, which only `confirm` finds out.
   u8 has_only_mounts = 0;  // Only the entries that are named in place of a link's target, as in "/a/b/", are cached.
+
+  // A stable file that was new when it was described settles by staying as it was. `now_s` is home's time of day.
+  bool has_settled_by(i64 now_s) const;
 };
 
 struct stat stat_of(const struct statx& status);

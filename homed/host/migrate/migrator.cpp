@@ -47,8 +47,10 @@ Expected<MoveFigures> Migrator::go_on(Guest& guest, const MoveTarget& to, u64 ma
 
 Expected<MoveFigures> Migrator::move_on(Guest& guest, const MoveTarget& to, u64 may_grow_bytes) {
   // The next host could not tell an old change from none.
-  if (const std::optional<std::string> outdated = check_copies(guest)) {
-    recall(guest.shared_from_this(), *outdated);
+  std::optional<std::string> obstacle = check_copies(guest);
+  if (!obstacle) obstacle = why_copies_cannot_move(guest);
+  if (obstacle) {
+    recall(guest.shared_from_this(), *obstacle);
     return failure(ErrorCode::busy, "busy: it is going home by itself, try again");
   }
   const std::lock_guard lock(guest.moving);

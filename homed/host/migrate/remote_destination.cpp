@@ -142,8 +142,10 @@ void RemoteDestination::keep_connection() {
 }
 
 // Returns the target's first answer.
-Expected<nlohmann::json> RemoteDestination::send_offer(std::span<const image::File> files) {
+Expected<nlohmann::json> RemoteDestination::send_offer(const FileCatalogue& catalogue) {
+  const std::vector<image::File>& files = catalogue.files();
   nlohmann::json proposal = {{"files", files_to_json(files)},
+                             {"versions", catalogue.versions()},
                              {"prepare", preparations_to_json(prepared_)},
                              {"extras", true},
                              {"threads", threads_},
@@ -165,7 +167,7 @@ Expected<nlohmann::json> RemoteDestination::send_offer(std::span<const image::Fi
 
 Expected<> RemoteDestination::negotiate(const Offer& offer) {
   const std::vector<image::File> files = offer.files->files();
-  auto answer = send_offer(files);
+  auto answer = send_offer(*offer.files);
   // A target that loses its power would otherwise keep a protected process frozen for kStepTimeout. The kernel of one
   // that is only slow answers the probes.
   is_probed_ = offer.recovers;

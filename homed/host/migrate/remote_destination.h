@@ -48,7 +48,7 @@ class RemoteDestination final : public MoveDestination {
   using Predicate = std::function<bool()>;
 
   Expected<> connect();
-  Expected<nlohmann::json> send_offer(std::span<const image::File> files);
+  Expected<nlohmann::json> send_offer(const FileCatalogue& catalogue);
   Expected<> negotiate(const Offer& offer);
   Expected<> send_files(const nlohmann::json& list, std::span<const image::File> files, const Offer& offer);
   Expected<> check_missing_files(std::span<const image::File> files, std::span<const image::Vma> vmas) const;

@@ -61,6 +61,20 @@ std::vector<bool> HeldFiles::files_in_use(bool* is_final) {
   });
 }
 
+// It looks twice, for the reason that release_by() gives.
+std::optional<std::set<FileId>> HeldFiles::mapped_files() {
+  const std::lock_guard lock(mutex_);
+  std::set<FileId> ids;
+  for (const auto& [id, copy] : coming_)
+    if (!copy.expired()) ids.insert(id);
+  for (int look = 0; look < 2; ++look) {
+    const std::vector<MapsLine> lines = read_maps(guest_.lead());
+    if (lines.empty()) return std::nullopt;
+    for (const MapsLine& line : lines) ids.emplace(line.device, line.inode);
+  }
+  return ids;
+}
+
 // The mutex is held. A checkpoint at home needs its mappings, and changes them.
 void HeldFiles::release_by(const std::function<bool(const Held&)>& unmap) {
   const u64 stamp = read_stamp();

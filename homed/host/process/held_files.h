@@ -10,6 +10,7 @@
 #include <map>
 #include <memory>
 #include <mutex>
+#include <set>
 #include <vector>
 
 #include "homed/host/net/deputy.h"
@@ -40,6 +41,9 @@ class HeldFiles {
   void note_image() { has_had_image_ = true; }
   // Returns false if release() would find nothing to do. It is much cheaper.
   bool may_have_unmapped() const;
+
+  // Returns the ids of this node's files that the guest maps or is about to map, or nothing if it has ended.
+  std::optional<std::set<FileId>> mapped_files();
 
   // Has home unmap what the guest has unmapped, and waits for that.
   void release(Deputy& home);

@@ -51,7 +51,8 @@ std::vector<u8> read_from_cache(Guest& guest, const PagedRead& request) {
 
 // Several guests may wait for the same page. A deputy that is stopped must not hold up the others, so they are asked
 // too if it is slow.
-std::vector<u8> read_from_pins(std::span<const std::shared_ptr<Guest>> guests, const PagedRead& request) {
+std::vector<u8> read_from_pins(std::span<const std::shared_ptr<Guest>> guests, const PagedRead& request,
+                               const AfterPinRead& after) {
   constexpr milliseconds kAskNextAfter{200};
   const std::vector<PinHolder> holders = holders_of(guests, request);
   if (!holders.empty())
@@ -78,7 +79,10 @@ std::vector<u8> read_from_pins(std::span<const std::shared_ptr<Guest>> guests, c
     if (!answers->bytes.empty()) break;
   }
   answers->changed.wait(lock, is_decided);
-  return std::move(answers->bytes);
+  std::vector<u8> bytes = std::move(answers->bytes);
+  lock.unlock();
+  for (const std::shared_ptr<Guest>& guest : guests) after(guest, request.file);
+  return bytes;
 }
 
 }  // namespace omig::host

@@ -7,7 +7,11 @@
 
 namespace omig::host {
 
+// It is called for each guest before the kernel gets pages that are not known to be of the file's mapped version.
+using AfterPinRead = std::function<void(const std::shared_ptr<Guest>& guest, FileId file)>;
+
 // Returns no bytes if none of these guests' deputies can read them.
-std::vector<u8> read_from_pins(std::span<const std::shared_ptr<Guest>> guests, const PagedRead& request);
+std::vector<u8> read_from_pins(std::span<const std::shared_ptr<Guest>> guests, const PagedRead& request,
+                               const AfterPinRead& after);
 
 }  // namespace omig::host

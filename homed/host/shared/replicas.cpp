@@ -42,14 +42,12 @@ std::vector<LocalPages::View> views_to_replicate(const image::Image& image, std:
 }
 
 // A view that cannot be added stays a plain remote mapping.
-void Replicas::add_view(LocalPages::View view, std::optional<FileVersion> version) {
-  if (version) watched_.add(view.range, view.offset, std::move(*version));
+void Replicas::add_view(LocalPages::View view) {
   const std::lock_guard lock(mutex_);
   pages_.add_view(std::move(view));
 }
 
 void Replicas::remove_views(Range range) {
-  watched_.remove(range);
   const std::lock_guard lock(mutex_);
   drop_pages();
   for (const Range& view : pages_.views())
@@ -57,16 +55,14 @@ void Replicas::remove_views(Range range) {
 }
 
 // A program that polls loads the same few words again and again, and so gets no replica of them. It may do so with
-// one wide load, in memcmp, so such a load alone must never be enough. A change of a watched file is reported.
+// one wide load, in memcmp, so such a load alone must never be enough.
 bool Replicas::is_wanted(u64 address, u64 bytes) {
   constexpr u64 kWidestAtomic = 16, kWord = 4;
-  const ViewBlock first_byte{Range(address, address + 1)};
-  const bool is_watched = watched_.are_current({&first_byte, 1}, true);
   const std::lock_guard lock(mutex_);
   if (is_empty(pages_.range_of(address))) return false;
   const u64 counted = bytes > kWidestAtomic && loads_needed_ >= kFirstLoads ? bytes : 1;
   for (u64 at = 0; at < counted && loads_.size() < loads_needed_; at += kWord) loads_.insert(address + at);
-  return loads_.size() >= loads_needed_ || (is_watched && loads_needed_ <= kFirstLoads);
+  return loads_.size() >= loads_needed_;
 }
 
 // Returns absent blocks from this address to the end of its view, and then backwards from it.
@@ -83,10 +79,6 @@ std::vector<ViewBlock> Replicas::choose_blocks(u64 address, u64 bytes) const {
   for (u64 at = first; takes(at);) at += kStep;
   for (u64 at = first - kStep; takes(at);) at -= kStep;
   return blocks;
-}
-
-void Replicas::digest(Deputy& home, std::span<ViewBlock> blocks) {
-  watched_.digest(blocks, [&] { reader_->digest(home, blocks); });
 }
 
 // Each step compares all present blocks again, so the steps grow with them.
@@ -112,7 +104,7 @@ bool Replicas::extend(Deputy& home, pid_t thread, u64 address, const std::atomic
   lock.unlock();
 
   const Clock::time_point began = Clock::now();
-  digest(home, blocks);
+  reader_->digest(home, blocks);
   const Clock::time_point digested = Clock::now();
   const auto goes_on = [&] { return epoch == epoch_ && !is_freezing; };
   const u64 fetched = reader_->fill(home, &blocks, std::max(kFirstBytes, present), goes_on);
@@ -144,7 +136,7 @@ bool Replicas::validate_and_install(Deputy& home, std::vector<ViewBlock> blocks,
   for (const auto& [address, block] : present_) blocks.push_back(block);
   lock.unlock();
   std::vector<ViewBlock> now = blocks;
-  digest(home, now);
+  reader_->digest(home, now);
   for (size_t i = blocks.size(); i-- > 0;) {
     ViewBlock& block = blocks[i];
     const std::lock_guard each(mutex_);
@@ -184,21 +176,10 @@ std::shared_lock<std::shared_mutex> Replicas::suspend(bool is_load) {
 }
 
 std::optional<std::chrono::milliseconds> Replicas::expire() {
-  std::unique_lock lock(mutex_);
+  const std::lock_guard lock(mutex_);
   if (present_.empty() || expires_at_ == Clock::time_point::max()) return std::nullopt;
   const Clock::duration left = expires_at_ - Clock::now();
   if (left > Clock::duration()) return std::chrono::ceil<std::chrono::milliseconds>(left);
-  std::vector<ViewBlock> blocks;  // One stands for all of its view.
-  for (const Range& view : pages_.views())
-    if (const auto first = present_.lower_bound(view.lower()); first != present_.end() && contains(view, first->first))
-      blocks.push_back(first->second);
-  lock.unlock();
-  const bool are_current = watched_.are_current(blocks, false);
-  lock.lock();
-  if (are_current) {
-    expires_at_ = Clock::now() + kShortestLife;
-    return kShortestLife;
-  }
   drop_pages();
   return std::nullopt;
 }

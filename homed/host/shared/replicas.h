@@ -10,7 +10,6 @@
 
 #include "homed/host/shared/block_reader.h"
 #include "homed/host/shared/local_pages.h"
-#include "homed/host/shared/watched_views.h"
 
 namespace omig::host {
 
@@ -27,8 +26,7 @@ class Replicas {
   Replicas(LocalPages pages, std::function<void()> note_news)
       : note_news_(std::move(note_news)), pages_(std::move(pages)) {}
 
-  // A file has a version if the file server watches it.
-  void add_view(LocalPages::View view, std::optional<FileVersion> version);
+  void add_view(LocalPages::View view);
   // The views that this range touches become plain remote mappings.
   void remove_views(Range range);
 
@@ -42,7 +40,7 @@ class Replicas {
   void drop();
   // The guest has no replicas while the result is held for an access at home.
   std::shared_lock<std::shared_mutex> suspend(bool is_load);
-  // Drops them if they are too old, unless their files are watched. Returns when to call it again, if any are left.
+  // Drops them if they are too old. Returns when to call it again, if any are left.
   std::optional<std::chrono::milliseconds> expire();
 
  private:
@@ -52,11 +50,9 @@ class Replicas {
   std::vector<ViewBlock> choose_blocks(u64 address, u64 bytes) const;
   void drop_pages();
 
-  void digest(Deputy& home, std::span<ViewBlock> blocks);
   bool validate_and_install(Deputy& home, std::vector<ViewBlock> blocks, u64 epoch);
 
   const std::function<void()> note_news_;
-  WatchedViews watched_;
   std::shared_mutex transfer_;  // Accesses share it, and extend() has it alone. It protects the next three fields.
   std::unique_ptr<BlockReader> reader_;  // A guest that never needs one does not keep the block store alive.
   bool has_just_fetched_ = false;

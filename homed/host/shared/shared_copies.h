@@ -8,34 +8,61 @@
 #include <map>
 #include <mutex>
 #include <optional>
+#include <set>
 #include <string>
-#include <vector>
 
-#include "lib/image/image.h"
+#include "homed/host/files/name_tree.h"
+#include "homed/host/store/files.h"
 
 namespace omig::host {
+
+// There are two ways to know that the file has not changed, and either will do.
+struct SharedCopy {
+  // Installed files are those of packages (is_installed_file). All others are data.
+  enum class Kind { data, installed };
+
+  // These return the record of a copy that is being made. `now_s` is home's time of day.
+  static SharedCopy of_settled(const std::string& path, i64 now_s);
+  static SharedCopy of_stable(const Walk& walk, i64 now_s);
+
+  // Returns true if the file's ctime is too recent to show the next change, so that only the tree can.
+  bool is_recent() const { return !unchanged_since_s; }
+  // Takes note that the tree has the copy's version of the file, as a stable one.
+  void confirm(const Walk& walk, i64 now_s);
+  // Returns true if this, which home has under the path, is the file that was copied, and has not changed.
+  bool matches(const struct stat& status);
+
+  std::string path;
+  Kind kind = Kind::data;
+  std::optional<NameRef> name;  // The tree drops this node when the file gets a writer.
+  bool may_get_name = true;     // The tree has not been found unable to watch the file.
+  bool has_lost_pages = false;  // It is paged, and its next fault sends the guest home.
+  std::optional<i64> unchanged_since_s;
+  u64 inode = 0;  // It may be 0 before the first check.
+};
 
 class SharedCopies {
  public:
   using Clock = std::chrono::steady_clock;
-  // Installed files are those of packages (is_installed_file). All others are data.
-  enum class Kind { data, installed };
+  using List = std::map<FileId, SharedCopy>;  // The key is the id of this node's copy.
   // This counts the occasions on which the guest may have learned of a change.
   struct Knowledge {
     u64 news = 0, names = 0;
     bool operator==(const Knowledge&) const = default;
   };
 
-  // `now_s` is home's time of day.
-  void adopt(const image::Image& image, i64 now_s);
+  // `ids` are those of this node's copies of the image's files.
+  void adopt(const image::Image& image, std::span<const std::optional<FileId>> ids, i64 now_s);
   void inherit(const SharedCopies& parent);
-  void add(const std::string& path, i64 now_s);
+  void add(FileId id, const SharedCopy& copy);
+  // Keeps what a check has found out.
+  void update(const List& copies);
+  // Forgets the copies that are not among those which `find_mapped` returns, unless they are added meanwhile.
+  void forget_unmapped(const std::function<std::optional<std::set<FileId>>()>& find_mapped);
 
   bool has_data() const { return has_data_; }
-  // Returns their paths at home. A file stays among them for the rest of the visit.
-  std::vector<std::string> paths(Kind kind) const;
-  // Returns true if the file that home has under one of those paths is the one that was copied, and has not changed.
-  bool is_current(const std::string& path, u64 inode, i64 ctime_s);
+  List list(SharedCopy::Kind kind) const;
+  std::optional<SharedCopy> find(FileId id) const;
 
   // All copies of data were current when the guest knew this much.
   void note_checked(Knowledge knowledge);
@@ -50,15 +77,15 @@ class SharedCopies {
   } periodic_check;
 
  private:
-  struct Copy {
-    Kind kind = Kind::data;
-    i64 unchanged_since_s = 0;
-    u64 inode = 0;  // It is 0 before the first check.
+  struct Entry {
+    SharedCopy copy;
+    u64 added = 0;  // This was the count of additions when it was last mapped.
   };
 
   std::atomic<bool> has_data_ = false;
   mutable std::mutex mutex_;  // Protects the following fields.
-  std::map<std::string, Copy> copies_;
+  std::map<FileId, Entry> entries_;
+  u64 additions_ = 0;
   std::optional<Knowledge> checked_;
   Clock::time_point checked_at_;
 };

@@ -6,27 +6,16 @@
 #include <sys/statvfs.h>
 
 #include <climits>
-#include <filesystem>
 
 #include "homed/host/store/files.h"
 #include "homed/process/named_files.h"
 #include "lib/os/file.h"
-#include "lib/os/proc.h"
 
 namespace omig::host {
 namespace {
 
 // A reference has the version of this node's file, and its path. It has the sticky bit, and is shorter than the file.
 constexpr off_t kMostReferenceBytes = 2 * PATH_MAX;
-
-std::string name_of_version(const struct stat& status) {
-  return fmt::format("{:x}-{}-{}-{}.{}-{}.{}", status.st_dev, status.st_ino, status.st_size, status.st_mtim.tv_sec,
-                     status.st_mtim.tv_nsec, status.st_ctim.tv_sec, status.st_ctim.tv_nsec);
-}
-
-std::string path_of_content(const std::string& store, const struct stat& status) {
-  return store + "/contents/" + name_of_version(status);
-}
 
 Fd follow_reference(int reference) {
   const std::string text = read_to_end(reference, kMostReferenceBytes).value_or("");
@@ -50,7 +39,7 @@ bool write_pieces(int out, u64 size, const NextPiece& next_piece, const std::opt
 
 void put_in_store(const std::string& store, const struct stat& version, mode_t mode,
                   const std::function<bool(int out)>& fill) {
-  const std::string path = path_of_content(store, version);
+  const std::string path = path_of_content(store, name_of_version(version));
   const std::string temporary = fmt::format("{}.{}", path, gettid());
   mkdir((store + "/contents").c_str(), 0700);
   unlink(temporary.c_str());  // A leftover would keep its mode.
@@ -67,6 +56,19 @@ bool has_room_for(const std::string& store, u64 bytes) {
 }
 
 }  // namespace
+
+std::string name_of_version(const struct stat& status) {
+  return fmt::format("{:x}-{}-{}-{}.{}-{}.{}", status.st_dev, status.st_ino, status.st_size, status.st_mtim.tv_sec,
+                     status.st_mtim.tv_nsec, status.st_ctim.tv_sec, status.st_ctim.tv_nsec);
+}
+
+bool is_name_of_version(std::string_view text) {
+  return !text.empty() && text.find_first_not_of("0123456789abcdef.-") == std::string_view::npos;
+}
+
+std::string path_of_content(const std::string& store, std::string_view version) {
+  return fmt::format("{}/contents/{}", store, version);
+}
 
 void note_use(int stored) {
   constexpr time_t kEveryS = 600;
@@ -85,7 +87,7 @@ Fd open_own_file(const std::string& path, std::optional<u64> size) {
 }
 
 Fd open_stored_content(const std::string& store, const struct stat& version) {
-  Fd content(open(path_of_content(store, version).c_str(), O_RDONLY | O_CLOEXEC | O_NOFOLLOW));
+  Fd content(open(path_of_content(store, name_of_version(version)).c_str(), O_RDONLY | O_CLOEXEC | O_NOFOLLOW));
   struct stat status {};
   if (!content || fstat(content.get(), &status) != 0) return {};
   note_use(content.get());
@@ -104,18 +106,6 @@ Fd refer_to_own_file(const std::string& store, const struct stat& version, const
   put_in_store(store, version, S_ISVTX | 0600,
                [&](int out) { return write(out, text.data(), text.size()) == std::ssize(text); });
   return open_stored_content(store, version);
-}
-
-std::multimap<u64, std::string> stored_contents(const std::string& store) {
-  std::multimap<u64, std::string> paths;
-  std::error_code error;
-  for (std::filesystem::directory_iterator each(store + "/contents", error), end; !error && each != end;
-       each.increment(error)) {
-    const std::string name = each->path().filename();
-    if (const std::vector<std::string_view> fields = split_at(name, '-'); fields.size() > 2)
-      paths.emplace(leading_integer<u64>(fields[2]), each->path());
-  }
-  return paths;
 }
 
 Fd store_content(const std::string& store, const struct stat& version, const NextPiece& next_piece,

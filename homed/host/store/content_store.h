@@ -7,7 +7,6 @@
 #include <sys/stat.h>
 
 #include <functional>
-#include <map>
 #include <string>
 
 #include "homed/host/store/file_digest.h"
@@ -15,6 +14,11 @@
 #include "lib/os/fd.h"
 
 namespace omig::host {
+
+std::string name_of_version(const struct stat& status);
+// Returns false for a text from another node that could lead out of the store.
+bool is_name_of_version(std::string_view text);
+std::string path_of_content(const std::string& store, std::string_view version);
 
 // Marks a stored file as recently used. That changes its times, after which it is hashed again, so it is done seldom.
 void note_use(int stored);
@@ -26,9 +30,6 @@ Fd open_own_file(const std::string& path, std::optional<u64> size);
 Fd open_stored_content(const std::string& store, const struct stat& version);
 // Lets this node's file of that path stand for the version, if it has that digest and is safe to map. Returns it open.
 Fd refer_to_own_file(const std::string& store, const struct stat& version, const image::File& file);
-
-// Returns the paths of the copies by their sizes. Among them may be a file that a move would otherwise bring.
-std::multimap<u64, std::string> stored_contents(const std::string& store);
 
 // Stores the pieces until they make up the file, in a memfd if `store` is empty. Returns nothing if there is no room,
 // if a piece is null, or if they do not have the expected hash.

@@ -226,10 +226,17 @@ std::vector<bool> FileCatalogue::same_as(std::span<const image::File> offered) c
   return same;
 }
 
-Fd FileCatalogue::open_same(const image::File& file, Reader reader) {
+std::vector<std::string> FileCatalogue::versions() const {
+  std::vector<std::string> names(files().size());
+  for (const auto& [index, seen] : contents().seen) names[static_cast<size_t>(index)] = name_of_version(seen.status);
+  return names;
+}
+
+Fd FileCatalogue::open_same(const image::File& file, Reader reader, std::string_view version) {
   if (file.digest_hex.empty()) return Fd();
   if (Fd fd = open_if_same(file.path, file, reader)) return fd;
-  Fd sent = open_if_same(sent_path(file), file);
+  Fd sent = is_name_of_version(version) ? open_if_same(path_of_content(state_dir_, version), file) : Fd();
+  if (!sent) sent = open_if_same(sent_path(file), file);
   if (sent) note_use(sent.get());
   return mappable(std::move(sent), file.size_bytes);
 }
@@ -246,13 +253,6 @@ Fd FileCatalogue::open_if_same(const std::string& path, const image::File& file,
   const FileCatalogue as_theirs(state_dir_, DigestMethod::of(file.digest_hex));
   if (as_theirs.hash_of(fd.get(), st) != file.digest_hex) return Fd();
   return fd;
-}
-
-// The link changes the file's ctime, so it is hashed once more when it is opened.
-void FileCatalogue::adopt_copy(const image::File& file, const std::multimap<u64, std::string>& copies) const {
-  mkdir((state_dir_ + "/files").c_str(), 0700);
-  for (auto [copy, end] = copies.equal_range(file.size_bytes); copy != end; ++copy)
-    if (open_if_same(copy->second, file) && link(copy->second.c_str(), sent_path(file).c_str()) == 0) return;
 }
 
 std::string FileCatalogue::sent_path(const image::File& file) const {

@@ -58,9 +58,8 @@ class FileCatalogue {
   // none with the same content.
   // `anybody`: root opens for a stranger, who may read only what everybody may.
   enum class Reader { self, anybody };
-  Fd open_same(const image::File& file, Reader reader = Reader::self);
-  // Keeps one of these copies as if it had been sent, if it has the same content. They are stored_contents().
-  void adopt_copy(const image::File& file, const std::multimap<u64, std::string>& copies) const;
+  // With home's `version` of the file it also finds the copy that a guest has mapped (content_store.h).
+  Fd open_same(const image::File& file, Reader reader = Reader::self, std::string_view version = {});
   // The same as open_same(), but only under this path.
   Fd open_if_same(const std::string& path, const image::File& file, Reader reader = Reader::self) const;
   // Returns the digest in hexadecimal, or an empty text if the file cannot be read.
@@ -72,6 +71,8 @@ class FileCatalogue {
   Fd receive(const image::File& file, Conversation& from, bool* alive);
 
   const std::vector<image::File>& files() const { return contents().files; }
+  // Returns the name of each file's version, which is empty unless index_of() has added the file.
+  std::vector<std::string> versions() const;
   // Per file in files(): whether one who made ready what was `offered`, an earlier files(), has what the file is now:
   // nobody has written to it or replaced it since, and a segment, or a nameless file, has not grown.
   std::vector<bool> same_as(std::span<const image::File> offered) const;

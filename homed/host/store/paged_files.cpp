@@ -42,25 +42,51 @@ bool PagedFiles::is_usable() {
   return is_served_;
 }
 
-Fd PagedFiles::open(const struct stat& at_home, bool is_settled) {
+Fd PagedFiles::open(const struct stat& at_home, const Proof& proof) {
+  constexpr size_t kMostRecent = 32;
   if (!is_usable()) return {};
-  const FileId id{at_home.st_dev, at_home.st_ino};
-  const std::pair ctime{at_home.st_ctim.tv_sec, at_home.st_ctim.tv_nsec};
+  Version version{{at_home.st_dev, at_home.st_ino}};
+  if (proof.is_settled)
+    version.settled_ctime = {at_home.st_ctim.tv_sec, at_home.st_ctim.tv_nsec};
+  else
+    version.name = reinterpret_cast<uintptr_t>(proof.name.get());
+  const bool is_proven = proof.is_settled || proof.name;
+  Fd oldest;  // It is closed without the lock, because the server may have to answer that.
   std::unique_lock lock(mutex_);
-  const u64 number = numbers_.try_emplace(id, ++last_number_).first->second;
+  const u64 number = numbers_.try_emplace(version, ++last_number_).first->second;
   File& file = files_[number];
-  file.at_home = id;
+  file.version = version;
+  file.name = proof.name;
   // A smaller size could be the older one, and would take written pages from private mappings.
   file.size = std::max<u64>(file.size, at_home.st_size);
-  file.is_stale = file.is_stale || file.settled_ctime != ctime;
-  file.settled_ctime = is_settled ? std::optional(ctime) : std::nullopt;
+  file.is_stale |= !is_proven;
   ++file.references;
   lock.unlock();
-  Fd opened(openat(mount_.root.get(), std::to_string(number).c_str(), O_RDONLY | O_CLOEXEC));
+  Fd opened = open_number(number);
   if (struct stat status{}; device_number_ == 0 && fstat(opened.get(), &status) == 0) device_number_ = status.st_dev;
   lock.lock();
   forget(number, 1);
+  if (is_proven && opened && std::ranges::count(recent_, number, &std::pair<u64, Fd>::first) == 0)
+    recent_.emplace_back(number, fcntl(opened.get(), F_DUPFD_CLOEXEC, 0));
+  if (recent_.size() > kMostRecent) {
+    oldest = std::move(recent_.front().second);
+    recent_.pop_front();
+  }
   return opened;
+}
+
+Fd PagedFiles::open_number(u64 number) const {
+  return Fd(openat(mount_.root.get(), std::to_string(number).c_str(), O_RDONLY | O_CLOEXEC));
+}
+
+// The kernel drops them in the open that finds the file stale, so no other open must take that from this one.
+bool PagedFiles::drop_pages(FileId id) {
+  const std::lock_guard turn(dropping_);
+  std::unique_lock lock(mutex_);
+  if (id.first != device_number_ || !files_.contains(id.second)) return false;
+  files_[id.second].is_stale = true;
+  lock.unlock();
+  return open_number(id.second).valid();
 }
 
 bool PagedFiles::contains(int fd) const {
@@ -161,7 +187,7 @@ void PagedFiles::reply(u64 unique, int error, std::span<const u8> body) const {
 void PagedFiles::forget(u64 number, u64 count) {
   const auto file = files_.find(number);
   if (file == files_.end() || (file->second.references -= count) != 0) return;
-  numbers_.erase(file->second.at_home);
+  numbers_.erase(file->second.version);
   files_.erase(file);
 }
 

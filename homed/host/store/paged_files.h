@@ -36,16 +36,30 @@ class PagedFiles {
   PagedFiles(FuseMount mount, WorkerPool& workers, Fetch fetch);
 
   bool is_usable();
-  // Returns the file that stands for home's, or none if this node cannot page. Pages that were read earlier are
-  // dropped, unless the file was settled then and has not changed.
-  Fd open(const struct stat& at_home, bool is_settled);
+  // Either of these identifies the bytes of a file.
+  struct Proof {
+    bool is_settled = false;
+    std::shared_ptr<const void> name;  // The tree has this node for as long as the file does not change.
+  };
+  // Returns the file that stands for home's, or none if this node cannot page. Each proven version has a file of its
+  // own, whose pages serve later mappings too. Without a proof, pages that were read earlier are dropped.
+  Fd open(const struct stat& at_home, const Proof& proof);
   bool contains(int fd) const;
+  // Takes the pages of a file from all who map it, so that they are fetched again. Returns false if it is none of
+  // these.
+  bool drop_pages(FileId id);
 
  private:
-  struct File {
+  struct Version {
     FileId at_home;
+    std::pair<time_t, long> settled_ctime;
+    uintptr_t name = 0;
+    auto operator<=>(const Version&) const = default;
+  };
+  struct File {
+    Version version;
+    std::weak_ptr<const void> name;  // It keeps that address from being used again.
     u64 size = 0;
-    std::optional<std::pair<time_t, long>> settled_ctime;
     bool is_stale = false;
     u64 references = 0;  // This counts the kernel's lookups, and the calls of open() that are under way.
   };
@@ -56,6 +70,7 @@ class PagedFiles {
   };
 
   bool start();
+  Fd open_number(u64 number) const;
   void serve(std::promise<bool> has_started);
   void take(const fuse_in_header& header, std::span<const u8> body);
   void describe(const fuse_in_header& header, u64 number);
@@ -71,11 +86,13 @@ class PagedFiles {
   std::atomic<dev_t> device_number_ = 0;
   std::once_flag starting_;
   bool is_served_ = false;
+  std::mutex dropping_;
 
   std::mutex mutex_;  // Protects the following fields.
   std::condition_variable asked_;
   std::map<u64, File> files_;
-  std::map<FileId, u64> numbers_;
+  std::map<Version, u64> numbers_;
+  std::deque<std::pair<u64, Fd>> recent_;  // The kernel keeps the pages of a file only while that is open.
   u64 last_number_ = FUSE_ROOT_ID;
   std::deque<Read> to_fetch_;
   std::deque<Read> fetched_;

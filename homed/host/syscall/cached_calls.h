@@ -44,7 +44,7 @@ Verdict exec(Request& request);
 
 // descriptor_calls.cpp
 // Has the deputy execute these together, and takes their results as news. `seen` tells how long they hold.
-std::vector<long> observe(Request& request, std::vector<DeputyCall> calls, Observation* seen);
+std::vector<long> observe(Request& request, const std::vector<DeputyCall>& calls, Observation* seen);
 // Asks for the first argument's status, offset and credit. With `is_shown` the guest learns of them. Returns false if
 // it is not open.
 bool describe(Request& request, const FilePtr& file, bool is_shown);

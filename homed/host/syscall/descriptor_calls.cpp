@@ -4,27 +4,28 @@
 #include <sys/statfs.h>
 #include <sys/syscall.h>
 
+#include "homed/host/files/syncing_deputy.h"
 #include "homed/host/syscall/cached_calls.h"
 
 namespace omig::host::cached {
 namespace {
 
 // `ticket` is for the news that the results may be.
-std::vector<long> ask_deputy(Request& request, std::vector<DeputyCall> calls, u64* ticket) {
-  const std::optional<SyncCall> sync = request.guest().cache.names.sync_call();
-  if (sync) calls.push_back({SYS_rt_tgsigqueueinfo, sync->arguments()});
-  *ticket = sync ? sync->ticket : 0;
+std::vector<long> ask_deputy(Request& request, std::span<const DeputyCall> calls, u64* ticket) {
+  SyncingDeputy home(request.home, request.guest().cache.names);
+  std::vector<long> results = home.execute_all(calls);
+  *ticket = home.ticket();
   request.is_quiet = true;
-  return request.home.execute_all(calls);
+  return results;
 }
 
 }  // namespace
 
-std::vector<long> observe(Request& request, std::vector<DeputyCall> calls, Observation* seen) {
+std::vector<long> observe(Request& request, const std::vector<DeputyCall>& calls, Observation* seen) {
   News& news = request.guest().cache.news();
   const Observation asked = news.ask();
   u64 ticket = 0;
-  std::vector<long> results = ask_deputy(request, std::move(calls), &ticket);
+  std::vector<long> results = ask_deputy(request, calls, &ticket);
   news.note(ticket);
   *seen = asked.answered(1);
   return results;

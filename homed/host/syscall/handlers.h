@@ -21,6 +21,8 @@ Verdict after_signalfd(Request& request, i64 result);
 
 // memory_calls.cpp
 Verdict mmap(Request& request);
+// Returns true if the guest's mappings of large files are read as they are touched.
+bool can_page_files(const Guest& guest);
 // This comes first, and forwards the call unless the file layer has a copy of the file.
 Verdict map_cached_file(Request& request);
 // This applies to every call, and has home let go of files that the guest has unmapped, if the call could tell.

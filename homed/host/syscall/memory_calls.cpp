@@ -62,10 +62,13 @@ bool is_in_memory(Deputy& home, HomeFd fd, dev_t device) {
          (system.f_type == TMPFS_MAGIC || system.f_type == RAMFS_MAGIC);
 }
 
+bool is_watched(const Request& request) { return request.shared_copy && request.shared_copy->name; }
+
 // A shared mapping is as good as a copy only if nothing can be written through it.
-bool can_be_copied(Deputy& home, const Mapping& mapping, const struct stat& status) {
+bool can_be_copied(const Request& request, const Mapping& mapping, const struct stat& status) {
+  Deputy& home = request.home;
   if (!S_ISREG(status.st_mode)) return false;
-  if (mapping.is_private()) return true;
+  if (mapping.is_private() || is_watched(request)) return true;
   const long mode = home.call(SYS_fcntl, {mapping.fd, F_GETFL});
   return mode >= 0 && (mode & O_ACCMODE) == O_RDONLY && !is_in_memory(home, mapping.fd, status.st_dev);
 }
@@ -111,11 +114,13 @@ bool pin_file(const Request& request, const Mapping& mapping, const struct stat&
               const std::shared_ptr<const Fd>& copy, const PinPlan& plan) {
   GuestFiles& files = request.guest().files;
   struct stat status {};
-  const u64 at = plan.bytes != 0 && fstat(copy->get(), &status) == 0 ? files.reserve_pin(plan.bytes).value_or(0) : 0;
   request.thread.mapped_copy = copy;
-  if (at == 0) return false;
+  if (fstat(copy->get(), &status) != 0) return false;
   const FileId id = plan.is_paged ? FileId{status.st_dev, status.st_ino} : id_in_maps(copy->get(), status);
   request.guest().held_files.note_mapping(id, copy);
+  if (request.shared_copy) request.guest().shared_copies.add(id, *request.shared_copy);
+  const u64 at = plan.bytes != 0 ? files.reserve_pin(plan.bytes).value_or(0) : 0;
+  if (at == 0) return false;
   const image::File file{plan.known_path.empty() ? request.home.path_of(mapping.fd) : plan.known_path,
                          static_cast<u64>(home_file.st_size), plan.digest_hex};
   const u64 access = plan.is_paged ? PROT_READ : PROT_NONE;
@@ -148,8 +153,9 @@ bool can_page(const Guest& guest) {
 }
 
 Fd open_paged(Request& request, const Walk& walk, const struct stat& status) {
-  const bool is_settled = walk.is_stable() && walk.attributes.is_settled != 0;
-  Fd paged = request.guest().context.paged_files->open(status, is_settled);
+  const PagedFiles::Proof proof{walk.is_stable() && walk.attributes.is_settled != 0,
+                                walk.is_stable() && walk.attributes.is_shared == 0 ? walk.node : nullptr};
+  Fd paged = request.guest().context.paged_files->open(status, proof);
   if (struct stat own{}; walk.is_stable() && fstat(paged.get(), &own) == 0)
     request.guest().cache.contents.note_paged(own.st_ino, walk.node);
   return paged;
@@ -180,7 +186,7 @@ Verdict map_file(Request& request, const Mapping& mapping, u64* fetched) {
   struct stat status = stat_of(walk.attributes.status);
   if (const long error = walk.is_stable() ? 0 : request.home.stat(mapping.fd, &status); error < 0)
     return Verdict::answer(error);
-  if (!can_be_copied(request.home, mapping, status)) return Verdict::go_home("it needs a shared or device mapping");
+  if (!can_be_copied(request, mapping, status)) return Verdict::go_home("it needs a shared or device mapping");
   const bool is_large = can_page(guest) && static_cast<u64>(status.st_size) > kMostUnpaged;
   const std::shared_ptr<const Fd> copy =
       guest.files.copy_to_map(mapping.fd, status, is_large ? open_paged(request, walk, status) : Fd());
@@ -202,23 +208,29 @@ Verdict map_file(Request& request, const Mapping& mapping, u64* fetched) {
 // not travel. The dynamic loader marks its first mapping of a library.
 std::shared_ptr<const Fd> cached_copy(Guest& guest, const Mapping& mapping, const NodePtr& file) {
   constexpr u64 kMostToCompare = 256U << 20;
-  const bool may_travel =
-      file->size() <= kMostSmallBytes || mapping.has(MAP_DENYWRITE) ||
-      (file->attributes.is_settled != 0 && !(can_page(guest) && guest.context.paged_files->is_usable()));
+  const bool may_travel = file->size() <= kMostSmallBytes || mapping.has(MAP_DENYWRITE) ||
+                          (file->attributes.is_settled != 0 && !can_page_files(guest));
   return may_travel || file->size() <= kMostToCompare
              ? guest.cache.contents.copy(file, may_travel, seconds_at_home(guest))
              : nullptr;
 }
 
-// Each mapping may cost several round trips, and a copy its whole length.
-Verdict unless_too_fast(Request& request, Verdict verdict, u64 fetched, SteadyClock::time_point began) {
-  if (verdict.kind == Verdict::Kind::run_here &&
-      request.guest().held_files.count_fetch(fetched, SteadyClock::now() - began))
+// Each mapping may cost several round trips, and a copy its whole length. Another thread may have learned of a change
+// while the copy was being made, and its check did not know that copy yet.
+Verdict review_mapping(Request& request, Verdict verdict, u64 fetched, SteadyClock::time_point began) {
+  Guest& guest = request.guest();
+  if (verdict.kind != Verdict::Kind::run_here) return verdict;
+  if (guest.held_files.count_fetch(fetched, SteadyClock::now() - began))
     return Verdict::go_home("it maps and unmaps files faster than they can be fetched");
-  return verdict;
+  if (!request.shared_copy || request.shared_copy->kind != SharedCopy::Kind::data) return verdict;
+  guest.context.tracer.request_tick(kCheckRecentCopiesEvery);
+  const std::optional<std::string> outdated = check_copies(request.thread);
+  return outdated ? Verdict::go_home(*outdated) : verdict;
 }
 
 }  // namespace
+
+bool can_page_files(const Guest& guest) { return can_page(guest) && guest.context.paged_files->is_usable(); }
 
 // Mapping a file on a local disk without access fails only at a limit, so nobody has to wait for home's pin.
 Verdict map_cached_file(Request& request) {
@@ -230,7 +242,10 @@ Verdict map_cached_file(Request& request) {
   const auto began = SteadyClock::now();
   const std::shared_ptr<OpenFile> file = guest.cache.descriptors.find(mapping.fd).file;
   const Walk walk = cached::walk_to(request, file, Need::content);
-  if (!walk.is_stable() || !S_ISREG(walk.attributes.status.stx_mode) || (is_shared && walk.attributes.is_settled == 0))
+  if (!walk.is_stable() || !S_ISREG(walk.attributes.status.stx_mode)) return Verdict::forward();
+  // A new file is likely to be deleted soon, which a guest survives if it is paged (copy_checks.h).
+  if (is_shared && walk.attributes.is_settled == 0 &&
+      (!is_watched(request) || (walk.node->size() > kMostUnpaged && can_page_files(guest))))
     return Verdict::forward();
   const std::shared_ptr<const Fd> copy = cached_copy(guest, mapping, walk.node);
   if (!copy) return Verdict::forward();
@@ -245,8 +260,8 @@ Verdict map_cached_file(Request& request) {
     guest.cache.descriptors.confirm(request.home);
   pin_file(request, mapping, stat_of(walk.attributes.status), copy, plan);
   request.is_quiet = true;
-  return unless_too_fast(request, {.kind = Verdict::Kind::run_here, .descriptor = copy, .descriptor_at = mapping.fd}, 0,
-                         began);
+  return review_mapping(request, {.kind = Verdict::Kind::run_here, .descriptor = copy, .descriptor_at = mapping.fd}, 0,
+                        began);
 }
 
 Verdict mmap(Request& request) {
@@ -258,7 +273,7 @@ Verdict mmap(Request& request) {
   const auto began = SteadyClock::now();
   u64 fetched = 0;
   Verdict verdict = map_file(request, mapping, &fetched);
-  return unless_too_fast(request, std::move(verdict), fetched, began);
+  return review_mapping(request, std::move(verdict), fetched, began);
 }
 
 // Calls that the tracer injects during a move must not touch the pins.

@@ -6,7 +6,6 @@
 
 #include "homed/host/coherence/trampoline.h"
 #include "homed/host/shared/replicas.h"
-#include "homed/host/syscall/cached_calls.h"
 #include "homed/process/sharing.h"
 
 namespace omig::host {
@@ -20,26 +19,11 @@ bool is_plain_mapping(const Request& request) {
          (flags & ~u64{MAP_POPULATE | MAP_NORESERVE}) == MAP_SHARED;
 }
 
-// Other clients of a shared file system change it without an event.
-std::optional<FileVersion> watched_version(Request& request, const struct stat& status) {
-  GuestCache& cache = request.guest().cache;
-  const cached::FilePtr file = cache.descriptors.find(request.fd_arg(4)).file;
-  const Walk walk = cached::walk_to(request, file, Need::attributes);
-  const struct statx& found = walk.attributes.status;
-  if (!walk.is_stable() || walk.attributes.is_shared != 0 || found.stx_ino != status.st_ino ||
-      device_of(found) != status.st_dev)
-    return std::nullopt;
-  return FileVersion{walk.node, [&cache, name = NameRef(walk.node)](bool may_block) {
-                       return cache.names.look_up({.start = name}, may_block).is_stable();
-                     }};
-}
-
 struct NewRemoteMapping {
   std::unique_lock<std::mutex> growing;
   std::shared_ptr<GuestThread> thread;
   std::array<u64, 6> arguments{};  // These are for home's mmap.
   std::string path;
-  std::optional<FileVersion> version;
   Fd memory = empty_copy(0);
   struct stat memory_status {};
 
@@ -57,7 +41,7 @@ struct NewRemoteMapping {
         catalogue.replace(entry->second, file, id);
     });
     guest.remote.add({range.lower(), range.upper()}, path);
-    if (may_be_replicated(path)) guest.replicas->add_view({range, arguments[5], std::move(memory)}, version);
+    if (may_be_replicated(path)) guest.replicas->add_view({range, arguments[5], std::move(memory)});
   }
 
   bool map_on_both_nodes() const {
@@ -97,7 +81,6 @@ Verdict map_remotely(Request& request, const std::string& path, const struct sta
     return Verdict::go_home(kNeedsSharedMemory);
   const auto& [address, bytes, prot, flags, fd, offset] = request.args;
   const auto made = std::make_shared<NewRemoteMapping>();
-  made->version = watched_version(request, status);
   made->growing = std::unique_lock(guest.remote.growing);
   const std::optional<u64> start = guest.remote.free_slot();
   if (!start || fstat(made->memory.get(), &made->memory_status) != 0) return Verdict::go_home(kNeedsSharedMemory);

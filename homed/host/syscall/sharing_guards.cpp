@@ -11,6 +11,7 @@
 #include "homed/host/coherence/copy_checks.h"
 #include "homed/host/coherence/robust_words.h"
 #include "homed/host/shared/direct_calls.h"
+#include "homed/host/syscall/cached_calls.h"
 #include "homed/host/syscall/handlers.h"
 #include "homed/host/syscall/remote_mmap.h"
 #include "homed/process/named_files.h"
@@ -20,7 +21,7 @@ namespace {
 
 using syscalls::Cached;
 
-constexpr size_t kMostCopies = 256;  // Home is asked about each at every check.
+constexpr size_t kMostCopies = 256;  // Each is looked at in every check.
 
 // Nobody can learn of these calls. Among them are those that the tracer injects, and waits for.
 bool is_unobservable(const Request& request) {
@@ -95,7 +96,27 @@ std::optional<FileToMap> describe_file_to_map(Deputy& home, HomeFd fd) {
   return file;
 }
 
-// The rules are those by which home chooses between a copy and a remote mapping.
+bool has_room_for_copy(Guest& guest) {
+  const auto has_room = [&] { return guest.shared_copies.list(SharedCopy::Kind::data).size() < kMostCopies; };
+  if (!has_room()) forget_unmapped_copies(guest);
+  return has_room();
+}
+
+// Returns the record for a copy of a file that cannot get a writer unreported. Other clients of a shared file system
+// change it without an event. Without paging, replicas serve a large file better.
+std::optional<SharedCopy> copy_of_stable_file(Request& request) {
+  Guest& guest = request.guest();
+  const cached::FilePtr file = guest.cache.descriptors.find(request.fd_arg(4)).file;
+  const Walk walk = cached::walk_to(request, file, Need::attributes);
+  if (!walk.is_stable() || !walk.node->is_stable_file() || walk.attributes.is_shared != 0 ||
+      guest.protection.is_exact ||
+      (guest.replicas && walk.node->size() > kMostSmallBytes && !handlers::can_page_files(guest)) ||
+      !has_room_for_copy(guest))
+    return std::nullopt;
+  return SharedCopy::of_stable(walk, seconds_at_home(guest));
+}
+
+// For files that are not stable, the rules are those by which home chooses between a copy and a remote mapping.
 Verdict before_shared_mapping(Request& request) {
   Guest& guest = request.guest();
   const HomeFd fd = request.fd_arg(4);
@@ -106,20 +127,20 @@ Verdict before_shared_mapping(Request& request) {
   if (const auto known = guest.cache.descriptors.find(fd); known && !known->name.expired()) path = known->path;
   if (writes || !is_installed_file(path)) {
     if (!request.may_block) return Verdict::needs_worker();
+    if (!writes) request.shared_copy = copy_of_stable_file(request);
+    if (request.shared_copy) return Verdict::forward();
     const std::optional<FileToMap> file = describe_file_to_map(request.home, fd);
     if (!file) return Verdict::forward();
     path = file->path;
     const bool is_data = !is_installed_file(path);
     const bool may_change = has_just_changed(file->status, now_s) || has_no_name(path) || path.empty() ||
                             (file->is_in_memory && guest.replicas);
-    if (writes || !file->is_read_only ||
-        (is_data && (may_change || guest.shared_copies.paths(SharedCopies::Kind::data).size() >= kMostCopies)))
+    if (writes || !file->is_read_only || (is_data && (may_change || !has_room_for_copy(guest))))
       return map_remotely(request, path, file->status);
     // A write that is posted brings no news, and may be to this file.
     if (is_data) guest.cache.descriptors.revoke_credit();
   }
-  guest.shared_copies.add(path, now_s);
-  if (guest.shared_copies.has_data()) guest.context.tracer.request_tick(kCheckCopiesEvery);
+  request.shared_copy = SharedCopy::of_settled(path, now_s);
   return Verdict::forward();
 }
 

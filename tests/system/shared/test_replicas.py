@@ -52,7 +52,8 @@ class Strangers(ReplicaCase):
         quiet = self.directory / "quiet"
         self.data.rename(quiet)
         self.data.write_bytes(random.Random(SEED + 1).randbytes(SIZE))
-        self.tell("other = mmap.mmap(os.open('data', os.O_RDONLY), 0, prot=mmap.PROT_READ)")
+        with open(self.data, "ab"):  # Without a writer the mapping would be a copy.
+            self.tell("other = mmap.mmap(os.open('data', os.O_RDONLY), 0, prot=mmap.PROT_READ)")
         self.assert_reads("other")
         with self.map_here() as memory:
             memory[70000] ^= 1
@@ -113,40 +114,6 @@ class Changes(ReplicaCase):
         self.tell("if crc32(memory) + crc32(other) and not os.fork(): memory[0] = 1; other[1] = 2; os._exit(0)")
         self.assertEqual(self.value("os.wait()[1], other[0], memory[1]"), "0 1 2")
         self.assertEqual(self.data.read_bytes()[:2].hex(), "0102")
-
-
-class WatchedFiles(ReplicaCase):
-    MAP = "other = None; other = mmap.mmap(os.open('data', os.O_RDONLY), 0, prot=mmap.PROT_READ, offset={})"
-
-    def setUp(self) -> None:
-        super().setUp()
-        self.start_reader()
-        self.data.rename(self.directory / "first")
-        self.data.write_bytes(bytes(2) + random.Random(SEED + 1).randbytes(64 << 20))
-        self.tell(self.MAP.format(0))
-        self.assert_reads("other")
-
-    def test_home_does_not_read_it_for_a_later_mapping(self) -> None:
-        self.tell(self.MAP.format(0))
-        self.assert_reads("other")
-        resident_kib = self.proc("smaps").partition("/data\n")[2].partition("Rss:")[2].split()[0]
-        self.assertLess(int(resident_kib), 16 << 10)
-
-    def test_other_offsets_and_versions_have_their_own_bytes(self) -> None:
-        for offset in (1 << 16, 4096, 0):
-            self.tell(self.MAP.format(offset))
-            self.assert_reads("other", self.data.read_bytes()[offset:])
-        with self.map_here() as memory:
-            memory[70000] ^= 1
-        self.tell(self.MAP.format(0))
-        self.assert_reads("other")
-
-    def test_it_sees_a_store_that_nobody_tells_it_of(self) -> None:
-        before = listed(self.process.pid)["cpu_ms"]
-        self.send("print(all(crc32(other) >= 0 for _ in iter(lambda: other[1], 1)))")
-        self.until(lambda: listed(self.process.pid)["cpu_ms"] > before + 500)
-        self.map_here()[1] = 1
-        self.assertEqual(self.answer(), "True")
 
 
 class NewMappings(ReplicaCase):

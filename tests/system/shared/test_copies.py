@@ -1,0 +1,173 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Guests that map new files shared, for reading. These tests run on node 1 of a lab, and play the writer."""
+import itertools
+import json
+import os
+import random
+import shutil
+import signal
+import tempfile
+import unittest
+import zlib
+from pathlib import Path
+
+from tests.system.ordinary.test_ordinary import OMCTL, run
+from tests.system.shared.test_shared import PRELUDE, SEED, SharedCase, where
+
+SMALL, LARGE = 100_000, 40 << 20
+MAP = "map_it = lambda path, at=0: mmap.mmap((f := open(path, 'rb')).fileno(), 0, prot=mmap.PROT_READ, offset=at)"
+
+
+class NewFileCase(SharedCase):
+    def start_reader(self, size: int = SMALL, *lines: str, directory: Path | None = None) -> None:
+        self.data = Path(self.enterContext(tempfile.TemporaryDirectory(dir=directory or self.directory))) / "data"
+        self.data.write_bytes(b"old" + random.Random(SEED).randbytes(size))
+        self.start_python()
+        for line in (PRELUDE, MAP, f"from zlib import crc32; path = {str(self.data.resolve())!r}", *lines):
+            self.tell(line)
+        self.move("node2")
+        self.tell("os.stat(path); os.stat(path); os.stat(path); memory = map_it(path)")
+        self.assertEqual(self.value("memory[:3]"), "b'old'")
+        self.assert_away()
+
+    def assert_away(self) -> None:
+        self.assertEqual(where(self.process.pid), "node2", self.reason())
+
+    def assert_reads(self, offset: int = 0) -> None:
+        self.assertEqual(self.value("crc32(memory)"), str(zlib.crc32(self.data.read_bytes()[offset:])), f"seed {SEED}")
+
+    def write_here(self) -> None:
+        with open(self.data, "r+b") as file:
+            file.write(b"new")
+
+    def store_here(self) -> None:
+        with self.map_here() as memory:
+            memory[:3] = b"new"
+
+
+class NewCopies(NewFileCase):
+    def test_it_sees_a_change_that_it_is_told_of(self) -> None:
+        for size, directory, change in itertools.product((SMALL, LARGE), (None, Path("/dev/shm")),
+                                                         (self.write_here, self.store_here)):
+            with self.subTest(size=size, directory=directory, change=change.__name__):
+                self.start_reader(size, directory=directory)
+                change()
+                self.assertEqual(self.value("memory[:3]"), "b'new'")
+
+    def test_it_sees_its_own_write(self) -> None:
+        self.start_reader()
+        self.assertEqual(self.value("os.write(os.open(path, os.O_RDWR), b'own'), memory[:3]"), "3 b'own'")
+
+    def test_a_signal_tells_it(self) -> None:
+        for setup, wait in (("signal.pthread_sigmask(signal.SIG_BLOCK, [10])", "signal.sigwait([10])"),
+                            ("got = []; signal.signal(10, lambda *_: got.append(1))",
+                             "any(got for _ in iter(int, 1))")):
+            self.start_reader(SMALL, setup)
+            self.tell(f"print('waits', flush=True); {wait}; print(memory[:3])", "waits")
+            self.store_here()
+            self.process.send_signal(signal.SIGUSR1)
+            self.assertEqual(self.answer(), "b'new'")
+
+    def test_remote_memory_tells_it(self) -> None:
+        flag = self.map_here()
+        self.start_reader(SMALL, "flag = mmap.mmap(os.open('data', os.O_RDWR), 0)")
+        self.send("flag[1] = 1; any(time.sleep(0.002) or flag[0] for _ in iter(int, 1)); print(memory[:3])")
+        self.until(lambda: flag[1])
+        self.store_here()
+        flag[0] = 1
+        self.assertEqual(self.answer(), "b'new'")
+
+    def test_a_page_of_the_same_file_tells_it(self) -> None:
+        self.start_reader(LARGE)
+        self.tell("print('waits', flush=True); at = len(memory) - 4096; "
+                  "print(any(time.sleep(0.005) or memory[at:at + 4] == b'flag' "
+                  "for at in range(at, 8 << 20, -(1 << 19))), memory[:3])", "waits")
+        with self.map_here() as memory:
+            memory[:3] = b"new"
+            for at in range(len(memory) - 4096, 8 << 20, -(1 << 19)):
+                memory[at:at + 4] = b"flag"
+        self.assertIn(self.answer(), ("True b'new'", "False b'new'", "False b'old'"))
+
+    def test_it_sees_a_change_that_nobody_tells_it_of(self) -> None:
+        self.start_reader()
+        self.tell("print('waits', flush=True); any(memory[:3] == b'new' for _ in iter(int, 1))", "waits")
+        self.store_here()
+        self.assertEqual(self.process.stdout.readline(), "done\n")
+
+    def test_it_keeps_a_file_that_loses_its_name(self) -> None:
+        self.start_reader(LARGE)
+        expected = zlib.crc32(self.data.read_bytes())
+        self.data.unlink()
+        self.data.write_bytes(b"another")
+        self.assertEqual(self.value("crc32(memory)"), str(expected))
+
+    def test_a_file_that_it_has_unmapped_may_change(self) -> None:
+        for size in (SMALL, LARGE):
+            self.start_reader(size)
+            self.tell("memory = map_it(path); memory.close()")
+            self.store_here()
+            self.tell("memory = map_it(path)")
+            self.assert_reads()
+            self.assert_away()
+
+    def test_a_child_that_is_born_away_sees_a_change(self) -> None:
+        self.start_reader()
+        self.tell("os.wait() if os.fork() else "
+                  "[print('waits', flush=True), os.read(0, 1), print(memory[:3], flush=True), os._exit(0)]", "waits")
+        self.store_here()
+        self.send("")
+        self.assertEqual(self.answer(), "b'new'")
+
+    def test_a_change_is_seen_after_a_move(self) -> None:
+        self.start_reader(directory=Path("/dev/shm"))
+        run(OMCTL, "migrate", self.process.pid, "node3")
+        self.until(lambda: where(self.process.pid) != "node2")
+        self.store_here()
+        self.assertEqual(self.value("memory[:3]"), "b'new'")
+
+
+@unittest.skipUnless(os.access("/dev/fuse", os.R_OK | os.W_OK), "files cannot be paged without /dev/fuse")
+class PagedCopies(NewFileCase):
+    def page_faults(self) -> int:
+        waits = json.loads(run(OMCTL, "why", self.process.pid, "--json")[1])["waits"]
+        return sum(wait["count"] for wait in waits if wait["call"] == "a page fault")
+
+    def test_later_mappings_bring_nothing(self) -> None:
+        self.start_reader(LARGE)
+        self.assert_reads()
+        before = self.page_faults()
+        self.assertGreater(before, 0)
+        for offset in (1 << 16, 4096, 0):
+            self.tell(f"memory.close(); memory = map_it(path, {offset})")
+            self.assert_reads(offset)
+        self.assertEqual(self.page_faults(), before)
+        self.assert_away()
+
+    def test_a_file_may_be_deleted_before_it_is_unmapped(self) -> None:
+        self.start_reader(LARGE)
+        self.data.unlink()
+        self.tell("")
+        self.tell("memory.close()")
+        self.assert_away()
+
+
+class EqualFiles(SharedCase):
+    def test_equal_libraries_keep_their_names(self) -> None:
+        source = self.directory / "equal.c"
+        source.write_text("int one(void) { return 1; }\n")
+        first, second = self.directory.resolve() / "first.so", self.directory.resolve() / "second.so"
+        self.assertEqual(run("gcc", "-shared", "-fPIC", source, "-o", first), (0, ""))
+        shutil.copy(first, second)
+        for _ in range(2):  # The second program finds the copy that the first has brought.
+            self.start_python()
+            self.tell(f"import ctypes; both = ctypes.CDLL({str(first)!r}), ctypes.CDLL({str(second)!r})")
+            names = f"[line.split()[-1] for line in open('/proc/self/maps') if {str(first.parent)!r} in line]"
+            at_home = self.value(names)
+            for node in ("node2", "node3", "node1"):
+                self.move(node)
+                self.assertEqual(self.value(names), at_home, node)
+            self.finish()
+
+
+if __name__ == "__main__":
+    unittest.main()
