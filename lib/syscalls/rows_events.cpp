@@ -19,7 +19,7 @@ constexpr Row kRows[] = {
     absent(214, "epoll_ctl_old", "Never implemented by Linux."),
     absent(215, "epoll_wait_old", "Never implemented by Linux."),
     home(232, "epoll_wait", always_eintr, {fd, array_out(2, kEpollEventBytes), num, num}),
-    home(233, "epoll_ctl", never, {fd, num, fd, in(kEpollEventBytes)}),
+    cached(Cached::control, keeps_offset(home(233, "epoll_ctl", never, {fd, num, fd, in(kEpollEventBytes)}))),
     cached(Cached::opens_object, home(253, "inotify_init", never)),
     home(254, "inotify_add_watch", never, {fd, path, num}),
     home(255, "inotify_rm_watch", never, {fd, num}),

@@ -55,6 +55,7 @@ DescriptorTable::HomeCall::~HomeCall() {
   for (const FilePtr& file : files_) --file->calls_at_home, ++file->uses;
   if (!shares_before_) return;
   --table_.changes_at_home_;
+  if (is_prompt_) --table_.prompt_changes_, table_.changed_.notify_all();
   if (!is_entered_) table_.known_below_ = 0;
 }
 
@@ -68,9 +69,12 @@ void DescriptorTable::HomeCall::moves_offset(HomeFd fd) {
   files_.push_back(file.file);
 }
 
-void DescriptorTable::HomeCall::changes_numbers() {
+void DescriptorTable::HomeCall::changes_numbers(bool prompt) {
   const std::lock_guard lock(table_.mutex_);
-  if (!std::exchange(shares_before_, table_.shares_)) ++table_.changes_at_home_, ++table_.version_;
+  if (std::exchange(shares_before_, table_.shares_)) return;
+  ++table_.changes_at_home_, ++table_.version_;
+  is_prompt_ = prompt;
+  if (prompt) ++table_.prompt_changes_;
 }
 
 // The call may yet be given up, and leave descriptors behind that the table does not have.
@@ -112,6 +116,15 @@ std::optional<HomeFd> DescriptorTable::lowest_free(i32 at_least) const {
        at != descriptors_.end() && at->first == at_least && at_least < known_below_; ++at)
     ++at_least;
   return at_least >= 0 && at_least < known_below_ ? std::optional(HomeFd{at_least}) : std::nullopt;
+}
+
+bool DescriptorTable::await_prompt_changes(bool may_block) {
+  constexpr std::chrono::milliseconds kLongestWait{50};  // Signals and freezes wait meanwhile.
+  std::unique_lock lock(mutex_);
+  const auto is_decided = [&] { return prompt_changes_ == 0 || changes_at_home_ != prompt_changes_; };
+  if (may_block && !is_decided()) note_wait(WaitReason::deputy);
+  if (may_block) changed_.wait_for(lock, kLongestWait, is_decided);
+  return may_block || is_decided();
 }
 
 bool DescriptorTable::has_free_number() const {

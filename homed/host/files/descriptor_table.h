@@ -4,6 +4,9 @@
 // this class. Nobody waits or touches the guest's memory while it is locked.
 #pragma once
 
+#include <condition_variable>
+
+
 #include "homed/host/files/open_file.h"
 #include "homed/host/files/read_channel.h"
 #include "homed/host/files/write_channel.h"
@@ -32,7 +35,8 @@ class DescriptorTable {
 
     void moves_offset(HomeFd fd);
     // No number is given out here meanwhile. Unless is_entered() is called, the free ones are unknown afterwards.
-    void changes_numbers();
+    // A `prompt` call is one that does not block.
+    void changes_numbers(bool prompt = false);
     void closes(i32 first, i32 last);
     void has_opened(HomeFd fd, const FilePtr& file, std::optional<bool> closes_on_exec = {});
     void is_entered() { is_entered_ = true; }
@@ -41,7 +45,7 @@ class DescriptorTable {
     DescriptorTable& table_;
     std::vector<FilePtr> files_;
     std::optional<u64> shares_before_;
-    bool is_entered_ = false;
+    bool is_entered_ = false, is_prompt_ = false;
   };
 
   explicit DescriptorTable(Outbox& outbox) : outbox_(outbox) {}
@@ -50,6 +54,9 @@ class DescriptorTable {
   Locked find(HomeFd fd);
   Locked lock(FilePtr file) { return {std::unique_lock(mutex_), std::move(file)}; }
   bool has_free_number() const;
+  // Threads that open files by turns would keep each other going home, so they wait until the numbers can be given out
+  // here again. It returns false if it would have to block.
+  bool await_prompt_changes(bool may_block);
   // Returns the descriptors whose status is likely to be asked for soon after this one's.
   std::map<i32, FilePtr> to_describe_with(HomeFd fd);
 
@@ -140,7 +147,8 @@ class DescriptorTable {
   mutable std::mutex mutex_;  // Protects the following fields, and all open files.
   std::map<i32, Descriptor> descriptors_;
   i32 known_below_ = 0;  // A number below this that is not in the table is free.
-  u32 changes_at_home_ = 0;
+  u32 changes_at_home_ = 0, prompt_changes_ = 0;
+  std::condition_variable changed_;
   u64 version_ = 1, shares_ = 0;
   bool has_locks_ = false;
   std::set<FilePtr> unpublished_;

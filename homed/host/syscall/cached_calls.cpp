@@ -172,7 +172,7 @@ void announce(Request& request) {
   for (size_t i = 0; i < request.args.size(); ++i)
     if (moves_offset(request.row, i)) call.moves_offset(request.fd_arg(i));
   if (std::ranges::count(kOpening, kind) != 0 || duplicates(request) || changes_numbers_unseen(request))
-    call.changes_numbers();
+    call.changes_numbers(request.opening && request.opening->expected.is_stable());
   if (kind == Cached::close) call.closes(request.int_arg(0), request.int_arg(0));
   if (nr == SYS_dup2 || nr == SYS_dup3) call.closes(request.int_arg(1), request.int_arg(1));
   if (nr == SYS_close_range)

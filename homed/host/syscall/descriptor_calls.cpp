@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Calls that duplicate and close descriptors, or ask what they are.
+#include <sys/epoll.h>
 #include <sys/ioctl.h>
 #include <sys/statfs.h>
 #include <sys/syscall.h>
@@ -17,6 +18,19 @@ std::vector<long> ask_deputy(Request& request, std::span<const DeputyCall> calls
   *ticket = home.ticket();
   request.is_quiet = true;
   return results;
+}
+
+// Go offers each file that it opens to its epoll descriptor.
+Verdict refuse_polling(Request& request) {
+  const auto holds = [&](size_t argument, const auto& test) {
+    const auto file = table_of(request).find(request.fd_arg(argument));
+    return file && test(*file.file);
+  };
+  const bool is_refused =
+      holds(0, [](const OpenFile& poller) { return poller.type == FileType::other && (poller.flags & O_PATH) == 0; }) &&
+      holds(2, [](const OpenFile& file) { return file.cannot_be_polled; }) &&
+      (request.int_arg(1) == EPOLL_CTL_DEL || request.read<epoll_event>(request.args[3]));
+  return is_refused ? Verdict::answer(-EPERM) : Verdict::forward();
 }
 
 }  // namespace
@@ -81,6 +95,7 @@ Verdict control(Request& request) {
     return table.set_closes_on_exec(fd, closes) ? Verdict::answer(0) : Verdict::forward();
   };
   if (duplicates(request)) return duplicate(request);
+  if (request.row.nr == SYS_epoll_ctl) return refuse_polling(request);
   auto file = table.find(fd);
   if (!file) return Verdict::forward();
   if (request.row.nr == SYS_ioctl) {

@@ -128,14 +128,18 @@ Verdict open_here(Request& request, const Walk& walk, u32 flags) {
   if (!content && !request.may_block) return Verdict::needs_worker();
   const std::shared_ptr<const Fd> stored = is_small ? nullptr : contents.stored_or_expected(walk.node);
   if (!content && !stored) return Verdict::forward();
-  const auto file = std::make_shared<OpenFile>(
-      OpenFile{{.is_plain = is_file, .closes_at_once = true, .path = walk.node->path, .name = walk.node}});
+  const auto file = std::make_shared<OpenFile>(OpenFile{{.is_plain = is_file,
+                                                         .closes_at_once = true,
+                                                         .cannot_be_polled = walk.attributes.is_shared == 0,
+                                                         .path = walk.node->path,
+                                                         .name = walk.node}});
   file->identify(stat_of(status), (flags & ~O_NOCTTY) | kLargeFile);
   file->sharing = Sharing::none;
   file->offset = 0;
   file->knows_flags = file->has_name_of_open = true;
   file->mount_id = status.stx_mnt_id;
   file->deferred = {status.stx_btime.tv_nsec, size, std::move(content).value_or(Blocks()), stored};
+  if (!table_of(request).await_prompt_changes(request.may_block)) return Verdict::needs_worker();
   const std::optional<HomeFd> fd = table_of(request).open(file, (flags & O_CLOEXEC) != 0);
   return fd ? Verdict::answer(fd->value) : Verdict::forward();
 }

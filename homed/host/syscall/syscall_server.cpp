@@ -48,6 +48,9 @@ struct SyscallServer::Call {
     take_waits(&waits);
     if (forwarded) ++waits[0];
     if (std::ranges::max(waits) == 0) return guest.calls.count_local();
+    // Runtimes have a thread that only sleeps and looks at the others, and its lateness holds nobody up.
+    if ((row.nr == SYS_nanosleep || row.nr == SYS_clock_nanosleep) && guest.thread_count() > 1)
+      return guest.calls.count_waits(row.name, waits);
     guest.calls.count_system_call(row.name, waits);
     const std::chrono::nanoseconds waited = SteadyClock::now() - began;
     guest.calls.count_wait(waited);
