@@ -72,7 +72,8 @@ void Visit::adopt(Arrived arrived) {
       });
   if (arrived.replicated)
     guest->replicas =
-        std::make_shared<Replicas>(std::move(*arrived.replicated), [&news = guest->cache.news()] { news.note(); });
+        std::make_shared<Replicas>(std::move(*arrived.replicated), views_to_watch(image, arrived.file_ids),
+                                   [&news = guest->cache.news()] { news.note(); });
   guest->shared_copies.adopt(image, arrived.file_ids, seconds_at_home(*guest));
   guest->jvm_counters.adopt(*guest, image);
   HomeMemory& home = guest->home_memory;

@@ -37,7 +37,7 @@ INSTANTIATE_TEST_SUITE_P(All, LentMemory, testing::Values("Pages", "Ends", "Refu
 INSTANTIATE_TEST_SUITE_P(All, ReplicatedMemory,
                          testing::Values("Strangers", "Changes", "NewMappings", "Pools", "ReplicaStress"),
                          [](const auto& each) { return std::string(each.param); });
-INSTANTIATE_TEST_SUITE_P(All, CopiedFiles, testing::Values("NewCopies", "PagedCopies", "EqualFiles"),
+INSTANTIATE_TEST_SUITE_P(All, CopiedFiles, testing::Values("NewCopies", "WatchedReplicas", "PagedCopies", "EqualFiles"),
                          [](const auto& each) { return std::string(each.param); });
 INSTANTIATE_TEST_SUITE_P(All, SharedMemory,
                          testing::Values("Instructions", "Mappings", "Copies", "Locks", "Libraries", "Stress",

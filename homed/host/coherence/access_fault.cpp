@@ -132,9 +132,10 @@ class RemoteAccess {
   // fetch does not count at all, or a busy home would get its workers back just when they are ready.
   bool replicate() {
     Replicas* const replicas = guest_.replicas.get();
-    if (replicas == nullptr || !is_load() ||
-        !replicas->is_wanted(fault_address_, instruction_ ? instruction_->bytes : 1) ||
-        !replicas->extend(home_, thread_->tid, fault_address_, guest_.freezing))
+    if (replicas == nullptr || !is_load()) return false;
+    watch_replicas(*thread_, fault_address_);
+    if (!replicas->is_wanted(fault_address_, instruction_ ? instruction_->bytes : 1) ||
+        !replicas->extend(home_, thread_->tid, fault_address_, guest_.freezing, [this] { check_copies(*thread_); }))
       return false;
     expire_replicas(guest_);
     excused_ = (SteadyClock::now() - began_) / (replicas->is_warming_up() ? 1 : 3);

@@ -145,7 +145,13 @@ std::optional<std::string> check_copies(GuestThread& thread) {
   std::vector<FileId> outdated, asked;
   std::vector<std::string> paths;
   for (auto& [id, copy] : copies) {
-    if (copy.has_lost_pages || is_in_tree(guest, &copy, true) || find_in_tree(guest, &copy)) continue;
+    if (copy.has_lost_pages || is_in_tree(guest, &copy, true)) continue;
+    if (copy.is_replica) {
+      if (guest.replicas) guest.replicas->end_watches();
+      guest.shared_copies.remove(id);
+      continue;
+    }
+    if (find_in_tree(guest, &copy)) continue;
     if (copy.is_recent()) {
       if (!drop_pages(guest, id, &copy)) outdated.push_back(id);
       continue;
@@ -168,7 +174,8 @@ std::optional<std::string> check_copies(GuestThread& thread) {
 std::optional<std::string> why_copies_cannot_move(Guest& guest) {
   if (guest.shared_copies.has_data()) forget_unmapped_copies(guest);
   for (const auto& [id, copy] : guest.shared_copies.list(CopyKind::data))
-    if (copy.is_recent()) return "it maps a new file, and moves on by way of home: " + end_of_path(copy.path);
+    if (copy.is_recent() && !copy.is_replica)
+      return "it maps a new file, and moves on by way of home: " + end_of_path(copy.path);
   return std::nullopt;
 }
 
@@ -206,6 +213,27 @@ void check_copies_then(GuestThread& thread, std::function<void()> go_on) {
     else
       on_tracer();
   });
+}
+
+// The file under a mapping's name may be another by now. On btrfs the list of mappings has another device than stat.
+void watch_replicas(GuestThread& thread, u64 address) {
+  Guest& guest = *thread.guest;
+  const std::vector<WatchableView> views = guest.replicas->take_watchable(address);
+  if (views.empty() || guest.protection.is_exact || !guest.cache.names.may_join()) return;
+  const std::vector<MapsLine> at_home = parse_maps(thread.deputy.read_file("/proc/self/maps"));
+  for (const WatchableView& view : views) {
+    const auto line = std::ranges::find(at_home, view.range.lower(), &MapsLine::start);
+    if (line == at_home.end() || !line->path.starts_with('/')) continue;
+    const Walk walk = guest.cache.look_up({.path = line->path, .need = Need::attributes}, true);
+    const struct statx& status = walk.attributes.status;
+    const bool is_on_btrfs = walk.attributes.has_lasting_offsets != 0 && status.stx_dev_major == 0;
+    if (!walk.is_stable() || walk.attributes.is_shared != 0 || status.stx_ino != line->inode ||
+        (device_of(status) != line->device && !is_on_btrfs))
+      continue;
+    guest.shared_copies.add(view.id, {.path = line->path, .name = walk.node, .is_replica = true});
+    guest.replicas->watch(view.range);
+    guest.context.tracer.request_tick(kCheckRecentCopiesEvery);
+  }
 }
 
 void expire_replicas(Guest& guest) {

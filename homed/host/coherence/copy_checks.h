@@ -26,6 +26,8 @@ std::optional<std::string> why_copies_cannot_move(Guest& guest);
 // Home has sent pages of this copy that need not be of its version. If they are not, the guest is sent home.
 void check_copy_after_fault(const std::shared_ptr<Guest>& guest, FileId id);
 
+// At the first fault in a read-only mapping that came with the guest, has the tree watch the files of all such.
+void watch_replicas(GuestThread& thread, u64 address);
 // Drops its replicas if they are too old, and otherwise asks for a tick when they will be.
 void expire_replicas(Guest& guest);
 

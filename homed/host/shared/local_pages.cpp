@@ -99,8 +99,9 @@ bool LocalPages::drop(Range range) {
                                       offset_of(*view, range.lower()), static_cast<off_t>(length(range))) == 0;
 }
 
-void LocalPages::drop_all() {
-  for (View& view : views_) view.is_empty = view.is_empty || ftruncate(view.memory.get(), 0) == 0;
+void LocalPages::drop_all(const std::set<u64>& except) {
+  for (View& view : views_)
+    if (!except.contains(view.range.lower())) view.is_empty = view.is_empty || ftruncate(view.memory.get(), 0) == 0;
 }
 
 }  // namespace omig::host

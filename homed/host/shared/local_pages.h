@@ -5,6 +5,7 @@
 // store to a protected one. So the host gives, protects and takes pages while the guest runs.
 #pragma once
 
+#include <set>
 #include <span>
 #include <vector>
 
@@ -40,7 +41,8 @@ class LocalPages {
   bool protect(Range range, bool is_protected);
   bool read(u64 address, std::span<u8> bytes) const;
   bool drop(Range range);
-  void drop_all();
+  // It leaves the views that start at these addresses.
+  void drop_all(const std::set<u64>& except = {});
 
  private:
   const View* view_of(u64 address) const;

@@ -2,6 +2,7 @@
 #include "homed/host/shared/replicas.h"
 
 #include <fcntl.h>
+#include <sys/mman.h>
 
 #include "homed/process/sharing.h"
 #include "lib/wire/access.h"
@@ -41,6 +42,41 @@ std::vector<LocalPages::View> views_to_replicate(const image::Image& image, std:
   return views;
 }
 
+// The views of one file share their pages, so one could not keep them while another loses them.
+std::vector<WatchableView> views_to_watch(const image::Image& image, std::span<const std::optional<FileId>> ids) {
+  std::vector<WatchableView> views;
+  for (const image::Vma& vma : image.vmas) {
+    if ((vma.flags & image::kRemote) == 0 || (vma.prot & PROT_WRITE) != 0) continue;
+    const std::optional<FileId>& id = ids[static_cast<size_t>(vma.file)];
+    if (id && std::ranges::count(image.vmas, vma.file, &image::Vma::file) == 1)
+      views.push_back({Range(vma.start, vma.end), *id});
+  }
+  return views;
+}
+
+std::vector<WatchableView> Replicas::take_watchable(u64 address) {
+  const std::lock_guard lock(mutex_);
+  const bool is_hit = !is_empty(pages_.range_of(address)) &&
+                      std::ranges::any_of(watchable_, [&](const auto& each) { return contains(each.range, address); });
+  return is_hit ? std::exchange(watchable_, {}) : std::vector<WatchableView>();
+}
+
+// Its blocks may be newer than those that the guest has of others.
+void Replicas::watch(Range view) {
+  const std::lock_guard lock(mutex_);
+  if (have_watches_ended_ || pages_.range_of(view.lower()) != view) return;
+  drop_pages();
+  watched_.insert(view.lower());
+}
+
+void Replicas::end_watches() {
+  const std::lock_guard lock(mutex_);
+  have_watches_ended_ = true;
+  watched_.clear();
+  watched_blocks_.clear();
+  drop_pages();
+}
+
 // A view that cannot be added stays a plain remote mapping.
 void Replicas::add_view(LocalPages::View view) {
   const std::lock_guard lock(mutex_);
@@ -50,8 +86,13 @@ void Replicas::add_view(LocalPages::View view) {
 void Replicas::remove_views(Range range) {
   const std::lock_guard lock(mutex_);
   drop_pages();
-  for (const Range& view : pages_.views())
-    if (intersects(view, range)) pages_.remove_view(view);
+  std::erase_if(watchable_, [&](const WatchableView& each) { return intersects(each.range, range); });
+  for (const Range& view : pages_.views()) {
+    if (!intersects(view, range)) continue;
+    pages_.remove_view(view);
+    watched_.erase(view.lower());
+    watched_blocks_.erase(watched_blocks_.lower_bound(view.lower()), watched_blocks_.lower_bound(view.upper()));
+  }
 }
 
 // A program that polls loads the same few words again and again, and so gets no replica of them. It may do so with
@@ -59,7 +100,8 @@ void Replicas::remove_views(Range range) {
 bool Replicas::is_wanted(u64 address, u64 bytes) {
   constexpr u64 kWidestAtomic = 16, kWord = 4;
   const std::lock_guard lock(mutex_);
-  if (is_empty(pages_.range_of(address))) return false;
+  const Range view = pages_.range_of(address);
+  if (is_empty(view) || is_watched(view)) return !is_empty(view);
   const u64 counted = bytes > kWidestAtomic && loads_needed_ >= kFirstLoads ? bytes : 1;
   for (u64 at = 0; at < counted && loads_.size() < loads_needed_; at += kWord) loads_.insert(address + at);
   return loads_.size() >= loads_needed_;
@@ -72,7 +114,7 @@ std::vector<ViewBlock> Replicas::choose_blocks(u64 address, u64 bytes) const {
   std::vector<ViewBlock> blocks;
   const auto takes = [&](u64 at) {
     if (!contains(view, at) || blocks.size() * kStep >= bytes) return false;
-    if (!present_.contains(at)) blocks.push_back({Range(at, at + kStep) & view});
+    if (!has_block(at)) blocks.push_back({Range(at, at + kStep) & view});
     return true;
   };
   const u64 first = start_of_block(view, address);
@@ -82,8 +124,10 @@ std::vector<ViewBlock> Replicas::choose_blocks(u64 address, u64 bytes) const {
 }
 
 // Each step compares all present blocks again, so the steps grow with them.
-bool Replicas::extend(Deputy& home, pid_t thread, u64 address, const std::atomic<bool>& is_freezing) {
+bool Replicas::extend(Deputy& home, pid_t thread, u64 address, const std::atomic<bool>& is_freezing,
+                      const CheckWatches& check) {
   constexpr u64 kFirstBytes = 1 << 20, kMostWarmUpBytes = 64 << 20;
+  constexpr u64 kFirstWatchedBytes = 256 << 10, kMostWatchedBytes = 8 << 20;
   constexpr size_t kMostLoads = 4096;
   const std::lock_guard transfer(transfer_);
   if (!reader_) reader_ = std::make_unique<BlockReader>(note_news_);
@@ -92,14 +136,24 @@ bool Replicas::extend(Deputy& home, pid_t thread, u64 address, const std::atomic
   if (is_empty(view)) return false;
   const u64 needed = start_of_block(view, address);
   // Another thread has just brought it, or else the instruction stores or the kernel has swapped the page out.
-  if (present_.contains(needed)) return repeating_.insert(thread).second;
+  if (has_block(needed)) return repeating_.insert(thread).second;
   const u64 present = present_.size() * wire::kDigestBlockBytes;
-  if (present >= reader_->capacity()) return false;
+  const u64 room =
+      reader_->capacity() - std::min(reader_->capacity(), present + watched_blocks_.size() * wire::kDigestBlockBytes);
+  if (room == 0) return false;
+  if (is_watched(view)) {
+    const auto has =
+        std::distance(watched_blocks_.lower_bound(view.lower()), watched_blocks_.lower_bound(view.upper()));
+    const u64 wanted = std::clamp<u64>(has * wire::kDigestBlockBytes, kFirstWatchedBytes, kMostWatchedBytes);
+    std::vector<ViewBlock> blocks = choose_blocks(address, std::min(wanted, room));
+    lock.unlock();
+    return extend_watched(home, std::move(blocks), is_freezing, check);
+  }
   // A pool's worker reads about as much for each task. Now and then it starts small, in case that has become less.
   constexpr u32 kStartsSmallEvery = 8;
   const u64 expected = present == 0 && ++first_steps_ % kStartsSmallEvery != 0 ? dropped_bytes_ : 0;
   const u64 wanted = std::max({kFirstBytes, expected, has_just_fetched_ ? present : 3 * present});
-  std::vector<ViewBlock> blocks = choose_blocks(address, std::min(wanted, reader_->capacity() - present));
+  std::vector<ViewBlock> blocks = choose_blocks(address, std::min(wanted, room));
   const u64 epoch = epoch_;
   lock.unlock();
 
@@ -113,7 +167,7 @@ bool Replicas::extend(Deputy& home, pid_t thread, u64 address, const std::atomic
   is_warming_up_ = has_just_fetched_ && fetched_bytes_ <= std::min(length(view), kMostWarmUpBytes);
   const Clock::time_point filled = Clock::now();
   if (is_freezing) return true;
-  const bool is_installed = !blocks.empty() && goes_on() && validate_and_install(home, std::move(blocks), epoch);
+  const bool is_installed = !blocks.empty() && goes_on() && validate_and_install(home, std::move(blocks), epoch, check);
 
   lock.lock();
   if (epoch != epoch_) return false;
@@ -131,12 +185,13 @@ bool Replicas::extend(Deputy& home, pid_t thread, u64 address, const std::atomic
 
 // A new block may tell of a store to any other. So all are compared with home's after the last has been read, and the
 // outdated ones go before the first new one comes.
-bool Replicas::validate_and_install(Deputy& home, std::vector<ViewBlock> blocks, u64 epoch) {
+bool Replicas::validate_and_install(Deputy& home, std::vector<ViewBlock> blocks, u64 epoch, const CheckWatches& check) {
   std::unique_lock lock(mutex_);
   for (const auto& [address, block] : present_) blocks.push_back(block);
   lock.unlock();
   std::vector<ViewBlock> now = blocks;
   reader_->digest(home, now);
+  check();
   for (size_t i = blocks.size(); i-- > 0;) {
     ViewBlock& block = blocks[i];
     const std::lock_guard each(mutex_);
@@ -153,9 +208,27 @@ bool Replicas::validate_and_install(Deputy& home, std::vector<ViewBlock> blocks,
   return true;
 }
 
+// While the watch lasts, the bytes are those of one version. The first block is the one that the thread needs.
+bool Replicas::extend_watched(Deputy& home, std::vector<ViewBlock> blocks, const std::atomic<bool>& is_freezing,
+                              const CheckWatches& check) {
+  const u64 needed = blocks.front().range.lower();
+  reader_->digest(home, blocks);
+  reader_->fill(home, &blocks, UINT64_MAX, [&] { return !is_freezing; });
+  is_warming_up_ = true;
+  if (is_freezing) return true;
+  check();
+  const std::lock_guard lock(mutex_);
+  for (const ViewBlock& block : blocks) {
+    if (!is_watched(pages_.range_of(block.range.lower()))) return false;
+    if (pages_.install(block.range.lower(), *block.bytes)) watched_blocks_.insert(block.range.lower());
+  }
+  repeating_.clear();
+  return watched_blocks_.contains(needed);
+}
+
 void Replicas::drop_pages() {
   ++epoch_;
-  pages_.drop_all();
+  pages_.drop_all(watched_);
   constexpr u64 kMostExpected = 32 << 20;
   if (!present_.empty()) dropped_bytes_ = std::min(present_.size() * wire::kDigestBlockBytes, kMostExpected);
   present_.clear();

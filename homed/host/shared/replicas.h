@@ -10,6 +10,7 @@
 
 #include "homed/host/shared/block_reader.h"
 #include "homed/host/shared/local_pages.h"
+#include "homed/host/store/files.h"
 
 namespace omig::host {
 
@@ -19,12 +20,27 @@ bool may_be_replicated(std::string_view path);
 // Returns the views of an image that may be replicated. `files` are the empty files that its guest maps.
 std::vector<LocalPages::View> views_to_replicate(const image::Image& image, std::span<const Fd> files);
 
+// A read-only view that came with the guest. The file server may be able to report its file's next writer.
+struct WatchableView {
+  Range range;
+  FileId id;  // This is that of the empty file which the guest maps.
+};
+std::vector<WatchableView> views_to_watch(const image::Image& image, std::span<const std::optional<FileId>> ids);
+
 class Replicas {
  public:
   using Clock = std::chrono::steady_clock;
+  // It is called between the last answer from home and any new block, and calls end_watches() if that is due.
+  using CheckWatches = std::function<void()>;
 
-  Replicas(LocalPages pages, std::function<void()> note_news)
-      : note_news_(std::move(note_news)), pages_(std::move(pages)) {}
+  Replicas(LocalPages pages, std::vector<WatchableView> watchable, std::function<void()> note_news)
+      : note_news_(std::move(note_news)), pages_(std::move(pages)), watchable_(std::move(watchable)) {}
+
+  // Returns all watchable views, once, if one of them has this address.
+  std::vector<WatchableView> take_watchable(u64 address);
+  // The blocks of this view stay until end_watches() is called, after which no view is watched again.
+  void watch(Range view);
+  void end_watches();
 
   void add_view(LocalPages::View view);
   // The views that this range touches become plain remote mappings.
@@ -33,10 +49,11 @@ class Replicas {
   // Counts a load that has faulted. Returns true if the guest reads enough for extend() to be worth its cost.
   bool is_wanted(u64 address, u64 bytes);
   // Returns true if the thread is to repeat its load, and false if home must execute it.
-  bool extend(Deputy& home, pid_t thread, u64 address, const std::atomic<bool>& is_freezing);
+  bool extend(Deputy& home, pid_t thread, u64 address, const std::atomic<bool>& is_freezing, const CheckWatches& check);
   // Returns true if the latest extension has fetched bytes that every reader needs once.
   bool is_warming_up() const { return is_warming_up_; }
 
+  // This and the next two leave the blocks of watched views.
   void drop();
   // The guest has no replicas while the result is held for an access at home.
   std::shared_lock<std::shared_mutex> suspend(bool is_load);
@@ -47,10 +64,14 @@ class Replicas {
   static constexpr size_t kFirstLoads = 64, kLaterLoads = 4;
 
   // These need `mutex_` to be held.
+  bool is_watched(Range view) const { return watched_.contains(view.lower()); }
+  bool has_block(u64 address) const { return present_.contains(address) || watched_blocks_.contains(address); }
   std::vector<ViewBlock> choose_blocks(u64 address, u64 bytes) const;
   void drop_pages();
 
-  bool validate_and_install(Deputy& home, std::vector<ViewBlock> blocks, u64 epoch);
+  bool validate_and_install(Deputy& home, std::vector<ViewBlock> blocks, u64 epoch, const CheckWatches& check);
+  bool extend_watched(Deputy& home, std::vector<ViewBlock> blocks, const std::atomic<bool>& is_freezing,
+                      const CheckWatches& check);
 
   const std::function<void()> note_news_;
   std::shared_mutex transfer_;  // Accesses share it, and extend() has it alone. It protects the next three fields.
@@ -61,7 +82,10 @@ class Replicas {
 
   std::mutex mutex_;  // Protects the following fields.
   LocalPages pages_;
-  std::map<u64, ViewBlock> present_;  // The key is a block's address.
+  std::vector<WatchableView> watchable_;
+  std::set<u64> watched_, watched_blocks_;  // These are the addresses of views, and of their blocks that are present.
+  bool have_watches_ended_ = false;
+  std::map<u64, ViewBlock> present_;  // These are the blocks of all other views, by address.
   std::atomic<u64> epoch_ = 0;        // Each drop() begins a new one.
   std::set<u64> loads_;               // The guest has loaded from these addresses in this epoch.
   size_t loads_needed_ = kFirstLoads;

@@ -68,6 +68,17 @@ void SharedCopies::forget_unmapped(const std::function<std::optional<std::set<Fi
   lock.lock();
   std::erase_if(entries_,
                 [&](const auto& each) { return each.second.added <= additions && !mapped->contains(each.first); });
+  note_removal();
+}
+
+void SharedCopies::remove(FileId id) {
+  const std::lock_guard lock(mutex_);
+  entries_.erase(id);
+  note_removal();
+}
+
+// The mutex is held.
+void SharedCopies::note_removal() {
   has_data_ =
       std::ranges::any_of(entries_, [](const auto& each) { return each.second.copy.kind == SharedCopy::Kind::data; });
 }

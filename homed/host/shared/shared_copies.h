@@ -36,6 +36,7 @@ struct SharedCopy {
   Kind kind = Kind::data;
   std::optional<NameRef> name;  // The tree drops this node when the file gets a writer.
   bool may_get_name = true;     // The tree has not been found unable to watch the file.
+  bool is_replica = false;      // The mapping is remote, and a change ends only its replicas.
   bool has_lost_pages = false;  // It is paged, and its next fault sends the guest home.
   std::optional<i64> unchanged_since_s;
   u64 inode = 0;  // It may be 0 before the first check.
@@ -55,6 +56,7 @@ class SharedCopies {
   void adopt(const image::Image& image, std::span<const std::optional<FileId>> ids, i64 now_s);
   void inherit(const SharedCopies& parent);
   void add(FileId id, const SharedCopy& copy);
+  void remove(FileId id);
   // Keeps what a check has found out.
   void update(const List& copies);
   // Forgets the copies that are not among those which `find_mapped` returns, unless they are added meanwhile.
@@ -77,6 +79,8 @@ class SharedCopies {
   } periodic_check;
 
  private:
+  void note_removal();
+
   struct Entry {
     SharedCopy copy;
     u64 added = 0;  // This was the count of additions when it was last mapped.

@@ -12,21 +12,24 @@ import zlib
 from pathlib import Path
 
 from tests.system.ordinary.test_ordinary import OMCTL, run
-from tests.system.shared.test_shared import PRELUDE, SEED, SharedCase, where
+from tests.system.shared.test_shared import PRELUDE, SEED, SharedCase, listed, where
 
 SMALL, LARGE = 100_000, 40 << 20
 MAP = "map_it = lambda path, at=0: mmap.mmap((f := open(path, 'rb')).fileno(), 0, prot=mmap.PROT_READ, offset=at)"
 
 
 class NewFileCase(SharedCase):
+    MAPS_AWAY = True
+
     def start_reader(self, size: int = SMALL, *lines: str, directory: Path | None = None) -> None:
         self.data = Path(self.enterContext(tempfile.TemporaryDirectory(dir=directory or self.directory))) / "data"
         self.data.write_bytes(b"old" + random.Random(SEED).randbytes(size))
         self.start_python()
         for line in (PRELUDE, MAP, f"from zlib import crc32; path = {str(self.data.resolve())!r}", *lines):
             self.tell(line)
+        self.tell("" if self.MAPS_AWAY else "memory = map_it(path)")
         self.move("node2")
-        self.tell("os.stat(path); os.stat(path); os.stat(path); memory = map_it(path)")
+        self.tell("os.stat(path); os.stat(path); os.stat(path); memory = map_it(path)" if self.MAPS_AWAY else "")
         self.assertEqual(self.value("memory[:3]"), "b'old'")
         self.assert_away()
 
@@ -124,6 +127,27 @@ class NewCopies(NewFileCase):
         self.until(lambda: where(self.process.pid) != "node2")
         self.store_here()
         self.assertEqual(self.value("memory[:3]"), "b'new'")
+
+
+class WatchedReplicas(NewCopies):
+    MAPS_AWAY = False
+
+    def test_calls_at_home_leave_them_until_a_writer_comes(self) -> None:
+        self.start_reader()
+        before = listed(self.process.pid)["calls"]
+        self.tell("for _ in range(200): crc32(memory); os.getppid()")
+        self.assertLess(listed(self.process.pid)["calls"] - before, 500)  # Each getppid is two, with its sync signal.
+        self.assert_away()
+        self.store_here()
+        self.assert_reads()
+        self.assert_away()
+
+    def test_the_name_may_be_that_of_another_file(self) -> None:
+        self.start_reader(SMALL, "first = map_it(path); os.rename(path, path + '.first'); open(path, 'w').write('old')")
+        with open(f"{self.data}.first", "r+b") as file:
+            self.assertEqual(self.value("first[:3]"), "b'old'")
+            file.write(b"new")
+        self.assertEqual(self.value("first[:3]"), "b'new'")
 
 
 @unittest.skipUnless(os.access("/dev/fuse", os.R_OK | os.W_OK), "files cannot be paged without /dev/fuse")
