@@ -31,6 +31,7 @@ inline bool has_write_channel(int fd) {
 void prepare_direct_calls();
 void find_stdio_functions();
 void find_realpath();
+void find_syscall();
 void find_raise();
 bool has_one_thread();
 bool has_anchor_page();

@@ -59,6 +59,7 @@ host_sources = files(
   'syscall/handlers.cpp',
   'syscall/home_waits.cpp',
   'syscall/memory_calls.cpp',
+  'syscall/memory_file.cpp',
   'syscall/proc_calls.cpp',
   'syscall/process_calls.cpp',
   'syscall/segment_calls.cpp',

@@ -135,7 +135,7 @@ Expected<> Receiver::welcome() {
     return failure("malformed move request");
   if (auto room = check_room_for(*offer, arrived_.image.files.size(), visit_.facts().node); !room) return room;
   threads_ = field<u32>(*offer, "threads", 1);
-  welcome_.remote_memory = welcome_.recovers = true;
+  welcome_.remote_memory = welcome_.recovers = welcome_.memory_file = true;
   welcome_.borrows = !request_.borrowed.empty();
   welcome_.extras = field(*offer, "extras", false);
   // AES is used only if both processors have instructions for it.

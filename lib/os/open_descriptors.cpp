@@ -20,11 +20,10 @@ OpenDescriptors::OpenDescriptors(pid_t pid) : directory_(proc_file(pid, "")) {
   }
 }
 
-// Its own memory as a file would be its deputy's away: code that a compiler writes that way (Julia's does) would not
-// arrive.
+// Away these files would describe its deputy's pages. A host serves only /proc/self/mem.
 Expected<> OpenDescriptors::check_movable() const {
   for (const auto& [fd, target] : all_)
-    for (const std::string_view own : {"/mem", "/pagemap", "/clear_refs"})
+    for (const std::string_view own : {"/pagemap", "/clear_refs"})
       if (target.starts_with(directory_) && target.ends_with(own))
         return failure("it has its own memory open (/proc/self" + std::string(own) + ")");
   return {};

@@ -131,7 +131,7 @@ constexpr Program kPrograms[] = {
     {.name = "memory_map_file_away"},
     {.name = "memory_map_what_changes"},
     {.name = "memory_own_file"},
-    {.name = "memory_own_file_open", .stays = "its own memory open"},
+    {.name = "memory_own_file_open"},
     {.name = "memory_partial_buffers", .core = true},
     {.name = "memory_peak"},
     {.name = "memory_private_file", .core = true},

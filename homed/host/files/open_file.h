@@ -81,6 +81,8 @@ struct OpenFile : FileFacts {
   bool has_lasting_offsets = true;
   std::shared_ptr<const Fd> mapped;  // All mappings of one version are of this copy.
 
+  std::optional<u32> memory_access;  // It is /proc/self/mem, and has this access mode.
+
   u64 credit = 0;           // So many more bytes can be posted.
   u32 writes_for_home = 0;  // So many writes go home before credit is asked for again.
   bool is_created = false;  // It was opened with O_EXCL, so the process is its owner.

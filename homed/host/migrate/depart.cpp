@@ -152,6 +152,8 @@ class NativeSource final : public MoveSource {
     process_.release();
   }
 
+  bool has_memory_file() override { return !OpenDescriptors(options_.pid).of_own_proc_files(is_memory_file).empty(); }
+
   Expected<Snapshot> freeze() override {
     // A device may have written into pages that it held before they were marked: the kernel notes no such write.
     const bool had_direct_io = has_userfaultfd_ && OpenDescriptors(options_.pid).has_direct_io();

@@ -84,6 +84,8 @@ Expected<Snapshot> GuestSource::freeze() {
   return Snapshot{std::move(*image), read_from(guest_.files.segments())};
 }
 
+bool GuestSource::has_memory_file() { return guest_.proc_files.has_memory_file(threads_.front()->deputy); }
+
 // What was mapped after the offer travels as memory, so home need not keep it aside.
 void GuestSource::leave_out_unoffered_files(image::Image* image) {
   const std::vector<image::File>& offered = offered_->files();

@@ -27,6 +27,7 @@ class GuestSource final : public MoveSource {
   bool pause() override;
   void unpause() override;
   Expected<Snapshot> freeze() override;
+  bool has_memory_file() override;
   Expected<> redirect(const Route& route) override;
   std::optional<bool> has_left() override { return true; }  // redirect() has waited for the decision.
   void resume() override;

@@ -66,6 +66,8 @@ class MoveSource : public Pausable {
   virtual Expected<std::optional<WriteTracker>> track_writes(std::span<const Preparation> prepared) = 0;
   // After a failure the process runs, and resume() is not called.
   virtual Expected<Snapshot> freeze() = 0;
+  // Returns true if the frozen process has /proc/self/mem open.
+  virtual bool has_memory_file() { return false; }
   // Tells the deputies to link to another host. From here on they decide whether the move happens.
   virtual Expected<> redirect(const Route& route) = 0;
   // Returns the deputies' decision after redirect(), or nothing while there is none.

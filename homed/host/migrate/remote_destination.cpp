@@ -388,6 +388,9 @@ Expected<> RemoteDestination::transfer(MoveSource& source, const Snapshot& snaps
     return failure(
         ErrorCode::unfit_for_program,
         fmt::format("{} cannot run its timers of CPU time or for single threads; upgrade omig there", to_.node));
+  if (!welcome_.memory_file && source.has_memory_file())
+    return failure(ErrorCode::unfit_for_program,
+                   fmt::format("it has its own memory open, which {} cannot serve; upgrade omig there", to_.node));
   if (!end_ahead(source.pid(), snapshot)) return broken();
   if (!send_image(peer_, snapshot.image, welcome_.extras ? frame_json(extras_to_json(extras)) : "")) return broken();
   fault_point("image-sent");

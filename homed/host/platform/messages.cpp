@@ -190,6 +190,7 @@ Json Welcome::to_json() const {
   if (extras) json["extras"] = true;
   if (remote_memory) json["remote_memory"] = true;
   if (recovers) json["recovers"] = true;
+  if (memory_file) json["memory_file"] = true;
   if (borrows) json["borrows"] = true;
   if (relatives) json["relatives"] = true;
   if (stream) json["stream"] = static_cast<u32>(*stream);
@@ -207,6 +208,7 @@ std::optional<Welcome> Welcome::from_json(const Json& json, size_t files) {
   welcome.extras = field(json, "extras", false);
   welcome.remote_memory = field(json, "remote_memory", false);
   welcome.recovers = field(json, "recovers", false);
+  welcome.memory_file = field(json, "memory_file", false);
   welcome.borrows = field(json, "borrows", false);
   welcome.relatives = field(json, "relatives", false);
   if (const wire::Cipher cipher{field<u32>(json, "stream", 0)};

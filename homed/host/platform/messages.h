@@ -93,6 +93,7 @@ struct Welcome {
   bool extras = false;  // The image's extras are to follow it, as the offer has proposed.
   bool remote_memory = false;            // It serves image::kRemote mappings.
   std::optional<wire::Cipher> stream{};  // Pages come ahead as in migrate/page_stream.h, as the offer has proposed.
+  bool memory_file = false;              // It serves /proc/self/mem.
   bool borrows = false;                  // It knows MoveRequest::borrowed.
   bool recovers = false;                 // It knows wire::kAbleToRecover.
   bool relatives = false;                // That begins as in migrate/relatives.h, for the offer has named a family.

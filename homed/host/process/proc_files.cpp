@@ -23,10 +23,12 @@ size_t same_place(std::string_view read, std::string_view other) {
 }  // namespace
 
 bool has_composed_name(std::string_view path) {
-  constexpr std::array<std::string_view, 8> kNames = {"maps",   "smaps", "smaps_rollup", "statm",
-                                                      "status", "stat",  "cmdline",      "environ"};
+  constexpr std::array<std::string_view, 9> kNames = {"mem",    "maps", "smaps",   "smaps_rollup", "statm",
+                                                      "status", "stat", "cmdline", "environ"};
   return std::ranges::find(kNames, path.substr(path.rfind('/') + 1)) != kNames.end();
 }
+
+bool is_memory_file(std::string_view path) { return path.ends_with("/mem"); }
 
 void ProcFiles::suspect(HomeFd fd) { note_pass(fd, {}); }
 
@@ -63,6 +65,10 @@ void ProcFiles::note_pass(HomeFd fd, Pass pass) {
   const std::lock_guard lock(mutex_);
   passes_[fd.value] = std::move(pass);
   is_used_ = true;
+}
+
+bool ProcFiles::has_memory_file(Deputy& home) const {
+  return std::ranges::any_of(suspected(), [&](i32 fd) { return is_memory_file(home.path_of(HomeFd{fd})); });
 }
 
 void ProcFiles::settle(Deputy& home) {

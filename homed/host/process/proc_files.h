@@ -19,6 +19,8 @@ namespace omig::host {
 
 // Returns true if the path ends in the name of such a file.
 bool has_composed_name(std::string_view path);
+// The same for the one that is the guest's memory itself (syscall/memory_file.h).
+bool is_memory_file(std::string_view path);
 
 class ProcFiles {
  public:
@@ -34,6 +36,7 @@ class ProcFiles {
   void forget(HomeFd fd);
   bool is_suspected(HomeFd fd) const;
   std::vector<i32> suspected() const;
+  bool has_memory_file(Deputy& home) const;
 
   // Returns the text of a pass through this file that has come so far, or null.
   std::shared_ptr<const std::string> text_at(HomeFd fd, const std::string& path, u64 offset) const;

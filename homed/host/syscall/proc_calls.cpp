@@ -14,6 +14,7 @@
 #include "homed/host/syscall/cached_calls.h"
 #include "homed/host/syscall/handlers.h"
 #include "homed/host/syscall/hidden_deputies.h"
+#include "homed/host/syscall/memory_file.h"
 #include "homed/host/syscall/procfs_text.h"
 
 namespace omig::host::handlers {
@@ -21,8 +22,13 @@ namespace {
 
 bool is_composed(std::string_view name) { return name.find('/') == std::string_view::npos && has_composed_name(name); }
 
-// The deputy's would be another memory.
-bool is_memory(std::string_view name) { return name == "mem" || name == "pagemap" || name == "clear_refs"; }
+// The deputy's would be other pages.
+bool is_of_pages(std::string_view name) { return name == "pagemap" || name == "clear_refs"; }
+
+bool transfers(const syscalls::Row& row) {
+  constexpr std::array<u32, 5> kWrites{SYS_write, SYS_writev, SYS_pwrite64, SYS_pwritev, SYS_pwritev2};
+  return row.handler == syscalls::Handler::read || std::ranges::count(kWrites, row.nr) != 0;
+}
 
 bool is_security_label(std::string_view path) {
   return path.ends_with("/attr/current") || path.ends_with("/attr/apparmor/current");
@@ -203,7 +209,7 @@ Verdict open(Request& request) {
   std::string path;
   if (request.memory.read_string(GuestAddr{request.args[at ? 1 : 0]}, &path, PATH_MAX) != 0) return Verdict::forward();
   if (opens_ledger(request, path, flags)) return Verdict::answer(-ENOENT);
-  if (at && request.int_arg(0) >= 0 && is_memory(path)) {
+  if (at && request.int_arg(0) >= 0 && is_of_pages(path)) {
     if (!request.may_block) return Verdict::needs_worker();
     path = request.home.path_of(request.fd_arg(0)) + "/" + path;
   }
@@ -214,7 +220,7 @@ Verdict open(Request& request) {
   // The new rules would bind the deputy's links, and would not bind the file cache.
   if (is_in_proc && writes && is_security_label(path)) return Verdict::go_home("it changes its security label");
   // At home it then stays until it has closed the file (homed/process/reasons.cpp).
-  if (is_memory(own.name)) return Verdict::go_home("it needs its memory as a file (/proc/self)");
+  if (is_of_pages(own.name)) return Verdict::go_home("it needs its memory as a file (/proc/self)");
   request.may_open_proc_file = has_composed_name(path) && (!is_in_proc || !own.name.empty());
   return Verdict::forward();
 }
@@ -226,15 +232,19 @@ Verdict use_proc_file(Request& request) {
   if (request.row.nr == SYS_close) files.forget(fd);
   request.may_open_proc_file = cached::duplicates(request);
   if (request.row.nr == SYS_lseek) return seek_composed(request);
-  if (request.row.handler != syscalls::Handler::read) return Verdict::forward();
+  if (!transfers(request.row)) return Verdict::forward();
   if (!request.may_block) return Verdict::needs_worker();
+  if (is_known_memory_file(request)) return use_memory_file(request);
   hide_idle_deputies(request);
   std::string path;
   std::optional<u64> offset;
   if (const auto file = kept_here(request)) std::tie(path, offset) = std::tie(file->path, file->offset);
   if (!offset) path = request.home.path_of(fd);
   const OwnFile own = find_own(request, path);
-  if (is_composed(own.name)) return read_composed(request, path, own, offset);
+  if (own.name == "mem") return use_memory_file(request);
+  if (is_composed(own.name))
+    return request.row.handler == syscalls::Handler::read ? read_composed(request, path, own, offset)
+                                                          : Verdict::forward();
   files.forget(fd);
   return Verdict::forward();
 }

@@ -110,6 +110,11 @@ void SyscallServer::begin(const seccomp_notif& notification) {
   if (row != nullptr)
     return decide(std::make_shared<Call>(context_.executor.owner(), std::move(thread), notification, *row));
   restart.cut = {};
+  // No kernel has these numbers. Julia asks with one of them whether the debugger rr is recording it.
+  if (constexpr int kFirst = 1000, kLast = 0xffff; notification.data.nr >= kFirst && notification.data.nr <= kLast) {
+    thread->hand_over();
+    return listener_.answer(notification.id, -ENOSYS);
+  }
   go_home(thread, notification.id, fmt::format("it needs syscall {}", static_cast<u32>(notification.data.nr)));
 }
 

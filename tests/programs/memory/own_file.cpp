@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // /proc/self/mem is the program's own memory, wherever it opens it: what is written there is in memory, and what is in
-// memory is read there. Once it is closed the program can move again.
+// memory is read there.
 #include <stdint.h>
 
 #include "tests/programs/program.h"

@@ -31,6 +31,22 @@ class FileHabits(Case):
         self.once("[(os.fstat(a).st_size, os.write(w, b'%d' % n)) for n in range(200)]", "os.read(r, 999)")
         self.assertLess(waits_of(self.away, call="write"), 50)
 
+    def test_files_that_are_offered_to_epoll_are_refused_here(self):
+        self.same("stat('d/f')", "import select; poller = select.epoll(); r, w = os.pipe()")
+        offers = [f"poller.register(os.open({path!r}, os.O_RDONLY))" for path in ("d/f", "d", "/proc/self/mounts")]
+        self.same(*offers, "poller.unregister(os.open('d/f', os.O_RDONLY))", "poller.register(r)",
+                  "select.epoll.fromfd(999).register(os.open('d/f', os.O_RDONLY))")
+        before = waits_of(self.away, call="epoll_ctl")
+        self.once(*offers[:2] * 10)
+        self.assertEqual(waits_of(self.away, call="epoll_ctl"), before)
+
+    def test_one_open_at_home_does_not_send_those_of_other_threads_there(self):
+        self.same("stat('d/f')", "import threading",
+                  "def read():\n for _ in range(500): os.close(os.open('d/f', os.O_RDONLY))")
+        self.once("threads = [threading.Thread(target=read) for _ in range(8)]\nfor each in threads: each.start()\n"
+                  "os.close(os.open('d/e', os.O_TMPFILE | os.O_WRONLY))\nfor each in threads: each.join()")
+        self.assertLess(waits_of(self.away, call="openat"), 400)
+
     def test_the_new_files_of_a_known_directory_come_together(self):
         for turn in range(3):
             for number in range(40):

@@ -135,6 +135,30 @@ os.execve("/bin/sh", ["sh", "-c", "echo by execve"], os.environ)
             self.assertNotIn("libomig", output)
 
 
+class Rings(Case):
+    SOURCE = """
+#include <unistd.h>
+long make_ring(void) { unsigned parameters[30] = {0}; return syscall(425, 8, parameters); }
+void FUNCTION(void) {}
+"""
+
+    def make_ring(self, function, **options):
+        library = self.directory.resolve() / f"{function}.so"
+        (self.directory / "ring.c").write_text(self.SOURCE.replace("FUNCTION", function))
+        self.assertEqual(run("gcc", "-shared", "-fPIC", self.directory / "ring.c", "-o", library), (0, ""))
+        self.start(sys.executable, "-S", "-c", INTERPRETER, **options)
+        self.tell(f"import ctypes; has_ring = ctypes.CDLL({str(library)!r}).make_ring() >= 0")
+        print("print(has_ring)", file=self.process.stdin, flush=True)
+        return self.process.stdout.readline() == "True\n"
+
+    def test_libuv_gets_none_and_can_move_and_others_get_theirs(self):
+        if not self.make_ring("uv_loop_init", env=PLAIN):
+            self.skipTest("this kernel forbids io_uring")
+        self.assertFalse(self.make_ring("uv_loop_init"))
+        self.move("node2")
+        self.assertTrue(self.make_ring("other"))
+
+
 class Instrumented(Case):
     def travel(self, program, **variables):
         for launcher in (["env"], ["env", "LD_PRELOAD=" + LIBRARY], [OMCTL, "run", "-n", "node3", "--"]):

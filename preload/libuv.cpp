@@ -1,0 +1,56 @@
+// SPDX-License-Identifier: Apache-2.0
+// A process with an io_uring cannot move. libuv makes one for each loop since 1.45, only to batch calls of epoll_ctl,
+// and does without where the kernel refuses. So it gets that refusal at home too, as it does away. Node.js and Julia
+// use it. Every other caller gets its ring.
+#include "preload/direct_calls.h"
+#include "preload/engine/sys.h"
+#include "preload/next_function.h"
+
+namespace omig {
+namespace {
+
+struct ObjectInfo {  // This is Dl_info.
+  const char* file = nullptr;
+  void* base = nullptr;
+  const char* symbol = nullptr;
+  void* address = nullptr;
+};
+
+}  // namespace
+}  // namespace omig
+
+extern "C" {
+[[gnu::weak]] int dladdr(const void* address, omig::ObjectInfo* info);
+[[gnu::weak]] void* dlopen(const char* file, int mode);
+[[gnu::weak]] int dlclose(void* handle);
+}
+
+namespace omig {
+namespace {
+
+using Syscall = long (*)(long nr, u64 a, u64 b, u64 c, u64 d, u64 e, u64 f);
+
+Syscall next_syscall;  // Allocators make calls before this can be looked up.
+
+// libuv is a library of its own, or a part of the program or of another library that exports its functions.
+bool is_in_libuv(const void* code) {
+  constexpr int kLazyNoLoad = 5;
+  ObjectInfo caller;
+  ObjectInfo libuv;
+  if (dladdr == nullptr || dladdr(code, &caller) == 0) return false;
+  void* const object = dlopen(caller.file, kLazyNoLoad);  // It is null for the program, which then means all objects.
+  const void* const function = dlsym(object, "uv_loop_init");
+  if (object != nullptr) dlclose(object);
+  return function != nullptr && dladdr(function, &libuv) != 0 && libuv.base == caller.base;
+}
+
+}  // namespace
+
+void find_syscall() { find_next(&next_syscall, "syscall"); }
+
+extern "C" [[gnu::visibility("default")]] long syscall(long nr, u64 a, u64 b, u64 c, u64 d, u64 e, u64 f) {
+  if (nr == __NR_io_uring_setup && is_in_libuv(__builtin_return_address(0))) return result(-ENOSYS);
+  return next_syscall != nullptr ? next_syscall(nr, a, b, c, d, e, f) : result(engine::sys(nr, a, b, c, d, e, f));
+}
+
+}  // namespace omig
