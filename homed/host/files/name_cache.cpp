@@ -40,8 +40,10 @@ std::optional<NameMessage> NameCache::join(Lock& lock, NameRequest request, cons
   if (!stream_ && may_connect()) connect(lock, request.pid, token);
   const u64 joined_session = session();
   request.proof = member_proof(token, secret_);
-  NameMessage personal = await_personal(lock, ask(request, {}), WaitReason::join);
-  return stream_ && session() == joined_session ? std::optional(std::move(personal)) : std::nullopt;
+  const u64 asked = is_silent() ? 0 : ask(request, {});
+  NameMessage personal = await_personal(lock, asked, WaitReason::join);
+  return asked != 0 && !is_open(asked) && session() == joined_session ? std::optional(std::move(personal))
+                                                                      : std::nullopt;
 }
 
 u64 NameCache::ask(NameRequest request, NameMessage questions) {
@@ -55,19 +57,22 @@ u64 NameCache::ask(NameRequest request, NameMessage questions) {
   return request.id;
 }
 
+bool NameCache::is_silent() const { return !open_.empty() && Clock::now() >= heard_at_ + kLongestSilence; }
+
 void NameCache::await(Lock& lock, u64 request, WaitReason reason, u64 bytes) {
   constexpr u64 kBytesPerMs = 10'000;  // This is a slow disk.
-  if (!is_open(request)) return;
+  if (!is_open(request) || is_silent()) return;
   note_wait(reason);
   heard_at_ = std::max(heard_at_, Clock::now() + milliseconds(static_cast<i64>(bytes / kBytesPerMs)));
   while (!answered_.wait_until(lock, heard_at_ + kLongestSilence, [&] { return !is_open(request); }))
-    if (Clock::now() >= heard_at_ + kLongestSilence) end_session(kPauseAfterFailure);
+    if (is_silent()) return;
 }
 
 NameMessage NameCache::await_personal(Lock& lock, u64 request, WaitReason reason, u64 bytes) {
   NameMessage personal;
   if (is_open(request)) open_[request].personal = &personal;
   await(lock, request, reason, bytes);
+  if (is_open(request)) open_[request].personal = nullptr;
   return personal;
 }
 

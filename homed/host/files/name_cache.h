@@ -40,12 +40,15 @@ class NameCache {
   bool may_connect() const { return home_ && Clock::now() >= no_session_until_; }
   Clock::duration round_trip() const { return round_trip_; }
 
-  // Connects if need be. Returns what the server says about the guest, or nothing if there is no session.
+  // Connects if need be. Returns what the server says about the guest, or nothing if it does not answer.
   std::optional<NameMessage> join(Lock& lock, NameRequest request, const Token& token);
   // Returns the request's id without waiting.
   u64 ask(NameRequest request, NameMessage questions);
   bool is_open(u64 request) const { return open_.contains(request); }
-  // The session ends if the server is silent for too long. It may have to read so many bytes first.
+  // Returns true while the server has owed an answer for too long. The tree must not be used then, but it is kept,
+  // because home's disk may only be slow.
+  bool is_silent() const;
+  // It gives up if the server is silent, which may have to read so many bytes first.
   void await(Lock& lock, u64 request, WaitReason reason, u64 bytes = 0);
   // The same. Returns those items of the answer that are not for the tree.
   NameMessage await_personal(Lock& lock, u64 request, WaitReason reason, u64 bytes = 0);

@@ -14,6 +14,7 @@ Walk NameClient::look_up(const Lookup& lookup, bool may_block) {
   bool has_caught_up = false;
   const u64 since = std::max(news_.latest(), cache_->expire_confirmations());
   for (int questions = 0; questions < kMostWaits; ++questions) {
+    if (cache_->is_silent()) return {};
     if (!is_member()) return {cache_->session() != 0 || cache_->may_connect() ? Outcome::miss : Outcome::at_home};
     if (!refusal_.empty() || (is_from_cwd && !cwd_)) return {};
     std::vector<NodePtr> shared;
@@ -58,7 +59,7 @@ void NameClient::ask(NameCache::Lock& lock, const Walk& miss, Need need, NameMes
 bool NameClient::may_join() const {
   if (is_excluded()) return false;
   const NameCache::Lock lock = cache_->lock();
-  return is_member() ? refusal_.empty() : cache_->session() != 0 || cache_->may_connect();
+  return !cache_->is_silent() && (is_member() ? refusal_.empty() : cache_->session() != 0 || cache_->may_connect());
 }
 
 std::optional<Membership> NameClient::membership() const {
@@ -104,7 +105,9 @@ std::string NameClient::why_off() const {
   if (is_excluded())
     return cache_ == nullptr ? "the setting \"cache\" is off at its home or on its node" : exclusion_.load();
   const NameCache::Lock lock = cache_->lock();
-  return cache_->session() == 0 && !cache_->may_connect() ? "home's file server does not answer for it" : refusal_;
+  return cache_->is_silent() || (cache_->session() == 0 && !cache_->may_connect())
+             ? "home's file server does not answer for it"
+             : refusal_;
 }
 
 void NameClient::note_new_cwd(const NameRef& directory) {

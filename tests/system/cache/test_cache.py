@@ -14,7 +14,7 @@ import termios
 import unittest
 from pathlib import Path
 
-from workers import SETTLED, Case, forced_returns, homed, until
+from workers import SETTLED, Case, forced_returns, homed, until, waits_of
 
 
 class Names(Case):
@@ -94,8 +94,7 @@ class Names(Case):
         self.away.move("node3")
         self.same(*steps)
 
-    def test_the_file_server_may_die(self):
-        self.same("stat('d/f')")
+    def signal_file_server(self, number):
         state = os.environ["OMIG_DIR"].encode()
         for entry in Path("/proc").glob("[0-9]*"):
             try:
@@ -103,10 +102,27 @@ class Names(Case):
             except OSError:
                 continue
             if words[1:2] == [b"mover"] and state in words:
-                os.kill(int(entry.name), signal.SIGKILL)
+                os.kill(int(entry.name), number)
+
+    def test_the_file_server_may_die(self):
+        self.same("stat('d/f')")
+        self.signal_file_server(signal.SIGKILL)
         Path("d/f").write_text("second, and longer")
         self.same("stat('d/f')")
         until(lambda: self.away.calls_home_for("[stat('d/f') for _ in range(100)]") < 10)
+
+    def test_a_file_server_that_stalls_keeps_its_session(self):
+        self.same("stat('d/f')", "cat('d/f')")
+        joins = waits_of(self.away, reason="joining the cache")
+        self.signal_file_server(signal.SIGSTOP)
+        try:
+            Path("d/f").write_text("second, and longer")
+            self.same("stat('d/f')", "cat('d/f')")
+        finally:
+            self.signal_file_server(signal.SIGCONT)
+        until(lambda: self.away.calls_home_for("[stat('d/f') for _ in range(100)]") < 10)
+        self.same("stat('d/f')", "cat('d/f')")
+        self.assertEqual(waits_of(self.away, reason="joining the cache"), joins)
 
     def test_the_setting_turns_it_off(self):
         for node in ("node1", "node3"):

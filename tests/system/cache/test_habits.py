@@ -10,6 +10,28 @@ from pathlib import Path
 
 from workers import Case, homed, waits_of
 
+OPENERS = """
+#include <fcntl.h>
+#include <pthread.h>
+#include <unistd.h>
+pthread_barrier_t start;
+void* open_often(void* path) {
+  for (int round = 0; round < 20; ++round) {
+    pthread_barrier_wait(&start);
+    close(open(path, O_RDONLY));
+    for (int i = 0; i < 200; ++i) close(open("d/f", O_RDONLY));
+  }
+  return 0;
+}
+int run(void) {
+  pthread_t threads[8];
+  pthread_barrier_init(&start, 0, 8);
+  for (int i = 0; i < 8; ++i) pthread_create(&threads[i], 0, open_often, i == 0 ? "/dev/zero" : "d/f");
+  for (int i = 0; i < 8; ++i) pthread_join(threads[i], 0);
+  return 0;
+}
+"""
+
 
 class FileHabits(Case):
     def open_two(self, flags):
@@ -41,11 +63,11 @@ class FileHabits(Case):
         self.assertEqual(waits_of(self.away, call="epoll_ctl"), before)
 
     def test_one_open_at_home_does_not_send_those_of_other_threads_there(self):
-        self.same("stat('d/f')", "import threading",
-                  "def read():\n for _ in range(500): os.close(os.open('d/f', os.O_RDONLY))")
-        self.once("threads = [threading.Thread(target=read) for _ in range(8)]\nfor each in threads: each.start()\n"
-                  "os.close(os.open('d/e', os.O_TMPFILE | os.O_WRONLY))\nfor each in threads: each.join()")
-        self.assertLess(waits_of(self.away, call="openat"), 400)
+        subprocess.run(["gcc", "-shared", "-fPIC", "-pthread", "-x", "c", "-", "-o", "openers.so"], input=OPENERS,
+                       text=True, check=True)
+        self.same("stat('d/f')", "open('d/f').read()", "openers = ctypes.CDLL('./openers.so')")
+        self.once("openers.run()")
+        self.assertLess(waits_of(self.away, call="openat"), 1000)  # Of 32000.
 
     def test_the_new_files_of_a_known_directory_come_together(self):
         for turn in range(3):
