@@ -67,7 +67,6 @@ void prepare_direct_calls() {
   find_stdio_functions();
   find_realpath();
   find_raise();
-  find_syscall();
   if (sys(__NR_mmap, kAnchorAddress, kPageSize, kReadWrite, kPrivateAnonymousFixedNoReplace, ~0ULL) == kAnchorAddress)
     guest_page = reinterpret_cast<const direct::GuestPage*>(kAnchorAddress);
 }

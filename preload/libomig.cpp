@@ -197,6 +197,7 @@ void make_room_beside_sanitizer() {
 void start(int, char**, char** passed) {
   char** const environment = &__environ != nullptr && __environ != nullptr ? __environ : passed;
   prepare_for_exec(environment);
+  find_syscall();
   const char* disable = find(environment, "OMIG_DISABLE");
   if (disable != nullptr && disable[0] == '1' && disable[1] == 0) return;
   make_room_beside_sanitizer();

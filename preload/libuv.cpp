@@ -49,7 +49,8 @@ bool is_in_libuv(const void* code) {
 void find_syscall() { find_next(&next_syscall, "syscall"); }
 
 extern "C" [[gnu::visibility("default")]] long syscall(long nr, u64 a, u64 b, u64 c, u64 d, u64 e, u64 f) {
-  if (nr == __NR_io_uring_setup && is_in_libuv(__builtin_return_address(0))) return result(-ENOSYS);
+  if (nr == __NR_io_uring_setup && has_anchor_page() && is_in_libuv(__builtin_return_address(0)))
+    return result(-ENOSYS);
   return next_syscall != nullptr ? next_syscall(nr, a, b, c, d, e, f) : result(engine::sys(nr, a, b, c, d, e, f));
 }
 

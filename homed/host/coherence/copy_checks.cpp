@@ -185,8 +185,10 @@ void check_copy_after_fault(const std::shared_ptr<Guest>& guest, FileId id) {
   std::optional<SharedCopy> copy = guest->shared_copies.find(id);
   if (!copy || !copy->is_recent()) return;
   guest->cache.news().note();
-  if (is_in_tree(*guest, &*copy, true) || guest->freezing) return;
-  const std::optional<std::string> reason = unless_unmapped(*guest, {id});
+  if (is_in_tree(*guest, &*copy, true)) return;
+  copy->has_lost_pages = false;  // The guest may stay here after all, if its move fails.
+  guest->shared_copies.update({{id, *copy}});
+  const std::optional<std::string> reason = guest->freezing ? std::nullopt : unless_unmapped(*guest, {id});
   if (!reason) return;
   const auto interrupted = std::make_shared<std::promise<void>>();
   const std::future<void> is_interrupted = interrupted->get_future();

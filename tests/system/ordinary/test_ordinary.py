@@ -157,6 +157,7 @@ void FUNCTION(void) {}
         self.assertFalse(self.make_ring("uv_loop_init"))
         self.move("node2")
         self.assertTrue(self.make_ring("other"))
+        self.assertTrue(self.make_ring("uv_loop_init", env={**os.environ, "OMIG_DISABLE": "1"}))
 
 
 class Instrumented(Case):
