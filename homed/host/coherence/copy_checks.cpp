@@ -2,6 +2,7 @@
 #include "homed/host/coherence/copy_checks.h"
 
 #include <fcntl.h>
+#include <fmt/format.h>
 #include <sys/syscall.h>
 
 #include <future>

@@ -6,7 +6,6 @@
 
 #include <condition_variable>
 
-
 #include "homed/host/files/open_file.h"
 #include "homed/host/files/read_channel.h"
 #include "homed/host/files/write_channel.h"

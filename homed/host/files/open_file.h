@@ -26,7 +26,7 @@ struct FileFacts {
   bool closes_at_once = false;  // Its close can neither fail nor block.
   bool is_no_terminal = false;
   bool cannot_be_polled = false;  // Files and directories on FUSE or in /proc can.
-  std::string path;  // This is empty, or a canonical path under which the cache may find it.
+  std::string path;               // This is empty, or a canonical path under which the cache may find it.
   NameRef name;
 
   void identify(const struct stat& as, u32 open_flags);

@@ -54,7 +54,10 @@ class PagedFiles {
     FileId at_home;
     std::pair<time_t, long> settled_ctime;
     uintptr_t name = 0;
-    auto operator<=>(const Version&) const = default;
+
+    bool operator<(const Version& other) const {
+      return std::tie(at_home, settled_ctime, name) < std::tie(other.at_home, other.settled_ctime, other.name);
+    }
   };
   struct File {
     Version version;
