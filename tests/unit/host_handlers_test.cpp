@@ -119,7 +119,7 @@ TEST_F(HandlersTest, ARangeIsClosedAroundTheDescriptorsOfAnEngineThatDoesNotHide
 TEST_F(HandlersTest, OnlyItsOwnFilesOfProcAreComposed) {
   EXPECT_EQ(trap(SYS_open, {address_of("/etc/passwd"), O_RDONLY}).kind, Verdict::Kind::forward);
   EXPECT_EQ(trap(SYS_open, {address_of("/proc/1/status"), O_RDONLY}).kind, Verdict::Kind::forward);
-  EXPECT_EQ(trap(SYS_open, {address_of("/proc/self/mem"), O_RDONLY}).kind, Verdict::Kind::go_home);
+  EXPECT_EQ(trap(SYS_open, {address_of("/proc/self/pagemap"), O_RDONLY}).kind, Verdict::Kind::go_home);
   std::string text(4096, 0);
   const auto read_suspected = [&](const Fd& file) {
     guest->proc_files.suspect(HomeFd{file.get()});
