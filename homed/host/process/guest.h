@@ -14,11 +14,11 @@
 #include "homed/host/process/memory_use.h"
 #include "homed/host/process/page_link.h"
 #include "homed/host/process/proc_files.h"
+#include "homed/host/process/shared_copies.h"
 #include "homed/host/process/signal_port.h"
 #include "homed/host/process/visit_context.h"
 #include "homed/host/shared/borrowed_pages.h"
 #include "homed/host/shared/remote_memory.h"
-#include "homed/host/shared/shared_copies.h"
 
 namespace omig::host {
 

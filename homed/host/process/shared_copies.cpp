@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "homed/host/shared/shared_copies.h"
+#include "homed/host/process/shared_copies.h"
 
 #include "homed/process/named_files.h"
 #include "lib/os/settled.h"
