@@ -3,7 +3,7 @@
 // has said is confirmed after it.
 #include "preload/direct_calls.h"
 
-#include "lib/image/anchor.h"
+#include "lib/abi/delegation.h"
 #include "preload/engine/sys.h"
 #include "preload/next_function.h"
 
@@ -11,7 +11,6 @@
 extern "C" {
 [[gnu::weak]] int* __errno_location();
 [[gnu::weak]] extern char __libc_single_threaded;
-[[gnu::weak]] long __read(int fd, void* bytes, omig::u64 count);
 [[gnu::weak]] long __write(int fd, const void* bytes, omig::u64 count);
 [[gnu::weak]] void pthread_testcancel();
 }
@@ -25,7 +24,6 @@ using engine::sys;
 
 constexpr i64 kNsPerSecond = 1'000'000'000;
 
-long (*next_read)(int, void*, u64);
 long (*next_write)(int, const void*, u64);
 i64 sleeps_when_asked;
 
@@ -62,21 +60,21 @@ long result(long ret) {
 // The page is mapped at home too, so that looking at it takes no system call.
 void prepare_direct_calls() {
   constexpr u64 kReadWrite = 3, kPrivateAnonymousFixedNoReplace = 0x100022;
-  find_next(&next_read, "read");
   find_next(&next_write, "write");
   find_stdio_functions();
   find_realpath();
   find_raise();
-  if (sys(__NR_mmap, kAnchorAddress, kPageSize, kReadWrite, kPrivateAnonymousFixedNoReplace, ~0ULL) == kAnchorAddress)
+  if (sys(__NR_mmap, kAnchorAddress, kPageSize + direct::kDelegationBytes, kReadWrite, kPrivateAnonymousFixedNoReplace,
+          ~0ULL) == kAnchorAddress)
     guest_page = reinterpret_cast<const direct::GuestPage*>(kAnchorAddress);
 }
 
 bool has_anchor_page() { return guest_page != nullptr; }
 
-// Only a guest has its host's work area behind the anchor.
+// Only a guest has its host's work area behind the delegation area.
 bool is_away() {
   u8 resident = 0;
-  return sys(__NR_mincore, kAnchorAddress + kPageSize, kPageSize, addr(&resident)) == 0;
+  return sys(__NR_mincore, direct::kDelegationAddress + direct::kDelegationBytes, kPageSize, addr(&resident)) == 0;
 }
 
 bool read_clock_directly(int clock, void* time) {
@@ -123,12 +121,7 @@ bool read_usage_directly(Rusage* usage, bool has_asked) {
 
 bool has_one_thread() { return &__libc_single_threaded != nullptr && __libc_single_threaded != 0; }
 
-// Another library that wraps `read` or `write` must see every call.
-u64 read_directly(int fd, void* bytes, u64 count) {
-  if (!has_read_channel(fd) || count - 1 >= direct::kMostBytes || next_read != __read || !has_one_thread()) return 0;
-  return larger(sys(__NR_recvfrom, direct::kMark | fd, addr(bytes), count, direct::kReceiveFlags), 0);
-}
-
+// Another library that wraps `write` must see every call.
 long write_directly(int fd, const void* bytes, u64 count) {
   if (!has_write_channel(fd) || count - 1 >= direct::kMostBytes || next_write != __write ||
       pthread_testcancel == nullptr)
@@ -138,14 +131,7 @@ long write_directly(int fd, const void* bytes, u64 count) {
   return sent > 0 || !can_be_repeated(sent) ? result(sent) : 0;
 }
 
-// Another library's constructor may call these before ours has run.
-extern "C" [[gnu::visibility("default")]] long read(int fd, void* bytes, u64 count) {
-  if (next_read == nullptr) find_next(&next_read, "read");
-  if (const u64 got = read_directly(fd, bytes, count); got != 0)
-    return static_cast<long>(got) + (got < count ? larger(sys(__NR_read, fd, addr(bytes) + got, count - got), 0) : 0);
-  return next_read != nullptr ? next_read(fd, bytes, count) : result(sys(__NR_read, fd, addr(bytes), count));
-}
-
+// Another library's constructor may call this before ours has run.
 extern "C" [[gnu::visibility("default")]] long write(int fd, const void* bytes, u64 count) {
   if (next_write == nullptr) find_next(&next_write, "write");
   if (const long written = write_directly(fd, bytes, count); written != 0) return written;

@@ -20,9 +20,6 @@ static_assert(sizeof(Rusage) == 144);
 inline const volatile direct::GuestPage* guest_page;
 
 // At home the page is the anchor, so its magic number is read last.
-inline bool has_read_channel(int fd) {
-  return guest_page != nullptr && guest_page->read_channel_end == fd + 1U && fd >= 0 && guest_page->anchor_magic == 0;
-}
 inline bool has_write_channel(int fd) {
   return guest_page != nullptr && guest_page->channel_end == fd + 1U && fd >= 0 && guest_page->anchor_magic == 0;
 }
@@ -39,8 +36,6 @@ bool is_away();
 // Turns a kernel's result into the C library's.
 long result(long ret);
 
-// It may return fewer bytes than the file has.
-u64 read_directly(int fd, void* bytes, u64 count);
 // It writes all or nothing, or fails as `write` does.
 long write_directly(int fd, const void* bytes, u64 count);
 // `clock` is CLOCK_PROCESS_CPUTIME_ID or CLOCK_THREAD_CPUTIME_ID.

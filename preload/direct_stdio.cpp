@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 // glibc's streams do not call `read` and `write` by name. So where `fread` or `fwrite` is about to fill or empty a
-// buffer, these wrappers do that through a channel, and leave the stream as glibc would have. They use the fields of
-// FILE, which are part of glibc's ABI. All else, and whatever a channel refuses, is left to the real functions.
+// buffer, these wrappers do that by a direct call, and leave the stream as glibc would have. They use the fields of
+// FILE, which are part of glibc's ABI. All else, and whatever cannot be done so, is left to the real functions.
 #include <sys/types.h>
 // This needs size_t. All of <stdio.h> would declare the functions that are defined here.
 #include <bits/types/struct_FILE.h>
 
-#include "preload/direct_calls.h"
+#include "preload/delegated_calls.h"
 #include "preload/next_function.h"
 
 // NOLINTBEGIN(bugprone-reserved-identifier,readability-identifier-naming): These are the C library's names.
@@ -43,8 +43,9 @@ bool is_plain(const Stream& stream, int direction) {
 }
 
 u64 receive(Stream& stream, char* bytes, u64 count) {
-  const u64 got = read_directly(stream._fileno, bytes, count);
-  if (stream._offset >= 0) stream._offset += static_cast<i64>(got);
+  const long got = read_directly(stream._fileno, bytes, count);
+  if (got <= 0) return 0;
+  if (stream._offset >= 0) stream._offset += got;
   return got;
 }
 
@@ -63,7 +64,7 @@ u64 begin_read(char* bytes, u64 count, Stream& stream) {
   stream._IO_write_base = stream._IO_write_ptr = stream._IO_write_end = stream._IO_buf_base;
   const u64 rest = (count - buffered) % buffer_bytes(stream);
   u64 done = buffered + receive(stream, bytes + buffered, count - buffered - rest);
-  // If this traps, the host fills the channel again, and the rest can come from there.
+  // If this traps, the host fills its window again, and the rest can come from there.
   if (done + rest < count && (done - buffered) % buffer_bytes(stream) == 0)
     done += next_fread(bytes + done, 1, count - rest - done, &stream);
   if (rest != 0 && done + rest == count && stream._IO_read_end == stream._IO_buf_base)
@@ -100,7 +101,7 @@ u64 begin_write(char* bytes, u64 count, Stream& stream) {
 [[gnu::always_inline]] inline u64 read_with(const Transfer& next, char* bytes, u64 size, u64 count, Stream* stream) {
   if (next == nullptr) find_stdio_functions();
   if (is_only_wrapper && size * count != 0 &&
-      size * count > static_cast<u64>(stream->_IO_read_end - stream->_IO_read_ptr) && has_read_channel(stream->_fileno))
+      size * count > static_cast<u64>(stream->_IO_read_end - stream->_IO_read_ptr) && may_be_delegated(stream->_fileno))
     return in_two_steps(bytes, size, count, stream, begin_read, next);
   return next(bytes, size, count, stream);
 }

@@ -4,8 +4,8 @@
 // Its constructor puts the engine at its address and tells homed that the program exists. Nothing else: no thread, no
 // descriptor, no signal handler, no errno; no symbol that could take the place of the program's own but for the
 // functions of CPU time (cpu_time.cpp), those that start programs (exec.cpp), those that reach into another process
-// (peer_memory.cpp), `write` (direct_calls.cpp) and AddressSanitizer's default options, and no writable memory but for
-// what those have to remember.
+// (peer_memory.cpp), those of direct calls (direct_calls.h) and AddressSanitizer's default options, and no writable
+// memory but for what those have to remember.
 // The engine's pages are taken from this library's own mapping by one mremap: they stay file-backed and shared by all
 // processes, and cost no descriptor and no copy. A program whose address space is taken there stays at home.
 //
@@ -14,7 +14,7 @@
 #include <asm/stat.h>
 
 #include "lib/image/anchor.h"
-#include "preload/direct_calls.h"
+#include "preload/delegated_calls.h"
 #include "preload/engine/head.h"
 #include "preload/engine/sys.h"
 #include "preload/ledger.h"
@@ -196,6 +196,7 @@ void make_room_beside_sanitizer() {
 // nothing, and has.
 void start(int, char**, char** passed) {
   char** const environment = &__environ != nullptr && __environ != nullptr ? __environ : passed;
+  find_delegated_functions();
   prepare_for_exec(environment);
   find_syscall();
   const char* disable = find(environment, "OMIG_DISABLE");

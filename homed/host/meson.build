@@ -163,6 +163,8 @@ host_sources = files(
   'signal/signal_queue.cpp',
   'store/file_digest.cpp',
   'fileserver/access_list.cpp',
+  'files/delegation.cpp',
+  'syscall/grants.cpp',
 )
 host_needs = [cluster_dep, syscalls_dep, image_dep, link_dep, ring_dep, workers_dep, reasons_dep, fmt_dep, json_dep, crypto_dep,
   seccomp_dep, thread_dep, lz4_dep, zydis_dep, monitor_dep, mfs_dep, client_dep]

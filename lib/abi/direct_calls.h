@@ -12,8 +12,10 @@ namespace omig::direct {
 inline constexpr u64 kMark = 0xd1ec7ca1ULL << 32, kMarkMask = ~0ULL << 32;
 
 inline constexpr u64 kSendFlags = 0x4000;     // MSG_NOSIGNAL
-inline constexpr u64 kReceiveFlags = 0x40;    // MSG_DONTWAIT
 inline constexpr u64 kMostBytes = 16U << 10;  // A socket takes all of such a write or nothing.
+
+// With these, the mark is in the advice of madvise. They tell whether memory can be used without a fault.
+inline constexpr u64 kPopulateRead = kMark | 22, kPopulateWrite = kMark | 23;
 
 // What a CPU clock has counted before the guest's kernel began to count.
 struct ClockOffset {
@@ -41,10 +43,11 @@ struct GuestPage {
   u32 usage_pid;     // `usage` is of this process, and not of its parent.
   UsageOffset usage;
   ClockOffset clocks[kClocks];  // NOLINT(modernize-avoid-c-arrays): There is no C++ library here.
-  u32 read_channel_end;         // This is 0, or one more than the descriptor that has a read channel.
+  u32 reserved;                 // It stays 0, or some libraries would read from a socket.
   // The host takes `readlink(path, buffer, 0, kMark)`, which any kernel refuses with EINVAL, for a call of realpath.
   u32 resolves_paths;
-  u32 has_raised;  // A thread has sent itself a signal on this node.
+  u32 has_raised;           // A thread has sent itself a signal on this node.
+  u32 has_delegation_area;  // The host shares that with this very process (delegation.h).
 };
 static_assert(sizeof(GuestPage) <= kPageSize);
 

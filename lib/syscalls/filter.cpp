@@ -65,10 +65,11 @@ void allow_by_arguments(const Context& context) {
   for (const u64 clock : {CLOCK_PROCESS_CPUTIME_ID, CLOCK_THREAD_CPUTIME_ID})
     allow_if(context, __NR_clock_gettime, "clock_gettime", SCMP_CMP64(0, SCMP_CMP_EQ, direct::kMark | clock));
   allow_if(context, __NR_getrusage, "getrusage", SCMP_CMP64(0, SCMP_CMP_EQ, direct::kMark));
-  for (const auto& [nr, flags] : {std::pair(__NR_sendto, direct::kSendFlags), {__NR_recvfrom, direct::kReceiveFlags}})
-    allow_if(context, nr, "the calls of channels",
-             {SCMP_CMP64(0, SCMP_CMP_MASKED_EQ, direct::kMarkMask, direct::kMark), SCMP_CMP64(3, SCMP_CMP_EQ, flags),
-              SCMP_CMP64(4, SCMP_CMP_EQ, 0)});
+  for (const u64 advice : {direct::kPopulateRead, direct::kPopulateWrite})
+    allow_if(context, __NR_madvise, "madvise", SCMP_CMP64(2, SCMP_CMP_EQ, advice));
+  allow_if(context, __NR_sendto, "sendto",
+           {SCMP_CMP64(0, SCMP_CMP_MASKED_EQ, direct::kMarkMask, direct::kMark),
+            SCMP_CMP64(3, SCMP_CMP_EQ, direct::kSendFlags), SCMP_CMP64(4, SCMP_CMP_EQ, 0)});
 }
 
 std::vector<sock_filter> exported(const Context& context) {

@@ -40,9 +40,9 @@ const Table& table() {
 bool is_direct(u32 nr, const u64 args[6]) {
   if (nr == __NR_clock_gettime) return (args[0] | 1) == (direct::kMark | 3);
   if (nr == __NR_getrusage) return args[0] == direct::kMark;
-  const bool uses_channel =
-      (nr == __NR_sendto && args[3] == direct::kSendFlags) || (nr == __NR_recvfrom && args[3] == direct::kReceiveFlags);
-  return uses_channel && (args[0] & direct::kMarkMask) == direct::kMark && args[4] == 0;
+  if (nr == __NR_madvise) return args[2] == direct::kPopulateRead || args[2] == direct::kPopulateWrite;
+  return nr == __NR_sendto && (args[0] & direct::kMarkMask) == direct::kMark && args[3] == direct::kSendFlags &&
+         args[4] == 0;
 }
 
 }  // namespace

@@ -14,7 +14,7 @@ programs = {
     'close_range', 'corners', 'cwd', 'deleted', 'descriptors', 'descriptors_full', 'directories', 'eventfd', 'fifo',
     'flags', 'handles', 'holes', 'inotify', 'ioctls', 'job_control', 'large', 'leases', 'lock_owners', 'locks',
     'many_open', 'memfd', 'nameless', 'offset', 'openat2', 'packets', 'path_only', 'pipe_atomic', 'pipe_bulk',
-    'pipe_sizes', 'private_place',
+    'pipe_sizes', 'private_place', 'small_reads',
     'raw_directory', 'rename_flags', 'sizes', 'standard_names', 'stdio', 'timerfd', 'tty', 'vectors', 'vmsplice',
   ],
   'identity': [

@@ -69,6 +69,7 @@ constexpr Program kPrograms[] = {
     {.name = "files_raw_directory"},
     {.name = "files_rename_flags"},
     {.name = "files_sizes"},
+    {.name = "files_small_reads"},
     {.name = "files_standard_names"},
     {.name = "files_stdio"},
     {.name = "files_timerfd", .timed = true},

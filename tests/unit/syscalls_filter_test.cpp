@@ -108,8 +108,10 @@ TEST_F(Filter, AgreesOnDirectCalls) {
   for (u32 nr = 0; nr < 500; ++nr)
     for (const u64 upper : {u64{0}, direct::kMark, direct::kMark ^ u64{1} << 32})
       for (const u64 first : {0U, 1U, 2U, 3U, 4U, 7U, ~0U, ~5U})
-        for (const u64 flags : {u64{0}, direct::kSendFlags, direct::kSendFlags | 1, direct::kReceiveFlags})
+        for (const u64 flags : {u64{0}, direct::kSendFlags, direct::kSendFlags | 1})
           for (const u64 address : {u64{0}, u64{1} << 32}) expect_agreement(nr, {upper | first, 8, 8, flags, address});
+  for (u64 advice = 0; advice < 128; ++advice) expect_agreement(__NR_madvise, {0, 8, direct::kMark | advice});
+  EXPECT_EQ(verdict(__NR_madvise, {0, 8, direct::kPopulateWrite}), SECCOMP_RET_ALLOW);
   EXPECT_EQ(verdict(__NR_sendto, {direct::kMark | 1, 8, 8, direct::kSendFlags}), SECCOMP_RET_ALLOW);
   EXPECT_EQ(verdict(__NR_sendto, {direct::kMark | 1, 8, 8, direct::kSendFlags, 8}), SECCOMP_RET_USER_NOTIF);
 }

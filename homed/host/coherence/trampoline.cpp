@@ -94,13 +94,14 @@ std::optional<user_regs_struct> execute_on_copy(GuestThread& thread, const Instr
 }
 
 // A stop of the process interrupts the call while it waits for the server to let it pass.
-long execute_call(GuestThread& thread, long nr, const std::array<u64, 6>& arguments) {
+long execute_behind_call(GuestThread& thread, long nr, const std::array<u64, 6>& arguments) {
   const SavedRegisters saved(thread.tid);
   user_regs_struct regs{};
-  bool is_alive = saved && write_memory(thread.tid, kTrampoline, kSyscallCode.data(), kSyscallCode.size());
+  bool is_alive = saved && get_registers(thread.tid, &regs);
+  const u64 instruction = regs.rip - kSyscallCode.size();
   thread.injected_call = nr;
   do {
-    is_alive = is_alive && prepare_injection(thread.tid, kTrampoline, nr, arguments, 0) &&
+    is_alive = is_alive && prepare_injection(thread.tid, instruction, nr, arguments, 0) &&
                run_trampoline(thread, true) && get_registers(thread.tid, &regs);
   } while (is_alive && static_cast<long>(regs.rax) == kRestartSys);
   thread.injected_call = -1;

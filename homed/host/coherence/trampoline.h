@@ -20,7 +20,7 @@ std::optional<user_regs_struct> execute_on_copy(GuestThread& thread, const Instr
 // kernel/signal.c). This undoes both for a SIGBUS that the program is not to see.
 void undo_forced_sigbus(GuestThread& thread, const user_regs_struct& regs);
 
-// Has a stopped thread make a system call in the guest's own kernel, and returns its result.
-long execute_call(GuestThread& thread, long nr, const std::array<u64, 6>& arguments);
+// Has a thread that is stopped behind a system call make another in the guest's own kernel, and returns its result.
+long execute_behind_call(GuestThread& thread, long nr, const std::array<u64, 6>& arguments);
 
 }  // namespace omig::host

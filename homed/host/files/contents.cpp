@@ -166,11 +166,11 @@ std::shared_ptr<const Fd> Contents::stored_or_expected(const NodePtr& file) {
   return nullptr;
 }
 
-void Contents::note_channel(NameNode& file, const std::shared_ptr<ReadChannel>& channel) {
+void Contents::note_delegation(NameNode& file, const std::shared_ptr<Delegation>& delegation) {
   const NameCache::Lock lock = cache_->lock();
-  std::erase_if(file.channels, [&](const auto& each) { return each.expired() || each.lock() == channel; });
-  file.channels.push_back(channel);
-  if (file.is_dropped) channel->revoke();
+  std::erase_if(file.delegations, [&](const auto& each) { return each.expired() || each.lock() == delegation; });
+  file.delegations.push_back(delegation);
+  if (file.is_dropped) delegation->revoke_file();
 }
 
 void Contents::note_paged(u64 inode, const NameRef& file) {

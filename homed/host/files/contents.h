@@ -39,8 +39,8 @@ class Contents {
   // Returns the digest in hex if home has sent it, and otherwise an empty string.
   std::string known_hash(const NameNode& file) const;
   bool is_dense(const NameNode& file) const;
-  // The channel has been filled from this file, and is emptied when that changes.
-  void note_channel(NameNode& file, const std::shared_ptr<ReadChannel>& channel);
+  // This file has been delegated, which is revoked when it changes.
+  void note_delegation(NameNode& file, const std::shared_ptr<Delegation>& delegation);
   const DirectReads& direct() const { return *direct_; }
 
  private:

@@ -62,6 +62,7 @@ DescriptorTable::HomeCall::~HomeCall() {
 void DescriptorTable::HomeCall::moves_offset(HomeFd fd) {
   const Locked file = table_.find(fd);
   if (!file) return;
+  table_.end_delegation();
   table_.publish(file.file);
   ++file->calls_at_home, ++file->uses;
   file->offset.reset();
@@ -81,6 +82,7 @@ void DescriptorTable::HomeCall::changes_numbers(bool prompt) {
 void DescriptorTable::HomeCall::closes(i32 first, i32 last) {
   changes_numbers();
   const std::lock_guard lock(table_.mutex_);
+  table_.end_delegation();
   for (auto at = table_.descriptors_.lower_bound(first); at != table_.descriptors_.end() && at->first <= last;) {
     table_.publish(at->second.file);
     at->second.file->sharing = Sharing::active;
@@ -106,7 +108,9 @@ DescriptorTable::Locked DescriptorTable::find(HomeFd fd) {
   return found;
 }
 
+// Another thread may have had a file delegated since this call began, and may have closed it.
 DescriptorTable::Descriptor* DescriptorTable::known(HomeFd fd) {
+  end_delegation();
   const auto found = descriptors_.find(fd.value);
   return found != descriptors_.end() && found->second.file->type != OpenFile::Type::unknown ? &found->second : nullptr;
 }
@@ -155,7 +159,7 @@ void DescriptorTable::put(i32 number, Descriptor descriptor) {
 void DescriptorTable::remove(i32 number) {
   ++version_;
   if (channel_file_ && std::ranges::count(channel_file_->numbers, number) != 0) empty_channel(true);
-  if (reading_.file && std::ranges::count(reading_.file->numbers, number) != 0) empty_read_channel(true);
+  if (delegated_ && std::ranges::count(delegated_->numbers, number) != 0) end_delegation();
   const auto removed = descriptors_.extract(number);
   if (!removed) return;
   const FilePtr& file = removed.mapped().file;
@@ -174,6 +178,7 @@ void DescriptorTable::remove(i32 number) {
 
 std::optional<HomeFd> DescriptorTable::open(const FilePtr& file, bool closes_on_exec) {
   const std::lock_guard lock(mutex_);
+  end_delegation();
   const std::optional<HomeFd> fd = lowest_free(0);
   if (!fd || changes_at_home_ != 0) return std::nullopt;
   put(fd->value, {file, closes_on_exec});
@@ -273,15 +278,15 @@ void DescriptorTable::publish(const FilePtr& file) {
 }
 
 void DescriptorTable::publish_held_back() {
-  if (const FilePtr& file = reading_.file; reading_.has_shared_offset())
-    set_offset({{}, file}, file->read_up_to + reading_.channel->bytes_read());
+  if (is_wholly_delegated_) end_delegation();
+  if (has_delegated_shared_offset()) set_offset({{}, delegated_}, delegation_->use().offset);
   while (!unpublished_.empty()) publish(FilePtr(*unpublished_.begin()));
 }
 
 void DescriptorTable::publish_all() {
   const std::lock_guard lock(mutex_);
   empty_channel(false);
-  empty_read_channel(false);
+  end_delegation();
   publish_held_back();
 }
 
@@ -290,14 +295,15 @@ void DescriptorTable::publish_overdue() {
   constexpr u32 kMostIdleTurns = 2;
   const std::lock_guard lock(mutex_);
   empty_channel(++channel_idle_turns_ > kMostIdleTurns);
-  reading_.is_overdue = reading_.has_shared_offset();
-  if (reading_.is_overdue) empty_read_channel(false);
+  if (has_delegated_shared_offset()) end_delegation();
+  if (delegation_) delegation_->revoke_names();
   publish_held_back();
   if (channel_file_) outbox_.call_when_due([this] { publish_overdue(); }, channel_delay_);
 }
 
 void DescriptorTable::post_change(const Locked& file, wire::PostedCall call, std::span<const u8> bytes) {
   publish_held_back();
+  if (file->numbers.empty()) return;  // Another thread has closed it by a direct call.
   call.args[0] = file->numbers.front();
   if (!file->late)
     file->late = LateError::of(file->path.empty() ? "descriptor " + std::to_string(call.args[0]) : file->path);
@@ -359,41 +365,53 @@ void DescriptorTable::collect_writes() {
   empty_channel(false);
 }
 
-Fd DescriptorTable::open_read_channel(const Locked& file, u64 call_bytes) {
-  constexpr u64 kFirstCalls = 16;
-  file->small_reads.note_channel();
-  reading_ = {file.file, call_bytes, kFirstCalls * call_bytes, false, std::make_shared<ReadChannel>()};
-  has_closed_read_channel_ = false;
-  return reading_.channel->open();
-}
-
-std::shared_ptr<ReadChannel> DescriptorTable::fill_read_channel(const Locked& file, std::span<iovec> pieces) {
-  if (file.file != reading_.file) return nullptr;
-  reading_.channel->fill(pieces);
-  reading_.is_overdue = false;
-  if (reading_.has_shared_offset()) outbox_.call_when_due([this] { publish_overdue(); });
-  return reading_.channel;
-}
-
-// Filling it costs about as much as one trap.
-void DescriptorTable::empty_read_channel(bool closes) {
-  if (const FilePtr& file = reading_.file; reading_.is_filled()) {
-    const u64 used = reading_.channel->take_back();
-    file->sequential_bytes += used;
-    set_offset({{}, file}, file->read_up_to += used);
-    if (used > reading_.call_bytes) {
-      reading_.room = std::min<u64>(2 * used, ReadChannel::kMostBytes);
-      file->small_reads = {};
-    } else if (!reading_.is_overdue) {  // Otherwise the guest may only have waited for a CPU.
-      reading_.room = 0;
-    }
-  }
-  if (closes && std::exchange(reading_, {}).file) has_closed_read_channel_ = true;
-}
-
-void DescriptorTable::collect_reads() {
+std::shared_ptr<Delegation> DescriptorTable::delegation() const {
   const std::lock_guard lock(mutex_);
-  empty_read_channel(false);
+  return delegation_;
+}
+
+void DescriptorTable::set_delegation(std::shared_ptr<Delegation> delegation) {
+  const std::lock_guard lock(mutex_);
+  end_delegation();
+  if (delegation_) delegation_->revoke_names();
+  delegation_ = std::move(delegation);
+}
+
+// Nobody can notice the close of a file that home has not heard of. Its open is due soon, which ends the delegation.
+bool DescriptorTable::delegate(const Locked& file, Delegation::Grant grant) {
+  end_delegation();
+  grant.is_whole &= is_only_here(*file.file) && file->numbers.size() == 1 && !has_locks_;
+  if (!delegation_ || (!grant.is_whole && grant.pieces.empty()) || file->offset != grant.offset ||
+      std::ranges::count(file->numbers, grant.fd.value) == 0 || !delegation_->grant(grant))
+    return false;
+  delegated_ = file.file;
+  is_wholly_delegated_ = grant.is_whole;
+  if (has_delegated_shared_offset()) outbox_.call_when_due([this] { publish_overdue(); });
+  return true;
+}
+
+void DescriptorTable::delegate_name(std::string_view path, const struct stat& status, u64 knowledge) {
+  const std::lock_guard lock(mutex_);
+  if (delegation_ && delegation_->grant_name(path, status, knowledge))
+    outbox_.call_when_due([this] { publish_overdue(); });
+}
+
+bool DescriptorTable::has_delegated_shared_offset() const { return delegated_ && delegated_->sharing != Sharing::none; }
+
+void DescriptorTable::end_delegation() {
+  const FilePtr file = std::exchange(delegated_, nullptr);
+  if (!file) return;
+  is_wholly_delegated_ = false;
+  const Delegation::Use use = delegation_->take_back();
+  if (use.is_closed) return remove(file->numbers.front());
+  if (use.bytes_read == 0) return;
+  file->sequential_bytes += use.bytes_read;
+  set_offset({{}, file}, file->read_up_to = use.offset);
+}
+
+void DescriptorTable::take_back(bool spares_reads) {
+  const std::lock_guard lock(mutex_);
+  if (!spares_reads || is_wholly_delegated_) end_delegation();
 }
 
 bool DescriptorTable::is_changed_since(const Locked& file, const Observation& seen) const {
@@ -409,6 +427,7 @@ bool DescriptorTable::has_posted_to(u64 inode) const {
 }
 
 void DescriptorTable::post_mmap(const Locked& file, const wire::PostedCall& call) {
+  end_delegation();
   publish(file.file);
   if (file->deferred) file->deferred->mmaps.push_back(call);
   outbox_.post(call);
@@ -447,7 +466,7 @@ void DescriptorTable::confirm(Deputy& home) {
 void DescriptorTable::share_all() {
   const std::lock_guard lock(mutex_);
   ++shares_;
-  empty_read_channel(true);
+  end_delegation();
   for (const auto& [number, descriptor] : descriptors_) {
     publish(descriptor.file);
     descriptor.file->sharing = Sharing::active;
@@ -468,6 +487,7 @@ void DescriptorTable::note_limit(u32 limit) {
 
 void DescriptorTable::note_locks() {
   const std::lock_guard lock(mutex_);
+  end_delegation();
   has_locks_ = true;
 }
 
@@ -483,6 +503,7 @@ bool DescriptorTable::is_complete() const {
 
 void DescriptorTable::adopt(u64 version, const Membership& membership, const NameMessage& items) {
   const std::lock_guard lock(mutex_);
+  end_delegation();
   if (version != version_ + shares_ || items.size() > kMostDescriptors) return;
   known_below_ = std::clamp<i32>(membership.known_below, 0, kMostDescriptors);
   has_locks_ |= membership.has_locks != 0;
@@ -514,7 +535,6 @@ void DescriptorTable::adopt(u64 version, const Membership& membership, const Nam
 void DescriptorTable::inherit(u64 version, DescriptorTable& parent) {
   const std::lock_guard lock(parent.mutex_);
   parent.empty_channel(true);  // The child has its socket too.
-  has_closed_read_channel_ = parent.has_closed_read_channel_.load();
   if (version != parent.version_ + parent.shares_) return;
   known_below_ = parent.known_below_;
   std::map<FilePtr, FilePtr> copies;

@@ -7,7 +7,6 @@
 #include <condition_variable>
 
 #include "homed/host/files/open_file.h"
-#include "homed/host/files/read_channel.h"
 #include "homed/host/files/write_channel.h"
 #include "homed/host/net/deputy.h"
 
@@ -79,16 +78,14 @@ class DescriptorTable {
   Fd open_channel(const Locked& file, HomeFd fd);
   // Posts what the guest has written into the channel.
   void collect_writes();
-  // Returns the guest's end of a new read channel for calls of that size, or none. It replaces the last.
-  Fd open_read_channel(const Locked& file, u64 call_bytes);
-  // Returns how many bytes are worth putting into the file's read channel, or 0.
-  u64 read_channel_room(const Locked& file) const { return file.file == reading_.file ? reading_.room : 0; }
-  // These are the bytes at the file's offset, which is then out of date until collect_reads().
-  std::shared_ptr<ReadChannel> fill_read_channel(const Locked& file, std::span<iovec> pieces);
-  // Empties the read channel. This must be done before the guest learns anything.
-  void collect_reads();
-  // Returns true once after a read channel has been closed.
-  bool has_closed_read_channel() { return has_closed_read_channel_.exchange(false); }
+  // This is null while the guest has no delegation area.
+  std::shared_ptr<Delegation> delegation() const;
+  void set_delegation(std::shared_ptr<Delegation> delegation);
+  // The file's offset, and whether it is open, are then out of date until take_back(). Returns false if it is too late.
+  bool delegate(const Locked& file, Delegation::Grant grant);
+  void delegate_name(std::string_view path, const struct stat& status, u64 knowledge);
+  // With `spares_reads`, a file of which the guest can only take bytes stays delegated.
+  void take_back(bool spares_reads = false);
   void post_mmap(const Locked& file, const wire::PostedCall& call);
   bool is_changed_since(const Locked& file, const Observation& seen) const;
   // Returns true if changes have been posted through a descriptor of that inode which is still open.
@@ -119,16 +116,6 @@ class DescriptorTable {
     std::optional<bool> closes_on_exec;
   };
 
-  struct Reading {
-    FilePtr file;
-    u64 call_bytes = 0, room = 0;
-    bool is_overdue = false;
-    std::shared_ptr<ReadChannel> channel;
-
-    bool is_filled() const { return channel && channel->is_filled(); }
-    bool has_shared_offset() const { return is_filled() && file->sharing != OpenFile::Sharing::none; }
-  };
-
   Descriptor* known(HomeFd fd);
   std::optional<HomeFd> lowest_free(i32 at_least) const;
   void put(i32 number, Descriptor descriptor);
@@ -139,10 +126,10 @@ class DescriptorTable {
   void publish_overdue();
   bool may_have_channel(const OpenFile& file) const;
   void empty_channel(bool closes);
-  void empty_read_channel(bool closes);
+  bool has_delegated_shared_offset() const;
+  void end_delegation();
 
   Outbox& outbox_;
-  std::atomic<bool> has_closed_read_channel_ = false;
   mutable std::mutex mutex_;  // Protects the following fields, and all open files.
   std::map<i32, Descriptor> descriptors_;
   i32 known_below_ = 0;  // A number below this that is not in the table is free.
@@ -152,7 +139,9 @@ class DescriptorTable {
   bool has_locks_ = false;
   std::set<FilePtr> unpublished_;
   std::vector<FilePtr> unconfirmed_;
-  Reading reading_;
+  std::shared_ptr<Delegation> delegation_;
+  FilePtr delegated_;
+  bool is_wholly_delegated_ = false;
   WriteChannel channel_;
   FilePtr channel_file_;
   u32 channel_idle_turns_ = 0;

@@ -70,6 +70,8 @@ class GuestCache {
   DescriptorTable descriptors{outbox};
   // So many calls have gone home that a join might have saved, and the next join is due at that count.
   std::atomic<u64> avoidable_calls = 0, join_due_at = 2;
+  // The same for trapped calls that a delegation area might have saved.
+  std::atomic<u64> delegable_calls = 0, delegation_due_at = 16;
   std::mutex umask_mutex;
   std::optional<u32> umask;
 };

@@ -71,8 +71,8 @@ std::optional<Walk> step(NodePtr& node, std::string_view name, std::string_view 
 void drop_node(const NodePtr& node) {
   if (!node) return;
   node->is_dropped = true;
-  for (const std::weak_ptr<ReadChannel>& each : std::exchange(node->channels, {}))
-    if (const auto channel = each.lock()) channel->revoke();
+  for (const std::weak_ptr<Delegation>& each : std::exchange(node->delegations, {}))
+    if (const auto delegation = each.lock()) delegation->revoke_file();
   for (const auto& [name, child] : std::exchange(node->children, {})) drop_node(child);
 }
 

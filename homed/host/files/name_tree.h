@@ -7,7 +7,7 @@
 #include <deque>
 #include <map>
 
-#include "homed/host/files/read_channel.h"
+#include "homed/host/files/delegation.h"
 #include "homed/host/fileserver/name_protocol.h"
 
 namespace omig::host {
@@ -44,7 +44,7 @@ struct NameNode {
   bool is_only_at_home = false;  // This node has no copy of the file.
   std::map<u64, Slot> blocks;
   std::weak_ptr<const Fd> copy;
-  std::vector<std::weak_ptr<ReadChannel>> channels;  // These may hold some of its bytes.
+  std::vector<std::weak_ptr<Delegation>> delegations;  // These may hold some of its bytes.
 
   bool is_directory() const { return S_ISDIR(attributes.status.stx_mode); }
   bool needs_listing() const { return is_directory() && !listing && !is_unlistable; }

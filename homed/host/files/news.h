@@ -10,7 +10,7 @@
 #include <set>
 #include <vector>
 
-#include "lib/base/types.h"
+#include "homed/host/files/delegation.h"
 
 namespace omig::host {
 
@@ -47,7 +47,16 @@ class News {
     add({0, 0, pid, number}, [&](const Event& e) { return number == 0 || (e.signal != 0 && e.pid == pid); });
   }
   // The guest has had an answer from the cache, which had taken so many messages.
-  void note_seen(u64 messages) { knowledge_ += seen_.exchange(messages) != messages ? 1 : 0; }
+  void note_seen(u64 messages) {
+    const std::lock_guard lock(mutex_);
+    if (std::exchange(seen_, messages) != messages) learn();
+  }
+  // Its grants end whenever the guest learns anything.
+  void attach(const std::shared_ptr<Delegation>& delegation) {
+    const std::lock_guard lock(mutex_);
+    delegation_ = delegation;
+    delegation->revoke_before(knowledge_);
+  }
   void inherit(News& parent) {
     const std::lock_guard lock(parent.mutex_);
     events_ = parent.events_;
@@ -81,11 +90,17 @@ class News {
     const std::lock_guard lock(mutex_);
     std::erase_if(events_, is_superseded);
     latest_ = events_.emplace_back(event).at = next_tick();
+    learn();
+  }
+  void learn() {
     ++knowledge_;
+    if (const auto delegation = delegation_.lock()) delegation->revoke_before(knowledge_);
   }
 
-  std::atomic<u64> knowledge_ = 0, seen_ = 0, latest_ = next_tick();
-  std::mutex mutex_;  // Protects events_.
+  std::atomic<u64> knowledge_ = 0, latest_ = next_tick();
+  std::mutex mutex_;  // Protects the following fields.
+  u64 seen_ = 0;
+  std::weak_ptr<Delegation> delegation_;
   std::vector<Event> events_{{next_tick()}};
 };
 

@@ -88,7 +88,7 @@ struct OpenFile : FileFacts {
   bool is_created = false;  // It was opened with O_EXCL, so the process is its owner.
   bool can_shrink = false;  // Home has emptied it, so no rule forbids that.
   u32 turns_described = 0;  // It is described along with so many more files.
-  SmallCalls small_reads, small_writes;
+  SmallCalls small_writes;
   Observation written;
   u64 last_batch = 0;
   std::shared_ptr<LateError> late;

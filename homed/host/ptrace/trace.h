@@ -59,11 +59,12 @@ bool prepare_injection(pid_t tid, u64 gadget, long nr, std::span<const u64> args
 // With `delivers_stop`, a SIGSTOP that comes meanwhile stops the process once its tracer has let go.
 long run_injection(pid_t tid, bool delivers_stop = false);
 
-// Where the guest's tracer works inside the guest: mapped at kAnchorAddress there.
-inline constexpr u64 kWorkBytes = 0x50000;
-inline constexpr u64 kWorkOps = kAnchorAddress + 0x1000;
+// Where the guest's tracer works inside the guest: mapped at kAnchorAddress there. It begins with the guest's page and
+// the delegation area (lib/abi/delegation.h).
+inline constexpr u64 kWorkBytes = 0x90000;
+inline constexpr u64 kWorkOps = kAnchorAddress + 0x41000;
 inline constexpr u64 kWorkOpsMax = 800;
-inline constexpr u64 kWorkData = kAnchorAddress + 0x10000;
+inline constexpr u64 kWorkData = kAnchorAddress + 0x50000;
 inline constexpr u64 kWorkDataBytes = 0x10000;
 inline constexpr u64 kWorkStackTop = kAnchorAddress + kWorkBytes;
 // A guest with remote memory executes single instructions on this page.

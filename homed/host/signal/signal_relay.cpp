@@ -105,7 +105,6 @@ void SignalRelay::take(const Heard& heard) {
   }
   guest_.protection.note_effect();
   guest_.cache.news().note_signal(guest_.home_pid, heard.type == wire::Type::signal ? heard.seq : 0);
-  guest_.cache.descriptors.collect_reads();
   if (guest_.replicas) guest_.replicas->drop();
   if (heard.type == wire::Type::directed) {
     // The timer has expired at home before it was disarmed there, and has done so here as well.

@@ -13,6 +13,7 @@
 #include "homed/host/process/process_table.h"
 #include "homed/host/sandbox/listener.h"
 #include "homed/host/signal/signal_relay.h"
+#include "homed/host/syscall/grants.h"
 #include "homed/host/syscall/shared_calls.h"
 #include "lib/base/patience.h"
 #include "lib/cluster/job.h"
@@ -98,6 +99,7 @@ class Births::Job {
     if (!is_thread()) drop_kept_pages(guest_, parent_->deputy);
     if (!is_thread()) birth_->pins = guest_.files.pins();
     const auto growing = is_thread() ? std::unique_lock<std::mutex>() : share_remote_mappings(guest_);
+    if (!is_thread()) abandon_delegation_area(*parent_);
     if (!make_at_home() || !await_links()) return;
     if (!is_thread()) fault_point("child-linked");
     create_here();

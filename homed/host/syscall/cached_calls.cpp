@@ -9,7 +9,6 @@
 #include <sys/syscall.h>
 
 #include "homed/host/fileserver/view.h"
-#include "homed/host/syscall/guest_page.h"
 #include "homed/host/syscall/handlers.h"
 #include "homed/host/syscall/hidden_deputies.h"
 #include "preload/placement_mark.h"
@@ -228,10 +227,10 @@ i64 update_file(Request& request, i64 result) {
 
 // Returns true if an answer from here neither depends on how far the guest has read, nor tells it of any change.
 // Encoders ask for their output's offset before each frame.
-bool spares_read_channel(const Request& request) {
+bool spares_delegated_reads(const Request& request) {
   if (request.row.cached != Cached::seek) return request.row.cached == Cached::write;
   const auto file = table_of(request).find(request.fd_arg(0));
-  return file && file->is_writable() && request.int_arg(2) == SEEK_CUR;  // Only read-only files have read channels.
+  return file && file->is_writable() && request.int_arg(2) == SEEK_CUR;  // Only read-only files are delegated.
 }
 
 bool maps_private_memory(const Request& request) {
@@ -248,13 +247,12 @@ Verdict before_call(Request& request) {
   GuestCache& cache = request.guest().cache;
   if (!cache.is_on() || request.at_home || maps_private_memory(request)) return Verdict::forward();
   cache.descriptors.collect_writes();
-  const bool keeps_reading = spares_read_channel(request);
-  if (!keeps_reading) cache.descriptors.collect_reads();
+  const bool keeps_reading = spares_delegated_reads(request);
+  cache.descriptors.take_back(keeps_reading);
   request.knowledge = cache.news().knowledge();
   Verdict verdict = answer_here(request);
-  if (cache.descriptors.has_closed_read_channel()) withdraw_read_channel(request);
   if (verdict.kind != Verdict::Kind::forward) return verdict;
-  if (keeps_reading) cache.descriptors.collect_reads();
+  if (keeps_reading) cache.descriptors.take_back();
   const bool gives_away = (request.row.cached == Cached::sends_descriptors && !has_no_control_data(request)) ||
                           request.row.nr == SYS_pidfd_getfd;
   const char* const exclusion = why_cache_would_show(request);
@@ -278,7 +276,6 @@ i64 after_call(Request& request, i64 result) {
   const Cached kind = request.row.cached;
   if (!request.at_home) return result;
   enter_numbers(request, result);
-  if (cache.descriptors.has_closed_read_channel()) withdraw_read_channel(request);
   if (request.file) result = update_file(request, result);
   if (request.file) cache.descriptors.collect_writes();  // Without credit the channel closes.
   if (kind == Cached::identity || kind == Cached::constant || kind == Cached::limit) after_constant(request, result);

@@ -24,24 +24,13 @@ void publish_clock(const Request& request, u64 tid, const CpuMeter& meter) {
   write_to_page(request, place_of_clock(tid), direct::ClockOffset{ns, ns ^ key});
 }
 
-void publish_channel(const Request& request, u64 offset, Fd end, Verdict* verdict) {
-  if (!end || !write_to_page(request, offset, request.int_arg(0) + 1U)) return;
-  verdict->descriptor = std::make_shared<const Fd>(std::move(end));
-  verdict->descriptor_at = request.fd_arg(0);
-}
-
 }  // namespace
 
 void publish_write_channel(const Request& request, Fd end, Verdict* verdict) {
-  publish_channel(request, offsetof(GuestPage, channel_end), std::move(end), verdict);
-}
-
-void publish_read_channel(const Request& request, Fd end, Verdict* verdict) {
-  publish_channel(request, offsetof(GuestPage, read_channel_end), std::move(end), verdict);
-}
-
-void withdraw_read_channel(const Request& request) {
-  write_to_page(request, offsetof(GuestPage, read_channel_end), 0U);
+  if (!end || !write_to_page(request, offsetof(GuestPage, channel_end), request.int_arg(0) + 1U)) return;
+  verdict->descriptor = std::make_shared<const Fd>(std::move(end));
+  verdict->descriptor_at = request.fd_arg(0);
+  verdict->is_descriptor_optional = true;
 }
 
 void publish_realpath(const Request& request) { write_to_page(request, offsetof(GuestPage, resolves_paths), 1U); }

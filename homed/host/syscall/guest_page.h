@@ -8,10 +8,8 @@
 
 namespace omig::host {
 
-// These have the verdict give the guest its end of a channel, if there is one, at the call's descriptor.
+// This has the verdict give the guest its end of a channel, if there is one, at the call's descriptor.
 void publish_write_channel(const Request& request, Fd end, Verdict* verdict);
-void publish_read_channel(const Request& request, Fd end, Verdict* verdict);
-void withdraw_read_channel(const Request& request);
 void publish_realpath(const Request& request);
 void publish_raise(const Request& request);
 void publish_clocks(const Request& request);

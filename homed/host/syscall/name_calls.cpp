@@ -5,6 +5,7 @@
 #include <climits>
 
 #include "homed/host/syscall/cached_calls.h"
+#include "homed/host/syscall/grants.h"
 #include "homed/host/syscall/guest_page.h"
 #include "homed/host/syscall/handlers.h"
 
@@ -139,9 +140,13 @@ Verdict open_here(Request& request, const Walk& walk, u32 flags) {
   file->knows_flags = file->has_name_of_open = true;
   file->mount_id = status.stx_mnt_id;
   file->deferred = {status.stx_btime.tv_nsec, size, std::move(content).value_or(Blocks()), stored};
-  if (!table_of(request).await_prompt_changes(request.may_block)) return Verdict::needs_worker();
+  if ((is_file && needs_worker_to_delegate(request)) || !table_of(request).await_prompt_changes(request.may_block))
+    return Verdict::needs_worker();
   const std::optional<HomeFd> fd = table_of(request).open(file, (flags & O_CLOEXEC) != 0);
-  return fd ? Verdict::answer(fd->value) : Verdict::forward();
+  if (!fd) return Verdict::forward();
+  Verdict verdict = Verdict::answer(fd->value);
+  if (is_file) delegate_file(request, *fd, walk, {0, size + 1}, &verdict);
+  return verdict;
 }
 
 }  // namespace
@@ -193,7 +198,9 @@ Verdict stat(Request& request) {
     return Verdict::forward();
   if (arguments.is_empty() && (flags & AT_EMPTY_PATH) != 0) return stat_open_file(request, buffer);
   const Lookup lookup{.follows = (flags & AT_SYMLINK_NOFOLLOW) == 0, .need = Need::attributes};
-  return answer_stat(request, arguments.look_up(lookup), buffer);
+  const Walk walk = arguments.look_up(lookup);
+  if (lookup.follows && nr != SYS_statx) delegate_name(request, arguments.path(), walk);
+  return answer_stat(request, walk, buffer);
 }
 
 // Whether a file may be written also depends on flags whose change raises no event.

@@ -138,7 +138,7 @@ class ProtectedCall {
         !guest_.can_post() || !guest_.remote.is_empty() || guest_.proc_files.is_suspected(request_.fd_arg(0)) ||
         request_.thread.restart.cut.how != wire::CutShort::no)
       return std::nullopt;
-    if (row_.cached == Cached::close) guest_.cache.descriptors.collect_reads();
+    if (row_.cached == Cached::close) guest_.cache.descriptors.take_back();
     auto file = find();
     if (!file) return std::nullopt;
     if (row_.cached == Cached::close) {

@@ -4,7 +4,7 @@
 
 #include "homed/host/syscall/buffers.h"
 #include "homed/host/syscall/cached_calls.h"
-#include "homed/host/syscall/guest_page.h"
+#include "homed/host/syscall/grants.h"
 
 namespace omig::host::cached {
 namespace {
@@ -54,51 +54,6 @@ Verdict read_stable(Request& request, const FilePtr& file, const NodePtr& node, 
   });
 }
 
-// Puts what follows the range into the read channel, as far as it is at hand, and in a multiple of the range's size.
-void fill_channel(Request& request, const FilePtr& file, const NodePtr& node, const Contents::Range& range) {
-  GuestCache& cache = request.guest().cache;
-  Contents::Range next{range.at + range.bytes, 0, range.ahead};
-  std::optional<Blocks> blocks;
-  for (u64 calls = cache.descriptors.read_channel_room(cache.descriptors.lock(file)) / range.bytes;
-       calls > 1 && !blocks; calls /= 2) {
-    next.bytes = std::min(calls * range.bytes, node->size() - next.at);
-    blocks = cache.contents.read(node, next, false);
-  }
-  if (!blocks) return;
-  std::vector<iovec> pieces;
-  for (u64 done = 0; const Block& block : *blocks) {
-    const auto bytes = std::string_view(*block).substr((next.at + done) % kBlockBytes, next.bytes - done);
-    pieces.push_back({const_cast<char*>(bytes.data()), bytes.size()});
-    done += bytes.size();
-  }
-  const auto locked = cache.descriptors.lock(file);
-  if (cache.news().knowledge() != request.knowledge) return;
-  if (const auto channel = cache.descriptors.fill_read_channel(locked, pieces))
-    cache.contents.note_channel(*node, channel);
-}
-
-// A read that empties the channel takes two steps, between which another thread must not read. Shared memory brings
-// news without a trap.
-bool fits_channel(const Request& request, const Contents::Range& range, u64 size) {
-  constexpr u64 kLeastCallsLeft = 8;
-  const Guest& guest = request.guest();
-  return request.row.nr == SYS_read && range.ahead != 0 && range.bytes <= direct::kMostBytes &&
-         range.at + kLeastCallsLeft * range.bytes < size && !guest.replicas && guest.thread_count() == 1;
-}
-
-Verdict read_stream(Request& request, const FilePtr& file, const NodePtr& node, const Contents::Range& range) {
-  DescriptorTable& table = table_of(request);
-  const bool opens = table.lock(file)->small_reads.is_channel_due();
-  if (opens && !request.may_block) return Verdict::needs_worker();
-  Verdict verdict = read_stable(request, file, node, range);
-  if (verdict.kind != Verdict::Kind::answer) return verdict;
-  ++table.lock(file)->small_reads.count;
-  Fd channel = opens ? table.open_read_channel(table.lock(file), range.bytes) : Fd();
-  publish_read_channel(request, std::move(channel), &verdict);
-  fill_channel(request, file, node, range);
-  return verdict;
-}
-
 Verdict read_unwatched(Request& request, const FilePtr& file, const Contents::Range& range) {
   auto locked = table_of(request).lock(file);
   if (!file->is_plain || range.bytes >= kMostReadOnLoop) return Verdict::forward();
@@ -145,8 +100,14 @@ Verdict read(Request& request) {
   if (!walk.is_stable()) return read_unwatched(request, file.file, range);
   const u64 size = walk.attributes.status.stx_size;
   range.bytes = std::min(wanted, size - std::min(range.at, size));
-  if (fits_channel(request, range, size)) return read_stream(request, file.file, walk.node, range);
-  return range.at > size + kLargestOffset ? Verdict::forward() : read_stable(request, file.file, walk.node, range);
+  if (range.at > size + kLargestOffset) return Verdict::forward();
+  // Another thread's call on the same descriptor may be under way.
+  const bool delegates = moves && range.ahead != 0 && request.guest().thread_count() == 1;
+  if (delegates && needs_worker_to_delegate(request)) return Verdict::needs_worker();
+  Verdict verdict = read_stable(request, file.file, walk.node, range);
+  if (delegates && verdict.kind == Verdict::Kind::answer)
+    delegate_file(request, request.fd_arg(0), walk, {range.at + range.bytes, wanted, range.ahead}, &verdict);
+  return verdict;
 }
 
 Verdict seek(Request& request) {

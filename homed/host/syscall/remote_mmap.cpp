@@ -50,7 +50,7 @@ struct NewRemoteMapping {
     if (thread->deputy.call(SYS_mmap, {start, bytes, prot, flags, fd, offset}) < 0) return false;
     const std::array<u64, 6> here{start, bytes, prot, flags, kRemoteMmapFd.value, offset};
     long result = -ESRCH;
-    run_on_tracer(*thread, [&] { result = execute_call(*thread, SYS_mmap, here); });
+    run_on_tracer(*thread, [&] { result = execute_behind_call(*thread, SYS_mmap, here); });
     if (result < 0) thread->deputy.call(SYS_munmap, {start, bytes});
     return result >= 0;
   }

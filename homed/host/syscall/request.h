@@ -73,6 +73,7 @@ struct Verdict {
   std::string reason;
   std::shared_ptr<const Fd> descriptor;  // The guest's own kernel gets this first, at `descriptor_at`.
   HomeFd descriptor_at;
+  bool is_descriptor_optional = false;  // If the guest cannot get it, only `afterwards` is left out.
   // This runs on the same worker after the call has been let go. After an answer, the thread stops until this resumes
   // it.
   std::function<void()> afterwards;

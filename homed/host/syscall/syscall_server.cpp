@@ -190,9 +190,10 @@ void SyscallServer::on_worker(const CallPtr& call, Step step) {
 void SyscallServer::carry_out(const CallPtr& call, Verdict verdict, Step again) {
   GuestThread& thread = *call->thread;
   if (verdict.kind != Verdict::Kind::needs_worker) call->account(verdict.kind);
-  const bool is_done = verdict.kind == Verdict::Kind::answer && !verdict.afterwards;
-  if (verdict.descriptor && !listener_.install(call->id, verdict.descriptor->get(), verdict.descriptor_at) && !is_done)
-    return go_home(call->thread, call->id, "it cannot map a file there");
+  if (verdict.descriptor && !listener_.install(call->id, verdict.descriptor->get(), verdict.descriptor_at)) {
+    if (!verdict.is_descriptor_optional) return go_home(call->thread, call->id, "it cannot map a file there");
+    verdict.afterwards = nullptr;
+  }
   switch (verdict.kind) {
     case Verdict::Kind::needs_worker: return on_worker(call, again);
     case Verdict::Kind::go_home: return go_home(call->thread, call->id, std::move(verdict.reason));

@@ -1,14 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Calls that libomig.so makes without a trap: small reads and writes of files, CPU clocks and getrusage."""
+"""Calls that libomig.so makes without a trap: small writes, streams, realpath, raise, CPU clocks and getrusage."""
 import os
 import random
 import signal
-import subprocess
 import sys
 import unittest
 from pathlib import Path
 
-from workers import Case, until
+from workers import Case
 
 LOG = """
 import threading
@@ -77,74 +76,6 @@ class WriteChannels(Direct):
         counts = self.away.run("done = True", "for thread in threads: thread.join()", "counts['a']", "counts['b']")
         for tag, count in zip("ab", counts[2:]):
             self.assertTrue([line for line in self.logged() if line[0] == tag] == lines(200, tag) * int(count))
-
-
-class ReadChannels(Direct):
-    def setUp(self) -> None:
-        super().setUp()
-        self.data = random.Random(1).randbytes(2_000_003)
-        Path("in").write_bytes(self.data)
-        self.once("import zlib", "fd = os.open('in', os.O_RDONLY)",
-                  "def take(count=100, size=50): return zlib.crc32(b''.join(os.read(fd, size) for _ in range(count)))")
-
-    def test_small_reads_are_seldom_trapped(self) -> None:
-        if self.away.calls_home_for("[os.pread(fd, 1, at) for at in range(100)]") > 50:
-            self.skipTest("new files of this file system are not cached")
-        self.assertLess(self.traps_for("take(20000)"), 5000)
-        # Each frame of an encoder takes one trap, for its output's offset.
-        self.once("os.lseek(fd, 0, os.SEEK_SET)", "out = os.open(f'out{os.getpid()}', os.O_RDWR | os.O_CREAT)")
-        frames = "[(take(4), os.lseek(out, 0, os.SEEK_CUR), os.write(out, b'frame')) for _ in range(2000)]"
-        self.once(frames)
-        self.assertLess(self.traps_for(frames), 3500)
-
-    def test_every_other_call_finds_the_offset(self) -> None:
-        for step in ("os.lseek(fd, 7, os.SEEK_SET)", "take(1, 70000)", "take(9, 16001)", "os.read(os.dup(fd), 9)",
-                     "os.readv(fd, [bytearray(5)])", "os.write(fd, b'x')", "ctypes.CDLL(None).read(fd, None, 5)",
-                     "open(f'/proc/self/fdinfo/{fd}').readline()", "os.read(fd, 0)",
-                     "mmap.mmap(fd, 9, mmap.MAP_PRIVATE)[:]", "os.lseek(fd, -4001, os.SEEK_END)"):
-            self.once("take()", step, "take()", "os.lseek(fd, 0, os.SEEK_CUR)")
-
-    def test_the_number_is_used_for_another_file(self) -> None:
-        self.once("take()", "os.close(fd)", "take()", "os.open('in', os.O_RDONLY)", "other = os.open('d/f', 0)",
-                  "take()", "os.dup2(other, fd)", "take()")
-
-    def test_a_child_shares_the_offset(self) -> None:
-        self.once("take()", "os.waitpid(os.fork() or os._exit(take() % 256), 0)[1]", "take()")
-
-    def test_a_change_shows_after_a_signal(self) -> None:
-        self.away.run("signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGUSR1])",
-                      "out = os.open('ready', os.O_WRONLY | os.O_CREAT)")
-        self.away.send("take(), os.write(out, b'x'), signal.sigwait([signal.SIGUSR1])", "os.read(fd, 3)")
-        until(lambda: os.path.getsize("ready"))
-        with open("in", "r+b") as file:
-            os.pwrite(file.fileno(), b"new", 5000)
-        os.kill(self.away.pid, signal.SIGUSR1)
-        self.assertEqual(self.away.receive()[1], "b'new'")
-
-    def test_a_change_reaches_a_slow_reader_that_hears_nothing(self) -> None:
-        """It would take minutes to use up what its channel holds."""
-        self.away.run("out = os.open('ready', os.O_WRONLY | os.O_CREAT)",
-                      "def follow():\n while os.read(fd, 4) != bytes(4): sum(range(3_000_000))")
-        self.away.send("take(3000), os.write(out, b'x'), follow()")
-        until(lambda: os.path.getsize("ready"))
-        with open("in", "r+b") as file:
-            file.write(bytes(len(self.data)))
-        self.assertTrue(self.away.receive()[0].endswith("1, None)"))
-
-    def test_a_crash_leaves_the_offset_to_the_parent(self) -> None:
-        code = "import ctypes, os; [os.read(0, 50) for _ in range(999)]; ctypes.string_at(0)"
-        script = 'ulimit -c 0; exec <in; "$0" run -n node2 -- "$1" -Sc "$2"; head -c 20'
-        done = subprocess.run(["sh", "-c", script, os.environ["OMCTL"], sys.executable, code], capture_output=True)
-        self.assertEqual(done.stdout, self.data[999 * 50:][:20])
-
-    def test_moves_lose_and_repeat_nothing(self) -> None:
-        self.away.run("right = take(50000)", "done, seen = [], set()",
-                      "signal.signal(signal.SIGUSR1, lambda *_: done.append(1))")
-        self.away.send("while not (done and seen): os.lseek(fd, 0, 0); seen.add(take(40001))", "seen == {right}")
-        for node in ("node3", "home", "node2", "node3"):
-            self.away.move(node)
-        os.kill(self.away.pid, signal.SIGUSR1)
-        self.assertEqual(self.away.receive()[1], "True")
 
 
 class Streams(Direct):

@@ -1,0 +1,67 @@
+// SPDX-License-Identifier: Apache-2.0
+// The host's side of a guest's delegation area (docs/internals/delegation.md). The guest can write all of it, so only
+// one word is ever read back. Any thread may use this class.
+#pragma once
+
+#include <sys/stat.h>
+
+#include <memory>
+#include <mutex>
+#include <string_view>
+#include <vector>
+
+#include "lib/abi/delegation.h"
+#include "lib/os/fd.h"
+
+namespace omig::host {
+
+class Delegation {
+ public:
+  static constexpr u64 kWindowBytes = direct::DelegationArea::kWindowBytes;
+
+  struct Grant {
+    HomeFd fd;
+    u64 offset = 0;
+    std::vector<std::string_view> pieces;  // These are the file's bytes from there on, and fit into the window.
+    struct stat status {};
+    bool is_whole = false;
+    u64 knowledge = 0;  // The guest had this before the file was looked up (news.h).
+  };
+  struct Use {
+    u64 offset = 0, bytes_read = 0;
+    bool is_closed = false;
+  };
+
+  // Returns null if there is no memory. The guest is to map `memory`.
+  static std::shared_ptr<Delegation> create(Fd* memory);
+  explicit Delegation(direct::DelegationArea* area);
+  ~Delegation();
+
+  // Returns how many bytes are worth copying for reads of that size, or 0 if the guest leaves its grants unused.
+  u64 room_for(u64 call_bytes);
+  // The last one must have been taken back. This and the next return false if the guest has learned more meanwhile.
+  bool grant(const Grant& grant);
+  bool grant_name(std::string_view path, const struct stat& status, u64 knowledge);
+
+  Use use();
+  Use take_back();
+  // These two leave the use for take_back().
+  void revoke_file();
+  void revoke_before(u64 knowledge);
+  void revoke_names();
+
+ private:
+  u64 invalidate_file();
+  Use use_in(u64 state) const;
+
+  std::mutex mutex_;  // Protects the following fields, and what the host writes to the area.
+  direct::DelegationArea& area_;
+  u32 serial_ = 0;
+  u64 least_knowledge_ = 0;
+  u64 offset_ = 0, bytes_ = 0, last_bytes_read_ = 0;
+  bool is_whole_ = false;
+  u32 unused_grants_ = 0, calls_to_skip_ = 0;
+  size_t names_ = 0;  // So many have been granted since the last were revoked.
+};
+
+}  // namespace omig::host

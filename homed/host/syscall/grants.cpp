@@ -1,0 +1,109 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "homed/host/syscall/grants.h"
+
+#include <sys/mman.h>
+#include <sys/syscall.h>
+
+#include "homed/host/coherence/copy_checks.h"
+#include "homed/host/coherence/trampoline.h"
+#include "lib/abi/direct_calls.h"
+
+namespace omig::host {
+namespace {
+
+static_assert(direct::kDelegationAddress + direct::kDelegationBytes < kWorkOps);
+
+bool announce_area(const GuestThread& thread, u32 is_there) {
+  return write_memory(thread.tid, kAnchorAddress + offsetof(direct::GuestPage, has_delegation_area), &is_there,
+                      sizeof is_there);
+}
+
+bool is_area_due(const GuestCache& cache) { return cache.delegable_calls >= cache.delegation_due_at; }
+
+// The thread stands behind its call. A child of vfork would use its parent's grants for descriptors of its own.
+void map_area(GuestThread& thread, HomeFd fd, const std::shared_ptr<Delegation>& delegation) {
+  Guest& guest = *thread.guest;
+  const std::array<u64, 6> arguments{direct::kDelegationAddress, direct::kDelegationBytes, PROT_READ | PROT_WRITE,
+                                     MAP_SHARED | MAP_FIXED, static_cast<u64>(fd.value)};
+  const std::unique_lock no_fork(guest.remote.growing, std::try_to_lock);
+  run_on_tracer(thread, [&] {
+    if (no_fork && guest.vfork_children == 0 && !guest.cache.descriptors.delegation() &&
+        execute_behind_call(thread, SYS_mmap, arguments) > 0 && announce_area(thread, 1)) {
+      guest.cache.news().attach(delegation);
+      guest.cache.descriptors.set_delegation(delegation);
+    }
+    thread.interrupt();  // The stop may also have been for a freeze, or for job control.
+    thread.resume();
+  });
+}
+
+// An area costs about as much as ten traps, and a guest loses it at each fork. No other thread uses `fd` now.
+void offer_area_if_due(const Request& request, HomeFd fd, Verdict* verdict) {
+  constexpr u64 kBackOff = 2;
+  Guest& guest = request.guest();
+  if (guest.is_of_vfork) return;
+  ++guest.cache.delegable_calls;
+  if (!request.may_block || !is_area_due(guest.cache) || copies_need_check(guest)) return;
+  guest.cache.delegation_due_at = kBackOff * guest.cache.delegable_calls;
+  Fd memory;
+  const std::shared_ptr<Delegation> delegation = Delegation::create(&memory);
+  if (!delegation) return;
+  verdict->descriptor = std::make_shared<const Fd>(std::move(memory));
+  verdict->descriptor_at = fd;
+  verdict->is_descriptor_optional = true;
+  verdict->afterwards = [thread = request.thread.shared_from_this(), fd, delegation] {
+    map_area(*thread, fd, delegation);
+  };
+}
+
+// The host must see each close of a protected guest, and each answer about a shared file needs a confirmation.
+bool may_delegate_status(const Request& request, const Walk& walk) {
+  return walk.is_stable() && walk.attributes.is_shared == 0 && !request.guest().protection.is_exact;
+}
+
+}  // namespace
+
+bool needs_worker_to_delegate(const Request& request) {
+  return !request.may_block && is_area_due(request.guest().cache);
+}
+
+// The library answers a read wholly or not at all. So the window gets the rest of the file, or whole reads.
+void delegate_file(const Request& request, HomeFd fd, const Walk& walk, Contents::Range next, Verdict* verdict) {
+  GuestCache& cache = request.guest().cache;
+  const std::shared_ptr<Delegation> delegation = cache.descriptors.delegation();
+  if (!delegation) return offer_area_if_due(request, fd, verdict);
+  const u64 call_bytes = next.bytes, left = walk.node->size() - std::min(next.at, walk.node->size());
+  u64 room = delegation->room_for(call_bytes);
+  if (room == 0) return;
+  std::optional<Blocks> blocks;
+  for (; !blocks; room /= 2) {
+    next.bytes = left <= room ? left : room - room % call_bytes;
+    blocks = cache.contents.read(walk.node, next, false);
+  }
+  Delegation::Grant grant{.fd = fd,
+                          .offset = next.at,
+                          .status = stat_of(walk.attributes.status),
+                          .is_whole = may_delegate_status(request, walk),
+                          .knowledge = request.knowledge};
+  for (u64 done = 0; const Block& block : *blocks) {
+    grant.pieces.push_back(std::string_view(*block).substr((next.at + done) % kBlockBytes, next.bytes - done));
+    done += grant.pieces.back().size();
+  }
+  const auto file = cache.descriptors.find(fd);
+  if (file && file->name.lock() == walk.node && cache.descriptors.delegate(file, std::move(grant)))
+    cache.contents.note_delegation(*walk.node, delegation);
+}
+
+void delegate_name(const Request& request, const std::string& path, const Walk& walk) {
+  if (path.starts_with('/') && may_delegate_status(request, walk))
+    request.guest().cache.descriptors.delegate_name(path, stat_of(walk.attributes.status), request.knowledge);
+}
+
+void abandon_delegation_area(const GuestThread& thread) {
+  DescriptorTable& descriptors = thread.guest->cache.descriptors;
+  if (!descriptors.delegation()) return;
+  descriptors.set_delegation(nullptr);
+  announce_area(thread, 0);
+}
+
+}  // namespace omig::host

@@ -1,0 +1,19 @@
+// SPDX-License-Identifier: Apache-2.0
+// Gives a guest its delegation area, and the grants for the calls that are likely to follow a trapped one
+// (docs/internals/delegation.md).
+#pragma once
+
+#include "homed/host/syscall/request.h"
+
+namespace omig::host {
+
+// Returns true if delegate_file() is about to map the area, which the event loop cannot wait for.
+bool needs_worker_to_delegate(const Request& request);
+// `verdict` answers an open or a read of a stable file, and `next` is the read that is expected to follow.
+void delegate_file(const Request& request, HomeFd fd, const Walk& walk, Contents::Range next, Verdict* verdict);
+// `walk` answers a `stat` of that path.
+void delegate_name(const Request& request, const std::string& path, const Walk& walk);
+// A child would share the area. The thread is about to fork, and holds RemoteMemory::growing.
+void abandon_delegation_area(const GuestThread& thread);
+
+}  // namespace omig::host

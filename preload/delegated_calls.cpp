@@ -1,0 +1,207 @@
+// SPDX-License-Identifier: Apache-2.0
+// The host may revoke a delegation, a handler or another thread may use it, and the process may move, between any two
+// instructions here. So each call takes effect by one compare-and-swap, and takes its usual way if that fails.
+#include "preload/delegated_calls.h"
+
+#include "preload/engine/sys.h"
+#include "preload/next_function.h"
+
+// NOLINTBEGIN(bugprone-reserved-identifier,readability-identifier-naming): These are the C library's names.
+extern "C" {
+[[gnu::weak]] long __read(int fd, void* bytes, omig::u64 count);
+[[gnu::weak]] int _dl_find_object(void* address, void* found);
+[[gnu::weak]] void pthread_testcancel();
+}
+// NOLINTEND(bugprone-reserved-identifier,readability-identifier-naming)
+
+namespace omig {
+namespace {
+
+using direct::DelegatedFile;
+using engine::addr;
+using engine::sys;
+
+// The start of glibc's struct dl_find_object, and room for the rest.
+struct LoadedObject {
+  u64 flags, start, end;
+  u64 rest[9];  // NOLINT(modernize-avoid-c-arrays): There is no C++ library here.
+} c_library;
+
+// The function whose place a wrapper has taken. Before glibc 2.33 some do not exist, and neither do they in musl.
+template <typename Function>
+struct Next {
+  const char* const name;
+  Function* function = nullptr;
+  bool is_looked_up = false;
+
+  // Another library's constructor may call a wrapper before ours has run.
+  Function* get() {
+    if (!__atomic_load_n(&is_looked_up, __ATOMIC_ACQUIRE)) {
+      find_next(&function, name);
+      __atomic_store_n(&is_looked_up, true, __ATOMIC_RELEASE);
+    }
+    return function;
+  }
+  // Another library that wraps the function must see every call.
+  bool is_glibcs() const { return reinterpret_cast<u64>(function) - c_library.start < c_library.end - c_library.start; }
+};
+
+Next<long(int, void*, u64)> next_read{"read"};
+Next<int(int)> next_close{"close"}, next_isatty{"isatty"};
+Next<long(int, long, int)> next_lseek{"lseek"}, next_lseek64{"lseek64"};
+Next<int(int, void*)> next_fstat{"fstat"}, next_fstat64{"fstat64"};
+Next<int(const char*, void*)> next_stat{"stat"}, next_stat64{"stat64"};
+Next<int(int, int, void*)> next_fxstat{"__fxstat"}, next_fxstat64{"__fxstat64"};
+Next<int(int, const char*, void*)> next_xstat{"__xstat"}, next_xstat64{"__xstat64"};
+
+// A bad pointer must give EFAULT and not a signal, so the kernel is asked first.
+bool is_accessible(const void* memory, u64 bytes, u64 advice) {
+  const u64 page = page_down(addr(memory)), length = addr(memory) - page + bytes;
+  const bool is_beside_frame = page == page_down(addr(__builtin_frame_address(0))) && length <= kPageSize;
+  return bytes == 0 || is_beside_frame || sys(__NR_madvise, page, length, advice) == 0;
+}
+
+bool copy_out(void* to, const volatile u8* from, u64 bytes) {
+  if (!is_accessible(to, bytes, direct::kPopulateWrite)) return false;
+  asm volatile("rep movsb" : "+D"(to), "+S"(from), "+c"(bytes) : : "memory");
+  return true;
+}
+
+// One call on the delegated file. What is read from `file` meanwhile counts only if commit() succeeds.
+class Transaction {
+ public:
+  // The state comes first, because a handler that forks leaves the child without an area of its own.
+  explicit Transaction(int fd)
+      : state_(has_delegation_area() ? file.state : 0),
+        is_valid_((state_ & DelegatedFile::kValid) != 0 && may_be_delegated(fd)) {}
+
+  bool is_valid() const { return is_valid_ && file.state == state_; }
+  bool is_whole() const { return is_valid_ && file.is_whole != 0; }
+  u64 bytes_read() const { return state_ & DelegatedFile::kBytesRead; }
+  bool commit(u64 more_bytes = 0) { return replace(state_ + more_bytes); }
+  bool commit_close() { return replace((state_ & ~DelegatedFile::kValid) | DelegatedFile::kClosed); }
+
+  volatile DelegatedFile& file = delegation_area().file;
+
+ private:
+  bool replace(u64 state) {
+    return __atomic_compare_exchange_n(&file.state, &state_, state | DelegatedFile::kUsed, false, __ATOMIC_SEQ_CST,
+                                       __ATOMIC_SEQ_CST);
+  }
+
+  u64 state_;
+  const bool is_valid_;
+};
+
+bool stat_directly(int fd, void* status) {
+  Transaction call(fd);
+  return call.is_whole() && copy_out(status, call.file.status, direct::kStatusBytes) && call.commit();
+}
+
+// It reads only the page on which `path` begins.
+bool is_same_path(const char* path, const volatile direct::DelegatedName& name) {
+  const u64 readable = kPageSize - addr(path) % kPageSize;
+  for (u64 i = 0; i < readable && i < sizeof name.path && path[i] == name.path[i]; ++i)
+    if (path[i] == 0) return true;
+  return false;
+}
+
+bool stat_directly(const char* path, void* status) {
+  if (!has_delegation_area() || delegation_area().names[0].serial == 0 ||
+      !is_accessible(path, 1, direct::kPopulateRead))
+    return false;
+  for (const volatile direct::DelegatedName& name : delegation_area().names)
+    if (const u64 serial = name.serial; serial != 0 && is_same_path(path, name))
+      return copy_out(status, name.status, direct::kStatusBytes) && name.serial == serial && has_delegation_area();
+  return false;
+}
+
+long stat_by_kernel(int fd, void* status) { return result(sys(__NR_fstat, fd, addr(status))); }
+long stat_by_kernel(const char* path, void* status) { return result(sys(__NR_stat, addr(path), addr(status))); }
+
+// Programs that were built for a glibc before 2.33 also pass the version of their struct.
+int stat_with(auto& next, auto file, void* status, auto... version) {
+  if (next.is_glibcs() && ((version == 1) && ...) && stat_directly(file, status)) return 0;
+  return next.get() != nullptr ? next.function(version..., file, status)
+                               : static_cast<int>(stat_by_kernel(file, status));
+}
+
+long seek_with(decltype(next_lseek)& next, int fd, long distance, int whence) {
+  constexpr int kFromCurrent = 1;
+  if (Transaction call(fd); call.is_whole() && distance == 0 && whence == kFromCurrent && next.is_glibcs())
+    if (const u64 offset = call.file.offset + call.bytes_read(); call.commit()) return static_cast<long>(offset);
+  return next.get() != nullptr ? next.function(fd, distance, whence) : result(sys(__NR_lseek, fd, distance, whence));
+}
+
+void find_all(auto&... next) { (next.get(), ...); }
+
+}  // namespace
+
+// A wrapper may be called in a signal handler, where dlsym must not be. A failed dlsym leaves an error behind, which
+// only glibc's next one clears.
+void find_delegated_functions() {
+  if (__read != nullptr)
+    find_all(next_lseek64, next_fstat64, next_stat64, next_fxstat, next_fxstat64, next_xstat, next_xstat64);
+  find_all(next_fstat, next_stat, next_lseek, next_isatty, next_close, next_read);
+  if (_dl_find_object != nullptr) _dl_find_object(reinterpret_cast<void*>(_dl_find_object), &c_library);
+}
+
+long read_directly(int fd, void* bytes, u64 count) {
+  constexpr u64 kMostCount = 1U << 30, kEndOfAddresses = 0x7ffffffff000;  // The kernel refuses a range beyond that.
+  Transaction call(fd);
+  if (!call.is_valid() || next_read.function != __read || count - 1 >= kMostCount ||
+      addr(bytes) > kEndOfAddresses - count)
+    return -1;
+  if (pthread_testcancel != nullptr) pthread_testcancel();
+  const u64 left = call.file.bytes - call.bytes_read(), taken = count < left ? count : left;
+  if (taken < count && !(call.is_whole() && call.file.has_end != 0)) return -1;
+  return call.is_valid() && copy_out(bytes, delegation_area().window + call.bytes_read(), taken) && call.commit(taken)
+             ? static_cast<long>(taken)
+             : -1;
+}
+
+#pragma GCC visibility push(default)
+extern "C" {
+
+long read(int fd, void* bytes, u64 count) {
+  if (const long got = read_directly(fd, bytes, count); got >= 0) return got;
+  return next_read.get() != nullptr ? next_read.function(fd, bytes, count)
+                                    : result(sys(__NR_read, fd, addr(bytes), count));
+}
+
+int close(int fd) {
+  if (Transaction call(fd); call.is_whole() && next_close.is_glibcs()) {
+    pthread_testcancel();
+    if (call.commit_close()) return 0;
+  }
+  return next_close.get() != nullptr ? next_close.function(fd) : static_cast<int>(result(sys(__NR_close, fd)));
+}
+
+int isatty(int fd) {
+  constexpr u64 kGetWindowSize = 0x5413;
+  if (Transaction call(fd); call.is_whole() && next_isatty.is_glibcs() && call.commit()) {
+    result(-ENOTTY);
+    return 0;
+  }
+  u64 size = 0;
+  return next_isatty.get() != nullptr ? next_isatty.function(fd)
+                                      : int{result(sys(__NR_ioctl, fd, kGetWindowSize, addr(&size))) == 0};
+}
+
+long lseek(int fd, long distance, int whence) { return seek_with(next_lseek, fd, distance, whence); }
+long lseek64(int fd, long distance, int whence) { return seek_with(next_lseek64, fd, distance, whence); }
+int fstat(int fd, void* status) { return stat_with(next_fstat, fd, status); }
+int fstat64(int fd, void* status) { return stat_with(next_fstat64, fd, status); }
+int stat(const char* path, void* status) { return stat_with(next_stat, path, status); }
+int stat64(const char* path, void* status) { return stat_with(next_stat64, path, status); }
+
+// NOLINTBEGIN(bugprone-reserved-identifier,readability-identifier-naming): These are the C library's names.
+int __fxstat(int version, int fd, void* status) { return stat_with(next_fxstat, fd, status, version); }
+int __fxstat64(int version, int fd, void* status) { return stat_with(next_fxstat64, fd, status, version); }
+int __xstat(int version, const char* path, void* status) { return stat_with(next_xstat, path, status, version); }
+int __xstat64(int version, const char* path, void* status) { return stat_with(next_xstat64, path, status, version); }
+// NOLINTEND(bugprone-reserved-identifier,readability-identifier-naming)
+}
+#pragma GCC visibility pop
+
+}  // namespace omig

@@ -1,0 +1,197 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Calls on cached files that libomig.so answers from the delegation area."""
+import os
+import random
+import signal
+import subprocess
+import sys
+import unittest
+from pathlib import Path
+
+from test_direct import Direct
+from workers import until
+
+
+class DelegatedReads(Direct):
+    def setUp(self) -> None:
+        super().setUp()
+        self.data = random.Random(1).randbytes(2_000_003)
+        Path("in").write_bytes(self.data)
+        self.once("import zlib", "fd = os.open('in', os.O_RDONLY)",
+                  "def take(count=100, size=50): return zlib.crc32(b''.join(os.read(fd, size) for _ in range(count)))")
+
+    def test_small_reads_are_seldom_trapped(self) -> None:
+        if self.away.calls_home_for("[os.pread(fd, 1, at) for at in range(100)]") > 50:
+            self.skipTest("new files of this file system are not cached")
+        self.assertLess(self.traps_for("take(20000)"), 5000)
+        # Each frame of an encoder takes one trap, for its output's offset.
+        self.once("os.lseek(fd, 0, os.SEEK_SET)", "out = os.open(f'out{os.getpid()}', os.O_RDWR | os.O_CREAT)")
+        frames = "[(take(4), os.lseek(out, 0, os.SEEK_CUR), os.write(out, b'frame')) for _ in range(2000)]"
+        self.once(frames)
+        self.assertLess(self.traps_for(frames), 3500)
+
+    def test_every_other_call_finds_the_offset(self) -> None:
+        for step in ("os.lseek(fd, 7, os.SEEK_SET)", "take(1, 70000)", "take(9, 16001)", "os.read(os.dup(fd), 9)",
+                     "os.readv(fd, [bytearray(5)])", "os.write(fd, b'x')", "ctypes.CDLL(None).read(fd, None, 5)",
+                     "open(f'/proc/self/fdinfo/{fd}').readline()", "os.read(fd, 0)",
+                     "mmap.mmap(fd, 9, mmap.MAP_PRIVATE)[:]", "os.lseek(fd, -4001, os.SEEK_END)"):
+            self.once("take()", step, "take()", "os.lseek(fd, 0, os.SEEK_CUR)")
+
+    def test_the_number_is_used_for_another_file(self) -> None:
+        self.once("take()", "os.close(fd)", "take()", "os.open('in', os.O_RDONLY)", "other = os.open('d/f', 0)",
+                  "take()", "os.dup2(other, fd)", "take()")
+
+    def test_a_child_shares_the_offset(self) -> None:
+        self.once("take()", "os.waitpid(os.fork() or os._exit(take() % 256), 0)[1]", "take()")
+
+    def test_a_change_shows_after_a_signal(self) -> None:
+        self.away.run("signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGUSR1])",
+                      "out = os.open('ready', os.O_WRONLY | os.O_CREAT)")
+        self.away.send("take(), os.write(out, b'x'), signal.sigwait([signal.SIGUSR1])", "os.read(fd, 3)")
+        until(lambda: os.path.getsize("ready"))
+        with open("in", "r+b") as file:
+            os.pwrite(file.fileno(), b"new", 5000)
+        os.kill(self.away.pid, signal.SIGUSR1)
+        self.assertEqual(self.away.receive()[1], "b'new'")
+
+    def test_a_change_reaches_a_slow_reader_that_hears_nothing(self) -> None:
+        """It would take minutes to use up what its window holds."""
+        self.away.run("out = os.open('ready', os.O_WRONLY | os.O_CREAT)",
+                      "def follow():\n while os.read(fd, 4) != bytes(4): sum(range(3_000_000))")
+        self.away.send("take(3000), os.write(out, b'x'), follow()")
+        until(lambda: os.path.getsize("ready"))
+        with open("in", "r+b") as file:
+            file.write(bytes(len(self.data)))
+        self.assertTrue(self.away.receive()[0].endswith("1, None)"))
+
+    def test_a_crash_leaves_the_offset_to_the_parent(self) -> None:
+        code = "import ctypes, os; [os.read(0, 50) for _ in range(999)]; ctypes.string_at(0)"
+        script = 'ulimit -c 0; exec <in; "$0" run -n node2 -- "$1" -Sc "$2"; head -c 20'
+        done = subprocess.run(["sh", "-c", script, os.environ["OMCTL"], sys.executable, code], capture_output=True)
+        self.assertEqual(done.stdout, self.data[999 * 50:][:20])
+
+    def test_moves_lose_and_repeat_nothing(self) -> None:
+        self.away.run("right = take(50000)", "done, seen = [], set()",
+                      "signal.signal(signal.SIGUSR1, lambda *_: done.append(1))")
+        self.away.send("while not (done and seen): os.lseek(fd, 0, 0); seen.add(take(40001))", "seen == {right}")
+        for node in ("node3", "home", "node2", "node3"):
+            self.away.move(node)
+        os.kill(self.away.pid, signal.SIGUSR1)
+        self.assertEqual(self.away.receive()[1], "True")
+
+
+class Delegated(Direct):
+    """The steps of one request follow each other without news, so the library can answer them."""
+
+    HELPERS = """
+libc = ctypes.CDLL(None, use_errno=True)
+name, buffer = os.path.abspath('d/f'), ctypes.create_string_buffer(144)
+def call(function, *arguments):
+    ctypes.set_errno(0)
+    return libc[function](*arguments), ctypes.get_errno()
+def load():
+    with open(name, 'rb') as file: return file.read()
+def fresh():
+    for _ in range(200): load()
+    return os.open(name, os.O_RDONLY)
+"""
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.once(self.HELPERS, "load()")
+        if self.away.calls_home_for("os.close(fresh())") > 100:
+            self.skipTest("new files of this file system are not cached")
+        if self.native.run("hasattr(libc, '_dl_find_object')") != ["True"]:
+            self.skipTest("this takes glibc 2.35")
+
+    def change_while_it_waits(self, before: str, wait: str, after: str) -> str:
+        self.away.run("signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGUSR1])",
+                      "out = os.open('ready', os.O_WRONLY | os.O_CREAT | os.O_TRUNC)")
+        self.away.send("os.write(out, b'x')", before, wait, after)
+        until(lambda: os.path.getsize("ready"))
+        with open("d/f", "a") as file:
+            file.write("more")
+        os.kill(self.away.pid, signal.SIGUSR1)
+        return self.away.receive()[-1]
+
+
+class DelegatedFiles(Delegated):
+    LOADS = "for _ in range(1000): load()"  # Each makes nine calls.
+
+    def test_a_small_file_takes_one_trap(self) -> None:
+        self.assertLess(self.traps_for(self.LOADS), 3000)
+
+    def test_that_holds_after_a_fork_and_beside_a_thread(self) -> None:
+        self.away.run("os.waitpid(os.fork() or os._exit(0), 0)", "import threading",
+                      "threading.Thread(target=threading.Event().wait, daemon=True).start()")
+        self.assertLess(self.traps_for(self.LOADS), 3000)
+
+    def test_results_and_errors_are_native(self) -> None:
+        for step in ("status(os.fstat(fd))", "call('isatty', fd)", "os.read(fd, 0)", "os.read(fd, 5), os.read(fd, 5)",
+                     "call('__fxstat64', 1, fd, buffer), buffer[:64]", "call('__fxstat', 7, fd, buffer)",
+                     "call('fstat', fd, None)", "call('read', fd, None, 5)", "call('read', fd, libc.read, 5)",
+                     "os.read(fd, 9), call('read', fd, None, 5)", "call('read', fd, buffer, ctypes.c_long(-1))",
+                     "os.lseek(fd, 2, os.SEEK_CUR)", "os.read(fd + 1, 1)", "os.close(fd + 1)"):
+            self.once("fd = fresh()", step, "os.read(fd, 2)", "os.lseek(fd, 0, os.SEEK_CUR)", "os.close(fd)")
+
+    def test_every_other_call_finds_it_closed(self) -> None:
+        for step in ("os.close(fd)", "os.read(fd, 1)", "os.fstat(fd)", "os.write(fd, b'x')", "os.dup(fd)",
+                     "os.readlink(f'/proc/self/fd/{fd}')", "os.dup(0) == fd", "os.pipe()[0] == fd",
+                     "os.waitpid(os.fork() or os._exit(call('dup', fd)[1]), 0)[1]"):
+            self.once("fd = fresh()", "os.close(fd)", step)
+
+    def test_a_close_ends_record_locks(self) -> None:
+        self.away.run("held = fresh()", "fcntl.lockf(held, fcntl.LOCK_SH)", "load()")
+        self.assertEqual(self.native.run("fcntl.lockf(open(name, 'a'), fcntl.LOCK_EX | fcntl.LOCK_NB)"), ["None"])
+
+    def test_a_child_does_not_use_its_parents_file(self) -> None:
+        Path("other").write_text("other")
+        self.assertEqual(self.once("child = os.fork()", "if not child: name = 'other'",
+                                   "seen = {load() for _ in range(3000)}", "child or os._exit(seen != {b'other'}); 0",
+                                   "seen, os.wait()[1]")[-1], "({b'first'}, 0)")
+
+    def test_a_reader_that_polls_the_end_sees_more(self) -> None:
+        self.assertEqual(self.change_while_it_waits("fd = fresh(); os.read(fd, 5)",
+                                                    "while not (got := os.read(fd, 9)): pass", "got"), "b'more'")
+
+    def test_another_wrapper_sees_every_call(self) -> None:
+        source = """int closes; long syscall(long, ...); int close(int fd) { ++closes; return syscall(3, fd); }"""
+        subprocess.run(["gcc", "-shared", "-fPIC", "-xc", "-", "-o", "count.so"], input=source, text=True, check=True)
+        worker = self.worker(env=os.environ | {"LD_PRELOAD": f"{os.environ['LD_PRELOAD']} {self.root}/count.so"})
+        worker.move("node2")
+        self.assertEqual(worker.run(self.HELPERS, "closes = ctypes.c_int.in_dll(libc, 'closes')", "closes.value = 0",
+                                    self.LOADS, "closes.value")[-1], "1000")
+
+
+class DelegatedNames(Delegated):
+    def test_a_repeated_stat_is_seldom_trapped(self) -> None:
+        self.assertLess(self.traps_for("for _ in range(3000): stat(name), stat(name[:-2])"), 1000)
+
+    def test_results_and_errors_are_native(self) -> None:
+        Path("d/link").symlink_to("f")
+        for step in ("stat(name)", "stat(name + 'x')", "stat(name + '/')", "stat(name[:-1])",
+                     "status(os.lstat(name[:-1] + 'link')), stat(name[:-1] + 'link')",
+                     "stat('d/f'), os.chdir('d'), stat('d/f')", "call('stat', None, buffer)",
+                     "call('stat', name.encode(), None)", "call('__xstat', 1, name.encode(), buffer), buffer[:64]"):
+            self.same("stat(name), stat(name)", step)
+
+    def test_its_own_change_shows_at_once(self) -> None:
+        step = "[(stat(name), stat(name), os.truncate(name, size), os.stat(name).st_size)[3] for size in range(50)]"
+        self.assertEqual(self.away.run(step), [str(list(range(50)))])
+
+    def test_a_change_shows_after_a_signal(self) -> None:
+        for size in range(9, 90, 4):
+            self.assertEqual(self.change_while_it_waits("0", "while not signal.sigpending(): stat(name)",
+                                                        "os.stat(name).st_size"), str(size))
+            self.away.run("signal.sigwait([signal.SIGUSR1])")
+
+    def test_a_change_reaches_a_poller_that_hears_nothing(self) -> None:
+        self.away.run("out = os.open('ready', os.O_WRONLY | os.O_CREAT)")
+        self.away.send("os.write(out, b'x')", "while os.path.exists(name): pass")
+        until(lambda: os.path.getsize("ready"))
+        os.remove("d/f")
+        self.assertEqual(self.away.receive(), ["1", "None"])
+
+
+if __name__ == "__main__":
+    unittest.main()
