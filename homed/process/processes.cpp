@@ -16,6 +16,7 @@
 
 #include "homed/process/streams.h"
 #include "homed/process/system_time.h"
+#include "homed/process/transfers.h"
 #include "lib/base/paths.h"
 #include "lib/os/cpu_clock.h"
 
@@ -136,11 +137,6 @@ double new_sleeps(Process& p) {
 bool is_young_stage(const Process& p) {
   if (p.age_ms >= kYoung_ms || p.stream_use == StreamUse::none) return false;
   return p.stream_use == StreamUse::busy_stage || (!p.is_steady && !p.is_worker);
-}
-
-Transfers transfers_in(const std::string& io) {
-  const auto count = [&](const char* name) { return leading_integer<u64>(status_field(io, name)); };
-  return {count("syscr") + count("syscw"), count("rchar") + count("wchar")};
 }
 
 u64 sleeps_of(pid_t pid) {
@@ -535,6 +531,7 @@ bool Processes::sample(Process& p, const Answer& anchor, const Answer& io, i64 n
     p.sleep_sum.add(new_sleeps(p), now_ms, p.job.decay, decay);
     add_to_rates(p, more(counted.calls, p.calls), more(counted.bytes, p.bytes), cpu_ms, now_ms);
     p.recount = false;
+    p.share_to_disk = counted.share_to_disk;
     p.calls = counted.calls;
     p.bytes = counted.bytes;
   }

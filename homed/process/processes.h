@@ -70,6 +70,7 @@ struct Process {
   u64 calls = 0;
   double bytes_per_s = 0;  // read and written
   double cpu_per_s = 1;    // CPU seconds a second; while away it is taken to have a CPU
+  double share_to_disk = 0;       // See Transfers.
   double system_calls_per_s = 0;  // Its system time stands for these (system_time.h).
   u64 bytes = 0;
   bool recount = false;                   // it moved: another counter of calls from here on
@@ -112,11 +113,6 @@ bool interactive(const Process& process, i64 now_ms);
 // is taken for told.
 std::map<pid_t, Scheduling> scheduling_to_tell(Process& process);
 
-struct Transfers {
-  u64 calls = 0, bytes = 0;
-};
-// Returns the reads and writes in the text of /proc/PID/io.
-Transfers transfers_in(const std::string& io);
 // Returns how often its first thread has given up its CPU to wait.
 u64 sleeps_of(pid_t pid);
 // A pipeline is as slow as its slowest stage, and a short one would be over before a bad move is undone.

@@ -52,6 +52,12 @@ void count_totals(Visitor& v, const Json& guest) {
               .waited_s = count("home_wait_ms") / 1000};
 }
 
+// A busy home may take longer than a scan to send a library, and the node would then seem idle.
+void note_misses(Visitor& v, u64 misses, i64 now_ms) {
+  constexpr u64 kFewMisses = 4;
+  if (misses >= std::exchange(v.misses, misses) + kFewMisses) v.loads_until_ms = now_ms + 2 * kAskEvery_ms;
+}
+
 // Returns 0 on a kernel without these statistics.
 u64 runnable_ns_of(pid_t pid) {
   const std::string times = read_file(proc_file(pid, "schedstat"));
@@ -245,6 +251,7 @@ void Visitors::take_guest(pid_t host_pid, const Json& guest, i64 now_ms) {
   v.uid = field<uid_t>(guest, "uid", 0);
   v.since_ms = field<u64>(guest, "since_ms", 0);
   count_totals(v, guest);
+  note_misses(v, field<u64>(guest, "call_misses", 0), now_ms);
   v.image_bytes = field<u64>(guest, "image_bytes", 0);
   v.image_us = field<u64>(guest, "image_us", 0);
   v.image_holds = field<bool>(guest, "image_holds", true);
@@ -258,7 +265,8 @@ void Visitors::sample(Visitor& v, i64 now_ms) {
   if (v.local_pid == 0) return;
   const u64 cpu_ns = process_cpu_ns(v.local_pid).value_or(0);
   v.has_run = cpu_ns == 0 || cpu_ns != v.asleep_at_cpu_ns;
-  if (!v.has_run) {  // It sleeps on, which /proc need not be read for.
+  const bool is_loading = now_ms < v.loads_until_ms;
+  if (!v.has_run && !is_loading) {  // It sleeps on, which /proc need not be read for.
     v.meter.sample(0, now_ms - std::exchange(v.sampled_ms, now_ms));
     v.meter.forget();
     return;
@@ -271,7 +279,7 @@ void Visitors::sample(Visitor& v, i64 now_ms) {
     return;
   }
   // A guest that stands at a fault wants the CPU as soon as its pages have come.
-  const bool is_warming_up = v.since_ms < cluster::kWarmUp_ms;
+  const bool is_warming_up = is_loading || v.since_ms < cluster::kWarmUp_ms;
   const bool may_fault = v.borrows || is_warming_up || v.calls_per_s >= 1;  // A stopped one has the same state.
   const auto wants_cpu = [&](char state) { return state == 'R' || (may_fault && state == 't'); };
   double runnable = wants_cpu(stat->state) ? 1 : 0;

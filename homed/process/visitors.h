@@ -32,6 +32,8 @@ struct Visitor {
   u64 calls_local = 0, home_wait_ms = 0;
   cluster::Lag::Totals totals;  // These leave out its page faults, and its first misses.
   u64 first_misses = 0;         // With these it has filled its caches after its arrival.
+  u64 misses = 0;
+  i64 loads_until_ms = 0;  // Until then its sleeps are taken to be waits for files.
   cluster::Lag lag;
   double calls_per_s = 0;
   double bytes_per_s = 0;  // by those calls

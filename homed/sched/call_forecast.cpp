@@ -5,6 +5,7 @@
 #include <cmath>
 
 #include "homed/process/system_time.h"
+#include "homed/process/transfers.h"
 #include "lib/os/cpu_clock.h"
 
 namespace omig {
@@ -33,7 +34,7 @@ double counted_waits(const Process& p, const cluster::Program* known, const clus
 cluster::Calls calls_lately(const Daemon& d, const Process& p) {
   const double cpu = std::max(p.cpu_per_s, cluster::kLeastCpu_per_s);
   const bool all_wait = !d.settings.cache || p.stream_use == StreamUse::busy_stage;
-  cluster::Calls calls = cluster::calls_foreseen(p.calls_per_s / cpu, p.bytes_per_s / cpu, all_wait);
+  cluster::Calls calls = cluster::calls_foreseen(p.calls_per_s / cpu, p.bytes_per_s / cpu, all_wait, p.share_to_disk);
   calls.local = std::max(calls.local, p.system_calls_per_s);
   calls.waits =
       std::max(calls.waits, kWaitsPerSleep * p.sleep_sum.per_s(now_ms(), p.job.decay, d.processes.decay) / cpu);
@@ -47,8 +48,9 @@ cluster::Calls calls_so_far(Daemon& d, const Process& p) {
   constexpr double kLeastCpu_s = 0.02;  // The calls of its start would make any shorter time look busy.
   const Transfers made = transfers_in(d.onlooker.ask({Look::io, p.pid, p.answerable}).value_or(""));
   const double cpu_s = std::max(kLeastCpu_s, static_cast<double>(process_cpu_ns(p.pid).value_or(0)) / 1e9);
-  cluster::Calls calls = cluster::calls_foreseen(static_cast<double>(made.calls) / cpu_s,
-                                                 static_cast<double>(made.bytes) / cpu_s, !d.settings.cache);
+  cluster::Calls calls =
+      cluster::calls_foreseen(static_cast<double>(made.calls) / cpu_s, static_cast<double>(made.bytes) / cpu_s,
+                              !d.settings.cache, made.share_to_disk);
   calls.local = std::max(calls.local, system_time_of(p.pid).calls_per_s());
   return calls;
 }

@@ -32,11 +32,11 @@ double Calls::serving_s() const {
   return waits * kServedWait_s + bytes * kServedByte_s;
 }
 
-Calls calls_foreseen(double transfers, double bytes, bool all_wait) {
+Calls calls_foreseen(double transfers, double bytes, bool all_wait, double share_to_disk) {
   constexpr double kSmallestOfFileBytes = 512;
   constexpr double kWaitsPerMessage = 2;  // A poll or a lock mostly goes with it.
   if (all_wait) return {.waits = transfers, .bytes = bytes};
-  const double messages = std::max(0.0, transfers - bytes / kSmallestOfFileBytes);
+  const double messages = std::max(0.0, transfers * (1 - share_to_disk) - bytes / kSmallestOfFileBytes);
   return {kWaitsPerMessage * messages, transfers - messages, bytes};
 }
 

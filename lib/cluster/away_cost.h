@@ -26,8 +26,9 @@ struct Calls {
 };
 
 // Foresees what a process would do away from the reads and writes that it makes at home. Large ones are taken to be of
-// files, and small ones to be messages. With `all_wait`, none is answered by a host.
-Calls calls_foreseen(double transfers, double bytes, bool all_wait);
+// files, and small ones to be messages, but for the share that is known to go to disks. With `all_wait`, none is
+// answered by a host.
+Calls calls_foreseen(double transfers, double bytes, bool all_wait, double share_to_disk = 0);
 
 // Returns how many times slower a process may be on `away`, before it would do better in the queue at `home`. The load
 // of `home` is without the process.

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include <gtest/gtest.h>
 
+#include "homed/process/transfers.h"
 #include "lib/cluster/away_cost.h"
 #include "lib/cluster/start.h"
 
@@ -50,6 +51,16 @@ TEST(AwayCost, SmallTransfersAreTakenForMessages) {
   EXPECT_EQ(calls_foreseen(1'000, 4'096'000, false).waits, 0);
   EXPECT_EQ(calls_foreseen(1'000, 4'096'000, false).local, 1'000);
   EXPECT_EQ(calls_foreseen(1'000, 4'096'000, true).waits, 1'000);
+}
+
+TEST(AwayCost, ShortLinesInAFileAreNoMessages) {
+  const auto waits_with = [](const std::string& write_bytes) {
+    const Transfers made = transfers_in("rchar: 9000\nwchar: 50000\nsyscr: 9\nsyscw: 991\nwrite_bytes: " + write_bytes +
+                                        "\ncancelled_write_bytes: 0\n");
+    return calls_foreseen(1'000, 59'000, false, made.share_to_disk).waits;
+  };
+  EXPECT_EQ(waits_with("53248"), 0);
+  EXPECT_GT(waits_with("4096"), 1'000);
 }
 
 TEST(Lag, ACrawlShowsAtOnceAfterHoursOfComputing) {
