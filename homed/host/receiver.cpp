@@ -226,6 +226,7 @@ Expected<> Receiver::find_files(const nlohmann::json& versions) {
     struct stat status {};
     const bool known = fstat(files_[i].get(), &status) == 0;
     arrived_.file_ids.push_back(known ? std::optional(id_in_maps(files_[i].get(), status)) : std::nullopt);
+    arrived_.file_births.push_back(birth_of(files_[i].get()));
   }
   return {};
 }

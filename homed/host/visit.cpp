@@ -62,7 +62,7 @@ void Visit::adopt(Arrived arrived) {
   const auto guest = std::make_shared<Guest>(context_, HostTid{sandbox_->guest()}, image.header,
                                              image.threads.front().name, std::move(arrived.job));
   attach_signal_link(*guest, std::move(arrived.ear), arrived.links.front().thread.able, image.header.ear_excluded);
-  guest->files.adopt(image, arrived.file_ids, std::move(arrived.segments));
+  guest->files.adopt(image, arrived.file_ids, arrived.file_births, std::move(arrived.segments));
   guest->remote.adopt(image, arrived.replicated.has_value());
   guest->borrowed.adopt(
       std::move(arrived.borrowed), [&host = host_, pid = image.header.pid](const lending::Wish& wish) {

@@ -32,6 +32,7 @@ struct Arrived {
   Arrival ear;
   u32 signals = 0;  // This is wire::Reply::signals of the deputy's confirmation.
   std::vector<std::optional<FileId>> file_ids;
+  std::vector<u64> file_births;
   Segments segments;
   Fd listener;
   Fd write_tracker;

@@ -45,6 +45,7 @@ constexpr CacheClass kCacheClasses[] = {
     {"test_pipes.py", "PipeReads"},
     {"test_locked.py", "LockedPool"},
     {"test_mappings.py", "Paging"},
+    {"test_mappings.py", "OnwardMoves"},
     {"test_exact.py", "Descriptors"},
     {"test_exact.py", "Order"},
     {"test_exact.py", "FullPipe"},

@@ -1,15 +1,24 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "homed/host/memory/guest_files.h"
 
+#include <fcntl.h>
+
 #include <algorithm>
 
 namespace omig::host {
 
-void GuestFiles::adopt(const image::Image& image, std::span<const std::optional<FileId>> ids, Segments segments) {
+u64 birth_of(int fd) {
+  struct statx status {};
+  statx(fd, "", AT_EMPTY_PATH | AT_STATX_DONT_SYNC, STATX_BTIME, &status);
+  return static_cast<u64>(status.stx_btime.tv_sec) << 32 | status.stx_btime.tv_nsec;
+}
+
+void GuestFiles::adopt(const image::Image& image, std::span<const std::optional<FileId>> ids,
+                       std::span<const u64> births, Segments segments) {
   pins_.list = image.pins;
   for (const image::Pin& pin : image.pins)
     if (pin.aside()) pins_.next_address = std::max(pins_.next_address, pin.address + pin.bytes);
-  for (size_t i = 0; i < image.files.size(); ++i) catalogue_.adopt(image.files[i], ids[i]);
+  for (size_t i = 0; i < image.files.size(); ++i) births_[catalogue_.adopt(image.files[i], ids[i])] = births[i];
   segments_ = std::move(segments);
   segment_fds_.insert(image.segment_fds.begin(), image.segment_fds.end());
 }
@@ -18,6 +27,7 @@ void GuestFiles::inherit(const GuestFiles& parent, Pins pins) {
   const std::lock_guard lock(parent.mutex_);
   catalogue_ = parent.catalogue_;
   paged_files_ = parent.paged_files_;
+  births_ = parent.births_;
   pins_ = std::move(pins);
   publish_paged_pins();
 }
@@ -46,11 +56,11 @@ std::optional<u64> GuestFiles::reserve_pin(u64 bytes) {
   return std::exchange(pins_.next_address, pins_.next_address + bytes);
 }
 
-void GuestFiles::add_pin(image::Pin pin, const image::File& file, FileId copy, bool is_paged) {
+void GuestFiles::add_pin(image::Pin pin, const image::File& file, FileId copy, u64 birth, bool is_paged) {
   const std::lock_guard lock(mutex_);
   const image::File* const known = catalogue_.find(copy);  // Another thread may have mapped the same copy.
-  if (known != nullptr) {
-    pin.file = static_cast<i32>(known - catalogue_.files().data());
+  if (known != nullptr) pin.file = static_cast<i32>(known - catalogue_.files().data());
+  if (known != nullptr && births_.try_emplace(pin.file, birth).first->second == birth) {
     // Home may have given the inode to another file since.
     if (is_paged && spare_files_.contains(pin.file)) catalogue_.replace(pin.file, file, copy);
   } else if (!spare_files_.empty()) {
@@ -58,6 +68,7 @@ void GuestFiles::add_pin(image::Pin pin, const image::File& file, FileId copy, b
   } else {
     pinned_here_.insert(pin.file = catalogue_.adopt(file, copy));
   }
+  births_[pin.file] = birth;
   spare_files_.erase(pin.file);
   pins_.list.push_back(pin);
   if (is_paged)
@@ -84,11 +95,6 @@ std::optional<u64> GuestFiles::paged_address(FileId file, u64 offset, u64 bytes)
     if (id == file && pin.offset <= offset && offset + bytes <= pin.offset + pin.bytes)
       return pin.address + offset - pin.offset;
   return std::nullopt;
-}
-
-bool GuestFiles::is_paged(i32 file) const {
-  const std::lock_guard lock(mutex_);
-  return paged_files_.contains(file);
 }
 
 void GuestFiles::drop_pin(u64 address) {

@@ -8,10 +8,14 @@
 #include <set>
 #include <tuple>
 
+#include "homed/host/memory/mapping_gate.h"
 #include "homed/host/memory/segments.h"
 #include "homed/host/store/files.h"
 
 namespace omig::host {
+
+// Returns when this file was created, or 0. That tells it from a removed one which has had its inode number.
+u64 birth_of(int fd);
 
 class GuestFiles {
  public:
@@ -22,8 +26,10 @@ class GuestFiles {
 
   explicit GuestFiles(const std::string& store) : catalogue_(store) {}
 
-  // One of these two is called before any other thread knows the guest. `ids` are those of this node's copies.
-  void adopt(const image::Image& image, std::span<const std::optional<FileId>> ids, Segments segments);
+  // One of these two is called before any other thread knows the guest. `ids` and `births` are those of this node's
+  // copies.
+  void adopt(const image::Image& image, std::span<const std::optional<FileId>> ids, std::span<const u64> births,
+             Segments segments);
   void inherit(const GuestFiles& parent, Pins pins);
 
   // Calls `use` with the catalogue locked.
@@ -33,17 +39,18 @@ class GuestFiles {
     return use(catalogue_);
   }
 
+  MappingGate& gate() { return gate_; }
+
   Pins pins() const;
   void set_pins(std::vector<image::Pin> list);
   // Returns where home may map that many bytes aside, or nothing if there is no room.
   std::optional<u64> reserve_pin(u64 bytes);
-  // `copy` identifies this node's copy of `file`. The pin's file index is filled in.
-  void add_pin(image::Pin pin, const image::File& file, FileId copy, bool is_paged = false);
+  // `copy` and `birth` identify this node's copy of `file`. The pin's file index is filled in.
+  void add_pin(image::Pin pin, const image::File& file, FileId copy, u64 birth, bool is_paged);
   // Returns true if touching the guest's memory may wait for home (paged_files.h). The event loop must not do so then.
   bool is_paging() const { return is_paging_; }
   // Returns where home maps these bytes of a paged file. This never waits for a thread that may be waiting for a page.
   std::optional<u64> paged_address(FileId file, u64 offset, u64 bytes) const;
-  bool is_paged(i32 file) const;
 
   // Home no longer maps the pin at this address.
   void drop_pin(u64 address);
@@ -65,6 +72,7 @@ class GuestFiles {
  private:
   void publish_paged_pins();
 
+  MappingGate gate_;
   Segments segments_;
   std::atomic<bool> is_paging_ = false;
   mutable std::mutex paged_mutex_;  // Protects paged_pins_.
@@ -76,7 +84,8 @@ class GuestFiles {
   std::set<i32> segment_fds_;
   std::set<i32> pinned_here_;  // add_pin() has made these entries of the catalogue, and reuses those without a pin.
   std::set<i32> spare_files_;
-  std::map<i32, FileId> paged_files_;  // The key is an index in the catalogue.
+  std::map<i32, FileId> paged_files_;  // The keys of these two are indexes in the catalogue.
+  std::map<i32, u64> births_;
   std::map<std::tuple<i32, dev_t, ino_t>, std::weak_ptr<const Fd>> copies_;
 };
 

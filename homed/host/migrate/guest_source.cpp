@@ -2,7 +2,6 @@
 #include "homed/host/migrate/guest_source.h"
 
 #include <fmt/format.h>
-#include <sys/syscall.h>
 
 #include "homed/host/coherence/borrowing.h"
 #include "homed/host/fault.h"
@@ -63,11 +62,7 @@ Expected<Snapshot> GuestSource::freeze() {
   } else if (guest_.signals->job_control().is_stopped_at_home()) {
     image = failure(kStopped);
   }
-  // What was mapped after the offer loses its pin before it is read.
-  const auto is_paged_and_late = [&](const image::Pin& pin) {
-    return offered_ && static_cast<size_t>(pin.file) >= offered_->files().size() && guest_.files.is_paged(pin.file);
-  };
-  if (image && std::ranges::any_of(image->pins, is_paged_and_late))
+  if (image && offered_ && !maps_only_offered_files(*image))
     image = failure(ErrorCode::busy, "busy: it has just mapped a file, try again");
   if (!image) {
     if (has_stopped_some)
@@ -80,32 +75,17 @@ Expected<Snapshot> GuestSource::freeze() {
   guest_.settle_files(threads_.front()->deputy);
   write_back_pages(guest_, threads_.front()->deputy);
   guest_.proc_files.settle(threads_.front()->deputy);
-  if (offered_) leave_out_unoffered_files(&*image);
+  if (offered_) fault_point("relay-captured");
   return Snapshot{std::move(*image), read_from(guest_.files.segments())};
 }
 
 bool GuestSource::has_memory_file() { return guest_.proc_files.has_memory_file(threads_.front()->deputy); }
 
-// What was mapped after the offer travels as memory, so home need not keep it aside.
-void GuestSource::leave_out_unoffered_files(image::Image* image) {
-  const std::vector<image::File>& offered = offered_->files();
-  for (image::Vma& vma : image->vmas) {
-    const auto i = static_cast<size_t>(vma.file);
-    const bool is_segment = (vma.flags & image::kSegment) != 0;
-    if (vma.file < 0 || (i < offered.size() && (is_segment || offered[i].size_bytes >= image->files[i].size_bytes)))
-      continue;
-    vma.kind = image::VmaKind::anonymous;
-    vma.file = -1;
-    vma.offset = 0;
-  }
-  std::erase_if(image->pins, [&](const image::Pin& pin) {
-    const bool dropped = static_cast<size_t>(pin.file) >= offered.size();
-    if (dropped && pin.aside()) threads_.front()->deputy.call(SYS_munmap, {pin.address, pin.bytes});
-    return dropped;
+// The mapping gate is closed since the offer, but mremap is not trapped and may have reached more of a file.
+bool GuestSource::maps_only_offered_files(const image::Image& image) const {
+  return std::ranges::equal(offered_->files(), image.files, [](const image::File& then, const image::File& now) {
+    return now.segment != image::File::Segment::no || page_up(then.size_bytes) >= now.size_bytes;
   });
-  image->header.pins = static_cast<u32>(image->pins.size());
-  guest_.files.set_pins(image->pins);
-  fault_point("relay-captured");
 }
 
 // A deputy answers only if it stays with this host. Otherwise it closes the link.

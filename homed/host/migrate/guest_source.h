@@ -47,7 +47,7 @@ class GuestSource final : public MoveSource {
   const Guest::Threads& threads() const { return threads_; }
 
  private:
-  void leave_out_unoffered_files(image::Image* image);
+  bool maps_only_offered_files(const image::Image& image) const;
 
   Guest& guest_;
   const EngineHead& engine_;

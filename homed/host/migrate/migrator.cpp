@@ -46,6 +46,8 @@ Expected<MoveFigures> Migrator::go_on(Guest& guest, const MoveTarget& to, u64 ma
 }
 
 Expected<MoveFigures> Migrator::move_on(Guest& guest, const MoveTarget& to, u64 may_grow_bytes) {
+  const MappingGate::Hold no_mappings = guest.files.gate().close();
+  if (!no_mappings) return failure(ErrorCode::busy, "busy: it is mapping a file, try again");
   // The next host could not tell an old change from none.
   std::optional<std::string> obstacle = check_copies(guest);
   if (!obstacle) obstacle = why_copies_cannot_move(guest);

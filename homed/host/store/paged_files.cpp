@@ -52,6 +52,8 @@ Fd PagedFiles::open(const struct stat& at_home, const Proof& proof) {
     version.name = reinterpret_cast<uintptr_t>(proof.name.get());
   const bool is_proven = proof.is_settled || proof.name;
   Fd oldest;  // It is closed without the lock, because the server may have to answer that.
+  // Only a version that is known by its name can be passed to drop_pages().
+  const auto turn = version.name != 0 ? std::unique_lock(dropping_) : std::unique_lock<std::mutex>();
   std::unique_lock lock(mutex_);
   const u64 number = numbers_.try_emplace(version, ++last_number_).first->second;
   File& file = files_[number];

@@ -95,6 +95,8 @@ class Births::Job {
     if (!is_thread()) parent_->may_leave_deputy_idle = false;  // Its children belong to this very thread.
     guest_.idle_deputies.end_all();                            // They count against home's limit of processes.
     if (!births_.await_port_(kHomedRestart)) return go_home("homed does not run on the node that it visits");
+    const MappingGate::Hold no_mappings = is_thread() ? nullptr : guest_.files.gate().close();
+    if (!is_thread() && !no_mappings) return go_home("it forks while another thread waits for a mapping");
     if (!is_thread() && guest_.held_files.may_have_unmapped()) guest_.held_files.release(parent_->deputy);
     if (!is_thread()) drop_kept_pages(guest_, parent_->deputy);
     if (!is_thread()) birth_->pins = guest_.files.pins();

@@ -76,8 +76,8 @@ Verdict dispatch(Request& request) {
     return unlike->result ? Verdict::answer(*unlike->result) : without_kernel(request);
   if (!request.guest().files.segments().empty())
     if (Verdict verdict = handlers::guard_segments(request); verdict.kind != Verdict::Kind::forward) return verdict;
-  for (const auto step :
-       {guard_shared_copies, handlers::release_unmapped_files, handlers::use_proc_file, cached::before_call})
+  for (const auto step : {handlers::pass_mapping_gate, guard_shared_copies, handlers::release_unmapped_files,
+                          handlers::use_proc_file, cached::before_call})
     if (Verdict verdict = step(request); verdict.kind != Verdict::Kind::forward) return verdict;
   const auto before = handlers_of(request.row.handler).before;
   return before != nullptr ? before(request) : Verdict::forward();

@@ -27,6 +27,7 @@ bool can_page_files(const Guest& guest);
 Verdict map_cached_file(Request& request);
 // This applies to every call, and has home let go of files that the guest has unmapped, if the call could tell.
 Verdict release_unmapped_files(Request& request);
+Verdict pass_mapping_gate(Request& request);
 Verdict madvise(Request& request);
 Verdict mbind(Request& request);
 Verdict membarrier(Request& request);

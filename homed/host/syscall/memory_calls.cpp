@@ -131,7 +131,7 @@ bool pin_file(const Request& request, const Mapping& mapping, const struct stat&
   else if (request.home.call(SYS_mmap, {at, plan.bytes, access, flags, mapping.fd, plan.offset}) !=
            static_cast<long>(at))
     return false;
-  files.add_pin({at, plan.bytes, plan.offset}, file, id, plan.is_paged);
+  files.add_pin({at, plan.bytes, plan.offset}, file, id, birth_of(copy->get()), plan.is_paged);
   return true;
 }
 
@@ -274,6 +274,17 @@ Verdict mmap(Request& request) {
   u64 fetched = 0;
   Verdict verdict = map_file(request, mapping, &fetched);
   return review_mapping(request, std::move(verdict), fetched, began);
+}
+
+// A call that finds the gate closed is issued again and again, so that signals and the freeze reach its thread.
+Verdict pass_mapping_gate(Request& request) {
+  constexpr std::chrono::milliseconds kLongestWait{5};
+  if (request.row.nr != SYS_mmap || Mapping(request).has(MAP_ANONYMOUS)) return Verdict::forward();
+  if (!request.may_block) return Verdict::needs_worker();
+  request.mapping_pass = request.guest().files.gate().pass(kLongestWait);
+  if (request.mapping_pass) return Verdict::forward();
+  request.thread.restart.kind = request.row.restart;
+  return Verdict::interrupt(false);
 }
 
 // Calls that the tracer injects during a move must not touch the pins.

@@ -1,12 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Large files that are mapped away from home are read page by page, and nobody can tell."""
+"""Files that are mapped away from home are paged or copied, and nobody can tell."""
 import os
 import random
 import signal
 import unittest
 from pathlib import Path
 
-from workers import Case
+from workers import SETTLED, Case
 
 MIB = 1 << 20
 MAP = "f = open('big', 'rb'); m = mmap.mmap(f.fileno(), 0, mmap.MAP_PRIVATE, 3); f.close()"
@@ -73,6 +73,47 @@ class Paging(Case):
         for worker in (self.native, self.away):
             worker.send("resource.setrlimit(resource.RLIMIT_CORE, (0, 0))", "m[3 << 20]")
             self.assertEqual(worker.process.wait(), -signal.SIGBUS)
+
+
+class OnwardMoves(Case):
+    """An image names mapped files by number, and the host names its copies by inode. Both are used again."""
+
+    MAPS = """
+def mapped(name):
+    with open(name, 'rb') as file: return mmap.mmap(file.fileno(), 0, mmap.MAP_PRIVATE, mmap.PROT_READ)
+def is_right(view, name):
+    with open(name, 'rb') as file, open('/proc/self/maps') as maps:
+        return view[:] == file.read() and name in maps.read()
+"""
+
+    def setUp(self):
+        super().setUp()
+        installed = sorted(Path(SETTLED).parent.glob("*.py"), key=os.path.getsize, reverse=True)
+        self.away.run(self.MAPS, f"names = {[str(path.resolve()) for path in installed[:100]]}")
+
+    def test_files_that_are_mapped_meanwhile_keep_their_bytes_and_names(self):
+        self.away.run("ballast = os.urandom(40 << 20)", "done, views = [], {}",
+                      "signal.signal(signal.SIGUSR1, lambda *_: done.append(1))",
+                      "fcntl.flock(open('d/f'), fcntl.LOCK_SH)",  # Home now hears of each unmapping at once.
+                      "[mapped(name) for name in names[:30]]", "del names[:30]")
+        self.away.send("while names and not done: views[name] = mapped(name := names.pop(0)); sum(range(500_000))")
+        self.away.move("node3")
+        os.kill(self.away.pid, signal.SIGUSR1)
+        self.away.receive()
+        for node in ("node3", "home"):
+            self.away.move(node)
+            self.assertEqual(self.away.run("[name for name in views if not is_right(views[name], name)]"), ["[]"])
+
+    def test_a_copy_is_not_taken_for_a_removed_one(self):
+        self.away.run("[mapped(name) for name in names[:30]]", "mapped('d/f')")
+        copies = list(Path(os.environ["OMIG_DIR"]).parent.glob("node2/**/contents/*"))
+        if not copies:
+            self.skipTest("installed files are not stored here")
+        for copy in copies:
+            copy.unlink()
+        self.away.run("views = {name: mapped(name) for name in names[30:]}")
+        self.away.move("node3")
+        self.assertEqual(self.away.run("[name for name in views if not is_right(views[name], name)]"), ["[]"])
 
 
 if __name__ == "__main__":
