@@ -70,7 +70,7 @@ struct Pin {
   u64 bytes = 0;
   u64 offset = 0;  // into the file
   i32 file = -1;
-  u32 reserved = 0;
+  enum class Type : u32 { unknown, private_copy, shared } type = Type::unknown;  // Earlier releases do not tell.
   // Still in the pins' range, where no attempt to come home has moved it from.
   bool aside() const { return address >= kPinsAddress && address < kPinsAddress + kPinsBytes; }
 };

@@ -2,6 +2,7 @@
 #include "lib/image/layout.h"
 
 #include <algorithm>
+#include <set>
 #include <utility>
 
 namespace omig::image {
@@ -12,7 +13,8 @@ bool special(const Vma& v) { return v.kind != VmaKind::anonymous && v.kind != Vm
 // Whether home's bytes at `h` stand for the same thing as the guest's at `g` (both cover the same range).
 bool same_backing(const Vma& h, const Vma& g) {
   if (h.kind != g.kind || (h.flags & kFileAtHome) != 0) return false;
-  return h.kind == VmaKind::anonymous || (h.file == g.file && h.offset == g.offset);
+  const bool same_type = ((h.flags | g.flags) & kSegment) != 0 || pin_type_of(h) == pin_type_of(g);
+  return h.kind == VmaKind::anonymous || (h.file == g.file && h.offset == g.offset && same_type);
 }
 
 // `v` is a piece of a mapping of the guest's that starts at `whole_start`.
@@ -37,7 +39,8 @@ std::vector<Edit> take_pins(std::vector<Pin>* pins, const Vma& g) {
   for (u64 done = 0; g.kind == VmaKind::file && done < g.bytes(); done += edits.back().bytes) {
     const u64 offset = g.offset + done;
     const auto covered = [&](const Pin& p) {
-      const bool has = p.file == g.file && offset - p.offset < p.bytes;
+      const bool has = p.file == g.file && offset - p.offset < p.bytes &&
+                       (p.type == Pin::Type::unknown || p.type == pin_type_of(g));
       return has ? std::min(p.offset + p.bytes - offset, g.bytes() - done) : 0;
     };
     const auto best = std::ranges::max_element(*pins, {}, [&](const Pin& p) { return std::pair(covered(p), ~p.bytes); });
@@ -99,11 +102,44 @@ std::vector<Pin> moved_pin(std::span<const Pin> pins, u64 from, u64 bytes, u64 t
       continue;
     }
     const u64 before = from - p.address, after = p.bytes - before - bytes;
-    if (before > 0) result.push_back({p.address, before, p.offset, p.file});
-    if (to != 0) result.push_back({to, bytes, p.offset + before, p.file});
-    if (after > 0) result.push_back({from + bytes, after, p.offset + before + bytes, p.file});
+    if (before > 0) result.push_back({p.address, before, p.offset, p.file, p.type});
+    if (to != 0) result.push_back({to, bytes, p.offset + before, p.file, p.type});
+    if (after > 0) result.push_back({from + bytes, after, p.offset + before + bytes, p.file, p.type});
   }
   return result;
+}
+
+void forget_backing(std::vector<Vma>* home, u64 start, u64 end) {
+  std::vector<Vma> result;
+  for (const Vma& v : *home) {
+    const u64 from = std::clamp(start, v.start, v.end), to = std::clamp(end, v.start, v.end);
+    if (v.start < from) result.push_back(slice(v, v.start, from));
+    if (from < to) result.push_back({.start = from, .end = to, .flags = kFileAtHome});
+    if (to < v.end) result.push_back(slice(v, to, v.end));
+  }
+  *home = std::move(result);
+}
+
+std::vector<Vma> moved_by_guest(const std::vector<Vma>& home, const std::vector<Vma>& guest,
+                                std::span<const Pin> pins) {
+  const auto file_slices = [](const std::vector<Vma>& vmas, const Edit& e) {
+    std::vector<Vma> slices;
+    const u64 end = e.start + e.bytes;
+    for (auto v = std::ranges::upper_bound(vmas, e.start, {}, &Vma::end); v != vmas.end() && v->start < end; ++v)
+      if (v->kind == VmaKind::file && (v->flags & kSegment) == 0)
+        slices.push_back(slice(*v, std::max(v->start, e.start), std::min(v->end, end)));
+    return slices;
+  };
+  std::set<i32> lacking;
+  std::vector<Vma> removed;
+  for (const Edit& e : plan_layout(home, guest, pins).edits) {
+    if (e.kind == EditKind::map_anonymous)
+      for (const Vma& v : file_slices(guest, e)) lacking.insert(v.file);
+    if (e.kind != EditKind::advise && e.kind != EditKind::protect)
+      std::ranges::copy(file_slices(home, e), std::back_inserter(removed));
+  }
+  std::erase_if(removed, [&](const Vma& v) { return !lacking.contains(v.file); });
+  return removed;
 }
 
 LayoutPlan plan_layout(const std::vector<Vma>& home, const std::vector<Vma>& guest, std::span<const Pin> pins,

@@ -41,6 +41,17 @@ struct LayoutPlan {
 LayoutPlan plan_layout(const std::vector<Vma>& home, const std::vector<Vma>& guest, std::span<const Pin> pins = {},
                        u64 unreserved_bytes = ~0ull);
 
+// Returns those parts of home's mappings that the plan would remove, although it lacks pins of their files. The guest
+// has moved them with mremap, and they can serve as pins once they lie aside.
+std::vector<Vma> moved_by_guest(const std::vector<Vma>& home, const std::vector<Vma>& guest, std::span<const Pin> pins);
+
+inline Pin::Type pin_type_of(const Vma& vma) {
+  return (vma.flags & kSharedReadOnly) != 0 ? Pin::Type::shared : Pin::Type::private_copy;
+}
+
+// Takes note that home no longer has what it has had in [start, end).
+void forget_backing(std::vector<Vma>* home, u64 start, u64 end);
+
 // The part of `vma` in [start, end).
 Vma slice(const Vma& vma, u64 start, u64 end);
 

@@ -129,6 +129,7 @@ constexpr Program kPrograms[] = {
     {.name = "memory_locked", .stays = "locked memory"},
     {.name = "memory_madvise"},
     {.name = "memory_map_at_once"},
+    {.name = "memory_mapping_model"},
     {.name = "memory_map_file_away"},
     {.name = "memory_map_what_changes"},
     {.name = "memory_own_file"},

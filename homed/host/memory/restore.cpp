@@ -256,11 +256,9 @@ void Restore::place(const image::Image& image, const std::vector<FilePlace>& fil
   leaves -= stays;
   for (const Range& r : leaves) ops.push_back(op(SYS_munmap, r.lower(), r.upper() - r.lower()));
   for (const image::Vma& v : image.vmas) {
-    // Nobody could write shipped pages into a shared mapping that is read-only: that one is memory here.
     const bool shared = (v.flags & (image::kSharedReadOnly | image::kSegment)) != 0;
     const FilePlace place = v.kind == image::VmaKind::file ? files[static_cast<size_t>(v.file)] : FilePlace::none;
-    if (place == FilePlace::there || place == FilePlace::segment || place == FilePlace::remote ||
-        (place == FilePlace::empty && !shared)) {
+    if (place != FilePlace::none) {
       const u64 sharing = shared ? MAP_SHARED : MAP_PRIVATE;
       ops.push_back(op(SYS_mmap, v.start, v.bytes(), v.prot, sharing | MAP_FIXED, static_cast<u64>(kCellFiles + v.file),
                        v.offset));
@@ -352,7 +350,11 @@ bool Restore::receive_pages(Conversation& from, const image::Image& image, const
     }
   };
   const PlaceRun place = [&](u64 kind, u64 address, std::span<const u8> bytes) {
-    if (kind == 0) {
+    // A shared mapping that is read-only takes its pages only through its file.
+    const auto v = std::ranges::upper_bound(image.vmas, address, {}, &image::Vma::end);
+    const bool is_shared = v != image.vmas.end() && v->kind == image::VmaKind::file &&
+                           (v->flags & image::kSharedReadOnly) != 0;
+    if (kind == 0 && !is_shared) {
       unprotect(address, address + bytes.size());
       return placer.place(address, bytes.data(), bytes.size());
     }

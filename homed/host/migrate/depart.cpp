@@ -57,8 +57,10 @@ enum class Attempt {
   first,
   later,
   frozen,  // The process cannot map more files, because it stands still from the offer on.
-  last,    // Mapped files that have changed since the offer are sent as anonymous memory.
+  last,    // The same, and mapped files that others have changed since are sent as anonymous memory.
 };
+
+bool stands_still(Attempt attempt) { return attempt == Attempt::frozen || attempt == Attempt::last; }
 
 // An installed file can be one too, if it was opened for writing. The look at the frozen process finds that, and the
 // move then begins anew.
@@ -85,7 +87,7 @@ class NativeSource final : public MoveSource {
     if (attempt_ != Attempt::first || std::ranges::any_of(maps, may_be_segment))
       if (auto checked = check_mappings(); !checked) return failure(checked.error());
     if (auto found = find_engine(&maps); !found) return failure(found.error());
-    if (attempt_ == Attempt::frozen && pause()) maps = read_maps(options_.pid);
+    if (stands_still(attempt_) && pause()) maps = read_maps(options_.pid);
     Mappings before = mappings_from(options_.pid, std::move(maps), &files_, facts_);
     if (before.refusal) return failure(*before.refusal);
     if (locked_bytes(read_file(proc_file(options_.pid, "status"))) != 0) files_.remote({.path = kLockedPath});
@@ -114,9 +116,9 @@ class NativeSource final : public MoveSource {
   Expected<> hold() override { return is_paused_ ? Expected<>() : process_.freeze(options_.pid, kFreezeLimit); }
 
   Expected<std::optional<WriteTracker>> track_writes(std::span<const Preparation> prepared) override {
-    unpause();
     WriteTracker tracker;
     if (!prepared.empty()) {
+      unpause();
       if (auto movable = OpenDescriptors(options_.pid).check_movable(); !movable) return named(movable.error());
       // Once we track writes, a userfaultfd of the program's own could not be told from ours.
       if (!has_checked_mappings_)
@@ -570,8 +572,8 @@ class NativeSource final : public MoveSource {
 }  // namespace
 
 // A file that is mapped between the offer and the freeze (a program that is just starting) is offered in the next
-// attempt. One that maps files all the time has the last one's bytes shipped as anonymous memory, and so have soon
-// those that somebody writes to all the time.
+// attempt. One that maps files all the time stands still for the last. Files that somebody writes to all the time are
+// then shipped as anonymous memory.
 Expected<MoveFigures> depart(const DepartOptions& options) {
   bool changed = false;
   for (u32 attempt = 1;; ++attempt) {
@@ -581,10 +583,10 @@ Expected<MoveFigures> depart(const DepartOptions& options) {
     const Attempt kind = is_last ? Attempt::last : attempt == 1 ? Attempt::first : retry;
     NativeSource source(options, kind);
     RemoteOptions remote = options.remote;
-    remote.freezes_at_once |= kind == Attempt::frozen;
+    remote.freezes_at_once |= stands_still(kind);
     RemoteDestination destination(options.to, remote);
     Expected<MoveFigures> moved = run_move(source, destination);
-    if (moved && kind == Attempt::frozen) moved->freeze_ms = moved->total_ms;
+    if (moved && stands_still(kind)) moved->freeze_ms = moved->total_ms;
     if (moved || attempt == kMoveAttempts) return moved;
     const Error& error = moved.error();
     if (error.code != ErrorCode::mappings_changed && error.code != ErrorCode::file_changed) return moved;

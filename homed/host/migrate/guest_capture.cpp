@@ -156,6 +156,7 @@ Expected<> add_mappings(Guest& guest, pid_t lead, image::Image* image) {
   });
   if (mappings.refusal) return failure(*mappings.refusal);
   image->vmas = std::move(mappings.vmas);
+  guest.held_files.update_home_layout();
   guest.remote.update_slots(image->vmas, &guest.home_memory.vmas);
   image->home_vmas = guest.home_memory.vmas;
   image->pins = guest.files.pins().list;

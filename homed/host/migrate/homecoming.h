@@ -161,7 +161,21 @@ class Homecoming {
         [&](wire::Type type, auto body) { return writer_.stage_frame(lead_->slot, type, body); });
   }
 
+  // A mapping for which this fails becomes anonymous memory.
+  void set_moved_mappings_aside() {
+    for (const image::Vma& v : image::moved_by_guest(home_.vmas, image_.vmas, pins_)) {
+      const u64 at = guest_.files.reserve_pin(v.bytes()).value_or(0);
+      if (at == 0 || writer_.call(SYS_mremap, {v.start, v.bytes(), v.bytes(), MREMAP_MAYMOVE | MREMAP_FIXED, at}) < 0)
+        continue;
+      writer_.try_call(SYS_madvise, {at, v.bytes(), MADV_DONTNEED});
+      pins_.push_back({at, v.bytes(), v.offset, v.file, image::pin_type_of(v)});
+      guest_.files.set_pins(pins_);
+      image::forget_backing(&home_.vmas, v.start, v.end);
+    }
+  }
+
   bool bring_memory(Error* reason, PageStatistics* statistics) {
+    if (!writer_.is_staging()) set_moved_mappings_aside();
     // Of what is staged nobody hears that home has refused it: there only the smallest home could refuse less than
     // this.
     constexpr u64 kSurelyThere = 1 << 30;

@@ -5,6 +5,7 @@
 
 #include "homed/host/process/guest.h"
 #include "homed/host/process/home_room.h"
+#include "lib/image/layout.h"
 #include "lib/os/proc.h"
 
 namespace omig::host {
@@ -16,6 +17,11 @@ void HeldFiles::adopt() {
 }
 
 void HeldFiles::inherit(const HeldFiles& parent) {
+  {
+    const std::lock_guard lock(parent.mutex_);
+    released_ = parent.released_;
+  }
+  update_home_layout();
   adopt();
   has_had_image_ = parent.has_had_image_.load();
   is_urgent_ = parent.is_urgent();
@@ -96,6 +102,8 @@ void HeldFiles::release_by(const std::function<bool(const Held&)>& unmap) {
     if (!unmap(held)) return;
     if (std::erase_if(original_, [&](const Held& each) { return each.address == held.address; }) == 0)
       guest_.files.drop_pin(held.address);
+    else
+      released_.push_back(held);
   }
   stamp_ = is_final && unconfirmed_.empty() ? stamp : 0;
 }
@@ -127,6 +135,13 @@ void HeldFiles::release_in_background() {
     unconfirmed_.push_back(held);
     return true;
   });
+}
+
+// The guest may have mapped the same file at the same place again.
+void HeldFiles::update_home_layout() {
+  const std::lock_guard lock(mutex_);
+  for (const Held& held : std::exchange(released_, {}))
+    image::forget_backing(&guest_.home_memory.vmas, held.address, held.address + held.bytes);
 }
 
 // Libraries stay mapped, so a program that loads many is told apart by its list of mappings, which grows.

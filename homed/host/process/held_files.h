@@ -50,6 +50,9 @@ class HeldFiles {
   // The same over the signal link, without waiting.
   void release_in_background();
 
+  // Enters in the frozen guest's home_memory which of those mappings home has given up.
+  void update_home_layout();
+
   // Counts a mapping that has cost so many bytes from home. Returns true if the guest has fetched more for short-lived
   // mappings than its return home would carry.
   bool count_fetch(u64 bytes, std::chrono::nanoseconds took);
@@ -79,7 +82,7 @@ class HeldFiles {
   std::atomic<u64> stamp_ = 0;  // The sizes of the guest's memory at the last look are in this; 0 asks for a look.
 
   mutable std::mutex mutex_;  // Protects the following fields.
-  std::vector<Held> original_;
+  std::vector<Held> original_, released_;
   std::vector<Held> unconfirmed_;  // These were unmapped over the signal link, which a thread's call can overtake.
   std::map<FileId, std::weak_ptr<const Fd>> coming_;
   Burst burst_;

@@ -131,7 +131,9 @@ bool pin_file(const Request& request, const Mapping& mapping, const struct stat&
   else if (request.home.call(SYS_mmap, {at, plan.bytes, access, flags, mapping.fd, plan.offset}) !=
            static_cast<long>(at))
     return false;
-  files.add_pin({at, plan.bytes, plan.offset}, file, id, birth_of(copy->get()), plan.is_paged);
+  const auto type = mapping.is_private() ? image::Pin::Type::private_copy : image::Pin::Type::shared;
+  files.add_pin({.address = at, .bytes = plan.bytes, .offset = plan.offset, .type = type}, file, id,
+                birth_of(copy->get()), plan.is_paged);
   return true;
 }
 
