@@ -161,8 +161,9 @@ class Homecoming {
         [&](wire::Type type, auto body) { return writer_.stage_frame(lead_->slot, type, body); });
   }
 
-  // A mapping for which this fails becomes anonymous memory.
-  void set_moved_mappings_aside() {
+  // Returns home's mappings afterwards. One for which this fails becomes anonymous memory.
+  std::vector<image::Vma> set_moved_mappings_aside() {
+    std::vector<image::Vma> left = home_.vmas;
     for (const image::Vma& v : image::moved_by_guest(home_.vmas, image_.vmas, pins_)) {
       const u64 at = guest_.files.reserve_pin(v.bytes()).value_or(0);
       if (at == 0 || writer_.call(SYS_mremap, {v.start, v.bytes(), v.bytes(), MREMAP_MAYMOVE | MREMAP_FIXED, at}) < 0)
@@ -170,17 +171,19 @@ class Homecoming {
       writer_.try_call(SYS_madvise, {at, v.bytes(), MADV_DONTNEED});
       pins_.push_back({at, v.bytes(), v.offset, v.file, image::pin_type_of(v)});
       guest_.files.set_pins(pins_);
-      image::forget_backing(&home_.vmas, v.start, v.end);
+      image::forget_backing(&left, v.start, v.end);
     }
+    if (!writer_.is_staging()) home_.vmas = left;
+    return left;
   }
 
   bool bring_memory(Error* reason, PageStatistics* statistics) {
-    if (!writer_.is_staging()) set_moved_mappings_aside();
+    const std::vector<image::Vma> at_home = set_moved_mappings_aside();
     // Of what is staged nobody hears that home has refused it: there only the smallest home could refuse less than
     // this.
     constexpr u64 kSurelyThere = 1 << 30;
     const u64 unreserved = writer_.is_staging() ? std::min(unreserved_bytes(), kSurelyThere) : unreserved_bytes();
-    plan_ = image::plan_layout(disk_.before(home_.vmas, home_.copy.areas), image_.vmas, pins_, unreserved);
+    plan_ = image::plan_layout(disk_.before(at_home, home_.copy.areas), image_.vmas, pins_, unreserved);
     for (const image::Edit& e : plan_.edits) {
       if (e.kind != image::EditKind::protect && e.kind != image::EditKind::advise)
         home_.copy.forget(Range(e.start, e.start + e.bytes));
