@@ -72,6 +72,12 @@ TINY_TASKS = """import multiprocessing
 def work(n): return sum(range(n %% 500))
 with multiprocessing.get_context("fork").Pool(4) as pool: print(sum(pool.imap_unordered(work, range(%d))))
 """
+LOGGERS = """import multiprocessing
+def work(n):
+    with open(f"{n}.out", "w", buffering=1) as log:
+        for step in range(%d): print(step, sum(range(15_000)), file=log)
+with multiprocessing.get_context("fork").Pool(4) as pool: pool.map(work, range(4), 1)
+"""
 CONFIGURE_AC = "AC_INIT(job, 1)\nLT_INIT\nAC_CHECK_FUNCS(fork mmap)\nAC_CONFIG_HEADERS(config.h)\nAC_OUTPUT\n"
 
 
@@ -154,6 +160,9 @@ class Inputs:
     def tiny_tasks(self) -> None:
         (self.directory / "job.py").write_text(TINY_TASKS % self.count(50_000))
 
+    def loggers(self) -> None:
+        (self.directory / "job.py").write_text(LOGGERS % self.count(8000))
+
     def tree(self) -> None:
         for folder in self.paths("tree/%d", 1000):
             folder.mkdir(parents=True)
@@ -216,6 +225,7 @@ PINNED = {
     "pinned-lame": Job(Inputs.sounds, "ls *.wav | xargs -P8 -n1 lame --quiet", "*.mp3"),
     "pinned-flac": Job(Inputs.sounds, "ls *.wav | xargs -P8 -n1 flac --silent -8 -e", "*.flac"),
     "pinned-bzip2": Job(Inputs.sounds, "ls *.wav | xargs -P8 -n1 bzip2", "*.bz2"),
+    "loggers": Job(Inputs.loggers, "python3 job.py", "*.out"),
     "git": Job(Inputs.repository, "git clone -q --no-local origin copy && git -C copy gc -q", "copy/*.txt"),
     "configure": Job(Inputs.configure, "./configure -q", "config.h"),
     # These three have a queue at home, but make too many calls to gain from another node.
