@@ -64,11 +64,17 @@ class Parent:
                                  stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
         self.pid = int(self.ask("os.getpid()"))
 
-    def ask(self, line: str) -> str:
-        assert self.process.stdout
+    def send(self, line: str) -> None:
         self.workers += line.count("worker()")
         print(line, file=self.process.stdin, flush=True)
+
+    def receive(self) -> str:
+        assert self.process.stdout
         return self.process.stdout.readline().strip()
+
+    def ask(self, line: str) -> str:
+        self.send(line)
+        return self.receive()
 
     def move(self, where: str, *at_stops: str | Callable[[], object]) -> bool:
         """Evaluates or calls the next of `at_stops` whenever a mover or a host stands at its fault point."""
@@ -111,14 +117,14 @@ class Case(unittest.TestCase):
 class GivenUp(Case):
     def test_the_move_begins_anew(self) -> None:
         for point in ("tracked", "before-freeze"):
-            # The fourth attempt is the last. It sends a new library as plain memory, and fails for a semaphore.
-            for mapping, times, node in (("semaphore", 1, "node2"), ("library", 4, "node2"), ("semaphore", 4, "node1")):
+            # The fourth attempt is the last. The program stands still for all of it, so it succeeds.
+            for mapping, times in (("semaphore", 1), ("library", 3), ("semaphore", 3)):
                 lab = self.lab_with(1, point + ":stop")
                 parent = Parent(lab)
                 parent.move("node2", *[f"{mapping}(), worker()"] * times)
                 log = (lab[1].dir / "host.log").read_text()
-                self.assertEqual(log.count(f"the move of {parent.pid} to node2 begins anew"), min(times, 3))
-                self.assert_workers_end_well(parent, node)
+                self.assertEqual(log.count(f"the move of {parent.pid} to node2 begins anew"), times)
+                self.assert_workers_end_well(parent, "node2")
                 self.doCleanups()
 
     def test_the_move_breaks(self) -> None:
@@ -143,7 +149,13 @@ class GivenUp(Case):
         parent = Parent(self.lab_with(3, "arrive-round:stop"))
         parent.ask("semaphore()")
         self.assertTrue(parent.move("node2"))
-        self.assertTrue(parent.move("node3", "library(), worker(), library()"))
+
+        def fork_and_map() -> None:
+            parent.ask("worker()")
+            parent.send("library(), worker(), library()")  # Mapping a file waits for the end of the move.
+
+        self.assertTrue(parent.move("node3", fork_and_map))
+        self.assertEqual(parent.receive(), "(None, None, None)")
         self.assert_workers_end_well(parent, "node3")
 
     def test_parent_and_child_tell_of_a_host_that_dies_during_the_fork(self) -> None:
