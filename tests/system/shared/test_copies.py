@@ -1,7 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Guests that map new files shared, for reading. These tests run on node 1 of a lab, and play the writer."""
 import itertools
-import json
 import os
 import random
 import shutil
@@ -152,19 +151,23 @@ class WatchedReplicas(NewCopies):
 
 @unittest.skipUnless(os.access("/dev/fuse", os.R_OK | os.W_OK), "files cannot be paged without /dev/fuse")
 class PagedCopies(NewFileCase):
-    def page_faults(self) -> int:
-        waits = json.loads(run(OMCTL, "why", self.process.pid, "--json")[1])["waits"]
-        return sum(wait["count"] for wait in waits if wait["call"] == "a page fault")
+    def sent_bytes(self) -> int:
+        """A reader that the stream stays ahead of never waits, so its waits do not show what it was sent."""
+        rows = Path("/proc/net/dev").read_text().partition("eth0:")[2]
+        if not rows:
+            self.skipTest("the nodes of this lab have no links of their own")
+        return int(rows.split()[8])
 
     def test_later_mappings_bring_nothing(self) -> None:
         self.start_reader(LARGE)
+        untouched = self.sent_bytes()
         self.assert_reads()
-        before = self.page_faults()
-        self.assertGreater(before, 0)
+        before = self.sent_bytes()
+        self.assertGreater(before - untouched, LARGE / 2)
         for offset in (1 << 16, 4096, 0):
             self.tell(f"memory.close(); memory = map_it(path, {offset})")
             self.assert_reads(offset)
-        self.assertEqual(self.page_faults(), before)
+        self.assertLess(self.sent_bytes() - before, LARGE / 10)  # An open asks for the file's start, in case.
         self.assert_away()
 
     def test_a_file_may_be_deleted_before_it_is_unmapped(self) -> None:
