@@ -112,9 +112,15 @@ StreamUse stream_use_of(const Process& p, bool keeps_sleeping, const Answer& io)
   return keeps_sleeping || reads_often(p.pid, io) ? StreamUse::busy_stage : StreamUse::stage;
 }
 
+u64 sleeps_in(const std::string& status) {
+  return leading_integer<u64>(status_field(status, "voluntary_ctxt_switches"));
+}
+
 void note_steadiness(Process& p, const Answer& io) {
   const bool runs_here = p.state == 'R' && p.where == Where::home;
-  const auto before = std::exchange(p.sleeps, runs_here ? std::optional(sleeps_of(p.pid)) : std::nullopt);
+  const std::string status = runs_here ? read_file(proc_file(p.pid, "status")) : "";
+  if (runs_here) p.preemptions.sample(p.pid, status, p.cpu_ms);
+  const auto before = std::exchange(p.sleeps, runs_here ? std::optional(sleeps_in(status)) : std::nullopt);
   p.is_steady = runs_here && before == p.sleeps;
   if (p.is_steady) p.meter.note_steady_thread();
   constexpr u64 kFewSleeps = 8;  // So many may come from its start.
@@ -139,9 +145,7 @@ bool is_young_stage(const Process& p) {
   return p.stream_use == StreamUse::busy_stage || (!p.is_steady && !p.is_worker);
 }
 
-u64 sleeps_of(pid_t pid) {
-  return leading_integer<u64>(status_field(read_file(proc_file(pid, "status")), "voluntary_ctxt_switches"));
-}
+u64 sleeps_of(pid_t pid) { return sleeps_in(read_file(proc_file(pid, "status"))); }
 
 double runnable_threads(pid_t pid, const ProcStat& stat) {
   if (stat.threads <= 1) return stat.state == 'R' ? 1 : 0;

@@ -20,6 +20,7 @@
 
 #include "homed/process/onlooker.h"
 #include "homed/process/pid_scanner.h"
+#include "homed/process/preemptions.h"
 #include "homed/process/proc.h"
 #include "homed/process/stay.h"
 #include "lib/cluster/job.h"
@@ -63,6 +64,7 @@ struct Process {
   std::optional<u64> sleeps;    // Of its first thread, if the last sample found that runnable at home.
   std::optional<u64> sleeps_summed;  // `sleep_sum` has them up to here, if it has one thread and has not moved since.
   bool is_steady = false;       // That thread has not slept between the last two samples.
+  ClientPreemptions preemptions;
   StreamUse stream_use = StreamUse::none;
   bool is_worker = false;       // It has siblings of its name, and one of them all has computed steadily.
   i64 forked_ms = 0;       // Our clock when its latest child was found.
@@ -147,6 +149,7 @@ class Processes {
   // Returns the CPUs that all but short programs have used at home, over the scans since the last call.
   double take_computing_cpus();
   std::map<pid_t, Process>& all() { return processes_; }
+  const std::map<pid_t, Process>& all() const { return processes_; }
   cluster::DecaySettings decay;  // how fast what processes did is forgotten
   // The monitor sets these. The first is called for each program that starts or is found, and the second by ended().
   std::function<void(const Process&, const ProcStat&, const std::string& environment)> on_found;

@@ -76,6 +76,13 @@ bool has_own_output_pipe(pid_t pid, pid_t parent) {
   return !pipe.empty() && pipe != pipe_behind(proc_file(parent, "fd/1"));
 }
 
+bool has_own_socket(pid_t pid) {
+  constexpr int kMostDescriptors = 32;
+  for (int fd = STDERR_FILENO + 1; fd < kMostDescriptors; ++fd)
+    if (kind_behind(proc_file(pid, "fd/") + std::to_string(fd)) == FileKind::socket) return true;
+  return false;
+}
+
 // Build tools give each job a pipe for its few messages.
 bool feeds_stream(pid_t pid, const Answer& io) {
   constexpr u64 kLeastBytes = 256 << 10;

@@ -14,6 +14,15 @@ namespace {
 // Sockets and locks in shared memory show in no count of reads and writes, but their users keep sleeping.
 constexpr double kWaitsPerSleep = 3;
 
+// Deputies preempt whatever runs. That must not keep a computing process on the home that they make busy.
+double waits_of_client(const Daemon& d, const Process& p, double cpu) {
+  double waits = p.threads == 1 ? p.preemptions.per_cpu_s() : 0;
+  if (waits == 0) return 0;
+  for (const auto& [pid, other] : d.processes.all())
+    if (other.where == Where::away) waits -= other.calls_per_s / cpu;
+  return waits;
+}
+
 double counted_waits(const Process& p, const cluster::Program* known, const cluster::Calls& seen,
                      const cluster::Candidate& c) {
   if (p.moves > 0) {  // It may have turned to other work since, so it is tried again, ever more seldom.
@@ -38,6 +47,7 @@ cluster::Calls calls_lately(const Daemon& d, const Process& p) {
   calls.local = std::max(calls.local, p.system_calls_per_s);
   calls.waits =
       std::max(calls.waits, kWaitsPerSleep * p.sleep_sum.per_s(now_ms(), p.job.decay, d.processes.decay) / cpu);
+  calls.waits = std::max(calls.waits, waits_of_client(d, p, cpu));
   // The child of a guest is born twice, and comes home to execute its program. That costs as much as this many waits.
   constexpr double kWaitsPerChild = 60;
   calls.waits += 1000 * kWaitsPerChild * p.children / static_cast<double>(std::max<u64>(p.cpu_ms, 10));

@@ -20,8 +20,7 @@ def why(program): return str(homed({"op": "why", "pid": program.pid}))
 )py";
 
 // The program that computes shows that the scheduler has been looking for something to move.
-TEST(SlowAway, WorkersThatKeepSendingMessagesStayAtHome) {
-  Lab lab(3, {"--balance", "--cpu", "40", "--delay", "0.5"});
+void expect_messengers_to_stay(Lab&& lab) {
   EXPECT_EQ(output_of(lab, kScripts + R"py(
 script = "pipe R, W; while (1) { syswrite W, 'task'; sysread R, $_, 4; 1 for 1 .. 1e4 }"
 over_socket = """$task = 'task'; socketpair A, B, 1, 1, 0;
@@ -35,6 +34,13 @@ assert all(each["moves"] == 0 for each in processes().values() if "task" in each
 )py"),
             "");
 }
+
+TEST(SlowAway, WorkersThatKeepSendingMessagesStayAtHome) {
+  expect_messengers_to_stay(Lab(3, {"--balance", "--cpu", "40", "--delay", "0.5"}));
+}
+
+// On one core the server preempts the client, which then never sleeps.
+TEST(SlowAway, SoTheyDoOnOneCore) { expect_messengers_to_stay(Lab(2, {"--balance", "--pin", "1", "--delay", "0.5"})); }
 
 // Its home is busier than the node on which it is alone.
 TEST(SlowAway, ALaggingGuestReturnsToABusyHomeAndKeepsItsSiblingsThere) {
