@@ -27,25 +27,12 @@ struct LoadedObject {
   u64 rest[9];  // NOLINT(modernize-avoid-c-arrays): There is no C++ library here.
 } c_library;
 
-// The function whose place a wrapper has taken. Before glibc 2.33 some do not exist, and neither do they in musl.
-template <typename Function>
-struct Next {
-  const char* const name;
-  Function* function = nullptr;
-  bool is_looked_up = false;
+// Another library that wraps the function must see every call.
+bool is_glibcs(const auto& next) {
+  return reinterpret_cast<u64>(next.function) - c_library.start < c_library.end - c_library.start;
+}
 
-  // Another library's constructor may call a wrapper before ours has run.
-  Function* get() {
-    if (!__atomic_load_n(&is_looked_up, __ATOMIC_ACQUIRE)) {
-      find_next(&function, name);
-      __atomic_store_n(&is_looked_up, true, __ATOMIC_RELEASE);
-    }
-    return function;
-  }
-  // Another library that wraps the function must see every call.
-  bool is_glibcs() const { return reinterpret_cast<u64>(function) - c_library.start < c_library.end - c_library.start; }
-};
-
+// Before glibc 2.33 some of these do not exist, and neither do they in musl.
 Next<long(int, void*, u64)> next_read{"read"};
 Next<int(int)> next_close{"close"}, next_isatty{"isatty"};
 Next<long(int, long, int)> next_lseek{"lseek"}, next_lseek64{"lseek64"};
@@ -61,10 +48,24 @@ bool is_accessible(const void* memory, u64 bytes, u64 advice) {
   return bytes == 0 || is_beside_frame || sys(__NR_madvise, page, length, advice) == 0;
 }
 
-bool copy_out(void* to, const volatile u8* from, u64 bytes) {
-  if (!is_accessible(to, bytes, direct::kPopulateWrite)) return false;
+void copy(void* to, const volatile u8* from, u64 bytes) {
   asm volatile("rep movsb" : "+D"(to), "+S"(from), "+c"(bytes) : : "memory");
-  return true;
+}
+
+// A call that fails to commit may then return fewer bytes, or an error, and must have left the rest of its buffer
+// alone. So an answer waits here for the commit. A thread or handler that finds this in use takes the usual way.
+u8 staged[direct::DelegationArea::kWindowBytes];  // NOLINT(modernize-avoid-c-arrays): There is no C++ library here.
+bool is_staging;
+
+bool copy_out(void* to, const volatile u8* from, u64 bytes, const auto& commit) {
+  if (bytes > sizeof staged || !is_accessible(to, bytes, direct::kPopulateWrite) ||
+      __atomic_test_and_set(&is_staging, __ATOMIC_ACQUIRE))
+    return false;
+  copy(staged, from, bytes);
+  const bool is_committed = commit();
+  if (is_committed) copy(to, staged, bytes);
+  __atomic_clear(&is_staging, __ATOMIC_RELEASE);
+  return is_committed;
 }
 
 // One call on the delegated file. What is read from `file` meanwhile counts only if commit() succeeds.
@@ -95,7 +96,7 @@ class Transaction {
 
 bool stat_directly(int fd, void* status) {
   Transaction call(fd);
-  return call.is_whole() && copy_out(status, call.file.status, direct::kStatusBytes) && call.commit();
+  return call.is_whole() && copy_out(status, call.file.status, direct::kStatusBytes, [&] { return call.commit(); });
 }
 
 // It reads only the page on which `path` begins.
@@ -112,7 +113,8 @@ bool stat_directly(const char* path, void* status) {
     return false;
   for (const volatile direct::DelegatedName& name : delegation_area().names)
     if (const u64 serial = name.serial; serial != 0 && is_same_path(path, name))
-      return copy_out(status, name.status, direct::kStatusBytes) && name.serial == serial && has_delegation_area();
+      return copy_out(status, name.status, direct::kStatusBytes,
+                      [&] { return name.serial == serial && has_delegation_area(); });
   return false;
 }
 
@@ -121,14 +123,14 @@ long stat_by_kernel(const char* path, void* status) { return result(sys(__NR_sta
 
 // Programs that were built for a glibc before 2.33 also pass the version of their struct.
 int stat_with(auto& next, auto file, void* status, auto... version) {
-  if (next.is_glibcs() && ((version == 1) && ...) && stat_directly(file, status)) return 0;
+  if (is_glibcs(next) && ((version == 1) && ...) && stat_directly(file, status)) return 0;
   return next.get() != nullptr ? next.function(version..., file, status)
                                : static_cast<int>(stat_by_kernel(file, status));
 }
 
 long seek_with(decltype(next_lseek)& next, int fd, long distance, int whence) {
   constexpr int kFromCurrent = 1;
-  if (Transaction call(fd); call.is_whole() && distance == 0 && whence == kFromCurrent && next.is_glibcs())
+  if (Transaction call(fd); call.is_whole() && distance == 0 && whence == kFromCurrent && is_glibcs(next))
     if (const u64 offset = call.file.offset + call.bytes_read(); call.commit()) return static_cast<long>(offset);
   return next.get() != nullptr ? next.function(fd, distance, whence) : result(sys(__NR_lseek, fd, distance, whence));
 }
@@ -155,7 +157,8 @@ long read_directly(int fd, void* bytes, u64 count) {
   if (pthread_testcancel != nullptr) pthread_testcancel();
   const u64 left = call.file.bytes - call.bytes_read(), taken = count < left ? count : left;
   if (taken < count && !(call.is_whole() && call.file.has_end != 0)) return -1;
-  return call.is_valid() && copy_out(bytes, delegation_area().window + call.bytes_read(), taken) && call.commit(taken)
+  return call.is_valid() && copy_out(bytes, delegation_area().window + call.bytes_read(), taken,
+                                     [&] { return call.commit(taken); })
              ? static_cast<long>(taken)
              : -1;
 }
@@ -170,7 +173,7 @@ long read(int fd, void* bytes, u64 count) {
 }
 
 int close(int fd) {
-  if (Transaction call(fd); call.is_whole() && next_close.is_glibcs()) {
+  if (Transaction call(fd); call.is_whole() && is_glibcs(next_close)) {
     pthread_testcancel();
     if (call.commit_close()) return 0;
   }
@@ -179,7 +182,7 @@ int close(int fd) {
 
 int isatty(int fd) {
   constexpr u64 kGetWindowSize = 0x5413;
-  if (Transaction call(fd); call.is_whole() && next_isatty.is_glibcs() && call.commit()) {
+  if (Transaction call(fd); call.is_whole() && is_glibcs(next_isatty) && call.commit()) {
     result(-ENOTTY);
     return 0;
   }

@@ -24,7 +24,7 @@ using engine::sys;
 
 constexpr i64 kNsPerSecond = 1'000'000'000;
 
-long (*next_write)(int, const void*, u64);
+Next<long(int, const void*, u64)> next_write{"write"};
 i64 sleeps_when_asked;
 
 bool has_guest_page() { return guest_page != nullptr && guest_page->anchor_magic == 0; }
@@ -60,7 +60,7 @@ long result(long ret) {
 // The page is mapped at home too, so that looking at it takes no system call.
 void prepare_direct_calls() {
   constexpr u64 kReadWrite = 3, kPrivateAnonymousFixedNoReplace = 0x100022;
-  find_next(&next_write, "write");
+  next_write.get();
   find_stdio_functions();
   find_realpath();
   find_raise();
@@ -123,7 +123,7 @@ bool has_one_thread() { return &__libc_single_threaded != nullptr && __libc_sing
 
 // Another library that wraps `write` must see every call.
 long write_directly(int fd, const void* bytes, u64 count) {
-  if (!has_write_channel(fd) || count - 1 >= direct::kMostBytes || next_write != __write ||
+  if (!has_write_channel(fd) || count - 1 >= direct::kMostBytes || next_write.function != __write ||
       pthread_testcancel == nullptr)
     return 0;
   pthread_testcancel();
@@ -131,11 +131,10 @@ long write_directly(int fd, const void* bytes, u64 count) {
   return sent > 0 || !can_be_repeated(sent) ? result(sent) : 0;
 }
 
-// Another library's constructor may call this before ours has run.
 extern "C" [[gnu::visibility("default")]] long write(int fd, const void* bytes, u64 count) {
-  if (next_write == nullptr) find_next(&next_write, "write");
   if (const long written = write_directly(fd, bytes, count); written != 0) return written;
-  return next_write != nullptr ? next_write(fd, bytes, count) : result(sys(__NR_write, fd, addr(bytes), count));
+  return next_write.get() != nullptr ? next_write.function(fd, bytes, count)
+                                     : result(sys(__NR_write, fd, addr(bytes), count));
 }
 
 }  // namespace omig

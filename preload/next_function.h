@@ -26,4 +26,20 @@ void find_next(Function* function, const char* name, const char* version = nullp
   *function = reinterpret_cast<Function>(found);
 }
 
+// Another library's constructor may call a wrapper before ours has run, so this looks the function up at need.
+template <typename Function>
+struct Next {
+  const char* const name;
+  Function* function = nullptr;
+  bool is_looked_up = false;
+
+  Function* get() {
+    if (!__atomic_load_n(&is_looked_up, __ATOMIC_ACQUIRE)) {
+      find_next(&function, name);
+      __atomic_store_n(&is_looked_up, true, __ATOMIC_RELEASE);
+    }
+    return function;
+  }
+};
+
 }  // namespace omig

@@ -11,6 +11,8 @@ from pathlib import Path
 from test_direct import Direct
 from workers import until
 
+RACING_READS = Path(__file__).resolve().with_name("racing_reads.c")
+
 
 class DelegatedReads(Direct):
     def setUp(self) -> None:
@@ -153,6 +155,11 @@ class DelegatedFiles(Delegated):
     def test_a_reader_that_polls_the_end_sees_more(self) -> None:
         self.assertEqual(self.change_while_it_waits("fd = fresh(); os.read(fd, 5)",
                                                     "while not (got := os.read(fd, 9)): pass", "got"), "b'more'")
+
+    def test_a_read_that_loses_its_bytes_to_a_thread_leaves_its_buffer_alone(self) -> None:
+        subprocess.run(["gcc", "-shared", "-fPIC", "-pthread", RACING_READS, "-o", "race.so"], check=True)
+        Path("raced").write_bytes(b"x" * 16000)
+        self.assertEqual(self.once("ctypes.CDLL('./race.so').count_spoiled_buffers(b'raced', 3000)"), ["0"])
 
     def test_another_wrapper_sees_every_call(self) -> None:
         source = """int closes; long syscall(long, ...); int close(int fd) { ++closes; return syscall(3, fd); }"""
