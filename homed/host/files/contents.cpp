@@ -28,6 +28,13 @@ Block read_block(int fd, u64 at, u64 size) {
   return pread(fd, block->data(), block->size(), static_cast<off_t>(at)) == std::ssize(*block) ? block : nullptr;
 }
 
+std::vector<std::string_view> Contents::Range::pieces_in(const Blocks& blocks) const {
+  std::vector<std::string_view> pieces;
+  for (u64 done = 0; const Block& block : blocks)
+    done += pieces.emplace_back(std::string_view(*block).substr((at + done) % kBlockBytes, bytes - done)).size();
+  return pieces;
+}
+
 // The cache is locked.
 void Contents::request(NameNode& file, u64 from, u64 to) {
   const auto is_missing = [&](u64 number) {

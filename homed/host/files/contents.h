@@ -16,6 +16,9 @@ class Contents {
   struct Range {
     u64 at = 0, bytes = 0;  // These lie within the file.
     u64 ahead = 0;          // So many more are likely to be read next.
+
+    // Returns the range's bytes in the blocks that read() has returned for it. Those may end earlier.
+    std::vector<std::string_view> pieces_in(const Blocks& blocks) const;
   };
 
   Contents(NameCache* cache, HomeTid pid, std::string store, std::string node, Prefetcher& prefetcher)

@@ -42,8 +42,8 @@ std::vector<u8> read_from_cache(Guest& guest, const PagedRead& request) {
   guest.calls.count_waits("a page fault", waits_of_this_thread);
   if (!blocks) return {};
   std::vector<u8> bytes(request.bytes);
-  for (u64 done = 0; const Block& block : *blocks)
-    done += block->copy(reinterpret_cast<char*>(&bytes[done]), range.bytes - done, (range.at + done) % kBlockBytes);
+  for (u64 done = 0; const std::string_view piece : range.pieces_in(*blocks))
+    done += piece.copy(reinterpret_cast<char*>(&bytes[done]), piece.size());
   return bytes;
 }
 

@@ -82,13 +82,10 @@ void delegate_file(const Request& request, HomeFd fd, const Walk& walk, Contents
   }
   Delegation::Grant grant{.fd = fd,
                           .offset = next.at,
+                          .pieces = next.pieces_in(*blocks),
                           .status = stat_of(walk.attributes.status),
                           .is_whole = may_delegate_status(request, walk),
                           .knowledge = request.knowledge};
-  for (u64 done = 0; const Block& block : *blocks) {
-    grant.pieces.push_back(std::string_view(*block).substr((next.at + done) % kBlockBytes, next.bytes - done));
-    done += grant.pieces.back().size();
-  }
   const auto file = cache.descriptors.find(fd);
   if (file && file->name.lock() == walk.node && cache.descriptors.delegate(file, std::move(grant)))
     cache.contents.note_delegation(*walk.node, delegation);

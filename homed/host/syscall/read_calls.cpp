@@ -44,8 +44,7 @@ Verdict read_stable(Request& request, const FilePtr& file, const NodePtr& node, 
   if (!blocks) return Verdict::forward();
   return hand_out(request, file, range, [&](GuestAddr to) {
     for (u64 done = 0; blocks && done < range.bytes; blocks = part_at(done)) {
-      for (const Block& block : *blocks) {
-        const auto bytes = std::string_view(*block).substr((range.at + done) % kBlockBytes, range.bytes - done);
+      for (const std::string_view bytes : Contents::Range{range.at + done, range.bytes - done}.pieces_in(*blocks)) {
         if (!request.memory.write(to + done, bytes.data(), bytes.size())) return false;
         done += bytes.size();
       }
