@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 host_sources = files(
   'store/files.cpp',
+  'memory/copy_gaps.cpp',
   'memory/guest_files.cpp',
   'syscall/procfs_text.cpp',
   'host.cpp',
@@ -141,6 +142,7 @@ host_sources = files(
   'process/pin_reads.cpp',
   'coherence/copy_checks.cpp',
   'process/jvm_counters.cpp',
+  'sandbox/address_filter.cpp',
   'sandbox/guest_template.cpp',
   'migrate/families.cpp',
   'ptrace/call_watch.cpp',

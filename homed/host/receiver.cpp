@@ -225,8 +225,8 @@ Expected<> Receiver::find_files(const nlohmann::json& versions) {
     if (!files_[i]) files_[i] = empty_copy(offered[i].size_bytes);
     struct stat status {};
     const bool known = fstat(files_[i].get(), &status) == 0;
-    arrived_.file_ids.push_back(known ? std::optional(id_in_maps(files_[i].get(), status)) : std::nullopt);
-    arrived_.file_births.push_back(birth_of(files_[i].get()));
+    arrived_.files.ids.push_back(known ? std::optional(id_in_maps(files_[i].get(), status)) : std::nullopt);
+    arrived_.files.births.push_back(birth_of(files_[i].get()));
   }
   return {};
 }
@@ -251,7 +251,7 @@ Expected<std::vector<FilePlace>> Receiver::place_files() {
       places.push_back(FilePlace::remote);
     } else if (image.files[i].segment != image::File::Segment::no) {
       if (!files_[i]) return failure("the target cannot allocate its shared memory");
-      arrived_.segments[static_cast<i32>(i)] = std::move(files_[i]);
+      arrived_.files.segments[static_cast<i32>(i)] = std::move(files_[i]);
       places.push_back(FilePlace::segment);
     } else {
       if (files_[i] && ends[i] < image.files[i].size_bytes &&
@@ -315,17 +315,18 @@ Expected<> Receiver::restore() {
     return failure("the target received a malformed image of it; see host.log there");
   const Expected<std::vector<FilePlace>> places = place_files();
   if (!places) return failure(places.error());
-  merge_equal_files(arrived_.file_ids, &image);
+  merge_equal_files(arrived_.files.ids, &image);
   restore_.place(image, *places);
   fault_point("arrive-placed");
   Ranges guards;
-  if (!restore_.receive_pages(source_, image, arrived_.segments, files_, &guards)) return page_failure();
+  if (!restore_.receive_pages(source_, image, arrived_.files.segments, files_, &guards)) return page_failure();
+  arrived_.files.gaps = restore_.copy_gaps();
   if (auto armed = arm_borrowed_views(); !armed) return armed;
   // A guest can do without replicas, so a node without userfaultfd takes it all the same.
   const auto is_shared = [](const image::File& file) {
     return file.segment == image::File::Segment::remote && file.path != kLockedPath;
   };
-  if (std::ranges::any_of(image.files, is_shared) || (request_.expects_sharing && arrived_.segments.empty()))
+  if (std::ranges::any_of(image.files, is_shared) || (request_.expects_sharing && arrived_.files.segments.empty()))
     if (auto pages = LocalPages::arm(restore_.open_userfaultfd(), views_to_replicate(image, files_)))
       arrived_.replicated = std::move(*pages);
   files_.clear();  // The guest maps them, so their memory counts as its own.

@@ -62,7 +62,6 @@ void Visit::adopt(Arrived arrived) {
   const auto guest = std::make_shared<Guest>(context_, HostTid{sandbox_->guest()}, image.header,
                                              image.threads.front().name, std::move(arrived.job));
   attach_signal_link(*guest, std::move(arrived.ear), arrived.links.front().thread.able, image.header.ear_excluded);
-  guest->files.adopt(image, arrived.file_ids, arrived.file_births, std::move(arrived.segments));
   guest->remote.adopt(image, arrived.replicated.has_value());
   guest->borrowed.adopt(
       std::move(arrived.borrowed), [&host = host_, pid = image.header.pid](const lending::Wish& wish) {
@@ -72,9 +71,10 @@ void Visit::adopt(Arrived arrived) {
       });
   if (arrived.replicated)
     guest->replicas =
-        std::make_shared<Replicas>(std::move(*arrived.replicated), views_to_watch(image, arrived.file_ids),
+        std::make_shared<Replicas>(std::move(*arrived.replicated), views_to_watch(image, arrived.files.ids),
                                    [&news = guest->cache.news()] { news.note(); });
-  guest->shared_copies.adopt(image, arrived.file_ids, seconds_at_home(*guest));
+  guest->shared_copies.adopt(image, arrived.files.ids, seconds_at_home(*guest));
+  guest->files.adopt(image, std::move(arrived.files));
   guest->jvm_counters.adopt(*guest, image);
   HomeMemory& home = guest->home_memory;
   home.vmas = image.home_vmas;

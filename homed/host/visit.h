@@ -31,9 +31,7 @@ struct Arrived {
   std::vector<Arrival> links;  // They are in the order of the image's threads.
   Arrival ear;
   u32 signals = 0;  // This is wire::Reply::signals of the deputy's confirmation.
-  std::vector<std::optional<FileId>> file_ids;
-  std::vector<u64> file_births;
-  Segments segments;
+  ArrivedFiles files;
   Fd listener;
   Fd write_tracker;
   LocalPages borrowed;

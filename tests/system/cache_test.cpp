@@ -46,6 +46,7 @@ constexpr CacheClass kCacheClasses[] = {
     {"test_locked.py", "LockedPool"},
     {"test_mappings.py", "Paging"},
     {"test_mappings.py", "OnwardMoves"},
+    {"test_mappings.py", "DiscardedPages"},
     {"test_exact.py", "Descriptors"},
     {"test_exact.py", "Order"},
     {"test_exact.py", "FullPipe"},

@@ -13,13 +13,14 @@ u64 birth_of(int fd) {
   return static_cast<u64>(status.stx_btime.tv_sec) << 32 | status.stx_btime.tv_nsec;
 }
 
-void GuestFiles::adopt(const image::Image& image, std::span<const std::optional<FileId>> ids,
-                       std::span<const u64> births, Segments segments) {
+void GuestFiles::adopt(const image::Image& image, ArrivedFiles files) {
   pins_.list = image.pins;
   for (const image::Pin& pin : image.pins)
     if (pin.aside()) pins_.next_address = std::max(pins_.next_address, pin.address + pin.bytes);
-  for (size_t i = 0; i < image.files.size(); ++i) births_[catalogue_.adopt(image.files[i], ids[i])] = births[i];
-  segments_ = std::move(segments);
+  for (size_t i = 0; i < image.files.size(); ++i)
+    births_[catalogue_.adopt(image.files[i], files.ids[i])] = files.births[i];
+  segments_ = std::move(files.segments);
+  gaps_ = std::move(files.gaps);
   segment_fds_.insert(image.segment_fds.begin(), image.segment_fds.end());
 }
 
@@ -28,6 +29,7 @@ void GuestFiles::inherit(const GuestFiles& parent, Pins pins) {
   catalogue_ = parent.catalogue_;
   paged_files_ = parent.paged_files_;
   births_ = parent.births_;
+  gaps_ = parent.gaps_;
   pins_ = std::move(pins);
   publish_paged_pins();
 }

@@ -8,6 +8,7 @@
 #include <set>
 #include <tuple>
 
+#include "homed/host/memory/copy_gaps.h"
 #include "homed/host/memory/mapping_gate.h"
 #include "homed/host/memory/segments.h"
 #include "homed/host/store/files.h"
@@ -16,6 +17,14 @@ namespace omig::host {
 
 // Returns when this file was created, or 0. That tells it from a removed one which has had its inode number.
 u64 birth_of(int fd);
+
+// What this node has of the files in an image. The two lists are in the image's order.
+struct ArrivedFiles {
+  std::vector<std::optional<FileId>> ids;
+  std::vector<u64> births;
+  Segments segments;
+  CopyGaps gaps;
+};
 
 class GuestFiles {
  public:
@@ -26,10 +35,8 @@ class GuestFiles {
 
   explicit GuestFiles(const std::string& store) : catalogue_(store) {}
 
-  // One of these two is called before any other thread knows the guest. `ids` and `births` are those of this node's
-  // copies.
-  void adopt(const image::Image& image, std::span<const std::optional<FileId>> ids, std::span<const u64> births,
-             Segments segments);
+  // One of these two is called before any other thread knows the guest.
+  void adopt(const image::Image& image, ArrivedFiles files);
   void inherit(const GuestFiles& parent, Pins pins);
 
   // Calls `use` with the catalogue locked.
@@ -60,7 +67,8 @@ class GuestFiles {
   // Makes such a memfd large enough for one more of them. Returns false if there is no memory.
   bool grow_copy(int copy, u64 bytes);
 
-  // Segments do not change while the guest is here.
+  // These two do not change while the guest is here.
+  const CopyGaps& gaps() const { return gaps_; }
   const Segments& segments() const { return segments_; }
   // Returns those whose file outlives the mapping.
   std::vector<image::File> named_segments() const;
@@ -73,6 +81,7 @@ class GuestFiles {
   void publish_paged_pins();
 
   MappingGate gate_;
+  CopyGaps gaps_;
   Segments segments_;
   std::atomic<bool> is_paging_ = false;
   mutable std::mutex paged_mutex_;  // Protects paged_pins_.

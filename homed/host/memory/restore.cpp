@@ -42,7 +42,7 @@ constexpr u64 kMapFlags = MAP_PRIVATE | MAP_ANONYMOUS | MAP_FIXED;
 constexpr u64 kPopulateWrite = 23;  // MADV_POPULATE_WRITE, Linux 5.14
 constexpr size_t kMostRejoined = 256;  // Each takes a stop of the guest while the program is frozen.
 
-std::runtime_error failure(const std::string& what) { return std::runtime_error(what); }
+std::runtime_error problem(const std::string& what) { return std::runtime_error(what); }
 
 image::VmaKind special_kind(const std::string& path) {
   if (path == "[vdso]") return image::VmaKind::vdso;
@@ -111,7 +111,7 @@ void Restore::batch(pid_t tid, std::vector<BatchOp>& ops, const char* what,
   size_t failed = 0;
   const long result = run_batch(tid, head_, ops, &failed, while_running);
   if (result < 0) {
-    throw failure(fmt::format("cannot rebuild it here: {} (syscall {}): {}", what,
+    throw problem(fmt::format("cannot rebuild it here: {} (syscall {}): {}", what,
                               failed < ops.size() ? ops[failed].nr : -1, strerror(static_cast<int>(-result))));
   }
 }
@@ -125,7 +125,7 @@ void Restore::prepare(Ranges inherited) {
                            ~0ull,          0};
   if (const long got = inject_syscall(sandbox_.guest(), head_.gadget, SYS_mmap, arguments);
       got != static_cast<long>(kAnchorAddress)) {
-    throw failure(fmt::format("cannot start a guest here: mmap: {}", strerror(static_cast<int>(-got))));
+    throw problem(fmt::format("cannot start a guest here: mmap: {}", strerror(static_cast<int>(-got))));
   }
   std::vector<BatchOp> ops;
   u64 spare = kAside;
@@ -219,7 +219,7 @@ void Restore::copy_inherited(const image::Vma& vma, const Ranges& stays) {
   const Ranges parts = stays & Range(vma.start, vma.end);
   const u64 shift = kPinsAddress - vma.start;
   const Ranges pages = pages_in(sandbox_.guest(), parts);
-  if (vma.bytes() > kPinsBytes) throw failure("one of its mappings has grown too much during the move");
+  if (vma.bytes() > kPinsBytes) throw problem("one of its mappings has grown too much during the move");
   std::vector<BatchOp> ops;
   for (const Preparation& p : ready_)
     for (const Range& r : parts& Range(p.start, p.end))
@@ -233,7 +233,7 @@ void Restore::copy_inherited(const image::Vma& vma, const Ranges& stays) {
       const u64 bytes = std::min<u64>(buffer.size(), r.upper() - at);
       if (!read_memory(sandbox_.guest(), at + shift, buffer.data(), bytes) ||
           !write_memory(sandbox_.guest(), at, buffer.data(), bytes))
-        throw failure(fmt::format("cannot copy its inherited memory: {}", strerror(errno)));
+        throw problem(fmt::format("cannot copy its inherited memory: {}", strerror(errno)));
     }
   }
   ops = {op(SYS_munmap, kPinsAddress, kPinsBytes)};
@@ -258,6 +258,7 @@ void Restore::place(const image::Image& image, const std::vector<FilePlace>& fil
   for (const image::Vma& v : image.vmas) {
     const bool shared = (v.flags & (image::kSharedReadOnly | image::kSegment)) != 0;
     const FilePlace place = v.kind == image::VmaKind::file ? files[static_cast<size_t>(v.file)] : FilePlace::none;
+    if (v.kind == image::VmaKind::file && place != FilePlace::there && !shared) copied_ += Range(v.start, v.end);
     if (place != FilePlace::none) {
       const u64 sharing = shared ? MAP_SHARED : MAP_PRIVATE;
       ops.push_back(op(SYS_mmap, v.start, v.bytes(), v.prot, sharing | MAP_FIXED, static_cast<u64>(kCellFiles + v.file),
@@ -292,7 +293,7 @@ void Restore::place(const image::Image& image, const std::vector<FilePlace>& fil
     } else {
       if (!moves_vdso_) continue;
       const auto from = aside_.find(v.kind);
-      if (from == aside_.end()) throw failure("a different kernel runs here (vdso)");
+      if (from == aside_.end()) throw problem("a different kernel runs here (vdso)");
       ops.push_back(op(SYS_mremap, from->second, v.bytes(), v.bytes(), MREMAP_MAYMOVE | MREMAP_FIXED, v.start));
     }
     for (const Advice& a : kAdvices)
@@ -356,6 +357,7 @@ bool Restore::receive_pages(Conversation& from, const image::Image& image, const
                            (v->flags & image::kSharedReadOnly) != 0;
     if (kind == 0 && !is_shared) {
       unprotect(address, address + bytes.size());
+      if (contains(copied_, address)) copy_gaps_.add(Range(address, address + bytes.size()));
       return placer.place(address, bytes.data(), bytes.size());
     }
     return kind == image::kRunSegment ? place_in_segment(segments, image.home_vmas, address, bytes)
@@ -373,22 +375,22 @@ std::map<i32, pid_t> Restore::make_threads(const image::Image& image) {
     ThreadStart start{image.threads[i].tid, 0, kWorkStackTop - 0x10000, 0};
     write_memory(sandbox_.guest(), kWorkData, &start, sizeof start);
     if (!run_until_trap(sandbox_.guest(), head_.clone_thread, kWorkData, 0))
-      throw failure("the guest died while making threads");
+      throw problem("the guest died while making threads");
     read_memory(sandbox_.guest(), kWorkData, &start, sizeof start);
     if (start.ret < 0)
-      throw failure(fmt::format("cannot make thread {}: {}", start.tid, strerror(static_cast<int>(-start.ret))));
+      throw problem(fmt::format("cannot make thread {}: {}", start.tid, strerror(static_cast<int>(-start.ret))));
   }
   std::map<i32, pid_t> tids;
   for (const pid_t tid : read_tasks(sandbox_.guest())) {
     if (tid != sandbox_.guest()) {
       int status = 0;
       if (waitpid(tid, &status, __WALL) != tid || !WIFSTOPPED(status))
-        throw failure("a guest thread died at its start");
+        throw problem("a guest thread died at its start");
     }
     tids[inner_pid(tid)] = tid;
   }
   for (const image::Thread& t : image.threads) {
-    if (!tids.contains(t.tid)) throw failure(fmt::format("thread {} did not get its number", t.tid));
+    if (!tids.contains(t.tid)) throw problem(fmt::format("thread {} did not get its number", t.tid));
   }
   return tids;
 }
@@ -454,6 +456,7 @@ Fd Restore::install_filter(const image::Image& image, bool has_remote_slots) {
     std::vector map{op(SYS_mmap, kTrampoline, kPageSize, PROT_READ | PROT_WRITE | PROT_EXEC, kMapFlags, ~0ull, 0)};
     batch(sandbox_.guest(), map, "the trampoline");
   }
+  std::ranges::copy(copy_gaps_.program(), std::back_inserter(program));
   program.insert(program.end(), filter_program().begin(), filter_program().end());
   struct {
     u16 length;
@@ -467,7 +470,7 @@ Fd Restore::install_filter(const image::Image& image, bool has_remote_slots) {
   std::vector<BatchOp> ops = {op(SYS_seccomp, SECCOMP_SET_MODE_FILTER, flags, kWorkData)};
   batch(sandbox_.guest(), ops, "seccomp filter");
   Fd listener = fd_of(sandbox_.guest(), static_cast<u64>(ops[0].ret));
-  if (!listener) throw failure(fmt::format("taking the filter's listener: {}", strerror(errno)));
+  if (!listener) throw problem(fmt::format("taking the filter's listener: {}", strerror(errno)));
   // The guest must not keep its own copy: it would hang instead of die when this host does (kernel.md 1). The close is
   // itself notified.
   std::vector<BatchOp> close_ops = {op(SYS_close, static_cast<u64>(ops[0].ret))};
@@ -480,7 +483,7 @@ Fd Restore::install_filter(const image::Image& image, bool has_remote_slots) {
 void Restore::register_rseq(pid_t tid, const image::Thread& thread) {
   const u64 arguments[] = {thread.rseq, thread.rseq_bytes, 0, thread.rseq_signature};
   if (const long result = inject_syscall(tid, head_.gadget, SYS_rseq, arguments); result < 0)
-    throw failure(fmt::format("cannot rebuild it here: rseq: {}", strerror(static_cast<int>(-result))));
+    throw problem(fmt::format("cannot rebuild it here: rseq: {}", strerror(static_cast<int>(-result))));
 }
 
 void Restore::load_registers(const image::Image& image, const std::map<i32, pid_t>& tids) {
@@ -491,7 +494,7 @@ void Restore::load_registers(const image::Image& image, const std::map<i32, pid_
     user_regs_struct regs = t.regs;
     regs.orig_rax = ~0ull;
     if (!set_registers(tid, regs) || !set_xsave(tid, t) || !set_mask(tid, t.sigmask)) {
-      throw failure(fmt::format("cannot load the registers of thread {}: {}", t.tid, strerror(errno)));
+      throw problem(fmt::format("cannot load the registers of thread {}: {}", t.tid, strerror(errno)));
     }
     schedule_as(tid, {t.nice, t.policy});
   }
@@ -503,7 +506,7 @@ void Restore::end_first_thread(const image::Image& image, const Fd& listener) {
   set_mask(sandbox_.guest(), ~0ull);
   if (!prepare_injection(sandbox_.guest(), head_.gadget, SYS_exit, {&status, 1}, 0) ||
       ptrace(PTRACE_CONT, sandbox_.guest(), 0, 0) != 0)
-    throw failure("the guest died while its threads were made");
+    throw problem("the guest died while its threads were made");
   let_pass(listener);
   while (!has_ended(sandbox_.guest(), sandbox_.guest())) std::this_thread::sleep_for(std::chrono::microseconds(100));
 }

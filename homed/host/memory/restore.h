@@ -7,6 +7,7 @@
 #include <map>
 #include <vector>
 
+#include "homed/host/memory/copy_gaps.h"
 #include "homed/host/memory/segments.h"
 #include "homed/host/ptrace/trace.h"
 #include "homed/host/sandbox/sandbox.h"
@@ -44,6 +45,7 @@ class Restore {
   // guard regions, which the caller installs. False: the sender is gone or sent nonsense.
   bool receive_pages(Conversation& from, const image::Image& image, const Segments& segments, std::span<const Fd> files,
                      Ranges* guards);
+  const CopyGaps& copy_gaps() const { return copy_gaps_; }
   // Makes the other threads, stopped. home tid -> tid here. Where the program's first thread has ended, the image has
   // none with the process' number; here there is one until end_first_thread().
   std::map<i32, pid_t> make_threads(const image::Image& image);
@@ -68,6 +70,8 @@ class Restore {
   bool moves_vdso_ = true;
   std::vector<Preparation> ready_;
   Ranges inherited_;
+  Ranges copied_;  // These mappings are of files that travel as pages.
+  CopyGaps copy_gaps_;
   Fd write_tracker_;
 };
 

@@ -1,14 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 // The calls that a guest with remote mappings must not make in its own kernel unseen: those whose arguments may point
-// into such a mapping, and a change of the action for SIGBUS. The filter is coarse, and the host looks closer.
+// into such a mapping, and a change of the action for SIGBUS.
 #pragma once
-
-#include <linux/filter.h>
 
 #include <array>
 #include <span>
 #include <vector>
 
+#include "homed/host/sandbox/address_filter.h"
 #include "lib/image/image.h"
 
 namespace omig::host {
@@ -21,12 +20,6 @@ inline bool touches_remote_slots(const image::Vma& vma) {
   return vma.start < kRemoteSlotsEnd && vma.end > kRemoteSlotsStart;
 }
 
-// What an argument of a call, which the guest's kernel would execute, points to.
-struct PointerArgument {
-  u32 nr = 0;
-  u32 address = 0;  // This is the index of the argument.
-  u32 length = 0;   // So is this. It is 0 for a small structure.
-};
 std::span<const PointerArgument> pointers_of_local_calls();
 
 bool is_futex_wait(u32 nr, const std::array<u64, 6>& args);
@@ -37,20 +30,14 @@ class SharingFilter {
   // With `has_slots` it is on even without remote mappings.
   SharingFilter(std::span<const image::Vma> vmas, bool has_slots);
 
-  bool is_on() const { return !spans_.empty(); }
+  bool is_on() const { return !addresses_.is_empty(); }
   // Returns instructions that go before the guest's ordinary filter, and fall through to it.
   std::vector<sock_filter> program() const;
   // Returns true if those instructions notify the host of this call.
   bool traps(u32 nr, const std::array<u64, 6>& args) const;
 
  private:
-  // Classic BPF computes with 32 bits, so addresses are counted in units of 64 KiB.
-  struct Span {
-    u32 first = 0, last = 0;
-  };
-  void append_check(const PointerArgument& pointer, std::vector<sock_filter>* program) const;
-
-  std::vector<Span> spans_;
+  AddressFilter addresses_;
 };
 
 }  // namespace omig::host

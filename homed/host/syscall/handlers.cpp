@@ -64,6 +64,8 @@ Handlers handlers_of(syscalls::Handler handler) {
 }
 
 Verdict dispatch(Request& request) {
+  if (request.guest().files.gaps().may_be_uncovered_by(request.row.nr, request.args))
+    return Verdict::go_home("it discards or moves written pages of a file that only its home has");
   if (request.guest().remote.filter().is_on())
     if (std::optional<Verdict> verdict = guard_remote_memory(request)) return *verdict;
   switch (request.row.route) {

@@ -135,9 +135,7 @@ class Model {
     if (below(2) == 0) CHECK_EQ(mprotect(address(at), kPage, PROT_READ), 0);
   }
 
-  // A file that travels as pages lacks those that lie under written ones (docs/reference/limits.md).
   void give_back(size_t at) {
-    if (pages_.at(at).file != nullptr && pages_.at(at).written != 0) return;
     CHECK_EQ(madvise(address(at), kPage, MADV_DONTNEED), 0);
     pages_.at(at).written = 0;
   }

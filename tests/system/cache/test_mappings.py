@@ -6,7 +6,7 @@ import signal
 import unittest
 from pathlib import Path
 
-from workers import SETTLED, Case
+from workers import SETTLED, Case, Worker
 
 MIB = 1 << 20
 MAP = "f = open('big', 'rb'); m = mmap.mmap(f.fileno(), 0, mmap.MAP_PRIVATE, 3); f.close()"
@@ -114,6 +114,34 @@ def is_right(view, name):
         self.away.run("views = {name: mapped(name) for name in names[30:]}")
         self.away.move("node3")
         self.assertEqual(self.away.run("[name for name in views if not is_right(views[name], name)]"), ["[]"])
+
+
+class DiscardedPages(Case):
+    """A pool of WebAssembly instances resets their memory in this way."""
+
+    def writer_of_image(self, *nodes):
+        worker = Worker(self.root)
+        self.addCleanup(worker.close)
+        worker.run("fd = os.memfd_create('image')", "os.write(fd, b'file' * 4096)",
+                   "m = mmap.mmap(fd, 0, mmap.MAP_PRIVATE)", "m[4096:4100] = b'mine'")
+        for node in nodes:
+            worker.move(node)
+        return worker
+
+    def test_the_files_bytes_come_back(self):
+        for nodes in (["node2"], ["node2", "node3"]):
+            steps = ("m[4096:4100]", "m.madvise(mmap.MADV_DONTNEED)", "m[4096:4100]")
+            self.assertEqual(self.writer_of_image(*nodes).run(*steps), ["b'mine'", "None", "b'file'"])
+
+    def test_so_they_do_in_a_child(self):
+        step = "os.waitpid(os.fork() or os._exit(m.madvise(mmap.MADV_DONTNEED) or m[4096]), 0)[1] >> 8"
+        self.assertEqual(self.writer_of_image("node2").run(step), [str(ord("f"))])
+
+    def test_pages_that_were_written_away_are_discarded_there(self):
+        worker = self.writer_of_image("node2")
+        self.assertEqual(worker.run("m[:4] = b'mine'", "m.madvise(mmap.MADV_DONTNEED, 0, 4096)", "m[:4]")[-1],
+                         "b'file'")
+        worker.check_place()
 
 
 if __name__ == "__main__":

@@ -1,0 +1,23 @@
+// SPDX-License-Identifier: Apache-2.0
+// A file that travels as pages is read through its mappings. So its copy lacks the bytes under private pages that the
+// program has written, and a call that could uncover those has to be made at home.
+#pragma once
+
+#include "homed/host/memory/pages.h"
+#include "homed/host/sandbox/address_filter.h"
+
+namespace omig::host {
+
+class CopyGaps {
+ public:
+  void add(Range written_pages) { gaps_ += written_pages; }
+
+  // Returns instructions that go before the guest's ordinary filter, so that the host sees such calls.
+  std::vector<sock_filter> program() const;
+  bool may_be_uncovered_by(u32 nr, const std::array<u64, 6>& args) const;
+
+ private:
+  Ranges gaps_;
+};
+
+}  // namespace omig::host
