@@ -99,6 +99,7 @@ host_sources = files(
   'process/held_files.cpp',
   'migrate/extras.cpp',
   'process/home_watch.cpp',
+  'process/load_prefetch.cpp',
   'process/memory_use.cpp',
   'process/guest_timers.cpp',
   'signal/home_signals.cpp',

@@ -21,6 +21,10 @@ enum class Access : u64 {
   // The operand is a key. It returns a PageDigest (pages.h) for each block, of which the last may be shorter. That of a
   // block which cannot be read is all zeros. The sixth argument is room for a block. Older engines fail with EINVAL.
   digest = 8,
+  // The address is 0, and the operand a list of iovecs. Their bytes are loaded in order, but not atomically, and no
+  // address can cause a signal. The sixth argument is the room for them, and the result how many have come. Older
+  // engines fail with EFAULT.
+  gather = 9,
 };
 
 inline constexpr u64 kDigestBlockBytes = 64U << 10;

@@ -98,6 +98,15 @@ long digest_blocks(SlotBlock& b, const wire::Call& call, const Operation& op) {
   return 0;
 }
 
+long gather(const SlotBlock& b, const wire::Call& call, const Operation& op) {
+  const Vector room{op.before, call.args[5]};
+  if (!in_scratch(call, call.args[3] - b.scratch, op.bytes) ||
+      !in_scratch(call, call.args[4] - b.scratch, call.args[5]))
+    return -EINVAL;
+  const long got = sys(__NR_process_vm_readv, b.tid, addr(&room), 1, addr(op.operands), op.bytes / sizeof(Vector), 0);
+  return failed(got) ? 0 : got;
+}
+
 // The checkpoint moves behind the instruction if, and only if, its store has taken place.
 void complete_store(SlotBlock& b, const Operation& op, const void* registers) {
   static_assert(offsetof(SignalFrame, cs) - offsetof(SignalFrame, r8) == wire::kCompletedRegisters * sizeof(u64));
@@ -123,6 +132,7 @@ long access_memory(SlotBlock& b, const wire::Call& call) {
   const Operation op{static_cast<Access>(call.args[0]), call.args[1], call.args[2],
                      reinterpret_cast<const u8*>(call.args[3]), reinterpret_cast<u8*>(call.args[4])};
   if (op.kind == Access::digest) return digest_blocks(b, call, op);
+  if (op.kind == Access::gather) return gather(b, call, op);
   const u64 operand_bytes = op.kind == Access::compare_exchange ? 2 * op.bytes : op.bytes;
   if (op.bytes == 0 || op.bytes > call.scratch_bytes ||
       (op.kind != Access::load && !in_scratch(call, call.args[3] - b.scratch, operand_bytes)) ||

@@ -12,6 +12,7 @@
 #include "homed/host/coherence/trampoline.h"
 #include "homed/host/fault.h"
 #include "homed/host/files/syncing_deputy.h"
+#include "homed/host/process/load_prefetch.h"
 #include "homed/host/process/recovery.h"
 #include "homed/host/shared/home_access.h"
 #include "homed/host/shared/replicas.h"
@@ -67,7 +68,7 @@ class RemoteAccess {
     bool counts = false;
     waits_of_this_thread = {};
     const char* const obstacle = serve(&counts);
-    guest_.cache.news().note(syncing_.ticket());
+    if (!was_prefetched_) guest_.cache.news().note(syncing_.ticket());
     const std::optional<std::string> outdated = check_copies(*thread_);
     Waits waits{};
     take_waits(&waits);
@@ -185,21 +186,45 @@ class RemoteAccess {
     if (completes_checkpoint())
       return load_at_home(accessor_, address, operand) ? update_atomically(operand) : kFaultsAtHome;
     if (instruction_->kind == Kind::masked_store) return store_masked();
-    if (instruction_->kind == Kind::atomic) {
-      if (!update_at_home(accessor_, instruction_->operation, address, instruction_->operands, operand))
-        return kFaultsAtHome;
-    } else if (instruction_->kind != Kind::store && !load_at_home(accessor_, address, operand)) {
-      return kFaultsAtHome;
-    }
+    if (!fetch(operand)) return kFaultsAtHome;
     if (instruction_->kind == Kind::locked_update) return update_atomically(operand);
     if (!execute(&operand)) return kFaultsAtHome;
     const bool stores = instruction_->kind == Kind::store || instruction_->kind == Kind::update;
-    return !stores || store_at_home(accessor_, address, operand) ? nullptr : kFaultsAtHome;
+    return !stores || access_and_prefetch(store_call(address, operand)) ? nullptr : kFaultsAtHome;
+  }
+
+  // Gets the bytes that the instruction finds in memory. An atomic one has its effect there in the same step.
+  bool fetch(Operand& operand) {
+    using Kind = Instruction::Kind;
+    const u64 address = instruction_->address;
+    const LoadPrefetch::Step step{regs_.rip, address, instruction_->kind == Kind::load ? operand.size() : 0};
+    if (const std::optional<u64> value = prefetch_ != nullptr ? prefetch_->begin(step) : std::nullopt) {
+      std::memcpy(operand.data(), &*value, operand.size());
+      was_prefetched_ = true;
+      return true;
+    }
+    switch (instruction_->kind) {
+      case Kind::store: return true;
+      case Kind::load: return access_and_prefetch(load_call(address, operand));
+      case Kind::atomic:
+        return access_and_prefetch(update_call(instruction_->operation, address, instruction_->operands, operand));
+      default: return load_at_home(accessor_, address, operand);
+    }
+  }
+
+  // This must be the instruction's last access.
+  bool access_and_prefetch(const DeputyCall& call) {
+    const std::optional<DeputyCall> loads = prefetch_ != nullptr ? prefetch_->request() : std::nullopt;
+    if (!loads) return access_at_home(accessor_, call);
+    const std::vector<long> results = accessor_.execute_all(std::array{call, *loads});
+    prefetch_->accept(results[1]);
+    return results[0] == 0;
   }
 
   bool compare_and_exchange(const Operand& operands, Operand& found) {
     constexpr auto kOperation = wire::Access::compare_exchange;
-    if (!completes_checkpoint()) return update_at_home(accessor_, kOperation, instruction_->address, operands, found);
+    if (!completes_checkpoint())
+      return access_at_home(accessor_, update_call(kOperation, instruction_->address, operands, found));
     const GeneralRegisters registers = in_frame_order(after_);
     const long result =
         accessor_.call(wire::kAccessCall, {kOperation, instruction_->address, found.size(), Argument::in(operands),
@@ -273,6 +298,8 @@ class RemoteAccess {
   // The check of a guest's copies follows each access, and would otherwise take a round trip of its own.
   SyncingDeputy syncing_{home_, guest_.cache.names};
   Deputy& accessor_ = guest_.shared_copies.has_data() && recovery_ == nullptr ? syncing_ : home_;
+  LoadPrefetch* const prefetch_ = thread_->load_prefetch();
+  bool was_prefetched_ = false;                   // The value was news when it came.
   const std::optional<Instruction> instruction_;  // Only serve() is reached without one.
   const user_regs_struct regs_;
   const u64 fault_address_;

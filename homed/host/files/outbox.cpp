@@ -39,6 +39,7 @@ u64 Outbox::post(wire::PostedCall call, std::span<const u8> bytes, const std::sh
   for (; bytes.size() > kMostInOne; bytes = bytes.subspan(kMostInOne), call.args[4] += kMostInOne)
     append(call, bytes.first(kMostInOne), late);
   append(call, bytes, late);
+  ++posted_calls_;
   batches_.back().due = std::min(batches_.back().due, Clock::now() + within);
   if (late && !late->file.empty()) last_write_ = last_;
   wake_worker();

@@ -49,6 +49,8 @@ class Outbox {
   void call_when_due(std::function<void()> prepare, std::chrono::milliseconds within = kSoon);
   // Sends everything now, or has a worker do that. Returns the number for a fence, or 0 if home has done it all.
   u64 flush(bool may_block);
+  // A flush covers all calls that this has counted before it.
+  u64 posted_calls() const { return posted_calls_; }
   bool is_done(u64 number) const { return number <= done_ || is_closed_; }
   void await(u64 number);
   // Returns a batch to wait for if too much is on its way, or 0.
@@ -76,7 +78,7 @@ class Outbox {
   void send_when_due();
 
   const Transport transport_;
-  std::atomic<u64> done_;  // These two change with the mutex held.
+  std::atomic<u64> done_, posted_calls_ = 0;  // These three change with the mutex held.
   std::atomic<bool> is_closed_ = false;
 
   mutable std::mutex mutex_;  // Protects the following fields.

@@ -74,6 +74,7 @@ class ReplyStream final : public syscalls::Stream {
   // out of step.
   bool begin(SealedLink& link, u64 seq, wire::Reply* reply);
   const u8* take(u64 bytes) override;
+  bool is_off_link() const { return left_ == end_ - at_; }
   // Takes what nobody wanted: the link is free for the next call then. False: it broke, now or before.
   bool finish();
 

@@ -10,6 +10,7 @@
 
 #include "homed/host/net/channel.h"
 #include "homed/host/net/counters.h"
+#include "lib/wire/access.h"
 
 namespace omig::host {
 namespace {
@@ -48,6 +49,7 @@ syscalls::Bytes encode_call(u32 nr, std::span<const Argument> arguments, u64 seq
   }
   // While home has a checkpoint, the host's own signals go only to the file server.
   if (nr == wire::kReadFileCall || nr == wire::kDigestFileCall || nr == SYS_rt_tgsigqueueinfo ||
+      (nr == wire::kAccessCall && wire::Access{values[0]} == wire::Access::gather) ||
       (nr == SYS_prctl && values[0] == PR_SET_NAME))
     flags |= wire::kCallHarmless;
   if (nr == SYS_memfd_create) flags |= wire::kCallOpens;

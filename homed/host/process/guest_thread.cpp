@@ -6,6 +6,7 @@
 #include <sys/ptrace.h>
 
 #include "homed/host/process/guest.h"
+#include "homed/host/process/load_prefetch.h"
 #include "homed/host/process/process_table.h"
 
 namespace omig::host {
@@ -46,6 +47,14 @@ bool GuestThread::is_notified(u64 nr, const user_regs_struct& regs) const {
   const std::array<u64, 6> args = arguments_of(regs);
   if (syscalls::notified(number, args.data())) return true;
   return guest->remote.filter().traps(number, args) && !(restart.waits_here && is_futex_wait(number, args));
+}
+
+// Held calls and stores to borrowed pages are writes that pass no outbox.
+LoadPrefetch* GuestThread::load_prefetch() {
+  if (!guest->remote.filter().is_on() || guest->protection.is_exact || guest->borrowed.is_on()) return nullptr;
+  if (!load_prefetch_)
+    load_prefetch_ = std::make_shared<LoadPrefetch>(guest->cache.news(), guest->cache.outbox, guest->remote);
+  return load_prefetch_.get();
 }
 
 void GuestThread::will_reissue(CutCall cut, const user_regs_struct& rewound) {

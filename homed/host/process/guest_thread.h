@@ -23,6 +23,7 @@
 namespace omig::host {
 
 class Guest;
+class LoadPrefetch;
 using SteadyClock = std::chrono::steady_clock;
 
 // The call that the host serves for a thread. Any thread may use this class.
@@ -180,6 +181,9 @@ class GuestThread : public std::enable_shared_from_this<GuestThread> {
     may_leave_deputy_idle = false;
   }
 
+  // Returns null if the thread is to prefetch no loads.
+  LoadPrefetch* load_prefetch();
+
   std::optional<SignalMasks> masks() const { return read_masks(status_.get()); }
   // Returns true if a signal is pending that the mask of its ppoll lets in.
   bool has_signal_for_poll() const;
@@ -202,6 +206,7 @@ class GuestThread : public std::enable_shared_from_this<GuestThread> {
   static u64 new_lineage();
 
   Fd status_;
+  std::shared_ptr<LoadPrefetch> load_prefetch_;
   std::atomic<u32> turns_ = 0;
 };
 

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "homed/host/shared/block_reader.h"
 
-#include "lib/wire/access.h"
+#include "homed/host/shared/home_access.h"
 
 namespace omig::host {
 namespace {
@@ -41,8 +41,7 @@ void BlockReader::fetch(Deputy& home, std::span<ViewBlock* const> blocks) {
   std::vector<DeputyCall> calls;
   for (const ViewBlock* const block : blocks) {
     std::vector<u8>& bytes = *buffers.emplace_back(std::make_shared<std::vector<u8>>(length(block->range)));
-    calls.push_back(
-        {wire::kAccessCall, {wire::Access::load, block->range.lower(), bytes.size(), 0, Argument::out(bytes)}});
+    calls.push_back(load_call(block->range.lower(), bytes));
   }
   const std::vector<long> results = home.execute_all(calls);
   note_news_();

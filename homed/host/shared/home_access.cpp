@@ -3,18 +3,26 @@
 
 namespace omig::host {
 
+DeputyCall load_call(u64 address, std::span<u8> bytes) {
+  return {wire::kAccessCall, {wire::Access::load, address, bytes.size(), 0, Argument::out(bytes)}};
+}
+
+DeputyCall store_call(u64 address, std::span<const u8> bytes) {
+  return {wire::kAccessCall, {wire::Access::store, address, bytes.size(), Argument::in(bytes)}};
+}
+
+DeputyCall update_call(wire::Access operation, u64 address, std::span<const u8> operands, std::span<u8> before) {
+  return {wire::kAccessCall, {operation, address, before.size(), Argument::in(operands), Argument::out(before)}};
+}
+
+bool access_at_home(Deputy& home, const DeputyCall& call) { return home.execute(call.nr, call.arguments) == 0; }
+
 bool load_at_home(Deputy& home, u64 address, std::span<u8> bytes) {
-  return home.call(wire::kAccessCall, {wire::Access::load, address, bytes.size(), 0, Argument::out(bytes)}) == 0;
+  return access_at_home(home, load_call(address, bytes));
 }
 
 bool store_at_home(Deputy& home, u64 address, std::span<const u8> bytes) {
-  return home.call(wire::kAccessCall, {wire::Access::store, address, bytes.size(), Argument::in(bytes)}) == 0;
-}
-
-bool update_at_home(Deputy& home, wire::Access operation, u64 address, std::span<const u8> operands,
-                    std::span<u8> before) {
-  return home.call(wire::kAccessCall,
-                   {operation, address, before.size(), Argument::in(operands), Argument::out(before)}) == 0;
+  return access_at_home(home, store_call(address, bytes));
 }
 
 }  // namespace omig::host

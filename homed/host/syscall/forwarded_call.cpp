@@ -5,6 +5,7 @@
 #include <sys/socket.h>
 #include <sys/syscall.h>
 
+#include "homed/host/process/load_prefetch.h"
 #include "homed/host/signal/local_waits.h"
 #include "homed/host/signal/signal_relay.h"
 #include "homed/host/syscall/buffers.h"
@@ -116,6 +117,7 @@ bool ForwardedCall::begin() {
   thread_.call.begin(abortable ? std::optional(seq_) : std::nullopt);
   request_.guest().calls.count_home();
   add_frames();
+  last_seq_ = thread_.deputy.last_seq();
   return true;
 }
 
@@ -123,26 +125,34 @@ void ForwardedCall::add_frames() {
   GuestCache& cache = request_.guest().cache;
   framed_.clear();
   ticket_ = 0;
+  loaded_bytes_.reset();
+  LoadPrefetch* const prefetch = thread_.load_prefetch();
+  if (prefetch != nullptr) prefetch->begin({request_.row.nr, request_.args[0]});
   if (request_.may_block && call_.message.size() > wire::kMaxRecord) return thread_.deputy.send_fence();
+  if (prefetch != nullptr) loads_ = prefetch->request();
   const wire::Frame fence{wire::kFence, 0, cache.flush(request_.may_block)};
   const std::optional<SyncCall> sync = cache.names.sync_call();
-  if (fence.seq == 0 && !sync) return;
+  if (fence.seq == 0 && !sync && !loads_) return;
   const auto append = [&](std::span<const u8> bytes) {
     framed_.resize(framed_.size() + bytes.size());
     std::copy_n(bytes.data(), bytes.size(), framed_.data() + framed_.size() - bytes.size());
   };
   if (fence.seq != 0) append(bytes_of(fence));
   append(call_.message);
+  if (loads_) append(encode_call(loads_->nr, loads_->arguments, thread_.deputy.next_seq()));
   if (!sync) return;
   ticket_ = sync->ticket;
   append(encode_call(SYS_rt_tgsigqueueinfo, sync->arguments(), thread_.deputy.next_seq(),
                      wire::kCallUnanswered | wire::kCallHarmless));
 }
 
-// The ticket does not cover what a handler has asked afterwards.
+// Neither the ticket nor the loads cover what a handler has asked afterwards.
 void ForwardedCall::note_news() const {
   Guest& guest = request_.guest();
-  guest.cache.news().note(thread_.deputy.last_seq() == seq_ + 1 ? ticket_ : 0, guest.home_pid, reply_.signals);
+  const bool is_latest = thread_.deputy.last_seq() == last_seq_;
+  guest.cache.news().note(is_latest ? ticket_ : 0, guest.home_pid, reply_.signals);
+  if (LoadPrefetch* const prefetch = thread_.load_prefetch(); prefetch != nullptr && is_latest && loaded_bytes_)
+    prefetch->accept(*loaded_bytes_);
 }
 
 Verdict ForwardedCall::interrupt_before_start() {
@@ -163,7 +173,7 @@ bool ForwardedCall::reply_is_plain_and_here() {
     wire::Reply reply;
   } head{};
   const std::span<const u8> here = thread_.deputy.link().buffered();
-  if (here.size() < sizeof head) return false;
+  if (loads_ || here.size() < sizeof head) return false;
   std::memcpy(&head, here.data(), sizeof head);
   const wire::Reply& reply = head.reply;
   return head.frame.type == wire::Type::reply && head.frame.seq == seq_ &&
@@ -193,6 +203,20 @@ bool ForwardedCall::receive_reply() {
   if (has_reply_flag(wire::kReplyPastImage) && (call_.call().flags & wire::kCallHarmless) == 0 && reply_.ret >= 0)
     ++guest.protection.effects;
   guest.take_reply(reply_);
+  return !output_.is_off_link() || receive_loads();
+}
+
+// No other call can use the link before this.
+bool ForwardedCall::receive_loads() {
+  const std::optional<DeputyCall> loads = std::exchange(loads_, std::nullopt);
+  if (!loads) return true;
+  wire::Reply reply;
+  std::vector<u8> output;
+  if (!host::receive_reply(thread_.deputy.link(), seq_ + 1, &reply, &output) ||
+      !decode_outputs(reply.ret, loads->arguments, output))
+    return false;
+  request_.guest().take_reply(reply);
+  loaded_bytes_ = reply.ret;
   return true;
 }
 
@@ -205,7 +229,7 @@ bool ForwardedCall::must_repeat_in_background() {
 // Executes the call once more, with the effect that the program's own mask and action would have. Returns nothing if
 // there is a new reply.
 std::optional<Verdict> ForwardedCall::repeat_in_background() {
-  if (!output_.finish()) return lose_deputy();
+  if (!finish_reply()) return lose_deputy();
   thread_.call.end();
   const bool stops = !has_reply_flag(wire::kReplyInBackground) || stops_by(thread_, SIGTTOU);
   call_.edit_call([&](wire::Call& call) {
@@ -229,7 +253,7 @@ bool ForwardedCall::home_lacks_memory() {
 // Nothing was ready, and a signal is. Natively the handler runs even if the call need not wait.
 Verdict ForwardedCall::interrupt_empty_poll() {
   if (!request_.row.waiting.keeps_sets) syscalls::scatter(call_, reply_, output_, request_.memory);
-  if (!output_.finish()) return lose_deputy();
+  if (!finish_reply()) return lose_deputy();
   remember_wait(request_, reply_, false);
   thread_.restart.kind = request_.row.restart;
   return Verdict::interrupt(true);
@@ -252,7 +276,7 @@ Verdict ForwardedCall::take_reply() {
   if (must_repeat_in_background())
     if (std::optional<Verdict> verdict = repeat_in_background()) return *verdict;
   if (home_lacks_memory()) {
-    if (!output_.finish()) return lose_deputy();
+    if (!finish_reply()) return lose_deputy();
     thread_.restart.cut = cut_;
     return Verdict::go_home("its home has no memory for a call's bytes, or lets it have none (ulimit -v, -d)");
   }
@@ -262,7 +286,7 @@ Verdict ForwardedCall::take_reply() {
     return interrupt_empty_poll();
   request_.result_at_home = reply_.ret;
   const i64 value = scatter();
-  return output_.finish() ? finish(value) : lose_deputy();
+  return finish_reply() ? finish(value) : lose_deputy();
 }
 
 Verdict ForwardedCall::finish_cut_short() {
@@ -273,7 +297,7 @@ Verdict ForwardedCall::finish_cut_short() {
   remember_wait(request_, reply_, is_cut_by_freeze());
   if (program_sees_it || !request_.row.waiting.reports_time_left)
     syscalls::scatter(call_, reply_, output_, request_.memory);
-  if (!output_.finish()) return lose_deputy();
+  if (!finish_reply()) return lose_deputy();
   if (timed_out_) restart.wait_deadline_ns = 0;
   if (cut_.done_bytes != 0 && (timed_out_ || program_sees_it))
     return Verdict::answer(static_cast<i64>(cut_.done_bytes));

@@ -37,6 +37,8 @@ class ForwardedCall {
   Verdict interrupt_before_start();
   bool reply_is_plain_and_here();
   bool receive_reply();
+  bool receive_loads();
+  bool finish_reply() { return output_.finish() && receive_loads(); }
   void abort_at_deadline();
   bool must_repeat_in_background();
   std::optional<Verdict> repeat_in_background();
@@ -53,8 +55,10 @@ class ForwardedCall {
   GuestThread& thread_;
   const CutCall cut_;
   syscalls::Prepared call_;
-  syscalls::Bytes framed_;  // This is the call with a fence before it or a sync signal behind it.
-  u64 seq_ = 0, ticket_ = 0;
+  syscalls::Bytes framed_;  // This is the call with a fence before it, or loads and a sync signal behind it.
+  u64 seq_ = 0, last_seq_ = 0, ticket_ = 0;
+  std::optional<DeputyCall> loads_;  // See load_prefetch.h.
+  std::optional<long> loaded_bytes_;
   u64 deadline_ns_ = 0;
   bool timed_out_ = false;
   wire::Reply reply_;
