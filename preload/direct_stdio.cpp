@@ -1,7 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// glibc's streams do not call `read` and `write` by name. So where `fread` or `fwrite` is about to fill or empty a
-// buffer, these wrappers do that by a direct call, and leave the stream as glibc would have. They use the fields of
-// FILE, which are part of glibc's ABI. All else, and whatever cannot be done so, is left to the real functions.
+// glibc's streams do not call `read` and `write` by name. So where `fread`, `fwrite` or `fflush` is about to fill or
+// empty a buffer, these wrappers do that by a direct call, and leave the stream as glibc would have. They use the
+// fields of FILE, which are part of glibc's ABI. All else, and whatever cannot be done so, is left to the real
+// functions.
 #include <sys/types.h>
 // This needs size_t. All of <stdio.h> would declare the functions that are defined here.
 #include <bits/types/struct_FILE.h>
@@ -28,6 +29,7 @@ constexpr int kUnbuffered = 0x2, kNoReads = 0x4, kInBackup = 0x100, kLineBuffere
               kAppending = 0x1000;
 
 Transfer next_fread, next_fread_unlocked, next_fwrite, next_fwrite_unlocked;
+Next<int(Stream*)> next_fflush{"fflush"};
 bool is_only_wrapper;  // The C library is glibc, and no other library wants to see these calls whole.
 
 u64 buffer_bytes(const Stream& stream) { return stream._IO_buf_end - stream._IO_buf_base; }
@@ -72,13 +74,18 @@ u64 begin_read(char* bytes, u64 count, Stream& stream) {
   return done;
 }
 
+// Returns true if glibc would write the buffer from its start, without a seek.
+bool is_filling(const Stream& stream) {
+  const char* const buffer = stream._IO_buf_base;
+  return is_plain(stream, kPutting) && stream._IO_write_base == buffer && stream._IO_read_end == buffer &&
+         stream._IO_write_end == stream._IO_buf_end;
+}
+
 // glibc fills the buffer, writes it, writes whole blocks past it, and buffers the rest. Returns the bytes that are
 // done.
 u64 begin_write(char* bytes, u64 count, Stream& stream) {
   const char* const buffer = stream._IO_buf_base;
-  if (!is_plain(stream, kPutting) || stream._IO_write_base != buffer || stream._IO_read_end != buffer ||
-      stream._IO_write_end != stream._IO_buf_end)
-    return 0;
+  if (!is_filling(stream)) return 0;
   const u64 buffered = next_fwrite(bytes, 1, stream._IO_write_end - stream._IO_write_ptr, &stream);
   if (!send(stream, buffer, buffer_bytes(stream))) return buffered;
   stream._IO_write_ptr = stream._IO_buf_base;
@@ -122,6 +129,7 @@ u64 begin_write(char* bytes, u64 count, Stream& stream) {
   find_next(&next_fread_unlocked, "fread_unlocked");
   find_next(&next_fwrite, "fwrite");
   find_next(&next_fwrite_unlocked, "fwrite_unlocked");
+  next_fflush.get();
   is_only_wrapper = next_fread == _IO_fread && next_fwrite == _IO_fwrite;
 }
 
@@ -144,6 +152,14 @@ u64 __fread_chk(char* bytes, u64 room, u64 size, u64 count, Stream* stream) {
 
 u64 fwrite(char* bytes, u64 size, u64 count, Stream* stream) {
   return write_with(next_fwrite, bytes, size, count, stream);
+}
+
+// std::endl and Lua's print do this for each line.
+int fflush(Stream* stream) {
+  if (is_only_wrapper && stream != nullptr && has_write_channel(stream->_fileno) && is_filling(*stream) &&
+      send(*stream, stream->_IO_buf_base, stream->_IO_write_ptr - stream->_IO_buf_base))
+    stream->_IO_read_base = stream->_IO_read_ptr = stream->_IO_write_ptr = stream->_IO_buf_base;
+  return next_fflush.get()(stream);
 }
 
 // awk and sed write each separator by itself. Doing that as putc_unlocked does saves more than the wrapper costs them.

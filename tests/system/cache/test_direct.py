@@ -113,6 +113,9 @@ def copy(seed, mode, sizes, others):
             self.skipTest("this file system is not cached")
         for size in (3000, 8000):  # Either direction takes about 1950 calls.
             self.assertTrue(any(self.traps_for(f"copy(0, b'w+', [{size}], 0)") < 1500 for _ in range(5)))
+        lines = "[(libc.fputs(b'%d' % n, log), libc.fflush(log), libc.__fpending(log)) for n in range(3000)]"
+        self.once("log = ctypes.c_void_p(libc.fopen(name, b'w'))", lines, "libc.ftell(log)", "cat(name)")
+        self.assertTrue(any(self.traps_for(lines) < 1500 for _ in range(5)))
 
     def test_buffers_and_offsets_are_as_at_home(self) -> None:
         seed = int(os.environ.get("OMIG_TEST_SEED", random.randrange(1 << 30)))
