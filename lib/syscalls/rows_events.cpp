@@ -13,7 +13,7 @@ constexpr std::string_view kSignalfd =
     "The host keeps the mask's signals pending at home, where the descriptor reads them.";
 
 constexpr Row kRows[] = {
-    harmless(home(7, "poll", block, {code, num, num})),
+    cached(Cached::poll, harmless(home(7, "poll", block, {code, num, num}))),
     harmless(home(23, "select", no_hand, {num, code, code, code, code})),
     cached(Cached::opens_object, home(213, "epoll_create", never, {num})),
     absent(214, "epoll_ctl_old", "Never implemented by Linux."),

@@ -131,6 +131,8 @@ enum class Cached : u8 {
   duplicate,
   file_attribute,
   umask,
+  poll,
+  make_directory,
   // These go home.
   sync,                  // It reports the failure of a posted write.
   opens_file,            // Its result is a new descriptor.

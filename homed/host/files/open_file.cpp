@@ -43,10 +43,9 @@ void OpenFile::take_description(const wire::Description& description) {
                                        kBcachefs};
   identify(std::bit_cast<struct stat>(description.status), description.open_flags);
   knows_flags = type != Type::other;
-  const bool is_local = type == Type::file && std::ranges::count(kLocal, description.fs_type) != 0;
-  cannot_be_polled |= is_local;
+  is_local |= type == Type::file && std::ranges::count(kLocal, description.fs_type) != 0;
   const bool is_nfs = type == Type::file && description.fs_type == NFS_SUPER_MAGIC;
-  is_plain |= is_local || is_nfs || (type == Type::file && description.free_bytes != 0);
+  is_plain |= (is_local && type == Type::file) || is_nfs || (type == Type::file && description.free_bytes != 0);
   closes_at_once |= is_local || (type == Type::file && is_read_only() && description.fs_type != FUSE_SUPER_MAGIC);
   credit = 0;
   if (!is_writable() || (flags & (O_SYNC | O_DIRECT)) != 0) return;

@@ -25,8 +25,8 @@ struct FileFacts {
   bool is_plain = false;        // Reading and seeking have no effect, unlike in /proc, /sys and some of FUSE.
   bool closes_at_once = false;  // Its close can neither fail nor block.
   bool is_no_terminal = false;
-  bool cannot_be_polled = false;  // Files and directories on FUSE or in /proc can.
-  std::string path;               // This is empty, or a canonical path under which the cache may find it.
+  bool is_local = false;  // It is on no server and not in /proc, so it cannot be polled.
+  std::string path;       // This is empty, or a canonical path under which the cache may find it.
   NameRef name;
 
   void identify(const struct stat& as, u32 open_flags);

@@ -19,6 +19,10 @@ bool carries_data(const syscalls::Row& row) {
   });
 }
 
+bool has_flags_argument(u32 nr) { return nr == SYS_preadv2 || nr == SYS_pwritev2; }
+
+GuestAddr start_of(const iovec& buffer) { return GuestAddr{reinterpret_cast<u64>(buffer.iov_base)}; }
+
 bool can_read_byte(const Request& request, u64 address) { return request.read<u8>(address).has_value(); }
 
 // This finds the usual case, a count that runs past the end of a mapping, with one look at memory.
@@ -47,10 +51,42 @@ std::vector<iovec> buffers_of(const Request& request) {
   return buffers;
 }
 
-std::optional<u64> offset_of_read(const Request& request) {
+std::optional<u64> offset_of_transfer(const Request& request) {
   const u32 nr = request.row.nr;
-  const bool at_position = nr == SYS_read || nr == SYS_readv || (nr == SYS_preadv2 && request.args[3] == ~0ULL);
+  const bool at_position = has_flags_argument(nr)
+                               ? request.args[3] == ~0ULL
+                               : nr == SYS_read || nr == SYS_readv || nr == SYS_write || nr == SYS_writev;
   return at_position ? std::nullopt : std::optional(request.args[3]);
+}
+
+Transfer::Transfer(const Request& request)
+    : memory_(request.memory), buffers_(buffers_of(request)), offset_(offset_of_transfer(request)) {
+  constexpr u64 kEndOfAddresses = 0x7ffffffff000;
+  const auto is_refused = [&](const iovec& each) {
+    return each.iov_len > kEndOfAddresses || start_of(each).value > kEndOfAddresses - each.iov_len;
+  };
+  if ((has_flags_argument(request.row.nr) && request.int_arg(5) != 0) || std::ranges::any_of(buffers_, is_refused))
+    return;
+  for (const iovec& buffer : buffers_) bytes_ += buffer.iov_len;
+}
+
+std::optional<syscalls::Bytes> Transfer::gather() const {
+  syscalls::Bytes bytes(bytes_);
+  for (u8* to = bytes.data(); const iovec& buffer : buffers_)
+    if (!memory_.read(start_of(buffer), std::exchange(to, to + buffer.iov_len), buffer.iov_len)) return std::nullopt;
+  return bytes;
+}
+
+bool Transfer::scatter(std::string_view bytes) {
+  while (!bytes.empty()) {
+    iovec& buffer = buffers_.at(filled_);
+    const size_t part = std::min(bytes.size(), buffer.iov_len);
+    if (!memory_.write(start_of(buffer), bytes.data(), part)) return false;
+    bytes.remove_prefix(part);
+    buffer = {reinterpret_cast<void*>(start_of(buffer).value + part), buffer.iov_len - part};
+    if (buffer.iov_len == 0) ++filled_;
+  }
+  return true;
 }
 
 Verdict check_buffers(const Request& request, std::span<const iovec> unreadable, const syscalls::Prepared& call) {
@@ -77,7 +113,7 @@ Verdict shorten_read(Request& request) {
     if (bytes < buffer.iov_len) break;
   }
   if (fitted >= request.result_at_home) fitted = 0;  // The fault had another cause, at an unknown place.
-  if (!offset_of_read(request))
+  if (!offset_of_transfer(request))
     request.home.call(SYS_lseek, {request.args[0], fitted - request.result_at_home, SEEK_CUR});
   return Verdict::answer(fitted > 0 ? fitted : -EFAULT);
 }

@@ -15,7 +15,29 @@ inline constexpr u64 kMostBytesPerCall = 0x7ffff000;  // MAX_RW_COUNT
 
 // This takes a read or a write of any kind. There are no buffers if the kernel would refuse their list.
 std::vector<iovec> buffers_of(const Request& request);
-std::optional<u64> offset_of_read(const Request& request);
+std::optional<u64> offset_of_transfer(const Request& request);
+
+// A read or a write of any kind, as the file layer sees it.
+class Transfer {
+ public:
+  explicit Transfer(const Request& request);
+
+  // This is 0 for a call that has flags, or whose buffers the kernel would refuse.
+  u64 bytes() const { return bytes_; }
+  // Without one it moves the descriptor's.
+  const std::optional<u64>& offset() const { return offset_; }
+  // Returns the bytes of a write, or nothing if they cannot be read.
+  std::optional<syscalls::Bytes> gather() const;
+  // Fills the next part of a read's buffers. Returns false if that cannot be written.
+  bool scatter(std::string_view bytes);
+
+ private:
+  syscalls::Memory& memory_;
+  std::vector<iovec> buffers_;
+  std::optional<u64> offset_;
+  u64 bytes_ = 0;
+  size_t filled_ = 0;  // So many buffers are full.
+};
 
 // What the kernel does with data that ends in a fault depends on the kind of file, and a deputy's buffer has no such
 // end. So this sends the process home, unless the outcome can be worked out here. `unreadable` are the inputs that

@@ -9,6 +9,7 @@
 #include <sys/syscall.h>
 
 #include "homed/host/fileserver/view.h"
+#include "homed/host/syscall/buffers.h"
 #include "homed/host/syscall/handlers.h"
 #include "homed/host/syscall/hidden_deputies.h"
 #include "preload/placement_mark.h"
@@ -34,7 +35,8 @@ bool is_avoidable(const Request& request) {
   if (!file || file->sharing != Sharing::active) return false;
   return file->type == FileType::unknown ||
          (kind == Cached::seek && file->type == FileType::file && (file->flags & O_APPEND) == 0) ||
-         (request.row.nr == SYS_read && file->type == FileType::file && file->is_readable()) ||
+         (kind == Cached::read && !offset_of_transfer(request) && file->type == FileType::file &&
+          file->is_readable()) ||
          (kind == Cached::write && file->type == FileType::pipe && request.guest().cache.news().holds(file->written));
 }
 
@@ -94,6 +96,8 @@ Verdict answer_here(Request& request) {
     case Cached::map: return handlers::map_cached_file(request);
     case Cached::write: return write(request);
     case Cached::file_attribute: return set_attribute(request);
+    case Cached::poll: return poll_file(request);
+    case Cached::make_directory: return make_directory(request);
     case Cached::duplicate: return duplicate(request);
     default: return Verdict::forward();
   }

@@ -69,7 +69,14 @@ constexpr std::array<AnswerKey, 5> kAskedTogether{{{SYS_sysinfo, 1},
                                                    {SYS_prlimit64, 0, RLIMIT_RSS, 0, 1},
                                                    {SYS_prlimit64, 0, RLIMIT_NOFILE, 0, 1}}};
 
+// Loads and free memory drift as a clock does, and tell of no event. So only a limit can be news.
 void ask_together(Request& request) {
+  const auto limits = [&] {
+    std::vector<std::vector<u8>> all;
+    for (const AnswerKey& key : std::span(kAskedTogether).subspan(1)) all.push_back(request.thread.answers[key].output);
+    return all;
+  };
+  const auto before = limits();
   std::vector<DeputyCall> calls;
   for (const AnswerKey& key : kAskedTogether) {
     std::vector<u8>& output = request.thread.answers[key].output;
@@ -77,8 +84,13 @@ void ask_together(Request& request) {
     calls.push_back(key[0] == SYS_sysinfo ? DeputyCall{SYS_sysinfo, {Argument::out(output)}}
                                           : DeputyCall{SYS_prlimit64, {0, key[2], 0, Argument::out(output)}});
   }
-  Observation seen;
-  const std::vector<long> results = observe(request, calls, &seen);
+  News& news = request.guest().cache.news();
+  const Observation asked = news.ask();
+  u64 ticket = 0;
+  const std::vector<long> results = ask_deputy(request, calls, &ticket);
+  const bool is_news = limits() != before;
+  if (is_news) news.note(ticket);
+  const Observation seen = asked.answered(is_news ? 1 : 0);
   for (size_t i = 0; i < calls.size(); ++i) {
     KnownAnswer& known = request.thread.answers[kAskedTogether.at(i)];
     known.result = results[i];

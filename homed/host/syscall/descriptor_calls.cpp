@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Calls that duplicate and close descriptors, or ask what they are.
+#include <poll.h>
 #include <sys/epoll.h>
 #include <sys/ioctl.h>
 #include <sys/statfs.h>
@@ -11,15 +12,6 @@
 namespace omig::host::cached {
 namespace {
 
-// `ticket` is for the news that the results may be.
-std::vector<long> ask_deputy(Request& request, std::span<const DeputyCall> calls, u64* ticket) {
-  SyncingDeputy home(request.home, request.guest().cache.names);
-  std::vector<long> results = home.execute_all(calls);
-  *ticket = home.ticket();
-  request.is_quiet = true;
-  return results;
-}
-
 // Go offers each file that it opens to its epoll descriptor.
 Verdict refuse_polling(Request& request) {
   const auto holds = [&](size_t argument, const auto& test) {
@@ -28,12 +20,20 @@ Verdict refuse_polling(Request& request) {
   };
   const bool is_refused =
       holds(0, [](const OpenFile& poller) { return poller.type == FileType::other && (poller.flags & O_PATH) == 0; }) &&
-      holds(2, [](const OpenFile& file) { return file.cannot_be_polled; }) &&
+      holds(2, [](const OpenFile& file) { return file.is_local; }) &&
       (request.int_arg(1) == EPOLL_CTL_DEL || request.read<epoll_event>(request.args[3]));
   return is_refused ? Verdict::answer(-EPERM) : Verdict::forward();
 }
 
 }  // namespace
+
+std::vector<long> ask_deputy(Request& request, std::span<const DeputyCall> calls, u64* ticket) {
+  SyncingDeputy home(request.home, request.guest().cache.names);
+  std::vector<long> results = home.execute_all(calls);
+  *ticket = home.ticket();
+  request.is_quiet = true;
+  return results;
+}
 
 std::vector<long> observe(Request& request, const std::vector<DeputyCall>& calls, Observation* seen) {
   News& news = request.guest().cache.news();
@@ -118,6 +118,16 @@ Verdict control(Request& request) {
   if (command == F_SETFD) return set_flag((request.args[2] & FD_CLOEXEC) != 0);
   const std::optional<bool> closes = command == F_GETFD ? table.closes_on_exec(fd) : std::nullopt;
   return closes ? Verdict::answer(*closes ? FD_CLOEXEC : 0) : Verdict::forward();
+}
+
+// The runtimes of Haskell and Lisp ask before each read or write, and a file is always ready.
+Verdict poll_file(Request& request) {
+  const std::optional<pollfd> asked = request.int_arg(1) == 1 ? request.read<pollfd>(request.args[0]) : std::nullopt;
+  if (!asked) return Verdict::forward();
+  if (const auto file = table_of(request).find(HomeFd{asked->fd}); !file || !file->is_local) return Verdict::forward();
+  const auto ready = static_cast<short>(asked->events & (POLLIN | POLLOUT | POLLRDNORM | POLLWRNORM));
+  const GuestAddr answer{request.args[0] + offsetof(pollfd, revents)};
+  return ready != 0 && request.memory.write(answer, &ready, sizeof ready) ? Verdict::answer(1) : Verdict::forward();
 }
 
 Verdict duplicate(Request& request) {

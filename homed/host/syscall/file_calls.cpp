@@ -104,7 +104,7 @@ Verdict read_the_rest(Request& request, i64 result) {
   if (!request.may_block) return Verdict::needs_worker();
   const std::vector<Piece> pieces = rest_of_read(request);
   if (pieces.empty() || !gives_all(request.home, request.fd_arg(0))) return Verdict::answer(result);
-  const bool at_position = !offset_of_read(request);
+  const bool at_position = !offset_of_transfer(request);
   syscalls::Bytes bytes;
   for (Piece piece : pieces) {
     while (piece.bytes > 0) {

@@ -131,7 +131,7 @@ Verdict open_here(Request& request, const Walk& walk, u32 flags) {
   if (!content && !stored) return Verdict::forward();
   const auto file = std::make_shared<OpenFile>(OpenFile{{.is_plain = is_file,
                                                          .closes_at_once = true,
-                                                         .cannot_be_polled = walk.attributes.is_shared == 0,
+                                                         .is_local = walk.attributes.is_shared == 0,
                                                          .path = walk.node->path,
                                                          .name = walk.node}});
   file->identify(stat_of(status), (flags & ~O_NOCTTY) | kLargeFile);
@@ -293,6 +293,16 @@ void after_open(Request& request, HomeFd fd) {
   file->is_created = (opening.flags & (O_CREAT | O_EXCL)) == (O_CREAT | O_EXCL);
   if (file->is_writable()) file->late = LateError::of(opening.path);
   request.at_home->has_opened(fd, file, (opening.flags & O_CLOEXEC) != 0);
+}
+
+// Programs make sure of a directory before each output. Asking the tree must cost no wait, because the name may be new.
+// On a server a directory may be a lock.
+Verdict make_directory(Request& request) {
+  const bool may_block = std::exchange(request.may_block, false);
+  const Walk walk = PathArguments(request).look_up({.follows = false});
+  request.may_block = may_block;
+  return walk.outcome == Outcome::found && walk.attributes.is_shared == 0 ? Verdict::answer(-EEXIST)
+                                                                          : Verdict::forward();
 }
 
 // Shells look for a program by trying to execute it in each directory.

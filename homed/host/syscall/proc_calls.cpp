@@ -149,7 +149,7 @@ Verdict read_composed(Request& request, const std::string& path, const OwnFile& 
   ProcFiles& files = request.guest().proc_files;
   const std::vector<iovec> buffers = buffers_of(request);
   const long position = kept_offset ? static_cast<long>(*kept_offset) : request.home.call(SYS_lseek, {fd, 0, SEEK_CUR});
-  const std::optional<u64> wanted = offset_of_read(request);
+  const std::optional<u64> wanted = offset_of_transfer(request);
   if (buffers.empty() || position < 0 || static_cast<i64>(wanted.value_or(0)) < 0) return Verdict::forward();
   const u64 offset = wanted.value_or(position);
   const bool is_of_memory = own.name == "cmdline" || own.name == "environ";

@@ -156,10 +156,9 @@ class ProtectedCall {
   // out, because its close must report a lack of space.
   std::optional<Verdict> hold_write(DescriptorTable::Locked& file) {
     constexpr u64 kMostOnLoop = 256 << 10;
-    const bool moves = row_.nr != SYS_pwrite64;
-    const u64 size = transfer_bytes();
-    if (size == 0 || size > wire::kMostPostedBytes || (!moves && request_.args[3] > cached::kLargestOffset))
-      return std::nullopt;
+    const Transfer transfer(request_);
+    const u64 size = transfer.bytes();
+    if (size == 0 || size > wire::kMostPostedBytes || transfer.offset() > cached::kLargestOffset) return std::nullopt;
     file.lock.lock();
     if (file->type == Type::null && file->is_writable()) return Verdict::answer(static_cast<i64>(size));
     if (!is_among(file->type, {Type::file, Type::unknown})) return std::nullopt;
@@ -168,29 +167,18 @@ class ProtectedCall {
     file.lock.unlock();
     if (!request_.may_block && (asks || size > kMostOnLoop)) return Verdict::needs_worker();
     if (asks) cached::describe(request_, file.file, false);
-    const std::optional<syscalls::Bytes> bytes = read_buffers(request_, size);
+    const std::optional<syscalls::Bytes> bytes = transfer.gather();
     DescriptorTable::HomeCall call(guest_.cache.descriptors);
     call.moves_offset(request_.fd_arg(0));
     const std::lock_guard lock(file.lock);
-    const wire::PostedCall write{moves ? SYS_write : row_.nr, {request_.args[0], 0, 0, moves ? 0 : request_.args[3]}};
+    const u32 nr = transfer.offset() ? SYS_pwrite64 : SYS_write;
+    const wire::PostedCall write{nr, {request_.args[0], 0, 0, transfer.offset().value_or(0)}};
     if (!bytes || file->type != Type::file || !file->closes_at_once || file->credit < size ||
         !held_.add(file->status, write, *bytes))
       return std::nullopt;
     file->credit -= size;
     guest_.call_bytes += size;
     return Verdict::answer(static_cast<i64>(size));
-  }
-
-  // Another thread may have changed their list since `size` was counted.
-  static std::optional<syscalls::Bytes> read_buffers(const Request& request, u64 size) {
-    syscalls::Bytes bytes(size);
-    for (const iovec& piece : buffers_of(request)) {
-      const GuestAddr from{reinterpret_cast<u64>(piece.iov_base)};
-      if (piece.iov_len > size || !request.memory.read(from, bytes.data() + bytes.size() - size, piece.iov_len))
-        return std::nullopt;
-      size -= piece.iov_len;
-    }
-    return size == 0 ? std::optional(std::move(bytes)) : std::nullopt;
   }
 
   Request& request_;

@@ -19,10 +19,10 @@ bool advance(Request& request, const FilePtr& file, u64 from, u64 to) {
 
 // A buffer that cannot be written is left to home, which knows what the kernel would say.
 Verdict hand_out(Request& request, const FilePtr& file, Contents::Range range, const auto& fill) {
-  const bool moves = request.row.nr == SYS_read;
+  const bool moves = !offset_of_transfer(request);
   const u64 end = range.at + range.bytes;
   if (moves && !advance(request, file, range.at, end)) return Verdict::forward();
-  if (!fill(GuestAddr{request.args[1]})) {
+  if (!fill()) {
     if (moves) advance(request, file, end, range.at);
     return Verdict::forward();
   }
@@ -33,7 +33,8 @@ Verdict hand_out(Request& request, const FilePtr& file, Contents::Range range, c
 }
 
 // The cache cannot hold all of a large read, so that is taken in parts.
-Verdict read_stable(Request& request, const FilePtr& file, const NodePtr& node, const Contents::Range& range) {
+Verdict read_stable(Request& request, const FilePtr& file, const NodePtr& node, const Contents::Range& range,
+                    Transfer& transfer) {
   const auto part_at = [&](u64 done) {
     const u64 bytes = std::min(range.bytes - done, kMostReadOnLoop);
     const Contents::Range part{range.at + done, bytes, range.bytes - done - bytes + range.ahead};
@@ -42,10 +43,10 @@ Verdict read_stable(Request& request, const FilePtr& file, const NodePtr& node, 
   std::optional<Blocks> blocks = part_at(0);
   if (!request.may_block && (!blocks || range.bytes > kMostReadOnLoop)) return Verdict::needs_worker();
   if (!blocks) return Verdict::forward();
-  return hand_out(request, file, range, [&](GuestAddr to) {
+  return hand_out(request, file, range, [&] {
     for (u64 done = 0; blocks && done < range.bytes; blocks = part_at(done)) {
       for (const std::string_view bytes : Contents::Range{range.at + done, range.bytes - done}.pieces_in(*blocks)) {
-        if (!request.memory.write(to + done, bytes.data(), bytes.size())) return false;
+        if (!transfer.scatter(bytes)) return false;
         done += bytes.size();
       }
     }
@@ -53,10 +54,10 @@ Verdict read_stable(Request& request, const FilePtr& file, const NodePtr& node, 
   });
 }
 
-Verdict read_unwatched(Request& request, const FilePtr& file, const Contents::Range& range) {
+Verdict read_unwatched(Request& request, const FilePtr& file, const Contents::Range& range, Transfer& transfer) {
   auto locked = table_of(request).lock(file);
   if (!file->is_plain || range.bytes >= kMostReadOnLoop) return Verdict::forward();
-  if (request.row.nr != SYS_read && (range.at == 0 || range.at != file->read_up_to)) {  // It does not read in sequence.
+  if (transfer.offset() && (range.at == 0 || range.at != file->read_up_to)) {  // It does not read in sequence.
     file->read_up_to = range.at + range.bytes;
     return Verdict::forward();
   }
@@ -64,19 +65,19 @@ Verdict read_unwatched(Request& request, const FilePtr& file, const Contents::Ra
     return Verdict::answer(0);
   const std::optional<std::string> bytes = read_from_window(request, std::move(locked), range);
   if (!bytes) return request.may_block ? Verdict::forward() : Verdict::needs_worker();
-  return hand_out(request, file, {range.at, bytes->size()},
-                  [&](GuestAddr to) { return request.memory.write(to, bytes->data(), bytes->size()); });
+  return hand_out(request, file, {range.at, bytes->size()}, [&] { return transfer.scatter(*bytes); });
 }
 
 }  // namespace
 
 Verdict read(Request& request) {
   constexpr u64 kGrowth = 64;
-  const bool moves = request.row.nr == SYS_read;
-  const u64 wanted = std::min(request.args[2], kMostBytesPerCall);
+  Transfer transfer(request);
+  const bool moves = !transfer.offset();
+  const u64 wanted = std::min(transfer.bytes(), kMostBytesPerCall);
   auto file = table_of(request).find(request.fd_arg(0));
   if (!file || file->type != FileType::file || !file->is_readable() || wanted == 0 ||
-      request.args[2] > kLargestOffset || (moves && (file->sharing == Sharing::active || file->calls_at_home != 0)))
+      transfer.bytes() > kLargestOffset || (moves && (file->sharing == Sharing::active || file->calls_at_home != 0)))
     return Verdict::forward();
   if (file->knows_flags && !file->is_plain) {  // Only the file server can tell that of a file on FUSE.
     file.lock.unlock();
@@ -96,14 +97,14 @@ Verdict read(Request& request) {
   file.lock.unlock();
   const Walk walk = walk_to(request, file.file, Need::content);
   if (walk.outcome == Walk::Outcome::miss) return Verdict::needs_worker();
-  if (!walk.is_stable()) return read_unwatched(request, file.file, range);
+  if (!walk.is_stable()) return read_unwatched(request, file.file, range, transfer);
   const u64 size = walk.attributes.status.stx_size;
   range.bytes = std::min(wanted, size - std::min(range.at, size));
   if (range.at > size + kLargestOffset) return Verdict::forward();
   // Another thread's call on the same descriptor may be under way.
-  const bool delegates = moves && range.ahead != 0 && request.guest().thread_count() == 1;
+  const bool delegates = request.row.nr == SYS_read && range.ahead != 0 && request.guest().thread_count() == 1;
   if (delegates && needs_worker_to_delegate(request)) return Verdict::needs_worker();
-  Verdict verdict = read_stable(request, file.file, walk.node, range);
+  Verdict verdict = read_stable(request, file.file, walk.node, range, transfer);
   if (delegates && verdict.kind == Verdict::Kind::answer)
     delegate_file(request, request.fd_arg(0), walk, {range.at + range.bytes, wanted, range.ahead}, &verdict);
   return verdict;
@@ -127,7 +128,10 @@ Verdict seek(Request& request) {
   }
   if (!file->is_plain && !(file->type == FileType::directory && whence == SEEK_SET && to == 0 && file->listing))
     return Verdict::forward();
-  if (whence >= SEEK_END) {
+  // A log is opened for each line, and the C library then asks for its end. A server would be asked anew for that.
+  if (whence == SEEK_END && file->is_local && still_holds(request, file, file->described)) {
+    to += file->status.st_size;
+  } else if (whence >= SEEK_END) {
     file.lock.unlock();
     const Walk walk = walk_to(request, file.file, Need::attributes);
     if (!walk.is_stable()) return unless_found(walk);

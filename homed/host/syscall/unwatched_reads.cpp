@@ -3,6 +3,7 @@
 #include <sys/syscall.h>
 
 #include "homed/host/memory/page_digests.h"
+#include "homed/host/syscall/buffers.h"
 #include "homed/host/syscall/cached_calls.h"
 
 namespace omig::host::cached {
@@ -15,7 +16,7 @@ constexpr u64 kRenewableBytes = wire::FileDigestRequest::kBlockBytes;
 // That gets aligned windows, and a pass over the file gets growing ones.
 ReadWindow choose_window(const Request& request, const OpenFile& file, const Contents::Range& range) {
   constexpr u64 kFirstBytes = 64 << 10;
-  const bool moves = request.row.nr == SYS_read;
+  const bool moves = !offset_of_transfer(request);
   const u64 within = range.at % kRenewableBytes;
   if (moves && file.last_batch != 0 && within + range.bytes <= kRenewableBytes &&
       (range.at != file.read_up_to || file.sequential_bytes < kRenewableBytes))

@@ -2,7 +2,6 @@
 // Writes, and changes of a new file's attributes, that return before home has executed them. That takes *credit*, which
 // home gives where nothing that can be foreseen makes them fail or block.
 #include <sys/syscall.h>
-#include <sys/uio.h>
 
 #include <climits>
 
@@ -53,10 +52,9 @@ std::optional<Verdict> make_room(Request& request, DescriptorTable::Locked& file
 
 Verdict write(Request& request) {
   Guest& guest = request.guest();
-  const bool moves = request.row.nr != SYS_pwrite64;
-  const std::vector<iovec> pieces = buffers_of(request);
-  u64 size = 0;
-  for (const iovec& piece : pieces) size += std::min(piece.iov_len, wire::kMostPostedBytes + 1);
+  const Transfer transfer(request);
+  const bool moves = !transfer.offset();
+  const u64 size = transfer.bytes();
   const bool has_one_thread = guest.thread_count() == 1;
   auto file = table_of(request).find(request.fd_arg(0));
   if (!file || request.thread.restart.cut.how != wire::CutShort::no) return Verdict::forward();
@@ -76,15 +74,12 @@ Verdict write(Request& request) {
                             (has_one_thread || !file->is_readable());
   if (fits_channel && !request.may_block && table_of(request).is_channel_due(file)) return Verdict::needs_worker();
   if (const std::optional<Verdict> verdict = make_room(request, file, size)) return *verdict;
-  syscalls::Bytes bytes(size);
-  for (u8* to = bytes.data(); const iovec& piece : pieces)
-    if (!request.memory.read(GuestAddr{reinterpret_cast<u64>(piece.iov_base)}, std::exchange(to, to + piece.iov_len),
-                             piece.iov_len))
-      return Verdict::forward();
+  const std::optional<syscalls::Bytes> bytes = transfer.gather();
+  if (!bytes) return Verdict::forward();
   file.lock.lock();
   if (is_too_large() || !has_credit(*file.file, size, guest.cache.news())) return Verdict::forward();
   const u32 nr = file->type == FileType::pipe ? wire::kPostToPipe : moves ? SYS_write : SYS_pwrite64;
-  table_of(request).post_write(file, {nr, {0, 0, 0, moves ? 0 : request.args[3]}}, bytes);
+  table_of(request).post_write(file, {nr, {0, 0, 0, transfer.offset().value_or(0)}}, *bytes);
   if (file->type == FileType::pipe) file->written = guest.cache.news().ask().answered(0);
   guest.call_bytes += size;
   file->small_writes.count += fits_channel ? 1 : 0;

@@ -91,9 +91,9 @@ def read(slot: str, size: int, times: int = 1) -> bytes:
     return b"".join(os.read(fd(slot), size) for _ in range(times))
 
 
-def readv(slot: str, size: int) -> bytes:
-    parts = [bytearray(3), bytearray(size)]
-    count = os.readv(fd(slot), parts)
+def readv(slot: str, size: int, offset: int | None = None) -> bytes:
+    parts = [bytearray(3), bytearray(0), bytearray(size)]
+    count = os.readv(fd(slot), parts) if offset is None else os.preadv(fd(slot), parts, offset)
     return b"".join(parts)[:count]
 
 

@@ -28,6 +28,8 @@ TOPICS = {
         "os.pread(fd($any), $size, $offset)", "os.pwrite(fd($any), data($tag, $size), $offset)", "readv($any, $size)",
         "os.writev(fd($any), [b'ab', data($tag, $size)])", "os.lseek(fd($any), $offset - 3, $whence)",
         "os.ftruncate(fd($any), $offset)", "os.truncate($file, $offset)", "save($file, $tag, $size); any:cat($file)",
+        "readv($any, $size, $offset - 1)", "os.pwritev(fd($any), [b'ab', data($tag, $size)], $offset - 1)",
+        "open_as($slot, $file, 'WRONLY APPEND'); any:save($file, $tag, $size); os.lseek(fd($slot), 0, os.SEEK_END)",
         "os.fdatasync(fd($any))", "os.sendfile(fd($any), fd('i'), None, 100)", "read($slot, 32768, 30)",
         "read($slot, $size); any:save($file, $tag, $offset); read($slot, $size)",
         "open_as($slot, $file, 'WRONLY CREAT'); write($slot, $tag, $small, 80); write($any, $tag, $small, 80)",
@@ -50,6 +52,7 @@ TOPICS = {
         "os.mkdir($folder)", "os.rmdir($folder)", "os.rename($folder, $folder2)", "sorted(os.listdir($folder))",
         "open_as('d', $folder, 'DIRECTORY ' + $reading); flags('d')", "stat('f', dir_fd=fd('d'))",
         "sorted(os.listdir('t')); any:save($name, $tag, 1); sorted(os.listdir('t'))", "main:delete_some($full)",
+        "stat($folder); any:os.rmdir($folder); os.mkdir($folder)", "stat($name); os.mkdir($name)",
         "delete_some($full); any:delete_some($full); delete_rest($full)"],
     "attributes": [
         "os.chmod($file, $mode); any:stat($file)", "os.fchmod(fd($any), $mode)", "main:stat_as_at_home($file)",
