@@ -167,6 +167,7 @@ host_sources = files(
   'store/file_digest.cpp',
   'fileserver/access_list.cpp',
   'files/delegation.cpp',
+  'files/scans.cpp',
   'syscall/grants.cpp',
 )
 host_needs = [cluster_dep, syscalls_dep, image_dep, link_dep, ring_dep, workers_dep, reasons_dep, fmt_dep, json_dep, crypto_dep,

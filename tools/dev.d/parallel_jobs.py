@@ -78,6 +78,10 @@ def work(n):
         for step in range(%d): print(step, sum(range(15_000)), file=log)
 with multiprocessing.get_context("fork").Pool(4) as pool: pool.map(work, range(4), 1)
 """
+DATASET = """import glob, multiprocessing
+def work(path): return sum(byte * byte for byte in open(path, "rb").read() * 5)
+with multiprocessing.get_context("fork").Pool(4) as pool: print(pool.map(work, sorted(glob.glob("samples/*"))))
+"""
 CONFIGURE_AC = "AC_INIT(job, 1)\nLT_INIT\nAC_CHECK_FUNCS(fork mmap)\nAC_CONFIG_HEADERS(config.h)\nAC_OUTPUT\n"
 
 
@@ -163,6 +167,12 @@ class Inputs:
     def loggers(self) -> None:
         (self.directory / "job.py").write_text(LOGGERS % self.count(8000))
 
+    def dataset(self) -> None:
+        (self.directory / "job.py").write_text(DATASET)
+        (self.directory / "samples").mkdir()
+        for path in self.paths("samples/%06d.dat", 8000):
+            path.write_bytes(self.chance.randbytes(4000))
+
     def tree(self) -> None:
         for folder in self.paths("tree/%d", 1000):
             folder.mkdir(parents=True)
@@ -226,6 +236,7 @@ PINNED = {
     "pinned-flac": Job(Inputs.sounds, "ls *.wav | xargs -P8 -n1 flac --silent -8 -e", "*.flac"),
     "pinned-bzip2": Job(Inputs.sounds, "ls *.wav | xargs -P8 -n1 bzip2", "*.bz2"),
     "loggers": Job(Inputs.loggers, "python3 job.py", "*.out"),
+    "dataset": Job(Inputs.dataset, "python3 job.py >out", "out"),
     "git": Job(Inputs.repository, "git clone -q --no-local origin copy && git -C copy gc -q", "copy/*.txt"),
     "configure": Job(Inputs.configure, "./configure -q", "config.h"),
     # These three have a queue at home, but make too many calls to gain from another node.

@@ -35,21 +35,31 @@ std::vector<std::string_view> Contents::Range::pieces_in(const Blocks& blocks) c
   return pieces;
 }
 
-// The cache is locked.
-void Contents::request(NameNode& file, u64 from, u64 to) {
+// The cache is locked for this and the next. Returns false if all of it is here or on its way.
+bool Contents::request(NameNode& file, u64 from, u64 to) {
   const auto is_missing = [&](u64 number) {
     if (number * kBlockBytes >= std::min(to, file.size())) return false;
     const NameNode::Slot& slot = file.blocks[number];
     return slot.bytes.expired() && !cache_->is_open(slot.request) &&
            !(number < Fetch::kMostBlocks && cache_->is_open(file.request));
   };
+  bool has_asked = false;
   for (u64 first = from / kBlockBytes; first * kBlockBytes < std::min(to, file.size()); ++first) {
     Fetch fetch{first};
     while (fetch.blocks < Fetch::kMostBlocks && is_missing(first + fetch.blocks)) ++fetch.blocks;
     if (fetch.blocks == 0) continue;
     const u64 id = cache_->ask({.pid = pid_.value}, {NameItem::of(NameItem::Kind::fetch, file.path, fetch)});
     for (u32 i = 0; i < fetch.blocks; ++i) file.blocks[first + i].request = id;
+    has_asked = true;
   }
+  return has_asked;
+}
+
+void Contents::request_around(NameNode& file, const Range& range) {
+  const u64 end = range.at + range.bytes, window = largest_window(cache_->round_trip());
+  if (!request(file, range.at, end + std::min(range.ahead, window)) || range.ahead != 0) return;
+  const auto wide = streams_.widen({&file, range.at / kBlockBytes, (end - 1) / kBlockBytes + 1}, window / kBlockBytes);
+  request(file, wide.first * kBlockBytes, wide.end * kBlockBytes);
 }
 
 // The hash of this node's file is never sent, because home has no right to learn what that file holds.
@@ -93,9 +103,7 @@ std::optional<Blocks> Contents::read(const NodePtr& file, Range range, bool may_
   if (range.bytes == 0) return Blocks();
   const u64 end = range.at + range.bytes;
   NameCache::Lock lock = cache_->lock();
-  for (NodePtr at = file->reads == 0 ? file : nullptr; at;
-       at = at == file || at->is_listed ? at->parent.lock() : nullptr)
-    ++at->reads;
+  if (file->reads == 0) prefetcher_.note_first_read(*file);
   std::optional<Blocks> blocks = blocks_at_hand(*file, range);
   if (!blocks && !may_block) return blocks;
   if (file->attributes.is_settled != 0 && !file->is_only_at_home) {
@@ -116,8 +124,7 @@ std::optional<Blocks> Contents::read(const NodePtr& file, Range range, bool may_
     if (blocks) return blocks;
   }
   const bool was_foreseen = cache_->is_open(file->request);
-  if (!blocks || range.at == 0 || range.at / Fetch::kMostBytes != end / Fetch::kMostBytes)
-    request(*file, range.at, end + std::min(range.ahead, largest_window(cache_->round_trip())));
+  if (!blocks || range.at == 0 || range.at / Fetch::kMostBytes != end / Fetch::kMostBytes) request_around(*file, range);
   if (blocks) return blocks;
   if (!was_foreseen && range.at == 0) prefetcher_.on_missing_file(lock, *file);
   u64 last = file->request;

@@ -5,6 +5,7 @@
 
 #include "homed/host/files/direct_reads.h"
 #include "homed/host/files/prefetch.h"
+#include "homed/host/files/read_streams.h"
 
 namespace omig::host {
 
@@ -47,7 +48,8 @@ class Contents {
   const DirectReads& direct() const { return *direct_; }
 
  private:
-  void request(NameNode& file, u64 from, u64 to);
+  bool request(NameNode& file, u64 from, u64 to);
+  void request_around(NameNode& file, const Range& range);
   std::optional<FileDigest> hash_of(NameNode& file);
   bool load_from_this_node(NameNode& file, Range range);
 
@@ -60,7 +62,8 @@ class Contents {
     NameRef file;
     u64 bytes_read = 0, read_up_to = 0;
   };
-  std::map<u64, Paged> paged_;  // The cache's lock protects it.
+  std::map<u64, Paged> paged_;  // The cache's lock protects these two.
+  ReadStreams streams_;
 };
 
 }  // namespace omig::host

@@ -96,14 +96,19 @@ Walk result_for(const NodePtr& node, Need need) {
     return asking_at(node, NameItem::of(Kind::look_up, node->path, node->depth()));
   if (need == Need::listing) {
     if (node->is_unlistable || !node->is_directory()) return {};
-    if (!std::exchange(node->is_listed, true))
-      for (NodePtr at = node; at; at = at->parent.lock()) ++at->listings;
+    node->note_listed();
     if (!node->listing) return asking_at(node, {Kind::list, node->path});
   }
   return {.outcome = Walk::Outcome::found, .node = node, .attributes = node->attributes, .listing = node->listing};
 }
 
 }  // namespace
+
+void NameNode::note_listed() {
+  if (std::exchange(is_listed, true)) return;
+  ++listings;
+  for (NodePtr at = parent.lock(); at; at = at->parent.lock()) ++at->listings;
+}
 
 void NameTree::clear() {
   drop_node(std::exchange(root_, nullptr));

@@ -41,12 +41,15 @@ struct NameNode {
   std::map<std::string, std::shared_ptr<NameNode>, std::less<>> children;
 
   NameContent content;
+  bool is_prefetched = false;    // No guest has opened it since.
   bool is_only_at_home = false;  // This node has no copy of the file.
   std::map<u64, Slot> blocks;
   std::weak_ptr<const Fd> copy;
   std::vector<std::weak_ptr<Delegation>> delegations;  // These may hold some of its bytes.
 
+  void note_listed();
   bool is_directory() const { return S_ISDIR(attributes.status.stx_mode); }
+  bool is_public() const { return (attributes.status.stx_mode & S_ISVTX) != 0; }
   bool needs_listing() const { return is_directory() && !listing && !is_unlistable; }
   bool is_stable_file() const { return S_ISREG(attributes.status.stx_mode) && attributes.is_stable != 0; }
   u64 size() const { return attributes.status.stx_size; }

@@ -43,6 +43,16 @@ bool is_worth_fetching(const NameCache& cache, const NameNode& node) {
          (first == node.blocks.end() || (first->second.bytes.expired() && !cache.is_open(first->second.request)));
 }
 
+// Workers that share out a directory must not each be sent all of it. So prefetch goes on only while half of its bytes
+// are used, or while those that are wasted cost less than the waits would.
+i64 earned_by_opening(NameNode& file) {
+  constexpr i64 kWorthOfAWait = 32 << 10;
+  const u64 most =
+      file.attributes.is_settled != 0 && file.size() <= kMostSmallBytes ? kMostSmallBytes : Fetch::kMostBytes;
+  return kWorthOfAWait +
+         (std::exchange(file.is_prefetched, false) ? 2 * static_cast<i64>(std::min(file.size(), most)) : 0);
+}
+
 // Returns true if no guest has looked into a directory that is `known` or lies below it.
 bool is_unexplored(const NameNode& known, const std::string& directory) {
   if (directory != known.path) return directory.size() > known.path.size();
@@ -88,6 +98,7 @@ void Prefetcher::on_join(Lock& lock, const NameMessage& items) {
   std::vector<NodePtr> hinted;
   for (const NameItem& item : items) {
     if (item.kind == Kind::program) program_ = cache_->program(item.path);
+    if (item.kind == Kind::program) scans_.add_arguments(items.front().path, item.data);
     if (item.kind == Kind::hint) hinted.push_back(cache_->tree().walk({}, item.path, false, Need::nothing).node);
   }
   fetch(lock, hinted);
@@ -111,7 +122,8 @@ void Prefetcher::report() {
 void Prefetcher::note_use(const Walk& walk, Need need) {
   constexpr size_t kMostUnreported = 16;
   if (need == Need::content && walk.node)
-    refetch_bytes_ = std::min(refetch_bytes_ + 2 * std::min(walk.node->size(), kMostSmallBytes), 2 * kMostFetchBytes);
+    budget_bytes_ = std::min<i64>(budget_bytes_ + earned_by_opening(*walk.node), 2 * kMostFetchBytes);
+  scans_.keep_listing();
   if (!program_) return;
   for (const NodePtr& node : walk.detours) note(Kind::look_up, *node);
   if (walk.searched && walk.searched->listing && walk.searched->attributes.is_shared == 0)
@@ -123,22 +135,27 @@ void Prefetcher::note_use(const Walk& walk, Need need) {
   if (program_->unreported.size() >= kMostUnreported) report();
 }
 
+std::optional<Prefetcher::Position> Prefetcher::find(Kind kind, const std::string& path) {
+  for (AccessList* const list : {&scans_.expected(), program_ ? &program_->accessed : nullptr})
+    if (const std::optional<u64> at = list != nullptr ? list->find(kind, path) : std::nullopt)
+      return Position{list, *at};
+  return std::nullopt;
+}
+
 // The question may go on beyond a link that is listed. The listing of a changing directory would be of no lasting use.
-std::optional<u64> Prefetcher::position_of(const Walk& miss) const {
-  if (!program_) return std::nullopt;
-  const AccessList& list = program_->accessed;
+std::optional<Prefetcher::Position> Prefetcher::position_of(const Walk& miss) {
   const size_t known = miss.node ? miss.node->path.size() : 1;
   std::string path = miss.question.path;
   for (; path.size() > known; path = directory_of(path))
-    for (const Kind kind : {Kind::look_up, Kind::fetch, Kind::list})
-      if (const std::optional<u64> position = list.find(kind, path)) return position;
-  return miss.node && !miss.node->listing && !miss.node->is_touched ? list.find(Kind::list, path) : std::nullopt;
+    for (const Kind kind : {Kind::fetch, Kind::look_up, Kind::list})
+      if (const std::optional<Position> position = find(kind, path)) return position;
+  return miss.node && !miss.node->listing && !miss.node->is_touched ? find(Kind::list, path) : std::nullopt;
 }
 
-u64 Prefetcher::request_for(const Walk& miss) const {
-  const std::optional<u64> position = position_of(miss);
+u64 Prefetcher::request_for(const Walk& miss) {
+  const std::optional<Position> position = position_of(miss);
   for (const u64 request :
-       {miss.node ? miss.node->request : 0, position ? program_->accessed.at(*position).request : 0})
+       {miss.node ? miss.node->request : 0, position ? position->list->at(position->at).request : 0})
     if (cache_->is_open(request)) return request;
   return 0;
 }
@@ -146,8 +163,12 @@ u64 Prefetcher::request_for(const Walk& miss) const {
 // Who looks into a new directory will look at more of it, which is cheap if it is small.
 u64 Prefetcher::ask_with(Lock& lock, const Walk& miss, NameMessage questions, u64 news) {
   constexpr u32 kSmallDirectory = 64;
-  const std::optional<u64> position = position_of(miss);
+  std::optional<Position> position = position_of(miss);
   const std::string directory = directory_of(miss.question.path);
+  if (!position && miss.node) {
+    if (scans_.note_miss(miss.node, miss.question.path)) questions.push_back({Kind::list, directory});
+    position = find(Kind::fetch, miss.question.path);
+  }
   if (!position && miss.node && miss.node->attributes.is_shared == 0 && is_unexplored(*miss.node, directory))
     questions.push_back(NameItem::of(Kind::survey, directory, kSmallDirectory));
   const u64 request = cache_->ask({.pid = pid_.value}, std::move(questions));
@@ -160,9 +181,10 @@ u64 Prefetcher::ask_with(Lock& lock, const Walk& miss, NameMessage questions, u6
 
 // Only a file's attributes tell whether this node has its bytes. So those whose names are missing wait for a later
 // miss.
-void Prefetcher::follow_list(Lock& lock, u64 position) {
+void Prefetcher::follow_list(Lock& lock, Position from) {
   constexpr u64 kGrowth = 8, kLargestWindow = 4'096;
-  AccessList& list = program_->accessed;
+  AccessList& list = *from.list;
+  u64 position = from.at;
   std::set<std::string> asked;
   std::vector<NodePtr> files;
   u64 missing = 0;
@@ -201,8 +223,7 @@ void Prefetcher::survey_near(const NodePtr& directory, u64 news) {
   const auto survey = [&](const NodePtr& node) {
     if (is_wanted(*node)) node->request = cache_->ask({.pid = pid_.value}, {{Kind::survey, node->path}});
   };
-  const bool is_public = (directory->attributes.status.stx_mode & S_ISVTX) != 0;
-  if (directory->is_listed || (directory->children.size() >= kFew && !is_public)) survey(directory);
+  if (directory->is_listed || (directory->children.size() >= kFew && !directory->is_public())) survey(directory);
   if (const NodePtr top = top_of_walk(directory); top != directory)
     std::ranges::for_each(nearest(directory, top, std::min(kFactor * top->listings, kMost), is_wanted), survey);
 }
@@ -225,10 +246,7 @@ size_t Prefetcher::fetch(Lock& lock, const std::vector<NodePtr>& files) {
     sent_bytes = bytes;
   };
   for (const NodePtr& file : files) {
-    if (!file || bytes > kMostFetchBytes || !is_worth_fetching(*cache_, *file)) continue;
-    // Otherwise a guest that reads at random in more than the cache holds would fetch all that it can at each miss.
-    const bool is_again = file->request != 0 || !file->blocks.empty();
-    if (is_again && refetch_bytes_ == 0) continue;
+    if (!file || bytes > kMostFetchBytes || budget_bytes_ <= 0 || !is_worth_fetching(*cache_, *file)) continue;
     ++taken;
     const bool may_be_here = file->attributes.is_shared == 0 && !file->is_only_at_home;
     lock.unlock();
@@ -241,7 +259,8 @@ size_t Prefetcher::fetch(Lock& lock, const std::vector<NodePtr>& files) {
       questions.push_back(question);
       const u64 size = goes_alone ? 0 : std::min(file->size(), Fetch::kMostBytes);
       bytes += size;
-      if (is_again) refetch_bytes_ -= std::min(refetch_bytes_, size);
+      file->is_prefetched = question.as<Fetch>()->prefers_hash == 0;
+      if (file->is_prefetched) budget_bytes_ -= static_cast<i64>(size);
     }
     if (goes_alone || questions.size() >= kMostTogether || bytes - sent_bytes >= Fetch::kMostBytes) send();
   }
@@ -251,9 +270,9 @@ size_t Prefetcher::fetch(Lock& lock, const std::vector<NodePtr>& files) {
 
 void Prefetcher::on_missing_file(Lock& lock, const NameNode& file) {
   constexpr size_t kFactor = 32, kMost = 2'048;
-  if (const auto position = program_ ? program_->accessed.find(Kind::fetch, file.path) : std::nullopt;
-      position && program_->accessed.at(*position).added_by != pid_.value)
-    return follow_list(lock, *position + 1);
+  if (const auto position = find(Kind::fetch, file.path);
+      position && position->list->at(position->at).added_by != pid_.value)
+    return follow_list(lock, {position->list, position->at + 1});
   const NodePtr directory = file.parent.lock();
   if (!directory || file.size() > Fetch::kMostBytes) return;
   NodePtr top = top_of_walk(directory);

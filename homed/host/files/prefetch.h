@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 // Asks the file server for what one guest is likely to need next, without waiting for it. A miss that is in its
-// program's access list brings what follows it there, and any other brings its neighbours. Both amounts grow with use,
-// so a guest waits only a few times however much it reads. Any thread may use this class.
+// program's access list, or that its scans expect, brings what follows it there. Any other brings its neighbours. Both
+// amounts grow with use, so a guest waits only a few times however much it reads. Any thread may use this class.
 #pragma once
 
 #include "homed/host/files/name_cache.h"
+#include "homed/host/files/scans.h"
 
 namespace omig::host {
 
@@ -26,9 +27,10 @@ class Prefetcher {
   void inherit(const Prefetcher& parent) { program_ = parent.program_; }
   // The guest has had this answer from the tree.
   void note_use(const Walk& walk, Need need);
+  void note_first_read(NameNode& file) { scans_.note_first_read(file); }
 
   // Returns the open request that will bring what a lookup has missed, or 0.
-  u64 request_for(const Walk& miss) const;
+  u64 request_for(const Walk& miss);
   // Sends the questions of a miss, and others behind them. Returns the request of the former. `news` is the guest's
   // latest.
   u64 ask_with(Lock& lock, const Walk& miss, NameMessage questions, u64 news);
@@ -36,6 +38,10 @@ class Prefetcher {
   void on_missing_file(Lock& lock, const NameNode& file);
 
  private:
+  struct Position {
+    AccessList* list = nullptr;
+    u64 at = 0;
+  };
   struct Misses {
     NameRef directory;
     u64 news = 0;
@@ -44,8 +50,9 @@ class Prefetcher {
 
   void note(NameItem::Kind kind, const NameNode& node);
   void report();
-  std::optional<u64> position_of(const Walk& miss) const;
-  void follow_list(Lock& lock, u64 position);
+  std::optional<Position> find(NameItem::Kind kind, const std::string& path);
+  std::optional<Position> position_of(const Walk& miss);
+  void follow_list(Lock& lock, Position from);
   void survey_near(const NodePtr& directory, u64 news);
   size_t fetch(Lock& lock, const std::vector<NodePtr>& files);
 
@@ -56,9 +63,10 @@ class Prefetcher {
   const HomeTid pid_;
   const std::string store_;
   std::shared_ptr<NameCache::Program> program_;
-  u64 window_ = kLeastWindow;            // The next miss in the list looks at so many entries.
-  u64 refetch_bytes_ = kMostFetchBytes;  // It may prefetch so much more of files that the tree has had before.
-  Misses misses_;                        // The last questions were all about this directory, without news in between.
+  Scans scans_;
+  u64 window_ = kLeastWindow;           // The next miss in the list looks at so many entries.
+  i64 budget_bytes_ = kMostFetchBytes;  // It may prefetch so much more.
+  Misses misses_;                       // The last questions were all about this directory, without news in between.
 };
 
 }  // namespace omig::host

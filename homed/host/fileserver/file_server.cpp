@@ -46,6 +46,10 @@ FileServer::FileServer(std::string cache_dir, std::string state_dir)
       state_dir_(std::move(state_dir)),
       wakeup_(eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK)) {}
 
+void FileServer::Session::forget_departed_members() {
+  std::erase_if(members, [](const auto& each) { return token_of_guest(each.first) != each.second.token; });
+}
+
 void FileServer::await_sessions() {
   if (thread_.joinable()) thread_.join();
 }
@@ -131,12 +135,23 @@ void FileServer::serve_once(WatchedTree& tree, int signals, bool* resting) {
   if (waits[1].revents != 0) tree.note_mounts_changed();
   *resting = waits[2].revents != 0;
   if (*resting || waits[1].revents != 0) broadcast(tree.take_changes());
+  review_watches(tree);
   if (waits[3].revents != 0) answer_signals(tree, signals);
   auto wait = waits.begin() + 4;
   for (Session& session : sessions_) {
     answer_jobs(tree, session);
     if ((wait++)->revents != 0) serve_session(tree, session);
   }
+}
+
+// Each open of a watched file costs the server several times as much as it costs the program. That is worth it only
+// while there are guests.
+void FileServer::review_watches(WatchedTree& tree) {
+  constexpr u64 kMostOpens = 512;
+  if (tree.opens() - opens_reviewed_ < kMostOpens) return;
+  opens_reviewed_ = tree.opens();
+  for (Session& session : sessions_) session.forget_departed_members();
+  tree.set_drops_used(std::ranges::all_of(sessions_, [](const Session& each) { return each.members.empty(); }));
 }
 
 // A session gets one answer in each turn, so that a stream to one host does not hold up the others.
@@ -160,21 +175,23 @@ void FileServer::answer_signals(WatchedTree& tree, int signals) {
 
 void FileServer::join(WatchedTree& tree, Session& session, const NameRequest& request, const Token& token,
                       NameMessage* answer) {
-  constexpr size_t kMostMembers = 16'384;
+  constexpr size_t kMostMembers = 16'384, kMostArgumentBytes = 512 << 10;
   const pid_t pid = request.pid;
-  if (session.members.size() >= kMostMembers)
-    std::erase_if(session.members, [](const auto& each) { return token_of_guest(each.first) != each.second.token; });
+  if (session.members.size() >= kMostMembers) session.forget_departed_members();
   const auto before = session.members.extract(pid);
   *answer = describe_process(request, {.server_pid = getpid(), .server_tid = gettid(), .session_key = session.key});
   if (answer->front().kind != Kind::joined) return;
   std::error_code ignored;
   const Member& member = session.members[pid] = {token, std::filesystem::read_symlink(proc_file(pid, "exe"), ignored)};
-  answer->push_back({Kind::program, member.program});
+  const bool is_new = !before || before.mapped().token != token;
+  const std::string words = is_new ? read_file(proc_file(pid, "cmdline"), kMostArgumentBytes) : "";
+  const bool has_many = std::cmp_greater(std::ranges::count(words, '\0'), kMostLikelyInputs);
+  answer->push_back({Kind::program, member.program, has_many ? words : ""});
   tree.look_up(std::string(answer->front().path), 0, answer);
-  if (before && before.mapped().token == token) return;
+  if (!is_new) return;
   const std::string cwd = answer->front().path;
   if (is_small_directory(answer->back())) tree.list(cwd, answer);
-  for (const std::string& path : likely_inputs(pid, *answer)) {
+  for (const std::string& path : likely_inputs(*answer, words)) {
     tree.look_up(path, path.starts_with(cwd + "/") ? 1 + std::ranges::count(cwd, '/') : 0, answer);
     if (tree.stable_file(path)) answer->push_back({Kind::hint, path});
     if (is_small_directory(answer->back()) && path.starts_with(cwd)) tree.list(path, answer);
@@ -227,6 +244,8 @@ void FileServer::answer(WatchedTree& tree, Session& session, const NameMessage& 
   if (member == session.members.end() || member->second.token != token)
     return conclude(tree, session, Kind::done, request.id, std::move(answer));
   session.used_at = Clock::now();
+  tree.set_drops_used(false);
+  opens_reviewed_ = tree.opens();
   for (const NameItem& question : std::span(questions).subspan(1)) {
     const auto& [kind, path, data] = question;
     if (kind == Kind::look_up) tree.look_up(path, question.as<u32>().value_or(0), &answer);

@@ -55,11 +55,14 @@ class FileServer {
     std::list<Job> jobs;
     Clock::time_point used_at = Clock::now();  // This is when it last asked for a member.
     bool is_broken = false;
+
+    void forget_departed_members();
   };
 
   void run();
   bool take_new_sessions();
   void serve_once(WatchedTree& tree, int signals, bool* resting);
+  void review_watches(WatchedTree& tree);
   void serve_session(WatchedTree& tree, Session& session);
   void answer_signals(WatchedTree& tree, int signals);
   void answer(WatchedTree& tree, Session& session, const NameMessage& questions);
@@ -73,9 +76,10 @@ class FileServer {
   const std::string cache_dir_, state_dir_;
   const Fd wakeup_;
   std::thread thread_;
-  // Only that thread uses these two.
+  // Only that thread uses these three.
   std::list<Session> sessions_;
   PrefetchLists lists_{cache_dir_};
+  u64 opens_reviewed_ = 0;  // The tree had counted so many when there last was a sign of a guest.
 
   std::mutex mutex_;  // Protects the following fields.
   std::list<Session> new_sessions_;

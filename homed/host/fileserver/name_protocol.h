@@ -51,7 +51,7 @@ struct NameItem {
     refused = 33,     // The data say why the guest cannot use the cache.
     descriptor = 34,  // The data are a HomeDescriptor.
     hint = 35,        // The guest is likely to read this file.
-    program = 37,     // The path is that of its executable.
+    program = 37,     // The path is that of its executable. The data are its command line, if that is long.
 
     source = 36,  // It answers `locate`, and is for one guest too.
   };

@@ -70,18 +70,23 @@ NameMessage describe_process(const NameRequest& request, Membership membership) 
   return description;
 }
 
-std::vector<std::string> likely_inputs(pid_t pid, const NameMessage& description) {
-  constexpr size_t kMost = 64;
+std::vector<std::string> paths_in_arguments(const std::string& cwd, std::string_view command_line, size_t most) {
+  std::vector<std::string> paths;
+  for (const std::string_view word : split_at(command_line, '\0'))
+    if (paths.size() < most && word.data() != command_line.data() && !word.starts_with('-') && word.size() < NAME_MAX)
+      paths.push_back((std::filesystem::path(cwd) / word).lexically_normal());
+  return paths;
+}
+
+std::vector<std::string> likely_inputs(const NameMessage& description, std::string_view command_line) {
   std::vector<std::string> paths;
   for (const NameItem& item : description)
     if (const auto open = item.kind == NameItem::Kind::descriptor ? item.as<HomeDescriptor>() : std::nullopt)
       if (S_ISREG(open->mode) && (open->flags & O_ACCMODE) == O_RDONLY) paths.push_back(item.path);
-  const std::string words = read_file(proc_file(pid, "cmdline"), 8 << 10);
-  for (const std::string_view word : split_at(words, '\0'))
-    if (word.data() != words.data() && !word.starts_with('-') && word.size() < NAME_MAX)
-      paths.push_back((std::filesystem::path(description.front().path) / word).lexically_normal());
+  std::ranges::move(paths_in_arguments(description.front().path, command_line, kMostLikelyInputs),
+                    std::back_inserter(paths));
   std::erase_if(paths, [](const std::string& path) { return path.size() >= PATH_MAX; });
-  paths.resize(std::min(paths.size(), kMost));
+  paths.resize(std::min(paths.size(), kMostLikelyInputs));
   return paths;
 }
 

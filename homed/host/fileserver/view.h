@@ -12,7 +12,11 @@ inline constexpr const char* kWatchesFiles = "it watches who opens or reads file
 // Returns `joined` and the descriptors of a process all of whose threads have this process' view, or else `refused`.
 NameMessage describe_process(const NameRequest& request, Membership membership);
 
-// Returns the paths that its arguments may name, and those of the files that it has open for reading.
-std::vector<std::string> likely_inputs(pid_t pid, const NameMessage& description);
+// Returns the first paths that the words of a /proc/PID/cmdline may name.
+std::vector<std::string> paths_in_arguments(const std::string& cwd, std::string_view command_line, size_t most);
+
+inline constexpr size_t kMostLikelyInputs = 64;
+// Returns the paths of the files that a process has open for reading, and those that its arguments may name.
+std::vector<std::string> likely_inputs(const NameMessage& description, std::string_view command_line);
 
 }  // namespace omig::host

@@ -311,8 +311,11 @@ void WatchedTree::read_events() {
 // found by the lease, or has closed it before the events are read once more.
 void WatchedTree::look_for_writers() {
   std::map<std::string, Fd> files;
-  for (const std::string& path : std::exchange(opened_, {}))
+  for (const std::string& path : std::exchange(opened_, {})) {
+    if (drops_used_) drop(directory_of(path));
     if (stable_file(path)) files[path] = open_quietly(path);
+  }
+  opens_ += files.size();
   read_events();
   for (const auto& [path, file] : files) {
     opened_.erase(path);

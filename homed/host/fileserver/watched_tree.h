@@ -35,6 +35,10 @@ class WatchedTree {
   void sweep();
   // Returns what has changed since the last call.
   NameMessage take_changes();
+  // Returns how often it has had to look for a writer because somebody has opened a file.
+  u64 opens() const { return opens_; }
+  // With this it drops a directory of the user's as soon as anybody opens a watched file in it.
+  void set_drops_used(bool drops) { drops_used_ = drops; }
 
   int inotify_fd() const { return inotify_.get(); }
   int mounts_fd() const { return mounts_.get(); }  // It reports POLLPRI, which poll() also clears.
@@ -74,7 +78,8 @@ class WatchedTree {
   Fd inotify_;
   const Fd mounts_;
   const size_t most_entries_;
-  bool must_reset_ = false;
+  u64 opens_ = 0;
+  bool must_reset_ = false, drops_used_ = false;
   bool has_shared_names_ = false;
   std::map<std::string, FileSystem> mount_points_;
   Entries entries_;

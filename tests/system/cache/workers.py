@@ -43,9 +43,10 @@ def forced_returns(pid):
 
 
 class Worker:
-    def __init__(self, directory, **options):
-        self.process = subprocess.Popen([sys.executable, "-S", Path(__file__).with_name("worker.py")], cwd=directory,
-                                        stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, **options)
+    def __init__(self, directory, arguments=(), **options):
+        words = [sys.executable, "-S", Path(__file__).with_name("worker.py"), *arguments]
+        self.process = subprocess.Popen(words, cwd=directory, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True,
+                                        **options)
         self.pid = self.process.pid
         self.place = None
         self.run()

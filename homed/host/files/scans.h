@@ -1,0 +1,44 @@
+// SPDX-License-Identifier: Apache-2.0
+// Finds the order in which one guest goes through files that no access list has: that of its arguments, of a large
+// directory, or of a tree whose names it knows without listing it. The cache is locked for all methods.
+#pragma once
+
+#include "homed/host/files/name_tree.h"
+#include "homed/host/fileserver/access_list.h"
+
+namespace omig::host {
+
+class Scans {
+ public:
+  // These are the files that the guest is expected to read, in their order.
+  AccessList& expected() { return expected_; }
+
+  void add_arguments(const std::string& cwd, std::string_view command_line);
+  // The guest has missed this path at or below that directory. Returns true if its listing is to be asked for.
+  bool note_miss(const NodePtr& directory, const std::string& path);
+  // Call this after each answer, because a directory that is changing soon loses its listing again.
+  void keep_listing();
+  // No guest has read this file before.
+  void note_first_read(NameNode& file);
+
+ private:
+  static constexpr size_t kMostDirectories = 64;
+  struct Directory {
+    u64 misses = 0;
+    std::shared_ptr<const Listing> listing;
+    std::array<std::vector<std::string_view>, 2> orders;  // These are its names as sorted, and as listed.
+    std::array<size_t, 2> reached{};                      // The scan has come so far in each order,
+    std::array<size_t, 2> passed{};                       // and has passed so many names without a jump.
+  };
+
+  void expect_more(Directory& scan, const std::string& path);
+  void note_visit(const NodePtr& directory) const;
+  void note_read_through(const NameNode& directory);
+
+  AccessList expected_;
+  std::map<std::string, Directory> directories_;
+  NameRef awaits_listing_;
+  std::map<std::string, u32> read_through_;  // The guest has read most files in so many subdirectories of each.
+};
+
+}  // namespace omig::host

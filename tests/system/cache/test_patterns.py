@@ -1,0 +1,140 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Ways to go through inputs, none of which may wait for home once for each file, block or call."""
+import os
+import random
+import unittest
+from pathlib import Path
+
+from test_local import sent_bytes
+from test_prefetch import misses_in
+from workers import Case, until, waits_of
+
+
+def make_files(names, size=100):
+    for name in names:
+        Path(name).parent.mkdir(parents=True, exist_ok=True)
+        Path(name).write_bytes(name.encode().ljust(size))
+    return names
+
+
+class PatternCase(Case):
+    def setUp(self):
+        super().setUp()
+        self.once("cat('d/f')")
+        if self.away.calls_home_for("[cat('d/f') for _ in range(50)]") > 50:
+            self.skipTest("new files of this file system are not cached")
+
+    def assert_few(self, count, step, most):
+        self.assertLess(count(self.away, f"got = {step}"), most, step[:200])
+        self.assertEqual(self.away.run("got"), self.native.run(step))
+
+
+class ManyFiles(PatternCase):
+    def test_those_in_the_arguments(self):
+        names = make_files([f"tree/{number}/file" for number in range(600)])
+        self.native, self.away = self.worker(arguments=names), self.worker(arguments=names)
+        self.away.move("node2")
+        self.once("import sys")
+        self.assert_few(misses_in, "[cat(name) for name in sys.argv[1:]]", 100)
+
+    def test_a_large_directory_in_any_order(self):
+        for order, most in (("sorted", 200), ("list", 200), ("set", 500)):
+            make_files([f"{order}/{number:060}" for number in range(1500)])
+            self.assert_few(misses_in, f"sorted(cat('{order}/' + name) for name in {order}(os.listdir('{order}')))",
+                            most)
+
+    def test_a_tree_whose_names_come_from_a_list(self):
+        names = make_files([f"tree/{number // 5:03}/{number}" for number in range(1000)])
+        self.assert_few(misses_in, f"[cat(name) for name in {names}]", 200)
+
+    @unittest.skipUnless("eth0:" in Path("/proc/net/dev").read_text(), "the lab has no links of its own")
+    def test_a_worker_is_not_sent_the_files_of_all_others(self):
+        names = make_files([f"images/{number:03}" for number in range(400)], 250_000)
+        before = sent_bytes()
+        self.once(f"[cat(name) for name in {names[::10]}]")
+        self.assertLess(sent_bytes() - before, 40_000_000)
+
+
+class LargeFiles(PatternCase):
+    def test_parts_of_one_in_a_regular_order(self):
+        for name, offsets in (("back", "range(12_000_000, 0, -8192)"), ("skip", "range(0, 12_000_000, 100_000)"),
+                              ("turns", "[n + part for n in range(0, 6_000_000, 9000) for part in (0, 6_000_000)]")):
+            Path(name).write_bytes(random.Random(name).randbytes(12_000_000))
+            self.once(f"fd = os.open('{name}', os.O_RDONLY)")
+            self.assert_few(misses_in, f"[os.pread(fd, 4, at) for at in {offsets}]", 80)
+
+
+def waits_in(worker, step):
+    before = waits_of(worker)
+    worker.run(step)
+    return waits_of(worker) - before
+
+
+class RepeatedCalls(PatternCase):
+    def setUp(self):
+        super().setUp()
+        Path("in").write_bytes(random.Random(1).randbytes(200_000))
+        self.once("fd = os.open('in', os.O_RDONLY)", "parts = [bytearray(n) for n in (0, 3, 0, 997)]",
+                  "name = f'out{os.getpid()}'; out = os.open(name, os.O_RDWR | os.O_CREAT)")
+
+    def test_vectors_as_in_musls_stdio(self):
+        for call in ("os.readv(fd, parts)", "os.preadv(fd, parts, n * 999)", "os.pwritev(out, parts, n * 500)"):
+            self.assert_few(waits_in, f"[({call}, hash(tuple(b''.join(parts)))) for n in range(202)]", 40)
+        self.once("cat(name)")
+
+    def test_their_flags_and_errors_are_native(self):
+        self.once("libc = ctypes.CDLL(None, use_errno=True); room = ctypes.create_string_buffer(9)",
+                  "at = ctypes.addressof(room)", "os.write(out, b'first')", "os.pwritev(out, [b'x'], 0, os.RWF_APPEND)",
+                  "os.pwritev(out, [b'y'], -1)", "os.pwritev(out, [b'z'], -2)", "os.pread(out, 99, 0)",
+                  "os.preadv(fd, parts, 0, 1 << 30)", "os.preadv(fd, parts, -2)", "os.preadv(fd, parts, -1)")
+        for vector in ("at, 4, 0, 4", "at, 4, at, -1", "at, 4, -4096, 4", "0, 0, at, 4"):
+            self.once(f"libc.readv(fd, (ctypes.c_long * 4)({vector}), 2), ctypes.get_errno()", "os.read(fd, 9)")
+
+    def test_a_file_is_polled(self):
+        self.once("import select", "def poll(events): p = select.poll(); p.register(fd, events); return p.poll(0)")
+        self.assert_few(waits_in, "[poll(select.POLLIN) for _ in range(200)]", 40)
+        self.once("poll(0x7fff)", "poll(select.POLLPRI)", "os.close(fd)", "poll(select.POLLIN)")
+
+    def test_a_directory_is_made_sure_of(self):
+        self.assert_few(waits_in, "[os.makedirs('d/e', exist_ok=True) for _ in range(200)]", 40)
+        os.rmdir("d/e")
+        self.assertEqual(self.away.run("os.mkdir('d/e')"), ["None"])
+
+    def test_the_load_is_asked_for_between_reads_of_an_output(self):
+        """OpenMP's dynamic teams do that."""
+        self.once("os.write(out, bytes(range(200))), os.lseek(out, 0, 0)")
+        self.assert_few(waits_in, "[(len(os.getloadavg()), os.read(out, 1)) for _ in range(200)]", 200)
+
+    def test_a_log_is_opened_for_each_line(self):
+        self.once("def log():\n with open(name, 'a') as file: return file.tell(), file.write('line')")
+        self.assert_few(waits_in, "[log() for _ in range(100)]", 350)
+
+
+def is_watched(path):
+    """Asks the file server's inotify instance, which is in the lab's mover."""
+    for process in Path("/proc").glob("[0-9]*"):
+        try:
+            if {b"mover", os.environb[b"OMIG_DIR"]} <= set((process / "cmdline").read_bytes().split(b"\0")):
+                return any(f" ino:{os.stat(path).st_ino:x} " in each.read_text() for each in process.glob("fdinfo/*"))
+        except OSError:
+            continue
+    return None
+
+
+@unittest.skipUnless(os.geteuid() == 0, "only root can read a mover's descriptors")
+class Watches(PatternCase):
+    def test_they_end_when_only_programs_at_home_use_the_files(self):
+        names = make_files([f"tree/{number}" for number in range(700)])
+        read_all = f"[cat(name) for name in {names}]"
+        self.same(read_all)
+        self.assertLess(misses_in(self.away, read_all), 3)
+        until(lambda: is_watched(names[0]))
+        self.away.move("home")
+        until(lambda: self.native.run(read_all) and is_watched(names[0]) is False)
+        Path(names[0]).write_text("changed")
+        self.away.move("node2")
+        self.once(read_all)
+
+
+if __name__ == "__main__":
+    unittest.main()
