@@ -20,7 +20,7 @@ class LoadPrefetch {
     u64 address = 0;       // For a call this is its first argument.
     u64 loaded_bytes = 0;  // This is 0 unless it only loads.
 
-    auto operator<=>(const Step&) const = default;
+    auto operator<=>(const Step&) const = default;  // NOLINT(modernize-use-nullptr): The check misreads this.
   };
 
   LoadPrefetch(const News& news, const Outbox& outbox, const RemoteMemory& remote)

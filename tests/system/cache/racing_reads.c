@@ -29,7 +29,8 @@ int count_spoiled_buffers(const char* path, int rounds) {
   descriptor = kIdle;
   if (pthread_create(&other, NULL, race, NULL) != 0) return -1;
   while (rounds-- > 0) {
-    const int fd = descriptor = open(path, O_RDONLY);
+    const int fd = open(path, O_RDONLY);
+    descriptor = fd;
     read_once(fd);
     while (descriptor != kIdle) sched_yield();
     close(fd);
