@@ -1,7 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "homed/host/process/idle_deputies.h"
 
+#include <algorithm>
 #include <thread>
+#include <utility>
 
 namespace omig::host {
 
