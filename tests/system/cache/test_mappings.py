@@ -137,6 +137,12 @@ class DiscardedPages(Case):
         step = "os.waitpid(os.fork() or os._exit(m.madvise(mmap.MADV_DONTNEED) or m[4096]), 0)[1] >> 8"
         self.assertEqual(self.writer_of_image("node2").run(step), [str(ord("f"))])
 
+    def test_no_signal_interrupts_that(self):
+        worker = self.writer_of_image("node2")
+        worker.run("signal.signal(signal.SIGALRM, lambda *_: None)", "signal.setitimer(0, 0.002, 0.002)")
+        self.assertEqual(worker.run("{m.madvise(mmap.MADV_DONTNEED, 0, 4096) for _ in range(20_000)}"), ["{None}"])
+        worker.check_place()
+
     def test_pages_that_were_written_away_are_discarded_there(self):
         worker = self.writer_of_image("node2")
         self.assertEqual(worker.run("m[:4] = b'mine'", "m.madvise(mmap.MADV_DONTNEED, 0, 4096)", "m[:4]")[-1],
