@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "homed/host/shared/block_store.h"
 
-#include <unistd.h>
+#include "lib/os/memory.h"
 
 namespace omig::host {
 
@@ -11,9 +11,7 @@ std::shared_ptr<BlockStore> BlockStore::shared() {
   static std::weak_ptr<BlockStore> known;
   const std::lock_guard lock(mutex);
   std::shared_ptr<BlockStore> store = known.lock();
-  if (!store)
-    known = store =
-        std::make_shared<BlockStore>(static_cast<u64>(sysconf(_SC_PHYS_PAGES)) * kPageSize / kShareOfMemory);
+  if (!store) known = store = std::make_shared<BlockStore>(memory_now().total_bytes / kShareOfMemory);
   return store;
 }
 
