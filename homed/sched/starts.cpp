@@ -236,6 +236,7 @@ void Starts::observe() {
     cluster::Program& seen = run.so_far;
     if (!p.has_run && p.where != Where::home) continue;
     if (p.has_run) note_cpu(pid);
+    if (p.moves == 0) run.cpu_ms_before_moves = seen.cpu_ms;
     const cluster::Seen* const node = p.where == Where::away ? d_.window.find(p.node) : nullptr;
     if (!d_.moving.contains({d_.config.name, pid})) run.node = node != nullptr ? node->entry.id : 0;
     if (p.where == Where::home && p.cpu_sum.value(now_ms(), p.job.decay, d_.processes.decay) > 0)
@@ -268,6 +269,8 @@ void Starts::conclude(pid_t pid) {
     run.calls_per_s = per_cpu_s(visit.waits, visit);
     run.local_calls_per_s = per_cpu_s(visit.local_calls, visit);
     run.bytes_per_s = per_cpu_s(visit.bytes, visit);
+    for (double cluster::Program::*const rate : cluster::kProgramRates)
+      run.*rate *= cluster::share_shown_by_visit(static_cast<double>(visit.cpu_ms), it->second.cpu_ms_before_moves);
   }
   if (it->second.node != 0) ends_.push_back({it->second.node, it->second.demand, now_ms()});
   if (stagger_.ended(pid) && !held_.empty()) held_.begin()->second->cancel();

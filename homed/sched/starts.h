@@ -40,6 +40,7 @@ class Starts {
     uid_t uid = 0;
     u32 node = 0;       // This is where it was last seen, or 0 at home.
     double demand = 1;  // It was placed with this.
+    double cpu_ms_before_moves = 0;
   };
   // One of our processes has ended on a node, which that node's entry may not tell yet.
   struct End {

@@ -32,6 +32,11 @@ bool may_end_too_soon(const Candidate& c, bool is_target_clear) {
   return c.usual_cpu_ms - c.cpu_ms < std::max(kLeastShareLeft * c.usual_cpu_ms, 2 * sending_ms(c.anonymous_bytes));
 }
 
+double share_shown_by_visit(double visit_cpu_ms, double earlier_cpu_ms) {
+  constexpr double kUntilBalanced_ms = 500;  // A move within this time is as early as balancing makes any.
+  return std::min(1.0, (visit_cpu_ms + kUntilBalanced_ms) / (visit_cpu_ms + earlier_cpu_ms));
+}
+
 StartWish fork_wish(const Program* siblings, double cpu_ms, u64 rss_bytes) {
   constexpr u64 kMostBytes = 256 << 20;  // Those runs may have been of another script, and an error must be cheap.
   const bool pays = usual_cpu_ms(siblings) - cpu_ms >= kShortestPlaced_ms + sending_ms(rss_bytes);

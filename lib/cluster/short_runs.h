@@ -15,6 +15,10 @@ bool has_clear_target(const PlacementState& state);
 bool is_known_short(const Candidate& c);
 bool may_end_too_soon(const Candidate& c, bool is_target_clear);
 
+// A late visit may see only how a program writes its results, and must not keep all its later runs at home. Returns
+// the share of the run for which the visit's rates are taken to hold.
+double share_shown_by_visit(double visit_cpu_ms, double earlier_cpu_ms);
+
 // A forked child has memory to carry, so it is placed at once only if its siblings' runs say that this pays. Any other
 // is left to balancing.
 StartWish fork_wish(const Program* siblings, double cpu_ms, u64 rss_bytes);

@@ -38,5 +38,12 @@ TEST(ShortRuns, AVeryShortProgramMovesOnlyToAnIdleNode) {
   EXPECT_FALSE(decide(state, 1).empty());
 }
 
+TEST(ShortRuns, ALateVisitCountsOnlyForItsShareOfTheRun) {
+  EXPECT_EQ(share_shown_by_visit(200, 0), 1);
+  EXPECT_EQ(share_shown_by_visit(200, 400), 1);
+  EXPECT_LT(share_shown_by_visit(200, 4'000), 0.2);
+  EXPECT_GT(share_shown_by_visit(60'000, 4'000), 0.9);
+}
+
 }  // namespace
 }  // namespace omig::cluster
