@@ -36,7 +36,8 @@ TEST(LentMemoryWithoutHomed, IsTakenBack) { run_class(Lab(3), "test_lending.py",
 INSTANTIATE_TEST_SUITE_P(All, LentMemory, testing::Values("Pages", "Ends", "Refusals", "LentStress"),
                          [](const auto& each) { return std::string(each.param); });
 INSTANTIATE_TEST_SUITE_P(All, ReplicatedMemory,
-                         testing::Values("Strangers", "Changes", "NewMappings", "Pools", "ReplicaStress"),
+                         testing::Values("Strangers", "Changes", "RetainedPages", "NewMappings", "Pools",
+                                         "ReplicaStress"),
                          [](const auto& each) { return std::string(each.param); });
 INSTANTIATE_TEST_SUITE_P(All, CopiedFiles, testing::Values("NewCopies", "WatchedReplicas", "PagedCopies", "EqualFiles"),
                          [](const auto& each) { return std::string(each.param); });

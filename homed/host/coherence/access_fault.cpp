@@ -1,7 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "homed/host/coherence/access_fault.h"
 
+#include <sys/mman.h>
 #include <sys/ptrace.h>
+#include <sys/syscall.h>
 
 #include <bit>
 #include <cstring>
@@ -144,7 +146,14 @@ class RemoteAccess {
   }
 
   std::shared_lock<std::shared_mutex> suspend_replicas() const {
-    return guest_.replicas ? guest_.replicas->suspend(is_load()) : std::shared_lock<std::shared_mutex>();
+    const auto unmap = [this](Range view) {
+      long result = -ESRCH;
+      run_on_tracer(*thread_, [&] {
+        result = execute_at_fault(*thread_, SYS_madvise, {view.lower(), length(view), MADV_DONTNEED});
+      });
+      return result == 0;
+    };
+    return guest_.replicas ? guest_.replicas->suspend(is_load(), unmap) : std::shared_lock<std::shared_mutex>();
   }
 
   // A child that was born here has no replicas, so the scheduler is free to send it out again.

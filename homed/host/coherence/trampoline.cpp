@@ -71,6 +71,20 @@ void set_bus_action(GuestThread& thread, const wire::KernelSigaction& action) {
   thread.interrupt();  // The injection may have passed over a stop.
 }
 
+// A stop of the process interrupts the call while it waits for the server to let it pass.
+long execute_call_at(u64 instruction, GuestThread& thread, long nr, const std::array<u64, 6>& arguments) {
+  const SavedRegisters saved(thread.tid);
+  user_regs_struct regs{};
+  bool is_alive = static_cast<bool>(saved);
+  thread.injected_call = nr;
+  do {
+    is_alive = is_alive && prepare_injection(thread.tid, instruction, nr, arguments, 0) &&
+               run_trampoline(thread, true) && get_registers(thread.tid, &regs);
+  } while (is_alive && static_cast<long>(regs.rax) == kRestartSys);
+  thread.injected_call = -1;
+  return is_alive ? static_cast<long>(regs.rax) : -ESRCH;
+}
+
 }  // namespace
 
 std::optional<user_regs_struct> execute_on_copy(GuestThread& thread, const Instruction& instruction,
@@ -93,19 +107,17 @@ std::optional<user_regs_struct> execute_on_copy(GuestThread& thread, const Instr
   return is_done ? std::optional(after) : std::nullopt;
 }
 
-// A stop of the process interrupts the call while it waits for the server to let it pass.
 long execute_behind_call(GuestThread& thread, long nr, const std::array<u64, 6>& arguments) {
-  const SavedRegisters saved(thread.tid);
   user_regs_struct regs{};
-  bool is_alive = saved && get_registers(thread.tid, &regs);
-  const u64 instruction = regs.rip - kSyscallCode.size();
-  thread.injected_call = nr;
-  do {
-    is_alive = is_alive && prepare_injection(thread.tid, instruction, nr, arguments, 0) &&
-               run_trampoline(thread, true) && get_registers(thread.tid, &regs);
-  } while (is_alive && static_cast<long>(regs.rax) == kRestartSys);
-  thread.injected_call = -1;
-  return is_alive ? static_cast<long>(regs.rax) : -ESRCH;
+  if (!get_registers(thread.tid, &regs)) return -ESRCH;
+  return execute_call_at(regs.rip - kSyscallCode.size(), thread, nr, arguments);
+}
+
+long execute_at_fault(GuestThread& thread, long nr, const std::array<u64, 6>& arguments) {
+  if (!write_memory(thread.tid, kTrampoline, kSyscallCode.data(), kSyscallCode.size())) return -ESRCH;
+  const long result = execute_call_at(kTrampoline, thread, nr, arguments);
+  thread.interrupt();  // The injection may have passed over a stop.
+  return result;
 }
 
 // The kernel keeps no record of the mask. With one thread, a handler that is gone shows that SIGBUS was blocked.

@@ -22,5 +22,7 @@ void undo_forced_sigbus(GuestThread& thread, const user_regs_struct& regs);
 
 // Has a thread that is stopped behind a system call make another in the guest's own kernel, and returns its result.
 long execute_behind_call(GuestThread& thread, long nr, const std::array<u64, 6>& arguments);
+// The same for one that is stopped at a fault.
+long execute_at_fault(GuestThread& thread, long nr, const std::array<u64, 6>& arguments);
 
 }  // namespace omig::host

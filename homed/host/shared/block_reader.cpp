@@ -11,11 +11,14 @@ constexpr size_t kRequestsAtOnce = 16;
 
 }  // namespace
 
-void BlockReader::digest(Deputy& home, std::span<ViewBlock> blocks) {
+void BlockReader::digest(Deputy& home, std::span<ViewBlock> blocks, std::span<ViewBlock> later) {
   constexpr size_t kMostInRequest = 1024;
   std::vector<ViewBlock*> sorted;
-  for (ViewBlock& block : blocks) sorted.push_back(&block);
-  std::ranges::sort(sorted, {}, [](const ViewBlock* block) { return block->range.lower(); });
+  for (const std::span<ViewBlock> pass : {blocks, later}) {
+    for (ViewBlock& block : pass) sorted.push_back(&block);
+    std::ranges::sort(std::span(sorted).last(pass.size()), {},
+                      [](const ViewBlock* block) { return block->range.lower(); });
+  }
   std::vector<wire::PageDigest> digests(sorted.size());
   std::vector<u8> room(wire::kDigestBlockBytes);  // The result is 0, so none of it travels.
   std::vector<DeputyCall> calls;

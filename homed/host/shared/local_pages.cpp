@@ -33,7 +33,7 @@ Expected<LocalPages> LocalPages::arm(Fd userfaultfd, std::vector<View> views) {
 
 bool LocalPages::add_view(View view) {
   const u64 mode = UFFDIO_REGISTER_MODE_MISSING | UFFDIO_REGISTER_MODE_WP;
-  uffdio_register whole{as_uffd(view.range), mode | (view.has_siblings ? UFFDIO_REGISTER_MODE_MINOR : 0)};
+  uffdio_register whole{as_uffd(view.range), mode | (view.hides_pages ? UFFDIO_REGISTER_MODE_MINOR : 0)};
   if (!view.memory || ioctl(userfaultfd_.get(), UFFDIO_REGISTER, &whole) != 0) return false;
   views_.push_back(std::move(view));
   return true;
@@ -80,6 +80,14 @@ bool LocalPages::install(u64 address, std::span<const u8> bytes) {
     bytes = bytes.subspan(done);
   }
   return true;
+}
+
+bool LocalPages::remap(Range range) {
+  constexpr u64 kWriteProtected = 2;  // UFFDIO_CONTINUE_MODE_WP
+  uffdio_continue again{as_uffd(range), kWriteProtected};
+  if (ioctl(userfaultfd_.get(), UFFDIO_CONTINUE, &again) == 0) return true;
+  if (errno == EINVAL) can_remap_ = false;
+  return false;
 }
 
 bool LocalPages::protect(Range range, bool is_protected) {

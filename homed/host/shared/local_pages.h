@@ -20,8 +20,8 @@ class LocalPages {
     Range range;
     u64 offset = 0;
     Fd memory;
-    bool has_siblings = false;  // Other views may map the same file, and their pages must not show in this one.
-    bool is_empty = true;       // Its file gets a size only with its first page.
+    bool hides_pages = false;  // A page of its file shows only once the host has mapped it into this very view.
+    bool is_empty = true;      // Its file gets a size only with its first page.
   };
 
   LocalPages() = default;
@@ -38,6 +38,9 @@ class LocalPages {
 
   // Each range must lie in one view. New pages are protected.
   bool install(u64 address, std::span<const u8> bytes);
+  // Maps pages that the view hides. That fails before Linux 6.4, which can_remap() then tells.
+  bool remap(Range range);
+  bool can_remap() const { return can_remap_; }
   bool protect(Range range, bool is_protected);
   bool read(u64 address, std::span<u8> bytes) const;
   bool drop(Range range);
@@ -49,6 +52,7 @@ class LocalPages {
 
   Fd userfaultfd_;
   std::vector<View> views_;
+  bool can_remap_ = true;
 };
 
 }  // namespace omig::host

@@ -36,8 +36,7 @@ std::vector<LocalPages::View> views_to_replicate(const image::Image& image, std:
     const auto file = static_cast<size_t>(vma.file);
     if ((vma.flags & image::kRemote) == 0 || !may_be_replicated(image.files[file].path)) continue;
     if (views.size() == kMostViews) return {};
-    views.push_back({Range(vma.start, vma.end), vma.offset, Fd(fcntl(files[file].get(), F_DUPFD_CLOEXEC, 0)),
-                     std::ranges::count(image.vmas, vma.file, &image::Vma::file) > 1});
+    views.push_back({Range(vma.start, vma.end), vma.offset, Fd(fcntl(files[file].get(), F_DUPFD_CLOEXEC, 0)), true});
   }
   return views;
 }
@@ -80,10 +79,12 @@ void Replicas::end_watches() {
 // A view that cannot be added stays a plain remote mapping.
 void Replicas::add_view(LocalPages::View view) {
   const std::lock_guard lock(mutex_);
+  view.hides_pages = true;
   pages_.add_view(std::move(view));
 }
 
 void Replicas::remove_views(Range range) {
+  const std::lock_guard unmapping(unmapping_);
   const std::lock_guard lock(mutex_);
   drop_pages();
   std::erase_if(watchable_, [&](const WatchableView& each) { return intersects(each.range, range); });
@@ -102,7 +103,7 @@ bool Replicas::is_wanted(u64 address, u64 bytes) {
   const std::lock_guard lock(mutex_);
   const Range view = pages_.range_of(address);
   if (is_empty(view) || is_watched(view)) return !is_empty(view);
-  const u64 counted = bytes > kWidestAtomic && loads_needed_ >= kFirstLoads ? bytes : 1;
+  const u64 counted = bytes <= kWidestAtomic ? 1 : loads_needed_ >= kFirstLoads ? bytes : kLaterLoads / 2 * kWord;
   for (u64 at = 0; at < counted && loads_.size() < loads_needed_; at += kWord) loads_.insert(address + at);
   return loads_.size() >= loads_needed_;
 }
@@ -135,8 +136,9 @@ bool Replicas::extend(Deputy& home, pid_t thread, u64 address, const std::atomic
   const Range view = pages_.range_of(address);
   if (is_empty(view)) return false;
   const u64 needed = start_of_block(view, address);
-  // Another thread has just brought it, or else the instruction stores or the kernel has swapped the page out.
-  if (has_block(needed)) return repeating_.insert(thread).second;
+  // The kernel has swapped the page out, another thread has just brought it, or the instruction stores.
+  if (const u64 page = page_down(address); has_block(needed))
+    return pages_.remap(Range(page, page + kPageSize)) || repeating_.insert(thread).second;
   const u64 present = present_.size() * wire::kDigestBlockBytes;
   const u64 room =
       reader_->capacity() - std::min(reader_->capacity(), present + watched_blocks_.size() * wire::kDigestBlockBytes);
@@ -149,6 +151,12 @@ bool Replicas::extend(Deputy& home, pid_t thread, u64 address, const std::atomic
     lock.unlock();
     return extend_watched(home, std::move(blocks), is_freezing, check);
   }
+  // The retained pages may be this view's too, if another maps the same file.
+  if (present == 0 && !retained_.empty() &&
+      retained_.lower_bound(view.lower()) == retained_.lower_bound(view.upper())) {
+    pages_.drop_all(watched_);
+    retained_.clear();
+  }
   // A pool's worker reads about as much for each task. Now and then it starts small, in case that has become less.
   constexpr u32 kStartsSmallEvery = 8;
   const u64 expected = present == 0 && ++first_steps_ % kStartsSmallEvery != 0 ? dropped_bytes_ : 0;
@@ -158,16 +166,20 @@ bool Replicas::extend(Deputy& home, pid_t thread, u64 address, const std::atomic
   lock.unlock();
 
   const Clock::time_point began = Clock::now();
-  reader_->digest(home, blocks);
+  // Unless anything has to be fetched in between, one round trip serves for both passes.
+  std::vector<ViewBlock> second_pass = expected != 0 && !has_just_fetched_ ? blocks : std::vector<ViewBlock>();
+  reader_->digest(home, blocks, second_pass);
   const Clock::time_point digested = Clock::now();
   const auto goes_on = [&] { return epoch == epoch_ && !is_freezing; };
   const u64 fetched = reader_->fill(home, &blocks, std::max(kFirstBytes, present), goes_on);
   has_just_fetched_ = fetched != 0;
+  if (has_just_fetched_ || second_pass.size() != blocks.size()) second_pass.clear();
   fetched_bytes_ += fetched;
   is_warming_up_ = has_just_fetched_ && fetched_bytes_ <= std::min(length(view), kMostWarmUpBytes);
   const Clock::time_point filled = Clock::now();
   if (is_freezing) return true;
-  const bool is_installed = !blocks.empty() && goes_on() && validate_and_install(home, std::move(blocks), epoch, check);
+  const bool is_installed = !blocks.empty() && goes_on() &&
+                            validate_and_install(home, std::move(blocks), std::move(second_pass), epoch, check);
 
   lock.lock();
   if (epoch != epoch_) return false;
@@ -184,13 +196,16 @@ bool Replicas::extend(Deputy& home, pid_t thread, u64 address, const std::atomic
 }
 
 // A new block may tell of a store to any other. So all are compared with home's after the last has been read, and the
-// outdated ones go before the first new one comes.
-bool Replicas::validate_and_install(Deputy& home, std::vector<ViewBlock> blocks, u64 epoch, const CheckWatches& check) {
+// outdated ones go before the first new one comes. `now` is empty, or already has the digests for that.
+bool Replicas::validate_and_install(Deputy& home, std::vector<ViewBlock> blocks, std::vector<ViewBlock> now, u64 epoch,
+                                    const CheckWatches& check) {
   std::unique_lock lock(mutex_);
   for (const auto& [address, block] : present_) blocks.push_back(block);
   lock.unlock();
-  std::vector<ViewBlock> now = blocks;
-  reader_->digest(home, now);
+  if (now.size() != blocks.size()) {
+    now = blocks;
+    reader_->digest(home, now);
+  }
   check();
   for (size_t i = blocks.size(); i-- > 0;) {
     ViewBlock& block = blocks[i];
@@ -202,7 +217,7 @@ bool Replicas::validate_and_install(Deputy& home, std::vector<ViewBlock> blocks,
     } else if (const BlockStore::Bytes bytes = std::exchange(block.bytes, {})) {
       present_[block.range.lower()] = block;
       expires_at_ = Clock::time_point::max();
-      if (!pages_.install(block.range.lower(), *bytes)) return false;
+      if (!install(block, *bytes)) return false;
     }
   }
   return true;
@@ -226,9 +241,50 @@ bool Replicas::extend_watched(Deputy& home, std::vector<ViewBlock> blocks, const
   return watched_blocks_.contains(needed);
 }
 
+bool Replicas::install(const ViewBlock& block, std::span<const u8> bytes) {
+  if (const auto retained = retained_.extract(block.range.lower())) {
+    if (retained.mapped().digest == block.digest && pages_.remap(block.range)) return true;
+    if (!pages_.drop(block.range)) return false;
+  }
+  return pages_.install(block.range.lower(), bytes);
+}
+
+// Returns none unless all present blocks can be retained, and are worth a call in the guest for each view.
+std::vector<Range> Replicas::views_to_unmap() const {
+  constexpr size_t kLeastBlocks = 8;
+  std::vector<Range> views;
+  for (auto block = present_.begin(); block != present_.end(); block = present_.lower_bound(views.back().upper()))
+    views.push_back(pages_.range_of(block->first));
+  if (!pages_.can_remap() || present_.size() < kLeastBlocks * views.size()) views.clear();
+  return views;
+}
+
+// Freeing the pages and filling new ones takes five times as long as unmapping them and mapping them again. No block
+// is added meanwhile, because the caller shares `transfer_`.
+void Replicas::retain_pages(const Unmap& unmap) {
+  const std::lock_guard unmapping(unmapping_);
+  std::unique_lock lock(mutex_);
+  const std::vector<Range> views = views_to_unmap();
+  const u64 epoch = epoch_;
+  lock.unlock();
+  if (views.empty() || !std::ranges::all_of(views, unmap)) return;
+  lock.lock();
+  if (epoch != epoch_) return;
+  for (const auto& [address, unused] : std::exchange(retained_, present_))
+    if (!pages_.drop(unused.range)) return drop_pages();
+  begin_epoch();
+}
+
+void Replicas::drop_present() { present_.empty() ? begin_epoch() : drop_pages(); }
+
 void Replicas::drop_pages() {
-  ++epoch_;
   pages_.drop_all(watched_);
+  retained_.clear();
+  begin_epoch();
+}
+
+void Replicas::begin_epoch() {
+  ++epoch_;
   constexpr u64 kMostExpected = 32 << 20;
   if (!present_.empty()) dropped_bytes_ = std::min(present_.size() * wire::kDigestBlockBytes, kMostExpected);
   present_.clear();
@@ -238,13 +294,14 @@ void Replicas::drop_pages() {
 
 void Replicas::drop() {
   const std::lock_guard lock(mutex_);
-  drop_pages();
+  drop_present();
 }
 
-std::shared_lock<std::shared_mutex> Replicas::suspend(bool is_load) {
+std::shared_lock<std::shared_mutex> Replicas::suspend(bool is_load, const Unmap& unmap) {
   std::shared_lock transfer(transfer_);
+  retain_pages(unmap);
   const std::lock_guard lock(mutex_);
-  if (!is_load || !present_.empty()) drop_pages();
+  if (!is_load || !present_.empty()) drop_present();
   return transfer;
 }
 

@@ -32,6 +32,8 @@ class Replicas {
   using Clock = std::chrono::steady_clock;
   // It is called between the last answer from home and any new block, and calls end_watches() if that is due.
   using CheckWatches = std::function<void()>;
+  // Has the guest apply MADV_DONTNEED to a range. Returns false if that has failed.
+  using Unmap = std::function<bool(Range)>;
 
   Replicas(LocalPages pages, std::vector<WatchableView> watchable, std::function<void()> note_news)
       : note_news_(std::move(note_news)), pages_(std::move(pages)), watchable_(std::move(watchable)) {}
@@ -55,8 +57,8 @@ class Replicas {
 
   // This and the next two leave the blocks of watched views.
   void drop();
-  // The guest has no replicas while the result is held for an access at home.
-  std::shared_lock<std::shared_mutex> suspend(bool is_load);
+  // The guest has no replicas while the result is held for an access at home. Their pages may be retained.
+  std::shared_lock<std::shared_mutex> suspend(bool is_load, const Unmap& unmap);
   // Drops them if they are too old. Returns when to call it again, if any are left.
   std::optional<std::chrono::milliseconds> expire();
 
@@ -67,9 +69,15 @@ class Replicas {
   bool is_watched(Range view) const { return watched_.contains(view.lower()); }
   bool has_block(u64 address) const { return present_.contains(address) || watched_blocks_.contains(address); }
   std::vector<ViewBlock> choose_blocks(u64 address, u64 bytes) const;
+  std::vector<Range> views_to_unmap() const;
+  bool install(const ViewBlock& block, std::span<const u8> bytes);
+  void begin_epoch();
+  void drop_present();
   void drop_pages();
 
-  bool validate_and_install(Deputy& home, std::vector<ViewBlock> blocks, u64 epoch, const CheckWatches& check);
+  void retain_pages(const Unmap& unmap);
+  bool validate_and_install(Deputy& home, std::vector<ViewBlock> blocks, std::vector<ViewBlock> now, u64 epoch,
+                            const CheckWatches& check);
   bool extend_watched(Deputy& home, std::vector<ViewBlock> blocks, const std::atomic<bool>& is_freezing,
                       const CheckWatches& check);
 
@@ -80,14 +88,16 @@ class Replicas {
   u64 fetched_bytes_ = 0;
   std::atomic<bool> is_warming_up_ = false;
 
-  std::mutex mutex_;  // Protects the following fields.
+  std::mutex unmapping_;  // A view is not removed meanwhile, because other memory could take its place.
+  std::mutex mutex_;      // Protects the following fields.
   LocalPages pages_;
   std::vector<WatchableView> watchable_;
   std::set<u64> watched_, watched_blocks_;  // These are the addresses of views, and of their blocks that are present.
   bool have_watches_ended_ = false;
-  std::map<u64, ViewBlock> present_;  // These are the blocks of all other views, by address.
-  std::atomic<u64> epoch_ = 0;        // Each drop() begins a new one.
-  std::set<u64> loads_;               // The guest has loaded from these addresses in this epoch.
+  std::map<u64, ViewBlock> present_;   // These are the blocks of all other views, by address.
+  std::map<u64, ViewBlock> retained_;  // The pages of these are still in the views' files, but not mapped.
+  std::atomic<u64> epoch_ = 0;         // Each drop() begins a new one.
+  std::set<u64> loads_;                // The guest has loaded from these addresses in this epoch.
   size_t loads_needed_ = kFirstLoads;
   u64 dropped_bytes_ = 0;  // The guest had so many when it last lost its replicas.
   u32 first_steps_ = 0;

@@ -12,6 +12,7 @@
 enum { kPages = 1024, kWordsInPage = 512, kBytes = kPages * 4096, kThreads = 2 };
 
 static int file;
+static _Atomic long* rounds;  // It is in another file.
 static _Atomic int is_over;
 
 static const volatile long* map(void) { return mmap(0, kBytes, PROT_READ, MAP_SHARED, file, 0); }
@@ -34,6 +35,7 @@ static void* check(void* lasting) {
       }
       least = seen[page] = now;
     }
+    if (random() % 2) ++*rounds;  // Replicas keep their pages if an access ends them, and not if a call does.
     if (!lasting) munmap((void*)words, kBytes);
     if (write(1, "\n", 1) != 1) exit(2);
     usleep(100000);  // A guest that did nothing but read would be sent home.
@@ -45,6 +47,9 @@ int main(void) {
   pthread_t threads[kThreads];
   signal(SIGUSR1, ignore);
   file = open("data", O_RDONLY);
+  const int counter = open("rounds", O_RDWR | O_CREAT, 0600);
+  if (ftruncate(counter, sizeof *rounds) != 0) return 2;
+  rounds = mmap(0, sizeof *rounds, PROT_READ | PROT_WRITE, MAP_SHARED, counter, 0);
   void* const lasting = (void*)map();
   if (write(1, "ready\n", 6) != 6 || getchar() == EOF) return 2;
   for (int i = 0; i < kThreads; ++i) pthread_create(&threads[i], 0, check, i == 0 ? lasting : 0);

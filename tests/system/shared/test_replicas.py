@@ -8,6 +8,8 @@ import signal
 import threading
 import unittest
 import zlib
+from contextlib import suppress
+from pathlib import Path
 
 from tests.system.ordinary.test_ordinary import INTERPRETER, OMCTL, PLAIN, run
 from tests.system.shared.test_lending import why
@@ -114,6 +116,48 @@ class Changes(ReplicaCase):
         self.tell("if crc32(memory) + crc32(other) and not os.fork(): memory[0] = 1; other[1] = 2; os._exit(0)")
         self.assertEqual(self.value("os.wait()[1], other[0], memory[1]"), "0 1 2")
         self.assertEqual(self.data.read_bytes()[:2].hex(), "0102")
+
+
+class RetainedPages(ReplicaCase):
+    """A task ends with a store, as that of a pool's worker does with a lock."""
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.start_reader("other = mmap.mmap(file.fileno(), 0)",
+                          "def task(view): seen = crc32(view); view[0] = 7; return seen")
+
+    def assert_task_reads(self, view: str = "memory") -> None:
+        expected = zlib.crc32(self.data.read_bytes())
+        self.assertEqual(self.value(f"task({view})"), str(expected), f"seed {SEED}")
+        self.assert_on("node2")
+
+    def test_they_show_no_old_bytes_through_either_view(self) -> None:
+        memory = self.map_here()
+        for number, view in enumerate(("memory", "memory", "memory", "other", "other", "memory")):
+            self.assert_task_reads(view)
+            memory[at := 500_000 * number + 1] ^= 1
+            self.assertEqual(self.value(f"memory[{at}], other[{at}]"), f"{memory[at]} {memory[at]}")
+
+    def test_stores_to_them_reach_home(self) -> None:
+        self.assert_task_reads()
+        self.tell("crc32(memory); memory[900_000] = 1; memory[900_001] = 2")
+        self.assertEqual(self.data.read_bytes()[900_000:900_002].hex(), "0102")
+
+    def test_a_child_does_not_get_them(self) -> None:
+        self.assert_task_reads()
+        self.map_here()[900_000] ^= 1
+        self.assertEqual(self.value("os.waitpid(os.fork() or os._exit(memory[900_000]), 0)[1] >> 8"),
+                         str(self.data.read_bytes()[900_000]))
+
+    @unittest.skipUnless(os.geteuid() == 0, "only root can look at a guest's mapped files")
+    def test_they_outlast_the_calls_between_two_tasks(self) -> None:
+        self.assert_task_reads()
+        view = next(line for line in self.proc("maps").splitlines() if line.endswith("/data")).split()[0]
+        kept = []
+        for process in set(Path("/proc").glob("[0-9]*")) - {Path(f"/proc/{self.process.pid}")}:
+            with suppress(OSError):
+                kept.append((process / "map_files" / view).stat().st_blocks)
+        self.assertTrue(any(kept), kept)
 
 
 class NewMappings(ReplicaCase):
