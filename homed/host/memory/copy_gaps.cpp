@@ -8,13 +8,23 @@
 
 namespace omig::host {
 
+AddressFilter CopyGaps::filter() const {
+  AddressFilter addresses;
+  for (const Range& gap : gaps_) addresses.add(gap.lower(), gap.upper());
+  addresses.coarsen();
+  return addresses;
+}
+
+bool CopyGaps::traps(u32 nr, const std::array<u64, 6>& args) const {
+  return (nr == SYS_mremap || (nr == SYS_madvise && static_cast<u32>(args[2]) == MADV_DONTNEED)) &&
+         filter().traps({nr, 0, 1}, args);
+}
+
 // The ordinary filter traps every other advice that discards pages.
 std::vector<sock_filter> CopyGaps::program() const {
   using namespace bpf;
   if (gaps_.empty()) return {};
-  AddressFilter addresses;
-  for (const Range& gap : gaps_) addresses.add(gap.lower(), gap.upper());
-  addresses.coarsen();
+  const AddressFilter addresses = filter();
   std::vector<sock_filter> program = prologue(), discard{load_number()};
   addresses.append_check({SYS_mremap, 0, 1}, &program);
   addresses.append_check({SYS_madvise, 0, 1}, &discard);

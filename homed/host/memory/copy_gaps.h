@@ -14,9 +14,12 @@ class CopyGaps {
 
   // Returns instructions that go before the guest's ordinary filter, so that the host sees such calls.
   std::vector<sock_filter> program() const;
+  bool traps(u32 nr, const std::array<u64, 6>& args) const;
   bool may_be_uncovered_by(u32 nr, const std::array<u64, 6>& args) const;
 
  private:
+  AddressFilter filter() const;
+
   Ranges gaps_;
 };
 

@@ -4,7 +4,6 @@
 #include <fcntl.h>
 #include <sys/mman.h>
 #include <sys/ptrace.h>
-#include <sys/syscall.h>
 
 #include "homed/host/process/guest.h"
 #include "homed/host/process/load_prefetch.h"
@@ -46,9 +45,7 @@ bool GuestThread::has_signal_for_poll() const {
 bool GuestThread::is_notified(u64 nr, const user_regs_struct& regs) const {
   const auto number = static_cast<u32>(nr);
   const std::array<u64, 6> args = arguments_of(regs);
-  if (syscalls::notified(number, args.data())) return true;
-  // These are trapped near the gaps of a copy (memory/copy_gaps.h), and the kernel itself interrupts neither.
-  if (number == SYS_mremap || (number == SYS_madvise && static_cast<u32>(args[2]) == MADV_DONTNEED)) return true;
+  if (syscalls::notified(number, args.data()) || guest->files.gaps().traps(number, args)) return true;
   return guest->remote.filter().traps(number, args) && !(restart.waits_here && is_futex_wait(number, args));
 }
 

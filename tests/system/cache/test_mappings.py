@@ -141,6 +141,8 @@ class DiscardedPages(Case):
         worker = self.writer_of_image("node2")
         worker.run("signal.signal(signal.SIGALRM, lambda *_: None)", "signal.setitimer(0, 0.002, 0.002)")
         self.assertEqual(worker.run("{m.madvise(mmap.MADV_DONTNEED, 0, 4096) for _ in range(20_000)}"), ["{None}"])
+        worker.run("start = ctypes.byref(ctypes.c_char.from_buffer(m)); remap = ctypes.CDLL(None).mremap")
+        self.assertEqual(worker.run("{remap(start, 4096, 4096, 0) == -1 for _ in range(20_000)}"), ["{False}"])
         worker.check_place()
 
     def test_pages_that_were_written_away_are_discarded_there(self):
