@@ -67,6 +67,7 @@ unit_sources = files(
   'cluster_heartbeats_test.cpp',
   'host_page_batch_test.cpp',
   'host_platform_test.cpp',
+  'host_block_pool_test.cpp',
   'cluster_stagger_test.cpp',
   'cluster_short_runs_test.cpp',
   'cluster_away_cost_test.cpp',

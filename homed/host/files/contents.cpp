@@ -21,6 +21,15 @@ u64 largest_window(NameCache::Clock::duration round_trip) {
   return std::clamp<u64>(round_trip / std::chrono::microseconds(1) * kBytesPerUs, 2 << 20, 8 << 20);
 }
 
+// Returns how many more blocks a random miss brings: what a gigabit link carries during the wait, or more as the guests
+// turn out to need much of the file. A search that looks at a few places thus costs little.
+u64 blocks_with_scattered_miss(const NameNode& file, NameCache::Clock::duration round_trip) {
+  constexpr u64 kBytesPerUs = 125, kGrowth = 32, kMissesPerBlock = 4;
+  const u64 carried = round_trip / std::chrono::microseconds(1) * kBytesPerUs / kBlockBytes;
+  return std::min({std::max(carried, kGrowth * file.scattered_misses * kBlockBytes / file.size()),
+                   file.scattered_misses / kMissesPerBlock, largest_window(round_trip) / kBlockBytes});
+}
+
 }  // namespace
 
 Block read_block(int fd, u64 at, u64 size) {
@@ -35,31 +44,41 @@ std::vector<std::string_view> Contents::Range::pieces_in(const Blocks& blocks) c
   return pieces;
 }
 
-// The cache is locked for this and the next. Returns false if all of it is here or on its way.
-bool Contents::request(NameNode& file, u64 from, u64 to) {
+// The cache is locked for this and the next. Returns how many blocks it has asked for.
+u64 Contents::request(NameNode& file, u64 from, u64 to, u64 most_blocks) {
   const auto is_missing = [&](u64 number) {
     if (number * kBlockBytes >= std::min(to, file.size())) return false;
-    const NameNode::Slot& slot = file.blocks[number];
+    const BlockPool::Slot& slot = file.blocks[number];
     return slot.bytes.expired() && !cache_->is_open(slot.request) &&
            !(number < Fetch::kMostBlocks && cache_->is_open(file.request));
   };
-  bool has_asked = false;
-  for (u64 first = from / kBlockBytes; first * kBlockBytes < std::min(to, file.size()); ++first) {
+  u64 asked = 0;
+  for (u64 first = from / kBlockBytes; first * kBlockBytes < std::min(to, file.size()) && asked < most_blocks;
+       ++first) {
     Fetch fetch{first};
-    while (fetch.blocks < Fetch::kMostBlocks && is_missing(first + fetch.blocks)) ++fetch.blocks;
+    while (fetch.blocks < std::min<u64>(Fetch::kMostBlocks, most_blocks - asked) && is_missing(first + fetch.blocks))
+      ++fetch.blocks;
     if (fetch.blocks == 0) continue;
     const u64 id = cache_->ask({.pid = pid_.value}, {NameItem::of(NameItem::Kind::fetch, file.path, fetch)});
     for (u32 i = 0; i < fetch.blocks; ++i) file.blocks[first + i].request = id;
-    has_asked = true;
+    asked += fetch.blocks;
   }
-  return has_asked;
+  return asked;
 }
 
-void Contents::request_around(NameNode& file, const Range& range) {
+// Read-ahead ends at a multiple of a whole request, or each step of a run would ask for one block.
+void Contents::request_around(NameNode& file, const Range& range, u64 before) {
+  const auto aligned = [](u64 at) { return at - at % Fetch::kMostBytes; };
   const u64 end = range.at + range.bytes, window = largest_window(cache_->round_trip());
-  if (!request(file, range.at, end + std::min(range.ahead, window)) || range.ahead != 0) return;
-  const auto wide = streams_.widen({&file, range.at / kBlockBytes, (end - 1) / kBlockBytes + 1}, window / kBlockBytes);
-  request(file, wide.first * kBlockBytes, wide.end * kBlockBytes);
+  const u64 wanted = end + std::min(range.ahead, window);
+  const u64 far = range.ahead < Fetch::kMostBytes ? wanted : aligned(wanted + Fetch::kMostBytes - 1);
+  const bool has_asked = request(file, range.at, far) != 0;
+  if (before != 0) request(file, aligned(range.at - std::min({before, window, range.at})), range.at);
+  if (!has_asked || range.ahead != 0 || before != 0) return;
+  ++file.scattered_misses;
+  const u64 more = blocks_with_scattered_miss(file, cache_->round_trip());
+  if (more != 0 && cache_->tree().pool_of(file).reserve(file.size()))
+    request(file, 0, range.at, more - request(file, end, file.size(), more));
 }
 
 // The hash of this node's file is never sent, because home has no right to learn what that file holds.
@@ -76,7 +95,8 @@ std::optional<FileDigest> Contents::hash_of(NameNode& file) {
 }
 
 // The node's own file may change at any moment, so the very bytes that are kept are hashed.
-bool Contents::load_from_this_node(NameNode& file, Range range) {
+bool Contents::load_from_this_node(const NodePtr& node, Range range) {
+  NameNode& file = *node;
   const bool is_small = file.size() <= kMostSmallBytes;
   Fd source = open_stored_content(store_, stat_of(file.attributes.status));
   std::optional<FileDigest> expected;
@@ -95,7 +115,7 @@ bool Contents::load_from_this_node(NameNode& file, Range range) {
   }
   if (hasher && hasher->finish() != expected) return false;
   const NameCache::Lock lock = cache_->lock();
-  for (Block& block : blocks) cache_->tree().keep(file, number++, std::move(block));
+  for (Block& block : blocks) cache_->tree().keep(node, number++, std::move(block));
   return true;
 }
 
@@ -106,10 +126,13 @@ std::optional<Blocks> Contents::read(const NodePtr& file, Range range, bool may_
   if (file->reads == 0) prefetcher_.note_first_read(*file);
   std::optional<Blocks> blocks = blocks_at_hand(*file, range);
   if (!blocks && !may_block) return blocks;
+  const bool may_be_run = range.ahead == 0 && file->size() > Fetch::kMostBytes;
+  const auto run = may_be_run ? streams_.follow(*file, range.at, range.bytes) : ReadStreams::Forecast();
+  range.ahead += run.behind;
   if (file->attributes.is_settled != 0 && !file->is_only_at_home) {
     if (blocks) return blocks;
     lock.unlock();
-    const bool is_loaded = load_from_this_node(*file, range);
+    const bool is_loaded = load_from_this_node(file, range);
     lock.lock();
     if (is_loaded) return blocks_at_hand(*file, range);
     file->is_only_at_home = true;
@@ -124,7 +147,8 @@ std::optional<Blocks> Contents::read(const NodePtr& file, Range range, bool may_
     if (blocks) return blocks;
   }
   const bool was_foreseen = cache_->is_open(file->request);
-  if (!blocks || range.at == 0 || range.at / Fetch::kMostBytes != end / Fetch::kMostBytes) request_around(*file, range);
+  if (!blocks || run.is_new || range.at == 0 || range.at / Fetch::kMostBytes != end / Fetch::kMostBytes)
+    request_around(*file, range, run.before);
   if (blocks) return blocks;
   if (!was_foreseen && range.at == 0) prefetcher_.on_missing_file(lock, *file);
   u64 last = file->request;
@@ -189,22 +213,14 @@ void Contents::note_delegation(NameNode& file, const std::shared_ptr<Delegation>
 
 void Contents::note_paged(u64 inode, const NameRef& file) {
   const NameCache::Lock lock = cache_->lock();
-  std::erase_if(paged_, [](const auto& each) { return each.second.file.expired(); });
-  paged_[inode] = {file};
+  std::erase_if(paged_, [](const auto& each) { return each.second.expired(); });
+  paged_[inode] = file;
 }
 
-// The kernel's reads of a stream do not come in exact order.
-NameRef Contents::paged(u64 inode, Range* range) {
-  constexpr u64 kGrowth = 16;
+NameRef Contents::paged(u64 inode) const {
   const NameCache::Lock lock = cache_->lock();
   const auto found = paged_.find(inode);
-  if (found == paged_.end()) return {};
-  auto& [file, bytes_read, read_up_to] = found->second;
-  const bool is_near =
-      range->at + 2 * Fetch::kMostBytes - std::exchange(read_up_to, range->at + range->bytes) <= 4 * Fetch::kMostBytes;
-  range->ahead = is_near ? kGrowth * bytes_read : 0;
-  bytes_read = range->bytes + (is_near ? bytes_read : 0);
-  return file;
+  return found != paged_.end() ? found->second : NameRef();
 }
 
 std::string Contents::known_hash(const NameNode& file) const {

@@ -38,8 +38,8 @@ class Contents {
   std::shared_ptr<const Fd> stored_or_expected(const NodePtr& file);
   // The guest maps the file through this inode of the host's (store/paged_files.h).
   void note_paged(u64 inode, const NameRef& file);
-  // Returns the file behind such an inode, and sets how far to read ahead.
-  NameRef paged(u64 inode, Range* range);
+  // Returns the file behind such an inode.
+  NameRef paged(u64 inode) const;
   // Returns the digest in hex if home has sent it, and otherwise an empty string.
   std::string known_hash(const NameNode& file) const;
   bool is_dense(const NameNode& file) const;
@@ -48,21 +48,17 @@ class Contents {
   const DirectReads& direct() const { return *direct_; }
 
  private:
-  bool request(NameNode& file, u64 from, u64 to);
-  void request_around(NameNode& file, const Range& range);
+  u64 request(NameNode& file, u64 from, u64 to, u64 most_blocks = UINT64_MAX);
+  void request_around(NameNode& file, const Range& range, u64 before);
   std::optional<FileDigest> hash_of(NameNode& file);
-  bool load_from_this_node(NameNode& file, Range range);
+  bool load_from_this_node(const NodePtr& node, Range range);
 
   NameCache* const cache_;
   const HomeTid pid_;
   const std::string store_;
   Prefetcher& prefetcher_;
   const std::shared_ptr<DirectReads> direct_;
-  struct Paged {
-    NameRef file;
-    u64 bytes_read = 0, read_up_to = 0;
-  };
-  std::map<u64, Paged> paged_;  // The cache's lock protects these two.
+  std::map<u64, NameRef> paged_;  // The cache's lock protects these two.
   ReadStreams streams_;
 };
 

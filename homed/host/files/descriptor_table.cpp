@@ -322,7 +322,7 @@ void DescriptorTable::post_write(const Locked& file, const wire::PostedCall& cal
     const bool is_sure = call.nr == SYS_pwrite64 || file->has_offset(window.seen.knowledge);
     if (is_sure && window.seen.asked_at >= changed_before) window.seen.asked_at = next_tick();
   }
-  file->credit -= std::min(file->credit, bytes.size());
+  file->spend_credit(bytes.size());
   if (call.nr == SYS_pwrite64) return;
   if ((file->flags & O_APPEND) != 0) file->offset.reset();
   if (file->offset) *file->offset += bytes.size();

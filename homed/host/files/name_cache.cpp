@@ -129,16 +129,22 @@ void NameCache::connect(Lock& lock, i32 pid, const Token& token) {
 
 void NameCache::listen(const std::shared_ptr<NameStream>& stream) {
   constexpr size_t kMostBytes = 128 << 20;  // A new session begins with an empty tree, which bounds its memory.
-  constexpr milliseconds kPauseAfterEnd{100};
-  for (;;) {
+  constexpr milliseconds kPauseAfterEnd{100}, kFitPoolsEvery{1'000};
+  Clock::time_point fitted_at;
+  for (bool have_pools_grown = false;;) {
     pollfd input{stream->fd(), POLLIN, 0};
-    poll(&input, 1, -1);
+    poll(&input, 1, have_pools_grown ? static_cast<int>(kFitPoolsEvery.count()) : -1);
     std::vector<NameMessage> messages;
     const bool is_alive = stream->receive(&messages);
     Lock lock(mutex_);
     if (stream_ != stream) return;
-    heard_at_ = std::max(heard_at_, Clock::now());
+    if (input.revents != 0) heard_at_ = std::max(heard_at_, Clock::now());
+    if (Clock::now() - fitted_at >= kFitPoolsEvery) {
+      tree_.fit_pools_to(memory_now());
+      fitted_at = Clock::now();
+    }
     for (NameMessage& message : messages) take(message);
+    have_pools_grown = tree_.have_pools_grown();
     if (!is_alive || !stream->flush() || bytes_taken_ > kMostBytes)
       return end_session(bytes_taken_ > 0 ? kPauseAfterEnd : kPauseAfterFailure);
     lock.unlock();

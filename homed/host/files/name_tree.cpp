@@ -8,6 +8,13 @@ namespace {
 
 using Kind = NameItem::Kind;
 
+constexpr u64 kRoomForStreams = 24 << 20;
+
+u64 room_for_small_files() {
+  static const u64 bytes = std::clamp<u64>(memory_now().total_bytes / 64, kRoomForStreams, 256 << 20);
+  return bytes;
+}
+
 // Removes the first component from a path, with the slashes before it.
 std::string_view take_component(std::string_view& path) {
   path.remove_prefix(std::min(path.find_first_not_of('/'), path.size()));
@@ -110,23 +117,24 @@ void NameNode::note_listed() {
   for (NodePtr at = parent.lock(); at; at = at->parent.lock()) ++at->listings;
 }
 
+NameTree::NameTree() : of_small_files_(room_for_small_files()), of_large_files_(kRoomForStreams) {}
+
 void NameTree::clear() {
   drop_node(std::exchange(root_, nullptr));
-  of_small_files_ = of_large_files_ = {};
+  of_small_files_.clear();
+  of_large_files_.clear();
 }
 
-void NameTree::keep(NameNode& file, u64 number, Block block) {
-  constexpr u64 kOverhead = 256, kMostOfLarge = 24 << 20;
-  static const u64 most_of_small = std::min<u64>(sysconf(_SC_PHYS_PAGES) * kPageSize / 64, 256 << 20);
-  const bool is_small = file.size() <= kMostSmallBytes;
-  Kept& kept = is_small ? of_small_files_ : of_large_files_;
-  file.blocks[number] = {block};
-  kept.bytes += kOverhead + kept.blocks.emplace_back(std::move(block))->size();
-  for (; kept.bytes > (is_small ? most_of_small : kMostOfLarge); kept.blocks.pop_front())
-    kept.bytes -= kOverhead + kept.blocks.front()->size();
-  if (file.blocks.size() > 4 * kMostOfLarge / kBlockBytes)
-    std::erase_if(file.blocks,
-                  [](const auto& each) { return each.second.request == 0 && each.second.bytes.expired(); });
+void NameTree::keep(const NodePtr& file, u64 number, Block block, bool has_travelled) {
+  pool_of(*file).keep({file, &file->blocks}, number, std::move(block), has_travelled);
+}
+
+// They give way well before the node would send programs away for lack of memory.
+void NameTree::fit_pools_to(const Memory& memory) {
+  constexpr u64 kShares = 16, kMostBytes = u64{2} << 30;
+  const u64 spare = memory.free_bytes - std::min(memory.free_bytes, memory.total_bytes / 4);
+  for (BlockPool* const pool : {&of_small_files_, &of_large_files_})
+    pool->set_most_bytes(std::min({memory.total_bytes / kShares, spare, kMostBytes}));
 }
 
 void NameTree::apply(const NameItem& item, u64 request) {
@@ -156,7 +164,7 @@ void NameTree::apply(const NameItem& item, u64 request) {
     const u64 at = item.as<u64>().value_or(1);
     if (at % kBlockBytes == 0 && at < node->size() &&
         item.data.size() - sizeof at == std::min(kBlockBytes, node->size() - at))
-      keep(*node, at / kBlockBytes, std::make_shared<const std::string>(item.data, sizeof at));
+      keep(node, at / kBlockBytes, std::make_shared<const std::string>(item.data, sizeof at), true);
   } else {
     if (item.kind == Kind::listing && node->listing) return;  // Were it another, the server would say so next.
     node->listing = item.kind == Kind::listing ? Listing::parse(item.data) : nullptr;

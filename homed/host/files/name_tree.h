@@ -4,23 +4,16 @@
 #pragma once
 
 #include <algorithm>
-#include <deque>
 #include <map>
 
+#include "homed/host/files/block_pool.h"
 #include "homed/host/files/delegation.h"
 #include "homed/host/fileserver/name_protocol.h"
+#include "lib/os/memory.h"
 
 namespace omig::host {
 
-using Block = std::shared_ptr<const std::string>;
-using Blocks = std::vector<Block>;
-
 struct NameNode {
-  struct Slot {
-    std::weak_ptr<const std::string> bytes;
-    u64 request = 0;
-  };
-
   // These never change in a regular file, so whoever has one may read them without the lock.
   NameItem::Kind kind = NameItem::Kind::opaque;
   std::string path;
@@ -43,7 +36,8 @@ struct NameNode {
   NameContent content;
   bool is_prefetched = false;    // No guest has opened it since.
   bool is_only_at_home = false;  // This node has no copy of the file.
-  std::map<u64, Slot> blocks;
+  BlockPool::Slots blocks;
+  u64 scattered_misses = 0;  // So many reads that belong to no run have missed.
   std::weak_ptr<const Fd> copy;
   std::vector<std::weak_ptr<Delegation>> delegations;  // These may hold some of its bytes.
 
@@ -86,6 +80,8 @@ struct Walk {
 
 class NameTree {
  public:
+  NameTree();
+
   // Takes what the server says about a name. Other items, and those about names whose directory is unknown, are
   // ignored. `request` is the one that the item answers.
   void apply(const NameItem& item, u64 request = 0);
@@ -95,16 +91,17 @@ class NameTree {
   Walk walk(const NameRef& start, std::string_view path, bool follows, Need need,
             std::vector<NodePtr>* shared = nullptr) const;
   // Keeps a block until newer ones need its memory.
-  void keep(NameNode& file, u64 number, Block block);
+  void keep(const NodePtr& file, u64 number, Block block, bool has_travelled = false);
+  BlockPool& pool_of(const NameNode& file) {
+    return file.size() <= kMostSmallBytes ? of_small_files_ : of_large_files_;
+  }
+  // Lets the pools grow only while the node has memory to spare.
+  void fit_pools_to(const Memory& memory);
+  bool have_pools_grown() const { return of_small_files_.has_grown() || of_large_files_.has_grown(); }
 
  private:
-  struct Kept {
-    std::deque<Block> blocks;
-    u64 bytes = 0;
-  };
-
   NodePtr root_;
-  Kept of_small_files_, of_large_files_;  // A stream must not push out what is read again and again.
+  BlockPool of_small_files_, of_large_files_;  // A stream must not push out what is read again and again.
 };
 
 }  // namespace omig::host

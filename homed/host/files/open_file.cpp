@@ -50,6 +50,7 @@ void OpenFile::take_description(const wire::Description& description) {
   credit = 0;
   if (!is_writable() || (flags & (O_SYNC | O_DIRECT)) != 0) return;
   if (type == Type::pipe && (flags & O_NONBLOCK) == 0) credit = description.pipe_room;
+  pipe_pages = credit / (kPageSize / 2);
   if (type != Type::file || description.size_limit != RLIM_INFINITY) return;
   if (is_nfs)
     credit = credit_for(UINT64_MAX);  // NFS itself reports a lack of space only at a later write, fsync or close.
@@ -57,6 +58,21 @@ void OpenFile::take_description(const wire::Description& description) {
     credit = credit_for(description.free_bytes);
   else if (description.free_bytes != 0)
     writes_for_home = 1;  // An old file may be cached for its age alone, so a write at home must first make it young.
+}
+
+// A pipe's room allows for pages that are only half full, but no write of up to a page takes more than one.
+void OpenFile::spend_credit(u64 bytes) {
+  credit -= std::min(credit, bytes);
+  pipe_pages -= std::min(pipe_pages, page_up(bytes) / kPageSize);
+  if (pipe_pages != 0) credit = std::max(credit, kPageSize);
+}
+
+// A call comes here twice if it needs a worker, so a run keeps the start of its last read. A new one has none.
+bool OpenFile::continues_run(u64 at, u64 bytes) {
+  const bool continues = std::erase_if(runs, [&](const auto& run) { return run.first == at || run.second == at; }) != 0;
+  if (runs.size() == wire::FileDigestRequest::kMostBlocks) runs.erase(runs.begin());
+  runs.emplace_back(continues ? at : at + bytes, at + bytes);
+  return continues;
 }
 
 }  // namespace omig::host

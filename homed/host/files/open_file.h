@@ -75,6 +75,7 @@ struct OpenFile : FileFacts {
   Observation described;
 
   u64 sequential_bytes = 0, read_up_to = 0;
+  std::vector<std::pair<u64, u64>> runs;   // These are the start and end of the last pread of each recent run.
   std::vector<ReadWindow> windows;         // The one that was read last comes first.
   std::shared_ptr<const Listing> listing;  // A directory is read from this, from byte `listed` on.
   size_t listed = 0;
@@ -85,6 +86,8 @@ struct OpenFile : FileFacts {
 
   u64 credit = 0;           // So many more bytes can be posted.
   u32 writes_for_home = 0;  // So many writes go home before credit is asked for again.
+  u32 refusals = 0;         // Credit has been refused so often in a row.
+  u64 pipe_pages = 0;       // So many pages of a pipe are surely free while it has credit.
   bool is_created = false;  // It was opened with O_EXCL, so the process is its owner.
   bool can_shrink = false;  // Home has emptied it, so no rule forbids that.
   u32 turns_described = 0;  // It is described along with so many more files.
@@ -96,6 +99,9 @@ struct OpenFile : FileFacts {
   // The guest is likely to need its status or its room again soon.
   void expect_description() { turns_described = 3; }
   void take_description(const wire::Description& description);
+  void spend_credit(u64 bytes);
+  // Notes a pread. Returns true if it begins where a recent one has ended, as those of a merge do.
+  bool continues_run(u64 at, u64 bytes);
   // `knowledge` is the guest's at the start of its call.
   bool has_offset(u64 knowledge) const {
     return offset && (sharing == Sharing::none || (sharing == Sharing::idle && offset_knowledge >= knowledge));

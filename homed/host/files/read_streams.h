@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Finds runs among the blocks that one guest misses, where no descriptor's offset shows them: it may skip parts of a
-// file, read it backwards, or read several parts by turns. The cache is locked for all methods.
+// Finds runs among the blocks that one guest reads, where no descriptor's offset shows them: it may map a file, skip
+// parts of it, read it backwards, or read several parts by turns. The cache is locked for all methods.
 #pragma once
 
 #include <algorithm>
@@ -11,36 +11,38 @@ namespace omig::host {
 
 class ReadStreams {
  public:
-  struct Window {
-    const NameNode* file = nullptr;  // It is only compared.
-    u64 first = 0, end = 0;          // These are numbers of blocks.
-    u32 steps = 0;
+  struct Forecast {
+    u64 before = 0, behind = 0;  // So many bytes on either side are likely to be read next.
+    bool is_new = false;
   };
 
-  // Returns the blocks to ask for, which are at most `most_blocks` more than the missing ones.
-  Window widen(Window missing, u64 most_blocks) {
-    constexpr u64 kGrowth = 3, kWidestGap = 1;
-    const auto is_behind = [](const Window& later, const Window& earlier) {
-      return later.first + 1 - earlier.end <= kWidestGap + 1;
-    };
-    auto stream = std::ranges::find_if(latest_, [&](const Window& each) {
-      return each.file == missing.file && (is_behind(missing, each) || is_behind(each, missing));
+  // The kernel's reads for a mapping are large and do not come in exact order, so larger reads may leave wider gaps.
+  Forecast follow(const NameNode& file, u64 at, u64 bytes) {
+    constexpr u64 kGrowth = 8, kWidestGap = 8;
+    const u64 first = at / kBlockBytes, end = (at + bytes - 1) / kBlockBytes + 1;
+    const u64 gap = std::clamp<u64>(4 * bytes / kBlockBytes, 1, kWidestGap);
+    auto found = std::ranges::find_if(latest_, [&](const Stream& each) {
+      return each.file == &file && first <= each.end + gap && each.first <= end + gap;
     });
-    if (stream == latest_.end()) {
-      --stream;
-    } else if (missing.steps = stream->steps + 1; missing.steps > 1) {  // One step may be chance.
-      const u64 more = std::min(kGrowth * (stream->end - stream->first), most_blocks);
-      if (missing.end > stream->end)
-        missing.end += more;
-      else
-        missing.first -= std::min(more, missing.first);
-    }
-    std::rotate(latest_.begin(), stream, stream + 1);
-    return latest_.front() = missing;
+    if (found == latest_.end()) *--found = {&file, first, first, end};
+    std::rotate(latest_.begin(), found, found + 1);
+    Stream& stream = latest_.front();
+    const bool has_moved = first < stream.first || end > stream.end;
+    if (has_moved) stream = {&file, stream.origin, first, end, stream.steps + 1};
+    if (stream.steps <= 1) return {};  // One step may be chance.
+    const u64 distance = std::max(first, stream.origin) - std::min(first, stream.origin);
+    const u64 expected = kGrowth * std::min(distance, stream.steps * (end - first)) * kBlockBytes;
+    return first < stream.origin ? Forecast{expected, 0, has_moved} : Forecast{0, expected, has_moved};
   }
 
  private:
-  std::array<Window, 8> latest_{};
+  struct Stream {
+    const NameNode* file = nullptr;      // It is only compared.
+    u64 origin = 0, first = 0, end = 0;  // It has begun at the one block, and last read from the others.
+    u64 steps = 0;
+  };
+
+  std::array<Stream, 8> latest_{};
 };
 
 }  // namespace omig::host

@@ -39,8 +39,8 @@ void Scans::keep_listing() {
   awaits_listing_.reset();
   Directory& scan = directories_[directory->path];
   scan.listing = directory->listing;
-  scan.orders.fill(scan.listing->names());
-  std::ranges::sort(scan.orders[1], {}, place_in_listing);
+  scan.listed = scan.listing->names();
+  std::ranges::sort(scan.listed, {}, place_in_listing);
 }
 
 // A name that comes unasked costs about an eighth of a wait. So it pays for a guest that takes every eighth name, in
@@ -49,7 +49,7 @@ void Scans::expect_more(Directory& scan, const std::string& path) {
   constexpr size_t kWidestStep = 8, kGrowth = 4, kMostAtOnce = 1'024;
   const std::string prefix = path.substr(0, path.rfind('/') + 1);
   const std::string_view name = std::string_view(path).substr(prefix.size());
-  const auto& [sorted, listed] = scan.orders;
+  const std::span<const std::string_view> sorted = scan.listing->names(), listed = scan.listed;
   const auto found = std::ranges::lower_bound(sorted, name);
   if (found == sorted.end() || *found != name) return;
   const std::array<size_t, 2> places{
@@ -62,7 +62,7 @@ void Scans::expect_more(Directory& scan, const std::string& path) {
   const size_t order = scan.passed[1] > scan.passed[0] ? 1 : 0;
   size_t& passed = scan.passed.at(order);
   if (passed < kLeastSteps && scan.misses * kWidestStep < sorted.size()) return;
-  const std::span rest = std::span(scan.orders.at(order)).subspan(places.at(order));
+  const std::span rest = (order == 0 ? sorted : listed).subspan(places.at(order));
   const size_t count = std::min({kGrowth * (passed < kLeastSteps ? scan.misses : passed), kMostAtOnce, rest.size()});
   for (const std::string_view each : rest.first(count))
     expected_.add(NameItem::Kind::fetch, prefix + std::string(each));

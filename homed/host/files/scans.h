@@ -26,9 +26,9 @@ class Scans {
   struct Directory {
     u64 misses = 0;
     std::shared_ptr<const Listing> listing;
-    std::array<std::vector<std::string_view>, 2> orders;  // These are its names as sorted, and as listed.
-    std::array<size_t, 2> reached{};                      // The scan has come so far in each order,
-    std::array<size_t, 2> passed{};                       // and has passed so many names without a jump.
+    std::vector<std::string_view> listed;  // These are its names as listed.
+    std::array<size_t, 2> reached{};       // The scan has come so far in them as sorted and as listed,
+    std::array<size_t, 2> passed{};        // and has passed so many names without a jump.
   };
 
   void expect_more(Directory& scan, const std::string& path);

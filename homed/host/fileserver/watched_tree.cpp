@@ -30,13 +30,15 @@ size_t share_of_watches() {
   return std::clamp(leading_integer<size_t>(read_file("/proc/sys/fs/inotify/max_user_watches")) / 4, kLeast, kMost);
 }
 
-std::optional<std::string> read_entries(const std::string& path) {
-  constexpr size_t kMostBytes = 1 << 20;
+// A message has room for one large listing. A shared one would have to be read again at each confirmation.
+constexpr size_t kMostListedBytes = 1 << 20, kMostBytesOfLargeListing = 8 << 20;
+
+std::optional<std::string> read_entries(const std::string& path, size_t most_bytes = kMostListedBytes) {
   const Fd directory = open_quietly(path, O_DIRECTORY);
   std::string entries;
   alignas(dirent64) char piece[32 << 10];
   for (ssize_t got = 0; (got = getdents64(directory.get(), piece, sizeof piece)) != 0;) {
-    if (got < 0 || entries.size() + static_cast<size_t>(got) > kMostBytes) return std::nullopt;
+    if (got < 0 || entries.size() + static_cast<size_t>(got) > most_bytes) return std::nullopt;
     entries.append(piece, static_cast<size_t>(got));
   }
   return entries;
@@ -198,7 +200,11 @@ bool WatchedTree::list(const std::string& directory, NameMessage* answer) {
   if (entry == entries_.end() || !entry->second.is_directory()) return false;
   const FileSystem system = entry->second.system;
   if (entry->second.is_touched && answer->emplace_back(describe(directory)).kind == Kind::dropped) return false;
-  const std::optional<std::string> entries = system == FileSystem::mounts ? std::nullopt : read_entries(directory);
+  if (std::ranges::any_of(*answer, [](const NameItem& each) { return each.data.size() > kMostListedBytes; }))
+    return false;
+  const size_t most_bytes = is_shared(system) ? kMostListedBytes : kMostBytesOfLargeListing;
+  const std::optional<std::string> entries =
+      system == FileSystem::mounts ? std::nullopt : read_entries(directory, most_bytes);
   if (entries && is_shared(system)) {
     const size_t hash = hash_of_names(entries);
     if (std::exchange(entry->second.listing_hash, hash).value_or(hash) != hash) {
@@ -213,6 +219,8 @@ bool WatchedTree::list(const std::string& directory, NameMessage* answer) {
 // A tree that is full starts afresh. That costs fewer waits than going on without surveys would.
 void WatchedTree::survey(const std::string& directory, size_t most, NameMessage* answer) {
   constexpr size_t kMostDescribedBytes = 64 << 10;
+  const auto entry = entries_.find(directory);
+  if (entry == entries_.end() || entry->second.attributes.status.stx_size > kMostListedBytes) return;
   if (!list(directory, answer) || answer->back().data.size() > kMostDescribedBytes) return;
   const std::shared_ptr<const Listing> listing = Listing::parse(answer->back().data);
   if (!listing || listing->names().size() > std::min(most, most_entries_ / 2)) return;

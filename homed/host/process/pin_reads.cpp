@@ -33,7 +33,7 @@ std::vector<PinHolder> holders_of(std::span<const std::shared_ptr<Guest>> guests
 std::vector<u8> read_from_cache(Guest& guest, const PagedRead& request) {
   GuestCache& cache = guest.cache;
   Contents::Range range{request.offset, request.bytes};
-  const NameRef file = cache.is_on() ? cache.contents.paged(request.file.second, &range) : NameRef();
+  const NameRef file = cache.is_on() ? cache.contents.paged(request.file.second) : NameRef();
   waits_of_this_thread = {};
   const Walk walk = file.expired() ? Walk() : cache.names.look_up({.start = file, .need = Need::content}, true);
   if (!walk.is_stable() || range.at >= walk.node->size()) return {};

@@ -61,7 +61,6 @@ std::optional<u64> offset_of_transfer(const Request& request) {
 
 Transfer::Transfer(const Request& request)
     : memory_(request.memory), buffers_(buffers_of(request)), offset_(offset_of_transfer(request)) {
-  constexpr u64 kEndOfAddresses = 0x7ffffffff000;
   const auto is_refused = [&](const iovec& each) {
     return each.iov_len > kEndOfAddresses || start_of(each).value > kEndOfAddresses - each.iov_len;
   };

@@ -11,6 +11,7 @@
 
 namespace omig::host {
 
+inline constexpr u64 kEndOfAddresses = 0x7ffffffff000;
 inline constexpr u64 kMostBytesPerCall = 0x7ffff000;  // MAX_RW_COUNT
 
 // This takes a read or a write of any kind. There are no buffers if the kernel would refuse their list.

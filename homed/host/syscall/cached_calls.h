@@ -13,6 +13,7 @@ using Sharing = OpenFile::Sharing;
 
 inline constexpr u64 kLargestOffset = 1ULL << 32;  // Some file systems refuse to go far beyond this.
 inline constexpr u64 kMostReadOnLoop = 1 << 20;
+inline constexpr u64 kMostPostedToPipe = 3 * kPageSize;  // Two such writes fit into its credit.
 
 inline constexpr u32 kTcgets2 = 0x802c542a;  // glibc 2.42 asks this in isatty().
 
@@ -46,8 +47,9 @@ Verdict exec(Request& request);
 // descriptor_calls.cpp
 // Has the deputy execute these together. `ticket` is for the news that the results may be.
 std::vector<long> ask_deputy(Request& request, std::span<const DeputyCall> calls, u64* ticket);
-// The same, and takes their results as news. `seen` tells how long they hold.
-std::vector<long> observe(Request& request, const std::vector<DeputyCall>& calls, Observation* seen);
+// The same, and takes their results as news unless `are_known` says otherwise. `seen` tells how long they hold.
+std::vector<long> observe(Request& request, const std::vector<DeputyCall>& calls, Observation* seen,
+                          const std::function<bool()>& are_known = {});
 // Asks for the first argument's status, offset and credit. With `is_shown` the guest learns of them. Returns false if
 // it is not open.
 bool describe(Request& request, const FilePtr& file, bool is_shown);

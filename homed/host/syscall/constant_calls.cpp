@@ -84,13 +84,8 @@ void ask_together(Request& request) {
     calls.push_back(key[0] == SYS_sysinfo ? DeputyCall{SYS_sysinfo, {Argument::out(output)}}
                                           : DeputyCall{SYS_prlimit64, {0, key[2], 0, Argument::out(output)}});
   }
-  News& news = request.guest().cache.news();
-  const Observation asked = news.ask();
-  u64 ticket = 0;
-  const std::vector<long> results = ask_deputy(request, calls, &ticket);
-  const bool is_news = limits() != before;
-  if (is_news) news.note(ticket);
-  const Observation seen = asked.answered(is_news ? 1 : 0);
+  Observation seen;
+  const std::vector<long> results = observe(request, calls, &seen, [&] { return limits() == before; });
   for (size_t i = 0; i < calls.size(); ++i) {
     KnownAnswer& known = request.thread.answers[kAskedTogether.at(i)];
     known.result = results[i];

@@ -25,6 +25,13 @@ Verdict refuse_polling(Request& request) {
   return is_refused ? Verdict::answer(-EPERM) : Verdict::forward();
 }
 
+// Home executes the posted writes just before the question for room, and the reader must get to run in between.
+bool has_just_filled_pipe(const Request& request, const FilePtr& file) {
+  const auto locked = table_of(request).lock(file);
+  return file->type == FileType::pipe && file->credit < kMostPostedToPipe &&
+         !request.guest().cache.outbox.is_done(file->last_batch);
+}
+
 }  // namespace
 
 std::vector<long> ask_deputy(Request& request, std::span<const DeputyCall> calls, u64* ticket) {
@@ -35,13 +42,15 @@ std::vector<long> ask_deputy(Request& request, std::span<const DeputyCall> calls
   return results;
 }
 
-std::vector<long> observe(Request& request, const std::vector<DeputyCall>& calls, Observation* seen) {
+std::vector<long> observe(Request& request, const std::vector<DeputyCall>& calls, Observation* seen,
+                          const std::function<bool()>& are_known) {
   News& news = request.guest().cache.news();
   const Observation asked = news.ask();
   u64 ticket = 0;
   std::vector<long> results = ask_deputy(request, calls, &ticket);
-  news.note(ticket);
-  *seen = asked.answered(1);
+  const bool is_news = !are_known || !are_known();
+  if (is_news) news.note(ticket);
+  *seen = asked.answered(is_news ? 1 : 0);
   return results;
 }
 
@@ -56,6 +65,8 @@ bool describe(Request& request, const FilePtr& file, bool is_shown) {
   if (is_shown)
     for (const auto& [number, other] : table_of(request).to_describe_with(fd)) asked_for.insert({number, {other, {}}});
   std::vector<DeputyCall> calls{{SYS_lseek, {fd, 0, SEEK_CUR}}};
+  constexpr timespec kReadersTurn{0, 50'000};
+  if (has_just_filled_pipe(request, file)) calls.push_back({SYS_nanosleep, {Argument::in(bytes_of(kReadersTurn)), 0}});
   for (auto& [number, each] : asked_for)
     calls.push_back({SYS_fcntl, {number, F_GETFL, 0, 0, 0, Argument::describe(&each.second)}});
   QuotaFreeMounts& quota_free = request.guest().cache.quota_free;
@@ -120,7 +131,7 @@ Verdict control(Request& request) {
   return closes ? Verdict::answer(*closes ? FD_CLOEXEC : 0) : Verdict::forward();
 }
 
-// The runtimes of Haskell and Lisp ask before each read or write, and a file is always ready.
+// A local file is always ready.
 Verdict poll_file(Request& request) {
   const std::optional<pollfd> asked = request.int_arg(1) == 1 ? request.read<pollfd>(request.args[0]) : std::nullopt;
   if (!asked) return Verdict::forward();

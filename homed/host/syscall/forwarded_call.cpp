@@ -128,7 +128,8 @@ void ForwardedCall::add_frames() {
   loaded_bytes_.reset();
   LoadPrefetch* const prefetch = thread_.load_prefetch();
   if (prefetch != nullptr) prefetch->begin({request_.row.nr, request_.args[0]});
-  if (request_.may_block && call_.message.size() > wire::kMaxRecord) return thread_.deputy.send_fence();
+  constexpr size_t kMostCopiedBytes = 2 << 20;  // Copying more would cost as much as the round trip that it may save.
+  if (request_.may_block && call_.message.size() > kMostCopiedBytes) return thread_.deputy.send_fence();
   if (prefetch != nullptr) loads_ = prefetch->request();
   const wire::Frame fence{wire::kFence, 0, cache.flush(request_.may_block)};
   const std::optional<SyncCall> sync = cache.names.sync_call();

@@ -29,7 +29,8 @@ class PathArguments {
   // Returns an argument, counted from the path.
   u64 behind(size_t distance) const { return request_.args.at(first_ + distance); }
 
-  Walk look_up(Lookup lookup) const {
+  Walk look_up(const Lookup& lookup) const { return look_up(lookup, request_.may_block); }
+  Walk look_up(Lookup lookup, bool may_block) const {
     if (!is_read_ || path_.empty()) return {};
     if (!path_.starts_with('/') && directory().value != AT_FDCWD) {
       const FilePtr file = table_of(request_).find(directory()).file;
@@ -38,7 +39,7 @@ class PathArguments {
       lookup.start = start.node;
     }
     lookup.path = path_;
-    return request_.guest().cache.look_up(lookup, request_.may_block);
+    return request_.guest().cache.look_up(lookup, may_block);
   }
 
  private:
@@ -298,9 +299,7 @@ void after_open(Request& request, HomeFd fd) {
 // Programs make sure of a directory before each output. Asking the tree must cost no wait, because the name may be new.
 // On a server a directory may be a lock.
 Verdict make_directory(Request& request) {
-  const bool may_block = std::exchange(request.may_block, false);
-  const Walk walk = PathArguments(request).look_up({.follows = false});
-  request.may_block = may_block;
+  const Walk walk = PathArguments(request).look_up({.follows = false}, false);
   return walk.outcome == Outcome::found && walk.attributes.is_shared == 0 ? Verdict::answer(-EEXIST)
                                                                           : Verdict::forward();
 }

@@ -57,10 +57,7 @@ Verdict read_stable(Request& request, const FilePtr& file, const NodePtr& node, 
 Verdict read_unwatched(Request& request, const FilePtr& file, const Contents::Range& range, Transfer& transfer) {
   auto locked = table_of(request).lock(file);
   if (!file->is_plain || range.bytes >= kMostReadOnLoop) return Verdict::forward();
-  if (transfer.offset() && (range.at == 0 || range.at != file->read_up_to)) {  // It does not read in sequence.
-    file->read_up_to = range.at + range.bytes;
-    return Verdict::forward();
-  }
+  if (transfer.offset() && !file->continues_run(range.at, range.bytes)) return Verdict::forward();
   if (std::cmp_equal(range.at, file->status.st_size) && still_holds(request, locked, file->described))
     return Verdict::answer(0);
   const std::optional<std::string> bytes = read_from_window(request, std::move(locked), range);
@@ -68,10 +65,16 @@ Verdict read_unwatched(Request& request, const FilePtr& file, const Contents::Ra
   return hand_out(request, file, {range.at, bytes->size()}, [&] { return transfer.scatter(*bytes); });
 }
 
+// A run from the start of a file mostly goes on to its end. One behind a jump may be a member of an archive.
+u64 bytes_ahead(const OpenFile& file, u64 wanted) {
+  constexpr u64 kGrowthFromStart = 64, kGrowthAfterJump = 4;
+  const bool is_from_start = file.read_up_to < file.sequential_bytes + kBlockBytes;
+  return (is_from_start ? kGrowthFromStart : kGrowthAfterJump) * (file.sequential_bytes + wanted);
+}
+
 }  // namespace
 
 Verdict read(Request& request) {
-  constexpr u64 kGrowth = 64;
   Transfer transfer(request);
   const bool moves = !transfer.offset();
   const u64 wanted = std::min(transfer.bytes(), kMostBytesPerCall);
@@ -93,7 +96,7 @@ Verdict read(Request& request) {
     if (!file->is_readable() || (moves && !file->has_offset(request.knowledge))) return Verdict::forward();
   }
   Contents::Range range{moves ? *file->offset : request.args[3], wanted};
-  if (range.at == file->read_up_to) range.ahead = kGrowth * (file->sequential_bytes + wanted);
+  if (range.at == file->read_up_to) range.ahead = bytes_ahead(*file.file, wanted);
   file.lock.unlock();
   const Walk walk = walk_to(request, file.file, Need::content);
   if (walk.outcome == Walk::Outcome::miss) return Verdict::needs_worker();

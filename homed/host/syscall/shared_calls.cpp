@@ -45,7 +45,6 @@ Verdict change_mapping(Request& request) {
   const u32 nr = request.row.nr;
   const u64 start = request.args[0];
   const u64 bytes = page_up(request.args[1]);
-  constexpr u64 kEndOfAddresses = 0x7ffffffff000;
   const bool is_valid = start % kPageSize == 0 && bytes <= kEndOfAddresses - start;
   if (!is_valid || (nr != SYS_munmap && !remote.covers(start, bytes))) return needs_home(request);
   if (!request.may_block) return Verdict::needs_worker();

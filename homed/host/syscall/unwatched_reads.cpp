@@ -13,12 +13,12 @@ constexpr u32 kMostWindows = wire::FileDigestRequest::kMostBlocks;
 constexpr u64 kRenewableBytes = wire::FileDigestRequest::kBlockBytes;
 
 // stdio reads a file back whenever it seeks in one that it writes, and a linker does so for each piece of each section.
-// That gets aligned windows, and a pass over the file gets growing ones.
+// That gets aligned windows, as does a merge of runs in a temporary file. A pass over the file gets growing ones.
 ReadWindow choose_window(const Request& request, const OpenFile& file, const Contents::Range& range) {
   constexpr u64 kFirstBytes = 64 << 10;
   const bool moves = !offset_of_transfer(request);
   const u64 within = range.at % kRenewableBytes;
-  if (moves && file.last_batch != 0 && within + range.bytes <= kRenewableBytes &&
+  if (file.last_batch != 0 && within + range.bytes <= kRenewableBytes &&
       (range.at != file.read_up_to || file.sequential_bytes < kRenewableBytes))
     return {range.at - within, kRenewableBytes};
   u64 ahead = kFirstBytes;
@@ -82,7 +82,7 @@ std::optional<std::string> read_from_window(Request& request, DescriptorTable::L
     std::rotate(windows.begin(), known, known + 1);
   } else {
     ReadWindow window = choose_window(request, *file.file, range);
-    window.is_reused = known != windows.end();
+    window.is_reused = known != windows.end() || offset_of_transfer(request);  // Such a pread is part of a run.
     if (!request.may_block || !fetch(request, file, std::move(window))) return std::nullopt;
   }
   const ReadWindow& window = windows.front();

@@ -29,7 +29,7 @@ bool may_get_credit(const OpenFile& file, const News& news) {
 // Returns a verdict unless so many bytes can be posted now.
 std::optional<Verdict> make_room(Request& request, DescriptorTable::Locked& file, u64 bytes) {
   constexpr u64 kMostOnLoop = 256 << 10;
-  constexpr u32 kWritesAfterRefusal = 32;
+  constexpr u32 kMostDoublings = 5;
   GuestCache& cache = request.guest().cache;
   const bool asks = !has_credit(*file.file, bytes, cache.news());
   if (asks && !may_get_credit(*file.file, cache.news())) return Verdict::forward();
@@ -41,10 +41,11 @@ std::optional<Verdict> make_room(Request& request, DescriptorTable::Locked& file
   if (!asks) return std::nullopt;
   describe(request, file.file, is_pipe);
   const std::lock_guard lock(file.lock);
-  if (has_credit(*file.file, bytes, cache.news())) return std::nullopt;
-  // Only now may it have turned out that the file's free space has to be asked for.
-  if (file->writes_for_home == 0)
-    file->writes_for_home = cache.quota_free.needs_space(*file.file) ? 1 : kWritesAfterRefusal;
+  file->refusals = has_credit(*file.file, bytes, cache.news()) ? 0 : file->refusals + 1;
+  if (file->refusals == 0) return std::nullopt;
+  // A pipe's reader may be just about to run. Only now may it have turned out that a file's free space is needed.
+  const u32 doublings = is_pipe ? file->refusals - 1 : cache.quota_free.needs_space(*file.file) ? 0 : kMostDoublings;
+  if (file->writes_for_home == 0) file->writes_for_home = 1U << std::min(doublings, kMostDoublings);
   return Verdict::forward();
 }
 
@@ -59,8 +60,7 @@ Verdict write(Request& request) {
   auto file = table_of(request).find(request.fd_arg(0));
   if (!file || request.thread.restart.cut.how != wire::CutShort::no) return Verdict::forward();
   if (const int error = file->take_late_error(); error != 0) return Verdict::answer(-error);
-  const u64 most_to_pipe =
-      guest.deputy.can(wire::kAbleToDigestFiles) ? 3 * PIPE_BUF : PIPE_BUF;  // Two fit into its credit.
+  const u64 most_to_pipe = guest.deputy.can(wire::kAbleToDigestFiles) ? kMostPostedToPipe : PIPE_BUF;
   const auto is_too_large = [&] {
     return size > (file->type == FileType::pipe ? most_to_pipe : wire::kMostPostedBytes);
   };

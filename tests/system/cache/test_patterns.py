@@ -7,7 +7,7 @@ from pathlib import Path
 
 from test_local import sent_bytes
 from test_prefetch import misses_in
-from workers import Case, until, waits_of
+from workers import Case, until, waits_in
 
 
 def make_files(names, size=100):
@@ -47,12 +47,9 @@ class ManyFiles(PatternCase):
         names = make_files([f"tree/{number // 5:03}/{number}" for number in range(1000)])
         self.assert_few(misses_in, f"[cat(name) for name in {names}]", 200)
 
-    @unittest.skipUnless("eth0:" in Path("/proc/net/dev").read_text(), "the lab has no links of its own")
-    def test_a_worker_is_not_sent_the_files_of_all_others(self):
-        names = make_files([f"images/{number:03}" for number in range(400)], 250_000)
-        before = sent_bytes()
-        self.once(f"[cat(name) for name in {names[::10]}]")
-        self.assertLess(sent_bytes() - before, 40_000_000)
+    def test_a_directory_whose_listing_has_megabytes(self):
+        make_files([f"wide/{number:0240}" for number in range(6000)])
+        self.assert_few(misses_in, "[cat('wide/' + name) for name in sorted(os.listdir('wide'))[:1500]]", 400)
 
 
 class LargeFiles(PatternCase):
@@ -63,11 +60,58 @@ class LargeFiles(PatternCase):
             self.once(f"fd = os.open('{name}', os.O_RDONLY)")
             self.assert_few(misses_in, f"[os.pread(fd, 4, at) for at in {offsets}]", 80)
 
+    def test_runs_in_a_temporary_file_are_merged(self):
+        """SQLite sorts in this way."""
+        self.once("import random, tempfile; scratch = tempfile.TemporaryFile(); fd = scratch.fileno()",
+                  "[os.pwrite(fd, random.Random(n).randbytes(4096), n * 4096) for n in range(800)]",
+                  "def page(run, n): return os.pread(fd, 4096, (100 * run + n) * 4096)[:4]")
+        self.assert_few(waits_in, "[page(run, n) for n in range(100) for run in range(8)]", 400)
+        self.once("twin = os.open(f'/proc/self/fd/{fd}', os.O_WRONLY)",
+                  "[(page(0, n), os.pwrite((fd, twin)[n % 2], b'new', 4096 * (n + 1))) for n in range(20)]")
 
-def waits_in(worker, step):
-    before = waits_of(worker)
+
+def megabytes_in(worker, step):
+    before = sent_bytes()
     worker.run(step)
-    return waits_of(worker) - before
+    return (sent_bytes() - before) / 1e6
+
+
+@unittest.skipUnless("eth0:" in Path("/proc/net/dev").read_text(), "the lab has no links of its own")
+class SentBytes(PatternCase):
+    """The files are larger than what a host keeps of streams."""
+
+    def open_large(self):
+        Path("large").write_bytes(random.Random(1).randbytes(50_000_000))
+        self.once("import random, zlib; chance = random.Random(2); fd = os.open('large', os.O_RDONLY)")
+
+    def test_a_worker_is_not_sent_the_files_of_all_others(self):
+        names = make_files([f"images/{number:03}" for number in range(400)], 250_000)
+        self.assert_few(megabytes_in, f"[cat(name) for name in {names[::10]}]", 40)
+
+    def test_many_files_are_read_by_turns(self):
+        names = make_files([f"runs/{number}" for number in range(24)], 3_000_000)
+        self.once(f"fds = [os.open(name, os.O_RDONLY) for name in {names}]")
+        self.assert_few(megabytes_in, "[os.read(fd, 50_000)[:9] for _ in range(60) for fd in fds]", 160)
+
+    def test_a_file_is_read_again_and_again_until_it_changes(self):
+        self.open_large()
+        self.once("def whole(): return zlib.crc32(os.pread(fd, 50_000_000, 0))")
+        self.assert_few(megabytes_in, "[whole() for _ in range(5)]", 125)
+        with open("large", "r+b") as file:
+            file.write(b"changed")
+        self.once("whole()")
+
+    def test_a_file_is_read_at_random(self):
+        self.open_large()
+        self.once("def sample(count): return [os.pread(fd, 4, chance.randrange(50_000_000)) for _ in range(count)]")
+        self.assert_few(megabytes_in, "sample(20)", 10)
+        self.assert_few(misses_in, "sample(3000)", 500)
+        self.assert_few(megabytes_in, "sample(3000)", 5)
+
+    def test_a_few_members_of_an_archive_are_read(self):
+        self.open_large()
+        self.once("def member(at): return os.lseek(fd, at, 0), os.read(fd, 30), os.read(fd, 30_000)[:4]")
+        self.assert_few(megabytes_in, "[member(at) for at in range(1_000_000, 50_000_000, 2_500_000)]", 15)
 
 
 class RepeatedCalls(PatternCase):

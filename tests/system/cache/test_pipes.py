@@ -4,17 +4,22 @@ import fcntl
 import json
 import os
 import random
+import subprocess
 import termios
 import threading
 import unittest
 
-from workers import Case
+from workers import Case, until, waits_in
 
 RECORDS = 6000  # These fit into a pipe.
 
 
 def records(count):
     return b"".join(b"%8d" % number for number in range(count))
+
+
+def unread_in(pipe):
+    return int.from_bytes(fcntl.ioctl(pipe, termios.FIONREAD, bytes(4)), "little")
 
 
 class PipeReads(Case):
@@ -84,11 +89,9 @@ class PipeReads(Case):
     def test_a_reader_that_comes_later_shares_the_records(self):
         end = self.start_streaming()[1]
         with open(f"/proc/self/fd/{end.fileno()}", "rb", buffering=0) as stranger:
-            def unread():
-                return fcntl.ioctl(stranger, termios.FIONREAD, bytes(4))
-            before = unread()
+            before = unread_in(stranger)
             self.away.send("[int(take(1)[0]) for _ in range(2000) if sum(range(5000))]")
-            while unread() == before:
+            while unread_in(stranger) == before:
                 os.sched_yield()
             ours = [int(stranger.read(8)) for _ in range(1000)]
         self.assertTrue(sorted(ours + json.loads(self.away.receive()[0])) == list(range(1000, 4000)))
@@ -113,6 +116,56 @@ class PipeReads(Case):
                 got += reader.read(chance.randrange(1_000_000))
             self.assertTrue(got + reader.read() == data)
             self.assertEqual(fcntl.fcntl(drain, fcntl.F_GETPIPE_SZ), 65536)
+
+
+class PipeWrites(Case):
+    def setUp(self):
+        super().setUp()
+        self.addCleanup(os.sched_setaffinity, 0, cpus := os.sched_getaffinity(0))
+        os.sched_setaffinity(0, [max(cpus)])  # The reader then runs only when the deputy lets it.
+        self.drain, sink = os.pipe()
+        self.addCleanup(os.close, self.drain)
+        self.away = self.worker(pass_fds=[sink])
+        os.close(sink)
+        self.away.move("node2")
+        self.away.run(f"out = {sink}")
+
+    def waits_of_copy(self, size, count, **wanted):
+        with open("in", "wb") as file:
+            file.write(random.Random(1).randbytes(size * count))
+        reader = subprocess.Popen(["cmp", "in"], stdin=self.drain)
+        self.away.run("cat('in')", "fd = os.open('in', os.O_RDONLY)")
+        waits = waits_in(self.away, f"while got := os.read(fd, {size}): os.write(out, got)", **wanted)
+        self.away.run("os.close(out)")
+        self.assertEqual((reader.wait(), fcntl.fcntl(self.drain, fcntl.F_GETPIPE_SZ)), (0, 65536))
+        return waits
+
+    def test_buffers_of_stdio_travel_together(self):
+        self.assertLess(self.waits_of_copy(4096, 2000, call="write"), 1000)
+
+    def test_a_large_write_brings_the_invalidations_along(self):
+        self.assertLess(self.waits_of_copy(100_000, 100, call="read"), 80)
+
+    def test_the_pipe_takes_as_much_as_at_home_and_does_not_grow(self):
+        seed = int(os.environ.get("OMIG_TEST_SEED", random.randrange(10**6)))
+        print("seed", seed)
+        chance = random.Random(seed)
+        for _ in range(20):
+            sizes = chance.choices([1, 2049, 4095, 4096, 4096, 4096, 4097, 9000], k=40)
+            twin = os.pipe2(os.O_NONBLOCK)
+            taken = 0
+            with open(twin[0], "rb"), open(twin[1], "wb", buffering=0) as native:
+                for size in sizes:
+                    taken += (written := native.write(bytes(size)) or 0)
+                    if written < size:
+                        break
+            self.away.send(f"for size in {sizes}: os.write(out, bytes(size))")
+            until(lambda taken=taken: unread_in(self.drain) >= taken)
+            self.assertEqual(unread_in(self.drain), taken)
+            with open(self.drain, "rb", closefd=False) as reader:
+                reader.read(sum(sizes))
+            self.away.receive()
+            self.assertEqual(fcntl.fcntl(self.drain, fcntl.F_GETPIPE_SZ), 65536)
 
 
 if __name__ == "__main__":

@@ -28,6 +28,12 @@ def waits_of(worker, **wanted):
                if wanted.items() <= wait.items())
 
 
+def waits_in(worker, step, **wanted):
+    before = waits_of(worker, **wanted)
+    worker.run(step)
+    return waits_of(worker, **wanted) - before
+
+
 def until(condition):
     end = time.monotonic() + 30
     while not condition():
