@@ -3,6 +3,7 @@
 // instructions here. So each call takes effect by one compare-and-swap, and takes its usual way if that fails.
 #include "preload/delegated_calls.h"
 
+#include "preload/absent_names.h"
 #include "preload/engine/sys.h"
 #include "preload/next_function.h"
 
@@ -34,19 +35,13 @@ bool is_glibcs(const auto& next) {
 
 // Before glibc 2.33 some of these do not exist, and neither do they in musl.
 Next<long(int, void*, u64)> next_read{"read"};
+Next<int(const char*, int, ...)> next_open{"open"}, next_open64{"open64"};
 Next<int(int)> next_close{"close"}, next_isatty{"isatty"};
 Next<long(int, long, int)> next_lseek{"lseek"}, next_lseek64{"lseek64"};
 Next<int(int, void*)> next_fstat{"fstat"}, next_fstat64{"fstat64"};
 Next<int(const char*, void*)> next_stat{"stat"}, next_stat64{"stat64"};
 Next<int(int, int, void*)> next_fxstat{"__fxstat"}, next_fxstat64{"__fxstat64"};
 Next<int(int, const char*, void*)> next_xstat{"__xstat"}, next_xstat64{"__xstat64"};
-
-// A bad pointer must give EFAULT and not a signal, so the kernel is asked first.
-bool is_accessible(const void* memory, u64 bytes, u64 advice) {
-  const u64 page = page_down(addr(memory)), length = addr(memory) - page + bytes;
-  const bool is_beside_frame = page == page_down(addr(__builtin_frame_address(0))) && length <= kPageSize;
-  return bytes == 0 || is_beside_frame || sys(__NR_madvise, page, length, advice) == 0;
-}
 
 void copy(void* to, const volatile u8* from, u64 bytes) {
   asm volatile("rep movsb" : "+D"(to), "+S"(from), "+c"(bytes) : : "memory");
@@ -121,9 +116,15 @@ bool stat_directly(const char* path, void* status) {
 long stat_by_kernel(int fd, void* status) { return result(sys(__NR_fstat, fd, addr(status))); }
 long stat_by_kernel(const char* path, void* status) { return result(sys(__NR_stat, addr(path), addr(status))); }
 
+bool is_absent(int /*fd*/) { return false; }
+bool is_absent(const char* path) { return end_of_absent_name(path, false) != 0; }
+
 // Programs that were built for a glibc before 2.33 also pass the version of their struct.
 int stat_with(auto& next, auto file, void* status, auto... version) {
-  if (is_glibcs(next) && ((version == 1) && ...) && stat_directly(file, status)) return 0;
+  if (is_glibcs(next) && ((version == 1) && ...)) {
+    if (stat_directly(file, status)) return 0;
+    if (is_absent(file)) return static_cast<int>(result(-ENOENT));
+  }
   return next.get() != nullptr ? next.function(version..., file, status)
                                : static_cast<int>(stat_by_kernel(file, status));
 }
@@ -135,16 +136,33 @@ long seek_with(decltype(next_lseek)& next, int fd, long distance, int whence) {
   return next.get() != nullptr ? next.function(fd, distance, whence) : result(sys(__NR_lseek, fd, distance, whence));
 }
 
+int open_with(decltype(next_open)& next, const char* path, int flags, u32 mode) {
+  constexpr int kOnlyReading = 02304400;  // O_CLOEXEC, O_DIRECTORY, O_LARGEFILE, O_NONBLOCK and O_NOCTTY
+  if ((flags & ~kOnlyReading) == 0 && is_glibcs(next) && is_absent(path)) {
+    pthread_testcancel();
+    return static_cast<int>(result(-ENOENT));
+  }
+  return next.get() != nullptr ? next.function(path, flags, mode)
+                               : static_cast<int>(result(sys(__NR_open, addr(path), flags, mode)));
+}
+
 void find_all(auto&... next) { (next.get(), ...); }
 
 }  // namespace
+
+bool is_accessible(const void* memory, u64 bytes, u64 advice) {
+  const u64 page = page_down(addr(memory)), length = addr(memory) - page + bytes;
+  const bool is_beside_frame = page == page_down(addr(__builtin_frame_address(0))) && length <= kPageSize;
+  return bytes == 0 || is_beside_frame || sys(__NR_madvise, page, length, advice) == 0;
+}
 
 // A wrapper may be called in a signal handler, where dlsym must not be. A failed dlsym leaves an error behind, which
 // only glibc's next one clears.
 void find_delegated_functions() {
   if (__read != nullptr)
-    find_all(next_lseek64, next_fstat64, next_stat64, next_fxstat, next_fxstat64, next_xstat, next_xstat64);
-  find_all(next_fstat, next_stat, next_lseek, next_isatty, next_close, next_read);
+    find_all(next_open64, next_lseek64, next_fstat64, next_stat64, next_fxstat, next_fxstat64, next_xstat,
+             next_xstat64);
+  find_all(next_open, next_fstat, next_stat, next_lseek, next_isatty, next_close, next_read);
   if (_dl_find_object != nullptr) _dl_find_object(reinterpret_cast<void*>(_dl_find_object), &c_library);
 }
 
@@ -190,6 +208,10 @@ int isatty(int fd) {
   return next_isatty.get() != nullptr ? next_isatty.function(fd)
                                       : int{result(sys(__NR_ioctl, fd, kGetWindowSize, addr(&size))) == 0};
 }
+
+// The mode comes in the same register whether the function is variadic or not.
+int open(const char* path, int flags, u32 mode) { return open_with(next_open, path, flags, mode); }
+int open64(const char* path, int flags, u32 mode) { return open_with(next_open64, path, flags, mode); }
 
 long lseek(int fd, long distance, int whence) { return seek_with(next_lseek, fd, distance, whence); }
 long lseek64(int fd, long distance, int whence) { return seek_with(next_lseek64, fd, distance, whence); }

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // glibc's realpath reads each component of a path as a link, which is two thirds of a compiler's calls. A host answers
 // for the whole path in one (lib/abi/direct_calls.h), and leaves every unusual case to glibc.
+#include "preload/absent_names.h"
 #include "preload/direct_calls.h"
 #include "preload/engine/sys.h"
 #include "preload/next_function.h"
@@ -10,6 +11,15 @@ namespace {
 
 char* (*next_realpath)(const char* path, char* resolved);
 bool is_glibc_next;  // No other library wants to see this call.
+
+// If a name is absent, glibc leaves the path up to that name in the buffer.
+long resolve_away(const char* path, char* resolved) {
+  const u64 end = end_of_absent_name(path, true);
+  if (end == 0) return engine::sys(__NR_readlink, engine::addr(path), engine::addr(resolved), 0, direct::kMark);
+  for (u64 i = 0; i < end; ++i) resolved[i] = path[i];
+  resolved[end] = 0;
+  return -ENOENT;
+}
 
 }  // namespace
 
@@ -27,7 +37,7 @@ extern "C" [[gnu::visibility("default")]] char* realpath(const char* path, char*
   if (next_realpath == nullptr) find_realpath();
   if (is_glibc_next && resolved != nullptr && guest_page != nullptr && guest_page->resolves_paths != 0 &&
       guest_page->anchor_magic == 0) {
-    const long found = engine::sys(__NR_readlink, engine::addr(path), engine::addr(resolved), 0, direct::kMark);
+    const long found = resolve_away(path, resolved);
     if (found > 0 || found == -ENOENT) {
       result(found > 0 ? -EINVAL : found);  // glibc leaves the error of its last readlink.
       return found > 0 ? resolved : nullptr;

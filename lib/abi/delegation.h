@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The delegation area: memory that a host shares with one guest, and from which libomig.so answers calls on cached
-// files without a trap (docs/internals/delegation.md). A program keeps its library for life, so nothing here may
+// files without a trap (docs/internals/delegation.md). A program keeps its library for life, so no field may
 // change. This header is freestanding.
 #pragma once
 
@@ -35,11 +35,31 @@ struct DelegatedName {
   char path[296];
 };
 
+// A directory in which the guest keeps looking for names in vain. Its names are in a Bloom filter, so one that the
+// filter lacks is surely absent.
+struct SearchedDirectory {
+  static constexpr u32 kFilterBits = 2560, kBitsPerName = 2;
+
+  static constexpr u32 bit_for(const char* name, u64 bytes, u32 which) {
+    u64 hash = 0xcbf29ce484222325;  // FNV-1a
+    for (u64 i = 0; i < bytes; ++i) hash = (hash ^ static_cast<u8>(name[i])) * 0x100000001b3;
+    return static_cast<u32>(hash >> 32 * which) % kFilterBits;
+  }
+
+  u8 prefix_bytes;
+  u8 is_canonical;
+  char prefix[190];  // The guest's paths begin with this. It is empty or ends with a slash.
+  u8 filter[kFilterBits / 8];
+};
+
 struct DelegationArea {
   static constexpr u64 kNames = 8, kWindowBytes = kDelegationBytes - kPageSize;
+  // The searched directories are at the end of the window, so a host that grants them uses less of it for files.
+  static constexpr u64 kDirectories = 64, kDirectoriesAt = kWindowBytes - kDirectories * sizeof(SearchedDirectory);
 
   DelegatedFile file;
   DelegatedName names[kNames];
+  u64 search;  // Its upper half differs for each grant of directories, and the lower is their number.
   alignas(kPageSize) u8 window[kWindowBytes];
 };
 // NOLINTEND(modernize-avoid-c-arrays)

@@ -62,6 +62,7 @@ constexpr CacheClass kCacheClasses[] = {
     {"test_delegation.py", "DelegatedReads"},
     {"test_delegation.py", "DelegatedFiles"},
     {"test_delegation.py", "DelegatedNames"},
+    {"test_delegation.py", "AbsentNames"},
     {"test_direct.py", "Streams"},
     {"test_direct.py", "RealPaths"},
     {"test_direct.py", "ScratchFiles"},

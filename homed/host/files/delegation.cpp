@@ -67,6 +67,21 @@ bool Delegation::grant_name(std::string_view path, const struct stat& status, u6
   return true;
 }
 
+bool Delegation::grant_directories(std::span<const direct::SearchedDirectory* const> directories, u64 knowledge) {
+  const std::lock_guard lock(mutex_);
+  if (knowledge < least_knowledge_) return false;
+  std::atomic_ref(area_.search).exchange(0);
+  for (u8* to = area_.window + direct::DelegationArea::kDirectoriesAt; const auto* const directory : directories)
+    to = static_cast<u8*>(mempcpy(to, directory, sizeof *directory));
+  std::atomic_ref(area_.search) = u64{++serial_} << 32 | directories.size();
+  return has_directories_ = true;
+}
+
+bool Delegation::has_directories() {
+  const std::lock_guard lock(mutex_);
+  return has_directories_;
+}
+
 // A fetch_and whose result is used would be a loop, which the guest could keep going.
 u64 Delegation::invalidate_file() {
   const std::atomic_ref state(area_.file.state);
@@ -112,6 +127,7 @@ void Delegation::revoke_before(u64 knowledge) {
 
 void Delegation::revoke_names() {
   const std::lock_guard lock(mutex_);
+  if (std::exchange(has_directories_, false)) std::atomic_ref(area_.search) = 0;
   if (std::exchange(names_, 0) == 0) return;
   for (direct::DelegatedName& name : area_.names) std::atomic_ref(name.serial) = 0;
 }

@@ -7,6 +7,7 @@
 
 #include <memory>
 #include <mutex>
+#include <span>
 #include <string_view>
 #include <vector>
 
@@ -17,7 +18,7 @@ namespace omig::host {
 
 class Delegation {
  public:
-  static constexpr u64 kWindowBytes = direct::DelegationArea::kWindowBytes;
+  static constexpr u64 kWindowBytes = direct::DelegationArea::kDirectoriesAt;
 
   struct Grant {
     HomeFd fd;
@@ -39,16 +40,18 @@ class Delegation {
 
   // Returns how many bytes are worth copying for reads of that size, or 0 if the guest leaves its grants unused.
   u64 room_for(u64 call_bytes);
-  // The last one must have been taken back. This and the next return false if the guest has learned more meanwhile.
+  // The last one must have been taken back. These three return false if the guest has learned more meanwhile.
   bool grant(const Grant& grant);
   bool grant_name(std::string_view path, const struct stat& status, u64 knowledge);
+  bool grant_directories(std::span<const direct::SearchedDirectory* const> directories, u64 knowledge);
+  bool has_directories();
 
   Use use();
   Use take_back();
   // These two leave the use for take_back().
   void revoke_file();
   void revoke_before(u64 knowledge);
-  void revoke_names();
+  void revoke_names();  // This includes directories.
 
  private:
   u64 invalidate_file();
@@ -59,7 +62,7 @@ class Delegation {
   u32 serial_ = 0;
   u64 least_knowledge_ = 0;
   u64 offset_ = 0, bytes_ = 0, last_bytes_read_ = 0;
-  bool is_whole_ = false;
+  bool is_whole_ = false, has_directories_ = false;
   u32 unused_grants_ = 0, calls_to_skip_ = 0;
   size_t names_ = 0;  // So many have been granted since the last were revoked.
 };

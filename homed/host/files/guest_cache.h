@@ -6,6 +6,7 @@
 #include "homed/host/files/descriptor_table.h"
 #include "homed/host/files/name_client.h"
 #include "homed/host/files/quota_free_mounts.h"
+#include "homed/host/files/search_path.h"
 
 namespace omig::host {
 
@@ -68,6 +69,7 @@ class GuestCache {
   QuotaFreeMounts quota_free;
   Outbox outbox;
   DescriptorTable descriptors{outbox};
+  SearchPath search_path{names, descriptors};
   // So many calls have gone home that a join might have saved, and the next join is due at that count.
   std::atomic<u64> avoidable_calls = 0, join_due_at = 2;
   // The same for trapped calls that a delegation area might have saved.

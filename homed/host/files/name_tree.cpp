@@ -50,9 +50,9 @@ bool is_shared_directory(const NameNode& directory) {
   return (directory.attributes.status.stx_mode & kSticky) == kSticky;
 }
 
-// A shared file system may fold case or have hidden names, and ZFS has one such name.
+// A shared file system may fold case or have hidden names.
 bool listing_rules_out(const NameNode& directory, std::string_view name) {
-  return directory.listing && directory.attributes.is_shared == 0 && name != ".zfs" &&
+  return directory.listing && directory.attributes.is_shared == 0 && std::ranges::count(kUnlistedNames, name) == 0 &&
          !directory.listing->contains(name);
 }
 

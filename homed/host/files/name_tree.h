@@ -13,6 +13,9 @@
 
 namespace omig::host {
 
+// A local directory may have these although its listing lacks them.
+inline constexpr std::array<std::string_view, 3> kUnlistedNames{".", "..", ".zfs"};
+
 struct NameNode {
   // These never change in a regular file, so whoever has one may read them without the lock.
   NameItem::Kind kind = NameItem::Kind::opaque;

@@ -91,6 +91,11 @@ void delegate_file(const Request& request, HomeFd fd, const Walk& walk, Contents
     cache.contents.note_delegation(*walk.node, delegation);
 }
 
+void delegate_absence(const Request& request, const std::string& path, const Walk& walk) {
+  if (walk.error == ENOENT && !request.guest().protection.is_exact)
+    request.guest().cache.search_path.note_absence(path, walk, request.knowledge);
+}
+
 void delegate_name(const Request& request, const std::string& path, const Walk& walk) {
   if (path.starts_with('/') && may_delegate_status(request, walk))
     request.guest().cache.descriptors.delegate_name(path, stat_of(walk.attributes.status), request.knowledge);

@@ -39,7 +39,9 @@ class PathArguments {
       lookup.start = start.node;
     }
     lookup.path = path_;
-    return request_.guest().cache.look_up(lookup, may_block);
+    Walk walk = request_.guest().cache.look_up(lookup, may_block);
+    if (!lookup.start) delegate_absence(request_, path_, walk);
+    return walk;
   }
 
  private:

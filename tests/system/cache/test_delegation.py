@@ -200,5 +200,60 @@ class DelegatedNames(Delegated):
         self.assertEqual(self.away.receive(), ["1", "None"])
 
 
+class AbsentNames(Delegated):
+    SEARCH = """
+top, resolved = os.getcwd(), ctypes.create_string_buffer(4096)
+libc.realpath.restype = ctypes.c_char_p
+def probe(path):
+    fd, error = call('open', path := path.encode(), 0)
+    if fd >= 0: os.close(fd)
+    resolved.value = b''
+    return error, call('stat', path, buffer), libc.realpath(path, resolved), ctypes.get_errno(), resolved.value
+def search():
+    os.listdir('.'), os.listdir(f'{top}/d')
+    for prefix in (f'{top}/d/', f'{top}/link/', 'd/', '') * 3: os.path.exists(prefix + 'none')
+"""
+
+    def setUp(self) -> None:
+        super().setUp()
+        Path("link").symlink_to("d")
+        Path("d/dangling").symlink_to("e/gone")
+        self.once(self.SEARCH, "search()")
+
+    def test_a_search_is_seldom_trapped(self) -> None:
+        self.assertLess(self.traps_for("for n in range(2000): probe(f'{top}/d/{n}/x.h')"), 1500)
+
+    def test_results_and_errors_are_native(self) -> None:
+        for prefix in (f"{self.root}/d/", f"{self.root}/link/", "d/", ""):
+            for rest in ("", "f", "f/x", "x", "x/", "x/../f", ".", "..", "/f", "/", "dangling", "e/x", "x" * 256,
+                         "x/" * 2048):
+                self.once("search()", f"probe({prefix + rest!r})")
+        for step in ("call('open', None, 0)", "call('open', b'd/x', os.O_TMPFILE)", "os.chdir('d'), probe('f')"):
+            self.once("search()", step)
+
+    def test_a_file_that_it_makes_is_found_and_has_its_mode(self) -> None:
+        self.once("own = f'd/{os.getpid()}'", "search()", "os.close(os.open(own, os.O_CREAT, 0o500))",
+                  "os.stat(own).st_mode")
+
+    def test_a_full_table_comes_before_an_absent_name(self) -> None:
+        self.once("resource.setrlimit(resource.RLIMIT_NOFILE, (8, 8))")
+        self.assertIn("24", self.same("search()", "fds = [call('dup', 0)[0] for _ in range(8 - 3)]",
+                                      "call('open', b'd/x', 0)", "[call('close', fd) for fd in fds]")[2])
+
+    def test_a_new_name_shows_after_a_signal_and_also_without_one(self) -> None:
+        self.away.run("signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGUSR1])",
+                      "out = os.open('ready', os.O_WRONLY | os.O_CREAT)")
+        for number in range(20):
+            exists = f"os.path.exists('d/{number}')"
+            self.away.send("search(), os.write(out, b'x')",
+                           f"while not {'signal.sigpending()' if number else exists}: {exists}", exists)
+            until(lambda number=number: os.path.getsize("ready") > number)
+            Path(f"d/{number}").touch()
+            if number:
+                os.kill(self.away.pid, signal.SIGUSR1)
+            self.assertEqual(self.away.receive()[-1], "True")
+            self.away.run("signal.sigtimedwait([signal.SIGUSR1], 0)")
+
+
 if __name__ == "__main__":
     unittest.main()

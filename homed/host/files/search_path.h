@@ -1,0 +1,35 @@
+// SPDX-License-Identifier: Apache-2.0
+// The directories in which one guest keeps looking for names in vain, as a compiler does for its headers. Their names
+// are delegated to it (docs/internals/delegation.md). Any thread may use this class.
+#pragma once
+
+#include "homed/host/files/descriptor_table.h"
+#include "homed/host/files/name_client.h"
+
+namespace omig::host {
+
+class SearchPath {
+ public:
+  SearchPath(NameClient& names, DescriptorTable& descriptors) : names_(names), descriptors_(descriptors) {}
+
+  // The tree lacks a name in this path. The guest had that `knowledge` before the lookup. This does not block.
+  void note_absence(const std::string& path, const Walk& walk, u64 knowledge);
+
+ private:
+  struct Directory {
+    std::string prefix;
+    std::shared_ptr<const Listing> listing;  // The filter is made of this.
+    direct::SearchedDirectory delegated{};
+  };
+
+  bool add(const std::string& prefix);
+  bool renew(Directory& directory);
+
+  NameClient& names_;
+  DescriptorTable& descriptors_;
+  std::mutex mutex_;  // Protects the following fields.
+  std::vector<Directory> directories_;
+  std::set<std::string> searched_once_;
+};
+
+}  // namespace omig::host
