@@ -2,6 +2,7 @@
 #include <gtest/gtest.h>
 
 #include "lib/cluster/placement.h"
+#include "lib/cluster/short_runs.h"
 
 namespace omig::cluster {
 namespace {
