@@ -154,12 +154,13 @@ class RepeatedCalls(PatternCase):
         self.assert_few(waits_in, "[log() for _ in range(100)]", 350)
 
 
-def is_watched(path):
+def count_watched(paths):
     """Asks the file server's inotify instance, which is in the lab's mover."""
     for process in Path("/proc").glob("[0-9]*"):
         try:
             if {b"mover", os.environb[b"OMIG_DIR"]} <= set((process / "cmdline").read_bytes().split(b"\0")):
-                return any(f" ino:{os.stat(path).st_ino:x} " in each.read_text() for each in process.glob("fdinfo/*"))
+                watches = "".join(each.read_text() for each in process.glob("fdinfo/*"))
+                return sum(f" ino:{os.stat(path).st_ino:x} " in watches for path in paths)
         except OSError:
             continue
     return None
@@ -171,10 +172,11 @@ class Watches(PatternCase):
         names = make_files([f"tree/{number}" for number in range(700)])
         read_all = f"[cat(name) for name in {names}]"
         self.same(read_all)
-        self.assertLess(misses_in(self.away, read_all), 3)
-        until(lambda: is_watched(names[0]))
+        self.away.run("stat('d/f')")  # The server has then taken all events.
+        # It may drop single files, whose opens it could not keep up with.
+        until(lambda: count_watched(names))
         self.away.move("home")
-        until(lambda: self.native.run(read_all) and is_watched(names[0]) is False)
+        until(lambda: self.native.run(read_all) and count_watched(names) == 0)
         Path(names[0]).write_text("changed")
         self.away.move("node2")
         self.once(read_all)
