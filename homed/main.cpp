@@ -329,9 +329,10 @@ awaitable<void> keep_watch(Rooms& rooms) {
         spawn(d, "telling that it goes on", tell_go_on(d, pid, {p.host, p.token}));
       p.stop_told = stop;
       if (p.where != Where::away || d.moving.contains({d.config.name, pid})) continue;
-      if (auto changed = scheduling_to_tell(p); !changed.empty())
+      const std::vector<pid_t> tids = list_numbers(proc_file(pid, "task"));
+      if (auto changed = scheduling_to_tell(p, tids); !changed.empty())
         spawn(d, "telling a priority", tell_scheduling(d, pid, {p.host, p.token}, std::move(changed)));
-      for (const DirectedSignals& pending : directed_signals(pid))
+      for (const DirectedSignals& pending : directed_signals(pid, tids))
         if (d.directed_told.insert(pending.tid).second)
           spawn(d, "telling a signal", tell_directed(d, pid, {p.host, p.token}, pending));
     }
@@ -341,8 +342,9 @@ awaitable<void> keep_watch(Rooms& rooms) {
     remote = own.away + own.guests;
     const double load = own.load();
     if (std::abs(load - told) >= std::max(kLoadChange, d.config.cpus / 16)) {
+      // How long a queue is can wait for the next regular call.
+      if (cluster::has_free_cpu(std::min(load, told), 1, own.cpus)) rooms.peers.hurry();
       told = load;
-      rooms.peers.hurry();
       rooms.scheduler.poke();
     } else if (has_queue_beside_idle_node(d, own)) {  // A scan may have shown that a process can move by now.
       rooms.scheduler.poke();
@@ -406,6 +408,7 @@ int run(Start start) {
   if (!config.cpus_given) config.cpus = usable_cpus();
   if (!config.speed_given) config.speed = cached_speed(config.state_dir, speed_key()).value_or(1);
 
+  KernelFileCache kernel_files;
   Rooms rooms(config, std::move(credentials), start.listen_given);
   Daemon& daemon = rooms.daemon;
   daemon.incarnation = static_cast<u64>(std::chrono::system_clock::now().time_since_epoch() / milliseconds(1));

@@ -67,6 +67,7 @@ rooms_sources = files(
   'cluster/admission.cpp',
   'cluster/peers.cpp',
   'process/processes.cpp',
+  'process/sampling.cpp',
   'process/stay.cpp',
   'process/streams.cpp',
   'sched/scheduler.cpp',

@@ -3,9 +3,9 @@
 // instructions here. So each call takes effect by one compare-and-swap, and takes its usual way if that fails.
 #include "preload/delegated_calls.h"
 
-#include "preload/absent_names.h"
 #include "preload/engine/sys.h"
 #include "preload/next_function.h"
+#include "preload/searched_names.h"
 
 // NOLINTBEGIN(bugprone-reserved-identifier,readability-identifier-naming): These are the C library's names.
 extern "C" {

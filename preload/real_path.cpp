@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
 // glibc's realpath reads each component of a path as a link, which is two thirds of a compiler's calls. A host answers
 // for the whole path in one (lib/abi/direct_calls.h), and leaves every unusual case to glibc.
-#include "preload/absent_names.h"
 #include "preload/direct_calls.h"
 #include "preload/engine/sys.h"
 #include "preload/next_function.h"
+#include "preload/searched_names.h"
 
 namespace omig {
 namespace {
@@ -14,11 +14,11 @@ bool is_glibc_next;  // No other library wants to see this call.
 
 // If a name is absent, glibc leaves the path up to that name in the buffer.
 long resolve_away(const char* path, char* resolved) {
-  const u64 end = end_of_absent_name(path, true);
+  const u64 absent = end_of_absent_name(path, true), end = absent != 0 ? absent : length_of_real_path(path);
   if (end == 0) return engine::sys(__NR_readlink, engine::addr(path), engine::addr(resolved), 0, direct::kMark);
   for (u64 i = 0; i < end; ++i) resolved[i] = path[i];
   resolved[end] = 0;
-  return -ENOENT;
+  return absent != 0 ? -ENOENT : 1;
 }
 
 }  // namespace

@@ -38,7 +38,9 @@ bool AnnounceSocket::read_batch() {
     if (std::ranges::count(pending_, announcer) == 0) pending_.push_back(announcer);
     is_urgent = is_urgent || d_.processes.all().contains(sender.pid) || d_.placed_by_hand.contains(sender.pid);
   }
-  if (!pending_.empty()) d_.scan_timer.note_activity();
+  if (pending_.empty()) return false;
+  d_.scan_timer.note_activity();
+  d_.processes.expect_new(now_ms());
   return is_urgent || std::ssize(pending_) >= kBatch;
 }
 
@@ -88,7 +90,7 @@ void AnnounceSocket::flush() {
 // announcements, which cover a chain of wrappers, are exempt from the rate limit.
 void AnnounceSocket::handle(pid_t pid, uid_t uid) {
   constexpr u64 kExemptAnnouncements = 4;
-  const uid_t user = answerable_user(pid, uid);
+  const uid_t user = may_administer(uid) ? uid : answerable_user(pid, uid);
   const bool repeats = d_.processes.announcements(pid) >= kExemptAnnouncements;
   if (repeats && !may_administer(uid) && rate_limit_.owes_ms(user, now_ms()) > 0) return;
   const i64 began_ms = now_ms();

@@ -22,11 +22,10 @@ std::string as_line(const Json& message) { return message.dump(-1, ' ', false, J
 // line that is too long.
 awaitable<std::optional<std::string>> read_line(asio::local::stream_protocol::socket& socket, std::string& buffer,
                                                 size_t max_bytes) {
-  using namespace asio::experimental::awaitable_operators;
-  asio::steady_timer timer(socket.get_executor(), kIdleTimeout);
-  auto result = co_await (asio::async_read_until(socket, asio::dynamic_buffer(buffer, max_bytes), '\n', kCompletion) ||
-                          timer.async_wait(kCompletion));
-  if (result.index() != 0 || std::get<0>(std::get<0>(result))) co_return std::nullopt;
+  const net::Deadline deadline(socket, kIdleTimeout);
+  const auto [code, bytes] =
+      co_await asio::async_read_until(socket, asio::dynamic_buffer(buffer, max_bytes), '\n', kCompletion);
+  if (code) co_return std::nullopt;
   const size_t end = buffer.find('\n');
   std::string line = buffer.substr(0, end);
   buffer.erase(0, end + 1);
@@ -62,7 +61,7 @@ awaitable<void> ControlSocket::serve(Protocol::socket socket) {
   const auto asker = asker_on(socket.native_handle());
   if (!asker) co_return;
   const bool administers = may_administer(asker->uid);
-  const uid_t user = answerable_user(asker->pid, asker->uid);
+  const uid_t user = administers ? asker->uid : answerable_user(asker->pid, asker->uid);
   const auto connection = connections_.try_emplace(user, std::make_shared<char>()).first->second;
   if (connection.use_count() > kMaxConnectionsPerUser && !administers) co_return;
 

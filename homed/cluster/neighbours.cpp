@@ -21,6 +21,14 @@ u64 incarnation_at(const cluster::Window& window, Endpoint peer) {
   return at == window.all().end() ? 0 : at->second.entry.incarnation;
 }
 
+// A call informs both ends, so the one with the higher address leaves most calls to the other. It makes a few, which
+// show that it can, and measure the link.
+bool may_leave_call_to(const Neighbour& other, const Endpoint& own, i64 now_ms) {
+  constexpr i64 kOverdue_ms = 1'200, kOwnCallEvery_ms = 5'000;
+  return other.at < own && !other.has_failed && now_ms - other.heard_ms < kOverdue_ms &&
+         now_ms - other.called_ms < kOwnCallEvery_ms;
+}
+
 }  // namespace
 
 void Neighbours::set_configured(std::set<Endpoint> configured) {
@@ -37,6 +45,10 @@ void Neighbours::hurry() {
     neighbour->calm_calls = 0;
   }
   timer_.cancel();
+}
+
+void Neighbours::note_call_from(const Endpoint& peer) {
+  if (const auto found = neighbours_.find(peer); found != neighbours_.end()) found->second->heard_ms = now_ms();
 }
 
 void Neighbours::note_problem(Endpoint peer, std::string text) {
@@ -160,6 +172,7 @@ void Neighbours::mark_due(i64 now_ms) {
   for (const auto& [at, each] : neighbours_) {
     if (is_busy || !each->is_regular) each->calm_calls = 0;
     if (!each->is_regular || each->is_in_call || now_ms - each->called_ms < kCallEvery_ms) continue;
+    if (may_leave_call_to(*each, d_.config.listen, now_ms)) continue;
     if (is_busy || each->has_failed)
       each->is_due = true;
     else if (longest_waiting == nullptr || each->called_ms < longest_waiting->called_ms)

@@ -29,6 +29,7 @@ struct Neighbour {
   bool is_due = false;
   bool has_failed = false;
   i64 called_ms = 0;
+  i64 heard_ms = 0;  // It has last called this node then, and got its entry in the answer.
 };
 
 class Neighbours {
@@ -44,6 +45,7 @@ class Neighbours {
   void set_configured(std::set<Endpoint> configured);
   // Calls all neighbours soon, because this node has something to tell.
   void hurry();
+  void note_call_from(const Endpoint& peer);
   // Calls all connected neighbours a last time, and returns when they have answered or after a second.
   awaitable<void> say_goodbye();
   // Records and logs why a node cannot be talked to. An empty text says that it can.

@@ -320,6 +320,7 @@ Json Peers::gossip(const Peer& peer, const Json& request) {
     if (const std::string reason = why_a_stranger(*entry); !reason.empty()) return refusal(reason);
     if (const cluster::NodeEntry* other = d_.window.conflict(*entry, now_ms()))
       return taken_by(other->name, other->endpoint);
+    neighbours_.note_call_from(entry->endpoint);
   }
   take_news(request);
   Json reply = request.contains("heartbeats") ? answer_heartbeats(request, entry ? entry->id : 0)
@@ -343,16 +344,20 @@ Json Peers::compare_heartbeats(const Peer& peer, const Json& request) {
 }
 
 Json Peers::answer_heartbeats(const Json& request, u32 sender) {
-  cluster::Differences differences = take_heartbeats(request);
+  constexpr i64 kFresh_ms = 1'500;
+  const std::vector<cluster::Heartbeat> theirs = cluster::decode_heartbeats(text_field(request, "heartbeats"));
+  cluster::Differences differences = cluster::take_heartbeats(d_.window, theirs, now_ms());
   std::erase(differences.to_send, sender);
   std::erase(differences.to_ask_for, d_.config.id);
   // In a small cluster a busy node tells everybody itself, sooner than a third one could.
-  std::erase_if(differences.to_ask_for, [&](u32 id) {
-    constexpr i64 kFresh_ms = 1'000;
-    const cluster::Seen* const seen = d_.window.find(id);
-    return d_.window.all().size() <= cluster::kWholeVector && seen != nullptr && !seen->suspected &&
-           now_ms() - seen->produced_ms < kFresh_ms;
-  });
+  if (d_.window.all().size() <= cluster::kWholeVector) {
+    std::erase_if(differences.to_ask_for, [&](u32 id) {
+      const cluster::Seen* const seen = d_.window.find(id);
+      return seen != nullptr && !seen->suspected && now_ms() - seen->produced_ms < kFresh_ms;
+    });
+    for (const cluster::Heartbeat& each : theirs)
+      if (10 * each.age_10ms < kFresh_ms) std::erase(differences.to_send, each.id);
+  }
   for (std::vector<u32>* ids : {&differences.to_send, &differences.to_ask_for})
     ids->resize(std::min(ids->size(), kMostEntriesSent));
   Json reply = news(doors_.tell_of(now_ms(), differences.to_send));

@@ -5,6 +5,7 @@
 #include <boost/asio.hpp>
 #include <boost/asio/experimental/awaitable_operators.hpp>
 #include <chrono>
+#include <memory>
 #include <nlohmann/json.hpp>
 #include <optional>
 #include <string>
@@ -30,21 +31,34 @@ inline i64 now_ms() {
 
 namespace net {
 
+// Unless it is destroyed in time, it shuts a socket down, which ends all operations on that. Racing each operation
+// against a timer would cost more than the operation.
+class Deadline {
+ public:
+  template <class Socket>
+  Deadline(Socket& socket, milliseconds timeout) : timer_(socket.get_executor(), timeout) {
+    timer_.async_wait([&socket, exists = std::weak_ptr(exists_)](error_code) {
+      if (!exists.expired()) shutdown(socket.lowest_layer().native_handle(), SHUT_RDWR);
+    });
+  }
+
+ private:
+  const std::shared_ptr<bool> exists_ = std::make_shared<bool>();
+  asio::steady_timer timer_;
+};
+
 template <class Socket>
 awaitable<bool> read_exactly(Socket& socket, void* data, size_t bytes, milliseconds timeout) {
-  using namespace asio::experimental::awaitable_operators;
-  asio::steady_timer timer(socket.get_executor(), timeout);
-  auto result =
-      co_await (asio::async_read(socket, asio::buffer(data, bytes), kCompletion) || timer.async_wait(kCompletion));
-  co_return result.index() == 0 && !std::get<0>(std::get<0>(result));
+  const Deadline deadline(socket, timeout);
+  const auto [code, done] = co_await asio::async_read(socket, asio::buffer(data, bytes), kCompletion);
+  co_return !code;
 }
 
 template <class Socket>
 awaitable<bool> write_all(Socket& socket, std::string text, milliseconds timeout) {
-  using namespace asio::experimental::awaitable_operators;
-  asio::steady_timer timer(socket.get_executor(), timeout);
-  auto result = co_await (asio::async_write(socket, asio::buffer(text), kCompletion) || timer.async_wait(kCompletion));
-  co_return result.index() == 0 && !std::get<0>(std::get<0>(result));
+  const Deadline deadline(socket, timeout);
+  const auto [code, done] = co_await asio::async_write(socket, asio::buffer(text), kCompletion);
+  co_return !code;
 }
 
 template <class Socket>

@@ -35,6 +35,7 @@ Json largest_waits(const Guest& guest) {
 
 Json describe(const Visit& visit, Guest& guest) {
   const image::CpuTime here = process_cpu(guest.pid);
+  const ProcStat lead = read_raw_stat(guest.lead()).value_or(ProcStat());
   return {{"pid", guest.home_pid.value},
           {"guest_pid", guest.pid},
           {"visit", visit.id()},
@@ -43,8 +44,8 @@ Json describe(const Visit& visit, Guest& guest) {
           {"threads", guest.thread_count()},
           {"cpu_ms", here.total_ns() / kNsPerMs},
           {"all_cpu_ms", guest.cpu.shown(here).total_ns() / kNsPerMs},
-          {"rss_bytes", rss_bytes(guest.lead())},
-          {"state", std::string(1, task_state(guest.lead()))},
+          {"rss_bytes", lead.rss_bytes},
+          {"state", std::string(1, lead.state)},
           {"calls", guest.calls.home.load()},
           {"calls_local", guest.calls.local.load()},
           {"home_wait_ms", guest.calls.home_wait_ns / kNsPerMs},

@@ -56,7 +56,7 @@ struct Movers::Mover {
 };
 
 std::optional<MoverUser> MoverUser::of(pid_t pid) {
-  const std::string status = read_text_file(proc_file(pid, "status")).value_or("");
+  const std::string status = read_status(pid);
   const std::vector<u32> uids = status_ids(status, "Uid");
   const std::vector<u32> gids = status_ids(status, "Gid");
   if (uids.size() < 2 || gids.size() < 2) return std::nullopt;

@@ -6,26 +6,18 @@
 
 #include "homed/monitor/job_list.h"
 #include "homed/monitor/job_obstacles.h"
+#include "homed/process/sampling.h"
 #include "lib/base/printable.h"
 #include "lib/os/cpu_clock.h"
 
 namespace omig::monitor {
 namespace {
 
-// Returns cutime and cstime, which are the fields 16 and 17 of a valid /proc/PID/stat.
-u64 reaped_children_us(std::string_view stat) {
-  static const auto tick_us = static_cast<u64>(1'000'000 / sysconf(_SC_CLK_TCK));
-  const std::vector<std::string_view> from_second = split_at(stat.substr(stat.rfind(')')), ' ');
-  return (leading_integer<u64>(from_second.at(14)) + leading_integer<u64>(from_second.at(15))) * tick_us;
-}
-
 // A zombie still has its figures, and they are final.
-MemberSample read_member(pid_t pid, u64 start_ticks) {
-  const std::optional<u64> own_ns = process_cpu_ns(pid);
-  const std::string text = own_ns ? read_file(proc_file(pid, "stat")) : "";
-  const std::optional<ProcStat> stat = parse_stat(text);
+MemberSample read_member(pid_t pid, u64 start_ticks, std::optional<u64> own_ns) {
+  const std::optional<ProcStat> stat = own_ns ? read_raw_stat(pid) : std::nullopt;
   if (!stat || stat->start_ticks != start_ticks) return {.pid = pid, .has_ended = true};
-  return {pid, stat->ppid, own_ns.value_or(0) / 1000, reaped_children_us(text),
+  return {pid, stat->ppid, own_ns.value_or(0) / 1000, 1000 * ticks_to_ms(stat->reaped_ticks),
           stat->state == 'X' || (stat->state == 'Z' && stat->threads <= 1)};
 }
 
@@ -90,7 +82,7 @@ Json JobWatch::answer_begin(const api::Request& request) {
   if (!stat) return api::refuse(ErrorCode::no_process, "homed cannot see the process that asks");
   enrol_ancestors(stat->ppid);
   // What the process has used so far is not this job's.
-  const MemberSample before = read_member(stat->pid, stat->start_ticks);
+  const MemberSample before = read_member(stat->pid, stat->start_ticks, process_cpu_ns(stat->pid));
   if (member_for(*stat) != nullptr) table_.count({before}, now_ms());
   const u64 id = table_.begin({.uid = request.asker.uid,
                                .pid = stat->pid,
@@ -114,7 +106,7 @@ std::vector<MemberSample> JobWatch::read_members(Moment moment) {
   std::vector<MemberSample> samples;
   for (const auto& [start_ticks, pid] : by_age)
     if (const auto ns = process_cpu_ns(pid); !ns || *ns / 1000 != table_.member(pid)->own_us)
-      samples.push_back(read_member(pid, start_ticks));
+      samples.push_back(read_member(pid, start_ticks, ns));
   return samples;
 }
 

@@ -115,7 +115,7 @@ void StayRecorder::follow(const Process& process, const MoveCause* cause) {
   const i64 now = wall_clock_ms();
   const i64 born_ms = now - static_cast<i64>(process.age_ms) - (now_ms() - process.sampled_ms);
   Stay stay{.home = d_.config.name, .pid = process.pid, .start_ticks = process.start_ticks, .uid = process.uid};
-  stay.command = d_.onlooker.ask({Look::command, process.pid, process.answerable}).value_or("?");
+  stay.command = d_.processes.command_of(process, now_ms());
   const bool has_recovered = has_previous && report_recovery(open->second);
   if (has_previous || cause != nullptr) {
     Stay previous = has_previous ? open->second : stay;

@@ -33,9 +33,9 @@ double cpuset_cpus(const std::string& root) {
   double cpus = INFINITY;
   for (const std::string& folder : cgroup_folders(root, "cpuset"))
     for (const char* name : {"/cpuset.effective_cpus", "/cpuset.cpus"})
-      cpus = std::min(cpus, count_list(read_text_file(folder + name)).value_or(INFINITY));
+      cpus = std::min(cpus, count_list(read_kernel_file(folder + name)).value_or(INFINITY));
   for (const std::string& folder : cgroup_folders(root, ""))
-    cpus = std::min(cpus, count_list(read_text_file(folder + "/cpuset.cpus.effective")).value_or(INFINITY));
+    cpus = std::min(cpus, count_list(read_kernel_file(folder + "/cpuset.cpus.effective")).value_or(INFINITY));
   return cpus;
 }
 
@@ -48,9 +48,10 @@ QuotaFolder quota_folder(const std::string& root) {
       tightest = {folder, *quota / *period};
   };
   for (const std::string& folder : cgroup_folders(root, "cpu"))
-    limit_by(folder, number_in_file(folder + "/cpu.cfs_quota_us"), number_in_file(folder + "/cpu.cfs_period_us"));
+    if (const auto quota = number_in_file(folder + "/cpu.cfs_quota_us"); quota > 0)
+      limit_by(folder, quota, number_in_file(folder + "/cpu.cfs_period_us"));
   for (const std::string& folder : cgroup_folders(root, "")) {
-    const std::string text = read_text_file(folder + "/cpu.max").value_or("max");  // "QUOTA PERIOD" or "max PERIOD"
+    const std::string text = read_kernel_file(folder + "/cpu.max").value_or("max");  // "QUOTA PERIOD" or "max PERIOD"
     const size_t space = text.find(' ');
     limit_by(folder, leading_number(text),
              space == std::string::npos ? std::nullopt : leading_number(std::string_view(text).substr(space + 1)));

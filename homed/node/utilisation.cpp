@@ -48,7 +48,7 @@ double Utilisation::processes_used_ms(const std::string& folder) {
   std::map<pid_t, double> now;
   double sum = 0;
   for (const pid_t pid : parse_pids(all_processes(folder))) {
-    const auto text = read_text_file(root_ + "/proc/" + std::to_string(pid) + "/stat");
+    const auto text = read_kernel_file(root_ + "/proc/" + std::to_string(pid) + "/stat");
     const auto stat = text ? parse_stat(*text) : std::nullopt;
     if (!stat) continue;
     const double used = now[pid] = static_cast<double>(stat->cpu_ticks) * kTick_ms;
@@ -62,7 +62,7 @@ double Utilisation::processes_used_ms(const std::string& folder) {
 
 double Utilisation::used_ms_since_last() {
   const QuotaFolder quota = quota_folder(root_);
-  const std::string stat = read_file(root_ + "/proc/stat");
+  const std::string stat = read_kernel_file(root_ + "/proc/stat").value_or("");
   counted_cpus_ = std::min(machine_cpus(stat), quota.cpus);
   double counted = 0;
   if (quota.path.empty()) {

@@ -44,7 +44,7 @@ uid_t maker_of_namespace(const std::string& process) {
 
 uid_t answerable_user(pid_t pid) {
   const std::string process = "/proc/" + std::to_string(pid);
-  const auto owner = owner_in(read_text_file(process + "/status").value_or(""));
+  const auto owner = owner_in(read_status(pid));
   if (!owner) return kNoUser;
   const uid_t maker = maker_of_namespace(process);
   return maker != 0 ? maker : owner->uid;

@@ -18,7 +18,7 @@ namespace {
 
 // Where all users write, somebody may make a file for another one's process.
 bool is_forged(pid_t pid, uid_t maker) {
-  const auto owner = effective_uid(read_text_file(proc_file(pid, "status")).value_or(""));
+  const auto owner = effective_uid(read_status(pid));
   return maker != 0 && owner && maker != *owner;
 }
 

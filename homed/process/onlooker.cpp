@@ -9,13 +9,13 @@
 #include <sys/mman.h>
 #include <sys/prctl.h>
 #include <sys/socket.h>
-#include <sys/stat.h>
 #include <sys/time.h>
-#include <sys/uio.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
 #include <algorithm>
+#include <array>
+#include <atomic>
 #include <cerrno>
 #include <cstring>
 #include <string_view>
@@ -31,7 +31,20 @@
 
 namespace omig {
 
+struct Sheet {
+  static constexpr size_t kQuestions = 1024;
+
+  std::string take_written() { return {bytes.data(), written.exchange(0)}; }
+
+  std::atomic<size_t> written;
+  std::array<Question, kQuestions> questions;
+  std::array<char, 128 << 10> bytes;
+};
+
 namespace {
+
+// The child sends one of these, and after the second waits until homed has emptied the sheet.
+constexpr char kDone = 'd', kFull = 'f';
 
 constexpr milliseconds kPatience{1'000};
 
@@ -49,13 +62,18 @@ struct Piece {
 
 // ---- in the child ----
 
-constexpr int kCall = 3, kSheet = 4;
+constexpr int kCall = 3;
 
-void put(off_t* end, Piece piece, std::string text = "") {
-  const iovec parts[] = {{&piece, sizeof piece}, {text.data(), text.size()}};
-  const auto bytes = static_cast<ssize_t>(sizeof piece + text.size());
-  if (pwritev(kSheet, parts, 2, *end) != bytes) _exit(1);  // no memory
-  *end += bytes;
+void put(Sheet& sheet, Piece piece, std::string_view text = "") {
+  for (std::string_view rest : {std::string_view(reinterpret_cast<const char*>(&piece), sizeof piece), text}) {
+    while (!rest.empty()) {
+      if (char word = kFull; sheet.written == sheet.bytes.size())
+        if (write(kCall, &word, 1) != 1 || read(kCall, &word, 1) != 1) _exit(1);
+      const size_t copied = rest.copy(&sheet.bytes[sheet.written], sheet.bytes.size() - sheet.written);
+      sheet.written += copied;
+      rest.remove_prefix(copied);
+    }
+  }
 }
 
 constexpr size_t kMostText = 4'096;  // of what a process says of itself: homed asks for that of thousands at once
@@ -70,7 +88,7 @@ std::string said_to_homed(std::string_view environment) {
 }
 
 std::string state_dir_by(pid_t pid, const std::string& environment) {
-  const auto uid = effective_uid(read_text_file(proc_file(pid, "status")).value_or(""));
+  const auto uid = effective_uid(read_status(pid));
   if (!uid) return "";
   const Variable get = [&](std::string_view name) { return environment_variable(environment, name); };
   // Root's homed has the programs of users who have no homed; a user's has all of his.
@@ -85,7 +103,7 @@ std::string answer_to(const Question& q, const MayLook& may_look) {
       const auto anchor = read_anchor(q.pid);
       return anchor ? std::string(reinterpret_cast<const char*>(&*anchor), sizeof *anchor) : "";
     }
-    case Look::io: return file("io").value_or("");
+    case Look::io: return read_kernel_file(proc_file(q.pid, "io")).value_or("");
     case Look::environment: return said_to_homed(file("environ").value_or(""));
     case Look::state_dir: {
       const auto environment = file("environ");
@@ -114,30 +132,32 @@ void compute_for(milliseconds most) {
 
 // Until homed has gone. Whom not to look at it knows as of its beginning, and that is enough: when somebody comes to be
 // barred there is a new child.
-void serve(const Bars& bars, milliseconds most_work) {
+void serve(Sheet& sheet, const Bars& bars, milliseconds most_work) {
+  constexpr i64 kRenewalsPerLimit = 50;
+  KernelFileCache files;  // The descriptors in homed's own are closed here.
+  i64 limited_ms = 0;
   u32 count = 0;
   while (read(kCall, &count, sizeof count) == sizeof count) {
-    std::vector<Question> questions(count);
-    off_t end = static_cast<off_t>(count * sizeof(Question));
-    if (pread(kSheet, questions.data(), static_cast<size_t>(end), 0) != end) return;
     const auto may_look = [&](pid_t other) {
       const uid_t user = answerable_user(other);
       if (!bars.allow(other, user, now_ms())) return false;
-      put(&end, {-1, other, user});
+      put(sheet, {-1, other, user});
       return true;
     };
-    for (const Question& q : questions) {
-      compute_for(most_work);
-      std::string text = answer_to(q, may_look);
-      const auto size = static_cast<i32>(text.size());
-      put(&end, {size, q.pid, q.user}, std::move(text));
+    for (const Question& q : std::span(sheet.questions).first(count)) {
+      if (now_ms() - limited_ms >= most_work.count() / kRenewalsPerLimit) {
+        compute_for(most_work);
+        limited_ms = now_ms();
+      }
+      const std::string text = answer_to(q, may_look);
+      put(sheet, {static_cast<i32>(text.size()), q.pid, q.user}, text);
     }
-    if (write(kCall, "", 1) != 1) return;
+    if (write(kCall, &kDone, 1) != 1) return;
   }
 }
 
 // Nothing of homed's is left in it: a child that hangs must hold neither its lock nor its connections.
-[[noreturn]] void become_onlooker(int call, int sheet, const Bars& bars, milliseconds most_work) {
+[[noreturn]] void become_onlooker(int call, Sheet& sheet, const Bars& bars, milliseconds most_work) {
   prctl(PR_SET_PDEATHSIG, SIGKILL);
   prctl(PR_SET_NAME, "homed-onlooker");
   for (int signal = 1; signal < 65; ++signal) ::signal(signal, SIG_DFL);
@@ -147,15 +167,13 @@ void serve(const Bars& bars, milliseconds most_work) {
   setsid();
   // Out of the way first, or one dup2 would overwrite the source of another.
   call = fcntl(call, F_DUPFD, 10);
-  sheet = fcntl(sheet, F_DUPFD, 10);
   const int null = fcntl(open("/dev/null", O_RDWR), F_DUPFD, 10);
   for (const int standard : {0, 1, 2}) dup2(null, standard);
   dup2(call, kCall);
-  dup2(sheet, kSheet);
-  close_range(kSheet + 1, ~0u, 0);
+  close_range(kCall + 1, ~0u, 0);
   if (chdir("/") != 0) _exit(1);
   try {
-    serve(bars, most_work);
+    serve(sheet, bars, most_work);
   } catch (...) {  // no memory
   }
   _exit(0);
@@ -170,19 +188,13 @@ bool was_overworked(pid_t child) {
          end.si_code == CLD_KILLED;
 }
 
-struct Sheet {
+struct Replies {
   std::vector<std::string> answers;  // to the first questions; to all, if nothing has gone wrong
   Piece at;                          // whom the child looked at last
 };
 
-Sheet read_sheet(int fd, const std::vector<Question>& questions) {
-  struct stat st {};
-  fstat(fd, &st);
-  const auto begin = static_cast<off_t>(questions.size() * sizeof(Question));
-  std::string text(static_cast<size_t>(std::max<off_t>(st.st_size - begin, 0)), '\0');
-  const ssize_t got = pread(fd, text.data(), text.size(), begin);
-  std::string_view rest(text.data(), static_cast<size_t>(std::max<ssize_t>(got, 0)));
-  Sheet sheet{{}, {-1, questions.front().pid, questions.front().user}};
+Replies parse_sheet(std::string_view rest, std::span<const Question> questions) {
+  Replies sheet{{}, {-1, questions.front().pid, questions.front().user}};
   while (sheet.answers.size() < questions.size() && rest.size() >= sizeof(Piece)) {
     Piece piece;
     std::memcpy(&piece, rest.data(), sizeof piece);
@@ -213,17 +225,19 @@ std::optional<Anchor> anchor_in(const Answer& answer) {
 
 bool Onlooker::start() {
   int ends[2] = {-1, -1};
-  sheet_ = Fd(memfd_create("onlooker", MFD_CLOEXEC));
-  if (!sheet_ || socketpair(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0, ends) != 0) return false;
+  void* const shared = mmap(nullptr, sizeof(Sheet), PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
+  if (shared == MAP_FAILED) return false;
+  sheet_.reset(new (shared) Sheet, [](Sheet* sheet) { munmap(sheet, sizeof(Sheet)); });
+  if (socketpair(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0, ends) != 0) return false;
   call_ = Fd(ends[0]);
   const Fd theirs(ends[1]);
   pid_ = fork();
-  if (pid_ == 0) become_onlooker(theirs.get(), sheet_.get(), bars_, most_work_);
+  if (pid_ == 0) become_onlooker(theirs.get(), *sheet_, bars_, most_work_);
   if (pid_ < 0) call_.reset();
   return pid_ > 0;
 }
 
-bool Onlooker::begin(const std::vector<Question>& questions, std::optional<SameCpu>* together) {
+bool Onlooker::begin(std::span<const Question> questions, std::optional<SameCpu>* together) {
   if (!call_) {
     const bool started = start();
     if (!started && !told_)
@@ -233,11 +247,9 @@ bool Onlooker::begin(const std::vector<Question>& questions, std::optional<SameC
   }
   // The pid of a child that has hung up may be another process' by now.
   if (pollfd state{call_.get(), 0, 0}; poll(&state, 1, 0) == 0) together->emplace(pid_);
-  const size_t bytes = questions.size() * sizeof(Question);
+  std::ranges::copy(questions, sheet_->questions.begin());
   const auto count = static_cast<u32>(questions.size());
-  const bool begun = ftruncate(sheet_.get(), static_cast<off_t>(bytes)) == 0 &&
-                     pwrite(sheet_.get(), questions.data(), bytes, 0) == static_cast<ssize_t>(bytes) &&
-                     send(call_.get(), &count, sizeof count, MSG_NOSIGNAL) == sizeof count;
+  const bool begun = send(call_.get(), &count, sizeof count, MSG_NOSIGNAL) == sizeof count;
   if (!begun) together->reset();
   if (!begun) call_.reset();  // which ends it
   return begun;
@@ -245,22 +257,25 @@ bool Onlooker::begin(const std::vector<Question>& questions, std::optional<SameC
 
 // It is given up when it sleeps for a second over one process. One that computes, or waits for its turn, does not hang:
 // the mappings of a large program take their time. What is too much of that it knows itself (compute_for).
-Onlooker::End Onlooker::wait_for_end() {
+Onlooker::End Onlooker::wait_for_end(std::string* written) {
   Patience patience(kPatience);
-  off_t written = 0;
+  size_t progress = 0;
   for (;;) {
     const bool said = patience.spend([&](milliseconds slice) {
       pollfd polled{call_.get(), POLLIN, 0};
       return poll(&polled, 1, static_cast<int>(slice.count())) > 0;
     });
     char word = 0;
-    if (said && recv(call_.get(), &word, 1, MSG_DONTWAIT) == 1) return End::answered;
-    if (said) return was_overworked(pid_) ? End::overworked : End::died;
-    struct stat sheet {};
-    fstat(sheet_.get(), &sheet);
+    if (said && recv(call_.get(), &word, 1, MSG_DONTWAIT) != 1)
+      return was_overworked(pid_) ? End::overworked : End::died;
+    if (word == kDone) return End::answered;
+    if (word == kFull) {
+      *written += sheet_->take_written();
+      send(call_.get(), &word, 1, MSG_NOSIGNAL);
+    }
     const auto child = read_stat(pid_);
-    if (sheet.st_size != written || (child && child->state == 'R')) {
-      written = sheet.st_size;
+    if (const size_t now = written->size() + sheet_->written; now != progress || (child && child->state == 'R')) {
+      progress = now;
       patience = Patience(kPatience);
     } else if (patience.over()) {
       return End::silent;
@@ -298,15 +313,24 @@ std::vector<Answer> Onlooker::ask(std::vector<Question> questions) {
     asked.push_back(q);
     places.push_back(&answers[i]);
   }
+  for (size_t done = 0; done < asked.size();) {
+    const size_t end = std::min(asked.size(), done + Sheet::kQuestions);
+    for (std::string& answer : exchange(std::span(asked).subspan(done, end - done))) *places[done++] = std::move(answer);
+    if (done < end) break;
+  }
+  return answers;
+}
+
+std::vector<std::string> Onlooker::exchange(std::span<const Question> asked) {
   std::optional<SameCpu> together;
   // A child that has ended since the last time is noticed by the first attempt.
-  if (asked.empty() || (!begin(asked, &together) && !begin(asked, &together))) return answers;
-  const End end = wait_for_end();
+  if (!begin(asked, &together) && !begin(asked, &together)) return {};
+  std::string written;
+  const End end = wait_for_end(&written);
   together.reset();
   if (end == End::silent) kill(pid_, SIGKILL);  // it holds its end of the call, so it is still the same process
-  Sheet sheet = read_sheet(sheet_.get(), asked);
-  for (size_t i = 0; i < sheet.answers.size(); ++i) *places[i] = std::move(sheet.answers[i]);
-  if (end == End::answered) return answers;
+  Replies sheet = parse_sheet(written + sheet_->take_written(), asked);
+  if (end == End::answered) return std::move(sheet.answers);
   // Whoever reaps homed's children (children.h) reaps it, whenever that will be.
   call_.reset();
   sheet_.reset();
@@ -315,7 +339,7 @@ std::vector<Answer> Onlooker::ask(std::vector<Question> questions) {
     log_("the helper that inspects processes was killed; homed starts another");
   else if (sheet.answers.size() < asked.size())
     blame(sheet.at.pid, sheet.at.user, end);
-  return answers;
+  return std::move(sheet.answers);
 }
 
 std::optional<std::string> Onlooker::why_stays(pid_t pid, const ReasonsQuery& query) {

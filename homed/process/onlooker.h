@@ -8,14 +8,16 @@
 // long over one question: there are many ways to make /proc long.
 //
 // All questions of a scan are asked together, for on a busy machine each switch to the child and back takes a while.
-// They lie in a file in memory (the sheet), and the child writes each answer behind them as soon as it has it. So
+// They lie in memory that both share (the sheet), and the child writes each answer there as soon as it has it. So
 // nobody is woken but by the last one, and when no more come it is plain which process the child waits for.
 #pragma once
 
 #include <sys/types.h>
 
 #include <functional>
+#include <memory>
 #include <optional>
+#include <span>
 #include <string>
 #include <string_view>
 #include <utility>
@@ -54,6 +56,8 @@ inline constexpr const char* kHasEngine = "1";
 // Nothing: one may not look at that process any more, or it was not its turn, because another one did not answer.
 using Answer = std::optional<std::string>;
 
+struct Sheet;
+
 class Onlooker {
  public:
   // Of CPU time, for one question.
@@ -78,15 +82,18 @@ class Onlooker {
  private:
   enum class End { answered, silent, overworked, died };
 
+  // Returns the answers to the first questions, and to all if nothing has gone wrong.
+  std::vector<std::string> exchange(std::span<const Question> asked);
   // Returns false if there is no child that could be asked.
-  bool begin(const std::vector<Question>& questions, std::optional<SameCpu>* together);
+  bool begin(std::span<const Question> questions, std::optional<SameCpu>* together);
   bool start();
-  End wait_for_end();
+  End wait_for_end(std::string* written);
   void blame(pid_t pid, uid_t user, End end);
 
   std::function<void(std::string_view)> log_;
   milliseconds most_work_;
-  Fd call_, sheet_;
+  Fd call_;
+  std::shared_ptr<Sheet> sheet_;
   pid_t pid_ = -1;
   Bars bars_;
   milliseconds waited_in_vain_{};

@@ -22,7 +22,7 @@ constexpr i64 kBusyPerPeriod = 2;
 
 // Returns zero if the kernel does not tell.
 pid_t newest_pid() {
-  const std::string text = read_text_file("/proc/sys/kernel/ns_last_pid").value_or("");
+  const std::string text = read_kernel_file("/proc/sys/kernel/ns_last_pid").value_or("");
   return static_cast<pid_t>(std::strtol(text.c_str(), nullptr, 10));
 }
 
@@ -50,10 +50,14 @@ void PidScanner::retry(pid_t pid) {
   if (const auto it = tracked_.find(pid); it != tracked_.end()) it->second.cpu_ns.reset();
 }
 
-std::vector<pid_t> PidScanner::due(i64 now_ms, const std::function<bool(pid_t)>& is_ours) {
-  for (const pid_t pid : possibly_new(now_ms))
-    if (!is_ours(pid)) tracked_.try_emplace(pid);
-  for (size_t i = 0; i < kIdlePerScan; ++i) {
+std::vector<pid_t> PidScanner::due(i64 now_ms, const std::function<bool(pid_t)>& is_ours, bool expects_own) {
+  for (const pid_t pid : possibly_new(now_ms)) {
+    if (is_ours(pid)) continue;
+    const auto [process, is_new] = tracked_.try_emplace(pid);
+    if (expects_own && !process->second.examined) process->second.check_at_ms = 0;
+    if (!expects_own && is_new) process->second.check_at_ms = now_ms + kRecheck_ms;
+  }
+  for (size_t i = 0; expects_own && i < kIdlePerScan; ++i) {
     const auto next = std::find_if(tracked_.upper_bound(idle_cursor_), tracked_.end(),
                                    [](const auto& each) { return !each.second.is_ignored; });
     idle_cursor_ = next == tracked_.end() ? 0 : next->first;

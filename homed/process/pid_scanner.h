@@ -24,7 +24,8 @@ class PidScanner {
   static constexpr size_t kIdlePerScan = 1;
 
   // Returns the processes to examine now, in ascending order. Those for which `is_ours` holds are not tracked.
-  std::vector<pid_t> due(i64 now_ms, const std::function<bool(pid_t)>& is_ours);
+  // Unless `expects_own` holds, a new process is examined only if it lasts until the next check.
+  std::vector<pid_t> due(i64 now_ms, const std::function<bool(pid_t)>& is_ours, bool expects_own = true);
   // The next scan treats the process as new.
   void reconsider(pid_t pid) { tracked_[pid] = {}; }
   // The process is examined again at its next check, even if it has not run.

@@ -41,21 +41,13 @@ u64 stop_number(pid_t pid) {
   return sum;
 }
 
-std::vector<DirectedSignals> directed_signals(pid_t pid) {
+std::vector<DirectedSignals> directed_signals(pid_t pid, const std::vector<pid_t>& tids) {
   constexpr u64 kNotFetched = 1ull << (SIGKILL - 1) | 1ull << (SIGSTOP - 1);
   std::vector<DirectedSignals> found;
-  for (const pid_t tid : list_tids(pid)) {
-    const auto status = read_text_file(task_file(pid, tid, "status"));
-    if (!status) continue;
-    const u64 mask = leading_integer<u64>(status_field(*status, "SigPnd"), 16);
+  for (const pid_t tid : tids) {
+    const u64 mask = leading_integer<u64>(status_field(read_thread_status(pid, tid), "SigPnd"), 16);
     if ((mask & ~kNotFetched) != 0) found.push_back({tid, mask & ~kNotFetched});
   }
-  return found;
-}
-
-std::map<pid_t, Scheduling> thread_scheduling(pid_t pid) {
-  std::map<pid_t, Scheduling> found;
-  for (const pid_t tid : list_tids(pid)) found.emplace(tid, scheduling_of(tid));
   return found;
 }
 

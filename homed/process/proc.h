@@ -29,9 +29,7 @@ struct DirectedSignals {
   pid_t tid = 0;
   u64 mask = 0;
 };
-std::vector<DirectedSignals> directed_signals(pid_t pid);
-// How each of its threads is scheduled.
-std::map<pid_t, Scheduling> thread_scheduling(pid_t pid);
+std::vector<DirectedSignals> directed_signals(pid_t pid, const std::vector<pid_t>& tids);
 // It is unknown in the middle of an exec, and if the process may not be inspected.
 enum class Linking : u8 { unknown, dynamic, static_program };
 Linking linking_of(pid_t pid);

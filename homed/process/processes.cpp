@@ -12,11 +12,9 @@
 #include <climits>
 #include <cstdlib>
 #include <cstring>
-#include <ctime>
 
+#include "homed/process/sampling.h"
 #include "homed/process/streams.h"
-#include "homed/process/system_time.h"
-#include "homed/process/transfers.h"
 #include "lib/base/paths.h"
 #include "lib/os/cpu_clock.h"
 
@@ -24,40 +22,9 @@ namespace omig {
 
 namespace {
 
-// A parent that sleeps right after a fork has left the work to its children. If its demand only faded, it would be the
-// first to move, because it is the oldest.
-void note_asleep(Process& p, i64 now_ms) {
-  constexpr i64 kRightAfter_ms = 1'000;
-  p.asleep_ms = now_ms;
-  if (p.forked_ms != 0 && now_ms - p.forked_ms < kRightAfter_ms) p.meter.forget();
-}
-
-// Most children of a shell script end before they are found.
-void count_unseen_children(Process& p, const ProcStat& stat, bool is_first_sample, i64 now_ms) {
-  if (std::exchange(p.reaped_faults, stat.reaped_faults) == stat.reaped_faults || is_first_sample) return;
-  if (++p.reapings <= p.children) return;
-  p.children = p.reapings;
-  p.forked_ms = now_ms;
-}
-
 constexpr i64 kLookAgain_ms = 3'000;
+constexpr i64 kIdleAtHome_ms = 1'900;  // Nothing urgent changes in a process that sleeps at home.
 constexpr u64 kLoaded_ms = 300;
-
-u64 ticks_to_ms(u64 ticks) {
-  static const u64 per_s = static_cast<u64>(sysconf(_SC_CLK_TCK));
-  return ticks * 1000 / per_s;
-}
-
-u64 boot_ms() {
-  timespec t{};
-  clock_gettime(CLOCK_BOOTTIME, &t);
-  return static_cast<u64>(t.tv_sec) * 1000 + static_cast<u64>(t.tv_nsec) / 1'000'000;
-}
-
-u64 age_ms_of(u64 start_ticks) {
-  const u64 now_ms = boot_ms(), started_ms = ticks_to_ms(start_ticks);
-  return now_ms > started_ms ? now_ms - started_ms : 0;
-}
 
 // On a crowded node, ld.so takes seconds for a program with hundreds of libraries. It is cheaper to move afterwards.
 bool may_be_loading(pid_t pid, const ProcStat& stat) {
@@ -66,15 +33,6 @@ bool may_be_loading(pid_t pid, const ProcStat& stat) {
     return stat.is_fork || stat.cpu_ticks == 0 || linking_of(pid) != Linking::static_program;
   return stat.state == 'R' && stat.threads == 1 && ticks_to_ms(stat.cpu_ticks) < kLoadersCpu_ms &&
          linking_of(pid) == Linking::dynamic;
-}
-
-// While it is away its deputy sleeps between the calls that it executes: so many sleeps, so many calls. No answer: as
-// many as before.
-Transfers counted_calls(const Process& p, const Answer& io) {
-  Transfers counted = io ? transfers_in(*io) : Transfers{p.calls, p.bytes};
-  if (p.where != Where::away) return counted;
-  counted.calls = sleeps_of(p.pid);
-  return counted;
 }
 
 // Guests, their inits and the processes of containers are never ours, and this tells it at the cost of one call.
@@ -99,84 +57,7 @@ bool was_reniced(const Process& p) {
   return told != p.scheduling_told.end() && getpriority(PRIO_PROCESS, static_cast<id_t>(p.pid)) != told->second.nice;
 }
 
-constexpr u64 kYoung_ms = 3'000;
-
-// A stage of a pipeline never sleeps while its pipe stays full. Its reads may as well be of files, so outside a shell's
-// pipeline they count only while it is young.
-StreamUse stream_use_of(const Process& p, bool keeps_sleeping, const Answer& io) {
-  if (writes_often(p.pid, io) && writes_to_sibling(p.pid, p.parent_pid)) return StreamUse::busy_stage;
-  if (reads_often(p.pid, io) && reads_from_sibling(p.pid, p.parent_pid)) return StreamUse::busy_stage;
-  const bool is_young = p.age_ms < kYoung_ms;
-  if (!keeps_sleeping && !is_young) return StreamUse::none;
-  if (!reads_from_stream(p.pid)) return is_young && feeds_stream(p.pid, io) ? StreamUse::stage : StreamUse::none;
-  return keeps_sleeping || reads_often(p.pid, io) ? StreamUse::busy_stage : StreamUse::stage;
-}
-
-u64 sleeps_in(const std::string& status) {
-  return leading_integer<u64>(status_field(status, "voluntary_ctxt_switches"));
-}
-
-void note_steadiness(Process& p, const Answer& io) {
-  const bool runs_here = p.state == 'R' && p.where == Where::home;
-  const std::string status = runs_here ? read_file(proc_file(p.pid, "status")) : "";
-  if (runs_here) p.preemptions.sample(p.pid, status, p.cpu_ms);
-  const auto before = std::exchange(p.sleeps, runs_here ? std::optional(sleeps_in(status)) : std::nullopt);
-  p.is_steady = runs_here && before == p.sleeps;
-  if (p.is_steady) p.meter.note_steady_thread();
-  constexpr u64 kFewSleeps = 8;  // So many may come from its start.
-  if (runs_here || (p.where == Where::home && p.stream_use == StreamUse::none))
-    p.stream_use = stream_use_of(p, p.sleeps > before.value_or(0) + kFewSleeps, io);
-}
-
-// Threads mostly wait for each other, which they do away as well.
-double new_sleeps(Process& p) {
-  if (p.threads > 1 || p.recount)
-    p.sleeps_summed.reset();
-  else if (!p.sleeps_summed && p.moves == 0 && p.age_ms < kYoung_ms)
-    p.sleeps_summed = 0;
-  if (p.threads > 1 || !p.sleeps) return 0;
-  return static_cast<double>(*p.sleeps - std::exchange(p.sleeps_summed, p.sleeps).value_or(*p.sleeps));
-}
-
 }  // namespace
-
-bool is_young_stage(const Process& p) {
-  if (p.age_ms >= kYoung_ms || p.stream_use == StreamUse::none) return false;
-  return p.stream_use == StreamUse::busy_stage || (!p.is_steady && !p.is_worker);
-}
-
-u64 sleeps_of(pid_t pid) { return sleeps_in(read_file(proc_file(pid, "status"))); }
-
-double runnable_threads(pid_t pid, const ProcStat& stat) {
-  if (stat.threads <= 1) return stat.state == 'R' ? 1 : 0;
-  double runnable = 0;
-  for (const pid_t tid : list_tids(pid)) {
-    const auto thread = read_thread_stat(pid, tid);
-    if (thread && thread->state == 'R') runnable += 1;
-  }
-  return runnable;
-}
-
-std::map<pid_t, Scheduling> scheduling_to_tell(Process& process) {
-  std::map<pid_t, Scheduling> changed;
-  const auto threads = thread_scheduling(process.pid);
-  std::erase_if(process.scheduling_told, [&](const auto& told) { return !threads.contains(told.first); });
-  for (const auto& [tid, now] : threads) {
-    // What a guest brought along, or inherited there, needs no telling; the ordinary is most often what it brought.
-    const auto [told, first] = process.scheduling_told.try_emplace(tid);
-    if (told->second == now) continue;
-    changed.emplace(tid, now);
-    told->second = now;
-  }
-  return changed;
-}
-
-bool interactive(const Process& p, i64 now_ms) {
-  constexpr i64 kLately_ms = 10'000;
-  if (!p.foreground || p.is_worker) return false;
-  const bool slept = p.asleep_ms != 0 && now_ms - p.asleep_ms < kLately_ms;
-  return slept || (p.leads_group && static_cast<i64>(p.age_ms) < kLately_ms);
-}
 
 Processes::Processes(Onlooker& onlooker, std::string state_dir, uid_t uid)
     : onlooker_(onlooker), state_dir_(canonical_path(state_dir)), uid_(uid), serves_all_(serves_all_users(state_dir_)) {
@@ -213,6 +94,7 @@ std::map<pid_t, Process>::iterator Processes::forget(std::map<pid_t, Process>::i
 }
 
 bool Processes::scan(i64 now_ms) {
+  if (!processes_.empty() || !announced_.empty() || sampled_ms_ == 0) expect_new(now_ms);
   bool changed = sample_known(now_ms);
   changed = find_new(now_ms) || changed;
   changed = leave_to_users_own(now_ms) || changed;
@@ -248,6 +130,17 @@ bool Processes::uses_stream(const Process& p) {
   return (reads && reads_often(p.pid, io)) || (writes && feeds_stream(p.pid, io));
 }
 
+// A move asks for it twice, for the log and for the timeline.
+const std::string& Processes::command_of(const Process& process, i64 now_ms) {
+  constexpr i64 kKnownFor_ms = 1'000;
+  Process& p = processes_.at(process.pid);
+  if (now_ms >= p.command_until_ms) {
+    p.command = onlooker_.ask({Look::command, p.pid, p.answerable}).value_or("?");
+    p.command_until_ms = now_ms + kKnownFor_ms;
+  }
+  return p.command;
+}
+
 void Processes::discount_waiting_ancestors(const Process& p) {
   constexpr int kMostGenerations = 8;
   auto it = processes_.find(p.parent_pid);
@@ -269,7 +162,7 @@ void Processes::choose_idle(Where where, size_t count, pid_t* cursor) {
   for (size_t seen = 0, chosen = 0; seen < processes_.size() && chosen < count; ++seen, ++it) {
     if (it == processes_.end()) it = processes_.begin();
     Process& p = it->second;
-    if (p.inspect || p.where != where) continue;
+    if (p.inspect || p.where != where || (where == Where::home && sampled_ms_ - p.read_ms < kIdleAtHome_ms)) continue;
     p.inspect = true;
     *cursor = p.pid;
     ++chosen;
@@ -295,7 +188,7 @@ bool Processes::sample_known(i64 now_ms) {
       questions.push_back({Look::anchor, pid, p.answerable});
       questions.push_back({Look::io, pid, p.answerable});
     } else {
-      sample_idle(p, now_ms);
+      sample_idle(p, decay, now_ms);
     }
   }
   const std::vector<Answer> answers = onlooker_.ask(questions);
@@ -310,7 +203,8 @@ bool Processes::sample_known(i64 now_ms) {
 }
 
 bool Processes::find_new(i64 now_ms) {
-  std::vector<pid_t> due = others_.due(now_ms, [&](pid_t pid) { return processes_.contains(pid); });
+  const auto is_ours = [&](pid_t pid) { return processes_.contains(pid); };
+  std::vector<pid_t> due = others_.due(now_ms, is_ours, now_ms - expected_ms_ < kLookAgain_ms);
   std::erase_if(due, [&](pid_t pid) { return is_as_last_examined(pid) || is_in_other_pid_namespace(pid); });
   std::erase_if(strangers_, [&](const auto& item) { return !others_.tracks(item.first); });
   std::vector<Question> questions;
@@ -428,12 +322,15 @@ bool Processes::can_be_given_the_engine(pid_t pid, const ProcStat& stat) const {
 
 std::vector<Processes::Sight> Processes::look_closely(const std::vector<pid_t>& pids) {
   std::vector<Question> questions;
-  for (const pid_t pid : pids)
+  for (const pid_t pid : pids) {
+    const uid_t user = answerable_user(pid);
     for (const Look look : {Look::engine, Look::anchor, Look::io, Look::environment, Look::state_dir})
-      questions.push_back({look, pid});
-  const std::vector<Answer> answers = onlooker_.ask(std::move(questions));
+      questions.push_back({look, pid, user});
+  }
+  const std::vector<Answer> answers = onlooker_.ask(questions);
   std::vector<Sight> sights;
-  for (auto it = answers.begin(); it != answers.end(); it += 5) sights.push_back({it[0], it[1], it[2], it[3], it[4]});
+  for (auto it = answers.begin(); it != answers.end(); it += 5)
+    sights.push_back({it[0], it[1], it[2], it[3], it[4], questions[5 * sights.size()].user});
   return sights;
 }
 
@@ -455,7 +352,7 @@ bool Processes::adopt(pid_t pid, const Sight& sight, i64 now_ms, bool asked) {
   const auto stat = read_stat(pid);
   if (!stat || stat->state == 'Z' || stat->state == 'X') return false;
   if (!asked && sight.engine != kHasEngine && !can_be_given_the_engine(pid, *stat)) return false;
-  const auto status = read_text_file(proc_file(pid, "status"));
+  const auto status = read_kernel_file(proc_file(pid, "status"));
   if (!status || namespace_pids(*status).size() != namespace_depth_) return false;
   const auto uid = effective_uid(*status);
   if (!uid || (uid_ != 0 && *uid != uid_)) return false;
@@ -468,14 +365,11 @@ bool Processes::adopt(pid_t pid, const Sight& sight, i64 now_ms, bool asked) {
   p.pid = pid;
   p.start_ticks = stat->start_ticks;
   p.uid = *uid;
-  p.answerable = answerable_user(pid);
+  p.answerable = sight.answerable;
   take_job(p, stat->ppid, *sight.environment);
   read_where(p, sight.anchor, now_ms);
-  const Transfers counted = counted_calls(p, sight.io);
-  p.calls = counted.calls;
-  p.bytes = counted.bytes;
   p.since_ms = 0;
-  if (!sample(p, sight.anchor, sight.io, now_ms)) return false;
+  take_sample(p, *stat, sight.io, decay, now_ms);
   const bool is_new = processes_.insert_or_assign(pid, p).second;
   if (on_found && !asked) on_found(p, *stat, *sight.environment);
   if (const auto parent = processes_.find(stat->ppid); is_new && parent != processes_.end()) {
@@ -503,65 +397,15 @@ void Processes::take_job(Process& p, pid_t parent, const std::string& environmen
 }
 
 bool Processes::sample(Process& p, const Answer& anchor, const Answer& io, i64 now_ms) {
+  constexpr u64 kShort_ms = 60;
   const auto stat = read_stat(p.pid);
   if (!stat || stat->start_ticks != p.start_ticks || stat->state == 'Z' || stat->state == 'X') return false;
-  const i64 elapsed_ms = p.sampled_ms == 0 ? 0 : now_ms - p.sampled_ms;
-  p.sampled_ms = now_ms;
-  p.state = stat->state;
-  p.threads = stat->threads;
-  p.rss_bytes = stat->rss_bytes;
   const u64 cpu_before_ms = p.cpu_ms;
-  p.cpu_ms = ticks_to_ms(stat->cpu_ticks);
-  constexpr u64 kShort_ms = 60;
-  if (p.where == Where::home && elapsed_ms > 0 && p.cpu_ms >= std::max(kShort_ms, cpu_before_ms))
+  take_sample(p, *stat, io, decay, now_ms);
+  if (p.where == Where::home && p.cpu_ms >= std::max(kShort_ms, cpu_before_ms))
     computed_ms_ += p.cpu_ms - (cpu_before_ms < kShort_ms ? 0 : cpu_before_ms);
-  p.age_ms = age_ms_of(stat->start_ticks);
-  const double runnable = runnable_threads(p.pid, *stat);
-  p.meter.sample(runnable, elapsed_ms);
-  if (elapsed_ms > 0) note_steadiness(p, io);
-  if (elapsed_ms > 0) p.system_calls_per_s = p.moves == 0 ? system_time_of(p.pid).calls_per_s() : 0;
-  count_unseen_children(p, *stat, elapsed_ms == 0, now_ms);
-  p.is_fork = stat->is_fork;
-  p.parent_pid = stat->ppid;
-  p.name = stat->name;
-  p.foreground = stat->foreground;
-  p.leads_group = stat->leads_group;
-  if (runnable == 0 && stat->state != 'D') note_asleep(p, now_ms);  // who waits for a disk talks to nobody
-  if (elapsed_ms > 0) {
-    const Transfers counted = counted_calls(p, io);
-    const auto more = [](u64 now, u64 before) { return now > before ? static_cast<double>(now - before) : 0; };
-    // What its deputy uses while it is away says nothing.
-    const double cpu_ms = p.where == Where::home ? more(p.cpu_ms, cpu_before_ms) : static_cast<double>(elapsed_ms);
-    p.sleep_sum.add(new_sleeps(p), now_ms, p.job.decay, decay);
-    add_to_rates(p, more(counted.calls, p.calls), more(counted.bytes, p.bytes), cpu_ms, now_ms);
-    p.recount = false;
-    p.share_to_disk = counted.share_to_disk;
-    p.calls = counted.calls;
-    p.bytes = counted.bytes;
-  }
-  // A thread that waits for a CPU or a disk does not advance the clock either.
-  if (p.asleep_ms != now_ms) p.idle_at_cpu_ns.reset();
   read_where(p, anchor, now_ms);
   return true;
-}
-
-// Records what a sample would find of a process that has not run since the last one.
-void Processes::sample_idle(Process& p, i64 now_ms) const {
-  const i64 elapsed_ms = now_ms - std::exchange(p.sampled_ms, now_ms);
-  p.age_ms = age_ms_of(p.start_ticks);
-  p.meter.sample(0, elapsed_ms);
-  p.meter.forget();
-  note_asleep(p, now_ms);
-  add_to_rates(p, 0, 0, p.where == Where::home ? 0 : static_cast<double>(elapsed_ms), now_ms);
-}
-
-void Processes::add_to_rates(Process& p, double calls, double bytes, double cpu_ms, i64 now_ms) const {
-  if (!p.recount) p.call_sum.add(calls, now_ms, p.job.decay, decay);
-  p.byte_sum.add(bytes, now_ms, p.job.decay, decay);
-  p.cpu_sum.add(cpu_ms, now_ms, p.job.decay, decay);
-  p.calls_per_s = p.call_sum.per_s(now_ms, p.job.decay, decay);
-  p.bytes_per_s = p.byte_sum.per_s(now_ms, p.job.decay, decay);
-  p.cpu_per_s = p.cpu_sum.per_s(now_ms, p.job.decay, decay) / 1000;
 }
 
 void Processes::read_where(Process& p, const Answer& answer, i64 now_ms) {

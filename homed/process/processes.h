@@ -66,6 +66,9 @@ struct Process {
   bool is_steady = false;       // That thread has not slept between the last two samples.
   ClientPreemptions preemptions;
   StreamUse stream_use = StreamUse::none;
+  i64 plain_input_until_ms = 0;  // Until then its standard input is taken to be no stream.
+  std::string command;           // Processes::command_of() keeps it until the following time.
+  i64 command_until_ms = 0;
   bool is_worker = false;       // It has siblings of its name, and one of them all has computed steadily.
   i64 forked_ms = 0;       // Our clock when its latest child was found.
   double calls_per_s = 0;  // at home reads and writes only, what /proc/PID/io counts; away: forwarded ones
@@ -77,6 +80,7 @@ struct Process {
   u64 bytes = 0;
   bool recount = false;                   // it moved: another counter of calls from here on
   i64 sampled_ms = 0;                     // Our clock at the last scan, or zero before the first.
+  i64 read_ms = 0;                        // This is the time of the last scan that has read /proc for it.
   std::optional<u64> idle_at_cpu_ns;      // Its CPU clock, if the last sample found all its threads asleep or stopped.
   bool has_run = true;                    // It may have run between the last two scans.
   bool inspect = true;                    // It has run, or it is its turn among the idle ones.
@@ -113,7 +117,7 @@ bool interactive(const Process& process, i64 now_ms);
 
 // Of a process that is away: how threads of its deputy are scheduled, where its host does not know it. From here on it
 // is taken for told.
-std::map<pid_t, Scheduling> scheduling_to_tell(Process& process);
+std::map<pid_t, Scheduling> scheduling_to_tell(Process& process, const std::vector<pid_t>& tids);
 
 // Returns how often its first thread has given up its CPU to wait.
 u64 sleeps_of(pid_t pid);
@@ -130,6 +134,8 @@ class Processes {
   Processes(Onlooker& onlooker, std::string state_dir, uid_t uid);
 
   void announced(pid_t pid, i64 now_ms);
+  // A program has started, so any new process may be its child.
+  void expect_new(i64 now_ms) { expected_ms_ = now_ms; }
   u64 announcements(pid_t pid) const;  // how often that process said that it started a program
   // Looks at every process known and at new ones. Returns true if a process appeared or went.
   bool scan(i64 now_ms);
@@ -142,6 +148,8 @@ class Processes {
   Process* look_at(pid_t pid, i64 now_ms, bool asked = true);
   // Finds what look_at() would, but a question does not put a process under the scheduler.
   std::optional<Process> examine(pid_t pid, i64 now_ms);
+  // Returns the command line of one of all().
+  const std::string& command_of(const Process& process, i64 now_ms);
   // Shells and drivers that sleep while this process runs are no load, although they have just been running.
   void discount_waiting_ancestors(const Process& p);
   // Returns true if it seems to read or feed a pipe or socket all the time, even if that never makes it sleep.
@@ -159,6 +167,7 @@ class Processes {
   // What the onlooker says of a process that may be a new one of ours.
   struct Sight {
     Answer engine, anchor, io, environment, state_dir;
+    uid_t answerable = kNoUser;
   };
   std::vector<Sight> look_closely(const std::vector<pid_t>& pids);
   // `asked`: somebody has named it, so it need not have the engine yet.
@@ -174,8 +183,6 @@ class Processes {
   bool is_users_own(const Answer& environment, const Answer& state_dir) const;
   bool leave_to_users_own(i64 now_ms);                                          // whether there was one
   bool sample(Process& p, const Answer& anchor, const Answer& io, i64 now_ms);  // false: gone
-  void sample_idle(Process& p, i64 now_ms) const;
-  void add_to_rates(Process& p, double calls, double bytes, double cpu_ms, i64 now_ms) const;
   void find_workers();
   void choose_idle(Where where, size_t count, pid_t* cursor);
   bool sample_known(i64 now_ms);  // Returns true if one has ended.
@@ -187,7 +194,7 @@ class Processes {
   std::string state_dir_;
   uid_t uid_;
   bool serves_all_;
-  i64 asked_for_own_ms_ = 0, sampled_ms_ = 0;
+  i64 asked_for_own_ms_ = 0, expected_ms_ = 0, sampled_ms_ = 0;
   u64 computed_ms_ = 0;
   i64 computed_since_ms_ = 0;
   double computing_cpus_ = 0;

@@ -77,9 +77,12 @@ bool has_own_output_pipe(pid_t pid, pid_t parent) {
 }
 
 bool has_own_socket(pid_t pid) {
-  constexpr int kMostDescriptors = 32;
-  for (int fd = STDERR_FILENO + 1; fd < kMostDescriptors; ++fd)
-    if (kind_behind(proc_file(pid, "fd/") + std::to_string(fd)) == FileKind::socket) return true;
+  constexpr int kMostDescriptors = 32, kMostUnused = 6;
+  for (int fd = STDERR_FILENO + 1, unused = 0; fd < kMostDescriptors && unused < kMostUnused; ++fd) {
+    const std::string name = name_behind(proc_file(pid, "fd/") + std::to_string(fd));
+    if (name.starts_with("socket:")) return true;
+    unused = name.empty() ? unused + 1 : 0;
+  }
   return false;
 }
 

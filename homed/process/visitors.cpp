@@ -60,7 +60,7 @@ void note_misses(Visitor& v, u64 misses, i64 now_ms) {
 
 // Returns 0 on a kernel without these statistics.
 u64 runnable_ns_of(pid_t pid) {
-  const std::string times = read_file(proc_file(pid, "schedstat"));
+  const std::string times = read_kernel_file(proc_file(pid, "schedstat")).value_or("");
   return leading_integer<u64>(times) + leading_integer<u64>(std::string_view(times).substr(times.find(' ') + 1));
 }
 
@@ -124,7 +124,14 @@ void Visitors::find_hosts() {
 }
 
 void Visitors::scan(i64 now_ms) {
-  find_hosts();
+  constexpr i64 kFindEvery_ms = 2'000;
+  // A new host shows by its first visit, and one that has ended by its silence.
+  if (now_ms - found_ms_ >= kFindEvery_ms ||
+      std::ranges::any_of(visits_, [&](const auto& visit) { return !hosts_.contains(visit.second); }) ||
+      std::ranges::any_of(hosts_, [](const auto& host) { return !host.second.has_answered; })) {
+    found_ms_ = now_ms;
+    find_hosts();
+  }
   for (auto& [pid, host] : hosts_) {
     if (host.asking || now_ms - host.asked_ms < kAskEvery_ms) continue;
     host.asking = true;

@@ -125,6 +125,7 @@ class Visitors : public Reservations {
   std::map<VisitorKey, Visitor> visitors_;
   GuestTotals totals_;
   u32 most_children_ = 0;
+  i64 found_ms_ = 0;
 };
 
 }  // namespace omig

@@ -30,7 +30,7 @@ void measure_progress(pid_t pid, u64 cpu_ms, double usual_cpu_ms, cluster::Candi
   c->cpu_ms = static_cast<double>(cpu_ms);
   c->usual_cpu_ms = usual_cpu_ms;
   if (c->demand >= cluster::kMinDemand && cluster::is_known_short(*c))
-    c->anonymous_bytes = leading_integer<u64>(status_field(read_file(proc_file(pid, "status")), "RssAnon")) << 10;
+    c->anonymous_bytes = leading_integer<u64>(status_field(read_status(pid), "RssAnon")) << 10;
 }
 
 // The whole job waits for the process that starts its programs or feeds its workers, however busy that looks on a
@@ -208,9 +208,10 @@ MoveRecord record_of(Daemon& d, const cluster::MoveDecision& decision, const Vis
     record.command = it->second.job.disclosure < cluster::kDiscloseAll ? "-" : it->second.command;
     record.is_undisclosed = it->second.job.disclosure < cluster::kDiscloseNumber;
   }
-  if (key.home == d.config.name) record.command = d.onlooker.command_lines({key.pid}).front();
-  if (const auto it = d.processes.all().find(key.pid); key.home == d.config.name && it != d.processes.all().end())
+  if (const auto it = d.processes.all().find(key.pid); key.home == d.config.name && it != d.processes.all().end()) {
+    record.command = d.processes.command_of(it->second, now_ms());
     record.uid = it->second.uid;
+  }
   if (record.command.size() > kMostCommand) record.command.resize(kMostCommand);
   record.from = d.config.name;
   record.to = node_name(d, decision.target_id);

@@ -131,12 +131,17 @@ cluster::NodeLoad home_without(Daemon& d, const Process& p, double demand) {
   return home;
 }
 
+bool has_child(const Daemon& d, pid_t pid) {
+  const auto process = d.processes.all().find(pid);
+  return process != d.processes.all().end() && process->second.children > 0;
+}
+
 // A stage of a pipeline is runnable most of the time too, but it sleeps in between, and away it would wait each time.
-awaitable<bool> turns_out_to_compute(pid_t pid, asio::steady_timer& timer) {
+awaitable<bool> turns_out_to_compute(const Daemon& d, pid_t pid, asio::steady_timer& timer) {
   u64 sleeps = sleeps_of(pid);
   for (u32 i = 0; i < kMostLooks; ++i) {
     co_await net::pause(timer, milliseconds(cluster::kAWhile_ms));
-    if (!process_cpu_ns(pid)) break;
+    if (!process_cpu_ns(pid) || has_child(d, pid)) break;
     const u64 now = sleeps_of(pid);
     if (std::exchange(sleeps, now) == now && cpu_ms_of(pid) >= cluster::kShowsByCpu_ms && is_runnable(pid) &&
         !system_time_of(pid).may_be_high())
@@ -284,6 +289,7 @@ awaitable<void> Starts::watch(pid_t pid, asio::posix::stream_descriptor end) {
   asio::steady_timer timer(d_.io);
   // Those that will be gone before the next look at all processes are looked at by themselves.
   for (const milliseconds later : kEarlyLooks) {
+    if (const auto run = runs_.find(pid); run != runs_.end() && run->second.node != 0) break;  // Its host counts.
     timer.expires_after(later);
     const auto first = co_await (end.async_wait(asio::posix::stream_descriptor::wait_read, kCompletion) ||
                                  timer.async_wait(kCompletion));
@@ -314,7 +320,9 @@ const Process* Starts::still(pid_t pid, i64 began_ms) {
   const auto run = runs_.find(pid);
   if (run == runs_.end() || run->second.began_ms != began_ms) return nullptr;
   if (d_.settings.stay || d_.settings.lstay) return nullptr;  // said meanwhile
-  Process* p = d_.processes.look_at(pid, now_ms());
+  // Its end and homed's own moves show in the table at once, and a move begins with a fresh look.
+  const auto known = d_.processes.all().find(pid);
+  Process* const p = known != d_.processes.all().end() ? &known->second : nullptr;
   if (p != nullptr && run->second.placed) p->asleep_ms = 0;  // It may be waiting for us.
   const bool here = p != nullptr && !stays_by_order(p->job) && !interactive(*p, now_ms()) && p->where == Where::home &&
                     p->state != 'T' && p->state != 't' && now_ms() >= stay_of(d_.processes.all(), *p).until_ms;
@@ -457,7 +465,7 @@ awaitable<void> Starts::place(pid_t pid, i64 began_ms, bool wait_a_while) {
   } const placing{*this, pid, began_ms, runs_.contains(pid) ? runs_.at(pid).placed : nullptr};
   asio::steady_timer timer(d_.io);
   if (wait_a_while) {
-    const bool is_worth_placing = co_await turns_out_to_compute(pid, timer);
+    const bool is_worth_placing = co_await turns_out_to_compute(d_, pid, timer);
     if (!is_worth_placing) co_return;
   }
   Search search;

@@ -12,7 +12,7 @@ namespace {
 
 constexpr u64 kWorthIt = 4 << 20;  // smaller ones bring nothing
 constexpr size_t kMostLeaving = 4;
-constexpr i64 kBarAfterNoPlace_ms = 2'000;
+constexpr i64 kBarWithoutTarget_ms = 2'000;
 
 }  // namespace
 
@@ -72,7 +72,7 @@ awaitable<void> Usher::carry_out(std::vector<cluster::MoveDecision> targets, Vis
     d_.history.add(concluded(std::move(record), result));
     co_return;  // one that could not be moved is barred for a while: another one's turn
   }
-  bar(d_, key, now_ms() + kBarAfterNoPlace_ms);
+  bar(d_, key, now_ms() + kBarWithoutTarget_ms);
 }
 
 }  // namespace omig

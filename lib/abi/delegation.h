@@ -40,11 +40,12 @@ struct DelegatedName {
 struct SearchedDirectory {
   static constexpr u32 kFilterBits = 2560, kBitsPerName = 2;
 
-  static constexpr u32 bit_for(const char* name, u64 bytes, u32 which) {
+  static constexpr u64 hash_of(const char* name, u64 bytes) {
     u64 hash = 0xcbf29ce484222325;  // FNV-1a
     for (u64 i = 0; i < bytes; ++i) hash = (hash ^ static_cast<u8>(name[i])) * 0x100000001b3;
-    return static_cast<u32>(hash >> 32 * which) % kFilterBits;
+    return hash;
   }
+  static constexpr u32 bit_for(u64 hash, u32 which) { return static_cast<u32>(hash >> 32 * which) % kFilterBits; }
 
   u8 prefix_bytes;
   u8 is_canonical;
@@ -56,10 +57,13 @@ struct DelegationArea {
   static constexpr u64 kNames = 8, kWindowBytes = kDelegationBytes - kPageSize;
   // The searched directories are at the end of the window, so a host that grants them uses less of it for files.
   static constexpr u64 kDirectories = 64, kDirectoriesAt = kWindowBytes - kDirectories * sizeof(SearchedDirectory);
+  // Before them are some of their entries that exist and are no links. Each is a byte with its length, and its name.
+  static constexpr u64 kEntriesBytes = 20 << 10, kEntriesAt = kDirectoriesAt - kEntriesBytes;
 
   DelegatedFile file;
   DelegatedName names[kNames];
   u64 search;  // Its upper half differs for each grant of directories, and the lower is their number.
+  u16 entries_at[kDirectories + 1];  // Those of each directory end where those of the next begin.
   alignas(kPageSize) u8 window[kWindowBytes];
 };
 // NOLINTEND(modernize-avoid-c-arrays)

@@ -22,7 +22,7 @@ std::string find_cgroup_mount(const std::string& root, const std::string& contro
 // A service asks twenty times a second, the list of mounts is long, and these change seldom.
 std::string cgroup_mount(const std::string& root, const std::string& controller) {
   using std::chrono::steady_clock;
-  constexpr std::chrono::seconds kKnownFor{5};
+  constexpr std::chrono::seconds kKnownFor{60};
   if (!root.empty()) return find_cgroup_mount(root, controller);
   struct Known {
     std::string path;
@@ -43,7 +43,7 @@ std::string cgroups_of(const std::string& root, const std::string& process) {
   thread_local std::string own;
   thread_local steady_clock::time_point until;
   if (const auto now = steady_clock::now(); now >= until) {
-    own = read_file("/proc/self/cgroup");
+    own = read_kernel_file("/proc/self/cgroup").value_or("");
     until = now + kKnownFor;
   }
   return own;
@@ -72,7 +72,7 @@ std::vector<std::string> cgroup_folders(const std::string& root, const std::stri
 }
 
 std::optional<double> number_in_file(const std::string& path) {
-  const auto text = read_text_file(path);
+  const auto text = read_kernel_file(path);
   return text ? leading_number(*text) : std::nullopt;
 }
 

@@ -33,11 +33,11 @@ u64 refaults_in(const std::string& path, const std::string& prefix) {
 
 Memory memory_now(const std::string& root) {
   Memory memory;
-  const std::string text = read_text_file(root + "/proc/meminfo").value_or("");
+  const std::string text = read_kernel_file(root + "/proc/meminfo").value_or("");
   memory.total_bytes = field_bytes(text, "MemTotal", 1024);
   memory.free_bytes = field_bytes(text, "MemAvailable", 1024);
   memory.real_free_bytes = field_bytes(text, "MemFree", 1024);
-  const auto pressure = read_text_file(root + "/proc/pressure/memory");
+  const auto pressure = read_kernel_file(root + "/proc/pressure/memory");
   memory.has_psi = pressure && pressure->starts_with("some ");
   memory.stalled = stalled_in(pressure);
   if (!memory.has_psi) memory.refaults = refaults_in(root + "/proc/vmstat", "");
@@ -52,7 +52,7 @@ Memory memory_now(const std::string& root) {
     memory.free_bytes =
         std::min(memory.free_bytes, static_cast<u64>(std::max(0.0, *limit - *use + std::min(cache, *use))));
     memory.real_free_bytes = std::min(memory.real_free_bytes, static_cast<u64>(std::max(0.0, *limit - *use)));
-    memory.stalled = std::max(memory.stalled, stalled_in(read_text_file(folder + "/memory.pressure")));
+    memory.stalled = std::max(memory.stalled, stalled_in(read_kernel_file(folder + "/memory.pressure")));
     if (!memory.has_psi) memory.refaults = refaults_in(folder + "/memory.stat", refaults_prefix);
   };
   for (const std::string& folder : cgroup_folders(root, "memory"))

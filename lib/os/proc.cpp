@@ -44,13 +44,9 @@ bool take_number(std::string_view& text, int base, char terminator, u64* value) 
   return true;
 }
 
-// The kernel formats a stat line in one piece, so a single read returns all of it. Its 52 fields take less than
-// 1,200 bytes.
 std::optional<ProcStat> read_stat_file(const std::string& path) {
-  const Fd file(open(path.c_str(), O_RDONLY | O_CLOEXEC));
-  char line[2048];
-  const ssize_t got = file ? read(file.get(), line, sizeof line) : -1;
-  return got > 0 ? parse_stat({line, static_cast<size_t>(got)}) : std::nullopt;
+  const std::optional<std::string> line = read_kernel_file(path);
+  return line ? parse_stat(*line) : std::nullopt;
 }
 
 // The line "Uid:" lists the real, effective, saved and file-system ids.
@@ -110,6 +106,7 @@ std::optional<ProcStat> parse_stat(std::string_view text) {
   stat.is_fork = (number(9) & kPfForkNoExec) != 0;
   stat.minor_faults = number(10);
   stat.reaped_faults = number(11);
+  stat.reaped_ticks = number(16) + number(17);
   stat.user_ticks = number(14);
   stat.system_ticks = number(15);
   stat.cpu_ticks = stat.user_ticks + stat.system_ticks;
@@ -149,11 +146,17 @@ std::optional<ProcStat> read_stat(pid_t pid) {
   return stat;
 }
 
+std::string read_status(pid_t pid) { return read_kernel_file(proc_file(pid, "status")).value_or(""); }
+
+std::string read_thread_status(pid_t pid, pid_t tid) {
+  return read_kernel_file(task_file(pid, tid, "status")).value_or("");
+}
+
 std::string_view status_field(std::string_view status, std::string_view name) {
-  while (!status.empty()) {
-    std::string_view line = take_until(status, '\n');
-    if (line.size() <= name.size() || line[name.size()] != ':' || !line.starts_with(name)) continue;
-    line.remove_prefix(name.size() + 1);
+  for (size_t at = 0; (at = status.find(name, at)) != std::string_view::npos; ++at) {
+    std::string_view rest = status.substr(at + name.size());
+    if ((at > 0 && status[at - 1] != '\n') || !rest.starts_with(':')) continue;
+    const std::string_view line = take_until(rest, '\n').substr(1);
     return line.substr(std::min(line.find_first_not_of(" \t"), line.size()));
   }
   return {};

@@ -16,6 +16,7 @@
 
 #include "lib/base/types.h"
 #include "lib/os/file.h"
+#include "lib/os/kernel_files.h"
 
 namespace omig {
 
@@ -51,6 +52,7 @@ struct ProcStat {
   bool is_fork = false;  // It has executed no program since it was forked.
   u64 minor_faults = 0;
   u64 reaped_faults = 0;  // These page faults grow with each child that it waits for.
+  u64 reaped_ticks = 0;   // This is the CPU time of those children.
   u64 user_ticks = 0, system_ticks = 0;
   u64 cpu_ticks = 0;  // The sum of both.
   u32 threads = 0;
@@ -74,6 +76,9 @@ std::optional<ProcStat> read_thread_stat(pid_t pid, pid_t tid);
 
 // --- status, and other files with lines of the form "Name: value"
 
+// These return an empty text if the task has gone.
+std::string read_status(pid_t pid);
+std::string read_thread_status(pid_t pid, pid_t tid);
 // Returns the value without its leading blanks, or an empty view if there is no such line. `name` has no colon.
 std::string_view status_field(std::string_view status, std::string_view name);
 // Returns the pid in each pid namespace, from the reader's inwards.

@@ -20,6 +20,7 @@ class SameCpu {
         sched_getaffinity(other, sizeof theirs_, &theirs_) != 0 || !CPU_ISSET(cpu, &theirs_))
       return;
     CPU_SET(cpu, &one_);
+    if (CPU_EQUAL(&ours_, &one_) && CPU_EQUAL(&theirs_, &one_)) return;
     is_pinned_ = sched_setaffinity(other, sizeof one_, &one_) == 0;
     if (is_pinned_) sched_setaffinity(0, sizeof one_, &one_);
   }

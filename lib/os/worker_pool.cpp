@@ -21,7 +21,7 @@ WorkerPool::WorkerPool() : supervisor_([this] { start_waiting_jobs(); }) {}
 WorkerPool::~WorkerPool() {
   std::unique_lock lock(mutex_);
   stopping_ = true;
-  for (Idle* idle : idle_) idle->woken.notify_one();
+  for (Idle* idle : std::exchange(idle_, {})) sem_post(&idle->woken);
   changed_.notify_all();
   changed_.wait(lock, [this] { return threads_ == 0 && waiting_.empty(); });
   lock.unlock();
@@ -44,7 +44,7 @@ bool WorkerPool::try_submit(Job job) {
 bool WorkerPool::start(Job& job) {
   if (!idle_.empty()) {
     idle_.back()->job = std::move(job);
-    idle_.back()->woken.notify_one();
+    sem_post(&idle_.back()->woken);
     idle_.pop_back();
     return true;
   }
@@ -75,10 +75,13 @@ WorkerPool::Job WorkerPool::next_job() {
   if (!waiting_.empty()) {
     self.job = std::move(waiting_.front());
     waiting_.pop_front();
-  } else if (idle_.size() < kMostIdle) {
+  } else if (idle_.size() < kMostIdle && !stopping_) {
+    sem_init(&self.woken, 0, 0);
     idle_.push_back(&self);
-    self.woken.wait(lock, [&] { return self.job || stopping_; });
-    std::erase(idle_, &self);
+    lock.unlock();
+    while (sem_wait(&self.woken) != 0) continue;
+    sem_destroy(&self.woken);
+    if (!self.job) lock.lock();
   }
   if (!self.job && --threads_ == 0) changed_.notify_all();
   return std::move(self.job);

@@ -2,6 +2,8 @@
 // Threads for work that blocks. The pool grows with the work, and each job wakes exactly one thread.
 #pragma once
 
+#include <semaphore.h>
+
 #include <condition_variable>
 #include <deque>
 #include <functional>
@@ -28,7 +30,7 @@ class WorkerPool {
 
  private:
   struct Idle {
-    std::condition_variable woken;
+    sem_t woken{};  // Unlike a condition variable, it lets the thread go on without the mutex.
     Job job;
   };
   bool start(Job& job);

@@ -67,12 +67,16 @@ bool Delegation::grant_name(std::string_view path, const struct stat& status, u6
   return true;
 }
 
-bool Delegation::grant_directories(std::span<const direct::SearchedDirectory* const> directories, u64 knowledge) {
+bool Delegation::grant_directories(std::span<const Directory* const> directories, u64 knowledge) {
   const std::lock_guard lock(mutex_);
   if (knowledge < least_knowledge_) return false;
   std::atomic_ref(area_.search).exchange(0);
-  for (u8* to = area_.window + direct::DelegationArea::kDirectoriesAt; const auto* const directory : directories)
-    to = static_cast<u8*>(mempcpy(to, directory, sizeof *directory));
+  using Area = direct::DelegationArea;
+  for (size_t i = 0, used = 0; i < directories.size(); area_.entries_at[++i] = used) {
+    const auto& [searched, entries] = *directories[i];
+    std::memcpy(&area_.window[Area::kDirectoriesAt + i * sizeof searched], &searched, sizeof searched);
+    used += entries.copy(reinterpret_cast<char*>(&area_.window[Area::kEntriesAt + used]), Area::kEntriesBytes - used);
+  }
   std::atomic_ref(area_.search) = u64{++serial_} << 32 | directories.size();
   return has_directories_ = true;
 }
@@ -125,9 +129,14 @@ void Delegation::revoke_before(u64 knowledge) {
   revoke_names();
 }
 
-void Delegation::revoke_names() {
+void Delegation::revoke_directories() {
   const std::lock_guard lock(mutex_);
   if (std::exchange(has_directories_, false)) std::atomic_ref(area_.search) = 0;
+}
+
+void Delegation::revoke_names() {
+  revoke_directories();
+  const std::lock_guard lock(mutex_);
   if (std::exchange(names_, 0) == 0) return;
   for (direct::DelegatedName& name : area_.names) std::atomic_ref(name.serial) = 0;
 }

@@ -8,6 +8,7 @@
 #include <memory>
 #include <mutex>
 #include <span>
+#include <string>
 #include <string_view>
 #include <vector>
 
@@ -18,7 +19,7 @@ namespace omig::host {
 
 class Delegation {
  public:
-  static constexpr u64 kWindowBytes = direct::DelegationArea::kDirectoriesAt;
+  static constexpr u64 kWindowBytes = direct::DelegationArea::kEntriesAt;
 
   struct Grant {
     HomeFd fd;
@@ -27,6 +28,10 @@ class Delegation {
     struct stat status {};
     bool is_whole = false;
     u64 knowledge = 0;  // The guest had this before the file was looked up (news.h).
+  };
+  struct Directory {
+    direct::SearchedDirectory searched{};
+    std::string entries;  // They are as in the area.
   };
   struct Use {
     u64 offset = 0, bytes_read = 0;
@@ -43,7 +48,7 @@ class Delegation {
   // The last one must have been taken back. These three return false if the guest has learned more meanwhile.
   bool grant(const Grant& grant);
   bool grant_name(std::string_view path, const struct stat& status, u64 knowledge);
-  bool grant_directories(std::span<const direct::SearchedDirectory* const> directories, u64 knowledge);
+  bool grant_directories(std::span<const Directory* const> directories, u64 knowledge);
   bool has_directories();
 
   Use use();
@@ -51,6 +56,7 @@ class Delegation {
   // These two leave the use for take_back().
   void revoke_file();
   void revoke_before(u64 knowledge);
+  void revoke_directories();
   void revoke_names();  // This includes directories.
 
  private:

@@ -154,7 +154,7 @@ void DescriptorTable::put(i32 number, Descriptor descriptor) {
   descriptor.file->numbers.push_back(number);
   remove(number);
   descriptors_[number] = std::move(descriptor);
-  if (delegation_ && may_be_full()) delegation_->revoke_names();
+  if (delegation_ && may_be_full()) delegation_->revoke_directories();
 }
 
 void DescriptorTable::remove(i32 number) {
@@ -397,8 +397,7 @@ void DescriptorTable::delegate_name(std::string_view path, const struct stat& st
     outbox_.call_when_due([this] { publish_overdue(); });
 }
 
-void DescriptorTable::delegate_directories(std::span<const direct::SearchedDirectory* const> directories,
-                                           u64 knowledge) {
+void DescriptorTable::delegate_directories(std::span<const Delegation::Directory* const> directories, u64 knowledge) {
   const std::lock_guard lock(mutex_);
   if (delegation_ && !may_be_full() && delegation_->grant_directories(directories, knowledge))
     outbox_.call_when_due([this] { publish_overdue(); });
@@ -491,7 +490,7 @@ void DescriptorTable::revoke_credit() {
 void DescriptorTable::note_limit(u32 limit) {
   const std::lock_guard lock(mutex_);
   known_below_ = std::min<i64>(known_below_, limit);
-  if (delegation_ && may_be_full()) delegation_->revoke_names();
+  if (delegation_ && may_be_full()) delegation_->revoke_directories();
 }
 
 void DescriptorTable::note_locks() {

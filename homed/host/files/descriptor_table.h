@@ -84,7 +84,7 @@ class DescriptorTable {
   // The file's offset, and whether it is open, are then out of date until take_back(). Returns false if it is too late.
   bool delegate(const Locked& file, Delegation::Grant grant);
   void delegate_name(std::string_view path, const struct stat& status, u64 knowledge);
-  void delegate_directories(std::span<const direct::SearchedDirectory* const> directories, u64 knowledge);
+  void delegate_directories(std::span<const Delegation::Directory* const> directories, u64 knowledge);
   // With `spares_reads`, a file of which the guest can only take bytes stays delegated.
   void take_back(bool spares_reads = false);
   void post_mmap(const Locked& file, const wire::PostedCall& call);

@@ -136,11 +136,16 @@ void NameCache::listen(const std::shared_ptr<NameStream>& stream) {
     poll(&input, 1, have_pools_grown ? static_cast<int>(kFitPoolsEvery.count()) : -1);
     std::vector<NameMessage> messages;
     const bool is_alive = stream->receive(&messages);
+    // Only blocks make a pool grow.
+    const bool has_blocks = std::ranges::any_of(
+        messages, [](const NameMessage& each) { return std::ranges::count(each, Kind::block, &NameItem::kind) > 0; });
+    const bool must_fit = (has_blocks || have_pools_grown) && Clock::now() - fitted_at >= kFitPoolsEvery;
+    const Memory memory = must_fit ? memory_now() : Memory();
     Lock lock(mutex_);
     if (stream_ != stream) return;
     if (input.revents != 0) heard_at_ = std::max(heard_at_, Clock::now());
-    if (Clock::now() - fitted_at >= kFitPoolsEvery) {
-      tree_.fit_pools_to(memory_now());
+    if (must_fit) {
+      tree_.fit_pools_to(memory);
       fitted_at = Clock::now();
     }
     for (NameMessage& message : messages) take(message);

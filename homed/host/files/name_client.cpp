@@ -41,6 +41,18 @@ Walk NameClient::look_up(const Lookup& lookup, bool may_block) {
   return {};
 }
 
+std::string NameClient::plain_entries(const NameNode& directory) {
+  constexpr size_t kMostEntries = 512;
+  const NameCache::Lock lock = cache_->lock();
+  news_.note_seen(cache_->messages());
+  std::string entries;
+  if (directory.children.size() > kMostEntries) return entries;
+  for (const auto& [name, child] : directory.children)
+    if (child->is_stable_file() && child->attributes.is_shared == 0 && name.size() <= UINT8_MAX)
+      entries.append(1, static_cast<char>(name.size())).append(name);
+  return entries;
+}
+
 // A small file comes with its name.
 void NameClient::ask(NameCache::Lock& lock, const Walk& miss, Need need, NameMessage questions) {
   if (miss.outcome != Walk::Outcome::miss)

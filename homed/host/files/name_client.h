@@ -35,6 +35,8 @@ class NameClient {
 
   // A `miss` means that the server has to be waited for. With `may_block` it means that the guest has to join first.
   Walk look_up(const Lookup& lookup, bool may_block);
+  // Returns entries of a directory that was just looked up, in the form that a delegation area has.
+  std::string plain_entries(const NameNode& directory);
   bool may_join() const;
   std::optional<Membership> membership() const;
   // Returns the server's items for this guest, of which the first is `joined`, or none.

@@ -7,8 +7,9 @@ namespace {
 using direct::SearchedDirectory;
 
 void add_to_filter(SearchedDirectory& directory, std::string_view name) {
+  const u64 hash = SearchedDirectory::hash_of(name.data(), name.size());
   for (u32 which = 0; which < SearchedDirectory::kBitsPerName; ++which) {
-    const u32 bit = SearchedDirectory::bit_for(name.data(), name.size(), which);
+    const u32 bit = SearchedDirectory::bit_for(hash, which);
     directory.filter[bit / 8] |= 1U << bit % 8;
   }
 }
@@ -17,47 +18,53 @@ void add_to_filter(SearchedDirectory& directory, std::string_view name) {
 
 // A wrong guess at the name's place does no harm, because the prefix is looked up by itself.
 void SearchPath::note_absence(const std::string& path, const Walk& walk, u64 knowledge) {
-  const std::shared_ptr<Delegation> delegation = descriptors_.delegation();
-  if (!delegation || !walk.searched) return;
+  if (!walk.searched) return;
   const size_t name_at = ('/' + path + '/').rfind(walk.absent_path.substr(walk.absent_path.rfind('/')) + '/');
-  if (name_at > sizeof SearchedDirectory::prefix) return;
-  const std::string prefix = path.substr(0, name_at);
-  const std::lock_guard lock(mutex_);
-  const bool is_known = std::ranges::count(directories_, prefix, &Directory::prefix) != 0;
-  if (is_known ? delegation->has_directories() : !add(prefix)) return;
-  std::vector<const SearchedDirectory*> valid;
-  for (Directory& directory : directories_)
-    if (renew(directory)) valid.push_back(&directory.delegated);
-  descriptors_.delegate_directories(valid, knowledge);
-  std::erase_if(directories_, [](const Directory& each) { return !each.listing; });
+  if (name_at != std::string::npos) note(path.substr(0, name_at), false, knowledge);
 }
 
-// A program that walks a tree may look for one name in each directory.
-bool SearchPath::add(const std::string& prefix) {
+void SearchPath::note_real_path(const std::string& path, u64 knowledge) {
+  note(path.substr(0, path.rfind('/') + 1), true, knowledge);
+}
+
+void SearchPath::note(const std::string& prefix, bool wants_entries, u64 knowledge) {
   constexpr size_t kMost = direct::DelegationArea::kDirectories;
-  if (searched_once_.size() > 4 * kMost) searched_once_.clear();
-  if (directories_.size() == kMost || searched_once_.insert(prefix).second) return false;
-  if (renew(directories_.emplace_back(Directory{prefix}))) return true;
-  directories_.pop_back();
-  return false;
+  const std::shared_ptr<Delegation> delegation = descriptors_.delegation();
+  if (!delegation || prefix.size() > sizeof SearchedDirectory::prefix) return;
+  const std::lock_guard lock(mutex_);
+  if (const auto known = std::ranges::find(directories_, prefix, &Directory::prefix); known == directories_.end()) {
+    // A program that walks a tree may look for one name in each directory.
+    if (searched_once_.size() > 4 * kMost) searched_once_.clear();
+    if (directories_.size() == kMost || searched_once_.insert(prefix).second) return;
+    if (!renew(directories_.emplace_back(Directory{prefix, wants_entries, knowledge}))) return directories_.pop_back();
+  } else if (wants_entries && !std::exchange(known->wants_entries, true)) {
+    known->knowledge.reset();
+  } else if (delegation->has_directories()) {
+    return;
+  }
+  for (Directory& each : directories_)
+    if (std::exchange(each.knowledge, knowledge) != knowledge && !renew(each)) each.knowledge.reset();
+  std::erase_if(directories_, [](const Directory& each) { return !each.knowledge; });
+  std::vector<const Delegation::Directory*> all(directories_.size());
+  std::ranges::transform(directories_, all.begin(), [](const Directory& each) { return &each.delegated; });
+  descriptors_.delegate_directories(all, knowledge);
 }
 
-// Looking up "." takes the same right as looking up any other name.
+// Looking up "." takes the same right as looking up any other name. Without a listing, the filter has all names.
 bool SearchPath::renew(Directory& directory) {
-  const Walk walk = names_.look_up({.path = directory.prefix + '.'}, false);
-  if (!walk.is_stable() || !walk.listing || walk.attributes.is_shared != 0 ||
-      walk.listing->names().size() > SearchedDirectory::kFilterBits) {
-    directory.listing.reset();
-    return false;
+  auto& [searched, entries] = directory.delegated;
+  Walk walk = names_.look_up({.path = directory.prefix + '.'}, false);
+  if (walk.listing && walk.listing->names().size() > SearchedDirectory::kFilterBits) walk.listing.reset();
+  if (!walk.is_stable() || walk.attributes.is_shared != 0 || (!walk.listing && !directory.wants_entries)) return false;
+  if (std::exchange(directory.listing, walk.listing) != walk.listing && walk.listing) {
+    searched = {};
+    for (const std::string_view name : walk.listing->names()) add_to_filter(searched, name);
+    for (const std::string_view name : kUnlistedNames) add_to_filter(searched, name);
   }
-  SearchedDirectory& delegated = directory.delegated;
-  if (std::exchange(directory.listing, walk.listing) != walk.listing) {
-    delegated = {};
-    delegated.prefix_bytes = directory.prefix.copy(delegated.prefix, sizeof delegated.prefix);
-    for (const std::string_view name : walk.listing->names()) add_to_filter(delegated, name);
-    for (const std::string_view name : kUnlistedNames) add_to_filter(delegated, name);
-  }
-  delegated.is_canonical = directory.prefix == (walk.node->depth() == 0 ? "" : walk.node->path) + '/';
+  if (!walk.listing) std::ranges::fill(searched.filter, UINT8_MAX);
+  searched.prefix_bytes = directory.prefix.copy(searched.prefix, sizeof searched.prefix);
+  searched.is_canonical = directory.prefix == (walk.node->depth() == 0 ? "" : walk.node->path) + '/';
+  if (directory.wants_entries) entries = names_.plain_entries(*walk.node);
   return true;
 }
 

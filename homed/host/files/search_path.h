@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The directories in which one guest keeps looking for names in vain, as a compiler does for its headers. Their names
+// The directories in which one guest keeps looking for names, as a compiler does for its headers. Their names
 // are delegated to it (docs/internals/delegation.md). Any thread may use this class.
 #pragma once
 
@@ -14,15 +14,19 @@ class SearchPath {
 
   // The tree lacks a name in this path. The guest had that `knowledge` before the lookup. This does not block.
   void note_absence(const std::string& path, const Walk& walk, u64 knowledge);
+  // The same for a path that realpath has found to be canonical.
+  void note_real_path(const std::string& path, u64 knowledge);
 
  private:
   struct Directory {
     std::string prefix;
+    bool wants_entries = false;
+    std::optional<u64> knowledge;            // The rest holds while the guest has this.
     std::shared_ptr<const Listing> listing;  // The filter is made of this.
-    direct::SearchedDirectory delegated{};
+    Delegation::Directory delegated;
   };
 
-  bool add(const std::string& prefix);
+  void note(const std::string& prefix, bool wants_entries, u64 knowledge);
   bool renew(Directory& directory);
 
   NameClient& names_;

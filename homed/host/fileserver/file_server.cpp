@@ -192,7 +192,7 @@ void FileServer::join(WatchedTree& tree, Session& session, const NameRequest& re
   const std::string cwd = answer->front().path;
   if (is_small_directory(answer->back())) tree.list(cwd, answer);
   for (const std::string& path : likely_inputs(*answer, words)) {
-    tree.look_up(path, path.starts_with(cwd + "/") ? 1 + std::ranges::count(cwd, '/') : 0, answer);
+    tree.look_up(path, std::count(path.begin(), std::ranges::mismatch(path, cwd + '/').in1, '/'), answer);
     if (tree.stable_file(path)) answer->push_back({Kind::hint, path});
     if (is_small_directory(answer->back()) && path.starts_with(cwd)) tree.list(path, answer);
   }

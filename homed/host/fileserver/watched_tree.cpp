@@ -188,6 +188,8 @@ void WatchedTree::look_up(std::string_view path, u32 known, NameMessage* answer)
 void WatchedTree::offer_listing(const std::string& directory, NameMessage* answer) {
   constexpr off_t kMostBytes = 192 << 10;
   constexpr time_t kQuietForS = 2;
+  const auto is_it = [&](const NameItem& each) { return each.kind == Kind::listing && each.path == directory; };
+  if (std::ranges::any_of(*answer, is_it)) return;
   const auto entry = entries_.find(directory);
   struct stat status {};
   if (entry != entries_.end() && lstat(directory.c_str(), &status) == 0 && status.st_size <= kMostBytes &&

@@ -90,7 +90,7 @@ class NativeSource final : public MoveSource {
     if (stands_still(attempt_) && pause()) maps = read_maps(options_.pid);
     Mappings before = mappings_from(options_.pid, std::move(maps), &files_, facts_);
     if (before.refusal) return failure(*before.refusal);
-    if (locked_bytes(read_file(proc_file(options_.pid, "status"))) != 0) files_.remote({.path = kLockedPath});
+    if (locked_bytes(read_status(options_.pid)) != 0) files_.remote({.path = kLockedPath});
     offered_ = files_.files();
     expects_sharing_ = cluster::job_from(options_.job).protect_s == 0 && is_likely_to_share(options_.pid);
     const MoveRequest request{.pid = options_.pid,
@@ -299,7 +299,7 @@ class NativeSource final : public MoveSource {
         rss_bytes(options_.pid) < kWorthwhileBytes)
       return false;
     // A container's filter would see a call that is put off, and might answer it.
-    if (leading_integer<u64>(status_field(read_file(proc_file(options_.pid, "status")), "Seccomp")) != 0) return false;
+    if (leading_integer<u64>(status_field(read_status(options_.pid), "Seccomp")) != 0) return false;
     std::future<Expected<>> checked;
     try {
       checked = std::async(std::launch::async, [this] { return check_mappings(); });

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "homed/host/process/held_files.h"
 
+#include <sys/mman.h>
 #include <sys/syscall.h>
 
 #include "homed/host/process/guest.h"
@@ -35,16 +36,21 @@ void HeldFiles::note_mapping(FileId id, std::weak_ptr<const Fd> copy) {
   stamp_ = 0;
 }
 
-// An unmapping changes the total size, or else that of the writable part, unless a like mapping takes its place.
+// An unmapping changes the size of the private writable mappings or that of the others, unless a like mapping takes its
+// place. The former changes all the time, and matters only while a file has no other mapping.
 u64 HeldFiles::read_stamp() const {
   constexpr size_t kDataField = 5;
-  const std::string text = read_file(proc_file(guest_.lead(), "statm"), 256);
+  const std::string text = read_kernel_file(proc_file(guest_.lead(), "statm")).value_or("");
   const std::vector<std::string_view> fields = split_at(text, ' ');
-  return fields.size() > kDataField ? leading_integer<u64>(fields[0]) << 28 ^ leading_integer<u64>(fields[kDataField])
-                                    : 0;
+  if (fields.size() <= kDataField) return 0;
+  const u64 data = leading_integer<u64>(fields[kDataField]);
+  return (leading_integer<u64>(fields[0]) - data) << 32 | static_cast<u32>(data);
 }
 
-bool HeldFiles::may_have_unmapped() const { return stamp_ == 0 || stamp_ != read_stamp(); }
+bool HeldFiles::may_have_unmapped() const {
+  const u64 stamp = stamp_;
+  return stamp == 0 || (stamp ^ read_stamp()) >> (has_file_as_data_ || is_urgent_ ? 0 : 32) != 0;
+}
 
 // Returns a flag for each file of the catalogue, or none if the guest has ended. `is_final` is cleared if a file may
 // fall out of use without another munmap.
@@ -60,7 +66,12 @@ std::vector<bool> HeldFiles::files_in_use(bool* is_final) {
       in_use[static_cast<size_t>(file - catalogue.files().data())] = true;
       return true;
     };
-    for (const MapsLine& line : lines) mark({line.device, line.inode});
+    const auto is_data = [](const MapsLine& line) { return (line.prot & PROT_WRITE) != 0 && !line.shared; };
+    bool has_file_as_data = false;
+    for (const bool data : {false, true})
+      for (const MapsLine& line : lines)
+        if (is_data(line) == data && mark({line.device, line.inode})) has_file_as_data = data;
+    has_file_as_data_ = has_file_as_data;
     for (const auto& [id, copy] : coming_)
       if (mark(id)) *is_final = false;
     return in_use;

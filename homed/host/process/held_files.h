@@ -79,6 +79,7 @@ class HeldFiles {
   Guest& guest_;
   std::atomic<bool> is_urgent_ = false;
   std::atomic<bool> has_had_image_ = false;
+  std::atomic<bool> has_file_as_data_ = true;
   std::atomic<u64> stamp_ = 0;  // The sizes of the guest's memory at the last look are in this; 0 asks for a look.
 
   mutable std::mutex mutex_;  // Protects the following fields.

@@ -15,7 +15,7 @@ void MemoryMeter::start(const image::Extras& extras) {
   const std::lock_guard lock(mutex_);
   elsewhere_ = extras.elsewhere;
   unrecorded_ = extras.unrecorded;
-  counted_ = faults_in(read_file(proc_file(guest_.pid, "stat")));
+  counted_ = faults_in(read_kernel_file(proc_file(guest_.pid, "stat")).value_or(""));
 }
 
 void MemoryMeter::on_exit(const rusage& used) {
@@ -32,8 +32,8 @@ void MemoryMeter::count(const image::MemoryUse& here) {
 
 void MemoryMeter::update() {
   if (has_exited_) return;
-  image::MemoryUse here = faults_in(read_file(proc_file(guest_.pid, "stat")));
-  here.peak_kib = leading_integer<u64>(status_field(read_file(proc_file(guest_.lead(), "status")), "VmHWM"));
+  image::MemoryUse here = faults_in(read_kernel_file(proc_file(guest_.pid, "stat")).value_or(""));
+  here.peak_kib = leading_integer<u64>(status_field(read_status(guest_.lead()), "VmHWM"));
   count(here);
 }
 

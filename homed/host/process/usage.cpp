@@ -70,7 +70,7 @@ image::CpuTime process_cpu(pid_t pid) {
 }
 
 image::CpuTime thread_cpu(pid_t pid, pid_t tid) {
-  const std::string text = read_file(task_file(pid, tid, "schedstat"), 256);
+  const std::string text = read_kernel_file(task_file(pid, tid, "schedstat")).value_or("");
   return split(strtoull(text.c_str(), nullptr, 10), cpu_ticks(pid, tid));
 }
 

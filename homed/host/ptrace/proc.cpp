@@ -92,7 +92,7 @@ std::optional<SignalMasks> read_masks(int status_fd) {
 }
 
 pid_t inner_pid(pid_t tid) {
-  const std::vector<pid_t> pids = namespace_pids(read_file(proc_file(tid, "status")));
+  const std::vector<pid_t> pids = namespace_pids(read_status(tid));
   return pids.empty() ? -1 : pids.back();
 }
 

@@ -4,6 +4,7 @@
 #include <fmt/format.h>
 #include <sched.h>
 #include <sys/syscall.h>
+#include <sys/syscall.h>
 #include <time.h>
 
 #include <cmath>
@@ -14,6 +15,7 @@
 #include "homed/host/ptrace/proc.h"
 #include "homed/host/ptrace/trace.h"
 #include "lib/base/clocks.h"
+#include "preload/placement_mark.h"
 
 namespace omig::host {
 namespace {
@@ -29,7 +31,7 @@ std::optional<double> exec_start_ms(const std::string& sched) {
 }
 
 u64 voluntary_switches(pid_t pid, pid_t tid) {
-  const std::string status = read_file(task_file(pid, tid, "status"));
+  const std::string status = read_thread_status(pid, tid);
   const std::string_view count = status_field(status, "voluntary_ctxt_switches");
   return count.empty() ? ~0ull : leading_integer<u64>(count);
 }
@@ -62,6 +64,8 @@ std::optional<SleepProbe> probe_sleep(pid_t pid, pid_t tid) {
              &a[5]) != 7) {
     return std::nullopt;
   }
+  // A host ends the wait for a place at once.
+  if (probe.nr == SYS_read && a[3] == kPlacementMark) return std::nullopt;
   const auto wait = timed_wait(probe.nr, a.data());
   if (!wait) return std::nullopt;
   probe.wait = *wait;

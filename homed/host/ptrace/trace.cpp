@@ -117,7 +117,7 @@ bool capture_thread(pid_t tid, image::Thread* thread) {
     thread->robust_list = reinterpret_cast<u64>(head);
     thread->robust_bytes = bytes;
   }
-  const std::string name = read_file(proc_file(tid, "comm"));
+  const std::string name = read_kernel_file(proc_file(tid, "comm")).value_or("");
   memcpy(thread->name, name.data(), std::min(name.find_last_not_of('\n') + 1, sizeof thread->name - 1));
   const Scheduling scheduling = scheduling_of(tid);
   thread->nice = static_cast<std::int16_t>(scheduling.nice);

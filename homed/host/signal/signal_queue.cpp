@@ -43,7 +43,7 @@ bool SignalQueue::retry() {
 }
 
 size_t SignalQueue::length() const {
-  const auto in_kernel = leading_integer<size_t>(status_field(read_file(proc_file(guest_.pid, "status")), "SigQ"));
+  const auto in_kernel = leading_integer<size_t>(status_field(read_status(guest_.pid), "SigQ"));
   const std::lock_guard lock(mutex_);
   return in_kernel + waiting_.size();
 }

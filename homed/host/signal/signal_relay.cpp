@@ -2,6 +2,7 @@
 #include "homed/host/signal/signal_relay.h"
 
 #include <fmt/format.h>
+#include <poll.h>
 
 #include "homed/host/shared/replicas.h"
 #include "lib/base/patience.h"
@@ -85,7 +86,12 @@ void SignalRelay::start() {
 void SignalRelay::listen() {
   while (const std::optional<Heard> heard = hear(link_.connection())) {
     take(*heard);
-    if (!link_.connection().has_input() && !link_.connection().has_failed()) return start();
+    if (link_.connection().has_input() || link_.connection().has_failed()) continue;
+    // One batch follows another, and the way through the event loop takes three wake-ups instead of one.
+    constexpr int kNextBatchMs = 250;
+    const bool was_batch = heard->type == wire::Type::reply && (heard->seq & wire::kBatchSeq) != 0;
+    pollfd input{link_.connection().inbox().fd, POLLIN, 0};
+    if (!was_batch || poll(&input, 1, kNextBatchMs) <= 0) return start();
   }
   guest_.on_signal_link_closed();
   link_.on_closed();

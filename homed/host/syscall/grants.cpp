@@ -92,8 +92,17 @@ void delegate_file(const Request& request, HomeFd fd, const Walk& walk, Contents
 }
 
 void delegate_absence(const Request& request, const std::string& path, const Walk& walk) {
-  if (walk.error == ENOENT && !request.guest().protection.is_exact)
-    request.guest().cache.search_path.note_absence(path, walk, request.knowledge);
+  GuestCache& cache = request.guest().cache;
+  if (walk.error != ENOENT || request.guest().protection.is_exact) return;
+  if (cache.descriptors.delegation())
+    cache.search_path.note_absence(path, walk, request.knowledge);
+  else if (request.row.nr == SYS_readlink && !request.guest().is_of_vfork)  // A compiler has begun its search.
+    cache.delegable_calls += 2;
+}
+
+void delegate_real_path(const Request& request, const std::string& path, const Walk& walk) {
+  if (may_delegate_status(request, walk) && walk.node->path == path)
+    request.guest().cache.search_path.note_real_path(path, request.knowledge);
 }
 
 void delegate_name(const Request& request, const std::string& path, const Walk& walk) {

@@ -15,6 +15,8 @@ void delegate_file(const Request& request, HomeFd fd, const Walk& walk, Contents
 void delegate_name(const Request& request, const std::string& path, const Walk& walk);
 // `walk` answers any lookup of that path from the root or the working directory.
 void delegate_absence(const Request& request, const std::string& path, const Walk& walk);
+// `walk` has found that path for realpath.
+void delegate_real_path(const Request& request, const std::string& path, const Walk& walk);
 // A child would share the area. The thread is about to fork, and holds RemoteMemory::growing.
 void abandon_delegation_area(const GuestThread& thread);
 

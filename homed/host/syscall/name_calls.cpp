@@ -29,8 +29,7 @@ class PathArguments {
   // Returns an argument, counted from the path.
   u64 behind(size_t distance) const { return request_.args.at(first_ + distance); }
 
-  Walk look_up(const Lookup& lookup) const { return look_up(lookup, request_.may_block); }
-  Walk look_up(Lookup lookup, bool may_block) const {
+  Walk look_up(Lookup lookup) const {
     if (!is_read_ || path_.empty()) return {};
     if (!path_.starts_with('/') && directory().value != AT_FDCWD) {
       const FilePtr file = table_of(request_).find(directory()).file;
@@ -39,7 +38,7 @@ class PathArguments {
       lookup.start = start.node;
     }
     lookup.path = path_;
-    Walk walk = request_.guest().cache.look_up(lookup, may_block);
+    Walk walk = request_.guest().cache.look_up(lookup, request_.may_block);
     if (!lookup.start) delegate_absence(request_, path_, walk);
     return walk;
   }
@@ -95,6 +94,7 @@ Verdict real_path(Request& request, const PathArguments& arguments) {
   if (walk.outcome == Outcome::miss) return Verdict::needs_worker();
   const std::string& path = walk.outcome == Outcome::found ? walk.node->path : walk.absent_path;
   if (path.size() <= 1 || path.size() >= PATH_MAX) return Verdict::answer(-EINVAL);
+  delegate_real_path(request, arguments.path(), walk);
   return answer_with(request, request.args[1], Argument::text(path).input, walk.error != 0 ? -walk.error : 1);
 }
 
@@ -301,7 +301,9 @@ void after_open(Request& request, HomeFd fd) {
 // Programs make sure of a directory before each output. Asking the tree must cost no wait, because the name may be new.
 // On a server a directory may be a lock.
 Verdict make_directory(Request& request) {
-  const Walk walk = PathArguments(request).look_up({.follows = false}, false);
+  const bool may_block = std::exchange(request.may_block, false);
+  const Walk walk = PathArguments(request).look_up({.follows = false});
+  request.may_block = may_block;
   return walk.outcome == Outcome::found && walk.attributes.is_shared == 0 ? Verdict::answer(-EEXIST)
                                                                           : Verdict::forward();
 }
