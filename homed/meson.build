@@ -71,6 +71,7 @@ rooms_sources = files(
   'process/stay.cpp',
   'process/streams.cpp',
   'sched/scheduler.cpp',
+  'sched/run_names.cpp',
   'sched/starts.cpp',
   'cluster/stream.cpp',
   'process/visitors.cpp',

@@ -24,6 +24,7 @@ namespace {
 
 constexpr i64 kLookAgain_ms = 3'000;
 constexpr i64 kIdleAtHome_ms = 1'900;  // Nothing urgent changes in a process that sleeps at home.
+constexpr i64 kCommandKnownFor_ms = 1'000;
 constexpr u64 kLoaded_ms = 300;
 
 // On a crowded node, ld.so takes seconds for a program with hundreds of libraries. It is cheaper to move afterwards.
@@ -130,13 +131,12 @@ bool Processes::uses_stream(const Process& p) {
   return (reads && reads_often(p.pid, io)) || (writes && feeds_stream(p.pid, io));
 }
 
-// A move asks for it twice, for the log and for the timeline.
+// A start and a move ask for it three times: for the history, the log and the timeline.
 const std::string& Processes::command_of(const Process& process, i64 now_ms) {
-  constexpr i64 kKnownFor_ms = 1'000;
   Process& p = processes_.at(process.pid);
   if (now_ms >= p.command_until_ms) {
     p.command = onlooker_.ask({Look::command, p.pid, p.answerable}).value_or("?");
-    p.command_until_ms = now_ms + kKnownFor_ms;
+    p.command_until_ms = now_ms + kCommandKnownFor_ms;
   }
   return p.command;
 }
@@ -324,13 +324,13 @@ std::vector<Processes::Sight> Processes::look_closely(const std::vector<pid_t>& 
   std::vector<Question> questions;
   for (const pid_t pid : pids) {
     const uid_t user = answerable_user(pid);
-    for (const Look look : {Look::engine, Look::anchor, Look::io, Look::environment, Look::state_dir})
+    for (const Look look : {Look::engine, Look::anchor, Look::io, Look::environment, Look::state_dir, Look::command})
       questions.push_back({look, pid, user});
   }
   const std::vector<Answer> answers = onlooker_.ask(questions);
   std::vector<Sight> sights;
-  for (auto it = answers.begin(); it != answers.end(); it += 5)
-    sights.push_back({it[0], it[1], it[2], it[3], it[4], questions[5 * sights.size()].user});
+  for (auto it = answers.begin(); it != answers.end(); it += 6)
+    sights.push_back({it[0], it[1], it[2], it[3], it[4], it[5], questions[6 * sights.size()].user});
   return sights;
 }
 
@@ -366,6 +366,8 @@ bool Processes::adopt(pid_t pid, const Sight& sight, i64 now_ms, bool asked) {
   p.start_ticks = stat->start_ticks;
   p.uid = *uid;
   p.answerable = sight.answerable;
+  p.command = sight.command.value_or("?");
+  if (sight.command && !stat->is_fork && sight.engine == kHasEngine) p.command_until_ms = now_ms + kCommandKnownFor_ms;
   take_job(p, stat->ppid, *sight.environment);
   read_where(p, sight.anchor, now_ms);
   p.since_ms = 0;

@@ -166,7 +166,7 @@ class Processes {
  private:
   // What the onlooker says of a process that may be a new one of ours.
   struct Sight {
-    Answer engine, anchor, io, environment, state_dir;
+    Answer engine, anchor, io, environment, state_dir, command;
     uid_t answerable = kNoUser;
   };
   std::vector<Sight> look_closely(const std::vector<pid_t>& pids);

@@ -259,6 +259,10 @@ void Visitors::take_guest(pid_t host_pid, const Json& guest, i64 now_ms) {
   v.since_ms = field<u64>(guest, "since_ms", 0);
   count_totals(v, guest);
   note_misses(v, field<u64>(guest, "call_misses", 0), now_ms);
+  if (field(guest, "is_blocked", false)) {
+    v.loads_until_ms = 0;
+    if (!v.has_run) v.meter.forget();
+  }
   v.image_bytes = field<u64>(guest, "image_bytes", 0);
   v.image_us = field<u64>(guest, "image_us", 0);
   v.image_holds = field<bool>(guest, "image_holds", true);

@@ -7,7 +7,6 @@
 
 #include <algorithm>
 #include <array>
-#include <climits>
 #include <cmath>
 
 #include "homed/node/processors.h"
@@ -15,6 +14,7 @@
 #include "homed/process/streams.h"
 #include "homed/process/system_time.h"
 #include "homed/sched/call_forecast.h"
+#include "homed/sched/run_names.h"
 #include "homed/sched/scheduler.h"
 #include "lib/cluster/explain.h"
 #include "lib/cluster/refusal.h"
@@ -33,32 +33,8 @@ constexpr milliseconds kForTurn{15};
 constexpr u32 kMostSteps = 40;  // asking and waiting for one process
 constexpr i64 kFreshEntry_ms = 1'500;  // A busy node tells its load every second.
 
-std::string program_of(pid_t pid) {
-  char path[PATH_MAX];
-  const ssize_t length = readlink((proc_file(pid, "exe")).c_str(), path, sizeof(path));
-  return length > 0 ? std::string(path, static_cast<size_t>(length)) : "";
-}
-
-// Runs that read a pipe or a socket, or were given a pipe to write to, have a history of their own. Its name ends so.
-const std::string kOnStream = " (on a stream)";
-
 bool is_stage(const Process& p) {
   return writes_to_sibling(p.pid, p.parent_pid) || reads_from_sibling(p.pid, p.parent_pid);
-}
-
-// At home, the calls on a pipe look like those on a file. So only a visit shows that such runs seldom wait away.
-cluster::StartWish wish_of(const cluster::Programs& programs, const std::string& name) {
-  const cluster::Program* const known = programs.find(name);
-  const cluster::StartWish wish = cluster::start_wish(known);
-  const bool is_untried = wish == cluster::StartWish::at_once && name.ends_with(kOnStream) && !known->was_away;
-  return is_untried ? cluster::StartWish::after_a_while : wish;
-}
-
-// libomig.so knows only the program, and not its input.
-bool is_ever_placed_at_once(const cluster::Programs& programs, std::string name) {
-  if (name.ends_with(kOnStream)) name.resize(name.size() - kOnStream.size());
-  return wish_of(programs, name) == cluster::StartWish::at_once ||
-         wish_of(programs, name + kOnStream) == cluster::StartWish::at_once;
 }
 
 // A descriptor each, and the others need some too.
@@ -106,6 +82,13 @@ void review_ended_visit(Daemon& d, pid_t pid, const cluster::Program* known, con
   if (lag.is_worth_a_return(0)) begin_stay(d.processes.all(), p, Stay::Reason::calls, now_ms());
 }
 
+// Python's pools start such a process beside their workers. Sent away like them, it would keep them from its node.
+bool is_sleeping_helper(const cluster::Program& run, const cluster::Program* known) {
+  constexpr double kLeastLife_ms = 2'000, kMostCpu_ms = 300, kMostShare = 0.04;
+  return known != nullptr && known->cpu_ms > 3 * run.cpu_ms && run.life_ms > kLeastLife_ms &&
+         run.cpu_ms < std::min(kMostCpu_ms, kMostShare * run.life_ms);
+}
+
 void note_calls(const cluster::Calls& calls, cluster::Program* run) {
   run->calls_per_s = calls.waits;
   run->local_calls_per_s = calls.local;
@@ -121,7 +104,8 @@ bool is_runnable(pid_t pid) {
 cluster::NodeLoad home_without(Daemon& d, const Process& p, double demand) {
   cluster::NodeEntry home = own_entry(d, 0);
   home.runnable = std::max(0.0, home.runnable - p.meter.demand());
-  const double serving = home.away > 0 ? d.serving.recent() : 0;
+  const cluster::Program* const known = d.programs.find(p.program);
+  const double serving = home.away > 0 ? d.serving.expected_for(known != nullptr ? known->life_ms : 0) : 0;
   if (cluster::has_free_cpu(home.load() + serving / std::min(home.cpus, 1.0), demand, home.cpus)) {
     home.runnable = std::min(home.runnable, std::max(0.0, home.cpus - demand));
   } else if (home.away > 0) {
@@ -153,19 +137,17 @@ awaitable<bool> turns_out_to_compute(const Daemon& d, pid_t pid, asio::steady_ti
 }  // namespace
 
 bool Starts::begin_run(pid_t pid) {
-  std::string name = program_of(pid);
+  std::string name = executable_of(pid);
   if (name.empty()) return false;
   const auto process = d_.processes.all().find(pid);
   const bool is_omctl = name.ends_with("/omctl");
   const bool is_fork = process != d_.processes.all().end() && process->second.is_fork;
-  // Each script is a program of its own, and so are the children of each.
-  if (process != d_.processes.all().end() && name.find('/' + process->second.name) == std::string::npos)
-    name += ' ' + process->second.name;
-  if (is_fork)
-    name += " (fork)";
-  else if (reads_from_stream(pid) ||
-           (process != d_.processes.all().end() && has_own_output_pipe(pid, process->second.parent_pid)))
-    name += kOnStream;
+  name = name_of_run(std::move(name), pid, process != d_.processes.all().end() ? &process->second : nullptr);
+  std::string variant;
+  if (process != d_.processes.all().end() && !is_fork && wish_of(d_.programs, name) != cluster::StartWish::never) {
+    variant = name_of_variant(name, d_.processes.command_of(process->second, now_ms()));
+    if (d_.programs.find(variant) != nullptr) name = variant;
+  }
   const bool watched = runs_.contains(pid);
   if (watched) conclude(pid);  // it has become another program
   const cluster::Program* known = d_.programs.find(name);
@@ -179,7 +161,7 @@ bool Starts::begin_run(pid_t pid) {
   }
   const i64 began_ms = now_ms();
   const uid_t uid = process != d_.processes.all().end() ? process->second.uid : 0;
-  if (watched || runs_.size() < most_watched()) runs_[pid] = {.name = name, .began_ms = began_ms, .uid = uid};
+  if (watched || runs_.size() < most_watched()) runs_[pid] = {.name = name, .began_ms = began_ms, .uid = uid, .variant = variant};
   if (!watched && runs_.contains(pid)) {
     const int fd = static_cast<int>(syscall(SYS_pidfd_open, pid, 0));
     if (fd < 0) {
@@ -280,6 +262,11 @@ void Starts::conclude(pid_t pid) {
   if (it->second.node != 0) ends_.push_back({it->second.node, it->second.demand, now_ms()});
   if (stagger_.ended(pid) && !held_.empty()) held_.begin()->second->cancel();
   file_.note_change();
+  if (!it->second.variant.empty() && is_sleeping_helper(run, d_.programs.find(it->second.name))) {
+    run.demand = run.cpu_ms / run.life_ms;
+    it->second.name = it->second.variant;
+    d_.programs.ended(it->second.name, run, now_ms());  // It counts twice, so that the next one stays at home.
+  }
   d_.programs.ended(it->second.name, run, now_ms());
   runs_.erase(it);
 }
@@ -349,7 +336,7 @@ cluster::StartView Starts::view_of(const Process& p, const Search& search) {
   for (auto& [pid, other] : d_.processes.all())
     if (const auto run = runs_.find(pid); pid != p.pid && other.where == Where::home && other.meter.demand() > 0 &&
                                           run != runs_.end() && !run->second.placed &&
-                                          run->second.name.ends_with(kOnStream) && !is_runnable(pid))
+                                          is_on_stream(run->second.name) && !is_runnable(pid))
       other.meter.forget();
   cluster::StartView view{.asked = search.asked, .waited_s = search.waited_s, .last_offers = search.last_offers};
   view.job = cluster::start_candidate(d_.programs.find(p.program), p.pid, d_.config.id);

@@ -43,6 +43,11 @@ void Serving::sample(double cpus) {
   last_[next_++ % last_.size()] = cpus;
 }
 
+double Serving::expected_for(double life_ms) const {
+  constexpr double kBurst_ms = 2'000;
+  return lasting() + (recent_ - lasting()) * kBurst_ms / std::max(life_ms, kBurst_ms);
+}
+
 double Serving::lasting() const { return std::ranges::min(last_); }
 
 void LoadAverage::sample(double runnable, double cpus, double speed) {

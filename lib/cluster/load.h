@@ -80,7 +80,8 @@ class Serving {
  public:
   // Takes the CPUs that were so used in the last second.
   void sample(double cpus);
-  double recent() const { return recent_; }
+  // Returns what a program of that life can expect. A burst of moves is over long before a long program is.
+  double expected_for(double life_ms) const;
   // This is the least of the last five seconds. Moves take less long, so they are no reason for further moves.
   double lasting() const;
 

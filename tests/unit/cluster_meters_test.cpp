@@ -32,11 +32,13 @@ TEST(Serving, ABurstIsRecentAtOnceButNeverLasting) {
   Serving serving;
   for (int second = 0; second < 4; ++second) {
     serving.sample(1);
-    EXPECT_GE(serving.recent(), 0.5);
+    EXPECT_GE(serving.expected_for(500), 0.5);
+    EXPECT_LE(serving.expected_for(10'000), 0.2);
     EXPECT_EQ(serving.lasting(), 0);
   }
   serving.sample(1);
   EXPECT_EQ(serving.lasting(), 1);
+  EXPECT_GE(serving.expected_for(10'000), 0.9);
   serving.sample(0);
   EXPECT_EQ(serving.lasting(), 0);
 }

@@ -183,6 +183,7 @@ std::optional<HomeFd> DescriptorTable::open(const FilePtr& file, bool closes_on_
   const std::optional<HomeFd> fd = lowest_free(0);
   if (!fd || changes_at_home_ != 0) return std::nullopt;
   put(fd->value, {file, closes_on_exec});
+  if (unpublished_.empty()) opened_at_ = std::chrono::steady_clock::now();
   hold_back(file);
   return fd;
 }
@@ -298,6 +299,10 @@ void DescriptorTable::publish_overdue() {
   empty_channel(++channel_idle_turns_ > kMostIdleTurns);
   if (has_delegated_shared_offset()) end_delegation();
   if (delegation_) delegation_->revoke_names();
+  // The open for which this was due has been closed, and home need not hear of the present one yet.
+  const auto left =
+      std::chrono::floor<std::chrono::milliseconds>(opened_at_ + Outbox::kSoon - std::chrono::steady_clock::now());
+  if (left.count() > 0 && !unpublished_.empty()) return outbox_.call_when_due([this] { publish_overdue(); }, left);
   publish_held_back();
   if (channel_file_) outbox_.call_when_due([this] { publish_overdue(); }, channel_delay_);
 }

@@ -145,6 +145,7 @@ class DescriptorTable {
   std::shared_ptr<Delegation> delegation_;
   FilePtr delegated_;
   bool is_wholly_delegated_ = false;
+  std::chrono::steady_clock::time_point opened_at_;  // Nothing that is held back is older than this.
   WriteChannel channel_;
   FilePtr channel_file_;
   u32 channel_idle_turns_ = 0;

@@ -214,7 +214,7 @@ void Prefetcher::follow_list(Lock& lock, Position from) {
 // has been made in a directory since its survey, so that is worth another.
 void Prefetcher::survey_near(const NodePtr& directory, u64 news) {
   constexpr size_t kFew = 2, kManyNew = 3, kFactor = 16, kMost = 256;
-  constexpr u64 kMostBytes = 96 << 10;
+  constexpr u64 kMostBytes = 96 << 10, kBytesPerName = 8 << 10;
   if (misses_.directory.lock() != directory || misses_.news != news) misses_ = {directory, news};
   if (++misses_.count == kManyNew) directory->request = 0;
   const auto is_wanted = [](const NameNode& node) {
@@ -223,7 +223,9 @@ void Prefetcher::survey_near(const NodePtr& directory, u64 news) {
   const auto survey = [&](const NodePtr& node) {
     if (is_wanted(*node)) node->request = cache_->ask({.pid = pid_.value}, {{Kind::survey, node->path}});
   };
-  if (directory->is_listed || (directory->children.size() >= kFew && !directory->is_public())) survey(directory);
+  // Describing all of /usr/bin takes home as long as a hundred waits on a LAN.
+  const size_t few = kFew + directory->size() / kBytesPerName;
+  if (directory->is_listed || (directory->children.size() >= few && !directory->is_public())) survey(directory);
   if (const NodePtr top = top_of_walk(directory); top != directory)
     std::ranges::for_each(nearest(directory, top, std::min(kFactor * top->listings, kMost), is_wanted), survey);
 }

@@ -6,8 +6,8 @@
 namespace omig::host {
 namespace {
 
-// A deputy keeps its answers until they are acknowledged, and would have to map memory for more blocks than these.
-constexpr size_t kRequestsAtOnce = 16;
+// A deputy keeps its answers until they are acknowledged, so these take 4 MiB at home.
+constexpr size_t kRequestsAtOnce = 64;
 
 }  // namespace
 

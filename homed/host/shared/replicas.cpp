@@ -160,7 +160,9 @@ bool Replicas::extend(Deputy& home, pid_t thread, u64 address, const std::atomic
   // A pool's worker reads about as much for each task. Now and then it starts small, in case that has become less.
   constexpr u32 kStartsSmallEvery = 8;
   const u64 expected = present == 0 && ++first_steps_ % kStartsSmallEvery != 0 ? dropped_bytes_ : 0;
-  const u64 wanted = std::max({kFirstBytes, expected, has_just_fetched_ ? present : 3 * present});
+  constexpr u64 kSmallStep = 12 << 20;
+  const u64 to_fetch = std::max({kFirstBytes, present, std::min(3 * present, kSmallStep)});
+  const u64 wanted = std::max({to_fetch, expected, has_just_fetched_ ? 0 : 3 * present});
   std::vector<ViewBlock> blocks = choose_blocks(address, std::min(wanted, room));
   const u64 epoch = epoch_;
   lock.unlock();
@@ -171,7 +173,7 @@ bool Replicas::extend(Deputy& home, pid_t thread, u64 address, const std::atomic
   reader_->digest(home, blocks, second_pass);
   const Clock::time_point digested = Clock::now();
   const auto goes_on = [&] { return epoch == epoch_ && !is_freezing; };
-  const u64 fetched = reader_->fill(home, &blocks, std::max(kFirstBytes, present), goes_on);
+  const u64 fetched = reader_->fill(home, &blocks, to_fetch, goes_on);
   has_just_fetched_ = fetched != 0;
   if (has_just_fetched_ || second_pass.size() != blocks.size()) second_pass.clear();
   fetched_bytes_ += fetched;
