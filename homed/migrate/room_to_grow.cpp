@@ -5,6 +5,21 @@
 #include "homed/migrate/moves.h"
 
 namespace omig {
+namespace {
+
+// Returns true if the scheduler is moving a process that computes while others fill the CPUs. They use its time while
+// it stands still. Rounds would send a compressor's memory four times, with a CPU that the sender shares with them all.
+bool leaves_queue(Daemon& d, const auto& process) {
+  constexpr u64 kMostBytes = 256 << 20;
+  constexpr double kComputes = 0.9;
+  double others = -process.meter.demand();
+  for (const auto& [key, each] : d.visitors.all()) others += each.meter.demand();
+  for (const auto& [pid, each] : d.processes.all()) others += each.where == Where::home ? each.meter.demand() : 0;
+  return d.on_their_way > 0 && process.rss_bytes <= kMostBytes && process.meter.demand() >= kComputes &&
+         !cluster::has_free_cpu(others, 1, d.config.cpus);
+}
+
+}  // namespace
 
 // While a worker stands still, its siblings use its CPU time. If it ran on, it would queue behind them at each stop of
 // its move, and rewrite what has been sent.
@@ -17,6 +32,13 @@ bool Moves::is_worker_in_queue(pid_t pid, u64 most_bytes) const {
   return (p.is_worker || p.is_fork) && p.rss_bytes <= most_bytes && !cluster::has_free_cpu(runnable, 0, d_.config.cpus);
 }
 
+// Somebody may be waiting for an answer on a socket.
+bool Moves::freezes_at_once(pid_t pid) const {
+  const auto found = d_.processes.all().find(pid);
+  return is_worker_in_queue(pid, 64 << 20) ||
+         (found != d_.processes.all().end() && leaves_queue(d_, found->second) && !has_own_socket(pid));
+}
+
 // Returns nothing for a process that is on another node. A guest that is frozen at once is gone soonest, because no
 // page travels twice. So it is not let run if it could be killed for that: by a deadline, or for the CPU time it uses.
 std::optional<u64> Moves::room_to_grow(const VisitorKey& key) const {
@@ -24,6 +46,8 @@ std::optional<u64> Moves::room_to_grow(const VisitorKey& key) const {
   constexpr double kMostTimesOver = 4;         // The rounds of a pre-copy send at most about so many times its size.
   const auto guest = d_.visitors.all().find(key);
   if (guest == d_.visitors.all().end()) return std::nullopt;
+  constexpr double kTalks_per_s = 20;  // A guest that waits for its home so often may be answering somebody.
+  if (leaves_queue(d_, guest->second) && guest->second.calls_per_s < kTalks_per_s) return 0;
   const Limits& limits = d_.settings.limits;
   if (limits.grace != 0 && guest->second.cpu_ms_at_notice) return 0;
   if (deadline_ms_) {

@@ -86,9 +86,13 @@ bool can_have_remote_mappings(pid_t pid) {
   return process_vm_readv(pid, &ours, 1, &theirs, 1, 0) != sizeof head || (head.abilities & wire::kAbleToAccess) != 0;
 }
 
+// A fork server stands between a pool and its workers.
 bool is_likely_to_share(pid_t pid) {
+  const auto does_parent_share = [](const std::optional<ProcStat>& child) {
+    return child && read_file(proc_file(child->ppid, "maps")).find(" /dev/shm/") != std::string::npos;
+  };
   const std::optional<ProcStat> stat = read_stat(pid);
-  return stat && read_file(proc_file(stat->ppid, "maps")).find(" /dev/shm/") != std::string::npos &&
+  return (does_parent_share(stat) || (stat && stat->is_fork && does_parent_share(read_stat(stat->ppid)))) &&
          can_have_remote_mappings(pid);
 }
 

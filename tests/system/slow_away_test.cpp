@@ -42,6 +42,67 @@ TEST(SlowAway, WorkersThatKeepSendingMessagesStayAtHome) {
 // On one core the server preempts the client, which then never sleeps.
 TEST(SlowAway, SoTheyDoOnOneCore) { expect_messengers_to_stay(Lab(2, {"--balance", "--pin", "1", "--delay", "0.5"})); }
 
+// It has the executable of the workers, as the resource tracker of a Python pool has.
+TEST(SlowAway, AHelperThatSleepsIsSentAwayOnlyOnce) {
+  Lab lab(2, {"--balance", "--pin", "1"});
+  EXPECT_EQ(output_of(lab, kScripts + "omctl = '" + omctl_path().string() + "'" + R"py(
+def is_sent_away(script):
+    program = perl("pool", script)
+    program.wait()
+    return any(each["pid"] == program.pid for each in homed({"op": "log"})["moves"])
+for _ in range(2):
+    atexit.register(subprocess.Popen([omctl, "run", "--lock", "sh", "-c", "while :; do :; done"]).kill)
+work = "1 for 1 .. 2e7"
+for _ in range(3): is_sent_away(work)
+assert is_sent_away("$pipe = 5; sleep 3"), homed({"op": "log"})
+assert is_sent_away(work), homed({"op": "log"})
+assert not is_sent_away("$pipe = 12; sleep 1"), homed({"op": "log"})
+)py"),
+            "");
+}
+
+// Its first thread only waits, as that of xz does.
+TEST(SlowAway, AProgramThatRewritesItsMemoryIsSentOnceFromAQueue) {
+  Lab lab(2, {"--balance", "--pin", "1"});
+  EXPECT_EQ(output_of(lab, kScripts + "omctl = '" + omctl_path().string() + "'" + R"py(
+def set_stay(value): subprocess.run([omctl, "set", "stay", value], check=True, stdout=subprocess.DEVNULL)
+set_stay("on")
+for _ in range(2):
+    atexit.register(subprocess.Popen([omctl, "run", "--lock", "sh", "-c", "while :; do :; done"]).kill)
+writer = perl("writer", """use threads; threads->create(sub {
+  my $pages = 'x'; $pages x= 8e7; while (1) { ++vec $pages, 4000 * $_, 8 for 0 .. 19999 } })->join""")
+until(lambda: shown(writer).get("cpu_ms", 0) > 500, processes)
+set_stay("off")
+def moves(): return [line for line in open(os.environ["OMIG_DIR"] + "/homed.log") if f" moved {writer.pid} " in line]
+until(moves, lambda: why(writer))
+assert 8e7 < json.loads("{" + moves()[0].split("{")[1])["bytes"] < 1e8, moves()
+)py"),
+            "");
+}
+
+TEST(SlowAway, AForkServersWorkerOpensASemaphoreWhereItIs) {
+  Lab lab(2);
+  EXPECT_EQ(output_of(lab, kScripts + R"py(
+import multiprocessing
+semaphore = multiprocessing.get_context("spawn").Semaphore(0)
+server = subprocess.Popen(["/usr/bin/python3", "-uc", """import ctypes, os, sys
+if os.fork(): sys.exit(os.wait()[1])
+print(os.getpid())
+libc = ctypes.CDLL(None)
+libc.sem_open.restype = ctypes.POINTER(ctypes.c_int)
+libc.sem_post(libc.sem_open(input().encode(), 0))
+sys.stdin.read()"""], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+worker = int(server.stdout.readline())
+until(lambda: homed({"op": "migrate", "pid": worker, "to": "node2"})["ok"], processes)
+print(semaphore._semlock.name, file=server.stdin, flush=True)
+semaphore.acquire()
+homed({"op": "why", "pid": worker})
+assert processes()[worker]["moves"] == 1, processes()[worker]
+server.communicate()
+)py"),
+            "");
+}
+
 // Its home is busier than the node on which it is alone.
 TEST(SlowAway, ALaggingGuestReturnsToABusyHomeAndKeepsItsSiblingsThere) {
   Lab lab(2, {"--balance", "--cpu", "40", "--delay", "0.5"});

@@ -122,6 +122,19 @@ TEST_F(OnlookerTest, AnswersInOrder) {
   EXPECT_TRUE(log_.empty()) << log_.front();
 }
 
+TEST_F(OnlookerTest, AnswersMoreThanItsSheetHolds) {
+  Anchor anchor;
+  anchor.moves = 7;
+  const Sleeper away([&] {
+    constexpr int kFlags = MAP_PRIVATE | MAP_ANONYMOUS | MAP_FIXED;
+    new (mmap(reinterpret_cast<void*>(kAnchorAddress), kPageSize, PROT_READ | PROT_WRITE, kFlags, -1, 0)) Anchor(anchor);
+  });
+  const auto answers = ask(std::vector<Question>(2500, {Look::anchor, away.pid()}));
+  const auto is_right = [](const Answer& each) { return anchor_in(each).value_or(Anchor()).moves == 7; };
+  EXPECT_EQ(std::ranges::count_if(answers, is_right), 2500);
+  EXPECT_TRUE(log_.empty()) << log_.front();
+}
+
 TEST_F(OnlookerTest, FindsTheAnchor) {
   const Sleeper away([] {
     void* const page = reinterpret_cast<void*>(kAnchorAddress);

@@ -3,9 +3,11 @@
 #include <fcntl.h>
 #include <gtest/gtest.h>
 #include <sys/sysmacros.h>
+#include <sys/wait.h>
 #include <unistd.h>
 
 #include <algorithm>
+#include <csignal>
 #include <filesystem>
 #include <thread>
 
@@ -18,6 +20,31 @@ namespace {
 
 namespace fs = std::filesystem;
 using test::TemporaryDirectory;
+
+TEST(OsKernelFiles, AKeptFileFollowsItsTaskToTheEnd) {
+  KernelFileCache cache;
+  const pid_t child = fork();
+  if (child == 0) _exit(raise(SIGSTOP));
+  siginfo_t info{};
+  waitid(P_PID, child, &info, WSTOPPED);
+  const size_t descriptors = list_numbers("/proc/self/fd").size();
+  EXPECT_EQ(read_raw_stat(child).value_or(ProcStat()).state, 'T');
+  EXPECT_EQ(list_numbers("/proc/self/fd").size(), descriptors + 1);
+  kill(child, SIGKILL);
+  waitid(P_PID, child, &info, WEXITED | WNOWAIT);
+  EXPECT_EQ(read_raw_stat(child).value_or(ProcStat()).state, 'Z');
+  waitpid(child, nullptr, 0);
+  EXPECT_FALSE(read_raw_stat(child));
+  EXPECT_EQ(list_numbers("/proc/self/fd").size(), descriptors);
+}
+
+TEST(OsKernelFiles, ManyFilesTakeFewDescriptors) {
+  KernelFileCache cache;
+  const size_t descriptors = list_numbers("/proc/self/fd").size();
+  for (std::string path = "/proc/version"; path.size() < 1000; path.insert(0, "/"))
+    ASSERT_EQ(read_kernel_file(path), read_file(path));
+  EXPECT_LE(list_numbers("/proc/self/fd").size(), descriptors + 256);
+}
 
 TEST(OsFile, ReadsNoMoreThanTheLimit) {
   const TemporaryDirectory dir;

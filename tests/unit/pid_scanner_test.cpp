@@ -34,7 +34,8 @@ class PidScannerTest : public testing::Test {
 
   std::vector<pid_t> scan_after(i64 ms) {
     now_ms_ += ms;
-    return scanner_.due(now_ms_, [&](pid_t pid) { return std::ranges::count(children_, pid) == 0; });
+    return scanner_.due(
+        now_ms_, [&](pid_t pid) { return std::ranges::count(children_, pid) == 0; }, expects_own_);
   }
 
   bool is_due_after(i64 ms, pid_t pid) { return std::ranges::count(scan_after(ms), pid) == 1; }
@@ -48,12 +49,25 @@ class PidScannerTest : public testing::Test {
   PidScanner scanner_;
   std::vector<pid_t> children_;
   i64 now_ms_ = 1;
+  bool expects_own_ = true;
 };
 
 TEST_F(PidScannerTest, FindsANewProcessAtTheNextScan) {
   for (int i = 0; i < 3; ++i) EXPECT_TRUE(scan_after(1).empty());
   const pid_t child = start_stopped_child();
   EXPECT_EQ(scan_after(1), std::vector{child});
+}
+
+TEST_F(PidScannerTest, ANewProcessWaitsWhileNoneOfOursIsExpected) {
+  expects_own_ = false;
+  for (int i = 0; i < 3; ++i) scan_after(1);
+  const pid_t stranger = start_stopped_child();
+  EXPECT_FALSE(is_due_after(1, stranger));
+  EXPECT_TRUE(is_due_after(PidScanner::kRecheck_ms, stranger));
+  const pid_t child = start_stopped_child();
+  EXPECT_FALSE(is_due_after(1, child));
+  expects_own_ = true;  // Its parent's announcement has come just too late for that scan.
+  EXPECT_TRUE(is_due_after(1, child));
 }
 
 TEST_F(PidScannerTest, ExaminesIdleProcessesInTurn) {

@@ -231,6 +231,27 @@ def search():
         for step in ("call('open', None, 0)", "call('open', b'd/x', os.O_TMPFILE)", "os.chdir('d'), probe('f')"):
             self.once("search()", step)
 
+    def test_real_paths_are_seldom_trapped_and_follow_changes(self) -> None:
+        for name in ("ab", "abc", "b"):
+            Path("d", name).touch()
+        Path("d/a").symlink_to("b")
+        self.once("def real(name): return libc.realpath(f'{top}/d/{name}'.encode(), resolved), ctypes.get_errno()")
+        everything = "[real(name) for name in ('ab', 'abc', 'b', 'a', 'abcd', 'ab/', 'ab/.', 'c', 'e', '') * 4]"
+        self.once(everything, everything, "libc.realpath(None, resolved)")
+        self.assertLess(self.traps_for("for _ in range(2000): real('ab'), real('b')"), 1000)
+        for change in (lambda: os.rename("d/a", "d/ab"), lambda: os.unlink("d/b"),
+                       lambda: (os.rename("d", "other"), os.symlink("other", "d"))):
+            change()
+            self.once(everything)
+
+    def test_a_real_path_that_is_polled_goes(self) -> None:
+        self.away.run("out = os.open('ready', os.O_WRONLY | os.O_CREAT)", "path = f'{top}/d/f'.encode()")
+        self.away.send("[probe(f'{top}/d/f') for _ in range(9)], os.write(out, b'x')",
+                       "while libc.realpath(path, resolved): pass", "ctypes.get_errno()")
+        until(lambda: os.path.getsize("ready") > 0)
+        os.unlink("d/f")
+        self.assertEqual(self.away.receive()[-1], "2")
+
     def test_a_file_that_it_makes_is_found_and_has_its_mode(self) -> None:
         self.once("own = f'd/{os.getpid()}'", "search()", "os.close(os.open(own, os.O_CREAT, 0o500))",
                   "os.stat(own).st_mode")

@@ -6,7 +6,7 @@ import signal
 import unittest
 from pathlib import Path
 
-from workers import SETTLED, Case, Worker
+from workers import SETTLED, Case, Worker, until
 
 MIB = 1 << 20
 MAP = "f = open('big', 'rb'); m = mmap.mmap(f.fileno(), 0, mmap.MAP_PRIVATE, 3); f.close()"
@@ -52,6 +52,19 @@ class Paging(Case):
             f.seek(5 * MIB)
             f.write(b"later")
         self.assertEqual(self.once("m[0], m[5 << 20:][:5]"), ["(1, b'later')"])
+
+    def test_home_lets_go_of_unmapped_files_whatever_their_protection(self):
+        def is_held(name):
+            return f"/{name}\n" in Path(f"/proc/{self.away.pid}/maps").read_text()
+
+        protections = {"first": 1, "writable": 3, "last": 1}
+        for name, protection in protections.items():
+            Path(name).write_bytes(name.encode() * 2000)
+            self.once(f"with open('{name}') as f: {name} = mmap.mmap(f.fileno(), 0, mmap.MAP_PRIVATE, {protection})")
+        for name in protections:
+            self.assertTrue(is_held(name))
+            self.once(f"{name}.close()")
+            until(lambda name=name: not is_held(name))
 
     def test_a_child_reads_what_its_parent_has_unmapped(self):
         self.once(MAP, "r, w = os.pipe(); child = os.fork()\nif not child: os.read(r, 1); os._exit(m[5 << 20])",
