@@ -359,8 +359,7 @@ awaitable<MoveResult> Moves::depart(pid_t pid, cluster::NodeEntry target, cluste
   const u64 bytes = rss_bytes_of(pid);
   Json order = depart_order(pid, target, job, d_);
   if (target.checks_keyed_digests) order["digest_secret"] = d_.credentials.digest_secret(who.uid);
-  order["freeze_at_once"] = freezes_at_once(pid);
-  order["freeze_on_retry"] = is_worker_in_queue(pid, 512 << 20);
+  allow_pauses(pid, &order);
   if (!borrowed.is_null()) order["borrowed"] = std::move(borrowed);
   for (;;) {
     const Expected<Json> answer = co_await d_.movers.ask(user, order, move_timeout(bytes));

@@ -66,7 +66,7 @@ class Moves {
   void note_unfit(const VisitorKey& key, cluster::UnfitFor whom, u32 target);
 
   std::optional<u64> room_to_grow(const VisitorKey& key) const;
-  bool freezes_at_once(pid_t pid) const;
+  void allow_pauses(pid_t pid, Json* order) const;
   bool is_worker_in_queue(pid_t pid, u64 most_bytes) const;
 
   Daemon& d_;

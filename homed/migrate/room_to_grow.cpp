@@ -7,16 +7,16 @@
 namespace omig {
 namespace {
 
+constexpr u64 kMostFrozenBytes = 256 << 20;
+
 // Returns true if the scheduler is moving a process that computes while others fill the CPUs. They use its time while
 // it stands still. Rounds would send a compressor's memory four times, with a CPU that the sender shares with them all.
 bool leaves_queue(Daemon& d, const auto& process) {
-  constexpr u64 kMostBytes = 256 << 20;
   constexpr double kComputes = 0.9;
   double others = -process.meter.demand();
   for (const auto& [key, each] : d.visitors.all()) others += each.meter.demand();
   for (const auto& [pid, each] : d.processes.all()) others += each.where == Where::home ? each.meter.demand() : 0;
-  return d.on_their_way > 0 && process.rss_bytes <= kMostBytes && process.meter.demand() >= kComputes &&
-         !cluster::has_free_cpu(others, 1, d.config.cpus);
+  return d.on_their_way > 0 && process.meter.demand() >= kComputes && !cluster::has_free_cpu(others, 1, d.config.cpus);
 }
 
 }  // namespace
@@ -33,10 +33,13 @@ bool Moves::is_worker_in_queue(pid_t pid, u64 most_bytes) const {
 }
 
 // Somebody may be waiting for an answer on a socket.
-bool Moves::freezes_at_once(pid_t pid) const {
+void Moves::allow_pauses(pid_t pid, Json* order) const {
   const auto found = d_.processes.all().find(pid);
-  return is_worker_in_queue(pid, 64 << 20) ||
-         (found != d_.processes.all().end() && leaves_queue(d_, found->second) && !has_own_socket(pid));
+  const bool is_queued = found != d_.processes.all().end() && leaves_queue(d_, found->second);
+  (*order)["leaves_queue"] = is_queued;
+  (*order)["freeze_at_once"] = is_worker_in_queue(pid, 64 << 20) ||
+                               (is_queued && found->second.rss_bytes <= kMostFrozenBytes && !has_own_socket(pid));
+  (*order)["freeze_on_retry"] = is_worker_in_queue(pid, 512 << 20);
 }
 
 // Returns nothing for a process that is on another node. A guest that is frozen at once is gone soonest, because no
@@ -47,7 +50,9 @@ std::optional<u64> Moves::room_to_grow(const VisitorKey& key) const {
   const auto guest = d_.visitors.all().find(key);
   if (guest == d_.visitors.all().end()) return std::nullopt;
   constexpr double kTalks_per_s = 20;  // A guest that waits for its home so often may be answering somebody.
-  if (leaves_queue(d_, guest->second) && guest->second.calls_per_s < kTalks_per_s) return 0;
+  if (leaves_queue(d_, guest->second) && guest->second.rss_bytes <= kMostFrozenBytes &&
+      guest->second.calls_per_s < kTalks_per_s)
+    return 0;
   const Limits& limits = d_.settings.limits;
   if (limits.grace != 0 && guest->second.cpu_ms_at_notice) return 0;
   if (deadline_ms_) {

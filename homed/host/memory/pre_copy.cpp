@@ -58,7 +58,7 @@ class PreCopy::Round {
     const u64 rss = process != nullptr ? rss_bytes(pid_) : 0;
     const u64 step = std::bit_floor(std::clamp(
         process != nullptr ? std::min(process->may_grow_bytes / 16, rss / 8) : kMostStep, kLeastStep, kMostStep));
-    bool has_looked = process == nullptr || !is_first || !owner_.tracks_writes();
+    bool has_looked = process == nullptr || !owner_.tracks_writes();
     if (!mem_) return End::unreadable;
     for (const Range& area : areas) {
       // In steps, because what is marked too early is written again before it is sent.
@@ -160,8 +160,8 @@ bool PreCopy::is_needed(u64 address, std::span<const u8> page) {
   return digests_.exchange(address, digests_.of(page));
 }
 
-bool PreCopy::send_early(pid_t pid, const Ranges& part, PageTarget& target) {
-  const Round::End end = Round(*this, pid, target).run(part, true);
+bool PreCopy::send_early(const Running& process, const Ranges& part, PageTarget& target) {
+  const Round::End end = Round(*this, process.pid, target).run(part, true, &process, ~u64{0});
   if (end == Round::End::complete) sent_early_ = part;
   return end != Round::End::target_failed && target.sync();
 }
@@ -199,7 +199,8 @@ bool PreCopy::send_rounds(const Running& process, PageTarget& target) {
     const u64 left = written_bytes(process.pid, areas_);
     const double share = static_cast<double>(left) / static_cast<double>(std::max(round.sent_bytes(), kPageSize));
     const Milliseconds pause = (std::chrono::steady_clock::now() - began) * share;
-    if (left <= kNotWorthARound || pause <= kShortPause) break;
+    if (left <= kNotWorthARound || pause <= (process.throttle.is_strict() ? Throttle::kLongestPause : kShortPause))
+      break;
     if (share <= 0.6 || number == 0) continue;
     if (pause <= kBearablePause) break;
     if (process.throttle.has_started())

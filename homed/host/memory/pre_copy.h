@@ -33,7 +33,7 @@ class PreCopy {
     u64 may_grow_bytes = 0;  // The rounds end if it grows by more.
   };
   // These return false if the target has failed. The first sends a part of the areas once, before all rounds.
-  bool send_early(pid_t pid, const Ranges& part, PageTarget& target);
+  bool send_early(const Running& process, const Ranges& part, PageTarget& target);
   bool send_rounds(const Running& process, PageTarget& target);
   // The process is frozen. Afterwards copy() tells what the target has.
   bool finish(pid_t pid, PageTarget& target, bool has_untracked_writes);

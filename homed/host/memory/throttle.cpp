@@ -9,7 +9,7 @@
 
 namespace omig::host {
 
-u64 Throttle::faults() const { return faults_in(read_file(proc_file(pid_, "stat"))).minor_faults; }
+u64 Throttle::faults() const { return read_raw_stat(pid_).value_or(ProcStat()).minor_faults; }
 
 void Throttle::start() {
   has_started_ = true;
@@ -18,6 +18,11 @@ void Throttle::start() {
     thread_ = std::jthread([this](const std::stop_token& stop) { run(stop); });
   } catch (const std::system_error&) {  // Without a thread the rounds stay long, and the pre-copy gives up.
   }
+}
+
+void Throttle::start_strictly() {
+  is_strict_ = true;
+  start();
 }
 
 void Throttle::begin_round() {
@@ -30,17 +35,23 @@ void Throttle::begin_round() {
 void Throttle::run(const std::stop_token& stop) {
   using Clock = std::chrono::steady_clock;
   constexpr std::chrono::milliseconds kUsualPause{15};
-  constexpr std::chrono::milliseconds kLongestPause{240};
-  constexpr std::chrono::microseconds kLookEvery{200};
+  // A page takes at least a microsecond to fault on or to send, and each look takes CPU time from the sender.
+  const auto sleep_for_pages = [](u64 pages) {
+    std::this_thread::sleep_for(std::chrono::microseconds(std::clamp<u64>(pages, 200, 2'000)));
+  };
+  KernelFileCache files;
   std::chrono::milliseconds limit = kUsualPause;
   u64 excess_before = 0;
-  for (; !stop.stop_requested(); std::this_thread::sleep_for(kLookEvery)) {
-    if (faults() <= allowed_faults_) continue;
-    const Clock::time_point until = Clock::now() + limit;
+  for (u64 spare = 0; !stop.stop_requested(); sleep_for_pages(spare)) {
+    const u64 allowed = allowed_faults_;
+    spare = allowed - std::min(allowed, faults());
+    if (spare > 0) continue;
+    const Clock::time_point until = Clock::now() + (is_strict_ ? kLongestPause : limit);
     if (!process_.pause()) return;
     const u64 so_far = faults();
-    while (so_far > allowed_faults_ && Clock::now() < until && !stop.stop_requested())
-      std::this_thread::sleep_for(kLookEvery);
+    const u64 wanted = so_far + (is_strict_ ? 256 : 1);  // Each pause costs as much as sending a hundred pages.
+    for (u64 now = 0; wanted > (now = allowed_faults_) && Clock::now() < until && !stop.stop_requested();)
+      sleep_for_pages(kShrinkBy * (wanted - now));
     const u64 excess = so_far - std::min<u64>(so_far, allowed_faults_);
     limit = std::clamp(excess > excess_before ? 2 * limit : limit / 2, kUsualPause, kLongestPause);
     excess_before = excess;

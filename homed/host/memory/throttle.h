@@ -8,6 +8,7 @@
 #include <sys/types.h>
 
 #include <atomic>
+#include <chrono>
 #include <thread>
 
 #include "lib/base/types.h"
@@ -25,23 +26,29 @@ class Pausable {
 
 class Throttle {
  public:
+  static constexpr std::chrono::milliseconds kLongestPause{240};
+
   Throttle(Pausable& process, pid_t pid) : process_(process), pid_(pid) {}
 
   // From now on the process is slowed, until this object is destroyed.
   void start();
+  // The same for a process in a queue, whose CPU time others use. It may write hardly anything, but still takes
+  // signals.
+  void start_strictly();
+  bool is_strict() const { return is_strict_; }
   bool has_started() const { return has_started_; }
   void begin_round();
-  void note_sent(u64 bytes) { allowed_faults_ += bytes / kPageSize / kShrinkBy; }
+  void note_sent(u64 bytes) { allowed_faults_ += bytes / kPageSize / (is_strict_ ? kStrictlyBy : kShrinkBy); }
 
  private:
-  static constexpr u64 kShrinkBy = 3;
+  static constexpr u64 kShrinkBy = 3, kStrictlyBy = 16;
 
   u64 faults() const;
   void run(const std::stop_token& stop);
 
   Pausable& process_;
   const pid_t pid_;
-  bool has_started_ = false;
+  bool has_started_ = false, is_strict_ = false;
   std::atomic<u64> allowed_faults_ = 0;
   std::jthread thread_;
 };

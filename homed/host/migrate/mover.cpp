@@ -44,6 +44,7 @@ Expected<DepartOptions> parse_order(const Json& order, DepartOptions options) {
   options.multipath = field(order, "multipath", false);
   options.remote.may_grow_bytes = field<u64>(order, "may_grow", 0);
   options.remote.freezes_at_once = field(order, "freeze_at_once", false);
+  options.remote.leaves_queue = field(order, "leaves_queue", false);
   options.freezes_on_retry = field(order, "freeze_on_retry", false);
   return options;
 }

@@ -291,29 +291,30 @@ Expected<> RemoteDestination::send_ahead(MoveSource& source, PageStatistics* sen
   if (*tracker && (stream_ || !(*tracker)->areas.empty()))
     ahead_.emplace(areas_of(prepared_), std::move(**tracker), sent);
   if (ahead_) ahead_->note_shared(areas_of(family_.shared));
+  Throttle throttle(source, source.pid());
+  const PreCopy::Running running{source.pid(), throttle, options_.may_grow_bytes};
+  if (options_.leaves_queue && ahead_ && !is_frozen) throttle.start_strictly();
   if (turn_)
-    if (auto joined = join_relatives(source.pid()); !joined) return joined;
+    if (auto joined = join_relatives(running); !joined) return joined;
   if (is_frozen) {  // The last round is then the only one.
     frozen_ms_ = ms_since(began);
     return {};
   }
   RunTarget runs = runs_of(0);  // A host of the first release has no stream.
   PageTarget& target = stream_ ? static_cast<PageTarget&>(*stream_) : runs;
-  Throttle throttle(source, source.pid());
-  const bool went = ahead_ ? ahead_->send_rounds({source.pid(), throttle, options_.may_grow_bytes}, target)
-                           : !stream_ || stream_->sync();
+  const bool went = ahead_ ? ahead_->send_rounds(running, target) : !stream_ || stream_->sync();
   if (!round_) return round_;
   if (!went || (!stream_ && !end_runs({}))) return failure(why_sending_failed(broke_off()));
   return prepared_.empty() ? Expected<>() : receive_acknowledgements(kStepTimeout);
 }
 
 // This is the source's part of relatives.h.
-Expected<> RemoteDestination::join_relatives(pid_t pid) {
+Expected<> RemoteDestination::join_relatives(const PreCopy::Running& process) {
   if (!ahead_ || !stream_ || !send_digest_key(peer_, *ahead_)) return failure(broke_off());
   const Expected<nlohmann::json> answer = receive_answer(kStepTimeout);
   if (!answer) return failure(answer.error());
   const bool is_done = field(*answer, "wants_shared", false)
-                           ? ahead_->send_early(pid, inheritable(family_.shared, prepared_), *stream_)
+                           ? ahead_->send_early(process, inheritable(family_.shared, prepared_), *stream_)
                            : receive_digests(peer_, *ahead_);
   turn_.reset();
   if (!round_) return round_;

@@ -29,6 +29,7 @@ struct RemoteOptions {
   u64 may_grow_bytes = 0;                 // A process that grows by more while its memory is sent ahead is frozen.
   RingPool* rings = nullptr;              // Without it, pages are sent by plain system calls.
   ConnectionPool* connections = nullptr;  // Without it, the connection is closed after the move.
+  bool leaves_queue = false;              // Others use the CPU time that it loses meanwhile.
   bool freezes_at_once = false;           // It does not run while its memory is sent.
 };
 
@@ -54,7 +55,7 @@ class RemoteDestination final : public MoveDestination {
   Expected<> check_missing_files(std::span<const image::File> files, std::span<const image::Vma> vmas) const;
   Expected<> probe_link_port() const;
   Expected<> send_ahead(MoveSource& source, PageStatistics* sent);
-  Expected<> join_relatives(pid_t pid);
+  Expected<> join_relatives(const PreCopy::Running& process);
   bool end_ahead(pid_t pid, const Snapshot& snapshot);
   bool send_memory(pid_t pid, const Snapshot& snapshot, PageStatistics* sent);
 
