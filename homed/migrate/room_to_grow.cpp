@@ -35,10 +35,10 @@ bool Moves::is_worker_in_queue(pid_t pid, u64 most_bytes) const {
 // Somebody may be waiting for an answer on a socket.
 void Moves::allow_pauses(pid_t pid, Json* order) const {
   const auto found = d_.processes.all().find(pid);
-  const bool is_queued = found != d_.processes.all().end() && leaves_queue(d_, found->second);
+  const bool is_queued = found != d_.processes.all().end() && leaves_queue(d_, found->second) && !has_own_socket(pid);
   (*order)["leaves_queue"] = is_queued;
-  (*order)["freeze_at_once"] = is_worker_in_queue(pid, 64 << 20) ||
-                               (is_queued && found->second.rss_bytes <= kMostFrozenBytes && !has_own_socket(pid));
+  (*order)["freeze_at_once"] =
+      is_worker_in_queue(pid, 64 << 20) || (is_queued && found->second.rss_bytes <= kMostFrozenBytes);
   (*order)["freeze_on_retry"] = is_worker_in_queue(pid, 512 << 20);
 }
 

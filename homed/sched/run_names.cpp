@@ -32,7 +32,7 @@ std::string name_of_run(std::string executable, pid_t pid, const Process* proces
   return name;
 }
 
-// The history is stored, and a command line may hold a secret. So few bits of it tell nothing.
+// The history is stored, and a command line may hold a secret. So only 16 bits of its hash are kept.
 std::string name_of_variant(const std::string& name, std::string command) {
   std::erase_if(command, [](char c) { return c >= '0' && c <= '9'; });
   return fmt::format("#{:04x} {}", static_cast<u16>(std::hash<std::string>()(command)), name);

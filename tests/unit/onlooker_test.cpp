@@ -127,7 +127,9 @@ TEST_F(OnlookerTest, AnswersMoreThanItsSheetHolds) {
   anchor.moves = 7;
   const Sleeper away([&] {
     constexpr int kFlags = MAP_PRIVATE | MAP_ANONYMOUS | MAP_FIXED;
-    new (mmap(reinterpret_cast<void*>(kAnchorAddress), kPageSize, PROT_READ | PROT_WRITE, kFlags, -1, 0)) Anchor(anchor);
+    void* const page = mmap(reinterpret_cast<void*>(kAnchorAddress), kPageSize, PROT_READ | PROT_WRITE, kFlags, -1, 0);
+    if (page != MAP_FAILED) new (page) Anchor(anchor);
+    return page != MAP_FAILED;
   });
   const auto answers = ask(std::vector<Question>(2500, {Look::anchor, away.pid()}));
   const auto is_right = [](const Answer& each) { return anchor_in(each).value_or(Anchor()).moves == 7; };
@@ -193,8 +195,8 @@ TEST_F(OnlookerTest, LongAnswersComeWhole) {
 TEST_F(OnlookerTest, HoldsNothingOfHomeds) {
   const Sleeper other;
   ask({{Look::engine, other.pid()}});
-  // Three times /dev/null, the call and the sheet.
-  EXPECT_EQ(list_numbers("/proc/" + std::to_string(onlooker_.pid()) + "/fd").size(), 5u);
+  // Three times /dev/null, and the call. The sheet is a mapping.
+  EXPECT_EQ(list_numbers("/proc/" + std::to_string(onlooker_.pid()) + "/fd").size(), 4u);
 }
 
 TEST_F(OnlookerTest, IsReplacedWhenItIsKilled) {
