@@ -52,6 +52,15 @@ bool waits_for_new_children(Daemon& d, const Visitor& v) {
   });
 }
 
+// A guest goes on growing while it travels, and the target's kernel would kill it before it could leave again.
+bool would_outgrow_target(Daemon& d, const VisitorKey& key, u32 target_id) {
+  constexpr double kHorizon_s = 10;
+  const auto guest = d.visitors.all().find(key);
+  const cluster::Seen* const target = d.window.find(target_id);
+  if (guest == d.visitors.all().end() || target == nullptr || target->entry.total_bytes == 0) return false;
+  return guest->second.rss_bytes + static_cast<u64>(kHorizon_s * guest->second.growth_per_s) > target->entry.free_bytes;
+}
+
 const char* text_of(Stay::Reason reason) {
   return reason == Stay::Reason::calls         ? "made system calls"
          : reason == Stay::Reason::checkpoints ? "needed checkpoints"
@@ -368,7 +377,7 @@ void Scheduler::decide() {
       key.home = home->entry.name;
     }
     // Those that it is not the turn of are chosen anew later.
-    if (!has_turn(d_, decision.rss_bytes)) continue;
+    if (!has_turn(d_, decision.rss_bytes) || would_outgrow_target(d_, key, decision.target_id)) continue;
     const auto name = [&](u32 id) { return node_name(d_, id); };
     spawn(d_, fmt::format("moving {} of {}", key.pid, key.home),
           carry_out(decision, key, record_of(d_, decision, key, "push", cluster::reason_of(decision, state, name)),

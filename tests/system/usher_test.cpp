@@ -62,11 +62,11 @@ print("kept 700 MiB")
 
 class Ushering : public testing::Test {
  protected:
-  Outcome run_hog(Lab& lab) {
+  Outcome run_hog(Lab& lab, const std::string& prelude = "") {
     write_file(memory_.path() / "cgroup.procs", std::to_string(lab.homed(1)));
     const std::string join = fmt::format("echo $$ >{}/cgroup.procs && exec python3 -c \"$0\"", memory_.path().string());
     // Only memory is a reason to move what is said to wait for input and output.
-    return run({.words = lab.on_node(1, {"bash", "-c", join, kHog}), .environment = {{"OMIG_JOB", "free,kind=io"}}},
+    return run({.words = lab.on_node(1, {"bash", "-c", join, prelude + kHog}), .environment = {{"OMIG_JOB", "free,kind=io"}}},
                milliseconds(120'000));
   }
   LimitedMemory memory_;
@@ -94,6 +94,16 @@ TEST_F(Ushering, OverASlowNetworkItStandsStillInTime) {
   if (!lab.has_namespaces()) GTEST_SKIP() << "needs links with a rate: the lab has no namespaces here (not root)";
   const Outcome outcome = run_hog(lab);
   EXPECT_EQ(outcome.out, "kept 700 MiB\n") << outcome.describe() << outcome.err << lab.logs();
+}
+
+// It would fit into its home when the scheduler first looks, but no longer when it has arrived.
+TEST_F(Ushering, AGrowingGuestIsNotDrawnToAHomeThatItWouldOutgrow) {
+  if (memory_.path().empty()) GTEST_SKIP() << "no memory cgroup can be made here (root, and the memory controller)";
+  Lab lab(2, {"--balance"});
+  const Outcome outcome = run_hog(
+      lab, "import os; assert os.system(f'" + omctl_path().string() + " migrate {os.getpid()} node2 >&2') == 0");
+  EXPECT_EQ(outcome.out, "kept 700 MiB\n") << outcome.describe() << outcome.err << lab.logs();
+  EXPECT_EQ(lab.omctl(2, {"log", "--json"}).out, "");
 }
 
 // The other half: the limit is real.
