@@ -56,7 +56,7 @@ constexpr Row kRows[] = {
               special(324, "membarrier", never, {}, "Local; the host takes note of the global registration."))),
     come_home(325, "mlock2", kLocked),
     come_home(329, "pkey_mprotect", kKeys),
-    come_home(330, "pkey_alloc", kKeys),
+    by(Handler::pkey_alloc, special(330, "pkey_alloc", never, {}, "At home if the key is to allow no access, as V8 asks at its start. Else it comes home.")),
     come_home(331, "pkey_free", kKeys),
     come_home(440, "process_madvise", "One process advises on another's memory: both must be at home."),
     come_home(447, "memfd_secret", "Its pages cannot be carried."),

@@ -90,6 +90,7 @@ enum class Handler : u8 {
   limit,
   madvise,
   mbind,
+  pkey_alloc,
   membarrier,
   mmap,
   msync,

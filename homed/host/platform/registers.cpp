@@ -110,6 +110,15 @@ bool convert_xsave(image::Thread* thread, const XsaveLayout& from, const XsaveLa
   return is_whole;
 }
 
+u32 key_rights_of(pid_t tid, const XsaveLayout& here) {
+  constexpr u32 kPkru = 9, kDefaultRights = 0x55555554;
+  if (!here.contains(kPkru)) return kDefaultRights;
+  image::Thread thread;
+  const bool is_in_use =
+      capture_thread(tid, &thread) && (load_at<u64>(thread.xsave, image::kXsaveInUseAt) >> kPkru & 1) != 0;
+  return is_in_use ? load_at<u32>(thread.xsave, here.at(kPkru)) : 0;
+}
+
 // XSAVE writes every component that is asked for. XSAVEC packs them, and leaves out the bytes of those not in use.
 bool loader_has_room(LoaderSaves how, const XsaveLayout& home, const XsaveLayout& here) {
   constexpr std::array<u32, 6> kSaved{2, 3, 5, 6, 7, 19};  // glibc's STATE_SAVE_MASK

@@ -18,6 +18,10 @@ using XsaveLayout = std::map<u32, u32>;
 // lacks has held something, which is then lost.
 bool convert_xsave(image::Thread* thread, const XsaveLayout& from, const XsaveLayout& to);
 
+// Returns a stopped thread's PKRU, which has two bits of rights for each protection key. A processor without that
+// register has the kernel's default, which the thread gets when it moves to one with it.
+u32 key_rights_of(pid_t tid, const XsaveLayout& here);
+
 // How glibc's dynamic loader saves the registers while it binds a symbol.
 enum class LoaderSaves { fxsave, xsave, xsavec };
 // The loader has measured the room for that at the program's start. Returns true if `here` writes no further.

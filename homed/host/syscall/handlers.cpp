@@ -49,6 +49,7 @@ Handlers handlers_of(syscalls::Handler handler) {
     case Handler::msync: return {[](Request&) { return Verdict::run_here(); }};
     case Handler::open: return {handlers::open, handlers::after_open};
     case Handler::open_other: return {handlers::open, handlers::after_open};
+    case Handler::pkey_alloc: return {handlers::pkey_alloc};
     case Handler::prctl: return {handlers::prctl};
     case Handler::read: return {nullptr, handlers::read_the_rest};
     case Handler::restart: return {handlers::restart};
@@ -61,6 +62,18 @@ Handlers handlers_of(syscalls::Handler handler) {
     case Handler::write: return {handlers::write_in_pieces};
   }
   return {};
+}
+
+void resume_behind_call(GuestThread& thread, const char* reason_to_go_home) {
+  run_on_tracer(thread, [&] {
+    if (user_regs_struct regs{}; reason_to_go_home != nullptr && get_registers(thread.tid, &regs)) {
+      rewind_call(&regs);
+      if (set_registers(thread.tid, regs)) execute_at_home(thread, reason_to_go_home);
+      return;
+    }
+    thread.interrupt();  // The stop may also have been for a freeze, or for job control.
+    thread.resume();
+  });
 }
 
 Verdict dispatch(Request& request) {

@@ -31,6 +31,7 @@ Verdict pass_mapping_gate(Request& request);
 Verdict madvise(Request& request);
 Verdict mbind(Request& request);
 Verdict membarrier(Request& request);
+Verdict pkey_alloc(Request& request);
 
 // file_calls.cpp
 Verdict guard_descriptor(Request& request);

@@ -8,6 +8,8 @@
 
 #include "homed/host/coherence/copy_checks.h"
 #include "homed/host/memory/advice.h"
+#include "homed/host/platform/messages.h"
+#include "homed/host/platform/registers.h"
 #include "homed/host/process/home_room.h"
 #include "homed/host/store/paged_files.h"
 #include "homed/host/syscall/cached_calls.h"
@@ -315,6 +317,25 @@ Verdict membarrier(Request& request) {
 // OpenBLAS calls this for each buffer without naming a node.
 Verdict mbind(Request& request) {
   return request.args[3] == 0 || request.args[4] <= 1 ? Verdict::run_here() : Verdict::go_home("it needs mbind");
+}
+
+// A key belongs to home's address space, and matters only once pkey_mprotect has brought the process there. The call
+// also sets the thread's rights for the key, so it can be made away if those are right already.
+Verdict pkey_alloc(Request& request) {
+  static constexpr const char* kReason = "it needs pkey_alloc";
+  if (request.args[1] != PKEY_DISABLE_ACCESS || protection_interval(request.guest()).count() != 0)
+    return Verdict::go_home(kReason);
+  if (!request.may_block) return Verdict::needs_worker();
+  const long key = request.home.call(SYS_pkey_alloc, {request.args[0], request.args[1]});
+  Verdict verdict = Verdict::answer(key);
+  if (constexpr long kKeys = 16; key < 0 || key >= kKeys) return verdict;
+  verdict.afterwards = [key, thread = request.thread.shared_from_this()] {
+    u32 rights = 0;
+    run_on_tracer(*thread, [&] { rights = key_rights_of(thread->tid, Platform::here().xsave) >> 2 * key & 3; });
+    if (rights != PKEY_DISABLE_ACCESS) thread->deputy.call(SYS_pkey_free, {key});
+    resume_behind_call(*thread, rights == PKEY_DISABLE_ACCESS ? nullptr : kReason);
+  };
+  return verdict;
 }
 
 }  // namespace omig::host::handlers

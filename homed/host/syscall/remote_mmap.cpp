@@ -59,15 +59,7 @@ struct NewRemoteMapping {
   void finish() {
     const bool is_mapped = map_on_both_nodes();
     if (is_mapped) enter();
-    run_on_tracer(*thread, [&] {
-      if (user_regs_struct regs{}; !is_mapped && get_registers(thread->tid, &regs)) {
-        rewind_call(&regs);
-        if (set_registers(thread->tid, regs)) execute_at_home(*thread, kNeedsSharedMemory);
-        return;
-      }
-      thread->interrupt();  // The stop may also have been for a freeze, or for job control.
-      thread->resume();
-    });
+    resume_behind_call(*thread, is_mapped ? nullptr : kNeedsSharedMemory);
   }
 };
 

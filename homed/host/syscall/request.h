@@ -89,6 +89,9 @@ struct Verdict {
   static Verdict ended() { return {Kind::ended}; }
 };
 
+// Ends a Verdict::afterwards. With a reason, the answer is withdrawn and the process repeats the call at home.
+void resume_behind_call(GuestThread& thread, const char* reason_to_go_home);
+
 // What hangs on a row of the table (syscalls::Handler). Either function may be null.
 struct Handlers {
   Verdict (*before)(Request& request) = nullptr;
