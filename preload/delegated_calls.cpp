@@ -49,7 +49,9 @@ void copy(void* to, const volatile u8* from, u64 bytes) {
 
 // A call that fails to commit may then return fewer bytes, or an error, and must have left the rest of its buffer
 // alone. So an answer waits here for the commit. A thread or handler that finds this in use takes the usual way.
-u8 staged[direct::DelegationArea::kWindowBytes];  // NOLINT(modernize-avoid-c-arrays): There is no C++ library here.
+// This section comes last, so that all other variables share one page, which is all that a start has to touch.
+// NOLINTNEXTLINE(modernize-avoid-c-arrays): There is no C++ library here.
+[[gnu::section(".lbss")]] u8 staged[direct::DelegationArea::kWindowBytes];
 bool is_staging;
 
 bool copy_out(void* to, const volatile u8* from, u64 bytes, const auto& commit) {

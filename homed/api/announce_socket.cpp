@@ -13,11 +13,12 @@
 
 namespace omig::api {
 
+constexpr int kAnnouncementBatch = 64;
+
 // Reads one batch, so that a flood cannot starve the rest of homed. Returns true if an announcement cannot wait.
 bool AnnounceSocket::read_batch() {
-  constexpr int kBatch = 64;
   bool is_urgent = false;
-  for (int i = 0; i < kBatch; ++i) {
+  for (int i = 0; i < kAnnouncementBatch; ++i) {
     wire::Announcement text{.magic = 0};
     iovec io{&text, sizeof(text)};
     alignas(cmsghdr) char control[CMSG_SPACE(sizeof(ucred))];
@@ -26,8 +27,10 @@ bool AnnounceSocket::read_batch() {
     message.msg_iovlen = 1;
     message.msg_control = control;
     message.msg_controllen = sizeof(control);
-    const ssize_t got = recvmsg(socket_.native_handle(), &message, MSG_DONTWAIT | MSG_CMSG_CLOEXEC);
+    const ssize_t got =
+        recvmsg(polled_ ? polled_.get() : socket_.native_handle(), &message, MSG_DONTWAIT | MSG_CMSG_CLOEXEC);
     if (got < 0) break;
+    read_lately_ = std::min(read_lately_ + 1, kAnnouncementBatch);
     const cmsghdr* header = CMSG_FIRSTHDR(&message);
     if (got != sizeof(text) || text.magic != wire::kMagic || header == nullptr || header->cmsg_type != SCM_CREDENTIALS)
       continue;
@@ -41,7 +44,7 @@ bool AnnounceSocket::read_batch() {
   if (pending_.empty()) return false;
   d_.scan_timer.note_activity();
   d_.processes.expect_new(now_ms());
-  return is_urgent || std::ssize(pending_) >= kBatch;
+  return is_urgent || std::ssize(pending_) >= kAnnouncementBatch;
 }
 
 void AnnounceSocket::start() {
@@ -51,7 +54,19 @@ void AnnounceSocket::start() {
     setsockopt(socket_.native_handle(), SOL_SOCKET, SO_PASSCRED, &on, sizeof(on));
     socket_.bind(address);
   });
+  // The kernel queues only 10 datagrams, unless that has been raised, as systemd does.
+  has_long_queue_ = leading_integer<int>(read_file("/proc/sys/net/unix/max_dgram_qlen")) >= 4 * kAnnouncementBatch;
   spawn(d_, "announcements", receive());
+}
+
+// Asio wakes for each datagram for as long as it has the socket, even if nothing waits for it.
+void AnnounceSocket::set_polling(bool polls) {
+  if (polls && !polled_) {
+    polled_ = Fd(socket_.release());
+  } else if (!polls && polled_) {
+    socket_.assign({}, polled_.release());
+    spawn(d_, "announcements", receive());
+  }
 }
 
 awaitable<void> AnnounceSocket::receive() {
@@ -70,8 +85,12 @@ awaitable<void> AnnounceSocket::flush_when_due() {
     return static_cast<double>(process_cpu_ns(each.pid).value_or(0)) / 1e6 >= cluster::kShowsByCpu_ms;
   };
   asio::steady_timer timer(d_.io);
-  while (!pending_.empty()) {
+  while (!pending_.empty() || polled_) {
+    read_lately_ = 0;
     co_await net::pause(timer, kLook);
+    if (polled_ && read_batch()) flush();
+    set_polling(has_long_queue_ && read_lately_ >= (polled_ ? 1 : 3) && read_lately_ < kAnnouncementBatch / 2 &&
+                d_.placed_by_hand.empty());
     std::erase_if(pending_, [](const Announcer& each) { return !process_cpu_ns(each.pid); });
     if (std::ranges::any_of(pending_, computes)) flush();
   }
@@ -79,7 +98,7 @@ awaitable<void> AnnounceSocket::flush_when_due() {
 }
 
 void AnnounceSocket::flush() {
-  if (socket_.is_open()) read_batch();
+  if (file_) read_batch();
   if (pending_.empty()) return;
   for (const auto& [pid, uid] : std::exchange(pending_, {}))
     if (process_cpu_ns(pid)) handle(pid, uid);

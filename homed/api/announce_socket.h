@@ -31,13 +31,18 @@ class AnnounceSocket {
 
   awaitable<void> receive();
   bool read_batch();
+  void set_polling(bool polls);
   awaitable<void> flush_when_due();
   void handle(pid_t pid, uid_t uid);
 
   Daemon& d_;
   Starts& starts_;
   Placement& placement_;
+  // The socket is in `polled_` during a stream of starts, so that they do not each wake homed.
   asio::local::datagram_protocol::socket socket_;
+  Fd polled_;
+  bool has_long_queue_ = false;
+  int read_lately_ = 0;  // So many datagrams have come since flush_when_due() last looked.
   std::optional<SocketFile> file_;
   Turns rate_limit_;
   std::vector<Announcer> pending_;  // Parents come before their children.

@@ -12,6 +12,7 @@
 
 #include "lib/base/paths.h"
 #include "lib/base/shell_word.h"
+#include "lib/os/file.h"
 #include "tools/omctl/cmd/preload.h"
 #include "tools/omctl/lab/delay_switch.h"
 #include "tools/omctl/lab/lab_state.h"
@@ -114,6 +115,8 @@ int hold(const fs::path& dir, int id) {
     if (mount(own.c_str(), (dir / "private").c_str(), nullptr, MS_BIND, nullptr) != 0)
       return fail("cannot bind its private directory");
     if (sethostname(name.data(), name.size()) != 0) return fail("cannot set its host name");
+    // systemd sets this on a machine, but a new network namespace has the kernel's 10. homed works with either.
+    write_file_in_place("/proc/sys/net/unix/max_dgram_qlen", "512");
   }
   std::optional<DelaySwitch> delay_switch;
   if (id == kBridgeId && lab.delay_ms) {
