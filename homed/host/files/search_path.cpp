@@ -42,9 +42,8 @@ void SearchPath::note(const std::string& prefix, bool wants_entries, u64 knowled
   } else if (delegation->has_directories()) {
     return;
   }
-  for (Directory& each : directories_)
-    if (std::exchange(each.knowledge, knowledge) != knowledge && !renew(each)) each.knowledge.reset();
-  std::erase_if(directories_, [](const Directory& each) { return !each.knowledge; });
+  for (auto it = directories_.begin(); it != directories_.end();)
+    it = std::exchange(it->knowledge, knowledge) == knowledge || renew(*it) ? it + 1 : directories_.erase(it);
   std::vector<const Delegation::Directory*> all(directories_.size());
   std::ranges::transform(directories_, all.begin(), [](const Directory& each) { return &each.delegated; });
   descriptors_.delegate_directories(all, knowledge);

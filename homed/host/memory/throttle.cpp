@@ -40,20 +40,21 @@ void Throttle::run(const std::stop_token& stop) {
     std::this_thread::sleep_for(std::chrono::microseconds(std::clamp<u64>(pages, 200, 2'000)));
   };
   KernelFileCache files;
-  std::chrono::milliseconds limit = kUsualPause;
+  const std::chrono::milliseconds shortest = is_strict_ ? kLongestPause : kUsualPause;
+  std::chrono::milliseconds limit = shortest;
   u64 excess_before = 0;
   for (u64 spare = 0; !stop.stop_requested(); sleep_for_pages(spare)) {
     const u64 allowed = allowed_faults_;
     spare = allowed - std::min(allowed, faults());
     if (spare > 0) continue;
-    const Clock::time_point until = Clock::now() + (is_strict_ ? kLongestPause : limit);
+    const Clock::time_point until = Clock::now() + limit;
     if (!process_.pause()) return;
     const u64 so_far = faults();
     const u64 wanted = so_far + (is_strict_ ? 256 : 1);  // Each pause costs as much as sending a hundred pages.
     for (u64 now = 0; wanted > (now = allowed_faults_) && Clock::now() < until && !stop.stop_requested();)
       sleep_for_pages(kShrinkBy * (wanted - now));
     const u64 excess = so_far - std::min<u64>(so_far, allowed_faults_);
-    limit = std::clamp(excess > excess_before ? 2 * limit : limit / 2, kUsualPause, kLongestPause);
+    limit = std::clamp(excess > excess_before ? 2 * limit : limit / 2, shortest, kLongestPause);
     excess_before = excess;
     process_.unpause();
   }

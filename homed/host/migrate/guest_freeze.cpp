@@ -15,11 +15,15 @@ namespace {
 Expected<> await_stops(Guest& guest) {
   const milliseconds limit = milliseconds(2'000) + milliseconds(2) * static_cast<i64>(guest.thread_count());
   constexpr milliseconds kRepeatAfter{5};
+  // A script is in vfork most of the time, but for only a few round trips in each.
+  const auto vfork_deadline = SteadyClock::now() + milliseconds(200);
   std::set<pid_t> interrupted;
   for (const auto deadline = SteadyClock::now() + limit; SteadyClock::now() < deadline;) {
     const Guest::Threads threads = guest.threads();
     if (guest.is_ending() || threads.empty()) return guest_ended();
     bool all = guest.vfork_children == 0;
+    if (!all && SteadyClock::now() > vfork_deadline)
+      return failure(ErrorCode::in_vfork, "busy: vfork in progress, try again");
     for (const auto& thread : threads) {
       if (thread->trace.frozen) continue;
       if (thread->trace.group_stopped) return failure(kStopped);
@@ -48,7 +52,6 @@ void reissue_sigtimedwait(GuestThread& thread) {
 }  // namespace
 
 Expected<> check_can_stop(const Guest& guest) {
-  if (guest.vfork_children > 0) return failure(ErrorCode::in_vfork, "busy: vfork in progress, try again");
   for (const auto& thread : guest.threads()) {
     if (thread->trace.group_stopped) return failure(kStopped);
     if (thread->restart.at_home && thread->call.view().in_call)

@@ -4,7 +4,6 @@
 #include <fmt/format.h>
 #include <sched.h>
 #include <sys/syscall.h>
-#include <sys/syscall.h>
 #include <time.h>
 
 #include <cmath>

@@ -62,9 +62,11 @@ Verdict guard_segments(Request& request) {
 Verdict after_open(Request& request, i64 result) {
   GuestFiles& files = request.guest().files;
   if (result < 0 || files.segments().empty()) return Verdict::answer(result);
-  if (!request.may_block) return Verdict::needs_worker();
   const HomeFd fd{static_cast<i32>(result)};
-  if (struct stat status{}; request.home.stat(fd, &status) >= 0) files.note_opened(fd, status);
+  auto status = std::bit_cast<struct stat>((request.opening ? request.opening->described : wire::Description()).status);
+  const bool is_described = status.st_mode != 0;
+  if (!is_described && !request.may_block) return Verdict::needs_worker();
+  if (is_described || request.home.stat(fd, &status) >= 0) files.note_opened(fd, status);
   return Verdict::answer(result);
 }
 
