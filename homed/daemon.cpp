@@ -79,8 +79,7 @@ Json not_an_administrator(std::string_view what) {
 
 bool may_command(Daemon& d, const VisitorKey& process, const Asker& asker) {
   if (process.home != d.config.name) return may_administer(asker.uid);
-  const auto status = read_text_file(proc_file(process.pid, "status"));
-  const auto owner = owner_in(status.value_or(""));
+  const auto owner = owner_in(read_status(process.pid));
   return owner && may_command(asker, *owner);
 }
 

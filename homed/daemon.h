@@ -96,6 +96,14 @@ struct Hooks {
   std::function<void()> end = [] {};  // Ends homed. Only main() sets it.
 };
 
+// Only a move for the load may trade a longer pause for less work (migrate/pauses.h).
+enum class MoveFor : u8 { request, load, memory, files };
+
+struct MoveUnderWay {
+  MoveFor purpose = MoveFor::request;
+  i64 began_ms = now_ms();
+};
+
 struct Daemon {
   Daemon(asio::io_context& io_context, Config configuration, Credentials own)
       : io(io_context),
@@ -142,7 +150,7 @@ struct Daemon {
   u64 incarnation = 0;
   u64 entry_seq = 0;
   // Processes whose move is under way: key is (home name, pid); what they want is no longer counted as load here.
-  std::map<VisitorKey, i64> moving;
+  std::map<VisitorKey, MoveUnderWay> moving;
   std::multiset<pid_t> placed_by_hand;  // their users say where they start (omctl run -n)
   std::set<pid_t> directed_told;        // threads with signals of their own whose hosts are being told
   std::set<uid_t> allowances;           // users who have a deputy.allow (allow.h)

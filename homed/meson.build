@@ -99,7 +99,7 @@ rooms_sources = files(
   'monitor/stay_recorder.cpp',
   'monitor/metrics_endpoint.cpp',
   'cluster/neighbours.cpp',
-  'migrate/room_to_grow.cpp',
+  'migrate/pauses.cpp',
   'node/processors.cpp',
   'migrate/notices.cpp',
   'lending/group.cpp',

@@ -26,7 +26,7 @@ bool has_cpu_for_one_more(Daemon& d, const cluster::NodeEntry& node) {
 awaitable<void> move_to_files(Daemon& d, Moves& moves, cluster::Seen target, MoveRecord record,
                               std::shared_ptr<OnItsWay> counted) {
   const VisitorKey key{d.config.name, record.pid};
-  const MoveResult result = co_await moves.carry_out(key, std::move(target));
+  const MoveResult result = co_await moves.carry_out(key, std::move(target), MoveFor::files);
   counted.reset();
   d.history.add(concluded(std::move(record), result));
 }

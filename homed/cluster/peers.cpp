@@ -443,7 +443,7 @@ Json Peers::offer(const Json& request) {
                         field<double>(request, "usual_cpu_ms", 0));
   if (const auto own_process = d_.processes.all().find(move.pid);
       agreed && comes_home && field(request, "lags", false) && own_process != d_.processes.all().end())
-    begin_stay(d_.processes.all(), own_process->second, Stay::Reason::calls, now_ms());
+    note_lagging_visit(d_.processes.all(), own_process->second, field<double>(request, "work_ms", 0), now_ms());
   Json reply{{"ok", agreed}, {"entry", cluster::to_json(told_entry())}};
   // By what our entry says the asker would choose us again at once.
   if (!possible) reply["code"] = cluster::code_of(UnfitFor::now);

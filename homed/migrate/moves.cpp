@@ -5,6 +5,7 @@
 
 #include <algorithm>
 
+#include "homed/migrate/pauses.h"
 #include "homed/process/allow.h"
 #include "homed/process/reasons.h"
 #include "homed/sched/scheduler.h"
@@ -19,7 +20,8 @@ namespace {
 constexpr i64 kBusyWait_ms = 10'000;
 constexpr milliseconds kReachTarget{3'000};
 constexpr i64 kBarAfterRefusal_ms = 20'000;  // doubled by each further one: what is refused for good costs a try each
-constexpr u32 kMostDoublings = 5;
+constexpr u32 kMostDoublings = 8;
+constexpr i64 kLongestBar_ms = 640'000;
 constexpr i64 kBarAfterBusy_ms = 1'000;
 
 MoveResult refused(std::string reason, ErrorCode code = ErrorCode::failed) {
@@ -66,11 +68,12 @@ Json offer_of(const cluster::MoveDecision& m, const std::string& home, const std
           {"oldest_version", wire::kOldest},
           {"demand", m.demand},
           {"rss_bytes", m.rss_bytes},
-          {"relief", m.relief},
+          {"relief", std::min(m.relief, m.most_relief.value_or(m.relief))},
           {"penalty", m.penalty},
           {"usual_cpu_ms", m.usual_cpu_ms},
           {"own_cpu", m.own_cpu},
           {"lags", m.lags},
+          {"work_ms", m.work_ms},
           {"urgent", m.urgent}};
 }
 
@@ -98,8 +101,8 @@ Json depart_order(pid_t pid, const cluster::NodeEntry& target, cluster::Job job,
 // Marks a process as moving for as long as it lives.
 class Moving {
  public:
-  Moving(Daemon& d, VisitorKey key) : d_(d), key_(std::move(key)) {
-    d_.moving[key_] = now_ms();
+  Moving(Daemon& d, VisitorKey key, MoveFor purpose) : d_(d), key_(std::move(key)) {
+    d_.moving[key_] = {purpose};
     d_.scan_timer.note_activity();
   }
   ~Moving() { d_.moving.erase(key_); }
@@ -110,6 +113,14 @@ class Moving {
   Daemon& d_;
   VisitorKey key_;
 };
+
+// Many obstacles pass, such as a lock on memory during a start. So a refusal that was cheap to get is soon tried again.
+i64 bar_after_try_ms(const Daemon& d, const VisitorKey& key, const MoveResult& result) {
+  constexpr i64 kSoonest_ms = 2'500, kTimesTheTry = 20;
+  const auto move = d.moving.find(key);
+  if (move == d.moving.end() || result.target_failed()) return kBarAfterRefusal_ms;
+  return std::clamp(kTimesTheTry * (now_ms() - move->second.began_ms), kSoonest_ms, kBarAfterRefusal_ms);
+}
 
 u64 rss_bytes_of(pid_t pid) {
   const auto stat = read_stat(pid);
@@ -269,18 +280,18 @@ awaitable<MoveResult> Moves::depart_to_borrow(pid_t pid, std::string node, std::
   const Process* const p = d_.processes.look_at(pid, now_ms());
   if (p != nullptr && p->where != Where::home) co_return refused("busy: it has just been moved", ErrorCode::busy);
   Json views = borrowed;
-  co_return co_await move_local(pid, p, &target, std::move(views));
+  co_return co_await move_local(pid, p, &target, d_.config.balance ? MoveFor::load : MoveFor::request, std::move(views));
 }
 
-awaitable<MoveResult> Moves::carry_out(VisitorKey key, cluster::Seen target) {
+awaitable<MoveResult> Moves::carry_out(VisitorKey key, cluster::Seen target, MoveFor purpose) {
   // If one that borrows memory came home, the others would lose it.
   const auto visitor = d_.visitors.all().find(key);
   const bool home = target.entry.name == key.home && (visitor == d_.visitors.all().end() || !visitor->second.borrows);
   MoveResult result = refused("it has ended", ErrorCode::no_process);
   if (key.home != d_.config.name)
-    result = co_await move_visitor(key, home ? nullptr : &target);
+    result = co_await move_visitor(key, home ? nullptr : &target, purpose);
   else if (const Process* const p = d_.processes.look_at(key.pid, now_ms()))
-    result = co_await move_local(key.pid, p, &target);
+    result = co_await move_local(key.pid, p, &target, purpose);
   if (!result.ok && result.code != ErrorCode::node_down) release(key, target.entry.id);
   co_return result;
 }
@@ -293,7 +304,7 @@ void Moves::release(const VisitorKey& key, u32 target_id) {
   spawn(d_, "giving up a place", send(*this, {.pid = key.pid, .target_id = target_id, .urgent = true}, key.home));
 }
 
-awaitable<MoveResult> Moves::move_local(pid_t pid, const Process* p, const cluster::Seen* target, Json borrowed) {
+awaitable<MoveResult> Moves::move_local(pid_t pid, const Process* p, const cluster::Seen* target, MoveFor purpose, Json borrowed) {
   const VisitorKey key{d_.config.name, pid};
   if (p == nullptr) co_return refused(fmt::format("process {} has ended", pid), ErrorCode::no_process);
   const std::string wanted = target == nullptr ? d_.config.name : target->entry.name;
@@ -301,7 +312,7 @@ awaitable<MoveResult> Moves::move_local(pid_t pid, const Process* p, const clust
   if (target != nullptr && p->where == Where::away && p->node == wanted) co_return arrived(wanted);
   if (p->where == Where::departing || p->where == Where::returning || d_.moving.contains(key))
     co_return refused(fmt::format("busy: process {} is on its way, try again", pid), ErrorCode::busy);
-  const Moving moving(d_, key);
+  const Moving moving(d_, key, purpose);
   d_.hooks.move_began(key, p->where == Where::away ? p->node : d_.config.name, wanted);
   MoveResult result;
   u32 left_for = 0;  // what another node is told of that one is no news of ours
@@ -359,7 +370,7 @@ awaitable<MoveResult> Moves::depart(pid_t pid, cluster::NodeEntry target, cluste
   const u64 bytes = rss_bytes_of(pid);
   Json order = depart_order(pid, target, job, d_);
   if (target.checks_keyed_digests) order["digest_secret"] = d_.credentials.digest_secret(who.uid);
-  allow_pauses(pid, &order);
+  allow_pauses(d_, pid, &order);
   if (!borrowed.is_null()) order["borrowed"] = std::move(borrowed);
   for (;;) {
     const Expected<Json> answer = co_await d_.movers.ask(user, order, move_timeout(bytes));
@@ -421,7 +432,7 @@ awaitable<MoveResult> Moves::command(const HostAddress& host, VisitorKey key, co
     if (ticket.is_null()) co_return refusal;
   }
   Json request = move_order(pid, target, ticket);
-  if (const auto room = room_to_grow(key)) request["may_grow"] = *room;
+  if (const auto room = room_to_grow(d_, key, deadline_ms_)) request["may_grow"] = *room;
   const auto answer = co_await d_.callbacks.command(at, request, limit);
   // A host may be silent because its guest has just ended: a moment later that shows at home too.
   const bool is_home = key.home == d_.config.name;
@@ -448,12 +459,12 @@ MoveResult Moves::check_arrival(pid_t pid, const Process* p, const std::string& 
   return result;
 }
 
-awaitable<MoveResult> Moves::move_visitor(VisitorKey key, const cluster::Seen* target) {
+awaitable<MoveResult> Moves::move_visitor(VisitorKey key, const cluster::Seen* target, MoveFor purpose) {
   const auto it = d_.visitors.all().find(key);
   const HostAddress* host = it == d_.visitors.all().end() ? nullptr : d_.visitors.host_of(it->second.host_pid);
   if (host == nullptr)
     co_return refused(fmt::format("guest {} of {} is not here any more", key.pid, key.home), ErrorCode::no_process);
-  const Moving moving(d_, key);
+  const Moving moving(d_, key, purpose);
   const HostAddress at = *host;
   // `target` is in the window, which changes while we wait.
   const std::string wanted = target == nullptr ? key.home : target->entry.name;
@@ -511,8 +522,8 @@ void Moves::note(VisitorKey key, const MoveResult& result, u32 target) {
   const auto apply = [&](auto& entry) {
     entry.refusal = result.ok ? "" : result.reason;
     if (targets_own) return;  // others may take it at once
-    const i64 first_bar_ms = target_failed && entry.refusals == 0 ? kBarAfterBusy_ms : kBarAfterRefusal_ms;
-    const i64 refused_for_ms = first_bar_ms << std::min(entry.refusals, kMostDoublings);
+    const i64 first_bar_ms = target_failed && entry.refusals == 0 ? kBarAfterBusy_ms : bar_after_try_ms(d_, key, result);
+    const i64 refused_for_ms = std::min(first_bar_ms << std::min(entry.refusals, kMostDoublings), kLongestBar_ms);
     entry.barred_until_ms = result.ok ? 0 : now_ms() + (result.busy() ? kBarAfterBusy_ms : refused_for_ms);
     entry.refusals = result.ok ? 0 : entry.refusals + (result.busy() ? 0 : 1);
   };

@@ -34,7 +34,7 @@ class Moves {
   MoveResult reachable(const std::string& where) const;
   void lock_follows(cluster::Job& job, const std::string& node) const;  // it was sent there
   // As decided by the scheduler, after the target has agreed.
-  awaitable<MoveResult> carry_out(VisitorKey process, cluster::Seen target);
+  awaitable<MoveResult> carry_out(VisitorKey process, cluster::Seen target, MoveFor purpose);
   // Home, a process of ours or a guest, after whatever move it is in.
   awaitable<MoveResult> send_home(VisitorKey process);
   // Sends a process that is at home to a node, which may be this one, as a guest that borrows these mappings' pages.
@@ -51,23 +51,19 @@ class Moves {
 
  private:
   // `p` is what look_at(pid) has just returned. A null target is home.
-  awaitable<MoveResult> move_local(pid_t pid, const Process* p, const cluster::Seen* target, Json borrowed = Json());
+  awaitable<MoveResult> move_local(pid_t pid, const Process* p, const cluster::Seen* target, MoveFor purpose = MoveFor::request, Json borrowed = Json());
   awaitable<MoveResult> depart(pid_t pid, cluster::NodeEntry target, cluster::Job job, Json borrowed);
   awaitable<Json> admission(cluster::NodeEntry target, Json request, MoveResult* refusal);
   awaitable<Json> listed_guest(HostAddress host, i32 pid);
   awaitable<MoveResult> command(const HostAddress& host, VisitorKey key, const cluster::NodeEntry* target,
                                 std::string host_node);
-  awaitable<MoveResult> move_visitor(VisitorKey key, const cluster::Seen* target);
+  awaitable<MoveResult> move_visitor(VisitorKey key, const cluster::Seen* target, MoveFor purpose = MoveFor::request);
   awaitable<bool> wait_until_idle(VisitorKey key);
   MoveResult check_arrival(pid_t pid, const Process* p, const std::string& node, MoveResult result);
   u32 id_of(const std::string& node) const;  // 0: not known here
   void measure(u32 node, const MoveResult& result, u32 at_once);
   void note(VisitorKey key, const MoveResult& result, u32 target);
   void note_unfit(const VisitorKey& key, cluster::UnfitFor whom, u32 target);
-
-  std::optional<u64> room_to_grow(const VisitorKey& key) const;
-  void allow_pauses(pid_t pid, Json* order) const;
-  bool is_worker_in_queue(pid_t pid, u64 most_bytes) const;
 
   Daemon& d_;
   std::optional<i64> deadline_ms_;

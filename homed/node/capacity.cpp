@@ -140,7 +140,8 @@ awaitable<void> keep_utilisation(Daemon& d) {
     double own_cpus = d.config.cpus_given ? utilisation.surely_used_cpus() : 0;
     if (!d.config.shares_machine) {
       own_cpus = known.cpus(d, now_ms());
-      d.other_work.sample(utilisation.surely_used_cpus(), own_cpus, d.config.cpus);
+      const double known_threads = own_entry(d, 0).runnable - d.other_work.threads();
+      d.other_work.sample(utilisation.surely_used_cpus(), own_cpus, d.config.cpus, known_threads);
     }
     sample_serving(d, std::min(own_cpus, utilisation.surely_used_cpus()));
     const i64 period_ms = d.scan_timer.is_quiet() && d.processes.all().empty() ? kLookEvery.count() : 1'000;

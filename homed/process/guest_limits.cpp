@@ -170,7 +170,7 @@ void Warden::send_away() {
   const Limits& limits = d_.settings.limits;
   // One whose home does not take it back must not keep the others here.
   const auto leaves = [&](const auto& m) {
-    return m.first.home != d_.config.name && now_ms() - m.second < kSoonGone_ms;
+    return m.first.home != d_.config.name && now_ms() - m.second.began_ms < kSoonGone_ms;
   };
   auto leaving = std::ranges::count_if(d_.moving, leaves);
   const auto surplus = too_many(d_);

@@ -9,6 +9,7 @@
 #include <algorithm>
 #include <array>
 #include <cerrno>
+#include <climits>
 
 #include "preload/engine/head.h"
 
@@ -32,12 +33,16 @@ u64 descendants_rss_bytes(pid_t pid) {
   return sum;
 }
 
+std::string executable_of(pid_t pid) {
+  std::array<char, PATH_MAX> path{};
+  const ssize_t length = readlink(proc_file(pid, "exe").c_str(), path.data(), path.size());
+  return length > 0 ? std::string(path.data(), static_cast<size_t>(length)) : "";
+}
+
 u64 stop_number(pid_t pid) {
   u64 sum = 1;
-  for (const pid_t tid : list_tids(pid)) {
-    const auto status = read_text_file(task_file(pid, tid, "status"));
-    if (status) sum += leading_integer<u64>(status_field(*status, "voluntary_ctxt_switches"));
-  }
+  for (const pid_t tid : list_tids(pid))
+    sum += leading_integer<u64>(status_field(read_thread_status(pid, tid), "voluntary_ctxt_switches"));
   return sum;
 }
 

@@ -33,6 +33,7 @@ std::vector<DirectedSignals> directed_signals(pid_t pid, const std::vector<pid_t
 // It is unknown in the middle of an exec, and if the process may not be inspected.
 enum class Linking : u8 { unknown, dynamic, static_program };
 Linking linking_of(pid_t pid);
+std::string executable_of(pid_t pid);  // It is empty if the process may not be inspected.
 std::string command_line(pid_t pid);  // arguments joined by spaces; [name] if there are none
 
 // What follows may wait for ever for a file system that the process uses, and so may whoever reads environ, maps,

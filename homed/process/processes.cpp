@@ -9,7 +9,6 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#include <climits>
 #include <cstdlib>
 #include <cstring>
 
@@ -315,9 +314,8 @@ bool Processes::has_known_ancestor(const ProcStat& stat) const {
 bool Processes::can_be_given_the_engine(pid_t pid, const ProcStat& stat) const {
   if (!announced_.contains(pid) && !has_known_ancestor(stat)) return false;
   if (may_be_loading(pid, stat)) return false;
-  char exe[PATH_MAX];
-  const ssize_t length = readlink(proc_file(pid, "exe").c_str(), exe, sizeof exe);
-  return length > 0 && !std::string_view(exe, static_cast<size_t>(length)).ends_with("/omctl");
+  const std::string executable = executable_of(pid);
+  return !executable.empty() && !executable.ends_with("/omctl");
 }
 
 std::vector<Processes::Sight> Processes::look_closely(const std::vector<pid_t>& pids) {
@@ -418,6 +416,7 @@ void Processes::read_where(Process& p, const Answer& answer, i64 now_ms) {
     p.since_ms = now_ms;
     p.scheduling_told.clear();
     p.idle_at_cpu_ns.reset();  // The next scan inspects it in its new place.
+    if (anchor->where == Where::home && anchor->moves != 0) p.phases.note_return();
     const bool is_too_dear = anchor->protection == Protected::too_dear;
     if (anchor->where == Where::home && (anchor->remote_use == RemoteUse::too_often || is_too_dear)) {
       begin_stay(processes_, p, is_too_dear ? Stay::Reason::checkpoints : Stay::Reason::shared_memory, now_ms);
@@ -426,8 +425,9 @@ void Processes::read_where(Process& p, const Answer& answer, i64 now_ms) {
   }
   if (anchor->where != p.where) {
     p.meter = cluster::DemandMeter();
+    p.growth = {};
     // Its reservation ends now, and another guest would be offered the same CPU.
-    if (anchor->where == Where::home && p.state == 'R') p.meter.note_steady_thread();
+    if (anchor->where == Where::home && (p.state == 'R' || p.threads > 1)) p.meter.note_steady_thread();
     p.recount = true;
   }
   p.where = anchor->where;

@@ -25,6 +25,8 @@
 #include "homed/process/stay.h"
 #include "lib/cluster/job.h"
 #include "lib/cluster/load.h"
+#include "lib/cluster/memory.h"
+#include "lib/cluster/phases.h"
 #include "lib/cluster/statistics.h"
 #include "lib/link/peer.h"
 
@@ -46,12 +48,19 @@ struct Process {
   char state = '?';
   u32 threads = 1;
   u64 rss_bytes = 0;
+  cluster::GrowthMeter growth;
   u64 cpu_ms = 0;  // used at home; while away: by the deputy
   u64 age_ms = 0;
   cluster::DemandMeter meter;
   cluster::Job job;      // as its parent's, until somebody says otherwise
   std::string job_said;  // in its environment, as last read
   cluster::DecayingSum call_sum, byte_sum, cpu_sum, sleep_sum;
+  cluster::PhaseDetector phases;
+  struct {
+    double system_s = 0;
+    u64 faults = 0;
+    u32 children = 0;
+  } in_phases;  // `phases` has been told of these.
   bool foreground = false;  // of its terminal
   bool leads_group = false;
   i64 asleep_ms = 0;       // our clock, when it was last seen with nothing to do
@@ -96,6 +105,7 @@ struct Process {
   // The scheduler's notes.
   double waits_per_cpu_s = 0;  // Hosts have counted this in its visits, up to the move with the following number.
   u32 moves_when_counted = 0;
+  u32 paid_moves = 0;  // Up to this one they have been worth their cost, or could not have been foreseen.
   i64 barred_until_ms = 0;
   Stay stay;
   std::map<std::string, Stay> stays_of_children;  // What one child has shown goes for all of that name.

@@ -3,11 +3,10 @@
 
 #include <unistd.h>
 
-#include <ctime>
-
 #include "homed/process/streams.h"
 #include "homed/process/system_time.h"
 #include "homed/process/transfers.h"
+#include "lib/base/clocks.h"
 
 namespace omig {
 namespace {
@@ -18,12 +17,6 @@ void count_unseen_children(Process& p, const ProcStat& stat, bool is_first_sampl
   if (++p.reapings <= p.children) return;
   p.children = p.reapings;
   p.forked_ms = now_ms;
-}
-
-u64 boot_ms() {
-  timespec t{};
-  clock_gettime(CLOCK_BOOTTIME, &t);
-  return static_cast<u64>(t.tv_sec) * 1000 + static_cast<u64>(t.tv_nsec) / 1'000'000;
 }
 
 // While it is away its deputy sleeps between the calls that it executes: so many sleeps, so many calls. No answer: as
@@ -92,6 +85,18 @@ void add_to_rates(Process& p, double calls, double bytes, double cpu_ms, const c
   p.cpu_per_s = p.cpu_sum.per_s(now_ms, p.job.decay, decay) / 1000;
 }
 
+// System time that may have gone to page faults does not count. One for a huge page takes very long.
+void add_to_phases(Process& p, const ProcStat& stat, cluster::PhaseDetector::Interval more) {
+  constexpr double kSlowFault_s = 200e-6;
+  const auto before = std::exchange(p.in_phases, {system_ms_of(p.pid) / 1000, stat.minor_faults, p.children});
+  if (p.job.decay == cluster::DecayKind::none) p.phases = {};
+  if (p.recount || p.job.decay == cluster::DecayKind::none) return;
+  more.calls.waits += cluster::kWaitsPerChild * (p.children - before.children);
+  const double faults_s = kSlowFault_s * static_cast<double>(stat.minor_faults - before.faults);
+  more.system_s = std::max(0.0, p.in_phases.system_s - before.system_s - faults_s);
+  p.phases.sample(more, p.sampled_ms);
+}
+
 }  // namespace
 
 u64 ticks_to_ms(u64 ticks) {
@@ -100,7 +105,7 @@ u64 ticks_to_ms(u64 ticks) {
 }
 
 u64 age_ms_of(u64 start_ticks) {
-  const u64 now_ms = boot_ms(), started_ms = ticks_to_ms(start_ticks);
+  const u64 now_ms = static_cast<u64>(clock_ns(CLOCK_BOOTTIME)) / 1'000'000, started_ms = ticks_to_ms(start_ticks);
   return now_ms > started_ms ? now_ms - started_ms : 0;
 }
 
@@ -144,11 +149,12 @@ std::map<pid_t, Scheduling> scheduling_to_tell(Process& process, const std::vect
   return changed;
 }
 
+// All programs of a job that was typed at a terminal have the foreground, and hardly any but the first talks to it.
 bool interactive(const Process& p, i64 now_ms) {
-  constexpr i64 kLately_ms = 10'000;
+  const i64 lately_ms = p.leads_group ? 10'000 : 600;
   if (!p.foreground || p.is_worker) return false;
-  const bool slept = p.asleep_ms != 0 && now_ms - p.asleep_ms < kLately_ms;
-  return slept || (p.leads_group && static_cast<i64>(p.age_ms) < kLately_ms);
+  const bool slept = p.asleep_ms != 0 && now_ms - p.asleep_ms < lately_ms;
+  return slept || (p.leads_group && static_cast<i64>(p.age_ms) < lately_ms);
 }
 
 void take_sample(Process& p, const ProcStat& stat, const Answer& io, const cluster::DecaySettings& decay, i64 now_ms) {
@@ -157,6 +163,7 @@ void take_sample(Process& p, const ProcStat& stat, const Answer& io, const clust
   p.state = stat.state;
   p.threads = stat.threads;
   p.rss_bytes = stat.rss_bytes;
+  p.growth.sample(p.rss_bytes, now_ms);
   const u64 cpu_before_ms = p.cpu_ms;
   p.cpu_ms = ticks_to_ms(stat.cpu_ticks);
   p.age_ms = age_ms_of(stat.start_ticks);
@@ -177,8 +184,13 @@ void take_sample(Process& p, const ProcStat& stat, const Answer& io, const clust
     const auto more = [](u64 now, u64 before) { return now > before ? static_cast<double>(now - before) : 0; };
     // What its deputy uses while it is away says nothing.
     const double cpu_ms = p.where == Where::home ? more(p.cpu_ms, cpu_before_ms) : static_cast<double>(elapsed_ms);
-    p.sleep_sum.add(new_sleeps(p), now_ms, p.job.decay, decay);
-    add_to_rates(p, more(counted.calls, p.calls), more(counted.bytes, p.bytes), cpu_ms, decay, now_ms);
+    const double sleeps = new_sleeps(p), calls = more(counted.calls, p.calls), bytes = more(counted.bytes, p.bytes);
+    p.sleep_sum.add(sleeps, now_ms, p.job.decay, decay);
+    add_to_rates(p, calls, bytes, cpu_ms, decay, now_ms);
+    cluster::Calls away =
+        cluster::calls_foreseen(calls, bytes, p.stream_use == StreamUse::busy_stage, counted.share_to_disk);
+    away.waits = std::max(away.waits, cluster::kWaitsPerSleep * sleeps);
+    if (p.where == Where::home) add_to_phases(p, stat, {away, cpu_ms / 1000});
     p.recount = false;
     p.share_to_disk = counted.share_to_disk;
   }

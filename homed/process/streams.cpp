@@ -7,6 +7,7 @@
 
 #include <algorithm>
 #include <array>
+#include <filesystem>
 
 #include "homed/process/proc.h"
 #include "lib/os/cpu_clock.h"
@@ -76,13 +77,18 @@ bool has_own_output_pipe(pid_t pid, pid_t parent) {
   return !pipe.empty() && pipe != pipe_behind(proc_file(parent, "fd/1"));
 }
 
+// A service manager gives every program a socket for its output. Only inetd and its like give it as the input too.
 bool has_own_socket(pid_t pid) {
-  constexpr int kMostDescriptors = 32, kMostUnused = 6;
-  for (int fd = STDERR_FILENO + 1, unused = 0; fd < kMostDescriptors && unused < kMostUnused; ++fd) {
-    const std::string name = name_behind(proc_file(pid, "fd/") + std::to_string(fd));
-    if (name.starts_with("socket:")) return true;
-    unused = name.empty() ? unused + 1 : 0;
-  }
+  constexpr size_t kMostExamined = 256;
+  const std::string folder = proc_file(pid, "fd/");
+  const auto is_own_socket = [&](int fd) {
+    const std::string name = fd == STDOUT_FILENO || fd == STDERR_FILENO ? "" : name_behind(folder + std::to_string(fd));
+    return name.starts_with("socket:") && (fd != STDIN_FILENO || name == name_behind(folder + "1"));
+  };
+  std::error_code error;
+  size_t examined = 0;
+  for (std::filesystem::directory_iterator it(folder, error), end; it != end; it.increment(error))
+    if (++examined > kMostExamined || is_own_socket(leading_integer<int>(it->path().filename().native()))) return true;
   return false;
 }
 

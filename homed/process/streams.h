@@ -19,7 +19,7 @@ bool writes_to_sibling(pid_t pid, pid_t parent);
 bool reads_from_sibling(pid_t pid, pid_t parent);
 // Returns true if its standard output is a pipe, and not the one that its parent has there.
 bool has_own_output_pipe(pid_t pid, pid_t parent);
-// Returns true if one of its first descriptors after the standard ones is a socket.
+// Returns true if it has a socket that others may wait on, or too many descriptors to tell.
 bool has_own_socket(pid_t pid);
 
 }  // namespace omig

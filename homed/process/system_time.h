@@ -25,6 +25,12 @@ struct SystemTime {
   static constexpr double kHighShare = 0.3;
 };
 
+inline double system_ms_of(pid_t pid) {
+  const u64 user_ns = process_cpu_ns(pid, CpuClock::user).value_or(0);
+  return static_cast<double>(std::max(process_cpu_ns(pid, CpuClock::user_and_system).value_or(0), user_ns) - user_ns) /
+         1e6;
+}
+
 // The share is 0 for a process that has run long enough to be worth a trial. So it is for a large one, whose system
 // time may be that of clearing huge pages.
 inline SystemTime system_time_of(pid_t pid) {

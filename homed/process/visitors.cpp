@@ -19,7 +19,6 @@ constexpr i64 kAskEvery_ms = 500;
 constexpr milliseconds kAskTimeout{5'000};
 constexpr i64 kUnlistedFor_ms = 8'000;  // a host that does not answer that long: its guests are not counted
 constexpr i64 kSilentAfter_ms = 2'000;
-constexpr double kGrowthHalfLife_ms = 2'000;
 
 // Folds what its host has counted since the last list into the rates.
 void count(Visitor& v, u64 cpu_ms, u64 calls, u64 bytes, i64 now_ms) {
@@ -31,7 +30,6 @@ void count(Visitor& v, u64 cpu_ms, u64 calls, u64 bytes, i64 now_ms) {
     const double used = per_s(cpu_ms, v.cpu_ms) / 1000;
     v.calls_per_s += 0.5 * (per_s(calls, v.calls) - v.calls_per_s);
     v.bytes_per_s += 0.5 * (per_s(bytes, v.call_bytes) - v.bytes_per_s);
-    v.growth_per_s *= std::exp2(-static_cast<double>(elapsed_ms) / kGrowthHalfLife_ms);
     v.cpu_per_s += 0.5 * (used - v.cpu_per_s);
     if (v.local_pid == 0) v.meter.sample(used, elapsed_ms);
     v.since_ms += static_cast<u64>(elapsed_ms);
@@ -40,12 +38,6 @@ void count(Visitor& v, u64 cpu_ms, u64 calls, u64 bytes, i64 now_ms) {
   v.calls = calls;
   v.call_bytes = bytes;
   v.listed_ms = now_ms;
-}
-
-void note_size(Visitor& v, u64 rss_bytes, i64 now_ms) {
-  const double grown = static_cast<double>(rss_bytes) - static_cast<double>(std::exchange(v.rss_bytes, rss_bytes));
-  const auto elapsed_ms = static_cast<double>(std::max(now_ms - v.listed_ms, kAskEvery_ms));
-  if (v.listed_ms != 0) v.growth_per_s = std::max(v.growth_per_s, 1000 * grown / elapsed_ms);
 }
 
 // A host of an earlier release does not tell these, and its guests are judged by their rates alone.
@@ -257,7 +249,8 @@ void Visitors::take_guest(pid_t host_pid, const Json& guest, i64 now_ms) {
     it = visitors_.insert_or_assign(key, fresh).first;
   }
   Visitor& v = it->second;
-  note_size(v, field<u64>(guest, "rss_bytes", 0), now_ms);
+  v.rss_bytes = field<u64>(guest, "rss_bytes", 0);
+  v.growth.sample(v.rss_bytes, now_ms);
   count(v, field<u64>(guest, "cpu_ms", 0), field<u64>(guest, "calls", 0), field<u64>(guest, "call_bytes", 0), now_ms);
   v.calls_local = field<u64>(guest, "calls_local", 0);
   v.home_wait_ms = field<u64>(guest, "home_wait_ms", 0);

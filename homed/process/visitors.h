@@ -15,6 +15,7 @@
 #include "lib/cluster/away_cost.h"
 #include "lib/cluster/job.h"
 #include "lib/cluster/load.h"
+#include "lib/cluster/memory.h"
 
 namespace omig {
 
@@ -28,7 +29,7 @@ struct Visitor {
   u64 cpu_ms = 0;
   double usual_cpu_ms = 0;  // See cluster::Candidate.
   u64 rss_bytes = 0;
-  double growth_per_s = 0;  // Its memory has lately grown by so many bytes.
+  cluster::GrowthMeter growth;
   u64 calls = 0, call_bytes = 0;
   u64 calls_local = 0, home_wait_ms = 0;
   cluster::Lag::Totals totals;  // These leave out its page faults, and its first misses.

@@ -11,9 +11,6 @@
 namespace omig {
 namespace {
 
-// Sockets and locks in shared memory show in no count of reads and writes, but their users keep sleeping.
-constexpr double kWaitsPerSleep = 3;
-
 // Deputies preempt whatever runs. That must not keep a computing process on the home that they make busy.
 double waits_of_client(const Daemon& d, const Process& p, double cpu) {
   double waits = p.threads == 1 ? p.preemptions.per_cpu_s() : 0;
@@ -25,6 +22,7 @@ double waits_of_client(const Daemon& d, const Process& p, double cpu) {
 
 double counted_waits(const Process& p, const cluster::Program* known, const cluster::Calls& seen,
                      const cluster::Candidate& c) {
+  if (p.moves > 0 && (p.phases.has_calmed_since(0) || p.phases.has_calmed_away())) return 0;
   if (p.moves > 0) {  // It may have turned to other work since, so it is tried again, ever more seldom.
     constexpr double kHalfLifePerMove_ms = 5'000;
     return p.waits_per_cpu_s * std::exp2(-static_cast<double>(c.resident_ms) / (kHalfLifePerMove_ms * p.moves));
@@ -45,12 +43,10 @@ cluster::Calls calls_lately(const Daemon& d, const Process& p) {
   const bool all_wait = !d.settings.cache || p.stream_use == StreamUse::busy_stage;
   cluster::Calls calls = cluster::calls_foreseen(p.calls_per_s / cpu, p.bytes_per_s / cpu, all_wait, p.share_to_disk);
   calls.local = std::max(calls.local, p.system_calls_per_s);
-  calls.waits =
-      std::max(calls.waits, kWaitsPerSleep * p.sleep_sum.per_s(now_ms(), p.job.decay, d.processes.decay) / cpu);
+  calls.waits = std::max(calls.waits,
+                         cluster::kWaitsPerSleep * p.sleep_sum.per_s(now_ms(), p.job.decay, d.processes.decay) / cpu);
   calls.waits = std::max(calls.waits, waits_of_client(d, p, cpu));
-  // The child of a guest is born twice, and comes home to execute its program. That costs as much as this many waits.
-  constexpr double kWaitsPerChild = 60;
-  calls.waits += 1000 * kWaitsPerChild * p.children / static_cast<double>(std::max<u64>(p.cpu_ms, 10));
+  calls.waits += 1000.0 * cluster::kWaitsPerChild * p.children / static_cast<double>(std::max<u64>(p.cpu_ms, 10));
   return calls;
 }
 
@@ -66,7 +62,14 @@ cluster::Calls calls_so_far(Daemon& d, const Process& p) {
 }
 
 void foresee_calls(const Daemon& d, const Process& p, const cluster::Program* known, cluster::Candidate* c) {
-  const cluster::Calls seen = calls_lately(d, p);
+  cluster::Calls seen = calls_lately(d, p);
+  // Its sleeps are read only while it is runnable.
+  const bool is_counted = d.settings.cache && (p.sleeps || p.threads > 1);
+  if (const std::optional<cluster::Calls> quiet = is_counted ? p.phases.quiet_rates() : std::nullopt) {
+    const double of_client = waits_of_client(d, p, std::max(p.cpu_per_s, cluster::kLeastCpu_per_s));
+    seen = {std::min(seen.waits, std::max(quiet->waits, of_client)), std::min(seen.local, quiet->local),
+            std::min(seen.bytes, quiet->bytes)};
+  }
   const bool is_as_before = c->age_ms < kShown_ms && known != nullptr;
   c->local_calls_per_s = std::max(seen.local, is_as_before ? known->local_calls_per_s : 0);
   c->bytes_per_s = std::max(seen.bytes, is_as_before ? known->bytes_per_s : 0);

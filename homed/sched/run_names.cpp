@@ -2,10 +2,6 @@
 #include "homed/sched/run_names.h"
 
 #include <fmt/format.h>
-#include <unistd.h>
-
-#include <array>
-#include <climits>
 
 #include "homed/process/streams.h"
 
@@ -15,12 +11,6 @@ namespace {
 constexpr std::string_view kOnStream = " (on a stream)";
 
 }  // namespace
-
-std::string executable_of(pid_t pid) {
-  std::array<char, PATH_MAX> path{};
-  const ssize_t length = readlink(proc_file(pid, "exe").c_str(), path.data(), path.size());
-  return length > 0 ? std::string(path.data(), static_cast<size_t>(length)) : "";
-}
 
 // Each script is a program of its own, and so are the children of each.
 std::string name_of_run(std::string executable, pid_t pid, const Process* process) {
@@ -34,6 +24,7 @@ std::string name_of_run(std::string executable, pid_t pid, const Process* proces
 
 // The history is stored, and a command line may hold a secret. So only 16 bits of its hash are kept.
 std::string name_of_variant(const std::string& name, std::string command) {
+  command.resize(std::min(command.size(), command.find(' ', command.find('.', command.find(' ')))));
   std::erase_if(command, [](char c) { return c >= '0' && c <= '9'; });
   return fmt::format("#{:04x} {}", static_cast<u16>(std::hash<std::string>()(command)), name);
 }

@@ -8,10 +8,10 @@
 
 namespace omig {
 
-std::string executable_of(pid_t pid);
 // `process` is null if homed does not know it.
 std::string name_of_run(std::string executable, pid_t pid, const Process* process);
-// Returns the name for the runs with this command line, whatever the numbers in it.
+// Returns the name for the runs with this command line, whatever the numbers in it. It counts up to the first argument
+// with a dot, which is mostly an interpreter's script or module.
 std::string name_of_variant(const std::string& name, std::string command);
 // Such runs read a pipe or a socket, or were given a pipe to write to.
 bool is_on_stream(const std::string& name);

@@ -27,19 +27,24 @@ bool mostly_waits(const Daemon& d, double calls_per_s, u32 home_id) {
 
 // Most of a compiler's resident memory may be its libraries, which the target has.
 void measure_progress(pid_t pid, u64 cpu_ms, double usual_cpu_ms, cluster::Candidate* c) {
+  constexpr u64 kSentAtOnceBytes = 16 << 20;
   c->cpu_ms = static_cast<double>(cpu_ms);
   c->usual_cpu_ms = usual_cpu_ms;
-  if (c->demand >= cluster::kMinDemand && cluster::is_known_short(*c))
+  if (c->demand >= cluster::kMinDemand && (cluster::is_known_short(*c) || c->rss_bytes > kSentAtOnceBytes))
     c->anonymous_bytes = leading_integer<u64>(status_field(read_status(pid), "RssAnon")) << 10;
 }
 
 // The whole job waits for the process that starts its programs or feeds its workers, however busy that looks on a
 // crowded home.
 bool hands_out_work(Daemon& d, const Process& p, i64 now) {
+  const auto is_child = [&](const auto& other) { return other.second.parent_pid == p.pid; };
+  if (p.children > 0 && p.is_steady && p.forked_ms < p.sampled_ms && now - p.forked_ms < kHandsOutWork_ms &&
+      std::ranges::none_of(d.processes.all(), is_child))
+    return false;  // It has run a few commands before its own work.
   if (p.children <= 1) return p.children == 1 && now - p.forked_ms < kShown_ms;  // More may follow.
   if (now - p.forked_ms < kHandsOutWork_ms) return true;
   const auto is_child_away = [&](const auto& other) {
-    return other.second.parent_pid == p.pid && other.second.where == Where::away;
+    return is_child(other) && other.second.where == Where::away;
   };
   return p.has_run && !p.is_steady && std::ranges::count_if(d.processes.all(), is_child_away) > 1;
 }
@@ -50,15 +55,6 @@ bool waits_for_new_children(Daemon& d, const Visitor& v) {
   return std::ranges::any_of(d.visitors.all(), [&](const auto& each) {
     return each.second.visit == v.visit && each.second.since_ms < std::min<u64>(v.since_ms, kHandsOutWork_ms);
   });
-}
-
-// A guest goes on growing while it travels, and the target's kernel would kill it before it could leave again.
-bool would_outgrow_target(Daemon& d, const VisitorKey& key, u32 target_id) {
-  constexpr double kHorizon_s = 10;
-  const auto guest = d.visitors.all().find(key);
-  const cluster::Seen* const target = d.window.find(target_id);
-  if (guest == d.visitors.all().end() || target == nullptr || target->entry.total_bytes == 0) return false;
-  return guest->second.rss_bytes + static_cast<u64>(kHorizon_s * guest->second.growth_per_s) > target->entry.free_bytes;
 }
 
 const char* text_of(Stay::Reason reason) {
@@ -75,10 +71,10 @@ cluster::Candidate candidate_of(Daemon& d, const Process& p, i64 now) {
   c.samples = p.meter.samples();
   c.age_ms = static_cast<i64>(p.age_ms);
   c.resident_ms = p.since_ms == 0 ? c.age_ms : now - p.since_ms;
-  // A call that brings it home, such as the first sem_open, is mostly made only once. Otherwise the way out and back
-  // counts as one move.
-  c.moves = p.moves == 2 && !p.came_home_for.empty() ? 0 : p.moves - std::min(p.moves, 1U);
+  // A visit that has paid for its moves is no reason to stay. The way out and back counts as one move.
+  c.moves = p.moves - std::min(p.moves, p.paid_moves + 1);
   c.rss_bytes = p.rss_bytes;
+  c.growth_per_s = p.growth.bytes_per_s();
   const cluster::Program* known = d.programs.find(p.program);
   foresee_calls(d, p, known, &c);
   measure_progress(p.pid, p.cpu_ms, cluster::usual_cpu_ms(known), &c);
@@ -108,6 +104,7 @@ cluster::Candidate candidate_of(Daemon& d, const VisitorKey& key, const Visitor&
   constexpr u32 kMovesToBorrow = 2;  // It has gone home and left again, which the scheduler has not chosen.
   c.moves = std::max(1u, v.moves - (v.borrows ? std::min(v.moves, kMovesToBorrow) : 0));
   c.rss_bytes = v.rss_bytes;
+  c.growth_per_s = v.growth.bytes_per_s();
   // A borrower's calls fetch pages, which it would have to do again wherever it went.
   // Those that fill the caches linger in the rates, so at first they count only if they take most of its time.
   const bool calls_count =
@@ -124,8 +121,9 @@ cluster::Candidate candidate_of(Daemon& d, const VisitorKey& key, const Visitor&
     const bool computes = c.kind != cluster::JobKind::io && !mostly_waits(d, c.calls_per_s, c.home_id);
     if (computes && waits_for_new_children(d, v)) c.movable = false;
     c.lags = v.lag.is_worth_a_return(v.rss_bytes);
+    c.work_ms = 1000 * v.totals.work_s;
     c.may_be_short = computes && c.resident_ms < kShortVisit_ms;
-    if (c.may_be_short) measure_progress(v.local_pid, v.cpu_ms, v.usual_cpu_ms, &c);
+    measure_progress(v.local_pid, v.cpu_ms, c.may_be_short ? v.usual_cpu_ms : 0, &c);
     return c;
   }
   // It is a guest on its own home node, so as to borrow memory.
@@ -377,7 +375,7 @@ void Scheduler::decide() {
       key.home = home->entry.name;
     }
     // Those that it is not the turn of are chosen anew later.
-    if (!has_turn(d_, decision.rss_bytes) || would_outgrow_target(d_, key, decision.target_id)) continue;
+    if (!has_turn(d_, decision.rss_bytes)) continue;
     const auto name = [&](u32 id) { return node_name(d_, id); };
     spawn(d_, fmt::format("moving {} of {}", key.pid, key.home),
           carry_out(decision, key, record_of(d_, decision, key, "push", cluster::reason_of(decision, state, name)),
@@ -388,17 +386,18 @@ void Scheduler::decide() {
 awaitable<void> Scheduler::carry_out(cluster::MoveDecision decision, VisitorKey key, MoveRecord record,
                                      std::shared_ptr<OnItsWay> counted) {
   // Until the target has answered nobody else may pick it; the Moving of the move itself takes over then.
-  d_.moving[key] = now_ms();
+  d_.moving[key] = {MoveFor::load};
   record.outcome = co_await moves_.reserve(decision, key.home);
   d_.moving.erase(key);
   const cluster::Seen* target = d_.window.find(decision.target_id);
   if (!record.outcome.empty() || target == nullptr) {
-    bar(d_, key, now_ms() + kBarAfterNoPlace_ms);
+    const bool is_taken = target != nullptr && !cluster::has_free_cpu(target->entry.load(), 1, target->entry.cpus);
+    decision.most_relief && is_taken ? poke() : bar(d_, key, now_ms() + kBarAfterNoPlace_ms);
     d_.history.add(std::move(record));
     co_return;
   }
   const cluster::Seen copy = *target;
-  const MoveResult result = co_await moves_.carry_out(key, copy);
+  const MoveResult result = co_await moves_.carry_out(key, copy, MoveFor::load);
   d_.history.add(concluded(std::move(record), result));
   counted.reset();
   if (result.ok) poke();

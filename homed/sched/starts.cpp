@@ -70,7 +70,7 @@ double per_cpu_s(u64 count, const image::VisitCounts& visit) {
 // first visit of a program does not count, because it fills caches.
 void review_ended_visit(Daemon& d, pid_t pid, const cluster::Program* known, const image::VisitCounts& visit) {
   const auto found = d.processes.all().find(pid);
-  if (found == d.processes.all().end() || known == nullptr || !known->was_away) return;
+  if (found == d.processes.all().end()) return;
   Process& p = found->second;
   const cluster::Seen* const node = p.where == Where::away ? d.window.find(p.node) : nullptr;
   if (node == nullptr || !cluster::Lag::applies_to(p.job)) return;
@@ -79,7 +79,10 @@ void review_ended_visit(Daemon& d, pid_t pid, const cluster::Program* known, con
   cluster::Lag lag;
   lag.sample({{count(visit.waits), count(visit.local_calls), count(visit.bytes)}, count(visit.cpu_ms) / 1000},
              d.links.call_s(node->entry.id), cluster::tolerable_guest_slowdown(home, home.away, node->entry));
-  if (lag.is_worth_a_return(0)) begin_stay(d.processes.all(), p, Stay::Reason::calls, now_ms());
+  if (!lag.is_worth_a_return(0))
+    note_good_visit(d.processes.all(), p, visit.cpu_ms);
+  else if (known != nullptr && known->was_away)
+    begin_stay(d.processes.all(), p, Stay::Reason::calls, now_ms());
 }
 
 // Python's pools start such a process beside their workers. Sent away like them, it would keep them from its node.
@@ -87,6 +90,17 @@ bool is_sleeping_helper(const cluster::Program& run, const cluster::Program* kno
   constexpr double kLeastLife_ms = 2'000, kMostCpu_ms = 300, kMostShare = 0.04;
   return known != nullptr && known->cpu_ms > 3 * run.cpu_ms && run.life_ms > kLeastLife_ms &&
          run.cpu_ms < std::min(kMostCpu_ms, kMostShare * run.life_ms);
+}
+
+// The program's other runs may each have another command line, so its own history learns of unlike calls as well.
+void remember(cluster::Programs& programs, cluster::Program run, const std::string& name, const std::string& variant) {
+  const cluster::Program* const known = variant.empty() || variant == name ? nullptr : programs.find(name);
+  if (is_sleeping_helper(run, known)) {
+    run.demand = run.cpu_ms / run.life_ms;
+    return programs.ended_surely(variant, run, now_ms());
+  }
+  if (known != nullptr && cluster::has_unlike_calls(run, *known)) programs.ended_surely(variant, run, now_ms());
+  programs.ended(name, run, now_ms());
 }
 
 void note_calls(const cluster::Calls& calls, cluster::Program* run) {
@@ -204,8 +218,16 @@ awaitable<void> Starts::await_placement(pid_t pid) {
   process->second.meter = cluster::DemandMeter(program->demand);
 }
 
+// A call that brings it home, such as a JVM's first shared mapping, is mostly made only once. Such a visit has seen
+// only the program's start.
 void Starts::count_waits(Process& p) const {
-  const image::VisitCounts visit = image::last_visit(ledger_of(d_.config.state_dir, p.pid), p.pid);
+  constexpr u64 kStartCountsFor_ms = 1'000;
+  image::VisitCounts visit = image::last_visit(ledger_of(d_.config.state_dir, p.pid), p.pid);
+  if (!p.came_home_for.empty()) {
+    const bool has_paid = static_cast<double>(visit.cpu_ms) > 4 * (cluster::kShortestPlaced_ms + cluster::sending_ms(p.rss_bytes));
+    if (p.moves == 2 || has_paid) p.paid_moves = p.moves;
+    if (p.moves == 2) visit.cpu_ms = std::max(visit.cpu_ms, kStartCountsFor_ms);
+  }
   p.waits_per_cpu_s = per_cpu_s(visit.waits, visit);
   p.moves_when_counted = p.moves;
 }
@@ -262,12 +284,7 @@ void Starts::conclude(pid_t pid) {
   if (it->second.node != 0) ends_.push_back({it->second.node, it->second.demand, now_ms()});
   if (stagger_.ended(pid) && !held_.empty()) held_.begin()->second->cancel();
   file_.note_change();
-  if (!it->second.variant.empty() && is_sleeping_helper(run, d_.programs.find(it->second.name))) {
-    run.demand = run.cpu_ms / run.life_ms;
-    it->second.name = it->second.variant;
-    d_.programs.ended(it->second.name, run, now_ms());  // It counts twice, so that the next one stays at home.
-  }
-  d_.programs.ended(it->second.name, run, now_ms());
+  remember(d_.programs, run, it->second.name, it->second.variant);
   runs_.erase(it);
 }
 
@@ -413,7 +430,7 @@ awaitable<bool> Starts::offer(cluster::MoveDecision move, cluster::NodeLoad home
   const auto name_of = [&](u32 id) { return node_name(d_, id); };
   MoveRecord record = record_of(d_, move, key, "start", cluster::reason_of(move, state, name_of));
   const OnItsWay counted(d_, bytes_to_carry(d_.processes.all().at(move.pid)));
-  d_.moving[key] = now_ms();  // nobody else may pick it meanwhile
+  d_.moving[key] = {MoveFor::load};  // nobody else may pick it meanwhile
   offers_[move.pid] = move;
   const std::string declined = co_await moves_.reserve(move, d_.config.name);
   offers_.erase(move.pid);
@@ -423,7 +440,7 @@ awaitable<bool> Starts::offer(cluster::MoveDecision move, cluster::NodeLoad home
     runs_.at(move.pid).node = move.target_id;
     runs_.at(move.pid).demand = move.demand;
     const cluster::Seen to = *target;
-    const MoveResult result = co_await moves_.carry_out(key, to);
+    const MoveResult result = co_await moves_.carry_out(key, to, MoveFor::load);
     d_.history.add(concluded(std::move(record), result));
     const bool targets_own = result.target_failed() || cluster::unfit_for(result.code) != cluster::UnfitFor::nobody;
     if (result.ok || !targets_own) co_return true;

@@ -41,7 +41,7 @@ class Starts {
     u32 node = 0;       // This is where it was last seen, or 0 at home.
     double demand = 1;  // It was placed with this.
     double cpu_ms_before_moves = 0;
-    std::string variant;  // It gets this name if it turns out to be a helper that sleeps.
+    std::string variant;  // It gets this name if it turns out to be unlike its program's other runs.
   };
   // One of our processes has ended on a node, which that node's entry may not tell yet.
   struct End {

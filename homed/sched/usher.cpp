@@ -58,7 +58,7 @@ awaitable<void> Usher::carry_out(std::vector<cluster::MoveDecision> targets, Vis
   for (const cluster::MoveDecision& decision : targets) {
     MoveRecord record =
         record_of(d_, decision, key, "usher", fmt::format("{}; it has {} MiB", reason, decision.rss_bytes >> 20));
-    d_.moving[key] = now_ms();
+    d_.moving[key] = {MoveFor::memory};
     record.outcome = co_await moves_.reserve(decision, key.home);
     d_.moving.erase(key);
     const cluster::Seen* target = d_.window.find(decision.target_id);
@@ -67,7 +67,7 @@ awaitable<void> Usher::carry_out(std::vector<cluster::MoveDecision> targets, Vis
       continue;
     }
     const cluster::Seen to = *target;
-    const MoveResult result = co_await moves_.carry_out(key, to);
+    const MoveResult result = co_await moves_.carry_out(key, to, MoveFor::memory);
     if (result.ok) leaving.freed_bytes = decision.rss_bytes;
     d_.history.add(concluded(std::move(record), result));
     co_return;  // one that could not be moved is barred for a while: another one's turn

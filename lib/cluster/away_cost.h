@@ -12,6 +12,11 @@ namespace omig::cluster {
 
 inline constexpr double kLocalCall_s = 30e-6;  // A host answers a trapped call in this time, or in half on a fast PC.
 inline constexpr double kByte_s = 8e-9;
+inline constexpr double kWaitOnLan_s = 0.5e-3;  // This serves where no target has been chosen.
+// Sockets and locks in shared memory show in no count of reads and writes, but their users keep sleeping.
+inline constexpr double kWaitsPerSleep = 3;
+// The child of a guest is born twice, and comes home to execute its program. That costs as much as this many waits.
+inline constexpr u32 kWaitsPerChild = 60;
 
 // These are either counts, or rates per second of the process' own work.
 struct Calls {

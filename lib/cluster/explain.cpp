@@ -200,7 +200,7 @@ Explanation explain_fully(const PlacementState& state, const Candidate& c, const
     case Verdict::here_already:
     case Verdict::closed: return stays("no other node that is up takes it", "");
     case Verdict::no_memory: {
-      const std::string needed = mib(c.rss_bytes + left_free(*target));
+      const std::string needed = mib(bytes_needed(state.self, c) + left_free(*target));
       return stays(fmt::format("no other node has {} of memory free", needed),
                    fmt::format(" It stays until a node has {} free.", needed));
     }

@@ -66,7 +66,7 @@ class DemandMeter {
 class OtherWork {
  public:
   // CPUs that were used in the last second, and those of them by processes whose demand is known.
-  void sample(double used_cpus, double known_cpus, double cpus);
+  void sample(double used_cpus, double known_cpus, double cpus, double known_threads = 0);
   // Whole ones: what a daemon needs now and then is nobody's load.
   double threads() const;
 

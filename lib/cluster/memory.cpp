@@ -2,6 +2,7 @@
 #include "lib/cluster/memory.h"
 
 #include <algorithm>
+#include <cmath>
 
 namespace omig::cluster {
 
@@ -53,6 +54,18 @@ double RefaultMeter::stalled(u64 refaults, i64 now_ms) {
     refaults_ = refaults;
   }
   return share_;
+}
+
+void GrowthMeter::sample(u64 bytes, i64 now_ms) {
+  constexpr double kHalfLife_ms = 2'000;
+  constexpr double kShortest_ms = 250;  // One allocation between two close samples is no rate.
+  if (at_ms_ >= 0) {
+    const auto elapsed_ms = static_cast<double>(now_ms - at_ms_);
+    const double grown = static_cast<double>(bytes) - static_cast<double>(bytes_);
+    bytes_per_s_ = std::max(bytes_per_s_ * std::exp2(-elapsed_ms / kHalfLife_ms), 1000 * grown / std::max(elapsed_ms, kShortest_ms));
+  }
+  at_ms_ = now_ms;
+  bytes_ = bytes;
 }
 
 }  // namespace omig::cluster

@@ -28,6 +28,18 @@ class MemoryWatch {
   double falling_per_s_ = 0;
 };
 
+// How fast one process' memory has lately grown. A rise counts at once, and then fades.
+class GrowthMeter {
+ public:
+  void sample(u64 bytes, i64 now_ms);
+  double bytes_per_s() const { return bytes_per_s_; }
+
+ private:
+  i64 at_ms_ = -1;
+  u64 bytes_ = 0;
+  double bytes_per_s_ = 0;
+};
+
 // Where the kernel tells no stalls: what the pages cost that were given up and needed again.
 class RefaultMeter {
  public:

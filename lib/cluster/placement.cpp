@@ -105,7 +105,7 @@ struct Leaver {
 void weigh_targets(const Weigh& weigh, const Leaver& leaver, std::vector<NodeLoad>& targets, Best& best) {
   size_t weighed = 0;
   for (NodeLoad& target : targets) {
-    if (!takes(target, *leaver.candidate) || !has_memory(target, leaver.candidate->rss_bytes)) continue;
+    if (!takes(target, *leaver.candidate) || !has_memory(target, bytes_needed(weigh.state.self, *leaver.candidate))) continue;
     weigh.consider(*leaver.candidate, target, best);
     if (++weighed < kMostWeighed) continue;
     if (leaver.home != nullptr) weigh.consider(*leaver.candidate, *leaver.home, best);
@@ -180,6 +180,11 @@ bool takes(const NodeLoad& target, const Candidate& c) {
   return (target.accepts || target.id == c.home_id) && !std::ranges::binary_search(c.unfit, target.id);
 }
 
+u64 bytes_needed(const NodeLoad& self, const Candidate& c) {
+  constexpr double kGrowsFor_s = 10;
+  return c.rss_bytes + std::min(static_cast<u64>(kGrowsFor_s * c.growth_per_s), self.free_bytes / 2);
+}
+
 // The gain: seconds of slowness saved over the process' expected remaining time (as long as it has lived: lifetimes are
 // heavy-tailed; the youngest have a second or more before them on average) once it is there, less the charge for the
 // move itself.
@@ -194,6 +199,7 @@ Judgement judge(const PlacementState& state, const Candidate& c, const NodeLoad&
   if (target.id == self.id) return judged;
   MoveDecision& m = judged.move;
   m.usual_cpu_ms = c.usual_cpu_ms;
+  m.work_ms = c.work_ms;
   // What is left of the load of programs that have ended is no reason to leave a CPU that it has to itself.
   const bool has_own_cpu = has_free_cpu(self.load() + waits - w, w, self.cpus);
   const double load = std::min(self.load() + waits, has_own_cpu ? std::max(w, self.cpus) : HUGE_VAL);
@@ -202,7 +208,8 @@ Judgement judge(const PlacementState& state, const Candidate& c, const NodeLoad&
   m.penalty = penalty_of(c, target.id, state.links);
   // It goes on here while its memory travels: what is saved is saved of the time after that. Who has lived for longer
   // than that takes is worth it however slow the network.
-  const double move_s = state.links.move_s(target.id, bytes), age_s = static_cast<double>(c.age_ms) / 1000;
+  const double move_s = state.links.move_s(target.id, c.anonymous_bytes != 0 ? static_cast<double>(c.anonymous_bytes) : bytes);
+  const double age_s = static_cast<double>(c.age_ms) / 1000;
   m.expected_s = std::clamp(age_s, kLeastExpected_s, kMostExpected_s + move_s) - move_s;
   m.expected_s = std::max(0.0, m.expected_s);
   const double work_s = kMoveFixed_s + bytes / kMoveBytes_per_s;
@@ -217,11 +224,13 @@ Judgement judge(const PlacementState& state, const Candidate& c, const NodeLoad&
       target.id != c.home_id && (only_waits || (!c.away && belongs_at_home(c, without, target, state.links)));
   m.urgent = m.lags = c.lags && !astray;
   if (m.lags) m.gain = std::max(m.gain, m.expected_s);
+  if (const double fullest = std::max(target.cpus - 1, 0.0) + kMinDemand; target.load() < fullest)
+    m.most_relief = m.penalty * cost_of_adding(fullest, w, target.cpus, target.speed) / (1 - kMargin);
   // Loads are uncertain by half a thread, and a move between two busy nodes gets no more work done.
   const double cost_if_fuller = cost_of_adding(target.load() + kMinDemand, w, target.cpus, target.speed);
   const bool is_within_noise = in_crowd > 0 && m.relief <= std::min(m.penalty, 1.0) * cost_if_fuller;
   judged.verdict = !takes(target, c)                          ? Verdict::closed
-                   : !has_memory(target, c.rss_bytes)         ? Verdict::no_memory
+                   : !has_memory(target, bytes_needed(self, c)) ? Verdict::no_memory
                    : m.lags                                   ? Verdict::move
                    : astray || is_within_noise                ? Verdict::no_better
                    : !worthwhile(m.relief, m.cost, m.penalty) ? Verdict::no_better

@@ -14,6 +14,7 @@
 // one, which calls `decide` with the asker as the only target. Usher: a node short of memory calls `usher`.
 #pragma once
 
+#include <optional>
 #include <span>
 #include <vector>
 
@@ -50,9 +51,11 @@ struct Candidate {
   std::vector<u32> unfit;        // nodes that cannot take it (unfit.h), sorted
   double cpu_ms = 0;             // It has used this much so far.
   double usual_cpu_ms = 0;       // Its program's runs have taken this long; 0 if they are not known.
-  u64 anonymous_bytes = 0;       // Only these travel. They are measured only if it is known to be short.
+  u64 anonymous_bytes = 0;       // Only these travel. 0 means that they have not been measured.
   bool may_be_short = false;     // It is taken for a short program even if that is not known.
   bool lags = false;             // It is a guest that would have got further at home (away_cost.h).
+  double growth_per_s = 0;       // Its memory has lately grown by so many bytes.
+  double work_ms = 0;            // A guest has done so much of its own work here.
 };
 
 struct PlacementState {
@@ -80,6 +83,9 @@ struct MoveDecision {
   double cost = 0, expected_s = 0, charge_s = 0, gain = 0;
   double usual_cpu_ms = 0;  // Only its home knows its program, so each target is told.
   bool lags = false;        // It goes home because of its calls, and is to stay there for a while.
+  double work_ms = 0;       // It has done so much before, which tells its home whether the visit has paid.
+  // Several nodes may choose an idle one at once. It is told no more than this, and so declines once it is full.
+  std::optional<double> most_relief;
 };
 
 // Is there anything that speaks against moving it at all now, wherever to?
@@ -95,6 +101,10 @@ bool has_free_cpu(double load, double demand, double cpus);
 
 // Does that node take it at all? Its home always does, or it would never come home from where it has to leave.
 bool takes(const NodeLoad& target, const Candidate& candidate);
+
+// Returns the memory that a target must have for a process of this node. The process goes on growing, and the
+// target's kernel could kill it before it leaves again. Half of the room that it has here is always enough.
+u64 bytes_needed(const NodeLoad& self, const Candidate& candidate);
 
 // One process, one target: what it would be worth to move it (MoveRule::gain), with the numbers that decide it.
 struct Judgement {

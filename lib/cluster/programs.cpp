@@ -3,6 +3,8 @@
 
 #include <algorithm>
 
+#include "lib/cluster/away_cost.h"
+
 namespace omig::cluster {
 
 namespace {
@@ -18,9 +20,31 @@ constexpr double kHorizon_s = 4;  // of NodeLoad::coming
 
 void mix_in(double& mean, double value, u32 runs) { mean += std::max(kNewestRun, 1.0 / (runs + 1.0)) * (value - mean); }
 
+// Returns by how many times its CPU time it would take longer away.
+double overhead_of(const Program& p) {
+  return Calls{p.calls_per_s, p.local_calls_per_s, p.bytes_per_s}.delay_s(kWaitOnLan_s);
+}
+
+// One loop of calls would otherwise outweigh twenty runs that compute.
+Program with_bounded_calls(Program run) {
+  constexpr double kMostOverhead = 12;
+  const double excess = std::max(1.0, overhead_of(run) / kMostOverhead);
+  for (double Program::*const rate : kProgramRates) run.*rate /= excess;
+  return run;
+}
+
 }  // namespace
 
-void Programs::ended(const std::string& name, const Program& run, i64 now_ms) {
+// What only a visit has shown must stand under the run's own name too, or its next run at home would look unlike it.
+bool has_unlike_calls(const Program& run, const Program& known) {
+  constexpr double kLight = 0.5, kHeavy = 2;
+  if (overhead_of(run) > kHeavy && run.was_away && known.was_away) return true;
+  const auto [less, more] = std::minmax({overhead_of(run), overhead_of(known)});
+  return run.cpu_ms >= 2 * kShortestPlaced_ms && less < kLight && more > kHeavy;
+}
+
+void Programs::ended(const std::string& name, const Program& measured, i64 now_ms) {
+  const Program run = with_bounded_calls(measured);
   if (!known_.contains(name) && known_.size() >= most_)
     known_.erase(std::ranges::min_element(known_, {}, [](const auto& k) { return k.second.used_ms; }));
   auto& [p, used_ms] = known_[name];
@@ -43,6 +67,12 @@ void Programs::ended(const std::string& name, const Program& run, i64 now_ms) {
   p.was_away = p.was_away || run.was_away;
   mix_in(p.rss_bytes, run.rss_bytes, p.runs);
   ++p.runs;
+}
+
+void Programs::ended_surely(const std::string& name, const Program& run, i64 now_ms) {
+  ended(name, run, now_ms);
+  u32& runs = known_.at(name).program.runs;
+  runs = std::max(runs, kSure);
 }
 
 const Program* Programs::find(const std::string& name) const {

@@ -29,7 +29,9 @@ inline constexpr std::array kProgramRates{&Program::calls_per_s, &Program::local
 class Programs {
  public:
   explicit Programs(size_t most = 1'000) : most_(most) {}
-  void ended(const std::string& name, const Program& run, i64 now_ms);
+  void ended(const std::string& name, const Program& measured, i64 now_ms);
+  // The same for a kind of run that one example shows beyond doubt.
+  void ended_surely(const std::string& name, const Program& run, i64 now_ms);
   const Program* find(const std::string& name) const;  // nullptr: not known
   // Adds a program that was used before all the others, if there is room.
   void add_older(const std::string& name, const Program& program);
@@ -44,6 +46,10 @@ class Programs {
   size_t most_;  // then the one that has not ended for longest makes room
   std::map<std::string, Known> known_;
 };
+
+// Returns true if a run that is long enough to be placed needs a history apart from its program's: one of the two
+// belongs at home for its calls and the other does not.
+bool has_unlike_calls(const Program& run, const Program& known);
 
 // Is a new process to be placed? One that uses little more of a CPU than its move would, because it is short or because
 // it only waits for others, as shells and drivers of compilers do, is not. Of an unknown one nobody can tell, so it

@@ -61,23 +61,103 @@ assert not is_sent_away("$pipe = 12; sleep 1"), homed({"op": "log"})
             "");
 }
 
-// Its first thread only waits, as that of xz does.
-TEST(SlowAway, AProgramThatRewritesItsMemoryIsSentOnceFromAQueue) {
-  Lab lab(2, {"--balance", "--pin", "1"});
+// Two locked programs keep node1 busy.
+void expect_beside_queue(const std::string& script) {
+  Lab lab(2, {"--balance", "--pin", "1", "--delay", "0.5"});
   EXPECT_EQ(output_of(lab, kScripts + "omctl = '" + omctl_path().string() + "'" + R"py(
 def set_stay(value): subprocess.run([omctl, "set", "stay", value], check=True, stdout=subprocess.DEVNULL)
-set_stay("on")
 for _ in range(2):
     atexit.register(subprocess.Popen([omctl, "run", "--lock", "sh", "-c", "while :; do :; done"]).kill)
-writer = perl("writer", """use threads; threads->create(sub {
-  my $pages = 'x'; $pages x= 8e7; while (1) { ++vec $pages, 4000 * $_, 8 for 0 .. 19999 } })->join""")
-until(lambda: shown(writer).get("cpu_ms", 0) > 500, processes)
-set_stay("off")
-def moves(): return [line for line in open(os.environ["OMIG_DIR"] + "/homed.log") if f" moved {writer.pid} " in line]
-until(moves, lambda: why(writer))
-assert 8e7 < json.loads("{" + moves()[0].split("{")[1])["bytes"] < 1e8, moves()
-)py"),
+)py" + script),
             "");
+}
+
+// Its first thread only waits, as that of xz does.
+TEST(SlowAway, AProgramThatRewritesItsMemoryIsSentOnceFromAQueueUnlessItServes) {
+  expect_beside_queue(R"py(
+def first_move(prelude):
+    set_stay("on")
+    writer = perl("writer", prelude + """use threads; threads->create(sub {
+      my $pages = 'x'; $pages x= 8e7; while (1) { ++vec $pages, 4000 * $_, 8 for 0 .. 19999 } })->join""")
+    until(lambda: shown(writer).get("cpu_ms", 0) > 500, processes)
+    set_stay("off")
+    def moves(): return [line for line in open(os.environ["OMIG_DIR"] + "/homed.log") if f" moved {writer.pid} " in line]
+    until(moves, lambda: why(writer))
+    writer.kill()
+    return json.loads("{" + moves()[0].split("{")[1])
+assert 8e7 < (move := first_move(""))["bytes"] < 1e8, move
+assert (move := first_move("use POSIX; socket S, 1, 1, 0; dup2 fileno S, 70; close S;"))["ahead_bytes"] > 0, move
+)py");
+}
+
+// Its averages would keep it at home for minutes.
+TEST(SlowAway, AProgramLeavesWhenItTurnsFromCallsToComputing) {
+  expect_beside_queue(R"py(
+set_stay("on")
+mark = os.environ["OMIG_DIR"] + "/loaded"
+program = perl("loader", "pipe R, W; syswrite(W, 1), sysread R, $x, 1 for 1 .. 3e5; mkdir '%s'; 1 while 1" % mark)
+until(lambda: os.path.exists(mark), processes)
+set_stay("off")
+until(lambda: shown(program).get("where") == "away", lambda: why(program))
+)py");
+}
+
+// It has no sibling, and never computes for the 10 s after which the leader of its group would count as a job.
+TEST(SlowAway, AProgramBelowAScriptAtATerminalLeavesAlthoughItHasSlept) {
+  expect_beside_queue(R"py(
+set_stay("on")
+leader, terminal = pty.fork()
+if leader == 0: os._exit(perl("napper", "while (1) { sleep 1; $end = time + 7; 1 while time < $end }").wait())
+atexit.register(os.killpg, leader, signal.SIGKILL)
+def napper(): return next((each for each in processes().values() if "/napper" in each["command"].split()[0]), {})
+until(lambda: napper().get("cpu_ms", 0) > 100, processes)
+set_stay("off")
+until(lambda: napper().get("where") == "away", processes)
+)py");
+}
+
+TEST(SlowAway, AScriptThatKeepsRunningCommandsReturns) {
+  expect_beside_queue(R"py(
+script = subprocess.Popen(["sh", "-c", "read go; while :; do /bin/true; done"], stdin=subprocess.PIPE)
+atexit.register(script.kill)
+until(lambda: homed({"op": "migrate", "pid": script.pid, "to": "node2"})["ok"], processes)
+script.stdin.close()
+until(lambda: "it made system calls too often while away" in why(script), lambda: why(script))
+)py");
+}
+
+// homed polls for announcements during such a stream. Only an announced program is placed at its start.
+TEST(SlowAway, AProgramIsPlacedDuringAndAfterAStreamOfStarts) {
+  expect_beside_queue(R"py(
+def is_placed(name):
+    program = perl(name, "1 for 1 .. 2e7")
+    program.wait()
+    return any(each["pid"] == program.pid and each["cause"] == "start" for each in homed({"op": "log"})["moves"])
+stream = subprocess.Popen([omctl, "run", "--lock", "sh", "-c", "while :; do /bin/true; done"])
+atexit.register(stream.kill)
+until(lambda: is_placed("during"), processes)
+stream.kill()
+until(lambda: is_placed("after"), processes)
+)py");
+}
+
+// V8 allocates such a key at its start. The second one's rights have been changed before, so it needs home.
+TEST(SlowAway, AProtectionKeyWithoutAccessIsAllocatedAway) {
+  Lab lab(2);
+  const std::string output = output_of(lab, R"py(
+import ctypes
+libc, own = ctypes.CDLL(None), os.getpid()
+if libc.pkey_alloc(0, 1) != 1: sys.exit(print("no keys"))
+libc.pkey_set(3, 0)
+until(lambda: homed({"op": "migrate", "pid": own, "to": "node2"})["ok"], processes)
+for _ in range(2):
+    key = libc.pkey_alloc(0, 1)
+    homed({"op": "why", "pid": own})
+    print(key, libc.pkey_get(key), processes()[own]["where"])
+print(libc.pkey_free(2), libc.pkey_free(3), libc.pkey_free(4))
+)py");
+  if (output == "no keys\n") GTEST_SKIP() << "This machine has no protection keys.";
+  EXPECT_EQ(output, "2 1 away\n3 1 home\n0 0 -1\n");
 }
 
 TEST(SlowAway, AForkServersWorkerOpensASemaphoreWhereItIs) {

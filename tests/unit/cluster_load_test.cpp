@@ -39,6 +39,14 @@ TEST(OtherWork, ABurstAndADaemonAreNoLoad) {
   EXPECT_EQ(after(3, 2, 0, 4, work), 2);  // and after three seconds it is one
 }
 
+TEST(OtherWork, ItCountsInFullWhileItSharesTheCpusWithOurs) {
+  for (const double cpus : {1, 4}) {
+    OtherWork work;
+    for (int second = 0; second < 5; ++second) work.sample(cpus, cpus / 2, cpus, cpus);
+    EXPECT_EQ(work.threads(), cpus);
+  }
+}
+
 TEST(OtherWork, OnAPartOfACpuAThreadUsesNoMore) {
   EXPECT_EQ(after(5, 0.4, 0, 0.4), 1);
   EXPECT_EQ(after(5, 0.1, 0, 0.4), 0);

@@ -70,6 +70,7 @@ unit_sources = files(
   'host_block_pool_test.cpp',
   'cluster_stagger_test.cpp',
   'cluster_short_runs_test.cpp',
+  'cluster_phases_test.cpp',
   'cluster_away_cost_test.cpp',
   'system_time_test.cpp',
 )
@@ -92,7 +93,8 @@ test('unit', unit_tests, args: '--gtest_filter=-Simulation*', priority: 2, timeo
 test('unit-simulation', unit_tests, args: '--gtest_filter=Simulation*', priority: -1, timeout: 900)
 
 # The table of operations and admission need the whole daemon and Asio, which the other unit tests do without.
-api_tests = executable('api_tests', 'api_table_test.cpp', 'admission_test.cpp', dependencies: [gtest_dep, rooms_dep],
+api_tests = executable('api_tests', 'api_table_test.cpp', 'admission_test.cpp', 'stay_test.cpp',
+  dependencies: [gtest_dep, rooms_dep],
   override_options: unhurried)
 test('unit-api', api_tests, priority: 1, is_parallel: false)
 

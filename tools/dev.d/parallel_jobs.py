@@ -82,6 +82,15 @@ DATASET = """import glob, multiprocessing
 def work(path): return sum(byte * byte for byte in open(path, "rb").read() * 5)
 with multiprocessing.get_context("fork").Pool(4) as pool: print(pool.map(work, sorted(glob.glob("samples/*"))))
 """
+PHASES = """import multiprocessing
+def work(n): return sum(i * i for i in range(n))
+with multiprocessing.get_context("fork").Pool(4) as pool:
+    print(pool.map(work, [10] * 6000, 1), pool.map(work, [2_000_000] * %d, 1))
+"""
+REPORTS = """import os
+total = sum(i * i for i in range(8_000_000))
+for line in range(5000): os.write(1, b"%d %d\\n" % (line, total))
+"""
 CONFIGURE_AC = "AC_INIT(job, 1)\nLT_INIT\nAC_CHECK_FUNCS(fork mmap)\nAC_CONFIG_HEADERS(config.h)\nAC_OUTPUT\n"
 
 
@@ -164,6 +173,13 @@ class Inputs:
     def tiny_tasks(self) -> None:
         (self.directory / "job.py").write_text(TINY_TASKS % self.count(50_000))
 
+    def phases(self) -> None:
+        (self.directory / "job.py").write_text(PHASES % self.count(48))
+
+    def reports(self) -> None:
+        (self.directory / "job.py").write_text(REPORTS)
+        (self.directory / "list").write_text("task\n" * self.count(12))
+
     def loggers(self) -> None:
         (self.directory / "job.py").write_text(LOGGERS % self.count(8000))
 
@@ -230,6 +246,9 @@ ON_FOUR = USUAL | {
                      "ls *.flac | xargs -P8 -I{} sh -c 'flac -dcs {} | lame --quiet - {}.mp3'", "*.mp3"),
     "subshells": Job(Inputs.subshells, "bash job.sh", "*.out"),
     "forks": Job(Inputs.forks, "python3 job.py", "*.out"),
+    # These two make a burst of calls before or after they compute.
+    "phases": Job(Inputs.phases, "python3 job.py >out", "out"),
+    "reports": Job(Inputs.reports, "xargs -P4 -n1 python3 job.py <list | sort >out", "out"),
 }
 PINNED = {
     "pinned-lame": Job(Inputs.sounds, "ls *.wav | xargs -P8 -n1 lame --quiet", "*.mp3"),

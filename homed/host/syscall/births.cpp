@@ -16,6 +16,7 @@
 #include "homed/host/syscall/grants.h"
 #include "homed/host/syscall/shared_calls.h"
 #include "lib/base/patience.h"
+#include "lib/cluster/away_cost.h"
 #include "lib/cluster/job.h"
 
 namespace omig::host {
@@ -180,6 +181,8 @@ class Births::Job {
       descriptors.share_all();
       birth_->table_version = descriptors.version();
       descriptors.confirm(parent_->deputy);
+      // A script that runs one command after another belongs at home, unlike a parent whose children compute here.
+      if (births_.context_.processes.guests().size() == 1) guest_.calls.call_waits += cluster::kWaitsPerChild;
     }
     guest_.calls.count_waits(is_thread() ? "clone" : "fork", {2});  // The child's link takes a round trip as well.
     const std::optional<wire::Reply> reply = is_thread() ? parent_->deputy.request(wire::Type::new_thread, {})
