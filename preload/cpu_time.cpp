@@ -188,10 +188,15 @@ bool is_own_clock(int clock, Wanted* wanted, bool* only_user) {
 
 using ClockGettime = int (*)(int, engine::Timespec*);
 ClockGettime clock_behind;  // asked often, and answered by the vdso: found once
+// Shells call this in a signal handler, where dlsym is not safe.
+Next<int(int, int*, int, Rusage*)> next_wait4{"wait4"};
 
 }  // namespace
 
-void find_functions_behind() { find_next(&clock_behind, "clock_gettime"); }
+void find_functions_behind() {
+  find_next(&clock_behind, "clock_gettime");
+  next_wait4.get();
+}
 
 }  // namespace omig
 
@@ -259,9 +264,7 @@ long times(Tms* times) {
 
 // A cancellation point: the library's own waits.
 int wait4(int pid, int* status, int options, Rusage* usage) {
-  using Wait4 = int (*)(int, int*, int, Rusage*);
-  Wait4 library = nullptr;
-  find_next(&library, "wait4");
+  const auto library = next_wait4.get();
   const int child = library != nullptr
                         ? library(pid, status, options, usage)
                         : static_cast<int>(result(sys(__NR_wait4, static_cast<u64>(static_cast<i64>(pid)), addr(status),

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // A library is loaded while away, used, moved on with the program, and unloaded.
 #include <dlfcn.h>
+#include <sys/wait.h>
 
 #include "tests/programs/program.h"
 
@@ -21,6 +22,8 @@ int main(int, char** argv) {
   CHECK_EQ(add(7), 12);  // the library's own data moved with it
   CHECK_EQ(dlclose(plugin), 0);
   CHECK(dlopen("libno-such-library.so", RTLD_NOW) == nullptr);
-  CHECK(strstr(dlerror(), "cannot open shared object file") != nullptr);
+  CHECK_EQ(wait4(-1, nullptr, WNOHANG, nullptr), -1);  // A wrapper that called dlsym would clear the error.
+  const char* const error = dlerror();
+  CHECK(error != nullptr && strstr(error, "cannot open shared object file") != nullptr);
   return 0;
 }
