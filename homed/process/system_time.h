@@ -36,12 +36,9 @@ inline double system_ms_of(pid_t pid) {
 inline SystemTime system_time_of(pid_t pid) {
   constexpr double kWorthATrial_ms = 2'000, kFault_ms = 0.003;
   constexpr u64 kLargeBytes = 32 << 20;
-  const auto clock_ms = [pid](CpuClock kind) {
-    return static_cast<double>(process_cpu_ns(pid, kind).value_or(0)) / 1e6;
-  };
-  const double cpu_ms = clock_ms(CpuClock::user_and_system);
+  const double cpu_ms = static_cast<double>(process_cpu_ns(pid, CpuClock::user_and_system).value_or(0)) / 1e6;
   if (cpu_ms == 0 || cpu_ms > kWorthATrial_ms) return {cpu_ms};
-  const double system_ms = cpu_ms - clock_ms(CpuClock::user);
+  const double system_ms = system_ms_of(pid);
   if (!SystemTime{cpu_ms, system_ms / cpu_ms}.may_be_high()) return {cpu_ms};
   const std::optional<ProcStat> stat = read_raw_stat(pid);
   if (!stat || stat->rss_bytes > kLargeBytes) return {cpu_ms};
