@@ -89,12 +89,12 @@ void add_to_rates(Process& p, double calls, double bytes, double cpu_ms, const c
 void add_to_phases(Process& p, const ProcStat& stat, cluster::PhaseDetector::Interval more) {
   constexpr double kSlowFault_s = 200e-6;
   const auto before = std::exchange(p.in_phases, {system_ms_of(p.pid) / 1000, stat.minor_faults, p.children});
-  if (p.job.decay == cluster::DecayKind::none) p.phases = {};
-  if (p.recount || p.job.decay == cluster::DecayKind::none) return;
+  if (p.recount) return;
   more.calls.waits += cluster::kWaitsPerChild * (p.children - before.children);
   const double faults_s = kSlowFault_s * static_cast<double>(stat.minor_faults - before.faults);
   more.system_s = std::max(0.0, p.in_phases.system_s - before.system_s - faults_s);
-  p.phases.sample(more, p.sampled_ms);
+  p.phases.sample(more, p.sampled_ms, p.rss_bytes);
+  if (p.job.decay == cluster::DecayKind::none) p.phases = {};
 }
 
 }  // namespace

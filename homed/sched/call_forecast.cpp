@@ -22,9 +22,9 @@ double waits_of_client(const Daemon& d, const Process& p, double cpu) {
 
 double counted_waits(const Process& p, const cluster::Program* known, const cluster::Calls& seen,
                      const cluster::Candidate& c) {
-  if (p.moves > 0 && (p.phases.has_calmed_since(0) || p.phases.has_calmed_away())) return 0;
   if (p.moves > 0) {  // It may have turned to other work since, so it is tried again, ever more seldom.
     constexpr double kHalfLifePerMove_ms = 5'000;
+    if (p.phases.has_calmed_since(0) || p.phases.has_calmed_away()) return 0;
     return p.waits_per_cpu_s * std::exp2(-static_cast<double>(c.resident_ms) / (kHalfLifePerMove_ms * p.moves));
   }
   if (known == nullptr) return 0;

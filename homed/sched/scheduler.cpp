@@ -392,7 +392,10 @@ awaitable<void> Scheduler::carry_out(cluster::MoveDecision decision, VisitorKey 
   const cluster::Seen* target = d_.window.find(decision.target_id);
   if (!record.outcome.empty() || target == nullptr) {
     const bool is_taken = target != nullptr && !cluster::has_free_cpu(target->entry.load(), 1, target->entry.cpus);
-    decision.most_relief && is_taken ? poke() : bar(d_, key, now_ms() + kBarAfterNoPlace_ms);
+    if (decision.most_relief && is_taken)
+      poke();
+    else
+      bar(d_, key, now_ms() + kBarAfterNoPlace_ms);
     d_.history.add(std::move(record));
     co_return;
   }

@@ -5,6 +5,8 @@
 #include <cmath>
 #include <utility>
 
+#include "lib/cluster/short_runs.h"
+
 namespace omig::cluster {
 
 PhaseDetector::Interval& PhaseDetector::Interval::operator+=(const Interval& more) {
@@ -19,8 +21,9 @@ double PhaseDetector::Interval::overhead() const {
   return std::max(calls.delay_s(kWaitOnLan_s), kSystemTimeAway * system_s) / cpu_s;
 }
 
-void PhaseDetector::sample(const Interval& more, i64 now_ms) {
+void PhaseDetector::sample(const Interval& more, i64 now_ms, u64 rss_bytes) {
   constexpr double kWindow_s = 0.05;  // The kernel's ticks are too coarse for less.
+  move_s_ = sending_ms(rss_bytes) / 1000;
   if ((window_ += more).cpu_s < kWindow_s) return;
   const Interval window = std::exchange(window_, {});
   if (window.overhead() < 1) {
@@ -45,7 +48,7 @@ std::optional<Calls> PhaseDetector::quiet_rates() const {
   constexpr double kShortest_s = 0.15, kWorthTwoMoves_s = 2, kLongest_s = 30;
   const double needed_s = std::clamp(2 * gap_s_, kShortest_s, kWorthTwoMoves_s) * std::exp2(std::max(visits_, 1U) - 1);
   const double cpu_s = quiet_.cpu_s;
-  if (cpu_s < std::min(needed_s, kLongest_s)) return std::nullopt;
+  if (cpu_s < std::max(std::min(needed_s, kLongest_s), move_s_)) return std::nullopt;
   return Calls{quiet_.calls.waits / cpu_s, quiet_.calls.local / cpu_s, quiet_.calls.bytes / cpu_s};
 }
 
@@ -56,7 +59,8 @@ bool PhaseDetector::has_calmed_since(i64 time_ms) const {
 
 bool PhaseDetector::has_calmed_away() const {
   constexpr double kLeastCpu_s = 0.4, kNextToNone = 0.05;
-  return visits_ == 1 && !burst_ms_ && quiet_.cpu_s >= kLeastCpu_s && quiet_.overhead() < kNextToNone;
+  return visits_ == 1 && !burst_ms_ && quiet_.cpu_s >= std::max(kLeastCpu_s, move_s_) &&
+         quiet_.overhead() < kNextToNone;
 }
 
 }  // namespace omig::cluster

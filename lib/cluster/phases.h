@@ -21,8 +21,8 @@ class PhaseDetector {
     double overhead() const;
   };
 
-  void sample(const Interval& more, i64 now_ms);
-  // The process is back from a visit. Each one makes it wait twice as long before its next.
+  void sample(const Interval& more, i64 now_ms, u64 rss_bytes = 0);
+  // The process is back from a visit. Each after the first makes it wait twice as long before its next.
   void note_return();
   void forget_visits() { visits_ = 0; }
 
@@ -37,7 +37,8 @@ class PhaseDetector {
   Interval window_, quiet_;
   std::optional<i64> burst_ms_;
   double burst_overhead_ = 0;
-  double gap_s_ = 0;  // Bursts have lately been so far apart.
+  double gap_s_ = 0;   // Bursts have lately been so far apart.
+  double move_s_ = 0;  // A departure would take about so much CPU time.
   u32 visits_ = 0;
 };
 

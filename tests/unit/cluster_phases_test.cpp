@@ -38,6 +38,14 @@ TEST(Phases, RegularBurstsAreExpectedUnlessTheyAreFarApart) {
   }
 }
 
+TEST(Phases, ALargeProcessWaitsAsLongAsItsMoveWouldTake) {
+  PhaseDetector phases;
+  for (int second = 1; second <= 5; ++second) {
+    phases.sample({.cpu_s = 1}, 0, u64{1} << 30);
+    EXPECT_EQ(phases.quiet_rates().has_value(), second == 5);
+  }
+}
+
 TEST(Phases, CallsAroundTheThresholdAreNoChange) {
   PhaseDetector phases;
   compute_for(phases, 1, 250);
