@@ -15,12 +15,16 @@ double demand_now(const Process& p) {
   return std::max(p.meter.demand(), p.state == 'R' && (p.is_worker || p.is_fork) ? 1.0 : 0.0);
 }
 
-// Returns true if a process that computes is moved because others fill the CPUs. They use its time while it stands
-// still. If it ran on, it would queue behind them at each stop of its move, and rewrite what has been sent.
-bool leaves_queue(Daemon& d, const VisitorKey& key, double demand) {
-  constexpr double kComputes = 0.9;
+bool moves_for_load(const Daemon& d, const VisitorKey& key) {
   const auto move = d.moving.find(key);
-  if (move == d.moving.end() || move->second.purpose != MoveFor::load || demand < kComputes) return false;
+  return move != d.moving.end() && move->second.purpose == MoveFor::load;
+}
+
+// Returns true if a process computes while others fill the CPUs. They use its time while it stands still. If it ran
+// on, it would queue behind them at each stop of its move, and rewrite what has been sent.
+bool is_queued(Daemon& d, double demand) {
+  constexpr double kComputes = 0.9;
+  if (demand < kComputes) return false;
   double others = -demand;
   for (const auto& [name, each] : d.visitors.all()) others += each.meter.demand();
   for (const auto& [pid, each] : d.processes.all()) others += each.where == Where::home ? demand_now(each) : 0;
@@ -45,13 +49,15 @@ double time_to_send_guests_home_s(Daemon& d) {
 void allow_pauses(Daemon& d, pid_t pid, Json* order) {
   constexpr u64 kSmallBytes = 64 << 20, kMostRetriedBytes = 512 << 20;
   const auto found = d.processes.all().find(pid);
-  if (found == d.processes.all().end() || !leaves_queue(d, {d.config.name, pid}, demand_now(found->second))) return;
+  if (found == d.processes.all().end() || !is_queued(d, demand_now(found->second))) return;
   const Process& p = found->second;
   const bool has_siblings = p.is_worker || p.is_fork;
+  // Whoever has asked for the move, its last attempt would freeze the process anyway.
+  (*order)["freeze_on_retry"] = d.config.balance && has_siblings && p.rss_bytes <= kMostRetriedBytes;
+  if (!moves_for_load(d, {d.config.name, pid})) return;
   const bool may_pause = (has_siblings && p.rss_bytes <= kSmallBytes) || !has_own_socket(pid);
   (*order)["leaves_queue"] = may_pause;
   (*order)["freeze_at_once"] = may_pause && p.rss_bytes <= kMostFrozenBytes;
-  (*order)["freeze_on_retry"] = has_siblings && p.rss_bytes <= kMostRetriedBytes;
 }
 
 // A guest that is frozen at once is gone soonest, because no page travels twice. So it is not let run if it could be
@@ -62,8 +68,8 @@ std::optional<u64> room_to_grow(Daemon& d, const VisitorKey& key, std::optional<
   const auto found = d.visitors.all().find(key);
   if (found == d.visitors.all().end()) return std::nullopt;
   const Visitor& guest = found->second;
-  if (guest.rss_bytes <= kMostFrozenBytes && guest.calls_per_s < kTalks_per_s &&
-      leaves_queue(d, key, guest.meter.demand()))
+  if (guest.rss_bytes <= kMostFrozenBytes && guest.calls_per_s < kTalks_per_s && moves_for_load(d, key) &&
+      is_queued(d, guest.meter.demand()))
     return 0;
   const Limits& limits = d.settings.limits;
   if (limits.grace != 0 && guest.cpu_ms_at_notice) return 0;
