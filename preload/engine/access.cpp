@@ -3,6 +3,7 @@
 // (docs/internals/shared-memory.md).
 #include "lib/wire/access.h"
 
+#include "preload/engine/fault_guard.h"
 #include "preload/engine/state.h"
 
 namespace omig::engine {
@@ -86,6 +87,11 @@ long access_bytes(const Operation& op) {
   return done == static_cast<long>(op.bytes) ? 0 : -EFAULT;
 }
 
+void digest_in_place(const void* operation) {
+  const Operation& op = *static_cast<const Operation*>(operation);
+  digest_memory(op.operands, {op.address, op.bytes}, nullptr, op.before);
+}
+
 long digest_blocks(SlotBlock& b, const wire::Call& call, const Operation& op) {
   if (op.bytes == 0 || (op.address | op.bytes) % kPageSize != 0) return -EINVAL;
   const u64 blocks = (op.bytes - 1) / wire::kDigestBlockBytes + 1;
@@ -94,7 +100,8 @@ long digest_blocks(SlotBlock& b, const wire::Call& call, const Operation& op) {
       !in_scratch(call, call.args[5] - b.scratch, wire::kDigestBlockBytes))
     return -EINVAL;
   if (seals_of(b).in.cipher != wire::Cipher::aes128_gcm) return -ENOSYS;
-  copy_and_digest(op.operands, {op.address, op.bytes}, reinterpret_cast<u8*>(call.args[5]), op.before);
+  if (!run_guarded(digest_in_place, &op))
+    digest_memory(op.operands, {op.address, op.bytes}, reinterpret_cast<u8*>(call.args[5]), op.before);
   return 0;
 }
 
@@ -116,6 +123,7 @@ void complete_store(SlotBlock& b, const Operation& op, const void* registers) {
 }
 
 long perform(const Operation& op) {
+  if (op.kind == Access::load && op.bytes > kPageSize) return access_bytes(op);  // The kernel copies these.
   if (!is_accessible(op)) return -EFAULT;
   switch (op.bytes) {
     case sizeof(u8): return access_word<u8>(op);

@@ -82,8 +82,15 @@ class BulkGcm {
     return static_cast<u32>(done);
   }
 
-  // Continues `hash` over whole blocks.
-  void absorb(const u8* bytes, u32 count, u8* hash) const { gcm_ghash_avx(hash, hash_.table, bytes, count); }
+  // Continues `hash` over whole blocks. The processor's own prefetch ends with each page, and a hint cannot fault.
+  void absorb(const u8* bytes, u32 count, u8* hash) const {
+    constexpr u32 kPieceBytes = 1024, kLineBytes = 64;
+    for (u32 done = 0; done < count; done += kPieceBytes) {
+      for (u32 line = 0; line < kPieceBytes; line += kLineBytes)
+        asm volatile("prefetcht1 (%0)" : : "r"(reinterpret_cast<u64>(bytes) + done + kPageSize + line));
+      gcm_ghash_avx(hash, hash_.table, bytes + done, count - done < kPieceBytes ? count - done : kPieceBytes);
+    }
+  }
 
  private:
   // The routines find the table by its distance from the value.

@@ -149,9 +149,11 @@ void hold_ear(u32 hold) {
 
 long run_exec(SlotBlock& b, const wire::Exec& exec, const char* path, const u64* argv, const u64* envp) {
   const u64 argv_or_null = exec.argv_null ? 0 : addr(argv);
-  wire::ProcessExtra kept;
-  fill_extra(&kept);
   hold_ear(1);
+  wire::ProcessExtra kept;
+  lock();  // Another thread may have borrowed actions (fault_guard.h).
+  fill_extra(&kept);
+  unlock();
   keep_directed(b);
   set_actions_for_exec(exec);
   restore_slice();

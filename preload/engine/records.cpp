@@ -94,7 +94,10 @@ bool is_small(const SlotBlock& b) { return b.kept == addr(&b) + kSlotOutgoing; }
 bool make_room(SlotBlock& b, u64 bytes) {
   if (b.kept == 0) use_small_room(b);
   forget_opened_records(b);
-  if (b.kept_bytes == 0 && b.kept_room > kLeftMapped && bytes <= kLeftMapped) trim_kept(b);
+  // Replicas are fetched in windows of many large answers, and each window would fault its room in again.
+  constexpr u64 kLargeAnswer = 64 << 10, kLargestWindow = 5 << 20;
+  const u64 left_mapped = bytes >= kLargeAnswer ? kLargestWindow : kLeftMapped;
+  if (b.kept_bytes == 0 && b.kept_room > left_mapped && bytes <= kLeftMapped) trim_kept(b);
   const u64 needed = b.kept_bytes + bytes;
   if (needed <= b.kept_room) return true;
   if (needed > kBigKeptRoom) return false;

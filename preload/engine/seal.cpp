@@ -195,15 +195,16 @@ void dirty_and_digest(const u8* key, const wire::PageRun& pages, wire::PageDiges
   });
 }
 
-// The kernel copies each block, because a file that is truncated meanwhile would kill the deputy.
-void copy_and_digest(const u8* key, const wire::PageRun& pages, u8* buffer, u8* digests) {
+void digest_memory(const u8* key, const wire::PageRun& pages, u8* buffer, u8* digests) {
   const long self = sys(__NR_gettid);
   with_digest(key, pages.bytes, [&](const auto& digest) {
     for (u64 done = 0, bytes = 0; done < pages.bytes; done += bytes, digests += sizeof(wire::PageDigest)) {
       bytes = pages.bytes - done < wire::kDigestBlockBytes ? pages.bytes - done : wire::kDigestBlockBytes;
       const wire::PageRun ours{addr(buffer), bytes};
       const wire::PageRun shared{pages.address + done, bytes};
-      if (sys(__NR_process_vm_readv, self, addr(&ours), 1, addr(&shared), 1, 0) == static_cast<long>(bytes))
+      if (buffer == nullptr)
+        digest(reinterpret_cast<const u8*>(shared.address), static_cast<u32>(bytes), digests);
+      else if (sys(__NR_process_vm_readv, self, addr(&ours), 1, addr(&shared), 1, 0) == static_cast<long>(bytes))
         digest(buffer, static_cast<u32>(bytes), digests);
       else
         memset(digests, 0, sizeof(wire::PageDigest));

@@ -39,8 +39,9 @@ bool unseal(Direction& d, const wire::RecordHead& head, u8* bytes);
 
 // Writes to each of these pages without changing it, and gives its digest. They must be writable.
 void dirty_and_digest(const u8* key, const wire::PageRun& pages, wire::PageDigest* digests);
-// Gives the digests for wire::Access::digest. `buffer` has room for one block.
-void copy_and_digest(const u8* key, const wire::PageRun& pages, u8* buffer, u8* digests);
+// Gives the digests for wire::Access::digest. The kernel copies each block to `buffer` first, so that none can
+// fault. Without a buffer they are read in place.
+void digest_memory(const u8* key, const wire::PageRun& pages, u8* buffer, u8* digests);
 void read_and_digest(const wire::FileDigestRequest& request, u8* buffer, u8* digests);
 
 }  // namespace omig::engine

@@ -81,6 +81,8 @@ struct Private {
 
   u32 default_slice_ns;  // It is 0 if no thread has been given a short slice (slice.h).
   u64 file_systems[4];   // These remember the types of devices (describe.cpp).
+
+  struct FaultGuard* fault_guard;  // It is on the stack of the thread that has the lock (fault_guard.h).
 };
 static_assert(sizeof(Private) <= sizeof(Anchor::engine_private));
 static_assert(offsetof(Private, threads) == 20, "movers know this place");

@@ -11,6 +11,7 @@
 #include <utility>
 
 #include "lib/wire/access.h"
+#include "preload/engine/fault_guard.h"
 #include "preload/engine/journal.h"
 #include "preload/engine/state.h"
 #include "tests/fuzz/fuzz.h"
@@ -138,11 +139,14 @@ void read_and_digest(const wire::FileDigestRequest& request, u8* buffer, u8* dig
   std::fill_n(buffer, wire::FileDigestRequest::kBlockBytes, 1);
   std::fill_n(digests, request.blocks * sizeof(wire::PageDigest), 1);
 }
-void copy_and_digest(const u8*, const wire::PageRun& pages, u8* buffer, u8* digests) {
+void digest_memory(const u8*, const wire::PageRun& pages, u8* buffer, u8* digests) {
   std::fill_n(buffer, wire::kDigestBlockBytes, 1);
   const u64 blocks = (pages.bytes + wire::kDigestBlockBytes - 1) / wire::kDigestBlockBytes;
   std::fill_n(digests, blocks * sizeof(wire::PageDigest), 1);
 }
+
+// fault_guard.cpp
+bool run_guarded(void (*)(const void*), const void*) { return false; }
 
 // slice.cpp
 void shorten_slice() {}

@@ -118,6 +118,38 @@ class Changes(ReplicaCase):
         self.assertEqual(self.data.read_bytes()[:2].hex(), "0102")
 
 
+class GuardedDigests(ReplicaCase):
+    """Home hashes the memory in place, with handlers of its own for SIGBUS and SIGSEGV."""
+
+    def caught_signals(self) -> str:
+        return self.proc("status").partition("SigCgt:")[2].split()[0]
+
+    def test_a_fault_behind_what_it_reads_leaves_no_trace(self) -> None:
+        self.start_mapper("from zlib import crc32")
+        before = self.caught_signals()
+        os.truncate(self.data, 1 << 19)
+        self.assert_reads(f"memoryview(memory)[:{1 << 19}]")
+        self.assertEqual(self.caught_signals(), before)
+        self.move("home")
+        self.finish()
+
+    def test_a_signal_that_waits_at_home_keeps_its_sender(self) -> None:
+        self.start_reader("import struct; signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGSEGV])")
+        self.tell("fd = libc.signalfd(-1, (1 << signal.SIGSEGV - 1).to_bytes(128, 'little'), os.O_NONBLOCK)")
+        self.process.send_signal(signal.SIGSEGV)
+        self.assert_reads()
+        self.assertEqual(self.value("struct.unpack('4i112x', os.read(fd, 256))"),
+                         str((signal.SIGSEGV.value, 0, 0, os.getpid())))
+
+    def test_other_threads_fail_to_execute_and_map_meanwhile(self) -> None:
+        self.start_reader("open('bad', 'w').close(); os.chmod('bad', 0o700); words = (ctypes.c_char_p * 2)(b'bad')",
+                          "def disturb(): libc.execv(b'./bad', words); mmap.mmap(file.fileno(), 0).close()")
+        self.tell("thread = threading.Thread(target=lambda: [disturb() for _ in range(10)]); thread.start(); "
+                  "seen = {crc32(memory) for _ in range(10)}; thread.join()")
+        self.assertEqual(self.value("*seen"), str(zlib.crc32(self.data.read_bytes())), f"seed {SEED}")
+        self.finish()
+
+
 class RetainedPages(ReplicaCase):
     """A task ends with a store, as that of a pool's worker does with a lock."""
 
