@@ -199,13 +199,13 @@ void start(int, char**, char** passed) {
   find_delegated_functions();
   prepare_for_exec(environment);
   find_syscall();
+  find_functions_behind();
   const char* disable = find(environment, "OMIG_DISABLE");
   if (disable != nullptr && disable[0] == '1' && disable[1] == 0) return;
   make_room_beside_sanitizer();
   if (!place_engine() && !engine_is_there()) return;
   const Path directory = state_directory(environment);
   for (u64 i = 0; directory.good() && i <= directory.bytes; ++i) state_directory_at_start[i] = directory.text[i];
-  find_functions_behind();
   prepare_direct_calls();
   announce(directory);
   Path control = directory;
