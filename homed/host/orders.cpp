@@ -53,6 +53,7 @@ Json describe(const Visit& visit, Guest& guest) {
       {"home_wait_ms", guest.calls.home_wait_ns / kNsPerMs},
       {"call_bytes", guest.call_bytes.load()},
       {"work_ms", guest.calls.work_ms(here.user_ns, here.system_ns)},
+      {"only_children", guest.calls.only_children.load()},
       {"call_waits", guest.calls.call_waits.load()},
       {"call_misses", guest.calls.call_misses.load()},
       {"fault_bytes", guest.calls.fault_bytes.load()},

@@ -39,6 +39,7 @@ MoveResult result_from(const Json& json) {
   for (const char* key :
        {"freeze_ms", "total_ms", "bytes", "ahead_ms", "files_ms", "ahead_bytes", "link_bytes", "memory_bytes"})
     if (json.contains(key)) result.figures[key] = json[key];
+  result.anonymous_bytes = field<u64>(json, "anonymous_bytes", 0);
   return result;
 }
 
@@ -280,7 +281,8 @@ awaitable<MoveResult> Moves::depart_to_borrow(pid_t pid, std::string node, std::
   const Process* const p = d_.processes.look_at(pid, now_ms());
   if (p != nullptr && p->where != Where::home) co_return refused("busy: it has just been moved", ErrorCode::busy);
   Json views = borrowed;
-  co_return co_await move_local(pid, p, &target, d_.config.balance ? MoveFor::load : MoveFor::request, std::move(views));
+  const MoveFor purpose = d_.config.balance ? MoveFor::load : MoveFor::request;
+  co_return co_await move_local(pid, p, &target, purpose, std::move(views));
 }
 
 awaitable<MoveResult> Moves::carry_out(VisitorKey key, cluster::Seen target, MoveFor purpose) {
@@ -304,7 +306,8 @@ void Moves::release(const VisitorKey& key, u32 target_id) {
   spawn(d_, "giving up a place", send(*this, {.pid = key.pid, .target_id = target_id, .urgent = true}, key.home));
 }
 
-awaitable<MoveResult> Moves::move_local(pid_t pid, const Process* p, const cluster::Seen* target, MoveFor purpose, Json borrowed) {
+awaitable<MoveResult> Moves::move_local(pid_t pid, const Process* p, const cluster::Seen* target, MoveFor purpose,
+                                        Json borrowed) {
   const VisitorKey key{d_.config.name, pid};
   if (p == nullptr) co_return refused(fmt::format("process {} has ended", pid), ErrorCode::no_process);
   const std::string wanted = target == nullptr ? d_.config.name : target->entry.name;
@@ -497,7 +500,8 @@ u32 Moves::id_of(const std::string& node) const {
 void Moves::measure(u32 node, const MoveResult& result, u32 at_once) {
   if (!result.ok || node == 0 || node == d_.config.id) return;
   // With rounds, compression and kept pages, the time of a move depends on the size and not on what has travelled.
-  const u64 bytes = field<u64>(result.figures, "memory_bytes", field<u64>(result.figures, "bytes", 0));
+  const u64 resident = field<u64>(result.figures, "memory_bytes", field<u64>(result.figures, "bytes", 0));
+  const u64 bytes = result.anonymous_bytes != 0 ? result.anonymous_bytes : resident;
   // Libraries travel once, and would make the link look slow for all later moves.
   const double ms = field<double>(result.figures, "total_ms", 0) - field<double>(result.figures, "files_ms", 0);
   d_.links.carried(node, bytes, ms / 1000 / std::max(at_once, 1U), now_ms());
@@ -522,7 +526,8 @@ void Moves::note(VisitorKey key, const MoveResult& result, u32 target) {
   const auto apply = [&](auto& entry) {
     entry.refusal = result.ok ? "" : result.reason;
     if (targets_own) return;  // others may take it at once
-    const i64 first_bar_ms = target_failed && entry.refusals == 0 ? kBarAfterBusy_ms : bar_after_try_ms(d_, key, result);
+    const i64 first_bar_ms =
+        target_failed && entry.refusals == 0 ? kBarAfterBusy_ms : bar_after_try_ms(d_, key, result);
     const i64 refused_for_ms = std::min(first_bar_ms << std::min(entry.refusals, kMostDoublings), kLongestBar_ms);
     entry.barred_until_ms = result.ok ? 0 : now_ms() + (result.busy() ? kBarAfterBusy_ms : refused_for_ms);
     entry.refusals = result.ok ? 0 : entry.refusals + (result.busy() ? 0 : 1);

@@ -18,6 +18,7 @@ struct MoveResult {
   std::string node;                    // where the process is now
   Json figures = Json::object();       // freeze_ms, total_ms, bytes, as far as known
   ErrorCode code = ErrorCode::failed;  // if not ok
+  u64 anonymous_bytes = 0;             // It had so many; 0 if that is not known.
 
   bool busy() const;  // it may be different in a moment
   bool target_failed() const { return code == ErrorCode::arrival_failed || code == ErrorCode::node_down; }
@@ -51,7 +52,8 @@ class Moves {
 
  private:
   // `p` is what look_at(pid) has just returned. A null target is home.
-  awaitable<MoveResult> move_local(pid_t pid, const Process* p, const cluster::Seen* target, MoveFor purpose = MoveFor::request, Json borrowed = Json());
+  awaitable<MoveResult> move_local(pid_t pid, const Process* p, const cluster::Seen* target,
+                                   MoveFor purpose = MoveFor::request, Json borrowed = Json());
   awaitable<MoveResult> depart(pid_t pid, cluster::NodeEntry target, cluster::Job job, Json borrowed);
   awaitable<Json> admission(cluster::NodeEntry target, Json request, MoveResult* refusal);
   awaitable<Json> listed_guest(HostAddress host, i32 pid);

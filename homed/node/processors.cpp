@@ -2,6 +2,7 @@
 #include "homed/node/processors.h"
 
 #include <algorithm>
+#include <cmath>
 
 namespace omig {
 
@@ -60,7 +61,8 @@ cluster::NodeLoad load_for_guests(Daemon& d, const cluster::NodeEntry& node, con
   const double cpus = visited && at_home ? visited->cpus_for_guests_of(*at_home, node.cpus) : node.cpus;
   cluster::NodeLoad load = node;
   if (cpus < node.cpus) load = cluster::load_of_first_cpus(node, cpus, count_guests(d, node, home));
-  load.dependents = node.guests + node.away;
+  const double sleeping_guests = std::max(0.0, node.guests - std::round(node.runnable));
+  load.dependents = static_cast<u32>(sleeping_guests) + node.away;
   return load;
 }
 

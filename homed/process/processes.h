@@ -84,6 +84,7 @@ struct Process {
   u64 calls = 0;
   double bytes_per_s = 0;  // read and written
   double cpu_per_s = 1;    // CPU seconds a second; while away it is taken to have a CPU
+  double recent_cpus = 0;  // It has got so much at home in about the last second.
   double share_to_disk = 0;       // See Transfers.
   double system_calls_per_s = 0;  // Its system time stands for these (system_time.h).
   u64 bytes = 0;

@@ -3,6 +3,8 @@
 
 #include <unistd.h>
 
+#include <cmath>
+
 #include "homed/process/streams.h"
 #include "homed/process/system_time.h"
 #include "homed/process/transfers.h"
@@ -83,6 +85,13 @@ void add_to_rates(Process& p, double calls, double bytes, double cpu_ms, const c
   p.calls_per_s = p.call_sum.per_s(now_ms, p.job.decay, decay);
   p.bytes_per_s = p.byte_sum.per_s(now_ms, p.job.decay, decay);
   p.cpu_per_s = p.cpu_sum.per_s(now_ms, p.job.decay, decay) / 1000;
+}
+
+void add_to_recent_cpus(Process& p, double cpu_ms, i64 elapsed_ms) {
+  constexpr double kMemory_ms = 600;
+  const auto interval_ms = static_cast<double>(std::max<i64>(elapsed_ms, 1));
+  const double cpus = p.where == Where::home ? cpu_ms / interval_ms : 0;
+  p.recent_cpus = std::lerp(cpus, p.recent_cpus, std::exp(-interval_ms / kMemory_ms));
 }
 
 // System time that may have gone to page faults does not count. One for a huge page takes very long.
@@ -187,6 +196,7 @@ void take_sample(Process& p, const ProcStat& stat, const Answer& io, const clust
     const double sleeps = new_sleeps(p), calls = more(counted.calls, p.calls), bytes = more(counted.bytes, p.bytes);
     p.sleep_sum.add(sleeps, now_ms, p.job.decay, decay);
     add_to_rates(p, calls, bytes, cpu_ms, decay, now_ms);
+    add_to_recent_cpus(p, cpu_ms, elapsed_ms);
     cluster::Calls away =
         cluster::calls_foreseen(calls, bytes, p.stream_use == StreamUse::busy_stage, counted.share_to_disk);
     away.waits = std::max(away.waits, cluster::kWaitsPerSleep * sleeps);
@@ -206,6 +216,7 @@ void sample_idle(Process& p, const cluster::DecaySettings& decay, i64 now_ms) {
   p.meter.sample(0, elapsed_ms);
   p.meter.forget();
   note_asleep(p, now_ms);
+  add_to_recent_cpus(p, 0, elapsed_ms);
   add_to_rates(p, 0, 0, p.where == Where::home ? 0 : static_cast<double>(elapsed_ms), decay, now_ms);
 }
 

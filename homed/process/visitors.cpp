@@ -45,7 +45,8 @@ void count_totals(Visitor& v, const Json& guest) {
   if (!guest.contains("work_ms")) return;
   const auto count = [&](const char* key) { return static_cast<double>(field<u64>(guest, key, 0)); };
   if (v.since_ms < 2 * cluster::kWarmUp_ms) v.first_misses = field<u64>(guest, "call_misses", 0);
-  const double waits = count("call_waits") + count("call_misses") - static_cast<double>(v.first_misses);
+  const double waits = count("call_waits") + count("call_misses") - static_cast<double>(v.first_misses) +
+                       cluster::kWaitsPerChild * count("only_children");
   v.totals = {.calls = {waits, count("calls_local"), count("call_bytes") - count("fault_bytes")},
               .work_s = count("work_ms") / 1000,
               .elapsed_s = count("since_ms") / 1000,

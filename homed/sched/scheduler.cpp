@@ -31,7 +31,7 @@ void measure_progress(pid_t pid, u64 cpu_ms, double usual_cpu_ms, cluster::Candi
   c->cpu_ms = static_cast<double>(cpu_ms);
   c->usual_cpu_ms = usual_cpu_ms;
   if (c->demand >= cluster::kMinDemand && (cluster::is_known_short(*c) || c->rss_bytes > kSentAtOnceBytes))
-    c->anonymous_bytes = leading_integer<u64>(status_field(read_status(pid), "RssAnon")) << 10;
+    c->anonymous_bytes = anonymous_bytes_of(pid);
 }
 
 // The whole job waits for the process that starts its programs or feeds its workers, however busy that looks on a
@@ -75,6 +75,7 @@ cluster::Candidate candidate_of(Daemon& d, const Process& p, i64 now) {
   c.moves = p.moves - std::min(p.moves, p.paid_moves + 1);
   c.rss_bytes = p.rss_bytes;
   c.growth_per_s = p.growth.bytes_per_s();
+  c.recent_cpus = p.recent_cpus;
   const cluster::Program* known = d.programs.find(p.program);
   foresee_calls(d, p, known, &c);
   measure_progress(p.pid, p.cpu_ms, cluster::usual_cpu_ms(known), &c);

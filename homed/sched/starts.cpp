@@ -114,6 +114,14 @@ bool is_runnable(pid_t pid) {
   return stat && runnable_threads(pid, *stat) > 0;
 }
 
+// A parent that is still starting its workers will soon wait for them.
+double passing_load_of_parent(const Daemon& d, const Process& p) {
+  const auto found = d.processes.all().find(p.parent_pid);
+  if (found == d.processes.all().end()) return 0;
+  const Process& parent = found->second;
+  return parent.where == Where::home && parent.children > 1 ? std::min(parent.meter.demand(), 1.0) : 0;
+}
+
 // Returns this node's load as a new program is to be weighed against it.
 cluster::NodeLoad home_without(Daemon& d, const Process& p, double demand) {
   cluster::NodeEntry home = own_entry(d, 0);
@@ -123,6 +131,7 @@ cluster::NodeLoad home_without(Daemon& d, const Process& p, double demand) {
   if (cluster::has_free_cpu(home.load() + serving / std::min(home.cpus, 1.0), demand, home.cpus)) {
     home.runnable = std::min(home.runnable, std::max(0.0, home.cpus - demand));
   } else if (home.away > 0) {
+    home.runnable = std::max(0.0, home.runnable - passing_load_of_parent(d, p));
     // A start is the cheapest moment to leave, and a queue at home delays the answers to all who are away.
     home.runnable += std::max(cluster::load_of_serving(serving, home.runnable, home.cpus) + 0.5, 0.9);
   }
@@ -175,7 +184,8 @@ bool Starts::begin_run(pid_t pid) {
   }
   const i64 began_ms = now_ms();
   const uid_t uid = process != d_.processes.all().end() ? process->second.uid : 0;
-  if (watched || runs_.size() < most_watched()) runs_[pid] = {.name = name, .began_ms = began_ms, .uid = uid, .variant = variant};
+  if (watched || runs_.size() < most_watched())
+    runs_[pid] = {.name = name, .began_ms = began_ms, .uid = uid, .variant = variant};
   if (!watched && runs_.contains(pid)) {
     const int fd = static_cast<int>(syscall(SYS_pidfd_open, pid, 0));
     if (fd < 0) {
@@ -224,7 +234,8 @@ void Starts::count_waits(Process& p) const {
   constexpr u64 kStartCountsFor_ms = 1'000;
   image::VisitCounts visit = image::last_visit(ledger_of(d_.config.state_dir, p.pid), p.pid);
   if (!p.came_home_for.empty()) {
-    const bool has_paid = static_cast<double>(visit.cpu_ms) > 4 * (cluster::kShortestPlaced_ms + cluster::sending_ms(p.rss_bytes));
+    const double move_ms = cluster::kShortestPlaced_ms + cluster::sending_ms(p.rss_bytes);
+    const bool has_paid = static_cast<double>(visit.cpu_ms) > 4 * move_ms;
     if (p.moves == 2 || has_paid) p.paid_moves = p.moves;
     if (p.moves == 2) visit.cpu_ms = std::max(visit.cpu_ms, kStartCountsFor_ms);
   }

@@ -28,7 +28,7 @@ struct NodeLoad {
   u64 real_free_bytes = 0;  // not even the page cache's; for people only
   double utilisation = 0;   // of its CPUs, 0..1: what was used in the last second; for people only
   bool accepts = true;      // takes guests that the scheduler sends
-  u32 dependents = 0;       // Its guests and deputies may wake at any moment, so they decide between equal nodes.
+  u32 dependents = 0;       // Its sleeping guests and deputies may wake, so they decide between equal nodes.
 
   double load() const { return runnable + held + reserved; }
   // This factor only ranks targets that are worth a move anyway.

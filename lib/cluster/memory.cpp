@@ -62,7 +62,8 @@ void GrowthMeter::sample(u64 bytes, i64 now_ms) {
   if (at_ms_ >= 0) {
     const auto elapsed_ms = static_cast<double>(now_ms - at_ms_);
     const double grown = static_cast<double>(bytes) - static_cast<double>(bytes_);
-    bytes_per_s_ = std::max(bytes_per_s_ * std::exp2(-elapsed_ms / kHalfLife_ms), 1000 * grown / std::max(elapsed_ms, kShortest_ms));
+    bytes_per_s_ = std::max(bytes_per_s_ * std::exp2(-elapsed_ms / kHalfLife_ms),
+                            1000 * grown / std::max(elapsed_ms, kShortest_ms));
   }
   at_ms_ = now_ms;
   bytes_ = bytes;

@@ -56,11 +56,20 @@ double slower_away(const Candidate& c, u32 target_id, const Links& links) {
 // A guest that waits for its home more than it computes looks idle where it is; it is none the less badly placed.
 bool misses_home(const Candidate& c, const Links& links) { return c.away && waits_away(c, c.home_id, links) > kQuiet; }
 
+// Returns the least load that leaves no CPU free for this demand.
+double load_that_fills(double demand, double cpus) { return std::max({cpus, demand, 1.0}) + kMinDemand - demand; }
+
 // A move is work for both nodes. At a target without a free CPU it takes its turn like one more process, and slows all
 // the others meanwhile. Returns what a second of that work costs there, and as much again for the source.
 double cost_of_working_in_crowd(const NodeLoad& n) {
   if (has_free_cpu(n.load(), 1, n.cpus)) return 0;
   return 2 * cost_of_adding(n.load(), 1, n.cpus, n.speed) * (n.load() + 1) / n.cpus;
+}
+
+// Threads that only wake often count as load on a busy node, but would leave its CPU idle. So what a process really
+// gets there decides whether another queue is better.
+bool is_faster_than_in_queue(const Candidate& c, const NodeLoad& self, const NodeLoad& target) {
+  return c.recent_cpus * self.speed > c.demand * target.cpus / (target.load() + c.demand) * target.speed;
 }
 
 bool worthwhile(double relief, double cost, double penalty) { return relief * (1 - kMargin) > cost * penalty; }
@@ -103,9 +112,10 @@ struct Leaver {
 };
 
 void weigh_targets(const Weigh& weigh, const Leaver& leaver, std::vector<NodeLoad>& targets, Best& best) {
+  const u64 bytes = bytes_needed(weigh.state.self, *leaver.candidate);
   size_t weighed = 0;
   for (NodeLoad& target : targets) {
-    if (!takes(target, *leaver.candidate) || !has_memory(target, bytes_needed(weigh.state.self, *leaver.candidate))) continue;
+    if (!takes(target, *leaver.candidate) || !has_memory(target, bytes)) continue;
     weigh.consider(*leaver.candidate, target, best);
     if (++weighed < kMostWeighed) continue;
     if (leaver.home != nullptr) weigh.consider(*leaver.candidate, *leaver.home, best);
@@ -172,9 +182,7 @@ Unripe unripe(const Candidate& c, const Links& links) {
   return c.resident_ms < needed_ms ? Unripe::just_came : Unripe::no;
 }
 
-bool has_free_cpu(double load, double demand, double cpus) {
-  return load + demand < std::max({cpus, demand, 1.0}) + kMinDemand;
-}
+bool has_free_cpu(double load, double demand, double cpus) { return load < load_that_fills(demand, cpus); }
 
 bool takes(const NodeLoad& target, const Candidate& c) {
   return (target.accepts || target.id == c.home_id) && !std::ranges::binary_search(c.unfit, target.id);
@@ -208,7 +216,8 @@ Judgement judge(const PlacementState& state, const Candidate& c, const NodeLoad&
   m.penalty = penalty_of(c, target.id, state.links);
   // It goes on here while its memory travels: what is saved is saved of the time after that. Who has lived for longer
   // than that takes is worth it however slow the network.
-  const double move_s = state.links.move_s(target.id, c.anonymous_bytes != 0 ? static_cast<double>(c.anonymous_bytes) : bytes);
+  const double sent_bytes = c.anonymous_bytes != 0 ? static_cast<double>(c.anonymous_bytes) : bytes;
+  const double move_s = state.links.move_s(target.id, sent_bytes);
   const double age_s = static_cast<double>(c.age_ms) / 1000;
   m.expected_s = std::clamp(age_s, kLeastExpected_s, kMostExpected_s + move_s) - move_s;
   m.expected_s = std::max(0.0, m.expected_s);
@@ -224,11 +233,12 @@ Judgement judge(const PlacementState& state, const Candidate& c, const NodeLoad&
       target.id != c.home_id && (only_waits || (!c.away && belongs_at_home(c, without, target, state.links)));
   m.urgent = m.lags = c.lags && !astray;
   if (m.lags) m.gain = std::max(m.gain, m.expected_s);
-  if (const double fullest = std::max(target.cpus - 1, 0.0) + kMinDemand; target.load() < fullest)
+  if (const double fullest = load_that_fills(1, target.cpus); target.load() < fullest)
     m.most_relief = m.penalty * cost_of_adding(fullest, w, target.cpus, target.speed) / (1 - kMargin);
   // Loads are uncertain by half a thread, and a move between two busy nodes gets no more work done.
   const double cost_if_fuller = cost_of_adding(target.load() + kMinDemand, w, target.cpus, target.speed);
-  const bool is_within_noise = in_crowd > 0 && m.relief <= std::min(m.penalty, 1.0) * cost_if_fuller;
+  const bool is_within_noise = in_crowd > 0 && (m.relief <= std::min(m.penalty, 1.0) * cost_if_fuller ||
+                                                is_faster_than_in_queue(c, self, target));
   judged.verdict = !takes(target, c)                          ? Verdict::closed
                    : !has_memory(target, bytes_needed(self, c)) ? Verdict::no_memory
                    : m.lags                                   ? Verdict::move

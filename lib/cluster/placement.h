@@ -56,6 +56,7 @@ struct Candidate {
   bool lags = false;             // It is a guest that would have got further at home (away_cost.h).
   double growth_per_s = 0;       // Its memory has lately grown by so many bytes.
   double work_ms = 0;            // A guest has done so much of its own work here.
+  double recent_cpus = 0;        // It has got so much in about the last second; 0 if that is not known.
 };
 
 struct PlacementState {

@@ -48,7 +48,7 @@ class Programs {
 };
 
 // Returns true if a run that is long enough to be placed needs a history apart from its program's: one of the two
-// belongs at home for its calls and the other does not.
+// belongs at home for its calls and the other does not. So does any visit that belongs there, but for the first.
 bool has_unlike_calls(const Program& run, const Program& known);
 
 // Is a new process to be placed? One that uses little more of a CPU than its move would, because it is short or because

@@ -148,6 +148,13 @@ std::optional<ProcStat> read_stat(pid_t pid) {
 
 std::string read_status(pid_t pid) { return read_kernel_file(proc_file(pid, "status")).value_or(""); }
 
+// The kernel writes statm much faster than status.
+u64 anonymous_bytes_of(pid_t pid) {
+  const std::string text = read_kernel_file(proc_file(pid, "statm")).value_or("");
+  const std::vector<std::string_view> pages = split_at(text, ' ');
+  return pages.size() < 3 ? 0 : (leading_integer<u64>(pages[1]) - leading_integer<u64>(pages[2])) * kPageSize;
+}
+
 std::string read_thread_status(pid_t pid, pid_t tid) {
   return read_kernel_file(task_file(pid, tid, "status")).value_or("");
 }

@@ -76,6 +76,9 @@ std::optional<ProcStat> read_thread_stat(pid_t pid, pid_t tid);
 
 // --- status, and other files with lines of the form "Name: value"
 
+// Returns its resident memory that belongs to no file, or 0 if it has gone.
+u64 anonymous_bytes_of(pid_t pid);
+
 // These return an empty text if the task has gone.
 std::string read_status(pid_t pid);
 std::string read_thread_status(pid_t pid, pid_t tid);

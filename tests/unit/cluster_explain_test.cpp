@@ -62,6 +62,22 @@ TEST(Explain, OfIdleNodesOneWithoutSleepingGuestsIsNamedAndChosen) {
   for (u64 seed = 0; seed < 20; ++seed) EXPECT_EQ(decide(state, seed).at(0).target_id, 3U);
 }
 
+TEST(Explain, AProcessJoinsAQueueOnlyIfItGetsLessWhereItIs) {
+  PlacementState state;
+  state.self = node(1, 1, 2.8);
+  state.others = {node(2, 1, 1)};
+  state.running = {busy()};
+  state.running[0].recent_cpus = 0.35;
+  EXPECT_EQ(decide(state, 1).size(), 1U);
+  state.running[0].recent_cpus = 0.7;
+  EXPECT_TRUE(decide(state, 1).empty());
+  EXPECT_FALSE(has(told(state, state.running[0]), "about to go"));
+  state.others[0].speed = 2;
+  EXPECT_EQ(decide(state, 1).size(), 1U);
+  state.others = {node(2, 1, 0)};
+  EXPECT_EQ(decide(state, 1).size(), 1U);
+}
+
 TEST(Explain, TheSummaryIsOneSentenceWithoutTheFormula) {
   PlacementState state;
   state.self = node(1, 1, 3);

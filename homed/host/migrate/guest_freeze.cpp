@@ -11,19 +11,24 @@
 namespace omig::host {
 namespace {
 
+// A script is in vfork most of the time, but for only a few round trips in each. A longer one is not waited for,
+// because the other threads would stand still meanwhile.
+Expected<> check_vfork_is_brief(const Guest& guest) {
+  constexpr milliseconds kLongest{200};
+  if (guest.vfork_children == 0 || SteadyClock::now() - guest.in_vfork_since < kLongest) return {};
+  return failure(ErrorCode::in_vfork, "busy: vfork in progress, try again");
+}
+
 // A thread may begin a call just after it was looked at, so the orders to abort are repeated.
 Expected<> await_stops(Guest& guest) {
   const milliseconds limit = milliseconds(2'000) + milliseconds(2) * static_cast<i64>(guest.thread_count());
   constexpr milliseconds kRepeatAfter{5};
-  // A script is in vfork most of the time, but for only a few round trips in each.
-  const auto vfork_deadline = SteadyClock::now() + milliseconds(200);
   std::set<pid_t> interrupted;
   for (const auto deadline = SteadyClock::now() + limit; SteadyClock::now() < deadline;) {
     const Guest::Threads threads = guest.threads();
     if (guest.is_ending() || threads.empty()) return guest_ended();
     bool all = guest.vfork_children == 0;
-    if (!all && SteadyClock::now() > vfork_deadline)
-      return failure(ErrorCode::in_vfork, "busy: vfork in progress, try again");
+    if (Expected<> is_brief = check_vfork_is_brief(guest); !is_brief) return is_brief;
     for (const auto& thread : threads) {
       if (thread->trace.frozen) continue;
       if (thread->trace.group_stopped) return failure(kStopped);
@@ -58,7 +63,7 @@ Expected<> check_can_stop(const Guest& guest) {
       return failure(ErrorCode::busy,
                      "busy: it sleeps in a call that began before it left home, try again when that ends");
   }
-  return {};
+  return check_vfork_is_brief(guest);
 }
 
 Expected<> freeze_guest(Guest& guest) {

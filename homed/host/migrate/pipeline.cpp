@@ -5,6 +5,7 @@
 #include <nlohmann/json.hpp>
 
 #include "lib/base/clocks.h"
+#include "lib/os/proc.h"
 
 namespace omig::host {
 
@@ -16,7 +17,10 @@ Expected<MoveFigures> run_move(MoveSource& source, MoveDestination& destination)
   figures.ahead_ms = ms_since(started_at) - destination.frozen_ms();
   figures.files_ms = destination.files_ms();
   figures.ahead_bytes = sent.bytes;
-  if (sent.bytes != 0 || destination.frozen_ms() > 0) figures.memory_bytes = rss_bytes(source.pid());
+  if (sent.bytes != 0 || destination.frozen_ms() > 0) {
+    figures.memory_bytes = rss_bytes(source.pid());
+    figures.anonymous_bytes = anonymous_bytes_of(source.pid());
+  }
 
   const auto frozen_at = std::chrono::steady_clock::now();
   const Expected<Snapshot> snapshot = source.freeze();
@@ -50,6 +54,7 @@ nlohmann::json move_report(const Expected<MoveFigures>& result) {
           {"ahead_ms", result->ahead_ms},
           {"files_ms", result->files_ms},
           {"ahead_bytes", result->ahead_bytes},
+          {"anonymous_bytes", result->anonymous_bytes},
           {"link_bytes", result->link_bytes},
           {"memory_bytes", result->memory_bytes != 0 ? result->memory_bytes : result->bytes}};
 }

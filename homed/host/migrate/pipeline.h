@@ -97,10 +97,11 @@ struct MoveFigures {
   double total_ms = 0;
   u64 bytes = 0;  // Includes ahead_bytes.
   double ahead_ms = 0;
-  double files_ms = 0;   // Is part of ahead_ms.
-  u64 ahead_bytes = 0;   // Sent while the process still ran.
-  u64 link_bytes = 0;    // What was left of `bytes` after compression.
-  u64 memory_bytes = 0;  // Its size, if pages were sent ahead.
+  double files_ms = 0;      // Is part of ahead_ms.
+  u64 ahead_bytes = 0;      // Sent while the process still ran.
+  u64 link_bytes = 0;       // What was left of `bytes` after compression.
+  u64 memory_bytes = 0;     // Its size, if pages were sent ahead.
+  u64 anonymous_bytes = 0;  // The scheduler foresees the time of a move by this part of it.
 };
 
 Expected<MoveFigures> run_move(MoveSource& source, MoveDestination& destination);

@@ -75,9 +75,10 @@ struct GuestCounters : CallCounters {
     return waits_;
   }
 
-  std::atomic<u64> call_waits = 0;   // Its system calls have waited so often for home to execute something.
-  std::atomic<u64> call_misses = 0;  // They have waited so often for the file server.
-  std::atomic<u64> fault_bytes = 0;  // This part of its bytes has travelled for page faults.
+  std::atomic<u64> call_waits = 0;     // Its system calls have waited so often for home to execute something.
+  std::atomic<u64> only_children = 0;  // It has started so many while it had no other here.
+  std::atomic<u64> call_misses = 0;    // They have waited so often for the file server.
+  std::atomic<u64> fault_bytes = 0;    // This part of its bytes has travelled for page faults.
 
  private:
   mutable std::mutex mutex_;

@@ -130,6 +130,7 @@ class Guest final : public DeputyLink::Owner, public std::enable_shared_from_thi
 
   // Only the tracer uses these.
   int vfork_children = 0;  // A parent in vfork cannot be stopped.
+  SteadyClock::time_point in_vfork_since;
   std::weak_ptr<Guest> vfork_parent;
   bool is_paused = false;  // See Pausable.
   bool dies_here = false;  // Going home to die there has failed.

@@ -16,7 +16,6 @@
 #include "homed/host/syscall/grants.h"
 #include "homed/host/syscall/shared_calls.h"
 #include "lib/base/patience.h"
-#include "lib/cluster/away_cost.h"
 #include "lib/cluster/job.h"
 
 namespace omig::host {
@@ -182,7 +181,7 @@ class Births::Job {
       birth_->table_version = descriptors.version();
       descriptors.confirm(parent_->deputy);
       // A script that runs one command after another belongs at home, unlike a parent whose children compute here.
-      if (births_.context_.processes.guests().size() == 1) guest_.calls.call_waits += cluster::kWaitsPerChild;
+      if (births_.context_.processes.guests().size() == 1) ++guest_.calls.only_children;
     }
     guest_.calls.count_waits(is_thread() ? "clone" : "fork", {2});  // The child's link takes a round trip as well.
     const std::optional<wire::Reply> reply = is_thread() ? parent_->deputy.request(wire::Type::new_thread, {})
@@ -407,7 +406,7 @@ void Births::bind_child(GuestThread& parent, pid_t child, bool by_vfork) {
     if (by_vfork) {
       guest->is_of_vfork = true;
       guest->vfork_parent = parent.guest;
-      ++parent.guest->vfork_children;
+      if (parent.guest->vfork_children++ == 0) parent.guest->in_vfork_since = SteadyClock::now();
     }
     guest->signals->start();
     if (parent.guest->signals->link().may_leave_any()) guest->signals->link().announce_signalfds();
