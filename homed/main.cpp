@@ -314,9 +314,10 @@ awaitable<void> keep_watch(Rooms& rooms) {
       for (const char* log : {"/homed.log", "/host.log", "/omdiscd.log"}) keep_short(d.config.state_dir + log);
     }
     shared.review(d, moves);
+    // One that has come home may have ended before this scan.
     const auto arrived = [&](const VisitorKey& key) {
       const auto it = d.processes.all().find(key.pid);
-      return key.home == d.config.name && it != d.processes.all().end() && it->second.where == Where::home;
+      return key.home == d.config.name && (it == d.processes.all().end() || it->second.where == Where::home);
     };
     d.visitors.review_reservations([&](pid_t visit) { return d.visitors.has_visit(visit); }, arrived, now_ms());
     for (auto& [pid, p] : d.processes.all()) {
@@ -346,8 +347,12 @@ awaitable<void> keep_watch(Rooms& rooms) {
       if (cluster::has_free_cpu(std::min(load, told), 1, own.cpus)) rooms.peers.hurry();
       told = load;
       rooms.scheduler.poke();
-    } else if (has_queue_beside_idle_node(d, own)) {  // A scan may have shown that a process can move by now.
+    }
+    if (has_queue_beside_idle_node(d, own)) {  // A scan may have shown that a process can move by now.
+      d.unbalanced_since_ms = d.unbalanced_since_ms.value_or(now_ms());
       rooms.scheduler.poke();
+    } else {
+      d.unbalanced_since_ms.reset();
     }
     took = working_time() - began;
   }

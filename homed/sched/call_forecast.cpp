@@ -12,7 +12,8 @@ namespace omig {
 namespace {
 
 // Deputies preempt whatever runs. That must not keep a computing process on the home that they make busy.
-double waits_of_client(const Daemon& d, const Process& p, double cpu) {
+double waits_of_client(const Daemon& d, const Process& p) {
+  const double cpu = std::max(p.cpu_per_s, cluster::kLeastCpu_per_s);
   double waits = p.threads == 1 ? p.preemptions.per_cpu_s() : 0;
   if (waits == 0) return 0;
   for (const auto& [pid, other] : d.processes.all())
@@ -45,7 +46,7 @@ cluster::Calls calls_lately(const Daemon& d, const Process& p) {
   calls.local = std::max(calls.local, p.system_calls_per_s);
   calls.waits = std::max(calls.waits,
                          cluster::kWaitsPerSleep * p.sleep_sum.per_s(now_ms(), p.job.decay, d.processes.decay) / cpu);
-  calls.waits = std::max(calls.waits, waits_of_client(d, p, cpu));
+  calls.waits = std::max(calls.waits, waits_of_client(d, p));
   calls.waits += 1000.0 * cluster::kWaitsPerChild * p.children / static_cast<double>(std::max<u64>(p.cpu_ms, 10));
   return calls;
 }
@@ -66,8 +67,7 @@ void foresee_calls(const Daemon& d, const Process& p, const cluster::Program* kn
   // Its sleeps are read only while it is runnable.
   const bool is_counted = d.settings.cache && (p.sleeps || p.threads > 1);
   if (const std::optional<cluster::Calls> quiet = is_counted ? p.phases.quiet_rates() : std::nullopt) {
-    const double of_client = waits_of_client(d, p, std::max(p.cpu_per_s, cluster::kLeastCpu_per_s));
-    seen = {std::min(seen.waits, std::max(quiet->waits, of_client)), std::min(seen.local, quiet->local),
+    seen = {std::min(seen.waits, std::max(quiet->waits, waits_of_client(d, p))), std::min(seen.local, quiet->local),
             std::min(seen.bytes, quiet->bytes)};
   }
   const bool is_as_before = c->age_ms < kShown_ms && known != nullptr;

@@ -57,6 +57,12 @@ bool waits_for_new_children(Daemon& d, const Visitor& v) {
   });
 }
 
+// A node that idles between two programs of a build has its next one sooner than this.
+bool is_lastingly_unbalanced(const Daemon& d, i64 now) {
+  constexpr i64 kLasting_ms = 450;
+  return now - d.unbalanced_since_ms.value_or(now) >= kLasting_ms;
+}
+
 const char* text_of(Stay::Reason reason) {
   return reason == Stay::Reason::calls         ? "made system calls"
          : reason == Stay::Reason::checkpoints ? "needed checkpoints"
@@ -121,6 +127,7 @@ cluster::Candidate candidate_of(Daemon& d, const VisitorKey& key, const Visitor&
   if (key.home != d.config.name) {
     const bool computes = c.kind != cluster::JobKind::io && !mostly_waits(d, c.calls_per_s, c.home_id);
     if (computes && waits_for_new_children(d, v)) c.movable = false;
+    if (computes && c.moves == 1 && is_lastingly_unbalanced(d, now)) c.moves = 0;  // It need not stay any longer.
     c.lags = v.lag.is_worth_a_return(v.rss_bytes);
     c.work_ms = 1000 * v.totals.work_s;
     c.may_be_short = computes && c.resident_ms < kShortVisit_ms;

@@ -114,6 +114,12 @@ bool is_runnable(pid_t pid) {
   return stat && runnable_threads(pid, *stat) > 0;
 }
 
+// One that waits for a disk will soon run again.
+bool is_asleep(pid_t pid) {
+  const auto stat = read_stat(pid);
+  return !stat || (stat->state != 'D' && runnable_threads(pid, *stat) == 0);
+}
+
 // A parent that is still starting its workers will soon wait for them.
 double passing_load_of_parent(const Daemon& d, const Process& p) {
   const auto found = d.processes.all().find(p.parent_pid);
@@ -132,8 +138,11 @@ cluster::NodeLoad home_without(Daemon& d, const Process& p, double demand) {
     home.runnable = std::min(home.runnable, std::max(0.0, home.cpus - demand));
   } else if (home.away > 0) {
     home.runnable = std::max(0.0, home.runnable - passing_load_of_parent(d, p));
+    const bool is_only_serving = cluster::has_free_cpu(home.load(), 1, home.cpus);
     // A start is the cheapest moment to leave, and a queue at home delays the answers to all who are away.
     home.runnable += std::max(cluster::load_of_serving(serving, home.runnable, home.cpus) + 0.5, 0.9);
+    // Serving comes in bursts, so it is no reason to join another node's queue and leave a CPU here without work.
+    if (is_only_serving) home.runnable = std::min(home.runnable, std::max(home.cpus, 1.0) - 0.1);
   }
   return home;
 }
@@ -258,11 +267,12 @@ void Starts::observe() {
     if (p.has_run) note_cpu(pid);
     if (p.moves == 0) run.cpu_ms_before_moves = seen.cpu_ms;
     const cluster::Seen* const node = p.where == Where::away ? d_.window.find(p.node) : nullptr;
-    if (!d_.moving.contains({d_.config.name, pid})) run.node = node != nullptr ? node->entry.id : 0;
+    if (d_.moving.contains({d_.config.name, pid})) continue;  // It may be frozen, and would seem to want no CPU.
+    run.node = node != nullptr ? node->entry.id : 0;
     if (p.where == Where::home && p.cpu_sum.value(now_ms(), p.job.decay, d_.processes.decay) > 0)
       note_calls(calls_lately(d_, p), &seen);
     seen.rss_bytes = std::max(seen.rss_bytes, static_cast<double>(p.rss_bytes));
-    if (p.where == Where::home && p.meter.samples() >= 2) seen.demand = p.meter.demand();
+    if (p.where == Where::home && p.meter.samples() >= 2) seen.demand = run.usual_demand.sample(p.meter.demand());
     if (mostly_starts_others(p)) seen.demand = 0;
   }
 }
@@ -282,7 +292,8 @@ void Starts::conclude(pid_t pid) {
   // It was too short to be looked at. On a crowded node its end is noticed late, which is no time of its own.
   if (!it->second.observed) run.cpu_ms = std::min(run.life_ms, static_cast<double>(kEarlyLooks.front().count()));
   const std::vector<image::UsageRecord> ledger = ledger_of(d_.config.state_dir, pid, it->second.uid);
-  run.cpu_ms += static_cast<double>(image::used_elsewhere(ledger, pid).total_ns()) / 1e6;
+  const u64 away_ns = image::used_elsewhere(ledger, pid).total_ns();
+  run.cpu_ms += static_cast<double>(away_ns) / 1e6;
   if (const image::VisitCounts visit = image::last_visit(ledger, pid); visit.cpu_ms > 0) {
     run.was_away = true;
     review_ended_visit(d_, pid, d_.programs.find(it->second.name), visit);
@@ -295,7 +306,8 @@ void Starts::conclude(pid_t pid) {
   if (it->second.node != 0) ends_.push_back({it->second.node, it->second.demand, now_ms()});
   if (stagger_.ended(pid) && !held_.empty()) held_.begin()->second->cancel();
   file_.note_change();
-  remember(d_.programs, run, it->second.name, it->second.variant);
+  // A guest that was killed leaves no record, and that of another may have been swept. It would pass for a sleeper.
+  if (it->second.node == 0 || away_ns != 0) remember(d_.programs, run, it->second.name, it->second.variant);
   runs_.erase(it);
 }
 
@@ -364,7 +376,7 @@ cluster::StartView Starts::view_of(const Process& p, const Search& search) {
   for (auto& [pid, other] : d_.processes.all())
     if (const auto run = runs_.find(pid); pid != p.pid && other.where == Where::home && other.meter.demand() > 0 &&
                                           run != runs_.end() && !run->second.placed &&
-                                          is_on_stream(run->second.name) && !is_runnable(pid))
+                                          is_on_stream(run->second.name) && is_asleep(pid))
       other.meter.forget();
   cluster::StartView view{.asked = search.asked, .waited_s = search.waited_s, .last_offers = search.last_offers};
   view.job = cluster::start_candidate(d_.programs.find(p.program), p.pid, d_.config.id);
@@ -453,6 +465,7 @@ awaitable<bool> Starts::offer(cluster::MoveDecision move, cluster::NodeLoad home
     const cluster::Seen to = *target;
     const MoveResult result = co_await moves_.carry_out(key, to, MoveFor::load);
     d_.history.add(concluded(std::move(record), result));
+    if (const auto run = runs_.find(move.pid); !result.ok && run != runs_.end()) run->second.node = 0;
     const bool targets_own = result.target_failed() || cluster::unfit_for(result.code) != cluster::UnfitFor::nobody;
     if (result.ok || !targets_own) co_return true;
     search->failed.push_back(move.target_id);
@@ -481,7 +494,11 @@ awaitable<void> Starts::place(pid_t pid, i64 began_ms, bool wait_a_while) {
   asio::steady_timer timer(d_.io);
   if (wait_a_while) {
     const bool is_worth_placing = co_await turns_out_to_compute(d_, pid, timer);
-    if (!is_worth_placing) co_return;
+    if (!is_worth_placing || still(pid, began_ms) == nullptr) co_return;
+    // It may have slept at first, and no later sample of it is taken at home.
+    cluster::DemandMeter& meter = d_.processes.all().at(pid).meter;
+    meter.note_steady_thread();
+    runs_.at(pid).so_far.demand = meter.demand();
   }
   Search search;
   for (u32 steps = 0; steps < kMostSteps;) {

@@ -15,6 +15,7 @@
 #include "homed/sched/programs_file.h"
 #include "lib/cluster/stagger.h"
 #include "lib/cluster/start.h"
+#include "lib/cluster/usual_demand.h"
 
 namespace omig {
 
@@ -41,6 +42,7 @@ class Starts {
     u32 node = 0;       // This is where it was last seen, or 0 at home.
     double demand = 1;  // It was placed with this.
     double cpu_ms_before_moves = 0;
+    cluster::UsualDemand usual_demand;
     std::string variant;  // It gets this name if it turns out to be unlike its program's other runs.
   };
   // One of our processes has ended on a node, which that node's entry may not tell yet.

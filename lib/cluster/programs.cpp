@@ -2,6 +2,7 @@
 #include "lib/cluster/programs.h"
 
 #include <algorithm>
+#include <cmath>
 
 #include "lib/cluster/away_cost.h"
 
@@ -10,7 +11,6 @@ namespace omig::cluster {
 namespace {
 
 constexpr double kNewestRun = 0.3;   // weight of the newest run
-constexpr double kFading = 0.9;
 constexpr double kIdler = 0.1;       // who uses less of its life than this, and not much at all, does not want a CPU
 constexpr double kIdlerCpu_ms = 50;
 constexpr double kLeastDemand = 0.3;  // below it a program mostly waits for others: a shell, a driver of compilers
@@ -33,6 +33,21 @@ Program with_bounded_calls(Program run) {
   return run;
 }
 
+// Visits that left together count as one trial. The next begins when their figures have faded, and restores those.
+void review_trial(const Program& visit, Program* p) {
+  constexpr u32 kMostCounted = 3, kRunsBetweenTrials = 5;
+  if (overhead_of(visit) <= 1) {
+    p->failed_trials = 0;
+  } else if (p->failed_trials == 0) {
+    p->failed_trials = 1;
+  } else if (p->runs_since_visit >= kRunsBetweenTrials) {
+    p->failed_trials = std::min(p->failed_trials + 1, kMostCounted);
+    for (double Program::*const rate : kProgramRates) p->*rate = visit.*rate;
+  }
+}
+
+double fading_of(const Program& p) { return 1 - 0.1 / std::pow(4, std::max(p.failed_trials, 1U) - 1); }
+
 }  // namespace
 
 // What only a visit has shown must stand under the run's own name too, or its next run at home would look unlike it.
@@ -54,13 +69,15 @@ void Programs::ended(const std::string& name, const Program& measured, i64 now_m
   // On a crowded node everybody looks busy while it waits its turn to be loaded.
   const bool idler = run.cpu_ms < kIdlerCpu_ms && run.cpu_ms < kIdler * run.life_ms;
   mix_in(p.demand, idler ? run.cpu_ms / run.life_ms : run.demand, p.runs);
+  if (run.was_away) review_trial(run, &p);
+  p.runs_since_visit = run.was_away ? 0 : p.runs_since_visit + 1;
   for (double Program::*const rate : kProgramRates) {
     // A measurement replaces an estimate. It may have been made with cold caches, so a lower one counts at once, and
     // it fades while the program stays at home, until it is made again.
     if (run.was_away && (!p.was_away || run.*rate < p.*rate))
       p.*rate = run.*rate;
     else if (p.was_away && !run.was_away)
-      p.*rate = std::max(kFading * p.*rate, std::min(p.*rate, run.*rate));
+      p.*rate = std::max(fading_of(p) * p.*rate, std::min(p.*rate, run.*rate));
     else
       mix_in(p.*rate, run.*rate, p.runs);
   }

@@ -22,6 +22,9 @@ struct Program {
   double bytes_per_s = 0;
   double rss_bytes = 0;   // at its largest
   bool was_away = false;  // A host has counted the calls and bytes, so they are no estimate.
+  // The following are not stored.
+  u32 failed_trials = 0;  // So many in a row have more than doubled its time.
+  u32 runs_since_visit = 0;
 };
 
 inline constexpr std::array kProgramRates{&Program::calls_per_s, &Program::local_calls_per_s, &Program::bytes_per_s};

@@ -42,34 +42,60 @@ TEST(SlowAway, WorkersThatKeepSendingMessagesStayAtHome) {
 // On one core the server preempts the client, which then never sleeps.
 TEST(SlowAway, SoTheyDoOnOneCore) { expect_messengers_to_stay(Lab(2, {"--balance", "--pin", "1", "--delay", "0.5"})); }
 
-// It has the executable of the workers, as the resource tracker of a Python pool has.
-TEST(SlowAway, AHelperThatSleepsIsSentAwayOnlyOnce) {
-  Lab lab(2, {"--balance", "--pin", "1"});
-  EXPECT_EQ(output_of(lab, kScripts + "omctl = '" + omctl_path().string() + "'" + R"py(
-def is_sent_away(script):
-    program = perl("pool", script)
-    program.wait()
-    return any(each["pid"] == program.pid for each in homed({"op": "log"})["moves"])
-for _ in range(2):
-    atexit.register(subprocess.Popen([omctl, "run", "--lock", "sh", "-c", "while :; do :; done"]).kill)
-work = "1 for 1 .. 2e7"
-for _ in range(3): is_sent_away(work)
-assert is_sent_away("$pipe = 5; sleep 3"), homed({"op": "log"})
-assert is_sent_away(work), homed({"op": "log"})
-assert not is_sent_away("$pipe = 12; sleep 1"), homed({"op": "log"})
-)py"),
-            "");
-}
-
 // Two locked programs keep node1 busy.
-void expect_beside_queue(const std::string& script) {
-  Lab lab(2, {"--balance", "--pin", "1", "--delay", "0.5"});
+void expect_beside_queue(const std::string& script, const std::string& link = "--delay=0.5") {
+  Lab lab(2, {"--balance", "--pin", "1", link});
   EXPECT_EQ(output_of(lab, kScripts + "omctl = '" + omctl_path().string() + "'" + R"py(
+def causes_of(program): return [each["cause"] for each in homed({"op": "log"})["moves"] if each["pid"] == program.pid]
+def causes_in_run(name, script):
+    (program := perl(name, script)).wait()
+    return causes_of(program)
 def set_stay(value): subprocess.run([omctl, "set", "stay", value], check=True, stdout=subprocess.DEVNULL)
 for _ in range(2):
     atexit.register(subprocess.Popen([omctl, "run", "--lock", "sh", "-c", "while :; do :; done"]).kill)
 )py" + script),
             "");
+}
+
+// It has the executable of the workers, as the resource tracker of a Python pool has.
+TEST(SlowAway, AHelperThatSleepsIsSentAwayOnlyOnce) {
+  expect_beside_queue(R"py(
+work = "1 for 1 .. 2e7"
+for _ in range(3): causes_in_run("pool", work)
+assert causes_in_run("pool", "$pipe = 5; sleep 3"), homed({"op": "log"})
+assert causes_in_run("pool", work), homed({"op": "log"})
+assert not causes_in_run("pool", "$pipe = 12; sleep 1"), homed({"op": "log"})
+)py");
+}
+
+// Home has seen next to none of its CPU time.
+TEST(SlowAway, ARunThatIsKilledAwayDoesNotPassForASleeper) {
+  expect_beside_queue(R"py(
+for _ in range(3): causes_in_run("counter", "1 for 1 .. 2e7")
+endless = perl("counter", "1 for 1 .. 2e17")
+until(lambda: shown(endless).get("where") == "away" and shown(endless)["cpu_ms"] > 2500, processes)
+endless.kill()
+endless.wait()
+until(lambda: not shown(endless), processes)
+assert "start" in causes_in_run("counter", "1 for 1 .. 2e7"), homed({"op": "log"})
+)py");
+}
+
+// On this link its move lasts for several scans.
+TEST(SlowAway, NeitherDoesOneThatWasFrozenForItsMove) {
+  expect_beside_queue(R"py(
+for _ in range(2):
+    set_stay("on")
+    program = perl("large", "$SIG{TERM} = sub { exit }; open F, '/dev/urandom'; sysread F, $bytes, 12e6; 1 while 1")
+    until(lambda: shown(program).get("cpu_ms", 0) > 500, processes)
+    set_stay("off")
+    until(lambda: shown(program).get("where") == "away", lambda: why(program))
+    program.terminate()
+    program.wait()
+until(lambda: not shown(program), processes)
+assert "start" in causes_in_run("large", "1 for 1 .. 2e7"), homed({"op": "log"})
+)py",
+                      "--rate=100");
 }
 
 // Its first thread only waits, as that of xz does.
@@ -81,7 +107,8 @@ def first_move(prelude):
       my $pages = 'x'; $pages x= 8e7; while (1) { ++vec $pages, 4000 * $_, 8 for 0 .. 19999 } })->join""")
     until(lambda: shown(writer).get("cpu_ms", 0) > 500, processes)
     set_stay("off")
-    def moves(): return [line for line in open(os.environ["OMIG_DIR"] + "/homed.log") if f" moved {writer.pid} " in line]
+    def moves():
+        return [line for line in open(os.environ["OMIG_DIR"] + "/homed.log") if f" moved {writer.pid} " in line]
     until(moves, lambda: why(writer))
     writer.kill()
     return json.loads("{" + moves()[0].split("{")[1])

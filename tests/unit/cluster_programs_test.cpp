@@ -4,6 +4,7 @@
 
 #include "lib/cluster/programs.h"
 #include "lib/cluster/start.h"
+#include "lib/cluster/usual_demand.h"
 #include "lib/cluster/stored_programs.h"
 #include "lib/image/ledger.h"
 
@@ -104,6 +105,30 @@ TEST(ProgramCalls, AMeasurementReplacesTheEstimateAndFadesAtHome) {
   EXPECT_NEAR(programs.find("cc")->calls_per_s, 810, 1);
   programs.ended("cc", {.calls_per_s = 20, .was_away = true}, 0);
   EXPECT_EQ(programs.find("cc")->calls_per_s, 20);
+}
+
+TEST(ProgramCalls, TrialsThatKeepFailingBecomeRarerUntilOneSucceeds) {
+  Programs programs;
+  const auto runs_until_next_trial = [&] {
+    for (int together = 0; together < 6; ++together) programs.ended("sum", {.calls_per_s = 4000, .was_away = true}, 0);
+    int runs = 0;
+    for (; programs.find("sum")->calls_per_s > 1000; ++runs) programs.ended("sum", {}, 0);
+    return runs;
+  };
+  const int first = runs_until_next_trial();
+  EXPECT_LT(first, 20);
+  EXPECT_GT(runs_until_next_trial(), 3 * first);
+  EXPECT_GT(runs_until_next_trial(), 12 * first);
+  programs.ended("sum", {.calls_per_s = 10, .was_away = true}, 0);
+  EXPECT_LE(runs_until_next_trial(), first);
+}
+
+TEST(UsualDemand, ALastWaitCountsOnlyInARunThatHasMostlyWaited) {
+  UsualDemand compiler, driver;
+  for (const double demand : {1, 1, 1}) compiler.sample(demand);
+  for (const double demand : {1, 0, 0}) driver.sample(demand);
+  EXPECT_EQ(compiler.sample(0), 0.75);
+  EXPECT_EQ(driver.sample(0), 0);
 }
 
 TEST(ProgramCalls, HalfSpeedOnAnIdleNodeBeatsAFifthOfACpu) {
