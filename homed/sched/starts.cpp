@@ -153,15 +153,19 @@ bool has_child(const Daemon& d, pid_t pid) {
 }
 
 // A stage of a pipeline is runnable most of the time too, but it sleeps in between, and away it would wait each time.
+// A client may be preempted instead of sleeping, which only balancing measures.
 awaitable<bool> turns_out_to_compute(const Daemon& d, pid_t pid, asio::steady_timer& timer) {
+  constexpr double kLeastAwake_ms = 3;  // On a crowded node it may not run at all between two looks.
   u64 sleeps = sleeps_of(pid);
+  double slept_at_ms = cpu_ms_of(pid);
   for (u32 i = 0; i < kMostLooks; ++i) {
     co_await net::pause(timer, milliseconds(cluster::kAWhile_ms));
     if (!process_cpu_ns(pid) || has_child(d, pid)) break;
-    const u64 now = sleeps_of(pid);
-    if (std::exchange(sleeps, now) == now && cpu_ms_of(pid) >= cluster::kShowsByCpu_ms && is_runnable(pid) &&
+    const double cpu_ms = cpu_ms_of(pid);
+    if (const u64 now = sleeps_of(pid); std::exchange(sleeps, now) != now) slept_at_ms = cpu_ms;
+    if (cpu_ms >= slept_at_ms + kLeastAwake_ms && cpu_ms >= cluster::kShowsByCpu_ms && is_runnable(pid) &&
         !system_time_of(pid).may_be_high())
-      co_return true;
+      co_return !has_own_socket(pid);
   }
   co_return false;
 }

@@ -34,7 +34,8 @@ std::string essence(const std::string& output) {
   std::istringstream lines(output);
   std::string text;
   for (std::string line; std::getline(lines, line);)
-    for (const char* start : {"[  FAILED", "[  PASSED", "moving:", "ended:", "stderr", "stdout", "moves", "C++"})
+    for (const char* start : {"[  FAILED", "[  PASSED", "moving:", "ended:", "stderr", "stdout", "moves", "C++",
+                              "natively", "    Which is"})
       if (line.starts_with(start)) text += line + "\n";
   return text;
 }

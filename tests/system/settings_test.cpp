@@ -319,7 +319,7 @@ def asks_in_vain():
     return calls and calls[0] > first_seen.setdefault(births.tell(), calls[0]) + 20
 until(asks_in_vain, processes)
 print(processes()[parent.pid]["where"])
-subprocess.run(["umount", "/proc/meminfo"], check=True)
+subprocess.run(["umount", "--lazy", "/proc/meminfo"], check=True)
 until(lambda: processes()[parent.pid]["where"] == "home", processes)
 print(parent.communicate()[0].decode(), end="")
 )py"),
