@@ -7,6 +7,7 @@
 
 #include "homed/node/processors.h"
 #include "homed/sched/call_forecast.h"
+#include "homed/sched/passing_load.h"
 #include "lib/cluster/explain.h"
 #include "lib/cluster/short_runs.h"
 
@@ -188,8 +189,9 @@ cluster::PlacementState placement_state(Daemon& d) {
   for (const auto& [id, seen] : d.window.all())
     if (within_reach(d, seen, now) && (seen.entry.accepts || homes.contains(seen.entry.name)))
       state.others.push_back(load_for_guests(d, seen.entry, home));
+  const PassingLoad passing(d);
   for (const auto& [pid, p] : d.processes.all())
-    if (p.where == Where::home) state.running.push_back(candidate_of(d, p, now));
+    if (p.where == Where::home) state.running.emplace_back(candidate_of(d, p, now)).passing_load = passing.around(p);
   if (d.settings.stay || d.settings.lstay)
     for (cluster::Candidate& own : state.running) own.movable = false;
   for (const auto& [key, v] : d.visitors.all()) {

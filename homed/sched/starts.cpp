@@ -14,6 +14,7 @@
 #include "homed/process/streams.h"
 #include "homed/process/system_time.h"
 #include "homed/sched/call_forecast.h"
+#include "homed/sched/passing_load.h"
 #include "homed/sched/run_names.h"
 #include "homed/sched/scheduler.h"
 #include "lib/cluster/explain.h"
@@ -120,14 +121,6 @@ bool is_asleep(pid_t pid) {
   return !stat || (stat->state != 'D' && runnable_threads(pid, *stat) == 0);
 }
 
-// A parent that is still starting its workers will soon wait for them.
-double passing_load_of_parent(const Daemon& d, const Process& p) {
-  const auto found = d.processes.all().find(p.parent_pid);
-  if (found == d.processes.all().end()) return 0;
-  const Process& parent = found->second;
-  return parent.where == Where::home && parent.children > 1 ? std::min(parent.meter.demand(), 1.0) : 0;
-}
-
 // Returns this node's load as a new program is to be weighed against it.
 cluster::NodeLoad home_without(Daemon& d, const Process& p, double demand) {
   cluster::NodeEntry home = own_entry(d, 0);
@@ -136,14 +129,13 @@ cluster::NodeLoad home_without(Daemon& d, const Process& p, double demand) {
   const double serving = home.away > 0 ? d.serving.expected_for(known != nullptr ? known->life_ms : 0) : 0;
   if (cluster::has_free_cpu(home.load() + serving / std::min(home.cpus, 1.0), demand, home.cpus)) {
     home.runnable = std::min(home.runnable, std::max(0.0, home.cpus - demand));
-  } else if (home.away > 0) {
-    home.runnable = std::max(0.0, home.runnable - passing_load_of_parent(d, p));
-    const bool is_only_serving = cluster::has_free_cpu(home.load(), 1, home.cpus);
-    // A start is the cheapest moment to leave, and a queue at home delays the answers to all who are away.
-    home.runnable += std::max(cluster::load_of_serving(serving, home.runnable, home.cpus) + 0.5, 0.9);
-    // Serving comes in bursts, so it is no reason to join another node's queue and leave a CPU here without work.
-    if (is_only_serving) home.runnable = std::min(home.runnable, std::max(home.cpus, 1.0) - 0.1);
+    return home;
   }
+  const bool is_soon_free = cluster::has_free_cpu(home.load() - PassingLoad(d).around(p), 1, home.cpus);
+  // A start is the cheapest moment to leave, and a queue at home delays the answers to all who are away.
+  if (home.away > 0) home.runnable += std::max(cluster::load_of_serving(serving, home.runnable, home.cpus) + 0.5, 0.9);
+  // Serving comes in bursts, so it is no reason to join another node's queue and leave a CPU here without work.
+  if (is_soon_free) home.runnable = std::min(home.runnable, std::max(home.cpus, 1.0) - 0.1);
   return home;
 }
 

@@ -67,9 +67,12 @@ double cost_of_working_in_crowd(const NodeLoad& n) {
 }
 
 // Threads that only wake often count as load on a busy node, but would leave its CPU idle. So what a process really
-// gets there decides whether another queue is better.
+// gets there, or soon will, decides whether another queue is better.
 bool is_faster_than_in_queue(const Candidate& c, const NodeLoad& self, const NodeLoad& target) {
-  return c.recent_cpus * self.speed > c.demand * target.cpus / (target.load() + c.demand) * target.speed;
+  const bool gets_own_cpu =
+      c.passing_load > 0 && has_free_cpu(self.load() - c.passing_load - c.demand, c.demand, self.cpus);
+  const double cpus = gets_own_cpu ? std::min(c.demand, self.cpus) : c.recent_cpus;
+  return cpus * self.speed > c.demand * target.cpus / (target.load() + c.demand) * target.speed;
 }
 
 bool worthwhile(double relief, double cost, double penalty) { return relief * (1 - kMargin) > cost * penalty; }

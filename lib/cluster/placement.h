@@ -57,6 +57,7 @@ struct Candidate {
   double growth_per_s = 0;       // Its memory has lately grown by so many bytes.
   double work_ms = 0;            // A guest has done so much of its own work here.
   double recent_cpus = 0;        // It has got so much in about the last second; 0 if that is not known.
+  double passing_load = 0;       // This much of its node's load is of relatives that will soon sleep.
 };
 
 struct PlacementState {

@@ -78,6 +78,17 @@ TEST(Explain, AProcessJoinsAQueueOnlyIfItGetsLessWhereItIs) {
   EXPECT_EQ(decide(state, 1).size(), 1U);
 }
 
+TEST(Explain, APoolsLastWorkerStaysBesideItsBusyParent) {
+  PlacementState state;
+  state.self = node(1, 1, 4);
+  state.others = {node(2, 1, 1), node(3, 1, 1)};
+  state.running = {busy(), busy()};
+  ++state.running[1].pid;
+  EXPECT_EQ(decide(state, 1).size(), 2U);
+  for (Candidate& worker : state.running) worker.passing_load = 2;
+  EXPECT_EQ(decide(state, 1).size(), 1U);
+}
+
 TEST(Explain, TheSummaryIsOneSentenceWithoutTheFormula) {
   PlacementState state;
   state.self = node(1, 1, 3);
