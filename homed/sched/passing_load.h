@@ -11,18 +11,19 @@ namespace omig {
 
 class PassingLoad {
  public:
-  explicit PassingLoad(Daemon& d) {
+  explicit PassingLoad(Daemon& d) : programs_(d.programs) {
     for (const auto& [pid, p] : d.processes.all()) {
       if (p.where != Where::home || p.meter.demand() == 0 || d.moving.contains({d.config.name, pid})) continue;
       if (p.children > 1) by_parent_[pid] += std::min(p.meter.demand(), kMostOfParent);
-      if (is_new(p) && cluster::waits_mostly(d.programs.find(p.program))) by_parent_[p.parent_pid] += p.meter.demand();
+      if (is_new(p) && usually_waits(p)) by_parent_[p.parent_pid] += p.meter.demand();
     }
   }
 
-  // Returns the load of a new process' parent, and of its siblings whose programs mostly wait.
+  // Returns the load of a new process' parent, and of its siblings whose programs mostly wait. If its own does so
+  // too, the history cannot tell workers from helpers.
   double around(const Process& p) const {
     const auto found = by_parent_.find(p.parent_pid);
-    return is_new(p) && found != by_parent_.end() ? found->second : 0;
+    return is_new(p) && found != by_parent_.end() && !usually_waits(p) ? found->second : 0;
   }
 
  private:
@@ -30,7 +31,9 @@ class PassingLoad {
   static constexpr u64 kNew_ms = 2'000;
 
   static bool is_new(const Process& p) { return p.age_ms < kNew_ms; }
+  bool usually_waits(const Process& p) const { return cluster::waits_mostly(programs_.find(p.program)); }
 
+  const cluster::Programs& programs_;
   std::map<pid_t, double> by_parent_;
 };
 
