@@ -47,7 +47,10 @@ struct SyscallServer::Call {
     request.at_home.reset();
     take_waits(&waits);
     if (forwarded) ++waits[0];
-    if (std::ranges::max(waits) == 0) return guest.calls.count_local();
+    static const char* const traced = std::getenv("OMIG_TRACE_CALLS");
+    const bool has_waited = std::ranges::max(waits) != 0;
+    if (traced != nullptr && (has_waited || std::string_view(traced) == "all")) trace(SteadyClock::now() - began);
+    if (!has_waited) return guest.calls.count_local();
     // Runtimes have a thread that only sleeps and looks at the others, and its lateness holds nobody up.
     if ((row.nr == SYS_nanosleep || row.nr == SYS_clock_nanosleep) && guest.thread_count() > 1)
       return guest.calls.count_waits(row.name, waits);
@@ -57,8 +60,6 @@ struct SyscallServer::Call {
     const bool may_block =
         waits[0] != 0 && row.restart != syscalls::Restart::never && row.handler != syscalls::Handler::open;
     guest.job_meter.count_wait(row.name, std::reduce(waits.begin(), waits.end()), waited, may_block);
-    static const bool is_traced = std::getenv("OMIG_TRACE_CALLS") != nullptr;
-    if (is_traced) trace(waited);
   }
 
   void trace(std::chrono::nanoseconds waited) {
