@@ -38,9 +38,10 @@ bool is_repeated_plain_signal(int signal) {
 }
 
 bool has_plain_handler(const wire::KernelSigaction& action, const SignalFrame& frame) {
-  constexpr u64 kIgnore = 1, kWithInfo = 4, kHasRestorer = 0x04000000, kOnStack = 0x08000000, kOnlyOnce = 0x80000000;
+  using engine::kIgnore, engine::kSiginfo;
+  constexpr u64 kHasRestorer = 0x04000000, kOnStack = 0x08000000, kOnlyOnce = 0x80000000;
   constexpr u32 kDisarmsItself = 0x80000000;
-  return action.handler > kIgnore && (action.flags & (kWithInfo | kOnlyOnce | kHasRestorer)) == kHasRestorer &&
+  return action.handler > kIgnore && (action.flags & (kSiginfo | kOnlyOnce | kHasRestorer)) == kHasRestorer &&
          (frame.altstack_flags & kDisarmsItself) == 0 && ((action.flags & kOnStack) == 0 || frame.altstack_bytes == 0);
 }
 

@@ -28,6 +28,8 @@ enum class Access : u64 {
 };
 
 inline constexpr u64 kDigestBlockBytes = 64U << 10;
+// A host asks for at most so many blocks before it reads the answers.
+inline constexpr u64 kBlocksAtOnce = 64;
 
 // With kAbleToRecover, the sixth argument of a compare_exchange may point to so many registers, from SignalFrame::r8
 // on. If it succeeds they replace those of the thread's checkpoint, so it is no side effect.

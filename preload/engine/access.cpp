@@ -100,7 +100,7 @@ long digest_blocks(SlotBlock& b, const wire::Call& call, const Operation& op) {
       !in_scratch(call, call.args[5] - b.scratch, wire::kDigestBlockBytes))
     return -EINVAL;
   if (seals_of(b).in.cipher != wire::Cipher::aes128_gcm) return -ENOSYS;
-  if (!run_guarded(digest_in_place, &op))
+  if (!run_guarded({op.address, op.bytes}, digest_in_place, &op))
     digest_memory(op.operands, {op.address, op.bytes}, reinterpret_cast<u8*>(call.args[5]), op.before);
   return 0;
 }

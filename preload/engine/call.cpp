@@ -24,7 +24,7 @@ static_assert(offsetof(SlotBlock, abort_seq) == 56, "start.S knows this offset")
 
 constexpr u64 kSmallScratchBytes = 0x10000;
 constexpr u64 kBigScratchRoom = kSlotWindow - kSlotBigScratch;
-constexpr u64 kRestorer = 0x04000000, kSiginfo = 4;
+constexpr u64 kRestorer = 0x04000000;
 constexpr u32 kMaxReissues = 100;
 
 // Runs on the deputy thread's own stack, which tells its slot. It only ever edits rip.

@@ -102,7 +102,6 @@ bool load_extent(Extent extent) {
 bool is_on_disk() { return is_protected() && __atomic_load_n(&anchor().parked_bytes, __ATOMIC_ACQUIRE) != 0; }
 
 u64 caught_signals() {
-  constexpr u64 kIgnore = 1;
   u64 caught = 0;
   for (int signal = 1; signal <= 64; ++signal) {
     wire::KernelSigaction action{};

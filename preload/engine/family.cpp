@@ -128,7 +128,7 @@ const char* fill_pointers(u64* pointers, u64 count, const char* text) {
 // setting a signal to its default would throw a pending one away if the default is to ignore it.
 // The abort handler stays as long as it can, because a late abort would otherwise kill.
 void set_actions_for_exec(const wire::Exec& exec) {
-  constexpr u64 kIgnore = 1, kRestart = 0x10000000;
+  constexpr u64 kRestart = 0x10000000;
   for (int signal = 1; signal <= 64; ++signal) {
     if (signal == kAbortSignal && (exec.ignored & bit(signal)) == 0) continue;
     const u64 wanted = exec.ignored & bit(signal) ? kIgnore : exec.handled & bit(signal) ? noop_handler() : 0;

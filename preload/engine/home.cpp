@@ -135,7 +135,7 @@ void finish_write(SlotBlock& b, SignalFrame& frame) {
 // that signal. All signals are blocked until omig_sigreturn, so all that wait are seen but those of the last
 // microsecond.
 void end_cut_short(SlotBlock& b) {
-  constexpr u64 kIgnoredByDefault = bit(17) | bit(18) | bit(23) | bit(28), kIgnore = 1, kRestart = 0x10000000;
+  constexpr u64 kIgnoredByDefault = bit(17) | bit(18) | bit(23) | bit(28), kRestart = 0x10000000;
   if (b.cut_short == wire::CutShort::no) return;
   SignalFrame& frame = frame_of(b);
   u64 pending = 0;

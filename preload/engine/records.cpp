@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Records on the slot's present link: what is sent is sealed and kept until the host has opened it, what comes is
 // opened once. A connection that breaks under it is made again (link.cpp), and what is kept is sent again.
+#include "lib/wire/access.h"
 #include "preload/engine/state.h"
 
 namespace omig::engine {
@@ -95,7 +96,7 @@ bool make_room(SlotBlock& b, u64 bytes) {
   if (b.kept == 0) use_small_room(b);
   forget_opened_records(b);
   // Replicas are fetched in windows of many large answers, and each window would fault its room in again.
-  constexpr u64 kLargeAnswer = 64 << 10, kLargestWindow = 5 << 20;
+  constexpr u64 kLargeAnswer = wire::kDigestBlockBytes, kLargestWindow = wire::kBlocksAtOnce * kLargeAnswer * 5 / 4;
   const u64 left_mapped = bytes >= kLargeAnswer ? kLargestWindow : kLeftMapped;
   if (b.kept_bytes == 0 && b.kept_room > left_mapped && bytes <= kLeftMapped) trim_kept(b);
   const u64 needed = b.kept_bytes + bytes;

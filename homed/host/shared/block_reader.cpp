@@ -7,8 +7,6 @@ namespace omig::host {
 namespace {
 
 // A deputy keeps its answers until they are acknowledged, so these take 4 MiB at home.
-constexpr size_t kRequestsAtOnce = 64;
-
 }  // namespace
 
 void BlockReader::digest(Deputy& home, std::span<ViewBlock> blocks, std::span<ViewBlock> later) {
@@ -32,7 +30,7 @@ void BlockReader::digest(Deputy& home, std::span<ViewBlock> blocks, std::span<Vi
     calls.push_back({wire::kAccessCall,
                      {wire::Access::digest, start, sorted[end - 1]->range.upper() - start, Argument::in(store_->key()),
                       Argument::out(answer), Argument::out_up_to(room)}});
-    if (calls.size() < kRequestsAtOnce && end < sorted.size()) continue;
+    if (calls.size() < wire::kBlocksAtOnce && end < sorted.size()) continue;
     home.execute_all(std::exchange(calls, {}));
     note_news_();
   }
@@ -66,7 +64,7 @@ u64 BlockReader::fill(Deputy& home, std::vector<ViewBlock>* blocks, u64 most_byt
     if (fetched >= most_bytes || !goes_on()) break;
     fetched += length(block.range);
     missing.push_back(&block);
-    if (missing.size() == kRequestsAtOnce) fetch(home, std::exchange(missing, {}));
+    if (missing.size() == wire::kBlocksAtOnce) fetch(home, std::exchange(missing, {}));
   }
   if (!missing.empty()) fetch(home, missing);
   std::erase_if(*blocks, [](const ViewBlock& block) { return !block.bytes; });

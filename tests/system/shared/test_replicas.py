@@ -145,7 +145,7 @@ class GuardedDigests(ReplicaCase):
         self.start_reader("open('bad', 'w').close(); os.chmod('bad', 0o700); words = (ctypes.c_char_p * 2)(b'bad')",
                           "def disturb(): libc.execv(b'./bad', words); mmap.mmap(file.fileno(), 0).close()")
         self.tell("thread = threading.Thread(target=lambda: [disturb() for _ in range(10)]); thread.start(); "
-                  "seen = {crc32(memory) for _ in range(10)}; thread.join()")
+                  "seen = {crc32(memory) for _ in iter(thread.is_alive, False)} | {crc32(memory)}")
         self.assertEqual(self.value("*seen"), str(zlib.crc32(self.data.read_bytes())), f"seed {SEED}")
         self.finish()
 
