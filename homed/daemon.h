@@ -134,9 +134,9 @@ struct Daemon {
   History history;
   cluster::Window window;
   cluster::LoadAverage average;
+  std::optional<i64> unbalanced_since_ms;  // Since then each scan has found a queue here beside an idle node.
   double utilisation = 0;                    // capacity.h keeps it
   cluster::Serving serving;
-  std::optional<i64> unbalanced_since_ms;  // Since then each scan has found a queue here beside an idle node.
   cluster::OtherWork other_work;             // the same
   Memory memory = memory_now();              // as of the last scan: ten files are read for it
   bool owner_needs_it = false;               // guest_limits.h keeps it: no guests now

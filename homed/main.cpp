@@ -282,7 +282,7 @@ awaitable<void> keep_watch(Rooms& rooms) {
   double told = 0;
   constexpr i64 kSweepEvery_ms = 2'000;
   i64 swept_ms = 0;
-  LedgerSweep ledger(d.config.state_dir);
+  LedgerSweep ledger(d.config.state_dir, std::bind_front(&Starts::is_watching, &rooms.starts));
   SharedMemory shared;
   // To have waited for a silent process is no reason to rest: memory may have run short meanwhile.
   const auto working_time = [&] { return milliseconds(now_ms()) - d.onlooker.waited_in_vain(); };

@@ -456,13 +456,9 @@ MoveResult Moves::check_arrival(pid_t pid, const Process* p, const std::string& 
   if (!result.ok) return result;
   result.node = node;
   if (p == nullptr) return refused(fmt::format("process {} ended meanwhile", pid), ErrorCode::no_process);
-  if (!p->answers) return result;
+  if (!p->has_anchor) return result;
   const std::string is_at = p->where == Where::away ? p->node : d_.config.name;
   if (is_at == node) return result;
-  // A process has no anchor in the middle of an exec or exit, so its place is still the one from before the move.
-  if (!anchor_in(d_.onlooker.ask({Look::anchor, pid, p->answerable}))) return result;
-  p = d_.processes.look_at(pid, now_ms());  // Its next program may have got one just now.
-  if (p == nullptr || (p->where == Where::home && node == d_.config.name)) return result;
   return refused(fmt::format("process {} is on {} instead", pid, is_at));
 }
 

@@ -22,7 +22,7 @@ bool is_forged(pid_t pid, uid_t maker) {
   return maker != 0 && owner && maker != *owner;
 }
 
-bool is_to_go(const std::string& file, pid_t pid, i64 booted_s) {
+bool is_to_go(const std::string& file, pid_t pid, i64 booted_s, const LedgerSweep::IsNeeded& is_needed) {
   const auto stat = read_stat(pid);
   struct stat info {};
   if (lstat(file.c_str(), &info) != 0 || !S_ISREG(info.st_mode)) return true;
@@ -31,7 +31,7 @@ bool is_to_go(const std::string& file, pid_t pid, i64 booted_s) {
   const bool is_for_monitor =
       file.ends_with(".lost") || file.substr(file.rfind('/') + 1).starts_with(monitor::kReportsPrefix);
   if (is_for_monitor && std::abs(time(nullptr) - info.st_mtime) < kMarkLasts_s) return false;
-  if (!stat) return true;
+  if (!stat) return !is_needed(pid);
   const i64 started_s = booted_s + static_cast<i64>(stat->start_ticks) / sysconf(_SC_CLK_TCK);
   // A second of doubt: both times are whole ones.
   return info.st_mtime + 1 < started_s || is_forged(pid, info.st_uid);
@@ -62,7 +62,8 @@ void LedgerSweep::sweep(i64 booted_s) {
     }
     const std::string name = entry->d_name, file = directory_ + "/" + name;
     // Of folders it takes the empty ones. What is in others is not looked at.
-    if (name != "." && name != ".." && is_to_go(file, std::atoi(name.c_str()), booted_s_)) remove(file.c_str());
+    if (name != "." && name != ".." && is_to_go(file, std::atoi(name.c_str()), booted_s_, is_needed_))
+      remove(file.c_str());
   }
 }
 

@@ -5,6 +5,7 @@
 #include <dirent.h>
 #include <sys/types.h>
 
+#include <functional>
 #include <limits>
 #include <string>
 
@@ -19,7 +20,11 @@ class LedgerSweep {
  public:
   static constexpr int kMostAtOnce = 500;
 
-  explicit LedgerSweep(const std::string& state_dir) : directory_(state_dir + "/usage") {}
+  // It tells whether the file of a process that is gone is still needed.
+  using IsNeeded = std::function<bool(pid_t)>;
+
+  LedgerSweep(const std::string& state_dir, IsNeeded is_needed)
+      : directory_(state_dir + "/usage"), is_needed_(std::move(is_needed)) {}
   ~LedgerSweep();
   LedgerSweep(const LedgerSweep&) = delete;
   LedgerSweep& operator=(const LedgerSweep&) = delete;
@@ -30,6 +35,7 @@ class LedgerSweep {
 
  private:
   std::string directory_;
+  IsNeeded is_needed_;
   DIR* at_ = nullptr;  // nullptr: it begins anew
   // The earliest that we have seen. A clock that is set forward (a network's time, late after the start) makes all
   // processes seem younger than the files that were written for them before.

@@ -143,10 +143,8 @@ const std::string& Processes::command_of(const Process& process, i64 now_ms) {
 void Processes::discount_waiting_ancestors(const Process& p) {
   constexpr int kMostGenerations = 8;
   auto it = processes_.find(p.parent_pid);
-  for (int i = 0; i < kMostGenerations && it != processes_.end(); ++i, it = processes_.find(it->second.parent_pid)) {
-    const auto stat = it->second.meter.demand() > 0 ? read_stat(it->first) : std::nullopt;
-    if (stat && runnable_threads(it->first, *stat) == 0) it->second.meter.forget();
-  }
+  for (int i = 0; i < kMostGenerations && it != processes_.end(); ++i, it = processes_.find(it->second.parent_pid))
+    if (it->second.meter.demand() > 0 && !is_runnable(it->first)) it->second.meter.forget();
 }
 
 double Processes::take_computing_cpus() {
@@ -411,6 +409,7 @@ bool Processes::sample(Process& p, const Answer& anchor, const Answer& io, i64 n
 void Processes::read_where(Process& p, const Answer& answer, i64 now_ms) {
   p.answers = answer.has_value();
   const auto anchor = anchor_in(answer);
+  p.has_anchor = anchor.has_value();
   if (!anchor) return;
   if (anchor->moves != p.moves || anchor->where != p.where) {
     p.since_ms = now_ms;

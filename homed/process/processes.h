@@ -97,6 +97,7 @@ struct Process {
   std::optional<u64> unshared_at_cpu_ns;  // Its CPU clock when it last had no mapping that others could open.
   // From the anchor.
   bool answers = true;  // when last asked: what follows is as of then
+  bool has_anchor = false;  // In the middle of an exec or exit it has none, and what follows is from before.
   Where where = Where::home;
   std::string node;  // where it is, if away
   Endpoint host;     // its host's link port, if away
@@ -135,6 +136,9 @@ u64 sleeps_of(pid_t pid);
 // A pipeline is as slow as its slowest stage, and a short one would be over before a bad move is undone.
 bool is_young_stage(const Process& p);
 double runnable_threads(pid_t pid, const ProcStat& stat);
+// These read /proc anew. A process that waits for a disk is neither, because it will soon run again.
+bool is_runnable(pid_t pid);
+bool is_asleep(pid_t pid);
 
 class Processes {
  public:

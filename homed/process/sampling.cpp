@@ -143,6 +143,16 @@ double runnable_threads(pid_t pid, const ProcStat& stat) {
   return runnable;
 }
 
+bool is_runnable(pid_t pid) {
+  const auto stat = read_stat(pid);
+  return stat && runnable_threads(pid, *stat) > 0;
+}
+
+bool is_asleep(pid_t pid) {
+  const auto stat = read_stat(pid);
+  return !stat || (stat->state != 'D' && runnable_threads(pid, *stat) == 0);
+}
+
 std::map<pid_t, Scheduling> scheduling_to_tell(Process& process, const std::vector<pid_t>& tids) {
   std::map<pid_t, Scheduling> changed;
   std::map<pid_t, Scheduling> threads;

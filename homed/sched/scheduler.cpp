@@ -128,7 +128,7 @@ cluster::Candidate candidate_of(Daemon& d, const VisitorKey& key, const Visitor&
   if (key.home != d.config.name) {
     const bool computes = c.kind != cluster::JobKind::io && !mostly_waits(d, c.calls_per_s, c.home_id);
     if (computes && waits_for_new_children(d, v)) c.movable = false;
-    if (computes && c.moves == 1 && is_lastingly_unbalanced(d, now)) c.moves = 0;  // It need not stay any longer.
+    c.queues_in_vain = computes && is_lastingly_unbalanced(d, now);
     c.lags = v.lag.is_worth_a_return(v.rss_bytes);
     c.work_ms = 1000 * v.totals.work_s;
     c.may_be_short = computes && c.resident_ms < kShortVisit_ms;

@@ -110,17 +110,6 @@ void note_calls(const cluster::Calls& calls, cluster::Program* run) {
   run->bytes_per_s = calls.bytes;
 }
 
-bool is_runnable(pid_t pid) {
-  const auto stat = read_stat(pid);
-  return stat && runnable_threads(pid, *stat) > 0;
-}
-
-// One that waits for a disk will soon run again.
-bool is_asleep(pid_t pid) {
-  const auto stat = read_stat(pid);
-  return !stat || (stat->state != 'D' && runnable_threads(pid, *stat) == 0);
-}
-
 // Returns this node's load as a new program is to be weighed against it.
 cluster::NodeLoad home_without(Daemon& d, const Process& p, double demand) {
   cluster::NodeEntry home = own_entry(d, 0);
@@ -264,7 +253,9 @@ void Starts::observe() {
     if (p.moves == 0) run.cpu_ms_before_moves = seen.cpu_ms;
     const cluster::Seen* const node = p.where == Where::away ? d_.window.find(p.node) : nullptr;
     if (d_.moving.contains({d_.config.name, pid})) continue;  // It may be frozen, and would seem to want no CPU.
-    run.node = node != nullptr ? node->entry.id : 0;
+    if (const u32 before = std::exchange(run.node, node != nullptr ? node->entry.id : 0);
+        before != 0 && before != run.node)
+      run.earlier_visits_ns = image::used_elsewhere(ledger_of(d_.config.state_dir, pid), pid).total_ns();
     if (p.where == Where::home && p.cpu_sum.value(now_ms(), p.job.decay, d_.processes.decay) > 0)
       note_calls(calls_lately(d_, p), &seen);
     seen.rss_bytes = std::max(seen.rss_bytes, static_cast<double>(p.rss_bytes));
@@ -302,8 +293,9 @@ void Starts::conclude(pid_t pid) {
   if (it->second.node != 0) ends_.push_back({it->second.node, it->second.demand, now_ms()});
   if (stagger_.ended(pid) && !held_.empty()) held_.begin()->second->cancel();
   file_.note_change();
-  // A guest that was killed leaves no record, and that of another may have been swept. It would pass for a sleeper.
-  if (it->second.node == 0 || away_ns != 0) remember(d_.programs, run, it->second.name, it->second.variant);
+  // A guest that was killed leaves no record of its last visit, and would pass for a sleeper.
+  if (it->second.node == 0 || away_ns > it->second.earlier_visits_ns)
+    remember(d_.programs, run, it->second.name, it->second.variant);
   runs_.erase(it);
 }
 

@@ -29,6 +29,8 @@ class Starts {
   awaitable<void> await_placement(pid_t pid);
   // Processes were looked at: what they do is noted for when they are gone.
   void observe();
+  // The ledger of such a process is read once more when its end is noticed.
+  bool is_watching(pid_t pid) const { return runs_.contains(pid); }
   void save_programs() { file_.save(); }
 
  private:
@@ -42,6 +44,7 @@ class Starts {
     u32 node = 0;       // This is where it was last seen, or 0 at home.
     double demand = 1;  // It was placed with this.
     double cpu_ms_before_moves = 0;
+    u64 earlier_visits_ns = 0;  // It had used so much CPU time away when it was last seen to have left a node.
     cluster::UsualDemand usual_demand;
     std::string variant;  // It gets this name if it turns out to be unlike its program's other runs.
   };

@@ -162,7 +162,7 @@ std::vector<MoveDecision> choose(PlacementState state, u64 seed, u32 limit, cons
 }  // namespace
 
 i64 residence_needed_ms(const Candidate& c) {
-  if (c.moves == 0) return 0;
+  if (c.moves == 0 || (c.moves == 1 && c.queues_in_vain)) return 0;
   i64 needed = kMinResidence_ms;
   for (u32 i = 1; i < c.moves && needed < kMaxResidence_ms; ++i) needed *= 2;
   return std::min(needed, kMaxResidence_ms);
@@ -240,12 +240,12 @@ Judgement judge(const PlacementState& state, const Candidate& c, const NodeLoad&
     m.most_relief = m.penalty * cost_of_adding(fullest, w, target.cpus, target.speed) / (1 - kMargin);
   // Loads are uncertain by half a thread, and a move between two busy nodes gets no more work done.
   const double cost_if_fuller = cost_of_adding(target.load() + kMinDemand, w, target.cpus, target.speed);
-  const bool is_within_noise = in_crowd > 0 && (m.relief <= std::min(m.penalty, 1.0) * cost_if_fuller ||
+  const bool is_only_shuffle = in_crowd > 0 && (m.relief <= std::min(m.penalty, 1.0) * cost_if_fuller ||
                                                 is_faster_than_in_queue(c, self, target));
   judged.verdict = !takes(target, c)                          ? Verdict::closed
                    : !has_memory(target, bytes_needed(self, c)) ? Verdict::no_memory
                    : m.lags                                   ? Verdict::move
-                   : astray || is_within_noise                ? Verdict::no_better
+                   : astray || is_only_shuffle                ? Verdict::no_better
                    : !worthwhile(m.relief, m.cost, m.penalty) ? Verdict::no_better
                    : m.gain <= 0                              ? Verdict::not_worth_it
                                                               : Verdict::move;

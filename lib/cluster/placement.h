@@ -58,6 +58,7 @@ struct Candidate {
   double work_ms = 0;            // A guest has done so much of its own work here.
   double recent_cpus = 0;        // It has got so much in about the last second; 0 if that is not known.
   double passing_load = 0;       // This much of its node's load is of relatives that will soon sleep.
+  bool queues_in_vain = false;   // It is a computing guest, and another node has been idle for a while.
 };
 
 struct PlacementState {

@@ -203,7 +203,7 @@ TEST_F(Directories, TheLedgerIsSweptAFewFilesAtATime) {
   fs::create_symlink("/etc/passwd", path_ + "/usage/1");
   for (int i = 0; i < LedgerSweep::kMostAtOnce; ++i) write(path_ + "/usage/nobody's " + std::to_string(i), "");
   const auto left = [&] { return std::distance(fs::directory_iterator(path_ + "/usage"), fs::directory_iterator()); };
-  LedgerSweep ledger(path_);
+  LedgerSweep ledger(path_, [](pid_t) { return false; });
   ledger.sweep();
   EXPECT_GT(left(), 1);
   ledger.sweep();
@@ -212,6 +212,19 @@ TEST_F(Directories, TheLedgerIsSweptAFewFilesAtATime) {
   ledger.sweep(LedgerSweep::booted_at_s() + 3'600);
   EXPECT_TRUE(fs::exists(own)) << "the clock was set forward";
   EXPECT_TRUE(fs::exists("/etc/passwd"));
+}
+
+TEST_F(Directories, TheLedgerOfAnEndedProcessStaysWhileItIsNeeded) {
+  constexpr pid_t kNoProcess = 5'000'000;
+  const std::string file = make("usage") + "/" + std::to_string(kNoProcess);
+  write(file, "");
+  pid_t needed = kNoProcess;
+  LedgerSweep ledger(path_, [&](pid_t pid) { return pid == needed; });
+  ledger.sweep();
+  EXPECT_TRUE(fs::exists(file));
+  needed = 0;
+  ledger.sweep();
+  EXPECT_FALSE(fs::exists(file));
 }
 
 }  // namespace
