@@ -147,7 +147,7 @@ class Host final : public HomedLink::Events {
   }
 
   // The visits are held meanwhile, because their guests refer to them.
-  std::vector<u8> read_pages(const PagedRead& request) {
+  PagedBytes read_pages(const PagedRead& request) {
     const OrderDesk::Visits all = visits(0);
     ProcessTable::Guests paging;
     for (const auto& visit : all)

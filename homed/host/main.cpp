@@ -36,6 +36,14 @@ std::optional<omig::Ticket> read_ticket(int fd) {
   return omig::Ticket::from_json(nlohmann::json::parse(text, text + got, nullptr, false));
 }
 
+// Streams free their buffers in bursts, and would fault them in again each time. glibc keeps twice as much as the
+// largest block that was freed. mallopt() would stop it from raising that further.
+void keep_freed_buffers() {
+  constexpr size_t kBurstBytes = 4 << 20;
+  void* volatile const block = operator new(kBurstBytes);
+  operator delete(block);
+}
+
 }  // namespace
 
 int main(int argc, char** argv) {
@@ -115,5 +123,6 @@ int main(int argc, char** argv) {
   host.listener.reset(listener);
   host.token = ticket->key;
   for (const int group : groups) host.groups.emplace_back(group);
+  keep_freed_buffers();
   omig::host::run_host(std::move(host));
 }

@@ -73,6 +73,7 @@ host_sources = files(
   'fileserver/home_descriptors.cpp',
   'fileserver/inspection.cpp',
   'fileserver/name_protocol.cpp',
+  'fileserver/name_stream.cpp',
   'fileserver/prefetch_lists.cpp',
   'fileserver/view.cpp',
   'fileserver/watched_tree.cpp',

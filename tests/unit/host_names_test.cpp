@@ -9,6 +9,7 @@
 #include <fstream>
 
 #include "homed/host/files/name_tree.h"
+#include "homed/host/fileserver/name_stream.h"
 #include "homed/host/fileserver/prefetch_lists.h"
 #include "homed/host/fileserver/watched_tree.h"
 #include "homed/host/store/content_store.h"
@@ -209,6 +210,45 @@ TEST(NameProtocol, AStreamEndsAtTheFirstRecordOfAnotherKey) {
     EXPECT_EQ(server.receive(&got), hosts_key == 1);
     EXPECT_EQ(got.size(), hosts_key == 1 ? 1U : 0U);
   }
+}
+
+// Earlier releases cut their messages into records at other places.
+TEST(NameProtocol, MessagesMayBeCutAnywhere) {
+  const std::string items = encode_items(NameMessage{{NameItem::Kind::block, "/a", "bytes"}, {NameItem::Kind::recent}});
+  const std::string one = NameItem::of({}, "", static_cast<u32>(items.size())).data + items;
+  const std::string text = one + std::string(sizeof(u32), '\0') + one;
+  const std::vector<u8> plain(text.begin(), text.end());
+  for (size_t step = 1; step <= plain.size(); ++step) {
+    std::array<int, 2> ends{};
+    ASSERT_EQ(socketpair(AF_UNIX, SOCK_STREAM, 0, ends.data()), 0);
+    NameStream server(Fd{ends[0]}, *seals_of(Token{1}, {}, true), true);
+    const Fd host(ends[1]);
+    Seals seals = *seals_of(Token{1}, {}, false);
+    std::vector<u8> records;
+    for (size_t at = 0; at < plain.size(); at += step)
+      seals.to_host.seal(std::span(plain).subspan(at, std::min(step, plain.size() - at)), &records);
+    std::vector<NameMessage> got;
+    for (const u8 byte : records) ASSERT_TRUE(::write(host.get(), &byte, 1) == 1 && server.receive(&got)) << step;
+    ASSERT_EQ(got.size(), 3U) << step;
+    EXPECT_TRUE(encode_items(got[0]) == items && got[1].empty() && encode_items(got[2]) == items) << step;
+  }
+}
+
+TEST(NameProtocol, ItemsOfAboutARecordsSizeArriveWhole) {
+  std::array<int, 2> ends{};
+  ASSERT_EQ(socketpair(AF_UNIX, SOCK_STREAM, 0, ends.data()), 0);
+  NameStream server(Fd{ends[0]}, *seals_of(Token{1}, {}, true), true);
+  NameStream host(Fd{ends[1]}, *seals_of(Token{1}, {}, false), false);
+  NameMessage message;
+  for (const u32 size : {wire::kMaxRecord - 1, wire::kMaxRecord, 0U, wire::kMaxRecord + 8, 9 * wire::kMaxRecord + 1}) {
+    message.push_back({NameItem::Kind::block, "/a"});
+    for (u32 i = 0; i < size; ++i) message.back().data += static_cast<char>(i % 251);
+  }
+  ASSERT_TRUE(server.send(message));
+  std::vector<NameMessage> got;
+  for (int turn = 0; turn < 1000 && got.empty(); ++turn) ASSERT_TRUE(server.flush() && host.receive(&got));
+  ASSERT_EQ(got.size(), 1U);
+  EXPECT_TRUE(encode_items(got[0]) == encode_items(message));
 }
 
 TEST(FileHello, ProvesOnlyItsOwnTokenAndPid) {

@@ -174,10 +174,11 @@ void NameCache::take(NameMessage& message) {
     } else if (item.kind == Kind::recent) {
       next_expiry_ = {};
     } else if (item.kind != Kind::done) {
-      tree_.apply(item, request);
-      if (item.kind > Kind::listing) continue;
-      ++messages_;
-      bytes_taken_ += sizeof(NameNode) + 2 * item.path.size() + item.data.size();
+      if (item.kind <= Kind::listing) {
+        ++messages_;
+        bytes_taken_ += sizeof(NameNode) + 2 * item.path.size() + item.data.size();
+      }
+      tree_.apply(std::move(item), request);
     } else if (const auto asked = open_.extract(number)) {
       true_as_of_ = std::max(true_as_of_, number);
       round_trip_ = std::min(round_trip_, Clock::now() - asked.mapped().at);

@@ -8,6 +8,7 @@
 #include "homed/host/files/name_tree.h"
 #include "homed/host/files/news.h"
 #include "homed/host/fileserver/access_list.h"
+#include "homed/host/fileserver/name_stream.h"
 #include "homed/host/net/counters.h"
 #include "lib/os/worker_pool.h"
 

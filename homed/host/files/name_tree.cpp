@@ -137,7 +137,7 @@ void NameTree::fit_pools_to(const Memory& memory) {
     pool->set_most_bytes(std::min({memory.total_bytes / kShares, spare, kMostBytes}));
 }
 
-void NameTree::apply(const NameItem& item, u64 request) {
+void NameTree::apply(NameItem item, u64 request) {
   const bool describes = item.kind == Kind::present || item.kind == Kind::absent || item.kind == Kind::opaque;
   NodePtr parent;
   NodePtr* slot = &root_;
@@ -164,10 +164,10 @@ void NameTree::apply(const NameItem& item, u64 request) {
     const u64 at = item.as<u64>().value_or(1);
     if (at % kBlockBytes == 0 && at < node->size() &&
         item.data.size() - sizeof at == std::min(kBlockBytes, node->size() - at))
-      keep(node, at / kBlockBytes, std::make_shared<const std::string>(item.data, sizeof at), true);
+      keep(node, at / kBlockBytes, std::make_shared<const std::string>(std::move(item.data.erase(0, sizeof at))), true);
   } else {
     if (item.kind == Kind::listing && node->listing) return;  // Were it another, the server would say so next.
-    node->listing = item.kind == Kind::listing ? Listing::parse(item.data) : nullptr;
+    node->listing = item.kind == Kind::listing ? Listing::parse(std::move(item.data)) : nullptr;
     node->is_unlistable = item.kind == Kind::unlistable;
     node->is_touched |= item.kind == Kind::touched;
   }

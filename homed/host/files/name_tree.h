@@ -87,7 +87,7 @@ class NameTree {
 
   // Takes what the server says about a name. Other items, and those about names whose directory is unknown, are
   // ignored. `request` is the one that the item answers.
-  void apply(const NameItem& item, u64 request = 0);
+  void apply(NameItem item, u64 request = 0);
   void clear();
   // `start` counts for a relative path, which may be empty. `shared` gets the nodes on the way that other clients
   // can change.

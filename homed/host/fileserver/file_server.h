@@ -9,6 +9,7 @@
 #include <mutex>
 #include <thread>
 
+#include "homed/host/fileserver/name_stream.h"
 #include "homed/host/fileserver/prefetch_lists.h"
 #include "homed/host/fileserver/watched_tree.h"
 #include "lib/link/file_hello.h"

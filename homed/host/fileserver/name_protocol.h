@@ -168,31 +168,43 @@ class Listing {
   std::vector<std::string_view> names_;  // They are sorted, and point into bytes_.
 };
 
-std::string encode_items(std::span<const NameItem> items, size_t headroom = 0);
-// Returns nothing if the bytes are not a list of items.
-std::optional<NameMessage> decode_items(std::string_view bytes);
+// An encoded item is this, its path and its data.
+struct ItemHead {
+  NameItem::Kind kind = NameItem::Kind::request;
+  u32 path_bytes = 0;
+  u32 data_bytes = 0;
+};
 
-// One end of a session. It never blocks. One thread may send while another receives.
-class NameStream {
+void write_items(std::span<const NameItem> items, const auto& write) {
+  for (const NameItem& item : items) {
+    const ItemHead head{item.kind, static_cast<u32>(item.path.size()), static_cast<u32>(item.data.size())};
+    write(std::string_view(reinterpret_cast<const char*>(&head), sizeof head));
+    write(item.path);
+    write(item.data);
+  }
+}
+
+// Decodes a message of a known length as its bytes come, so that each is copied only once.
+class ItemDecoder {
  public:
-  NameStream(Fd connection, Seals seals, bool is_server);
+  explicit ItemDecoder(size_t bytes) : left_(bytes) {}
 
-  int fd() const { return connection_.get(); }
-  // These return false if the stream is of no more use, which it also is if the other end falls far behind.
-  bool send(const NameMessage& message);
-  bool flush();
-  size_t unsent_bytes() const { return unsent_.size(); }
-  // Appends the messages that have come whole.
-  bool receive(std::vector<NameMessage>* messages);
+  // Removes what belongs to the message from `bytes`. Returns false if that is not a list of items.
+  bool feed(std::string_view* bytes);
+  bool is_complete() const { return left_ == 0; }
+  NameMessage take() { return std::move(items_); }
 
  private:
-  bool open_records();
+  bool fill(std::string* field, size_t size, std::string_view* bytes);
 
-  Fd connection_;
-  Seal out_, in_;
-  const size_t most_message_bytes_;
-  std::vector<u8> unsent_, sealed_;
-  std::string plain_;
+  size_t left_;
+  std::string head_bytes_;
+  std::optional<ItemHead> head_;  // It is that of the last item, while that is incomplete.
+  NameMessage items_;
 };
+
+std::string encode_items(std::span<const NameItem> items);
+// Returns nothing if the bytes are not a list of items.
+std::optional<NameMessage> decode_items(std::string_view bytes);
 
 }  // namespace omig::host

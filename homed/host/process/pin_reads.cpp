@@ -30,7 +30,7 @@ std::vector<PinHolder> holders_of(std::span<const std::shared_ptr<Guest>> guests
 }
 
 // The file server streams a file that is still as it was when it was mapped.
-std::vector<u8> read_from_cache(Guest& guest, const PagedRead& request) {
+PagedBytes read_from_cache(Guest& guest, const PagedRead& request) {
   GuestCache& cache = guest.cache;
   Contents::Range range{request.offset, request.bytes};
   const NameRef file = cache.is_on() ? cache.contents.paged(request.file.second) : NameRef();
@@ -41,9 +41,8 @@ std::vector<u8> read_from_cache(Guest& guest, const PagedRead& request) {
   const std::optional<Blocks> blocks = cache.contents.read(walk.node, range, true);
   guest.calls.count_waits("a page fault", waits_of_this_thread);
   if (!blocks) return {};
-  std::vector<u8> bytes(request.bytes);
-  for (u64 done = 0; const std::string_view piece : range.pieces_in(*blocks))
-    done += piece.copy(reinterpret_cast<char*>(&bytes[done]), piece.size());
+  PagedBytes bytes{range.pieces_in(*blocks), *blocks};
+  if (range.bytes < request.bytes) bytes.append(std::string(request.bytes - range.bytes, '\0'));
   return bytes;
 }
 
@@ -51,12 +50,12 @@ std::vector<u8> read_from_cache(Guest& guest, const PagedRead& request) {
 
 // Several guests may wait for the same page. A deputy that is stopped must not hold up the others, so they are asked
 // too if it is slow.
-std::vector<u8> read_from_pins(std::span<const std::shared_ptr<Guest>> guests, const PagedRead& request,
-                               const AfterPinRead& after) {
+PagedBytes read_from_pins(std::span<const std::shared_ptr<Guest>> guests, const PagedRead& request,
+                          const AfterPinRead& after) {
   constexpr milliseconds kAskNextAfter{200};
   const std::vector<PinHolder> holders = holders_of(guests, request);
   if (!holders.empty())
-    if (std::vector<u8> cached = read_from_cache(*holders.front().guest, request); !cached.empty()) return cached;
+    if (PagedBytes cached = read_from_cache(*holders.front().guest, request); !cached.pieces.empty()) return cached;
   const auto answers = std::make_shared<PinAnswers>();
   const auto is_decided = [&] { return !answers->bytes.empty() || answers->awaited == 0; };
   std::unique_lock lock(answers->mutex);
@@ -79,7 +78,8 @@ std::vector<u8> read_from_pins(std::span<const std::shared_ptr<Guest>> guests, c
     if (!answers->bytes.empty()) break;
   }
   answers->changed.wait(lock, is_decided);
-  std::vector<u8> bytes = std::move(answers->bytes);
+  PagedBytes bytes;
+  if (!answers->bytes.empty()) bytes.append({answers->bytes.begin(), answers->bytes.end()});
   lock.unlock();
   for (const std::shared_ptr<Guest>& guest : guests) after(guest, request.file);
   return bytes;

@@ -11,7 +11,7 @@ namespace omig::host {
 using AfterPinRead = std::function<void(const std::shared_ptr<Guest>& guest, FileId file)>;
 
 // Returns no bytes if none of these guests' deputies can read them.
-std::vector<u8> read_from_pins(std::span<const std::shared_ptr<Guest>> guests, const PagedRead& request,
-                               const AfterPinRead& after);
+PagedBytes read_from_pins(std::span<const std::shared_ptr<Guest>> guests, const PagedRead& request,
+                          const AfterPinRead& after);
 
 }  // namespace omig::host

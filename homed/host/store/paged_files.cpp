@@ -100,7 +100,7 @@ bool PagedFiles::start() {
   wakeup_ = Fd(eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK));
   std::promise<bool> promise;
   std::future<bool> has_started = promise.get_future();
-  if (!wakeup_ || !workers_.try_submit([this] { dispatch_reads(); })) return false;
+  if (!wakeup_ || !workers_.try_submit([this] { fetch_reads(); })) return false;
   try {
     std::thread(&PagedFiles::serve, this, std::move(promise)).detach();
   } catch (const std::system_error&) {  // At a limit of processes files are copied whole.
@@ -126,7 +126,7 @@ void PagedFiles::serve(std::promise<bool> has_started) {
     const std::lock_guard lock(mutex_);
     if (got >= static_cast<ssize_t>(sizeof(fuse_in_header)))
       take(start_of<fuse_in_header>(message), std::span(message).first(got).subspan(sizeof(fuse_in_header)));
-    for (const Read& done : std::exchange(fetched_, {})) reply(done.unique, done.bytes.empty() ? EIO : 0, done.bytes);
+    for (const Read& done : std::exchange(fetched_, {})) reply(done);
   }
 }
 
@@ -185,6 +185,16 @@ void PagedFiles::reply(u64 unique, int error, std::span<const u8> body) const {
   syscall(SYS_writev, device_, parts.data(), parts.size());  // It fails if the request has been withdrawn.
 }
 
+void PagedFiles::reply(const Read& read) const {
+  fuse_out_header header{sizeof header, read.bytes.pieces.empty() ? -EIO : 0, read.unique};
+  std::vector<iovec> parts{{&header, sizeof header}};
+  for (const std::string_view piece : read.bytes.pieces) {
+    parts.push_back({const_cast<char*>(piece.data()), piece.size()});
+    header.len += piece.size();
+  }
+  syscall(SYS_writev, device_, parts.data(), parts.size());
+}
+
 // The mutex is held.
 void PagedFiles::forget(u64 number, u64 count) {
   const auto file = files_.find(number);
@@ -193,22 +203,27 @@ void PagedFiles::forget(u64 number, u64 count) {
   files_.erase(file);
 }
 
-void PagedFiles::dispatch_reads() {
-  std::unique_lock lock(mutex_);
-  for (;;) {
+// A fetch may wait for long, so the last idle fetcher first starts another. At a limit of processes it goes on alone.
+void PagedFiles::fetch_reads() {
+  constexpr u32 kMostIdle = 2;
+  for (std::unique_lock lock(mutex_);; ++idle_fetchers_) {
     asked_.wait(lock, [this] { return !to_fetch_.empty(); });
-    for (Read& read : std::exchange(to_fetch_, {})) {
-      WorkerPool::Job fetch = [this, read = std::move(read)]() mutable {
-        read.bytes = fetch_(read.request);
-        const std::lock_guard again(mutex_);
-        fetched_.push_back(std::move(read));
-        eventfd_write(wakeup_.get(), 1);
-      };
-      // At a limit of processes all other workers may be waiting for this very page.
-      lock.unlock();
-      if (!workers_.try_submit(fetch)) fetch();
-      lock.lock();
+    Read read = std::move(to_fetch_.front());
+    to_fetch_.pop_front();
+    const bool is_last = idle_fetchers_ == 1;
+    if (!is_last) --idle_fetchers_;
+    lock.unlock();
+    if (is_last && !workers_.try_submit([this] { fetch_reads(); })) {
+      const std::lock_guard again(lock);
+      --idle_fetchers_;
     }
+    read.bytes = fetch_(read.request);
+    lock.lock();
+    fetched_.push_back(std::move(read));
+    lock.unlock();
+    eventfd_write(wakeup_.get(), 1);  // The server would otherwise wake only to wait for the lock.
+    lock.lock();
+    if (idle_fetchers_ >= kMostIdle) return;
   }
 }
 

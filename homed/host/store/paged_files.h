@@ -24,13 +24,23 @@ struct PagedRead {
   pid_t toucher = 0;  // This thread of this node is waiting for them.
 };
 
+// The kernel copies these from the buffers in which they have arrived.
+struct PagedBytes {
+  std::vector<std::string_view> pieces;
+  std::vector<std::shared_ptr<const std::string>> buffers;
+
+  void append(std::string bytes) {
+    pieces.push_back(*buffers.emplace_back(std::make_shared<const std::string>(std::move(bytes))));
+  }
+};
+
 class PagedFiles {
  public:
   // The kernel reads so far around a page that is touched, and twice as far ahead of sequential reads.
   static constexpr u64 kReadAhead = 128U << 10;
 
   // It runs on a worker, and returns all the bytes or none.
-  using Fetch = std::function<std::vector<u8>(const PagedRead& request)>;
+  using Fetch = std::function<PagedBytes(const PagedRead& request)>;
 
   // The object must live as long as the process.
   PagedFiles(FuseMount mount, WorkerPool& workers, Fetch fetch);
@@ -69,7 +79,7 @@ class PagedFiles {
   struct Read {
     u64 unique = 0;
     PagedRead request;
-    std::vector<u8> bytes;
+    PagedBytes bytes;
   };
 
   bool start();
@@ -78,8 +88,9 @@ class PagedFiles {
   void take(const fuse_in_header& header, std::span<const u8> body);
   void describe(const fuse_in_header& header, u64 number);
   void reply(u64 unique, int error, std::span<const u8> body = {}) const;
+  void reply(const Read& read) const;
   void forget(u64 number, u64 count);
-  void dispatch_reads();
+  void fetch_reads();
 
   FuseMount mount_;
   const int device_ = mount_.device.get();  // After the start only the server's thread has this descriptor.
@@ -97,6 +108,7 @@ class PagedFiles {
   std::map<Version, u64> numbers_;
   std::deque<std::pair<u64, Fd>> recent_;  // The kernel keeps the pages of a file only while that is open.
   u64 last_number_ = FUSE_ROOT_ID;
+  u32 idle_fetchers_ = 1;  // This includes those that are starting.
   std::deque<Read> to_fetch_;
   std::deque<Read> fetched_;
 };
