@@ -10,6 +10,7 @@ host_sources = files(
   'memory/pages.cpp',
   'memory/source.cpp',
   'migrate/depart.cpp',
+  'migrate/depart_retries.cpp',
   'migrate/guest_capture.cpp',
   'migrate/guest_freeze.cpp',
   'memory/restore.cpp',  # Its private failure() would hide the public one from files behind it.

@@ -98,6 +98,24 @@ assert "start" in causes_in_run("large", "1 for 1 .. 2e7"), homed({"op": "log"})
                       "--rate=100");
 }
 
+TEST(SlowAway, AQueuedProgramStandsStillFromTheOfferButNotForASilentHost) {
+  expect_beside_queue(R"py(
+import glob, signal
+def state(program): return open(f"/proc/{program.pid}/stat").read().rpartition(")")[2].split()[0]
+subprocess.run([omctl, "run", "-n", "node2", "true"], check=True)
+record, = glob.glob(os.environ["OMIG_DIR"] + "/../node2/hosts/*.json")
+os.kill(host := int(os.path.basename(record).partition(".")[0]), signal.SIGSTOP)
+try:
+    program = perl("counter", "1 while 1")
+    until(lambda: state(program) == "t", lambda: why(program))
+    until(lambda: state(program) == "R", lambda: why(program))
+    assert not causes_of(program), homed({"op": "log"})
+finally:
+    os.kill(host, signal.SIGCONT)
+until(lambda: shown(program).get("where") == "away", lambda: why(program))
+)py");
+}
+
 // Its first thread only waits, as that of xz does.
 TEST(SlowAway, AProgramThatRewritesItsMemoryIsSentOnceFromAQueueUnlessItServes) {
   expect_beside_queue(R"py(

@@ -52,13 +52,7 @@ namespace {
 // Where the mover writes in the engine's private words (preload/engine/state.h, struct Private).
 constexpr size_t kPrivatePhase = 0, kPrivateLeaderSlot = 1, kPrivateThreads = 5, kPrivateExcluded = 20;
 constexpr u32 kUndecided = 0, kCommitted = 1;  // enum Phase
-
-enum class Attempt {
-  first,
-  later,
-  frozen,  // The process cannot map more files, because it stands still from the offer on.
-  last,    // The same, and mapped files that others have changed since are sent as anonymous memory.
-};
+constexpr milliseconds kLongestEarlyPause{3'000};
 
 bool stands_still(Attempt attempt) { return attempt == Attempt::frozen || attempt == Attempt::last; }
 
@@ -71,7 +65,10 @@ bool may_be_segment(const MapsLine& line) {
 class NativeSource final : public MoveSource {
  public:
   NativeSource(const DepartOptions& options, Attempt attempt)
-      : options_(options), attempt_(attempt), files_(options.cache_dir, options.digests) {}
+      : options_(options), attempt_(attempt), files_(options.cache_dir, options.digests) {
+    constexpr u64 kReadBytesPerMs = 200'000;
+    files_.before_hashing = [this](u64 bytes) { expect_delay(milliseconds(bytes / kReadBytesPerMs)); };
+  }
 
   pid_t pid() const override { return options_.pid; }
 
@@ -87,7 +84,10 @@ class NativeSource final : public MoveSource {
     if (attempt_ != Attempt::first || std::ranges::any_of(maps, may_be_segment))
       if (auto checked = check_mappings(); !checked) return failure(checked.error());
     if (auto found = find_engine(&maps); !found) return failure(found.error());
-    if (stands_still(attempt_) && pause()) maps = read_maps(options_.pid);
+    // A queued process would take CPU time from its own move, grow, and map more files.
+    is_paused_since_offer_ = (stands_still(attempt_) || options_.remote.freezes_at_once) && pause();
+    if (is_paused_) maps = read_maps(options_.pid);
+    if (is_paused_ && !stands_still(attempt_)) pause_ends_at_ = std::chrono::steady_clock::now() + kLongestEarlyPause;
     Mappings before = mappings_from(options_.pid, std::move(maps), &files_, facts_);
     if (before.refusal) return failure(*before.refusal);
     if (locked_bytes(read_status(options_.pid)) != 0) files_.remote({.path = kLockedPath});
@@ -113,7 +113,16 @@ class NativeSource final : public MoveSource {
                  .recovers = recovers()};
   }
 
-  Expected<> hold() override { return is_paused_ ? Expected<>() : process_.freeze(options_.pid, kFreezeLimit); }
+  bool is_paused_since_offer() const { return is_paused_since_offer_; }
+
+  void expect_delay(milliseconds delay) override {
+    if (pause_ends_at_ && std::chrono::steady_clock::now() + delay > *pause_ends_at_) unpause();
+  }
+
+  Expected<> hold() override {
+    pause_ends_at_.reset();
+    return is_paused_ ? Expected<>() : process_.freeze(options_.pid, kFreezeLimit);
+  }
 
   Expected<std::optional<WriteTracker>> track_writes(std::span<const Preparation> prepared) override {
     WriteTracker tracker;
@@ -142,6 +151,7 @@ class NativeSource final : public MoveSource {
 
   // A capture is what lets interrupted calls go on unharmed, and it needs the engine that was found.
   bool pause() override {
+    pause_ends_at_.reset();
     if (is_paused_) return true;
     was_paused_ = true;
     if (!same_program() || !process_.freeze(options_.pid, kFreezeLimit)) return false;
@@ -150,13 +160,15 @@ class NativeSource final : public MoveSource {
     return is_paused_;
   }
   void unpause() override {
-    is_paused_ = false;
+    pause_ends_at_.reset();
+    is_paused_ = is_paused_since_offer_ = false;
     process_.release();
   }
 
   bool has_memory_file() override { return !OpenDescriptors(options_.pid).of_own_proc_files(is_memory_file).empty(); }
 
   Expected<Snapshot> freeze() override {
+    pause_ends_at_.reset();
     // A device may have written into pages that it held before they were marked: the kernel notes no such write.
     const bool had_direct_io = has_userfaultfd_ && OpenDescriptors(options_.pid).has_direct_io();
     fault_point("before-freeze");
@@ -564,36 +576,22 @@ class NativeSource final : public MoveSource {
   bool has_checked_mappings_ = false;
   bool was_paused_ = false;
   bool expects_sharing_ = false;
-  bool is_paused_ = false;
+  bool is_paused_ = false, is_paused_since_offer_ = false;
+  std::optional<std::chrono::steady_clock::time_point> pause_ends_at_;  // No step relies on such a pause.
   bool has_userfaultfd_ = false;  // We have opened one in it.
   u64 ear_excluded_ = 0;          // The signals that its signalfds read.
 };
 
 }  // namespace
 
-// A file that is mapped between the offer and the freeze (a program that is just starting) is offered in the next
-// attempt. One that maps files all the time stands still for the last. Files that somebody writes to all the time are
-// then shipped as anonymous memory.
-Expected<MoveFigures> depart(const DepartOptions& options) {
-  bool changed = false;
-  for (u32 attempt = 1;; ++attempt) {
-    if (options.to.ticket) fault_point("promised");
-    const bool is_last = changed || attempt == kMoveAttempts;
-    const Attempt retry = options.freezes_on_retry ? Attempt::frozen : Attempt::later;
-    const Attempt kind = is_last ? Attempt::last : attempt == 1 ? Attempt::first : retry;
-    NativeSource source(options, kind);
-    RemoteOptions remote = options.remote;
-    remote.freezes_at_once |= stands_still(kind);
-    RemoteDestination destination(options.to, remote);
-    Expected<MoveFigures> moved = run_move(source, destination);
-    if (moved && stands_still(kind)) moved->freeze_ms = moved->total_ms;
-    if (moved || attempt == kMoveAttempts) return moved;
-    const Error& error = moved.error();
-    if (error.code != ErrorCode::mappings_changed && error.code != ErrorCode::file_changed) return moved;
-    changed |= error.code == ErrorCode::file_changed;
-    fmt::print(stderr, "omig-host: the move of {} to {} begins anew ({})\n", options.pid, options.to.node,
-               error.message);
-  }
+Expected<MoveFigures> attempt_departure(const DepartOptions& options, Attempt attempt) {
+  NativeSource source(options, attempt);
+  RemoteOptions remote = options.remote;
+  remote.freezes_at_once |= stands_still(attempt);
+  RemoteDestination destination(options.to, remote);
+  Expected<MoveFigures> moved = run_move(source, destination);
+  if (moved && source.is_paused_since_offer()) moved->freeze_ms = moved->total_ms;
+  return moved;
 }
 
 }  // namespace omig::host

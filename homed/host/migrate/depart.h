@@ -33,4 +33,13 @@ struct DepartOptions {
 // program that did not stop in time.
 Expected<MoveFigures> depart(const DepartOptions& options);
 
+enum class Attempt {
+  first,
+  later,
+  frozen,  // The process cannot map more files, because it stands still from the offer on.
+  last,    // The same, and mapped files that others have changed since are sent as anonymous memory.
+};
+
+Expected<MoveFigures> attempt_departure(const DepartOptions& options, Attempt attempt);
+
 }  // namespace omig::host

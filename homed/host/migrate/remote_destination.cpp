@@ -82,6 +82,7 @@ Expected<nlohmann::json> RemoteDestination::receive_answer(milliseconds timeout,
   patience.until([&](milliseconds slice) {
     if (u8 byte = 0; peer_.read(&byte, 1, slice)) first = byte;
     if (first || errno != ETIMEDOUT) return true;
+    source_->expect_delay({});
     if (hurry && hurry()) patience.shorten(kReasonTimeout);
     return false;
   });
@@ -174,7 +175,8 @@ Expected<> RemoteDestination::negotiate(const Offer& offer) {
   if (is_probed_) set_keepalive(peer_.fd(), 1);
   constexpr int kMostQuestions = 16;
   for (int i = 0; i < kMostQuestions && answer && answer->contains("ask"); ++i)
-    answer = peer_.send(answer_question(*answer, request_, pid_)) ? receive_answer(kStepTimeout) : failure(broke_off());
+    answer = peer_.send(answer_question(*answer, request_, source_->pid())) ? receive_answer(kStepTimeout)
+                                                                            : failure(broke_off());
   if (answer && answer->contains("send")) {
     if (auto sent = send_files(answer->at("send"), files, offer); !sent) return sent;
     answer = receive_answer(kStepTimeout);
@@ -207,6 +209,8 @@ Expected<> RemoteDestination::send_files(const nlohmann::json& list, std::span<c
         fmt::format("{} sent an invalid answer; check that both nodes run the same release of omig", to_.node));
   for (const size_t i : *wanted) {
     const Fd fd = is_worth_sending(files[i], static_cast<i32>(i), offer.vmas) ? offer.files->open_same(files[i]) : Fd();
+    constexpr u64 kSlowLinkBytesPerMs = 10'000;
+    if (fd) source_->expect_delay(milliseconds(files[i].size_bytes / kSlowLinkBytesPerMs));
     if (!send_file(peer_, fd.get(), files[i])) return failure(broke_off());
   }
   return {};
@@ -242,7 +246,7 @@ Expected<> RemoteDestination::prepare(MoveSource& source, PageStatistics* sent) 
   const Expected<Offer> offer = source.offer();
   if (!offer) return failure(offer.error());
   request_ = offer->request;
-  pid_ = source.pid();
+  source_ = &source;
   request_.keeps = true;
   request_.rss_bytes = rss_bytes(source.pid());
   threads_ = list_tids(source.pid()).size();

@@ -30,7 +30,7 @@ struct RemoteOptions {
   RingPool* rings = nullptr;              // Without it, pages are sent by plain system calls.
   ConnectionPool* connections = nullptr;  // Without it, the connection is closed after the move.
   bool leaves_queue = false;              // Others use the CPU time that it loses meanwhile.
-  bool freezes_at_once = false;           // It does not run while its memory is sent.
+  bool freezes_at_once = false;           // It does not run while its files are offered and its memory is sent.
 };
 
 class RemoteDestination final : public MoveDestination {
@@ -73,7 +73,7 @@ class RemoteDestination final : public MoveDestination {
 
   const MoveTarget to_;
   const RemoteOptions options_;
-  pid_t pid_ = 0;
+  MoveSource* source_ = nullptr;  // prepare() sets it.
   MoveRequest request_;
   Conversation peer_;
   std::shared_ptr<Ring> ring_;

@@ -127,7 +127,7 @@ bool capture_thread(pid_t tid, image::Thread* thread) {
 
 namespace {
 
-void rewind_call(user_regs_struct* regs) {
+void back_up_to_call(user_regs_struct* regs) {
   regs->rax = regs->orig_rax;
   regs->rip -= 2;
 }
@@ -172,7 +172,7 @@ void normalise_restart(pid_t pid, image::Thread* thread, bool signal_pending) {
     if (result == -514 || result == -516 || (result == -EINTR && !signal_pending))
       thread->cut_short = wire::CutShort::eintr;
     if (result == -512 || result == -513 || result == -514) {
-      rewind_call(&regs);
+      back_up_to_call(&regs);
     } else if (result == -516) {
       // The restart block is in this kernel. A sleep can be finished by the thread that stays (the deputy); other calls
       // start again.
@@ -183,10 +183,10 @@ void normalise_restart(pid_t pid, image::Thread* thread, bool signal_pending) {
         regs.rip -= 2;
       } else {
         regs.orig_rax = number;
-        rewind_call(&regs);
+        back_up_to_call(&regs);
       }
     } else if (result == -EINTR && !signal_pending) {
-      rewind_call(&regs);  // epoll_wait, sigtimedwait and the like: only the freeze interrupted them
+      back_up_to_call(&regs);  // epoll_wait, sigtimedwait and the like: only the freeze interrupted them
     }
   }
   regs.orig_rax = ~0ull;

@@ -159,6 +159,7 @@ std::string FileCatalogue::hash_of(int fd, const struct stat& st, IfTaken if_tak
 std::string FileCatalogue::stored_hash_of(int fd, const struct stat& st, IfTaken if_taken) const {
   const std::string name = make_hash_path(state_dir_, st, method_);
   if (std::string known = read_file(name, 64); known.size() == 64) return known;
+  if (before_hashing) before_hashing(static_cast<u64>(st.st_size));
   const std::string making = name + ".making";
   const Fd out(open(making.c_str(), O_WRONLY | O_CREAT | O_CLOEXEC, 0600));
   if (out && if_taken == IfTaken::give_up && flock(out.get(), LOCK_EX | LOCK_NB) != 0) return "";

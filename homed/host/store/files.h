@@ -9,6 +9,7 @@
 
 #include <sys/stat.h>
 
+#include <functional>
 #include <map>
 #include <memory>
 #include <optional>
@@ -49,6 +50,8 @@ class FileCatalogue {
       : state_dir_(std::move(state_dir)), method_(method) {}
 
   const DigestMethod& method() const { return method_; }
+  // If this is set, it is told the size of each file that has to be read, or waited for.
+  std::function<void(u64 bytes)> before_hashing;
 
   // Index in files() of the file behind a mapping, added (and hashed) at need. -1: not a file whose content can be
   // relied on (gone, special, changed under the mapping): then its bytes are shipped.
