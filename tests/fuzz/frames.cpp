@@ -146,7 +146,7 @@ void digest_memory(const u8*, const wire::PageRun& pages, u8* buffer, u8* digest
 }
 
 // fault_guard.cpp
-bool run_guarded(void (*)(const void*), const void*) { return false; }
+bool run_guarded(const wire::PageRun& /*pages*/, void (*)(const void*), const void*) { return false; }
 
 // slice.cpp
 void shorten_slice() {}
