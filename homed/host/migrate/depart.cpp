@@ -66,8 +66,7 @@ class NativeSource final : public MoveSource {
  public:
   NativeSource(const DepartOptions& options, Attempt attempt)
       : options_(options), attempt_(attempt), files_(options.cache_dir, options.digests) {
-    constexpr u64 kReadBytesPerMs = 200'000;
-    files_.before_hashing = [this](u64 bytes) { expect_delay(milliseconds(bytes / kReadBytesPerMs)); };
+    files_.while_hashing = [this] { end_overdue_pause(); };
   }
 
   pid_t pid() const override { return options_.pid; }
@@ -115,8 +114,8 @@ class NativeSource final : public MoveSource {
 
   bool is_paused_since_offer() const { return is_paused_since_offer_; }
 
-  void expect_delay(milliseconds delay) override {
-    if (pause_ends_at_ && std::chrono::steady_clock::now() + delay > *pause_ends_at_) unpause();
+  void end_overdue_pause() override {
+    if (pause_ends_at_ && std::chrono::steady_clock::now() > *pause_ends_at_) unpause();
   }
 
   Expected<> hold() override {

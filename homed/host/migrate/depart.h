@@ -40,6 +40,7 @@ enum class Attempt {
   last,    // The same, and mapped files that others have changed since are sent as anonymous memory.
 };
 
+// depart() repeats this while the mapped files keep changing.
 Expected<MoveFigures> attempt_departure(const DepartOptions& options, Attempt attempt);
 
 }  // namespace omig::host

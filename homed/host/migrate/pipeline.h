@@ -59,8 +59,8 @@ class MoveSource : public Pausable {
   // Returns a thread of the process, as this kernel numbers it, through which its memory can be read.
   virtual pid_t pid() const = 0;
   virtual Expected<Offer> offer() = 0;
-  // The preparation will take at least so much longer. A process that offer() has paused only for speed may run again.
-  virtual void expect_delay(milliseconds /*delay*/) {}
+  // Slow steps call this often. A process that offer() has paused only for speed runs again after some time.
+  virtual void end_overdue_pause() {}
   // Keeps the process from growing until track_writes(), if this source can.
   virtual Expected<> hold() { return {}; }
   // Starts to record writes to the prepared areas. With a tracker that has not started, pages are compared.

@@ -82,7 +82,7 @@ Expected<nlohmann::json> RemoteDestination::receive_answer(milliseconds timeout,
   patience.until([&](milliseconds slice) {
     if (u8 byte = 0; peer_.read(&byte, 1, slice)) first = byte;
     if (first || errno != ETIMEDOUT) return true;
-    source_->expect_delay({});
+    source_->end_overdue_pause();
     if (hurry && hurry()) patience.shorten(kReasonTimeout);
     return false;
   });
@@ -209,9 +209,7 @@ Expected<> RemoteDestination::send_files(const nlohmann::json& list, std::span<c
         fmt::format("{} sent an invalid answer; check that both nodes run the same release of omig", to_.node));
   for (const size_t i : *wanted) {
     const Fd fd = is_worth_sending(files[i], static_cast<i32>(i), offer.vmas) ? offer.files->open_same(files[i]) : Fd();
-    constexpr u64 kSlowLinkBytesPerMs = 10'000;
-    if (fd) source_->expect_delay(milliseconds(files[i].size_bytes / kSlowLinkBytesPerMs));
-    if (!send_file(peer_, fd.get(), files[i])) return failure(broke_off());
+    if (!send_file(peer_, fd.get(), files[i], [this] { source_->end_overdue_pause(); })) return failure(broke_off());
   }
   return {};
 }

@@ -40,7 +40,7 @@ std::string hex_of(FileHasher& hasher) {
   return hash ? hex_encode(hash->data(), hash->size()) : "";
 }
 
-std::string read_and_hash(int fd, const DigestMethod& method) {
+std::string read_and_hash(int fd, const DigestMethod& method, const std::function<void()>& after_chunk) {
   FileHasher hasher(method);
   std::vector<u8> buffer(256 * 1024);
   off_t at = 0;
@@ -50,6 +50,7 @@ std::string read_and_hash(int fd, const DigestMethod& method) {
     if (got == 0) break;
     hasher.add(buffer.data(), static_cast<size_t>(got));
     at += got;
+    after_chunk();
   }
   return hex_of(hasher);
 }
@@ -85,11 +86,12 @@ Fd open_regular(const std::string& path, bool as_nobody) {
 bool has_name(const MapsLine& line) { return line.inode != 0 && !line.deleted && line.path.starts_with('/'); }
 
 // False: whoever has it takes too long; it is faster not to wait.
-bool wait_for_turn(int lock) {
+bool wait_for_turn(int lock, const std::function<void()>& meanwhile) {
   Patience patience(milliseconds(15'000));
   return patience.until([&](milliseconds) {
     if (flock(lock, LOCK_EX | LOCK_NB) == 0) return true;
     poll(nullptr, 0, 5);
+    meanwhile();
     return false;
   });
 }
@@ -159,14 +161,13 @@ std::string FileCatalogue::hash_of(int fd, const struct stat& st, IfTaken if_tak
 std::string FileCatalogue::stored_hash_of(int fd, const struct stat& st, IfTaken if_taken) const {
   const std::string name = make_hash_path(state_dir_, st, method_);
   if (std::string known = read_file(name, 64); known.size() == 64) return known;
-  if (before_hashing) before_hashing(static_cast<u64>(st.st_size));
   const std::string making = name + ".making";
   const Fd out(open(making.c_str(), O_WRONLY | O_CREAT | O_CLOEXEC, 0600));
   if (out && if_taken == IfTaken::give_up && flock(out.get(), LOCK_EX | LOCK_NB) != 0) return "";
   // Many programs of one kind leave at the same time: the first reads the libraries, the others wait for it.
-  if (out && wait_for_turn(out.get()))
+  if (out && wait_for_turn(out.get(), while_hashing))
     if (std::string known = read_file(name, 64); known.size() == 64) return known;
-  std::string hash = read_and_hash(fd, method_);
+  std::string hash = read_and_hash(fd, method_, while_hashing);
   if (hash.empty() || !out) return hash;
   const bool written = pwrite(out.get(), hash.data(), hash.size(), 0) == static_cast<ssize_t>(hash.size());
   if (!written || rename(making.c_str(), name.c_str()) != 0) unlink(making.c_str());
@@ -297,7 +298,7 @@ Fd FileCatalogue::receive(const image::File& file, Conversation& from, bool* ali
   return mappable(open_if_same(path, file), file.size_bytes);
 }
 
-bool send_file(Conversation& to, int fd, const image::File& file) {
+bool send_file(Conversation& to, int fd, const image::File& file, const std::function<void()>& after_chunk) {
   const u64 bytes = fd >= 0 ? file.size_bytes : 0;
   if (!to.write(&bytes, sizeof bytes, kSendLimit)) return false;
   std::vector<u8> buffer(kSendChunk);
@@ -308,6 +309,7 @@ bool send_file(Conversation& to, int fd, const image::File& file) {
     if (got < static_cast<ssize_t>(here)) std::fill(buffer.begin() + std::max<ssize_t>(got, 0), buffer.end(), u8{0});
     if (!to.write(buffer.data(), here, kSendLimit)) return false;
     at += here;
+    after_chunk();
   }
   return true;
 }

@@ -39,7 +39,7 @@ Fd open_named_file(const std::string& path);
 FileId id_in_maps(int fd, const struct stat& status);
 
 // The file's content, opened by `fd`; an invalid one: that it is not to be had. False: the target is gone.
-bool send_file(Conversation& to, int fd, const image::File& file);
+bool send_file(Conversation& to, int fd, const image::File& file, const std::function<void()>& after_chunk);
 
 // Copies share their contents until one of them changes. Different catalogues may be used by different threads, and
 // several threads may call open_same() and receive() of one catalogue at once.
@@ -50,8 +50,8 @@ class FileCatalogue {
       : state_dir_(std::move(state_dir)), method_(method) {}
 
   const DigestMethod& method() const { return method_; }
-  // If this is set, it is told the size of each file that has to be read, or waited for.
-  std::function<void(u64 bytes)> before_hashing;
+  // This is called again and again while a file is read for its hash, or another reader is waited for.
+  std::function<void()> while_hashing = [] {};
 
   // Index in files() of the file behind a mapping, added (and hashed) at need. -1: not a file whose content can be
   // relied on (gone, special, changed under the mapping): then its bytes are shipped.
