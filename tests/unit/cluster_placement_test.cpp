@@ -208,14 +208,6 @@ TEST(Placement, BytesCountAsCallsDo) {
   EXPECT_LT(penalty_of(c, 1), 1);
 }
 
-TEST(Placement, OnlyAFirstVisitEndsEarlyBesideAnIdleNode) {
-  PlacementState state = crowded(4);
-  for (Candidate& c : state.running) c.moves = 1, c.resident_ms = 500, c.queues_in_vain = true;
-  EXPECT_EQ(decide(state, 1).size(), 2U);
-  for (Candidate& c : state.running) c.moves = 2;
-  EXPECT_TRUE(decide(state, 1).empty());
-}
-
 TEST(Placement, ResidenceGrowsWithEveryMove) {
   PlacementState state = crowded(4);
   for (Candidate& c : state.running) {

@@ -46,5 +46,11 @@ TEST(ShortRuns, ALateVisitCountsOnlyForItsShareOfTheRun) {
   EXPECT_GT(share_shown_by_visit(60'000, 4'000), 0.9);
 }
 
+TEST(Placement, OnlyAFirstVisitEndsEarlyBesideAnIdleNode) {
+  EXPECT_GT(residence_needed_ms({.moves = 1}), 0);
+  EXPECT_EQ(residence_needed_ms({.moves = 1, .queues_in_vain = true}), 0);
+  EXPECT_GT(residence_needed_ms({.moves = 2, .queues_in_vain = true}), 0);
+}
+
 }  // namespace
 }  // namespace omig::cluster
