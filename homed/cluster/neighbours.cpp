@@ -11,7 +11,7 @@ namespace {
 constexpr i64 kStep_ms = 500;          // An idle node makes one call in this time.
 constexpr i64 kCallEvery_ms = 950;     // A busy one calls each neighbour at every second step.
 constexpr i64 kSoonest_ms = 250;       // Two calls of one neighbour are at least so far apart.
-constexpr i64 kUnusedFor_ms = 20'000;  // The other end closes a connection after 30 s without a request.
+constexpr i64 kUnusedFor_ms = 20'000;  // One that was called only to hear of an idle CPU is then dropped.
 constexpr i64 kReplaceAfter_ms = 240'000;
 constexpr size_t kRegularAmongMany = 4;
 constexpr milliseconds kConnectTimeout{3'000};
@@ -23,10 +23,26 @@ u64 incarnation_at(const cluster::Window& window, Endpoint peer) {
 
 // A call informs both ends, so the one with the higher address leaves most calls to the other. It makes a few, which
 // show that it can, and measure the link.
-bool may_leave_call_to(const Neighbour& other, const Endpoint& own, i64 now_ms) {
-  constexpr i64 kOverdue_ms = 1'200, kOwnCallEvery_ms = 5'000;
-  return other.at < own && !other.has_failed && now_ms - other.heard_ms < kOverdue_ms &&
-         now_ms - other.called_ms < kOwnCallEvery_ms;
+bool may_leave_call_to(const Neighbour& other, const Endpoint& own, i64 period_ms, i64 now_ms) {
+  constexpr i64 kOverdue_ms = 250, kPeriodsPerOwnCall = 5;
+  return other.at < own && !other.has_failed && now_ms - other.heard_ms < period_ms + kOverdue_ms &&
+         now_ms - other.called_ms < kPeriodsPerOwnCall * period_ms;
+}
+
+bool is_filled_by_guests(const cluster::NodeEntry& node) {
+  return node.guests > 0 && node.away == 0 && !cluster::has_free_cpu(node.load(), 1, node.cpus);
+}
+
+// Two such nodes have no work for each other, and one that gets a free CPU says so at once. In a large cluster the
+// calls also carry the news of others.
+i64 period_between(const cluster::NodeEntry& own, const Endpoint& other, const cluster::Window& window) {
+  constexpr i64 kSeldom_ms = 2'950;
+  const auto is_filled = [&](const auto& each) {
+    return each.second.entry.endpoint == other && is_filled_by_guests(each.second.entry);
+  };
+  const bool is_small = window.all().size() <= cluster::kWholeVector;
+  return is_small && is_filled_by_guests(own) && std::ranges::any_of(window.all(), is_filled) ? kSeldom_ms
+                                                                                              : kCallEvery_ms;
 }
 
 }  // namespace
@@ -171,8 +187,9 @@ void Neighbours::mark_due(i64 now_ms) {
   Neighbour* longest_waiting = nullptr;
   for (const auto& [at, each] : neighbours_) {
     if (is_busy || !each->is_regular) each->calm_calls = 0;
-    if (!each->is_regular || each->is_in_call || now_ms - each->called_ms < kCallEvery_ms) continue;
-    if (may_leave_call_to(*each, d_.config.listen, now_ms)) continue;
+    const i64 period_ms = period_between(own, at, d_.window);
+    if (!each->is_regular || each->is_in_call || now_ms - each->called_ms < period_ms) continue;
+    if (may_leave_call_to(*each, d_.config.listen, period_ms, now_ms)) continue;
     if (is_busy || each->has_failed)
       each->is_due = true;
     else if (longest_waiting == nullptr || each->called_ms < longest_waiting->called_ms)
@@ -203,7 +220,6 @@ awaitable<void> Neighbours::run() {
 }
 
 void Neighbours::start_call(const std::shared_ptr<Neighbour>& neighbour) {
-  if (now_ms() - neighbour->called_ms > kUnusedFor_ms) neighbour->peer.stream.reset();
   neighbour->is_due = false;
   neighbour->is_in_call = true;
   neighbour->called_ms = now_ms();
@@ -214,18 +230,19 @@ awaitable<void> Neighbours::call(std::shared_ptr<Neighbour> neighbour) {
   const std::unique_ptr<Neighbour, void (*)(Neighbour*)> ends(neighbour.get(),
                                                               [](Neighbour* each) { each->is_in_call = false; });
   neighbour->has_failed = true;
-  if (!neighbour->peer.stream) {
-    std::string error;
-    neighbour->peer = co_await call_member(d_.io, d_.credentials, neighbour->at, kConnectTimeout, &error);
-    neighbour->has_answered = false;
-    neighbour->calm_calls = 0;
-    if (neighbour->is_dropped) co_return;
-    if (!neighbour->peer.stream) co_return note_problem(neighbour->at, std::move(error));
+  std::string error;
+  Peer& peer = neighbour->peer;
+  peer = co_await d_.callers.borrow(neighbour->at, kConnectTimeout, &error);
+  if (peer.used_ms == 0) neighbour->calm_calls = 0;
+  if (!neighbour->is_dropped) {
+    if (!peer.stream)
+      note_problem(neighbour->at, std::move(error));
+    else if (co_await exchange_(*neighbour))
+      neighbour->has_failed = d_.problems.contains(neighbour->at) && !d_.problems.at(neighbour->at).empty();
+    else
+      peer.stream.reset();
   }
-  if (co_await exchange_(*neighbour))
-    neighbour->has_failed = d_.problems.contains(neighbour->at) && !d_.problems.at(neighbour->at).empty();
-  else
-    neighbour->peer.stream.reset();
+  d_.callers.give_back(neighbour->at, std::move(peer));
   if (neighbour->is_due) timer_.cancel();
 }
 
@@ -239,7 +256,7 @@ awaitable<void> Neighbours::say_goodbye() {
   while (!neighbours_.empty() && now_ms() < end_ms) {
     for (auto it = neighbours_.begin(); it != neighbours_.end();) {
       const std::shared_ptr<Neighbour> each = it->second;
-      if (!each->is_in_call && each->is_due && each->peer.stream) start_call(each);
+      if (!each->is_in_call && each->is_due && d_.callers.is_connected(each->at)) start_call(each);
       it = each->is_in_call ? ++it : drop(it);
     }
     co_await net::pause(timer, kLook);

@@ -17,8 +17,7 @@ namespace omig {
 
 struct Neighbour {
   Endpoint at;
-  Peer peer;
-  bool has_answered = false;  // It has done so on the present connection.
+  Peer peer;                  // This is borrowed for each call.
   bool wants_window = false;  // It is of a release that knows no heartbeats.
   u32 calm_calls = 0;         // So many more calls may carry heartbeats alone.
   bool is_dropped = false;    // What it says from now on is ignored.

@@ -34,7 +34,6 @@ constexpr milliseconds kReach{3'000};
 constexpr milliseconds kIdleFor{30'000};  // a peer's connection without a request
 constexpr size_t kMostEntriesSent = 256;
 constexpr u32 kMaxStrangers = 64;
-constexpr i64 kTicketFor_ms = 30'000;
 constexpr i64 kReservation_ms = 5'000;
 
 }  // namespace
@@ -344,7 +343,7 @@ Json Peers::compare_heartbeats(const Peer& peer, const Json& request) {
 }
 
 Json Peers::answer_heartbeats(const Json& request, u32 sender) {
-  constexpr i64 kFresh_ms = 1'500;
+  constexpr i64 kFresh_ms = 3'500;
   const std::vector<cluster::Heartbeat> theirs = cluster::decode_heartbeats(text_field(request, "heartbeats"));
   cluster::Differences differences = cluster::take_heartbeats(d_.window, theirs, now_ms());
   std::erase(differences.to_send, sender);
@@ -493,11 +492,10 @@ awaitable<std::optional<Json>> Peers::send_news(Neighbour& neighbour, Json windo
     answer = co_await net::recv_json(*member.stream, kReach);
   if (neighbour.is_dropped || (answer && leaving_)) co_return Json();
   // One that closes the door as soon as it sees our certificate does so here: the handshake has succeeded by then.
-  if (!answer && !neighbour.has_answered)
+  if (!answer && member.used_ms == 0)
     neighbours_.note_problem(
         neighbour.at, "it closed the connection; this node may be revoked or of another cluster (omctl join TOKEN)");
   if (!answer) co_return std::nullopt;
-  neighbour.has_answered = true;
   if (!field(*answer, "ok", false)) {
     neighbours_.note_problem(neighbour.at, text_field(*answer, "reason"));
     co_return Json();

@@ -77,33 +77,61 @@ std::optional<Peer> Callers::kept(const Endpoint& to) {
   std::erase_if(idle_, [&](const auto& each) {
     return now - each.second.used_ms > kKeptFor_ms || !each.second.of_cluster(credentials_);
   });
-  const auto found = idle_.find(to);
+  const auto found = std::ranges::find(idle_, to, &std::pair<Endpoint, Peer>::first);
   if (found == idle_.end()) return std::nullopt;
   Peer peer = std::move(found->second);
   idle_.erase(found);
   return peer;
 }
 
-void Callers::keep(const Endpoint& to, Peer peer) {
+bool Callers::is_connected(const Endpoint& to) const {
+  return loans_.contains(to) || std::ranges::count(idle_, to, &std::pair<Endpoint, Peer>::first) != 0;
+}
+
+// A connection that is in use is mostly free sooner than a new one is made. The wait is short, because the node may be
+// down.
+awaitable<Peer> Callers::borrow(Endpoint to, milliseconds timeout, std::string* error) {
+  constexpr milliseconds kLongestWait{100};
+  const i64 until_ms = now_ms() + kLongestWait.count();
+  std::optional<Peer> peer = kept(to);
+  for (; !peer && now_ms() < until_ms; peer = kept(to)) {
+    const auto other = loans_.contains(to) ? loans_.at(to).lock() : nullptr;
+    if (!other || other->expiry() <= std::chrono::steady_clock::now()) break;
+    co_await other->async_wait(kCompletion);
+  }
+  const auto loan = std::make_shared<asio::steady_timer>(io_, kLongestWait);
+  loans_[to] = loan;
+  if (!peer) peer = co_await call_member(io_, credentials_, to, timeout, error);
+  peer->loan = loan;
+  co_return std::move(*peer);
+}
+
+void Callers::give_back(const Endpoint& to, Peer peer) {
+  if (loans_[to].expired() || loans_[to].lock() == peer.loan) loans_.erase(to);
+  std::exchange(peer.loan, nullptr)->cancel();
   peer.used_ms = now_ms();
-  if (idle_.size() < kMostKept) idle_.emplace(to, std::move(peer));
+  if (peer.stream)
+    idle_.emplace_front(to, std::move(peer));
+  else
+    std::erase_if(idle_, [&](const auto& each) { return each.first == to; });
+  if (idle_.size() > kMostKept) idle_.pop_back();
 }
 
 awaitable<std::optional<Json>> Callers::ask(Endpoint to, Json request, milliseconds timeout, std::string* error) {
   for (;;) {
-    std::optional<Peer> peer = kept(to);
-    const bool fresh = !peer;
-    if (fresh) peer = co_await call_member(io_, credentials_, to, timeout, error);
-    if (!peer->stream) co_return std::nullopt;
+    Peer peer = co_await borrow(to, timeout, error);
+    const bool fresh = peer.used_ms == 0;
+    const i64 asked_ms = now_ms();
     std::optional<Json> answer;
-    if (co_await net::send_json(*peer->stream, request, timeout))
-      answer = co_await net::recv_json(*peer->stream, timeout);
-    if (answer) {
-      keep(to, std::move(*peer));
-      co_return answer;
+    if (peer.stream) {
+      if (co_await net::send_json(*peer.stream, request, timeout))
+        answer = co_await net::recv_json(*peer.stream, timeout);
+      if (!answer) *error = "it closed the connection or does not answer; see its homed.log";
+      if (!answer) peer.stream.reset();
     }
-    *error = "it closed the connection or does not answer; see its homed.log";
-    if (fresh) co_return std::nullopt;
+    give_back(to, std::move(peer));
+    // A node that is silent would be so on a new connection too.
+    if (answer || fresh || now_ms() - asked_ms >= timeout.count()) co_return answer;
   }
 }
 

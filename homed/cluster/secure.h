@@ -3,6 +3,7 @@
 #pragma once
 
 #include <boost/asio/ssl.hpp>
+#include <list>
 #include <map>
 #include <memory>
 #include <optional>
@@ -14,6 +15,8 @@
 
 namespace omig {
 
+inline constexpr i64 kTicketFor_ms = 30'000;  // A ticket for a move is valid for this long.
+
 using Secure = asio::ssl::stream<tcp::socket>;
 
 // Somebody at the other end of a conversation.
@@ -21,7 +24,8 @@ struct Peer {
   std::unique_ptr<Secure> stream;
   std::string fingerprint;  // empty: a newcomer without a certificate
   u64 generation = 0;       // of our credentials
-  i64 used_ms = 0;
+  i64 used_ms = 0;          // It is 0 on a new connection.
+  std::shared_ptr<asio::steady_timer> loan;  // Others wait on this for a borrowed connection.
 
   bool of_cluster(const Credentials& credentials) const {
     return !fingerprint.empty() && generation == credentials.generation() && !credentials.revoked(fingerprint);
@@ -37,8 +41,8 @@ awaitable<Peer> call_founder(asio::io_context& io, Endpoint to, std::string clus
 // The handshake with somebody who has connected. False: he is none.
 awaitable<bool> welcome(Peer& peer, const Credentials& credentials, milliseconds timeout);
 
-// Questions to other homeds. A connection is kept for a while after an answer: a handshake costs a round trip and a
-// millisecond of both CPUs.
+// The connections to other homeds, which gossip and questions share. Each is kept for a while after an answer, because
+// a handshake costs two round trips and several milliseconds of both CPUs.
 class Callers {
  public:
   Callers(asio::io_context& io, Credentials& credentials) : io_(io), credentials_(credentials) {}
@@ -46,13 +50,19 @@ class Callers {
   // that the other end may hear twice.
   awaitable<std::optional<Json>> ask(Endpoint to, Json request, milliseconds timeout, std::string* error);
 
+  // Lends a connection for one exchange. It has no stream if none can be made, and *error then says why.
+  awaitable<Peer> borrow(Endpoint to, milliseconds timeout, std::string* error);
+  // A connection without a stream has failed, and the others to that node are then closed too.
+  void give_back(const Endpoint& to, Peer peer);
+  bool is_connected(const Endpoint& to) const;
+
  private:
   std::optional<Peer> kept(const Endpoint& to);
-  void keep(const Endpoint& to, Peer peer);
 
   asio::io_context& io_;
   Credentials& credentials_;
-  std::multimap<Endpoint, Peer> idle_;
+  std::list<std::pair<Endpoint, Peer>> idle_;  // The latest comes first, so that spare ones expire.
+  std::map<Endpoint, std::weak_ptr<asio::steady_timer>> loans_;
 };
 
 }  // namespace omig

@@ -56,29 +56,30 @@ NodeActivity activity_from(const nlohmann::json& json) {
 }  // namespace
 
 nlohmann::json to_json(const NodeEntry& e) {
-  nlohmann::json json{{"id", e.id},
-                      {"name", e.name},
-                      {"endpoint", e.endpoint.text()},
-                      {"version", e.versions.newest},
-                      {"oldest_version", e.versions.oldest},
-                      {"incarnation", e.incarnation},
-                      {"seq", e.seq},
-                      {"cpus", e.cpus},
-                      {"speed", e.speed},
-                      {"runnable", e.runnable},
-                      {"held", e.held},
-                      {"reserved", e.reserved},
-                      {"told", e.told},
-                      {"coming", e.coming},
-                      {"free_bytes", e.free_bytes},
-                      {"total_bytes", e.total_bytes},
-                      {"real_free_bytes", e.real_free_bytes},
-                      {"utilisation", e.utilisation},
-                      {"guests", e.guests},
-                      {"away", e.away},
-                      {"accepts", e.accepts},
-                      {"quiet", e.quiet},
-                      {"identity", e.identity}};
+  nlohmann::json json;  // A braced list would first make an array of each pair.
+  json["id"] = e.id;
+  json["name"] = e.name;
+  json["endpoint"] = e.endpoint.text();
+  json["version"] = e.versions.newest;
+  json["oldest_version"] = e.versions.oldest;
+  json["incarnation"] = e.incarnation;
+  json["seq"] = e.seq;
+  json["cpus"] = e.cpus;
+  json["speed"] = e.speed;
+  json["runnable"] = e.runnable;
+  json["held"] = e.held;
+  json["reserved"] = e.reserved;
+  json["told"] = e.told;
+  json["coming"] = e.coming;
+  json["free_bytes"] = e.free_bytes;
+  json["total_bytes"] = e.total_bytes;
+  json["real_free_bytes"] = e.real_free_bytes;
+  json["utilisation"] = e.utilisation;
+  json["guests"] = e.guests;
+  json["away"] = e.away;
+  json["accepts"] = e.accepts;
+  json["quiet"] = e.quiet;
+  json["identity"] = e.identity;
   add_activity(json, e.activity);
   if (e.processor) json["cpu"] = to_json(*e.processor);
   if (e.protects_guests) json["protect_guests"] = true;
