@@ -101,6 +101,7 @@ enum class MoveFor : u8 { request, load, memory, files };
 
 struct MoveUnderWay {
   MoveFor purpose = MoveFor::request;
+  u32 target_id = 0;  // It is 0 if the process goes home.
   i64 began_ms = now_ms();
 };
 

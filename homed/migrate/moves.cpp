@@ -102,8 +102,8 @@ Json depart_order(pid_t pid, const cluster::NodeEntry& target, cluster::Job job,
 // Marks a process as moving for as long as it lives.
 class Moving {
  public:
-  Moving(Daemon& d, VisitorKey key, MoveFor purpose) : d_(d), key_(std::move(key)) {
-    d_.moving[key_] = {purpose};
+  Moving(Daemon& d, VisitorKey key, MoveFor purpose, const cluster::Seen* target) : d_(d), key_(std::move(key)) {
+    d_.moving[key_] = {purpose, target != nullptr ? target->entry.id : 0};
     d_.scan_timer.note_activity();
   }
   ~Moving() { d_.moving.erase(key_); }
@@ -315,7 +315,7 @@ awaitable<MoveResult> Moves::move_local(pid_t pid, const Process* p, const clust
   if (target != nullptr && p->where == Where::away && p->node == wanted) co_return arrived(wanted);
   if (p->where == Where::departing || p->where == Where::returning || d_.moving.contains(key))
     co_return refused(fmt::format("busy: process {} is on its way, try again", pid), ErrorCode::busy);
-  const Moving moving(d_, key, purpose);
+  const Moving moving(d_, key, purpose, target);
   d_.hooks.move_began(key, p->where == Where::away ? p->node : d_.config.name, wanted);
   MoveResult result;
   u32 left_for = 0;  // what another node is told of that one is no news of ours
@@ -375,13 +375,17 @@ awaitable<MoveResult> Moves::depart(pid_t pid, cluster::NodeEntry target, cluste
   if (target.checks_keyed_digests) order["digest_secret"] = d_.credentials.digest_secret(who.uid);
   allow_pauses(d_, pid, &order);
   if (!borrowed.is_null()) order["borrowed"] = std::move(borrowed);
-  for (;;) {
+  for (int tickets = 0;;) {
+    const i64 ordered_ms = now_ms();
     const Expected<Json> answer = co_await d_.movers.ask(user, order, move_timeout(bytes));
     if (!answer) co_return refused(answer.error().message, answer.error().code);
     MoveResult result = result_from(*answer);
+    // Hashing large files on a slow disk may outlast the first ticket.
+    const bool has_expired = result.code == ErrorCode::node_down && now_ms() - ordered_ms > kTicketFor_ms / 2;
     if (result.code == ErrorCode::needs_root && user) {
       user.reset();
-    } else if (result.code == ErrorCode::needs_ticket && !order.contains("ticket")) {
+    } else if ((result.code == ErrorCode::needs_ticket && tickets == 0) || (has_expired && tickets == 1)) {
+      ++tickets;
       const Json ticket = co_await admission(target, ticket_request(who, bytes), &result);
       if (ticket.is_null()) co_return result;
       order["ticket"] = ticket;
@@ -467,7 +471,7 @@ awaitable<MoveResult> Moves::move_visitor(VisitorKey key, const cluster::Seen* t
   const HostAddress* host = it == d_.visitors.all().end() ? nullptr : d_.visitors.host_of(it->second.host_pid);
   if (host == nullptr)
     co_return refused(fmt::format("guest {} of {} is not here any more", key.pid, key.home), ErrorCode::no_process);
-  const Moving moving(d_, key, purpose);
+  const Moving moving(d_, key, purpose, target);
   const HostAddress at = *host;
   // `target` is in the window, which changes while we wait.
   const std::string wanted = target == nullptr ? key.home : target->entry.name;

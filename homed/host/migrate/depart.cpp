@@ -29,6 +29,8 @@
 #include "homed/host/memory/source.h"
 #include "homed/host/migrate/extras.h"
 #include "homed/host/migrate/mover_rights.h"
+#include "homed/host/migrate/pause.h"
+#include "homed/host/net/connection_pool.h"
 #include "homed/host/process/proc_files.h"
 #include "homed/host/process/usage.h"
 #include "homed/host/ptrace/call_watch.h"
@@ -52,7 +54,6 @@ namespace {
 // Where the mover writes in the engine's private words (preload/engine/state.h, struct Private).
 constexpr size_t kPrivatePhase = 0, kPrivateLeaderSlot = 1, kPrivateThreads = 5, kPrivateExcluded = 20;
 constexpr u32 kUndecided = 0, kCommitted = 1;  // enum Phase
-constexpr milliseconds kLongestEarlyPause{3'000};
 
 bool stands_still(Attempt attempt) { return attempt == Attempt::frozen || attempt == Attempt::last; }
 
@@ -83,10 +84,15 @@ class NativeSource final : public MoveSource {
     if (attempt_ != Attempt::first || std::ranges::any_of(maps, may_be_segment))
       if (auto checked = check_mappings(); !checked) return failure(checked.error());
     if (auto found = find_engine(&maps); !found) return failure(found.error());
+    // The ticket starts the target's host, which then gets ready while the files are hashed.
+    if (ConnectionPool* const kept = options_.remote.connections;
+        !options_.to.ticket && kept != nullptr && !kept->has({options_.to.at, options_.home_name, owner_of(pid())}))
+      return failure(ErrorCode::needs_ticket, "there is no connection to " + options_.to.node);
     // A queued process would take CPU time from its own move, grow, and map more files.
-    is_paused_since_offer_ = (stands_still(attempt_) || options_.remote.freezes_at_once) && pause();
-    if (is_paused_) maps = read_maps(options_.pid);
-    if (is_paused_ && !stands_still(attempt_)) pause_ends_at_ = std::chrono::steady_clock::now() + kLongestEarlyPause;
+    if ((stands_still(attempt_) || options_.remote.freezes_at_once) && pause()) {
+      pause_.begin_at_offer(!stands_still(attempt_));
+      maps = read_maps(options_.pid);
+    }
     Mappings before = mappings_from(options_.pid, std::move(maps), &files_, facts_);
     if (before.refusal) return failure(*before.refusal);
     if (locked_bytes(read_status(options_.pid)) != 0) files_.remote({.path = kLockedPath});
@@ -112,16 +118,13 @@ class NativeSource final : public MoveSource {
                  .recovers = recovers()};
   }
 
-  bool is_paused_since_offer() const { return is_paused_since_offer_; }
+  bool is_paused_since_offer() const { return pause_.is_since_offer(); }
 
   void end_overdue_pause() override {
-    if (pause_ends_at_ && std::chrono::steady_clock::now() > *pause_ends_at_) unpause();
+    if (pause_.is_overdue()) unpause();
   }
 
-  Expected<> hold() override {
-    pause_ends_at_.reset();
-    return is_paused_ ? Expected<>() : process_.freeze(options_.pid, kFreezeLimit);
-  }
+  Expected<> hold() override { return pause_.keep() ? Expected<>() : process_.freeze(options_.pid, kFreezeLimit); }
 
   Expected<std::optional<WriteTracker>> track_writes(std::span<const Preparation> prepared) override {
     WriteTracker tracker;
@@ -150,28 +153,24 @@ class NativeSource final : public MoveSource {
 
   // A capture is what lets interrupted calls go on unharmed, and it needs the engine that was found.
   bool pause() override {
-    pause_ends_at_.reset();
-    if (is_paused_) return true;
+    if (pause_.keep()) return true;
     was_paused_ = true;
     if (!same_program() || !process_.freeze(options_.pid, kFreezeLimit)) return false;
-    is_paused_ = same_program() && process_.capture(head_);
-    if (!is_paused_) process_.release();
-    return is_paused_;
+    same_program() && process_.capture(head_) ? pause_.begin() : process_.release();
+    return pause_.keep();
   }
   void unpause() override {
-    pause_ends_at_.reset();
-    is_paused_ = is_paused_since_offer_ = false;
+    pause_.end();
     process_.release();
   }
 
   bool has_memory_file() override { return !OpenDescriptors(options_.pid).of_own_proc_files(is_memory_file).empty(); }
 
   Expected<Snapshot> freeze() override {
-    pause_ends_at_.reset();
     // A device may have written into pages that it held before they were marked: the kernel notes no such write.
     const bool had_direct_io = has_userfaultfd_ && OpenDescriptors(options_.pid).has_direct_io();
     fault_point("before-freeze");
-    if (!is_paused_)
+    if (!pause_.keep())
       if (auto frozen = freeze_and_capture(); !frozen) return failure(frozen.error());
     const Expected<bool> are_mappings_checked = check_mappings_while_running();
     if (!are_mappings_checked) return failure(are_mappings_checked.error());
@@ -575,8 +574,7 @@ class NativeSource final : public MoveSource {
   bool has_checked_mappings_ = false;
   bool was_paused_ = false;
   bool expects_sharing_ = false;
-  bool is_paused_ = false, is_paused_since_offer_ = false;
-  std::optional<std::chrono::steady_clock::time_point> pause_ends_at_;  // No step relies on such a pause.
+  Pause pause_;
   bool has_userfaultfd_ = false;  // We have opened one in it.
   u64 ear_excluded_ = 0;          // The signals that its signalfds read.
 };

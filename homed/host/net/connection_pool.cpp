@@ -27,6 +27,11 @@ std::optional<ConnectionPool::Connection> ConnectionPool::take(const Key& key, C
   }
 }
 
+bool ConnectionPool::has(const Key& key) {
+  const std::lock_guard lock(mutex_);
+  return std::ranges::count(idle_, key, &Entry::key) != 0;
+}
+
 void ConnectionPool::put(Key key, Connection connection, Clock::time_point now) {
   const std::lock_guard lock(mutex_);
   idle_.push_front({std::move(key), std::move(connection), now + kIdleLimit});

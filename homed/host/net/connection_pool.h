@@ -16,7 +16,7 @@ namespace omig::host {
 class ConnectionPool {
  public:
   using Clock = std::chrono::steady_clock;
-  static constexpr std::chrono::seconds kIdleLimit{20};
+  static constexpr std::chrono::seconds kIdleLimit{55};  // An idle host ends after 60 s.
 
   // A connection ends in the target's host for one user of one home, and carries only that user's processes.
   struct Key {
@@ -32,6 +32,7 @@ class ConnectionPool {
 
   // Returns the most recently used connection that the target has not closed, so that spare ones expire.
   std::optional<Connection> take(const Key& key, Clock::time_point now = Clock::now());
+  bool has(const Key& key);
   void put(Key key, Connection connection, Clock::time_point now = Clock::now());
   // Closes the connections that have been idle too long. Returns when to call it again, or nothing if none is left.
   std::optional<Clock::time_point> expire(Clock::time_point now = Clock::now());
