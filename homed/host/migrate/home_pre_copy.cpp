@@ -46,22 +46,37 @@ Range core_of(const image::Edit& edit, const Ranges& areas, std::span<const imag
   return core;
 }
 
-long map_anonymous(Deputy& deputy, const image::Edit& edit, Range range) {
+DeputyCall map_anonymous(const image::Edit& edit, Range range) {
   const u64 reservation = (edit.flags & image::kExtensibleUnreserved) != 0 ? MAP_NORESERVE : 0;
   const u64 flags = MAP_PRIVATE | MAP_ANONYMOUS | MAP_FIXED | reservation;
-  return deputy.call(SYS_mmap, {range.lower(), boost::icl::length(range), kReadWrite, flags, -1, 0});
+  return {SYS_mmap, {range.lower(), boost::icl::length(range), kReadWrite, flags, -1, 0}};
 }
 
-// Maps the rest of the area around its core. Returns true if the kernel has made one mapping of it, as it mostly does.
-bool extend(Deputy& deputy, const image::Edit& edit, Range core) {
-  const Range whole(edit.start, edit.start + edit.bytes);
-  for (const Range& rest : Ranges(whole) - core)
-    if (map_anonymous(deputy, edit, rest) < 0) return false;
-  const std::string maps = deputy.read_file("/proc/thread-self/maps");
-  return std::ranges::any_of(split_at(maps, '\n'), [&](std::string_view text) {
-    const std::optional<MappingLine> line = parse_mapping_line(text);
-    return line && line->start <= whole.lower() && line->end >= whole.upper();
-  });
+// Maps the rest of each area around its core. Returns those of which the kernel has made one mapping, as it mostly
+// does. Each thread may have such an area, so they share their round trips.
+Ranges extend(Deputy& deputy, std::span<const image::Edit> edits, const Ranges& areas,
+              std::span<const image::Vma> home) {
+  Ranges tried;
+  std::vector<DeputyCall> calls;
+  std::vector<Range> area_of_call;
+  for (const image::Edit& edit : edits) {
+    const Range whole(edit.start, edit.start + edit.bytes);
+    const Range core = edit.kind == image::EditKind::map_anonymous ? core_of(edit, areas, home) : Range();
+    if (boost::icl::is_empty(core)) continue;
+    tried += whole;
+    for (const Range& rest : Ranges(whole) - core) calls.push_back(map_anonymous(edit, rest));
+    area_of_call.resize(calls.size(), whole);
+  }
+  const std::vector<long> results = deputy.execute_all(calls);
+  for (size_t i = 0; i < results.size(); ++i)
+    if (results[i] < 0) tried -= area_of_call[i];
+  Ranges merged;
+  const std::string maps = tried.empty() ? "" : deputy.read_file("/proc/thread-self/maps");
+  for (const std::string_view text : split_at(maps, '\n'))
+    if (const std::optional<MappingLine> line = parse_mapping_line(text))
+      for (const Range& area : tried)
+        if (line->start <= area.lower() && line->end >= area.upper()) merged += area;
+  return merged;
 }
 
 std::shared_ptr<Ring> borrow_ring(const Guest& guest) {
@@ -122,25 +137,25 @@ Ranges HomePreCopy::reusable(const image::LayoutPlan& plan) const {
 // The guest is frozen, because a child that it forks takes over home's list of mappings. An area that home cannot map
 // is left to the final layout, which then knows nothing of that range.
 void HomePreCopy::map_areas(Deputy& deputy, const image::LayoutPlan& plan) {
-  Ranges failed;
-  Ranges extended;
+  const Ranges extended = was_dirty_ ? extend(deputy, plan.edits, areas_, home_.vmas) : Ranges();
+  std::vector<DeputyCall> calls;
+  std::vector<Range> lost_by_failure;
   for (const image::Edit& edit : plan.edits) {
-    long result = 0;
-    if (edit.kind == image::EditKind::map_anonymous) {
-      const Range whole(edit.start, edit.start + edit.bytes);
-      const Range core = was_dirty_ ? core_of(edit, areas_, home_.vmas) : Range();
-      if (!boost::icl::is_empty(core) && extend(deputy, edit, core))
-        extended += whole;
-      else
-        result = map_anonymous(deputy, edit, whole);
+    const Range whole(edit.start, edit.start + edit.bytes);
+    if (edit.kind == image::EditKind::map_anonymous && !boost::icl::contains(extended, whole)) {
+      calls.push_back(map_anonymous(edit, whole));
     } else if (edit.kind == image::EditKind::protect) {
-      result = deputy.call(SYS_mprotect, {edit.start, edit.bytes, kReadWrite});
+      calls.push_back({SYS_mprotect, {edit.start, edit.bytes, kReadWrite}});
     } else if (edit.kind == image::EditKind::advise) {
       for (const Advice& advice : kAdvices)
-        if ((edit.from & advice.flag) != 0) deputy.call(SYS_madvise, {edit.start, edit.bytes, advice.off});
+        if ((edit.from & advice.flag) != 0) calls.push_back({SYS_madvise, {edit.start, edit.bytes, advice.off}});
     }
-    if (result < 0) failed += Range(edit.start, edit.start + edit.bytes);
+    lost_by_failure.resize(calls.size(), edit.kind == image::EditKind::advise ? Range() : whole);
   }
+  const std::vector<long> results = deputy.execute_all(calls);
+  Ranges failed;
+  for (size_t i = 0; i < results.size(); ++i)
+    if (results[i] < 0) failed += lost_by_failure[i];
   std::vector<image::Vma> vmas = slices_within(home_.vmas, Ranges(Range(0, ~u64{0})) - areas_);
   for (image::Vma vma : plan.result) {
     if (boost::icl::contains(extended, vma.start)) vma.flags &= ~(image::kExtensible | image::kExtensibleUnreserved);
