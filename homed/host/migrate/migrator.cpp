@@ -24,6 +24,10 @@ std::optional<std::string> why_without_checkpoint(const Guest& guest, const Erro
   return "it can have no checkpoint: " + error.message;
 }
 
+void log_return(const Guest& guest, const std::string& reason) {
+  fmt::print(stderr, "omig-host: {} goes home: {}\n", guest.home_pid.value, reason);
+}
+
 }  // namespace
 
 Expected<MoveFigures> Migrator::go_home(Guest& guest, u64 may_grow_bytes, const std::string& reason) {
@@ -46,13 +50,16 @@ Expected<MoveFigures> Migrator::go_on(Guest& guest, const MoveTarget& to, u64 ma
 }
 
 Expected<MoveFigures> Migrator::move_on(Guest& guest, const MoveTarget& to, u64 may_grow_bytes) {
-  const MappingGate::Hold no_mappings = guest.files.gate().close();
+  MappingGate::Hold no_mappings = guest.files.gate().close();
   if (!no_mappings) return failure(ErrorCode::busy, "busy: it is mapping a file, try again");
   // The next host could not tell an old change from none.
   std::optional<std::string> obstacle = check_copies(guest);
   if (!obstacle) obstacle = why_copies_cannot_move(guest);
   if (obstacle) {
-    recall(guest.shared_from_this(), *obstacle);
+    // The answer waits for its return, or homed would send another guest in its place.
+    no_mappings = {};
+    log_return(guest, *obstacle);
+    if (!go_home(guest, 0, *obstacle)) recall(guest.shared_from_this(), *obstacle);
     return failure(ErrorCode::busy, "busy: it is going home by itself, try again");
   }
   const std::lock_guard lock(guest.moving);
@@ -113,7 +120,7 @@ bool Migrator::give_back(Guest& guest, const lending::Recall& recall) {
 }
 
 void Migrator::recall_for_call(std::shared_ptr<Guest> guest, std::string reason, std::function<void()> freeze_begun) {
-  fmt::print(stderr, "omig-host: {} goes home: {}\n", guest->home_pid.value, reason);
+  log_return(*guest, reason);
   context_.executor.on_worker([this, guest, reason, freeze_begun] {
     const bool is_first = !guest->freezing.exchange(true);
     if (freeze_begun) freeze_begun();
@@ -153,7 +160,7 @@ void Migrator::checkpoint_for_call(std::shared_ptr<Guest> guest, std::function<v
 }
 
 void Migrator::recall(std::shared_ptr<Guest> guest, std::string reason) {
-  fmt::print(stderr, "omig-host: {} goes home: {}\n", guest->home_pid.value, reason);
+  log_return(*guest, reason);
   context_.executor.on_worker([this, guest, reason] {
     while (!guest->is_ending() && !guest->signals->link().is_closed() && !go_home(*guest, 0, reason))
       std::this_thread::sleep_for(milliseconds(50));

@@ -123,7 +123,7 @@ class NewCopies(NewFileCase):
     def test_a_change_is_seen_after_a_move(self) -> None:
         self.start_reader(directory=Path("/dev/shm"))
         run(OMCTL, "migrate", self.process.pid, "node3")
-        self.until(lambda: where(self.process.pid) != "node2")
+        self.assertNotEqual(where(self.process.pid), "node2")  # Its host answers only once it has left.
         self.store_here()
         self.assertEqual(self.value("memory[:3]"), "b'new'")
 
