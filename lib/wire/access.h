@@ -28,7 +28,7 @@ enum class Access : u64 {
 };
 
 inline constexpr u64 kDigestBlockBytes = 64U << 10;
-// A host asks for at most so many blocks before it reads the answers.
+// A host asks for at most so many blocks, or runs of digests, before it reads the answers.
 inline constexpr u64 kBlocksAtOnce = 64;
 
 // With kAbleToRecover, the sixth argument of a compare_exchange may point to so many registers, from SignalFrame::r8

@@ -4,10 +4,6 @@
 #include "homed/host/shared/home_access.h"
 
 namespace omig::host {
-namespace {
-
-// A deputy keeps its answers until they are acknowledged, so these take 4 MiB at home.
-}  // namespace
 
 void BlockReader::digest(Deputy& home, std::span<ViewBlock> blocks, std::span<ViewBlock> later) {
   constexpr size_t kMostInRequest = 1024;

@@ -126,7 +126,8 @@ void PagedFiles::serve(std::promise<bool> has_started) {
     const std::lock_guard lock(mutex_);
     if (got >= static_cast<ssize_t>(sizeof(fuse_in_header)))
       take(start_of<fuse_in_header>(message), std::span(message).first(got).subspan(sizeof(fuse_in_header)));
-    for (const Read& done : std::exchange(fetched_, {})) reply(done);
+    for (const Read& done : std::exchange(fetched_, {}))
+      reply_in_pieces(done.unique, done.bytes.pieces.empty() ? EIO : 0, done.bytes.pieces);
   }
 }
 
@@ -180,15 +181,14 @@ void PagedFiles::describe(const fuse_in_header& header, u64 number) {
 }
 
 void PagedFiles::reply(u64 unique, int error, std::span<const u8> body) const {
-  fuse_out_header header{static_cast<u32>(sizeof header + body.size()), -error, unique};
-  const std::array<iovec, 2> parts{{{&header, sizeof header}, {const_cast<u8*>(body.data()), body.size()}}};
-  syscall(SYS_writev, device_, parts.data(), parts.size());  // It fails if the request has been withdrawn.
+  reply_in_pieces(unique, error, std::array{std::string_view(reinterpret_cast<const char*>(body.data()), body.size())});
 }
 
-void PagedFiles::reply(const Read& read) const {
-  fuse_out_header header{sizeof header, read.bytes.pieces.empty() ? -EIO : 0, read.unique};
+// The write fails if the request has been withdrawn.
+void PagedFiles::reply_in_pieces(u64 unique, int error, std::span<const std::string_view> pieces) const {
+  fuse_out_header header{sizeof header, -error, unique};
   std::vector<iovec> parts{{&header, sizeof header}};
-  for (const std::string_view piece : read.bytes.pieces) {
+  for (const std::string_view piece : pieces) {
     parts.push_back({const_cast<char*>(piece.data()), piece.size()});
     header.len += piece.size();
   }

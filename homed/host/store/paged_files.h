@@ -88,7 +88,7 @@ class PagedFiles {
   void take(const fuse_in_header& header, std::span<const u8> body);
   void describe(const fuse_in_header& header, u64 number);
   void reply(u64 unique, int error, std::span<const u8> body = {}) const;
-  void reply(const Read& read) const;
+  void reply_in_pieces(u64 unique, int error, std::span<const std::string_view> pieces) const;
   void forget(u64 number, u64 count);
   void fetch_reads();
 
