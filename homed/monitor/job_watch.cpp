@@ -74,7 +74,7 @@ void JobWatch::enrol(const Process& process, const ProcStat& stat, const std::st
     unnamed_.push_back(id);
   }
   table_.join(stat.pid, {id, stat.ppid, stat.start_ticks}, now_ms());
-  sample_again_soon(now_ms() - table_.job(id)->began_ms);
+  if (table_.job(id)->processes <= 2) sample_again_soon(now_ms() - table_.job(id)->began_ms);
 }
 
 Json JobWatch::answer_begin(const api::Request& request) {
@@ -155,16 +155,17 @@ void JobWatch::sample(Moment moment) {
     JobRecord* const job = table_.job(gain.job);
     if (job == nullptr) continue;
     job->usage.add(obstacles.explain(gain, job->uid));
-    if (job->processes != 0) sample_again_soon(now_ms() - job->began_ms);
+    if (job->processes != 0) sample_again_soon(now_ms() - job->began_ms, std::ssize(samples));
   }
   if (!unnamed_.empty()) name_new_jobs();
 }
 
 // What a job uses after its last sample is lost if its shell reaps it first. For a young job that would be a large
 // part, so it is sampled between the scans while it computes.
-void JobWatch::sample_again_soon(i64 age_ms) {
+void JobWatch::sample_again_soon(i64 age_ms, i64 running) {
   constexpr i64 kShortest_ms = 20, kScanPeriod_ms = 250, kSamplesPerAge = 30;
-  const i64 period_ms = std::max({kShortest_ms, age_ms / kSamplesPerAge, 2 * std::ssize(table_.members())});
+  const i64 period_ms =
+      std::max({kShortest_ms * running, age_ms / kSamplesPerAge, 2 * std::ssize(table_.members())});
   if (period_ms >= kScanPeriod_ms) return;
   const auto due = std::chrono::steady_clock::now() + milliseconds(period_ms);
   if (std::exchange(is_timer_set_, true) && timer_.expiry() <= due) return;

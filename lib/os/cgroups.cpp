@@ -35,10 +35,10 @@ std::string cgroup_mount(const std::string& root, const std::string& controller)
   return known.path;
 }
 
-// One look at memory and CPUs asks for this process' own several times.
+// Each look at memory and CPUs asks for this process' own several times, and it is seldom moved.
 std::string cgroups_of(const std::string& root, const std::string& process) {
   using std::chrono::steady_clock;
-  constexpr std::chrono::milliseconds kKnownFor{20};
+  constexpr std::chrono::milliseconds kKnownFor{900};
   if (!root.empty() || process != "self") return read_file(root + "/proc/" + process + "/cgroup");
   thread_local std::string own;
   thread_local steady_clock::time_point until;
