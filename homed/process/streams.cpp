@@ -81,9 +81,15 @@ bool has_own_output_pipe(pid_t pid, pid_t parent) {
 bool has_own_socket(pid_t pid) {
   constexpr size_t kMostExamined = 256;
   const std::string folder = proc_file(pid, "fd/");
+  // cargo leaks a pair of sockets to each of its compilers.
+  const auto is_leaked = [&](int fd, const std::string& name) {
+    const std::optional<ProcStat> stat = read_stat(pid);
+    return stat && !stat->is_fork && name == name_behind(proc_file(stat->ppid, "fd/") + std::to_string(fd));
+  };
   const auto is_own_socket = [&](int fd) {
     const std::string name = fd == STDOUT_FILENO || fd == STDERR_FILENO ? "" : name_behind(folder + std::to_string(fd));
-    return name.starts_with("socket:") && (fd != STDIN_FILENO || name == name_behind(folder + "1"));
+    if (!name.starts_with("socket:")) return false;
+    return fd == STDIN_FILENO ? name == name_behind(folder + "1") : !is_leaked(fd, name);
   };
   std::error_code error;
   size_t examined = 0;
