@@ -56,6 +56,7 @@ Json describe(const Visit& visit, Guest& guest) {
       {"only_children", guest.calls.only_children.load()},
       {"call_waits", guest.calls.call_waits.load()},
       {"call_misses", guest.calls.call_misses.load()},
+      {"page_reads", guest.calls.page_reads.load()},
       {"fault_bytes", guest.calls.fault_bytes.load()},
       {"command", guest.command},
       {"uid", visit.facts().home_uid},

@@ -200,8 +200,11 @@ bool Processes::sample_known(i64 now_ms) {
 }
 
 bool Processes::find_new(i64 now_ms) {
+  const bool expects_own = now_ms - expected_ms_ < kLookAgain_ms;
+  if (!expects_own && now_ms - searched_ms_ < kIdleAtHome_ms) return false;  // The pace is for guests then.
+  searched_ms_ = now_ms;
   const auto is_ours = [&](pid_t pid) { return processes_.contains(pid); };
-  std::vector<pid_t> due = others_.due(now_ms, is_ours, now_ms - expected_ms_ < kLookAgain_ms);
+  std::vector<pid_t> due = others_.due(now_ms, is_ours, expects_own);
   std::erase_if(due, [&](pid_t pid) { return is_as_last_examined(pid) || is_in_other_pid_namespace(pid); });
   std::erase_if(strangers_, [&](const auto& item) { return !others_.tracks(item.first); });
   std::vector<Question> questions;

@@ -43,6 +43,8 @@ struct Process {
   pid_t pid = 0;
   u64 start_ticks = 0;
   std::string program;  // its executable, if its run is watched
+  i64 idle_ms = 0;      // It last wanted less than half a CPU at home then.
+  std::string variant;  // This also tells command lines apart (run_names.h). It may be empty.
   uid_t uid = 0;
   uid_t answerable = kNoUser;  // bars.h
   char state = '?';
@@ -209,7 +211,7 @@ class Processes {
   std::string state_dir_;
   uid_t uid_;
   bool serves_all_;
-  i64 asked_for_own_ms_ = 0, expected_ms_ = 0, sampled_ms_ = 0;
+  i64 asked_for_own_ms_ = 0, expected_ms_ = 0, sampled_ms_ = 0, searched_ms_ = 0;
   u64 computed_ms_ = 0;
   i64 computed_since_ms_ = 0;
   double computing_cpus_ = 0;

@@ -9,6 +9,7 @@
 #include "homed/process/system_time.h"
 #include "homed/process/transfers.h"
 #include "lib/base/clocks.h"
+#include "lib/cluster/placement.h"
 
 namespace omig {
 namespace {
@@ -190,6 +191,7 @@ void take_sample(Process& p, const ProcStat& stat, const Answer& io, const clust
   const double runnable = p.where == Where::away ? (stat.state == 'R' ? 1 : 0) : runnable_threads(p.pid, stat);
   p.meter.sample(runnable, elapsed_ms);
   if (elapsed_ms > 0) note_steadiness(p, io);
+  if (p.where == Where::home && p.meter.demand() < cluster::kMinDemand) p.idle_ms = now_ms;
   if (elapsed_ms > 0) p.system_calls_per_s = p.moves == 0 ? system_time_of(p.pid).calls_per_s() : 0;
   count_unseen_children(p, stat, elapsed_ms == 0, now_ms);
   p.is_fork = stat.is_fork;
@@ -225,6 +227,7 @@ void sample_idle(Process& p, const cluster::DecaySettings& decay, i64 now_ms) {
   p.age_ms = age_ms_of(p.start_ticks);
   p.meter.sample(0, elapsed_ms);
   p.meter.forget();
+  if (p.where == Where::home) p.idle_ms = now_ms;
   note_asleep(p, now_ms);
   add_to_recent_cpus(p, 0, elapsed_ms);
   add_to_rates(p, 0, 0, p.where == Where::home ? 0 : static_cast<double>(elapsed_ms), decay, now_ms);

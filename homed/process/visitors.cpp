@@ -53,10 +53,12 @@ void count_totals(Visitor& v, const Json& guest) {
               .waited_s = count("home_wait_ms") / 1000};
 }
 
-// A busy home may take longer than a scan to send a library, and the node would then seem idle.
+// A busy home may take longer than a scan to send a library or a mapped file, and the node would then seem idle.
 void note_misses(Visitor& v, u64 misses, i64 now_ms) {
   constexpr u64 kFewMisses = 4;
-  if (misses >= std::exchange(v.misses, misses) + kFewMisses) v.loads_until_ms = now_ms + 2 * kAskEvery_ms;
+  if (misses < std::exchange(v.misses, misses) + kFewMisses) return;
+  v.loads_until_ms = now_ms + 2 * kAskEvery_ms;
+  v.meter.note_steady_thread();
 }
 
 // Returns 0 on a kernel without these statistics.
@@ -260,7 +262,7 @@ void Visitors::take_guest(pid_t host_pid, const Json& guest, i64 now_ms) {
   v.uid = field<uid_t>(guest, "uid", 0);
   v.since_ms = field<u64>(guest, "since_ms", 0);
   count_totals(v, guest);
-  note_misses(v, field<u64>(guest, "call_misses", 0), now_ms);
+  note_misses(v, field<u64>(guest, "call_misses", 0) + field<u64>(guest, "page_reads", 0), now_ms);
   if (field(guest, "is_blocked", false)) {
     v.loads_until_ms = 0;
     if (!v.has_run) v.meter.forget();

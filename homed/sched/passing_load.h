@@ -4,6 +4,7 @@
 #pragma once
 
 #include <map>
+#include <set>
 
 #include "homed/daemon.h"
 
@@ -12,11 +13,30 @@ namespace omig {
 class PassingLoad {
  public:
   explicit PassingLoad(Daemon& d) : programs_(d.programs) {
+    for (const auto& [pid, p] : d.processes.all())
+      if (!p.variant.empty() && p.age_ms < 2 * kNew_ms) ++new_children_[p.parent_pid][p.variant];
     for (const auto& [pid, p] : d.processes.all()) {
-      if (p.where != Where::home || p.meter.demand() == 0 || d.moving.contains({d.config.name, pid})) continue;
+      const auto move = d.moving.find({d.config.name, pid});
+      if (is_helper(p)) {
+        const cluster::Seen* const node = p.where == Where::away ? d.window.find(p.node) : nullptr;
+        if (node != nullptr) nodes_of_helpers_.insert(node->entry.id);
+        if (move != d.moving.end()) nodes_of_helpers_.insert(move->second.target_id);
+      }
+      if (p.where != Where::home || p.meter.demand() == 0 || move != d.moving.end()) continue;
       if (p.children > 1) by_parent_[pid] += std::min(p.meter.demand(), kMostOfParent);
-      if (is_new(p) && usually_waits(p)) by_parent_[p.parent_pid] += p.meter.demand();
+      if ((is_new(p) && usually_waits(p)) || is_helper(p)) by_parent_[p.parent_pid] += p.meter.demand();
     }
+  }
+
+  // Returns true for a new process whose command line is unlike that of several equal siblings, as that of a pool's
+  // resource tracker is. It may load as many modules as they do before it goes to sleep.
+  bool is_helper(const Process& p) const {
+    constexpr size_t kLeastWorkers = 3, kMostHelpers = 2;
+    const auto siblings = new_children_.find(p.parent_pid);
+    if (p.variant.empty() || p.age_ms >= 2 * kNew_ms || siblings == new_children_.end()) return false;
+    const auto& counts = siblings->second;
+    return counts.size() <= kMostHelpers + 1 && counts.at(p.variant) == 1 &&
+           std::ranges::any_of(counts, [](const auto& each) { return each.second >= kLeastWorkers; });
   }
 
   // Returns the load of a new process' parent, and of its siblings whose programs mostly wait. If its own does so
@@ -24,6 +44,14 @@ class PassingLoad {
   double around(const Process& p) const {
     const auto found = by_parent_.find(p.parent_pid);
     return is_new(p) && found != by_parent_.end() && !usually_waits(p) ? found->second : 0;
+  }
+
+  // A helper may have left before its workers were born. They had better queue behind it than behind each other.
+  cluster::NodeLoad discounted(cluster::NodeLoad node) const {
+    constexpr double kTieBreak = 0.1;  // The target would decline an offer that assumes much less load than it has.
+    double& load = node.reserved > node.runnable ? node.reserved : node.runnable;
+    if (nodes_of_helpers_.contains(node.id)) load -= std::min(load, kTieBreak);
+    return node;
   }
 
  private:
@@ -35,6 +63,8 @@ class PassingLoad {
 
   const cluster::Programs& programs_;
   std::map<pid_t, double> by_parent_;
+  std::set<u32> nodes_of_helpers_;
+  std::map<pid_t, std::map<std::string_view, size_t>> new_children_;  // These are counts by parent and variant.
 };
 
 }  // namespace omig

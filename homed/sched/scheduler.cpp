@@ -82,10 +82,11 @@ cluster::Candidate candidate_of(Daemon& d, const Process& p, i64 now) {
   c.moves = p.moves - std::min(p.moves, p.paid_moves + 1);
   c.rss_bytes = p.rss_bytes;
   c.growth_per_s = p.growth.bytes_per_s();
+  c.busy_ms = now - p.idle_ms;
   c.recent_cpus = p.recent_cpus;
   const cluster::Program* known = d.programs.find(p.program);
   foresee_calls(d, p, known, &c);
-  measure_progress(p.pid, p.cpu_ms, cluster::usual_cpu_ms(known), &c);
+  measure_progress(p.pid, p.cpu_ms, cluster::lasting_cpu_ms(known), &c);
   c.unfit = unfit_nodes(d, {d.config.name, p.uid, p.pid}, now);
   c.interactive = interactive(p, now);
   c.locked = p.job.locked;
@@ -129,6 +130,7 @@ cluster::Candidate candidate_of(Daemon& d, const VisitorKey& key, const Visitor&
     const bool computes = c.kind != cluster::JobKind::io && !mostly_waits(d, c.calls_per_s, c.home_id);
     if (computes && waits_for_new_children(d, v)) c.movable = false;
     c.queues_in_vain = computes && is_lastingly_unbalanced(d, now);
+    if (computes) c.home_free_ms = now - v.home_full_ms;
     c.lags = v.lag.is_worth_a_return(v.rss_bytes);
     c.work_ms = 1000 * v.totals.work_s;
     c.may_be_short = computes && c.resident_ms < kShortVisit_ms;
@@ -178,6 +180,7 @@ cluster::PlacementState placement_state(Daemon& d) {
   cluster::PlacementState state;
   state.own_load = d.average.own();
   state.links = d.links;
+  if (has_queue_beside_idle_node(d, own_entry(d))) state.unbalanced_ms = now - d.unbalanced_since_ms.value_or(now);
   std::set<std::string> homes;
   for (const auto& [key, v] : d.visitors.all()) homes.insert(key.home);
   // The policy knows one size of each node. It gets that for this node's programs, unless only one home's are busy.
@@ -185,13 +188,17 @@ cluster::PlacementState placement_state(Daemon& d) {
     return own.second.where == Where::home && own.second.meter.demand() >= cluster::kMinDemand;
   });
   const std::string& home = homes.size() == 1 && !has_own_work ? *homes.begin() : d.config.name;
+  const PassingLoad passing(d);
   state.self = load_for_guests(d, own_entry(d), home);
   for (const auto& [id, seen] : d.window.all())
     if (within_reach(d, seen, now) && (seen.entry.accepts || homes.contains(seen.entry.name)))
-      state.others.push_back(load_for_guests(d, seen.entry, home));
-  const PassingLoad passing(d);
-  for (const auto& [pid, p] : d.processes.all())
-    if (p.where == Where::home) state.running.emplace_back(candidate_of(d, p, now)).passing_load = passing.around(p);
+      state.others.push_back(passing.discounted(load_for_guests(d, seen.entry, home)));
+  for (const auto& [pid, p] : d.processes.all()) {
+    if (p.where != Where::home) continue;
+    cluster::Candidate& c = state.running.emplace_back(candidate_of(d, p, now));
+    c.passing_load = passing.around(p);
+    c.movable = c.movable && !passing.is_helper(p);
+  }
   if (d.settings.stay || d.settings.lstay)
     for (cluster::Candidate& own : state.running) own.movable = false;
   for (const auto& [key, v] : d.visitors.all()) {
@@ -303,6 +310,7 @@ void Scheduler::review_guests() {
   const cluster::NodeLoad own{.cpus = d_.config.cpus, .speed = d_.config.speed};
   for (auto& [key, v] : d_.visitors.all()) {
     const cluster::Seen* const home = d_.window.find(key.home);
+    if (home != nullptr && !cluster::has_free_cpu(home->entry.load(), 1, home->entry.cpus)) v.home_full_ms = now_ms();
     // A borrower cannot leave its group.
     if (home == nullptr || key.home == d_.config.name || v.borrows || !cluster::Lag::applies_to(v.job)) {
       v.lag.forget();

@@ -111,7 +111,7 @@ void note_calls(const cluster::Calls& calls, cluster::Program* run) {
 }
 
 // Returns this node's load as a new program is to be weighed against it.
-cluster::NodeLoad home_without(Daemon& d, const Process& p, double demand) {
+cluster::NodeLoad home_without(Daemon& d, const Process& p, double demand, double passing_load) {
   cluster::NodeEntry home = own_entry(d, 0);
   home.runnable = std::max(0.0, home.runnable - p.meter.demand());
   const cluster::Program* const known = d.programs.find(p.program);
@@ -120,7 +120,7 @@ cluster::NodeLoad home_without(Daemon& d, const Process& p, double demand) {
     home.runnable = std::min(home.runnable, std::max(0.0, home.cpus - demand));
     return home;
   }
-  const bool is_soon_free = cluster::has_free_cpu(home.load() - PassingLoad(d).around(p), 1, home.cpus);
+  const bool is_soon_free = cluster::has_free_cpu(home.load() - passing_load, 1, home.cpus);
   // A start is the cheapest moment to leave, and a queue at home delays the answers to all who are away.
   if (home.away > 0) home.runnable += std::max(cluster::load_of_serving(serving, home.runnable, home.cpus) + 0.5, 0.9);
   // Serving comes in bursts, so it is no reason to join another node's queue and leave a CPU here without work.
@@ -172,6 +172,7 @@ bool Starts::begin_run(pid_t pid) {
       is_fork ? cluster::fork_wish(known, cpu_ms_of(pid), process->second.rss_bytes) : wish_of(d_.programs, name);
   if (process != d_.processes.all().end()) {
     process->second.program = name;
+    process->second.variant = variant;
     // It runs just now, of course: it has told us so.
     if (known != nullptr && (!is_fork || wish == cluster::StartWish::at_once))
       process->second.meter = cluster::DemandMeter(known->demand);
@@ -377,7 +378,8 @@ cluster::StartView Starts::view_of(const Process& p, const Search& search) {
     view.job.bytes_per_s = std::max(view.job.bytes_per_s, calls.bytes);
   }
   view.links = d_.links;
-  view.home = home_without(d_, p, view.job.demand);
+  const PassingLoad passing(d_);
+  view.home = home_without(d_, p, view.job.demand, passing.around(p));
   view.job.unfit = unfit_nodes(d_, {d_.config.name, p.uid, p.pid}, now_ms());
   std::map<u32, double> ours;
   for (const auto& [pid, run] : runs_) ours[run.node] += run.demand;
@@ -385,7 +387,7 @@ cluster::StartView Starts::view_of(const Process& p, const Search& search) {
   for (const auto& [id, seen] : d_.window.all()) {
     if (!within_reach(d_, seen, now_ms()) || !takes(seen.entry, view.job) || std::ranges::count(search.failed, id) != 0)
       continue;
-    cluster::NodeLoad load = load_of(seen);
+    cluster::NodeLoad load = passing.discounted(load_of(seen));
     // Of equally full nodes, the one that is ready first is chosen.
     constexpr double kTieBreak = 0.2;
     load.reserved += kTieBreak * static_cast<double>(stagger_.wait_ms(load, now_ms())) / cluster::Stagger::kLongest_ms;
@@ -495,6 +497,7 @@ awaitable<void> Starts::place(pid_t pid, i64 began_ms, bool wait_a_while) {
     // Most pipelines are over before a move has paid, so an untried stage is left to balancing.
     if (!placing.placed && (!is_runnable(pid) || d_.processes.uses_stream(*p) || (steps == 0 && is_stage(*p))))
       co_return;
+    if (!placing.placed && PassingLoad(d_).is_helper(*p)) co_return;
     if (p->is_fork && !has_turn(d_, p->rss_bytes)) co_return;
     if (d_.on_their_way >= kMovesAtOnce) {
       co_await net::pause(timer, kForTurn);

@@ -20,12 +20,12 @@ double excess_s(const Calls& calls, double work_s, double wait_s, double tolerab
   return work_s + calls.delay_s(wait_s) - tolerable * (work_s - calls.serving_s());
 }
 
-double two_moves_s(u64 rss_bytes) {
-  constexpr double kTwoSmallMoves_s = 0.2;
-  return kTwoSmallMoves_s + 2 * sending_ms(rss_bytes) / 1000;
-}
-
 }  // namespace
+
+double two_moves_s(u64 bytes) {
+  constexpr double kTwoSmallMoves_s = 0.2;
+  return kTwoSmallMoves_s + 2 * sending_ms(bytes) / 1000;
+}
 
 double Calls::serving_s() const {
   constexpr double kServedWait_s = 80e-6, kServedByte_s = 1.5e-9;

@@ -69,4 +69,7 @@ class Lag {
   double lag_s_ = 0;
 };
 
+// Returns the CPU time that it takes to come home and to leave again, which a return has to save.
+double two_moves_s(u64 bytes);
+
 }  // namespace omig::cluster

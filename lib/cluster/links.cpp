@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "lib/cluster/links.h"
 
+#include <algorithm>
+
 namespace omig::cluster {
 
 namespace {
@@ -45,8 +47,10 @@ double Links::move_s(u32 node, double bytes) const {
   const Link* link = find(node);
   if (link == nullptr) return 0;
   // Not measured yet: what takes long to answer is no cable.
-  constexpr double kFar_s = 1e-3, kFarBytes_per_s = 10e6;
-  if (link->bytes_per_s <= 0) return link->rtt_s > kFar_s ? bytes / kFarBytes_per_s : 0;
+  // A busy node answers late too, so the guess falls gradually from the rate of a gigabit link.
+  constexpr double kFar_s = 1e-3, kNearBytes_per_s = 100e6, kMostTimesSlower = 10;
+  const double far = link->rtt_s / kFar_s;
+  if (link->bytes_per_s <= 0) return far > 1 ? bytes / kNearBytes_per_s * std::min(far, kMostTimesSlower) : 0;
   return bytes / link->bytes_per_s;
 }
 

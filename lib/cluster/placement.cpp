@@ -75,6 +75,22 @@ bool is_faster_than_in_queue(const Candidate& c, const NodeLoad& self, const Nod
   return cpus * self.speed > c.demand * target.cpus / (target.load() + c.demand) * target.speed;
 }
 
+// Returns the slowness that a process suffers while its memory is sent and received. All its threads stand still.
+double loss_by_move_s(const Candidate& c, const NodeLoad& self, double cpu_s) {
+  return cost_of_adding(0, c.demand, self.cpus, 1) * cpu_s / std::min(self.cpus, 1.0);
+}
+
+// Queues and idle CPUs come and go while a pool hands out its tasks or shuts down. So a move waits until the queue has
+// cost as much as the move will, which at most doubles that cost.
+bool may_queue_pass(const PlacementState& state, const Candidate& c, const MoveDecision& m) {
+  constexpr i64 kSure_ms = 1'000;
+  if (state.unbalanced_ms.value_or(kSure_ms) >= kSure_ms) return false;
+  constexpr double kUnnoticed_s = 0.125;  // This is half the time between two scans.
+  const double lasted_s = kUnnoticed_s + static_cast<double>(*state.unbalanced_ms) / 1000;
+  const double cpu_s = 2 * sending_ms(c.anonymous_bytes) / 1000;
+  return (m.relief - m.penalty * m.cost) * lasted_s < loss_by_move_s(c, state.self, cpu_s);
+}
+
 bool worthwhile(double relief, double cost, double penalty) { return relief * (1 - kMargin) > cost * penalty; }
 
 struct Best {
@@ -221,13 +237,19 @@ Judgement judge(const PlacementState& state, const Candidate& c, const NodeLoad&
   // than that takes is worth it however slow the network.
   const double sent_bytes = c.anonymous_bytes != 0 ? static_cast<double>(c.anonymous_bytes) : bytes;
   const double move_s = state.links.move_s(target.id, sent_bytes);
-  const double age_s = static_cast<double>(c.age_ms) / 1000;
+  const double age_s = static_cast<double>(std::min(c.age_ms, c.busy_ms.value_or(c.age_ms))) / 1000;
   m.expected_s = std::clamp(age_s, kLeastExpected_s, kMostExpected_s + move_s) - move_s;
   m.expected_s = std::max(0.0, m.expected_s);
   const double work_s = kMoveFixed_s + bytes / kMoveBytes_per_s;
   // An old process pays that back over more time than its gain is reckoned for.
   const double in_crowd = cost_of_working_in_crowd(target) * kMostExpected_s / std::max(age_s, kMostExpected_s);
   m.charge_s = std::max(policy.charge, in_crowd) * work_s + policy.charge * state.link_wait_s;
+  // A guest that has its CPUs gains only the time of its calls, and all its threads lose that of the way home. A CPU
+  // there that has only just become free may be between two tasks, or the job may be ending.
+  if (has_own_cpu && c.away && target.id == c.home_id) {
+    m.charge_s = std::max(m.charge_s, loss_by_move_s(c, self, two_moves_s(c.anonymous_bytes)));
+    if (c.home_free_ms && !c.lags) m.expected_s = std::min(m.expected_s, static_cast<double>(*c.home_free_ms) / 1000);
+  }
   m.gain = (m.relief - m.penalty * m.cost) * m.expected_s - m.charge_s;
   const bool only_waits = c.kind == JobKind::io || c.lags || (c.demand < kMinDemand && misses_home(c, state.links));
   NodeLoad without = self;
@@ -238,16 +260,17 @@ Judgement judge(const PlacementState& state, const Candidate& c, const NodeLoad&
   if (m.lags) m.gain = std::max(m.gain, m.expected_s);
   if (const double fullest = load_that_fills(1, target.cpus); target.load() < fullest)
     m.most_relief = m.penalty * cost_of_adding(fullest, w, target.cpus, target.speed) / (1 - kMargin);
-  // Loads are uncertain by half a thread, and a move between two busy nodes gets no more work done.
-  const double cost_if_fuller = cost_of_adding(target.load() + kMinDemand, w, target.cpus, target.speed);
+  // Loads are uncertain by half of such a process, and a move between two busy nodes gets no more work done.
+  const double cost_if_fuller = cost_of_adding(target.load() + kMinDemand * std::max(w, 1.0), w, target.cpus, target.speed);
   const bool is_only_shuffle = in_crowd > 0 && (m.relief <= std::min(m.penalty, 1.0) * cost_if_fuller ||
                                                 is_faster_than_in_queue(c, self, target));
+  const bool is_hasty = !has_own_cpu && may_queue_pass(state, c, m);
   judged.verdict = !takes(target, c)                          ? Verdict::closed
                    : !has_memory(target, bytes_needed(self, c)) ? Verdict::no_memory
                    : m.lags                                   ? Verdict::move
                    : astray || is_only_shuffle                ? Verdict::no_better
                    : !worthwhile(m.relief, m.cost, m.penalty) ? Verdict::no_better
-                   : m.gain <= 0                              ? Verdict::not_worth_it
+                   : m.gain <= 0 || is_hasty                  ? Verdict::not_worth_it
                                                               : Verdict::move;
   return judged;
 }

@@ -59,6 +59,8 @@ struct Candidate {
   double recent_cpus = 0;        // It has got so much in about the last second; 0 if that is not known.
   double passing_load = 0;       // This much of its node's load is of relatives that will soon sleep.
   bool queues_in_vain = false;   // It is a computing guest, and another node has been idle for a while.
+  std::optional<i64> busy_ms;       // It has wanted a CPU for only so long.
+  std::optional<i64> home_free_ms;  // A guest's home has had a free CPU for only so long.
 };
 
 struct PlacementState {
@@ -69,6 +71,7 @@ struct PlacementState {
   double own_load = 0;     // LoadAverage::own, for openMosix' rule
   double link_wait_s = 0;  // how long a move begun now would wait for the network
   Links links;             // from this node to the others
+  std::optional<i64> unbalanced_ms;  // This node has had a queue beside an idle one for so long.
 };
 
 struct MoveDecision {

@@ -65,6 +65,8 @@ void Programs::ended(const std::string& name, const Program& measured, i64 now_m
   auto& [p, used_ms] = known_[name];
   used_ms = now_ms;
   mix_in(p.life_ms, run.life_ms, p.runs);
+  p.long_cpu_ms = std::max(p.long_cpu_ms, p.cpu_ms);
+  p.long_cpu_ms += kNewestRun * std::min(1.0, run.cpu_ms / (p.long_cpu_ms + 1)) * (run.cpu_ms - p.long_cpu_ms);
   mix_in(p.cpu_ms, run.cpu_ms, p.runs);
   // On a crowded node everybody looks busy while it waits its turn to be loaded.
   const bool idler = run.cpu_ms < kIdlerCpu_ms && run.cpu_ms < kIdler * run.life_ms;
@@ -112,6 +114,8 @@ bool waits_mostly(const Program* p) { return p != nullptr && p->runs >= kSure &&
 
 double usual_cpu_ms(const Program* p) { return p != nullptr && p->runs >= kSure && !waits_mostly(p) ? p->cpu_ms : 0; }
 
+double lasting_cpu_ms(const Program* p) { return usual_cpu_ms(p) > 0 ? std::max(p->cpu_ms, p->long_cpu_ms) : 0; }
+
 StartWish start_wish(const Program* p) {
   if (p == nullptr || p->runs < kSure) return StartWish::after_a_while;
   return p->cpu_ms < kShortestPlaced_ms || waits_mostly(p) ? StartWish::never : StartWish::at_once;
@@ -122,7 +126,7 @@ Candidate start_candidate(const Program* p, i32 pid, u32 home_id) {
   c.pid = pid;
   c.home_id = home_id;
   c.started = false;
-  c.usual_cpu_ms = usual_cpu_ms(p);
+  c.usual_cpu_ms = lasting_cpu_ms(p);
   c.calls_known = p != nullptr;
   c.demand = p == nullptr ? 1 : std::clamp(p->demand, 0.5, 64.0);
   c.calls_per_s = p == nullptr ? 0 : p->calls_per_s;

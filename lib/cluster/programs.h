@@ -23,6 +23,7 @@ struct Program {
   double rss_bytes = 0;   // at its largest
   bool was_away = false;  // A host has counted the calls and bytes, so they are no estimate.
   // The following are not stored.
+  double long_cpu_ms = 0;  // In this mean a short run counts only in proportion to its CPU time.
   u32 failed_trials = 0;  // So many in a row have more than doubled its time.
   u32 runs_since_visit = 0;
 };
@@ -62,6 +63,8 @@ StartWish start_wish(const Program* program);
 bool waits_mostly(const Program* program);  // as a shell does; false: not known to
 // Returns 0 if its runs say nothing of how long the next will compute.
 double usual_cpu_ms(const Program* program);
+// The same for a run that lasts until balancing sees it. A build's trials of its compiler say little about that.
+double lasting_cpu_ms(const Program* program);
 inline constexpr double kShortestPlaced_ms = 40;  // A move before its main function costs home about a fifth of this.
 inline constexpr i64 kAWhile_ms = 50;
 inline constexpr double kShowsByCpu_ms = 15;  // a program is loaded and has begun by then

@@ -10,9 +10,9 @@ namespace {
 // Each script has a history of its own, and is ended with the test.
 const std::string kScripts = R"py(
 import atexit
-def perl(name, text):
+def perl(name, text, **options):
     if not os.path.exists(link := os.environ["OMIG_DIR"] + "/" + name): os.symlink("/usr/bin/perl", link)
-    program = subprocess.Popen([link, "-e", text], stdin=subprocess.DEVNULL)
+    program = subprocess.Popen([link, "-e", text], stdin=subprocess.DEVNULL, **options)
     atexit.register(program.kill)
     return program
 def shown(program): return processes().get(program.pid, {})
@@ -68,6 +68,40 @@ assert not causes_in_run("pool", "$pipe = 12; sleep 1"), homed({"op": "log"})
 )py");
 }
 
+// As the oldest it would be the first to leave. It may do so once it is 4 s old, which a slow machine can take.
+TEST(SlowAway, AHelperThatStillLoadsLeavesTheOtherNodeToTheWorkers) {
+  Lab lab(2, {"--balance", "--pin", "1"});
+  EXPECT_EQ(output_of(lab, kScripts + R"py(
+import time
+assert homed({"op": "policy", "name": "home"})["ok"]
+began, helper = time.monotonic(), perl("pool", "$tracks = 1 while 1")
+until(lambda: shown(helper) and time.monotonic() > began + 1.2, processes)
+workers = [perl("pool", f"$works = {n} while 1") for n in range(3)]
+until(lambda: all(map(shown, workers)), processes)
+assert homed({"op": "policy", "name": "omig"})["ok"]
+until(lambda: sum(shown(each)["moves"] for each in [helper, *workers]) >= 2, processes)
+assert shown(helper)["moves"] == 0 or time.monotonic() > began + 4, homed({"op": "log"})
+)py"),
+            "");
+}
+
+// Each connection between two homeds takes a handshake, and a job's first moves would wait for those.
+TEST(SlowAway, QuestionsToAnotherHomedShareTheConnectionOfGossip) {
+  Lab lab(2);
+  if (!lab.has_namespaces()) GTEST_SKIP() << "only a node with a network of its own counts its connections";
+  EXPECT_EQ(output_of(lab, "omctl = '" + omctl_path().string() + "'" + R"py(
+def connections():
+    names, counts = (line.split() for line in open("/proc/net/snmp") if line.startswith("Tcp:"))
+    return counts[names.index("ActiveOpens")]
+def nodes(): return homed({"op": "nodes"})["nodes"]
+until(lambda: any(each.get("rtt_ms") for each in nodes()), nodes)
+before = connections()
+subprocess.run([omctl, "ps", "--all"], check=True, stdout=subprocess.DEVNULL)
+assert connections() == before
+)py"),
+            "");
+}
+
 // Home has seen next to none of its CPU time.
 TEST(SlowAway, ARunThatIsKilledAwayDoesNotPassForASleeper) {
   expect_beside_queue(R"py(
@@ -116,13 +150,13 @@ until(lambda: shown(program).get("where") == "away", lambda: why(program))
 )py");
 }
 
-// Its first thread only waits, as that of xz does.
+// Its first thread only waits, as that of xz does. A socket that its parent has leaked to it serves nobody.
 TEST(SlowAway, AProgramThatRewritesItsMemoryIsSentOnceFromAQueueUnlessItServes) {
   expect_beside_queue(R"py(
-def first_move(prelude):
+def first_move(prelude, **options):
     set_stay("on")
     writer = perl("writer", prelude + """use threads; threads->create(sub {
-      my $pages = 'x'; $pages x= 8e7; while (1) { ++vec $pages, 4000 * $_, 8 for 0 .. 19999 } })->join""")
+      my $pages = 'x'; $pages x= 8e7; while (1) { ++vec $pages, 4000 * $_, 8 for 0 .. 19999 } })->join""", **options)
     until(lambda: shown(writer).get("cpu_ms", 0) > 500, processes)
     set_stay("off")
     def moves():
@@ -130,7 +164,9 @@ def first_move(prelude):
     until(moves, lambda: why(writer))
     writer.kill()
     return json.loads("{" + moves()[0].split("{")[1])
-assert 8e7 < (move := first_move(""))["bytes"] < 1e8, move
+import socket
+leaked = socket.socket(socket.AF_UNIX)
+assert 8e7 < (move := first_move("", pass_fds=[leaked.fileno()]))["bytes"] < 1e8 and not move["ahead_bytes"], move
 assert (move := first_move("use POSIX; socket S, 1, 1, 0; dup2 fileno S, 70; close S;"))["ahead_bytes"] > 0, move
 )py");
 }

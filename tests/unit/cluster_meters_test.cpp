@@ -54,6 +54,14 @@ TEST(Links, OneSlowMoveIsForgotten) {
   EXPECT_NE(links.find(1), nullptr) << "how far it is does not change";
 }
 
+TEST(Links, OneLateAnswerDoesNotMakeACableLookLikeAVpn) {
+  Links links;
+  links.round_trip(1, 1.2e-3);
+  links.round_trip(2, 20e-3);
+  EXPECT_LT(links.move_s(1, 20e6), 0.3);
+  EXPECT_DOUBLE_EQ(links.move_s(2, 20e6), 2);
+}
+
 TEST(Links, AreMeasuredNotBelieved) {
   Links links;
   EXPECT_EQ(links.find(1), nullptr);

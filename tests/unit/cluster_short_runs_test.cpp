@@ -46,6 +46,63 @@ TEST(ShortRuns, ALateVisitCountsOnlyForItsShareOfTheRun) {
   EXPECT_GT(share_shown_by_visit(60'000, 4'000), 0.9);
 }
 
+TEST(ShortRuns, TrialsOfACompilerDoNotHideHowLongItsRealRunsAre) {
+  Programs programs;
+  const auto add_runs = [&](int count, double cpu_ms) {
+    for (int i = 0; i < count; ++i) programs.ended("cc1", {.life_ms = cpu_ms, .cpu_ms = cpu_ms}, 0);
+  };
+  add_runs(5, 1'500);
+  add_runs(6, 30);
+  EXPECT_LT(usual_cpu_ms(programs.find("cc1")), 300);
+  EXPECT_GT(lasting_cpu_ms(programs.find("cc1")), 1'400);
+  add_runs(40, 400);
+  EXPECT_NEAR(lasting_cpu_ms(programs.find("cc1")), 400, 20);
+}
+
+TEST(PassingImbalance, TheLargerAProcessTheLongerAQueueMustHaveLasted) {
+  const auto moves = [](int jobs, u64 mib, i64 lasted_ms) {
+    PlacementState state = beside_idle_node(jobs);
+    state.unbalanced_ms = lasted_ms;
+    for (Candidate& c : state.running) c.anonymous_bytes = mib << 20;
+    return !decide(state, 1).empty();
+  };
+  EXPECT_TRUE(moves(2, 10, 0));
+  EXPECT_FALSE(moves(2, 100, 0));
+  EXPECT_TRUE(moves(2, 100, 500));
+  EXPECT_TRUE(moves(8, 100, 0));
+  EXPECT_TRUE(moves(2, 4'000, 1'000));
+}
+
+TEST(PassingImbalance, AnOldProcessThatHasJustWokenCountsAsYoung) {
+  PlacementState state = beside_idle_node(2);
+  for (Candidate& c : state.running) c.age_ms = 60'000, c.rss_bytes = 500 << 20, c.busy_ms = 300;
+  EXPECT_TRUE(decide(state, 1).empty());
+  state.running[1].busy_ms = 5'000;
+  ASSERT_EQ(decide(state, 1).size(), 1U);
+  EXPECT_EQ(decide(state, 1)[0].pid, 2);
+}
+
+TEST(PassingImbalance, AGuestWithFewCallsReturnsOnlyToAHomeThatStaysFree) {
+  PlacementState state = beside_idle_node(1);
+  Candidate& guest = state.running[0];
+  guest.home_id = 2, guest.away = true, guest.age_ms = 20'000, guest.anonymous_bytes = 40 << 20;
+  guest.cpu_per_s = 1, guest.calls_per_s = 0.1 / state.links.call_s(2);
+  guest.home_free_ms = 500;
+  EXPECT_TRUE(decide(state, 1).empty());
+  guest.home_free_ms = 10'000;
+  EXPECT_EQ(decide(state, 1).size(), 1U);
+  guest.anonymous_bytes = 400 << 20;
+  EXPECT_TRUE(decide(state, 1).empty());
+}
+
+TEST(PassingImbalance, ThreadsLeaveForABusyNodeOnlyIfThatIsFarLessBusy) {
+  PlacementState state = beside_idle_node(1);
+  state.running[0].demand = 3, state.self.runnable = 5, state.others[0].runnable = 1;
+  EXPECT_TRUE(decide(state, 1).empty());
+  state.self.runnable = 7;
+  EXPECT_EQ(decide(state, 1).size(), 1U);
+}
+
 TEST(Placement, OnlyAFirstVisitEndsEarlyBesideAnIdleNode) {
   EXPECT_GT(residence_needed_ms({.moves = 1}), 0);
   EXPECT_EQ(residence_needed_ms({.moves = 1, .queues_in_vain = true}), 0);

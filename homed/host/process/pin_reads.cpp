@@ -54,8 +54,10 @@ PagedBytes read_from_pins(std::span<const std::shared_ptr<Guest>> guests, const 
                           const AfterPinRead& after) {
   constexpr milliseconds kAskNextAfter{200};
   const std::vector<PinHolder> holders = holders_of(guests, request);
-  if (!holders.empty())
+  if (!holders.empty()) {
+    ++holders.front().guest->calls.page_reads;
     if (PagedBytes cached = read_from_cache(*holders.front().guest, request); !cached.pieces.empty()) return cached;
+  }
   const auto answers = std::make_shared<PinAnswers>();
   const auto is_decided = [&] { return !answers->bytes.empty() || answers->awaited == 0; };
   std::unique_lock lock(answers->mutex);
