@@ -490,9 +490,9 @@ awaitable<std::optional<Json>> Peers::send_news(Neighbour& neighbour, Json windo
   std::optional<Json> answer;
   if (co_await net::send_json(*member.stream, request, kReach))
     answer = co_await net::recv_json(*member.stream, kReach);
-  if (neighbour.is_dropped || (answer && leaving_)) co_return Json();
+  if (answer && (neighbour.is_dropped || leaving_)) co_return Json();
   // One that closes the door as soon as it sees our certificate does so here: the handshake has succeeded by then.
-  if (!answer && member.used_ms == 0)
+  if (!answer && member.used_ms == 0 && !neighbour.is_dropped)
     neighbours_.note_problem(
         neighbour.at, "it closed the connection; this node may be revoked or of another cluster (omctl join TOKEN)");
   if (!answer) co_return std::nullopt;

@@ -74,7 +74,7 @@ void JobWatch::enrol(const Process& process, const ProcStat& stat, const std::st
     unnamed_.push_back(id);
   }
   table_.join(stat.pid, {id, stat.ppid, stat.start_ticks}, now_ms());
-  if (table_.job(id)->processes <= 2) sample_again_soon(now_ms() - table_.job(id)->began_ms);
+  sample_again_soon(now_ms() - table_.job(id)->began_ms, table_.job(id)->processes);
 }
 
 Json JobWatch::answer_begin(const api::Request& request) {
@@ -90,7 +90,7 @@ Json JobWatch::answer_begin(const api::Request& request) {
                                .is_declared = true,
                                .began_ms = now_ms()});
   table_.join(stat->pid, {id, stat->ppid, stat->start_ticks, before.own_us, before.children_us}, now_ms());
-  sample_again_soon(0);
+  sample_again_soon(0, 1);
   return {{"ok", true}, {"id", id}, {"variable", fmt::format("{}.{}", id, d_.incarnation)}};
 }
 
@@ -164,8 +164,7 @@ void JobWatch::sample(Moment moment) {
 // part, so it is sampled between the scans while it computes.
 void JobWatch::sample_again_soon(i64 age_ms, i64 running) {
   constexpr i64 kShortest_ms = 20, kScanPeriod_ms = 250, kSamplesPerAge = 30;
-  const i64 period_ms =
-      std::max({kShortest_ms * running, age_ms / kSamplesPerAge, 2 * std::ssize(table_.members())});
+  const i64 period_ms = std::max({kShortest_ms * running, age_ms / kSamplesPerAge, 2 * std::ssize(table_.members())});
   if (period_ms >= kScanPeriod_ms) return;
   const auto due = std::chrono::steady_clock::now() + milliseconds(period_ms);
   if (std::exchange(is_timer_set_, true) && timer_.expiry() <= due) return;

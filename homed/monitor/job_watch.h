@@ -37,7 +37,7 @@ class JobWatch {
   void take_reports();
   void name_new_jobs();
   void sample(Moment moment);
-  void sample_again_soon(i64 age_ms, i64 running = 1);
+  void sample_again_soon(i64 age_ms, i64 running);
   awaitable<void> ask_host(pid_t pid);
 
   Daemon& d_;

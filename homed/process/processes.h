@@ -43,8 +43,8 @@ struct Process {
   pid_t pid = 0;
   u64 start_ticks = 0;
   std::string program;  // its executable, if its run is watched
-  i64 idle_ms = 0;      // It last wanted less than half a CPU at home then.
   std::string variant;  // This also tells command lines apart (run_names.h). It may be empty.
+  i64 discounted_ms = 0;  // So much of its age says nothing of how long it will stay busy.
   uid_t uid = 0;
   uid_t answerable = kNoUser;  // bars.h
   char state = '?';

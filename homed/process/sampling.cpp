@@ -95,6 +95,12 @@ void add_to_recent_cpus(Process& p, double cpu_ms, i64 elapsed_ms) {
   p.recent_cpus = std::lerp(cpus, p.recent_cpus, std::exp(-interval_ms / kMemory_ms));
 }
 
+// An idle second cancels a busy one. So a long sleep makes a process young again, and short pauses do not.
+void discount_idle_time(Process& p, i64 elapsed_ms) {
+  if (p.where == Where::home && p.meter.demand() < cluster::kMinDemand)
+    p.discounted_ms = std::min(p.discounted_ms + 2 * elapsed_ms, static_cast<i64>(p.age_ms));
+}
+
 // System time that may have gone to page faults does not count. One for a huge page takes very long.
 void add_to_phases(Process& p, const ProcStat& stat, cluster::PhaseDetector::Interval more) {
   constexpr double kSlowFault_s = 200e-6;
@@ -191,7 +197,7 @@ void take_sample(Process& p, const ProcStat& stat, const Answer& io, const clust
   const double runnable = p.where == Where::away ? (stat.state == 'R' ? 1 : 0) : runnable_threads(p.pid, stat);
   p.meter.sample(runnable, elapsed_ms);
   if (elapsed_ms > 0) note_steadiness(p, io);
-  if (p.where == Where::home && p.meter.demand() < cluster::kMinDemand) p.idle_ms = now_ms;
+  discount_idle_time(p, elapsed_ms);
   if (elapsed_ms > 0) p.system_calls_per_s = p.moves == 0 ? system_time_of(p.pid).calls_per_s() : 0;
   count_unseen_children(p, stat, elapsed_ms == 0, now_ms);
   p.is_fork = stat.is_fork;
@@ -227,7 +233,7 @@ void sample_idle(Process& p, const cluster::DecaySettings& decay, i64 now_ms) {
   p.age_ms = age_ms_of(p.start_ticks);
   p.meter.sample(0, elapsed_ms);
   p.meter.forget();
-  if (p.where == Where::home) p.idle_ms = now_ms;
+  discount_idle_time(p, elapsed_ms);
   note_asleep(p, now_ms);
   add_to_recent_cpus(p, 0, elapsed_ms);
   add_to_rates(p, 0, 0, p.where == Where::home ? 0 : static_cast<double>(elapsed_ms), decay, now_ms);

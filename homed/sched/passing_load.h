@@ -14,7 +14,7 @@ class PassingLoad {
  public:
   explicit PassingLoad(Daemon& d) : programs_(d.programs) {
     for (const auto& [pid, p] : d.processes.all())
-      if (!p.variant.empty() && p.age_ms < 2 * kNew_ms) ++new_children_[p.parent_pid][p.variant];
+      if (may_be_loading(p)) ++new_children_[p.parent_pid][p.variant];
     for (const auto& [pid, p] : d.processes.all()) {
       const auto move = d.moving.find({d.config.name, pid});
       if (is_helper(p)) {
@@ -33,7 +33,7 @@ class PassingLoad {
   bool is_helper(const Process& p) const {
     constexpr size_t kLeastWorkers = 3, kMostHelpers = 2;
     const auto siblings = new_children_.find(p.parent_pid);
-    if (p.variant.empty() || p.age_ms >= 2 * kNew_ms || siblings == new_children_.end()) return false;
+    if (!may_be_loading(p) || siblings == new_children_.end()) return false;
     const auto& counts = siblings->second;
     return counts.size() <= kMostHelpers + 1 && counts.at(p.variant) == 1 &&
            std::ranges::any_of(counts, [](const auto& each) { return each.second >= kLeastWorkers; });
@@ -56,9 +56,10 @@ class PassingLoad {
 
  private:
   static constexpr double kMostOfParent = 2;  // One with more busy threads does work of its own.
-  static constexpr u64 kNew_ms = 2'000;
+  static constexpr u64 kNew_ms = 2'000, kLoading_ms = 4'000;
 
   static bool is_new(const Process& p) { return p.age_ms < kNew_ms; }
+  static bool may_be_loading(const Process& p) { return !p.variant.empty() && p.age_ms < kLoading_ms; }
   bool usually_waits(const Process& p) const { return cluster::waits_mostly(programs_.find(p.program)); }
 
   const cluster::Programs& programs_;

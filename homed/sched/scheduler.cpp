@@ -82,7 +82,7 @@ cluster::Candidate candidate_of(Daemon& d, const Process& p, i64 now) {
   c.moves = p.moves - std::min(p.moves, p.paid_moves + 1);
   c.rss_bytes = p.rss_bytes;
   c.growth_per_s = p.growth.bytes_per_s();
-  c.busy_ms = now - p.idle_ms;
+  c.busy_ms = c.age_ms - p.discounted_ms;
   c.recent_cpus = p.recent_cpus;
   const cluster::Program* known = d.programs.find(p.program);
   foresee_calls(d, p, known, &c);
@@ -180,7 +180,8 @@ cluster::PlacementState placement_state(Daemon& d) {
   cluster::PlacementState state;
   state.own_load = d.average.own();
   state.links = d.links;
-  if (has_queue_beside_idle_node(d, own_entry(d))) state.unbalanced_ms = now - d.unbalanced_since_ms.value_or(now);
+  const cluster::NodeEntry self = own_entry(d);
+  if (has_queue_beside_idle_node(d, self)) state.unbalanced_ms = now - d.unbalanced_since_ms.value_or(now);
   std::set<std::string> homes;
   for (const auto& [key, v] : d.visitors.all()) homes.insert(key.home);
   // The policy knows one size of each node. It gets that for this node's programs, unless only one home's are busy.
@@ -189,7 +190,7 @@ cluster::PlacementState placement_state(Daemon& d) {
   });
   const std::string& home = homes.size() == 1 && !has_own_work ? *homes.begin() : d.config.name;
   const PassingLoad passing(d);
-  state.self = load_for_guests(d, own_entry(d), home);
+  state.self = load_for_guests(d, self, home);
   for (const auto& [id, seen] : d.window.all())
     if (within_reach(d, seen, now) && (seen.entry.accepts || homes.contains(seen.entry.name)))
       state.others.push_back(passing.discounted(load_for_guests(d, seen.entry, home)));
@@ -197,7 +198,7 @@ cluster::PlacementState placement_state(Daemon& d) {
     if (p.where != Where::home) continue;
     cluster::Candidate& c = state.running.emplace_back(candidate_of(d, p, now));
     c.passing_load = passing.around(p);
-    c.movable = c.movable && !passing.is_helper(p);
+    c.is_helper = passing.is_helper(p);
   }
   if (d.settings.stay || d.settings.lstay)
     for (cluster::Candidate& own : state.running) own.movable = false;
@@ -216,7 +217,9 @@ std::optional<cluster::Seen> best_place(Daemon& d, const VisitorKey& key) {
     home_id = home->entry.id;
   }
   // A process of ours that is away is judged by the node it is on; from here there is nothing better to say.
-  const auto decisions = cluster::decide_for(placement_state(d), key.pid, home_id, d.entry_seq);
+  cluster::PlacementState state = placement_state(d);
+  state.unbalanced_ms.reset();  // Its user does not ask again.
+  const auto decisions = cluster::decide_for(state, key.pid, home_id, d.entry_seq);
   if (decisions.empty()) return std::nullopt;
   const cluster::Seen* target = d.window.find(decisions.front().target_id);
   return target == nullptr ? std::nullopt : std::optional(*target);

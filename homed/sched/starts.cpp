@@ -497,7 +497,7 @@ awaitable<void> Starts::place(pid_t pid, i64 began_ms, bool wait_a_while) {
     // Most pipelines are over before a move has paid, so an untried stage is left to balancing.
     if (!placing.placed && (!is_runnable(pid) || d_.processes.uses_stream(*p) || (steps == 0 && is_stage(*p))))
       co_return;
-    if (!placing.placed && PassingLoad(d_).is_helper(*p)) co_return;
+    if (!placing.placed && steps == 0 && PassingLoad(d_).is_helper(*p)) co_return;
     if (p->is_fork && !has_turn(d_, p->rss_bytes)) co_return;
     if (d_.on_their_way >= kMovesAtOnce) {
       co_await net::pause(timer, kForTurn);

@@ -47,6 +47,7 @@ std::string unripe_text(const Candidate& c, const Links& links) {
     case Unripe::held: return "it is held until there is memory or a CPU";
     case Unripe::too_young:
       return fmt::format("it is only {} ms old, and no process is moved before {} ms", c.age_ms, kMinAge_ms);
+    case Unripe::helper: return "it seems to be a new helper of a pool, whose workers go first";
     case Unripe::unmeasured: return "its load has not been measured yet; ask again in a moment";
     case Unripe::idle:
       return fmt::format("it hardly wants a CPU ({:.2f} runnable threads), and a move needs at least {:.2f}", c.demand,
@@ -197,6 +198,8 @@ Explanation explain_fully(const PlacementState& state, const Candidate& c, const
     return stays("it may end before a move pays off", " It stays: it may end before a move pays off.");
   switch (best.verdict) {
     case Verdict::move: return goes(there, ", unless others are worth more and go first");
+    case Verdict::queue_may_pass:
+      return stays("the queue there is under a second old, and may pass", " It stays for now: the queue may pass.");
     case Verdict::here_already:
     case Verdict::closed: return stays("no other node that is up takes it", "");
     case Verdict::no_memory: {

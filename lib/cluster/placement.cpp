@@ -193,6 +193,7 @@ Unripe unripe(const Candidate& c, const Links& links) {
   if (!c.started) return Unripe::no;  // nothing has to be known of it, and it costs nothing
   if (c.held) return Unripe::held;
   if (c.age_ms < kMinAge_ms) return Unripe::too_young;
+  if (c.is_helper) return Unripe::helper;
   if (c.samples < kMinSamples) return Unripe::unmeasured;
   if (c.demand < kMinDemand && !misses_home(c, links)) return Unripe::idle;
   // That keeps it from going to and fro, and is no reason to be where it can only wait.
@@ -261,16 +262,18 @@ Judgement judge(const PlacementState& state, const Candidate& c, const NodeLoad&
   if (const double fullest = load_that_fills(1, target.cpus); target.load() < fullest)
     m.most_relief = m.penalty * cost_of_adding(fullest, w, target.cpus, target.speed) / (1 - kMargin);
   // Loads are uncertain by half of such a process, and a move between two busy nodes gets no more work done.
-  const double cost_if_fuller = cost_of_adding(target.load() + kMinDemand * std::max(w, 1.0), w, target.cpus, target.speed);
+  const double cost_if_fuller =
+      cost_of_adding(target.load() + kMinDemand * std::max(w, 1.0), w, target.cpus, target.speed);
   const bool is_only_shuffle = in_crowd > 0 && (m.relief <= std::min(m.penalty, 1.0) * cost_if_fuller ||
                                                 is_faster_than_in_queue(c, self, target));
-  const bool is_hasty = !has_own_cpu && may_queue_pass(state, c, m);
+  const bool is_early = !has_own_cpu && may_queue_pass(state, c, m);
   judged.verdict = !takes(target, c)                          ? Verdict::closed
                    : !has_memory(target, bytes_needed(self, c)) ? Verdict::no_memory
                    : m.lags                                   ? Verdict::move
                    : astray || is_only_shuffle                ? Verdict::no_better
                    : !worthwhile(m.relief, m.cost, m.penalty) ? Verdict::no_better
-                   : m.gain <= 0 || is_hasty                  ? Verdict::not_worth_it
+                   : m.gain <= 0                              ? Verdict::not_worth_it
+                   : is_early                                 ? Verdict::queue_may_pass
                                                               : Verdict::move;
   return judged;
 }

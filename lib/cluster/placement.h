@@ -59,7 +59,8 @@ struct Candidate {
   double recent_cpus = 0;        // It has got so much in about the last second; 0 if that is not known.
   double passing_load = 0;       // This much of its node's load is of relatives that will soon sleep.
   bool queues_in_vain = false;   // It is a computing guest, and another node has been idle for a while.
-  std::optional<i64> busy_ms;       // It has wanted a CPU for only so long.
+  bool is_helper = false;        // It seems to be a new helper of a pool, which will soon sleep.
+  std::optional<i64> busy_ms;       // It has lately been busy for so much longer than idle.
   std::optional<i64> home_free_ms;  // A guest's home has had a free CPU for only so long.
 };
 
@@ -95,7 +96,19 @@ struct MoveDecision {
 };
 
 // Is there anything that speaks against moving it at all now, wherever to?
-enum class Unripe : u8 { no, not_movable, locked, io_bound, interactive, held, too_young, unmeasured, idle, just_came };
+enum class Unripe : u8 {
+  no,
+  not_movable,
+  locked,
+  io_bound,
+  interactive,
+  held,
+  too_young,
+  unmeasured,
+  idle,
+  just_came,
+  helper,
+};
 Unripe unripe(const Candidate& candidate, const Links& links = {});
 i64 residence_needed_ms(const Candidate& candidate);
 inline constexpr i64 kMinAge_ms = 250;  // a child that will end at once is not worth a move
@@ -118,6 +131,7 @@ struct Judgement {
     move,
     here_already,
     closed,
+    queue_may_pass,
     no_memory,
     no_better,
     not_worth_it

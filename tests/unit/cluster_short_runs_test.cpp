@@ -95,6 +95,13 @@ TEST(PassingImbalance, AGuestWithFewCallsReturnsOnlyToAHomeThatStaysFree) {
   EXPECT_TRUE(decide(state, 1).empty());
 }
 
+TEST(PassingImbalance, AHelperStaysForLoadButLeavesForMemory) {
+  PlacementState state = beside_idle_node(2);
+  for (Candidate& c : state.running) c.is_helper = true;
+  EXPECT_TRUE(decide(state, 1).empty());
+  EXPECT_FALSE(usher(state, 1, 1).empty());
+}
+
 TEST(PassingImbalance, ThreadsLeaveForABusyNodeOnlyIfThatIsFarLessBusy) {
   PlacementState state = beside_idle_node(1);
   state.running[0].demand = 3, state.self.runnable = 5, state.others[0].runnable = 1;

@@ -156,8 +156,9 @@ class NativeSource final : public MoveSource {
     if (pause_.keep()) return true;
     was_paused_ = true;
     if (!same_program() || !process_.freeze(options_.pid, kFreezeLimit)) return false;
-    same_program() && process_.capture(head_) ? pause_.begin() : process_.release();
-    return pause_.keep();
+    const bool is_captured = same_program() && process_.capture(head_);
+    is_captured ? pause_.begin() : process_.release();
+    return is_captured;
   }
   void unpause() override {
     pause_.end();

@@ -79,7 +79,7 @@ struct GuestCounters : CallCounters {
   std::atomic<u64> only_children = 0;  // It has started so many while it had no other here.
   std::atomic<u64> call_misses = 0;    // They have waited so often for the file server.
   std::atomic<u64> fault_bytes = 0;    // This part of its bytes has travelled for page faults.
-  std::atomic<u64> page_reads = 0;  // Its kernel has asked for so many pieces of paged files.
+  std::atomic<u64> page_reads = 0;     // Its kernel has asked for so many pieces of paged files.
 
  private:
   mutable std::mutex mutex_;
