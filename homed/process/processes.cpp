@@ -200,8 +200,9 @@ bool Processes::sample_known(i64 now_ms) {
 }
 
 bool Processes::find_new(i64 now_ms) {
+  constexpr i64 kUnexpectedEvery_ms = 1'900;  // Frequent scans are then only for guests.
   const bool expects_own = now_ms - expected_ms_ < kLookAgain_ms;
-  if (!expects_own && now_ms - searched_ms_ < kIdleAtHome_ms) return false;  // The pace is for guests then.
+  if (!expects_own && now_ms - searched_ms_ < kUnexpectedEvery_ms) return false;
   searched_ms_ = now_ms;
   const auto is_ours = [&](pid_t pid) { return processes_.contains(pid); };
   std::vector<pid_t> due = others_.due(now_ms, is_ours, expects_own);

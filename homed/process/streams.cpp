@@ -81,9 +81,10 @@ bool has_own_output_pipe(pid_t pid, pid_t parent) {
 bool has_own_socket(pid_t pid) {
   constexpr size_t kMostExamined = 256;
   const std::string folder = proc_file(pid, "fd/");
+  std::optional<ProcStat> stat;
   // cargo leaks a pair of sockets to each of its compilers.
   const auto is_leaked = [&](int fd, const std::string& name) {
-    const std::optional<ProcStat> stat = read_stat(pid);
+    if (!stat) stat = read_stat(pid);
     return stat && !stat->is_fork && name == name_behind(proc_file(stat->ppid, "fd/") + std::to_string(fd));
   };
   const auto is_own_socket = [&](int fd) {

@@ -130,7 +130,7 @@ cluster::Candidate candidate_of(Daemon& d, const VisitorKey& key, const Visitor&
     const bool computes = c.kind != cluster::JobKind::io && !mostly_waits(d, c.calls_per_s, c.home_id);
     if (computes && waits_for_new_children(d, v)) c.movable = false;
     c.queues_in_vain = computes && is_lastingly_unbalanced(d, now);
-    if (computes) c.home_free_ms = now - v.home_full_ms;
+    if (computes && v.home_full_ms) c.home_free_ms = now - *v.home_full_ms;
     c.lags = v.lag.is_worth_a_return(v.rss_bytes);
     c.work_ms = 1000 * v.totals.work_s;
     c.may_be_short = computes && c.resident_ms < kShortVisit_ms;

@@ -59,7 +59,7 @@ Expected<MoveFigures> Migrator::move_on(Guest& guest, const MoveTarget& to, u64 
     // The answer waits for its return, or homed would send another guest in its place.
     no_mappings = {};
     log_return(guest, *obstacle);
-    if (!go_home(guest, 0, *obstacle)) recall(guest.shared_from_this(), *obstacle);
+    if (!go_home(guest, 0, *obstacle)) keep_recalling(guest.shared_from_this(), *obstacle);
     return failure(ErrorCode::busy, "busy: it is going home by itself, try again");
   }
   const std::lock_guard lock(guest.moving);
@@ -161,6 +161,10 @@ void Migrator::checkpoint_for_call(std::shared_ptr<Guest> guest, std::function<v
 
 void Migrator::recall(std::shared_ptr<Guest> guest, std::string reason) {
   log_return(*guest, reason);
+  keep_recalling(guest, reason);
+}
+
+void Migrator::keep_recalling(const std::shared_ptr<Guest>& guest, const std::string& reason) {
   context_.executor.on_worker([this, guest, reason] {
     while (!guest->is_ending() && !guest->signals->link().is_closed() && !go_home(*guest, 0, reason))
       std::this_thread::sleep_for(milliseconds(50));

@@ -39,6 +39,7 @@ class Migrator final : public Recaller {
  private:
   Expected<MoveFigures> move_on(Guest& guest, const MoveTarget& to, u64 may_grow_bytes);
   void go_home_for_call(Guest& guest, const std::string& reason);
+  void keep_recalling(const std::shared_ptr<Guest>& guest, const std::string& reason);
   void let_call_repeat(Guest& guest);
 
   VisitContext& context_;
