@@ -336,6 +336,7 @@ long start_ear() {
   if (!map_slot(kEarSlot)) return -ENOMEM;
   SlotBlock& ear = block(kEarSlot);
   trim_kept(ear);
+  drop_gather_buffer();
   memset(&ear, 0, sizeof ear);
   ear.slot = kEarSlot;
   st.signal_fd = 0;
@@ -374,6 +375,7 @@ void stop_ear() {
   close_fd(&st.ear_fd);
   close_fd(&st.ear_next_fd);
   close_fd(&st.signal_fd);
+  drop_gather_buffer();
 }
 
 }  // namespace omig::engine

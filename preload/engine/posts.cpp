@@ -14,6 +14,7 @@ namespace {
 using wire::PostedCall;
 
 constexpr u64 kHere = static_cast<u64>(-100), kCloseOnExec = 02000000;
+constexpr u64 kGatherBuffer = slot_address(kEarSlot) + kSlotBigKept - wire::kMostPostedBytes;
 
 long write_whole(const PostedCall& call, u64 from, u64 bytes, u64 offset) {
   for (u64 done = 0; done < bytes;) {
@@ -25,20 +26,23 @@ long write_whole(const PostedCall& call, u64 from, u64 bytes, u64 offset) {
 }
 
 // The pieces are put together, so that no other process' bytes come between them. Without memory they go one by one.
+// Fresh pages cost more than the write, so a small buffer stays.
 long write_piece(const PostedCall& call, const u8* piece) {
-  constexpr u64 kBuffer = slot_address(kEarSlot) + kSlotBigKept - wire::kMostPostedBytes;
   constexpr u64 kReadWrite = 3, kPrivateAnonymousFixedPopulated = 0x8032;
   const u64 at = call.args[4], whole = call.args[5];
   u32& room = state().gathered_bytes;
   if (whole > wire::kMostPostedBytes || at > whole) return -EINVAL;
-  if (at == 0 && whole != 0)
-    room = failed(sys(__NR_mmap, kBuffer, whole, kReadWrite, kPrivateAnonymousFixedPopulated, ~0ULL)) ? 0 : whole;
-  if (whole == 0 || at + call.bytes > room) return write_whole(call, addr(piece), call.bytes, call.args[3] + at);
-  memcpy(reinterpret_cast<u8*>(kBuffer + at), piece, call.bytes);
-  if (at + call.bytes < room) return 0;
-  const long result = write_whole(call, kBuffer, room, call.args[3]);
-  sys(__NR_munmap, kBuffer, room);
-  room = 0;
+  if (at == 0 && whole > room) {
+    room = whole;
+    if (failed(sys(__NR_mmap, kGatherBuffer, whole, kReadWrite, kPrivateAnonymousFixedPopulated, ~0ULL)))
+      drop_gather_buffer();
+  }
+  if (whole == 0 || whole > room || at + call.bytes > whole)
+    return write_whole(call, addr(piece), call.bytes, call.args[3] + at);
+  memcpy(reinterpret_cast<u8*>(kGatherBuffer + at), piece, call.bytes);
+  if (at + call.bytes < whole) return 0;
+  const long result = write_whole(call, kGatherBuffer, whole, call.args[3]);
+  if (room > kLeftMapped) drop_gather_buffer();
   return result;
 }
 
@@ -117,6 +121,11 @@ long execute_posted(const PostedCall& call, const u8* bytes) {
 u32* futex_of_batches() { return reinterpret_cast<u32*>(&state().last_batch); }
 
 }  // namespace
+
+void drop_gather_buffer() {
+  if (state().gathered_bytes != 0) sys(__NR_munmap, kGatherBuffer, wire::kMostPostedBytes);
+  state().gathered_bytes = 0;
+}
 
 // The failures take the place of the calls that are done.
 long serve_posts(SlotBlock& ear, const wire::Frame& frame) {

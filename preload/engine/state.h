@@ -272,6 +272,7 @@ void set_action(int signal, u64 handler, u64 flags = 0);
 bool has_action(u64 signal, const wire::KernelSigaction& wanted);  // what its restorer is does not matter
 
 // posts.cpp
+void drop_gather_buffer();  // Only the ear uses it, and a child of fork has a copy.
 long serve_posts(SlotBlock& ear, const wire::Frame& frame);
 long serve_fence(const wire::Frame& frame);
 long carry_out_held(SlotBlock& b, const wire::Frame& frame, Source source);
