@@ -160,6 +160,27 @@ TEST_F(FileLayerTest, ACallThatMayWaitLongHoldsUpNoOther) {
   EXPECT_EQ(calls, 5);
 }
 
+TEST_F(FileLayerTest, AFullBatchWaitsForOthersOnlyUntilItIsDue) {
+  const u64 first = outbox.post({SYS_umask});
+  const std::vector<u8> filler(wire::kMostBatchBytes - sizeof(wire::PostedCall));
+  EXPECT_EQ(outbox.post({SYS_umask}, filler, {}, std::chrono::hours(1)), first + 1);
+  std::exchange(worker, nullptr)();
+  EXPECT_TRUE(outbox.is_done(first + 1));
+}
+
+TEST_F(FileLayerTest, AFileIsNotDelegatedDuringAnotherThreadsCallOnIt) {
+  Fd memory;
+  table.set_delegation(Delegation::create(&memory));
+  const HomeFd fd = *open("/in"), duplicate = *table.duplicate(fd, 0, false);
+  const auto delegate = [&] { return table.delegate(table.find(fd), {.fd = fd, .pieces = {"bytes"}}); };
+  const DescriptorTable::LocalCall own(table, fd, false);
+  {
+    const DescriptorTable::LocalCall other(table, duplicate, false);
+    EXPECT_FALSE(delegate());
+  }
+  EXPECT_TRUE(delegate());
+}
+
 TEST_F(FileLayerTest, HomeHearsOnlyOfWhatStaysOpenOrMayEndALock) {
   table.close(*open("/brief"));
   open("/kept");

@@ -16,18 +16,15 @@ std::optional<Blocks> blocks_at_hand(const NameNode& file, const Contents::Range
 }
 
 // More than the link holds would only delay the answers to other questions.
-u64 largest_window(NameCache::Clock::duration round_trip) {
-  constexpr u64 kBytesPerUs = 400;
-  return std::clamp<u64>(round_trip / std::chrono::microseconds(1) * kBytesPerUs, 2 << 20, 8 << 20);
-}
+u64 largest_window(const NameCache& cache) { return std::max<u64>(cache.bytes_to_fill_link(), 2 << 20); }
 
 // Returns how many more blocks a random miss brings: what a gigabit link carries during the wait, or more as the guests
 // turn out to need much of the file. A search that looks at a few places thus costs little.
-u64 blocks_with_scattered_miss(const NameNode& file, NameCache::Clock::duration round_trip) {
+u64 blocks_with_scattered_miss(const NameNode& file, const NameCache& cache) {
   constexpr u64 kBytesPerUs = 125, kGrowth = 32, kMissesPerBlock = 4;
-  const u64 carried = round_trip / std::chrono::microseconds(1) * kBytesPerUs / kBlockBytes;
+  const u64 carried = cache.round_trip() / std::chrono::microseconds(1) * kBytesPerUs / kBlockBytes;
   return std::min({std::max(carried, kGrowth * file.scattered_misses * kBlockBytes / file.size()),
-                   file.scattered_misses / kMissesPerBlock, largest_window(round_trip) / kBlockBytes});
+                   file.scattered_misses / kMissesPerBlock, largest_window(cache) / kBlockBytes});
 }
 
 }  // namespace
@@ -69,14 +66,14 @@ u64 Contents::request(NameNode& file, u64 from, u64 to, u64 most_blocks) {
 // Read-ahead ends at a multiple of a whole request, or each step of a run would ask for one block.
 void Contents::request_around(NameNode& file, const Range& range, u64 before) {
   const auto aligned = [](u64 at) { return at - at % Fetch::kMostBytes; };
-  const u64 end = range.at + range.bytes, window = largest_window(cache_->round_trip());
+  const u64 end = range.at + range.bytes, window = largest_window(*cache_);
   const u64 wanted = end + std::min(range.ahead, window);
   const u64 far = range.ahead < Fetch::kMostBytes ? wanted : aligned(wanted + Fetch::kMostBytes - 1);
   const bool has_asked = request(file, range.at, far) != 0;
   if (before != 0) request(file, aligned(range.at - std::min({before, window, range.at})), range.at);
   if (!has_asked || range.ahead != 0 || before != 0) return;
   ++file.scattered_misses;
-  const u64 more = blocks_with_scattered_miss(file, cache_->round_trip());
+  const u64 more = blocks_with_scattered_miss(file, *cache_);
   if (more != 0 && cache_->tree().pool_of(file).reserve(file.size()))
     request(file, 0, range.at, more - request(file, end, file.size(), more));
 }
@@ -200,8 +197,20 @@ std::shared_ptr<const Fd> Contents::stored_or_expected(const NodePtr& file) {
     return std::make_shared<const Fd>(std::move(stored));
   if (prefers_direct_reads(*file)) return nullptr;
   const NameCache::Lock lock = cache_->lock();
-  request(*file, 0, file->attributes.is_settled != 0 ? Fetch::kMostBytes : largest_window(cache_->round_trip()) / 4);
+  request(*file, 0, file->attributes.is_settled != 0 ? Fetch::kMostBytes : largest_window(*cache_) / 4);
   return nullptr;
+}
+
+// Several inputs are mostly read in order. A settled one may be on this node already.
+void Contents::expect_inputs(const NameMessage& items) {
+  const NameCache::Lock lock = cache_->lock();
+  u64 blocks = cache_->bytes_to_fill_link() / Fetch::kMostBytes * Fetch::kMostBlocks;
+  for (const NameItem& item : items) {
+    if (item.kind != NameItem::Kind::hint) continue;
+    const NodePtr file = cache_->tree().walk({}, item.path, false, Need::nothing).node;
+    if (file && file->is_prefetched && file->attributes.is_settled == 0)
+      blocks -= request(*file, 0, file->size(), blocks);
+  }
 }
 
 void Contents::note_delegation(NameNode& file, const std::shared_ptr<Delegation>& delegation) {

@@ -97,6 +97,18 @@ void DescriptorTable::HomeCall::has_opened(HomeFd fd, const FilePtr& file, std::
   fits ? table_.put(fd.value, {file, closes_on_exec}) : table_.remove(fd.value);
 }
 
+DescriptorTable::LocalCall::LocalCall(DescriptorTable& table, HomeFd fd, bool spares_reads) : table_(table) {
+  const Locked file = table.find(fd);
+  table.empty_channel(false);
+  if (!spares_reads || table.is_wholly_delegated_) table.end_delegation();
+  file_ = file.file;
+  if (file_) ++file_->calls_here;
+}
+
+DescriptorTable::LocalCall::~LocalCall() {
+  if (file_) --table_.lock(file_)->calls_here;
+}
+
 DescriptorTable::Locked DescriptorTable::find(HomeFd fd) {
   Locked found = lock(nullptr);
   if (const auto at = descriptors_.find(fd.value); at != descriptors_.end()) {
@@ -131,9 +143,9 @@ bool DescriptorTable::await_prompt_changes(bool may_block) {
   return may_block || is_decided();
 }
 
-bool DescriptorTable::has_free_number() const {
+std::optional<HomeFd> DescriptorTable::free_number() const {
   const std::lock_guard lock(mutex_);
-  return lowest_free(0).has_value();
+  return lowest_free(0);
 }
 
 std::map<i32, DescriptorTable::FilePtr> DescriptorTable::to_describe_with(HomeFd fd) {
@@ -388,7 +400,7 @@ bool DescriptorTable::delegate(const Locked& file, Delegation::Grant grant) {
   end_delegation();
   grant.is_whole &= is_only_here(*file.file) && file->numbers.size() == 1 && !has_locks_;
   if (!delegation_ || (!grant.is_whole && grant.pieces.empty()) || file->offset != grant.offset ||
-      std::ranges::count(file->numbers, grant.fd.value) == 0 || !delegation_->grant(grant))
+      file->calls_here > 1 || std::ranges::count(file->numbers, grant.fd.value) == 0 || !delegation_->grant(grant))
     return false;
   delegated_ = file.file;
   is_wholly_delegated_ = grant.is_whole;
@@ -421,9 +433,9 @@ void DescriptorTable::end_delegation() {
   set_offset({{}, file}, file->read_up_to = use.offset);
 }
 
-void DescriptorTable::take_back(bool spares_reads) {
+void DescriptorTable::take_back() {
   const std::lock_guard lock(mutex_);
-  if (!spares_reads || is_wholly_delegated_) end_delegation();
+  end_delegation();
 }
 
 bool DescriptorTable::is_changed_since(const Locked& file, const Observation& seen) const {

@@ -46,12 +46,26 @@ class DescriptorTable {
     bool is_entered_ = false, is_prompt_ = false;
   };
 
+  // A call that the host tries to answer. It finds the table up to date with the guest's direct calls, and no other
+  // thread has its file delegated meanwhile. With `spares_reads`, a grant for `read` alone goes on.
+  class LocalCall {
+   public:
+    LocalCall(DescriptorTable& table, HomeFd fd, bool spares_reads);
+    LocalCall(const LocalCall&) = delete;
+    LocalCall& operator=(const LocalCall&) = delete;
+    ~LocalCall();
+
+   private:
+    DescriptorTable& table_;
+    FilePtr file_;
+  };
+
   explicit DescriptorTable(Outbox& outbox) : outbox_(outbox) {}
 
   // A number that may be open has a file of unknown type.
   Locked find(HomeFd fd);
   Locked lock(FilePtr file) { return {std::unique_lock(mutex_), std::move(file)}; }
-  bool has_free_number() const;
+  std::optional<HomeFd> free_number() const;
   // Threads that open files by turns would keep each other going home, so they wait until the numbers can be given out
   // here again. It returns false if it would have to block.
   bool await_prompt_changes(bool may_block);
@@ -85,8 +99,7 @@ class DescriptorTable {
   bool delegate(const Locked& file, Delegation::Grant grant);
   void delegate_name(std::string_view path, const struct stat& status, u64 knowledge);
   void delegate_directories(std::span<const Delegation::Directory* const> directories, u64 knowledge);
-  // With `spares_reads`, a file of which the guest can only take bytes stays delegated.
-  void take_back(bool spares_reads = false);
+  void take_back();
   void post_mmap(const Locked& file, const wire::PostedCall& call);
   bool is_changed_since(const Locked& file, const Observation& seen) const;
   // Returns true if changes have been posted through a descriptor of that inode which is still open.

@@ -53,12 +53,13 @@ class GuestCache {
     }
     return {};
   }
-  // Has the file server look at the process, which also completes the table.
-  void join(NameRequest::Join mode) {
+  // Has the file server look at the process, which also completes the table. Returns what the server has said.
+  NameMessage join(NameRequest::Join mode) {
     const u64 version = descriptors.version();
     drain();
-    const NameMessage items = names.join(mode);
+    NameMessage items = names.join(mode);
     if (!items.empty()) descriptors.adopt(version, items.front().as<Membership>().value_or(Membership()), items);
+    return items;
   }
 
   NameCache* const shared;

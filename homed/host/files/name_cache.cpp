@@ -6,6 +6,7 @@
 
 #include "lib/link/file_hello.h"
 #include "lib/link/keepalive.h"
+#include "lib/link/tcp_window.h"
 
 namespace omig::host {
 namespace {
@@ -55,6 +56,14 @@ u64 NameCache::ask(NameRequest request, NameMessage questions) {
   questions.insert(questions.begin(), NameItem::of(Kind::request, "", request));
   if (!stream_->send(questions)) end_session(kPauseAfterFailure);
   return request.id;
+}
+
+// A busy host reads in bursts, which makes a short link seem to hold much.
+u64 NameCache::bytes_to_fill_link() const {
+  constexpr u64 kMostPerUs = 600, kMostBytes = 12 << 20, kGrowth = 3;
+  const u64 round_trip_us = round_trip_ / std::chrono::microseconds(1);
+  const u64 seen = stream_ ? received_per_round_trip(stream_->fd()) : 0;
+  return std::min({kGrowth * seen, round_trip_us * kMostPerUs, kMostBytes});
 }
 
 bool NameCache::is_silent() const { return !open_.empty() && Clock::now() >= heard_at_ + kLongestSilence; }

@@ -40,6 +40,8 @@ class NameCache {
   u64 session() const { return stream_ ? sessions_ : 0; }
   bool may_connect() const { return home_ && Clock::now() >= no_session_until_; }
   Clock::duration round_trip() const { return round_trip_; }
+  // Returns how much has to be asked for ahead to keep the link full, and to find out whether it holds more.
+  u64 bytes_to_fill_link() const;
 
   // Connects if need be. Returns what the server says about the guest, or nothing if it does not answer.
   std::optional<NameMessage> join(Lock& lock, NameRequest request, const Token& token);

@@ -13,8 +13,10 @@ namespace omig::host {
 // Neighbouring writes are joined, because each call costs home far more than its bytes do.
 void Outbox::append(wire::PostedCall call, std::span<const u8> bytes, const std::shared_ptr<LateError>& late) {
   if (sealed_ == last_ || batches_.back().bytes.size() + sizeof call + bytes.size() > wire::kMostBatchBytes) {
-    sealed_ = last_++;
-    batches_.emplace_back().bytes.reserve(wire::kMostBatchBytes);
+    constexpr u64 kFullTogether = 4;  // They share the wake-ups on both nodes.
+    if (last_ - sealed_ >= kFullTogether) sealed_ = last_;
+    const Clock::time_point due = sealed_ < last_++ ? batches_.back().due : Clock::time_point::max();
+    batches_.emplace_back(Batch{due}).bytes.reserve(wire::kMostBatchBytes);
   }
   Batch& batch = batches_.back();
   wire::PostedCall before;

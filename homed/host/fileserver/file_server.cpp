@@ -12,6 +12,7 @@
 #include "homed/host/fileserver/view.h"
 #include "homed/process/proc.h"
 #include "lib/link/keepalive.h"
+#include "lib/link/tcp_window.h"
 #include "lib/os/proc.h"
 
 namespace omig::host {
@@ -68,6 +69,7 @@ void FileServer::add_session(Fd connection, const SessionNonce& nonce, const Tok
   std::optional<Seals> seals = seals_of(secret, {.cipher = cipher}, true);
   if (!seals || !write_all(connection.get(), nonce.data(), nonce.size())) return;
   set_keepalive(connection.get());
+  widen_send_buffer_if_far(connection.get());
   i32 key = 0;
   fill_random(&key, sizeof key);
   std::list<Session> one;

@@ -22,12 +22,11 @@ class MappingGate {
   }
 
   // Waits for the calls that have passed.
-  Hold close() {
-    constexpr std::chrono::seconds kLimit{10};
+  Hold close(std::chrono::milliseconds limit = std::chrono::seconds(10)) {
     Hold closed;  // It is released after the lock.
     std::unique_lock lock(mutex_);
     closed = hold(closers_);
-    return changed_.wait_for(lock, kLimit, [&] { return passers_ == 0; }) ? closed : nullptr;
+    return changed_.wait_for(lock, limit, [&] { return passers_ == 0; }) ? closed : nullptr;
   }
 
  private:

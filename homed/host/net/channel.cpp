@@ -10,6 +10,7 @@
 
 #include "lib/base/patience.h"
 #include "lib/link/keepalive.h"
+#include "lib/link/tcp_window.h"
 #include "lib/wire/versions.h"
 #include "lib/wire/pins.h"
 
@@ -19,6 +20,7 @@ namespace omig::host {
 SealedLink Doorway::welcome(Fd fd, const wire::Hello& hello, std::span<const u8> record, std::vector<u8>* first) {
   if (hello.magic != wire::kMagic || !wire::kSpoken.has(hello.version)) return {};
   set_keepalive(fd.get());
+  widen_send_buffer_if_far(fd.get());
   SealedLink link = SealedLink::answer(fd, token_, hello, record, first);
   const std::lock_guard lock(mutex_);
   Nonce nonce;
@@ -109,7 +111,7 @@ std::optional<Arrival> Doorway::wait(wire::Role role, i32 pid, i32 tid, millisec
 }
 
 bool send_frame(SealedLink& link, wire::Type type, u64 seq, const void* body, size_t bytes) {
-  std::vector<u8> message(sizeof(wire::Frame) + bytes);
+  syscalls::Bytes message(sizeof(wire::Frame) + bytes);
   const wire::Frame frame{type, static_cast<u32>(bytes), seq};
   memcpy(message.data(), &frame, sizeof frame);
   if (bytes > 0) memcpy(message.data() + sizeof frame, body, bytes);

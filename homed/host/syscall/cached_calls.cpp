@@ -24,6 +24,10 @@ bool has_command(const Request& request, u32 nr, std::initializer_list<u64> comm
   return request.row.nr == nr && std::ranges::count(commands, static_cast<u32>(request.args[1])) != 0;
 }
 
+HomeFd first_descriptor(const Request& request) {
+  return request.row.args[0].kind == ShapeKind::fd ? request.fd_arg(0) : HomeFd{-1};
+}
+
 // Returns true if the call would be answered here if the file server had looked at the process' descriptors.
 bool is_avoidable(const Request& request) {
   const Cached kind = request.row.cached;
@@ -31,7 +35,7 @@ bool is_avoidable(const Request& request) {
   if (kind != Cached::read && kind != Cached::write && kind != Cached::control && kind != Cached::stat &&
       kind != Cached::seek)
     return false;
-  const auto file = table_of(request).find(request.row.args[0].kind == ShapeKind::fd ? request.fd_arg(0) : HomeFd{-1});
+  const auto file = table_of(request).find(first_descriptor(request));
   if (!file || file->sharing != Sharing::active) return false;
   return file->type == FileType::unknown ||
          (kind == Cached::seek && file->type == FileType::file && (file->flags & O_APPEND) == 0) ||
@@ -60,7 +64,8 @@ bool join_if_due(Request& request) {
 // A program that is about to begin joins instead of hearing from homed that it has been placed.
 Verdict end_placement(Request& request) {
   if (!request.may_block) return Verdict::needs_worker();
-  request.guest().cache.join(NameRequest::Join::yes);
+  GuestCache& cache = request.guest().cache;
+  cache.contents.expect_inputs(cache.join(NameRequest::Join::yes));
   if (const auto socket = table_of(request).find(request.fd_arg(0))) socket->closes_at_once = true;
   request.thread.restart.wait_deadline_ns = 0;
   return Verdict::answer(0);
@@ -168,7 +173,7 @@ void announce(Request& request) {
   DescriptorTable::HomeCall& call = request.at_home.emplace(table);
   const Cached kind = request.row.cached;
   const u32 nr = request.row.nr;
-  if (const auto file = table.find(request.row.args[0].kind == ShapeKind::fd ? request.fd_arg(0) : HomeFd{-1})) {
+  if (const auto file = table.find(first_descriptor(request))) {
     request.file = file.file;
     if (kind == Cached::sync || kind == Cached::close) request.awaited_batch = file->last_batch;
   }
@@ -250,9 +255,8 @@ bool duplicates(const Request& request) {
 Verdict before_call(Request& request) {
   GuestCache& cache = request.guest().cache;
   if (!cache.is_on() || request.at_home || maps_private_memory(request)) return Verdict::forward();
-  cache.descriptors.collect_writes();
   const bool keeps_reading = spares_delegated_reads(request);
-  cache.descriptors.take_back(keeps_reading);
+  const DescriptorTable::LocalCall call(cache.descriptors, first_descriptor(request), keeps_reading);
   request.knowledge = cache.news().knowledge();
   Verdict verdict = answer_here(request);
   if (verdict.kind != Verdict::Kind::forward) return verdict;

@@ -37,21 +37,25 @@ void map_area(GuestThread& thread, HomeFd fd, const std::shared_ptr<Delegation>&
   });
 }
 
-// An area costs about as much as ten traps, and a guest loses it at each fork. No other thread uses `fd` now.
-void offer_area_if_due(const Request& request, HomeFd fd, Verdict* verdict) {
+// An area costs about as much as ten traps, and a guest loses it at each fork. Other threads get the files that they map at
+// the numbers of those, so the area takes a free one, and no mapping begins meanwhile.
+void offer_area_if_due(const Request& request, Verdict* verdict) {
   constexpr u64 kBackOff = 2;
   Guest& guest = request.guest();
   if (guest.is_of_vfork) return;
   ++guest.cache.delegable_calls;
   if (!request.may_block || !is_area_due(guest.cache) || copies_need_check(guest)) return;
   guest.cache.delegation_due_at = kBackOff * guest.cache.delegable_calls;
+  const MappingGate::Hold no_mappings = guest.files.gate().close(milliseconds(0));
+  const std::optional<HomeFd> fd = guest.cache.descriptors.free_number();
+  if (!no_mappings || !fd) return;
   Fd memory;
   const std::shared_ptr<Delegation> delegation = Delegation::create(&memory);
   if (!delegation) return;
   verdict->descriptor = std::make_shared<const Fd>(std::move(memory));
-  verdict->descriptor_at = fd;
+  verdict->descriptor_at = *fd;
   verdict->is_descriptor_optional = true;
-  verdict->afterwards = [thread = request.thread.shared_from_this(), fd, delegation] {
+  verdict->afterwards = [thread = request.thread.shared_from_this(), fd = *fd, delegation, no_mappings] {
     map_area(*thread, fd, delegation);
   };
 }
@@ -71,7 +75,7 @@ bool needs_worker_to_delegate(const Request& request) {
 void delegate_file(const Request& request, HomeFd fd, const Walk& walk, Contents::Range next, Verdict* verdict) {
   GuestCache& cache = request.guest().cache;
   const std::shared_ptr<Delegation> delegation = cache.descriptors.delegation();
-  if (!delegation) return offer_area_if_due(request, fd, verdict);
+  if (!delegation) return offer_area_if_due(request, verdict);
   const u64 call_bytes = next.bytes, left = walk.node->size() - std::min(next.at, walk.node->size());
   u64 room = delegation->room_for(call_bytes);
   if (room == 0) return;

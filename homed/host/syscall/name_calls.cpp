@@ -263,7 +263,7 @@ Verdict open(Request& request) {
   const bool may_post = request.guest().can_post();
   const Lookup lookup{.follows = (flags & O_NOFOLLOW) == 0, .need = may_post ? Need::content : Need::nothing};
   const Walk walk = (flags & ~kOfNoAccount) == O_RDONLY ? arguments.look_up(lookup) : Walk();
-  if (walk.outcome == Outcome::miss || (walk.outcome == Outcome::error && table_of(request).has_free_number()))
+  if (walk.outcome == Outcome::miss || (walk.outcome == Outcome::error && table_of(request).free_number()))
     return unless_found(walk);
   if (!may_post || !arguments.is_read()) return Verdict::forward();
   if (Verdict verdict = open_here(request, walk, flags); verdict.kind != Verdict::Kind::forward) return verdict;

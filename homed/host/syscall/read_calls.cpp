@@ -104,8 +104,7 @@ Verdict read(Request& request) {
   const u64 size = walk.attributes.status.stx_size;
   range.bytes = std::min(wanted, size - std::min(range.at, size));
   if (range.at > size + kLargestOffset) return Verdict::forward();
-  // Another thread's call on the same descriptor may be under way.
-  const bool delegates = request.row.nr == SYS_read && range.ahead != 0 && request.guest().thread_count() == 1;
+  const bool delegates = request.row.nr == SYS_read && range.ahead != 0;
   if (delegates && needs_worker_to_delegate(request)) return Verdict::needs_worker();
   Verdict verdict = read_stable(request, file.file, walk.node, range, transfer);
   if (delegates && verdict.kind == Verdict::Kind::answer)

@@ -32,6 +32,20 @@ class DelegatedReads(Direct):
         self.once(frames)
         self.assertLess(self.traps_for(frames), 3500)
 
+    def test_that_holds_for_a_program_that_arrives_with_threads(self) -> None:
+        if self.away.calls_home_for("[os.pread(fd, 1, at) for at in range(100)]") > 50:
+            self.skipTest("new files of this file system are not cached")
+        self.once("import threading", "threading.Thread(target=threading.Event().wait, daemon=True).start()")
+        self.away.move("node3")
+        self.assertLess(self.traps_for("take(20000)"), 5000)
+
+    def test_threads_that_read_and_skip_get_each_record_once(self) -> None:
+        Path("records").write_bytes(b"".join(b"%08d" % number for number in range(120_000)))
+        self.once("from concurrent.futures import ThreadPoolExecutor", "fd = os.open('records', os.O_RDONLY)",
+                  "def step(n): return int(os.read(fd, 8)) if n % 50 else os.lseek(fd, 8, os.SEEK_CUR) // 8 - 1",
+                  "parts = list(ThreadPoolExecutor(4).map(lambda n: [*map(step, range(n))], [30_000] * 4))",
+                  "[part == sorted(part) for part in parts]", "sorted(sum(parts, [])) == [*range(120_000)]")
+
     def test_every_other_call_finds_the_offset(self) -> None:
         for step in ("os.lseek(fd, 7, os.SEEK_SET)", "take(1, 70000)", "take(9, 16001)", "os.read(os.dup(fd), 9)",
                      "os.readv(fd, [bytearray(5)])", "os.write(fd, b'x')", "ctypes.CDLL(None).read(fd, None, 5)",

@@ -1,12 +1,14 @@
 # SPDX-License-Identifier: Apache-2.0
 """Prefetch and the store keep the waits few on a node that has lost what it had, or that never had it."""
 import os
+import re
 import subprocess
 import time
 import unittest
 from pathlib import Path
 
-from workers import Case, waits_of
+from test_local import sent_bytes
+from workers import Case, until, waits_of
 
 # Only files that are a minute old enter an access list. No guess from a file's neighbours finds the next of these.
 SCATTERED = sorted({path.parent: str(path) for path in Path("/usr/include").rglob("*.h*")}.values())[:100]
@@ -50,6 +52,33 @@ class NewDirectories(Case):
         step = "[os.path.exists(f'package{n}/{name}') for n in range(20) for name in 'xaybzc']"
         self.assertLess(misses_in(self.away, step), 30)
         self.once(step)
+
+
+class LongLinks(Case):
+    def setUp(self):
+        super().setUp()
+        for name in ("earlier", "in"):
+            Path(name).write_bytes(os.urandom(30_000_000))
+        if misses_in(self.away, "len(open('earlier', 'rb').read())") < 3:
+            self.skipTest("new files of this file system are not cached")
+
+    def test_a_part_of_the_input_travels_while_the_program_starts(self):
+        def sent_for(argument, least):
+            before = sent_bytes()
+            words = [os.environ["OMCTL"], "run", "-n", "node2", "--", "sh", "-c", "echo; read line", argument]
+            with subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as program:
+                program.stdout.readline()
+                until(lambda: sent_bytes() > before + least)
+            return sent_bytes() - before
+        without = min(sent_for("absent", 0) for _ in range(2))
+        self.assertLess(sent_for("in", without + 500_000), without + 15_000_000)
+
+    def test_the_send_buffer_is_larger_than_the_kernel_would_make_it(self):
+        limit = Path("/proc/sys/net/core/wmem_max")
+        if not limit.exists() or int(limit.read_text()) < 4 << 20:
+            self.skipTest("this kernel grants no larger one")
+        sizes = re.findall(r",tb(\d+)", subprocess.check_output(["ss", "-tmn"], text=True))
+        self.assertGreaterEqual(max(map(int, sizes)), 8 << 20)
 
 
 class EvictedFiles(Case):
