@@ -192,6 +192,8 @@ Expected<> Receiver::start_among_relatives(PageStreamReader& stream) {
 
 // Each file is this node's own copy, or one that the source sends now, or an empty one that the image fills.
 Expected<> Receiver::find_files(const nlohmann::json& versions) {
+  constexpr std::chrono::seconds kLongestCopying{30};  // The source hears nothing meanwhile, and gives up after 60 s.
+  const auto deadline = std::chrono::steady_clock::now() + kLongestCopying;
   FileCatalogue catalogue(visit_.facts().store);
   const std::vector<image::File>& offered = arrived_.image.files;
   std::vector<size_t> wanted;
@@ -200,7 +202,6 @@ Expected<> Receiver::find_files(const nlohmann::json& versions) {
     const std::string version =
         versions.is_array() && i < versions.size() && versions[i].is_string() ? versions[i] : "";
     files_.push_back(catalogue.open_same(file, FileCatalogue::Reader::anybody, version));
-    ++(files_.back() ? host_counters.cache_hits : host_counters.cache_misses);
     if (!files_.back() && FileCatalogue::can_be_sent(file)) wanted.push_back(i);
   }
   // Programs of one kind often arrive together. The first brings the libraries, and the others find them.
@@ -210,8 +211,10 @@ Expected<> Receiver::find_files(const nlohmann::json& versions) {
   if (!wanted.empty() && turn.try_lock_until(std::chrono::system_clock::now() + kLongestTurn))
     std::erase_if(wanted, [&](size_t i) {
       files_[i] = catalogue.open_same(offered[i], FileCatalogue::Reader::anybody);
+      if (!files_[i]) files_[i] = catalogue.copy_own(offered[i], deadline);
       return files_[i].valid();
     });
+  for (const Fd& file : files_) ++(file ? host_counters.cache_hits : host_counters.cache_misses);
   bool alive = wanted.empty() || source_.send({{"ok", true}, {"send", wanted}});
   for (const size_t i : wanted)
     if (alive) files_[i] = catalogue.receive(offered[i], source_, &alive);

@@ -49,15 +49,16 @@ double time_to_send_guests_home_s(Daemon& d) {
 void allow_pauses(Daemon& d, pid_t pid, Json* order) {
   constexpr u64 kSmallBytes = 64 << 20, kMostRetriedBytes = 512 << 20;
   const auto found = d.processes.all().find(pid);
-  if (found == d.processes.all().end() || !is_queued(d, demand_now(found->second))) return;
+  if (found == d.processes.all().end()) return;
   const Process& p = found->second;
-  const bool has_siblings = p.is_worker || p.is_fork;
+  const bool has_siblings = p.is_worker || p.is_fork, is_in_queue = is_queued(d, demand_now(p));
+  const bool may_pause =
+      moves_for_load(d, {d.config.name, pid}) && ((has_siblings && p.rss_bytes <= kSmallBytes) || !has_own_socket(pid));
   // Whoever has asked for the move, its last attempt would freeze the process anyway.
-  (*order)["freeze_on_retry"] = d.config.balance && has_siblings && p.rss_bytes <= kMostRetriedBytes;
-  if (!moves_for_load(d, {d.config.name, pid})) return;
-  const bool may_pause = (has_siblings && p.rss_bytes <= kSmallBytes) || !has_own_socket(pid);
-  (*order)["leaves_queue"] = may_pause;
-  (*order)["freeze_at_once"] = may_pause && p.rss_bytes <= kMostFrozenBytes;
+  (*order)["freeze_on_retry"] =
+      (may_pause || (d.config.balance && has_siblings && is_in_queue)) && p.rss_bytes <= kMostRetriedBytes;
+  (*order)["leaves_queue"] = may_pause && is_in_queue;
+  (*order)["freeze_at_once"] = may_pause && is_in_queue && p.rss_bytes <= kMostFrozenBytes;
 }
 
 // A guest that is frozen at once is gone soonest, because no page travels twice. So it is not let run if it could be

@@ -70,6 +70,7 @@ constexpr CacheClass kCacheClasses[] = {
     {"test_habits.py", "LearnedNames"},
     {"test_prefetch.py", "AccessLists"},
     {"test_prefetch.py", "NewDirectories"},
+    {"test_prefetch.py", "WritableLibraries"},
     {"test_prefetch.py", "LongLinks", "10"},
     {"test_patterns.py", "ManyFiles"},
     {"test_patterns.py", "LargeFiles"},

@@ -71,7 +71,7 @@ assert not causes_in_run("pool", "$pipe = 12; sleep 1"), homed({"op": "log"})
 // As the oldest it would be the first to leave. It may do so once it is 4 s old, which a slow machine can take.
 TEST(SlowAway, AHelperThatStillLoadsLeavesTheOtherNodeToTheWorkers) {
   Lab lab(2, {"--balance", "--pin", "1"});
-  EXPECT_EQ(output_of(lab, kScripts + R"py(
+  const std::string output = output_of(lab, kScripts + R"py(
 import time
 assert homed({"op": "policy", "name": "home"})["ok"]
 began, helper = time.monotonic(), perl("pool", "$tracks = 1 while 1")
@@ -80,9 +80,10 @@ workers = [perl("pool", f"$works = {n} while 1") for n in range(3)]
 until(lambda: all(map(shown, workers)), processes)
 assert homed({"op": "policy", "name": "omig"})["ok"]
 until(lambda: sum(shown(each)["moves"] for each in [helper, *workers]) >= 2, processes)
-assert shown(helper)["moves"] == 0 or time.monotonic() > began + 4, homed({"op": "log"})
-)py"),
-            "");
+if shown(helper)["moves"]: print("late" if time.monotonic() > began + 4 else homed({"op": "log"}))
+)py");
+  if (output == "late\n") GTEST_SKIP() << "the helper was too old to be spared by the time of the second move";
+  EXPECT_EQ(output, "");
 }
 
 // Each connection between two homeds takes a handshake, and a job's first moves would wait for those.

@@ -15,7 +15,7 @@ const std::string kTwoNodes = R"SH(
 set -eu
 cd "$1"; PATH="$1:$PATH"; export OMIG_LIBEXEC="$1"; unset OMIG_DIR LD_PRELOAD XDG_RUNTIME_DIR
 mount -t tmpfs -o mode=755,noexec none /run; mount -t tmpfs -o mode=755 none /var/lib  # as on Debian
-chmod g+w libomig.so  # so it is no file that the other node may map: it is sent
+chmod g+w libomig.so  # so it is no file that the other node may map: it is copied
 wait_for() { for _ in $(seq 300); do "$@" >/dev/null 2>&1 && return; sleep 0.1; done; echo "never: $*" >&2; exit 1; }
 nobody="setpriv --reuid nobody --regid nogroup --clear-groups"
 start() { homed --id 1 --name one --listen 127.0.0.1:17998 --no-balance --speed 1; }

@@ -47,6 +47,26 @@ TEST(HostFiles, WhatOthersMayWriteIsNotMapped) {
   fs::remove_all(name);
 }
 
+TEST(HostFiles, WhatOthersMayWriteIsCopiedOnlyIfItIsTheSame) {
+  const test::TemporaryDirectory store;
+  chmod(store.path().c_str(), 0755);
+  FileCatalogue catalogue(store.path());
+  const auto copy_of = [&](const char* text, mode_t mode, int seconds = 60) {
+    std::ofstream(store / text) << text;
+    chmod((store / text).c_str(), mode);
+    return catalogue.copy_own({store / text, 3, kHashOfAbc},
+                              std::chrono::steady_clock::now() + std::chrono::seconds(seconds));
+  };
+  EXPECT_FALSE(copy_of("abd", 0666));
+  EXPECT_FALSE(copy_of("abcd", 0666));
+  EXPECT_FALSE(copy_of("abc", 0222));
+  EXPECT_FALSE(copy_of("abc", 0666, 0));
+  EXPECT_TRUE(fs::is_empty(store / "files"));
+  EXPECT_TRUE(copy_of("abc", 0666));
+  std::ofstream(store / "abc") << "new";
+  EXPECT_EQ(read_to_end(catalogue.open_same({store / "abc", 3, kHashOfAbc}, Reader::anybody).get(), 9), "abc");
+}
+
 TEST(HostFiles, HashesAreRememberedUntilTheFileChanges) {
   char name[] = "/tmp/omig-files-XXXXXX";
   ASSERT_NE(mkdtemp(name), nullptr);

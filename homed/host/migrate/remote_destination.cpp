@@ -241,6 +241,7 @@ Expected<> RemoteDestination::probe_link_port() const {
 }
 
 Expected<> RemoteDestination::prepare(MoveSource& source, PageStatistics* sent) {
+  const auto offered_at = std::chrono::steady_clock::now();
   const Expected<Offer> offer = source.offer();
   if (!offer) return failure(offer.error());
   request_ = offer->request;
@@ -260,7 +261,6 @@ Expected<> RemoteDestination::prepare(MoveSource& source, PageStatistics* sent) 
     request_.home_keeps = request_.rss_bytes >= kWorthComparingBytes && family_.shared.empty() &&
                           may_keep_pages(source.pid(), request_.rss_bytes, options_.may_grow_bytes);
   }
-  const auto offered_at = std::chrono::steady_clock::now();
   if (auto agreed = negotiate(*offer); !agreed) return agreed;
   files_ms_ = ms_since(offered_at);
   if (offer->from_home && !welcome_.keeps)

@@ -269,6 +269,28 @@ Fd FileCatalogue::receive(const image::File& file, Conversation& from, bool* ali
   u64 bytes = 0;
   *alive = from.read(&bytes, sizeof bytes, kSendLimit) && (bytes == 0 || bytes == file.size_bytes);
   if (!*alive || bytes == 0) return Fd();
+  std::string digest;
+  return store(file, [&](std::span<u8> to) { return *alive = from.read(to.data(), to.size(), kSendLimit); }, &digest);
+}
+
+// The file may change at any moment, so the very bytes that are stored are hashed.
+Fd FileCatalogue::copy_own(const image::File& file, std::chrono::steady_clock::time_point deadline) const {
+  const Fd own = open_named_file(file.path);
+  struct stat status {};
+  if (!own || fstat(own.get(), &status) != 0 || std::cmp_not_equal(status.st_size, file.size_bytes) ||
+      known_hash(status, DigestMethod::of(file.digest_hex)).value_or(file.digest_hex) != file.digest_hex)
+    return {};
+  const auto fill = [&](std::span<u8> to) {
+    return std::chrono::steady_clock::now() < deadline && read(own.get(), to.data(), to.size()) == std::ssize(to);
+  };
+  std::string digest;
+  Fd copy = store(file, fill, &digest);
+  if (!digest.empty()) known_hashes.remember(status, digest);
+  return copy;
+}
+
+Fd FileCatalogue::store(const image::File& file, const std::function<bool(std::span<u8>)>& fill,
+                        std::string* digest) const {
   const std::string path = sent_path(file), temporary = fmt::format("{}.{}", path, gettid());
   mkdir((state_dir_ + "/files").c_str(), 0700);
   Fd out(open(temporary.c_str(), O_RDWR | O_CREAT | O_TRUNC | O_CLOEXEC, 0600));
@@ -276,16 +298,17 @@ Fd FileCatalogue::receive(const image::File& file, Conversation& from, bool* ali
   // The sender waits only so long for each chunk to be taken, and a slow node takes longer to hash a whole file.
   const DigestMethod method = DigestMethod::of(file.digest_hex);
   FileHasher hasher(method);
-  for (u64 at = 0; at < bytes;) {
-    const u64 here = std::min<u64>(buffer.size(), bytes - at);
-    *alive = from.read(buffer.data(), here, kSendLimit);
-    if (!*alive) break;
+  u64 at = 0;
+  while (at < file.size_bytes) {
+    const u64 here = std::min<u64>(buffer.size(), file.size_bytes - at);
+    if (!fill({buffer.data(), here})) break;
     hasher.add(buffer.data(), here);
     // Out of room: the rest is read to nowhere, and the pages come as if there were no such file.
     if (out && write(out.get(), buffer.data(), here) != static_cast<ssize_t>(here)) out.reset();
     at += here;
   }
-  if (!out || !*alive || hex_of(hasher) != file.digest_hex || rename(temporary.c_str(), path.c_str()) != 0) {
+  *digest = at == file.size_bytes ? hex_of(hasher) : "";
+  if (!out || *digest != file.digest_hex || rename(temporary.c_str(), path.c_str()) != 0) {
     unlink(temporary.c_str());
     return Fd();
   }

@@ -72,6 +72,9 @@ class FileCatalogue {
   // Takes in what send_file() sends. Invalid: it was not sent, not that file, or there is no room for it here. False in
   // *alive: the source is gone.
   Fd receive(const image::File& file, Conversation& from, bool* alive);
+  // Stores this node's file of that path as if it had been received, if it has the same content. That is for one which
+  // others may change, and which therefore cannot be mapped itself.
+  Fd copy_own(const image::File& file, std::chrono::steady_clock::time_point deadline) const;
 
   const std::vector<image::File>& files() const { return contents().files; }
   // Returns the name of each file's version, which is empty unless index_of() has added the file.
@@ -110,6 +113,8 @@ class FileCatalogue {
   void hash_untaken(std::span<const MapsLine> lines) const;
 
   std::string sent_path(const image::File& file) const;
+  // `fill` gives the next bytes. `digest` gets that of all of them, and they are kept only if it is the file's.
+  Fd store(const image::File& file, const std::function<bool(std::span<u8>)>& fill, std::string* digest) const;
 
   std::string state_dir_;
   DigestMethod method_;

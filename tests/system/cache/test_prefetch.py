@@ -81,6 +81,18 @@ class LongLinks(Case):
         self.assertGreaterEqual(max(map(int, sizes)), 8 << 20)
 
 
+class WritableLibraries(Case):
+    def test_one_that_the_target_has_too_does_not_travel(self):
+        Path("library").write_bytes(os.urandom(40_000_000))
+        Path("library").chmod(0o775)  # conda installs them so.
+        self.away.move("home")
+        self.once("import zlib", "file = open('library'); mapped = mmap.mmap(file.fileno(), 0, mmap.MAP_PRIVATE)")
+        before = sent_bytes()
+        self.away.move("node2")
+        self.once("zlib.crc32(mapped)")
+        self.assertLess(sent_bytes() - before, 20_000_000)
+
+
 class EvictedFiles(Case):
     def test_a_tree_that_is_larger_than_the_cache_is_prefetched_again(self):
         for number in range(18_000):
