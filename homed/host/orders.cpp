@@ -48,6 +48,7 @@ Json describe(const Visit& visit, Guest& guest) {
       {"rss_bytes", lead.rss_bytes},
       {"state", std::string(1, lead.state)},
       {"is_blocked", std::ranges::all_of(guest.threads(), [](const auto& each) { return each->awaits_reply.load(); })},
+      {"is_loading", guest.cache.descriptors.has_local_calls()},
       {"calls", guest.calls.home.load()},
       {"calls_local", guest.calls.local.load()},
       {"home_wait_ms", guest.calls.home_wait_ns / kNsPerMs},
@@ -144,6 +145,7 @@ Json OrderDesk::list(const Json& message, const Order& order, const Visits& visi
                          guest->calls.home,
                          guest->protection.image_us,
                          guest->protection.past_image,
+                         guest->cache.descriptors.has_local_calls(),
                          guest->job()};
       auto known = listed_.extract(guest->home_pid);
       const bool is_same = known && known.mapped().listed == state && now - known.mapped().at < kAtLeastEvery;

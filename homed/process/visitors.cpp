@@ -263,6 +263,7 @@ void Visitors::take_guest(pid_t host_pid, const Json& guest, i64 now_ms) {
   v.since_ms = field<u64>(guest, "since_ms", 0);
   count_totals(v, guest);
   note_misses(v, field<u64>(guest, "call_misses", 0) + field<u64>(guest, "page_reads", 0), now_ms);
+  v.is_loading = field(guest, "is_loading", false);
   if (field(guest, "is_blocked", false)) {
     v.loads_until_ms = 0;
     if (!v.has_run) v.meter.forget();
@@ -280,7 +281,7 @@ void Visitors::sample(Visitor& v, i64 now_ms) {
   if (v.local_pid == 0) return;
   const u64 cpu_ns = process_cpu_ns(v.local_pid).value_or(0);
   v.has_run = cpu_ns == 0 || cpu_ns != v.asleep_at_cpu_ns;
-  const bool is_loading = now_ms < v.loads_until_ms;
+  const bool is_loading = v.is_loading || now_ms < v.loads_until_ms;
   if (!v.has_run && !is_loading) {  // It sleeps on, which /proc need not be read for.
     v.meter.sample(0, now_ms - std::exchange(v.sampled_ms, now_ms));
     v.meter.forget();
@@ -305,6 +306,7 @@ void Visitors::sample(Visitor& v, i64 now_ms) {
       if (thread && wants_cpu(thread->state)) runnable += 1;
     }
   }
+  if (v.is_loading) runnable = std::max(runnable, 1.0);
   // Every trapped call is a sleep, so a third of the time or two samples in a row must do.
   const u64 before_ns = std::exchange(v.runnable_ns, runnable_ns_of(v.local_pid));
   if (before_ns != 0 && 3 * static_cast<i64>(v.runnable_ns - before_ns) / 1'000'000 > now_ms - v.sampled_ms)

@@ -26,11 +26,15 @@ void Links::carried(u32 node, u64 bytes, double seconds, i64 now_ms) {
   const double now = static_cast<double>(bytes) / seconds;
   link.bytes_per_s = link.bytes_per_s == 0 ? now : link.bytes_per_s + kNewest * (now - link.bytes_per_s);
   link.carried_ms = now_ms;
+  forget_old(now_ms);
 }
 
 void Links::forget_old(i64 now_ms) {
-  for (auto& [node, link] : known_)
+  fastest_bytes_per_s_ = 0;
+  for (auto& [node, link] : known_) {
     if (now_ms - link.carried_ms > kRateHolds_ms) link.bytes_per_s = 0;
+    fastest_bytes_per_s_ = std::max(fastest_bytes_per_s_, link.bytes_per_s);
+  }
 }
 
 const Link* Links::find(u32 node) const {
@@ -41,6 +45,10 @@ const Link* Links::find(u32 node) const {
 double Links::call_s(u32 node) const {
   const Link* link = find(node);
   return kCallWork_s + (link != nullptr && link->rtt_s > 0 ? link->rtt_s : kUsualRoundTrip_s * (1 + 3 * gateways_));
+}
+
+double Links::quickest_move_s(double bytes) const {
+  return fastest_bytes_per_s_ > 0 ? bytes / fastest_bytes_per_s_ : 0;
 }
 
 double Links::move_s(u32 node, double bytes) const {

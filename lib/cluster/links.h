@@ -32,8 +32,11 @@ class Links {
   double call_s(u32 node) const;
   // Seconds that an image of so many bytes travels to there; 0: not measured.
   double move_s(u32 node, double bytes) const;
+  // The same for the fastest link that has been measured.
+  double quickest_move_s(double bytes) const;
 
  private:
+  double fastest_bytes_per_s_ = 0;
   std::map<u32, Link> known_;
   u32 gateways_ = 0;
 };

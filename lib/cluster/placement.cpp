@@ -237,7 +237,9 @@ Judgement judge(const PlacementState& state, const Candidate& c, const NodeLoad&
   // It goes on here while its memory travels: what is saved is saved of the time after that. Who has lived for longer
   // than that takes is worth it however slow the network.
   const double sent_bytes = c.anonymous_bytes != 0 ? static_cast<double>(c.anonymous_bytes) : bytes;
-  const double move_s = state.links.move_s(target.id, sent_bytes);
+  // A busy node must not be preferred to an idle one only because its link has not been measured.
+  const double least_s = has_free_cpu(target.load(), 1, target.cpus) ? 0 : state.links.quickest_move_s(sent_bytes);
+  const double move_s = std::max(state.links.move_s(target.id, sent_bytes), least_s);
   const double age_s = static_cast<double>(std::min(c.age_ms, c.busy_ms.value_or(c.age_ms))) / 1000;
   m.expected_s = std::clamp(age_s, kLeastExpected_s, kMostExpected_s + move_s) - move_s;
   m.expected_s = std::max(0.0, m.expected_s);

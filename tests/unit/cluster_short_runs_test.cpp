@@ -110,6 +110,18 @@ TEST(PassingImbalance, ThreadsLeaveForABusyNodeOnlyIfThatIsFarLessBusy) {
   EXPECT_EQ(decide(state, 1).size(), 1U);
 }
 
+TEST(Placement, ALinkThatIsNotMeasuredIsNoReasonToJoinAQueue) {
+  PlacementState state = beside_idle_node(1);
+  state.self.runnable = 6, state.running[0].rss_bytes = 100 << 20;
+  state.links.carried(2, 100 << 20, 3, 0);
+  state.others.push_back({.id = 3, .runnable = 1});
+  EXPECT_TRUE(decide(state, 1).empty());
+  state.others.back().runnable = 0;
+  EXPECT_EQ(decide(state, 1).at(0).target_id, 3U);
+  state.others.back().runnable = 1, state.running[0].age_ms = 4'000;
+  EXPECT_EQ(decide(state, 1).at(0).target_id, 2U);
+}
+
 TEST(Placement, OnlyAFirstVisitEndsEarlyBesideAnIdleNode) {
   EXPECT_GT(residence_needed_ms({.moves = 1}), 0);
   EXPECT_EQ(residence_needed_ms({.moves = 1, .queues_in_vain = true}), 0);

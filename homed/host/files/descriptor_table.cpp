@@ -101,11 +101,13 @@ DescriptorTable::LocalCall::LocalCall(DescriptorTable& table, HomeFd fd, bool sp
   const Locked file = table.find(fd);
   table.empty_channel(false);
   if (!spares_reads || table.is_wholly_delegated_) table.end_delegation();
+  ++table.local_calls_;
   file_ = file.file;
   if (file_) ++file_->calls_here;
 }
 
 DescriptorTable::LocalCall::~LocalCall() {
+  --table_.local_calls_;
   if (file_) --table_.lock(file_)->calls_here;
 }
 

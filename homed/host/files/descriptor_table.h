@@ -62,6 +62,8 @@ class DescriptorTable {
 
   explicit DescriptorTable(Outbox& outbox) : outbox_(outbox) {}
 
+  bool has_local_calls() const { return local_calls_ != 0; }
+
   // A number that may be open has a file of unknown type.
   Locked find(HomeFd fd);
   Locked lock(FilePtr file) { return {std::unique_lock(mutex_), std::move(file)}; }
@@ -146,6 +148,7 @@ class DescriptorTable {
   void end_delegation();
 
   Outbox& outbox_;
+  std::atomic<u32> local_calls_ = 0;
   mutable std::mutex mutex_;  // Protects the following fields, and all open files.
   std::map<i32, Descriptor> descriptors_;
   i32 known_below_ = 0;  // A number below this that is not in the table is free.
