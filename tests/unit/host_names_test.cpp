@@ -11,6 +11,7 @@
 #include "homed/host/files/name_tree.h"
 #include "homed/host/fileserver/name_stream.h"
 #include "homed/host/fileserver/prefetch_lists.h"
+#include "homed/host/fileserver/request_queue.h"
 #include "homed/host/fileserver/watched_tree.h"
 #include "homed/host/store/content_store.h"
 #include "homed/host/store/files.h"
@@ -270,6 +271,25 @@ TEST(Mounts, AreParsedWithEscapesAndTags) {
   EXPECT_TRUE(mounts[0].has_option("cpu"));
   EXPECT_EQ(cgroup_path("3:cpu,cpuacct:/a\n0::/b\n", "cpuacct"), "/a");
   EXPECT_EQ(cgroup_path("3:cpu,cpuacct:/a\n0::/b\n", ""), "/b");
+}
+
+TEST(RequestQueue, AMissOvertakesAPrefetchWhichKeepsItsOrder) {
+  using Purpose = NameRequest::Purpose;
+  RequestQueue queue;
+  const auto push = [&](u64 id, Purpose purpose) {
+    queue.push({NameItem::of(NameItem::Kind::request, "", NameRequest{.id = id, .purpose = purpose})});
+  };
+  for (const u64 id : {1, 2, 3}) push(id, Purpose::prefetch_names);
+  for (const u64 id : {4, 5}) push(id, Purpose::prefetch_bytes);
+  push(6, Purpose::other);
+  push(7, Purpose{99});
+  queue.push({});
+  std::vector<u64> ids;
+  while (!queue.empty()) ids.push_back(queue.pop().front().as<u64>().value_or(0));
+  EXPECT_EQ(ids, (std::vector<u64>{1, 4, 6, 2, 5, 7, 3}));
+  EXPECT_TRUE(queue.has_room());
+  queue.push({{NameItem::Kind::confirm, "", std::string(4 << 20, 'x')}});
+  EXPECT_FALSE(queue.has_room());
 }
 
 }  // namespace

@@ -148,10 +148,10 @@ std::optional<Blocks> Contents::read(const NodePtr& file, Range range, bool may_
     request_around(*file, range, run.before);
   if (blocks) return blocks;
   if (!was_foreseen && range.at == 0) prefetcher_.on_missing_file(lock, *file);
-  u64 last = file->request;
+  std::set<u64, std::greater<>> requests{file->request};  // The latest is mostly answered last.
   for (u64 number = range.at / kBlockBytes; number * kBlockBytes < end; ++number)
-    last = std::max(last, file->blocks[number].request);
-  cache_->await(lock, last, WaitReason::content);
+    requests.insert(file->blocks[number].request);
+  for (const u64 each : requests) cache_->await(lock, each, WaitReason::content);
   return blocks_at_hand(*file, range);
 }
 

@@ -154,7 +154,7 @@ void NameTree::apply(NameItem item, u64 request) {
   const NodePtr node = *slot;
   if (!node) return;
   if (describes || item.kind == Kind::confirmed) {
-    node->confirmed = request;
+    node->confirmed = std::max(node->confirmed, request);
   } else if (item.kind == Kind::dropped) {
     drop_node(node);
     parent ? void(parent->children.erase(parent->children.find(last))) : clear();

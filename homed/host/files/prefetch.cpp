@@ -183,6 +183,7 @@ u64 Prefetcher::ask_with(Lock& lock, const Walk& miss, NameMessage questions, u6
 // miss.
 void Prefetcher::follow_list(Lock& lock, Position from) {
   constexpr u64 kGrowth = 8, kLargestWindow = 4'096;
+  const NameRequest head{.pid = pid_.value, .purpose = NameRequest::Purpose::prefetch_names};
   AccessList& list = *from.list;
   u64 position = from.at;
   std::set<std::string> asked;
@@ -202,7 +203,7 @@ void Prefetcher::follow_list(Lock& lock, Position from) {
       if (lacks_name || lacks_listing) entries.push_back(&entry);
       if (!lacks_name && entry.kind == Kind::fetch) files.push_back(walk.node);
     }
-    const u64 request = questions.empty() ? 0 : cache_->ask({.pid = pid_.value}, std::move(questions));
+    const u64 request = questions.empty() ? 0 : cache_->ask(head, std::move(questions));
     for (AccessList::Entry* const entry : entries) entry->request = request;
     missing += entries.size();
   }
@@ -234,12 +235,13 @@ void Prefetcher::survey_near(const NodePtr& directory, u64 news) {
 // more than the bytes cost home.
 size_t Prefetcher::fetch(Lock& lock, const std::vector<NodePtr>& files) {
   constexpr size_t kMostTogether = kMostQuestions / 2;
+  const NameRequest head{.pid = pid_.value, .purpose = NameRequest::Purpose::prefetch_bytes};
   NameMessage questions;
   std::vector<std::pair<NodePtr, u64>> blocks;  // Each question is for these.
   u64 bytes = 0, sent_bytes = 0;
   size_t taken = 0;
   const auto send = [&] {
-    const u64 request = questions.empty() ? 0 : cache_->ask({.pid = pid_.value}, std::exchange(questions, {}));
+    const u64 request = questions.empty() ? 0 : cache_->ask(head, std::exchange(questions, {}));
     for (const auto& [file, first] : std::exchange(blocks, {})) {
       file->request = request;
       for (u64 number = first; first > 0 && number < first + Fetch::kMostBlocks; ++number)

@@ -147,10 +147,11 @@ void FileServer::serve_once(WatchedTree& tree, int signals, bool* resting) {
 }
 
 // Each open of a watched file costs the server several times as much as it costs the program. That is worth it only
-// while there are guests.
+// while there are guests, or until it has cost about as much as describing the tree again would: a pool's parent
+// imports at home what its workers are about to need.
 void FileServer::review_watches(WatchedTree& tree) {
-  constexpr u64 kMostOpens = 512;
-  if (tree.opens() - opens_reviewed_ < kMostOpens) return;
+  constexpr u64 kLeastOpens = 512, kMostOpens = 8'192;
+  if (tree.opens() - opens_reviewed_ < std::clamp<u64>(2 * tree.size(), kLeastOpens, kMostOpens)) return;
   opens_reviewed_ = tree.opens();
   for (Session& session : sessions_) session.forget_departed_members();
   tree.set_drops_used(std::ranges::all_of(sessions_, [](const Session& each) { return each.members.empty(); }));
@@ -159,12 +160,11 @@ void FileServer::review_watches(WatchedTree& tree) {
 // A session gets one answer in each turn, so that a stream to one host does not hold up the others.
 void FileServer::serve_session(WatchedTree& tree, Session& session) {
   std::vector<NameMessage> requests;
-  if (!session.stream.flush() || (session.requests.empty() && !session.stream.receive(&requests)))
+  if (!session.stream.flush() || (session.requests.has_room() && !session.stream.receive(&requests)))
     session.is_broken = true;
-  std::ranges::move(requests, std::back_inserter(session.requests));
+  for (NameMessage& request : requests) session.requests.push(std::move(request));
   if (session.is_broken || session.requests.empty() || session.stream.unsent_bytes() > 0) return;
-  if (!session.requests.front().empty()) answer(tree, session, session.requests.front());
-  session.requests.pop_front();
+  answer(tree, session, session.requests.pop());
 }
 
 // Signals that come together count as one. The hosts of the others then ask.

@@ -3,7 +3,6 @@
 // (docs/internals/cache.md). It answers only for a process that is away at the host that asks.
 #pragma once
 
-#include <deque>
 #include <future>
 #include <list>
 #include <mutex>
@@ -11,6 +10,7 @@
 
 #include "homed/host/fileserver/name_stream.h"
 #include "homed/host/fileserver/prefetch_lists.h"
+#include "homed/host/fileserver/request_queue.h"
 #include "homed/host/fileserver/watched_tree.h"
 #include "lib/link/file_hello.h"
 
@@ -50,7 +50,7 @@ class FileServer {
     const Token secret;
     const i32 key;
     const DigestMethod digests;
-    std::deque<NameMessage> requests;  // They wait while the connection is full.
+    RequestQueue requests;  // They wait while the connection is full.
     std::map<pid_t, Member> members;
     PrefetchLists::Positions lists_sent;
     std::list<Job> jobs;

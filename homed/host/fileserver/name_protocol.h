@@ -77,12 +77,13 @@ using NameMessage = std::vector<NameItem>;
 
 struct NameRequest {
   enum class Join : u32 { no, yes, with_outputs };  // The last also finds out who else uses the guest's outputs.
+  enum class Purpose : u64 { other, prefetch_names, prefetch_bytes };
 
   u64 id = 0;
   i32 pid = 0;  // The request is for this guest.
   Join join = Join::no;
-  Mac proof{};  // Only a join has it.
-  u64 reserved = 0;
+  Mac proof{};                       // Only a join has it.
+  Purpose purpose = Purpose::other;  // Requests of different ones may overtake each other.
 };
 
 // A deputy sends this to the server's thread right after a reply, with the session's key in si_pid and a ticket in

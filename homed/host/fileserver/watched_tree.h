@@ -27,6 +27,7 @@ class WatchedTree {
   void confirm(std::string_view paths, NameMessage* answer);
   // Returns "N/PATH" for a file of node N in MFS, and otherwise an empty text.
   std::string path_in_mfs(const std::string& path) const;
+  size_t size() const { return entries_.size(); }
   bool has_shared_names() const { return has_shared_names_; }
   // Returns nothing unless the path is of a regular file that is watched and stable.
   std::optional<NameAttributes> stable_file(const std::string& path) const;

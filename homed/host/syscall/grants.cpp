@@ -37,8 +37,8 @@ void map_area(GuestThread& thread, HomeFd fd, const std::shared_ptr<Delegation>&
   });
 }
 
-// An area costs about as much as ten traps, and a guest loses it at each fork. Other threads get the files that they map at
-// the numbers of those, so the area takes a free one, and no mapping begins meanwhile.
+// An area costs about as much as ten traps, and a guest loses it at each fork. Other threads get the files that they
+// map at the numbers of those, so the area takes a free one, and no mapping begins meanwhile.
 void offer_area_if_due(const Request& request, Verdict* verdict) {
   constexpr u64 kBackOff = 2;
   Guest& guest = request.guest();

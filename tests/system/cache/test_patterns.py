@@ -168,6 +168,17 @@ def count_watched(paths):
 
 @unittest.skipUnless(os.geteuid() == 0, "only root can read a mover's descriptors")
 class Watches(PatternCase):
+    def test_they_outlast_one_pass_at_home(self):
+        names = make_files([f"tree/{number}" for number in range(1500)])
+        self.same(f"[cat(name) for name in {names}]")
+        self.away.move("home")
+        for part in range(0, len(names), 100):
+            self.native.run(f"[cat(name) for name in {names[part:part + 100]}]")
+            count_watched(names)  # The server gets to take the events in several turns.
+        self.away.move("node2")
+        self.away.run("stat('d/f')")
+        self.assertGreater(count_watched(names), len(names) / 2)
+
     def test_they_end_when_only_programs_at_home_use_the_files(self):
         names = make_files([f"tree/{number}" for number in range(700)])
         read_all = f"[cat(name) for name in {names}]"
