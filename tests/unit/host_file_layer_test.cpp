@@ -168,14 +168,14 @@ TEST_F(FileLayerTest, AFullBatchWaitsForOthersOnlyUntilItIsDue) {
   EXPECT_TRUE(outbox.is_done(first + 1));
 }
 
-TEST_F(FileLayerTest, AFileIsNotDelegatedDuringAnotherThreadsCallOnIt) {
+TEST_F(FileLayerTest, AFileIsNotDelegatedDuringAnotherThreadsCall) {
   Fd memory;
   table.set_delegation(Delegation::create(&memory));
-  const HomeFd fd = *open("/in"), duplicate = *table.duplicate(fd, 0, false);
+  const HomeFd fd = *open("/in");
   const auto delegate = [&] { return table.delegate(table.find(fd), {.fd = fd, .pieces = {"bytes"}}); };
-  const DescriptorTable::LocalCall own(table, fd, false);
+  const DescriptorTable::LocalCall own(table, false);
   {
-    const DescriptorTable::LocalCall other(table, duplicate, false);
+    const DescriptorTable::LocalCall other(table, false);
     EXPECT_FALSE(delegate());
   }
   EXPECT_TRUE(delegate());

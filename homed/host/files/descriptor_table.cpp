@@ -97,18 +97,11 @@ void DescriptorTable::HomeCall::has_opened(HomeFd fd, const FilePtr& file, std::
   fits ? table_.put(fd.value, {file, closes_on_exec}) : table_.remove(fd.value);
 }
 
-DescriptorTable::LocalCall::LocalCall(DescriptorTable& table, HomeFd fd, bool spares_reads) : table_(table) {
-  const Locked file = table.find(fd);
+DescriptorTable::LocalCall::LocalCall(DescriptorTable& table, bool spares_reads) : table_(table) {
+  const std::lock_guard lock(table.mutex_);
   table.empty_channel(false);
   if (!spares_reads || table.is_wholly_delegated_) table.end_delegation();
   ++table.local_calls_;
-  file_ = file.file;
-  if (file_) ++file_->calls_here;
-}
-
-DescriptorTable::LocalCall::~LocalCall() {
-  --table_.local_calls_;
-  if (file_) --table_.lock(file_)->calls_here;
 }
 
 DescriptorTable::Locked DescriptorTable::find(HomeFd fd) {
@@ -401,8 +394,8 @@ void DescriptorTable::set_delegation(std::shared_ptr<Delegation> delegation) {
 bool DescriptorTable::delegate(const Locked& file, Delegation::Grant grant) {
   end_delegation();
   grant.is_whole &= is_only_here(*file.file) && file->numbers.size() == 1 && !has_locks_;
-  if (!delegation_ || (!grant.is_whole && grant.pieces.empty()) || file->offset != grant.offset ||
-      file->calls_here > 1 || std::ranges::count(file->numbers, grant.fd.value) == 0 || !delegation_->grant(grant))
+  if (!delegation_ || (!grant.is_whole && grant.pieces.empty()) || file->offset != grant.offset || local_calls_ > 1 ||
+      std::ranges::count(file->numbers, grant.fd.value) == 0 || !delegation_->grant(grant))
     return false;
   delegated_ = file.file;
   is_wholly_delegated_ = grant.is_whole;

@@ -47,17 +47,16 @@ class DescriptorTable {
   };
 
   // A call that the host tries to answer. It finds the table up to date with the guest's direct calls, and no other
-  // thread has its file delegated meanwhile. With `spares_reads`, a grant for `read` alone goes on.
+  // thread has a file delegated meanwhile. With `spares_reads`, a grant for `read` alone goes on.
   class LocalCall {
    public:
-    LocalCall(DescriptorTable& table, HomeFd fd, bool spares_reads);
+    LocalCall(DescriptorTable& table, bool spares_reads);
     LocalCall(const LocalCall&) = delete;
     LocalCall& operator=(const LocalCall&) = delete;
-    ~LocalCall();
+    ~LocalCall() { --table_.local_calls_; }
 
    private:
     DescriptorTable& table_;
-    FilePtr file_;
   };
 
   explicit DescriptorTable(Outbox& outbox) : outbox_(outbox) {}

@@ -64,7 +64,6 @@ struct OpenFile : FileFacts {
   std::vector<i32> numbers;
   std::optional<Deferred> deferred;
   u32 calls_at_home = 0;  // These may move its offset.
-  u32 calls_here = 0;     // The host is trying to answer these.
   u64 uses = 0;           // This changes whenever its offset may.
 
   std::optional<u64> offset;

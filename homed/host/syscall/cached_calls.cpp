@@ -256,7 +256,7 @@ Verdict before_call(Request& request) {
   GuestCache& cache = request.guest().cache;
   if (!cache.is_on() || request.at_home || maps_private_memory(request)) return Verdict::forward();
   const bool keeps_reading = spares_delegated_reads(request);
-  const DescriptorTable::LocalCall call(cache.descriptors, first_descriptor(request), keeps_reading);
+  const DescriptorTable::LocalCall call(cache.descriptors, keeps_reading);
   request.knowledge = cache.news().knowledge();
   Verdict verdict = answer_here(request);
   if (verdict.kind != Verdict::Kind::forward) return verdict;
