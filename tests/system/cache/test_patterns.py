@@ -170,7 +170,9 @@ def count_watched(paths):
 class Watches(PatternCase):
     def test_they_outlast_one_pass_at_home(self):
         names = make_files([f"tree/{number}" for number in range(1500)])
-        self.same(f"[cat(name) for name in {names}]")
+        self.away.run(f"[cat(name) for name in {names}]")
+        make_files(["last"])
+        self.away.run("cat('last')")  # Opens are counted from the last request on.
         self.away.move("home")
         for part in range(0, len(names), 100):
             self.native.run(f"[cat(name) for name in {names[part:part + 100]}]")
