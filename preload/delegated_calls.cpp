@@ -3,6 +3,7 @@
 // instructions here. So each call takes effect by one compare-and-swap, and takes its usual way if that fails.
 #include "preload/delegated_calls.h"
 
+#include "preload/access_log.h"
 #include "preload/engine/sys.h"
 #include "preload/next_function.h"
 #include "preload/searched_names.h"
@@ -121,14 +122,19 @@ long stat_by_kernel(const char* path, void* status) { return result(sys(__NR_sta
 bool is_absent(int /*fd*/) { return false; }
 bool is_absent(const char* path) { return end_of_absent_name(path, false) != 0; }
 
+void log_stat(int /*fd*/) {}
+void log_stat(const char* path) { log_access(direct::AccessLog::kStat, path); }
+
 // Programs that were built for a glibc before 2.33 also pass the version of their struct.
 int stat_with(auto& next, auto file, void* status, auto... version) {
   if (is_glibcs(next) && ((version == 1) && ...)) {
     if (stat_directly(file, status)) return 0;
     if (is_absent(file)) return static_cast<int>(result(-ENOENT));
   }
-  return next.get() != nullptr ? next.function(version..., file, status)
-                               : static_cast<int>(stat_by_kernel(file, status));
+  const int error =
+      next.get() != nullptr ? next.function(version..., file, status) : static_cast<int>(stat_by_kernel(file, status));
+  if (error == 0) log_stat(file);
+  return error;
 }
 
 long seek_with(decltype(next_lseek)& next, int fd, long distance, int whence) {
@@ -140,12 +146,15 @@ long seek_with(decltype(next_lseek)& next, int fd, long distance, int whence) {
 
 int open_with(decltype(next_open)& next, const char* path, int flags, u32 mode) {
   constexpr int kOnlyReading = 02304400;  // O_CLOEXEC, O_DIRECTORY, O_LARGEFILE, O_NONBLOCK and O_NOCTTY
-  if ((flags & ~kOnlyReading) == 0 && is_glibcs(next) && is_absent(path)) {
+  const bool only_reads = (flags & ~kOnlyReading) == 0;
+  if (only_reads && is_glibcs(next) && is_absent(path)) {
     pthread_testcancel();
     return static_cast<int>(result(-ENOENT));
   }
-  return next.get() != nullptr ? next.function(path, flags, mode)
-                               : static_cast<int>(result(sys(__NR_open, addr(path), flags, mode)));
+  const int fd = next.get() != nullptr ? next.function(path, flags, mode)
+                                       : static_cast<int>(result(sys(__NR_open, addr(path), flags, mode)));
+  if (fd >= 0 && only_reads) log_access(direct::AccessLog::kOpen, path);
+  return fd;
 }
 
 void find_all(auto&... next) { (next.get(), ...); }

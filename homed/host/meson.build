@@ -168,6 +168,7 @@ host_sources = files(
   'signal/signal_queue.cpp',
   'store/file_digest.cpp',
   'fileserver/access_list.cpp',
+  'fileserver/access_logs.cpp',
   'files/delegation.cpp',
   'files/scans.cpp',
   'syscall/grants.cpp',

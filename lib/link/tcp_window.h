@@ -36,8 +36,9 @@ inline int granted_send_buffer(int wanted_bytes) {
 inline void widen_send_buffer_if_far(int fd) {
   constexpr u32 kFar_us = 5'000;
   constexpr int kWantedBytes = 8 << 20, kMostUnsentBytes = 512 << 10;
-  if (tcp_info_of(fd).tcpi_rtt < kFar_us || granted_send_buffer(kWantedBytes) < kWantedBytes) return;
-  if (setsockopt(fd, IPPROTO_TCP, TCP_NOTSENT_LOWAT, &kMostUnsentBytes, sizeof kMostUnsentBytes) == 0)
+  if (tcp_info_of(fd).tcpi_rtt < kFar_us) return;
+  static const bool is_granted = granted_send_buffer(kWantedBytes) >= kWantedBytes;
+  if (is_granted && setsockopt(fd, IPPROTO_TCP, TCP_NOTSENT_LOWAT, &kMostUnsentBytes, sizeof kMostUnsentBytes) == 0)
     setsockopt(fd, SOL_SOCKET, SO_SNDBUF, &kWantedBytes, sizeof kWantedBytes);
 }
 

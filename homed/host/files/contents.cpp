@@ -16,7 +16,7 @@ std::optional<Blocks> blocks_at_hand(const NameNode& file, const Contents::Range
 }
 
 // More than the link holds would only delay the answers to other questions.
-u64 largest_window(const NameCache& cache) { return std::max<u64>(cache.bytes_to_fill_link(), 2 << 20); }
+u64 largest_window(const NameCache& cache) { return cache.bytes_to_fill_link(2 << 20); }
 
 // Returns how many more blocks a random miss brings: what a gigabit link carries during the wait, or more as the guests
 // turn out to need much of the file. A search that looks at a few places thus costs little.
@@ -202,15 +202,12 @@ std::shared_ptr<const Fd> Contents::stored_or_expected(const NodePtr& file) {
 }
 
 // Several inputs are mostly read in order. A settled one may be on this node already.
-void Contents::expect_inputs(const NameMessage& items) {
+void Contents::expect_inputs() {
   const NameCache::Lock lock = cache_->lock();
-  u64 blocks = cache_->bytes_to_fill_link() / Fetch::kMostBytes * Fetch::kMostBlocks;
-  for (const NameItem& item : items) {
-    if (item.kind != NameItem::Kind::hint) continue;
-    const NodePtr file = cache_->tree().walk({}, item.path, false, Need::nothing).node;
-    if (file && file->is_prefetched && file->attributes.is_settled == 0)
+  u64 blocks = cache_->bytes_to_fill_link(0) / Fetch::kMostBytes * Fetch::kMostBlocks;
+  for (const NameRef& hint : prefetcher_.hints())
+    if (const NodePtr file = hint.lock(); file && file->is_prefetched && file->attributes.is_settled == 0)
       blocks -= request(*file, 0, file->size(), blocks);
-  }
 }
 
 void Contents::note_delegation(NameNode& file, const std::shared_ptr<Delegation>& delegation) {

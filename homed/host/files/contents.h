@@ -37,7 +37,7 @@ class Contents {
   // Returns the copy in the store. Without one the start of the file is asked for, because it is about to be read.
   std::shared_ptr<const Fd> stored_or_expected(const NodePtr& file);
   // The guest is about to begin, so the files that its join has hinted at can travel while it sets itself up.
-  void expect_inputs(const NameMessage& items);
+  void expect_inputs();
   // The guest maps the file through this inode of the host's (store/paged_files.h).
   void note_paged(u64 inode, const NameRef& file);
   // Returns the file behind such an inode.

@@ -54,12 +54,11 @@ class GuestCache {
     return {};
   }
   // Has the file server look at the process, which also completes the table. Returns what the server has said.
-  NameMessage join(NameRequest::Join mode) {
+  void join(NameRequest::Join mode) {
     const u64 version = descriptors.version();
     drain();
-    NameMessage items = names.join(mode);
+    const NameMessage items = names.join(mode);
     if (!items.empty()) descriptors.adopt(version, items.front().as<Membership>().value_or(Membership()), items);
-    return items;
   }
 
   NameCache* const shared;

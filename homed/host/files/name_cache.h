@@ -41,7 +41,7 @@ class NameCache {
   bool may_connect() const { return home_ && Clock::now() >= no_session_until_; }
   Clock::duration round_trip() const { return round_trip_; }
   // Returns how much has to be asked for ahead to keep the link full, and to find out whether it holds more.
-  u64 bytes_to_fill_link() const;
+  u64 bytes_to_fill_link(u64 least) const;
 
   // Connects if need be. Returns what the server says about the guest, or nothing if it does not answer.
   std::optional<NameMessage> join(Lock& lock, NameRequest request, const Token& token);
@@ -64,9 +64,11 @@ class NameCache {
  private:
   struct Asked {
     Clock::time_point at;
+    NameRequest::Purpose purpose{};
     NameMessage* personal = nullptr;
   };
 
+  void expedite(u64 request);
   void connect(Lock& lock, i32 pid, const Token& token);
   void listen(const std::shared_ptr<NameStream>& stream);
   void take(NameMessage& message);

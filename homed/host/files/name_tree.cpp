@@ -15,14 +15,6 @@ u64 room_for_small_files() {
   return bytes;
 }
 
-// Removes the first component from a path, with the slashes before it.
-std::string_view take_component(std::string_view& path) {
-  path.remove_prefix(std::min(path.find_first_not_of('/'), path.size()));
-  const std::string_view name = path.substr(0, path.find('/'));
-  path.remove_prefix(name.size());
-  return name;
-}
-
 Walk failing(int error) { return {.outcome = Walk::Outcome::error, .error = error}; }
 
 Walk absent_in(const NodePtr& directory, std::string_view name) {

@@ -25,8 +25,10 @@ struct NameNode {
   std::weak_ptr<NameNode> parent;
   bool is_dropped = false;  // The name, or one above it, may stand for something else by now.
   std::string target;
-  u64 request = 0;       // This has asked for a directory's survey, or for a file's start or hash.
-  u32 reads = 0;         // Guests have read so many files here, and in listed directories below.
+  u64 request = 0;             // This has asked for a directory's survey, or for a file's start or hash.
+  u32 reads = 0;               // Guests have read so many files here, and in listed directories below.
+  u32 files_beside_reads = 0;  // The directories of those have so many files.
+  bool has_read_file = false;
   u64 confirmed = 0;     // Other clients' changes from before this request have been reported.
   bool is_used = false;  // A lookup has passed it. This is noted only on shared file systems.
 

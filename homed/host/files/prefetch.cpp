@@ -101,6 +101,7 @@ void Prefetcher::on_join(Lock& lock, const NameMessage& items) {
     if (item.kind == Kind::program) scans_.add_arguments(items.front().path, item.data);
     if (item.kind == Kind::hint) hinted.push_back(cache_->tree().walk({}, item.path, false, Need::nothing).node);
   }
+  hints_.assign(hinted.begin(), hinted.end());
   fetch(lock, hinted);
 }
 
@@ -221,8 +222,9 @@ void Prefetcher::survey_near(const NodePtr& directory, u64 news) {
   const auto is_wanted = [](const NameNode& node) {
     return node.is_directory() && node.request == 0 && node.size() <= kMostBytes;
   };
+  const NameRequest head{.pid = pid_.value, .purpose = NameRequest::Purpose::survey};
   const auto survey = [&](const NodePtr& node) {
-    if (is_wanted(*node)) node->request = cache_->ask({.pid = pid_.value}, {{Kind::survey, node->path}});
+    if (is_wanted(*node)) node->request = cache_->ask(head, {{Kind::survey, node->path}});
   };
   // Describing all of /usr/bin takes home as long as a hundred waits on a LAN.
   const size_t few = kFew + directory->size() / kBytesPerName;
@@ -273,7 +275,7 @@ size_t Prefetcher::fetch(Lock& lock, const std::vector<NodePtr>& files) {
 }
 
 void Prefetcher::on_missing_file(Lock& lock, const NameNode& file) {
-  constexpr size_t kFactor = 32, kMost = 2'048;
+  constexpr size_t kFactor = 32, kMost = 2'048, kMostFilesPerRead = 3;
   if (const auto position = find(Kind::fetch, file.path);
       position && position->list->at(position->at).added_by != pid_.value)
     return follow_list(lock, {position->list, position->at + 1});
@@ -281,7 +283,7 @@ void Prefetcher::on_missing_file(Lock& lock, const NameNode& file) {
   if (!directory || file.size() > Fetch::kMostBytes) return;
   NodePtr top = top_of_walk(directory);
   // An interpreter lists its packages, but reads little of what it finds.
-  if (top->reads <= top->listings) top.reset();
+  if (top->reads <= top->listings || top->files_beside_reads > kMostFilesPerRead * top->reads) top.reset();
   const size_t others_read = std::max((top ? top : directory)->reads, 1U) - 1;
   const auto is_wanted = [&](const NameNode& node) {
     return node.size() <= Fetch::kMostBytes && is_worth_fetching(*cache_, node);

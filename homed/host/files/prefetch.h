@@ -24,6 +24,8 @@ class Prefetcher {
 
   // Takes the server's items for a guest that joins.
   void on_join(Lock& lock, const NameMessage& items);
+  // Returns the files that the last join has hinted at.
+  const std::vector<NameRef>& hints() const { return hints_; }
   void inherit(const Prefetcher& parent) { program_ = parent.program_; }
   // The guest has had this answer from the tree.
   void note_use(const Walk& walk, Need need);
@@ -63,6 +65,7 @@ class Prefetcher {
   const HomeTid pid_;
   const std::string store_;
   std::shared_ptr<NameCache::Program> program_;
+  std::vector<NameRef> hints_;
   Scans scans_;
   u64 window_ = kLeastWindow;           // The next miss in the list looks at so many entries.
   i64 budget_bytes_ = kMostFetchBytes;  // It may prefetch so much more.

@@ -82,7 +82,13 @@ void Scans::note_first_read(NameNode& file) {
   ++file.reads;
   if (!directory) return;
   note_visit(directory);
-  for (NodePtr at = directory; at; at = at->is_listed ? at->parent.lock() : nullptr) ++at->reads;
+  const auto is_file = [](const auto& child) { return child.second->is_stable_file(); };
+  const u32 files =
+      std::exchange(directory->has_read_file, true) ? 0 : std::ranges::count_if(directory->children, is_file);
+  for (NodePtr at = directory; at; at = at->is_listed ? at->parent.lock() : nullptr) {
+    ++at->reads;
+    at->files_beside_reads += files;
+  }
   constexpr size_t kDots = 2;
   if (directory->listing && !directory->is_listed && directory->reads >= kLeastSteps &&
       directory->reads == (directory->listing->names().size() - kDots + 1) * 3 / 4)

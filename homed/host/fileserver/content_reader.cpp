@@ -7,31 +7,34 @@
 namespace omig::host {
 namespace {
 
+// Each host asks for the same files, and each open of one costs a lease too.
+FileMemo<NameContent> hashed_files;
+
 std::optional<FileDigest> hash_of_version(int fd, const struct stat& status, const FileCatalogue& hashes) {
-  static FileMemo<FileDigest> small_files;
   if (FileDigest hash; static_cast<u64>(status.st_size) > kMostSmallBytes) {
     const std::string text = hashes.hash_of(fd, status);
     return hex_decode(text, hash.data(), hash.size()) ? std::optional(hash) : std::nullopt;
   }
-  if (const auto known = small_files.find(status); known && DigestMethod::of(*known) == hashes.method()) return known;
   const std::string bytes = read_to_end(fd, kMostSmallBytes).value_or("");
   FileHasher hasher(hashes.method());
   hasher.add(bytes.data(), bytes.size());
-  const std::optional<FileDigest> hash = std::ssize(bytes) == status.st_size ? hasher.finish() : std::nullopt;
-  if (hash) small_files.remember(status, *hash);
-  return hash;
+  return std::ssize(bytes) == status.st_size ? hasher.finish() : std::nullopt;
 }
 
 }  // namespace
 
 NameMessage read_content(const std::string& path, const NameAttributes& attributes, const Fetch& fetch,
                          const FileCatalogue& hashes) {
-  const Fd file = open_quietly(path);
-  if (!file || !is_unchanged(file.get(), "", attributes)) return {};
   const u64 size = attributes.status.stx_size;
   const bool is_hashed = fetch.prefers_hash != 0 && attributes.is_settled != 0 &&
                          size <= (fetch.blocks == 0 ? kMostHashedBytes : kMostSmallBytes);
-  const auto hash = is_hashed ? hash_of_version(file.get(), stat_of(attributes.status), hashes) : std::nullopt;
+  const struct stat version = stat_of(attributes.status);
+  if (const auto known = is_hashed ? hashed_files.find(version) : std::nullopt;
+      known && DigestMethod::of(known->hash) == hashes.method())
+    return {NameItem::of(NameItem::Kind::content, path, *known)};
+  const Fd file = open_quietly(path);
+  if (!file || !is_unchanged(file.get(), "", attributes)) return {};
+  const auto hash = is_hashed ? hash_of_version(file.get(), version, hashes) : std::nullopt;
   NameMessage items;
   if (fetch.first_block == 0) {
     const bool is_dense = lseek(file.get(), 0, SEEK_HOLE) == static_cast<off_t>(size);
@@ -46,7 +49,8 @@ NameMessage read_content(const std::string& path, const NameAttributes& attribut
     if (pread(file.get(), &data[sizeof at], bytes, static_cast<off_t>(at)) != static_cast<ssize_t>(bytes)) return {};
     at += bytes;
   }
-  if (!is_unchanged(file.get(), "", attributes)) items.clear();
+  if (!is_unchanged(file.get(), "", attributes)) return {};
+  if (hash && fetch.first_block == 0) hashed_files.remember(version, *items.front().as<NameContent>());
   return items;
 }
 

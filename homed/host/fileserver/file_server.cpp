@@ -200,6 +200,15 @@ void FileServer::join(WatchedTree& tree, Session& session, const NameRequest& re
   }
 }
 
+// A guest that misses little has no use for the logs, and one that goes on missing has evidently none either.
+void FileServer::learn_from_relatives(WatchedTree& tree, pid_t pid, Member& member, bool has_missed) {
+  constexpr u64 kEvery = 4, kMostMisses = 256;
+  if (has_missed) ++member.misses;
+  if (has_missed && member.misses % (member.misses < kMostMisses ? kEvery : kMostMisses) == 0)
+    logs_.read_relatives_of(pid, member.program);
+  if (logs_.has_records_for(member.program)) logs_.enter_some(tree, lists_.list_of(member.program));
+}
+
 // Returns true if answer_jobs() is going to answer.
 bool FileServer::start_job(Session& session, u64 request, const std::string& path, const NameAttributes& file,
                            std::function<NameMessage()> work) {
@@ -248,18 +257,22 @@ void FileServer::answer(WatchedTree& tree, Session& session, const NameMessage& 
   session.used_at = Clock::now();
   tree.set_drops_used(false);
   opens_reviewed_ = tree.opens();
+  bool has_missed = false;
   for (const NameItem& question : std::span(questions).subspan(1)) {
-    const auto& [kind, path, data] = question;
+    const Kind kind = question.kind;
+    // The lookup for an open has stopped at a link, which the host would ask for next.
+    const bool is_behind_link = kind == Kind::fetch && !answer.empty() && answer.back().is_link();
+    const std::string path =
+        is_behind_link && tree.resolve(question.path, &answer) ? answer.back().path : question.path;
+    has_missed |= kind == Kind::look_up && request.purpose == NameRequest::Purpose::other;
     if (kind == Kind::look_up) tree.look_up(path, question.as<u32>().value_or(0), &answer);
-    if (kind == Kind::confirm) tree.confirm(data, &answer);
+    if (kind == Kind::confirm) tree.confirm(question.data, &answer);
     if (kind == Kind::list) tree.list(path, &answer);
     if (kind == Kind::survey) tree.survey(path, question.as<u32>().value_or(UINT32_MAX), &answer);
     if (const auto file = kind == Kind::fetch ? tree.stable_file(path) : std::nullopt) {
       const Fetch fetch = question.as<Fetch>().value_or(Fetch());
       const FileCatalogue hashes(cache_dir_, session.digests);
-      const auto hash = [question, file, hashes] {
-        return read_content(question.path, *file, {.prefers_hash = 1}, hashes);
-      };
+      const auto hash = [path, file, hashes] { return read_content(path, *file, {.prefers_hash = 1}, hashes); };
       if (fetch.blocks > 0)
         std::ranges::move(read_content(path, *file, fetch, hashes), std::back_inserter(answer));
       else if (questions.size() == 2 && start_job(session, request.id, path, *file, hash))
@@ -272,6 +285,7 @@ void FileServer::answer(WatchedTree& tree, Session& session, const NameMessage& 
       if (start_job(session, request.id, path, *file, locate)) return;
     }
   }
+  learn_from_relatives(tree, request.pid, member->second, has_missed);
   lists_.pass_on(session.lists_sent, member->second.program, &answer);
   conclude(tree, session, Kind::done, request.id, std::move(answer));
 }

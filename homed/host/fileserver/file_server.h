@@ -8,6 +8,7 @@
 #include <mutex>
 #include <thread>
 
+#include "homed/host/fileserver/access_logs.h"
 #include "homed/host/fileserver/name_stream.h"
 #include "homed/host/fileserver/prefetch_lists.h"
 #include "homed/host/fileserver/request_queue.h"
@@ -36,6 +37,7 @@ class FileServer {
   struct Member {
     Token token;
     std::string program;
+    u64 misses = 0;
   };
   // A large file that another thread is hashing or locating.
   struct Job {
@@ -68,6 +70,7 @@ class FileServer {
   void answer_signals(WatchedTree& tree, int signals);
   void answer(WatchedTree& tree, Session& session, const NameMessage& questions);
   void join(WatchedTree& tree, Session& session, const NameRequest& request, const Token& token, NameMessage* answer);
+  void learn_from_relatives(WatchedTree& tree, pid_t pid, Member& member, bool has_missed);
   bool start_job(Session& session, u64 request, const std::string& path, const NameAttributes& file,
                  std::function<NameMessage()> work);
   void answer_jobs(WatchedTree& tree, Session& session);
@@ -77,9 +80,10 @@ class FileServer {
   const std::string cache_dir_, state_dir_;
   const Fd wakeup_;
   std::thread thread_;
-  // Only that thread uses these three.
+  // Only that thread uses these four.
   std::list<Session> sessions_;
   PrefetchLists lists_{cache_dir_};
+  AccessLogs logs_;
   u64 opens_reviewed_ = 0;  // The tree had counted so many when there last was a sign of a guest.
 
   std::mutex mutex_;  // Protects the following fields.

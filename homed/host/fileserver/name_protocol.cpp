@@ -25,6 +25,10 @@ size_t entry_length(std::string_view entries) { return field_at<u16>(entries, of
 
 }  // namespace
 
+bool NameItem::is_link() const {
+  return kind == Kind::present && S_ISLNK(as<NameAttributes>().value_or(NameAttributes()).status.stx_mode);
+}
+
 bool NameAttributes::has_settled_by(i64 now_s) const {
   return is_settled != 0 || (has_lasting_offsets != 0 && !has_just_changed(stat_of(status), now_s));
 }

@@ -31,6 +31,7 @@ struct NameItem {
     locate = 10,  // Say where else this shared file can be read. The data are JSON (direct_source.h).
     // Both ends send this. The path is a program's, and the data are more entries of its AccessList.
     accessed = 11,
+    expedite = 12,  // A guest now waits for the prefetch whose id is in the data.
 
     present = 16,     // The data are NameAttributes, followed by the target of a symbolic link.
     absent = 17,      // There is no such name.
@@ -72,12 +73,13 @@ struct NameItem {
     std::memcpy(&value, data.data(), sizeof value);
     return value;
   }
+  bool is_link() const;
 };
 using NameMessage = std::vector<NameItem>;
 
 struct NameRequest {
   enum class Join : u32 { no, yes, with_outputs };  // The last also finds out who else uses the guest's outputs.
-  enum class Purpose : u64 { other, prefetch_names, prefetch_bytes };
+  enum class Purpose : u64 { other, prefetch_names, prefetch_bytes, survey };
 
   u64 id = 0;
   i32 pid = 0;  // The request is for this guest.
@@ -127,6 +129,14 @@ inline u64 device_of(const struct statx& status) { return makedev(status.stx_dev
 
 inline std::string directory_of(const std::string& path) {
   return path.substr(0, std::max<size_t>(path.rfind('/'), 1));
+}
+
+// Removes the first component from a path, with the slashes before it.
+inline std::string_view take_component(std::string_view& path) {
+  path.remove_prefix(std::min(path.find_first_not_of('/'), path.size()));
+  const std::string_view name = path.substr(0, path.find('/'));
+  path.remove_prefix(name.size());
+  return name;
 }
 
 struct NameContent {

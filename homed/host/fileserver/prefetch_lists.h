@@ -16,6 +16,8 @@ class PrefetchLists {
 
   explicit PrefetchLists(std::string cache_dir) : cache_dir_(std::move(cache_dir)) {}
 
+  // The result lasts until the next call of any method.
+  AccessList& list_of(const std::string& program);
   // Takes an `accessed` item. A host can add only to the lists of programs that it has had as guests.
   void take_report(Positions& host, const NameItem& report);
   // Appends what the host has not had of the program's list.
@@ -32,7 +34,6 @@ class PrefetchLists {
   };
 
   std::string file_of(const std::string& program) const;
-  AccessList& list_of(const std::string& program);
 
   const std::string cache_dir_;
   std::map<std::string, List> lists_;

@@ -3,6 +3,7 @@
 // must not wait for all of that. So requests keep their order only within a purpose, and the purposes take turns.
 #pragma once
 
+#include <algorithm>
 #include <array>
 #include <deque>
 
@@ -18,6 +19,7 @@ class RequestQueue {
 
   void push(NameMessage request) {
     if (request.empty()) return;
+    if (request.back().kind == NameItem::Kind::expedite) expedite(request.back().as<u64>());
     bytes_ += bytes_in(request);
     const auto purpose = static_cast<size_t>(request.front().as<NameRequest>().value_or(NameRequest()).purpose);
     queues_.at(purpose < queues_.size() ? purpose : 0).push_back(std::move(request));
@@ -42,7 +44,14 @@ class RequestQueue {
     return bytes;
   }
 
-  std::array<std::deque<NameMessage>, 3> queues_;
+  void expedite(std::optional<u64> id) {
+    for (std::deque<NameMessage>& queue : queues_) {
+      const auto found = std::ranges::find(queue, id, [](const NameMessage& each) { return each.front().as<u64>(); });
+      if (found != queue.end()) std::rotate(queue.begin(), found, found + 1);
+    }
+  }
+
+  std::array<std::deque<NameMessage>, 4> queues_;
   size_t turn_ = 0, bytes_ = 0;
 };
 

@@ -183,6 +183,29 @@ void WatchedTree::look_up(std::string_view path, u32 known, NameMessage* answer)
   }
 }
 
+bool WatchedTree::resolve(std::string path, NameMessage* answer) {
+  constexpr int kMostLinks = 8;
+  if (!path.starts_with('/') || path.find('\0') != std::string::npos) return false;
+  const auto is_directory = [&](const std::string& each) {
+    const auto entry = entries_.find(each);
+    return entry != entries_.end() && entry->second.is_directory();
+  };
+  std::string at = "/";
+  int links = 0;
+  for (std::string_view rest = path; is_directory(at);) {
+    const std::string_view name = take_component(rest);
+    at = name == ".." ? directory_of(at) : name == "." || name.empty() ? at : joined(at, name);
+    if (links == 0 && !rest.empty() && is_directory(at)) continue;
+    const NameItem& item = answer->emplace_back(describe(at));
+    if (!item.is_link() && rest.empty()) return item.kind == Kind::present;
+    if (!item.is_link()) continue;
+    if (++links > kMostLinks) break;
+    rest = path = item.data.substr(sizeof(NameAttributes)).append(rest);
+    at = path.starts_with('/') ? "/" : directory_of(at);
+  }
+  return false;
+}
+
 // Who has looked for one name in vain will look for others, as in a search path. A directory that is changing would
 // have to be sent again and again.
 void WatchedTree::offer_listing(const std::string& directory, NameMessage* answer) {

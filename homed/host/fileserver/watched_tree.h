@@ -19,6 +19,9 @@ class WatchedTree {
   bool is_usable() const { return inotify_ && mounts_; }
   // Describes the components of `path` from number `known` on, up to the first that is no directory.
   void look_up(std::string_view path, u32 known, NameMessage* answer);
+  // Follows links and "..". Returns true if the answer now ends with what the path leads to. Directories before the
+  // first link are described only if the tree lacks them.
+  bool resolve(std::string path, NameMessage* answer);
   // Returns false if the answer has not gained a listing.
   bool list(const std::string& directory, NameMessage* answer);
   // Lists a directory, and describes its entries unless it has more than `most`.

@@ -156,20 +156,27 @@ void HeldFiles::update_home_layout() {
 }
 
 // Libraries stay mapped, so a program that loads many is told apart by its list of mappings, which grows.
+// That list is long then, and is not read for a burst that is still far from being worth a move.
 bool HeldFiles::count_fetch(u64 bytes, std::chrono::nanoseconds took) {
   constexpr u64 kWorthOfRoundTrips = 64U << 10;
   constexpr u64 kLeastCostOfMove = 32U << 20;
-  constexpr u64 kFirstCounted = 8;
+  constexpr u64 kFirstCounted = 8, kMappingsPerLine = 4;
   const std::lock_guard lock(mutex_);
   const auto now = SteadyClock::now();
   if (now - burst_.since > 3 * (burst_.waited + took) + milliseconds(50)) burst_ = {.since = now - took};
   burst_.waited += took;
-  if (++burst_.mappings == kFirstCounted) burst_.lines_at_start = read_maps(guest_.lead()).size();
-  if (burst_.mappings <= kFirstCounted) return false;
+  if (++burst_.mappings <= kFirstCounted) return false;
   burst_.bytes += std::max(bytes, kWorthOfRoundTrips);
-  if (burst_.bytes < kLeastCostOfMove || burst_.bytes < kLeastCostOfMove + rss_bytes(guest_.lead())) return false;
+  if (burst_.lines_before == 0 && burst_.bytes >= kLeastCostOfMove / 2) {
+    burst_.lines_before = read_maps(guest_.lead()).size();
+    burst_.mappings_before = burst_.mappings;
+  }
+  if (burst_.bytes < kLeastCostOfMove || burst_.mappings < burst_.mappings_before + kMappingsPerLine ||
+      burst_.bytes < kLeastCostOfMove + rss_bytes(guest_.lead()))
+    return false;
   const Burst ended = std::exchange(burst_, {});
-  return read_maps(guest_.lead()).size() < ended.lines_at_start + (ended.mappings - kFirstCounted) / 4;
+  return read_maps(guest_.lead()).size() <
+         ended.lines_before + (ended.mappings - ended.mappings_before) / kMappingsPerLine;
 }
 
 }  // namespace omig::host

@@ -69,7 +69,8 @@ class HeldFiles {
     std::chrono::nanoseconds waited{};
     u64 mappings = 0;
     u64 bytes = 0;
-    u64 lines_at_start = 0;
+    u64 lines_before = 0;     // The list of mappings had so many lines,
+    u64 mappings_before = 0;  // after so many of the burst.
   };
 
   u64 read_stamp() const;

@@ -41,9 +41,10 @@ FileHasher::FileHasher(const DigestMethod& method) : method_(method) {
     sha256_.reset(EVP_MD_CTX_new());
     is_good_ = sha256_ && EVP_DigestInit_ex(sha256_.get(), EVP_sha256(), nullptr) == 1;
   } else {
+    // Looking the cipher up takes longer than hashing a small file.
+    static const EVP_CIPHER* const cipher = EVP_CIPHER_fetch(nullptr, "AES-128-GCM", nullptr);
     gmac_.reset(EVP_CIPHER_CTX_new());
-    is_good_ = gmac_ &&
-               EVP_EncryptInit_ex(gmac_.get(), EVP_aes_128_gcm(), nullptr, method.key().data(), kZeroNonce.data()) == 1;
+    is_good_ = gmac_ && EVP_EncryptInit_ex(gmac_.get(), cipher, nullptr, method.key().data(), kZeroNonce.data()) == 1;
   }
 }
 

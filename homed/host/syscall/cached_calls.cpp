@@ -65,7 +65,8 @@ bool join_if_due(Request& request) {
 Verdict end_placement(Request& request) {
   if (!request.may_block) return Verdict::needs_worker();
   GuestCache& cache = request.guest().cache;
-  cache.contents.expect_inputs(cache.join(NameRequest::Join::yes));
+  cache.join(NameRequest::Join::yes);
+  cache.contents.expect_inputs();
   if (const auto socket = table_of(request).find(request.fd_arg(0))) socket->closes_at_once = true;
   request.thread.restart.wait_deadline_ns = 0;
   return Verdict::answer(0);

@@ -1,0 +1,30 @@
+// SPDX-License-Identifier: Apache-2.0
+// A pool's parent has imported what its workers are about to, and the worker that stays at home is ahead of the others.
+// So their access logs (lib/abi/access_log.h) fill the program's access list before any guest has run through it. One
+// thread uses this class.
+#pragma once
+
+#include "homed/host/fileserver/access_list.h"
+#include "homed/host/fileserver/watched_tree.h"
+
+namespace omig::host {
+
+class AccessLogs {
+ public:
+  // Reads what is new in the logs of those of the guest's parent and siblings that run its program at home.
+  void read_relatives_of(pid_t guest, const std::string& program);
+  bool has_records_for(const std::string& program) const { return !records_.empty() && program == program_; }
+  // Enters only so many of the records that the hosts are not kept waiting.
+  void enter_some(WatchedTree& tree, AccessList& list);
+
+ private:
+  void read_log(pid_t pid);
+  void enter(const std::string& record, WatchedTree& tree, AccessList& list);
+
+  std::map<std::pair<pid_t, u64>, u64> bytes_read_;  // The keys are a process and the address of its log.
+  std::string program_;
+  std::deque<std::string> records_;                 // These are from that program, and have yet to be entered.
+  std::map<std::string, std::string> directories_;  // The values are the canonical paths.
+};
+
+}  // namespace omig::host
