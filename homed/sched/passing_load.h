@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// While a pool starts, its parent and its helpers are as busy as its workers, but they will soon sleep. If that drove
-// the last worker into another node's queue, home would then idle.
+// While a pool starts, its parent and its helpers are as busy as its workers, and so is the file server. They will soon
+// sleep. If they drove the last worker into another node's queue, home would then idle.
 #pragma once
 
 #include <map>
@@ -22,6 +22,7 @@ class PassingLoad {
         if (node != nullptr) nodes_of_helpers_.insert(node->entry.id);
         if (move != d.moving.end()) nodes_of_helpers_.insert(move->second.target_id);
       }
+      if (p.where == Where::away) parents_of_guests_.insert(p.parent_pid);
       if (p.where != Where::home || p.meter.demand() == 0 || move != d.moving.end()) continue;
       if (p.children > 1) by_parent_[pid] += std::min(p.meter.demand(), kMostOfParent);
       if ((is_new(p) && usually_waits(p)) || is_helper(p)) by_parent_[p.parent_pid] += p.meter.demand();
@@ -41,9 +42,11 @@ class PassingLoad {
 
   // Returns the load of a new process' parent, and of its siblings whose programs mostly wait. If its own does so
   // too, the history cannot tell workers from helpers.
-  double around(const Process& p) const {
+  // `serving` is the load of serving the processes that are away.
+  double around(const Process& p, double serving = 0) const {
+    if (p.age_ms >= kStarting_ms || usually_waits(p)) return 0;
     const auto found = by_parent_.find(p.parent_pid);
-    return is_new(p) && found != by_parent_.end() && !usually_waits(p) ? found->second : 0;
+    return (found != by_parent_.end() ? found->second : 0) + (parents_of_guests_.contains(p.parent_pid) ? serving : 0);
   }
 
   // A helper may have left before its workers were born. They had better queue behind it than behind each other.
@@ -56,7 +59,7 @@ class PassingLoad {
 
  private:
   static constexpr double kMostOfParent = 2;  // One with more busy threads does work of its own.
-  static constexpr u64 kNew_ms = 2'000, kLoading_ms = 4'000;
+  static constexpr u64 kNew_ms = 2'000, kLoading_ms = 4'000, kStarting_ms = 15'000;
 
   static bool is_new(const Process& p) { return p.age_ms < kNew_ms; }
   static bool may_be_loading(const Process& p) { return !p.variant.empty() && p.age_ms < kLoading_ms; }
@@ -64,6 +67,7 @@ class PassingLoad {
 
   const cluster::Programs& programs_;
   std::map<pid_t, double> by_parent_;
+  std::set<pid_t> parents_of_guests_;
   std::set<u32> nodes_of_helpers_;
   std::map<pid_t, std::map<std::string_view, size_t>> new_children_;  // These are counts by parent and variant.
 };

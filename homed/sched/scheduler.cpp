@@ -190,6 +190,7 @@ cluster::PlacementState placement_state(Daemon& d) {
   });
   const std::string& home = homes.size() == 1 && !has_own_work ? *homes.begin() : d.config.name;
   const PassingLoad passing(d);
+  const double serving = d.serving.lasting() > 0 ? self.runnable - own_entry(d, 0).runnable : 0;
   state.self = load_for_guests(d, self, home);
   for (const auto& [id, seen] : d.window.all())
     if (within_reach(d, seen, now) && (seen.entry.accepts || homes.contains(seen.entry.name)))
@@ -197,7 +198,7 @@ cluster::PlacementState placement_state(Daemon& d) {
   for (const auto& [pid, p] : d.processes.all()) {
     if (p.where != Where::home) continue;
     cluster::Candidate& c = state.running.emplace_back(candidate_of(d, p, now));
-    c.passing_load = passing.around(p);
+    c.passing_load = passing.around(p, serving);
     c.is_helper = passing.is_helper(p);
   }
   if (d.settings.stay || d.settings.lstay)

@@ -69,6 +69,7 @@ constexpr CacheClass kCacheClasses[] = {
     {"test_servers.py", "DevShm"},
     {"test_habits.py", "LearnedNames"},
     {"test_prefetch.py", "AccessLists"},
+    {"test_prefetch.py", "Relatives"},
     {"test_prefetch.py", "NewDirectories"},
     {"test_prefetch.py", "WritableLibraries"},
     {"test_prefetch.py", "LongLinks", "10"},

@@ -92,6 +92,27 @@ TEST_F(NamesTest, ASweepFindsChangesWithoutAnEvent) {
   EXPECT_EQ(errors(), std::pair(ENOENT, 0));
 }
 
+TEST_F(NamesTest, TheServerResolvesLinksAsTheKernelDoes) {
+  namespace fs = std::filesystem;
+  WatchedTree server;
+  fs::create_directories(directory / "a/b");
+  std::ofstream(directory / "a/file") << "abc";
+  fs::create_symlink("a/b/", directory / "deep");
+  fs::create_symlink(directory / "deep/../file", directory / "link");
+  fs::create_symlink("loop", directory / "loop");
+  fs::create_symlink("/proc/self/status", directory / "opaque");
+  ASSERT_EQ(look_up(server, directory / "."), 0);
+  for (const char* name : {"link", "deep/.././/file", "deep", "deep/.."}) {
+    NameMessage answer;
+    ASSERT_TRUE(server.resolve(directory / name, &answer)) << name;
+    EXPECT_EQ(answer.back().path, fs::canonical(directory / name));
+    for (const NameItem& item : answer) tree.apply(item);
+    EXPECT_EQ(tree.walk({}, answer.back().path, true, Need::nothing).outcome, Walk::Outcome::found);
+  }
+  for (NameMessage answer; const char* name : {"loop", "opaque", "absent", "link/", "link/../file", "deep/../link"})
+    EXPECT_FALSE(server.resolve(directory / name, &answer)) << name;
+}
+
 TEST_F(NamesTest, LeavesProcAndDevicesToHome) {
   WatchedTree server;
   EXPECT_EQ(look_up(server, "/proc/self/status"), -1);
@@ -273,20 +294,41 @@ TEST(Mounts, AreParsedWithEscapesAndTags) {
   EXPECT_EQ(cgroup_path("3:cpu,cpuacct:/a\n0::/b\n", ""), "/b");
 }
 
+NameMessage request_with(u64 id, NameRequest::Purpose purpose) {
+  return {NameItem::of(NameItem::Kind::request, "", NameRequest{.id = id, .purpose = purpose})};
+}
+
+std::vector<u64> ids_from(RequestQueue& queue, std::optional<NameMessage> (RequestQueue::*pop)()) {
+  std::vector<u64> ids;
+  while (const auto request = (queue.*pop)()) ids.push_back(request->front().as<u64>().value_or(0));
+  return ids;
+}
+
+TEST(RequestQueue, AnExpeditedPrefetchTakesOnlyEarlierNamesAlong) {
+  using Purpose = NameRequest::Purpose;
+  RequestQueue queue;
+  for (const u64 id : {1, 2, 3}) queue.push(request_with(id, Purpose::prefetch_names));
+  for (const u64 id : {4, 5, 6}) queue.push(request_with(id, Purpose::prefetch_bytes));
+  for (const u64 awaited : {5, 2, 9}) {
+    NameMessage request = request_with(10 + awaited, Purpose::other);
+    request.push_back(NameItem::of(NameItem::Kind::expedite, "", awaited));
+    queue.push(request);
+  }
+  EXPECT_EQ(ids_from(queue, &RequestQueue::pop_urgent), (std::vector<u64>{5, 15, 1, 2, 12, 19}));
+  EXPECT_EQ(ids_from(queue, &RequestQueue::pop_prefetch), (std::vector<u64>{3, 4, 6}));
+  EXPECT_TRUE(queue.empty());
+}
+
 TEST(RequestQueue, AMissOvertakesAPrefetchWhichKeepsItsOrder) {
   using Purpose = NameRequest::Purpose;
   RequestQueue queue;
-  const auto push = [&](u64 id, Purpose purpose) {
-    queue.push({NameItem::of(NameItem::Kind::request, "", NameRequest{.id = id, .purpose = purpose})});
-  };
-  for (const u64 id : {1, 2, 3}) push(id, Purpose::prefetch_names);
-  for (const u64 id : {4, 5}) push(id, Purpose::prefetch_bytes);
-  push(6, Purpose::other);
-  push(7, Purpose{99});
+  for (const u64 id : {1, 2, 3}) queue.push(request_with(id, Purpose::prefetch_names));
+  for (const u64 id : {4, 5}) queue.push(request_with(id, Purpose::prefetch_bytes));
+  queue.push(request_with(6, Purpose::other));
+  queue.push(request_with(7, Purpose{99}));
   queue.push({});
-  std::vector<u64> ids;
-  while (!queue.empty()) ids.push_back(queue.pop().front().as<u64>().value_or(0));
-  EXPECT_EQ(ids, (std::vector<u64>{1, 4, 6, 2, 5, 7, 3}));
+  EXPECT_EQ(ids_from(queue, &RequestQueue::pop_urgent), (std::vector<u64>{6, 7}));
+  EXPECT_EQ(ids_from(queue, &RequestQueue::pop_prefetch), (std::vector<u64>{1, 4, 2, 5, 3}));
   EXPECT_TRUE(queue.has_room());
   queue.push({{NameItem::Kind::confirm, "", std::string(4 << 20, 'x')}});
   EXPECT_FALSE(queue.has_room());

@@ -51,7 +51,7 @@ u64 NameCache::ask(NameRequest request, NameMessage questions) {
   if (!stream_) return 0;
   if (open_.empty()) heard_at_ = Clock::now();
   expire_confirmations();  // If that is due, it must not take this request's answer along.
-  open_[request.id = next_tick()] = {Clock::now(), request.purpose};
+  open_[request.id = next_tick()] = {Clock::now(), request.purpose != NameRequest::Purpose::other};
   if (!questions.empty() && questions.back().kind == Kind::accessed) bytes_taken_ += memory_for(questions.back());
   questions.insert(questions.begin(), NameItem::of(Kind::request, "", request));
   if (!stream_->send(questions)) end_session(kPauseAfterFailure);
@@ -67,21 +67,13 @@ u64 NameCache::bytes_to_fill_link(u64 least) const {
 
 bool NameCache::is_silent() const { return !open_.empty() && Clock::now() >= heard_at_ + kLongestSilence; }
 
-// The names of an access list keep their order, because each request builds on those before it.
-void NameCache::expedite(u64 request) {
-  using enum NameRequest::Purpose;
-  const auto asked = open_.find(request);
-  const NameRequest::Purpose purpose = std::exchange(asked->second.purpose, other);
-  const auto is_alike = [&](const auto& each) { return each.second.purpose == purpose; };
-  if ((purpose == prefetch_bytes || purpose == survey) && std::count_if(open_.begin(), asked, is_alike) > 1)
-    ask({}, {NameItem::of(Kind::expedite, "", request)});
-}
-
 void NameCache::await(Lock& lock, u64 request, WaitReason reason, u64 bytes) {
   constexpr u64 kBytesPerMs = 10'000;  // This is a slow disk.
+  constexpr size_t kFewRequests = 3;
   if (!is_open(request) || is_silent()) return;
   note_wait(reason);
-  expedite(request);
+  if (std::exchange(open_[request].is_prefetch, false) && open_.size() > kFewRequests)
+    ask({}, {NameItem::of(Kind::expedite, "", request)});
   heard_at_ = std::max(heard_at_, Clock::now() + milliseconds(static_cast<i64>(bytes / kBytesPerMs)));
   while (!answered_.wait_until(lock, heard_at_ + kLongestSilence, [&] { return !is_open(request); }))
     if (is_silent()) return;

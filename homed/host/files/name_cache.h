@@ -64,11 +64,10 @@ class NameCache {
  private:
   struct Asked {
     Clock::time_point at;
-    NameRequest::Purpose purpose{};
+    bool is_prefetch = false;  // No guest has waited for it yet.
     NameMessage* personal = nullptr;
   };
 
-  void expedite(u64 request);
   void connect(Lock& lock, i32 pid, const Token& token);
   void listen(const std::shared_ptr<NameStream>& stream);
   void take(NameMessage& message);

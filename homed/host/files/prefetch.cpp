@@ -3,6 +3,7 @@
 
 #include "homed/host/files/direct_reads.h"
 #include "homed/host/store/content_store.h"
+#include "homed/host/store/files.h"
 #include "lib/os/settled.h"
 
 namespace omig::host {
@@ -85,7 +86,7 @@ NameMessage questions_about(const NameNode& file, bool may_be_here, const std::s
 
 NameItem first_fetch(const std::string& path, bool may_be_here, std::optional<u64> size) {
   return NameItem::of(Kind::fetch, path,
-                      Fetch{0, Fetch::kMostBlocks, may_be_here && open_own_file(path, size) ? 1U : 0U});
+                      Fetch{0, Fetch::kMostBlocks, may_be_here && has_named_file(path, size) ? 1U : 0U});
 }
 
 Prefetcher::~Prefetcher() {

@@ -43,10 +43,9 @@ void enter_links(const NameMessage& way, AccessList& list) {
 
 void AccessLogs::read_relatives_of(pid_t guest, const std::string& program) {
   constexpr size_t kMostLogs = 1'024;
-  if (has_records_for(program)) return;
-  if (!records_.empty() || bytes_read_.size() > kMostLogs) bytes_read_.clear();  // What is dropped can be read again.
+  if (has_records()) return;
+  if (bytes_read_.size() > kMostLogs) bytes_read_.clear();
   program_ = program;
-  records_.clear();
   directories_.clear();
   for (const pid_t pid : parent_and_siblings_of(guest))
     if (records_.size() < AccessList::kMostEntries && executable_of(pid) == program) read_log(pid);
@@ -68,11 +67,11 @@ void AccessLogs::read_log(pid_t pid) {
     if (record.find('/') == 1 && record.size() <= 1 + AccessLog::kLongestPath) records_.emplace_back(record);
 }
 
-void AccessLogs::enter_some(WatchedTree& tree, AccessList& list) {
-  constexpr milliseconds kLongestTurn{20};
+void AccessLogs::enter_some(WatchedTree& tree, PrefetchLists& lists) {
+  constexpr milliseconds kLongestTurn{5};
   const auto end = std::chrono::steady_clock::now() + kLongestTurn;
   for (; !records_.empty() && std::chrono::steady_clock::now() < end; records_.pop_front())
-    enter(records_.front(), tree, list);
+    enter(records_.front(), tree, lists.list_of(program_));
 }
 
 // The tree keeps away from file systems that may hang, and keeps its descriptions for the hosts.

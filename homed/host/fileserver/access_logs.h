@@ -4,18 +4,19 @@
 // thread uses this class.
 #pragma once
 
-#include "homed/host/fileserver/access_list.h"
+#include "homed/host/fileserver/prefetch_lists.h"
 #include "homed/host/fileserver/watched_tree.h"
 
 namespace omig::host {
 
 class AccessLogs {
  public:
-  // Reads what is new in the logs of those of the guest's parent and siblings that run its program at home.
+  // Reads what is new in the logs of those of the guest's parent and siblings that run its program at home. It does
+  // nothing while it still has records.
   void read_relatives_of(pid_t guest, const std::string& program);
-  bool has_records_for(const std::string& program) const { return !records_.empty() && program == program_; }
+  bool has_records() const { return !records_.empty(); }
   // Enters only so many of the records that the hosts are not kept waiting.
-  void enter_some(WatchedTree& tree, AccessList& list);
+  void enter_some(WatchedTree& tree, PrefetchLists& lists);
 
  private:
   void read_log(pid_t pid);

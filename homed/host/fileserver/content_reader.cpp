@@ -15,10 +15,7 @@ std::optional<FileDigest> hash_of_version(int fd, const struct stat& status, con
     const std::string text = hashes.hash_of(fd, status);
     return hex_decode(text, hash.data(), hash.size()) ? std::optional(hash) : std::nullopt;
   }
-  const std::string bytes = read_to_end(fd, kMostSmallBytes).value_or("");
-  FileHasher hasher(hashes.method());
-  hasher.add(bytes.data(), bytes.size());
-  return std::ssize(bytes) == status.st_size ? hasher.finish() : std::nullopt;
+  return digest_of_file(fd, hashes.method(), [] {});
 }
 
 }  // namespace

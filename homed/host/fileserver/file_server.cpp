@@ -132,7 +132,7 @@ void FileServer::serve_once(WatchedTree& tree, int signals, bool* resting) {
     const bool has_more = session.stream.unsent_bytes() > 0 || !session.requests.empty();
     waits.push_back({session.stream.fd(), static_cast<short>(has_more ? POLLOUT : POLLIN), 0});
   }
-  poll(waits.data(), waits.size(), *resting ? kRestMs : kLookEveryMs);
+  poll(waits.data(), waits.size(), logs_.has_records() ? 0 : *resting ? kRestMs : kLookEveryMs);
   if (eventfd_t count = 0; waits[0].revents != 0) eventfd_read(wakeup_.get(), &count);
   if (waits[1].revents != 0) tree.note_mounts_changed();
   *resting = waits[2].revents != 0;
@@ -144,6 +144,7 @@ void FileServer::serve_once(WatchedTree& tree, int signals, bool* resting) {
     answer_jobs(tree, session);
     if ((wait++)->revents != 0) serve_session(tree, session);
   }
+  work_ahead(tree);
 }
 
 // Each open of a watched file costs the server several times as much as it costs the program. That is worth it only
@@ -163,8 +164,18 @@ void FileServer::serve_session(WatchedTree& tree, Session& session) {
   if (!session.stream.flush() || (session.requests.has_room() && !session.stream.receive(&requests)))
     session.is_broken = true;
   for (NameMessage& request : requests) session.requests.push(std::move(request));
-  if (session.is_broken || session.requests.empty() || session.stream.unsent_bytes() > 0) return;
-  answer(tree, session, session.requests.pop());
+  if (!session.can_answer()) return;
+  if (const auto request = session.requests.pop_urgent()) answer(tree, session, *request);
+}
+
+// A turn has only one piece of the work that nobody waits for yet, however many hosts ask for such work.
+void FileServer::work_ahead(WatchedTree& tree) {
+  for (size_t tried = 0; tried <= sessions_.size(); ++tried) {
+    const auto session = std::next(sessions_.begin(), static_cast<ssize_t>(turns_ahead_++ % (sessions_.size() + 1)));
+    if (session == sessions_.end() && logs_.has_records()) return logs_.enter_some(tree, lists_);
+    if (session == sessions_.end() || !session->can_answer()) continue;
+    if (const auto request = session->requests.pop_prefetch()) return answer(tree, *session, *request);
+  }
 }
 
 // Signals that come together count as one. The hosts of the others then ask.
@@ -201,12 +212,11 @@ void FileServer::join(WatchedTree& tree, Session& session, const NameRequest& re
 }
 
 // A guest that misses little has no use for the logs, and one that goes on missing has evidently none either.
-void FileServer::learn_from_relatives(WatchedTree& tree, pid_t pid, Member& member, bool has_missed) {
+void FileServer::note_miss(WatchedTree& tree, pid_t pid, Member& member) {
   constexpr u64 kEvery = 4, kMostMisses = 256;
-  if (has_missed) ++member.misses;
-  if (has_missed && member.misses % (member.misses < kMostMisses ? kEvery : kMostMisses) == 0)
-    logs_.read_relatives_of(pid, member.program);
-  if (logs_.has_records_for(member.program)) logs_.enter_some(tree, lists_.list_of(member.program));
+  const u64 misses = ++member.misses;
+  if (misses % (misses < kMostMisses ? kEvery : kMostMisses) == 0) logs_.read_relatives_of(pid, member.program);
+  logs_.enter_some(tree, lists_);
 }
 
 // Returns true if answer_jobs() is going to answer.
@@ -285,7 +295,7 @@ void FileServer::answer(WatchedTree& tree, Session& session, const NameMessage& 
       if (start_job(session, request.id, path, *file, locate)) return;
     }
   }
-  learn_from_relatives(tree, request.pid, member->second, has_missed);
+  if (has_missed) note_miss(tree, request.pid, member->second);
   lists_.pass_on(session.lists_sent, member->second.program, &answer);
   conclude(tree, session, Kind::done, request.id, std::move(answer));
 }

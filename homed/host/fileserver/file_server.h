@@ -59,6 +59,7 @@ class FileServer {
     Clock::time_point used_at = Clock::now();  // This is when it last asked for a member.
     bool is_broken = false;
 
+    bool can_answer() const { return !is_broken && stream.unsent_bytes() == 0; }
     void forget_departed_members();
   };
 
@@ -67,10 +68,11 @@ class FileServer {
   void serve_once(WatchedTree& tree, int signals, bool* resting);
   void review_watches(WatchedTree& tree);
   void serve_session(WatchedTree& tree, Session& session);
+  void work_ahead(WatchedTree& tree);
   void answer_signals(WatchedTree& tree, int signals);
   void answer(WatchedTree& tree, Session& session, const NameMessage& questions);
   void join(WatchedTree& tree, Session& session, const NameRequest& request, const Token& token, NameMessage* answer);
-  void learn_from_relatives(WatchedTree& tree, pid_t pid, Member& member, bool has_missed);
+  void note_miss(WatchedTree& tree, pid_t pid, Member& member);
   bool start_job(Session& session, u64 request, const std::string& path, const NameAttributes& file,
                  std::function<NameMessage()> work);
   void answer_jobs(WatchedTree& tree, Session& session);
@@ -80,10 +82,11 @@ class FileServer {
   const std::string cache_dir_, state_dir_;
   const Fd wakeup_;
   std::thread thread_;
-  // Only that thread uses these four.
+  // Only that thread uses these.
   std::list<Session> sessions_;
   PrefetchLists lists_{cache_dir_};
   AccessLogs logs_;
+  size_t turns_ahead_ = 0;
   u64 opens_reviewed_ = 0;  // The tree had counted so many when there last was a sign of a guest.
 
   std::mutex mutex_;  // Protects the following fields.

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The requests of one session that the file server has yet to answer. A prefetch may be a second's work, and a guest
-// must not wait for all of that. So requests keep their order only within a purpose, and the purposes take turns.
+// must not wait for all of that. So requests keep their order only within a purpose. Those that are no prefetch are
+// urgent, and a prefetch becomes so when its host expedites it.
 #pragma once
 
 #include <algorithm>
@@ -21,22 +22,26 @@ class RequestQueue {
     if (request.empty()) return;
     if (request.back().kind == NameItem::Kind::expedite) expedite(request.back().as<u64>());
     bytes_ += bytes_in(request);
-    const auto purpose = static_cast<size_t>(request.front().as<NameRequest>().value_or(NameRequest()).purpose);
-    queues_.at(purpose < queues_.size() ? purpose : 0).push_back(std::move(request));
+    const auto index = static_cast<size_t>(head_of(request).purpose) - 1;
+    (index < prefetches_.size() ? prefetches_.at(index) : urgent_).push_back(std::move(request));
   }
 
-  // The queue must not be empty.
-  NameMessage pop() {
-    do turn_ = (turn_ + 1) % queues_.size();
-    while (queues_.at(turn_).empty());
-    NameMessage request = std::move(queues_.at(turn_).front());
-    queues_.at(turn_).pop_front();
-    bytes_ -= bytes_in(request);
-    return request;
+  std::optional<NameMessage> pop_urgent() { return pop(urgent_); }
+
+  // The purposes take turns.
+  std::optional<NameMessage> pop_prefetch() {
+    for (size_t tried = 0; tried < prefetches_.size(); ++tried)
+      if (auto request = pop(prefetches_.at(turns_++ % prefetches_.size()))) return request;
+    return std::nullopt;
   }
 
  private:
+  using Queue = std::deque<NameMessage>;
   static constexpr size_t kMostBytes = 2 << 20;
+
+  static NameRequest head_of(const NameMessage& request) {
+    return request.front().as<NameRequest>().value_or(NameRequest());
+  }
 
   static size_t bytes_in(const NameMessage& request) {
     size_t bytes = 0;
@@ -44,15 +49,28 @@ class RequestQueue {
     return bytes;
   }
 
+  std::optional<NameMessage> pop(Queue& queue) {
+    if (queue.empty()) return std::nullopt;
+    NameMessage request = std::move(queue.front());
+    queue.pop_front();
+    bytes_ -= bytes_in(request);
+    return request;
+  }
+
+  // A request for names leaves out the directories that earlier ones describe, so it takes those along.
   void expedite(std::optional<u64> id) {
-    for (std::deque<NameMessage>& queue : queues_) {
-      const auto found = std::ranges::find(queue, id, [](const NameMessage& each) { return each.front().as<u64>(); });
-      if (found != queue.end()) std::rotate(queue.begin(), found, found + 1);
+    for (Queue& queue : prefetches_) {
+      const auto last = std::ranges::find_if(queue, [&](const NameMessage& each) { return head_of(each).id == id; });
+      if (last == queue.end()) continue;
+      const auto first = head_of(*last).purpose == NameRequest::Purpose::prefetch_names ? queue.begin() : last;
+      std::move(first, last + 1, std::back_inserter(urgent_));
+      queue.erase(first, last + 1);
     }
   }
 
-  std::array<std::deque<NameMessage>, 4> queues_;
-  size_t turn_ = 0, bytes_ = 0;
+  Queue urgent_;
+  std::array<Queue, 3> prefetches_;
+  size_t turns_ = 0, bytes_ = 0;
 };
 
 }  // namespace omig::host

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "homed/host/store/file_digest.h"
 
+#include <unistd.h>
+
 #include <algorithm>
 #include <climits>
 
@@ -69,6 +71,17 @@ std::optional<FileDigest> FileHasher::finish() {
       EVP_EncryptFinal_ex(gmac_.get(), tag.data(), &ignored) == 1 &&
       EVP_CIPHER_CTX_ctrl(gmac_.get(), EVP_CTRL_AEAD_GET_TAG, static_cast<int>(tag.size()), tag.data()) == 1;
   return is_made ? std::optional(digest) : std::nullopt;
+}
+
+std::optional<FileDigest> digest_of_file(int fd, const DigestMethod& method, const std::function<void()>& after_chunk) {
+  FileHasher hasher(method);
+  const auto chunk = std::make_unique_for_overwrite<std::array<u8, 120 << 10>>();  // malloc would map a larger one.
+  for (off_t at = 0; const ssize_t got = pread(fd, chunk->data(), chunk->size(), at); at += got) {
+    if (got < 0) return std::nullopt;
+    hasher.add(chunk->data(), static_cast<size_t>(got));
+    after_chunk();
+  }
+  return hasher.finish();
 }
 
 }  // namespace omig::host

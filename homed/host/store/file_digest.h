@@ -7,6 +7,7 @@
 #include <openssl/evp.h>
 
 #include <array>
+#include <functional>
 #include <memory>
 #include <optional>
 #include <span>
@@ -49,5 +50,7 @@ class FileHasher {
   std::unique_ptr<EVP_CIPHER_CTX, decltype(&EVP_CIPHER_CTX_free)> gmac_{nullptr, &EVP_CIPHER_CTX_free};
   bool is_good_ = false;
 };
+
+std::optional<FileDigest> digest_of_file(int fd, const DigestMethod& method, const std::function<void()>& after_chunk);
 
 }  // namespace omig::host

@@ -35,25 +35,7 @@ constexpr milliseconds kSendLimit{20'000};  // for each chunk
 FileMemo<std::string> known_hashes;
 FileMemo<FileId> known_ids;  // What id_in_maps() has found.
 
-std::string hex_of(FileHasher& hasher) {
-  const std::optional<FileDigest> hash = hasher.finish();
-  return hash ? hex_encode(hash->data(), hash->size()) : "";
-}
-
-std::string read_and_hash(int fd, const DigestMethod& method, const std::function<void()>& after_chunk) {
-  FileHasher hasher(method);
-  std::vector<u8> buffer(256 * 1024);
-  off_t at = 0;
-  for (;;) {
-    const ssize_t got = pread(fd, buffer.data(), buffer.size(), at);
-    if (got < 0) return "";
-    if (got == 0) break;
-    hasher.add(buffer.data(), static_cast<size_t>(got));
-    at += got;
-    after_chunk();
-  }
-  return hex_of(hasher);
-}
+std::string hex_of(const std::optional<FileDigest>& hash) { return hash ? hex_encode(hash->data(), hash->size()) : ""; }
 
 // Returns where the hash of a file with this status is kept for later processes, and makes that directory.
 std::string make_hash_path(const std::string& state_dir, const struct stat& st, const DigestMethod& method) {
@@ -69,18 +51,22 @@ std::optional<std::string> known_hash(const struct stat& st, const DigestMethod&
   return hash && DigestMethod::of(*hash) == method ? std::move(hash) : std::nullopt;
 }
 
-// The name comes from another node: it may be a device's, which even opening would wake. `as_nobody`: with the rights
-// of one, for whoever names a file and its hash learns whether it is so.
-Fd open_regular(const std::string& path, bool as_nobody) {
+// Whoever names a file and its hash learns whether it is so. Root therefore looks with the rights of nobody.
+auto with_rights(bool as_nobody, const auto& look) {
   constexpr uid_t kNobody = 65534;
   if (as_nobody) setfsgid(kNobody), setfsuid(kNobody);
-  const Fd named(open(path.c_str(), O_PATH | O_CLOEXEC));
-  struct stat st {};
-  Fd fd;
-  if (named && fstat(named.get(), &st) == 0 && S_ISREG(st.st_mode))
-    fd = Fd(open(fmt::format("/proc/self/fd/{}", named.get()).c_str(), O_RDONLY | O_CLOEXEC));
+  auto result = look();
   if (as_nobody) setfsuid(0), setfsgid(0);
-  return fd;
+  return result;
+}
+
+// The name comes from another node. It may be that of a device, which even opening would wake.
+Fd open_regular(const std::string& path, bool as_nobody) {
+  return with_rights(as_nobody, [&] {
+    const Fd named(open(path.c_str(), O_PATH | O_CLOEXEC));
+    if (struct stat st{}; !named || fstat(named.get(), &st) != 0 || !S_ISREG(st.st_mode)) return Fd();
+    return Fd(open(fmt::format("/proc/self/fd/{}", named.get()).c_str(), O_RDONLY | O_CLOEXEC));
+  });
 }
 
 bool has_name(const MapsLine& line) { return line.inode != 0 && !line.deleted && line.path.starts_with('/'); }
@@ -114,6 +100,14 @@ Fd mappable(Fd sent, u64 bytes) {
 }  // namespace
 
 Fd open_named_file(const std::string& path) { return open_regular(path, geteuid() == 0); }
+
+bool has_named_file(const std::string& path, std::optional<u64> size) {
+  return with_rights(geteuid() == 0, [&] {
+    struct stat st {};
+    return stat(path.c_str(), &st) == 0 && S_ISREG(st.st_mode) && (!size || std::cmp_equal(st.st_size, *size)) &&
+           faccessat(AT_FDCWD, path.c_str(), R_OK, AT_EACCESS) == 0;
+  });
+}
 
 Fd empty_copy(u64 bytes) {
   Fd fd(memfd_create(kCopyName, MFD_CLOEXEC));
@@ -167,7 +161,7 @@ std::string FileCatalogue::stored_hash_of(int fd, const struct stat& st, IfTaken
   // Many programs of one kind leave at the same time: the first reads the libraries, the others wait for it.
   if (out && wait_for_turn(out.get(), while_hashing))
     if (std::string known = read_file(name, 64); known.size() == 64) return known;
-  std::string hash = read_and_hash(fd, method_, while_hashing);
+  std::string hash = hex_of(digest_of_file(fd, method_, while_hashing));
   if (hash.empty() || !out) return hash;
   const bool written = pwrite(out.get(), hash.data(), hash.size(), 0) == static_cast<ssize_t>(hash.size());
   if (!written || rename(making.c_str(), name.c_str()) != 0) unlink(making.c_str());
@@ -307,7 +301,7 @@ Fd FileCatalogue::store(const image::File& file, const std::function<bool(std::s
     if (out && write(out.get(), buffer.data(), here) != static_cast<ssize_t>(here)) out.reset();
     at += here;
   }
-  *digest = at == file.size_bytes ? hex_of(hasher) : "";
+  *digest = at == file.size_bytes ? hex_of(hasher.finish()) : "";
   if (!out || *digest != file.digest_hex || rename(temporary.c_str(), path.c_str()) != 0) {
     unlink(temporary.c_str());
     return Fd();

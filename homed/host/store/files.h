@@ -34,6 +34,8 @@ Fd empty_copy(u64 bytes);
 
 // Opens a file that another node names for reading, if it is a regular one.
 Fd open_named_file(const std::string& path);
+// Returns true if that would succeed, and the file has this size.
+bool has_named_file(const std::string& path, std::optional<u64> size);
 
 // A file as /proc/PID/maps names it. On btrfs, and on some overlay file systems, stat has another device for it.
 FileId id_in_maps(int fd, const struct stat& status);

@@ -22,9 +22,12 @@ class DelegatedReads(Direct):
         self.once("import zlib", "fd = os.open('in', os.O_RDONLY)",
                   "def take(count=100, size=50): return zlib.crc32(b''.join(os.read(fd, size) for _ in range(count)))")
 
-    def test_small_reads_are_seldom_trapped(self) -> None:
+    def skip_unless_cached(self) -> None:
         if self.away.calls_home_for("[os.pread(fd, 1, at) for at in range(100)]") > 50:
             self.skipTest("new files of this file system are not cached")
+
+    def test_small_reads_are_seldom_trapped(self) -> None:
+        self.skip_unless_cached()
         self.assertLess(self.traps_for("take(20000)"), 5000)
         # Each frame of an encoder takes one trap, for its output's offset.
         self.once("os.lseek(fd, 0, os.SEEK_SET)", "out = os.open(f'out{os.getpid()}', os.O_RDWR | os.O_CREAT)")
@@ -33,8 +36,7 @@ class DelegatedReads(Direct):
         self.assertLess(self.traps_for(frames), 3500)
 
     def test_that_holds_for_a_program_that_arrives_with_threads(self) -> None:
-        if self.away.calls_home_for("[os.pread(fd, 1, at) for at in range(100)]") > 50:
-            self.skipTest("new files of this file system are not cached")
+        self.skip_unless_cached()
         self.once("import threading", "threading.Thread(target=threading.Event().wait, daemon=True).start()")
         self.away.move("node3")
         self.assertLess(self.traps_for("take(20000)"), 5000)

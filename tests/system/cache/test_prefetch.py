@@ -43,7 +43,67 @@ class AccessLists(Case):
         self.once(step)
 
 
+class Relatives(Case):
+    """No guest has read these files yet. The tests' own process is the workers' parent."""
+
+    def test_what_the_parent_has_read_is_prefetched(self):
+        paths = SCATTERED[::2]
+        for path in paths:
+            Path(path).read_bytes()
+        self.expect_few_misses(paths)
+
+    def test_so_is_what_a_sibling_at_home_has_read_through_a_link(self):
+        os.symlink("/", "root")
+        paths = [f"{self.root}/root{path}" for path in SCATTERED[1::2]]
+        self.native.run(f"[cat(path) for path in {paths}]")
+        self.expect_few_misses(paths)
+
+    def expect_few_misses(self, paths):
+        step = f"[cat(path) for path in {paths}]"
+        self.assertLess(misses_in(self.away, step), len(paths) * 2 // 3)
+        self.once(step)
+
+    def test_a_file_that_others_cannot_read_is_left_out(self):
+        private, public = "/etc/.pwd.lock", "/etc/shells"
+        if not os.path.exists(private) or os.stat(private).st_mode & 4 or time.time() - os.stat(public).st_ctime < 60:
+            self.skipTest("this system lacks such a pair of old files")
+        self.once("[os.path.exists(f'{n}/name') for n in range(20) if not os.makedirs(str(n), exist_ok=True)]")
+
+        def lists():
+            self.away.run("os.stat('d')")
+            return b"".join(path.read_bytes() for path in Path(os.environ["OMIG_DIR"]).glob("prefetch/" + "?" * 16))
+        until(lambda: public.encode() in lists())
+        self.assertNotIn(private.encode(), lists())
+
+    def test_a_full_log_and_long_paths_change_nothing(self):
+        step = "len({os.stat('/' * n + '.' + '/' * m).st_ino for n in range(1, 700, 3) for m in range(40)})"
+        self.assertEqual(self.native.run(step, "stat('/absent')"), ["1", "ENOENT"])
+        self.once("[os.path.exists(f'{n}/name') for n in range(20) if not os.makedirs(str(n), exist_ok=True)]", step)
+
+
 class NewDirectories(Case):
+    def test_a_file_comes_with_the_links_that_lead_to_it(self):
+        for number in range(20):
+            for step in "abc":
+                Path(f"{step}{number}").mkdir()
+            Path(f"c{number}/file").write_text(str(number))
+            Path(f"b{number}/link").symlink_to(f"../c{number}/file")
+            Path(f"a{number}/link").symlink_to(f"{self.root}/b{number}/link")
+        step = "[cat(f'a{n}/link') for n in range(20)]"
+        self.assertLess(misses_in(self.away, step), 35)
+        self.once(step)
+
+    def test_a_tree_of_which_little_is_read_does_not_travel(self):
+        for number in range(600):
+            Path(f"tree/{number // 20}").mkdir(parents=True, exist_ok=True)
+            Path(f"tree/{number // 20}/{number % 20}").write_bytes(os.urandom(20_000))
+        self.once("len(os.listdir('tree'))", "[len(os.listdir(f'tree/{n}')) for n in range(3)]",
+                  "[stat(f'tree/{n}/{m}') for n in range(30) for m in range(20)]")
+        before = sent_bytes()
+        self.once("[cat(f'tree/{n}/{m}') for n in range(3) for m in range(3)]")
+        self.once("cat('tree/29/0')")
+        self.assertLess(sent_bytes() - before, 2_500_000)
+
     def test_a_small_one_comes_described(self):
         for number in range(20):
             Path(f"package{number}").mkdir()
