@@ -6,6 +6,9 @@
 #include "preload/next_function.h"
 #include "preload/searched_names.h"
 
+// NOLINTNEXTLINE(bugprone-reserved-identifier,readability-identifier-naming): glibc's realpath allocates with this.
+extern "C" [[gnu::weak]] char* __strdup(const char* text);
+
 namespace omig {
 namespace {
 
@@ -19,6 +22,17 @@ long resolve_away(const char* path, char* resolved) {
   for (u64 i = 0; i < end; ++i) resolved[i] = path[i];
   resolved[end] = 0;
   return absent != 0 ? -ENOENT : 1;
+}
+
+// Returns false if glibc has to do it. The buffer is on the stack only away, and not while glibc's own are.
+[[gnu::noinline]] bool answer_away(const char* path, char* resolved, char** answer) {
+  constexpr u64 kPathMax = 4096;
+  char own[kPathMax];  // NOLINT(modernize-avoid-c-arrays): There is no C++ library here.
+  const long found = resolve_away(path, resolved != nullptr ? resolved : own);
+  if (found <= 0 && found != -ENOENT) return false;
+  result(found > 0 ? -EINVAL : found);  // glibc leaves the error of its last readlink.
+  *answer = found < 0 ? nullptr : resolved != nullptr ? resolved : __strdup(own);
+  return true;
 }
 
 }  // namespace
@@ -35,15 +49,10 @@ void find_realpath() {
 
 extern "C" [[gnu::visibility("default")]] char* realpath(const char* path, char* resolved) {
   if (next_realpath == nullptr) find_realpath();
-  if (is_glibc_next && resolved != nullptr && guest_page != nullptr && guest_page->resolves_paths != 0 &&
-      guest_page->anchor_magic == 0) {
-    const long found = resolve_away(path, resolved);
-    if (found > 0 || found == -ENOENT) {
-      result(found > 0 ? -EINVAL : found);  // glibc leaves the error of its last readlink.
-      return found > 0 ? resolved : nullptr;
-    }
-  }
-  return next_realpath(path, resolved);
+  const bool may_ask_host =
+      is_glibc_next && guest_page != nullptr && guest_page->resolves_paths != 0 && guest_page->anchor_magic == 0;
+  char* answer = nullptr;
+  return may_ask_host && answer_away(path, resolved, &answer) ? answer : next_realpath(path, resolved);
 }
 
 }  // namespace omig

@@ -46,6 +46,8 @@ int LLVMFuzzerTestOneInput(const u8* data, size_t bytes) {
   const bool is_atomic = found->kind == Instruction::Kind::atomic;
   if (is_string || is_atomic) CLAIM(std::has_single_bit(found->bytes) && found->bytes <= sizeof(u64));
   if (is_atomic) CLAIM(found->operands.size() == 2 * found->bytes);
+  std::vector<u8> operand(found->bytes);
+  if (host::emulate(*found, regs, operand)) CLAIM(found->bytes == sizeof(u32) || found->bytes == sizeof(u64));
   if (!is_string) check_relocation(*found, regs);
   return 0;
 }

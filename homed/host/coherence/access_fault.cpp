@@ -175,11 +175,12 @@ class RemoteAccess {
 
   // Of the instructions that store, only those of the x87 change more than general registers.
   bool execute(Operand* operand) {
-    std::optional<user_regs_struct> after;
-    run_on_tracer(*thread_, [&] {
-      if (instruction_->uses_x87) ptrace(PTRACE_GETFPREGS, thread_->tid, 0, &x87_before_.emplace());
-      after = execute_on_copy(*thread_, *instruction_, regs_, *operand);
-    });
+    std::optional<user_regs_struct> after = emulate(*instruction_, regs_, *operand);
+    if (!after)
+      run_on_tracer(*thread_, [&] {
+        if (instruction_->uses_x87) ptrace(PTRACE_GETFPREGS, thread_->tid, 0, &x87_before_.emplace());
+        after = execute_on_copy(*thread_, *instruction_, regs_, *operand);
+      });
     if (after) after_ = *after;
     return after.has_value();
   }

@@ -53,7 +53,7 @@ class GuestCache {
     }
     return {};
   }
-  // Has the file server look at the process, which also completes the table. Returns what the server has said.
+  // Has the file server look at the process, which also completes the table.
   void join(NameRequest::Join mode) {
     const u64 version = descriptors.version();
     drain();

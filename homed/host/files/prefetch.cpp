@@ -125,6 +125,7 @@ void Prefetcher::note_use(const Walk& walk, Need need) {
   constexpr size_t kMostUnreported = 16;
   if (need == Need::content && walk.node)
     budget_bytes_ = std::min<i64>(budget_bytes_ + earned_by_opening(*walk.node), 2 * kMostFetchBytes);
+  has_checked_output_directory_ |= need == Need::attributes && walk.node && walk.node == output_directory_.lock();
   scans_.keep_listing();
   if (!program_) return;
   for (const NodePtr& node : walk.detours) note(Kind::look_up, *node);
@@ -165,6 +166,7 @@ u64 Prefetcher::request_for(const Walk& miss) {
 // Who looks into a new directory will look at more of it, which is cheap if it is small.
 u64 Prefetcher::ask_with(Lock& lock, const Walk& miss, NameMessage questions, u64 news) {
   constexpr u32 kSmallDirectory = 64;
+  if (miss.node && miss.node->is_touched && miss.node->path == miss.question.path) output_directory_ = miss.node;
   std::optional<Position> position = position_of(miss);
   const std::string directory = directory_of(miss.question.path);
   if (!position && miss.node) {
@@ -273,6 +275,16 @@ size_t Prefetcher::fetch(Lock& lock, const std::vector<NodePtr>& files) {
   }
   send();
   return taken;
+}
+
+// Programs make sure of a directory before each output, and each output changes its status.
+void Prefetcher::on_creation() {
+  if (cache_ == nullptr) return;
+  const Lock lock = cache_->lock();
+  if (const NodePtr directory = output_directory_.lock();
+      std::exchange(has_checked_output_directory_, false) && directory)
+    directory->request =
+        cache_->ask({.pid = pid_.value}, {NameItem::of(Kind::look_up, directory->path, directory->depth())});
 }
 
 void Prefetcher::on_missing_file(Lock& lock, const NameNode& file) {

@@ -38,6 +38,8 @@ class Prefetcher {
   u64 ask_with(Lock& lock, const Walk& miss, NameMessage questions, u64 news);
   // The guest has just asked for the start or the hash of this file.
   void on_missing_file(Lock& lock, const NameNode& file);
+  // The guest may just have created a file. This method locks the cache itself.
+  void on_creation();
 
  private:
   struct Position {
@@ -66,6 +68,8 @@ class Prefetcher {
   const std::string store_;
   std::shared_ptr<NameCache::Program> program_;
   std::vector<NameRef> hints_;
+  NameRef output_directory_;                   // The guest has missed its status because an entry had changed.
+  bool has_checked_output_directory_ = false;  // It has asked for that status since it last created a file.
   Scans scans_;
   u64 window_ = kLeastWindow;           // The next miss in the list looks at so many entries.
   i64 budget_bytes_ = kMostFetchBytes;  // It may prefetch so much more.

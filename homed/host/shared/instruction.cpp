@@ -12,6 +12,31 @@ namespace {
 
 constexpr u64 kByteBits = 8;
 
+GeneralRegister enclosing_register(ZydisRegister name) {
+  using R = user_regs_struct;
+  constexpr std::array kByNumber{&R::rax, &R::rcx, &R::rdx, &R::rbx, &R::rsp, &R::rbp, &R::rsi, &R::rdi,
+                                 &R::r8,  &R::r9,  &R::r10, &R::r11, &R::r12, &R::r13, &R::r14, &R::r15};
+  const ZydisRegister whole = ZydisRegisterGetLargestEnclosing(ZYDIS_MACHINE_MODE_LONG_64, name);
+  return kByNumber.at(static_cast<size_t>(ZydisRegisterGetId(whole)));
+}
+
+// The host runs on the guest's processor, which thus decides on the flags and on the upper half of rax.
+template <typename Word>
+void compare_and_exchange_copy(std::span<const u8> replacement, std::span<u8> operand, user_regs_struct* regs) {
+  constexpr u64 kArithmeticFlags = 0x8d5;
+  Word word = 0, source = 0;
+  std::memcpy(&word, operand.data(), sizeof word);
+  std::memcpy(&source, replacement.data(), sizeof source);
+  u64 flags = 0;
+  // The push must not touch the red zone.
+  asm("cmpxchg %3, %1; lea -128(%%rsp), %%rsp; pushfq; pop %2; lea 128(%%rsp), %%rsp"
+      : "+a"(regs->rax), "+m"(word), "=r"(flags)
+      : "r"(source)
+      : "cc");
+  std::memcpy(operand.data(), &word, sizeof word);
+  regs->eflags = (regs->eflags & ~kArithmeticFlags) | (flags & kArithmeticFlags);
+}
+
 class Decoded {
  public:
   explicit Decoded(const user_regs_struct& regs) : regs_(regs) {}
@@ -36,6 +61,9 @@ class Decoded {
     Instruction instruction{
         .length = decoded_.length, .address = address_of(memory->mem), .bytes = memory->size / kByteBits};
     instruction.uses_x87 = decoded_.opcode_map == ZYDIS_OPCODE_MAP_DEFAULT && (decoded_.opcode & ~7) == kX87Opcodes;
+    constexpr u8 kMovToRegister = 0x8b;
+    if (decoded_.mnemonic == ZYDIS_MNEMONIC_MOV && decoded_.opcode == kMovToRegister)
+      instruction.loaded_register = enclosing_register(operands_[0].reg.value);
     classify(*memory, &instruction);
     relocate(&instruction);
     return instruction;
@@ -47,11 +75,7 @@ class Decoded {
   u64 value_of(ZydisRegister name) const {
     if (name == ZYDIS_REGISTER_NONE) return 0;
     if (name == ZYDIS_REGISTER_RIP) return regs_.rip + decoded_.length;
-    const user_regs_struct& r = regs_;
-    const std::array<u64, 16> by_number{r.rax, r.rcx, r.rdx, r.rbx, r.rsp, r.rbp, r.rsi, r.rdi,
-                                        r.r8,  r.r9,  r.r10, r.r11, r.r12, r.r13, r.r14, r.r15};
-    const ZydisRegister whole = ZydisRegisterGetLargestEnclosing(ZYDIS_MACHINE_MODE_LONG_64, name);
-    const u64 value = by_number.at(static_cast<size_t>(ZydisRegisterGetId(whole)));
+    const u64 value = regs_.*enclosing_register(name);
     return name >= ZYDIS_REGISTER_AH && name <= ZYDIS_REGISTER_BH ? value >> kByteBits : value;
   }
 
@@ -162,6 +186,24 @@ std::optional<Instruction> decode_instruction(std::span<const u8> code, const us
   Decoded decoded(regs);
   std::optional<Instruction> instruction = decoded.decode(code) ? decoded.describe() : std::nullopt;
   return instruction && instruction->relocated.size() <= kLongestInstruction ? instruction : std::nullopt;
+}
+
+std::optional<user_regs_struct> emulate(const Instruction& instruction, user_regs_struct regs, std::span<u8> operand) {
+  constexpr u64 kAlignmentCheck = 1 << 18;
+  if (operand.size() < sizeof(u32) || (regs.eflags & kAlignmentCheck) != 0) return std::nullopt;
+  if (instruction.loaded_register != nullptr) {
+    u64 value = 0;
+    std::memcpy(&value, operand.data(), operand.size());
+    regs.*instruction.loaded_register = value;
+  } else if (instruction.operation != wire::Access::compare_exchange) {
+    return std::nullopt;
+  } else if (operand.size() == sizeof(u32)) {
+    compare_and_exchange_copy<u32>(instruction.operands, operand, &regs);
+  } else {
+    compare_and_exchange_copy<u64>(instruction.operands, operand, &regs);
+  }
+  regs.rip += instruction.length;
+  return regs;
 }
 
 }  // namespace omig::host

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // What an x86-64 instruction does to its operand in memory. Everything else that it does is left to the processor,
-// which executes it on a copy of that operand (trampoline.h).
+// which executes it on a copy of that operand (trampoline.h), except for the two instructions of semaphores.
 #pragma once
 
 #include <sys/user.h>
@@ -15,6 +15,8 @@ namespace omig::host {
 
 inline constexpr size_t kLongestInstruction = 15;
 inline constexpr size_t kWidestOperand = 64;
+
+using GeneralRegister = decltype(&user_regs_struct::rax);
 
 struct Instruction {
   enum class Kind {
@@ -34,6 +36,7 @@ struct Instruction {
   u64 bytes = 0;    // For a string instruction this is the size of an element.
   bool repeats = false;
   bool uses_x87 = false;
+  GeneralRegister loaded_register = nullptr;  // A plain mov loads into this.
   wire::Access operation = wire::Access::load;
   std::vector<u8> operands;
   // This is the same instruction with an address relative to rip, which is to be filled in at `displacement_at`.
@@ -48,5 +51,9 @@ struct Instruction {
 
 // Returns nothing for an instruction that cannot be executed on a copy of its operand.
 std::optional<Instruction> decode_instruction(std::span<const u8> code, const user_regs_struct& regs);
+
+// Returns the registers behind a mov or cmpxchg of 4 or 8 bytes that finds `operand` in memory, and leaves there what
+// it stores. Returns nothing for any other instruction.
+std::optional<user_regs_struct> emulate(const Instruction& instruction, user_regs_struct regs, std::span<u8> operand);
 
 }  // namespace omig::host

@@ -81,9 +81,9 @@ bool can_map_from(const std::string& store) {
   return statvfs(store.c_str(), &system) == 0 && (system.f_flag & ST_NOEXEC) == 0;
 }
 
-Fd open_own_file(const std::string& path, std::optional<u64> size) {
+Fd open_own_file(const std::string& path, u64 size) {
   Fd file = open_named_file(path);
-  return file && (!size || static_cast<u64>(lseek(file.get(), 0, SEEK_END)) == size) ? std::move(file) : Fd();
+  return file && static_cast<u64>(lseek(file.get(), 0, SEEK_END)) == size ? std::move(file) : Fd();
 }
 
 Fd open_stored_content(const std::string& store, const struct stat& version) {

@@ -25,7 +25,7 @@ void note_use(int stored);
 
 bool can_map_from(const std::string& store);
 // Opens this node's own file under one of home's paths, if it has that size.
-Fd open_own_file(const std::string& path, std::optional<u64> size);
+Fd open_own_file(const std::string& path, u64 size);
 // Returns a descriptor for reading, or none if the store lacks this version.
 Fd open_stored_content(const std::string& store, const struct stat& version);
 // Lets this node's file of that path stand for the version, if it has that digest and is safe to map. Returns it open.

@@ -294,6 +294,7 @@ void after_open(Request& request, HomeFd fd) {
     file->offset = 0;
   }
   file->is_created = (opening.flags & (O_CREAT | O_EXCL)) == (O_CREAT | O_EXCL);
+  if ((opening.flags & O_CREAT) != 0) request.guest().cache.prefetcher.on_creation();
   if (file->is_writable()) file->late = LateError::of(opening.path);
   request.at_home->has_opened(fd, file, (opening.flags & O_CLOEXEC) != 0);
 }

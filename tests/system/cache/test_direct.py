@@ -128,6 +128,9 @@ class RealPaths(Direct):
     REAL = """
 libc = ctypes.CDLL(None, use_errno=True)
 libc.realpath.restype = ctypes.c_char_p
+def allocated(path):
+    ctypes.set_errno(0)
+    return libc.realpath(path and path.encode(), None), ctypes.get_errno()
 def real(path):
     buffer = ctypes.create_string_buffer(4096)
     ctypes.set_errno(0)
@@ -137,7 +140,8 @@ def real(path):
     def test_a_path_takes_one_trap(self):
         self.once(self.REAL)
         for name in ("f", "absent"):
-            self.assertLess(self.traps_for(f"for _ in range(200): real('{self.root}/d/e/../{name}')"), 300)
+            for call in ("real", "allocated"):
+                self.assertLess(self.traps_for(f"for _ in range(200): {call}('{self.root}/d/e/../{name}')"), 300)
 
     def test_results_buffers_and_errors_are_native(self):
         links = {"up": "..", "far": self.root / "d/e", "dangling": "absent/x", "loop": "loop", "file": "f", "top": "/"}
@@ -146,7 +150,8 @@ def real(path):
         names = [*links, "", ".", "..", "d", "e", "f", "absent", "x" * 300]
         paths = [f"{self.root}/d/{first}/{second}{end}" for first in names for second in names for end in ("", "/.")]
         self.once(self.REAL)
-        self.same(*(f"real({path!r})" for path in [*paths, None, "", "/", "//", "/..", "/absent", "d/f", "/proc/1"]))
+        others = [None, "", "/", "//", "/..", "/absent", "d/f", "/proc/1"]
+        self.same(*(f"real({path!r}), allocated({path!r})" for path in paths + others))
         Path("d/e").rename("d/absent")
         self.once(*(f"real({path!r})" for path in paths))
 

@@ -144,6 +144,12 @@ class RepeatedCalls(PatternCase):
         os.rmdir("d/e")
         self.assertEqual(self.away.run("os.mkdir('d/e')"), ["None"])
 
+    def test_a_directory_is_made_sure_of_before_each_output(self):
+        self.once("def put(n):\n os.makedirs('d/e', exist_ok=True)\n"
+                  " with open(f'd/e/{name}{n}', 'w') as f: f.write('x')")
+        self.assertLess(waits_in(self.away, "[put(n) for n in range(200)]", reason="a name"), 150)
+        self.assertEqual(self.away.run("put('last'), stat('d/e')"), self.native.run("None, stat('d/e')"))
+
     def test_the_load_is_asked_for_between_reads_of_an_output(self):
         """OpenMP's dynamic teams do that."""
         self.once("os.write(out, bytes(range(200))), os.lseek(out, 0, 0)")

@@ -45,6 +45,7 @@ class AccessLists(Case):
 
 class Relatives(Case):
     """No guest has read these files yet. The tests' own process is the workers' parent."""
+    MISS = "[(os.makedirs(str(n), exist_ok=True), os.path.exists(f'{n}/name')) for n in range(20)]"
 
     def test_what_the_parent_has_read_is_prefetched(self):
         paths = SCATTERED[::2]
@@ -65,9 +66,11 @@ class Relatives(Case):
 
     def test_a_file_that_others_cannot_read_is_left_out(self):
         private, public = "/etc/.pwd.lock", "/etc/shells"
-        if not os.path.exists(private) or os.stat(private).st_mode & 4 or time.time() - os.stat(public).st_ctime < 60:
+        # These very calls put the two names into this process' log.
+        found = [os.stat(path) for path in (private, public) if os.path.exists(path)]
+        if [each.st_mode & 4 for each in found if time.time() - each.st_ctime > 61] != [0, 4]:
             self.skipTest("this system lacks such a pair of old files")
-        self.once("[os.path.exists(f'{n}/name') for n in range(20) if not os.makedirs(str(n), exist_ok=True)]")
+        self.once(self.MISS)
 
         def lists():
             self.away.run("os.stat('d')")
@@ -78,7 +81,7 @@ class Relatives(Case):
     def test_a_full_log_and_long_paths_change_nothing(self):
         step = "len({os.stat('/' * n + '.' + '/' * m).st_ino for n in range(1, 700, 3) for m in range(40)})"
         self.assertEqual(self.native.run(step, "stat('/absent')"), ["1", "ENOENT"])
-        self.once("[os.path.exists(f'{n}/name') for n in range(20) if not os.makedirs(str(n), exist_ok=True)]", step)
+        self.once(self.MISS, step)
 
 
 class NewDirectories(Case):

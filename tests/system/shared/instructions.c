@@ -27,6 +27,9 @@ struct State {
   X(exchange, 1, "xchgq %%rax, (%%rdi); xchgb %%bh, 9(%%rdi); xchgl %%ecx, 12(%%rdi)")                                 \
   X(swap_fails, 1, "lock cmpxchgl %%ebx, (%%rdi)")                                                                     \
   X(swap_succeeds, 1, "movq (%%rdi), %%rax; lock cmpxchgq %%rcx, (%%rdi)")                                             \
+  X(swap_of_half, 1, "movl (%%rdi), %%eax; bts $40, %%rax; lock cmpxchgl %%ecx, (%%rdi)")                              \
+  X(swap_repeated, 1, "lock cmpxchgq %%rax, (%%rdi); setz %%dl; seto %%dh; lock cmpxchgq %%rbx, (%%rdi)")              \
+  X(load_of_parts, 1, "movl 4(%%rdi), %%ebx; movw (%%rdi), %%cx; movl 8(%%rdi), %%r12d; mov %%r12, %%rdx")             \
   X(swap_wide, 1, "lock cmpxchg16b (%%rdi); lock cmpxchg16b (%%rdi); lock cmpxchg8b 16(%%rdi)")                        \
   X(other_updates, 1, "lock btsl $9, (%%rdi); shlq $1, 8(%%rdi); stc; lock adcl %%eax, 4(%%rdi); lock negq 16(%%rdi)") \
   X(sse, 1,                                                                                                            \
