@@ -41,8 +41,7 @@ class PassingLoad {
   }
 
   // Returns the load of a new process' parent, and of its siblings whose programs mostly wait. If its own does so
-  // too, the history cannot tell workers from helpers.
-  // `serving` is the load of serving the processes that are away.
+  // too, the history cannot tell workers from helpers. `serving` is the load of serving the processes that are away.
   double around(const Process& p, double serving = 0) const {
     if (p.age_ms >= kStarting_ms || usually_waits(p)) return 0;
     const auto found = by_parent_.find(p.parent_pid);

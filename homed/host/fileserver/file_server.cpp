@@ -158,7 +158,7 @@ void FileServer::review_watches(WatchedTree& tree) {
   tree.set_drops_used(std::ranges::all_of(sessions_, [](const Session& each) { return each.members.empty(); }));
 }
 
-// A session gets one answer in each turn, so that a stream to one host does not hold up the others.
+// A session gets one urgent answer in each turn, so that a stream to one host does not hold up the others.
 void FileServer::serve_session(WatchedTree& tree, Session& session) {
   std::vector<NameMessage> requests;
   if (!session.stream.flush() || (session.requests.has_room() && !session.stream.receive(&requests)))
@@ -168,13 +168,19 @@ void FileServer::serve_session(WatchedTree& tree, Session& session) {
   if (const auto request = session.requests.pop_urgent()) answer(tree, session, *request);
 }
 
-// A turn has only one piece of the work that nobody waits for yet, however many hosts ask for such work.
+// Nobody waits for this work yet, so a turn has little of it. But each host must hear something every few turns, or it
+// would take the server to be hung.
 void FileServer::work_ahead(WatchedTree& tree) {
-  for (size_t tried = 0; tried <= sessions_.size(); ++tried) {
-    const auto session = std::next(sessions_.begin(), static_cast<ssize_t>(turns_ahead_++ % (sessions_.size() + 1)));
-    if (session == sessions_.end() && logs_.has_records()) return logs_.enter_some(tree, lists_);
-    if (session == sessions_.end() || !session->can_answer()) continue;
-    if (const auto request = session->requests.pop_prefetch()) return answer(tree, *session, *request);
+  constexpr size_t kTurnsForAll = 4;
+  if (turns_++ % kTurnsForAll == 0) logs_.enter_some(tree, lists_);
+  for (size_t tried = 0, answered = 0; tried < sessions_.size() && answered * kTurnsForAll < sessions_.size();
+       ++tried) {
+    sessions_.splice(sessions_.end(), sessions_, sessions_.begin());
+    Session& session = sessions_.back();
+    const std::optional<NameMessage> request = session.can_answer() ? session.requests.pop_prefetch() : std::nullopt;
+    if (!request) continue;
+    answer(tree, session, *request);
+    ++answered;
   }
 }
 
@@ -215,7 +221,8 @@ void FileServer::join(WatchedTree& tree, Session& session, const NameRequest& re
 void FileServer::note_miss(WatchedTree& tree, pid_t pid, Member& member) {
   constexpr u64 kEvery = 4, kMostMisses = 256;
   const u64 misses = ++member.misses;
-  if (misses % (misses < kMostMisses ? kEvery : kMostMisses) == 0) logs_.read_relatives_of(pid, member.program);
+  if (misses % (misses < kMostMisses ? kEvery : kMostMisses) != 0) return;
+  logs_.read_relatives_of(pid, member.program);
   logs_.enter_some(tree, lists_);
 }
 

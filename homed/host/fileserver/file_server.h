@@ -86,7 +86,7 @@ class FileServer {
   std::list<Session> sessions_;
   PrefetchLists lists_{cache_dir_};
   AccessLogs logs_;
-  size_t turns_ahead_ = 0;
+  size_t turns_ = 0;
   u64 opens_reviewed_ = 0;  // The tree had counted so many when there last was a sign of a guest.
 
   std::mutex mutex_;  // Protects the following fields.
