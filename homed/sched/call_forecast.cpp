@@ -14,11 +14,11 @@ namespace {
 // Deputies preempt whatever runs. That must not keep a computing process on the home that they make busy.
 double waits_of_client(const Daemon& d, const Process& p) {
   const double cpu = std::max(p.cpu_per_s, cluster::kLeastCpu_per_s);
-  double waits = p.threads == 1 ? p.preemptions.per_cpu_s() : 0;
-  if (waits == 0) return 0;
+  double preemptions = p.threads == 1 ? p.preemptions.per_cpu_s() : 0;
+  if (preemptions == 0) return 0;
   for (const auto& [pid, other] : d.processes.all())
-    if (other.where == Where::away) waits -= other.calls_per_s / cpu;
-  return waits;
+    if (other.where == Where::away) preemptions -= other.calls_per_s / cpu;
+  return cluster::kWaitsPerSleep * preemptions;
 }
 
 double counted_waits(const Process& p, const cluster::Program* known, const cluster::Calls& seen,
