@@ -28,7 +28,7 @@ bool read_process_memory(pid_t pid, u64 address, void* data, size_t bytes) {
 
 u64 descendants_rss_bytes(pid_t pid) {
   u64 sum = 0;
-  for (const pid_t child : parse_pids(read_file(task_file(pid, pid, "children"))))
+  for (const pid_t child : list_children(pid, pid))
     if (const auto stat = read_stat(child)) sum += stat->rss_bytes + descendants_rss_bytes(child);
   return sum;
 }

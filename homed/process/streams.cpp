@@ -39,7 +39,7 @@ bool shares_pipe_with_sibling(pid_t pid, pid_t parent, const char* own_end, cons
   constexpr std::ptrdiff_t kMostDistance = 2;
   const std::string pipe = pipe_behind(proc_file(pid, own_end));
   if (pipe.empty()) return false;
-  const std::vector<pid_t> siblings = parse_pids(read_file(task_file(parent, parent, "children")));
+  const std::vector<pid_t> siblings = list_children(parent, parent);
   const std::ptrdiff_t own = std::ranges::find(siblings, pid) - siblings.begin();
   return std::any_of(siblings.begin() + std::max<std::ptrdiff_t>(own - kMostDistance, 0),
                      siblings.begin() + std::min(own + kMostDistance + 1, std::ssize(siblings)),

@@ -51,7 +51,7 @@ awaitable<void> ChildWatch::poll_parents() {
     co_await net::pause(timer, kPeriod + took);  // A parent may have thousands of children.
     const i64 began_ms = now_ms();
     for (const auto& [parent, until_ms] : polled_until_ms_)
-      for (const pid_t child : parse_pids(read_file(task_file(parent, parent, "children")))) consider(child);
+      for (const pid_t child : list_children(parent, parent)) consider(child);
     took = milliseconds(now_ms() - began_ms);
     std::erase_if(polled_until_ms_, [&](const auto& each) { return each.second < began_ms; });
   }

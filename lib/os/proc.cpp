@@ -235,6 +235,10 @@ std::vector<pid_t> list_tids(pid_t pid) {
   return stat(directory.c_str(), &status) == 0 && status.st_nlink == 3 ? std::vector{pid} : list_numbers(directory);
 }
 
+std::vector<pid_t> list_children(pid_t pid, pid_t tid) {
+  return parse_pids(read_file(task_file(pid, tid, "children")));
+}
+
 // A line is the name, tabs, a colon, a blank and the value.
 std::string_view cpuinfo_field(std::string_view cpuinfo, std::string_view name) {
   while (!cpuinfo.empty()) {

@@ -108,6 +108,8 @@ std::optional<MappingLine> parse_mapping_line(std::string_view line);
 std::vector<pid_t> list_numbers(const std::string& directory);
 std::vector<pid_t> list_pids();
 std::vector<pid_t> list_tids(pid_t pid);
+// Each child belongs to one thread of its parent.
+std::vector<pid_t> list_children(pid_t pid, pid_t tid);
 
 // --- cpuinfo
 

@@ -113,6 +113,24 @@ TEST_F(NamesTest, TheServerResolvesLinksAsTheKernelDoes) {
     EXPECT_FALSE(server.resolve(directory / name, &answer)) << name;
 }
 
+TEST_F(NamesTest, ALongDetourBehindALinkGetsAShortAnswer) {
+  WatchedTree server;
+  std::filesystem::create_symlink(".", directory / "link");
+  ASSERT_EQ(look_up(server, directory / "."), 0);
+  std::string path = directory / "link";
+  while (path.size() < 4'000) path += "/.";
+  NameMessage answer;
+  EXPECT_FALSE(server.resolve(path, &answer));
+  EXPECT_LE(answer.size(), 64U);
+}
+
+TEST_F(NamesTest, AFileThatHasGrownGetsNoDigest) {
+  std::ofstream(directory / "file") << "abc";
+  const Fd file = open_quietly(directory / "file");
+  EXPECT_TRUE(digest_of_file(file.get(), 3, {}, [] {}));
+  EXPECT_FALSE(digest_of_file(file.get(), 2, {}, [] {}));
+}
+
 TEST_F(NamesTest, LeavesProcAndDevicesToHome) {
   WatchedTree server;
   EXPECT_EQ(look_up(server, "/proc/self/status"), -1);

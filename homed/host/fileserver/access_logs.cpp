@@ -17,7 +17,7 @@ std::vector<pid_t> parent_and_siblings_of(pid_t pid) {
   std::vector<pid_t> relatives{stat->ppid}, threads = list_tids(stat->ppid);
   threads.resize(std::min(threads.size(), kMostExamined));
   for (const pid_t tid : threads)
-    for (const pid_t child : parse_pids(read_file(task_file(stat->ppid, tid, "children"))))
+    for (const pid_t child : list_children(stat->ppid, tid))
       if (child != pid && relatives.size() < kMostExamined) relatives.push_back(child);
   return relatives;
 }
@@ -70,23 +70,28 @@ void AccessLogs::read_log(pid_t pid) {
 void AccessLogs::enter_some(WatchedTree& tree, PrefetchLists& lists) {
   constexpr milliseconds kLongestTurn{5};
   const auto end = std::chrono::steady_clock::now() + kLongestTurn;
-  for (; !records_.empty() && std::chrono::steady_clock::now() < end; records_.pop_front())
-    enter(records_.front(), tree, lists.list_of(program_));
+  if (!has_records()) return;
+  for (AccessList& list = lists.list_of(program_); has_records() && std::chrono::steady_clock::now() < end;
+       records_.pop_front())
+    enter(records_.front(), tree, list);
 }
 
-// The tree keeps away from file systems that may hang, and keeps its descriptions for the hosts.
+// The tree keeps its descriptions for the hosts. A link tells its target's name, so it is entered only with that.
 void AccessLogs::enter(const std::string& record, WatchedTree& tree, AccessList& list) {
   const std::string path = record.substr(1);
   if (list.find(use_of_file(record), path) || list.find(NameItem::Kind::list, path)) return;
+  constexpr auto kReach = WatchedTree::Reach::known_servers;
+  const auto [known, is_new] = directories_.try_emplace(directory_of(path));
+  Directory& directory = known->second;
+  if (is_new && tree.resolve(known->first, &directory.way, kReach)) directory.real_path = directory.way.back().path;
   NameMessage way;
-  const auto [directory, is_new] = directories_.try_emplace(directory_of(path));
-  if (is_new && tree.resolve(directory->first, &way)) directory->second = way.back().path;
   const bool is_found =
-      !directory->second.empty() && tree.resolve(directory->second + path.substr(path.rfind('/')), &way);
-  enter_links(way, list);
+      !directory.real_path.empty() && tree.resolve(directory.real_path + path.substr(path.rfind('/')), &way, kReach);
   const std::optional<NameAttributes> found = is_found ? way.back().as<NameAttributes>() : std::nullopt;
-  if (found && may_be_foreseen(found->status))
-    list.add(S_ISDIR(found->status.stx_mode) ? NameItem::Kind::list : use_of_file(record), way.back().path);
+  if (!found || !may_be_foreseen(found->status)) return;
+  enter_links(std::exchange(directory.way, {}), list);
+  enter_links(way, list);
+  list.add(S_ISDIR(found->status.stx_mode) ? NameItem::Kind::list : use_of_file(record), way.back().path);
 }
 
 }  // namespace omig::host

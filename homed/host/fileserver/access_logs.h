@@ -19,13 +19,18 @@ class AccessLogs {
   void enter_some(WatchedTree& tree, PrefetchLists& lists);
 
  private:
+  struct Directory {
+    std::string real_path;
+    NameMessage way;  // Its links have yet to be entered.
+  };
+
   void read_log(pid_t pid);
   void enter(const std::string& record, WatchedTree& tree, AccessList& list);
 
   std::map<std::pair<pid_t, u64>, u64> bytes_read_;  // The keys are a process and the address of its log.
   std::string program_;
-  std::deque<std::string> records_;                 // These are from that program, and have yet to be entered.
-  std::map<std::string, std::string> directories_;  // The values are the canonical paths.
+  std::deque<std::string> records_;  // These are from that program, and have yet to be entered.
+  std::map<std::string, Directory> directories_;
 };
 
 }  // namespace omig::host

@@ -15,7 +15,7 @@ std::optional<FileDigest> hash_of_version(int fd, const struct stat& status, con
     const std::string text = hashes.hash_of(fd, status);
     return hex_decode(text, hash.data(), hash.size()) ? std::optional(hash) : std::nullopt;
   }
-  return digest_of_file(fd, hashes.method(), [] {});
+  return digest_of_file(fd, status.st_size, hashes.method(), [] {});
 }
 
 }  // namespace

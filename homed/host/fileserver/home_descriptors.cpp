@@ -41,7 +41,7 @@ bool is_sole_user(pid_t pid, i32 fd, const std::string& target) {
     const bool holds = at == pid || has_it(at);
     if (at != pid && holds && !waits_for_children(at)) return false;
     for (const pid_t tid : list_tids(at))
-      for (const pid_t child : parse_pids(read_file(task_file(at, tid, "children"))))
+      for (const pid_t child : list_children(at, tid))
         if (child != below && has_it(child)) return false;
     if (!holds) break;
   }

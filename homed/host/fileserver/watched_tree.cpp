@@ -81,6 +81,12 @@ std::string WatchedTree::path_in_mfs(const std::string& path) const {
   return "";
 }
 
+// A server that no guest has asked for may be down. An automount point may lead to one.
+bool WatchedTree::is_mount_of_server(const std::string& path) const {
+  const auto mount = mount_points_.find(path);
+  return mount != mount_points_.end() && (is_shared(mount->second) || mount->second == FileSystem::mounts);
+}
+
 // A mount of another type is not even looked at, because its server may not answer.
 FileSystem WatchedTree::system_of(const std::string& path) const {
   constexpr unsigned long kNoSymlinkFollowing = 0x2000;  // ST_NOSYMFOLLOW
@@ -183,19 +189,23 @@ void WatchedTree::look_up(std::string_view path, u32 known, NameMessage* answer)
   }
 }
 
-bool WatchedTree::resolve(std::string path, NameMessage* answer) {
-  constexpr int kMostLinks = 8;
+// The path may come from a visited node, which must not be able to order a huge answer.
+bool WatchedTree::resolve(std::string path, NameMessage* answer, Reach reach) {
+  constexpr int kMostLinks = 8, kMostDescribed = 64;
   if (!path.starts_with('/') || path.find('\0') != std::string::npos) return false;
   const auto is_directory = [&](const std::string& each) {
     const auto entry = entries_.find(each);
     return entry != entries_.end() && entry->second.is_directory();
   };
   std::string at = "/";
-  int links = 0;
+  int links = 0, described = 0;
   for (std::string_view rest = path; is_directory(at);) {
     const std::string_view name = take_component(rest);
     at = name == ".." ? directory_of(at) : name == "." || name.empty() ? at : joined(at, name);
+    if (at.size() >= PATH_MAX || (reach == Reach::known_servers && !entries_.contains(at) && is_mount_of_server(at)))
+      break;
     if (links == 0 && !rest.empty() && is_directory(at)) continue;
+    if (++described > kMostDescribed) break;
     const NameItem& item = answer->emplace_back(describe(at));
     if (!item.is_link() && rest.empty()) return item.kind == Kind::present;
     if (!item.is_link()) continue;
@@ -253,10 +263,7 @@ void WatchedTree::survey(const std::string& directory, size_t most, NameMessage*
   const auto end = std::chrono::steady_clock::now() + kLongestAtServer;
   for (const std::string_view name : listing->names()) {
     const std::string path = joined(directory, name);
-    // A server that no guest has asked for may be down.
-    if (const auto mount = mount_points_.find(path);
-        mount != mount_points_.end() && (is_shared(mount->second) || mount->second == FileSystem::mounts))
-      continue;
+    if (is_mount_of_server(path)) continue;
     if (is_shared(system) && std::chrono::steady_clock::now() > end) return;
     if (name != "." && name != ".." && path.size() < PATH_MAX) answer->push_back(describe(path));
   }

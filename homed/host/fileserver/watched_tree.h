@@ -19,9 +19,10 @@ class WatchedTree {
   bool is_usable() const { return inotify_ && mounts_; }
   // Describes the components of `path` from number `known` on, up to the first that is no directory.
   void look_up(std::string_view path, u32 known, NameMessage* answer);
+  enum class Reach : u8 { all, known_servers };  // The latter are those that a guest has asked for.
   // Follows links and "..". Returns true if the answer now ends with what the path leads to. Directories before the
   // first link are described only if the tree lacks them.
-  bool resolve(std::string path, NameMessage* answer);
+  bool resolve(std::string path, NameMessage* answer, Reach reach = Reach::all);
   // Returns false if the answer has not gained a listing.
   bool list(const std::string& directory, NameMessage* answer);
   // Lists a directory, and describes its entries unless it has more than `most`.
@@ -68,6 +69,7 @@ class WatchedTree {
   NameItem describe(const std::string& path);
   NameItem describe_again(const std::string& path);
   void look_for_unreported_change(const std::string& path);
+  bool is_mount_of_server(const std::string& path) const;
   FileSystem system_of(const std::string& path) const;
   void offer_listing(const std::string& directory, NameMessage* answer);
   Entries::iterator erase(Entries::iterator entry);

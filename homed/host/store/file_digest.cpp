@@ -73,11 +73,12 @@ std::optional<FileDigest> FileHasher::finish() {
   return is_made ? std::optional(digest) : std::nullopt;
 }
 
-std::optional<FileDigest> digest_of_file(int fd, const DigestMethod& method, const std::function<void()>& after_chunk) {
+std::optional<FileDigest> digest_of_file(int fd, off_t most_bytes, const DigestMethod& method,
+                                         const std::function<void()>& after_chunk) {
   FileHasher hasher(method);
   const auto chunk = std::make_unique_for_overwrite<std::array<u8, 120 << 10>>();  // malloc would map a larger one.
   for (off_t at = 0; const ssize_t got = pread(fd, chunk->data(), chunk->size(), at); at += got) {
-    if (got < 0) return std::nullopt;
+    if (got < 0 || at + got > most_bytes) return std::nullopt;
     hasher.add(chunk->data(), static_cast<size_t>(got));
     after_chunk();
   }

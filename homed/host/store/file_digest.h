@@ -51,6 +51,8 @@ class FileHasher {
   bool is_good_ = false;
 };
 
-std::optional<FileDigest> digest_of_file(int fd, const DigestMethod& method, const std::function<void()>& after_chunk);
+// Returns nothing if the file has grown beyond `most_bytes`.
+std::optional<FileDigest> digest_of_file(int fd, off_t most_bytes, const DigestMethod& method,
+                                         const std::function<void()>& after_chunk);
 
 }  // namespace omig::host

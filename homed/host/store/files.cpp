@@ -161,7 +161,7 @@ std::string FileCatalogue::stored_hash_of(int fd, const struct stat& st, IfTaken
   // Many programs of one kind leave at the same time: the first reads the libraries, the others wait for it.
   if (out && wait_for_turn(out.get(), while_hashing))
     if (std::string known = read_file(name, 64); known.size() == 64) return known;
-  std::string hash = hex_of(digest_of_file(fd, method_, while_hashing));
+  std::string hash = hex_of(digest_of_file(fd, st.st_size, method_, while_hashing));
   if (hash.empty() || !out) return hash;
   const bool written = pwrite(out.get(), hash.data(), hash.size(), 0) == static_cast<ssize_t>(hash.size());
   if (!written || rename(making.c_str(), name.c_str()) != 0) unlink(making.c_str());

@@ -66,8 +66,9 @@ class Relatives(Case):
 
     def test_a_file_that_others_cannot_read_is_left_out(self):
         private, public = "/etc/.pwd.lock", "/etc/shells"
+        os.symlink(private, link := f"{self.root}/link-to-private")
         # These very calls put the two names into this process' log.
-        found = [os.stat(path) for path in (private, public) if os.path.exists(path)]
+        found = [os.stat(path) for path in (link, public) if os.path.exists(path)]
         if [each.st_mode & 4 for each in found if time.time() - each.st_ctime > 61] != [0, 4]:
             self.skipTest("this system lacks such a pair of old files")
         self.once(self.MISS)
@@ -77,6 +78,7 @@ class Relatives(Case):
             return b"".join(path.read_bytes() for path in Path(os.environ["OMIG_DIR"]).glob("prefetch/" + "?" * 16))
         until(lambda: public.encode() in lists())
         self.assertNotIn(private.encode(), lists())
+        self.assertNotIn(link.encode(), lists())
 
     def test_a_full_log_and_long_paths_change_nothing(self):
         step = "len({os.stat('/' * n + '.' + '/' * m).st_ino for n in range(1, 700, 3) for m in range(40)})"
