@@ -109,6 +109,7 @@ host_sources = files(
   'syscall/timer_calls.cpp',
   'process/idle_deputies.cpp',
   'coherence/access_fault.cpp',
+  'coherence/semaphores.cpp',
   'shared/borrowed_pages.cpp',
   'coherence/borrowing.cpp',
   'shared/home_access.cpp',

@@ -17,6 +17,11 @@ inline constexpr u64 kMostBytes = 16U << 10;  // A socket takes all of such a wr
 // With these, the mark is in the advice of madvise. They tell whether memory can be used without a fault.
 inline constexpr u64 kPopulateRead = kMark | 22, kPopulateWrite = kMark | 23;
 
+// `lock orq $0, (%rdi)` changes nothing, but faults on remote memory. With one of these in rdx, the host may take it
+// for sem_trywait or sem_post. It then leaves the semaphore's earlier value in rdx.
+inline constexpr u64 kTakeSemaphore = kMark | 0x73656d2d, kPostSemaphore = kMark | 0x73656d2b;
+inline constexpr u32 kMostSemaphoreValue = 0x7fffffff;
+
 // What a CPU clock has counted before the guest's kernel began to count.
 struct ClockOffset {
   u64 ns;
@@ -48,6 +53,7 @@ struct GuestPage {
   u32 resolves_paths;
   u32 has_raised;           // A thread has sent itself a signal on this node.
   u32 has_delegation_area;  // The host shares that with this very process (delegation.h).
+  u32 serves_semaphores;    // The process uses remote memory, and its host knows kTakeSemaphore.
 };
 static_assert(sizeof(GuestPage) <= kPageSize);
 

@@ -25,6 +25,9 @@ enum class Access : u64 {
   // address can cause a signal. The sixth argument is the room for them, and the result how many have come. Older
   // engines fail with EFAULT.
   gather = 9,
+  // These are glibc's sem_trywait and sem_post. They need only the address, and their result is the value before.
+  take_semaphore = 10,
+  post_semaphore = 11,
 };
 
 inline constexpr u64 kDigestBlockBytes = 64U << 10;

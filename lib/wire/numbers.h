@@ -155,11 +155,15 @@ inline constexpr u32 kAbleToPost = OMIG_BIT(ability, 22);       // It knows kPos
 inline constexpr u32 kAbleToRecover = OMIG_BIT(ability, 24);    // It knows kCallCompletes and kBeginStageCall.
 // It knows kDigestFileCall, and takes a kPostToPipe of more than PIPE_BUF.
 inline constexpr u32 kAbleToDigestFiles = OMIG_BIT(ability, 25);
+// It knows the accesses for semaphores, and takes Access::post_semaphore as a posted kAccessCall too.
+inline constexpr u32 kAbleToUseSemaphores = OMIG_BIT(ability, 26);
+// A new thread has its socket before Type::new_thread is answered, so several can be asked for together.
+inline constexpr u32 kAbleToBatchThreads = OMIG_BIT(ability, 27);
 
 // Today's engine announces these.
 inline constexpr u32 kAllAbilities = kAbleToStage | kAbleToHide | kAbleToBeLate | kAbleToDescribe | kAbleToUpdate |
                                      kAbleToUseIpv6 | kAbleToTakePages | kAbleToReadPins | kAbleToPost |
-                                     kAbleToRecover | kAbleToDigestFiles;
+                                     kAbleToRecover | kAbleToDigestFiles | kAbleToUseSemaphores | kAbleToBatchThreads;
 
 // EngineHead::abilities: what a mover must know before the move.
 

@@ -4,6 +4,7 @@
 #include "lib/wire/access.h"
 
 #include "preload/engine/fault_guard.h"
+#include "preload/engine/semaphore.h"
 #include "preload/engine/state.h"
 
 namespace omig::engine {
@@ -136,11 +137,19 @@ long perform(const Operation& op) {
 
 }  // namespace
 
+long access_semaphore(Access kind, u64 address) {
+  if (!is_accessible({kind, address, sizeof(Semaphore), nullptr, nullptr})) return -EFAULT;
+  auto& semaphore = *reinterpret_cast<Semaphore*>(address);
+  return kind == Access::take_semaphore ? semaphore.take() : semaphore.post();
+}
+
 long access_memory(SlotBlock& b, const wire::Call& call) {
   const Operation op{static_cast<Access>(call.args[0]), call.args[1], call.args[2],
                      reinterpret_cast<const u8*>(call.args[3]), reinterpret_cast<u8*>(call.args[4])};
   if (op.kind == Access::digest) return digest_blocks(b, call, op);
   if (op.kind == Access::gather) return gather(b, call, op);
+  if (op.kind == Access::take_semaphore || op.kind == Access::post_semaphore)
+    return access_semaphore(op.kind, op.address);
   const u64 operand_bytes = op.kind == Access::compare_exchange ? 2 * op.bytes : op.bytes;
   if (op.bytes == 0 || op.bytes > call.scratch_bytes ||
       (op.kind != Access::load && !in_scratch(call, call.args[3] - b.scratch, operand_bytes)) ||

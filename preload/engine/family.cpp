@@ -208,7 +208,7 @@ long serve_new_thread(SlotBlock& b, const wire::Frame& frame) {
   count_effect();
   lock();
   const u32 slot = take_slot();
-  long tid = slot != kEarSlot && room_for_a_link() == 0 ? 0 : -EMFILE;
+  long tid = slot != kEarSlot && make_link_socket(&block(slot).link_fd) == 0 ? 0 : -EMFILE;
   if (tid < 0 && slot != kEarSlot) block(slot).in_use = 0;
   if (tid == 0) {
     SlotBlock& fresh = block(slot);
@@ -219,6 +219,7 @@ long serve_new_thread(SlotBlock& b, const wire::Frame& frame) {
     tid = omig_clone(kThreadFlags, slot_address(slot) + kSlotStackTop, &fresh.tid, &fresh.in_use, live_as_thread, slot);
     sys(__NR_rt_sigprocmask, kSetMask, addr(&open), 0, 8);
     if (tid < 0) {
+      close_fd(&fresh.link_fd);
       fresh.in_use = 0;
       __atomic_sub_fetch(&st.alive, 1, __ATOMIC_SEQ_CST);
     }

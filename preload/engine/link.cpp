@@ -321,12 +321,7 @@ void close_fd(i32* holder) {
   if (fd > 0) sys(__NR_close, fd - 1);
 }
 
-long room_for_a_link() {
-  i32 holder = 0;
-  const long made = new_socket(&holder, present_host());
-  close_fd(&holder);
-  return made;
-}
+long make_link_socket(i32* holder) { return new_socket(holder, present_host()); }
 
 Peer present_host() { return {anchor().host_address, anchor().host_ipv6, anchor().host_port, anchor().token}; }
 

@@ -4,6 +4,7 @@
 
 #include <linux/stat.h>
 
+#include "lib/abi/direct_calls.h"
 #include "preload/engine/journal.h"
 #include "preload/engine/pipes.h"
 #include "preload/engine/state.h"
@@ -92,6 +93,11 @@ long skip_entries(u64 fd) {
   return got;
 }
 
+long post_semaphore(wire::Access kind, u64 address) {
+  const long before = kind == wire::Access::post_semaphore ? access_semaphore(kind, address) : -ENOSYS;
+  return before == direct::kMostSemaphoreValue ? -EOVERFLOW : before;
+}
+
 // deputy.allow trusts the engine's own instructions with more than a guest's calls, so only these can be posted.
 long execute_posted(const PostedCall& call, const u8* bytes) {
   const u64* const a = call.args;
@@ -103,6 +109,7 @@ long execute_posted(const PostedCall& call, const u8* bytes) {
     case wire::kPostDuplicate: return duplicate(a[0], a[1], a[2]);
     case wire::kPostSkipEntries: return skip_entries(a[0]);
     case wire::kPostWarning: return warn(bytes, call.bytes);
+    case wire::kAccessCall: return post_semaphore(wire::Access{a[0]}, a[1]);
     case __NR_utimensat: return sys(call.nr, a[0], 0, addr(bytes), 0);
     case __NR_close:
     case __NR_dup3:

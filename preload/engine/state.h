@@ -6,6 +6,7 @@
 
 #include "lib/image/anchor.h"
 #include "lib/image/sigframe.h"
+#include "lib/wire/access.h"
 #include "lib/wire/link.h"
 #include "preload/engine/head.h"
 #include "preload/engine/seal.h"
@@ -187,7 +188,8 @@ long send_plainly(int fd, const u8* bytes, u64 count);
 // After a recv that gave 0: kClosed, or the error of a connection that broke, which is told to one caller only and
 // looks like an end to the next.
 long end_of(int fd);
-long room_for_a_link();      // 0, or why a socket of ours cannot be made now; with the lock held
+// Makes the socket with which open_link() goes on. The lock is held.
+long make_link_socket(i32* holder);
 void close_fd(i32* holder);  // closes the descriptor *holder - 1, if any
 // The present link's connection is broken. True: there is another, and what is kept has been sent on it. By the slot's
 // thread only.
@@ -278,6 +280,7 @@ long serve_fence(const wire::Frame& frame);
 long carry_out_held(SlotBlock& b, const wire::Frame& frame, Source source);
 
 // access.cpp
+long access_semaphore(wire::Access kind, u64 address);
 long access_memory(SlotBlock& b, const wire::Call& call);         // for wire::kAccessCall
 long register_robust_words(SlotBlock& b, u64 pending, u64 held);  // for wire::kRobustCall
 

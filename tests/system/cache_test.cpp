@@ -36,6 +36,7 @@ constexpr CacheClass kCacheClasses[] = {
     {"test_cache.py", "Pipes"},
     {"test_local.py", "Constants"},
     {"test_local.py", "Threads"},
+    {"test_pools.py", "ThreadPools", "4"},
     {"test_local.py", "NewFiles"},
     {"test_local.py", "Contents"},
     {"test_local.py", "LostLink"},

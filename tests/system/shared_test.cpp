@@ -31,6 +31,7 @@ TEST_P(LentMemory, WorksAsNatively) { run_class(shared_lab(), "test_lending.py",
 TEST_P(ReplicatedMemory, WorksAsNatively) { run_class(shared_lab(), "test_replicas.py", GetParam()); }
 TEST_P(CopiedFiles, WorksAsNatively) { run_class(shared_lab(), "test_copies.py", GetParam()); }
 TEST(PrefetchedLoads, WorkAsNatively) { run_class(shared_lab(), "test_loads.py", "PrefetchedLoads"); }
+TEST(RemoteSemaphores, WorkAsNatively) { run_class(shared_lab(), "test_semaphores.py", "Semaphores"); }
 TEST(LentMemoryWithoutHomed, IsTakenBack) { run_class(Lab(3), "test_lending.py", "Restart"); }
 
 INSTANTIATE_TEST_SUITE_P(All, LentMemory, testing::Values("Pages", "Ends", "Refusals", "LentStress"),

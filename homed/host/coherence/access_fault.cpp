@@ -11,6 +11,7 @@
 #include "homed/host/coherence/borrowing.h"
 #include "homed/host/coherence/copy_checks.h"
 #include "homed/host/coherence/robust_words.h"
+#include "homed/host/coherence/semaphores.h"
 #include "homed/host/coherence/trampoline.h"
 #include "homed/host/fault.h"
 #include "homed/host/files/syncing_deputy.h"
@@ -70,7 +71,7 @@ class RemoteAccess {
     bool counts = false;
     waits_of_this_thread = {};
     const char* const obstacle = serve(&counts);
-    if (!was_prefetched_) guest_.cache.news().note(syncing_.ticket());
+    if (is_news_) guest_.cache.news().note(syncing_.ticket());
     const std::optional<std::string> outdated = check_copies(*thread_);
     Waits waits{};
     take_waits(&waits);
@@ -121,11 +122,12 @@ class RemoteAccess {
       write_back_pages(guest_, home_);
     }
     if (!is_string() && !await_pages_at_home(guest_, instruction_->address, instruction_->bytes)) return nullptr;
+    const auto suspended = suspend_replicas();
+    const char* const obstacle = follow_robust_words(*thread_) ? access() : kTooManyRobustWords;
     // Others at home may wait for a lock while its holder does, so these weigh like system calls.
     if (instruction_->kind == Instruction::Kind::atomic || instruction_->kind == Instruction::Kind::locked_update)
-      ++guest_.calls.call_waits;
-    const auto suspended = suspend_replicas();
-    return follow_robust_words(*thread_) ? access() : kTooManyRobustWords;
+      guest_.calls.call_waits += is_news_ ? 1 : 0;
+    return obstacle;
   }
 
   // An instruction that is not understood is taken for a load, and faults again if it is none.
@@ -192,6 +194,7 @@ class RemoteAccess {
     const u64 address = instruction_->address;
     if (fault_address_ - address >= instruction_->bytes || !guest_.remote.covers(address, instruction_->bytes))
       return kCannotServe;
+    if (const auto kind = semaphore_access_of(*thread_, *instruction_, regs_)) return access_semaphore(*kind);
     Operand operand(instruction_->bytes);
     if (completes_checkpoint())
       return load_at_home(accessor_, address, operand) ? update_atomically(operand) : kFaultsAtHome;
@@ -203,6 +206,18 @@ class RemoteAccess {
     return !stores || access_and_prefetch(store_call(address, operand)) ? nullptr : kFaultsAtHome;
   }
 
+  const char* access_semaphore(wire::Access kind) {
+    const u64 address = instruction_->address;
+    if (prefetch_ != nullptr) prefetch_->begin({regs_.rdx, address});
+    is_news_ = kind == wire::Access::take_semaphore || !post_semaphore(*thread_, address);
+    const long before = is_news_ ? call_and_prefetch({wire::kAccessCall, {kind, address}}) : 0;
+    if (before < 0) return kFaultsAtHome;
+    if (kind == wire::Access::take_semaphore) note_semaphore_taken(*thread_, address, before);
+    after_.rdx = static_cast<u32>(before);
+    after_.rip += instruction_->length;
+    return nullptr;
+  }
+
   // Gets the bytes that the instruction finds in memory. An atomic one has its effect there in the same step.
   bool fetch(Operand& operand) {
     using Kind = Instruction::Kind;
@@ -210,7 +225,7 @@ class RemoteAccess {
     const LoadPrefetch::Step step{regs_.rip, address, instruction_->kind == Kind::load ? operand.size() : 0};
     if (const std::optional<u64> value = prefetch_ != nullptr ? prefetch_->begin(step) : std::nullopt) {
       std::memcpy(operand.data(), &*value, operand.size());
-      was_prefetched_ = true;
+      is_news_ = false;
       return true;
     }
     switch (instruction_->kind) {
@@ -223,12 +238,14 @@ class RemoteAccess {
   }
 
   // This must be the instruction's last access.
-  bool access_and_prefetch(const DeputyCall& call) {
+  bool access_and_prefetch(const DeputyCall& call) { return call_and_prefetch(call) == 0; }
+
+  long call_and_prefetch(const DeputyCall& call) {
     const std::optional<DeputyCall> loads = prefetch_ != nullptr ? prefetch_->request() : std::nullopt;
-    if (!loads) return access_at_home(accessor_, call);
+    if (!loads) return accessor_.execute(call.nr, call.arguments);
     const std::vector<long> results = accessor_.execute_all(std::array{call, *loads});
     prefetch_->accept(results[1]);
-    return results[0] == 0;
+    return results[0];
   }
 
   bool compare_and_exchange(const Operand& operands, Operand& found) {
@@ -309,7 +326,7 @@ class RemoteAccess {
   SyncingDeputy syncing_{home_, guest_.cache.names};
   Deputy& accessor_ = guest_.shared_copies.has_data() && recovery_ == nullptr ? syncing_ : home_;
   LoadPrefetch* const prefetch_ = thread_->load_prefetch();
-  bool was_prefetched_ = false;                   // The value was news when it came.
+  bool is_news_ = true;                           // A prefetched value was news when it came.
   const std::optional<Instruction> instruction_;  // Only serve() is reached without one.
   const user_regs_struct regs_;
   const u64 fault_address_;

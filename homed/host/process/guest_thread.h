@@ -15,6 +15,7 @@
 #include "homed/host/net/channel.h"
 #include "homed/host/net/deputy_link.h"
 #include "homed/host/process/idle_deputies.h"
+#include "homed/host/process/thread_burst.h"
 #include "homed/host/process/usage.h"
 #include "homed/host/ptrace/proc.h"
 #include "homed/host/ptrace/sleep_probe.h"
@@ -158,11 +159,13 @@ class GuestThread : public std::enable_shared_from_this<GuestThread> {
   // Deputies of one lineage have the same name, credentials, priority and whatever else a thread inherits.
   std::atomic<u64> lineage = new_lineage();
   std::atomic<bool> may_leave_deputy_idle = false;
+  ThreadBurst burst;
   CallState call;
   RestartState restart;
   TraceState trace;
   CpuMeter cpu;
   std::array<u64, 2> robust_words{};        // Its deputy has registered these (coherence/robust_words.h).
+  u64 low_semaphore = 0;                    // It holds this one, whose value was small (coherence/semaphores.h).
   std::atomic<long> injected_call = -1;     // The tracer has it make this call, which is to run here.
   std::atomic<bool> signal_queued = false;  // A signal for this thread alone may still be pending.
 

@@ -7,14 +7,27 @@
 
 namespace omig::host {
 
-bool IdleDeputies::keep(IdleDeputy deputy) {
+void end_deputies(std::span<const IdleDeputy> deputies) {
+  const u64 status = 0;
+  for (const IdleDeputy& deputy : deputies) deputy.link->tell(wire::Type::exit_thread, bytes_of(status));
+  for (const IdleDeputy& deputy : deputies) deputy.link->await_end(std::chrono::seconds(1));
+}
+
+bool IdleDeputies::keep(IdleDeputy deputy, Clock::time_point until) {
   constexpr size_t kMost = 64;
   const std::lock_guard lock(mutex_);
   if (is_closed_ || entries_.size() >= kMost || (!has_worker_ && !start_([this] { end_when_due(); }))) return false;
   has_worker_ = was_used_ = true;
-  entries_.push_back({std::move(deputy), Clock::now()});
+  const bool is_id_free = deputy.is_spare;
+  entries_.push_back({std::move(deputy), until, is_id_free});
   ++count_;
   return true;
+}
+
+void IdleDeputies::keep_spares_until(u64 lineage, Clock::time_point until) {
+  const std::lock_guard lock(mutex_);
+  for (Entry& entry : entries_)
+    if (entry.deputy.is_spare && entry.deputy.lineage == lineage) entry.until = until;
 }
 
 void IdleDeputies::note_collected(HomeTid tid) {
@@ -44,27 +57,27 @@ void IdleDeputies::close(bool is_process_gone) {
   is_closed_ = true;
   if (!is_process_gone) return;
   count_ -= entries_.size();
-  entries_.clear();
+  left_.splice(left_.end(), entries_);
 }
 
-void IdleDeputies::end_kept_before(Clock::time_point moment) {
+void IdleDeputies::end_due_by(Clock::time_point moment) {
   const std::lock_guard ending(ending_mutex_);
-  std::list<Entry> due;
+  std::vector<IdleDeputy> due;
   {
     const std::lock_guard lock(mutex_);
-    while (!entries_.empty() && entries_.front().since < moment) due.splice(due.end(), entries_, entries_.begin());
+    entries_.remove_if([&](const Entry& entry) {
+      if (entry.until < moment) due.push_back(entry.deputy);
+      return entry.until < moment;
+    });
   }
-  const u64 status = 0;
-  for (const Entry& entry : due) entry.deputy.link->tell(wire::Type::exit_thread, bytes_of(status));
-  for (const Entry& entry : due) entry.deputy.link->await_end(std::chrono::seconds(1));
+  end_deputies(due);
   count_ -= due.size();
 }
 
 void IdleDeputies::end_when_due() {
-  constexpr std::chrono::milliseconds kIdleFor{10};
   for (;;) {
     std::this_thread::sleep_for(kIdleFor);
-    end_kept_before(Clock::now() - kIdleFor);
+    end_due_by(Clock::now());
     const std::lock_guard lock(mutex_);
     has_worker_ = std::exchange(was_used_, false) || !entries_.empty();
     if (!has_worker_) return;

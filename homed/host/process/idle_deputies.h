@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// The deputies of threads that have just ended. A new thread takes one over, with its thread id, so that neither
-// creating nor joining it waits for home. They end after 10 to 20 ms, and before the guest does anything that could
-// show them. Any thread may use this class.
+// The deputies of threads that have just ended, and spare ones (thread_burst.h). A new thread takes one over, with its
+// thread id, so that neither creating nor joining it waits for home. They end soon, and before the guest does anything
+// that could show them. Any thread may use this class.
 #pragma once
 
 #include <atomic>
@@ -18,15 +18,23 @@ struct IdleDeputy {
   std::shared_ptr<Deputy> link;
   HomeTid tid;
   u32 slot = 0;
-  u64 lineage = 0;  // See GuestThread::lineage.
+  u64 lineage = 0;        // See GuestThread::lineage.
+  bool is_spare = false;  // It has never had a thread.
 };
+
+// Waits until they have ended.
+void end_deputies(std::span<const IdleDeputy> deputies);
 
 class IdleDeputies {
  public:
+  using Clock = std::chrono::steady_clock;
+  static constexpr std::chrono::milliseconds kIdleFor{10};
+
   explicit IdleDeputies(StartWorker start) : start_(std::move(start)) {}
 
-  // Its thread is about to exit. Returns false if the deputy must end with it.
-  bool keep(IdleDeputy deputy);
+  // It is a spare one, or its thread is about to exit. Returns false if the caller must end it.
+  bool keep(IdleDeputy deputy, Clock::time_point until = Clock::now() + kIdleFor);
+  void keep_spares_until(u64 lineage, Clock::time_point until);
   // The tracer has collected that thread, so its id is free on this node.
   void note_collected(HomeTid tid);
   std::optional<IdleDeputy> take(u64 lineage);
@@ -34,19 +42,18 @@ class IdleDeputies {
   // Returns true if there is none, and none is ending.
   bool is_empty() const { return count_ == 0; }
   // Waits until all have ended.
-  void end_all() { end_kept_before(Clock::time_point::max()); }
+  void end_all() { end_due_by(Clock::time_point::max()); }
   // No more are kept from now on. With `is_process_gone` the others are not told to end either.
   void close(bool is_process_gone);
 
  private:
-  using Clock = std::chrono::steady_clock;
   struct Entry {
     IdleDeputy deputy;
-    Clock::time_point since;
+    Clock::time_point until;
     bool is_collected = false;
   };
 
-  void end_kept_before(Clock::time_point moment);
+  void end_due_by(Clock::time_point moment);
   void end_when_due();
 
   const StartWorker start_;
@@ -56,6 +63,8 @@ class IdleDeputies {
   std::mutex mutex_;  // Protects the following fields.
   std::condition_variable collected_;
   std::list<Entry> entries_;  // The oldest comes first.
+  // These end with their process. If their links were closed before that, they would report a lost visit.
+  std::list<Entry> left_;
   bool has_worker_ = false;
   bool was_used_ = false;  // One was kept since the worker last looked.
   bool is_closed_ = false;

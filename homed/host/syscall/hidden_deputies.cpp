@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "homed/host/syscall/hidden_deputies.h"
 
+#include <sys/prctl.h>
 #include <sys/syscall.h>
 
 namespace omig::host {
@@ -28,10 +29,22 @@ bool may_change_other_threads(const syscalls::Row& row) {
   return std::ranges::find(kByThreadId, row.nr) != kByThreadId.end();
 }
 
-// Only a transfer of data or a wait surely cannot tell which threads the process has at home.
+// New threads begin with these, while their creator still needs its spare deputies. glibc counts the CPUs when it makes
+// its ninth arena.
+bool is_start_of_thread(const Request& request) {
+  const i32 first = request.int_arg(0);
+  switch (request.row.nr) {
+    case SYS_prctl: return first == PR_SET_NAME || first == PR_GET_NAME;
+    case SYS_sched_getaffinity: return first == 0 || first == request.thread.home_tid.value;
+    default: return request.opening && request.opening->path == "/sys/devices/system/cpu/online";
+  }
+}
+
+// Of all others, only a transfer of data or a wait surely cannot tell which threads the process has at home.
 bool may_show_threads(const Request& request) {
   const syscalls::Row& row = request.row;
   if (row.handler == syscalls::Handler::exit || row.handler == syscalls::Handler::sigaction) return false;
+  if (row.nr == SYS_exit_group || is_start_of_thread(request)) return false;
   const bool is_of_file = row.args[0].kind == ShapeKind::fd;
   if (is_of_file && request.guest().proc_files.is_suspected(request.fd_arg(0))) return true;
   if (row.cached == Cached::seek || row.cached == Cached::close || row.cached == Cached::map) return false;

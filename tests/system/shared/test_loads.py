@@ -11,7 +11,7 @@ from tests.system.shared.test_shared import SharedCase, where
 class PrefetchedLoads(SharedCase):
     def setUp(self) -> None:
         super().setUp()
-        self.start_mapper("import multiprocessing, queue, threading", "lock = multiprocessing.Lock()")
+        self.start_mapper("import queue, threading")
 
     def tearDown(self) -> None:
         self.assertEqual(where(self.process.pid), "node2", self.reason())
@@ -23,10 +23,10 @@ class PrefetchedLoads(SharedCase):
     def assert_counts_up(self, steps: str) -> None:
         self.assertEqual(self.value(f"[({steps}, memory[0])[-1] for n in range(40)]"), str(list(range(40))))
 
-    def test_a_lock_waits_only_for_its_two_updates(self) -> None:
-        """It has six accesses. A value lasts only 10 ms, so a busy machine has to fetch some again."""
-        self.tell("for _ in range(30): lock.acquire(); os.getppid(); lock.release()")
-        self.assertIn(self.waits(), range(2 * 30, 4 * 30))
+    def test_they_cost_no_waits_of_their_own(self) -> None:
+        """A value lasts only 10 ms, so a busy machine has to fetch some again."""
+        self.tell("for _ in range(30): memory[0] = 1; memory[8], memory[16]; os.getppid(); memory[24], memory[32]")
+        self.assertIn(self.waits(), range(30, 3 * 30))
 
     def test_they_follow_a_call_that_blocks(self) -> None:
         here = self.map_here()

@@ -1,0 +1,60 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Threads that start together get their deputies in batches, and the spare ones never show."""
+import os
+import signal
+import unittest
+
+from workers import Case, homed, until, waits_in
+
+
+class ThreadPools(Case):
+    def setUp(self):
+        super().setUp()
+        self.prepare(self.native, self.away)
+
+    @staticmethod
+    def prepare(*workers):
+        for worker in workers:
+            worker.run("import threading; libc = ctypes.CDLL(None); go = threading.Event(); got = []; pool = []",
+                       "def start(count, work=int):\n for _ in range(count):\n"
+                       "  pool.append(threading.Thread(target=lambda: (got.append(work()), go.wait())))\n"
+                       "  pool[-1].start()",
+                       "def finish():\n go.set()\n while pool: pool.pop().join()\n go.clear()")
+
+    def test_they_share_their_round_trips(self):
+        """One by one, they would take 64."""
+        self.assertLess(waits_in(self.away, "start(32, lambda: libc.prctl(15, b'worker'))", call="clone"), 40)
+
+    def test_the_program_finds_only_its_own_threads(self):
+        self.once("start(5)", "len(os.listdir('/proc/self/task'))", "start(9)",
+                  "[line for line in open('/proc/self/status') if line.startswith('Threads')]")
+
+    def test_spare_deputies_end_without_a_further_call(self):
+        before = len(os.listdir(f"/proc/{self.away.pid}/task"))
+        self.away.run("start(9)")
+        until(lambda: len(os.listdir(f"/proc/{self.away.pid}/task")) == before + 9)
+
+    def test_later_threads_inherit_what_their_creator_has_changed(self):
+        self.once("state = lambda: (os.nice(0), open('/proc/thread-self/comm').read())",
+                  "start(5)", "libc.prctl(15, b'new')", "start(1, state)", "finish()",
+                  "start(5)", "os.nice(2)", "start(1, state)", "finish()", "sorted(filter(None, got))")
+
+    def test_the_process_ends_as_natively_while_it_has_spare_ones(self):
+        for step, status in (("os._exit(3)", 3), ("ctypes.string_at(0)", -signal.SIGSEGV),
+                             ("os.execv('/bin/sh', ['sh', '-c', 'exit 7'])", 7)):
+            worker = self.worker()
+            self.prepare(worker)
+            worker.move("node2")
+            worker.send("resource.setrlimit(resource.RLIMIT_CORE, (0, 0))", "start(9)", step)
+            self.assertEqual(worker.process.wait(), status)
+
+    def test_between_moves(self):
+        self.away.send("while not os.path.exists('stop'): start(9); finish()", "len(got) % 9")
+        for node in ("node3", "node2", "node3", "node2"):
+            until(lambda: homed({"op": "migrate", "pid": self.away.pid, "to": node})["ok"])
+        (self.root / "stop").touch()
+        self.assertEqual(self.away.receive()[1], "0")
+
+
+if __name__ == "__main__":
+    unittest.main()

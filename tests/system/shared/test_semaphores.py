@@ -1,0 +1,67 @@
+# SPDX-License-Identifier: Apache-2.0
+"""sem_trywait and sem_post on remote memory. These tests run on node 1 of a lab."""
+import ctypes
+import errno
+import json
+import threading
+import unittest
+
+from tests.system.ordinary.test_ordinary import OMCTL, run
+from tests.system.shared.test_shared import SharedCase, where
+
+LIBC = ctypes.CDLL("libc.so.6")
+TAKE, POST = "libc.sem_trywait(at(0))", "libc.sem_post(at(0))"
+
+
+class Semaphores(SharedCase):
+    def setUp(self) -> None:
+        super().setUp()
+        self.here = self.map_here()
+        self.semaphore = ctypes.c_void_p(ctypes.addressof(ctypes.c_char.from_buffer(self.here)))
+        LIBC.sem_init(self.semaphore, 1, 1)
+        self.start_mapper("import queue")
+        self.tell(f"{TAKE}; {POST}")
+
+    def tearDown(self) -> None:
+        self.assertEqual(where(self.process.pid), "node2", self.reason())
+
+    def test_a_lock_waits_only_to_be_taken(self) -> None:
+        self.assertEqual(self.value(f"{{({TAKE}, {POST}) for _ in range(40)}}"), "{(0, 0)}")
+        waits = json.loads(run(OMCTL, "why", self.process.pid, "--json")[1])["waits"]
+        self.assertIn(sum(wait["count"] for wait in waits if wait["call"] == "shared memory"), range(40, 50))
+
+    def test_both_limits_give_their_errors(self) -> None:
+        self.assertEqual(self.value(f"{TAKE}, {TAKE}, ctypes.get_errno()"), f"0 -1 {errno.EAGAIN}")
+        LIBC.sem_init(self.semaphore, 1, 2**31 - 1)
+        self.assertEqual(self.value(f"{POST}, ctypes.get_errno(), {TAKE}, {POST}, {POST}"),
+                         f"-1 {errno.EOVERFLOW} 0 0 -1")
+
+    def test_a_post_wakes_a_stranger_behind_earlier_writes_and_without_a_further_call(self) -> None:
+        self.tell(TAKE)
+        self.send(f"[os.pwrite(file.fileno(), b'%d' % n, 100) for n in range(9)]; {POST}; all(iter(lambda: 1, 0))")
+        LIBC.sem_wait(self.semaphore)
+        self.assertEqual(self.here[100:101], b"8")
+
+    def test_another_thread_finds_the_post(self) -> None:
+        self.tell("orders, done = queue.SimpleQueue(), queue.SimpleQueue()")
+        self.tell("threading.Thread(target=lambda: [done.put(memory[orders.get()]) for _ in range(30)]).start()")
+        self.assertEqual(self.value(f"{{({TAKE}, {POST}, orders.put(0), done.get())[-1] for _ in range(30)}}"), "{1}")
+
+    def test_it_excludes_a_stranger_between_moves(self) -> None:
+        def count() -> None:
+            for _ in range(30):
+                LIBC.sem_wait(self.semaphore)
+                self.here[100] += 1
+                LIBC.sem_post(self.semaphore)
+        for node in ("node3", "node2", "node3", "node2"):
+            self.send(f"for _ in range(20): {TAKE} and libc.sem_wait(at(0)); memory[100] += 1; {POST}")
+            stranger = threading.Thread(target=count)
+            stranger.start()
+            self.move(node)
+            stranger.join()
+            self.assertEqual(self.process.stdout.readline(), "done\n")
+        self.assertEqual((self.here[0], self.here[100]), (1, 200))
+
+
+if __name__ == "__main__":
+    unittest.main()
