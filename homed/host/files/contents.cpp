@@ -191,6 +191,13 @@ std::shared_ptr<const Fd> Contents::copy(const NodePtr& file, bool may_travel, i
   return copy;
 }
 
+// Whoever holds them keeps them from being evicted.
+std::optional<Blocks> Contents::if_all_here(const NameNode& file) const {
+  constexpr u64 kMostBytes = 24 << 20;
+  const NameCache::Lock lock = cache_->lock();
+  return file.size() <= kMostBytes ? blocks_at_hand(file, {0, file.size()}) : std::nullopt;
+}
+
 std::shared_ptr<const Fd> Contents::stored_or_expected(const NodePtr& file) {
   if (Fd stored =
           file->attributes.is_settled != 0 ? open_stored_content(store_, stat_of(file->attributes.status)) : Fd())

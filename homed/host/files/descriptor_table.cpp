@@ -143,6 +143,11 @@ std::optional<HomeFd> DescriptorTable::free_number() const {
   return lowest_free(0);
 }
 
+bool DescriptorTable::is_free(HomeFd fd) const {
+  const std::lock_guard lock(mutex_);
+  return fd.value >= 0 && fd.value < known_below_ && changes_at_home_ == 0 && !descriptors_.contains(fd.value);
+}
+
 std::map<i32, DescriptorTable::FilePtr> DescriptorTable::to_describe_with(HomeFd fd) {
   constexpr i32 kHighest = 64;
   const std::lock_guard lock(mutex_);

@@ -67,6 +67,7 @@ class DescriptorTable {
   Locked find(HomeFd fd);
   Locked lock(FilePtr file) { return {std::unique_lock(mutex_), std::move(file)}; }
   std::optional<HomeFd> free_number() const;
+  bool is_free(HomeFd fd) const;
   // Threads that open files by turns would keep each other going home, so they wait until the numbers can be given out
   // here again. It returns false if it would have to block.
   bool await_prompt_changes(bool may_block);

@@ -72,6 +72,11 @@ Verdict end_placement(Request& request) {
   return Verdict::answer(0);
 }
 
+// Programs close or mark hundreds of descriptors that they might have inherited.
+bool tries_free_number(const Request& request) {
+  return (request.row.nr == SYS_close || request.row.nr == SYS_fcntl) && table_of(request).is_free(request.fd_arg(0));
+}
+
 Verdict answer_here(Request& request) {
   const bool may_post = request.guest().can_post() && !(request.row.args[0].kind == ShapeKind::fd &&
                                                         request.guest().proc_files.is_suspected(request.fd_arg(0)));
@@ -92,6 +97,7 @@ Verdict answer_here(Request& request) {
     case Cached::local_first: return handlers_of(request.row.handler).before(request);
     default: break;
   }
+  if (may_post && tries_free_number(request)) return Verdict::answer(-EBADF);
   switch (may_post && !request.completes_checkpoint ? request.row.cached : Cached::no) {
     case Cached::read: return read(request);
     case Cached::seek: return seek(request);
@@ -156,8 +162,9 @@ const char* why_cache_would_show(const Request& request) {
              : nullptr;
 }
 
-// Returns false if that takes a worker.
+// Returns false if that takes a worker. The handler of mmap sees to it by itself.
 bool confirm_descriptors(Request& request, bool gives_away) {
+  if (request.row.cached == Cached::map) return true;
   bool must_wait = gives_away;
   for (size_t i = 0; i < request.args.size(); ++i)
     if (request.row.args.at(i).kind == ShapeKind::fd)

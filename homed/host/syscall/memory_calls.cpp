@@ -187,6 +187,11 @@ Verdict map_file(Request& request, const Mapping& mapping, u64* fetched) {
   Guest& guest = request.guest();
   const std::shared_ptr<OpenFile> file = cached::table_of(request).find(mapping.fd).file;
   const Walk walk = cached::walk_to(request, file, Need::attributes);
+  // If home has found another file, the old bytes go into the very memfd that it maps. So a pin need not wait for them.
+  const auto confirm = [&, &table = cached::table_of(request)] {
+    if (file && !table.is_confirmed(table.lock(file))) table.confirm(request.home);
+  };
+  if (!walk.is_stable()) confirm();
   struct stat status = stat_of(walk.attributes.status);
   if (const long error = walk.is_stable() ? 0 : request.home.stat(mapping.fd, &status); error < 0)
     return Verdict::answer(error);
@@ -198,10 +203,12 @@ Verdict map_file(Request& request, const Mapping& mapping, u64* fetched) {
     if (!is_large || mapping.length > kPinsBytes ||
         !pin_file(request, mapping, status, copy, plan_for_paged(mapping, walk)))
       return Verdict::go_home("it cannot map a file there");
+    confirm();
     *fetched = kMostUnpaged;
     request.is_quiet = walk.is_stable();
-  } else if (std::optional<Verdict> refusal = copy_file(request, mapping, status, copy, fetched)) {
-    return *refusal;
+  } else {
+    confirm();
+    if (std::optional<Verdict> refusal = copy_file(request, mapping, status, copy, fetched)) return *refusal;
   }
   ++host_counters.cache_misses;
   if (!is_read_only(request, mapping.fd)) guest.held_files.note_urgent();

@@ -123,14 +123,14 @@ Verdict open_here(Request& request, const Walk& walk, u32 flags) {
   const struct statx& status = walk.attributes.status;
   const bool is_file = S_ISREG(status.stx_mode);
   const u64 size = is_file ? status.stx_size : 0;
-  if (!walk.is_stable() || walk.attributes.read_error != 0 ||
-      (is_file ? (flags & O_DIRECTORY) != 0 : !S_ISDIR(status.stx_mode)))
+  if (!walk.is_stable() || walk.attributes.read_error != 0 || (!is_file && !S_ISDIR(status.stx_mode)))
     return Verdict::forward();
   Contents& contents = request.guest().cache.contents;
   const bool is_small = size <= (walk.attributes.is_settled != 0 ? kMostSmallBytes : Fetch::kMostBytes);
-  std::optional<Blocks> content = is_small ? contents.read(walk.node, {0, size}, request.may_block) : std::nullopt;
+  std::optional<Blocks> content =
+      is_small ? contents.read(walk.node, {0, size}, request.may_block) : contents.if_all_here(*walk.node);
   if (!content && !request.may_block) return Verdict::needs_worker();
-  const std::shared_ptr<const Fd> stored = is_small ? nullptr : contents.stored_or_expected(walk.node);
+  const std::shared_ptr<const Fd> stored = is_small || content ? nullptr : contents.stored_or_expected(walk.node);
   if (!content && !stored) return Verdict::forward();
   const auto file = std::make_shared<OpenFile>(OpenFile{{.is_plain = is_file,
                                                          .closes_at_once = true,
@@ -261,8 +261,13 @@ Verdict open(Request& request) {
   const auto flags = static_cast<u32>(arguments.behind(1));
   if (handlers::opens_ledger(request, arguments.path(), flags)) return Verdict::answer(-ENOENT);
   const bool may_post = request.guest().can_post();
-  const Lookup lookup{.follows = (flags & O_NOFOLLOW) == 0, .need = may_post ? Need::content : Need::nothing};
-  const Walk walk = (flags & ~kOfNoAccount) == O_RDONLY ? arguments.look_up(lookup) : Walk();
+  const bool wants_directory = (flags & O_DIRECTORY) != 0;
+  const Lookup lookup{.follows = (flags & O_NOFOLLOW) == 0,
+                      .need = may_post && !wants_directory ? Need::content : Need::nothing};
+  Walk walk = (flags & ~kOfNoAccount) == O_RDONLY ? arguments.look_up(lookup) : Walk();
+  // The recursive globs of Python and bash try to list each file.
+  if (wants_directory && walk.outcome == Outcome::found && S_ISREG(walk.attributes.status.stx_mode))
+    walk = {.outcome = Outcome::error, .error = ENOTDIR};
   if (walk.outcome == Outcome::miss || (walk.outcome == Outcome::error && table_of(request).free_number()))
     return unless_found(walk);
   if (!may_post || !arguments.is_read()) return Verdict::forward();

@@ -79,8 +79,12 @@ Verdict read(Request& request) {
   const bool moves = !transfer.offset();
   const u64 wanted = std::min(transfer.bytes(), kMostBytesPerCall);
   auto file = table_of(request).find(request.fd_arg(0));
-  if (!file || file->type != FileType::file || !file->is_readable() || wanted == 0 ||
-      transfer.bytes() > kLargestOffset || (moves && (file->sharing == Sharing::active || file->calls_at_home != 0)))
+  if (!file || file->type != FileType::file || !file->is_readable()) return Verdict::forward();
+  // `tail` ends each file so. Only a buffer in the kernel's part of the address space could make it fail.
+  if (request.row.nr == SYS_read && request.args[2] == 0 && file->is_local && request.args[1] < kEndOfAddresses)
+    return Verdict::answer(0);
+  if (wanted == 0 || transfer.bytes() > kLargestOffset ||
+      (moves && (file->sharing == Sharing::active || file->calls_at_home != 0)))
     return Verdict::forward();
   if (file->knows_flags && !file->is_plain) {  // Only the file server can tell that of a file on FUSE.
     file.lock.unlock();

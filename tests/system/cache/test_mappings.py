@@ -37,6 +37,18 @@ class Paging(Case):
         self.away.move("home")
         self.once("open('/proc/self/maps').read().count('/big')")
 
+    def test_one_that_is_replaced_just_behind_its_open_keeps_its_bytes(self):
+        self.away.run("def ends():\n with open('big', 'rb', 0) as f:\n  first = f.read(1)[0]\n"
+                      "  return first, mmap.mmap(f.fileno(), 0, mmap.MAP_PRIVATE)[-1]")
+        Path("big").write_bytes(bytes(MIB))
+        for old in range(20):
+            Path("new").write_bytes(bytes([old + 1]) * MIB)
+            self.away.send("cat('big')", "os.write(1, b'[]\\n')",
+                           f"next(got for got in iter(ends, 0) if got != {old, old})")
+            self.away.receive()
+            os.rename("new", "big")
+            self.assertEqual(self.away.receive()[-1], str((old + 1, old + 1)))
+
     def test_it_outlives_its_name_and_moves(self):
         self.once(MAP, "import hashlib; m[100:104] = b'mine'")
         os.unlink("big")

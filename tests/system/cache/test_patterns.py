@@ -134,6 +134,28 @@ class RepeatedCalls(PatternCase):
         for vector in ("at, 4, 0, 4", "at, 4, at, -1", "at, 4, -4096, 4", "0, 0, at, 4"):
             self.once(f"libc.readv(fd, (ctypes.c_long * 4)({vector}), 2), ctypes.get_errno()", "os.read(fd, 9)")
 
+    def test_a_recursive_glob_tries_to_list_each_file(self):
+        make_files([f"tree/{n % 3}/{n}" for n in range(90)])
+        os.symlink("d/f", "link")
+        self.once("import glob")
+        self.assert_few(waits_in, "sorted(glob.glob('tree/**', recursive=True))", 30)
+        self.same("os.open('link', os.O_DIRECTORY)", "os.open('link', os.O_DIRECTORY | os.O_NOFOLLOW)")
+
+    def test_descriptors_that_are_not_open_are_closed_and_marked(self):
+        self.once("libc = ctypes.CDLL(None)", "os.dup2(os.open('d/f', 0), 50)")
+        self.assert_few(waits_in, "[(libc.fcntl(fd, fcntl.F_SETFD, 1), libc.close(fd)) for fd in range(9, 99)]", 10)
+        self.once("os.close(50)", "os.close(os.eventfd(0))")
+
+    def test_no_bytes_are_read(self):
+        self.once("f = os.open('d/f', 0)", "os.read(os.open('d', 0), 0)", "os.read(os.open('out', os.O_CREAT | 1), 0)")
+        self.assert_few(waits_in, "[os.read(f, 0) for _ in range(50)]", 10)
+        self.once("ctypes.CDLL(None).read(f, ctypes.c_void_p(-4096), 0)")
+
+    def test_a_large_input_is_opened_for_each_task(self):
+        make_files(["large"], 3 << 20)
+        self.once("cat('large')")
+        self.assert_few(waits_in, "[open('large', 'rb').read(9) for _ in range(50)]", 10)
+
     def test_a_file_is_polled(self):
         self.once("import select", "def poll(events): p = select.poll(); p.register(fd, events); return p.poll(0)")
         self.assert_few(waits_in, "[poll(select.POLLIN) for _ in range(200)]", 40)
