@@ -35,7 +35,7 @@ engine = executable('omig-engine',
   cpp_args: engine_flags + ['-fPIC'],
   # no-relax: the linker would turn loads from the GOT into addresses of 32 bits, and fail.
   link_args: ['-nostdlib', '-static', '-no-pie', '-Wl,--no-relax', '-Wl,--build-id=none', '-Wl,-z,noseparate-code', '-Wl,-z,max-page-size=4096',
-    '-Wl,--fatal-warnings', '-Wl,--no-eh-frame-hdr', '-Wl,-T,' + meson.current_source_dir() / 'engine/engine.ld'],
+    '-Wl,--discard-all', '-Wl,--fatal-warnings', '-Wl,--no-eh-frame-hdr', '-Wl,-T,' + meson.current_source_dir() / 'engine/engine.ld'],
   dependencies: [bearssl_dep, engine_lz4_dep, bulk_gcm_dep], link_depends: engine_script, pie: false,
   override_options: engine_options,
   install: true, install_dir: 'lib/omig')

@@ -32,6 +32,7 @@ TEST_P(ReplicatedMemory, WorksAsNatively) { run_class(shared_lab(), "test_replic
 TEST_P(CopiedFiles, WorksAsNatively) { run_class(shared_lab(), "test_copies.py", GetParam()); }
 TEST(PrefetchedLoads, WorkAsNatively) { run_class(shared_lab(), "test_loads.py", "PrefetchedLoads"); }
 TEST(RemoteSemaphores, WorkAsNatively) { run_class(shared_lab(), "test_semaphores.py", "Semaphores"); }
+TEST(RemoteSemaphores, AreMadeAway) { run_class(shared_lab(), "test_semaphores.py", "NewSemaphores"); }
 TEST(LentMemoryWithoutHomed, IsTakenBack) { run_class(Lab(3), "test_lending.py", "Restart"); }
 
 INSTANTIATE_TEST_SUITE_P(All, LentMemory, testing::Values("Pages", "Ends", "Refusals", "LentStress"),

@@ -359,7 +359,7 @@ bool take_access_fault(GuestThread& thread, const siginfo_t& info) {
 }
 
 bool has_pending_access_fault(const GuestThread& thread) {
-  if (!thread.guest->remote.filter().is_on()) return false;
+  if (!thread.guest->remote.is_on()) return false;
   return std::ranges::any_of(peek_pending(thread.tid, 0, false), [&](const image::Pending& pending) {
     siginfo_t info{};
     std::memcpy(&info, std::data(pending.siginfo), sizeof info);

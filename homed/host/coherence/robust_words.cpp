@@ -87,7 +87,7 @@ bool holds_borrowed_robust_mutex(const Guest& guest) {
 }
 
 bool adopt_robust_words(Guest& guest) {
-  if (!guest.remote.filter().is_on()) return true;
+  if (!guest.remote.is_on()) return true;
   bool fit = true;
   for (const auto& thread : guest.threads()) fit = adopt_words_of(*thread) && fit;
   return fit;

@@ -451,8 +451,9 @@ void Restore::register_threads(const image::Image& image, const std::map<i32, pi
 }
 
 Fd Restore::install_filter(const image::Image& image, bool has_remote_slots) {
-  std::vector<sock_filter> program = SharingFilter(image.vmas, has_remote_slots).program();
-  if (!program.empty()) {
+  const SharingFilter sharing(image.vmas, has_remote_slots);
+  std::vector<sock_filter> program = sharing.program();
+  if (sharing.is_full()) {
     std::vector map{op(SYS_mmap, kTrampoline, kPageSize, PROT_READ | PROT_WRITE | PROT_EXEC, kMapFlags, ~0ull, 0)};
     batch(sandbox_.guest(), map, "the trampoline");
   }

@@ -51,7 +51,7 @@ bool GuestThread::is_notified(u64 nr, const user_regs_struct& regs) const {
 
 // Held calls and stores to borrowed pages are writes that pass no outbox.
 LoadPrefetch* GuestThread::load_prefetch() {
-  if (!guest->remote.filter().is_on() || guest->protection.is_exact || guest->borrowed.is_on()) return nullptr;
+  if (!guest->remote.is_on() || guest->protection.is_exact || guest->borrowed.is_on()) return nullptr;
   if (!load_prefetch_)
     load_prefetch_ = std::make_shared<LoadPrefetch>(guest->cache.news(), guest->cache.outbox, guest->remote);
   return load_prefetch_.get();

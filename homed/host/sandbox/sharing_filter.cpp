@@ -28,6 +28,9 @@ constexpr auto kPointers = std::to_array<PointerArgument>({
     {SYS_set_robust_list, 0},
 });
 
+constexpr auto kPointersToSemaphores = std::to_array<PointerArgument>(
+    {{SYS_futex, 0}, {SYS_mmap, 0, 1}, {SYS_munmap, 0, 1}, {SYS_mprotect, 0, 1}, {SYS_mremap, 0, 1}});
+
 // The addresses that the first three use are in memory, where a filter cannot look. For the last, see note_yield().
 constexpr std::array<u32, 4> kAlwaysTrapped{kFutexWaitv, kFutexRequeue, SYS_sigaltstack, SYS_sched_yield};
 
@@ -45,25 +48,34 @@ SharingFilter::SharingFilter(std::span<const image::Vma> vmas, bool has_slots) {
   for (const image::Vma& vma : vmas)
     if ((vma.flags & image::kRemote) != 0) addresses_.add(vma.start, vma.end);
   addresses_.coarsen();
-  if (is_on() || has_slots) addresses_.add(kRemoteSlotsStart, kRemoteSlotsEnd);
+  is_full_ = !is_empty() || has_slots;
+  if (is_full_ || std::ranges::none_of(vmas, touches_remote_slots)) addresses_.add(kRemoteSlotsStart, kRemoteSlotsEnd);
+}
+
+std::span<const PointerArgument> SharingFilter::pointers() const {
+  return is_full_ ? pointers_of_local_calls() : kPointersToSemaphores;
+}
+
+std::span<const u32> SharingFilter::always_trapped() const {
+  return is_full_ ? kAlwaysTrapped : std::span<const u32>();
 }
 
 bool SharingFilter::traps(u32 nr, const std::array<u64, 6>& args) const {
-  if (!is_on()) return false;
-  if (std::ranges::count(kAlwaysTrapped, nr) != 0) return true;
+  if (is_empty()) return false;
+  if (std::ranges::count(always_trapped(), nr) != 0) return true;
   if (nr == SYS_rt_sigaction && static_cast<u32>(args[0]) == SIGBUS) return true;
   return std::ranges::any_of(
-      kPointers, [&](const PointerArgument& pointer) { return pointer.nr == nr && addresses_.traps(pointer, args); });
+      pointers(), [&](const PointerArgument& pointer) { return pointer.nr == nr && addresses_.traps(pointer, args); });
 }
 
 std::vector<sock_filter> SharingFilter::program() const {
-  if (!is_on()) return {};
+  if (is_empty()) return {};
   using namespace bpf;
   std::vector<sock_filter> program = prologue();
-  for (const u32 nr : kAlwaysTrapped) program.insert(program.end(), {jump(BPF_JEQ, nr, 0, 1), notify_host()});
+  for (const u32 nr : always_trapped()) program.insert(program.end(), {jump(BPF_JEQ, nr, 0, 1), notify_host()});
   program.insert(program.end(), {jump(BPF_JEQ, SYS_rt_sigaction, 0, 4), load_word(offset_of_argument(0)),
                                  jump(BPF_JEQ, SIGBUS, 0, 1), notify_host(), load_number()});
-  for (const PointerArgument& pointer : kPointers) addresses_.append_check(pointer, &program);
+  for (const PointerArgument& pointer : pointers()) addresses_.append_check(pointer, &program);
   return program;
 }
 

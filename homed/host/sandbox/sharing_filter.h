@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The calls that a guest with remote mappings must not make in its own kernel unseen: those whose arguments may point
-// into such a mapping, and a change of the action for SIGBUS.
+// into such a mapping, and a change of the action for SIGBUS. Any other guest has a small part of this filter, which is
+// enough for named semaphores.
 #pragma once
 
 #include <array>
@@ -27,17 +28,22 @@ bool is_futex_wait(u32 nr, const std::array<u64, 6>& args);
 class SharingFilter {
  public:
   SharingFilter() = default;
-  // With `has_slots` it is on even without remote mappings.
+  // With `has_slots` it is full even without remote mappings.
   SharingFilter(std::span<const image::Vma> vmas, bool has_slots);
 
-  bool is_on() const { return !addresses_.is_empty(); }
+  bool is_full() const { return is_full_; }
+  bool is_empty() const { return addresses_.is_empty(); }
   // Returns instructions that go before the guest's ordinary filter, and fall through to it.
   std::vector<sock_filter> program() const;
   // Returns true if those instructions notify the host of this call.
   bool traps(u32 nr, const std::array<u64, 6>& args) const;
 
  private:
+  std::span<const PointerArgument> pointers() const;
+  std::span<const u32> always_trapped() const;
+
   AddressFilter addresses_;
+  bool is_full_ = false;
 };
 
 }  // namespace omig::host

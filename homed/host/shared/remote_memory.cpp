@@ -21,7 +21,8 @@ void RemoteMemory::adopt(const image::Image& image, bool has_slots) {
   const auto is_in_the_way = [](const image::Vma& vma) {
     return touches_remote_slots(vma) && (vma.flags & image::kRemote) == 0;
   };
-  has_slots_ = filter_.is_on() && std::ranges::none_of(image.home_vmas, is_in_the_way);
+  is_on_ = filter_.is_full();
+  has_slots_ = !filter_.is_empty() && std::ranges::none_of(image.home_vmas, is_in_the_way);
   bus_action_ = image.header.actions[SIGBUS - 1];
   for (const image::Vma& vma : image.vmas)
     if ((vma.flags & image::kRemote) != 0)
@@ -33,6 +34,7 @@ void RemoteMemory::inherit(const RemoteMemory& parent) {
   const std::lock_guard lock(parent.mutex_);
   filter_ = parent.filter_;
   has_slots_ = parent.has_slots_;
+  is_on_ = parent.is_on();
   is_inherited_ = true;
   bus_action_ = parent.bus_action_;
   std::ranges::copy_if(parent.views_, std::back_inserter(views_), &View::is_inherited);
@@ -45,7 +47,7 @@ bool RemoteMemory::is_empty() const {
 
 std::vector<RemoteMemory::Extent> RemoteMemory::parts_of(u64 address, u64 bytes) const {
   std::vector<Extent> parts;
-  if (!filter_.is_on() || bytes == 0) return parts;
+  if (!is_on() || bytes == 0) return parts;
   const u64 end = address + std::min(bytes, ~address);
   const std::lock_guard lock(mutex_);
   for (auto view = std::ranges::upper_bound(views_, address, {}, &View::end); view != views_.end() && view->start < end;
@@ -81,6 +83,7 @@ std::optional<u64> RemoteMemory::free_slot() const {
 
 void RemoteMemory::add(Extent extent, std::string path) {
   const std::lock_guard lock(mutex_);
+  is_on_ = true;
   views_.insert(std::ranges::upper_bound(views_, extent.start, {}, &View::start),
                 {extent.start, extent.end, true, std::move(path)});
 }

@@ -3,6 +3,7 @@
 // Any thread may use this class.
 #pragma once
 
+#include <atomic>
 #include <chrono>
 #include <map>
 #include <mutex>
@@ -26,6 +27,8 @@ class RemoteMemory {
   void inherit(const RemoteMemory& parent);
 
   const SharingFilter& filter() const { return filter_; }
+  // Returns false until a guest without the full filter has its first mapping.
+  bool is_on() const { return is_on_; }
   bool is_empty() const;
   bool touches(u64 address, u64 bytes) const { return !parts_of(address, bytes).empty(); }
   bool covers(u64 address, u64 bytes) const;
@@ -72,6 +75,7 @@ class RemoteMemory {
   SharingFilter filter_;
   bool has_slots_ = false;  // The program has nothing of its own at their addresses.
   bool is_inherited_ = false;
+  std::atomic<bool> is_on_ = false;
   mutable std::mutex mutex_;  // Protects the following fields.
   std::vector<View> views_;   // They are sorted.
   wire::KernelSigaction bus_action_;

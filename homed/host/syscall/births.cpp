@@ -121,6 +121,9 @@ class Births::Job {
     if (!is_thread() && !guest_.files.segments().empty() && (!has(CLONE_VFORK) || !guest_.files.segment_fds().empty()))
       return "a child would share its memory";
     if (!is_thread() && guest_.borrowed.is_on()) return "a child would share memory that is lent to guests";
+    // It is probably starting a pool, whose workers are better placed from home.
+    if (!is_thread() && !guest_.remote.filter().is_full() && !guest_.remote.is_empty())
+      return "a child would share its semaphores";
     // Not every kernel has pidfds of threads, and clone refuses to write two things to the same place.
     const bool odd_pidfd = has(CLONE_PIDFD) && (is_thread() || has(CLONE_PARENT_SETTID));
     const bool odd_sharing =

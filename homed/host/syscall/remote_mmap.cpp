@@ -1,12 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "homed/host/syscall/remote_mmap.h"
 
+#include <semaphore.h>
 #include <sys/mman.h>
 #include <sys/syscall.h>
 
 #include "homed/host/coherence/trampoline.h"
+#include "homed/host/process/home_room.h"
 #include "homed/host/shared/replicas.h"
 #include "homed/process/sharing.h"
+#include "lib/image/anchor.h"
+#include "lib/wire/access.h"
 
 namespace omig::host {
 namespace {
@@ -44,15 +48,29 @@ struct NewRemoteMapping {
     if (may_be_replicated(path)) guest.replicas->add_view({range, arguments[5], std::move(memory)});
   }
 
+  // A guest with the full filter has had both of these since its move.
+  bool prepare_for_first() const {
+    const RemoteUse use = RemoteUse::some;
+    thread->deputy.post(wire::kAccessCall, {wire::Access::store, kAnchorAddress + offsetof(Anchor, remote_use),
+                                            sizeof use, Argument::in(bytes_of(use))});
+    return map_here({kTrampoline, kPageSize, PROT_READ | PROT_WRITE | PROT_EXEC,
+                     MAP_PRIVATE | MAP_ANONYMOUS | MAP_FIXED, ~0ULL, 0});
+  }
+
+  bool map_here(const std::array<u64, 6>& here) const {
+    long result = -ESRCH;
+    run_on_tracer(*thread, [&] { result = execute_behind_call(*thread, SYS_mmap, here); });
+    return result >= 0;
+  }
+
   bool map_on_both_nodes() const {
+    if (!thread->guest->remote.is_on() && !prepare_for_first()) return false;
     const auto& [start, bytes, prot, flags, fd, offset] = arguments;
     thread->guest->calls.count_waits("mmap", {1});
     if (thread->deputy.call(SYS_mmap, {start, bytes, prot, flags, fd, offset}) < 0) return false;
-    const std::array<u64, 6> here{start, bytes, prot, flags, kRemoteMmapFd.value, offset};
-    long result = -ESRCH;
-    run_on_tracer(*thread, [&] { result = execute_behind_call(*thread, SYS_mmap, here); });
-    if (result < 0) thread->deputy.call(SYS_munmap, {start, bytes});
-    return result >= 0;
+    const bool is_mapped = map_here({start, bytes, prot, flags, kRemoteMmapFd.value, offset});
+    if (!is_mapped) thread->deputy.call(SYS_munmap, {start, bytes});
+    return is_mapped;
   }
 
   // The thread stands behind its call, with the address as the result.
@@ -65,11 +83,20 @@ struct NewRemoteMapping {
 
 }  // namespace
 
+// Every engine that takes posted calls also makes accesses. homed watches the segments of a process only while that has
+// no remote mappings.
+bool may_map_semaphore(const Request& request) {
+  const Guest& guest = request.guest();
+  return request.args[1] == sizeof(sem_t) && guest.deputy.can(wire::kAbleToPost) && !guest.is_of_vfork &&
+         guest.files.segments().empty() && protection_interval(guest).count() == 0;
+}
+
 // Home reports any error itself when the process repeats the call there.
 Verdict map_remotely(Request& request, const std::string& path, const struct stat& status) {
   Guest& guest = request.guest();
-  if (!guest.replicas || !is_plain_mapping(request) || !S_ISREG(status.st_mode) || !path.starts_with('/') ||
-      has_no_name(path) || guest.protection.is_exact)
+  const bool is_semaphore = path.starts_with("/dev/shm/sem.") && may_map_semaphore(request);
+  if ((!guest.replicas && !is_semaphore) || !is_plain_mapping(request) || !S_ISREG(status.st_mode) ||
+      !path.starts_with('/') || has_no_name(path) || guest.protection.is_exact)
     return Verdict::go_home(kNeedsSharedMemory);
   const auto& [address, bytes, prot, flags, fd, offset] = request.args;
   const auto made = std::make_shared<NewRemoteMapping>();

@@ -120,7 +120,7 @@ void note_bus_action(const Request& request) {
 }  // namespace
 
 syscalls::Row row_for_remote_memory(const Guest& guest, const syscalls::Row& row, const seccomp_data& call) {
-  if (!guest.remote.filter().is_on()) return row;
+  if (!guest.remote.is_on()) return row;
   if (row.nr == SYS_futex) return futex_row(guest.remote, row, call);
   syscalls::Row changed = row;
   if (transfers_plain_buffer(row.nr) && guest.remote.covers(call.args[1], call.args[2])) {
@@ -195,7 +195,7 @@ bool GuardedMemory::is_here(GuestAddr address, u64 bytes) {
 
 Verdict GuardedMemory::review(Verdict verdict, const std::vector<syscalls::Prepared::Piece>* outputs) {
   using Kind = Verdict::Kind;
-  if (!remote_.filter().is_on() ||
+  if (!remote_.is_on() ||
       (verdict.kind != Kind::forward && verdict.kind != Kind::answer && verdict.kind != Kind::run_here))
     return verdict;
   if (outputs != nullptr)

@@ -63,5 +63,45 @@ class Semaphores(SharedCase):
         self.assertEqual((self.here[0], self.here[100]), (1, 200))
 
 
+class NewSemaphores(SharedCase):
+    """The process leaves without any shared memory, as a script does that has yet to import its libraries."""
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.start_python()
+        self.tell("import multiprocessing.pool, os, signal, threading")
+        self.move("node2")
+
+    def test_pools_of_threads_come_and_go(self) -> None:
+        for _ in range(3):
+            self.tell("with multiprocessing.pool.ThreadPool(3) as pool: got = pool.map(abs, [-1, -2])")
+            self.assertEqual(self.value("got"), "[1, 2]")
+        self.assert_on("node2")
+
+    def test_a_thread_waits_for_one_through_moves(self) -> None:
+        self.tell("semaphore = multiprocessing.Semaphore(0); waiter = threading.Thread(target=semaphore.acquire)")
+        self.assertEqual(self.value("waiter.start(), semaphore.acquire(timeout=0.01)"), "None False")
+        self.assert_on("node2")
+        for node in ("node3", "node1", "node2"):
+            self.move(node)
+        self.tell("semaphore.release(); semaphore.release(); waiter.join()")
+        self.assertEqual(self.value("semaphore.get_value()"), "1")
+
+    def test_an_action_for_sigbus_from_before_it_holds(self) -> None:
+        self.tell("signal.signal(signal.SIGBUS, signal.SIG_IGN)")
+        self.assertEqual(self.value("multiprocessing.Lock().acquire(), signal.raise_signal(signal.SIGBUS)"), "True None")
+        self.assert_on("node2")
+
+    def test_small_writes_to_stderr_go_on(self) -> None:
+        self.tell("os.dup2(os.open('log', os.O_WRONLY | os.O_CREAT), 2)")
+        self.tell("for n in range(500): os.write(2, b'%d ' % n); n % 100 == 50 and multiprocessing.Lock()")
+        self.assertEqual((self.directory / "log").read_text().split(), [str(n) for n in range(500)])
+        self.assert_on("node2")
+
+    def test_a_pool_of_processes_starts_at_home(self) -> None:
+        self.assertEqual(self.value("multiprocessing.get_context('fork').Pool(2).map(abs, [-1, -2])"), "[1, 2]")
+        self.assertEqual(self.reason(), "a child would share its semaphores")
+
+
 if __name__ == "__main__":
     unittest.main()
