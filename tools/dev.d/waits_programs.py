@@ -79,4 +79,6 @@ PROGRAMS = {
     "octave": Program(Inputs.numbers, "octave-cli --norc --no-history --quiet --eval \"x = fread(fopen('in'), Inf, "
                       "'uint32'); f = fopen('out', 'w'); fwrite(f, x / 3, 'uint32'); fclose(f);\""),
     "grep": Program(Inputs.tree, "grep -r abcd tree >out"),
+    "zstd-16": Program(Inputs.lines, "zstd -q -1 -T16 in -o out"),
+    "glob": Program(Inputs.tree, "python3 -c \"import glob; print(len(glob.glob('tree/**', recursive=True)))\" >out"),
 }

@@ -23,6 +23,14 @@ bool is_plain_mapping(const Request& request) {
          (flags & ~u64{MAP_POPULATE | MAP_NORESERVE}) == MAP_SHARED;
 }
 
+// sem_open and the OpenMP runtime of LLVM and Intel map these in programs that share nothing, and pass them to no local
+// call that the small filter lacks. Returns how the path of such a mapping begins, or nothing.
+std::string_view library_prefix_for(u64 bytes) {
+  constexpr u64 kRegistrationBytes = 1'024;
+  if (bytes == sizeof(sem_t)) return "/dev/shm/sem.";
+  return bytes == kRegistrationBytes ? "/dev/shm/__KMP_REGISTERED_LIB_" : "";
+}
+
 struct NewRemoteMapping {
   std::unique_lock<std::mutex> growing;
   std::shared_ptr<GuestThread> thread;
@@ -45,7 +53,7 @@ struct NewRemoteMapping {
         catalogue.replace(entry->second, file, id);
     });
     guest.remote.add({range.lower(), range.upper()}, path);
-    if (may_be_replicated(path)) guest.replicas->add_view({range, arguments[5], std::move(memory)});
+    if (guest.replicas && may_be_replicated(path)) guest.replicas->add_view({range, arguments[5], std::move(memory)});
   }
 
   // A guest with the full filter has had both of these since its move.
@@ -85,17 +93,17 @@ struct NewRemoteMapping {
 
 // Every engine that takes posted calls also makes accesses. homed watches the segments of a process only while that has
 // no remote mappings.
-bool may_map_semaphore(const Request& request) {
+bool may_be_library_mapping(const Request& request) {
   const Guest& guest = request.guest();
-  return request.args[1] == sizeof(sem_t) && guest.deputy.can(wire::kAbleToPost) && !guest.is_of_vfork &&
+  return !library_prefix_for(request.args[1]).empty() && guest.deputy.can(wire::kAbleToPost) && !guest.is_of_vfork &&
          guest.files.segments().empty() && protection_interval(guest).count() == 0;
 }
 
 // Home reports any error itself when the process repeats the call there.
 Verdict map_remotely(Request& request, const std::string& path, const struct stat& status) {
   Guest& guest = request.guest();
-  const bool is_semaphore = path.starts_with("/dev/shm/sem.") && may_map_semaphore(request);
-  if ((!guest.replicas && !is_semaphore) || !is_plain_mapping(request) || !S_ISREG(status.st_mode) ||
+  const bool is_of_library = may_be_library_mapping(request) && path.starts_with(library_prefix_for(request.args[1]));
+  if ((!guest.replicas && !is_of_library) || !is_plain_mapping(request) || !S_ISREG(status.st_mode) ||
       !path.starts_with('/') || has_no_name(path) || guest.protection.is_exact)
     return Verdict::go_home(kNeedsSharedMemory);
   const auto& [address, bytes, prot, flags, fd, offset] = request.args;

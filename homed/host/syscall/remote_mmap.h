@@ -9,8 +9,8 @@ namespace omig::host {
 // The guest gets the mapping's empty file at this number, so it must not map another through it.
 inline constexpr HomeFd kRemoteMmapFd{2};
 
-// Returns true if the mmap may be that of sem_open, and needs neither replicas nor the full filter then.
-bool may_map_semaphore(const Request& request);
+// Returns true if the mmap may be one of those that need neither replicas nor the full filter.
+bool may_be_library_mapping(const Request& request);
 
 // Serves a shared mmap of the file with this path and status, on a worker. Unusual ones send the process home.
 Verdict map_remotely(Request& request, const std::string& path, const struct stat& status);

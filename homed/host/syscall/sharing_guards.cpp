@@ -121,7 +121,7 @@ Verdict before_shared_mapping(Request& request) {
   Guest& guest = request.guest();
   const HomeFd fd = request.fd_arg(4);
   const bool writes = (request.args[2] & PROT_WRITE) != 0;
-  if (writes && !guest.replicas && !may_map_semaphore(request)) return Verdict::forward();
+  if (writes && !guest.replicas && !may_be_library_mapping(request)) return Verdict::forward();
   const i64 now_s = seconds_at_home(guest);
   std::string path;
   if (const auto known = guest.cache.descriptors.find(fd); known && !known->name.expired()) path = known->path;

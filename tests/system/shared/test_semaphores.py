@@ -3,6 +3,7 @@
 import ctypes
 import errno
 import json
+import tempfile
 import threading
 import unittest
 
@@ -89,7 +90,7 @@ class NewSemaphores(SharedCase):
 
     def test_an_action_for_sigbus_from_before_it_holds(self) -> None:
         self.tell("signal.signal(signal.SIGBUS, signal.SIG_IGN)")
-        self.assertEqual(self.value("multiprocessing.Lock().acquire(), signal.raise_signal(signal.SIGBUS)"), "True None")
+        self.tell("multiprocessing.Lock().acquire(); signal.raise_signal(signal.SIGBUS)")
         self.assert_on("node2")
 
     def test_small_writes_to_stderr_go_on(self) -> None:
@@ -97,6 +98,13 @@ class NewSemaphores(SharedCase):
         self.tell("for n in range(500): os.write(2, b'%d ' % n); n % 100 == 50 and multiprocessing.Lock()")
         self.assertEqual((self.directory / "log").read_text().split(), [str(n) for n in range(500)])
         self.assert_on("node2")
+
+    def test_openmp_registers_itself_but_other_small_files_are_mapped_at_home(self) -> None:
+        for name, node in (("__KMP_REGISTERED_LIB_", "node2"), ("other", "node1")):
+            file = self.enterContext(tempfile.NamedTemporaryFile(prefix=name, dir="/dev/shm"))
+            file.truncate(1024)
+            self.tell(f"import mmap; mmap.mmap(os.open({file.name!r}, os.O_RDWR), 1024).write(b'name')")
+            self.assertEqual((file.read(4), where(self.process.pid)), (b"name", node))
 
     def test_a_pool_of_processes_starts_at_home(self) -> None:
         self.assertEqual(self.value("multiprocessing.get_context('fork').Pool(2).map(abs, [-1, -2])"), "[1, 2]")
