@@ -107,6 +107,7 @@ host_sources = files(
   'signal/home_signals.cpp',
   'syscall/buffers.cpp',
   'syscall/timer_calls.cpp',
+  'process/deputy_batch.cpp',
   'process/idle_deputies.cpp',
   'coherence/access_fault.cpp',
   'coherence/semaphores.cpp',

@@ -166,7 +166,7 @@ long open_first_link(const Link& link, const Opening&) {
 long recv_one(const Link&, void* to, u32 count) { return recv_exact(block(0), to, count); }
 Guard guard_range() { return {kOurFd, kOurFd + 8}; }
 long move_high(int) { return kOurFd; }
-long room_for_a_link() { return 0; }
+long make_link_socket(i32*) { return 0; }
 void close_fd(i32* holder) { *holder = 0; }
 bool lock_unless_over(const SlotBlock&) { return try_lock(); }
 i64 now_ms() { return 1; }

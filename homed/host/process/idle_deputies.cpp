@@ -52,6 +52,18 @@ std::optional<IdleDeputy> IdleDeputies::take(u64 lineage) {
   return deputy;
 }
 
+// Each side raises its own count before it reads the other's.
+std::optional<IdleDeputies::Making> IdleDeputies::begin_making() {
+  ++count_;
+  Making making{std::unique_lock(ending_mutex_), Counted(&count_)};
+  return forbidding_calls_ == 0 ? std::optional(std::move(making)) : std::nullopt;
+}
+
+IdleDeputies::Counted IdleDeputies::forbid_making() {
+  ++forbidding_calls_;
+  return Counted(&forbidding_calls_);
+}
+
 void IdleDeputies::close(bool is_process_gone) {
   const std::lock_guard lock(mutex_);
   is_closed_ = true;

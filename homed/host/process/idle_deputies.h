@@ -7,6 +7,7 @@
 #include <atomic>
 #include <condition_variable>
 #include <list>
+#include <memory>
 #include <mutex>
 
 #include "homed/host/net/deputy.h"
@@ -30,6 +31,16 @@ class IdleDeputies {
   using Clock = std::chrono::steady_clock;
   static constexpr std::chrono::milliseconds kIdleFor{10};
 
+  struct CountDown {
+    void operator()(std::atomic<size_t>* count) const { --*count; }
+  };
+  using Counted = std::unique_ptr<std::atomic<size_t>, CountDown>;
+  // While this lives, spare deputies are being made, and end_all() waits for them.
+  struct Making {
+    std::unique_lock<std::mutex> lock;
+    Counted counted;
+  };
+
   explicit IdleDeputies(StartWorker start) : start_(std::move(start)) {}
 
   // It is a spare one, or its thread is about to exit. Returns false if the caller must end it.
@@ -38,6 +49,11 @@ class IdleDeputies {
   // The tracer has collected that thread, so its id is free on this node.
   void note_collected(HomeTid tid);
   std::optional<IdleDeputy> take(u64 lineage);
+
+  // Returns nothing while a call is under way that could show them.
+  std::optional<Making> begin_making();
+  // Such a call holds this from before it asks is_empty().
+  Counted forbid_making();
 
   // Returns true if there is none, and none is ending.
   bool is_empty() const { return count_ == 0; }
@@ -57,8 +73,8 @@ class IdleDeputies {
   void end_when_due();
 
   const StartWorker start_;
-  std::atomic<size_t> count_ = 0;
-  std::mutex ending_mutex_;  // It is held while deputies end, and is taken before mutex_.
+  std::atomic<size_t> count_ = 0, forbidding_calls_ = 0;
+  std::mutex ending_mutex_;  // It is held while deputies end or are made, and is taken before mutex_.
 
   std::mutex mutex_;  // Protects the following fields.
   std::condition_variable collected_;

@@ -8,6 +8,7 @@
 #include <sys/wait.h>
 
 #include "homed/host/fault.h"
+#include "homed/host/process/deputy_batch.h"
 #include "homed/host/process/home_pages.h"
 #include "homed/host/process/home_room.h"
 #include "homed/host/process/process_table.h"
@@ -102,9 +103,8 @@ class Births::Job {
     if (!is_thread()) birth_->pins = guest_.files.pins();
     const auto growing = is_thread() ? std::unique_lock<std::mutex>() : share_remote_mappings(guest_);
     if (!is_thread()) abandon_delegation_area(*parent_);
-    const auto began = SteadyClock::now();
     if (!make_at_home() || !await_links()) return;
-    is_thread() ? keep_spares(began) : fault_point("child-linked");
+    if (!is_thread()) fault_point("child-linked");
     create_here();
   }
 
@@ -180,48 +180,6 @@ class Births::Job {
     return true;
   }
 
-  // Returns the reply for the first deputy, and leaves the ids of the others in `spares_`. Each deputy's memory counts
-  // against a limit of address space.
-  std::optional<wire::Reply> request_threads() {
-    const bool may_batch = guest_.can_post() && guest_.deputy.can(wire::kAbleToBatchThreads) &&
-                           guest_.account.get().address_space_bytes.soft == RLIM_INFINITY;
-    std::vector<u64> seqs(may_batch ? parent_->burst.next_batch(SteadyClock::now()) : 1);
-    for (u64& seq : seqs) seq = parent_->deputy.send(wire::Type::new_thread, {});
-    std::optional<wire::Reply> first;
-    for (const u64 seq : seqs) {
-      const std::optional<wire::Reply> reply = parent_->deputy.await_reply(seq);
-      if (!reply) return std::nullopt;
-      is_at_limit_ |= reply->ret < 0;
-      if (!first || first->ret < 0)
-        first = reply;
-      else if (reply->ret >= 0)
-        spares_.push_back({.tid = HomeTid{static_cast<i32>(reply->ret)}, .lineage = lineage_, .is_spare = true});
-    }
-    return first;
-  }
-
-  bool await_spares() {
-    for (IdleDeputy& spare : spares_) {
-      std::optional<Arrival> arrival = await_link(wire::Role::thread, spare.tid.value);
-      if (!arrival) return false;
-      arrival->link.persist();
-      spare.slot = arrival->hello.slot;
-      spare.link = std::make_shared<DeputyLink>(std::move(arrival->link), births_.context_.facts.first_seq(), guest_);
-    }
-    return true;
-  }
-
-  // At home's limit of processes, they would take the last places from others.
-  void keep_spares(SteadyClock::time_point began) {
-    const auto now = SteadyClock::now();
-    parent_->burst.note_batch(1 + spares_.size(), now - began);
-    parent_->burst.note_thread(now);
-    std::erase_if(spares_, [&](const IdleDeputy& spare) {
-      return !is_at_limit_ && guest_.idle_deputies.keep(spare, parent_->burst.ends_at());
-    });
-    end_deputies(spares_);
-  }
-
   bool make_at_home() {
     const wire::Fork fork{(flags_ & (CSIGNAL | CLONE_PARENT)) | wire::kForkTellsExcluded};
     parent_->call.begin();
@@ -234,8 +192,8 @@ class Births::Job {
       if (births_.context_.processes.guests().size() == 1) ++guest_.calls.only_children;
     }
     guest_.calls.count_waits(is_thread() ? "clone" : "fork", {2});  // The child's link takes a round trip as well.
-    const std::optional<wire::Reply> reply = is_thread() ? request_threads()
-                                                         : parent_->deputy.request(wire::Type::fork, bytes_of(fork));
+    const std::optional<wire::Reply> reply =
+        is_thread() ? batch_.emplace(*parent_).request() : parent_->deputy.request(wire::Type::fork, bytes_of(fork));
     // Another thread may have opened a file meanwhile, which the child then has too.
     if (!is_thread() && (birth_->table_version == 0 || descriptors.version() != birth_->table_version))
       descriptors.share_all();
@@ -283,9 +241,9 @@ class Births::Job {
   bool await_links() {
     birth_->link = await_link(wire::Role::thread, birth_->home_tid.value);
     if (birth_->link && !is_thread()) birth_->ear = await_link(wire::Role::ear, 0);
-    if (birth_->link && (is_thread() ? await_spares() : birth_->ear.has_value())) return true;
-    std::erase_if(spares_, [](const IdleDeputy& spare) { return !spare.link; });
-    end_deputies(spares_);
+    const auto await_spare = [&](HomeTid tid) { return await_link(wire::Role::thread, tid.value); };
+    const bool has_the_rest = is_thread() ? batch_->collect_spares(await_spare) : birth_->ear.has_value();
+    if (birth_->link && has_the_rest) return true;
     if (birth_->link) take_back();
     go_home("a child could not be made at home (ulimit -u, pids.max: one that is away counts as two)");
     return false;
@@ -349,10 +307,8 @@ class Births::Job {
   const std::shared_ptr<GuestThread> parent_;
   Guest& guest_;
   const u64 nr_;
-  const u64 lineage_ = parent_->lineage;
   u64 flags_ = 0;
-  std::vector<IdleDeputy> spares_;
-  bool is_at_limit_ = false;
+  std::optional<DeputyBatch> batch_;
   std::unique_ptr<Birth> birth_ = std::make_unique<Birth>();
 };
 

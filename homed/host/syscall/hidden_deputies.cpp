@@ -53,12 +53,14 @@ bool may_show_threads(const Request& request) {
 
 }  // namespace
 
-bool hide_idle_deputies(const Request& request) {
+bool hide_idle_deputies(Request& request) {
   IdleDeputies& idle = request.guest().idle_deputies;
   if (may_change_thread(request.row)) request.thread.leave_lineage();
   if (may_change_other_threads(request.row))
     for (const auto& thread : request.guest().threads()) thread->leave_lineage();
-  if (idle.is_empty() || !may_show_threads(request)) return true;
+  if (!may_show_threads(request)) return true;
+  request.no_spare_deputies = idle.forbid_making();
+  if (idle.is_empty()) return true;
   if (request.may_block) idle.end_all();
   return request.may_block;
 }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Keeps the deputies of ended threads (process/idle_deputies.h) from showing in a call that goes home.
+// Keeps idle deputies (process/idle_deputies.h) from showing in a call that goes home.
 #pragma once
 
 #include "homed/host/syscall/request.h"
@@ -7,6 +7,6 @@
 namespace omig::host {
 
 // Returns false if that takes a worker.
-bool hide_idle_deputies(const Request& request);
+bool hide_idle_deputies(Request& request);
 
 }  // namespace omig::host

@@ -28,6 +28,7 @@ struct Request {
   bool is_quiet = false;
   std::unique_ptr<Opening> opening;
   MappingGate::Hold mapping_pass;
+  IdleDeputies::Counted no_spare_deputies;
   std::optional<SharedCopy> shared_copy;  // Its mapping is shared, and is to be a copy.
   u64 knowledge = 0;                      // This was the guest's when the call began.
   // The file layer sets these when it lets the call go home.

@@ -4,7 +4,7 @@ import os
 import signal
 import unittest
 
-from workers import Case, homed, until, waits_in
+from workers import Case, Worker, forced_returns, homed, until, waits_in
 
 
 class ThreadPools(Case):
@@ -28,6 +28,20 @@ class ThreadPools(Case):
     def test_the_program_finds_only_its_own_threads(self):
         self.once("start(5)", "len(os.listdir('/proc/self/task'))", "start(9)",
                   "[line for line in open('/proc/self/status') if line.startswith('Threads')]")
+
+    def test_another_thread_sees_none_while_they_are_made(self):
+        self.once("now = threading.Event(); tasks = os.open('/proc/self/task', 0)",
+                  "start(1, lambda: now.wait() and os.fstat(tasks).st_nlink); start(15); now.set(); start(1)",
+                  "finish()", "max(got) < 25")
+
+    def test_it_goes_home_when_home_has_no_descriptors_for_more(self):
+        worker = Worker(self.root)
+        self.addCleanup(worker.close)
+        self.prepare(worker)
+        worker.run("resource.setrlimit(resource.RLIMIT_NOFILE, (1024, 1024))")
+        worker.move("node2")
+        self.assertEqual(worker.run("start(120)", "finish()", "len(got)")[-1], "120")
+        self.assertIn("more threads", forced_returns(worker.pid)[0])
 
     def test_spare_deputies_end_without_a_further_call(self):
         before = len(os.listdir(f"/proc/{self.away.pid}/task"))
