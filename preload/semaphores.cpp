@@ -2,7 +2,7 @@
 // glibc's sem_trywait and sem_post access a semaphore two and three times, and each access to remote memory is a fault.
 // A host does either function in one (docs/internals/shared-memory.md).
 #include "preload/direct_calls.h"
-#include "preload/engine/semaphore.h"
+#include "preload/glibc_semaphore.h"
 #include "preload/next_function.h"
 
 namespace omig {

@@ -4,8 +4,8 @@
 #include "lib/wire/access.h"
 
 #include "preload/engine/fault_guard.h"
-#include "preload/engine/semaphore.h"
 #include "preload/engine/state.h"
+#include "preload/glibc_semaphore.h"
 
 namespace omig::engine {
 namespace {

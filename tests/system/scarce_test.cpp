@@ -12,6 +12,7 @@
 #include "tests/system/compare.h"
 #include "tests/system/mover.h"
 #include "tests/system/refused.h"
+#include "tests/system/wait.h"
 
 namespace omig::test {
 
@@ -88,7 +89,12 @@ class SmallNode : public testing::Test {
     lab = std::make_unique<Lab>(3);
   }
 
-  void limit_node3() { memory.take(lab->homed(3)); }
+  // With plenty of memory, homed goes by the figures of its last scan.
+  void limit_node3() {
+    memory.take(lab->homed(3));
+    const std::string limit = std::to_string(kLimitBytes);
+    ASSERT_TRUE(wait_until([&] { return lab->omctl(3, {"nodes", "--json"}).out.find(limit) != std::string::npos; }));
+  }
 
   void expect_unharmed(int mib, std::function<std::string(pid_t)> act) {
     const Command program{.words = {subject("pieces"), std::to_string(mib)}};
@@ -97,7 +103,8 @@ class SmallNode : public testing::Test {
     EXPECT_EQ(lab->health(), "");
   }
 
-  SmallMemory memory{256 * kMiB};
+  static constexpr u64 kLimitBytes = 256 * kMiB;
+  SmallMemory memory{kLimitBytes};
   std::unique_ptr<Lab> lab;  // ends before the cgroup that its processes are in
 };
 

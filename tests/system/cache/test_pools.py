@@ -30,8 +30,10 @@ class ThreadPools(Case):
                   "[line for line in open('/proc/self/status') if line.startswith('Threads')]")
 
     def test_another_thread_sees_none_while_they_are_made(self):
+        """Python's own start of a thread would hold the others up."""
         self.once("now = threading.Event(); tasks = os.open('/proc/self/task', 0)",
-                  "start(1, lambda: now.wait() and os.fstat(tasks).st_nlink); start(15); now.set(); start(1)",
+                  "start(1, lambda: now.wait() and max(os.fstat(tasks).st_nlink for _ in range(3))); start(15)",
+                  "now.set(); libc.pthread_create(ctypes.byref(ctypes.c_long()), None, libc.pause, None)",
                   "finish()", "max(got) < 25")
 
     def test_it_goes_home_when_home_has_no_descriptors_for_more(self):
