@@ -90,6 +90,7 @@ std::string policy_names() {
   return names;
 }
 
+// The work runs up to its first wait before this returns, so a caller must not be iterating over what it may erase.
 void spawn(Daemon& d, std::string what, awaitable<void> work) {
   asio::co_spawn(d.io, std::move(work), [what = std::move(what)](std::exception_ptr failure) {
     if (!failure) return;

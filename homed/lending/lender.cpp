@@ -227,14 +227,16 @@ void Lender::review() {
   std::erase_if(groups_, [](const Entry& each) { return each.group->state() == State::gone && each.expected.empty(); });
   std::erase_if(enders_, [](const auto& each) { return now_ms() - each.second > kEnderRememberedMs; });
   std::erase_if(bars_, [](const auto& each) { return now_ms() - each.second.until_ms > kBarRememberedMs; });
-  std::vector<pid_t> returned;
+  std::vector<pid_t> returned, left_over;
   for (auto& [pid, p] : d_.processes.all()) {
     if (p.is_being_gathered) continue;
     if (p.where == Where::home && p.left_for_sharing) returned.push_back(pid);
     if (p.where != Where::away || p.node != d_.config.name || now_ms() < p.barred_until_ms) continue;
     const GroupPtr group = group_of(pid);
-    if (!group && !d_.moving.contains({d_.config.name, pid})) spawn(d_, "ending a visit at home", bring_home(pid));
+    if (!group && !d_.moving.contains({d_.config.name, pid})) left_over.push_back(pid);
   }
+  // This begins at once, and erases a process that has ended since the scan.
+  for (const pid_t pid : left_over) spawn(d_, "ending a visit at home", bring_home(pid));
   std::partition(returned.begin(), returned.end(), [&](pid_t pid) { return enders_.contains(pid); });
   for (const pid_t pid : returned)
     if (const auto found = d_.processes.all().find(pid); found != d_.processes.all().end())
