@@ -158,7 +158,12 @@ Outcome run(const Command& command, milliseconds limit) {
 fs::path fresh_directory(const std::string& name) {
   static RunRoot root;
   fs::path path = root.path / name;
-  for (int i = 2; !fs::create_directory(path); i++) path = root.path / fmt::format("{}.{}", name, i);
+  // Another thread may remove the directory just then, and the error is then that a file exists.
+  std::error_code error;
+  for (int i = 2; !fs::create_directory(path, error); i++) {
+    if (error && error != std::errc::file_exists) throw fs::filesystem_error("cannot create directory", path, error);
+    path = root.path / fmt::format("{}.{}", name, i);
+  }
   return path;
 }
 
