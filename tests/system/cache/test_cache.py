@@ -112,16 +112,18 @@ class Names(Case):
         until(lambda: self.away.calls_home_for("[stat('d/f') for _ in range(100)]") < 10)
 
     def test_a_file_server_that_stalls_keeps_its_session(self):
-        self.same("stat('d/f')", "cat('d/f')")
+        """Anybody's mount drops the tree, and a relative path then takes a join within the same session."""
+        look, read = f"stat('{self.root}/d/f')", f"cat('{self.root}/d/f')"
+        self.same(look, read)
         joins = waits_of(self.away, reason="joining the cache")
         self.signal_file_server(signal.SIGSTOP)
         try:
             Path("d/f").write_text("second, and longer")
-            self.same("stat('d/f')", "cat('d/f')")
+            self.same(look, read)
         finally:
             self.signal_file_server(signal.SIGCONT)
-        until(lambda: self.away.calls_home_for("[stat('d/f') for _ in range(100)]") < 10)
-        self.same("stat('d/f')", "cat('d/f')")
+        until(lambda: self.away.calls_home_for(f"[{look} for _ in range(100)]") < 10)
+        self.same(look, read)
         self.assertEqual(waits_of(self.away, reason="joining the cache"), joins)
 
     def test_the_setting_turns_it_off(self):
