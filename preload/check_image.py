@@ -21,7 +21,7 @@ EXPORTED = {'clock', 'clock_gettime', 'getrusage', 'times', 'wait3', 'wait4', '_
             'process_vm_readv', 'process_vm_writev', 'write', 'read', 'fread', 'fread_unlocked', '__fread_chk',
             'fwrite', 'fwrite_unlocked', 'realpath', 'syscall', 'raise', 'close', 'isatty', 'lseek', 'lseek64',
             'fstat', 'fstat64', 'stat', 'stat64', '__fxstat', '__fxstat64', '__xstat', '__xstat64', 'fflush',
-            'open', 'open64', 'sem_trywait', 'sem_post'}
+            'open', 'open64', 'sem_trywait', 'sem_post', 'select', 'pselect'}
 WEAK = {'dlsym', '__environ', '__errno_location', '__register_atfork', 'dlvsym', '__msan_init', '__tsan_init',
         '__libc_dlopen_mode', '__libc_dlsym', '__write', 'pthread_testcancel', '__read', '__libc_single_threaded',
         '_IO_file_jumps', '_IO_fread', '_IO_fwrite', '__chk_fail', 'gsignal', 'dladdr', 'dlopen', 'dlclose',

@@ -64,6 +64,7 @@ void prepare_direct_calls() {
   find_stdio_functions();
   find_realpath();
   find_raise();
+  find_select_functions();
   find_semaphore_functions();
   if (sys(__NR_mmap, kAnchorAddress, kPageSize + direct::kDelegationBytes, kReadWrite, kPrivateAnonymousFixedNoReplace,
           ~0ULL) == kAnchorAddress)

@@ -30,6 +30,7 @@ void find_stdio_functions();
 void find_realpath();
 void find_syscall();
 void find_raise();
+void find_select_functions();
 void find_semaphore_functions();
 bool has_one_thread();
 bool has_anchor_page();

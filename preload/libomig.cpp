@@ -192,6 +192,17 @@ void make_room_beside_sanitizer() {
   if (!engine_is_there()) sys(__NR_munmap, kEngineBase, kEngineEnd - kEngineBase);
 }
 
+// These rotations change nothing on a processor. Valgrind takes them for a request, and answers in rdx.
+bool is_under_valgrind() {
+  const u64 request[6] = {0x1001};  // RUNNING_ON_VALGRIND
+  u64 answer = 0;
+  asm volatile("rol $3, %%rdi; rol $13, %%rdi; rol $61, %%rdi; rol $51, %%rdi; xchg %%rbx, %%rbx"
+               : "+d"(answer)
+               : "a"(request)
+               : "cc", "memory");
+  return answer != 0;
+}
+
 // glibc passes a constructor the program's environment, perhaps before it has set its own variable; musl passes
 // nothing, and has.
 void start(int, char**, char** passed) {
@@ -202,6 +213,7 @@ void start(int, char**, char** passed) {
   find_functions_behind();
   const char* disable = find(environment, "OMIG_DISABLE");
   if (disable != nullptr && disable[0] == '1' && disable[1] == 0) return;
+  if (is_under_valgrind()) return;  // It would report the search for the engine. It moves as any static program does.
   make_room_beside_sanitizer();
   if (!place_engine() && !engine_is_there()) return;
   const Path directory = state_directory(environment);

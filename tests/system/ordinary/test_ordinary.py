@@ -197,6 +197,15 @@ class Instrumented(Case):
             self.assertEqual(process.stdout.readline(), b"ready\n")
             self.assertIn("its sanitizer has not started yet", refusal)
 
+    def test_valgrind_has_nothing_to_report(self):
+        if not shutil.which("valgrind"):
+            self.skipTest("valgrind is not installed")
+        self.start("valgrind", "-q", "--vgdb=no", self.build("gcc"))
+        for node in ("node2", "home"):
+            self.move(node)
+            self.tell("burn 10", 10)
+        self.finish()
+
     def test_gprof_has_the_time_of_all_nodes(self):
         program = self.build("gcc", "-pg")
         self.start(program)
