@@ -35,9 +35,37 @@ bool is_ours(const u8* info) {
   return code == kByTgkill && (kTerminalStops & bit(signal)) != 0;
 }
 
+// A periodic timer is armed again when its signal is taken, so a fast one would keep the relay busy for good, and fill
+// its link. While the signal waits here, the kernel counts overruns instead.
+class TimerTicks {
+ public:
+  // Returns true if that timer has ticked before. Then all signals of its number from before this pass have been taken.
+  bool note(const u8* info) {
+    constexpr i32 kSigalrm = 14, kByTimer = -2, kByKernel = 0x80;
+    struct {
+      i32 signal, error, code, padding;
+      u32 timer;
+    } head;
+    memcpy(&head, info, sizeof head);
+    if (head.code != kByTimer && (head.code != kByKernel || head.signal != kSigalrm)) return false;
+    has_any_ = true;
+    const u32 key = head.code == kByTimer ? head.timer + 2 : 1;
+    const bool is_repeated = seen_[key % kRemembered] == key;
+    seen_[key % kRemembered] = key;
+    return is_repeated;
+  }
+  bool has_any() const { return has_any_; }
+
+ private:
+  static constexpr u32 kRemembered = 61;
+
+  u32 seen_[kRemembered] = {};
+  bool has_any_ = false;
+};
+
 // What is pending together is sent together: the host queues it all before the guest runs a handler, as if it had been
 // sent there. `taken`: the siginfo of a SIGCONT that has been taken already.
-long send_signals(SlotBlock& ear, const u8* taken) {
+long send_signals(SlotBlock& ear, const u8* taken, TimerTicks* ticks) {
   Private& st = state();
   struct Message {
     wire::Frame frame;
@@ -45,7 +73,7 @@ long send_signals(SlotBlock& ear, const u8* taken) {
   };
   static_assert(sizeof(Message) == sizeof(wire::Frame) + 128);
   constexpr u64 kTogether = 16;
-  const u64 mask = wanted();
+  u64 mask = wanted();
   const Timespec now{};
   for (bool more = true; more;) {
     Message messages[kTogether];
@@ -64,6 +92,7 @@ long send_signals(SlotBlock& ear, const u8* taken) {
       if (got == -EINTR || (got > 0 && is_ours(message.info))) continue;
       if (got < 0) break;
       ++count;
+      if (ticks->note(message.info)) mask &= ~bit(static_cast<int>(got));
       if (got == kSigcont) st.continued_at = st.signals_sent + static_cast<u32>(count);
     }
     more = count == kTogether;
@@ -77,10 +106,12 @@ long send_signals(SlotBlock& ear, const u8* taken) {
 }
 
 // A thread that sees no signal pending and the ear not taking any knows that all that came were sent (call.cpp).
-long forward_signals(SlotBlock& ear, const u8* taken = nullptr) {
+long forward_signals(SlotBlock& ear, const u8* taken = nullptr, bool* has_ticked = nullptr) {
   __atomic_store_n(&state().pass_wanted, 0, __ATOMIC_SEQ_CST);
   const u32 pass = __atomic_add_fetch(&state().ear_passes, 1, __ATOMIC_SEQ_CST);
-  const long ret = send_signals(ear, taken);
+  TimerTicks ticks;
+  const long ret = send_signals(ear, taken, &ticks);
+  if (has_ticked != nullptr) *has_ticked = ticks.has_any();
   store_and_wake(&state().ear_passes, pass + 1);
   return ret;
 }
@@ -236,16 +267,21 @@ void take_next_link(SlotBlock& ear) {
 }
 
 // Waits for something to do. Bit 0: signals, bit 1: the link. `deaf`: the link is known to be at its end.
-u32 wait_for_work(SlotBlock& ear, bool deaf) {
+// After a timer's signal, it takes none for a moment unless a reply waits for them.
+u32 wait_for_work(SlotBlock& ear, bool deaf, bool has_ticked) {
   Private& st = state();
   const u32 asked = load(&st.pass_wanted) != 0 && load(&st.ear_hold) == 0 ? 1 : 0;
   if (!deaf && has_input(ear)) return 2 | asked;
-  Pollfd polls[2] = {{load(&st.ear_hold) ? -1 : st.signal_fd - 1, kPollIn, 0},
+  Pollfd polls[2] = {{has_ticked || load(&st.ear_hold) ? -1 : st.signal_fd - 1, kPollIn, 0},
                      {deaf ? -1 : ear.link_fd - 1, kPollIn, 0}};
   const u64 mask = ~bit(kAbortSignal);
   constexpr Timespec kLookAgain{0, 100'000'000};  // whether the process has stayed, or a signal can be sent
   constexpr Timespec kAtOnce{};
-  const u64 limit = asked != 0 ? addr(&kAtOnce) : deaf || st.poke_failed ? addr(&kLookAgain) : 0;
+  Timespec between_ticks{0, 250'000};
+  const u64 limit = asked != 0               ? addr(&kAtOnce)
+                    : has_ticked             ? addr(&between_ticks)
+                    : deaf || st.poke_failed ? addr(&kLookAgain)
+                                             : 0;
   if (sys(__NR_ppoll, addr(polls), 2, limit, addr(&mask), 8) <= 0) return asked;
   return (polls[0].revents ? 1u : asked) | (polls[1].revents ? 2u : 0u);
 }
@@ -255,18 +291,19 @@ u32 wait_for_work(SlotBlock& ear, bool deaf) {
   SlotBlock& ear = block(kEarSlot);
   // Before the host has confirmed, signals belong to the program that may yet go on here.
   while (load(&st.phase) == kUndecided && !load(&st.ear_stop)) futex_wait(&st.phase, kUndecided);
-  bool deaf = false;
+  bool deaf = false, has_ticked = false;
   while (!load(&st.ear_stop)) {
     if (__atomic_load_n(&st.ear_next_fd, __ATOMIC_ACQUIRE) != 0) {
       take_next_link(ear);
       deaf = false;
     }
     if (deaf && !changing_place()) deaf = false;  // so it is the end of the guest, unless the link can be mended
-    const u32 work = wait_for_work(ear, deaf);
+    const u32 work = wait_for_work(ear, deaf, has_ticked);
+    has_ticked = false;
     if (st.poke_failed) poke_again();
     long ret = 0;
     if (!load(&st.ear_hold)) ret = send_directed(ear);
-    if (ret == 0 && work & 1 && !load(&st.ear_hold)) ret = forward_signals(ear);
+    if (ret == 0 && work & 1 && !load(&st.ear_hold)) ret = forward_signals(ear, nullptr, &has_ticked);
     if (ret == 0 && work & 2) ret = serve_order(ear);
     if (ret == 0 || load(&st.ear_stop)) continue;
     if (!changing_place()) lost(ear);

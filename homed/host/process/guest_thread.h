@@ -15,6 +15,7 @@
 #include "homed/host/net/channel.h"
 #include "homed/host/net/deputy_link.h"
 #include "homed/host/process/idle_deputies.h"
+#include "homed/host/process/signal_storm.h"
 #include "homed/host/process/thread_burst.h"
 #include "homed/host/process/usage.h"
 #include "homed/host/ptrace/proc.h"
@@ -135,6 +136,7 @@ struct TraceState {
   };
   std::optional<Replaced> rest_pointer;  // A register has our pointer to the rest of a wait in place of the program's.
   std::unique_ptr<Birth> birth;
+  SignalStorm storm;
 };
 
 // What home has answered to a call without an effect (syscall/constant_calls.cpp).
@@ -242,6 +244,8 @@ inline void rewind_call(user_regs_struct* regs) {
   regs->rax = std::exchange(regs->orig_rax, ~0ULL);
   regs->rip -= kSyscallInstructionBytes;
 }
+
+inline constexpr int kFirstRealTimeSignal = 32;
 
 constexpr u64 signal_bit(int signal) { return 1ULL << (signal - 1); }
 

@@ -94,7 +94,7 @@ void GuestTimers::adopt(const image::Image& image) {
                                       -kLongestTimerNs, kLongestTimerNs);
   const std::lock_guard lock(mutex_);
   for (const image::Timer& timer : extras.timers) {
-    Running& running = timers_[timer.id] = {.timer = timer, .may_be_pending = timer.interval_ns != 0};
+    Running& running = timers_[timer.id] = {.timer = timer};
     if (timer.left_ns != 0)
       running.due_ns = timer.left_ns + (counts_cpu(timer) ? now(timer).value_or(0) : frozen_at_ns);
   }
@@ -169,13 +169,6 @@ std::optional<i32> GuestTimers::overrun(i32 id) const {
   return found != timers_.end() ? std::optional(found->second.timer.overrun) : std::nullopt;
 }
 
-bool GuestTimers::is_pending(const image::Timer& timer) const {
-  const Guest::Threads threads =
-      timer.target_tid != 0 ? Guest::Threads{guest_.thread(HomeTid{timer.target_tid})} : guest_.threads();
-  const auto masks = !threads.empty() && threads.front() ? threads.front()->masks() : std::nullopt;
-  return masks && ((timer.target_tid != 0 ? masks->pending : masks->shared_pending) & signal_bit(timer.signal)) != 0;
-}
-
 void GuestTimers::send(const image::Timer& timer) {
   siginfo_t info{};
   info.si_signo = timer.signal;
@@ -197,15 +190,12 @@ std::optional<i64> GuestTimers::advance(Running& running) {
   image::Timer& timer = running.timer;
   const std::optional<i64> time = running.due_ns && timer.signal != 0 ? now(timer) : std::nullopt;
   if (!time) return std::nullopt;
-  // A timer has only one signal pending, so further expirations wait and count as overruns.
   const bool is_due = *time >= *running.due_ns;
-  const bool is_held_up = is_due && running.may_be_pending && is_pending(timer);
-  const bool is_idle = std::exchange(running.seen_ns, *time) == *time || is_held_up;
+  const bool is_idle = std::exchange(running.seen_ns, *time) == *time;
   running.idle_wait_ns = is_idle ? std::clamp(2 * running.idle_wait_ns, kShortestWaitNs, kLongestIdleWaitNs) : 0;
-  if (is_due && !is_held_up) {
+  if (is_due) {
     const i64 missed = timer.interval_ns != 0 ? (*time - *running.due_ns) / timer.interval_ns : 0;
     timer.overrun = static_cast<i32>(std::min<i64>(missed, INT_MAX));
-    running.may_be_pending = true;
     send(timer);
     if (timer.interval_ns == 0) return running.due_ns = std::nullopt;
     *running.due_ns += (missed + 1) * timer.interval_ns;

@@ -57,15 +57,13 @@ class GuestTimers {
   struct Running {
     image::Timer timer;
     std::optional<i64> due_ns;  // This is on the clock that now() reads.
-    bool may_be_pending = false;
-    i64 seen_ns = 0;  // The clock said this at the last tick.
+    i64 seen_ns = 0;            // The clock said this at the last tick.
     i64 idle_wait_ns = 0;
   };
 
   std::optional<i64> now(const image::Timer& timer) const;
   i64 program_time(const image::Timer& timer) const;
   itimerspec setting_of(const Running& running) const;
-  bool is_pending(const image::Timer& timer) const;
   void send(const image::Timer& timer);
   std::optional<i64> advance(Running& running);
 

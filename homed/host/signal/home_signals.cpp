@@ -47,11 +47,11 @@ i32 taker_of(const image::Image& image, int signal) {
 
 // Returns the blocked real-time signals of the process of which newer ones have reached home during the move.
 u64 overtaken_signals(Deputy& lead, const image::Image& image) {
-  constexpr int kFirstRealTime = 32;
   u64 blocked = 0;
   for (const image::Pending& pending : image.pending) {
     const int signal = siginfo_of(pending).si_signo;
-    if (pending.tid == 0 && signal >= kFirstRealTime && taker_of(image, signal) == 0) blocked |= signal_bit(signal);
+    if (pending.tid == 0 && signal >= kFirstRealTimeSignal && taker_of(image, signal) == 0)
+      blocked |= signal_bit(signal);
   }
   u64 at_home = 0;
   if (blocked != 0) lead.call(SYS_rt_sigpending, {Argument::out(writable_bytes_of(&at_home)), sizeof at_home});

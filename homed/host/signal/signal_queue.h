@@ -6,6 +6,7 @@
 #include <deque>
 
 #include "homed/host/process/guest.h"
+#include "homed/host/signal/timer_overruns.h"
 
 namespace omig::host {
 
@@ -24,8 +25,14 @@ class SignalQueue {
   u64 backlog() const { return mask_; }
   // Counts those that wait here, and those that the kernel has for the guest's whole visit.
   size_t length() const;
-  // Appends those that wait for this thread, or with 0 for the process.
+  // Appends those that wait for this thread, or with 0 for the process, and gives those of timers their overruns.
   void capture(HomeTid target, std::vector<image::Pending>* pending) const;
+  // The thread takes a signal. `info` is null if it has not asked for that. Returns true if another one is queued now.
+  bool on_delivery(GuestThread& thread, int signal, siginfo_t* info);
+  auto with_overruns(const auto& use) {
+    const std::lock_guard lock(mutex_);
+    return use(overruns_);
+  }
 
  private:
   struct Entry {
@@ -34,14 +41,18 @@ class SignalQueue {
     siginfo_t info{};
   };
 
+  bool is_pending(pid_t tid, int signal) const;
   bool pass_on(const Entry& entry) const;
   void set_mask(u64 mask);
 
   const Guest& guest_;
   SignalLink& link_;
   std::atomic<u64> mask_ = 0;
-  mutable std::mutex mutex_;  // Protects the next field, and is taken before the link's.
+  mutable std::mutex mutex_;  // Protects the next fields, and is taken before the link's.
   std::deque<Entry> waiting_;
+  // The kernel would merge these signals of timers with a pending one of their number, which it does not do natively.
+  std::deque<Entry> unmerged_;
+  TimerOverruns overruns_;
 };
 
 }  // namespace omig::host

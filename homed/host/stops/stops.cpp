@@ -157,6 +157,23 @@ void resume_after_news(GuestThread& thread, int signal) {
   check_copies_then(thread, [&thread, signal] { resume_with_signal(thread, signal); });
 }
 
+// Returns true if it has changed the siginfo, to what the program is to see.
+bool accept_signal(GuestThread& thread, int signal, siginfo_t* info) {
+  const bool is_decoded = info != nullptr && decode_siginfo(info);
+  if (thread.guest->signals->queue().on_delivery(thread, signal, info)) thread.guest->signals->request_scan();
+  return is_decoded;
+}
+
+// A thread also stays in one place while it works off a queue of signals, or faults there again and again.
+void recall_if_starved(GuestThread& thread, const siginfo_t& info, const user_regs_struct& regs) {
+  Guest& guest = *thread.guest;
+  if (info.si_signo >= kFirstRealTimeSignal ? info.si_code != SI_TIMER
+                                            : ((kFaults | signal_bit(SIGTRAP)) & signal_bit(info.si_signo)) != 0)
+    return;
+  if (thread.trace.storm.starves(regs, SteadyClock::now(), [&] { return thread_cpu(guest.pid, thread.tid).user_ns; }))
+    guest.context.recaller.recall(thread.guest, "its signals come faster than it can handle them away");
+}
+
 }  // namespace
 
 void on_event_stop(GuestThread& thread, int signal) {
@@ -197,9 +214,11 @@ void on_syscall_stop(GuestThread& thread) {
   user_regs_struct regs{};
   siginfo_t info{};
   const u64 at = std::exchange(thread.trace.siginfo_at, 0);
-  if (at != 0 && get_registers(thread.tid, &regs) && static_cast<long>(regs.rax) > 0 &&
-      read_memory(thread.tid, at, &info, sizeof info) && decode_siginfo(&info))
-    write_memory(thread.tid, at, &info, sizeof info);
+  if (get_registers(thread.tid, &regs) && regs.orig_rax == SYS_rt_sigtimedwait && static_cast<long>(regs.rax) > 0) {
+    const bool is_read = at != 0 && read_memory(thread.tid, at, &info, sizeof info);
+    if (accept_signal(thread, static_cast<int>(regs.rax), is_read ? &info : nullptr))
+      write_memory(thread.tid, at, &info, sizeof info);
+  }
   if (thread.guest->freezing)
     thread.trace.frozen = true;  // This stop has used up the freeze's interrupt.
   else
@@ -225,11 +244,14 @@ void on_signal_stop(GuestThread& thread, int signal) {
   const bool internal = known && is_internal(info);
   if (known && on_trapped_instruction(thread, info)) return;
   leave_vdso_proxy(thread);
-  if (known && decode_siginfo(&info)) ptrace(PTRACE_SETSIGINFO, thread.tid, 0, &info);
+  if (known && accept_signal(thread, signal, &info)) ptrace(PTRACE_SETSIGINFO, thread.tid, 0, &info);
   restore_wait_argument(thread);
   Delivery delivery(thread, signal);
   user_regs_struct regs{};
-  if (get_registers(thread.tid, &regs)) delivery.settle_call(regs);
+  if (get_registers(thread.tid, &regs)) {
+    if (known) recall_if_starved(thread, info, regs);
+    delivery.settle_call(regs);
+  }
   // Faults that the program handles are not logged: some have them all the time (JVM, Julia) and would fill the disk.
   if (delivery.is_among(kFaults) && info.si_code > 0 && delivery.acts_by_default())
     fmt::print(stderr, "omig-host: {} thread {}: signal {} code {} at {} rip {:x} rsp {:x}\n", guest.home_pid.value,

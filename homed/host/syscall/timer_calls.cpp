@@ -4,6 +4,7 @@
 #include <sys/time.h>
 
 #include "homed/host/process/home_room.h"
+#include "homed/host/signal/signal_relay.h"
 #include "homed/host/syscall/handlers.h"
 
 namespace omig::host::handlers {
@@ -71,6 +72,12 @@ Verdict timer(Request& request) {
   if (nr == SYS_timer_create) return create_timer(request);
   GuestTimers& timers = request.guest().timers;
   const i32 id = request.int_arg(0);
+  const std::optional<i32> delivered = request.guest().signals->queue().with_overruns([&](TimerOverruns& overruns) {
+    if (nr == SYS_timer_settime) overruns.note_setting(id);
+    if (nr == SYS_timer_delete) overruns.remove(id);
+    return overruns.last_delivered(id);
+  });
+  if (nr == SYS_timer_getoverrun && delivered) return Verdict::answer(*delivered);
   const std::optional<i32> overrun = timers.overrun(id);
   if (!overrun) return Verdict::forward();
   switch (nr) {
