@@ -170,7 +170,7 @@ bool Processes::sample_known(i64 now_ms) {
   // The clocks are read first, so that a process that runs while /proc is read is sampled again by the next scan.
   for (auto& [pid, p] : processes_) {
     const std::optional<u64> cpu_ns = process_cpu_ns(pid);
-    const bool settled = p.answers && (p.where == Where::home || p.where == Where::away);
+    const bool settled = p.answers && (p.where == Where::home || (p.where == Where::away && p.has_anchor));
     p.inspect = p.has_run = !settled || !cpu_ns || cpu_ns != p.idle_at_cpu_ns;
     p.inspect = p.inspect || (p.where == Where::away && was_reniced(p));
     p.idle_at_cpu_ns = cpu_ns;
@@ -235,6 +235,7 @@ Process* Processes::look_at(pid_t pid, i64 now_ms, bool asked) {
     const auto stat = read_stat(pid);
     if (stat && stat->start_ticks == it->second.start_ticks && stat->state != 'Z' && stat->state != 'X') {
       read_where(it->second, onlooker_.ask({Look::anchor, pid, it->second.answerable}), now_ms);
+      follow_silent_exec(it->second, *stat, now_ms);
       return &it->second;
     }
     forget(it);
@@ -407,7 +408,17 @@ bool Processes::sample(Process& p, const Answer& anchor, const Answer& io, i64 n
   if (p.where == Where::home && p.cpu_ms >= std::max(kShort_ms, cpu_before_ms))
     computed_ms_ += p.cpu_ms - (cpu_before_ms < kShort_ms ? 0 : cpu_before_ms);
   read_where(p, anchor, now_ms);
+  follow_silent_exec(p, *stat, now_ms);
   return true;
+}
+
+// An exec brings a guest home. If the new program does not load libomig.so, only the missing anchor tells of that.
+void Processes::follow_silent_exec(const Process& p, const ProcStat& stat, i64 now_ms) {
+  if (p.where == Where::home || !p.answers || p.has_anchor || stat.exiting || stat.layout.env_start == 0 ||
+      may_be_loading(p.pid, stat))
+    return;
+  announced_.insert(p.pid);
+  identify(p.pid, now_ms);
 }
 
 void Processes::read_where(Process& p, const Answer& answer, i64 now_ms) {

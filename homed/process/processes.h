@@ -205,6 +205,7 @@ class Processes {
   bool sample_known(i64 now_ms);  // Returns true if one has ended.
   bool find_new(i64 now_ms);      // Returns true if there was one.
   std::map<pid_t, Process>::iterator forget(std::map<pid_t, Process>::iterator it);
+  void follow_silent_exec(const Process& p, const ProcStat& stat, i64 now_ms);
   void read_where(Process& p, const Answer& answer, i64 now_ms);
 
   Onlooker& onlooker_;
