@@ -24,7 +24,7 @@ constexpr Row kRows[] = {
     cached(Cached::identity, harmless(home(120, "getresgid", never, {out(4), out(4), out(4)}))),
     cached(Cached::changes_view, home(122, "setfsuid", never, {num})),
     cached(Cached::changes_view, home(123, "setfsgid", never, {num})),
-    harmless(home(125, "capget", never, {code, code})),
+    cached(Cached::identity, harmless(home(125, "capget", never, {code, code}))),
     cached(Cached::changes_view, home(126, "capset", never, {code, code})),
     home(248, "add_key", never, {str(32), str(4096), in_by(3, 1 << 20), num, num}),
     home(249, "request_key", restartable, {str(32), str(4096), str(4096), num}),

@@ -12,6 +12,7 @@ namespace {
 
 bool carries_data(const syscalls::Row& row) {
   using enum syscalls::ShapeKind;
+  if (row.nr == SYS_setsockopt) return true;  // The kernel reads only as much as the option needs.
   return std::ranges::any_of(row.args, [](const syscalls::Shape& shape) {
     const syscalls::ShapeKind kind = shape.kind;
     return ((kind == in_len || kind == out_len) && shape.size == 0) || kind == iov_in || kind == iov_out ||

@@ -278,8 +278,8 @@ Verdict before_call(Request& request) {
   if (exclusion != nullptr) {
     cache.names.look_up({.path = "/"}, true);  // The server has then finished with the files that the guest has opened.
     cache.names.exclude(exclusion);
-    request.thread.answers.clear();
   }
+  if (request.row.cached == Cached::changes_view) request.thread.answers.clear();  // Its saved ids may change.
   if (is_avoidable(request)) ++cache.avoidable_calls;
   announce(request);
   request.is_quiet = false;

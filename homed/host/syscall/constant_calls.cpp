@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Calls that tell a thread who it is and what it may use. The host repeats home's last answer while that must hold.
+#include <linux/capability.h>
 #include <sys/prctl.h>
 #include <sys/resource.h>
 #include <sys/syscall.h>
@@ -22,10 +23,19 @@ std::optional<AnswerKey> key_of_file_system(const Request& request) {
   return AnswerKey{SYS_fstatfs, file->mount_id, file->status.st_dev};
 }
 
+// Node.js asks before it reads each variable of its environment.
+std::optional<AnswerKey> key_of_capabilities(const Request& request) {
+  const auto header = request.read<__user_cap_header_struct>(request.args[0]);
+  const bool is_own = header && (header->pid == 0 || header->pid == request.thread.home_tid.value);
+  if (!is_own || header->version != _LINUX_CAPABILITY_VERSION_3 || request.args[1] == 0) return std::nullopt;
+  return AnswerKey{SYS_capget};
+}
+
 // Returns nothing if the call changes something, or is about another process. Of a pointer only its presence counts.
 std::optional<AnswerKey> key_of(const Request& request) {
   const syscalls::Row& row = request.row;
   if (row.nr == SYS_fstatfs) return key_of_file_system(request);
+  if (row.nr == SYS_capget) return key_of_capabilities(request);
   const bool names_process =
       row.cached != Cached::identity && row.nr != SYS_getpgrp && row.args[0].kind == ShapeKind::value;
   const bool names_itself = row.nr == SYS_sched_getaffinity && request.int_arg(0) == request.thread.home_tid.value;
@@ -45,6 +55,8 @@ std::optional<AnswerKey> key_of(const Request& request) {
 // Calls `use` with each buffer that the call fills, until that returns false.
 template <typename Use>
 bool for_each_output(const Request& request, i64 result, const Use& use) {
+  if (request.row.nr == SYS_capget)
+    return use(GuestAddr{request.args[1]}, _LINUX_CAPABILITY_U32S_3 * sizeof(__user_cap_data_struct));
   for (size_t i = 0; i < request.args.size(); ++i) {
     const syscalls::Shape& shape = request.row.args.at(i);
     u64 bytes = shape.kind == ShapeKind::out ? shape.size : shape.kind == ShapeKind::out_len ? result : 0;

@@ -54,7 +54,7 @@ Verdict kill(Request& request) {
   const Sending sending(request);
   const int signal = sending.signal;
   if (sending.process.value_or(guest.home_pid) != guest.home_pid || signal < 0 || signal > kHighestSignal ||
-      (!sending.to_thread && sending.target != guest.home_pid))
+      (sending.to_thread ? sending.target.value <= 0 : sending.target != guest.home_pid))
     return Verdict::forward();
   // No other thread's call has to be aborted for raise(3), so nothing waits.
   const bool is_raised = sending.to_thread && sending.target == request.thread.home_tid && signal != SIGCONT &&

@@ -38,12 +38,48 @@ class Constants(Case):
                 resource.prlimit(worker.pid, resource.RLIMIT_RTTIME, (limit, limit))
             self.once(*["resource.getrlimit(resource.RLIMIT_RTTIME)"] * 2)
 
+    def test_capabilities_are_repeated_until_they_change(self):
+        self.once("libc = ctypes.CDLL(None); header = (ctypes.c_uint * 2)(0x20080522); sets = (ctypes.c_uint * 6)()")
+        get = "libc.capget(header, sets), list(sets)"
+        self.assertLess(self.away.calls_home_for(f"[({get}) for _ in range(100)] and None"), 20)
+        self.once("sets[0] = 99", get, "sets[0] = 0", "libc.capset(header, sets)", get)
+
     def test_its_own_changes_are_seen(self):
         get = "resource.getrlimit(resource.RLIMIT_RTTIME)"
         self.once(get, get, "resource.setrlimit(resource.RLIMIT_RTTIME, (7, 9))", get, "os.getpgrp() == os.getpid()",
                   "os.setpgid(0, 0)", "os.getpgrp() == os.getpid()")
         create = "os.fstat(os.open(f'{os.getpid()}-%d', os.O_CREAT | os.O_RDWR)).st_mode"
         self.once("os.umask(0)", "os.umask(0o77)", create % 1, "os.umask(0o1002)", create % 2, "os.umask(0)")
+
+
+class OddArguments(Case):
+    def setUp(self):
+        super().setUp()
+        self.once("libc = ctypes.CDLL(None, use_errno=True)")
+
+    def allow_descriptors(self, count):
+        if resource.getrlimit(resource.RLIMIT_NOFILE)[1] < count:
+            self.skipTest(f"ulimit -Hn is below {count}")
+        self.once(f"resource.setrlimit(resource.RLIMIT_NOFILE, ({count}, {count}))")
+
+    def test_select_ignores_what_lies_behind_its_sets(self):
+        self.allow_descriptors(5000)
+        self.once("bits = (ctypes.c_long * 80)(2, *[0] * 15, *[-1] * 64)")
+        for node in "node2", "node1":
+            self.away.move(node)
+            steps = [f"libc.{name}(5000, None, bits, None, None, None)" for name in ("select", "pselect")]
+            self.assertEqual(self.once(*steps, "list(bits), ctypes.get_errno()")[:2], ["1", "1"])
+
+    def test_select_still_takes_large_sets_and_reports_closed_descriptors(self):
+        self.allow_descriptors(5000)
+        self.once("bits = (ctypes.c_long * 80)(); bits[70] = 1; os.dup2(1, 70 * 64)")
+        select = "libc.select(5000, None, bits, None, (ctypes.c_long * 2)())"
+        for node in "node2", "node1":
+            self.away.move(node)
+            self.assertEqual(self.once("bits[71] = 0", select, "bits[71] = 1", select)[1::2], ["1", "-1"])
+
+    def test_no_thread_has_a_negative_id(self):
+        self.once("libc.tgkill(os.getpid(), -1, 0), ctypes.get_errno()")
 
 
 class Threads(Case):
