@@ -223,6 +223,7 @@ class RemoteAccess {
     using Kind = Instruction::Kind;
     const u64 address = instruction_->address;
     const LoadPrefetch::Step step{regs_.rip, address, instruction_->kind == Kind::load ? operand.size() : 0};
+    guest_.cache.descriptors.collect_writes();  // They end what has been prefetched.
     if (const std::optional<u64> value = prefetch_ != nullptr ? prefetch_->begin(step) : std::nullopt) {
       std::memcpy(operand.data(), &*value, operand.size());
       is_news_ = false;

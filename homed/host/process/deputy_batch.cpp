@@ -3,11 +3,12 @@
 
 namespace omig::host {
 
-// Each deputy's memory counts against a limit of address space.
+// Each deputy's memory counts against a limit of address space or of data.
 size_t DeputyBatch::choose_size() {
   const size_t wanted = creator_.burst.next_batch(began_);
+  const image::Account limits = guest_.account.get();
   if (wanted > 1 && guest_.can_post() && guest_.deputy.can(wire::kAbleToBatchThreads) &&
-      guest_.account.get().address_space_bytes.soft == RLIM_INFINITY)
+      std::min(limits.address_space_bytes.soft, limits.data_bytes.soft) == RLIM_INFINITY)
     making_ = guest_.idle_deputies.begin_making();
   return making_ ? wanted : 1;
 }
@@ -35,7 +36,7 @@ bool DeputyBatch::collect_spares(const std::function<std::optional<Arrival>(Home
   std::vector<IdleDeputy> made;
   for (const HomeTid tid : spares_) {
     std::optional<Arrival> arrival = await_link(tid);
-    if (!arrival) break;
+    if (!arrival) continue;
     arrival->link.persist();
     const auto link = std::make_shared<DeputyLink>(std::move(arrival->link), guest_.context.facts.first_seq(), guest_);
     made.push_back({.link = link, .tid = tid, .slot = arrival->hello.slot, .lineage = lineage_, .is_spare = true});

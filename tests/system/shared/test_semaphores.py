@@ -106,6 +106,13 @@ class NewSemaphores(SharedCase):
             self.tell(f"import mmap; mmap.mmap(os.open({file.name!r}, os.O_RDWR), 1024).write(b'name')")
             self.assertEqual((file.read(4), where(self.process.pid)), (b"name", node))
 
+    def test_a_child_makes_one_after_its_parent_has_closed_its_own(self) -> None:
+        self.tell("multiprocessing.Lock().acquire()")
+        self.tell("use = lambda made: (made.acquire(), made.release(), made.release(), made.get_value())[-1]")
+        self.tell("child = os.fork() or os._exit(use(multiprocessing.Semaphore(5)))")
+        self.assertEqual(self.value("os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])"), "6")
+        self.assert_on("node2")
+
     def test_a_pool_of_processes_starts_at_home(self) -> None:
         self.assertEqual(self.value("multiprocessing.get_context('fork').Pool(2).map(abs, [-1, -2])"), "[1, 2]")
         self.assertEqual(self.reason(), "a child would share its semaphores")
