@@ -6,6 +6,7 @@ reasons_sources = files(
   'process/limits.cpp',
   'process/permission.cpp',
   'process/reasons.cpp',
+  'process/shared_tables.cpp',
   'process/sharing.cpp',
   'process/locked_memory.cpp',
   'process/remote_mappings.cpp',

@@ -90,7 +90,8 @@ void Visit::adopt(Arrived arrived) {
   const image::CpuTime here = process_cpu(guest->pid);
   guest->cpu.start(account.shown, account.unrecorded, here);
   guest->job_meter.count_move();
-  apply_limits(guest->pid, account, account.shown, here);
+  apply_cpu_limit(guest->pid, account, account.shown, here);
+  guest->account.note_threads(guest->pid, image.threads.size());
   for (size_t i = 0; i < image.threads.size(); ++i) {
     const image::Thread& captured = image.threads[i];
     processes_.add(adopt_thread(guest, captured, arrived.tids.at(captured.tid), std::move(arrived.links[i])));

@@ -359,6 +359,10 @@ awaitable<MoveResult> Moves::move_local(pid_t pid, const Process* p, const clust
     if (!result.ok && target == nullptr && !had_image && p != nullptr && p->where == Where::home)
       result = arrived(wanted);
   }
+  // A process that is just ending makes its departure fail in many ways, whose reasons would mislead.
+  if (!result.ok && left_for != 0 && !result.target_failed())
+    if (const auto stat = read_stat(pid); p == nullptr || !stat || stat->exiting)
+      result = refused(fmt::format("process {} has ended", pid), ErrorCode::no_process);
   result = check_arrival(pid, p, wanted, std::move(result));
   note(key, result, left_for);
   co_return result;

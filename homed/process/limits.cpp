@@ -61,7 +61,27 @@ Expected<> check_descriptors(pid_t pid, u64 threads) {
 
 }  // namespace
 
+u64 room_for_deputy(u64 threads) {
+  constexpr u64 kBuffersBytes = 3 << 20;
+  return kBuffersBytes + threads * kSlotMapped;
+}
+
+// The signal relay polls two descriptors, which the kernel refuses under a lower limit.
+Expected<> check_resource_limit(pid_t pid, u64 threads, u32 resource, u64 limit) {
+  constexpr u64 kLeastBytes = 48 << 20;  // The deputy would take a noticeable part of less.
+  if (resource == RLIMIT_NOFILE && limit < 2) return failure("its limit of descriptors is below 2 (ulimit -n)");
+  if ((resource != RLIMIT_AS && resource != RLIMIT_DATA) || limit == RLIM_INFINITY) return {};
+  const u64 used = leading_integer<u64>(status_field(read_status(pid), resource == RLIMIT_AS ? "VmSize" : "VmData"))
+                   << 10;
+  if (limit >= std::max(kLeastBytes, used + 2 * room_for_deputy(threads))) return {};
+  return failure(fmt::format("its limit of {} MiB leaves too little memory for a move (ulimit -{})", limit >> 20,
+                             resource == RLIMIT_AS ? 'v' : 'd'));
+}
+
 Expected<> check_limits(pid_t pid, u64 threads, u64 mappings) {
+  for (const auto resource : {RLIMIT_NOFILE, RLIMIT_AS, RLIMIT_DATA})
+    if (rlimit limit{}; prlimit(pid, resource, nullptr, &limit) == 0)
+      if (auto fits = check_resource_limit(pid, threads, resource, limit.rlim_cur); !fits) return fits;
   return check_threads(pid, threads).and_then([&] { return check_mappings(threads, mappings); }).and_then([&] {
     return check_descriptors(pid, threads);
   });

@@ -216,10 +216,14 @@ Expected<> check_engine_can_be_given(pid_t pid) {
   return {};
 }
 
-std::string pid_namespace(const std::string& pid) {
-  char text[64];
-  const ssize_t length = readlink(("/proc/" + pid + "/ns/pid").c_str(), text, sizeof(text));
-  return length > 0 ? std::string(text, static_cast<size_t>(length)) : "";
+bool has_own_namespace(pid_t pid, const std::string& kind) {
+  const auto target_of = [](const std::string& link) {
+    char text[64];
+    const ssize_t length = readlink(link.c_str(), text, sizeof(text));
+    return length > 0 ? std::string(text, static_cast<size_t>(length)) : "";
+  };
+  const std::string theirs = target_of(proc_file(pid, "ns/" + kind));
+  return !theirs.empty() && theirs != target_of("/proc/self/ns/" + kind);
 }
 
 }  // namespace
@@ -249,14 +253,15 @@ Expected<> check_process(pid_t pid, const ReasonsQuery& query) {
   }
   // NSpid has a number for each namespace from that of /proc inwards, and is cheaper to read than the links.
   const bool is_nested = namespace_pids(*status).size() != 1;
-  const std::string theirs = is_nested ? pid_namespace(std::to_string(pid)) : "";
-  if (!theirs.empty() && theirs != pid_namespace("self")) return failure("it runs in a pid namespace of its own");
+  if (is_nested && has_own_namespace(pid, "pid")) return failure("it runs in a pid namespace of its own");
+  // A guest and its children get the clocks of the mover.
+  if (has_own_namespace(pid, "time_for_children")) return failure("it has a time namespace of its own");
   const std::string_view tracer = status_field(*status, "TracerPid");
   if (!query.ignore_tracer && tracer != "0" && !tracer.empty())
     return failure("it is traced by " + std::string(tracer) + "; detach that debugger first");
   if (auto reason = is_alone ? why_thread(*status, *stat, query) : why_threads(pid, query)) return failure(*reason);
   if (locked_bytes(*status) > kMostLockedBytes) return failure(kLocked);
-  return {};
+  return check_shared_tables(pid, stat->ppid, query.ignore_tracer);
 }
 
 std::optional<std::string> why_stays(pid_t pid, const ReasonsQuery& query, MemoryFacts* facts) {

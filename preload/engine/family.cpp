@@ -63,14 +63,14 @@ void become_child(SlotBlock& b) {
   lock();
   const bool started = start_ear() == 0;
   unlock();
+  if (!started) exit_group(127);  // It is at a limit. Its parent goes home and forks again, so there is nothing to say.
   const wire::ThreadExtra extra{.able = wire::kAllAbilities};
   const i32 ear_tid = static_cast<i32>(load(&st.ear_tid));
   const Link ear{&st.ear_fd, seals_of(block(kEarSlot))};
   begin_link(&b.link_fd, present_host());
   constexpr i64 kFreshMs = 100;  // After a second attempt, the homed that took that connection may be gone.
   const i64 begun_ms = now_ms();
-  const bool has_ear =
-      started && open_first_link(ear, {wire::Role::ear, kEarSlot, ear_tid, &actions, sizeof actions}) == 0;
+  const bool has_ear = open_first_link(ear, {wire::Role::ear, kEarSlot, ear_tid, &actions, sizeof actions}) == 0;
   if (now_ms() - begun_ms >= kFreshMs) close_fd(&b.link_fd);
   if (!has_ear ||
       open_first_link(present_link(b), {wire::Role::thread, b.slot, b.tid, &extra, sizeof extra}) != 0) {

@@ -35,6 +35,7 @@ constexpr CacheClass kCacheClasses[] = {
     {"test_cache.py", "Random"},
     {"test_cache.py", "Pipes"},
     {"test_local.py", "Constants"},
+    {"test_local.py", "OddArguments"},
     {"test_local.py", "Threads"},
     {"test_pools.py", "ThreadPools", "4"},
     {"test_local.py", "NewFiles"},
@@ -85,6 +86,10 @@ constexpr CacheClass kCacheClasses[] = {
     {"test_mfs.py", "Mfs"},
     {"test_mfs.py", "Dfsa"},
     {"test_signal_queue.py", "FullSignalQueue"},
+    {"test_timers.py", "TimerSignals"},
+    {"test_timers.py", "SlowHandlers", "4"},
+    {"test_clones.py", "Clones"},
+    {"test_limits.py", "TightLimits"},
 };
 
 INSTANTIATE_TEST_SUITE_P(All, Cache, testing::ValuesIn(kCacheClasses),

@@ -19,12 +19,14 @@ Expected<> check_vfork_is_brief(const Guest& guest) {
   return failure(ErrorCode::in_vfork, "busy: vfork in progress, try again");
 }
 
-// A thread may begin a call just after it was looked at, so the orders to abort are repeated.
+// A thread may begin a call just after it was looked at, so the orders to abort are repeated. Hundreds of threads that
+// spin leave the tracer little CPU time, so the limit counts from the last stop.
 Expected<> await_stops(Guest& guest) {
   const milliseconds limit = milliseconds(2'000) + milliseconds(2) * static_cast<i64>(guest.thread_count());
   constexpr milliseconds kRepeatAfter{5};
   std::set<pid_t> interrupted;
-  for (const auto deadline = SteadyClock::now() + limit; SteadyClock::now() < deadline;) {
+  ptrdiff_t most_frozen = 0;
+  for (auto deadline = SteadyClock::now() + limit; SteadyClock::now() < deadline;) {
     const Guest::Threads threads = guest.threads();
     if (guest.is_ending() || threads.empty()) return guest_ended();
     bool all = guest.vfork_children == 0;
@@ -39,6 +41,8 @@ Expected<> await_stops(Guest& guest) {
     guest.signals->deferred_results().end();
     if (all) return {};
     guest.context.tracer.pump(kRepeatAfter);
+    const auto frozen = std::ranges::count_if(threads, [](const auto& thread) { return thread->trace.frozen; });
+    if (frozen > most_frozen) most_frozen = frozen, deadline = SteadyClock::now() + limit;
   }
   return failure(ErrorCode::busy, "busy: it does not stop now (a call at home cannot be interrupted), try again");
 }
@@ -57,6 +61,12 @@ void reissue_sigtimedwait(GuestThread& thread) {
 }  // namespace
 
 Expected<> check_can_stop(const Guest& guest) {
+  // Its parent would go on, and miss what it stores from then on, such as the error of its exec. But a child that
+  // needs its home, or is blocked for long, must be able to leave.
+  constexpr milliseconds kUsualVfork{5'000};
+  if (const auto parent = guest.vfork_parent.lock();
+      parent && !guest.freezing && SteadyClock::now() - parent->in_vfork_since < kUsualVfork)
+    return failure(ErrorCode::in_vfork, "busy: vfork in progress, try again");
   for (const auto& thread : guest.threads()) {
     if (thread->trace.group_stopped) return failure(kStopped);
     if (thread->restart.at_home && thread->call.view().in_call)

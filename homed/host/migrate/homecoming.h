@@ -307,7 +307,9 @@ class Homecoming {
     const u64 flags = MAP_PRIVATE | MAP_ANONYMOUS | MAP_FIXED | more_flags |
                       ((e.flags & image::kGrowsDown) != 0 ? MAP_GROWSDOWN : 0) |
                       ((e.flags & image::kExtensibleUnreserved) != 0 ? MAP_NORESERVE : 0);
-    return {SYS_mmap, {e.start, e.bytes, PROT_READ | PROT_WRITE, flags, ~0ull, 0}};
+    // Addresses that are only reserved must not count against a limit of data.
+    const bool is_reserved = (e.prot & PROT_WRITE) == 0 && guest_.account.get().data_bytes.soft != RLIM_INFINITY;
+    return {SYS_mmap, {e.start, e.bytes, is_reserved ? e.prot : PROT_READ | PROT_WRITE, flags, ~0ull, 0}};
   }
 
   // Makes all edits of these kinds together. Returns the first error, or 0.

@@ -120,7 +120,7 @@ bool Migrator::give_back(Guest& guest, const lending::Recall& recall) {
 }
 
 void Migrator::recall_for_call(std::shared_ptr<Guest> guest, std::string reason, std::function<void()> freeze_begun) {
-  log_return(*guest, reason);
+  if (!guest->freezing) log_return(*guest, reason);  // Each of its threads may meet the same call.
   context_.executor.on_worker([this, guest, reason, freeze_begun] {
     const bool is_first = !guest->freezing.exchange(true);
     if (freeze_begun) freeze_begun();

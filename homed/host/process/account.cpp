@@ -25,7 +25,13 @@ void Account::set_limit(Guest& guest, u32 resource, image::Limit limit) {
     case RLIMIT_STACK: stack_bytes_ = limit.soft; return host::set_limit(guest.pid, RLIMIT_STACK, {limit.soft});
     default: return;
   }
-  apply_limits(guest.pid, account_, guest.cpu.shown(here), here);
+  apply_cpu_limit(guest.pid, account_, guest.cpu.shown(here), here);
+  apply_memory_limits(guest.pid, account_, most_threads_);
+}
+
+void Account::note_threads(pid_t guest, u64 threads) {
+  const std::lock_guard lock(mutex_);
+  if (threads > most_threads_) apply_memory_limits(guest, account_, most_threads_ = threads);
 }
 
 std::vector<u8> Account::settle(Guest& guest, const image::CpuTime& here) {

@@ -71,6 +71,8 @@ class Account {
   u64 stack_limit_bytes() const;
   // Applies a limit that the program has set at home, as far as it acts where the program runs.
   void set_limit(Guest& guest, u32 resource, image::Limit limit);
+  // Home keeps the memory for the most threads that there have been.
+  void note_threads(pid_t guest, u64 threads);
   // Returns the body of a wire::Account frame with what the guest has used here since the last one; it may be empty.
   // `here` is what this kernel has counted for the process.
   std::vector<u8> settle(Guest& guest, const image::CpuTime& here);
@@ -81,6 +83,7 @@ class Account {
   mutable std::mutex mutex_;  // Protects the following fields.
   image::Account account_;
   u64 stack_bytes_;
+  u64 most_threads_ = 0;
 };
 
 class Guest final : public DeputyLink::Owner, public std::enable_shared_from_this<Guest> {

@@ -10,6 +10,7 @@
 #include <cstring>
 
 #include "homed/host/ptrace/proc.h"
+#include "homed/process/movable.h"
 #include "homed/process/proc.h"
 
 namespace omig::host {
@@ -169,9 +170,15 @@ std::vector<u8> account_frame(const image::Account& account, std::span<const ima
   return append_frame(std::as_bytes(records), paths);
 }
 
-void apply_limits(pid_t guest, const image::Account& account, const image::CpuTime& shown, const image::CpuTime& here) {
-  set_limit(guest, RLIMIT_DATA, account.data_bytes);
-  set_limit(guest, RLIMIT_AS, account.address_space_bytes);
+void apply_memory_limits(pid_t guest, const image::Account& account, u64 threads) {
+  for (auto [resource, limit] : {std::pair(RLIMIT_DATA, account.data_bytes), {RLIMIT_AS, account.address_space_bytes}}) {
+    if (limit.soft != RLIM_INFINITY) limit.soft -= std::min(limit.soft / 2, room_for_deputy(threads));
+    set_limit(guest, resource, limit);
+  }
+}
+
+void apply_cpu_limit(pid_t guest, const image::Account& account, const image::CpuTime& shown,
+                     const image::CpuTime& here) {
   const u64 elsewhere_s = (shown.total_ns() - std::min(shown.total_ns(), here.total_ns())) / kSecond;
   const auto left = [&](u64 limit_s) {
     return limit_s == ~0ull ? limit_s : std::max<u64>(limit_s, elsewhere_s + 1) - elsewhere_s;

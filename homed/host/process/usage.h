@@ -57,9 +57,12 @@ image::UsageRecord record_of(const image::Account& account, i32 pid, i32 tid, co
 // The account of a child that it forks away from home.
 image::Account account_of_child(const image::Account& parent, i32 parent_pid);
 
-// Puts the limits on a guest that act where it runs; of CPU time what other nodes have left of it. `shown`: what it
-// has used all over; `here`: what this kernel has counted, and holds against the limit.
-void apply_limits(pid_t guest, const image::Account& account, const image::CpuTime& shown, const image::CpuTime& here);
+// Gives a guest as much CPU time as other nodes have left of its limit. `shown`: what it has used all over; `here`:
+// what this kernel has counted, and holds against the limit.
+void apply_cpu_limit(pid_t guest, const image::Account& account, const image::CpuTime& shown,
+                     const image::CpuTime& here);
+// The guest gets less than its program's limits, by what a deputy with so many threads needs.
+void apply_memory_limits(pid_t guest, const image::Account& account, u64 threads);
 // Whether a SIGKILL may be that of its limit of CPU time.
 bool is_near_cpu_limit(const image::Account& account, const image::CpuTime& shown);
 // It has less than its limit at home, which is what a child has there.

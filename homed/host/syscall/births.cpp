@@ -127,7 +127,8 @@ class Births::Job {
     // Not every kernel has pidfds of threads, and clone refuses to write two things to the same place.
     const bool odd_pidfd = has(CLONE_PIDFD) && (is_thread() || has(CLONE_PARENT_SETTID));
     const bool odd_sharing =
-        !is_thread() && (has(CLONE_FILES | CLONE_FS | CLONE_SIGHAND) || (has(CLONE_VM) && !has(CLONE_VFORK)));
+        is_thread() ? !has(CLONE_FILES) || !has(CLONE_FS)
+                    : has(CLONE_FILES | CLONE_FS | CLONE_SIGHAND) || (has(CLONE_VM) && !has(CLONE_VFORK));
     if (has(kNeverAway) || odd_pidfd || odd_sharing) return "it needs clone with namespaces or shared tables";
     // A child of vfork has its limits back as soon as it executes a program.
     if (!is_thread() && !has(CLONE_VFORK) && cpu_limit_is_a_rest(guest_.pid, guest_.account.get()))
@@ -409,7 +410,9 @@ void Births::bind_child(GuestThread& parent, pid_t child, bool by_vfork) {
   thread->lineage = parent.lineage.load();
   thread->may_leave_deputy_idle = birth->is_thread;
   context_.processes.add(thread);
-  if (inner_pid(child) != birth->home_tid.value) {
+  guest->account.note_threads(guest->pid, guest->thread_count());
+  // It has no number if its process has just been killed.
+  if (const pid_t number = inner_pid(child); number > 0 && number != birth->home_tid.value) {
     fmt::print(stderr, "omig-host: a child of {} got the wrong pid and is killed\n", parent.guest->home_pid.value);
     kill(child, SIGKILL);
   }

@@ -40,7 +40,7 @@ Handlers handlers_of(syscalls::Handler handler) {
     case Handler::exit: return {handlers::exit_thread};
     case Handler::exit_group: return {handlers::exit_group};
     case Handler::kill: return {handlers::kill};
-    case Handler::limit: return {nullptr, handlers::after_limit};
+    case Handler::limit: return {handlers::limit, handlers::after_limit};
     case Handler::madvise: return {handlers::madvise};
     case Handler::mbind: return {handlers::mbind};
     case Handler::membarrier: return {handlers::membarrier};

@@ -59,13 +59,16 @@ Verdict after_rusage(Request& request, i64 result);
 Verdict times(Request& request);
 Verdict after_times(Request& request, i64 result);
 Verdict after_wait(Request& request, i64 result);
-Verdict after_limit(Request& request, i64 result);
 struct ChildrenUse {
   image::CpuTime cpu;
   image::MemoryUse memory;
 };
 // Returns what children that have been waited for have used on other nodes: all of them, or the one with this pid.
 ChildrenUse children_elsewhere(const Request& request, i32 only_child = 0);
+
+// limit_calls.cpp
+Verdict limit(Request& request);
+Verdict after_limit(Request& request, i64 result);
 
 // timer_calls.cpp
 Verdict timer(Request& request);

@@ -1,11 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-// Sleeps, limits, and CPU time as a guest sees it: what its kernel here counts, behind what it has used before
+// Sleeps, and CPU time as a guest sees it: what its kernel here counts, behind what it has used before
 // (lib/image/usage.h). Its children are home's, and what those have used on other nodes stands in home's ledger.
 #include <fmt/format.h>
 #include <sys/syscall.h>
 #include <sys/times.h>
 
-#include "homed/host/signal/signal_relay.h"
 #include "homed/host/syscall/guest_page.h"
 #include "homed/host/syscall/handlers.h"
 #include "lib/os/proc.h"
@@ -107,6 +106,8 @@ Verdict sleep(Request& request) {
   constexpr long kShortNs = 1'000'000;
   const RestartState& restart = request.thread.restart;
   const bool by_clock = request.row.nr == SYS_clock_nanosleep;
+  if (by_clock && (request.int_arg(0) < 0 || request.int_arg(0) == CLOCK_PROCESS_CPUTIME_ID))
+    return Verdict::go_home("it sleeps until CPU time has been used");  // The deputy's clocks stand still.
   if (restart.wait_deadline_ns != 0 || restart.at_home ||
       (by_clock && static_cast<u32>(request.args[0]) > CLOCK_MONOTONIC))
     return Verdict::forward();
@@ -207,19 +208,6 @@ Verdict after_wait(Request& request, i64 result) {
   if (child == 0) return Verdict::answer(result);
   if (!request.may_block) return Verdict::needs_worker();
   add_children(request, usage_at, children_elsewhere(request, child));
-  return Verdict::answer(result);
-}
-
-Verdict after_limit(Request& request, i64 result) {
-  Guest& guest = request.guest();
-  const size_t first = request.row.nr == SYS_prlimit64 ? 1 : 0;  // That one names a process first.
-  const bool is_own = first == 0 || request.args[0] == 0 || request.int_arg(0) == guest.home_pid.value;
-  const u64 limit_at = request.args.at(first + 1);
-  if (const auto limit = result == 0 && is_own && limit_at != 0 ? request.read<rlimit>(limit_at) : std::nullopt) {
-    const auto resource = static_cast<u32>(request.args.at(first));
-    guest.account.set_limit(guest, resource, {limit->rlim_cur, limit->rlim_max});
-    if (resource == RLIMIT_CPU) guest.signals->request_scan();
-  }
   return Verdict::answer(result);
 }
 

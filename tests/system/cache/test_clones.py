@@ -1,0 +1,73 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Processes that share memory or tables with others, and one that executes a program without libomig.so."""
+import os
+import signal
+import unittest
+from pathlib import Path
+
+from workers import Case, Worker, homed, until
+
+CLONE_NEWTIME, CLONE_VM, CLONE_FS, CLONE_FILES, CLONE_NEWUSER = 0x80, 0x100, 0x200, 0x400, 0x10000000
+
+
+def refusal(pid: int, node: str = "node2") -> str:
+    return str(homed({"op": "migrate", "pid": pid, "to": node}).get("reason"))
+
+
+class Clones(Case):
+    def begin_vfork(self, parent: Worker) -> int:
+        """The child waits for the FIFO, and then tells its parent through their memory that its program is missing."""
+        os.mkfifo("gate")
+        parent.send("os.posix_spawn('missing', ['x'], {}, file_actions=[(os.POSIX_SPAWN_OPEN, 9, 'gate', 0, 0)])")
+        children = Path(f"/proc/{parent.pid}/task/{parent.pid}/children")
+        until(children.read_text)
+        return int(children.read_text())
+
+    def end_vfork(self, parent: Worker) -> None:
+        Path("gate").write_text("")
+        self.assertEqual(parent.receive(), ["ENOENT"])
+
+    def test_a_child_of_vfork_leaves_its_parent_the_memory(self) -> None:
+        reason = refusal(self.begin_vfork(self.native))
+        self.end_vfork(self.native)
+        self.assertIn(f"shares all its memory with process {self.native.pid}", reason)
+
+    def test_one_that_was_born_away_stays_with_its_parent(self) -> None:
+        child = self.begin_vfork(self.away)
+        until(lambda: homed({"op": "where", "pid": child}).get("node") == "node2")
+        reason = refusal(child, "home")
+        self.end_vfork(self.away)
+        self.assertIn("vfork in progress", reason)
+
+    def test_both_stay_while_they_share(self) -> None:
+        self.native.run("libc = ctypes.CDLL(None); stack = ctypes.create_string_buffer(1 << 16)")
+        for flag in CLONE_VM, CLONE_FS, CLONE_FILES:
+            flags = flag | signal.SIGCHLD
+            child = int(self.native.run(f"libc.clone(libc.pause, ctypes.byref(stack, 1 << 15), {flags}, 0)")[0])
+            reasons = refusal(child), refusal(self.native.pid)
+            os.kill(child, signal.SIGKILL)
+            self.native.run("os.wait()")
+            self.assertIn(f"with process {self.native.pid}", reasons[0])
+            self.assertIn(f"with process {child}", reasons[1])
+        self.native.move("node2")
+
+    def test_a_thread_keeps_a_directory_of_its_own(self) -> None:
+        self.native.run("import concurrent.futures as futures; pool = futures.ThreadPoolExecutor(1)",
+                        f"pool.submit(ctypes.CDLL(None).unshare, {CLONE_FS}).result()")
+        self.assertIn("working directory of its own", refusal(self.native.pid))
+
+    def test_one_with_clocks_of_its_own_stays(self) -> None:
+        self.assertEqual(self.native.run(f"ctypes.CDLL(None).unshare({CLONE_NEWUSER | CLONE_NEWTIME})"), ["0"])
+        self.assertIn("time namespace", refusal(self.native.pid))
+
+    def test_a_guest_that_executes_a_program_without_the_library_is_at_home_and_can_move(self) -> None:
+        self.away.send("os.execve('/bin/sh', ['sh', '-c', 'echo []; read line'], {'OMIG_DIR': os.environ['OMIG_DIR']})")
+        self.away.receive()
+        self.away.place = "node1"
+        until(lambda: self.away.counts()["where"] == "home")
+        self.assertIn("read line", self.away.counts()["command"])
+        self.away.move("node3")
+
+
+if __name__ == "__main__":
+    unittest.main()

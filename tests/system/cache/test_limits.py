@@ -1,0 +1,52 @@
+# SPDX-License-Identifier: Apache-2.0
+"""A program at one of its limits can still come home."""
+import unittest
+
+from workers import Case, Worker, forced_returns, homed
+
+MIB = 1 << 20
+PREPARATION = """
+libc = ctypes.CDLL(None)
+def take(size, protection=3):
+    return libc.mmap(None, ctypes.c_size_t(size), protection, 0x22, -1, None) != -1
+def fill():
+    while take(16384): pass
+"""
+
+
+def limit(name: str, value: int) -> str:
+    return f"resource.setrlimit(resource.RLIMIT_{name}, ({value}, {value}))"
+
+
+class TightLimits(Case):
+    def setUp(self) -> None:
+        super().setUp()
+        self.once(PREPARATION)
+
+    def check_return(self, *steps: str) -> None:
+        self.once(*steps)
+        self.away.move("node1")
+        self.once(f"take({32 * MIB})")
+
+    def test_with_all_its_addresses_used(self) -> None:
+        self.check_return(limit("AS", 200 * MIB), "fill()")
+
+    def test_with_threads_and_all_its_data_used(self) -> None:
+        threads = "for _ in range(20): threading.Thread(target=libc.pause).start()"
+        self.check_return("import threading", limit("DATA", 300 * MIB), threads, "fill()")
+
+    def test_reserved_addresses_are_no_data(self) -> None:
+        self.check_return(limit("DATA", 100 * MIB), f"take({500 * MIB}, 0)")
+
+    def test_it_sets_a_tighter_one_at_home_and_stays(self) -> None:
+        for step, flag in (limit("AS", 100 * MIB), "-v"), (limit("NOFILE", 0), "-n"):
+            worker = Worker(self.root)
+            self.addCleanup(worker.close)
+            worker.move("node2")
+            self.assertEqual(worker.run(PREPARATION, f"take({200 * MIB})", step), ["None", "True", "None"])
+            self.assertIn(f"ulimit {flag}", "".join(forced_returns(worker.pid)))
+            self.assertIn(f"ulimit {flag}", homed({"op": "migrate", "pid": worker.pid, "to": "node2"})["reason"])
+
+
+if __name__ == "__main__":
+    unittest.main()
