@@ -4,6 +4,7 @@
 #include <elf.h>
 #include <fcntl.h>
 #include <sched.h>
+#include <sys/personality.h>
 #include <unistd.h>
 
 #include <algorithm>
@@ -216,14 +217,21 @@ Expected<> check_engine_can_be_given(pid_t pid) {
   return {};
 }
 
-bool has_own_namespace(pid_t pid, const std::string& kind) {
-  const auto target_of = [](const std::string& link) {
-    char text[64];
-    const ssize_t length = readlink(link.c_str(), text, sizeof(text));
-    return length > 0 ? std::string(text, static_cast<size_t>(length)) : "";
-  };
-  const std::string theirs = target_of(proc_file(pid, "ns/" + kind));
-  return !theirs.empty() && theirs != target_of("/proc/self/ns/" + kind);
+std::string namespace_of(const std::string& pid, const std::string& kind) {
+  char text[64];
+  const ssize_t length = readlink(("/proc/" + pid + "/ns/" + kind).c_str(), text, sizeof(text));
+  return length > 0 ? std::string(text, static_cast<size_t>(length)) : "";
+}
+
+// A guest and its children get the mover's clocks and pids. A pid namespace without a process has no name yet.
+Reason why_namespaces(pid_t pid) {
+  static const std::string own_pids = namespace_of("self", "pid"), own_time = namespace_of("self", "time");
+  const std::string time = namespace_of(std::to_string(pid), "time_for_children");
+  if (!time.empty() && time != own_time) return "it has a time namespace of its own";
+  if (namespace_of(std::to_string(pid), "pid_for_children") == own_pids) return std::nullopt;
+  const std::string pids = namespace_of(std::to_string(pid), "pid");
+  if (pids.empty() || has_ended(read_stat(pid))) return std::nullopt;
+  return pids == own_pids ? "its children get a pid namespace of their own" : "it runs in a pid namespace of its own";
 }
 
 }  // namespace
@@ -251,11 +259,9 @@ Expected<> check_process(pid_t pid, const ReasonsQuery& query) {
   if (!has_engine(pid)) {
     if (auto possible = check_engine_can_be_given(pid); !possible) return possible;
   }
-  // NSpid has a number for each namespace from that of /proc inwards, and is cheaper to read than the links.
-  const bool is_nested = namespace_pids(*status).size() != 1;
-  if (is_nested && has_own_namespace(pid, "pid")) return failure("it runs in a pid namespace of its own");
-  // A guest and its children get the clocks of the mover.
-  if (has_own_namespace(pid, "time_for_children")) return failure("it has a time namespace of its own");
+  if (auto reason = why_namespaces(pid)) return failure(*reason);
+  if ((leading_integer<u32>(read_file(proc_file(pid, "personality")), 16) & READ_IMPLIES_EXEC) != 0)
+    return failure("all its memory is executable (setarch -X)");
   const std::string_view tracer = status_field(*status, "TracerPid");
   if (!query.ignore_tracer && tracer != "0" && !tracer.empty())
     return failure("it is traced by " + std::string(tracer) + "; detach that debugger first");

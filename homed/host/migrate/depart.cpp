@@ -13,7 +13,6 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <fmt/format.h>
-#include <linux/prctl.h>
 #include <sys/mman.h>
 #include <sys/resource.h>
 #include <sys/syscall.h>
@@ -30,6 +29,7 @@
 #include "homed/host/migrate/extras.h"
 #include "homed/host/migrate/mover_rights.h"
 #include "homed/host/migrate/pause.h"
+#include "homed/host/migrate/unmovable_state.h"
 #include "homed/host/net/connection_pool.h"
 #include "homed/host/process/proc_files.h"
 #include "homed/host/process/usage.h"
@@ -465,19 +465,18 @@ class NativeSource final : public MoveSource {
 
   // This reads its timers too. Its anchor page serves as a buffer.
   Expected<> may_leave() {
-    constexpr u64 kGetMdwe = 66;  // PR_GET_MDWE: EINVAL before Linux 6.3
-    constexpr u64 kBuffer = kAnchorAddress + sizeof(Anchor);
-    static_assert(sizeof(Anchor) + sizeof extras_.profiling <= kPageSize);
-    const std::array<InjectedCall, 5> questions{{{SYS_prctl, {kGetMdwe}},
-                                                 {SYS_getitimer, {ITIMER_VIRTUAL, kBuffer}},
-                                                 {SYS_getitimer, {ITIMER_PROF, kBuffer + sizeof(itimerval)}},
-                                                 {SYS_brk, {0}},
-                                                 {SYS_membarrier, {abi::kBarrierQuestions[0]}}}};
+    constexpr u64 kBuffer = kAnchorAddress + sizeof(Anchor), kSecondBuffer = kBuffer + sizeof extras_.profiling;
+    static_assert(kSecondBuffer + 2 * sizeof(u64) <= kAnchorAddress + kPageSize);
+    std::vector<InjectedCall> questions{{SYS_getitimer, {ITIMER_VIRTUAL, kBuffer}},
+                                        {SYS_getitimer, {ITIMER_PROF, kBuffer + sizeof(itimerval)}},
+                                        {SYS_brk, {0}},
+                                        {SYS_membarrier, {abi::kBarrierQuestions[0]}}};
+    std::ranges::copy(questions_about_unmovable_state(kSecondBuffer), std::back_inserter(questions));
     const std::vector<long> answers = process_.inject_all(head_.home_gadget, questions);
-    brk_ = answers[3];
-    barrier_registrations_ = answers[4];
-    if (answers[0] > 0) return failure("it forbids new executable memory (PR_SET_MDWE)");
-    if (answers[1] != 0 || answers[2] != 0 ||
+    brk_ = answers[2];
+    barrier_registrations_ = answers[3];
+    if (auto plain = check_unmovable_state(pid(), kSecondBuffer, std::span(answers).subspan(4)); !plain) return plain;
+    if (answers[0] != 0 || answers[1] != 0 ||
         !read_memory(options_.pid, kBuffer, &extras_.profiling, sizeof extras_.profiling))
       return process_ended();
     auto timers = read_timers(options_.pid, process_.tids(), [&](i32 id) -> std::optional<itimerspec> {

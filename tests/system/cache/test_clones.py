@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Processes that share memory or tables with others, and one that executes a program without libomig.so."""
+"""Processes that share memory or tables, have unusual settings, or execute a program without libomig.so."""
 import os
 import signal
 import unittest
@@ -7,7 +7,8 @@ from pathlib import Path
 
 from workers import Case, Worker, homed, until
 
-CLONE_NEWTIME, CLONE_VM, CLONE_FS, CLONE_FILES, CLONE_NEWUSER = 0x80, 0x100, 0x200, 0x400, 0x10000000
+CLONE_VM, CLONE_FS, CLONE_FILES = 0x100, 0x200, 0x400
+CLONE_NEWTIME, CLONE_NEWUSER, CLONE_NEWPID = 0x80, 0x10000000, 0x20000000
 
 
 def refusal(pid: int, node: str = "node2") -> str:
@@ -56,9 +57,19 @@ class Clones(Case):
                         f"pool.submit(ctypes.CDLL(None).unshare, {CLONE_FS}).result()")
         self.assertIn("working directory of its own", refusal(self.native.pid))
 
-    def test_one_with_clocks_of_its_own_stays(self) -> None:
-        self.assertEqual(self.native.run(f"ctypes.CDLL(None).unshare({CLONE_NEWUSER | CLONE_NEWTIME})"), ["0"])
-        self.assertIn("time namespace", refusal(self.native.pid))
+    def test_what_no_image_carries_keeps_it_at_home(self) -> None:
+        calls = {"time namespace": f"unshare({CLONE_NEWUSER | CLONE_NEWTIME})",
+                 "pid namespace": f"unshare({CLONE_NEWUSER | CLONE_NEWPID})",
+                 "setarch -X": "personality(0x400000)",
+                 "PR_SET_TSC": "prctl(26, 2)"}
+        if "Seccomp:\t0" in Path("/proc/self/status").read_text():
+            calls["modify_ldt"] = "modify_ldt(1, (ctypes.c_uint * 4)(0, 0, 4096, 1), 16)"
+        for reason, call in calls.items():
+            worker = self.worker()
+            # It answers by itself, because the way to its next step reads the clock.
+            step = rf"os.write(1, b'%d\n' % ctypes.CDLL(None).{call}); signal.pause()"
+            self.assertGreaterEqual(worker.run(step), 0, call)
+            self.assertIn(reason, refusal(worker.pid))
 
     def test_a_guest_that_executes_a_program_without_the_library_is_at_home_and_can_move(self) -> None:
         self.away.send("os.execve('/bin/sh', ['sh', '-c', 'echo []; read line'], {'OMIG_DIR': os.environ['OMIG_DIR']})")
