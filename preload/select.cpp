@@ -34,7 +34,7 @@ bool fits_usual_sets(int count) {
   return has_none;
 }
 
-// At home only a failure costs anything. A host would also write back the bytes behind the sets.
+// At home the descriptors are listed only after a failure. A host would also write back the bytes behind the sets.
 int with_fitting_count(int count, const auto& call) {
   if (count <= kSetBits) return call(count);
   if (is_away() && fits_usual_sets(count)) return call(kSetBits);

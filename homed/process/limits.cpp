@@ -71,8 +71,8 @@ Expected<> check_resource_limit(pid_t pid, u64 threads, u32 resource, u64 limit)
   constexpr u64 kLeastBytes = 48 << 20;  // The deputy would take a noticeable part of less.
   if (resource == RLIMIT_NOFILE && limit < 2) return failure("its limit of descriptors is below 2 (ulimit -n)");
   if ((resource != RLIMIT_AS && resource != RLIMIT_DATA) || limit == RLIM_INFINITY) return {};
-  const u64 used = leading_integer<u64>(status_field(read_status(pid), resource == RLIMIT_AS ? "VmSize" : "VmData"))
-                   << 10;
+  const char* const field = resource == RLIMIT_AS ? "VmSize" : "VmData";
+  const u64 used = leading_integer<u64>(status_field(read_status(pid), field)) << 10;
   if (limit >= std::max(kLeastBytes, used + 2 * room_for_deputy(threads))) return {};
   return failure(fmt::format("its limit of {} MiB leaves too little memory for a move (ulimit -{})", limit >> 20,
                              resource == RLIMIT_AS ? 'v' : 'd'));

@@ -6,6 +6,8 @@
 #include <sys/syscall.h>
 #include <unistd.h>
 
+#include <algorithm>
+
 #include "homed/process/movable.h"
 #include "lib/os/proc.h"
 
@@ -24,9 +26,19 @@ Expected<> check_apart(pid_t pid, pid_t other) {
   return {};
 }
 
+// A container's filter may refuse kcmp. A thread in vfork is always in an uninterruptible sleep.
+bool may_be_unseen_vfork(pid_t pid, pid_t parent) {
+  const auto own = compare(pid, pid, KCMP_VM) != 0 ? read_stat(pid) : std::nullopt;
+  return own && own->is_fork && std::ranges::any_of(list_tids(parent), [&](pid_t tid) {
+           const auto stat = read_thread_stat(parent, tid);
+           return stat && stat->state == 'D';
+         });
+}
+
 }  // namespace
 
 Expected<> check_shared_tables(pid_t pid, pid_t parent, bool is_frozen) {
+  if (may_be_unseen_vfork(pid, parent)) return failure(ErrorCode::in_vfork, "its parent may be in vfork, try again");
   if (auto apart = check_apart(pid, parent); !apart || !is_frozen) return apart;
   for (const pid_t tid : list_tids(pid)) {
     const bool differs = tid != pid && (compare(pid, tid, KCMP_FILES) > 0 || compare(pid, tid, KCMP_FS) > 0);

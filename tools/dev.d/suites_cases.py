@@ -15,16 +15,17 @@ class Case:
     good_ends: tuple[str, ...] = ("status 0",)
 
 
-PYTHON = """os posix io fileio file bufio shutil pathlib glob tempfile mmap fcntl select selectors poll epoll pty openpty
-    resource time stat genericpath posixpath filecmp fileinput mailbox dbm_dumb dbm_ndbm sqlite3.test_dbapi zipimport import
-    py_compile threadedtempfile thread threading threadsignals signal eintr file_eintr fork1 wait3 wait4 popen pipes
-    subprocess faulthandler socket socketserver logging tarfile unicode_file_functions asyncio.test_subprocess
-    asyncio.test_unix_events asyncio.test_sendfile asyncio.test_events multiprocessing_fork""".split()
+PYTHON = """os posix io fileio file bufio shutil pathlib glob tempfile mmap fcntl select selectors poll epoll pty
+    openpty resource time stat genericpath posixpath filecmp fileinput mailbox dbm_dumb dbm_ndbm sqlite3.test_dbapi
+    zipimport import py_compile threadedtempfile thread threading threadsignals signal eintr file_eintr fork1 wait3
+    wait4 popen pipes subprocess faulthandler socket socketserver logging tarfile unicode_file_functions
+    asyncio.test_subprocess asyncio.test_unix_events asyncio.test_sendfile asyncio.test_events
+    multiprocessing_fork""".split()
 GO = "os os/exec os/signal syscall io/ioutil path/filepath internal/poll net runtime/pprof runtime/debug".split()
-GLIB = """fileutils file g-file g-file-info live-g-file readwrite mappedfile mapping dir io-channel io-channel-basic unix
-    unix-fd unix-streams pollable socket socket-service credentials gsubprocess spawn-singlethread spawn-multithreaded
-    spawn-path-search spawn-test timeout timer thread cond cancellable contexts testfilemonitor trash keyfile
-    environment utils async-splice-output-stream stream-rw_all""".split()
+GLIB = """fileutils file g-file g-file-info live-g-file readwrite mappedfile mapping dir io-channel io-channel-basic
+    unix unix-fd unix-streams pollable socket socket-service credentials gsubprocess spawn-singlethread
+    spawn-multithreaded spawn-path-search spawn-test timeout timer thread cond cancellable contexts testfilemonitor
+    trash keyfile environment utils async-splice-output-stream stream-rw_all""".split()
 # These act only on their own processes and on files in their own directory.
 STRESSORS = """access affinity aio alarm brk cap chdir chmod chown clock close context copy-file dentry dir dirdeep
     dirmany dnotify dup dynlib epoll eventfd exec exit-group fallocate fault fcntl fiemap fifo file-ioctl filename flock

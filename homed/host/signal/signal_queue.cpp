@@ -88,6 +88,7 @@ void SignalQueue::capture(HomeTid target, std::vector<image::Pending>* pending) 
   for (const auto* const entries : {&waiting_, &unmerged_}) {
     for (const Entry& entry : *entries) {
       if (entry.home_tid != target) continue;
+      if (entries == &unmerged_ && !is_pending(entry.tid, entry.info.si_signo)) continue;  // It was discarded.
       pending->push_back({.tid = target.value});
       std::memcpy(pending->back().siginfo, &entry.info, sizeof entry.info);
     }
