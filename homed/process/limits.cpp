@@ -8,6 +8,7 @@
 
 #include "homed/process/movable.h"
 #include "homed/process/proc.h"
+#include "homed/process/resource_limit.h"
 #include "preload/engine/head.h"
 
 namespace omig {
@@ -80,8 +81,8 @@ Expected<> check_resource_limit(pid_t pid, u64 threads, u32 resource, u64 limit)
 
 Expected<> check_limits(pid_t pid, u64 threads, u64 mappings) {
   for (const auto resource : {RLIMIT_NOFILE, RLIMIT_AS, RLIMIT_DATA})
-    if (rlimit limit{}; prlimit(pid, resource, nullptr, &limit) == 0)
-      if (auto fits = check_resource_limit(pid, threads, resource, limit.rlim_cur); !fits) return fits;
+    if (auto fits = check_resource_limit(pid, threads, resource, read_limit(pid, resource).rlim_cur); !fits)
+      return fits;
   return check_threads(pid, threads).and_then([&] { return check_mappings(threads, mappings); }).and_then([&] {
     return check_descriptors(pid, threads);
   });

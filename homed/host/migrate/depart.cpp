@@ -39,6 +39,7 @@
 #include "homed/host/ptrace/parked.h"
 #include "homed/host/ptrace/proc.h"
 #include "homed/process/movable.h"
+#include "homed/process/resource_limit.h"
 #include "homed/process/named_files.h"
 #include "lib/abi/membarrier.h"
 #include "lib/abi/userfaultfd.h"
@@ -420,9 +421,7 @@ class NativeSource final : public MoveSource {
     const std::string auxv = read_file(proc_file(options_.pid, "auxv"), sizeof h.auxv);
     memcpy(h.auxv, auxv.data(), std::min(auxv.size(), sizeof h.auxv));
     h.auxv_bytes = static_cast<u32>(std::min(auxv.size(), sizeof h.auxv));
-    rlimit stack{};
-    prlimit(options_.pid, RLIMIT_STACK, nullptr, &stack);
-    h.stack_limit_bytes = stack.rlim_cur;
+    h.stack_limit_bytes = read_limit(options_.pid, RLIMIT_STACK).rlim_cur;
     h.monotonic_ns = clock_ns(CLOCK_MONOTONIC);
     h.boottime_ns = clock_ns(CLOCK_BOOTTIME);
     h.pid = options_.pid;

@@ -12,6 +12,7 @@
 #include "homed/host/ptrace/proc.h"
 #include "homed/process/movable.h"
 #include "homed/process/proc.h"
+#include "homed/process/resource_limit.h"
 
 namespace omig::host {
 namespace {
@@ -34,8 +35,7 @@ image::CpuTime split(u64 total_ns, const CpuTicks& ticks) {
 }
 
 image::Limit limit_of(pid_t pid, __rlimit_resource resource) {
-  rlimit limit{};
-  if (prlimit(pid, resource, nullptr, &limit) != 0) return {};
+  const rlimit limit = read_limit(pid, resource);
   return {limit.rlim_cur, limit.rlim_max};
 }
 

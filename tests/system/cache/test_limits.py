@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """A program at one of its limits can still come home."""
+import os
 import unittest
 
 from workers import Case, Worker, forced_returns, homed
@@ -37,6 +38,14 @@ class TightLimits(Case):
 
     def test_reserved_addresses_are_no_data(self) -> None:
         self.check_return(limit("DATA", 100 * MIB), f"take({500 * MIB}, 0)")
+
+    def test_another_users_stack_grows_away(self) -> None:
+        """Only root can move a process that has changed its user, and may lack the right to ask for its limits."""
+        if os.geteuid() != 0:
+            self.skipTest("it needs root")
+        self.native.run("import functools, sys; sys.setrecursionlimit(10_000)", "os.setuid(65534)")
+        self.native.move("node2")
+        self.assertEqual(self.native.run("len(repr(functools.reduce(lambda a, _: [a], range(5000), 0)))"), ["10001"])
 
     def test_it_sets_a_tighter_one_at_home_and_stays(self) -> None:
         for step, flag in (limit("AS", 100 * MIB), "-v"), (limit("NOFILE", 0), "-n"):
