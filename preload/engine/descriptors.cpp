@@ -57,9 +57,25 @@ i64 close_around_ours(u32 first, u32 last, u64 flags) {
   return ret;
 }
 
+// Programs find their descriptors by trying one of these calls on every number.
+bool probes_one_of_ours(const wire::Call& call) {
+  const auto fd = static_cast<i32>(call.args[0]);
+  if (call.nr != __NR_fcntl && call.nr != __NR_fstat && call.nr != __NR_newfstatat && call.nr != __NR_statx)
+    return false;
+  if (fd < 0 || static_cast<u32>(fd) < load(&state().ours_from)) return false;
+  lock();
+  const bool is_ours = next_of_ours(static_cast<u32>(fd)) == static_cast<u32>(fd);
+  unlock();
+  return is_ours;
+}
+
 }  // namespace
 
 bool call_around_ours(const wire::Call& call, i64* ret) {
+  if (probes_one_of_ours(call)) {
+    *ret = -EBADF;
+    return true;
+  }
   const u32 ours_from = load(&state().ours_from);
   const u32 first = static_cast<u32>(call.args[0]), second = static_cast<u32>(call.args[1]);
   if (call.nr == __NR_close_range && first <= second && second >= ours_from) {

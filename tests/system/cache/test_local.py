@@ -78,6 +78,10 @@ class OddArguments(Case):
             self.away.move(node)
             self.assertEqual(self.once("bits[71] = 0", select, "bits[71] = 1", select)[1::2], ["1", "-1"])
 
+    def test_the_deputys_descriptors_do_not_exist(self):
+        self.allow_descriptors(5000)
+        self.same(*(step % fd for fd in range(4000, 4004) for step in ("os.fstat(%d)", "fcntl.fcntl(%d, 1)")))
+
     def test_no_thread_has_a_negative_id(self):
         self.once("libc.tgkill(os.getpid(), -1, 0), ctypes.get_errno()")
 
