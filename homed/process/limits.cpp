@@ -8,7 +8,7 @@
 
 #include "homed/process/movable.h"
 #include "homed/process/proc.h"
-#include "homed/process/resource_limit.h"
+#include "lib/os/resource_limit.h"
 #include "preload/engine/head.h"
 
 namespace omig {
@@ -43,8 +43,7 @@ Expected<> check_mappings(u64 threads, u64 mappings) {
 
 // The engine needs a link for each thread, one for signals, and a signalfd.
 Expected<> check_descriptors(pid_t pid, u64 threads) {
-  rlimit limit{};
-  if (prlimit(pid, RLIMIT_NOFILE, nullptr, &limit) != 0) return {};
+  const rlimit limit = read_limit(pid, RLIMIT_NOFILE);
   const u64 first = first_engine_fd(limit.rlim_max);
   const auto is_in_the_way = [&](pid_t fd) {
     return static_cast<u64>(fd) >= first && static_cast<u64>(fd) < limit.rlim_max;

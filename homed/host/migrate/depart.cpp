@@ -39,7 +39,6 @@
 #include "homed/host/ptrace/parked.h"
 #include "homed/host/ptrace/proc.h"
 #include "homed/process/movable.h"
-#include "homed/process/resource_limit.h"
 #include "homed/process/named_files.h"
 #include "lib/abi/membarrier.h"
 #include "lib/abi/userfaultfd.h"
@@ -47,6 +46,7 @@
 #include "lib/cluster/job.h"
 #include "lib/image/sigframe.h"
 #include "lib/os/open_descriptors.h"
+#include "lib/os/resource_limit.h"
 #include "lib/wire/versions.h"
 
 namespace omig::host {
@@ -238,8 +238,7 @@ class NativeSource final : public MoveSource {
     if (takes_shared_memory)
       return failure(ErrorCode::unfit_for_program,
                      "it has shared memory that checkpoints lack; run it without protection");
-    if (rlimit size{}; prlimit(options_.pid, RLIMIT_FSIZE, nullptr, &size) == 0 && size.rlim_max != RLIM_INFINITY &&
-                       size.rlim_max < rss_bytes(options_.pid) + kSpareBytes)
+    if (read_limit(options_.pid, RLIMIT_FSIZE).rlim_max < rss_bytes(options_.pid) + kSpareBytes)
       return failure(ErrorCode::unfit_for_program,
                      "its checkpoints exceed its limit for files; raise ulimit -f, or run it without protection");
     return {};

@@ -12,7 +12,7 @@
 #include "homed/host/ptrace/proc.h"
 #include "homed/process/movable.h"
 #include "homed/process/proc.h"
-#include "homed/process/resource_limit.h"
+#include "lib/os/resource_limit.h"
 
 namespace omig::host {
 namespace {
