@@ -18,7 +18,8 @@ ENGINE_HEAD_MARK = 0x656847494D4F  # the version is above it
 LIBRARY_BYTES = 256 * 1024
 EXPORTED = {'clock', 'clock_gettime', 'getrusage', 'times', 'wait3', 'wait4', '__asan_default_options', 'chroot',
             'execl', 'execle', 'execlp', 'execv', 'execve', 'execvp', 'execvpe', 'fexecve', 'posix_spawn', 'posix_spawnp',
-            'process_vm_readv', 'process_vm_writev', 'write', 'read', 'fread', 'fread_unlocked', '__fread_chk',
+            'process_vm_readv', 'process_vm_writev', 'ptrace',
+            'write', 'read', 'fread', 'fread_unlocked', '__fread_chk',
             'fwrite', 'fwrite_unlocked', 'realpath', 'syscall', 'raise', 'close', 'isatty', 'lseek', 'lseek64',
             'fstat', 'fstat64', 'stat', 'stat64', '__fxstat', '__fxstat64', '__xstat', '__xstat64', 'fflush',
             'open', 'open64', 'sem_trywait', 'sem_post', 'select', 'pselect'}

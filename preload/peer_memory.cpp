@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// process_vm_readv and process_vm_writev, by which MPI's ranks pass large messages. The kernel would find the deputy of
-// a process that is away, whose pages are outdated or gone. So that process is brought home first.
+// process_vm_readv and process_vm_writev, by which MPI's ranks pass large messages, and ptrace. The kernel would find
+// the deputy of a process that is away, whose pages are outdated or gone. So that process is brought home first.
 #include "lib/image/anchor.h"
 #include "preload/engine/sys.h"
 #include "preload/ledger.h"
@@ -47,12 +47,16 @@ bool is_about_engine(const Piece* remote) {
          first.address >= kEngineBase && first.address < kEngineEnd;
 }
 
+void try_to_bring_home(u64 pid, const Place& place, const SocketPath& homed) {
+  constexpr engine::Timespec kPause{0, 50'000'000};
+  if (place.where != Where::away || !bring_home(pid, homed.text)) sys(__NR_nanosleep, addr(&kPause), 0);
+}
+
 // The transfer is repeated if the process has moved meanwhile. If it cannot come home, the call fails as it does where
 // a security module forbids it, and for that MPI libraries have another way.
 template <typename Transfer>
 long with_process_at_home(u64 pid, const Piece* remote, const Transfer& transfer) {
   constexpr int kMostAttempts = 100;
-  constexpr engine::Timespec kPause{0, 50'000'000};
   SocketPath homed;
   if (!find_control_socket(&homed) || is_about_engine(remote)) return transfer();
   for (int attempt = 0; attempt < kMostAttempts; ++attempt) {
@@ -60,20 +64,47 @@ long with_process_at_home(u64 pid, const Piece* remote, const Transfer& transfer
     if (before.where == Where::home) {
       const long result = transfer();
       if (const Place after = place_of(pid); after.where == Where::home && after.moves == before.moves) return result;
-    } else if (before.where != Where::away || !bring_home(pid, homed.text)) {
-      sys(__NR_nanosleep, addr(&kPause), 0);
+    } else {
+      try_to_bring_home(pid, before, homed);
     }
   }
   return -EPERM;
 }
 
-long call(u64 nr, int pid, const Piece* local, u64 locals, const Piece* remote, u64 remotes, u64 flags) {
-  const auto target = static_cast<u64>(pid);
-  const long result = with_process_at_home(
-      target, remote, [&] { return sys(nr, target, addr(local), locals, addr(remote), remotes, flags); });
+long with_errno(long result) {
   if (!failed(result)) return result;
   if (__errno_location != nullptr) *__errno_location() = static_cast<int>(-result);
   return -1;
+}
+
+long call(u64 nr, int pid, const Piece* local, u64 locals, const Piece* remote, u64 remotes, u64 flags) {
+  const auto target = static_cast<u64>(pid);
+  return with_errno(with_process_at_home(
+      target, remote, [&] { return sys(nr, target, addr(local), locals, addr(remote), remotes, flags); }));
+}
+
+// A traced process stays at home. If one cannot come, its tracer still gets to see the deputy.
+void prepare_for_tracer(u64 pid) {
+  constexpr int kMostAttempts = 20;
+  SocketPath homed;
+  if (!find_control_socket(&homed)) return;
+  for (int attempt = 0; attempt < kMostAttempts; ++attempt) {
+    const Place place = place_of(pid);
+    if (place.where == Where::home) return;
+    try_to_bring_home(pid, place, homed);
+  }
+}
+
+// Children of vfork call this, so it cannot look up the C library's function. That returns the word of a PEEK request.
+long trace(u32 request, u64 pid, u64 address, u64 data) {
+  constexpr u32 kPeekText = 1, kPeekUser = 3, kAttach = 16, kSeize = 0x4206;
+  if (request == kAttach || request == kSeize) prepare_for_tracer(pid);
+  const bool peeks = request >= kPeekText && request <= kPeekUser;
+  long word = 0;
+  const long result = sys(__NR_ptrace, request, pid, address, peeks ? addr(&word) : data);
+  if (failed(result) || !peeks) return with_errno(result);
+  if (__errno_location != nullptr) *__errno_location() = 0;
+  return word;
 }
 
 }  // namespace
@@ -81,6 +112,10 @@ long call(u64 nr, int pid, const Piece* local, u64 locals, const Piece* remote, 
 
 #pragma GCC visibility push(default)
 extern "C" {
+
+long ptrace(unsigned request, int pid, omig::u64 address, omig::u64 data) {
+  return omig::trace(request, pid, address, data);
+}
 
 long process_vm_readv(int pid, const void* local, omig::u64 locals, const void* remote, omig::u64 remotes,
                       omig::u64 flags) {

@@ -20,6 +20,11 @@ struct Text {
   void append(const char* more) {
     while (*more != 0) append(*more++);
   }
+  void append_number(u64 number) {
+    u64 unit = 1;
+    while (number / unit >= 10) unit *= 10;
+    for (; unit != 0; unit /= 10) append(static_cast<char>('0' + number / unit % 10));
+  }
 
   char bytes[kRoom];
   u64 length = 0;
@@ -37,11 +42,35 @@ const char* after_first(const char* text, const char* part) {
   return nullptr;
 }
 
+// Moves `text` behind the digits.
+long take_number(const char** text) {
+  long number = 0;
+  for (int digits = 0; digits < 10 && **text >= '0' && **text <= '9'; ++digits)
+    number = 10 * number + (*(*text)++ - '0');
+  return number;
+}
+
+// homed knows a process only by the id of its first thread.
+u64 process_of(u64 tid) {
+  constexpr u64 kCloseOnExec = 02000000;
+  Text text;
+  text.append("/proc/");
+  text.append_number(tid);
+  text.append("/status");
+  text.append('\0');
+  const long file = sys(__NR_open, addr(text.bytes), kCloseOnExec);
+  if (failed(file)) return tid;
+  const long got = sys(__NR_read, file, addr(text.bytes), Text::kRoom - 1);
+  sys(__NR_close, file);
+  text.bytes[got > 0 ? got : 0] = 0;
+  const char* number = after_first(text.bytes, "\nTgid:\t");
+  return number != nullptr ? take_number(&number) : tid;
+}
+
 // OMIG_START is PID:NODE. Children inherit it, but it is only about that process.
 const char* node_chosen_for_us(const char* start) {
   if (start == nullptr) return nullptr;
-  long pid = 0;
-  for (int digits = 0; digits < 10 && *start >= '0' && *start <= '9'; ++digits) pid = 10 * pid + (*start++ - '0');
+  const long pid = take_number(&start);
   return *start == ':' && pid == sys(__NR_getpid) ? start + 1 : nullptr;
 }
 
@@ -107,13 +136,11 @@ void ask_homed(const char* socket_path, u64 limit_s, Text* message, u64 mark = 0
 
 }  // namespace
 
-bool bring_home(u64 pid, const char* socket_path) {
+bool bring_home(u64 tid, const char* socket_path) {
   constexpr u64 kLimitS = 15;
   Text message;
   message.append(R"({"op":"migrate","to":"home","pid":)");
-  u64 unit = 1;
-  while (pid / unit >= 10) unit *= 10;
-  for (; unit != 0; unit /= 10) message.append(static_cast<char>('0' + pid / unit % 10));
+  message.append_number(process_of(tid));
   message.append("}\n");
   ask_homed(socket_path, kLimitS, &message);
   return after_first(message.bytes, R"("ok":true)") != nullptr;

@@ -11,7 +11,7 @@ namespace omig {
 // program cannot go where it was sent, one line on stderr says why.
 void await_placement(const char* job, const char* start, const char* socket_path);
 
-// Asks homed to bring another process home, and waits for that. Returns false if it has not come.
-bool bring_home(u64 pid, const char* socket_path);
+// Asks homed to bring the process of a thread home, and waits for that. Returns false if it has not come.
+bool bring_home(u64 tid, const char* socket_path);
 
 }  // namespace omig

@@ -57,6 +57,19 @@ class Clones(Case):
                         f"pool.submit(ctypes.CDLL(None).unshare, {CLONE_FS}).result()")
         self.assertIn("working directory of its own", refusal(self.native.pid))
 
+    def test_a_tracer_of_any_thread_finds_the_program(self) -> None:
+        peek, attach, detach = 2, 16, 17
+        tid, address = self.away.run("import concurrent.futures as futures; pool = futures.ThreadPoolExecutor(1)",
+                                     "word = ctypes.c_long(-1)", "pool.submit(ctypes.CDLL(None).gettid).result()",
+                                     "ctypes.addressof(word)")[2:]
+        self.native.run("trace = ctypes.CDLL(None, use_errno=True).ptrace; trace.argtypes = [ctypes.c_long] * 4",
+                        "ask = lambda *words: (ctypes.set_errno(99), trace(*words, 0), ctypes.get_errno())[1:]")
+        self.away.run("ctypes.CDLL(None).prctl(0x59616d61, ctypes.c_long(-1), 0, 0, 0)")  # This satisfies Yama.
+        got = self.native.run(f"ask({attach}, {tid}, 0)", f"os.waitpid({tid}, 0)[0]", f"ask({peek}, {tid}, {address})",
+                              f"ask({peek}, {tid}, 0)", f"ask({detach}, {tid}, 0)")
+        self.away.place = "node1"
+        self.assertEqual(got, ["(0, 99)", tid, "(-1, 0)", "(-1, 5)", "(0, 99)"])
+
     def test_what_no_image_carries_keeps_it_at_home(self) -> None:
         calls = {"time namespace": f"unshare({CLONE_NEWUSER | CLONE_NEWTIME})",
                  "pid namespace": f"unshare({CLONE_NEWUSER | CLONE_NEWPID})",

@@ -361,6 +361,9 @@ class SeenFromHome(Case):
         self.move("home")
         self.assertIn(" in main ()", run("gdb", "-nx", "-batch", "-p", self.process.pid, "-ex", "bt", env=PLAIN)[1])
         self.move("node3")
+        self.assertIn(" in main ()", run(OMCTL, "run", "--", "gdb", "-nx", "-batch", "-p", self.process.pid,
+                                         "-ex", "bt", env=PLAIN)[1])
+        self.assert_on("node1")
         self.finish()
 
 
