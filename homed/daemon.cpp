@@ -29,7 +29,7 @@ cluster::NodeEntry own_entry(Daemon& d, double serving_cpus) {
     if (key.home != d.config.name) ++entry.guests;
     if (!d.moving.contains(key)) entry.runnable += v.meter.demand();
   }
-  entry.runnable += d.other_work.threads();
+  entry.runnable += d.other_work.threads() + d.processes.unexamined_load;
   // Deputies count by the CPU time that they use. On a busy home they are mostly runnable, however little they need.
   entry.runnable += cluster::load_of_serving(serving_cpus, entry.runnable, entry.cpus);
   entry.accepts = !d.settings.block && !d.settings.quiet && !d.owner_needs_it;

@@ -290,8 +290,13 @@ awaitable<void> keep_watch(Rooms& rooms) {
   for (;;) {
     co_await d.scan_timer.wait(took, remote, !d.processes.all().empty());
     const milliseconds began = working_time();
-    rooms.control.flush_announcements();
-    d.processes.scan(now_ms());
+    if (d.processes.can_new_ones_wait(now_ms())) {
+      rooms.control.count_announced_load();
+      d.processes.sample_known(now_ms());
+    } else {
+      rooms.control.flush_announcements();
+      d.processes.scan(now_ms());
+    }
     tell_ends(d, d.processes.take_ended_away());
     d.visitors.scan(now_ms());
     rooms.peers.hosts().review(now_ms());

@@ -81,8 +81,8 @@ awaitable<void> AnnounceSocket::receive() {
 // Programs that only sleep are left to the next scan.
 awaitable<void> AnnounceSocket::flush_when_due() {
   constexpr milliseconds kLook{30};
-  const auto computes = [](const Announcer& each) {
-    return static_cast<double>(process_cpu_ns(each.pid).value_or(0)) / 1e6 >= cluster::kShowsByCpu_ms;
+  const auto computes = [this](const Announcer& each) {
+    return d_.processes.churn.stands_out(process_cpu_ns(each.pid).value_or(0), now_ms());
   };
   asio::steady_timer timer(d_.io);
   while (!pending_.empty() || polled_) {
@@ -91,13 +91,25 @@ awaitable<void> AnnounceSocket::flush_when_due() {
     if (polled_ && read_batch()) flush();
     set_polling(has_long_queue_ && read_lately_ >= (polled_ ? 1 : 3) && read_lately_ < kAnnouncementBatch / 2 &&
                 d_.placed_by_hand.empty());
-    std::erase_if(pending_, [](const Announcer& each) { return !process_cpu_ns(each.pid); });
+    drop_ended();
     if (std::ranges::any_of(pending_, computes)) flush();
   }
   is_flush_planned_ = false;
 }
 
+void AnnounceSocket::drop_ended() {
+  const size_t ended = std::erase_if(pending_, [](const Announcer& each) { return !process_cpu_ns(each.pid); });
+  for (size_t i = 0; i < ended; ++i) d_.processes.churn.note_end(0, now_ms());
+}
+
+void AnnounceSocket::count_load() {
+  if (polled_ && read_batch()) flush();
+  const auto runs = [](pid_t pid) { return process_cpu_ns(pid) && is_runnable(pid); };
+  d_.processes.unexamined_load = static_cast<double>(std::ranges::count_if(pending_, runs, &Announcer::pid));
+}
+
 void AnnounceSocket::flush() {
+  d_.processes.unexamined_load = 0;
   if (file_) read_batch();
   if (pending_.empty()) return;
   for (const auto& [pid, uid] : std::exchange(pending_, {}))

@@ -21,6 +21,8 @@ class AnnounceSocket {
   void start();
   // Examines all programs that have announced themselves and still exist.
   void flush();
+  // Only counts the runnable ones, which is much cheaper.
+  void count_load();
 
  private:
   struct Announcer {
@@ -33,6 +35,7 @@ class AnnounceSocket {
   bool read_batch();
   void set_polling(bool polls);
   awaitable<void> flush_when_due();
+  void drop_ended();
   void handle(pid_t pid, uid_t uid);
 
   Daemon& d_;

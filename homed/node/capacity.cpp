@@ -53,7 +53,7 @@ class KnownWork {
   double cpus(Daemon& d, i64 now_ms) {
     passed_ms_ = static_cast<double>(std::max<i64>(1, now_ms - std::exchange(looked_ms_, now_ms)));
     before_ = std::exchange(ticks_, {});
-    double sum = used_by(getpid(), 0);
+    double sum = used_by(getpid(), 0) + d.processes.unexamined_load;
     // Movers and hosts. Many live for less than a second, so they are counted where they end.
     const u64 children_before = std::exchange(children_ticks_, d.children.cpu_ticks());
     if (children_ticks_ > children_before) sum += cpus_of(children_ticks_ - children_before);

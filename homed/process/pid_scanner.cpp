@@ -46,6 +46,14 @@ std::vector<pid_t> PidScanner::possibly_new(i64 now_ms) {
   return pids;
 }
 
+bool PidScanner::may_have_busy_newcomer(const std::function<bool(u64)>& is_much) const {
+  const pid_t newest = newest_pid();
+  if (last_pid_ == 0 || newest < last_pid_ || newest - last_pid_ > kMaxProbes) return true;
+  for (pid_t pid = last_pid_ + 1; pid <= newest; ++pid)
+    if (const std::optional<u64> cpu_ns = process_cpu_ns(pid); cpu_ns && is_much(*cpu_ns)) return true;
+  return false;
+}
+
 void PidScanner::retry(pid_t pid) {
   if (const auto it = tracked_.find(pid); it != tracked_.end()) it->second.cpu_ns.reset();
 }

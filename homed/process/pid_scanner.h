@@ -26,6 +26,8 @@ class PidScanner {
   // Returns the processes to examine now, in ascending order. Those for which `is_ours` holds are not tracked.
   // Unless `expects_own` holds, a new process is examined only if it lasts until the next check.
   std::vector<pid_t> due(i64 now_ms, const std::function<bool(pid_t)>& is_ours, bool expects_own = true);
+  // Returns false if no process that has started since the last scan has a CPU time, in nanoseconds, that `is_much`.
+  bool may_have_busy_newcomer(const std::function<bool(u64)>& is_much) const;
   // The next scan treats the process as new.
   void reconsider(pid_t pid) { tracked_[pid] = {}; }
   // The process is examined again at its next check, even if it has not run.

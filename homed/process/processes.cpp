@@ -105,6 +105,12 @@ bool Processes::scan(i64 now_ms) {
   return changed;
 }
 
+bool Processes::can_new_ones_wait(i64 now_ms) const {
+  constexpr i64 kLongestWaitMs = 950;
+  return churn.is_on(now_ms) && now_ms - searched_ms_ < kLongestWaitMs &&
+         !others_.may_have_busy_newcomer([&](u64 cpu_ns) { return churn.stands_out(cpu_ns, now_ms); });
+}
+
 // What one worker of a pool has shown goes for the others. They have slept while they waited for work, and not for
 // somebody at the terminal.
 void Processes::find_workers() {

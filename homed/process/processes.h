@@ -18,6 +18,7 @@
 #include <utility>
 #include <vector>
 
+#include "homed/process/churn.h"
 #include "homed/process/onlooker.h"
 #include "homed/process/pid_scanner.h"
 #include "homed/process/preemptions.h"
@@ -156,6 +157,9 @@ class Processes {
   u64 announcements(pid_t pid) const;  // how often that process said that it started a program
   // Looks at every process known and at new ones. Returns true if a process appeared or went.
   bool scan(i64 now_ms);
+  // If this holds, sample_known() may stand in for a scan.
+  bool can_new_ones_wait(i64 now_ms) const;
+  bool sample_known(i64 now_ms);  // Returns true if one has ended.
   // One that has ended, before the next scan finds out.
   void ended(pid_t pid);
   // Those that have ended while they were away, since the last call.
@@ -176,6 +180,8 @@ class Processes {
   std::map<pid_t, Process>& all() { return processes_; }
   const std::map<pid_t, Process>& all() const { return processes_; }
   cluster::DecaySettings decay;  // how fast what processes did is forgotten
+  Churn churn;
+  double unexamined_load = 0;  // So many programs were runnable when they were last left waiting to be examined.
   // The monitor sets these. The first is called for each program that starts or is found, and the second by ended().
   std::function<void(const Process&, const ProcStat&, const std::string& environment)> on_found;
   std::function<void(pid_t)> on_exit;
@@ -202,8 +208,7 @@ class Processes {
   bool sample(Process& p, const Answer& anchor, const Answer& io, i64 now_ms);  // false: gone
   void find_workers();
   void choose_idle(Where where, size_t count, pid_t* cursor);
-  bool sample_known(i64 now_ms);  // Returns true if one has ended.
-  bool find_new(i64 now_ms);      // Returns true if there was one.
+  bool find_new(i64 now_ms);  // Returns true if there was one.
   std::map<pid_t, Process>::iterator forget(std::map<pid_t, Process>::iterator it);
   void follow_silent_exec(const Process& p, const ProcStat& stat, i64 now_ms);
   void read_where(Process& p, const Answer& answer, i64 now_ms);

@@ -294,6 +294,7 @@ void Starts::conclude(pid_t pid) {
   if (it->second.node != 0) ends_.push_back({it->second.node, it->second.demand, now_ms()});
   if (stagger_.ended(pid) && !held_.empty()) held_.begin()->second->cancel();
   file_.note_change();
+  d_.processes.churn.note_end(run.cpu_ms, now_ms());
   // A guest that was killed leaves no record of its last visit, and would pass for a sleeper.
   if (it->second.node == 0 || away_ns > it->second.earlier_visits_ns)
     remember(d_.programs, run, it->second.name, it->second.variant);
