@@ -93,15 +93,13 @@ bool is_sleeping_helper(const cluster::Program& run, const cluster::Program* kno
          run.cpu_ms < std::min(kMostCpu_ms, kMostShare * run.life_ms);
 }
 
-// The program's other runs may each have another command line, so its own history learns of unlike calls as well.
 void remember(cluster::Programs& programs, cluster::Program run, const std::string& name, const std::string& variant) {
-  const cluster::Program* const known = variant.empty() || variant == name ? nullptr : programs.find(name);
-  if (is_sleeping_helper(run, known)) {
+  if (variant.empty() || variant == name) return programs.ended(name, run, now_ms());
+  if (is_sleeping_helper(run, programs.find(name))) {
     run.demand = run.cpu_ms / run.life_ms;
     return programs.ended_surely(variant, run, now_ms());
   }
-  if (known != nullptr && cluster::has_unlike_calls(run, *known)) programs.ended_surely(variant, run, now_ms());
-  programs.ended(name, run, now_ms());
+  programs.ended_as_variant(name, variant, run, now_ms());
 }
 
 void note_calls(const cluster::Calls& calls, cluster::Program* run) {

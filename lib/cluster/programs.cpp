@@ -94,6 +94,23 @@ void Programs::ended_surely(const std::string& name, const Program& run, i64 now
   runs = std::max(runs, kSure);
 }
 
+// The program's other runs may each have another command line, so its own history learns of unlike calls as well.
+// A test runner's workers all have the same, and one test of files must not keep them all at home.
+void Programs::ended_as_variant(const std::string& name, const std::string& variant, const Program& run, i64 now_ms) {
+  constexpr double kMostRememberedMs = 10'000;
+  if (const Program* const known = find(name); known != nullptr && has_unlike_calls(run, *known)) {
+    Program mean = run;
+    if (const auto usual = usual_visits_ms_.extract(variant))
+      for (double Program::*const rate : kProgramRates) mean.*rate *= (run.cpu_ms + 1) / (run.cpu_ms + 1 + usual.mapped());
+    ended_surely(variant, mean, now_ms);
+  } else if (run.was_away && overhead_of(run) <= 1) {
+    if (usual_visits_ms_.size() >= most_) usual_visits_ms_.clear();
+    double& usual_ms = usual_visits_ms_[variant];
+    usual_ms = std::min(usual_ms + run.cpu_ms, kMostRememberedMs);
+  }
+  ended(name, run, now_ms);
+}
+
 const Program* Programs::find(const std::string& name) const {
   const auto it = known_.find(name);
   return it == known_.end() ? nullptr : &it->second.program;

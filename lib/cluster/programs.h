@@ -36,6 +36,8 @@ class Programs {
   void ended(const std::string& name, const Program& measured, i64 now_ms);
   // The same for a kind of run that one example shows beyond doubt.
   void ended_surely(const std::string& name, const Program& run, i64 now_ms);
+  // The same for a run whose command line, `variant`, has no history yet. It gets one if its calls are unusual.
+  void ended_as_variant(const std::string& name, const std::string& variant, const Program& run, i64 now_ms);
   const Program* find(const std::string& name) const;  // nullptr: not known
   // Adds a program that was used before all the others, if there is room.
   void add_older(const std::string& name, const Program& program);
@@ -49,6 +51,7 @@ class Programs {
   };
   size_t most_;  // then the one that has not ended for longest makes room
   std::map<std::string, Known> known_;
+  std::map<std::string, double> usual_visits_ms_;  // Variants without a history have computed so long away.
 };
 
 // Returns true if a run that is long enough to be placed needs a history apart from its program's: one of the two

@@ -75,6 +75,19 @@ TEST(Phases, OneLoopOfCallsIsSoonOutweighedInTheHistory) {
   EXPECT_LT(programs.find("python3")->calls_per_s, 1'100);
 }
 
+TEST(Phases, OneBusyVisitIsWeighedAgainstOthersWithItsCommandLine) {
+  const Program usual{.cpu_ms = 1'000, .calls_per_s = 50, .was_away = true};
+  const Program busy{.cpu_ms = 500, .calls_per_s = 12'000, .was_away = true};
+  Programs programs;
+  for (int run = 0; run < 8; ++run) programs.ended_as_variant("python3", "tests", usual, 0);
+  EXPECT_EQ(programs.find("tests"), nullptr);
+  for (const char* const variant : {"tests", "copy"}) programs.ended_as_variant("python3", variant, busy, 0);
+  EXPECT_LT(programs.find("tests")->calls_per_s, 1'000);
+  EXPECT_GT(programs.find("copy")->calls_per_s, 10'000);
+  for (int run = 0; run < 3; ++run) programs.ended("tests", busy, 0);
+  EXPECT_GT(programs.find("tests")->calls_per_s, 6'000);
+}
+
 PlacementState two_jobs_beside(std::vector<NodeLoad> others) {
   PlacementState state{.self = {.id = 1, .runnable = 2}, .others = std::move(others)};
   state.running = {{.pid = 1, .home_id = 1, .demand = 1, .samples = 8, .age_ms = 3'000, .rss_bytes = 100 << 20}};
