@@ -8,6 +8,7 @@
 #include <algorithm>
 #include <csignal>
 
+#include "homed/process/churn.h"
 #include "lib/os/cpu_clock.h"
 
 namespace omig {
@@ -56,6 +57,40 @@ TEST_F(PidScannerTest, FindsANewProcessAtTheNextScan) {
   for (int i = 0; i < 3; ++i) EXPECT_TRUE(scan_after(1).empty());
   const pid_t child = start_stopped_child();
   EXPECT_EQ(scan_after(1), std::vector{child});
+}
+
+TEST_F(PidScannerTest, TellsOfABusyNewcomerWithoutAScan) {
+  scan_after(1);
+  const pid_t child = start_stopped_child();
+  bool is_found = false;
+  // Its clock may tick once more after the stop has been reported.
+  for (int i = 0; i < 2; ++i)
+    is_found |= scanner_.may_have_busy_newcomer([&](u64 cpu_ns) { return cpu_ns == process_cpu_ns(child); });
+  EXPECT_TRUE(is_found);
+  // The pids may wrap round during one of these.
+  const auto finds_none = [&] {
+    scan_after(1);
+    return !scanner_.may_have_busy_newcomer([](u64) { return false; });
+  };
+  EXPECT_TRUE(finds_none() || finds_none());
+}
+
+TEST(Churn, TakesAStreamOfShortProgramsWithFewLongOnes) {
+  Churn churn;
+  i64 now_ms = 1;
+  const auto run = [&](int programs, int long_one_in) {
+    for (int i = 1; i <= programs; ++i) churn.note_end(i % long_one_in == 0 ? 300 : 10, now_ms += 10);
+    return churn.is_on(now_ms);
+  };
+  EXPECT_FALSE(run(999, 8));
+  EXPECT_TRUE(churn.stands_out(20'000'000, now_ms));
+  EXPECT_TRUE(run(1'000, 100));
+  EXPECT_FALSE(churn.stands_out(20'000'000, now_ms));
+  EXPECT_TRUE(churn.stands_out(50'000'000, now_ms));
+  EXPECT_FALSE(run(32, 4));
+  EXPECT_TRUE(run(1'000, 100));
+  EXPECT_FALSE(churn.is_on(now_ms += 1'000));
+  EXPECT_FALSE(run(10, 100));
 }
 
 TEST_F(PidScannerTest, ANewProcessWaitsWhileNoneOfOursIsExpected) {
