@@ -27,6 +27,12 @@ void NameCache::set_home(const Endpoint& home) {
   home_ = home;
 }
 
+// A guest that arrives just now needs the lock to join, so the server hears of it afterwards.
+void NameCache::remove_guest() {
+  const std::lock_guard lock(mutex_);
+  if (--guests_ == 0) ask({.join = NameRequest::Join::all_left}, {});
+}
+
 const std::shared_ptr<NameCache::Program>& NameCache::program(const std::string& path) {
   std::shared_ptr<Program>& program = programs_[path];
   if (program) return program;

@@ -29,6 +29,9 @@ class NameCache {
 
   WorkerPool& workers() { return workers_; }
   void set_home(const Endpoint& home);
+  // The server has less to do while there is no guest.
+  void add_guest() { ++guests_; }
+  void remove_guest();
   // This counts the server's messages that may tell of a change at home.
   u64 messages() const { return messages_; }
 
@@ -74,7 +77,7 @@ class NameCache {
   void end_session(Clock::duration pause);
 
   WorkerPool& workers_;
-  std::atomic<u64> messages_ = 0;
+  std::atomic<u64> messages_ = 0, guests_ = 0;
   std::mutex mutex_;  // Protects the following fields, and the sending half of the stream.
   std::condition_variable answered_;
   std::optional<Endpoint> home_;

@@ -31,7 +31,14 @@ class NameClient {
  public:
   // `cache` is null if caching is off.
   NameClient(NameCache* cache, HomeTid pid, const Token& token, News& news, Prefetcher& prefetcher)
-      : cache_(cache), pid_(pid), token_(token), news_(news), prefetcher_(prefetcher) {}
+      : cache_(cache), pid_(pid), token_(token), news_(news), prefetcher_(prefetcher) {
+    if (cache_ != nullptr) cache_->add_guest();
+  }
+  NameClient(const NameClient&) = delete;
+  NameClient& operator=(const NameClient&) = delete;
+  ~NameClient() {
+    if (cache_ != nullptr) cache_->remove_guest();
+  }
 
   // A `miss` means that the server has to be waited for. With `may_block` it means that the guest has to join first.
   Walk look_up(const Lookup& lookup, bool may_block);

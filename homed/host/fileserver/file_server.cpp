@@ -122,7 +122,7 @@ void FileServer::run() {
 
 // After changes inotify is left alone for a moment, so that a busy directory does not wake this thread for each write.
 void FileServer::serve_once(WatchedTree& tree, int signals, bool* resting) {
-  constexpr int kRestMs = 8;
+  const int rest_ms = has_guests() ? 8 : 24;
   constexpr int kLookEveryMs = 10'000;
   std::vector<pollfd> waits{{wakeup_.get(), POLLIN, 0},
                             {tree.mounts_fd(), POLLPRI, 0},
@@ -132,12 +132,12 @@ void FileServer::serve_once(WatchedTree& tree, int signals, bool* resting) {
     const bool has_more = session.stream.unsent_bytes() > 0 || !session.requests.empty();
     waits.push_back({session.stream.fd(), static_cast<short>(has_more ? POLLOUT : POLLIN), 0});
   }
-  poll(waits.data(), waits.size(), logs_.has_records() ? 0 : *resting ? kRestMs : kLookEveryMs);
+  poll(waits.data(), waits.size(), logs_.has_records() ? 0 : *resting ? rest_ms : kLookEveryMs);
   if (eventfd_t count = 0; waits[0].revents != 0) eventfd_read(wakeup_.get(), &count);
   if (waits[1].revents != 0) tree.note_mounts_changed();
   *resting = waits[2].revents != 0;
-  if (*resting || waits[1].revents != 0) broadcast(tree.take_changes());
-  review_watches(tree);
+  if (*resting) take_events(tree);
+  if (waits[1].revents != 0) broadcast(tree.take_changes());
   if (waits[3].revents != 0) answer_signals(tree, signals);
   auto wait = waits.begin() + 4;
   for (Session& session : sessions_) {
@@ -147,15 +147,17 @@ void FileServer::serve_once(WatchedTree& tree, int signals, bool* resting) {
   work_ahead(tree);
 }
 
-// Each open of a watched file costs the server several times as much as it costs the program. That is worth it only
-// while there are guests, or until it has cost about as much as describing the tree again would: a pool's parent
-// imports at home what its workers are about to need.
-void FileServer::review_watches(WatchedTree& tree) {
+// Looking for a writer costs several times as much as the open that has called for it, so without guests that waits
+// until the next one joins. Even the events are worth only about as much as describing the tree again would cost: a
+// pool's parent imports at home what its workers are about to need.
+void FileServer::take_events(WatchedTree& tree) {
   constexpr u64 kLeastOpens = 512, kMostOpens = 8'192;
-  if (tree.opens() - opens_reviewed_ < std::clamp<u64>(2 * tree.size(), kLeastOpens, kMostOpens)) return;
-  opens_reviewed_ = tree.opens();
-  for (Session& session : sessions_) session.forget_departed_members();
-  tree.set_drops_used(std::ranges::all_of(sessions_, [](const Session& each) { return each.members.empty(); }));
+  if (!has_guests()) {
+    idle_opens_ += tree.read_events();
+    if (idle_opens_ < std::clamp<u64>(2 * tree.size(), kLeastOpens, kMostOpens)) return;
+    tree.drop_opened_directories();
+  }
+  broadcast(tree.take_changes());
 }
 
 // A session gets one urgent answer in each turn, so that a stream to one host does not hold up the others.
@@ -257,6 +259,10 @@ void FileServer::answer_jobs(WatchedTree& tree, Session& session) {
 void FileServer::answer(WatchedTree& tree, Session& session, const NameMessage& questions) {
   const NameRequest request = questions.front().as<NameRequest>().value_or(NameRequest{});
   const bool joins = request.join != NameRequest::Join::no;
+  if (joins) {
+    session.has_guests = request.join != NameRequest::Join::all_left;
+    idle_opens_ = 0;
+  }
   if (questions.front().kind != Kind::request || questions.size() > kMostQuestions + 1)
     return conclude(tree, session, Kind::done, request.id);
   if (questions.back().kind == Kind::accessed) {  // The guest may be gone by now.
@@ -272,8 +278,6 @@ void FileServer::answer(WatchedTree& tree, Session& session, const NameMessage& 
   if (member == session.members.end() || member->second.token != token)
     return conclude(tree, session, Kind::done, request.id, std::move(answer));
   session.used_at = Clock::now();
-  tree.set_drops_used(false);
-  opens_reviewed_ = tree.opens();
   bool has_missed = false;
   for (const NameItem& question : std::span(questions).subspan(1)) {
     const Kind kind = question.kind;

@@ -58,6 +58,7 @@ class FileServer {
     std::list<Job> jobs;
     Clock::time_point used_at = Clock::now();  // This is when it last asked for a member.
     bool is_broken = false;
+    bool has_guests = true;
 
     bool can_answer() const { return !is_broken && stream.unsent_bytes() == 0; }
     void forget_departed_members();
@@ -66,7 +67,8 @@ class FileServer {
   void run();
   bool take_new_sessions();
   void serve_once(WatchedTree& tree, int signals, bool* resting);
-  void review_watches(WatchedTree& tree);
+  bool has_guests() const { return std::ranges::any_of(sessions_, &Session::has_guests); }
+  void take_events(WatchedTree& tree);
   void serve_session(WatchedTree& tree, Session& session);
   void work_ahead(WatchedTree& tree);
   void answer_signals(WatchedTree& tree, int signals);
@@ -87,7 +89,7 @@ class FileServer {
   PrefetchLists lists_{cache_dir_};
   AccessLogs logs_;
   size_t turns_ = 0;
-  u64 opens_reviewed_ = 0;  // The tree had counted so many when there last was a sign of a guest.
+  u64 idle_opens_ = 0;  // Watched files have been opened so often since the last guest left.
 
   std::mutex mutex_;  // Protects the following fields.
   std::list<Session> new_sessions_;

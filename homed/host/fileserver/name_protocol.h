@@ -78,7 +78,12 @@ struct NameItem {
 using NameMessage = std::vector<NameItem>;
 
 struct NameRequest {
-  enum class Join : u32 { no, yes, with_outputs };  // The last also finds out who else uses the guest's outputs.
+  enum class Join : u32 {
+    no,
+    yes,
+    with_outputs,  // This also finds out who else uses the guest's outputs.
+    all_left,      // The host will not use its tree before another guest has joined.
+  };
   enum class Purpose : u64 { other, prefetch_names, prefetch_bytes, survey };
 
   u64 id = 0;

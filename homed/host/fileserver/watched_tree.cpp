@@ -320,42 +320,54 @@ void WatchedTree::take_event(int watch, u32 mask, std::string_view name) {
   must_reset_ = must_reset_ || (mask & IN_Q_OVERFLOW) != 0;
   const auto found = paths_.find(watch);
   if (found == paths_.end() || (!name.empty() && (mask & kEventsOfEntries) == 0)) return;
-  for (const std::string& path : std::set(found->second)) {
+  const auto is_stable = [&](const std::string& path) {
     const auto entry = entries_.find(path);
-    const bool is_stable = entry != entries_.end() && entry->second.attributes.is_stable != 0;
+    return entry != entries_.end() && entry->second.attributes.is_stable != 0;
+  };
+  if (name.empty() && (mask & (IN_OPEN | kEventsOfUse)) != 0) {  // Nearly all events are of this kind.
+    std::set<std::string>& noted = (mask & IN_OPEN) != 0 ? opened_ : used_;
+    for (const std::string& path : found->second)
+      if (!noted.contains(path) && is_stable(path)) noted.insert(path);
+    return;
+  }
+  for (const std::string& path : std::set(found->second)) {
     if (!name.empty()) {
       drop(joined(path, name));
       touch(path);
-    } else if ((mask & (IN_OPEN | kEventsOfUse)) != 0) {
-      if (is_stable) ((mask & IN_OPEN) != 0 ? opened_ : used_).insert(path);
-    } else if (is_stable || mask != IN_MODIFY) {
+    } else if (mask != IN_MODIFY || is_stable(path)) {
       drop(path);
     }
   }
 }
 
 // It takes what is queued now, because a busy directory would otherwise keep it for ever.
-void WatchedTree::read_events() {
+u64 WatchedTree::read_events() {
   int queued = 0;
-  if (ioctl(inotify_.get(), FIONREAD, &queued) != 0 || queued == 0) return;
+  if (ioctl(inotify_.get(), FIONREAD, &queued) != 0 || queued == 0) return 0;
   std::vector<char> events(queued);
   const ssize_t got = read(inotify_.get(), events.data(), events.size());
   inotify_event event{};
+  u64 opens = 0;
   for (ssize_t at = 0; at < got; at += sizeof event + event.len) {
     std::memcpy(&event, &events[at], sizeof event);
     take_event(event.wd, event.mask, event.len == 0 ? "" : &events[at + sizeof event]);
+    opens += (event.mask & IN_OPEN) != 0 ? 1 : 0;
   }
+  return opens;
+}
+
+void WatchedTree::drop_opened_directories() {
+  for (const std::string& path : std::exchange(opened_, {})) drop(directory_of(path));
 }
 
 // Our own opens raise events too, which cannot be told from others. Whoever has opened a file before those are read is
-// found by the lease, or has closed it before the events are read once more.
-void WatchedTree::look_for_writers() {
+// found by the lease, or has closed it before the events are read once more. This takes only some of the paths,
+// because each needs a descriptor.
+void WatchedTree::look_for_writers(std::set<std::string>* paths) {
+  constexpr size_t kMostAtOnce = 128;
   std::map<std::string, Fd> files;
-  for (const std::string& path : std::exchange(opened_, {})) {
-    if (drops_used_) drop(directory_of(path));
-    if (stable_file(path)) files[path] = open_quietly(path);
-  }
-  opens_ += files.size();
+  for (auto path = paths->begin(); path != paths->end() && files.size() < kMostAtOnce; path = paths->erase(path))
+    if (stable_file(*path)) files[*path] = open_quietly(*path);
   read_events();
   for (const auto& [path, file] : files) {
     opened_.erase(path);
@@ -374,7 +386,8 @@ void WatchedTree::compare(const std::string& path) {
 NameMessage WatchedTree::take_changes() {
   constexpr int kMostRounds = 8;
   read_events();
-  for (int round = 0; round < kMostRounds && !opened_.empty(); ++round) look_for_writers();
+  for (int round = 0; round < kMostRounds && !opened_.empty(); ++round)
+    for (std::set<std::string> paths = std::exchange(opened_, {}); !paths.empty();) look_for_writers(&paths);
   for (const std::string& path : std::exchange(opened_, {})) drop(path);
   used_.insert(polled_.begin(), polled_.end());
   for (const std::string& path : std::exchange(used_, {})) compare(path);

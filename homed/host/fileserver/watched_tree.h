@@ -40,10 +40,10 @@ class WatchedTree {
   void sweep();
   // Returns what has changed since the last call.
   NameMessage take_changes();
-  // Returns how often it has had to look for a writer because somebody has opened a file.
-  u64 opens() const { return opens_; }
-  // With this it drops a directory of the user's as soon as anybody opens a watched file in it.
-  void set_drops_used(bool drops) { drops_used_ = drops; }
+  // Leaves the work that follows from them to take_changes(). Returns how many tell of an open of a watched file.
+  u64 read_events();
+  // Drops the directories of the files that have been opened since the last take_changes().
+  void drop_opened_directories();
 
   int inotify_fd() const { return inotify_.get(); }
   int mounts_fd() const { return mounts_.get(); }  // It reports POLLPRI, which poll() also clears.
@@ -76,16 +76,14 @@ class WatchedTree {
   void drop(const std::string& path);
   void touch(const std::string& directory);
   void take_event(int watch, u32 mask, std::string_view name);
-  void read_events();
-  void look_for_writers();
+  void look_for_writers(std::set<std::string>* paths);
   void compare(const std::string& path);
   void reset();
 
   Fd inotify_;
   const Fd mounts_;
   const size_t most_entries_;
-  u64 opens_ = 0;
-  bool must_reset_ = false, drops_used_ = false;
+  bool must_reset_ = false;
   bool has_shared_names_ = false;
   std::map<std::string, FileSystem> mount_points_;
   Entries entries_;

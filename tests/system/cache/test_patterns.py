@@ -199,8 +199,6 @@ class Watches(PatternCase):
     def test_they_outlast_one_pass_at_home(self):
         names = make_files([f"tree/{number}" for number in range(1500)])
         self.away.run(f"[cat(name) for name in {names}]")
-        make_files(["last"])
-        self.away.run("cat('last')")  # Opens are counted from the last request on.
         self.away.move("home")
         for part in range(0, len(names), 100):
             self.native.run(f"[cat(name) for name in {names[part:part + 100]}]")
@@ -208,6 +206,16 @@ class Watches(PatternCase):
         self.away.move("node2")
         self.away.run("stat('d/f')")
         self.assertGreater(count_watched(names), len(names) / 2)
+
+    def test_writers_that_came_while_no_guest_was_away_are_found(self):
+        names = make_files([f"tree/{number}" for number in range(300)])
+        read_all = f"[cat(name)[:1] for name in {names}]"
+        before = self.same(read_all)
+        self.away.move("home")
+        self.native.run("import mmap", f"maps = [mmap.mmap(os.open(name, os.O_RDWR), 1) for name in {names}]",
+                        "for each in maps: each[0] = 33")
+        self.away.move("node2")
+        self.assertNotEqual(self.once(read_all), before)
 
     def test_they_end_when_only_programs_at_home_use_the_files(self):
         names = make_files([f"tree/{number}" for number in range(700)])
