@@ -318,23 +318,19 @@ void WatchedTree::touch(const std::string& directory) {
 // What happens within an entry of a directory is also reported to that entry's own watch, if anybody cares.
 void WatchedTree::take_event(int watch, u32 mask, std::string_view name) {
   must_reset_ = must_reset_ || (mask & IN_Q_OVERFLOW) != 0;
-  const auto found = paths_.find(watch);
-  if (found == paths_.end() || (!name.empty() && (mask & kEventsOfEntries) == 0)) return;
-  const auto is_stable = [&](const std::string& path) {
-    const auto entry = entries_.find(path);
-    return entry != entries_.end() && entry->second.attributes.is_stable != 0;
-  };
-  if (name.empty() && (mask & (IN_OPEN | kEventsOfUse)) != 0) {  // Nearly all events are of this kind.
-    std::set<std::string>& noted = (mask & IN_OPEN) != 0 ? opened_ : used_;
-    for (const std::string& path : found->second)
-      if (!noted.contains(path) && is_stable(path)) noted.insert(path);
+  if (!name.empty() && (mask & kEventsOfEntries) == 0) return;
+  if ((mask & (IN_OPEN | kEventsOfUse)) != 0) {  // A build raises several of these for each header.
+    ((mask & IN_OPEN) != 0 ? opened_ : used_).insert(watch);
     return;
   }
+  const auto found = paths_.find(watch);
+  if (found == paths_.end()) return;
   for (const std::string& path : std::set(found->second)) {
+    const auto entry = entries_.find(path);
     if (!name.empty()) {
       drop(joined(path, name));
       touch(path);
-    } else if (mask != IN_MODIFY || is_stable(path)) {
+    } else if (mask != IN_MODIFY || (entry != entries_.end() && entry->second.attributes.is_stable != 0)) {
       drop(path);
     }
   }
@@ -356,25 +352,38 @@ u64 WatchedTree::read_events() {
   return opens;
 }
 
+std::vector<WatchedTree::StableName> WatchedTree::take_stable_names(std::set<int>* watches) const {
+  std::vector<StableName> names;
+  for (const int watch : std::exchange(*watches, {}))
+    if (const auto paths = paths_.find(watch); paths != paths_.end())
+      for (const std::string& path : paths->second)
+        if (const auto entry = entries_.find(path); entry != entries_.end() && entry->second.attributes.is_stable != 0)
+          names.emplace_back(watch, path);
+  return names;
+}
+
 void WatchedTree::drop_opened_directories() {
-  for (const std::string& path : std::exchange(opened_, {})) drop(directory_of(path));
+  for (const auto& [watch, path] : take_stable_names(&opened_)) drop(directory_of(path));
 }
 
 // Our own opens raise events too, which cannot be told from others. Whoever has opened a file before those are read is
-// found by the lease, or has closed it before the events are read once more. This takes only some of the paths,
-// because each needs a descriptor.
-void WatchedTree::look_for_writers(std::set<std::string>* paths) {
-  constexpr size_t kMostAtOnce = 128;
-  std::map<std::string, Fd> files;
-  for (auto path = paths->begin(); path != paths->end() && files.size() < kMostAtOnce; path = paths->erase(path))
-    if (stable_file(*path)) files[*path] = open_quietly(*path);
-  read_events();
-  for (const auto& [path, file] : files) {
-    opened_.erase(path);
-    if (probe_for_writers(file.get()) != 0) drop(path);
+// found by the lease, or has closed it before the events are read once more.
+void WatchedTree::look_for_writers(std::span<const StableName> names) {
+  constexpr size_t kMostOpen = 128;
+  while (!names.empty()) {
+    std::vector<Fd> files;
+    // All names of a file are taken together, because one of them may lead to another file by now.
+    for (size_t i = 0; i < names.size() && (i < kMostOpen || names[i].first == names[i - 1].first); ++i)
+      files.push_back(open_quietly(names[i].second));
+    read_events();
+    for (size_t i = 0; i < files.size(); ++i) {
+      opened_.erase(names[i].first);
+      if (probe_for_writers(files[i].get()) != 0) drop(names[i].second);
+    }
+    names = names.subspan(files.size());
+    files.clear();
+    read_events();
   }
-  files.clear();
-  read_events();
 }
 
 void WatchedTree::compare(const std::string& path) {
@@ -386,11 +395,11 @@ void WatchedTree::compare(const std::string& path) {
 NameMessage WatchedTree::take_changes() {
   constexpr int kMostRounds = 8;
   read_events();
-  for (int round = 0; round < kMostRounds && !opened_.empty(); ++round)
-    for (std::set<std::string> paths = std::exchange(opened_, {}); !paths.empty();) look_for_writers(&paths);
-  for (const std::string& path : std::exchange(opened_, {})) drop(path);
-  used_.insert(polled_.begin(), polled_.end());
-  for (const std::string& path : std::exchange(used_, {})) compare(path);
+  for (int round = 0; round < kMostRounds && !opened_.empty(); ++round) look_for_writers(take_stable_names(&opened_));
+  for (const auto& [watch, path] : take_stable_names(&opened_)) drop(path);
+  for (const auto& [watch, path] : take_stable_names(&used_))
+    if (!polled_.contains(path)) compare(path);
+  for (const std::string& path : std::set(polled_)) compare(path);
   pollfd mounts{mounts_.get(), POLLPRI, 0};
   if (poll(&mounts, 1, 0) == 0 && !must_reset_) return std::exchange(changes_, {});
   reset();

@@ -65,6 +65,7 @@ class WatchedTree {
     bool is_file() const { return S_ISREG(attributes.status.stx_mode); }
   };
   using Entries = std::map<std::string, Entry, std::less<>>;
+  using StableName = std::pair<int, std::string>;  // This is a watch and one of its paths.
 
   NameItem describe(const std::string& path);
   NameItem describe_again(const std::string& path);
@@ -76,7 +77,8 @@ class WatchedTree {
   void drop(const std::string& path);
   void touch(const std::string& directory);
   void take_event(int watch, u32 mask, std::string_view name);
-  void look_for_writers(std::set<std::string>* paths);
+  std::vector<StableName> take_stable_names(std::set<int>* watches) const;
+  void look_for_writers(std::span<const StableName> names);
   void compare(const std::string& path);
   void reset();
 
@@ -88,8 +90,8 @@ class WatchedTree {
   std::map<std::string, FileSystem> mount_points_;
   Entries entries_;
   std::map<int, std::set<std::string>> paths_;  // A watch is of an inode, which may have several names.
-  std::set<std::string> opened_;                // These may have a writer now.
-  std::set<std::string> used_;                  // These may have other flags or another access time.
+  std::set<int> opened_;                        // These watches' files may have a writer now.
+  std::set<int> used_;                          // These may have other flags or another access time.
   std::set<std::string> polled_;
   std::string swept_;  // The next sweep goes on behind this path.
   NameMessage changes_;
