@@ -74,8 +74,11 @@ double new_sleeps(Process& p) {
     p.sleeps_summed.reset();
   else if (!p.sleeps_summed && p.moves == 0 && p.age_ms < kYoung_ms)
     p.sleeps_summed = 0;
-  if (p.threads > 1 || !p.sleeps) return 0;
-  return static_cast<double>(*p.sleeps - std::exchange(p.sleeps_summed, p.sleeps).value_or(*p.sleeps));
+  // Scans may always find a client asleep. It can still be moved for as long as the demand of its start has not faded.
+  const bool may_be_moved = p.where == Where::home && p.meter.demand() >= cluster::kMinDemand;
+  if (p.threads > 1 || (!p.sleeps && !may_be_moved)) return 0;
+  const u64 sleeps = p.sleeps ? *p.sleeps : sleeps_of(p.pid);
+  return static_cast<double>(sleeps - std::min(sleeps, std::exchange(p.sleeps_summed, sleeps).value_or(sleeps)));
 }
 
 void add_to_rates(Process& p, double calls, double bytes, double cpu_ms, const cluster::DecaySettings& decay,
