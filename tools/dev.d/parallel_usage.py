@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """What the nodes of a lab do with their CPU time. All of it is read from the kernel, and none from homed."""
 import os
+import re
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
@@ -11,13 +12,26 @@ from everyday_costs import process_cpu_s
 from lab import Failed, Lab
 
 CPUACCT = Path("/sys/fs/cgroup/cpuacct")
+OMIG_NAMES = ("homed", "omig", "omctl")
+STATUS = re.compile(rb"Name:\t(?P<name>[^\n]+).*?\nState:\t(?P<state>.).*?\nNSpid:(?P<pids>[^\n]+)"
+                    rb".*?\nThreads:\t(?P<threads>\d+)", re.DOTALL)
 
 
-def pids_in(group: Path) -> list[int]:
+def read_kernel_file(path: str) -> bytes:
+    """The sampler competes with the nodes for the machine's cores, and file objects would multiply its CPU time."""
+    descriptor = os.open(path, os.O_RDONLY)
+    try:
+        return b"".join(iter(lambda: os.read(descriptor, 8192), b""))
+    finally:
+        os.close(descriptor)
+
+
+def pids_in(group: Path | str) -> list[int]:
     pids: list[int] = []
-    for folder, _, _ in os.walk(group):
-        with suppress(OSError):
-            pids += map(int, Path(folder, "cgroup.procs").read_text().split())
+    with suppress(OSError):
+        pids += map(int, read_kernel_file(f"{group}/cgroup.procs").split())
+        if os.stat(group).st_nlink > 2:
+            pids += (pid for entry in os.scandir(group) if entry.is_dir() for pid in pids_in(entry.path))
     return pids
 
 
@@ -56,13 +70,13 @@ def counting_groups(lab: Lab) -> Iterator[list[Path]]:
 
 
 def group_cpu_s(group: Path) -> float:
-    if (group / "cpuacct.usage").exists():
-        return int((group / "cpuacct.usage").read_text()) / 1e9
-    return int((group / "cpu.stat").read_text().split()[1]) / 1e6
+    with suppress(FileNotFoundError):
+        return int(read_kernel_file(f"{group}/cpuacct.usage")) / 1e9
+    return int(read_kernel_file(f"{group}/cpu.stat").split()[1]) / 1e6
 
 
 def machine_cpu_s() -> float:
-    user, nice, system, _, _, *rest = map(int, Path("/proc/stat").read_text().split()[1:9])
+    user, nice, system, _, _, *rest = map(int, read_kernel_file("/proc/stat").split(maxsplit=9)[1:9])
     return (user + nice + system + sum(rest)) / os.sysconf("SC_CLK_TCK")
 
 
@@ -75,19 +89,25 @@ class Process:
     cpu_s: float
 
     def is_omig(self) -> bool:
-        return self.name.startswith(("homed", "omig", "omctl"))
+        return self.name.startswith(OMIG_NAMES)
+
+
+def read_process(node: int, pid: int) -> Process:
+    status = STATUS.match(read_kernel_file(f"/proc/{pid}/status"))
+    if not status:
+        raise ProcessLookupError(pid)
+    name, is_runnable = status["name"].decode(errors="replace"), status["state"] == b"R"
+    if not is_runnable and int(status["threads"]) > 1 and node == 0 and not name.startswith(OMIG_NAMES):
+        stats = (read_kernel_file(f"/proc/{pid}/task/{tid}/stat") for tid in os.listdir(f"/proc/{pid}/task"))
+        is_runnable = any(stat.rpartition(b") ")[2].startswith(b"R") for stat in stats)
+    return Process(node, name, is_runnable, list(map(int, status["pids"].split())), process_cpu_s(pid))
 
 
 def processes_in(groups: list[Path]) -> Iterator[Process]:
     for node, group in enumerate(groups):
         for pid in pids_in(group):
-            with suppress(OSError, KeyError):
-                status = dict(line.split(":", 1) for line in Path(f"/proc/{pid}/status").read_text().splitlines())
-                threads = (path.read_text().rpartition(") ")[2] for path in Path(f"/proc/{pid}/task").glob("*/stat"))
-                is_runnable = "running" in status["State"] or (
-                    int(status["Threads"]) > 1 and node == 0 and any(stat.startswith("R") for stat in threads))
-                pids = list(map(int, status["NSpid"].split()))
-                yield Process(node, status["Name"].strip(), is_runnable, pids, process_cpu_s(pid))
+            with suppress(OSError):
+                yield read_process(node, pid)
 
 
 class Usage:
