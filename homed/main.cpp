@@ -290,13 +290,13 @@ awaitable<void> keep_watch(Rooms& rooms) {
   for (;;) {
     co_await d.scan_timer.wait(took, remote, !d.processes.all().empty());
     const milliseconds began = working_time();
-    if (d.processes.can_new_ones_wait(now_ms())) {
-      rooms.control.count_announced_load();
-      d.processes.sample_known(now_ms());
-    } else {
+    const bool finds_new = !d.processes.can_new_ones_wait(now_ms());
+    if (finds_new)
       rooms.control.flush_announcements();
-      d.processes.scan(now_ms());
-    }
+    else
+      rooms.control.count_announced_load();
+    d.processes.scan(now_ms(), finds_new);
+    for (const pid_t pid : d.processes.take_locked_without_engine()) rooms.control.follow_lock(pid);
     tell_ends(d, d.processes.take_ended_away());
     d.visitors.scan(now_ms());
     rooms.peers.hosts().review(now_ms());

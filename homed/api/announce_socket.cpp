@@ -112,8 +112,8 @@ void AnnounceSocket::flush() {
   d_.processes.unexamined_load = 0;
   if (file_) read_batch();
   if (pending_.empty()) return;
-  for (const auto& [pid, uid] : std::exchange(pending_, {}))
-    if (process_cpu_ns(pid)) handle(pid, uid);
+  drop_ended();
+  for (const auto& [pid, uid] : std::exchange(pending_, {})) handle(pid, uid);
   placement_.wake_waiters();
 }
 

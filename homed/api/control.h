@@ -26,6 +26,7 @@ class Control {
   // Opens both sockets. The table works without them.
   void start();
   void flush_announcements() { announce_socket_.flush(); }
+  void follow_lock(pid_t pid) { placement_.follow_lock(pid); }
   void count_announced_load() { announce_socket_.count_load(); }
   const api::OperationTable& table() const { return table_; }
 

@@ -128,10 +128,10 @@ awaitable<MoveResult> Placement::move_new_program(pid_t pid, std::string to, Ask
 // People often start a script or wrapper that execs the real program. So every exec of the first seconds is followed.
 awaitable<void> Placement::follow_execs(pid_t pid, std::string to, Asker asker, i64 deadline_ms) {
   const ManualPlacement manual(d_, pid);
-  u64 seen = d_.processes.announcements(pid);
+  u64 seen = d_.processes.announcements(pid);  // A silent exec may have ended the first visit already.
   while (now_ms() < deadline_ms && d_.processes.all().contains(pid)) {
     co_await wait_for_announcement(milliseconds(500));
-    const u64 count = d_.processes.announcements(pid);
+    const u64 count = d_.processes.execs(pid);
     if (count == seen) continue;
     seen = count;
     co_await moves_.migrate(pid, to, asker);
@@ -149,9 +149,9 @@ void Placement::follow_lock(pid_t pid) {
 awaitable<void> Placement::move_to_locked_node(pid_t pid, std::string node) {
   const ManualPlacement manual(d_, pid);
   const i64 deadline_ms = now_ms() + kPlacementTimeout_ms;
-  // A further announcement means that the process has executed another program meanwhile, and is at home again.
-  for (u64 seen = 0; seen != d_.processes.announcements(pid) && now_ms() < deadline_ms;) {
-    seen = d_.processes.announcements(pid);
+  // If the process has executed another program meanwhile, it is at home again.
+  for (std::optional<u64> seen; seen != d_.processes.execs(pid) && now_ms() < deadline_ms;) {
+    seen = d_.processes.execs(pid);
     co_await move_new_program(pid, node, ourselves(), deadline_ms);
   }
 }

@@ -9,7 +9,7 @@
 namespace omig::monitor {
 
 JobObstacles::JobObstacles(Daemon& daemon) : d_(daemon) {
-  double runnable = d_.other_work.threads();
+  double runnable = d_.other_work.threads() + d_.processes.unexamined_load;
   for (const auto& [pid, process] : d_.processes.all()) runnable += process.meter.demand();
   for (const auto& [key, guest] : d_.visitors.all()) runnable += guest.meter.demand();
   is_crowded_ = runnable > std::max(d_.config.cpus, 1.0) + 0.5;

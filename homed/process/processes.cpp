@@ -67,14 +67,19 @@ Processes::Processes(Onlooker& onlooker, std::string state_dir, uid_t uid)
 
 void Processes::announced(pid_t pid, i64 now_ms) {
   announced_.insert(pid);
-  ++announcements_[pid];
+  ++execs_[pid].announced;
   others_.reconsider(pid);
   identify(pid, now_ms);
 }
 
 u64 Processes::announcements(pid_t pid) const {
-  const auto it = announcements_.find(pid);
-  return it == announcements_.end() ? 0 : it->second;
+  const auto it = execs_.find(pid);
+  return it == execs_.end() ? 0 : it->second.announced;
+}
+
+u64 Processes::execs(pid_t pid) const {
+  const auto it = execs_.find(pid);
+  return it == execs_.end() ? 0 : it->second.announced + it->second.silent;
 }
 
 void Processes::ended(pid_t pid) {
@@ -93,13 +98,13 @@ std::map<pid_t, Process>::iterator Processes::forget(std::map<pid_t, Process>::i
   return processes_.erase(it);
 }
 
-bool Processes::scan(i64 now_ms) {
+bool Processes::scan(i64 now_ms, bool finds_new) {
   if (!processes_.empty() || !announced_.empty() || sampled_ms_ == 0) expect_new(now_ms);
   bool changed = sample_known(now_ms);
-  changed = find_new(now_ms) || changed;
+  changed = (finds_new && find_new(now_ms)) || changed;
   changed = leave_to_users_own(now_ms) || changed;
   find_workers();
-  std::erase_if(announcements_,
+  std::erase_if(execs_,
                 [&](const auto& item) { return !processes_.contains(item.first) && !others_.tracks(item.first); });
   std::erase_if(announced_, [&](pid_t pid) { return processes_.contains(pid) || !others_.tracks(pid); });
   return changed;
@@ -380,6 +385,7 @@ bool Processes::adopt(pid_t pid, const Sight& sight, i64 now_ms, bool asked) {
   p.since_ms = 0;
   take_sample(p, *stat, sight.io, decay, now_ms);
   const bool is_new = processes_.insert_or_assign(pid, p).second;
+  if (!asked && sight.engine != kHasEngine && p.job.locked) locked_without_engine_.insert(pid);
   if (on_found && !asked) on_found(p, *stat, *sight.environment);
   if (const auto parent = processes_.find(stat->ppid); is_new && parent != processes_.end()) {
     ++parent->second.children;
@@ -424,6 +430,7 @@ void Processes::follow_silent_exec(const Process& p, const ProcStat& stat, i64 n
       may_be_loading(p.pid, stat))
     return;
   announced_.insert(p.pid);
+  ++execs_[p.pid].silent;
   identify(p.pid, now_ms);
 }
 

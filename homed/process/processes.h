@@ -155,15 +155,17 @@ class Processes {
   // A program has started, so any new process may be its child.
   void expect_new(i64 now_ms) { expected_ms_ = now_ms; }
   u64 announcements(pid_t pid) const;  // how often that process said that it started a program
+  // Counts those, and the programs without libomig.so that it has executed while it was away.
+  u64 execs(pid_t pid) const;
   // Looks at every process known and at new ones. Returns true if a process appeared or went.
-  bool scan(i64 now_ms);
-  // If this holds, sample_known() may stand in for a scan.
+  bool scan(i64 now_ms, bool finds_new = true);
   bool can_new_ones_wait(i64 now_ms) const;
-  bool sample_known(i64 now_ms);  // Returns true if one has ended.
   // One that has ended, before the next scan finds out.
   void ended(pid_t pid);
   // Those that have ended while they were away, since the last call.
   std::vector<Process> take_ended_away() { return std::exchange(ended_away_, {}); }
+  // These locked programs have been found since the last call. They cannot announce themselves.
+  std::set<pid_t> take_locked_without_engine() { return std::exchange(locked_without_engine_, {}); }
   // Known, and freshly looked at; nullptr: not one of ours.
   // `asked`: also one that has not got the engine yet, and would get it when it moves.
   Process* look_at(pid_t pid, i64 now_ms, bool asked = true);
@@ -206,6 +208,7 @@ class Processes {
   bool is_users_own(const Answer& environment, const Answer& state_dir) const;
   bool leave_to_users_own(i64 now_ms);                                          // whether there was one
   bool sample(Process& p, const Answer& anchor, const Answer& io, i64 now_ms);  // false: gone
+  bool sample_known(i64 now_ms);  // Returns true if one has ended.
   void find_workers();
   void choose_idle(Where where, size_t count, pid_t* cursor);
   bool find_new(i64 now_ms);  // Returns true if there was one.
@@ -223,8 +226,12 @@ class Processes {
   double computing_cpus_ = 0;
   size_t namespace_depth_ = 1;
   std::map<pid_t, Process> processes_;
-  std::set<pid_t> announced_;           // not identified yet
-  std::map<pid_t, u64> announcements_;  // of living processes
+  std::set<pid_t> announced_;  // not identified yet
+  std::set<pid_t> locked_without_engine_;
+  struct Execs {
+    u64 announced = 0, silent = 0;
+  };
+  std::map<pid_t, Execs> execs_;  // of living processes
   PidScanner others_;
   // A process that is not ours need not be examined again while it runs the same program.
   struct Stranger {

@@ -101,7 +101,8 @@ void Programs::ended_as_variant(const std::string& name, const std::string& vari
   if (const Program* const known = find(name); known != nullptr && has_unlike_calls(run, *known)) {
     Program mean = run;
     if (const auto usual = usual_visits_ms_.extract(variant))
-      for (double Program::*const rate : kProgramRates) mean.*rate *= (run.cpu_ms + 1) / (run.cpu_ms + 1 + usual.mapped());
+      for (double Program::*const rate : kProgramRates)
+        mean.*rate *= (run.cpu_ms + 1) / (run.cpu_ms + 1 + usual.mapped());
     ended_surely(variant, mean, now_ms);
   } else if (run.was_away && overhead_of(run) <= 1) {
     if (usual_visits_ms_.size() >= most_) usual_visits_ms_.clear();

@@ -96,6 +96,22 @@ finally:
             "told\n");
 }
 
+// Such a program cannot tell homed that it has started. The shell waits for a line, so that it executes it away.
+TEST(Mosrun, AProgramWithoutTheLibraryBeginsThereToo) {
+  EXPECT_EQ(output_of(shared_lab(), with_names(R"py(
+for options, verb in ((["--lock"], ""), (["--lock"], "exec"), ([], "exec")):
+    script = f"unset LD_PRELOAD; read line; {verb} /bin/sh -c 'echo $$; read line'; :"
+    with subprocess.Popen([TOOLS + "omctl", "run", "-n", "node3", *options, "--", "sh", "-c", script],
+                          stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0) as child:
+        until(lambda: processes().get(child.pid, {}).get("node") == "node3", processes)
+        child.stdin.write(b"\n")
+        pid = int(child.stdout.readline())
+        until(lambda: guests("node3").get(pid, {}).get("command", "").startswith("/bin/sh"), lambda: (options, verb))
+print("there")
+)py")),
+            "there\n");
+}
+
 // A child that an away program starts, and what that executes at home, begins where its parent is locked.
 TEST(Mosrun, WhatALockedProgramStartsBeginsThereToo) {
   EXPECT_EQ(output_of(shared_lab(), with_names(R"py(

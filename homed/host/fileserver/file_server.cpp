@@ -258,9 +258,9 @@ void FileServer::answer_jobs(WatchedTree& tree, Session& session) {
 
 void FileServer::answer(WatchedTree& tree, Session& session, const NameMessage& questions) {
   const NameRequest request = questions.front().as<NameRequest>().value_or(NameRequest{});
-  const bool joins = request.join != NameRequest::Join::no;
-  if (joins) {
-    session.has_guests = request.join != NameRequest::Join::all_left;
+  const bool joins = request.join != NameRequest::Join::no && request.join != NameRequest::Join::all_left;
+  if (request.join != NameRequest::Join::no) {
+    session.has_guests = joins;
     idle_opens_ = 0;
   }
   if (questions.front().kind != Kind::request || questions.size() > kMostQuestions + 1)

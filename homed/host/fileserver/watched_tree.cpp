@@ -316,6 +316,11 @@ void WatchedTree::touch(const std::string& directory) {
 }
 
 // What happens within an entry of a directory is also reported to that entry's own watch, if anybody cares.
+bool WatchedTree::is_stable(const std::string& path) const {
+  const auto entry = entries_.find(path);
+  return entry != entries_.end() && entry->second.attributes.is_stable != 0;
+}
+
 void WatchedTree::take_event(int watch, u32 mask, std::string_view name) {
   must_reset_ = must_reset_ || (mask & IN_Q_OVERFLOW) != 0;
   if (!name.empty() && (mask & kEventsOfEntries) == 0) return;
@@ -326,11 +331,10 @@ void WatchedTree::take_event(int watch, u32 mask, std::string_view name) {
   const auto found = paths_.find(watch);
   if (found == paths_.end()) return;
   for (const std::string& path : std::set(found->second)) {
-    const auto entry = entries_.find(path);
     if (!name.empty()) {
       drop(joined(path, name));
       touch(path);
-    } else if (mask != IN_MODIFY || (entry != entries_.end() && entry->second.attributes.is_stable != 0)) {
+    } else if (mask != IN_MODIFY || is_stable(path)) {
       drop(path);
     }
   }
@@ -357,8 +361,7 @@ std::vector<WatchedTree::StableName> WatchedTree::take_stable_names(std::set<int
   for (const int watch : std::exchange(*watches, {}))
     if (const auto paths = paths_.find(watch); paths != paths_.end())
       for (const std::string& path : paths->second)
-        if (const auto entry = entries_.find(path); entry != entries_.end() && entry->second.attributes.is_stable != 0)
-          names.emplace_back(watch, path);
+        if (is_stable(path)) names.emplace_back(watch, path);
   return names;
 }
 

@@ -76,6 +76,7 @@ class WatchedTree {
   Entries::iterator erase(Entries::iterator entry);
   void drop(const std::string& path);
   void touch(const std::string& directory);
+  bool is_stable(const std::string& path) const;
   void take_event(int watch, u32 mask, std::string_view name);
   std::vector<StableName> take_stable_names(std::set<int>* watches) const;
   void look_for_writers(std::span<const StableName> names);
