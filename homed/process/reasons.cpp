@@ -223,6 +223,17 @@ std::string namespace_of(const std::string& pid, const std::string& kind) {
   return length > 0 ? std::string(text, static_cast<size_t>(length)) : "";
 }
 
+// Its deputy could not connect. Each attempt would freeze it for seconds, and count against the target.
+bool is_cut_off_from_network(pid_t pid) {
+  static const std::string own = namespace_of("self", "net");
+  const std::string theirs = namespace_of(std::to_string(pid), "net");
+  if (theirs.empty() || theirs == own) return false;
+  const std::string routes = read_file(proc_file(pid, "net/route")) + read_file(proc_file(pid, "net/ipv6_route"));
+  return std::ranges::all_of(split_at(routes, '\n'), [](std::string_view line) {
+    return line.empty() || line.starts_with("Iface\t") || line.ends_with(" lo");
+  });
+}
+
 // A guest and its children get the mover's clocks and pids. A pid namespace without a process has no name yet.
 Reason why_namespaces(pid_t pid) {
   static const std::string own_pids = namespace_of("self", "pid"), own_time = namespace_of("self", "time");
@@ -260,6 +271,7 @@ Expected<> check_process(pid_t pid, const ReasonsQuery& query) {
     if (auto possible = check_engine_can_be_given(pid); !possible) return possible;
   }
   if (auto reason = why_namespaces(pid)) return failure(*reason);
+  if (is_cut_off_from_network(pid)) return failure("its network namespace has no route to other nodes");
   if ((leading_integer<u32>(read_file(proc_file(pid, "personality")), 16) & READ_IMPLIES_EXEC) != 0)
     return failure("all its memory is executable (setarch -X)");
   const std::string_view tracer = status_field(*status, "TracerPid");

@@ -8,7 +8,7 @@ from pathlib import Path
 from workers import Case, Worker, homed, until
 
 CLONE_VM, CLONE_FS, CLONE_FILES = 0x100, 0x200, 0x400
-CLONE_NEWTIME, CLONE_NEWUSER, CLONE_NEWPID = 0x80, 0x10000000, 0x20000000
+CLONE_NEWTIME, CLONE_NEWUSER, CLONE_NEWPID, CLONE_NEWNET = 0x80, 0x10000000, 0x20000000, 0x40000000
 
 
 def refusal(pid: int, node: str = "node2") -> str:
@@ -73,6 +73,7 @@ class Clones(Case):
     def test_what_no_image_carries_keeps_it_at_home(self) -> None:
         calls = {"time namespace": f"unshare({CLONE_NEWUSER | CLONE_NEWTIME})",
                  "pid namespace": f"unshare({CLONE_NEWUSER | CLONE_NEWPID})",
+                 "network namespace": f"unshare({CLONE_NEWUSER | CLONE_NEWNET})",
                  "setarch -X": "personality(0x400000)",
                  "PR_SET_TSC": "prctl(26, 2)"}
         if "Seccomp:\t0" in Path("/proc/self/status").read_text():
