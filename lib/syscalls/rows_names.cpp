@@ -40,7 +40,7 @@ constexpr Row kRows[] = {
     home(132, "utime", never, {path, in(16)}),
     home(133, "mknod", never, {path, num, num}),
     home(136, "ustat", never, {num, out(32)}),
-    harmless(home(137, "statfs", never, {path, out(kStatfsBytes)})),
+    cached(Cached::stat_file_system, harmless(home(137, "statfs", never, {path, out(kStatfsBytes)}))),
     cached(Cached::constant, harmless(keeps_offset(home(138, "fstatfs", never, {fd, out(kStatfsBytes)})))),
     come_home(139, "sysfs", "Obsolete: its buffer's size is not known."),
     cached(Cached::changes_view,

@@ -114,6 +114,7 @@ enum class Cached : u8 {
   no,
   // These may be answered from the caches.
   stat,
+  stat_file_system,
   access,
   read_link,
   get_cwd,

@@ -140,6 +140,8 @@ struct TraceState {
 };
 
 // What home has answered to a call without an effect (syscall/constant_calls.cpp).
+using AnswerKey = std::array<u64, 5>;  // This is a call's number, and what its answer depends on.
+
 struct KnownAnswer {
   i64 result = 0;
   std::vector<u8> output;
@@ -176,9 +178,9 @@ class GuestThread : public std::enable_shared_from_this<GuestThread> {
   std::shared_ptr<const Fd> mapped_copy;   // It keeps the file that it has just mapped until its next call.
   rusage usage{};                          // This is what RUSAGE_THREAD said last, at usage_since.
   SteadyClock::time_point usage_since;
-  KnownAnswer process_usage;                          // This is the deputy's answer to RUSAGE_SELF.
-  KnownAnswer children_usage;                         // This is the whole answer to RUSAGE_CHILDREN.
-  std::map<std::array<u64, 5>, KnownAnswer> answers;  // The key is the call's number and its arguments.
+  KnownAnswer process_usage;   // This is the deputy's answer to RUSAGE_SELF.
+  KnownAnswer children_usage;  // This is the whole answer to RUSAGE_CHILDREN.
+  std::map<AnswerKey, KnownAnswer> answers;
 
   // The thread is about to change something that its children would inherit.
   void leave_lineage() {

@@ -84,6 +84,7 @@ Verdict answer_here(Request& request) {
   if (may_post && !join_if_due(request)) return Verdict::needs_worker();
   switch (request.row.cached) {
     case Cached::stat: return stat(request);
+    case Cached::stat_file_system: return stat_file_system(request);
     case Cached::access: return access(request);
     case Cached::read_link: return read_link(request);
     case Cached::get_cwd: return get_cwd(request);
@@ -294,7 +295,7 @@ i64 after_call(Request& request, i64 result) {
   enter_numbers(request, result);
   if (request.file) result = update_file(request, result);
   if (request.file) cache.descriptors.collect_writes();  // Without credit the channel closes.
-  if (kind == Cached::identity || kind == Cached::constant || kind == Cached::limit) after_constant(request, result);
+  after_constant(request, result);
   if (kind == Cached::limit && request.args[request.row.nr == SYS_prlimit64 ? 2 : 1] != 0)
     cache.descriptors.revoke_credit();
   // Another thread's chdir may have come before or behind this one.

@@ -35,6 +35,7 @@ bool duplicates(const Request& request);
 Walk walk_to(Request& request, const FilePtr& file, Need need);
 Verdict unless_found(const Walk& walk);
 Verdict stat(Request& request);
+Verdict stat_file_system(Request& request);
 Verdict access(Request& request);
 Verdict read_link(Request& request);
 Verdict get_cwd(Request& request);
@@ -75,6 +76,8 @@ Verdict set_attribute(Request& request);
 
 // constant_calls.cpp
 Verdict constant(Request& request);
+// Gives home's last answer for this key while that holds.
+Verdict repeat_answer(Request& request, const AnswerKey& key);
 void after_constant(Request& request, i64 result);
 void set_name_at_home(Request& request, const std::string& name);
 Verdict umask(Request& request);

@@ -14,7 +14,6 @@ namespace {
 
 using syscalls::Cached;
 using syscalls::ShapeKind;
-using AnswerKey = decltype(GuestThread::answers)::key_type;
 
 // fontconfig asks this of each of its directories. Among a user's files, project quotas could give each its own answer.
 std::optional<AnswerKey> key_of_file_system(const Request& request) {
@@ -110,15 +109,19 @@ void ask_together(Request& request) {
 Verdict constant(Request& request) {
   if (const std::optional<u32> id = id_from_join(request)) return Verdict::answer(*id);
   const std::optional<AnswerKey> key = key_of(request);
-  if (!key) return Verdict::forward();
-  const auto found = request.thread.answers.find(*key);
+  return key ? repeat_answer(request, *key) : Verdict::forward();
+}
+
+Verdict repeat_answer(Request& request, const AnswerKey& key) {
+  request.answer_key = key;
+  const auto found = request.thread.answers.find(key);
   if (found == request.thread.answers.end() ||
       (request.row.cached != Cached::identity && !request.guest().cache.news().holds(found->second.seen))) {
-    if (std::ranges::count(kAskedTogether, *key) == 0 || !request.guest().can_post()) return Verdict::forward();
+    if (std::ranges::count(kAskedTogether, key) == 0 || !request.guest().can_post()) return Verdict::forward();
     if (!request.may_block) return Verdict::needs_worker();
     ask_together(request);
   }
-  const KnownAnswer& known = request.thread.answers.at(*key);
+  const KnownAnswer& known = request.thread.answers.at(key);
   const u8* next = known.output.data();
   const auto write = [&](GuestAddr to, u64 bytes) {
     return request.memory.write(to, std::exchange(next, next + bytes), bytes);
@@ -130,7 +133,7 @@ Verdict constant(Request& request) {
 void after_constant(Request& request, i64 result) {
   constexpr size_t kMostAnswers = 64;
   constexpr u64 kMostBytes = 4'096;
-  const std::optional<AnswerKey> key = key_of(request);
+  const std::optional<AnswerKey> key = request.answer_key;
   if (!key || result < 0) return;
   KnownAnswer answer{result};
   const auto read = [&](GuestAddr from, u64 bytes) {

@@ -12,6 +12,7 @@
 #include "homed/host/platform/registers.h"
 #include "homed/host/process/home_room.h"
 #include "homed/host/store/paged_files.h"
+#include "homed/host/syscall/buffers.h"
 #include "homed/host/syscall/cached_calls.h"
 #include "homed/host/syscall/handlers.h"
 #include "lib/abi/membarrier.h"
@@ -44,15 +45,28 @@ struct Mapping {
   u64 offset;
 };
 
+// Allocators try this before they take ordinary pages, and few machines have set any huge pages aside.
+Verdict map_huge_pages(Request& request, const Mapping& mapping) {
+  static constexpr const char* kReason = "it needs huge pages";
+  if ((mapping.flags & ~u64{MAP_POPULATE}) != (MAP_PRIVATE | MAP_ANONYMOUS | MAP_HUGETLB) || mapping.length == 0 ||
+      mapping.length >= kEndOfAddresses || mapping.offset != 0 || !request.guest().can_post())
+    return Verdict::go_home(kReason);
+  if (!request.may_block) return Verdict::needs_worker();
+  const auto is_zero = [&](const char* path) { return request.home.read_file(path) == "0\n"; };
+  return is_zero("/proc/sys/vm/nr_hugepages") && is_zero("/proc/sys/vm/nr_overcommit_hugepages")
+             ? Verdict::answer(-ENOMEM)
+             : Verdict::go_home(kReason);
+}
+
 // The filter sends only the unusual ones here (predicates.h).
-Verdict map_anonymous(Guest& guest, const Mapping& mapping) {
-  if (mapping.type() == kMapDroppable || mapping.has(MAP_GROWSDOWN)) guest.has_advised_mappings = true;
+Verdict map_anonymous(Request& request, const Mapping& mapping) {
+  if (mapping.has(MAP_HUGETLB)) return map_huge_pages(request, mapping);
+  if (mapping.type() == kMapDroppable || mapping.has(MAP_GROWSDOWN)) request.guest().has_advised_mappings = true;
   // The kernel refuses at once more than there is of memory, and home may have more.
   struct sysinfo node {};
   const bool fits = mapping.has(MAP_NORESERVE) || (mapping.prot & PROT_WRITE) == 0 || sysinfo(&node) != 0 ||
                     mapping.length <= (node.totalram + node.totalswap) * node.mem_unit;
-  if (!fits) return Verdict::go_home("it asks for more memory than this node has");
-  return mapping.has(MAP_HUGETLB) ? Verdict::go_home("it needs huge pages") : Verdict::run_here();
+  return fits ? Verdict::run_here() : Verdict::go_home("it asks for more memory than this node has");
 }
 
 // Programs talk through files in memory (homed/process/sharing.h), so who maps one waits for what others write. Where
@@ -277,7 +291,7 @@ Verdict map_cached_file(Request& request) {
 
 Verdict mmap(Request& request) {
   const Mapping mapping(request);
-  if (mapping.is_private() && mapping.has(MAP_ANONYMOUS)) return map_anonymous(request.guest(), mapping);
+  if (mapping.is_private() && mapping.has(MAP_ANONYMOUS)) return map_anonymous(request, mapping);
   if (mapping.has(MAP_ANONYMOUS) || (!mapping.is_private() && (mapping.prot & PROT_WRITE) != 0))
     return Verdict::go_home("it needs shared memory");
   if (!request.may_block) return Verdict::needs_worker();

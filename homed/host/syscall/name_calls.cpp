@@ -8,6 +8,7 @@
 #include "homed/host/syscall/grants.h"
 #include "homed/host/syscall/guest_page.h"
 #include "homed/host/syscall/handlers.h"
+#include "homed/process/named_files.h"
 
 namespace omig::host::cached {
 namespace {
@@ -206,6 +207,15 @@ Verdict stat(Request& request) {
   return answer_stat(request, walk, buffer);
 }
 
+// LibreOffice asks this before each open. It shares the answers of fstatfs.
+Verdict stat_file_system(Request& request) {
+  const PathArguments arguments(request);
+  const Walk walk = is_installed_file(arguments.path()) && request.args[1] != 0 ? arguments.look_up({}) : Walk();
+  const struct statx& status = walk.attributes.status;
+  if (!walk.is_stable() || status.stx_mnt_id == 0 || !is_installed_file(walk.node->path)) return unless_found(walk);
+  return repeat_answer(request, {SYS_fstatfs, status.stx_mnt_id, device_of(status)});
+}
+
 // Whether a file may be written also depends on flags whose change raises no event.
 Verdict access(Request& request) {
   const PathArguments arguments(request);
@@ -225,6 +235,10 @@ Verdict read_link(Request& request) {
   if (room == 0 && request.args[3] == direct::kMark && request.row.nr == SYS_readlink)
     return real_path(request, arguments);
   if (room <= 0) return Verdict::forward();
+  // Compilers find their libraries by this link, and Nim's asks for each. It is gone once the first thread has ended.
+  if (arguments.path() == "/proc/self/exe" && arguments.behind(1) != 0 &&
+      request.guest().thread(request.guest().home_pid))
+    return repeat_answer(request, {SYS_readlink, static_cast<u64>(room)});
   if (const std::optional<NameRef> name = name_behind_link(request, arguments.path())) {
     const Walk walk = request.guest().cache.look_up({.start = name}, request.may_block);
     if (walk.outcome == Outcome::miss) return Verdict::needs_worker();

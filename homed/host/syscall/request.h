@@ -37,9 +37,10 @@ struct Request {
   u64 awaited_batch = 0;           // It reports the failures up to this one.
   NameRef new_cwd;
   Observation asked;
-  bool path_exists = false;         // The name cache has found the program that it executes.
-  bool may_open_proc_file = false;  // Its result may be a descriptor for ProcFiles.
-  i64 result_at_home = 0;           // This differs from its result if the output could not be written.
+  std::optional<AnswerKey> answer_key;  // Home's answer is kept under this.
+  bool path_exists = false;             // The name cache has found the program that it executes.
+  bool may_open_proc_file = false;      // Its result may be a descriptor for ProcFiles.
+  i64 result_at_home = 0;               // This differs from its result if the output could not be written.
   // These two are for a protected guest (protected_calls.h). With the second, the caches leave the call to home.
   bool is_covered = false, completes_checkpoint = false;
 

@@ -3,7 +3,9 @@
 import itertools
 import os
 import random
+import shutil
 import subprocess
+import sys
 import sysconfig
 import unittest
 from pathlib import Path
@@ -126,6 +128,27 @@ class FileHabits(Case):
                   "[system(path) for path in ['/usr/share', '/usr/lib'] * 25]")
         self.assertLess(waits_of(self.away, call="fstatfs"), 25)
         self.once("[system(path) for path in ['/usr/share', '/dev/shm', 'd']]")
+
+    def test_the_file_system_of_an_installed_path_is_asked_for_once(self):
+        self.once("def system(path): s = os.statvfs(path); return s.f_blocks, s.f_fsid",
+                  "[system(path) for path in ['/usr/share', '/usr/bin/env'] * 25]")
+        self.assertLess(waits_of(self.away, call="statfs"), 25)
+        self.same("[system(path) for path in ['/usr/share', '/usr/../dev/shm', 'd']]", "system('/usr/absent')")
+
+    def test_the_link_to_its_executable_follows_a_rename(self):
+        shutil.copy(sys.executable, "python")
+        worker = self.worker(executable="./python")
+        worker.move("node2")
+        ask = "{os.readlink('/proc/self/exe') for _ in range(50)}"
+        self.assertEqual(worker.run(ask), [repr({f"{self.root}/python"})])
+        self.assertLess(waits_of(worker, call="readlink"), 25)
+        self.assertEqual(worker.run(ask, "os.rename('python', 'other')", ask)[-1], repr({f"{self.root}/other"}))
+
+    def test_an_attempt_to_get_huge_pages_fails_away(self):
+        pools = [Path(f"/proc/sys/vm/nr_{kind}hugepages") for kind in ("", "overcommit_")]
+        if not all(pool.exists() and pool.read_text() == "0\n" for pool in pools):
+            self.skipTest("this machine has huge pages, or its kernel does not know them")
+        self.once("import mmap; MAP_HUGETLB = 0x40000", "mmap.mmap(-1, 2 << 20, mmap.MAP_PRIVATE | MAP_HUGETLB)")
 
     def test_a_linker_reads_its_sections_back(self):
         seed = int(os.environ.get("OMIG_TEST_SEED", random.randrange(1 << 30)))
