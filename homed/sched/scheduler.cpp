@@ -20,7 +20,6 @@ constexpr i64 kSoonest_ms = 200;  // between two decisions, however much news th
 constexpr i64 kBarAfterNoPlace_ms = 700;
 constexpr i64 kHandsOutWork_ms = 5'000;
 constexpr i64 kShortVisit_ms = 10'000;
-constexpr const char* kInYoungPipeline = "it is part of a pipeline that has only just started";
 
 bool mostly_waits(const Daemon& d, double calls_per_s, u32 home_id) {
   return calls_per_s * d.links.call_s(home_id) > 0.5;
@@ -70,6 +69,21 @@ const char* text_of(Stay::Reason reason) {
                                                : "used shared memory";
 }
 
+// Returns null if nothing keeps the process at home just now.
+const char* why_not_now(Daemon& d, const Process& p, i64 now) {
+  if (p.is_being_gathered || d.moving.contains({d.config.name, p.pid})) return "it is being moved";
+  if (p.state == 'T' || p.state == 't') return "it is stopped";
+  if (is_young_stage(p)) return "it is part of a pipeline that has only just started";
+  if (now < p.barred_until_ms) return "its last move has failed or was refused (omctl log), and is tried again later";
+  // A shell that was seen running for its first moment is none the less one that mostly waits.
+  // On a crowded node that moment is long.
+  if (static_cast<i64>(p.age_ms) < kShown_ms)
+    if (const cluster::Program* const known = d.programs.find(p.program);
+        known != nullptr ? cluster::waits_mostly(known) : p.cpu_ms == 0)
+      return "it has only just started, and is expected to wait more than it computes";
+  return hands_out_work(d, p, now) ? "it starts or feeds other programs, which would all wait for it" : nullptr;
+}
+
 cluster::Candidate candidate_of(Daemon& d, const Process& p, i64 now) {
   cluster::Candidate c;
   c.pid = p.pid;
@@ -91,13 +105,7 @@ cluster::Candidate candidate_of(Daemon& d, const Process& p, i64 now) {
   c.interactive = interactive(p, now);
   c.locked = p.job.locked;
   c.kind = p.job.kind;
-  // A shell that was seen running for its first moment is none the less one that mostly waits.
-  // On a crowded node that moment is long.
-  const bool waits = c.age_ms < kShown_ms && (cluster::waits_mostly(known) || (known == nullptr && p.cpu_ms == 0));
-  c.movable = !waits && !is_young_stage(p) &&
-              now >= std::max(p.barred_until_ms, stay_of(d.processes.all(), p).until_ms) && p.state != 'T' &&
-              p.state != 't' && !p.is_being_gathered && !d.moving.contains({d.config.name, p.pid}) &&
-              !hands_out_work(d, p, now);
+  c.movable = why_not_now(d, p, now) == nullptr && now >= stay_of(d.processes.all(), p).until_ms;
   return c;
 }
 
@@ -279,8 +287,9 @@ cluster::Explanation explanation(Daemon& d, const VisitorKey& key) {
     };
     const auto found = d.processes.all().find(c.pid);
     const Process* const own = c.away || found == d.processes.all().end() ? nullptr : &found->second;
-    if (own != nullptr && !c.locked && c.demand >= cluster::kMinDemand && is_young_stage(*own))
-      overrule(kInYoungPipeline, fmt::format(" But {}.", kInYoungPipeline));
+    if (own != nullptr && !c.locked && c.demand >= cluster::kMinDemand)
+      if (const char* const reason = why_not_now(d, *own, now_ms()))
+        overrule(reason, fmt::format(" In its case, {}.", reason));
     if (const Stay stay = own != nullptr ? stay_of(d.processes.all(), *own) : Stay{}; stay.until_ms - now_ms() >= 1000)
       overrule(fmt::format("{} {} too often while away, and {} tried again in {} s",
                            stay.until_ms == own->stay.until_ms ? "it" : "one of its siblings", text_of(stay.reason),
