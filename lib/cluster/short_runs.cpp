@@ -23,13 +23,14 @@ bool is_known_short(const Candidate& c) {
 }
 
 bool may_end_too_soon(const Candidate& c, bool is_target_clear) {
-  constexpr double kLeastShareLeft = 0.4;
+  constexpr double kLeastShareLeft = 0.4, kEnoughLeft_ms = 300;
   if (c.lags) return false;
   if (!is_target_clear) return is_known_short(c) || c.may_be_short;
   // Very short runs say little: a build first tries its compiler on empty files.
   if (!is_known_short(c) || c.usual_cpu_ms < kShortestPlaced_ms) return false;
   // Sending competes with the program and its neighbour, so the last of the two ends later by twice that time.
-  return c.usual_cpu_ms - c.cpu_ms < std::max(kLeastShareLeft * c.usual_cpu_ms, 2 * sending_ms(c.anonymous_bytes));
+  return c.usual_cpu_ms - c.cpu_ms <
+         std::max(std::min(kLeastShareLeft * c.usual_cpu_ms, kEnoughLeft_ms), 2 * sending_ms(c.anonymous_bytes));
 }
 
 double share_shown_by_visit(double visit_cpu_ms, double earlier_cpu_ms) {
