@@ -20,13 +20,12 @@ constexpr pid_t kMaxProbes = 4'096;
 // this many wait one period, the next as many wait two, and so on.
 constexpr i64 kBusyPerPeriod = 2;
 
-// Returns zero if the kernel does not tell.
+}  // namespace
+
 pid_t newest_pid() {
   const std::string text = read_kernel_file("/proc/sys/kernel/ns_last_pid").value_or("");
   return static_cast<pid_t>(std::strtol(text.c_str(), nullptr, 10));
 }
-
-}  // namespace
 
 std::vector<pid_t> PidScanner::possibly_new(i64 now_ms) {
   // A pid is given out before its process can be seen, so each range is probed by two scans.

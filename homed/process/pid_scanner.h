@@ -17,6 +17,9 @@
 
 namespace omig {
 
+// Returns the pid that the kernel has given out last, or zero if it does not tell.
+pid_t newest_pid();
+
 class PidScanner {
  public:
   static constexpr i64 kRecheck_ms = 3'000;

@@ -26,15 +26,6 @@ constexpr i64 kIdleAtHome_ms = 1'900;  // Nothing urgent changes in a process th
 constexpr i64 kCommandKnownFor_ms = 1'000;
 constexpr u64 kLoaded_ms = 300;
 
-// On a crowded node, ld.so takes seconds for a program with hundreds of libraries. It is cheaper to move afterwards.
-bool may_be_loading(pid_t pid, const ProcStat& stat) {
-  constexpr u64 kLoadersCpu_ms = 200;
-  if (age_ms_of(stat.start_ticks) < kLoaded_ms)
-    return stat.is_fork || stat.cpu_ticks == 0 || linking_of(pid) != Linking::static_program;
-  return stat.state == 'R' && stat.threads == 1 && ticks_to_ms(stat.cpu_ticks) < kLoadersCpu_ms &&
-         linking_of(pid) == Linking::dynamic;
-}
-
 // Guests, their inits and the processes of containers are never ours, and this tells it at the cost of one call.
 bool is_in_other_pid_namespace(pid_t pid) {
   const auto namespace_of = [](const std::string& link) {
@@ -231,11 +222,12 @@ bool Processes::find_new(i64 now_ms) {
   // Whose parent has just been found.
   std::erase_if(without, [&](pid_t pid) {
     const auto stat = read_stat(pid);
-    const bool is_loading = stat && may_be_loading(pid, *stat);
-    if (is_loading) others_.retry(pid);
+    const bool is_related = stat && (announced_.contains(pid) || has_known_ancestor(*stat));
+    const bool is_loading = is_related && may_be_loading(pid, *stat);
+    if (is_loading) others_.reconsider(pid);  // The node's load lacks it until it is found.
     if (stat && stat->is_kernel_thread) others_.ignore(pid);
     if (stat && answers[std::ranges::lower_bound(due, pid) - due.begin()]) note_without_engine(pid, *stat);
-    return !stat || is_loading || !can_be_given_the_engine(pid, *stat);
+    return !is_related || is_loading;
   });
   return adopt_ours(without, now_ms) || any;
 }
@@ -320,6 +312,26 @@ bool Processes::has_known_ancestor(const ProcStat& stat) const {
     ancestor = parent->ppid;
   }
   return false;
+}
+
+// SCons, tox and `env -i` start their programs with an environment of their own.
+bool Processes::lacks_library(pid_t pid, const ProcStat& stat) const {
+  if (stat.is_fork || stat.cpu_ticks == 0) return false;
+  const Linking linking = linking_of(pid);
+  if (linking != Linking::dynamic) return linking == Linking::static_program;
+  const uid_t user = answerable_user(pid);
+  const Answer environment = onlooker_.ask({Look::environment, pid, user});
+  return environment && !environment_variable(*environment, "LD_PRELOAD") &&
+         onlooker_.ask({Look::engine, pid, user}) != kHasEngine;  // It may be linked with the library.
+}
+
+// On a crowded node, ld.so takes seconds for a program with hundreds of libraries. It is cheaper to move afterwards.
+bool Processes::may_be_loading(pid_t pid, const ProcStat& stat) const {
+  constexpr u64 kLoadersCpu_ms = 200;
+  const bool is_early = age_ms_of(stat.start_ticks) < kLoaded_ms ||
+                        (stat.state == 'R' && stat.threads == 1 && ticks_to_ms(stat.cpu_ticks) < kLoadersCpu_ms &&
+                         linking_of(pid) == Linking::dynamic);
+  return is_early && !lacks_library(pid, stat);
 }
 
 // Static programs, Go's, those that were started without our variables: known by who started them or who said so. Not

@@ -171,6 +171,9 @@ class Processes {
   Process* look_at(pid_t pid, i64 now_ms, bool asked = true);
   // Finds what look_at() would, but a question does not put a process under the scheduler.
   std::optional<Process> examine(pid_t pid, i64 now_ms);
+  bool has_known_ancestor(const ProcStat& stat) const;
+  // Returns true if the process has executed a program that will not load libomig.so, and has computed for a tick.
+  bool lacks_library(pid_t pid, const ProcStat& stat) const;
   // Returns the command line of one of all().
   const std::string& command_of(const Process& process, i64 now_ms);
   // Shells and drivers that sleep while this process runs are no load, although they have just been running.
@@ -202,7 +205,7 @@ class Processes {
   void take_job(Process& p, pid_t parent, const std::string& environment) const;
   void note_without_engine(pid_t pid, const ProcStat& stat);
   bool is_as_last_examined(pid_t pid) const;
-  bool has_known_ancestor(const ProcStat& stat) const;
+  bool may_be_loading(pid_t pid, const ProcStat& stat) const;
   bool can_be_given_the_engine(pid_t pid, const ProcStat& stat) const;
   bool belongs(pid_t pid, const ProcStat& stat, const Sight& sight) const;
   bool is_users_own(const Answer& environment, const Answer& state_dir) const;

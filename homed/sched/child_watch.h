@@ -1,10 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // Finds children that compute and do not announce themselves, so that they are placed like other new programs. Static
-// programs do not load libomig.so. A call in the child of every fork would cost all programs time, and a sandbox may
-// forbid it.
+// programs do not load libomig.so, nor do those that were given a new environment. A call in the child of every fork
+// would cost all programs time, and a sandbox may forbid it.
 #pragma once
-
-#include <map>
 
 #include "homed/sched/starts.h"
 
@@ -18,12 +16,19 @@ class ChildWatch {
   void review();
 
  private:
-  void consider(pid_t pid);
-  awaitable<void> poll_parents();
+  struct Newcomer {
+    i64 found_ms = 0;
+    u64 cpu_ns = 0;  // It had this when it was last considered.
+  };
+
+  // Returns false if the process need not be considered again.
+  bool consider(pid_t pid);
+  // The successors of a placed child may be too short to wait for a scan.
+  awaitable<void> poll_new_processes(pid_t after);
 
   Daemon& d_;
   Starts& starts_;
-  std::map<pid_t, i64> polled_until_ms_;  // The children of these parents are too short to wait for a scan.
+  i64 polls_until_ms_ = 0;  // It is 0 while nothing polls.
 };
 
 }  // namespace omig

@@ -100,13 +100,13 @@ finally:
 TEST(Mosrun, AProgramWithoutTheLibraryBeginsThereToo) {
   EXPECT_EQ(output_of(shared_lab(), with_names(R"py(
 for options, verb in ((["--lock"], ""), (["--lock"], "exec"), ([], "exec")):
-    script = f"unset LD_PRELOAD; read line; {verb} /bin/sh -c 'echo $$; read line'; :"
+    script = f"unset LD_PRELOAD; read line; {verb} bash -c 'echo $$; read line'; :"
     with subprocess.Popen([TOOLS + "omctl", "run", "-n", "node3", *options, "--", "sh", "-c", script],
                           stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0) as child:
         until(lambda: processes().get(child.pid, {}).get("node") == "node3", processes)
         child.stdin.write(b"\n")
         pid = int(child.stdout.readline())
-        until(lambda: guests("node3").get(pid, {}).get("command", "").startswith("/bin/sh"), lambda: (options, verb))
+        until(lambda: guests("node3").get(pid, {}).get("command") == "bash", lambda: (options, verb))
 print("there")
 )py")),
             "there\n");

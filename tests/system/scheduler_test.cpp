@@ -120,6 +120,18 @@ TEST(Scheduler, StaticProgramsArePlacedLikeOthers) {
   EXPECT_GE(std::ranges::count_if(moves_told(lab), is_placed), 3) << lab.logs();
 }
 
+// Each has a new shell as its parent, as the compilers of SCons do.
+TEST(Scheduler, ProgramsWithAClearedEnvironmentArePlacedLikeOthers) {
+  Lab lab(3, {"--balance", "--cpu", "40"});
+  const std::string job = R"(seq 20 | xargs -P5 -n1 env -i /bin/sh -c '/bin/sh -c "$0" && echo done' "$0" | wc -l)";
+  const Outcome outcome =
+      run({.words = lab.on_node(1, {"sh", "-c", job, "while [ $((i += 1)) -lt 150000 ]; do :; done"})},
+          milliseconds(120'000));
+  EXPECT_EQ(outcome.out, "20\n") << outcome.describe() << lab.logs();
+  const auto is_placed = [](const Json& m) { return m.value("cause", "") == "start" && m.value("ok", false); };
+  EXPECT_GE(std::ranges::count_if(moves_told(lab), is_placed), 3) << lab.logs();
+}
+
 // Without the freeze each attempt would find another new mapping.
 TEST(Scheduler, AWorkerThatKeepsMappingFilesLeavesAtItsSecondAttempt) {
   Lab lab(2, {"--balance", "--cpu", "40"});

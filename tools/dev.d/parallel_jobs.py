@@ -239,6 +239,7 @@ ON_FOUR = USUAL | {
     "make-c++": Job(Inputs.cpp, "make -s -j8", "*.o"),
     "python": Job(Inputs.scripts, "ls *.py | xargs -P8 -n1 python3", "*.out"),
     "make-small": Job(Inputs.small_c, "make -s -j8", "*.o"),
+    "env-i": Job(Inputs.c, "env -i PATH=$PATH make -s -j8", "*.o"),
     "clang": Job(Inputs.c, "make -s -j8 CC=clang", "*.o"),
     "links": Job(Inputs.programs, "make -s -j8 LDLIBS='-static -lm' $(basename -s .c *.c)", "f*[0-9]"),
     "ffmpeg": Job(Inputs.films, "ls *.mp4 | xargs -P8 -I{} ffmpeg -v error -i {} {}.mov", "*.mov"),
@@ -258,6 +259,7 @@ PINNED = {
     "dataset": Job(Inputs.dataset, "python3 job.py >out", "out"),
     "git": Job(Inputs.repository, "git clone -q --no-local origin copy && git -C copy gc -q", "copy/*.txt"),
     "configure": Job(Inputs.configure, "./configure -q", "config.h"),
+    "shell-loop": Job(lambda _: None, "for n in $(seq 1500); do expr $n + 1; done >out", "out"),
     # These three have a queue at home, but make too many calls to gain from another node.
     "grep": Job(Inputs.tree, "for n in 1 2 3 4; do grep -rh $n'ab.*cd' tree tree tree | sort >$n.out & done; wait",
                 "*.out"),
