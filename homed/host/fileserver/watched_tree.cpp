@@ -315,12 +315,12 @@ void WatchedTree::touch(const std::string& directory) {
   if (!std::exchange(entry->second.is_touched, true)) changes_.push_back({Kind::touched, directory});
 }
 
-// What happens within an entry of a directory is also reported to that entry's own watch, if anybody cares.
 bool WatchedTree::is_stable(const std::string& path) const {
   const auto entry = entries_.find(path);
   return entry != entries_.end() && entry->second.attributes.is_stable != 0;
 }
 
+// What happens within an entry of a directory is also reported to that entry's own watch, if anybody cares.
 void WatchedTree::take_event(int watch, u32 mask, std::string_view name) {
   must_reset_ = must_reset_ || (mask & IN_Q_OVERFLOW) != 0;
   if (!name.empty() && (mask & kEventsOfEntries) == 0) return;

@@ -139,9 +139,9 @@ struct TraceState {
   SignalStorm storm;
 };
 
-// What home has answered to a call without an effect (syscall/constant_calls.cpp).
 using AnswerKey = std::array<u64, 5>;  // This is a call's number, and what its answer depends on.
 
+// What home has answered to a call without an effect (syscall/constant_calls.cpp).
 struct KnownAnswer {
   i64 result = 0;
   std::vector<u8> output;

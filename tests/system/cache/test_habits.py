@@ -10,7 +10,7 @@ import sysconfig
 import unittest
 from pathlib import Path
 
-from workers import Case, homed, waits_of
+from workers import Case, homed, waits_in, waits_of
 
 OPENERS = """
 #include <fcntl.h>
@@ -134,6 +134,9 @@ class FileHabits(Case):
                   "[system(path) for path in ['/usr/share', '/usr/bin/env'] * 25]")
         self.assertLess(waits_of(self.away, call="statfs"), 25)
         self.same("[system(path) for path in ['/usr/share', '/usr/../dev/shm', 'd']]", "system('/usr/absent')")
+        self.open_two("os.O_WRONLY")
+        self.assertEqual(waits_in(self.away, "for _ in range(9): os.write(a, b'x'), system('/usr/share')",
+                                  call="statfs", reason="execution at home"), 9)
 
     def test_the_link_to_its_executable_follows_a_rename(self):
         shutil.copy(sys.executable, "python")
