@@ -117,7 +117,8 @@ awaitable<MoveResult> Placement::move_new_program(pid_t pid, std::string to, Ask
   asio::steady_timer timer(d_.io);
   MoveResult result = co_await moves_.migrate(pid, to, asker);
   // In the middle of an exec, a process has no engine or cannot be stopped for a moment.
-  while (!result.ok && now_ms() < deadline_ms && (result.code == ErrorCode::no_engine || result.busy())) {
+  const auto may_get_engine = [&] { return result.code == ErrorCode::no_engine && d_.processes.execs(pid) > 0; };
+  while (!result.ok && now_ms() < deadline_ms && (may_get_engine() || result.busy())) {
     co_await net::pause(timer, milliseconds(20));
     result = co_await moves_.migrate(pid, to, asker);
   }

@@ -39,16 +39,17 @@ bool ChildWatch::consider(pid_t pid) {
   // One that has executed its program since the last scan still has its parent's name there.
   if (child->is_fork != stat->is_fork) return true;
   if (starts_.begin_run(pid) && std::exchange(polls_until_ms_, now_ms() + kYoungMs) == 0)
-    spawn(d_, "watching for children", poll_new_processes(pid));
+    spawn(d_, "watching for children", poll_new_processes());
   return false;
 }
 
 // They are found by their pids, because each may have a new parent, such as a shell or a compiler's driver.
-awaitable<void> ChildWatch::poll_new_processes(pid_t after) {
+awaitable<void> ChildWatch::poll_new_processes() {
   constexpr milliseconds kPeriod{15};
   constexpr pid_t kMostPerPeriod = 256;
   asio::steady_timer timer(d_.io);
   std::map<pid_t, Newcomer> newcomers;
+  pid_t after = 0;  // The first period also covers that child's elder siblings.
   for (milliseconds took{}; now_ms() < polls_until_ms_;) {
     co_await net::pause(timer, kPeriod + took);
     const i64 began_ms = now_ms();

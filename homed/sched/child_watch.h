@@ -24,7 +24,7 @@ class ChildWatch {
   // Returns false if the process need not be considered again.
   bool consider(pid_t pid);
   // The successors of a placed child may be too short to wait for a scan.
-  awaitable<void> poll_new_processes(pid_t after);
+  awaitable<void> poll_new_processes();
 
   Daemon& d_;
   Starts& starts_;
