@@ -94,6 +94,7 @@ Json describe_processes(Daemon& d, const Listed& away, const Asker& asker) {
   for (const auto& [pid, p] : d.processes.all()) pids.push_back(pid);
   const std::vector<std::string> commands = d.onlooker.command_lines(pids);
   for (const auto& [pid, p] : d.processes.all()) {
+    const std::string& command = commands[list.size()];  // It is empty if the process has just ended.
     Json item{{"pid", pid},
               {"where", where_name(p.where)},
               {"node", p.where == Where::away ? p.node : d.config.name},
@@ -107,7 +108,7 @@ Json describe_processes(Daemon& d, const Listed& away, const Asker& asker) {
               {"moves", p.moves},
               {"images", p.images},
               {"moving", d.moving.contains({d.config.name, pid})},
-              {"command", commands[list.size()]}};
+              {"command", command.empty() ? "[" + p.name + "]" : command}};
     tell_job(item, p.job);
     tell_calls(item, away, pid);
     if (away.contains(pid)) {

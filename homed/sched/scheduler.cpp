@@ -69,12 +69,17 @@ const char* text_of(Stay::Reason reason) {
                                                : "used shared memory";
 }
 
+constexpr const char* kBeingMoved = "it is being moved";
+constexpr const char* kBarred = "its last move has failed or was refused (omctl log), and is tried again later";
+constexpr const char* kKept = "its node is set to keep its processes";
+
 // Returns null if nothing keeps the process at home just now.
 const char* why_not_now(Daemon& d, const Process& p, i64 now) {
-  if (p.is_being_gathered || d.moving.contains({d.config.name, p.pid})) return "it is being moved";
+  if (p.is_being_gathered || d.moving.contains({d.config.name, p.pid})) return kBeingMoved;
   if (p.state == 'T' || p.state == 't') return "it is stopped";
   if (is_young_stage(p)) return "it is part of a pipeline that has only just started";
-  if (now < p.barred_until_ms) return "its last move has failed or was refused (omctl log), and is tried again later";
+  if (now < p.barred_until_ms) return kBarred;
+  if (now < stay_of(d.processes.all(), p).until_ms) return "it or a sibling has been slower away than at home";
   // A shell that was seen running for its first moment is none the less one that mostly waits.
   // On a crowded node that moment is long.
   if (static_cast<i64>(p.age_ms) < kShown_ms)
@@ -105,7 +110,7 @@ cluster::Candidate candidate_of(Daemon& d, const Process& p, i64 now) {
   c.interactive = interactive(p, now);
   c.locked = p.job.locked;
   c.kind = p.job.kind;
-  c.movable = why_not_now(d, p, now) == nullptr && now >= stay_of(d.processes.all(), p).until_ms;
+  c.obstacle = why_not_now(d, p, now);
   return c;
 }
 
@@ -133,10 +138,12 @@ cluster::Candidate candidate_of(Daemon& d, const VisitorKey& key, const Visitor&
   c.unfit = unfit_nodes(d, {key.home, v.uid, key.pid}, now);
   c.locked = v.job.locked;
   c.kind = v.job.kind;
-  c.movable = home != nullptr && now >= v.barred_until_ms && !d.moving.contains(key);
+  if (home == nullptr) c.obstacle = "this node has no news of its home";
+  if (now < v.barred_until_ms) c.obstacle = kBarred;
+  if (d.moving.contains(key)) c.obstacle = kBeingMoved;
   if (key.home != d.config.name) {
     const bool computes = c.kind != cluster::JobKind::io && !mostly_waits(d, c.calls_per_s, c.home_id);
-    if (computes && waits_for_new_children(d, v)) c.movable = false;
+    if (computes && waits_for_new_children(d, v)) c.obstacle = "it waits for children that it has just started";
     c.queues_in_vain = computes && is_lastingly_unbalanced(d, now);
     if (computes && v.home_full_ms) c.home_free_ms = now - *v.home_full_ms;
     c.lags = v.lag.is_worth_a_return(v.rss_bytes);
@@ -155,8 +162,8 @@ cluster::Candidate candidate_of(Daemon& d, const VisitorKey& key, const Visitor&
     c.moves = 0;
     c.age_ms = static_cast<i64>(p.age_ms);
   }
-  c.movable = p.node == d.config.name && !p.is_being_gathered && now >= p.barred_until_ms && !d.moving.contains(key) &&
-              !d.settings.lstay;
+  const bool is_moving = p.node != d.config.name || p.is_being_gathered || d.moving.contains(key);
+  c.obstacle = is_moving ? kBeingMoved : now < p.barred_until_ms ? kBarred : d.settings.lstay ? kKept : nullptr;
   return c;
 }
 
@@ -210,10 +217,10 @@ cluster::PlacementState placement_state(Daemon& d) {
     c.is_helper = passing.is_helper(p);
   }
   if (d.settings.stay || d.settings.lstay)
-    for (cluster::Candidate& own : state.running) own.movable = false;
+    for (cluster::Candidate& own : state.running) own.obstacle = kKept;
   for (const auto& [key, v] : d.visitors.all()) {
     state.running.push_back(candidate_of(d, key, v, now));
-    if (d.settings.stay) state.running.back().movable = false;
+    if (d.settings.stay) state.running.back().obstacle = kKept;
   }
   return state;
 }
@@ -287,9 +294,6 @@ cluster::Explanation explanation(Daemon& d, const VisitorKey& key) {
     };
     const auto found = d.processes.all().find(c.pid);
     const Process* const own = c.away || found == d.processes.all().end() ? nullptr : &found->second;
-    if (own != nullptr && !c.locked && c.demand >= cluster::kMinDemand)
-      if (const char* const reason = why_not_now(d, *own, now_ms()))
-        overrule(reason, fmt::format(" In its case, {}.", reason));
     if (const Stay stay = own != nullptr ? stay_of(d.processes.all(), *own) : Stay{}; stay.until_ms - now_ms() >= 1000)
       overrule(fmt::format("{} {} too often while away, and {} tried again in {} s",
                            stay.until_ms == own->stay.until_ms ? "it" : "one of its siblings", text_of(stay.reason),

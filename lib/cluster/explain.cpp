@@ -38,7 +38,7 @@ u64 left_free(const NodeLoad& target) {
 std::string unripe_text(const Candidate& c, const Links& links) {
   switch (unripe(c, links)) {
     case Unripe::no: return "";
-    case Unripe::not_movable: return "it is stopped, being moved, starting programs, or was just refused";
+    case Unripe::not_movable: return c.obstacle;
     case Unripe::locked: return "it is locked (mosrun -L), so it moves only when asked to";
     case Unripe::io_bound:
       return "it is marked as I/O-bound (mosrun -i) and its files are here, so it moves only when asked to";

@@ -185,8 +185,8 @@ i64 residence_needed_ms(const Candidate& c) {
 }
 
 Unripe unripe(const Candidate& c, const Links& links) {
-  if (!c.movable) return Unripe::not_movable;
   if (c.locked) return Unripe::locked;
+  if (c.obstacle) return Unripe::not_movable;
   if (c.kind == JobKind::io && !c.away) return Unripe::io_bound;
   if (c.interactive) return Unripe::interactive;
   if (c.lags) return Unripe::no;
@@ -334,7 +334,7 @@ std::vector<MoveDecision> usher(const PlacementState& state, u64 deficit_bytes, 
   };
   // One that no node has room for stays, and must not keep the others here.
   const auto can_go = [&](const Candidate& c) {
-    return c.movable && std::ranges::any_of(state.others, [&](const auto& n) { return can_go_to(c, n); });
+    return !c.obstacle && std::ranges::any_of(state.others, [&](const auto& n) { return can_go_to(c, n); });
   };
   for (const double least : {kEvictedLeave, kArrivalsLeave}) {
     left_free = least;

@@ -41,7 +41,7 @@ struct Candidate {
   double bytes_per_s = 0;        // read and written by them
   double cpu_per_s = 1;          // CPU seconds that it gets a second; one that is starved also calls less
   bool calls_known = true;       // measured, or remembered of its program
-  bool movable = true;           // not under way, not known to be unable, allowed
+  const char* obstacle{};        // If this is not null, it says why the process cannot be moved just now.
   bool away = false;             // a guest here
   bool interactive = false;      // somebody at a terminal waits for it, or it for him
   bool held = false;             // waits here for memory or a CPU

@@ -45,7 +45,7 @@ cluster::Candidate Simulation::candidate(u32 job) const {
   c.rss_bytes = j.state == State::here ? j.work->bytes : j.work->believed_bytes;
   c.calls_per_s = j.work->io && seen ? kIoCalls_per_s : 0;
   c.calls_known = seen;
-  c.movable = j.state == State::waiting || (!j.booked && j.asking == nullptr);
+  if (j.state != State::waiting && (j.booked || j.asking != nullptr)) c.obstacle = "it is being moved";
   c.held = j.held || j.state == State::waiting;
   return c;
 }
@@ -281,7 +281,7 @@ void Simulation::usher(Node& n) {
   n.usher_after_s = now_s_ + kUsherPause_s;
   cluster::PlacementState state = placement_state(n);
   state.others = known_to(n);
-  std::erase_if(state.running, [](const cluster::Candidate& c) { return !c.movable; });
+  std::erase_if(state.running, [](const cluster::Candidate& c) { return c.obstacle != nullptr; });
   auto moves = timed([&] { return cluster::usher(state, deficit, chance_.next()); });
   if (moves.size() > kUsherAsks) moves.resize(kUsherAsks);
   if (moves.empty()) return;

@@ -106,6 +106,17 @@ TEST(Explain, TheSummaryIsOneSentenceWithoutTheFormula) {
   EXPECT_TRUE(summary().ends_with(", because it has enough CPU time already.")) << summary();
 }
 
+TEST(Explain, AnObstacleIsNamedUnlessALockWouldOutlastIt) {
+  PlacementState state;
+  state.self = node(1, 1, 3);
+  state.others = {node(2, 1, 0)};
+  Candidate& stopped = state.running.emplace_back(busy());
+  stopped.obstacle = "it is stopped";
+  EXPECT_TRUE(has(told(state, stopped), "it is stopped."));
+  stopped.locked = true;
+  EXPECT_TRUE(has(told(state, stopped), "it is locked"));
+}
+
 // Whoever follows the advice gets what it promises: with so many threads more it moves, with one less it does not.
 TEST(Explain, WhatWouldHaveToChangeIsTrue) {
   for (const double there : {0.0, 1.0, 2.0, 5.0, 9.0}) {

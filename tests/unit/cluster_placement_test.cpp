@@ -105,7 +105,7 @@ TEST(Placement, TheYoungTheIdleAndTheBarredStay) {
   PlacementState state = crowded(3);
   state.running[0].age_ms = 100;
   state.running[1].demand = 0.1;
-  state.running[2].movable = false;
+  state.running[2].obstacle = "it is stopped";
   EXPECT_TRUE(decide(state, 1).empty());
 }
 

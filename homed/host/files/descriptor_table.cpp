@@ -182,6 +182,7 @@ void DescriptorTable::remove(i32 number) {
       if (descriptor.file->type == OpenFile::Type::pipe) descriptor.file->credit = 0;
   file->numbers.erase(std::ranges::find(file->numbers, number));
   if (!file->numbers.empty()) return;
+  if (file->type == OpenFile::Type::file && !is_only_here(*file)) ++space_changes_;
   unpublished_.erase(file);
   file->mapped.reset();
   file->windows.clear();
@@ -326,7 +327,7 @@ void DescriptorTable::post_change(const Locked& file, wire::PostedCall call, std
   if (!file->late)
     file->late = LateError::of(file->path.empty() ? "descriptor " + std::to_string(call.args[0]) : file->path);
   file->last_batch = outbox_.post(call, bytes, file->late, delay_of_write(*file.file, bytes.size()));
-  ++file->uses;
+  ++file->uses, ++space_changes_;
   changed_at_.at(file->status.st_ino % changed_at_.size()) = next_tick();
 }
 

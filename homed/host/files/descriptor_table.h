@@ -62,6 +62,8 @@ class DescriptorTable {
   explicit DescriptorTable(Outbox& outbox) : outbox_(outbox) {}
 
   bool has_local_calls() const { return local_calls_ != 0; }
+  // Counts the posted changes and the closes, either of which may take or free space at home.
+  u64 space_changes() const { return space_changes_; }
 
   // A number that may be open has a file of unknown type.
   Locked find(HomeFd fd);
@@ -149,6 +151,7 @@ class DescriptorTable {
 
   Outbox& outbox_;
   std::atomic<u32> local_calls_ = 0;
+  std::atomic<u64> space_changes_ = 0;
   mutable std::mutex mutex_;  // Protects the following fields, and all open files.
   std::map<i32, Descriptor> descriptors_;
   i32 known_below_ = 0;  // A number below this that is not in the table is free.

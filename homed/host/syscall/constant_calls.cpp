@@ -19,7 +19,7 @@ using syscalls::ShapeKind;
 std::optional<AnswerKey> key_of_file_system(const Request& request) {
   const auto file = table_of(request).find(request.fd_arg(0));
   if (!file || file->mount_id == 0 || !is_installed_file(file->path) || request.args[1] == 0) return std::nullopt;
-  return AnswerKey{SYS_fstatfs, file->mount_id, file->status.st_dev};
+  return AnswerKey{SYS_fstatfs, file->mount_id, file->status.st_dev, table_of(request).space_changes()};
 }
 
 // Node.js asks before it reads each variable of its environment.

@@ -207,14 +207,13 @@ Verdict stat(Request& request) {
   return answer_stat(request, walk, buffer);
 }
 
-// LibreOffice asks this before each open. Any posted call may change the free space.
+// LibreOffice asks this before each open.
 Verdict stat_file_system(Request& request) {
   const PathArguments arguments(request);
   const Walk walk = is_installed_file(arguments.path()) && request.args[1] != 0 ? arguments.look_up({}) : Walk();
   const struct statx& status = walk.attributes.status;
   if (!walk.is_stable() || status.stx_mnt_id == 0 || !is_installed_file(walk.node->path)) return unless_found(walk);
-  const u64 posted = request.guest().cache.outbox.posted_calls();
-  return repeat_answer(request, {SYS_statfs, status.stx_mnt_id, device_of(status), posted});
+  return repeat_answer(request, {SYS_statfs, status.stx_mnt_id, device_of(status), table_of(request).space_changes()});
 }
 
 // Whether a file may be written also depends on flags whose change raises no event.

@@ -128,6 +128,9 @@ class FileHabits(Case):
                   "[system(path) for path in ['/usr/share', '/usr/lib'] * 25]")
         self.assertLess(waits_of(self.away, call="fstatfs"), 25)
         self.once("[system(path) for path in ['/usr/share', '/dev/shm', 'd']]")
+        self.open_two("os.O_WRONLY")
+        self.assertEqual(waits_in(self.away, "for _ in range(9): os.write(a, b'x'), system('/usr/share')",
+                                  call="fstatfs", reason="execution at home"), 9)
 
     def test_the_file_system_of_an_installed_path_is_asked_for_once(self):
         self.once("def system(path): s = os.statvfs(path); return s.f_blocks, s.f_fsid",
