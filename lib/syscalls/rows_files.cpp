@@ -46,7 +46,7 @@ constexpr Row kRows[] = {
     home(40, "sendfile", restartable, {fd, fd, both(8), num}, "Both files are home's: no data crosses the link."),
     cached(Cached::control,
            keeps_offset(home(72, "fcntl", restartable, {fd, num, code}, "By command; an unknown command comes home."))),
-    keeps_offset(home(73, "flock", restartable, {fd, num})),
+    by(Handler::flock, keeps_offset(home(73, "flock", restartable, {fd, num}))),
     cached(Cached::sync, harmless(keeps_offset(home(74, "fsync", never, {fd})))),
     cached(Cached::sync, harmless(keeps_offset(home(75, "fdatasync", never, {fd})))),
     cached(Cached::file_attribute, keeps_offset(home(77, "ftruncate", never, {fd, num}))),

@@ -86,6 +86,7 @@ enum class Handler : u8 {
   exec,
   exit,
   exit_group,
+  flock,
   kill,
   limit,
   madvise,

@@ -5,6 +5,7 @@
 #include <sys/syscall.h>
 
 #include "homed/host/files/contents.h"
+#include "homed/process/named_files.h"
 
 namespace omig::host {
 namespace {
@@ -18,6 +19,12 @@ bool is_only_here(const OpenFile& file) { return file.deferred && file.deferred-
 // Only the last close of a socket or a terminal can block, but each close of a file on a server can.
 bool can_post_close(const OpenFile& file) {
   return file.closes_at_once || (file.type == OpenFile::Type::other && file.numbers.size() > 1);
+}
+
+// The last close of a file that has been removed does.
+bool may_free_space(const OpenFile& file) {
+  return file.type == OpenFile::Type::file && !is_only_here(file) &&
+         (file.name.expired() || !is_installed_file(file.path));
 }
 
 // A program that writes whole buffers to a file leaves its readers behind by itself.
@@ -148,6 +155,13 @@ bool DescriptorTable::is_free(HomeFd fd) const {
   return fd.value >= 0 && fd.value < known_below_ && changes_at_home_ == 0 && !descriptors_.contains(fd.value);
 }
 
+bool DescriptorTable::is_only_descriptor(HomeFd fd) {
+  const Locked file = find(fd);
+  const auto is_same = [&](const auto& each) { return each.second.file->status.st_ino == file->status.st_ino; };
+  return file && file->sharing == Sharing::none && known_below_ > 0 &&
+         std::ranges::count_if(descriptors_, is_same) == 1;
+}
+
 std::map<i32, DescriptorTable::FilePtr> DescriptorTable::to_describe_with(HomeFd fd) {
   constexpr i32 kHighest = 64;
   const std::lock_guard lock(mutex_);
@@ -182,7 +196,7 @@ void DescriptorTable::remove(i32 number) {
       if (descriptor.file->type == OpenFile::Type::pipe) descriptor.file->credit = 0;
   file->numbers.erase(std::ranges::find(file->numbers, number));
   if (!file->numbers.empty()) return;
-  if (file->type == OpenFile::Type::file && !is_only_here(*file)) ++space_changes_;
+  if (may_free_space(*file)) ++space_changes_;
   unpublished_.erase(file);
   file->mapped.reset();
   file->windows.clear();
@@ -268,6 +282,12 @@ void DescriptorTable::set_offset(const Locked& file, u64 offset) {
   hold_back(file.file);
 }
 
+void DescriptorTable::set_nonblocking(const Locked& file, bool is_nonblocking) {
+  file->flags = (file->flags & ~O_NONBLOCK) | (is_nonblocking ? O_NONBLOCK : 0);
+  if (!is_only_here(*file.file))
+    outbox_.post({SYS_fcntl, {static_cast<u64>(file->numbers.front()), F_SETFL, file->flags}});
+}
+
 void DescriptorTable::publish(const FilePtr& file) {
   if (unpublished_.erase(file) == 0) return;
   const u64 first = file->numbers.front();
@@ -280,9 +300,9 @@ void DescriptorTable::publish(const FilePtr& file) {
     OpenFile::Deferred& open = *file->deferred;
     const u64 flags = file->flags | (closes(first) ? O_CLOEXEC : 0);
     open.failure = LateError::of("");
-    open.batch =
-        outbox_.post({wire::kPostReopen, {first, flags, file->is_plain ? file->status.st_ino : 0, open.birth_ns}},
-                     Argument::text(file->path).input, open.failure);
+    const u64 inode = file->type == OpenFile::Type::file ? file->status.st_ino : 0;
+    open.batch = outbox_.post({wire::kPostReopen, {first, flags, inode, open.birth_ns}},
+                              Argument::text(file->path).input, open.failure);
     unconfirmed_.push_back(file);
     for (const i32 number : std::span(file->numbers).subspan(1))
       outbox_.post(duplication(wire::kPostDuplicate, first, number, closes(number)));

@@ -70,6 +70,8 @@ class DescriptorTable {
   Locked lock(FilePtr file) { return {std::unique_lock(mutex_), std::move(file)}; }
   std::optional<HomeFd> free_number() const;
   bool is_free(HomeFd fd) const;
+  // Returns true if the process has opened it here, has given it to nobody, and has no other for that file.
+  bool is_only_descriptor(HomeFd fd);
   // Threads that open files by turns would keep each other going home, so they wait until the numbers can be given out
   // here again. It returns false if it would have to block.
   bool await_prompt_changes(bool may_block);
@@ -86,6 +88,7 @@ class DescriptorTable {
   bool set_closes_on_exec(HomeFd fd, std::optional<bool> closes);
 
   void set_offset(const Locked& file, u64 offset);
+  void set_nonblocking(const Locked& file, bool is_nonblocking);
   // Posts a call that changes the file. Its first argument is filled in.
   void post_change(const Locked& file, wire::PostedCall call, std::span<const u8> bytes = {});
   // The same for a write, which uses up credit and may move the offset.

@@ -4,6 +4,7 @@
 
 #include "homed/host/files/contents.h"
 #include "homed/host/files/descriptor_table.h"
+#include "homed/host/files/kernel_settings.h"
 #include "homed/host/files/name_client.h"
 #include "homed/host/files/quota_free_mounts.h"
 #include "homed/host/files/search_path.h"
@@ -67,6 +68,7 @@ class GuestCache {
   NameClient names;
   Contents contents;
   QuotaFreeMounts quota_free;
+  KernelSettings kernel_settings;
   Outbox outbox;
   DescriptorTable descriptors{outbox};
   SearchPath search_path{names, descriptors};

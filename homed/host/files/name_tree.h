@@ -60,6 +60,8 @@ using NameRef = std::weak_ptr<NameNode>;
 // What a lookup wants to know beyond the existence and the type of its file.
 enum class Need : u8 { nothing, attributes, listing, content };
 
+struct KernelSetting;
+
 struct Walk {
   enum class Outcome : u8 {
     found,
@@ -79,6 +81,7 @@ struct Walk {
   std::string absent_path;       // After ENOENT this is the canonical path of the name that is absent.
   NodePtr searched;              // That name is absent from this directory.
   std::vector<NodePtr> detours;  // It has needed these links, and these directories that it has left by "..".
+  std::shared_ptr<const KernelSetting> setting;  // Such a file has this in place of a node.
 
   bool is_stable() const { return outcome == Outcome::found && attributes.is_stable != 0; }
 };

@@ -20,6 +20,7 @@ void GuestFiles::adopt(const image::Image& image, ArrivedFiles files) {
   for (size_t i = 0; i < image.files.size(); ++i)
     births_[catalogue_.adopt(image.files[i], files.ids[i])] = files.births[i];
   segments_ = std::move(files.segments);
+  has_segments_ = !segments_.empty();
   gaps_ = std::move(files.gaps);
   segment_fds_.insert(image.segment_fds.begin(), image.segment_fds.end());
 }
@@ -124,6 +125,17 @@ bool GuestFiles::grow_copy(int copy, u64 bytes) {
   struct stat now {};
   return fstat(copy, &now) == 0 &&
          (static_cast<u64>(now.st_size) >= bytes || ftruncate(copy, static_cast<off_t>(bytes)) == 0);
+}
+
+i32 GuestFiles::add_first_segment(const image::File& file, Fd memory, HomeFd fd) {
+  struct stat status {};
+  fstat(memory.get(), &status);
+  const std::lock_guard lock(mutex_);
+  const i32 number = catalogue_.adopt(file, FileId{status.st_dev, status.st_ino});
+  segments_[number] = std::move(memory);
+  segment_fds_.insert(fd.value);
+  has_segments_ = true;
+  return number;
 }
 
 std::vector<image::File> GuestFiles::named_segments() const {

@@ -67,9 +67,12 @@ class GuestFiles {
   // Makes such a memfd large enough for one more of them. Returns false if there is no memory.
   bool grow_copy(int copy, u64 bytes);
 
-  // These two do not change while the guest is here.
+  // They do not change while the guest is here.
   const CopyGaps& gaps() const { return gaps_; }
-  const Segments& segments() const { return segments_; }
+  // They do not change once there is one.
+  const Segments& segments() const { return has_segments_ ? segments_ : no_segments_; }
+  // The guest has mapped `memory` in place of home's `fd`. Returns the file's index in the catalogue.
+  i32 add_first_segment(const image::File& file, Fd memory, HomeFd fd);
   // Returns those whose file outlives the mapping.
   std::vector<image::File> named_segments() const;
   // Remembers a descriptor at home if it refers to a segment's file.
@@ -83,7 +86,8 @@ class GuestFiles {
   MappingGate gate_;
   CopyGaps gaps_;
   Segments segments_;
-  std::atomic<bool> is_paging_ = false;
+  const Segments no_segments_{};
+  std::atomic<bool> has_segments_ = false, is_paging_ = false;
   mutable std::mutex paged_mutex_;  // Protects paged_pins_.
   std::vector<std::pair<FileId, image::Pin>> paged_pins_;
 

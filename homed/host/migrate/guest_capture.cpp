@@ -158,6 +158,7 @@ Expected<> add_mappings(Guest& guest, pid_t lead, image::Image* image) {
   image->vmas = std::move(mappings.vmas);
   guest.held_files.update_home_layout();
   guest.remote.update_slots(image->vmas, &guest.home_memory.vmas);
+  guest.jvm_counters.update_home_layout(&guest.home_memory.vmas);
   image->home_vmas = guest.home_memory.vmas;
   image->pins = guest.files.pins().list;
   image->segment_fds = guest.files.segment_fds();

@@ -12,9 +12,8 @@ namespace {
 // Returns nothing unless they begin with HotSpot's magic number.
 std::vector<u64> read_counters(const Guest& guest, const image::Vma& view) {
   constexpr u32 kMagic = 0xc0c0feca;
-  constexpr u64 kMostBytes = 2U << 20;  // This is the limit of -XX:PerfDataMemorySize.
   const auto segment = guest.files.segments().find(view.file);
-  if (segment == guest.files.segments().end() || view.bytes() > kMostBytes) return {};
+  if (segment == guest.files.segments().end() || view.bytes() > JvmCounters::kMostBytes) return {};
   std::vector<u64> words(view.bytes() / sizeof(u64));
   const bool is_whole =
       pread(segment->second.get(), words.data(), view.bytes(), 0) == static_cast<ssize_t>(view.bytes());
@@ -32,6 +31,17 @@ void JvmCounters::adopt(const Guest& guest, const image::Image& image) {
     view_ = view;
     sent_ = read_counters(guest, view);
   }
+}
+
+void JvmCounters::note_mapped(const image::Vma& view, std::vector<u64> words) {
+  view_ = view;
+  sent_ = std::move(words);
+  is_view_new_ = true;
+}
+
+void JvmCounters::update_home_layout(std::vector<image::Vma>* at_home) {
+  if (std::exchange(is_view_new_, false))
+    at_home->insert(std::ranges::upper_bound(*at_home, view_.start, {}, &image::Vma::start), view_);
 }
 
 void JvmCounters::send_changes(Guest& guest) {

@@ -28,6 +28,10 @@ class KnownTimes {
     const std::lock_guard lock(mutex_);
     if (asked_at > forgotten_at_) std::tie(ticks_, times_, answered_at_) = std::tuple(ticks, times, Clock::now());
   }
+  bool has_waited_since(Clock::time_point moment) const {
+    const std::lock_guard lock(mutex_);
+    return forgotten_at_ >= moment;
+  }
   void forget() {
     const std::lock_guard lock(mutex_);
     ticks_.reset();

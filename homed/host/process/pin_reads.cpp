@@ -68,6 +68,7 @@ PagedBytes read_from_pins(std::span<const std::shared_ptr<Guest>> guests, const 
     holder.guest->calls.count_waits("a page fault", {1});
     holder.guest->call_bytes += request.bytes;
     holder.guest->calls.fault_bytes += request.bytes;
+    holder.guest->cache.outbox.flush(true);  // The making of the pin may still be there.
     holder.guest->signal_port->link().read_pin({holder.address, request.bytes},
                                                [answers, request](std::vector<u8> bytes) {
                                                  const std::lock_guard again(answers->mutex);

@@ -102,6 +102,7 @@ class Births::Job {
     if (!is_thread()) drop_kept_pages(guest_, parent_->deputy);
     if (!is_thread()) birth_->pins = guest_.files.pins();
     const auto growing = is_thread() ? std::unique_lock<std::mutex>() : share_remote_mappings(guest_);
+    if (would_share_segment()) return go_home(kSharesMemory);  // Another thread may just have mapped it.
     if (!is_thread()) abandon_delegation_area(*parent_);
     if (!make_at_home() || !await_links()) return;
     if (!is_thread()) fault_point("child-linked");
@@ -109,17 +110,23 @@ class Births::Job {
   }
 
  private:
+  static constexpr const char* kSharesMemory = "a child would share its memory";
+
   bool has(u64 flags) const { return (flags_ & flags) != 0; }
   bool is_thread() const { return has(CLONE_THREAD); }
   Tracer& tracer() const { return births_.context_.tracer; }
+
+  // A child of vfork uses the memory only while its parent stands still, but may be given a descriptor of it.
+  bool would_share_segment() const {
+    return !is_thread() && !guest_.files.segments().empty() &&
+           (!has(CLONE_VFORK) || !guest_.files.segment_fds().empty());
+  }
 
   const char* why_only_at_home() const {
     constexpr u64 kNeverAway = CLONE_NEWNS | CLONE_NEWCGROUP | CLONE_NEWUTS | CLONE_NEWIPC | CLONE_NEWUSER |
                                CLONE_NEWPID | CLONE_NEWNET | CLONE_PTRACE;
     if (guest_.protection.is_exact) return is_thread() ? "it is protected, and starts a thread" : "it is protected, and forks";
-    // A child of vfork uses the memory only while its parent stands still, but may be given a descriptor of it.
-    if (!is_thread() && !guest_.files.segments().empty() && (!has(CLONE_VFORK) || !guest_.files.segment_fds().empty()))
-      return "a child would share its memory";
+    if (would_share_segment()) return kSharesMemory;
     if (!is_thread() && guest_.borrowed.is_on()) return "a child would share memory that is lent to guests";
     // It is probably starting a pool, whose workers are better placed from home.
     if (!is_thread() && !guest_.remote.filter().is_full() && !guest_.remote.is_empty())

@@ -3,7 +3,7 @@
 // with it is on its row (syscalls::Cached).
 #pragma once
 
-#include "homed/host/syscall/request.h"
+#include "homed/host/syscall/buffers.h"
 
 namespace omig::host::cached {
 
@@ -69,6 +69,11 @@ Verdict advise(Request& request);
 // Returns the range's bytes up to the file's end, or nothing if that takes a worker or has failed.
 std::optional<std::string> read_from_window(Request& request, DescriptorTable::Locked file,
                                             const Contents::Range& range);
+
+// setting_calls.cpp
+// The path is one that KernelSettings covers.
+Walk look_up_setting(Request& request, const std::string& path);
+Verdict read_setting(Request& request, DescriptorTable::Locked file, Transfer& transfer);
 
 // write_calls.cpp
 Verdict write(Request& request);

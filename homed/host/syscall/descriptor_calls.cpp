@@ -121,8 +121,7 @@ Verdict control(Request& request) {
   if (constexpr u32 kOthers = O_APPEND | O_DIRECT | O_NOATIME | O_ASYNC;
       command == F_SETFL && file->knows_flags && file->sharing == Sharing::none &&
       (file->is_plain || file->type == FileType::pipe) && ((request.args[2] ^ file->flags) & kOthers) == 0) {
-    table.post_change(file, {SYS_fcntl, {0, F_SETFL, request.args[2]}});
-    file->flags = (file->flags & ~O_NONBLOCK) | (request.args[2] & O_NONBLOCK);
+    table.set_nonblocking(file, (request.args[2] & O_NONBLOCK) != 0);
     return Verdict::answer(0);
   }
   file.lock.unlock();

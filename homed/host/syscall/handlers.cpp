@@ -7,6 +7,7 @@
 #include "homed/host/platform/adaptation.h"
 #include "homed/host/platform/guard_regions.h"
 #include "homed/host/syscall/cached_calls.h"
+#include "homed/host/syscall/counters_calls.h"
 #include "homed/host/syscall/shared_calls.h"
 #include "homed/host/syscall/sharing_guards.h"
 
@@ -39,6 +40,7 @@ Handlers handlers_of(syscalls::Handler handler) {
     case Handler::exec: return {handlers::exec};
     case Handler::exit: return {handlers::exit_thread};
     case Handler::exit_group: return {handlers::exit_group};
+    case Handler::flock: return {nullptr, retry_lock_of_counters};
     case Handler::kill: return {handlers::kill};
     case Handler::limit: return {handlers::limit, handlers::after_limit};
     case Handler::madvise: return {handlers::madvise};

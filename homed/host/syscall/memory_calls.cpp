@@ -153,6 +153,12 @@ bool pin_file(const Request& request, const Mapping& mapping, const struct stat&
   return true;
 }
 
+// Mapping a stable file fails only at a limit, so nobody has to wait for home's pin.
+bool can_post_pin(const Guest& guest, const Mapping& mapping, const Walk& walk) {
+  return guest.can_post() && walk.is_stable() && mapping.offset % kPageSize == 0 &&
+         mapping.offset < walk.node->size() && guest.account.get().address_space_bytes.soft == RLIM_INFINITY;
+}
+
 PinPlan plan_for_copy(const Mapping& mapping) { return {.offset = mapping.offset, .bytes = page_up(mapping.length)}; }
 
 // The pages of a paged file are read from its pin, so that also covers what the kernel reads around them.
@@ -214,8 +220,9 @@ Verdict map_file(Request& request, const Mapping& mapping, u64* fetched) {
   const std::shared_ptr<const Fd> copy =
       guest.files.copy_to_map(mapping.fd, status, is_large ? open_paged(request, walk, status) : Fd());
   if (guest.context.paged_files != nullptr && guest.context.paged_files->contains(copy->get())) {
-    if (!is_large || mapping.length > kPinsBytes ||
-        !pin_file(request, mapping, status, copy, plan_for_paged(mapping, walk)))
+    PinPlan plan = plan_for_paged(mapping, walk);
+    if (walk.attributes.is_shared == 0 && can_post_pin(guest, mapping, walk)) plan.posted_for = file;
+    if (!is_large || mapping.length > kPinsBytes || !pin_file(request, mapping, status, copy, plan))
       return Verdict::go_home("it cannot map a file there");
     confirm();
     *fetched = kMostUnpaged;
@@ -257,7 +264,6 @@ Verdict review_mapping(Request& request, Verdict verdict, u64 fetched, SteadyClo
 
 bool can_page_files(const Guest& guest) { return can_page(guest) && guest.context.paged_files->is_usable(); }
 
-// Mapping a file on a local disk without access fails only at a limit, so nobody has to wait for home's pin.
 Verdict map_cached_file(Request& request) {
   const Mapping mapping(request);
   Guest& guest = request.guest();
@@ -278,8 +284,7 @@ Verdict map_cached_file(Request& request) {
   PinPlan plan = plan_for_copy(mapping);
   plan.known_path = walk.node->path;
   plan.digest_hex = guest.cache.contents.known_hash(*walk.node);
-  if (mapping.offset % kPageSize == 0 && mapping.offset < walk.node->size() &&
-      guest.account.get().address_space_bytes.soft == RLIM_INFINITY)
+  if (can_post_pin(guest, mapping, walk))
     plan.posted_for = file;
   else
     guest.cache.descriptors.confirm(request.home);

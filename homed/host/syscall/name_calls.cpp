@@ -43,6 +43,9 @@ class PathArguments {
     if (!lookup.start) delegate_absence(request_, path_, walk);
     return walk;
   }
+  Walk look_up_file_or_setting(const Lookup& lookup) const {
+    return is_read_ && KernelSettings::covers(path_) ? look_up_setting(request_, path_) : look_up(lookup);
+  }
 
  private:
   Request& request_;
@@ -73,6 +76,11 @@ Verdict stat_open_file(Request& request, u64 buffer) {
   auto file = table_of(request).find(request.fd_arg(0));
   // The status of a directory in /proc counts threads, among which may be idle deputies.
   if (!file || (file->type == FileType::directory && file->path.empty())) return Verdict::forward();
+  if (file->setting && request.guest().cache.news().holds(file->setting->seen)) {
+    const Walk walk{.outcome = Outcome::found, .attributes = {.status = file->setting->status, .is_stable = 1}};
+    file.lock.unlock();
+    return answer_stat(request, walk, buffer);
+  }
   const bool may_describe = request.row.nr != SYS_statx && request.guest().can_post();
   if (!may_describe || !still_holds(request, file, file->described)) {
     const bool knows_flags = file->knows_flags;
@@ -119,6 +127,25 @@ Verdict answer_link(Request& request, const PathArguments& arguments, const std:
 
 constexpr u32 kLargeFile = 0100000;  // The C library's O_LARGEFILE is 0.
 
+FilePtr file_opened_here(const Walk& walk, const std::string& path, u32 flags) {
+  auto file = std::make_shared<OpenFile>(OpenFile{{.closes_at_once = true, .path = path, .name = walk.node}});
+  file->identify(stat_of(walk.attributes.status), (flags & ~O_NOCTTY) | kLargeFile);
+  file->sharing = Sharing::none;
+  file->offset = 0;
+  file->knows_flags = true;
+  return file;
+}
+
+Verdict open_setting(Request& request, const Walk& walk, const std::string& path, u32 flags) {
+  const FilePtr file = file_opened_here(walk, path, flags);
+  file->setting = walk.setting;
+  const Block text(walk.setting, &walk.setting->text);
+  file->deferred = {walk.attributes.status.stx_btime.tv_nsec, text->size(), {text}};
+  if (!table_of(request).await_prompt_changes(request.may_block)) return Verdict::needs_worker();
+  const std::optional<HomeFd> fd = table_of(request).open(file, (flags & O_CLOEXEC) != 0);
+  return fd ? Verdict::answer(fd->value) : Verdict::forward();
+}
+
 // Home may find another file under that name, so the host must have all bytes of this one.
 Verdict open_here(Request& request, const Walk& walk, u32 flags) {
   const struct statx& status = walk.attributes.status;
@@ -133,15 +160,10 @@ Verdict open_here(Request& request, const Walk& walk, u32 flags) {
   if (!content && !request.may_block) return Verdict::needs_worker();
   const std::shared_ptr<const Fd> stored = is_small || content ? nullptr : contents.stored_or_expected(walk.node);
   if (!content && !stored) return Verdict::forward();
-  const auto file = std::make_shared<OpenFile>(OpenFile{{.is_plain = is_file,
-                                                         .closes_at_once = true,
-                                                         .is_local = walk.attributes.is_shared == 0,
-                                                         .path = walk.node->path,
-                                                         .name = walk.node}});
-  file->identify(stat_of(status), (flags & ~O_NOCTTY) | kLargeFile);
-  file->sharing = Sharing::none;
-  file->offset = 0;
-  file->knows_flags = file->has_name_of_open = true;
+  const FilePtr file = file_opened_here(walk, walk.node->path, flags);
+  file->is_plain = is_file;
+  file->is_local = walk.attributes.is_shared == 0;
+  file->has_name_of_open = true;
   file->mount_id = status.stx_mnt_id;
   file->deferred = {status.stx_btime.tv_nsec, size, std::move(content).value_or(Blocks()), stored};
   if ((is_file && needs_worker_to_delegate(request)) || !table_of(request).await_prompt_changes(request.may_block))
@@ -164,7 +186,7 @@ Verdict unless_found(const Walk& walk) {
 Walk walk_to(Request& request, const FilePtr& file, Need need) {
   GuestCache& cache = request.guest().cache;
   auto locked = cache.descriptors.lock(file);
-  if (!file || file->path.empty() || !file->is_read_only() ||
+  if (!file || file->path.empty() || file->setting || !file->is_read_only() ||
       (file->type != FileType::file && file->type != FileType::directory))
     return {};
   const NameRef name = file->name;
@@ -202,8 +224,8 @@ Verdict stat(Request& request) {
     return Verdict::forward();
   if (arguments.is_empty() && (flags & AT_EMPTY_PATH) != 0) return stat_open_file(request, buffer);
   const Lookup lookup{.follows = (flags & AT_SYMLINK_NOFOLLOW) == 0, .need = Need::attributes};
-  const Walk walk = arguments.look_up(lookup);
-  if (lookup.follows && nr != SYS_statx) delegate_name(request, arguments.path(), walk);
+  const Walk walk = arguments.look_up_file_or_setting(lookup);
+  if (lookup.follows && nr != SYS_statx && walk.node) delegate_name(request, arguments.path(), walk);
   return answer_stat(request, walk, buffer);
 }
 
@@ -222,7 +244,7 @@ Verdict access(Request& request) {
   const auto mode = static_cast<u32>(arguments.behind(1));
   const u32 flags = request.row.nr == SYS_faccessat2 ? static_cast<u32>(request.args[3]) : 0;
   if ((mode & ~(R_OK | W_OK | X_OK)) != 0 || (flags & ~AT_EACCESS) != 0) return Verdict::forward();
-  const Walk walk = arguments.look_up({});
+  const Walk walk = mode == F_OK ? arguments.look_up_file_or_setting({}) : arguments.look_up({});
   if (walk.outcome != Outcome::found) return unless_found(walk);
   if ((mode & W_OK) != 0 || (mode != F_OK && !walk.is_stable())) return Verdict::forward();
   const int read_error = (mode & R_OK) != 0 ? walk.attributes.read_error : 0;
@@ -278,14 +300,16 @@ Verdict open(Request& request) {
   const bool wants_directory = (flags & O_DIRECTORY) != 0;
   const Lookup lookup{.follows = (flags & O_NOFOLLOW) == 0,
                       .need = may_post && !wants_directory ? Need::content : Need::nothing};
-  Walk walk = (flags & ~kOfNoAccount) == O_RDONLY ? arguments.look_up(lookup) : Walk();
+  Walk walk = (flags & ~kOfNoAccount) == O_RDONLY ? arguments.look_up_file_or_setting(lookup) : Walk();
   // The recursive globs of Python and bash try to list each file.
   if (wants_directory && walk.outcome == Outcome::found && S_ISREG(walk.attributes.status.stx_mode))
     walk = {.outcome = Outcome::error, .error = ENOTDIR};
   if (walk.outcome == Outcome::miss || (walk.outcome == Outcome::error && table_of(request).free_number()))
     return unless_found(walk);
   if (!may_post || !arguments.is_read()) return Verdict::forward();
-  if (Verdict verdict = open_here(request, walk, flags); verdict.kind != Verdict::Kind::forward) return verdict;
+  Verdict verdict =
+      walk.setting ? open_setting(request, walk, arguments.path(), flags) : open_here(request, walk, flags);
+  if (verdict.kind != Verdict::Kind::forward) return verdict;
   request.opening = std::make_unique<Opening>(
       Opening{arguments.directory(), arguments.path(), flags, static_cast<u32>(arguments.behind(2)), walk});
   return Verdict::forward();

@@ -107,8 +107,8 @@ class ProtectedCall {
   // Other handlers may do without home.
   bool is_surely_side_effect() const {
     return (effect_ == 0 || effect_ == wire::kCallCloses) && row_.cached != Cached::umask &&
-           is_among(row_.handler, {Handler::none, Handler::open, Handler::open_other, Handler::descriptor,
-                                   Handler::close_range, Handler::write}) &&
+           is_among(row_.handler, {Handler::none, Handler::flock, Handler::open, Handler::open_other,
+                                   Handler::descriptor, Handler::close_range, Handler::write}) &&
            !changes_only_new_descriptor();
   }
 

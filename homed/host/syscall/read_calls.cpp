@@ -86,6 +86,7 @@ Verdict read(Request& request) {
   if (wanted == 0 || transfer.bytes() > kLargestOffset ||
       (moves && (file->sharing == Sharing::active || file->calls_at_home != 0)))
     return Verdict::forward();
+  if (file->setting) return read_setting(request, std::move(file), transfer);
   if (file->knows_flags && !file->is_plain) {  // Only the file server can tell that of a file on FUSE.
     file.lock.unlock();
     if (const Walk walk = walk_to(request, file.file, Need::content); !walk.is_stable()) return unless_found(walk);
@@ -124,6 +125,8 @@ Verdict seek(Request& request) {
   if (!file || whence > SEEK_HOLE) return Verdict::forward();
   if (file->type == FileType::pipe || file->type == FileType::null)
     return Verdict::answer(file->type == FileType::pipe ? -ESPIPE : 0);
+  if (file->setting && whence == SEEK_CUR && to == 0 && file->has_offset(request.knowledge))
+    return Verdict::answer(static_cast<i64>(*file->offset));
   // If home executed it, its answer would be news, which would end what is known of every inherited offset.
   if (file->type == FileType::file && file->sharing == Sharing::idle && (file->flags & O_APPEND) == 0 &&
       (!file->knows_flags || (file->is_plain && whence == SEEK_CUR && !file->has_offset(request.knowledge)))) {

@@ -15,7 +15,11 @@
 namespace omig::host {
 namespace {
 
-constexpr const char* kNeedsSharedMemory = "it needs shared memory";
+bool map_here(GuestThread& thread, const std::array<u64, 6>& arguments) {
+  long result = -ESRCH;
+  run_on_tracer(thread, [&] { result = execute_behind_call(thread, SYS_mmap, arguments); });
+  return result >= 0;
+}
 
 bool is_plain_mapping(const Request& request) {
   const auto& [address, bytes, prot, flags, fd, offset] = request.args;
@@ -61,35 +65,29 @@ struct NewRemoteMapping {
     const RemoteUse use = RemoteUse::some;
     thread->deputy.post(wire::kAccessCall, {wire::Access::store, kAnchorAddress + offsetof(Anchor, remote_use),
                                             sizeof use, Argument::in(bytes_of(use))});
-    return map_here({kTrampoline, kPageSize, PROT_READ | PROT_WRITE | PROT_EXEC,
-                     MAP_PRIVATE | MAP_ANONYMOUS | MAP_FIXED, ~0ULL, 0});
-  }
-
-  bool map_here(const std::array<u64, 6>& here) const {
-    long result = -ESRCH;
-    run_on_tracer(*thread, [&] { result = execute_behind_call(*thread, SYS_mmap, here); });
-    return result >= 0;
-  }
-
-  bool map_on_both_nodes() const {
-    if (!thread->guest->remote.is_on() && !prepare_for_first()) return false;
-    const auto& [start, bytes, prot, flags, fd, offset] = arguments;
-    thread->guest->calls.count_waits("mmap", {1});
-    if (thread->deputy.call(SYS_mmap, {start, bytes, prot, flags, fd, offset}) < 0) return false;
-    const bool is_mapped = map_here({start, bytes, prot, flags, kRemoteMmapFd.value, offset});
-    if (!is_mapped) thread->deputy.call(SYS_munmap, {start, bytes});
-    return is_mapped;
+    return map_here(*thread, {kTrampoline, kPageSize, PROT_READ | PROT_WRITE | PROT_EXEC,
+                              MAP_PRIVATE | MAP_ANONYMOUS | MAP_FIXED, ~0ULL, 0});
   }
 
   // The thread stands behind its call, with the address as the result.
   void finish() {
-    const bool is_mapped = map_on_both_nodes();
+    const bool is_mapped =
+        (thread->guest->remote.is_on() || prepare_for_first()) && map_on_both_nodes(*thread, arguments);
     if (is_mapped) enter();
     resume_behind_call(*thread, is_mapped ? nullptr : kNeedsSharedMemory);
   }
 };
 
 }  // namespace
+
+bool map_on_both_nodes(GuestThread& thread, const std::array<u64, 6>& arguments) {
+  const auto& [start, bytes, prot, flags, fd, offset] = arguments;
+  thread.guest->calls.count_waits("mmap", {1});
+  if (thread.deputy.call(SYS_mmap, {start, bytes, prot, flags, fd, offset}) < 0) return false;
+  const bool is_mapped = map_here(thread, {start, bytes, prot, flags, kRemoteMmapFd.value, offset});
+  if (!is_mapped) thread.deputy.call(SYS_munmap, {start, bytes});
+  return is_mapped;
+}
 
 // Every engine that takes posted calls also makes accesses. homed watches the segments of a process only while that has
 // no remote mappings.

@@ -6,6 +6,11 @@
 
 namespace omig::host {
 
+inline constexpr const char* kNeedsSharedMemory = "it needs shared memory";
+
+// Executes mmap at home, and then here for the descriptor at kRemoteMmapFd. The thread stands behind its call.
+bool map_on_both_nodes(GuestThread& thread, const std::array<u64, 6>& arguments);
+
 // The guest gets the mapping's empty file at this number, so it must not map another through it.
 inline constexpr HomeFd kRemoteMmapFd{2};
 

@@ -12,6 +12,7 @@
 #include "homed/host/coherence/robust_words.h"
 #include "homed/host/shared/direct_calls.h"
 #include "homed/host/syscall/cached_calls.h"
+#include "homed/host/syscall/counters_calls.h"
 #include "homed/host/syscall/handlers.h"
 #include "homed/host/syscall/remote_mmap.h"
 #include "homed/process/named_files.h"
@@ -121,7 +122,8 @@ Verdict before_shared_mapping(Request& request) {
   Guest& guest = request.guest();
   const HomeFd fd = request.fd_arg(4);
   const bool writes = (request.args[2] & PROT_WRITE) != 0;
-  if (writes && !guest.replicas && !may_be_library_mapping(request)) return Verdict::forward();
+  if (writes && !guest.replicas && !may_be_library_mapping(request) && !may_map_counters(request))
+    return Verdict::forward();
   const i64 now_s = seconds_at_home(guest);
   std::string path;
   if (const auto known = guest.cache.descriptors.find(fd); known && !known->name.expired()) path = known->path;
@@ -132,6 +134,8 @@ Verdict before_shared_mapping(Request& request) {
     const std::optional<FileToMap> file = describe_file_to_map(request.home, fd);
     if (!file) return Verdict::forward();
     path = file->path;
+    if (is_jvm_counters(guest.home_pid.value, path) && may_map_counters(request))
+      return map_counters(request, path, file->status);
     const bool is_data = !is_installed_file(path);
     const bool may_change = has_just_changed(file->status, now_s) || has_no_name(path) || path.empty() ||
                             (file->is_in_memory && guest.replicas);

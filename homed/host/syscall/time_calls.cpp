@@ -44,7 +44,7 @@ rusage usage_in(const KnownAnswer& known) {
   return usage;
 }
 
-// Only a wait changes what the children have used, and the result of a wait is news. An unchanged answer is none.
+// An unchanged answer is no news.
 void remember_children(Request& request) {
   const std::optional<rusage> usage = request.read<rusage>(request.args[1]);
   if (!usage) return;
@@ -56,23 +56,34 @@ void remember_children(Request& request) {
 
 image::CpuTime cpu_of(GuestThread& thread) { return thread.cpu.shown(thread_cpu(thread.guest->pid, thread.tid)); }
 
+std::set<i32> reaped_children(Deputy& home, std::span<const image::UsageRecord> records, i32 pid) {
+  std::set<i32> children;
+  std::vector<DeputyCall> probes;
+  for (const image::UsageRecord& record : records)
+    if (const i32 child = image::concerns_through(record, pid);
+        child != 0 && child != pid && children.insert(child).second)
+      probes.push_back({SYS_kill, {child, 0}});
+  const std::vector<long> results = home.execute_all(probes);
+  for (size_t i = 0; i < probes.size(); ++i)
+    if (results[i] != -ESRCH) children.erase(static_cast<i32>(probes[i].arguments[0].value));
+  return children;
+}
+
 }  // namespace
 
 ChildrenUse children_elsewhere(const Request& request, i32 only_child) {
   const i32 pid = request.guest().home_pid.value;
   const std::string ledger =
       request.home.read_file(fmt::format("{}/{}", request.guest().header.account.directory, pid));
-  std::map<i32, bool> counts;
+  const std::vector<image::UsageRecord> records = image::parse_ledger(ledger);
+  const std::set<i32> counted = only_child != 0 ? std::set{only_child} : reaped_children(request.home, records, pid);
   ChildrenUse sum;
   bool has_counted = false;
-  for (const image::UsageRecord& record : image::parse_ledger(ledger)) {
+  for (const image::UsageRecord& record : records) {
     const i32 child = image::concerns_through(record, pid);
     if (std::exchange(has_counted, false) && record.pid == image::kMemoryRecord)
       sum.memory.add(image::memory_in(record));
-    if (child == 0 || child == pid) continue;
-    if (!counts.contains(child))
-      counts[child] = only_child != 0 ? child == only_child : !request.home.process_exists(HomeTid{child});
-    has_counted = counts[child];
+    has_counted = counted.contains(child);
     if (has_counted) sum.cpu += record.used;
   }
   return sum;
@@ -125,7 +136,8 @@ Verdict restart(Request& request) { return request.thread.restart.at_home ? Verd
 Verdict thread_usage(Request& request) {
   constexpr std::chrono::milliseconds kFresh{100};
   GuestThread& thread = request.thread;
-  if (request.int_arg(0) == RUSAGE_CHILDREN && still_holds(request, thread.children_usage))
+  if (request.int_arg(0) == RUSAGE_CHILDREN &&
+      !request.guest().known_times.has_waited_since(thread.children_usage.seen.since))
     return Verdict::answer(request.write(request.args[1], usage_in(thread.children_usage)) ? 0 : -EFAULT);
   if (const KnownAnswer& known = thread.process_usage; request.int_arg(0) == RUSAGE_SELF &&
                                                        still_holds(request, known) &&

@@ -6,7 +6,7 @@ import signal
 import unittest
 from pathlib import Path
 
-from workers import SETTLED, Case, Worker, until
+from workers import SETTLED, Case, Worker, until, waits_of
 
 MIB = 1 << 20
 MAP = "f = open('big', 'rb'); m = mmap.mmap(f.fileno(), 0, mmap.MAP_PRIVATE, 3); f.close()"
@@ -26,6 +26,15 @@ class Paging(Case):
         before = self.away.counts()["calls"]
         self.once("m[5], m[3 << 20], m[2 << 30], m[-7:]")
         self.assertIn(self.away.counts()["calls"] - before, range(4, 20))
+
+    def test_an_encoder_maps_frame_after_frame(self):
+        self.once("f = open('big', 'rb')",
+                  "def frame(n): return mmap.mmap(f.fileno(), 1 << 16, mmap.MAP_PRIVATE, offset=n << 17)",
+                  "[frame(n)[-9:] for n in range(30)]")
+        self.assertLess(waits_of(self.away, call="mmap"), 10)
+        self.once("m = frame(45)")
+        os.unlink("big")
+        self.once("m[-9:]")
 
     def test_system_calls_touch_it_first(self):
         self.once(MAP, "v = memoryview(m); r, w = os.pipe(); os.write(w, v[1 << 20:][:9000]); os.read(r, 9000)",
