@@ -21,6 +21,7 @@
 #include "homed/process/visitors.h"
 #include "homed/sched/history.h"
 #include "homed/sched/scan_timer.h"
+#include "lib/cluster/move_balance.h"
 #include "lib/cluster/placement.h"
 #include "lib/cluster/programs.h"
 #include "lib/cluster/statistics.h"
@@ -142,6 +143,7 @@ struct Daemon {
   Memory memory = memory_now();              // as of the last scan: ten files are read for it
   bool owner_needs_it = false;               // guest_limits.h keeps it: no guests now
   cluster::Programs programs;                // what they did in earlier runs
+  cluster::MoveBalance move_balance;         // what their moves gained
   cluster::DecayingSum coming;               // new processes, by the time that they will be there
   cluster::Links links;                      // from here to the others
   cluster::Unfit unfit;                      // those that cannot take who would leave from here

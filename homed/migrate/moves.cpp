@@ -532,12 +532,14 @@ void Moves::note(VisitorKey key, const MoveResult& result, u32 target) {
   if (target_failed) d_.unfit.arrival_failed(tried->entry, whose(d_, key), now_ms());
   if (result.ok) d_.unfit.arrived(target);
   const auto apply = [&](auto& entry) {
+    // A process that keeps changing its mappings would cost a try each second.
+    const i64 busy_for_ms = entry.refusal.empty() ? kBarAfterBusy_ms : bar_after_try_ms(d_, key, result);
     entry.refusal = result.ok ? "" : result.reason;
     if (targets_own) return;  // others may take it at once
     const i64 first_bar_ms =
         target_failed && entry.refusals == 0 ? kBarAfterBusy_ms : bar_after_try_ms(d_, key, result);
     const i64 refused_for_ms = std::min(first_bar_ms << std::min(entry.refusals, kMostDoublings), kLongestBar_ms);
-    entry.barred_until_ms = result.ok ? 0 : now_ms() + (result.busy() ? kBarAfterBusy_ms : refused_for_ms);
+    entry.barred_until_ms = result.ok ? 0 : now_ms() + (result.busy() ? busy_for_ms : refused_for_ms);
     entry.refusals = result.ok ? 0 : entry.refusals + (result.busy() ? 0 : 1);
   };
   if (key.home == d_.config.name) {

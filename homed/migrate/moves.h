@@ -7,6 +7,7 @@
 
 #include "homed/daemon.h"
 #include "lib/base/error.h"
+#include "lib/cluster/refusal.h"
 #include "lib/cluster/unfit.h"
 #include "lib/link/lending.h"
 
@@ -22,6 +23,7 @@ struct MoveResult {
 
   bool busy() const;  // it may be different in a moment
   bool target_failed() const { return code == ErrorCode::arrival_failed || code == ErrorCode::node_down; }
+  bool is_targets_fault() const { return target_failed() || cluster::unfit_for(code) != cluster::UnfitFor::nobody; }
   Json to_json() const;
 };
 

@@ -57,6 +57,7 @@ void allow_pauses(Daemon& d, pid_t pid, Json* order) {
   // Whoever has asked for the move, its last attempt would freeze the process anyway.
   (*order)["freeze_on_retry"] =
       (may_pause || (d.config.balance && has_siblings && is_in_queue)) && p.rss_bytes <= kMostRetriedBytes;
+  (*order)["for_load"] = moves_for_load(d, {d.config.name, pid});
   (*order)["leaves_queue"] = may_pause && is_in_queue;
   (*order)["freeze_at_once"] = may_pause && is_in_queue && p.rss_bytes <= kMostFrozenBytes;
 }

@@ -111,6 +111,7 @@ struct Process {
   double waits_per_cpu_s = 0;  // Hosts have counted this in its visits, up to the move with the following number.
   u32 moves_when_counted = 0;
   u32 paid_moves = 0;  // Up to this one they have been worth their cost, or could not have been foreseen.
+  double moves_cost_ms = 0;  // Those for the load, with failed ones and returns, have taken so much of home's CPU.
   i64 barred_until_ms = 0;
   Stay stay;
   std::map<std::string, Stay> stays_of_children;  // What one child has shown goes for all of that name.

@@ -110,6 +110,8 @@ cluster::Candidate candidate_of(Daemon& d, const Process& p, i64 now) {
   c.interactive = interactive(p, now);
   c.locked = p.job.locked;
   c.kind = p.job.kind;
+  c.threads = p.threads;
+  c.is_unprofitable = is_unprofitable(d, p);
   c.obstacle = why_not_now(d, p, now);
   return c;
 }
@@ -126,6 +128,7 @@ cluster::Candidate candidate_of(Daemon& d, const VisitorKey& key, const Visitor&
   constexpr u32 kMovesToBorrow = 2;  // It has gone home and left again, which the scheduler has not chosen.
   c.moves = std::max(1u, v.moves - (v.borrows ? std::min(v.moves, kMovesToBorrow) : 0));
   c.rss_bytes = v.rss_bytes;
+  c.threads = v.threads;
   c.growth_per_s = v.growth.bytes_per_s();
   // A borrower's calls fetch pages, which it would have to do again wherever it went.
   // Those that fill the caches linger in the rates, so at first they count only if they take most of its time.
@@ -278,6 +281,18 @@ void bar(Daemon& d, const VisitorKey& key, i64 until_ms) {
   } else if (const auto it = d.visitors.all().find(key); it != d.visitors.all().end()) {
     it->second.barred_until_ms = until_ms;
   }
+}
+
+// A try that fails has mostly got as far as the freeze.
+void charge_departure(Daemon& d, pid_t pid, const MoveResult& result) {
+  const auto found = d.processes.all().find(pid);
+  if (found == d.processes.all().end() || result.code == ErrorCode::no_process || result.is_targets_fault()) return;
+  found->second.moves_cost_ms += cluster::moving_ms(result.anonymous_bytes, found->second.threads);
+}
+
+bool is_unprofitable(const Daemon& d, const Process& p) {
+  return p.job.kind == cluster::JobKind::none &&
+         d.move_balance.forbids(p.program, static_cast<double>(p.cpu_ms), now_ms());
 }
 
 cluster::Explanation explanation(Daemon& d, const VisitorKey& key) {
@@ -437,6 +452,7 @@ awaitable<void> Scheduler::carry_out(cluster::MoveDecision decision, VisitorKey 
   const cluster::Seen copy = *target;
   const MoveResult result = co_await moves_.carry_out(key, copy, MoveFor::load);
   d_.history.add(concluded(std::move(record), result));
+  if (key.home == d_.config.name) charge_departure(d_, key.pid, result);
   counted.reset();
   if (result.ok) poke();
 }

@@ -23,6 +23,10 @@ std::optional<cluster::Seen> best_place(Daemon& daemon, const VisitorKey& key);
 MoveRecord record_of(Daemon& daemon, const cluster::MoveDecision& decision, const VisitorKey& key, std::string cause,
                      std::string reason);
 MoveRecord concluded(MoveRecord record, const MoveResult& result);
+// Adds a move for the load to the costs of one of this node's processes.
+void charge_departure(Daemon& daemon, pid_t pid, const MoveResult& result);
+// Returns true if such costs keep it at home (lib/cluster/move_balance.h).
+bool is_unprofitable(const Daemon& daemon, const Process& process);
 
 // It is not considered until then.
 void bar(Daemon& daemon, const VisitorKey& key, i64 until_ms);

@@ -67,6 +67,10 @@ double per_cpu_s(u64 count, const image::VisitCounts& visit) {
   return 1000 * static_cast<double>(count) / static_cast<double>(std::max(visit.cpu_ms, kLeastCpu_ms));
 }
 
+cluster::Calls calls_in(const image::VisitCounts& visit) {
+  return {static_cast<double>(visit.waits), static_cast<double>(visit.local_calls), static_cast<double>(visit.bytes)};
+}
+
 // A short program ends before its host has seen it lag, and its many runs at home soon make the history forget. The
 // first visit of a program does not count, because it fills caches.
 void review_ended_visit(Daemon& d, pid_t pid, const cluster::Program* known, const image::VisitCounts& visit) {
@@ -75,11 +79,10 @@ void review_ended_visit(Daemon& d, pid_t pid, const cluster::Program* known, con
   Process& p = found->second;
   const cluster::Seen* const node = p.where == Where::away ? d.window.find(p.node) : nullptr;
   if (node == nullptr || !cluster::Lag::applies_to(p.job)) return;
-  const auto count = [](u64 number) { return static_cast<double>(number); };
   const cluster::NodeEntry home = own_entry(d, 0);
   cluster::Lag lag;
-  lag.sample({{count(visit.waits), count(visit.local_calls), count(visit.bytes)}, count(visit.cpu_ms) / 1000},
-             d.links.call_s(node->entry.id), cluster::tolerable_guest_slowdown(home, home.away, node->entry));
+  lag.sample({calls_in(visit), static_cast<double>(visit.cpu_ms) / 1000}, d.links.call_s(node->entry.id),
+             cluster::tolerable_guest_slowdown(home, home.away, node->entry));
   if (!lag.is_worth_a_return(0))
     note_good_visit(d.processes.all(), p, visit.cpu_ms);
   else if (known != nullptr && known->was_away)
@@ -193,7 +196,8 @@ bool Starts::begin_run(pid_t pid) {
                        (process != d_.processes.all().end() && stays_by_order(process->second.job));
   if (!d_.config.balance || d_.settings.stay || d_.settings.lstay || by_hand ||
       d_.config.policy->start == cluster::StartRule::home || wish == cluster::StartWish::never ||
-      placing_ >= kMostPlacing + held_.size())
+      placing_ >= kMostPlacing + held_.size() ||
+      (process != d_.processes.all().end() && is_unprofitable(d_, process->second)))
     return false;
   ++placing_;
   const bool can_wait = !is_fork && d_.processes.announcements(pid) > 0;
@@ -232,6 +236,7 @@ void Starts::count_waits(Process& p) const {
     if (p.moves == 2 || has_paid) p.paid_moves = p.moves;
     if (p.moves == 2) visit.cpu_ms = std::max(visit.cpu_ms, kStartCountsFor_ms);
   }
+  if (p.moves_cost_ms > 0) p.moves_cost_ms += cluster::moving_ms(anonymous_bytes_of(p.pid), p.threads);
   p.waits_per_cpu_s = per_cpu_s(visit.waits, visit);
   p.moves_when_counted = p.moves;
 }
@@ -247,6 +252,7 @@ void Starts::observe() {
     if (it == d_.processes.all().end() || run.placed) continue;
     const Process& p = it->second;
     cluster::Program& seen = run.so_far;
+    run.moves_cost_ms = p.moves_cost_ms;
     if (!p.has_run && p.where != Where::home) continue;
     if (p.has_run) note_cpu(pid);
     if (p.moves == 0) run.cpu_ms_before_moves = seen.cpu_ms;
@@ -280,7 +286,11 @@ void Starts::conclude(pid_t pid) {
   const std::vector<image::UsageRecord> ledger = ledger_of(d_.config.state_dir, pid, it->second.uid);
   const u64 away_ns = image::used_elsewhere(ledger, pid).total_ns();
   run.cpu_ms += static_cast<double>(away_ns) / 1e6;
+  cluster::MoveBalance::Run balance{run.cpu_ms, static_cast<double>(away_ns) / 1e6, it->second.moves_cost_ms};
+  if (const auto p = d_.processes.all().find(pid); p != d_.processes.all().end())
+    balance.cost_ms = std::max(balance.cost_ms, p->second.moves_cost_ms);
   if (const image::VisitCounts visit = image::last_visit(ledger, pid); visit.cpu_ms > 0) {
+    if (balance.cost_ms > 0) balance.cost_ms += 1000 * calls_in(visit).serving_s();
     run.was_away = true;
     review_ended_visit(d_, pid, d_.programs.find(it->second.name), visit);
     run.calls_per_s = per_cpu_s(visit.waits, visit);
@@ -294,8 +304,10 @@ void Starts::conclude(pid_t pid) {
   file_.note_change();
   d_.processes.churn.note_end(run.cpu_ms, now_ms());
   // A guest that was killed leaves no record of its last visit, and would pass for a sleeper.
-  if (it->second.node == 0 || away_ns > it->second.earlier_visits_ns)
+  if (it->second.node == 0 || away_ns > it->second.earlier_visits_ns) {
     remember(d_.programs, run, it->second.name, it->second.variant);
+    d_.move_balance.settle(it->second.name, balance, now_ms());
+  }
   runs_.erase(it);
 }
 
@@ -455,8 +467,8 @@ awaitable<bool> Starts::offer(cluster::MoveDecision move, cluster::NodeLoad home
     const MoveResult result = co_await moves_.carry_out(key, to, MoveFor::load);
     d_.history.add(concluded(std::move(record), result));
     if (const auto run = runs_.find(move.pid); !result.ok && run != runs_.end()) run->second.node = 0;
-    const bool targets_own = result.target_failed() || cluster::unfit_for(result.code) != cluster::UnfitFor::nobody;
-    if (result.ok || !targets_own) co_return true;
+    charge_departure(d_, move.pid, result);
+    if (result.ok || !result.is_targets_fault()) co_return true;
     search->failed.push_back(move.target_id);
   } else if (declined.empty()) {
     moves_.release(key, move.target_id);

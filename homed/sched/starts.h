@@ -44,6 +44,7 @@ class Starts {
     u32 node = 0;       // This is where it was last seen, or 0 at home.
     double demand = 1;  // It was placed with this.
     double cpu_ms_before_moves = 0;
+    double moves_cost_ms = 0;   // This is the process' own figure, which an exec or a scan may take with it.
     u64 earlier_visits_ns = 0;  // It had used so much CPU time away when it was last seen to have left a node.
     cluster::UsualDemand usual_demand;
     std::string variant;  // It gets this name if it turns out to be unlike its program's other runs.

@@ -39,6 +39,7 @@ std::string unripe_text(const Candidate& c, const Links& links) {
   switch (unripe(c, links)) {
     case Unripe::no: return "";
     case Unripe::not_movable: return c.obstacle;
+    case Unripe::unprofitable: return "the last runs of its program have gained less than their moves cost";
     case Unripe::locked: return "it is locked (mosrun -L), so it moves only when asked to";
     case Unripe::io_bound:
       return "it is marked as I/O-bound (mosrun -i) and its files are here, so it moves only when asked to";

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 cluster_lib = static_library('omig_cluster', 'away_cost.cpp', 'discovery.cpp', 'doors.cpp', 'explain.cpp', 'gossip.cpp', 'heartbeats.cpp', 'job.cpp', 'links.cpp',
-  'load.cpp', 'map.cpp', 'membership.cpp', 'placement.cpp', 'policy.cpp', 'short_runs.cpp', 'start.cpp', 'memory.cpp', 'statistics.cpp', 'refusal.cpp', 'unfit.cpp', 'window.cpp', 'programs.cpp', 'classic.cpp',
+  'load.cpp', 'map.cpp', 'membership.cpp', 'placement.cpp', 'policy.cpp', 'move_balance.cpp', 'short_runs.cpp', 'start.cpp', 'memory.cpp', 'statistics.cpp', 'refusal.cpp', 'unfit.cpp', 'window.cpp', 'programs.cpp', 'classic.cpp',
   'processor.cpp',
   'ip_address.cpp',
   'stored_programs.cpp',

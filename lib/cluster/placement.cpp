@@ -189,6 +189,7 @@ Unripe unripe(const Candidate& c, const Links& links) {
   if (c.obstacle) return Unripe::not_movable;
   if (c.kind == JobKind::io && !c.away) return Unripe::io_bound;
   if (c.interactive) return Unripe::interactive;
+  if (c.is_unprofitable) return Unripe::unprofitable;
   if (c.lags) return Unripe::no;
   if (!c.started) return Unripe::no;  // nothing has to be known of it, and it costs nothing
   if (c.held) return Unripe::held;

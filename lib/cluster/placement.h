@@ -60,6 +60,8 @@ struct Candidate {
   double passing_load = 0;       // This much of its node's load is of relatives that will soon sleep.
   bool queues_in_vain = false;   // It is a computing guest, and another node has been idle for a while.
   bool is_helper = false;        // It seems to be a new helper of a pool, which will soon sleep.
+  bool is_unprofitable = false;  // Its program's moves have cost more than they gained (move_balance.h).
+  u32 threads = 1;
   std::optional<i64> busy_ms;       // It has lately been busy for so much longer than idle.
   std::optional<i64> home_free_ms;  // A guest's home has had a free CPU for only so long.
 };
@@ -99,6 +101,7 @@ struct MoveDecision {
 enum class Unripe : u8 {
   no,
   not_movable,
+  unprofitable,
   locked,
   io_bound,
   interactive,

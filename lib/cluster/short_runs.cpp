@@ -10,6 +10,11 @@ double sending_ms(u64 bytes) {
   return static_cast<double>(bytes) / kSentBytesPerCpu_ms;
 }
 
+double moving_ms(u64 anonymous_bytes, u32 threads) {
+  constexpr double kPerThreadMs = 4;
+  return sending_ms(anonymous_bytes) + kPerThreadMs * (threads + 1);  // The signal link has a thread too.
+}
+
 bool has_clear_target(const PlacementState& state) {
   return std::ranges::any_of(state.others, [&](const NodeLoad& n) {
     const bool is_idle = has_free_cpu(n.load(), 1, n.cpus);
@@ -29,8 +34,8 @@ bool may_end_too_soon(const Candidate& c, bool is_target_clear) {
   // Very short runs say little: a build first tries its compiler on empty files.
   if (!is_known_short(c) || c.usual_cpu_ms < kShortestPlaced_ms) return false;
   // Sending competes with the program and its neighbour, so the last of the two ends later by twice that time.
-  return c.usual_cpu_ms - c.cpu_ms <
-         std::max(std::min(kLeastShareLeft * c.usual_cpu_ms, kEnoughLeft_ms), 2 * sending_ms(c.anonymous_bytes));
+  return c.usual_cpu_ms - c.cpu_ms < std::max(std::min(kLeastShareLeft * c.usual_cpu_ms, kEnoughLeft_ms),
+                                              2 * moving_ms(c.anonymous_bytes, c.threads));
 }
 
 double share_shown_by_visit(double visit_cpu_ms, double earlier_cpu_ms) {

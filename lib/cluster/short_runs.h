@@ -9,6 +9,8 @@ namespace omig::cluster {
 
 // Returns the CPU time that sending so much memory takes.
 double sending_ms(u64 bytes);
+// The same for a whole move.
+double moving_ms(u64 anonymous_bytes, u32 threads);
 // Returns true if another node is idle, or would run a program 2.5 times as fast.
 bool has_clear_target(const PlacementState& state);
 // Returns true if its program is short, and it has not taken twice as long as usual.

@@ -68,6 +68,19 @@ assert not causes_in_run("pool", "$pipe = 12; sleep 1"), homed({"op": "log"})
 )py");
 }
 
+// Its first call brings it home, and locked memory then keeps it there.
+TEST(SlowAway, AProgramWhoseMovesAreInVainIsNoLongerPlaced) {
+  expect_beside_queue(R"py(
+work = "1 while (times)[0] < 0.08"
+sleeper = perl("futile", "sleep")
+for _ in range(2): causes_in_run("futile", work)
+futile = "$page = 'x' x 99; $heap = 'x'; $heap x= 1e7; syscall 149, $page, 1; " + work
+until(lambda: not causes_in_run("futile", futile) and "gained less" in why(sleeper), lambda: why(sleeper))
+longer = perl("futile", "1 while 1")
+until(lambda: causes_of(longer), lambda: why(longer))
+)py");
+}
+
 // As the oldest it would be the first to leave. It may do so once it is 4 s old, which a slow machine can take.
 TEST(SlowAway, AHelperThatStillLoadsLeavesTheOtherNodeToTheWorkers) {
   Lab lab(2, {"--balance", "--pin", "1"});

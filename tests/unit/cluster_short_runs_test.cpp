@@ -28,6 +28,7 @@ TEST(ShortRuns, AShortProgramMovesOnlyWithEnoughWorkLeftForItsMemory) {
   EXPECT_TRUE(moves(600, 1).empty());
   EXPECT_EQ(moves(1'700, 80).size(), 1U);
   EXPECT_FALSE(may_end_too_soon({.cpu_ms = 1'400, .usual_cpu_ms = 1'800}, true));
+  EXPECT_TRUE(may_end_too_soon({.cpu_ms = 1'400, .usual_cpu_ms = 1'800, .threads = 60}, true));
 }
 
 TEST(ShortRuns, AVeryShortProgramMovesOnlyToAnIdleNode) {

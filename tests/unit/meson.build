@@ -70,6 +70,7 @@ unit_sources = files(
   'host_block_pool_test.cpp',
   'cluster_stagger_test.cpp',
   'cluster_short_runs_test.cpp',
+  'cluster_move_balance_test.cpp',
   'cluster_phases_test.cpp',
   'cluster_away_cost_test.cpp',
   'system_time_test.cpp',

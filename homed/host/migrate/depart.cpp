@@ -28,6 +28,7 @@
 #include "homed/host/memory/source.h"
 #include "homed/host/migrate/extras.h"
 #include "homed/host/migrate/mover_rights.h"
+#include "homed/host/migrate/offered_mappings.h"
 #include "homed/host/migrate/pause.h"
 #include "homed/host/migrate/unmovable_state.h"
 #include "homed/host/net/connection_pool.h"
@@ -93,6 +94,9 @@ class NativeSource final : public MoveSource {
     if ((stands_still(attempt_) || options_.remote.freezes_at_once) && pause()) {
       pause_.begin_at_offer(!stands_still(attempt_));
       maps = read_maps(options_.pid);
+      // A JIT compiler with two views of its code maps shared memory all the time.
+      if (attempt_ == Attempt::last && !facts_.shared.empty())
+        if (auto checked = check_mappings(); !checked) return failure(checked.error());
     }
     Mappings before = mappings_from(options_.pid, std::move(maps), &files_, facts_);
     if (before.refusal) return failure(*before.refusal);
@@ -385,26 +389,9 @@ class NativeSource final : public MoveSource {
     write_memory(options_.pid, kAnchorAddress + offsetof(Anchor, slots_used), &slots_before_, sizeof slots_before_);
   }
 
-  // Returns its mappings as the target can rebuild them from the files that it was offered.
-  Expected<Mappings> final_mappings() {
-    Mappings now = read_mappings(options_.pid, &files_, facts_);
-    if (now.refusal) return failure(*now.refusal);
-    const std::vector<bool> hold = files_.same_as(offered_);
-    for (image::Vma& vma : now.vmas) {
-      if (vma.file < 0 || hold[static_cast<size_t>(vma.file)]) continue;
-      if (attempt_ != Attempt::last || (vma.flags & image::kSegment) != 0) {
-        if (static_cast<size_t>(vma.file) < offered_.size())
-          return failure(ErrorCode::file_changed, "busy: a file that it maps has just changed, try again");
-        return failure(ErrorCode::mappings_changed, "busy: it has just mapped a file, try again");
-      }
-      vma.kind = image::VmaKind::anonymous, vma.file = -1, vma.offset = 0;
-      vma.flags |= image::kFileAtHome;
-    }
-    return now;
-  }
-
   Expected<Snapshot> make_snapshot(const OpenDescriptors& descriptors) {
-    auto mappings = final_mappings();
+    auto mappings =
+        fit_to_offer(read_mappings(options_.pid, &files_, facts_), files_, offered_, attempt_, options_.is_for_load);
     if (!mappings) return failure(mappings.error());
     const auto mm = read_mm(options_.pid);
     if (!mm) return process_ended();

@@ -23,6 +23,7 @@ struct DepartOptions {
   bool may_cache = false;
   // A program that has mapped a file during its move stands still for all of the next attempt.
   bool freezes_on_retry = false;
+  bool is_for_load = false;  // Nobody has asked for it, and memory is not short.
   std::vector<u64> quota_free_devices;
   std::vector<lending::Extent> borrowed;  // See MoveRequest.
   std::string job;         // what its user said of it (lib/cluster/job.h), for the target

@@ -46,6 +46,7 @@ Expected<DepartOptions> parse_order(const Json& order, DepartOptions options) {
   options.remote.freezes_at_once = field(order, "freeze_at_once", false);
   options.remote.leaves_queue = field(order, "leaves_queue", false);
   options.freezes_on_retry = field(order, "freeze_on_retry", false);
+  options.is_for_load = field(order, "for_load", false);
   return options;
 }
 
