@@ -91,6 +91,12 @@ REPORTS = """import os
 total = sum(i * i for i in range(8_000_000))
 for line in range(5000): os.write(1, b"%d %d\\n" % (line, total))
 """
+JAVA = """class Job { public static void main(String[] words) {
+    long sum = Long.parseLong(words[0]);
+    for (long i = 0; i < 200_000_000; ++i) sum = 31 * sum + (sum >> 7) + i;
+    System.out.println(sum);
+} }
+"""
 CONFIGURE_AC = "AC_INIT(job, 1)\nLT_INIT\nAC_CHECK_FUNCS(fork mmap)\nAC_CONFIG_HEADERS(config.h)\nAC_OUTPUT\n"
 
 
@@ -180,6 +186,15 @@ class Inputs:
         (self.directory / "job.py").write_text(REPORTS)
         (self.directory / "list").write_text("task\n" * self.count(12))
 
+    def java(self) -> None:
+        (self.directory / "Job.java").write_text(JAVA)
+        subprocess.run(["javac", "Job.java"], cwd=self.directory, check=True)
+        (self.directory / "list").write_text("".join(f"{number}\n" for number in range(self.count(24))))
+
+    def erlang(self) -> None:
+        for path in self.paths("m%d.erl", 30):
+            path.write_text(f"-module({path.stem}).\n")
+
     def loggers(self) -> None:
         (self.directory / "job.py").write_text(LOGGERS % self.count(8000))
 
@@ -247,6 +262,7 @@ ON_FOUR = USUAL | {
                      "ls *.flac | xargs -P8 -I{} sh -c 'flac -dcs {} | lame --quiet - {}.mp3'", "*.mp3"),
     "subshells": Job(Inputs.subshells, "bash job.sh", "*.out"),
     "forks": Job(Inputs.forks, "python3 job.py", "*.out"),
+    "java": Job(Inputs.java, "xargs -P8 -I{} sh -c 'java Job {} >{}.out' <list", "*.out"),
     # These two make a burst of calls before or after they compute.
     "phases": Job(Inputs.phases, "python3 job.py >out", "out"),
     "reports": Job(Inputs.reports, "xargs -P4 -n1 python3 job.py <list | sort >out", "out"),
@@ -260,6 +276,8 @@ PINNED = {
     "git": Job(Inputs.repository, "git clone -q --no-local origin copy && git -C copy gc -q", "copy/*.txt"),
     "configure": Job(Inputs.configure, "./configure -q", "config.h"),
     "shell-loop": Job(lambda _: None, "for n in $(seq 1500); do expr $n + 1; done >out", "out"),
+    # Each run comes home for a call as it starts, and then has too many threads for another move to pay.
+    "erlc": Job(Inputs.erlang, "ls *.erl | xargs -P8 -n1 erlc +deterministic", "*.beam"),
     # These three have a queue at home, but make too many calls to gain from another node.
     "grep": Job(Inputs.tree, "for n in 1 2 3 4; do grep -rh $n'ab.*cd' tree tree tree | sort >$n.out & done; wait",
                 "*.out"),
