@@ -68,16 +68,29 @@ assert not causes_in_run("pool", "$pipe = 12; sleep 1"), homed({"op": "log"})
 )py");
 }
 
-// Its first call brings it home, and locked memory then keeps it there.
-TEST(SlowAway, AProgramWhoseMovesAreInVainIsNoLongerPlaced) {
+// Its threads make each try dear, and its locked memory makes that fail.
+TEST(SlowAway, AProgramWhoseMovesAreInVainLeavesOnlyIfItRunsLonger) {
   expect_beside_queue(R"py(
-work = "1 while (times)[0] < 0.08"
-sleeper = perl("futile", "sleep")
-for _ in range(2): causes_in_run("futile", work)
-futile = "$page = 'x' x 99; $heap = 'x'; $heap x= 1e7; syscall 149, $page, 1; " + work
-until(lambda: not causes_in_run("futile", futile) and "gained less" in why(sleeper), lambda: why(sleeper))
-longer = perl("futile", "1 while 1")
+import sys
+os.symlink(sys.executable, link := os.environ["OMIG_DIR"] + "/futile")
+def start(text):
+    words = [link, "-c", f"import ctypes, threading\n{text}\nwhile True: pass"]
+    atexit.register((program := subprocess.Popen(words, stdin=subprocess.DEVNULL)).kill)
+    return program
+set_stay("on")
+sleeper = start("threading.Event().wait()")
+futile = [start("ctypes.CDLL(None).mlock(b'secret', 6)\n"
+                "for _ in range(60): threading.Thread(target=threading.Event().wait).start()") for _ in range(3)]
+until(lambda: all(shown(each).get("threads", 0) > 60 for each in futile), processes)
+until(lambda: shown(sleeper).get("state") == "S", processes)
+set_stay("off")
+until(lambda: all("locked memory" in str([move for move in homed({"op": "log"})["moves"] if move["pid"] == each.pid])
+                  for each in futile), lambda: homed({"op": "log"}))
+for each in futile: each.kill()
+until(lambda: "gained less than their moves cost" in why(sleeper), lambda: why(sleeper))
+longer = start("")
 until(lambda: causes_of(longer), lambda: why(longer))
+assert "start" not in causes_of(longer), homed({"op": "log"})
 )py");
 }
 
