@@ -301,10 +301,12 @@ void Visitors::sample(Visitor& v, i64 now_ms) {
   double runnable = wants_cpu(stat->state) ? 1 : 0;
   if (stat->threads > 1) {
     runnable = 0;
+    double stopped = 0;
     for (const pid_t tid : list_tids(v.local_pid)) {
       const auto thread = read_thread_stat(v.local_pid, tid);
-      if (thread && wants_cpu(thread->state)) runnable += 1;
+      if (thread && wants_cpu(thread->state)) (thread->state == 'R' ? runnable : stopped) += 1;
     }
+    runnable += std::min(stopped, std::max(v.meter.demand(), 1.0));  // A freeze stops the sleeping ones too.
   }
   if (v.is_loading) runnable = std::max(runnable, 1.0);
   // Every trapped call is a sleep, so a third of the time or two samples in a row must do.
