@@ -83,7 +83,7 @@ struct OpenFile : FileFacts {
   std::shared_ptr<const Fd> mapped;  // All mappings of one version are of this copy.
 
   std::shared_ptr<const KernelSetting> setting;  // The present pass reads this text.
-  std::optional<u32> memory_access;  // It is /proc/self/mem, and has this access mode.
+  std::optional<u32> memory_access;              // It is /proc/self/mem, and has this access mode.
 
   u64 credit = 0;           // So many more bytes can be posted.
   u32 writes_for_home = 0;  // So many writes go home before credit is asked for again.
