@@ -83,7 +83,9 @@ class NativeSource final : public MoveSource {
     offered_threads_ = read_tasks(options_.pid).size();
     offered_mappings_ = maps.size();
     if (auto fits = check_limits(options_.pid, offered_threads_, offered_mappings_); !fits) return named(fits.error());
-    if (attempt_ != Attempt::first || std::ranges::any_of(maps, may_be_segment))
+    // A JIT compiler with two views of its code maps shared memory all the time, so the last attempt pauses it first.
+    const bool checks_paused = attempt_ == Attempt::last;
+    if (!checks_paused && (attempt_ != Attempt::first || std::ranges::any_of(maps, may_be_segment)))
       if (auto checked = check_mappings(); !checked) return failure(checked.error());
     if (auto found = find_engine(&maps); !found) return failure(found.error());
     // The ticket starts the target's host, which then gets ready while the files are hashed.
@@ -94,10 +96,9 @@ class NativeSource final : public MoveSource {
     if ((stands_still(attempt_) || options_.remote.freezes_at_once) && pause()) {
       pause_.begin_at_offer(!stands_still(attempt_));
       maps = read_maps(options_.pid);
-      // A JIT compiler with two views of its code maps shared memory all the time.
-      if (attempt_ == Attempt::last && !facts_.shared.empty())
-        if (auto checked = check_mappings(); !checked) return failure(checked.error());
     }
+    if (checks_paused)
+      if (auto checked = check_mappings(); !checked) return failure(checked.error());
     Mappings before = mappings_from(options_.pid, std::move(maps), &files_, facts_);
     if (before.refusal) return failure(*before.refusal);
     if (locked_bytes(read_status(options_.pid)) != 0) files_.remote({.path = kLockedPath});

@@ -46,11 +46,10 @@ Verdict make_directory(Request& request);
 Verdict exec(Request& request);
 
 // descriptor_calls.cpp
-// Has the deputy execute these together. `ticket` is for the news that the results may be.
-std::vector<long> ask_deputy(Request& request, std::span<const DeputyCall> calls, u64* ticket);
-// The same, and takes their results as news unless `are_known` says otherwise. `seen` tells how long they hold.
+// Has the deputy execute these together, and takes their results as news unless `are_known` says otherwise. `seen`
+// tells how long they hold.
 std::vector<long> observe(Request& request, const std::vector<DeputyCall>& calls, Observation* seen,
-                          const std::function<bool()>& are_known = {});
+                          const std::function<bool(std::span<const long>)>& are_known = {});
 // Asks for the first argument's status, offset and credit. With `is_shown` the guest learns of them. Returns false if
 // it is not open.
 bool describe(Request& request, const FilePtr& file, bool is_shown);

@@ -96,7 +96,7 @@ void ask_together(Request& request) {
                                           : DeputyCall{SYS_prlimit64, {0, key[2], 0, Argument::out(output)}});
   }
   Observation seen;
-  const std::vector<long> results = observe(request, calls, &seen, [&] { return limits() == before; });
+  const std::vector<long> results = observe(request, calls, &seen, [&](auto) { return limits() == before; });
   for (size_t i = 0; i < calls.size(); ++i) {
     KnownAnswer& known = request.thread.answers[kAskedTogether.at(i)];
     known.result = results[i];

@@ -32,8 +32,7 @@ bool has_just_filled_pipe(const Request& request, const FilePtr& file) {
          !request.guest().cache.outbox.is_done(file->last_batch);
 }
 
-}  // namespace
-
+// `ticket` is for the news that the results may be.
 std::vector<long> ask_deputy(Request& request, std::span<const DeputyCall> calls, u64* ticket) {
   SyncingDeputy home(request.home, request.guest().cache.names);
   std::vector<long> results = home.execute_all(calls);
@@ -42,13 +41,15 @@ std::vector<long> ask_deputy(Request& request, std::span<const DeputyCall> calls
   return results;
 }
 
+}  // namespace
+
 std::vector<long> observe(Request& request, const std::vector<DeputyCall>& calls, Observation* seen,
-                          const std::function<bool()>& are_known) {
+                          const std::function<bool(std::span<const long>)>& are_known) {
   News& news = request.guest().cache.news();
   const Observation asked = news.ask();
   u64 ticket = 0;
   std::vector<long> results = ask_deputy(request, calls, &ticket);
-  const bool is_news = !are_known || !are_known();
+  const bool is_news = !are_known || !are_known(results);
   if (is_news) news.note(ticket);
   *seen = asked.answered(is_news ? 1 : 0);
   return results;

@@ -15,6 +15,7 @@
 #include "homed/host/syscall/buffers.h"
 #include "homed/host/syscall/cached_calls.h"
 #include "homed/host/syscall/handlers.h"
+#include "homed/host/syscall/remote_mmap.h"
 #include "lib/abi/membarrier.h"
 
 namespace omig::host::handlers {
@@ -298,7 +299,7 @@ Verdict mmap(Request& request) {
   const Mapping mapping(request);
   if (mapping.is_private() && mapping.has(MAP_ANONYMOUS)) return map_anonymous(request, mapping);
   if (mapping.has(MAP_ANONYMOUS) || (!mapping.is_private() && (mapping.prot & PROT_WRITE) != 0))
-    return Verdict::go_home("it needs shared memory");
+    return Verdict::go_home(kNeedsSharedMemory);
   if (!request.may_block) return Verdict::needs_worker();
   const auto began = SteadyClock::now();
   u64 fetched = 0;

@@ -100,13 +100,14 @@ bool may_be_library_mapping(const Request& request) {
 // Home reports any error itself when the process repeats the call there.
 Verdict map_remotely(Request& request, const std::string& path, const struct stat& status) {
   Guest& guest = request.guest();
+  std::unique_lock growing(guest.remote.growing);  // Another thread may be mapping a JVM's counters.
   const bool is_of_library = may_be_library_mapping(request) && path.starts_with(library_prefix_for(request.args[1]));
   if ((!guest.replicas && !is_of_library) || !is_plain_mapping(request) || !S_ISREG(status.st_mode) ||
       !path.starts_with('/') || has_no_name(path) || guest.protection.is_exact)
     return Verdict::go_home(kNeedsSharedMemory);
   const auto& [address, bytes, prot, flags, fd, offset] = request.args;
   const auto made = std::make_shared<NewRemoteMapping>();
-  made->growing = std::unique_lock(guest.remote.growing);
+  made->growing = std::move(growing);
   const std::optional<u64> start = guest.remote.free_slot();
   if (!start || fstat(made->memory.get(), &made->memory_status) != 0) return Verdict::go_home(kNeedsSharedMemory);
   made->thread = request.thread.shared_from_this();

@@ -20,24 +20,23 @@ KernelSettings::Ptr ask_home(Request& request, const std::string& path) {
     calls.push_back({SYS_statx, {AT_FDCWD, name, AT_SYMLINK_NOFOLLOW, STATX_BASIC_STATS | STATX_BTIME, status}});
     calls.push_back({wire::kReadFileCall, {name, text, kPageSize}});
   }
-  News& news = request.guest().cache.news();
-  const Observation asked = news.ask();
-  u64 ticket = 0;
-  const std::vector<long> results = ask_deputy(request, calls, &ticket);
-  bool is_news = false;
-  for (size_t i = 0; i < paths.size(); ++i) {
-    const auto length = static_cast<u64>(results[2 * i + 1]);
-    found[i].result = results[2 * i];
-    const bool is_kernels = S_ISREG(found[i].status.stx_mode) && found[i].status.stx_blocks == 0;
-    found[i].text.resize(length < kPageSize && is_kernels ? length : 0);
-    const KernelSettings::Ptr before = known.find(paths[i]);
-    is_news |= !before || before->text != found[i].text ||
-               !std::ranges::equal(bytes_of(before->status), bytes_of(found[i].status));
-  }
-  if (is_news) news.note(ticket);
+  Observation seen;
+  observe(request, calls, &seen, [&](std::span<const long> results) {
+    bool is_news = false;
+    for (size_t i = 0; i < paths.size(); ++i) {
+      const auto length = static_cast<u64>(results[2 * i + 1]);
+      found[i].result = results[2 * i];
+      const bool is_kernels = S_ISREG(found[i].status.stx_mode) && found[i].status.stx_blocks == 0;
+      found[i].text.resize(length < kPageSize && is_kernels ? length : 0);
+      const KernelSettings::Ptr before = known.find(paths[i]);
+      is_news |= !before || before->text != found[i].text ||
+                 !std::ranges::equal(bytes_of(before->status), bytes_of(found[i].status));
+    }
+    return !is_news;
+  });
   KernelSettings::Ptr kept;
   for (size_t i = paths.size(); i-- > 0;) {
-    found[i].seen = asked.answered(is_news ? 1 : 0);
+    found[i].seen = seen;
     known.keep(paths[i], kept = std::make_shared<const KernelSetting>(found[i]));
   }
   return kept;
