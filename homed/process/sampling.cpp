@@ -220,7 +220,7 @@ void take_sample(Process& p, const ProcStat& stat, const Answer& io, const clust
     add_to_recent_cpus(p, cpu_ms, elapsed_ms);
     cluster::Calls away =
         cluster::calls_foreseen(calls, bytes, p.stream_use == StreamUse::busy_stage, counted.share_to_disk);
-    away.waits = std::max(away.waits, cluster::kWaitsPerSleep * sleeps);
+    away.waits = std::max(away.waits, cluster::waits_of_sleeps(sleeps, calls, bytes));
     if (p.where == Where::home) add_to_phases(p, stat, {away, cpu_ms / 1000});
     p.recount = false;
     p.share_to_disk = counted.share_to_disk;

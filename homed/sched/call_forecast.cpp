@@ -44,8 +44,8 @@ cluster::Calls calls_lately(const Daemon& d, const Process& p) {
   const bool all_wait = !d.settings.cache || p.stream_use == StreamUse::busy_stage;
   cluster::Calls calls = cluster::calls_foreseen(p.calls_per_s / cpu, p.bytes_per_s / cpu, all_wait, p.share_to_disk);
   calls.local = std::max(calls.local, p.system_calls_per_s);
-  calls.waits = std::max(calls.waits,
-                         cluster::kWaitsPerSleep * p.sleep_sum.per_s(now_ms(), p.job.decay, d.processes.decay) / cpu);
+  const double sleeps_per_s = p.sleep_sum.per_s(now_ms(), p.job.decay, d.processes.decay);
+  calls.waits = std::max(calls.waits, cluster::waits_of_sleeps(sleeps_per_s, p.calls_per_s, p.bytes_per_s) / cpu);
   calls.waits = std::max(calls.waits, waits_of_client(d, p));
   calls.waits += 1000.0 * cluster::kWaitsPerChild * p.children / static_cast<double>(std::max<u64>(p.cpu_ms, 10));
   return calls;

@@ -40,6 +40,13 @@ Calls calls_foreseen(double transfers, double bytes, bool all_wait, double share
   return {kWaitsPerMessage * messages, transfers - messages, bytes};
 }
 
+// A large message makes its writer and its reader sleep for each pipeful. Away they wait only once for each call.
+double waits_of_sleeps(double sleeps, double transfers, double bytes) {
+  constexpr double kPipeBytes = 64 << 10;
+  const double in_large_messages = std::min(sleeps, bytes / kPipeBytes);
+  return kWaitsPerSleep * (sleeps - in_large_messages) + std::min(in_large_messages, transfers);
+}
+
 // A process that is about as fast in both places adds little to the job, and its calls are only estimated.
 double tolerable_slowdown(const NodeLoad& home, const NodeLoad& away) {
   constexpr double kMargin = 0.7;

@@ -34,6 +34,8 @@ struct Calls {
 // files, and small ones to be messages, but for the share that is known to go to disks. With `all_wait`, none is
 // answered by a host.
 Calls calls_foreseen(double transfers, double bytes, bool all_wait, double share_to_disk = 0);
+// Foresees its waits from how often it sleeps at home.
+double waits_of_sleeps(double sleeps, double transfers, double bytes);
 
 // Returns how many times slower a process may be on `away`, before it would do better in the queue at `home`. The load
 // of `home` is without the process.

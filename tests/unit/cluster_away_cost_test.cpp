@@ -53,6 +53,13 @@ TEST(AwayCost, SmallTransfersAreTakenForMessages) {
   EXPECT_EQ(calls_foreseen(1'000, 4'096'000, true).waits, 1'000);
 }
 
+TEST(AwayCost, ALargeMessageWaitsOnceForEachCall) {
+  EXPECT_EQ(waits_of_sleeps(64, 1, 4 << 20), 1);
+  EXPECT_EQ(waits_of_sleeps(64, 64, 4 << 20), 64);
+  EXPECT_EQ(waits_of_sleeps(0, 64, 4 << 20), 0);
+  EXPECT_NEAR(waits_of_sleeps(64, 64, 6'400), 64 * kWaitsPerSleep, 1);
+}
+
 TEST(AwayCost, ShortLinesInAFileAreNoMessages) {
   const auto waits_with = [](const std::string& write_bytes) {
     const Transfers made = transfers_in("rchar: 9000\nwchar: 50000\nsyscr: 9\nsyscw: 991\nwrite_bytes: " + write_bytes +
