@@ -24,7 +24,7 @@ bool asks_for_pidfd(const std::array<u64, 6>& args) {
 
 constexpr Row kRows[] = {
     cached(Cached::opens_object, home(41, "socket", never, {num, num, num})),
-    home(42, "connect", restartable, {fd, addr_in(2), num}),
+    cached(Cached::connect, home(42, "connect", restartable, {fd, addr_in(2), num})),
     cached(Cached::opens_object, home(43, "accept", restartable, {fd, addr_out(2), length})),
     home(44, "sendto", restartable, {fd, in_by(2), num, num, addr_in(5), num}, kOwnPages),
     waits({.whole_on_streams = true},

@@ -135,6 +135,7 @@ enum class Cached : u8 {
   file_attribute,
   umask,
   poll,
+  connect,
   make_directory,
   // These go home.
   sync,                  // It reports the failure of a posted write.

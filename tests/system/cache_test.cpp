@@ -84,6 +84,7 @@ constexpr CacheClass kCacheClasses[] = {
     {"test_runtimes.py", "KernelSettings"},
     {"test_runtimes.py", "JvmCounters"},
     {"test_runtimes.py", "Interpreters"},
+    {"test_runtimes.py", "Services"},
     {"test_servers.py", "FileServers"},
     {"test_servers.py", "QuotaFree"},
     {"test_mfs.py", "Mfs"},

@@ -18,7 +18,8 @@ bool is_only_here(const OpenFile& file) { return file.deferred && file.deferred-
 
 // Only the last close of a socket or a terminal can block, but each close of a file on a server can.
 bool can_post_close(const OpenFile& file) {
-  return file.closes_at_once || (file.type == OpenFile::Type::other && file.numbers.size() > 1);
+  return file.closes_at_once || file.is_unused_socket() ||
+         (file.type == OpenFile::Type::other && file.numbers.size() > 1);
 }
 
 // The last close of a file that has been removed does.

@@ -70,6 +70,7 @@ struct OpenFile : FileFacts {
   u64 offset_knowledge = 0;
   bool is_offset_ahead = false;  // Home has not been told of it.
   bool knows_flags = false;
+  bool is_new_unix_socket = false;  // The process has made it here, and home has executed no call on it since.
   bool has_name_of_open = false;  // `name` is the very node that was opened, and no later link to the same inode.
   u64 mount_id = 0;               // It is known only if the host has opened it.
   Observation described;
@@ -97,6 +98,7 @@ struct OpenFile : FileFacts {
   u64 last_batch = 0;
   std::shared_ptr<LateError> late;
 
+  bool is_unused_socket() const { return is_new_unix_socket && sharing == Sharing::none; }
   // The guest is likely to need its status or its room again soon.
   void expect_description() { turns_described = 3; }
   void take_description(const wire::Description& description);

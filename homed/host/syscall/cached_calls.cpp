@@ -32,6 +32,10 @@ HomeFd first_descriptor(const Request& request) {
 bool is_avoidable(const Request& request) {
   const Cached kind = request.row.cached;
   if (kind == Cached::open) return !table_of(request).is_complete();
+  if (kind == Cached::map && (request.args[3] & (MAP_ANONYMOUS | MAP_TYPE)) == MAP_PRIVATE) {
+    const auto mapped = table_of(request).find(request.fd_arg(4));
+    return mapped && mapped->type == FileType::unknown;
+  }
   if (kind != Cached::read && kind != Cached::write && kind != Cached::control && kind != Cached::stat &&
       kind != Cached::seek)
     return false;
@@ -109,6 +113,7 @@ Verdict answer_here(Request& request) {
     case Cached::map: return handlers::map_cached_file(request);
     case Cached::write: return write(request);
     case Cached::file_attribute: return set_attribute(request);
+    case Cached::connect: return connect(request);
     case Cached::poll: return poll_file(request);
     case Cached::make_directory: return make_directory(request);
     case Cached::duplicate: return duplicate(request);
@@ -184,6 +189,7 @@ void announce(Request& request) {
   const u32 nr = request.row.nr;
   if (const auto file = table.find(first_descriptor(request))) {
     request.file = file.file;
+    file->is_new_unix_socket = false;
     if (kind == Cached::sync || kind == Cached::close) request.awaited_batch = file->last_batch;
   }
   for (size_t i = 0; i < request.args.size(); ++i)
@@ -207,7 +213,8 @@ void enter_numbers(Request& request, i64 result) {
     const auto file = std::make_shared<OpenFile>();
     if (type != 0) file->identify({.st_mode = type}, flags);
     file->knows_flags = type == S_IFIFO;
-    if (type == S_IFIFO) file->sharing = Sharing::none;
+    file->is_new_unix_socket = nr == SYS_socket && request.int_arg(0) == AF_UNIX;
+    if (type == S_IFIFO || file->is_new_unix_socket) file->sharing = Sharing::none;
     request.at_home->has_opened(home_fd(fd), file);
   };
   if (result < 0 && (result == -EFAULT || nr == SYS_dup2 || nr == SYS_dup3)) return;

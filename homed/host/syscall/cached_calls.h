@@ -43,6 +43,7 @@ Verdict change_cwd(Request& request);
 Verdict open(Request& request);
 void after_open(Request& request, HomeFd fd);
 Verdict make_directory(Request& request);
+Verdict connect(Request& request);
 Verdict exec(Request& request);
 
 // descriptor_calls.cpp

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // Calls that look a path up, as far as the name cache can answer them.
+#include <sys/socket.h>
 #include <sys/syscall.h>
+#include <sys/un.h>
 
 #include <climits>
 
@@ -350,6 +352,21 @@ Verdict make_directory(Request& request) {
   request.may_block = may_block;
   return walk.outcome == Outcome::found && walk.attributes.is_shared == 0 ? Verdict::answer(-EEXIST)
                                                                           : Verdict::forward();
+}
+
+// The C library tries nscd twice before it looks up a user, a group or a host. Outside /run a socket's name is mostly
+// new, and asking the tree for it would only add a wait.
+Verdict connect(Request& request) {
+  if (const auto file = table_of(request).find(request.fd_arg(0)); !file || !file->is_unused_socket())
+    return Verdict::forward();
+  sockaddr_un address{};
+  const auto bytes = static_cast<u32>(request.args[2]);
+  if (bytes > sizeof address || !request.memory.read(GuestAddr{request.args[1]}, &address, bytes))
+    return Verdict::forward();
+  const std::string path(std::begin(address.sun_path), std::ranges::find(address.sun_path, '\0'));
+  if (address.sun_family != AF_UNIX || (!path.starts_with("/run/") && !path.starts_with("/var/run/")))
+    return Verdict::forward();
+  return unless_found(request.guest().cache.look_up({.path = path}, request.may_block));
 }
 
 // Shells look for a program by trying to execute it in each directory.

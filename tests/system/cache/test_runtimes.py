@@ -1,7 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
 """What the runtimes of languages do as they start."""
+import errno
 import fcntl
 import os
+import socket
 import tempfile
 import unittest
 from pathlib import Path
@@ -130,6 +132,44 @@ class Interpreters(Case):
             self.assertGreaterEqual(float(self.away.run("child()", "used()")[1]), 0.019 * count)
         step = "child(), [(used(), os.getppid()) for _ in range(9)]"
         self.assertEqual(waits_in(self.away, step, call="getrusage"), 3)
+
+    def test_gcc_maps_sections_of_a_file_that_it_has_opened_at_home(self):
+        worker = self.worker()
+        worker.run("libc = ctypes.CDLL(None); libc.mmap.restype = ctypes.c_void_p", "fd = os.open('d/f', 0)",
+                   "def section(): return ctypes.string_at(libc.mmap(None, 5, 1, 2, fd, ctypes.c_long()))")
+        worker.move("node2")
+        self.assertLess(waits_in(worker, "seen = {section() for _ in range(20)}", call="mmap"), 10)
+        Path("d/f").write_text("other")
+        self.assertEqual(worker.run("seen", "section()"), ["{b'first'}", "b'other'"])
+
+
+class Services(Case):
+    """The C library looks for nscd in this way."""
+
+    def setUp(self):
+        super().setUp()
+        self.once("import socket", "def new(): return socket.socket(socket.AF_UNIX)",
+                  "def call(path):\n with new() as s: return s.fileno(), s.connect_ex(path)")
+
+    def test_an_absent_one_takes_one_wait(self):
+        self.same("call('/var/run/omig-absent/socket')", "call('/run/.')", "call('/run/../etc/passwd/x')")
+        self.assertLess(waits_in(self.away, "for _ in range(30): call('/var/run/omig-absent/socket')",
+                                 reason="execution at home"), 45)
+        self.away.move("home")
+        self.once("sorted(os.listdir('/proc/self/fd'))")
+
+    def test_a_new_one_is_found(self):
+        step = f"call('/run/..{self.root}/socket')[1]"
+        self.assertEqual(self.same(step), [str(errno.ENOENT)])
+        with socket.socket(socket.AF_UNIX) as server:
+            server.bind("socket")
+            server.listen()
+            self.assertEqual(self.same(step), ["0"])
+        self.assertEqual(self.same(step), [str(errno.ECONNREFUSED)])
+
+    def test_a_socket_with_an_option_gets_its_name_all_the_same(self):
+        self.same("s = new()", "s.setsockopt(socket.SOL_SOCKET, socket.SO_PASSCRED, 1)",
+                  "s.connect_ex('/run/omig-absent')", "len(s.getsockname())")
 
 
 if __name__ == "__main__":
