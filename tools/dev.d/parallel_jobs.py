@@ -82,6 +82,10 @@ DATASET = """import glob, multiprocessing
 def work(path): return sum(byte * byte for byte in open(path, "rb").read() * 5)
 with multiprocessing.get_context("fork").Pool(4) as pool: print(pool.map(work, sorted(glob.glob("samples/*"))))
 """
+LARGE_RESULTS = """import multiprocessing
+def work(n): return sum(range(4_000_000 + n)).to_bytes(8, "big") * 500_000
+with multiprocessing.get_context("fork").Pool(4) as pool: print([part[:8] for part in pool.imap(work, range(%d))])
+"""
 PHASES = """import multiprocessing
 def work(n): return sum(i * i for i in range(n))
 with multiprocessing.get_context("fork").Pool(4) as pool:
@@ -179,6 +183,12 @@ class Inputs:
     def tiny_tasks(self) -> None:
         (self.directory / "job.py").write_text(TINY_TASKS % self.count(50_000))
 
+    def large_results(self) -> None:
+        (self.directory / "job.py").write_text(LARGE_RESULTS % self.count(100))
+
+    def numbers(self) -> None:
+        (self.directory / "in").write_text(self.chance.randbytes(self.count(24) << 20).hex("\n", 30))
+
     def phases(self) -> None:
         (self.directory / "job.py").write_text(PHASES % self.count(48))
 
@@ -273,6 +283,8 @@ PINNED = {
     "pinned-bzip2": Job(Inputs.sounds, "ls *.wav | xargs -P8 -n1 bzip2", "*.bz2"),
     "loggers": Job(Inputs.loggers, "python3 job.py", "*.out"),
     "dataset": Job(Inputs.dataset, "python3 job.py >out", "out"),
+    "large-results": Job(Inputs.large_results, "python3 job.py >out", "out"),
+    "parallel-pipe": Job(Inputs.numbers, "parallel --will-cite -k -j4 --pipe --block 2M bzip2 <in >out", "out"),
     "git": Job(Inputs.repository, "git clone -q --no-local origin copy && git -C copy gc -q", "copy/*.txt"),
     "configure": Job(Inputs.configure, "./configure -q", "config.h"),
     "shell-loop": Job(lambda _: None, "for n in $(seq 1500); do expr $n + 1; done >out", "out"),
