@@ -71,8 +71,8 @@ struct OpenFile : FileFacts {
   bool is_offset_ahead = false;  // Home has not been told of it.
   bool knows_flags = false;
   bool is_new_unix_socket = false;  // The process has made it here, and home has executed no call on it since.
-  bool has_name_of_open = false;  // `name` is the very node that was opened, and no later link to the same inode.
-  u64 mount_id = 0;               // It is known only if the host has opened it.
+  bool has_name_of_open = false;    // `name` is the very node that was opened, and no later link to the same inode.
+  u64 mount_id = 0;                 // It is known only if the host has opened it.
   Observation described;
 
   u64 sequential_bytes = 0, read_up_to = 0;
