@@ -12,21 +12,26 @@ bool QuotaFreeMounts::covers(const struct stat& status, u64 flags) const {
 bool QuotaFreeMounts::needs_space(const OpenFile& file) const {
   if (!covers(file.status, file.flags)) return false;
   const std::lock_guard lock(mutex_);
-  const auto space = spaces_.find(file.status.st_dev);
-  return space == spaces_.end() || !space->second.holds();
+  return !knows_space(file.status.st_dev);
 }
 
-void QuotaFreeMounts::note_space(const OpenFile& file, u64 free_bytes) {
+void QuotaFreeMounts::note_space(const OpenFile& file, const struct statfs& found) {
   constexpr std::chrono::seconds kLifetime{5};
   const std::lock_guard lock(mutex_);
-  spaces_[file.status.st_dev] = {free_bytes, free_bytes, std::chrono::steady_clock::now() + kLifetime};
+  const u64 capacity = found.f_blocks * found.f_frsize, free_bytes = found.f_bavail * found.f_frsize;
+  measured_.insert(file.status.st_dev);
+  if (Space& space = spaces_[file.status.st_dev]; space.holds() && space.capacity == capacity)
+    space.left = std::min(space.left, free_bytes);  // Other guests may not have used their shares yet.
+  else
+    space = {capacity, free_bytes, free_bytes, std::chrono::steady_clock::now() + kLifetime};
 }
 
 wire::Description QuotaFreeMounts::complete(wire::Description description) {
   const auto status = std::bit_cast<struct stat>(description.status);
   if (description.free_bytes != 0 || !covers(status, description.open_flags)) return description;
   const std::lock_guard lock(mutex_);
-  if (Space& space = spaces_[status.st_dev]; space.holds()) {
+  if (knows_space(status.st_dev)) {
+    Space& space = spaces_.at(status.st_dev);
     description.free_bytes = space.left;
     space.left -= credit_for(space.left);
   }

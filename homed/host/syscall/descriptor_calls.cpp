@@ -82,7 +82,7 @@ bool describe(Request& request, const FilePtr& file, bool is_shown) {
   for (const auto& [number, each] : asked_for) {
     const auto found = table_of(request).find(HomeFd{number});
     if (found.file != each.first || std::bit_cast<struct stat>(each.second.status).st_mode == 0) continue;
-    if (needs_space && number == fd.value) QuotaFreeMounts::note_space(*file, space.f_bavail * space.f_frsize);
+    if (needs_space && number == fd.value) quota_free.note_space(*file, space);
     found->take_description(quota_free.complete(each.second));
     found->described = is_shown ? asked.answered(1) : Observation();
     is_open |= number == fd.value;

@@ -243,9 +243,25 @@ class QuotaFree(Case):
                   "os.write(f, b'X')", "os.read(f, 9)", "os.pread(f, 9, 0)", "os.fstat(f).st_size", "os.lseek(f, 0, 2)")
         self.once(self.WRITES, "os.close(f)", "open(name).read()")
 
-    def test_a_disk_fills_at_the_same_write_as_at_home(self) -> None:
-        subprocess.run(on_node(1, "mount", "-t", "tmpfs", "-o", "size=300m", "none", self.server.disk), check=True)
+    def limit_disk(self, size: str) -> None:
+        subprocess.run(on_node(1, "mount", "-t", "tmpfs", "-o", f"size={size}", "none", self.server.disk), check=True)
         self.addCleanup(subprocess.run, on_node(1, "umount", "--lazy", self.server.disk), check=True)
+
+    def test_a_new_mount_does_not_get_the_space_of_an_old_one(self) -> None:
+        """It gets the old one's device number, unless somebody else mounts in between."""
+        self.limit_disk("1m")
+        earlier = unittest.TestCase()
+        self.addCleanup(earlier.doCleanups)
+        for server in (Server(earlier), self.server):
+            server.mount(1, self.root / "m", "big_writes")
+            self.declare("m")
+            self.create()
+            results = self.once(*["os.write(f, bytes(1 << 16))"] * 17, "os.ftruncate(f, 0)", "os.close(f)")
+            earlier.doCleanups()
+        self.assertEqual(results[15:17], [str(1 << 16), "ENOSPC"])
+
+    def test_a_disk_fills_at_the_same_write_as_at_home(self) -> None:
+        self.limit_disk("300m")
         self.server.mount(1, self.root / "m", "big_writes")
         self.declare("m")
         self.create()
