@@ -321,6 +321,12 @@ void Frozen::capture(ThreadState& t) {
   if (static_cast<long>(t.regs.orig_rax) >= 0 && ((rax <= -512 && rax >= -514) || rax == -516)) {
     t.regs.rax = t.regs.orig_rax == SYS_restart_syscall ? original_call(pid_, t.regs) : t.regs.orig_rax;
     t.regs.rip -= 2;
+  } else if (u16 code = 0; rax == SYS_restart_syscall) {
+    // The kernel has prepared the restart after the last stop, and the thread has not run since.
+    user_regs_struct behind = t.regs;
+    behind.rip += sizeof code;
+    read_memory(pid_, t.regs.rip, &code, sizeof code);
+    if (code == 0x050f) t.regs.rax = original_call(pid_, behind);
   }
   t.regs.orig_rax = ~0ull;
 }

@@ -262,6 +262,21 @@ user_regs_struct FrozenProcess::issue_again(pid_t tid, image::Thread thread, u64
   return rewound_[tid] = thread.regs;
 }
 
+namespace {
+
+// After an earlier stop a thread may stand just before restart_syscall, which fails with EINTR on any other node. It is
+// given the registers that it would have if this stop had interrupted that call.
+void enter_prepared_restart(pid_t pid, user_regs_struct* regs) {
+  constexpr u16 kSyscall = 0x050f;
+  constexpr long kRestartByBlock = -516;
+  u16 code = 0;
+  if (regs->rax != SYS_restart_syscall || !read_memory(pid, regs->rip, &code, sizeof code) || code != kSyscall) return;
+  regs->orig_rax = std::exchange(regs->rax, static_cast<u64>(kRestartByBlock));
+  regs->rip += sizeof code;
+}
+
+}  // namespace
+
 Expected<> FrozenProcess::capture(const EngineHead& head) {
   const std::string auxv = read_file(proc_file(pid_, "auxv"), sizeof image::Header::auxv);
   for (const pid_t tid : tids_) step_out_of_vdso(tid, {reinterpret_cast<const u8*>(auxv.data()), auxv.size()});
@@ -276,6 +291,7 @@ Expected<> FrozenProcess::capture(const EngineHead& head) {
     }
     const bool pending = signal_pending(tids_[i]);
     user_regs_struct& here = here_.emplace_back(thread.regs);
+    enter_prepared_restart(pid_, &thread.regs);
     u64 deadline = 0;
     const bool waited_first = leave_wait_first(pid_, head.wait_first, &thread.regs, &deadline);
     if (!pending && head.finish_write != 0) cut_write(pid_, head.finish_write, &thread);
