@@ -95,6 +95,22 @@ TEST_F(FrozenInEpoll, ItWaitsOn) {
 
 TEST_F(FrozenInEpoll, ASignalMeanwhileEndsIt) { EXPECT_EQ(end_after_a_signal(), EINTR); }
 
+// The kernel leaves a thread so when it goes on from a stop, until it has executed one instruction.
+TEST_F(FrozenInPoll, APreparedRestartCountsAsTheInterruptedCall) {
+  user_regs_struct regs = frozen_->threads()[0].regs;
+  ASSERT_EQ(regs.rax, u64{SYS_poll});
+  const u64 call_at = regs.rip;
+  regs.rax = SYS_restart_syscall;
+  enter_prepared_restart(child_, &regs);
+  EXPECT_EQ(static_cast<long>(regs.rax), kRestartBlock);
+  EXPECT_EQ(regs.orig_rax, u64{SYS_restart_syscall});
+  EXPECT_EQ(regs.rip, call_at + 2);
+
+  regs.rax = SYS_restart_syscall;  // Behind the instruction, this is the call's result.
+  enter_prepared_restart(child_, &regs);
+  EXPECT_EQ(regs.rax, u64{SYS_restart_syscall});
+}
+
 // The execve waits for a thread that a tracer has not collected, and PTRACE_SEIZE waits for the execve.
 TEST(Freeze, GivesUpOnAnExecThatWaitsForATracer) {
   int go[2];

@@ -43,6 +43,7 @@ void add_pending(image::Image* image, std::vector<image::Pending> list) {
 // that has ended, or whose handler is about to run, is over, although its number still stands in the registers.
 void normalise_call(GuestThread& thread, image::Thread* captured) {
   RestartState& restart = thread.restart;
+  if (!restart.at_home) enter_prepared_restart(thread.tid, &captured->regs);
   const user_regs_struct stop = captured->regs;
   note_local_wait(thread, stop);
   const long result = static_cast<long>(stop.rax);

@@ -262,21 +262,6 @@ user_regs_struct FrozenProcess::issue_again(pid_t tid, image::Thread thread, u64
   return rewound_[tid] = thread.regs;
 }
 
-namespace {
-
-// After an earlier stop a thread may stand just before restart_syscall, which fails with EINTR on any other node. It is
-// given the registers that it would have if this stop had interrupted that call.
-void enter_prepared_restart(pid_t pid, user_regs_struct* regs) {
-  constexpr u16 kSyscall = 0x050f;
-  constexpr long kRestartByBlock = -516;
-  u16 code = 0;
-  if (regs->rax != SYS_restart_syscall || !read_memory(pid, regs->rip, &code, sizeof code) || code != kSyscall) return;
-  regs->orig_rax = std::exchange(regs->rax, static_cast<u64>(kRestartByBlock));
-  regs->rip += sizeof code;
-}
-
-}  // namespace
-
 Expected<> FrozenProcess::capture(const EngineHead& head) {
   const std::string auxv = read_file(proc_file(pid_, "auxv"), sizeof image::Header::auxv);
   for (const pid_t tid : tids_) step_out_of_vdso(tid, {reinterpret_cast<const u8*>(auxv.data()), auxv.size()});

@@ -161,7 +161,17 @@ u64 real_number(pid_t pid, const user_regs_struct& regs) {
   return looks_like_futex_wait(pid, regs) ? SYS_futex : SYS_restart_syscall;
 }
 
+constexpr u16 kSyscall = 0x050f;
+
 }  // namespace
+
+void enter_prepared_restart(pid_t pid, user_regs_struct* regs) {
+  u16 code = 0;
+  if (regs->rax != SYS_restart_syscall || !read_memory(pid, regs->rip, &code, sizeof code) || code != kSyscall) return;
+  regs->orig_rax = SYS_restart_syscall;
+  regs->rax = static_cast<u64>(kRestartBlock);
+  regs->rip += sizeof code;
+}
 
 void normalise_restart(pid_t pid, image::Thread* thread, bool signal_pending) {
   user_regs_struct& regs = thread->regs;
@@ -309,7 +319,6 @@ void step_out_of_vdso(pid_t tid, std::span<const u8> auxv) {
   }
   user_regs_struct regs{};
   const auto is_inside = [&] {
-    constexpr u16 kSyscall = 0x050f;
     u16 next = 0;
     return get_registers(tid, &regs) && static_cast<long>(regs.orig_rax) < 0 && regs.rip >= start &&
            regs.rip < start + bytes && read_memory(tid, regs.rip, &next, sizeof next) && next != kSyscall;

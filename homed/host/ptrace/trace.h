@@ -15,8 +15,15 @@
 
 namespace omig::host {
 
+// These are the kernel's own results of an interrupted call (include/linux/errno.h), as a tracer sees them.
+inline constexpr long kRestartSys = -512, kRestartNoIntr = -513, kRestartNoHand = -514, kRestartBlock = -516;
+
 // Fills regs, xsave, sigmask, rseq, robust list and name; registers are as at the stop. false: the thread is gone.
 bool capture_thread(pid_t tid, image::Thread* thread);
+
+// After an earlier stop a thread may stand just before restart_syscall, which fails with EINTR on any other node. It is
+// given the registers that it would have if this stop had interrupted that call.
+void enter_prepared_restart(pid_t pid, user_regs_struct* regs);
 
 // Turns the registers of a stop into ones that continue the program elsewhere: an interrupted syscall is re-issued
 // (kernel.md 2). `signal_pending`: an unblocked signal waits, so an -EINTR may be the program's own and stays.

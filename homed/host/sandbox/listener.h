@@ -15,9 +15,6 @@
 
 namespace omig::host {
 
-// These are the kernel's own results of an interrupted call (include/linux/errno.h), as a tracer sees them.
-inline constexpr long kRestartSys = -512, kRestartNoIntr = -513, kRestartNoHand = -514, kRestartBlock = -516;
-
 class Listener {
  public:
   explicit Listener(Fd fd) : fd_(std::move(fd)) {

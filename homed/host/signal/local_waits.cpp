@@ -4,7 +4,7 @@
 #include <sys/syscall.h>
 
 #include "homed/host/process/guest.h"
-#include "homed/host/sandbox/listener.h"
+#include "homed/host/ptrace/trace.h"
 #include "lib/base/clocks.h"
 
 namespace omig::host {
