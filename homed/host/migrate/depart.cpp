@@ -84,8 +84,9 @@ class NativeSource final : public MoveSource {
     offered_mappings_ = maps.size();
     if (auto fits = check_limits(options_.pid, offered_threads_, offered_mappings_); !fits) return named(fits.error());
     // A JIT compiler with two views of its code maps shared memory all the time, so the last attempt pauses it first.
-    const bool checks_paused = attempt_ == Attempt::last;
-    if (!checks_paused && (attempt_ != Attempt::first || std::ranges::any_of(maps, may_be_segment)))
+    const bool may_share = std::ranges::any_of(maps, may_be_segment);
+    const bool checks_paused = attempt_ == Attempt::last && may_share;
+    if (!checks_paused && (attempt_ != Attempt::first || may_share))
       if (auto checked = check_mappings(); !checked) return failure(checked.error());
     if (auto found = find_engine(&maps); !found) return failure(found.error());
     // The ticket starts the target's host, which then gets ready while the files are hashed.
