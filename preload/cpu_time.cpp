@@ -3,8 +3,8 @@
 // ledger says was used on other nodes (lib/image/usage.h). The kernel lets nobody add to its figures, so this is the
 // one thing for which libomig.so takes the place of the C library's functions; each calls the one behind it first.
 //
-// A process that was never away, nor its children, has no ledger: one open that fails is all it costs. While the
-// process is away the host adds, and answers that open by ENOENT. A move between the two must not count anything twice:
+// A process that was never away, nor its children, has no ledger: one stat that fails is all it costs. While the
+// process is away the host adds, and answers its open by ENOENT. A move between the two must not count anything twice:
 // the ledger is read before and after the kernel is asked, and has to say the same.
 //
 // Programs that make system calls without a C library (static ones, Go) see the kernel's figures when they are home.
@@ -129,6 +129,9 @@ Elsewhere read_file(const Wanted& wanted) {
   Elsewhere sum;
   LedgerPath path;
   if (!find_own_ledger(&path)) return sum;
+  // Even an open that fails takes a descriptor's number from other threads for a moment. A host answers only the open.
+  u64 status[18];
+  if (!is_away() && failed(sys(__NR_newfstatat, static_cast<u64>(-100), addr(path.text), addr(status), 0))) return sum;
   const long fd = sys(__NR_openat, static_cast<u64>(-100), addr(path.text), image::kLedgerOpenFlags);
   if (failed(fd)) return sum;
   if (!is_ours(fd)) {

@@ -9,6 +9,7 @@ namespace {
 void append_to(const char* path, const u8* bytes, u64 count) {
   // WRONLY|CREAT|APPEND|NONBLOCK|NOFOLLOW|CLOEXEC: whatever somebody may have put there, we neither wait nor follow.
   constexpr u64 kFlags = 01 | 0100 | 02000 | 04000 | 0400000 | 02000000, kHere = static_cast<u64>(-100);
+  const ExclusiveTableLock table;
   const long fd = sys(__NR_openat, kHere, addr(path), kFlags, 0644);
   if (failed(fd)) return;
   sys(__NR_write, static_cast<u64>(fd), addr(bytes), count);

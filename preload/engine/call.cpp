@@ -122,6 +122,7 @@ bool defers_abort_signal(SlotBlock& b, const wire::Call& call) {
 // The descriptor takes the lowest of the program's numbers, so it is kept only for a moment.
 i64 read_file(u64 path, u64 buffer, u64 room) {
   constexpr u64 kNonblockCloexec = 04000 | 02000000;
+  const ExclusiveTableLock table;
   const long fd = sys(__NR_open, path, kNonblockCloexec);
   if (failed(fd)) return fd;
   u64 done = 0;
@@ -141,6 +142,7 @@ i64 execute(SlotBlock& b, const wire::Call& call, u64 seq, u32* flags) {
   if (defers_abort_signal(b, call) || is_as_it_was(b, call)) return 0;
   // Under SCHED_IDLE a slice could not be changed back.
   if (call.nr == __NR_sched_setscheduler || call.nr == __NR_sched_setattr) restore_slice(call.args[0]);
+  const SharedTableLock table(call);
   for (u32 tries = 0;; ++tries) {
     u32 not_run = 0;
     ret = omig_call(&b, call.args, call.nr, seq, &not_run);

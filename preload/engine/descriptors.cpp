@@ -38,9 +38,11 @@ bool is_open(u32 fd) {
   return !failed(sys(__NR_fcntl, fd, kGetFlags));
 }
 
-i64 close_around_ours(u32 first, u32 last, u64 flags) {
+i64 close_around_ours(const wire::Call& call, u32 first, u32 last) {
+  const u64 flags = call.args[2];
   const u32 ours_from = state().ours_from;
   if (first < ours_from) {
+    const SharedTableLock table(call);
     const long ret = sys(__NR_close_range, first, ours_from - 1, flags);
     if (ret != 0) return ret;
     first = ours_from;
@@ -79,7 +81,7 @@ bool call_around_ours(const wire::Call& call, i64* ret) {
   const u32 ours_from = load(&state().ours_from);
   const u32 first = static_cast<u32>(call.args[0]), second = static_cast<u32>(call.args[1]);
   if (call.nr == __NR_close_range && first <= second && second >= ours_from) {
-    *ret = close_around_ours(first, second, call.args[2]);
+    *ret = close_around_ours(call, first, second);
     return true;
   }
   if (call.nr != __NR_close && call.nr != __NR_dup2 && call.nr != __NR_dup3) return false;

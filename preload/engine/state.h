@@ -11,6 +11,7 @@
 #include "preload/engine/head.h"
 #include "preload/engine/seal.h"
 #include "preload/engine/sys.h"
+#include "preload/engine/table_lock.h"
 
 namespace omig::engine {
 
@@ -84,6 +85,7 @@ struct Private {
   u64 file_systems[4];   // These remember the types of devices (describe.cpp).
 
   struct FaultGuard* fault_guard;  // It is on the stack of the thread that has the lock (fault_guard.h).
+  u32 table_users;                 // See table_lock.cpp.
 };
 static_assert(sizeof(Private) <= sizeof(Anchor::engine_private));
 static_assert(offsetof(Private, threads) == 20, "movers know this place");
@@ -145,7 +147,13 @@ Guard guard_range();                  // the numbers of the engine's descriptors
 inline constexpr u64 kMostFiles = 7;  // RLIMIT_NOFILE
 // Whoever makes one of them, or moves it there, has this; with the lock held, or two would put back each other's limit.
 struct RoomForOurs : RaisedLimit {
-  RoomForOurs() : RaisedLimit(kMostFiles, guard_range().last + 1ull) {}
+  RoomForOurs() : RaisedLimit(kMostFiles, await_and_get_needed()) {}
+
+ private:
+  static u64 await_and_get_needed() {
+    await_table_users();
+    return guard_range().last + 1ull;
+  }
 };
 
 // link.cpp: streams. All return 0 or a negative errno; kClosed means the peer is gone.
