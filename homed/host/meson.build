@@ -92,6 +92,7 @@ host_sources = files(
   'files/quota_free_mounts.cpp',
   'syscall/cached_calls.cpp',
   'syscall/constant_calls.cpp',
+  'syscall/copy_calls.cpp',
   'syscall/counters_calls.cpp',
   'syscall/descriptor_calls.cpp',
   'syscall/hidden_deputies.cpp',

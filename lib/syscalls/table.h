@@ -129,6 +129,7 @@ enum class Cached : u8 {
   close,
   map,
   write,
+  copy,
   identity,  // Only the thread itself can change the answer.
   constant,  // Others seldom change it. A first argument that is a number names a process.
   duplicate,

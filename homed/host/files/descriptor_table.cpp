@@ -287,6 +287,7 @@ void DescriptorTable::set_nonblocking(const Locked& file, bool is_nonblocking) {
   file->flags = (file->flags & ~O_NONBLOCK) | (is_nonblocking ? O_NONBLOCK : 0);
   if (!is_only_here(*file.file))
     outbox_.post({SYS_fcntl, {static_cast<u64>(file->numbers.front()), F_SETFL, file->flags}});
+  file->updated_at = next_tick();
 }
 
 void DescriptorTable::publish(const FilePtr& file) {
@@ -523,7 +524,10 @@ void DescriptorTable::share_all() {
 void DescriptorTable::revoke_credit() {
   const std::lock_guard lock(mutex_);
   empty_channel(true);
-  for (const auto& [number, descriptor] : descriptors_) descriptor.file->credit = 0;
+  for (const auto& [number, descriptor] : descriptors_) {
+    descriptor.file->credit = 0;
+    descriptor.file->updated_at = next_tick();
+  }
 }
 
 void DescriptorTable::note_limit(u32 limit) {

@@ -44,6 +44,7 @@ void OpenFile::take_description(const wire::Description& description) {
   identify(std::bit_cast<struct stat>(description.status), description.open_flags);
   knows_flags = type != Type::other;
   is_local |= type == Type::file && std::ranges::count(kLocal, description.fs_type) != 0;
+  lacks_reflinks = description.fs_type == EXT4_SUPER_MAGIC || description.fs_type == TMPFS_MAGIC;
   const bool is_nfs = type == Type::file && description.fs_type == NFS_SUPER_MAGIC;
   is_plain |= (is_local && type == Type::file) || is_nfs || (type == Type::file && description.free_bytes != 0);
   closes_at_once |= is_local || (type == Type::file && is_read_only() && description.fs_type != FUSE_SUPER_MAGIC);

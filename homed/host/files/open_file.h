@@ -25,8 +25,9 @@ struct FileFacts {
   bool is_plain = false;        // Reading and seeking have no effect, unlike in /proc, /sys and some of FUSE.
   bool closes_at_once = false;  // Its close can neither fail nor block.
   bool is_no_terminal = false;
-  bool is_local = false;  // It is on no server and not in /proc, so it cannot be polled.
-  std::string path;       // This is empty, or a canonical path under which the cache may find it.
+  bool is_local = false;        // It is on no server and not in /proc, so it cannot be polled.
+  bool lacks_reflinks = false;  // Its file system cannot share blocks between files.
+  std::string path;             // This is empty, or a canonical path under which the cache may find it.
   NameRef name;
 
   void identify(const struct stat& as, u32 open_flags);
@@ -74,6 +75,7 @@ struct OpenFile : FileFacts {
   bool has_name_of_open = false;    // `name` is the very node that was opened, and no later link to the same inode.
   u64 mount_id = 0;                 // It is known only if the host has opened it.
   Observation described;
+  u64 updated_at = 0;  // A description that was asked for before this tick would bring old flags or credit back.
 
   u64 sequential_bytes = 0, read_up_to = 0;
   std::vector<std::pair<u64, u64>> runs;   // These are the start and end of the last pread of each recent run.
@@ -99,6 +101,9 @@ struct OpenFile : FileFacts {
   std::shared_ptr<LateError> late;
 
   bool is_unused_socket() const { return is_new_unix_socket && sharing == Sharing::none; }
+  bool has_current_flags(const News& news) const {
+    return knows_flags && (sharing == Sharing::none || news.holds(described));
+  }
   // The guest is likely to need its status or its room again soon.
   void expect_description() { turns_described = 3; }
   void take_description(const wire::Description& description);

@@ -28,6 +28,11 @@ HomeFd first_descriptor(const Request& request) {
   return request.row.args[0].kind == ShapeKind::fd ? request.fd_arg(0) : HomeFd{-1};
 }
 
+// The offset and the status flags are shared by all processes that have the open file.
+bool seeks_or_sets_flags(const Request& request) {
+  return request.row.cached == Cached::seek || has_command(request, SYS_fcntl, {F_SETFL});
+}
+
 // Returns true if the call would be answered here if the file server had looked at the process' descriptors.
 bool is_avoidable(const Request& request) {
   const Cached kind = request.row.cached;
@@ -42,7 +47,7 @@ bool is_avoidable(const Request& request) {
   const auto file = table_of(request).find(first_descriptor(request));
   if (!file || file->sharing != Sharing::active) return false;
   return file->type == FileType::unknown ||
-         (kind == Cached::seek && file->type == FileType::file && (file->flags & O_APPEND) == 0) ||
+         (seeks_or_sets_flags(request) && file->type == FileType::file && (file->flags & O_APPEND) == 0) ||
          (kind == Cached::read && !offset_of_transfer(request) && file->type == FileType::file &&
           file->is_readable()) ||
          (kind == Cached::write && file->type == FileType::pipe && request.guest().cache.news().holds(file->written));
@@ -52,15 +57,15 @@ bool is_avoidable(const Request& request) {
 bool join_if_due(Request& request) {
   constexpr u64 kBackOff = 4;
   GuestCache& cache = request.guest().cache;
-  const bool writes_or_seeks = request.row.cached == Cached::write || request.row.cached == Cached::seek;
-  const bool transfers = request.row.cached == Cached::read || writes_or_seeks;
+  const bool may_use_output = request.row.cached == Cached::write || seeks_or_sets_flags(request);
+  const bool transfers = request.row.cached == Cached::read || may_use_output;
   const u64 calls = cache.avoidable_calls + (transfers ? 0 : 2);
   if (calls < cache.join_due_at || !is_avoidable(request) || cache.descriptors.version() == 0 ||
       !cache.names.may_join())
     return true;
   if (!request.may_block) return false;
   using Join = NameRequest::Join;
-  cache.join(writes_or_seeks ? Join::with_outputs : Join::yes);
+  cache.join(may_use_output ? Join::with_outputs : Join::yes);
   cache.join_due_at = is_avoidable(request) ? kBackOff * calls : calls + 2;
   return true;
 }
@@ -112,6 +117,7 @@ Verdict answer_here(Request& request) {
     case Cached::close: return close(request);
     case Cached::map: return handlers::map_cached_file(request);
     case Cached::write: return write(request);
+    case Cached::copy: return copy(request);
     case Cached::file_attribute: return set_attribute(request);
     case Cached::connect: return connect(request);
     case Cached::poll: return poll_file(request);
@@ -239,8 +245,10 @@ i64 update_file(Request& request, i64 result) {
   request.guest().cache.outbox.await(request.awaited_batch);
   const auto file = table_of(request).lock(request.file);
   const Cached kind = request.row.cached;
-  if (has_command(request, SYS_fcntl, {F_SETFL}) || has_command(request, SYS_ioctl, {FIONBIO, FIOASYNC}))
+  if (has_command(request, SYS_fcntl, {F_SETFL}) || has_command(request, SYS_ioctl, {FIONBIO, FIOASYNC})) {
     file->knows_flags = false;
+    file->updated_at = next_tick();
+  }
   if (!file->knows_flags || (kind == Cached::seek && result >= static_cast<i64>(kLargestOffset))) file->credit = 0;
   if (has_command(request, SYS_ioctl, {TCGETS, kTcgets2}) && result == -ENOTTY)
     file->is_no_terminal = request.is_quiet = true;

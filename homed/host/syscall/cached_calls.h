@@ -51,9 +51,9 @@ Verdict exec(Request& request);
 // tells how long they hold.
 std::vector<long> observe(Request& request, const std::vector<DeputyCall>& calls, Observation* seen,
                           const std::function<bool(std::span<const long>)>& are_known = {});
-// Asks for the first argument's status, offset and credit. With `is_shown` the guest learns of them. Returns false if
-// it is not open.
-bool describe(Request& request, const FilePtr& file, bool is_shown);
+// Asks for an argument's status, offset and credit. With `is_shown` the guest learns of them. Returns nothing if it is
+// not open.
+std::optional<struct stat> describe(Request& request, const FilePtr& file, bool is_shown, size_t argument = 0);
 Verdict control(Request& request);
 Verdict poll_file(Request& request);
 Verdict duplicate(Request& request);
@@ -78,6 +78,10 @@ Verdict read_setting(Request& request, DescriptorTable::Locked file, Transfer& t
 // write_calls.cpp
 Verdict write(Request& request);
 Verdict set_attribute(Request& request);
+
+// copy_calls.cpp
+Verdict copy(Request& request);
+Verdict refuse_reflink(Request& request);
 
 // constant_calls.cpp
 Verdict constant(Request& request);

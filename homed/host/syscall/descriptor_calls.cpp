@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Calls that duplicate and close descriptors, or ask what they are.
+#include <linux/fs.h>
 #include <poll.h>
 #include <sys/epoll.h>
 #include <sys/ioctl.h>
@@ -57,10 +58,10 @@ std::vector<long> observe(Request& request, const std::vector<DeputyCall>& calls
 
 // Who asks about one of the standard descriptors will ask about the others, and who has asked about several files by
 // turns will go on doing so. Each answer alone would be news that ends the others.
-bool describe(Request& request, const FilePtr& file, bool is_shown) {
+std::optional<struct stat> describe(Request& request, const FilePtr& file, bool is_shown, size_t argument) {
   constexpr u64 kFarOut = 1ULL << 40;
   News& news = request.guest().cache.news();
-  const HomeFd fd = request.fd_arg(0);
+  const HomeFd fd = request.fd_arg(argument);
   const u64 uses = table_of(request).lock(file)->uses;
   std::map<i32, std::pair<FilePtr, wire::Description>> asked_for{{fd.value, {file, {}}}};
   if (is_shown)
@@ -78,25 +79,28 @@ bool describe(Request& request, const FilePtr& file, bool is_shown) {
   u64 ticket = 0;
   const long position = ask_deputy(request, calls, &ticket)[0];
   const auto offset = position >= 0 ? std::optional<u64>(position) : std::nullopt;
-  bool is_open = false;
+  std::optional<struct stat> status;
   for (const auto& [number, each] : asked_for) {
     const auto found = table_of(request).find(HomeFd{number});
-    if (found.file != each.first || std::bit_cast<struct stat>(each.second.status).st_mode == 0) continue;
+    const auto found_status = std::bit_cast<struct stat>(each.second.status);
+    if (found.file != each.first || found_status.st_mode == 0) continue;
+    if (number == fd.value) status = found_status;
+    if (found->updated_at > asked.asked_at) continue;
     if (needs_space && number == fd.value) quota_free.note_space(*file, space);
     found->take_description(quota_free.complete(each.second));
     found->described = is_shown ? asked.answered(1) : Observation();
-    is_open |= number == fd.value;
+    found->updated_at = asked.asked_at;
   }
   const auto locked = table_of(request).lock(file);
   if (offset > kFarOut) file->credit = 0;
-  if (is_open && file->uses == uses && file->calls_at_home == 0 && file->sharing != Sharing::active && file->is_plain) {
+  if (status && file->uses == uses && file->calls_at_home == 0 && file->sharing != Sharing::active && file->is_plain) {
     is_shown |= file->sharing == Sharing::idle && file->offset != offset;
     if (file->offset && file->offset != offset) file->sharing = Sharing::active;
     file->offset = offset;
     file->offset_knowledge = asked.knowledge + (is_shown ? 1 : 0);
   }
   if (is_shown) news.note(ticket);
-  return is_open;
+  return status;
 }
 
 Verdict control(Request& request) {
@@ -108,6 +112,7 @@ Verdict control(Request& request) {
   };
   if (duplicates(request)) return duplicate(request);
   if (request.row.nr == SYS_epoll_ctl) return refuse_polling(request);
+  if (request.row.nr == SYS_ioctl && command == FICLONE) return refuse_reflink(request);
   auto file = table.find(fd);
   if (!file) return Verdict::forward();
   if (request.row.nr == SYS_ioctl) {
@@ -116,12 +121,12 @@ Verdict control(Request& request) {
     file.lock.unlock();
     return command == FIOCLEX || command == FIONCLEX ? set_flag(command == FIOCLEX) : Verdict::forward();
   }
-  if (command == F_GETFL && file->knows_flags &&
-      (file->sharing == Sharing::none || request.guest().cache.news().holds(file->described)))
-    return Verdict::answer(file->flags);
+  const bool has_flags = file->has_current_flags(request.guest().cache.news());
+  if (command == F_GETFL && has_flags) return Verdict::answer(file->flags);
+  const bool is_sole_user = file->is_plain ? file->sharing != Sharing::active
+                                           : file->type == FileType::pipe && file->sharing == Sharing::none;
   if (constexpr u32 kOthers = O_APPEND | O_DIRECT | O_NOATIME | O_ASYNC;
-      command == F_SETFL && file->knows_flags && file->sharing == Sharing::none &&
-      (file->is_plain || file->type == FileType::pipe) && ((request.args[2] ^ file->flags) & kOthers) == 0) {
+      command == F_SETFL && has_flags && is_sole_user && ((request.args[2] ^ file->flags) & kOthers) == 0) {
     table.set_nonblocking(file, (request.args[2] & O_NONBLOCK) != 0);
     return Verdict::answer(0);
   }

@@ -84,19 +84,20 @@ Verdict stat_open_file(Request& request, u64 buffer) {
     return answer_stat(request, walk, buffer);
   }
   const bool may_describe = request.row.nr != SYS_statx && request.guest().can_post();
+  std::optional<struct stat> status = file->status;
   if (!may_describe || !still_holds(request, file, file->described)) {
     const bool knows_flags = file->knows_flags;
     file.lock.unlock();
     const Walk walk = knows_flags || !may_describe ? walk_to(request, file.file, Need::attributes) : Walk();
     if (!may_describe || walk.is_stable()) return answer_stat(request, walk, buffer);
     if (!request.may_block) return Verdict::needs_worker();
-    if (!describe(request, file.file, true)) return Verdict::forward();
+    status = describe(request, file.file, true);
+    if (!status) return Verdict::forward();
     file.lock.lock();
   }
   file->expect_description();
-  const struct stat status = file->status;
   file.lock.unlock();
-  return answer_with(request, buffer, bytes_of(status), 0);
+  return answer_with(request, buffer, bytes_of(*status), 0);
 }
 
 // If a name is absent, glibc leaves the path up to that name in the buffer. EINVAL has libomig.so call glibc.
