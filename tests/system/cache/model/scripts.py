@@ -31,6 +31,7 @@ TOPICS = {
         "readv($any, $size, $offset - 1)", "os.pwritev(fd($any), [b'ab', data($tag, $size)], $offset - 1)",
         "open_as($slot, $file, 'WRONLY APPEND'); any:save($file, $tag, $size); os.lseek(fd($slot), 0, os.SEEK_END)",
         "os.fdatasync(fd($any))", "os.sendfile(fd($any), fd('i'), None, 100)", "read($slot, 32768, 30)",
+        "open_as($slot, $file); os.copy_file_range(fd($slot), fd($any), $size); any:read($slot, $size)",
         "read($slot, $size); any:save($file, $tag, $offset); read($slot, $size)",
         "open_as($slot, $file, 'WRONLY CREAT'); write($slot, $tag, $small, 80); write($any, $tag, $small, 80)",
         "open_as($slot, $file, 'WRONLY CREAT'); write($slot, $tag, $size, 5); any:cat($file)"],
