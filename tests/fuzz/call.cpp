@@ -34,6 +34,10 @@ bool is_past_image() { return false; }
 bool is_plain(u64) { return false; }
 void restore_slice(u64) {}
 void hide_slice(u64) {}
+SharedTableLock::SharedTableLock(const wire::Call&) : is_held_(false) {}
+SharedTableLock::~SharedTableLock() = default;
+ExclusiveTableLock::ExclusiveTableLock() = default;
+ExclusiveTableLock::~ExclusiveTableLock() = default;
 // The target "frames" has these five, with a kernel that knows the memory.
 long access_memory(SlotBlock&, const wire::Call&) { return -EFAULT; }
 long register_robust_words(SlotBlock&, u64, u64) { return 0; }
