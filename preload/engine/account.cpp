@@ -9,7 +9,6 @@ namespace {
 void append_to(const char* path, const u8* bytes, u64 count) {
   // WRONLY|CREAT|APPEND|NONBLOCK|NOFOLLOW|CLOEXEC: whatever somebody may have put there, we neither wait nor follow.
   constexpr u64 kFlags = 01 | 0100 | 02000 | 04000 | 0400000 | 02000000, kHere = static_cast<u64>(-100);
-  const ExclusiveTableLock table;
   const long fd = sys(__NR_openat, kHere, addr(path), kFlags, 0644);
   if (failed(fd)) return;
   sys(__NR_write, static_cast<u64>(fd), addr(bytes), count);
@@ -36,7 +35,12 @@ long serve_account(SlotBlock& b, const wire::Frame& frame) {
   const char* path = reinterpret_cast<const char*>(bytes + account.bytes);
   const char* const end = reinterpret_cast<const char*>(bytes + rest);
   for (u32 i = 0; i < account.paths && path < end; ++i) {
-    append_to(path, bytes, account.bytes);
+    if (b.slot == kEarSlot) {  // The guest has died, so no thread can notice the descriptor.
+      append_to(path, bytes, account.bytes);
+    } else {
+      const ExclusiveTableLock table;
+      append_to(path, bytes, account.bytes);
+    }
     while (*path != 0) ++path;
     ++path;
   }

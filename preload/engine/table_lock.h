@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The kernel gives each descriptor of the engine's the lowest free number at first, and the engine raises RLIMIT_NOFILE
 // to move it. A readers-writer lock keeps the calls of the program's other threads from meeting either.
+// The relay thread must use neither class, because whoever stops it waits for it with state().lock held.
 #pragma once
 
 #include "lib/wire/link.h"

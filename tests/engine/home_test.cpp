@@ -22,6 +22,29 @@ void write_memory_at(Link& link, u64 address, const std::string& bytes) {
   link.send(wire::Type::write_memory, body.data(), body.size());
 }
 
+// A host reports a guest's death on the signal link, and that may be during its way home.
+TEST(Home, WhileTheRelayWritesLedgers) {
+  constexpr u32 kPaths = 3'000;
+  const wire::Account head{0, kPaths};
+  std::string body(reinterpret_cast<const char*>(&head), sizeof head);
+  for (u32 i = 0; i < kPaths; ++i) body.append("/dev/null").push_back('\0');
+  for (int i = 0; i < 10; ++i) {
+    Subject subject({"spin"});
+    wait_until_it_spins(subject);
+    Listener listener;
+    std::vector<ThreadState> states;
+    Links links = depart(subject, listener, &states);
+    commit(links);
+    Link& link = links.leader();
+    u64 seq = 0;
+    send_resume_state(link, &seq, resume_state_of(states[0], link.thread, 1), states[0]);
+    ASSERT_EQ(link.reply(seq).ret(), 0);
+    for (int frames = 0; frames < 4; ++frames) links.ear->send(wire::Type::account, body.data(), body.size());
+    EXPECT_EQ(link.reply(link.send(wire::Type::go, wire::KernelSigaction{})).ret(), 0);
+    EXPECT_EQ(read_anchor(subject.pid()).where, Where::home);
+  }
+}
+
 TEST(Home, WithWhatTheGuestChanged) {
   for (int i = 0; i < 10; ++i) {
     Subject subject({"spin"});
