@@ -17,7 +17,7 @@ namespace omig::engine {
 namespace {
 
 constexpr u64 kInet = 2, kInet6 = 10, kStream = 1, kCloexec = 02000000, kTcp = 6, kSocketLevel = 1;
-constexpr u64 kDupCloexec = 1030, kNoSignal = 0x4000, kWaitAll = 0x100;
+constexpr u64 kNoSignal = 0x4000, kWaitAll = 0x100;
 constexpr i64 kConnectSeconds = 10, kReconnectSeconds = 3;
 constexpr u64 kReceiveTimeout = 20, kSendTimeout = 21;  // SO_RCVTIMEO, SO_SNDTIMEO
 
@@ -304,7 +304,7 @@ long move_high(int fd) {
   long high;
   {
     const RoomForOurs room;
-    high = sys(__NR_fcntl, fd, kDupCloexec, guard.first);
+    high = sys(__NR_fcntl, fd, kDuplicateToClose, guard.first);
   }
   sys(__NR_close, fd);
   if (high > static_cast<long>(guard.last)) {

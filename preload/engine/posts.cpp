@@ -49,7 +49,6 @@ long write_piece(const PostedCall& call, const u8* piece) {
 
 // Another thread of the engine may be using the number for a moment, so nothing is ever replaced.
 long duplicate(u64 from, u64 to, u64 flags) {
-  constexpr u64 kDuplicate = 0, kDuplicateToClose = 1030;
   constexpr Timespec kPause{0, 1'000'000};
   const RaisedLimit room(kMostFiles, to + 1);
   for (int tries = 0; tries < 5'000; ++tries) {

@@ -140,6 +140,8 @@ class RaisedLimit {
   bool enough_ = false, raised_ = false;
 };
 
+inline constexpr u64 kDuplicate = 0, kDuplicateToClose = 1030;  // These are F_DUPFD and F_DUPFD_CLOEXEC.
+
 struct Guard {
   u32 first, last;
 };

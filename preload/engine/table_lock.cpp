@@ -11,7 +11,6 @@ constexpr u32 kCountMask = 0xffff;
 
 // accept and recvmsg are left out, because they mostly block.
 bool uses_table(const wire::Call& call) {
-  constexpr u32 kDuplicate = 0, kDuplicateToClose = 1030;
   static constexpr u16 kCalls[] = {__NR_open,           __NR_openat,      __NR_openat2,      __NR_creat,
                                    __NR_close,          __NR_close_range, __NR_dup,          __NR_dup2,
                                    __NR_dup3,           __NR_pipe,        __NR_pipe2,        __NR_socket,

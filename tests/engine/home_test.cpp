@@ -29,19 +29,14 @@ TEST(Home, WhileTheRelayWritesLedgers) {
   std::string body(reinterpret_cast<const char*>(&head), sizeof head);
   for (u32 i = 0; i < kPaths; ++i) body.append("/dev/null").push_back('\0');
   for (int i = 0; i < 10; ++i) {
-    Subject subject({"spin"});
-    wait_until_it_spins(subject);
-    Listener listener;
-    std::vector<ThreadState> states;
-    Links links = depart(subject, listener, &states);
-    commit(links);
-    Link& link = links.leader();
+    Away away;
+    Link& link = away.leader();
     u64 seq = 0;
-    send_resume_state(link, &seq, resume_state_of(states[0], link.thread, 1), states[0]);
+    send_resume_state(link, &seq, resume_state_of(away.states[0], link.thread, 1), away.states[0]);
     ASSERT_EQ(link.reply(seq).ret(), 0);
-    for (int frames = 0; frames < 4; ++frames) links.ear->send(wire::Type::account, body.data(), body.size());
+    for (int frames = 0; frames < 4; ++frames) away.ear().send(wire::Type::account, body.data(), body.size());
     EXPECT_EQ(link.reply(link.send(wire::Type::go, wire::KernelSigaction{})).ret(), 0);
-    EXPECT_EQ(read_anchor(subject.pid()).where, Where::home);
+    EXPECT_EQ(read_anchor(away.subject.pid()).where, Where::home);
   }
 }
 

@@ -203,9 +203,7 @@ class Checks:
                 return file.read(1) + os.read(self.input, 1) == TEXT[2 * n:2 * n + 2]
 
     def child(self, n):
-        if (pid := os.fork()) == 0:
-            os._exit(os.write(self.file, os.read(self.input, 1)))
-        os.waitpid(pid, 0)
+        os.waitpid(start_child(lambda: os.write(self.file, os.read(self.input, 1))), 0)
         os.write(self.file, os.read(self.input, 1))
         return os.pread(self.file, 9, 2 * n) == TEXT[2 * n:2 * n + 2]
 
