@@ -6,38 +6,42 @@
 #include <fcntl.h>
 #include <sys/stat.h>
 
+#include <algorithm>
 #include <filesystem>
-#include <set>
+#include <map>
 #include <string>
 
 #include "lib/os/fd.h"
-#include "lib/os/proc.h"
 
 namespace omig {
 
 class KnownPrograms {
  public:
-  // Users may ask for a name, but may not list what others run.
+  // Users may ask for a name, but may not list what others run. An earlier homed's names stay, as its history does.
   explicit KnownPrograms(const std::string& state_dir) : directory_(state_dir + "/known/") {
-    std::error_code ignored;
-    std::filesystem::remove_all(directory_, ignored);
     if (mkdir(directory_.c_str(), 0700) == 0) chmod(directory_.c_str(), 0711);
+    std::error_code ignored;
+    for (std::filesystem::directory_iterator at(directory_, ignored), end; at != end; at.increment(ignored))
+      last_use_.emplace(at->path().filename(), 0);
   }
 
-  // Adds or removes the program that this process runs.
-  void set(pid_t pid, bool is_worth_placing) {
+  void add(const std::string& name) {
     constexpr size_t kMostNames = 256;
-    const std::optional<ProcStat> stat = read_stat(pid);
-    if (!stat || stat->name.starts_with('.') || stat->name.find('/') != std::string::npos) return;
-    const std::string path = directory_ + stat->name;
-    if (!is_worth_placing && names_.erase(stat->name) != 0) unlink(path.c_str());
-    if (is_worth_placing && names_.size() < kMostNames && names_.insert(stat->name).second)
-      Fd(open(path.c_str(), O_WRONLY | O_CREAT | O_NOFOLLOW | O_CLOEXEC, 0600)).reset();
+    if (name.empty() || name.starts_with('.') || name.find('/') != std::string::npos) return;
+    if (!last_use_.insert_or_assign(name, ++uses_).second) return;
+    Fd(open((directory_ + name).c_str(), O_WRONLY | O_CREAT | O_NOFOLLOW | O_CLOEXEC, 0600)).reset();
+    if (last_use_.size() > kMostNames)
+      remove(std::ranges::min_element(last_use_, {}, [](const auto& each) { return each.second; })->first);
+  }
+
+  void remove(const std::string& name) {
+    if (const auto entry = last_use_.extract(name)) unlink((directory_ + entry.key()).c_str());
   }
 
  private:
   const std::string directory_;
-  std::set<std::string> names_;
+  std::map<std::string, size_t> last_use_;
+  size_t uses_ = 0;
 };
 
 }  // namespace omig

@@ -47,6 +47,11 @@ size_t most_watched() {
   return most;
 }
 
+bool places_programs(const Daemon& d) {
+  return d.config.balance && !d.settings.stay && !d.settings.lstay &&
+         d.config.policy->start != cluster::StartRule::home;
+}
+
 // Where it starts is not for the policy to say.
 bool stays_by_order(const cluster::Job& job) { return job.locked || job.kind == cluster::JobKind::io; }
 
@@ -180,8 +185,10 @@ bool Starts::begin_run(pid_t pid) {
   }
   const i64 began_ms = now_ms();
   const uid_t uid = process != d_.processes.all().end() ? process->second.uid : 0;
+  const bool can_wait = process != d_.processes.all().end() && !is_fork && d_.processes.announcements(pid) > 0;
+  const std::string known_as = can_wait ? process->second.name : "";
   if (watched || runs_.size() < most_watched())
-    runs_[pid] = {.name = name, .began_ms = began_ms, .uid = uid, .variant = variant};
+    runs_[pid] = {.name = name, .began_ms = began_ms, .uid = uid, .variant = variant, .known_as = known_as};
   if (!watched && runs_.contains(pid)) {
     const int fd = static_cast<int>(syscall(SYS_pidfd_open, pid, 0));
     if (fd < 0) {
@@ -194,15 +201,12 @@ bool Starts::begin_run(pid_t pid) {
   // One of ours that starts another program says soon what it is.
   const bool by_hand = d_.placed_by_hand.contains(pid) || is_omctl ||
                        (process != d_.processes.all().end() && stays_by_order(process->second.job));
-  if (!d_.config.balance || d_.settings.stay || d_.settings.lstay || by_hand ||
-      d_.config.policy->start == cluster::StartRule::home || wish == cluster::StartWish::never ||
-      placing_ >= kMostPlacing + held_.size() ||
+  if (!places_programs(d_) || by_hand || wish == cluster::StartWish::never || placing_ >= kMostPlacing + held_.size() ||
       (process != d_.processes.all().end() && is_unprofitable(d_, process->second)))
     return false;
   ++placing_;
-  const bool can_wait = !is_fork && d_.processes.announcements(pid) > 0;
   if (wish == cluster::StartWish::at_once && can_wait && runs_.contains(pid) && !d_.window.all().empty()) {
-    known_.set(pid, true);
+    known_.add(known_as);
     runs_.at(pid).placed = std::make_shared<asio::steady_timer>(d_.io, std::chrono::steady_clock::time_point::max());
   }
   spawn(d_, fmt::format("placing {}", pid), place(pid, began_ms, wish == cluster::StartWish::after_a_while));
@@ -215,8 +219,8 @@ awaitable<void> Starts::await_placement(pid_t pid) {
   const std::string name = run->second.name;
   if (const std::shared_ptr<asio::steady_timer> placed = run->second.placed)
     co_await placed->async_wait(kCompletion);
-  else if (!is_ever_placed_at_once(d_.programs, name) || !d_.config.balance)
-    known_.set(pid, false);
+  else if (!is_ever_placed_at_once(d_.programs, name) || !places_programs(d_) || d_.window.all().empty())
+    known_.remove(run->second.known_as);
   // It has slept for our sake, and is none the less a program that computes and talks to nobody.
   const auto process = d_.processes.all().find(pid);
   const cluster::Program* const program = d_.programs.find(name);
@@ -307,6 +311,10 @@ void Starts::conclude(pid_t pid) {
   if (it->second.node == 0 || away_ns > it->second.earlier_visits_ns) {
     remember(d_.programs, run, it->second.name, it->second.variant);
     d_.move_balance.settle(it->second.name, balance, now_ms());
+    // Its next runs may all start at once, before the first of them has been seen.
+    if (places_programs(d_) && !d_.window.all().empty() &&
+        wish_of(d_.programs, it->second.name) == cluster::StartWish::at_once)
+      known_.add(it->second.known_as);
   }
   runs_.erase(it);
 }

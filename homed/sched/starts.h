@@ -48,6 +48,7 @@ class Starts {
     u64 earlier_visits_ns = 0;  // It had used so much CPU time away when it was last seen to have left a node.
     cluster::UsualDemand usual_demand;
     std::string variant;  // It gets this name if it turns out to be unlike its program's other runs.
+    std::string known_as;  // This is its name for KnownPrograms, or empty if it cannot wait before its main function.
   };
   // One of our processes has ended on a node, which that node's entry may not tell yet.
   struct End {

@@ -347,6 +347,19 @@ select.select([daemon], [], [])
   EXPECT_EQ(remembered_after_a_run().value("runs", 0), 1);
 }
 
+// A pool's workers all start before homed has seen the first of them.
+TEST(Scheduler, AProgramIsKnownBeforeItsNextRunAndAfterARestart) {
+  Lab lab(2, {"--balance"});
+  EXPECT_EQ(output_of(lab, R"py(
+for _ in range(2):
+    subprocess.run(["perl", "-e", "do { 1 for 1 .. 1e6 } until (times)[0] > 0.3"], stdin=subprocess.DEVNULL, check=True)
+until(lambda: os.path.exists(os.environ["OMIG_DIR"] + "/known/perl"), processes)
+)py"),
+            "");
+  lab.restart_homed(1);
+  EXPECT_TRUE(fs::exists(lab.state_dir(1) / "known/perl"));
+}
+
 TEST(Scheduler, WorkersAtATerminalAreNotInteractive) {
   Lab lab(2, {"--balance", "--cpu", "20"});
   EXPECT_EQ(output_of(lab, R"py(
