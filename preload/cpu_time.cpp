@@ -128,10 +128,10 @@ Elsewhere read_ledger(const Wanted& wanted) {
 Elsewhere read_file(const Wanted& wanted) {
   Elsewhere sum;
   LedgerPath path;
-  if (!find_own_ledger(&path)) return sum;
-  // Even an open that fails takes a descriptor's number from other threads for a moment. A host answers only the open.
+  if (!find_own_ledger(&path) || is_away()) return sum;
+  // Even an open that fails takes a descriptor's number from other threads for a moment.
   struct stat status;
-  if (!is_away() && failed(sys(__NR_newfstatat, static_cast<u64>(-100), addr(path.text), addr(&status), 0))) return sum;
+  if (failed(sys(__NR_newfstatat, static_cast<u64>(-100), addr(path.text), addr(&status), 0))) return sum;
   const long fd = sys(__NR_openat, static_cast<u64>(-100), addr(path.text), image::kLedgerOpenFlags);
   if (failed(fd)) return sum;
   if (!is_ours(fd)) {

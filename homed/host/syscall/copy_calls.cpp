@@ -37,6 +37,11 @@ std::optional<std::string> read_rest(Request& request, const Walk& walk, u64 at,
   return bytes.size() == range.bytes ? std::optional(std::move(bytes)) : std::nullopt;
 }
 
+FilePtr small_source(const Request& request, HomeFd fd) {
+  const auto file = table_of(request).find(fd);
+  return file && file->has_name_of_open && std::cmp_less_equal(file->status.st_size, kMostBytes) ? file.file : nullptr;
+}
+
 }  // namespace
 
 Verdict copy(Request& request) {
@@ -48,13 +53,13 @@ Verdict copy(Request& request) {
   if (count > INT64_MAX - kMostBytes || (!is_sendfile && (request.args[3] != 0 || request.int_arg(5) != 0)))
     return Verdict::forward();
 
+  const FilePtr source = small_source(request, request.fd_arg(place.source));
+  if (!source) return Verdict::forward();
   // The offset is written back unchanged, to be sure that the new one can be stored.
   std::optional<u64> at = offset_at != 0 ? request.read<u64>(offset_at) : std::nullopt;
   if (offset_at != 0 && (!at || !request.write(offset_at, *at))) return Verdict::forward();
-  const FilePtr source = cache.descriptors.find(request.fd_arg(place.source)).file;
   auto target = cache.descriptors.find(request.fd_arg(place.target));
-  if (!source || !target || !source->has_name_of_open || source->sharing != Sharing::none ||
-      std::cmp_greater(source->status.st_size, kMostBytes) || target->type != FileType::file ||
+  if (!target || source->sharing != Sharing::none || target->type != FileType::file ||
       (target->knows_flags && !fits(*source, *target.file)) || cache.outbox.backlog() != 0)
     return Verdict::forward();
   if (offset_at == 0) at = source->offset;
