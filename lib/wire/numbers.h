@@ -70,6 +70,9 @@ inline constexpr Type kReadPin{OMIG_NUMBER(frame, 40)};
 inline constexpr Type kPosts{OMIG_NUMBER(frame, 41)};
 // It has no body and no answer. The thread waits until the batch with the frame's sequence number has been executed.
 inline constexpr Type kFence{OMIG_NUMBER(frame, 26)};
+// The body is nothing, or the 16 bytes of a name. A clone of the thread takes over its slot and link, and the thread
+// ends. The reply is the clone's id. After an error the thread itself goes on.
+inline constexpr Type kReplaceThread{OMIG_NUMBER(frame, 27)};
 
 // Call::nr, for calls that no kernel has.
 
@@ -159,11 +162,13 @@ inline constexpr u32 kAbleToDigestFiles = OMIG_BIT(ability, 25);
 inline constexpr u32 kAbleToUseSemaphores = OMIG_BIT(ability, 26);
 // A new thread has its socket before Type::new_thread is answered, so several can be asked for together.
 inline constexpr u32 kAbleToBatchThreads = OMIG_BIT(ability, 27);
+inline constexpr u32 kAbleToReplaceThreads = OMIG_BIT(ability, 28);  // It knows kReplaceThread.
 
 // Today's engine announces these.
 inline constexpr u32 kAllAbilities = kAbleToStage | kAbleToHide | kAbleToBeLate | kAbleToDescribe | kAbleToUpdate |
                                      kAbleToUseIpv6 | kAbleToTakePages | kAbleToReadPins | kAbleToPost |
-                                     kAbleToRecover | kAbleToDigestFiles | kAbleToUseSemaphores | kAbleToBatchThreads;
+                                     kAbleToRecover | kAbleToDigestFiles | kAbleToUseSemaphores | kAbleToBatchThreads |
+                                     kAbleToReplaceThreads;
 
 // EngineHead::abilities: what a mover must know before the move.
 

@@ -12,6 +12,7 @@ long handle(SlotBlock& b, const wire::Frame& frame) {
   if (frame.type == wire::kWritePages) return serve_write_pages(b, frame);
   if (frame.type == wire::kDigestPages) return serve_digest_pages(b, frame);
   if (frame.type == wire::kFence) return serve_fence(frame);
+  if (frame.type == wire::kReplaceThread) return serve_replace_thread(b, frame);
   switch (frame.type) {
     case wire::Type::call: return serve_call(b, frame);
     case wire::Type::write_memory: return serve_write_memory(b, frame);

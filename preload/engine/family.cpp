@@ -228,6 +228,23 @@ long serve_new_thread(SlotBlock& b, const wire::Frame& frame) {
   return send_reply(b, frame.seq, tid);
 }
 
+long serve_replace_thread(SlotBlock& b, const wire::Frame& frame) {
+  constexpr u64 kSetName = 15;
+  char name[16];
+  if (frame.bytes != 0) {
+    if (frame.bytes != sizeof name) return -EPROTO;
+    if (const long ret = recv_exact(b, name, sizeof name); ret != 0) return ret;
+    sys(__NR_prctl, kSetName, addr(name));
+  }
+  count_effect();
+  set_mask(~0ull);
+  sys(__NR_set_tid_address, 0);  // The slot stays in use.
+  const long error = omig_replace_thread(kThreadFlags, &b.tid, &b.in_use);
+  if (error != 0) sys(__NR_set_tid_address, addr(&b.in_use));
+  set_mask(~bit(kAbortSignal));
+  return send_reply(b, frame.seq, error != 0 ? error : b.tid);
+}
+
 long serve_exec(SlotBlock& b, const wire::Frame& frame) {
   wire::Exec exec;
   if (frame.bytes <= sizeof exec) return -EPROTO;

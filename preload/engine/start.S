@@ -7,6 +7,7 @@
 #define THREAD_STACK 8        /* ThreadStart::stack */
 #define THREAD_RET 16         /* ThreadStart::ret */
 #define NR_clone 56
+#define NR_exit 60
 #define NR_rt_sigreturn 15
 #define NR_clone3 435
 /* CLONE_VM | CLONE_FS | CLONE_FILES | CLONE_SIGHAND | CLONE_THREAD | CLONE_SYSVSEM */
@@ -143,6 +144,24 @@ omig_clone:
   pop %rdi
   pop %rax
   call *%rax
+  jmp park
+
+/* long omig_replace_thread(flags, parent_tid, child_tid): a clone returns 0 on the caller's stack, and the caller ends
+ * without touching that again. So all signals must be blocked. The caller returns only with an error. */
+  .globl omig_replace_thread
+omig_replace_thread:
+  mov %rdx, %r10
+  mov %rsi, %rdx
+  xor %esi, %esi
+  mov $NR_clone, %eax
+  syscall
+  test %rax, %rax
+  jg 1f
+  ret
+1:
+  xor %edi, %edi
+  mov $NR_exit, %eax
+  syscall
   jmp park
 
   .globl omig_sigreturn

@@ -140,8 +140,6 @@ class RaisedLimit {
   bool enough_ = false, raised_ = false;
 };
 
-inline constexpr u64 kDuplicate = 0, kDuplicateToClose = 1030;  // These are F_DUPFD and F_DUPFD_CLOEXEC.
-
 struct Guard {
   u32 first, last;
 };
@@ -303,6 +301,7 @@ long serve_account(SlotBlock& b, const wire::Frame& frame);
 // family.cpp: what makes or ends processes and threads
 long serve_fork(SlotBlock& b, const wire::Frame& frame);
 long serve_new_thread(SlotBlock& b, const wire::Frame& frame);
+long serve_replace_thread(SlotBlock& b, const wire::Frame& frame);
 long serve_exec(SlotBlock& b, const wire::Frame& frame);
 long serve_exit(SlotBlock& b, const wire::Frame& frame);
 [[noreturn]] void end_thread(SlotBlock& b, int status);
@@ -357,6 +356,7 @@ long settle_directed(SlotBlock& ear);  // afterwards no thread takes any until a
 
 // start.S
 extern "C" {
+[[gnu::visibility("hidden")]] long omig_replace_thread(u64 flags, void* parent_tid, void* child_tid);
 [[gnu::visibility("hidden")]] long omig_clone(u64 flags, u64 stack_top, void* parent_tid, void* child_tid,
                                               void (*entry)(u64), u64 argument);
 [[gnu::visibility("hidden")]] long omig_call(SlotBlock* b, const u64* args, long nr, u64 seq, u32* not_run);

@@ -40,6 +40,8 @@ u64 addr(T* pointer) {
   return reinterpret_cast<u64>(pointer);
 }
 
+inline constexpr u64 kDuplicate = 0, kDuplicateToClose = 1030;  // These are F_DUPFD and F_DUPFD_CLOEXEC.
+
 // Timeouts are relative; both calls may return early, so the caller loops over its condition.
 struct Timespec {
   i64 seconds;

@@ -9,21 +9,6 @@ namespace {
 // state().table_users has the number of calls in these bits, and an epoch above them.
 constexpr u32 kCountMask = 0xffff;
 
-// accept and recvmsg are left out, because they mostly block.
-bool uses_table(const wire::Call& call) {
-  static constexpr u16 kCalls[] = {__NR_open,           __NR_openat,      __NR_openat2,      __NR_creat,
-                                   __NR_close,          __NR_close_range, __NR_dup,          __NR_dup2,
-                                   __NR_dup3,           __NR_pipe,        __NR_pipe2,        __NR_socket,
-                                   __NR_socketpair,     __NR_eventfd2,    __NR_epoll_create, __NR_epoll_create1,
-                                   __NR_timerfd_create, __NR_signalfd4,   __NR_memfd_create, __NR_inotify_init,
-                                   __NR_inotify_init1,  __NR_pidfd_open,  __NR_getrlimit,    __NR_setrlimit,
-                                   __NR_prlimit64};
-  const auto command = static_cast<u32>(call.args[1]);
-  bool is_listed = call.nr == __NR_fcntl && (command == kDuplicate || command == kDuplicateToClose);
-  for (const u16 nr : kCalls) is_listed = is_listed || nr == call.nr;
-  return is_listed;
-}
-
 }  // namespace
 
 SharedTableLock::SharedTableLock(const wire::Call& call) : is_held_(uses_table(call)) {

@@ -124,6 +124,22 @@ TEST(Threads, ComeAndGoFiftyTimes) {
   EXPECT_LE(slots.size(), 2u) << "slots are not used again";  // the kernel frees one a moment after the link has closed
 }
 
+TEST(Threads, ASuccessorKeepsTheSlotAndTheLink) {
+  Away away(1);
+  const auto one_more = [&] { return away.leader().reply(away.leader().send(wire::Type::new_thread)).ret(); };
+  std::set<long> ids{one_more()};
+  Link link = away.listener.accept();
+  for (int i = 0; i < 50; ++i) {
+    const long tid = link.reply(link.send(wire::kReplaceThread)).ret();
+    EXPECT_TRUE(ids.insert(tid).second) << tid;
+    EXPECT_EQ(link.number(SYS_gettid), tid);
+  }
+  while (tasks(away.subject.pid()).size() > 4) {
+  }
+  ASSERT_GT(one_more(), 0);
+  EXPECT_NE(away.listener.accept().hello.slot, link.hello.slot);
+}
+
 TEST(Threads, ManyAtOnce) {
   Away away;
   std::vector<Link> links;

@@ -183,6 +183,7 @@ void omig_sigreturn(void*) {
   goals.reached("home");
   _longjmp(over, 1);
 }
+long omig_replace_thread(u64, void*, void*) { return -EAGAIN; }
 long omig_clone(u64, u64, void*, void*, void (*entry)(u64), u64) {
   world.newest_thread = entry;
   return 2;

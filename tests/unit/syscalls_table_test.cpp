@@ -12,6 +12,7 @@
 #include "lib/syscalls/doc.h"
 #include "lib/syscalls/marshal.h"
 #include "lib/syscalls/table.h"
+#include "preload/engine/table_lock.h"
 
 namespace omig::syscalls {
 namespace {
@@ -27,6 +28,16 @@ TEST(SyscallTable, SortedAndUnique) {
   }
   EXPECT_EQ(find(470), nullptr);
   EXPECT_EQ(find(~0u), nullptr);
+}
+
+TEST(SyscallTable, TheEngineKnowsEachCallThatMakesADescriptor) {
+  const std::set kinds{Cached::open, Cached::opens_file, Cached::opens_object, Cached::opens_pair, Cached::duplicate};
+  for (const Row& row : rows()) {
+    if (!kinds.contains(row.cached) || row.name.starts_with("accept")) continue;
+    wire::Call call;
+    call.nr = row.nr;
+    EXPECT_TRUE(engine::uses_table(call)) << row.name;
+  }
 }
 
 // Numbers and names are those of the system's headers, each of which has a row.

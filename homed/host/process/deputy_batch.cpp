@@ -4,12 +4,15 @@
 namespace omig::host {
 
 // Each deputy's memory counts against a limit of address space or of data.
+bool may_have_spare_deputies(const Guest& guest) {
+  const image::Account limits = guest.account.get();
+  return guest.can_post() && guest.deputy.can(wire::kAbleToBatchThreads) &&
+         std::min(limits.address_space_bytes.soft, limits.data_bytes.soft) == RLIM_INFINITY;
+}
+
 size_t DeputyBatch::choose_size() {
   const size_t wanted = creator_.burst.next_batch(began_);
-  const image::Account limits = guest_.account.get();
-  if (wanted > 1 && guest_.can_post() && guest_.deputy.can(wire::kAbleToBatchThreads) &&
-      std::min(limits.address_space_bytes.soft, limits.data_bytes.soft) == RLIM_INFINITY)
-    making_ = guest_.idle_deputies.begin_making();
+  if (wanted > 1 && may_have_spare_deputies(guest_)) making_ = guest_.idle_deputies.begin_making();
   return making_ ? wanted : 1;
 }
 
@@ -39,7 +42,7 @@ bool DeputyBatch::collect_spares(const std::function<std::optional<Arrival>(Home
     if (!arrival) continue;
     arrival->link.persist();
     const auto link = std::make_shared<DeputyLink>(std::move(arrival->link), guest_.context.facts.first_seq(), guest_);
-    made.push_back({.link = link, .tid = tid, .slot = arrival->hello.slot, .lineage = lineage_, .is_spare = true});
+    made.push_back({.link = link, .tid = tid, .slot = arrival->hello.slot, .lineage = lineage_});
   }
   const bool is_complete = made.size() == spares_.size();
   const auto now = SteadyClock::now();

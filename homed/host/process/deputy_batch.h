@@ -7,6 +7,8 @@
 
 namespace omig::host {
 
+bool may_have_spare_deputies(const Guest& guest);
+
 class DeputyBatch {
  public:
   explicit DeputyBatch(GuestThread& creator) : creator_(creator) {}

@@ -104,6 +104,8 @@ class Guest final : public DeputyLink::Owner, public std::enable_shared_from_thi
   GuestFiles files;
   GuestCache cache;
   IdleDeputies idle_deputies{worker_starter()};
+  // It is held while the deputy changes signal actions. An exec that fails puts back those that it has found.
+  std::mutex actions_at_home;
   Account account;
   CpuMeter cpu;
   JobMeter job_meter{*this};

@@ -26,7 +26,7 @@ GuestThread::GuestThread(std::shared_ptr<Guest> of, HostTid here, const IdleDepu
       tid(here.value),
       home_tid(idle.tid),
       slot(idle.slot),
-      shared_deputy(std::static_pointer_cast<DeputyLink>(idle.link)),
+      shared_deputy(idle.link),
       status_(open_status(guest->pid, tid)) {
   trace.stopped = true;
 }

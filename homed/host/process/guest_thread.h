@@ -139,6 +139,7 @@ struct TraceState {
   SignalStorm storm;
 };
 
+using ThreadName = std::array<char, 16>;
 using AnswerKey = std::array<u64, 5>;  // This is a call's number, and what its answer depends on.
 
 // What home has answered to a call without an effect (syscall/constant_calls.cpp).
@@ -163,6 +164,8 @@ class GuestThread : public std::enable_shared_from_this<GuestThread> {
   // Deputies of one lineage have the same name, credentials, priority and whatever else a thread inherits.
   std::atomic<u64> lineage = new_lineage();
   std::atomic<bool> may_leave_deputy_idle = false;
+  u64 first_lineage = 0;
+  std::optional<ThreadName> first_name;  // It is known once the thread has taken another.
   ThreadBurst burst;
   CallState call;
   RestartState restart;
@@ -187,6 +190,9 @@ class GuestThread : public std::enable_shared_from_this<GuestThread> {
     lineage = new_lineage();
     may_leave_deputy_idle = false;
   }
+
+  // Its deputy's successor is given the first name, and so is of the first lineage.
+  void note_new_name() { lineage = new_lineage(); }
 
   // Returns null if the thread is to prefetch no loads.
   LoadPrefetch* load_prefetch();

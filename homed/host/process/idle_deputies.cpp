@@ -3,23 +3,39 @@
 
 #include <algorithm>
 #include <thread>
+#include <tuple>
 #include <utility>
 
 namespace omig::host {
 
+bool IdleDeputy::has_answered() const {
+  wire::Frame reply;
+  return is_spare() || link->link().peek(&reply, sizeof reply);
+}
+
+bool IdleDeputy::await_id() {
+  if (is_spare()) return true;
+  const std::optional<wire::Reply> reply = link->await_reply(id_seq);
+  tid = HomeTid{reply ? static_cast<i32>(reply->ret) : 0};
+  return tid.value > 0;
+}
+
 void end_deputies(std::span<const IdleDeputy> deputies) {
   const u64 status = 0;
   for (const IdleDeputy& deputy : deputies) deputy.link->tell(wire::Type::exit_thread, bytes_of(status));
-  for (const IdleDeputy& deputy : deputies) deputy.link->await_end(std::chrono::seconds(1));
+  for (const IdleDeputy& deputy : deputies) {
+    deputy.link->await_end(std::chrono::seconds(1));
+    deputy.has_answered();  // This empties its socket, which would otherwise never be closed.
+  }
 }
 
-bool IdleDeputies::keep(IdleDeputy deputy, Clock::time_point until) {
+bool IdleDeputies::keep(IdleDeputy deputy, std::optional<Clock::time_point> until) {
   constexpr size_t kMost = 64;
   const std::lock_guard lock(mutex_);
   if (is_closed_ || entries_.size() >= kMost || (!has_worker_ && !start_([this] { end_when_due(); }))) return false;
   has_worker_ = was_used_ = true;
-  const bool is_id_free = deputy.is_spare;
-  entries_.push_back({std::move(deputy), until, is_id_free});
+  const bool is_link_free = deputy.is_spare();
+  entries_.push_back({std::move(deputy), until.value_or(Clock::now() + idle_for_), is_link_free});
   ++count_;
   return true;
 }
@@ -27,25 +43,30 @@ bool IdleDeputies::keep(IdleDeputy deputy, Clock::time_point until) {
 void IdleDeputies::keep_spares_until(u64 lineage, Clock::time_point until) {
   const std::lock_guard lock(mutex_);
   for (Entry& entry : entries_)
-    if (entry.deputy.is_spare && entry.deputy.lineage == lineage) entry.until = until;
+    if (entry.deputy.is_spare() && entry.deputy.lineage == lineage) entry.until = until;
 }
 
 void IdleDeputies::note_collected(HomeTid tid) {
   const std::lock_guard lock(mutex_);
   for (Entry& entry : entries_) entry.is_collected = entry.is_collected || entry.deputy.tid == tid;
-  collected_.notify_all();
 }
 
-// A join returns a moment before the tracer hears of the thread's end.
-std::optional<IdleDeputy> IdleDeputies::take(u64 lineage) {
-  constexpr std::chrono::milliseconds kMoment{2};
-  const auto fits = [&](const Entry& entry) { return entry.deputy.lineage == lineage; };
-  const auto is_ready = [&](const Entry& entry) { return fits(entry) && entry.is_collected; };
-  std::unique_lock lock(mutex_);
-  collected_.wait_for(lock, kMoment,
-                      [&] { return std::ranges::none_of(entries_, fits) || std::ranges::any_of(entries_, is_ready); });
-  const auto found = std::ranges::find_if(entries_, is_ready);
-  if (found == entries_.end()) return std::nullopt;
+bool IdleDeputies::has(u64 lineage) {
+  const std::lock_guard lock(mutex_);
+  return std::ranges::any_of(entries_, [&](const Entry& entry) { return entry.deputy.lineage == lineage; });
+}
+
+std::optional<IdleDeputy> IdleDeputies::take(u64 lineage, size_t enough) {
+  const auto fits = [&](const Entry& entry) { return entry.deputy.lineage == lineage && entry.is_collected; };
+  const auto is_ready = [&](const Entry& entry) { return fits(entry) && entry.deputy.has_answered(); };
+  const std::lock_guard lock(mutex_);
+  auto found = std::ranges::find_if(entries_, is_ready);
+  if (found == entries_.end() && std::cmp_greater_equal(std::ranges::count_if(entries_, fits), enough))
+    found = std::ranges::find_if(entries_, fits);
+  if (found == entries_.end()) {
+    if (lineage == expired_lineage_ && Clock::now() < expired_at_ + kLongestIdle) idle_for_ = kLongestIdle;
+    return std::nullopt;
+  }
   IdleDeputy deputy = std::move(found->deputy);
   entries_.erase(found);
   --count_;
@@ -78,8 +99,13 @@ void IdleDeputies::end_due_by(Clock::time_point moment) {
   {
     const std::lock_guard lock(mutex_);
     entries_.remove_if([&](const Entry& entry) {
-      if (entry.until < moment) due.push_back(entry.deputy);
-      return entry.until < moment;
+      if (entry.until >= moment) return false;
+      due.push_back(entry.deputy);
+      if (moment == Clock::time_point::max())
+        idle_for_ = kIdleFor;
+      else if (!entry.deputy.is_spare())
+        std::tie(expired_lineage_, expired_at_) = std::tie(entry.deputy.lineage, moment);
+      return true;
     });
   }
   end_deputies(due);

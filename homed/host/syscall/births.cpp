@@ -94,7 +94,9 @@ class Births::Job {
     if (would_queue_here()) return go_home("it forks more children than that node has CPUs for");
     if (is_thread() && take_idle_deputy()) return create_here();
     if (!is_thread()) parent_->may_leave_deputy_idle = false;  // Its children belong to this very thread.
-    guest_.idle_deputies.end_all();                            // They count against home's limit of processes.
+    // They count against home's limit of processes.
+    if (!is_thread() || !may_have_spare_deputies(guest_) || !guest_.idle_deputies.has(parent_->lineage))
+      guest_.idle_deputies.end_all();
     if (!births_.await_port_(kHomedRestart)) return go_home("homed does not run on the node that it visits");
     const MappingGate::Hold no_mappings = is_thread() ? nullptr : guest_.files.gate().close();
     if (!is_thread() && !no_mappings) return go_home("it forks while another thread waits for a mapping");
@@ -177,10 +179,18 @@ class Births::Job {
 
   // The new thread has a link of its own, on which it could overtake what its parent has posted.
   bool take_idle_deputy() {
-    birth_->idle = guest_.idle_deputies.take(parent_->lineage);
+    constexpr size_t kEnoughForLoop = 16;  // A loop that starts and joins threads uses their deputies by turns.
+    birth_->idle = guest_.idle_deputies.take(parent_->lineage, may_have_spare_deputies(guest_) ? kEnoughForLoop : 1);
     if (!birth_->idle) return false;
+    if (!birth_->idle->has_answered()) guest_.calls.count_waits("clone", {1});
+    if (!birth_->idle->await_id()) {
+      end_deputies({&*birth_->idle, 1});
+      birth_->idle.reset();
+      guest_.idle_deputies.end_all();
+      return false;
+    }
     birth_->home_tid = birth_->idle->tid;
-    if (birth_->idle->is_spare) {
+    if (birth_->idle->is_spare()) {
       parent_->burst.note_thread(SteadyClock::now());
       guest_.idle_deputies.keep_spares_until(birth_->idle->lineage, parent_->burst.ends_at());
     }
@@ -414,7 +424,10 @@ void Births::bind_child(GuestThread& parent, pid_t child, bool by_vfork) {
       birth->idle ? std::make_shared<GuestThread>(guest, HostTid{child}, *birth->idle)
                   : std::make_shared<GuestThread>(guest, HostTid{child}, birth->home_tid, std::move(*birth->link));
   if (!birth->idle) thread->deputy.link().persist();
-  thread->lineage = parent.lineage.load();
+  thread->lineage = thread->first_lineage = parent.lineage.load();
+  parent.take_over();
+  if (birth->is_thread) thread->answers = parent.answers;
+  parent.hand_over();
   thread->may_leave_deputy_idle = birth->is_thread;
   context_.processes.add(thread);
   guest->account.note_threads(guest->pid, guest->thread_count());

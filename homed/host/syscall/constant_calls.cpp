@@ -6,6 +6,8 @@
 #include <sys/syscall.h>
 #include <sys/sysinfo.h>
 
+#include <cstring>
+
 #include "homed/host/syscall/cached_calls.h"
 #include "homed/process/named_files.h"
 
@@ -48,6 +50,7 @@ std::optional<AnswerKey> key_of(const Request& request) {
     key.at(i + 1) =
         kind == ShapeKind::value ? static_cast<u32>(request.args.at(i)) : std::min<u64>(request.args.at(i), 1);
   }
+  if (names_itself) key[1] = 0;
   return key;
 }
 
@@ -63,6 +66,12 @@ bool for_each_output(const Request& request, i64 result, const Use& use) {
     if (bytes != 0 && request.args.at(i) != 0 && !use(GuestAddr{request.args.at(i)}, bytes)) return false;
   }
   return true;
+}
+
+bool is_known(const GuestThread& thread, const AnswerKey& key, const KnownAnswer& answer) {
+  const auto earlier = thread.answers.find(key);
+  return earlier != thread.answers.end() && earlier->second.result == answer.result &&
+         earlier->second.output == answer.output;
 }
 
 std::optional<u32> id_from_join(const Request& request) {
@@ -144,10 +153,7 @@ void after_constant(Request& request, i64 result) {
   if (!for_each_output(request, result, read)) return;
   auto& answers = request.thread.answers;
   if (answers.size() >= kMostAnswers) answers.clear();
-  const auto earlier = answers.find(*key);
-  const bool is_same =
-      earlier != answers.end() && earlier->second.result == result && earlier->second.output == answer.output;
-  request.is_quiet = is_same || request.row.cached == Cached::identity;
+  request.is_quiet = is_known(request.thread, *key, answer) || request.row.cached == Cached::identity;
   answer.seen = request.asked.answered(request.is_quiet ? 0 : 1);
   answers[*key] = std::move(answer);
 }
@@ -155,15 +161,23 @@ void after_constant(Request& request, i64 result) {
 // A thread of Rust names itself and then calls pthread_getattr_np, which asks for so many bytes of its affinity.
 void set_name_at_home(Request& request, const std::string& name) {
   constexpr u64 kMaskBytes = 32;
+  constexpr AnswerKey kAffinity{SYS_sched_getaffinity, 0, kMaskBytes, 1};
+  GuestThread& thread = request.thread;
   KnownAnswer affinity{.output = std::vector<u8>(kMaskBytes)};
-  affinity.result = observe(request,
-                            {{SYS_prctl, {PR_SET_NAME, Argument::text(name)}},
-                             {SYS_sched_getaffinity, {0, kMaskBytes, Argument::out_up_to(affinity.output)}}},
-                            &affinity.seen)[1];
-  if (affinity.result < 0) return;
-  affinity.output.resize(affinity.result);
-  request.thread.answers[{SYS_sched_getaffinity, static_cast<u64>(request.thread.home_tid.value), kMaskBytes, 1}] =
-      std::move(affinity);
+  std::vector<DeputyCall> calls{{SYS_sched_getaffinity, {0, kMaskBytes, Argument::out_up_to(affinity.output)}}};
+  if (thread.may_leave_deputy_idle && !thread.first_name)
+    calls.push_back({SYS_prctl, {PR_GET_NAME, Argument::out(writable_bytes_of(&thread.first_name.emplace()))}});
+  calls.push_back({SYS_prctl, {PR_SET_NAME, Argument::text(name)}});
+  thread.note_new_name();
+  observe(request, calls, &affinity.seen, [&](std::span<const long> results) {
+    affinity.result = results[0];
+    affinity.output.resize(std::max(results[0], 0L));
+    return is_known(thread, kAffinity, affinity);
+  });
+  // An interrupted question is repeated behind the change.
+  if (thread.first_name && std::strncmp(name.c_str(), thread.first_name->data(), sizeof(ThreadName)) == 0)
+    thread.leave_lineage();
+  if (affinity.result >= 0) thread.answers[kAffinity] = std::move(affinity);
 }
 
 Verdict umask(Request& request) {

@@ -4,6 +4,8 @@
 #include <sys/prctl.h>
 #include <sys/syscall.h>
 
+#include <filesystem>
+
 namespace omig::host {
 namespace {
 
@@ -40,11 +42,21 @@ bool is_start_of_thread(const Request& request) {
   }
 }
 
+// Threads show only in /proc, where nothing is created, and a path to one has its id as a name.
+bool creates_ordinary_file(const Opening& opening) {
+  const auto is_number = [](const auto& name) {
+    return !name.empty() && name.native().find_first_not_of("0123456789") == std::string::npos;
+  };
+  const std::filesystem::path path = opening.path;
+  return (opening.flags & O_CREAT) != 0 && std::none_of(path.begin(), path.end(), is_number);
+}
+
 // Of all others, only a transfer of data or a wait surely cannot tell which threads the process has at home.
 bool may_show_threads(const Request& request) {
   const syscalls::Row& row = request.row;
   if (row.handler == syscalls::Handler::exit || row.handler == syscalls::Handler::sigaction) return false;
   if (row.nr == SYS_exit_group || is_start_of_thread(request)) return false;
+  if (request.opening) return !creates_ordinary_file(*request.opening);
   const bool is_of_file = row.args[0].kind == ShapeKind::fd;
   if (is_of_file && request.guest().proc_files.is_suspected(request.fd_arg(0))) return true;
   if (row.cached == Cached::seek || row.cached == Cached::close || row.cached == Cached::map) return false;
@@ -55,7 +67,7 @@ bool may_show_threads(const Request& request) {
 
 bool hide_idle_deputies(Request& request) {
   IdleDeputies& idle = request.guest().idle_deputies;
-  if (may_change_thread(request.row)) request.thread.leave_lineage();
+  if (may_change_thread(request.row) && !is_start_of_thread(request)) request.thread.leave_lineage();
   if (may_change_other_threads(request.row))
     for (const auto& thread : request.guest().threads()) thread->leave_lineage();
   if (!may_show_threads(request)) return true;

@@ -216,7 +216,9 @@ Verdict open(Request& request) {
   const bool is_in_proc = path.starts_with("/proc/");
   const OwnFile own = is_in_proc ? find_own(request, path) : OwnFile();
   const bool writes = (flags & O_ACCMODE) != O_RDONLY;
-  if (own.thread && own.name == "comm" && writes) own.thread->leave_lineage();
+  if (own.name == "comm" && writes)
+    if (const auto renamed = own.thread ? own.thread : request.guest().thread(request.guest().home_pid))
+      renamed->leave_lineage();
   // The new rules would bind the deputy's links, and would not bind the file cache.
   if (is_in_proc && writes && is_security_label(path)) return Verdict::go_home("it changes its security label");
   // At home it then stays until it has closed the file (homed/process/reasons.cpp).

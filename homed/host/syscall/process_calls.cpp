@@ -64,7 +64,7 @@ void forget_first_thread(const std::shared_ptr<GuestThread>& thread) {
 
 Verdict set_name(Request& request) {
   if (!request.may_block) return Verdict::needs_worker();
-  constexpr size_t kNameBytes = 16;
+  constexpr size_t kNameBytes = sizeof(ThreadName);
   std::string name;
   if (request.memory.read_string(GuestAddr{request.args[1]}, &name, kNameBytes) == -EFAULT)
     return Verdict::answer(-EFAULT);
@@ -73,16 +73,29 @@ Verdict set_name(Request& request) {
   return Verdict::run_here();
 }
 
+// The next thread must not get this one's id, by which programs name files. Returns false if the deputy must end.
+bool leave_successor(const GuestThread& thread) {
+  Guest& guest = *thread.guest;
+  if (!thread.may_leave_deputy_idle || !guest.can_post() || !guest.deputy.can(wire::kAbleToReplaceThreads))
+    return false;
+  IdleDeputy successor{thread.shared_deputy, thread.home_tid, thread.slot, thread.first_lineage};
+  successor.id_seq = thread.deputy.send(wire::kReplaceThread,
+                                        thread.first_name ? bytes_of(*thread.first_name) : std::span<const u8>());
+  guest.protection.note_effect();
+  if (guest.idle_deputies.keep(successor)) return true;
+  successor.await_id();
+  return false;
+}
+
 }  // namespace
 
 Verdict exit_thread(Request& request) {
   Guest& guest = request.guest();
   const GuestThread& thread = request.thread;
   withdraw_clock(request);
-  if (thread.may_leave_deputy_idle && guest.can_post() &&
-      guest.idle_deputies.keep({thread.shared_deputy, thread.home_tid, thread.slot, thread.lineage}))
-    return Verdict::run_here();
   if (!request.may_block) return Verdict::needs_worker();
+  request.is_quiet = leave_successor(thread);
+  if (request.is_quiet) return Verdict::run_here();
   if (thread.home_tid == guest.home_pid) {  // From now on any thread may be the last, whose deputy ends the process.
     guest.idle_deputies.close(false);
     guest.idle_deputies.end_all();
@@ -123,6 +136,7 @@ Verdict exec(Request& request) {
   if (!error) return Verdict::go_home("it executes a program with arguments that are unreadable or too long");
   if (*error != 0) return Verdict::answer(*error);
   if (guest.timers.may_profile()) return Verdict::go_home("it executes a program that inherits its profiling timers");
+  const std::lock_guard actions(guest.actions_at_home);
   guest.cache.flush(true);
   SignalLink& signals = guest.signals->link();
   if (!signals.hold_for_exec()) return Verdict::ended();

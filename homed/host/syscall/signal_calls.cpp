@@ -90,6 +90,7 @@ Verdict sigaction(Request& request) {
   if (!request.may_block) return Verdict::needs_worker();
   const std::initializer_list<Argument> arguments{SIGCHLD, Argument::in(bytes_of(*action)), 0, sizeof action->mask};
   request.is_quiet = true;
+  const std::lock_guard actions(request.guest().actions_at_home);
   // Whatever the thread does to a child follows on the same link.
   if (request.guest().cache.is_on() && request.guest().thread_count() == 1)
     request.home.post(SYS_rt_sigaction, arguments);

@@ -9,7 +9,7 @@ import subprocess
 import unittest
 from pathlib import Path
 
-from workers import Case, homed, until
+from workers import Case, homed, until, waits_in
 
 
 class Constants(Case):
@@ -96,8 +96,38 @@ class Threads(Case):
                   "def await_alone():\n while tasks() > 1: pass")
 
     def test_creating_and_joining_does_not_wait_for_home(self):
-        ids = self.away.run("len({run(threading.get_native_id) for _ in range(200)})")
-        self.assertLess(int(ids[0]), 100, "each new id has taken a round trip")
+        self.assertLess(waits_in(self.away, "for _ in range(200): run(int)", call="clone"), 100)
+
+    def test_each_has_an_id_of_its_own(self):
+        self.once("def task():\n with open(f'part-{threading.get_native_id()}', 'x'): return 1",
+                  "sum(run(task) for _ in range(20))", "len({run(threading.get_native_id) for _ in range(200)})")
+
+    def test_names_new_files_and_pauses_add_no_wait_for_a_deputy(self):
+        """rustc has such a thread for each unit of code."""
+        loop = "for _ in range(30): run(lambda: libc.prctl(15, b'task')); time.sleep(0.04); open('out', 'w').close()"
+        self.assertLess(waits_in(self.away, loop, call="clone"), 30)
+
+    def test_a_thread_never_has_the_name_of_an_earlier_one(self):
+        self.once("def task():\n old = open('/proc/thread-self/comm').read()\n"
+                  " libc.prctl(15, b'one'); libc.prctl(15, b'two')\n return old", "{run(task) for _ in range(50)}")
+
+    def test_a_name_written_to_proc_is_inherited(self):
+        self.once("go = threading.Event(); t = threading.Thread(target=go.wait); t.start()",
+                  "with open('/proc/self/comm', 'w') as f: f.write('renamed')",
+                  "go.set(); t.join(); time.sleep(0.003)", "run(lambda: open('/proc/thread-self/comm').read())")
+
+    def test_a_thread_has_the_present_affinity_and_limits(self):
+        self.once("state = lambda: (os.sched_getaffinity(0), resource.getrlimit(resource.RLIMIT_CORE))", "state()",
+                  "run(state)", "os.sched_setaffinity(0, [min(state()[0])])", "run(state)", "state()",
+                  "run(lambda: resource.setrlimit(resource.RLIMIT_CORE, (0, 0)))", "run(state)")
+
+    def test_a_failing_exec_keeps_another_threads_signal_action(self):
+        self.once("done = []; none = (ctypes.c_char_p * 1)()",
+                  "def fail():\n while not done: libc.execv(b'd/f', none)",
+                  "def is_kept(ignores):\n libc.signal(signal.SIGCHLD, ignores)\n"
+                  " return (libc.waitpid(os.fork() or os._exit(0), None, 0) < 0) == ignores",
+                  "t = threading.Thread(target=fail); t.start()", "all(is_kept(n % 2) for n in range(150))",
+                  "done.append(1); t.join()")
 
     def test_an_ended_thread_cannot_be_found(self):
         for _ in range(20):
