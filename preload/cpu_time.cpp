@@ -4,7 +4,7 @@
 // one thing for which libomig.so takes the place of the C library's functions; each calls the one behind it first.
 //
 // A process that was never away, nor its children, has no ledger: one stat that fails is all it costs. While the
-// process is away the host adds, and answers its open by ENOENT. A move between the two must not count anything twice:
+// process is away the host adds, and the ledger counts as empty. A move between the two must not count anything twice:
 // the ledger is read before and after the kernel is asked, and has to say the same.
 //
 // Programs that make system calls without a C library (static ones, Go) see the kernel's figures when they are home.

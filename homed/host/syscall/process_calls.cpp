@@ -78,6 +78,8 @@ bool leave_successor(const GuestThread& thread) {
   Guest& guest = *thread.guest;
   if (!thread.may_leave_deputy_idle || !guest.can_post() || !guest.deputy.can(wire::kAbleToReplaceThreads))
     return false;
+  const std::optional<IdleDeputies::Making> making = guest.idle_deputies.begin_making();
+  if (!making) return false;
   IdleDeputy successor{thread.shared_deputy, thread.home_tid, thread.slot, thread.first_lineage};
   successor.id_seq = thread.deputy.send(wire::kReplaceThread,
                                         thread.first_name ? bytes_of(*thread.first_name) : std::span<const u8>());
