@@ -18,14 +18,13 @@ struct IdleDeputy {
   std::shared_ptr<DeputyLink> link;
   HomeTid tid;  // Until await_id(), a successor has its predecessor's.
   u32 slot = 0;
-  u64 lineage = 0;        // See GuestThread::lineage.
-  u64 id_seq = 0;         // The reply with this number tells a successor's id. It is 0 for a spare one.
+  u64 lineage = 0;  // See GuestThread::lineage.
+  u64 id_seq = 0;   // The reply with this number tells a successor's id. It is 0 for a spare one.
 
   bool is_spare() const { return id_seq == 0; }
   bool has_answered() const;
   // Reads that reply. Returns false if home has refused the successor.
   bool await_id();
-  u64 renaming_seq = 0;  // This call gives it back the name of its lineage, and the reply has not been read.
 };
 
 // Waits until they have ended.
@@ -40,7 +39,7 @@ class IdleDeputies {
     void operator()(std::atomic<size_t>* count) const { --*count; }
   };
   using Counted = std::unique_ptr<std::atomic<size_t>, CountDown>;
-  // While this lives, spare deputies are being made, and end_all() waits for them.
+  // While this lives, idle deputies are being made, and end_all() waits for them.
   struct Making {
     std::unique_lock<std::mutex> lock;
     Counted counted;
