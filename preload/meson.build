@@ -50,14 +50,18 @@ engine_checked = custom_target('engine-checked', input: engine, output: 'engine.
 engine_blob = custom_target('engine-blob', input: ['engine_blob.S', engine, engine_checked], output: 'engine_blob.o',
   command: cpp.cmd_array() + ['-c', '-DOMIG_ENGINE_IMAGE="@INPUT1@"', '-o', '@OUTPUT@', '@INPUT0@'])
 
+library_script = files('library.ld')
 libomig = shared_library('omig', 'libomig.cpp', 'start.cpp', 'cpu_time.cpp', 'exec.cpp', 'peer_memory.cpp',
   'direct_calls.cpp', 'direct_raise.cpp', 'direct_stdio.cpp', 'real_path.cpp', 'libuv.cpp', 'delegated_calls.cpp',
   'searched_names.cpp', 'access_log.cpp', 'semaphores.cpp', 'select.cpp', engine_blob,
   include_directories: root_inc,
   # A thread that is cancelled in one of its functions must be able to unwind.
   cpp_args: engine_flags + ['-fPIC', '-fasynchronous-unwind-tables'],
+  # RELRO would cost each start a page and a mapping, and protect nothing: the wrappers call through variables anyway.
   link_args: ['-nostdlib', '-Wl,-z,defs', '-Wl,-z,noseparate-code', '-Wl,--build-id=none', '-Wl,-z,max-page-size=4096', '-Wl,-z,noexecstack',
-    '-Wl,--eh-frame-hdr', '-Wl,-s', '-Wl,--hash-style=gnu'],
+    '-Wl,--eh-frame-hdr', '-Wl,-s', '-Wl,--hash-style=gnu', '-Wl,-z,norelro',
+    '-Wl,-T,' + meson.current_source_dir() / 'library.ld'],
+  link_depends: library_script,
   override_options: ['b_sanitize=none', 'b_coverage=false', 'b_lto=false', 'b_pgo=off'],
   install: true, install_dir: 'lib/omig')
 # This link lets LD_PRELOAD name the library without a path.
