@@ -240,6 +240,18 @@ TEST_F(FileLayerTest, ALateErrorReachesTheProgramOrElseItsStderr) {
   EXPECT_NE(warnings.find("process 7 to /full has failed"), std::string::npos) << warnings;
 }
 
+TEST_F(FileLayerTest, AChangeOutdatesWhatIsKnownOfThatFileAndOfNoOther) {
+  std::vector<HomeFd> fds;
+  for (ino_t inode = 1; inode < kLimit; ++inode) table.find(fds.emplace_back(*open("/file")))->status.st_ino = inode;
+  const Observation seen = News().ask();
+  const auto is_changed = [&](HomeFd fd) { return table.is_changed_since(table.find(fd), seen); };
+  write(fds.front(), "a");
+  EXPECT_TRUE(is_changed(fds.front()));
+  EXPECT_EQ(std::ranges::count_if(fds, is_changed), 1);
+  for (const HomeFd fd : fds) write(fd, "b");
+  EXPECT_TRUE(std::ranges::all_of(fds, is_changed));
+}
+
 TEST(NewsTest, ATicketCoversItsReplyAndWhatCameBeforeIt) {
   using Coverage = News::Coverage;
   News news;

@@ -350,11 +350,11 @@ void DescriptorTable::post_change(const Locked& file, wire::PostedCall call, std
     file->late = LateError::of(file->path.empty() ? "descriptor " + std::to_string(call.args[0]) : file->path);
   file->last_batch = outbox_.post(call, bytes, file->late, delay_of_write(*file.file, bytes.size()));
   ++file->uses, ++space_changes_;
-  changed_at_.at(file->status.st_ino % changed_at_.size()) = next_tick();
+  changes_.note(file->status.st_ino);
 }
 
 void DescriptorTable::post_write(const Locked& file, const wire::PostedCall& call, std::span<const u8> bytes) {
-  const u64 changed_before = changed_at_.at(file->status.st_ino % changed_at_.size());
+  const u64 changed_before = changes_.last_of(file->status.st_ino);
   post_change(file, call, bytes);
   const std::optional<u64> at = call.nr == SYS_pwrite64 ? call.args[3] : file->offset;
   if (!at || (file->flags & O_APPEND) != 0) file->windows.clear();
@@ -462,12 +462,12 @@ void DescriptorTable::take_back() {
 }
 
 bool DescriptorTable::is_changed_since(const Locked& file, const Observation& seen) const {
-  return changed_at_.at(file->status.st_ino % changed_at_.size()) > seen.asked_at;
+  return changes_.last_of(file->status.st_ino) > seen.asked_at;
 }
 
 bool DescriptorTable::has_posted_to(u64 inode) const {
   const std::lock_guard lock(mutex_);
-  return changed_at_.at(inode % changed_at_.size()) != 0 && std::ranges::any_of(descriptors_, [&](const auto& each) {
+  return changes_.last_of(inode) != 0 && std::ranges::any_of(descriptors_, [&](const auto& each) {
            const OpenFile& file = *each.second.file;
            return file.status.st_ino == inode && file.is_writable() && file.last_batch != 0;
          });

@@ -7,6 +7,7 @@
 #include <condition_variable>
 
 #include "homed/host/files/open_file.h"
+#include "homed/host/files/posted_changes.h"
 #include "homed/host/files/write_channel.h"
 #include "homed/host/net/deputy.h"
 
@@ -172,7 +173,7 @@ class DescriptorTable {
   FilePtr channel_file_;
   u32 channel_idle_turns_ = 0;
   std::chrono::milliseconds channel_delay_{};  // The next writes are expected to be like the last.
-  std::array<u64, 61> changed_at_{};           // This is the tick of the last posted change, by a hash of the inode.
+  PostedChanges changes_;
 };
 
 }  // namespace omig::host
