@@ -138,6 +138,8 @@ enum class Cached : u8 {
   poll,
   connect,
   make_directory,
+  get_xattr,
+  list_xattrs,
   // These go home.
   sync,                  // It reports the failure of a posted write.
   opens_file,            // Its result is a new descriptor.

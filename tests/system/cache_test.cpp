@@ -80,6 +80,7 @@ constexpr CacheClass kCacheClasses[] = {
     {"test_patterns.py", "SentBytes"},
     {"test_patterns.py", "RepeatedCalls"},
     {"test_patterns.py", "Watches"},
+    {"test_xattrs.py", "ExtendedAttributes"},
     {"test_copies.py", "Copies"},
     {"test_copies.py", "OutputFlags"},
     {"test_thread_pairs.py", "ThreadRaces"},

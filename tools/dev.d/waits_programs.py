@@ -81,6 +81,7 @@ PROGRAMS = {
     "grep": Program(Inputs.tree, "grep -r abcd tree >out"),
     "zstd-16": Program(Inputs.lines, "zstd -q -1 -T16 in -o out"),
     "glob": Program(Inputs.tree, "python3 -c \"import glob; print(len(glob.glob('tree/**', recursive=True)))\" >out"),
+    "ls": Program(Inputs.tree, "ls -lR --time-style=+ tree >out"),
     "ruby": Program(Inputs.lines, "ruby -rjson -e 'puts ARGF.count.to_json' in >out"),
     "jar": Program(Inputs.lines, "jar --create --no-manifest --no-compress --date 2020-01-01T00:00:00Z in >out"),
 }

@@ -189,7 +189,7 @@ bool shows_recent_change(const NameItem& item) {
 
 // Mappings and asynchronous I/O change a file without an event, so it is stable only while nobody can write to it.
 // Where no lease can tell, as for a mapping below an overlay, its age and its ctime must do.
-Inspection inspect(int inotify, const std::string& path, FileSystem system, bool may_poll) {
+Inspection inspect(int inotify, const std::string& path, FileSystem system, bool may_poll, XattrProbe* xattrs) {
   if (is_shared(system)) return inspect_shared(inotify, path, system);
   if (system == FileSystem::mounts) return inspect_parent_of_mounts(inotify, path);
   Inspection result{{NameItem::Kind::opaque, path}};
@@ -210,6 +210,7 @@ Inspection inspect(int inotify, const std::string& path, FileSystem system, bool
   found.is_settled = system != FileSystem::memory && is_old(status);
   result.must_be_polled = !is_proven && may_poll && found.is_settled != 0 && (writers == 0 || !may_lease);
   found.is_stable = is_proven || result.must_be_polled;
+  if (found.is_stable != 0) found.xattrs = xattrs->absence_of(path, status);
   found.has_lasting_offsets = system == FileSystem::disk;
   result.item = present_item(path, found);
   return result;

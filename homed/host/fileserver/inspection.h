@@ -34,7 +34,7 @@ struct Inspection {
   int watch = -1;
   bool must_be_polled = false;  // Only its ctime shows a store through a mapping.
 };
-Inspection inspect(int inotify, const std::string& path, FileSystem system, bool may_poll);
+Inspection inspect(int inotify, const std::string& path, FileSystem system, bool may_poll, XattrProbe* xattrs);
 
 enum class Difference : u8 { none, entries, all };
 // Asks its file system how a name differs from its description, in which an absent one has no mode. A directory's

@@ -12,6 +12,7 @@
 #include <string>
 #include <vector>
 
+#include "homed/host/fileserver/xattrs.h"
 #include "homed/host/store/file_digest.h"
 #include "lib/link/mac.h"
 #include "lib/link/sealed.h"
@@ -118,7 +119,8 @@ struct NameAttributes {
   struct statx status {};
   i32 read_error = 0;  // These are what access(2) fails with, or 0.
   i32 execute_error = 0;
-  u16 is_stable = 0;            // It cannot change unreported. Of other files only the name and the type hold.
+  u8 is_stable = 0;             // It cannot change unreported. Of other files only the name and the type hold.
+  XattrAbsence xattrs;          // Only a stable local file has this.
   u16 is_settled = 0;           // Its inode, size and times identify its bytes for good (lib/os/settled.h).
   u16 has_lasting_offsets = 0;  // An offset in this directory means the same to every descriptor, whatever changes.
   u8 is_shared = 0;             // Other clients of its file system can change it, which only `confirm` finds out.

@@ -69,6 +69,7 @@ void WatchedTree::reset() {
   inotify_.reset();
   inotify_ = Fd(inotify_init1(IN_NONBLOCK | IN_CLOEXEC));
   mount_points_.clear();
+  xattrs_ = {};
   for (const Mount& mount : parse_mountinfo(read_file("/proc/self/mountinfo"))) {
     mount_points_[mount.point] = file_system_of(mount);
     if (mount.type == "fuse.omigfs") mount_points_[joined(mount.point, "mfs")] = FileSystem::mfs;
@@ -115,7 +116,7 @@ NameItem WatchedTree::describe(const std::string& path) {
   if (known != entries_.end() && known->second.is_file())
     return NameItem::of(Kind::present, path, known->second.attributes);
   const FileSystem system = system_of(path);
-  Inspection found = inspect(inotify_.get(), path, system, polled_.size() < kMostPolled);
+  Inspection found = inspect(inotify_.get(), path, system, polled_.size() < kMostPolled, &xattrs_);
   // If the name had another inode, an event of its directory is on the way that drops it at all hosts.
   if (known != entries_.end() && known->second.watch != found.watch) erase(known);
   Entry& entry = entries_[path] = {found.watch, system, found.item.as<NameAttributes>().value_or(NameAttributes())};

@@ -89,6 +89,7 @@ class WatchedTree {
   bool must_reset_ = false;
   bool has_shared_names_ = false;
   std::map<std::string, FileSystem> mount_points_;
+  XattrProbe xattrs_;
   Entries entries_;
   std::map<int, std::set<std::string>> paths_;  // A watch is of an inode, which may have several names.
   std::set<int> opened_;                        // These watches' files may have a writer now.

@@ -95,6 +95,8 @@ Verdict answer_here(Request& request) {
     case Cached::stat: return stat(request);
     case Cached::stat_file_system: return stat_file_system(request);
     case Cached::access: return access(request);
+    case Cached::get_xattr: return get_xattr(request);
+    case Cached::list_xattrs: return list_xattrs(request);
     case Cached::read_link: return read_link(request);
     case Cached::get_cwd: return get_cwd(request);
     case Cached::changes_cwd: return change_cwd(request);

@@ -37,6 +37,8 @@ Verdict unless_found(const Walk& walk);
 Verdict stat(Request& request);
 Verdict stat_file_system(Request& request);
 Verdict access(Request& request);
+Verdict get_xattr(Request& request);
+Verdict list_xattrs(Request& request);
 Verdict read_link(Request& request);
 Verdict get_cwd(Request& request);
 Verdict change_cwd(Request& request);

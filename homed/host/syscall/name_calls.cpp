@@ -17,6 +17,20 @@ namespace {
 
 using Outcome = Walk::Outcome;
 
+// Removes "/proc/self/fd/N" from the start of a path and returns N, or else leaves the path alone.
+std::optional<HomeFd> take_own_descriptor(const Request& request, std::string_view* path) {
+  constexpr std::string_view kDirectory = "/proc/self/fd/";
+  if (!path->starts_with(kDirectory)) return std::nullopt;
+  std::string_view rest = path->substr(kDirectory.size());
+  const std::string number(take_component(rest));
+  const HomeFd fd{leading_integer<i32>(number)};
+  // The directory is empty once the first thread has ended.
+  if (fd.value < 0 || number != std::to_string(fd.value) || !request.guest().thread(request.guest().home_pid))
+    return std::nullopt;
+  *path = rest;
+  return fd;
+}
+
 // A path and the directory that it starts from. A call whose name ends in "at" has one argument more than its sibling.
 class PathArguments {
  public:
@@ -34,22 +48,33 @@ class PathArguments {
 
   Walk look_up(Lookup lookup) const {
     if (!is_read_ || path_.empty()) return {};
-    if (!path_.starts_with('/') && directory().value != AT_FDCWD) {
-      const FilePtr file = table_of(request_).find(directory()).file;
-      Walk start = walk_to(request_, file, Need::nothing);
-      if (start.outcome != Outcome::found) return start;
-      lookup.start = start.node;
-    }
+    if (!path_.starts_with('/') && directory().value != AT_FDCWD) return look_up_in(directory(), path_, lookup);
     lookup.path = path_;
     Walk walk = request_.guest().cache.look_up(lookup, request_.may_block);
-    if (!lookup.start) delegate_absence(request_, path_, walk);
+    delegate_absence(request_, path_, walk);
     return walk;
+  }
+  // gnulib reaches an entry of an open directory through /proc where a call has no variant that takes a descriptor.
+  Walk look_up_also_through_proc(const Lookup& lookup) const {
+    std::string_view rest = path_;
+    const std::optional<HomeFd> fd = is_read_ ? take_own_descriptor(request_, &rest) : std::nullopt;
+    const size_t name_at = rest.find_first_not_of('/');
+    return fd && name_at != std::string_view::npos ? look_up_in(*fd, rest.substr(name_at), lookup) : look_up(lookup);
   }
   Walk look_up_file_or_setting(const Lookup& lookup) const {
     return is_read_ && KernelSettings::covers(path_) ? look_up_setting(request_, path_) : look_up(lookup);
   }
 
  private:
+  Walk look_up_in(HomeFd directory, std::string_view path, Lookup lookup) const {
+    const FilePtr file = table_of(request_).find(directory).file;
+    Walk start = walk_to(request_, file, Need::nothing);
+    if (start.outcome != Outcome::found) return start;
+    lookup.start = start.node;
+    lookup.path = path;
+    return request_.guest().cache.look_up(lookup, request_.may_block);
+  }
+
   Request& request_;
   const size_t first_;
   std::string path_;
@@ -111,14 +136,10 @@ Verdict real_path(Request& request, const PathArguments& arguments) {
 }
 
 // LLVM finds the canonical path of each file that it opens in /proc. Returns nothing for any other link.
-std::optional<NameRef> name_behind_link(const Request& request, const std::string& link) {
-  constexpr std::string_view kDirectory = "/proc/self/fd/";
-  if (!link.starts_with(kDirectory)) return std::nullopt;
-  const std::string number = link.substr(kDirectory.size());
-  const HomeFd fd{leading_integer<i32>(number)};
-  // The directory is empty once the first thread has ended.
-  if (number != std::to_string(fd.value) || !request.guest().thread(request.guest().home_pid)) return std::nullopt;
-  const auto file = table_of(request).find(fd);
+std::optional<NameRef> name_behind_link(const Request& request, std::string_view link) {
+  const std::optional<HomeFd> fd = take_own_descriptor(request, &link);
+  if (!fd || !link.empty()) return std::nullopt;
+  const auto file = table_of(request).find(*fd);
   return file && file->has_name_of_open ? std::optional(file->name) : std::nullopt;
 }
 
@@ -126,6 +147,15 @@ Verdict answer_link(Request& request, const PathArguments& arguments, const std:
   const size_t length = std::min<size_t>(target.size(), static_cast<u32>(arguments.behind(2)));
   return answer_with(request, arguments.behind(1), Argument::text(target).input.first(length),
                      static_cast<i64>(length));
+}
+
+Walk walk_for_xattrs(Request& request) {
+  const u32 nr = request.row.nr;
+  if (nr == SYS_fgetxattr || nr == SYS_flistxattr) {
+    const FilePtr file = table_of(request).find(request.fd_arg(0)).file;
+    return walk_to(request, file, Need::nothing);
+  }
+  return PathArguments(request).look_up_also_through_proc({.follows = nr == SYS_getxattr || nr == SYS_listxattr});
 }
 
 constexpr u32 kLargeFile = 0100000;  // The C library's O_LARGEFILE is 0.
@@ -252,6 +282,21 @@ Verdict access(Request& request) {
   if ((mode & W_OK) != 0 || (mode != F_OK && !walk.is_stable())) return Verdict::forward();
   const int read_error = (mode & R_OK) != 0 ? walk.attributes.read_error : 0;
   return Verdict::answer(-(read_error != 0 || (mode & X_OK) == 0 ? read_error : walk.attributes.execute_error));
+}
+
+// Kernels differ in whether they look at the attribute's name or at the path first.
+Verdict get_xattr(Request& request) {
+  std::string name;
+  if (request.memory.read_string(GuestAddr{request.args[1]}, &name, XATTR_NAME_MAX) != 0) return Verdict::forward();
+  const auto index = static_cast<size_t>(std::ranges::find(kCommonXattrs, name) - kCommonXattrs.begin());
+  if (index == kCommonXattrs.size()) return Verdict::forward();
+  const Walk walk = walk_for_xattrs(request);
+  return walk.is_stable() && walk.attributes.xattrs.lacks(index) ? Verdict::answer(-ENODATA) : unless_found(walk);
+}
+
+Verdict list_xattrs(Request& request) {
+  const Walk walk = walk_for_xattrs(request);
+  return walk.is_stable() && walk.attributes.xattrs.is_list_empty() ? Verdict::answer(0) : unless_found(walk);
 }
 
 Verdict read_link(Request& request) {

@@ -198,7 +198,8 @@ class EngineEntries {
 
 }  // namespace
 
-// Away the host adds what the ledger says, so libomig.so must not add it as well.
+// Away the host adds what the ledger says, so libomig.so must not add it as well. It gets here only if it has moved
+// since it found itself at home, or if it is of an older release.
 bool opens_ledger(const Request& request, const std::string& path, u64 flags) {
   return flags == image::kLedgerOpenFlags && path.ends_with(fmt::format("/usage/{}", request.guest().home_pid.value));
 }
