@@ -2,6 +2,7 @@
 // process_vm_readv and process_vm_writev, by which MPI's ranks pass large messages, and ptrace. The kernel would find
 // the deputy of a process that is away, whose pages are outdated or gone. So that process is brought home first.
 #include "lib/image/anchor.h"
+#include "preload/engine/head.h"
 #include "preload/engine/sys.h"
 #include "preload/ledger.h"
 #include "preload/start.h"
@@ -26,8 +27,9 @@ struct Place {
   u32 version = 0;
   Where where = Where::home;
   u32 moves = 0;
+  u32 slots_used = 0;
 };
-static_assert(__builtin_offsetof(Place, moves) == __builtin_offsetof(Anchor, moves));
+static_assert(__builtin_offsetof(Place, slots_used) == __builtin_offsetof(Anchor, slots_used));
 
 bool read_from(u64 pid, u64 address, void* to, u64 bytes) {
   const Piece ours{addr(to), bytes};
@@ -83,6 +85,18 @@ long call(u64 nr, int pid, const Piece* local, u64 locals, const Piece* remote, 
       target, remote, [&] { return sys(nr, target, addr(local), locals, addr(remote), remotes, flags); }));
 }
 
+// A process counts as being at home a moment before its threads have their own registers back, and a debugger that
+// stopped them in between would show the engine's stack. The wait is limited, because SIGSTOP can hold them there.
+void await_resumed_threads(u64 pid, const Place& place) {
+  constexpr engine::Timespec kPause{0, 1'000'000};
+  int pauses_left = 2'000;
+  for (u32 index = 0; index < place.slots_used && index < kMaxThreads; ++index) {
+    const u64 flag = slot_address(slot_at(index)) + __builtin_offsetof(SlotBlock, in_use);
+    for (u32 in_use = 0; read_from(pid, flag, &in_use, sizeof in_use) && in_use != 0 && pauses_left > 0; --pauses_left)
+      sys(__NR_nanosleep, addr(&kPause), 0);
+  }
+}
+
 // A traced process stays at home. If one cannot come, its tracer still gets to see the deputy.
 void prepare_for_tracer(u64 pid) {
   constexpr int kMostAttempts = 20;
@@ -90,7 +104,7 @@ void prepare_for_tracer(u64 pid) {
   if (!find_control_socket(&homed)) return;
   for (int attempt = 0; attempt < kMostAttempts; ++attempt) {
     const Place place = place_of(pid);
-    if (place.where == Where::home) return;
+    if (place.where == Where::home) return await_resumed_threads(pid, place);
     try_to_bring_home(pid, place, homed);
   }
 }
