@@ -11,6 +11,19 @@
 namespace omig {
 namespace {
 
+constexpr double kLeastCpu_s = 0.02;  // The calls of its start would make any shorter time look busy.
+
+// The rates begin with the first scan. On a crowded node a process may hardly run from then until it is old enough to
+// move, and only its totals show what it does.
+double waits_before_first_scan(const Daemon& d, const Process& p) {
+  constexpr double kShownByScans_ms = 30;
+  if (p.moves > 0 || p.cpu_sum.value(now_ms(), p.job.decay, d.processes.decay) >= kShownByScans_ms) return 0;
+  const double cpu_s = std::max(kLeastCpu_s, static_cast<double>(p.cpu_ms) / 1000);
+  return cluster::calls_foreseen(static_cast<double>(p.calls) / cpu_s, static_cast<double>(p.bytes) / cpu_s, false,
+                                 p.share_to_disk)
+      .waits;
+}
+
 // Deputies preempt whatever runs. That must not keep a computing process on the home that they make busy.
 double waits_of_client(const Daemon& d, const Process& p) {
   const double cpu = std::max(p.cpu_per_s, cluster::kLeastCpu_per_s);
@@ -52,7 +65,6 @@ cluster::Calls calls_lately(const Daemon& d, const Process& p) {
 }
 
 cluster::Calls calls_so_far(Daemon& d, const Process& p) {
-  constexpr double kLeastCpu_s = 0.02;  // The calls of its start would make any shorter time look busy.
   const Transfers made = transfers_in(d.onlooker.ask({Look::io, p.pid, p.answerable}).value_or(""));
   const double cpu_s = std::max(kLeastCpu_s, static_cast<double>(process_cpu_ns(p.pid).value_or(0)) / 1e9);
   cluster::Calls calls =
@@ -73,7 +85,7 @@ void foresee_calls(const Daemon& d, const Process& p, const cluster::Program* kn
   const bool is_as_before = c->age_ms < kShown_ms && known != nullptr;
   c->local_calls_per_s = std::max(seen.local, is_as_before ? known->local_calls_per_s : 0);
   c->bytes_per_s = std::max(seen.bytes, is_as_before ? known->bytes_per_s : 0);
-  c->calls_per_s = std::max(seen.waits, counted_waits(p, known, seen, *c));
+  c->calls_per_s = std::max({seen.waits, waits_before_first_scan(d, p), counted_waits(p, known, seen, *c)});
 }
 
 }  // namespace omig

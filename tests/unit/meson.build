@@ -95,6 +95,7 @@ test('unit-simulation', unit_tests, args: '--gtest_filter=Simulation*', priority
 
 # The table of operations and admission need the whole daemon and Asio, which the other unit tests do without.
 api_tests = executable('api_tests', 'api_table_test.cpp', 'admission_test.cpp', 'stay_test.cpp',
+  'call_forecast_test.cpp',
   dependencies: [gtest_dep, rooms_dep],
   override_options: unhurried)
 test('unit-api', api_tests, priority: 1, is_parallel: false)
