@@ -37,23 +37,24 @@ class XattrAbsence {
 class XattrProbe {
  public:
   XattrAbsence absence_of(const std::string& path, const struct statx& status) {
+    if (llistxattr(path.c_str(), nullptr, 0) != 0) return {};
+    const std::pair kind{status.stx_mnt_id, S_ISLNK(status.stx_mode)};
+    if (const auto known = of_mounts_.find(kind); known != of_mounts_.end()) return known->second;
     XattrAbsence found;
-    if (llistxattr(path.c_str(), nullptr, 0) != 0) return found;
     found.bits_ = XattrAbsence::kEmptyList;
-    if (status.stx_mnt_id == 0 || S_ISLNK(status.stx_mode)) return with_each_probed(path, found);
-    const auto [known, is_new] = of_mounts_.try_emplace(status.stx_mnt_id);
-    if (is_new) known->second = with_each_probed(path, found);
-    return known->second;
-  }
-
- private:
-  static XattrAbsence with_each_probed(const std::string& path, XattrAbsence found) {
-    for (size_t i = 0; i < kCommonXattrs.size(); ++i)
-      if (lgetxattr(path.c_str(), kCommonXattrs.at(i), nullptr, 0) < 0 && errno == ENODATA) found.bits_ |= 1 << i;
+    bool holds_for_mount = status.stx_mnt_id != 0;
+    for (size_t i = 0; i < kCommonXattrs.size(); ++i) {
+      const int error = lgetxattr(path.c_str(), kCommonXattrs.at(i), nullptr, 0) < 0 ? errno : 0;
+      if (error == ENODATA) found.bits_ |= 1 << i;
+      // Any other result means that this file has just been changed or removed.
+      holds_for_mount &= error == ENODATA || error == EOPNOTSUPP;
+    }
+    if (holds_for_mount) of_mounts_[kind] = found;
     return found;
   }
 
-  std::map<u64, XattrAbsence> of_mounts_;
+ private:
+  std::map<std::pair<u64, bool>, XattrAbsence> of_mounts_;  // The key is the mount, and whether it is about links.
 };
 
 }  // namespace omig::host

@@ -26,8 +26,9 @@ constexpr size_t kMostCopies = 256;  // Each is looked at in every check.
 
 // Nobody can learn of these calls. Among them are those that the tracer injects, and waits for.
 bool is_unobservable(const Request& request) {
-  constexpr std::array kQuestions{Cached::stat,     Cached::access,   Cached::read_link,  Cached::get_cwd,
-                                  Cached::identity, Cached::constant, Cached::local_first};
+  constexpr std::array kQuestions{Cached::stat,      Cached::access,      Cached::read_link,
+                                  Cached::get_cwd,   Cached::identity,    Cached::constant,
+                                  Cached::get_xattr, Cached::list_xattrs, Cached::local_first};
   const u32 nr = request.row.nr;
   if (request.thread.trace.frozen || nr == SYS_rt_sigaction) return true;
   if (nr == SYS_munmap) return !request.guest().remote.touches(request.args[0], request.args[1]);
