@@ -149,6 +149,7 @@ void NameTree::apply(NameItem item, u64 request) {
     node->confirmed = std::max(node->confirmed, request);
   } else if (item.kind == Kind::dropped) {
     drop_node(node);
+    if (parent) parent->has_changed = true;
     parent ? void(parent->children.erase(parent->children.find(last))) : clear();
   } else if (item.kind == Kind::content) {
     if (node->content.has_hash == 0) node->content = item.as<NameContent>().value_or(NameContent());
@@ -162,6 +163,7 @@ void NameTree::apply(NameItem item, u64 request) {
     node->listing = item.kind == Kind::listing ? Listing::parse(std::move(item.data)) : nullptr;
     node->is_unlistable = item.kind == Kind::unlistable;
     node->is_touched |= item.kind == Kind::touched;
+    node->has_changed |= item.kind == Kind::touched;
   }
 }
 

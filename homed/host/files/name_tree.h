@@ -29,10 +29,14 @@ struct NameNode {
   u32 reads = 0;               // Guests have read so many files here, and in listed directories below.
   u32 files_beside_reads = 0;  // The directories of those have so many files.
   bool has_read_file = false;
-  u64 confirmed = 0;     // Other clients' changes from before this request have been reported.
-  bool is_used = false;  // A lookup has passed it. This is noted only on shared file systems.
+  u32 used_files = 0;       // Guests have looked up so many files here.
+  bool is_covered = false;  // Those are most of them.
+  bool is_counted = false;  // This file is one of those.
+  u64 confirmed = 0;        // Other clients' changes from before this request have been reported.
+  bool is_used = false;     // A lookup has passed it. This is noted only on shared file systems.
 
-  bool is_touched = false;  // A directory's type and permissions still hold, but not its times and size.
+  bool is_touched = false;   // A directory's type and permissions still hold, but not its times and size.
+  bool has_changed = false;  // It or one of its entries has changed since its last survey.
   bool is_unlistable = false, is_listed = false;
   u32 listings = 0;  // Guests have listed so many directories here and below.
   std::shared_ptr<const Listing> listing;

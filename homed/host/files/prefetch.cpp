@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "homed/host/files/prefetch.h"
 
+#include <bit>
+
 #include "homed/host/files/direct_reads.h"
 #include "homed/host/store/content_store.h"
 #include "homed/host/store/files.h"
@@ -16,6 +18,14 @@ NodePtr top_of_walk(NodePtr directory) {
   for (NodePtr parent; directory->is_listed && (parent = directory->parent.lock()) && parent->is_listed;)
     directory = parent;
   return directory;
+}
+
+// An interpreter lists its packages, but reads little of what it finds. So a guest that has listed more directories
+// than it has read files must have left out few files beside those.
+bool is_being_read(const NameNode& top) {
+  constexpr u32 kLeastReads = 4;
+  if (top.reads > top.listings) return top.files_beside_reads <= 3 * top.reads;
+  return top.reads >= kLeastReads && 2 * top.files_beside_reads <= 3 * top.reads;
 }
 
 // Returns what is wanted of the directory's entries, and then of the rest of the tree that is being walked from `top`.
@@ -127,6 +137,8 @@ void Prefetcher::note_use(const Walk& walk, Need need) {
     budget_bytes_ = std::min<i64>(budget_bytes_ + earned_by_opening(*walk.node), 2 * kMostFetchBytes);
   has_checked_output_directory_ |= need == Need::attributes && walk.node && walk.node == output_directory_.lock();
   scans_.keep_listing();
+  if (walk.node && S_ISREG(walk.attributes.status.stx_mode) && !std::exchange(walk.node->is_counted, true))
+    if (const NodePtr directory = walk.node->parent.lock()) scans_.note_first_use(directory);
   if (!program_) return;
   for (const NodePtr& node : walk.detours) note(Kind::look_up, *node);
   if (walk.searched && walk.searched->listing && walk.searched->attributes.is_shared == 0)
@@ -215,19 +227,32 @@ void Prefetcher::follow_list(Lock& lock, Position from) {
   window_ = std::clamp(kGrowth * missing, kLeastWindow, kLargestWindow);
 }
 
-// Who has read a directory, or looked at a few of its entries, will probably look at more of them. A linker reads what
-// has been made in a directory since its survey, so that is worth another.
+// A linker reads what has been made in a directory since its survey, and `tar` walks a tree that has changed since. But
+// a guest that makes the changes itself has news between its misses, and must not cause a survey with each. The
+// doubling limits the surveys of directories that others keep changing.
+void Prefetcher::note_miss_after_survey(const NodePtr& directory, u64 news) {
+  constexpr u32 kLeastMisses = 3;
+  const auto is_due = [](u32 count) { return count >= kLeastMisses && std::has_single_bit(count + 1); };
+  if (std::exchange(misses_.news, news) != news) misses_.without_news = 0;
+  const bool is_elsewhere = std::exchange(misses_.directory, directory).lock() != directory;
+  misses_.directories += is_elsewhere ? 1 : 0;
+  if (is_due(++misses_.without_news) || (is_elsewhere && is_due(misses_.directories))) renews_before_ = next_tick();
+}
+
+// Who has read a directory, or looked at a few of its entries, will probably look at more of them.
 void Prefetcher::survey_near(const NodePtr& directory, u64 news) {
-  constexpr size_t kFew = 2, kManyNew = 3, kFactor = 16, kMost = 256;
+  constexpr size_t kFew = 2, kFactor = 16, kMost = 256;
   constexpr u64 kMostBytes = 96 << 10, kBytesPerName = 8 << 10;
-  if (misses_.directory.lock() != directory || misses_.news != news) misses_ = {directory, news};
-  if (++misses_.count == kManyNew) directory->request = 0;
-  const auto is_wanted = [](const NameNode& node) {
-    return node.is_directory() && node.request == 0 && node.size() <= kMostBytes;
+  if (directory->request != 0) note_miss_after_survey(directory, news);
+  const auto is_wanted = [&](const NameNode& node) {
+    const bool is_outdated = node.request < renews_before_ && (node.has_changed || &node == directory.get());
+    return node.is_directory() && (node.request == 0 || is_outdated) && node.size() <= kMostBytes;
   };
   const NameRequest head{.pid = pid_.value, .purpose = NameRequest::Purpose::survey};
   const auto survey = [&](const NodePtr& node) {
-    if (is_wanted(*node)) node->request = cache_->ask(head, {{Kind::survey, node->path}});
+    if (!is_wanted(*node)) return;
+    node->has_changed = false;
+    node->request = cache_->ask(head, {{Kind::survey, node->path}});
   };
   // Describing all of /usr/bin takes home as long as a hundred waits on a LAN.
   const size_t few = kFew + directory->size() / kBytesPerName;
@@ -288,15 +313,14 @@ void Prefetcher::on_creation() {
 }
 
 void Prefetcher::on_missing_file(Lock& lock, const NameNode& file) {
-  constexpr size_t kFactor = 32, kMost = 2'048, kMostFilesPerRead = 3;
+  constexpr size_t kFactor = 32, kMost = 2'048;
   if (const auto position = find(Kind::fetch, file.path);
       position && position->list->at(position->at).added_by != pid_.value)
     return follow_list(lock, {position->list, position->at + 1});
   const NodePtr directory = file.parent.lock();
   if (!directory || file.size() > Fetch::kMostBytes) return;
   NodePtr top = top_of_walk(directory);
-  // An interpreter lists its packages, but reads little of what it finds.
-  if (top->reads <= top->listings || top->files_beside_reads > kMostFilesPerRead * top->reads) top.reset();
+  if (!is_being_read(*top)) top.reset();
   const size_t others_read = std::max((top ? top : directory)->reads, 1U) - 1;
   const auto is_wanted = [&](const NameNode& node) {
     return node.size() <= Fetch::kMostBytes && is_worth_fetching(*cache_, node);

@@ -46,10 +46,12 @@ class Prefetcher {
     AccessList* list = nullptr;
     u64 at = 0;
   };
+  // These are the misses in directories that had been surveyed.
   struct Misses {
-    NameRef directory;
+    NameRef directory;  // The last one was here.
+    u32 directories = 0;
     u64 news = 0;
-    u32 count = 0;
+    u32 without_news = 0;
   };
 
   void note(NameItem::Kind kind, const NameNode& node);
@@ -57,6 +59,7 @@ class Prefetcher {
   std::optional<Position> find(NameItem::Kind kind, const std::string& path);
   std::optional<Position> position_of(const Walk& miss);
   void follow_list(Lock& lock, Position from);
+  void note_miss_after_survey(const NodePtr& directory, u64 news);
   void survey_near(const NodePtr& directory, u64 news);
   size_t fetch(Lock& lock, const std::vector<NodePtr>& files);
 
@@ -73,7 +76,8 @@ class Prefetcher {
   Scans scans_;
   u64 window_ = kLeastWindow;           // The next miss in the list looks at so many entries.
   i64 budget_bytes_ = kMostFetchBytes;  // It may prefetch so much more.
-  Misses misses_;                       // The last questions were all about this directory, without news in between.
+  Misses misses_;
+  u64 renews_before_ = 0;  // A survey from before this tick is repeated if its directory has changed.
 };
 
 }  // namespace omig::host

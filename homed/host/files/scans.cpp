@@ -4,6 +4,7 @@
 #include <bit>
 
 #include "homed/host/fileserver/view.h"
+#include "homed/process/named_files.h"
 
 namespace omig::host {
 namespace {
@@ -11,6 +12,19 @@ namespace {
 constexpr u32 kLeastSteps = 3;  // Fewer steps in order may be chance.
 
 const char* place_in_listing(std::string_view name) { return name.data(); }
+
+bool is_at_or_below(std::string_view path, std::string_view top) {
+  return path.starts_with(top) && (path.size() == top.size() || path[top.size()] == '/');
+}
+
+// In a large directory the subdirectories hardly matter, and counting them for each file would take long.
+size_t files_in(const NameNode& directory) {
+  constexpr size_t kDots = 2, kLarge = 256;
+  const auto is_directory = [](const auto& child) { return child.second->is_directory(); };
+  const size_t names = directory.listing->names().size();
+  const size_t others = kDots + (names < kLarge ? std::ranges::count_if(directory.children, is_directory) : 0);
+  return names - std::min(names, others);
+}
 
 }  // namespace
 
@@ -70,18 +84,15 @@ void Scans::expect_more(Directory& scan, const std::string& path) {
   scan.reached.at(order) += count - 1;
 }
 
-// Who has read through a few subdirectories has a list of the tree, as git has, and counts as having listed it.
 void Scans::note_visit(const NodePtr& directory) const {
-  for (const auto& [top, count] : read_through_)
-    if (count >= kLeastSteps && (directory->path + '/').starts_with(top + '/'))
-      for (NodePtr at = directory; at && at->path.size() >= top.size(); at = at->parent.lock()) at->note_listed();
+  if (walked_.empty() || !is_at_or_below(directory->path, walked_)) return;
+  for (NodePtr at = directory; at && at->path.size() >= walked_.size(); at = at->parent.lock()) at->note_listed();
 }
 
 void Scans::note_first_read(NameNode& file) {
   const NodePtr directory = file.parent.lock();
   ++file.reads;
   if (!directory) return;
-  note_visit(directory);
   const auto is_file = [](const auto& child) { return child.second->is_stable_file(); };
   const u32 files =
       std::exchange(directory->has_read_file, true) ? 0 : std::ranges::count_if(directory->children, is_file);
@@ -89,15 +100,35 @@ void Scans::note_first_read(NameNode& file) {
     ++at->reads;
     at->files_beside_reads += files;
   }
-  constexpr size_t kDots = 2;
-  if (directory->listing && !directory->is_listed && directory->reads >= kLeastSteps &&
-      directory->reads == (directory->listing->names().size() - kDots + 1) * 3 / 4)
-    note_read_through(*directory);
 }
 
-void Scans::note_read_through(const NameNode& directory) {
-  if (read_through_.size() >= kMostDirectories) read_through_.clear();
-  for (NodePtr at = directory.parent.lock(); at && ++read_through_[at->path] == kLeastSteps;) at = at->parent.lock();
+void Scans::note_first_use(const NodePtr& directory) {
+  note_visit(directory);
+  if (directory->is_listed || directory->is_covered) return;
+  if (directory->used_files++ == 0) ++entered_;
+  if (!directory->listing || 4 * directory->used_files < 3 * files_in(*directory)) return;
+  directory->is_covered = true;
+  note_covered(*directory);
+}
+
+// Who uses most files in one directory after another has a list of the tree, as git has, and counts as having listed
+// it. A search for modules or headers covers some small directories too, but those are installed or lie in listed
+// packages.
+void Scans::note_covered(const NameNode& directory) {
+  constexpr size_t kEnough = 4;
+  const NodePtr parent = directory.parent.lock();
+  if (!parent) return;
+  const bool follows_sibling = std::exchange(last_parent_, parent).lock() == parent;
+  if (!follows_sibling && (parent->is_listed || is_installed_file(directory.path))) return;
+  covered_.push_back({directory.path, entered_});
+  if (covered_.size() > kEnough) covered_.pop_front();
+  if (covered_.size() < kEnough || entered_ - covered_.front().entered > 2 * kEnough) return;
+  for (NodePtr top = parent; top && top->depth() > 0 && !top->is_public(); top = top->parent.lock()) {
+    if (!std::ranges::all_of(covered_, [&](const Covered& each) { return is_at_or_below(each.path, top->path); }))
+      continue;
+    if (walked_.empty() || !is_at_or_below(top->path, walked_)) walked_ = top->path;
+    return;
+  }
 }
 
 }  // namespace omig::host

@@ -3,6 +3,8 @@
 // directory, or of a tree whose names it knows without listing it. The cache is locked for all methods.
 #pragma once
 
+#include <deque>
+
 #include "homed/host/files/name_tree.h"
 #include "homed/host/fileserver/access_list.h"
 
@@ -20,6 +22,8 @@ class Scans {
   void keep_listing();
   // No guest has read this file before.
   void note_first_read(NameNode& file);
+  // It has looked up a file in this directory that no guest has used before.
+  void note_first_use(const NodePtr& directory);
 
  private:
   static constexpr size_t kMostDirectories = 64;
@@ -30,15 +34,23 @@ class Scans {
     std::array<size_t, 2> reached{};       // The scan has come so far in them as sorted and as listed,
     std::array<size_t, 2> passed{};        // and has passed so many names without a jump.
   };
+  // Most files of such a directory have been used.
+  struct Covered {
+    std::string path;
+    u64 entered = 0;  // This was entered_ by then.
+  };
 
   void expect_more(Directory& scan, const std::string& path);
   void note_visit(const NodePtr& directory) const;
-  void note_read_through(const NameNode& directory);
+  void note_covered(const NameNode& directory);
 
   AccessList expected_;
   std::map<std::string, Directory> directories_;
   NameRef awaits_listing_;
-  std::map<std::string, u32> read_through_;  // The guest has read most files in so many subdirectories of each.
+  u64 entered_ = 0;  // The guest has been the first to use a file in so many directories.
+  std::deque<Covered> covered_;
+  NameRef last_parent_;  // The last directory that it has covered lies in this one.
+  std::string walked_;   // It counts as listing what it visits from here down, unless this is empty.
 };
 
 }  // namespace omig::host
