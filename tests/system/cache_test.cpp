@@ -75,6 +75,8 @@ constexpr CacheClass kCacheClasses[] = {
     {"test_prefetch.py", "NewDirectories"},
     {"test_prefetch.py", "WritableLibraries"},
     {"test_prefetch.py", "LongLinks", "10"},
+    {"test_trees.py", "Walks"},
+    {"test_trees.py", "DirectoryDescriptors"},
     {"test_patterns.py", "ManyFiles"},
     {"test_patterns.py", "LargeFiles"},
     {"test_patterns.py", "SentBytes"},

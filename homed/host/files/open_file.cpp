@@ -24,7 +24,7 @@ void FileFacts::identify(const struct stat& as, u32 open_flags) {
       type = (flags & O_PATH) == 0 && S_ISCHR(as.st_mode) && as.st_rdev == makedev(1, 3) ? Type::null : Type::other;
   }
   is_no_terminal |= type != Type::other;
-  closes_at_once |= type != Type::other && type != Type::file;
+  closes_at_once |= (type != Type::other && type != Type::file) || is_path_of_directory();
 }
 
 void OpenFile::take_description(const wire::Description& description) {

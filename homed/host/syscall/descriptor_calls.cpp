@@ -124,7 +124,8 @@ Verdict control(Request& request) {
   const bool has_flags = file->has_current_flags(request.guest().cache.news());
   if (command == F_GETFL && has_flags) return Verdict::answer(file->flags);
   const bool is_sole_user = file->is_plain ? file->sharing != Sharing::active
-                                           : file->type == FileType::pipe && file->sharing == Sharing::none;
+                                           : (file->type == FileType::pipe || file->type == FileType::directory) &&
+                                                 file->sharing == Sharing::none;
   if (constexpr u32 kOthers = O_APPEND | O_DIRECT | O_NOATIME | O_ASYNC;
       command == F_SETFL && has_flags && is_sole_user && ((request.args[2] ^ file->flags) & kOthers) == 0) {
     table.set_nonblocking(file, (request.args[2] & O_NONBLOCK) != 0);

@@ -152,8 +152,10 @@ Verdict answer_link(Request& request, const PathArguments& arguments, const std:
 Walk walk_for_xattrs(Request& request) {
   const u32 nr = request.row.nr;
   if (nr == SYS_fgetxattr || nr == SYS_flistxattr) {
-    const FilePtr file = table_of(request).find(request.fd_arg(0)).file;
-    return walk_to(request, file, Need::nothing);
+    auto file = table_of(request).find(request.fd_arg(0));
+    if (!file || file->is_path_of_directory()) return {};
+    file.lock.unlock();
+    return walk_to(request, file.file, Need::nothing);
   }
   return PathArguments(request).look_up_also_through_proc({.follows = nr == SYS_getxattr || nr == SYS_listxattr});
 }
@@ -219,9 +221,9 @@ Verdict unless_found(const Walk& walk) {
 Walk walk_to(Request& request, const FilePtr& file, Need need) {
   GuestCache& cache = request.guest().cache;
   auto locked = cache.descriptors.lock(file);
-  if (!file || file->path.empty() || file->setting || !file->is_read_only() ||
-      (file->type != FileType::file && file->type != FileType::directory))
-    return {};
+  if (!file || file->path.empty() || file->setting || !file->is_read_only()) return {};
+  const bool may_be_start = need == Need::nothing && file->is_path_of_directory();
+  if (file->type != FileType::file && file->type != FileType::directory && !may_be_start) return {};
   const NameRef name = file->name;
   locked.lock.unlock();
   Walk walk = cache.look_up({.start = name, .need = need}, request.may_block);
@@ -348,15 +350,18 @@ Verdict open(Request& request) {
   const bool wants_directory = (flags & O_DIRECTORY) != 0;
   const Lookup lookup{.follows = (flags & O_NOFOLLOW) == 0,
                       .need = may_post && !wants_directory ? Need::content : Need::nothing};
-  Walk walk = (flags & ~kOfNoAccount) == O_RDONLY ? arguments.look_up_file_or_setting(lookup) : Walk();
+  // Programs use O_PATH to be safe from renames, so only home opens those. The lookup tells where paths from it start.
+  const bool is_path = wants_directory && (flags & ~kOfNoAccount) == O_PATH;
+  Walk walk = (flags & ~kOfNoAccount) == O_RDONLY || is_path ? arguments.look_up_file_or_setting(lookup) : Walk();
   // The recursive globs of Python and bash try to list each file.
   if (wants_directory && walk.outcome == Outcome::found && S_ISREG(walk.attributes.status.stx_mode))
     walk = {.outcome = Outcome::error, .error = ENOTDIR};
   if (walk.outcome == Outcome::miss || (walk.outcome == Outcome::error && table_of(request).free_number()))
     return unless_found(walk);
   if (!may_post || !arguments.is_read()) return Verdict::forward();
-  Verdict verdict =
-      walk.setting ? open_setting(request, walk, arguments.path(), flags) : open_here(request, walk, flags);
+  Verdict verdict = is_path        ? Verdict::forward()
+                    : walk.setting ? open_setting(request, walk, arguments.path(), flags)
+                                   : open_here(request, walk, flags);
   if (verdict.kind != Verdict::Kind::forward) return verdict;
   request.opening = std::make_unique<Opening>(
       Opening{arguments.directory(), arguments.path(), flags, static_cast<u32>(arguments.behind(2)), walk});

@@ -1,0 +1,101 @@
+# SPDX-License-Identifier: Apache-2.0
+"""A walk through many directories waits only a few times, whatever their size and whatever the node knew of them."""
+import os
+import unittest
+from pathlib import Path
+
+from test_local import sent_bytes
+from test_prefetch import misses_in
+from workers import Case, waits_in
+
+DIRECTORIES = 256
+FEW = DIRECTORIES // 3  # Without prefetch there is at least one miss for each directory.
+READ_ALL = "sorted(cat(f'{top}/{name}') for top, _, names in os.walk('tree') for name in names)"
+STAT_ALL = "sorted(stat(f'{top}/{name}') for top, _, names in os.walk('tree') for name in names)"
+
+
+def make_tree(files, place=lambda number: f"tree/{number // 16}/{number % 16}", size=500):
+    paths = [Path(place(number), f"file{each}") for number in range(DIRECTORIES) for each in range(files)]
+    for path in paths:
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_bytes(os.urandom(size))
+    return [str(path) for path in paths]
+
+
+class Walks(Case):
+    def assert_few_misses(self, step):
+        self.assertLess(misses_in(self.away, step), FEW)
+        self.once(step)
+
+    def test_one_file_in_each_directory(self):
+        make_tree(1)
+        self.assert_few_misses(READ_ALL)
+
+    def test_files_that_were_rewritten_since_the_last_walk(self):
+        make_tree(2)
+        for step in (STAT_ALL, READ_ALL):
+            self.once(step)
+            make_tree(2)
+            self.assert_few_misses(step)
+
+    def test_files_that_were_added_since_the_last_walk(self):
+        make_tree(1)
+        self.once(STAT_ALL)
+        for directory in Path("tree").glob("*/*"):
+            (directory / "new").touch()
+        self.assert_few_misses(STAT_ALL)
+
+    def test_a_list_of_files_is_read(self):
+        self.assert_few_misses(f"[cat(path) for path in {make_tree(1)}]")
+
+    def test_a_list_of_files_in_a_binary_tree_is_checked(self):
+        paths = make_tree(2, lambda number: "tree/" + "/".join(f"{number:08b}"))
+        self.assert_few_misses(f"[stat(path) for path in {paths}]")
+
+    def test_one_file_is_read_in_each_listed_subdirectory(self):
+        make_tree(1, lambda number: f"tree/{number}")
+        self.assert_few_misses("[cat(f'tree/{name}/file0') for name in sorted(os.listdir('tree'))]")
+
+    def test_a_search_for_modules_is_no_walk(self):
+        make_tree(1, lambda number: f"tree/package{number}/compiled", 30_000)
+        self.once("len(os.listdir('tree'))")
+        before = sent_bytes()
+        self.once("[(len(os.listdir(f'tree/package{n}')), cat(f'tree/package{n}/compiled/file0')) for n in range(12)]")
+        self.assertLess(sent_bytes() - before, 1_500_000)
+
+
+class DirectoryDescriptors(Case):
+    def test_paths_that_start_at_o_path_are_looked_up_here(self):
+        self.same("stat('d/f')")
+        self.once("d = os.open('d', os.O_PATH | os.O_DIRECTORY)")
+        steps = ["stat('f', dir_fd=d)", "cat('f', dir_fd=d)", "stat('absent', dir_fd=d)"]
+        self.same(*steps)
+        self.assertLess(waits_in(self.away, f"[({steps[0]}, {steps[1]}) for _ in range(50)]"), 10)
+        os.rename("d", "renamed")
+        os.mkdir("d")
+        Path("d/absent").touch()
+        self.same(*steps)
+
+    def test_o_path_allows_nothing_else(self):
+        self.same("stat('d/f')", "os.listdir('d')", "os.listxattr('d')")
+        self.once("d = os.open('d', os.O_PATH | os.O_DIRECTORY)", "stat('f', dir_fd=d)")
+        self.same("os.listdir(d)", "os.listxattr(d)", "os.getxattr(d, 'security.capability')", "os.lseek(d, 0, 0)",
+                  "os.read(d, 1)", "fcntl.fcntl(d, fcntl.F_GETFL)", "os.set_blocking(d, False)",
+                  "status(os.fstat(d))", "os.open('d/f', os.O_PATH | os.O_DIRECTORY)",
+                  "os.open('absent', os.O_PATH | os.O_DIRECTORY)", "os.fchdir(d)", "stat('f')")
+        self.once("os.close(d)", "os.close(d)", "os.listdir('/proc/self/fd')")
+
+    def test_a_change_of_o_nonblock_does_not_wait_and_reaches_home(self):
+        self.same("stat('d/f')")
+        self.once("d = os.open('d', os.O_RDONLY)")
+        toggle = f"[fcntl.fcntl(d, fcntl.F_SETFL, n % 2 * {os.O_NONBLOCK}) for n in range(20)]"
+        self.assertEqual(waits_in(self.away, toggle, call="fcntl"), 0)
+        self.native.run(toggle)
+        ask = "fcntl.fcntl(d, fcntl.F_GETFL)"
+        self.once(ask)
+        self.away.move("home")
+        self.once(ask)
+
+
+if __name__ == "__main__":
+    unittest.main()
