@@ -121,6 +121,7 @@ std::optional<Blocks> Contents::read(const NodePtr& file, Range range, bool may_
   const u64 end = range.at + range.bytes;
   NameCache::Lock lock = cache_->lock();
   if (file->reads == 0) prefetcher_.note_first_read(*file);
+  if (end == file->size()) prefetcher_.note_read_to_end(file);
   std::optional<Blocks> blocks = blocks_at_hand(*file, range);
   if (!blocks && !may_block) return blocks;
   const bool may_be_run = range.ahead == 0 && file->size() > Fetch::kMostBytes;
@@ -203,8 +204,9 @@ std::shared_ptr<const Fd> Contents::stored_or_expected(const NodePtr& file) {
           file->attributes.is_settled != 0 ? open_stored_content(store_, stat_of(file->attributes.status)) : Fd())
     return std::make_shared<const Fd>(std::move(stored));
   if (prefers_direct_reads(*file)) return nullptr;
-  const NameCache::Lock lock = cache_->lock();
-  request(*file, 0, file->attributes.is_settled != 0 ? Fetch::kMostBytes : largest_window(*cache_) / 4);
+  NameCache::Lock lock = cache_->lock();
+  if (request(*file, 0, file->attributes.is_settled != 0 ? Fetch::kMostBytes : largest_window(*cache_) / 4) != 0)
+    prefetcher_.on_missing_file(lock, *file);
   return nullptr;
 }
 

@@ -47,21 +47,24 @@ std::vector<NodePtr> nearest(NodePtr directory, const NodePtr& top, size_t most,
   return found;
 }
 
-bool is_worth_fetching(const NameCache& cache, const NameNode& node) {
-  const auto first = node.blocks.find(0);
+bool lacks_block(const NameCache& cache, const NameNode& file, u64 number) {
+  const auto slot = file.blocks.find(number);
+  return slot == file.blocks.end() || (slot->second.bytes.expired() && !cache.is_open(slot->second.request));
+}
+
+// `bytes` is how much of the file a prefetch would bring. A settled one may be in the store instead.
+bool is_worth_fetching(const NameCache& cache, const NameNode& node, u64 bytes) {
   return node.is_stable_file() && node.size() > 0 && node.attributes.read_error == 0 && !cache.is_open(node.request) &&
          (node.content.has_hash == 0 || node.is_only_at_home) && !prefers_direct_reads(node) &&
-         (first == node.blocks.end() || (first->second.bytes.expired() && !cache.is_open(first->second.request)));
+         (lacks_block(cache, node, 0) ||
+          (node.attributes.is_settled == 0 && lacks_block(cache, node, (bytes - 1) / kBlockBytes)));
 }
 
 // Workers that share out a directory must not each be sent all of it. So prefetch goes on only while half of its bytes
 // are used, or while those that are wasted cost less than the waits would.
-i64 earned_by_opening(NameNode& file) {
+i64 earned_by_opening(NameNode& file, u64 bytes) {
   constexpr i64 kWorthOfAWait = 32 << 10;
-  const u64 most =
-      file.attributes.is_settled != 0 && file.size() <= kMostSmallBytes ? kMostSmallBytes : Fetch::kMostBytes;
-  return kWorthOfAWait +
-         (std::exchange(file.is_prefetched, false) ? 2 * static_cast<i64>(std::min(file.size(), most)) : 0);
+  return kWorthOfAWait + (std::exchange(file.is_prefetched, false) ? 2 * static_cast<i64>(bytes) : 0);
 }
 
 // Returns true if no guest has looked into a directory that is `known` or lies below it.
@@ -80,14 +83,14 @@ void add_look_up(const NameItem& question, std::set<std::string>& asked, NameMes
 }
 
 // Returns the questions for what this node lacks of a file before it can open and map it. The cache is not locked.
-NameMessage questions_about(const NameNode& file, bool may_be_here, const std::string& store) {
-  const bool is_small = file.size() <= kMostSmallBytes;
-  if (file.attributes.is_settled == 0) return {first_fetch(file.path, false)};
-  if (open_stored_content(store, stat_of(file.attributes.status)))
-    return is_small ? NameMessage() : NameMessage{NameItem::of(Kind::fetch, file.path, Fetch{.prefers_hash = 1})};
-  NameMessage questions{first_fetch(file.path, may_be_here, file.size())};
-  if (!is_small || questions.front().as<Fetch>()->prefers_hash != 0) return questions;
-  for (u64 block = Fetch::kMostBlocks; block * kBlockBytes < file.size(); block += Fetch::kMostBlocks)
+NameMessage questions_about(const NameNode& file, u64 bytes, bool may_be_here, const std::string& store) {
+  const bool is_settled = file.attributes.is_settled != 0;
+  if (is_settled && open_stored_content(store, stat_of(file.attributes.status)))
+    return bytes == file.size() ? NameMessage()
+                                : NameMessage{NameItem::of(Kind::fetch, file.path, Fetch{.prefers_hash = 1})};
+  NameMessage questions{first_fetch(file.path, is_settled && may_be_here, file.size())};
+  if (questions.front().as<Fetch>()->prefers_hash != 0) return questions;
+  for (u64 block = Fetch::kMostBlocks; block * kBlockBytes < bytes; block += Fetch::kMostBlocks)
     questions.push_back(NameItem::of(Kind::fetch, file.path, Fetch{block, Fetch::kMostBlocks}));
   return questions;
 }
@@ -116,6 +119,19 @@ void Prefetcher::on_join(Lock& lock, const NameMessage& items) {
   fetch(lock, hinted);
 }
 
+// A settled file is worth having whole, because it is kept. Of new ones a program may want only the headers.
+u64 Prefetcher::bytes_at_once(const NameNode& file) const {
+  constexpr u32 kHabit = 2;
+  const bool is_whole = file.size() <= kMostSmallBytes && (file.attributes.is_settled != 0 || whole_reads_ >= kHabit);
+  return is_whole ? file.size() : std::min(file.size(), Fetch::kMostBytes);
+}
+
+void Prefetcher::note_read_to_end(const NodePtr& file) {
+  if (file->attributes.is_settled == 0 && file->size() > Fetch::kMostBytes &&
+      std::exchange(last_read_to_end_, file).lock() != file)
+    ++whole_reads_;
+}
+
 // Temporary files would soon push everything else out.
 void Prefetcher::note(Kind kind, const NameNode& node) {
   if (has_just_changed(stat_of(node.attributes.status), time(nullptr))) return;
@@ -134,7 +150,8 @@ void Prefetcher::report() {
 void Prefetcher::note_use(const Walk& walk, Need need) {
   constexpr size_t kMostUnreported = 16;
   if (need == Need::content && walk.node)
-    budget_bytes_ = std::min<i64>(budget_bytes_ + earned_by_opening(*walk.node), 2 * kMostFetchBytes);
+    budget_bytes_ =
+        std::min<i64>(budget_bytes_ + earned_by_opening(*walk.node, bytes_at_once(*walk.node)), 2 * kMostFetchBytes);
   has_checked_output_directory_ |= need == Need::attributes && walk.node && walk.node == output_directory_.lock();
   scans_.keep_listing();
   if (walk.node && S_ISREG(walk.attributes.status.stx_mode) && !std::exchange(walk.node->is_counted, true))
@@ -280,18 +297,22 @@ size_t Prefetcher::fetch(Lock& lock, const std::vector<NodePtr>& files) {
     sent_bytes = bytes;
   };
   for (const NodePtr& file : files) {
-    if (!file || bytes > kMostFetchBytes || budget_bytes_ <= 0 || !is_worth_fetching(*cache_, *file)) continue;
+    if (!file || bytes > kMostFetchBytes || budget_bytes_ <= 0 ||
+        !is_worth_fetching(*cache_, *file, bytes_at_once(*file)))
+      continue;
     ++taken;
     const bool may_be_here = file->attributes.is_shared == 0 && !file->is_only_at_home;
     lock.unlock();
-    const NameMessage more = questions_about(*file, may_be_here, store_);
+    NameMessage more = questions_about(*file, bytes_at_once(*file), may_be_here, store_);
     lock.lock();
+    std::erase_if(more,
+                  [&](const NameItem& each) { return !lacks_block(*cache_, *file, each.as<Fetch>()->first_block); });
     const bool goes_alone = !more.empty() && more.front().as<Fetch>()->blocks == 0;  // The server hashes in a thread.
     if (goes_alone) send();
     for (const NameItem& question : more) {
       blocks.emplace_back(file, question.as<Fetch>()->first_block);
       questions.push_back(question);
-      const u64 size = goes_alone ? 0 : std::min(file->size(), Fetch::kMostBytes);
+      const u64 size = goes_alone ? 0 : std::min(file->size() - blocks.back().second * kBlockBytes, Fetch::kMostBytes);
       bytes += size;
       file->is_prefetched = question.as<Fetch>()->prefers_hash == 0;
       if (file->is_prefetched) budget_bytes_ -= static_cast<i64>(size);
@@ -312,18 +333,24 @@ void Prefetcher::on_creation() {
         cache_->ask({.pid = pid_.value}, {NameItem::of(Kind::look_up, directory->path, directory->depth())});
 }
 
+// A wrong guess of a larger file is dear, so that takes an order in its directory, or a walk that reads most files.
 void Prefetcher::on_missing_file(Lock& lock, const NameNode& file) {
   constexpr size_t kFactor = 32, kMost = 2'048;
+  const NodePtr directory = file.parent.lock();
+  const bool is_large = file.size() > Fetch::kMostBytes;
+  if (is_large && directory && !find(Kind::fetch, file.path)) scans_.note_miss(directory, file.path);
   if (const auto position = find(Kind::fetch, file.path);
       position && position->list->at(position->at).added_by != pid_.value)
     return follow_list(lock, {position->list, position->at + 1});
-  const NodePtr directory = file.parent.lock();
-  if (!directory || file.size() > Fetch::kMostBytes) return;
+  if (!directory) return;
   NodePtr top = top_of_walk(directory);
   if (!is_being_read(*top)) top.reset();
+  const bool is_walk = top && top != directory;
+  if (is_large && !is_walk) return;
   const size_t others_read = std::max((top ? top : directory)->reads, 1U) - 1;
   const auto is_wanted = [&](const NameNode& node) {
-    return node.size() <= Fetch::kMostBytes && is_worth_fetching(*cache_, node);
+    return (is_large ? bytes_at_once(node) : Fetch::kMostBytes) >= node.size() &&
+           is_worth_fetching(*cache_, node, node.size());
   };
   fetch(lock, nearest(directory, top, std::min(kFactor * others_read, kMost), is_wanted));
 }

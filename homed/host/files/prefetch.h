@@ -30,6 +30,9 @@ class Prefetcher {
   // The guest has had this answer from the tree.
   void note_use(const Walk& walk, Need need);
   void note_first_read(NameNode& file) { scans_.note_first_read(file); }
+  void note_read_to_end(const NodePtr& file);
+  // Returns how much of the file's start an open or a prefetch brings. This method needs no lock.
+  u64 bytes_at_once(const NameNode& file) const;
 
   // Returns the open request that will bring what a lookup has missed, or 0.
   u64 request_for(const Walk& miss);
@@ -76,6 +79,8 @@ class Prefetcher {
   Scans scans_;
   u64 window_ = kLeastWindow;           // The next miss in the list looks at so many entries.
   i64 budget_bytes_ = kMostFetchBytes;  // It may prefetch so much more.
+  std::atomic<u32> whole_reads_ = 0;    // It has read so many new files of more than one request to their ends.
+  NameRef last_read_to_end_;
   Misses misses_;
   u64 renews_before_ = 0;  // A survey from before this tick is repeated if its directory has changed.
 };

@@ -38,6 +38,7 @@ bool Scans::note_miss(const NodePtr& directory, const std::string& path) {
   constexpr u64 kLeastMisses = 8, kListedBytesPerMiss = 16 << 10;
   note_visit(directory);
   if (directory_of(path) != directory->path || directory->is_public()) return false;
+  if (std::exchange(last_miss_, path) == path) return false;
   if (directories_.size() >= kMostDirectories) directories_.clear();
   Directory& scan = directories_[directory->path];
   ++scan.misses;

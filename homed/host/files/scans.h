@@ -47,7 +47,8 @@ class Scans {
   AccessList expected_;
   std::map<std::string, Directory> directories_;
   NameRef awaits_listing_;
-  u64 entered_ = 0;  // The guest has been the first to use a file in so many directories.
+  std::string last_miss_;  // The name of a large file, its open and its first read may all miss.
+  u64 entered_ = 0;        // The guest has been the first to use a file in so many directories.
   std::deque<Covered> covered_;
   NameRef last_parent_;  // The last directory that it has covered lies in this one.
   std::string walked_;   // It counts as listing what it visits from here down, unless this is empty.
