@@ -13,6 +13,10 @@ u64 credit_for(u64 free_bytes) {
   return free_bytes > kReserve ? std::min((free_bytes - kReserve) / kShares, kMostCredit) : 0;
 }
 
+bool FileFacts::is_memory_device(u32 minor_number) const {
+  return (flags & O_PATH) == 0 && S_ISCHR(status.st_mode) && status.st_rdev == makedev(1, minor_number);
+}
+
 void FileFacts::identify(const struct stat& as, u32 open_flags) {
   status = as;
   flags = open_flags & ~O_CLOEXEC;
@@ -20,11 +24,11 @@ void FileFacts::identify(const struct stat& as, u32 open_flags) {
     case S_IFREG: type = Type::file; break;
     case S_IFDIR: type = Type::directory; break;
     case S_IFIFO: type = Type::pipe; break;
-    default:
-      type = (flags & O_PATH) == 0 && S_ISCHR(as.st_mode) && as.st_rdev == makedev(1, 3) ? Type::null : Type::other;
+    default: type = is_memory_device(3) ? Type::null : Type::other;
   }
   is_no_terminal |= type != Type::other;
-  closes_at_once |= (type != Type::other && type != Type::file) || is_path_of_directory();
+  closes_at_once |=
+      (type != Type::other && type != Type::file) || is_path_of_directory() || yields_zeros() || yields_random_bytes();
 }
 
 void OpenFile::take_description(const wire::Description& description) {

@@ -33,6 +33,10 @@ struct FileFacts {
   void identify(const struct stat& as, u32 open_flags);
   // It can only be the start of a path, and its type is `other`.
   bool is_path_of_directory() const { return (flags & O_PATH) != 0 && S_ISDIR(status.st_mode); }
+  // These are /dev/zero and /dev/urandom, which any node can stand in for.
+  bool yields_zeros() const { return is_memory_device(5); }
+  bool yields_random_bytes() const { return is_memory_device(9); }
+  bool is_memory_device(u32 minor_number) const;
   bool is_read_only() const { return (flags & (O_ACCMODE | O_DIRECT)) == O_RDONLY; }
   bool is_readable() const { return is_read_only() || (flags & (O_ACCMODE | O_DIRECT)) == O_RDWR; }
   bool is_writable() const { return (flags & O_ACCMODE) == O_WRONLY || (flags & O_ACCMODE) == O_RDWR; }

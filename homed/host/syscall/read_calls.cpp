@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Calls that read a file or a directory, or move its offset.
+#include <sys/random.h>
 #include <sys/syscall.h>
 
 #include "homed/host/syscall/buffers.h"
@@ -65,6 +66,17 @@ Verdict read_unwatched(Request& request, const FilePtr& file, const Contents::Ra
   return hand_out(request, file, {range.at, bytes->size()}, [&] { return transfer.scatter(*bytes); });
 }
 
+// Java reads /dev/urandom for each UUID. This node's kernel answers the guest's getrandom too.
+Verdict generate(Request& request, Transfer& transfer, bool is_random) {
+  if (transfer.bytes() == 0 || transfer.bytes() > kMostReadOnLoop || transfer.offset()) return Verdict::forward();
+  if (constexpr u64 kMostRandomOnLoop = 32 << 10;
+      is_random && transfer.bytes() > kMostRandomOnLoop && !request.may_block)
+    return Verdict::needs_worker();
+  std::string bytes(transfer.bytes(), '\0');
+  if (is_random && getrandom(bytes.data(), bytes.size(), GRND_NONBLOCK) != std::ssize(bytes)) return Verdict::forward();
+  return transfer.scatter(bytes) ? Verdict::answer(std::ssize(bytes)) : Verdict::forward();
+}
+
 // A run from the start of a file mostly goes on to its end. One behind a jump may be a member of an archive.
 u64 bytes_ahead(const OpenFile& file, u64 wanted) {
   constexpr u64 kGrowthFromStart = 64, kGrowthAfterJump = 4;
@@ -79,7 +91,12 @@ Verdict read(Request& request) {
   const bool moves = !transfer.offset();
   const u64 wanted = std::min(transfer.bytes(), kMostBytesPerCall);
   auto file = table_of(request).find(request.fd_arg(0));
-  if (!file || file->type != FileType::file || !file->is_readable()) return Verdict::forward();
+  if (!file || !file->is_readable()) return Verdict::forward();
+  if (const bool is_random = file->yields_random_bytes(); is_random || file->yields_zeros()) {
+    file.lock.unlock();
+    return generate(request, transfer, is_random);
+  }
+  if (file->type != FileType::file) return Verdict::forward();
   // `tail` ends each file so. Only a buffer in the kernel's part of the address space could make it fail.
   if (request.row.nr == SYS_read && request.args[2] == 0 && file->is_local && request.args[1] < kEndOfAddresses)
     return Verdict::answer(0);

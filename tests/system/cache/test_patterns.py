@@ -47,6 +47,11 @@ class ManyFiles(PatternCase):
         names = make_files([f"tree/{number // 5:03}/{number}" for number in range(1000)])
         self.assert_few(misses_in, f"[cat(name) for name in {names}]", 200)
 
+    def test_those_of_several_requests_each(self):
+        for order in ("sorted", "list"):
+            make_files([f"{order}/{number:03}" for number in range(100)], 300_000)
+            self.assert_few(waits_in, f"sorted(cat('{order}/' + name) for name in {order}(os.listdir('{order}')))", 100)
+
     def test_a_directory_whose_listing_has_megabytes(self):
         make_files([f"wide/{number:0240}" for number in range(6000)])
         self.assert_few(misses_in, "[cat('wide/' + name) for name in sorted(os.listdir('wide'))[:1500]]", 400)
@@ -108,6 +113,12 @@ class SentBytes(PatternCase):
         self.assert_few(misses_in, "sample(3000)", 500)
         self.assert_few(megabytes_in, "sample(3000)", 5)
 
+    def test_only_the_headers_of_new_files_are_read(self):
+        make_files([f"photos/{number:02}" for number in range(40)], 2_000_000)
+        before = sent_bytes()
+        self.once("[os.read(os.open(f'photos/{n:02}', os.O_RDONLY), 9) for n in range(40)]")
+        self.assertLess(sent_bytes() - before, 40_000_000)
+
     def test_a_few_members_of_an_archive_are_read(self):
         self.open_large()
         self.once("def member(at): return os.lseek(fd, at, 0), os.read(fd, 30), os.read(fd, 30_000)[:4]")
@@ -145,6 +156,14 @@ class RepeatedCalls(PatternCase):
         self.once("libc = ctypes.CDLL(None)", "os.dup2(os.open('d/f', 0), 50)")
         self.assert_few(waits_in, "[(libc.fcntl(fd, fcntl.F_SETFD, 1), libc.close(fd)) for fd in range(9, 99)]", 10)
         self.once("os.close(50)", "os.close(os.eventfd(0))")
+
+    def test_zeros_and_random_bytes_are_read(self):
+        self.once("zero, noise, sink = map(os.open, ['/dev/zero'] + ['/dev/urandom'] * 2, [0, 0, os.O_WRONLY])")
+        self.assert_few(waits_in, "{os.read(zero, 99) for _ in range(200)}", 10)
+        self.assert_few(waits_in, "len({os.read(noise, 16) for _ in range(200)})", 10)
+        self.once("os.readv(zero, parts)", "parts", "[len(set(os.read(noise, n))) for n in (0, 100_000, 3_000_000)]",
+                  "os.read(sink, 1)", "os.read(os.open('/dev/zero', os.O_PATH), 1)", "os.pread(zero, 2, -1)",
+                  "ctypes.CDLL(None).read(zero, None, 9)", "os.close(noise)", "os.read(noise, 1)")
 
     def test_no_bytes_are_read(self):
         self.once("f = os.open('d/f', 0)", "os.read(os.open('d', 0), 0)", "os.read(os.open('out', os.O_CREAT | 1), 0)")
