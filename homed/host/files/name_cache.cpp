@@ -77,9 +77,9 @@ void NameCache::await(Lock& lock, u64 request, WaitReason reason, u64 bytes) {
   constexpr u64 kBytesPerMs = 10'000;  // This is a slow disk.
   constexpr size_t kFewRequests = 3;
   if (!is_open(request) || is_silent()) return;
-  note_wait(reason);
-  if (std::exchange(open_[request].is_prefetch, false) && open_.size() > kFewRequests)
-    ask({}, {NameItem::of(Kind::expedite, "", request)});
+  const bool is_prefetch = std::exchange(open_[request].is_prefetch, false);
+  note_wait(is_prefetch ? WaitReason::prefetch : reason);
+  if (is_prefetch && open_.size() > kFewRequests) ask({}, {NameItem::of(Kind::expedite, "", request)});
   heard_at_ = std::max(heard_at_, Clock::now() + milliseconds(static_cast<i64>(bytes / kBytesPerMs)));
   while (!answered_.wait_until(lock, heard_at_ + kLongestSilence, [&] { return !is_open(request); }))
     if (is_silent()) return;

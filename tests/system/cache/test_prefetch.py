@@ -16,6 +16,7 @@ READ_SCATTERED = f"[cat(path) for path in {SCATTERED}]"
 
 
 def misses_in(worker, step):
+    """Waits for a prefetch that is under way are left out, because their number depends on the machine's load."""
     def misses():
         return waits_of(worker, reason="a name") + waits_of(worker, reason="a file's bytes")
     before = misses()
