@@ -256,26 +256,38 @@ void Prefetcher::note_miss_after_survey(const NodePtr& directory, u64 news) {
   if (is_due(++misses_.without_news) || (is_elsewhere && is_due(misses_.directories))) renews_before_ = next_tick();
 }
 
+bool Prefetcher::needs_survey(const NameNode& node, bool has_missed) const {
+  constexpr u64 kMostBytes = 96 << 10;
+  const bool is_outdated = node.request < renews_before_ && (node.has_changed || has_missed);
+  return node.is_directory() && (node.request == 0 || is_outdated) && node.size() <= kMostBytes;
+}
+
+void Prefetcher::survey(NameNode& directory) {
+  directory.has_changed = false;
+  directory.request =
+      cache_->ask({.pid = pid_.value, .purpose = NameRequest::Purpose::survey}, {{Kind::survey, directory.path}});
+}
+
+void Prefetcher::survey_ahead(const NodePtr& directory) {
+  constexpr size_t kFactor = 16, kMost = 512;
+  const NodePtr top = top_of_walk(directory);
+  if (top == directory) return;
+  const auto is_wanted = [&](const NameNode& node) { return needs_survey(node, false); };
+  for (const NodePtr& each : nearest(directory, top, std::min(kFactor * top->listings, kMost), is_wanted))
+    survey(*each);
+}
+
 // Who has read a directory, or looked at a few of its entries, will probably look at more of them.
 void Prefetcher::survey_near(const NodePtr& directory, u64 news) {
-  constexpr size_t kFew = 2, kFactor = 16, kMost = 256;
-  constexpr u64 kMostBytes = 96 << 10, kBytesPerName = 8 << 10;
+  constexpr size_t kFew = 2;
+  constexpr u64 kBytesPerName = 8 << 10;
   if (directory->request != 0) note_miss_after_survey(directory, news);
-  const auto is_wanted = [&](const NameNode& node) {
-    const bool is_outdated = node.request < renews_before_ && (node.has_changed || &node == directory.get());
-    return node.is_directory() && (node.request == 0 || is_outdated) && node.size() <= kMostBytes;
-  };
-  const NameRequest head{.pid = pid_.value, .purpose = NameRequest::Purpose::survey};
-  const auto survey = [&](const NodePtr& node) {
-    if (!is_wanted(*node)) return;
-    node->has_changed = false;
-    node->request = cache_->ask(head, {{Kind::survey, node->path}});
-  };
   // Describing all of /usr/bin takes home as long as a hundred waits on a LAN.
   const size_t few = kFew + directory->size() / kBytesPerName;
-  if (directory->is_listed || (directory->children.size() >= few && !directory->is_public())) survey(directory);
-  if (const NodePtr top = top_of_walk(directory); top != directory)
-    std::ranges::for_each(nearest(directory, top, std::min(kFactor * top->listings, kMost), is_wanted), survey);
+  if ((directory->is_listed || (directory->children.size() >= few && !directory->is_public())) &&
+      needs_survey(*directory, true))
+    survey(*directory);
+  survey_ahead(directory);
 }
 
 // Returns how many of the files it has taken up. Looking for this node's copy of a shared file would cost its server
@@ -347,6 +359,7 @@ void Prefetcher::on_missing_file(Lock& lock, const NameNode& file) {
   if (!is_being_read(*top)) top.reset();
   const bool is_walk = top && top != directory;
   if (is_large && !is_walk) return;
+  if (is_walk) survey_ahead(directory);  // The next miss can then ask for the files there.
   const size_t others_read = std::max((top ? top : directory)->reads, 1U) - 1;
   const auto is_wanted = [&](const NameNode& node) {
     return (is_large ? bytes_at_once(node) : Fetch::kMostBytes) >= node.size() &&

@@ -63,6 +63,10 @@ class Prefetcher {
   std::optional<Position> position_of(const Walk& miss);
   void follow_list(Lock& lock, Position from);
   void note_miss_after_survey(const NodePtr& directory, u64 news);
+  bool needs_survey(const NameNode& node, bool has_missed) const;
+  void survey(NameNode& directory);
+  // If the directory is in a tree that is being walked, this surveys the nearest others.
+  void survey_ahead(const NodePtr& directory);
   void survey_near(const NodePtr& directory, u64 news);
   size_t fetch(Lock& lock, const std::vector<NodePtr>& files);
 
