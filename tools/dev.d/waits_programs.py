@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """The programs of `tools/dev bench waits`, and their inputs. They move many bytes and compute little."""
+import hashlib
 import random
 import wave
 from collections.abc import Callable
@@ -42,6 +43,22 @@ class Inputs:
             path.parent.mkdir(parents=True, exist_ok=True)
             path.write_text(self.text(8000 * self.scale))
 
+    def sparse_tree(self) -> None:
+        """Each directory has one file, and `list` has their checksums. A larger tree has more directories."""
+        lines = []
+        for number in range(200 * self.scale):
+            name, text = f"tree/{number // 20}/{number}/page", self.text(1000)
+            (self.directory / name).parent.mkdir(parents=True)
+            (self.directory / name).write_text(text)
+            lines.append(f"{hashlib.md5(text.encode()).hexdigest()}  {name}\n")
+        (self.directory / "list").write_text("".join(lines))
+
+    def clips(self) -> None:
+        """A larger input has more files."""
+        (self.directory / "clips").mkdir()
+        for number in range(10 * self.scale):
+            (self.directory / f"clips/{number:03}").write_bytes(self.chance.randbytes(400_000))
+
     def source(self, name: str, headers: str, function: str) -> None:
         lines = [f"#include <{header}>" for header in headers.split()]
         lines += [function % (number, self.chance.randrange(10**6)) for number in range(10 * self.scale)]
@@ -82,6 +99,9 @@ PROGRAMS = {
     "zstd-16": Program(Inputs.lines, "zstd -q -1 -T16 in -o out"),
     "glob": Program(Inputs.tree, "python3 -c \"import glob; print(len(glob.glob('tree/**', recursive=True)))\" >out"),
     "ls": Program(Inputs.tree, "ls -lR --time-style=+ tree >out"),
+    "grep-sparse": Program(Inputs.sparse_tree, "grep -r abcd tree >out"),
+    "md5sum-c": Program(Inputs.sparse_tree, "md5sum -c --quiet list >out"),
+    "cksum": Program(Inputs.clips, "cksum clips/* >out"),
     "ruby": Program(Inputs.lines, "ruby -rjson -e 'puts ARGF.count.to_json' in >out"),
     "jar": Program(Inputs.lines, "jar --create --no-manifest --no-compress --date 2020-01-01T00:00:00Z in >out"),
 }
