@@ -359,13 +359,15 @@ void Prefetcher::on_missing_file(Lock& lock, const NameNode& file) {
   if (!is_being_read(*top)) top.reset();
   const bool is_walk = top && top != directory;
   if (is_large && !is_walk) return;
-  if (is_walk) survey_ahead(directory);  // The next miss can then ask for the files there.
   const size_t others_read = std::max((top ? top : directory)->reads, 1U) - 1;
   const auto is_wanted = [&](const NameNode& node) {
     return (is_large ? bytes_at_once(node) : Fetch::kMostBytes) >= node.size() &&
            is_worth_fetching(*cache_, node, node.size());
   };
-  fetch(lock, nearest(directory, top, std::min(kFactor * others_read, kMost), is_wanted));
+  // A request that cannot be sent ends the session and its tree, so the way to `top` is taken before any.
+  const std::vector<NodePtr> files = nearest(directory, top, std::min(kFactor * others_read, kMost), is_wanted);
+  if (is_walk) survey_ahead(directory);  // The next miss can then ask for the files there.
+  fetch(lock, files);
 }
 
 }  // namespace omig::host
