@@ -7,6 +7,8 @@
 #include <sys/statfs.h>
 #include <sys/syscall.h>
 
+#include <cstring>
+
 #include "homed/host/files/syncing_deputy.h"
 #include "homed/host/syscall/cached_calls.h"
 
@@ -42,6 +44,28 @@ std::vector<long> ask_deputy(Request& request, std::span<const DeputyCall> calls
   return results;
 }
 
+struct Described {
+  FilePtr file;
+  wire::Description description;
+  std::optional<struct stat> again;  // This is its status once all others have been described.
+
+  bool has_changed() const {
+    return again && S_ISREG(again->st_mode) && std::memcmp(&*again, &description.status, sizeof *again) != 0;
+  }
+};
+
+// Home describes one file after another, and a writer may get in between. The guest could then see a later state of one
+// file and an earlier one of the next. So all are looked at twice, and hold together only if none has changed.
+void add_second_looks(const Request& request, std::map<i32, Described>& asked_for, std::vector<DeputyCall>* calls) {
+  const auto may_be_regular = [&](const auto& each) {
+    const FileType type = table_of(request).lock(each.second.file)->type;
+    return type == FileType::file || type == FileType::unknown;
+  };
+  if (std::ranges::count_if(asked_for, may_be_regular) < 2) return;
+  for (auto& [number, each] : asked_for)
+    calls->push_back({SYS_fstat, {number, Argument::out(writable_bytes_of(&each.again.emplace()))}});
+}
+
 }  // namespace
 
 std::vector<long> observe(Request& request, const std::vector<DeputyCall>& calls, Observation* seen,
@@ -63,14 +87,15 @@ std::optional<struct stat> describe(Request& request, const FilePtr& file, bool 
   News& news = request.guest().cache.news();
   const HomeFd fd = request.fd_arg(argument);
   const u64 uses = table_of(request).lock(file)->uses;
-  std::map<i32, std::pair<FilePtr, wire::Description>> asked_for{{fd.value, {file, {}}}};
+  std::map<i32, Described> asked_for{{fd.value, {file}}};
   if (is_shown)
-    for (const auto& [number, other] : table_of(request).to_describe_with(fd)) asked_for.insert({number, {other, {}}});
+    for (const auto& [number, other] : table_of(request).to_describe_with(fd)) asked_for.insert({number, {other}});
   std::vector<DeputyCall> calls{{SYS_lseek, {fd, 0, SEEK_CUR}}};
   constexpr timespec kReadersTurn{0, 50'000};
   if (has_just_filled_pipe(request, file)) calls.push_back({SYS_nanosleep, {Argument::in(bytes_of(kReadersTurn)), 0}});
   for (auto& [number, each] : asked_for)
-    calls.push_back({SYS_fcntl, {number, F_GETFL, 0, 0, 0, Argument::describe(&each.second)}});
+    calls.push_back({SYS_fcntl, {number, F_GETFL, 0, 0, 0, Argument::describe(&each.description)}});
+  add_second_looks(request, asked_for, &calls);
   QuotaFreeMounts& quota_free = request.guest().cache.quota_free;
   struct statfs space {};
   const bool needs_space = quota_free.needs_space(*table_of(request).lock(file).file);
@@ -79,16 +104,18 @@ std::optional<struct stat> describe(Request& request, const FilePtr& file, bool 
   u64 ticket = 0;
   const long position = ask_deputy(request, calls, &ticket)[0];
   const auto offset = position >= 0 ? std::optional<u64>(position) : std::nullopt;
+  const bool hold_together =
+      std::ranges::none_of(asked_for, [](const auto& each) { return each.second.has_changed(); });
   std::optional<struct stat> status;
   for (const auto& [number, each] : asked_for) {
     const auto found = table_of(request).find(HomeFd{number});
-    const auto found_status = std::bit_cast<struct stat>(each.second.status);
-    if (found.file != each.first || found_status.st_mode == 0) continue;
+    const auto found_status = std::bit_cast<struct stat>(each.description.status);
+    if (found.file != each.file || found_status.st_mode == 0) continue;
     if (number == fd.value) status = found_status;
     if (found->updated_at > asked.asked_at) continue;
     if (needs_space && number == fd.value) quota_free.note_space(*file, space);
-    found->take_description(quota_free.complete(each.second));
-    found->described = is_shown ? asked.answered(1) : Observation();
+    found->take_description(quota_free.complete(each.description));
+    found->described = is_shown && (hold_together || number == fd.value) ? asked.answered(1) : Observation();
     found->updated_at = asked.asked_at;
   }
   const auto locked = table_of(request).lock(file);
