@@ -350,9 +350,12 @@ void Prefetcher::on_missing_file(Lock& lock, const NameNode& file) {
   constexpr size_t kFactor = 32, kMost = 2'048;
   const NodePtr directory = file.parent.lock();
   const bool is_large = file.size() > Fetch::kMostBytes;
-  if (is_large && directory && !find(Kind::fetch, file.path)) scans_.note_miss(directory, file.path);
-  if (const auto position = find(Kind::fetch, file.path);
-      position && position->list->at(position->at).added_by != pid_.value)
+  std::optional<Position> position = find(Kind::fetch, file.path);
+  if (is_large && directory && !position) {
+    scans_.note_miss(directory, file.path);
+    position = find(Kind::fetch, file.path);  // The scan may expect it now.
+  }
+  if (position && position->list->at(position->at).added_by != pid_.value)
     return follow_list(lock, {position->list, position->at + 1});
   if (!directory) return;
   NodePtr top = top_of_walk(directory);
