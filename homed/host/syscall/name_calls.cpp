@@ -31,6 +31,40 @@ std::optional<HomeFd> take_own_descriptor(const Request& request, std::string_vi
   return fd;
 }
 
+// After a change the file is looked for under its old path. Home's descriptor keeps its inode from being used again.
+Walk find_in_tree(Request& request, DescriptorTable::Locked locked, Need need) {
+  GuestCache& cache = request.guest().cache;
+  const FilePtr file = locked.file;
+  if (file->path.empty() || file->setting || !file->is_read_only()) return {};
+  const NameRef name = file->name;
+  locked.lock.unlock();
+  Walk walk = cache.look_up({.start = name, .need = need}, request.may_block);
+  if (walk.outcome == Outcome::found || walk.outcome == Outcome::miss) return walk;
+  if (!cache.descriptors.is_confirmed(cache.descriptors.lock(file))) {
+    if (!request.may_block) return {Outcome::miss};
+    cache.descriptors.confirm(request.home);
+  }
+  const std::string path = cache.descriptors.lock(file)->path;
+  if (path.empty()) return {};
+  walk = cache.look_up({.path = path, .follows = false, .need = need}, request.may_block);
+  if (walk.outcome == Outcome::miss) return walk;
+  locked.lock.lock();
+  const struct statx& found = walk.attributes.status;
+  if (walk.outcome != Outcome::found || found.stx_ino != file->status.st_ino || device_of(found) != file->status.st_dev)
+    return {};
+  file->name = walk.node;
+  file->has_name_of_open = false;
+  return walk;
+}
+
+// A path may also start at a directory that was opened with O_PATH.
+Walk walk_to_start(Request& request, const FilePtr& file) {
+  DescriptorTable::Locked locked = table_of(request).lock(file);
+  if (file && file->is_path_of_directory()) return find_in_tree(request, std::move(locked), Need::nothing);
+  locked.lock.unlock();
+  return walk_to(request, file, Need::nothing);
+}
+
 // A path and the directory that it starts from. A call whose name ends in "at" has one argument more than its sibling.
 class PathArguments {
  public:
@@ -68,7 +102,7 @@ class PathArguments {
  private:
   Walk look_up_in(HomeFd directory, std::string_view path, Lookup lookup) const {
     const FilePtr file = table_of(request_).find(directory).file;
-    Walk start = walk_to(request_, file, Need::nothing);
+    Walk start = walk_to_start(request_, file);
     if (start.outcome != Outcome::found) return start;
     lookup.start = start.node;
     lookup.path = path;
@@ -152,10 +186,8 @@ Verdict answer_link(Request& request, const PathArguments& arguments, const std:
 Walk walk_for_xattrs(Request& request) {
   const u32 nr = request.row.nr;
   if (nr == SYS_fgetxattr || nr == SYS_flistxattr) {
-    auto file = table_of(request).find(request.fd_arg(0));
-    if (!file || file->is_path_of_directory()) return {};
-    file.lock.unlock();
-    return walk_to(request, file.file, Need::nothing);
+    const FilePtr file = table_of(request).find(request.fd_arg(0)).file;
+    return walk_to(request, file, Need::nothing);
   }
   return PathArguments(request).look_up_also_through_proc({.follows = nr == SYS_getxattr || nr == SYS_listxattr});
 }
@@ -217,32 +249,10 @@ Verdict unless_found(const Walk& walk) {
   return walk.outcome == Outcome::error ? Verdict::answer(-walk.error) : Verdict::forward();
 }
 
-// After a change the file is looked for under its old path. Home's descriptor keeps its inode from being used again.
 Walk walk_to(Request& request, const FilePtr& file, Need need) {
-  GuestCache& cache = request.guest().cache;
-  auto locked = cache.descriptors.lock(file);
-  if (!file || file->path.empty() || file->setting || !file->is_read_only()) return {};
-  const bool may_be_start = need == Need::nothing && file->is_path_of_directory();
-  if (file->type != FileType::file && file->type != FileType::directory && !may_be_start) return {};
-  const NameRef name = file->name;
-  locked.lock.unlock();
-  Walk walk = cache.look_up({.start = name, .need = need}, request.may_block);
-  if (walk.outcome == Outcome::found || walk.outcome == Outcome::miss) return walk;
-  if (!cache.descriptors.is_confirmed(cache.descriptors.lock(file))) {
-    if (!request.may_block) return {Outcome::miss};
-    cache.descriptors.confirm(request.home);
-  }
-  const std::string path = cache.descriptors.lock(file)->path;
-  if (path.empty()) return {};
-  walk = cache.look_up({.path = path, .follows = false, .need = need}, request.may_block);
-  if (walk.outcome == Outcome::miss) return walk;
-  locked.lock.lock();
-  const struct statx& found = walk.attributes.status;
-  if (walk.outcome != Outcome::found || found.stx_ino != file->status.st_ino || device_of(found) != file->status.st_dev)
-    return {};
-  file->name = walk.node;
-  file->has_name_of_open = false;
-  return walk;
+  DescriptorTable::Locked locked = table_of(request).lock(file);
+  const bool is_in_tree = file && (file->type == FileType::file || file->type == FileType::directory);
+  return is_in_tree ? find_in_tree(request, std::move(locked), need) : Walk();
 }
 
 Verdict stat(Request& request) {
@@ -334,8 +344,7 @@ Verdict get_cwd(Request& request) {
 // Home executes it. A link on the way could be changed without a word to its target, so a path with one is no guide.
 Verdict change_cwd(Request& request) {
   const FilePtr file = request.row.nr == SYS_fchdir ? table_of(request).find(request.fd_arg(0)).file : nullptr;
-  const Walk walk =
-      request.row.nr == SYS_fchdir ? walk_to(request, file, Need::nothing) : PathArguments(request).look_up({});
+  const Walk walk = request.row.nr == SYS_fchdir ? walk_to_start(request, file) : PathArguments(request).look_up({});
   if (walk.outcome == Outcome::found && walk.links == 0) request.new_cwd = walk.node;
   return unless_found(walk);
 }
