@@ -82,6 +82,8 @@ constexpr CacheClass kCacheClasses[] = {
     {"test_patterns.py", "SentBytes"},
     {"test_patterns.py", "RepeatedCalls"},
     {"test_patterns.py", "Watches"},
+    {"test_outputs.py", "OwnOutputs"},
+    {"test_outputs.py", "OtherWriters"},
     {"test_xattrs.py", "ExtendedAttributes"},
     {"test_copies.py", "Copies"},
     {"test_copies.py", "OutputFlags"},

@@ -177,6 +177,21 @@ std::map<i32, DescriptorTable::FilePtr> DescriptorTable::to_describe_with(HomeFd
   return others;
 }
 
+std::map<i32, DescriptorTable::FilePtr> DescriptorTable::to_renew_with(const FilePtr& file) {
+  constexpr i32 kHighest = 256;
+  constexpr size_t kMostFiles = 24;
+  const std::lock_guard lock(mutex_);
+  std::map<i32, FilePtr> others;
+  for (const auto& [number, descriptor] : descriptors_) {
+    if (number > kHighest || others.size() == kMostFiles) break;
+    OpenFile& other = *descriptor.file;
+    if (descriptor.file == file || other.turns_renewed == 0 || other.numbers.front() != number) continue;
+    --other.turns_renewed;
+    if (other.is_local && !other.deferred) others[number] = descriptor.file;
+  }
+  return others;
+}
+
 void DescriptorTable::put(i32 number, Descriptor descriptor) {
   descriptor.file->numbers.push_back(number);
   remove(number);
@@ -357,11 +372,19 @@ void DescriptorTable::post_write(const Locked& file, const wire::PostedCall& cal
   const u64 changed_before = changes_.last_of(file->status.st_ino);
   post_change(file, call, bytes);
   const std::optional<u64> at = call.nr == SYS_pwrite64 ? call.args[3] : file->offset;
-  if (!at || (file->flags & O_APPEND) != 0) file->windows.clear();
+  const auto follow = [&](Observation& seen) {
+    const bool is_sure = call.nr == SYS_pwrite64 || file->has_offset(seen.knowledge);
+    if (is_sure && seen.asked_at >= changed_before) seen.asked_at = next_tick();
+  };
+  if (!at || (file->flags & O_APPEND) != 0) {
+    file->windows.clear();
+  } else {
+    file->end.at = std::max(file->end.at, *at + bytes.size());
+    follow(file->end.seen);
+  }
   for (ReadWindow& window : file->windows) {
     window.apply(*at, bytes);
-    const bool is_sure = call.nr == SYS_pwrite64 || file->has_offset(window.seen.knowledge);
-    if (is_sure && window.seen.asked_at >= changed_before) window.seen.asked_at = next_tick();
+    follow(window.seen);
   }
   file->spend_credit(bytes.size());
   if (call.nr == SYS_pwrite64) return;

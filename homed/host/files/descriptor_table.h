@@ -78,6 +78,8 @@ class DescriptorTable {
   bool await_prompt_changes(bool may_block);
   // Returns the descriptors whose status is likely to be asked for soon after this one's.
   std::map<i32, FilePtr> to_describe_with(HomeFd fd);
+  // Returns the other descriptors whose windows or ends are in use, and which an answer about this one would end.
+  std::map<i32, FilePtr> to_renew_with(const FilePtr& file);
 
   // These are the system calls. They return false or nothing if home has to execute them.
   std::optional<HomeFd> open(const FilePtr& file, bool closes_on_exec);

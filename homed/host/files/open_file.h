@@ -84,8 +84,10 @@ struct OpenFile : FileFacts {
   u64 updated_at = 0;  // A description that was asked for before this tick would bring old flags or credit back.
 
   u64 sequential_bytes = 0, read_up_to = 0;
-  std::vector<std::pair<u64, u64>> runs;   // These are the start and end of the last pread of each recent run.
-  std::vector<ReadWindow> windows;         // The one that was read last comes first.
+  std::vector<std::pair<u64, u64>> runs;  // These are the start and end of the last pread of each recent run.
+  std::vector<ReadWindow> windows;        // The one that was read last comes first.
+  FileEnd end;
+  u32 turns_renewed = 0;  // Its windows and its end are renewed with so many more round trips for other files.
   std::shared_ptr<const Listing> listing;  // A directory is read from this, from byte `listed` on.
   size_t listed = 0;
   bool has_lasting_offsets = true;
@@ -112,6 +114,13 @@ struct OpenFile : FileFacts {
   }
   // The guest is likely to need its status or its room again soon.
   void expect_description() { turns_described = 3; }
+  // The same holds for its windows or its end.
+  void expect_renewal() { turns_renewed = 8; }
+  // The guest may be shown `status` for as long as this holds.
+  void note_described(const Observation& seen) {
+    described = seen;
+    end = {static_cast<u64>(status.st_size), seen};
+  }
   void take_description(const wire::Description& description);
   void spend_credit(u64 bytes);
   // Notes a pread. Returns true if it begins where a recent one has ended, as those of a merge do.

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// A part of a file that no watch covers, as the deputy has read it.
+// What the deputy has found in a file that no watch covers: parts of its bytes, and its end. Both follow the guest's
+// own writes.
 #pragma once
 
 #include <span>
@@ -14,9 +15,12 @@ struct ReadWindow {
   std::string bytes;  // With fewer than `length`, the file ends here or before.
   Observation seen;
   bool is_reused = false;  // The guest has come back to it.
+  u32 descents = 0;        // So many windows in a row have begun just before the last.
 
-  bool covers(u64 at, u64 count) const {
-    return at - start <= length && (bytes.size() < length || at + count <= start + length);
+  bool covers(u64 at) const { return at - start < length; }
+  bool has_end_of_file() const { return bytes.size() < length; }
+  std::string_view part(u64 at, u64 count) const {
+    return std::string_view(bytes).substr(std::min(at - start, bytes.size()), count);
   }
 
   // Follows a write to any part of the file.
@@ -25,6 +29,11 @@ struct ReadWindow {
     if (to > start + bytes.size()) bytes.resize(to - start);
     if (from < to) std::ranges::copy(written.subspan(from - at, to - from), bytes.data() + (from - start));
   }
+};
+
+struct FileEnd {
+  u64 at = 0;
+  Observation seen;
 };
 
 }  // namespace omig::host

@@ -68,9 +68,12 @@ Verdict list(Request& request);
 Verdict advise(Request& request);
 
 // unwatched_reads.cpp
-// Returns the range's bytes up to the file's end, or nothing if that takes a worker or has failed.
-std::optional<std::string> read_from_window(Request& request, DescriptorTable::Locked file,
-                                            const Contents::Range& range);
+// Returns the range's bytes up to the file's end, or nothing if a round trip is needed and is not allowed or has
+// failed.
+std::optional<std::string> read_from_windows(Request& request, DescriptorTable::Locked file,
+                                             const Contents::Range& range, bool may_fetch);
+// Returns where the file ends, or nothing if that takes a worker or has failed.
+std::optional<u64> find_end(Request& request, DescriptorTable::Locked& file);
 
 // setting_calls.cpp
 // The path is one that KernelSettings covers.

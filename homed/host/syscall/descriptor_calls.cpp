@@ -115,7 +115,8 @@ std::optional<struct stat> describe(Request& request, const FilePtr& file, bool 
     if (found->updated_at > asked.asked_at) continue;
     if (needs_space && number == fd.value) quota_free.note_space(*file, space);
     found->take_description(quota_free.complete(each.description));
-    found->described = is_shown && (hold_together || number == fd.value) ? asked.answered(1) : Observation();
+    found->described = {};
+    if (is_shown && (hold_together || number == fd.value)) found->note_described(asked.answered(1));
     found->updated_at = asked.asked_at;
   }
   const auto locked = table_of(request).lock(file);

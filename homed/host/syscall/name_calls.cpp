@@ -387,7 +387,7 @@ void after_open(Request& request, HomeFd fd) {
   };
   request.is_quiet = opening.expected.is_stable() && opening.expected.attributes.is_shared == 0 &&
                      version(file->status) == version(stat_of(opening.expected.attributes.status));
-  file->described = request.asked.answered(request.is_quiet ? 0 : 1);
+  file->note_described(request.asked.answered(request.is_quiet ? 0 : 1));
   if (opening.expected.node) file->path = opening.expected.node->path;
   if (request.may_open_proc_file) {
     const std::string own = proc_file(request.guest().home_pid.value, "");

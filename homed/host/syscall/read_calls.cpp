@@ -58,11 +58,10 @@ Verdict read_stable(Request& request, const FilePtr& file, const NodePtr& node, 
 Verdict read_unwatched(Request& request, const FilePtr& file, const Contents::Range& range, Transfer& transfer) {
   auto locked = table_of(request).lock(file);
   if (!file->is_plain || range.bytes >= kMostReadOnLoop) return Verdict::forward();
-  if (transfer.offset() && !file->continues_run(range.at, range.bytes)) return Verdict::forward();
-  if (std::cmp_equal(range.at, file->status.st_size) && still_holds(request, locked, file->described))
-    return Verdict::answer(0);
-  const std::optional<std::string> bytes = read_from_window(request, std::move(locked), range);
-  if (!bytes) return request.may_block ? Verdict::forward() : Verdict::needs_worker();
+  const bool is_worth_a_window = !transfer.offset() || file->continues_run(range.at, range.bytes);
+  const std::optional<std::string> bytes =
+      read_from_windows(request, std::move(locked), range, is_worth_a_window && request.may_block);
+  if (!bytes) return is_worth_a_window && !request.may_block ? Verdict::needs_worker() : Verdict::forward();
   return hand_out(request, file, {range.at, bytes->size()}, [&] { return transfer.scatter(*bytes); });
 }
 
@@ -154,9 +153,13 @@ Verdict seek(Request& request) {
   }
   if (!file->is_plain && !(file->type == FileType::directory && whence == SEEK_SET && to == 0 && file->listing))
     return Verdict::forward();
-  // A log is opened for each line, and the C library then asks for its end. A server would be asked anew for that.
-  if (whence == SEEK_END && file->is_local && still_holds(request, file, file->described)) {
-    to += file->status.st_size;
+  // The tree has no file that is being written, and a server would be asked anew for each such call.
+  const bool keeps_end = file->is_local && file->sharing != Sharing::active && file->is_writable();
+  if (whence == SEEK_END && (keeps_end || (file->is_local && still_holds(request, file, file->end.seen)))) {
+    const std::optional<u64> end = find_end(request, file);
+    if (!end) return request.may_block ? Verdict::forward() : Verdict::needs_worker();
+    to += size = *end;
+    request.knowledge = request.guest().cache.news().knowledge();  // The offset is set after that answer.
   } else if (whence >= SEEK_END) {
     file.lock.unlock();
     const Walk walk = walk_to(request, file.file, Need::attributes);
