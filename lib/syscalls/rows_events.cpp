@@ -14,7 +14,7 @@ constexpr std::string_view kSignalfd =
 
 constexpr Row kRows[] = {
     cached(Cached::poll, harmless(home(7, "poll", block, {code, num, num}))),
-    harmless(home(23, "select", no_hand, {num, code, code, code, code})),
+    cached(Cached::poll, harmless(home(23, "select", no_hand, {num, code, code, code, code}))),
     cached(Cached::opens_object, home(213, "epoll_create", never, {num})),
     absent(214, "epoll_ctl_old", "Never implemented by Linux."),
     absent(215, "epoll_wait_old", "Never implemented by Linux."),
@@ -23,8 +23,10 @@ constexpr Row kRows[] = {
     cached(Cached::opens_object, home(253, "inotify_init", never)),
     home(254, "inotify_add_watch", never, {fd, path, num}),
     home(255, "inotify_rm_watch", never, {fd, num}),
-    harmless(waits({.mask_argument = 5, .mask_is_indirect = true, .signal_beats_timeout = true, .keeps_sets = true},
-                   home(270, "pselect6", no_hand, {num, code, code, code, code, code}, kMask))),
+    cached(
+        Cached::poll,
+        harmless(waits({.mask_argument = 5, .mask_is_indirect = true, .signal_beats_timeout = true, .keeps_sets = true},
+                       home(270, "pselect6", no_hand, {num, code, code, code, code, code}, kMask)))),
     harmless(waits({.mask_argument = 3, .signal_beats_timeout = true},
                    home(271, "ppoll", no_hand, {code, num, code, code, num}, kMask))),
     waits({.mask_argument = 4}, home(281, "epoll_pwait", always_eintr, {fd, code, num, num, code, num}, kMask)),

@@ -95,10 +95,14 @@ Verdict read(Request& request) {
     file.lock.unlock();
     return generate(request, transfer, is_random);
   }
-  if (file->type != FileType::file) return Verdict::forward();
-  // `tail` ends each file so. Only a buffer in the kernel's part of the address space could make it fail.
-  if (request.row.nr == SYS_read && request.args[2] == 0 && file->is_local && request.args[1] < kEndOfAddresses)
+  // `tail` ends each file with a read of no bytes. Only a buffer in the kernel's part of the address space could make
+  // such a read fail.
+  const bool gets_nothing =
+      file->type == FileType::null || (file->type == FileType::file && file->is_local && request.args[2] == 0);
+  if (request.row.nr == SYS_read && gets_nothing && request.args[2] <= kMostBytesPerCall &&
+      request.args[1] < kEndOfAddresses - request.args[2])
     return Verdict::answer(0);
+  if (file->type != FileType::file) return Verdict::forward();
   if (wanted == 0 || transfer.bytes() > kLargestOffset ||
       (moves && (file->sharing == Sharing::active || file->calls_at_home != 0)))
     return Verdict::forward();

@@ -180,6 +180,19 @@ class RepeatedCalls(PatternCase):
         self.assert_few(waits_in, "[poll(select.POLLIN) for _ in range(200)]", 40)
         self.once("poll(0x7fff)", "poll(select.POLLPRI)", "os.close(fd)", "poll(select.POLLIN)")
 
+    def test_dev_null_is_watched_for_keys(self):
+        """ffmpeg does that under xargs."""
+        self.once("import select; null = os.open('/dev/null', os.O_RDONLY); libc = ctypes.CDLL(None)",
+                  "def key(): words = (ctypes.c_long * 3)(1 << null, 0, 0); "
+                  "return libc.select(null + 1, words, None, None, ctypes.byref(words, 8)), words[0], os.read(null, 1)",
+                  "def ask(count, bits, time): words = (ctypes.c_long * 3)(bits, *time); "
+                  "return libc.syscall(23, count, words, None, None, ctypes.byref(words, 8)), words[0]")
+        self.assert_few(waits_in, "[key() for _ in range(200)]", 40)
+        self.once("empty, _ = os.pipe()", "ask(63, 1 << null | 1 << fd, (0, 0))", "ask(63, 1 << null, (-1, 0))",
+                  "ask(63, 1 << null | 1 << empty, (0, 0))", "ask(null + 1, 1 << null | 1 << 40, (0, 0))",
+                  "ask(63, 1 << null | 1 << 40, (0, 0))", "ask(63, 0, (0, 0))", "libc.read(null, ctypes.c_long(-9), 1)",
+                  "os.read(os.open('/dev/null', os.O_WRONLY), 1)", "os.close(null)", "ask(63, 1 << null, (0, 0))")
+
     def test_a_directory_is_made_sure_of(self):
         self.assert_few(waits_in, "[os.makedirs('d/e', exist_ok=True) for _ in range(200)]", 40)
         os.rmdir("d/e")
