@@ -9,6 +9,7 @@
 
 #include <bit>
 #include <cstring>
+#include <ranges>
 
 #include "homed/host/files/syncing_deputy.h"
 #include "homed/host/syscall/cached_calls.h"
@@ -95,14 +96,15 @@ struct Described {
 };
 
 // Home describes one file after another, and a writer may get in between. The guest could then see a later state of one
-// file and an earlier one of the next. So all are looked at twice, and hold together only if none has changed.
+// file and an earlier one of the next. So all but the last are looked at again, and they hold together only if none
+// has changed.
 void add_second_looks(const Request& request, std::map<i32, Described>& asked_for, std::vector<DeputyCall>* calls) {
   const auto may_be_regular = [&](const auto& each) {
     const FileType type = table_of(request).lock(each.second.file)->type;
     return type == FileType::file || type == FileType::unknown;
   };
   if (std::ranges::count_if(asked_for, may_be_regular) < 2) return;
-  for (auto& [number, each] : asked_for)
+  for (auto& [number, each] : asked_for | std::views::take(asked_for.size() - 1))
     calls->push_back({SYS_fstat, {number, Argument::out(writable_bytes_of(&each.again.emplace()))}});
 }
 

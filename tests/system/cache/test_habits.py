@@ -46,8 +46,8 @@ class FileHabits(Case):
         self.same("os.write(a, b'first')", "take(a), take(b), take(a)", "os.write(b, b'x')", "take(a), take(b)",
                   "os.write(a, b'long')", "os.ftruncate(a, 0)", "os.write(a, b'y')", "take(a)")
         self.assertEqual(os.path.getsize(f"{self.away.pid}-a"), 0)
-        # One round trip describes both files, with three calls.
-        self.assertLess(self.away.calls_home_for("for _ in range(50): take(a), take(b)"), 240)
+        # One round trip describes both files.
+        self.assertLess(waits_in(self.away, "for _ in range(50): take(a), take(b)"), 80)
 
     def test_reports_between_captures_do_not_wait(self):
         self.open_two("os.O_RDWR")

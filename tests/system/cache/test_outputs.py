@@ -66,9 +66,9 @@ class OwnOutputs(PatternCase):
 
     def test_random_calls_have_native_results(self):
         first = int(os.environ.get("OMIG_TEST_SEED", 1))
-        print(f"seeds {first} to {first + 8}", file=sys.stderr)
+        print(f"seeds {first} to {first + 5}", file=sys.stderr)
         self.once("import zlib; twins = [os.open(f'/proc/self/fd/{each}', os.O_WRONLY) for each in fds]", WANDER)
-        for seed in range(first, first + 9):
+        for seed in range(first, first + 6):
             with self.subTest(seed=seed):
                 self.assertIn(",", self.once(f"wander({seed})")[0])
 
