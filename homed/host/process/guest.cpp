@@ -70,7 +70,12 @@ void Guest::add_thread(const std::shared_ptr<GuestThread>& thread) {
 // Its link stays. If it were closed before the deputy has heard of a common end, the deputy would take us for dead.
 void Guest::remove_thread(const std::shared_ptr<GuestThread>& thread) {
   const std::lock_guard lock(mutex_);
-  std::erase_if(ended_, [](const auto& each) { return each->deputy.link().is_over(); });
+  std::erase_if(ended_, [](const auto& each) {
+    if (!each->deputy.link().is_over()) return false;
+    // A move may still send on it and get a reset. The end of the signal link would no longer end that wait.
+    each->deputy.link().expect_nobody();
+    return true;
+  });
   ended_.push_back(thread);
   threads_.erase(thread->tid);
   if (lead_ == thread->tid && !threads_.empty()) lead_ = threads_.begin()->first;
