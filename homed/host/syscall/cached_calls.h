@@ -57,9 +57,11 @@ std::vector<long> observe(Request& request, const std::vector<DeputyCall>& calls
 // not open.
 std::optional<struct stat> describe(Request& request, const FilePtr& file, bool is_shown, size_t argument = 0);
 Verdict control(Request& request);
-Verdict poll_file(Request& request);
 Verdict duplicate(Request& request);
 Verdict close(Request& request);
+
+// poll_calls.cpp
+Verdict poll_file(Request& request);
 
 // read_calls.cpp
 Verdict read(Request& request);
