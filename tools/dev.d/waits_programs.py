@@ -103,7 +103,6 @@ PROGRAMS = {
     "md5sum-c": Program(Inputs.sparse_tree, "md5sum -c --quiet list >out"),
     "cksum": Program(Inputs.clips, "cksum clips/* >out"),
     "sox": Program(Inputs.sound, "sox -R in.wav -t wav out reverse"),
-    "tiffcp": Program(Inputs.picture, "ppm2tiff in.ppm in.tiff && tiffcp -c packbits in.tiff out"),
     "ruby": Program(Inputs.lines, "ruby -rjson -e 'puts ARGF.count.to_json' in >out"),
     "jar": Program(Inputs.lines, "jar --create --no-manifest --no-compress --date 2020-01-01T00:00:00Z in >out"),
 }
