@@ -7,7 +7,6 @@
 #include <sys/syscall.h>
 
 #include <cstring>
-#include <ranges>
 
 #include "homed/host/files/syncing_deputy.h"
 #include "homed/host/syscall/cached_calls.h"
@@ -63,8 +62,9 @@ void add_second_looks(const Request& request, std::map<i32, Described>& asked_fo
     return type == FileType::file || type == FileType::unknown;
   };
   if (std::ranges::count_if(asked_for, may_be_regular) < 2) return;
-  for (auto& [number, each] : asked_for | std::views::take(asked_for.size() - 1))
-    calls->push_back({SYS_fstat, {number, Argument::out(writable_bytes_of(&each.again.emplace()))}});
+  for (auto& [number, each] : asked_for)
+    if (number != asked_for.rbegin()->first)
+      calls->push_back({SYS_fstat, {number, Argument::out(writable_bytes_of(&each.again.emplace()))}});
 }
 
 }  // namespace
