@@ -28,12 +28,6 @@ bool may_free_space(const OpenFile& file) {
          (file.name.expired() || !is_installed_file(file.path));
 }
 
-// A program that writes whole buffers to a file leaves its readers behind by itself.
-std::chrono::milliseconds delay_of_write(const OpenFile& file, size_t bytes) {
-  constexpr size_t kBufferBytes = 4'096;
-  return file.type == OpenFile::Type::file && bytes >= kBufferBytes ? Outbox::kLater : Outbox::kSoon;
-}
-
 // An offset that no other process shares shows only in /proc.
 std::chrono::milliseconds delay_of_offset(const OpenFile& file) {
   return file.sharing == Sharing::none && !is_only_here(file) ? Outbox::kLater : Outbox::kSoon;
@@ -363,7 +357,7 @@ void DescriptorTable::post_change(const Locked& file, wire::PostedCall call, std
   call.args[0] = file->numbers.front();
   if (!file->late)
     file->late = LateError::of(file->path.empty() ? "descriptor " + std::to_string(call.args[0]) : file->path);
-  file->last_batch = outbox_.post(call, bytes, file->late, delay_of_write(*file.file, bytes.size()));
+  file->last_batch = outbox_.post(call, bytes, file->late, file->delay_of_write(bytes.size()));
   ++file->uses, ++space_changes_;
   changes_.note(file->status.st_ino);
 }
@@ -371,25 +365,7 @@ void DescriptorTable::post_change(const Locked& file, wire::PostedCall call, std
 void DescriptorTable::post_write(const Locked& file, const wire::PostedCall& call, std::span<const u8> bytes) {
   const u64 changed_before = changes_.last_of(file->status.st_ino);
   post_change(file, call, bytes);
-  const std::optional<u64> at = call.nr == SYS_pwrite64 ? call.args[3] : file->offset;
-  const auto follow = [&](Observation& seen) {
-    const bool is_sure = call.nr == SYS_pwrite64 || file->has_offset(seen.knowledge);
-    if (is_sure && seen.asked_at >= changed_before) seen.asked_at = next_tick();
-  };
-  if (!at || (file->flags & O_APPEND) != 0) {
-    file->windows.clear();
-  } else {
-    file->end.at = std::max(file->end.at, *at + bytes.size());
-    follow(file->end.seen);
-  }
-  for (ReadWindow& window : file->windows) {
-    window.apply(*at, bytes);
-    follow(window.seen);
-  }
-  file->spend_credit(bytes.size());
-  if (call.nr == SYS_pwrite64) return;
-  if ((file->flags & O_APPEND) != 0) file->offset.reset();
-  if (file->offset) *file->offset += bytes.size();
+  file->note_write(call, bytes, changed_before);
 }
 
 bool DescriptorTable::may_have_channel(const OpenFile& file) const {
@@ -418,7 +394,7 @@ void DescriptorTable::empty_channel(bool closes) {
   if (const syscalls::Bytes bytes = channel_.take(closes); !bytes.empty()) {
     post_write({{}, channel_file_}, {SYS_write}, bytes);
     channel_file_->small_writes = {};
-    channel_delay_ = delay_of_write(*channel_file_, bytes.size());
+    channel_delay_ = channel_file_->delay_of_write(bytes.size());
     channel_idle_turns_ = 0;
   }
   if (closes) channel_file_.reset();

@@ -3,6 +3,7 @@
 
 #include <linux/magic.h>
 #include <sys/resource.h>
+#include <sys/syscall.h>
 
 #include "lib/os/settled.h"
 
@@ -70,6 +71,34 @@ void OpenFile::spend_credit(u64 bytes) {
   credit -= std::min(credit, bytes);
   pipe_pages -= std::min(pipe_pages, page_up(bytes) / kPageSize);
   if (pipe_pages != 0) credit = std::max(credit, kPageSize);
+}
+
+// A program that writes whole buffers to a file leaves its readers behind by itself.
+std::chrono::milliseconds OpenFile::delay_of_write(size_t bytes) const {
+  constexpr size_t kBufferBytes = 4'096;
+  return type == Type::file && bytes >= kBufferBytes ? Outbox::kLater : Outbox::kSoon;
+}
+
+void OpenFile::note_write(const wire::PostedCall& call, std::span<const u8> bytes, u64 changed_before) {
+  const std::optional<u64> at = call.nr == SYS_pwrite64 ? call.args[3] : offset;
+  const auto follow = [&](Observation& seen) {
+    const bool is_sure = call.nr == SYS_pwrite64 || has_offset(seen.knowledge);
+    if (is_sure && seen.asked_at >= changed_before) seen.asked_at = next_tick();
+  };
+  if (!at || (flags & O_APPEND) != 0) {
+    windows.clear();
+  } else {
+    end.at = std::max(end.at, *at + bytes.size());
+    follow(end.seen);
+  }
+  for (ReadWindow& window : windows) {
+    window.apply(*at, bytes);
+    follow(window.seen);
+  }
+  spend_credit(bytes.size());
+  if (call.nr == SYS_pwrite64) return;
+  if ((flags & O_APPEND) != 0) offset.reset();
+  if (offset) *offset += bytes.size();
 }
 
 // A call comes here twice if it needs a worker, so a run keeps the start of its last read. A new one has none.

@@ -123,6 +123,9 @@ struct OpenFile : FileFacts {
   }
   void take_description(const wire::Description& description);
   void spend_credit(u64 bytes);
+  std::chrono::milliseconds delay_of_write(size_t bytes) const;
+  // Follows a posted write. `changed_before` is the tick of the process' previous change to the file.
+  void note_write(const wire::PostedCall& call, std::span<const u8> bytes, u64 changed_before);
   // Notes a pread. Returns true if it begins where a recent one has ended, as those of a merge do.
   bool continues_run(u64 at, u64 bytes);
   // `knowledge` is the guest's at the start of its call.
