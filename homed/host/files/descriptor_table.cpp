@@ -157,31 +157,21 @@ bool DescriptorTable::is_only_descriptor(HomeFd fd) {
          std::ranges::count_if(descriptors_, is_same) == 1;
 }
 
-std::map<i32, DescriptorTable::FilePtr> DescriptorTable::to_describe_with(HomeFd fd) {
-  constexpr i32 kHighest = 64;
-  const std::lock_guard lock(mutex_);
-  std::map<i32, FilePtr> others;
-  for (auto at = descriptors_.begin(); at != descriptors_.end() && at->first <= kHighest; ++at) {
-    OpenFile& file = *at->second.file;
-    const bool is_recent = file.turns_described > 0 && file.numbers.front() == at->first && file.closes_at_once;
-    if (is_recent) --file.turns_described;
-    if (!file.deferred && (is_recent || std::max(fd.value, at->first) <= STDERR_FILENO))
-      others[at->first] = at->second.file;
-  }
-  return others;
-}
-
-std::map<i32, DescriptorTable::FilePtr> DescriptorTable::to_renew_with(const FilePtr& file) {
+// Where a close may block, so may a description.
+std::map<i32, DescriptorTable::FilePtr> DescriptorTable::in_use_beside(const FilePtr& file,
+                                                                       bool with_standard_descriptors) {
   constexpr i32 kHighest = 256;
-  constexpr size_t kMostFiles = 24;
+  constexpr size_t kMostFiles = 64;
   const std::lock_guard lock(mutex_);
   std::map<i32, FilePtr> others;
   for (const auto& [number, descriptor] : descriptors_) {
     if (number > kHighest || others.size() == kMostFiles) break;
     OpenFile& other = *descriptor.file;
-    if (descriptor.file == file || other.turns_renewed == 0 || other.numbers.front() != number) continue;
-    --other.turns_renewed;
-    if (other.is_local && !other.deferred) others[number] = descriptor.file;
+    if (descriptor.file == file || number != std::ranges::min(other.numbers)) continue;
+    const bool is_in_use = other.renewals_left > 0 && other.closes_at_once;
+    if (is_in_use) --other.renewals_left;
+    if (!other.deferred && (is_in_use || (with_standard_descriptors && number <= STDERR_FILENO)))
+      others[number] = descriptor.file;
   }
   return others;
 }

@@ -76,10 +76,8 @@ class DescriptorTable {
   // Threads that open files by turns would keep each other going home, so they wait until the numbers can be given out
   // here again. It returns false if it would have to block.
   bool await_prompt_changes(bool may_block);
-  // Returns the descriptors whose status is likely to be asked for soon after this one's.
-  std::map<i32, FilePtr> to_describe_with(HomeFd fd);
-  // Returns the other descriptors whose windows or ends are in use, and which an answer about this one would end.
-  std::map<i32, FilePtr> to_renew_with(const FilePtr& file);
+  // Returns the other files whose observations are in use, each under one number, and counts a renewal for them.
+  std::map<i32, FilePtr> in_use_beside(const FilePtr& file, bool with_standard_descriptors);
 
   // These are the system calls. They return false or nothing if home has to execute them.
   std::optional<HomeFd> open(const FilePtr& file, bool closes_on_exec);

@@ -66,6 +66,14 @@ void OpenFile::take_description(const wire::Description& description) {
     writes_for_home = 1;  // An old file may be cached for its age alone, so a write at home must first make it young.
 }
 
+bool OpenFile::update(const wire::Description& description, u64 asked_at) {
+  if (std::bit_cast<struct stat>(description.status).st_mode == 0 || updated_at > asked_at) return false;
+  take_description(description);
+  described = {};
+  updated_at = asked_at;
+  return true;
+}
+
 // A pipe's room allows for pages that are only half full, but no write of up to a page takes more than one.
 void OpenFile::spend_credit(u64 bytes) {
   credit -= std::min(credit, bytes);

@@ -81,13 +81,13 @@ struct OpenFile : FileFacts {
   bool has_name_of_open = false;    // `name` is the very node that was opened, and no later link to the same inode.
   u64 mount_id = 0;                 // It is known only if the host has opened it.
   Observation described;
-  u64 updated_at = 0;  // A description that was asked for before this tick would bring old flags or credit back.
+  u32 renewals_left = 0;  // Its observations are renewed with so many more round trips for other files.
+  u64 updated_at = 0;     // A description that was asked for before this tick would bring old flags or credit back.
 
   u64 sequential_bytes = 0, read_up_to = 0;
   std::vector<std::pair<u64, u64>> runs;  // These are the start and end of the last pread of each recent run.
   std::vector<ReadWindow> windows;        // The one that was read last comes first.
   FileEnd end;
-  u32 turns_renewed = 0;  // Its windows and its end are renewed with so many more round trips for other files.
   std::shared_ptr<const Listing> listing;  // A directory is read from this, from byte `listed` on.
   size_t listed = 0;
   bool has_lasting_offsets = true;
@@ -102,7 +102,6 @@ struct OpenFile : FileFacts {
   u64 pipe_pages = 0;       // So many pages of a pipe are surely free while it has credit.
   bool is_created = false;  // It was opened with O_EXCL, so the process is its owner.
   bool can_shrink = false;  // Home has emptied it, so no rule forbids that.
-  u32 turns_described = 0;  // It is described along with so many more files.
   SmallCalls small_writes;
   Observation written;
   u64 last_batch = 0;
@@ -112,16 +111,16 @@ struct OpenFile : FileFacts {
   bool has_current_flags(const News& news) const {
     return knows_flags && (sharing == Sharing::none || news.holds(described));
   }
-  // The guest is likely to need its status or its room again soon.
-  void expect_description() { turns_described = 3; }
-  // The same holds for its windows or its end.
-  void expect_renewal() { turns_renewed = 8; }
+  // The guest has used its status, its room, its end or a window, and is likely to need them again soon.
+  void expect_renewal() { renewals_left = 8; }
   // The guest may be shown `status` for as long as this holds.
   void note_described(const Observation& seen) {
     described = seen;
     end = {static_cast<u64>(status.st_size), seen};
   }
   void take_description(const wire::Description& description);
+  // Takes a later description, which was asked for at that tick. Returns false if it has failed or is out of date.
+  bool update(const wire::Description& description, u64 asked_at);
   void spend_credit(u64 bytes);
   std::chrono::milliseconds delay_of_write(size_t bytes) const;
   // Follows a posted write. `changed_before` is the tick of the process' previous change to the file.

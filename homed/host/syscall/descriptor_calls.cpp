@@ -6,10 +6,9 @@
 #include <sys/statfs.h>
 #include <sys/syscall.h>
 
-#include <cstring>
-
 #include "homed/host/files/syncing_deputy.h"
 #include "homed/host/syscall/cached_calls.h"
+#include "homed/host/syscall/revalidation.h"
 
 namespace omig::host::cached {
 namespace {
@@ -43,30 +42,6 @@ std::vector<long> ask_deputy(Request& request, std::span<const DeputyCall> calls
   return results;
 }
 
-struct Described {
-  FilePtr file;
-  wire::Description description;
-  std::optional<struct stat> again;  // This is its status once all others have been described.
-
-  bool has_changed() const {
-    return again && S_ISREG(again->st_mode) && std::memcmp(&*again, &description.status, sizeof *again) != 0;
-  }
-};
-
-// Home describes one file after another, and a writer may get in between. The guest could then see a later state of one
-// file and an earlier one of the next. So all but the last are looked at again, and they hold together only if none
-// has changed.
-void add_second_looks(const Request& request, std::map<i32, Described>& asked_for, std::vector<DeputyCall>* calls) {
-  const auto may_be_regular = [&](const auto& each) {
-    const FileType type = table_of(request).lock(each.second.file)->type;
-    return type == FileType::file || type == FileType::unknown;
-  };
-  if (std::ranges::count_if(asked_for, may_be_regular) < 2) return;
-  for (auto& [number, each] : asked_for)
-    if (number != asked_for.rbegin()->first)
-      calls->push_back({SYS_fstat, {number, Argument::out(writable_bytes_of(&each.again.emplace()))}});
-}
-
 }  // namespace
 
 std::vector<long> observe(Request& request, const std::vector<DeputyCall>& calls, Observation* seen,
@@ -81,46 +56,42 @@ std::vector<long> observe(Request& request, const std::vector<DeputyCall>& calls
   return results;
 }
 
-// Who asks about one of the standard descriptors will ask about the others, and who has asked about several files by
-// turns will go on doing so. Each answer alone would be news that ends the others.
+// Who asks about one of the standard descriptors will ask about the others. Some programs ask after each write, so
+// only a few windows are renewed.
 std::optional<struct stat> describe(Request& request, const FilePtr& file, bool is_shown, size_t argument) {
   constexpr u64 kFarOut = 1ULL << 40;
   News& news = request.guest().cache.news();
   const HomeFd fd = request.fd_arg(argument);
   const u64 uses = table_of(request).lock(file)->uses;
-  std::map<i32, Described> asked_for{{fd.value, {file}}};
-  if (is_shown)
-    for (const auto& [number, other] : table_of(request).to_describe_with(fd)) asked_for.insert({number, {other}});
-  std::vector<DeputyCall> calls{{SYS_lseek, {fd, 0, SEEK_CUR}}};
+  Revalidation others(request, 4 * Revalidation::kBlockBytes);
+  if (is_shown) {
+    others.add_windows(fd, file);
+    for (const auto& [number, other] : table_of(request).in_use_beside(file, fd.value <= STDERR_FILENO))
+      others.add(HomeFd{number}, other);
+  }
+  std::vector<DeputyCall> calls = others.calls_before();
+  const size_t seek_call = calls.size();
+  calls.push_back({SYS_lseek, {fd, 0, SEEK_CUR}});
   constexpr timespec kReadersTurn{0, 50'000};
   if (has_just_filled_pipe(request, file)) calls.push_back({SYS_nanosleep, {Argument::in(bytes_of(kReadersTurn)), 0}});
-  for (auto& [number, each] : asked_for)
-    calls.push_back({SYS_fcntl, {number, F_GETFL, 0, 0, 0, Argument::describe(&each.description)}});
-  add_second_looks(request, asked_for, &calls);
+  wire::Description description;
+  calls.push_back(describing_call(fd, &description));
+  others.append_calls_behind(&calls);
   QuotaFreeMounts& quota_free = request.guest().cache.quota_free;
   struct statfs space {};
   const bool needs_space = quota_free.needs_space(*table_of(request).lock(file).file);
   if (needs_space) calls.push_back({SYS_fstatfs, {fd, Argument::out(writable_bytes_of(&space))}});
   const Observation asked = news.ask();
   u64 ticket = 0;
-  const long position = ask_deputy(request, calls, &ticket)[0];
+  const long position = ask_deputy(request, calls, &ticket)[seek_call];
   const auto offset = position >= 0 ? std::optional<u64>(position) : std::nullopt;
-  const bool hold_together =
-      std::ranges::none_of(asked_for, [](const auto& each) { return each.second.has_changed(); });
-  std::optional<struct stat> status;
-  for (const auto& [number, each] : asked_for) {
-    const auto found = table_of(request).find(HomeFd{number});
-    const auto found_status = std::bit_cast<struct stat>(each.description.status);
-    if (found.file != each.file || found_status.st_mode == 0) continue;
-    if (number == fd.value) status = found_status;
-    if (found->updated_at > asked.asked_at) continue;
-    if (needs_space && number == fd.value) quota_free.note_space(*file, space);
-    found->take_description(quota_free.complete(each.description));
-    found->described = {};
-    if (is_shown && (hold_together || number == fd.value)) found->note_described(asked.answered(1));
-    found->updated_at = asked.asked_at;
-  }
-  const auto locked = table_of(request).lock(file);
+  const Observation seen = asked.answered(1);
+  others.finish(seen);
+  const auto found = table_of(request).find(fd);
+  std::optional status = std::bit_cast<struct stat>(description.status);
+  if (found.file != file || status->st_mode == 0) status.reset();
+  if (status && needs_space) quota_free.note_space(*file, space);
+  if (status && file->update(quota_free.complete(description), asked.asked_at) && is_shown) file->note_described(seen);
   if (offset > kFarOut) file->credit = 0;
   if (status && file->uses == uses && file->calls_at_home == 0 && file->sharing != Sharing::active && file->is_plain) {
     is_shown |= file->sharing == Sharing::idle && file->offset != offset;

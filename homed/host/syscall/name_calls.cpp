@@ -154,7 +154,7 @@ Verdict stat_open_file(Request& request, u64 buffer) {
     if (!status) return Verdict::forward();
     file.lock.lock();
   }
-  file->expect_description();
+  file->expect_renewal();
   file.lock.unlock();
   return answer_with(request, buffer, bytes_of(*status), 0);
 }

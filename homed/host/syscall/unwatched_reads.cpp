@@ -2,17 +2,13 @@
 // Reads of a file that no watch covers, and seeks to its end. What the deputy finds there is only an observation.
 #include <sys/syscall.h>
 
-#include <deque>
-
-#include "homed/host/memory/page_digests.h"
-#include "homed/host/syscall/buffers.h"
-#include "homed/host/syscall/cached_calls.h"
+#include "homed/host/syscall/revalidation.h"
 
 namespace omig::host::cached {
 namespace {
 
-constexpr u32 kMostWindows = wire::FileDigestRequest::kMostBlocks;
-constexpr u64 kRenewableBytes = wire::FileDigestRequest::kBlockBytes;
+constexpr u32 kMostWindows = Revalidation::kMostBlocks;
+constexpr u64 kRenewableBytes = Revalidation::kBlockBytes;
 constexpr u64 kFirstBytes = 2 * kRenewableBytes;
 constexpr u64 kMostRenewedBytes = 2 * kMostWindows * kRenewableBytes;  // Both nodes hash these for one round trip.
 constexpr u32 kLeastDescents = 2;                                      // One may be chance.
@@ -51,108 +47,52 @@ ReadWindow choose_window(const Request& request, const OpenFile& file, const Con
 }
 
 // Only a file that the guest writes keeps several windows, each of one block.
-bool is_superseded(const ReadWindow& window, const OpenFile& file, const ReadWindow& by) {
-  return file.last_batch == 0 || window.length != kRenewableBytes || window.start == by.start;
+void make_room_for(OpenFile& file, const ReadWindow& window) {
+  std::erase_if(file.windows, [&](const ReadWindow& other) {
+    return file.last_batch == 0 || other.length != kRenewableBytes || other.start == window.start;
+  });
+  if (file.windows.size() == kMostWindows) file.windows.pop_back();
 }
 
 void put_first(OpenFile& file, ReadWindow window) {
-  std::erase_if(file.windows, [&](const ReadWindow& other) { return is_superseded(other, file, window); });
-  if (file.windows.size() == kMostWindows) file.windows.pop_back();
+  make_room_for(file, window);
   file.windows.insert(file.windows.begin(), std::move(window));
 }
 
-// A new window is news, which ends all other observations. So home compares those that are in use with what the file
-// holds now. It does that after the read, in case the new window tells of a change to them.
-class Renewal {
- public:
-  Renewal(HomeFd fd, FilePtr file) : file_(std::move(file)), compared_{.fd = static_cast<u32>(fd.value)} {
-    std::ranges::copy(digests().key(), compared_.key);
-  }
-
-  // The table is locked. The window is left out unless it fits into the request and into `budget`.
-  void add(const ReadWindow& window, u64* budget) {
-    if (window.length % kRenewableBytes != 0 || window.length > *budget ||
-        compared_.blocks + window.length / kRenewableBytes > kMostWindows)
-      return;
-    *budget -= window.length;
-    for (u64 at = 0; at < window.length; at += kRenewableBytes)
-      compared_.offsets[compared_.blocks++] = window.start + at;
-  }
-
-  // `room` is the buffer into which the deputy reads.
-  void ask(std::span<u8> room, bool asks_for_end, std::vector<DeputyCall>* calls) {
-    if (asks_for_end) calls->push_back({SYS_fstat, {compared_.fd, Argument::out(writable_bytes_of(&status_))}});
-    if (compared_.blocks != 0)
-      calls->push_back(
-          {wire::kDigestFileCall,
-           {Argument::in(bytes_of(compared_)), Argument::out(writable_bytes_of(&found_)), Argument::out_up_to(room)}});
-  }
-
-  void finish(DescriptorTable& table, const Observation& seen) const {
-    const auto file = table.find(home_fd(compared_.fd));
-    if (file.file != file_) return;
-    if (status_.st_mode != 0 && std::cmp_equal(status_.st_size, file->end.at)) file->end.seen = seen;
-    for (ReadWindow& window : file->windows)
-      if (is_unchanged(window)) window.seen = seen;
-  }
-
- private:
-  static PageDigests& digests() {
-    thread_local PageDigests digests;
-    return digests;
-  }
-
-  bool is_unchanged(const ReadWindow& window) const {
-    const std::span<const u64> offsets = std::span(compared_.offsets).first(compared_.blocks);
-    const std::span<const u8> bytes = Argument::text(window.bytes).input.first(window.bytes.size());
-    for (u64 at = 0; at < window.length; at += kRenewableBytes) {
-      const auto offset = std::ranges::find(offsets, window.start + at);
-      const std::span<const u8> rest = bytes.subspan(std::min(at, bytes.size()));
-      if (window.length % kRenewableBytes != 0 || offset == offsets.end() ||
-          found_.at(offset - offsets.begin()) != digests().of(rest.first(std::min(rest.size(), kRenewableBytes))))
-        return false;
-    }
-    return true;
-  }
-
-  const FilePtr file_;
-  wire::FileDigestRequest compared_;
-  std::array<wire::PageDigest, kMostWindows> found_{};
-  struct stat status_ {};
-};
+// A window that has ended too early is worth renewing, and so is one for a run of preads.
+bool is_likely_to_be_reused(const Request& request, const OpenFile& file, const Contents::Range& range) {
+  return offset_of_transfer(request) || std::ranges::any_of(file.windows, [&](const ReadWindow& each) {
+           return each.covers(range.at) && each.covers(range.at + range.bytes - 1);
+         });
+}
 
 // Makes a window for the range the file's first. Files that are read by turns share what can be renewed.
-bool fetch(Request& request, DescriptorTable::Locked& file, const Contents::Range& range, bool is_reused) {
-  DescriptorTable& table = table_of(request);
+bool fetch(Request& request, DescriptorTable::Locked& file, const Contents::Range& range) {
+  const HomeFd fd = request.fd_arg(0);
   file.lock.unlock();
-  std::map<i32, FilePtr> in_use = table.to_renew_with(file.file);
+  const std::map<i32, FilePtr> others = table_of(request).in_use_beside(file.file, false);
   file.lock.lock();
-  const u64 most_ahead = in_use.empty() ? kMostReadOnLoop : kMostRenewedBytes / (in_use.size() + 2);
-  ReadWindow window = choose_window(request, *file.file, range, most_ahead);
-  window.is_reused = is_reused;
+  const u64 readers = std::ranges::count_if(others, [](const auto& each) { return !each.second->windows.empty(); });
+  ReadWindow window =
+      choose_window(request, *file.file, range, readers == 0 ? kMostReadOnLoop : kMostRenewedBytes / (readers + 2));
+  window.is_reused = is_likely_to_be_reused(request, *file.file, range);
+  make_room_for(*file.file, window);
+  const bool is_local_output = file->is_local && file->last_batch != 0;
+  file.lock.unlock();
+
+  Revalidation revalidation(request, kMostRenewedBytes);
+  is_local_output ? revalidation.add(fd, file.file) : revalidation.add_windows(fd, file.file);
+  for (const auto& [number, other] : others) revalidation.add(HomeFd{number}, other);
+  std::vector<DeputyCall> calls = revalidation.calls_before();
+  const size_t read_call = calls.size();
   window.bytes.resize(window.length);
   const Argument buffer = Argument::out_up_to({reinterpret_cast<u8*>(window.bytes.data()), window.length});
-  std::vector<DeputyCall> calls{{SYS_pread64, {request.fd_arg(0), buffer, window.length, window.start}}};
-
-  std::deque<Renewal> renewals;
-  std::vector<u8> room(kRenewableBytes);
-  u64 budget = request.guest().deputy.can(wire::kAbleToDigestFiles) ? kMostRenewedBytes : 0;
-  const auto renew = [&](HomeFd fd, const FilePtr& each) {
-    Renewal& renewal = renewals.emplace_back(fd, each);
-    for (const ReadWindow& other : each->windows)
-      if (each == file.file ? other.is_reused && !is_superseded(other, *each, window)
-                            : other.is_reused || &other == &each->windows.front())
-        renewal.add(other, &budget);
-    renewal.ask(room, each->is_local && each->last_batch != 0, &calls);
-  };
-  renew(request.fd_arg(0), file.file);
-  for (const auto& [number, other] : in_use) renew(HomeFd{number}, other);
-  file.lock.unlock();
-
-  const long got = observe(request, calls, &window.seen)[0];
+  calls.push_back({SYS_pread64, {fd, buffer, window.length, window.start}});
+  revalidation.append_calls_behind(&calls);
+  const long got = observe(request, calls, &window.seen)[read_call];
   if (got < 0) return false;
   window.bytes.resize(got);
-  for (const Renewal& renewal : renewals) renewal.finish(table, window.seen);
+  revalidation.finish(window.seen);
   file.lock.lock();
   put_first(*file.file, std::move(window));
   return true;
@@ -196,13 +136,9 @@ std::optional<std::string> known_bytes(const Request& request, const DescriptorT
 
 std::optional<std::string> read_from_windows(Request& request, DescriptorTable::Locked file,
                                              const Contents::Range& range, bool may_fetch) {
-  // A window that has ended too early is worth renewing, and so is one for a run of preads.
-  const bool is_reused = offset_of_transfer(request) || std::ranges::any_of(file->windows, [&](const ReadWindow& each) {
-                           return each.covers(range.at) && each.covers(range.at + range.bytes - 1);
-                         });
   file->expect_renewal();
   if (std::optional<std::string> bytes = known_bytes(request, file, range)) return bytes;
-  if (!may_fetch || !fetch(request, file, range, is_reused)) return std::nullopt;
+  if (!may_fetch || !fetch(request, file, range)) return std::nullopt;
   return std::string(file->windows.front().part(range.at, range.bytes));
 }
 
@@ -215,9 +151,14 @@ std::optional<u64> find_end(Request& request, DescriptorTable::Locked& file) {
   const bool has_only_expired = before.seen.asked_at != 0 && !table_of(request).is_changed_since(file, before.seen) &&
                                 before.seen.knowledge == request.guest().cache.news().knowledge();
   file.lock.unlock();
+  if (!has_only_expired) {
+    const std::optional<struct stat> described = describe(request, file.file, true);
+    file.lock.lock();
+    return described ? std::optional<u64>(described->st_size) : std::nullopt;
+  }
   struct stat status {};
   Observation seen;
-  const auto is_known = [&](auto) { return has_only_expired && std::cmp_equal(status.st_size, before.at); };
+  const auto is_known = [&](auto) { return std::cmp_equal(status.st_size, before.at); };
   observe(request, {{SYS_fstat, {request.fd_arg(0), Argument::out(writable_bytes_of(&status))}}}, &seen, is_known);
   file.lock.lock();
   if (status.st_ino != file->status.st_ino || status.st_dev != file->status.st_dev) return std::nullopt;

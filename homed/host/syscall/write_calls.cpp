@@ -67,7 +67,7 @@ Verdict write(Request& request) {
   if (size == 0 || is_too_large() || (!moves && (file->type != FileType::file || request.args[3] > kLargestOffset)))
     return Verdict::forward();
   if (file->type == FileType::null && file->is_writable()) return Verdict::answer(static_cast<i64>(size));
-  if (file->type == FileType::pipe && file->sharing != Sharing::active) file->expect_description();
+  if (file->type == FileType::pipe && file->sharing != Sharing::active) file->expect_renewal();
   // A write may be to a file of which the guest has replicas, and only a trap drops those. Another thread may
   // need the number of a readable descriptor for a mapping.
   const bool fits_channel = request.row.nr == SYS_write && size <= direct::kMostBytes && !guest.replicas &&

@@ -11,6 +11,8 @@ from workers import Case, waits_in
 TEMPORARY = "import random, tempfile; files = [tempfile.TemporaryFile() for _ in range(6)]; " \
             "fds = [each.fileno() for each in files]; fd = fds[0]"
 FILL = "[os.write(each, random.Random(n).randbytes(2_000_000)) for n, each in enumerate(fds)]"
+COUNT_IN_BYTES = "(os.lseek(fd, 0, 0), int.from_bytes(os.read(fd, 8)))[1]"
+COUNT_IN_STATUS = "max(0, os.fstat(fd).st_size - 100_001)"
 
 # Each step of the model test is news, which ends all observations. These calls follow each other without any.
 WANDER = """def wander(seed):
@@ -56,6 +58,13 @@ class OwnOutputs(PatternCase):
         self.assert_few(waits_in, "[(read_at(each, at, 4032), os.read(each, 8192)[-4:])"
                                   " for at in range(2_000_000, 0, -8192) for each in fds[:2]]", 240)
 
+    def test_the_ends_of_several_are_asked_for_by_turns(self):
+        self.assert_few(waits_in, "[(os.lseek(each, 0, 2), os.write(each, b'strip')) for each in fds * 100]", 150)
+
+    def test_a_status_is_asked_for_between_reads(self):
+        self.once(FILL, "def look(at): return read_at(fd, at, 100), [os.fstat(each).st_size for each in fds[:2]]")
+        self.assert_few(waits_in, "[look(at) for at in range(0, 60_000, 100)]", 150)
+
     def test_the_end_follows_every_kind_of_change(self):
         self.once("twin = os.open(f'/proc/self/fd/{fd}', os.O_WRONLY | os.O_APPEND)",
                   "def ends(): return os.lseek(fd, 0, 2), os.pread(fd, 9, 40_000), read_at(fd, 70_000, 9)")
@@ -79,25 +88,32 @@ class OtherWriters(Case):
         for worker in (self.native, self.away):
             worker.run("log, marker = (os.open(name, os.O_RDWR | os.O_CREAT) for name in ('log', 'marker'))")
 
-    def assert_never_behind(self, count):
+    def assert_never_behind(self, count, count_of_log=None):
         """The writer at home counts in the log first, so the marker can never be ahead."""
         self.native.send("n = 0\nwhile n % 1000 or not os.path.exists('stop'):\n n += 1\n for fd in log, marker:"
                          " os.pwrite(fd, b'x', 100_000 + n), os.pwrite(fd, n.to_bytes(8), 0)")
         self.addCleanup(Path("stop").touch)
-        self.away.run(f"def count(fd): return {count}", "os.pwrite(log, b'own', 9), os.pwrite(marker, b'own', 9)",
+        self.away.run(f"def count(fd): return {count} if fd == marker else {count_of_log or count}",
+                      "os.pwrite(log, b'own', 9), os.pwrite(marker, b'own', 9)",
                       "def poll():\n behind, last, changes = 0, 0, 0\n while changes < 300:\n  seen = count(marker)\n"
                       "  behind, changes, last = behind + (count(log) < seen), changes + (seen != last), seen\n"
                       " return behind")
         self.assertEqual(self.away.run("poll()"), ["0"])
 
     def test_the_status_of_one_is_never_older_than_that_of_another(self):
-        self.assert_never_behind("os.fstat(fd).st_size")
+        self.assert_never_behind(COUNT_IN_STATUS)
 
     def test_the_end_of_one_is_never_older_than_that_of_another(self):
         self.assert_never_behind("os.lseek(fd, 0, 2)")
 
     def test_the_bytes_of_one_are_never_older_than_those_of_another(self):
-        self.assert_never_behind("(os.lseek(fd, 0, 0), int.from_bytes(os.read(fd, 8)))[1]")
+        self.assert_never_behind(COUNT_IN_BYTES)
+
+    def test_the_bytes_of_one_are_never_older_than_the_status_of_another(self):
+        self.assert_never_behind(COUNT_IN_STATUS, COUNT_IN_BYTES)
+
+    def test_the_status_of_one_is_never_older_than_the_bytes_of_another(self):
+        self.assert_never_behind(COUNT_IN_BYTES, COUNT_IN_STATUS)
 
     def test_an_append_shows_without_news(self):
         self.away.run("os.write(log, b'own'), os.lseek(log, 0, 2)")
