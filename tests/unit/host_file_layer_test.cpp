@@ -225,6 +225,20 @@ TEST_F(FileLayerTest, WritesAreJoinedAndSplitInOrder) {
   EXPECT_LT(calls, 10);
 }
 
+TEST(OutboxTest, ALongLinkAllowsALargerBacklog) {
+  Outbox outbox(0, {[](u64, std::span<const u8>) { return true; }, [](const std::function<void()>&) {}});
+  const std::vector<u8> bytes(wire::kMostPostedBytes);
+  outbox.allow_backlog(0);
+  outbox.post({SYS_write}, bytes);
+  EXPECT_EQ(outbox.backlog(), 0);
+  outbox.post({SYS_write}, bytes);
+  EXPECT_NE(outbox.backlog(), 0);
+  outbox.allow_backlog(3 * bytes.size());
+  EXPECT_EQ(outbox.backlog(), 0);
+  outbox.post({SYS_write}, bytes);
+  EXPECT_NE(outbox.backlog(), 0);
+}
+
 TEST_F(FileLayerTest, ALateErrorReachesTheProgramOrElseItsStderr) {
   const HomeFd fd = *open("/full");
   write(fd, "a");

@@ -243,6 +243,11 @@ std::string Contents::known_hash(const NameNode& file) const {
   return file.content.has_hash != 0 ? hex_encode(file.content.hash.data(), file.content.hash.size()) : "";
 }
 
+u64 Contents::bytes_to_fill_link() const {
+  const NameCache::Lock lock = cache_->lock();
+  return cache_->bytes_to_fill_link(0);
+}
+
 bool Contents::is_dense(const NameNode& file) const {
   const NameCache::Lock lock = cache_->lock();
   return file.content.is_dense != 0;

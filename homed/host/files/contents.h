@@ -45,6 +45,7 @@ class Contents {
   // Returns the digest in hex if home has sent it, and otherwise an empty string.
   std::string known_hash(const NameNode& file) const;
   std::optional<Blocks> if_all_here(const NameNode& file) const;
+  u64 bytes_to_fill_link() const;
   bool is_dense(const NameNode& file) const;
   // This file has been delegated, which is revoked when it changes.
   void note_delegation(NameNode& file, const std::shared_ptr<Delegation>& delegation);

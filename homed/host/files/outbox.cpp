@@ -119,9 +119,13 @@ void Outbox::await(u64 number) {
 }
 
 u64 Outbox::backlog() const {
-  constexpr size_t kMostBatches = 96;  // A move waits for all of them.
   const std::lock_guard lock(mutex_);
-  return batches_.size() > kMostBatches ? last_ - kMostBatches * 3 / 4 : 0;
+  return batches_.size() > most_batches_ ? last_ - most_batches_ * 3 / 4 : 0;
+}
+
+void Outbox::allow_backlog(u64 bytes) {
+  const std::lock_guard lock(mutex_);
+  most_batches_ = std::max(kUsualBacklog, bytes / wire::kMostBatchBytes);
 }
 
 void Outbox::report_errors(HomeTid pid) {

@@ -55,6 +55,8 @@ class Outbox {
   void await(u64 number);
   // Returns a batch to wait for if too much is on its way, or 0.
   u64 backlog() const;
+  // So many bytes may be on their way from now on, if that is more than usual.
+  void allow_backlog(u64 bytes);
   // Waits for all calls whose failure matters, and posts a warning for each of which the program has not heard.
   void report_errors(HomeTid pid);
 
@@ -64,6 +66,7 @@ class Outbox {
  private:
   using Lock = std::unique_lock<std::mutex>;
   using Clock = std::chrono::steady_clock;
+  static constexpr size_t kUsualBacklog = 96;  // A move waits for all of these batches.
   struct Batch {
     Clock::time_point due = Clock::time_point::max();
     syscalls::Bytes bytes;
@@ -85,6 +88,7 @@ class Outbox {
   std::condition_variable progress_, due_;
   std::deque<Batch> batches_;  // These are the ones behind done_.
   u64 sent_ = done_, sealed_ = done_, last_ = done_, last_write_ = 0;
+  size_t most_batches_ = kUsualBacklog;
   bool is_sending_ = false, has_worker_ = false;
   std::function<void()> prepare_;
   Clock::time_point prepare_due_, worker_wakes_at_;
