@@ -8,9 +8,8 @@ namespace {
 using namespace dsl;
 
 constexpr std::string_view kReadCut = "A file gives all that it is asked for; anything else 64 MiB at most.";
-constexpr std::string_view kVectorCut = "More than 64 MiB in one call comes home, so that no write is cut.";
 constexpr std::string_view kWriteCut =
-    "64 MiB to 512 MiB go to a file in pieces; anything else of more than 64 MiB comes home, so that no write is cut.";
+    "More than 64 MiB comes home, so that no write is cut, except up to 512 MiB to a file without O_APPEND.";
 
 bool returns_descriptor(const std::array<u64, 6>& args) {
   constexpr u32 kGetPseudoTerminal = 0x5441, kGetSocketNamespace = 0x894c;
@@ -39,7 +38,7 @@ constexpr Row kRows[] = {
     cached(Cached::write,
            by(Handler::write, keeps_offset(home(18, "pwrite64", restartable, {fd, in_by(2), num, num}, kWriteCut)))),
     cached(Cached::read, reads(by(Handler::read, home(19, "readv", restartable, {fd, iov_out(2), num}, kReadCut)))),
-    cached(Cached::write, home(20, "writev", restartable, {fd, iov_in(2), num}, kVectorCut)),
+    cached(Cached::write, by(Handler::write, home(20, "writev", restartable, {fd, iov_in(2), num}, kWriteCut))),
     cached(Cached::opens_pair, home(22, "pipe", never, {out(8)})),
     cached(Cached::duplicate, keeps_offset(home(32, "dup", never, {fd}))),
     cached(Cached::duplicate, by(Handler::descriptor, keeps_offset(home(33, "dup2", never, {fd, num})))),
@@ -70,14 +69,16 @@ constexpr Row kRows[] = {
     cached(Cached::opens_pair, home(293, "pipe2", never, {out(8), num})),
     cached(Cached::read,
            harmless(by(Handler::read, home(295, "preadv", restartable, {fd, iov_out(2), num, num, num}, kReadCut)))),
-    cached(Cached::write, home(296, "pwritev", restartable, {fd, iov_in(2), num, num, num}, kVectorCut)),
+    cached(Cached::write,
+           by(Handler::write, home(296, "pwritev", restartable, {fd, iov_in(2), num, num, num}, kWriteCut))),
     harmless(home(306, "syncfs", never, {fd})),
     cached(Cached::opens_file, home(319, "memfd_create", never, {str(250), num},
                                     "The file is home's; a shared mapping of it comes home (see mmap).")),
     cached(Cached::copy, home(326, "copy_file_range", restartable, {fd, both(8), fd, both(8), num, num})),
     cached(Cached::read,
            reads(by(Handler::read, home(327, "preadv2", restartable, {fd, iov_out(2), num, num, num, num}, kReadCut)))),
-    cached(Cached::write, home(328, "pwritev2", restartable, {fd, iov_in(2), num, num, num, num}, kVectorCut)),
+    cached(Cached::write,
+           by(Handler::write, home(328, "pwritev2", restartable, {fd, iov_in(2), num, num, num, num}, kWriteCut))),
     by(Handler::close_range,
        special(436, "close_range", never, {num, num, num}, "Spares the engine's own descriptors at home.")),
     cached(Cached::opens_file,

@@ -70,21 +70,33 @@ Transfer::Transfer(const Request& request)
   for (const iovec& buffer : buffers_) bytes_ += buffer.iov_len;
 }
 
-std::optional<syscalls::Bytes> Transfer::gather() const {
+iovec Transfer::take_next(size_t most_bytes) {
+  iovec& buffer = buffers_.at(passed_);
+  const iovec part{buffer.iov_base, std::min(most_bytes, buffer.iov_len)};
+  buffer = {reinterpret_cast<void*>(start_of(buffer).value + part.iov_len), buffer.iov_len - part.iov_len};
+  if (buffer.iov_len == 0) ++passed_;
+  return part;
+}
+
+std::optional<syscalls::Bytes> Transfer::gather() {
   syscalls::Bytes bytes(bytes_);
-  for (u8* to = bytes.data(); const iovec& buffer : buffers_)
-    if (!memory_.read(start_of(buffer), std::exchange(to, to + buffer.iov_len), buffer.iov_len)) return std::nullopt;
-  return bytes;
+  return gather_next(bytes) ? std::optional(std::move(bytes)) : std::nullopt;
+}
+
+bool Transfer::gather_next(std::span<u8> bytes) {
+  while (!bytes.empty()) {
+    const iovec part = take_next(bytes.size());
+    if (!memory_.read(start_of(part), bytes.data(), part.iov_len)) return false;
+    bytes = bytes.subspan(part.iov_len);
+  }
+  return true;
 }
 
 bool Transfer::scatter(std::string_view bytes) {
   while (!bytes.empty()) {
-    iovec& buffer = buffers_.at(filled_);
-    const size_t part = std::min(bytes.size(), buffer.iov_len);
-    if (!memory_.write(start_of(buffer), bytes.data(), part)) return false;
-    bytes.remove_prefix(part);
-    buffer = {reinterpret_cast<void*>(start_of(buffer).value + part), buffer.iov_len - part};
-    if (buffer.iov_len == 0) ++filled_;
+    const iovec part = take_next(bytes.size());
+    if (!memory_.write(start_of(part), bytes.data(), part.iov_len)) return false;
+    bytes.remove_prefix(part.iov_len);
   }
   return true;
 }

@@ -28,16 +28,21 @@ class Transfer {
   // Without one it moves the descriptor's.
   const std::optional<u64>& offset() const { return offset_; }
   // Returns the bytes of a write, or nothing if they cannot be read.
-  std::optional<syscalls::Bytes> gather() const;
+  std::optional<syscalls::Bytes> gather();
+  // Takes only the next part of them. Returns false if that cannot be read.
+  bool gather_next(std::span<u8> bytes);
   // Fills the next part of a read's buffers. Returns false if that cannot be written.
   bool scatter(std::string_view bytes);
 
  private:
+  // Returns where the next bytes are, up to so many, and passes them.
+  iovec take_next(size_t most_bytes);
+
   syscalls::Memory& memory_;
   std::vector<iovec> buffers_;
   std::optional<u64> offset_;
   u64 bytes_ = 0;
-  size_t filled_ = 0;  // So many buffers are full.
+  size_t passed_ = 0;  // So many buffers are done with.
 };
 
 // What the kernel does with data that ends in a fault depends on the kind of file, and a deputy's buffer has no such

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Calls on descriptors that would touch the engine's own at home, or that carry more bytes than one message holds.
+#include <fcntl.h>
 #include <linux/close_range.h>
 #include <sys/syscall.h>
 #include <sys/sysmacros.h>
@@ -42,6 +43,15 @@ bool gives_all(Deputy& home, HomeFd fd) {
                                          (S_ISCHR(status.st_mode) && major(status.st_rdev) == kMemoryDevices));
 }
 
+// No range can be reserved at the end of a file, where others may append between two pieces.
+bool is_written_at_offsets(Deputy& home, HomeFd fd) {
+  struct stat status {};
+  const std::vector<long> results = home.execute_all(std::array{
+      DeputyCall{SYS_fcntl, {fd, F_GETFL}}, DeputyCall{SYS_fstat, {fd, Argument::out(writable_bytes_of(&status))}}});
+  return S_ISREG(status.st_mode) && results[0] >= 0 && (results[0] & O_ACCMODE) != O_RDONLY &&
+         (results[0] & O_APPEND) == 0;
+}
+
 }  // namespace
 
 // The engine's descriptors do not exist for the program. Of an engine that does not hide them only their range is
@@ -74,25 +84,30 @@ Verdict close_range(Request& request) {
   return Verdict::answer(result);
 }
 
-// Nothing can interrupt this, so what would take minutes is left to home, where it is one call.
+// Nothing can interrupt this, so what would take minutes is left to home, where it is one call. Others may write
+// through the same offset meanwhile, so that is first moved behind the whole range.
 Verdict write_in_pieces(Request& request) {
   constexpr u64 kAtOnce = 16U << 20;
-  const u64 all = request.args[2];
+  Transfer transfer(request);
+  const u64 all = transfer.bytes();
   if (all <= syscalls::kMaxTransfer || all > 8 * syscalls::kMaxTransfer || request.thread.restart.cut.done_bytes != 0)
     return Verdict::forward();
   if (!request.may_block) return Verdict::needs_worker();
-  struct stat status {};
-  if (request.home.stat(request.fd_arg(0), &status) < 0 || !S_ISREG(status.st_mode)) return Verdict::forward();
+  const HomeFd fd = request.fd_arg(0);
+  if (!is_written_at_offsets(request.home, fd)) return Verdict::forward();
+  const bool moves = !transfer.offset();
+  const u64 end = moves ? request.home.call(SYS_lseek, {fd, all, SEEK_CUR}) : *transfer.offset() + all;
+  if (static_cast<i64>(end) < static_cast<i64>(all)) return Verdict::forward();
   syscalls::Bytes bytes;
   u64 done = 0;
   while (done < all) {
     bytes.resize(std::min(kAtOnce, all - done));
-    if (!request.memory.read(GuestAddr{request.args[1] + done}, bytes.data(), bytes.size())) break;
-    const long written =
-        request.home.call(request.row.nr, {request.args[0], Argument::in(bytes), bytes.size(), request.args[3] + done});
+    if (!transfer.gather_next(bytes)) break;
+    const long written = request.home.call(SYS_pwrite64, {fd, Argument::in(bytes), bytes.size(), end - all + done});
     done += static_cast<u64>(std::max(written, 0L));
-    if (written < static_cast<long>(bytes.size())) break;
+    if (written < std::ssize(bytes)) break;
   }
+  if (moves && done < all) request.home.call(SYS_lseek, {fd, done - all, SEEK_CUR});
   request.guest().call_bytes += done;
   return done > 0 ? Verdict::answer(static_cast<i64>(done)) : Verdict::forward();
 }

@@ -63,7 +63,7 @@ class ProtectedCall {
     if (row_.handler == Handler::exit) return "it is protected, and a thread ends";
     if (row_.handler == Handler::close_range && (request_.args[2] & CLOSE_RANGE_UNSHARE) != 0)
       return "it is protected, and unshares its descriptors";
-    if (row_.handler == Handler::write && request_.args[2] > syscalls::kMaxTransfer)
+    if (row_.handler == Handler::write && transfer_bytes() > syscalls::kMaxTransfer)
       return "it is protected, and writes more than 64 MiB at once";
     if (row_.handler == Handler::read && request_.is_covered && transfer_bytes() > syscalls::kMaxTransfer)
       return "it is protected, and reads more than 64 MiB at once";
@@ -156,7 +156,7 @@ class ProtectedCall {
   // out, because its close must report a lack of space.
   std::optional<Verdict> hold_write(DescriptorTable::Locked& file) {
     constexpr u64 kMostOnLoop = 256 << 10;
-    const Transfer transfer(request_);
+    Transfer transfer(request_);
     const u64 size = transfer.bytes();
     if (size == 0 || size > wire::kMostPostedBytes || transfer.offset() > cached::kLargestOffset) return std::nullopt;
     file.lock.lock();
