@@ -59,7 +59,7 @@ void NameClient::ask(NameCache::Lock& lock, const Walk& miss, Need need, NameMes
     return cache_->await(lock, cache_->ask({.pid = pid_.value}, std::move(questions)), WaitReason::invalidations);
   if (const u64 request = prefetcher_.request_for(miss)) return cache_->await(lock, request, WaitReason::name);
   questions.push_back(miss.question);
-  if (need == Need::content) {
+  if (prefetcher_.expects_open(miss, need)) {
     const bool is_shared = miss.node && miss.node->attributes.is_shared != 0;
     lock.unlock();
     questions.push_back(first_fetch(miss.question.path, !is_shared));

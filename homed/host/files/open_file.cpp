@@ -8,6 +8,22 @@
 #include "lib/os/settled.h"
 
 namespace omig::host {
+namespace {
+
+// stdio reads the last block back whenever it seeks to the end. A block that begins behind the old end holds only what
+// is written now, and its window holds for as long as that end does.
+void move_window_at_end(OpenFile& file, u64 written_up_to) {
+  std::vector<ReadWindow>& windows = file.windows;
+  const u64 start = written_up_to - written_up_to % ReadWindow::kBlockBytes;
+  if (windows.empty() || start < file.end.at || windows.front().length != ReadWindow::kBlockBytes ||
+      !windows.front().has_end_of_file() || windows.front().start >= start)
+    return;
+  if (!windows.front().is_reused) windows.erase(windows.begin());
+  if (windows.size() == ReadWindow::kMostBlocks) windows.pop_back();
+  windows.insert(windows.begin(), {start, ReadWindow::kBlockBytes, "", file.end.seen});
+}
+
+}  // namespace
 
 u64 credit_for(u64 free_bytes) {
   constexpr u64 kReserve = 256 << 20, kMostCredit = 256 << 20, kShares = 16;
@@ -96,6 +112,7 @@ void OpenFile::note_write(const wire::PostedCall& call, std::span<const u8> byte
   if (!at || (flags & O_APPEND) != 0) {
     windows.clear();
   } else {
+    move_window_at_end(*this, *at + bytes.size());
     end.at = std::max(end.at, *at + bytes.size());
     follow(end.seen);
   }

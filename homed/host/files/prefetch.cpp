@@ -152,6 +152,8 @@ void Prefetcher::note_use(const Walk& walk, Need need) {
   if (need == Need::content && walk.node)
     budget_bytes_ =
         std::min<i64>(budget_bytes_ + earned_by_opening(*walk.node, bytes_at_once(*walk.node)), 2 * kMostFetchBytes);
+  if (constexpr u32 kOpensExpected = 3; need == Need::content && walk.node && walk.node->path == last_missed_name_)
+    opens_expected_ = kOpensExpected;
   has_checked_output_directory_ |= need == Need::attributes && walk.node && walk.node == output_directory_.lock();
   scans_.keep_listing();
   if (walk.node && S_ISREG(walk.attributes.status.stx_mode) && !std::exchange(walk.node->is_counted, true))
@@ -190,6 +192,15 @@ u64 Prefetcher::request_for(const Walk& miss) {
        {miss.node ? miss.node->request : 0, position ? position->list->at(position->at).request : 0})
     if (cache_->is_open(request)) return request;
   return 0;
+}
+
+// gcc resolves the path of each header before it opens that, and many programs first ask for a file's status.
+bool Prefetcher::expects_open(const Walk& miss, Need need) {
+  if (need == Need::content || need == Need::listing) return need == Need::content;
+  last_missed_name_ = miss.question.path;
+  if (opens_expected_ == 0) return false;
+  --opens_expected_;
+  return true;
 }
 
 // Who looks into a new directory will look at more of it, which is cheap if it is small.

@@ -36,6 +36,8 @@ class Prefetcher {
 
   // Returns the open request that will bring what a lookup has missed, or 0.
   u64 request_for(const Walk& miss);
+  // Returns true if the start of the file that a lookup has missed should come with its name.
+  bool expects_open(const Walk& miss, Need need);
   // Sends the questions of a miss, and others behind them. Returns the request of the former. `news` is the guest's
   // latest.
   u64 ask_with(Lock& lock, const Walk& miss, NameMessage questions, u64 news);
@@ -85,6 +87,8 @@ class Prefetcher {
   i64 budget_bytes_ = kMostFetchBytes;  // It may prefetch so much more.
   std::atomic<u32> whole_reads_ = 0;    // It has read so many new files of more than one request to their ends.
   NameRef last_read_to_end_;
+  std::string last_missed_name_;  // This is of a lookup that needed no bytes.
+  u32 opens_expected_ = 0;        // So many more of those are taken to be followed by an open.
   Misses misses_;
   u64 renews_before_ = 0;  // A survey from before this tick is repeated if its directory has changed.
 };

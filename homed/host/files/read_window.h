@@ -7,10 +7,15 @@
 #include <string>
 
 #include "homed/host/files/news.h"
+#include "lib/wire/pages.h"
 
 namespace omig::host {
 
 struct ReadWindow {
+  // Only windows of whole blocks can be renewed.
+  static constexpr u64 kBlockBytes = wire::FileDigestRequest::kBlockBytes;
+  static constexpr u32 kMostBlocks = wire::FileDigestRequest::kMostBlocks;  // This is for each file.
+
   u64 start = 0, length = 0;
   std::string bytes;  // With fewer than `length`, the file ends here or before.
   Observation seen;

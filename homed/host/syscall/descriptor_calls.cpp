@@ -63,7 +63,7 @@ std::optional<struct stat> describe(Request& request, const FilePtr& file, bool 
   News& news = request.guest().cache.news();
   const HomeFd fd = request.fd_arg(argument);
   const u64 uses = table_of(request).lock(file)->uses;
-  Revalidation others(request, 4 * Revalidation::kBlockBytes);
+  Revalidation others(request, 4 * ReadWindow::kBlockBytes);
   if (is_shown) {
     others.add_windows(fd, file);
     for (const auto& [number, other] : table_of(request).in_use_beside(file, fd.value <= STDERR_FILENO))

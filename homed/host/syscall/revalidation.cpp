@@ -27,11 +27,11 @@ bool Revalidation::Status::is_unchanged() const {
 }
 
 bool Revalidation::Windows::is_unchanged(const ReadWindow& window) const {
-  if (window.length % kBlockBytes != 0) return false;
+  if (window.length % ReadWindow::kBlockBytes != 0) return false;
   const std::span<const u64> offsets = std::span(compared.offsets).first(compared.blocks);
-  for (u64 at = window.start; window.covers(at); at += kBlockBytes) {
+  for (u64 at = window.start; window.covers(at); at += ReadWindow::kBlockBytes) {
     const auto offset = std::ranges::find(offsets, at);
-    const std::string_view block = window.part(at, kBlockBytes);
+    const std::string_view block = window.part(at, ReadWindow::kBlockBytes);
     if (offset == offsets.end() || found.at(offset - offsets.begin()) !=
                                        window_digests().of({reinterpret_cast<const u8*>(block.data()), block.size()}))
       return false;
@@ -48,11 +48,13 @@ void Revalidation::add_windows(HomeFd fd, const FilePtr& file) {
   wire::FileDigestRequest compared{.fd = static_cast<u32>(fd.value)};
   const auto locked = table_of(request_).lock(file);
   for (const ReadWindow& window : file->windows) {
-    if ((!window.is_reused && &window != &file->windows.front()) || window.length % kBlockBytes != 0 ||
-        window.length > hashable_bytes_ || compared.blocks + window.length / kBlockBytes > kMostBlocks)
+    if ((!window.is_reused && &window != &file->windows.front()) || window.length % ReadWindow::kBlockBytes != 0 ||
+        window.length > hashable_bytes_ ||
+        compared.blocks + window.length / ReadWindow::kBlockBytes > ReadWindow::kMostBlocks)
       continue;
     hashable_bytes_ -= window.length;
-    for (u64 at = window.start; window.covers(at); at += kBlockBytes) compared.offsets[compared.blocks++] = at;
+    for (u64 at = window.start; window.covers(at); at += ReadWindow::kBlockBytes)
+      compared.offsets[compared.blocks++] = at;
   }
   if (compared.blocks == 0) return;
   std::ranges::copy(window_digests().key(), compared.key);
@@ -81,7 +83,7 @@ void Revalidation::append_calls_behind(std::vector<DeputyCall>* calls) {
     calls->push_back(each.may_be_regular
                          ? DeputyCall{SYS_fstat, {each.fd, Argument::out(writable_bytes_of(&each.again))}}
                          : describing_call(each.fd, &each.description));
-  if (!windows_.empty()) room_.resize(kBlockBytes);
+  if (!windows_.empty()) room_.resize(ReadWindow::kBlockBytes);
   for (Windows& each : windows_)
     calls->push_back({wire::kDigestFileCall,
                       {Argument::in(bytes_of(each.compared)), Argument::out(writable_bytes_of(&each.found)),

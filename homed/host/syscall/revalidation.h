@@ -15,9 +15,6 @@ namespace omig::host::cached {
 // The table must not be locked when a method is called.
 class Revalidation {
  public:
-  static constexpr u64 kBlockBytes = wire::FileDigestRequest::kBlockBytes;
-  static constexpr u32 kMostBlocks = wire::FileDigestRequest::kMostBlocks;  // This is for each file.
-
   // Both nodes hash the windows, so those that do not fit into `most_hashed_bytes` are left out.
   Revalidation(Request& request, u64 most_hashed_bytes);
 
@@ -44,7 +41,7 @@ class Revalidation {
   struct Windows {
     FilePtr file;
     wire::FileDigestRequest compared;
-    std::array<wire::PageDigest, kMostBlocks> found{};
+    std::array<wire::PageDigest, ReadWindow::kMostBlocks> found{};
 
     bool is_unchanged(const ReadWindow& window) const;
   };

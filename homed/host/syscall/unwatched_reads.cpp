@@ -7,8 +7,8 @@
 namespace omig::host::cached {
 namespace {
 
-constexpr u32 kMostWindows = Revalidation::kMostBlocks;
-constexpr u64 kRenewableBytes = Revalidation::kBlockBytes;
+constexpr u32 kMostWindows = ReadWindow::kMostBlocks;
+constexpr u64 kRenewableBytes = ReadWindow::kBlockBytes;
 constexpr u64 kFirstBytes = 2 * kRenewableBytes;
 constexpr u64 kMostRenewedBytes = 2 * kMostWindows * kRenewableBytes;  // Both nodes hash these for one round trip.
 constexpr u32 kLeastDescents = 2;                                      // One may be chance.

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Files that are open for writing, which no watch covers. The host only has observations of them."""
+import functools
 import os
 import sys
 import unittest
@@ -58,12 +59,24 @@ class OwnOutputs(PatternCase):
         self.assert_few(waits_in, "[(read_at(each, at, 4032), os.read(each, 8192)[-4:])"
                                   " for at in range(2_000_000, 0, -8192) for each in fds[:2]]", 240)
 
+    def test_the_last_block_is_read_back_after_each_status(self):
+        """ImageMagick writes a TIFF in this way. Each status takes a round trip."""
+        self.once("def strip(n):\n return read_at(fd, os.fstat(fd).st_size & -4096, 4096),"
+                  " os.write(fd, bytes([n]) * 40_001)")
+        self.assert_few(waits_in, "[strip(n) for n in range(200)]", 320)
+
     def test_the_ends_of_several_are_asked_for_by_turns(self):
         self.assert_few(waits_in, "[(os.lseek(each, 0, 2), os.write(each, b'strip')) for each in fds * 100]", 150)
 
     def test_a_status_is_asked_for_between_reads(self):
         self.once(FILL, "def look(at): return read_at(fd, at, 100), [os.fstat(each).st_size for each in fds[:2]]")
         self.assert_few(waits_in, "[look(at) for at in range(0, 60_000, 100)]", 150)
+
+    def test_a_closed_one_comes_whole_with_its_status(self):
+        """`ar` and `strip` treat each member of an archive in this way."""
+        self.once("def member(n):\n name = f'{os.getpid()}-{n}'\n with open(name, 'w') as out: out.write(str(n))\n"
+                  " return os.stat(name).st_size, cat(name)")
+        self.assert_few(functools.partial(waits_in, reason="a file's bytes"), "[member(n) for n in range(100)]", 10)
 
     def test_the_end_follows_every_kind_of_change(self):
         self.once("twin = os.open(f'/proc/self/fd/{fd}', os.O_WRONLY | os.O_APPEND)",
