@@ -31,7 +31,7 @@ class Prefetcher {
   void note_use(const Walk& walk, Need need);
   void note_first_read(NameNode& file) { scans_.note_first_read(file); }
   void note_read_to_end(const NodePtr& file);
-  // Returns how much of the file's start an open or a prefetch brings. This method needs no lock.
+  // Returns how much of a regular file's start an open or a prefetch brings. This method needs no lock.
   u64 bytes_at_once(const NameNode& file) const;
 
   // Returns the open request that will bring what a lookup has missed, or 0.

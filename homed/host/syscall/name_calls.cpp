@@ -221,7 +221,7 @@ Verdict open_here(Request& request, const Walk& walk, u32 flags) {
   if (!walk.is_stable() || walk.attributes.read_error != 0 || (!is_file && !S_ISDIR(status.stx_mode)))
     return Verdict::forward();
   Contents& contents = request.guest().cache.contents;
-  const bool is_small = size <= request.guest().cache.prefetcher.bytes_at_once(*walk.node);
+  const bool is_small = !is_file || size <= request.guest().cache.prefetcher.bytes_at_once(*walk.node);
   std::optional<Blocks> content =
       is_small ? contents.read(walk.node, {0, size}, request.may_block) : contents.if_all_here(*walk.node);
   if (!content && !request.may_block) return Verdict::needs_worker();
