@@ -35,10 +35,12 @@ void gather_in_len(Plan& plan, u32 index, const Shape& shape, bool* come_home) {
     return;
   }
   if (plan.passed(slot, pointer, judged_bytes(plan.nr(), count))) return;
-  if (count > kMaxTransfer) {
+  const Plan::Span part = plan.take_part({pointer, count});
+  if (part.bytes > kMaxTransfer) {
     *come_home = true;
   } else {
-    plan.input(slot, pointer, count);
+    plan.set_arg(shape.len_arg, part.bytes);
+    plan.input(slot, part.base, part.bytes);
   }
 }
 
@@ -230,10 +232,10 @@ bool waits_for_too_much(u32 nr, const u64 args[6]) {
 
 }  // namespace
 
-Gathered gather(const Row& row, const u64 args[6], Memory& memory, Prepared* out) {
+Gathered gather(const Row& row, const u64 args[6], Memory& memory, Prepared* out, DataPart part) {
   // One per worker thread; its buffers keep their capacity.
   static thread_local Plan plan;
-  plan.begin(row, args, memory, out);
+  plan.begin(row, args, memory, out, part);
   if (row.route == Route::absent) return plan.fail(-ENOSYS);
   if (row.route == Route::come_home || row.route == Route::local || row.route == Route::traced)
     return Gathered::come_home;

@@ -75,6 +75,8 @@ struct Prepared {
     bool optional = false;    // no error if it cannot be written
   };
   std::vector<Piece> pieces;
+  u64 data_bytes = 0;          // It carries so many bytes of a write.
+  bool has_more_data = false;  // The DataPart has left others out behind them.
   long error = 0;
   Restart restart = Restart::never;
   wire::Frame& frame() { return *reinterpret_cast<wire::Frame*>(message.data()); }
@@ -92,13 +94,20 @@ struct Prepared {
 };
 
 // The most data one call carries. A longer read is cut to it (short reads are legal, and every reader loops); a longer
-// write goes to a file in pieces, or comes home, because programs check a write for completeness and a datagram must
-// not be cut.
+// write goes to a file or a stream in pieces, or comes home, because programs check a write for completeness and a
+// datagram must not be cut.
 inline constexpr u64 kMaxTransfer = 64u << 20;
+
+// The part of a write's data that one message is to carry, in however many buffers that lies.
+struct DataPart {
+  static constexpr u64 kAll = UINT64_MAX;
+
+  u64 skipped_bytes = 0, most_bytes = kAll;
+};
 
 // Works for any row with shapes, `special` ones included. Local and traced rows, and rows whose arguments are
 // structures of the guest's own address space (execve's arrays) answer come_home.
-Gathered gather(const Row& row, const u64 args[6], Memory& memory, Prepared* out);
+Gathered gather(const Row& row, const u64 args[6], Memory& memory, Prepared* out, DataPart part = {});
 
 // Returns the flag from wire::kCallHarmless to wire::kCallCloses that fits this call, or 0 if it has a side effect.
 u32 effect_flags(const Row& row, const u64 args[6]);

@@ -25,7 +25,8 @@ u32 data_alignment(u64 pointer, u64 bytes) {
 
 }  // namespace
 
-void Plan::begin(const Row& row, const u64 args[6], Memory& memory, Prepared* out) {
+void Plan::begin(const Row& row, const u64 args[6], Memory& memory, Prepared* out, DataPart part) {
+  part_ = part;
   memory_ = &memory;
   out_ = out;
   nr_ = row.nr;
@@ -39,6 +40,8 @@ void Plan::begin(const Row& row, const u64 args[6], Memory& memory, Prepared* ou
   room_align_ = 16;
   too_big_ = false;
   out->pieces.clear();
+  out->data_bytes = 0;
+  out->has_more_data = false;
   out->error = 0;
   out->restart = row.restart;
 }
@@ -68,6 +71,15 @@ bool Plan::passed(Slot slot, u64 pointer, u64 bytes) {
     return true;
   }
   return false;
+}
+
+Plan::Span Plan::take_part(Span buffer) {
+  const u64 skipped = std::min(part_.skipped_bytes, buffer.bytes);
+  const u64 bytes = std::min(part_.most_bytes, buffer.bytes - skipped);
+  part_ = {part_.skipped_bytes - skipped, part_.most_bytes - bytes};
+  out_->data_bytes += bytes;
+  out_->has_more_data = out_->has_more_data || skipped + bytes < buffer.bytes;
+  return {buffer.base + skipped, bytes};
 }
 
 Ref Plan::add_segment(u32 bytes, u32 align, u32 staged_at, u64 guest) {
@@ -226,6 +238,10 @@ Gathered Plan::iovecs(Slot slot, u64 pointer, u64 count, const DataOut* data, u6
   spans_.clear();
   for (u32 i = 0; i < count; ++i) {
     const Ref entry = array + i * 16;
+    // A buffer that reaches beyond user space makes the whole call fail, so it keeps its length.
+    if (const Span whole = get<Span>(entry);
+        data == nullptr && whole.base < kUserTop && whole.bytes <= kUserTop - whole.base)
+      put(entry, take_part(whole));
     auto [base, bytes] = get<Span>(entry);
     if (bytes > kMaxTransfer - total) {
       if (data == nullptr) return Gathered::come_home;

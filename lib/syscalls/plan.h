@@ -44,7 +44,11 @@ inline constexpr u32 kNoLength = ~0u;
 
 class Plan {
  public:
-  void begin(const Row& row, const u64 args[6], Memory& memory, Prepared* out);
+  struct Span {
+    u64 base, bytes;
+  };
+
+  void begin(const Row& row, const u64 args[6], Memory& memory, Prepared* out, DataPart part = {});
   Gathered finish();
 
   Memory& memory() { return *memory_; }
@@ -56,6 +60,8 @@ class Plan {
   // Ends the row's code with an answer of our own.
   Gathered fail(long error);
 
+  // Returns what the DataPart has of a write's next buffer.
+  Span take_part(Span buffer);
   // Makes `slot` point at a copy of guest bytes; `at`, if given, learns where they lie. False: `slot` holds a bad (or
   // NULL) pointer now, and there is nothing to scatter to it.
   bool input(Slot slot, u64 pointer, u64 bytes, Ref* at = nullptr, u32 align = 0);
@@ -118,9 +124,6 @@ class Plan {
   };
   static constexpr u32 kNotStaged = ~0u;
 
-  struct Span {
-    u64 base, bytes;
-  };
   Ref add_segment(u32 bytes, u32 align, u32 staged_at, u64 guest);
   u32 resolve(Ref at) const { return (at.at & kRoomBit) != 0 ? room_base_ + (at.at & ~kRoomBit) : at.at; }
   bool write_message();
@@ -128,6 +131,7 @@ class Plan {
 
   Memory* memory_ = nullptr;
   Prepared* out_ = nullptr;
+  DataPart part_;  // This is what is left of it.
   u32 nr_ = 0;
   u32 flags_ = 0;
   u64 args_[6] = {};

@@ -9,7 +9,7 @@ using namespace dsl;
 
 constexpr std::string_view kReadCut = "A file gives all that it is asked for; anything else 64 MiB at most.";
 constexpr std::string_view kWriteCut =
-    "More than 64 MiB comes home, so that no write is cut, except up to 512 MiB to a file without O_APPEND.";
+    "Over 64 MiB go in pieces to a stream, and up to 512 MiB to a file without O_APPEND. Else it comes home.";
 
 bool returns_descriptor(const std::array<u64, 6>& args) {
   constexpr u32 kGetPseudoTerminal = 0x5441, kGetSocketNamespace = 0x894c;

@@ -85,6 +85,7 @@ constexpr CacheClass kCacheClasses[] = {
     {"test_outputs.py", "OwnOutputs"},
     {"test_outputs.py", "OtherWriters"},
     {"test_large_writes.py", "LargeWrites"},
+    {"test_large_writes.py", "StreamWrites"},
     {"test_xattrs.py", "ExtendedAttributes"},
     {"test_copies.py", "Copies"},
     {"test_copies.py", "OutputFlags"},

@@ -102,6 +102,7 @@ struct OpenFile : FileFacts {
   u64 pipe_pages = 0;       // So many pages of a pipe are surely free while it has credit.
   bool is_created = false;  // It was opened with O_EXCL, so the process is its owner.
   bool can_shrink = false;  // Home has emptied it, so no rule forbids that.
+  u64 piece_bytes = 0;      // If it is known to be a stream, a write that goes home travels in such pieces.
   SmallCalls small_writes;
   Observation written;
   u64 last_batch = 0;

@@ -12,6 +12,7 @@
 #include "homed/host/syscall/cached_calls.h"
 #include "homed/host/syscall/home_waits.h"
 #include "homed/host/syscall/protected_calls.h"
+#include "homed/host/syscall/stream_writes.h"
 
 namespace omig::host {
 namespace {
@@ -47,6 +48,10 @@ std::array<Argument, 6> open_arguments(Opening& opening) {
           Argument::describe(&opening.described)};
 }
 
+bool writes_to_pipe(const Request& request) {
+  return request.file && cached::table_of(request).lock(request.file)->type == OpenFile::Type::pipe;
+}
+
 // Returns true if SIGTTIN or SIGTTOU has its default effect on the thread.
 bool stops_by(const GuestThread& thread, int signal) {
   const auto masks = thread.masks();
@@ -55,8 +60,24 @@ bool stops_by(const GuestThread& thread, int signal) {
 
 }  // namespace
 
+// Only `write`, `sendto` and `recvfrom` can be continued in the guest's registers, and so after a move.
+bool ForwardedCall::is_rest_of_vector() const {
+  return cut_.done_bytes != 0 && !transfers_all(request_.row.nr, request_.args.data());
+}
+
+Verdict ForwardedCall::keep_progress(Verdict verdict) {
+  const bool goes_home = verdict.kind == Verdict::Kind::go_home;
+  if (is_rest_of_vector() && (goes_home || verdict.kind == Verdict::Kind::interrupt)) {
+    thread_.restart.cut = {};
+    return Verdict::answer(static_cast<i64>(cut_.done_bytes));
+  }
+  if (goes_home) thread_.restart.cut = cut_;
+  return verdict;
+}
+
 Verdict ForwardedCall::prepare() {
   std::array<u64, 6> args = request_.args;
+  const syscalls::DataPart part{is_rest_of_vector() ? cut_.done_bytes : 0, bytes_per_piece(request_)};
   if (transfers_all(request_.row.nr, args.data())) {
     args[1] += cut_.done_bytes;
     args[2] -= cut_.done_bytes;
@@ -65,17 +86,18 @@ Verdict ForwardedCall::prepare() {
   }
   BoundedMemory memory(request_.memory, request_.may_block ? ~0ULL : wire::kMaxRecord);
   const syscalls::Gathered gathered =
-      request_.opening ? gather_opening() : syscalls::gather(request_.row, args.data(), memory, &call_);
+      request_.opening ? gather_opening() : syscalls::gather(request_.row, args.data(), memory, &call_, part);
   if (memory.exceeded()) return Verdict::needs_worker();
   if (gathered == syscalls::Gathered::error) return Verdict::answer(call_.error);
   if (gathered == syscalls::Gathered::come_home) {
-    thread_.restart.cut = cut_;  // Home goes on where it was.
+    if (may_be_stream_write(request_)) {
+      if (!request_.may_block) return Verdict::needs_worker();
+      if (find_stream(request_)) return prepare();
+    }
     return Verdict::go_home("it needs " + std::string(request_.row.name));
   }
-  if (Verdict verdict = check_buffers(request_, memory.unreadable(), call_); verdict.kind != Verdict::Kind::forward) {
-    if (verdict.kind == Verdict::Kind::go_home) thread_.restart.cut = cut_;
+  if (Verdict verdict = check_buffers(request_, memory.unreadable(), call_); verdict.kind != Verdict::Kind::forward)
     return verdict;
-  }
   deadline_ns_ = shorten_wait(request_, &call_);
   if (request_.completes_checkpoint) add_completion(request_, &call_);
   note_signal_mask();
@@ -110,11 +132,15 @@ void ForwardedCall::note_signal_mask() {
   thread_.restart.mask_address = address;
 }
 
+// The rest of a vector is sent in spite of a freeze, and aborted. Home then writes what fits, so a program that does
+// not block still gets a short count only from a full buffer.
 bool ForwardedCall::begin() {
   const bool abortable = request_.row.restart != syscalls::Restart::never;
-  if (abortable && request_.guest().freezing) return false;
+  const bool is_cut = abortable && request_.guest().freezing;
+  if (is_cut && !is_rest_of_vector()) return false;
   call_.frame().seq = seq_ = thread_.deputy.next_seq();
   thread_.call.begin(abortable ? std::optional(seq_) : std::nullopt);
+  if (is_cut) request_.guest().signals->abort_call(thread_);
   request_.guest().calls.count_home();
   add_frames();
   last_seq_ = thread_.deputy.last_seq();
@@ -278,7 +304,6 @@ Verdict ForwardedCall::take_reply() {
     if (std::optional<Verdict> verdict = repeat_in_background()) return *verdict;
   if (home_lacks_memory()) {
     if (!finish_reply()) return lose_deputy();
-    thread_.restart.cut = cut_;
     return Verdict::go_home("its home has no memory for a call's bytes, or lets it have none (ulimit -v, -d)");
   }
   if (is_cut_short()) return finish_cut_short();
@@ -323,11 +348,17 @@ bool ForwardedCall::goes_on_after_freeze(i64 value) {
 
 Verdict ForwardedCall::finish(i64 value) {
   RestartState& restart = thread_.restart;
+  note_piece(request_, call_, value);
+  if (call_.has_more_data && std::cmp_equal(value, call_.data_bytes)) return Verdict::forward();
   if (goes_on_after_freeze(value)) {
     restart.cut = {wire::CutShort::restart, cut_.done_bytes + static_cast<u64>(value)};
     return Verdict::interrupt(false);
   }
-  if (cut_.done_bytes != 0) return Verdict::answer(static_cast<i64>(cut_.done_bytes) + std::max<i64>(value, 0));
+  if (cut_.done_bytes != 0) {
+    // A socket raises no signal once a call has sent anything.
+    if (has_reply_flag(wire::kReplySigpipe) && (value > 0 || writes_to_pipe(request_))) raise_own_signal();
+    return Verdict::answer(static_cast<i64>(cut_.done_bytes) + std::max<i64>(value, 0));
+  }
   restart.at_home = false;
   restart.wait_deadline_ns = 0;
   if (has_reply_flag(wire::kReplySigpipe | wire::kReplySigxfsz)) raise_own_signal();

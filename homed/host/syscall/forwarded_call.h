@@ -9,7 +9,7 @@ namespace omig::host {
 
 class ForwardedCall {
  public:
-  // `cut` is what a move has left of this call when it was issued before.
+  // `cut` is what a move or an earlier piece has left of this call.
   ForwardedCall(Request& request, CutCall cut) : request_(request), thread_(request.thread), cut_(cut) {}
 
   // Copies the call's input and marks the thread as in the call. Verdict::forward() means that the message is ready.
@@ -21,13 +21,17 @@ class ForwardedCall {
   // Returns true if the caller must wait for the reply by conclude(), because that wait has a limit.
   bool has_deadline() const { return deadline_ns_ != 0; }
   // After the message has been sent: takes the reply and writes its output. It can be called again after
-  // Verdict::needs_worker().
+  // Verdict::needs_worker(). Verdict::forward() means that another ForwardedCall has to send rest() of a write.
   Verdict conclude();
+  CutCall rest() const { return {wire::CutShort::restart, cut_.done_bytes + call_.data_bytes}; }
+  // Returns what is to become of a call that will be issued again. No byte that has been written may be repeated.
+  Verdict keep_progress(Verdict verdict);
 
  private:
   bool has_reply_flag(u32 flags) const { return (reply_.flags & flags) != 0; }
   bool is_cut_short() const { return has_reply_flag(wire::kReplyNotRun | wire::kReplyAborted); }
   bool is_cut_by_freeze() const { return thread_.call.view().aborting && request_.guest().freezing; }
+  bool is_rest_of_vector() const;
 
   syscalls::Gathered gather_opening();
   i64 scatter();

@@ -137,7 +137,8 @@ void SyscallServer::decide(const CallPtr& call) {
 
 void SyscallServer::prepare(const CallPtr& call) {
   Verdict verdict = call->memory.review(call->forwarded->prepare(), &call->forwarded->outputs());
-  if (verdict.kind != Verdict::Kind::forward) return carry_out(call, std::move(verdict), &SyscallServer::prepare);
+  if (verdict.kind != Verdict::Kind::forward)
+    return carry_out(call, call->forwarded->keep_progress(std::move(verdict)), &SyscallServer::prepare);
   const bool fits_loop = !call->forwarded->has_deadline() && call->forwarded->message().size() <= wire::kMaxRecord;
   if (!call->request.may_block)
     return fits_loop ? send_from_loop(call) : on_worker(call, &SyscallServer::send_from_worker);
@@ -177,7 +178,12 @@ void SyscallServer::receive_on_loop(const CallPtr& call, std::span<const u8> to_
 }
 
 void SyscallServer::conclude(const CallPtr& call) {
-  carry_out(call, call->forwarded->conclude(), &SyscallServer::conclude);
+  Verdict verdict = call->forwarded->keep_progress(call->forwarded->conclude());
+  if (verdict.kind != Verdict::Kind::forward) return carry_out(call, std::move(verdict), &SyscallServer::conclude);
+  ++call->waits[0];
+  const CutCall rest = call->forwarded->rest();
+  call->forwarded.emplace(call->request, rest);
+  on_worker(call, &SyscallServer::prepare);
 }
 
 void SyscallServer::on_worker(const CallPtr& call, Step step) {
