@@ -96,6 +96,7 @@ void DescriptorTable::HomeCall::has_opened(HomeFd fd, const FilePtr& file, std::
   const std::lock_guard lock(table_.mutex_);
   const bool fits = fd.value >= 0 && (fd.value < table_.known_below_ || table_.descriptors_.size() < kMostDescriptors);
   if (shares_before_ != table_.shares_ || !fits) file->sharing = Sharing::active;
+  if (!fits) table_.unreported_ = {};
   fits ? table_.put(fd.value, {file, closes_on_exec}) : table_.remove(fd.value);
 }
 
@@ -110,7 +111,7 @@ DescriptorTable::Locked DescriptorTable::find(HomeFd fd) {
   Locked found = lock(nullptr);
   if (const auto at = descriptors_.find(fd.value); at != descriptors_.end()) {
     found.file = at->second.file;
-  } else if (fd.value >= known_below_ && descriptors_.size() < kMostDescriptors) {
+  } else if (!is_followed(fd.value) && descriptors_.size() < kMostDescriptors) {
     found.file = descriptors_[fd.value].file = std::make_shared<OpenFile>();
     found->numbers = {fd.value};
   }
@@ -147,7 +148,7 @@ std::optional<HomeFd> DescriptorTable::free_number() const {
 
 bool DescriptorTable::is_free(HomeFd fd) const {
   const std::lock_guard lock(mutex_);
-  return fd.value >= 0 && fd.value < known_below_ && changes_at_home_ == 0 && !descriptors_.contains(fd.value);
+  return is_followed(fd.value) && changes_at_home_ == 0 && !descriptors_.contains(fd.value);
 }
 
 bool DescriptorTable::is_only_descriptor(HomeFd fd) {
@@ -546,6 +547,7 @@ void DescriptorTable::adopt(u64 version, const Membership& membership, const Nam
   end_delegation();
   if (version != version_ + shares_ || items.size() > kMostDescriptors) return;
   known_below_ = std::clamp<i32>(membership.known_below, 0, kMostDescriptors);
+  unreported_ = membership.unreported;
   has_locks_ |= membership.has_locks != 0;
   std::set<i32> open;
   for (const NameItem& item : items) {
@@ -577,6 +579,7 @@ void DescriptorTable::inherit(u64 version, DescriptorTable& parent) {
   parent.empty_channel(true);  // The child has its socket too.
   if (version != parent.version_ + parent.shares_) return;
   known_below_ = parent.known_below_;
+  unreported_ = parent.unreported_;
   std::map<FilePtr, FilePtr> copies;
   for (const auto& [number, descriptor] : parent.descriptors_) {
     FilePtr& copy = copies[descriptor.file];

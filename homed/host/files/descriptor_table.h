@@ -139,6 +139,9 @@ class DescriptorTable {
   };
 
   Descriptor* known(HomeFd fd);
+  bool is_followed(i32 number) const {
+    return number < known_below_ || (known_below_ > 0 && !unreported_.may_include(number));
+  }
   std::optional<HomeFd> lowest_free(i32 at_least) const;
   // An open fails with EMFILE before it looks at its path, so the library must not answer any then.
   bool may_be_full() const { return std::ssize(descriptors_) >= known_below_; }
@@ -158,7 +161,8 @@ class DescriptorTable {
   std::atomic<u64> space_changes_ = 0;
   mutable std::mutex mutex_;  // Protects the following fields, and all open files.
   std::map<i32, Descriptor> descriptors_;
-  i32 known_below_ = 0;  // A number below this that is not in the table is free.
+  i32 known_below_ = 0;           // A number below this that is not in the table is free, and can be given out.
+  UnreportedNumbers unreported_;  // A higher one outside these is free too, unless known_below_ is 0.
   u32 changes_at_home_ = 0, prompt_changes_ = 0;
   std::condition_variable changed_;
   u64 version_ = 1, shares_ = 0;

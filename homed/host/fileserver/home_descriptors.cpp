@@ -5,6 +5,8 @@
 #include <sys/resource.h>
 #include <sys/syscall.h>
 
+#include <set>
+
 #include "homed/host/fileserver/inspection.h"
 #include "homed/process/proc.h"
 #include "lib/os/proc.h"
@@ -63,10 +65,14 @@ bool describe_descriptors(const NameRequest& request, Membership* membership, Na
   prlimit(pid, RLIMIT_NOFILE, nullptr, &limit);
   membership->known_below = static_cast<i32>(std::min(limit.rlim_cur, first_engine_fd(limit.rlim_max)));
   std::multimap<u64, HomeDescriptor> by_inode;
+  std::set<i32> unreported;
   for (const i32 fd : list_numbers(proc_file(pid, "fd"))) {
     const std::string link = link_of_descriptor(pid, fd);
     const std::string target = link_target(link);
-    if (fd >= membership->known_below && !target.starts_with('/')) continue;
+    if (fd >= membership->known_below && !target.starts_with('/')) {
+      unreported.insert(fd);
+      continue;
+    }
     const std::string info = read_file(proc_file(pid, "fdinfo/" + std::to_string(fd)));
     if (info.empty()) continue;  // The engine has used it for a moment.
     if (reports_uses(info)) return false;
@@ -93,6 +99,8 @@ bool describe_descriptors(const NameRequest& request, Membership* membership, Na
     if (twin == to && (found.mode & S_IFMT) != 0) by_inode.emplace(found.inode, found);
     items->push_back(NameItem::of(NameItem::Kind::descriptor, target, found));
   }
+  if (!unreported.empty() && *unreported.rbegin() < UINT16_MAX)
+    membership->unreported = {static_cast<u16>(*unreported.begin()), static_cast<u16>(*unreported.rbegin() + 1)};
   return true;
 }
 

@@ -152,13 +152,20 @@ struct NameContent {
   u32 is_dense = 0;  // It has no holes.
 };
 
+// The descriptors that a join leaves out lie in this range. Without an end they may be anywhere.
+struct UnreportedNumbers {
+  u16 first = 0, end = 0;
+
+  bool may_include(i32 number) const { return end == 0 || (number >= first && number < end); }
+};
+
 struct Membership {
   u64 cwd_device = 0, cwd_inode = 0;
   i32 known_below = 0;  // All descriptors below this number are reported, and the limit allows all others below it.
   u32 has_locks = 0;
   i32 server_pid = 0, server_tid = 0, session_key = 0;  // See kSyncSignal.
   u32 uid = 0, euid = 0, gid = 0, egid = 0;
-  u32 reserved = 0;
+  UnreportedNumbers unreported;  // These are mostly the engine's.
 };
 
 struct HomeDescriptor {
