@@ -10,6 +10,7 @@
 #include <linux/fs.h>
 #include <linux/if.h>
 #include <linux/kd.h>
+#include <linux/mtio.h>
 #include <linux/nsfs.h>
 #include <linux/sockios.h>
 #include <linux/vt.h>
@@ -135,6 +136,10 @@ constexpr Request kFiles[] = {
     REQUEST(BLKROTATIONAL, out, 2),
 };
 
+// tar tries these on every archive that it changes.
+constexpr Request kTapes[] = {REQUEST(MTIOCTOP, in, sizeof(mtop)), REQUEST(MTIOCGET, out, sizeof(mtget)),
+                              REQUEST(MTIOCPOS, out, sizeof(mtpos))};
+
 constexpr Request kSockets[] = {
     REQUEST(FIOSETOWN, in, 4),          REQUEST(SIOCSPGRP, in, 4),          REQUEST(FIOGETOWN, out, 4),
     REQUEST(SIOCGPGRP, out, 4),         REQUEST(SIOCATMARK, out, 4),        REQUEST(SIOCGSTAMP_OLD, out, 16),
@@ -182,6 +187,7 @@ struct List {
 
 constexpr List kLists[] = {{"terminals and consoles", kTerminal},
                            {"files and block devices", kFiles},
+                           {"tapes", kTapes},
                            {"sockets", kSockets},
                            {"network interfaces", kInterfaces},
                            {"namespaces", kNamespaces}};

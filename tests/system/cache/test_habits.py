@@ -3,6 +3,7 @@
 import itertools
 import os
 import random
+import resource
 import shutil
 import subprocess
 import sys
@@ -48,6 +49,26 @@ class FileHabits(Case):
         self.assertEqual(os.path.getsize(f"{self.away.pid}-a"), 0)
         # One round trip describes both files.
         self.assertLess(waits_in(self.away, "for _ in range(50): take(a), take(b)"), 80)
+
+    def test_every_possible_descriptor_is_closed(self):
+        """Daemons and the children of some runtimes do that, up to a limit that may be a million."""
+        most = min(resource.getrlimit(resource.RLIMIT_NOFILE)[1], 5000)
+        self.once(f"resource.setrlimit(resource.RLIMIT_NOFILE, ({most}, {most}))", "import socket; s = socket.socket()",
+                  f"def close_all(): return [n for n in range(-2, {most}) if n not in (0, 1, 2) and close(n) == 0]",
+                  "close = ctypes.CDLL(None).close", f"os.dup2(s.fileno(), {most - 200})")
+        self.away.move("node3")
+        for high in f"os.dup2(os.open('d/f', 0), {most - 1})", f"fcntl.fcntl(0, fcntl.F_DUPFD, {most - 150})":
+            self.once("stat('d/f')", high, "close_all()")
+        self.away.move("node2")
+        self.once("stat('d/f')", f"os.dup2(0, {most - 1})")
+        self.assertLess(waits_in(self.away, "got = close_all()"), 50)
+        self.assertEqual(self.away.run("got"), [str([most - 1])])
+
+    def test_a_file_is_tried_as_a_tape(self):
+        """`tar -r` does that. These are MTIOCTOP and MTIOCGET."""
+        self.open_two("os.O_RDWR")
+        self.assertEqual(self.once("fcntl.ioctl(a, 0x40086d01, bytes(8))", "fcntl.ioctl(a, 0x80306d02, bytes(48))"),
+                         ["ENOTTY", "ENOTTY"])
 
     def test_reports_between_captures_do_not_wait(self):
         self.open_two("os.O_RDWR")
