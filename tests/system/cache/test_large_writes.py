@@ -20,7 +20,8 @@ BYTES = 70_000_000
 class LargeWrites(Case):
     def test_every_kind_is_done_away(self):
         self.once("import random, tempfile, zlib; file = tempfile.TemporaryFile(); fd = file.fileno()",
-                  f"data = random.Random(1).randbytes(10_007) * {BYTES // 10_007}; parts = [b'head', b'', data, b'end']",
+                  f"data = random.Random(1).randbytes(10_007) * {BYTES // 10_007}",
+                  "parts = [b'head', b'', data, b'end']",
                   "def seen(): return os.lseek(fd, 0, 1), zlib.crc32(os.pread(fd, 1 << 30, 0)), os.ftruncate(fd, 0)")
         for call in "writev(fd, parts)", "pwritev(fd, parts, 5)", "pwrite(fd, data, 7)", "write(fd, data)":
             self.once("os.lseek(fd, 3, 0)", f"os.{call}", "os.write(fd, b'behind')", "seen()")
