@@ -21,9 +21,11 @@ DeputyCall describing_call(HomeFd fd, wire::Description* description) {
   return {SYS_fcntl, {fd, F_GETFL, 0, 0, 0, Argument::describe(description)}};
 }
 
+// The question itself may have read the file, and so have moved its access time.
 bool Revalidation::Status::is_unchanged() const {
-  return !may_be_regular || !S_ISREG(std::bit_cast<struct stat>(description.status).st_mode) ||
-         std::memcmp(&again, &description.status, sizeof again) == 0;
+  auto before = std::bit_cast<struct stat>(description.status);
+  before.st_atim = again.st_atim;
+  return !may_be_regular || !S_ISREG(before.st_mode) || std::memcmp(&before, &again, sizeof again) == 0;
 }
 
 bool Revalidation::Windows::is_unchanged(const ReadWindow& window) const {

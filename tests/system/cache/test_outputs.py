@@ -49,6 +49,11 @@ class OwnOutputs(PatternCase):
         self.once("def page(n): return read_at(fd, n << 16, 8192), os.pwrite(fd, bytes([n % 256]) * 9000, n << 16)")
         self.assert_few(waits_in, "[(page(n), page(n - n % 2)) for n in range(600)]", 300)
 
+    def test_a_read_behind_the_end_renews_that(self):
+        """`getppid` is news, and the read then moves the file's access time."""
+        self.once("def page(n): return read_at(fd, n << 16, 8192), os.pwrite(fd, b'page', n << 16)")
+        self.assert_few(waits_in, "[(os.getppid() > 0, page(n), page(n + 1)) for n in range(0, 400, 2)]", 500)
+
     def test_several_are_read_by_turns(self):
         self.once(FILL)
         self.assert_few(waits_in, "[read_at(each, at, 8192) for at in range(0, 2_000_000, 8192) for each in fds]", 700)
