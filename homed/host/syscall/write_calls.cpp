@@ -37,9 +37,11 @@ std::optional<Verdict> make_room(Request& request, DescriptorTable::Locked& file
   if (!request.may_block && (asks || backlog != 0 || bytes > kMostOnLoop)) return Verdict::needs_worker();
   const bool is_pipe = file->type == FileType::pipe;
   file.lock.unlock();
-  // TCP takes some ten round trips to fill a long link, and the program can compute meanwhile.
-  if (backlog != 0) cache.outbox.allow_backlog(2 * cache.contents.bytes_to_fill_link());
-  cache.outbox.await(cache.outbox.backlog());
+  if (backlog != 0) {
+    // TCP takes some ten round trips to fill a long link, and the program can compute meanwhile.
+    cache.outbox.allow_backlog(2 * cache.contents.bytes_to_fill_link());
+    cache.outbox.await(cache.outbox.backlog());
+  }
   if (!asks) return std::nullopt;
   describe(request, file.file, is_pipe);
   const std::lock_guard lock(file.lock);
