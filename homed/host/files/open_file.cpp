@@ -19,8 +19,7 @@ void move_window_at_end(OpenFile& file, u64 written_up_to) {
       !windows.front().has_end_of_file() || windows.front().start >= start)
     return;
   if (!windows.front().is_reused) windows.erase(windows.begin());
-  if (windows.size() == ReadWindow::kMostBlocks) windows.pop_back();
-  windows.insert(windows.begin(), {start, ReadWindow::kBlockBytes, "", file.end.seen});
+  file.put_first({start, ReadWindow::kBlockBytes, "", file.end.seen});
 }
 
 }  // namespace
@@ -124,6 +123,18 @@ void OpenFile::note_write(const wire::PostedCall& call, std::span<const u8> byte
   if (call.nr == SYS_pwrite64) return;
   if ((flags & O_APPEND) != 0) offset.reset();
   if (offset) *offset += bytes.size();
+}
+
+void OpenFile::make_room_for(const ReadWindow& window) {
+  std::erase_if(windows, [&](const ReadWindow& other) {
+    return last_batch == 0 || other.length != ReadWindow::kBlockBytes || other.start == window.start;
+  });
+  if (windows.size() == ReadWindow::kMostBlocks) windows.pop_back();
+}
+
+void OpenFile::put_first(ReadWindow window) {
+  make_room_for(window);
+  windows.insert(windows.begin(), std::move(window));
 }
 
 // A call comes here twice if it needs a worker, so a run keeps the start of its last read. A new one has none.

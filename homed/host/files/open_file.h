@@ -31,6 +31,7 @@ struct FileFacts {
   NameRef name;
 
   void identify(const struct stat& as, u32 open_flags);
+  bool may_be_in_tree() const { return type == Type::file || type == Type::directory; }
   // It can only be the start of a path, and its type is `other`.
   bool is_path_of_directory() const { return (flags & O_PATH) != 0 && S_ISDIR(status.st_mode); }
   // These are /dev/zero and /dev/urandom, which any node can stand in for.
@@ -126,6 +127,9 @@ struct OpenFile : FileFacts {
   std::chrono::milliseconds delay_of_write(size_t bytes) const;
   // Follows a posted write. `changed_before` is the tick of the process' previous change to the file.
   void note_write(const wire::PostedCall& call, std::span<const u8> bytes, u64 changed_before);
+  // Only a file that the guest writes keeps several windows, each of one block.
+  void make_room_for(const ReadWindow& window);
+  void put_first(ReadWindow window);
   // Notes a pread. Returns true if it begins where a recent one has ended, as those of a merge do.
   bool continues_run(u64 at, u64 bytes);
   // `knowledge` is the guest's at the start of its call.

@@ -7,11 +7,11 @@
 namespace omig::host::cached {
 namespace {
 
-constexpr u32 kMostWindows = ReadWindow::kMostBlocks;
 constexpr u64 kRenewableBytes = ReadWindow::kBlockBytes;
 constexpr u64 kFirstBytes = 2 * kRenewableBytes;
-constexpr u64 kMostRenewedBytes = 2 * kMostWindows * kRenewableBytes;  // Both nodes hash these for one round trip.
-constexpr u32 kLeastDescents = 2;                                      // One may be chance.
+// Both nodes hash these for one round trip.
+constexpr u64 kMostRenewedBytes = 2 * kRenewableBytes * ReadWindow::kMostBlocks;
+constexpr u32 kLeastDescents = 2;  // One may be chance.
 
 u64 whole_blocks(u64 bytes) { return (bytes + kRenewableBytes - 1) / kRenewableBytes * kRenewableBytes; }
 
@@ -46,19 +46,6 @@ ReadWindow choose_window(const Request& request, const OpenFile& file, const Con
   return {.start = range.at, .length = length, .descents = descents};
 }
 
-// Only a file that the guest writes keeps several windows, each of one block.
-void make_room_for(OpenFile& file, const ReadWindow& window) {
-  std::erase_if(file.windows, [&](const ReadWindow& other) {
-    return file.last_batch == 0 || other.length != kRenewableBytes || other.start == window.start;
-  });
-  if (file.windows.size() == kMostWindows) file.windows.pop_back();
-}
-
-void put_first(OpenFile& file, ReadWindow window) {
-  make_room_for(file, window);
-  file.windows.insert(file.windows.begin(), std::move(window));
-}
-
 // A window that has ended too early is worth renewing, and so is one for a run of preads.
 bool is_likely_to_be_reused(const Request& request, const OpenFile& file, const Contents::Range& range) {
   return offset_of_transfer(request) || std::ranges::any_of(file.windows, [&](const ReadWindow& each) {
@@ -76,7 +63,7 @@ bool fetch(Request& request, DescriptorTable::Locked& file, const Contents::Rang
   ReadWindow window =
       choose_window(request, *file.file, range, readers == 0 ? kMostReadOnLoop : kMostRenewedBytes / (readers + 2));
   window.is_reused = is_likely_to_be_reused(request, *file.file, range);
-  make_room_for(*file.file, window);
+  file->make_room_for(window);  // The windows that it replaces need no renewal.
   const bool is_local_output = file->is_local && file->last_batch != 0;
   file.lock.unlock();
 
@@ -94,7 +81,7 @@ bool fetch(Request& request, DescriptorTable::Locked& file, const Contents::Rang
   window.bytes.resize(got);
   revalidation.finish(window.seen);
   file.lock.lock();
-  put_first(*file.file, std::move(window));
+  file->put_first(std::move(window));
   return true;
 }
 
@@ -114,7 +101,7 @@ const ReadWindow* use_window_at(const Request& request, const DescriptorTable::L
 bool note_read_behind_end(const Request& request, const DescriptorTable::Locked& file, u64 at) {
   if (at - file->end.at >= kLargestOffset || !still_holds(request, file, file->end.seen)) return false;
   if (const u64 start = at - at % kRenewableBytes; file->is_writable() && start >= file->end.at)
-    put_first(*file.file, {start, kRenewableBytes, "", file->end.seen});
+    file->put_first({start, kRenewableBytes, "", file->end.seen});
   return true;
 }
 
