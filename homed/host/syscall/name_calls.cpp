@@ -60,9 +60,8 @@ Walk find_in_tree(Request& request, DescriptorTable::Locked locked, Need need) {
 // A path may also start at a directory that was opened with O_PATH.
 Walk walk_to_start(Request& request, const FilePtr& file) {
   DescriptorTable::Locked locked = table_of(request).lock(file);
-  if (file && file->is_path_of_directory()) return find_in_tree(request, std::move(locked), Need::nothing);
-  locked.lock.unlock();
-  return walk_to(request, file, Need::nothing);
+  const bool is_in_tree = file && (file->may_be_in_tree() || file->is_path_of_directory());
+  return is_in_tree ? find_in_tree(request, std::move(locked), Need::nothing) : Walk();
 }
 
 // A path and the directory that it starts from. A call whose name ends in "at" has one argument more than its sibling.
@@ -251,8 +250,7 @@ Verdict unless_found(const Walk& walk) {
 
 Walk walk_to(Request& request, const FilePtr& file, Need need) {
   DescriptorTable::Locked locked = table_of(request).lock(file);
-  const bool is_in_tree = file && (file->type == FileType::file || file->type == FileType::directory);
-  return is_in_tree ? find_in_tree(request, std::move(locked), need) : Walk();
+  return file && file->may_be_in_tree() ? find_in_tree(request, std::move(locked), need) : Walk();
 }
 
 Verdict stat(Request& request) {

@@ -34,7 +34,9 @@ DescriptorTable::Locked locked_file(const Request& request) { return cached::tab
 }  // namespace
 
 u64 bytes_per_piece(const Request& request) {
-  const u64 bytes = request.file ? locked_file(request)->piece_bytes : 0;
+  const bool may_write =
+      request.row.cached == syscalls::Cached::write || request.row.nr == SYS_sendto || request.row.nr == SYS_sendmsg;
+  const u64 bytes = may_write && request.file ? locked_file(request)->piece_bytes : 0;
   return bytes != 0 && is_divisible(request) ? bytes : syscalls::DataPart::kAll;
 }
 
