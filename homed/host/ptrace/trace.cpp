@@ -8,6 +8,7 @@
 #include <sys/ptrace.h>
 #include <sys/socket.h>
 #include <sys/syscall.h>
+#include <sys/sysmacros.h>
 #include <sys/uio.h>
 #include <sys/wait.h>
 #include <unistd.h>
@@ -254,6 +255,26 @@ void cut_write(pid_t pid, u64 finish_write, image::Thread* thread) {
     r.orig_rax = ~0ull;
     thread->done_bytes = 0;
   }
+}
+
+bool generates_bytes(const struct stat& file) {
+  constexpr std::array<u32, 4> kZeroFullRandomUrandom{5, 7, 8, 9};
+  return S_ISCHR(file.st_mode) && major(file.st_rdev) == 1 &&
+         std::ranges::count(kZeroFullRandomUrandom, minor(file.st_rdev)) != 0;
+}
+
+void repeat_cut_generation(pid_t tid, bool has_descriptors) {
+  user_regs_struct r{};
+  if (!get_registers(tid, &r) || r.rcx != r.rip || static_cast<i64>(r.rax) <= 0) return;
+  const bool reads = has_descriptors && (r.orig_rax == SYS_read || r.orig_rax == SYS_pread64);
+  if (reads ? r.rax >= r.rdx : r.orig_rax != SYS_getrandom || r.rax >= r.rsi) return;
+  if (struct stat file{};
+      reads &&
+      (stat(fmt::format("/proc/{}/fd/{}", tid, static_cast<u32>(r.rdi)).c_str(), &file) != 0 || !generates_bytes(file)))
+    return;
+  r.rax = std::exchange(r.orig_rax, ~0ull);
+  r.rip -= 2;
+  set_registers(tid, r);
 }
 
 bool finish_write_here(pid_t pid, u64 finish_write, const image::Thread& thread, user_regs_struct* here) {

@@ -3,6 +3,8 @@
 // the thread that attached (ptrace binds tracer threads, not processes).
 #pragma once
 
+#include <sys/stat.h>
+
 #include <csignal>
 #include <functional>
 #include <optional>
@@ -35,6 +37,11 @@ void cut_write(pid_t pid, u64 finish_write, image::Thread* thread);
 // And for a thread that is let go again: `here` writes the rest in finish_write. False: its stack has no room for that,
 // and the program sees the count so far.
 bool finish_write_here(pid_t pid, u64 finish_write, const image::Thread& thread, user_regs_struct* here);
+// Any stop ends a long `getrandom`, or a read of zeros or random bytes, with the count so far. They have no effect, so
+// the stopped thread is made to begin again. A guest does not have its descriptors.
+void repeat_cut_generation(pid_t tid, bool has_descriptors);
+// Returns true for /dev/zero, /dev/urandom and the like.
+bool generates_bytes(const struct stat& file);
 // The engine's own code is running in it: a moment after coming home its frame is still in use.
 bool in_engine(const user_regs_struct& regs);
 

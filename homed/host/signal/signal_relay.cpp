@@ -23,10 +23,17 @@ u64 blocked_in(const CallState::View& call, const std::optional<SignalMasks>& ma
 // through them. Nobody waits then for a signal that would be ignored.
 bool blocks_for_a_moment(const SignalMasks& masks) { return (masks.blocked & signal_bit(32)) != 0; }
 
+// The kernel gives a process' signal to its first thread if that accepts it, and programs rely on that.
+Guest::Threads with_first_in_front(Guest::Threads threads) {
+  std::ranges::stable_partition(threads, [](const auto& each) { return each->tid == each->guest->pid; });
+  return threads;
+}
+
 // The threads of a guest at one moment. The masks of each are read from /proc only when they are needed, and once.
 class ThreadMasks {
  public:
-  explicit ThreadMasks(Guest::Threads threads) : threads_(std::move(threads)), masks_(threads_.size()) {}
+  explicit ThreadMasks(Guest::Threads threads)
+      : threads_(with_first_in_front(std::move(threads))), masks_(threads_.size()) {}
 
   // R10: a tracee's kernel queues an ignored signal all the same, and that must not stop or wake anybody.
   bool would_drop(int signal) {
@@ -37,23 +44,28 @@ class ThreadMasks {
       if ((unwanted_signals(*masks) & signal_bit(signal)) == 0) return false;
       if (blocks_for_a_moment(*masks)) continue;
       const CallState::View call = threads_[i]->call.view();
-      if (((blocked_in(call, masks) | masks->blocked | call.awaited) & signal_bit(signal)) != 0) return false;
-      open_somewhere = true;
+      if ((call.awaited & signal_bit(signal)) != 0) return false;
+      open_somewhere |= ((blocked_in(call, masks) | masks->blocked) & signal_bit(signal)) == 0;
     }
     return open_somewhere;
   }
 
-  // Returns the thread whose call must end for this signal. The kernel prefers the first thread, and so does this.
+  // Returns the thread whose call must end for this signal, if there is one.
   std::shared_ptr<GuestThread> taker_in_call(int signal, const GuestThread* except) {
-    const auto takes = [&](size_t i) {
+    for (size_t i = 0; i < threads_.size(); ++i) {
       const CallState::View call = threads_[i]->call.view();
-      return threads_[i].get() != except && call.in_call && of(i) &&
-             (blocked_in(call, of(i)) & signal_bit(signal)) == 0;
-    };
-    for (const bool first : {true, false})
-      for (size_t i = 0; i < threads_.size(); ++i)
-        if ((threads_[i]->tid == threads_[i]->guest->pid) == first && takes(i)) return threads_[i];
+      const bool must_be_aborted = call.in_call && threads_[i].get() != except;
+      if ((must_be_aborted || threads_[i]->tid == threads_[i]->guest->pid) &&
+          (blocked_in(call, of(i)) & signal_bit(signal)) == 0)
+        return must_be_aborted ? threads_[i] : nullptr;
+    }
     return nullptr;
+  }
+
+  bool is_blocked_by_all(int signal) {
+    for (size_t i = 0; i < threads_.size(); ++i)
+      if ((blocked_in(threads_[i]->call.view(), of(i)) & signal_bit(signal)) == 0) return false;
+    return true;
   }
 
  private:
@@ -174,6 +186,12 @@ bool SignalRelay::send(GuestThread& thread, const siginfo_t& info, WhenFull when
   return true;
 }
 
+// The scan may not yet have seen that the program has unblocked the signal.
+bool SignalRelay::is_for_signalfd(int signal, const std::shared_ptr<GuestThread>& receiver) {
+  return link_.is_for_signalfd(signal) &&
+         ThreadMasks(receiver ? Guest::Threads{receiver} : guest_.threads()).is_blocked_by_all(signal);
+}
+
 bool SignalRelay::abort_call(GuestThread& thread) {
   return thread.call.abort([&](u64 seq) {
     const wire::AbortCall order{thread.slot, 0, seq};
@@ -285,8 +303,9 @@ void SignalRelay::drain_backlog(const Guest::Threads& threads) {
 // R4: a thread in a received call cannot see its own pending signals. Returns true if a thread has one yet to take.
 bool SignalRelay::abort_calls_with_signals(const Guest::Threads& threads) {
   std::optional<u64> shared;
+  u64 assigned = 0;  // These have found the thread that is to run their handlers.
   bool waiting = false;
-  for (const auto& thread : threads) {
+  for (const auto& thread : with_first_in_front(threads)) {
     if (thread->trace.suspended && !thread->trace.stopped) {
       // Another thread may have taken the signal, and this one would sleep in our rt_sigsuspend.
       if (!thread->has_signal_for_poll()) thread->interrupt();
@@ -298,9 +317,12 @@ bool SignalRelay::abort_calls_with_signals(const Guest::Threads& threads) {
     shared = masks->shared_pending;
     if (masks->pending != 0) thread->signal_queued = true;
     const CallState::View call = thread->call.view();
-    if (((masks->pending | masks->shared_pending) & ~blocked_in(call, masks)) == 0) continue;
+    const u64 due = (masks->pending | (masks->shared_pending & ~assigned)) & ~blocked_in(call, masks);
+    if (due == 0) continue;
     waiting = true;
-    if (SteadyClock::now() - call.since >= milliseconds(1)) abort_call(*thread);
+    if (thread->tid == guest_.pid || (call.in_call && call.abortable)) assigned |= due & masks->caught;
+    const bool is_worth_it = !call.is_partly_done || (due & ~unwanted_signals(*masks)) != 0;
+    if (is_worth_it && SteadyClock::now() - call.since >= milliseconds(1)) abort_call(*thread);
   }
   return waiting;
 }

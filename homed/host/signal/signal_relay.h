@@ -57,6 +57,8 @@ class SignalRelay final : public SignalPort {
   // These return false if a signal is refused. `sender` is not interrupted.
   bool send(std::span<const siginfo_t> together, const GuestThread* sender, WhenFull when_full);
   bool send(GuestThread& thread, const siginfo_t& info, WhenFull when_full);
+  // Returns true if a signal to this thread, or else to the process, must wait at home for a signalfd.
+  bool is_for_signalfd(int signal, const std::shared_ptr<GuestThread>& receiver);
   // The tracer calls this before it lets a signal be delivered.
   void await_batch() { const std::lock_guard lock(mutex_); }
   // Returns false if the thread is in no call that can still be aborted.

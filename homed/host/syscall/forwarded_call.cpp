@@ -139,7 +139,7 @@ bool ForwardedCall::begin() {
   const bool is_cut = abortable && request_.guest().freezing;
   if (is_cut && !is_rest_of_vector()) return false;
   call_.frame().seq = seq_ = thread_.deputy.next_seq();
-  thread_.call.begin(abortable ? std::optional(seq_) : std::nullopt);
+  thread_.call.begin(abortable ? std::optional(seq_) : std::nullopt, cut_.done_bytes != 0);
   if (is_cut) request_.guest().signals->abort_call(thread_);
   request_.guest().calls.count_home();
   add_frames();
@@ -325,6 +325,7 @@ Verdict ForwardedCall::finish_cut_short() {
     syscalls::scatter(call_, reply_, output_, request_.memory);
   if (!finish_reply()) return lose_deputy();
   if (timed_out_) restart.wait_deadline_ns = 0;
+  if (cut_.done_bytes != 0 && !timed_out_ && was_aborted_in_vain()) return Verdict::forward();
   if (cut_.done_bytes != 0 && (timed_out_ || program_sees_it))
     return Verdict::answer(static_cast<i64>(cut_.done_bytes));
   if (timed_out_) return Verdict::answer(result_of_timeout(request_));
@@ -335,29 +336,55 @@ Verdict ForwardedCall::finish_cut_short() {
   return Verdict::interrupt(had_begun);
 }
 
-// A blocking write ends with the count so far when it is interrupted. If only a freeze has cut it, it goes on.
-bool ForwardedCall::goes_on_after_freeze(i64 value) {
-  if (value <= 0 || !transfers_all(request_.row.nr, request_.args.data()) ||
-      cut_.done_bytes + static_cast<u64>(value) >= request_.args[2] || !request_.may_block || !is_cut_by_freeze())
+// Another thread may have taken the signal, or it may be one without an effect, such as a SIGCONT. A checkpoint has
+// already taken the call's result.
+bool ForwardedCall::was_aborted_in_vain() const {
+  if (!thread_.call.view().aborting || request_.guest().freezing || request_.completes_checkpoint) return false;
+  const std::optional<SignalMasks> masks = thread_.masks();
+  return masks && ((masks->pending | masks->shared_pending) & ~masks->blocked & ~unwanted_signals(*masks)) == 0;
+}
+
+// Returns true if an abort has ended a transfer with the count so far, and the rest of it can follow.
+bool ForwardedCall::has_rest_after_abort(i64 value) {
+  if (value <= 0 || !request_.may_block || !thread_.call.view().aborting || timed_out_ ||
+      has_reply_flag(wire::kReplySigpipe))
     return false;
+  if (!transfers_all(request_.row.nr, request_.args.data()))
+    return std::cmp_less(value, call_.data_bytes) && is_divisible(request_);
+  if (cut_.done_bytes + static_cast<u64>(value) >= request_.args[2]) return false;
   i32 type = 0;
   return !request_.row.waiting.whole_on_streams ||
          (request_.home.socket_option(request_.fd_arg(0), SO_TYPE, writable_bytes_of(&type)) == 0 &&
           type == SOCK_STREAM);
 }
 
+// Returns true if the host has needlessly ended a read of zeros or random bytes, which can simply begin again.
+bool ForwardedCall::is_cut_generation(i64 value) const {
+  if (value <= 0 || value % kPageSize != 0 || request_.row.cached != syscalls::Cached::read || !request_.may_block ||
+      !(is_cut_by_freeze() || was_aborted_in_vain()))
+    return false;
+  struct stat file {};
+  return std::cmp_less(value, std::min(Transfer(request_).bytes(), syscalls::kMaxTransfer)) &&
+         request_.home.stat(request_.fd_arg(0), &file) >= 0 && generates_bytes(file);
+}
+
 Verdict ForwardedCall::finish(i64 value) {
   RestartState& restart = thread_.restart;
+  if (is_cut_generation(value)) return interrupt_before_start();
   note_piece(request_, call_, value);
-  if (call_.has_more_data && std::cmp_equal(value, call_.data_bytes)) return Verdict::forward();
-  if (goes_on_after_freeze(value)) {
-    restart.cut = {wire::CutShort::restart, cut_.done_bytes + static_cast<u64>(value)};
-    return Verdict::interrupt(false);
+  transferred_ = std::max<i64>(value, 0);
+  if (call_.has_more_data && transferred_ == call_.data_bytes) return Verdict::forward();
+  if (has_rest_after_abort(value)) {
+    if (was_aborted_in_vain()) return Verdict::forward();
+    if (request_.guest().freezing && transfers_all(request_.row.nr, request_.args.data())) {
+      restart.cut = rest();
+      return Verdict::interrupt(false);
+    }
   }
   if (cut_.done_bytes != 0) {
     // A socket raises no signal once a call has sent anything.
     if (has_reply_flag(wire::kReplySigpipe) && (value > 0 || writes_to_pipe(request_))) raise_own_signal();
-    return Verdict::answer(static_cast<i64>(cut_.done_bytes) + std::max<i64>(value, 0));
+    return Verdict::answer(static_cast<i64>(cut_.done_bytes + transferred_));
   }
   restart.at_home = false;
   restart.wait_deadline_ns = 0;

@@ -21,9 +21,9 @@ class ForwardedCall {
   // Returns true if the caller must wait for the reply by conclude(), because that wait has a limit.
   bool has_deadline() const { return deadline_ns_ != 0; }
   // After the message has been sent: takes the reply and writes its output. It can be called again after
-  // Verdict::needs_worker(). Verdict::forward() means that another ForwardedCall has to send rest() of a write.
+  // Verdict::needs_worker(). Verdict::forward() means that another ForwardedCall has to send the rest().
   Verdict conclude();
-  CutCall rest() const { return {wire::CutShort::restart, cut_.done_bytes + call_.data_bytes}; }
+  CutCall rest() const { return {wire::CutShort::restart, cut_.done_bytes + transferred_}; }
   // Returns what is to become of a call that will be issued again. No byte that has been written may be repeated.
   Verdict keep_progress(Verdict verdict);
 
@@ -51,7 +51,9 @@ class ForwardedCall {
   Verdict take_reply();
   Verdict finish_cut_short();
   Verdict finish(i64 value);
-  bool goes_on_after_freeze(i64 value);
+  bool was_aborted_in_vain() const;
+  bool has_rest_after_abort(i64 value);
+  bool is_cut_generation(i64 value) const;
   void raise_own_signal();
   Verdict lose_deputy();
 
@@ -63,7 +65,7 @@ class ForwardedCall {
   u64 seq_ = 0, last_seq_ = 0, ticket_ = 0;
   std::optional<DeputyCall> loads_;  // See load_prefetch.h.
   std::optional<long> loaded_bytes_;
-  u64 deadline_ns_ = 0;
+  u64 deadline_ns_ = 0, transferred_ = 0;
   bool timed_out_ = false;
   wire::Reply reply_;
   ReplyStream output_;

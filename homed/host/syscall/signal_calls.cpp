@@ -64,7 +64,7 @@ Verdict kill(Request& request) {
   if (sending.process && !is_raised && !lives(guest, sending.target)) return Verdict::answer(-ESRCH);
   const auto receiver = sending.to_thread ? guest.thread(sending.target) : nullptr;
   if (signal == 0 || signal == SIGKILL || (sending.to_thread && !receiver) ||
-      (!is_raised && guest.signals->link().is_for_signalfd(signal)))
+      (!is_raised && guest.signals->is_for_signalfd(signal, receiver)))
     return Verdict::forward();
   std::optional<siginfo_t> info = sending.info_at ? request.read<siginfo_t>(*sending.info_at) : siginfo_t{};
   if (!info) return Verdict::answer(-EFAULT);
@@ -86,7 +86,8 @@ Verdict kill(Request& request) {
 // SIGCHLD's action decides at home whether children become zombies; the handler itself runs here.
 Verdict sigaction(Request& request) {
   const auto action = request.args[1] != 0 ? request.read<wire::KernelSigaction>(request.args[1]) : std::nullopt;
-  if (!action || request.int_arg(0) != SIGCHLD) return Verdict::run_here();  // The kernel says what is wrong with it.
+  if (!action || request.int_arg(0) != SIGCHLD || request.args[3] != sizeof action->mask)
+    return Verdict::run_here();  // The kernel says what is wrong with it.
   if (!request.may_block) return Verdict::needs_worker();
   const std::initializer_list<Argument> arguments{SIGCHLD, Argument::in(bytes_of(*action)), 0, sizeof action->mask};
   request.is_quiet = true;

@@ -12,10 +12,17 @@ namespace {
 // The least is more than a usual pipe holds, so that a write which the kernel would take at once is not divided.
 constexpr u64 kLeastPieceBytes = (64 << 10) + kPageSize, kLargestPieceBytes = 16 << 20;
 
+bool may_travel_in_pieces(const Request& request) {
+  return request.file && request.guest().can_post() && is_divisible(request);
+}
+
+DescriptorTable::Locked locked_file(const Request& request) { return cached::table_of(request).lock(request.file); }
+
+}  // namespace
+
 // Addresses, control messages and the other flags belong to the call as a whole.
 bool is_divisible(const Request& request) {
   constexpr u32 kForEachByte = MSG_DONTWAIT | MSG_NOSIGNAL | MSG_MORE;
-  if (!request.file || !request.guest().can_post()) return false;
   switch (request.row.nr) {
     case SYS_write:
     case SYS_writev: return true;
@@ -29,15 +36,11 @@ bool is_divisible(const Request& request) {
   }
 }
 
-DescriptorTable::Locked locked_file(const Request& request) { return cached::table_of(request).lock(request.file); }
-
-}  // namespace
-
 u64 bytes_per_piece(const Request& request) {
   const bool may_write =
       request.row.cached == syscalls::Cached::write || request.row.nr == SYS_sendto || request.row.nr == SYS_sendmsg;
   const u64 bytes = may_write && request.file ? locked_file(request)->piece_bytes : 0;
-  return bytes != 0 && is_divisible(request) ? bytes : syscalls::DataPart::kAll;
+  return bytes != 0 && may_travel_in_pieces(request) ? bytes : syscalls::DataPart::kAll;
 }
 
 // Only a stream takes a part of a write, but for a full disk. The next piece is a little larger than that part, so that
@@ -45,7 +48,7 @@ u64 bytes_per_piece(const Request& request) {
 void note_piece(const Request& request, const syscalls::Prepared& sent, i64 result) {
   const auto taken = static_cast<u64>(result);
   if (result <= 0 || sent.data_bytes < kLeastPieceBytes || (taken == sent.data_bytes && !sent.has_more_data) ||
-      !is_divisible(request))
+      !may_travel_in_pieces(request))
     return;
   const auto file = locked_file(request);
   if (file->type != OpenFile::Type::file)
@@ -54,7 +57,7 @@ void note_piece(const Request& request, const syscalls::Prepared& sent, i64 resu
 }
 
 bool may_be_stream_write(const Request& request) {
-  return is_divisible(request) && locked_file(request)->piece_bytes == 0;
+  return may_travel_in_pieces(request) && locked_file(request)->piece_bytes == 0;
 }
 
 bool find_stream(const Request& request) {

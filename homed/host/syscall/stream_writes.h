@@ -8,6 +8,9 @@
 
 namespace omig::host {
 
+// Returns true if it is a write whose bytes could as well be given to several calls.
+bool is_divisible(const Request& request);
+
 // Returns how many bytes of this call travel at once. That is all of them unless it is known to write to a stream.
 u64 bytes_per_piece(const Request& request);
 
