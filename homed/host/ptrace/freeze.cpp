@@ -160,6 +160,7 @@ Expected<bool> FrozenProcess::poll_stop(pid_t tid) {
   if ((status >> 16) == PTRACE_EVENT_STOP) {
     if (WSTOPSIG(status) != SIGTRAP) return failure(kStopped);
     stopped_ns_[index] = monotonic_ns();
+    repeat_cut_generation(tid, true);
     return true;
   }
   // About to take a signal: it takes it, and stops before the handler's first instruction. (Held back here it would

@@ -180,6 +180,7 @@ void on_event_stop(GuestThread& thread, int signal) {
   Guest& guest = *thread.guest;
   TraceState& trace = thread.trace;
   restore_wait_argument(thread);
+  repeat_cut_generation(thread.tid, false);
   if ((kStops & signal_bit(signal)) != 0) {
     trace.group_stopped = true;
     ptrace(PTRACE_LISTEN, thread.tid, 0, 0);  // It stays stopped until SIGCONT.

@@ -68,9 +68,10 @@ Verdict write(Request& request) {
   const auto is_too_large = [&] {
     return size > (file->type == FileType::pipe ? most_to_pipe : wire::kMostPostedBytes);
   };
+  if (file->type == FileType::null && file->is_writable() && moves && size != 0)
+    return Verdict::answer(static_cast<i64>(std::min(size, kMostBytesPerCall)));
   if (size == 0 || is_too_large() || (!moves && (file->type != FileType::file || request.args[3] > kLargestOffset)))
     return Verdict::forward();
-  if (file->type == FileType::null && file->is_writable()) return Verdict::answer(static_cast<i64>(size));
   if (file->type == FileType::pipe && file->sharing != Sharing::active) file->expect_renewal();
   // A write may be to a file of which the guest has replicas, and only a trap drops those. Another thread may
   // need the number of a readable descriptor for a mapping.
