@@ -171,6 +171,10 @@ struct Fork {
 // of before 2026-12-20 do not.
 inline constexpr u64 kForkTellsExcluded = 1ull << 63;
 
+// In Exec::handled, where SIGKILL has no meaning: if one of those signals comes first, the engine leaves it pending and
+// answers with kReplyNotRun. Older engines lose such a signal.
+inline constexpr u64 kExecYieldsToSignals = 1ull << 8;
+
 struct Exec {
   u64 sigmask = 0;   // of the calling guest thread
   u64 ignored = 0;   // signals ignored in the guest (bit signal-1)

@@ -124,17 +124,37 @@ const char* fill_pointers(u64* pointers, u64 count, const char* text) {
   return text;
 }
 
+constexpr u64 kUnreadable = 1;
+
+// The program's own handler is due, so the signal goes back to its queue, and the exec is made to fail. The kernel
+// reads the environment before its point of no return. A fault is another thread's, which will meet it again.
+void yield_to_signal(int signal, const i32* info, SignalFrame* frame_minus_8) {
+  constexpr int kSigbus = 7, kSigsegv = 11;
+  if ((signal == kSigbus || signal == kSigsegv) && info[2] > 0) return;
+  reinterpret_cast<SignalFrame*>(addr(frame_minus_8) - 8)->sigmask = ~bit(kAbortSignal);
+  sys(__NR_rt_sigqueueinfo, static_cast<u64>(sys(__NR_gettid)), static_cast<u64>(signal), addr(info));
+  __atomic_store_n(state().exec_environment, kUnreadable, __ATOMIC_SEQ_CST);
+}
+
+// A signal that is queued again would stand behind others of its number.
+bool has_handler_due(const wire::Exec& exec) {
+  u64 pending = 0;
+  sys(__NR_rt_sigpending, addr(&pending), 8);
+  return (exec.handled & wire::kExecYieldsToSignals) != 0 && (pending & exec.handled & ~exec.sigmask) != 0;
+}
+
 // exec keeps ignored signals ignored and resets handlers. A handler must be there until then where the program has one:
 // setting a signal to its default would throw a pending one away if the default is to ignore it.
 // The abort handler stays as long as it can, because a late abort would otherwise kill.
 void set_actions_for_exec(const wire::Exec& exec) {
   constexpr u64 kRestart = 0x10000000;
+  const u64 handler = (exec.handled & wire::kExecYieldsToSignals) != 0 ? addr(yield_to_signal) : noop_handler();
   for (int signal = 1; signal <= 64; ++signal) {
     if (signal == kAbortSignal && (exec.ignored & bit(signal)) == 0) continue;
-    const u64 wanted = exec.ignored & bit(signal) ? kIgnore : exec.handled & bit(signal) ? noop_handler() : 0;
+    const u64 wanted = exec.ignored & bit(signal) ? kIgnore : exec.handled & bit(signal) ? handler : 0;
     wire::KernelSigaction now{};
     sys(__NR_rt_sigaction, static_cast<u64>(signal), 0, addr(&now), 8);
-    if (now.handler != wanted) set_action(signal, wanted, kRestart);
+    if (now.handler != wanted) set_action(signal, wanted, kRestart | kSiginfo);
   }
 }
 
@@ -147,7 +167,7 @@ void hold_ear(u32 hold) {
   while (hold != 0 && __atomic_load_n(&st.ear_poking, __ATOMIC_SEQ_CST) != 0) sys(__NR_sched_yield);
 }
 
-long run_exec(SlotBlock& b, const wire::Exec& exec, const char* path, const u64* argv, const u64* envp) {
+long run_exec(SlotBlock& b, const wire::Exec& exec, const char* path, const u64* argv, u64* envp) {
   const u64 argv_or_null = exec.argv_null ? 0 : addr(argv);
   hold_ear(1);
   wire::ProcessExtra kept;
@@ -155,9 +175,10 @@ long run_exec(SlotBlock& b, const wire::Exec& exec, const char* path, const u64*
   fill_extra(&kept);
   unlock();
   keep_directed(b);
+  state().exec_environment = envp;
   set_actions_for_exec(exec);
   restore_slice();
-  set_mask(exec.sigmask);
+  has_handler_due(exec) ? void(envp[0] = kUnreadable) : set_mask(exec.sigmask);
   const long ret = exec.is_at ? sys(__NR_execveat, static_cast<u64>(static_cast<i64>(exec.dirfd)), addr(path),
                                     argv_or_null, addr(envp), exec.at_flags)
                               : sys(__NR_execve, addr(path), argv_or_null, addr(envp));
@@ -268,7 +289,8 @@ long serve_exec(SlotBlock& b, const wire::Frame& frame) {
   rest = fill_pointers(argv, exec.argc, rest + 1);
   fill_pointers(envp, exec.envc, rest);
   drop_unloadable_library(exec.dirfd, text, reinterpret_cast<char**>(envp));
-  return send_reply(b, frame.seq, run_exec(b, exec, reinterpret_cast<const char*>(path), argv, envp));
+  const long error = run_exec(b, exec, reinterpret_cast<const char*>(path), argv, envp);
+  return send_reply(b, frame.seq, error, envp[0] == kUnreadable ? wire::kReplyNotRun : 0);
 }
 
 // The ear must not outlive the last deputy thread: it would keep the process alive.

@@ -86,6 +86,7 @@ struct Private {
 
   struct FaultGuard* fault_guard;  // It is on the stack of the thread that has the lock (fault_guard.h).
   u32 table_users;                 // See table_lock.cpp.
+  u64* exec_environment;           // This is of the exec that is under way (family.cpp).
 };
 static_assert(sizeof(Private) <= sizeof(Anchor::engine_private));
 static_assert(offsetof(Private, threads) == 20, "movers know this place");

@@ -16,17 +16,17 @@
 namespace omig::host::handlers {
 namespace {
 
-// Appends the strings of a NULL-terminated list, each with its NUL. Returns false if they are bad or too long.
+// Appends the strings of a NULL-terminated list, each with its NUL. Returns false if they cannot be read. What no
+// kernel takes is cut just behind the limit, so that home's still refuses it.
 bool append_list(const Request& request, u64 list, u32* count, std::string* strings) {
   constexpr size_t kMostBytes = 6U << 20;  // The kernel's own limit is a quarter of the stack.
   constexpr size_t kLongest = 128U << 10;  // MAX_ARG_STRLEN
   std::string one;
-  for (u64 at = list; at != 0; at += sizeof(u64), ++*count) {
+  for (u64 at = list; at != 0 && strings->size() <= kMostBytes; at += sizeof(u64), ++*count) {
     const std::optional<u64> pointer = request.read<u64>(at);
     if (!pointer) return false;
     if (*pointer == 0) break;
-    const long error = request.memory.read_string(GuestAddr{*pointer}, &one, kLongest);
-    if (error != 0 || strings->size() + one.size() > kMostBytes) return false;
+    if (request.memory.read_string(GuestAddr{*pointer}, &one, kLongest) == -EFAULT) return false;
     strings->append(one).push_back('\0');
   }
   return true;
@@ -135,7 +135,7 @@ Verdict exec(Request& request) {
   wire::Exec head;
   std::string strings;
   const std::optional<long> error = read_exec(request, &head, &strings);
-  if (!error) return Verdict::go_home("it executes a program with arguments that are unreadable or too long");
+  if (!error) return Verdict::go_home("it executes a program with arguments that are unreadable");
   if (*error != 0) return Verdict::answer(*error);
   if (guest.timers.may_profile()) return Verdict::go_home("it executes a program that inherits its profiling timers");
   const std::lock_guard actions(guest.actions_at_home);
@@ -146,12 +146,12 @@ Verdict exec(Request& request) {
   const auto masks = request.thread.masks();
   if (!masks) return Verdict::ended();
   // Pending signals survive an exec, so they must be at home by then.
-  if ((backlog | masks->pending | masks->shared_pending) != 0)
-    return Verdict::go_home("it executes a program while signals are pending");
+  constexpr const char* kHasSignals = "it executes a program while signals are pending";
+  if ((backlog | masks->pending | masks->shared_pending) != 0) return Verdict::go_home(kHasSignals);
   guest.settle_files(request.home);
   head.sigmask = masks->blocked;
   head.ignored = masks->ignored;
-  head.handled = masks->caught;
+  head.handled = masks->caught | wire::kExecYieldsToSignals;
   std::vector<u8> body(bytes_of(head).begin(), bytes_of(head).end());
   body.insert(body.end(), strings.begin(), strings.end());
   guest.account.settle_with(guest, request.home);
@@ -160,6 +160,7 @@ Verdict exec(Request& request) {
     guest.on_deputy_lost();  // It is the new program now.
     return Verdict::ended();
   }
+  if ((failed->flags & wire::kReplyNotRun) != 0) return Verdict::go_home(kHasSignals);
   signals.release_after_exec();
   return Verdict::answer(failed->ret);
 }
