@@ -64,6 +64,7 @@ void allow_by_arguments(const Context& context) {
     allow_if(context, __NR_clock_gettime, "clock_gettime", SCMP_CMP64(0, SCMP_CMP_MASKED_EQ, kClockSign | bit, bit));
   for (const u64 clock : {CLOCK_PROCESS_CPUTIME_ID, CLOCK_THREAD_CPUTIME_ID})
     allow_if(context, __NR_clock_gettime, "clock_gettime", SCMP_CMP64(0, SCMP_CMP_EQ, direct::kMark | clock));
+  allow_if(context, __NR_clock_getres, "clock_getres", SCMP_CMP64(0, SCMP_CMP_MASKED_EQ, kClockSign, 0));
   allow_if(context, __NR_getrusage, "getrusage", SCMP_CMP64(0, SCMP_CMP_EQ, direct::kMark));
   for (const u64 advice : {direct::kPopulateRead, direct::kPopulateWrite})
     allow_if(context, __NR_madvise, "madvise", SCMP_CMP64(2, SCMP_CMP_EQ, advice));

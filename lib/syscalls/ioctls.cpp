@@ -198,7 +198,7 @@ constexpr bool is_plain_family(u32 code) {
   const u32 nr = _IOC_NR(code);
   switch (type) {
     case 'T': return nr < 200;  // terminals; from 200 on tun devices, whose sizes lie
-    case 'f': return nr >= 3 && nr <= 18 && nr != _IOC_NR(FS_IOC_FIEMAP);  // ext4 and friends; later ones have pointers
+    case 'f': return nr >= 3 && nr <= 15 && nr != _IOC_NR(FS_IOC_FIEMAP);  // ext4 and friends; later ones have pointers
     case 'v': return nr <= 2;                                              // file versions; from 3 on video devices
     case 'X': return nr == 31 || nr == 32 || (nr >= 119 && nr <= 121);     // fsxattr, freeze, trim; others are XFS' own
     case 0x12: return nr != 112 && nr != 113 && nr < 127;  // block devices, without the ones listed above

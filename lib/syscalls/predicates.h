@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// The six rows whose arguments decide whether the host sees the call. table.cpp (notified) and filter.cpp (the
+// The seven rows whose arguments decide whether the host sees the call. table.cpp (notified) and filter.cpp (the
 // guest's program) both read these constants, and a test runs one against the other. See also lib/abi/direct_calls.h.
 #pragma once
 
@@ -12,7 +12,7 @@ namespace omig::syscalls {
 
 // mmap is local when its flags, under this mask, say private and anonymous, no huge pages (each node has its own) and
 // nothing that a move has to carry, and when it is not so long that another node's kernel might refuse it.
-inline constexpr u64 kMapKindMask = 0xf /* MAP_TYPE */ | MAP_ANONYMOUS | MAP_HUGETLB | MAP_GROWSDOWN;
+inline constexpr u64 kMapKindMask = 0xf /* MAP_TYPE */ | MAP_ANONYMOUS | MAP_HUGETLB | MAP_GROWSDOWN | MAP_LOCKED;
 inline constexpr u64 kLongMapping = 1ull << 30;
 inline constexpr u64 kMapPrivateAnonymous = MAP_PRIVATE | MAP_ANONYMOUS;
 
@@ -21,7 +21,8 @@ inline constexpr u64 kMapPrivateAnonymous = MAP_PRIVATE | MAP_ANONYMOUS;
 inline constexpr u64 kSignalMask = 0x7f;
 
 // clock_gettime is local but for the clocks of CPU time: 2, 3 and all negative ids. A clock that is not one of them has
-// the sign bit clear and either one of these bits set, or none but the lowest.
+// the sign bit clear and either one of these bits set, or none but the lowest. clock_getres is local unless the
+// sign bit is set: the C library asks it whether another process' clock exists.
 inline constexpr u64 kClockSign = 0x80000000;
 inline constexpr u64 kClockBits[] = {4, 8, 0x10};
 inline constexpr u64 kClockMask = 0xffffffff;

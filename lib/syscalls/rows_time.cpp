@@ -38,7 +38,8 @@ constexpr Row kRows[] = {
         harmless(by(Handler::cpu_clock,
                     special(228, "clock_gettime", never, {num, out(16)},
                             "Here; the clocks of CPU time go on from home's, another process' are asked at home.")))),
-    local(229, "clock_getres"),
+    harmless(
+        home(229, "clock_getres", never, {num, out(16)}, "Here, unless the clock is named by a process or a file.")),
     harmless(by(Handler::sleep, waits({.reports_time_left = true},
                                       special(230, "clock_nanosleep", block, {num, num, in(16), both_always(16)},
                                               "Until an absolute time (TIMER_ABSTIME), and up to a millisecond: here; "

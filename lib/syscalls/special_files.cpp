@@ -113,6 +113,7 @@ void gather_sets(Plan& plan) {
     plan.set_arg(0, kMaxDescriptors);
   }
   const u64 bytes = n < 0 ? 0 : (static_cast<u64>(n) + 63) / 64 * 8;
+  const std::array<u64, 3> sets{plan.arg(1), plan.arg(2), plan.arg(3)};
   for (u32 i = 1; i <= 3; ++i) {
     const u64 pointer = plan.arg(i);
     Ref at;
@@ -121,7 +122,8 @@ void gather_sets(Plan& plan) {
       continue;
     }
     const u64 readable = plan.fetch_prefix(argument(i), pointer, bytes, &at);
-    if (readable != 0) plan.add_piece(plan.add_out(at, bytes), 0, pointer, readable);
+    const bool is_passed_twice = std::ranges::count(sets, pointer) > 1;  // The last result counts, even if unchanged.
+    if (readable != 0) plan.add_piece(plan.add_out(at, bytes), 0, pointer, readable, INT64_MIN, is_passed_twice);
   }
   gather_time_left(plan, 4);
 }

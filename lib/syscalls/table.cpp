@@ -68,6 +68,7 @@ bool notified(u32 nr, const u64 args[6]) {
     for (u64 bit : kClockBits) local = local || (args[0] & (kClockSign | bit)) == bit;
     return !local;
   }
+  if (nr == __NR_clock_getres) return (args[0] & kClockSign) != 0;
   if (nr == __NR_rt_sigaction) return (args[0] & kSignalMask) == SIGCHLD && args[1] != 0;
   return true;
 }

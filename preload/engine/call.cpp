@@ -169,7 +169,8 @@ i64 execute(SlotBlock& b, const wire::Call& call, u64 seq, u32* flags) {
     sys(__NR_getsockopt, call.args[0], kSocketLevel, kError, addr(&error), addr(&bytes));
   }
   // A pipe whose reader leaves in the middle says how much it had taken.
-  const bool left = call.nr == __NR_write && ret > 0 && static_cast<u64>(ret) < call.args[2];
+  const bool is_send = call.nr == __NR_sendto || call.nr == __NR_sendmsg || call.nr == __NR_sendmmsg;
+  const bool left = ret > 0 && (call.nr == __NR_write ? static_cast<u64>(ret) < call.args[2] : !is_send);
   if ((ret == -EPIPE || left) && (call.flags & wire::kCallWantsSigpipe) && take_signal(kSigpipe))
     *flags |= wire::kReplySigpipe;
   if (ret == -EFBIG && take_signal(kSigxfsz)) *flags |= wire::kReplySigxfsz;
@@ -375,7 +376,7 @@ void trim_scratch(SlotBlock& b, u64 keep_bytes) {
 // reads fail it learns by their EIO; the others go through, so the engine looks first whether that may be.
 void let_stop(u32 nr, bool yes) {
   constexpr int kSigttin = 21, kSigttou = 22;
-  const int signal = nr == __NR_read ? kSigttin : kSigttou;
+  const int signal = nr == __NR_read || nr == __NR_readv ? kSigttin : kSigttou;
   const u64 mask = bit(signal);
   if (yes) set_action(signal, 0);
   sys(__NR_rt_sigprocmask, yes ? kUnblock : kBlock, addr(&mask), 0, 8);
