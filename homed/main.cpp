@@ -326,6 +326,10 @@ awaitable<void> keep_watch(Rooms& rooms) {
     };
     d.visitors.review_reservations([&](pid_t visit) { return d.visitors.has_visit(visit); }, arrived, now_ms());
     for (auto& [pid, p] : d.processes.all()) {
+      // A process that computes away leaves its deputy idle, and so is seldom inspected.
+      if (p.where == Where::away && !d.moving.contains({d.config.name, pid}))
+        if (const std::optional<UsageLimits> limits = limits_to_tell(p))
+          spawn(d, "telling limits", tell_limits(d, pid, {p.host, p.token}, *limits));
       if (!p.inspect) continue;
       const bool traced = p.state == 't';  // which says nothing of a stop
       const u64 stop = p.where != Where::away ? 0 : p.state == 'T' ? stop_number(pid) : traced ? p.stop_told : 0;

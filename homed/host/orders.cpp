@@ -107,6 +107,9 @@ Json obey_for(const Json& message, const Order& order, Visit& visit, Guest& gues
         schedule_as(thread->tid, as_at_home);
         thread->leave_lineage();
       }
+    if (!order.limits.empty() && !guest.is_ending() && !guest.account.follow_home(guest, order.limits))
+      return refusal(ErrorCode::busy, "busy: it has just set a limit itself, try again");
+    guest.signals->request_scan();
   } else {
     return refusal(ErrorCode::unknown, "unknown order " + op);
   }

@@ -16,6 +16,14 @@ Json scheduling_order(i32 pid, const std::map<pid_t, Scheduling>& threads) {
   return {{"op", "scheduling"}, {"pid", pid}, {"threads", list}};
 }
 
+// An older host finds no threads in this order, and so does nothing.
+Json limits_order(i32 pid, const UsageLimits& limits) {
+  Json order = scheduling_order(pid, {});
+  for (const UsageLimit& each : limits)
+    order["limits"].push_back({{"resource", each.resource}, {"soft", each.soft}, {"hard", each.hard}});
+  return order;
+}
+
 awaitable<void> tell_end(Daemon& d, pid_t pid, HostAddress host) {
   constexpr milliseconds kLimit{5'000};
   const Json order = order_of("ended", pid);
@@ -49,6 +57,14 @@ awaitable<void> tell_scheduling(Daemon& d, pid_t pid, HostAddress host, std::map
   // Not told: the next look finds that it differs from what the host knows.
   if (answer && field(*answer, "ok", false)) co_return;
   if (const auto it = d.processes.all().find(pid); it != d.processes.all().end()) it->second.scheduling_told.clear();
+}
+
+awaitable<void> tell_limits(Daemon& d, pid_t pid, HostAddress host, UsageLimits limits) {
+  constexpr milliseconds kLimit{5'000};
+  const Json order = limits_order(pid, limits);
+  const auto answer = co_await d.callbacks.command(host, order, kLimit);
+  if (answer && field(*answer, "ok", false)) co_return;
+  if (const auto it = d.processes.all().find(pid); it != d.processes.all().end()) it->second.limits_told.reset();
 }
 
 awaitable<void> tell_directed(Daemon& d, pid_t pid, HostAddress host, DirectedSignals pending) {

@@ -24,6 +24,7 @@
 #include "homed/process/preemptions.h"
 #include "homed/process/proc.h"
 #include "homed/process/stay.h"
+#include "lib/base/usage_limits.h"
 #include "lib/cluster/job.h"
 #include "lib/cluster/load.h"
 #include "lib/cluster/memory.h"
@@ -125,6 +126,7 @@ struct Process {
   u32 refusals = 0;                             // so often in a row
   u64 stop_told = 0;                            // the stop (stop_number) that its host knows of
   std::map<pid_t, Scheduling> scheduling_told;  // that its host knows of since it came there
+  std::optional<UsageLimits> limits_told = kNoUsageLimits;  // It is empty after a failure to tell them.
 };
 
 // Does it talk to somebody at a terminal? It has the foreground, and was seen with nothing to do lately, or is what he
@@ -134,6 +136,8 @@ bool interactive(const Process& process, i64 now_ms);
 // Of a process that is away: how threads of its deputy are scheduled, where its host does not know it. From here on it
 // is taken for told.
 std::map<pid_t, Scheduling> scheduling_to_tell(Process& process, const std::vector<pid_t>& tids);
+// The same for its limits. Returns nothing unless they have changed.
+std::optional<UsageLimits> limits_to_tell(Process& process);
 
 // Returns how often its first thread has given up its CPU to wait.
 u64 sleeps_of(pid_t pid);

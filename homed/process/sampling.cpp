@@ -178,6 +178,11 @@ std::map<pid_t, Scheduling> scheduling_to_tell(Process& process, const std::vect
   return changed;
 }
 
+std::optional<UsageLimits> limits_to_tell(Process& process) {
+  const UsageLimits now = usage_limits_of(process.pid, process.limits_told.value_or(kNoUsageLimits));
+  return std::exchange(process.limits_told, now) != now ? std::optional(now) : std::nullopt;
+}
+
 // All programs of a job that was typed at a terminal have the foreground, and hardly any but the first talks to it.
 bool interactive(const Process& p, i64 now_ms) {
   const i64 lately_ms = p.leads_group ? 10'000 : 600;

@@ -246,6 +246,9 @@ Order Order::from_json(const Json& json) {
   order.mask = field<u64>(json, "mask", 0);
   for (const Json& thread : list_field(json, "threads"))
     order.threads[field<i32>(thread, "tid", 0)] = {field(thread, "nice", 0), field(thread, "policy", 0)};
+  for (const Json& limit : list_field(json, "limits"))
+    order.limits.push_back({field<u32>(limit, "resource", RLIM_NLIMITS), field<u64>(limit, "soft", RLIM_INFINITY),
+                            field<u64>(limit, "hard", RLIM_INFINITY)});
   return order;
 }
 

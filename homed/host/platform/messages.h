@@ -12,6 +12,7 @@
 
 #include "homed/host/platform/clock_shift.h"
 #include "lib/base/scheduling.h"
+#include "lib/base/usage_limits.h"
 #include "lib/link/conversation.h"
 #include "lib/link/lending.h"
 #include "lib/os/cpu_features.h"
@@ -124,6 +125,7 @@ struct Order {
   i32 tid = 0;                        // directed
   u64 mask = 0;                       // directed
   std::map<i32, Scheduling> threads;  // scheduling
+  std::vector<UsageLimit> limits;     // scheduling
 
   static Order from_json(const nlohmann::json& json);
 };

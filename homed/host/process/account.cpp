@@ -15,8 +15,22 @@ u64 Account::stack_limit_bytes() const {
 }
 
 void Account::set_limit(Guest& guest, u32 resource, image::Limit limit) {
-  const image::CpuTime here = process_cpu(guest.pid);
   const std::lock_guard lock(mutex_);
+  if (std::ranges::count(kNoUsageLimits, resource, &UsageLimit::resource) != 0) limit_set_at_ = SteadyClock::now();
+  apply_limit(guest, resource, limit);
+}
+
+bool Account::follow_home(Guest& guest, std::span<const UsageLimit> limits) {
+  constexpr std::chrono::seconds kLongestWay{1};
+  const std::lock_guard lock(mutex_);
+  if (SteadyClock::now() - limit_set_at_ < kLongestWay) return false;
+  for (const UsageLimit& each : limits) apply_limit(guest, each.resource, {each.soft, each.hard});
+  return true;
+}
+
+// The mutex is held.
+void Account::apply_limit(Guest& guest, u32 resource, image::Limit limit) {
+  const image::CpuTime here = process_cpu(guest.pid);
   switch (resource) {
     case RLIMIT_CORE: account_.core_bytes = limit; return;
     case RLIMIT_CPU: account_.cpu_s = limit; break;

@@ -19,6 +19,7 @@
 #include "homed/host/process/visit_context.h"
 #include "homed/host/shared/borrowed_pages.h"
 #include "homed/host/shared/remote_memory.h"
+#include "lib/base/usage_limits.h"
 
 namespace omig::host {
 
@@ -71,6 +72,8 @@ class Account {
   u64 stack_limit_bytes() const;
   // Applies a limit that the program has set at home, as far as it acts where the program runs.
   void set_limit(Guest& guest, u32 resource, image::Limit limit);
+  // Applies the limits that homed has read at home. Returns false if they may be older than the program's own.
+  bool follow_home(Guest& guest, std::span<const UsageLimit> limits);
   // Home keeps the memory for the most threads that there have been.
   void note_threads(pid_t guest, u64 threads);
   // Returns the body of a wire::Account frame with what the guest has used here since the last one; it may be empty.
@@ -80,8 +83,11 @@ class Account {
   void settle_with(Guest& guest, Deputy& deputy);
 
  private:
+  void apply_limit(Guest& guest, u32 resource, image::Limit limit);
+
   mutable std::mutex mutex_;  // Protects the following fields.
   image::Account account_;
+  SteadyClock::time_point limit_set_at_;
   u64 stack_bytes_;
   u64 most_threads_ = 0;
 };

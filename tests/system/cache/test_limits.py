@@ -1,9 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A program at one of its limits can still come home."""
+"""Resource limits bind a guest, which can still come home at one of them."""
 import os
+import resource
+import signal
 import unittest
 
-from workers import Case, Worker, forced_returns, homed
+from workers import Case, Worker, forced_returns, homed, until
 
 MIB = 1 << 20
 PREPARATION = """
@@ -55,6 +57,21 @@ class TightLimits(Case):
             self.assertEqual(worker.run(PREPARATION, f"take({200 * MIB})", step), ["None", "True", "None"])
             self.assertIn(f"ulimit {flag}", "".join(forced_returns(worker.pid)))
             self.assertIn(f"ulimit {flag}", homed({"op": "migrate", "pid": worker.pid, "to": "node2"})["reason"])
+
+
+class LimitsFromOutside(Case):
+    """Another process sets them at home, as `prlimit --pid` does."""
+
+    def test_memory_is_limited_and_freed_again(self) -> None:
+        self.once(PREPARATION)
+        for soft, is_given in (1 << 30, "False"), (resource.RLIM_INFINITY, "True"):
+            resource.prlimit(self.away.pid, resource.RLIMIT_AS, (soft, resource.RLIM_INFINITY))
+            until(lambda: self.away.run(f"take({2 << 30}, 0)") == [is_given])
+
+    def test_cpu_time_ends_a_computation(self) -> None:
+        self.away.send("while True: pass")
+        resource.prlimit(self.away.pid, resource.RLIMIT_CPU, (1, 1))
+        self.assertEqual(self.away.process.wait(30), -signal.SIGKILL)
 
 
 if __name__ == "__main__":
