@@ -213,6 +213,8 @@ std::optional<HomeFd> DescriptorTable::open(const FilePtr& file, bool closes_on_
   put(fd->value, {file, closes_on_exec});
   if (unpublished_.empty()) opened_at_ = std::chrono::steady_clock::now();
   hold_back(file);
+  // Later, home might get a lower number first, and closing that would end the locks on the file.
+  if (has_locks_) publish_held_back();
   return fd;
 }
 
@@ -310,8 +312,7 @@ void DescriptorTable::publish(const FilePtr& file) {
       outbox_.post(duplication(wire::kPostDuplicate, first, number, closes(number)));
   }
   if (std::exchange(file->is_offset_ahead, false))
-    outbox_.post({file->has_lasting_offsets ? SYS_lseek : wire::kPostSkipEntries, {first, *file->offset, SEEK_SET}}, {},
-                 {}, delay_of_offset(*file));
+    outbox_.post({file->call_for_offset(), {first, *file->offset, SEEK_SET}}, {}, {}, delay_of_offset(*file));
 }
 
 void DescriptorTable::publish_held_back() {

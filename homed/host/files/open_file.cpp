@@ -102,13 +102,20 @@ std::chrono::milliseconds OpenFile::delay_of_write(size_t bytes) const {
   return type == Type::file && bytes >= kBufferBytes ? Outbox::kLater : Outbox::kSoon;
 }
 
+// If a directory of ext4 is first read at its end, it lists nothing after a rewind.
+u32 OpenFile::call_for_offset() const {
+  const bool is_at_end_of_ext4 = type == Type::directory && offset == INT64_MAX;
+  return has_lasting_offsets && !is_at_end_of_ext4 ? SYS_lseek : wire::kPostSkipEntries;
+}
+
+// Another process that has the open file may have set O_APPEND.
 void OpenFile::note_write(const wire::PostedCall& call, std::span<const u8> bytes, u64 changed_before) {
   const std::optional<u64> at = call.nr == SYS_pwrite64 ? call.args[3] : offset;
   const auto follow = [&](Observation& seen) {
     const bool is_sure = call.nr == SYS_pwrite64 || has_offset(seen.knowledge);
     if (is_sure && seen.asked_at >= changed_before) seen.asked_at = next_tick();
   };
-  if (!at || (flags & O_APPEND) != 0) {
+  if (!at || (flags & O_APPEND) != 0 || sharing == Sharing::active) {
     windows.clear();
   } else {
     move_window_at_end(*this, *at + bytes.size());

@@ -125,6 +125,8 @@ struct OpenFile : FileFacts {
   bool update(const wire::Description& description, u64 asked_at);
   void spend_credit(u64 bytes);
   std::chrono::milliseconds delay_of_write(size_t bytes) const;
+  // Returns the posted call that takes home's descriptor to `offset`.
+  u32 call_for_offset() const;
   // Follows a posted write. `changed_before` is the tick of the process' previous change to the file.
   void note_write(const wire::PostedCall& call, std::span<const u8> bytes, u64 changed_before);
   // Only a file that the guest writes keeps several windows, each of one block.

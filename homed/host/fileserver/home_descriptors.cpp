@@ -42,9 +42,10 @@ bool is_sole_user(pid_t pid, i32 fd, const std::string& target) {
   for (pid_t below = 0, at = pid; at > 0; below = std::exchange(at, read_stat(at).value_or(ProcStat()).ppid)) {
     const bool holds = at == pid || has_it(at);
     if (at != pid && holds && !waits_for_children(at)) return false;
+    const bool may_go_on = at != pid && holds;  // It does when any of its children ends.
     for (const pid_t tid : list_tids(at))
       for (const pid_t child : list_children(at, tid))
-        if (child != below && has_it(child)) return false;
+        if (child != below && (may_go_on || has_it(child))) return false;
     if (!holds) break;
   }
   return true;

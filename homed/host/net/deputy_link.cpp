@@ -43,6 +43,7 @@ syscalls::Bytes encode_call(u32 nr, std::span<const Argument> arguments, u64 seq
     const Argument& argument = arguments[i];
     if (argument.describes) flags |= wire::kCallDescribes;
     if (argument.output.empty()) continue;
+    if (argument.output.size() >= kPageSize) scratch = page_up(scratch);  // Direct I/O needs that.
     relocs.push_back({i, scratch});
     outs.push_back({scratch, static_cast<u32>(argument.output.size()), argument.counted_by_result ? 1U : 0U});
     scratch = aligned(scratch + argument.output.size());

@@ -176,10 +176,18 @@ const char* why_cache_would_show(const Request& request) {
              : nullptr;
 }
 
+// Such a call does not have the descriptors that it uses among its arguments.
+bool reaches_other_descriptors(const Request& request) {
+  if (!request.opening) return request.row.nr == SYS_close_range;
+  const std::string& path = request.opening->path;
+  return path == "/dev/stdin" || path.starts_with("/dev/fd/") ||
+         (path.starts_with("/proc/") && path.find("/fd/") != std::string::npos);
+}
+
 // Returns false if that takes a worker. The handler of mmap sees to it by itself.
 bool confirm_descriptors(Request& request, bool gives_away) {
   if (request.row.cached == Cached::map) return true;
-  bool must_wait = gives_away;
+  bool must_wait = gives_away || reaches_other_descriptors(request);
   for (size_t i = 0; i < request.args.size(); ++i)
     if (request.row.args.at(i).kind == ShapeKind::fd)
       if (const auto file = table_of(request).find(request.fd_arg(i)))

@@ -216,7 +216,8 @@ Verdict list(Request& request) {
 
 // The host does its own reading ahead.
 Verdict advise(Request& request) {
-  const bool is_about_order = request.args[3] <= POSIX_FADV_WILLNEED && static_cast<i64>(request.args[2]) >= 0;
+  const bool is_about_order =
+      request.args[3] <= POSIX_FADV_WILLNEED && static_cast<i64>(request.args[1] | request.args[2]) >= 0;
   const auto file = table_of(request).find(request.fd_arg(0));
   // Bytes that only home has are worth reading from its disk.
   if (request.args[3] == POSIX_FADV_WILLNEED && file && !file->has_name_of_open) return Verdict::forward();

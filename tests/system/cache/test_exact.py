@@ -6,8 +6,10 @@ import shutil
 import signal
 import subprocess
 import unittest
+from pathlib import Path
 
 from model.worlds import Move, can_mount, first_difference
+from servers import common_directory
 from workers import Case, Worker, until
 
 
@@ -64,6 +66,58 @@ class Descriptors(Scripted):
 
     def test_a_directory_on_ramfs_is_emptied_while_it_is_read(self) -> None:
         self.empty_while_reading("ramfs")
+
+
+class HeldBackCalls(Case):
+    """Home makes these calls later than the guest, or in another way."""
+
+    def test_a_second_open_keeps_a_record_lock(self) -> None:
+        Path("other").write_text("other")
+        self.same("cat('d/f'), cat('other')")
+        self.away.run("fcntl.lockf(os.open('d/f', os.O_RDONLY), fcntl.LOCK_SH)",
+                      "os.close([os.open(each, os.O_RDONLY) for each in ['other', 'd/f'] * 20][0])")
+        self.assertEqual(self.native.run("fcntl.lockf(os.open('d/f', os.O_RDWR), fcntl.LOCK_EX | fcntl.LOCK_NB)"),
+                         ["EAGAIN"])
+
+    def test_a_directory_is_listed_again_after_a_fork(self) -> None:
+        disk = common_directory(self, "/var/tmp")
+        (disk / "entry").touch()
+        self.same(f"fd = os.open({str(disk)!r}, os.O_RDONLY | os.O_DIRECTORY)",
+                  "def entries(): return ctypes.CDLL(None).syscall(217, fd, ctypes.create_string_buffer(999), 999)",
+                  "entries(), os.waitpid(os.fork() or os._exit(0), 0)[1], entries(), os.lseek(fd, 0, 0), entries()")
+
+    def test_a_replaced_file_keeps_its_bytes_for_calls_that_do_not_name_its_descriptor(self) -> None:
+        """The guest computes while its open is on the way, and a replacement meets some of them."""
+        self.native.send("while True: open('new', 'w').write('text'); os.rename('new', 'd/f'); time.sleep(0.03)")
+        self.away.run("def opened():\n fd, end = os.open('d/f', os.O_RDONLY), time.monotonic() + 0.012\n"
+                      " while time.monotonic() < end: pass\n return fd",
+                      "def marked(fd): return ctypes.CDLL(None).syscall(436, fd, fd, 4) or fd")
+        for read in "open(f'/dev/fd/{opened()}').read()", "os.read(marked(opened()), 9)":
+            self.assertEqual(self.away.run(f"all({read} for _ in range(30))"), ["True"])
+
+    def test_a_parent_may_go_on_reading_when_another_child_ends(self) -> None:
+        Path("input").write_bytes(bytes(600))
+        Path("reader.py").write_text("import os, time\n"
+                                     "for count in range(600):\n"
+                                     " if count == 30: os.close(os.open('gate', os.O_WRONLY))\n"
+                                     " if not os.read(0, 1): break\n"
+                                     " end = time.monotonic() + 0.001\n"
+                                     " while time.monotonic() < end: pass\n"
+                                     "print(count)")
+        os.mkfifo("gate")
+        script = ('exec 3<input; "$OMCTL" run -n node2 --lock -- python3 -S reader.py <&3 3<&- &'
+                  " cat gate 3<&-; cat <&3 | wc -c; wait")
+        counts = subprocess.run(["bash", "-c", script], check=True, stdout=subprocess.PIPE).stdout.split()
+        self.assertEqual(sum(map(int, counts)), 600)
+
+    def test_a_directory_may_move_while_the_guest_goes_up_from_it(self) -> None:
+        os.mkdir("other")
+        self.away.run("below = os.open('d/e', os.O_RDONLY)",
+                      "def is_above():\n os.fchdir(below); os.stat('.'); os.chdir('..')\n"
+                      " return os.getcwd() == os.readlink('/proc/self/cwd')")
+        self.native.send("for a, b in [('d', 'other'), ('other', 'd')] * 10**4:\n"
+                         " os.rename(f'{a}/e', f'{b}/e'); time.sleep(0.037)")
+        self.assertEqual(self.away.run("all(is_above() for _ in range(60))"), ["True"])
 
 
 class Order(Scripted):

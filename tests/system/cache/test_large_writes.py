@@ -11,6 +11,7 @@ import unittest
 import zlib
 from pathlib import Path
 
+from servers import common_directory
 from test_mfs import bytes_on_homes_link
 from workers import Case, Worker, forced_returns
 
@@ -25,6 +26,11 @@ class LargeWrites(Case):
                   "def seen(): return os.lseek(fd, 0, 1), zlib.crc32(os.pread(fd, 1 << 30, 0)), os.ftruncate(fd, 0)")
         for call in "writev(fd, parts)", "pwritev(fd, parts, 5)", "pwrite(fd, data, 7)", "write(fd, data)":
             self.once("os.lseek(fd, 3, 0)", f"os.{call}", "os.write(fd, b'behind')", "seen()")
+
+    def test_a_direct_read_is_whole_too(self):
+        path = common_directory(self, "/var/tmp") / "direct"
+        path.write_bytes(bytes(68 << 20))
+        self.once(f"os.readv(os.open({str(path)!r}, os.O_DIRECT), [mmap.mmap(-1, 68 << 20, mmap.MAP_PRIVATE)])")
 
     def test_a_short_one_leaves_the_offset_behind_its_bytes(self):
         self.once("import tempfile; file = tempfile.TemporaryFile(); fd = file.fileno()",
