@@ -13,4 +13,8 @@ inline bool has_just_changed(const struct stat& status, time_t now_s) {
   return now_s - status.st_ctime < kSettledAfterS;
 }
 
+// Tools that build disk images give files fixed times, in whole seconds. Another image may get the same device number,
+// so the status of such a file identifies its bytes only while the mounts stay as they are.
+inline bool may_be_from_image(const struct stat& status) { return status.st_ctim.tv_nsec == 0; }
+
 }  // namespace omig

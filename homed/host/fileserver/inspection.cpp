@@ -207,8 +207,9 @@ Inspection inspect(int inotify, const std::string& path, FileSystem system, bool
   if (result.watch < 0 || !read_status(AT_FDCWD, path, &found.status)) return result;
   const bool is_proven = !S_ISREG(status.stx_mode) || (writers == 0 && system != FileSystem::overlay) ||
                          (is_system && writers != EAGAIN && is_old(status));
-  found.is_settled = system != FileSystem::memory && is_old(status);
-  result.must_be_polled = !is_proven && may_poll && found.is_settled != 0 && (writers == 0 || !may_lease);
+  const bool has_clean_pages = system != FileSystem::memory && is_old(status);
+  found.is_settled = has_clean_pages && (!may_be_from_image(stat_of(status)) || is_installed_file(path));
+  result.must_be_polled = !is_proven && may_poll && has_clean_pages && (writers == 0 || !may_lease);
   found.is_stable = is_proven || result.must_be_polled;
   if (found.is_stable != 0) found.xattrs = xattrs->absence_of(path, status);
   found.has_lasting_offsets = system == FileSystem::disk;

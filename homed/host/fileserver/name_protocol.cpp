@@ -30,7 +30,9 @@ bool NameItem::is_link() const {
 }
 
 bool NameAttributes::has_settled_by(i64 now_s) const {
-  return is_settled != 0 || (has_lasting_offsets != 0 && !has_just_changed(stat_of(status), now_s));
+  const struct stat version = stat_of(status);
+  return is_settled != 0 ||
+         (has_lasting_offsets != 0 && !has_just_changed(version, now_s) && !may_be_from_image(version));
 }
 
 struct stat stat_of(const struct statx& status) {

@@ -69,10 +69,14 @@ void WatchedTree::reset() {
   inotify_.reset();
   inotify_ = Fd(inotify_init1(IN_NONBLOCK | IN_CLOEXEC));
   mount_points_.clear();
+  devices_.clear();
   xattrs_ = {};
   for (const Mount& mount : parse_mountinfo(read_file("/proc/self/mountinfo"))) {
     mount_points_[mount.point] = file_system_of(mount);
-    if (mount.type == "fuse.omigfs") mount_points_[joined(mount.point, "mfs")] = FileSystem::mfs;
+    if (mount.type == "fuse.omigfs")
+      mount_points_[joined(mount.point, "mfs")] = FileSystem::mfs;
+    else
+      devices_[mount.device] = file_system_of(mount);
   }
 }
 
@@ -108,6 +112,14 @@ FileSystem WatchedTree::system_of(const std::string& path) const {
   return is_plain ? mount->second : FileSystem::opaque;
 }
 
+// A mount point's path is wrong once a directory above it has been renamed, or covered by another mount.
+bool WatchedTree::is_of_other_system(const NameItem& item, FileSystem expected) const {
+  const std::optional<NameAttributes> found = item.kind == Kind::present ? item.as<NameAttributes>() : std::nullopt;
+  if (!found || !S_ISDIR(found->status.stx_mode)) return false;
+  const auto device = devices_.find(device_of(found->status));
+  return device != devices_.end() && device->second != expected;
+}
+
 // All hosts get the same description of a file until it is dropped.
 NameItem WatchedTree::describe(const std::string& path) {
   constexpr size_t kMostPolled = 1'024;
@@ -117,6 +129,7 @@ NameItem WatchedTree::describe(const std::string& path) {
     return NameItem::of(Kind::present, path, known->second.attributes);
   const FileSystem system = system_of(path);
   Inspection found = inspect(inotify_.get(), path, system, polled_.size() < kMostPolled, &xattrs_);
+  if (is_of_other_system(found.item, system)) found.item = {Kind::opaque, path};
   // If the name had another inode, an event of its directory is on the way that drops it at all hosts.
   if (known != entries_.end() && known->second.watch != found.watch) erase(known);
   Entry& entry = entries_[path] = {found.watch, system, found.item.as<NameAttributes>().value_or(NameAttributes())};

@@ -72,6 +72,7 @@ class WatchedTree {
   void look_for_unreported_change(const std::string& path);
   bool is_mount_of_server(const std::string& path) const;
   FileSystem system_of(const std::string& path) const;
+  bool is_of_other_system(const NameItem& item, FileSystem expected) const;
   void offer_listing(const std::string& directory, NameMessage* answer);
   Entries::iterator erase(Entries::iterator entry);
   void drop(const std::string& path);
@@ -89,6 +90,7 @@ class WatchedTree {
   bool must_reset_ = false;
   bool has_shared_names_ = false;
   std::map<std::string, FileSystem> mount_points_;
+  std::map<u64, FileSystem> devices_;
   XattrProbe xattrs_;
   Entries entries_;
   std::map<int, std::set<std::string>> paths_;  // A watch is of an inode, which may have several names.

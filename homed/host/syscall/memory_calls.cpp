@@ -3,6 +3,7 @@
 #include <fcntl.h>
 #include <linux/magic.h>
 #include <sys/mman.h>
+#include <sys/statvfs.h>
 #include <sys/syscall.h>
 #include <sys/sysinfo.h>
 
@@ -16,6 +17,7 @@
 #include "homed/host/syscall/cached_calls.h"
 #include "homed/host/syscall/handlers.h"
 #include "homed/host/syscall/remote_mmap.h"
+#include "homed/process/named_files.h"
 #include "lib/abi/membarrier.h"
 
 namespace omig::host::handlers {
@@ -94,6 +96,15 @@ bool is_read_only(const Request& request, HomeFd fd) {
   if (const auto file = cached::table_of(request).find(fd); file && file->type == OpenFile::Type::file)
     return !file->is_writable();
   return (request.home.call(SYS_fcntl, {fd, F_GETFL}) & O_ACCMODE) == O_RDONLY;
+}
+
+// The guest maps a copy, so no kernel sees that the file is on a `noexec` mount. Most libraries need no question.
+bool is_execution_forbidden(const Request& request, const Mapping& mapping, const Walk& walk) {
+  if ((mapping.prot & PROT_EXEC) == 0 ||
+      (walk.is_stable() && (walk.attributes.execute_error == 0 || is_installed_file(walk.node->path))))
+    return false;
+  struct statfs system {};
+  return request.home.statfs(mapping.fd, &system) >= 0 && (system.f_flags & ST_NOEXEC) != 0;
 }
 
 // The lock or lease lasts as long as a mapping that was made through the descriptor.
@@ -217,6 +228,7 @@ Verdict map_file(Request& request, const Mapping& mapping, u64* fetched) {
   if (const long error = walk.is_stable() ? 0 : request.home.stat(mapping.fd, &status); error < 0)
     return Verdict::answer(error);
   if (!can_be_copied(request, mapping, status)) return Verdict::go_home("it needs a shared or device mapping");
+  if (is_execution_forbidden(request, mapping, walk)) return Verdict::answer(-EPERM);
   const bool is_large = can_page(guest) && static_cast<u64>(status.st_size) > kMostUnpaged;
   const std::shared_ptr<const Fd> copy =
       guest.files.copy_to_map(mapping.fd, status, is_large ? open_paged(request, walk, status) : Fd());
@@ -279,6 +291,7 @@ Verdict map_cached_file(Request& request) {
   if (is_shared && walk.attributes.is_settled == 0 &&
       (!is_watched(request) || (walk.node->size() > kMostUnpaged && can_page_files(guest))))
     return Verdict::forward();
+  if (is_execution_forbidden(request, mapping, walk)) return Verdict::answer(-EPERM);
   const std::shared_ptr<const Fd> copy = cached_copy(guest, mapping, walk.node);
   if (!copy) return Verdict::forward();
   guest.cache.descriptors.lock(file)->mapped = copy;

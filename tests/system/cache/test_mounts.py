@@ -1,0 +1,49 @@
+# SPDX-License-Identifier: Apache-2.0
+"""What a mount forbids or changes holds for cached files too."""
+import os
+import shutil
+import subprocess
+import unittest
+from pathlib import Path
+
+from workers import Case
+
+
+class Mounts(Case):
+    def mount(self, *words: str) -> None:
+        if subprocess.run(["mount", *words], capture_output=True).returncode:
+            self.skipTest(f"this user or machine cannot mount {words[-2]}")
+        self.addCleanup(subprocess.run, ["umount", "--lazy", self.root / words[-1]], capture_output=True)
+
+    def test_nothing_is_executed_from_a_noexec_mount(self):
+        self.mount("-t", "tmpfs", "-o", "noexec", "tmpfs", "d/e")
+        Path("d/e/library").write_bytes(b"code" * 2000)
+        for mode in "rb", "r+b":
+            for path in "d/e/library", "d/f":
+                self.same(f"f = open({path!r}, {mode!r})",
+                          *(f"mmap.mmap(f.fileno(), 0, mmap.MAP_PRIVATE, {access})[:4]" for access in (5, 1)))
+
+    def test_a_mount_keeps_its_kind_when_its_parent_is_renamed(self):
+        self.mount("-t", "proc", "proc", "d/e")
+        self.same("os.listdir('d') > []")
+        os.rename("d", "renamed")
+        self.addCleanup(os.rename, self.root / "renamed", self.root / "d")
+        self.same("os.readlink('renamed/e/self') == str(os.getpid())")
+
+    @unittest.skipUnless(shutil.which("debugfs"), "needs e2fsprogs")
+    def test_another_image_with_the_same_times_has_its_own_bytes(self):
+        for letter in "AB":
+            Path("bytes").write_text(letter * 1_000_000)
+            fixed = {"env": os.environ | {"E2FSPROGS_FAKE_TIME": "1000000000"}, "check": True, "capture_output": True}
+            subprocess.run(["mkfs.ext4", letter, "8M"], **fixed)
+            subprocess.run(["debugfs", "-w", "-R", "write bytes f", letter], **fixed)
+            self.mount("-o", "loop,ro", letter, "d/e")
+            self.once("f = open('d/e/f', 'rb')", "m = mmap.mmap(f.fileno(), 0, mmap.MAP_PRIVATE, 1)", "m[:4]",
+                      "m.close(), f.close()", "cat('d/e/f')")
+            self.away.move("home")
+            subprocess.run(["umount", "--lazy", "d/e"], check=True)
+            self.away.move("node2")
+
+
+if __name__ == "__main__":
+    unittest.main()
