@@ -40,8 +40,8 @@ Treatment treatment_of(pid_t pid, const SharedMapping& view, const MemoryFiles& 
   }
   // Python unlinks its semaphores at once. They are there to be shared, so nobody is searched for.
   if (view.path.starts_with("/dev/shm/sem.") || why_named_file(pid, {view})) return Treatment::remote;
-  if (view.path.starts_with("/SYSV"))
-    return view.path.starts_with("/SYSV00000000") ? Treatment::findable : Treatment::remote;
+  // Even a private segment outlives its users, and anybody can attach it by its id.
+  if (view.path.starts_with("/SYSV")) return Treatment::remote;
   return has_no_name(view.path) ? Treatment::own : Treatment::findable;
 }
 

@@ -142,6 +142,31 @@ std::vector<Vma> moved_by_guest(const std::vector<Vma>& home, const std::vector<
   return removed;
 }
 
+std::vector<Extension> extended_by_guest(const std::vector<Vma>& home, const std::vector<Vma>& guest,
+                                         std::span<const Pin> pins) {
+  const auto at = [](const std::vector<Vma>& vmas, u64 address) {
+    const auto found = std::ranges::upper_bound(vmas, address, {}, &Vma::end);
+    return found != vmas.end() && found->start <= address ? &*found : nullptr;
+  };
+  std::vector<Extension> extensions;
+  std::vector<Pin> unused(pins.begin(), pins.end());
+  for (const Edit& e : plan_layout(home, guest, pins).edits) {
+    const Vma* const g = e.kind == EditKind::map_anonymous ? at(guest, e.start) : nullptr;
+    if (g == nullptr || g->kind != VmaKind::file || (g->flags & kSegment) != 0 || e.start + e.bytes != g->end) continue;
+    const auto begins_it = [&](const Pin& p) {
+      return p.aside() && p.file == g->file && p.type == pin_type_of(*g) && g->offset - p.offset < p.bytes &&
+             p.offset + p.bytes < g->offset + g->bytes();
+    };
+    if (const Vma* const h = at(home, g->start); h != nullptr && same_backing(slice(*h, g->start, h->end), *g)) {
+      extensions.push_back({*g, g->start, std::min(h->end, g->end) - g->start});
+    } else if (const auto p = std::ranges::find_if(unused, begins_it); p != unused.end()) {
+      extensions.push_back({*g, p->address + (g->offset - p->offset), p->offset + p->bytes - g->offset});
+      unused.erase(p);
+    }
+  }
+  return extensions;
+}
+
 LayoutPlan plan_layout(const std::vector<Vma>& home, const std::vector<Vma>& guest, std::span<const Pin> pins,
                        u64 unreserved_bytes) {
   std::vector<Pin> unused(pins.begin(), pins.end());

@@ -45,6 +45,16 @@ LayoutPlan plan_layout(const std::vector<Vma>& home, const std::vector<Vma>& gue
 // has moved them with mremap, and they can serve as pins once they lie aside.
 std::vector<Vma> moved_by_guest(const std::vector<Vma>& home, const std::vector<Vma>& guest, std::span<const Pin> pins);
 
+// A mapping of a file that the guest has extended with mremap. Home has its beginning at [from, from + bytes).
+struct Extension {
+  Vma mapping;
+  u64 from = 0, bytes = 0;
+};
+
+// Returns those whose further part the plan would turn into anonymous memory.
+std::vector<Extension> extended_by_guest(const std::vector<Vma>& home, const std::vector<Vma>& guest,
+                                         std::span<const Pin> pins);
+
 inline Pin::Type pin_type_of(const Vma& vma) {
   return (vma.flags & kSharedReadOnly) != 0 ? Pin::Type::shared : Pin::Type::private_copy;
 }

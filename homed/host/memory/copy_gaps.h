@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // A file that travels as pages is read through its mappings. So its copy lacks the bytes under private pages that the
-// program has written, and a call that could uncover those has to be made at home.
+// program has written, and those behind its mappings. So does a segment. A call that could uncover them has to
+// be made at home.
 #pragma once
 
 #include "homed/host/memory/pages.h"
@@ -10,6 +11,7 @@ namespace omig::host {
 
 class CopyGaps {
  public:
+  void add_mapping(Range mapping) { mappings_ += mapping; }
   void add(Range written_pages) { gaps_ += written_pages; }
 
   // Returns instructions that go before the guest's ordinary filter, so that the host sees such calls.
@@ -18,9 +20,10 @@ class CopyGaps {
   bool may_be_uncovered_by(u32 nr, const std::array<u64, 6>& args) const;
 
  private:
-  AddressFilter filter() const;
+  const Ranges& affected_by(u32 nr) const;
+  AddressFilter filter(u32 nr) const;
 
-  Ranges gaps_;
+  Ranges mappings_, gaps_;
 };
 
 }  // namespace omig::host

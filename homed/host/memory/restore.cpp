@@ -259,6 +259,8 @@ void Restore::place(const image::Image& image, const std::vector<FilePlace>& fil
     const bool shared = (v.flags & (image::kSharedReadOnly | image::kSegment)) != 0;
     const FilePlace place = v.kind == image::VmaKind::file ? files[static_cast<size_t>(v.file)] : FilePlace::none;
     if (v.kind == image::VmaKind::file && place != FilePlace::there && !shared) copied_ += Range(v.start, v.end);
+    if (contains(copied_, v.start) || (v.flags & (image::kSegment | image::kRemote)) == image::kSegment)
+      copy_gaps_.add_mapping(Range(v.start, v.end));
     if (place != FilePlace::none) {
       const u64 sharing = shared ? MAP_SHARED : MAP_PRIVATE;
       ops.push_back(op(SYS_mmap, v.start, v.bytes(), v.prot, sharing | MAP_FIXED, static_cast<u64>(kCellFiles + v.file),

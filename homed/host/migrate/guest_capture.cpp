@@ -147,14 +147,27 @@ image::Header header_of(const Guest& guest) {
   return header;
 }
 
+// Only one piece of a stack that mprotect has split bears its name, and only `smaps` shows that the others grow too.
+bool may_have_split_stack(const Mappings& mappings) {
+  const auto adjoins_stack = [](const MapsLine& low, const MapsLine& high) {
+    return low.end == high.start && low.path.empty() && high.path == "[stack]";
+  };
+  return std::ranges::adjacent_find(mappings.lines, adjoins_stack) != mappings.lines.end();
+}
+
 Expected<> add_mappings(Guest& guest, pid_t lead, image::Image* image) {
-  MemoryFacts facts;
-  if (image->header.advised != 0) facts.advised = advised_ranges(lead);
-  Mappings mappings = guest.files.with_catalogue([&](FileCatalogue& catalogue) {
+  const auto read = [&](FileCatalogue& catalogue) {
+    MemoryFacts facts;
+    if (image->header.advised != 0) facts.advised = advised_ranges(lead);
     Mappings now = read_mappings(lead, &catalogue, facts);
     image->files = catalogue.files();
     return now;
-  });
+  };
+  Mappings mappings = guest.files.with_catalogue(read);
+  if (image->header.advised == 0 && may_have_split_stack(mappings)) {
+    image->header.advised = 1;
+    mappings = guest.files.with_catalogue(read);
+  }
   if (mappings.refusal) return failure(*mappings.refusal);
   image->vmas = std::move(mappings.vmas);
   guest.held_files.update_home_layout();

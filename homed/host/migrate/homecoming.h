@@ -164,15 +164,17 @@ class Homecoming {
   // Returns home's mappings afterwards. One for which this fails becomes anonymous memory.
   std::vector<image::Vma> set_moved_mappings_aside() {
     std::vector<image::Vma> left = home_.vmas;
-    for (const image::Vma& v : image::moved_by_guest(home_.vmas, image_.vmas, pins_)) {
+    const auto make_pin = [&](const image::Vma& v, u64 from, u64 bytes) {
       const u64 at = guest_.files.reserve_pin(v.bytes()).value_or(0);
-      if (at == 0 || writer_.call(SYS_mremap, {v.start, v.bytes(), v.bytes(), MREMAP_MAYMOVE | MREMAP_FIXED, at}) < 0)
-        continue;
+      if (at == 0 || writer_.call(SYS_mremap, {from, bytes, v.bytes(), MREMAP_MAYMOVE | MREMAP_FIXED, at}) < 0) return;
       writer_.try_call(SYS_madvise, {at, v.bytes(), MADV_DONTNEED});
+      if (from != v.start) pins_ = image::moved_pin(pins_, from, bytes, 0);
       pins_.push_back({at, v.bytes(), v.offset, v.file, image::pin_type_of(v)});
       guest_.files.set_pins(pins_);
       image::forget_backing(&left, v.start, v.end);
-    }
+    };
+    for (const image::Vma& v : image::moved_by_guest(left, image_.vmas, pins_)) make_pin(v, v.start, v.bytes());
+    for (const auto& [v, from, bytes] : image::extended_by_guest(left, image_.vmas, pins_)) make_pin(v, from, bytes);
     if (!writer_.is_staging()) home_.vmas = left;
     return left;
   }
@@ -336,12 +338,28 @@ class Homecoming {
     return error;
   }
 
+  // The kernel would not merge a new mapping with the stack, whose bounds runtimes read from /proc. It extends the
+  // stack when it reads an empty path below it.
+  void grow_stack() {
+    const auto stack =
+        std::ranges::find_if(home_.vmas, [](const image::Vma& v) { return v.flags & image::kGrowsDown; });
+    if (stack == home_.vmas.end() || writer_.is_staging()) return;
+    const u64 free_from = stack == home_.vmas.begin() ? 0 : std::prev(stack)->end;
+    const auto edit = std::ranges::find_if(plan_.edits, [&](const image::Edit& e) {
+      return e.kind == image::EditKind::map_anonymous && (e.flags & image::kGrowsDown) != 0 && e.start >= free_from &&
+             e.start + e.bytes == stack->start;
+    });
+    if (edit != plan_.edits.end() && writer_.call(SYS_access, {edit->start, F_OK}) == -ENOENT)
+      edit->kind = image::EditKind::protect;
+  }
+
   // A new view needs the old one, and anonymous memory may need the room of the pins.
   bool edit(Error* reason) {
     using Kind = image::EditKind;
     edited_ = true;
     long error = edit_all({Kind::view_segment});
     if (error == 0) error = edit_all({Kind::unmap, Kind::map_pin});
+    if (error == 0) grow_stack();
     if (error == 0) error = edit_all({Kind::map_anonymous});
     if (error != 0) return failed(reason, "memory layout", error);
     for (const image::Edit& e : plan_.edits) {

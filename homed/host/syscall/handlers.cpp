@@ -80,7 +80,7 @@ void resume_behind_call(GuestThread& thread, const char* reason_to_go_home) {
 
 Verdict dispatch(Request& request) {
   if (request.guest().files.gaps().may_be_uncovered_by(request.row.nr, request.args))
-    return Verdict::go_home("it discards or moves written pages of a file that only its home has");
+    return Verdict::go_home("it discards or moves pages of a file that only its home has");
   if (const RemoteMemory& remote = request.guest().remote;
       remote.is_on() || remote.filter().traps(request.row.nr, request.args))
     if (std::optional<Verdict> verdict = guard_remote_memory(request)) return *verdict;

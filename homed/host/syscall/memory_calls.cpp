@@ -138,17 +138,18 @@ struct PinPlan {
 };
 
 // Home maps the same bytes of the file aside (image.h, Pin). Without that they are private memory after the return.
-bool pin_file(const Request& request, const Mapping& mapping, const struct stat& home_file,
+// Returns 0 or an error.
+long pin_file(const Request& request, const Mapping& mapping, const struct stat& home_file,
               const std::shared_ptr<const Fd>& copy, const PinPlan& plan) {
   GuestFiles& files = request.guest().files;
   struct stat status {};
   request.thread.mapped_copy = copy;
-  if (fstat(copy->get(), &status) != 0) return false;
+  if (fstat(copy->get(), &status) != 0) return -ENOMEM;
   const FileId id = plan.is_paged ? FileId{status.st_dev, status.st_ino} : id_in_maps(copy->get(), status);
   request.guest().held_files.note_mapping(id, copy);
   if (request.shared_copy) request.guest().shared_copies.add(id, *request.shared_copy);
   const u64 at = plan.bytes != 0 ? files.reserve_pin(plan.bytes).value_or(0) : 0;
-  if (at == 0) return false;
+  if (at == 0) return -ENOMEM;
   const image::File file{plan.known_path.empty() ? request.home.path_of(mapping.fd) : plan.known_path,
                          static_cast<u64>(home_file.st_size), plan.digest_hex};
   const u64 access = plan.is_paged ? PROT_READ : PROT_NONE;
@@ -156,13 +157,13 @@ bool pin_file(const Request& request, const Mapping& mapping, const struct stat&
   if (DescriptorTable& table = cached::table_of(request); plan.posted_for)
     table.post_mmap(table.lock(plan.posted_for),
                     {SYS_mmap, {at, plan.bytes, access, flags, request.args[4], plan.offset}});
-  else if (request.home.call(SYS_mmap, {at, plan.bytes, access, flags, mapping.fd, plan.offset}) !=
-           static_cast<long>(at))
-    return false;
+  else if (const long got = request.home.call(SYS_mmap, {at, plan.bytes, access, flags, mapping.fd, plan.offset});
+           got != static_cast<long>(at))
+    return got < 0 ? got : -ENOMEM;
   const auto type = mapping.is_private() ? image::Pin::Type::private_copy : image::Pin::Type::shared;
   files.add_pin({.address = at, .bytes = plan.bytes, .offset = plan.offset, .type = type}, file, id,
                 birth_of(copy->get()), plan.is_paged);
-  return true;
+  return 0;
 }
 
 // Mapping a stable file fails only at a limit, so nobody has to wait for home's pin.
@@ -206,9 +207,12 @@ std::optional<Verdict> copy_file(Request& request, const Mapping& mapping, const
   const long error = request.guest().files.grow_copy(copy->get(), end)
                          ? fill_copy(request.home, mapping.fd, copy->get(), mapping.offset, end)
                          : -ENOMEM;
-  if (error == -EBADF) return Verdict::answer(-EACCES);  // It is open for writing only.
-  if (error != 0) return Verdict::go_home("it cannot map a file there");
-  pin_file(request, mapping, status, copy, plan_for_copy(mapping));
+  if (error != 0 && error != -EBADF) return Verdict::go_home("it cannot map a file there");
+  // Files in /proc and /sys cannot be mapped, and programs then read them instead.
+  if (const long refusal = pin_file(request, mapping, status, copy, plan_for_copy(mapping));
+      refusal == -ENODEV || refusal == -EIO || refusal == -EACCES || refusal == -EBADF)
+    return Verdict::answer(refusal);
+  if (error != 0) return Verdict::answer(-EACCES);  // It is open for writing only.
   *fetched = end - std::min(end, mapping.offset);
   return std::nullopt;
 }
@@ -235,7 +239,7 @@ Verdict map_file(Request& request, const Mapping& mapping, u64* fetched) {
   if (guest.context.paged_files != nullptr && guest.context.paged_files->contains(copy->get())) {
     PinPlan plan = plan_for_paged(mapping, walk);
     if (walk.attributes.is_shared == 0 && can_post_pin(guest, mapping, walk)) plan.posted_for = file;
-    if (!is_large || mapping.length > kPinsBytes || !pin_file(request, mapping, status, copy, plan))
+    if (!is_large || mapping.length > kPinsBytes || pin_file(request, mapping, status, copy, plan) != 0)
       return Verdict::go_home("it cannot map a file there");
     confirm();
     *fetched = kMostUnpaged;
@@ -281,7 +285,8 @@ Verdict map_cached_file(Request& request) {
   const Mapping mapping(request);
   Guest& guest = request.guest();
   const bool is_shared = mapping.type() == MAP_SHARED && (mapping.prot & PROT_WRITE) == 0;
-  if (mapping.has(MAP_ANONYMOUS) || (mapping.type() != MAP_PRIVATE && !is_shared)) return Verdict::forward();
+  if (mapping.has(MAP_ANONYMOUS) || mapping.has(MAP_LOCKED) || (mapping.type() != MAP_PRIVATE && !is_shared))
+    return Verdict::forward();
   if (!request.may_block) return Verdict::needs_worker();
   const auto began = SteadyClock::now();
   const std::shared_ptr<OpenFile> file = guest.cache.descriptors.find(mapping.fd).file;
@@ -310,6 +315,7 @@ Verdict map_cached_file(Request& request) {
 
 Verdict mmap(Request& request) {
   const Mapping mapping(request);
+  if (mapping.has(MAP_LOCKED)) return Verdict::go_home("it locks memory");
   if (mapping.is_private() && mapping.has(MAP_ANONYMOUS)) return map_anonymous(request, mapping);
   if (mapping.has(MAP_ANONYMOUS) || (!mapping.is_private() && (mapping.prot & PROT_WRITE) != 0))
     return Verdict::go_home(kNeedsSharedMemory);

@@ -28,6 +28,12 @@ bool leaves_files_behind(const Request& request) {
          (handler == Handler::exit && request.guest().thread_count() == 1);
 }
 
+// A path in /proc/self/fd leads to a descriptor's file, and a new program may inherit the descriptor.
+bool may_reach_any_descriptor(const Request& request) {
+  const u32 nr = request.row.nr;
+  return request.row.handler == syscalls::Handler::exec || nr == SYS_link || nr == SYS_linkat || nr == SYS_truncate;
+}
+
 // A JVM removes its counters before it ends, and would otherwise take all its memory home for them.
 bool has_a_file_to_update(const Request& request) {
   return std::ranges::any_of(request.guest().files.named_segments(), [&](const image::File& file) {
@@ -40,13 +46,15 @@ bool has_a_file_to_update(const Request& request) {
 }  // namespace
 
 Verdict guard_segments(Request& request) {
+  GuestFiles& files = request.guest().files;
+  const std::vector<i32> fds = files.segment_fds();
+  if (!fds.empty() && files.named_segments().empty() && may_reach_any_descriptor(request))
+    return Verdict::go_home("it may use a file that it has mapped shared");
   if (leaves_files_behind(request)) {
     if (!request.may_block) return Verdict::needs_worker();
     return has_a_file_to_update(request) ? Verdict::go_home("its writes to a shared file mapping must reach the file")
                                          : Verdict::forward();
   }
-  GuestFiles& files = request.guest().files;
-  const std::vector<i32> fds = files.segment_fds();
   if (fds.empty()) return Verdict::forward();
   if (request.row.nr == SYS_sendmsg && request.read<msghdr>(request.args[1]).value_or(msghdr{}).msg_controllen != 0)
     return Verdict::go_home("it may pass on a file that it has mapped shared");

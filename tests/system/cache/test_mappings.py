@@ -186,5 +186,115 @@ class DiscardedPages(Case):
         worker.check_place()
 
 
+class GrownMappings(Case):
+    def grower(self, *first_moves, deletes=False):
+        """It may have to go home."""
+        Path("big").write_bytes(b"x" * 8 * MIB)
+        worker = Worker(self.root)
+        self.addCleanup(worker.close)
+        worker.run("libc = ctypes.CDLL(None); libc.mmap.restype = libc.mremap.restype = long = ctypes.c_long")
+        for node in first_moves:
+            worker.move(node)
+        worker.run("f = open('big', 'rb')", "at = libc.mmap(None, 65536, 1, mmap.MAP_PRIVATE, f.fileno(), long(0))",
+                   "def grow(size): return libc.mremap(long(at), 65536, size, 1)")
+        if deletes:
+            os.unlink("big")
+        return worker
+
+    def test_one_that_was_extended_away_has_the_files_bytes_at_home(self):
+        for first_moves in [], ["node2"]:
+            worker = self.grower(*first_moves)
+            if not first_moves:
+                worker.move("node2")
+            worker.run(f"at = grow({4 * MIB})")
+            worker.move("home")
+            self.assertEqual(worker.run(f"ctypes.string_at(at + {3 * MIB}, 2)"), ["b'xx'"])
+
+    def test_so_it_has_behind_the_nodes_copy(self):
+        for first_moves in [], ["node2"]:
+            worker = self.grower(*first_moves, deletes=True)
+            worker.move("node3")
+            self.assertEqual(worker.run(f"ctypes.string_at(grow({4 * MIB}) + {3 * MIB}, 2)"), ["b'xx'"])
+
+    def test_a_file_may_grow_under_its_mapping(self):
+        worker = self.grower("node2")
+        steps = ("fd = os.open('d/f', os.O_RDWR)", f"at = libc.mmap(None, {MIB}, 1, mmap.MAP_PRIVATE, fd, long(0))",
+                 "os.pwrite(fd, b'far', 800_000)", "ctypes.string_at(at + 800_000, 3)")
+        self.assertEqual(worker.run(*steps)[-1], "b'far'")
+
+
+class Refusals(Case):
+    def test_what_cannot_be_mapped_is_refused(self):
+        """Programs then read the file."""
+        Path("empty").touch()
+        self.once("libc = ctypes.CDLL(None, use_errno=True)",
+                  "def error(*words):\n fd = os.open(*words)\n"
+                  " return libc.mmap(None, 4096, 1, mmap.MAP_PRIVATE, fd, None) == -1 and ctypes.get_errno()",
+                  "error('/sys/devices/system/cpu/online', 0)", "error('/proc/version', 0)",
+                  "error('empty', os.O_WRONLY)", "error('d/f', os.O_WRONLY)", "error('d/f', os.O_PATH)")
+
+    def test_locked_memory_is_locked_at_home(self):
+        worker = Worker(self.root)
+        self.addCleanup(worker.close)
+        worker.move("node2")
+        worker.run("m = mmap.mmap(-1, 8192, mmap.MAP_PRIVATE | 0x2000)")
+        self.assertRegex(Path(f"/proc/{worker.pid}/status").read_text(), r"VmLck:\s+8 kB")
+
+
+class Segments(Case):
+    """Shared memory of one process may travel with it, but nobody may find the bytes that stay at home."""
+
+    def guest(self, *steps):
+        worker = Worker(self.root)
+        self.addCleanup(worker.close)
+        worker.run("libc = ctypes.CDLL(None); libc.mmap.restype = libc.mremap.restype = long = ctypes.c_long", *steps)
+        worker.move("node2")
+        return worker
+
+    def test_a_private_one_of_system_v_keeps_what_a_dead_user_has_stored(self):
+        self.native.run("libc = ctypes.CDLL(None); libc.shmat.restype = ctypes.c_long")
+        number = self.native.run("libc.shmget(0, 4096, 0o600)")[0]
+        self.addCleanup(self.native.run, f"libc.shmctl({number}, 0, None)")
+        worker = self.guest("libc.shmat.restype = long", f"at = libc.shmat({number}, None, 0)")
+        worker.run("ctypes.c_int.from_address(at).value = 42")
+        worker.close()
+        self.assertEqual(self.native.run(f"ctypes.c_int.from_address(libc.shmat({number}, None, 0)).value"), ["42"])
+
+    def test_a_file_gets_its_name_with_its_bytes(self):
+        worker = self.guest("fd = os.open('.', os.O_TMPFILE | os.O_RDWR); os.write(fd, b'old')", "m = mmap.mmap(fd, 0)")
+        worker.run("m[:] = b'new'", "libc.linkat(-100, b'/proc/self/fd/%d' % fd, -100, b'published', 0x400)")
+        self.assertEqual(Path("published").read_text(), "new")
+
+    def test_a_new_program_inherits_its_bytes(self):
+        worker = self.guest("fd = os.memfd_create('passed', 0); os.write(fd, b'[1]')", "m = mmap.mmap(fd, 0)")
+        self.assertEqual(worker.run("m[1:2] = b'2'", "os.execvp('cat', ['cat', f'/dev/fd/{fd}'])"), [2])
+
+    def test_an_extended_view_shows_the_rest(self):
+        worker = self.guest("fd = os.memfd_create('arena'); os.pwrite(fd, b'rest', 8192)",
+                            "at = libc.mmap(None, 4096, 3, mmap.MAP_SHARED, fd, None)")
+        self.assertEqual(worker.run("at = libc.mremap(long(at), 4096, 12288, 1)", "ctypes.memset(at + 4096, 65, 1) > 0",
+                                    "ctypes.string_at(at + 8192, 4), os.pread(fd, 1, 4096)")[-1], "(b'rest', b'A')")
+
+
+class Stacks(Case):
+    def setUp(self):
+        super().setUp()
+        self.once("import json, sys; sys.setrecursionlimit(10**5); libc = ctypes.CDLL(None)",
+                  "def descend(depth): return len(json.loads('[' * depth + ']' * depth))",
+                  "def lowest(): return next(int(line.split('-')[0], 16) for line in open('/proc/self/maps')"
+                  " if '[stack]' in line)")
+
+    def test_one_that_has_grown_away_is_one_mapping_at_home(self):
+        """Runtimes find its bounds in that way."""
+        self.once("before = lowest()", "descend(9000)", "grown = lowest()", "grown < before")
+        self.away.move("home")
+        self.once("lowest() == grown")
+
+    def test_one_that_was_split_away_goes_on_growing(self):
+        self.once("libc.madvise(ctypes.c_long(lowest()), 4096, mmap.MADV_SEQUENTIAL)")
+        self.away.move("node3")
+        self.once("descend(9000)")
+
+
 if __name__ == "__main__":
     unittest.main()
