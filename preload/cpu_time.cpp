@@ -77,11 +77,8 @@ bool is_ours(long fd) {
 
 // Changes whenever the process has moved, and with that what the ledger says of it. The guest's page there is empty.
 u64 moves_known() {
-  u8 there;
   LedgerPath path;  // Under Valgrind there is none, and the anchor must not be read.
-  if (!has_anchor_page() &&
-      (!find_own_ledger(&path) || failed(sys(__NR_mincore, kAnchorAddress, kPageSize, addr(&there)))))
-    return 1;
+  if (!has_anchor_page() && (!find_own_ledger(&path) || !is_mapped(kAnchorAddress))) return 1;
   const Anchor& anchor = *reinterpret_cast<const Anchor*>(kAnchorAddress);
   return anchor.magic == kAnchorMagic ? anchor.moves + 2 : is_away() ? 0 : 1;
 }

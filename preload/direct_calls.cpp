@@ -73,11 +73,16 @@ void prepare_direct_calls() {
 
 bool has_anchor_page() { return guest_page != nullptr; }
 
-// Only a guest has its host's work area behind the delegation area.
-bool is_away() {
-  u8 resident = 0;
-  return sys(__NR_mincore, direct::kDelegationAddress + direct::kDelegationBytes, kPageSize, addr(&resident)) == 0;
+// Seccomp filters allow madvise because malloc uses it, whereas systemd's usual one kills for mincore. A kernel without
+// swap knows this advice only for files.
+bool is_mapped(u64 page) {
+  constexpr u64 kWillNeed = 3;
+  const long result = sys(__NR_madvise, page, kPageSize, kWillNeed);
+  return result == 0 || result == -EBADF;
 }
+
+// Only a guest has its host's work area behind the delegation area.
+bool is_away() { return is_mapped(direct::kDelegationAddress + direct::kDelegationBytes); }
 
 bool read_clock_directly(int clock, void* time) {
   constexpr int kOfThread = 3;

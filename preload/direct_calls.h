@@ -34,6 +34,7 @@ void find_select_functions();
 void find_semaphore_functions();
 bool has_one_thread();
 bool has_anchor_page();
+bool is_mapped(u64 page);
 bool is_away();
 // Turns a kernel's result into the C library's.
 long result(long ret);
