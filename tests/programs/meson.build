@@ -5,7 +5,7 @@
 programs = {
   'epoll': [
     'blocked_changed', 'blocked_exclusive', 'blocked_masks', 'blocked_timeouts', 'duplicates', 'edges', 'inherited',
-    'kinds', 'many', 'one_shot', 'poll_conditions', 'select_high',
+    'kinds', 'many', 'one_shot', 'poll_conditions', 'select_high', 'select_same_set',
   ],
   'files': [
     'append', 'block_device', 'blocked_broken_pipe', 'blocked_deadlock', 'blocked_eventfd', 'blocked_fifo_writer',
@@ -16,6 +16,7 @@ programs = {
     'many_open', 'memfd', 'nameless', 'offset', 'openat2', 'packets', 'path_only', 'pipe_atomic', 'pipe_bulk',
     'pipe_sizes', 'private_place', 'small_reads',
     'raw_directory', 'rename_flags', 'sizes', 'standard_names', 'stdio', 'timerfd', 'tty', 'vectors', 'vmsplice',
+    'generated_bytes',
   ],
   'identity': [
     'time_slice',
@@ -23,7 +24,7 @@ programs = {
     'limit_cpu', 'limit_file_size', 'limit_memory', 'limit_of_child', 'limits', 'maps', 'namespaces', 'parent_death',
     'priorities', 'proc_descriptors', 'proc_kept_open', 'proc_of_child', 'proc_self', 'proc_tasks', 'proc_times', 'program_deleted',
     'random', 'rare_calls', 'seccomp_filter',
-    'subreaper', 'switches', 'traced', 'users',
+    'subreaper', 'switches', 'traced', 'users', 'service_filter',
   ],
   'memory': [
     'advice', 'blocked_bad_pieces', 'blocked_changed', 'blocked_read_fresh', 'brk', 'busy_writer', 'changing',
@@ -38,13 +39,14 @@ programs = {
     'blocked_pidfd', 'blocked_spawned', 'blocked_wait', 'blocked_wait_signals', 'blocked_waitid', 'clone_pidfd', 'deaths',
     'die_by_abort', 'die_by_kill', 'die_by_segv', 'exec', 'exec_script', 'exec_signal', 'exit_codes', 'exit_handlers', 'family',
     'fork_storm', 'fork_threads', 'fork_wait', 'generations', 'groups', 'nohang', 'orphan', 'pidfd', 'shell', 'spawn', 'usage',
-    'vfork', 'wait_options',
+    'vfork', 'wait_options', 'exec_overtaken', 'spawn_too_long',
   ],
   'signals': [
     'altstack', 'before_results', 'blocked_masks', 'blocked_pause', 'blocked_partly_done', 'blocked_signalfd', 'blocked_sigsuspend',
     'blocked_sigtimedwait', 'blocked_sigwaitinfo', 'child_awaited', 'directed', 'dispositions', 'eintr', 'faults', 'ignored', 'nested',
     'pending', 'ppoll_threads', 'queued_codes', 'queued_order', 'raised', 'realtime_order', 'restart', 'sigchld', 'siginfo', 'signalfd', 'signalfd_late', 'sigpipe', 'sigsuspend', 'sigwait',
     'stop_again', 'stop_continue', 'stop_overtaken', 'stop_signalfd', 'storm', 'storm_eintr', 'storm_restart', 'timers',
+    'whole_transfers', 'signalfd_unblocked', 'sigpipe_vector',
   ],
   'sockets': [
     'accept_flags', 'ancillary', 'blocked_accept', 'blocked_connect', 'blocked_connect_tcp', 'blocked_epoll',
@@ -65,12 +67,12 @@ programs = {
   'time': [
     'again', 'alarm_left', 'between_processes', 'blocked_absolute', 'blocked_alarm', 'blocked_left', 'clock_rights', 'clocks',
     'cpu_clocks', 'file_times', 'not_inherited', 'polls', 'sleep_interrupted', 'sleeps', 'timer_cpu', 'timer_none',
-    'profiling', 'timer_directed', 'timer_signal', 'timer_thread', 'timerfd_flags',
+    'profiling', 'timer_directed', 'timer_signal', 'timer_thread', 'timerfd_flags', 'other_clock',
   ],
   'tty': [
     'background', 'background_write', 'blocked_hangup', 'blocked_master', 'blocked_raw_read', 'blocked_timed_read',
     'blocked_window_size', 'blocked_write', 'controlling', 'echo', 'line_editing', 'names', 'orphans', 'packet_mode',
-    'proxy', 'queues', 'settings',
+    'proxy', 'queues', 'settings', 'background_vector',
   ],
 }
 

@@ -105,6 +105,14 @@ constexpr CacheClass kCacheClasses[] = {
     {"test_timers.py", "SlowHandlers", "4"},
     {"test_clones.py", "Clones"},
     {"test_limits.py", "TightLimits"},
+    {"test_limits.py", "LimitsFromOutside"},
+    {"test_signals.py", "SignalTakers", "5"},
+    {"test_mounts.py", "Mounts"},
+    {"test_mappings.py", "GrownMappings"},
+    {"test_mappings.py", "Refusals"},
+    {"test_mappings.py", "Segments"},
+    {"test_mappings.py", "Stacks"},
+    {"test_exact.py", "HeldBackCalls", "5"},
 };
 
 INSTANTIATE_TEST_SUITE_P(All, Cache, testing::ValuesIn(kCacheClasses),
