@@ -180,6 +180,9 @@ bool write_changed(Memory& memory, GuestAddr to, const u8* now, const u8* before
 }  // namespace
 
 u32 effect_flags(const Row& row, const u64 args[6]) {
+  const bool clears_error =
+      row.nr == __NR_getsockopt && static_cast<u32>(args[1]) == SOL_SOCKET && static_cast<u32>(args[2]) == SO_ERROR;
+  if (clears_error) return 0;
   switch (row.effect) {
     case Effect::some: break;
     case Effect::none: return wire::kCallHarmless;

@@ -99,6 +99,7 @@ bool did_nothing(const wire::Call& call, i64 ret) {
     case ECHILD:
     case ENOSYS:
     case EFAULT: return true;
+    case EIO: return call.nr == __NR_read || call.nr == __NR_readv;  // A background job's read is repeated.
     default: return false;
   }
 }

@@ -138,6 +138,39 @@ def fills_a_pipe() -> None:
     say(counts, received == sent)
 
 
+def writes_much_to_a_pipe() -> None:
+    """A short count makes a host send later writes in pieces."""
+    source, sink = os.pipe2(os.O_NONBLOCK)
+    leave()
+    first = os.write(sink, bytes(300_000))
+    fcntl.fcntl(sink, fcntl.F_SETPIPE_SZ, 1 << 20)
+    say(first, os.write(sink, bytes(300_000)), len(os.read(source, 1 << 20)))
+
+
+def is_refused() -> None:
+    closed, client = socket.socket(), socket.socket(type=socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
+    closed.bind(("127.0.0.1", 0))
+    client.connect_ex(closed.getsockname())
+    select.select([], [client], [])
+    leave()
+    say(client.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR))
+
+
+def ends_a_lock() -> None:
+    fd = create("locked", b"1")
+    fcntl.lockf(fd, fcntl.LOCK_EX)
+    if os.fork() == 0:
+        fcntl.lockf(fd, fcntl.LOCK_EX)
+        os.pwrite(fd, b"2", 0)
+        os._exit(0)
+    leave()
+    under_the_lock = os.pread(fd, 1, 0)
+    os.close(os.open("locked", os.O_RDONLY))
+    while os.pread(fd, 1, 0) != b"2":
+        pass
+    say(under_the_lock)
+
+
 def uses_sockets() -> None:
     here, there = socket.socketpair(type=socket.SOCK_DGRAM)
     events = select.epoll()
@@ -215,8 +248,8 @@ def takes_a_semaphore() -> None:
 
 KINDS = [kind.__name__ for kind in (
     prints, appends, overwrites, exits, crashes, executes, reads_files, reads_a_pipe, reads_into_new_pages,
-    fills_a_pipe, uses_sockets, changes_names, takes_signals, breaks_a_pipe, waits, forks, starts_a_thread,
-    takes_a_semaphore)]
+    fills_a_pipe, writes_much_to_a_pipe, is_refused, ends_a_lock, uses_sockets, changes_names, takes_signals,
+    breaks_a_pipe, waits, forks, starts_a_thread, takes_a_semaphore)]
 
 if __name__ == "__main__":
     globals()[sys.argv[1]]()

@@ -158,6 +158,11 @@ bool DescriptorTable::is_only_descriptor(HomeFd fd) {
          std::ranges::count_if(descriptors_, is_same) == 1;
 }
 
+size_t DescriptorTable::count_of(u64 inode) const {
+  const std::lock_guard lock(mutex_);
+  return std::ranges::count(descriptors_, inode, [](const auto& each) { return each.second.file->status.st_ino; });
+}
+
 // Where a close may block, so may a description.
 std::map<i32, DescriptorTable::FilePtr> DescriptorTable::in_use_beside(const FilePtr& file,
                                                                        bool with_standard_descriptors) {
@@ -549,7 +554,7 @@ void DescriptorTable::adopt(u64 version, const Membership& membership, const Nam
   if (version != version_ + shares_ || items.size() > kMostDescriptors) return;
   known_below_ = std::clamp<i32>(membership.known_below, 0, kMostDescriptors);
   unreported_ = membership.unreported;
-  has_locks_ |= membership.has_locks != 0;
+  if (membership.has_locks != 0) has_locks_ = true;
   std::set<i32> open;
   for (const NameItem& item : items) {
     const auto found = item.kind == NameItem::Kind::descriptor ? item.as<HomeDescriptor>() : std::nullopt;

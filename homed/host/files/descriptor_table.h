@@ -73,6 +73,7 @@ class DescriptorTable {
   bool is_free(HomeFd fd) const;
   // Returns true if the process has opened it here, has given it to nobody, and has no other for that file.
   bool is_only_descriptor(HomeFd fd);
+  size_t count_of(u64 inode) const;
   // Threads that open files by turns would keep each other going home, so they wait until the numbers can be given out
   // here again. It returns false if it would have to block.
   bool await_prompt_changes(bool may_block);
@@ -124,6 +125,7 @@ class DescriptorTable {
   void note_limit(u32 limit);
   // Closing any descriptor of a file ends the process' record locks on it, so home must hear of each from now on.
   void note_locks();
+  bool has_locks() const { return has_locks_; }
 
   // This changes with the numbers. It is 0 while home may be changing them.
   u64 version() const;
@@ -159,6 +161,7 @@ class DescriptorTable {
   Outbox& outbox_;
   std::atomic<u32> local_calls_ = 0;
   std::atomic<u64> space_changes_ = 0;
+  std::atomic<bool> has_locks_ = false;  // It changes with the mutex held.
   mutable std::mutex mutex_;  // Protects the following fields, and all open files.
   std::map<i32, Descriptor> descriptors_;
   i32 known_below_ = 0;           // A number below this that is not in the table is free, and can be given out.
@@ -166,7 +169,6 @@ class DescriptorTable {
   u32 changes_at_home_ = 0, prompt_changes_ = 0;
   std::condition_variable changed_;
   u64 version_ = 1, shares_ = 0;
-  bool has_locks_ = false;
   std::set<FilePtr> unpublished_;
   std::vector<FilePtr> unconfirmed_;
   std::shared_ptr<Delegation> delegation_;

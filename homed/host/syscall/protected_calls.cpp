@@ -27,13 +27,15 @@ class ProtectedCall {
     if (std::optional<Verdict> verdict = request_.at_home ? std::nullopt : hold()) return *verdict;
     const bool is_behind_held = !request_.is_covered && !held_.is_empty();
     if (is_behind_held && !may_pass_held_calls()) return Verdict::checkpoint();
-    request_.completes_checkpoint = is_surely_side_effect();
+    const bool may_reopen_locked = effect_ == wire::kCallOpens && guest_.cache.descriptors.has_locks();
+    if (may_reopen_locked && !request_.may_block) return Verdict::needs_worker();
+    request_.completes_checkpoint = is_surely_side_effect() || (may_reopen_locked && opens_file_again());
     if (request_.completes_checkpoint && !request_.is_covered) return Verdict::checkpoint();
     Verdict verdict = dispatch(request_);
     if (verdict.kind != Verdict::Kind::forward) return verdict;
     if (is_behind_held && has_path()) return Verdict::checkpoint();  // It may name a file that has held writes.
     if (effect_ == wire::kCallOpens && !request_.may_block) return Verdict::needs_worker();
-    request_.completes_checkpoint = !can_be_undone();
+    request_.completes_checkpoint = (may_reopen_locked && request_.completes_checkpoint) || !can_be_undone();
     return request_.completes_checkpoint && !request_.is_covered ? Verdict::checkpoint() : verdict;
   }
 
@@ -86,7 +88,7 @@ class ProtectedCall {
   // Returns true if the held calls cannot change its outcome, and nobody learns of it.
   bool may_pass_held_calls() const {
     if (row_.handler == Handler::exit_group) return guest_.thread_count() == 1;
-    if (row_.cached == Cached::open && held_.has_close()) return false;
+    if (is_among(row_.cached, {Cached::open, Cached::read_link}) && held_.has_close()) return false;
     if (!is_among(row_.cached,
                   {Cached::stat, Cached::access, Cached::read_link, Cached::get_cwd, Cached::open, Cached::read,
                    Cached::seek, Cached::list, Cached::control, Cached::advise, Cached::close, Cached::map}))
@@ -121,15 +123,27 @@ class ProtectedCall {
     return file && is_among(file->type, {Type::file, Type::directory}) && file->sharing != OpenFile::Sharing::active;
   }
 
-  // Somebody may notice the open of a FIFO or of a device. An open that fails has no effect.
-  bool opens_plain_file() const {
+  // Returns nothing if the open will fail, which has no effect.
+  std::optional<struct stat> file_to_open() const {
     const size_t at = row_.nr == SYS_open ? 0 : 1;
     std::string path;
     struct stat status {};
-    if ((request_.args.at(at + 1) & O_PATH) != 0) return false;
-    return request_.memory.read_string(GuestAddr{request_.args.at(at)}, &path, PATH_MAX) != 0 ||
-           request_.home.stat(at == 0 ? HomeFd{AT_FDCWD} : request_.fd_arg(0), path, &status) < 0 ||
-           S_ISREG(status.st_mode) || S_ISDIR(status.st_mode);
+    const bool exists = request_.memory.read_string(GuestAddr{request_.args.at(at)}, &path, PATH_MAX) == 0 &&
+                        request_.home.stat(at == 0 ? HomeFd{AT_FDCWD} : request_.fd_arg(0), path, &status) >= 0;
+    return exists ? std::optional(status) : std::nullopt;
+  }
+
+  // Somebody may notice the open of a FIFO or of a device.
+  bool opens_plain_file() const {
+    if ((request_.args.at(row_.nr == SYS_open ? 1 : 2) & O_PATH) != 0) return false;
+    const std::optional<struct stat> file = file_to_open();
+    return !file || S_ISREG(file->st_mode) || S_ISDIR(file->st_mode);
+  }
+
+  // To close the new descriptor at a recovery would end the record locks of the older one.
+  bool opens_file_again() const {
+    const std::optional<struct stat> file = file_to_open();
+    return file && guest_.cache.descriptors.count_of(file->st_ino) != 0;
   }
 
   // A remote mapping could be of the same file, and a load from it would miss the held bytes.

@@ -12,8 +12,9 @@ namespace {
 // The least is more than a usual pipe holds, so that a write which the kernel would take at once is not divided.
 constexpr u64 kLeastPieceBytes = (64 << 10) + kPageSize, kLargestPieceBytes = 16 << 20;
 
+// A checkpoint would take each piece for the whole call.
 bool may_travel_in_pieces(const Request& request) {
-  return request.file && request.guest().can_post() && is_divisible(request);
+  return request.file && request.guest().can_post() && !request.completes_checkpoint && is_divisible(request);
 }
 
 DescriptorTable::Locked locked_file(const Request& request) { return cached::table_of(request).lock(request.file); }
