@@ -35,7 +35,6 @@ class CallState {
     bool in_call = false;
     bool abortable = false;
     bool aborting = false;  // The deputy has been told to give the call up.
-    bool is_partly_done = false;  // It has transferred bytes, so it cannot be issued again.
     SteadyClock::time_point since;
     std::optional<u64> mask;  // The signal mask of ppoll and the like, until the thread's next call.
     u64 awaited = 0;          // What its sigtimedwait takes. /proc shows these as unblocked, but none is dropped.
@@ -46,12 +45,11 @@ class CallState {
     return view_;
   }
   // `seq` names the call in an order to abort it. Without one it cannot be aborted.
-  void begin(std::optional<u64> seq = std::nullopt, bool is_partly_done = false) {
+  void begin(std::optional<u64> seq = std::nullopt) {
     const std::lock_guard lock(mutex_);
     view_.in_call = true;
     view_.abortable = seq.has_value();
     view_.aborting = false;
-    view_.is_partly_done = is_partly_done;
     view_.since = SteadyClock::now();
     seq_ = seq.value_or(0);
   }

@@ -19,6 +19,11 @@ u64 blocked_in(const CallState::View& call, const std::optional<SignalMasks>& ma
   return masks ? masks->blocked : ~0ULL;
 }
 
+// Returns the signals that end the thread's call. One without an effect, as a SIGCONT mostly is, can wait for its end.
+u64 interrupting(const CallState::View& call, const std::optional<SignalMasks>& masks) {
+  return masks ? ~blocked_in(call, masks) & ~unwanted_signals(*masks) : 0;
+}
+
 // While a thread begins or ends, C libraries and Go block everything, including signal 32, which no program can block
 // through them. Nobody waits then for a signal that would be ignored.
 bool blocks_for_a_moment(const SignalMasks& masks) { return (masks.blocked & signal_bit(32)) != 0; }
@@ -56,7 +61,7 @@ class ThreadMasks {
       const CallState::View call = threads_[i]->call.view();
       const bool must_be_aborted = call.in_call && threads_[i].get() != except;
       if ((must_be_aborted || threads_[i]->tid == threads_[i]->guest->pid) &&
-          (blocked_in(call, of(i)) & signal_bit(signal)) == 0)
+          (interrupting(call, of(i)) & signal_bit(signal)) != 0)
         return must_be_aborted ? threads_[i] : nullptr;
     }
     return nullptr;
@@ -181,7 +186,7 @@ bool SignalRelay::send(GuestThread& thread, const siginfo_t& info, WhenFull when
     return true;  // R10
   if (const auto sending = job_control_.before_sending(signal); !queue_.add(&thread, info, when_full)) return false;
   thread.signal_queued = true;
-  if (call.in_call && (blocked & bit) == 0) abort_call(thread);
+  if (call.in_call && (interrupting(call, masks) & bit) != 0) abort_call(thread);
   request_scan();
   return true;
 }
@@ -317,12 +322,11 @@ bool SignalRelay::abort_calls_with_signals(const Guest::Threads& threads) {
     shared = masks->shared_pending;
     if (masks->pending != 0) thread->signal_queued = true;
     const CallState::View call = thread->call.view();
-    const u64 due = (masks->pending | (masks->shared_pending & ~assigned)) & ~blocked_in(call, masks);
+    const u64 due = (masks->pending | (masks->shared_pending & ~assigned)) & interrupting(call, masks);
     if (due == 0) continue;
     waiting = true;
     if (thread->tid == guest_.pid || (call.in_call && call.abortable)) assigned |= due & masks->caught;
-    const bool is_worth_it = !call.is_partly_done || (due & ~unwanted_signals(*masks)) != 0;
-    if (is_worth_it && SteadyClock::now() - call.since >= milliseconds(1)) abort_call(*thread);
+    if (SteadyClock::now() - call.since >= milliseconds(1)) abort_call(*thread);
   }
   return waiting;
 }

@@ -139,7 +139,7 @@ bool ForwardedCall::begin() {
   const bool is_cut = abortable && request_.guest().freezing;
   if (is_cut && !is_rest_of_vector()) return false;
   call_.frame().seq = seq_ = thread_.deputy.next_seq();
-  thread_.call.begin(abortable ? std::optional(seq_) : std::nullopt, cut_.done_bytes != 0);
+  thread_.call.begin(abortable ? std::optional(seq_) : std::nullopt);
   if (is_cut) request_.guest().signals->abort_call(thread_);
   request_.guest().calls.count_home();
   add_frames();
@@ -336,8 +336,8 @@ Verdict ForwardedCall::finish_cut_short() {
   return Verdict::interrupt(had_begun);
 }
 
-// Another thread may have taken the signal, or it may be one without an effect, such as a SIGCONT. A checkpoint has
-// already taken the call's result.
+// Another thread may have taken the signal, or a SIGCONT may have made a stop void. A checkpoint has already taken the
+// call's result.
 bool ForwardedCall::was_aborted_in_vain() const {
   if (!thread_.call.view().aborting || request_.guest().freezing || request_.completes_checkpoint) return false;
   const std::optional<SignalMasks> masks = thread_.masks();

@@ -49,6 +49,13 @@ void check_transfers(int signal) {
       signal, [&](size_t at) { write_all(ends[1], &bytes.at(at), kPieceBytes); },
       [&] { return recv(ends[0], received.data(), received.size(), MSG_WAITALL); });
   CHECK(received == bytes);
+  iovec buffer{received.data(), received.size()};
+  msghdr message{};
+  message.msg_iov = &buffer;
+  message.msg_iovlen = 1;
+  expect_whole(
+      signal, [&](size_t at) { write_all(ends[1], &bytes.at(at), kPieceBytes); },
+      [&] { return recvmsg(ends[0], &message, MSG_WAITALL); });
 }
 
 }  // namespace
