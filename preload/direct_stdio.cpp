@@ -164,7 +164,7 @@ int fflush(Stream* stream) {
 
 // awk and sed write each separator by itself. Doing that as putc_unlocked does saves more than the wrapper costs them.
 u64 fwrite_unlocked(char* bytes, u64 size, u64 count, Stream* stream) {
-  if (is_only_wrapper && size == 1 && count == 1 && stream->_mode < 0 &&
+  if (is_only_wrapper && size == 1 && count == 1 && stream->_mode < 0 && (stream->_flags & kLineBuffered) == 0 &&
       stream->_IO_write_ptr < stream->_IO_write_end) {
     *stream->_IO_write_ptr++ = *bytes;
     return 1;

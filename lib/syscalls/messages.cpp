@@ -84,7 +84,7 @@ Gathered gather_message(Plan& plan, u32 index, bool is_output) {
   const u64 header = plan.arg(index);
   Ref at;
   if (!plan.fetch(argument(index), header, kHeaderBytes, &at)) return Gathered::ready;
-  const Plan::DataOut data;
+  const Plan::DataOut data{.may_stay = (plan.arg(index + 1) & MSG_TRUNC) != 0};  // TCP then discards the bytes.
   const Gathered result = gather_parts(plan, at, is_output ? &data : nullptr, nullptr);
   if (is_output) header_pieces(plan, plan.add_out(at, kHeaderBytes), 0, header, INT64_MIN);
   return result;
@@ -150,6 +150,9 @@ Gathered gather_get_option(Plan& plan) {
   if (static_cast<i32>(plan.arg(1)) == IPPROTO_TCP && static_cast<i32>(plan.arg(2)) == TCP_ZEROCOPY_RECEIVE) {
     return Gathered::come_home;
   }
+  // Its length counts instructions, and not bytes.
+  if (static_cast<i32>(plan.arg(1)) == SOL_SOCKET && static_cast<i32>(plan.arg(2)) == SO_GET_FILTER)
+    return Gathered::come_home;
   const u64 value = plan.arg(3);
   const u64 length_pointer = plan.arg(4);
   Ref length;

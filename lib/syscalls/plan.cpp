@@ -251,8 +251,8 @@ Gathered Plan::iovecs(Slot slot, u64 pointer, u64 count, const DataOut* data, u6
     // One after the other without gaps, so that the result counts through all of them.
     Ref at;
     const u32 align = total == 0 ? 0 : 1;
-    const bool there =
-        data != nullptr ? room(word(entry), base, bytes, &at, align) : input(word(entry), base, bytes, &at, align);
+    const bool there = data != nullptr && !data->may_stay ? room(word(entry), base, bytes, &at, align)
+                                                          : input(word(entry), base, bytes, &at, align);
     if (!there || bytes == 0) continue;
     if (total == 0) begin = at;
     total += bytes;

@@ -101,6 +101,7 @@ class Plan {
     u32 unit = 1;                 // as the result says
     Ref length_at = {kNoLength};  // or as a u32 in scratch says
     i64 min_ret = INT64_MIN;
+    bool may_stay = false;  // The result may count bytes that the kernel has left as they were.
   };
   // An iovec array and its data. For output (`data` given) it is cut to kMaxTransfer; more input than that comes home.
   // `total`, if given, learns the sum.

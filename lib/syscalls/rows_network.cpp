@@ -40,7 +40,7 @@ constexpr Row kRows[] = {
     home(54, "setsockopt", never, {fd, num, num, code, num},
          "Socket filters are carried; options that hold pointers otherwise come home."),
     harmless(changes_numbers_if(asks_for_pidfd, home(55, "getsockopt", never, {fd, num, num, code, code},
-                                                     "TCP_ZEROCOPY_RECEIVE comes home: it maps pages."))),
+                                                     "TCP_ZEROCOPY_RECEIVE and SO_GET_FILTER come home."))),
     cached(Cached::opens_object, home(288, "accept4", restartable, {fd, addr_out(2), length, num})),
     cached(Cached::receives_descriptors,
            home(299, "recvmmsg", restartable, {fd, msgs_out(2), num, num, both(16)}, kRights)),

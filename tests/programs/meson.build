@@ -55,7 +55,7 @@ programs = {
     'blocked_together', 'blocked_urgent', 'blocked_wait_all', 'cork', 'credentials', 'denied', 'epoll', 'error_queue',
     'fds_between', 'fds_cut', 'fds_many', 'fds_nested', 'filter', 'ipv6', 'many_pieces', 'multicast', 'netlink',
     'options', 'peek', 'records', 'reset', 'reuse_port', 'signal_driven', 'tcp', 'udp', 'unix', 'unix_names',
-    'zero_copy',
+    'zero_copy', 'discarded',
   ],
   'threads': [
     'arenas', 'barrier', 'barriers', 'blocked_barrier', 'blocked_condition', 'blocked_futex', 'blocked_futex_absolute',

@@ -258,6 +258,7 @@ constexpr Program kPrograms[] = {
     {.name = "sockets_cork"},
     {.name = "sockets_credentials"},
     {.name = "sockets_denied"},
+    {.name = "sockets_discarded"},
     {.name = "sockets_epoll"},
     {.name = "sockets_error_queue"},
     {.name = "sockets_fds_between"},

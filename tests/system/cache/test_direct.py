@@ -123,6 +123,14 @@ def copy(seed, mode, sizes, others):
         for mode, sizes in (("w", [1024, 4096, 8192]), ("w+", [0, 1, 700, 4608, 9000]), ("a", [999] * 50 + [40000])):
             self.once(f"copy({seed}, b'{mode}', {sizes}, 0.02)", "cat(name)")
 
+    def test_a_newline_flushes_a_stream_that_has_become_line_buffered(self):
+        """libomig.so does this at home too, so the worker there is no model."""
+        steps = ("libc = ctypes.CDLL(None); libc.fopen.restype = ctypes.c_void_p",
+                 "stream = ctypes.c_void_p(libc.fopen(b'lines', b'w'))",
+                 "libc.fputs(b'a', stream), libc.fputs(b'b', stream)", "libc.setlinebuf(stream)",
+                 r"libc.fwrite_unlocked(b'\n', 1, 1, stream)", "os.stat('lines').st_size")
+        self.assertEqual(self.away.run(*steps)[-1], "3")
+
 
 class RealPaths(Direct):
     REAL = """
