@@ -20,7 +20,8 @@ void expect_whole(int signal, const Peer& move_piece, const Call& call) {
   CHECK_EQ(pipe(start.data()), 0);
   const pid_t peer = child([&] {
     char byte = 0;
-    read_all(start[0], &byte, 1);
+    // Both threads change their masks as the second begins, which could give it the signal.
+    for (int threads = 0; threads < 2; ++threads) read_all(start[0], &byte, 1);
     for (size_t piece = 0; piece < kPieces; ++piece) {
       CHECK_EQ(kill(getppid(), signal), 0);
       if (signal == SIGUSR1) read_all(handled[0], &byte, 1);
@@ -28,7 +29,10 @@ void expect_whole(int signal, const Peer& move_piece, const Call& call) {
     }
     return 0;
   });
-  const pthread_t worker = thread([&] { CHECK_EQ(call(), bytes.size()); });
+  const pthread_t worker = thread([&] {
+    write_all(start[1], "x", 1);
+    CHECK_EQ(call(), bytes.size());
+  });
   write_all(start[1], "x", 1);
   join(worker);
   EXPECT_END(peer, 0);

@@ -101,6 +101,10 @@ class Paging(Case):
         self.assertEqual(self.once(MAP, "m[4 << 20:][:3], m[-6:]")[1], "(b'new', b'longer')")
 
     def test_a_truncated_file_raises_sigbus(self):
+        """The guest goes home for that, where the file might be longer."""
+        self.away = Worker(self.root)
+        self.addCleanup(self.away.close)
+        self.away.move("node2")
         self.once(MAP)
         os.truncate("big", 3 * MIB)
         self.once("m[(3 << 20) - 1]")
