@@ -55,6 +55,7 @@ constexpr CacheClass kCacheClasses[] = {
     {"test_exact.py", "FullPipe"},
     {"test_exact.py", "Times"},
     {"test_space.py", "Quotas"},
+    {"test_space.py", "OwnUse"},
     {"test_space.py", "LateErrors"},
     {"test_model.py", "Model"},
     {"test_model.py", "ModelOnSlowLink", "5"},

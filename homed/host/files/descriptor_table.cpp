@@ -5,7 +5,6 @@
 #include <sys/syscall.h>
 
 #include "homed/host/files/contents.h"
-#include "homed/process/named_files.h"
 
 namespace omig::host {
 namespace {
@@ -13,25 +12,6 @@ namespace {
 using Sharing = OpenFile::Sharing;
 
 constexpr size_t kMostDescriptors = 16'384;
-
-bool is_only_here(const OpenFile& file) { return file.deferred && file.deferred->batch == 0; }
-
-// Only the last close of a socket or a terminal can block, but each close of a file on a server can.
-bool can_post_close(const OpenFile& file) {
-  return file.closes_at_once || file.is_unused_socket() ||
-         (file.type == OpenFile::Type::other && file.numbers.size() > 1);
-}
-
-// The last close of a file that has been removed does.
-bool may_free_space(const OpenFile& file) {
-  return file.type == OpenFile::Type::file && !is_only_here(file) &&
-         (file.name.expired() || !is_installed_file(file.path));
-}
-
-// An offset that no other process shares shows only in /proc.
-std::chrono::milliseconds delay_of_offset(const OpenFile& file) {
-  return file.sharing == Sharing::none && !is_only_here(file) ? Outbox::kLater : Outbox::kSoon;
-}
 
 wire::PostedCall duplication(u32 nr, u64 from, u64 to, bool closes_on_exec) {
   return {nr, {from, to, closes_on_exec ? u64{O_CLOEXEC} : 0}};
@@ -202,7 +182,7 @@ void DescriptorTable::remove(i32 number) {
       if (descriptor.file->type == OpenFile::Type::pipe) descriptor.file->credit = 0;
   file->numbers.erase(std::ranges::find(file->numbers, number));
   if (!file->numbers.empty()) return;
-  if (may_free_space(*file)) ++space_changes_;
+  if (file->may_free_space()) ++space_changes_;
   unpublished_.erase(file);
   file->mapped.reset();
   file->windows.clear();
@@ -228,7 +208,7 @@ std::optional<HomeFd> DescriptorTable::duplicate(HomeFd from, i32 at_least, bool
   const Descriptor* const source = known(from);
   const std::optional<HomeFd> to = lowest_free(at_least);
   if (source == nullptr || !to || changes_at_home_ != 0) return std::nullopt;
-  if (!is_only_here(*source->file))
+  if (!source->file->is_only_here())
     outbox_.post(duplication(wire::kPostDuplicate, from.value, to->value, closes_on_exec));
   put(to->value, {source->file, closes_on_exec});
   return to;
@@ -239,7 +219,7 @@ bool DescriptorTable::duplicate_to(HomeFd from, HomeFd to, bool closes_on_exec) 
   const Descriptor* const source = known(from);
   const Descriptor* const target = known(to);
   if (source == nullptr || from == to || to.value >= known_below_ || changes_at_home_ != 0 ||
-      (target != nullptr ? !can_post_close(*target->file) : lowest_free(to.value) != to))
+      (target != nullptr ? !target->file->can_post_close() : lowest_free(to.value) != to))
     return false;
   empty_channel(true);
   publish_held_back();
@@ -251,12 +231,12 @@ bool DescriptorTable::duplicate_to(HomeFd from, HomeFd to, bool closes_on_exec) 
 bool DescriptorTable::close(HomeFd fd) {
   const std::lock_guard lock(mutex_);
   const Descriptor* const closed = known(fd);
-  if (closed == nullptr || !can_post_close(*closed->file)) return false;
+  if (closed == nullptr || !closed->file->can_post_close()) return false;
   const FilePtr file = closed->file;
   if (file == channel_file_) empty_channel(true);
   // Others can notice the end of a pipe, of a lock or of a writer, and must then find all that came before.
   if (has_locks_ || file->sharing != Sharing::none || !file->is_read_only()) publish_held_back();
-  if (!is_only_here(*file)) outbox_.post({SYS_close, {static_cast<u64>(fd.value)}});
+  if (!file->is_only_here()) outbox_.post({SYS_close, {static_cast<u64>(fd.value)}});
   if (file->type == OpenFile::Type::pipe) outbox_.flush(false);
   remove(fd.value);
   return true;
@@ -274,13 +254,13 @@ bool DescriptorTable::set_closes_on_exec(HomeFd fd, std::optional<bool> closes) 
   Descriptor* const descriptor = known(fd);
   if (descriptor == nullptr) return false;
   if (!closes) publish(descriptor->file);
-  if (std::exchange(descriptor->closes_on_exec, closes) != closes && closes && !is_only_here(*descriptor->file))
+  if (std::exchange(descriptor->closes_on_exec, closes) != closes && closes && !descriptor->file->is_only_here())
     outbox_.post({SYS_fcntl, {static_cast<u64>(fd.value), F_SETFD, *closes ? u64{FD_CLOEXEC} : 0}});
   return true;
 }
 
 void DescriptorTable::hold_back(const FilePtr& file) {
-  if (unpublished_.insert(file).second) outbox_.call_when_due([this] { publish_overdue(); }, delay_of_offset(*file));
+  if (unpublished_.insert(file).second) outbox_.call_when_due([this] { publish_overdue(); }, file->delay_of_offset());
 }
 
 void DescriptorTable::set_offset(const Locked& file, u64 offset) {
@@ -292,8 +272,7 @@ void DescriptorTable::set_offset(const Locked& file, u64 offset) {
 
 void DescriptorTable::set_nonblocking(const Locked& file, bool is_nonblocking) {
   file->flags = (file->flags & ~O_NONBLOCK) | (is_nonblocking ? O_NONBLOCK : 0);
-  if (!is_only_here(*file.file))
-    outbox_.post({SYS_fcntl, {static_cast<u64>(file->numbers.front()), F_SETFL, file->flags}});
+  if (!file->is_only_here()) outbox_.post({SYS_fcntl, {static_cast<u64>(file->numbers.front()), F_SETFL, file->flags}});
   file->updated_at = next_tick();
 }
 
@@ -301,7 +280,7 @@ void DescriptorTable::publish(const FilePtr& file) {
   if (unpublished_.erase(file) == 0) return;
   const u64 first = file->numbers.front();
   const auto closes = [&](i32 number) { return descriptors_.at(number).closes_on_exec == true; };
-  if (is_only_here(*file)) {
+  if (file->is_only_here()) {
     std::erase_if(unconfirmed_, [&](const FilePtr& other) {
       if (is_confirmed({{}, other})) other->deferred.reset();
       return !other->deferred;
@@ -317,7 +296,7 @@ void DescriptorTable::publish(const FilePtr& file) {
       outbox_.post(duplication(wire::kPostDuplicate, first, number, closes(number)));
   }
   if (std::exchange(file->is_offset_ahead, false))
-    outbox_.post({file->call_for_offset(), {first, *file->offset, SEEK_SET}}, {}, {}, delay_of_offset(*file));
+    outbox_.post({file->call_for_offset(), {first, *file->offset, SEEK_SET}}, {}, {}, file->delay_of_offset());
 }
 
 void DescriptorTable::publish_held_back() {
@@ -363,6 +342,18 @@ void DescriptorTable::post_write(const Locked& file, const wire::PostedCall& cal
   const u64 changed_before = changes_.last_of(file->status.st_ino);
   post_change(file, call, bytes);
   file->note_write(call, bytes, changed_before);
+  if (file->type == OpenFile::Type::file) take_space(file, bytes.size());
+}
+
+// The reserve behind all credit covers what has not been charged yet.
+void DescriptorTable::take_space(const Locked& file, u64 bytes) {
+  constexpr u64 kChargedTogether = 1 << 20;
+  if ((uncharged_bytes_ += bytes) < kChargedTogether) return;
+  for (const auto& [number, descriptor] : descriptors_)
+    if (OpenFile& other = *descriptor.file;
+        other.type == OpenFile::Type::file && descriptor.file != file.file && number == other.numbers.front())
+      other.spend_credit(uncharged_bytes_);
+  uncharged_bytes_ = 0;
 }
 
 bool DescriptorTable::may_have_channel(const OpenFile& file) const {
@@ -417,7 +408,7 @@ void DescriptorTable::set_delegation(std::shared_ptr<Delegation> delegation) {
 // Nobody can notice the close of a file that home has not heard of. Its open is due soon, which ends the delegation.
 bool DescriptorTable::delegate(const Locked& file, Delegation::Grant grant) {
   end_delegation();
-  grant.is_whole &= is_only_here(*file.file) && file->numbers.size() == 1 && !has_locks_;
+  grant.is_whole &= file->is_only_here() && file->numbers.size() == 1 && !has_locks_;
   if (!delegation_ || (!grant.is_whole && grant.pieces.empty()) || file->offset != grant.offset || local_calls_ > 1 ||
       std::ranges::count(file->numbers, grant.fd.value) == 0 || !delegation_->grant(grant))
     return false;

@@ -95,6 +95,8 @@ class DescriptorTable {
   void post_change(const Locked& file, wire::PostedCall call, std::span<const u8> bytes = {});
   // The same for a write, which uses up credit and may move the offset.
   void post_write(const Locked& file, const wire::PostedCall& call, std::span<const u8> bytes);
+  // So much has been written or allocated for this file, which leaves less room for the process' others.
+  void take_space(const Locked& file, u64 bytes);
   // One file at a time has a write channel, because the order between two would be lost.
   bool is_channel_due(const Locked& file) const;
   // Returns the guest's end, or none if no channel is due.
@@ -169,6 +171,7 @@ class DescriptorTable {
   u32 changes_at_home_ = 0, prompt_changes_ = 0;
   std::condition_variable changed_;
   u64 version_ = 1, shares_ = 0;
+  u64 uncharged_bytes_ = 0;
   std::set<FilePtr> unpublished_;
   std::vector<FilePtr> unconfirmed_;
   std::shared_ptr<Delegation> delegation_;

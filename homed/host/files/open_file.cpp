@@ -5,6 +5,7 @@
 #include <sys/resource.h>
 #include <sys/syscall.h>
 
+#include "homed/process/named_files.h"
 #include "lib/os/settled.h"
 
 namespace omig::host {
@@ -70,7 +71,7 @@ void OpenFile::take_description(const wire::Description& description) {
   closes_at_once |= is_local || (type == Type::file && is_read_only() && description.fs_type != FUSE_SUPER_MAGIC);
   credit = 0;
   if (!is_writable() || (flags & (O_SYNC | O_DIRECT)) != 0) return;
-  if (type == Type::pipe && (flags & O_NONBLOCK) == 0) credit = description.pipe_room;
+  if (type == Type::pipe && (flags & O_NONBLOCK) == 0 && !is_spliced) credit = description.pipe_room;
   pipe_pages = credit / (kPageSize / 2);
   if (type != Type::file || description.size_limit != RLIM_INFINITY) return;
   if (is_nfs)
@@ -94,6 +95,15 @@ void OpenFile::spend_credit(u64 bytes) {
   credit -= std::min(credit, bytes);
   pipe_pages -= std::min(pipe_pages, page_up(bytes) / kPageSize);
   if (pipe_pages != 0) credit = std::max(credit, kPageSize);
+}
+
+bool OpenFile::may_free_space() const {
+  return type == Type::file && !is_only_here() && (name.expired() || !is_installed_file(path));
+}
+
+// An offset that no other process shares shows only in /proc.
+std::chrono::milliseconds OpenFile::delay_of_offset() const {
+  return sharing == Sharing::none && !is_only_here() ? Outbox::kLater : Outbox::kSoon;
 }
 
 // A program that writes whole buffers to a file leaves its readers behind by itself.

@@ -101,6 +101,7 @@ struct OpenFile : FileFacts {
   u32 writes_for_home = 0;  // So many writes go home before credit is asked for again.
   u32 refusals = 0;         // Credit has been refused so often in a row.
   u64 pipe_pages = 0;       // So many pages of a pipe are surely free while it has credit.
+  bool is_spliced = false;  // A pipe's pages may be almost empty, so its bytes do not tell its room.
   bool is_created = false;  // It was opened with O_EXCL, so the process is its owner.
   bool can_shrink = false;  // Home has emptied it, so no rule forbids that.
   u64 piece_bytes = 0;      // If it is known to be a stream, a write that goes home travels in such pieces.
@@ -110,6 +111,14 @@ struct OpenFile : FileFacts {
   std::shared_ptr<LateError> late;
 
   bool is_unused_socket() const { return is_new_unix_socket && sharing == Sharing::none; }
+  bool is_only_here() const { return deferred && deferred->batch == 0; }
+  // Only the last close of a socket or a terminal can block, but each close of a file on a server can.
+  bool can_post_close() const {
+    return closes_at_once || is_unused_socket() || (type == Type::other && numbers.size() > 1);
+  }
+  // The last close of a file that has been removed does.
+  bool may_free_space() const;
+  std::chrono::milliseconds delay_of_offset() const;
   bool has_current_flags(const News& news) const {
     return knows_flags && (sharing == Sharing::none || news.holds(described));
   }
@@ -124,6 +133,10 @@ struct OpenFile : FileFacts {
   // Takes a later description, which was asked for at that tick. Returns false if it has failed or is out of date.
   bool update(const wire::Description& description, u64 asked_at);
   void spend_credit(u64 bytes);
+  void note_spliced() {
+    is_spliced = true;
+    credit = pipe_pages = 0;
+  }
   std::chrono::milliseconds delay_of_write(size_t bytes) const;
   // Returns the posted call that takes home's descriptor to `offset`.
   u32 call_for_offset() const;
@@ -137,6 +150,12 @@ struct OpenFile : FileFacts {
   // `knowledge` is the guest's at the start of its call.
   bool has_offset(u64 knowledge) const {
     return offset && (sharing == Sharing::none || (sharing == Sharing::idle && offset_knowledge >= knowledge));
+  }
+  // A program may take the error for that of the present write, and repeat only that. So it lasts.
+  int late_error_for_write() {
+    if (!late || late->error == 0 || late->has_failed_write.exchange(true)) return 0;
+    credit = 0;
+    return late->error;
   }
   int take_late_error() {
     if (!late || late->error == 0) return 0;

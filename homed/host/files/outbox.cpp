@@ -154,6 +154,7 @@ void Outbox::on_reply(u64 number, std::span<const u8> failures) {
   for (wire::PostFailure failure; failures.size() >= sizeof failure; failures = failures.subspan(sizeof failure)) {
     std::memcpy(&failure, failures.data(), sizeof failure);
     if (failure.index >= errors.size() || !errors[failure.index]) continue;
+    errors[failure.index]->has_failed_write = false;
     errors[failure.index]->error = static_cast<int>(std::min(failure.error, kHighestErrno));
     if (!errors[failure.index]->file.empty()) failed_.insert(errors[failure.index]);
   }

@@ -16,10 +16,11 @@
 
 namespace omig::host {
 
-// Where the failure of a posted call goes. Whoever tells the program of it clears it.
+// Where the failure of a posted call goes. A `close` or `fsync` that tells the program of it clears it.
 struct LateError {
   std::string file;  // If this is not empty, an error of which the program has not heard goes to its stderr.
   std::atomic<int> error = 0;
+  std::atomic<bool> has_failed_write = false;  // A later write has returned it.
 
   static std::shared_ptr<LateError> of(std::string file) {
     auto made = std::make_shared<LateError>();

@@ -196,6 +196,17 @@ bool confirm_descriptors(Request& request, bool gives_away) {
   return !must_wait || request.may_block;
 }
 
+// Returns the argument that is the target of such a call.
+std::optional<size_t> pipe_that_gets_pieces(u32 nr) {
+  switch (nr) {
+    case SYS_sendfile:
+    case SYS_vmsplice: return 0;
+    case SYS_tee: return 1;
+    case SYS_splice: return 2;
+    default: return std::nullopt;
+  }
+}
+
 // Tells the table what home may do to it.
 void announce(Request& request) {
   constexpr std::array kOpening{Cached::open, Cached::opens_file, Cached::opens_object, Cached::opens_pair};
@@ -210,6 +221,9 @@ void announce(Request& request) {
   }
   for (size_t i = 0; i < request.args.size(); ++i)
     if (moves_offset(request.row, i)) call.moves_offset(request.fd_arg(i));
+  if (const std::optional<size_t> argument = pipe_that_gets_pieces(nr))
+    if (const auto file = table.find(request.fd_arg(*argument)); file && file->type != FileType::file)
+      file->note_spliced();
   if (std::ranges::count(kOpening, kind) != 0 || duplicates(request) || changes_numbers_unseen(request))
     call.changes_numbers(request.opening && request.opening->expected.is_stable());
   if (kind == Cached::close) call.closes(request.int_arg(0), request.int_arg(0));
@@ -262,8 +276,11 @@ i64 update_file(Request& request, i64 result) {
   if (!file->knows_flags || (kind == Cached::seek && result >= static_cast<i64>(kLargestOffset))) file->credit = 0;
   if (has_command(request, SYS_ioctl, {TCGETS, kTcgets2}) && result == -ENOTTY)
     file->is_no_terminal = request.is_quiet = true;
+  if (request.row.nr == SYS_fallocate && result == 0) table_of(request).take_space(file, request.args[3]);
   if (request.row.nr == SYS_ftruncate) file->can_shrink = result == 0 && request.args[1] == 0;
   if (kind == Cached::write && file->writes_for_home > 0) --file->writes_for_home;
+  if (result > 0 && (kind == Cached::write ? file->type == FileType::file : kind == Cached::copy))
+    table_of(request).take_space(file, result);
   if (kind == Cached::write) file->written = request.asked.answered(1);
   return request.awaited_batch != 0 && result == 0 ? -file->take_late_error() : result;
 }
@@ -319,6 +336,7 @@ i64 after_call(Request& request, i64 result) {
   if (!request.at_home) return result;
   enter_numbers(request, result);
   if (request.file) result = update_file(request, result);
+  if (result == -ENOSPC || result == -EDQUOT) cache.descriptors.revoke_credit();
   if (request.file) cache.descriptors.collect_writes();  // Without credit the channel closes.
   after_constant(request, result);
   if (kind == Cached::limit && request.args[request.row.nr == SYS_prlimit64 ? 2 : 1] != 0)

@@ -78,7 +78,7 @@ Verdict copy(Request& request) {
   if (!bytes) return request.may_block ? Verdict::forward() : Verdict::needs_worker();
 
   target.lock.lock();
-  if (const int error = target->take_late_error(); error != 0) return Verdict::answer(-error);
+  if (const int error = target->late_error_for_write(); error != 0) return Verdict::answer(-error);
   if (!fits(*source, *target.file) || source->uses != uses || source->sharing != Sharing::none)
     return Verdict::forward();
   if (offset_at == 0) cache.descriptors.set_offset({{}, source}, *at + bytes->size());

@@ -22,7 +22,8 @@ bool has_credit(const OpenFile& file, u64 bytes, const News& news) {
 // A writer that takes turns with its pipe's reader would only wait twice.
 bool may_get_credit(const OpenFile& file, const News& news) {
   if (file.writes_for_home != 0) return false;
-  if (file.type == FileType::pipe) return file.sharing != Sharing::active && news.holds(file.written);
+  if (file.type == FileType::pipe)
+    return file.sharing != Sharing::active && !file.is_spliced && news.holds(file.written);
   return file.type == FileType::file || (file.type == FileType::unknown && file.uses != 0);
 }
 
@@ -63,7 +64,7 @@ Verdict write(Request& request) {
   const bool has_one_thread = guest.thread_count() == 1;
   auto file = table_of(request).find(request.fd_arg(0));
   if (!file || request.thread.restart.cut.how != wire::CutShort::no) return Verdict::forward();
-  if (const int error = file->take_late_error(); error != 0) return Verdict::answer(-error);
+  if (const int error = file->late_error_for_write(); error != 0) return Verdict::answer(-error);
   const u64 most_to_pipe = guest.deputy.can(wire::kAbleToDigestFiles) ? kMostPostedToPipe : PIPE_BUF;
   const auto is_too_large = [&] {
     return size > (file->type == FileType::pipe ? most_to_pipe : wire::kMostPostedBytes);

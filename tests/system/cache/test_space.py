@@ -64,6 +64,24 @@ class Quotas(OwnDisk):
         self.assert_writes_fail("p", "ENOSPC")
 
 
+class OwnUse(OwnDisk):
+    """The guest itself fills the disk, so its writes must fail where they do natively."""
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.mount(["mkfs.ext4", "-m0", "-N64", "-O", "^has_journal"], "loop")
+        self.away.run("out, other = [os.open(f'disk/{each}', os.O_WRONLY | os.O_CREAT) for each in 'ab']",
+                      *["os.write(out, bytes(4096))"] * 4, "disk = os.statvfs('disk')")
+
+    def test_after_an_allocation(self) -> None:
+        steps = "os.posix_fallocate(other, 0, (disk.f_bavail - 100) * disk.f_bsize)", "os.write(out, bytes(1 << 20)) >> 20"
+        self.assertEqual(self.away.run(*steps), ["None", "0"])
+
+    def test_after_an_error_of_another_file(self) -> None:
+        self.assertEqual(self.away.run("os.posix_fallocate(other, 0, 8 << 30)", "os.write(out, bytes(65536))"),
+                         ["ENOSPC"] * 2)
+
+
 class LateErrors(OwnDisk):
     """Another process fills the disk after a guest's first writes have found plenty of room."""
 
@@ -92,6 +110,17 @@ class LateErrors(OwnDisk):
 
     def test_before_fsync_returns(self) -> None:
         self.assert_reported("os.fsync(out)", may_use_stderr=False)
+
+    def test_by_close_although_a_write_has_been_repeated(self) -> None:
+        """The program would take an earlier write's error for that of the present one."""
+        self.mount(["mkfs.ext4", "-m0", "-N64", "-O", "^has_journal"], "loop")
+        self.away.run("out = os.open('disk/out', os.O_WRONLY | os.O_CREAT)", *["os.write(out, bytes(4096))"] * 4)
+        self.fill("disk/filler")
+        if self.away.run("os.write(out, bytes(65536))") != ["65536"]:
+            self.skipTest("writes to this file system are not posted")
+        self.assertEqual(self.away.run("os.write(out, bytes(65536))"), ["ENOSPC"])
+        os.unlink("disk/filler")
+        self.assertEqual(self.away.run("os.write(out, bytes(65536))", "os.close(out)"), ["65536", "ENOSPC"])
 
     def test_when_the_file_is_closed(self) -> None:
         self.assert_reported("os.close(out)")
