@@ -166,7 +166,10 @@ Reply ExportedFiles::use_handle(const Call& call) {
       Reply reply = bytes_or_error(pread(fd, bytes.data(), bytes.size(), offset), bytes);
       return current_file(call.handle) >= 0 ? std::move(reply) : Reply{-ESTALE};
     }
-    case Op::write: return result_of(pwrite(fd, call.data.data(), call.data.size(), offset));
+    case Op::write:
+      if (const Appending wanted{call.args[1]}; wanted != Appending::as_opened)
+        fcntl(fd, F_SETFL, O_NONBLOCK | (wanted == Appending::yes ? O_APPEND : 0));
+      return result_of(pwrite(fd, call.data.data(), call.data.size(), offset));
     case Op::truncate: return result_of(ftruncate(fd, offset));
     case Op::sync: return result_of(fsync(fd));
     case Op::close: files_.erase(found); return {};

@@ -15,7 +15,7 @@ namespace omig::mfs {
 enum class Op : u32 {
   // These take a handle.
   read = 1,  // offset, bytes
-  write,     // offset; the data
+  write,     // offset, an Appending; the data
   sync,
   close,
   // These take a handle or a path.
@@ -40,6 +40,9 @@ enum class Op : u32 {
   // bytes follow, outside TLS, or else the connection ends. They are of the right version if a later read succeeds.
   read_plain,
 };
+
+// `fcntl` can change O_APPEND after the open. Older clients do not tell.
+enum class Appending : u64 { as_opened, no, yes };
 
 struct Call {
   Op op = Op::stat;

@@ -101,6 +101,8 @@ int get_attributes(const char* path, struct stat* into, fuse_file_info* file) {
   const int status = copy_reply(call_node(at, {Op::stat}, file), into);
   into->st_ino ^= std::hash<std::string>()(at.node + "/" + std::to_string(into->st_dev)) >> 1;
   into->st_blksize = kPreferredBytes;
+  if (status == 0 && S_ISLNK(into->st_mode) && call_node(at, {Op::read_link}).data.starts_with('/'))
+    into->st_size += std::ssize(at.root_of_node());  // Programs size their buffer for read_link() by this.
   return status;
 }
 
@@ -185,9 +187,12 @@ int write_bytes(const char* path, const char* data, size_t size, off_t from, fus
   const Location at(path);
   if (path == nullptr) return -ESTALE;
   if (!at.is_in_mfs) return mounted->others.write(path, data, size, from, file);
-  return static_cast<int>(
-      call_node(at, {Op::write, "", {static_cast<u64>(from)}, {data, std::min(size, mfs::kMostTransferBytes)}}, file)
-          .result);
+  const mfs::Appending appending = (file->flags & O_APPEND) != 0 ? mfs::Appending::yes : mfs::Appending::no;
+  mfs::Call call{Op::write,
+                 "",
+                 {static_cast<u64>(from), static_cast<u64>(appending)},
+                 {data, std::min(size, mfs::kMostTransferBytes)}};
+  return static_cast<int>(call_node(at, std::move(call), file).result);
 }
 
 // Only a file of MFS can lose its path.

@@ -2,6 +2,7 @@
 """Other nodes' files under omigfs (MFS), and reads that do not pass through home (DFSA)."""
 import contextlib
 import errno
+import fcntl
 import os
 import shutil
 import subprocess
@@ -124,6 +125,23 @@ class Mfs(WithMfs):
                 file.write(b"text")
                 self.assertEqual((os.pread(file.fileno(), 9, 0), os.fstat(file.fileno()).st_size), (b"text", 4))
         until(lambda: not os.listdir(self.disk / "own"))
+
+    def test_appending_can_be_switched_on_and_off(self) -> None:
+        """make switches it on for its output."""
+        (self.disk / "f").write_text("12")
+        (self.disk / "f").chmod(0o666)
+        with open(self.disk / "f", "ab", 0) as other, acting_as(USER), open(self.data / "f", "r+b", 0) as file:
+            fcntl.fcntl(file, fcntl.F_SETFL, os.O_APPEND)
+            other.write(b"other")
+            file.write(b"end")
+            fcntl.fcntl(file, fcntl.F_SETFL, 0)
+            os.pwrite(file.fileno(), b"X", 0)
+        self.assertEqual((self.disk / "f").read_text(), "X2otherend")
+
+    def test_a_link_is_as_long_as_its_target(self) -> None:
+        for name, target in ("absolute", "/etc/passwd"), ("relative", "f"):
+            (self.disk / name).symlink_to(target)
+            self.assertEqual((self.data / name).lstat().st_size, len(os.readlink(self.data / name)))
 
     def test_nodes_have_names(self) -> None:
         self.assertEqual(sorted(os.listdir(self.mfs)), ["1", "2", "3", "here", "home", "node1", "node2", "node3"])
