@@ -88,6 +88,12 @@ class OneNode(unittest.TestCase):
         self.assertIn("no other node", self.node.omctl("doctor").stdout.splitlines()[0])
         self.assertRegex(run_on_terminal(self.node), r"^omctl: no other node is up.*\n$")
         self.assertEqual(self.node.omctl("run", "--", "true").stderr, "")
+        homed = self.node.ask("ping")["pid"]
+        os.kill(homed, signal.SIGSTOP)
+        try:
+            self.assertRegex(run_on_terminal(self.node), r"^omctl: homed does not answer.*\n$")
+        finally:
+            os.kill(homed, signal.SIGCONT)
         self.node.omctl("stop")
         self.assertRegex(run_on_terminal(self.node), r"^omctl: no homed is running.*\n$")
 

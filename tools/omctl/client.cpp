@@ -70,6 +70,11 @@ void say_no_homed(int error) {
                    default_state_dir());
 }
 
+std::string why_no_homed(int error) {
+  if (error == ENOTCONN) return "no homed is running";
+  return error == ETIMEDOUT ? "homed does not answer" : fmt::format("homed cannot be reached ({})", strerror(error));
+}
+
 void say_no_answer(const Client& client) {
   print_error_line(
       "omctl: homed at {} {} (see its homed.log)", default_state_dir(),

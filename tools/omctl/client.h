@@ -22,6 +22,8 @@ int refused(const Json& answer);
 
 // "omctl: no homed at ..." on stderr, or what else keeps us from it (`error`: of Client::connect).
 void say_no_homed(int error);
+// Returns the same as the beginning of a sentence.
+std::string why_no_homed(int error);
 // After an answer that did not come: whether homed has ended or hangs.
 void say_no_answer(const Client& client);
 // The answer's reason on stderr, in one line.

@@ -93,7 +93,8 @@ void print_job_tables(const Json& answer, bool verbose) {
 // The child is still a zombie, from which homed reads the final figures.
 std::vector<std::string> final_account(pid_t child, milliseconds elapsed, const rusage& usage) {
   constexpr milliseconds kTimeout{10'000};
-  auto client = Client::connect();
+  int error = 0;
+  auto client = Client::connect(&error);
   const auto answer = client ? client->ask({{"op", "jobs"}, {"pid", child}}, kTimeout) : std::nullopt;
   if (const Json jobs = answer ? answer->value("jobs", Json()) : Json(); !jobs.empty())
     return account_lines(jobs.front());
@@ -102,7 +103,7 @@ std::vector<std::string> final_account(pid_t child, milliseconds elapsed, const 
   const double cpus = static_cast<double>(cpu_ms) / std::max(1.0, static_cast<double>(elapsed.count()));
   return {time_summary({{"elapsed_ms", elapsed.count()}, {"cpu_ms", cpu_ms}, {"cpus", cpus}}),
           fmt::format("this counts only the time at home, because {} (see omctl status)",
-                      client ? "homed gave no account of the job" : "no homed is running")};
+                      client ? "homed gave no account of the job" : why_no_homed(error))};
 }
 
 }  // namespace

@@ -146,8 +146,8 @@ int execute(const cli::Words& command, const std::optional<std::string>& allow) 
 }
 
 // Returns why no program will leave this node by itself, or an empty string.
-std::string why_all_stay(Client* client) {
-  if (client == nullptr) return "no homed is running, so the program stays here (see omctl help troubleshooting)";
+std::string why_all_stay(Client* client, int error) {
+  if (client == nullptr) return why_no_homed(error) + ", so the program stays here (see omctl help troubleshooting)";
   const auto answer = client->ask({{"op", "nodes"}}, kPatience);
   if (!answer || !answer->contains("nodes")) return "";
   bool has_peer = false, keeps_programs = false;
@@ -172,20 +172,27 @@ int launch(const Launch& launch, const cli::Words& command) {
   if (const std::string wrong = preload_libomig(); !wrong.empty())
     say_reason(wrong + "; the program starts without libomig.so");
   announce();
-  auto client = Client::connect();
+  int error = 0;
+  auto client = Client::connect(&error);
+  const auto settings = client ? client->ask({{"op", "settings"}}, kPatience) : std::nullopt;
+  // Each further question would wait as long. A program that has been given a node must wait for that.
+  if (client && client->error() == ETIMEDOUT && launch.node.empty() && launch.node_list.empty()) {
+    client.reset();
+    error = ETIMEDOUT;
+  }
   std::string node = short_node_name(launch.node), problem;
   if (client && !launch.node_list.empty()) node = choose_node(*client, launch.node_list, &problem).value_or("");
   // In a file or a pipe the line would change the program's output. Of a chosen node, homed says more below.
   const bool is_placed = !node.empty() || !launch.node_list.empty() || launch.job.locked.value_or(false);
   if (isatty(STDERR_FILENO) != 0 && (!client || !is_placed))
-    if (const std::string reason = why_all_stay(client ? &*client : nullptr); !reason.empty()) say_reason(reason);
+    if (const std::string reason = why_all_stay(client ? &*client : nullptr, error); !reason.empty())
+      say_reason(reason);
   cluster::JobChange job = launch.job;
   if (!node.empty() && node != "home") job.node = node;
   if (job.locked && !job.node) job.node = "";
   const auto allow = allow_of_user(client ? &*client : nullptr);
   if (allow) job.held = true;
-  if (const auto settings = client ? client->ask({{"op", "settings"}}, kPatience) : std::nullopt)
-    start_under_baseline(settings->value("cpu_level", ""));
+  if (settings) start_under_baseline(settings->value("cpu_level", ""));
   if (client && client->error() == 0) begin_job(*client, command);
   // Last of all the place: from then on homed may move us.
   if (problem.empty()) tell_job(client ? &*client : nullptr, job);
