@@ -7,6 +7,17 @@
 #include "lib/base/printable.h"
 
 namespace omig::monitor {
+namespace {
+
+constexpr const char* kNotWorthIt = "no move seemed worth its cost, although a node was idle (see omctl why)";
+
+// Equal programs must have equal reasons, or none of them would amount to enough to be named.
+std::string refusal_without_pid(const Process& process) {
+  const std::string prefix = fmt::format("process {}: ", process.pid);
+  return process.refusal.substr(process.refusal.starts_with(prefix) ? prefix.size() : 0);
+}
+
+}  // namespace
 
 JobObstacles::JobObstacles(Daemon& daemon) : d_(daemon) {
   double runnable = d_.other_work.threads() + d_.processes.unexamined_load;
@@ -28,39 +39,45 @@ JobObstacles::JobObstacles(Daemon& daemon) : d_(daemon) {
 }
 
 std::string JobObstacles::of_process(const Process& process) const {
-  if (!process.refusal.empty()) return process.refusal;
+  if (!process.refusal.empty()) return refusal_without_pid(process);
   if (!process.came_home_for.empty()) return process.came_home_for;
   if (process.job.locked) return "";  // That is said of all its programs together.
   if (process.job.kind == cluster::JobKind::io) return "it was started with --kind io";
   if (!of_node_.empty() || !is_crowded_ || !has_idle_peer_) return "";
   if (process.meter.demand() > std::max(d_.config.cpus, 1.0) + 0.5) return "all threads of a process run on one node";
   if (interactive(process, now_ms())) return "it seemed to be interactive";
-  return "no move seemed worth its cost, although a node was idle (see omctl why)";
+  return kNotWorthIt;
 }
 
-JobUsage JobObstacles::explain(const JobTable::Gain& gain, uid_t uid) const {
+void JobObstacles::book(const JobTable::Gain& gain, JobRecord* job) const {
   constexpr size_t kLongestReason = 200;
   JobUsage usage;
   const auto known = d_.processes.all().find(gain.pid);
   const Process* const process = known != d_.processes.all().end() ? &known->second : nullptr;
+  const bool belongs_elsewhere =
+      process != nullptr && !process->job.node.empty() && process->job.node != d_.config.name;
   // A deputy's time, and that of programs on their way to a node, is the price of being away.
-  if (process != nullptr && (process->where != Where::home || !process->job.node.empty()) && process->refusal.empty())
-    return usage;
+  if (process != nullptr && process->refusal.empty() &&
+      (process->where != Where::home || (belongs_elsewhere && process->came_home_for.empty())))
+    return;
   u64 rest_us = gain.own_us + gain.children_us;
   if (!is_crowded_) usage.uncrowded_us = rest_us;
-  const std::string reason = process != nullptr && process->uid == uid ? of_process(*process) : "";
+  const std::string reason = process != nullptr && process->uid == job->uid ? of_process(*process) : "";
   if (const auto stat = reason.empty() ? std::nullopt : read_raw_stat(gain.pid)) {
-    usage.stayed_us[{printable(stat->name), printable(reason, kLongestReason)}] = gain.own_us;
+    const std::string program = printable(stat->name);
+    // A refusal shows only at an attempt, but it would have met the earlier ones too.
+    const bool is_lasting = !process->refusal.empty() && process->refusal.find("busy: ") == std::string::npos;
+    const auto before = job->usage.stayed_us.extract({program, is_lasting ? kNotWorthIt : ""});
+    usage.stayed_us[{program, printable(reason, kLongestReason)}] = gain.own_us + (before ? before.mapped() : 0);
     rest_us = gain.children_us;
   }
-  if (rest_us == 0) return usage;
-  if (process != nullptr && process->job.locked && process->job.node.empty())
-    usage.stayed_us[{"", "they were locked there"}] = rest_us;
-  else if (!of_node_.empty())
-    usage.stayed_us[{"", of_node_}] = rest_us;
-  else if (is_crowded_ && has_idle_peer_)
-    usage.stayed_us[{"", "they ended too soon to be moved"}] = rest_us;
-  return usage;
+  const bool is_locked_here = process != nullptr && process->job.locked && !belongs_elsewhere;
+  const std::string common = is_locked_here                  ? "they were locked there"
+                             : !of_node_.empty()             ? of_node_
+                             : is_crowded_ && has_idle_peer_ ? "they ended too soon to be moved"
+                                                             : "";
+  if (rest_us != 0 && !common.empty()) usage.stayed_us[{"", common}] = rest_us;
+  job->usage.add(usage);
 }
 
 }  // namespace omig::monitor

@@ -13,8 +13,8 @@ class JobObstacles {
  public:
   explicit JobObstacles(Daemon& daemon);
 
-  // Returns what to add to the usage of this user's job.
-  JobUsage explain(const JobTable::Gain& gain, uid_t uid) const;
+  // Adds to the job's usage why this time was spent at home.
+  void book(const JobTable::Gain& gain, JobRecord* job) const;
 
  private:
   std::string of_process(const Process& process) const;

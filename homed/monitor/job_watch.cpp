@@ -38,11 +38,12 @@ JobMember* JobWatch::member_for(const ProcStat& stat) {
 }
 
 // The value is NUMBER.INCARNATION, because each homed counts from 1.
-u64 JobWatch::job_named_in(const std::string& environment, uid_t uid) {
-  const std::string name = environment_variable(environment, kJobIdVariable).value_or("");
-  const u64 id = leading_integer<u64>(name);
+u64 JobWatch::job_named(const std::string& name, uid_t uid) {
+  const auto earlier = earlier_names_.find({uid, name});
+  const bool is_own = name.ends_with(fmt::format(".{}", d_.incarnation));
+  const u64 id = is_own ? leading_integer<u64>(name) : earlier != earlier_names_.end() ? earlier->second : 0;
   const JobRecord* const job = table_.job(id);
-  return job != nullptr && job->uid == uid && name.ends_with(fmt::format(".{}", d_.incarnation)) ? id : 0;
+  return job != nullptr && job->uid == uid ? id : 0;
 }
 
 // Returns the job of the nearest known ancestor, or 0. The processes in between join it, because the CPU time of their
@@ -61,9 +62,11 @@ u64 JobWatch::enrol_ancestors(pid_t parent) {
 }
 
 void JobWatch::enrol(const Process& process, const ProcStat& stat, const std::string& environment) {
+  constexpr size_t kLongestName = 64;
   if (member_for(stat) != nullptr) return;
   u64 id = enrol_ancestors(stat.ppid);
-  if (id == 0 || table_.job(id)->uid != process.uid) id = job_named_in(environment, process.uid);
+  const std::string name = environment_variable(environment, kJobIdVariable).value_or("").substr(0, kLongestName);
+  if (id == 0 || table_.job(id)->uid != process.uid) id = job_named(name, process.uid);
   if (id == 0) {
     const i64 born_ms = process.sampled_ms - static_cast<i64>(process.age_ms);
     id = table_.begin({.uid = process.uid,
@@ -72,6 +75,8 @@ void JobWatch::enrol(const Process& process, const ProcStat& stat, const std::st
                        .is_partial = born_ms < started_ms_,
                        .began_ms = born_ms});
     unnamed_.push_back(id);
+    std::erase_if(earlier_names_, [&](const auto& each) { return table_.job(each.second) == nullptr; });
+    if (!name.empty()) earlier_names_[{process.uid, name}] = id;
   }
   table_.join(stat.pid, {id, stat.ppid, stat.start_ticks}, now_ms());
   sample_again_soon(now_ms() - table_.job(id)->began_ms, table_.job(id)->processes);
@@ -154,7 +159,7 @@ void JobWatch::sample(Moment moment) {
   for (const JobTable::Gain& gain : table_.count(samples, now_ms())) {
     JobRecord* const job = table_.job(gain.job);
     if (job == nullptr) continue;
-    job->usage.add(obstacles.explain(gain, job->uid));
+    obstacles.book(gain, job);
     if (job->processes != 0) sample_again_soon(now_ms() - job->began_ms, std::ssize(samples));
   }
   if (!unnamed_.empty()) name_new_jobs();

@@ -28,7 +28,7 @@ class JobWatch {
 
  private:
   JobMember* member_for(const ProcStat& stat);
-  u64 job_named_in(const std::string& environment, uid_t uid);
+  u64 job_named(const std::string& name, uid_t uid);
   u64 enrol_ancestors(pid_t parent);
   void enrol(const Process& process, const ProcStat& stat, const std::string& environment);
 
@@ -43,6 +43,7 @@ class JobWatch {
   Daemon& d_;
   JobTable table_;
   std::map<uid_t, ReportReader> readers_;
+  std::map<std::pair<uid_t, std::string>, u64> earlier_names_;  // An earlier homed has given these to running jobs.
   std::vector<u64> unnamed_;
   asio::steady_timer timer_;
   bool is_timer_set_ = false;

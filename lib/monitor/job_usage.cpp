@@ -49,7 +49,9 @@ std::string what_held_back(const JobUsage& usage) {
   for (const auto& [cause, us] : largest_first(causes))
     if (us >= std::max(total_us / 10, kLeast_us) && named.size() < kMostNamed) named.push_back(cause);
   if (!named.empty()) return fmt::format("{}", fmt::join(named, "; "));
-  return usage.uncrowded_us >= total_us - total_us / 5 ? "it had too little parallel work to need another node" : "";
+  return usage.uncrowded_us >= std::max(total_us - total_us / 5, kLeast_us)
+             ? "it had too little parallel work to need another node"
+             : "";
 }
 
 }  // namespace

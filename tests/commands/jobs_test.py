@@ -113,6 +113,28 @@ class Accounts(unittest.TestCase):
                          r"perl -e (.*\n)+.*perl computed .* at home: .*locked memory")
         support.end(program)
 
+    def test_equal_programs_have_one_obstacle(self) -> None:
+        script = BURN + "fork; syscall(149, my $page = 'x', 1) == 0 or die; print qq($$\\n); <STDIN>; burn(0.2); wait"
+        program = self.lab.start(1, "omctl", "run", "perl", "-e", script, **PIPES)
+        for pid in [next_number(program) for _ in range(2)]:
+            self.assertIn("mlock", self.lab[1].omctl("migrate", pid, "node2", check=False).stderr)
+        program.communicate()
+        self.assertEqual([each["reason"] for each in self.job(program.pid)["stayed"] if "mlock" in each["reason"]],
+                         ["it has locked memory (mlock)"])
+
+    def test_a_lock_to_home_by_its_name_is_an_obstacle(self) -> None:
+        self.assertIn("they were locked there", self.timed("burn(0.4)", "-n", "node1", "--lock")[2])
+
+    def test_orphans_stay_together_when_homed_restarts(self) -> None:
+        script = "exec 3<&0; for i in 1 2; do perl -e '$| = 1; print qq($$\\n); <STDIN>' <&3 & done"
+        shell = self.lab.start(3, "omctl", "run", "sh", "-c", script, **PIPES)
+        pids = [next_number(shell) for _ in range(2)]
+        shell.wait()
+        self.lab.restart_homed_alone(3)
+        wait_for("one job of both", lambda: [(job["pid"] in pids, job["processes"])
+                                             for job in self.lab[3].ask("jobs")["jobs"]] == [(True, 2)])
+        shell.communicate()
+
     def test_the_list_is_plain_text_and_sums_by_user(self) -> None:
         support.run(*self.lab.on(1, "omctl", "run", "true", "\x1b[2J"))
         self.assertRegex(self.lab[1].omctl("jobs").stdout, r"ended .* true \?\[2J\n(.*\n)*USER +JOBS")
