@@ -164,7 +164,7 @@ class DescriptorTable {
   std::atomic<u32> local_calls_ = 0;
   std::atomic<u64> space_changes_ = 0;
   std::atomic<bool> has_locks_ = false;  // It changes with the mutex held.
-  mutable std::mutex mutex_;  // Protects the following fields, and all open files.
+  mutable std::mutex mutex_;             // Protects the following fields, and all open files.
   std::map<i32, Descriptor> descriptors_;
   i32 known_below_ = 0;           // A number below this that is not in the table is free, and can be given out.
   UnreportedNumbers unreported_;  // A higher one outside these is free too, unless known_below_ is 0.

@@ -30,7 +30,8 @@ bool blocks_for_a_moment(const SignalMasks& masks) { return (masks.blocked & sig
 
 // The kernel gives a process' signal to its first thread if that accepts it, and programs rely on that.
 Guest::Threads with_first_in_front(Guest::Threads threads) {
-  std::ranges::stable_partition(threads, [](const auto& each) { return each->tid == each->guest->pid; });
+  const auto first = std::ranges::find_if(threads, [](const auto& each) { return each->tid == each->guest->pid; });
+  if (first != threads.end()) std::iter_swap(threads.begin(), first);
   return threads;
 }
 

@@ -113,8 +113,8 @@ class HeldBackCalls(Case):
     def test_a_pipe_with_spliced_pieces_is_full_as_soon(self) -> None:
         self.once("source, sink = os.pipe(); fd = os.open('d/f', os.O_RDONLY)",
                   "[os.sendfile(sink, fd, 0, 1) for _ in range(14)], [os.write(sink, b'x') for _ in range(8)],"
-                  " os.write(sink, bytes(4096)), os.set_blocking(sink, False), os.write(sink, bytes(4096))",
-                  "fcntl.fcntl(sink, fcntl.F_GETPIPE_SZ)")
+                  " os.write(sink, bytes(4096)), fcntl.fcntl(sink, fcntl.F_SETFL, os.O_NONBLOCK),"
+                  " os.write(sink, bytes(4096))", "fcntl.fcntl(sink, fcntl.F_GETPIPE_SZ)")
 
     def test_a_directory_may_move_while_the_guest_goes_up_from_it(self) -> None:
         os.mkdir("other")

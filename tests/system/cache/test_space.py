@@ -74,8 +74,8 @@ class OwnUse(OwnDisk):
                       *["os.write(out, bytes(4096))"] * 4, "disk = os.statvfs('disk')")
 
     def test_after_an_allocation(self) -> None:
-        steps = "os.posix_fallocate(other, 0, (disk.f_bavail - 100) * disk.f_bsize)", "os.write(out, bytes(1 << 20)) >> 20"
-        self.assertEqual(self.away.run(*steps), ["None", "0"])
+        self.assertEqual(self.away.run("os.posix_fallocate(other, 0, (disk.f_bavail - 100) * disk.f_bsize)",
+                                       "os.write(out, bytes(1 << 20)) < 1 << 20"), ["None", "True"])
 
     def test_after_an_error_of_another_file(self) -> None:
         self.assertEqual(self.away.run("os.posix_fallocate(other, 0, 8 << 30)", "os.write(out, bytes(65536))"),
