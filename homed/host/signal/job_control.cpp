@@ -9,6 +9,7 @@ namespace omig::host {
 void JobControl::on_stop_signal(int signal) {
   const std::lock_guard lock(mutex_);
   stop_to_tell_ = signal;
+  may_be_stopped_ = true;
 }
 
 // Every thread reports the stop, perhaps long after a SIGCONT. The first to do so after the signal's delivery has
@@ -28,8 +29,10 @@ void JobControl::on_group_stop(u32 signals_seen) {
 // A stop that was noted between this and the sending of a SIGCONT would pass for the later of the two, and nobody would
 // continue home's process.
 std::unique_lock<std::mutex> JobControl::before_sending(int signal) {
-  if (signal != SIGCONT) return {};
+  if (signal != SIGCONT && (kStopSignals & signal_bit(signal)) == 0) return {};
   std::unique_lock lock(mutex_);
+  may_be_stopped_ = signal != SIGCONT;
+  if (may_be_stopped_) return lock;
   stop_to_tell_ = 0;
   stopped_at_home_ = false;
   link_.connection().stand_still(false);
@@ -49,6 +52,7 @@ void JobControl::follow_home(bool stopped) {
   const bool was_stopped = std::exchange(stopped_at_home_, stopped);
   const siginfo_t info = internal_siginfo(SIGSTOP);
   if (stopped && !guest_.is_ending()) {
+    may_be_stopped_ = true;
     syscall(SYS_rt_sigqueueinfo, guest_.pid, SIGSTOP, &info);
     guest_.signals->request_scan();
   }
@@ -64,6 +68,7 @@ bool JobControl::is_stopped_at_home() const {
 // nor be swallowed by one.
 void JobControl::continue_guest() {
   stop_to_tell_ = 0;
+  may_be_stopped_ = false;
   const auto thread = guest_.threads();
   if (thread.empty()) return;
   const siginfo_t info = internal_siginfo(SIGCONT);

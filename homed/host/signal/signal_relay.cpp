@@ -19,11 +19,6 @@ u64 blocked_in(const CallState::View& call, const std::optional<SignalMasks>& ma
   return masks ? masks->blocked : ~0ULL;
 }
 
-// Returns the signals that end the thread's call. One without an effect, as a SIGCONT mostly is, can wait for its end.
-u64 interrupting(const CallState::View& call, const std::optional<SignalMasks>& masks) {
-  return masks ? ~blocked_in(call, masks) & ~unwanted_signals(*masks) : 0;
-}
-
 // While a thread begins or ends, C libraries and Go block everything, including signal 32, which no program can block
 // through them. Nobody waits then for a signal that would be ignored.
 bool blocks_for_a_moment(const SignalMasks& masks) { return (masks.blocked & signal_bit(32)) != 0; }
@@ -62,10 +57,16 @@ class ThreadMasks {
       const CallState::View call = threads_[i]->call.view();
       const bool must_be_aborted = call.in_call && threads_[i].get() != except;
       if ((must_be_aborted || threads_[i]->tid == threads_[i]->guest->pid) &&
-          (interrupting(call, of(i)) & signal_bit(signal)) != 0)
+          (blocked_in(call, of(i)) & signal_bit(signal)) == 0)
         return must_be_aborted ? threads_[i] : nullptr;
     }
     return nullptr;
+  }
+
+  bool has_pending(u64 signals) {
+    for (size_t i = 0; i < threads_.size(); ++i)
+      if (of(i) && ((of(i)->pending | of(i)->shared_pending) & signals) != 0) return true;
+    return false;
   }
 
   bool is_blocked_by_all(int signal) {
@@ -153,10 +154,15 @@ void SignalRelay::take(const Heard& heard) {
 bool SignalRelay::send(std::span<const siginfo_t> together, const GuestThread* sender, WhenFull when_full) {
   ThreadMasks masks(guest_.threads());
   std::vector<siginfo_t> wanted;
+  u64 earlier = 0;
   for (const siginfo_t& info : together) {
     const int signal = info.si_signo;
-    if (signal > 0 && signal <= kHighestSignal && (signal == SIGCONT || !masks.would_drop(signal)))
-      wanted.push_back(info);
+    if (signal <= 0 || signal > kHighestSignal) continue;
+    // A SIGCONT ends a stop even if it is ignored.
+    const bool may_continue = signal == SIGCONT && ((earlier & kStopSignals) != 0 || masks.has_pending(kStopSignals) ||
+                                                    job_control_.may_be_stopped());
+    if (may_continue || !masks.would_drop(signal)) wanted.push_back(info);
+    earlier |= signal_bit(signal);
   }
   Guest::Threads takers;
   for (const siginfo_t& info : wanted)
@@ -187,7 +193,7 @@ bool SignalRelay::send(GuestThread& thread, const siginfo_t& info, WhenFull when
     return true;  // R10
   if (const auto sending = job_control_.before_sending(signal); !queue_.add(&thread, info, when_full)) return false;
   thread.signal_queued = true;
-  if (call.in_call && (interrupting(call, masks) & bit) != 0) abort_call(thread);
+  if (call.in_call && (blocked & bit) == 0) abort_call(thread);
   request_scan();
   return true;
 }
@@ -309,6 +315,7 @@ void SignalRelay::drain_backlog(const Guest::Threads& threads) {
 // R4: a thread in a received call cannot see its own pending signals. Returns true if a thread has one yet to take.
 bool SignalRelay::abort_calls_with_signals(const Guest::Threads& threads) {
   std::optional<u64> shared;
+  const bool is_recent = SteadyClock::now() - requested_at_.load() < kSoonFor / 2;
   u64 assigned = 0;  // These have found the thread that is to run their handlers.
   bool waiting = false;
   for (const auto& thread : with_first_in_front(threads)) {
@@ -323,11 +330,13 @@ bool SignalRelay::abort_calls_with_signals(const Guest::Threads& threads) {
     shared = masks->shared_pending;
     if (masks->pending != 0) thread->signal_queued = true;
     const CallState::View call = thread->call.view();
-    const u64 due = (masks->pending | (masks->shared_pending & ~assigned)) & interrupting(call, masks);
+    const u64 due = (masks->pending | (masks->shared_pending & ~assigned)) & ~blocked_in(call, masks);
     if (due == 0) continue;
     waiting = true;
-    if (thread->tid == guest_.pid || (call.in_call && call.abortable)) assigned |= due & masks->caught;
-    if (SteadyClock::now() - call.since >= milliseconds(1)) abort_call(*thread);
+    const bool is_aborted =
+        call.aborting || (SteadyClock::now() - call.since >= milliseconds(1) && abort_call(*thread));
+    // The calls of another thread may keep ending by themselves, and it then never takes the signal.
+    if (thread->tid == guest_.pid || (is_aborted && is_recent)) assigned |= due & masks->caught;
   }
   return waiting;
 }

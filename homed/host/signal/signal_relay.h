@@ -13,6 +13,9 @@
 
 namespace omig::host {
 
+inline constexpr u64 kTerminalStops = signal_bit(SIGTSTP) | signal_bit(SIGTTIN) | signal_bit(SIGTTOU);
+inline constexpr u64 kStopSignals = kTerminalStops | signal_bit(SIGSTOP);
+
 // Keeps a guest stopped exactly while its process at home is. Any thread may use this class.
 class JobControl {
  public:
@@ -28,6 +31,8 @@ class JobControl {
   // homed has seen that home's process is stopped, or is so no longer.
   void follow_home(bool stopped);
   bool is_stopped_at_home() const;
+  // Returns false if the guest has had no stop signal here since its last SIGCONT.
+  bool may_be_stopped() const { return may_be_stopped_; }
 
  private:
   void continue_guest();
@@ -35,6 +40,7 @@ class JobControl {
   Guest& guest_;
   SignalLink& link_;
   std::atomic<u64> order_seq_ = 0;  // This numbers the last order to stop.
+  std::atomic<bool> may_be_stopped_ = false;  // It changes with the mutex held.
 
   mutable std::mutex mutex_;  // Protects the following fields.
   int stop_to_tell_ = 0;

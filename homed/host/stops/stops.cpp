@@ -17,8 +17,6 @@
 namespace omig::host {
 namespace {
 
-constexpr u64 kTerminalStops = signal_bit(SIGTSTP) | signal_bit(SIGTTIN) | signal_bit(SIGTTOU);
-constexpr u64 kStops = kTerminalStops | signal_bit(SIGSTOP);
 constexpr u64 kFaults = signal_bit(SIGSEGV) | signal_bit(SIGBUS) | signal_bit(SIGILL) | signal_bit(SIGFPE);
 
 // One signal that is about to be delivered. The process' actions are read from /proc only if they matter.
@@ -35,7 +33,7 @@ class Delivery {
   // ends a guest here is thus the filter's, and the deputy says so.
   bool must_die_at_home() {
     const Guest& guest = *thread_.guest;
-    if (guest.dies_here || is_among(kIgnoredByDefault | kStops)) return false;
+    if (guest.dies_here || is_among(kIgnoredByDefault | kStopSignals)) return false;
     const bool dumps = is_among(wire::kDumpingSignals) && guest.account.get().wants_core();
     return (dumps || signal_ == SIGSYS || !guest.files.named_segments().empty() || guest.borrowed.is_dirty() ||
             has_held_calls(guest)) &&
@@ -181,7 +179,7 @@ void on_event_stop(GuestThread& thread, int signal) {
   TraceState& trace = thread.trace;
   restore_wait_argument(thread);
   repeat_cut_generation(thread.tid, false);
-  if ((kStops & signal_bit(signal)) != 0) {
+  if ((kStopSignals & signal_bit(signal)) != 0) {
     trace.group_stopped = true;
     ptrace(PTRACE_LISTEN, thread.tid, 0, 0);  // It stays stopped until SIGCONT.
     return guest.signals->job_control().on_group_stop(guest.signals->signals_seen());

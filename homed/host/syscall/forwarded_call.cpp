@@ -336,12 +336,11 @@ Verdict ForwardedCall::finish_cut_short() {
   return Verdict::interrupt(had_begun);
 }
 
-// Another thread may have taken the signal, or a SIGCONT may have made a stop void. A checkpoint has already taken the
-// call's result.
+// Another thread may have taken the signal. A checkpoint has already taken the call's result.
 bool ForwardedCall::was_aborted_in_vain() const {
   if (!thread_.call.view().aborting || request_.guest().freezing || request_.completes_checkpoint) return false;
   const std::optional<SignalMasks> masks = thread_.masks();
-  return masks && ((masks->pending | masks->shared_pending) & ~masks->blocked & ~unwanted_signals(*masks)) == 0;
+  return masks && ((masks->pending | masks->shared_pending) & ~masks->blocked) == 0;
 }
 
 // Returns true if an abort has ended a transfer with the count so far, and the rest of it can follow.

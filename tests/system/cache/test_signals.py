@@ -1,8 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
 """Which thread takes a signal must not depend on the order in which replies cross a slow link."""
+import os
+import signal
 import unittest
+from pathlib import Path
 
-from workers import Case
+from workers import Case, until
 
 
 class SignalTakers(Case):
@@ -14,6 +17,18 @@ class SignalTakers(Case):
                   "_ = signal.signal(signal.SIGALRM, lambda *_: None)",
                   "def is_woken(): return signal.setitimer(0, 0.03, 0.03), libc.poll(None, 0, 3000) < 0",
                   "all(is_woken()[1] for _ in range(40))", "_ = signal.setitimer(0, 0)", "woken")
+
+    def test_a_sigcont_without_a_stop_changes_nothing(self):
+        """A tracee's kernel would pass the first thread over for the next signal."""
+        self.once("import threading; libc = ctypes.CDLL(None)", "_ = signal.signal(signal.SIGUSR1, lambda *_: None)",
+                  "threading.Thread(target=threading.Event().wait, daemon=True).start()")
+        for worker in self.native, self.away:
+            worker.send("libc.poll(None, 0, 5000)")
+            until(lambda: Path(f"/proc/{worker.pid}/syscall").read_text().startswith("7 "))
+            for number in signal.SIGCONT, signal.SIGUSR1:
+                os.kill(worker.pid, number)
+                until(lambda: "ShdPnd:\t0000000000000000" in Path(f"/proc/{worker.pid}/status").read_text())
+            self.assertEqual(worker.receive(), ["-1"])
 
 
 if __name__ == "__main__":
