@@ -129,6 +129,7 @@ struct TraceState {
   user_regs_struct saved_regs{};
   u64 siginfo_at = 0;  // Its sigtimedwait writes a siginfo here, which must be decoded.
   siginfo_t fatal{};   // It is to die of this signal at home, unless si_signo is 0.
+  u64 returns_for_sigbus = 0;
   std::optional<SleepProbe> probe;
   struct Replaced {
     u32 argument = 0;

@@ -242,8 +242,9 @@ void on_signal_stop(GuestThread& thread, int signal) {
   if (Recovery* const recovery = recovery_of(guest)) recovery->drop_cover(thread.home_tid);
   const bool internal = known && is_internal(info);
   if (known && on_trapped_instruction(thread, info)) return;
-  // The file may be longer by now than this node's copy of it.
-  if (known && signal == SIGBUS && info.si_code == BUS_ADRERR)
+  // The file may be longer by now than this node's copy of it. If home keeps refusing the guest, it gets the signal.
+  if (constexpr u32 kMostReturns = 8;
+      known && signal == SIGBUS && info.si_code == BUS_ADRERR && thread.trace.returns_for_sigbus++ < kMostReturns)
     return execute_at_home(thread, "it touches a mapped file behind what this node has of it");
   leave_vdso_proxy(thread);
   if (known && accept_signal(thread, signal, &info)) ptrace(PTRACE_SETSIGINFO, thread.tid, 0, &info);
