@@ -454,7 +454,7 @@ void Processes::read_where(Process& p, const Answer& answer, i64 now_ms) {
   if (anchor->moves != p.moves || anchor->where != p.where) {
     p.since_ms = now_ms;
     p.scheduling_told.clear();
-    p.limits_told = kNoUsageLimits;
+    if (p.limits_told != kNoUsageLimits) p.limits_told.reset();  // They may have been lifted during the move.
     p.idle_at_cpu_ns.reset();  // The next scan inspects it in its new place.
     if (anchor->where == Where::home && anchor->moves != 0) p.phases.note_return();
     const bool is_too_dear = anchor->protection == Protected::too_dear;

@@ -126,7 +126,7 @@ struct Process {
   u32 refusals = 0;                             // so often in a row
   u64 stop_told = 0;                            // the stop (stop_number) that its host knows of
   std::map<pid_t, Scheduling> scheduling_told;  // that its host knows of since it came there
-  std::optional<UsageLimits> limits_told = kNoUsageLimits;  // It is empty after a failure to tell them.
+  std::optional<UsageLimits> limits_told = kNoUsageLimits;  // It is empty if its host may have others.
 };
 
 // Does it talk to somebody at a terminal? It has the foreground, and was seen with nothing to do lately, or is what he

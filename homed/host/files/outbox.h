@@ -18,7 +18,7 @@ namespace omig::host {
 
 // Where the failure of a posted call goes. A `close` or `fsync` that tells the program of it clears it.
 struct LateError {
-  std::string file;  // If this is not empty, an error of which the program has not heard goes to its stderr.
+  std::string file;  // If this is not empty, an error that is not cleared goes to the program's stderr.
   std::atomic<int> error = 0;
   std::atomic<bool> has_failed_write = false;  // A later write has returned it.
 
@@ -58,7 +58,7 @@ class Outbox {
   u64 backlog() const;
   // So many bytes may be on their way from now on, if that is more than usual.
   void allow_backlog(u64 bytes);
-  // Waits for all calls whose failure matters, and posts a warning for each of which the program has not heard.
+  // Waits for all calls whose failure matters, and posts a warning for each error that is not cleared.
   void report_errors(HomeTid pid);
 
   void on_reply(u64 number, std::span<const u8> failures);

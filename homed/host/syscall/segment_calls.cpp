@@ -48,7 +48,7 @@ bool has_a_file_to_update(const Request& request) {
 Verdict guard_segments(Request& request) {
   GuestFiles& files = request.guest().files;
   const std::vector<i32> fds = files.segment_fds();
-  if (!fds.empty() && files.named_segments().empty() && may_reach_any_descriptor(request))
+  if (!fds.empty() && may_reach_any_descriptor(request))
     return Verdict::go_home("it may use a file that it has mapped shared");
   if (leaves_files_behind(request)) {
     if (!request.may_block) return Verdict::needs_worker();
