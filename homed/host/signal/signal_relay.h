@@ -39,7 +39,7 @@ class JobControl {
 
   Guest& guest_;
   SignalLink& link_;
-  std::atomic<u64> order_seq_ = 0;  // This numbers the last order to stop.
+  std::atomic<u64> order_seq_ = 0;            // This numbers the last order to stop.
   std::atomic<bool> may_be_stopped_ = false;  // It changes with the mutex held.
 
   mutable std::mutex mutex_;  // Protects the following fields.
