@@ -48,6 +48,11 @@ awaitable<void> tell_ends_at(Daemon& d, Endpoint node, std::map<pid_t, Token> en
   for (const auto& [pid, token] : ended) spawn(d, "telling an end", tell_end(d, pid, {node, token}));
 }
 
+bool is_stopped_at(Daemon& d, pid_t pid, const HostAddress& host) {
+  const auto it = d.processes.all().find(pid);
+  return it != d.processes.all().end() && it->second.stop_told != 0 && it->second.token == host.token;
+}
+
 }  // namespace
 
 awaitable<void> tell_scheduling(Daemon& d, pid_t pid, HostAddress host, std::map<pid_t, Scheduling> threads) {
@@ -83,9 +88,17 @@ void tell_ends(Daemon& d, const std::vector<Process>& ended) {
 awaitable<void> tell_stop(Daemon& d, pid_t pid, HostAddress host) {
   constexpr milliseconds kLimit{5'000};
   const Json stop = order_of("stop", pid);
-  const auto answer = co_await d.callbacks.command(host, stop, kLimit);
+  auto answer = co_await d.callbacks.command(host, stop, kLimit);
   if (!answer || !field(*answer, "ok", false))
     log("process {} was stopped, but the node that it visits did not confirm that", pid);
+  // A stopped deputy cannot reconnect after an outage, and its host must know why.
+  constexpr milliseconds kAgainAfter{1'000};
+  asio::steady_timer timer(d.io);
+  while (!answer && is_stopped_at(d, pid, host)) {
+    co_await net::pause(timer, kAgainAfter);
+    if (!is_stopped_at(d, pid, host)) break;
+    answer = co_await d.callbacks.command(host, stop, kLimit);
+  }
   // The SIGCONT may have overtaken us on its own way to the guest.
   if (const auto stat = read_stat(pid); stat && stat->state != 'T') co_await tell_go_on(d, pid, host);
 }

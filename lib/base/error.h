@@ -32,6 +32,7 @@ enum class ErrorCode : std::uint8_t {
   file_changed,       // A mapped file was written between the offer and the freeze.
   no_engine,          // The process has no engine and cannot be given one. In the middle of an exec, that passes.
   arrival_failed,     // The target broke the move off, or could not be reached.
+  home_is_silent,     // The guest's home does not answer at present. This code does not leave its host.
 };
 
 struct Error {
@@ -71,7 +72,7 @@ inline constexpr std::array<std::pair<ErrorCode, std::string_view>, 19> kErrorCo
     {ErrorCode::arrival_failed, "arrival failed"},
 }};
 
-// Returns an empty name for ErrorCode::failed.
+// Returns an empty name for a code that does not travel.
 constexpr std::string_view name_of(ErrorCode code) {
   for (const auto& [known, name] : kErrorCodeNames)
     if (known == code) return name;

@@ -12,6 +12,7 @@
 #include <utility>
 
 #include "lib/link/kept_records.h"
+#include "lib/link/tcp_window.h"
 
 namespace omig {
 
@@ -196,6 +197,15 @@ struct SealedLink::State {
     getpeername(number, reinterpret_cast<sockaddr*>(&deputy), &bytes);
   }
 
+  // A deputy that has closed first would hold its port for a minute (TIME_WAIT), and a guest that
+  // forks in a loop would use up all that lead from home to this node. A reset frees it at once.
+  ~State() {
+    if (role != wire::Role::thread && role != wire::Role::ear) return;
+    constexpr linger kReset{1, 0};
+    if (pollfd end{fd.get(), POLLRDHUP, 0}; poll(&end, 1, 0) == 1 && end.revents == POLLRDHUP)
+      setsockopt(fd.get(), SOL_SOCKET, SO_LINGER, &kReset, sizeof kReset);
+  }
+
   sockaddr_storage deputy{};  // its end of the first connection
   Fd fd;                    // changed with both locks held
   std::atomic<int> number;  // of fd
@@ -213,6 +223,8 @@ struct SealedLink::State {
   std::atomic<bool> over = false;
 
   Seal out;
+  // A sender has taken this connection's error, which was no reset. A receiver cannot tell that.
+  std::optional<u64> timed_out;
   u32 attempt = 0;        // of the deputy to come back, the last one
   KeptRecords kept;       // sealed records that the deputy may not have opened
   size_t kept_bytes = 0;  // in all of them
@@ -234,6 +246,7 @@ struct SealedLink::State {
     return end - raw >= sizeof(wire::RecordHead) && record_head(incoming.data() + raw).bytes == 0;
   }
   std::span<u8> make_room();
+  void await_relay(std::unique_lock<std::mutex>& lock, const auto& decided, bool was_reset);
   bool await_another(std::unique_lock<std::mutex>& lock, u64 than, bool was_reset);
   bool await_another(u64 than, bool was_reset) {
     std::unique_lock lock(sending);
@@ -271,6 +284,29 @@ std::span<u8> SealedLink::State::make_room() {
   return std::span(incoming).subspan(end);
 }
 
+// After a reset the deputy is soon given up, but only if it could have come back. TCP also ends a
+// connection whose window stays closed. Its relay is busy then, perhaps in a file system that
+// stalls, and notices nothing before that is over.
+void SealedLink::State::await_relay(std::unique_lock<std::mutex>& lock, const auto& decided, bool was_reset) {
+  using Clock = std::chrono::steady_clock;
+  constexpr std::chrono::seconds kLookEvery{1};
+  const std::chrono::seconds tries = patience;
+  const bool is_busy = !was_reset && has_closed_window(number);
+  const Clock::time_point began = Clock::now();
+  for (auto absent_since = began, reachable_since = began; !changed.wait_for(lock, kLookEvery, decided);) {
+    lock.unlock();
+    const bool is_reachable = (was_reset || is_busy) && !stands_still && answers(deputy);
+    lock.lock();
+    const Clock::time_point now = Clock::now();
+    if (stands_still || (is_busy && is_reachable)) absent_since = now;
+    if (!was_reset || !is_reachable)
+      reachable_since = now;
+    else if (now - reachable_since >= std::min(tries, kAfterReset))
+      return;
+    if (now - absent_since >= tries + kKeepaliveTakes || now - began >= kLongestStop) return;
+  }
+}
+
 // The connection `than` is broken. True: there is another one.
 //
 // A reset of one by which nothing came is no word of the deputy's node about the deputy: that has given the connection
@@ -290,11 +326,7 @@ bool SealedLink::State::await_another(std::unique_lock<std::mutex>& lock, u64 th
       lock.lock();
     }
   } else if (role == wire::Role::ear) {
-    const std::chrono::seconds tries = patience;
-    const auto limit = was_reset && heard == than ? std::min(tries, kAfterReset) : tries + kKeepaliveTakes;
-    const auto last = std::chrono::steady_clock::now() + kLongestStop;
-    while (!changed.wait_for(lock, limit, decided) && stands_still && std::chrono::steady_clock::now() < last) {
-    }
+    await_relay(lock, decided, was_reset && heard == than && timed_out != than);
   } else {
     changed.wait(lock, decided);
   }
@@ -448,11 +480,13 @@ bool SealedLink::send(const void* data, size_t bytes) {
     const size_t here = std::min<size_t>(bytes, wire::kMaxRecord);
     const std::span<const u8> record = s.seal_and_keep({at, here});
     const u64 connection = s.connection;
+    const bool is_sent = send_plainly(s.number, record.data(), record.size());
+    const bool was_reset = !is_sent && (errno == ECONNRESET || errno == EPIPE);
+    if (!is_sent && !was_reset) s.timed_out = connection;
     // Another connection begins with all that is kept. Orders to the ear are given with locks held that all of a visit
     // needs: they go out with the new connection, and who receives on that link learns if there is none.
-    if (!send_plainly(s.number, record.data(), record.size()) &&
-        (s.undecided || !s.keeps() ||
-         (s.role != wire::Role::ear && !s.await_another(lock, connection, errno == ECONNRESET || errno == EPIPE))))
+    if (!is_sent &&
+        (s.undecided || !s.keeps() || (s.role != wire::Role::ear && !s.await_another(lock, connection, was_reset))))
       return false;
     at += here;
     bytes -= here;

@@ -6,6 +6,8 @@
 #include <netinet/tcp.h>
 #include <sys/socket.h>
 
+#include <array>
+
 #include "lib/base/types.h"
 #include "lib/os/fd.h"
 
@@ -20,6 +22,15 @@ inline tcp_info tcp_info_of(int fd) {
 
 // Returns the most that has arrived within one round trip.
 inline u64 received_per_round_trip(int fd) { return tcp_info_of(fd).tcpi_rcv_space; }
+
+// Returns true if the peer has no room for more bytes, or had none when the connection ended. The
+// C library's structure ends before this field of Linux 5.4.
+inline bool has_closed_window(int fd) {
+  constexpr size_t kSendWindowAt = 228;  // This is the offset of tcpi_snd_wnd.
+  std::array<u32, kSendWindowAt / sizeof(u32) + 1> info{};
+  socklen_t size = sizeof info;
+  return getsockopt(fd, IPPROTO_TCP, TCP_INFO, info.data(), &size) == 0 && size == sizeof info && info.back() == 0;
+}
 
 // Setting a size ends the kernel's own tuning for good, so the limit is found out with another socket.
 inline int granted_send_buffer(int wanted_bytes) {

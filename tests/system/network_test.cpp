@@ -42,16 +42,26 @@ class NetworkTest : public testing::Test {
     EXPECT_TRUE(wrong.empty()) << wrong;
   }
 
-  // A program on node 2 that makes no call for so many seconds, and then ends with status 7.
-  void compute_away(int seconds) {
+  // A program on node 2 that repeats `step` for so many seconds, and then ends. By default it makes no call, and its
+  // status is 7.
+  void compute_away(int seconds, const char* step = "pass", const char* ending = "sys.exit(7)") {
     const fs::path directory = fresh_directory("computing");
-    const char* const script =
-        "import sys, time\nopen(sys.argv[1] + '/begun', 'w').close()\n"
-        "end = time.monotonic() + int(sys.argv[2])\nwhile time.monotonic() < end: pass\nsys.exit(7)";
+    const std::string script = fmt::format(
+        "import ctypes, os, resource, sys, threading, time\nos.chdir(sys.argv[1])\n"
+        "resource.setrlimit(resource.RLIMIT_CORE, resource.getrlimit(resource.RLIMIT_CORE)[1:] * 2)\n"
+        "rest, crash = threading.Event().wait, ctypes.string_at\nout = open('begun', 'wb', 0)\nend = time.monotonic() "
+        "+ int(sys.argv[2])\n"
+        "while time.monotonic() < end: {}\n{}",
+        step, ending);
     computing.emplace(Command{.words = lab.on_node(1, {"python3", "-c", script, directory, std::to_string(seconds)})},
                       directory);
     ASSERT_TRUE(wait_until([&] { return fs::exists(directory / "begun"); }));
     ASSERT_EQ(migrate(lab, computing->pid(), "node2"), "");
+  }
+
+  void expect_status_7() {
+    EXPECT_TRUE(computing->wait_for_end(milliseconds(60'000)));
+    EXPECT_EQ(computing->outcome().describe(), "exit 7") << computing->outcome().err << lab.logs();
   }
 
   // Of what `node` knows of another.
@@ -99,6 +109,52 @@ TEST_F(NetworkTest, TheLinksOutliveAPartition) {
         return comes_home(pid);
       },
       milliseconds(150'000));
+}
+
+// The sender of its posted writes gets the socket's error, and the receiver must not take that for a reset.
+TEST_F(NetworkTest, AWriterOutlivesAPartition) {
+  ASSERT_NO_FATAL_FAILURE(compute_away(54, "out.write(bytes(65536)), rest(0.02)"));
+  computing->wait_for_end(milliseconds(1'000));  // Its writes are posted by then.
+  network.unplug(2);
+  computing->wait_for_end(milliseconds(50'000));
+  network.plug();
+  expect_status_7();
+}
+
+TEST_F(NetworkTest, APartitionMayBeginWithAReset) {
+  ASSERT_NO_FATAL_FAILURE(compute_away(24, "rest(0.1)"));
+  const auto route = [&](const char* verb) {
+    return run({.words = lab.on_node(2, {"ip", "route", verb, "blackhole", address_of(lab, 1)})}).succeeded();
+  };
+  ASSERT_TRUE(route("add"));
+  network.reset(1);
+  computing->wait_for_end(milliseconds(20'000));
+  ASSERT_TRUE(route("del"));
+  expect_status_7();
+}
+
+TEST_F(NetworkTest, AStopDuringAPartitionReachesTheHostAfterwards) {
+  ASSERT_TRUE(lab.omctl(1, {"set", "patience", "10"}).succeeded());  // The host then waits for 65 s in all.
+  ASSERT_NO_FATAL_FAILURE(compute_away(75, "rest(0.1)"));
+  network.unplug(2);
+  kill(computing->pid(), SIGSTOP);
+  poll(nullptr, 0, 30'000);
+  network.plug();
+  poll(nullptr, 0, 40'000);
+  kill(computing->pid(), SIGCONT);
+  expect_status_7();
+}
+
+TEST_F(NetworkTest, ACrashDuringAPartitionLeavesItsCoreDump) {
+  ASSERT_NO_FATAL_FAILURE(compute_away(1, "rest(0.1)", "crash(0)"));
+  ASSERT_TRUE(computing->wait_for_end(milliseconds(60'000)));
+  if (!WCOREDUMP(computing->outcome().status)) GTEST_SKIP() << "this machine writes no core dumps";
+  ASSERT_NO_FATAL_FAILURE(compute_away(3, "rest(0.1)", "crash(0)"));
+  network.unplug(2);
+  computing->wait_for_end(milliseconds(15'000));
+  network.plug();
+  ASSERT_TRUE(computing->wait_for_end(milliseconds(60'000)));
+  EXPECT_TRUE(WCOREDUMP(computing->outcome().status)) << computing->outcome().describe() << lab.logs();
 }
 
 // It cannot come back to its guest before it goes on.

@@ -43,7 +43,7 @@ Expected<Offer> GuestSource::offer() {
 Expected<Snapshot> GuestSource::freeze() {
   freezes_.lock();
   if (guest_.is_ending()) return guest_ended();
-  Expected<image::Image> image = failure("the link to its home broke");
+  Expected<image::Image> image = failure(ErrorCode::home_is_silent, "the link to its home broke");
   bool has_stopped_some = false;
   if (guest_.signals->silence(goes_home_)) {
     guest_.context.tracer.run([&] {

@@ -18,7 +18,7 @@ namespace {
 
 // Returns why a protected guest must go home after this failure of a checkpoint, unless another attempt may succeed.
 std::optional<std::string> why_without_checkpoint(const Guest& guest, const Error& error) {
-  if (!guest.protection.is_exact || error.code != ErrorCode::failed ||
+  if (!guest.protection.is_exact || (error.code != ErrorCode::failed && error.code != ErrorCode::home_is_silent) ||
       guest.signals->job_control().is_stopped_at_home())
     return std::nullopt;
   return "it can have no checkpoint: " + error.message;
@@ -129,7 +129,11 @@ void Migrator::recall_for_call(std::shared_ptr<Guest> guest, std::string reason,
 }
 
 void Migrator::go_home_for_call(Guest& guest, const std::string& reason) {
-  const Expected<MoveFigures> moved = go_home(guest, 0, reason);
+  Expected<MoveFigures> moved = go_home(guest, 0, reason);
+  // An outage is no refusal. A guest that is to die at home would otherwise die here, without its core dump.
+  while (!moved && moved.error().code == ErrorCode::home_is_silent && guest.freezing &&
+         !guest.signals->link().is_closed())
+    moved = go_home(guest, 0, reason);
   if (moved) return;
   fmt::print(stderr, "omig-host: {} could not go home: {}\n", guest.home_pid.value, moved.error().message);
   let_call_repeat(guest);

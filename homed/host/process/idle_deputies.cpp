@@ -110,6 +110,11 @@ void IdleDeputies::end_due_by(Clock::time_point moment) {
   }
   end_deputies(due);
   count_ -= due.size();
+  // One that is cut off comes back for its order. Without its link it would open another and stay.
+  const std::lock_guard lock(mutex_);
+  for (IdleDeputy& deputy : due)
+    if (deputy.is_spare()) left_.push_back({std::move(deputy)});
+  left_.remove_if([](const Entry& entry) { return entry.deputy.link->link().is_over(); });
 }
 
 void IdleDeputies::end_when_due() {
