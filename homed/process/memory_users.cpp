@@ -15,7 +15,9 @@ namespace {
 constexpr u64 kLeastBytes = 256 << 10;
 constexpr size_t kMostFiles = 64;
 
-std::optional<std::string> maps_of(pid_t pid) { return read_text_file(proc_file(pid, "maps"), 64 << 20); }
+std::optional<std::string> maps_of(pid_t pid) {
+  return read_text_file(proc_file(living_thread_of(pid), "maps"), 64 << 20);
+}
 
 std::vector<MappingLine> file_mappings(std::string_view maps) {
   std::vector<MappingLine> lines;
@@ -49,7 +51,9 @@ void add_user(pid_t pid, std::string_view maps, const std::vector<FileIdentity>&
     users->are_all_plain &= is_first_view && line.shared && (line.start < kEngineBase || line.start >= kEngineEnd);
     views.push_back({line.device, line.inode, line.start, line.end, line.offset});
   }
-  if (!unmapped.empty() && !descriptors_of(pid, unmapped).empty()) users->are_all_plain = false;
+  const pid_t thread = living_thread_of(pid);
+  if (!unmapped.empty() && !descriptors_of(thread, unmapped).empty()) users->are_all_plain = false;
+  if (!views.empty() && thread != pid) users->are_all_plain = false;  // It cannot leave home.
   if (!views.empty()) users->views[pid] = std::move(views);
 }
 

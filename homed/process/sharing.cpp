@@ -97,6 +97,14 @@ std::optional<Segment> segment_of(pid_t pid, const SharedMapping& m) {
   return Segment{{st.st_dev, st.st_ino, name_of_file(m.path)}, true};
 }
 
+pid_t living_thread_of(pid_t pid) {
+  const std::optional<ProcStat> first = read_raw_stat(pid);
+  if (!first || !first->exiting || first->threads <= 1) return pid;
+  for (const pid_t tid : list_tids(pid))
+    if (const auto thread = read_thread_stat(pid, tid); thread && !thread->exiting) return tid;
+  return pid;
+}
+
 std::vector<i32> descriptors_of(pid_t pid, const std::vector<FileIdentity>& files) {
   std::vector<i32> found;
   const std::string directory = proc_file(pid, "fd");
@@ -198,10 +206,11 @@ std::optional<std::string> why_shared(pid_t pid, const std::vector<SharedMapping
   for (const pid_t other : list_pids()) {
     if (other == pid) continue;
     const bool may = !may_look || may_look(other);
-    const auto maps = may ? read_text_file(proc_file(other, "maps"), 64 << 20) : std::nullopt;
+    const pid_t thread = living_thread_of(other);
+    const auto maps = may ? read_text_file(proc_file(thread, "maps"), 64 << 20) : std::nullopt;
     const bool hidden = !maps;
     const bool uses = hidden ? read_text_file(proc_file(other, "comm")) == comm
-                             : maps_any(*maps, extents) || !descriptors_of(other, files).empty();
+                             : maps_any(*maps, extents) || !descriptors_of(thread, files).empty();
     if (uses) return "it has shared memory with process " + std::to_string(other);
   }
   std::set<u64> asked;  // who could not be looked at counts as well

@@ -5,6 +5,9 @@
 
 #include <thread>
 
+#include "homed/host/shared/home_access.h"
+#include "lib/image/anchor.h"
+
 namespace omig::host {
 namespace {
 
@@ -59,6 +62,18 @@ void write_back_pages(Guest& guest, Deputy& home) {
     if (!guest.is_ending()) fmt::print(stderr, "omig-host: the pages of {} did not get home\n", guest.home_pid.value);
     guest.on_deputy_lost();
   }
+}
+
+// The scheduler ignores the calls of a borrower, so nothing else would end such a visit.
+std::optional<std::string> write_back_for_call(Guest& guest, Deputy& home) {
+  const auto began = SteadyClock::now();
+  write_back_pages(guest, home);
+  const std::vector<lending::Extent> views = guest.borrowed.views();
+  if (views.empty()) return std::nullopt;
+  std::optional<std::string> reason = guest.remote.count_access(views.front().start, began);
+  if (const RemoteUse use = RemoteUse::too_often; reason)
+    store_at_home(home, kAnchorAddress + offsetof(Anchor, remote_use), bytes_of(use));
+  return reason;
 }
 
 Expected<> end_lending(Guest& guest) {

@@ -17,6 +17,9 @@ const char* borrow_for_fault(GuestThread& thread, const std::optional<Instructio
 bool await_pages_at_home(Guest& guest, u64 address, u64 bytes);
 // `home` is a link that the caller may use.
 void write_back_pages(Guest& guest, Deputy& home);
+// This does the same before a call, and counts it as an access. It returns the reason to go home
+// if the guest waits too much for those.
+std::optional<std::string> write_back_for_call(Guest& guest, Deputy& home);
 
 // The guest is frozen on its way home, where nothing would keep it from pages that others have borrowed.
 Expected<> end_lending(Guest& guest);

@@ -156,7 +156,7 @@ std::optional<Verdict> guard_borrowed_pages(Request& request) {
   if (guest.borrowed.is_dirty() && !is_unobservable(request)) {
     if (!request.may_block) return Verdict::needs_worker();
     if (holds_borrowed_robust_mutex(guest)) return Verdict::go_home(kBorrowedRobustMutex);
-    write_back_pages(guest, request.home);
+    if (auto reason = write_back_for_call(guest, request.home)) return Verdict::go_home(*reason);
   }
   for (const auto& [start, end] : used_by_deputy(request)) {
     if (!guest.borrowed.guards(start, end - start)) continue;

@@ -212,6 +212,14 @@ class Ends(LendingCase):
         self.tell("memory[2] = 1")
         self.assertEqual([self.result(0), self.result(1), self.value("memory[:2].hex()")], ["None", "None", "0101"])
 
+    def test_one_that_alternates_between_stores_and_calls_comes_home(self):
+        self.start_lending()
+        self.order(0, f"null = open('/dev/null', 'rb', 0); [(memory.__setitem__({MIDDLE}, 1), null.read(1))"
+                      " for _ in iter(lambda: memory[:4], b'stop')]")
+        self.assert_lending_ends()
+        self.tell("memory[:4] = b'stop'")
+        self.assertEqual([self.result(0), self.value(f"memory[{MIDDLE}]")], ["None", "1"])
+
 
 class Refusals(LendingCase):
     def assert_is_not_lent(self):
@@ -230,6 +238,15 @@ class Refusals(LendingCase):
         self.start_family("import subprocess; file = os.memfd_create('array')", f"os.ftruncate(file, {SIZE})",
                           f"memory = mmap.mmap(file, {SIZE})",
                           "other = subprocess.Popen('cat', stdin=subprocess.PIPE, pass_fds=[file])")
+        self.assert_is_not_lent()
+
+    def test_memory_of_a_process_whose_first_thread_has_ended(self):
+        self.start_family()
+        self.tell("children.append(spawn())")
+        self.order(2, "import threading; threading.Thread(target=lambda: (libc.prctl(1, signal.SIGKILL), libc.pause()))"
+                      ".start(); libc.syscall(60, 0)")
+        stat = Path(f"/proc/{self.value('children[2][0]')}/stat")
+        self.until(lambda: ") Z " in stat.read_text())
         self.assert_is_not_lent()
 
 
