@@ -126,6 +126,8 @@ class Host final : public HomedLink::Events {
   void on_message(HostMessage message) override {
     const std::string op = text_field(message.head, "op");
     if (op == "retire") return retire();
+    // The kernel drops a connection for which there is no descriptor.
+    if (op == "link" && !message.fd) return;
     fcntl(message.fd.get(), F_SETFL, 0);  // homed had it non-blocking.
     if (op == "link") return take_link(std::move(message));
     if (op != "source") return;

@@ -10,6 +10,7 @@
 #include "homed/host/fault.h"
 #include "homed/host/memory/source.h"
 #include "homed/host/migrate/extras.h"
+#include "homed/host/net/descriptor_room.h"
 #include "homed/host/platform/adaptation.h"
 #include "homed/host/platform/guard_regions.h"
 #include "homed/host/shared/replicas.h"
@@ -60,6 +61,8 @@ Expected<> check_room_for(const nlohmann::json& offer, size_t files, const std::
   };
   if (rlimit limit{}; getrlimit(RLIMIT_NOFILE, &limit) == 0 && 2 * threads + files > limit.rlim_cur)
     return refuse(2 * threads + files, "descriptors", limit.rlim_cur, "homed's ulimit -Hn");
+  if (!has_descriptors_for(2 * threads + files))
+    return failure(ErrorCode::not_now, fmt::format("{} has too few descriptors left (homed's ulimit -Hn)", node));
   if (rlimit limit{}; getrlimit(RLIMIT_NPROC, &limit) == 0 && threads > limit.rlim_max)
     return refuse(threads, "threads", limit.rlim_max, "homed's ulimit -Hu");
   const u64 allowed = mappings > kSurelyAllowed ? leading_integer<u64>(read_file("/proc/sys/vm/max_map_count")) : 0;

@@ -156,6 +156,8 @@ void Visit::await_deputies(std::chrono::seconds longest_absence) {
     const bool give_up = SteadyClock::now() >= deadline || !sandbox_->is_alive();
     for (const auto& guest : parting) give_up ? guest->end_links() : guest->stop_waiting_for_ended_deputy();
   }
+  // A child whose parent has died in its fork would otherwise report the loss of this node.
+  while (births_.is_forking()) tracer_.pump(kLookEvery);
 }
 
 void Visit::end() {

@@ -4,10 +4,13 @@
 import contextlib
 import json
 import os
+import re
 import signal
+import socket
 import subprocess
 import unittest
 from collections.abc import Callable
+from pathlib import Path
 
 import support
 from moves_test import children_of, environment, is_stopped
@@ -54,6 +57,16 @@ for line in sys.stdin:
     print(eval(line), flush=True)
 """
 WELL = 7 << 8
+TIME_WAIT = "06"
+
+
+def set_limit(pid: int, limit: str) -> None:
+    user, group = status_number(pid, "Uid"), status_number(pid, "Gid")
+    support.run("prlimit", f"--pid={pid}", limit, user=user, group=group, check=True)
+
+
+def status_number(pid: int, name: str) -> int:
+    return int(Path(f"/proc/{pid}/status").read_text().split(f"\n{name}:")[1].split()[0])
 
 
 class Parent:
@@ -184,13 +197,27 @@ class Ends(Case):
         self.lab = self.enterContext(Lab(3))
         self.parent = Parent(self.lab)
 
-    def test_a_fork_that_the_visited_kernel_refuses_leaves_no_child(self) -> None:
+    def arrive(self) -> int:
+        """Returns the guest's pid on the visited node."""
         self.assertTrue(self.parent.move("node2"))
-        guest = wait_for("the guest", lambda: self.lab[2].guest(self.parent.pid))
-        owner = os.stat(f"/proc/{guest['local_pid']}")
-        support.run("prlimit", f"--pid={guest['local_pid']}", "--nproc=1", user=owner.st_uid, group=owner.st_gid,
-                    check=True)
-        self.assertEqual(self.parent.ask("ctypes.CDLL(None).fork(), ends()"), "(-1, [])")
+        return wait_for("the guest", lambda: self.lab[2].guest(self.parent.pid))["local_pid"]
+
+    def test_a_fork_that_the_visited_kernel_refuses_happens_once_at_home(self) -> None:
+        set_limit(self.arrive(), "--nproc=1")
+        self.assertEqual(self.parent.ask("worker(), ends()"), f"(None, [{WELL}])")
+
+    def test_threads_beyond_the_descriptors_of_the_host_start_at_home(self) -> None:
+        set_limit(status_number(status_number(self.arrive(), "TracerPid"), "Tgid"), "--nofile=200")
+        start = "len([__import__('_thread').start_new_thread(os.read, (gate, 1)) for _ in range(200)])"
+        self.assertEqual(self.parent.ask(start), "200")
+        self.assertEqual(self.lab[1].omctl("where", self.parent.pid).stdout.strip(), "node1")
+
+    def test_forks_do_not_use_up_the_ports_of_their_home(self) -> None:
+        self.arrive()
+        self.assertEqual(self.parent.ask("len([os.waitpid(os.fork() or os._exit(0), 0) for _ in range(200)])"), "200")
+        node2 = socket.inet_aton(self.lab.address(2))[::-1].hex().upper()
+        sockets = Path(f"/proc/{self.parent.pid}/net/tcp").read_text()
+        self.assertLess(len(re.findall(rf" {node2}:\w+ {TIME_WAIT} ", sockets)), 200)
 
     def test_a_32_bit_call_is_named(self) -> None:
         if self.parent.ask("call_32_bit()") != "True":

@@ -332,7 +332,10 @@ TEST_F(Escape, ForgedAnswersShowNoMemoryOfTheHost) {
 TEST_F(Escape, NoBirthWithoutTheHost) {
   beside_another_guest([&] {
     const Outcome outcome = attack("births", [&](int count, pid_t pid) {
-      if (count == 0) move_away(pid);
+      if (count == 2) {
+        EXPECT_EQ(where(lab, pid), "node1");
+      }
+      if (count == 0 || count == 2) move_away(pid);
       for (const pid_t guest : guests_of_newest()) {
         const std::string numbers = status_field(guest, "NSpid"), capabilities = status_field(guest, "CapEff");
         if (numbers.ends_with("\t1") || capabilities.empty()) continue;  // a guest ends a moment after its deputy

@@ -177,6 +177,7 @@ constexpr Program kPrograms[] = {
     {.name = "processes_exec_signal"},
     {.name = "processes_exit_codes"},
     {.name = "processes_exit_handlers"},
+    {.name = "processes_exit_in_fork"},
     {.name = "processes_family", .core = true},
     {.name = "processes_fork_storm"},
     {.name = "processes_fork_threads"},

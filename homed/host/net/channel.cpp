@@ -84,6 +84,14 @@ std::optional<Doorway::Commander> Doorway::admit(Fd fd, const wire::Hello& hello
   return std::nullopt;
 }
 
+std::vector<i32> Doorway::unclaimed_processes() {
+  const std::lock_guard lock(mutex_);
+  std::vector<i32> pids;
+  for (const Arrival& each : waiting_)
+    if (each.hello.role == wire::Role::thread && each.hello.tid == each.hello.pid) pids.push_back(each.hello.pid);
+  return pids;
+}
+
 void Doorway::expect_births() {
   const std::lock_guard lock(mutex_);
   births_only_ = true;

@@ -44,6 +44,8 @@ class Doorway {
   // A link of that role from that process; tid 0: any (the ear's number is nobody's business). Empty after the
   // time-out.
   std::optional<Arrival> wait(wire::Role role, i32 pid, i32 tid, milliseconds timeout);
+  // Returns the processes whose first thread has a link that nobody has taken yet.
+  std::vector<i32> unclaimed_processes();
   // From now on who comes is the deputy of a child or thread that has just been born: a connection that breaks before
   // anybody has waited for it is made again.
   void expect_births();

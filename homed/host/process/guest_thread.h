@@ -117,6 +117,7 @@ struct Birth {
   u64 flags = 0;  // These are clone's, as the host has changed them.
   u64 sigmask = 0;
   std::promise<void> settled;  // It has been created, or given up.
+  u64 original_nr = 0;         // The program has made this call, which here is always clone.
 };
 
 // Only the tracer uses this.

@@ -160,6 +160,7 @@ Expected<> Sandbox::start_guest(HomeTid pid, const std::string& clock_offsets, s
   if (pipe2(ends.data(), O_CLOEXEC) != 0) return failure("cannot create a pipe to the sandbox: " + error_text());
   const Fd go_there(ends[0]);
   const Fd go_here(ends[1]);
+  session_ = pid;
   const auto start = [&](int socket) { return send_start(socket, pid, go_there.get(), files); };
   if (origin != nullptr && !origin->fork_guest(init_, start))
     return failure(ErrorCode::busy, "busy: the target has just lost the memory of its relatives, try again");

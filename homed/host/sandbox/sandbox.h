@@ -32,7 +32,8 @@ class Sandbox {
   Expected<> start_guest(HomeTid pid, const std::string& clock_offsets, std::span<const int> files,
                          GuestTemplate* origin = nullptr);
   // Makes the kernel give `pid` to the next process or thread that is created inside.
-  bool choose_next_pid(HomeTid pid) { return ask_init(pid.value - 1) == 0; }
+  // The first guest's number stays in use after its end, as that of the session of all others.
+  bool choose_next_pid(HomeTid pid) { return pid != session_ && ask_init(pid.value - 1) == 0; }
   void reap_inside() { ask_init(-1); }
   bool is_alive() const;
   // Kills everything inside and waits for it. Once there is a guest, only its tracer may call this.
@@ -52,6 +53,7 @@ class Sandbox {
   bool destroyed_ = false;
   std::mutex mutex_;  // Init's answers carry no name, so one question is asked at a time.
   Fd socket_;
+  HomeTid session_;
 };
 
 // These are opened by who may read them: root's host is nobody later, and omig may lie in somebody's home.

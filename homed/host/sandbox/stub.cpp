@@ -187,6 +187,12 @@ pid_t await_guest() {
   return start.pid;
 }
 
+bool set_last_pid(int number) {
+  char text[16];
+  const int length = snprintf(text, sizeof text, "%d", number);
+  return pwrite(kCellLastPid, text, static_cast<size_t>(length), 0) >= 0;
+}
+
 // Pid 1: writes the number before the next pid when told, reaps, and dies with the host.
 [[noreturn]] void be_init() {
   prctl(PR_SET_PDEATHSIG, SIGKILL);
@@ -211,10 +217,9 @@ pid_t await_guest() {
   for (;;) {
     int number = 0;
     if (read(kCellInit, &number, sizeof number) != sizeof number) _exit(0);
-    char text[16];
-    const int length = snprintf(text, sizeof text, "%d", number);
-    int result = 0;
-    if (number >= 0 && pwrite(kCellLastPid, text, static_cast<size_t>(length), 0) < 0) result = -errno;
+    // The kernel takes numbers up to pid_max here, but the highest pid is one less than that.
+    const bool is_set = number < 0 || (set_last_pid(number + 2) && set_last_pid(number));
+    const int result = is_set ? 0 : -errno;
     while (waitpid(-1, nullptr, WNOHANG | __WALL) > 0) {
     }
     tell_host(result);

@@ -8,6 +8,7 @@
 #include <sys/wait.h>
 
 #include "homed/host/fault.h"
+#include "homed/host/net/descriptor_room.h"
 #include "homed/host/process/deputy_batch.h"
 #include "homed/host/process/home_pages.h"
 #include "homed/host/process/home_room.h"
@@ -82,6 +83,12 @@ class Births::Job {
     birth_->original_args = arguments_of(regs);
     flags_ = nr_ == SYS_clone ? regs.rdi : nr_ == SYS_vfork ? CLONE_VFORK | CLONE_VM | SIGCHLD : SIGCHLD;
     birth_->is_thread = has(CLONE_THREAD);
+    if (!is_thread()) ++births_.forks_;
+  }
+  Job(const Job&) = delete;
+  Job& operator=(const Job&) = delete;
+  ~Job() {
+    if (!is_thread()) --births_.forks_;
   }
 
   void run() {
@@ -92,6 +99,8 @@ class Births::Job {
     if (!is_thread() && SteadyClock::now() < births_.refused_until_.load()) return wait_or_go_home();
     if (const char* const reason = why_only_at_home()) return go_home(reason);
     if (would_queue_here()) return go_home("it forks more children than that node has CPUs for");
+    if (constexpr u64 kDescriptorsOfChild = 3; !has_descriptors_for(kDescriptorsOfChild))
+      return go_home("its host has too few descriptors for a child (homed's ulimit -Hn)");
     if (is_thread() && take_idle_deputy()) return create_here();
     if (!is_thread()) parent_->may_leave_deputy_idle = false;  // Its children belong to this very thread.
     // They count against home's limit of processes.
@@ -222,10 +231,28 @@ class Births::Job {
       go_home("it needs more threads or processes than can be away or its home allows (ulimit -u and -n, pids.max)");
     else if (reply->ret < 0)
       refuse(reply->ret);
+    if (!reply && !is_thread()) end_unclaimed_children();
     if (!reply || reply->ret < 0) return false;
     guest_.protection.note_effect();
     birth_->home_tid = HomeTid{static_cast<i32>(reply->ret)};
     return true;
+  }
+
+  // The parent has died at home, perhaps between its fork and the reply. That child would wait for
+  // ever, and hold all of its parent's descriptors. Any other child's link is taken at once.
+  void end_unclaimed_children() {
+    constexpr milliseconds kForLinks{500}, kLook{100};
+    Doorway& door = births_.door_;
+    std::this_thread::sleep_for(kForLinks);
+    const std::vector<i32> pids = door.unclaimed_processes();
+    if (!pids.empty()) std::this_thread::sleep_for(kForLinks);
+    for (const i32 pid : pids) {
+      Birth stray;
+      stray.link = door.wait(wire::Role::thread, pid, pid, kLook);
+      if (!stray.link) continue;
+      stray.ear = door.wait(wire::Role::ear, pid, 0, kLook);
+      abandon(stray, births_.context_.facts.first_seq());
+    }
   }
 
   // This collects the child. It may have been already (SIGCHLD is ignored), or not be this thread's (CLONE_PARENT).
@@ -291,7 +318,7 @@ class Births::Job {
     const std::lock_guard lock(births_.numbering_);
     if (!births_.sandbox_.choose_next_pid(birth_->home_tid)) {
       take_back();
-      return go_home("a child has a higher number than this node's kernel gives (kernel.pid_max)");
+      return go_home("a child's number is in use on this node, or beyond its kernel.pid_max");
     }
     if (const long error = has(CLONE_PIDFD) ? give_pidfd() : 0; error != 0) {
       take_back();
@@ -316,6 +343,7 @@ class Births::Job {
     get_mask(parent_->tid, &birth_->sigmask);
     set_mask(parent_->tid, ~0ULL);
     birth_->flags = regs.rdi;
+    birth_->original_nr = nr_;
     parent_->trace.birth = std::move(birth_);
     set_registers(parent_->tid, regs);
     parent_->resume_to_syscall_stop();  // A birth shows itself by its event; a call that ends without one made nobody.
@@ -356,8 +384,16 @@ bool Births::on_failed_call(GuestThread& thread) {
   }
   fmt::print(stderr, "omig-host: {}: the kernel refuses a child here: {}\n", thread.guest->home_pid.value,
              std::strerror(static_cast<int>(-result)));
+  // Home has made the child, so only this node lacks the room for it.
+  const bool goes_home = result == -EAGAIN || result == -ENOMEM;
+  if (goes_home) {
+    regs.orig_rax = thread.trace.birth->original_nr;
+    restore_arguments(&regs, thread.trace.birth->original_args);
+    rewind_call(&regs);
+  }
   drop_birth(thread, &regs);
-  return false;
+  if (goes_home) execute_at_home(thread, "this node has no room for another thread or process");
+  return goes_home;
 }
 
 void Births::on_parent_exit(GuestThread& thread) {

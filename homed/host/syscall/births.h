@@ -19,10 +19,12 @@ class Births {
   void refuse_forks_for(SteadyClock::duration time) { refused_until_ = SteadyClock::now() + time; }
   // This holds for all visits of the host, from their arrival on. Zero means no limit.
   static void set_most_children(u32 count) { most_children_ = count; }
+  // Returns true while home may have a child that is neither a guest nor given up.
+  bool is_forking() const { return forks_ != 0; }
 
   // Only the tracer may call the following.
   void on_seccomp_stop(GuestThread& thread, user_regs_struct regs);
-  // The call has ended without a child. Returns true if the thread has been resumed to issue it again.
+  // The call has ended without a child. Returns true if it is issued again, here or at home.
   static bool on_failed_call(GuestThread& thread);
   void on_child_event(GuestThread& parent, bool by_vfork);
   // A child's first stop may be reported before its parent's event.
@@ -41,6 +43,7 @@ class Births {
   const std::function<bool(milliseconds)> await_port_;
   std::atomic<SteadyClock::time_point> refused_until_{};
   static inline std::atomic<u32> most_children_ = 0;
+  std::atomic<u32> forks_ = 0;  // So many are being arranged.
   std::mutex numbering_;  // It is held from choosing a child's number until the kernel has used it.
   std::set<pid_t> early_stops_;
 };
