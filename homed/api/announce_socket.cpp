@@ -125,8 +125,8 @@ void AnnounceSocket::handle(pid_t pid, uid_t uid) {
   const bool repeats = d_.processes.announcements(pid) >= kExemptAnnouncements;
   if (repeats && !may_administer(uid) && rate_limit_.owes_ms(user, now_ms()) > 0) return;
   const i64 began_ms = now_ms();
-  d_.processes.announced(pid, began_ms);
-  starts_.begin_run(pid);
+  // The program that a wrapper is loading by now will announce itself, and must not count twice.
+  if (d_.processes.announced(pid, began_ms) || d_.placed_by_hand.contains(pid)) starts_.begin_run(pid);
   placement_.follow_lock(pid);
   rate_limit_.took(user, began_ms, now_ms());
 }

@@ -360,7 +360,8 @@ awaitable<MoveResult> Moves::move_local(pid_t pid, const Process* p, const clust
       result = arrived(wanted);
   }
   // A process that is just ending makes its departure fail in many ways, whose reasons would mislead.
-  if (!result.ok && left_for != 0 && !result.target_failed())
+  // Pages that cannot be read any more look like a target that has broken off.
+  if (!result.ok && left_for != 0 && result.code != ErrorCode::node_down)
     if (const auto stat = read_stat(pid); p == nullptr || !stat || stat->exiting)
       result = refused(fmt::format("process {} has ended", pid), ErrorCode::no_process);
   result = check_arrival(pid, p, wanted, std::move(result));

@@ -56,11 +56,11 @@ Processes::Processes(Onlooker& onlooker, std::string state_dir, uid_t uid)
   if (!own.empty()) namespace_depth_ = own.size();
 }
 
-void Processes::announced(pid_t pid, i64 now_ms) {
+bool Processes::announced(pid_t pid, i64 now_ms) {
   announced_.insert(pid);
   ++execs_[pid].announced;
   others_.reconsider(pid);
-  identify(pid, now_ms);
+  return identify(pid, now_ms);
 }
 
 u64 Processes::announcements(pid_t pid) const {
@@ -388,6 +388,7 @@ bool Processes::adopt(pid_t pid, const Sight& sight, i64 now_ms, bool asked) {
   Process p;
   p.pid = pid;
   p.start_ticks = stat->start_ticks;
+  p.layout = program_run_by(*stat);
   p.uid = *uid;
   p.answerable = sight.answerable;
   p.command = sight.command.value_or("?");
@@ -436,11 +437,12 @@ bool Processes::sample(Process& p, const Answer& anchor, const Answer& io, i64 n
   return true;
 }
 
-// An exec brings a guest home. If the new program does not load libomig.so, only the missing anchor tells of that.
+// If a new program does not load libomig.so, only the missing anchor tells that its exec has brought a guest home. For
+// a process that was at home anyway, the new layout does.
 void Processes::follow_silent_exec(const Process& p, const ProcStat& stat, i64 now_ms) {
-  if (p.where == Where::home || !p.answers || p.has_anchor || stat.exiting || stat.layout.env_start == 0 ||
-      may_be_loading(p.pid, stat))
-    return;
+  if (!p.answers || p.has_anchor || stat.exiting || stat.layout.env_start == 0) return;
+  if (p.where == Where::home && (program_run_by(stat) == p.layout || !lacks_library(p.pid, stat))) return;
+  if (may_be_loading(p.pid, stat)) return;
   announced_.insert(p.pid);
   ++execs_[p.pid].silent;
   identify(p.pid, now_ms);

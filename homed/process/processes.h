@@ -44,6 +44,7 @@ enum class StreamUse : u8 {
 struct Process {
   pid_t pid = 0;
   u64 start_ticks = 0;
+  std::array<u64, 3> layout{};  // An exec changes this.
   std::string program;  // its executable, if its run is watched
   std::string variant;  // This also tells command lines apart (run_names.h). It may be empty.
   i64 discounted_ms = 0;  // So much of its age says nothing of how long it will stay busy.
@@ -156,7 +157,8 @@ class Processes {
 
   Processes(Onlooker& onlooker, std::string state_dir, uid_t uid);
 
-  void announced(pid_t pid, i64 now_ms);
+  // Returns false if it is not ours, or is already loading another program.
+  bool announced(pid_t pid, i64 now_ms);
   // A program has started, so any new process may be its child.
   void expect_new(i64 now_ms) { expected_ms_ = now_ms; }
   u64 announcements(pid_t pid) const;  // how often that process said that it started a program

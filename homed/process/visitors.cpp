@@ -227,6 +227,11 @@ bool Visitors::take_list(pid_t host_pid, const Json& answer, i64 now_ms) {
     if (guest.is_object()) take_guest(host_pid, guest, now_ms);
   std::erase_if(visitors_,
                 [&](const auto& item) { return item.second.host_pid == host_pid && item.second.listed_ms != now_ms; });
+  // An arrival may have forked and gone before it was listed. Its children show that it has come.
+  std::erase_if(reservations_, [&](const auto& kept) {
+    const auto is_of_visit = [&](const auto& v) { return v.second.visit == kept.second.host_pid; };
+    return std::ranges::any_of(visitors_, is_of_visit);
+  });
   return unchanged.empty();
 }
 

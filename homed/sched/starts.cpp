@@ -30,7 +30,6 @@ namespace {
 constexpr u32 kMostPlacing = 16;  // at the same time
 constexpr u32 kMostLooks = 20;    // at one that is unknown, until it computes
 constexpr std::array kEarlyLooks{milliseconds(30), milliseconds(90)};
-constexpr milliseconds kForTurn{15};
 constexpr u32 kMostSteps = 40;  // asking and waiting for one process
 constexpr i64 kFreshEntry_ms = 1'500;  // A busy node tells its load every second.
 
@@ -157,11 +156,17 @@ awaitable<bool> turns_out_to_compute(const Daemon& d, pid_t pid, asio::steady_ti
   co_return false;
 }
 
+// The wait is short, because a CPU at home may become free first.
+awaitable<void> await_turn(const Daemon& d, asio::steady_timer& timer) {
+  for (int i = 0; i < 6 && d.on_their_way >= kMovesAtOnce; ++i) co_await net::pause(timer, milliseconds(15));
+}
+
 }  // namespace
 
 bool Starts::begin_run(pid_t pid) {
-  std::string name = executable_of(pid);
-  if (name.empty()) return false;
+  const std::string executable = executable_of(pid);
+  if (executable.empty()) return false;
+  std::string name = executable;
   const auto process = d_.processes.all().find(pid);
   const bool is_omctl = name.ends_with("/omctl");
   const bool is_fork = process != d_.processes.all().end() && process->second.is_fork;
@@ -188,7 +193,12 @@ bool Starts::begin_run(pid_t pid) {
   const bool can_wait = process != d_.processes.all().end() && !is_fork && d_.processes.announcements(pid) > 0;
   const std::string known_as = can_wait ? process->second.name : "";
   if (watched || runs_.size() < most_watched())
-    runs_[pid] = {.name = name, .began_ms = began_ms, .uid = uid, .variant = variant, .known_as = known_as};
+    runs_[pid] = {.name = name,
+                  .began_ms = began_ms,
+                  .uid = uid,
+                  .variant = variant,
+                  .known_as = known_as,
+                  .executable = executable};
   if (!watched && runs_.contains(pid)) {
     const int fd = static_cast<int>(syscall(SYS_pidfd_open, pid, 0));
     if (fd < 0) {
@@ -332,10 +342,13 @@ awaitable<void> Starts::watch(pid_t pid, asio::posix::stream_descriptor end) {
       ended(pid);
       co_return;
     }
-    note_cpu(pid);
     const auto run = runs_.find(pid);
+    if (run == runs_.end()) continue;
+    // A wrapper is not charged for a program without libomig.so that it has executed since.
+    if (const std::string now = executable_of(pid); !now.empty() && now != run->second.executable) continue;
+    note_cpu(pid);
     const auto process = d_.processes.all().find(pid);
-    if (run == runs_.end() || process == d_.processes.all().end()) continue;
+    if (process == d_.processes.all().end()) continue;
     // Asking costs a tiny program more than the answer could gain, because it is never placed.
     if (run->second.so_far.cpu_ms >= cluster::kShowsByCpu_ms && run->second.node == 0 && process->second.moves == 0)
       note_calls(calls_so_far(d_, process->second), &run->second.so_far);
@@ -518,13 +531,13 @@ awaitable<void> Starts::place(pid_t pid, i64 began_ms, bool wait_a_while) {
       co_return;
     if (!placing.placed && steps == 0 && PassingLoad(d_).is_helper(*p)) co_return;
     if (p->is_fork && !has_turn(d_, p->rss_bytes)) co_return;
-    if (d_.on_their_way >= kMovesAtOnce) {
-      co_await net::pause(timer, kForTurn);
+    const cluster::StartView view = view_of(*p, search);
+    const cluster::StartStep step = cluster::next_step(view, d_.incarnation + turn_, *d_.config.policy);
+    if (step.kind == cluster::StartStep::Kind::offer && d_.on_their_way >= kMovesAtOnce) {
+      co_await await_turn(d_, timer);
       continue;
     }
     ++steps;
-    const cluster::StartView view = view_of(*p, search);
-    const cluster::StartStep step = cluster::next_step(view, d_.incarnation + turn_, *d_.config.policy);
     if (const milliseconds wait = claim_start(pid, view, step); wait.count() > 0) {
       co_await hold(pid, wait);
       continue;
@@ -537,6 +550,8 @@ awaitable<void> Starts::place(pid_t pid, i64 began_ms, bool wait_a_while) {
       if (is_over) co_return;
       continue;
     }
+    // No node has its usual memory. libomig.so would let it start after a second anyway, so waiting only delays it.
+    if (placing.placed && !step.offer.own_cpu) co_return;
     co_await net::pause(timer, milliseconds(std::max<i64>(1, std::lround(step.wait_s * 1000))));
     search.asked.clear();
     search.last_offers = 0;

@@ -49,6 +49,7 @@ class Starts {
     cluster::UsualDemand usual_demand;
     std::string variant;  // It gets this name if it turns out to be unlike its program's other runs.
     std::string known_as;  // This is its name for KnownPrograms, or empty if it cannot wait before its main function.
+    std::string executable;
   };
   // One of our processes has ended on a node, which that node's entry may not tell yet.
   struct End {

@@ -71,6 +71,11 @@ void Unfit::refused(const NodeEntry& node, UnfitFor whom, const Refused& process
 void Unfit::arrival_failed(const NodeEntry& node, const Refused& process, i64 now_ms) {
   constexpr u32 kMostDoublings = 5;
   refused(node, UnfitFor::now, process, now_ms);
+  // Moves that were under way together fail together, which says no more than two of them do.
+  const auto bars_all = [&](const Note& n) {
+    return n.node == node.id && n.whom == UnfitFor::everyone && now_ms < n.until_ms;
+  };
+  if (std::ranges::any_of(notes_, bars_all)) return;
   const u32 failures = ++failures_[node.id];
   if (failures < 2) return;
   const i64 for_ms = std::min(kForNow_ms << std::min(failures - 2, kMostDoublings), kFor_ms);

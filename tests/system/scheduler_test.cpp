@@ -347,6 +347,34 @@ select.select([daemon], [], [])
   EXPECT_EQ(remembered_after_a_run().value("runs", 0), 1);
 }
 
+TEST(Scheduler, AStaticProgramIsToldApartFromTheScriptThatExecutesIt) {
+  Lab lab(2, {"--balance"});
+  EXPECT_EQ(output_of(lab, fmt::format("STATIC = '{}'", build_path("tests/system/static_compute").string()) + R"py(
+for _ in range(3):
+    shell = subprocess.Popen(["sh", "-c", 'read line; exec "$0" >/dev/null', STATIC], stdin=subprocess.PIPE)
+    until(lambda: shell.pid in processes(), processes)
+    shell.communicate(b"\n")
+until(lambda: shell.pid not in processes(), processes)
+)py"),
+            "");
+  lab.restart_homed(1);
+  const std::string history = read_file(lab.state_dir(1) / "programs.json");
+  EXPECT_NE(history.find("/static_compute"), std::string::npos) << history;
+}
+
+TEST(Scheduler, AnArrivalThatForksAndEndsAtOnceLeavesNoReservation) {
+  Lab lab(2);
+  EXPECT_EQ(output_of(lab, R"py(
+def node2(): return next(n for n in homed({"op": "nodes"}, "node2")["nodes"] if n["name"] == "node2")
+for _ in range(3):
+    subprocess.run(["omctl", "run", "-n", "node2", "--", "perl", "-e", "<STDIN> unless fork"], stdin=os.pipe()[0],
+                   stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, check=True)
+until(lambda: node2()["reserved"] == 0, node2, 20)
+print(len(homed({"op": "ps"}, "node2")["guests"]))
+)py"),
+            "3\n");
+}
+
 // A pool's workers all start before homed has seen the first of them.
 TEST(Scheduler, AProgramIsKnownBeforeItsNextRunAndAfterARestart) {
   Lab lab(2, {"--balance"});

@@ -114,5 +114,15 @@ TEST(FailedArrivals, TwoInARowCloseANodeToEverybodyForAWhile) {
   EXPECT_TRUE(unfit.of(bystander, 30'000).empty());
 }
 
+TEST(FailedArrivals, MovesThatFailTogetherDoNotLengthenTheWait) {
+  NodeEntry node;
+  node.id = 2;
+  const Refused bystander{"home", 1, 99};
+  Unfit unfit;
+  for (i32 pid = 10; pid < 18; ++pid) unfit.arrival_failed(node, {"home", 0, pid}, 0);
+  EXPECT_EQ(unfit.of(bystander, 1), std::vector<u32>{2});
+  EXPECT_TRUE(unfit.of(bystander, 30'000).empty());
+}
+
 }  // namespace
 }  // namespace omig::cluster
