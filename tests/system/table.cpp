@@ -167,6 +167,7 @@ constexpr Program kPrograms[] = {
     {.name = "processes_blocked_wait_signals"},
     {.name = "processes_blocked_waitid"},
     {.name = "processes_clone_pidfd"},
+    {.name = "processes_crash_while_stopped"},
     {.name = "processes_deaths", .core = true},
     {.name = "processes_die_by_abort"},
     {.name = "processes_die_by_kill"},

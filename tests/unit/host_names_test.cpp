@@ -160,6 +160,18 @@ TEST_F(NamesTest, SurveysGoOnWhenMostWatchesAreInUse) {
   }
 }
 
+TEST_F(NamesTest, ALargeDirectoryIsNotListedAgainForEachNewFile) {
+  WatchedTree server;
+  for (int number = 0; number < 1'000; ++number) std::ofstream(directory / ("old-output-" + std::to_string(number)));
+  const std::string output = directory / "output", next = directory / "next";
+  ASSERT_EQ(look_up(server, output), ENOENT);
+  std::ofstream(output) << "abc";
+  ASSERT_EQ(look_up(server, directory_of(output)), 0);
+  NameMessage answer;
+  server.look_up(next, 0, &answer);
+  EXPECT_EQ(std::ranges::count(answer, NameItem::Kind::listing, &NameItem::kind), 0);
+}
+
 TEST(AccessList, KeepsThePositionsOfItsNewestEntries) {
   using enum NameItem::Kind;
   AccessList entries;

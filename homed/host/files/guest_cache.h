@@ -78,6 +78,7 @@ class GuestCache {
   std::atomic<u64> delegable_calls = 0, delegation_due_at = 16;
   std::mutex umask_mutex;
   std::optional<u32> umask;
+  std::atomic<u64> unfinished_directory = 0;  // The guest has left most of the listing of this inode unread.
 };
 
 }  // namespace omig::host

@@ -292,6 +292,7 @@ void FileServer::answer(WatchedTree& tree, Session& session, const NameMessage& 
     if (kind == Kind::survey) tree.survey(path, question.as<u32>().value_or(UINT32_MAX), &answer);
     if (const auto file = kind == Kind::fetch ? tree.stable_file(path) : std::nullopt) {
       const Fetch fetch = question.as<Fetch>().value_or(Fetch());
+      tree.note_fetch(path, std::min<u64>(file->status.stx_size, fetch.blocks * kBlockBytes));
       const FileCatalogue hashes(cache_dir_, session.digests);
       const auto hash = [path, file, hashes] { return read_content(path, *file, {.prefers_hash = 1}, hashes); };
       if (fetch.blocks > 0)

@@ -123,6 +123,7 @@ bool WatchedTree::is_of_other_system(const NameItem& item, FileSystem expected) 
 // All hosts get the same description of a file until it is dropped.
 NameItem WatchedTree::describe(const std::string& path) {
   constexpr size_t kMostPolled = 1'024;
+  constexpr u64 kComparisonsPerName = 128;  // They take about as long as a host's wait for it.
   const auto known = entries_.find(path);
   if (known != entries_.end() && is_shared(known->second.system)) return describe_again(path);
   if (known != entries_.end() && known->second.is_file())
@@ -130,10 +131,12 @@ NameItem WatchedTree::describe(const std::string& path) {
   const FileSystem system = system_of(path);
   Inspection found = inspect(inotify_.get(), path, system, polled_.size() < kMostPolled, &xattrs_);
   if (is_of_other_system(found.item, system)) found.item = {Kind::opaque, path};
+  const bool was_touched = known != entries_.end() && (known->second.is_touched || known->second.was_touched);
   // If the name had another inode, an event of its directory is on the way that drops it at all hosts.
   if (known != entries_.end() && known->second.watch != found.watch) erase(known);
   Entry& entry = entries_[path] = {found.watch, system, found.item.as<NameAttributes>().value_or(NameAttributes())};
   entry.kind = found.item.kind;
+  entry.was_touched = was_touched;
   const auto parent = entries_.find(directory_of(path));
   entry.is_behind_server = is_shared(system) || (parent != entries_.end() && parent->second.is_behind_server);
   if (entry.attributes.is_shared != 0) entry.target = found.item.data.substr(sizeof entry.attributes);
@@ -143,7 +146,7 @@ NameItem WatchedTree::describe(const std::string& path) {
       if (mounted != FileSystem::opaque && directory_of(point) == path)
         found.item.data.append(point, path.size()).push_back('/');
   if (found.watch >= 0) paths_[found.watch].insert(path);
-  if (found.must_be_polled) polled_.insert(path);
+  if (found.must_be_polled) polled_[path] = kComparisonsPerName;
   must_reset_ = must_reset_ || entries_.size() > most_entries_;
   return std::move(found.item);
 }
@@ -231,17 +234,17 @@ bool WatchedTree::resolve(std::string path, NameMessage* answer, Reach reach) {
 }
 
 // Who has looked for one name in vain will look for others, as in a search path. A directory that is changing would
-// have to be sent again and again.
+// have to be sent again and again. Unless it is small, that also holds if a host has asked for its status in between.
 void WatchedTree::offer_listing(const std::string& directory, NameMessage* answer) {
-  constexpr off_t kMostBytes = 192 << 10;
+  constexpr off_t kMostBytes = 192 << 10, kSmallBytes = 8 << 10;
   constexpr time_t kQuietForS = 2;
   const auto is_it = [&](const NameItem& each) { return each.kind == Kind::listing && each.path == directory; };
   if (std::ranges::any_of(*answer, is_it)) return;
   const auto entry = entries_.find(directory);
   struct stat status {};
-  if (entry != entries_.end() && lstat(directory.c_str(), &status) == 0 && status.st_size <= kMostBytes &&
-      (!entry->second.is_touched || time(nullptr) - status.st_ctime >= kQuietForS))
-    list(directory, answer);
+  if (entry == entries_.end() || lstat(directory.c_str(), &status) != 0 || status.st_size > kMostBytes) return;
+  const bool has_changed = entry->second.is_touched || (entry->second.was_touched && status.st_size > kSmallBytes);
+  if (!has_changed || time(nullptr) - status.st_ctime >= kQuietForS) list(directory, answer);
 }
 
 bool WatchedTree::list(const std::string& directory, NameMessage* answer) {
@@ -409,6 +412,23 @@ void WatchedTree::compare(const std::string& path) {
   entry->second.is_directory() ? touch(path) : drop(path);
 }
 
+void WatchedTree::note_fetch(const std::string& path, u64 bytes) {
+  constexpr u64 kBytesPerComparison = 1 << 10;
+  if (const auto found = polled_.find(path); found != polled_.end()) found->second += bytes / kBytesPerComparison;
+}
+
+// Each answer to any host pays for all of these, and nobody tells when a file is no longer used. So one is dropped when
+// it has cost about as much as sending it again would.
+void WatchedTree::compare_polled() {
+  constexpr size_t kFew = 64;  // These cost little, and are kept.
+  for (auto next = polled_.begin(); next != polled_.end();) {
+    const std::string path = next->first;
+    const bool is_spent = polled_.size() > kFew && next->second-- == 0;
+    is_spent ? drop(path) : compare(path);
+    next = polled_.upper_bound(path);
+  }
+}
+
 NameMessage WatchedTree::take_changes() {
   constexpr int kMostRounds = 8;
   read_events();
@@ -416,7 +436,7 @@ NameMessage WatchedTree::take_changes() {
   for (const auto& [watch, path] : take_stable_names(&opened_)) drop(path);
   for (const auto& [watch, path] : take_stable_names(&used_))
     if (!polled_.contains(path)) compare(path);
-  for (const std::string& path : std::set(polled_)) compare(path);
+  compare_polled();
   pollfd mounts{mounts_.get(), POLLPRI, 0};
   if (poll(&mounts, 1, 0) == 0 && !must_reset_) return std::exchange(changes_, {});
   reset();

@@ -35,6 +35,8 @@ class WatchedTree {
   bool has_shared_names() const { return has_shared_names_; }
   // Returns nothing unless the path is of a regular file that is watched and stable.
   std::optional<NameAttributes> stable_file(const std::string& path) const;
+  // A host gets so many bytes of this file, which makes it worth comparing for longer.
+  void note_fetch(const std::string& path, u64 bytes);
   // Nothing reports that a file has come of age, so this has hosts ask again for those that are not stable. It also
   // compares the next local names, because a few changes raise no event, such as `zfs rollback`.
   void sweep();
@@ -55,6 +57,7 @@ class WatchedTree {
     FileSystem system = FileSystem::opaque;
     NameAttributes attributes;
     bool is_touched = false;        // All hosts have been told that its attributes and listing do not hold.
+    bool was_touched = false;       // That has happened since it was first described.
     bool is_behind_server = false;  // Looking at it may cost a request, or hang.
     NameItem::Kind kind = NameItem::Kind::opaque;
     // These are only for shared file systems.
@@ -82,6 +85,7 @@ class WatchedTree {
   std::vector<StableName> take_stable_names(std::set<int>* watches) const;
   void look_for_writers(std::span<const StableName> names);
   void compare(const std::string& path);
+  void compare_polled();
   void reset();
 
   Fd inotify_;
@@ -96,8 +100,8 @@ class WatchedTree {
   std::map<int, std::set<std::string>> paths_;  // A watch is of an inode, which may have several names.
   std::set<int> opened_;                        // These watches' files may have a writer now.
   std::set<int> used_;                          // These may have other flags or another access time.
-  std::set<std::string> polled_;
-  std::string swept_;  // The next sweep goes on behind this path.
+  std::map<std::string, u64> polled_;           // Each is compared so many more times, and then dropped.
+  std::string swept_;                           // The next sweep goes on behind this path.
   NameMessage changes_;
 };
 

@@ -172,19 +172,27 @@ void Guest::on_exit(int status, const image::CpuTime& used) {
 // which wants its memory back. That is a lost visit: the deputy says so, or goes on from its image.
 void Guest::report_death(int signal, const image::CpuTime& used) {
   cache.descriptors.collect_writes();
-  cache.outbox.report_errors(home_pid);
-  if (const u64 batch = cache.flush(true); is_of_vfork || signal == SIGKILL) cache.outbox.await(batch);
-  for (const std::vector<u8>& body : {job_meter.take_report(used), account.settle(*this, used)})
-    if (!body.empty()) signal_port->link().tell(wire::Type::account, body);
-  if (signal == SIGKILL && !is_near_cpu_limit(account.get(), cpu.shown(used))) {
-    fmt::print(stderr, "omig-host: {} was killed here, perhaps for lack of memory (see dmesg)\n", home_pid.value);
-    end_links();
-  } else if (signal != SIGKILL && has_held_calls(*this)) {
-    end_links();  // It could not go home to die, so it gets there from its checkpoint.
-  } else {
-    if (signal == SIGSYS) fmt::print(stderr, "omig-host: {} was killed for a 32-bit system call\n", home_pid.value);
-    signal_port->link().tell(wire::Type::die, bytes_of(static_cast<u64>(signal)));
-  }
+  const std::array bodies{job_meter.take_report(used), account.settle(*this, used)};
+  const bool is_by_node = signal == SIGKILL && !is_near_cpu_limit(account.get(), cpu.shown(used));
+  const bool must_recover = signal != SIGKILL && has_held_calls(*this);
+  const auto report = [=, this, self = shared_from_this()] {
+    cache.outbox.report_errors(home_pid);
+    if (const u64 batch = cache.flush(true); is_of_vfork || signal == SIGKILL) cache.outbox.await(batch);
+    for (const std::vector<u8>& body : bodies)
+      if (!body.empty()) signal_port->link().tell(wire::Type::account, body);
+    if (is_by_node) {
+      fmt::print(stderr, "omig-host: {} was killed here, perhaps for lack of memory (see dmesg)\n", home_pid.value);
+      end_links();
+    } else if (must_recover) {
+      end_links();  // It could not go home to die, so it gets there from its checkpoint.
+    } else {
+      if (signal == SIGSYS) fmt::print(stderr, "omig-host: {} was killed for a 32-bit system call\n", home_pid.value);
+      signal_port->link().tell(wire::Type::die, bytes_of(static_cast<u64>(signal)));
+    }
+  };
+  // Its deputy may be stopped, or its file system frozen, and its relatives here need the tracer meanwhile.
+  const bool may_wait = is_of_vfork || context.processes.guests().size() == 1;
+  if (may_wait || !context.executor.try_on_worker(report)) report();
 }
 
 // Before it goes home a deputy closes this link: what its threads say afterwards is heard, but they do not come back.

@@ -187,13 +187,17 @@ Verdict seek(Request& request) {
 }
 
 // Home must be able to go on at any moment. Where an offset does not say from which entry, it is all or nothing.
+// A worker that takes only the first name from a large spool must not be sent all others each time.
 Verdict list(Request& request) {
+  constexpr size_t kMostWastedBytes = 64 << 10;
+  std::atomic<u64>& unfinished = request.guest().cache.unfinished_directory;
   auto file = table_of(request).find(request.fd_arg(0));
   const auto is_here = [&] { return file->has_offset(request.knowledge) && (file->listing || file->offset == 0); };
   if (!file || file->type != FileType::directory || !is_here()) return Verdict::forward();
   if (file->listing && file->listed == file->listing->size()) return Verdict::answer(0);
+  const Need need = unfinished == file->status.st_ino ? Need::nothing : Need::listing;
   file.lock.unlock();
-  const Walk walk = walk_to(request, file.file, Need::listing);
+  const Walk walk = walk_to(request, file.file, need);
   if (!walk.listing) return unless_found(walk);
   file.lock.lock();
   if (!is_here() || (file->listing && file->listing != walk.listing)) return Verdict::forward();
@@ -209,6 +213,7 @@ Verdict list(Request& request) {
   if (file->uses != uses || !is_here()) return Verdict::forward();
   file->listing = walk.listing;
   file->listed = from + entries.size();
+  unfinished = walk.listing->size() - file->listed > kMostWastedBytes ? file->status.st_ino : 0;
   file->has_lasting_offsets = walk.attributes.has_lasting_offsets != 0;
   table_of(request).set_offset(file, position);
   return Verdict::answer(std::ssize(entries));

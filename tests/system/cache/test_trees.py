@@ -63,6 +63,15 @@ class Walks(Case):
         self.once("[(len(os.listdir(f'tree/package{n}')), cat(f'tree/package{n}/compiled/file0')) for n in range(12)]")
         self.assertLess(sent_bytes() - before, 1_500_000)
 
+    def test_taking_the_first_name_of_a_spool_does_not_fetch_the_others_each_time(self):
+        os.mkdir("spool")
+        for number in range(10_000):
+            Path(f"spool/item-{number:030}").touch()
+        before = sent_bytes()
+        self.once("len([os.unlink(next(os.scandir('spool'))) for _ in range(40)])")
+        self.assertLess(sent_bytes() - before, 8_000_000)  # A listing has 560 kB.
+        self.assertEqual(len(os.listdir("spool")), 9_920)  # The native run has taken 40 too.
+
 
 class DirectoryDescriptors(Case):
     def test_paths_that_start_at_o_path_are_looked_up_here(self):
