@@ -52,7 +52,8 @@ std::vector<Mount> parse_mountinfo(std::string_view text) {
     if (fields.end() - dash < 4) continue;
     const std::string_view minor_number = fields[2].substr(fields[2].find(':') + 1);
     mounts.push_back({unescaped_path(fields[4]), std::string(dash[1]), std::string(dash[3]),
-                      makedev(leading_integer<unsigned>(fields[2]), leading_integer<unsigned>(minor_number))});
+                      makedev(leading_integer<unsigned>(fields[2]), leading_integer<unsigned>(minor_number)),
+                      leading_integer<u64>(fields[0])});
   }
   return mounts;
 }

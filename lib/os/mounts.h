@@ -15,7 +15,8 @@ struct Mount {
   std::string point;
   std::string type;
   std::string options;  // These are the file system's own, separated by commas.
-  u64 device = 0;       // Only mountinfo has it.
+  u64 device = 0;       // Only mountinfo has these two.
+  u64 id = 0;
 
   bool has_option(std::string_view option) const;
 };

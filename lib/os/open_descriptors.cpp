@@ -8,6 +8,7 @@
 #include <array>
 
 #include "lib/os/file.h"
+#include "lib/os/mounts.h"
 #include "lib/os/proc.h"
 
 namespace omig {
@@ -43,6 +44,22 @@ u64 OpenDescriptors::signalfd_mask() const {
 
 bool OpenDescriptors::has_direct_io() const {
   return std::ranges::any_of(all_, [&](const Descriptor& each) { return (info(each, "flags", 8) & O_DIRECT) != 0; });
+}
+
+// These file systems bypass the page cache without O_DIRECT if their server or an option says so.
+bool OpenDescriptors::may_read_directly(std::map<u64, bool>* mounts) const {
+  constexpr std::array<std::string_view, 6> kDirect{"fuse", "virtiofs", "9p", "cifs", "smb3", "lustre"};
+  return std::ranges::any_of(all_, [&](const Descriptor& each) {
+    if (!each.target.starts_with('/')) return false;
+    const std::string text = read_file(directory_ + "fdinfo/" + std::to_string(each.fd), 4096);
+    const u64 flags = leading_integer<u64>(status_field(text, "flags"), 8);
+    if ((flags & O_ACCMODE) == O_WRONLY || (flags & (O_PATH | O_DIRECTORY)) != 0) return false;
+    const u64 id = leading_integer<u64>(status_field(text, "mnt_id"));
+    if (mounts->try_emplace(id, false).second)
+      for (const Mount& mount : parse_mountinfo(read_file(directory_ + "mountinfo")))
+        (*mounts)[mount.id] = std::ranges::any_of(kDirect, [&](auto type) { return mount.type.starts_with(type); });
+    return (flags & O_DIRECT) != 0 || mounts->at(id);
+  });
 }
 
 std::vector<i32> OpenDescriptors::of_own_proc_files(bool (*is_wanted)(std::string_view)) const {

@@ -4,6 +4,7 @@
 
 #include <sys/types.h>
 
+#include <map>
 #include <string>
 #include <vector>
 
@@ -21,6 +22,9 @@ class OpenDescriptors {
   // Returns the signals that its signalfds read.
   u64 signalfd_mask() const;
   bool has_direct_io() const;
+  // Returns true if a read of one of its files may take hold of the buffer's pages first, and fill them later.
+  // `mounts` remembers for later calls which mounts do that.
+  bool may_read_directly(std::map<u64, bool>* mounts) const;
   // Returns the descriptors of files in its own /proc directory whose paths are wanted.
   std::vector<i32> of_own_proc_files(bool (*is_wanted)(std::string_view path)) const;
 

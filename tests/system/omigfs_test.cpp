@@ -132,6 +132,31 @@ print("done")
               shared_lab());
 }
 
+// The kernel takes hold of the buffer's pages before the server answers, and notes no write when it fills them.
+TEST(Omigfs, AReadDuringAPreCopyIsNotLost) {
+  if (const std::string why = no_mount(); !why.empty()) GTEST_SKIP() << why;
+  expect_done(R"PY(
+import mmap
+size, me = 32 << 20, str(os.getpid())
+data = os.path.join(place, "data")
+os.mkdir(data)
+with open(data + "/big", "wb") as file: file.write(b"n" * size)
+subprocess.run([omctl, "set", "mfs_exports", data], check=True, capture_output=True)
+atexit.register(lambda: subprocess.run([omctl, "set", "mfs_exports", "off"], capture_output=True))
+buffer = mmap.mmap(-1, size, mmap.MAP_PRIVATE)
+for _ in range(10):
+    buffer[::4096] = b"o" * (size // 4096)
+    with open(f"{tree}/mfs/node1{data}/big", "rb", buffering=0) as file:
+        move = subprocess.Popen([omctl, "migrate", me, "node2"])
+        for at in range(0, size, 1 << 20): assert file.readinto(memoryview(buffer)[at:at + (1 << 20)]) == 1 << 20
+    move.wait()
+    assert buffer[::4096].count(b"o") == 0
+    subprocess.run([omctl, "migrate", me, "home"], check=True)
+print("done")
+)PY",
+              shared_lab());
+}
+
 TEST(Omigfs, OrdersCountAsTheirUsers) {
   if (const std::string why = no_mount(); !why.empty()) GTEST_SKIP() << why;
   if (geteuid() != 0) GTEST_SKIP() << "not root: there is one user only";

@@ -26,6 +26,23 @@ print("moved")
   EXPECT_EQ(outcome.out, "moved\nmoved\nmoved\n") << outcome.describe() << outcome.err;
 }
 
+// A pre-copy stops it before the freeze does, which then finds the sleep as restart_syscall.
+TEST(SelfMove, ASleepDoesNotKeepALargeProgramAway) {
+  const std::string script = R"PY(
+import ctypes, os, subprocess, sys, threading
+omctl = sys.argv[1]
+large = b"x" * (32 << 20)
+sleeper = threading.Thread(target=ctypes.CDLL(None).sleep, args=(1000,), daemon=True)
+sleeper.start()
+while open(f"/proc/self/task/{sleeper.native_id}/syscall").read().split()[0] != "230": os.sched_yield()
+for to in "node2", "node3", "home": subprocess.run([omctl, "migrate", str(os.getpid()), to], check=True)
+print("done")
+)PY";
+  const Outcome outcome =
+      run({.words = shared_lab().on_node(1, {"python3", "-c", script, omctl_path()})}, milliseconds(60'000));
+  EXPECT_EQ(outcome.out, "done\n") << outcome.describe() << outcome.err;
+}
+
 }  // namespace
 
 }  // namespace omig::test

@@ -8,6 +8,7 @@
 
 #include "homed/host/fault.h"
 #include "homed/host/ptrace/trace.h"
+#include "lib/os/open_descriptors.h"
 
 namespace omig::host {
 namespace {
@@ -66,17 +67,19 @@ class PreCopy::Round {
         const u64 end = std::min(at + step, area.upper());
         const std::optional<Ranges> pages = select({at, end}, is_first);
         if (!pages) return End::unreadable;
-        if (!send(*pages)) return End::target_failed;
+        selected_ += *pages;
+        if (boost::icl::length(selected_) >= kLeastStep && !send_selected()) return End::target_failed;
         if (!has_looked && sent_bytes_ >= std::max(rss / 4, kLeastStep * 4)) {
           has_looked = true;
           slow_if_rewriting(Range(0, end), areas);
         }
-        if (process != nullptr && !pages->empty() && rss_bytes(pid_) > most_rss_bytes) return End::outgrown;
+        if (process != nullptr && !pages->empty() && rss_bytes(pid_) > most_rss_bytes)
+          return send_selected() ? End::outgrown : End::target_failed;
         // A sanitizer's shadow memory spans terabytes, nearly all of them untouched.
         at = pages->empty() ? first_page_in(pagemap_, {end, area.upper()}) : end;
       }
     }
-    return End::complete;
+    return send_selected() ? End::complete : End::target_failed;
   }
 
   const Ranges& examined() const { return examined_; }
@@ -107,7 +110,12 @@ class PreCopy::Round {
     return walked ? std::optional(std::move(pages)) : std::nullopt;
   }
 
-  bool send(const Ranges& pages) {
+  // A read that was under way at the marking has ended by now, or its file is still open. Small steps share this look.
+  bool send_selected() {
+    const Ranges pages = std::exchange(selected_, {});
+    if (!pages.empty() && owner_.tracks_writes() && !owner_.is_last_round_ &&
+        OpenDescriptors(pid_).may_read_directly(&owner_.direct_mounts_))
+      owner_.doubtful_ += pages;
     if (!batch_.for_each_of(pages, [this] { return flush(); })) return false;
     owner_.copy_.pages += pages;
     examined_ += pages;
@@ -135,7 +143,7 @@ class PreCopy::Round {
   const Fd pagemap_, mem_;
   const Running* process_ = nullptr;
   PageBatch batch_;
-  Ranges examined_;
+  Ranges selected_, examined_;
   u64 sent_bytes_ = 0;
 };
 
@@ -155,7 +163,7 @@ bool PreCopy::is_needed(u64 address, std::span<const u8> page) {
     statistics_->zero_bytes += kPageSize;
     return false;
   }
-  const bool will_compare = !tracks_writes() && !is_last_round_;
+  const bool will_compare = (!tracks_writes() || boost::icl::contains(doubtful_, address)) && !is_last_round_;
   if (!will_compare && !digests_.has(address)) return true;
   return digests_.exchange(address, digests_.of(page));
 }
@@ -186,7 +194,7 @@ bool PreCopy::send_rounds(const Running& process, PageTarget& target) {
     has_lost_marks_ = end == Round::End::unreadable;
     if (end != Round::End::complete) break;
     if (number == 0 && !sent_early_.empty()) {  // This round says nothing about the rest.
-      if (tracks_writes()) digests_.clear();
+      if (tracks_writes() && !doubts_marks()) digests_.clear();
       continue;
     }
     if (!tracks_writes()) {
@@ -195,7 +203,8 @@ bool PreCopy::send_rounds(const Running& process, PageTarget& target) {
         break;
       continue;
     }
-    digests_.clear();  // Those were of the pages that the target had before. From now on the marks tell.
+    // Those were of the pages that the target had before. From now on the marks tell.
+    if (!doubts_marks()) digests_.clear();
     const u64 left = written_bytes(process.pid, areas_);
     const double share = static_cast<double>(left) / static_cast<double>(std::max(round.sent_bytes(), kPageSize));
     const Milliseconds pause = (std::chrono::steady_clock::now() - began) * share;
@@ -213,11 +222,13 @@ bool PreCopy::send_rounds(const Running& process, PageTarget& target) {
 
 bool PreCopy::finish(pid_t pid, PageTarget& target, bool has_untracked_writes) {
   copy_.areas = areas_;
-  if (tracks_writes()) {
-    if (has_lost_marks_ || has_untracked_writes) copy_.verified.emplace();
-    return true;
-  }
   is_last_round_ = true;
+  if (tracks_writes()) {
+    Round::End end = has_lost_marks_ || has_untracked_writes ? Round::End::unreadable : Round::End::complete;
+    if (end == Round::End::complete && doubts_marks()) end = Round(*this, pid, target).run(doubtful_, true);
+    if (end == Round::End::unreadable) copy_.verified.emplace();
+    return end != Round::End::target_failed;
+  }
   Round round(*this, pid, target);
   const bool failed = round.run(areas_, true) == Round::End::target_failed;
   copy_.verified = round.examined();

@@ -5,6 +5,8 @@
 // pages and sends those whose digests have changed, and so does a last round when the process is frozen.
 #pragma once
 
+#include <map>
+
 #include "homed/host/memory/page_batch.h"
 #include "homed/host/memory/page_digests.h"
 #include "homed/host/memory/throttle.h"
@@ -19,6 +21,8 @@ class PreCopy {
 
   const Ranges& areas() const { return areas_; }
   bool tracks_writes() const { return !tracker_.areas.empty(); }
+  // Returns true if finish() has to compare some pages although writes are tracked.
+  bool doubts_marks() const { return !doubtful_.empty(); }
 
   // Before the first round: the target has a page with this digest, made with this key.
   const PageDigests::Key& digest_key() const { return digests_.key(); }
@@ -49,6 +53,8 @@ class PreCopy {
   PageDigests digests_;
   SentPages copy_;
   Ranges shared_, sent_early_;
+  Ranges doubtful_;  // A direct read may have held these pages when they were marked, and have filled them since.
+  std::map<u64, bool> direct_mounts_;
   bool is_last_round_ = false;
   bool has_lost_marks_ = false;  // A scan has failed, and may have marked pages without naming them.
 };

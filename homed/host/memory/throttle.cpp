@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <chrono>
 #include <system_error>
+#include <utility>
 
 #include "homed/host/ptrace/proc.h"
 
@@ -51,8 +52,12 @@ void Throttle::run(const std::stop_token& stop) {
     if (!process_.pause()) return;
     const u64 so_far = faults();
     const u64 wanted = so_far + (is_strict_ ? 256 : 1);  // Each pause costs as much as sending a hundred pages.
-    for (u64 now = 0; wanted > (now = allowed_faults_) && Clock::now() < until && !stop.stop_requested();)
+    u64 seen = so_far;
+    for (u64 now = 0; wanted > (now = allowed_faults_) && Clock::now() < until && !stop.stop_requested();) {
       sleep_for_pages(kShrinkBy * (wanted - now));
+      // A guest's thread that was waiting when the pause began has not been stopped.
+      if (const u64 latest = faults(); std::exchange(seen, latest) != latest) process_.pause();
+    }
     const u64 excess = so_far - std::min<u64>(so_far, allowed_faults_);
     limit = std::clamp(excess > excess_before ? 2 * limit : limit / 2, shortest, kLongestPause);
     excess_before = excess;

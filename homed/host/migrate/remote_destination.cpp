@@ -326,7 +326,8 @@ Expected<> RemoteDestination::join_relatives(const PreCopy::Running& process) {
 bool RemoteDestination::end_ahead(pid_t pid, const Snapshot& snapshot) {
   RunTarget runs = runs_of(0);  // It gets nothing, because pages are compared only for a stream.
   PageTarget& target = stream_ ? static_cast<PageTarget&>(*stream_) : runs;
-  return (!ahead_ || ahead_->finish(pid, target, snapshot.has_untracked_writes)) && (!stream_ || stream_->end());
+  const bool sends_all = snapshot.has_untracked_writes || (!stream_ && ahead_ && ahead_->doubts_marks());
+  return (!ahead_ || ahead_->finish(pid, target, sends_all)) && (!stream_ || stream_->end());
 }
 
 // These runs travel within TLS, and no single round is confirmed.

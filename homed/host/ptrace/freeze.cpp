@@ -281,8 +281,15 @@ Expected<> FrozenProcess::capture(const EngineHead& head) {
     u64 deadline = 0;
     const bool waited_first = leave_wait_first(pid_, head.wait_first, &thread.regs, &deadline);
     if (!pending && head.finish_write != 0) cut_write(pid_, head.finish_write, &thread);
+    // It was stopped before (pre-copy), and the kernel no longer tells which call this is or when it began to wait.
+    if (const auto known = waits_.extract(tids_[i]);
+        known && thread.regs.orig_rax == SYS_restart_syscall && static_cast<long>(thread.regs.rax) == -516) {
+      thread.regs.orig_rax = known.mapped().nr;
+      deadline = known.mapped().deadline_ns;
+    }
     const user_regs_struct at_stop = thread.regs;
-    if (!waited_first && sleeps_[i]) deadline = sleep_deadline_ns(*sleeps_[i], pid_, tids_[i], at_stop, stopped_ns_[i]);
+    if (!waited_first && deadline == 0 && sleeps_[i])
+      deadline = sleep_deadline_ns(*sleeps_[i], pid_, tids_[i], at_stop, stopped_ns_[i]);
     if (!waited_first && deadline == 0) deadline = deadline_from_rest_ns(tids_[i], at_stop, stopped_ns_[i]);
     if (is_parked(here_.front()) ? !is_parked(at_stop) : in_engine(at_stop)) {
       return failure(ErrorCode::busy, "busy: it is just coming home, try again");
@@ -300,10 +307,6 @@ Expected<> FrozenProcess::capture(const EngineHead& head) {
         poll_before_rest(pid_, head, &here);
         set_registers(tids_[i], here);
       }
-    } else if (result == -516) {
-      // It was stopped before (pre-copy), and the kernel tells no more when it began to wait.
-      if (at_stop.orig_rax == SYS_restart_syscall && thread.restart_at_home == 0)
-        thread.sleep_deadline_ns = waits_[tids_[i]];
     } else if (result == -EINTR && thread.regs.rip != at_stop.rip) {
       // Only our stop made it EINTR (epoll_wait): wherever it goes on, it waits for what is left of its time.
       here = issue_again(tids_[i], thread, deadline);
@@ -311,7 +314,7 @@ Expected<> FrozenProcess::capture(const EngineHead& head) {
     // -512 and a deadline: a terminal's read.
     const bool again = result == -516 || result == -514 || (result == -EINTR && !pending) || result == -512;
     if (again && deadline != 0) deadline = noted_deadline_ns(pid_, tids_[i], deadline);
-    if (deadline != 0) waits_[tids_[i]] = deadline;
+    if (deadline != 0 && result == -516) waits_[tids_[i]] = {at_stop.orig_rax, deadline};
     if (deadline != 0 && again) {  // issue it again, for the rest of the time
       thread.restart_at_home = 0;
       thread.sleep_deadline_ns = deadline;

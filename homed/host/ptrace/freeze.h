@@ -61,6 +61,11 @@ class FrozenProcess {
   std::vector<image::Thread>& threads() { return threads_; }
 
  private:
+  struct KnownWait {
+    u64 nr = 0;
+    u64 deadline_ns = 0;
+  };
+
   Expected<> stop_threads(std::chrono::steady_clock::time_point deadline);
   Expected<> stop_together(std::span<const pid_t> tids, std::chrono::steady_clock::time_point deadline);
   Expected<> interrupt(pid_t tid);
@@ -79,7 +84,7 @@ class FrozenProcess {
   std::set<pid_t> watched_;  // These run, and are traced already.
   std::vector<std::optional<SleepProbe>> sleeps_;
   std::vector<u64> stopped_ns_;
-  std::map<pid_t, u64> waits_;          // when a thread's wait ends, as an earlier stop has found out
+  std::map<pid_t, KnownWait> waits_;    // The previous stop has found these threads waiting.
   std::vector<user_regs_struct> here_;  // registers that continue a thread in this kernel, which knows its sleeps
   std::vector<image::Thread> threads_;  // normalised
   std::vector<bool> diverted_;
