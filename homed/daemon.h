@@ -122,6 +122,7 @@ struct Daemon {
   asio::io_context& io;
   Config config;
   Settings settings;
+  std::string settings_not_stored;  // It says why the next homed will not find them, or is empty.
   Credentials credentials;
   Callers callers;
   Children children;

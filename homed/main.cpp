@@ -423,6 +423,7 @@ int run(Start start) {
   if (!config.speed_given) config.speed = cached_speed(config.state_dir, speed_key()).value_or(1);
 
   KernelFileCache kernel_files;
+  kernel_files.keep_reserve();
   Rooms rooms(config, std::move(credentials), start.listen_given);
   Daemon& daemon = rooms.daemon;
   daemon.incarnation = static_cast<u64>(std::chrono::system_clock::now().time_since_epoch() / milliseconds(1));

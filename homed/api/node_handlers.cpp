@@ -97,7 +97,9 @@ awaitable<Json> drain(Daemon& d, Moves& moves, Peers& peers, Emptied what, const
   peers.hurry();  // Otherwise the other nodes would go on choosing this one for a second.
   const auto kill_after = what == Emptied::guests ? kill_after_in(request.body) : std::nullopt;
   Listener listener = progress_of(request);
-  co_return co_await empty(d, moves, listener, what, kill_after);
+  Json answer = co_await empty(d, moves, listener, what, kill_after);
+  if (!d.settings_not_stored.empty()) answer["not_stored"] = d.settings_not_stored;
+  co_return answer;
 }
 
 Listener progress_of(const Request& request) {

@@ -254,13 +254,16 @@ awaitable<void> Members::return_to_address() {
 awaitable<void> Members::wait_for_address() {
   constexpr milliseconds kLook{2'000};
   asio::steady_timer timer(d_.io);
-  while (d_.config.listens_everywhere && is_loopback(d_.config.listen) &&
-         peers_.membership().form != cluster::Form::map) {
+  // An address may be gone only for a moment, and its substitute may be of a network that the others cannot reach.
+  Endpoint usual = d_.config.listen;
+  Endpoint told = usual;
+  while (d_.config.listens_everywhere && peers_.membership().form != cluster::Form::map) {
+    if (told != d_.config.listen || is_loopback(usual)) usual = told = d_.config.listen;
     cluster::Membership wanted = peers_.membership();
-    wanted.listen = address_to_advertise(wanted.peers, wanted.listen.port);
-    if (!is_loopback(wanted.listen) && !changing_ && what_holds(wanted, false).empty()) {
-      log("the network is up, so other nodes are now told to use {}", wanted.listen.text());
-      d_.config.listen = wanted.listen;
+    wanted.listen = !is_loopback(usual) && has_address(usual) ? usual : address_to_advertise(wanted.peers, usual.port);
+    if (wanted.listen != told && !is_loopback(wanted.listen) && !changing_ && what_holds(wanted, false).empty()) {
+      log("the network has changed, so other nodes are now told to use {}", wanted.listen.text());
+      told = d_.config.listen = wanted.listen;
       peers_.follow(wanted);
     }
     co_await net::pause(timer, kLook);
@@ -301,6 +304,7 @@ awaitable<Json> Members::load_map(Listener listener, Json request) {
   if (wanted.listen != d_.config.listen) wrong = peers_.listen_also(wanted.listen);
   if (!wrong.empty()) co_return refusal(wrong);
   Json answer = adopt(wanted);
+  if (!field(answer, "ok", false)) co_return answer;
   answer["nodes"] = wanted.map.nodes();
   if (home.is_object()) answer.update(home);
   co_return answer;

@@ -40,6 +40,7 @@ class Members {
   awaitable<void> return_to_address();
 
   // With --listen 0.0.0.0 homed may start before the network does. It then advertises loopback until there is more.
+  // It also advertises another address while the machine lacks the usual one.
   awaitable<void> wait_for_address();
 
   // Of the living, for peers_met(); now and then.

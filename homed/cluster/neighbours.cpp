@@ -49,10 +49,16 @@ i64 period_between(const cluster::NodeEntry& own, const Endpoint& other, const c
 
 void Neighbours::set_configured(std::set<Endpoint> configured) {
   configured_ = std::move(configured);
+  set_lost({});
   is_silent_ = false;
   stepped_ms_ = 0;
   keep_only(candidates());
   hurry();
+}
+
+void Neighbours::set_lost(std::set<Endpoint> lost) {
+  expected_ = std::move(lost);
+  expected_.insert(configured_.begin(), configured_.end());
 }
 
 void Neighbours::hurry() {
@@ -86,7 +92,7 @@ void Neighbours::forget_outdated_problems() {
 }
 
 std::set<Endpoint> Neighbours::candidates() const {
-  std::set<Endpoint> all = configured_;
+  std::set<Endpoint> all = expected_;
   for (const auto& [id, seen] : d_.window.all()) all.insert(seen.entry.endpoint);
   all.erase(d_.config.listen);
   return all;
@@ -109,7 +115,7 @@ void Neighbours::keep_only(const std::set<Endpoint>& wanted) {
 }
 
 void Neighbours::choose(i64 now_ms) {
-  if (std::max(configured_.size(), d_.window.all().size()) > cluster::kWholeVector) return choose_among_many(now_ms);
+  if (std::max(expected_.size(), d_.window.all().size()) > cluster::kWholeVector) return choose_among_many(now_ms);
   const std::set<Endpoint> all = candidates();
   keep_only(all);
   for (const Endpoint& at : all) add(at, true);
@@ -138,7 +144,7 @@ void Neighbours::choose_among_many(i64 now_ms) {
       (speaks_with_us(d_, seen.entry) ? reachable : troubled).push_back(at);
   }
   std::ranges::sort(alive);
-  std::ranges::set_difference(configured_, alive, std::back_inserter(silent));
+  std::ranges::set_difference(expected_, alive, std::back_inserter(silent));
   std::erase_if(silent, [&](const Endpoint& at) { return at == d_.config.listen || neighbours_.contains(at); });
   if (silent.size() + troubled.size() < d_.problems.size()) {
     const auto is_known = [&](const Endpoint& at) {
@@ -156,7 +162,7 @@ void Neighbours::choose_among_many(i64 now_ms) {
   // These find nodes that have come back, and the other half of a cluster that was cut in two.
   // Each takes a handshake, so only a few nodes of a large cluster try at a time.
   constexpr u32 kProbers = 16;
-  if (chance_.below(static_cast<u32>(std::max(alive.size(), configured_.size()) + 1)) > kProbers) return;
+  if (chance_.below(static_cast<u32>(std::max(alive.size(), expected_.size()) + 1)) > kProbers) return;
   draw(troubled, false);
   draw(silent, false);
 }

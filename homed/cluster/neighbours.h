@@ -42,6 +42,8 @@ class Neighbours {
   awaitable<void> run();
   // These are tried even if gossip does not know them. It also ends the silence after say_goodbye().
   void set_configured(std::set<Endpoint> configured);
+  // These are tried too. Gossip has forgotten them, and after a long outage they have forgotten this node as well.
+  void set_lost(std::set<Endpoint> lost);
   // Calls all neighbours soon, because this node has something to tell.
   void hurry();
   void note_call_from(const Endpoint& peer);
@@ -72,6 +74,7 @@ class Neighbours {
   asio::steady_timer timer_{d_.io};
   cluster::Chance chance_{std::random_device()()};
   std::set<Endpoint> configured_;
+  std::set<Endpoint> expected_;  // These are the configured ones and the lost ones.
   Map neighbours_;
   std::map<Endpoint, u64> failed_incarnations_;  // Each node with a problem was in this one at its last failure.
   bool is_silent_ = false;

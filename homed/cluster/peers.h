@@ -33,6 +33,7 @@ class Peers {
   Hosts& hosts() { return hosts_; }
   // Our load has changed: tell the others at once (at most four times a second).
   void hurry() { neighbours_.hurry(); }
+  void keep_trying(std::set<Endpoint> lost) { neighbours_.set_lost(std::move(lost)); }
 
   // For a changed membership, in this order. Listens at another address; the old one is given up by `follow`. Empty:
   // done, else why not, and nothing has changed.

@@ -80,7 +80,7 @@ awaitable<void> work(Daemon& d, Moves& moves, std::shared_ptr<Emptying> all) {
 }
 
 void end_all_visits(Daemon& d, Emptying& all) {
-  for (const pid_t visit : d.visitors.visits()) {
+  for (const pid_t visit : d.visitors.foreign_visits()) {
     for (const VisitorKey& key : d.visitors.end_visit(visit)) {
       log("process {} of {} was killed: it did not go home in time (omctl expel --kill-after)", key.pid, key.home);
       all.ended.push_back(key);
@@ -131,7 +131,7 @@ awaitable<Json> empty(Daemon& d, Moves& moves, Listener& listener, Emptied what,
     }
     if (all->working == 0 || kill_after) all->waiting = to_move(d, *all);
     // A host that is silent has guests all the same.
-    const bool hosts_to_end = kill_after && !time_is_up && !d.visitors.visits().empty();
+    const bool hosts_to_end = kill_after && !time_is_up && !d.visitors.foreign_visits().empty();
     if (all->working == 0 && all->waiting.empty() && !somebody_is_under_way(d, what) && !hosts_to_end) break;
     // Who never goes must not keep others from their turn until it is too late.
     const bool hurry = kill_after && milliseconds(2 * (now_ms() - began_ms)) >= *kill_after;
@@ -140,7 +140,7 @@ awaitable<Json> empty(Daemon& d, Moves& moves, Listener& listener, Emptied what,
       spawn(d, what == Emptied::own ? "bringing" : "expelling", work(d, moves, all));
     }
     if (what == Emptied::guests)
-      for (const pid_t visit : d.visitors.visits()) d.visitors.close_visit(visit);
+      for (const pid_t visit : d.visitors.foreign_visits()) d.visitors.close_visit(visit);
     co_await net::pause(timer, kLook);
     // That is news, and so a client that has thought better of it is missed before anybody is ended.
     time_is_up = kill_after && milliseconds(now_ms() - began_ms) >= *kill_after;

@@ -8,6 +8,7 @@
 
 #include <filesystem>
 
+#include "homed/cluster/address.h"
 #include "homed/node/cache.h"
 #include "lib/base/paths.h"
 #include "lib/link/host_message.h"
@@ -61,6 +62,12 @@ fs::path stores_directory(const Config& config) {
   struct statfs kept {};
   const bool is_local = statfs(config.kept_dir.c_str(), &kept) == 0 && std::ranges::count(kLocal, kept.f_type) != 0;
   return fs::path(is_local ? config.kept_dir : config.state_dir) / "stores";
+}
+
+// Many gateways forward a port only for those outside, so homed does not call its own hosts at the advertised address.
+Endpoint local_address(const Config& config) {
+  const Endpoint at = config.bound.value_or(config.listen);
+  return is_wildcard(at) ? Endpoint::parse(fmt::format("{}:{}", at.ipv6 ? "[::1]" : "127.0.0.1", at.port)).value() : at;
 }
 
 // A node's name comes from another node, and must not be taken for a path.
@@ -160,8 +167,8 @@ Expected<Hosts::HostPtr> Hosts::start(const std::string& home, std::optional<uid
 
   const std::string socket_name = fmt::format("{}.sock", child.pid);
   Json record{{"pid", child.pid},
-              {"address", d_.config.listen.address_text()},
-              {"port", d_.config.listen.port},
+              {"address", local_address(d_.config).address_text()},
+              {"port", local_address(d_.config).port},
               {"token", hex_encode(token.key.data(), token.key.size())},
               {"home_node", home},
               {"socket", socket_name}};

@@ -220,7 +220,9 @@ awaitable<MoveResult> Moves::migrate(i32 pid, std::string where, Asker asker) {
     where = better->entry.name;
   }
   const bool self = where == d_.config.name || where == std::to_string(d_.config.id);
-  const bool home = where == "home" || where == key.home || (process != nullptr && self);
+  const cluster::Seen* const named = d_.window.find(where);
+  const bool home = where == "home" || where == key.home || (process != nullptr && self) ||
+                    (named != nullptr && named->entry.name == key.home);
   const cluster::Seen* target = nullptr;
   if (!home && !self) {
     MoveResult possible = reachable(where);

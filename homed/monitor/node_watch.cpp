@@ -37,6 +37,7 @@ void NodeWatch::review() {
   publish_guest_homes();
   record_load();
   report_changes();
+  keep_trying_lost();
 }
 
 void NodeWatch::publish_traffic(i64 elapsed_ms) {
@@ -89,6 +90,13 @@ void NodeWatch::report_changes() {
           fmt::format("node {} is lost: {} has had no news of it for {} s", node.name, d_.config.name, silent_s),
           details);
   }
+}
+
+void NodeWatch::keep_trying_lost() {
+  std::set<Endpoint> lost;
+  for (const auto& [name, member] : roster_.members())
+    if (member.state == Member::State::lost) lost.insert(member.entry.endpoint);
+  peers_.keep_trying(std::move(lost));
 }
 
 void NodeWatch::add_lost(Json& answer) const {

@@ -33,6 +33,7 @@ class NodeWatch {
   void publish_guest_homes();
   void record_load();
   void report_changes();
+  void keep_trying_lost();
 
   Daemon& d_;
   Peers& peers_;

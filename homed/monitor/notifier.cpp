@@ -150,8 +150,10 @@ void Notifier::review() {
     if (receiver->queue.empty() || (receiver->running > 0 && !is_overdue)) continue;
     ++receiver->running;
     receiver->started_ms = now_ms();
-    spawn(d_, "notifying", deliver(*receiver, std::move(receiver->queue.front())));
+    // A delivery that cannot be started comes back here before spawn() returns.
+    Delivery next = std::move(receiver->queue.front());
     receiver->queue.pop_front();
+    spawn(d_, "notifying", deliver(*receiver, std::move(next)));
   }
 }
 

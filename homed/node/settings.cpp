@@ -178,8 +178,17 @@ void log_overridden_flags(const Config& flags, const Settings& stored) {
 }  // namespace
 
 std::string keep_settings(Daemon& d, const Settings& wanted) {
-  if (!replace_file(file_of(d.config.kept_dir), to_json(wanted).dump(2) + "\n"))
-    return fmt::format("cannot write {}: {}", file_of(d.config.kept_dir), error_text());
+  std::string wrong;
+  if (!replace_file(file_of(d.config.kept_dir), to_json(wanted).dump(2) + "\n")) {
+    wrong = fmt::format("cannot write {}: {}", file_of(d.config.kept_dir), error_text());
+    // A node whose disk is full or failing must all the more be able to give its guests back.
+    Settings rest = wanted;
+    rest.block = d.settings.block;
+    rest.lstay = d.settings.lstay;
+    if (to_json(rest) != to_json(d.settings)) return wrong;
+    log("{}; block and lstay are changed only until homed ends", wrong);
+  }
+  d.settings_not_stored = wrong;
   adopt(d, wanted);
   return "";
 }
@@ -231,7 +240,9 @@ Json change_settings(Daemon& d, const Json& request) {
   // The request "policy" chooses one without storing it, and a change of other settings must not undo that.
   if (values.contains("policy")) d.config.policy = wanted.policy;
   log("settings {}", answer_settings(d, false)["settings"].dump());
-  return answer_settings(d);
+  Json answer = answer_settings(d);
+  if (!d.settings_not_stored.empty()) answer["not_stored"] = d.settings_not_stored;
+  return answer;
 }
 
 }  // namespace omig

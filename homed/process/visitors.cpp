@@ -94,11 +94,12 @@ Visitors::Visitors(asio::io_context& io, std::string state_dir, std::string own_
 
 void Visitors::find_hosts() {
   std::vector<pid_t> files;
-  std::error_code ignored;
-  for (const auto& file : std::filesystem::directory_iterator(directory_, ignored)) {
+  std::error_code error;
+  for (const auto& file : std::filesystem::directory_iterator(directory_, error)) {
     const pid_t pid = std::atoi(file.path().stem().c_str());
     if (file.path().extension() == ".json" && pid > 0) files.push_back(pid);
   }
+  if (error == std::errc::too_many_files_open || error == std::errc::too_many_files_open_in_system) return;
   std::erase_if(hosts_, [&](const auto& item) { return std::ranges::find(files, item.first) == files.end(); });
   for (const pid_t pid : files) {
     const std::string path = directory_ + "/" + std::to_string(pid) + ".json";
@@ -121,6 +122,7 @@ void Visitors::find_hosts() {
     }
     host.address.at = *at;
     host.has_one_visit = !json.contains("socket");
+    host.is_own = text_field(json, "home_node") == own_name_;
     host.line = std::make_shared<HostLine>(io_.get_executor(), host.address);
     hosts_[pid] = host;
   }
@@ -340,11 +342,12 @@ bool Visitors::is_silent(const Host& host) {
   return host.asking ? now_ms() - host.asked_ms > kSilentAfter_ms : host.asked_ms != 0 && !host.has_answered;
 }
 
-std::vector<pid_t> Visitors::visits() const {
+std::vector<pid_t> Visitors::foreign_visits() const {
   std::vector<pid_t> all;
-  for (const auto& [visit, host] : visits_) all.push_back(visit);
+  for (const auto& [visit, host] : visits_)
+    if (hosts_.contains(host) && !hosts_.at(host).is_own) all.push_back(visit);
   for (const auto& [pid, host] : hosts_)
-    if (host.has_one_visit || is_silent(host)) all.push_back(pid);
+    if (!host.is_own && (host.has_one_visit || is_silent(host))) all.push_back(pid);
   return all;
 }
 

@@ -23,7 +23,7 @@ struct Visitor {
   i32 pid = 0;          // at home
   std::string home;     // name of its home node
   pid_t host_pid = 0;   // its omig-host
-  pid_t visit = 0;      // see Visitors::visits()
+  pid_t visit = 0;      // see Visitors::foreign_visits()
   pid_t local_pid = 0;  // as this node sees it; 0: its host did not say (then demand follows from CPU time)
   u32 threads = 1;
   u64 cpu_ms = 0;
@@ -87,7 +87,8 @@ class Visitors : public Reservations {
 
   // A visit is a guest that has arrived and its descendants. It is named by the pid of its sandbox' init. A host of an
   // earlier release has one visit, and a silent host any number; their own pids stand for those.
-  std::vector<pid_t> visits() const;
+  // This leaves out the visits of this node's own processes, which borrow memory and are at home already.
+  std::vector<pid_t> foreign_visits() const;
   bool has_visit(pid_t visit) const { return visits_.contains(visit); }
   // Returns false if that is no pid, or another host's visit.
   bool visit_began(pid_t host_pid, pid_t visit);
@@ -110,6 +111,7 @@ class Visitors : public Reservations {
     bool asking = false;
     std::set<pid_t> to_close;    // with the next question
     bool has_one_visit = false;  // it is of an earlier release
+    bool is_own = false;         // It serves this node's own processes.
     bool has_answered = false;   // the last question; if not, the next one is for all its guests
     i64 asked_ms = 0;
     GuestTotals totals;  // as it has last told them

@@ -45,6 +45,8 @@ std::optional<std::string> read_kernel_file(const std::string& path) {
 KernelFileCache::KernelFileCache()
     : outer_(std::exchange(cache_of_this_thread, this)), capacity_(spare_descriptors()) {}
 
+void KernelFileCache::keep_reserve() { reserve_ = open_to_read("/"); }
+
 KernelFileCache::~KernelFileCache() { cache_of_this_thread = outer_; }
 
 std::optional<std::string> KernelFileCache::read(const std::string& path) {
@@ -58,6 +60,12 @@ std::optional<std::string> KernelFileCache::read(const std::string& path) {
     files_.erase(kept);  // Another task or cgroup may have that name by now.
   }
   Fd file = open_to_read(path);
+  if (!file && reserve_ && (errno == EMFILE || errno == ENFILE)) {
+    reserve_.reset();
+    std::optional<std::string> text = read_from_start(open_to_read(path));
+    keep_reserve();
+    return text;
+  }
   std::optional<std::string> text = read_from_start(file);
   if (text && files_.size() < capacity_) files_.emplace(path, std::move(file));
   return text;

@@ -25,10 +25,13 @@ class KernelFileCache {
   KernelFileCache& operator=(const KernelFileCache&) = delete;
 
   std::optional<std::string> read(const std::string& path);
+  // Keeps a descriptor for reads at the limit, because a process whose files cannot be read passes for ended.
+  void keep_reserve();
 
  private:
   KernelFileCache* const outer_;
   const size_t capacity_;
+  Fd reserve_;
   std::unordered_map<std::string, Fd> files_;
   std::chrono::steady_clock::time_point expires_at_;
 };

@@ -74,6 +74,14 @@ class OneNode(unittest.TestCase):
         self.node.omctl("set", "notify_command", "exit 7")
         self.assertIn("status 7", refusal(self.node, "notify"))
 
+    def test_a_node_can_be_drained_although_its_settings_cannot_be_stored(self) -> None:
+        (self.node.dir / "settings.json.new").mkdir()  # This is in the way, as a full disk would be.
+        for command in "expel", "bring", "drain":
+            self.assertIn("until homed ends (cannot write", self.node.omctl(command).stderr)
+        self.node.omctl("resume")
+        self.assertFalse(settings(self.node)["block"])
+        self.assertIn("cannot write", refusal(self.node, "set", "cache", "off"))
+
     @support.needs("curl")
     def test_a_redirect_is_no_delivery(self) -> None:
         server = self.enterContext(http.server.HTTPServer(("127.0.0.1", 0), StatusInPath))

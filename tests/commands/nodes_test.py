@@ -4,6 +4,7 @@
 import ctypes
 import json
 import os
+import resource
 import shutil
 import socket
 import subprocess
@@ -142,6 +143,16 @@ class OwnNetwork(unittest.TestCase):
         self.ip("address add 192.0.2.1/32 dev lo")
         wait_for("a usable token", lambda: founder.token().startswith("omig-192.0.2.1:7946-"))
 
+    def test_the_address_may_change_while_homed_runs(self) -> None:
+        self.ip("address add 192.0.2.2/32 dev lo")
+        founder = self.enterContext(LoneHomed(*node_options(1, "127.0.0.1:7000")))
+        other = self.enterContext(LoneHomed(*node_options(2, "0.0.0.0")))
+        other.omctl("join", founder.token())
+        for old, new in ("192.0.2.2", "192.0.2.3"), ("192.0.2.3", "192.0.2.2"):
+            self.ip(f"address del {old}/32 dev lo")
+            self.ip(f"address add {new}/32 dev lo")
+            wait_for(new, lambda: view_of(founder) == [(1, "127.0.0.1:7000", "up"), (2, f"{new}:7946", "up")])
+
     def test_a_stored_wildcard_is_not_advertised(self) -> None:
         self.ip("address add 192.0.2.1/32 dev lo")
         node = self.enterContext(LoneHomed(*node_options(1, "0.0.0.0")))
@@ -162,6 +173,20 @@ class OwnNetwork(unittest.TestCase):
         self.assertNotIn("already taken", other.log())
         self.assertEqual(founder.ask("nodes")["problems"], [])
 
+    def test_a_lost_node_is_tried_although_gossip_has_forgotten_it(self) -> None:
+        founder, other = (self.enterContext(LoneHomed(*node_options(number, f"127.0.0.{number}"))) for number in (1, 2))
+        other.omctl("join", founder.token())
+        wait_for("the roster", (founder.dir / "history/roster").exists)
+        other.stop()
+        wait_for("the loss", lambda: founder.ask("nodes")["lost"])
+        founder.stop()
+        for node in founder, other:
+            for name in "peers.json", "membership.json":
+                (node.dir / name).unlink(missing_ok=True)
+        founder.restart(*node_options(1, "127.0.0.1"))
+        other.restart(*node_options(2, "127.0.0.2"))
+        wait_for("both", lambda: view_of(founder) == [(1, "127.0.0.1:7946", "up"), (2, "127.0.0.2:7946", "up")])
+
     def test_a_clone_with_another_name_is_still_a_duplicate(self) -> None:
         founder, other = (self.enterContext(LoneHomed(*node_options(number, f"127.0.0.{number}"))) for number in (1, 2))
         other.omctl("join", founder.token())
@@ -171,6 +196,19 @@ class OwnNetwork(unittest.TestCase):
         os.unlink(clone.dir / "authority.pem")
         clone.restart(*options)
         self.assertIn("already taken by n2", clone.omctl("join", "127.0.0.1", check=False).stderr)
+
+    def test_a_notification_that_cannot_be_started_counts_as_failed(self) -> None:
+        founder, other = (self.enterContext(LoneHomed(*node_options(number, f"127.0.0.{number}"))) for number in (1, 2))
+        other.omctl("join", founder.token())
+        founder.omctl("set", "notify_command", "true")
+        wait_for("the roster", (founder.dir / "history/roster").exists)
+        other.stop()
+        pid = founder.ask("ping")["pid"]
+        limits = resource.prlimit(pid, resource.RLIMIT_NOFILE)
+        resource.prlimit(pid, resource.RLIMIT_NOFILE, (3, limits[1]))
+        wait_for("the failure", lambda: "was not told of an event" in founder.log())
+        resource.prlimit(pid, resource.RLIMIT_NOFILE, limits)
+        self.assertEqual(founder.metric("omig_notifications_total", result="failed"), 1)
 
     def test_a_node_that_cannot_be_reached_is_not_up(self) -> None:
         founder, other = (self.enterContext(LoneHomed(*node_options(number, f"127.0.0.{number}"))) for number in (1, 2))

@@ -98,6 +98,25 @@ class InANetworkOfItsOwn(unittest.TestCase):
             wait_for("both", lambda: addresses(node) == ["127.0.0.1:7946", "127.0.0.9:9000"])
             self.assertEqual(trial_moves(node), [True])
 
+    @support.needs("nft")
+    def test_a_node_that_cannot_reach_its_advertised_address_knows_its_guests(self):
+        outside = 54321  # Only the other node and its programs have this group.
+        subprocess.run(["nft", "add table ip t; add chain ip t c { type nat hook output priority 0; }; add rule ip t c "
+                        f"meta skgid {outside} ip daddr 127.0.0.9 tcp dport 9000 dnat to 127.0.0.2:7946"],
+                       check=True)
+        other = start_node(self, 2, "--listen", "127.0.0.2", "--advertise", "127.0.0.9:9000")
+        self.addCleanup(os.setgid, os.getgid())
+        os.setgid(outside)
+        home = start_node(self, 1, "--listen", "127.0.0.1")
+        other.omctl("join", home.token())
+        program = subprocess.Popen([OMCTL, "run", "--", "cat"], stdin=subprocess.PIPE, stdout=subprocess.PIPE,
+                                   text=True, env=home.env)
+        self.addCleanup(support.end, program)
+        support.exchange(program)
+        home.omctl("migrate", program.pid, "n2")
+        self.assertIsNotNone(other.guest(program.pid))
+        self.assertEqual(other.omctl("expel").stdout, "1 sent home\n")
+
     def test_a_baseline_reaches_the_c_library(self):
         node = start_node(self, 1)
         self.assertIn("must be x86-64-v2", node.omctl("set", "cpu_baseline", "v9", check=False).stderr)

@@ -159,6 +159,12 @@ class Ends(LendingCase):
         self.assertEqual(self.child(0, "result = memory[199], memory[200]"), "(1, 2)")
         self.assert_all_see_the_model()
 
+    def test_expelling_the_guests_of_home_spares_its_own_borrower(self):
+        self.start_lending()
+        self.addCleanup(run, OMCTL, "resume")
+        run(OMCTL, "expel", "--kill-after", "0")
+        self.assert_still_lent()
+
     def test_a_new_child_shares_it(self):
         self.start_lending()
         self.child(0, self.fill(100, 1 << 20, 1))

@@ -13,7 +13,10 @@
 namespace omig {
 namespace {
 
-constexpr const char* kUntilResumed = "also after a restart; to undo: omctl resume";
+std::string until_resumed(const Json& answer) {
+  const std::string wrong = text_field(answer, "not_stored");
+  return (wrong.empty() ? "also after a restart" : "until homed ends (" + wrong + ")") + "; to undo: omctl resume";
+}
 
 void add_kill_after(CLI::App& app, std::optional<u32>& seconds) {
   app.add_option("--kill-after", seconds, "kill the guests that are still here after this time")
@@ -32,7 +35,7 @@ void print_killed(const Json& answer) {
     print_line("process {} of {} was killed", field(guest, "pid", 0), text_field(guest, "home"));
 }
 
-// Returns homed's answer if it has stored both settings.
+// Returns homed's answer if it has changed both settings.
 std::optional<Json> set_drained(bool is_drained, bool json) {
   auto answer = ask_homed({{"op", "set"}, {"block", is_drained}, {"lstay", is_drained}});
   if (!answer || field(*answer, "ok", false)) return answer;
@@ -54,7 +57,7 @@ int empty_node(const std::string& op, bool json, std::optional<u32> kill_after_s
   print_killed(*answer);
   print_error_line("{}, {}",
                    op == "bring" ? "lstay is on: no program leaves by itself" : "block is on: no guest may come",
-                   kUntilResumed);
+                   until_resumed(*answer));
   return status;
 }
 
@@ -86,9 +89,11 @@ int drain_main(const cli::Words& words) {
   cli::json_flag(app, json);
   cli::example(app, "  omctl drain\n  omctl resume    # back in service");
   if (const auto end = cli::parse(app, words)) return *end;
-  if (!set_drained(true, json)) return 1;
+  const auto closed = set_drained(true, json);
+  if (!closed) return 1;
   // This is said first, because it holds even if the rest fails or is interrupted.
-  if (!json) print_error_line("block and lstay are on: no guest comes and no program leaves, {}", kUntilResumed);
+  if (!json)
+    print_error_line("block and lstay are on: no guest comes and no program leaves, {}", until_resumed(*closed));
   // The guests go first, to make room for the processes that come home.
   const auto sent = ask_to_empty("expel", kill_after_s);
   const auto brought = sent ? ask_to_empty("bring") : std::nullopt;
@@ -123,6 +128,7 @@ int resume_main(const cli::Words& words) {
     print_json(*answer);
   else
     print_line("block and lstay are off; {} {}", text_field(*answer, "node"), describe_service(answer->at("settings")));
+  if (answer->contains("not_stored")) say_reason(text_field(*answer, "not_stored") + "; a restart may undo this");
   return 0;
 }
 
