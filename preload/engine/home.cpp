@@ -9,12 +9,7 @@
 
 namespace omig::engine {
 
-// Late aborts must not reach the program: they would find its own action of that signal.
-void drop_aborts(SlotBlock& b) {
-  const u64 mask = bit(kAbortSignal);
-  const Timespec now{};
-  while (sys(__NR_rt_sigtimedwait, addr(&mask), 0, addr(&now), 8) == kAbortSignal) {
-  }
+void requeue_held_signals(SlotBlock& b) {
   release_abort_signal(b);
   requeue_own_signals(b);
 }
@@ -24,13 +19,28 @@ void set_last_action(const wire::KernelSigaction& action) {
   if (!has_action(wire::kAbortSignal, action)) sys(__NR_rt_sigaction, wire::kAbortSignal, addr(&action), 0, 8);
 }
 
+// The program may fork at once, and its child would keep the links of threads that are slower. No error is worth a
+// hang, so the wait has a limit.
+void close_link_with_others(SlotBlock& b) {
+  constexpr Timespec kLongest{1, 0};
+  u32* const open = &state().open_links;
+  close_fd(&b.link_fd);
+  if (__atomic_sub_fetch(open, 1, __ATOMIC_SEQ_CST) == 0) futex_wake_all(open);
+  for (u32 left; static_cast<i32>(left = load(open)) > 0;)
+    if (futex_wait(open, left, &kLongest) == -ETIMEDOUT) return;
+}
+
 // Run by the last thread that got `go`.
-void leave_deputy_life() {
+void leave_deputy_life(u32 threads) {
   Private& st = state();
+  st.open_links = threads;
   __atomic_store_n(&st.phase, static_cast<u32>(kGo), __ATOMIC_SEQ_CST);
   lock();
   stop_ear();
   unlock();
+  // Late aborts must not reach the program, and this discards those of all threads. A thread could not do so for itself
+  // later: by then another may run the program, and send it the same signal for setuid.
+  set_action(kAbortSignal, kIgnore);
   sys(__NR_rt_sigaction, kAbortSignal, addr(&st.abort_action), 0, 8);
   drop_stage();
   load(&st.image_is_whole) != 0 ? rewind_journal() : clear_journal();
@@ -101,16 +111,16 @@ long serve_go(SlotBlock& b, const wire::Frame& frame) {
   restore_slice();  // No thread may have it by the time that the first one runs the program again.
   if (__atomic_add_fetch(&st.ready, 1, __ATOMIC_SEQ_CST) == b.resume_threads) {
     set_last_action(last_action);
-    leave_deputy_life();
+    leave_deputy_life(b.resume_threads);
   }
   // The host may die before it has told all of them.
   const Timespec look = look_interval();
   for (u32 phase; (phase = load(&st.phase)) != kResume; futex_wait(&st.phase, phase, &look))
     if (is_restarting()) restart(b);
-  drop_aborts(b);
+  requeue_held_signals(b);
   // Home is final now: whether the host still hears this is no longer our concern.
   send_reply(b, frame.seq, 0);
-  close_fd(&b.link_fd);
+  close_link_with_others(b);
   trim_scratch(b, 0);
   trim_kept(b);
   resume_from_frame(b);

@@ -52,14 +52,14 @@ bool decide() {
   mark_loss(".recovered");
   sys(__NR_munmap, kPinsAddress, kPinsBytes);  // files that were mapped aside for the way home
   note_reason();
-  leave_deputy_life();
+  leave_deputy_life(load(&st.came_back));
   return true;
 }
 
 [[noreturn]] void go_on(SlotBlock& b) {
-  drop_aborts(b);
+  requeue_held_signals(b);
   keep_directed(b);
-  close_fd(&b.link_fd);
+  close_link_with_others(b);
   trim_scratch(b, 0);
   trim_kept(b);
   if (b.has_resume != 0) resume_from_frame(b);

@@ -87,6 +87,7 @@ struct Private {
   struct FaultGuard* fault_guard;  // It is on the stack of the thread that has the lock (fault_guard.h).
   u32 table_users;                 // See table_lock.cpp.
   u64* exec_environment;           // This is of the exec that is under way (family.cpp).
+  u32 open_links;                  // So many threads that go home have not yet closed theirs.
 };
 static_assert(sizeof(Private) <= sizeof(Anchor::engine_private));
 static_assert(offsetof(Private, threads) == 20, "movers know this place");
@@ -316,8 +317,9 @@ long serve_go(SlotBlock& b, const wire::Frame& frame);
 void end_cut_short(SlotBlock& b);
 // Returns to the program. A wait that the move has interrupted goes on for the time that is left.
 [[noreturn]] void continue_call(SlotBlock& b);
-void drop_aborts(SlotBlock& b);                             // late ones, before the program's action is back
-void leave_deputy_life();                                   // by the last of the threads that go home
+void requeue_held_signals(SlotBlock& b);                    // by each thread, after leave_deputy_life
+void close_link_with_others(SlotBlock& b);                  // likewise
+void leave_deputy_life(u32 threads);                        // by the last of the threads that go home
 void set_last_action(const wire::KernelSigaction& action);  // of wire::kAbortSignal
 [[noreturn]] void resume_from_frame(SlotBlock& b);
 

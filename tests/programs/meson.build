@@ -61,7 +61,8 @@ programs = {
     'arenas', 'barrier', 'barriers', 'blocked_barrier', 'blocked_condition', 'blocked_futex', 'blocked_futex_absolute',
     'blocked_futex_bitset', 'blocked_futex_relative', 'blocked_futex_waitv', 'blocked_join', 'blocked_pi_mutex',
     'blocked_requeue_pi', 'blocked_robust', 'blocked_rwlock', 'blocked_semaphore', 'blocked_timed_join', 'cancel',
-    'churn', 'condition', 'exec_from_thread', 'exit_group', 'futex_requeue', 'identity', 'join', 'main_exits', 'many',
+    'change_ids', 'churn', 'condition', 'exec_from_thread', 'exit_group', 'fork_at_return', 'futex_requeue', 'identity',
+    'join', 'main_exits', 'many',
     'mutex', 'names', 'parallel_calls', 'priority_inheritance', 'robust', 'rseq_section', 'rwlock', 'semaphore', 'timed_waits',
   ],
   'time': [
