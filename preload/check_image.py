@@ -26,7 +26,7 @@ EXPORTED = {'clock', 'clock_gettime', 'getrusage', 'times', 'wait3', 'wait4', '_
 WEAK = {'dlsym', '__environ', '__errno_location', '__register_atfork', 'dlvsym', '__msan_init', '__tsan_init',
         '__libc_dlopen_mode', '__libc_dlsym', '__write', 'pthread_testcancel', '__read', '__libc_single_threaded',
         '_IO_file_jumps', '_IO_fread', '_IO_fwrite', '__chk_fail', 'gsignal', 'dladdr', 'dlopen', 'dlclose',
-        '_dl_find_object', '__strdup', 'sem_destroy'}
+        '_dl_find_object', '__strdup', 'sem_destroy', '_r_debug'}
 
 
 class Elf:

@@ -109,6 +109,16 @@ void remember(i32 pid, i32 tid, u64 moves, const Elsewhere& used) {
   __atomic_store_n(&r.busy, 0, __ATOMIC_RELEASE);
 }
 
+// The ledger grows with each child that has been away. What it says before the first child that still exists is final,
+// so that part is read only once.
+struct Settled {
+  i32 pid = 0;
+  u64 inode = 0, bytes = 0;
+  Elsewhere sum;
+};
+Settled settled;
+bool is_settling;  // A thread or handler that finds this set reads the whole file.
+
 Elsewhere read_file(const Wanted& wanted);
 
 Elsewhere read_ledger(const Wanted& wanted) {
@@ -138,6 +148,15 @@ Elsewhere read_file(const Wanted& wanted) {
   const i32 self = static_cast<i32>(sys(__NR_getpid));
   alignas(image::UsageRecord) u8 bytes[16 * sizeof(image::UsageRecord)];  // an array of records would be zeroed first
   const auto* records = reinterpret_cast<const image::UsageRecord*>(bytes);
+  const bool settles = wanted.children && wanted.child == 0 && !__atomic_test_and_set(&is_settling, __ATOMIC_ACQUIRE);
+  u64 offset = 0;
+  if (settles && settled.pid == self && settled.inode == status.st_ino &&
+      settled.bytes <= static_cast<u64>(status.st_size) &&
+      !failed(sys(__NR_lseek, static_cast<u64>(fd), settled.bytes, 0))) {
+    offset = settled.bytes;
+    sum = settled.sum;
+  }
+  bool is_final = settles;
   i32 last_child = 0;
   bool last_counts = false, memory_counts = false;
   for (;;) {
@@ -145,6 +164,8 @@ Elsewhere read_file(const Wanted& wanted) {
     if (got <= 0) break;
     for (u64 i = 0; i < static_cast<u64>(got) / sizeof(image::UsageRecord); ++i) {
       const image::UsageRecord& record = records[i];
+      if (is_final && record.pid != image::kMemoryRecord) settled = {self, status.st_ino, offset, sum};
+      offset += sizeof record;
       const i32 through = image::concerns_through(record, self);
       if (record.pid == image::kMemoryRecord && memory_counts) sum.memory.add(image::memory_in(record));
       memory_counts = through == self && !wanted.children;
@@ -155,9 +176,11 @@ Elsewhere read_file(const Wanted& wanted) {
         last_child = through;
         if (last_counts) sum.children += record.used;
         memory_counts = last_counts;
+        is_final = is_final && last_counts;
       }
     }
   }
+  if (settles) __atomic_clear(&is_settling, __ATOMIC_RELEASE);
   sys(__NR_close, static_cast<u64>(fd));
   return sum;
 }
@@ -239,7 +262,7 @@ int getrusage(int who, Rusage* usage) {
   if (who == kSelf && read_usage_directly(usage, false)) return 0;
   long ret = 0;
   Wanted wanted;
-  wanted.own = who != kChildren;
+  wanted.own = true;  // `times` uses the same settled sum.
   wanted.children = who == kChildren;
   if (who == kThread) wanted.tid = static_cast<i32>(sys(__NR_gettid));
   const Elsewhere more =
@@ -251,11 +274,12 @@ int getrusage(int who, Rusage* usage) {
 }
 
 long times(Tms* times) {
+  if (times == nullptr) return result(sys(__NR_times, 0));
   long ret = 0;
   Wanted wanted;
   wanted.own = wanted.children = true;
   const Elsewhere more = together(wanted, [&] { ret = sys(__NR_times, addr(times)); });
-  if (times != nullptr && !failed(ret)) {
+  if (!failed(ret)) {
     constexpr u64 kTick = kSecond / kTicksPerSecond;
     times->user += static_cast<i64>(more.own.user_ns / kTick);
     times->system += static_cast<i64>(more.own.system_ns / kTick);

@@ -44,8 +44,8 @@ const Behind& functions() {
   find_next(&behind.execv, "execv");
   find_next(&behind.execvp, "execvp");
   find_next(&behind.fexecve, "fexecve");
-  find_next(&behind.spawn, "posix_spawn", "GLIBC_2.15");
-  find_next(&behind.spawnp, "posix_spawnp", "GLIBC_2.15");
+  find_next_current(&behind.spawn, "posix_spawn", "GLIBC_2.15");
+  find_next_current(&behind.spawnp, "posix_spawnp", "GLIBC_2.15");
   find_next(&behind.chroot, "chroot");
   return behind;
 }

@@ -18,6 +18,7 @@
 #include "preload/engine/head.h"
 #include "preload/engine/sys.h"
 #include "preload/ledger.h"
+#include "preload/next_function.h"
 #include "preload/start.h"
 
 extern "C" {
@@ -225,7 +226,13 @@ void start(int, char**, char** passed) {
   if (control.good()) await_placement(find(environment, "OMIG_JOB"), find(environment, "OMIG_START"), control.text);
 }
 
-[[gnu::section(".init_array"), gnu::used]] void (*const at_start)(int, char**, char**) = start;
+void construct(int count, char** arguments, char** environment) {
+  is_in_constructor = true;
+  start(count, arguments, environment);
+  is_in_constructor = false;
+}
+
+[[gnu::section(".init_array"), gnu::used]] void (*const at_start)(int, char**, char**) = construct;
 
 }  // namespace
 

@@ -30,7 +30,7 @@ namespace {
 
 using Syscall = long (*)(long nr, u64 a, u64 b, u64 c, u64 d, u64 e, u64 f);
 
-Syscall next_syscall;  // Allocators make calls before this can be looked up.
+[[gnu::used]] Syscall next_syscall asm("next_syscall");  // Allocators make calls before this can be looked up.
 
 // libuv is a library of its own, or a part of the program or of another library that exports its functions.
 bool is_in_libuv(const void* code) {
@@ -44,14 +44,28 @@ bool is_in_libuv(const void* code) {
   return function != nullptr && dladdr(function, &libuv) != 0 && libuv.base == caller.base;
 }
 
+// The wrapper jumps to these, so they return to its caller.
+long call_kernel(long nr, u64 a, u64 b, u64 c, u64 d, u64 e, u64 f) asm("call_kernel");
+long make_ring(long nr, u64 entries, u64 parameters) asm("make_ring");
+
+[[gnu::used]] long call_kernel(long nr, u64 a, u64 b, u64 c, u64 d, u64 e, u64 f) {
+  return result(engine::sys(nr, a, b, c, d, e, f));
+}
+
+[[gnu::used]] long make_ring(long nr, u64 entries, u64 parameters) {
+  if (has_anchor_page() && is_in_libuv(__builtin_return_address(0))) return result(-ENOSYS);
+  return (next_syscall != nullptr ? next_syscall : call_kernel)(nr, entries, parameters, 0, 0, 0, 0);
+}
+
 }  // namespace
 
 void find_syscall() { find_next(&next_syscall, "syscall"); }
 
-extern "C" [[gnu::visibility("default")]] long syscall(long nr, u64 a, u64 b, u64 c, u64 d, u64 e, u64 f) {
-  if (nr == __NR_io_uring_setup && has_anchor_page() && is_in_libuv(__builtin_return_address(0)))
-    return result(-ENOSYS);
-  return next_syscall != nullptr ? next_syscall(nr, a, b, c, d, e, f) : result(engine::sys(nr, a, b, c, d, e, f));
+// Most callers pass no seventh argument, and have a variable of their own at its place on the stack. For a tail call
+// the compiler would store the old value there again, and so undo what another thread has just written.
+extern "C" [[gnu::visibility("default"), gnu::naked]] long syscall() {
+  static_assert(__NR_io_uring_setup == 425);
+  asm("cmp $425, %rdi; je make_ring; cmpq $0, next_syscall(%rip); je call_kernel; jmp *next_syscall(%rip)");
 }
 
 }  // namespace omig

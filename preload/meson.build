@@ -53,7 +53,7 @@ engine_blob = custom_target('engine-blob', input: ['engine_blob.S', engine, engi
 library_script = files('library.ld')
 libomig = shared_library('omig', 'libomig.cpp', 'start.cpp', 'cpu_time.cpp', 'exec.cpp', 'peer_memory.cpp',
   'direct_calls.cpp', 'direct_raise.cpp', 'direct_stdio.cpp', 'real_path.cpp', 'libuv.cpp', 'delegated_calls.cpp',
-  'searched_names.cpp', 'access_log.cpp', 'semaphores.cpp', 'select.cpp', engine_blob,
+  'searched_names.cpp', 'access_log.cpp', 'semaphores.cpp', 'select.cpp', 'next_function.cpp', engine_blob,
   include_directories: root_inc,
   # A thread that is cancelled in one of its functions must be able to unwind.
   cpp_args: engine_flags + ['-fPIC', '-fasynchronous-unwind-tables'],

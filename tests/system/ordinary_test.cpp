@@ -20,7 +20,8 @@ TEST_P(Ordinary, WorksAsNatively) {
   report_python_class(outcome, lab);
 }
 
-INSTANTIATE_TEST_SUITE_P(All, Ordinary, testing::Values("Loader", "Rings", "Instrumented", "Limits", "SeenFromHome"),
+INSTANTIATE_TEST_SUITE_P(All, Ordinary,
+                         testing::Values("Loader", "Rings", "Wrappers", "Instrumented", "Limits", "SeenFromHome"),
                          [](const auto& each) { return std::string(each.param); });
 
 }  // namespace

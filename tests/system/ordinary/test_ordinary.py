@@ -160,6 +160,48 @@ void FUNCTION(void) {}
         self.assertTrue(self.make_ring("uv_loop_init", env={**os.environ, "OMIG_DISABLE": "1"}))
 
 
+class Wrappers(Case):
+    def compile(self, name, source, *flags):
+        path = self.directory.resolve() / name
+        self.assertEqual(run("gcc", "-O2", "-pthread", "-xc", "-", "-xnone", "-o", path, *flags, input=source), (0, ""))
+        return path
+
+    def test_syscall_does_not_write_to_the_stack_of_its_caller(self):
+        # The place of a seventh argument is the first word of a read-only page.
+        program = self.compile("stack", r"""
+#include <sys/mman.h>
+#include <unistd.h>
+int main(void) {
+  char* top = (char*)mmap(0, 17 * 4096, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0) + 16 * 4096;
+  mprotect(top, 4096, PROT_READ);
+  asm volatile("mov %0, %%rsp; call *%1" : : "r"(top), "r"(syscall), "D"(231L), "S"(0L));  // This is exit_group(0).
+}""")
+        self.assertEqual(run(program), (0, ""))
+
+    def test_first_calls_neither_wait_for_dlopen_nor_discard_its_error(self):
+        plugin = self.compile("plugin.so", """
+#include <pthread.h>
+#include <unistd.h>
+static void* work(void* none) { return write(1, "worker ", 7) == 7 ? none : 0; }
+__attribute__((constructor)) static void start(void) {
+  pthread_t worker;
+  pthread_create(&worker, 0, work, 0);
+  pthread_join(worker, 0);
+}
+""", "-shared", "-fPIC")
+        library = self.compile("library.so", f"""
+#include <dlfcn.h>
+#include <stdio.h>
+__attribute__((constructor)) static void load(void) {{
+  dlopen("{plugin}", RTLD_NOW);
+  dlopen("/absent.so", RTLD_NOW);
+  fflush(stdout);
+  printf("%.10s", dlerror());
+}}""", "-shared", "-fPIC", "-ldl")
+        self.assertEqual(run("true", env={**os.environ, "LD_PRELOAD": f"{LIBRARY}:{library}"}, timeout=60),
+                         (0, "worker /absent.so"))
+
+
 class Instrumented(Case):
     def travel(self, program, **variables):
         for launcher in (["env"], ["env", "LD_PRELOAD=" + LIBRARY], [OMCTL, "run", "-n", "node3", "--"]):
