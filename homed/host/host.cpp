@@ -207,7 +207,9 @@ class Host final : public HomedLink::Events {
     services_.loop.watch(source->conversation.fd(), [this, source] {
       workers_.submit([this, source] {
         const Activity activity = begin_activity();
-        if (!retired_) host_visit(source);
+        if (!retired_) return host_visit(source);
+        // Letting go of it would not close it while a visit lasts that has come this way.
+        shutdown(source->conversation.fd(), SHUT_RDWR);
       });
     });
   }
@@ -270,6 +272,7 @@ class Host final : public HomedLink::Events {
                      .moves = request.moves + 1,
                      .version = request.version,
                      .may_cache = request.may_cache,
+                     .groups_digest = request.groups_digest,
                      .quota_free_devices = request.quota_free_devices,
                      .token = source.conversation.link_token(source.moves)};
     try {
@@ -279,6 +282,14 @@ class Host final : public HomedLink::Events {
     } catch (const std::exception& error) {
       return failure(ErrorCode::not_now, error.what());
     }
+  }
+
+  // A file server takes only processes that have its own groups, so each set of groups needs its own session.
+  NameCache& names_for(u32 groups_digest) {
+    constexpr size_t kMostSessions = 8;
+    const std::lock_guard lock(mutex_);
+    if (names_.size() >= kMostSessions && !names_.contains(groups_digest)) groups_digest = 0;
+    return names_.try_emplace(groups_digest, workers_).first->second;
   }
 
   // homed checks its limits, and from then on passes the visit's links here.
@@ -294,12 +305,13 @@ class Host final : public HomedLink::Events {
     if (!answer) return failure(ErrorCode::not_now, fmt::format("the homed of {} does not answer", options_.node));
     if (!field(*answer, "ok", false))
       return failure(error_code_named(text_field(*answer, "code")), text_field(*answer, "reason"));
+    NameCache& names = names_for(request.groups_digest);
     if (const auto home = Endpoint::parse(text_field(*answer, "home_at"))) {
-      names_.set_home(*home);
+      names.set_home(*home);
       const std::lock_guard lock(mutex_);
       home_at_ = home;
     }
-    if (request.may_cache && field(*answer, "cache", false)) visit.use_cache(names_);
+    if (request.may_cache && field(*answer, "cache", false)) visit.use_cache(names);
     const bool mixed_cpus = field(*answer, "mixed_cpus", false);
     visit.facts().adaptation->allow_mixed_cpus(mixed_cpus);
     return check_can_live_here(request, options_.node, mixed_cpus);
@@ -339,7 +351,6 @@ class Host final : public HomedLink::Events {
   HostOptions options_;
   const Expected<std::unique_ptr<SandboxFactory>> sandboxes_;
   WorkerPool workers_;
-  NameCache names_{workers_};
   Families families_{workers_, [this] { return (*sandboxes_)->make_template(); }};
   HomedLink homed_;
   Doorway door_;
@@ -350,6 +361,7 @@ class Host final : public HomedLink::Events {
   std::atomic<bool> has_made_sandbox_ = false;
 
   std::mutex mutex_;  // Protects the following fields, and keeps what homed is told about visits in order.
+  std::map<u32, NameCache> names_;  // The key is a digest of groups. No entry is ever removed.
   std::map<pid_t, std::shared_ptr<Visit>> visits_;
   size_t activities_ = 0;
   u64 connections_ = 0;  // So many homeds have connected.

@@ -319,6 +319,12 @@ Expected<> Receiver::restore() {
   }
   if (image.header.pid != request_.pid)
     return failure("the target received a malformed image of it; see host.log there");
+  const image::Account& account = image.header.account;
+  for (const auto& [resource, soft] : {std::pair(RLIMIT_STACK, image.header.stack_limit_bytes),
+                                       {RLIMIT_CPU, account.cpu_s.soft},
+                                       {RLIMIT_DATA, account.data_bytes.soft},
+                                       {RLIMIT_AS, account.address_space_bytes.soft}})
+    if (auto allowed = check_node_allows(resource, soft, visit_.facts().node); !allowed) return allowed;
   const Expected<std::vector<FilePlace>> places = place_files();
   if (!places) return failure(places.error());
   merge_equal_files(arrived_.files.ids, &image);

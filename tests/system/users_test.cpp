@@ -78,6 +78,18 @@ $nobody sh -c 'ls /run/omig || ls /run/omig/hosts || ls /run/omig/usage || cat /
       << outcome.err;
 }
 
+TEST(RootsHomed, CachesForAUserWhoseGroupsHaveChanged) {
+  if (geteuid() != 0) GTEST_SKIP() << "needs root to be two users";
+  const Outcome outcome = run_as_root(R"SH(
+join_two
+for groups in 54323 54323,54324; do
+  setpriv --reuid 54321 --regid 54322 --groups $groups omctl run -n two -- \
+    sh -c 'test -e /etc/passwd; omctl why --json $$; :' | grep -o '"cache_off":"[^"]*"'
+done
+)SH");
+  EXPECT_EQ(outcome.out, "\"cache_off\":\"\"\n\"cache_off\":\"\"\n") << outcome.describe();
+}
+
 TEST(RootsHomed, KeepsEachUsersJobsAndHidesTheDetailsOfOthers) {
   if (geteuid() != 0) GTEST_SKIP() << "needs root to be two users";
   const Outcome outcome = run_as_root(R"SH(
@@ -92,6 +104,31 @@ done
             "1\ncommand:true private held_back command:true own held_back jobs:1 jobs:1\n"
             "command:true command:true own held_back jobs:1 jobs:1\n")
       << outcome.describe();
+}
+
+// The mover has kept its connection to the first guest's host, which takes nobody after the restart.
+TEST(RootsHomed, TakesAUsersNextProgramAfterARestart) {
+  if (geteuid() != 0) GTEST_SKIP() << "needs root to be two users";
+  const Outcome outcome = run_as_root(R"SH(
+join_two
+$nobody omctl run -- sleep 1000 & pid=$!
+wait_for grep -qx sleep /proc/$pid/comm; wait_for omctl migrate $pid two
+end /run/two
+homed --id 2 --name two --state-dir /run/two --listen 127.0.0.2:17998 --no-balance --speed 1
+wait_for sh -c 'OMIG_DIR=/run/two omctl nodes | grep "one .* up" && omctl nodes | grep "two .* up"'
+$nobody omctl run -n two -- sh -c 'omctl where $$; :'
+)SH");
+  EXPECT_EQ(outcome.out, "two\n") << outcome.describe();
+}
+
+TEST(RootsHomed, KeepsAProgramFromANodeWithLowerLimits) {
+  if (geteuid() != 0) GTEST_SKIP() << "needs root to be two users";
+  const Outcome outcome = run_as_root(R"SH(
+(ulimit -t 1000; join_two)
+omctl run -n two -- sh -c 'omctl where $$; :'
+(ulimit -t 500; omctl run -n two -- sh -c 'omctl where $$; :')
+)SH");
+  EXPECT_EQ(outcome.out, "one\ntwo\n") << outcome.describe();
 }
 
 TEST(RootsHomed, GivesEachUserAHost) {

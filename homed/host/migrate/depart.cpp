@@ -65,6 +65,16 @@ bool may_be_segment(const MapsLine& line) {
   return line.shared && ((line.prot & PROT_WRITE) != 0 || line.deleted || !is_installed_file(line.path));
 }
 
+// A user's mover has the groups of the processes that it moves, and is their file server.
+u32 own_groups_digest() {
+  static const auto digest = [] {
+    const std::string status = read_status(getpid());
+    const std::string groups = fmt::format("{}|{}", status_field(status, "Gid"), status_field(status, "Groups"));
+    return static_cast<u32>(std::hash<std::string>()(groups));
+  }();
+  return digest;
+}
+
 class NativeSource final : public MoveSource {
  public:
   NativeSource(const DepartOptions& options, Attempt attempt)
@@ -114,6 +124,7 @@ class NativeSource final : public MoveSource {
                               .platform = Platform::here(),
                               .boot_id = boot_id(),
                               .may_cache = options_.may_cache,
+                              .groups_digest = own_groups_digest(),
                               .quota_free_devices = options_.quota_free_devices,
                               .expects_sharing = expects_sharing_,
                               .clocks = ClockShift::here(),

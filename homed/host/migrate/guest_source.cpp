@@ -32,6 +32,7 @@ Expected<Offer> GuestSource::offer() {
                             .ahead = {visit.monotonic_offset_ns, visit.boottime_offset_ns},
                             .rss_bytes = rss_bytes(guest_.lead()),
                             .may_cache = visit.may_cache,
+                            .groups_digest = visit.groups_digest,
                             .quota_free_devices = visit.quota_free_devices,
                             .expects_sharing = guest_.replicas != nullptr,
                             .home_keeps = guest_.home_memory.pages != HomeMemory::Pages::none,

@@ -136,6 +136,7 @@ Json MoveRequest::to_json(Uptime now) const {
                        {"xcr0", machine->xsave_components},
                        {"cpus", machine->possible_cpus},
                        {"kernel", machine->kernel_abilities}};
+  if (groups_digest != 0) json["groups"] = groups_digest;
   if (!quota_free_devices.empty()) json["quota_free"] = quota_free_devices;
   if (!borrowed.empty()) json["borrowed"] = borrowed;
   if (clocks) json["clocks"] = {{"realtime", clocks->realtime_ns}, {"tai", clocks->tai_ns}, {"raw", clocks->raw_ns}};
@@ -172,6 +173,7 @@ std::optional<MoveRequest> MoveRequest::from_json(const Json& json, Uptime now) 
                      .keeps = field(json, "keeps", false),
                      .rss_bytes = field<u64>(json, "rss_bytes", 0),
                      .may_cache = field(json, "may_cache", false),
+                     .groups_digest = field<u32>(json, "groups", 0),
                      .quota_free_devices = quota_free_devices_in(json),
                      .expects_sharing = field(json, "expects_sharing", false),
                      .home_keeps = field(json, "home_keeps", false),

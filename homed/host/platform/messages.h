@@ -69,6 +69,7 @@ struct MoveRequest {
   bool keeps = false;                       // The source can keep the connection for its next move.
   u64 rss_bytes = 0;                        // On a kept connection no ticket has told the target.
   bool may_cache = false;                   // Its home has a file server, and allows caching.
+  u32 groups_digest = 0;                    // Home has a file server for each set of groups. It is 0 if unknown.
   std::vector<u64> quota_free_devices;
   bool expects_sharing = false;             // It is likely to map shared memory that has a name.
   bool home_keeps = false;                  // Its home has enough memory to keep its pages.

@@ -170,6 +170,16 @@ std::vector<u8> account_frame(const image::Account& account, std::span<const ima
   return append_frame(std::as_bytes(records), paths);
 }
 
+Expected<> check_node_allows(u32 resource, u64 soft, const std::string& node) {
+  for (const auto& [known, letter] :
+       {std::pair(RLIMIT_CPU, 't'), {RLIMIT_DATA, 'd'}, {RLIMIT_STACK, 's'}, {RLIMIT_AS, 'v'}})
+    if (resource == static_cast<u32>(known) && soft > read_limit(getpid(), known).rlim_max)
+      return failure(
+          ErrorCode::unfit_for_program,
+          fmt::format("its ulimit -{0} is above homed's ulimit -H{0} on {1}; lower it, or raise that", letter, node));
+  return {};
+}
+
 void apply_memory_limits(pid_t guest, const image::Account& account, u64 threads) {
   for (auto [resource, limit] : {std::pair(RLIMIT_DATA, account.data_bytes), {RLIMIT_AS, account.address_space_bytes}}) {
     if (limit.soft != RLIM_INFINITY) limit.soft -= std::min(limit.soft / 2, room_for_deputy(threads));

@@ -11,6 +11,7 @@
 #include <string>
 #include <vector>
 
+#include "lib/base/error.h"
 #include "lib/image/image.h"
 #include "lib/image/ledger.h"
 #include "lib/os/cpu_clock.h"
@@ -67,5 +68,8 @@ void apply_memory_limits(pid_t guest, const image::Account& account, u64 threads
 bool is_near_cpu_limit(const image::Account& account, const image::CpuTime& shown);
 // It has less than its limit at home, which is what a child has there.
 bool cpu_limit_is_a_rest(pid_t guest, const image::Account& account);
+
+// A guest cannot be given more than homed's own hard limit. Fails if that is below this soft limit of a program.
+Expected<> check_node_allows(u32 resource, u64 soft, const std::string& node);
 
 }  // namespace omig::host

@@ -48,6 +48,7 @@ struct VisitFacts {
   i64 monotonic_offset_ns = 0;  // These are home's clocks minus ours.
   i64 boottime_offset_ns = 0;
   bool may_cache = false;  // Its home allows that.
+  u32 groups_digest = 0;   // See MoveRequest.
   std::vector<u64> quota_free_devices;
   std::array<u8, wire::kTokenBytes> token{};
 

@@ -6,6 +6,7 @@
 #include <sys/resource.h>
 #include <unistd.h>
 
+#include <csignal>
 #include <cstring>
 #include <filesystem>
 
@@ -37,10 +38,13 @@ uid_t uid_of_host() { return kFirstHostUid + static_cast<uid_t>(getpid()); }
 Expected<> drop_root_into(const std::string& store) {
   if (chdir(store.c_str()) != 0)
     return failure(ErrorCode::not_now, fmt::format("cannot enter {}: {}", store, error_text()));
-  rlimit descriptors{};
-  getrlimit(RLIMIT_NOFILE, &descriptors);
-  descriptors.rlim_cur = descriptors.rlim_max;
-  setrlimit(RLIMIT_NOFILE, &descriptors);
+  for (const auto resource : {RLIMIT_NOFILE, RLIMIT_FSIZE, RLIMIT_CPU}) {
+    rlimit limit{};
+    getrlimit(resource, &limit);
+    limit.rlim_cur = limit.rlim_max;
+    setrlimit(resource, &limit);
+  }
+  std::signal(SIGXFSZ, SIG_IGN);  // A copy that is too large must not end the host, and with it all its guests.
   if (geteuid() != 0) return {};
   const rlimit ordinary{20, 20};  // A guest that is reniced at home may go back to nice 0 and no further.
   setrlimit(RLIMIT_NICE, &ordinary);

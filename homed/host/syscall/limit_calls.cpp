@@ -29,8 +29,10 @@ std::optional<NewLimit> own_new_limit(const Request& request) {
 Verdict limit(Request& request) {
   const std::optional<NewLimit> wanted = own_new_limit(request);
   if (!wanted) return Verdict::forward();
+  const Guest& guest = request.guest();
   const Expected<> fits =
-      check_resource_limit(request.thread.tid, request.guest().thread_count(), wanted->resource, wanted->limit.soft);
+      check_resource_limit(request.thread.tid, guest.thread_count(), wanted->resource, wanted->limit.soft)
+          .and_then([&] { return check_node_allows(wanted->resource, wanted->limit.soft, guest.context.facts.node); });
   return fits ? Verdict::forward() : Verdict::go_home(fits.error().message);
 }
 
