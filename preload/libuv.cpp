@@ -61,10 +61,11 @@ long make_ring(long nr, u64 entries, u64 parameters) asm("make_ring");
 
 void find_syscall() { find_next(&next_syscall, "syscall"); }
 
+static_assert(__NR_io_uring_setup == 425);
+
 // Most callers pass no seventh argument, and have a variable of their own at its place on the stack. For a tail call
 // the compiler would store the old value there again, and so undo what another thread has just written.
 extern "C" [[gnu::visibility("default"), gnu::naked]] long syscall() {
-  static_assert(__NR_io_uring_setup == 425);
   asm("cmp $425, %rdi; je make_ring; cmpq $0, next_syscall(%rip); je call_kernel; jmp *next_syscall(%rip)");
 }
 

@@ -44,7 +44,7 @@ class Births {
   std::atomic<SteadyClock::time_point> refused_until_{};
   static inline std::atomic<u32> most_children_ = 0;
   std::atomic<u32> forks_ = 0;  // So many are being arranged.
-  std::mutex numbering_;  // It is held from choosing a child's number until the kernel has used it.
+  std::mutex numbering_;        // It is held from choosing a child's number until the kernel has used it.
   std::set<pid_t> early_stops_;
 };
 
