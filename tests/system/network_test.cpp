@@ -44,7 +44,7 @@ class NetworkTest : public testing::Test {
 
   // A program on node 2 that repeats `step` for so many seconds, and then ends. By default it makes no call, and its
   // status is 7.
-  void compute_away(int seconds, const char* step = "pass", const char* ending = "sys.exit(7)") {
+  void compute_away(int seconds, const char* step = "pass", const char* ending = "os._exit(7)") {
     const fs::path directory = fresh_directory("computing");
     const std::string script = fmt::format(
         "import ctypes, os, resource, sys, threading, time\nos.chdir(sys.argv[1])\n"
