@@ -46,6 +46,24 @@ for i in itertools.takewhile(lambda _: not select.select([0], [], [], 0)[0], ite
     assert i % 50 or fcntl.ioctl(r, termios.FIONREAD, bytes(4)) == bytes(4)
 print("in order")
 """
+# Python's own sigtimedwait would hide EINTR.
+SIGNAL_WAITERS = """
+import collections, ctypes, errno, os, threading
+heap, results = bytearray(os.urandom(48 << 20)), collections.Counter()
+libc, signals, timeout = ctypes.CDLL(None, use_errno=True), (ctypes.c_long * 16)(1), (ctypes.c_long * 2)(0, 50_000)
+def write_and_wait(page):
+    while True:
+        for page in range(page, page + 10):
+            heap[page * 4096 % len(heap)] ^= 1
+        libc.sigtimedwait(signals, None, timeout)
+        results[errno.errorcode[ctypes.get_errno()]] += 1
+for number in range(6):
+    threading.Thread(target=write_and_wait, args=[number * 2000], daemon=True).start()
+print(os.getpid(), flush=True)
+input()
+print(*results, flush=True)
+os._exit(0)
+"""
 # The child's part of the heap is a mapping of its own, which reaches beyond the room that a template has for growth.
 GROWING_CHILD = """
 import os
@@ -235,8 +253,26 @@ class SlowLink(Case):
     def test_a_program_that_writes_faster_than_the_link_is_slowed(self) -> None:
         with Lab(3, "--rate", "400") as lab:
             writer = Writer(lab, pages_per_ms=AS_FAST_AS_IT_CAN)
-            self.tour(writer)
+            # Left alone, it rewrites all its pages. Between two pauses it may get a whole tick, and write 4 MiB.
+            for figures in map(writer.move, TOUR):
+                self.assertLess(figures["bytes"] - figures["ahead_bytes"], SIZE / 2, figures)
             self.assertEqual(writer.end(), 0)
+
+    def test_a_guest_that_writes_in_bursts_is_slowed(self) -> None:
+        with Lab(3, "--rate", "400") as lab:
+            writer = Writer(lab, pages_per_ms=60)  # It sleeps most of the time, so most pauses begin while it does.
+            writer.move("node2")
+            self.assert_ran_meanwhile(writer.move("node3"))
+            self.assertEqual(writer.end(), 0)
+
+    def test_pauses_end_no_wait_for_a_signal(self) -> None:
+        with Lab(3, "--rate", "400") as lab:
+            program = lab.start(1, "python3", "-c", SIGNAL_WAITERS, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+            assert program.stdout
+            pid = int(program.stdout.readline())
+            for where in TOUR:
+                lab[1].omctl("migrate", pid, where)
+            self.assertEqual(program.communicate("\n", timeout=support.LIMIT_S)[0], "EAGAIN\n")
 
     def test_pages_are_compressed(self) -> None:
         with Lab(2, "--rate", "80") as lab:  # This is the limit however busy the machine is.

@@ -20,7 +20,7 @@ class Pausable {
   virtual ~Pausable() = default;
   // These two are called in turn, by a thread that does nothing else. If pause() returns false the process runs, and
   // the thread ends. The thread of a departure may also pause it until its freeze. Repeating pause() stops
-  // threads that have begun to compute since.
+  // threads that have run since.
   virtual bool pause() { return false; }
   virtual void unpause() {}
 };

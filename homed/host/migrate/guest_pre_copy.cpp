@@ -7,6 +7,7 @@
 #include "homed/host/migrate/guest_source.h"
 #include "homed/host/process/home_room.h"
 #include "homed/host/ptrace/saved_registers.h"
+#include "homed/host/ptrace/sleep_probe.h"
 #include "homed/host/stops/stops.h"
 #include "lib/abi/userfaultfd.h"
 
@@ -37,6 +38,11 @@ bool may_be_paused(const GuestThread& thread) {
   const TraceState& trace = thread.trace;
   return !trace.stopped && !trace.birth && !trace.suspended && !call.in_call && call.awaited == 0 &&
          !thread.has_signal_for_poll();
+}
+
+// After an interrupt the freeze cannot tell when a wait for a relative time ends, and that would start again.
+bool may_be_paused_asleep(const GuestThread& thread) {
+  return !thread.call.view().in_call && !probe_sleep(thread.guest->pid, thread.tid);
 }
 
 }  // namespace
@@ -74,15 +80,24 @@ Expected<std::optional<WriteTracker>> GuestSource::track_writes(std::span<const 
   return tracker;
 }
 
-// Only threads that compute are stopped, so no call is interrupted and home is not involved.
+// A thread that writes in bursts is seldom found running, so it is also stopped in a sleep that follows one. No trapped
+// call is interrupted, and home is not involved.
 bool GuestSource::pause() {
   Guest::Threads running = guest_.threads();
-  std::erase_if(running, [](const auto& thread) { return task_state(thread->tid) != 'R'; });
+  std::erase_if(running, [&](const auto& thread) {
+    const ProcStat stat = read_thread_stat(guest_.pid, thread->tid).value_or(ProcStat());
+    u64& faults = faults_by_thread_.try_emplace(thread->tid, stat.minor_faults).first->second;
+    const bool has_written = std::exchange(faults, stat.minor_faults) != stat.minor_faults;
+    return stat.state != 'R' && (!has_written || !may_be_paused_asleep(*thread));
+  });
   guest_.context.tracer.run([&] {
     if (guest_.is_ending()) return;
     guest_.is_paused = true;
-    for (const auto& thread : running)
-      if (may_be_paused(*thread)) thread->interrupt();
+    for (const auto& thread : running) {
+      if (!may_be_paused(*thread)) continue;
+      thread->trace.may_have_interrupt = true;
+      thread->interrupt();
+    }
   });
   return !guest_.is_ending();
 }

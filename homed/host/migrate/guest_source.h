@@ -5,6 +5,8 @@
 // and any failure before that lets it go on here.
 #pragma once
 
+#include <map>
+
 #include "homed/host/migrate/pipeline.h"
 #include "homed/host/process/guest.h"
 
@@ -56,6 +58,7 @@ class GuestSource final : public MoveSource {
   bool goes_home_ = false;
   std::optional<FileCatalogue> offered_;  // It is a copy, for workers use the guest's meanwhile.
   Guest::Threads threads_;
+  std::map<pid_t, u64> faults_by_thread_;  // The last pause() has seen these.
 };
 
 // Only the tracer may call the following.

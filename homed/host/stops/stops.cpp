@@ -177,6 +177,7 @@ void recall_if_starved(GuestThread& thread, const siginfo_t& info, const user_re
 void on_event_stop(GuestThread& thread, int signal) {
   Guest& guest = *thread.guest;
   TraceState& trace = thread.trace;
+  trace.may_have_interrupt = false;
   restore_wait_argument(thread);
   repeat_cut_generation(thread.tid, false);
   if ((kStopSignals & signal_bit(signal)) != 0) {
@@ -225,6 +226,14 @@ void on_syscall_stop(GuestThread& thread) {
 }
 
 void on_sigtimedwait(GuestThread& thread, const user_regs_struct& regs) {
+  // An interrupt that found the thread in this stop would end the call with EINTR, so it is taken before the call.
+  if (std::exchange(thread.trace.may_have_interrupt, false)) {
+    user_regs_struct before = regs;
+    rewind_call(&before);
+    set_registers(thread.tid, before);
+    thread.interrupt();
+    return thread.resume();
+  }
   thread.trace.siginfo_at = regs.rsi;
   u64 awaited = 0;
   read_memory(thread.tid, regs.rdi, &awaited, sizeof awaited);
