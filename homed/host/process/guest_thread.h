@@ -125,7 +125,8 @@ struct TraceState {
   bool stopped = false;  // It is in a stop that the tracer has not continued.
   bool frozen = false;   // That stop is for a move.
   bool paused = false;   // That stop is to slow its process.
-  bool may_have_interrupt = false;  // One for a pause has been sent, and no stop has shown that it is used up.
+  // An interrupt for a pause has been sent, and no stop has shown that it is used up.
+  bool may_have_interrupt = false;
   bool group_stopped = false;
   bool suspended = false;  // It executes our rt_sigsuspend in place of its ppoll, whose registers are saved_regs.
   user_regs_struct saved_regs{};
