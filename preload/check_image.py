@@ -23,10 +23,9 @@ EXPORTED = {'clock', 'clock_gettime', 'getrusage', 'times', 'wait3', 'wait4', '_
             'fwrite', 'fwrite_unlocked', 'realpath', 'syscall', 'raise', 'close', 'isatty', 'lseek', 'lseek64',
             'fstat', 'fstat64', 'stat', 'stat64', '__fxstat', '__fxstat64', '__xstat', '__xstat64', 'fflush',
             'open', 'open64', 'sem_trywait', 'sem_post', 'select', 'pselect'}
-WEAK = {'dlsym', '__environ', '__errno_location', '__register_atfork', 'dlvsym', '__msan_init', '__tsan_init',
-        '__libc_dlopen_mode', '__libc_dlsym', '__write', 'pthread_testcancel', '__read', '__libc_single_threaded',
-        '_IO_file_jumps', '_IO_fread', '_IO_fwrite', '__chk_fail', 'gsignal', 'dladdr', 'dlopen', 'dlclose',
-        '_dl_find_object', '__strdup', 'sem_destroy', '_r_debug'}
+WEAK = {'dlsym', '__environ', '__errno_location', '__register_atfork', '__msan_init', '__tsan_init',
+        'pthread_testcancel', '__libc_single_threaded', '_IO_file_jumps', '__chk_fail', 'dladdr', 'dlopen', 'dlclose',
+        '__strdup', 'sem_destroy', '_r_debug', '_dl_debug_addr'}
 
 
 class Elf:

@@ -212,18 +212,10 @@ bool is_own_clock(int clock, Wanted* wanted, bool* only_user) {
   return (clock & kWhat) != kDescriptor && (wanted->tid != 0 || number == 0 || number == sys(__NR_getpid));
 }
 
-using ClockGettime = int (*)(int, engine::Timespec*);
-ClockGettime clock_behind;  // asked often, and answered by the vdso: found once
-// Shells call this in a signal handler, where dlsym is not safe.
+Next<int(int, engine::Timespec*)> next_clock_gettime{"clock_gettime"};  // The C library's uses the vdso.
 Next<int(int, int*, int, Rusage*)> next_wait4{"wait4"};
 
 }  // namespace
-
-void find_functions_behind() {
-  find_next(&clock_behind, "clock_gettime");
-  next_wait4.get();
-}
-
 }  // namespace omig
 
 using namespace omig;
@@ -233,9 +225,9 @@ extern "C" {
 
 int clock_gettime(int clock, engine::Timespec* time) {
   const auto kernel = [&] {
-    return clock_behind != nullptr
-               ? clock_behind(clock, time)
-               : static_cast<int>(result(sys(__NR_clock_gettime, static_cast<u64>(clock), addr(time))));
+    const auto next = next_clock_gettime.get();
+    return next != nullptr ? next(clock, time)
+                           : static_cast<int>(result(sys(__NR_clock_gettime, static_cast<u64>(clock), addr(time))));
   };
   if ((clock == kProcessClock || clock == kThreadClock) && read_clock_directly(clock, time)) return 0;
   Wanted wanted;

@@ -8,31 +8,12 @@
 #include "preload/next_function.h"
 #include "preload/searched_names.h"
 
-// NOLINTBEGIN(bugprone-reserved-identifier,readability-identifier-naming): These are the C library's names.
-extern "C" {
-[[gnu::weak]] long __read(int fd, void* bytes, omig::u64 count);
-[[gnu::weak]] int _dl_find_object(void* address, void* found);
-[[gnu::weak]] void pthread_testcancel();
-}
-// NOLINTEND(bugprone-reserved-identifier,readability-identifier-naming)
-
 namespace omig {
 namespace {
 
 using direct::DelegatedFile;
 using engine::addr;
 using engine::sys;
-
-// The start of glibc's struct dl_find_object, and room for the rest.
-struct LoadedObject {
-  u64 flags, start, end;
-  u64 rest[9];  // NOLINT(modernize-avoid-c-arrays): There is no C++ library here.
-} c_library;
-
-// Another library that wraps the function must see every call.
-bool is_glibcs(const auto& next) {
-  return reinterpret_cast<u64>(next.function) - c_library.start < c_library.end - c_library.start;
-}
 
 // Before glibc 2.33 some of these do not exist, and neither do they in musl.
 Next<long(int, void*, u64)> next_read{"read"};
@@ -127,37 +108,35 @@ void log_stat(const char* path) { log_access(direct::AccessLog::kStat, path); }
 
 // Programs that were built for a glibc before 2.33 also pass the version of their struct.
 int stat_with(auto& next, auto file, void* status, auto... version) {
-  if (is_glibcs(next) && ((version == 1) && ...)) {
+  if (next.is_glibcs() && ((version == 1) && ...)) {
     if (stat_directly(file, status)) return 0;
     if (is_absent(file)) return static_cast<int>(result(-ENOENT));
   }
   const int error =
-      next.get() != nullptr ? next.function(version..., file, status) : static_cast<int>(stat_by_kernel(file, status));
+      next.get() != nullptr ? next.get()(version..., file, status) : static_cast<int>(stat_by_kernel(file, status));
   if (error == 0) log_stat(file);
   return error;
 }
 
 long seek_with(decltype(next_lseek)& next, int fd, long distance, int whence) {
   constexpr int kFromCurrent = 1;
-  if (Transaction call(fd); call.is_whole() && distance == 0 && whence == kFromCurrent && is_glibcs(next))
+  if (Transaction call(fd); call.is_whole() && distance == 0 && whence == kFromCurrent && next.is_glibcs())
     if (const u64 offset = call.file.offset + call.bytes_read(); call.commit()) return static_cast<long>(offset);
-  return next.get() != nullptr ? next.function(fd, distance, whence) : result(sys(__NR_lseek, fd, distance, whence));
+  return next.get() != nullptr ? next.get()(fd, distance, whence) : result(sys(__NR_lseek, fd, distance, whence));
 }
 
 int open_with(decltype(next_open)& next, const char* path, int flags, u32 mode) {
   constexpr int kOnlyReading = 02304400;  // O_CLOEXEC, O_DIRECTORY, O_LARGEFILE, O_NONBLOCK and O_NOCTTY
   const bool only_reads = (flags & ~kOnlyReading) == 0;
-  if (only_reads && is_glibcs(next) && is_absent(path)) {
-    pthread_testcancel();
+  if (only_reads && next.is_glibcs() && is_absent(path)) {
+    act_on_cancellation();
     return static_cast<int>(result(-ENOENT));
   }
-  const int fd = next.get() != nullptr ? next.function(path, flags, mode)
+  const int fd = next.get() != nullptr ? next.get()(path, flags, mode)
                                        : static_cast<int>(result(sys(__NR_open, addr(path), flags, mode)));
   if (fd >= 0 && only_reads) log_access(direct::AccessLog::kOpen, path);
   return fd;
 }
-
-void find_all(auto&... next) { (next.get(), ...); }
 
 }  // namespace
 
@@ -167,23 +146,12 @@ bool is_accessible(const void* memory, u64 bytes, u64 advice) {
   return bytes == 0 || is_beside_frame || sys(__NR_madvise, page, length, advice) == 0;
 }
 
-// A wrapper may be called in a signal handler, where dlsym must not be. A failed dlsym leaves an error behind, which
-// only glibc's next one clears.
-void find_delegated_functions() {
-  if (__read != nullptr)
-    find_all(next_open64, next_lseek64, next_fstat64, next_stat64, next_fxstat, next_fxstat64, next_xstat,
-             next_xstat64);
-  find_all(next_open, next_fstat, next_stat, next_lseek, next_isatty, next_close, next_read);
-  if (_dl_find_object != nullptr) _dl_find_object(reinterpret_cast<void*>(_dl_find_object), &c_library);
-}
-
 long read_directly(int fd, void* bytes, u64 count) {
   constexpr u64 kMostCount = 1U << 30, kEndOfAddresses = 0x7ffffffff000;  // The kernel refuses a range beyond that.
   Transaction call(fd);
-  if (!call.is_valid() || next_read.function != __read || count - 1 >= kMostCount ||
-      addr(bytes) > kEndOfAddresses - count)
+  if (!call.is_valid() || !next_read.is_glibcs() || count - 1 >= kMostCount || addr(bytes) > kEndOfAddresses - count)
     return -1;
-  if (pthread_testcancel != nullptr) pthread_testcancel();
+  act_on_cancellation();
   const u64 left = call.file.bytes - call.bytes_read(), taken = count < left ? count : left;
   if (taken < count && !(call.is_whole() && call.file.has_end != 0)) return -1;
   return call.is_valid() && copy_out(bytes, delegation_area().window + call.bytes_read(), taken,
@@ -197,26 +165,26 @@ extern "C" {
 
 long read(int fd, void* bytes, u64 count) {
   if (const long got = read_directly(fd, bytes, count); got >= 0) return got;
-  return next_read.get() != nullptr ? next_read.function(fd, bytes, count)
+  return next_read.get() != nullptr ? next_read.get()(fd, bytes, count)
                                     : result(sys(__NR_read, fd, addr(bytes), count));
 }
 
 int close(int fd) {
-  if (Transaction call(fd); call.is_whole() && is_glibcs(next_close)) {
-    pthread_testcancel();
+  if (Transaction call(fd); call.is_whole() && next_close.is_glibcs()) {
+    act_on_cancellation();
     if (call.commit_close()) return 0;
   }
-  return next_close.get() != nullptr ? next_close.function(fd) : static_cast<int>(result(sys(__NR_close, fd)));
+  return next_close.get() != nullptr ? next_close.get()(fd) : static_cast<int>(result(sys(__NR_close, fd)));
 }
 
 int isatty(int fd) {
   constexpr u64 kGetWindowSize = 0x5413;
-  if (Transaction call(fd); call.is_whole() && is_glibcs(next_isatty) && call.commit()) {
+  if (Transaction call(fd); call.is_whole() && next_isatty.is_glibcs() && call.commit()) {
     result(-ENOTTY);
     return 0;
   }
   u64 size = 0;
-  return next_isatty.get() != nullptr ? next_isatty.function(fd)
+  return next_isatty.get() != nullptr ? next_isatty.get()(fd)
                                       : int{result(sys(__NR_ioctl, fd, kGetWindowSize, addr(&size))) == 0};
 }
 

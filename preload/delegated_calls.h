@@ -21,7 +21,6 @@ inline bool may_be_delegated(int fd) { return has_delegation_area() && delegatio
 // A bad pointer must give EFAULT and not a signal, so the kernel is asked first.
 bool is_accessible(const void* memory, u64 bytes, u64 advice);
 
-void find_delegated_functions();
 // Returns what `read` would, or -1 if the call has to take its usual way.
 long read_directly(int fd, void* bytes, u64 count);
 

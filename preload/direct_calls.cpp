@@ -11,7 +11,6 @@
 extern "C" {
 [[gnu::weak]] int* __errno_location();
 [[gnu::weak]] extern char __libc_single_threaded;
-[[gnu::weak]] long __write(int fd, const void* bytes, omig::u64 count);
 [[gnu::weak]] void pthread_testcancel();
 }
 // NOLINTEND(bugprone-reserved-identifier,readability-identifier-naming)
@@ -60,12 +59,6 @@ long result(long ret) {
 // The page is mapped at home too, so that looking at it takes no system call.
 void prepare_direct_calls() {
   constexpr u64 kReadWrite = 3, kPrivateAnonymousFixedNoReplace = 0x100022;
-  next_write.get();
-  find_stdio_functions();
-  find_realpath();
-  find_raise();
-  find_select_functions();
-  find_semaphore_functions();
   if (sys(__NR_mmap, kAnchorAddress, kPageSize + direct::kDelegationBytes, kReadWrite, kPrivateAnonymousFixedNoReplace,
           ~0ULL) == kAnchorAddress)
     guest_page = reinterpret_cast<const direct::GuestPage*>(kAnchorAddress);
@@ -128,9 +121,13 @@ bool read_usage_directly(Rusage* usage, bool has_asked) {
 
 bool has_one_thread() { return &__libc_single_threaded != nullptr && __libc_single_threaded != 0; }
 
-// Another library that wraps `write` must see every call.
+// Before glibc 2.34, a program without libpthread has no thread that could cancel it.
+void act_on_cancellation() {
+  if (pthread_testcancel != nullptr) pthread_testcancel();
+}
+
 long write_directly(int fd, const void* bytes, u64 count) {
-  if (!has_write_channel(fd) || count - 1 >= direct::kMostBytes || next_write.function != __write ||
+  if (!has_write_channel(fd) || count - 1 >= direct::kMostBytes || !next_write.is_glibcs() ||
       pthread_testcancel == nullptr)
     return 0;
   pthread_testcancel();
@@ -140,7 +137,7 @@ long write_directly(int fd, const void* bytes, u64 count) {
 
 extern "C" [[gnu::visibility("default")]] long write(int fd, const void* bytes, u64 count) {
   if (const long written = write_directly(fd, bytes, count); written != 0) return written;
-  return next_write.get() != nullptr ? next_write.function(fd, bytes, count)
+  return next_write.get() != nullptr ? next_write.get()(fd, bytes, count)
                                      : result(sys(__NR_write, fd, addr(bytes), count));
 }
 

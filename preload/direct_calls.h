@@ -26,12 +26,9 @@ inline bool has_write_channel(int fd) {
 
 // The constructor calls this once the engine is in its place.
 void prepare_direct_calls();
-void find_stdio_functions();
-void find_realpath();
 void find_syscall();
-void find_raise();
-void find_select_functions();
-void find_semaphore_functions();
+// A call that the C library does not get to see is still a cancellation point.
+void act_on_cancellation();
 bool has_one_thread();
 bool has_anchor_page();
 bool is_mapped(u64 page);

@@ -7,8 +7,6 @@
 #include "preload/engine/sys.h"
 #include "preload/next_function.h"
 
-extern "C" [[gnu::weak]] int gsignal(int signal);  // This is another name of glibc's `raise`.
-
 namespace omig {
 namespace {
 
@@ -26,7 +24,7 @@ struct HandlerStack {
 };
 // NOLINTEND(modernize-avoid-c-arrays)
 
-int (*next_raise)(int signal);
+Next<int(int)> next_raise{"raise"};
 u64 raised_signals;
 
 // The first of each number is left to the kernel, so that a crash report has the usual frames. Sending a signal of job
@@ -90,15 +88,12 @@ bool has_plain_handler(const wire::KernelSigaction& action, const SignalFrame& f
 
 }  // namespace
 
-void find_raise() { find_next(&next_raise, "raise"); }
-
 // At home it makes no further call, which a seccomp filter of the program's might forbid.
 extern "C" [[gnu::visibility("default")]] int raise(int signal) {
-  if (next_raise == nullptr) find_raise();
-  if (next_raise == nullptr) return static_cast<int>(result(sys(__NR_tkill, sys(__NR_gettid), signal)));
-  const bool is_direct = is_repeated_plain_signal(signal) && next_raise == gsignal && guest_page != nullptr &&
+  if (next_raise.get() == nullptr) return static_cast<int>(result(sys(__NR_tkill, sys(__NR_gettid), signal)));
+  const bool is_direct = is_repeated_plain_signal(signal) && next_raise.is_glibcs() && guest_page != nullptr &&
                          guest_page->has_raised != 0 && guest_page->anchor_magic == 0;
-  return is_direct && raise_directly(signal) ? 0 : next_raise(signal);
+  return is_direct && raise_directly(signal) ? 0 : next_raise.get()(signal);
 }
 
 }  // namespace omig

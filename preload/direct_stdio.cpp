@@ -13,8 +13,6 @@
 // NOLINTBEGIN(bugprone-reserved-identifier,readability-identifier-naming): These are the C library's names.
 extern "C" {
 [[gnu::weak]] extern const char _IO_file_jumps;
-[[gnu::weak]] omig::u64 _IO_fread(char*, omig::u64, omig::u64, _IO_FILE*);
-[[gnu::weak]] omig::u64 _IO_fwrite(char*, omig::u64, omig::u64, _IO_FILE*);
 [[gnu::weak]] void __chk_fail();
 }
 // NOLINTEND(bugprone-reserved-identifier,readability-identifier-naming)
@@ -23,14 +21,14 @@ namespace omig {
 namespace {
 
 using Stream = _IO_FILE;
-using Transfer = u64 (*)(char* bytes, u64 size, u64 count, Stream* stream);
+using Transfer = u64(char* bytes, u64 size, u64 count, Stream* stream);
 
 constexpr int kUnbuffered = 0x2, kNoReads = 0x4, kInBackup = 0x100, kLineBuffered = 0x200, kPutting = 0x800,
               kAppending = 0x1000;
 
-Transfer next_fread, next_fread_unlocked, next_fwrite, next_fwrite_unlocked;
+Next<Transfer> next_fread{"fread"}, next_fread_unlocked{"fread_unlocked"};
+Next<Transfer> next_fwrite{"fwrite"}, next_fwrite_unlocked{"fwrite_unlocked"};
 Next<int(Stream*)> next_fflush{"fflush"};
-bool is_only_wrapper;  // The C library is glibc, and no other library wants to see these calls whole.
 
 u64 buffer_bytes(const Stream& stream) { return stream._IO_buf_end - stream._IO_buf_base; }
 
@@ -60,15 +58,15 @@ bool send(Stream& stream, const char* bytes, u64 count) {
 
 // glibc uses up the buffer, reads whole blocks past it, and fills it for the rest. Returns the bytes that are done.
 u64 begin_read(char* bytes, u64 count, Stream& stream) {
-  if (!is_plain(stream, 0) || (stream._flags & kNoReads) != 0) return 0;
-  const u64 buffered = next_fread(bytes, 1, stream._IO_read_end - stream._IO_read_ptr, &stream);
+  if (!next_fread.is_glibcs() || !is_plain(stream, 0) || (stream._flags & kNoReads) != 0) return 0;
+  const u64 buffered = next_fread.get()(bytes, 1, stream._IO_read_end - stream._IO_read_ptr, &stream);
   stream._IO_read_base = stream._IO_read_ptr = stream._IO_read_end = stream._IO_buf_base;
   stream._IO_write_base = stream._IO_write_ptr = stream._IO_write_end = stream._IO_buf_base;
   const u64 rest = (count - buffered) % buffer_bytes(stream);
   u64 done = buffered + receive(stream, bytes + buffered, count - buffered - rest);
   // If this traps, the host fills its window again, and the rest can come from there.
   if (done + rest < count && (done - buffered) % buffer_bytes(stream) == 0)
-    done += next_fread(bytes + done, 1, count - rest - done, &stream);
+    done += next_fread.get()(bytes + done, 1, count - rest - done, &stream);
   if (rest != 0 && done + rest == count && stream._IO_read_end == stream._IO_buf_base)
     stream._IO_read_end += receive(stream, stream._IO_buf_base, buffer_bytes(stream));
   return done;
@@ -85,8 +83,8 @@ bool is_filling(const Stream& stream) {
 // done.
 u64 begin_write(char* bytes, u64 count, Stream& stream) {
   const char* const buffer = stream._IO_buf_base;
-  if (!is_filling(stream)) return 0;
-  const u64 buffered = next_fwrite(bytes, 1, stream._IO_write_end - stream._IO_write_ptr, &stream);
+  if (!next_fwrite.is_glibcs() || !is_filling(stream)) return 0;
+  const u64 buffered = next_fwrite.get()(bytes, 1, stream._IO_write_end - stream._IO_write_ptr, &stream);
   if (!send(stream, buffer, buffer_bytes(stream))) return buffered;
   stream._IO_write_ptr = stream._IO_buf_base;
   const u64 blocks = (count - buffered) / buffer_bytes(stream) * buffer_bytes(stream);
@@ -96,7 +94,7 @@ u64 begin_write(char* bytes, u64 count, Stream& stream) {
 }
 
 [[gnu::noinline]] u64 in_two_steps(char* bytes, u64 size, u64 count, Stream* stream, decltype(begin_read) begin,
-                                   Transfer next) {
+                                   Transfer* next) {
   const u64 all = size * count;
   u64 done = begin(bytes, all, *stream);
   done += next(bytes + done, 1, all - done, stream);
@@ -105,33 +103,22 @@ u64 begin_write(char* bytes, u64 count, Stream& stream) {
 
 // Programs make millions of these calls, also at home, so the usual way is short. With no bytes, glibc does not look
 // at the stream.
-[[gnu::always_inline]] inline u64 read_with(const Transfer& next, char* bytes, u64 size, u64 count, Stream* stream) {
-  if (next == nullptr) find_stdio_functions();
-  if (is_only_wrapper && size * count != 0 &&
+[[gnu::always_inline]] inline u64 read_with(Next<Transfer>& next, char* bytes, u64 size, u64 count, Stream* stream) {
+  if (next.is_glibcs() && size * count != 0 &&
       size * count > static_cast<u64>(stream->_IO_read_end - stream->_IO_read_ptr) && may_be_delegated(stream->_fileno))
-    return in_two_steps(bytes, size, count, stream, begin_read, next);
-  return next(bytes, size, count, stream);
+    return in_two_steps(bytes, size, count, stream, begin_read, next.get());
+  return next.get()(bytes, size, count, stream);
 }
 
-[[gnu::always_inline]] inline u64 write_with(const Transfer& next, char* bytes, u64 size, u64 count, Stream* stream) {
-  if (next == nullptr) find_stdio_functions();
-  if (is_only_wrapper && size * count != 0 &&
+[[gnu::always_inline]] inline u64 write_with(Next<Transfer>& next, char* bytes, u64 size, u64 count, Stream* stream) {
+  if (next.is_glibcs() && size * count != 0 &&
       size * count > static_cast<u64>(stream->_IO_write_end - stream->_IO_write_ptr) &&
       has_write_channel(stream->_fileno))
-    return in_two_steps(bytes, size, count, stream, begin_write, next);
-  return next(bytes, size, count, stream);
+    return in_two_steps(bytes, size, count, stream, begin_write, next.get());
+  return next.get()(bytes, size, count, stream);
 }
 
 }  // namespace
-
-[[gnu::cold, gnu::noinline]] void find_stdio_functions() {
-  find_next(&next_fread, "fread");
-  find_next(&next_fread_unlocked, "fread_unlocked");
-  find_next(&next_fwrite, "fwrite");
-  find_next(&next_fwrite_unlocked, "fwrite_unlocked");
-  next_fflush.get();
-  is_only_wrapper = next_fread == _IO_fread && next_fwrite == _IO_fwrite;
-}
 
 #pragma GCC visibility push(default)
 extern "C" {
@@ -156,7 +143,7 @@ u64 fwrite(char* bytes, u64 size, u64 count, Stream* stream) {
 
 // std::endl and Lua's print do this for each line.
 int fflush(Stream* stream) {
-  if (is_only_wrapper && stream != nullptr && has_write_channel(stream->_fileno) && is_filling(*stream) &&
+  if (next_fflush.is_glibcs() && stream != nullptr && has_write_channel(stream->_fileno) && is_filling(*stream) &&
       send(*stream, stream->_IO_buf_base, stream->_IO_write_ptr - stream->_IO_buf_base))
     stream->_IO_read_base = stream->_IO_read_ptr = stream->_IO_write_ptr = stream->_IO_buf_base;
   return next_fflush.get()(stream);
@@ -164,8 +151,8 @@ int fflush(Stream* stream) {
 
 // awk and sed write each separator by itself. Doing that as putc_unlocked does saves more than the wrapper costs them.
 u64 fwrite_unlocked(char* bytes, u64 size, u64 count, Stream* stream) {
-  if (is_only_wrapper && size == 1 && count == 1 && stream->_mode < 0 && (stream->_flags & kLineBuffered) == 0 &&
-      stream->_IO_write_ptr < stream->_IO_write_end) {
+  if (next_fwrite_unlocked.is_glibcs() && size == 1 && count == 1 && stream->_mode < 0 &&
+      (stream->_flags & kLineBuffered) == 0 && stream->_IO_write_ptr < stream->_IO_write_end) {
     *stream->_IO_write_ptr++ = *bytes;
     return 1;
   }

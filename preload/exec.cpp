@@ -19,36 +19,15 @@ namespace {
 using engine::addr;
 using engine::sys;
 using List = char* const*;
-using Exec = int (*)(const char*, List, List);
-using Spawn = int (*)(int*, const char*, const void*, const void*, List, List);
+using Exec = int(const char*, List, List);
+using Spawn = int(int*, const char*, const void*, const void*, List, List);
 
-// The constructor finds these, because dlsym takes a lock.
-struct Behind {
-  Exec execve;
-  Exec execvpe;
-  int (*execv)(const char*, List);
-  int (*execvp)(const char*, List);
-  int (*fexecve)(int, List, List);
-  Spawn spawn;
-  Spawn spawnp;
-  int (*chroot)(const char*);
-};
-Behind behind;
+Next<Exec> next_execve{"execve"}, next_execvpe{"execvpe"};
+Next<int(const char*, List)> next_execv{"execv"}, next_execvp{"execvp"};
+Next<int(int, List, List)> next_fexecve{"fexecve"};
+Next<Spawn> next_spawn{"posix_spawn"}, next_spawnp{"posix_spawnp"};
+Next<int(const char*)> next_chroot{"chroot"};
 char own_path[512];  // NOLINT(modernize-avoid-c-arrays): It is empty if LD_PRELOAD has not named the library.
-
-// Another library's constructor may start a program before ours has run.
-const Behind& functions() {
-  if (behind.chroot != nullptr) return behind;
-  find_next(&behind.execve, "execve");
-  find_next(&behind.execvpe, "execvpe");
-  find_next(&behind.execv, "execv");
-  find_next(&behind.execvp, "execvp");
-  find_next(&behind.fexecve, "fexecve");
-  find_next_current(&behind.spawn, "posix_spawn", "GLIBC_2.15");
-  find_next_current(&behind.spawnp, "posix_spawnp", "GLIBC_2.15");
-  find_next(&behind.chroot, "chroot");
-  return behind;
-}
 
 // The loader complains about a bare name wherever it cannot use it, even in setuid programs, for which it ignores a
 // path in silence. So children get the path at which it has found the library.
@@ -56,17 +35,12 @@ void replace_bare_name(char** environment) {
   static char variable[1024];  // NOLINT(modernize-avoid-c-arrays)
   const PreloadEntry entry = find_preload_entry(environment, PreloadName::bare);
   if (!entry.exists()) return;
-  struct {
-    const char* path;
-    const void *base, *symbol, *address;
-  } found{};  // This is a Dl_info.
-  int (*dladdr)(const void*, void*) = nullptr;
-  find_next(&dladdr, "dladdr");
-  if (dladdr == nullptr || dladdr(variable, &found) == 0 || found.path == nullptr || found.path[0] != '/') return;
+  const char* const path = loaded_path();
+  if (path == nullptr || path[0] != '/') return;
   const char* const old = environment[entry.index];
   u64 length = 0;
   for (; length < entry.begin && length < sizeof variable; ++length) variable[length] = old[length];
-  for (const char* at = found.path; *at != 0 && length < sizeof variable; ++at) {
+  for (const char* at = path; *at != 0 && length < sizeof variable; ++at) {
     if (*at == ' ' || *at == ':') return;
     variable[length++] = *at;
   }
@@ -101,8 +75,8 @@ enum class Environment { inherited, given };
 template <Environment kKind>
 int exec_file(const char* path, List arguments, List environment = __environ) {
   const auto start = [&](List usable) {
-    return kKind == Environment::inherited && usable == environment ? functions().execv(path, arguments)
-                                                                    : functions().execve(path, arguments, usable);
+    return kKind == Environment::inherited && usable == environment ? next_execv.get()(path, arguments)
+                                                                    : next_execve.get()(path, arguments, usable);
   };
   return start_with(
       environment, [&] { return is_32_bit(kCurrentDirectory, path); }, start);
@@ -111,14 +85,14 @@ int exec_file(const char* path, List arguments, List environment = __environ) {
 template <Environment kKind>
 int exec_command(const char* command, List arguments, List environment = __environ) {
   const auto start = [&](List usable) {
-    return kKind == Environment::inherited && usable == environment ? functions().execvp(command, arguments)
-                                                                    : functions().execvpe(command, arguments, usable);
+    return kKind == Environment::inherited && usable == environment ? next_execvp.get()(command, arguments)
+                                                                    : next_execvpe.get()(command, arguments, usable);
   };
   return start_with(
       environment, [&] { return is_32_bit_command(command, __environ); }, start);
 }
 
-int exec_list(Exec exec, const char* path, const char* first, va_list rest, Environment environment) {
+int exec_list(Exec* exec, const char* path, const char* first, va_list rest, Environment environment) {
   va_list counted;
   va_copy(counted, rest);
   u64 count = 1;
@@ -133,7 +107,7 @@ int exec_list(Exec exec, const char* path, const char* first, va_list rest, Envi
 }  // namespace
 
 void prepare_for_exec(char** environment) {
-  functions();
+  next_execve.get();  // Otherwise each child of a shell would look it up, which takes page faults there.
   replace_bare_name(environment);
   const PreloadEntry entry = find_preload_entry(environment);
   if (entry.end - entry.begin >= sizeof own_path) return;
@@ -185,26 +159,26 @@ int execlp(const char* command, const char* first, ...) {
 int fexecve(int fd, List arguments, List environment) {
   return omig::start_with(
       environment, [&] { return omig::is_32_bit(fd, ""); },
-      [&](List usable) { return omig::functions().fexecve(fd, arguments, usable); });
+      [&](List usable) { return omig::next_fexecve.get()(fd, arguments, usable); });
 }
 
 int posix_spawn(int* pid, const char* path, const void* actions, const void* attributes, List arguments,
                 List environment) {
   return omig::start_with(
       environment, [&] { return omig::is_32_bit(omig::kCurrentDirectory, path); },
-      [&](List usable) { return omig::functions().spawn(pid, path, actions, attributes, arguments, usable); });
+      [&](List usable) { return omig::next_spawn.get()(pid, path, actions, attributes, arguments, usable); });
 }
 
 int posix_spawnp(int* pid, const char* command, const void* actions, const void* attributes, List arguments,
                  List environment) {
   return omig::start_with(
       environment, [&] { return omig::is_32_bit_command(command, __environ); },
-      [&](List usable) { return omig::functions().spawnp(pid, command, actions, attributes, arguments, usable); });
+      [&](List usable) { return omig::next_spawnp.get()(pid, command, actions, attributes, arguments, usable); });
 }
 
 // system and popen start their shell past the functions above, so the process' own environment must change.
 int chroot(const char* path) {
-  const int result = omig::functions().chroot(path);
+  const int result = omig::next_chroot.get()(path);
   if (result != 0 || omig::own_path[0] == 0 || omig::is_readable(omig::own_path)) return result;
   if (const omig::PreloadEntry entry = omig::find_preload_entry(__environ); entry.exists())
     omig::remove_preload_entry(__environ, entry);

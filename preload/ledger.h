@@ -16,7 +16,6 @@ struct SocketPath {
 };
 // Gives homed's control socket, or returns false if the process has none.
 bool find_control_socket(SocketPath* path);
-void find_functions_behind();  // by the constructor
 // The constructor calls this for the functions that start programs (exec.cpp).
 void prepare_for_exec(char** environment);
 

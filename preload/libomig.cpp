@@ -14,11 +14,10 @@
 #include <asm/stat.h>
 
 #include "lib/image/anchor.h"
-#include "preload/delegated_calls.h"
+#include "preload/direct_calls.h"
 #include "preload/engine/head.h"
 #include "preload/engine/sys.h"
 #include "preload/ledger.h"
-#include "preload/next_function.h"
 #include "preload/start.h"
 
 extern "C" {
@@ -208,10 +207,8 @@ bool is_under_valgrind() {
 // nothing, and has.
 void start(int, char**, char** passed) {
   char** const environment = &__environ != nullptr && __environ != nullptr ? __environ : passed;
-  find_delegated_functions();
   prepare_for_exec(environment);
   find_syscall();
-  find_functions_behind();
   const char* disable = find(environment, "OMIG_DISABLE");
   if (disable != nullptr && disable[0] == '1' && disable[1] == 0) return;
   if (is_under_valgrind()) return;  // It would report the search for the engine. It moves as any static program does.
@@ -226,13 +223,7 @@ void start(int, char**, char** passed) {
   if (control.good()) await_placement(find(environment, "OMIG_JOB"), find(environment, "OMIG_START"), control.text);
 }
 
-void construct(int count, char** arguments, char** environment) {
-  is_in_constructor = true;
-  start(count, arguments, environment);
-  is_in_constructor = false;
-}
-
-[[gnu::section(".init_array"), gnu::used]] void (*const at_start)(int, char**, char**) = construct;
+[[gnu::section(".init_array"), gnu::used]] void (*const at_start)(int, char**, char**) = start;
 
 }  // namespace
 

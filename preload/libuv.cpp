@@ -22,15 +22,16 @@ struct ObjectInfo {  // This is Dl_info.
 extern "C" {
 [[gnu::weak]] int dladdr(const void* address, omig::ObjectInfo* info);
 [[gnu::weak]] void* dlopen(const char* file, int mode);
+[[gnu::weak]] void* dlsym(void* handle, const char* name);
 [[gnu::weak]] int dlclose(void* handle);
 }
 
 namespace omig {
 namespace {
 
-using Syscall = long (*)(long nr, u64 a, u64 b, u64 c, u64 d, u64 e, u64 f);
+using Syscall = long(long nr, u64 a, u64 b, u64 c, u64 d, u64 e, u64 f);
 
-[[gnu::used]] Syscall next_syscall asm("next_syscall");  // Allocators make calls before this can be looked up.
+[[gnu::used]] Next<Syscall> next_syscall asm("next_syscall"){"syscall"};
 
 // libuv is a library of its own, or a part of the program or of another library that exports its functions.
 bool is_in_libuv(const void* code) {
@@ -54,12 +55,13 @@ long make_ring(long nr, u64 entries, u64 parameters) asm("make_ring");
 
 [[gnu::used]] long make_ring(long nr, u64 entries, u64 parameters) {
   if (has_anchor_page() && is_in_libuv(__builtin_return_address(0))) return result(-ENOSYS);
-  return (next_syscall != nullptr ? next_syscall : call_kernel)(nr, entries, parameters, 0, 0, 0, 0);
+  return (next_syscall.get() != nullptr ? next_syscall.get() : call_kernel)(nr, entries, parameters, 0, 0, 0, 0);
 }
 
 }  // namespace
 
-void find_syscall() { find_next(&next_syscall, "syscall"); }
+// The wrapper cannot do this itself, and asks the kernel until then.
+void find_syscall() { next_syscall.get(); }
 
 static_assert(__NR_io_uring_setup == 425);
 

@@ -5,9 +5,11 @@
 
 #include "lib/base/types.h"
 
+extern "C" [[gnu::weak]] void* dlsym(void* handle, const char* name);
+
 namespace omig {
 
-// These are the public parts of glibc's link_map and r_debug.
+// These are the parts of link_map and r_debug that loaders keep for debuggers.
 struct LinkMap {
   u64 base;
   const char* name;
@@ -19,60 +21,114 @@ struct LoaderState {
   const LinkMap* first;
 };
 
-[[gnu::weak, gnu::visibility("default")]] extern const LoaderState loader_state asm("_r_debug");
+[[gnu::weak, gnu::visibility("default")]] extern const LoaderState glibcs_loader asm("_r_debug");
+[[gnu::weak, gnu::visibility("default")]] extern const LoaderState* const musls_loader asm("_dl_debug_addr");
 [[gnu::visibility("hidden")]] extern const Elf64_Dyn own_dynamic_section asm("_DYNAMIC");
 
 namespace {
 
-// The loader has added the base to these addresses, unless the dynamic section is read-only.
-template <typename Entry>
-const Entry* table_of(const LinkMap& object, i64 tag) {
-  for (const Elf64_Dyn* entry = object.dynamic; entry->d_tag != DT_NULL; ++entry)
-    if (const u64 address = entry->d_un.d_ptr; entry->d_tag == tag)
-      return reinterpret_cast<const Entry*>(address < object.base ? object.base + address : address);
-  return nullptr;
+const LinkMap* own_object() {
+  const LoaderState* const loader = &musls_loader != nullptr ? musls_loader : &glibcs_loader;
+  const LinkMap* object = loader != nullptr ? loader->first : nullptr;
+  while (object != nullptr && object->dynamic != &own_dynamic_section) object = object->next;
+  return object;
 }
 
-bool are_equal(const char* name, const char* other) {
-  while (*name != 0 && *name == *other) ++name, ++other;
-  return *name == *other;
-}
-
-// Returns the symbol's default version, or an obsolete one if the object has no other.
-const Elf64_Sym* find_symbol(const LinkMap& object, const u32* hash_table, const char* name) {
-  constexpr u16 kObsolete = 0x8000;
-  const auto* const symbols = table_of<Elf64_Sym>(object, DT_SYMTAB);
-  const auto* const names = table_of<char>(object, DT_STRTAB);
-  const auto* const versions = table_of<u16>(object, DT_VERSYM);
-  const u32 bucket_count = hash_table[0], first_hashed = hash_table[1], filter_words = hash_table[2];
-  const u32* const buckets = hash_table + 4 + 2 * filter_words;
-  u32 hash = 5381;
-  for (const char* at = name; *at != 0; ++at) hash = 33 * hash + static_cast<u8>(*at);
-  const Elf64_Sym* found = nullptr;
-  for (u32 index = bucket_count != 0 ? buckets[hash % bucket_count] : 0; index != 0; ++index) {
-    if (symbols[index].st_shndx != SHN_UNDEF && are_equal(name, names + symbols[index].st_name)) {
-      found = &symbols[index];
-      if (versions == nullptr || (versions[index] & kObsolete) == 0) break;
+class SymbolTable {
+ public:
+  explicit SymbolTable(const LinkMap& object) {
+    for (const Elf64_Dyn* entry = object.dynamic; entry->d_tag != DT_NULL; ++entry) {
+      // glibc has added the base to these addresses, unless the dynamic section is read-only.
+      const u64 address = entry->d_un.d_ptr + (entry->d_un.d_ptr < object.base ? object.base : 0);
+      if (entry->d_tag == DT_SYMTAB) symbols_ = reinterpret_cast<const Elf64_Sym*>(address);
+      if (entry->d_tag == DT_STRTAB) names_ = reinterpret_cast<const char*>(address);
+      if (entry->d_tag == DT_VERSYM) versions_ = reinterpret_cast<const u16*>(address);
+      if (entry->d_tag == DT_GNU_HASH) gnu_hash_ = reinterpret_cast<const u32*>(address);
+      if (entry->d_tag == DT_HASH) sysv_hash_ = reinterpret_cast<const u32*>(address);
     }
-    const bool ends_chain = (buckets[bucket_count + index - first_hashed] & 1) != 0;
-    if (ends_chain) break;
   }
-  return found;
+
+  // Returns the symbol's default version, or an obsolete one if the object has no other.
+  const Elf64_Sym* find(const char* name) const {
+    constexpr u16 kObsolete = 0x8000;
+    const Elf64_Sym* found = nullptr;
+    for (auto [index, end] = candidates(name); index < end; ++index) {
+      if (!defines(symbols_[index], name)) continue;
+      found = &symbols_[index];
+      if (versions_ == nullptr || (versions_[index] & kObsolete) == 0) break;
+    }
+    return found;
+  }
+
+ private:
+  struct Indices {
+    u32 begin = 0, end = 0;
+  };
+
+  // Few objects have only the older kind of hash table, so all their symbols are compared.
+  Indices candidates(const char* name) const {
+    if (gnu_hash_ == nullptr) return {0, sysv_hash_ != nullptr ? sysv_hash_[1] : 0};
+    const u32 bucket_count = gnu_hash_[0], first_hashed = gnu_hash_[1], filter_words = gnu_hash_[2];
+    const u32* const buckets = gnu_hash_ + 4 + 2 * filter_words;
+    u32 hash = 5381;
+    for (; *name != 0; ++name) hash = 33 * hash + static_cast<u8>(*name);
+    const u32 first = bucket_count != 0 ? buckets[hash % bucket_count] : 0;
+    if (first == 0) return {};
+    u32 last = first;
+    while ((buckets[bucket_count + last - first_hashed] & 1) == 0) ++last;
+    return {first, last + 1};
+  }
+
+  bool defines(const Elf64_Sym& symbol, const char* name) const {
+    if (symbol.st_shndx == SHN_UNDEF || ELF64_ST_BIND(symbol.st_info) == STB_LOCAL) return false;
+    const char* own = names_ + symbol.st_name;
+    while (*name != 0 && *name == *own) ++name, ++own;
+    return *name == *own;
+  }
+
+  const Elf64_Sym* symbols_ = nullptr;
+  const char* names_ = nullptr;
+  const u16* versions_ = nullptr;
+  const u32* gnu_hash_ = nullptr;
+  const u32* sysv_hash_ = nullptr;
+};
+
+struct Definition {
+  void* address = nullptr;
+  bool is_glibcs = false;
+};
+
+// The search ends at the C library, and so never meets an object that another thread could be unloading.
+Definition find_behind(const LinkMap& own, const char* name) {
+  for (const LinkMap* object = own.next; object != nullptr; object = object->next) {
+    const SymbolTable table(*object);
+    const Elf64_Sym* const symbol = table.find(name);
+    if (symbol == nullptr) continue;
+    void* address = reinterpret_cast<void*>(object->base + symbol->st_value);
+    if (ELF64_ST_TYPE(symbol->st_info) == STT_GNU_IFUNC) address = reinterpret_cast<void* (*)()>(address)();
+    // Each version that an object defines is a symbol of it too.
+    return {address, table.find("GLIBC_PRIVATE") != nullptr};
+  }
+  return {};
 }
 
 }  // namespace
 
-void* find_without_loader(const char* name) {
-  const LinkMap* object = &loader_state != nullptr ? loader_state.first : nullptr;
-  while (object != nullptr && object->dynamic != &own_dynamic_section) object = object->next;
-  while (object != nullptr && (object = object->next) != nullptr) {
-    const auto* const hash_table = table_of<u32>(*object, DT_GNU_HASH);
-    if (hash_table == nullptr) return nullptr;
-    if (const Elf64_Sym* const symbol = find_symbol(*object, hash_table, name))
-      return ELF64_ST_TYPE(symbol->st_info) == STT_FUNC ? reinterpret_cast<void*>(object->base + symbol->st_value)
-                                                        : nullptr;
-  }
-  return nullptr;
+const char* loaded_path() {
+  const LinkMap* const own = own_object();
+  return own != nullptr ? own->name : nullptr;
+}
+
+// Only an unknown loader has to be asked.
+void* NextSymbol::look_up() {
+  Definition found;
+  if (const LinkMap* const own = own_object())
+    found = find_behind(*own, name_);
+  else if (dlsym != nullptr)
+    found.address = dlsym(reinterpret_cast<void*>(-1L), name_);  // RTLD_NEXT
+  __atomic_store_n(&is_glibcs_, found.is_glibcs, __ATOMIC_RELAXED);
+  __atomic_store_n(&address_, found.address, __ATOMIC_RELEASE);
+  return found.address;
 }
 
 }  // namespace omig

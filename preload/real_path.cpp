@@ -12,8 +12,7 @@ extern "C" [[gnu::weak]] char* __strdup(const char* text);
 namespace omig {
 namespace {
 
-char* (*next_realpath)(const char* path, char* resolved);
-bool is_glibc_next;  // No other library wants to see this call.
+Next<char*(const char* path, char* resolved)> next_realpath{"realpath"};
 
 // If a name is absent, glibc leaves the path up to that name in the buffer.
 long resolve_away(const char* path, char* resolved) {
@@ -37,22 +36,11 @@ long resolve_away(const char* path, char* resolved) {
 
 }  // namespace
 
-// Asking for a version skips other wrappers, and not asking may find glibc's obsolete function.
-void find_realpath() {
-  decltype(next_realpath) next = nullptr, current = nullptr, obsolete = nullptr;
-  find_next(&next, "realpath");
-  find_next(&current, "realpath", "GLIBC_2.3");
-  find_next(&obsolete, "realpath", "GLIBC_2.2.5");
-  next_realpath = next == obsolete ? current : next;
-  is_glibc_next = next_realpath == current && current != obsolete;
-}
-
 extern "C" [[gnu::visibility("default")]] char* realpath(const char* path, char* resolved) {
-  if (next_realpath == nullptr) find_realpath();
-  const bool may_ask_host =
-      is_glibc_next && guest_page != nullptr && guest_page->resolves_paths != 0 && guest_page->anchor_magic == 0;
+  const bool may_ask_host = next_realpath.is_glibcs() && guest_page != nullptr && guest_page->resolves_paths != 0 &&
+                            guest_page->anchor_magic == 0;
   char* answer = nullptr;
-  return may_ask_host && answer_away(path, resolved, &answer) ? answer : next_realpath(path, resolved);
+  return may_ask_host && answer_away(path, resolved, &answer) ? answer : next_realpath.get()(path, resolved);
 }
 
 }  // namespace omig

@@ -48,12 +48,6 @@ int with_fitting_count(int count, const auto& call) {
 
 }  // namespace
 
-// Signal handlers call these, so they cannot be looked up at need.
-void find_select_functions() {
-  next_select.get();
-  next_pselect.get();
-}
-
 extern "C" [[gnu::visibility("default")]] int select(int count, void* reads, void* writes, void* errors, void* time) {
   return with_fitting_count(count, [&](int bits) { return next_select.get()(bits, reads, writes, errors, time); });
 }

@@ -201,6 +201,35 @@ __attribute__((constructor)) static void load(void) {{
         self.assertEqual(run("true", env={**os.environ, "LD_PRELOAD": f"{LIBRARY}:{library}"}, timeout=60),
                          (0, "worker /absent.so"))
 
+    def test_a_later_wrapper_sees_every_call_away_however_it_was_linked(self):
+        program = self.compile("writer", """
+#include <fcntl.h>
+#include <unistd.h>
+int main(int count, char** words) {
+  const int file = creat(words[1], 0600);
+  for (int i = 0; i < 200; ++i)
+    if (write(file, "x", 1) != 1) return 1;
+}""")
+        wrapper = """
+#include <stdio.h>
+#include <sys/syscall.h>
+long syscall(long, ...);
+static int calls;
+static long counted(int fd, const void* bytes, long count) { return ++calls, syscall(SYS_write, fd, bytes, count); }
+static void* choose(void) { return counted; }
+long write(int, const void*, long) __attribute__((KIND));
+__attribute__((destructor)) static void report(void) { if (calls != 0) printf("%d", calls); }
+"""
+        versions = self.directory / "versions"
+        versions.write_text("GLIBC_2.2.5 { write; };")
+        plain = '-DKIND=alias("counted")'
+        for flags in ([plain], ['-DKIND=ifunc("choose")'], [plain, "-Wl,--hash-style=sysv"],
+                      [plain, f"-Wl,--version-script={versions}"]):
+            with self.subTest(flags):
+                library = self.compile("wrapper.so", wrapper, "-shared", "-fPIC", *flags)
+                launcher = [OMCTL, "run", "-n", "node2", "--lock", "--", "env", f"LD_PRELOAD={LIBRARY}:{library}"]
+                self.assertEqual(run(*launcher, program, self.directory / "output"), (0, "200"))
+
 
 class Instrumented(Case):
     def travel(self, program, **variables):
