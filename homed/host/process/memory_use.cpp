@@ -68,14 +68,18 @@ void add_memory(rusage* usage, const image::MemoryUse& use) {
 }
 
 // No call sets that figure, but a page counts once for each place where it is mapped. So the deputy maps one small
-// piece of memory many times over for a moment, in the unused end of the pins' range.
+// piece of memory many times over for a moment, in the unused end of the pins' range. That takes a tenth of the time
+// if the kernel agrees to make huge pages of it.
 void raise_peak_at_home(Guest& guest, Deputy& home, u64 coming_bytes) {
   constexpr u64 kWorthIt = 16U << 20;  // Programs under omig get smaller peaks from the ledger.
   constexpr u64 kViews = 128;
   constexpr u64 kPopulateRead = 22;  // MADV_POPULATE_READ, Linux 5.14
-  constexpr u64 kEnd = kPinsAddress + kPinsBytes;
+  constexpr u64 kCollapse = 25;      // MADV_COLLAPSE, Linux 6.1
+  constexpr u64 kHugePage = 2U << 20;
   const u64 peak_kib = guest.memory_use.unrecorded().peak_kib;
-  if (peak_kib > kPinsBytes / 1024 || peak_kib * 1024 < coming_bytes + kWorthIt || has_image_at_home(guest)) return;
+  if (peak_kib > (kPinsBytes - kHugePage) / 1024 || peak_kib * 1024 < coming_bytes + kWorthIt ||
+      has_image_at_home(guest))
+    return;
   u64 resident_kib = 0;
   if (guest.home_memory.pages != HomeMemory::Pages::none) {
     const std::string status = home.read_file("/proc/thread-self/status");
@@ -83,13 +87,17 @@ void raise_peak_at_home(Guest& guest, Deputy& home, u64 coming_bytes) {
     resident_kib = std::min(peak_kib - 1, leading_integer<u64>(status_field(status, "VmRSS")));
   }
   const u64 bytes = page_up((peak_kib - resident_kib) * 1024);
-  const u64 start = kEnd - bytes;
+  const u64 start = (kPinsAddress + kPinsBytes - bytes) / kHugePage * kHugePage, end = start + bytes;
   const auto is_in_the_way = [&](const image::Pin& pin) { return pin.aside() && pin.address + pin.bytes > start; };
   if (std::ranges::any_of(guest.files.pins().list, is_in_the_way)) return;
-  const u64 piece = page_up(bytes / kViews);
+  const u64 piece = std::min(bytes, (bytes / kViews / kHugePage + 1) * kHugePage);
   std::vector<PlainCall> calls{{SYS_mmap, {start, piece, PROT_READ, MAP_SHARED | MAP_ANONYMOUS | MAP_FIXED, ~u64{0}}}};
-  for (u64 at = start + piece; at < kEnd; at += piece)
-    calls.push_back({SYS_mremap, {start, 0, std::min(piece, kEnd - at), MREMAP_MAYMOVE | MREMAP_FIXED, at}});
+  // The kernel collapses nothing that is empty.
+  for (u64 at = start; at < start + piece; at += kHugePage)
+    calls.push_back({SYS_madvise, {at, kPageSize, kPopulateRead}});
+  calls.push_back({SYS_madvise, {start, piece, kCollapse}});
+  for (u64 at = start + piece; at < end; at += piece)
+    calls.push_back({SYS_mremap, {start, 0, std::min(piece, end - at), MREMAP_MAYMOVE | MREMAP_FIXED, at}});
   calls.push_back({SYS_madvise, {start, bytes, kPopulateRead}});
   calls.push_back({SYS_munmap, {start, bytes}});
   home.post_all(calls);
