@@ -44,6 +44,7 @@ constexpr Program kPrograms[] = {
     {.name = "files_descriptors", .core = true},
     {.name = "files_descriptors_full"},
     {.name = "files_directories", .core = true},
+    {.name = "files_dup_high"},
     {.name = "files_eventfd"},
     {.name = "files_fifo"},
     {.name = "files_flags"},

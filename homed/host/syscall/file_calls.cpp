@@ -60,7 +60,17 @@ Verdict guard_descriptor(Request& request) {
   const DeputyFacts& deputy = request.guest().deputy;
   const auto fd = static_cast<u32>(request.args[request.row.nr == SYS_close ? 0 : 1]);
   const bool is_engines = !deputy.can(wire::kAbleToHide) && fd >= deputy.first_fd && fd <= deputy.last_fd;
-  return is_engines ? Verdict::answer(-EBADF) : Verdict::forward();
+  return is_engines ? after_descriptor(request, -EBADF) : Verdict::forward();
+}
+
+// The engine gives its numbers up when the program comes home.
+Verdict after_descriptor(Request& request, i64 result) {
+  const DeputyFacts& deputy = request.guest().deputy;
+  const auto from = static_cast<u32>(request.args[0]), to = static_cast<u32>(request.args[1]);
+  const bool may_be_engines =
+      request.row.nr != SYS_close && from != to && to >= deputy.first_fd && to <= deputy.last_fd;
+  return result == -EBADF && may_be_engines ? Verdict::go_home("it needs the number of one of omig's descriptors")
+                                            : Verdict::answer(result);
 }
 
 Verdict close_range(Request& request) {

@@ -176,7 +176,6 @@ Verdict change_user(Request& request) {
 Verdict prctl(Request& request) {
   switch (request.args[0]) {
     case PR_SET_NAME: return set_name(request);
-    case PR_GET_NAME:
     case PR_SET_THP_DISABLE:
     case PR_GET_THP_DISABLE:
     case PR_GET_TSC:

@@ -19,6 +19,8 @@ void* work(void*) {
   CHECK_EQ(prctl(PR_SET_NAME, "worker two"), 0);
   pthread_barrier_wait(&barrier);
   pthread_barrier_wait(&barrier);
+  CHECK_EQ(prctl(PR_GET_NAME, name), 0);
+  CHECK(strcmp(name, "worker three") == 0);
   return nullptr;
 }
 }  // namespace
@@ -42,6 +44,7 @@ int main() {
   snprintf(path, sizeof path, "/proc/self/task/%d/comm", tid.load());
   slurp(path, text);
   CHECK(strcmp(text, "worker two\n") == 0);
+  CHECK_EQ(pthread_setname_np(thread, "worker three"), 0);  // This writes to that file.
   pthread_barrier_wait(&barrier);
   CHECK_EQ(pthread_join(thread, nullptr), 0);
   return 0;
