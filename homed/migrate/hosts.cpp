@@ -166,12 +166,10 @@ Expected<Hosts::HostPtr> Hosts::start(const std::string& home, std::optional<uid
   if (child.pid < 0) return failure(child.error);
 
   const std::string socket_name = fmt::format("{}.sock", child.pid);
-  Json record{{"pid", child.pid},
-              {"address", local_address(d_.config).address_text()},
-              {"port", local_address(d_.config).port},
-              {"token", hex_encode(token.key.data(), token.key.size())},
-              {"home_node", home},
-              {"socket", socket_name}};
+  const auto own = local_address(d_.config);
+  Json record{{"pid", child.pid},  {"address", own.address_text()},
+              {"port", own.port},  {"token", hex_encode(token.key.data(), token.key.size())},
+              {"home_node", home}, {"socket", socket_name}};
   if (uid) record["uid"] = *uid;
   const std::string text = record.dump(-1, ' ', false, Json::error_handler_t::replace) + "\n";
   const fs::path record_path = directory / fmt::format("{}.json", child.pid);

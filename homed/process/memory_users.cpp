@@ -15,10 +15,6 @@ namespace {
 constexpr u64 kLeastBytes = 256 << 10;
 constexpr size_t kMostFiles = 64;
 
-std::optional<std::string> maps_of(pid_t pid) {
-  return read_text_file(proc_file(living_thread_of(pid), "maps"), 64 << 20);
-}
-
 std::vector<MappingLine> file_mappings(std::string_view maps) {
   std::vector<MappingLine> lines;
   for (const std::string_view text : split_at(maps, '\n'))
@@ -29,7 +25,7 @@ std::vector<MappingLine> file_mappings(std::string_view maps) {
 // Anybody who knows the number of a System V segment can attach it.
 std::vector<FileIdentity> lendable_files(pid_t pid) {
   std::vector<FileIdentity> files;
-  const std::string maps = maps_of(pid).value_or("");
+  const std::string maps = living_thread_of(pid).maps.value_or("");
   for (const MappingLine& line : file_mappings(maps)) {
     const SharedMapping mapping{line.start, line.end, line.offset, line.device, line.inode, std::string(line.path)};
     if (line.shared && line.end - line.start >= kLeastBytes && files.size() < kMostFiles && has_no_name(line.path) &&
@@ -39,7 +35,7 @@ std::vector<FileIdentity> lendable_files(pid_t pid) {
   return files;
 }
 
-void add_user(pid_t pid, std::string_view maps, const std::vector<FileIdentity>& files, Users* users) {
+void add_user(pid_t pid, pid_t thread, std::string_view maps, const std::vector<FileIdentity>& files, Users* users) {
   std::vector<View> views;
   std::vector<FileIdentity> unmapped = files;
   for (const MappingLine& line : file_mappings(maps)) {
@@ -51,7 +47,6 @@ void add_user(pid_t pid, std::string_view maps, const std::vector<FileIdentity>&
     users->are_all_plain &= is_first_view && line.shared && (line.start < kEngineBase || line.start >= kEngineEnd);
     views.push_back({line.device, line.inode, line.start, line.end, line.offset});
   }
-  const pid_t thread = living_thread_of(pid);
   if (!unmapped.empty() && !descriptors_of(thread, unmapped).empty()) users->are_all_plain = false;
   if (!views.empty() && thread != pid) users->are_all_plain = false;  // It cannot leave home.
   if (!views.empty()) users->views[pid] = std::move(views);
@@ -85,8 +80,8 @@ Users find_users(pid_t pid, const MayLook& may_look) {
   const std::optional<std::string> name = read_text_file(proc_file(pid, "comm"));
   for (const pid_t other : list_pids()) {
     const bool may = other == pid || !may_look || may_look(other);
-    if (const std::optional<std::string> maps = may ? maps_of(other) : std::nullopt)
-      add_user(other, *maps, files, &users);
+    if (const auto [thread, maps] = may ? living_thread_of(other) : LivingThread(); maps)
+      add_user(other, thread, *maps, files, &users);
     else if (read_text_file(proc_file(other, "comm")) == name)
       users.are_all_plain = false;
   }

@@ -97,12 +97,13 @@ std::optional<Segment> segment_of(pid_t pid, const SharedMapping& m) {
   return Segment{{st.st_dev, st.st_ino, name_of_file(m.path)}, true};
 }
 
-pid_t living_thread_of(pid_t pid) {
-  const std::optional<ProcStat> first = read_raw_stat(pid);
-  if (!first || !first->exiting || first->threads <= 1) return pid;
-  for (const pid_t tid : list_tids(pid))
-    if (const auto thread = read_thread_stat(pid, tid); thread && !thread->exiting) return tid;
-  return pid;
+LivingThread living_thread_of(pid_t pid) {
+  constexpr size_t kMostBytes = 64 << 20;
+  std::optional<std::string> maps = read_text_file(proc_file(pid, "maps"), kMostBytes);
+  if (maps && !maps->empty()) return {pid, std::move(maps)};
+  const std::optional<ProcStat> stat = read_stat(pid);
+  if (!stat || stat->living_tid == 0) return {pid, std::move(maps)};
+  return {stat->living_tid, read_text_file(proc_file(stat->living_tid, "maps"), kMostBytes)};
 }
 
 std::vector<i32> descriptors_of(pid_t pid, const std::vector<FileIdentity>& files) {
@@ -206,8 +207,7 @@ std::optional<std::string> why_shared(pid_t pid, const std::vector<SharedMapping
   for (const pid_t other : list_pids()) {
     if (other == pid) continue;
     const bool may = !may_look || may_look(other);
-    const pid_t thread = living_thread_of(other);
-    const auto maps = may ? read_text_file(proc_file(thread, "maps"), 64 << 20) : std::nullopt;
+    const auto [thread, maps] = may ? living_thread_of(other) : LivingThread();
     const bool hidden = !maps;
     const bool uses = hidden ? read_text_file(proc_file(other, "comm")) == comm
                              : maps_any(*maps, extents) || !descriptors_of(thread, files).empty();

@@ -76,9 +76,12 @@ std::optional<std::string> why_shared(pid_t pid, const std::vector<SharedMapping
 // it maps, or attached a segment.
 std::optional<std::string> why_shared_by_now(pid_t pid, const MayLook& may_look = {});
 
-// A first thread that has ended shows no mappings and no descriptors in /proc. This returns the
-// id of a thread that does.
-pid_t living_thread_of(pid_t pid);
+// A first thread that has ended shows no mappings and no descriptors in /proc. This is a thread that does.
+struct LivingThread {
+  pid_t tid = 0;
+  std::optional<std::string> maps;  // It is missing if the process may not be looked at.
+};
+LivingThread living_thread_of(pid_t pid);
 
 // The descriptors of `pid` that refer to one of the files.
 std::vector<i32> descriptors_of(pid_t pid, const std::vector<FileIdentity>& files);

@@ -134,12 +134,13 @@ std::optional<ProcStat> read_thread_stat(pid_t pid, pid_t tid) { return read_sta
 
 std::optional<ProcStat> read_stat(pid_t pid) {
   auto stat = read_raw_stat(pid);
-  if (!stat || stat->state != 'Z' || stat->threads <= 1) return stat;
+  if (!stat || !stat->exiting || stat->threads <= 1) return stat;
   for (const pid_t tid : list_tids(pid)) {
     const auto thread = read_thread_stat(pid, tid);
     if (!thread || thread->exiting) continue;
     stat->state = thread->state;
     stat->exiting = false;
+    stat->living_tid = tid;
     stat->rss_bytes = thread->rss_bytes;
     break;
   }

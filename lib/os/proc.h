@@ -45,6 +45,7 @@ struct ProcStat {
   std::string name;
   char state = '?';
   pid_t ppid = 0;
+  pid_t living_tid = 0;     // read_stat() has taken the state from this thread, unless it is 0.
   bool exiting = false;     // The task has begun to exit, so its memory and its executable may be gone.
   bool foreground = false;  // Its process group is the foreground group of its terminal.
   bool leads_group = false;
