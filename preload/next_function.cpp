@@ -34,12 +34,19 @@ const LinkMap* own_object() {
   return object;
 }
 
+// glibc has added the base to the addresses of a dynamic section, unless that is read-only. The base may be negative.
+u64 address_in(const LinkMap& object, u64 value) {
+  const auto distance = [&](u64 at) {
+    return __builtin_labs(static_cast<i64>(at - reinterpret_cast<u64>(object.dynamic)));
+  };
+  return distance(value) <= distance(value + object.base) ? value : value + object.base;
+}
+
 class SymbolTable {
  public:
   explicit SymbolTable(const LinkMap& object) {
     for (const Elf64_Dyn* entry = object.dynamic; entry->d_tag != DT_NULL; ++entry) {
-      // glibc has added the base to these addresses, unless the dynamic section is read-only.
-      const u64 address = entry->d_un.d_ptr + (entry->d_un.d_ptr < object.base ? object.base : 0);
+      const u64 address = address_in(object, entry->d_un.d_ptr);
       if (entry->d_tag == DT_SYMTAB) symbols_ = reinterpret_cast<const Elf64_Sym*>(address);
       if (entry->d_tag == DT_STRTAB) names_ = reinterpret_cast<const char*>(address);
       if (entry->d_tag == DT_VERSYM) versions_ = reinterpret_cast<const u16*>(address);
@@ -48,22 +55,29 @@ class SymbolTable {
     }
   }
 
-  // Returns the symbol's default version, or an obsolete one if the object has no other.
+  // Returns the symbol's default version. glibc keeps some functions only as obsolete ones, for older programs.
   const Elf64_Sym* find(const char* name) const {
-    constexpr u16 kObsolete = 0x8000;
-    const Elf64_Sym* found = nullptr;
-    for (auto [index, end] = candidates(name); index < end; ++index) {
-      if (!defines(symbols_[index], name)) continue;
-      found = &symbols_[index];
-      if (versions_ == nullptr || (versions_[index] & kObsolete) == 0) break;
-    }
-    return found;
+    const Elf64_Sym* const current = find(name, false);
+    const Elf64_Sym* const any = current != nullptr ? current : find(name, true);
+    return any == current || is_glibc() ? any : nullptr;
   }
+
+  // Each version that an object defines is a symbol of it too.
+  bool is_glibc() const { return find("GLIBC_PRIVATE", true) != nullptr; }
 
  private:
   struct Indices {
     u32 begin = 0, end = 0;
   };
+
+  const Elf64_Sym* find(const char* name, bool takes_obsolete) const {
+    constexpr u16 kObsolete = 0x8000;
+    for (auto [index, end] = candidates(name); index < end; ++index)
+      if (defines(symbols_[index], name) &&
+          (takes_obsolete || versions_ == nullptr || (versions_[index] & kObsolete) == 0))
+        return &symbols_[index];
+    return nullptr;
+  }
 
   // Few objects have only the older kind of hash table, so all their symbols are compared.
   Indices candidates(const char* name) const {
@@ -106,8 +120,7 @@ Definition find_behind(const LinkMap& own, const char* name) {
     if (symbol == nullptr) continue;
     void* address = reinterpret_cast<void*>(object->base + symbol->st_value);
     if (ELF64_ST_TYPE(symbol->st_info) == STT_GNU_IFUNC) address = reinterpret_cast<void* (*)()>(address)();
-    // Each version that an object defines is a symbol of it too.
-    return {address, table.find("GLIBC_PRIVATE") != nullptr};
+    return {address, table.is_glibc()};
   }
   return {};
 }

@@ -201,6 +201,16 @@ __attribute__((constructor)) static void load(void) {{
         self.assertEqual(run("true", env={**os.environ, "LD_PRELOAD": f"{LIBRARY}:{library}"}, timeout=60),
                          (0, "worker /absent.so"))
 
+    def test_they_pass_a_library_with_an_obsolete_version_and_one_below_its_link_address(self):
+        versions = self.directory / "versions"
+        versions.write_text("OLD { raise; };")
+        obsolete = self.compile("obsolete.so", 'int old(int n) { return n + 42; } asm(".symver old,raise@OLD");',
+                                "-shared", "-fPIC", f"-Wl,--version-script={versions}")
+        high = self.compile("high.so", "int high;", "-shared", "-Wl,-Ttext-segment=0x7ffffffff000")
+        program = self.compile("raises", "int raise(int); int main(void) { return raise(0); }")
+        for library in obsolete, high:
+            self.assertEqual(run(program, env={**os.environ, "LD_PRELOAD": f"{LIBRARY}:{library}"}), (0, ""))
+
     def test_a_later_wrapper_sees_every_call_away_however_it_was_linked(self):
         program = self.compile("writer", """
 #include <fcntl.h>
