@@ -105,17 +105,6 @@ TEST_F(HandlersTest, AMissingProgramIsNotPreparedFor) {
   EXPECT_EQ(verdict.value, -ENOENT);
 }
 
-TEST_F(HandlersTest, ARangeIsClosedAroundTheDescriptorsOfAnEngineThatDoesNotHideThem) {
-  guest->deputy.first_fd = 100;
-  guest->deputy.last_fd = 199;
-  EXPECT_EQ(trap(SYS_close, {150}).value, -EBADF);
-  EXPECT_EQ(trap(SYS_close_range, {3, 1000, 0}).value, 0);
-  const decltype(deputy.calls) expected{{SYS_close_range, {3, 99}}, {SYS_close_range, {200, 1000}}};
-  EXPECT_EQ(deputy.calls, expected);
-  guest->deputy.abilities = wire::kAbleToHide;
-  EXPECT_EQ(trap(SYS_close_range, {3, 1000, 0}).kind, Verdict::Kind::forward);
-}
-
 TEST_F(HandlersTest, OnlyItsOwnFilesOfProcAreComposed) {
   EXPECT_EQ(trap(SYS_open, {address_of("/etc/passwd"), O_RDONLY}).kind, Verdict::Kind::forward);
   EXPECT_EQ(trap(SYS_open, {address_of("/proc/1/status"), O_RDONLY}).kind, Verdict::Kind::forward);

@@ -54,15 +54,6 @@ bool is_written_at_offsets(Deputy& home, HomeFd fd) {
 
 }  // namespace
 
-// The engine's descriptors do not exist for the program. Of an engine that does not hide them only their range is
-// known.
-Verdict guard_descriptor(Request& request) {
-  const DeputyFacts& deputy = request.guest().deputy;
-  const auto fd = static_cast<u32>(request.args[request.row.nr == SYS_close ? 0 : 1]);
-  const bool is_engines = !deputy.can(wire::kAbleToHide) && fd >= deputy.first_fd && fd <= deputy.last_fd;
-  return is_engines ? after_descriptor(request, -EBADF) : Verdict::forward();
-}
-
 // The engine gives its numbers up when the program comes home.
 Verdict after_descriptor(Request& request, i64 result) {
   const DeputyFacts& deputy = request.guest().deputy;
@@ -74,24 +65,17 @@ Verdict after_descriptor(Request& request, i64 result) {
 }
 
 Verdict close_range(Request& request) {
-  const DeputyFacts& deputy = request.guest().deputy;
   const auto first = static_cast<u32>(request.args[0]);
   const auto last = static_cast<u32>(request.args[1]);
   const bool unshares = (request.args[2] & CLOSE_RANGE_UNSHARE) != 0;
-  const bool spares_engine = deputy.can(wire::kAbleToHide) || last < deputy.first_fd || first > deputy.last_fd;
   // The deputy's signal collector shares the table and must go on doing so. With one thread nobody else does.
   if (unshares && request.guest().thread_count() > 1)
     return Verdict::go_home("it has threads, and unshares its descriptors");
   if (first > last) return Verdict::answer(-EINVAL);
-  if (!unshares && spares_engine) return Verdict::forward();
+  if (!unshares) return Verdict::forward();
   if (!request.may_block) return Verdict::needs_worker();
-  const auto close_at_home = [&](u32 from, u32 to) {
-    return request.home.call(SYS_close_range, {from, to, request.args[2] & ~u64{CLOSE_RANGE_UNSHARE}});
-  };
-  if (spares_engine) return Verdict::answer(close_at_home(first, last));
-  long result = first < deputy.first_fd ? close_at_home(first, deputy.first_fd - 1) : 0;
-  if (result == 0 && last > deputy.last_fd) result = close_at_home(deputy.last_fd + 1, last);
-  return Verdict::answer(result);
+  return Verdict::answer(
+      request.home.call(SYS_close_range, {first, last, request.args[2] & ~u64{CLOSE_RANGE_UNSHARE}}));
 }
 
 // Nothing can interrupt this, so what would take minutes is left to home, where it is one call. Others may write

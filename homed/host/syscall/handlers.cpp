@@ -35,7 +35,7 @@ Handlers handlers_of(syscalls::Handler handler) {
     case Handler::close_range: return {handlers::close_range};
     case Handler::cpu_clock: return {handlers::cpu_clock};
     case Handler::credentials: return {handlers::change_user};
-    case Handler::descriptor: return {handlers::guard_descriptor, handlers::after_descriptor};
+    case Handler::descriptor: return {nullptr, handlers::after_descriptor};
     case Handler::directory: return {nullptr, handlers::hide_engine_entries};
     case Handler::exec: return {handlers::exec};
     case Handler::exit: return {handlers::exit_thread};

@@ -34,7 +34,6 @@ Verdict membarrier(Request& request);
 Verdict pkey_alloc(Request& request);
 
 // file_calls.cpp
-Verdict guard_descriptor(Request& request);
 Verdict after_descriptor(Request& request, i64 result);
 Verdict close_range(Request& request);
 Verdict write_in_pieces(Request& request);

@@ -189,7 +189,7 @@ class EngineEntries {
   // To put a descriptor in its own place is EINVAL, except for one that the engine hides (descriptors.cpp).
   bool is_descriptor(std::string_view name) const {
     const i32 fd = number_in(name);
-    return is_in_range(name) && (!deputy_.can(wire::kAbleToHide) || home_.call(SYS_dup3, {fd, fd, 0}) == -EBADF);
+    return is_in_range(name) && home_.call(SYS_dup3, {fd, fd, 0}) == -EBADF;
   }
 
   Deputy& home_;
