@@ -76,6 +76,7 @@ Verdict ForwardedCall::keep_progress(Verdict verdict) {
 }
 
 Verdict ForwardedCall::prepare() {
+  if (cut_.done_bytes != 0 && has_lost_descriptor(request_)) return Verdict::answer(static_cast<i64>(cut_.done_bytes));
   std::array<u64, 6> args = request_.args;
   const syscalls::DataPart part{is_rest_of_vector() ? cut_.done_bytes : 0, bytes_per_piece(request_)};
   if (transfers_all(request_.row.nr, args.data())) {

@@ -57,6 +57,15 @@ void note_piece(const Request& request, const syscalls::Prepared& sent, i64 resu
         std::clamp(taken == sent.data_bytes ? 2 * taken : taken + taken / 4, kLeastPieceBytes, kLargestPieceBytes);
 }
 
+// The table may merge two numbers' open files meanwhile, so the inodes count.
+bool has_lost_descriptor(const Request& request) {
+  if (!request.file) return false;
+  const auto now = cached::table_of(request).find(request.fd_arg(0));
+  if (!now || now.file == request.file) return !now;
+  const struct stat& before = request.file->status;
+  return before.st_ino == 0 || before.st_ino != now->status.st_ino || before.st_dev != now->status.st_dev;
+}
+
 bool may_be_stream_write(const Request& request) {
   return may_travel_in_pieces(request) && locked_file(request)->piece_bytes == 0;
 }

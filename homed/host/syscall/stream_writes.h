@@ -17,6 +17,9 @@ u64 bytes_per_piece(const Request& request);
 // Takes home's result for a message, which may show that the file is a stream and how much it takes.
 void note_piece(const Request& request, const syscalls::Prepared& sent, i64 result);
 
+// Returns true if another thread has closed the call's descriptor, whose number must then get no further piece.
+bool has_lost_descriptor(const Request& request);
+
 // For a call that no message can carry. Returns true if it could travel in pieces, were its file a stream.
 bool may_be_stream_write(const Request& request);
 

@@ -121,6 +121,17 @@ class StreamWrites(Case):
                 self.assertEqual(zlib.crc32(reader.readall()), zlib.crc32(data_of(BYTES)))
                 self.assertEqual(guest.receive()[1], str(BYTES))
 
+    def test_the_rest_never_reaches_the_next_owner_of_the_number(self):
+        guest, reader = self.connect(True, 1 << 20)
+        taken = int(guest.run("os.set_blocking(fd, False)", "os.write(fd, data)", "os.set_blocking(fd, True)")[1])
+        self.assertEqual(len(reader.read(taken)), taken)
+        guest.run("import threading; counts = []",
+                  "writer = threading.Thread(target=lambda: counts.append(os.write(fd, data))); writer.start()")
+        first = reader.read(1)
+        guest.run("os.dup2(os.open('other', os.O_WRONLY | os.O_CREAT), fd)")
+        arrived = len(first + reader.readall())
+        self.assertEqual(guest.run("writer.join()", "counts", "os.fstat(fd).st_size")[1:], [f"[{arrived}]", "0"])
+
     def test_a_reader_that_leaves_raises_sigpipe(self):
         guest, reader = self.connect(True, BYTES)
         guest.send("signal.signal(signal.SIGPIPE, signal.SIG_DFL)", "os.write(fd, data)")
