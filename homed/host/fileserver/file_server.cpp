@@ -5,8 +5,6 @@
 #include <sys/eventfd.h>
 #include <sys/signalfd.h>
 
-#include <filesystem>
-
 #include "homed/host/fileserver/content_reader.h"
 #include "homed/host/fileserver/direct_source.h"
 #include "homed/host/fileserver/view.h"
@@ -202,13 +200,13 @@ void FileServer::join(WatchedTree& tree, Session& session, const NameRequest& re
   const auto before = session.members.extract(pid);
   *answer = describe_process(request, {.server_pid = getpid(), .server_tid = gettid(), .session_key = session.key});
   if (answer->front().kind != Kind::joined) return;
-  std::error_code ignored;
-  const Member& member = session.members[pid] = {token, std::filesystem::read_symlink(proc_file(pid, "exe"), ignored)};
+  const Member& member = session.members[pid] = {token, link_target(proc_file(pid, "exe"))};
   const bool is_new = !before || before.mapped().token != token;
   const std::string words = is_new ? read_file(proc_file(pid, "cmdline"), kMostArgumentBytes) : "";
   const bool has_many = std::cmp_greater(std::ranges::count(words, '\0'), kMostLikelyInputs);
   answer->push_back({Kind::program, member.program, has_many ? words : ""});
   tree.look_up(std::string(answer->front().path), 0, answer);
+  if (is_on_other_mount(pid, answer->back())) answer->front().path.clear();
   if (!is_new) return;
   const std::string cwd = answer->front().path;
   if (is_small_directory(answer->back())) tree.list(cwd, answer);

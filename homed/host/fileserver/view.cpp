@@ -70,6 +70,13 @@ NameMessage describe_process(const NameRequest& request, Membership membership) 
   return description;
 }
 
+bool is_on_other_mount(pid_t pid, const NameItem& found) {
+  const auto attributes = found.kind == NameItem::Kind::present ? found.as<NameAttributes>() : std::nullopt;
+  struct statx place {};
+  return attributes && statx(AT_FDCWD, proc_file(pid, "cwd").c_str(), AT_STATX_DONT_SYNC, STATX_MNT_ID, &place) == 0 &&
+         place.stx_mnt_id != attributes->status.stx_mnt_id;
+}
+
 std::vector<std::string> paths_in_arguments(const std::string& cwd, std::string_view command_line, size_t most) {
   std::vector<std::string> paths;
   for (const std::string_view word : split_at(command_line, '\0'))

@@ -12,6 +12,9 @@ inline constexpr const char* kWatchesFiles = "it watches who opens or reads file
 // Returns `joined` and the descriptors of a process all of whose threads have this process' view, or else `refused`.
 NameMessage describe_process(const NameRequest& request, Membership membership);
 
+// Returns true if a mount covers the working directory of the process, so that its path has led to `found`.
+bool is_on_other_mount(pid_t pid, const NameItem& found);
+
 // Returns the first paths that the words of a /proc/PID/cmdline may name.
 std::vector<std::string> paths_in_arguments(const std::string& cwd, std::string_view command_line, size_t most);
 

@@ -116,6 +116,7 @@ FileSystem WatchedTree::system_of(const std::string& path) const {
 bool WatchedTree::is_of_other_system(const NameItem& item, FileSystem expected) const {
   const std::optional<NameAttributes> found = item.kind == Kind::present ? item.as<NameAttributes>() : std::nullopt;
   if (!found || !S_ISDIR(found->status.stx_mode)) return false;
+  if ((found->status.stx_attributes & STATX_ATTR_MOUNT_ROOT) != 0 && !mount_points_.contains(item.path)) return true;
   const auto device = devices_.find(device_of(found->status));
   return device != devices_.end() && device->second != expected;
 }

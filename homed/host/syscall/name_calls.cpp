@@ -50,7 +50,8 @@ Walk find_in_tree(Request& request, DescriptorTable::Locked locked, Need need) {
   if (walk.outcome == Outcome::miss) return walk;
   locked.lock.lock();
   const struct statx& found = walk.attributes.status;
-  if (walk.outcome != Outcome::found || found.stx_ino != file->status.st_ino || device_of(found) != file->status.st_dev)
+  if (walk.outcome != Outcome::found || found.stx_ino != file->status.st_ino ||
+      device_of(found) != file->status.st_dev || (file->mount_id != 0 && found.stx_mnt_id != file->mount_id))
     return {};
   file->name = walk.node;
   file->has_name_of_open = false;

@@ -30,6 +30,21 @@ class Mounts(Case):
         self.addCleanup(os.rename, self.root / "renamed", self.root / "d")
         self.same("os.readlink('renamed/e/self') == str(os.getpid())")
 
+    def test_a_mount_follows_no_link_after_its_parent_is_renamed_either(self):
+        os.symlink("../f", "d/e/link")
+        self.mount("-o", "nosymfollow", "--bind", "d/e", "d/e")
+        self.same("stat('d')")
+        os.rename("d", "renamed")
+        self.addCleanup(os.rename, self.root / "renamed", self.root / "d")
+        self.assertEqual(self.same("cat('renamed/e/link')"), ["ELOOP"])
+
+    def test_a_working_directory_stays_below_a_mount_of_itself(self):
+        self.once("os.chdir('d')", "stat('f')")
+        self.mount("--bind", "d", "d")
+        self.mount("-t", "tmpfs", "tmpfs", "d/e")
+        Path("d/e/above").touch()
+        self.assertEqual(self.same("os.listdir('e')", "os.access('e/above', os.F_OK)"), ["[]", "False"])
+
     @unittest.skipUnless(shutil.which("debugfs"), "needs e2fsprogs")
     def test_another_image_with_the_same_times_has_its_own_bytes(self):
         for letter in "AB":
