@@ -358,8 +358,8 @@ awaitable<MoveResult> Moves::move_local(pid_t pid, const Process* p, const clust
     p = d_.processes.look_at(pid, now_ms());
     // Its host does not answer for a guest that has just come home by itself. One with an image at home may have lost
     // its node and some work instead, which must not pass for a move.
-    if (!result.ok && target == nullptr && !had_image && p != nullptr && p->where == Where::home)
-      result = arrived(wanted);
+    if (!result.ok && !had_image && p != nullptr && p->where == Where::home)
+      result = target == nullptr ? arrived(wanted) : refused("busy: it has just come home, try again", ErrorCode::busy);
   }
   // A process that is just ending makes its departure fail in many ways, whose reasons would mislead.
   // Pages that cannot be read any more look like a target that has broken off.
