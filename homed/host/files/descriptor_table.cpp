@@ -259,8 +259,12 @@ bool DescriptorTable::set_closes_on_exec(HomeFd fd, std::optional<bool> closes) 
   return true;
 }
 
+void DescriptorTable::publish_within(std::chrono::milliseconds delay) {
+  outbox_.call_when_due([this] { publish_overdue(); }, delay);
+}
+
 void DescriptorTable::hold_back(const FilePtr& file) {
-  if (unpublished_.insert(file).second) outbox_.call_when_due([this] { publish_overdue(); }, file->delay_of_offset());
+  if (unpublished_.insert(file).second) publish_within(file->delay_of_offset());
 }
 
 void DescriptorTable::set_offset(const Locked& file, u64 offset) {
@@ -322,9 +326,9 @@ void DescriptorTable::publish_overdue() {
   // The open for which this was due has been closed, and home need not hear of the present one yet.
   const auto left =
       std::chrono::floor<std::chrono::milliseconds>(opened_at_ + Outbox::kSoon - std::chrono::steady_clock::now());
-  if (left.count() > 0 && !unpublished_.empty()) return outbox_.call_when_due([this] { publish_overdue(); }, left);
+  if (left.count() > 0 && !unpublished_.empty()) return publish_within(left);
   publish_held_back();
-  if (channel_file_) outbox_.call_when_due([this] { publish_overdue(); }, channel_delay_);
+  if (channel_file_) publish_within(channel_delay_);
 }
 
 void DescriptorTable::post_change(const Locked& file, wire::PostedCall call, std::span<const u8> bytes) {
@@ -342,17 +346,17 @@ void DescriptorTable::post_write(const Locked& file, const wire::PostedCall& cal
   const u64 changed_before = changes_.last_of(file->status.st_ino);
   post_change(file, call, bytes);
   file->note_write(call, bytes, changed_before);
-  if (file->type == OpenFile::Type::file) take_space(file, bytes.size());
+  if (file->type == OpenFile::Type::file) take_space(page_up(bytes.size()));
 }
 
-// The reserve behind all credit covers what has not been charged yet.
-void DescriptorTable::take_space(const Locked& file, u64 bytes) {
+// The reserve behind all credit covers what has not been charged yet. A posted write counts twice against its own file,
+// which only has that ask sooner.
+void DescriptorTable::take_space(u64 bytes) {
   constexpr u64 kChargedTogether = 1 << 20;
   if ((uncharged_bytes_ += bytes) < kChargedTogether) return;
   for (const auto& [number, descriptor] : descriptors_)
-    if (OpenFile& other = *descriptor.file;
-        other.type == OpenFile::Type::file && descriptor.file != file.file && number == other.numbers.front())
-      other.spend_credit(uncharged_bytes_);
+    if (OpenFile& file = *descriptor.file; file.type == OpenFile::Type::file && number == file.numbers.front())
+      file.spend_credit(uncharged_bytes_);
   uncharged_bytes_ = 0;
 }
 
@@ -372,7 +376,7 @@ Fd DescriptorTable::open_channel(const Locked& file, HomeFd fd) {
   if (guests_end) channel_file_ = file.file;
   channel_idle_turns_ = 0;
   channel_delay_ = Outbox::kSoon;
-  outbox_.call_when_due([this] { publish_overdue(); });
+  publish_within(Outbox::kSoon);
   return guests_end;
 }
 
@@ -414,20 +418,19 @@ bool DescriptorTable::delegate(const Locked& file, Delegation::Grant grant) {
     return false;
   delegated_ = file.file;
   is_wholly_delegated_ = grant.is_whole;
-  if (has_delegated_shared_offset()) outbox_.call_when_due([this] { publish_overdue(); });
+  if (has_delegated_shared_offset()) publish_within(Outbox::kSoon);
   return true;
 }
 
 void DescriptorTable::delegate_name(std::string_view path, const struct stat& status, u64 knowledge) {
   const std::lock_guard lock(mutex_);
-  if (delegation_ && delegation_->grant_name(path, status, knowledge))
-    outbox_.call_when_due([this] { publish_overdue(); });
+  if (delegation_ && delegation_->grant_name(path, status, knowledge)) publish_within(Outbox::kSoon);
 }
 
 void DescriptorTable::delegate_directories(std::span<const Delegation::Directory* const> directories, u64 knowledge) {
   const std::lock_guard lock(mutex_);
   if (delegation_ && !may_be_full() && delegation_->grant_directories(directories, knowledge))
-    outbox_.call_when_due([this] { publish_overdue(); });
+    publish_within(Outbox::kSoon);
 }
 
 bool DescriptorTable::has_delegated_shared_offset() const { return delegated_ && delegated_->sharing != Sharing::none; }
@@ -555,14 +558,16 @@ void DescriptorTable::adopt(u64 version, const Membership& membership, const Nam
     if (open.contains(found->first_number)) {
       const FilePtr& first = descriptors_.at(found->first_number).file;
       if (first != file && file->calls_at_home != 0) first->sharing = Sharing::active;
+      file->status = first->status;
       file = first;
     } else if (file->sharing != Sharing::none) {
       file->identify(
           {.st_dev = found->device, .st_ino = found->inode, .st_mode = found->mode, .st_rdev = found->special_device},
           found->flags);
       file->described = {};
+      file->is_created = false;  // Its owner is not known any more.
       if (item.path.starts_with('/') && !file->deferred) file->path = item.path;
-      if (found->is_sole_user != 0) file->sharing = Sharing::idle;
+      if (found->is_sole_user != 0 && !has_sent_descriptors_) file->sharing = Sharing::idle;
     }
     put(found->number, {file, (found->flags & O_CLOEXEC) != 0});
     open.insert(found->number);
@@ -574,6 +579,7 @@ void DescriptorTable::adopt(u64 version, const Membership& membership, const Nam
 void DescriptorTable::inherit(u64 version, DescriptorTable& parent) {
   const std::lock_guard lock(parent.mutex_);
   parent.empty_channel(true);  // The child has its socket too.
+  has_sent_descriptors_ = parent.has_sent_descriptors_.load();
   if (version != parent.version_ + parent.shares_) return;
   known_below_ = parent.known_below_;
   unreported_ = parent.unreported_;

@@ -95,8 +95,8 @@ class DescriptorTable {
   void post_change(const Locked& file, wire::PostedCall call, std::span<const u8> bytes = {});
   // The same for a write, which uses up credit and may move the offset.
   void post_write(const Locked& file, const wire::PostedCall& call, std::span<const u8> bytes);
-  // So much has been written or allocated for this file, which leaves less room for the process' others.
-  void take_space(const Locked& file, u64 bytes);
+  // So much has been written or allocated, which leaves less room for all files of the process. The lock is held.
+  void take_space(u64 bytes);
   // One file at a time has a write channel, because the order between two would be lost.
   bool is_channel_due(const Locked& file) const;
   // Returns the guest's end, or none if no channel is due.
@@ -123,6 +123,8 @@ class DescriptorTable {
 
   // Another process may get any of the descriptors.
   void share_all();
+  // Nobody can see a descriptor that is still in a socket, so none counts as the process' own again.
+  void note_sending() { has_sent_descriptors_ = true; }
   void revoke_credit();
   void note_limit(u32 limit);
   // Closing any descriptor of a file ends the process' record locks on it, so home must hear of each from now on.
@@ -154,6 +156,7 @@ class DescriptorTable {
   void hold_back(const FilePtr& file);
   void publish(const FilePtr& file);
   void publish_held_back();
+  void publish_within(std::chrono::milliseconds delay);
   void publish_overdue();
   bool may_have_channel(const OpenFile& file) const;
   void empty_channel(bool closes);
@@ -163,6 +166,7 @@ class DescriptorTable {
   Outbox& outbox_;
   std::atomic<u32> local_calls_ = 0;
   std::atomic<u64> space_changes_ = 0;
+  std::atomic<bool> has_sent_descriptors_ = false;
   std::atomic<bool> has_locks_ = false;  // It changes with the mutex held.
   mutable std::mutex mutex_;             // Protects the following fields, and all open files.
   std::map<i32, Descriptor> descriptors_;

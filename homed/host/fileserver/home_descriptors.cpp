@@ -25,7 +25,8 @@ bool waits_for_children(pid_t pid) {
          (threads == 1 || (threads == 2 && read_anchor(pid).value_or(Anchor()).where == Where::away));
 }
 
-// A descriptor is handed down from parent to child, so the search follows those who have it.
+// A descriptor is handed down from parent to child, so the search covers all ancestors, and the descendants of those
+// who have it and of their parents.
 bool is_sole_user(pid_t pid, i32 fd, const std::string& target) {
   int budget = 4'096;  // This counts descriptors, because other hosts wait meanwhile.
   const auto has_it = [&](pid_t other) {
@@ -37,16 +38,27 @@ bool is_sole_user(pid_t pid, i32 fd, const std::string& target) {
       return link_target(link) == target && lstat(link.c_str(), &end) == 0 && (end.st_mode & S_IWUSR) != 0;
     });
   };
+  // A child that has closed its copy may have handed it down before.
+  const auto is_in_subtree = [&](pid_t root) {
+    for (std::vector<pid_t> left{root}; !left.empty();) {
+      const pid_t next = left.back();
+      left.pop_back();
+      if (has_it(next)) return true;
+      for (const pid_t tid : list_tids(next)) std::ranges::copy(list_children(next, tid), std::back_inserter(left));
+    }
+    return false;
+  };
   if (syscall(SYS_kcmp, pid, pid, KCMP_FILE, fd, fd) != 0 || access("/proc/thread-self/children", R_OK) != 0)
     return false;
+  bool does_child_hold = false;
   for (pid_t below = 0, at = pid; at > 0; below = std::exchange(at, read_stat(at).value_or(ProcStat()).ppid)) {
     const bool holds = at == pid || has_it(at);
     if (at != pid && holds && !waits_for_children(at)) return false;
     const bool may_go_on = at != pid && holds;  // It does when any of its children ends.
+    if (!std::exchange(does_child_hold, holds) && !holds) continue;
     for (const pid_t tid : list_tids(at))
       for (const pid_t child : list_children(at, tid))
-        if (child != below && (may_go_on || has_it(child))) return false;
-    if (!holds) break;
+        if (child != below && (may_go_on || is_in_subtree(child))) return false;
   }
   return true;
 }

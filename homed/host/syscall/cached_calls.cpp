@@ -276,11 +276,12 @@ i64 update_file(Request& request, i64 result) {
   if (!file->knows_flags || (kind == Cached::seek && result >= static_cast<i64>(kLargestOffset))) file->credit = 0;
   if (has_command(request, SYS_ioctl, {TCGETS, kTcgets2}) && result == -ENOTTY)
     file->is_no_terminal = request.is_quiet = true;
-  if (request.row.nr == SYS_fallocate && result == 0) table_of(request).take_space(file, request.args[3]);
+  if (request.row.nr == SYS_fallocate && result == 0) table_of(request).take_space(request.args[3]);
   if (request.row.nr == SYS_ftruncate) file->can_shrink = result == 0 && request.args[1] == 0;
   if (kind == Cached::write && file->writes_for_home > 0) --file->writes_for_home;
-  if (result > 0 && (kind == Cached::write ? file->type == FileType::file : kind == Cached::copy))
-    table_of(request).take_space(file, result);
+  const bool writes = kind == Cached::write || kind == Cached::copy || request.row.nr == SYS_splice;
+  if (result > 0 && writes && (file->type == FileType::file || kind == Cached::copy))
+    table_of(request).take_space(page_up(result));
   if (kind == Cached::write) file->written = request.asked.answered(1);
   return request.awaited_batch != 0 && result == 0 ? -file->take_late_error() : result;
 }
@@ -317,7 +318,10 @@ Verdict before_call(Request& request) {
   const char* const exclusion = why_cache_would_show(request);
   if (!confirm_descriptors(request, gives_away || exclusion != nullptr) || !hide_idle_deputies(request))
     return Verdict::needs_worker();
-  if (gives_away) cache.descriptors.share_all();
+  if (gives_away) {
+    cache.descriptors.note_sending();
+    cache.descriptors.share_all();
+  }
   if (exclusion != nullptr) {
     cache.names.look_up({.path = "/"}, true);  // The server has then finished with the files that the guest has opened.
     cache.names.exclude(exclusion);

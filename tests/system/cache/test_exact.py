@@ -10,7 +10,14 @@ from pathlib import Path
 
 from model.worlds import Move, can_mount, first_difference
 from servers import common_directory
-from workers import Case, Worker, until
+from workers import Case, Worker, until, waits_in
+
+TAKE = """def take(fd, most=600):
+    for count in range(most):
+        if not os.read(fd, 1): return count
+        end = time.monotonic() + 0.0005
+        while time.monotonic() < end: pass
+    return most"""
 
 
 class Scripted(unittest.TestCase):
@@ -109,6 +116,32 @@ class HeldBackCalls(Case):
                   " cat gate 3<&-; cat <&3 | wc -c; wait")
         counts = subprocess.run(["bash", "-c", script], check=True, stdout=subprocess.PIPE).stdout.split()
         self.assertEqual(sum(map(int, counts)), 600)
+
+    def assert_records_are_shared(self, *handing_over: str) -> None:
+        """The other reader waits for a byte in `gate`, and writes the number of its records to `counts`."""
+        Path("input").write_bytes(bytes(600))
+        self.away.run("import socket; gate, counts, ready = os.pipe(), os.pipe(), os.pipe()", TAKE, *handing_over)
+        self.assertEqual(self.away.run("mine = take(f, 40); os.write(gate[1], b'.'); mine += take(f)",
+                                       "mine + int(os.read(counts[0], 9))", "os.wait()[1]")[1:], ["600", "0"])
+
+    def test_a_grandchild_shares_the_offset_although_its_parent_does_not(self) -> None:
+        self.assert_records_are_shared(
+            "f = os.open('input', os.O_RDONLY)",
+            "if os.fork() == 0:\n"
+            " if os.fork() == 0: os.read(gate[0], 1); os.write(counts[1], b'%d' % take(f)); os._exit(0)\n"
+            " os.close(f); os.write(ready[1], b'.'); os.wait(); os._exit(0)", "os.read(ready[0], 1)")
+
+    def test_a_descriptor_that_waits_in_a_socket_shares_the_offset(self) -> None:
+        self.assert_records_are_shared(
+            "ours, theirs = socket.socketpair()",
+            "if os.fork() == 0:\n"
+            " os.read(gate[0], 1); os.write(counts[1], b'%d' % take(socket.recv_fds(theirs, 1, 1)[1][0])); os._exit(0)",
+            "f = os.open('input', os.O_RDONLY); socket.send_fds(ours, [b'.'], [f])")
+
+    def test_a_change_of_owner_waits_for_home_after_a_fork(self) -> None:
+        self.away.run("f = os.open('new', os.O_WRONLY | os.O_CREAT | os.O_EXCL); os.write(f, b'.')",
+                      "if os.fork() == 0: os._exit(0)", "os.wait(); [os.lseek(f, 1, 0) for _ in range(40)]")
+        self.assertEqual(waits_in(self.away, "os.fchown(f, 0, 0)", call="fchown"), 1)
 
     def test_a_pipe_with_spliced_pieces_is_full_as_soon(self) -> None:
         self.once("source, sink = os.pipe(); fd = os.open('d/f', os.O_RDONLY)",

@@ -7,7 +7,7 @@ import subprocess
 import unittest
 from pathlib import Path
 
-from workers import Case
+from workers import Case, waits_in
 
 OWNER = 54321  # XFS applies this owner's quota to root's writes too.
 
@@ -76,6 +76,19 @@ class OwnUse(OwnDisk):
     def test_after_an_allocation(self) -> None:
         self.assertEqual(self.away.run("os.posix_fallocate(other, 0, (disk.f_bavail - 100) * disk.f_bsize)",
                                        "os.write(out, bytes(1 << 20)) < 1 << 20"), ["None", "True"])
+
+    def test_after_an_allocation_in_the_same_file(self) -> None:
+        self.assertEqual(self.away.run("end = (disk.f_bavail - 100) * disk.f_bsize", "os.posix_fallocate(out, 0, end)",
+                                       "os.pwrite(out, bytes(1 << 20), end) < 1 << 20"), ["None", "None", "True"])
+
+    def test_with_one_byte_in_each_page(self) -> None:
+        """No write is posted once only the reserve of 256 MiB is left."""
+        os.mkdir("small")
+        subprocess.run(["mount", "-t", "tmpfs", "-o", "size=260m", "tmpfs", "small"], check=True)
+        self.addCleanup(subprocess.run, ["umount", "--lazy", self.root / "small"], check=True)
+        self.away.run("f = os.open('small/f', os.O_WRONLY | os.O_CREAT)",
+                      "for n in range(1500): os.pwrite(f, b'x', 4096 * n)")
+        self.assertGreaterEqual(waits_in(self.away, "for _ in range(50): os.pwrite(f, b'x', 0)", call="pwrite64"), 50)
 
     def test_after_an_error_of_another_file(self) -> None:
         self.assertEqual(self.away.run("os.posix_fallocate(other, 0, 8 << 30)", "os.write(out, bytes(65536))"),
