@@ -12,9 +12,15 @@ namespace {
 constexpr const char* kNotWorthIt = "no move seemed worth its cost, although a node was idle (see omctl why)";
 
 // Equal programs must have equal reasons, or none of them would amount to enough to be named.
-std::string refusal_without_pid(const Process& process) {
-  const std::string prefix = fmt::format("process {}: ", process.pid);
-  return process.refusal.substr(process.refusal.starts_with(prefix) ? prefix.size() : 0);
+std::string without_numbers(std::string reason) {
+  constexpr std::string_view kDigits = "0123456789", kRate = " times a second";
+  if (const size_t end = reason.find(": "); reason.starts_with("process ") && end != std::string::npos)
+    reason.erase(0, end + 2);
+  if (const size_t end = reason.find(kRate); end != std::string::npos && end != 0) {
+    const size_t begin = reason.find_last_not_of(kDigits, end - 1) + 1;
+    reason.replace(begin, end + kRate.size() - begin, "too often");
+  }
+  return reason.starts_with("it is traced by ") ? "it is traced" : reason;
 }
 
 }  // namespace
@@ -39,11 +45,12 @@ JobObstacles::JobObstacles(Daemon& daemon) : d_(daemon) {
 }
 
 std::string JobObstacles::of_process(const Process& process) const {
-  if (!process.refusal.empty()) return refusal_without_pid(process);
-  if (!process.came_home_for.empty()) return process.came_home_for;
-  if (process.job.locked) return "";  // That is said of all its programs together.
+  if (!process.refusal.empty()) return without_numbers(process.refusal);
+  // The lock itself is named for all its programs together.
+  if (process.job.locked) return without_numbers(process.came_home_for);
   if (process.job.kind == cluster::JobKind::io) return "it was started with --kind io";
   if (!of_node_.empty() || !is_crowded_ || !has_idle_peer_) return "";
+  if (!process.came_home_for.empty()) return without_numbers(process.came_home_for);
   if (process.meter.demand() > std::max(d_.config.cpus, 1.0) + 0.5) return "all threads of a process run on one node";
   if (interactive(process, now_ms())) return "it seemed to be interactive";
   return kNotWorthIt;

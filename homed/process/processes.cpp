@@ -15,6 +15,7 @@
 #include "homed/process/sampling.h"
 #include "homed/process/streams.h"
 #include "lib/base/paths.h"
+#include "lib/monitor/job_usage.h"
 #include "lib/os/cpu_clock.h"
 
 namespace omig {
@@ -201,11 +202,22 @@ bool Processes::sample_known(i64 now_ms) {
   return any_ended;
 }
 
+// `omctl run` has announced these to an earlier homed, and nothing else shows that a static program is ours.
+void Processes::find_earlier_jobs(const std::vector<pid_t>& pids) {
+  std::vector<Question> questions;
+  for (const pid_t pid : pids)
+    for (const Look look : {Look::environment, Look::state_dir}) questions.push_back({look, pid, answerable_user(pid)});
+  const std::vector<Answer> answers = onlooker_.ask(questions);
+  for (size_t i = 0; i < answers.size(); i += 2)
+    if (answers[i] && environment_variable(*answers[i], monitor::kJobIdVariable) && answers[i + 1] == state_dir_)
+      announced_.insert(questions[i].pid);
+}
+
 bool Processes::find_new(i64 now_ms) {
   constexpr i64 kUnexpectedEvery_ms = 1'900;  // Frequent scans are then only for guests.
   const bool expects_own = now_ms - expected_ms_ < kLookAgain_ms;
   if (!expects_own && now_ms - searched_ms_ < kUnexpectedEvery_ms) return false;
-  searched_ms_ = now_ms;
+  const bool is_first = std::exchange(searched_ms_, now_ms) == 0;
   const auto is_ours = [&](pid_t pid) { return processes_.contains(pid); };
   std::vector<pid_t> due = others_.due(now_ms, is_ours, expects_own);
   std::erase_if(due, [&](pid_t pid) { return is_as_last_examined(pid) || is_in_other_pid_namespace(pid); });
@@ -219,6 +231,7 @@ bool Processes::find_new(i64 now_ms) {
   for (size_t i = 0; i < due.size(); ++i)
     if (!answers[i]) others_.retry(due[i]);
   const bool any = adopt_ours(with_engine, now_ms);
+  if (is_first) find_earlier_jobs(without);
   // Whose parent has just been found.
   std::erase_if(without, [&](pid_t pid) {
     const auto stat = read_stat(pid);

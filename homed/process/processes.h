@@ -221,6 +221,7 @@ class Processes {
   bool sample_known(i64 now_ms);  // Returns true if one has ended.
   void find_workers();
   void choose_idle(Where where, size_t count, pid_t* cursor);
+  void find_earlier_jobs(const std::vector<pid_t>& pids);
   bool find_new(i64 now_ms);  // Returns true if there was one.
   std::map<pid_t, Process>::iterator forget(std::map<pid_t, Process>::iterator it);
   void follow_silent_exec(const Process& p, const ProcStat& stat, i64 now_ms);

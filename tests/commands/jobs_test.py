@@ -135,6 +135,27 @@ class Accounts(unittest.TestCase):
                                              for job in self.lab[3].ask("jobs")["jobs"]] == [(True, 2)])
         shell.communicate()
 
+    @support.needs("gcc")
+    def test_a_static_first_process_is_found_again_when_homed_restarts(self) -> None:
+        static = Path(self.enterContext(tempfile.TemporaryDirectory(dir=self.lab.dir))) / "static"
+        subprocess.run(["gcc", "-static", "-xc", "-", "-o", static], check=True, text=True,
+                       input='#include <stdio.h>\nint main(void) { puts("1"); fflush(0); getchar(); }')
+        program = self.lab.start(2, "omctl", "run", static, **PIPES)
+        next_number(program)
+        self.lab.restart_homed_alone(2)
+        wait_for("its job", lambda: program.pid in [job["pid"] for job in self.lab[2].ask("jobs")["jobs"]])
+        program.communicate()
+
+    def test_waits_for_shared_memory_are_counted(self) -> None:
+        script = ("import mmap, os, tempfile; file = tempfile.NamedTemporaryFile(); file.truncate(4096)\n"
+                  "memory = mmap.mmap(file.fileno(), 0); print(os.getpid(), flush=True); input()\n"
+                  "for n in range(20): memory[n] = n")
+        program = self.lab.start(1, "omctl", "run", "python3", "-c", script, **PIPES)
+        pid = next_number(program)
+        self.lab[1].omctl("migrate", pid, "node2")
+        program.communicate("\n")
+        self.assertIn("shared memory", [wait["call"] for wait in self.job(pid)["waits"]])
+
     def test_the_list_is_plain_text_and_sums_by_user(self) -> None:
         support.run(*self.lab.on(1, "omctl", "run", "true", "\x1b[2J"))
         self.assertRegex(self.lab[1].omctl("jobs").stdout, r"ended .* true \?\[2J\n(.*\n)*USER +JOBS")

@@ -7,6 +7,7 @@
 
 #include <bit>
 #include <cstring>
+#include <numeric>
 
 #include "homed/host/coherence/borrowing.h"
 #include "homed/host/coherence/copy_checks.h"
@@ -76,7 +77,10 @@ class RemoteAccess {
     Waits waits{};
     take_waits(&waits);
     guest_.calls.count_waits("shared memory", waits);
-    guest_.calls.count_wait(SteadyClock::now() - began_);
+    const std::chrono::nanoseconds waited = SteadyClock::now() - began_;
+    guest_.calls.count_wait(waited);
+    if (const u32 round_trips = std::reduce(waits.begin(), waits.end()); round_trips != 0)
+      guest_.job_meter.count_wait("shared memory", round_trips, waited, false);
     std::optional<std::string> reason =
         counts ? guest_.remote.count_access(fault_address_, began_ + excused_) : std::nullopt;
     if (const RemoteUse use = RemoteUse::too_often; reason && !would_replicate_after_move())
