@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "homed/process/sampling.h"
 
+#include <sys/syscall.h>
 #include <unistd.h>
 
 #include <cmath>
@@ -163,10 +164,21 @@ bool is_asleep(pid_t pid) {
   return !stat || (stat->state != 'D' && runnable_threads(pid, *stat) == 0);
 }
 
+// These hold only at home. But a host that is told of a change stops using the idle deputies that have the old ones.
+static size_t hash_of_affinity_and_io_priority(pid_t tid) {
+  constexpr int kOfThread = 1;  // IOPRIO_WHO_PROCESS
+  cpu_set_t cpus{};
+  sched_getaffinity(tid, sizeof cpus, &cpus);
+  return std::hash<std::string_view>()({reinterpret_cast<const char*>(&cpus), sizeof cpus}) +
+         static_cast<size_t>(syscall(SYS_ioprio_get, kOfThread, tid));
+}
+
 std::map<pid_t, Scheduling> scheduling_to_tell(Process& process, const std::vector<pid_t>& tids) {
   std::map<pid_t, Scheduling> changed;
   std::map<pid_t, Scheduling> threads;
-  for (const pid_t tid : tids) threads.emplace(tid, scheduling_of(tid));
+  static const size_t usual = hash_of_affinity_and_io_priority(0);
+  for (const pid_t tid : tids)
+    threads.emplace(tid, scheduling_of(tid)).first->second.others = hash_of_affinity_and_io_priority(tid) - usual;
   std::erase_if(process.scheduling_told, [&](const auto& told) { return !threads.contains(told.first); });
   for (const auto& [tid, now] : threads) {
     // What a guest brought along, or inherited there, needs no telling; the ordinary is most often what it brought.

@@ -15,6 +15,7 @@ namespace omig {
 struct Scheduling {
   int nice = 0;
   int policy = SCHED_OTHER;
+  size_t others = 0;  // Only homed fills this in, to notice a change of what else a new thread inherits.
   bool operator==(const Scheduling&) const = default;
 };
 

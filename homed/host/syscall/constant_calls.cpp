@@ -32,11 +32,24 @@ std::optional<AnswerKey> key_of_capabilities(const Request& request) {
   return AnswerKey{SYS_capget};
 }
 
+// The answer is read back from the guest's memory, and a program may give one variable for the ids that it ignores.
+bool has_overlapping_ids(const Request& request) {
+  std::array places{request.args[0], request.args[1], request.args[2]};
+  std::ranges::sort(places);
+  return places[1] - places[0] < sizeof(uid_t) || places[2] - places[1] < sizeof(uid_t);
+}
+
+// Another process changes a guest's ids by giving its user namespace a map. A member has the file server's namespace.
+bool lasts(const Request& request) {
+  return request.row.cached == Cached::identity && request.guest().cache.names.membership();
+}
+
 // Returns nothing if the call changes something, or is about another process. Of a pointer only its presence counts.
 std::optional<AnswerKey> key_of(const Request& request) {
   const syscalls::Row& row = request.row;
   if (row.nr == SYS_fstatfs) return key_of_file_system(request);
   if (row.nr == SYS_capget) return key_of_capabilities(request);
+  if ((row.nr == SYS_getresuid || row.nr == SYS_getresgid) && has_overlapping_ids(request)) return std::nullopt;
   const bool names_process =
       row.cached != Cached::identity && row.nr != SYS_getpgrp && row.args[0].kind == ShapeKind::value;
   const bool names_itself = row.nr == SYS_sched_getaffinity && request.int_arg(0) == request.thread.home_tid.value;
@@ -125,7 +138,7 @@ Verdict repeat_answer(Request& request, const AnswerKey& key) {
   request.answer_key = key;
   const auto found = request.thread.answers.find(key);
   if (found == request.thread.answers.end() ||
-      (request.row.cached != Cached::identity && !request.guest().cache.news().holds(found->second.seen))) {
+      (!lasts(request) && !request.guest().cache.news().holds(found->second.seen))) {
     if (std::ranges::count(kAskedTogether, key) == 0 || !request.guest().can_post()) return Verdict::forward();
     if (!request.may_block) return Verdict::needs_worker();
     ask_together(request);
@@ -153,7 +166,7 @@ void after_constant(Request& request, i64 result) {
   if (!for_each_output(request, result, read)) return;
   auto& answers = request.thread.answers;
   if (answers.size() >= kMostAnswers) answers.clear();
-  request.is_quiet = is_known(request.thread, *key, answer) || request.row.cached == Cached::identity;
+  request.is_quiet = is_known(request.thread, *key, answer) || lasts(request);
   answer.seen = request.asked.answered(request.is_quiet ? 0 : 1);
   answers[*key] = std::move(answer);
 }

@@ -22,6 +22,21 @@ class Constants(Case):
         self.assertLess(self.away.calls_home_for(f"[({self.ALL}) for _ in range(100)] and None"), 250)
         self.assertGreater(self.away.counts()["calls_local"] - before, 300)
 
+    @unittest.skipUnless(os.getuid() == 0, "needs root")
+    def test_ids_that_went_to_one_variable_are_not_repeated(self):
+        self.assertEqual(self.once("os.setresgid(100, 0, 0); unused, saved = (ctypes.c_int * 1)(), (ctypes.c_int * 1)()",
+                                   "ctypes.CDLL(None).getresgid(unused, unused, saved), os.getresgid()")[1],
+                         "(0, (100, 0, 0))")
+
+    def test_ids_follow_a_map_that_another_process_writes(self):
+        worker = self.worker()
+        if worker.run("ctypes.CDLL(None).unshare(0x10000000)") != ["0"]:
+            self.skipTest("needs user namespaces")
+        worker.move("node2")
+        self.assertNotEqual(worker.run("os.getresuid()"), ["(7, 7, 7)"])
+        Path(f"/proc/{worker.pid}/uid_map").write_text(f"7 {os.geteuid()} 1")
+        self.assertEqual(worker.run("os.getresuid()"), ["(7, 7, 7)"])
+
     def test_isatty_is_answered_here_as_old_and_new_c_libraries_ask_it(self):
         tcgets, tcgets2 = 0x5401, 0x802c542a
         self.once("libc = ctypes.CDLL(None); room = ctypes.create_string_buffer(64)")
@@ -120,6 +135,15 @@ class Threads(Case):
         self.once("state = lambda: (os.sched_getaffinity(0), resource.getrlimit(resource.RLIMIT_CORE))", "state()",
                   "run(state)", "os.sched_setaffinity(0, [min(state()[0])])", "run(state)", "state()",
                   "run(lambda: resource.setrlimit(resource.RLIMIT_CORE, (0, 0)))", "run(state)")
+
+    @unittest.skipIf(len(os.sched_getaffinity(0)) < 2, "needs two CPUs")
+    def test_threads_come_to_inherit_an_affinity_that_another_process_has_set(self):
+        self.away.send("end = time.monotonic() + 20; cpus = lambda: len(os.sched_getaffinity(0))",
+                       "for _ in range(40): run(int)", "open('begun', 'w').close()",
+                       "while run(cpus) != 1 and time.monotonic() < end: pass", "time.monotonic() < end")
+        until(Path("begun").exists)
+        os.sched_setaffinity(self.away.pid, [min(os.sched_getaffinity(0))])
+        self.assertEqual(self.away.receive()[-1], "True")
 
     def test_a_failing_exec_keeps_another_threads_signal_action(self):
         self.once("done = []; none = (ctypes.c_char_p * 1)()",
