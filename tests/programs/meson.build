@@ -38,8 +38,9 @@ programs = {
   'processes': [
     'blocked_pidfd', 'blocked_spawned', 'blocked_wait', 'blocked_wait_signals', 'blocked_waitid', 'clone_pidfd', 'deaths',
     'die_by_abort', 'die_by_kill', 'die_by_segv', 'exec', 'exec_script', 'exec_signal', 'exit_codes', 'exit_handlers', 'family',
-    'fork_storm', 'fork_threads', 'fork_wait', 'generations', 'groups', 'nohang', 'orphan', 'pidfd', 'shell', 'spawn', 'usage',
-    'vfork', 'wait_options', 'exec_overtaken', 'spawn_too_long', 'exit_in_fork', 'crash_while_stopped',
+    'fork_beside_threads', 'fork_storm', 'fork_threads', 'fork_wait', 'generations', 'groups', 'nohang', 'orphan',
+    'pidfd', 'shell', 'spawn', 'usage', 'vfork',
+    'wait_options', 'exec_overtaken', 'spawn_too_long', 'exit_in_fork', 'crash_while_stopped',
   ],
   'signals': [
     'altstack', 'before_results', 'blocked_masks', 'blocked_pause', 'blocked_partly_done', 'blocked_signalfd', 'blocked_sigsuspend',

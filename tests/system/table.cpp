@@ -181,6 +181,7 @@ constexpr Program kPrograms[] = {
     {.name = "processes_exit_handlers"},
     {.name = "processes_exit_in_fork"},
     {.name = "processes_family", .core = true},
+    {.name = "processes_fork_beside_threads"},
     {.name = "processes_fork_storm"},
     {.name = "processes_fork_threads"},
     {.name = "processes_fork_wait", .core = true},

@@ -48,11 +48,9 @@ class FileLayerTest : public testing::Test, public Deputy {
     outbox.await(outbox.flush(true));
   }
 
-  long execute(u32 nr, std::span<const Argument> arguments) override {
-    EXPECT_EQ(nr, SYS_pwrite64);
-    home.at(arguments[0].value)
-        .file->text.append(reinterpret_cast<const char*>(arguments[1].input.data()), arguments[2].value);
-    return static_cast<long>(arguments[2].value);
+  long execute(u32 nr, std::span<const Argument> /*arguments*/) override {
+    ADD_FAILURE() << "call " << nr << " was not posted";
+    return -ENOSYS;
   }
   std::optional<wire::Reply> request(wire::Type /*type*/, std::span<const u8> /*body*/) override { return {}; }
   bool tell(wire::Type /*type*/, std::span<const u8> /*body*/) override { return false; }
@@ -74,7 +72,7 @@ class FileLayerTest : public testing::Test, public Deputy {
     if (call.nr == SYS_close && home.erase(a[0]) == 0) ADD_FAILURE() << a[0] << " is not open";
     if (call.nr == SYS_fcntl) home.at(a[0]).closes = a[2] != 0;
     if (call.nr == SYS_lseek) home.at(a[0]).file->offset = a[1];
-    if (call.nr == SYS_write) home.at(a[0]).file->text += bytes;
+    if (call.nr == SYS_write || call.nr == SYS_pwrite64) home.at(a[0]).file->text += bytes;
     return call.nr == SYS_write && home.at(a[0]).file->path == "/full" ? ENOSPC : 0;
   }
 
@@ -181,15 +179,19 @@ TEST_F(FileLayerTest, AFileIsNotDelegatedDuringAnotherThreadsCall) {
   EXPECT_TRUE(delegate());
 }
 
-TEST_F(FileLayerTest, HomeHearsOnlyOfWhatStaysOpenOrMayEndALock) {
+TEST_F(FileLayerTest, HomeHearsOnlyOfWhatStaysOpen) {
   table.close(*open("/brief"));
   open("/kept");
   worker();
   EXPECT_EQ(calls, 1);
+}
+
+TEST_F(FileLayerTest, AFileThatMayBeLockedGetsNoFurtherNumberHere) {
   table.note_locks();
-  table.close(*open("/brief"));
-  drain();
-  EXPECT_EQ(calls, 3);
+  const HomeFd fd = *open("/locked");
+  EXPECT_FALSE(open("/locked"));
+  EXPECT_FALSE(table.duplicate(fd, 0, false));
+  EXPECT_FALSE(table.duplicate_to(fd, HomeFd{9}, false));
 }
 
 TEST_F(FileLayerTest, NoNumberIsGivenOutWhileHomeMayTakeIt) {

@@ -17,14 +17,16 @@ wire::PostedCall duplication(u32 nr, u64 from, u64 to, bool closes_on_exec) {
   return {nr, {from, to, closes_on_exec ? u64{O_CLOEXEC} : 0}};
 }
 
-// An open descriptor stands for an empty memfd by now, and so do the mappings of one that is closed.
-void give_copy(Deputy& home, const OpenFile::Deferred& open, i32 number) {
-  const long fd = number >= 0 ? number : home.call(SYS_memfd_create, {Argument::text("replaced"), MFD_CLOEXEC});
+Block block_of(const OpenFile::Deferred& open, u64 at) {
+  return open.stored ? read_block(open.stored->get(), at, open.size) : open.content[at / kBlockBytes];
+}
+
+// The mappings of a descriptor that has been closed stand for an empty memfd by now.
+void map_copy(Deputy& home, const OpenFile::Deferred& open) {
+  const long fd = home.call(SYS_memfd_create, {Argument::text("replaced"), MFD_CLOEXEC});
   for (u64 at = 0; at < open.size; at += kBlockBytes)
-    if (const Block block =
-            open.stored ? read_block(open.stored->get(), at, open.size) : open.content[at / kBlockBytes])
+    if (const Block block = block_of(open, at))
       home.call(SYS_pwrite64, {fd, Argument::in(Argument::text(*block).input), block->size(), at});
-  if (number >= 0) return;
   for (const auto& [nr, a, bytes] : open.mmaps)
     home.call(nr, {a[0], a[1], a[2], (a[3] & MAP_TYPE) | MAP_FIXED, fd, a[5]});
   home.call(SYS_close, {fd});
@@ -190,16 +192,22 @@ void DescriptorTable::remove(i32 number) {
   file->credit = 0;
 }
 
+// Home may get another number for a posted open or duplicate first, and closing that would end the locks on the file.
+bool DescriptorTable::may_be_locked(const OpenFile& file) const {
+  return has_locks_ && file.type == OpenFile::Type::file && std::ranges::any_of(descriptors_, [&](const auto& each) {
+           const OpenFile& other = *each.second.file;
+           return other.type == OpenFile::Type::unknown || other.status.st_ino == file.status.st_ino;
+         });
+}
+
 std::optional<HomeFd> DescriptorTable::open(const FilePtr& file, bool closes_on_exec) {
   const std::lock_guard lock(mutex_);
   end_delegation();
   const std::optional<HomeFd> fd = lowest_free(0);
-  if (!fd || changes_at_home_ != 0) return std::nullopt;
+  if (!fd || changes_at_home_ != 0 || may_be_locked(*file)) return std::nullopt;
   put(fd->value, {file, closes_on_exec});
   if (unpublished_.empty()) opened_at_ = std::chrono::steady_clock::now();
   hold_back(file);
-  // Later, home might get a lower number first, and closing that would end the locks on the file.
-  if (has_locks_) publish_held_back();
   return fd;
 }
 
@@ -207,7 +215,7 @@ std::optional<HomeFd> DescriptorTable::duplicate(HomeFd from, i32 at_least, bool
   const std::lock_guard lock(mutex_);
   const Descriptor* const source = known(from);
   const std::optional<HomeFd> to = lowest_free(at_least);
-  if (source == nullptr || !to || changes_at_home_ != 0) return std::nullopt;
+  if (source == nullptr || !to || changes_at_home_ != 0 || may_be_locked(*source->file)) return std::nullopt;
   if (!source->file->is_only_here())
     outbox_.post(duplication(wire::kPostDuplicate, from.value, to->value, closes_on_exec));
   put(to->value, {source->file, closes_on_exec});
@@ -219,7 +227,8 @@ bool DescriptorTable::duplicate_to(HomeFd from, HomeFd to, bool closes_on_exec) 
   const Descriptor* const source = known(from);
   const Descriptor* const target = known(to);
   if (source == nullptr || from == to || to.value >= known_below_ || changes_at_home_ != 0 ||
-      (target != nullptr ? !target->file->can_post_close() : lowest_free(to.value) != to))
+      (target != nullptr ? !target->file->can_post_close()
+                         : lowest_free(to.value) != to || may_be_locked(*source->file)))
     return false;
   empty_channel(true);
   publish_held_back();
@@ -476,6 +485,22 @@ bool DescriptorTable::is_confirmed(const Locked& file) const {
          (open->batch != 0 && outbox_.is_done(open->batch) && open->failure->error == 0);
 }
 
+// Its descriptor stands for an empty memfd by now. Another thread may close that at any time, and the number may then
+// be another file's, so the bytes take the same way as a close.
+bool DescriptorTable::post_copy(const FilePtr& file, const OpenFile::Deferred& open) {
+  u64 batch = 0;
+  for (u64 at = 0; at < open.size; at += kBlockBytes, outbox_.await(outbox_.backlog())) {
+    const Block block = block_of(open, at);
+    const std::lock_guard lock(mutex_);
+    if (file->numbers.empty()) return false;
+    if (block)
+      batch = outbox_.post({SYS_pwrite64, {static_cast<u64>(file->numbers.front()), 0, 0, at}},
+                           Argument::text(*block).input.first(block->size()));
+  }
+  outbox_.await(batch);
+  return true;
+}
+
 void DescriptorTable::confirm(Deputy& home) {
   std::unique_lock lock(mutex_);
   empty_channel(true);
@@ -486,13 +511,10 @@ void DescriptorTable::confirm(Deputy& home) {
     lock.unlock();
     outbox_.await(open.batch);
     if (open.failure->error != 0) {
-      HomeCall call(*this);  // This keeps the number from being given to another file here.
+      HomeCall call(*this);  // The copy for mappings takes a number for a moment.
       call.changes_numbers();
-      lock.lock();
-      file->path.clear();
-      const i32 number = file->numbers.empty() ? -1 : file->numbers.front();
-      lock.unlock();
-      if (open.failure->error == ESTALE) give_copy(home, open, number);
+      this->lock(file)->path.clear();
+      if (open.failure->error == ESTALE && !post_copy(file, open) && !open.mmaps.empty()) map_copy(home, open);
       call.is_entered();
     }
     lock.lock();

@@ -156,6 +156,9 @@ class DescriptorTable {
   void hold_back(const FilePtr& file);
   void publish(const FilePtr& file);
   void publish_held_back();
+  bool may_be_locked(const OpenFile& file) const;
+  // Returns false if the file has been closed. The lock is not held.
+  bool post_copy(const FilePtr& file, const OpenFile::Deferred& open);
   void publish_within(std::chrono::milliseconds delay);
   void publish_overdue();
   bool may_have_channel(const OpenFile& file) const;

@@ -42,6 +42,11 @@ class GuestCache {
   }
   // Waits until home has done it, for what does not go through the deputy.
   void drain() { outbox.await(flush(true)); }
+  // A parent in vfork learns of its child's end without home, and shares its news.
+  void drain_for_parent() {
+    drain();
+    if (outbox.has_posted_writes()) news().note();
+  }
 
   // The outcome is `miss` only without `may_block`.
   Walk look_up(const Lookup& lookup, bool may_block) {

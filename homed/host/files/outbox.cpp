@@ -118,6 +118,11 @@ void Outbox::await(u64 number) {
   progress_.wait(lock, [&] { return is_done(number); });
 }
 
+bool Outbox::has_posted_writes() const {
+  const std::lock_guard lock(mutex_);
+  return last_write_ != 0;
+}
+
 u64 Outbox::backlog() const {
   const std::lock_guard lock(mutex_);
   return batches_.size() > most_batches_ ? last_ - most_batches_ * 3 / 4 : 0;

@@ -52,6 +52,7 @@ class Outbox {
   u64 flush(bool may_block);
   // A flush covers all calls that this has counted before it.
   u64 posted_calls() const { return posted_calls_; }
+  bool has_posted_writes() const;
   bool is_done(u64 number) const { return number <= done_ || is_closed_; }
   void await(u64 number);
   // Returns a batch to wait for if too much is on its way, or 0.

@@ -177,7 +177,8 @@ void Guest::report_death(int signal, const image::CpuTime& used) {
   const bool must_recover = signal != SIGKILL && has_held_calls(*this);
   const auto report = [=, this, self = shared_from_this()] {
     cache.outbox.report_errors(home_pid);
-    if (const u64 batch = cache.flush(true); is_of_vfork || signal == SIGKILL) cache.outbox.await(batch);
+    if (is_of_vfork) cache.drain_for_parent();
+    if (const u64 batch = cache.flush(true); signal == SIGKILL) cache.outbox.await(batch);
     for (const std::vector<u8>& body : bodies)
       if (!body.empty()) signal_port->link().tell(wire::Type::account, body);
     if (is_by_node) {

@@ -188,6 +188,8 @@ class GuestThread : public std::enable_shared_from_this<GuestThread> {
   KnownAnswer process_usage;   // This is the deputy's answer to RUSAGE_SELF.
   KnownAnswer children_usage;  // This is the whole answer to RUSAGE_CHILDREN.
   std::map<AnswerKey, KnownAnswer> answers;
+  // It has learned from memory what this relative has done, so its next call waits for that one's posted writes.
+  std::weak_ptr<Guest> follows;
 
   // The thread is about to change something that its children would inherit.
   void leave_lineage() {

@@ -118,7 +118,7 @@ Verdict exit_group(Request& request) {
   if (!request.may_block) return Verdict::needs_worker();
   Guest& guest = request.guest();
   guest.cache.outbox.report_errors(guest.home_pid);
-  if (guest.is_of_vfork) guest.cache.drain();  // A parent in vfork learns of this without home.
+  if (guest.is_of_vfork) guest.cache.drain_for_parent();
   stage_held_calls(request);
   guest.note_deputy_knows(request.thread.shared_from_this());
   raise_peak_at_home(guest, request.home, 0);

@@ -86,6 +86,24 @@ class HeldBackCalls(Case):
         self.assertEqual(self.native.run("fcntl.lockf(os.open('d/f', os.O_RDWR), fcntl.LOCK_EX | fcntl.LOCK_NB)"),
                          ["EAGAIN"])
 
+    def test_a_locked_file_is_opened_and_duplicated_only_at_home(self) -> None:
+        """A posted call may meet the socket of a new thread's deputy, and then closes a temporary descriptor."""
+        self.same("cat('d/f')")
+        self.away.run("fd = os.open('d/f', os.O_RDONLY); fcntl.lockf(fd, fcntl.LOCK_SH)")
+        for call, step in ("openat", "os.open('d/f', os.O_RDONLY)"), ("fcntl", "os.dup(fd)"), ("dup2", "os.dup2(fd, 50)"):
+            self.assertGreaterEqual(waits_in(self.away, step, call=call), 1, step)
+
+    def test_the_bytes_of_a_replaced_file_never_reach_the_next_owner_of_its_number(self) -> None:
+        Path("out").touch()
+        self.native.send("while True: open('new', 'w').write('x' * 200_000); os.rename('new', 'd/f'); time.sleep(0.01)")
+        Path("other").touch()
+        self.away.run("import random, threading",
+                      "def sync():\n while True: fd = os.open('other', os.O_RDONLY); os.fdatasync(fd); os.close(fd)",
+                      "def use(path, flags, seconds): fd = os.open(path, flags); time.sleep(seconds); os.close(fd)",
+                      "threading.Thread(target=sync).start()",
+                      "for _ in range(300): use('d/f', 0, random.random() * 0.004), use('out', os.O_WRONLY, 0.003)")
+        self.assertEqual(Path("out").stat().st_size, 0)
+
     def test_a_directory_is_listed_again_after_a_fork(self) -> None:
         disk = common_directory(self, "/var/tmp")
         (disk / "entry").touch()
