@@ -90,7 +90,7 @@ class HeldBackCalls(Case):
         """A posted call may meet the socket of a new thread's deputy, and then closes a temporary descriptor."""
         self.same("cat('d/f')")
         self.away.run("fd = os.open('d/f', os.O_RDONLY); fcntl.lockf(fd, fcntl.LOCK_SH)")
-        for call, step in ("openat", "os.open('d/f', os.O_RDONLY)"), ("fcntl", "os.dup(fd)"), ("dup2", "os.dup2(fd, 50)"):
+        for call, step in ("openat", "os.open('d/f', 0)"), ("fcntl", "os.dup(fd)"), ("dup2", "os.dup2(fd, 50)"):
             self.assertGreaterEqual(waits_in(self.away, step, call=call), 1, step)
 
     def test_the_bytes_of_a_replaced_file_never_reach_the_next_owner_of_its_number(self) -> None:

@@ -24,8 +24,8 @@ class Constants(Case):
 
     @unittest.skipUnless(os.getuid() == 0, "needs root")
     def test_ids_that_went_to_one_variable_are_not_repeated(self):
-        self.assertEqual(self.once("os.setresgid(100, 0, 0); unused, saved = (ctypes.c_int * 1)(), (ctypes.c_int * 1)()",
-                                   "ctypes.CDLL(None).getresgid(unused, unused, saved), os.getresgid()")[1],
+        self.assertEqual(self.once("os.setresgid(100, 0, 0); other, saved = (ctypes.c_int * 1)(), (ctypes.c_int * 1)()",
+                                   "ctypes.CDLL(None).getresgid(other, other, saved), os.getresgid()")[1],
                          "(0, (100, 0, 0))")
 
     def test_ids_follow_a_map_that_another_process_writes(self):
