@@ -119,7 +119,7 @@ struct Settled {
 Settled settled;
 bool is_settling;  // A thread or handler that finds this set reads the whole file.
 
-Elsewhere read_file(const Wanted& wanted);
+Elsewhere read_file(const Wanted& wanted, bool* has_failed = nullptr);
 
 Elsewhere read_ledger(const Wanted& wanted) {
   if (wanted.children) return read_file(wanted);
@@ -127,12 +127,13 @@ Elsewhere read_ledger(const Wanted& wanted) {
   const i32 pid = static_cast<i32>(sys(__NR_getpid));
   const u64 moves = moves_known();
   if (recall(pid, wanted.tid, moves, &sum)) return sum;
-  sum = read_file(wanted);
-  if (moves == moves_known()) remember(pid, wanted.tid, moves, sum);
+  bool has_failed = false;
+  sum = read_file(wanted, &has_failed);
+  if (!has_failed && moves == moves_known()) remember(pid, wanted.tid, moves, sum);
   return sum;
 }
 
-Elsewhere read_file(const Wanted& wanted) {
+Elsewhere read_file(const Wanted& wanted, bool* has_failed) {
   Elsewhere sum;
   LedgerPath path;
   if (!find_own_ledger(&path) || is_away()) return sum;
@@ -140,6 +141,7 @@ Elsewhere read_file(const Wanted& wanted) {
   struct stat status;
   if (failed(sys(__NR_newfstatat, static_cast<u64>(-100), addr(path.text), addr(&status), 0))) return sum;
   const long fd = sys(__NR_openat, static_cast<u64>(-100), addr(path.text), image::kLedgerOpenFlags);
+  if (has_failed != nullptr) *has_failed = fd == -EMFILE || fd == -ENFILE;
   if (failed(fd)) return sum;
   if (!is_ours(fd)) {
     sys(__NR_close, static_cast<u64>(fd));

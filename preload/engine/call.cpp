@@ -123,6 +123,7 @@ bool defers_abort_signal(SlotBlock& b, const wire::Call& call) {
 i64 read_file(u64 path, u64 buffer, u64 room) {
   constexpr u64 kNonblockCloexec = 04000 | 02000000;
   const ExclusiveTableLock table;
+  const RoomForOurs room_for_descriptor;
   const long fd = sys(__NR_open, path, kNonblockCloexec);
   if (failed(fd)) return fd;
   u64 done = 0;

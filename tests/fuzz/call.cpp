@@ -38,6 +38,8 @@ SharedTableLock::SharedTableLock(const wire::Call&) : is_held_(false) {}
 SharedTableLock::~SharedTableLock() = default;
 ExclusiveTableLock::ExclusiveTableLock() = default;
 ExclusiveTableLock::~ExclusiveTableLock() = default;
+void await_table_users() {}
+Guard guard_range() { return {}; }
 // The target "frames" has these five, with a kernel that knows the memory.
 long access_memory(SlotBlock&, const wire::Call&) { return -EFAULT; }
 long register_robust_words(SlotBlock&, u64, u64) { return 0; }

@@ -28,6 +28,12 @@ class Constants(Case):
                                    "ctypes.CDLL(None).getresgid(other, other, saved), os.getresgid()")[1],
                          "(0, (100, 0, 0))")
 
+    def test_the_time_of_children_is_known_with_a_full_table(self):
+        self.away.run("if os.fork() == 0:\n while time.process_time() < 0.1: pass\n os._exit(0)", "os.wait()",
+                      "resource.setrlimit(resource.RLIMIT_NOFILE, (20, resource.getrlimit(resource.RLIMIT_NOFILE)[1]))")
+        self.assertEqual(self.away.run("while True: os.dup(0)", "sum(resource.getrusage(-1)[:2]) > 0.09"),
+                         ["EMFILE", "True"])
+
     def test_ids_follow_a_map_that_another_process_writes(self):
         worker = self.worker()
         if worker.run("ctypes.CDLL(None).unshare(0x10000000)") != ["0"]:
