@@ -71,6 +71,7 @@ class RemoteAccess {
     if (completes_checkpoint() && !is_covered) return run_on_tracer(*thread_, [&] { await_checkpoint(); });
     bool counts = false;
     waits_of_this_thread = {};
+    thread_->await_relative(true);
     const char* const obstacle = serve(&counts);
     if (is_news_) guest_.cache.news().note(syncing_.ticket());
     const std::optional<std::string> outdated = check_copies(*thread_);

@@ -50,6 +50,19 @@ bool GuestThread::is_notified(u64 nr, const user_regs_struct& regs) const {
 }
 
 // Held calls and stores to borrowed pages are writes that pass no outbox.
+bool GuestThread::await_relative(bool may_block) {
+  if (const std::shared_ptr<Guest> relative = follows.lock()) {
+    relative->cache.descriptors.collect_writes();
+    if (relative->cache.outbox.has_posted_writes()) {
+      if (!may_block) return false;
+      relative->cache.drain();
+      guest->cache.news().note();
+    }
+  }
+  follows.reset();
+  return true;
+}
+
 LoadPrefetch* GuestThread::load_prefetch() {
   if (!guest->remote.is_on() || guest->protection.is_exact || guest->borrowed.is_on()) return nullptr;
   if (!load_prefetch_)

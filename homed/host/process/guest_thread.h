@@ -200,6 +200,8 @@ class GuestThread : public std::enable_shared_from_this<GuestThread> {
   // Its deputy's successor is given the first name, and so is of the first lineage.
   void note_new_name() { lineage = new_lineage(); }
 
+  // Waits for the writes of the process that it `follows`. Returns false if that takes a thread that may block.
+  bool await_relative(bool may_block);
   // Returns null if the thread is to prefetch no loads.
   LoadPrefetch* load_prefetch();
 

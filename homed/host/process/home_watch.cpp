@@ -39,8 +39,9 @@ void HomeWatch::send_title() {
   if (body.empty()) return;
   const size_t hash = std::hash<std::string>()(body);
   const std::span<const u8> frame = Argument::text(body).input.first(body.size());
-  if (hash != title_hash_ && guest_.signal_port->link().update_home(wire::Type::write_memory, frame))
-    title_hash_ = hash;
+  if (hash == title_hash_ || guest_.cache.outbox.backlog() != 0) return;
+  guest_.cache.flush(true);  // A title may tell of earlier writes, and follows them on the same link.
+  if (guest_.signal_port->link().update_home(wire::Type::write_memory, frame)) title_hash_ = hash;
 }
 
 void HomeWatch::on_tick() {

@@ -2,6 +2,7 @@
 #include <sys/syscall.h>
 
 #include "homed/host/signal/siginfo.h"
+#include "homed/host/shared/replicas.h"
 #include "homed/host/signal/signal_relay.h"
 
 namespace omig::host {
@@ -67,6 +68,8 @@ bool JobControl::is_stopped_at_home() const {
 // The mutex is held. The signal goes to one thread, so that it can neither take the place of a SIGCONT of the program's
 // nor be swallowed by one.
 void JobControl::continue_guest() {
+  guest_.cache.news().note();  // Whoever has continued it may have changed anything before.
+  if (guest_.replicas) guest_.replicas->drop();
   stop_to_tell_ = 0;
   may_be_stopped_ = false;
   const auto thread = guest_.threads();

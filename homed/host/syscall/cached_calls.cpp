@@ -294,20 +294,6 @@ bool spares_delegated_reads(const Request& request) {
   return file && file->is_writable() && request.int_arg(2) == SEEK_CUR;  // Only read-only files are delegated.
 }
 
-// Returns false if that takes a worker.
-bool await_relative(const Request& request) {
-  if (const std::shared_ptr<Guest> relative = request.thread.follows.lock()) {
-    relative->cache.descriptors.collect_writes();
-    if (relative->cache.outbox.has_posted_writes()) {
-      if (!request.may_block) return false;
-      relative->cache.drain();
-      request.guest().cache.news().note();
-    }
-  }
-  request.thread.follows.reset();
-  return true;
-}
-
 bool maps_private_memory(const Request& request) {
   return request.row.cached == Cached::map && (request.args[3] & (MAP_ANONYMOUS | MAP_SHARED)) == MAP_ANONYMOUS;
 }
@@ -321,7 +307,7 @@ bool duplicates(const Request& request) {
 Verdict before_call(Request& request) {
   GuestCache& cache = request.guest().cache;
   if (!cache.is_on() || request.at_home || maps_private_memory(request)) return Verdict::forward();
-  if (!await_relative(request)) return Verdict::needs_worker();
+  if (!request.thread.await_relative(request.may_block)) return Verdict::needs_worker();
   const bool keeps_reading = spares_delegated_reads(request);
   const DescriptorTable::LocalCall call(cache.descriptors, keeps_reading);
   request.knowledge = cache.news().knowledge();
