@@ -114,6 +114,8 @@ constexpr CacheClass kCacheClasses[] = {
     {"test_mappings.py", "Segments"},
     {"test_mappings.py", "Stacks"},
     {"test_exact.py", "HeldBackCalls", "5"},
+    {"test_exact.py", "BesideThreads"},
+    {"test_exact.py", "OtherWaysToLearn", "5"},
 };
 
 INSTANTIATE_TEST_SUITE_P(All, Cache, testing::ValuesIn(kCacheClasses),

@@ -194,7 +194,8 @@ void DescriptorTable::remove(i32 number) {
 
 // Home may get another number for a posted open or duplicate first, and closing that would end the locks on the file.
 bool DescriptorTable::may_be_locked(const OpenFile& file) const {
-  return has_locks_ && file.type == OpenFile::Type::file && std::ranges::any_of(descriptors_, [&](const auto& each) {
+  return has_locks_ && (file.type == OpenFile::Type::file || file.type == OpenFile::Type::directory) &&
+         std::ranges::any_of(descriptors_, [&](const auto& each) {
            const OpenFile& other = *each.second.file;
            return other.type == OpenFile::Type::unknown || other.status.st_ino == file.status.st_ino;
          });

@@ -6,6 +6,7 @@
 #include "homed/host/files/descriptor_table.h"
 #include "homed/host/files/kernel_settings.h"
 #include "homed/host/files/name_client.h"
+#include "homed/host/files/number_locks.h"
 #include "homed/host/files/quota_free_mounts.h"
 #include "homed/host/files/search_path.h"
 
@@ -76,6 +77,7 @@ class GuestCache {
   KernelSettings kernel_settings;
   Outbox outbox;
   DescriptorTable descriptors{outbox};
+  NumberLocks number_locks;
   SearchPath search_path{names, descriptors};
   // So many calls have gone home that a join might have saved, and the next join is due at that count.
   std::atomic<u64> avoidable_calls = 0, join_due_at = 2;

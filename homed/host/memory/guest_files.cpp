@@ -120,6 +120,12 @@ std::shared_ptr<const Fd> GuestFiles::copy_to_map(HomeFd fd, const struct stat& 
   return copy;
 }
 
+bool GuestFiles::has_copy_to_map(HomeFd fd, const struct stat& status) {
+  const std::lock_guard lock(mutex_);
+  const auto known = copies_.find({fd.value, status.st_dev, status.st_ino});
+  return known != copies_.end() && !known->second.expired();
+}
+
 bool GuestFiles::grow_copy(int copy, u64 bytes) {
   const std::lock_guard lock(mutex_);
   struct stat now {};

@@ -64,6 +64,7 @@ class GuestFiles {
   // Threads may map the same descriptor at the same time, and the guest's kernel takes what stands at its number just
   // then. So all who hold a copy of it hold the same one. If nobody does, that is `paged` or else an empty memfd.
   std::shared_ptr<const Fd> copy_to_map(HomeFd fd, const struct stat& status, Fd paged);
+  bool has_copy_to_map(HomeFd fd, const struct stat& status);
   // Makes such a memfd large enough for one more of them. Returns false if there is no memory.
   bool grow_copy(int copy, u64 bytes);
 

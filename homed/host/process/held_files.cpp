@@ -119,7 +119,9 @@ void HeldFiles::release_by(const std::function<bool(const Held&)>& unmap) {
   stamp_ = is_final && unconfirmed_.empty() ? stamp : 0;
 }
 
+// What is in the outbox also comes before the calls of other threads, which find nothing left to release.
 void HeldFiles::release(Deputy& home) {
+  if (guest_.can_post()) return release_in_background();
   std::vector<Held> unused;
   {
     const std::lock_guard lock(mutex_);

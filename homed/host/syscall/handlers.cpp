@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "homed/host/syscall/handlers.h"
 
+#include <sys/mman.h>
 #include <sys/syscall.h>
 
 #include "homed/host/memory/advice.h"
@@ -22,6 +23,23 @@ Verdict without_kernel(const Request& request) {
     if (is_glibcs_own_madvise(request.thread.tid, files)) return Verdict::answer(-EINVAL);
   }
   return Verdict::go_home("the visited kernel lacks this kind of " + std::string(request.row.name));
+}
+
+// The event loop takes no steps at home. Threads that map one descriptor fill one copy, so they take turns.
+std::optional<NumberLocks::Range> numbers_to_lock(const Request& request) {
+  const auto number = [&](size_t argument) { return static_cast<u32>(request.args.at(argument)); };
+  switch (request.row.nr) {
+    case SYS_close: return {{number(0), number(0), true}};
+    case SYS_close_range: return {{number(0), number(1), true}};
+    case SYS_dup2:
+    case SYS_dup3: return {{number(1), number(1), true}};
+    case SYS_mmap:
+      if (!request.may_block || (request.args[3] & MAP_ANONYMOUS) != 0) return std::nullopt;
+      return {{number(4), number(4), true}};
+    default:
+      if (!request.may_block || request.row.args[0].kind != syscalls::ShapeKind::fd) return std::nullopt;
+      return {{number(0), number(0)}};
+  }
 }
 
 }  // namespace
@@ -92,6 +110,10 @@ Verdict dispatch(Request& request) {
   }
   if (const auto unlike = request.guest().context.facts.adaptation->unlike(request.row.nr, request.args))
     return unlike->result ? Verdict::answer(*unlike->result) : without_kernel(request);
+  NumberLocks::Lock numbers;
+  if (const std::optional<NumberLocks::Range> range = numbers_to_lock(request))
+    if (numbers = request.guest().cache.number_locks.acquire(*range, request.may_block); !numbers)
+      return Verdict::needs_worker();
   if (!request.guest().files.segments().empty())
     if (Verdict verdict = handlers::guard_segments(request); verdict.kind != Verdict::Kind::forward) return verdict;
   for (const auto step : {handlers::pass_mapping_gate, guard_shared_copies, handlers::release_unmapped_files,

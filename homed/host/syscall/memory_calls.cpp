@@ -233,6 +233,9 @@ Verdict map_file(Request& request, const Mapping& mapping, u64* fetched) {
     return Verdict::answer(error);
   if (!can_be_copied(request, mapping, status)) return Verdict::go_home("it needs a shared or device mapping");
   if (is_execution_forbidden(request, mapping, walk)) return Verdict::answer(-EPERM);
+  // Another thread may be about to map the cache's copy, which stands at the same number.
+  if (guest.thread_count() > 1 && file && cached::table_of(request).lock(file)->mapped)
+    return Verdict::go_home("its threads map one file in two ways");
   const bool is_large = can_page(guest) && static_cast<u64>(status.st_size) > kMostUnpaged;
   const std::shared_ptr<const Fd> copy =
       guest.files.copy_to_map(mapping.fd, status, is_large ? open_paged(request, walk, status) : Fd());
@@ -292,6 +295,8 @@ Verdict map_cached_file(Request& request) {
   const std::shared_ptr<OpenFile> file = guest.cache.descriptors.find(mapping.fd).file;
   const Walk walk = cached::walk_to(request, file, Need::content);
   if (!walk.is_stable() || !S_ISREG(walk.attributes.status.stx_mode)) return Verdict::forward();
+  if (guest.thread_count() > 1 && guest.files.has_copy_to_map(mapping.fd, stat_of(walk.attributes.status)))
+    return Verdict::forward();
   // A new file is likely to be deleted soon, which a guest survives if it is paged (copy_checks.h).
   if (is_shared && walk.attributes.is_settled == 0 &&
       (!is_watched(request) || (walk.node->size() > kMostUnpaged && can_page_files(guest))))

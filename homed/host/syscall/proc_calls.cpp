@@ -186,10 +186,12 @@ class EngineEntries {
     const i64 number = number_in(name);
     return number >= deputy_.first_fd && number <= deputy_.last_fd;
   }
-  // To put a descriptor in its own place is EINVAL, except for one that the engine hides (descriptors.cpp).
+  // To put a descriptor in its own place is EINVAL, except for one that the engine hides (descriptors.cpp). It may also
+  // have closed one since that was listed.
   bool is_descriptor(std::string_view name) const {
     const i32 fd = number_in(name);
-    return is_in_range(name) && home_.call(SYS_dup3, {fd, fd, 0}) == -EBADF;
+    const std::array probes{DeputyCall{SYS_dup3, {fd, fd, 0}}, DeputyCall{SYS_fcntl, {fd, F_GETFD}}};
+    return is_in_range(name) && std::ranges::count(home_.execute_all(probes), -EBADF) != 0;
   }
 
   Deputy& home_;

@@ -160,8 +160,9 @@ Verdict seek(Request& request) {
   // The tree has no file that is being written, and a server would be asked anew for each such call.
   const bool keeps_end = file->is_local && file->sharing != Sharing::active && file->is_writable();
   if (whence == SEEK_END && (keeps_end || (file->is_local && still_holds(request, file, file->end.seen)))) {
+    const u64 uses = file->uses;  // Another thread's write may move the end while home is asked for it.
     const std::optional<u64> end = find_end(request, file);
-    if (!end) return request.may_block ? Verdict::forward() : Verdict::needs_worker();
+    if (!end || file->uses != uses) return request.may_block ? Verdict::forward() : Verdict::needs_worker();
     to += size = *end;
     request.knowledge = request.guest().cache.news().knowledge();  // The offset is set after that answer.
   } else if (whence >= SEEK_END) {

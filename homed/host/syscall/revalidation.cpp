@@ -45,6 +45,13 @@ Revalidation::Revalidation(Request& request, u64 most_hashed_bytes)
     : request_(request),
       hashable_bytes_(request.guest().deputy.can(wire::kAbleToDigestFiles) ? most_hashed_bytes : 0) {}
 
+// Returns false if the number is another file's, or is about to be.
+bool Revalidation::lock_number(HomeFd fd, const FilePtr& file) {
+  const auto number = static_cast<u32>(fd.value);
+  return numbers_.emplace_back(request_.guest().cache.number_locks.acquire({number, number}, false)) &&
+         table_of(request_).find(fd).file == file;
+}
+
 // A window is in use if it was read last, or if the guest has come back to it.
 void Revalidation::add_windows(HomeFd fd, const FilePtr& file) {
   wire::FileDigestRequest compared{.fd = static_cast<u32>(fd.value)};
@@ -65,6 +72,7 @@ void Revalidation::add_windows(HomeFd fd, const FilePtr& file) {
 
 // A file on a server would cost that a request for each of its blocks.
 void Revalidation::add(HomeFd fd, const FilePtr& file) {
+  if (!lock_number(fd, file)) return;
   auto locked = table_of(request_).lock(file);
   statuses_.push_back({fd, file, file->type == FileType::file || file->type == FileType::unknown});
   if (!file->is_local) return;

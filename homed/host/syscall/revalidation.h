@@ -46,7 +46,10 @@ class Revalidation {
     bool is_unchanged(const ReadWindow& window) const;
   };
 
+  bool lock_number(HomeFd fd, const FilePtr& file);
+
   Request& request_;
+  std::vector<NumberLocks::Lock> numbers_;
   u64 hashable_bytes_;
   // The calls point into these, so their elements must not move.
   std::deque<Status> statuses_;

@@ -177,6 +177,54 @@ class HeldBackCalls(Case):
         self.assertEqual(self.away.run("all(is_above() for _ in range(60))"), ["True"])
 
 
+class BesideThreads(Case):
+    """One call takes several steps at home, and another thread uses its descriptor meanwhile."""
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.away.run("import hashlib, threading; is_over = False",
+                      "def repeat(work):\n while not is_over: work()",
+                      "def beside(work): threading.Thread(target=repeat, args=[work], daemon=True).start()")
+
+    def test_a_seek_to_the_end_never_goes_back_over_a_write(self) -> None:
+        self.away.run("fd = os.open('log', os.O_RDWR | os.O_CREAT)",
+                      "def add(pause):\n"
+                      " for _ in range(300): os.lseek(fd, 0, os.SEEK_END), os.write(fd, b'.'), pause()",
+                      "def spin():\n for _ in range(300): hashlib.sha256(bytes(2048))",
+                      "other = threading.Thread(target=add, args=[os.getppid]); other.start()",
+                      "add(spin), other.join(), os.close(fd)")
+        self.assertEqual(Path("log").stat().st_size, 600)
+
+    def test_a_large_write_stays_in_its_file(self) -> None:
+        self.away.run("fd, new = [os.open(each, os.O_WRONLY | os.O_CREAT) for each in ('old', 'new')]",
+                      "writer = threading.Thread(target=os.write, args=[fd, bytes(100 << 20)]); writer.start()",
+                      "while os.stat('old').st_size == 0: pass", "os.dup2(new, fd), writer.join()")
+        self.assertEqual([Path(each).stat().st_size for each in ("old", "new")], [100 << 20, 0])
+
+    def test_no_file_gets_the_bytes_of_another_that_takes_turns_at_its_second_number(self) -> None:
+        self.away.run("a, b = [os.open(each, os.O_RDWR | os.O_CREAT) for each in 'ab']",
+                      "os.write(a, b'a' * 65536), os.write(b, b'b' * 70_000); shared = os.dup(a)",
+                      "beside(lambda: [(os.dup2(each, shared), hashlib.sha256(bytes(99_999))) for each in (a, b)])",
+                      "def turn():\n os.getppid(), [os.pread(shared, 1, at) for at in range(6)]\n"
+                      " return os.pread(a, 1, 6) + os.pread(b, 1, 6), os.fstat(a).st_size")
+        self.assertEqual(self.away.run("{turn() for _ in range(500)}", "is_over = True")[0], "{(b'ab', 65536)}")
+
+    def test_a_lock_ends_with_the_last_mapping_of_its_open_file(self) -> None:
+        self.away.run("libc = ctypes.CDLL(None); libc.mmap.restype = ctypes.c_void_p; beside(libc.getppid)",
+                      "def turn():\n fd, rival = [os.open('d/f', os.O_RDWR) for _ in 'ab']\n"
+                      " fcntl.flock(fd, fcntl.LOCK_EX)\n"
+                      " at = libc.mmap(None, 1, 1, mmap.MAP_PRIVATE, fd, 0); os.close(fd)\n"
+                      " libc.munmap(ctypes.c_void_p(at), 1); hashlib.sha256(bytes(os.urandom(1)[0] * 4096))\n"
+                      " fcntl.flock(rival, fcntl.LOCK_EX | fcntl.LOCK_NB); os.close(rival)")
+        self.assertEqual(self.away.run("for _ in range(100): turn()", "is_over = True"), ["None", "None"])
+
+    def test_no_list_of_descriptors_has_the_link_of_a_thread_that_has_ended(self) -> None:
+        self.away.run("def burst():\n all = [threading.Thread(target=time.sleep, args=[0.002]) for _ in range(8)]\n"
+                      " for step in 'start', 'join': [getattr(each, step)() for each in all]", "beside(burst)")
+        self.assertEqual(self.away.run("max(max(map(int, os.listdir('/proc/self/fd'))) for _ in range(60)) < 100",
+                                       "is_over = True")[0], "True")
+
+
 class Order(Scripted):
     def test_whoever_sees_the_marker_finds_the_last_line(self) -> None:
         self.as_natively(*["race('home', 'main', 'append/read', 'create/exists', 15, reopens='on change')"] * 4)
@@ -190,6 +238,35 @@ class Order(Scripted):
 
     def test_a_fifo_whose_reader_reopens_it_loses_nothing(self) -> None:
         self.as_natively(*["stream(reader='home', reopens=True)"] * 3)
+
+
+class OtherWaysToLearn(Case):
+    def test_a_continued_guest_finds_what_was_written_before_although_a_signalfd_takes_the_signal(self) -> None:
+        with open("log", "wb", buffering=0) as log:
+            self.away.run("fd = os.open('log', os.O_RDONLY)",
+                          "signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGCONT])",
+                          "ctypes.CDLL(None).signalfd(-1, (ctypes.c_ulong * 16)(1 << signal.SIGCONT - 1), 0)")
+            for size in range(1, 6):
+                self.away.send("os.fstat(fd), signal.raise_signal(signal.SIGSTOP), (after := os.fstat(fd))",
+                               "after.st_size")
+                os.waitpid(self.away.pid, os.WUNTRACED)
+                log.write(b".")
+                os.kill(self.away.pid, signal.SIGCONT)
+                self.assertEqual(self.away.receive()[1], str(size))
+
+    def test_a_title_comes_behind_earlier_writes(self) -> None:
+        self.away.run("import hashlib; title = int(open('/proc/self/stat').read().split()[47])",
+                      "fd = os.open('log', os.O_WRONLY | os.O_CREAT)")
+        self.away.send("for n in range(1, 99_999):\n os.write(fd, bytes(4096)); ctypes.memmove(title, b'%06d' % n, 6)\n"
+                       " for _ in range(100): hashlib.sha256(bytes(20_000))")
+        titles = set()
+
+        def has_seen_enough() -> bool:
+            if (title := Path(f"/proc/{self.away.pid}/cmdline").read_bytes()[:6]).isdigit():
+                self.assertGreaterEqual(Path("log").stat().st_size, 4096 * int(title))
+                titles.add(title)
+            return len(titles) >= 5
+        until(has_seen_enough)
 
 
 class FullPipe(Case):
