@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #include <sys/syscall.h>
 
-#include "homed/host/signal/siginfo.h"
 #include "homed/host/shared/replicas.h"
+#include "homed/host/signal/siginfo.h"
 #include "homed/host/signal/signal_relay.h"
 
 namespace omig::host {
