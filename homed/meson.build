@@ -73,6 +73,7 @@ rooms_sources = files(
   'process/streams.cpp',
   'sched/scheduler.cpp',
   'sched/run_names.cpp',
+  'sched/early_starts.cpp',
   'sched/starts.cpp',
   'cluster/stream.cpp',
   'process/visitors.cpp',

@@ -57,10 +57,12 @@ long result(long ret) {
 }
 
 // The page is mapped at home too, so that looking at it takes no system call.
-void prepare_direct_calls() {
+void prepare_direct_calls(bool was_given_engine) {
   constexpr u64 kReadWrite = 3, kPrivateAnonymousFixedNoReplace = 0x100022;
-  if (sys(__NR_mmap, kAnchorAddress, kPageSize + direct::kDelegationBytes, kReadWrite, kPrivateAnonymousFixedNoReplace,
-          ~0ULL) == kAnchorAddress)
+  constexpr u64 kBytes = kPageSize + direct::kDelegationBytes;
+  if (was_given_engine
+          ? is_mapped(kAnchorAddress + kBytes - kPageSize)
+          : sys(__NR_mmap, kAnchorAddress, kBytes, kReadWrite, kPrivateAnonymousFixedNoReplace, ~0ULL) == kAnchorAddress)
     guest_page = reinterpret_cast<const direct::GuestPage*>(kAnchorAddress);
 }
 

@@ -24,8 +24,8 @@ inline bool has_write_channel(int fd) {
   return guest_page != nullptr && guest_page->channel_end == fd + 1U && fd >= 0 && guest_page->anchor_magic == 0;
 }
 
-// The constructor calls this once the engine is in its place.
-void prepare_direct_calls();
+// The constructor calls this once the engine is in its place. A mover that has put it there has mapped more.
+void prepare_direct_calls(bool was_given_engine);
 void find_syscall();
 // A call that the C library does not get to see is still a cancellation point.
 void act_on_cancellation();

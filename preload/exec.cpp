@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The C library's functions that start a program, and chroot. They leave libomig.so out of LD_PRELOAD where the new
-// program's loader would complain about it (loadable.h), and otherwise only call the function behind them.
+// program's loader would complain about it (loadable.h), and tell homed of programs that it places early (start.h).
 //
 // They run between fork and exec, so they take no lock and allocate nothing.
 #include <cstdarg>
@@ -9,6 +9,7 @@
 #include "preload/ledger.h"
 #include "preload/loadable.h"
 #include "preload/next_function.h"
+#include "preload/start.h"
 
 // NOLINTNEXTLINE(bugprone-reserved-identifier,readability-identifier-naming): This is the C library's name.
 extern "C" [[gnu::weak]] char** __environ;
@@ -50,13 +51,13 @@ void replace_bare_name(char** environment) {
 
 // Calls `start` with the environment that the program can use. The caller's is read only if it must change, because
 // the kernel answers a bad pointer with EFAULT. A guest's deputy makes the same check, without a round trip for each
-// step.
+// step. The second argument of `start` says whether the caller is at home, and the program can load the library.
 template <typename Is32Bit, typename Start>
 int start_with(List environment, const Is32Bit& is_32_bit_program, const Start& start) {
-  if (own_path[0] == 0 || is_away() || (is_readable(own_path) && !(has_32_bit_loader() && is_32_bit_program())))
-    return start(environment);
+  if (own_path[0] == 0 || is_away()) return start(environment, false);
+  if (is_readable(own_path) && !(has_32_bit_loader() && is_32_bit_program())) return start(environment, true);
   const PreloadEntry entry = find_preload_entry(environment);
-  if (!entry.exists()) return start(environment);
+  if (!entry.exists()) return start(environment, false);
   u64 count = 0;
   u64 length = 0;
   while (environment[count] != nullptr) ++count;
@@ -66,7 +67,24 @@ int start_with(List environment, const Is32Bit& is_32_bit_program, const Start& 
   copy[entry.index] = static_cast<char*>(__builtin_alloca(length + 1));
   for (u64 i = 0; i <= length; ++i) copy[entry.index][i] = environment[entry.index][i];
   remove_preload_entry(copy, entry);
-  return start(copy);
+  return start(copy, false);
+}
+
+// A sandbox that forbids sockets would end the new program's constructor too, unless that is not loaded.
+void tell_homed(const char* path, List environment, int child = 0) {
+  SocketPath socket;
+  if (find_control_socket(&socket) && is_placed_early(path, socket.text) && find_preload_entry(environment).exists())
+    announce_launch(child, socket.text);
+}
+
+template <typename Is32Bit>
+int spawn(Spawn* next, int* pid, const char* path, const void* actions, const void* attributes, List arguments,
+          List environment, const Is32Bit& is_32_bit_program) {
+  return start_with(environment, is_32_bit_program, [&](List usable, bool may_be_placed) {
+    const int error = next(pid, path, actions, attributes, arguments, usable);
+    if (error == 0 && may_be_placed && pid != nullptr) tell_homed(path, usable, *pid);
+    return error;
+  });
 }
 
 // Another preloaded library may replace only some of these functions, so the one that the program has chosen is called.
@@ -74,7 +92,10 @@ enum class Environment { inherited, given };
 
 template <Environment kKind>
 int exec_file(const char* path, List arguments, List environment = __environ) {
-  const auto start = [&](List usable) {
+  const auto start = [&](List usable, bool may_be_placed) {
+    // The path may be a bad pointer, or one of many that a search tries.
+    if (constexpr u64 kExecutable = 1; may_be_placed && sys(__NR_access, addr(path), kExecutable) == 0)
+      tell_homed(path, usable);
     return kKind == Environment::inherited && usable == environment ? next_execv.get()(path, arguments)
                                                                     : next_execve.get()(path, arguments, usable);
   };
@@ -84,7 +105,8 @@ int exec_file(const char* path, List arguments, List environment = __environ) {
 
 template <Environment kKind>
 int exec_command(const char* command, List arguments, List environment = __environ) {
-  const auto start = [&](List usable) {
+  const auto start = [&](List usable, bool may_be_placed) {
+    if (may_be_placed) tell_homed(command, usable);
     return kKind == Environment::inherited && usable == environment ? next_execvp.get()(command, arguments)
                                                                     : next_execvpe.get()(command, arguments, usable);
   };
@@ -159,21 +181,19 @@ int execlp(const char* command, const char* first, ...) {
 int fexecve(int fd, List arguments, List environment) {
   return omig::start_with(
       environment, [&] { return omig::is_32_bit(fd, ""); },
-      [&](List usable) { return omig::next_fexecve.get()(fd, arguments, usable); });
+      [&](List usable, bool) { return omig::next_fexecve.get()(fd, arguments, usable); });
 }
 
 int posix_spawn(int* pid, const char* path, const void* actions, const void* attributes, List arguments,
                 List environment) {
-  return omig::start_with(
-      environment, [&] { return omig::is_32_bit(omig::kCurrentDirectory, path); },
-      [&](List usable) { return omig::next_spawn.get()(pid, path, actions, attributes, arguments, usable); });
+  return omig::spawn(omig::next_spawn.get(), pid, path, actions, attributes, arguments, environment,
+                     [&] { return omig::is_32_bit(omig::kCurrentDirectory, path); });
 }
 
 int posix_spawnp(int* pid, const char* command, const void* actions, const void* attributes, List arguments,
                  List environment) {
-  return omig::start_with(
-      environment, [&] { return omig::is_32_bit_command(command, __environ); },
-      [&](List usable) { return omig::next_spawnp.get()(pid, command, actions, attributes, arguments, usable); });
+  return omig::spawn(omig::next_spawnp.get(), pid, command, actions, attributes, arguments, environment,
+                     [&] { return omig::is_32_bit_command(command, __environ); });
 }
 
 // system and popen start their shell past the functions above, so the process' own environment must change.

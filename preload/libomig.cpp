@@ -39,8 +39,7 @@ using engine::addr;
 using engine::failed;
 using engine::sys;
 
-constexpr u64 kSetPtracer = 0x59616d61, kAnybody = ~0ull;  // PR_SET_PTRACER, PR_SET_PTRACER_ANY
-constexpr u64 kPathBytes = 108;                            // of a unix socket address
+constexpr u64 kPathBytes = 108;  // of a unix socket address
 
 struct Path {
   char text[kPathBytes];
@@ -154,13 +153,10 @@ Path state_directory(char** environment) {
   return runtime != nullptr ? path : without;
 }
 
-// Where Yama restricts ptrace to descendants, homed's movers must be allowed it, whichever homed there will be; no more
-// than what every process of this user may do elsewhere. A child does not inherit that. Without Yama the call fails.
-void allow_tracers() { sys(__NR_prctl, kSetPtracer, kAnybody); }
-
 void allow_tracers_for_good() {
-  if (sys(__NR_prctl, kSetPtracer, kAnybody) == 0 && __register_atfork != nullptr)
-    __register_atfork(nullptr, nullptr, allow_tracers, nullptr);
+  if (allow_tracers() && __register_atfork != nullptr)
+    __register_atfork(
+        nullptr, nullptr, [] { allow_tracers(); }, nullptr);
 }
 
 void announce(const Path& directory) {
@@ -170,7 +166,6 @@ void announce(const Path& directory) {
   } address;
   Path path = directory;
   path.append("/announce.sock");
-  allow_tracers_for_good();  // there may be a homed later
   if (!path.good() || sys(__NR_access, addr(path.text), 0) != 0) return;
   constexpr u64 kDatagramCloexec = 2 | 02000000;
   const long fd = sys(__NR_socket, 1, kDatagramCloexec, 0);
@@ -213,14 +208,20 @@ void start(int, char**, char** passed) {
   if (disable != nullptr && disable[0] == '1' && disable[1] == 0) return;
   if (is_under_valgrind()) return;  // It would report the search for the engine. It moves as any static program does.
   make_room_beside_sanitizer();
-  if (!place_engine() && !engine_is_there()) return;
+  const bool was_given_engine = !place_engine();
+  if (was_given_engine && !engine_is_there()) return;
   const Path directory = state_directory(environment);
   for (u64 i = 0; directory.good() && i <= directory.bytes; ++i) state_directory_at_start[i] = directory.text[i];
-  prepare_direct_calls();
+  prepare_direct_calls(was_given_engine);
+  allow_tracers_for_good();  // there may be a homed later
+  const char* const job = find(environment, "OMIG_JOB");
+  const char* const wish = find(environment, "OMIG_START");
+  // homed has placed it before its loader, and each call from here on would wait for home.
+  if (was_given_engine && is_away() && !is_sent_to_node(job, wish)) return;
   announce(directory);
   Path control = directory;
   control.append("/homed.sock");
-  if (control.good()) await_placement(find(environment, "OMIG_JOB"), find(environment, "OMIG_START"), control.text);
+  if (control.good()) await_placement(job, wish, control.text);
 }
 
 [[gnu::section(".init_array"), gnu::used]] void (*const at_start)(int, char**, char**) = start;

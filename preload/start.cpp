@@ -11,6 +11,8 @@ using engine::addr;
 using engine::failed;
 using engine::sys;
 
+constexpr u64 kNoSignal = 0x4000;  // MSG_NOSIGNAL
+
 struct Text {
   static constexpr u64 kRoom = 1024;
 
@@ -74,10 +76,11 @@ const char* node_chosen_for_us(const char* start) {
   return *start == ':' && pid == sys(__NR_getpid) ? start + 1 : nullptr;
 }
 
-// A homed that does not answer holds the program up for this long only.
+// A homed that does not answer holds the program up for this long only, which may be 0.
 long connect_to(const char* path, u64 limit_s) {
   constexpr u64 kUnix = 1;
   constexpr u64 kStreamCloexec = 1 | 02000000;
+  constexpr u64 kNonblocking = 04000;
   constexpr u64 kSocketLevel = 1;
   constexpr u64 kReceiveTimeout = 20;
   constexpr u64 kSendTimeout = 21;
@@ -89,7 +92,7 @@ long connect_to(const char* path, u64 limit_s) {
   address.family = kUnix;
   u64 length = 0;
   for (; path[length] != 0; ++length) address.path[length] = path[length];
-  const long fd = sys(__NR_socket, kUnix, kStreamCloexec, 0);
+  const long fd = sys(__NR_socket, kUnix, kStreamCloexec | (limit_s == 0 ? kNonblocking : 0), 0);
   if (failed(fd)) return fd;
   const auto socket = static_cast<u64>(fd);
   sys(__NR_setsockopt, socket, kSocketLevel, kReceiveTimeout, addr(limit), sizeof limit);
@@ -99,13 +102,17 @@ long connect_to(const char* path, u64 limit_s) {
   return -1;
 }
 
-// homed lists the programs that are worth placing in a directory beside its socket (homed/sched/known_programs.h).
+// homed lists the programs that are worth placing in directories beside its socket (homed/sched/known_programs.h).
+void append_list(const char* socket_path, const char* list, Text* path) {
+  path->append(socket_path);
+  while (path->length > 0 && path->bytes[path->length - 1] != '/') --path->length;
+  path->append(list);
+}
+
 bool is_known_program(const char* socket_path) {
   constexpr u64 kGetName = 16;  // PR_GET_NAME
   Text path;
-  path.append(socket_path);
-  while (path.length > 0 && path.bytes[path.length - 1] != '/') --path.length;
-  path.append("known/");
+  append_list(socket_path, "known/", &path);
   return sys(__NR_prctl, kGetName, addr(path.bytes + path.length)) == 0 && path.bytes[path.length] != 0 &&
          sys(__NR_access, addr(path.bytes), 0) == 0;
 }
@@ -123,7 +130,6 @@ void say_why_not(const char* answer) {
 
 // Replaces the message with homed's answer, which is empty if there is none.
 void ask_homed(const char* socket_path, u64 limit_s, Text* message, u64 mark = 0) {
-  constexpr u64 kNoSignal = 0x4000;
   long got = connect_to(socket_path, limit_s);
   if (!failed(got)) {
     const auto socket = static_cast<u64>(got);
@@ -135,6 +141,40 @@ void ask_homed(const char* socket_path, u64 limit_s, Text* message, u64 mark = 0
 }
 
 }  // namespace
+
+bool allow_tracers() {
+  constexpr u64 kSetPtracer = 0x59616d61, kAnybody = ~0ULL;  // PR_SET_PTRACER, PR_SET_PTRACER_ANY
+  return sys(__NR_prctl, kSetPtracer, kAnybody) == 0;
+}
+
+bool is_sent_to_node(const char* job, const char* start) {
+  return node_chosen_for_us(start) != nullptr || (job != nullptr && after(job, "lock,node=") != nullptr);
+}
+
+// The kernel names a process after the start of the path's last component.
+bool is_placed_early(const char* path, const char* socket_path) {
+  constexpr int kLongestName = 15;
+  const char* name = path;
+  for (; *path != 0; ++path)
+    if (*path == '/') name = path + 1;
+  Text entry;
+  append_list(socket_path, "early/", &entry);
+  for (int i = 0; i < kLongestName && name[i] != 0; ++i) entry.append(name[i]);
+  entry.append('\0');
+  return *name != 0 && sys(__NR_access, addr(entry.bytes), 0) == 0;
+}
+
+void announce_launch(int child, const char* socket_path) {
+  if (child == 0) allow_tracers();
+  const long socket = connect_to(socket_path, 0);
+  if (failed(socket)) return;
+  Text message;
+  message.append(child == 0 ? R"({"op":"launch")" : R"({"op":"launch","pid":)");
+  if (child != 0) message.append_number(child);
+  message.append("}\n");
+  sys(__NR_sendto, socket, addr(message.bytes), message.length, kNoSignal, 0, 0);
+  sys(__NR_close, socket);
+}
 
 bool bring_home(u64 tid, const char* socket_path) {
   constexpr u64 kLimitS = 15;
@@ -148,7 +188,7 @@ bool bring_home(u64 tid, const char* socket_path) {
 
 void await_placement(const char* job, const char* start, const char* socket_path) {
   const char* node = node_chosen_for_us(start);
-  const bool is_sent = node != nullptr || (job != nullptr && after(job, "lock,node=") != nullptr);
+  const bool is_sent = is_sent_to_node(job, start);
   if (!is_sent && !is_known_program(socket_path)) return;
   Text message;
   message.append(is_sent ? R"({"op":"start","to":")" : R"({"op":"start","known":true,"to":")");

@@ -124,6 +124,7 @@ void AnnounceSocket::handle(pid_t pid, uid_t uid) {
   const uid_t user = may_administer(uid) ? uid : answerable_user(pid, uid);
   const bool repeats = d_.processes.announcements(pid) >= kExemptAnnouncements;
   if (repeats && !may_administer(uid) && rate_limit_.owes_ms(user, now_ms()) > 0) return;
+  if (starts_.ends_early_loader(pid)) return;
   const i64 began_ms = now_ms();
   // The program that a wrapper is loading by now will announce itself, and must not count twice.
   if (d_.processes.announced(pid, began_ms) || d_.placed_by_hand.contains(pid)) starts_.begin_run(pid);

@@ -45,6 +45,7 @@ std::vector<Operation> all_operations(Daemon& d, Moves& moves, Peers& peers, Mem
       {"migrate",  kUser, [&](Req r) { return processes.migrate(r); }},
       {"place",    kUser, [&](Req r) { return placement.place(r); }},
       {"start",    kUser, [&](Req r) { return placement.start(r); }},
+      {"launch",   kUser, [&](Req r) { return placement.launch(r); }},
       {"job",      kUser, [&](Req r) { return set_job(d, r.body, r.asker); }},
       {"decay",    kUser, immediate([&](Req r) { return set_decay(d, r.body, r.asker); }), decay_writable},
       {"allow",    kUser, immediate([&](Req r) { return answer_allow(d, r.body, r.asker); }), nullptr, cost_of_allow},

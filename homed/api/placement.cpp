@@ -27,6 +27,7 @@ class ManualPlacement {
 };
 
 // GCC 12 cannot compile a braced list of JSON inside a coroutine.
+Json ok_message() { return {{"ok", true}}; }
 Json waiting_message() { return {{"ok", true}, {"waiting", true}}; }
 
 // libomig.so prints "say" without parsing JSON, so that text has nothing that would be escaped.
@@ -59,6 +60,16 @@ awaitable<Json> Placement::start(const Request& request) {
   if (process != nullptr && !to.empty() && !is_held_back)
     result = co_await move_new_program(pid, to, request.asker, now_ms() + kPlacementTimeout_ms);
   co_return start_answer(to, result);
+}
+
+awaitable<Json> Placement::launch(const Request& request) {
+  const pid_t pid = request.body.contains("pid") ? request.pid() : request.asker.pid;
+  if (const auto refused = refusal_of(pid, "home", request.asker)) co_return *refused;
+  // A process must allow Yama its tracers itself, which a child of posix_spawn does only in its constructor.
+  const bool is_traceable = pid == request.asker.pid || request.asker.uid == 0 ||
+                            leading_integer<int>(read_file("/proc/sys/kernel/yama/ptrace_scope")) == 0;
+  if (is_traceable) co_await starts_.begin_early(pid);
+  co_return ok_message();
 }
 
 std::optional<Json> Placement::refusal_of(pid_t pid, const std::string& to, const Asker& asker) const {

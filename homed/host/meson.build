@@ -18,6 +18,7 @@ host_sources = files(
   'migrate/guest_source.cpp',
   'migrate/home_destination.cpp',
   'migrate/migrator.cpp',
+  'migrate/holds.cpp',
   'migrate/mover.cpp',
   'migrate/mover_rights.cpp',
   'migrate/pipeline.cpp',

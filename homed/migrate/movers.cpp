@@ -133,7 +133,8 @@ void Movers::pass(const std::optional<MoverUser>& user, const Json& order, Fd co
   if (!mover) return;
   const std::string packet = order.dump();
   const int fd = connection.get();
-  send_datagram((*mover)->socket.native_handle(), packet.data(), packet.size(), {&fd, 1}, MSG_DONTWAIT);
+  send_datagram((*mover)->socket.native_handle(), packet.data(), packet.size(), {&fd, connection ? 1U : 0U},
+                MSG_DONTWAIT);
   after_order(*mover);
 }
 

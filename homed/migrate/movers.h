@@ -36,7 +36,7 @@ class Movers {
   // Gives an order to the user's mover, which is started if there is none, and returns its answer. Without a user,
   // the mover has homed's own rights. A mover that does not answer in time is killed once its other moves are done.
   awaitable<Expected<Json>> ask(std::optional<MoverUser> user, Json order, milliseconds timeout);
-  // Gives it a connection with an order that has no answer. If that fails, the connection is closed.
+  // Gives it an order that has no answer, and perhaps a connection. If that fails, the connection is closed.
   void pass(const std::optional<MoverUser>& user, const Json& order, Fd connection);
 
  private:

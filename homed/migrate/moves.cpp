@@ -40,6 +40,7 @@ MoveResult result_from(const Json& json) {
        {"freeze_ms", "total_ms", "bytes", "ahead_ms", "files_ms", "ahead_bytes", "link_bytes", "memory_bytes"})
     if (json.contains(key)) result.figures[key] = json[key];
   result.anonymous_bytes = field<u64>(json, "anonymous_bytes", 0);
+  result.mapped_files = field<u64>(json, "mapped_files", 0);
   return result;
 }
 

@@ -20,6 +20,7 @@ struct MoveResult {
   Json figures = Json::object();       // freeze_ms, total_ms, bytes, as far as known
   ErrorCode code = ErrorCode::failed;  // if not ok
   u64 anonymous_bytes = 0;             // It had so many; 0 if that is not known.
+  u64 mapped_files = 0;
 
   bool busy() const;  // it may be different in a moment
   bool target_failed() const { return code == ErrorCode::arrival_failed || code == ErrorCode::node_down; }

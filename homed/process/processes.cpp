@@ -64,6 +64,24 @@ bool Processes::announced(pid_t pid, i64 now_ms) {
   return identify(pid, now_ms);
 }
 
+bool Processes::announced_by_launcher(pid_t pid, i64 now_ms) {
+  Sight sight = look_closely({pid}).front();
+  if (sight.engine == kHasEngine || !sight.environment || sight.state_dir != state_dir_ ||
+      !environment_variable(*sight.environment, "LD_PRELOAD") ||
+      environment_variable(*sight.environment, "OMIG_DISABLE"))
+    return false;
+  sight.engine = kHasEngine;
+  if (!adopt(pid, sight, now_ms, false)) return false;
+  ++execs_[pid].announced;
+  return true;
+}
+
+bool Processes::has_new_program(pid_t pid, const ProcStat& stat) const {
+  const auto known = processes_.find(pid);
+  return !stat.is_fork && stat.layout.start_code != 0 &&
+         (known == processes_.end() || known->second.layout != program_run_by(stat));
+}
+
 u64 Processes::announcements(pid_t pid) const {
   const auto it = execs_.find(pid);
   return it == execs_.end() ? 0 : it->second.announced;

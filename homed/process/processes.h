@@ -159,6 +159,10 @@ class Processes {
 
   // Returns false if it is not ours, or is already loading another program.
   bool announced(pid_t pid, i64 now_ms);
+  // The same for a program that its loader has only just begun with. Returns false unless it will have libomig.so.
+  bool announced_by_launcher(pid_t pid, i64 now_ms);
+  // Returns true if the process has completed an exec since it was last identified.
+  bool has_new_program(pid_t pid, const ProcStat& stat) const;
   // A program has started, so any new process may be its child.
   void expect_new(i64 now_ms) { expected_ms_ = now_ms; }
   u64 announcements(pid_t pid) const;  // how often that process said that it started a program

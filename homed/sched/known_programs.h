@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tells libomig.so which programs are worth placing before their main function. Each is an empty file in known/ of the
-// state directory, under the name that the kernel gives the process. Other programs pay for one failing access(2).
+// Tells libomig.so which programs are worth placing, before their main function or before their loader. Each is an
+// empty file in a directory, under the name that the kernel gives the process. Others pay for one failing access(2).
 #pragma once
 
 #include <fcntl.h>
@@ -17,16 +17,19 @@ namespace omig {
 
 class KnownPrograms {
  public:
+  static constexpr size_t kMostNames = 256;
+
   // Users may ask for a name, but may not list what others run. An earlier homed's names stay, as its history does.
-  explicit KnownPrograms(const std::string& state_dir) : directory_(state_dir + "/known/") {
+  explicit KnownPrograms(std::string directory) : directory_(std::move(directory)) {
     if (mkdir(directory_.c_str(), 0700) == 0) chmod(directory_.c_str(), 0711);
     std::error_code ignored;
     for (std::filesystem::directory_iterator at(directory_, ignored), end; at != end; at.increment(ignored))
       last_use_.emplace(at->path().filename(), 0);
   }
 
+  bool has(const std::string& name) const { return last_use_.contains(name); }
+
   void add(const std::string& name) {
-    constexpr size_t kMostNames = 256;
     if (name.empty() || name.starts_with('.') || name.find('/') != std::string::npos) return;
     if (!last_use_.insert_or_assign(name, ++uses_).second) return;
     Fd(open((directory_ + name).c_str(), O_WRONLY | O_CREAT | O_NOFOLLOW | O_CLOEXEC, 0600)).reset();

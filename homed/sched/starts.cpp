@@ -31,6 +31,7 @@ constexpr u32 kMostPlacing = 16;  // at the same time
 constexpr u32 kMostLooks = 20;    // at one that is unknown, until it computes
 constexpr std::array kEarlyLooks{milliseconds(30), milliseconds(90)};
 constexpr u32 kMostSteps = 40;  // asking and waiting for one process
+constexpr i64 kLongestWaitBeforeMainMs = 1'000;
 constexpr i64 kFreshEntry_ms = 1'500;  // A busy node tells its load every second.
 
 bool is_stage(const Process& p) {
@@ -163,7 +164,7 @@ awaitable<void> await_turn(const Daemon& d, asio::steady_timer& timer) {
 
 }  // namespace
 
-bool Starts::begin_run(pid_t pid) {
+bool Starts::begin_run(pid_t pid, Stage stage) {
   const std::string executable = executable_of(pid);
   if (executable.empty()) return false;
   std::string name = executable;
@@ -198,7 +199,8 @@ bool Starts::begin_run(pid_t pid) {
                   .uid = uid,
                   .variant = variant,
                   .known_as = known_as,
-                  .executable = executable};
+                  .executable = executable,
+                  .stage = stage};
   if (!watched && runs_.contains(pid)) {
     const int fd = static_cast<int>(syscall(SYS_pidfd_open, pid, 0));
     if (fd < 0) {
@@ -223,14 +225,58 @@ bool Starts::begin_run(pid_t pid) {
   return true;
 }
 
+awaitable<void> Starts::begin_early(pid_t pid) {
+  if (!places_programs(d_) || d_.window.all().empty() || d_.placed_by_hand.contains(pid)) co_return;
+  const bool is_loading = co_await early_.await_loader(pid);
+  if (!is_loading) co_return;
+  // On a busy node its loader would get far while it is examined.
+  const bool holds = !cluster::has_free_cpu(own_entry(d_, 0).load(), 1, d_.config.cpus);
+  if (holds) early_.hold(pid);
+  const bool is_placed = early_.adopt(pid) && begin_run(pid, holds ? Stage::held_in_loader : Stage::loading) &&
+                         runs_.contains(pid) && runs_.at(pid).placed;
+  if (holds && !is_placed) early_.release(pid);
+}
+
+bool Starts::ends_early_loader(pid_t pid) {
+  const auto run = runs_.find(pid);
+  if (run == runs_.end() || !run->second.is_loading()) return false;
+  run->second.stage = Stage::unknown;
+  const std::optional<ProcStat> stat = read_stat(pid);
+  const Process* const p =
+      stat && !d_.processes.has_new_program(pid, *stat) ? d_.processes.look_at(pid, now_ms(), false) : nullptr;
+  if (p == nullptr || (p->moves != 0 && !p->has_anchor)) return false;  // It has executed the same program again.
+  if (p->where == Where::home && !p->came_home_for.empty()) early_.note_failure(run->second.known_as);
+  return true;
+}
+
+void Starts::hold_in_loader(pid_t pid) {
+  Run& run = runs_.at(pid);
+  if (run.stage != Stage::loading || !run.placed) return;
+  run.stage = Stage::held_in_loader;
+  early_.hold(pid);
+}
+
+// A program that could not leave early is placed anew when its constructor announces it.
+void Starts::review_stage(pid_t pid, Stage stage, const std::string& name, const MoveResult& result) {
+  if (result.ok && stage == Stage::before_main) early_.note_move_after_loader(name, result);
+  const auto run = runs_.find(pid);
+  if (result.ok || result.is_targets_fault() || run == runs_.end() || !run->second.is_loading()) return;
+  run->second.stage = Stage::unknown;
+  early_.release(pid);
+  if (result.code != ErrorCode::no_process && !result.busy()) early_.note_failure(name);
+}
+
 awaitable<void> Starts::await_placement(pid_t pid) {
   const auto run = runs_.find(pid);
   if (run == runs_.end()) co_return;
   const std::string name = run->second.name;
-  if (const std::shared_ptr<asio::steady_timer> placed = run->second.placed)
+  run->second.stage = Stage::before_main;
+  if (const std::shared_ptr<asio::steady_timer> placed = run->second.placed) {
     co_await placed->async_wait(kCompletion);
-  else if (!is_ever_placed_at_once(d_.programs, name) || !places_programs(d_) || d_.window.all().empty())
+  } else if (!is_ever_placed_at_once(d_.programs, name) || !places_programs(d_) || d_.window.all().empty()) {
     known_.remove(run->second.known_as);
+    early_.remove(run->second.known_as);
+  }
   // It has slept for our sake, and is none the less a program that computes and talks to nobody.
   const auto process = d_.processes.all().find(pid);
   const cluster::Program* const program = d_.programs.find(name);
@@ -373,7 +419,8 @@ const Process* Starts::still(pid_t pid, i64 began_ms) {
   Process* const p = known != d_.processes.all().end() ? &known->second : nullptr;
   if (p != nullptr && run->second.placed) p->asleep_ms = 0;  // It may be waiting for us.
   const bool here = p != nullptr && !stays_by_order(p->job) && !interactive(*p, now_ms()) && p->where == Where::home &&
-                    p->state != 'T' && p->state != 't' && now_ms() >= stay_of(d_.processes.all(), *p).until_ms;
+                    p->state != 'T' && (p->state != 't' || run->second.stage == Stage::held_in_loader) &&
+                    now_ms() >= stay_of(d_.processes.all(), *p).until_ms;
   return here && !d_.moving.contains({d_.config.name, pid}) ? p : nullptr;
 }
 
@@ -485,7 +532,11 @@ awaitable<bool> Starts::offer(cluster::MoveDecision move, cluster::NodeLoad home
     runs_.at(move.pid).node = move.target_id;
     runs_.at(move.pid).demand = move.demand;
     const cluster::Seen to = *target;
+    const Run before = runs_.at(move.pid);
     const MoveResult result = co_await moves_.carry_out(key, to, MoveFor::load);
+    // libomig.so lets a program begin after a second, and what it then allocates is not its loader's.
+    const bool has_waited = now_ms() - began_ms < kLongestWaitBeforeMainMs;
+    review_stage(move.pid, has_waited ? before.stage : Stage::unknown, before.known_as, result);
     d_.history.add(concluded(std::move(record), result));
     if (const auto run = runs_.find(move.pid); !result.ok && run != runs_.end()) run->second.node = 0;
     charge_departure(d_, move.pid, result);
@@ -509,7 +560,10 @@ awaitable<void> Starts::place(pid_t pid, i64 began_ms, bool wait_a_while) {
     ~Placing() {
       --starts.placing_;
       const auto run = starts.runs_.find(pid);
-      if (run != starts.runs_.end() && run->second.began_ms == began_ms) run->second.placed.reset();
+      if (run != starts.runs_.end() && run->second.began_ms == began_ms) {
+        run->second.placed.reset();
+        if (run->second.stage == Stage::held_in_loader && run->second.node == 0) starts.early_.release(pid);
+      }
       if (placed) placed->cancel();
     }
   } const placing{*this, pid, began_ms, runs_.contains(pid) ? runs_.at(pid).placed : nullptr};
@@ -533,12 +587,14 @@ awaitable<void> Starts::place(pid_t pid, i64 began_ms, bool wait_a_while) {
     if (p->is_fork && !has_turn(d_, p->rss_bytes)) co_return;
     const cluster::StartView view = view_of(*p, search);
     const cluster::StartStep step = cluster::next_step(view, d_.incarnation + turn_, *d_.config.policy);
+    if (step.kind != cluster::StartStep::Kind::here) hold_in_loader(pid);
     if (step.kind == cluster::StartStep::Kind::offer && d_.on_their_way >= kMovesAtOnce) {
       co_await await_turn(d_, timer);
       continue;
     }
     ++steps;
     if (const milliseconds wait = claim_start(pid, view, step); wait.count() > 0) {
+      hold_in_loader(pid);
       co_await hold(pid, wait);
       continue;
     }

@@ -11,6 +11,7 @@
 #include <string>
 
 #include "homed/migrate/moves.h"
+#include "homed/sched/early_starts.h"
 #include "homed/sched/known_programs.h"
 #include "homed/sched/programs_file.h"
 #include "lib/cluster/stagger.h"
@@ -23,8 +24,15 @@ class Starts {
  public:
   Starts(Daemon& daemon, Moves& moves) : d_(daemon), moves_(moves) {}
 
+  // This is how far a new program is known to be. libomig.so runs only after the loader, and says nothing away.
+  enum class Stage : u8 { unknown, loading, held_in_loader, before_main };
+
   // The process has announced itself, or ChildWatch has found it. Returns true if a place is sought for it.
-  bool begin_run(pid_t pid);
+  bool begin_run(pid_t pid, Stage stage = Stage::unknown);
+  // The process is executing a program that may be worth placing before its loader.
+  awaitable<void> begin_early(pid_t pid);
+  // The process has announced itself. Returns true if that is only the run which has begun early.
+  bool ends_early_loader(pid_t pid);
   // The process has announced itself and waits before its main function. Returns when it is where it is to run.
   awaitable<void> await_placement(pid_t pid);
   // Processes were looked at: what they do is noted for when they are gone.
@@ -50,6 +58,9 @@ class Starts {
     std::string variant;  // It gets this name if it turns out to be unlike its program's other runs.
     std::string known_as;  // This is its name for KnownPrograms, or empty if it cannot wait before its main function.
     std::string executable;
+    Stage stage = Stage::unknown;
+
+    bool is_loading() const { return stage == Stage::loading || stage == Stage::held_in_loader; }
   };
   // One of our processes has ended on a node, which that node's entry may not tell yet.
   struct End {
@@ -69,6 +80,9 @@ class Starts {
   void conclude(pid_t pid);
   void ended(pid_t pid);
   awaitable<void> watch(pid_t pid, asio::posix::stream_descriptor end);
+  void hold_in_loader(pid_t pid);
+  // `stage` is the one in which the move has begun.
+  void review_stage(pid_t pid, Stage stage, const std::string& name, const MoveResult& result);
   awaitable<void> place(pid_t pid, i64 began_ms, bool wait_a_while);
   // The process, if it still is what it was and may be placed.
   const Process* still(pid_t pid, i64 began_ms);
@@ -84,7 +98,8 @@ class Starts {
   Daemon& d_;
   Moves& moves_;
   std::map<pid_t, Run> runs_;
-  KnownPrograms known_{d_.config.state_dir};
+  KnownPrograms known_{d_.config.state_dir + "/known/"};
+  EarlyStarts early_{d_};
   ProgramsFile file_{d_.config.kept_dir, d_.programs};
   std::vector<End> ends_;
   std::map<pid_t, cluster::MoveDecision> offers_;  // These have not been answered yet.

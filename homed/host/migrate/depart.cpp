@@ -82,12 +82,17 @@ class NativeSource final : public MoveSource {
     files_.while_hashing = [this] { end_overdue_pause(); };
   }
 
+  ~NativeSource() override { process_.abandon(); }
+  NativeSource(const NativeSource&) = delete;
+  NativeSource& operator=(const NativeSource&) = delete;
+
   pid_t pid() const override { return options_.pid; }
 
   Expected<Offer> offer() override {
     if (options_.root_can_help && !may_inspect(options_.pid))
       return failure(ErrorCode::needs_root, "its user may not inspect it");
-    if (auto movable = check_process(options_.pid, {.held = held()}); !movable) return named(movable.error());
+    if (auto movable = check_process(options_.pid, {.ignore_tracer = process_.is_frozen(), .held = held()}); !movable)
+      return named(movable.error());
     // Reading smaps is a large part of a small move, so it is left to freeze() unless the offer depends on it.
     std::vector<MapsLine> maps = read_maps(options_.pid);
     offered_threads_ = read_tasks(options_.pid).size();
@@ -100,9 +105,7 @@ class NativeSource final : public MoveSource {
       if (auto checked = check_mappings(); !checked) return failure(checked.error());
     if (auto found = find_engine(&maps); !found) return failure(found.error());
     // The ticket starts the target's host, which then gets ready while the files are hashed.
-    if (ConnectionPool* const kept = options_.remote.connections;
-        !options_.to.ticket && kept != nullptr && !kept->has({options_.to.at, options_.home_name, owner_of(pid())}))
-      return failure(ErrorCode::needs_ticket, "there is no connection to " + options_.to.node);
+    if (needs_ticket(options_)) return failure(ErrorCode::needs_ticket, "there is no connection to " + options_.to.node);
     // A queued process would take CPU time from its own move, grow, and map more files.
     if ((stands_still(attempt_) || options_.remote.freezes_at_once) && pause()) {
       pause_.begin_at_offer(!stands_still(attempt_));
@@ -136,6 +139,7 @@ class NativeSource final : public MoveSource {
                  .recovers = recovers()};
   }
 
+  size_t offered_files() const { return offered_.size(); }
   bool is_paused_since_offer() const { return pause_.is_since_offer(); }
 
   void end_overdue_pause() override {
@@ -173,7 +177,7 @@ class NativeSource final : public MoveSource {
   bool pause() override {
     if (pause_.keep()) return true;
     was_paused_ = true;
-    if (!same_program() || !process_.freeze(options_.pid, kFreezeLimit)) return false;
+    if (!(process_.is_frozen() || same_program()) || !process_.freeze(options_.pid, kFreezeLimit)) return false;
     const bool is_captured = same_program() && process_.capture(head_);
     is_captured ? pause_.begin() : process_.release();
     return is_captured;
@@ -281,7 +285,7 @@ class NativeSource final : public MoveSource {
         return failure(
             "it cannot be traced, probably because of kernel.yama.ptrace_scope; start it with omctl run while homed "
             "runs");
-      if (auto injected = inject_engine(options_.pid); !injected) return injected;
+      if (auto injected = inject_engine(options_.pid, process_); !injected) return injected;
       *maps = read_maps(options_.pid);
       if (!read_memory(options_.pid, kEngineHeadAddress, &head_, sizeof head_)) return another_program();
     }
@@ -562,7 +566,8 @@ class NativeSource final : public MoveSource {
   MemoryFacts facts_;
   std::vector<image::File> offered_;
   EngineHead head_{};
-  FrozenProcess process_;
+  FrozenProcess own_process_;
+  FrozenProcess& process_ = options_.held != nullptr ? *options_.held : own_process_;
   std::vector<image::Thread> threads_;  // The program continues with these.
   size_t offered_threads_ = 0, offered_mappings_ = 0;
   std::vector<InjectedCall> mapped_;  // These calls take back what this attempt has mapped.
@@ -579,12 +584,18 @@ class NativeSource final : public MoveSource {
 
 }  // namespace
 
+bool needs_ticket(const DepartOptions& options) {
+  ConnectionPool* const kept = options.remote.connections;
+  return !options.to.ticket && kept != nullptr && !kept->has({options.to.at, options.home_name, owner_of(options.pid)});
+}
+
 Expected<MoveFigures> attempt_departure(const DepartOptions& options, Attempt attempt) {
   NativeSource source(options, attempt);
   RemoteOptions remote = options.remote;
   remote.freezes_at_once |= stands_still(attempt);
   RemoteDestination destination(options.to, remote);
   Expected<MoveFigures> moved = run_move(source, destination);
+  if (moved) moved->mapped_files = source.offered_files();
   if (moved && source.is_paused_since_offer()) moved->freeze_ms = moved->total_ms;
   return moved;
 }

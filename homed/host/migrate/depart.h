@@ -9,8 +9,11 @@
 
 namespace omig::host {
 
+class FrozenProcess;
+
 struct DepartOptions {
   pid_t pid = 0;
+  FrozenProcess* held = nullptr;  // The calling thread has stopped the process already.
   MoveTarget to;
   RemoteOptions remote;
   std::string state_dir;       // of this node
@@ -33,6 +36,9 @@ struct DepartOptions {
 // the program runs on where it was. The calling thread must end after a failure: only that detaches a thread of the
 // program that did not stop in time.
 Expected<MoveFigures> depart(const DepartOptions& options);
+
+// Returns true if depart() would fail for lack of a ticket.
+bool needs_ticket(const DepartOptions& options);
 
 enum class Attempt {
   first,

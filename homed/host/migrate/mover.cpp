@@ -15,6 +15,7 @@
 
 #include "homed/host/fileserver/file_server.h"
 #include "homed/host/migrate/depart.h"
+#include "homed/host/migrate/holds.h"
 #include "homed/host/net/connection_pool.h"
 #include "homed/node/cache.h"
 #include "lib/base/fields.h"
@@ -103,6 +104,8 @@ class Mover {
     if (!order.is_object()) return orders_.reset();
     const std::string op = text_field(order, "op");
     if (op == "files") return serve_files(order, std::move(connection));
+    if (op == "hold") return holds_.begin(field<i32>(order, "pid", 0));
+    if (op == "release") return holds_.release(field<i32>(order, "pid", 0));
     if (op == "retire") {
       is_retired_ = true;
       return orders_.reset();
@@ -142,15 +145,32 @@ class Mover {
     eventfd_write(move.begun.get(), 1);
   }
 
+  // A held process stays so while homed gets a ticket.
+  Expected<MoveFigures> depart_from_hold(DepartOptions& options) {
+    if (holds_.has(options.pid) && needs_ticket(options))
+      return failure(ErrorCode::needs_ticket, "there is no connection to " + options.to.node);
+    Expected<MoveFigures> result;
+    const auto attempt = [&] {
+      try {
+        result = depart(options);
+      } catch (const std::exception& error) {
+        result = failure(error.what());
+      }
+    };
+    const auto from_hold = [&](FrozenProcess& held) {
+      options.held = &held;
+      options.remote.freezes_at_once = true;
+      attempt();
+    };
+    if (!holds_.end_with(options.pid, from_hold)) attempt();
+    return result;
+  }
+
   void carry_out(Move& move) {
     for (;;) {
       if (eventfd_t count = 0; eventfd_read(move.begun.get(), &count) != 0) continue;
       if (!move.options) return;
-      try {
-        move.result = depart(*move.options);
-      } catch (const std::exception& error) {
-        move.result = failure(error.what());
-      }
+      move.result = depart_from_hold(*move.options);
       siginfo_t ignored{};
       move.has_tracees = waitid(P_ALL, 0, &ignored, WEXITED | WSTOPPED | WNOHANG | WNOWAIT | __WALL | __WNOTHREAD) == 0;
       move.has_ended = true;
@@ -196,6 +216,7 @@ class Mover {
   const Fd ended_{eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK)};  // A thread writes to it when its move has ended.
   RingPool rings_{kRings};
   ConnectionPool connections_;
+  Holds holds_;
   DepartOptions defaults_;
   std::vector<char> packet_ = std::vector<char>(kMostOrderBytes);
   std::list<Move> moves_, idle_;

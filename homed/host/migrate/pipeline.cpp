@@ -55,6 +55,7 @@ nlohmann::json move_report(const Expected<MoveFigures>& result) {
           {"files_ms", result->files_ms},
           {"ahead_bytes", result->ahead_bytes},
           {"anonymous_bytes", result->anonymous_bytes},
+          {"mapped_files", result->mapped_files},
           {"link_bytes", result->link_bytes},
           {"memory_bytes", result->memory_bytes != 0 ? result->memory_bytes : result->bytes}};
 }

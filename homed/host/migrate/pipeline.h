@@ -104,6 +104,7 @@ struct MoveFigures {
   u64 link_bytes = 0;       // What was left of `bytes` after compression.
   u64 memory_bytes = 0;     // Its size, if pages were sent ahead.
   u64 anonymous_bytes = 0;  // The scheduler foresees the time of a move by this part of it.
+  u64 mapped_files = 0;     // Only a move from home counts them.
 };
 
 Expected<MoveFigures> run_move(MoveSource& source, MoveDestination& destination);

@@ -264,6 +264,8 @@ user_regs_struct FrozenProcess::issue_again(pid_t tid, image::Thread thread, u64
 }
 
 Expected<> FrozenProcess::capture(const EngineHead& head) {
+  forget_capture();
+  own_gadget_ = true;
   const std::string auxv = read_file(proc_file(pid_, "auxv"), sizeof image::Header::auxv);
   for (const pid_t tid : tids_) step_out_of_vdso(tid, {reinterpret_cast<const u8*>(auxv.data()), auxv.size()});
   for (size_t i = 0; i < tids_.size(); ++i) {
@@ -437,6 +439,10 @@ void FrozenProcess::forget_threads() {
   tids_.clear();
   sleeps_.clear();
   stopped_ns_.clear();
+  forget_capture();
+}
+
+void FrozenProcess::forget_capture() {
   here_.clear();
   threads_.clear();
   diverted_.clear();

@@ -56,6 +56,7 @@ class FrozenProcess {
   // Releases a process whose move has failed, so that the next move still finds out when its waits end.
   void abandon();
 
+  bool is_frozen() const { return !tids_.empty(); }
   pid_t pid() const { return pid_; }
   const std::vector<pid_t>& tids() const { return tids_; }
   std::vector<image::Thread>& threads() { return threads_; }
@@ -71,6 +72,7 @@ class FrozenProcess {
   Expected<> interrupt(pid_t tid);
   Expected<bool> poll_stop(pid_t tid);
   void forget_threads();
+  void forget_capture();
   bool signal_pending(pid_t tid) const;
   void resume_wait(size_t index);  // of a thread that was stopped and not captured
   // A wait that our stop has ended; its registers, and what is left of its time. Returns the registers it got.

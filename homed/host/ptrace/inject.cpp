@@ -15,6 +15,7 @@
 #include "homed/host/fault.h"
 #include "homed/host/ptrace/freeze.h"
 #include "homed/host/ptrace/proc.h"
+#include "lib/abi/delegation.h"
 #include "lib/base/paths.h"
 
 namespace omig::host {
@@ -81,9 +82,7 @@ bool awaits_sanitizer(pid_t pid) {
          std::ranges::none_of(lines, [](const MapsLine& line) { return line.end - line.start >= kLeastShadowBytes; });
 }
 
-}  // namespace
-
-Expected<> inject_engine(pid_t pid) {
+Expected<> freeze_and_inject(pid_t pid, FrozenProcess& process) {
   const std::string path = find_binary("omig-engine");
   struct stat st {};
   if (path.empty() || stat(path.c_str(), &st) != 0) {
@@ -93,7 +92,6 @@ Expected<> inject_engine(pid_t pid) {
   if (gadgets.any == 0) {
     return failure(ErrorCode::no_engine, "it is not preloaded, and its code cannot be read");
   }
-  FrozenProcess process;
   if (auto frozen = process.freeze(pid, kFreezeLimit); !frozen) return frozen;
   if (auto captured = process.capture(EngineHead{}); !captured) return captured;
   // A second look: it may have executed something else, or been given the engine, before it stopped.
@@ -116,8 +114,10 @@ Expected<> inject_engine(pid_t pid) {
       return failure(fmt::format("it has mapped memory where the engine works, at {:x}", line.start));
   }
   constexpr u64 kPrivateFixedNoReplace = MAP_PRIVATE | MAP_FIXED_NOREPLACE;
+  // The program may be about to load libomig.so, which needs the delegation area on every node.
+  constexpr u64 kBytes = kPageSize + direct::kDelegationBytes;
   const long page = run(
-      SYS_mmap, {kAnchorAddress, kPageSize, PROT_READ | PROT_WRITE, kPrivateFixedNoReplace | MAP_ANONYMOUS, ~0ull, 0});
+      SYS_mmap, {kAnchorAddress, kBytes, PROT_READ | PROT_WRITE, kPrivateFixedNoReplace | MAP_ANONYMOUS, ~0ull, 0});
   if (page != static_cast<long>(kAnchorAddress) && page != -EEXIST) {
     return failure(fmt::format("cannot map the engine into it: {}", strerror(static_cast<int>(-page))));
   }
@@ -137,13 +137,21 @@ Expected<> inject_engine(pid_t pid) {
   const std::string empty(kPageSize, '\0');
   write_memory(pid, kAnchorAddress, empty.data(), empty.size());
   if (mapped == static_cast<long>(kEngineBase)) return {};
-  run(SYS_munmap, {kAnchorAddress, kPageSize});
+  if (page != -EEXIST) run(SYS_munmap, {kAnchorAddress, kBytes});
   // Its constructor (preload/libomig.cpp) has reserved the place, and was stopped before it used it.
   if (mapped == -EEXIST) return failure(ErrorCode::busy, "busy: it is just getting its engine, try again");
   if (fd < 0)
     return failure(ErrorCode::no_engine, fmt::format("it is not preloaded, and it cannot open {}: {}", path,
                                                      strerror(static_cast<int>(-fd))));
   return failure(fmt::format("cannot map the engine into it: {}", strerror(static_cast<int>(-mapped))));
+}
+
+}  // namespace
+
+Expected<> inject_engine(pid_t pid, FrozenProcess& process) {
+  if (process.is_frozen()) return freeze_and_inject(pid, process);
+  FrozenProcess for_a_moment;
+  return freeze_and_inject(pid, for_a_moment);
 }
 
 }  // namespace omig::host

@@ -9,9 +9,12 @@
 
 namespace omig::host {
 
+class FrozenProcess;
+
 // Maps the engine into a running process that has none, by calls executed in its first thread while all are stopped.
 // After a failure the process is as it was. If the caller is killed meanwhile, the thread finds back by itself
 // (freeze.cpp, inject), provided its code has the two pieces that this needs; nearly all programs have.
-Expected<> inject_engine(pid_t pid);
+// A process that is frozen already stays so, but has to be captured again.
+Expected<> inject_engine(pid_t pid, FrozenProcess& process);
 
 }  // namespace omig::host
