@@ -277,12 +277,27 @@ awaitable<void> Starts::await_placement(pid_t pid) {
     known_.remove(run->second.known_as);
     early_.remove(run->second.known_as);
   }
-  // It has slept for our sake, and is none the less a program that computes and talks to nobody.
+  restore_demand(pid);
+}
+
+// It has slept for our sake, and is none the less a program that computes and talks to nobody.
+void Starts::restore_demand(pid_t pid) {
   const auto process = d_.processes.all().find(pid);
-  const cluster::Program* const program = d_.programs.find(name);
-  if (process == d_.processes.all().end() || process->second.where != Where::home || program == nullptr) co_return;
+  if (process == d_.processes.all().end() || process->second.where != Where::home) return;
+  const cluster::Program* const program = d_.programs.find(process->second.program);
+  if (program == nullptr) return;
   process->second.asleep_ms = 0;
   process->second.meter = cluster::DemandMeter(program->demand);
+}
+
+void Starts::end_placing(pid_t pid, i64 began_ms) {
+  --placing_;
+  const auto run = runs_.find(pid);
+  if (run == runs_.end() || run->second.began_ms != began_ms) return;
+  run->second.placed.reset();
+  if (run->second.stage != Stage::held_in_loader || run->second.node != 0) return;
+  early_.release(pid);
+  restore_demand(pid);
 }
 
 // A call that brings it home, such as a JVM's first shared mapping, is mostly made only once. Such a visit has seen
@@ -558,12 +573,7 @@ awaitable<void> Starts::place(pid_t pid, i64 began_ms, bool wait_a_while) {
     i64 began_ms;
     std::shared_ptr<asio::steady_timer> placed;
     ~Placing() {
-      --starts.placing_;
-      const auto run = starts.runs_.find(pid);
-      if (run != starts.runs_.end() && run->second.began_ms == began_ms) {
-        run->second.placed.reset();
-        if (run->second.stage == Stage::held_in_loader && run->second.node == 0) starts.early_.release(pid);
-      }
+      starts.end_placing(pid, began_ms);
       if (placed) placed->cancel();
     }
   } const placing{*this, pid, began_ms, runs_.contains(pid) ? runs_.at(pid).placed : nullptr};

@@ -81,6 +81,8 @@ class Starts {
   void ended(pid_t pid);
   awaitable<void> watch(pid_t pid, asio::posix::stream_descriptor end);
   void hold_in_loader(pid_t pid);
+  void end_placing(pid_t pid, i64 began_ms);
+  void restore_demand(pid_t pid);
   // `stage` is the one in which the move has begun.
   void review_stage(pid_t pid, Stage stage, const std::string& name, const MoveResult& result);
   awaitable<void> place(pid_t pid, i64 began_ms, bool wait_a_while);
