@@ -8,7 +8,7 @@ namespace omig {
 // Nothing tells of an exec without tracing it, which could cost a setuid program its rights.
 awaitable<bool> EarlyStarts::await_loader(pid_t pid) {
   constexpr size_t kMostAwaited = 64;
-  constexpr i64 kLongestExecMs = 200;
+  constexpr i64 kLongestExecMs = 1'000;
   // Without the cache, or under protection, each of the loader's opens would wait for home.
   if (!d_.settings.cache || d_.settings.protect || awaited_.size() >= kMostAwaited || !awaited_.insert(pid).second)
     co_return false;

@@ -54,6 +54,7 @@ system_sources = files(
   'tiles_test.cpp',
   'top_test.cpp',
   'omigfs_test.cpp',
+  'early_start_test.cpp',
   'scheduler_test.cpp',
   'slow_away_test.cpp',
   'self_move_test.cpp',

@@ -47,6 +47,7 @@ unit_sources = files(
   'host_doorway_test.cpp',
   '../../homed/process/ledger.cpp',
   'host_freeze_test.cpp',
+  'host_holds_test.cpp',
   'host_messages_test.cpp',
   'host_remote_destination_test.cpp',
   'host_cell_test.cpp',

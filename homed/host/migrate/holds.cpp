@@ -23,7 +23,10 @@ bool has_signal(const Fd& status) {
 // Only the end of its tracer detaches a process in every case, so each hold has a thread.
 class Holds::Hold {
  public:
-  explicit Hold(pid_t pid) : thread_([this, pid](const std::stop_token& stop) { keep(pid, stop); }) {}
+  using Clock = std::chrono::steady_clock;
+
+  Hold(pid_t pid, Clock::time_point end)
+      : thread_([this, pid, end](const std::stop_token& stop) { keep(pid, end, stop); }) {}
 
   void release() { thread_.request_stop(); }
   bool has_ended() const { return has_ended_; }
@@ -36,15 +39,14 @@ class Holds::Hold {
   }
 
  private:
-  void keep(pid_t pid, const std::stop_token& stop) {
-    constexpr std::chrono::milliseconds kLongest{1'000}, kBetweenLooks{25};
-    const auto end = std::chrono::steady_clock::now() + kLongest;
+  void keep(pid_t pid, Clock::time_point end, const std::stop_token& stop) {
+    constexpr std::chrono::milliseconds kBetweenLooks{25};
     const Fd status(open_status(pid, pid));
     std::mutex mutex;
     std::unique_lock lock(mutex);
     std::condition_variable_any stopped;
     if (FrozenProcess process; process.freeze(pid, kFreezeLimit)) {
-      while (!stop.stop_requested() && std::chrono::steady_clock::now() < end && !has_signal(status))
+      while (!stop.stop_requested() && Clock::now() < end && !has_signal(status))
         stopped.wait_for(lock, stop, kBetweenLooks, [] { return false; });
       if (const Task* const task = task_.exchange(nullptr)) (*task)(process);
     }
@@ -60,7 +62,7 @@ void Holds::begin(pid_t pid) {
   const std::lock_guard lock(mutex_);
   std::erase_if(holds_, [](const auto& each) { return each.second->has_ended(); });
   try {
-    if (!holds_.contains(pid)) holds_.emplace(pid, std::make_shared<Hold>(pid));
+    if (!holds_.contains(pid)) holds_.emplace(pid, std::make_shared<Hold>(pid, Hold::Clock::now() + longest_));
   } catch (const std::system_error&) {  // There is no thread to be had, so the loader runs at home.
     return;
   }

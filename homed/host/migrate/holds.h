@@ -5,6 +5,7 @@
 
 #include <sys/types.h>
 
+#include <chrono>
 #include <functional>
 #include <map>
 #include <memory>
@@ -18,7 +19,9 @@ class Holds {
  public:
   using Task = std::function<void(FrozenProcess&)>;
 
-  // The hold ends by itself after a second, or when the process is sent a signal.
+  explicit Holds(std::chrono::milliseconds longest) : longest_(longest) {}
+
+  // The hold ends by itself after the longest time, or when the process is sent a signal.
   void begin(pid_t pid);
   bool has(pid_t pid);
   // Tells the hold to end, without waiting for that.
@@ -30,6 +33,7 @@ class Holds {
  private:
   class Hold;
 
+  const std::chrono::milliseconds longest_;
   std::mutex mutex_;  // Protects the following field.
   std::map<pid_t, std::shared_ptr<Hold>> holds_;
 };

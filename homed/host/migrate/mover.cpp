@@ -216,7 +216,7 @@ class Mover {
   const Fd ended_{eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK)};  // A thread writes to it when its move has ended.
   RingPool rings_{kRings};
   ConnectionPool connections_;
-  Holds holds_;
+  Holds holds_{std::chrono::seconds(1)};  // libomig.so waits as long for a place.
   DepartOptions defaults_;
   std::vector<char> packet_ = std::vector<char>(kMostOrderBytes);
   std::list<Move> moves_, idle_;
