@@ -60,9 +60,9 @@ long result(long ret) {
 void prepare_direct_calls(bool was_given_engine) {
   constexpr u64 kReadWrite = 3, kPrivateAnonymousFixedNoReplace = 0x100022;
   constexpr u64 kBytes = kPageSize + direct::kDelegationBytes;
-  if (was_given_engine
-          ? is_mapped(kAnchorAddress + kBytes - kPageSize)
-          : sys(__NR_mmap, kAnchorAddress, kBytes, kReadWrite, kPrivateAnonymousFixedNoReplace, ~0ULL) == kAnchorAddress)
+  if (was_given_engine ? is_mapped(kAnchorAddress + kBytes - kPageSize)
+                       : sys(__NR_mmap, kAnchorAddress, kBytes, kReadWrite, kPrivateAnonymousFixedNoReplace, ~0ULL) ==
+                             kAnchorAddress)
     guest_page = reinterpret_cast<const direct::GuestPage*>(kAnchorAddress);
 }
 

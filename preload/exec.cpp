@@ -70,10 +70,27 @@ int start_with(List environment, const Is32Bit& is_32_bit_program, const Start& 
   return start(copy, false);
 }
 
-// A sandbox that forbids sockets would end the new program's constructor too, unless that is not loaded.
+// The kernel reads a set of signals before it looks at what is to be done with it.
+bool can_read_word(const void* at) {
+  return at != nullptr && sys(__NR_rt_sigprocmask, ~0ULL, addr(at), 0, sizeof(u64)) != -EFAULT;
+}
+
+// A bad pointer must get the kernel's EFAULT. A variable that ends just before an unmapped page is passed over.
+bool activates_library(List environment) {
+  bool is_preloaded = false;
+  for (; can_read_word(environment) && *environment != nullptr; ++environment) {
+    const char* const text = *environment;
+    if (!can_read_word(text) || !can_read_word(text + sizeof(u64))) continue;
+    if (behind_prefix(text, "OMIG_DISABLE=1") != nullptr) return false;
+    is_preloaded = is_preloaded || behind_prefix(text, "LD_PRELOAD=") != nullptr;
+  }
+  return is_preloaded;
+}
+
+// A sandbox that forbids sockets would end the new program's constructor too, unless that does nothing.
 void tell_homed(const char* path, List environment, int child = 0) {
   SocketPath socket;
-  if (find_control_socket(&socket) && is_placed_early(path, socket.text) && find_preload_entry(environment).exists())
+  if (find_control_socket(&socket) && is_placed_early(path, socket.text) && activates_library(environment))
     announce_launch(child, socket.text);
 }
 

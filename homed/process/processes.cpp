@@ -67,8 +67,7 @@ bool Processes::announced(pid_t pid, i64 now_ms) {
 bool Processes::announced_by_launcher(pid_t pid, i64 now_ms) {
   Sight sight = look_closely({pid}).front();
   if (sight.engine == kHasEngine || !sight.environment || sight.state_dir != state_dir_ ||
-      !environment_variable(*sight.environment, "LD_PRELOAD") ||
-      environment_variable(*sight.environment, "OMIG_DISABLE"))
+      !environment_variable(*sight.environment, "LD_PRELOAD"))
     return false;
   sight.engine = kHasEngine;
   if (!adopt(pid, sight, now_ms, false)) return false;

@@ -19,7 +19,7 @@ awaitable<bool> EarlyStarts::await_loader(pid_t pid) {
   while ((stat = read_stat(pid)) && !has_executed() && now_ms() - began_ms < kLongestExecMs)
     co_await net::pause(timer, milliseconds(1 + (now_ms() - began_ms) / 8));
   awaited_.erase(pid);
-  co_return stat && has_executed();
+  co_return stat&& has_executed();
 }
 
 bool EarlyStarts::adopt(pid_t pid) {
@@ -29,16 +29,19 @@ bool EarlyStarts::adopt(pid_t pid) {
 }
 
 // Loading a library takes some ten trapped calls away, which cost as much as relocating and sending 100 kB.
-void EarlyStarts::note_move_after_loader(const std::string& name, const MoveResult& result) {
+void EarlyStarts::note_move_after_loader(const std::string& name, const std::string& executable,
+                                         const MoveResult& result) {
   constexpr u64 kLeastBytes = 2 << 20, kLeastBytesPerFile = 128 << 10;
   const u64 bytes = field<u64>(result.figures, "bytes", 0);
-  if (bytes >= std::max(kLeastBytes, result.mapped_files * kLeastBytesPerFile) && !failed_.contains(name))
-    listed_.add(name);
+  std::erase_if(barred_until_ms_, [](const auto& each) { return each.second <= now_ms(); });
+  if (bytes >= std::max(kLeastBytes, result.mapped_files * kLeastBytesPerFile) && !barred_until_ms_.contains(name))
+    listed_.add(name, executable);
 }
 
+// The cause may be one process' own, such as a low limit.
 void EarlyStarts::note_failure(const std::string& name) {
-  if (failed_.size() >= KnownPrograms::kMostNames) failed_.clear();
-  failed_.insert(name);
+  constexpr i64 kBarMs = 120'000;
+  if (listed_.has(name)) barred_until_ms_[name] = now_ms() + kBarMs;
   listed_.remove(name);
 }
 

@@ -6,6 +6,7 @@
 // keeps it stopped until it has a place.
 #pragma once
 
+#include <map>
 #include <set>
 #include <string>
 
@@ -26,17 +27,17 @@ class EarlyStarts {
   void release(pid_t pid) { tell_mover("release", pid); }
 
   // A program has been moved while it waited before its main function.
-  void note_move_after_loader(const std::string& name, const MoveResult& result);
-  // It could not leave in its loader, or a library's constructor has made a call that needs home. That would recur.
+  void note_move_after_loader(const std::string& name, const std::string& executable, const MoveResult& result);
+  // It could not leave in its loader, or a library's constructor has made a call that needs home. That may recur.
   void note_failure(const std::string& name);
-  void remove(const std::string& name) { listed_.remove(name); }
+  void remove(const std::string& name, const std::string& executable) { listed_.remove_if_added_for(name, executable); }
 
  private:
   void tell_mover(const char* op, pid_t pid);
 
   Daemon& d_;
   KnownPrograms listed_{d_.config.state_dir + "/early/"};
-  std::set<std::string> failed_;
+  std::map<std::string, i64> barred_until_ms_;
   std::set<pid_t> awaited_;
 };
 

@@ -24,26 +24,38 @@ class KnownPrograms {
     if (mkdir(directory_.c_str(), 0700) == 0) chmod(directory_.c_str(), 0711);
     std::error_code ignored;
     for (std::filesystem::directory_iterator at(directory_, ignored), end; at != end; at.increment(ignored))
-      last_use_.emplace(at->path().filename(), 0);
+      entries_.emplace(at->path().filename(), Entry());
   }
 
-  bool has(const std::string& name) const { return last_use_.contains(name); }
+  bool has(const std::string& name) const { return entries_.contains(name); }
 
-  void add(const std::string& name) {
+  void add(const std::string& name, const std::string& executable) {
     if (name.empty() || name.starts_with('.') || name.find('/') != std::string::npos) return;
-    if (!last_use_.insert_or_assign(name, ++uses_).second) return;
+    if (!entries_.insert_or_assign(name, Entry{++uses_, executable}).second) return;
     Fd(open((directory_ + name).c_str(), O_WRONLY | O_CREAT | O_NOFOLLOW | O_CLOEXEC, 0600)).reset();
-    if (last_use_.size() > kMostNames)
-      remove(std::ranges::min_element(last_use_, {}, [](const auto& each) { return each.second; })->first);
+    if (entries_.size() > kMostNames)
+      remove(std::ranges::min_element(entries_, {}, [](const auto& each) { return each.second.last_use; })->first);
   }
 
   void remove(const std::string& name) {
-    if (const auto entry = last_use_.extract(name)) unlink((directory_ + entry.key()).c_str());
+    if (const auto entry = entries_.extract(name)) unlink((directory_ + entry.key()).c_str());
+  }
+
+  // A wrapper often has its program's name, as those of rustup do, and says nothing about that program.
+  void remove_if_added_for(const std::string& name, const std::string& executable) {
+    const auto found = entries_.find(name);
+    if (found != entries_.end() && (found->second.executable.empty() || found->second.executable == executable))
+      remove(name);
   }
 
  private:
+  struct Entry {
+    size_t last_use = 0;
+    std::string executable;  // It is empty if an earlier homed has added the name.
+  };
+
   const std::string directory_;
-  std::map<std::string, size_t> last_use_;
+  std::map<std::string, Entry> entries_;
   size_t uses_ = 0;
 };
 

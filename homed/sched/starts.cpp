@@ -31,7 +31,6 @@ constexpr u32 kMostPlacing = 16;  // at the same time
 constexpr u32 kMostLooks = 20;    // at one that is unknown, until it computes
 constexpr std::array kEarlyLooks{milliseconds(30), milliseconds(90)};
 constexpr u32 kMostSteps = 40;  // asking and waiting for one process
-constexpr i64 kLongestWaitBeforeMainMs = 1'000;
 constexpr i64 kFreshEntry_ms = 1'500;  // A busy node tells its load every second.
 
 bool is_stage(const Process& p) {
@@ -218,7 +217,7 @@ bool Starts::begin_run(pid_t pid, Stage stage) {
     return false;
   ++placing_;
   if (wish == cluster::StartWish::at_once && can_wait && runs_.contains(pid) && !d_.window.all().empty()) {
-    known_.add(known_as);
+    known_.add(known_as, executable);
     runs_.at(pid).placed = std::make_shared<asio::steady_timer>(d_.io, std::chrono::steady_clock::time_point::max());
   }
   spawn(d_, fmt::format("placing {}", pid), place(pid, began_ms, wish == cluster::StartWish::after_a_while));
@@ -257,13 +256,16 @@ void Starts::hold_in_loader(pid_t pid) {
 }
 
 // A program that could not leave early is placed anew when its constructor announces it.
-void Starts::review_stage(pid_t pid, Stage stage, const std::string& name, const MoveResult& result) {
-  if (result.ok && stage == Stage::before_main) early_.note_move_after_loader(name, result);
+void Starts::review_stage(pid_t pid, const Run& before, const MoveResult& result) {
+  // libomig.so lets a program begin after a second, and what it then allocates is not its loader's.
+  constexpr i64 kLongestWaitMs = 1'000;
+  if (result.ok && before.stage == Stage::before_main && now_ms() - before.began_ms < kLongestWaitMs)
+    early_.note_move_after_loader(before.known_as, before.executable, result);
   const auto run = runs_.find(pid);
   if (result.ok || result.is_targets_fault() || run == runs_.end() || !run->second.is_loading()) return;
   run->second.stage = Stage::unknown;
   early_.release(pid);
-  if (result.code != ErrorCode::no_process && !result.busy()) early_.note_failure(name);
+  if (result.code != ErrorCode::no_process && !result.busy()) early_.note_failure(before.known_as);
 }
 
 awaitable<void> Starts::await_placement(pid_t pid) {
@@ -274,8 +276,8 @@ awaitable<void> Starts::await_placement(pid_t pid) {
   if (const std::shared_ptr<asio::steady_timer> placed = run->second.placed) {
     co_await placed->async_wait(kCompletion);
   } else if (!is_ever_placed_at_once(d_.programs, name) || !places_programs(d_) || d_.window.all().empty()) {
-    known_.remove(run->second.known_as);
-    early_.remove(run->second.known_as);
+    known_.remove_if_added_for(run->second.known_as, run->second.executable);
+    early_.remove(run->second.known_as, run->second.executable);
   }
   restore_demand(pid);
 }
@@ -385,7 +387,7 @@ void Starts::conclude(pid_t pid) {
     // Its next runs may all start at once, before the first of them has been seen.
     if (places_programs(d_) && !d_.window.all().empty() &&
         wish_of(d_.programs, it->second.name) == cluster::StartWish::at_once)
-      known_.add(it->second.known_as);
+      known_.add(it->second.known_as, it->second.executable);
   }
   runs_.erase(it);
 }
@@ -549,9 +551,7 @@ awaitable<bool> Starts::offer(cluster::MoveDecision move, cluster::NodeLoad home
     const cluster::Seen to = *target;
     const Run before = runs_.at(move.pid);
     const MoveResult result = co_await moves_.carry_out(key, to, MoveFor::load);
-    // libomig.so lets a program begin after a second, and what it then allocates is not its loader's.
-    const bool has_waited = now_ms() - began_ms < kLongestWaitBeforeMainMs;
-    review_stage(move.pid, has_waited ? before.stage : Stage::unknown, before.known_as, result);
+    review_stage(move.pid, before, result);
     d_.history.add(concluded(std::move(record), result));
     if (const auto run = runs_.find(move.pid); !result.ok && run != runs_.end()) run->second.node = 0;
     charge_departure(d_, move.pid, result);

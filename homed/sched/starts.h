@@ -83,8 +83,8 @@ class Starts {
   void hold_in_loader(pid_t pid);
   void end_placing(pid_t pid, i64 began_ms);
   void restore_demand(pid_t pid);
-  // `stage` is the one in which the move has begun.
-  void review_stage(pid_t pid, Stage stage, const std::string& name, const MoveResult& result);
+  // `before` is the run as it was when its move began.
+  void review_stage(pid_t pid, const Run& before, const MoveResult& result);
   awaitable<void> place(pid_t pid, i64 began_ms, bool wait_a_while);
   // The process, if it still is what it was and may be placed.
   const Process* still(pid_t pid, i64 began_ms);

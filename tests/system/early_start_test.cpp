@@ -112,6 +112,21 @@ print(is_listed("large"))
             "0 False\nFalse\n");
 }
 
+TEST(EarlyStart, NeitherABadEnvironmentNorAWrapperOfTheSameNameDoesHarm) {
+  EXPECT_EQ(outcome_of(R"py(
+import ctypes
+libc = ctypes.CDLL(None, use_errno=True)
+arguments = (ctypes.c_char_p * 2)(b"large", None)
+for environment in ctypes.c_void_p(8), (ctypes.c_void_p * 2)(8, None):
+    print(libc.execve(b"./large", arguments, environment), os.strerror(ctypes.get_errno()))
+os.mkdir("proxy")
+subprocess.run(["cp", "/bin/true", "proxy/large"], check=True)
+for _ in range(5): run("proxy/large")
+print(is_listed("large"))
+)py"),
+            "-1 Bad address\n-1 Bad address\nTrue\n");
+}
+
 TEST(EarlyStart, AProgramWithFewRelocationsIsNotListed) {
   EXPECT_EQ(outcome_of(R"py(
 build("small", 1000)

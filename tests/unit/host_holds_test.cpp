@@ -1,12 +1,15 @@
 // SPDX-License-Identifier: Apache-2.0
 // A hold keeps a process stopped, and never stands between it and a signal.
 #include <gtest/gtest.h>
+#include <sys/ptrace.h>
 #include <sys/wait.h>
 
 #include <csignal>
 
 #include "homed/host/migrate/holds.h"
+#include "homed/host/ptrace/call_watch.h"
 #include "homed/host/ptrace/freeze.h"
+#include "homed/host/ptrace/inject.h"
 #include "homed/host/ptrace/proc.h"
 #include "tests/system/wait.h"
 
@@ -59,6 +62,27 @@ TEST_F(HeldProcess, IsHandedToATaskWithoutHavingRun) {
   });
   EXPECT_TRUE(has_run && is_captured);
   EXPECT_TRUE(runs_on());
+}
+
+// A traced child stops before the first instruction of its new program.
+TEST(HeldLoader, ExaminesTheProcessorBeforeItCanBeMoved) {
+  const pid_t child = fork();
+  ASSERT_GE(child, 0);
+  if (child == 0) {
+    ptrace(PTRACE_TRACEME, 0, 0, 0);
+    execl("/bin/sleep", "sleep", "1000", nullptr);
+    _exit(1);
+  }
+  waitpid(child, nullptr, 0);
+  EXPECT_TRUE(is_loader_starting(child));
+  ptrace(PTRACE_SETOPTIONS, child, 0, PTRACE_O_TRACESYSGOOD);
+  ptrace(PTRACE_SYSCALL, child, 0, 0);
+  step_through_calls(child, [&] { return !is_loader_starting(child); });
+  EXPECT_TRUE(test::wait_until([&] { return task_state(child) == 't'; }));
+  EXPECT_FALSE(is_loader_starting(child));
+  kill(child, SIGKILL);
+  while (waitpid(child, nullptr, 0) > 0) {
+  }
 }
 
 }  // namespace

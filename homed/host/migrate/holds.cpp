@@ -5,7 +5,9 @@
 #include <condition_variable>
 #include <thread>
 
+#include "homed/host/ptrace/call_watch.h"
 #include "homed/host/ptrace/freeze.h"
+#include "homed/host/ptrace/inject.h"
 #include "homed/host/ptrace/proc.h"
 #include "lib/os/fd.h"
 
@@ -16,6 +18,14 @@ namespace {
 bool has_signal(const Fd& status) {
   const std::optional<SignalMasks> masks = read_masks(status.get());
   return !masks || ((masks->pending | masks->shared_pending) & ~masks->blocked & ~unwanted_signals(*masks)) != 0;
+}
+
+bool let_loader_start(FrozenProcess& process) {
+  const pid_t pid = process.pid();
+  if (process.tids().size() != 1 || !is_loader_starting(pid)) return true;
+  const auto end = std::chrono::steady_clock::now() + kFreezeLimit;
+  const auto is_done = [&] { return !is_loader_starting(pid) || std::chrono::steady_clock::now() > end; };
+  return process.run_watched([&](auto) { step_through_calls(pid, is_done); }, kFreezeLimit).has_value();
 }
 
 }  // namespace
@@ -45,7 +55,7 @@ class Holds::Hold {
     std::mutex mutex;
     std::unique_lock lock(mutex);
     std::condition_variable_any stopped;
-    if (FrozenProcess process; process.freeze(pid, kFreezeLimit)) {
+    if (FrozenProcess process; process.freeze(pid, kFreezeLimit) && let_loader_start(process)) {
       while (!stop.stop_requested() && Clock::now() < end && !has_signal(status))
         stopped.wait_for(lock, stop, kBetweenLooks, [] { return false; });
       if (const Task* const task = task_.exchange(nullptr)) (*task)(process);

@@ -16,6 +16,8 @@
 namespace omig::host {
 namespace {
 
+constexpr std::chrono::microseconds kLookEvery{50};  // waitid has no time-out of its own.
+
 enum class MappingEffect { none, remaps, must_wait };
 
 __ptrace_syscall_info call_at_stop(pid_t tid) {
@@ -74,7 +76,6 @@ MappingEffect effect_of_call(pid_t tid) {
 }  // namespace
 
 bool watch_calls(std::span<const pid_t> tids, const std::function<bool()>& is_done) {
-  constexpr std::chrono::microseconds kLookEvery{50};  // waitid has no time-out of its own.
   bool has_remapped = false;
   while (!is_done()) {
     bool is_idle = true;
@@ -94,6 +95,16 @@ bool watch_calls(std::span<const pid_t> tids, const std::function<bool()>& is_do
     if (is_idle) std::this_thread::sleep_for(kLookEvery);
   }
   return has_remapped;
+}
+
+void step_through_calls(pid_t tid, const std::function<bool()>& is_done) {
+  while (!is_done()) {
+    siginfo_t stop{};
+    if (waitid(P_PID, static_cast<id_t>(tid), &stop, WEXITED | WSTOPPED | WNOHANG | WNOWAIT | __WALL) != 0) return;
+    if (stop.si_pid != 0 && (stop.si_code != CLD_TRAPPED || stop.si_status != (SIGTRAP | 0x80))) return;
+    if (stop.si_pid != 0) ptrace(PTRACE_SYSCALL, tid, 0, 0);
+    std::this_thread::sleep_for(kLookEvery);
+  }
 }
 
 void put_off_call(pid_t tid) {

@@ -14,6 +14,9 @@ namespace omig::host {
 // freeze, which then finds its stop uncollected. Returns true if plain memory may have been mapped or unmapped.
 bool watch_calls(std::span<const pid_t> tids, const std::function<bool()>& is_done);
 
+// The same for one thread whose calls may do anything. It is soon stopped again at each, and so cannot get far.
+void step_through_calls(pid_t tid, const std::function<bool()>& is_done);
+
 // A thread that has stopped at the entry of a call goes back before it. One at the exit of a call stays as it is.
 void put_off_call(pid_t tid);
 

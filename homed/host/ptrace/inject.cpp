@@ -11,6 +11,7 @@
 
 #include <algorithm>
 #include <cstring>
+#include <set>
 
 #include "homed/host/fault.h"
 #include "homed/host/ptrace/freeze.h"
@@ -99,6 +100,8 @@ Expected<> freeze_and_inject(pid_t pid, FrozenProcess& process) {
   u64 magic = 0;
   if (read_memory(pid, kEngineHeadAddress, &magic, sizeof magic)) return {};
   if (awaits_sanitizer(pid)) return failure(ErrorCode::busy, "busy: its sanitizer has not started yet, try again");
+  if (is_loader_starting(pid, process.threads().front().regs.rip))
+    return failure(ErrorCode::busy, "busy: its loader is just starting, try again");
   const bool safe = gadgets.call != 0 && gadgets.back != 0;
   const u64 call = safe ? gadgets.call : gadgets.any;
   if (!read_memory(pid, call, code, sizeof code) || code[0] != 0x0f || code[1] != 0x05) {
@@ -147,6 +150,17 @@ Expected<> freeze_and_inject(pid_t pid, FrozenProcess& process) {
 }
 
 }  // namespace
+
+bool is_loader_starting(pid_t pid, std::optional<u64> stopped_at) {
+  std::set<std::pair<u64, u64>> files;
+  bool has_loader = false;
+  for (const MapsLine& line : read_maps(pid)) {
+    if (line.inode != 0) files.emplace(line.device, line.inode);
+    if (!stopped_at || (line.start <= *stopped_at && *stopped_at < line.end))
+      has_loader |= line.path.find("/ld-linux") != std::string::npos || line.path.find("/ld-2.") != std::string::npos;
+  }
+  return has_loader && files.size() <= 2;
+}
 
 Expected<> inject_engine(pid_t pid, FrozenProcess& process) {
   if (process.is_frozen()) return freeze_and_inject(pid, process);
