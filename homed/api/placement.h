@@ -23,7 +23,7 @@ class Placement {
   // {"op":"start"}: the asker waits before its main function, until it is on the node "to" or that of its lock. With
   // "known", it waits for the policy's choice instead.
   awaitable<Json> start(const Request& request);
-  // {"op":"launch"}: the process is executing a program that is listed for early placement. Nobody waits for the answer.
+  // {"op":"launch"}: the process is executing a program that is placed early. Nobody waits for the answer.
   awaitable<Json> launch(const Request& request);
 
   // Sends a process that has just announced itself to the node that its job is locked to, if there is one.

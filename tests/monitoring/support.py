@@ -142,9 +142,13 @@ class Lab:
 
     def restart_homed_alone(self, number: int) -> None:
         """Does not wait until all nodes see each other, as `omctl lab restart` does."""
+        def status() -> Json:
+            return json.loads(self.command("status", "--json").stdout)["nodes"][number - 1]
+
+        old_pid = status()["homed_pid"]
         restart = subprocess.Popen([OMCTL, "lab", "restart", "--dir", self.dir, str(number)], stderr=subprocess.DEVNULL)
         self.stack.callback(end, restart)
-        wait_for("homed", lambda: json.loads(self.command("status", "--json").stdout)["nodes"][number - 1]["sees"])
+        wait_for("a new homed", lambda: (node := status())["sees"] and node["homed_pid"] not in (0, old_pid))
         end(restart)
 
 
