@@ -74,6 +74,7 @@ rooms_sources = files(
   'sched/scheduler.cpp',
   'sched/run_names.cpp',
   'sched/early_starts.cpp',
+  'sched/visit_review.cpp',
   'sched/starts.cpp',
   'cluster/stream.cpp',
   'process/visitors.cpp',

@@ -17,6 +17,7 @@
 #include "homed/sched/passing_load.h"
 #include "homed/sched/run_names.h"
 #include "homed/sched/scheduler.h"
+#include "homed/sched/visit_review.h"
 #include "lib/cluster/explain.h"
 #include "lib/cluster/refusal.h"
 #include "lib/cluster/short_runs.h"
@@ -64,34 +65,6 @@ bool mostly_starts_others(const Process& p) {
 u64 bytes_to_carry(const Process& p) { return p.is_fork ? p.rss_bytes : 0; }
 
 double cpu_ms_of(pid_t pid) { return static_cast<double>(process_cpu_ns(pid).value_or(0)) / 1e6; }
-
-// What comes with every arrival would make the rates of a very short visit look high.
-double per_cpu_s(u64 count, const image::VisitCounts& visit) {
-  constexpr u64 kLeastCpu_ms = 100;
-  return 1000 * static_cast<double>(count) / static_cast<double>(std::max(visit.cpu_ms, kLeastCpu_ms));
-}
-
-cluster::Calls calls_in(const image::VisitCounts& visit) {
-  return {static_cast<double>(visit.waits), static_cast<double>(visit.local_calls), static_cast<double>(visit.bytes)};
-}
-
-// A short program ends before its host has seen it lag, and its many runs at home soon make the history forget. The
-// first visit of a program does not count, because it fills caches.
-void review_ended_visit(Daemon& d, pid_t pid, const cluster::Program* known, const image::VisitCounts& visit) {
-  const auto found = d.processes.all().find(pid);
-  if (found == d.processes.all().end()) return;
-  Process& p = found->second;
-  const cluster::Seen* const node = p.where == Where::away ? d.window.find(p.node) : nullptr;
-  if (node == nullptr || !cluster::Lag::applies_to(p.job)) return;
-  const cluster::NodeEntry home = own_entry(d, 0);
-  cluster::Lag lag;
-  lag.sample({calls_in(visit), static_cast<double>(visit.cpu_ms) / 1000}, d.links.call_s(node->entry.id),
-             cluster::tolerable_guest_slowdown(home, home.away, node->entry));
-  if (!lag.is_worth_a_return(0))
-    note_good_visit(d.processes.all(), p, visit.cpu_ms);
-  else if (known != nullptr && known->was_away)
-    begin_stay(d.processes.all(), p, Stay::Reason::calls, now_ms());
-}
 
 // Python's pools start such a process beside their workers. Sent away like them, it would keep them from its node.
 bool is_sleeping_helper(const cluster::Program& run, const cluster::Program* known) {
@@ -302,27 +275,11 @@ void Starts::end_placing(pid_t pid, i64 began_ms) {
   restore_demand(pid);
 }
 
-// A call that brings it home, such as a JVM's first shared mapping, is mostly made only once. Such a visit has seen
-// only the program's start.
-void Starts::count_waits(Process& p) const {
-  constexpr u64 kStartCountsFor_ms = 1'000;
-  image::VisitCounts visit = image::last_visit(ledger_of(d_.config.state_dir, p.pid), p.pid);
-  if (!p.came_home_for.empty()) {
-    const double move_ms = cluster::kShortestPlaced_ms + cluster::sending_ms(p.rss_bytes);
-    const bool has_paid = static_cast<double>(visit.cpu_ms) > 4 * move_ms;
-    if (p.moves == 2 || has_paid) p.paid_moves = p.moves;
-    if (p.moves == 2) visit.cpu_ms = std::max(visit.cpu_ms, kStartCountsFor_ms);
-  }
-  if (p.moves_cost_ms > 0) p.moves_cost_ms += cluster::moving_ms(anonymous_bytes_of(p.pid), p.threads);
-  p.waits_per_cpu_s = per_cpu_s(visit.waits, visit);
-  p.moves_when_counted = p.moves;
-}
-
 void Starts::observe() {
   file_.save_if_due(now_ms());
   std::erase_if(ends_, [](const End& end) { return now_ms() - end.at_ms > kFreshEntry_ms; });
   for (auto& [pid, p] : d_.processes.all())
-    if (p.where == Where::home && p.moves != p.moves_when_counted) count_waits(p);
+    if (p.where == Where::home && p.moves != p.moves_when_counted) count_waits(d_, p);
   for (auto& [pid, run] : runs_) {
     const auto it = d_.processes.all().find(pid);
     // One that waits for its place shows nothing of its program.
@@ -368,13 +325,8 @@ void Starts::conclude(pid_t pid) {
     balance.cost_ms = std::max(balance.cost_ms, p->second.moves_cost_ms);
   if (const image::VisitCounts visit = image::last_visit(ledger, pid); visit.cpu_ms > 0) {
     if (balance.cost_ms > 0) balance.cost_ms += 1000 * calls_in(visit).serving_s();
-    run.was_away = true;
     review_ended_visit(d_, pid, d_.programs.find(it->second.name), visit);
-    run.calls_per_s = per_cpu_s(visit.waits, visit);
-    run.local_calls_per_s = per_cpu_s(visit.local_calls, visit);
-    run.bytes_per_s = per_cpu_s(visit.bytes, visit);
-    for (double cluster::Program::*const rate : cluster::kProgramRates)
-      run.*rate *= cluster::share_shown_by_visit(static_cast<double>(visit.cpu_ms), it->second.cpu_ms_before_moves);
+    note_visit(visit, it->second.cpu_ms_before_moves, &run);
   }
   if (it->second.node != 0) ends_.push_back({it->second.node, it->second.demand, now_ms()});
   if (stagger_.ended(pid) && !held_.empty()) held_.begin()->second->cancel();

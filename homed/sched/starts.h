@@ -76,7 +76,6 @@ class Starts {
   };
 
   void note_cpu(pid_t pid);
-  void count_waits(Process& p) const;
   void conclude(pid_t pid);
   void ended(pid_t pid);
   awaitable<void> watch(pid_t pid, asio::posix::stream_descriptor end);

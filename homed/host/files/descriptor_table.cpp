@@ -1,10 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "homed/host/files/descriptor_table.h"
 
-#include <sys/mman.h>
 #include <sys/syscall.h>
 
-#include "homed/host/files/contents.h"
+#include "homed/host/files/replaced_file.h"
 
 namespace omig::host {
 namespace {
@@ -15,21 +14,6 @@ constexpr size_t kMostDescriptors = 16'384;
 
 wire::PostedCall duplication(u32 nr, u64 from, u64 to, bool closes_on_exec) {
   return {nr, {from, to, closes_on_exec ? u64{O_CLOEXEC} : 0}};
-}
-
-Block block_of(const OpenFile::Deferred& open, u64 at) {
-  return open.stored ? read_block(open.stored->get(), at, open.size) : open.content[at / kBlockBytes];
-}
-
-// The mappings of a descriptor that has been closed stand for an empty memfd by now.
-void map_copy(Deputy& home, const OpenFile::Deferred& open) {
-  const long fd = home.call(SYS_memfd_create, {Argument::text("replaced"), MFD_CLOEXEC});
-  for (u64 at = 0; at < open.size; at += kBlockBytes)
-    if (const Block block = block_of(open, at))
-      home.call(SYS_pwrite64, {fd, Argument::in(Argument::text(*block).input), block->size(), at});
-  for (const auto& [nr, a, bytes] : open.mmaps)
-    home.call(nr, {a[0], a[1], a[2], (a[3] & MAP_TYPE) | MAP_FIXED, fd, a[5]});
-  home.call(SYS_close, {fd});
 }
 
 }  // namespace
@@ -584,12 +568,7 @@ void DescriptorTable::adopt(u64 version, const Membership& membership, const Nam
       file->status = first->status;
       file = first;
     } else if (file->sharing != Sharing::none) {
-      file->identify(
-          {.st_dev = found->device, .st_ino = found->inode, .st_mode = found->mode, .st_rdev = found->special_device},
-          found->flags);
-      file->described = {};
-      file->is_created = false;  // Its owner is not known any more.
-      if (item.path.starts_with('/') && !file->deferred) file->path = item.path;
+      file->take_report(*found, item.path);
       if (found->is_sole_user != 0 && !has_sent_descriptors_) file->sharing = Sharing::idle;
     }
     put(found->number, {file, (found->flags & O_CLOEXEC) != 0});

@@ -48,6 +48,14 @@ void FileFacts::identify(const struct stat& as, u32 open_flags) {
       (type != Type::other && type != Type::file) || is_path_of_directory() || yields_zeros() || yields_random_bytes();
 }
 
+void OpenFile::take_report(const HomeDescriptor& found, std::string_view found_path) {
+  identify({.st_dev = found.device, .st_ino = found.inode, .st_mode = found.mode, .st_rdev = found.special_device},
+           found.flags);
+  described = {};
+  is_created = false;  // Its owner is not known any more.
+  if (found_path.starts_with('/') && !deferred) path = found_path;
+}
+
 void OpenFile::take_description(const wire::Description& description) {
   constexpr u64 kZfs = 0x2fc12fc1, kBcachefs = 0xca451a4e;
   constexpr std::array<u64, 12> kLocal{EXT4_SUPER_MAGIC,

@@ -130,6 +130,8 @@ struct OpenFile : FileFacts {
     end = {static_cast<u64>(status.st_size), seen};
   }
   void take_description(const wire::Description& description);
+  // The file server has reported it among the process' descriptors.
+  void take_report(const HomeDescriptor& found, std::string_view found_path);
   // Takes a later description, which was asked for at that tick. Returns false if it has failed or is out of date.
   bool update(const wire::Description& description, u64 asked_at);
   void spend_credit(u64 bytes);

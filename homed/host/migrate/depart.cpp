@@ -39,6 +39,7 @@
 #include "homed/host/ptrace/inject.h"
 #include "homed/host/ptrace/parked.h"
 #include "homed/host/ptrace/proc.h"
+#include "homed/host/ptrace/thread_slot.h"
 #include "homed/process/movable.h"
 #include "homed/process/named_files.h"
 #include "lib/abi/membarrier.h"
@@ -534,28 +535,7 @@ class NativeSource final : public MoveSource {
     memcpy(words + kPrivateExcluded, &ear_excluded_, sizeof(u64));
     words[kPrivateThreads] = static_cast<u32>(threads.size());
     bool ok = write_memory(options_.pid, kAnchorAddress, &anchor, sizeof anchor);
-    for (u32 i = 0; ok && i < threads.size(); ++i) {
-      const u32 slot = slot_of(i);
-      SlotBlock block{};
-      image::Thread t = threads[i];
-      Rest rest{};
-      wait_for_the_rest(&t, monotonic_ns(), slot_address(slot) + kSlotRest, &rest);
-      block.tid = t.tid;
-      block.in_use = 1;
-      block.rseq = t.rseq;
-      block.rseq_bytes = t.rseq_bytes;
-      block.rseq_signature = t.rseq_signature;
-      block.robust_list = t.robust_list;
-      block.robust_bytes = t.robust_bytes;
-      block.cut_short = t.cut_short;
-      block.done_bytes = t.done_bytes;
-      block.link_fd = -1;
-      block.slot = slot;
-      const std::vector<u8> frame = make_signal_frame(t, slot_address(slot) + kSlotFrame);
-      ok = frame.size() <= kFrameMaxBytes && write_memory(options_.pid, slot_address(slot), &block, sizeof block) &&
-           write_memory(options_.pid, slot_address(slot) + kSlotRest, &rest, sizeof rest) &&
-           write_memory(options_.pid, slot_address(slot) + kSlotFrame, frame.data(), frame.size());
-    }
+    for (u32 i = 0; ok && i < threads.size(); ++i) ok = write_slot(options_.pid, slot_of(i), threads[i]);
     if (!ok) return failure("cannot write the engine's memory in it");
     return {};
   }
