@@ -46,7 +46,6 @@
 #include "lib/abi/userfaultfd.h"
 #include "lib/base/clocks.h"
 #include "lib/cluster/job.h"
-#include "lib/image/sigframe.h"
 #include "lib/os/open_descriptors.h"
 #include "lib/os/resource_limit.h"
 #include "lib/wire/versions.h"

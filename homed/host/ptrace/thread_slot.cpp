@@ -5,6 +5,8 @@
 #include "homed/host/ptrace/timed_wait.h"
 #include "homed/host/ptrace/trace.h"
 #include "lib/base/clocks.h"
+#include "lib/image/sigframe.h"
+#include "preload/engine/head.h"
 
 namespace omig::host {
 
