@@ -33,7 +33,7 @@ awaitable<void> pass_to_file_server(Daemon& d, tcp::socket& socket, TicketHello 
   if (!user || process->job.held) co_return;
   Json order = session_order(*hello, process->token);
   order["digest_secret"] = d.credentials.digest_secret(user->uid);
-  if (geteuid() != 0 || user->uid == 0) user.reset();
+  if (user->uses_homeds_rights()) user.reset();
   error_code ignored;
   d.movers.pass(user, order, Fd(socket.release(ignored)));
 }

@@ -55,6 +55,8 @@ struct Movers::Mover {
   std::map<u64, std::shared_ptr<Order>> orders;  // Those that wait for their answers, by id.
 };
 
+bool MoverUser::uses_homeds_rights() const { return geteuid() != 0 || uid == 0; }
+
 std::optional<MoverUser> MoverUser::of(pid_t pid) {
   const std::string status = read_status(pid);
   const std::vector<u32> uids = status_ids(status, "Uid");

@@ -24,6 +24,8 @@ struct MoverUser {
 
   // Returns the effective credentials of a process, or nothing if it has ended.
   static std::optional<MoverUser> of(pid_t pid);
+  // Only root's homed can give a mover other rights than its own.
+  bool uses_homeds_rights() const;
   // NOLINTNEXTLINE(modernize-use-nullptr): clang-tidy takes the 0 of the generated comparison for a pointer.
   auto operator<=>(const MoverUser&) const = default;
 };

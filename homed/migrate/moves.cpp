@@ -377,7 +377,7 @@ awaitable<MoveResult> Moves::depart(pid_t pid, cluster::NodeEntry target, cluste
   std::optional<MoverUser> user = MoverUser::of(pid);
   if (!user) co_return refused(fmt::format("process {} has ended", pid), ErrorCode::no_process);
   const cluster::Refused who{d_.config.name, user->uid, pid};
-  if (geteuid() != 0 || user->uid == 0) user.reset();
+  if (user->uses_homeds_rights()) user.reset();
   const u64 bytes = rss_bytes_of(pid);
   Json order = depart_order(pid, target, job, d_);
   if (target.checks_keyed_digests) order["digest_secret"] = d_.credentials.digest_secret(who.uid);

@@ -48,7 +48,7 @@ void EarlyStarts::note_failure(const std::string& name) {
 void EarlyStarts::tell_mover(const char* op, pid_t pid) {
   std::optional<MoverUser> user = MoverUser::of(pid);
   if (!user) return;
-  if (geteuid() != 0 || user->uid == 0) user.reset();
+  if (user->uses_homeds_rights()) user.reset();
   d_.movers.pass(user, {{"op", op}, {"pid", pid}}, Fd());
 }
 

@@ -17,8 +17,6 @@ namespace omig {
 
 class KnownPrograms {
  public:
-  static constexpr size_t kMostNames = 256;
-
   // Users may ask for a name, but may not list what others run. An earlier homed's names stay, as its history does.
   explicit KnownPrograms(std::string directory) : directory_(std::move(directory)) {
     if (mkdir(directory_.c_str(), 0700) == 0) chmod(directory_.c_str(), 0711);
@@ -30,6 +28,7 @@ class KnownPrograms {
   bool has(const std::string& name) const { return entries_.contains(name); }
 
   void add(const std::string& name, const std::string& executable) {
+    constexpr size_t kMostNames = 256;
     if (name.empty() || name.starts_with('.') || name.find('/') != std::string::npos) return;
     if (!entries_.insert_or_assign(name, Entry{++uses_, executable}).second) return;
     Fd(open((directory_ + name).c_str(), O_WRONLY | O_CREAT | O_NOFOLLOW | O_CLOEXEC, 0600)).reset();

@@ -17,7 +17,7 @@ namespace {
 // A process that has ended counts too, because its parent hears of that only once its tracer has let go.
 bool has_signal(const Fd& status) {
   const std::optional<SignalMasks> masks = read_masks(status.get());
-  return !masks || ((masks->pending | masks->shared_pending) & ~masks->blocked & ~unwanted_signals(*masks)) != 0;
+  return !masks || has_deliverable_signal(*masks);
 }
 
 bool let_loader_start(FrozenProcess& process) {

@@ -251,8 +251,7 @@ bool FrozenProcess::signal_pending(pid_t tid) const {
   if (fd < 0) return false;
   const auto masks = read_masks(fd);
   close(fd);
-  // What the kernel will drop ends nothing.
-  return masks && ((masks->pending | masks->shared_pending) & ~masks->blocked & ~unwanted_signals(*masks)) != 0;
+  return masks && has_deliverable_signal(*masks);
 }
 
 user_regs_struct FrozenProcess::issue_again(pid_t tid, image::Thread thread, u64 deadline_ns) {

@@ -50,6 +50,10 @@ inline constexpr u64 kIgnoredByDefault =
 // Those that no handler takes and whose default is to be ignored: the kernel drops them when their turn comes. They are
 // queued all the same while the program is traced.
 inline u64 unwanted_signals(const SignalMasks& masks) { return masks.ignored | (kIgnoredByDefault & ~masks.caught); }
+// A signal that the kernel will drop does not count.
+inline bool has_deliverable_signal(const SignalMasks& masks) {
+  return ((masks.pending | masks.shared_pending) & ~masks.blocked & ~unwanted_signals(masks)) != 0;
+}
 
 // The innermost pid of a task: what it is in its own pid namespace.
 pid_t inner_pid(pid_t tid);
