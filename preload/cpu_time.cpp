@@ -91,7 +91,7 @@ struct Remembered {
   u64 moves;
   Elsewhere used;
 };
-Remembered remembered;
+constinit Remembered remembered{};
 
 bool recall(i32 pid, i32 tid, u64 moves, Elsewhere* used) {
   Remembered& r = remembered;

@@ -70,27 +70,51 @@ int start_with(List environment, const Is32Bit& is_32_bit_program, const Start& 
   return start(copy, false);
 }
 
-// The kernel reads a set of signals before it looks at what is to be done with it.
-bool can_read_word(const void* at) {
-  return at != nullptr && sys(__NR_rt_sigprocmask, ~0ULL, addr(at), 0, sizeof(u64)) != -EFAULT;
-}
+// A bad pointer must get the kernel's EFAULT and not a signal, so the kernel is asked once for each page.
+class PageProbe {
+ public:
+  bool can_read(const void* byte) {
+    const u64 page = addr(byte) & ~(kPageSize - 1);
+    // The kernel reads a set of signals before it looks at what is to be done with it.
+    if (page == 0 || (page != readable_ && sys(__NR_rt_sigprocmask, ~0ULL, page, 0, sizeof(u64)) == -EFAULT))
+      return false;
+    readable_ = page;
+    return true;
+  }
 
-// A bad pointer must get the kernel's EFAULT. A variable that ends just before an unmapped page is passed over.
+  bool can_read_text(const char* text) {
+    for (; can_read(text); ++text)
+      if (*text == 0) return true;
+    return false;
+  }
+
+ private:
+  u64 readable_ = 0;
+};
+
 bool activates_library(List environment) {
+  PageProbe list, texts;
   bool is_preloaded = false;
-  for (; can_read_word(environment) && *environment != nullptr; ++environment) {
+  for (; list.can_read(environment) && *environment != nullptr; ++environment) {
     const char* const text = *environment;
-    if (!can_read_word(text) || !can_read_word(text + sizeof(u64))) continue;
-    if (behind_prefix(text, "OMIG_DISABLE=1") != nullptr) return false;
+    if (!texts.can_read_text(text)) return false;
+    if (const char* const rest = behind_prefix(text, "OMIG_DISABLE=1"); rest != nullptr && *rest == 0) return false;
     is_preloaded = is_preloaded || behind_prefix(text, "LD_PRELOAD=") != nullptr;
   }
   return is_preloaded;
 }
 
-// A sandbox that forbids sockets would end the new program's constructor too, unless that does nothing.
-void tell_homed(const char* path, List environment, int child = 0) {
+bool may_be_executed(const char* path) {
+  constexpr u64 kExecutable = 1;
+  return sys(__NR_access, addr(path), kExecutable) == 0;
+}
+
+// A sandbox that forbids sockets would end the new program's constructor too, unless that does nothing. A path with
+// `may_fail` is perhaps one of many that a search tries.
+void tell_homed(const char* path, List environment, int child = 0, bool may_fail = false) {
   SocketPath socket;
-  if (find_control_socket(&socket) && is_placed_early(path, socket.text) && activates_library(environment))
+  if (find_control_socket(&socket) && PageProbe().can_read_text(path) && is_placed_early(path, socket.text) &&
+      (!may_fail || may_be_executed(path)) && activates_library(environment))
     announce_launch(child, socket.text);
 }
 
@@ -110,9 +134,7 @@ enum class Environment { inherited, given };
 template <Environment kKind>
 int exec_file(const char* path, List arguments, List environment = __environ) {
   const auto start = [&](List usable, bool may_be_placed) {
-    // The path may be a bad pointer, or one of many that a search tries.
-    if (constexpr u64 kExecutable = 1; may_be_placed && sys(__NR_access, addr(path), kExecutable) == 0)
-      tell_homed(path, usable);
+    if (may_be_placed) tell_homed(path, usable, 0, true);
     return kKind == Environment::inherited && usable == environment ? next_execv.get()(path, arguments)
                                                                     : next_execve.get()(path, arguments, usable);
   };

@@ -14,6 +14,7 @@
 #include <asm/stat.h>
 
 #include "lib/image/anchor.h"
+#include "lib/wire/announcement.h"
 #include "preload/direct_calls.h"
 #include "preload/engine/head.h"
 #include "preload/engine/sys.h"
@@ -159,14 +160,16 @@ void allow_tracers_for_good() {
         nullptr, nullptr, [] { allow_tracers(); }, nullptr);
 }
 
-void announce(const Path& directory) {
+void announce(const Path& directory, bool will_wait) {
   struct {
     u16 family = 1;
     char path[kPathBytes];
   } address;
   Path path = directory;
   path.append("/announce.sock");
-  if (!path.good() || sys(__NR_access, addr(path.text), 0) != 0) return;
+  struct stat info;
+  if (!path.good() || failed(sys(__NR_stat, addr(path.text), addr(&info)))) return;
+  if ((info.st_mode & wire::kAnnouncementsMuted) != 0 && !will_wait) return;
   constexpr u64 kDatagramCloexec = 2 | 02000000;
   const long fd = sys(__NR_socket, 1, kDatagramCloexec, 0);
   if (failed(fd)) return;
@@ -218,10 +221,11 @@ void start(int, char**, char** passed) {
   const char* const wish = find(environment, "OMIG_START");
   // homed has placed it before its loader, and each call from here on would wait for home.
   if (was_given_engine && is_away() && !is_sent_to_node(job, wish)) return;
-  announce(directory);
   Path control = directory;
   control.append("/homed.sock");
-  if (control.good()) await_placement(job, wish, control.text);
+  const bool will_wait = control.good() && (is_sent_to_node(job, wish) || is_known_program(control.text));
+  announce(directory, will_wait);
+  if (will_wait) await_placement(job, wish, control.text);
 }
 
 [[gnu::section(".init_array"), gnu::used]] void (*const at_start)(int, char**, char**) = start;

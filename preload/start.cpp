@@ -109,14 +109,6 @@ void append_list(const char* socket_path, const char* list, Text* path) {
   path->append(list);
 }
 
-bool is_known_program(const char* socket_path) {
-  constexpr u64 kGetName = 16;  // PR_GET_NAME
-  Text path;
-  append_list(socket_path, "known/", &path);
-  return sys(__NR_prctl, kGetName, addr(path.bytes + path.length)) == 0 && path.bytes[path.length] != 0 &&
-         sys(__NR_access, addr(path.bytes), 0) == 0;
-}
-
 // homed has removed all that JSON would escape from the text.
 void say_why_not(const char* answer) {
   const char* why = after_first(answer, R"("say":")");
@@ -149,6 +141,14 @@ bool allow_tracers() {
 
 bool is_sent_to_node(const char* job, const char* start) {
   return node_chosen_for_us(start) != nullptr || (job != nullptr && after(job, "lock,node=") != nullptr);
+}
+
+bool is_known_program(const char* socket_path) {
+  constexpr u64 kGetName = 16;  // PR_GET_NAME
+  Text path;
+  append_list(socket_path, "known/", &path);
+  return sys(__NR_prctl, kGetName, addr(path.bytes + path.length)) == 0 && path.bytes[path.length] != 0 &&
+         sys(__NR_access, addr(path.bytes), 0) == 0;
 }
 
 // The kernel names a process after the start of the path's last component.
@@ -189,7 +189,6 @@ bool bring_home(u64 tid, const char* socket_path) {
 void await_placement(const char* job, const char* start, const char* socket_path) {
   const char* node = node_chosen_for_us(start);
   const bool is_sent = is_sent_to_node(job, start);
-  if (!is_sent && !is_known_program(socket_path)) return;
   Text message;
   message.append(is_sent ? R"({"op":"start","to":")" : R"({"op":"start","known":true,"to":")");
   for (; node != nullptr && *node >= ' ' && *node != '"' && *node != '\\' && message.length < 128; ++node)

@@ -18,6 +18,9 @@ bool allow_tracers();
 // Returns true if the user has chosen a node for the calling process.
 bool is_sent_to_node(const char* job, const char* start);
 
+// Returns true if homed has listed the calling program as worth placing.
+bool is_known_program(const char* socket_path);
+
 // Returns true if homed wants to hear of the program with this path before its loader runs
 // (homed/sched/early_starts.h).
 bool is_placed_early(const char* path, const char* socket_path);

@@ -1,14 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
 // Receives the datagram that libomig's constructor sends to announce.sock when a program starts. Examining a program
 // costs about as much as running a trivial one, so that waits until it has computed for a while or somebody may ask.
+// During churn the socket is *muted*: most programs then send nothing, and homed finds them by their pids.
 #pragma once
 
 #include <optional>
+#include <set>
 #include <vector>
 
 #include "homed/api/placement.h"
 #include "homed/api/socket_file.h"
 #include "homed/api/turns.h"
+#include "homed/process/silent_starts.h"
 #include "homed/sched/starts.h"
 
 namespace omig::api {
@@ -33,18 +36,22 @@ class AnnounceSocket {
 
   awaitable<void> receive();
   bool read_batch();
-  void set_polling(bool polls);
+  void mute();
+  void unmute();
+  // Returns true if a program that has not announced itself should be examined now.
+  bool poll_silent_starts();
   awaitable<void> flush_when_due();
   void drop_ended();
   void handle(pid_t pid, uid_t uid);
+  void handle_unannounced(pid_t pid);
 
   Daemon& d_;
   Starts& starts_;
   Placement& placement_;
-  // The socket is in `polled_` during a stream of starts, so that they do not each wake homed.
   asio::local::datagram_protocol::socket socket_;
-  Fd polled_;
-  bool has_long_queue_ = false;
+  std::optional<SilentStarts> silent_;  // It exists while the socket is muted.
+  i64 muted_ms_ = 0;
+  std::set<pid_t> found_early_;  // These were examined without an announcement, which may yet come.
   int read_lately_ = 0;  // So many datagrams have come since flush_when_due() last looked.
   std::optional<SocketFile> file_;
   Turns rate_limit_;

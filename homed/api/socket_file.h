@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #pragma once
 
+#include <sys/types.h>
+
 #include <functional>
 #include <string>
 
@@ -15,6 +17,9 @@ class SocketFile {
   ~SocketFile();
   SocketFile(const SocketFile&) = delete;
   SocketFile& operator=(const SocketFile&) = delete;
+
+  // Returns false if its mode cannot be changed.
+  bool set_mode_bits(mode_t bits, bool are_set);
 
  private:
   std::string path_;

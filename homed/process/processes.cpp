@@ -75,6 +75,15 @@ bool Processes::announced_by_launcher(pid_t pid, i64 now_ms) {
   return true;
 }
 
+bool Processes::find_unannounced(pid_t pid, i64 now_ms) {
+  const std::optional<ProcStat> stat = read_stat(pid);
+  if (!stat || !has_new_program(pid, *stat) || is_in_other_pid_namespace(pid) ||
+      onlooker_.ask({Look::engine, pid, answerable_user(pid)}) != kHasEngine || !identify(pid, now_ms))
+    return false;
+  ++execs_[pid].announced;
+  return true;
+}
+
 bool Processes::has_new_program(pid_t pid, const ProcStat& stat) const {
   const auto known = processes_.find(pid);
   return !stat.is_fork && stat.layout.start_code != 0 &&

@@ -161,6 +161,8 @@ class Processes {
   bool announced(pid_t pid, i64 now_ms);
   // The same for a program that its loader has only just begun with. Returns false unless it will have libomig.so.
   bool announced_by_launcher(pid_t pid, i64 now_ms);
+  // Takes a process as announced if it is ours, and libomig.so has started in a program that is new to homed.
+  bool find_unannounced(pid_t pid, i64 now_ms);
   // Returns true if the process has completed an exec since it was last identified.
   bool has_new_program(pid_t pid, const ProcStat& stat) const;
   // A program has started, so any new process may be its child.

@@ -119,12 +119,13 @@ libc = ctypes.CDLL(None, use_errno=True)
 arguments = (ctypes.c_char_p * 2)(b"large", None)
 for environment in ctypes.c_void_p(8), (ctypes.c_void_p * 2)(8, None):
     print(libc.execve(b"./large", arguments, environment), os.strerror(ctypes.get_errno()))
+print(libc.execve(ctypes.c_void_p(8), arguments, None), os.strerror(ctypes.get_errno()))
 os.mkdir("proxy")
 subprocess.run(["cp", "/bin/true", "proxy/large"], check=True)
 for _ in range(5): run("proxy/large")
 print(is_listed("large"))
 )py"),
-            "-1 Bad address\n-1 Bad address\nTrue\n");
+            "-1 Bad address\n-1 Bad address\n-1 Bad address\nTrue\n");
 }
 
 TEST(EarlyStart, AProgramWithFewRelocationsIsNotListed) {

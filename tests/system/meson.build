@@ -55,6 +55,7 @@ system_sources = files(
   'top_test.cpp',
   'omigfs_test.cpp',
   'early_start_test.cpp',
+  'churn_test.cpp',
   'scheduler_test.cpp',
   'slow_away_test.cpp',
   'self_move_test.cpp',
