@@ -34,7 +34,9 @@ void note_semaphore_taken(GuestThread& thread, u64 address, u64 value) {
 // Others may be waiting for it, so it leaves at once.
 bool post_semaphore(GuestThread& thread, u64 address) {
   Guest& guest = *thread.guest;
-  if (std::exchange(thread.low_semaphore, 0) != address || !guest.can_post()) return false;
+  if (thread.low_semaphore != address) return false;  // A queue posts another one while it holds its lock.
+  thread.low_semaphore = 0;
+  if (!guest.can_post()) return false;
   guest.cache.descriptors.publish_all();
   guest.cache.outbox.post({wire::kAccessCall, {static_cast<u64>(wire::Access::post_semaphore), address}}, {},
                           LateError::of(guest.remote.path_at(address)));

@@ -105,7 +105,7 @@ class NativeSource final : public MoveSource {
       if (auto checked = check_mappings(); !checked) return failure(checked.error());
     if (auto found = find_engine(&maps); !found) return failure(found.error());
     // The ticket starts the target's host, which then gets ready while the files are hashed.
-    if (needs_ticket(options_)) return failure(ErrorCode::needs_ticket, "there is no connection to " + options_.to.node);
+    if (auto reachable = check_ticket(options_); !reachable) return failure(reachable.error());
     // A queued process would take CPU time from its own move, grow, and map more files.
     if ((stands_still(attempt_) || options_.remote.freezes_at_once) && pause()) {
       pause_.begin_at_offer(!stands_still(attempt_));
@@ -563,9 +563,11 @@ class NativeSource final : public MoveSource {
 
 }  // namespace
 
-bool needs_ticket(const DepartOptions& options) {
+Expected<> check_ticket(const DepartOptions& options) {
   ConnectionPool* const kept = options.remote.connections;
-  return !options.to.ticket && kept != nullptr && !kept->has({options.to.at, options.home_name, owner_of(options.pid)});
+  if (options.to.ticket || kept == nullptr || kept->has({options.to.at, options.home_name, owner_of(options.pid)}))
+    return {};
+  return failure(ErrorCode::needs_ticket, "there is no connection to " + options.to.node);
 }
 
 Expected<MoveFigures> attempt_departure(const DepartOptions& options, Attempt attempt) {

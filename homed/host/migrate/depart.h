@@ -37,8 +37,8 @@ struct DepartOptions {
 // program that did not stop in time.
 Expected<MoveFigures> depart(const DepartOptions& options);
 
-// Returns true if depart() would fail for lack of a ticket.
-bool needs_ticket(const DepartOptions& options);
+// Fails as depart() would for lack of a ticket.
+Expected<> check_ticket(const DepartOptions& options);
 
 enum class Attempt {
   first,

@@ -147,8 +147,8 @@ class Mover {
 
   // A held process stays so while homed gets a ticket.
   Expected<MoveFigures> depart_from_hold(DepartOptions& options) {
-    if (holds_.has(options.pid) && needs_ticket(options))
-      return failure(ErrorCode::needs_ticket, "there is no connection to " + options.to.node);
+    if (holds_.has(options.pid))
+      if (auto reachable = check_ticket(options); !reachable) return failure(reachable.error());
     Expected<MoveFigures> result;
     const auto attempt = [&] {
       try {

@@ -31,6 +31,13 @@ class Semaphores(SharedCase):
         waits = json.loads(run(OMCTL, "why", self.process.pid, "--json")[1])["waits"]
         self.assertIn(sum(wait["count"] for wait in waits if wait["call"] == "shared memory"), range(40, 50))
 
+    def test_a_lock_is_given_back_at_once_after_another_semaphore_was_posted(self) -> None:
+        LIBC.sem_init(ctypes.c_void_p(self.semaphore.value + 64), 1, 0)
+        self.assertEqual(self.value(f"{{({TAKE}, libc.sem_post(at(64)), {POST}) for _ in range(40)}}"), "{(0, 0, 0)}")
+        waits = json.loads(run(OMCTL, "why", self.process.pid, "--json")[1])["waits"]
+        self.assertIn(sum(wait["count"] for wait in waits if wait["call"] == "shared memory"), range(80, 90))
+        self.assertEqual((self.here[0], self.here[64]), (1, 40))
+
     def test_both_limits_give_their_errors(self) -> None:
         self.assertEqual(self.value(f"{TAKE}, {TAKE}, ctypes.get_errno()"), f"0 -1 {errno.EAGAIN}")
         LIBC.sem_init(self.semaphore, 1, 2**31 - 1)
