@@ -296,7 +296,7 @@ awaitable<void> keep_watch(Rooms& rooms) {
     else
       rooms.control.count_announced_load();
     d.processes.scan(now_ms(), finds_new);
-    for (const pid_t pid : d.processes.take_locked_without_engine()) rooms.control.follow_lock(pid);
+    for (const pid_t pid : d.processes.take_locked_unannounced()) rooms.control.follow_lock(pid);
     tell_ends(d, d.processes.take_ended_away());
     d.visitors.scan(now_ms());
     rooms.peers.hosts().review(now_ms());

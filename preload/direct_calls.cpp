@@ -59,7 +59,7 @@ long result(long ret) {
 // The page is mapped at home too, so that looking at it takes no system call.
 void prepare_direct_calls(bool was_given_engine) {
   constexpr u64 kReadWrite = 3, kPrivateAnonymousFixedNoReplace = 0x100022;
-  constexpr u64 kBytes = kPageSize + direct::kDelegationBytes;
+  constexpr u64 kBytes = direct::kAnchorAndDelegationBytes;
   if (was_given_engine ? is_mapped(kAnchorAddress + kBytes - kPageSize)
                        : sys(__NR_mmap, kAnchorAddress, kBytes, kReadWrite, kPrivateAnonymousFixedNoReplace, ~0ULL) ==
                              kAnchorAddress)

@@ -105,11 +105,16 @@ bool engine_is_there() {
 
 constexpr u64 kDirectory = 0040000, kRegular = 0100000;
 
+// Seccomp filters for recent C libraries need not allow stat and lstat.
+bool read_status(const Path& path, struct stat* info, u64 flags = 0) {
+  constexpr u64 kCurrentDirectory = -100;  // AT_FDCWD
+  return path.good() && !failed(sys(__NR_newfstatat, kCurrentDirectory, addr(path.text), addr(info), flags));
+}
+
 bool belongs_to(const Path& path, u64 kind, u64 uid) {
   struct stat info;
-  constexpr u64 kKind = 0170000;
-  return path.good() && !failed(sys(__NR_lstat, addr(path.text), addr(&info))) && (info.st_mode & kKind) == kind &&
-         info.st_uid == uid;
+  constexpr u64 kKind = 0170000, kNoFollow = 0x100;
+  return read_status(path, &info, kNoFollow) && (info.st_mode & kKind) == kind && info.st_uid == uid;
 }
 
 bool has_homed(const Path& directory, u64 uid) {
@@ -137,7 +142,7 @@ Path state_directory(char** environment) {
     Path named;
     named.append(runtime);
     struct stat info;
-    const bool anothers = named.good() && !failed(sys(__NR_stat, addr(named.text), addr(&info))) && info.st_uid != uid;
+    const bool anothers = read_status(named, &info) && info.st_uid != uid;
     if (anothers) runtime = nullptr;  // su leaves it
   }
   if (runtime == nullptr || *runtime == 0) runtime = belongs_to(usual, kDirectory, uid) ? usual.text : nullptr;
@@ -168,14 +173,16 @@ void announce(const Path& directory, bool will_wait) {
   Path path = directory;
   path.append("/announce.sock");
   struct stat info;
-  if (!path.good() || failed(sys(__NR_stat, addr(path.text), addr(&info)))) return;
-  if ((info.st_mode & wire::kAnnouncementsMuted) != 0 && !will_wait) return;
+  if (!read_status(path, &info)) return;
+  // A group's leader may have no ancestor that homed knows, and may overwrite the environment that shows whose it is.
+  const long pid = sys(__NR_getpid);
+  if ((info.st_mode & wire::kAnnouncementsMuted) != 0 && !will_wait && sys(__NR_getpgrp) != pid) return;
   constexpr u64 kDatagramCloexec = 2 | 02000000;
   const long fd = sys(__NR_socket, 1, kDatagramCloexec, 0);
   if (failed(fd)) return;
   for (u64 i = 0; i <= path.bytes; ++i) address.path[i] = path.text[i];
   wire::Announcement message;
-  message.pid = static_cast<i32>(sys(__NR_getpid));
+  message.pid = static_cast<i32>(pid);
   constexpr u64 kDontWaitNoSignal = 0x40 | 0x4000;
   sys(__NR_sendto, static_cast<u64>(fd), addr(&message), sizeof message, kDontWaitNoSignal, addr(&address),
       2 + path.bytes + 1);

@@ -15,6 +15,7 @@
 namespace omig::api {
 
 constexpr int kAnnouncementBatch = 64;
+constexpr i64 kLongestOnItsWayMs = 1'000;
 
 // Reads one batch, so that a flood cannot starve the rest of homed. Returns true if an announcement cannot wait.
 bool AnnounceSocket::read_batch() {
@@ -116,7 +117,7 @@ awaitable<void> AnnounceSocket::flush_when_due() {
 void AnnounceSocket::drop_ended() {
   const size_t ended = std::erase_if(pending_, [](const Announcer& each) { return !process_cpu_ns(each.pid); });
   for (size_t i = 0; i < ended; ++i) d_.processes.churn.note_end(0, now_ms());
-  std::erase_if(found_early_, [](pid_t pid) { return !process_cpu_ns(pid); });
+  std::erase_if(found_ms_, [](const auto& each) { return now_ms() - each.second > kLongestOnItsWayMs; });
 }
 
 void AnnounceSocket::count_load() {
@@ -134,7 +135,7 @@ void AnnounceSocket::flush() {
   for (const auto& [pid, uid] : std::exchange(pending_, {})) handle(pid, uid);
   if (silent_) {
     silent_->poll(now_ms());
-    for (const pid_t pid : silent_->candidates()) handle_unannounced(pid);
+    for (const pid_t pid : silent_->take_candidates()) handle_unannounced(pid);
   }
   placement_.wake_waiters();
 }
@@ -147,7 +148,7 @@ void AnnounceSocket::handle(pid_t pid, uid_t uid) {
   const bool repeats = d_.processes.announcements(pid) >= kExemptAnnouncements;
   if (repeats && !may_administer(uid) && rate_limit_.owes_ms(user, now_ms()) > 0) return;
   if (starts_.ends_early_loader(pid)) return;
-  if (found_early_.erase(pid) != 0)
+  if (found_ms_.erase(pid) != 0)
     if (const std::optional<ProcStat> stat = read_stat(pid); stat && !d_.processes.has_new_program(pid, *stat)) return;
   const i64 began_ms = now_ms();
   // The program that a wrapper is loading by now will announce itself, and must not count twice.
@@ -158,7 +159,7 @@ void AnnounceSocket::handle(pid_t pid, uid_t uid) {
 
 void AnnounceSocket::handle_unannounced(pid_t pid) {
   if (!d_.processes.find_unannounced(pid, now_ms())) return;
-  found_early_.insert(pid);
+  found_ms_[pid] = now_ms();
   starts_.begin_run(pid);
   placement_.follow_lock(pid);
 }

@@ -4,8 +4,8 @@
 // During churn the socket is *muted*: most programs then send nothing, and homed finds them by their pids.
 #pragma once
 
+#include <map>
 #include <optional>
-#include <set>
 #include <vector>
 
 #include "homed/api/placement.h"
@@ -51,7 +51,7 @@ class AnnounceSocket {
   asio::local::datagram_protocol::socket socket_;
   std::optional<SilentStarts> silent_;  // It exists while the socket is muted.
   i64 muted_ms_ = 0;
-  std::set<pid_t> found_early_;  // These were examined without an announcement, which may yet come.
+  std::map<pid_t, i64> found_ms_;  // These were examined without an announcement, which may be on its way.
   int read_lately_ = 0;  // So many datagrams have come since flush_when_due() last looked.
   std::optional<SocketFile> file_;
   Turns rate_limit_;

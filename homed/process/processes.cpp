@@ -77,10 +77,11 @@ bool Processes::announced_by_launcher(pid_t pid, i64 now_ms) {
 
 bool Processes::find_unannounced(pid_t pid, i64 now_ms) {
   const std::optional<ProcStat> stat = read_stat(pid);
-  if (!stat || !has_new_program(pid, *stat) || is_in_other_pid_namespace(pid) ||
+  if (!stat || !has_unhandled_start(pid, *stat) || is_in_other_pid_namespace(pid) ||
       onlooker_.ask({Look::engine, pid, answerable_user(pid)}) != kHasEngine || !identify(pid, now_ms))
     return false;
   ++execs_[pid].announced;
+  locked_unannounced_.erase(pid);
   return true;
 }
 
@@ -88,6 +89,12 @@ bool Processes::has_new_program(pid_t pid, const ProcStat& stat) const {
   const auto known = processes_.find(pid);
   return !stat.is_fork && stat.layout.start_code != 0 &&
          (known == processes_.end() || known->second.layout != program_run_by(stat));
+}
+
+bool Processes::has_unhandled_start(pid_t pid, const ProcStat& stat) const {
+  const auto known = processes_.find(pid);
+  return has_new_program(pid, stat) || (known != processes_.end() && !stat.is_fork && known->second.program.empty() &&
+                                        known->second.moves == 0 && age_ms_of(stat.start_ticks) < kYoung_ms);
 }
 
 u64 Processes::announcements(pid_t pid) const {
@@ -437,7 +444,8 @@ bool Processes::adopt(pid_t pid, const Sight& sight, i64 now_ms, bool asked) {
   p.since_ms = 0;
   take_sample(p, *stat, sight.io, decay, now_ms);
   const bool is_new = processes_.insert_or_assign(pid, p).second;
-  if (!asked && sight.engine != kHasEngine && p.job.locked) locked_without_engine_.insert(pid);
+  const bool is_unannounced = sight.engine != kHasEngine || (!stat->is_fork && p.moves == 0 && announcements(pid) == 0);
+  if (!asked && is_unannounced && p.job.locked) locked_unannounced_.insert(pid);
   if (on_found && !asked) on_found(p, *stat, *sight.environment);
   if (const auto parent = processes_.find(stat->ppid); is_new && parent != processes_.end()) {
     ++parent->second.children;

@@ -165,6 +165,8 @@ class Processes {
   bool find_unannounced(pid_t pid, i64 now_ms);
   // Returns true if the process has completed an exec since it was last identified.
   bool has_new_program(pid_t pid, const ProcStat& stat) const;
+  // Also returns true if a scan has just found its program, and no run of that has begun.
+  bool has_unhandled_start(pid_t pid, const ProcStat& stat) const;
   // A program has started, so any new process may be its child.
   void expect_new(i64 now_ms) { expected_ms_ = now_ms; }
   u64 announcements(pid_t pid) const;  // how often that process said that it started a program
@@ -177,8 +179,8 @@ class Processes {
   void ended(pid_t pid);
   // Those that have ended while they were away, since the last call.
   std::vector<Process> take_ended_away() { return std::exchange(ended_away_, {}); }
-  // These locked programs have been found since the last call. They cannot announce themselves.
-  std::set<pid_t> take_locked_without_engine() { return std::exchange(locked_without_engine_, {}); }
+  // These locked programs have been found since the last call, and have not announced themselves.
+  std::set<pid_t> take_locked_unannounced() { return std::exchange(locked_unannounced_, {}); }
   // Known, and freshly looked at; nullptr: not one of ours.
   // `asked`: also one that has not got the engine yet, and would get it when it moves.
   Process* look_at(pid_t pid, i64 now_ms, bool asked = true);
@@ -244,7 +246,7 @@ class Processes {
   size_t namespace_depth_ = 1;
   std::map<pid_t, Process> processes_;
   std::set<pid_t> announced_;  // not identified yet
-  std::set<pid_t> locked_without_engine_;
+  std::set<pid_t> locked_unannounced_;
   struct Execs {
     u64 announced = 0, silent = 0;
   };

@@ -41,16 +41,17 @@ std::vector<pid_t> SilentStarts::known_with_new_program() const {
   for (const auto& [pid, p] : processes_.all()) {
     // A scan does not note a new program, so one that has run before it may have one too.
     if (!p.has_run && process_cpu_ns(pid) == p.idle_at_cpu_ns) continue;
-    if (const std::optional<ProcStat> stat = read_stat(pid); stat && processes_.has_new_program(pid, *stat))
+    if (const std::optional<ProcStat> stat = read_stat(pid); stat && processes_.has_unhandled_start(pid, *stat))
       pids.push_back(pid);
   }
   return pids;
 }
 
-std::vector<pid_t> SilentStarts::candidates() const {
+std::vector<pid_t> SilentStarts::take_candidates() {
   std::vector<pid_t> pids = known_with_new_program();
-  for (const auto& [pid, newcomer] : newcomers_)
-    if (process_cpu_ns(pid)) pids.push_back(pid);
+  for (auto& [pid, newcomer] : newcomers_)
+    if (const auto cpu_ns = process_cpu_ns(pid); cpu_ns && std::exchange(newcomer.taken_at_cpu_ns, cpu_ns) != cpu_ns)
+      pids.push_back(pid);
   return pids;
 }
 

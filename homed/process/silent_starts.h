@@ -4,6 +4,7 @@
 #pragma once
 
 #include <map>
+#include <optional>
 #include <vector>
 
 #include "homed/process/processes.h"
@@ -19,15 +20,16 @@ class SilentStarts {
   bool poll(i64 now_ms);
   // Returns how many of the new processes are runnable and descend from one of ours.
   double load() const;
-  // Returns the known processes that have executed another program since the last scan.
+  // Returns the known processes whose programs have no run yet.
   std::vector<pid_t> known_with_new_program() const;
-  // Returns those and all new processes, parents before their children.
-  std::vector<pid_t> candidates() const;
+  // Returns those, and the new processes that have run since the last call. Parents come before their children.
+  std::vector<pid_t> take_candidates();
 
  private:
   struct Newcomer {
     bool is_polled = false;
     bool has_stood_out = false;
+    std::optional<u64> taken_at_cpu_ns;
   };
 
   Processes& processes_;

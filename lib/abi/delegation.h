@@ -12,6 +12,7 @@ namespace omig::direct {
 // that, and away it is part of the host's work area in all releases.
 inline constexpr u64 kDelegationAddress = kAnchorAddress + kPageSize;
 inline constexpr u64 kDelegationBytes = 0x3e000;
+inline constexpr u64 kAnchorAndDelegationBytes = kPageSize + kDelegationBytes;
 
 inline constexpr u64 kStatusBytes = 144;  // This is the size of a struct stat.
 

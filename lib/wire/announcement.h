@@ -6,7 +6,13 @@
 
 namespace omig::wire {
 
-// While the socket has this bit in its mode (S_ISVTX), only a program that will wait for its place need announce itself.
+// A datagram to homed's announce.sock: the sender is, or is about to become, a program that can move.
+struct Announcement {
+  u32 magic = kMagic;
+  i32 pid = 0;
+};
+
+// While the socket has this bit in its mode (S_ISVTX), homed finds most programs without one.
 inline constexpr u32 kAnnouncementsMuted = 01000;
 
 }  // namespace omig::wire

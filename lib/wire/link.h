@@ -113,12 +113,6 @@ struct ProcessExtra {
   u64 extended = 0;             // components of XSAVE that it may use (arch_prctl ARCH_GET_XCOMP_PERM)
 };
 
-// A datagram to homed's announce.sock: the sender is, or is about to become, a program that can move.
-struct Announcement {
-  u32 magic = kMagic;
-  i32 pid = 0;
-};
-
 struct Frame {
   Type type;
   u32 bytes;  // after this header

@@ -139,13 +139,15 @@ TEST(Library, ItAnnouncesItselfOnce) {
   EXPECT_EQ(descriptors(subject.pid()).size(), 3u);
 }
 
-TEST(Library, OnlyAProgramThatWillWaitAnnouncesItselfToAMutedSocket) {
+TEST(Library, OnlyLeadersAndProgramsThatWillWaitAnnounceThemselvesToAMutedSocket) {
   Announcements announcements;
   const std::string environment = kPreload + " OMIG_DIR=" + announcements.directory;
   ASSERT_EQ(chmod((announcements.directory + "/announce.sock").c_str(), S_ISVTX | 0700), 0);
   std::filesystem::create_directories(announcements.directory + "/known/uname");
   EXPECT_EQ(run("true", environment).status, 0);
   EXPECT_EQ(announcements.next(), 0);
+  EXPECT_EQ(run("setsid -w true", environment).status, 0);
+  EXPECT_NE(announcements.next(), 0);
   EXPECT_EQ(run("uname", environment).status, 0);
   EXPECT_NE(announcements.next(), 0);
   EXPECT_EQ(run("true", environment + " OMIG_JOB=lock,node=2").status, 0);

@@ -118,7 +118,7 @@ Expected<> freeze_and_inject(pid_t pid, FrozenProcess& process) {
   }
   constexpr u64 kPrivateFixedNoReplace = MAP_PRIVATE | MAP_FIXED_NOREPLACE;
   // The program may be about to load libomig.so, which needs the delegation area on every node.
-  constexpr u64 kBytes = kPageSize + direct::kDelegationBytes;
+  constexpr u64 kBytes = direct::kAnchorAndDelegationBytes;
   const long page = run(
       SYS_mmap, {kAnchorAddress, kBytes, PROT_READ | PROT_WRITE, kPrivateFixedNoReplace | MAP_ANONYMOUS, ~0ull, 0});
   if (page != static_cast<long>(kAnchorAddress) && page != -EEXIST) {

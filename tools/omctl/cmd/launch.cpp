@@ -25,7 +25,7 @@
 #include "lib/client/facts.h"
 #include "lib/confine/confine.h"
 #include "lib/monitor/job_usage.h"
-#include "lib/wire/link.h"
+#include "lib/wire/announcement.h"
 #include "preload/loadable.h"
 #include "tools/omctl/client.h"
 #include "tools/omctl/cmd/preload.h"
