@@ -93,6 +93,8 @@ Reason why_mapping(const Mapping& m, const ReasonsQuery& query) {
   if (m.shared && m.seen.path.starts_with("anon_inode:[io_uring]")) return "it uses io_uring";
   if (m.shared && m.seen.path.starts_with("/[aio]")) return "it uses asynchronous I/O (io_setup)";
   if (m.flag("sl") && !m.seen.path.starts_with("[v")) return "it has sealed memory (mseal)";
+  if (m.flag("gu") && (m.shared || m.seen.path.ends_with(" (deleted)")))
+    return "it has had a guard region in the mapping" + where;
   if (m.flag("ht")) return "it has the huge-page mapping" + where;
   if (m.flag("um") || m.flag("ui") || (m.flag("uw") && !query.ignore_tracer)) return "it uses userfaultfd";
   if (m.pkey) return "it uses memory protection keys";

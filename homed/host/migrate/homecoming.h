@@ -394,7 +394,8 @@ class Homecoming {
     const PageRequest request{plan_.result, there, Range(kept_from, kept_to), &home_.copy};
     // Home's old guards would refuse the bytes.
     for (const image::Vma& v : plan_.result) {
-      if (image_.header.advised != 0 && v.kind == image::VmaKind::anonymous)
+      if (image_.header.advised != 0 && (v.flags & image::kRemote) == 0 &&
+          (v.kind == image::VmaKind::anonymous || v.kind == image::VmaKind::file))
         writer_.try_call(SYS_madvise, {v.start, v.bytes(), kMadvGuardRemove});
     }
     Ranges guards, gone;

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Programs that need a compiler, special limits or an observer at home. These tests run on node 1 of a lab."""
 import fcntl
+import mmap
 import os
 import resource
 import select
@@ -412,6 +413,20 @@ class SeenFromHome(Case):
             self.tell("m.close()")
             fcntl.flock(ours, fcntl.LOCK_EX | fcntl.LOCK_NB)
         self.assert_on("node2")
+
+    def test_a_guard_region_in_shared_memory_needs_home(self):
+        self.start_python()
+        self.tell("import mmap; m = mmap.mmap(-1, 4 << 12); m[:] = bytes([5]) * len(m)")
+        try:
+            mmap.mmap(-1, 1 << 12).madvise(102)
+        except OSError:
+            self.skipTest("this kernel has no guard regions in shared memory")
+        self.move("node2")
+        self.tell("m.madvise(102, 1 << 12, 1 << 12)")
+        self.assert_on("node1")
+        if " gu" in self.proc("smaps"):
+            self.assertIn("guard region", run(OMCTL, "migrate", self.process.pid, "node2")[1])
+        self.tell("assert m[3 << 12] == 5")
 
     def test_many_short_mappings_bring_it_home_and_lasting_ones_do_not(self):
         (self.directory / "data").write_bytes(bytes(1 << 20))
