@@ -29,7 +29,7 @@ constexpr Row kRows[] = {
        special(219, "restart_syscall", block, {}, "A sleep that began at home is finished there; anything else here.")),
     by(Handler::kill, special(234, "tgkill", never, {num, num, num}, kSending)),
     by(Handler::kill, special(297, "rt_tgsigqueueinfo", never, {num, num, num, in(kSiginfoBytes)}, kSending)),
-    home(424, "pidfd_send_signal", never, {fd, num, in(kSiginfoBytes), num}),
+    by(Handler::kill, home(424, "pidfd_send_signal", never, {fd, num, in(kSiginfoBytes), num})),
 };
 
 }  // namespace

@@ -28,7 +28,8 @@ Verdict needs_home(const Request& request) {
 // The deputy's thread has the guest thread's id, so priority inheritance works at home too.
 syscalls::Row futex_row(const RemoteMemory& remote, syscalls::Row row, const seccomp_data& call) {
   const FutexCommand futex(call.args[1]);
-  if (!remote.touches(call.args[0], 1) || futex.requeues_to_lock() ||
+  constexpr u64 kRobustUnlock = 0x200;  // FUTEX_ROBUST_UNLOCK also clears a pointer in private memory.
+  if (!remote.touches(call.args[0], 1) || futex.requeues_to_lock() || (call.args[1] & kRobustUnlock) != 0 ||
       (futex.has_second_word() && !remote.touches(call.args[4], 1)))
     return row;
   row.route = syscalls::Route::home;

@@ -15,6 +15,14 @@ constexpr int kHighestSignal = 64;
 struct Sending {
   explicit Sending(const Request& request) {
     const u32 nr = request.row.nr;
+    if (nr == SYS_pidfd_send_signal) {
+      constexpr i32 kSelfThread = -10000;  // PIDFD_SELF_THREAD
+      const bool is_raise = request.int_arg(0) == kSelfThread && request.args[2] == 0 && request.int_arg(3) == 0;
+      to_thread = true;
+      target = is_raise ? request.thread.home_tid : HomeTid{0};  // Home sends the others.
+      signal = request.int_arg(1);
+      return;
+    }
     const bool names_both = nr == SYS_tgkill || nr == SYS_rt_tgsigqueueinfo;
     const size_t first = names_both ? 1 : 0;
     if (names_both) process = HomeTid{request.int_arg(0)};

@@ -26,5 +26,16 @@ int main() {
   CHECK_EQ(info.si_pid, pid);
   CHECK_EQ(info.si_status, SIGTERM);
   CHECK_ERRNO(syscall(SYS_pidfd_send_signal, before, 0, nullptr, 0), ESRCH);
+
+  // Since Linux 6.15 this number stands for the calling thread, whose signal is pending when the call returns.
+  constexpr int kSelfThread = -10000;
+  sigset_t signals;
+  sigemptyset(&signals);
+  sigaddset(&signals, SIGUSR1);
+  CHECK_EQ(sigprocmask(SIG_BLOCK, &signals, nullptr), 0);
+  if (syscall(SYS_pidfd_send_signal, kSelfThread, SIGUSR1, nullptr, 0) == 0) {
+    CHECK_EQ(sigpending(&signals), 0);
+    CHECK_EQ(sigismember(&signals, SIGUSR1), 1);
+  }
   return 0;
 }
