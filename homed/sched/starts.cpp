@@ -32,6 +32,7 @@ constexpr u32 kMostPlacing = 16;  // at the same time
 constexpr u32 kMostLooks = 20;    // at one that is unknown, until it computes
 constexpr std::array kEarlyLooks{milliseconds(30), milliseconds(90)};
 constexpr u32 kMostSteps = 40;  // asking and waiting for one process
+constexpr i64 kLongestWait_ms = 1'000;  // libomig.so lets a program begin after this.
 constexpr i64 kFreshEntry_ms = 1'500;  // A busy node tells its load every second.
 
 bool is_stage(const Process& p) {
@@ -230,9 +231,8 @@ void Starts::hold_in_loader(pid_t pid) {
 
 // A program that could not leave early is placed anew when its constructor announces it.
 void Starts::review_stage(pid_t pid, const Run& before, const MoveResult& result) {
-  // libomig.so lets a program begin after a second, and what it then allocates is not its loader's.
-  constexpr i64 kLongestWaitMs = 1'000;
-  if (result.ok && before.stage == Stage::before_main && now_ms() - before.began_ms < kLongestWaitMs)
+  // What it allocates once it has begun is not its loader's.
+  if (result.ok && before.stage == Stage::before_main && now_ms() - before.began_ms < kLongestWait_ms)
     early_.note_move_after_loader(before.known_as, before.executable, result);
   const auto run = runs_.find(pid);
   if (result.ok || result.is_targets_fault() || run == runs_.end() || !run->second.is_loading()) return;
@@ -247,7 +247,10 @@ awaitable<void> Starts::await_placement(pid_t pid) {
   const std::string name = run->second.name;
   run->second.stage = Stage::before_main;
   if (const std::shared_ptr<asio::steady_timer> placed = run->second.placed) {
-    co_await placed->async_wait(kCompletion);
+    using namespace asio::experimental::awaitable_operators;
+    // The time for which it was held in its loader counts too.
+    asio::steady_timer rest(d_.io, milliseconds(run->second.began_ms + kLongestWait_ms - now_ms()));
+    co_await (placed->async_wait(kCompletion) || rest.async_wait(kCompletion));
   } else if (!is_ever_placed_at_once(d_.programs, name) || !places_programs(d_) || d_.window.all().empty()) {
     known_.remove_if_added_for(run->second.known_as, run->second.executable);
     early_.remove(run->second.known_as, run->second.executable);

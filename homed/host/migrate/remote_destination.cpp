@@ -111,6 +111,8 @@ Expected<> RemoteDestination::receive_acknowledgements(milliseconds timeout, con
 
 // The target may have said why before it closed the connection.
 Error RemoteDestination::why_sending_failed(Error fallback) {
+  // A killed process has no memory left to send, and its parent hears of its end only once we have let go.
+  if (rss_bytes(source_->pid()) == 0) return fallback;
   ++unacknowledged_;
   const Expected<> acknowledged = receive_acknowledgements(kReasonTimeout);
   if (has_refused_) return acknowledged.error();
