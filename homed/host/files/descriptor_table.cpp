@@ -4,67 +4,18 @@
 #include <sys/syscall.h>
 
 #include "homed/host/files/replaced_file.h"
+#include "homed/host/net/counters.h"
 
 namespace omig::host {
 namespace {
 
 using Sharing = OpenFile::Sharing;
 
-constexpr size_t kMostDescriptors = 16'384;
-
 wire::PostedCall duplication(u32 nr, u64 from, u64 to, bool closes_on_exec) {
   return {nr, {from, to, closes_on_exec ? u64{O_CLOEXEC} : 0}};
 }
 
 }  // namespace
-
-DescriptorTable::HomeCall::~HomeCall() {
-  const std::lock_guard lock(table_.mutex_);
-  for (const FilePtr& file : files_) --file->calls_at_home, ++file->uses;
-  if (!shares_before_) return;
-  --table_.changes_at_home_;
-  if (is_prompt_) --table_.prompt_changes_, table_.changed_.notify_all();
-  if (!is_entered_) table_.known_below_ = 0;
-}
-
-void DescriptorTable::HomeCall::moves_offset(HomeFd fd) {
-  const Locked file = table_.find(fd);
-  if (!file) return;
-  table_.end_delegation();
-  table_.publish(file.file);
-  ++file->calls_at_home, ++file->uses;
-  file->offset.reset();
-  file->listing.reset();
-  files_.push_back(file.file);
-}
-
-void DescriptorTable::HomeCall::changes_numbers(bool prompt) {
-  const std::lock_guard lock(table_.mutex_);
-  if (std::exchange(shares_before_, table_.shares_)) return;
-  ++table_.changes_at_home_, ++table_.version_;
-  is_prompt_ = prompt;
-  if (prompt) ++table_.prompt_changes_;
-}
-
-// The call may yet be given up, and leave descriptors behind that the table does not have.
-void DescriptorTable::HomeCall::closes(i32 first, i32 last) {
-  changes_numbers();
-  const std::lock_guard lock(table_.mutex_);
-  table_.end_delegation();
-  for (auto at = table_.descriptors_.lower_bound(first); at != table_.descriptors_.end() && at->first <= last;) {
-    table_.publish(at->second.file);
-    at->second.file->sharing = Sharing::active;
-    table_.remove((at++)->first);
-  }
-}
-
-void DescriptorTable::HomeCall::has_opened(HomeFd fd, const FilePtr& file, std::optional<bool> closes_on_exec) {
-  const std::lock_guard lock(table_.mutex_);
-  const bool fits = fd.value >= 0 && (fd.value < table_.known_below_ || table_.descriptors_.size() < kMostDescriptors);
-  if (shares_before_ != table_.shares_ || !fits) file->sharing = Sharing::active;
-  if (!fits) table_.unreported_ = {};
-  fits ? table_.put(fd.value, {file, closes_on_exec}) : table_.remove(fd.value);
-}
 
 DescriptorTable::LocalCall::LocalCall(DescriptorTable& table, bool spares_reads) : table_(table) {
   const std::lock_guard lock(table.mutex_);
@@ -547,6 +498,13 @@ u64 DescriptorTable::version() const {
 bool DescriptorTable::is_complete() const {
   const std::lock_guard lock(mutex_);
   return known_below_ > 0;
+}
+
+bool DescriptorTable::may_hide_lock() const {
+  const std::lock_guard lock(mutex_);
+  return has_locks_ && std::ranges::any_of(descriptors_, [](const auto& each) {
+           return each.second.file->type == OpenFile::Type::unknown;
+         });
 }
 
 void DescriptorTable::adopt(u64 version, const Membership& membership, const NameMessage& items) {

@@ -37,6 +37,7 @@ class DescriptorTable {
     // A `prompt` call is one that does not block.
     void changes_numbers(bool prompt = false);
     void closes(i32 first, i32 last);
+    void marks(i32 first, i32 last);  // They may get FD_CLOEXEC.
     void has_opened(HomeFd fd, const FilePtr& file, std::optional<bool> closes_on_exec = {});
     void is_entered() { is_entered_ = true; }
 
@@ -134,11 +135,15 @@ class DescriptorTable {
   // This changes with the numbers. It is 0 while home may be changing them.
   u64 version() const;
   bool is_complete() const;
+  // Returns true if a descriptor of an unknown file sends all opens home.
+  bool may_hide_lock() const;
   // These do nothing unless the table, or the parent's, still has that version.
   void adopt(u64 version, const Membership& membership, const NameMessage& items);
   void inherit(u64 version, DescriptorTable& parent);
 
  private:
+  static constexpr size_t kMostDescriptors = 16'384;
+
   struct Descriptor {
     FilePtr file;
     std::optional<bool> closes_on_exec;

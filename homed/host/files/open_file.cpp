@@ -170,4 +170,11 @@ bool OpenFile::continues_run(u64 at, u64 bytes) {
   return continues;
 }
 
+std::shared_ptr<char> OpenFile::begin_mapping(std::shared_ptr<const Fd> copy) {
+  mapped = std::move(copy);
+  std::shared_ptr<char> token = mappers.lock();
+  if (!token) mappers = token = std::make_shared<char>();
+  return token;
+}
+
 }  // namespace omig::host

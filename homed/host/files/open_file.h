@@ -93,6 +93,9 @@ struct OpenFile : FileFacts {
   size_t listed = 0;
   bool has_lasting_offsets = true;
   std::shared_ptr<const Fd> mapped;  // All mappings of one version are of this copy.
+  std::weak_ptr<char> mappers;       // It has expired unless a thread may be about to map that copy.
+  // The thread holds the result until its kernel has made the mapping.
+  std::shared_ptr<char> begin_mapping(std::shared_ptr<const Fd> copy);
 
   std::shared_ptr<const KernelSetting> setting;  // The present pass reads this text.
   std::optional<u32> memory_access;              // It is /proc/self/mem, and has this access mode.

@@ -35,12 +35,20 @@ std::string HomeWatch::read_title() const {
 }
 
 void HomeWatch::send_title() {
-  const std::string body = read_title();
+  // A title may tell of earlier writes. The tracer must not wait for those, so the title waits for a later tick.
+  const bool is_held = !held_title_.empty();
+  if (is_held) is_idle_ = false;
+  if (is_held && !guest_.cache.outbox.is_done(title_batch_)) return;
+  const std::string body = is_held ? std::exchange(held_title_, {}) : read_title();
   if (body.empty()) return;
   const size_t hash = std::hash<std::string>()(body);
   const std::span<const u8> frame = Argument::text(body).input.first(body.size());
-  if (hash == title_hash_ || guest_.cache.outbox.backlog() != 0) return;
-  guest_.cache.flush(true);  // A title may tell of earlier writes, and follows them on the same link.
+  if (hash == title_hash_) return;
+  if (!is_held && (title_batch_ = guest_.cache.flush(false)) != 0) {
+    held_title_ = body;
+    is_idle_ = false;
+    return;
+  }
   if (guest_.signal_port->link().update_home(wire::Type::write_memory, frame)) title_hash_ = hash;
 }
 

@@ -38,6 +38,8 @@ class HomeWatch {
   Clock::time_point due_ = Clock::now() + kInterval;
   u64 cpu_ns_ = 0;
   size_t title_hash_ = 0;
+  std::string held_title_;  // It is sent once home has done this batch.
+  u64 title_batch_ = 0;
 };
 
 }  // namespace omig::host

@@ -1,12 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "homed/host/syscall/cached_calls.h"
 
+#include <linux/close_range.h>
 #include <linux/fs.h>
 #include <sys/inotify.h>
 #include <sys/ioctl.h>
 #include <sys/mman.h>
 #include <sys/socket.h>
 #include <sys/syscall.h>
+#include <sys/uio.h>
 
 #include "homed/host/fileserver/view.h"
 #include "homed/host/syscall/buffers.h"
@@ -36,7 +38,7 @@ bool seeks_or_sets_flags(const Request& request) {
 // Returns true if the call would be answered here if the file server had looked at the process' descriptors.
 bool is_avoidable(const Request& request) {
   const Cached kind = request.row.cached;
-  if (kind == Cached::open) return !table_of(request).is_complete();
+  if (kind == Cached::open) return !table_of(request).is_complete() || table_of(request).may_hide_lock();
   if (kind == Cached::map && (request.args[3] & (MAP_ANONYMOUS | MAP_TYPE)) == MAP_PRIVATE) {
     const auto mapped = table_of(request).find(request.fd_arg(4));
     return mapped && mapped->type == FileType::unknown;
@@ -135,6 +137,13 @@ bool moves_offset(const syscalls::Row& row, size_t argument) {
 }
 
 bool has_no_control_data(const Request& request) {
+  if (request.row.nr == SYS_sendmmsg) {
+    for (u32 i = 0; i < std::min<u32>(request.args[2], UIO_MAXIOV); ++i)
+      if (const auto each = request.read<msghdr>(request.args[1] + i * sizeof(mmsghdr));
+          !each || each->msg_controllen != 0)
+        return false;
+    return true;
+  }
   const bool is_one = request.row.nr == SYS_sendmsg || request.row.nr == SYS_recvmsg;
   const auto message = is_one ? request.read<msghdr>(request.args[1]) : std::nullopt;
   return message && message->msg_controllen == 0;
@@ -168,7 +177,8 @@ bool keeps_ids(const Request& request) {
 const char* why_cache_would_show(const Request& request) {
   if (request.row.cached == Cached::changes_view && !keeps_ids(request))
     return "it has changed its credentials or its root";
-  if (has_command(request, SYS_ioctl, {FS_IOC_SETFLAGS, FS_IOC_FSSETXATTR})) return "it changes the flags of files";
+  if (request.row.name == "file_setattr" || has_command(request, SYS_ioctl, {FS_IOC_SETFLAGS, FS_IOC_FSSETXATTR}))
+    return "it changes the flags of files";
   const bool watches =
       request.row.nr == SYS_inotify_add_watch && (request.args[2] & (IN_OPEN | IN_ACCESS | IN_CLOSE_NOWRITE)) != 0;
   return watches || request.row.nr == SYS_fanotify_init || has_command(request, SYS_fcntl, {F_SETLEASE, F_NOTIFY})
@@ -228,8 +238,13 @@ void announce(Request& request) {
     call.changes_numbers(request.opening && request.opening->expected.is_stable());
   if (kind == Cached::close) call.closes(request.int_arg(0), request.int_arg(0));
   if (nr == SYS_dup2 || nr == SYS_dup3) call.closes(request.int_arg(1), request.int_arg(1));
-  if (nr == SYS_close_range)
-    call.closes(request.int_arg(0), static_cast<i32>(std::min<u32>(request.args[1], INT32_MAX)));
+  if (nr == SYS_close_range) {
+    const auto last = static_cast<i32>(std::min<u32>(request.args[1], INT32_MAX));
+    if ((request.args[2] & CLOSE_RANGE_CLOEXEC) != 0)
+      call.marks(request.int_arg(0), last);
+    else
+      call.closes(request.int_arg(0), last);
+  }
   if (nr == SYS_flock || has_command(request, SYS_fcntl, {F_SETLK, F_SETLKW, F_OFD_SETLK, F_OFD_SETLKW}))
     table.note_locks();
   if (has_command(request, SYS_fcntl, {F_SETFD}) || has_command(request, SYS_ioctl, {FIOCLEX, FIONCLEX}))

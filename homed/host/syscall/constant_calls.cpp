@@ -40,8 +40,13 @@ bool has_overlapping_ids(const Request& request) {
 }
 
 // Another process changes a guest's ids by giving its user namespace a map. A member has the file server's namespace.
-bool lasts(const Request& request) {
-  return request.row.cached == Cached::identity && request.guest().cache.names.membership();
+// A map can be given only once, and until then each id is the overflow id.
+bool lasts(const Request& request, i64 result) {
+  constexpr i64 kOverflowId = 65'534;
+  const u32 nr = request.row.nr;
+  const bool is_id = nr == SYS_getuid || nr == SYS_geteuid || nr == SYS_getgid || nr == SYS_getegid;
+  return request.row.cached == Cached::identity &&
+         ((is_id && result != kOverflowId) || request.guest().cache.names.membership());
 }
 
 // Returns nothing if the call changes something, or is about another process. Of a pointer only its presence counts.
@@ -138,7 +143,7 @@ Verdict repeat_answer(Request& request, const AnswerKey& key) {
   request.answer_key = key;
   const auto found = request.thread.answers.find(key);
   if (found == request.thread.answers.end() ||
-      (!lasts(request) && !request.guest().cache.news().holds(found->second.seen))) {
+      (!lasts(request, found->second.result) && !request.guest().cache.news().holds(found->second.seen))) {
     if (std::ranges::count(kAskedTogether, key) == 0 || !request.guest().can_post()) return Verdict::forward();
     if (!request.may_block) return Verdict::needs_worker();
     ask_together(request);
@@ -166,7 +171,7 @@ void after_constant(Request& request, i64 result) {
   if (!for_each_output(request, result, read)) return;
   auto& answers = request.thread.answers;
   if (answers.size() >= kMostAnswers) answers.clear();
-  request.is_quiet = is_known(request.thread, *key, answer) || lasts(request);
+  request.is_quiet = is_known(request.thread, *key, answer) || lasts(request, result);
   answer.seen = request.asked.answered(request.is_quiet ? 0 : 1);
   answers[*key] = std::move(answer);
 }

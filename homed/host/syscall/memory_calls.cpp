@@ -235,7 +235,7 @@ Verdict map_file(Request& request, const Mapping& mapping, u64* fetched) {
   if (!can_be_copied(request, mapping, status)) return Verdict::go_home("it needs a shared or device mapping");
   if (is_execution_forbidden(request, mapping, walk)) return Verdict::answer(-EPERM);
   // Another thread may be about to map the cache's copy, which stands at the same number.
-  if (guest.thread_count() > 1 && file && cached::table_of(request).lock(file)->mapped)
+  if (guest.thread_count() > 1 && file && !cached::table_of(request).lock(file)->mappers.expired())
     return Verdict::go_home("its threads map one file in two ways");
   const bool is_large = can_page(guest) && static_cast<u64>(status.st_size) > kMostUnpaged;
   const std::shared_ptr<const Fd> copy =
@@ -305,7 +305,7 @@ Verdict map_cached_file(Request& request) {
   if (is_execution_forbidden(request, mapping, walk)) return Verdict::answer(-EPERM);
   const std::shared_ptr<const Fd> copy = cached_copy(guest, mapping, walk.node);
   if (!copy) return Verdict::forward();
-  guest.cache.descriptors.lock(file)->mapped = copy;
+  request.thread.mapping_token = guest.cache.descriptors.lock(file)->begin_mapping(copy);
   PinPlan plan = plan_for_copy(mapping);
   plan.known_path = walk.node->path;
   plan.digest_hex = guest.cache.contents.known_hash(*walk.node);

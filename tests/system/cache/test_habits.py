@@ -64,6 +64,41 @@ class FileHabits(Case):
         self.assertLess(waits_in(self.away, "got = close_all()"), 50)
         self.assertEqual(self.away.run("got"), [str([most - 1])])
 
+    def test_a_lock_beside_a_memfd_leaves_opens_here(self):
+        self.open_two("os.O_RDWR")
+        self.once("stat('d/f')", "fcntl.flock(a, fcntl.LOCK_SH)", "memory = os.memfd_create('unknown')")
+        self.assertLess(waits_in(self.away, "for _ in range(100): cat('d/f')"), 30)
+
+    def test_a_resolvers_sendmmsg_leaves_an_inherited_offset_here(self):
+        Path("input").write_bytes(bytes(400_000))
+        with open("input") as inherited:
+            worker = self.worker(pass_fds=[fd := inherited.fileno()])
+        worker.move("node2")
+        self.assertEqual(worker.run("import socket; ends = socket.socketpair(type=socket.SOCK_DGRAM)",
+                                    "ctypes.CDLL(None).sendmmsg(ends[0].fileno(), bytes(64), 0, 0)")[1], "0")
+        self.assertLess(waits_in(worker, f"while os.read({fd}, 1000): pass"), 50)
+
+    def test_a_program_with_threads_maps_a_growing_file_again(self):
+        self.once("import threading; threading.Thread(target=threading.Event().wait, daemon=True).start()",
+                  "libc = ctypes.CDLL(None); libc.mmap.restype = ctypes.c_void_p",
+                  "def map_file(): return ctypes.string_at(libc.mmap(0, 4096, 1, mmap.MAP_PRIVATE, fd, 0), 12)",
+                  "fd = os.open('d/f', os.O_RDONLY)", "map_file()")
+        with open("d/f", "a") as growing:
+            print("more", file=growing, flush=True)
+            self.assertIn("firstmore", self.once("map_file()")[0])
+
+    def test_a_long_write_outlasts_the_marking_of_its_descriptor(self):
+        self.once("import threading; r, w = os.pipe(); libc = ctypes.CDLL(None)",
+                  "def read_all():\n os.read(r, 1); libc.syscall(436, 3, 1000, 4)\n while os.read(r, 1 << 16): pass",
+                  "os.set_blocking(w, False); os.write(w, bytes(200_000)); os.set_blocking(w, True)",
+                  "os.read(r, 1 << 16) and None", "reader = threading.Thread(target=read_all); reader.start()")
+        self.assertEqual(self.once("os.write(w, bytes(8 << 20))", "os.close(w), reader.join()")[0], str(8 << 20))
+
+    def test_ids_are_repeated_outside_the_session(self):
+        self.once("ctypes.CDLL(None).prctl(38, 1, 0, 0, 0)", "events = os.eventfd(0)")  # PR_SET_NO_NEW_PRIVS
+        step = "for _ in range(50): os.eventfd_write(events, 1), os.getuid(), os.geteuid(), os.getgid(), os.getegid()"
+        self.assertLess(waits_in(self.away, step), 70)
+
     def test_a_file_is_tried_as_a_tape(self):
         """`tar -r` does that. These are MTIOCTOP and MTIOCGET."""
         self.open_two("os.O_RDWR")
