@@ -50,19 +50,27 @@ print("in order")
 SIGNAL_WAITERS = """
 import collections, ctypes, errno, os, threading
 heap, results = bytearray(os.urandom(48 << 20)), collections.Counter()
-libc, signals, timeout = ctypes.CDLL(None, use_errno=True), (ctypes.c_long * 16)(1), (ctypes.c_long * 2)(0, 50_000)
-def write_and_wait(page):
+libc, timeout = ctypes.CDLL(None, use_errno=True), (ctypes.c_long * 2)(0, 50_000)
+def write_and_wait(page, signals):
     while True:
         for page in range(page, page + 10):
             heap[page * 4096 % len(heap)] ^= 1
         libc.sigtimedwait(signals, None, timeout)
         results[errno.errorcode[ctypes.get_errno()]] += 1
 for number in range(6):
-    threading.Thread(target=write_and_wait, args=[number * 2000], daemon=True).start()
+    threading.Thread(target=write_and_wait, args=[number * 2000, (ctypes.c_long * 16)(number % 2)], daemon=True).start()
 print(os.getpid(), flush=True)
 input()
 print(*results, flush=True)
 os._exit(0)
+"""
+# A stop makes the kernel restart its poll in the same way as the sleep in which the pre-copy has found it.
+SLEEPS_AND_POLLS = """
+import ctypes, os
+heap, libc = os.urandom(48 << 20), ctypes.CDLL(None)
+print(os.getpid(), flush=True)
+while libc.usleep(200_000) or " uw" not in open("/proc/self/smaps").read(): pass
+print(libc.poll((ctypes.c_int * 2)(0, 1), 1, 60_000), flush=True)
 """
 # The child's part of the heap is a mapping of its own, which reaches beyond the room that a template has for growth.
 GROWING_CHILD = """
@@ -273,6 +281,25 @@ class SlowLink(Case):
             for where in TOUR:
                 lab[1].omctl("migrate", pid, where)
             self.assertEqual(program.communicate("\n", timeout=support.LIMIT_S)[0], "EAGAIN\n")
+
+    def test_a_later_wait_is_not_taken_for_the_first(self) -> None:
+        with Lab(2, "--rate", "200") as lab:
+            program = lab.start(1, "python3", "-c", SLEEPS_AND_POLLS, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+            assert program.stdout
+            pid = int(program.stdout.readline())
+
+            def is_in(call: str) -> bool:
+                return Path(f"/proc/{pid}/syscall").read_text().split()[0] == call
+            wait_for("its sleep", lambda: is_in("230"))
+            with subprocess.Popen([OMCTL, "migrate", str(pid), "node2"], env=lab[1].env) as move:
+                wait_for("its poll", lambda: is_in("7") or move.poll() is not None)
+                if move.poll() is not None:
+                    program.kill()
+                    self.skipTest("this kernel tracks no writes")
+                os.kill(pid, signal.SIGSTOP)
+                wait_for("its stop", lambda: ") T " in Path(f"/proc/{pid}/stat").read_text())
+                os.kill(pid, signal.SIGCONT)
+            self.assertEqual((move.returncode, program.communicate("\n", timeout=support.LIMIT_S)[0]), (0, "1\n"))
 
     def test_pages_are_compressed(self) -> None:
         with Lab(2, "--rate", "80") as lab:  # This is the limit however busy the machine is.

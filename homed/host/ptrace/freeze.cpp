@@ -284,7 +284,8 @@ Expected<> FrozenProcess::capture(const EngineHead& head) {
     if (!pending && head.finish_write != 0) cut_write(pid_, head.finish_write, &thread);
     // It was stopped before (pre-copy), and the kernel no longer tells which call this is or when it began to wait.
     if (const auto known = waits_.extract(tids_[i]);
-        known && thread.regs.orig_rax == SYS_restart_syscall && static_cast<long>(thread.regs.rax) == -516) {
+        known && thread.regs.orig_rax == SYS_restart_syscall && static_cast<long>(thread.regs.rax) == -516 &&
+        known.mapped().rip == thread.regs.rip && known.mapped().args == arguments_of(thread.regs)) {
       thread.regs.orig_rax = known.mapped().nr;
       deadline = known.mapped().deadline_ns;
     }
@@ -315,7 +316,8 @@ Expected<> FrozenProcess::capture(const EngineHead& head) {
     // -512 and a deadline: a terminal's read.
     const bool again = result == -516 || result == -514 || (result == -EINTR && !pending) || result == -512;
     if (again && deadline != 0) deadline = noted_deadline_ns(pid_, tids_[i], deadline);
-    if (deadline != 0 && result == -516) waits_[tids_[i]] = {at_stop.orig_rax, deadline};
+    if (deadline != 0 && result == -516)
+      waits_[tids_[i]] = {at_stop.orig_rax, deadline, at_stop.rip, arguments_of(at_stop)};
     if (deadline != 0 && again) {  // issue it again, for the rest of the time
       thread.restart_at_home = 0;
       thread.sleep_deadline_ns = deadline;

@@ -4,6 +4,7 @@
 // kernel detaches it and the program runs on.
 #pragma once
 
+#include <array>
 #include <chrono>
 #include <functional>
 #include <map>
@@ -65,6 +66,8 @@ class FrozenProcess {
   struct KnownWait {
     u64 nr = 0;
     u64 deadline_ns = 0;
+    u64 rip = 0;
+    std::array<u64, 6> args{};
   };
 
   Expected<> stop_threads(std::chrono::steady_clock::time_point deadline);

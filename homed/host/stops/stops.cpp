@@ -237,7 +237,8 @@ void on_sigtimedwait(GuestThread& thread, const user_regs_struct& regs) {
   thread.trace.siginfo_at = regs.rsi;
   u64 awaited = 0;
   read_memory(thread.tid, regs.rdi, &awaited, sizeof awaited);
-  thread.call.set_awaited(awaited);
+  // No wait takes SIGKILL. It keeps a wait for no signal from passing for no wait, which a pause would end.
+  thread.call.set_awaited(awaited | signal_bit(SIGKILL));
   thread.renew_freeze();
   thread.resume_to_syscall_stop();
 }
