@@ -21,6 +21,7 @@ class OpenDescriptors {
   Expected<> check_movable() const;
   // Returns the signals that its signalfds read.
   u64 signalfd_mask() const;
+  size_t size() const { return all_.size(); }
   bool has_direct_io() const;
   // Returns true if a read of one of its files may take hold of the buffer's pages first, and fill them later.
   // `mounts` remembers for later calls which mounts do that.

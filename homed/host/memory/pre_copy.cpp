@@ -68,7 +68,8 @@ class PreCopy::Round {
         const std::optional<Ranges> pages = select({at, end}, is_first);
         if (!pages) return End::unreadable;
         selected_ += *pages;
-        if (boost::icl::length(selected_) >= kLeastStep && !send_selected()) return End::target_failed;
+        if (boost::icl::length(selected_) >= std::max(kLeastStep, owner_.bytes_per_look_) && !send_selected())
+          return End::target_failed;
         if (!has_looked && sent_bytes_ >= std::max(rss / 4, kLeastStep * 4)) {
           has_looked = true;
           slow_if_rewriting(Range(0, end), areas);
@@ -113,9 +114,12 @@ class PreCopy::Round {
   // A read that was under way at the marking has ended by now, or its file is still open. Small steps share this look.
   bool send_selected() {
     const Ranges pages = std::exchange(selected_, {});
-    if (!pages.empty() && owner_.tracks_writes() && !owner_.is_last_round_ &&
-        OpenDescriptors(pid_).may_read_directly(&owner_.direct_mounts_))
-      owner_.doubtful_ += pages;
+    if (!pages.empty() && owner_.tracks_writes() && !owner_.is_last_round_) {
+      constexpr u64 kBytesPerDescriptor = 64 << 10;  // Sending these takes several times as long as looking at one.
+      const OpenDescriptors descriptors(pid_);
+      owner_.bytes_per_look_ = descriptors.size() * kBytesPerDescriptor;
+      if (descriptors.may_read_directly(&owner_.direct_mounts_)) owner_.doubtful_ += pages;
+    }
     if (!batch_.for_each_of(pages, [this] { return flush(); })) return false;
     owner_.copy_.pages += pages;
     examined_ += pages;

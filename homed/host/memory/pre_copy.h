@@ -55,6 +55,7 @@ class PreCopy {
   Ranges shared_, sent_early_;
   Ranges doubtful_;  // A direct read may have held these pages when they were marked, and have filled them since.
   std::map<u64, bool> direct_mounts_;
+  u64 bytes_per_look_ = 0;  // So much is marked before the descriptors are examined again.
   bool is_last_round_ = false;
   bool has_lost_marks_ = false;  // A scan has failed, and may have marked pages without naming them.
 };
