@@ -276,14 +276,14 @@ TEST(Scheduler, AKnownProgramIsNotPlacedAsAStageOfAPipeline) {
   EXPECT_EQ(output_of(lab, R"py(
 import tempfile
 source = tempfile.NamedTemporaryFile(buffering=0)
-source.write(os.urandom(8 << 20))
+source.write(os.urandom(3 << 20))  # gzip would compute too little for each byte on a fast processor.
 def run(command): subprocess.run(command.replace("FILE", source.name) + " >/dev/null", shell=True, check=True)
-for _ in range(3): run("gzip -1 <FILE")
+for _ in range(3): run("bzip2 -1 <FILE")
 busy = start(BUSY)
 try:
     until(lambda: homed({"op": "job", "pid": busy.pid, "lock": True})["ok"], processes)
     until(lambda: processes()[busy.pid]["demand"] > 0.9, processes)
-    for command in ("cat FILE | gzip -2", "gzip -2 <FILE | cat", "gzip -3 <FILE"): run(command)
+    for command in ("cat FILE | bzip2 -2", "bzip2 -2 <FILE | cat", "bzip2 -3 <FILE"): run(command)
 finally:
     busy.kill()
 )py"), "");
@@ -292,8 +292,8 @@ finally:
       return move.value("command", "") == command && move.value("cause", "") == "start";
     });
   };
-  EXPECT_FALSE(was_placed("gzip -2")) << lab.logs();
-  EXPECT_TRUE(was_placed("gzip -3")) << lab.logs();
+  EXPECT_FALSE(was_placed("bzip2 -2")) << lab.logs();
+  EXPECT_TRUE(was_placed("bzip2 -3")) << lab.logs();
 }
 
 // This is the input that GNU parallel gives its jobs. Their many reads are of files.
