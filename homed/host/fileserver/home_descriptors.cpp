@@ -25,30 +25,6 @@ bool waits_for_children(pid_t pid) {
          (threads == 1 || (threads == 2 && read_anchor(pid).value_or(Anchor()).where == Where::away));
 }
 
-// Other parents, such as ksh, may go on as soon as one command of a pipeline has ended.
-bool waits_for_whole_pipelines(pid_t pid) {
-  const std::string program = link_target(proc_file(pid, "exe"));
-  return program.ends_with("/bash") || program.ends_with("/dash") || program.ends_with("/zsh");
-}
-
-// Returns the children that pipes of their own join to `member`.
-std::set<pid_t> pipeline_of(pid_t parent, pid_t member) {
-  const auto end_of = [](pid_t pid, i32 fd) { return link_target(link_of_descriptor(pid, fd)); };
-  std::set<pid_t> members{member};
-  const auto children = list_children(parent, parent);
-  for (const i32 own : {STDIN_FILENO, STDOUT_FILENO}) {
-    for (pid_t at = member;;) {
-      const std::string pipe = end_of(at, own);
-      if (!pipe.starts_with("pipe:") || pipe == end_of(parent, own)) break;
-      const auto next = std::ranges::find_if(
-          children, [&](pid_t child) { return !members.contains(child) && end_of(child, 1 - own) == pipe; });
-      if (next == children.end()) break;
-      members.insert(at = *next);
-    }
-  }
-  return members;
-}
-
 // A descriptor is handed down from parent to child, so the search covers all ancestors, and the descendants of those
 // who have it and of their parents.
 bool is_sole_user(pid_t pid, i32 fd, const std::string& target) {
@@ -78,12 +54,11 @@ bool is_sole_user(pid_t pid, i32 fd, const std::string& target) {
   for (pid_t below = 0, at = pid; at > 0; below = std::exchange(at, read_stat(at).value_or(ProcStat()).ppid)) {
     const bool holds = at == pid || has_it(at);
     if (at != pid && holds && !waits_for_children(at)) return false;
-    const bool may_go_on = at != pid && holds;  // It does when a child of another pipeline ends.
+    const bool may_go_on = at != pid && holds;  // It does when any of its children ends.
     if (!std::exchange(does_child_hold, holds) && !holds) continue;
-    const auto pipeline = may_go_on && waits_for_whole_pipelines(at) ? pipeline_of(at, below) : std::set<pid_t>();
     for (const pid_t tid : list_tids(at))
       for (const pid_t child : list_children(at, tid))
-        if (child != below && ((may_go_on && !pipeline.contains(child)) || is_in_subtree(child))) return false;
+        if (child != below && (may_go_on || is_in_subtree(child))) return false;
   }
   return true;
 }

@@ -34,12 +34,6 @@ int run(void) {
   return 0;
 }
 """
-STAGE = """
-import types, workers
-assert workers.homed({"op": "migrate", "pid": os.getpid(), "to": "node2"})["ok"]
-for _ in range(300): os.read(0, 1000)
-print(workers.waits_of(types.SimpleNamespace(pid=os.getpid())))
-"""
 
 
 class FileHabits(Case):
@@ -83,16 +77,6 @@ class FileHabits(Case):
         self.assertEqual(worker.run("import socket; ends = socket.socketpair(type=socket.SOCK_DGRAM)",
                                     "ctypes.CDLL(None).sendmmsg(ends[0].fileno(), bytes(64), 0, 0)")[1], "0")
         self.assertLess(waits_in(worker, f"while os.read({fd}, 1000): pass"), 50)
-
-    def test_a_stage_of_a_shells_pipeline_keeps_the_offset_of_the_shells_input(self):
-        Path("input").write_bytes(bytes(400_000))
-        Path("stage.py").write_text(f"import os, sys\nsys.path.append({str(Path(__file__).parent)!r})\n" + STAGE)
-        for shell in "bash", "dash":
-            done = subprocess.run([shell, "-c", 'exec <input; "$0" -S -B stage.py | cat; wc -c', sys.executable],
-                                  capture_output=True, text=True, check=True)
-            waits, left = map(int, done.stdout.split())
-            self.assertEqual(left, 100_000)
-            self.assertLess(waits, 100)
 
     def test_a_program_with_threads_maps_a_growing_file_again(self):
         self.once("import threading; threading.Thread(target=threading.Event().wait, daemon=True).start()",
