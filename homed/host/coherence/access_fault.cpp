@@ -186,7 +186,7 @@ class RemoteAccess {
     if (!after)
       run_on_tracer(*thread_, [&] {
         if (instruction_->uses_x87) ptrace(PTRACE_GETFPREGS, thread_->tid, 0, &x87_before_.emplace());
-        after = execute_on_copy(*thread_, *instruction_, regs_, *operand);
+        after = execute_on_copy(*thread_, *instruction_, regs_, fault_address_, *operand);
       });
     if (after) after_ = *after;
     return after.has_value();

@@ -21,14 +21,15 @@ constexpr std::array<u8, 2> kSyscallCode{0x0f, 0x05};
 
 // The end is marked by a second fault at the same address, `mov al, [address]`. A single step or an int3 would force a
 // SIGTRAP, and so have one more signal's mask and action to be repaired. An ud2 follows in case that does not fault.
-std::vector<u8> trampoline_code(const Instruction& instruction, u64 copy_at) {
+// The first byte of the operand would not do, because it may be in a block of a watched file, which stays mapped.
+std::vector<u8> trampoline_code(const Instruction& instruction, u64 copy_at, u64 fault) {
   constexpr u8 kLoadAbsolute = 0xa0;
   constexpr std::array<u8, 2> kUndefined{0x0f, 0x0b};
   std::vector<u8> code = instruction.relocated;
   const auto displacement = static_cast<i32>(copy_at - kTrampoline - code.size());
   std::memcpy(code.data() + instruction.displacement_at, &displacement, sizeof displacement);
   code.push_back(kLoadAbsolute);
-  std::ranges::copy(bytes_of(instruction.address), std::back_inserter(code));
+  std::ranges::copy(bytes_of(fault), std::back_inserter(code));
   std::ranges::copy(kUndefined, std::back_inserter(code));
   return code;
 }
@@ -88,9 +89,9 @@ long execute_call_at(u64 instruction, GuestThread& thread, long nr, const std::a
 }  // namespace
 
 std::optional<user_regs_struct> execute_on_copy(GuestThread& thread, const Instruction& instruction,
-                                                const user_regs_struct& regs, std::span<u8> operand) {
+                                                const user_regs_struct& regs, u64 fault, std::span<u8> operand) {
   const u64 copy_at = kCopyAt + instruction.address % kWidestOperand;  // It is aligned as the original is.
-  const std::vector<u8> code = trampoline_code(instruction, copy_at);
+  const std::vector<u8> code = trampoline_code(instruction, copy_at, fault);
   user_regs_struct after = regs;
   after.rip = kTrampoline;
   u64 mask = 0;

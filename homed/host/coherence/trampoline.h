@@ -14,7 +14,7 @@ class GuestThread;
 // leaves what it has stored in `operand`. Returns nothing if it raises a signal of its own, or the thread has died. The
 // caller must set the thread's general registers in either case.
 std::optional<user_regs_struct> execute_on_copy(GuestThread& thread, const Instruction& instruction,
-                                                const user_regs_struct& regs, std::span<u8> operand);
+                                                const user_regs_struct& regs, u64 fault, std::span<u8> operand);
 
 // A fault whose signal is blocked or ignored unblocks it and resets its action (force_sig_info_to_task in
 // kernel/signal.c). This undoes both for a SIGBUS that the program is not to see.
