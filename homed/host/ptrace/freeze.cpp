@@ -285,6 +285,7 @@ Expected<> FrozenProcess::capture(const EngineHead& head) {
     // It was stopped before (pre-copy), and the kernel no longer tells which call this is or when it began to wait.
     if (const auto known = waits_.extract(tids_[i]);
         known && thread.regs.orig_rax == SYS_restart_syscall && static_cast<long>(thread.regs.rax) == -516 &&
+        known.mapped().deadline_ns > stopped_ns_[i] &&  // Otherwise SIGSTOP may have interrupted a later call.
         known.mapped().rip == thread.regs.rip && known.mapped().args == arguments_of(thread.regs)) {
       thread.regs.orig_rax = known.mapped().nr;
       deadline = known.mapped().deadline_ns;
