@@ -1,7 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "homed/host/platform/guard_regions.h"
 
+#include <fcntl.h>
 #include <fmt/format.h>
+#include <sys/ioctl.h>
 #include <sys/syscall.h>
 
 #include <thread>
@@ -78,6 +80,17 @@ Expected<> install_guards(pid_t guest, const EngineHead& engine, std::span<const
 }
 
 // That function has no frame, so its return address is on top of the stack.
+// Every kernel with guard regions has PROCMAP_QUERY. Reading all mappings would slow the start of each thread.
+bool may_touch_shared_mapping(pid_t tid, u64 start, u64 bytes) {
+  constexpr u64 kQuery = 0xc0686611, kShared = 0x08, kCoveringOrNext = 0x10;
+  struct {
+    u64 size, flags, address, found_start;
+    std::array<u64, 9> rest;
+  } query{sizeof query, kShared | kCoveringOrNext, start, 0, {}};
+  const Fd maps(open(proc_file(tid, "maps").c_str(), O_RDONLY | O_CLOEXEC));
+  return ioctl(maps.get(), kQuery, &query) == 0 ? query.found_start < start + bytes : errno != ENOENT;
+}
+
 bool is_glibcs_own_madvise(pid_t tid, const FileCatalogue& files) {
   const std::optional<u64> stack = stack_pointer_in_call(tid);
   u64 caller = 0;

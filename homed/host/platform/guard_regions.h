@@ -14,6 +14,9 @@ namespace omig::host {
 Expected<> install_guards(pid_t guest, const EngineHead& engine, std::span<const image::Vma> vmas, const Ranges& guards,
                           const std::string& node);
 
+// Shared memory that travels would lose a guard, and the bytes behind it.
+bool may_touch_shared_mapping(pid_t tid, u64 start, u64 bytes);
+
 // The thread waits in a call of madvise. Returns true if glibc has called that function, and not the program.
 bool is_glibcs_own_madvise(pid_t tid, const FileCatalogue& files);
 

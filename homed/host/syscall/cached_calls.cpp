@@ -67,8 +67,10 @@ bool join_if_due(Request& request) {
     return true;
   if (!request.may_block) return false;
   using Join = NameRequest::Join;
+  // Such a join helps only until the next descriptor of an unknown file is made.
+  const bool is_for_lock = request.row.cached == Cached::open && cache.descriptors.is_complete();
   cache.join(may_use_output ? Join::with_outputs : Join::yes);
-  cache.join_due_at = is_avoidable(request) ? kBackOff * calls : calls + 2;
+  cache.join_due_at = is_for_lock || is_avoidable(request) ? kBackOff * calls : calls + 2;
   return true;
 }
 

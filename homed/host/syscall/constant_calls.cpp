@@ -39,14 +39,14 @@ bool has_overlapping_ids(const Request& request) {
   return places[1] - places[0] < sizeof(uid_t) || places[2] - places[1] < sizeof(uid_t);
 }
 
+bool asks_for_id(u32 nr) { return nr == SYS_getuid || nr == SYS_geteuid || nr == SYS_getgid || nr == SYS_getegid; }
+
 // Another process changes a guest's ids by giving its user namespace a map. A member has the file server's namespace.
 // A map can be given only once, and until then each id is the overflow id.
 bool lasts(const Request& request, i64 result) {
   constexpr i64 kOverflowId = 65'534;
-  const u32 nr = request.row.nr;
-  const bool is_id = nr == SYS_getuid || nr == SYS_geteuid || nr == SYS_getgid || nr == SYS_getegid;
   return request.row.cached == Cached::identity &&
-         ((is_id && result != kOverflowId) || request.guest().cache.names.membership());
+         ((asks_for_id(request.row.nr) && result != kOverflowId) || request.guest().cache.names.membership());
 }
 
 // Returns nothing if the call changes something, or is about another process. Of a pointer only its presence counts.
@@ -94,8 +94,7 @@ bool is_known(const GuestThread& thread, const AnswerKey& key, const KnownAnswer
 
 std::optional<u32> id_from_join(const Request& request) {
   const u32 nr = request.row.nr;
-  const bool is_id = nr == SYS_getuid || nr == SYS_geteuid || nr == SYS_getgid || nr == SYS_getegid;
-  const std::optional<Membership> ids = is_id ? request.guest().cache.names.membership() : std::nullopt;
+  const std::optional<Membership> ids = asks_for_id(nr) ? request.guest().cache.names.membership() : std::nullopt;
   if (!ids) return std::nullopt;
   return nr == SYS_getuid ? ids->uid : nr == SYS_geteuid ? ids->euid : nr == SYS_getgid ? ids->gid : ids->egid;
 }

@@ -9,10 +9,10 @@
 
 #include "homed/host/coherence/copy_checks.h"
 #include "homed/host/memory/advice.h"
+#include "homed/host/platform/guard_regions.h"
 #include "homed/host/platform/messages.h"
 #include "homed/host/platform/registers.h"
 #include "homed/host/process/home_room.h"
-#include "homed/host/ptrace/proc.h"
 #include "homed/host/store/paged_files.h"
 #include "homed/host/syscall/buffers.h"
 #include "homed/host/syscall/cached_calls.h"
@@ -358,9 +358,8 @@ Verdict release_unmapped_files(Request& request) {
 Verdict madvise(Request& request) {
   if (request.args[2] == kMadvGuardInstall && !request.guest().files.segments().empty()) {
     if (!request.may_block) return Verdict::needs_worker();
-    for (const MapsLine& line : read_maps(request.guest().pid))
-      if (line.shared && line.start < request.args[0] + request.args[1] && request.args[0] < line.end)
-        return Verdict::go_home("it puts a guard region into shared memory");
+    if (may_touch_shared_mapping(request.thread.tid, request.args[0], request.args[1]))
+      return Verdict::go_home("it puts a guard region into shared memory");
   }
   if (changes_mapping(request.args[2])) request.guest().has_advised_mappings = true;
   return Verdict::run_here();

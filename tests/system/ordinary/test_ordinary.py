@@ -422,6 +422,8 @@ class SeenFromHome(Case):
         except OSError:
             self.skipTest("this kernel has no guard regions in shared memory")
         self.move("node2")
+        self.tell("private = mmap.mmap(-1, 1 << 12, mmap.MAP_PRIVATE); private.madvise(102)")
+        self.assert_on("node2")
         self.tell("m.madvise(102, 1 << 12, 1 << 12)")
         self.assert_on("node1")
         if " gu" in self.proc("smaps"):
