@@ -52,7 +52,7 @@ class AnnounceSocket {
   std::optional<SilentStarts> silent_;  // It exists while the socket is muted.
   i64 muted_ms_ = 0;
   std::map<pid_t, i64> found_ms_;  // These were examined without an announcement, which may be on its way.
-  int read_lately_ = 0;  // So many datagrams have come since flush_when_due() last looked.
+  int read_lately_ = 0;            // So many datagrams have come since flush_when_due() last looked.
   std::optional<SocketFile> file_;
   Turns rate_limit_;
   std::vector<Announcer> pending_;  // Parents come before their children.
