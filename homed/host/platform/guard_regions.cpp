@@ -79,7 +79,6 @@ Expected<> install_guards(pid_t guest, const EngineHead& engine, std::span<const
   return {};
 }
 
-// That function has no frame, so its return address is on top of the stack.
 // Every kernel with guard regions has PROCMAP_QUERY. Reading all mappings would slow the start of each thread.
 bool may_touch_shared_mapping(pid_t tid, u64 start, u64 bytes) {
   constexpr u64 kQuery = 0xc0686611, kShared = 0x08, kCoveringOrNext = 0x10;
@@ -91,6 +90,7 @@ bool may_touch_shared_mapping(pid_t tid, u64 start, u64 bytes) {
   return ioctl(maps.get(), kQuery, &query) == 0 ? query.found_start < start + bytes : errno != ENOENT;
 }
 
+// That function has no frame, so its return address is on top of the stack.
 bool is_glibcs_own_madvise(pid_t tid, const FileCatalogue& files) {
   const std::optional<u64> stack = stack_pointer_in_call(tid);
   u64 caller = 0;
