@@ -202,6 +202,8 @@ void SyscallServer::carry_out(const CallPtr& call, Verdict verdict, Step again) 
     if (!verdict.is_descriptor_optional) return go_home(call->thread, call->id, "it cannot map a file there");
     verdict.afterwards = nullptr;
   }
+  // A copy counts as mapped while it lives (held_files.h), and the guest may unmap it before this thread runs again.
+  verdict.descriptor.reset();
   switch (verdict.kind) {
     case Verdict::Kind::needs_worker: return on_worker(call, again);
     case Verdict::Kind::go_home: return go_home(call->thread, call->id, std::move(verdict.reason));
