@@ -229,7 +229,8 @@ class Ends(LendingCase):
 
 class Refusals(LendingCase):
     def assert_is_not_lent(self):
-        self.child(0, "for i in range(20_000): memory[0] = 1")
+        # On a busy node the guest also waits for a CPU, and 16000 stores have been too few to send it home.
+        self.child(0, "for i in range(500_000): memory[0] = 1")
         self.assertIn("used shared memory", why(self.pids[0])["came_home_for"])
         # A second family is gathered by a later scan than the first would have been.
         first = [self.process.pid, *self.pids]
