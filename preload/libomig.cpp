@@ -19,6 +19,7 @@
 #include "preload/engine/head.h"
 #include "preload/engine/sys.h"
 #include "preload/ledger.h"
+#include "preload/loadable.h"
 #include "preload/start.h"
 
 extern "C" {
@@ -107,7 +108,6 @@ constexpr u64 kDirectory = 0040000, kRegular = 0100000;
 
 // Seccomp filters for recent C libraries need not allow stat and lstat.
 bool read_status(const Path& path, struct stat* info, u64 flags = 0) {
-  constexpr u64 kCurrentDirectory = -100;  // AT_FDCWD
   return path.good() && !failed(sys(__NR_newfstatat, kCurrentDirectory, addr(path.text), addr(info), flags));
 }
 

@@ -2,13 +2,13 @@
 #include "homed/api/mfs_exports.h"
 
 #include "lib/base/paths.h"
+#include "lib/os/nobody.h"
 
 namespace omig::api {
 namespace {
 
 // Root and its group count as nobody. To setresuid(), -1 would mean that the server stays root.
 Json squashed_user(const Json& request) {
-  constexpr u32 kNobody = 65'534;
   constexpr size_t kMostGroups = 1'024;
   const auto squashed = [](const Json& id) -> u32 {
     return id.is_number_unsigned() && id.get<u64>() > 0 && id.get<u64>() < UINT32_MAX ? id.get<u32>() : u32{kNobody};

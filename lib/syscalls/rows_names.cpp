@@ -83,7 +83,7 @@ constexpr Row kRows[] = {
     home(465, "listxattrat", never, {fd, path, num, out_by(4, kXattrMost), num}),
     home(466, "removexattrat", never, {fd, path, num, kXattrName}),
     home(468, "file_getattr", never, {fd, path, cap_by(3, 4096), num, num}),
-    home(469, "file_setattr", never, {fd, path, in_by(3, 4096), num, num}),
+    cached(Cached::sets_flags, home(469, "file_setattr", never, {fd, path, in_by(3, 4096), num, num})),
 
     come_home(155, "pivot_root", kMounts),
     come_home(165, "mount", kMounts),

@@ -150,6 +150,7 @@ enum class Cached : u8 {
   limit,
   changes_cwd,
   changes_view,  // It may change the credentials or the root.
+  sets_flags,    // It changes flags of a file such as `immutable`, which raises no event.
   local_first,   // Its handler never uses the deputy.
 };
 

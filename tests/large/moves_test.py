@@ -295,6 +295,7 @@ class SlowLink(Case):
                 wait_for("its poll", lambda: is_in("7") or move.poll() is not None)
                 if move.poll() is not None:
                     program.kill()
+                    self.assertEqual(move.returncode, 0)
                     self.skipTest("this kernel tracks no writes")
                 os.kill(pid, signal.SIGSTOP)
                 wait_for("its stop", lambda: ") T " in Path(f"/proc/{pid}/stat").read_text())

@@ -11,12 +11,12 @@
 #include <filesystem>
 
 #include "lib/os/error_text.h"
+#include "lib/os/nobody.h"
 
 namespace omig::host {
 namespace {
 
 constexpr uid_t kFirstHostUid = 1'900'000'000;  // A host adds its pid, so no two have the same.
-constexpr uid_t kNobody = 65534;                // Where few uids are mapped, as in a container, hosts share this one.
 
 // Earlier hosts of this user have made what is in it. Their filter lets them make no links, and none is followed.
 void give_store_to(uid_t id) {
@@ -48,6 +48,7 @@ Expected<> drop_root_into(const std::string& store) {
   if (geteuid() != 0) return {};
   const rlimit ordinary{20, 20};  // A guest that is reniced at home may go back to nice 0 and no further.
   setrlimit(RLIMIT_NICE, &ordinary);
+  // Where few uids are mapped, as in a container, all hosts are nobody.
   if (setgroups(0, nullptr) == 0 && (become(uid_of_host()) || (errno == EINVAL && become(kNobody)))) return {};
   return failure(ErrorCode::unfit, fmt::format("cannot drop root: {}", std::strerror(errno)));
 }

@@ -19,11 +19,12 @@
 #include <vector>
 
 #include "homed/host/store/content_store.h"
-#include "homed/host/store/file_memo.h"
 #include "homed/host/store/file_digest.h"
+#include "homed/host/store/file_memo.h"
 #include "homed/node/cache.h"
 #include "lib/base/patience.h"
 #include "lib/os/file.h"
+#include "lib/os/nobody.h"
 
 namespace omig::host {
 namespace {
@@ -53,7 +54,6 @@ std::optional<std::string> known_hash(const struct stat& st, const DigestMethod&
 
 // Whoever names a file and its hash learns whether it is so. Root therefore looks with the rights of nobody.
 auto with_rights(bool as_nobody, const auto& look) {
-  constexpr uid_t kNobody = 65534;
   if (as_nobody) setfsgid(kNobody), setfsuid(kNobody);
   auto result = look();
   if (as_nobody) setfsuid(0), setfsgid(0);
@@ -264,7 +264,8 @@ Fd FileCatalogue::receive(const image::File& file, Conversation& from, bool* ali
   *alive = from.read(&bytes, sizeof bytes, kSendLimit) && (bytes == 0 || bytes == file.size_bytes);
   if (!*alive || bytes == 0) return Fd();
   std::string digest;
-  return store(file, [&](std::span<u8> to) { return *alive = from.read(to.data(), to.size(), kSendLimit); }, &digest);
+  return store(
+      file, [&](std::span<u8> to) { return *alive = from.read(to.data(), to.size(), kSendLimit); }, &digest);
 }
 
 // The file may change at any moment, so the very bytes that are stored are hashed.

@@ -179,7 +179,7 @@ bool keeps_ids(const Request& request) {
 const char* why_cache_would_show(const Request& request) {
   if (request.row.cached == Cached::changes_view && !keeps_ids(request))
     return "it has changed its credentials or its root";
-  if (request.row.name == "file_setattr" || has_command(request, SYS_ioctl, {FS_IOC_SETFLAGS, FS_IOC_FSSETXATTR}))
+  if (request.row.cached == Cached::sets_flags || has_command(request, SYS_ioctl, {FS_IOC_SETFLAGS, FS_IOC_FSSETXATTR}))
     return "it changes the flags of files";
   const bool watches =
       request.row.nr == SYS_inotify_add_watch && (request.args[2] & (IN_OPEN | IN_ACCESS | IN_CLOSE_NOWRITE)) != 0;

@@ -10,6 +10,7 @@
 
 #include "homed/host/syscall/cached_calls.h"
 #include "homed/process/named_files.h"
+#include "lib/os/nobody.h"
 
 namespace omig::host::cached {
 namespace {
@@ -42,11 +43,10 @@ bool has_overlapping_ids(const Request& request) {
 bool asks_for_id(u32 nr) { return nr == SYS_getuid || nr == SYS_geteuid || nr == SYS_getgid || nr == SYS_getegid; }
 
 // Another process changes a guest's ids by giving its user namespace a map. A member has the file server's namespace.
-// A map can be given only once, and until then each id is the overflow id.
+// A map can be given only once, and until then each id is nobody's.
 bool lasts(const Request& request, i64 result) {
-  constexpr i64 kOverflowId = 65'534;
   return request.row.cached == Cached::identity &&
-         ((asks_for_id(request.row.nr) && result != kOverflowId) || request.guest().cache.names.membership());
+         ((asks_for_id(request.row.nr) && result != kNobody) || request.guest().cache.names.membership());
 }
 
 // Returns nothing if the call changes something, or is about another process. Of a pointer only its presence counts.

@@ -25,6 +25,7 @@
 
 #include "lib/abi/landlock.h"
 #include "lib/base/types.h"
+#include "lib/os/nobody.h"
 
 #ifndef SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV
 #define SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV (1UL << 5)
@@ -217,7 +218,6 @@ Probe probe(const char* name, bool needed, const char* cure, const std::function
 
 // Root's hosts make theirs when they are no longer root.
 int become_nobody() {
-  constexpr uid_t kNobody = 65534;
   return geteuid() != 0
              ? 0
              : code_of(setresgid(kNobody, kNobody, kNobody) == 0 && setresuid(kNobody, kNobody, kNobody) == 0);
@@ -239,7 +239,9 @@ Probe probe_user_namespace() {
   return probe(kName, true,
                "sysctl kernel.apparmor_restrict_unprivileged_userns=0: one can be made, but gives no rights in it", [] {
                  const int code = become_nobody();
-                 return code != 0 ? code : code_of(unshare(CLONE_NEWUSER) == 0 && (unshare(CLONE_NEWUTS) == 0 || errno == ENOSPC));
+                 return code != 0
+                            ? code
+                            : code_of(unshare(CLONE_NEWUSER) == 0 && (unshare(CLONE_NEWUTS) == 0 || errno == ENOSPC));
                });
 }
 
