@@ -66,6 +66,11 @@ bool reads_from_stream(pid_t pid) {
   return state.revents != POLLHUP;
 }
 
+bool has_inherited_input(pid_t pid) {
+  const std::string info = read_kernel_file(proc_file(pid, "fdinfo/0")).value_or("");
+  return !info.empty() && (leading_integer<u32>(status_field(info, "flags"), 8) & O_CLOEXEC) == 0;
+}
+
 bool reads_often(pid_t pid, const Answer& io) { return calls_often(pid, io, "syscr"); }
 bool writes_often(pid_t pid, const Answer& io) { return calls_often(pid, io, "syscw"); }
 

@@ -9,6 +9,9 @@ namespace omig {
 // Returns true if its standard input is a socket, or a pipe that has not ended. GNU parallel gives each job one that
 // is empty and has no writer.
 bool reads_from_stream(pid_t pid);
+// A program without a standard input, as joblib starts its workers, gives that number to libomig.so's own socket. That
+// closes on exec, which nothing does that a new program has inherited.
+bool has_inherited_input(pid_t pid);
 bool reads_often(pid_t pid, const Answer& io);
 bool writes_often(pid_t pid, const Answer& io);
 // Returns true if its standard output is a pipe or a socket, and it has written much, wherever to.

@@ -61,6 +61,13 @@ void note_misses(Visitor& v, u64 misses, i64 now_ms) {
   v.meter.note_steady_thread();
 }
 
+// A pool's resource tracker wakes for a message about each task, and must not keep a worker from its node for that.
+bool has_hardly_run(const Visitor& v, u64 cpu_ms, i64 now_ms) {
+  constexpr i64 kMostPercent = 2;
+  const i64 elapsed_ms = v.listed_ms == 0 ? 0 : now_ms - v.listed_ms;
+  return 2 * elapsed_ms >= kAskEvery_ms && 100 * static_cast<i64>(cpu_ms - v.cpu_ms) < kMostPercent * elapsed_ms;
+}
+
 // Returns 0 on a kernel without these statistics.
 u64 runnable_ns_of(pid_t pid) {
   const std::string times = read_kernel_file(proc_file(pid, "schedstat")).value_or("");
@@ -261,6 +268,7 @@ void Visitors::take_guest(pid_t host_pid, const Json& guest, i64 now_ms) {
   Visitor& v = it->second;
   v.rss_bytes = field<u64>(guest, "rss_bytes", 0);
   v.growth.sample(v.rss_bytes, now_ms);
+  const bool was_idle = has_hardly_run(v, field<u64>(guest, "cpu_ms", 0), now_ms);
   count(v, field<u64>(guest, "cpu_ms", 0), field<u64>(guest, "calls", 0), field<u64>(guest, "call_bytes", 0), now_ms);
   v.calls_local = field<u64>(guest, "calls_local", 0);
   v.home_wait_ms = field<u64>(guest, "home_wait_ms", 0);
@@ -272,8 +280,8 @@ void Visitors::take_guest(pid_t host_pid, const Json& guest, i64 now_ms) {
   note_misses(v, field<u64>(guest, "call_misses", 0) + field<u64>(guest, "page_reads", 0), now_ms);
   v.is_loading = field(guest, "is_loading", false);
   if (field(guest, "is_blocked", false)) {
+    if (!v.has_run || (was_idle && now_ms >= v.loads_until_ms)) v.meter.forget();
     v.loads_until_ms = 0;
-    if (!v.has_run) v.meter.forget();
   }
   v.image_bytes = field<u64>(guest, "image_bytes", 0);
   v.image_us = field<u64>(guest, "image_us", 0);

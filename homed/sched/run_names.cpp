@@ -17,7 +17,8 @@ std::string name_of_run(std::string executable, pid_t pid, const Process* proces
   std::string name = std::move(executable);
   if (process != nullptr && name.find('/' + process->name) == std::string::npos) name += ' ' + process->name;
   if (process != nullptr && process->is_fork) return name + " (fork)";
-  if (reads_from_stream(pid) || (process != nullptr && has_own_output_pipe(pid, process->parent_pid)))
+  if ((reads_from_stream(pid) && has_inherited_input(pid)) ||
+      (process != nullptr && has_own_output_pipe(pid, process->parent_pid)))
     name += kOnStream;
   return name;
 }

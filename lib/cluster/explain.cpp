@@ -208,6 +208,7 @@ Explanation explain_fully(const PlacementState& state, const Candidate& c, const
       return stays(fmt::format("no other node has {} of memory free", needed),
                    fmt::format(" It stays until a node has {} free.", needed));
     }
+    case Verdict::too_many_calls: text += " It stays: its calls would make it slower there than at home. "; break;
     case Verdict::no_better: text += " It stays: that would cost about as much as it relieves. "; break;
     case Verdict::not_worth_it: text += " It stays: the move itself would cost more than it brings. "; break;
   }

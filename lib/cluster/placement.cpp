@@ -270,14 +270,15 @@ Judgement judge(const PlacementState& state, const Candidate& c, const NodeLoad&
   const bool is_only_shuffle = in_crowd > 0 && (m.relief <= std::min(m.penalty, 1.0) * cost_if_fuller ||
                                                 is_faster_than_in_queue(c, self, target));
   const bool is_early = !has_own_cpu && may_queue_pass(state, c, m);
-  judged.verdict = !takes(target, c)                          ? Verdict::closed
+  judged.verdict = !takes(target, c)                            ? Verdict::closed
                    : !has_memory(target, bytes_needed(self, c)) ? Verdict::no_memory
-                   : m.lags                                   ? Verdict::move
-                   : astray || is_only_shuffle                ? Verdict::no_better
-                   : !worthwhile(m.relief, m.cost, m.penalty) ? Verdict::no_better
-                   : m.gain <= 0                              ? Verdict::not_worth_it
-                   : is_early                                 ? Verdict::queue_may_pass
-                                                              : Verdict::move;
+                   : m.lags                                     ? Verdict::move
+                   : astray                                     ? Verdict::too_many_calls
+                   : is_only_shuffle                            ? Verdict::no_better
+                   : !worthwhile(m.relief, m.cost, m.penalty)   ? Verdict::no_better
+                   : m.gain <= 0                                ? Verdict::not_worth_it
+                   : is_early                                   ? Verdict::queue_may_pass
+                                                                : Verdict::move;
   return judged;
 }
 

@@ -136,6 +136,7 @@ struct Judgement {
     closed,
     queue_may_pass,
     no_memory,
+    too_many_calls,
     no_better,
     not_worth_it
   } verdict = Verdict::here_already;

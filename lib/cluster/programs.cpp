@@ -33,6 +33,14 @@ Program with_bounded_calls(Program run) {
   return run;
 }
 
+// The rates are per second of CPU time, so a short run raises those of longer ones only in proportion.
+Program weighed_against(const Program& known, Program run) {
+  const double share = std::min(1.0, (run.cpu_ms + 1) / (known.cpu_ms + 1));
+  for (double Program::*const rate : kProgramRates)
+    run.*rate = std::min(run.*rate, std::lerp(known.*rate, run.*rate, share));
+  return run;
+}
+
 // Visits that left together count as one trial. The next begins when their figures have faded, and restores those.
 void review_trial(const Program& visit, Program* p) {
   constexpr u32 kMostCounted = 3, kRunsBetweenTrials = 5;
@@ -59,11 +67,11 @@ bool has_unlike_calls(const Program& run, const Program& known) {
 }
 
 void Programs::ended(const std::string& name, const Program& measured, i64 now_ms) {
-  const Program run = with_bounded_calls(measured);
   if (!known_.contains(name) && known_.size() >= most_)
     known_.erase(std::ranges::min_element(known_, {}, [](const auto& k) { return k.second.used_ms; }));
   auto& [p, used_ms] = known_[name];
   used_ms = now_ms;
+  const Program run = weighed_against(p, with_bounded_calls(measured));
   mix_in(p.life_ms, run.life_ms, p.runs);
   p.long_cpu_ms = std::max(p.long_cpu_ms, p.cpu_ms);
   p.long_cpu_ms += kNewestRun * std::min(1.0, run.cpu_ms / (p.long_cpu_ms + 1)) * (run.cpu_ms - p.long_cpu_ms);

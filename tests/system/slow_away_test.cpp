@@ -68,6 +68,29 @@ assert not causes_in_run("pool", "$pipe = 12; sleep 1"), homed({"op": "log"})
 )py");
 }
 
+// It wakes for each message, as a pool's resource tracker does, and would count as busy for its first three seconds.
+TEST(SlowAway, ANewGuestThatHardlyRunsLeavesItsNodeFree) {
+  Lab lab(2);
+  EXPECT_EQ(output_of(lab, R"py(
+script = "vec($in, 0, 1) = 1; do { 1 for 1 .. 1e6 } until select $_ = $in, undef, undef, 0;" \
+         "syswrite STDOUT, $_ while sysread STDIN, $_, 1"
+tracker = subprocess.Popen(["perl", "-e", script], stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0)
+def demand(): return [each["demand"] for each in homed({"op": "ps"}, "node2")["guests"]]
+until(lambda: processes().get(tracker.pid, {}).get("demand", 0) >= 1, processes)
+assert homed({"op": "migrate", "pid": tracker.pid, "to": "node2"})["ok"]
+until(demand, processes)
+seen = demand()
+def is_free():
+    tracker.stdin.write(b"."), tracker.stdout.read(1)
+    seen.extend(demand())
+    return seen[-1] == 0
+until(is_free, lambda: seen)
+assert len(seen) == 2 or seen[-2] > 0.05, f"its load has only faded: {seen}"
+tracker.kill()
+)py"),
+            "");
+}
+
 // Its threads make each try dear, and its locked memory makes that fail.
 TEST(SlowAway, AProgramWhoseMovesAreInVainLeavesOnlyIfItRunsLonger) {
   expect_beside_queue(R"py(

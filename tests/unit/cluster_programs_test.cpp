@@ -107,6 +107,17 @@ TEST(ProgramCalls, AMeasurementReplacesTheEstimateAndFadesAtHome) {
   EXPECT_EQ(programs.find("cc")->calls_per_s, 20);
 }
 
+// A pool's resource tracker has the workers' executable, and ends after them.
+TEST(ProgramCalls, AShortVisitRaisesThemInProportionToItsTime) {
+  Programs programs;
+  for (int worker = 0; worker < 4; ++worker) programs.ended("python", {.cpu_ms = 5'000, .calls_per_s = 100}, 0);
+  programs.ended("python", {.cpu_ms = 250, .calls_per_s = 8'100, .was_away = true}, 0);
+  EXPECT_NEAR(programs.find("python")->calls_per_s, 500, 10);
+  for (int run = 0; run < 12; ++run)
+    programs.ended("python", {.cpu_ms = 250, .calls_per_s = 8'100, .was_away = true}, 0);
+  EXPECT_GT(programs.find("python")->calls_per_s, 4'000);
+}
+
 TEST(ProgramCalls, TrialsThatKeepFailingBecomeRarerUntilOneSucceeds) {
   Programs programs;
   const auto runs_until_next_trial = [&] {

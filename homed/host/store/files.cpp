@@ -264,8 +264,7 @@ Fd FileCatalogue::receive(const image::File& file, Conversation& from, bool* ali
   *alive = from.read(&bytes, sizeof bytes, kSendLimit) && (bytes == 0 || bytes == file.size_bytes);
   if (!*alive || bytes == 0) return Fd();
   std::string digest;
-  return store(
-      file, [&](std::span<u8> to) { return *alive = from.read(to.data(), to.size(), kSendLimit); }, &digest);
+  return store(file, [&](std::span<u8> to) { return *alive = from.read(to.data(), to.size(), kSendLimit); }, &digest);
 }
 
 // The file may change at any moment, so the very bytes that are stored are hashed.

@@ -239,9 +239,7 @@ Probe probe_user_namespace() {
   return probe(kName, true,
                "sysctl kernel.apparmor_restrict_unprivileged_userns=0: one can be made, but gives no rights in it", [] {
                  const int code = become_nobody();
-                 return code != 0
-                            ? code
-                            : code_of(unshare(CLONE_NEWUSER) == 0 && (unshare(CLONE_NEWUTS) == 0 || errno == ENOSPC));
+                 return code != 0 ? code : code_of(unshare(CLONE_NEWUSER) == 0 && (unshare(CLONE_NEWUTS) == 0 || errno == ENOSPC));
                });
 }
 
