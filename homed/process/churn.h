@@ -15,7 +15,8 @@ class Churn {
   void note_end(double cpu_ms, i64 now_ms) {
     constexpr int kWeightOfLongRun = 25;
     if (has_paused(now_ms)) score_ = 0;
-    score_ = std::clamp(score_ + (cpu_ms < cluster::kShortestPlaced_ms ? 1 : -kWeightOfLongRun), 0, 2 * kLeastScore);
+    score_ += cpu_ms < cluster::kShortestFromQueue_ms ? 1 : -kWeightOfLongRun;
+    score_ = std::clamp(score_, 0, 2 * kLeastScore);
     last_end_ms_ = now_ms;
   }
 

@@ -45,9 +45,12 @@ double counted_waits(const Process& p, const cluster::Program* known, const clus
   // Most waits come with the start, so a longer run is not taken to have more of them.
   const double waits = known->calls_per_s * std::min(1.0, known->cpu_ms / static_cast<double>(p.cpu_ms + 1));
   if (c.age_ms < kShown_ms) return waits;
-  // The other runs may have been of another script, and one that hardly reads or writes is unlikely to wait as often.
-  constexpr double kMostWaitsPerTransfer = 20, kUnseenWaits_per_s = 1'000;
-  return std::min(waits, kUnseenWaits_per_s + kMostWaitsPerTransfer * (seen.waits + seen.local));
+  // The other runs may have been of another script. An estimate from those is no better than that from this one.
+  if (!known->was_away) return 0;
+  // One that hardly reads or writes is unlikely to wait as often, and a long queue soon costs more than a failed trial.
+  constexpr double kMostWaitsPerTransfer = 20, kUnseenWaits_per_s = 1'000, kHalfLife_ms = 500;
+  return std::min(waits * std::exp2(-static_cast<double>(c.age_ms - kShown_ms) / kHalfLife_ms),
+                  kUnseenWaits_per_s + kMostWaitsPerTransfer * (seen.waits + seen.local));
 }
 
 }  // namespace

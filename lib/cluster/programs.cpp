@@ -12,7 +12,7 @@ namespace {
 
 constexpr double kNewestRun = 0.3;   // weight of the newest run
 constexpr double kIdler = 0.1;       // who uses less of its life than this, and not much at all, does not want a CPU
-constexpr double kIdlerCpu_ms = 50;
+constexpr double kIdlerCpu_ms = kShortestFromQueue_ms;
 constexpr double kLeastDemand = 0.3;  // below it a program mostly waits for others: a shell, a driver of compilers
 constexpr u32 kSure = 2;              // runs
 constexpr u64 kUnknownBytes = 32 << 20;
@@ -144,7 +144,7 @@ double lasting_cpu_ms(const Program* p) { return usual_cpu_ms(p) > 0 ? std::max(
 
 StartWish start_wish(const Program* p) {
   if (p == nullptr || p->runs < kSure) return StartWish::after_a_while;
-  return p->cpu_ms < kShortestPlaced_ms || waits_mostly(p) ? StartWish::never : StartWish::at_once;
+  return p->cpu_ms < kShortestFromQueue_ms || waits_mostly(p) ? StartWish::never : StartWish::at_once;
 }
 
 Candidate start_candidate(const Program* p, i32 pid, u32 home_id) {

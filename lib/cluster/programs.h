@@ -69,6 +69,7 @@ double usual_cpu_ms(const Program* program);
 // The same for a run that lasts until balancing sees it. A build's trials of its compiler say little about that.
 double lasting_cpu_ms(const Program* program);
 inline constexpr double kShortestPlaced_ms = 40;  // A move before its main function costs home about a fifth of this.
+inline constexpr double kShortestFromQueue_ms = 20;  // Such a program gains only if it would queue for long at home.
 inline constexpr i64 kAWhile_ms = 50;
 inline constexpr double kShowsByCpu_ms = 15;  // a program is loaded and has begun by then
 

@@ -6,6 +6,7 @@
 #include <tuple>
 
 #include "lib/cluster/classic.h"
+#include "lib/cluster/programs.h"
 #include "lib/cluster/seed.h"
 
 namespace omig::cluster {
@@ -34,6 +35,7 @@ class Start {
 
   StartStep step() const {
     const bool free_here = v_.home.load() + v_.job.demand <= std::max(v_.home.cpus, v_.job.demand);
+    if (home_cost_ != kNowhere && ends_sooner_at_home()) return {};
     if (home_cost_ <= ideal()) {
       const u32 roomier = free_here && leaves_easily() ? roomier_node() : 0;
       if (roomier == 0) return {};
@@ -59,6 +61,12 @@ class Start {
   double cost_at(const NodeLoad& n) const {
     if (!has_memory(n, v_.job.rss_bytes, n.id == v_.home.id ? kStartsLeave : kArrivalsLeave)) return kNowhere;
     return penalty_at(n.id) * cost_of_adding(n.load(), v_.job.demand, n.cpus, n.speed);
+  }
+  // The move of a very short program and its first calls take about as long as it computes.
+  bool ends_sooner_at_home() const {
+    const double cpu_ms = v_.job.usual_cpu_ms;
+    const double queued_ms = cpu_ms * ((v_.home.load() + 1) / std::max(v_.home.cpus, 1.0) - 1);
+    return cpu_ms > 0 && cpu_ms < kShortestPlaced_ms && queued_ms < kShortestPlaced_ms;
   }
   bool is_too_slow_away() const {
     const auto is_too_slow = [&](const NodeLoad& n) { return belongs_at_home(v_.job, v_.home, n, v_.links); };

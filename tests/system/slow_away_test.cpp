@@ -68,6 +68,18 @@ assert not causes_in_run("pool", "$pipe = 12; sleep 1"), homed({"op": "log"})
 )py");
 }
 
+// All scripts of an interpreter share a history. The second reads too, so its few transfers alone do not clear it.
+TEST(SlowAway, AScriptThatComputesLeavesAlthoughAnotherHasMadeManyCalls) {
+  expect_beside_queue(R"py(
+until(lambda: len(processes()) >= 3, processes)
+set_stay("on")
+causes_in_run("language", "pipe R, W; while ((times)[0] + (times)[1] < 1.5) { syswrite W, 'a'; sysread R, $_, 1 }")
+set_stay("off")
+reads = "open F, '/usr/bin/perl'; while ((times)[0] < 1.5) { sysseek F, 0, 0; sysread F, $_, 4096; 1 for 1 .. 5e4 }"
+assert causes_in_run("language", reads), homed({"op": "log"})
+)py");
+}
+
 // It wakes for each message, as a pool's resource tracker does, and would count as busy for its first three seconds.
 TEST(SlowAway, ANewGuestThatHardlyRunsLeavesItsNodeFree) {
   Lab lab(2);

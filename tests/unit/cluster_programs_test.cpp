@@ -42,7 +42,7 @@ TEST(Programs, TheNewerRunsCountMore) {
   Programs programs;
   for (int i = 0; i < 10; ++i) programs.ended("p", run(1'000, 1'000, 1), i);
   EXPECT_DOUBLE_EQ(programs.find("p")->life_ms, 1'000);
-  for (int i = 0; i < 10; ++i) programs.ended("p", run(10, 10, 1), i);
+  for (int i = 0; i < 13; ++i) programs.ended("p", run(10, 10, 1), i);
   EXPECT_LT(programs.find("p")->life_ms, 50);
   EXPECT_EQ(start_wish(programs.find("p")), StartWish::never);
 }
@@ -76,6 +76,19 @@ TEST(Programs, WhatCallsHomeMuchStartsAtHomeEvenInACrowd) {
   };
   EXPECT_EQ(step_for(0), StartStep::Kind::offer);
   EXPECT_EQ(step_for(20'000), StartStep::Kind::here);
+}
+
+TEST(Programs, AVeryShortOneLeavesOnlyALongQueue) {
+  Programs programs;
+  for (int i = 0; i < 3; ++i) programs.ended("cc1", run(600, 30, 1), i);
+  EXPECT_EQ(start_wish(programs.find("cc1")), StartWish::at_once);
+  const auto step_beside = [&](double runnable) {
+    StartView view{.home = {.id = 1, .runnable = runnable}, .known = {{.id = 2}}};
+    view.job = start_candidate(programs.find("cc1"), 100, 1);
+    return next_step(view, 1).kind;
+  };
+  EXPECT_EQ(step_beside(1), StartStep::Kind::here);
+  EXPECT_EQ(step_beside(3), StartStep::Kind::offer);
 }
 
 // Half of a CPU is a slow one, and an idle one is free none the less.
