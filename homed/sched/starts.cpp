@@ -74,8 +74,11 @@ bool is_sleeping_helper(const cluster::Program& run, const cluster::Program* kno
          run.cpu_ms < std::min(kMostCpu_ms, kMostShare * run.life_ms);
 }
 
-void remember(cluster::Programs& programs, cluster::Program run, const std::string& name, const std::string& variant) {
-  if (variant.empty() || variant == name) return programs.ended(name, run, now_ms());
+// A shell that only starts a command is no exception, however much another of its scripts has computed.
+void remember(cluster::Programs& programs, cluster::Program run, const std::string& name, const std::string& variant,
+              bool has_had_child) {
+  const bool is_wrapper = has_had_child && run.cpu_ms < cluster::kShortestFromQueue_ms;
+  if (variant.empty() || variant == name || is_wrapper) return programs.ended(name, run, now_ms());
   if (is_sleeping_helper(run, programs.find(name))) {
     run.demand = run.cpu_ms / run.life_ms;
     return programs.ended_surely(variant, run, now_ms());
@@ -337,7 +340,7 @@ void Starts::conclude(pid_t pid) {
   d_.processes.churn.note_end(run.cpu_ms, now_ms());
   // A guest that was killed leaves no record of its last visit, and would pass for a sleeper.
   if (it->second.node == 0 || away_ns > it->second.earlier_visits_ns) {
-    remember(d_.programs, run, it->second.name, it->second.variant);
+    remember(d_.programs, run, it->second.name, it->second.variant, has_child(d_, pid));
     d_.move_balance.settle(it->second.name, balance, now_ms());
     // Its next runs may all start at once, before the first of them has been seen.
     if (places_programs(d_) && !d_.window.all().empty() &&

@@ -138,6 +138,10 @@ std::vector<std::string> Programs::names_by_last_use() const {
 
 bool waits_mostly(const Program* p) { return p != nullptr && p->runs >= kSure && p->demand < kLeastDemand; }
 
+bool is_expected_to_wait(const Program& p, double cpu_ms) {
+  return waits_mostly(&p) && cpu_ms < std::max(2 * p.cpu_ms, kShortestFromQueue_ms);
+}
+
 double usual_cpu_ms(const Program* p) { return p != nullptr && p->runs >= kSure && !waits_mostly(p) ? p->cpu_ms : 0; }
 
 double lasting_cpu_ms(const Program* p) { return usual_cpu_ms(p) > 0 ? std::max(p->cpu_ms, p->long_cpu_ms) : 0; }
