@@ -52,7 +52,15 @@ bool is_avoidable(const Request& request) {
          (seeks_or_sets_flags(request) && file->type == FileType::file && (file->flags & O_APPEND) == 0) ||
          (kind == Cached::read && !offset_of_transfer(request) && file->type == FileType::file &&
           file->is_readable()) ||
-         (kind == Cached::write && file->type == FileType::pipe && request.guest().cache.news().holds(file->written));
+         (kind == Cached::write && file->type == FileType::pipe);
+}
+
+// Credit for a pipe lasts only until the next news, so it helps only with writes that follow each other closely.
+bool is_worth_avoiding(const Request& request) {
+  if (!is_avoidable(request)) return false;
+  if (request.row.cached != Cached::write) return true;
+  const auto file = table_of(request).find(request.fd_arg(0));
+  return file && (file->type != FileType::pipe || request.guest().cache.news().holds(file->written));
 }
 
 // Joins become rarer while they do not help. A program that only waits for input needs no session.
@@ -62,7 +70,7 @@ bool join_if_due(Request& request) {
   const bool may_use_output = request.row.cached == Cached::write || seeks_or_sets_flags(request);
   const bool transfers = request.row.cached == Cached::read || may_use_output;
   const u64 calls = cache.avoidable_calls + (transfers ? 0 : 2);
-  if (calls < cache.join_due_at || !is_avoidable(request) || cache.descriptors.version() == 0 ||
+  if (calls < cache.join_due_at || !is_worth_avoiding(request) || cache.descriptors.version() == 0 ||
       !cache.names.may_join())
     return true;
   if (!request.may_block) return false;
@@ -345,7 +353,7 @@ Verdict before_call(Request& request) {
     cache.names.exclude(exclusion);
   }
   if (request.row.cached == Cached::changes_view) request.thread.answers.clear();  // Its saved ids may change.
-  if (is_avoidable(request)) ++cache.avoidable_calls;
+  if (is_worth_avoiding(request)) ++cache.avoidable_calls;
   announce(request);
   request.is_quiet = false;
   request.asked = cache.news().ask();

@@ -14,7 +14,7 @@ import termios
 import unittest
 from pathlib import Path
 
-from workers import SETTLED, Case, forced_returns, homed, until, waits_of
+from workers import SETTLED, Case, forced_returns, homed, until, waits_in, waits_of
 
 
 class Names(Case):
@@ -373,6 +373,15 @@ class Pipes(Case):
         worker.run(f"out = {write_end}")
         self.assertLess(worker.calls_home_for(Writes.LINES), 1000)
         self.assertEqual(os.read(read_end, 99999).decode(), Writes.TEXT)
+
+    def test_home_is_seldom_searched_for_the_other_writers_of_a_pipe(self):
+        read_end, write_end = os.pipe()
+        self.addCleanup(os.close, read_end)
+        self.addCleanup(os.close, write_end)
+        worker = self.worker(pass_fds=[write_end])
+        worker.move("node2")
+        lines = f"for _ in range(600): os.write({write_end}, b'line')"
+        self.assertLess(waits_in(worker, lines, reason="joining the cache"), 10)
 
     def test_a_reader_that_is_known_to_be_gone_fails_the_next_write(self):
         self.away.run(Writes.LINES)
