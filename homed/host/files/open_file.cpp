@@ -170,11 +170,12 @@ bool OpenFile::continues_run(u64 at, u64 bytes) {
   return continues;
 }
 
-std::shared_ptr<char> OpenFile::begin_mapping(std::shared_ptr<const Fd> copy) {
+std::shared_ptr<const Fd> OpenFile::begin_mapping(std::shared_ptr<const Fd> copy) {
   mapped = std::move(copy);
-  std::shared_ptr<char> token = mappers.lock();
-  if (!token) mappers = token = std::make_shared<char>();
-  return token;
+  std::shared_ptr<Copies> held = mappers.lock();
+  if (!held) mappers = held = std::make_shared<Copies>();
+  held->insert(mapped);
+  return {held, mapped.get()};
 }
 
 }  // namespace omig::host

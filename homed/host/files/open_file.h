@@ -4,6 +4,8 @@
 
 #include <fcntl.h>
 
+#include <set>
+
 #include "homed/host/files/name_tree.h"
 #include "homed/host/files/news.h"
 #include "homed/host/files/outbox.h"
@@ -92,10 +94,11 @@ struct OpenFile : FileFacts {
   std::shared_ptr<const Listing> listing;  // A directory is read from this, from byte `listed` on.
   size_t listed = 0;
   bool has_lasting_offsets = true;
+  using Copies = std::set<std::shared_ptr<const Fd>>;
   std::shared_ptr<const Fd> mapped;  // All mappings of one version are of this copy.
-  std::weak_ptr<char> mappers;       // It has expired unless a thread may be about to map that copy.
-  // The thread holds the result until its kernel has made the mapping.
-  std::shared_ptr<char> begin_mapping(std::shared_ptr<const Fd> copy);
+  std::weak_ptr<Copies> mappers;     // It has expired unless a thread may be about to map that copy or an older one.
+  // Returns the copy under a reference count of its own. The thread holds that until its kernel has made the mapping.
+  std::shared_ptr<const Fd> begin_mapping(std::shared_ptr<const Fd> copy);
 
   std::shared_ptr<const KernelSetting> setting;  // The present pass reads this text.
   std::optional<u32> memory_access;              // It is /proc/self/mem, and has this access mode.

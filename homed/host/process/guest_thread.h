@@ -183,7 +183,6 @@ class GuestThread : public std::enable_shared_from_this<GuestThread> {
   // The system-call server uses these.
   std::atomic<bool> awaits_reply = false;  // The event loop waits for its deputy.
   std::shared_ptr<const Fd> mapped_copy;   // It keeps the file that it has just mapped until its next call.
-  std::shared_ptr<char> mapping_token;     // It lasts as long (OpenFile::begin_mapping).
   rusage usage{};                          // This is what RUSAGE_THREAD said last, at usage_since.
   SteadyClock::time_point usage_since;
   KnownAnswer process_usage;   // This is the deputy's answer to RUSAGE_SELF.

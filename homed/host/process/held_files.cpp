@@ -32,7 +32,7 @@ void HeldFiles::inherit(const HeldFiles& parent) {
 void HeldFiles::note_mapping(FileId id, std::weak_ptr<const Fd> copy) {
   const std::lock_guard lock(mutex_);
   std::erase_if(coming_, [](const auto& each) { return each.second.expired(); });
-  coming_[id] = std::move(copy);
+  coming_.emplace(id, std::move(copy));
   stamp_ = 0;
 }
 

@@ -86,7 +86,7 @@ class HeldFiles {
   mutable std::mutex mutex_;  // Protects the following fields.
   std::vector<Held> original_, released_;
   std::vector<Held> unconfirmed_;  // These were unmapped over the signal link, which a thread's call can overtake.
-  std::map<FileId, std::weak_ptr<const Fd>> coming_;
+  std::multimap<FileId, std::weak_ptr<const Fd>> coming_;
   Burst burst_;
 };
 

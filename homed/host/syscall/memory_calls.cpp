@@ -303,9 +303,9 @@ Verdict map_cached_file(Request& request) {
       (!is_watched(request) || (walk.node->size() > kMostUnpaged && can_page_files(guest))))
     return Verdict::forward();
   if (is_execution_forbidden(request, mapping, walk)) return Verdict::answer(-EPERM);
-  const std::shared_ptr<const Fd> copy = cached_copy(guest, mapping, walk.node);
+  std::shared_ptr<const Fd> copy = cached_copy(guest, mapping, walk.node);
   if (!copy) return Verdict::forward();
-  request.thread.mapping_token = guest.cache.descriptors.lock(file)->begin_mapping(copy);
+  copy = guest.cache.descriptors.lock(file)->begin_mapping(copy);
   PinPlan plan = plan_for_copy(mapping);
   plan.known_path = walk.node->path;
   plan.digest_hex = guest.cache.contents.known_hash(*walk.node);

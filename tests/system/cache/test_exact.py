@@ -86,6 +86,13 @@ class HeldBackCalls(Case):
         self.assertEqual(self.native.run("fcntl.lockf(os.open('d/f', os.O_RDWR), fcntl.LOCK_EX | fcntl.LOCK_NB)"),
                          ["EAGAIN"])
 
+    def test_a_lock_ends_with_its_mapping_although_another_open_file_keeps_the_copy(self) -> None:
+        self.away.run("libc = ctypes.CDLL(None); libc.mmap.restype = ctypes.c_void_p",
+                      "def map_(fd): return ctypes.c_void_p(libc.mmap(None, 1, 1, mmap.MAP_PRIVATE, fd, 0))",
+                      "other, fd = [os.open('d/f', os.O_RDONLY) for _ in 'ab']; libc.munmap(map_(other), 1)",
+                      "fcntl.flock(fd, fcntl.LOCK_EX); at = map_(fd); os.close(fd); libc.munmap(at, 1)")
+        self.assertEqual(self.away.run("fcntl.flock(other, fcntl.LOCK_EX | fcntl.LOCK_NB)"), ["None"])
+
     def test_a_locked_file_is_opened_and_duplicated_only_at_home(self) -> None:
         """A posted call may meet the socket of a new thread's deputy, and then closes a temporary descriptor."""
         self.same("cat('d/f')")
