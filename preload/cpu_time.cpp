@@ -121,15 +121,34 @@ bool is_settling;  // A thread or handler that finds this set reads the whole fi
 
 Elsewhere read_file(const Wanted& wanted, bool* has_failed = nullptr);
 
+// This process had used nothing elsewhere before its `exec`. So its ledger has nothing of its own until it has come
+// home from a visit, which leaves an anchor.
+i32 pid_without_time_elsewhere;
+
+bool has_no_time_elsewhere(i32 pid) {
+  return __atomic_load_n(&pid_without_time_elsewhere, __ATOMIC_RELAXED) == pid && has_anchor_page() &&
+         guest_page->anchor_magic == 0;
+}
+
+// Each child that has been away has had page faults at home, so without any the ledger can add nothing.
+bool read_usage_without_children(Rusage* usage) {
+  return has_anchor_page() && !is_away() && sys(__NR_getrusage, static_cast<u64>(i64{kChildren}), addr(usage)) == 0 &&
+         usage->minor_faults == 0;
+}
+
 Elsewhere read_ledger(const Wanted& wanted) {
   if (wanted.children) return read_file(wanted);
   Elsewhere sum;
   const i32 pid = static_cast<i32>(sys(__NR_getpid));
+  if (has_no_time_elsewhere(pid)) return sum;
   const u64 moves = moves_known();
   if (recall(pid, wanted.tid, moves, &sum)) return sum;
   bool has_failed = false;
   sum = read_file(wanted, &has_failed);
-  if (!has_failed && moves == moves_known()) remember(pid, wanted.tid, moves, sum);
+  const bool is_empty = moves == 1 && (wanted.tid == 0 ? sum : read_file({.own = true}, &has_failed)) == Elsewhere{};
+  if (has_failed || moves != moves_known()) return sum;
+  remember(pid, wanted.tid, moves, sum);
+  if (is_empty) __atomic_store_n(&pid_without_time_elsewhere, pid, __ATOMIC_RELAXED);
   return sum;
 }
 
@@ -141,7 +160,7 @@ Elsewhere read_file(const Wanted& wanted, bool* has_failed) {
   struct stat status;
   if (failed(sys(__NR_newfstatat, static_cast<u64>(-100), addr(path.text), addr(&status), 0))) return sum;
   const long fd = sys(__NR_openat, static_cast<u64>(-100), addr(path.text), image::kLedgerOpenFlags);
-  if (has_failed != nullptr) *has_failed = fd == -EMFILE || fd == -ENFILE;
+  if (has_failed != nullptr && (fd == -EMFILE || fd == -ENFILE)) *has_failed = true;
   if (failed(fd)) return sum;
   if (!is_ours(fd)) {
     sys(__NR_close, static_cast<u64>(fd));
@@ -254,6 +273,7 @@ int getrusage(int who, Rusage* usage) {
   if (usage == nullptr || (who != kSelf && who != kChildren && who != kThread))
     return static_cast<int>(result(sys(__NR_getrusage, static_cast<u64>(who), addr(usage))));
   if (who == kSelf && read_usage_directly(usage, false)) return 0;
+  if (who == kChildren && (read_children_usage_directly(usage) || read_usage_without_children(usage))) return 0;
   long ret = 0;
   Wanted wanted;
   wanted.own = true;  // `times` uses the same settled sum.

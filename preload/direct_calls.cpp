@@ -121,6 +121,18 @@ bool read_usage_directly(Rusage* usage, bool has_asked) {
   return true;
 }
 
+bool read_children_usage_directly(Rusage* usage) {
+  if (!has_guest_page() || guest_page->children.check == 0) return false;
+  direct::ChildrenUsage known;
+  for (u64* to = known.words; const volatile u64& word : guest_page->children.words) *to++ = word;
+  // The kernel finds out whether the program's buffer can be written.
+  if (guest_page->children.check != known.checksum(sys(__NR_getpid)) ||
+      sys(__NR_getrusage, direct::kMark, addr(usage)) != 0)
+    return false;
+  *usage = __builtin_bit_cast(Rusage, known.words);
+  return true;
+}
+
 bool has_one_thread() { return &__libc_single_threaded != nullptr && __libc_single_threaded != 0; }
 
 // Before glibc 2.34, a program without libpthread has no thread that could cancel it.

@@ -42,5 +42,6 @@ long write_directly(int fd, const void* bytes, u64 count);
 bool read_clock_directly(int clock, void* time);
 // The host has to be asked first, and again whenever the process has slept. `has_asked` says that it just has been.
 bool read_usage_directly(Rusage* usage, bool has_asked);
+bool read_children_usage_directly(Rusage* usage);
 
 }  // namespace omig

@@ -37,6 +37,18 @@ struct UsageOffset {
   i64 counts[14];  // NOLINT(modernize-avoid-c-arrays): These are the fields from ru_maxrss on.
 };
 
+// The whole answer to getrusage(RUSAGE_CHILDREN). It holds until the process next waits for a child.
+struct ChildrenUsage {
+  u64 words[18];  // NOLINT(modernize-avoid-c-arrays): There is no C++ library here.
+  u64 check;      // This is `checksum()`, so a half-read entry belongs to nobody.
+
+  constexpr u64 checksum(u64 pid) const {
+    u64 sum = clock_key(pid, 0);
+    for (const u64 word : words) sum = 31 * sum + word;
+    return sum | 1;
+  }
+};
+
 // The host writes this where a process at home has its anchor. It starts empty on each node, and the host never reads
 // it.
 struct GuestPage {
@@ -54,6 +66,7 @@ struct GuestPage {
   u32 has_raised;           // A thread has sent itself a signal on this node.
   u32 has_delegation_area;  // The host shares that with this very process (delegation.h).
   u32 serves_semaphores;    // The process uses remote memory, and its host knows kTakeSemaphore.
+  ChildrenUsage children;
 };
 static_assert(sizeof(GuestPage) <= kPageSize);
 

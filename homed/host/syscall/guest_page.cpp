@@ -57,4 +57,18 @@ void publish_usage(const Request& request, rusage at_home) {
   write_to_page(request, offsetof(GuestPage, usage_pid), request.guest().home_pid.value);
 }
 
+// Another thread's wait could withdraw the entry just before it is written.
+void publish_children_usage(const Request& request, const rusage& usage) {
+  if (request.guest().thread_count() != 1) return;
+  direct::ChildrenUsage entry{};
+  static_assert(sizeof entry.words == sizeof usage);
+  std::memcpy(entry.words, &usage, sizeof usage);
+  entry.check = entry.checksum(request.guest().home_pid.value);
+  write_to_page(request, offsetof(GuestPage, children), entry);
+}
+
+void withdraw_children_usage(const Request& request) {
+  write_to_page(request, offsetof(GuestPage, children.check), u64{0});
+}
+
 }  // namespace omig::host

@@ -17,5 +17,8 @@ void publish_clocks(const Request& request);
 void withdraw_clock(const Request& request);
 // `at_home` is the deputy's answer to RUSAGE_SELF.
 void publish_usage(const Request& request, rusage at_home);
+void publish_children_usage(const Request& request, const rusage& usage);
+// The process has waited, perhaps for a child that has ended.
+void withdraw_children_usage(const Request& request);
 
 }  // namespace omig::host

@@ -137,8 +137,11 @@ Verdict thread_usage(Request& request) {
   constexpr std::chrono::milliseconds kFresh{100};
   GuestThread& thread = request.thread;
   if (request.int_arg(0) == RUSAGE_CHILDREN &&
-      !request.guest().known_times.has_waited_since(thread.children_usage.seen.since))
-    return Verdict::answer(request.write(request.args[1], usage_in(thread.children_usage)) ? 0 : -EFAULT);
+      !request.guest().known_times.has_waited_since(thread.children_usage.seen.since)) {
+    const rusage usage = usage_in(thread.children_usage);
+    publish_children_usage(request, usage);
+    return Verdict::answer(request.write(request.args[1], usage) ? 0 : -EFAULT);
+  }
   if (const KnownAnswer& known = thread.process_usage; request.int_arg(0) == RUSAGE_SELF &&
                                                        still_holds(request, known) &&
                                                        SteadyClock::now() - known.seen.since <= kFresh) {
@@ -212,6 +215,7 @@ Verdict after_times(Request& request, i64 result) {
 
 Verdict after_wait(Request& request, i64 result) {
   request.guest().known_times.forget();
+  withdraw_children_usage(request);
   const bool by_id = request.row.nr == SYS_waitid;
   const u64 usage_at = request.args[by_id ? 4 : 3];
   if (usage_at == 0 || result < 0) return Verdict::answer(result);

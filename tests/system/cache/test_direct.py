@@ -230,6 +230,15 @@ def agree():
                                        "os.waitpid(os.fork() or os._exit(time.process_time_ns() > trapped(2)), 0)[1]"),
                              ["True", "None", "True", "0"])
 
+    def test_the_childrens_usage_is_seldom_trapped_and_follows_each_wait(self):
+        self.away.run(self.CLOCKS, "def children(): return [resource.getrusage(-1)[:7] for _ in range(3)][-1]",
+                      "def wait_for(work): return os.waitpid(os.fork() or os._exit(work()), 0)[1]")
+        self.assertLess(self.traps_for("for _ in range(700): usage(), children()"), 600)
+        self.assertEqual(self.away.run("a = children(); wait_for(lambda: 0); b = children()", "b[6] > a[6]",
+                                       "wait_for(lambda: any(children()))",
+                                       "children(); failure = ctypes.CDLL(None).getrusage(-1, 8)", "failure"),
+                         ["None", "True", "0", "None", "-1"])
+
     def test_faults_and_peak_memory_show_at_once(self):
         self.assertEqual(self.once(self.CLOCKS, "usage(); a = usage(); memory = b'x' * (64 << 20); b = usage()",
                                    "b.ru_minflt > a.ru_minflt > 100, b.ru_maxrss > 65536 > a.ru_maxrss")[-1],
