@@ -58,9 +58,9 @@ bool PhaseDetector::has_calmed_since(i64 time_ms) const {
 }
 
 bool PhaseDetector::has_calmed_away() const {
-  constexpr double kLeastCpu_s = 0.4, kNextToNone = 0.05;
-  return visits_ == 1 && !burst_ms_ && quiet_.cpu_s >= std::max(kLeastCpu_s, move_s_) &&
-         quiet_.overhead() < kNextToNone;
+  constexpr double kLeastCpu_s = 0.4;
+  constexpr double kFewCalls = 0.3;  // A pool's worker still fetches its tasks, and one tick of system time is 0.05.
+  return visits_ == 1 && !burst_ms_ && quiet_.cpu_s >= std::max(kLeastCpu_s, move_s_) && quiet_.overhead() < kFewCalls;
 }
 
 }  // namespace omig::cluster

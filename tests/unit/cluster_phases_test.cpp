@@ -64,6 +64,15 @@ TEST(Phases, CallsThatHomeCannotSeeGetOneMoreTrial) {
   }
 }
 
+TEST(Phases, AWorkerThatFetchesItsTasksAfterACostlyStartGetsThatTrialToo) {
+  for (const double waits_in_each : {30, 120}) {
+    PhaseDetector phases;
+    phases.note_return();
+    compute_for(phases, 5, waits_in_each);
+    EXPECT_EQ(phases.has_calmed_away(), waits_in_each == 30);
+  }
+}
+
 TEST(Phases, OneLoopOfCallsIsSoonOutweighedInTheHistory) {
   const Program loop{.cpu_ms = 500, .calls_per_s = 2e6};
   const Program computation{.cpu_ms = 500, .calls_per_s = 50};
