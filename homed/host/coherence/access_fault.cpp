@@ -205,6 +205,7 @@ class RemoteAccess {
       return load_at_home(accessor_, address, operand) ? update_atomically(operand) : kFaultsAtHome;
     if (instruction_->kind == Kind::masked_store) return store_masked();
     if (!fetch(operand)) return kFaultsAtHome;
+    note_semaphore_exchanged(*thread_, *instruction_, operand);
     if (instruction_->kind == Kind::locked_update) return update_atomically(operand);
     if (!execute(&operand)) return kFaultsAtHome;
     const bool stores = instruction_->kind == Kind::store || instruction_->kind == Kind::update;

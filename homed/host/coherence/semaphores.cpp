@@ -3,6 +3,8 @@
 
 #include <semaphore.h>
 
+#include <cstring>
+
 #include "lib/abi/direct_calls.h"
 #include "lib/image/anchor.h"
 
@@ -29,6 +31,15 @@ std::optional<wire::Access> semaphore_access_of(GuestThread& thread, const Instr
 void note_semaphore_taken(GuestThread& thread, u64 address, u64 value) {
   constexpr u64 kSmallValue = 1 << 16;
   thread.low_semaphore = value != 0 && value <= kSmallValue ? address : 0;
+}
+
+void note_semaphore_exchanged(GuestThread& thread, const Instruction& instruction, std::span<const u8> found) {
+  if (instruction.kind != Instruction::Kind::atomic || instruction.operation != wire::Access::compare_exchange ||
+      found.size() != sizeof(u64))
+    return;
+  u32 value = 0;  // The upper half counts the waiters.
+  std::memcpy(&value, found.data(), sizeof value);
+  note_semaphore_taken(thread, instruction.address, value);
 }
 
 // Others may be waiting for it, so it leaves at once.

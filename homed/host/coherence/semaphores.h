@@ -13,6 +13,8 @@ std::optional<wire::Access> semaphore_access_of(GuestThread& thread, const Instr
                                                 const user_regs_struct& regs);
 // Notes that the thread has found this value when it tried to take the semaphore.
 void note_semaphore_taken(GuestThread& thread, u64 address, u64 value);
+// Notes the same for sem_wait, which is not announced, and takes it with an instruction that has found these bytes.
+void note_semaphore_exchanged(GuestThread& thread, const Instruction& instruction, std::span<const u8> found);
 // Posts a sem_post that cannot fail. Returns false if the thread has to wait for home's result.
 bool post_semaphore(GuestThread& thread, u64 address);
 

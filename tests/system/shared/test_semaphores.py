@@ -38,6 +38,15 @@ class Semaphores(SharedCase):
         self.assertIn(sum(wait["count"] for wait in waits if wait["call"] == "shared memory"), range(80, 90))
         self.assertEqual((self.here[0], self.here[64]), (1, 40))
 
+    def test_a_lock_from_sem_wait_is_given_back_at_once_too(self) -> None:
+        """Python calls that when sem_trywait has failed."""
+        LIBC.sem_init(ctypes.c_void_p(self.semaphore.value + 64), 1, 0)
+        turn = f"libc.sem_trywait(at(64)), libc.sem_wait(at(0)), {POST}"
+        self.assertEqual(self.value(f"{{({turn}) for _ in range(40)}}"), "{(-1, 0, 0)}")
+        waits = json.loads(run(OMCTL, "why", self.process.pid, "--json")[1])["waits"]
+        self.assertIn(sum(wait["count"] for wait in waits if wait["call"] == "shared memory"), range(80, 115))
+        self.assertEqual(self.here[0], 1)
+
     def test_both_limits_give_their_errors(self) -> None:
         self.assertEqual(self.value(f"{TAKE}, {TAKE}, ctypes.get_errno()"), f"0 -1 {errno.EAGAIN}")
         LIBC.sem_init(self.semaphore, 1, 2**31 - 1)
