@@ -43,6 +43,47 @@ print("done")
   EXPECT_EQ(outcome.out, "done\n") << outcome.describe() << outcome.err;
 }
 
+// `syscall` takes the number in a register, as all waits of musl and glibc 2.41 do. So the code does not show which
+// call a second stop has interrupted. The first stop is that of a pre-copy, or SIGSTOP.
+TEST(SelfMove, AWaitThatWasStoppedBeforeGoesOn) {
+  const std::string script = R"PY(
+import ctypes, os, select, struct, subprocess, sys, threading
+omctl, first_stop = sys.argv[1:]
+syscall, ended = ctypes.CDLL(None).syscall, []
+def wait(name, *call): ended.append((name, syscall(*(ctypes.c_long(n) for n in (*call, 0, 0, 0, 0)))))
+def at(*fields, kept=[]):
+    kept.append(ctypes.create_string_buffer(struct.pack(*fields)))
+    return ctypes.addressof(kept[-1])
+def await_call(thread, number):
+    while open(f"/proc/self/task/{thread.native_id}/syscall").read().split()[0] != str(number): os.sched_yield()
+reader, writer = os.pipe()
+calls = [("poll", 7, at("ihh", reader, select.POLLIN, 0), 1, -1),
+         ("timed poll", 7, at("ihh", reader, select.POLLIN, 0), 1, 1000_000),
+         ("empty poll", 7, 0, 0, -1),
+         ("nanosleep", 35, at("ll", 1000, 0), at("ll", 0, 0)),
+         ("clock_nanosleep", 230, 1, 0, at("ll", 1000, 0), at("ll", 0, 0)),
+         ("futex", 202, at("i", 0), 128, 0, at("ll", 1000, 0))]
+threads = [threading.Thread(target=wait, args=call, daemon=True) for call in calls]
+for thread, call in zip(threads, calls):
+    thread.start()
+    await_call(thread, call[1])
+if first_stop == "pre-copy":
+    large = b"x" * (32 << 20)
+else:
+    all_stop = "while grep -h ^State /proc/$PPID/task/*/status | grep -qv stopped; do :; done"
+    subprocess.run(f"kill -STOP $PPID; {all_stop}; kill -CONT $PPID", shell=True, check=True)
+for to in "node2", "node3", "home": subprocess.run([omctl, "migrate", str(os.getpid()), to], check=True)
+os.write(writer, b"x")
+for thread in threads[:2]: thread.join()
+print(sorted(ended))
+)PY";
+  for (const char* first_stop : {"pre-copy", "SIGSTOP"}) {
+    const Outcome outcome = run({.words = shared_lab().on_node(1, {"python3", "-c", script, omctl_path(), first_stop})},
+                                milliseconds(60'000));
+    EXPECT_EQ(outcome.out, "[('poll', 1), ('timed poll', 1)]\n") << first_stop << outcome.describe() << outcome.err;
+  }
+}
+
 }  // namespace
 
 }  // namespace omig::test

@@ -18,6 +18,7 @@
 #include "homed/host/ptrace/call_watch.h"
 #include "homed/host/ptrace/parked.h"
 #include "homed/host/ptrace/proc.h"
+#include "homed/host/ptrace/restarted_call.h"
 #include "lib/base/clocks.h"
 #include "lib/base/patience.h"
 #include "lib/os/proc.h"
@@ -290,6 +291,7 @@ Expected<> FrozenProcess::capture(const EngineHead& head) {
       thread.regs.orig_rax = known.mapped().nr;
       deadline = known.mapped().deadline_ns;
     }
+    thread.regs.orig_rax = interrupted_call(pid_, thread.regs);
     const user_regs_struct at_stop = thread.regs;
     if (!waited_first && deadline == 0 && sleeps_[i])
       deadline = sleep_deadline_ns(*sleeps_[i], pid_, tids_[i], at_stop, stopped_ns_[i]);

@@ -20,6 +20,7 @@
 #include <utility>
 
 #include "homed/host/ptrace/proc.h"
+#include "homed/host/ptrace/restarted_call.h"
 #include "lib/base/scheduling.h"
 #include "lib/image/sigframe.h"
 #include "lib/image/xsave.h"
@@ -139,29 +140,6 @@ bool in_engine(const user_regs_struct& regs) { return regs.rip >= kEngineBase &&
 
 namespace {
 
-// A futex wait with a time-out, which is what is called most by `syscall(SYS_futex, ...)`.
-bool looks_like_futex_wait(pid_t pid, const user_regs_struct& regs) {
-  constexpr u64 kWait = 0, kWaitBitset = 9, kFlags = 128 | 256;  // private, real time
-  const u64 op = regs.rsi & ~kFlags;
-  timespec timeout{};
-  return regs.rdi != 0 && regs.rdi % 4 == 0 && (op == kWait || op == kWaitBitset) && regs.r10 != 0 &&
-         read_memory(pid, regs.r10, &timeout, sizeof timeout) && timeout.tv_sec >= 0 && timeout.tv_nsec >= 0 &&
-         timeout.tv_nsec < 1'000'000'000;
-}
-
-// A wait that was interrupted twice shows restart_syscall's number. The real one is in the code, `mov $nr,%eax;
-// syscall`, or, where the C library's syscall() has got it as an argument, only its other arguments tell.
-u64 real_number(pid_t pid, const user_regs_struct& regs) {
-  if (regs.orig_rax != SYS_restart_syscall) return regs.orig_rax;
-  u8 code[7];
-  u32 number = 0;
-  if (read_memory(pid, regs.rip - sizeof code, code, sizeof code) && code[0] == 0xb8) {
-    memcpy(&number, code + 1, sizeof number);
-    return number;
-  }
-  return looks_like_futex_wait(pid, regs) ? SYS_futex : SYS_restart_syscall;
-}
-
 constexpr u16 kSyscall = 0x050f;
 
 }  // namespace
@@ -187,7 +165,7 @@ void normalise_restart(pid_t pid, image::Thread* thread, bool signal_pending) {
     } else if (result == -516) {
       // The restart block is in this kernel. A sleep can be finished by the thread that stays (the deputy); other calls
       // start again.
-      const u64 number = real_number(pid, regs);
+      const u64 number = interrupted_call(pid, regs);
       if (number == SYS_nanosleep || number == SYS_clock_nanosleep) {
         thread->restart_at_home = 1;
         regs.rax = SYS_restart_syscall;
