@@ -4,7 +4,7 @@
 
 check_image.py engine FILE [--stamp OUT]: static, at its fixed address, file offset == memory offset, no writable segment,
 no dynamic section, no TLS, no undefined symbol, no relocation.
-check_image.py library FILE: at most 256 KiB, needs no library, no undefined symbol but some weak ones, no TLS, exports
+check_image.py library FILE: at most 288 KiB, needs no library, no undefined symbol but some weak ones, no TLS, exports
 nothing but EXPORTED.
 """
 import struct
@@ -15,7 +15,7 @@ SHT_SYMTAB, SHT_RELA, SHT_REL, SHT_DYNSYM = 2, 4, 9, 11
 DT_NEEDED = 1
 ENGINE_BASE = 0x480000000000
 ENGINE_HEAD_MARK = 0x656847494D4F  # the version is above it
-LIBRARY_BYTES = 256 * 1024
+LIBRARY_BYTES = 288 * 1024  # Half is code of the system's static libraries, whose size varies between releases.
 EXPORTED = {'clock', 'clock_gettime', 'getrusage', 'times', 'wait3', 'wait4', '__asan_default_options', 'chroot',
             'execl', 'execle', 'execlp', 'execv', 'execve', 'execvp', 'execvpe', 'fexecve', 'posix_spawn', 'posix_spawnp',
             'process_vm_readv', 'process_vm_writev', 'ptrace',

@@ -21,6 +21,8 @@
 #include <fstream>
 #include <stdexcept>
 
+#include "homed/host/ptrace/restarted_call.h"
+#include "homed/host/ptrace/trace.h"
 #include "lib/image/xsave.h"
 
 namespace omig::test {
@@ -213,18 +215,12 @@ Anchor read_anchor(pid_t pid) {
 
 namespace {
 
-// A call that was interrupted twice shows restart_syscall, whose memory in the kernel ends with a sigreturn. Its
-// arguments are still in the registers, and its number stands in the instruction before: mov $nr, %eax; syscall.
-u64 original_call(pid_t pid, const user_regs_struct& regs) {
-  u8 code[7];
-  read_memory(pid, regs.rip - 7, code, sizeof code);
-  if (code[0] != 0xb8 || code[5] != 0x0f || code[6] != 0x05) {
-    char text[64];
-    snprintf(text, sizeof text, "an interrupted call of unknown number at %llx: %02x %02x", regs.rip, code[0], code[1]);
-    throw std::runtime_error(text);
-  }
-  u32 nr;
-  memcpy(&nr, code + 1, 4);
+// A call that was interrupted twice shows restart_syscall, whose memory in the kernel ends with a sigreturn.
+u64 original_call(pid_t pid, user_regs_struct regs) {
+  regs.orig_rax = SYS_restart_syscall;
+  regs.rax = static_cast<u64>(host::kRestartBlock);
+  const u64 nr = host::interrupted_call(pid, regs);
+  if (nr == SYS_restart_syscall) throw std::runtime_error("an interrupted call of unknown number");
   return nr;
 }
 

@@ -19,7 +19,7 @@ NodeEntry node(u32 id, double cpus, double runnable) {
   NodeEntry e;
   e.id = id;
   e.name = "node" + std::to_string(id);
-  e.endpoint = *Endpoint::parse("10.0.0." + std::to_string(id) + ":7946");
+  e.endpoint = *Endpoint::parse("10.0." + std::to_string(id / 256) + "." + std::to_string(id % 256) + ":7946");
   e.cpus = cpus;
   e.runnable = runnable;
   e.free_bytes = 8ull << 30;

@@ -352,8 +352,9 @@ class RepeatedMoves(Case):
                       "part = ctypes.c_void_p(ctypes.addressof(ctypes.c_char.from_buffer(area)) + n // 4)",
                       f"libc.mprotect(part, n // 4, {protection})")
             self.away.move(node)
-            self.once("libc.getrandom(part, 1, 0)", "libc.mprotect(part, n // 4, 3)", "area.resize(2 * n)",
-                      "area[:].count(b'x')")
+            # This is getrandom. Since glibc 2.41 that function stores from the vdso, and so would fault.
+            self.once("libc.syscall(318, part, ctypes.c_size_t(1), 0)", "libc.mprotect(part, n // 4, 3)",
+                      "area.resize(2 * n)", "area[:].count(b'x')")
 
     def test_later_children_share_a_heap_that_has_grown(self):
         parent = self.worker()

@@ -124,7 +124,8 @@ class Mappings(SharedCase):
         self.tell("os.write(into, view[:5]); libc.read(out, at(100), 5); memory.flush()")
         self.assert_on("node2")
         self.assertEqual(self.data.read_bytes()[100:105], b"bytes")
-        for call in ("os.writev(into, [view[:5]])", "os.readv(out, [view[200:205]])", "libc.getrandom(at(0), 5, 0)"):
+        getrandom = "libc.syscall(318, at(0), ctypes.c_size_t(5), 0)"  # glibc 2.41 would make no system call.
+        for call in ("os.writev(into, [view[:5]])", "os.readv(out, [view[200:205]])", getrandom):
             self.assertEqual(self.value(call), "5")
             self.assert_on("node1")
             self.move("node2")

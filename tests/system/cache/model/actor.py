@@ -13,6 +13,7 @@ import signal
 import sys
 import threading
 import time
+import warnings
 import zlib
 
 from model import operations, races
@@ -84,6 +85,8 @@ new_names = (f"scratch/{number}" for number in itertools.count(time.monotonic_ns
 
 
 def fork() -> Process:
+    # Python 3.12 warns of a fork beside threads on stderr, where the test expects nothing.
+    warnings.filterwarnings("ignore", ".*multi-threaded", DeprecationWarning)
     down, up = os.pipe(), os.pipe()
     pid = os.fork()
     parents, childs = Process(up[0], down[1], pid), Process(down[0], up[1])
