@@ -55,6 +55,13 @@ class Packages(unittest.TestCase):
         self.assertEqual(done.returncode, 1)
         self.assertIn("could not install meson without removing", done.stderr)
 
+    def test_the_library_folder_is_debians_even_without_dpkg_dev(self) -> None:
+        (self.root / "bin/meson").write_text('#!/bin/bash\necho "$*" >>"$LOG"\n')
+        (self.root / "bin/g++").write_text("#!/bin/bash\necho some-linux-gnu\n")
+        (self.root / "bin/g++").chmod(0o755)
+        _, calls = self.build("libboost1.74-dev")
+        self.assertIn(" --libdir=lib/some-linux-gnu ", calls[0])
+
     def test_without_apt_only_what_is_missing_is_named(self) -> None:
         for name in ("apt-get", "dpkg-query", "ninja"):
             (self.root / "bin" / name).unlink()
