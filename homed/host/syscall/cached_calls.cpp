@@ -98,6 +98,34 @@ bool tries_free_number(const Request& request) {
   return (request.row.nr == SYS_close || request.row.nr == SYS_fcntl) && table_of(request).is_free(request.fd_arg(0));
 }
 
+// Programs that might be setuid take the ids that they already have, as ncurses does around each file that it opens.
+// Returns the id that such a call keeps. A member of the session has its effective ids for files too.
+std::optional<u32> kept_id(const Request& request) {
+  const std::optional<Membership> ids = request.guest().cache.names.membership();
+  if (!ids || ids->uid != ids->euid || ids->gid != ids->egid) return std::nullopt;
+  const auto if_all = [&](size_t count, u32 id) {
+    const auto keeps = [&](u32 each) { return each == id || each == ~0U; };
+    return std::ranges::all_of(std::span(request.args).first(count), keeps) ? std::optional(id) : std::nullopt;
+  };
+  switch (request.row.nr) {
+    case SYS_setuid:
+    case SYS_setfsuid: return if_all(1, ids->uid);
+    case SYS_setreuid: return if_all(2, ids->uid);
+    case SYS_setresuid: return if_all(3, ids->uid);
+    case SYS_setgid:
+    case SYS_setfsgid: return if_all(1, ids->gid);
+    case SYS_setregid: return if_all(2, ids->gid);
+    case SYS_setresgid: return if_all(3, ids->gid);
+    default: return std::nullopt;
+  }
+}
+
+// Unlike the other calls that set ids, these two cannot fail or change a saved id.
+Verdict keep_id_for_files(const Request& request) {
+  const auto id = request.row.nr == SYS_setfsuid || request.row.nr == SYS_setfsgid ? kept_id(request) : std::nullopt;
+  return id ? Verdict::answer(*id) : Verdict::forward();
+}
+
 Verdict answer_here(Request& request) {
   const bool may_post = request.guest().can_post() && !(request.row.args[0].kind == ShapeKind::fd &&
                                                         request.guest().proc_files.is_suspected(request.fd_arg(0)));
@@ -137,6 +165,7 @@ Verdict answer_here(Request& request) {
     case Cached::poll: return poll_file(request);
     case Cached::make_directory: return make_directory(request);
     case Cached::duplicate: return duplicate(request);
+    case Cached::changes_view: return keep_id_for_files(request);
     default: return Verdict::forward();
   }
 }
@@ -165,27 +194,8 @@ bool changes_numbers_unseen(const Request& request) {
          (request.row.changes_numbers != nullptr && request.row.changes_numbers(request.args));
 }
 
-// Programs that might be setuid begin by taking the ids that they already have.
-bool keeps_ids(const Request& request) {
-  const std::optional<Membership> ids = request.guest().cache.names.membership();
-  if (!ids || ids->uid != ids->euid || ids->gid != ids->egid) return false;
-  const auto are_all = [&](size_t count, u32 id) {
-    return std::ranges::all_of(std::span(request.args).first(count),
-                               [&](u32 each) { return each == id || each == ~0U; });
-  };
-  switch (request.row.nr) {
-    case SYS_setuid: return are_all(1, ids->uid);
-    case SYS_setreuid: return are_all(2, ids->uid);
-    case SYS_setresuid: return are_all(3, ids->uid);
-    case SYS_setgid: return are_all(1, ids->gid);
-    case SYS_setregid: return are_all(2, ids->gid);
-    case SYS_setresgid: return are_all(3, ids->gid);
-    default: return false;
-  }
-}
-
 const char* why_cache_would_show(const Request& request) {
-  if (request.row.cached == Cached::changes_view && !keeps_ids(request))
+  if (request.row.cached == Cached::changes_view && !kept_id(request))
     return "it has changed its credentials or its root";
   if (request.row.cached == Cached::sets_flags || has_command(request, SYS_ioctl, {FS_IOC_SETFLAGS, FS_IOC_FSSETXATTR}))
     return "it changes the flags of files";

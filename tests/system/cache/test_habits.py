@@ -179,6 +179,18 @@ class FileHabits(Case):
         self.once("stat('d/f')", "os.setuid(os.getuid())", "os.setegid(os.getgid())")
         self.assertLess(self.away.calls_home_for("[stat('d/f') for _ in range(50)]"), 10)
 
+    def test_taking_its_own_ids_for_files_waits_for_nothing(self):
+        """ncurses 6.5 does that around each file that it opens."""
+        turn = "libc.setfsuid(os.getuid()), libc.setfsgid(os.getgid()), libc.setfsuid(-1), stat('d/f')"
+        self.once("libc = ctypes.CDLL(None); stat('d/f')", turn)
+        self.assertLess(self.away.calls_home_for(f"[({turn}) for _ in range(50)]"), 10)
+
+    @unittest.skipUnless(os.getuid() == 0, "needs root")
+    def test_another_id_for_files_loses_what_is_cached(self):
+        Path("d/f").chmod(0o600)
+        self.same("libc = ctypes.CDLL(None)", "cat('d/f')")
+        self.assertEqual(self.once("libc.setfsuid(4702)", "cat('d/f')", "libc.setfsuid(0)"), ["0", "EACCES", "4702"])
+
     def test_installed_files_share_their_file_systems_status(self):
         self.once("def system(path): s = os.fstatvfs(os.open(path, os.O_RDONLY)); return s.f_blocks, s.f_fsid",
                   "[system(path) for path in ['/usr/share', '/usr/lib'] * 25]")
