@@ -3,6 +3,7 @@
 // has heard that the vfork is over.
 #include <gtest/gtest.h>
 
+#include "lib/abi/landlock.h"
 #include "tests/system/compare.h"
 
 namespace omig::test {
@@ -82,6 +83,33 @@ print(sorted(ended))
                                 milliseconds(60'000));
     EXPECT_EQ(outcome.out, "[('poll', 1), ('timed poll', 1)]\n") << first_stop << outcome.describe() << outcome.err;
   }
+}
+
+// The program first forbids itself only to listen, and then to connect, with and without memory for a pre-copy.
+TEST(SelfMove, ASandboxWithoutTcpIsNamedAsTheReason) {
+  if (abi::landlock_version() < 4) GTEST_SKIP() << "Landlock here is older than Linux 6.7's";
+  const std::string script = R"PY(
+import ctypes, os, struct, subprocess, sys
+libc, BIND, CONNECT, SET_NO_NEW_PRIVS = ctypes.CDLL(None), 1, 2, 38
+def forbid(rights):
+    rules = libc.syscall(444, struct.pack("QQ", 0, rights), ctypes.c_size_t(16), 0)
+    assert libc.prctl(SET_NO_NEW_PRIVS, *map(ctypes.c_long, (1, 0, 0, 0))) == 0 and libc.syscall(446, rules, 0) == 0
+def move(to):
+    before = os.listdir("/proc/self/fd")
+    done = subprocess.run([sys.argv[1], "migrate", str(os.getpid()), to], capture_output=True, text=True)
+    print(done.returncode == 0, "its own sandbox" in done.stderr, os.listdir("/proc/self/fd") == before)
+forbid(BIND)
+move("node2")
+move("home")
+forbid(CONNECT)
+move("node2")
+large = b"x" * (32 << 20)
+move("node2")
+)PY";
+  const Outcome outcome =
+      run({.words = shared_lab().on_node(1, {"python3", "-c", script, omctl_path()})}, milliseconds(60'000));
+  EXPECT_EQ(outcome.out, "True False True\nTrue False True\nFalse True True\nFalse True True\n")
+      << outcome.describe() << outcome.err;
 }
 
 }  // namespace

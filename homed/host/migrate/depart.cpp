@@ -30,6 +30,7 @@
 #include "homed/host/migrate/mover_rights.h"
 #include "homed/host/migrate/offered_mappings.h"
 #include "homed/host/migrate/pause.h"
+#include "homed/host/migrate/sandbox_probe.h"
 #include "homed/host/migrate/unmovable_state.h"
 #include "homed/host/net/connection_pool.h"
 #include "homed/host/process/proc_files.h"
@@ -157,6 +158,7 @@ class NativeSource final : public MoveSource {
       if (!has_checked_mappings_)
         if (auto checked = check_mappings(); !checked) return failure(checked.error());
       if (auto frozen = freeze_and_capture(); !frozen) return failure(frozen.error());
+      if (auto allowed = check_sandbox(); !allowed) return failure(allowed.error());
       const long fd = same_program()
                           ? process_.inject(head_.home_gadget, SYS_userfaultfd, {O_CLOEXEC | abi::kUffdUserModeOnly})
                           : -1;
@@ -200,6 +202,7 @@ class NativeSource final : public MoveSource {
     fault_point("frozen");
     const OpenDescriptors descriptors(options_.pid);
     Expected<Snapshot> snapshot = check_frozen(*are_mappings_checked, descriptors)
+                                      .and_then([&] { return check_sandbox(); })
                                       .and_then([&] { return map_engine_memory(); })
                                       .and_then([&] { return may_leave(); })
                                       .and_then([&] { return make_snapshot(descriptors); });
@@ -267,6 +270,12 @@ class NativeSource final : public MoveSource {
 
   tl::unexpected<Error> named(const Error& error) const {
     return failure(error.code, fmt::format("process {}: {}", options_.pid, error.message));
+  }
+
+  // Recent kernels do not apply Landlock's rules to multipath TCP.
+  Expected<> check_sandbox() {
+    if (options_.multipath || !same_program()) return {};
+    return check_may_connect(options_.pid, process_, head_.home_gadget, options_.to.at.port);
   }
 
   Expected<> check_mappings() {
