@@ -32,6 +32,7 @@ engine = executable('omig-engine',
   'engine/access.cpp',
   'engine/fault_guard.cpp',
   'engine/pages.cpp',
+  'engine/broker.cpp',
   include_directories: root_inc,
   cpp_args: engine_flags + ['-fPIC'],
   # no-relax: the linker would turn loads from the GOT into addresses of 32 bits, and fail.

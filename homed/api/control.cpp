@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "homed/api/control.h"
 
+#include "homed/api/broker.h"
 #include "homed/api/decay.h"
 #include "homed/api/job.h"
 #include "homed/api/mfs_use.h"
@@ -51,6 +52,7 @@ std::vector<Operation> all_operations(Daemon& d, Moves& moves, Peers& peers, Mem
       {"allow",    kUser, immediate([&](Req r) { return answer_allow(d, r.body, r.asker); }), nullptr, cost_of_allow},
       {"mfs_ticket", kUser, [&](Req r) { return exports.ask_for_ticket(r); }},
       {"mfs_use",  kUser, immediate([&](Req r) { return note_mfs_use(d, moves, r); })},
+      {"broker",   kUser, [&](Req r) { return broker(d, r); }},
 
       {"settings", kUser, immediate([&](Req r) { return answer_settings(d, may_administer(r.asker.uid)); })},
       {"set",      administrator("change its settings"),

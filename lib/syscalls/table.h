@@ -107,6 +107,7 @@ enum class Handler : u8 {
   timer,
   times,
   write,
+  landlock,
 };
 
 // What a call has to do with the file layer (homed/host/syscall/cached_calls.cpp). One that is not marked follows the

@@ -93,7 +93,7 @@ inline constexpr u32 kMapOnDiskCall = OMIG_NUMBER(pseudo_call, 0x10005);
 // The arguments are a FileDigestRequest (pages.h), a place for its digests, and room for a block. The result is 0.
 inline constexpr u32 kDigestFileCall = OMIG_NUMBER(pseudo_call, 0x10007);
 
-// PostedCall::nr, for calls that no kernel has. Each but the last begins with a descriptor.
+// PostedCall::nr, for calls that no kernel has. Each but kPostWarning begins with a descriptor.
 
 // It opens the path in its bytes under that free number. The other arguments are the flags, the inode (0 for a
 // directory) and the nanoseconds of its birth. If the path names another file by now, it gets an empty memfd and fails
@@ -103,6 +103,8 @@ inline constexpr u32 kPostDuplicate = OMIG_NUMBER(pseudo_call, 0x10011);    // I
 inline constexpr u32 kPostSkipEntries = OMIG_NUMBER(pseudo_call, 0x10012);  // It reads a directory to its end.
 inline constexpr u32 kPostToPipe = OMIG_NUMBER(pseudo_call, 0x10013);       // It is a write that raises no SIGPIPE.
 inline constexpr u32 kPostWarning = OMIG_NUMBER(pseudo_call, 0x10014);      // Its bytes go to the standard error.
+// The relay takes the rules of that Landlock ruleset. The second argument has the flags of landlock_restrict_self.
+inline constexpr u32 kPostRestrict = OMIG_NUMBER(pseudo_call, 0x10015);
 
 // Call::flags.
 
@@ -163,12 +165,13 @@ inline constexpr u32 kAbleToUseSemaphores = OMIG_BIT(ability, 26);
 // A new thread has its socket before Type::new_thread is answered, so several can be asked for together.
 inline constexpr u32 kAbleToBatchThreads = OMIG_BIT(ability, 27);
 inline constexpr u32 kAbleToReplaceThreads = OMIG_BIT(ability, 28);  // It knows kReplaceThread.
+inline constexpr u32 kAbleToRestrict = OMIG_BIT(ability, 29);        // It knows kPostRestrict, and has a broker.
 
 // Today's engine announces these.
 inline constexpr u32 kAllAbilities = kAbleToStage | kAbleToHide | kAbleToBeLate | kAbleToDescribe | kAbleToUpdate |
                                      kAbleToUseIpv6 | kAbleToTakePages | kAbleToReadPins | kAbleToPost |
                                      kAbleToRecover | kAbleToDigestFiles | kAbleToUseSemaphores | kAbleToBatchThreads |
-                                     kAbleToReplaceThreads;
+                                     kAbleToReplaceThreads | kAbleToRestrict;
 
 // EngineHead::abilities: what a mover must know before the move.
 
@@ -176,6 +179,7 @@ inline constexpr u64 kAbleToAccess = OMIG_BIT(head_ability, 0);  // It knows kAc
 // It has kAbleToRecover, and knows Anchor::protection.
 inline constexpr u64 kAbleToLeaveProtected = OMIG_BIT(head_ability, 1);
 inline constexpr u64 kAbleToBatchAtHome = OMIG_BIT(head_ability, 2);  // It has EngineHead::home_batch.
+inline constexpr u64 kAbleToUseBroker = OMIG_BIT(head_ability, 3);    // homed connects the links that it may not.
 
 // Only release 0.2.0 uses these.
 inline constexpr u32 kRetired[] = {OMIG_NUMBER(pseudo_call, 0x10002), OMIG_BIT(call_flag, 12), OMIG_BIT(ability, 5),

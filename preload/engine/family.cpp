@@ -67,7 +67,7 @@ void become_child(SlotBlock& b) {
   const wire::ThreadExtra extra{.able = wire::kAllAbilities};
   const i32 ear_tid = static_cast<i32>(load(&st.ear_tid));
   const Link ear{&st.ear_fd, seals_of(block(kEarSlot))};
-  begin_link(&b.link_fd, present_host());
+  if (begin_link(&b.link_fd, present_host()) == -EACCES) exit_group(127);  // Its parent goes home for this too.
   constexpr i64 kFreshMs = 100;  // After a second attempt, the homed that took that connection may be gone.
   const i64 begun_ms = now_ms();
   const bool has_ear = open_first_link(ear, {wire::Role::ear, kEarSlot, ear_tid, &actions, sizeof actions}) == 0;
@@ -229,7 +229,7 @@ long serve_new_thread(SlotBlock& b, const wire::Frame& frame) {
   count_effect();
   lock();
   const u32 slot = take_slot();
-  long tid = slot != kEarSlot && make_link_socket(&block(slot).link_fd) == 0 ? 0 : -EMFILE;
+  long tid = slot != kEarSlot && make_link_socket(&block(slot).link_fd, present_host()) == 0 ? 0 : -EMFILE;
   if (tid < 0 && slot != kEarSlot) block(slot).in_use = 0;
   if (tid == 0) {
     SlotBlock& fresh = block(slot);

@@ -11,7 +11,7 @@
 // A connection that breaks is made again (wire::Resume), for anchor().patience_s seconds, by the thread whose it is. A
 // thread that sits in a call learns of it when it answers; the host waits, as long as the ear's link is there.
 #include "lib/wire/describe.h"
-#include "preload/engine/state.h"
+#include "preload/engine/broker.h"
 
 namespace omig::engine {
 namespace {
@@ -61,6 +61,32 @@ void set_keepalive(int fd) {
   set_option(fd, kSocketLevel, 9 /* SO_KEEPALIVE */, 1);
 }
 
+// Does not wait, and needs the lock. -EACCES means that neither this thread nor its broker can connect.
+long begin_connecting(int fd, const Peer& peer) {
+  constexpr u64 kSetFlags = 4, kNonBlocking = 04000;  // F_SETFL, O_NONBLOCK
+  const Address address = address_of(peer);
+  sys(__NR_fcntl, fd, kSetFlags, kNonBlocking);
+  long ret = sys(__NR_connect, fd, addr(&address), sizeof address);
+  if (ret == -EACCES) ret = connect_by_broker(fd, peer);
+  sys(__NR_fcntl, fd, kSetFlags, 0);
+  return ret == -EINPROGRESS ? 0 : ret;
+}
+
+// Landlock refuses `connect` even for a socket that is already connecting, so this waits for the socket instead.
+long connect_in_sandbox(int fd, const Peer& peer, i64 seconds) {
+  Pollfd poll{fd, kPollOut, 0};
+  poll_for(&poll, 0);
+  if (const bool has_not_begun = poll.revents == (kPollOut | kPollHup); has_not_begun) {
+    if (!lock_in_any_thread()) return -EACCES;
+    const long begun = begin_connecting(fd, peer);
+    unlock();
+    if (begun != 0) return begun;
+  }
+  long ready = -EINTR;
+  while (ready == -EINTR) ready = poll_for(&poll, seconds * 1000);
+  return ready != 1 ? -ETIMEDOUT : poll.revents == kPollOut ? 0 : -ECONNREFUSED;
+}
+
 // A send time-out bounds the connect (which says EALREADY then if a signal had interrupted it); afterwards sends wait
 // as long as they must.
 long connect_to(int fd, const Peer& peer, i64 seconds) {
@@ -70,6 +96,7 @@ long connect_to(int fd, const Peer& peer, i64 seconds) {
   do ret = sys(__NR_connect, fd, addr(&address), sizeof address);
   while (ret == -EINTR);
   set_timeout(fd, kSendTimeout, 0);
+  if (ret == -EACCES) return connect_in_sandbox(fd, peer, seconds);
   return ret == -EISCONN ? 0 : ret;
 }
 
@@ -321,21 +348,21 @@ void close_fd(i32* holder) {
   if (fd > 0) sys(__NR_close, fd - 1);
 }
 
-long make_link_socket(i32* holder) { return new_socket(holder, present_host()); }
+// Whoever is told of any other failure would only try again, as open_first_link() does.
+long make_link_socket(i32* holder, const Peer& peer) {
+  if (const long made = new_socket(holder, peer); made != 0) return made;
+  if (begin_connecting(*holder - 1, peer) != -EACCES) return 0;
+  close_fd(holder);
+  return -EACCES;
+}
 
 Peer present_host() { return {anchor().host_address, anchor().host_ipv6, anchor().host_port, anchor().token}; }
 
-void begin_link(i32* holder, const Peer& peer) {
-  constexpr u64 kSetFlags = 4, kNonBlocking = 04000;  // F_SETFL, O_NONBLOCK
+long begin_link(i32* holder, const Peer& peer) {
   lock();
-  const long made = new_socket(holder, peer);
+  const long made = make_link_socket(holder, peer);
   unlock();
-  if (made != 0) return;
-  const int fd = *holder - 1;
-  const Address address = address_of(peer);
-  sys(__NR_fcntl, fd, kSetFlags, kNonBlocking);
-  const long ret = sys(__NR_connect, fd, addr(&address), sizeof address);
-  if (sys(__NR_fcntl, fd, kSetFlags, 0) != 0 || (ret != 0 && ret != -EINPROGRESS)) close_fd(holder);
+  return made;
 }
 
 long open_link(const Link& link, const Peer& peer, const Opening& what) {

@@ -97,6 +97,13 @@ long post_semaphore(wire::Access kind, u64 address) {
   return before == direct::kMostSemaphoreValue ? -EOVERFLOW : before;
 }
 
+// The program could otherwise reach beyond its rules through this thread, whose memory it shares.
+long restrict_relay(u64 ruleset, u64 flags) {
+  constexpr u64 kSetNoNewPrivileges = 38, kRestrictSelf = 446;
+  sys(__NR_prctl, kSetNoNewPrivileges, 1);
+  return sys(kRestrictSelf, ruleset, flags);
+}
+
 // deputy.allow trusts the engine's own instructions with more than a guest's calls, so only these can be posted.
 long execute_posted(const PostedCall& call, const u8* bytes) {
   const u64* const a = call.args;
@@ -108,6 +115,7 @@ long execute_posted(const PostedCall& call, const u8* bytes) {
     case wire::kPostDuplicate: return duplicate(a[0], a[1], a[2]);
     case wire::kPostSkipEntries: return skip_entries(a[0]);
     case wire::kPostWarning: return warn(bytes, call.bytes);
+    case wire::kPostRestrict: return restrict_relay(a[0], a[1]);
     case wire::kAccessCall: return post_semaphore(wire::Access{a[0]}, a[1]);
     case __NR_utimensat: return sys(call.nr, a[0], 0, addr(bytes), 0);
     case __NR_close:

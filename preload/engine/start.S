@@ -25,7 +25,7 @@
   .quad omig_wait_first
   .quad omig_home_gadget
   .quad 5120                  /* kMaxThreads */
-  .quad 7                     /* wire::kAbleToAccess, kAbleToLeaveProtected, kAbleToBatchAtHome */
+  .quad 15                    /* wire::kAbleToAccess, kAbleToLeaveProtected, kAbleToBatchAtHome, kAbleToUseBroker */
   .quad omig_home_batch
 
   .text

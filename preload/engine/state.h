@@ -188,8 +188,8 @@ struct Opening {
 // Makes a socket, notes it + 1 in the holder, connects and says hello. On failure the holder is 0 again.
 long open_link(const Link& link, const Peer& peer, const Opening& what);
 // Starts to connect without waiting, so that two links take one round trip. open_link() goes on with this socket, or
-// with a new one if this has failed.
-void begin_link(i32* holder, const Peer& peer);
+// with a new one if this has failed. -EACCES means that the process may not connect, and has no broker.
+long begin_link(i32* holder, const Peer& peer);
 // The same to the present host, by a deputy that has just been born: for as long as it would make a broken one again.
 long open_first_link(const Link& link, const Opening& what);
 // A message that is a record of its own, on a link that is nobody's present one.
@@ -198,8 +198,8 @@ long send_plainly(int fd, const u8* bytes, u64 count);
 // After a recv that gave 0: kClosed, or the error of a connection that broke, which is told to one caller only and
 // looks like an end to the next.
 long end_of(int fd);
-// Makes the socket with which open_link() goes on. The lock is held.
-long make_link_socket(i32* holder);
+// This is begin_link() for a caller that holds the lock.
+long make_link_socket(i32* holder, const Peer& peer);
 void close_fd(i32* holder);  // closes the descriptor *holder - 1, if any
 // The present link's connection is broken. True: there is another, and what is kept has been sent on it. By the slot's
 // thread only.

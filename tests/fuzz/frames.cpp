@@ -158,7 +158,7 @@ long open_link(const Link& link, const Peer& peer, const Opening& what) {
   return peer.port == 0 ? -ECONNREFUSED : open_first_link(link, what);
 }
 Peer present_host() { return {}; }
-void begin_link(i32*, const Peer&) {}
+long begin_link(i32*, const Peer&) { return 0; }
 long open_first_link(const Link& link, const Opening&) {
   *link.holder = kOurFd + 1;
   return 0;
@@ -166,7 +166,8 @@ long open_first_link(const Link& link, const Opening&) {
 long recv_one(const Link&, void* to, u32 count) { return recv_exact(block(0), to, count); }
 Guard guard_range() { return {kOurFd, kOurFd + 8}; }
 long move_high(int) { return kOurFd; }
-long make_link_socket(i32*) { return 0; }
+long make_link_socket(i32*, const Peer&) { return 0; }
+long send_plainly(int, const u8*, u64) { return -EPIPE; }
 void close_fd(i32* holder) { *holder = 0; }
 bool lock_unless_over(const SlotBlock&) { return try_lock(); }
 i64 now_ms() { return 1; }

@@ -47,6 +47,8 @@ constexpr CacheClass kCacheClasses[] = {
     {"test_pipes.py", "PipeReads"},
     {"test_pipes.py", "PipeWrites"},
     {"test_locked.py", "LockedPool"},
+    {"test_sandboxed.py", "Sandboxed"},
+    {"test_sandboxed.py", "Broker"},
     {"test_mappings.py", "Paging"},
     {"test_mappings.py", "OnwardMoves"},
     {"test_mappings.py", "DiscardedPages"},

@@ -85,23 +85,25 @@ print(sorted(ended))
   }
 }
 
-// The program first forbids itself only to listen, and then to connect, with and without memory for a pre-copy.
-TEST(SelfMove, ASandboxWithoutTcpIsNamedAsTheReason) {
-  if (abi::landlock_version() < 4) GTEST_SKIP() << "Landlock here is older than Linux 6.7's";
+// The program first forbids itself TCP, and then Unix sockets too, with and without memory for a pre-copy.
+TEST(SelfMove, ASandboxWithoutAWayOutIsNamedAsTheReason) {
+  if (abi::landlock_version() < 9) GTEST_SKIP() << "Landlock here cannot forbid Unix sockets";
   const std::string script = R"PY(
 import ctypes, os, struct, subprocess, sys
-libc, BIND, CONNECT, SET_NO_NEW_PRIVS = ctypes.CDLL(None), 1, 2, 38
-def forbid(rights):
-    rules = libc.syscall(444, struct.pack("QQ", 0, rights), ctypes.c_size_t(16), 0)
+libc, CONNECT, RESOLVE_UNIX, SET_NO_NEW_PRIVS = ctypes.CDLL(None), 2, 1 << 16, 38
+shell = subprocess.Popen(["sh"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)  # It can reach homed.
+def forbid(files, network):
+    rules = libc.syscall(444, struct.pack("QQ", files, network), ctypes.c_size_t(16), 0)
     assert libc.prctl(SET_NO_NEW_PRIVS, *map(ctypes.c_long, (1, 0, 0, 0))) == 0 and libc.syscall(446, rules, 0) == 0
 def move(to):
     before = os.listdir("/proc/self/fd")
-    done = subprocess.run([sys.argv[1], "migrate", str(os.getpid()), to], capture_output=True, text=True)
-    print(done.returncode == 0, "its own sandbox" in done.stderr, os.listdir("/proc/self/fd") == before)
-forbid(BIND)
+    print(f'said=$({sys.argv[1]} migrate {os.getpid()} {to} 2>&1); echo $? $said', file=shell.stdin, flush=True)
+    said = shell.stdout.readline()
+    print(said.split()[0] == "0", "its own sandbox" in said, os.listdir("/proc/self/fd") == before)
+forbid(0, CONNECT)
 move("node2")
 move("home")
-forbid(CONNECT)
+forbid(RESOLVE_UNIX, 0)
 move("node2")
 large = b"x" * (32 << 20)
 move("node2")

@@ -8,7 +8,7 @@ Walk NameClient::look_up(const Lookup& lookup, bool may_block) {
   using Outcome = Walk::Outcome;
   constexpr int kMostWaits = 16;  // Each symbolic link takes one.
   constexpr int kSyncedReplies = 12;
-  if (is_excluded()) return {};
+  if (is_excluded() || (is_confined_ && lookup.need == Need::listing)) return {};
   const bool is_from_cwd = !lookup.start && !lookup.path.starts_with('/');
   NameCache::Lock lock = cache_->lock();
   bool has_caught_up = false;
@@ -59,6 +59,8 @@ void NameClient::ask(NameCache::Lock& lock, const Walk& miss, Need need, NameMes
     return cache_->await(lock, cache_->ask({.pid = pid_.value}, std::move(questions)), WaitReason::invalidations);
   if (const u64 request = prefetcher_.request_for(miss)) return cache_->await(lock, request, WaitReason::name);
   questions.push_back(miss.question);
+  if (is_confined_)  // The server would answer no guess.
+    return cache_->await(lock, cache_->ask({.pid = pid_.value}, std::move(questions)), WaitReason::name);
   if (prefetcher_.expects_open(miss, need)) {
     const bool is_shared = miss.node && miss.node->attributes.is_shared != 0;
     lock.unlock();
@@ -94,6 +96,7 @@ NameMessage NameClient::join(NameRequest::Join mode) {
   refusal_.clear();
   syncs_left_ = 4;
   membership_ = items->front().as<Membership>().value_or(Membership());
+  if (membership_.is_confined != 0) confine();
   const Walk cwd = cache_->tree().walk({}, items->front().path, false, Need::nothing);
   const bool is_it = cwd.attributes.status.stx_ino == membership_.cwd_inode &&
                      device_of(cwd.attributes.status) == membership_.cwd_device;
@@ -104,6 +107,7 @@ NameMessage NameClient::join(NameRequest::Join mode) {
 
 void NameClient::inherit(const NameClient& parent) {
   exclusion_ = parent.exclusion_.load();
+  is_confined_ = parent.is_confined_.load();
   if (cache_ == nullptr) return;
   const NameCache::Lock lock = cache_->lock();
   std::tie(session_, refusal_, membership_, cwd_) =
@@ -128,8 +132,9 @@ void NameClient::note_new_cwd(const NameRef& directory) {
   cwd_ = directory;
 }
 
+// Landlock may forbid the signal.
 std::optional<SyncCall> NameClient::sync_call() {
-  if (syncs_left_ <= 0 || is_excluded()) return std::nullopt;
+  if (syncs_left_ <= 0 || is_excluded() || is_confined_) return std::nullopt;
   --syncs_left_;
   const NameCache::Lock lock = cache_->lock();
   if (!is_member() || !refusal_.empty()) return std::nullopt;

@@ -53,6 +53,9 @@ class NameClient {
   // The guest gets no more answers from the tree.
   void exclude(const char* reason) { exclusion_ = reason; }
   bool is_excluded() const { return cache_ == nullptr || exclusion_ != nullptr; }
+  // Landlock may forbid it to open any file, so home has to decide (homed/host/fileserver/confinement.h).
+  void confine() { is_confined_ = true; }
+  bool is_confined() const { return is_confined_; }
   // Returns an empty text if the guest can use the tree.
   std::string why_off() const;
   // Its next lookup finds out where it is, unless the new directory is known.
@@ -70,6 +73,7 @@ class NameClient {
   News& news_;
   Prefetcher& prefetcher_;
   std::atomic<const char*> exclusion_ = nullptr;
+  std::atomic<bool> is_confined_ = false;
   std::atomic<int> syncs_left_ = 0;
 
   // The cache's lock protects the following fields.

@@ -5,6 +5,7 @@
 #include <sys/eventfd.h>
 #include <sys/signalfd.h>
 
+#include "homed/host/fileserver/confinement.h"
 #include "homed/host/fileserver/content_reader.h"
 #include "homed/host/fileserver/direct_source.h"
 #include "homed/host/fileserver/view.h"
@@ -200,7 +201,8 @@ void FileServer::join(WatchedTree& tree, Session& session, const NameRequest& re
   const auto before = session.members.extract(pid);
   *answer = describe_process(request, {.server_pid = getpid(), .server_tid = gettid(), .session_key = session.key});
   if (answer->front().kind != Kind::joined) return;
-  const Member& member = session.members[pid] = {token, link_target(proc_file(pid, "exe"))};
+  const bool is_confined = answer->front().as<Membership>().value_or(Membership()).is_confined != 0;
+  const Member& member = session.members[pid] = {token, link_target(proc_file(pid, "exe")), is_confined};
   const bool is_new = !before || before.mapped().token != token;
   const std::string words = is_new ? read_file(proc_file(pid, "cmdline"), kMostArgumentBytes) : "";
   const bool has_many = std::cmp_greater(std::ranges::count(words, '\0'), kMostLikelyInputs);
@@ -276,6 +278,11 @@ void FileServer::answer(WatchedTree& tree, Session& session, const NameMessage& 
   if (member == session.members.end() || member->second.token != token)
     return conclude(tree, session, Kind::done, request.id, std::move(answer));
   session.used_at = Clock::now();
+  const bool is_confined = member->second.is_confined;
+  const auto readable_file = [&](const std::string& path) {
+    const std::optional<NameAttributes> file = tree.stable_file(path);
+    return file && (!is_confined || has_open_for_reading(request.pid, *file)) ? file : std::nullopt;
+  };
   bool has_missed = false;
   for (const NameItem& question : std::span(questions).subspan(1)) {
     const Kind kind = question.kind;
@@ -287,8 +294,8 @@ void FileServer::answer(WatchedTree& tree, Session& session, const NameMessage& 
     if (kind == Kind::look_up) tree.look_up(path, question.as<u32>().value_or(0), &answer);
     if (kind == Kind::confirm) tree.confirm(question.data, &answer);
     if (kind == Kind::list) tree.list(path, &answer);
-    if (kind == Kind::survey) tree.survey(path, question.as<u32>().value_or(UINT32_MAX), &answer);
-    if (const auto file = kind == Kind::fetch ? tree.stable_file(path) : std::nullopt) {
+    if (kind == Kind::survey && !is_confined) tree.survey(path, question.as<u32>().value_or(UINT32_MAX), &answer);
+    if (const auto file = kind == Kind::fetch ? readable_file(path) : std::nullopt) {
       const Fetch fetch = question.as<Fetch>().value_or(Fetch());
       tree.note_fetch(path, std::min<u64>(file->status.stx_size, fetch.blocks * kBlockBytes));
       const FileCatalogue hashes(cache_dir_, session.digests);
@@ -298,15 +305,19 @@ void FileServer::answer(WatchedTree& tree, Session& session, const NameMessage& 
       else if (questions.size() == 2 && start_job(session, request.id, path, *file, hash))
         return;
     }
-    if (const auto file = kind == Kind::locate && questions.size() == 2 ? tree.stable_file(path) : std::nullopt) {
+    if (const auto file = kind == Kind::locate && questions.size() == 2 ? readable_file(path) : std::nullopt) {
       const auto locate = [this, question, file, in_mfs = tree.path_in_mfs(question.path)] {
         return NameMessage{locate_source(question, *file, in_mfs, state_dir_)};
       };
       if (start_job(session, request.id, path, *file, locate)) return;
     }
   }
-  if (has_missed) note_miss(tree, request.pid, member->second);
-  lists_.pass_on(session.lists_sent, member->second.program, &answer);
+  if (is_confined) {
+    withhold_listings(&answer);
+  } else {
+    if (has_missed) note_miss(tree, request.pid, member->second);
+    lists_.pass_on(session.lists_sent, member->second.program, &answer);
+  }
   conclude(tree, session, Kind::done, request.id, std::move(answer));
 }
 

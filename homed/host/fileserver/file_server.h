@@ -37,6 +37,7 @@ class FileServer {
   struct Member {
     Token token;
     std::string program;
+    bool is_confined = false;
     u64 misses = 0;
   };
   // A large file that another thread is hashing or locating.

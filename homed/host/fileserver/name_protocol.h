@@ -166,6 +166,7 @@ struct Membership {
   i32 server_pid = 0, server_tid = 0, session_key = 0;  // See kSyncSignal.
   u32 uid = 0, euid = 0, gid = 0, egid = 0;
   UnreportedNumbers unreported;  // These are mostly the engine's.
+  u64 is_confined = 0;           // See confinement.h.
 };
 
 struct HomeDescriptor {

@@ -32,12 +32,11 @@ std::string view_text(const std::string& directory, const std::string& status) {
                      link_target(directory + "root"), link_target(directory + "ns/pid"));
 }
 
-const char* why_view_differs(const std::string& directory, const std::string& cwd) {
+const char* why_view_differs(const std::string& directory, const std::string& cwd, Membership* membership) {
   static const std::string own = view_text("/proc/thread-self/", read_file("/proc/thread-self/status"));
   static const std::string own_label = confining_label("/proc/thread-self/");
   const std::string status = read_file(directory + "status");
-  // Landlock's rules cannot be seen from outside, but a process must have given up new privileges to get any.
-  if (status_field(status, "NoNewPrivs") != "0") return "it may be confined (no_new_privs)";
+  if (status_field(status, "NoNewPrivs") != "0") membership->is_confined = 1;
   if (view_text(directory, status) != own) return "it has credentials, namespaces or a root of its own";
   if (confining_label(directory) != own_label) return "its AppArmor or SELinux label differs from homed's";
   return link_target(directory + "cwd") != cwd ? "its threads have different working directories" : nullptr;
@@ -53,7 +52,7 @@ NameMessage describe_process(const NameRequest& request, Membership membership) 
   if (tids.empty() || tids.size() > kMostThreads) return refusal("it has more than 1024 threads");
   std::string cwd = link_target(proc_file(pid, "cwd"));
   for (const pid_t tid : tids)  // A thread that is just ending has no working directory.
-    if (const char* const reason = why_view_differs(task_file(pid, tid, ""), cwd))
+    if (const char* const reason = why_view_differs(task_file(pid, tid, ""), cwd, &membership))
       if (tid == pid || !link_target(task_file(pid, tid, "cwd")).empty()) return refusal(reason);
   // The file system is not asked for more than the kernel remembers, because its server may not answer.
   struct statx place {};

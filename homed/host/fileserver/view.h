@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // A process' view of the file system is its credentials, its root, its mounts and its confinement. The file server
-// looks names up with its own, so it answers only for processes that have the same.
+// looks names up with its own, so it answers only for processes that have the same, but for Landlock (confinement.h).
 #pragma once
 
 #include "homed/host/fileserver/name_protocol.h"

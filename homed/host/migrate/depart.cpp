@@ -275,7 +275,7 @@ class NativeSource final : public MoveSource {
   // Recent kernels do not apply Landlock's rules to multipath TCP.
   Expected<> check_sandbox() {
     if (options_.multipath || !same_program()) return {};
-    return check_may_connect(options_.pid, process_, head_.home_gadget, options_.to.at.port);
+    return check_may_connect(options_.pid, process_, head_, options_.to.at.port, options_.state_dir);
   }
 
   Expected<> check_mappings() {

@@ -14,6 +14,7 @@
 #include <thread>
 
 #include "homed/host/fileserver/file_server.h"
+#include "homed/host/migrate/broker_orders.h"
 #include "homed/host/migrate/depart.h"
 #include "homed/host/migrate/holds.h"
 #include "homed/host/net/connection_pool.h"
@@ -111,6 +112,8 @@ class Mover {
       return orders_.reset();
     }
     const u64 id = field<u64>(order, "id", 0);
+    if (op == "broker")
+      return answer(id, carry_out_for_deputy(order, defaults_.state_dir).map([] { return MoveFigures(); }));
     Expected<DepartOptions> options = parse_order(order, defaults_);
     if (options)
       start(id, std::move(*options));

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// A program's threads open their links themselves, so its own Landlock rules can forbid a move, as those of xz 5.6 do.
+// A program's Landlock rules can forbid its threads both to connect and to ask homed for that, and so forbid a move.
 // The rules cannot be seen from outside, and the target would take the blame for links that never come.
 #pragma once
 
@@ -10,7 +10,8 @@
 
 namespace omig::host {
 
-// Fails if the frozen and captured process may not connect to this TCP port. No packet is sent.
-Expected<> check_may_connect(pid_t pid, FrozenProcess& process, u64 gadget, u16 port);
+// Fails if the frozen and captured process can get no connection to this TCP port. No packet is sent.
+Expected<> check_may_connect(pid_t pid, FrozenProcess& process, const EngineHead& head, u16 port,
+                             const std::string& state_dir);
 
 }  // namespace omig::host

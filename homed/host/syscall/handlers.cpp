@@ -60,6 +60,7 @@ Handlers handlers_of(syscalls::Handler handler) {
     case Handler::exit_group: return {handlers::exit_group};
     case Handler::flock: return {nullptr, retry_lock_of_counters};
     case Handler::kill: return {handlers::kill};
+    case Handler::landlock: return {handlers::restrict_self};
     case Handler::limit: return {handlers::limit, handlers::after_limit};
     case Handler::madvise: return {handlers::madvise};
     case Handler::mbind: return {handlers::mbind};

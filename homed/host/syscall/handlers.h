@@ -11,6 +11,7 @@ Verdict exit_thread(Request& request);
 Verdict exit_group(Request& request);
 Verdict exec(Request& request);
 Verdict change_user(Request& request);
+Verdict restrict_self(Request& request);
 Verdict prctl(Request& request);
 Verdict arch_prctl(Request& request);
 

@@ -368,9 +368,10 @@ Verdict open(Request& request) {
   if (walk.outcome == Outcome::miss || (walk.outcome == Outcome::error && table_of(request).free_number()))
     return unless_found(walk);
   if (!may_post || !arguments.is_read()) return Verdict::forward();
-  Verdict verdict = is_path || request.completes_checkpoint ? Verdict::forward()
-                    : walk.setting                          ? open_setting(request, walk, arguments.path(), flags)
-                                                            : open_here(request, walk, flags);
+  const bool is_for_home = is_path || request.completes_checkpoint || request.guest().cache.names.is_confined();
+  Verdict verdict = is_for_home    ? Verdict::forward()
+                    : walk.setting ? open_setting(request, walk, arguments.path(), flags)
+                                   : open_here(request, walk, flags);
   if (verdict.kind != Verdict::Kind::forward) return verdict;
   request.opening = std::make_unique<Opening>(
       Opening{arguments.directory(), arguments.path(), flags, static_cast<u32>(arguments.behind(2)), walk});

@@ -173,6 +173,26 @@ Verdict change_user(Request& request) {
                                                                  : Verdict::forward();
 }
 
+// The relay takes the rules first. It is then in another domain than the thread, so their signals to each other need
+// a kernel that either has no scopes or has mended its second erratum.
+Verdict restrict_self(Request& request) {
+  constexpr u64 kGetVersion = 1, kGetErrata = 2;
+  constexpr long kHasScopes = 6, kSignalsWithinProcess = 2;
+  Guest& guest = request.guest();
+  if (!guest.can_post() || !guest.deputy.can(wire::kAbleToRestrict) || guest.protection.is_exact)
+    return Verdict::go_home("it needs landlock_restrict_self");
+  if (!request.may_block) return Verdict::needs_worker();
+  const std::array<DeputyCall, 2> questions{
+      {{SYS_landlock_create_ruleset, {0, 0, kGetVersion}}, {SYS_landlock_create_ruleset, {0, 0, kGetErrata}}}};
+  const std::vector<long> answers = request.home.execute_all(questions);
+  if (answers[0] >= kHasScopes && (answers[1] < 0 || (answers[1] & kSignalsWithinProcess) == 0))
+    return Verdict::go_home("it needs landlock_restrict_self");
+  guest.cache.names.confine();
+  guest.cache.descriptors.confirm(request.home);
+  guest.cache.outbox.post({wire::kPostRestrict, {request.args[0], request.args[1]}});
+  return Verdict::forward();
+}
+
 Verdict prctl(Request& request) {
   switch (request.args[0]) {
     case PR_SET_NAME: return set_name(request);

@@ -46,7 +46,7 @@ KernelSettings::Ptr ask_home(Request& request, const std::string& path) {
 
 Walk look_up_setting(Request& request, const std::string& path) {
   GuestCache& cache = request.guest().cache;
-  if (!request.guest().can_post() || !cache.names.membership()) return {};
+  if (!request.guest().can_post() || !cache.names.membership() || cache.names.is_confined()) return {};
   cache.kernel_settings.note_use(path);
   KernelSettings::Ptr setting = cache.kernel_settings.find(path);
   if (!setting || !cache.news().holds(setting->seen)) {

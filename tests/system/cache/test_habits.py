@@ -95,7 +95,11 @@ class FileHabits(Case):
         self.assertEqual(self.once("os.write(w, bytes(8 << 20))", "os.close(w), reader.join()")[0], str(8 << 20))
 
     def test_ids_are_repeated_outside_the_session(self):
-        self.once("ctypes.CDLL(None).prctl(38, 1, 0, 0, 0)", "events = os.eventfd(0)")  # PR_SET_NO_NEW_PRIVS
+        self.away.move("home")
+        self.once("fcntl.fcntl(os.open('d/f', os.O_RDONLY), fcntl.F_SETLEASE, fcntl.F_RDLCK)", "events = os.eventfd(0)")
+        self.away.move("node2")
+        self.once("stat('d')")
+        self.assertIn("watches", homed({"op": "why", "pid": self.away.pid})["cache_off"])
         step = "for _ in range(50): os.eventfd_write(events, 1), os.getuid(), os.geteuid(), os.getgid(), os.getegid()"
         self.assertLess(waits_in(self.away, step), 70)
 
