@@ -144,7 +144,7 @@ class RemoteAccess {
     Replicas* const replicas = guest_.replicas.get();
     if (replicas == nullptr || !is_load()) return false;
     watch_replicas(*thread_, fault_address_);
-    if (!replicas->is_wanted(fault_address_, instruction_ ? instruction_->bytes : 1) ||
+    if (!replicas->is_wanted(regs_.rip, fault_address_, instruction_ ? instruction_->bytes : 1) ||
         !replicas->extend(home_, thread_->tid, fault_address_, guest_.freezing, [this] { check_copies(*thread_); }))
       return false;
     expire_replicas(guest_);

@@ -21,6 +21,8 @@ Replicas::Clock::duration lifetime_for(Replicas::Clock::duration cost) {
   return std::clamp<Replicas::Clock::duration>(kTimesTheCost * cost, kShortestLife, kLongest);
 }
 
+bool starts_small(u32 epoch) { return epoch == 8 || epoch % 32 == 0; }
+
 }  // namespace
 
 bool may_be_replicated(std::string_view path) {
@@ -98,14 +100,16 @@ void Replicas::remove_views(Range range) {
 
 // A program that polls loads the same few words again and again, and so gets no replica of them. It may do so with
 // one wide load, in memcmp, so such a load alone must never be enough.
-bool Replicas::is_wanted(u64 address, u64 bytes) {
+bool Replicas::is_wanted(u64 instruction, u64 address, u64 bytes) {
   constexpr u64 kWidestAtomic = 16, kWord = 4;
   const std::lock_guard lock(mutex_);
   const Range view = pages_.range_of(address);
   if (is_empty(view) || is_watched(view)) return !is_empty(view);
   const u64 counted = bytes <= kWidestAtomic ? 1 : loads_needed_ >= kFirstLoads ? bytes : kLaterLoads / 2 * kWord;
   for (u64 at = 0; at < counted && loads_.size() < loads_needed_; at += kWord) loads_.insert(address + at);
-  return loads_.size() >= loads_needed_;
+  scans_.note_load(instruction, view.lower());
+  if (loads_.size() >= loads_needed_) scans_.confirm(view.lower());
+  return scans_.is_scan();
 }
 
 // Returns absent blocks from this address to the end of its view, and then backwards from it.
@@ -158,8 +162,7 @@ bool Replicas::extend(Deputy& home, pid_t thread, u64 address, const std::atomic
     retained_.clear();
   }
   // A pool's worker reads about as much for each task. Now and then it starts small, in case that has become less.
-  constexpr u32 kStartsSmallEvery = 8;
-  const u64 expected = present == 0 && ++first_steps_ % kStartsSmallEvery != 0 ? dropped_bytes_ : 0;
+  const u64 expected = present == 0 && !starts_small(++first_steps_) ? dropped_bytes_ : 0;
   constexpr u64 kSmallStep = 12 << 20;
   const u64 to_fetch = std::max({kFirstBytes, present, std::min(3 * present, kSmallStep)});
   const u64 wanted = std::max({to_fetch, expected, has_just_fetched_ ? 0 : 3 * present});
@@ -187,6 +190,7 @@ bool Replicas::extend(Deputy& home, pid_t thread, u64 address, const std::atomic
   if (epoch != epoch_) return false;
   if (!is_installed || !present_.contains(needed)) {
     loads_needed_ = std::clamp(2 * loads_needed_, kFirstLoads, kMostLoads);
+    scans_.forget();
     drop_pages();
     return false;
   }
@@ -291,6 +295,7 @@ void Replicas::begin_epoch() {
   if (!present_.empty()) dropped_bytes_ = std::min(present_.size() * wire::kDigestBlockBytes, kMostExpected);
   present_.clear();
   loads_.clear();
+  scans_.end_epoch();
   cost_ = {};
 }
 
@@ -312,6 +317,7 @@ std::optional<std::chrono::milliseconds> Replicas::expire() {
   if (present_.empty() || expires_at_ == Clock::time_point::max()) return std::nullopt;
   const Clock::duration left = expires_at_ - Clock::now();
   if (left > Clock::duration()) return std::chrono::ceil<std::chrono::milliseconds>(left);
+  scans_.forget();  // The guest may be polling.
   drop_pages();
   return std::nullopt;
 }

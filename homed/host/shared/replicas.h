@@ -10,6 +10,7 @@
 
 #include "homed/host/shared/block_reader.h"
 #include "homed/host/shared/local_pages.h"
+#include "homed/host/shared/scan_predictor.h"
 #include "homed/host/store/files.h"
 
 namespace omig::host {
@@ -49,7 +50,7 @@ class Replicas {
   void remove_views(Range range);
 
   // Counts a load that has faulted. Returns true if the guest reads enough for extend() to be worth its cost.
-  bool is_wanted(u64 address, u64 bytes);
+  bool is_wanted(u64 instruction, u64 address, u64 bytes);
   // Returns true if the thread is to repeat its load, and false if home must execute it.
   bool extend(Deputy& home, pid_t thread, u64 address, const std::atomic<bool>& is_freezing, const CheckWatches& check);
   // Returns true if the latest extension has fetched bytes that every reader needs once.
@@ -99,6 +100,7 @@ class Replicas {
   std::atomic<u64> epoch_ = 0;         // Each drop() begins a new one.
   std::set<u64> loads_;                // The guest has loaded from these addresses in this epoch.
   size_t loads_needed_ = kFirstLoads;
+  ScanPredictor scans_;
   u64 dropped_bytes_ = 0;  // The guest had so many when it last lost its replicas.
   u32 first_steps_ = 0;
   std::set<pid_t> repeating_;  // These threads have faulted on a block that is present.

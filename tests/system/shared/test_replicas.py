@@ -170,6 +170,18 @@ class RetainedPages(ReplicaCase):
             memory[at := 500_000 * number + 1] ^= 1
             self.assertEqual(self.value(f"memory[{at}], other[{at}]"), f"{memory[at]} {memory[at]}")
 
+    def test_later_tasks_take_no_loads_at_home(self) -> None:
+        def waits_after(tasks: int) -> int:
+            for _ in range(tasks):
+                self.assert_task_reads()
+            return sum(wait["count"] for wait in why(self.process.pid)["waits"] if wait["call"] == "shared memory")
+
+        before = waits_after(12)
+        # A task waits for its digests and its store. Proving its pass would add up to three loads.
+        self.assertLess(waits_after(16) - before, 16 * 3)
+        self.map_here()[900_000] ^= 1
+        self.assert_task_reads()
+
     def test_stores_to_them_reach_home(self) -> None:
         self.assert_task_reads()
         self.tell("crc32(memory); memory[900_000] = 1; memory[900_001] = 2")
