@@ -177,6 +177,7 @@ Verdict change_user(Request& request) {
 // a kernel that either has no scopes or has mended its second erratum.
 Verdict restrict_self(Request& request) {
   constexpr u64 kGetVersion = 1, kGetErrata = 2;
+  constexpr u64 kLoggingFlags = 7;  // The others would let the relay's call change the program's threads.
   constexpr long kHasScopes = 6, kSignalsWithinProcess = 2;
   Guest& guest = request.guest();
   if (!guest.can_post() || !guest.deputy.can(wire::kAbleToRestrict) || guest.protection.is_exact)
@@ -189,7 +190,7 @@ Verdict restrict_self(Request& request) {
     return Verdict::go_home("it needs landlock_restrict_self");
   guest.cache.names.confine();
   guest.cache.descriptors.confirm(request.home);
-  guest.cache.outbox.post({wire::kPostRestrict, {request.args[0], request.args[1]}});
+  guest.cache.outbox.post({wire::kPostRestrict, {request.args[0], request.args[1] & kLoggingFlags}});
   return Verdict::forward();
 }
 

@@ -88,6 +88,20 @@ class Sandboxed(Case):
         states = [each.read_text() for each in Path(f"/proc/{self.away.pid}/task").glob("*/status")]
         self.assertEqual(["NoNewPrivs:\t1" in state for state in states], [True, True])
 
+    def test_a_refused_call_changes_nothing(self):
+        """The process still has its privileges, which only root's calls do not mind. The flag 8 means all threads."""
+        self.once("rules = libc.syscall(444, struct.pack('Q', 4), ctypes.c_size_t(8), 0)", "libc.syscall(446, 999, 0)")
+        self.once("libc.syscall(446, rules, 1 << 20)", "cat('d/f')", "libc.prctl(39, 0, 0, 0, 0)")
+        self.once("libc.syscall(446, rules, 8)", "cat('d/f')", "libc.prctl(39, 0, 0, 0, 0)")
+
+    def test_each_thread_has_its_own_rules(self):
+        self.once("def alone(work, *given):\n thread = threading.Thread(target=work, args=given)\n"
+                  " thread.start(); thread.join()",
+                  "def try_to_open(): seen.append(libc.open(b'd/f', 0) >= 0)", "seen = []")
+        tries = "for _ in range(20): alone(try_to_open)"
+        self.once(f"for _ in range(20): alone(forbid, {READ_FILE}); alone(try_to_open)", "cat('d/f')")
+        self.assertEqual(self.once(f"{tries}\nforbid({READ_FILE})\n{tries}", "seen.count(True)")[1], "40")
+
     def test_a_file_that_it_holds_open_is_read_ahead(self):
         Path("input").write_bytes(os.urandom(4 << 20))
         self.once("source = os.open('input', os.O_RDONLY)")
