@@ -7,7 +7,7 @@ import struct
 import unittest
 from pathlib import Path
 
-from workers import Case, Worker, forced_returns, homed, waits_in, waits_of
+from workers import Case, Worker, forced_returns, homed, waits_in
 
 LIBC = ctypes.CDLL(None, use_errno=True)
 VERSION = LIBC.syscall(444, None, ctypes.c_size_t(0), 1)
@@ -107,8 +107,9 @@ class Sandboxed(Case):
         self.once("source = os.open('input', os.O_RDONLY)")
         self.forbid_at_home(ALL_FILES)
         step = "blocks = b''.join(iter(lambda: os.read(source, 8192), b''))"
-        self.assertLess(waits_in(self.away, step), 16)
-        self.assertGreater(waits_of(self.away, reason="a file's bytes"), 0)  # They come from the file server.
+        self.away.run(step)
+        # Without the file server, each pass would take a round trip for each of its windows.
+        self.assertLess(waits_in(self.away, "os.lseek(source, 0, 0); " + step, reason="execution at home"), 6)
         self.native.run(step)
         self.once("__import__('hashlib').md5(blocks).hexdigest()")
 
