@@ -21,9 +21,6 @@ std::optional<Endpoint> node_named_in(const Daemon& d, const Json& body) {
 
 awaitable<Json> broker(Daemon& d, const Request& request) {
   const Json& body = request.body;
-  std::optional<MoverUser> user = MoverUser::of(request.asker.pid);
-  if (!user || user->uid != request.asker.uid || (geteuid() != 0 && user->uid != geteuid()))
-    co_return refuse(ErrorCode::not_permitted, "this homed does not serve the caller");
   Json order = {{"op", "broker"}, {"pid", request.asker.pid}};
   if (body.contains("account")) {
     order["account"] = text_field(body, "account");
@@ -34,6 +31,9 @@ awaitable<Json> broker(Daemon& d, const Request& request) {
     order["fd"] = field<i32>(body, "fd", -1);
     order["inode"] = field<u64>(body, "inode", 0);
   }
+  std::optional<MoverUser> user = MoverUser::of(request.asker.pid);
+  if (!user || user->uid != request.asker.uid || (geteuid() != 0 && user->uid != geteuid()))
+    co_return refuse(ErrorCode::not_permitted, "this homed does not serve the caller");
   if (user->uses_homeds_rights()) user.reset();
   const Expected<Json> answer = co_await d.movers.ask(std::move(user), std::move(order), kPeerTimeout);
   if (!answer) co_return refuse(answer.error().code, answer.error().message);
