@@ -135,7 +135,7 @@ class HeldBackCalls(Case):
                                      " if not os.read(0, 1): break\n"
                                      " end = time.monotonic() + 0.001\n"
                                      " while time.monotonic() < end: pass\n"
-                                     "print(count)")
+                                     "os.write(1, b'%d ' % count)")  # print() may write twice, around wc's line.
         os.mkfifo("gate")
         script = ('exec 3<input; "$OMCTL" run -n node2 --lock -- python3 -S reader.py <&3 3<&- &'
                   " cat gate 3<&-; cat <&3 | wc -c; wait")
