@@ -89,8 +89,11 @@ Json obey_for(const Json& message, const Order& order, Visit& visit, Guest& gues
   if (op == "usage") return {{"ok", true}, {"usage", guest.job_meter.unreported(process_cpu(guest.pid)).to_report()}};
   if (op == "ended") {
     guest.signals->link().connection().expect_nobody();
-  } else if (op == "stop" || op == "continue") {
-    guest.signals->job_control().follow_home(op == "stop");
+  } else if (op == "stop") {
+    if (const std::optional<u64> continues = guest.signals->job_control().follow_stop(order.continues))
+      return {{"ok", true}, {"continues", *continues}};
+  } else if (op == "continue") {
+    guest.signals->job_control().follow_continue();
   } else if (op == "recall") {
     if (!visit.migrator().give_back(guest, lending::Recall::from_json(message)))
       return refusal(ErrorCode::busy, "busy: it cannot be stopped to write its pages back, try again");

@@ -53,6 +53,11 @@ bool is_stopped_at(Daemon& d, pid_t pid, const HostAddress& host) {
   return it != d.processes.all().end() && it->second.stop_told != 0 && it->second.token == host.token;
 }
 
+bool runs_again(pid_t pid) {
+  const auto stat = read_stat(pid);
+  return stat && stat->state != 'T';
+}
+
 }  // namespace
 
 awaitable<void> tell_scheduling(Daemon& d, pid_t pid, HostAddress host, std::map<pid_t, Scheduling> threads) {
@@ -87,20 +92,23 @@ void tell_ends(Daemon& d, const std::vector<Process>& ended) {
 
 awaitable<void> tell_stop(Daemon& d, pid_t pid, HostAddress host) {
   constexpr milliseconds kLimit{5'000};
-  const Json stop = order_of("stop", pid);
-  auto answer = co_await d.callbacks.command(host, stop, kLimit);
-  if (!answer || !field(*answer, "ok", false))
-    log("process {} was stopped, but the node that it visits did not confirm that", pid);
-  // A stopped deputy cannot reconnect after an outage, and its host must know why.
   constexpr milliseconds kAgainAfter{1'000};
+  Json stop = order_of("stop", pid);
+  stop["continues"] = 0;
   asio::steady_timer timer(d.io);
-  while (!answer && is_stopped_at(d, pid, host)) {
-    co_await net::pause(timer, kAgainAfter);
-    if (!is_stopped_at(d, pid, host)) break;
-    answer = co_await d.callbacks.command(host, stop, kLimit);
+  for (bool is_first = true;; is_first = false) {
+    const auto answer = co_await d.callbacks.command(host, stop, kLimit);
+    if (is_first && (!answer || !field(*answer, "ok", false)))
+      log("process {} was stopped, but the node that it visits did not confirm that", pid);
+    if (answer && !answer->contains("continues")) break;
+    // If the process is still stopped after the host has counted its SIGCONTs, the stop is newer than all of them.
+    if (answer) stop["continues"] = field<u64>(*answer, "continues", 0);
+    // A stopped deputy cannot reconnect after an outage, and its host must know why.
+    if (!answer || !is_first) co_await net::pause(timer, kAgainAfter);
+    if (!is_stopped_at(d, pid, host) || runs_again(pid)) break;
   }
   // The SIGCONT may have overtaken us on its own way to the guest.
-  if (const auto stat = read_stat(pid); stat && stat->state != 'T') co_await tell_go_on(d, pid, host);
+  if (runs_again(pid)) co_await tell_go_on(d, pid, host);
 }
 
 // The host lets the guest go on if it was we who had it stopped.

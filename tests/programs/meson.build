@@ -46,7 +46,8 @@ programs = {
     'altstack', 'before_results', 'blocked_masks', 'blocked_pause', 'blocked_partly_done', 'blocked_signalfd', 'blocked_sigsuspend',
     'blocked_sigtimedwait', 'blocked_sigwaitinfo', 'child_awaited', 'directed', 'dispositions', 'eintr', 'faults', 'ignored', 'nested',
     'pending', 'ppoll_threads', 'queued_codes', 'queued_order', 'raised', 'realtime_order', 'restart', 'sigchld', 'siginfo', 'signalfd', 'signalfd_late', 'sigpipe', 'sigsuspend', 'sigwait',
-    'stop_again', 'stop_continue', 'stop_overtaken', 'stop_signalfd', 'storm', 'storm_eintr', 'storm_restart', 'timers',
+    'stop_again', 'stop_continue', 'stop_overtaken', 'stop_reported_late', 'stop_signalfd', 'storm', 'storm_eintr',
+    'storm_restart', 'timers',
     'whole_transfers', 'signalfd_unblocked', 'sigpipe_vector',
   ],
   'sockets': [

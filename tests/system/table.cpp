@@ -233,6 +233,7 @@ constexpr Program kPrograms[] = {
     {.name = "signals_stop_again"},
     {.name = "signals_stop_continue", .timed = true},
     {.name = "signals_stop_overtaken"},
+    {.name = "signals_stop_reported_late"},
     {.name = "signals_stop_signalfd"},
     {.name = "signals_storm"},
     {.name = "signals_storm_eintr"},

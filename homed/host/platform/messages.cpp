@@ -243,6 +243,7 @@ Order Order::from_json(const Json& json) {
   const auto ticket = json.contains("ticket") ? Ticket::from_json(json["ticket"]) : std::nullopt;
   if (to && ticket) order.target = {*to, text_field(json, "node"), *ticket};
   if (json.contains("may_grow")) order.may_grow_bytes = field<u64>(json, "may_grow", 0);
+  if (json.contains("continues")) order.continues = field<u64>(json, "continues", 0);
   order.job = text_field(json, "job");
   order.tid = field<i32>(json, "tid", 0);
   order.mask = field<u64>(json, "mask", 0);

@@ -122,6 +122,7 @@ struct Order {
   bool closed = false;                // list
   std::optional<MoveTarget> target;   // migrate
   std::optional<u64> may_grow_bytes;  // migrate, home: only the homed of the guest's node knows this
+  std::optional<u64> continues;       // stop: an older homed does not count them
   std::string job;                    // job
   i32 tid = 0;                        // directed
   u64 mask = 0;                       // directed

@@ -34,6 +34,7 @@ std::unique_lock<std::mutex> JobControl::before_sending(int signal) {
   std::unique_lock lock(mutex_);
   may_be_stopped_ = signal != SIGCONT;
   if (may_be_stopped_) return lock;
+  ++continues_;
   stop_to_tell_ = 0;
   stopped_at_home_ = false;
   link_.connection().stand_still(false);
@@ -47,17 +48,23 @@ void JobControl::on_answer(u64 seq, i64 result) {
   continue_guest();
 }
 
-void JobControl::follow_home(bool stopped) {
+std::optional<u64> JobControl::follow_stop(std::optional<u64> continues) {
   const std::lock_guard lock(mutex_);
-  link_.connection().stand_still(stopped);
-  const bool was_stopped = std::exchange(stopped_at_home_, stopped);
+  if (continues && *continues != continues_) return continues_;
+  link_.connection().stand_still(true);
+  stopped_at_home_ = true;
+  if (guest_.is_ending()) return std::nullopt;
+  may_be_stopped_ = true;
   const siginfo_t info = internal_siginfo(SIGSTOP);
-  if (stopped && !guest_.is_ending()) {
-    may_be_stopped_ = true;
-    syscall(SYS_rt_sigqueueinfo, guest_.pid, SIGSTOP, &info);
-    guest_.signals->request_scan();
-  }
-  if (!stopped && was_stopped) continue_guest();
+  syscall(SYS_rt_sigqueueinfo, guest_.pid, SIGSTOP, &info);
+  guest_.signals->request_scan();
+  return std::nullopt;
+}
+
+void JobControl::follow_continue() {
+  const std::lock_guard lock(mutex_);
+  link_.connection().stand_still(false);
+  if (std::exchange(stopped_at_home_, false)) continue_guest();
 }
 
 bool JobControl::is_stopped_at_home() const {

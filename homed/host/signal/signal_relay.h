@@ -28,8 +28,11 @@ class JobControl {
   // The caller holds the result until the guest has the signal.
   [[nodiscard]] std::unique_lock<std::mutex> before_sending(int signal);
   void on_answer(u64 seq, i64 result);
-  // homed has seen that home's process is stopped, or is so no longer.
-  void follow_home(bool stopped);
+  // homed has seen that home's process is stopped, after the guest's first `continues` SIGCONTs. If there has been
+  // another, the stop may be over and would discard that signal. Then this only returns their number.
+  std::optional<u64> follow_stop(std::optional<u64> continues);
+  // homed has seen that home's process is no longer stopped.
+  void follow_continue();
   bool is_stopped_at_home() const;
   // Returns false if the guest has had no stop signal here since its last SIGCONT.
   bool may_be_stopped() const { return may_be_stopped_; }
@@ -45,6 +48,7 @@ class JobControl {
   mutable std::mutex mutex_;  // Protects the following fields.
   int stop_to_tell_ = 0;
   bool stopped_at_home_ = false;
+  u64 continues_ = 0;
 };
 
 class SignalRelay final : public SignalPort {
