@@ -50,7 +50,7 @@ class Confinement : public testing::Test {
   }
 
   // Joins, and asks for everything in the directory. Returns the names whose bytes or entries have come.
-  std::set<std::string> revealed() {
+  std::set<std::string> revealed(u32 heeds_confinement = 1) {
     const Token secret{1};
     std::array<int, 2> ends{};
     EXPECT_EQ(socketpair(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0, ends.data()), 0);
@@ -62,7 +62,8 @@ class Confinement : public testing::Test {
     std::optional<Seals> seals = seals_of(secret, {.cipher = best_cipher()}, false);
     if (!seals) return {};
     NameStream stream(Fd(ends[1]), std::move(*seals), false);
-    const NameRequest request{1, child_, NameRequest::Join::yes, member_proof({}, secret)};
+    NameRequest request{1, child_, NameRequest::Join::yes, member_proof({}, secret)};
+    request.heeds_confinement = heeds_confinement;
     const std::string folder = directory_of(directory_ / "read");
     NameMessage questions{NameItem::of(Kind::request, "", request), {Kind::look_up, directory_ / "absent"}};
     for (const char* const name : kFiles)
@@ -73,16 +74,20 @@ class Confinement : public testing::Test {
     std::vector<NameMessage> messages;
     while (messages.empty() || messages.back().back().kind != Kind::done)
       if (pollfd input{stream.fd(), POLLIN, 0}; poll(&input, 1, 20'000) != 1 || !stream.receive(&messages)) return {};
+    is_refused_ = messages.back().front().kind == Kind::refused;
     std::set<std::string> names;
     for (const NameItem& item : messages.back())
       if (item.kind == Kind::block || item.kind == Kind::listing) names.insert(item.path.substr(folder.size()));
     return names;
   }
 
+  bool is_refused() const { return is_refused_; }
+
  private:
   static constexpr std::array kFiles{"read", "located", "closed"};
   test::TemporaryDirectory directory_;
   pid_t child_ = 0;
+  bool is_refused_ = false;
 };
 
 TEST_F(Confinement, AnOrdinaryProcessGetsEverything) {
@@ -94,6 +99,12 @@ TEST_F(Confinement, AnOrdinaryProcessGetsEverything) {
 TEST_F(Confinement, AConfinedOneGetsOnlyWhatItHasOpenForReading) {
   start_guest(true);
   EXPECT_EQ(revealed(), std::set<std::string>{"/read"});
+}
+
+TEST_F(Confinement, AnOlderHostGetsNoCacheForAConfinedOne) {
+  start_guest(true);
+  EXPECT_EQ(revealed(0), std::set<std::string>{});
+  EXPECT_TRUE(is_refused());
 }
 
 }  // namespace

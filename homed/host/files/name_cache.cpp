@@ -47,6 +47,7 @@ std::optional<NameMessage> NameCache::join(Lock& lock, NameRequest request, cons
   if (!stream_ && may_connect()) connect(lock, request.pid, token);
   const u64 joined_session = session();
   request.proof = member_proof(token, secret_);
+  request.heeds_confinement = 1;
   const u64 asked = is_silent() ? 0 : ask(request, {});
   NameMessage personal = await_personal(lock, asked, WaitReason::join);
   return asked != 0 && !is_open(asked) && session() == joined_session ? std::optional(std::move(personal))

@@ -2,10 +2,8 @@
 #include "homed/host/fileserver/confinement.h"
 
 #include <fcntl.h>
-#include <sys/syscall.h>
-#include <unistd.h>
 
-#include "lib/os/fd.h"
+#include "homed/host/ptrace/trace.h"
 #include "lib/os/proc.h"
 
 namespace omig::host {
@@ -17,10 +15,9 @@ bool has_open_for_reading(pid_t pid, const NameAttributes& file) {
     return statx(start, path.c_str(), AT_EMPTY_PATH | AT_STATX_DONT_SYNC, STATX_INO, &status) == 0 &&
            status.stx_ino == file.status.stx_ino && device_of(status) == device_of(file.status);
   };
-  const Fd process(static_cast<int>(syscall(SYS_pidfd_open, pid, 0)));
   return std::ranges::any_of(list_numbers(proc_file(pid, "fd")), [&](i32 number) {
     if (!is_it(AT_FDCWD, proc_file(pid, "fd/" + std::to_string(number)))) return false;
-    const Fd copy(static_cast<int>(syscall(SYS_pidfd_getfd, process.get(), number, 0)));
+    const Fd copy = fd_of(pid, static_cast<u64>(number));
     const int access = fcntl(copy.get(), F_GETFL) & (O_ACCMODE | O_PATH);
     return (access == O_RDONLY || access == O_RDWR) && is_it(copy.get(), "");
   });

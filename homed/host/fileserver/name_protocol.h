@@ -85,13 +85,14 @@ struct NameRequest {
     with_outputs,  // This also finds out who else uses the guest's outputs.
     all_left,      // The host will not use its tree before another guest has joined.
   };
-  enum class Purpose : u64 { other, prefetch_names, prefetch_bytes, survey };
+  enum class Purpose : u32 { other, prefetch_names, prefetch_bytes, survey };
 
   u64 id = 0;
   i32 pid = 0;  // The request is for this guest.
   Join join = Join::no;
   Mac proof{};                       // Only a join has it.
   Purpose purpose = Purpose::other;  // Requests of different ones may overtake each other.
+  u32 heeds_confinement = 0;         // Older hosts would answer opens that Landlock forbids. Only a join has this.
 };
 
 // A deputy sends this to the server's thread right after a reply, with the session's key in si_pid and a ticket in
@@ -162,11 +163,11 @@ struct UnreportedNumbers {
 struct Membership {
   u64 cwd_device = 0, cwd_inode = 0;
   i32 known_below = 0;  // All descriptors below this number are reported, and the limit allows all others below it.
-  u32 has_locks = 0;
+  u16 has_locks = 0;
+  u16 is_confined = 0;  // See confinement.h.
   i32 server_pid = 0, server_tid = 0, session_key = 0;  // See kSyncSignal.
   u32 uid = 0, euid = 0, gid = 0, egid = 0;
   UnreportedNumbers unreported;  // These are mostly the engine's.
-  u64 is_confined = 0;           // See confinement.h.
 };
 
 struct HomeDescriptor {

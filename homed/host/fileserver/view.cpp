@@ -54,6 +54,8 @@ NameMessage describe_process(const NameRequest& request, Membership membership) 
   for (const pid_t tid : tids)  // A thread that is just ending has no working directory.
     if (const char* const reason = why_view_differs(task_file(pid, tid, ""), cwd, &membership))
       if (tid == pid || !link_target(task_file(pid, tid, "cwd")).empty()) return refusal(reason);
+  if (membership.is_confined != 0 && request.heeds_confinement == 0)
+    return refusal("it may be confined (no_new_privs)");
   // The file system is not asked for more than the kernel remembers, because its server may not answer.
   struct statx place {};
   if (statx(AT_FDCWD, proc_file(pid, "cwd").c_str(), AT_STATX_DONT_SYNC, STATX_INO, &place) != 0 ||

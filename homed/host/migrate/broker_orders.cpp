@@ -5,11 +5,11 @@
 #include <fmt/format.h>
 #include <sys/socket.h>
 #include <sys/stat.h>
-#include <sys/syscall.h>
 #include <unistd.h>
 
 #include <cstring>
 
+#include "homed/host/ptrace/trace.h"
 #include "lib/link/peer.h"
 #include "lib/os/proc.h"
 #include "lib/wire/link.h"
@@ -17,18 +17,10 @@
 namespace omig::host {
 namespace {
 
-// The descriptors cannot be reached through a first thread that has ended.
-Fd copy_descriptor(pid_t pid, i32 number) {
-  constexpr int kOfThread = O_EXCL;  // This is PIDFD_THREAD, from Linux 6.9.
-  const pid_t living = read_stat(pid).value_or(ProcStat()).living_tid;
-  const Fd task(static_cast<int>(syscall(SYS_pidfd_open, living != 0 ? living : pid, living != 0 ? kOfThread : 0)));
-  return Fd(static_cast<int>(syscall(SYS_pidfd_getfd, task.get(), number, 0)));
-}
-
 // A blocking socket would hold up the mover's other orders.
 Expected<> connect_socket(const nlohmann::json& order) {
   const std::optional<Endpoint> to = Endpoint::parse(text_field(order, "to"));
-  const Fd socket = copy_descriptor(field<i32>(order, "pid", 0), field<i32>(order, "fd", -1));
+  const Fd socket = fd_of(field<i32>(order, "pid", 0), field<u64>(order, "fd", ~0ULL));
   struct stat status {};
   int type = 0;
   socklen_t length = sizeof type;

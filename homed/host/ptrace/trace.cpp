@@ -412,8 +412,16 @@ bool write_memory(pid_t pid, u64 to, const void* from, u64 bytes) {
 }
 
 Fd fd_of(pid_t pid, u64 fd) {
-  const Fd process(static_cast<int>(syscall(SYS_pidfd_open, pid, 0)));
-  return Fd(static_cast<int>(syscall(SYS_pidfd_getfd, process.get(), static_cast<int>(fd), 0)));
+  const auto copy_from = [fd](pid_t task, int flags) {
+    const Fd handle(static_cast<int>(syscall(SYS_pidfd_open, task, flags)));
+    return Fd(static_cast<int>(syscall(SYS_pidfd_getfd, handle.get(), static_cast<int>(fd), 0)));
+  };
+  Fd copy = copy_from(pid, 0);
+  if (copy || errno != ESRCH) return copy;
+  // The descriptors cannot be reached through a first thread that has ended.
+  constexpr int kOfThread = O_EXCL;  // This is PIDFD_THREAD, from Linux 6.9.
+  const pid_t living = read_stat(pid).value_or(ProcStat()).living_tid;
+  return copy_from(living != 0 ? living : pid, kOfThread);
 }
 
 EngineHead load_engine_head(const std::string& engine_path) {
