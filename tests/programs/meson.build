@@ -75,7 +75,7 @@ programs = {
   'tty': [
     'background', 'background_write', 'blocked_hangup', 'blocked_master', 'blocked_raw_read', 'blocked_timed_read',
     'blocked_window_size', 'blocked_write', 'controlling', 'echo', 'line_editing', 'names', 'orphans', 'packet_mode',
-    'proxy', 'queues', 'settings', 'background_vector',
+    'proxy', 'queues', 'settings', 'background_vector', 'background_handler',
   ],
 }
 

@@ -351,6 +351,7 @@ constexpr Program kPrograms[] = {
     {.name = "time_timer_thread"},
     {.name = "time_timerfd_flags"},
     {.name = "tty_background"},
+    {.name = "tty_background_handler"},
     {.name = "tty_background_vector"},
     {.name = "tty_background_write"},
     {.name = "tty_blocked_hangup"},

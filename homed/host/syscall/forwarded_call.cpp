@@ -1,7 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "homed/host/syscall/forwarded_call.h"
 
+#include <asm/termbits.h>
 #include <poll.h>
+#include <sys/ioctl.h>
 #include <sys/socket.h>
 #include <sys/syscall.h>
 
@@ -52,10 +54,21 @@ bool writes_to_pipe(const Request& request) {
   return request.file && cached::table_of(request).lock(request.file)->type == OpenFile::Type::pipe;
 }
 
-// Returns true if SIGTTIN or SIGTTOU has its default effect on the thread.
-bool stops_by(const GuestThread& thread, int signal) {
+enum class Effect { none, stop, handler };
+
+// Returns what SIGTTIN or SIGTTOU does when the thread uses its terminal in the background.
+Effect effect_of(int signal, const GuestThread& thread) {
   const auto masks = thread.masks();
-  return masks && ((masks->blocked | masks->ignored | masks->caught) & signal_bit(signal)) == 0;
+  if (!masks || ((masks->blocked | masks->ignored) & signal_bit(signal)) != 0) return Effect::none;
+  return (masks->caught & signal_bit(signal)) != 0 ? Effect::handler : Effect::stop;
+}
+
+// A background job may write to its terminal unless that has TOSTOP, and EIO may also come from a disk.
+bool may_raise(int signal, Request& request) {
+  termios settings{};
+  const DeputyCall question{SYS_ioctl, {request.args[0], TCGETS, Argument::out(writable_bytes_of(&settings))}};
+  return request.home.execute_all(std::array{question})[0] == 0 &&
+         (signal == SIGTTIN || request.row.nr == SYS_ioctl || (settings.c_lflag & TOSTOP) != 0);
 }
 
 }  // namespace
@@ -251,7 +264,8 @@ bool ForwardedCall::receive_loads() {
 // The deputy blocks SIGTTIN and SIGTTOU, with which the kernel stops background jobs.
 bool ForwardedCall::must_repeat_in_background() {
   return has_reply_flag(wire::kReplyInBackground) ||
-         (reply_.ret == -EIO && request_.row.waiting.stops_in_background && stops_by(thread_, SIGTTIN));
+         (reply_.ret == -EIO && request_.row.waiting.stops_in_background &&
+          effect_of(SIGTTIN, thread_) != Effect::none);
 }
 
 // Executes the call once more, with the effect that the program's own mask and action would have. Returns nothing if
@@ -259,7 +273,12 @@ bool ForwardedCall::must_repeat_in_background() {
 std::optional<Verdict> ForwardedCall::repeat_in_background() {
   if (!finish_reply()) return lose_deputy();
   thread_.call.end();
-  const bool stops = !has_reply_flag(wire::kReplyInBackground) || stops_by(thread_, SIGTTOU);
+  const int signal = has_reply_flag(wire::kReplyInBackground) ? SIGTTOU : SIGTTIN;
+  const Effect effect = effect_of(signal, thread_);
+  // The kernel signals the whole group and restarts the call after the handler, which a deputy cannot imitate.
+  if (effect == Effect::handler && may_raise(signal, request_))
+    return Verdict::go_home("it uses its terminal in the background, and handles the signal for that");
+  const bool stops = effect == Effect::stop;
   call_.edit_call([&](wire::Call& call) {
     call.flags = (call.flags & ~wire::kCallMindsBackground) | (stops ? wire::kCallStopsInBackground : 0);
   });
