@@ -112,8 +112,9 @@ Json RemoteProcesses::running(const std::string& asker, const Json& question) co
   for (const auto& [key, guest] : d_.visitors.all()) {
     const bool is_wanted = is_users(guest.uid, guest.job);
     const bool is_runnable = guest.asleep_at_cpu_ns == 0 && guest.meter.demand() > 0;
+    const char state = guest.is_stopped ? 'T' : is_runnable ? 'R' : 'S';
     if ((is_wanted || key.home == asker) && rows.size() < kMostRows)
-      rows.push_back(running_row(key.home, guest, guest.local_pid, is_runnable ? 'R' : 'S', is_wanted));
+      rows.push_back(running_row(key.home, guest, guest.local_pid, state, is_wanted));
   }
   for (const auto& [pid, process] : d_.processes.all())
     if (process.where != Where::away && is_users(process.uid, process.job) && rows.size() < kMostRows)

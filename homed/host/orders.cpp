@@ -48,6 +48,7 @@ Json describe(const Visit& visit, Guest& guest) {
       {"rss_bytes", lead.rss_bytes},
       {"state", std::string(1, lead.state)},
       {"is_blocked", std::ranges::all_of(guest.threads(), [](const auto& each) { return each->awaits_reply.load(); })},
+      {"is_stopped", lead.state == 't' && guest.signals->job_control().may_be_stopped()},
       {"is_loading", guest.cache.descriptors.has_local_calls()},
       {"calls", guest.calls.home.load()},
       {"calls_local", guest.calls.local.load()},

@@ -279,6 +279,7 @@ void Visitors::take_guest(pid_t host_pid, const Json& guest, i64 now_ms) {
   count_totals(v, guest);
   note_misses(v, field<u64>(guest, "call_misses", 0) + field<u64>(guest, "page_reads", 0), now_ms);
   v.is_loading = field(guest, "is_loading", false);
+  v.is_stopped = field(guest, "is_stopped", false);
   if (field(guest, "is_blocked", false)) {
     if (!v.has_run || (was_idle && now_ms >= v.loads_until_ms)) v.meter.forget();
     v.loads_until_ms = 0;
@@ -309,9 +310,16 @@ void Visitors::sample(Visitor& v, i64 now_ms) {
     v.meter = cluster::DemandMeter(0);
     return;
   }
+  v.is_stopped &= stat->state == 't';
+  if (v.is_stopped) {
+    v.meter.forget();
+    v.asleep_at_cpu_ns = cpu_ns;
+    v.sampled_ms = now_ms;
+    return;
+  }
   // A guest that stands at a fault wants the CPU as soon as its pages have come.
   const bool is_warming_up = is_loading || v.since_ms < cluster::kWarmUp_ms;
-  const bool may_fault = v.borrows || is_warming_up || v.calls_per_s >= 1;  // A stopped one has the same state.
+  const bool may_fault = v.borrows || is_warming_up || v.calls_per_s >= 1;
   const auto wants_cpu = [&](char state) { return state == 'R' || (may_fault && state == 't'); };
   double runnable = wants_cpu(stat->state) ? 1 : 0;
   if (stat->threads > 1) {

@@ -37,6 +37,7 @@ struct Visitor {
   u64 misses = 0;
   i64 loads_until_ms = 0;  // Until then its sleeps are taken to be waits for files.
   bool is_loading = false;  // It waits for the file layer, which can take longer than that.
+  bool is_stopped = false;  // A signal has stopped it, which /proc does not tell from a stop at a fault.
   std::optional<i64> home_full_ms;  // Its home was last seen without a free CPU then.
   cluster::Lag lag;
   double calls_per_s = 0;

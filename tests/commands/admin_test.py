@@ -196,6 +196,19 @@ class SeveralNodes(unittest.TestCase):
         self.lab.stop_homed(2)
         self.assertRegex(self.lab[1].omctl("ps").stdout, rf"{busy.pid} node2 +\?L +- ")
 
+    def test_a_third_node_sees_that_a_guest_is_stopped(self) -> None:
+        busy = self.lab.start(1, "omctl", "run", "--lock", "-n", "2", "--", "perl", "-e", "1 while 1")
+
+        def activity() -> list[tuple[str, bool]]:
+            listed = json.loads(self.lab[3].omctl("ps", "--all", "--json").stdout)["processes"]
+            return [(each["state"], each["demand"] > 0.5) for each in listed if each["node"] == "node2"]
+
+        wait_for("its work", lambda: activity() == [("R", True)])
+        busy.send_signal(signal.SIGSTOP)
+        wait_for("its stop", lambda: activity() == [("T", False)])
+        busy.send_signal(signal.SIGCONT)
+        wait_for("more work", lambda: activity() == [("R", True)])
+
     def test_ps_all_has_each_process_once(self) -> None:
         places = (1, 1), (1, 2), (2, 1), (2, 2), (2, 3)
         wanted = sorted((self.away(home, node).pid, f"node{home}", f"node{node}") for home, node in places)
