@@ -164,7 +164,7 @@ struct Membership {
   u64 cwd_device = 0, cwd_inode = 0;
   i32 known_below = 0;  // All descriptors below this number are reported, and the limit allows all others below it.
   u16 has_locks = 0;
-  u16 is_confined = 0;  // See confinement.h.
+  u16 is_confined = 0;                                  // See confinement.h.
   i32 server_pid = 0, server_tid = 0, session_key = 0;  // See kSyncSignal.
   u32 uid = 0, euid = 0, gid = 0, egid = 0;
   UnreportedNumbers unreported;  // These are mostly the engine's.

@@ -263,9 +263,8 @@ bool ForwardedCall::receive_loads() {
 
 // The deputy blocks SIGTTIN and SIGTTOU, with which the kernel stops background jobs.
 bool ForwardedCall::must_repeat_in_background() {
-  return has_reply_flag(wire::kReplyInBackground) ||
-         (reply_.ret == -EIO && request_.row.waiting.stops_in_background &&
-          effect_of(SIGTTIN, thread_) != Effect::none);
+  return has_reply_flag(wire::kReplyInBackground) || (reply_.ret == -EIO && request_.row.waiting.stops_in_background &&
+                                                      effect_of(SIGTTIN, thread_) != Effect::none);
 }
 
 // Executes the call once more, with the effect that the program's own mask and action would have. Returns nothing if
