@@ -66,8 +66,7 @@ Effect effect_of(int signal, const GuestThread& thread) {
 // A background job may write to its terminal unless that has TOSTOP, and EIO may also come from a disk.
 bool may_raise(int signal, Request& request) {
   termios settings{};
-  const DeputyCall question{SYS_ioctl, {request.args[0], TCGETS, Argument::out(writable_bytes_of(&settings))}};
-  return request.home.execute_all(std::array{question})[0] == 0 &&
+  return request.home.call(SYS_ioctl, {request.args[0], TCGETS, Argument::out(writable_bytes_of(&settings))}) == 0 &&
          (signal == SIGTTIN || request.row.nr == SYS_ioctl || (settings.c_lflag & TOSTOP) != 0);
 }
 

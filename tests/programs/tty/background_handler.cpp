@@ -1,12 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
-// A background job that handles SIGTTIN and SIGTTOU, as readline does, gets them instead of using its terminal. A user
-// would otherwise see an interpreter that was started with `&` end at once, or change the settings under the shell.
+// A background job that handles SIGTTIN and SIGTTOU gets them instead of using its terminal. Its read would otherwise
+// fail with EIO, and it would change the settings under the shell.
 #include "tests/programs/terminal.h"
 
 namespace {
 
 enum class Use { plain_write, stopped_write, setting, read };
 volatile sig_atomic_t caught = 0;
+
+void note(int signal) { caught = signal; }
 
 long use_terminal(Use use, int fd) {
   termios settings{};
@@ -19,10 +21,8 @@ long use_terminal(Use use, int fd) {
 
 int job(Use use, int fd) {
   CHECK_EQ(setpgid(0, 0), 0);
-  struct sigaction action {};
-  action.sa_handler = [](int signal) { caught = signal; };
-  CHECK_EQ(sigaction(SIGTTIN, &action, nullptr), 0);
-  CHECK_EQ(sigaction(SIGTTOU, &action, nullptr), 0);
+  on_signal(SIGTTIN, note);
+  on_signal(SIGTTOU, note);
   ready_and_wait();
   const long result = use_terminal(use, fd);
   if (use == Use::plain_write) {
