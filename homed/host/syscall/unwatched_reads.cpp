@@ -129,7 +129,8 @@ std::optional<std::string> read_from_windows(Request& request, DescriptorTable::
   return std::string(file->windows.front().part(range.at, range.bytes));
 }
 
-// An end that has only expired, and is found where it was, tells the guest nothing.
+// An end that has only expired, and is found where it was, tells the guest nothing. Several files are renewed together
+// all the same: one by one, the first would expire again before the last had its answer.
 std::optional<u64> find_end(Request& request, DescriptorTable::Locked& file) {
   file->expect_renewal();
   const FileEnd before = file->end;
@@ -138,7 +139,7 @@ std::optional<u64> find_end(Request& request, DescriptorTable::Locked& file) {
   const bool has_only_expired = before.seen.asked_at != 0 && !table_of(request).is_changed_since(file, before.seen) &&
                                 before.seen.knowledge == request.guest().cache.news().knowledge();
   file.lock.unlock();
-  if (!has_only_expired) {
+  if (!has_only_expired || !table_of(request).in_use_beside(file.file, false).empty()) {
     const std::optional<struct stat> described = describe(request, file.file, true);
     file.lock.lock();
     return described ? std::optional<u64>(described->st_size) : std::nullopt;
