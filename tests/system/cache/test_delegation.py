@@ -220,8 +220,13 @@ class AbsentNames(Delegated):
     SEARCH = """
 top, resolved = os.getcwd(), ctypes.create_string_buffer(4096)
 libc.realpath.restype = ctypes.c_char_p
+import mmap
+pages = (ctypes.c_char * 8192).from_buffer(mmap.mmap(-1, 8192, mmap.MAP_PRIVATE))
+def aligned(path):  # A path that crosses the end of a page is always trapped, and Python may put one anywhere.
+    pages.value = path.encode()
+    return pages
 def probe(path):
-    fd, error = call('open', path := path.encode(), 0)
+    fd, error = call('open', path := aligned(path), 0)
     if fd >= 0: os.close(fd)
     resolved.value = b''
     return error, call('stat', path, buffer), libc.realpath(path, resolved), ctypes.get_errno(), resolved.value
@@ -251,7 +256,7 @@ def search():
         for name in ("ab", "abc", "b"):
             Path("d", name).touch()
         Path("d/a").symlink_to("b")
-        self.once("def real(name): return libc.realpath(f'{top}/d/{name}'.encode(), resolved), ctypes.get_errno()")
+        self.once("def real(name): return libc.realpath(aligned(f'{top}/d/{name}'), resolved), ctypes.get_errno()")
         everything = "[real(name) for name in ('ab', 'abc', 'b', 'a', 'abcd', 'ab/', 'ab/.', 'c', 'e', '') * 4]"
         self.once(everything, everything, "libc.realpath(None, resolved)")
         self.assertLess(self.traps_for("for _ in range(2000): real('ab'), real('b')"), 1000)
