@@ -83,7 +83,7 @@ class SlowHandlers(Case):
 
     def test_one_that_waits_for_each_signal_stays(self) -> None:
         self.once(self.HANDLE, "signal.setitimer(0, 0.01, 0.015)", "[libc.pause() for _ in range(80)]",
-                  "signal.alarm(0) and None")
+                  "left = signal.alarm(0)")  # That is 0 if the timer has just expired, also natively.
 
     def test_a_sleep_on_its_cpu_clock_ends(self) -> None:
         worker = self.leaving_worker()
