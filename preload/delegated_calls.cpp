@@ -78,17 +78,15 @@ bool stat_directly(int fd, void* status) {
   return call.is_whole() && copy_out(status, call.file.status, direct::kStatusBytes, [&] { return call.commit(); });
 }
 
-// It reads only the page on which `path` begins.
 bool is_same_path(const char* path, const volatile direct::DelegatedName& name) {
-  const u64 readable = kPageSize - addr(path) % kPageSize;
-  for (u64 i = 0; i < readable && i < sizeof name.path && path[i] == name.path[i]; ++i)
+  for (u64 i = 0; i < sizeof name.path && path[i] == name.path[i]; ++i)
     if (path[i] == 0) return true;
   return false;
 }
 
 bool stat_directly(const char* path, void* status) {
   if (!has_delegation_area() || delegation_area().names[0].serial == 0 ||
-      !is_accessible(path, 1, direct::kPopulateRead))
+      !is_accessible(path, 1, direct::kPopulateRead) || length_of_path(path) == 0)
     return false;
   for (const volatile direct::DelegatedName& name : delegation_area().names)
     if (const u64 serial = name.serial; serial != 0 && is_same_path(path, name))
@@ -144,6 +142,16 @@ bool is_accessible(const void* memory, u64 bytes, u64 advice) {
   const u64 page = page_down(addr(memory)), length = addr(memory) - page + bytes;
   const bool is_beside_frame = page == page_down(addr(__builtin_frame_address(0))) && length <= kPageSize;
   return bytes == 0 || is_beside_frame || sys(__NR_madvise, page, length, advice) == 0;
+}
+
+u64 length_of_path(const char* path) {
+  constexpr u64 kPathMax = 4096;
+  for (u64 length = 0; length < kPathMax; ++length) {
+    if (length != 0 && addr(path + length) % kPageSize == 0 && !is_accessible(path + length, 1, direct::kPopulateRead))
+      break;
+    if (path[length] == 0) return length;
+  }
+  return 0;
 }
 
 long read_directly(int fd, void* bytes, u64 count) {

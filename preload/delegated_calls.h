@@ -20,6 +20,8 @@ inline bool may_be_delegated(int fd) { return has_delegation_area() && delegatio
 
 // A bad pointer must give EFAULT and not a signal, so the kernel is asked first.
 bool is_accessible(const void* memory, u64 bytes, u64 advice);
+// The first byte must be readable. Returns 0 if the kernel would find the path too long, or could not read its end.
+u64 length_of_path(const char* path);
 
 // Returns what `read` would, or -1 if the call has to take its usual way.
 long read_directly(int fd, void* bytes, u64 count);

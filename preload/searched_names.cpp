@@ -4,21 +4,12 @@
 #include "preload/searched_names.h"
 
 #include "preload/delegated_calls.h"
-#include "preload/engine/sys.h"
 
 namespace omig {
 namespace {
 
 using direct::DelegationArea;
 using direct::SearchedDirectory;
-
-// Returns 0 unless the path ends on its first page, in which case it is not too long for the kernel either.
-u64 length_within_page(const char* path) {
-  const u64 readable = kPageSize - engine::addr(path) % kPageSize;
-  for (u64 i = 0; i < readable; ++i)
-    if (path[i] == 0) return i;
-  return 0;
-}
 
 // Some file systems refuse names of less than NAME_MAX as too long.
 u64 end_of_name_absent_from(const volatile SearchedDirectory& directory, const char* path, u64 start, u64 length) {
@@ -56,7 +47,7 @@ bool has_entry(u32 directory, const char* name, u64 bytes) {
 u64 search(const char* path, bool is_for_realpath, const auto& ask) {
   const u64 grant = has_delegation_area() ? delegation_area().search : 0;
   if (grant == 0 || !(is_for_realpath ? path != nullptr : is_accessible(path, 1, direct::kPopulateRead))) return 0;
-  const u64 length = length_within_page(path);
+  const u64 length = length_of_path(path);
   for (u32 i = 0; i < static_cast<u32>(grant) && i < DelegationArea::kDirectories; ++i) {
     const volatile SearchedDirectory& directory = directory_at(i);
     const u64 start = directory.prefix_bytes;

@@ -220,13 +220,8 @@ class AbsentNames(Delegated):
     SEARCH = """
 top, resolved = os.getcwd(), ctypes.create_string_buffer(4096)
 libc.realpath.restype = ctypes.c_char_p
-import mmap
-pages = (ctypes.c_char * 8192).from_buffer(mmap.mmap(-1, 8192, mmap.MAP_PRIVATE))
-def aligned(path):  # A path that crosses the end of a page is always trapped, and Python may put one anywhere.
-    pages.value = path.encode()
-    return pages
 def probe(path):
-    fd, error = call('open', path := aligned(path), 0)
+    fd, error = call('open', path := path.encode(), 0)
     if fd >= 0: os.close(fd)
     resolved.value = b''
     return error, call('stat', path, buffer), libc.realpath(path, resolved), ctypes.get_errno(), resolved.value
@@ -252,11 +247,20 @@ def search():
         for step in ("call('open', None, 0)", "call('open', b'd/x', os.O_TMPFILE)", "os.chdir('d'), probe('f')"):
             self.once("search()", step)
 
+    def test_a_path_may_cross_the_end_of_a_page(self) -> None:
+        self.once("pages = mmap.mmap(-1, 8192, mmap.MAP_PRIVATE)",
+                  "path = ctypes.byref(ctypes.c_char.from_buffer(pages, 4090)); 0")
+        for name in ("d/f", "d/none"):
+            self.once(f"text = top.encode() + b'/{name}' + bytes(1)", "pages[4090:4090 + len(text)] = text")
+            self.assertLess(self.traps_for("search(); [call('stat', path, buffer) for _ in range(3000)]"), 1000)
+        self.once("search()", "libc.mprotect(ctypes.byref(ctypes.c_char.from_buffer(pages, 4096)), 4096, 0)",
+                  "call('stat', path, buffer)")
+
     def test_real_paths_are_seldom_trapped_and_follow_changes(self) -> None:
         for name in ("ab", "abc", "b"):
             Path("d", name).touch()
         Path("d/a").symlink_to("b")
-        self.once("def real(name): return libc.realpath(aligned(f'{top}/d/{name}'), resolved), ctypes.get_errno()")
+        self.once("def real(name): return libc.realpath(f'{top}/d/{name}'.encode(), resolved), ctypes.get_errno()")
         everything = "[real(name) for name in ('ab', 'abc', 'b', 'a', 'abcd', 'ab/', 'ab/.', 'c', 'e', '') * 4]"
         self.once(everything, everything, "libc.realpath(None, resolved)")
         self.assertLess(self.traps_for("for _ in range(2000): real('ab'), real('b')"), 1000)
