@@ -57,8 +57,13 @@ class Transaction {
 
   bool is_valid() const { return is_valid_ && file.state == state_; }
   bool is_whole() const { return is_valid_ && file.is_whole != 0; }
-  u64 bytes_read() const { return state_ & DelegatedFile::kBytesRead; }
-  bool commit(u64 more_bytes = 0) { return replace(state_ + more_bytes); }
+  bool may_seek() const { return is_valid_ && file.may_seek != 0; }
+  u64 offset() const { return file.base + (state_ & DelegatedFile::kPosition); }
+  bool commit() { return replace(state_); }
+  bool commit_offset(u64 to) {
+    const u64 position = to - file.base;
+    return position <= DelegatedFile::kPosition && replace((state_ & ~DelegatedFile::kPosition) | position);
+  }
   bool commit_close() { return replace((state_ & ~DelegatedFile::kValid) | DelegatedFile::kClosed); }
 
   volatile DelegatedFile& file = delegation_area().file;
@@ -72,6 +77,14 @@ class Transaction {
   u64 state_;
   const bool is_valid_;
 };
+
+// Returns null unless one extent has all of these bytes.
+const volatile u8* find_in_window(u64 offset, u64 bytes) {
+  if (bytes == 0) return delegation_area().window;
+  for (const volatile DelegatedFile::Extent& extent : delegation_area().file.extents)
+    if (extent.has(offset, bytes)) return delegation_area().window + extent.in_window + (offset - extent.offset);
+  return nullptr;
+}
 
 bool stat_directly(int fd, void* status) {
   Transaction call(fd);
@@ -116,10 +129,13 @@ int stat_with(auto& next, auto file, void* status, auto... version) {
   return error;
 }
 
+// Only home knows how far a seek may lead beyond the end. One to before the start wraps around, and counts as that.
 long seek_with(decltype(next_lseek)& next, int fd, long distance, int whence) {
-  constexpr int kFromCurrent = 1;
-  if (Transaction call(fd); call.is_whole() && distance == 0 && whence == kFromCurrent && next.is_glibcs())
-    if (const u64 offset = call.file.offset + call.bytes_read(); call.commit()) return static_cast<long>(offset);
+  constexpr u32 kFromStart = 0, kFromCurrent = 1, kFromEnd = 2;
+  if (Transaction call(fd); call.may_seek() && static_cast<u32>(whence) <= kFromEnd && next.is_glibcs()) {
+    const u64 from = whence == kFromStart ? 0 : whence == kFromCurrent ? call.offset() : call.file.size;
+    if (const u64 to = from + distance; to <= call.file.size && call.commit_offset(to)) return static_cast<long>(to);
+  }
   return next.get() != nullptr ? next.get()(fd, distance, whence) : result(sys(__NR_lseek, fd, distance, whence));
 }
 
@@ -160,10 +176,12 @@ long read_directly(int fd, void* bytes, u64 count) {
   if (!call.is_valid() || !next_read.is_glibcs() || count - 1 >= kMostCount || addr(bytes) > kEndOfAddresses - count)
     return -1;
   act_on_cancellation();
-  const u64 left = call.file.bytes - call.bytes_read(), taken = count < left ? count : left;
-  if (taken < count && !(call.is_whole() && call.file.has_end != 0)) return -1;
-  return call.is_valid() && copy_out(bytes, delegation_area().window + call.bytes_read(), taken,
-                                     [&] { return call.commit(taken); })
+  const u64 at = call.offset(), size = call.file.size;
+  const u64 left = at < size ? size - at : 0, taken = count < left ? count : left;
+  if (taken < count && !call.may_seek()) return -1;
+  const volatile u8* const from = find_in_window(at, taken);
+  return from != nullptr && call.is_valid() &&
+                 copy_out(bytes, from, taken, [&] { return call.commit_offset(at + taken); })
              ? static_cast<long>(taken)
              : -1;
 }

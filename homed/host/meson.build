@@ -179,6 +179,7 @@ host_sources = files(
   'fileserver/access_list.cpp',
   'fileserver/access_logs.cpp',
   'files/delegation.cpp',
+  'files/delegation_window.cpp',
   'files/scans.cpp',
   'syscall/grants.cpp',
   'files/block_pool.cpp',

@@ -19,21 +19,31 @@ inline constexpr u64 kStatusBytes = 144;  // This is the size of a struct stat.
 // NOLINTBEGIN(modernize-avoid-c-arrays): There is no C++ library here.
 struct DelegatedFile {
   // The upper half of `state` differs for each delegation. The host clears kValid before it changes any other field.
-  static constexpr u64 kValid = 1U << 31, kUsed = 1U << 30, kClosed = 1U << 29, kBytesRead = kClosed - 1;
+  static constexpr u64 kValid = 1U << 31, kUsed = 1U << 30, kClosed = 1U << 29, kPosition = kClosed - 1;
+  static constexpr u64 kExtents = 16;
+
+  // A part of the file that is in the window.
+  struct Extent {
+    u64 offset;
+    u32 bytes, in_window;
+
+    bool has(u64 at, u64 count) const volatile { return at - offset < bytes && count <= bytes - (at - offset); }
+  };
 
   u64 state;
   i32 fd;
-  u16 is_whole;  // Without this the library may only take bytes.
-  u16 has_end;   // The file ends with the window.
-  u64 offset;    // The window has the file's bytes from here on.
-  u64 bytes;
+  u16 may_seek;  // Without this the library may only take bytes, and does not learn where the file ends.
+  u16 is_whole;  // It may also describe and close the file.
+  u64 base;      // The file's offset is this plus the position in `state`.
+  u64 size;
+  Extent extents[kExtents];
   u8 status[kStatusBytes];
 };
 
 struct DelegatedName {
   u64 serial;  // It differs for each answer, and is 0 while there is none.
   u8 status[kStatusBytes];
-  char path[296];
+  char path[280];
 };
 
 // A directory in which the guest keeps looking for names in vain. Its names are in a Bloom filter, so one that the

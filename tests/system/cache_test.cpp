@@ -65,6 +65,7 @@ constexpr CacheClass kCacheClasses[] = {
     {"test_direct.py", "CpuClocks"},
     {"test_direct.py", "RaisedSignals"},
     {"test_delegation.py", "DelegatedReads"},
+    {"test_delegation.py", "DelegatedSeeks"},
     {"test_delegation.py", "DelegatedFiles"},
     {"test_delegation.py", "DelegatedNames"},
     {"test_delegation.py", "AbsentNames"},

@@ -69,6 +69,7 @@ unit_sources = files(
   'host_page_batch_test.cpp',
   'host_platform_test.cpp',
   'host_block_pool_test.cpp',
+  'host_delegation_window_test.cpp',
   'cluster_stagger_test.cpp',
   'cluster_short_runs_test.cpp',
   'cluster_move_balance_test.cpp',

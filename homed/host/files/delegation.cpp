@@ -26,32 +26,42 @@ std::shared_ptr<Delegation> Delegation::create(Fd* memory) {
 }
 
 // A thread may still hold a state of the area that it had on another node.
-Delegation::Delegation(direct::DelegationArea* area) : area_(*area) { fill_random(&serial_, sizeof serial_); }
+Delegation::Delegation(direct::DelegationArea* area) : area_(*area), window_(area->window) {
+  fill_random(&serial_, sizeof serial_);
+}
 
 Delegation::~Delegation() { munmap(&area_, sizeof area_); }
 
 u64 Delegation::room_for(u64 call_bytes) {
   constexpr u64 kLeastCalls = 4;
   const std::lock_guard lock(mutex_);
-  if (calls_to_skip_ == 0) return std::min(std::max(2 * last_bytes_read_, kLeastCalls * call_bytes), kWindowBytes);
+  if (calls_to_skip_ == 0) return std::max({2 * last_bytes_read_, kLeastCalls * call_bytes, kPageSize});
   --calls_to_skip_;
   return 0;
+}
+
+bool Delegation::has_bytes(const DelegationWindow::Source& source, u64 at, u64 bytes) {
+  const std::lock_guard lock(mutex_);
+  return window_.is_of(source) && window_.has(at, bytes);
 }
 
 bool Delegation::grant(const Grant& grant) {
   const std::lock_guard lock(mutex_);
   if (grant.knowledge < least_knowledge_) return false;
-  bytes_ = 0;
-  for (const std::string_view piece : grant.pieces)
-    bytes_ += piece.copy(reinterpret_cast<char*>(area_.window) + bytes_, kWindowBytes - bytes_);
+  // A guest that reads straight on needs no old bytes, and the window's start is still in the processor's cache.
+  if (!window_.is_of(grant.source) || (!grant.may_seek && !grant.pieces.empty())) window_.reset(grant.source);
+  window_.add(grant.pieces_at, grant.pieces);
+  if (!grant.may_seek && !window_.has(grant.offset, 1)) return false;
   DelegatedFile& file = area_.file;
   file.fd = grant.fd.value;
   file.is_whole = is_whole_ = grant.is_whole;
-  file.offset = offset_ = grant.offset;
-  file.bytes = bytes_;
-  file.has_end = offset_ + bytes_ >= static_cast<u64>(grant.status.st_size);
+  file.may_seek = grant.may_seek;
+  offset_ = grant.offset;
+  file.base = base_ = offset_ - std::min(offset_, DelegatedFile::kPosition / 2);
+  file.size = grant.status.st_size;
+  std::ranges::copy(window_.extents(), file.extents);
   std::memcpy(file.status, &grant.status, sizeof file.status);
-  std::atomic_ref(file.state) = u64{++serial_} << 32 | DelegatedFile::kValid;
+  std::atomic_ref(file.state) = u64{++serial_} << 32 | DelegatedFile::kValid | (offset_ - base_);
   return true;
 }
 
@@ -94,8 +104,11 @@ u64 Delegation::invalidate_file() {
 }
 
 Delegation::Use Delegation::use_in(u64 state) const {
-  const u64 bytes_read = std::min(state & DelegatedFile::kBytesRead, bytes_);
-  return {offset_ + bytes_read, bytes_read, is_whole_ && (state & DelegatedFile::kClosed) != 0};
+  const u64 offset = base_ + (state & DelegatedFile::kPosition);
+  return {.offset = offset,
+          .bytes_read = offset > offset_ && window_.has(offset_, offset - offset_) ? offset - offset_ : 0,
+          .is_used = (state & DelegatedFile::kUsed) != 0,
+          .is_closed = is_whole_ && (state & DelegatedFile::kClosed) != 0};
 }
 
 Delegation::Use Delegation::use() {
@@ -107,10 +120,9 @@ Delegation::Use Delegation::use() {
 Delegation::Use Delegation::take_back() {
   constexpr u32 kGrantsPerSkip = 8, kMostSkipped = 32;
   const std::lock_guard lock(mutex_);
-  const u64 state = invalidate_file();
-  unused_grants_ = (state & DelegatedFile::kUsed) != 0 ? 0 : unused_grants_ + 1;
+  const Use use = use_in(invalidate_file());
+  unused_grants_ = use.is_used ? 0 : unused_grants_ + 1;
   calls_to_skip_ = std::min(unused_grants_ / kGrantsPerSkip, kMostSkipped);
-  const Use use = use_in(state);
   last_bytes_read_ = use.bytes_read;
   return use;
 }

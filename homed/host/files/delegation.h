@@ -12,6 +12,7 @@
 #include <string_view>
 #include <vector>
 
+#include "homed/host/files/delegation_window.h"
 #include "lib/abi/delegation.h"
 #include "lib/os/fd.h"
 
@@ -19,14 +20,14 @@ namespace omig::host {
 
 class Delegation {
  public:
-  static constexpr u64 kWindowBytes = direct::DelegationArea::kEntriesAt;
-
   struct Grant {
     HomeFd fd;
     u64 offset = 0;
-    std::vector<std::string_view> pieces;  // These are the file's bytes from there on, and fit into the window.
+    DelegationWindow::Source source;
+    u64 pieces_at = 0;
+    std::vector<std::string_view> pieces;  // These bytes of the file are added to those that the window has.
     struct stat status {};
-    bool is_whole = false;
+    bool may_seek = false, is_whole = false;
     u64 knowledge = 0;  // The guest had this before the file was looked up (news.h).
   };
   struct Directory {
@@ -34,8 +35,9 @@ class Delegation {
     std::string entries;  // They are as in the area.
   };
   struct Use {
-    u64 offset = 0, bytes_read = 0;
-    bool is_closed = false;
+    u64 offset = 0;
+    u64 bytes_read = 0;  // The guest seems to have got there by reading so many in a row.
+    bool is_used = false, is_closed = false;
   };
 
   // Returns null if there is no memory. The guest is to map `memory`.
@@ -45,6 +47,7 @@ class Delegation {
 
   // Returns how many bytes are worth copying for reads of that size, or 0 if the guest leaves its grants unused.
   u64 room_for(u64 call_bytes);
+  bool has_bytes(const DelegationWindow::Source& source, u64 at, u64 bytes);
   // The last one must have been taken back. These three return false if the guest has learned more meanwhile.
   bool grant(const Grant& grant);
   bool grant_name(std::string_view path, const struct stat& status, u64 knowledge);
@@ -65,9 +68,10 @@ class Delegation {
 
   std::mutex mutex_;  // Protects the following fields, and what the host writes to the area.
   direct::DelegationArea& area_;
+  DelegationWindow window_;
   u32 serial_ = 0;
   u64 least_knowledge_ = 0;
-  u64 offset_ = 0, bytes_ = 0, last_bytes_read_ = 0;
+  u64 base_ = 0, offset_ = 0, last_bytes_read_ = 0;
   bool is_whole_ = false, has_directories_ = false;
   u32 unused_grants_ = 0, calls_to_skip_ = 0;
   size_t names_ = 0;  // So many have been granted since the last were revoked.

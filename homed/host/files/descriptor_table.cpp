@@ -266,7 +266,7 @@ void DescriptorTable::publish_overdue() {
   constexpr u32 kMostIdleTurns = 2;
   const std::lock_guard lock(mutex_);
   empty_channel(++channel_idle_turns_ > kMostIdleTurns);
-  if (has_delegated_shared_offset()) end_delegation();
+  if (does_delegation_expire_) end_delegation();
   if (delegation_) delegation_->revoke_names();
   // The open for which this was due has been closed, and home need not hear of the present one yet.
   const auto left =
@@ -355,15 +355,18 @@ void DescriptorTable::set_delegation(std::shared_ptr<Delegation> delegation) {
 }
 
 // Nobody can notice the close of a file that home has not heard of. Its open is due soon, which ends the delegation.
+// A guest that may seek never runs out of bytes, so its grant has to expire too.
 bool DescriptorTable::delegate(const Locked& file, Delegation::Grant grant) {
   end_delegation();
   grant.is_whole &= file->is_only_here() && file->numbers.size() == 1 && !has_locks_;
-  if (!delegation_ || (!grant.is_whole && grant.pieces.empty()) || file->offset != grant.offset || local_calls_ > 1 ||
+  grant.may_seek |= grant.is_whole;
+  if (!delegation_ || file->offset != grant.offset || local_calls_ > 1 ||
       std::ranges::count(file->numbers, grant.fd.value) == 0 || !delegation_->grant(grant))
     return false;
   delegated_ = file.file;
   is_wholly_delegated_ = grant.is_whole;
-  if (has_delegated_shared_offset()) publish_within(Outbox::kSoon);
+  does_delegation_expire_ = has_delegated_shared_offset() || (grant.may_seek && !grant.is_whole);
+  if (does_delegation_expire_) publish_within(Outbox::kSoon);
   return true;
 }
 
@@ -383,12 +386,11 @@ bool DescriptorTable::has_delegated_shared_offset() const { return delegated_ &&
 void DescriptorTable::end_delegation() {
   const FilePtr file = std::exchange(delegated_, nullptr);
   if (!file) return;
-  is_wholly_delegated_ = false;
+  is_wholly_delegated_ = does_delegation_expire_ = false;
   const Delegation::Use use = delegation_->take_back();
   if (use.is_closed) return remove(file->numbers.front());
-  if (use.bytes_read == 0) return;
-  file->sequential_bytes += use.bytes_read;
-  set_offset({{}, file}, file->read_up_to = use.offset);
+  if (use.bytes_read != 0) file->note_read(use.offset - use.bytes_read, use.bytes_read);
+  if (use.is_used) set_offset({{}, file}, use.offset);
 }
 
 void DescriptorTable::take_back() {

@@ -188,7 +188,7 @@ class DescriptorTable {
   std::vector<FilePtr> unconfirmed_;
   std::shared_ptr<Delegation> delegation_;
   FilePtr delegated_;
-  bool is_wholly_delegated_ = false;
+  bool is_wholly_delegated_ = false, does_delegation_expire_ = false;
   std::chrono::steady_clock::time_point opened_at_;  // Nothing that is held back is older than this.
   WriteChannel channel_;
   FilePtr channel_file_;

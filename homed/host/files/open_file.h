@@ -88,6 +88,7 @@ struct OpenFile : FileFacts {
   u64 updated_at = 0;     // A description that was asked for before this tick would bring old flags or credit back.
 
   u64 sequential_bytes = 0, read_up_to = 0;
+  u64 seeks = 0;                          // The host has answered so many.
   std::vector<std::pair<u64, u64>> runs;  // These are the start and end of the last pread of each recent run.
   std::vector<ReadWindow> windows;        // The one that was read last comes first.
   FileEnd end;
@@ -153,6 +154,11 @@ struct OpenFile : FileFacts {
   // Only a file that the guest writes keeps several windows, each of one block.
   void make_room_for(const ReadWindow& window);
   void put_first(ReadWindow window);
+  void note_read(u64 at, u64 bytes) {
+    sequential_bytes = bytes + (std::exchange(read_up_to, at + bytes) == at ? sequential_bytes : 0);
+  }
+  // Many programs seek once or twice to learn a file's size, and then read straight on.
+  bool keeps_seeking() const { return seeks > 3; }
   // Notes a pread. Returns true if it begins where a recent one has ended, as those of a merge do.
   bool continues_run(u64 at, u64 bytes);
   // `knowledge` is the guest's at the start of its call.

@@ -65,31 +65,47 @@ bool may_delegate_status(const Request& request, const Walk& walk) {
   return walk.is_stable() && walk.attributes.is_shared == 0 && !request.guest().protection.is_exact;
 }
 
+// The library answers a read wholly or not at all, so this ends with the file or with a whole read. It reaches at most
+// `room` beyond the offset. A guest that seeks may also return to its last read, as FreeType does for each glyph.
+Contents::Range worth_copying(const Reading& reading, const Delegation::Grant& grant, u64 room) {
+  constexpr u64 kMostRepeatedBytes = 16 << 10;
+  const bool may_return = grant.may_seek && reading.last.bytes != 0 && reading.last.bytes <= kMostRepeatedBytes;
+  const u64 before = may_return ? grant.offset - page_down(reading.last.at) : 0;
+  if (reading.has_jumped()) room = may_return ? std::min(room, page_up(reading.next_bytes)) : 0;
+  room = std::min(room, DelegationWindow::kBytes - before);
+  const u64 size = grant.status.st_size, left = size - std::min(grant.offset, size);
+  return {grant.offset - before, before + (left <= room ? left : room - room % reading.next_bytes), reading.last.ahead};
+}
+
 }  // namespace
 
 bool needs_worker_to_delegate(const Request& request) {
   return !request.may_block && is_area_due(request.guest().cache);
 }
 
-// The library answers a read wholly or not at all. So the window gets the rest of the file, or whole reads.
-void delegate_file(const Request& request, HomeFd fd, const Walk& walk, Contents::Range next, Verdict* verdict) {
+void delegate_file(const Request& request, HomeFd fd, const Walk& walk, const Reading& reading, Verdict* verdict) {
   GuestCache& cache = request.guest().cache;
   const std::shared_ptr<Delegation> delegation = cache.descriptors.delegation();
   if (!delegation) return offer_area_if_due(request, verdict);
-  const u64 call_bytes = next.bytes, left = walk.node->size() - std::min(next.at, walk.node->size());
-  u64 room = delegation->room_for(call_bytes);
+  const u64 room = delegation->room_for(reading.next_bytes);
   if (room == 0) return;
-  std::optional<Blocks> blocks;
-  for (; !blocks; room /= 2) {
-    next.bytes = left <= room ? left : room - room % call_bytes;
-    blocks = cache.contents.read(walk.node, next, false);
-  }
+  const bool is_whole = may_delegate_status(request, walk);
   Delegation::Grant grant{.fd = fd,
-                          .offset = next.at,
-                          .pieces = next.pieces_in(*blocks),
+                          .offset = reading.last.at + reading.last.bytes,
+                          .source = walk.node,
                           .status = stat_of(walk.attributes.status),
-                          .is_whole = may_delegate_status(request, walk),
+                          .may_seek = is_whole && reading.keeps_seeking,
+                          .is_whole = is_whole,
                           .knowledge = request.knowledge};
+  std::optional<Blocks> blocks;  // The grant's pieces are in these.
+  const Contents::Range least = worth_copying(reading, grant, reading.has_jumped() ? 0 : reading.next_bytes);
+  if (!delegation->has_bytes(grant.source, least.at, least.bytes))
+    for (u64 tried = std::min(room, DelegationWindow::kBytes); !blocks && tried != 0; tried /= 2) {
+      const Contents::Range range = worth_copying(reading, grant, tried);
+      blocks = cache.contents.read(walk.node, range, false);
+      grant.pieces_at = range.at;
+      if (blocks) grant.pieces = range.pieces_in(*blocks);
+    }
   const auto file = cache.descriptors.find(fd);
   if (file && file->name.lock() == walk.node && cache.descriptors.delegate(file, std::move(grant)))
     cache.contents.note_delegation(*walk.node, delegation);

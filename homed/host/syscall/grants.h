@@ -7,10 +7,19 @@
 
 namespace omig::host {
 
+// How the guest reads a file.
+struct Reading {
+  Contents::Range last;  // The file's offset is at its end.
+  u64 next_bytes = 0;    // The next read is expected to ask for so many.
+  bool keeps_seeking = false;
+
+  bool has_jumped() const { return keeps_seeking && last.ahead == 0; }
+};
+
 // Returns true if delegate_file() is about to map the area, which the event loop cannot wait for.
 bool needs_worker_to_delegate(const Request& request);
-// `verdict` answers an open or a read of a stable file, and `next` is the read that is expected to follow.
-void delegate_file(const Request& request, HomeFd fd, const Walk& walk, Contents::Range next, Verdict* verdict);
+// `verdict` answers an open or a read of a stable file.
+void delegate_file(const Request& request, HomeFd fd, const Walk& walk, const Reading& reading, Verdict* verdict);
 // `walk` answers a `stat` of that path.
 void delegate_name(const Request& request, const std::string& path, const Walk& walk);
 // `walk` answers any lookup of that path from the root or the working directory.

@@ -238,7 +238,7 @@ Verdict open_here(Request& request, const Walk& walk, u32 flags) {
   const std::optional<HomeFd> fd = table_of(request).open(file, (flags & O_CLOEXEC) != 0);
   if (!fd) return Verdict::forward();
   Verdict verdict = Verdict::answer(fd->value);
-  if (is_file) delegate_file(request, *fd, walk, {0, size + 1}, &verdict);
+  if (is_file) delegate_file(request, *fd, walk, {.next_bytes = size + 1}, &verdict);
   return verdict;
 }
 

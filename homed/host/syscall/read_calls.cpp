@@ -28,8 +28,7 @@ Verdict hand_out(Request& request, const FilePtr& file, Contents::Range range, c
     return Verdict::forward();
   }
   const auto locked = table_of(request).lock(file);
-  file->sequential_bytes =
-      range.bytes + (std::exchange(file->read_up_to, end) == range.at ? file->sequential_bytes : 0);
+  file->note_read(range.at, range.bytes);
   return Verdict::answer(static_cast<i64>(range.bytes));
 }
 
@@ -122,6 +121,7 @@ Verdict read(Request& request) {
   }
   Contents::Range range{moves ? *file->offset : request.args[3], wanted};
   if (range.at == file->read_up_to) range.ahead = bytes_ahead(*file.file, wanted);
+  const bool keeps_seeking = file->keeps_seeking();
   file.lock.unlock();
   const Walk walk = walk_to(request, file.file, Need::content);
   if (walk.outcome == Walk::Outcome::miss) return Verdict::needs_worker();
@@ -129,11 +129,11 @@ Verdict read(Request& request) {
   const u64 size = walk.attributes.status.stx_size;
   range.bytes = std::min(wanted, size - std::min(range.at, size));
   if (range.at > size + kLargestOffset) return Verdict::forward();
-  const bool delegates = request.row.nr == SYS_read && range.ahead != 0;
+  const bool delegates = request.row.nr == SYS_read && (range.ahead != 0 || keeps_seeking);
   if (delegates && needs_worker_to_delegate(request)) return Verdict::needs_worker();
   Verdict verdict = read_stable(request, file.file, walk.node, range, transfer);
   if (delegates && verdict.kind == Verdict::Kind::answer)
-    delegate_file(request, request.fd_arg(0), walk, {range.at + range.bytes, wanted, range.ahead}, &verdict);
+    delegate_file(request, request.fd_arg(0), walk, {range, wanted, keeps_seeking}, &verdict);
   return verdict;
 }
 
@@ -183,6 +183,7 @@ Verdict seek(Request& request) {
   file->offset_knowledge = std::max(file->offset_knowledge, request.knowledge);
   file->listing.reset();
   file->has_lasting_offsets = true;
+  ++file->seeks;
   table_of(request).set_offset(file, to);
   return Verdict::answer(static_cast<i64>(to));
 }

@@ -14,7 +14,7 @@ from workers import until
 RACING_READS = Path(__file__).resolve().with_name("racing_reads.c")
 
 
-class DelegatedReads(Direct):
+class Reader(Direct):
     def setUp(self) -> None:
         super().setUp()
         self.data = random.Random(1).randbytes(2_000_003)
@@ -26,6 +26,8 @@ class DelegatedReads(Direct):
         if self.away.calls_home_for("[os.pread(fd, 1, at) for at in range(100)]") > 50:
             self.skipTest("new files of this file system are not cached")
 
+
+class DelegatedReads(Reader):
     def test_small_reads_are_seldom_trapped(self) -> None:
         self.skip_unless_cached()
         self.assertLess(self.traps_for("take(20000)"), 5000)
@@ -92,6 +94,73 @@ class DelegatedReads(Direct):
         self.away.run("right = take(50000)", "done, seen = [], set()",
                       "signal.signal(signal.SIGUSR1, lambda *_: done.append(1))")
         self.away.send("while not (done and seen): os.lseek(fd, 0, 0); seen.add(take(40001))", "seen == {right}")
+        for node in ("node3", "home", "node2", "node3"):
+            self.away.move(node)
+        os.kill(self.away.pid, signal.SIGUSR1)
+        self.assertEqual(self.away.receive()[1], "True")
+
+
+class DelegatedSeeks(Reader):
+    def setUp(self) -> None:
+        super().setUp()
+        self.skip_unless_cached()
+        self.once("def look(at, size=4096): return os.lseek(fd, at, os.SEEK_SET), zlib.crc32(os.read(fd, size))",
+                  "def hop(times=30): return {look(at) for _ in range(times) for at in (57844, 610880, 360, 1999000)}")
+
+    def test_a_reader_that_returns_to_a_few_places_is_seldom_trapped(self) -> None:
+        self.once("sorted(hop())")
+        self.assertLess(self.traps_for("hop(2500)"), 5000)
+
+    def test_random_seeks_and_reads_have_native_results(self) -> None:
+        seed = int(os.environ.get("OMIG_TEST_SEED", 1))
+        print("seed", seed, file=sys.stderr)
+        self.once(f"import random; chance = random.Random({seed})", f"""
+places = [0, {len(self.data)}, *chance.sample(range({len(self.data)}), 20)]
+def step():
+    if chance.random() < 0.5: return zlib.crc32(os.read(fd, chance.choice((1, 30, 4096, 4096, 20000, 150000))))
+    whence, near = chance.randrange(3), chance.choice((0, 0, chance.randrange(-5000, 5000)))
+    try: return os.lseek(fd, near + (chance.choice(places) if whence == os.SEEK_SET else 0), whence)
+    except OSError as error: return error.strerror
+""", *["zlib.crc32(repr([step() for _ in range(1000)]).encode())"] * 20)
+
+    def test_every_other_call_finds_the_offset(self) -> None:
+        for step in ("os.read(os.dup(fd), 9)", "os.readv(fd, [bytearray(5)])", "os.lseek(fd, 5, os.SEEK_DATA)",
+                     "open(f'/proc/self/fdinfo/{fd}').readline()", "os.lseek(fd, -10, os.SEEK_CUR)",
+                     "os.lseek(fd, 0, -1)", "os.lseek(fd, 2**63 - 1, os.SEEK_END)", "os.lseek(fd, 2**40, os.SEEK_SET)",
+                     "os.waitpid(os.fork() or os._exit(os.read(fd, 1)[0]), 0)[1]"):
+            self.once("sorted(hop())", "os.lseek(fd, 7, os.SEEK_SET)", step, "take(2)", "os.lseek(fd, 0, os.SEEK_CUR)")
+
+    def test_places_that_are_gigabytes_apart(self) -> None:
+        with open("large", "wb") as file:
+            for number in range(9):
+                os.pwrite(file.fileno(), b"place %d" % number, number << 29)
+        self.once("fd = os.open('large', os.O_RDONLY)",
+                  "sorted({look(n << 28, 9) for _ in range(40) for n in (0, 2, 1, 16, 4, 14, 3)})")
+
+    def test_another_file_or_version_does_not_show_the_old_bytes(self) -> None:
+        Path("other").write_bytes(self.data[::-1])
+        self.once("sorted(hop())", "os.close(fd)", "fd = os.open('other', os.O_RDONLY)", "sorted(hop())")
+        Path("other").write_bytes(self.data)
+        self.once("sorted(hop())")
+
+    def test_a_change_reaches_a_poller_that_hears_nothing(self) -> None:
+        self.away.run("out = os.open('ready', os.O_WRONLY | os.O_CREAT)")
+        self.away.send("old = hop(); os.write(out, b'x')", "while hop(1) == old: pass")
+        until(lambda: os.path.getsize("ready"))
+        with open("in", "r+b") as file:
+            os.pwrite(file.fileno(), b"new", 610880)
+        self.assertEqual(self.away.receive(), ["None", "None"])
+
+    def test_a_crash_leaves_the_offset_to_the_parent(self) -> None:
+        code = "import ctypes, os; [(os.lseek(0, n % 9, 0), os.read(0, 50)) for n in range(999)]; ctypes.string_at(0)"
+        script = 'ulimit -c 0; exec <in; "$0" run -n node2 -- "$1" -Sc "$2"; head -c 20'
+        done = subprocess.run(["sh", "-c", script, os.environ["OMCTL"], sys.executable, code], capture_output=True)
+        self.assertEqual(done.stdout, self.data[998 % 9 + 50:][:20])
+
+    def test_moves_lose_no_seek(self) -> None:
+        self.away.run("right = hop(1)", "done, seen = [], set()",
+                      "signal.signal(signal.SIGUSR1, lambda *_: done.append(1))")
+        self.away.send("while not (done and seen): seen |= hop()", "seen == right")
         for node in ("node3", "home", "node2", "node3"):
             self.away.move(node)
         os.kill(self.away.pid, signal.SIGUSR1)

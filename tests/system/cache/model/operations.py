@@ -91,6 +91,12 @@ def read(slot: str, size: int, times: int = 1) -> bytes:
     return b"".join(os.read(fd(slot), size) for _ in range(times))
 
 
+def hop(slot: str, offset: int, size: int, times: int) -> bytes:
+    """Reads at three places by turns."""
+    return b"".join(b"%d:" % os.lseek(fd(slot), offset * (i % 3) // 2, os.SEEK_SET) + read(slot, size)
+                    for i in range(times))
+
+
 def readv(slot: str, size: int, offset: int | None = None) -> bytes:
     parts = [bytearray(3), bytearray(0), bytearray(size)]
     count = os.readv(fd(slot), parts) if offset is None else os.preadv(fd(slot), parts, offset)

@@ -33,9 +33,12 @@ TOPICS = {
         "os.fdatasync(fd($any))", "os.sendfile(fd($any), fd('i'), None, 100)", "read($slot, 32768, 30)",
         "open_as($slot, $file); os.copy_file_range(fd($slot), fd($any), $size); any:read($slot, $size)",
         "read($slot, $size); any:save($file, $tag, $offset); read($slot, $size)",
+        "open_as($slot, $file); hop($slot, $offset, $small, 60); any:read($slot, $small)",
+        "hop($slot, $offset, $size, 9); any:save($file, $tag, $offset); hop($slot, $offset, $size, 9)",
         "open_as($slot, $file, 'WRONLY CREAT'); write($slot, $tag, $small, 80); write($any, $tag, $small, 80)",
         "open_as($slot, $file, 'WRONLY CREAT'); write($slot, $tag, $size, 5); any:cat($file)"],
     "inherited": [
+        "hop('i', $offset, $small, 60); any:read('i', $small)",
         "read('i', $small, $times); any:read('i', $small); read('i', $small)", "os.lseek(fd('i'), $offset, 0)",
         "write('j', $tag, $size, $times); any:write('j', $tag, $small); any:cat('t/g')", "dup('i', $slot)",
         "os.lseek(fd('j'), $offset, 0); any:os.lseek(fd('j'), 0, os.SEEK_CUR)", "any:read('i', $size, $times)"],
