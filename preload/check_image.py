@@ -19,7 +19,7 @@ LIBRARY_BYTES = 288 * 1024  # Half is code of the system's static libraries, who
 EXPORTED = {'clock', 'clock_gettime', 'getrusage', 'times', 'wait3', 'wait4', '__asan_default_options', 'chroot',
             'execl', 'execle', 'execlp', 'execv', 'execve', 'execvp', 'execvpe', 'fexecve', 'posix_spawn', 'posix_spawnp',
             'process_vm_readv', 'process_vm_writev', 'ptrace',
-            'write', 'read', 'fread', 'fread_unlocked', '__fread_chk',
+            'write', 'read', 'pread', 'pread64', 'fread', 'fread_unlocked', '__fread_chk',
             'fwrite', 'fwrite_unlocked', 'realpath', 'syscall', 'raise', 'close', 'isatty', 'lseek', 'lseek64',
             'fstat', 'fstat64', 'stat', 'stat64', '__fxstat', '__fxstat64', '__xstat', '__xstat64', 'fflush',
             'open', 'open64', 'sem_trywait', 'sem_post', 'select', 'pselect'}

@@ -17,6 +17,7 @@ using engine::sys;
 
 // Before glibc 2.33 some of these do not exist, and neither do they in musl.
 Next<long(int, void*, u64)> next_read{"read"};
+Next<long(int, void*, u64, long)> next_pread{"pread"}, next_pread64{"pread64"};
 Next<int(const char*, int, ...)> next_open{"open"}, next_open64{"open64"};
 Next<int(int)> next_close{"close"}, next_isatty{"isatty"};
 Next<long(int, long, int)> next_lseek{"lseek"}, next_lseek64{"lseek64"};
@@ -84,6 +85,26 @@ const volatile u8* find_in_window(u64 offset, u64 bytes) {
   for (const volatile DelegatedFile::Extent& extent : delegation_area().file.extents)
     if (extent.has(offset, bytes)) return delegation_area().window + extent.in_window + (offset - extent.offset);
   return nullptr;
+}
+
+// Returns -1 if the call has to take its usual way.
+long read_at(const Transaction& call, void* bytes, u64 count, u64 at, const auto& commit) {
+  constexpr u64 kMostCount = 1U << 30, kEndOfAddresses = 0x7ffffffff000;  // The kernel refuses a range beyond that.
+  const u64 size = call.file.size;
+  if (count - 1 >= kMostCount || addr(bytes) > kEndOfAddresses - count || at > size) return -1;
+  act_on_cancellation();
+  const u64 taken = count < size - at ? count : size - at;
+  const volatile u8* const from = taken == count || call.may_seek() ? find_in_window(at, taken) : nullptr;
+  return from != nullptr && call.is_valid() && copy_out(bytes, from, taken, [&] { return commit(taken); })
+             ? static_cast<long>(taken)
+             : -1;
+}
+
+long pread_with(decltype(next_pread)& next, int fd, void* bytes, u64 count, long at) {
+  if (Transaction call(fd); call.may_seek() && next.is_glibcs())
+    if (const long got = read_at(call, bytes, count, at, [&](u64) { return call.commit(); }); got >= 0) return got;
+  return next.get() != nullptr ? next.get()(fd, bytes, count, at)
+                               : result(sys(__NR_pread64, fd, addr(bytes), count, at));
 }
 
 bool stat_directly(int fd, void* status) {
@@ -171,19 +192,10 @@ u64 length_of_path(const char* path) {
 }
 
 long read_directly(int fd, void* bytes, u64 count) {
-  constexpr u64 kMostCount = 1U << 30, kEndOfAddresses = 0x7ffffffff000;  // The kernel refuses a range beyond that.
   Transaction call(fd);
-  if (!call.is_valid() || !next_read.is_glibcs() || count - 1 >= kMostCount || addr(bytes) > kEndOfAddresses - count)
-    return -1;
-  act_on_cancellation();
-  const u64 at = call.offset(), size = call.file.size;
-  const u64 left = at < size ? size - at : 0, taken = count < left ? count : left;
-  if (taken < count && !call.may_seek()) return -1;
-  const volatile u8* const from = find_in_window(at, taken);
-  return from != nullptr && call.is_valid() &&
-                 copy_out(bytes, from, taken, [&] { return call.commit_offset(at + taken); })
-             ? static_cast<long>(taken)
-             : -1;
+  if (!call.is_valid() || !next_read.is_glibcs()) return -1;
+  const u64 at = call.offset();
+  return read_at(call, bytes, count, at, [&](u64 taken) { return call.commit_offset(at + taken); });
 }
 
 #pragma GCC visibility push(default)
@@ -205,7 +217,7 @@ int close(int fd) {
 
 int isatty(int fd) {
   constexpr u64 kGetWindowSize = 0x5413;
-  if (Transaction call(fd); call.is_whole() && next_isatty.is_glibcs() && call.commit()) {
+  if (Transaction call(fd); call.is_valid() && next_isatty.is_glibcs() && call.commit()) {
     result(-ENOTTY);
     return 0;
   }
@@ -218,6 +230,8 @@ int isatty(int fd) {
 int open(const char* path, int flags, u32 mode) { return open_with(next_open, path, flags, mode); }
 int open64(const char* path, int flags, u32 mode) { return open_with(next_open64, path, flags, mode); }
 
+long pread(int fd, void* bytes, u64 count, long at) { return pread_with(next_pread, fd, bytes, count, at); }
+long pread64(int fd, void* bytes, u64 count, long at) { return pread_with(next_pread64, fd, bytes, count, at); }
 long lseek(int fd, long distance, int whence) { return seek_with(next_lseek, fd, distance, whence); }
 long lseek64(int fd, long distance, int whence) { return seek_with(next_lseek64, fd, distance, whence); }
 int fstat(int fd, void* status) { return stat_with(next_fstat, fd, status); }

@@ -32,7 +32,7 @@ struct DelegatedFile {
 
   u64 state;
   i32 fd;
-  u16 may_seek;  // Without this the library may only take bytes, and does not learn where the file ends.
+  u16 may_seek;  // Without this the library takes each byte only once, and does not tell where the file ends.
   u16 is_whole;  // It may also describe and close the file.
   u64 base;      // The file's offset is this plus the position in `state`.
   u64 size;

@@ -32,12 +32,16 @@ Delegation::Delegation(direct::DelegationArea* area) : area_(*area), window_(are
 
 Delegation::~Delegation() { munmap(&area_, sizeof area_); }
 
-u64 Delegation::room_for(u64 call_bytes) {
+u64 Delegation::room_for(const DelegationWindow::Source& source, u64 at, u64 call_bytes) {
   constexpr u64 kLeastCalls = 4;
   const std::lock_guard lock(mutex_);
-  if (calls_to_skip_ == 0) return std::max({2 * last_bytes_read_, kLeastCalls * call_bytes, kPageSize});
-  --calls_to_skip_;
-  return 0;
+  if (calls_to_skip_ != 0) {
+    --calls_to_skip_;
+    return 0;
+  }
+  const DelegationWindow::Extent latest = window_.extents().front();
+  const u64 used = window_.is_of(source) && at - latest.offset <= latest.bytes ? at - latest.offset : 0;
+  return std::max({2 * used, kLeastCalls * call_bytes, kPageSize});
 }
 
 bool Delegation::has_bytes(const DelegationWindow::Source& source, u64 at, u64 bytes) {
@@ -45,23 +49,22 @@ bool Delegation::has_bytes(const DelegationWindow::Source& source, u64 at, u64 b
   return window_.is_of(source) && window_.has(at, bytes);
 }
 
-bool Delegation::grant(const Grant& grant) {
+bool Delegation::grant(const Grant& grant, u64 offset) {
   const std::lock_guard lock(mutex_);
   if (grant.knowledge < least_knowledge_) return false;
   // A guest that reads straight on needs no old bytes, and the window's start is still in the processor's cache.
   if (!window_.is_of(grant.source) || (!grant.may_seek && !grant.pieces.empty())) window_.reset(grant.source);
   window_.add(grant.pieces_at, grant.pieces);
-  if (!grant.may_seek && !window_.has(grant.offset, 1)) return false;
+  if (!grant.may_seek && !window_.has(offset, 1)) return false;
   DelegatedFile& file = area_.file;
   file.fd = grant.fd.value;
   file.is_whole = is_whole_ = grant.is_whole;
   file.may_seek = grant.may_seek;
-  offset_ = grant.offset;
-  file.base = base_ = offset_ - std::min(offset_, DelegatedFile::kPosition / 2);
+  file.base = base_ = offset - std::min(offset, DelegatedFile::kPosition / 2);
   file.size = grant.status.st_size;
   std::ranges::copy(window_.extents(), file.extents);
   std::memcpy(file.status, &grant.status, sizeof file.status);
-  std::atomic_ref(file.state) = u64{++serial_} << 32 | DelegatedFile::kValid | (offset_ - base_);
+  std::atomic_ref(file.state) = u64{++serial_} << 32 | DelegatedFile::kValid | (offset - base_);
   return true;
 }
 
@@ -104,9 +107,7 @@ u64 Delegation::invalidate_file() {
 }
 
 Delegation::Use Delegation::use_in(u64 state) const {
-  const u64 offset = base_ + (state & DelegatedFile::kPosition);
-  return {.offset = offset,
-          .bytes_read = offset > offset_ && window_.has(offset_, offset - offset_) ? offset - offset_ : 0,
+  return {.offset = base_ + (state & DelegatedFile::kPosition),
           .is_used = (state & DelegatedFile::kUsed) != 0,
           .is_closed = is_whole_ && (state & DelegatedFile::kClosed) != 0};
 }
@@ -123,7 +124,6 @@ Delegation::Use Delegation::take_back() {
   const Use use = use_in(invalidate_file());
   unused_grants_ = use.is_used ? 0 : unused_grants_ + 1;
   calls_to_skip_ = std::min(unused_grants_ / kGrantsPerSkip, kMostSkipped);
-  last_bytes_read_ = use.bytes_read;
   return use;
 }
 

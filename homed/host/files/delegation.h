@@ -22,7 +22,6 @@ class Delegation {
  public:
   struct Grant {
     HomeFd fd;
-    u64 offset = 0;
     DelegationWindow::Source source;
     u64 pieces_at = 0;
     std::vector<std::string_view> pieces;  // These bytes of the file are added to those that the window has.
@@ -36,7 +35,6 @@ class Delegation {
   };
   struct Use {
     u64 offset = 0;
-    u64 bytes_read = 0;  // The guest seems to have got there by reading so many in a row.
     bool is_used = false, is_closed = false;
   };
 
@@ -45,11 +43,12 @@ class Delegation {
   explicit Delegation(direct::DelegationArea* area);
   ~Delegation();
 
-  // Returns how many bytes are worth copying for reads of that size, or 0 if the guest leaves its grants unused.
-  u64 room_for(u64 call_bytes);
+  // Returns how many bytes are worth copying for reads of that size behind one at `at`, or 0 if the guest leaves its
+  // grants unused.
+  u64 room_for(const DelegationWindow::Source& source, u64 at, u64 call_bytes);
   bool has_bytes(const DelegationWindow::Source& source, u64 at, u64 bytes);
   // The last one must have been taken back. These three return false if the guest has learned more meanwhile.
-  bool grant(const Grant& grant);
+  bool grant(const Grant& grant, u64 offset);
   bool grant_name(std::string_view path, const struct stat& status, u64 knowledge);
   bool grant_directories(std::span<const Directory* const> directories, u64 knowledge);
   bool has_directories();
@@ -71,7 +70,7 @@ class Delegation {
   DelegationWindow window_;
   u32 serial_ = 0;
   u64 least_knowledge_ = 0;
-  u64 base_ = 0, offset_ = 0, last_bytes_read_ = 0;
+  u64 base_ = 0;
   bool is_whole_ = false, has_directories_ = false;
   u32 unused_grants_ = 0, calls_to_skip_ = 0;
   size_t names_ = 0;  // So many have been granted since the last were revoked.

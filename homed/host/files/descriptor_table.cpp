@@ -360,9 +360,11 @@ bool DescriptorTable::delegate(const Locked& file, Delegation::Grant grant) {
   end_delegation();
   grant.is_whole &= file->is_only_here() && file->numbers.size() == 1 && !has_locks_;
   grant.may_seek |= grant.is_whole;
-  if (!delegation_ || file->offset != grant.offset || local_calls_ > 1 ||
-      std::ranges::count(file->numbers, grant.fd.value) == 0 || !delegation_->grant(grant))
+  if (!delegation_ || !file->has_offset(grant.knowledge) || file->calls_at_home != 0 || local_calls_ > 1 ||
+      std::ranges::count(file->numbers, grant.fd.value) == 0 || !delegation_->grant(grant, *file->offset))
     return false;
+  if (!grant.pieces.empty()) file->delegated_up_to = grant.pieces_at;
+  for (const std::string_view piece : grant.pieces) file->delegated_up_to += piece.size();
   delegated_ = file.file;
   is_wholly_delegated_ = grant.is_whole;
   does_delegation_expire_ = has_delegated_shared_offset() || (grant.may_seek && !grant.is_whole);
@@ -389,7 +391,6 @@ void DescriptorTable::end_delegation() {
   is_wholly_delegated_ = does_delegation_expire_ = false;
   const Delegation::Use use = delegation_->take_back();
   if (use.is_closed) return remove(file->numbers.front());
-  if (use.bytes_read != 0) file->note_read(use.offset - use.bytes_read, use.bytes_read);
   if (use.is_used) set_offset({{}, file}, use.offset);
 }
 

@@ -49,7 +49,7 @@ class DescriptorTable {
   };
 
   // A call that the host tries to answer. It finds the table up to date with the guest's direct calls, and no other
-  // thread has a file delegated meanwhile. With `spares_reads`, a grant for `read` alone goes on.
+  // thread has a file delegated meanwhile. With `spares_reads`, a grant that is not whole goes on.
   class LocalCall {
    public:
     LocalCall(DescriptorTable& table, bool spares_reads);

@@ -88,7 +88,8 @@ struct OpenFile : FileFacts {
   u64 updated_at = 0;     // A description that was asked for before this tick would bring old flags or credit back.
 
   u64 sequential_bytes = 0, read_up_to = 0;
-  u64 seeks = 0;                          // The host has answered so many.
+  u64 delegated_up_to = 0;                // The bytes that were last copied for the library end here.
+  u64 seeks = 0;                          // The host has answered so many seeks and preads.
   std::vector<std::pair<u64, u64>> runs;  // These are the start and end of the last pread of each recent run.
   std::vector<ReadWindow> windows;        // The one that was read last comes first.
   FileEnd end;
@@ -156,6 +157,10 @@ struct OpenFile : FileFacts {
   void put_first(ReadWindow window);
   void note_read(u64 at, u64 bytes) {
     sequential_bytes = bytes + (std::exchange(read_up_to, at + bytes) == at ? sequential_bytes : 0);
+  }
+  // A trapped read that begins in those bytes is taken to follow others that the library has answered.
+  void note_unseen_reads(u64 up_to) {
+    if (read_up_to < up_to && up_to <= delegated_up_to) note_read(read_up_to, up_to - read_up_to);
   }
   // Many programs seek once or twice to learn a file's size, and then read straight on.
   bool keeps_seeking() const { return seeks > 3; }

@@ -66,15 +66,15 @@ bool may_delegate_status(const Request& request, const Walk& walk) {
 }
 
 // The library answers a read wholly or not at all, so this ends with the file or with a whole read. It reaches at most
-// `room` beyond the offset. A guest that seeks may also return to its last read, as FreeType does for each glyph.
+// `room` beyond the last read. A guest that seeks may also return to that, as FreeType does for each glyph.
 Contents::Range worth_copying(const Reading& reading, const Delegation::Grant& grant, u64 room) {
   constexpr u64 kMostRepeatedBytes = 16 << 10;
   const bool may_return = grant.may_seek && reading.last.bytes != 0 && reading.last.bytes <= kMostRepeatedBytes;
-  const u64 before = may_return ? grant.offset - page_down(reading.last.at) : 0;
+  const u64 end = reading.last.at + reading.last.bytes, before = may_return ? end - page_down(reading.last.at) : 0;
   if (reading.has_jumped()) room = may_return ? std::min(room, page_up(reading.next_bytes)) : 0;
   room = std::min(room, DelegationWindow::kBytes - before);
-  const u64 size = grant.status.st_size, left = size - std::min(grant.offset, size);
-  return {grant.offset - before, before + (left <= room ? left : room - room % reading.next_bytes), reading.last.ahead};
+  const u64 size = grant.status.st_size, left = size - std::min(end, size);
+  return {end - before, before + (left <= room ? left : room - room % reading.next_bytes), reading.last.ahead};
 }
 
 }  // namespace
@@ -87,11 +87,10 @@ void delegate_file(const Request& request, HomeFd fd, const Walk& walk, const Re
   GuestCache& cache = request.guest().cache;
   const std::shared_ptr<Delegation> delegation = cache.descriptors.delegation();
   if (!delegation) return offer_area_if_due(request, verdict);
-  const u64 room = delegation->room_for(reading.next_bytes);
+  const u64 room = delegation->room_for(walk.node, reading.last.at, reading.next_bytes);
   if (room == 0) return;
   const bool is_whole = may_delegate_status(request, walk);
   Delegation::Grant grant{.fd = fd,
-                          .offset = reading.last.at + reading.last.bytes,
                           .source = walk.node,
                           .status = stat_of(walk.attributes.status),
                           .may_seek = is_whole && reading.keeps_seeking,

@@ -9,8 +9,8 @@ namespace omig::host {
 
 // How the guest reads a file.
 struct Reading {
-  Contents::Range last;  // The file's offset is at its end.
-  u64 next_bytes = 0;    // The next read is expected to ask for so many.
+  Contents::Range last;
+  u64 next_bytes = 0;  // The next read is expected to ask for so many.
   bool keeps_seeking = false;
 
   bool has_jumped() const { return keeps_seeking && last.ahead == 0; }

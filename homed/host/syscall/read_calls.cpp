@@ -120,6 +120,8 @@ Verdict read(Request& request) {
     if (!file->is_readable() || (moves && !file->has_offset(request.knowledge))) return Verdict::forward();
   }
   Contents::Range range{moves ? *file->offset : request.args[3], wanted};
+  file->note_unseen_reads(range.at);
+  if (!moves) ++file->seeks;
   if (range.at == file->read_up_to) range.ahead = bytes_ahead(*file.file, wanted);
   const bool keeps_seeking = file->keeps_seeking();
   file.lock.unlock();
@@ -129,7 +131,8 @@ Verdict read(Request& request) {
   const u64 size = walk.attributes.status.stx_size;
   range.bytes = std::min(wanted, size - std::min(range.at, size));
   if (range.at > size + kLargestOffset) return Verdict::forward();
-  const bool delegates = request.row.nr == SYS_read && (range.ahead != 0 || keeps_seeking);
+  const bool delegates = keeps_seeking ? request.row.nr == SYS_read || request.row.nr == SYS_pread64
+                                       : request.row.nr == SYS_read && range.ahead != 0;
   if (delegates && needs_worker_to_delegate(request)) return Verdict::needs_worker();
   Verdict verdict = read_stable(request, file.file, walk.node, range, transfer);
   if (delegates && verdict.kind == Verdict::Kind::answer)

@@ -111,13 +111,28 @@ class DelegatedSeeks(Reader):
         self.once("sorted(hop())")
         self.assertLess(self.traps_for("hop(2500)"), 5000)
 
+    def test_preads_are_seldom_trapped_and_leave_the_offset_alone(self) -> None:
+        scan = "zlib.crc32(b''.join(os.pread(fd, 100, at) for at in range(0, 2_000_100, 100)))"
+        self.once("take()", scan, "take()")
+        self.assertLess(self.traps_for(scan), 5000)
+        for step in ("os.pread(fd, 9, -1)", "os.pread(fd, 9, 2**63 - 2)", "os.pread(fd, 0, 360)",
+                     "ctypes.CDLL(None).pread(fd, None, 5, 360)"):
+            self.once("sorted(hop())", step)
+
+    def test_a_shells_loop_over_lines_is_seldom_trapped(self) -> None:
+        line = "os.isatty(fd), os.lseek(fd, 0, os.SEEK_CUR), os.read(fd, 4096)[:9], os.lseek(fd, -4000, os.SEEK_CUR)"
+        self.once(f"zlib.crc32(repr([({line}) for _ in range(5000)]).encode())")
+        self.assertLess(self.traps_for(f"for _ in range(5000): {line}"), 5000)
+
     def test_random_seeks_and_reads_have_native_results(self) -> None:
         seed = int(os.environ.get("OMIG_TEST_SEED", 1))
         print("seed", seed, file=sys.stderr)
         self.once(f"import random; chance = random.Random({seed})", f"""
 places = [0, {len(self.data)}, *chance.sample(range({len(self.data)}), 20)]
 def step():
-    if chance.random() < 0.5: return zlib.crc32(os.read(fd, chance.choice((1, 30, 4096, 4096, 20000, 150000))))
+    kind, size = chance.random(), chance.choice((1, 30, 4096, 4096, 20000, 150000))
+    if kind < 0.4: return zlib.crc32(os.read(fd, size))
+    if kind < 0.6: return zlib.crc32(os.pread(fd, size, chance.choice(places) + chance.randrange(5000)))
     whence, near = chance.randrange(3), chance.choice((0, 0, chance.randrange(-5000, 5000)))
     try: return os.lseek(fd, near + (chance.choice(places) if whence == os.SEEK_SET else 0), whence)
     except OSError as error: return error.strerror
