@@ -82,10 +82,9 @@ const char* why_not_now(Daemon& d, const Process& p, i64 now) {
   if (now < stay_of(d.processes.all(), p).until_ms) return "it or a sibling has been slower away than at home";
   // A shell that was seen running for its first moment is none the less one that mostly waits.
   // On a crowded node that moment is long. One that computes for longer than usual runs another script.
-  if (static_cast<i64>(p.age_ms) < kShown_ms)
-    if (const cluster::Program* const known = d.programs.find(p.program);
-        known != nullptr ? cluster::is_expected_to_wait(*known, static_cast<double>(p.cpu_ms)) : p.cpu_ms == 0)
-      return "it has only just started, and is expected to wait more than it computes";
+  if (static_cast<i64>(p.age_ms) < kShown_ms &&
+      cluster::is_expected_to_wait(d.programs.find(p.program), static_cast<double>(p.cpu_ms)))
+    return "it has only just started, and is expected to wait more than it computes";
   return hands_out_work(d, p, now) ? "it starts or feeds other programs, which would all wait for it" : nullptr;
 }
 

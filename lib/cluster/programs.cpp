@@ -138,8 +138,9 @@ std::vector<std::string> Programs::names_by_last_use() const {
 
 bool waits_mostly(const Program* p) { return p != nullptr && p->runs >= kSure && p->demand < kLeastDemand; }
 
-bool is_expected_to_wait(const Program& p, double cpu_ms) {
-  return waits_mostly(&p) && cpu_ms < std::max(2 * p.cpu_ms, kShortestFromQueue_ms);
+bool is_expected_to_wait(const Program* p, double cpu_ms) {
+  if (cpu_ms == 0) return start_wish(p) != StartWish::at_once;
+  return waits_mostly(p) && cpu_ms < std::max(2 * p->cpu_ms, kShortestFromQueue_ms);
 }
 
 double usual_cpu_ms(const Program* p) { return p != nullptr && p->runs >= kSure && !waits_mostly(p) ? p->cpu_ms : 0; }

@@ -64,8 +64,8 @@ bool has_unlike_calls(const Program& run, const Program& known);
 enum class StartWish : u8 { at_once, after_a_while, never };
 StartWish start_wish(const Program* program);
 bool waits_mostly(const Program* program);  // as a shell does; false: not known to
-// The same for a process of it that has used so much CPU time.
-bool is_expected_to_wait(const Program& program, double cpu_ms);
+// The same for a new process that has used so much CPU time. One that has used none has only its program to show.
+bool is_expected_to_wait(const Program* program, double cpu_ms);
 // Returns 0 if its runs say nothing of how long the next will compute.
 double usual_cpu_ms(const Program* program);
 // The same for a run that lasts until balancing sees it. A build's trials of its compiler say little about that.

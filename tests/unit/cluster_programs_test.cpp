@@ -38,6 +38,16 @@ TEST(Programs, WhatComputesIsPlacedAtOnceWhatIsShortOrWaitsNever) {
   EXPECT_FALSE(waits_mostly(programs.find("unknown")));
 }
 
+TEST(Programs, AProcessWithoutCpuTimeIsExpectedToWaitUnlessItsProgramComputes) {
+  Programs programs;
+  EXPECT_TRUE(is_expected_to_wait(programs.find("sh"), 0));
+  programs.ended("sh", run(3, 3, 1), 0);
+  EXPECT_TRUE(is_expected_to_wait(programs.find("sh"), 0));
+  EXPECT_FALSE(is_expected_to_wait(programs.find("sh"), 10));
+  for (int i = 0; i < 2; ++i) programs.ended("cc1", run(900, 700, 1), i);
+  EXPECT_FALSE(is_expected_to_wait(programs.find("cc1"), 0));
+}
+
 TEST(Programs, TheNewerRunsCountMore) {
   Programs programs;
   for (int i = 0; i < 10; ++i) programs.ended("p", run(1'000, 1'000, 1), i);
