@@ -6,7 +6,9 @@
 #include <sys/socket.h>
 #include <sys/vfs.h>
 
+#include <filesystem>
 #include <fstream>
+#include <random>
 
 #include "homed/host/files/name_tree.h"
 #include "homed/host/fileserver/name_stream.h"
@@ -163,13 +165,55 @@ TEST_F(NamesTest, SurveysGoOnWhenMostWatchesAreInUse) {
 TEST_F(NamesTest, ALargeDirectoryIsNotListedAgainForEachNewFile) {
   WatchedTree server;
   for (int number = 0; number < 1'000; ++number) std::ofstream(directory / ("old-output-" + std::to_string(number)));
-  const std::string output = directory / "output", next = directory / "next";
-  ASSERT_EQ(look_up(server, output), ENOENT);
-  std::ofstream(output) << "abc";
-  ASSERT_EQ(look_up(server, directory_of(output)), 0);
-  NameMessage answer;
-  server.look_up(next, 0, &answer);
-  EXPECT_EQ(std::ranges::count(answer, NameItem::Kind::listing, &NameItem::kind), 0);
+  ASSERT_EQ(look_up(server, directory / "output"), ENOENT);
+  i64 listings = 0;
+  for (int number = 0; number < 100; ++number) {
+    const std::string output = directory / ("output" + std::to_string(number));
+    std::ofstream(output) << "abc";
+    ASSERT_EQ(look_up(server, directory_of(output)), 0);
+    NameMessage answer;
+    server.look_up(output + ".next", 0, &answer);
+    listings += std::ranges::count(answer, NameItem::Kind::listing, &NameItem::kind);
+    for (const NameItem& change : server.take_changes()) tree.apply(change);
+  }
+  EXPECT_EQ(listings, 1);
+}
+
+TEST_F(NamesTest, ItSeldomAsksWhetherTheNextOutputExists) {
+  WatchedTree server;
+  for (int i = 0; i < 600; ++i) {
+    const std::string output = directory / ("output" + std::to_string(i));
+    ASSERT_EQ(look_up(server, output), ENOENT);
+    std::ofstream(output) << i;
+  }
+  EXPECT_LT(questions, 20);
+}
+
+TEST_F(NamesTest, AChangingDirectoryHidesNoName) {
+  const char* const given = std::getenv("OMIG_TEST_SEED");
+  const u64 seed = given != nullptr ? std::stoull(given) : 1;
+  std::cout << "seed " << seed << '\n';
+  std::mt19937_64 random(seed);
+  const auto any_name = [&] { return directory / std::to_string(random() % 3'000); };
+  WatchedTree server;
+  for (int round = 0; round < 300; ++round) {
+    std::vector<std::string> names{any_name()};
+    for (u64 changes = random() % 10 == 0 ? random() % 300 : 1; changes > 0; --changes) {
+      const std::string name = names.emplace_back(any_name());
+      std::error_code ignored;
+      switch (random() % 4) {
+        case 0: std::ofstream(name).flush(); break;
+        case 1: std::filesystem::create_directory(name, ignored); break;
+        case 2: std::filesystem::rename(any_name(), name, ignored); break;
+        default: std::filesystem::remove(name, ignored);
+      }
+    }
+    if (random() % 20 == 0) server.sweep();
+    if (NameMessage for_another_host; random() % 20 == 0) server.look_up(directory / "none", 0, &for_another_host);
+    std::ranges::shuffle(names, random);
+    for (const std::string& name : names)
+      ASSERT_EQ(look_up(server, name), std::filesystem::exists(name) ? 0 : ENOENT) << name << " in round " << round;
+  }
 }
 
 TEST(AccessList, KeepsThePositionsOfItsNewestEntries) {

@@ -44,8 +44,20 @@ bool is_shared_directory(const NameNode& directory) {
 
 // A shared file system may fold case or have hidden names.
 bool listing_rules_out(const NameNode& directory, std::string_view name) {
-  return directory.listing && directory.attributes.is_shared == 0 && std::ranges::count(kUnlistedNames, name) == 0 &&
-         !directory.listing->contains(name);
+  if (directory.attributes.is_shared != 0 || std::ranges::count(kUnlistedNames, name) != 0) return false;
+  if (directory.listing) return !directory.listing->contains(name);
+  return directory.former && !directory.former->listing->contains(name) && !directory.former->changed.contains(name);
+}
+
+// The item is about to replace or end the directory's listing.
+void update_former_listing(NameNode& directory, const NameItem& item) {
+  constexpr size_t kMostChanged = 1'024;
+  if (directory.listing) directory.former = std::make_unique<FormerListing>(FormerListing{directory.listing});
+  if (item.kind == Kind::touched && !item.data.empty() && item.data.size() <= NAME_MAX && directory.former &&
+      directory.former->changed.size() < kMostChanged)
+    directory.former->changed.insert(item.data);
+  else
+    directory.former.reset();
 }
 
 // Goes from a directory to one of its entries. Returns the walk's result if it ends here.
@@ -160,6 +172,7 @@ void NameTree::apply(NameItem item, u64 request) {
       keep(node, at / kBlockBytes, std::make_shared<const std::string>(std::move(item.data.erase(0, sizeof at))), true);
   } else {
     if (item.kind == Kind::listing && node->listing) return;  // Were it another, the server would say so next.
+    update_former_listing(*node, item);
     node->listing = item.kind == Kind::listing ? Listing::parse(std::move(item.data)) : nullptr;
     node->is_unlistable = item.kind == Kind::unlistable;
     node->is_touched |= item.kind == Kind::touched;

@@ -5,6 +5,7 @@
 
 #include <algorithm>
 #include <map>
+#include <set>
 
 #include "homed/host/files/block_pool.h"
 #include "homed/host/files/delegation.h"
@@ -15,6 +16,12 @@ namespace omig::host {
 
 // A local directory may have these although its listing lacks them.
 inline constexpr std::array<std::string_view, 3> kUnlistedNames{".", "..", ".zfs"};
+
+// It still shows that a name is absent, unless that is one of those that have changed since.
+struct FormerListing {
+  std::shared_ptr<const Listing> listing;
+  std::set<std::string, std::less<>> changed;
+};
 
 struct NameNode {
   // These never change in a regular file, so whoever has one may read them without the lock.
@@ -40,6 +47,7 @@ struct NameNode {
   bool is_unlistable = false, is_listed = false;
   u32 listings = 0;  // Guests have listed so many directories here and below.
   std::shared_ptr<const Listing> listing;
+  std::unique_ptr<FormerListing> former;
   std::map<std::string, std::shared_ptr<NameNode>, std::less<>> children;
 
   NameContent content;

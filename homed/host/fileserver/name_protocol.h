@@ -40,7 +40,8 @@ struct NameItem {
     listing = 19,     // The data are what getdents64 returns.
     unlistable = 20,  // The directory is too large, or cannot be read.
     dropped = 21,     // Nothing holds any more of the path and all below it.
-    touched = 22,     // The directory's attributes and listing do not hold any more.
+    touched = 22,     // The directory's attributes and listing do not hold any more. The data may name the only entry
+                      // that has changed since the last such item.
     content = 26,     // The data are a NameContent.
     block = 27,       // The data are a u64 offset, followed by the file's bytes there.
     done = 24,        // The data are the request's id. All changes before it came have been reported.

@@ -133,11 +133,13 @@ NameItem WatchedTree::describe(const std::string& path) {
   Inspection found = inspect(inotify_.get(), path, system, polled_.size() < kMostPolled, &xattrs_);
   if (is_of_other_system(found.item, system)) found.item = {Kind::opaque, path};
   const bool was_touched = known != entries_.end() && (known->second.is_touched || known->second.was_touched);
+  const u32 reports_left = known != entries_.end() ? known->second.reports_left : 0;
   // If the name had another inode, an event of its directory is on the way that drops it at all hosts.
   if (known != entries_.end() && known->second.watch != found.watch) erase(known);
   Entry& entry = entries_[path] = {found.watch, system, found.item.as<NameAttributes>().value_or(NameAttributes())};
   entry.kind = found.item.kind;
   entry.was_touched = was_touched;
+  entry.reports_left = reports_left;
   const auto parent = entries_.find(directory_of(path));
   entry.is_behind_server = is_shared(system) || (parent != entries_.end() && parent->second.is_behind_server);
   if (entry.attributes.is_shared != 0) entry.target = found.item.data.substr(sizeof entry.attributes);
@@ -234,18 +236,21 @@ bool WatchedTree::resolve(std::string path, NameMessage* answer, Reach reach) {
   return false;
 }
 
-// Who has looked for one name in vain will look for others, as in a search path. A directory that is changing would
-// have to be sent again and again. Unless it is small, that also holds if a host has asked for its status in between.
+// Who has looked for one name in vain will look for others, as in a search path, or before each new output. A
+// directory that is changing would have to be sent again and again, so the names that change are reported for a while.
 void WatchedTree::offer_listing(const std::string& directory, NameMessage* answer) {
   constexpr off_t kMostBytes = 192 << 10, kSmallBytes = 8 << 10;
   constexpr time_t kQuietForS = 2;
+  constexpr u32 kReports = 128;
   const auto is_it = [&](const NameItem& each) { return each.kind == Kind::listing && each.path == directory; };
   if (std::ranges::any_of(*answer, is_it)) return;
   const auto entry = entries_.find(directory);
   struct stat status {};
   if (entry == entries_.end() || lstat(directory.c_str(), &status) != 0 || status.st_size > kMostBytes) return;
-  const bool has_changed = entry->second.is_touched || (entry->second.was_touched && status.st_size > kSmallBytes);
-  if (!has_changed || time(nullptr) - status.st_ctime >= kQuietForS) list(directory, answer);
+  const bool is_changing =
+      (entry->second.is_touched || entry->second.was_touched) && time(nullptr) - status.st_ctime < kQuietForS;
+  if (is_changing && entry->second.reports_left != 0 && status.st_size > kSmallBytes) return;
+  if (list(directory, answer) && is_changing) entries_.at(directory).reports_left = kReports;
 }
 
 bool WatchedTree::list(const std::string& directory, NameMessage* answer) {
@@ -326,11 +331,14 @@ void WatchedTree::drop(const std::string& path) {
   changes_.push_back({Kind::dropped, path});
 }
 
-void WatchedTree::touch(const std::string& directory) {
-  const auto entry = entries_.find(directory);
-  if (entry == entries_.end()) return;
-  entry->second.listing_hash.reset();
-  if (!std::exchange(entry->second.is_touched, true)) changes_.push_back({Kind::touched, directory});
+void WatchedTree::touch(const std::string& directory, std::string_view changed_name) {
+  const auto found = entries_.find(directory);
+  if (found == entries_.end()) return;
+  Entry& entry = found->second;
+  entry.listing_hash.reset();
+  if (std::exchange(entry.is_touched, true) && entry.reports_left == 0) return;
+  entry.reports_left = entry.reports_left != 0 && !changed_name.empty() ? entry.reports_left - 1 : 0;
+  changes_.push_back({Kind::touched, directory, std::string(entry.reports_left != 0 ? changed_name : "")});
 }
 
 bool WatchedTree::is_stable(const std::string& path) const {
@@ -351,7 +359,7 @@ void WatchedTree::take_event(int watch, u32 mask, std::string_view name) {
   for (const std::string& path : std::set(found->second)) {
     if (!name.empty()) {
       drop(joined(path, name));
-      touch(path);
+      touch(path, name);
     } else if (mask != IN_MODIFY || is_stable(path)) {
       drop(path);
     }

@@ -59,6 +59,7 @@ class WatchedTree {
     bool is_touched = false;        // All hosts have been told that its attributes and listing do not hold.
     bool was_touched = false;       // That has happened since it was first described.
     bool is_behind_server = false;  // Looking at it may cost a request, or hang.
+    u32 reports_left = 0;           // So many more changes are each reported, all but the last with their name.
     NameItem::Kind kind = NameItem::Kind::opaque;
     // These are only for shared file systems.
     std::string target;
@@ -79,7 +80,7 @@ class WatchedTree {
   void offer_listing(const std::string& directory, NameMessage* answer);
   Entries::iterator erase(Entries::iterator entry);
   void drop(const std::string& path);
-  void touch(const std::string& directory);
+  void touch(const std::string& directory, std::string_view changed_name = {});
   bool is_stable(const std::string& path) const;
   void take_event(int watch, u32 mask, std::string_view name);
   std::vector<StableName> take_stable_names(std::set<int>* watches) const;

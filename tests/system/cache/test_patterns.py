@@ -37,6 +37,10 @@ class ManyFiles(PatternCase):
         self.once("import sys")
         self.assert_few(misses_in, "[cat(name) for name in sys.argv[1:]]", 100)
 
+    def test_outputs_that_are_looked_for_before_they_are_made(self):
+        self.once("def make(name): return os.path.exists(name), os.close(os.open(name, os.O_WRONLY | os.O_CREAT))")
+        self.assert_few(misses_in, "[make(f'd/{os.getpid()}-{n}') for n in range(300)]", 50)
+
     def test_a_large_directory_in_any_order(self):
         for order, most in (("sorted", 200), ("list", 200), ("set", 500)):
             make_files([f"{order}/{number:060}" for number in range(1500)])
