@@ -91,6 +91,14 @@ def work(n): return sum(i * i for i in range(n))
 with multiprocessing.get_context("fork").Pool(4) as pool:
     print(pool.map(work, [10] * 6000, 1), pool.map(work, [2_000_000] * %d, 1))
 """
+PLOTS = """import multiprocessing, numpy
+from matplotlib.figure import Figure
+def plot(n):
+    figure = Figure()
+    figure.add_subplot(title=f"plot {n}").plot(numpy.sin(numpy.arange(3000) * (n + 1) / 99))
+    figure.savefig(f"{n}.png")
+with multiprocessing.get_context("fork").Pool(4) as pool: pool.map(plot, range(%d), 1)
+"""
 REPORTS = """import os
 total = sum(i * i for i in range(8_000_000))
 for line in range(5000): os.write(1, b"%d %d\\n" % (line, total))
@@ -179,6 +187,9 @@ class Inputs:
 
     def forks(self) -> None:
         (self.directory / "job.py").write_text(FORKS % self.count(28))
+
+    def plots(self) -> None:
+        (self.directory / "job.py").write_text(PLOTS % self.count(100))
 
     def tiny_tasks(self) -> None:
         (self.directory / "job.py").write_text(TINY_TASKS % self.count(50_000))
@@ -273,6 +284,7 @@ ON_FOUR = USUAL | {
     "subshells": Job(Inputs.subshells, "bash job.sh", "*.out"),
     "forks": Job(Inputs.forks, "python3 job.py", "*.out"),
     "java": Job(Inputs.java, "xargs -P8 -I{} sh -c 'java Job {} >{}.out' <list", "*.out"),
+    "plots": Job(Inputs.plots, "python3 job.py", "*.png"),
     # These two make a burst of calls before or after they compute.
     "phases": Job(Inputs.phases, "python3 job.py >out", "out"),
     "reports": Job(Inputs.reports, "xargs -P4 -n1 python3 job.py <list | sort >out", "out"),
