@@ -5,15 +5,13 @@
 #include <random>
 
 #include "homed/host/files/delegation_window.h"
+#include "tests/unit/seeded_random.h"
 
 namespace omig::host {
 namespace {
 
 TEST(DelegationWindowTest, EachExtentHasTheFilesBytes) {
-  const char* const given = std::getenv("OMIG_TEST_SEED");
-  const u64 seed = given != nullptr ? std::stoull(given) : 1;
-  std::cout << "seed " << seed << '\n';
-  std::mt19937_64 random(seed);
+  std::mt19937_64 random = test::seeded_random();
   std::string file(1 << 20, '\0'), memory(DelegationWindow::kBytes, '\0');
   std::ranges::generate(file, std::ref(random));
   DelegationWindow window(reinterpret_cast<u8*>(memory.data()));

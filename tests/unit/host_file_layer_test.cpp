@@ -7,6 +7,7 @@
 #include <thread>
 
 #include "homed/host/files/descriptor_table.h"
+#include "tests/unit/seeded_random.h"
 
 namespace omig::host {
 namespace {
@@ -102,10 +103,7 @@ class FileLayerTest : public testing::Test, public Deputy {
 };
 
 TEST_F(FileLayerTest, HomeEndsWithTheTableThatTheKernelWouldHave) {
-  const char* const given = std::getenv("OMIG_TEST_SEED");
-  const u64 seed = given != nullptr ? std::stoull(given) : 1;
-  std::cout << "seed " << seed << '\n';
-  std::mt19937_64 random(seed);
+  std::mt19937_64 random = test::seeded_random();
   FakeTable model;
   const auto lowest = [&](i32 from) {
     while (model.contains(from)) ++from;

@@ -19,6 +19,7 @@
 #include "homed/host/store/files.h"
 #include "lib/link/file_hello.h"
 #include "lib/os/mounts.h"
+#include "tests/unit/seeded_random.h"
 #include "tests/unit/temporary_directory.h"
 
 namespace omig::host {
@@ -190,10 +191,7 @@ TEST_F(NamesTest, ItSeldomAsksWhetherTheNextOutputExists) {
 }
 
 TEST_F(NamesTest, AChangingDirectoryHidesNoName) {
-  const char* const given = std::getenv("OMIG_TEST_SEED");
-  const u64 seed = given != nullptr ? std::stoull(given) : 1;
-  std::cout << "seed " << seed << '\n';
-  std::mt19937_64 random(seed);
+  std::mt19937_64 random = test::seeded_random();
   const auto any_name = [&] { return directory / std::to_string(random() % 3'000); };
   WatchedTree server;
   for (int round = 0; round < 300; ++round) {

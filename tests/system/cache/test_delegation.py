@@ -26,6 +26,22 @@ class Reader(Direct):
         if self.away.calls_home_for("[os.pread(fd, 1, at) for at in range(100)]") > 50:
             self.skipTest("new files of this file system are not cached")
 
+    def assert_offset_after_crash(self, reads: str, offset: int) -> None:
+        code = f"import ctypes, os; {reads}; ctypes.string_at(0)"
+        script = 'ulimit -c 0; exec <in; "$0" run -n node2 -- "$1" -Sc "$2"; head -c 20'
+        done = subprocess.run(["sh", "-c", script, os.environ["OMCTL"], sys.executable, code], capture_output=True)
+        self.assertEqual(done.stdout, self.data[offset:][:20])
+
+    def assert_results_under_moves(self, step: str, right: str) -> None:
+        """The step adds its results to the set `seen`, again and again while the program moves."""
+        self.away.run(f"right = {right}", "done, seen = [], set()",
+                      "signal.signal(signal.SIGUSR1, lambda *_: done.append(1))")
+        self.away.send(f"while not (done and seen): {step}", "seen == right")
+        for node in ("node3", "home", "node2", "node3"):
+            self.away.move(node)
+        os.kill(self.away.pid, signal.SIGUSR1)
+        self.assertEqual(self.away.receive()[1], "True")
+
 
 class DelegatedReads(Reader):
     def test_small_reads_are_seldom_trapped(self) -> None:
@@ -85,19 +101,10 @@ class DelegatedReads(Reader):
         self.assertTrue(self.away.receive()[0].endswith("1, None)"))
 
     def test_a_crash_leaves_the_offset_to_the_parent(self) -> None:
-        code = "import ctypes, os; [os.read(0, 50) for _ in range(999)]; ctypes.string_at(0)"
-        script = 'ulimit -c 0; exec <in; "$0" run -n node2 -- "$1" -Sc "$2"; head -c 20'
-        done = subprocess.run(["sh", "-c", script, os.environ["OMCTL"], sys.executable, code], capture_output=True)
-        self.assertEqual(done.stdout, self.data[999 * 50:][:20])
+        self.assert_offset_after_crash("[os.read(0, 50) for _ in range(999)]", 999 * 50)
 
     def test_moves_lose_and_repeat_nothing(self) -> None:
-        self.away.run("right = take(50000)", "done, seen = [], set()",
-                      "signal.signal(signal.SIGUSR1, lambda *_: done.append(1))")
-        self.away.send("while not (done and seen): os.lseek(fd, 0, 0); seen.add(take(40001))", "seen == {right}")
-        for node in ("node3", "home", "node2", "node3"):
-            self.away.move(node)
-        os.kill(self.away.pid, signal.SIGUSR1)
-        self.assertEqual(self.away.receive()[1], "True")
+        self.assert_results_under_moves("os.lseek(fd, 0, 0); seen.add(take(40001))", right="{take(50000)}")
 
 
 class DelegatedSeeks(Reader):
@@ -167,19 +174,10 @@ def step():
         self.assertEqual(self.away.receive(), ["None", "None"])
 
     def test_a_crash_leaves_the_offset_to_the_parent(self) -> None:
-        code = "import ctypes, os; [(os.lseek(0, n % 9, 0), os.read(0, 50)) for n in range(999)]; ctypes.string_at(0)"
-        script = 'ulimit -c 0; exec <in; "$0" run -n node2 -- "$1" -Sc "$2"; head -c 20'
-        done = subprocess.run(["sh", "-c", script, os.environ["OMCTL"], sys.executable, code], capture_output=True)
-        self.assertEqual(done.stdout, self.data[998 % 9 + 50:][:20])
+        self.assert_offset_after_crash("[(os.lseek(0, n % 9, 0), os.read(0, 50)) for n in range(999)]", 998 % 9 + 50)
 
     def test_moves_lose_no_seek(self) -> None:
-        self.away.run("right = hop(1)", "done, seen = [], set()",
-                      "signal.signal(signal.SIGUSR1, lambda *_: done.append(1))")
-        self.away.send("while not (done and seen): seen |= hop()", "seen == right")
-        for node in ("node3", "home", "node2", "node3"):
-            self.away.move(node)
-        os.kill(self.away.pid, signal.SIGUSR1)
-        self.assertEqual(self.away.receive()[1], "True")
+        self.assert_results_under_moves("seen |= hop()", right="hop(1)")
 
 
 class Delegated(Direct):
