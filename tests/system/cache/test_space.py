@@ -127,10 +127,13 @@ class LateErrors(OwnDisk):
     def test_by_close_although_a_write_has_been_repeated(self) -> None:
         """The program would take an earlier write's error for that of the present one."""
         self.mount(["mkfs.ext4", "-m0", "-N64", "-O", "^has_journal"], "loop")
-        self.away.run("out = os.open('disk/out', os.O_WRONLY | os.O_CREAT)", *["os.write(out, bytes(4096))"] * 4)
+        self.away.run("out, other = [os.open(f'disk/{each}', os.O_WRONLY | os.O_CREAT) for each in 'ab']",
+                      *["os.write(out, bytes(4096))", "os.write(other, bytes(4096))"] * 4)
         self.fill("disk/filler")
         if self.away.run("os.write(out, bytes(65536))") != ["65536"]:
             self.skipTest("writes to this file system are not posted")
+        # Replies travel on other links than failures, and may overtake them. A close waits for all earlier batches.
+        self.assertEqual(self.away.run("os.pwrite(other, b'x', 0)", "os.close(other)"), ["1", "None"])
         self.assertEqual(self.away.run("os.write(out, bytes(65536))"), ["ENOSPC"])
         os.unlink("disk/filler")
         self.assertEqual(self.away.run("os.write(out, bytes(65536))", "os.close(out)"), ["65536", "ENOSPC"])
