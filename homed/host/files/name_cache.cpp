@@ -196,6 +196,7 @@ void NameCache::take(NameMessage& message) {
         ++messages_;
         bytes_taken_ += sizeof(NameNode) + 2 * item.path.size() + item.data.size();
       }
+      if (item.kind == Kind::dropped || item.kind == Kind::touched) ++invalidations_;
       tree_.apply(std::move(item), request);
     } else if (const auto asked = open_.extract(number)) {
       true_as_of_ = std::max(true_as_of_, number);
@@ -208,6 +209,7 @@ void NameCache::take(NameMessage& message) {
 void NameCache::end_session(Clock::duration pause) {
   shutdown(std::exchange(stream_, nullptr)->fd(), SHUT_RDWR);
   open_.clear();
+  ++invalidations_;
   tree_.clear();
   programs_.clear();
   bytes_taken_ = 0;

@@ -34,6 +34,8 @@ class NameCache {
   void remove_guest();
   // This counts the server's messages that may tell of a change at home.
   u64 messages() const { return messages_; }
+  // This changes whenever an answer that the tree has given may no longer hold.
+  u64 invalidations() const { return invalidations_; }
 
   // The other methods need this lock, and so does the tree.
   Lock lock() { return Lock(mutex_); }
@@ -77,7 +79,7 @@ class NameCache {
   void end_session(Clock::duration pause);
 
   WorkerPool& workers_;
-  std::atomic<u64> messages_ = 0, guests_ = 0;
+  std::atomic<u64> messages_ = 0, invalidations_ = 0, guests_ = 0;
   std::mutex mutex_;  // Protects the following fields, and the sending half of the stream.
   std::condition_variable answered_;
   std::optional<Endpoint> home_;

@@ -44,6 +44,7 @@ class NameClient {
   Walk look_up(const Lookup& lookup, bool may_block);
   // Returns entries of a directory that was just looked up, in the form that a delegation area has.
   std::string plain_entries(const NameNode& directory);
+  u64 invalidations() const { return cache_->invalidations(); }
   bool may_join() const;
   std::optional<Membership> membership() const;
   // Returns the server's items for this guest, of which the first is `joined`, or none.

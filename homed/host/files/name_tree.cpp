@@ -52,9 +52,10 @@ bool listing_rules_out(const NameNode& directory, std::string_view name) {
 // The item is about to replace or end the directory's listing.
 void update_former_listing(NameNode& directory, const NameItem& item) {
   constexpr size_t kMostChanged = 1'024;
-  if (directory.listing) directory.former = std::make_unique<FormerListing>(FormerListing{directory.listing});
-  if (item.kind == Kind::touched && !item.data.empty() && item.data.size() <= NAME_MAX && directory.former &&
-      directory.former->changed.size() < kMostChanged)
+  const bool names_entry = item.kind == Kind::touched && !item.data.empty() && item.data.size() <= NAME_MAX;
+  if (names_entry && directory.listing)
+    directory.former = std::make_unique<FormerListing>(FormerListing{directory.listing});
+  if (names_entry && directory.former && directory.former->changed.size() < kMostChanged)
     directory.former->changed.insert(item.data);
   else
     directory.former.reset();

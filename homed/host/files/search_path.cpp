@@ -32,18 +32,19 @@ void SearchPath::note(const std::string& prefix, bool wants_entries, u64 knowled
   const std::shared_ptr<Delegation> delegation = descriptors_.delegation();
   if (!delegation || prefix.size() > sizeof SearchedDirectory::prefix) return;
   const std::lock_guard lock(mutex_);
+  const Version version{knowledge, names_.invalidations()};
   if (const auto known = std::ranges::find(directories_, prefix, &Directory::prefix); known == directories_.end()) {
     // A program that walks a tree may look for one name in each directory.
     if (searched_once_.size() > 4 * kMost) searched_once_.clear();
     if (directories_.size() == kMost || searched_once_.insert(prefix).second) return;
-    if (!renew(directories_.emplace_back(Directory{prefix, wants_entries, knowledge}))) return directories_.pop_back();
+    if (!renew(directories_.emplace_back(Directory{prefix, wants_entries, version}))) return directories_.pop_back();
   } else if (wants_entries && !std::exchange(known->wants_entries, true)) {
-    known->knowledge.reset();
+    known->version.reset();
   } else if (delegation->has_directories()) {
     return;
   }
   for (auto it = directories_.begin(); it != directories_.end();)
-    it = std::exchange(it->knowledge, knowledge) == knowledge || renew(*it) ? it + 1 : directories_.erase(it);
+    it = std::exchange(it->version, version) == version || renew(*it) ? it + 1 : directories_.erase(it);
   std::vector<const Delegation::Directory*> all(directories_.size());
   std::ranges::transform(directories_, all.begin(), [](const Directory& each) { return &each.delegated; });
   descriptors_.delegate_directories(all, knowledge);

@@ -18,10 +18,15 @@ class SearchPath {
   void note_real_path(const std::string& path, u64 knowledge);
 
  private:
+  struct Version {
+    u64 knowledge = 0, invalidations = 0;
+
+    bool operator==(const Version&) const = default;
+  };
   struct Directory {
     std::string prefix;
     bool wants_entries = false;
-    std::optional<u64> knowledge;            // The rest holds while the guest has this.
+    std::optional<Version> version;          // The rest holds while neither the guest nor the tree has had news.
     std::shared_ptr<const Listing> listing;  // The filter is made of this.
     Delegation::Directory delegated;
   };

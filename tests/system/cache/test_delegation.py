@@ -382,6 +382,22 @@ def search():
             self.assertEqual(self.away.receive()[-1], "True")
             self.away.run("signal.sigtimedwait([signal.SIGUSR1], 0)")
 
+    def test_a_new_name_shows_to_a_slow_poller_that_looks_for_another_first(self) -> None:
+        """The grant expires in each pause, and the first lookup renews it."""
+        self.away.run("out = os.open('ready', os.O_WRONLY | os.O_CREAT)", """
+def poll(directory):
+    for turn in range(300):
+        if os.path.exists(f'{directory}/failed') or os.path.exists(f'{directory}/done'): return True
+        if turn == 4: os.write(out, b'x')
+        time.sleep(0.03)
+""")
+        for number in range(3):
+            os.mkdir(f"job{number}")
+            self.away.send(f"poll('job{number}')")
+            until(lambda number=number: os.path.getsize("ready") > number)
+            Path(f"job{number}/done").touch()
+            self.assertEqual(self.away.receive(), ["True"])
+
 
 if __name__ == "__main__":
     unittest.main()
