@@ -276,7 +276,9 @@ void DescriptorTable::publish_overdue() {
   if (channel_file_) publish_within(channel_delay_);
 }
 
+// A file on a server can be delegated although it is open for writing.
 void DescriptorTable::post_change(const Locked& file, wire::PostedCall call, std::span<const u8> bytes) {
+  if (delegated_ && delegated_->status.st_ino == file->status.st_ino) end_delegation();
   publish_held_back();
   if (file->numbers.empty()) return;  // Another thread has closed it by a direct call.
   call.args[0] = file->numbers.front();
@@ -361,7 +363,8 @@ bool DescriptorTable::delegate(const Locked& file, Delegation::Grant grant) {
   grant.is_whole &= file->is_only_here() && file->numbers.size() == 1 && !has_locks_;
   grant.may_seek |= grant.is_whole;
   if (!delegation_ || !file->has_offset(grant.knowledge) || file->calls_at_home != 0 || local_calls_ > 1 ||
-      std::ranges::count(file->numbers, grant.fd.value) == 0 || !delegation_->grant(grant, *file->offset))
+      std::ranges::count(file->numbers, grant.fd.value) == 0 || has_posting_writer(file->status.st_ino) ||
+      !delegation_->grant(grant, *file->offset))
     return false;
   if (!grant.pieces.empty()) file->delegated_up_to = grant.pieces_at;
   for (const std::string_view piece : grant.pieces) file->delegated_up_to += piece.size();
@@ -405,6 +408,10 @@ bool DescriptorTable::is_changed_since(const Locked& file, const Observation& se
 
 bool DescriptorTable::has_posted_to(u64 inode) const {
   const std::lock_guard lock(mutex_);
+  return has_posting_writer(inode);
+}
+
+bool DescriptorTable::has_posting_writer(u64 inode) const {
   return changes_.last_of(inode) != 0 && std::ranges::any_of(descriptors_, [&](const auto& each) {
            const OpenFile& file = *each.second.file;
            return file.status.st_ino == inode && file.is_writable() && file.last_batch != 0;

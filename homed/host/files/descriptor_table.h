@@ -168,6 +168,7 @@ class DescriptorTable {
   void publish_overdue();
   bool may_have_channel(const OpenFile& file) const;
   void empty_channel(bool closes);
+  bool has_posting_writer(u64 inode) const;
   bool has_delegated_shared_offset() const;
   void end_delegation();
 

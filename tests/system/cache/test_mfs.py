@@ -205,6 +205,20 @@ class Mfs(WithMfs):
         subprocess.run(on_node(3, "mount", "--bind", self.top, self.top / "data/mount"), check=True)
         self.assertRaises(OSError, open, self.data / "mount/secret")
 
+    def test_a_reader_finds_what_it_has_written_through_another_descriptor(self) -> None:
+        """The library answers those reads, because a writer does not keep such a file out of the cache."""
+        self.set("node1", "quota_free", str(self.mfs.parent))
+        for node in ("home", "node2"):
+            self.away.move(node)
+        for worker in (self.native, self.away):
+            (path := self.disk / str(worker.pid)).write_bytes(b"o" * 100_000)
+            path.chmod(0o666)
+            await_tick(path)
+        self.once("for _ in range(40): cat('d/f')", f"name = f'{self.data}/{{os.getpid()}}'",
+                  "with open(name + '.first', 'wb', 0) as first: [first.write(b'x') for _ in range(4)]",
+                  "reader, writer = os.open(name, os.O_RDONLY), os.open(name, os.O_WRONLY)", "os.fstat(writer).st_size",
+                  "for _ in range(200): os.read(reader, 10)", "os.pwrite(writer, b'new', 2000)", "os.read(reader, 3)")
+
     def test_a_guest_reads_straight_from_the_files_node(self) -> None:
         self.assert_read_without_home(self.data / "large", write_large(self.disk / "large"))
 
