@@ -78,6 +78,7 @@ struct DelegationArea {
   alignas(kPageSize) u8 window[kWindowBytes];
 };
 // NOLINTEND(modernize-avoid-c-arrays)
-static_assert(sizeof(DelegationArea) == kDelegationBytes);
+static_assert(sizeof(DelegationArea) == kDelegationBytes && sizeof(DelegatedFile) == 432 &&
+              sizeof(DelegatedName) == 432 && sizeof(SearchedDirectory) == 512);
 
 }  // namespace omig::direct
