@@ -85,6 +85,8 @@ std::optional<struct stat> describe(Request& request, const FilePtr& file, bool 
   u64 ticket = 0;
   const long position = ask_deputy(request, calls, &ticket)[seek_call];
   const auto offset = position >= 0 ? std::optional<u64>(position) : std::nullopt;
+  // Another thread's news would otherwise pass for this, and make the observations hold although they are older.
+  if (is_shown) news.note(ticket);
   const Observation seen = asked.answered(1);
   others.finish(seen);
   const auto found = table_of(request).find(fd);
@@ -94,12 +96,11 @@ std::optional<struct stat> describe(Request& request, const FilePtr& file, bool 
   if (status && file->update(quota_free.complete(description), asked.asked_at) && is_shown) file->note_described(seen);
   if (offset > kFarOut) file->credit = 0;
   if (status && file->uses == uses && file->calls_at_home == 0 && file->sharing != Sharing::active && file->is_plain) {
-    is_shown |= file->sharing == Sharing::idle && file->offset != offset;
+    if (file->sharing == Sharing::idle && file->offset != offset && !std::exchange(is_shown, true)) news.note(ticket);
     if (file->offset && file->offset != offset) file->sharing = Sharing::active;
     file->offset = offset;
-    file->offset_knowledge = asked.knowledge + (is_shown ? 1 : 0);
+    file->offset_knowledge = is_shown && news.knowledge() == seen.knowledge ? seen.knowledge : asked.knowledge;
   }
-  if (is_shown) news.note(ticket);
   return status;
 }
 
