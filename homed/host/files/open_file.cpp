@@ -82,11 +82,11 @@ void OpenFile::take_description(const wire::Description& description) {
   if (type == Type::pipe && (flags & O_NONBLOCK) == 0 && !is_spliced) credit = description.pipe_room;
   pipe_pages = credit / (kPageSize / 2);
   if (type != Type::file || description.size_limit != RLIM_INFINITY) return;
-  if (is_nfs)
-    credit = credit_for(UINT64_MAX);  // NFS itself reports a lack of space only at a later write, fsync or close.
-  else if (has_just_changed(status, description.now_s))
-    credit = credit_for(description.free_bytes);
-  else if (description.free_bytes != 0)
+  // NFS itself reports a lack of space only at a later write, fsync or close.
+  const u64 free_bytes = is_nfs ? UINT64_MAX : description.free_bytes;
+  if (has_just_changed(status, description.now_s))
+    credit = credit_for(free_bytes);
+  else if (free_bytes != 0)
     writes_for_home = 1;  // An old file may be cached for its age alone, so a write at home must first make it young.
 }
 
