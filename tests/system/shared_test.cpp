@@ -43,6 +43,9 @@ INSTANTIATE_TEST_SUITE_P(All, ReplicatedMemory,
                          [](const auto& each) { return std::string(each.param); });
 INSTANTIATE_TEST_SUITE_P(All, CopiedFiles, testing::Values("NewCopies", "WatchedReplicas", "PagedCopies", "EqualFiles"),
                          [](const auto& each) { return std::string(each.param); });
+// The quick tier leaves this out.
+INSTANTIATE_TEST_SUITE_P(Slow, CopiedFiles, testing::Values("SettledCopies"),
+                         [](const auto& each) { return std::string(each.param); });
 INSTANTIATE_TEST_SUITE_P(All, SharedMemory,
                          testing::Values("Instructions", "Mappings", "Copies", "Locks", "Libraries", "Stress",
                                          "Databases"),

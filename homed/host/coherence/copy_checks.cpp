@@ -75,6 +75,12 @@ bool find_in_tree(Guest& guest, SharedCopy* copy) {
   return is_found;
 }
 
+// Only a deputy could tell more, and the thread that it serves is waiting for a page.
+bool may_have_writer(Guest& guest, SharedCopy* copy) {
+  const Walk walk = guest.cache.names.look_up({.path = copy->path, .need = Need::attributes}, true);
+  return walk.outcome == Walk::Outcome::found && !(walk.is_stable() && copy->matches(stat_of(walk.attributes.status)));
+}
+
 // A file is often deleted just before it is unmapped. If it is paged, going home can wait until it is touched again.
 bool drop_pages(Guest& guest, FileId id, SharedCopy* copy) {
   PagedFiles* const paged = guest.context.paged_files;
@@ -184,9 +190,9 @@ std::optional<std::string> why_copies_cannot_move(Guest& guest) {
 void check_copy_after_fault(const std::shared_ptr<Guest>& guest, FileId id) {
   constexpr std::chrono::milliseconds kLongestWait{200};
   std::optional<SharedCopy> copy = guest->shared_copies.find(id);
-  if (!copy || !copy->is_recent()) return;
+  if (!copy || copy->kind != CopyKind::data) return;
   guest->cache.news().note();
-  if (is_in_tree(*guest, &*copy, true)) return;
+  if (is_in_tree(*guest, &*copy, true) || (!copy->is_recent() && !may_have_writer(*guest, &*copy))) return;
   copy->has_lost_pages = false;  // The guest may stay here after all, if its move fails.
   guest->shared_copies.update({{id, *copy}});
   const std::optional<std::string> reason = guest->freezing ? std::nullopt : unless_unmapped(*guest, {id});

@@ -185,7 +185,15 @@ void on_event_stop(GuestThread& thread, int signal) {
     ptrace(PTRACE_LISTEN, thread.tid, 0, 0);  // It stays stopped until SIGCONT.
     return guest.signals->job_control().on_group_stop(guest.signals->signals_seen());
   }
-  if (std::exchange(trace.group_stopped, false)) guest.signals->link().connection().stand_still(false);
+  if (std::exchange(trace.group_stopped, false)) {
+    guest.signals->link().connection().stand_still(false);
+    // Whoever has continued it may have changed a file. After the check it stops here again.
+    if (!trace.birth && !guest.freezing && copies_need_check(guest))
+      return check_copies_then(thread, [&thread] {
+        thread.interrupt();
+        thread.resume();
+      });
+  }
   if (trace.birth) return thread.resume();  // It is about to clone once more, and the stop after that is the freeze.
   if (trace.suspended && (guest.freezing || !thread.has_signal_for_poll())) {
     trace.suspended = false;

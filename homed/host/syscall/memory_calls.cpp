@@ -269,14 +269,17 @@ std::shared_ptr<const Fd> cached_copy(Guest& guest, const Mapping& mapping, cons
 }
 
 // Each mapping may cost several round trips, and a copy its whole length. Another thread may have learned of a change
-// while the copy was being made, and its check did not know that copy yet.
+// while the copy was being made, and its check did not know that copy yet. The new bytes may tell of changes too.
 Verdict review_mapping(Request& request, Verdict verdict, u64 fetched, SteadyClock::time_point began) {
   Guest& guest = request.guest();
   if (verdict.kind != Verdict::Kind::run_here) return verdict;
   if (guest.held_files.count_fetch(fetched, SteadyClock::now() - began))
     return Verdict::go_home("it maps and unmaps files faster than they can be fetched");
-  if (!request.shared_copy || request.shared_copy->kind != SharedCopy::Kind::data) return verdict;
-  guest.context.tracer.request_tick(kCheckRecentCopiesEvery);
+  if (guest.shared_copies.has_data() && !request.is_quiet) guest.cache.news().note();
+  if (request.shared_copy && request.shared_copy->kind == SharedCopy::Kind::data)
+    guest.context.tracer.request_tick(kCheckRecentCopiesEvery);
+  else if (!copies_need_check(guest))
+    return verdict;
   const std::optional<std::string> outdated = check_copies(request.thread);
   return outdated ? Verdict::go_home(*outdated) : verdict;
 }

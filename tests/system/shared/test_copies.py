@@ -6,6 +6,7 @@ import random
 import shutil
 import signal
 import tempfile
+import time
 import unittest
 import zlib
 from pathlib import Path
@@ -69,6 +70,27 @@ class NewCopies(NewFileCase):
             self.store_here()
             self.process.send_signal(signal.SIGUSR1)
             self.assertEqual(self.answer(), "b'new'")
+
+    def test_the_end_of_a_stop_tells_it(self) -> None:
+        self.start_reader(SMALL)
+        self.send("os.kill(os.getpid(), signal.SIGSTOP); print(memory[:3])")
+        os.waitpid(self.process.pid, os.WUNTRACED)
+        self.write_here()
+        self.process.send_signal(signal.SIGCONT)
+        self.assertEqual(self.answer(), "b'new'")
+
+    def test_a_new_mapping_of_another_file_tells_it(self) -> None:
+        flag = self.directory / "flag"
+        flag.write_bytes(b"0")
+        self.start_reader(SMALL, "libc = ctypes.CDLL(None); libc.mmap.restype = ctypes.c_void_p",
+                          "look = lambda: ctypes.string_at(libc.mmap(None, 1, 1, mmap.MAP_PRIVATE, fd, None), 1)")
+        self.tell("fd = os.open('flag', os.O_RDONLY)")
+        with open(flag, "r+b", 0) as file:
+            self.tell("print('waits', flush=True); any(sum(range(200_000)) and look() == b'1' for _ in iter(int, 1)); "
+                      "print(memory[:3])", "waits")
+            self.write_here()
+            file.write(b"1")
+        self.assertEqual(self.answer(), "b'new'")
 
     def test_remote_memory_tells_it(self) -> None:
         flag = self.map_here()
@@ -176,6 +198,27 @@ class PagedCopies(NewFileCase):
         self.tell("")
         self.tell("memory.close()")
         self.assert_away()
+
+
+@unittest.skipUnless(os.access("/dev/fuse", os.R_OK | os.W_OK), "files cannot be paged without /dev/fuse")
+class SettledCopies(SharedCase):
+    def test_a_page_of_the_same_file_tells_it(self) -> None:
+        """The file is so large that the node does not take its own copy of it."""
+        os.truncate(self.data, 300 << 20)
+        time.sleep(self.data.stat().st_ctime + 62 - time.time())  # Nothing can set a ctime back.
+        self.start_python()
+        self.tell(f"{PRELUDE}; {MAP}")
+        self.move("node2")
+        self.tell("os.stat('data'); os.stat('data'); os.stat('data'); memory = map_it('data'); memory[0]")
+        self.tell("out = os.open('progress', os.O_WRONLY | os.O_CREAT)")
+        # Those writes are posted, so no reply leads to a check.
+        self.send("print(any(sum(range(400_000)) and os.write(out, b'x') and memory[n << 20] for n in range(1, 300)), "
+                  "memory[0])")
+        self.until(lambda: (self.directory / "progress").stat().st_size > 20)
+        with open(self.data, "r+b", 0) as file:
+            for number in range(300):
+                os.pwrite(file.fileno(), b"\1", number << 20)
+        self.assertEqual(self.answer(), "True 1")
 
 
 class EqualFiles(SharedCase):
