@@ -42,6 +42,12 @@ const std::shared_ptr<NameCache::Program>& NameCache::program(const std::string&
   return program;
 }
 
+void NameCache::attach(const std::shared_ptr<Delegation>& delegation) {
+  const std::lock_guard lock(mutex_);
+  std::erase_if(delegations_, [](const auto& each) { return each.expired(); });
+  delegations_.push_back(delegation);
+}
+
 std::optional<NameMessage> NameCache::join(Lock& lock, NameRequest request, const Token& token) {
   answered_.wait(lock, [&] { return !is_connecting_; });
   if (!stream_ && may_connect()) connect(lock, request.pid, token);
@@ -179,6 +185,7 @@ void NameCache::take(NameMessage& message) {
   constexpr size_t kMostTickets = 1'024;
   const u64 request = !message.empty() && message.back().kind == Kind::done ? message.back().as<u64>().value_or(0) : 0;
   NameMessage personal;
+  bool is_invalidation = false;
   for (NameItem& item : message) {
     const u64 number = item.as<u64>().value_or(0);
     if (item.kind >= Kind::joined) {
@@ -192,11 +199,12 @@ void NameCache::take(NameMessage& message) {
     } else if (item.kind == Kind::recent) {
       next_expiry_ = {};
     } else if (item.kind != Kind::done) {
+      if (item.kind == Kind::used) ++messages_;
       if (item.kind <= Kind::listing) {
         ++messages_;
         bytes_taken_ += sizeof(NameNode) + 2 * item.path.size() + item.data.size();
       }
-      if (item.kind == Kind::dropped || item.kind == Kind::touched) ++invalidations_;
+      is_invalidation |= item.kind == Kind::dropped || item.kind == Kind::touched;
       tree_.apply(std::move(item), request);
     } else if (const auto asked = open_.extract(number)) {
       true_as_of_ = std::max(true_as_of_, number);
@@ -204,12 +212,20 @@ void NameCache::take(NameMessage& message) {
       if (asked.mapped().personal != nullptr) asked.mapped().personal->swap(personal);
     }
   }
+  if (is_invalidation) note_invalidation();
+}
+
+// Grants expire too, but not while the outbox's worker is blocked on a full link.
+void NameCache::note_invalidation() {
+  ++invalidations_;
+  for (const std::weak_ptr<Delegation>& each : delegations_)
+    if (const auto delegation = each.lock()) delegation->revoke_names();
 }
 
 void NameCache::end_session(Clock::duration pause) {
   shutdown(std::exchange(stream_, nullptr)->fd(), SHUT_RDWR);
   open_.clear();
-  ++invalidations_;
+  note_invalidation();
   tree_.clear();
   programs_.clear();
   bytes_taken_ = 0;

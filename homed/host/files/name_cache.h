@@ -32,6 +32,8 @@ class NameCache {
   // The server has less to do while there is no guest.
   void add_guest() { ++guests_; }
   void remove_guest();
+  // The names that are granted in this area are revoked by any invalidation.
+  void attach(const std::shared_ptr<Delegation>& delegation);
   // This counts the server's messages that may tell of a change at home.
   u64 messages() const { return messages_; }
   // This changes whenever an answer that the tree has given may no longer hold.
@@ -76,6 +78,7 @@ class NameCache {
   void connect(Lock& lock, i32 pid, const Token& token);
   void listen(const std::shared_ptr<NameStream>& stream);
   void take(NameMessage& message);
+  void note_invalidation();
   void end_session(Clock::duration pause);
 
   WorkerPool& workers_;
@@ -96,6 +99,7 @@ class NameCache {
   Clock::time_point next_expiry_;
   size_t bytes_taken_ = 0;
   NameTree tree_;
+  std::vector<std::weak_ptr<Delegation>> delegations_;
   std::map<std::string, std::shared_ptr<Program>> programs_;
 };
 

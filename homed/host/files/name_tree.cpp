@@ -164,6 +164,8 @@ void NameTree::apply(NameItem item, u64 request) {
     drop_node(node);
     if (parent) parent->has_changed = true;
     parent ? void(parent->children.erase(parent->children.find(last))) : clear();
+  } else if (item.kind == Kind::used) {
+    if (const auto use = item.as<NameUse>()) use->apply_to(node->attributes.status);
   } else if (item.kind == Kind::content) {
     if (node->content.has_hash == 0) node->content = item.as<NameContent>().value_or(NameContent());
   } else if (item.kind == Kind::block) {

@@ -169,8 +169,11 @@ Difference revalidate(const std::string& path, NameAttributes* described) {
     return errno == ENOENT && before.stx_mode == 0 ? Difference::none : Difference::all;
   const auto identity = [](const struct statx& s) { return std::tuple(s.stx_ino, s.stx_mode, s.stx_uid, s.stx_gid); };
   if (identity(now) != identity(before)) return Difference::all;
-  if (described->is_stable == 0 || (version_of(now) == version_of(before) && now.stx_nlink == before.stx_nlink))
-    return Difference::none;
+  if (described->is_stable == 0) return Difference::none;
+  if (version_of(now) == version_of(before) && now.stx_nlink == before.stx_nlink) {
+    NameUse::of(now).apply_to(described->status);
+    return NameUse::of(now) == NameUse::of(before) ? Difference::none : Difference::use;
+  }
   if (!S_ISDIR(now.stx_mode) || access_error(path, R_OK) != described->read_error ||
       access_error(path, X_OK) != described->execute_error)
     return Difference::all;

@@ -36,9 +36,9 @@ struct Inspection {
 };
 Inspection inspect(int inotify, const std::string& path, FileSystem system, bool may_poll, XattrProbe* xattrs);
 
-enum class Difference : u8 { none, entries, all };
-// Asks its file system how a name differs from its description, in which an absent one has no mode. A directory's
-// attributes are brought up to date.
+enum class Difference : u8 { none, use, entries, all };
+// Asks its file system how a name differs from its description, in which an absent one has no mode. Unless all
+// differs, the description is brought up to date.
 Difference revalidate(const std::string& path, NameAttributes* described);
 // Returns true if the item may show a change of the last seconds.
 bool shows_recent_change(const NameItem& item);

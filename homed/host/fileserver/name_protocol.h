@@ -48,6 +48,7 @@ struct NameItem {
     synced = 28,      // The same for the ticket of a deputy's sync signal.
     confirmed = 29,   // Any change of the path from before the request has been reported, whoever has made it.
     recent = 30,      // This answer may show a change that is later than confirmations which have not expired.
+    used = 31,        // The data are a NameUse.
 
     // These answer a request that joins.
     joined = 32,      // The data are a Membership, and the path is the guest's working directory or empty.
@@ -115,6 +116,22 @@ struct Fetch {
   u64 first_block = 0;
   u32 blocks = 0;
   u32 prefers_hash = 0;  // It stands for the blocks of a small settled file, or of any if none are asked for.
+};
+
+// Reading and writeback change this part of a status without making another version of the file.
+struct NameUse {
+  i64 access_s = 0;
+  u64 access_ns = 0, blocks = 0;
+
+  static NameUse of(const struct statx& status) {
+    return {status.stx_atime.tv_sec, status.stx_atime.tv_nsec, status.stx_blocks};
+  }
+  void apply_to(struct statx& status) const {
+    status.stx_atime.tv_sec = access_s;
+    status.stx_atime.tv_nsec = static_cast<u32>(access_ns);
+    status.stx_blocks = blocks;
+  }
+  bool operator==(const NameUse&) const = default;
 };
 
 struct NameAttributes {

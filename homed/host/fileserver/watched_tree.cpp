@@ -174,6 +174,8 @@ void WatchedTree::look_for_unreported_change(const std::string& path) {
   if (entry.system == FileSystem::mounts || entry.kind == Kind::opaque) return;
   const Difference difference = revalidate(path, &entry.attributes);
   if (difference == Difference::all) return drop(path);
+  if (difference == Difference::use)
+    changes_.push_back(NameItem::of(Kind::used, path, NameUse::of(entry.attributes.status)));
   if (difference == Difference::entries ||
       (entry.listing_hash && entry.listing_hash != hash_of_names(read_entries(path))))
     touch(path);
@@ -416,9 +418,7 @@ void WatchedTree::look_for_writers(std::span<const StableName> names) {
 }
 
 void WatchedTree::compare(const std::string& path) {
-  const auto entry = entries_.find(path);
-  if (entry == entries_.end() || is_unchanged(AT_FDCWD, path, entry->second.attributes)) return;
-  entry->second.is_directory() ? touch(path) : drop(path);
+  if (entries_.contains(path)) look_for_unreported_change(path);
 }
 
 void WatchedTree::note_fetch(const std::string& path, u64 bytes) {

@@ -30,6 +30,7 @@ void map_area(GuestThread& thread, HomeFd fd, const std::shared_ptr<Delegation>&
     if (no_fork && guest.vfork_children == 0 && !guest.cache.descriptors.delegation() &&
         execute_behind_call(thread, SYS_mmap, arguments) > 0 && announce_area(thread, 1)) {
       guest.cache.news().attach(delegation);
+      guest.cache.shared->attach(delegation);
       guest.cache.descriptors.set_delegation(delegation);
     }
     thread.interrupt();  // The stop may also have been for a freeze, or for job control.

@@ -332,6 +332,17 @@ class Times(Case):
         self.seen_after("touch", "-a", "-d", "@1000")
         self.seen_after("touch", "-a", "--no-create", "-d", "@2000")  # This one does not open the file.
 
+    def test_another_process_read_is_seen(self) -> None:
+        """`test -N` and checks for new mail compare these two times."""
+        looks = "os.stat('d/f').st_atime_ns", "os.stat('d/e').st_atime_ns"
+        for path in ("d/f", "d/e"):
+            os.utime(path, (1000, 2000))
+        before = self.same(*looks)
+        Path("d/f").read_bytes()
+        os.listdir("d/e")
+        if self.same(*looks) == before:
+            self.skipTest("this file system keeps no access times")
+
     def assert_never_newer(self, finish: str, clean_up: str) -> None:
         self.once("def is_newer(writes):\n"
                   " f = os.open('saved', os.O_WRONLY | os.O_CREAT | os.O_TRUNC)\n"
