@@ -65,8 +65,11 @@ struct Elsewhere {
   }
 };
 
-// Whether the child has been waited for: only then does it count.
-bool is_gone(i32 child) { return sys(__NR_kill, static_cast<u64>(child), 0) == -ESRCH; }
+// Whether the child has been waited for: only then does it count. Its pid may be another process' by now.
+bool is_gone(i32 child) {
+  constexpr u64 kByPid = 1;
+  return sys(__NR_waitid, kByPid, static_cast<u64>(child), 0, image::kChildProbeFlags, 0) == -ECHILD;
+}
 
 // Under root's homed every user may make such files, also for a process that is not his.
 bool is_ours(long fd) {

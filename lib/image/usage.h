@@ -34,6 +34,9 @@ struct CpuTime {
 // name, the host knows that it is not the program who asks: away, it has already added what the ledger says.
 inline constexpr u64 kLedgerOpenFlags = 0400 | 04000 | 0400000 | 02000000;
 
+// With these flags, waitid only tells whether a process is still a child: WNOHANG, WEXITED, WNOWAIT, __WALL.
+inline constexpr u64 kChildProbeFlags = 1 | 4 | 0x1000000 | 0x40000000;
+
 inline constexpr u32 kMaxAncestors = 12;
 
 // One thread's part of one visit. All numbers are home's.

@@ -4,6 +4,7 @@
 #include <fmt/format.h>
 #include <sys/syscall.h>
 #include <sys/times.h>
+#include <sys/wait.h>
 
 #include "homed/host/syscall/guest_page.h"
 #include "homed/host/syscall/handlers.h"
@@ -56,16 +57,24 @@ void remember_children(Request& request) {
 
 image::CpuTime cpu_of(GuestThread& thread) { return thread.cpu.shown(thread_cpu(thread.guest->pid, thread.tid)); }
 
+// Takes a deputy's usage. Only the faults of whole processes are carried from node to node.
+rusage with_use_here(GuestThread& thread, rusage usage) {
+  const auto faults = faults_in(read_file(task_file(thread.guest->pid, thread.tid, "stat")));
+  set_cpu(&usage, cpu_of(thread));
+  add_memory(&usage, {faults.minor_faults, faults.major_faults, thread.guest->memory_use.elsewhere().peak_kib});
+  return usage;
+}
+
 std::set<i32> reaped_children(Deputy& home, std::span<const image::UsageRecord> records, i32 pid) {
   std::set<i32> children;
   std::vector<DeputyCall> probes;
   for (const image::UsageRecord& record : records)
     if (const i32 child = image::concerns_through(record, pid);
         child != 0 && child != pid && children.insert(child).second)
-      probes.push_back({SYS_kill, {child, 0}});
+      probes.push_back({SYS_waitid, {int{P_PID}, child, 0, image::kChildProbeFlags, 0}});
   const std::vector<long> results = home.execute_all(probes);
   for (size_t i = 0; i < probes.size(); ++i)
-    if (results[i] != -ESRCH) children.erase(static_cast<i32>(probes[i].arguments[0].value));
+    if (results[i] != -ECHILD) children.erase(static_cast<i32>(probes[i].arguments[1].value));
   return children;
 }
 
@@ -152,9 +161,7 @@ Verdict thread_usage(Request& request) {
   }
   if (request.int_arg(0) != RUSAGE_THREAD || SteadyClock::now() - thread.usage_since > kFresh)
     return Verdict::forward();
-  rusage usage = thread.usage;
-  set_cpu(&usage, cpu_of(thread));
-  return Verdict::answer(request.write(request.args[1], usage) ? 0 : -EFAULT);
+  return Verdict::answer(request.write(request.args[1], with_use_here(thread, thread.usage)) ? 0 : -EFAULT);
 }
 
 Verdict after_rusage(Request& request, i64 result) {
@@ -170,19 +177,14 @@ Verdict after_rusage(Request& request, i64 result) {
       request.thread.process_usage = {0, {bytes.begin(), bytes.end()}, request.asked};
       request.is_quiet = true;
       publish_usage(request, *usage);
-    }
-    set_cpu(&*usage, who == RUSAGE_THREAD ? cpu_of(request.thread) : request.guest().cpu_time());
-    image::MemoryUse memory = request.guest().memory_use.elsewhere();
-    if (who == RUSAGE_THREAD) {  // Only the faults of whole processes are carried from node to node.
-      const std::string stat = read_file(task_file(request.guest().pid, request.thread.tid, "stat"));
-      memory = {faults_in(stat).minor_faults, faults_in(stat).major_faults, memory.peak_kib};
-    }
-    add_memory(&*usage, memory);
-    request.write(request.args[1], *usage);
-    if (who == RUSAGE_THREAD) {
+      set_cpu(&*usage, request.guest().cpu_time());
+      add_memory(&*usage, request.guest().memory_use.elsewhere());
+    } else {
       request.thread.usage = *usage;
       request.thread.usage_since = SteadyClock::now();
+      usage = with_use_here(request.thread, *usage);
     }
+    request.write(request.args[1], *usage);
   }
   return Verdict::answer(result);
 }

@@ -133,6 +133,27 @@ class Interpreters(Case):
         step = "child(), [(used(), os.getppid()) for _ in range(9)]"
         self.assertEqual(waits_in(self.away, step, call="getrusage"), 3)
 
+    def test_a_childs_time_counts_although_its_pid_is_in_use_again(self):
+        self.away.run("def used(): return sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])",
+                      "def child():\n if os.fork(): return os.wait()[0]\n"
+                      " while time.process_time() < 0.3: pass\n os._exit(0)")
+        pid = self.away.run("child()")[0]
+        # This is clone3 with set_tid. The stranger lives until its parent's input ends.
+        stranger = self.native.run(f"import struct; tid = ctypes.c_int({pid})",
+                                   "wish = struct.pack('11Q', *bytes(4), 17, *bytes(3), ctypes.addressof(tid), 1, 0)",
+                                   "r, w = os.pipe()", "ctypes.PyDLL(None).syscall(435, wish, 88) or "
+                                   "[os.close(w), os.read(r, 1), os._exit(0)]")[-1]
+        if stranger != pid:
+            self.skipTest("only root can choose a pid")
+        self.assertGreater(float(self.away.run("used()")[0]), 0.29)
+        self.away.move("home")
+        self.assertGreater(float(self.away.run("used()")[0]), 0.29)
+
+    def test_a_threads_page_faults_are_counted_at_once(self):
+        self.assertEqual(self.once("def faults(): return resource.getrusage(resource.RUSAGE_THREAD).ru_minflt",
+                                   "before = faults(); memory = mmap.mmap(-1, 1 << 20, mmap.MAP_PRIVATE)",
+                                   "memory[::4096] = bytes(256)", "faults() - before >= 256")[-1], "True")
+
     def test_gcc_maps_sections_of_a_file_that_it_has_opened_at_home(self):
         worker = self.worker()
         worker.run("libc = ctypes.CDLL(None); libc.mmap.restype = ctypes.c_void_p", "fd = os.open('d/f', 0)",
