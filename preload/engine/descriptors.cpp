@@ -60,11 +60,25 @@ i64 close_around_ours(const wire::Call& call, u32 first, u32 last) {
 }
 
 // Programs find their descriptors by trying one of these calls on every number.
+bool may_be_probe(u32 nr) {
+  switch (nr) {
+    case __NR_dup:
+    case __NR_fcntl:
+    case __NR_fstat:
+    case __NR_getpeername:
+    case __NR_getsockname:
+    case __NR_getsockopt:
+    case __NR_ioctl:
+    case __NR_lseek:
+    case __NR_newfstatat:
+    case __NR_statx: return true;
+    default: return false;
+  }
+}
+
 bool probes_one_of_ours(const wire::Call& call) {
   const auto fd = static_cast<i32>(call.args[0]);
-  if (call.nr != __NR_fcntl && call.nr != __NR_fstat && call.nr != __NR_newfstatat && call.nr != __NR_statx)
-    return false;
-  if (fd < 0 || static_cast<u32>(fd) < load(&state().ours_from)) return false;
+  if (!may_be_probe(call.nr) || fd < 0 || static_cast<u32>(fd) < load(&state().ours_from)) return false;
   lock();
   const bool is_ours = next_of_ours(static_cast<u32>(fd)) == static_cast<u32>(fd);
   unlock();

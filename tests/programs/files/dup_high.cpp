@@ -14,6 +14,9 @@ int main() {
   ready_and_wait();
   for (int fd = first; fd < first + 4; ++fd) {
     CHECK_ERRNO(dup2(fd, fd), EBADF);
+    CHECK_ERRNO(dup(fd), EBADF);
+    CHECK_ERRNO(lseek(fd, 0, SEEK_CUR), EBADF);
+    CHECK(isatty(fd) == 0 && errno == EBADF);
     CHECK_EQ(dup2(null, fd), fd);
   }
   ready_and_wait();
