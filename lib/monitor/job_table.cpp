@@ -2,8 +2,53 @@
 #include "lib/monitor/job_table.h"
 
 #include <algorithm>
+#include <utility>
 
 namespace omig::monitor {
+namespace {
+
+// With LD_PRELOAD in a shell's environment, every `ls` is a job.
+bool is_notable(const JobRecord& record) {
+  constexpr u64 kNotable_us = 100'000;
+  return record.is_declared || record.usage.moves != 0 || record.usage.total_cpu_us() >= kNotable_us;
+}
+
+// The list is bounded, because a parent that ignores SIGCHLD reaps nobody.
+void expect_reaping(JobMember& parent, u64 us) {
+  constexpr size_t kMostUnreaped = 64;
+  if (parent.unreaped_us.size() < kMostUnreaped)
+    parent.unreaped_us.push_back(us);
+  else
+    parent.prepaid_us += us;
+}
+
+// A rise that is smaller than a process' time cannot come from that process.
+void note_reaping(JobMember& parent, u64 rise_us) {
+  constexpr u64 kRounding_us = 20'000;  // The kernel rounds both user and system time down to ticks.
+  const auto may_be_reaped = [&](u64 us) { return us <= rise_us + kRounding_us; };
+  for (const u64 us : parent.unreaped_us)
+    if (may_be_reaped(us)) parent.prepaid_us += us;
+  std::erase_if(parent.unreaped_us, may_be_reaped);
+}
+
+}  // namespace
+
+std::set<u64> JobTable::jobs_begun_by(pid_t pid) const {
+  std::set<u64> ids;
+  u64 start_ticks = 0;
+  for (const auto& [id, record] : jobs_) {
+    if (record.pid != pid) continue;
+    if (std::exchange(start_ticks, record.start_ticks) != record.start_ticks) ids.clear();
+    ids.insert(id);
+  }
+  return ids;
+}
+
+bool JobTable::is_only_proxy(const JobRecord& record) const {
+  return !is_notable(record) && std::ranges::any_of(jobs_, [&](const auto& each) {
+    return each.second.proxy == record.pid && each.second.start_ticks >= record.start_ticks;
+  });
+}
 
 JobRecord* JobTable::job(u64 id) {
   const auto found = jobs_.find(id);
@@ -30,6 +75,7 @@ JobTable::Gain JobTable::advance(const MemberSample& sample) {
   JobMember& process = members_.at(sample.pid);
   const auto rise = [](u64& counted, u64 now) { return now > counted ? now - std::exchange(counted, now) : 0; };
   const u64 reaped_us = rise(process.children_us, sample.children_us);
+  note_reaping(process, reaped_us);
   const u64 known_us = std::min(reaped_us, process.prepaid_us);
   process.prepaid_us -= known_us;
   if (sample.parent != 0) process.parent = sample.parent;
@@ -47,9 +93,13 @@ std::vector<JobTable::Gain> JobTable::count(const std::vector<MemberSample>& sam
     }
     if (!samples[i].has_ended) continue;
     const JobMember ended = std::move(members_.extract(gain.pid).mapped());
-    // The kernel adds all of it to the figure of the parent, which may be in another job.
-    if (JobMember* const parent = member(ended.parent))
-      parent->prepaid_us += ended.own_us + ended.children_us + ended.prepaid_us;
+    // The kernel adds its time to the figure of the parent, which may be in another job. That includes the children
+    // that it has reaped since its last sample, and nothing tells which those are.
+    if (JobMember* const parent = member(ended.parent)) {
+      expect_reaping(*parent, ended.own_us + ended.children_us);
+      if (ended.prepaid_us != 0) expect_reaping(*parent, ended.prepaid_us);
+      for (const u64 us : ended.unreaped_us) expect_reaping(*parent, us);
+    }
     usage.add(ended.unreported);  // It was killed or lost, so no report will come.
     leave(ended.job, ended.exited_ms != 0 ? ended.exited_ms : now_ms);
   }
@@ -69,12 +119,10 @@ void JobTable::report(uid_t uid, const std::vector<pid_t>& lineage, const JobUsa
 }
 
 void JobTable::leave(u64 id, i64 at_ms) {
-  // With LD_PRELOAD in a shell's environment, every `ls` is a job.
-  constexpr u64 kNotable_us = 100'000;
   JobRecord& record = jobs_.at(id);
   record.last_exit_ms = std::max({record.last_exit_ms, record.began_ms, at_ms});
   if (--record.processes != 0) return;
-  if (!record.is_declared && record.usage.moves == 0 && record.usage.total_cpu_us() < kNotable_us) return forget(id);
+  if (!is_notable(record)) return forget(id);
   recent_.push_back(id);
   if (recent_.size() <= kMostRecent) return;
   // One user's many jobs must not push out those of the others.
@@ -89,7 +137,7 @@ void JobTable::forget(u64 id) {
   const JobRecord record = std::move(jobs_.extract(id).mapped());
   UserTotal& total = forgotten_[record.uid];
   // A preloaded `omctl run` is a job for a moment, until it declares the real one.
-  if (record.is_declared || !members_.contains(record.pid)) ++total.jobs;
+  if (record.is_declared || (!members_.contains(record.pid) && !is_only_proxy(record))) ++total.jobs;
   total.usage.add(record.usage);
 }
 

@@ -7,6 +7,7 @@
 
 #include <deque>
 #include <map>
+#include <set>
 #include <string>
 #include <vector>
 
@@ -16,7 +17,9 @@ namespace omig::monitor {
 
 struct JobRecord {
   uid_t uid = 0;
-  pid_t pid = 0;  // This is its first process.
+  pid_t pid = 0;        // This is its first process.
+  u64 start_ticks = 0;  // This tells that process from others that have had its pid.
+  pid_t proxy = 0;      // `omctl run --stats` waits for it in this process.
   std::string command;
   bool is_declared = false;  // `omctl run` has started it.
   bool is_partial = false;   // It is older than homed, so visits that had ended by then are missing.
@@ -31,8 +34,10 @@ struct JobMember {
   pid_t parent = 0;
   u64 start_ticks = 0;
   u64 own_us = 0, children_us = 0;  // The kernel's figures have been counted up to here.
-  // This much was counted for children that have ended, and has not appeared in `children_us` yet.
-  u64 prepaid_us = 0;
+  // These amounts were counted for descendants that have ended. Each appears in `children_us` in one piece, or never
+  // if somebody else reaps that process.
+  std::vector<u64> unreaped_us;
+  u64 prepaid_us = 0;  // This much of them is deducted from the next rises of `children_us`.
   i64 exited_ms = 0;
   JobUsage unreported;  // Its host has told this of a visit that goes on.
   u64 reports = 0;
@@ -70,6 +75,11 @@ class JobTable {
   std::vector<Gain> count(const std::vector<MemberSample>& samples, i64 now_ms);
   // Adds a host's report, which this user has delivered, to the job of the first known process of `lineage`.
   void report(uid_t uid, const std::vector<pid_t>& lineage, const JobUsage& usage);
+
+  // Returns the jobs that the latest process with this pid has begun. Each `omctl run` in it begins one.
+  std::set<u64> jobs_begun_by(pid_t pid) const;
+  // A preloaded `omctl run --stats` is found like any other program, but only its command is a job to the user.
+  bool is_only_proxy(const JobRecord& record) const;
 
   JobRecord* job(u64 id);
   JobMember* member(pid_t pid);

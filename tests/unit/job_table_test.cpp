@@ -47,6 +47,44 @@ TEST_F(Jobs, AChildMayBeReapedLateOrNever) {
   EXPECT_EQ(table.job(id)->last_exit_ms, 99);
 }
 
+TEST_F(Jobs, AChildThatWasNeverReapedHidesNoOtherTime) {
+  const u64 id = start(10);
+  add_child(11, 10);
+  add_child(12, 11);
+  table.count({{11, 10, 1'000, 0}, {12, 11, 400'000, 0, true}}, 0);
+  table.count({gone(11)}, 0);
+  for (const u64 children_us : {101'000U, 201'000U}) table.count({{10, 1, 0, children_us}}, 0);
+  EXPECT_EQ(cpu_us(id), 601'000U);
+}
+
+TEST_F(Jobs, ChildrenThatAreReapedAfterTheLastSampleOfTheirParentCountOnce) {
+  const u64 id = start(10);
+  add_child(11, 10);
+  for (const pid_t pid : {12, 13}) add_child(pid, 11);
+  table.count({{12, 11, 409'000, 0, true}, {13, 11, 900'000, 0, true}}, 0);
+  table.count({{10, 1, 0, 400'000}, gone(11)}, 0);
+  EXPECT_EQ(cpu_us(id), 1'309'000U);
+  table.count({{10, 1, 0, 1'300'000}}, 0);  // As a subreaper, it has reaped the other one itself.
+  EXPECT_EQ(cpu_us(id), 1'309'000U);
+}
+
+TEST_F(Jobs, AProcessMayBeginSeveralJobs) {
+  table.begin({.pid = 10, .start_ticks = 1});
+  const u64 outer = table.begin({.pid = 10, .start_ticks = 2});
+  table.begin({.pid = 11, .start_ticks = 2});
+  const u64 inner = table.begin({.pid = 10, .start_ticks = 2});
+  EXPECT_EQ(table.jobs_begun_by(10), (std::set{outer, inner}));
+}
+
+TEST_F(Jobs, AProxyIsNoJobButALaterProcessWithItsPidIs) {
+  table.join(11, {.job = table.begin({.uid = 7, .pid = 11, .start_ticks = 5, .proxy = 10, .is_declared = true})}, 0);
+  for (const u64 start_ticks : {5U, 6U}) {
+    table.join(10, {.job = table.begin({.uid = 7, .pid = 10, .start_ticks = start_ticks})}, 0);
+    table.count({gone(10)}, 0);
+    EXPECT_EQ(table.forgotten().at(7).jobs, start_ticks - 5);
+  }
+}
+
 TEST_F(Jobs, AnInnerJobIsNoPartOfTheOuterOne) {
   const u64 outer = start(10);
   add_child(11, 10);
