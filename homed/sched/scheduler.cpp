@@ -115,6 +115,13 @@ cluster::Candidate candidate_of(Daemon& d, const Process& p, i64 now) {
   return c;
 }
 
+// A borrower's calls fetch pages, which it would have to do again wherever it went.
+// Those that fill the caches linger in the rates, so at first they count only if they take most of its time.
+bool do_calls_count(const Daemon& d, const Visitor& v, u32 home_id) {
+  return !v.borrows &&
+         (static_cast<i64>(v.since_ms) >= 2 * cluster::kWarmUp_ms || mostly_waits(d, v.calls_per_s, home_id));
+}
+
 cluster::Candidate candidate_of(Daemon& d, const VisitorKey& key, const Visitor& v, i64 now) {
   cluster::Candidate c;
   c.pid = v.pid;
@@ -129,10 +136,7 @@ cluster::Candidate candidate_of(Daemon& d, const VisitorKey& key, const Visitor&
   c.rss_bytes = v.rss_bytes;
   c.threads = v.threads;
   c.growth_per_s = v.growth.bytes_per_s();
-  // A borrower's calls fetch pages, which it would have to do again wherever it went.
-  // Those that fill the caches linger in the rates, so at first they count only if they take most of its time.
-  const bool calls_count =
-      !v.borrows && (c.resident_ms >= 2 * cluster::kWarmUp_ms || mostly_waits(d, v.calls_per_s, c.home_id));
+  const bool calls_count = do_calls_count(d, v, c.home_id);
   c.calls_per_s = calls_count ? v.calls_per_s : 0;
   c.bytes_per_s = calls_count ? v.bytes_per_s : 0;
   c.cpu_per_s = v.cpu_per_s;
@@ -301,6 +305,10 @@ cluster::Explanation explanation(Daemon& d, const VisitorKey& key) {
   for (const cluster::Candidate& c : state.running) {
     if (c.pid != key.pid || c.home_id != home_id) continue;
     auto told = cluster::explain_fully(state, c, *d.config.policy, [&](u32 id) { return node_name(d, id); });
+    const auto guest = d.visitors.all().find(key);
+    const bool calls_count = guest == d.visitors.all().end() || do_calls_count(d, guest->second, home_id);
+    told.figures["calls_counted"] = calls_count;
+    if (!calls_count) told.detail += " Its calls are not counted at present.";
     const auto overrule = [&](const std::string& reason, const std::string& detail) {
       told.summary = cluster::summary_of_staying(c.pid, d.config.name, reason);
       told.detail += detail;

@@ -52,6 +52,12 @@ class WithStandIn(unittest.TestCase):
         web = self.enterContext(Web(self.homed, stderr=subprocess.DEVNULL))
         self.assertEqual(web.call("state")["guests"][0]["command"], SHOWN)
 
+    def test_why_says_what_its_figures_of_calls_are(self) -> None:
+        self.homed.answers["why"] = {"pid": 7, "can_move": True, "calls": 9000, "calls_local": 0, "home_wait_ms": 1500,
+                                     "figures": {"calls_per_s": 0, "calls_counted": False}}
+        self.assertRegex(self.homed.omctl("why", "-v", 7).stdout,
+                         r"need home +not counted(.*\n)+time in those calls +1.50 s, including")
+
     def test_log_has_a_short_line_for_each_move_and_the_formula_on_request(self) -> None:
         self.homed.answers["log"] = {"moves": [MOVE, {**MOVE, "ok": False, "outcome": "it has ended", "times": 3}]}
         self.assertEqual([line.split(None, 2)[2] for line in self.homed.omctl("log").stdout.splitlines()],

@@ -16,14 +16,16 @@ void print_process_figures(const Json& figures) {
   print_figure("runnable threads", fmt::format("{:.2f}", field(figures, "demand", 0.0)));
   print_figure("age", fmt::format("{:.1f} s", field(figures, "age_ms", 0.0) / 1000));
   print_figure("memory", fmt::format("{} MiB", field<u64>(figures, "rss_bytes", 0) >> 20));
-  print_figure("calls that need home", fmt::format("{:.0f}/s, with {:.0f} kB/s", field(figures, "calls_per_s", 0.0),
-                                                   field(figures, "bytes_per_s", 0.0) / 1000));
+  const std::string rates = fmt::format("{:.0f}/s, with {:.0f} kB/s", field(figures, "calls_per_s", 0.0),
+                                        field(figures, "bytes_per_s", 0.0) / 1000);
+  print_figure("calls that need home", field(figures, "calls_counted", true) ? rates : "not counted at present");
 }
 
 void print_calls_of_stay(const Json& answer) {
   print_figure("calls answered there", std::to_string(field<u64>(answer, "calls_local", 0)));
   print_figure("calls sent home", std::to_string(field<u64>(answer, "calls", 0)));
-  print_figure("waited for home", fmt::format("{:.2f} s", field(answer, "home_wait_ms", 0.0) / 1000));
+  print_figure("time in those calls", fmt::format("{:.2f} s, including any time that they blocked at home",
+                                                  field(answer, "home_wait_ms", 0.0) / 1000));
 }
 
 void print_waits(const Json& waits) {
