@@ -88,13 +88,21 @@ void tell_calls(Json& item, const Listed& away, pid_t pid) {
   for (const char* key : {"calls", "calls_local", "home_wait_ms"}) item[key] = field<u64>(away.at(pid), key, 0);
 }
 
+// The table keeps a process until the next scan.
+bool has_ended(const Process& p) {
+  const std::optional<ProcStat> stat = read_stat(p.pid);
+  return !stat || stat->start_ticks != p.start_ticks || stat->state == 'Z' || stat->state == 'X';
+}
+
 Json describe_processes(Daemon& d, const Listed& away, const Asker& asker) {
   Json list = Json::array();
   std::vector<pid_t> pids;
   for (const auto& [pid, p] : d.processes.all()) pids.push_back(pid);
   const std::vector<std::string> commands = d.onlooker.command_lines(pids);
+  auto next_command = commands.begin();
   for (const auto& [pid, p] : d.processes.all()) {
-    const std::string& command = commands[list.size()];  // It is empty if the process has just ended.
+    const std::string& command = *next_command++;
+    if ((command.empty() || command == "?") && has_ended(p)) continue;
     Json item{{"pid", pid},
               {"where", where_name(p.where)},
               {"node", p.where == Where::away ? p.node : d.config.name},
