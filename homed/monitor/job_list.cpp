@@ -32,18 +32,19 @@ Json describe_job(u64 id, const JobRecord& job, const JobUsage& usage, const Ask
 
 }  // namespace
 
-Expected<u64> wanted_job(const JobTable& table, const Json& request) {
-  if (!request.contains("id") && !request.contains("pid")) return 0;
+Expected<std::set<u64>> wanted_jobs(const JobTable& table, const Json& request) {
+  if (!request.contains("id") && !request.contains("pid")) return std::set<u64>();
   const auto id = field<u64>(request, "id", 0);
   const auto pid = field<pid_t>(request, "pid", 0);
   const auto found = std::find_if(table.jobs().rbegin(), table.jobs().rend(),
                                   [&](const auto& job) { return job.first == id || job.second.pid == pid; });
-  if (found != table.jobs().rend()) return found->first;
+  if (found != table.jobs().rend())
+    return field(request, "every", false) ? table.jobs_begun_by(found->second.pid) : std::set{found->first};
   const std::string name = pid != 0 ? fmt::format("of process {}", pid) : std::to_string(id);
   return failure(ErrorCode::no_process, fmt::format("there is no running or recent job {} (see omctl jobs)", name));
 }
 
-Json list_jobs(const JobTable& table, u64 only, const api::Request& request) {
+Json list_jobs(const JobTable& table, const std::set<u64>& only, const api::Request& request) {
   const auto count = std::min<i64>(field<u32>(request.body, "n", JobTable::kMostRecent), std::ssize(table.recent()));
   const std::set<u64> latest(table.recent().end() - count, table.recent().end());
   std::map<u64, JobUsage> usages;
@@ -53,9 +54,10 @@ Json list_jobs(const JobTable& table, u64 only, const api::Request& request) {
   for (const auto& [id, job] : table.jobs()) {
     JobUsage& usage = usages[id];
     usage.add(job.usage);
-    ++totals[job.uid].jobs;
+    const bool counts = !table.is_only_proxy(job);
+    if (counts) ++totals[job.uid].jobs;
     totals[job.uid].usage.add(usage);
-    if (only != 0 ? id == only : job.processes != 0 || latest.contains(id))
+    if (only.empty() ? counts && (job.processes != 0 || latest.contains(id)) : only.contains(id))
       jobs.push_back(describe_job(id, job, usage, request.asker));
   }
   for (const auto& [uid, total] : totals) {

@@ -71,6 +71,7 @@ void JobWatch::enrol(const Process& process, const ProcStat& stat, const std::st
     const i64 born_ms = process.sampled_ms - static_cast<i64>(process.age_ms);
     id = table_.begin({.uid = process.uid,
                        .pid = stat.pid,
+                       .start_ticks = stat.start_ticks,
                        .command = printable(stat.name),
                        .is_partial = born_ms < started_ms_,
                        .began_ms = born_ms});
@@ -86,11 +87,16 @@ Json JobWatch::answer_begin(const api::Request& request) {
   const std::optional<ProcStat> stat = read_raw_stat(request.asker.pid);
   if (!stat) return api::refuse(ErrorCode::no_process, "homed cannot see the process that asks");
   enrol_ancestors(stat->ppid);
+  // The children that it has reaped must be known to have ended before its figure is read, or they would count twice.
+  if (std::ranges::any_of(table_.members(), [&](const auto& each) { return each.second.parent == stat->pid; }))
+    sample(Moment::any);
   // What the process has used so far is not this job's.
   const MemberSample before = read_member(stat->pid, stat->start_ticks, process_cpu_ns(stat->pid));
   if (member_for(*stat) != nullptr) table_.count({before}, now_ms());
   const u64 id = table_.begin({.uid = request.asker.uid,
                                .pid = stat->pid,
+                               .start_ticks = stat->start_ticks,
+                               .proxy = field(request.body, "has_proxy", false) ? stat->ppid : 0,
                                .command = printable(text_field(request.body, "command"), kLongestJobCommand),
                                .is_declared = true,
                                .began_ms = now_ms()});
@@ -113,6 +119,18 @@ std::vector<MemberSample> JobWatch::read_members(Moment moment) {
     if (const auto ns = process_cpu_ns(pid); !ns || *ns / 1000 != table_.member(pid)->own_us)
       samples.push_back(read_member(pid, start_ticks, ns));
   return samples;
+}
+
+// An orphan gets a new parent without running, and its time will go to that one.
+void JobWatch::follow_orphans(const std::vector<MemberSample>& samples) {
+  std::set<pid_t> ended;
+  for (const MemberSample& each : samples)
+    if (each.has_ended) ended.insert(each.pid);
+  if (ended.empty()) return;
+  for (const auto& [pid, member] : table_.members()) {
+    const auto stat = ended.contains(member.parent) ? read_raw_stat(pid) : std::nullopt;
+    if (stat && stat->start_ticks == member.start_ticks) table_.member(pid)->parent = stat->ppid;
+  }
 }
 
 void JobWatch::take_reports() {
@@ -162,6 +180,7 @@ void JobWatch::sample(Moment moment) {
     obstacles.book(gain, job);
     if (job->processes != 0) sample_again_soon(now_ms() - job->began_ms, std::ssize(samples));
   }
+  follow_orphans(samples);
   if (!unnamed_.empty()) name_new_jobs();
 }
 
@@ -195,16 +214,18 @@ void JobWatch::review() {
     } else if (now >= member->ask_host_at_ms && std::exchange(may_ask, false)) {
       const auto crowd_ms = 1'000 * std::ssize(table_.members());
       member->ask_host_at_ms = now + std::max({kFirstAfter_ms, static_cast<i64>(process.age_ms) / 20, crowd_ms});
-      spawn(d_, "asking for a guest's usage", ask_host(pid));
+      spawn(d_, "asking for a guest's usage", refresh_usage(pid));
     }
   }
   sample(Moment::after_scan);
 }
 
-awaitable<void> JobWatch::ask_host(pid_t pid) {
+awaitable<void> JobWatch::refresh_usage(pid_t pid) { co_await ask_host(pid); }
+
+awaitable<bool> JobWatch::ask_host(pid_t pid) {
   constexpr milliseconds kTimeout{1'000};
   const auto process = d_.processes.all().find(pid);
-  if (process == d_.processes.all().end() || table_.member(pid) == nullptr) co_return;
+  if (process == d_.processes.all().end() || table_.member(pid) == nullptr) co_return false;
   const HostAddress host{process->second.host, process->second.token};
   const u64 reports = table_.member(pid)->reports;
   const Json order = order_of("usage", pid);
@@ -213,27 +234,37 @@ awaitable<void> JobWatch::ask_host(pid_t pid) {
   JobMember* const member = table_.member(pid);
   if (answer && answer->contains("usage") && member != nullptr && member->reports == reports)
     member->unreported = JobUsage::from_report(answer->at("usage"));
+  co_return answer.has_value();
 }
 
 // If time runs out, the next request goes on with the guests that were left out.
 awaitable<Json> JobWatch::answer_list(const api::Request& request) {
   constexpr i64 kTotalTimeout_ms = 1'000;
   sample(Moment::any);
-  const Expected<u64> only = wanted_job(table_, request.body);
+  const Expected<std::set<u64>> only = wanted_jobs(table_, request.body);
   if (!only) co_return api::refuse(only.error().code, only.error().message);
   std::vector<pid_t> away;
   for (const auto& [pid, process] : d_.processes.all())
     if (const JobMember* const member = table_.member(pid);
-        process.where == Where::away && member != nullptr && (*only == 0 || member->job == *only))
+        process.where == Where::away && member != nullptr && (only->empty() || only->contains(member->job)))
       away.push_back(pid);
   std::rotate(away.begin(), std::ranges::upper_bound(away, last_asked_), away.end());
   const i64 deadline_ms = now_ms() + kTotalTimeout_ms;
-  for (size_t i = 0; i < away.size() && now_ms() < deadline_ms; ++i) {
-    last_asked_ = away[i];
-    co_await ask_host(away[i]);
+  std::set<std::string> incomplete;
+  for (const pid_t pid : away) {
+    if (now_ms() < deadline_ms) {
+      last_asked_ = pid;
+      const bool has_answered = co_await ask_host(pid);
+      if (has_answered) continue;
+    }
+    // Nothing is missing of a guest that has ended or come home meanwhile.
+    const auto process = d_.processes.all().find(pid);
+    if (process != d_.processes.all().end() && process->second.where == Where::away)
+      incomplete.insert(process->second.node);
   }
   Json answer = list_jobs(table_, *only, request);
   answer["node"] = d_.config.name;
+  answer["incomplete"] = incomplete;
   co_return answer;
 }
 

@@ -34,11 +34,14 @@ class JobWatch {
 
   enum class Moment { after_scan, any };
   std::vector<MemberSample> read_members(Moment moment);
+  void follow_orphans(const std::vector<MemberSample>& samples);
   void take_reports();
   void name_new_jobs();
   void sample(Moment moment);
   void sample_again_soon(i64 age_ms, i64 running);
-  awaitable<void> ask_host(pid_t pid);
+  // Returns whether the host has answered.
+  awaitable<bool> ask_host(pid_t pid);
+  awaitable<void> refresh_usage(pid_t pid);
 
   Daemon& d_;
   JobTable table_;

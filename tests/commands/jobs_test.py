@@ -6,12 +6,13 @@ import os
 import signal
 import subprocess
 import tempfile
+import threading
 import unittest
 from pathlib import Path
 from typing import Any
 
 import support
-from support import OMCTL, Json, Lab, exchange, wait_for
+from support import OMCTL, FakeHomed, Json, Lab, exchange, wait_for
 
 BURN = "sub burn { my $end = (times)[0] + shift; while ((times)[0] < $end) { my $x; $x++ for 1..1e5 } } $| = 1;"
 PIPES: dict[str, Any] = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
@@ -28,6 +29,14 @@ while True:
 
 def by_node(job: Json) -> dict[str, int]:
     return {each["node"]: each["cpu_ms"] for each in job["nodes"]}
+
+
+def listed_pids(node: support.Node) -> list[int]:
+    return [each["pid"] for each in node.ask("ps")["processes"]]
+
+
+def await_listing(node: support.Node, pid: int) -> None:
+    wait_for(f"process {pid}", lambda: pid in listed_pids(node))
 
 
 def next_number(process: subprocess.Popen[str]) -> int:
@@ -92,6 +101,76 @@ class Accounts(unittest.TestCase):
     def test_an_inner_job_does_not_count_for_the_outer_one(self) -> None:
         job, cpu_ms, _ = self.timed(f"system qw(env -u LD_PRELOAD omctl run --stats perl -e), '{BURN} burn(0.6)'")
         self.assertLess(job["cpu_ms"], cpu_ms - 400)
+
+    def test_a_command_that_becomes_another_job_has_its_own_account(self) -> None:
+        # The parent reaps its child and declares the inner job at once, so that homed takes no sample in between.
+        script = BURN + """
+            use IO::Socket::UNIX;
+            fork or burn(0.5), print("$$\\n"), <STDIN>, exit;
+            my $homed = IO::Socket::UNIX->new("$ENV{OMIG_DIR}/homed.sock") or die;
+            wait; print $homed qq({"op": "begin_job"}\\n); <$homed>;
+            my $sum; $sum += $_ for times; printf "%d %d", $$, 1000 * $sum"""
+        program = self.lab.start(1, "omctl", "run", "--stats", "perl", "-e", script, **PIPES)
+        child = next_number(program)
+        await_listing(self.lab[1], child)
+        self.lab[1].ask("jobs")
+        printed, said = program.communicate("\n")
+        pid, cpu_ms = map(int, printed.split())
+        inner = self.job(pid)["id"]
+        self.assertAlmostEqual(self.lab[1].ask("jobs", id=inner - 1)["jobs"][0]["cpu_ms"], cpu_ms, delta=200)
+        self.assertGreaterEqual(float(said.split()[4]), 0.45, said)
+        self.assertIn(f"it went on as job {inner},", said)
+
+    def test_an_orphan_of_a_subreaper_counts_once(self) -> None:
+        script = BURN + """
+            syscall(157, 36, 1, 0, 0, 0) == 0 or die;  # This is PR_SET_CHILD_SUBREAPER.
+            print "$$\\n";
+            unless (fork) { fork and sleep; burn(0.5); print getppid(), "\\n"; <STDIN>; kill KILL => $$ }
+            1 while wait > 0;
+            my $sum; $sum += $_ for times; printf "%d", 1000 * $sum"""
+        program = self.lab.start(1, "omctl", "run", "--stats", "perl", "-e", script, **PIPES)
+        pid, parent = next_number(program), next_number(program)
+        wait_for("all three", lambda: self.job(pid)["processes"] == 3)
+        os.kill(parent, signal.SIGKILL)
+        wait_for("the parent's end", lambda: self.job(pid)["processes"] == 2)
+        cpu_ms = int(program.communicate("\n")[0])
+        self.assertAlmostEqual(self.job(pid)["cpu_ms"], cpu_ms, delta=200)
+
+    def test_a_preloaded_proxy_is_no_job(self) -> None:
+        with Lab(1) as lab:
+            program = lab.echo(1, job=("--stats",))
+            await_listing(lab[1], program.pid)
+            self.assertEqual(len(lab[1].ask("jobs")["jobs"]), 1)
+            program.communicate()
+            self.assertEqual(lab[1].ask("jobs")["users"][0]["jobs"], 1)
+
+    def test_a_visited_node_that_does_not_answer_is_named(self) -> None:
+        with Lab(2) as lab:
+            lab[1].omctl("migrate", lab.echo(1).pid, "node2")
+            wait_for("a list without a warning", lambda: not lab[1].omctl("jobs").stderr)
+            homed = lab.status["nodes"][1]["homed_pid"]
+            os.kill(homed, signal.SIGSTOP)
+            try:
+                wait_for("the warning", lambda: "time on node2 may be missing" in lab[1].omctl("jobs").stderr)
+            finally:
+                os.kill(homed, signal.SIGCONT)
+
+    def test_ps_does_not_list_a_process_that_has_just_ended(self) -> None:
+        script = "$| = 1; for (1..4) { my $pid = fork or sleep; print qq($pid\\n); <STDIN>; kill KILL => $pid;"
+        program = self.lab.start(1, "perl", "-e", script + "wait; print qq(line\\n) }", **PIPES)
+        for _ in range(4):
+            child = next_number(program)
+            await_listing(self.lab[1], child)
+            exchange(program)
+            self.assertNotIn(child, listed_pids(self.lab[1]))
+        program.communicate()
+
+    def test_why_says_that_the_first_calls_of_a_visit_are_not_counted(self) -> None:
+        program = self.lab.echo(1)
+        self.addCleanup(support.end, program)
+        self.lab[1].omctl("migrate", program.pid, "node2")
+        figures = wait_for("its figures", lambda: self.lab[1].ask("why", pid=program.pid).get("figures"))
+        self.assertEqual(figures["calls_counted"], figures["age_ms"] >= 6000 or figures["calls_per_s"] > 0)
 
     def test_an_orphan_stays_in_its_job(self) -> None:
         script = "exec 3<&0; (read line; exec cat) <&3 &"
@@ -187,6 +266,20 @@ class Stats(unittest.TestCase):
             self.assertEqual(process.returncode, status)
         with open("/dev/full", "w") as full:
             self.assertEqual(self.start("true", stderr=full).wait(), 0)
+
+    def test_a_signal_ends_the_wait_for_a_silent_homed(self) -> None:
+        homed, released = self.enterContext(FakeHomed()), threading.Event()
+        self.addCleanup(released.set)
+        homed.answers["jobs"] = lambda _: [{"ok": not released.wait()}]
+        for number in signal.SIGINT, signal.SIGTERM:
+            homed.requests.clear()
+            process = subprocess.Popen([OMCTL, "run", "--stats", "sh", "-c", "exit 7"], env=homed.env, text=True,
+                                       **PIPES)
+            self.addCleanup(support.end, process)
+            wait_for("its question", lambda: homed.asked("jobs"))
+            process.send_signal(number)
+            self.assertRegex(process.communicate()[1], r"elapsed.*\n.*a signal ended the wait")
+            self.assertEqual(process.returncode, 7)
 
     def test_each_signal_arrives_once(self) -> None:
         for prefix in (), ("perl", "-e", "setpgrp; exec @ARGV"):

@@ -90,20 +90,44 @@ void print_job_tables(const Json& answer, bool verbose) {
                share_away(user, home), cpu_by_node(user));
 }
 
+// Returns an empty string if all visited nodes have answered.
+std::string warning_of_silent_nodes(const Json& answer) {
+  const auto nodes = answer.value("incomplete", std::vector<std::string>());
+  if (nodes.empty()) return "";
+  return fmt::format("recent CPU time on {} may be missing (see omctl nodes)", fmt::join(nodes, ", "));
+}
+
+// A command that executes `omctl run` in place, as a shell does with its last command, goes on as another job.
+std::vector<std::string> accounts_of_command(const Json& answer) {
+  std::vector<std::string> lines;
+  for (const Json& job : answer.at("jobs")) {
+    const std::string indent = lines.empty() ? "" : "  ";
+    if (!lines.empty())
+      lines.push_back(fmt::format("it went on as job {}, which is counted separately:", field<u64>(job, "id", 0)));
+    for (const std::string& line : account_lines(job)) lines.push_back(indent + line);
+  }
+  if (const std::string warning = warning_of_silent_nodes(answer); !warning.empty()) lines.push_back(warning);
+  return lines;
+}
+
 // The child is still a zombie, from which homed reads the final figures.
 std::vector<std::string> final_account(pid_t child, milliseconds elapsed, const rusage& usage) {
   constexpr milliseconds kTimeout{10'000};
+  constexpr milliseconds kGrace{500};  // A signal that is sent twice, as by timeout(1), should not cost the account.
   int error = 0;
   auto client = Client::connect(&error);
-  const auto answer = client ? client->ask({{"op", "jobs"}, {"pid", child}}, kTimeout) : std::nullopt;
-  if (const Json jobs = answer ? answer->value("jobs", Json()) : Json(); !jobs.empty())
-    return account_lines(jobs.front());
+  const bool has_asked = client && client->send({{"op", "jobs"}, {"pid", child}, {"every", true}});
+  const bool is_interrupted = has_asked && !ProxyParent::await_input(client->fd(), kTimeout);
+  const auto answer = has_asked ? client->receive(kGrace) : std::nullopt;
+  if (answer && !answer->value("jobs", Json()).empty()) return accounts_of_command(*answer);
+  const std::string reason = !client          ? why_no_homed(error)
+                             : is_interrupted ? "a signal ended the wait for homed"
+                                              : "homed gave no account of the job";
   const i64 cpu_ms =
       (usage.ru_utime.tv_sec + usage.ru_stime.tv_sec) * 1000 + (usage.ru_utime.tv_usec + usage.ru_stime.tv_usec) / 1000;
   const double cpus = static_cast<double>(cpu_ms) / std::max(1.0, static_cast<double>(elapsed.count()));
   return {time_summary({{"elapsed_ms", elapsed.count()}, {"cpu_ms", cpu_ms}, {"cpus", cpus}}),
-          fmt::format("this counts only the time at home, because {} (see omctl status)",
-                      client ? "homed gave no account of the job" : why_no_homed(error))};
+          fmt::format("this counts only the time at home, because {} (see omctl status)", reason)};
 }
 
 }  // namespace
@@ -139,6 +163,7 @@ int jobs_main(const cli::Words& words) {
     (*answer)["reason"] = "the running homed is of a release that keeps no jobs; restart it";
   if (json) print_json(*answer);
   if (!field(*answer, "ok", false)) return refused(*answer);
+  if (const std::string warning = warning_of_silent_nodes(*answer); !warning.empty()) say_reason(warning);
   if (json) return 0;
   if (id == 0)
     print_job_tables(*answer, verbose);
@@ -151,7 +176,11 @@ int launch_with_stats(const Launch& options, const cli::Words& command) {
   const auto began = std::chrono::steady_clock::now();
   ProxyParent parent;
   const pid_t child = parent.fork_child();
-  if (child == 0) return launch(options, command);
+  if (child == 0) {
+    Launch proxied = options;
+    proxied.has_proxy = true;
+    return launch(proxied, command);
+  }
   if (child < 0) {
     say_reason(fmt::format("cannot start {}: {}; try it without --stats", command[0], std::strerror(errno)));
     return kNotLaunched;

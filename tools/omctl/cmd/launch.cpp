@@ -93,9 +93,9 @@ void tell_job(Client* client, const cluster::JobChange& change) {
 }
 
 // From here on homed accounts for this process and its descendants as one job.
-void begin_job(Client& client, const cli::Words& command) {
+void begin_job(Client& client, const cli::Words& command, bool has_proxy) {
   const std::string line = printable(fmt::format("{}", fmt::join(command, " ")), monitor::kLongestJobCommand);
-  const auto answer = client.ask({{"op", "begin_job"}, {"command", line}}, kPatience);
+  const auto answer = client.ask({{"op", "begin_job"}, {"command", line}, {"has_proxy", has_proxy}}, kPatience);
   if (answer && answer->contains("variable")) setenv(monitor::kJobIdVariable, text_field(*answer, "variable").c_str(), 1);
 }
 
@@ -193,7 +193,7 @@ int launch(const Launch& launch, const cli::Words& command) {
   const auto allow = allow_of_user(client ? &*client : nullptr);
   if (allow) job.held = true;
   if (settings) start_under_baseline(settings->value("cpu_level", ""));
-  if (client && client->error() == 0) begin_job(*client, command);
+  if (client && client->error() == 0) begin_job(*client, command, launch.has_proxy);
   // Last of all the place: from then on homed may move us.
   if (problem.empty()) tell_job(client ? &*client : nullptr, job);
   if (client && problem.empty() && !node.empty()) problem = place(*client, node);

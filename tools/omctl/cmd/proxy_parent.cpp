@@ -3,11 +3,13 @@
 
 #include <poll.h>
 #include <sys/prctl.h>
+#include <sys/signalfd.h>
 #include <sys/socket.h>
 #include <sys/syscall.h>
 #include <sys/wait.h>
 
 #include <array>
+#include <cerrno>
 
 #include "lib/os/proc.h"
 
@@ -16,6 +18,7 @@ namespace {
 
 // Any other request to the witness is the number of a signal.
 constexpr int kParentStops = -1, kParentRuns = -2;
+constexpr std::array kRequestsToEnd{SIGHUP, SIGINT, SIGQUIT, SIGTERM};
 
 sigset_t only_signal(int signal) {
   sigset_t set;
@@ -164,7 +167,18 @@ rusage ProxyParent::await_exit() {
   }
   if (witness_ > 0 && kill(witness_, SIGKILL) == 0) waitpid(witness_, nullptr, 0);
   to_witness_.reset();
+  for (const int signal : kRequestsToEnd) take_pending(signal, 0);  // These were meant for the child.
   return usage;
+}
+
+bool ProxyParent::await_input(int fd, std::chrono::milliseconds timeout) {
+  sigset_t requests;
+  sigemptyset(&requests);
+  for (const int signal : kRequestsToEnd) sigaddset(&requests, signal);
+  const Fd signals(signalfd(-1, &requests, SFD_CLOEXEC));
+  std::array<pollfd, 2> inputs{{{fd, POLLIN, 0}, {signals.get(), POLLIN, 0}}};
+  while (poll(inputs.data(), inputs.size(), static_cast<int>(timeout.count())) < 0 && errno == EINTR) continue;
+  return inputs[1].revents == 0;
 }
 
 int ProxyParent::end_like_child() const {

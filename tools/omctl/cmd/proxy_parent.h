@@ -10,6 +10,7 @@
 #include <sys/resource.h>
 #include <sys/types.h>
 
+#include <chrono>
 #include <csignal>
 
 #include "lib/os/fd.h"
@@ -22,6 +23,8 @@ class ProxyParent {
   pid_t fork_child();
   // Returns what the child has used, and leaves it a zombie.
   rusage await_exit();
+  // Waits for input after the child has ended. Returns false if a signal has asked this process to end meanwhile.
+  static bool await_input(int fd, std::chrono::milliseconds timeout);
   // Reaps the child. Returns its exit status, or dies of its signal.
   int end_like_child() const;
 
