@@ -3,6 +3,7 @@
 #include <fcntl.h>
 #include <gtest/gtest.h>
 #include <sys/file.h>
+#include <sys/mman.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
@@ -104,6 +105,28 @@ TEST(HostFiles, AKeyedDigestIsCheckedWithoutKnowingItsKey) {
   std::ofstream(path) << "abd";
   fs::last_write_time(path, fs::last_write_time(path) + std::chrono::seconds(1));
   for (const std::string& digest : {keyed, kHashOfAbc}) EXPECT_FALSE(target.open_same({path, 3, digest})) << digest;
+}
+
+// The second store leaves the file's times alone. In memory, so does the first.
+TEST(HostFiles, NoDigestOutlastsAStoreThroughAMapping) {
+  const test::TemporaryDirectory directory;
+  const std::string path = directory / "file";
+  std::ofstream(path) << "xyz";
+  const Fd on_disk(open(path.c_str(), O_RDWR | O_CLOEXEC)), in_memory(memfd_create("file", MFD_CLOEXEC));
+  for (const int fd : {on_disk.get(), in_memory.get()}) {
+    ASSERT_EQ(ftruncate(fd, 3), 0);
+    char* const bytes = static_cast<char*>(mmap(nullptr, 3, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0));
+    ASSERT_NE(bytes, MAP_FAILED);
+    const auto digest_after_storing = [&](std::string_view text) {
+      text.copy(bytes, text.size());
+      struct stat status {};
+      EXPECT_EQ(fstat(fd, &status), 0);
+      return FileCatalogue(directory.path()).hash_of(fd, status);
+    };
+    EXPECT_NE(digest_after_storing("old"), kHashOfAbc);
+    EXPECT_EQ(digest_after_storing("abc"), kHashOfAbc);
+    munmap(bytes, 3);
+  }
 }
 
 TEST(HostFiles, AReferenceHoldsOnlyForTheFileThatWasCompared) {

@@ -150,13 +150,6 @@ std::string link_target(const std::string& link) {
   return length > 0 && length < PATH_MAX ? std::string(target, static_cast<size_t>(length)) : "";
 }
 
-// The lease is dropped at once, because it would delay writers. One that comes just then raises an ignored signal.
-int probe_for_writers(int fd) {
-  if (fcntl(fd, F_SETSIG, SIGWINCH) != 0 || fcntl(fd, F_SETLEASE, F_RDLCK) != 0) return errno;
-  fcntl(fd, F_SETLEASE, F_UNLCK);
-  return 0;
-}
-
 bool is_unchanged(int start, const std::string& path, const NameAttributes& before) {
   struct statx now {};
   return read_status(start, path, &now) && version_of(now) == version_of(before.status);

@@ -6,6 +6,7 @@
 #include <sys/inotify.h>
 
 #include "homed/host/fileserver/name_protocol.h"
+#include "homed/host/store/writers.h"
 #include "lib/os/mounts.h"
 
 namespace omig::host {
@@ -43,8 +44,6 @@ Difference revalidate(const std::string& path, NameAttributes* described);
 // Returns true if the item may show a change of the last seconds.
 bool shows_recent_change(const NameItem& item);
 
-// Returns 0 if nobody has the file open or mapped for writing, EAGAIN if somebody has, and EACCES if it is another's.
-int probe_for_writers(int fd);
 bool is_unchanged(int start, const std::string& path, const NameAttributes& before);
 // Opens for reading, and leaves the access time alone where the kernel allows that.
 Fd open_quietly(const std::string& path, int flags = 0);

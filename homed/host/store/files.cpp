@@ -21,6 +21,7 @@
 #include "homed/host/store/content_store.h"
 #include "homed/host/store/file_digest.h"
 #include "homed/host/store/file_memo.h"
+#include "homed/host/store/writers.h"
 #include "homed/node/cache.h"
 #include "lib/base/patience.h"
 #include "lib/os/file.h"
@@ -145,8 +146,11 @@ FileCatalogue::Contents& FileCatalogue::own_contents() {
 
 std::string FileCatalogue::hash_of(int fd, const struct stat& st) const { return hash_of(fd, st, IfTaken::wait); }
 
-std::string FileCatalogue::hash_of(int fd, const struct stat& st, IfTaken if_taken) const {
+// A digest is remembered under the file's status, so only if that will show the next change. Stored files never change.
+std::string FileCatalogue::hash_of(int fd, const struct stat& st, IfTaken if_taken, bool is_stored) const {
   if (auto known = known_hash(st, method_)) return std::move(*known);
+  if (!is_stored && !ctime_shows_next_change(fd, st))
+    return hex_of(digest_of_file(fd, st.st_size, method_, while_hashing));
   std::string hash = stored_hash_of(fd, st, if_taken);
   if (!hash.empty()) known_hashes.remember(st, hash);
   return hash;
@@ -176,7 +180,8 @@ void FileCatalogue::hash_untaken(std::span<const MapsLine> lines) const {
     const FileId id{line.device, line.inode};
     if (line.shared || !has_name(line) || std::exchange(previous, id) == id) continue;
     const Fd fd = open_regular(line.path, false);
-    if (struct stat st{}; fd && fstat(fd.get(), &st) == 0) hash_of(fd.get(), st, IfTaken::give_up);
+    if (struct stat st{}; fd && fstat(fd.get(), &st) == 0 && ctime_shows_next_change(fd.get(), st))
+      hash_of(fd.get(), st, IfTaken::give_up);
   }
 }
 
@@ -247,7 +252,7 @@ Fd FileCatalogue::open_if_same(const std::string& path, const image::File& file,
   if (reader == Reader::anybody && others_write) return Fd();
   if (static_cast<u64>(st.st_size) != file.size_bytes) return Fd();
   const FileCatalogue as_theirs(state_dir_, DigestMethod::of(file.digest_hex));
-  if (as_theirs.hash_of(fd.get(), st) != file.digest_hex) return Fd();
+  if (as_theirs.hash_of(fd.get(), st, IfTaken::wait, path.starts_with(state_dir_ + '/')) != file.digest_hex) return Fd();
   return fd;
 }
 
@@ -277,9 +282,10 @@ Fd FileCatalogue::copy_own(const image::File& file, std::chrono::steady_clock::t
   const auto fill = [&](std::span<u8> to) {
     return std::chrono::steady_clock::now() < deadline && read(own.get(), to.data(), to.size()) == std::ssize(to);
   };
+  const bool is_lasting = ctime_shows_next_change(own.get(), status);
   std::string digest;
   Fd copy = store(file, fill, &digest);
-  if (!digest.empty()) known_hashes.remember(status, digest);
+  if (is_lasting && !digest.empty()) known_hashes.remember(status, digest);
   return copy;
 }
 
