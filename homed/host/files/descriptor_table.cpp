@@ -285,6 +285,7 @@ void DescriptorTable::post_change(const Locked& file, wire::PostedCall call, std
   if (!file->late)
     file->late = LateError::of(file->path.empty() ? "descriptor " + std::to_string(call.args[0]) : file->path);
   file->last_batch = outbox_.post(call, bytes, file->late, file->delay_of_write(bytes.size()));
+  file->has_posted_changes = true;
   ++file->uses, ++space_changes_;
   changes_.note(file->status.st_ino);
 }
@@ -411,11 +412,12 @@ bool DescriptorTable::has_posted_to(u64 inode) const {
   return has_posting_writer(inode);
 }
 
+// A descriptor leaves the table when its close is sent, and only the reply to that is news.
 bool DescriptorTable::has_posting_writer(u64 inode) const {
-  return changes_.last_of(inode) != 0 && std::ranges::any_of(descriptors_, [&](const auto& each) {
-           const OpenFile& file = *each.second.file;
-           return file.status.st_ino == inode && file.is_writable() && file.last_batch != 0;
-         });
+  const auto is_writer = [&](const auto& each) {
+    return each.second.file->status.st_ino == inode && each.second.file->has_posted_changes;
+  };
+  return changes_.last_of(inode) != 0 && (changes_at_home_ != 0 || std::ranges::any_of(descriptors_, is_writer));
 }
 
 void DescriptorTable::post_mmap(const Locked& file, const wire::PostedCall& call) {
@@ -553,6 +555,7 @@ void DescriptorTable::inherit(u64 version, DescriptorTable& parent) {
   if (version != parent.version_ + parent.shares_) return;
   known_below_ = parent.known_below_;
   unreported_ = parent.unreported_;
+  changes_ = parent.changes_;
   std::map<FilePtr, FilePtr> copies;
   for (const auto& [number, descriptor] : parent.descriptors_) {
     FilePtr& copy = copies[descriptor.file];

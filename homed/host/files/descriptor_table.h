@@ -114,7 +114,7 @@ class DescriptorTable {
   void take_back();
   void post_mmap(const Locked& file, const wire::PostedCall& call);
   bool is_changed_since(const Locked& file, const Observation& seen) const;
-  // Returns true if changes have been posted through a descriptor of that inode which is still open.
+  // Returns true if changes have been posted through a descriptor of that inode which may still be open.
   bool has_posted_to(u64 inode) const;
   void publish_all();
   // Returns true if home has this descriptor for the very file that the guest has opened.

@@ -34,7 +34,9 @@ bool FileFacts::is_memory_device(u32 minor_number) const {
   return (flags & O_PATH) == 0 && S_ISCHR(status.st_mode) && status.st_rdev == makedev(1, minor_number);
 }
 
+// FUSE may describe the file that has taken the name since, although the descriptor still reads the old one.
 void FileFacts::identify(const struct stat& as, u32 open_flags) {
+  has_lost_path |= status.st_ino != 0 && status.st_ino != as.st_ino;
   status = as;
   flags = open_flags & ~O_CLOEXEC;
   switch ((flags & O_PATH) != 0 ? 0 : as.st_mode & S_IFMT) {

@@ -29,7 +29,9 @@ struct FileFacts {
   bool is_no_terminal = false;
   bool is_local = false;        // It is on no server and not in /proc, so it cannot be polled.
   bool lacks_reflinks = false;  // Its file system cannot share blocks between files.
-  std::string path;             // This is empty, or a canonical path under which the cache may find it.
+  bool has_lost_path = false;   // What the tree has under its path is another file, whatever the status says.
+  bool has_posted_changes = false;
+  std::string path;  // This is empty, or a canonical path under which the cache may find it.
   NameRef name;
 
   void identify(const struct stat& as, u32 open_flags);

@@ -35,7 +35,7 @@ std::optional<HomeFd> take_own_descriptor(const Request& request, std::string_vi
 Walk find_in_tree(Request& request, DescriptorTable::Locked locked, Need need) {
   GuestCache& cache = request.guest().cache;
   const FilePtr file = locked.file;
-  if (file->path.empty() || file->setting || !file->is_read_only()) return {};
+  if (file->path.empty() || file->has_lost_path || file->setting || !file->is_read_only()) return {};
   const NameRef name = file->name;
   locked.lock.unlock();
   Walk walk = cache.look_up({.start = name, .need = need}, request.may_block);

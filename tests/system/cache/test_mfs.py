@@ -219,6 +219,32 @@ class Mfs(WithMfs):
                   "reader, writer = os.open(name, os.O_RDONLY), os.open(name, os.O_WRONLY)", "os.fstat(writer).st_size",
                   "for _ in range(200): os.read(reader, 10)", "os.pwrite(writer, b'new', 2000)", "os.read(reader, 3)")
 
+    def test_a_thread_finds_a_write_while_another_closes_its_descriptor(self) -> None:
+        self.set("node1", "quota_free", str(self.mfs.parent))
+        for node in ("home", "node2"):
+            self.away.move(node)
+        (self.disk / "f").chmod(0o666)
+        self.away.run(f"import queue, threading; name, closing = '{self.data}/f', queue.Queue()",
+                      "def close():\n while True: os.close(closing.get()); closing.task_done()",
+                      "threading.Thread(target=close, daemon=True).start()", """
+def is_found(at):
+    writer = os.open(name, os.O_WRONLY); time.sleep(0.03); os.fstat(writer), os.stat(name), os.stat(name)
+    os.pwrite(writer, b'x', at); closing.put(writer); time.sleep(0.0002 * (at % 5))
+    size = os.stat(name).st_size; closing.join()
+    return size == at + 1
+""")
+        self.assertEqual(self.away.run("[at for at in range(100, 125) if not is_found(at)]"), ["[]"])
+
+    def test_an_open_file_keeps_its_bytes_when_another_client_replaces_it(self) -> None:
+        """Its status is the new file's once the kernel has asked for that again."""
+        (self.disk / "new").write_text("REPLACING")
+        await_tick(self.disk / "new")
+        self.once(f"fd = os.open('{self.data}/f', os.O_RDONLY)", "os.read(fd, 3)", "os.fdatasync(fd)")
+        (self.disk / "new").rename(self.disk / "f")
+        await_tick(self.disk / "f")
+        until(lambda: self.away.run("os.fstat(fd).st_ino") == [str((self.data / "f").stat().st_ino)])
+        self.assertEqual(self.away.run("os.read(fd, 4)"), ["b'node'"])
+
     def test_a_guest_reads_straight_from_the_files_node(self) -> None:
         self.assert_read_without_home(self.data / "large", write_large(self.disk / "large"))
 
