@@ -51,15 +51,15 @@ bool GuestThread::is_notified(u64 nr, const user_regs_struct& regs) const {
 
 // Held calls and stores to borrowed pages are writes that pass no outbox.
 bool GuestThread::await_relative(bool may_block) {
-  if (const std::shared_ptr<Guest> relative = follows.lock()) {
+  if (const std::shared_ptr<Guest> relative = follows.relative.lock()) {
     relative->cache.descriptors.collect_writes();
     if (relative->cache.outbox.has_posted_writes()) {
       if (!may_block) return false;
-      relative->cache.drain();
+      follows.last_batch ? relative->cache.outbox.await(*follows.last_batch) : relative->cache.drain();
       guest->cache.news().note();
     }
   }
-  follows.reset();
+  follows = {};
   return true;
 }
 

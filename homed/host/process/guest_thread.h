@@ -189,7 +189,10 @@ class GuestThread : public std::enable_shared_from_this<GuestThread> {
   KnownAnswer children_usage;  // This is the whole answer to RUSAGE_CHILDREN.
   std::map<AnswerKey, KnownAnswer> answers;
   // It has learned from memory what this relative has done, so its next call waits for that one's posted writes.
-  std::weak_ptr<Guest> follows;
+  struct {
+    std::weak_ptr<Guest> relative;
+    std::optional<u64> last_batch;  // It has learned nothing of later ones, which a stop of the relative may hold up.
+  } follows;
 
   // The thread is about to change something that its children would inherit.
   void leave_lineage() {

@@ -465,9 +465,10 @@ void Births::bind_child(GuestThread& parent, pid_t child, bool by_vfork) {
   if (birth->is_thread) thread->answers = parent.answers;
   // The parent's other threads have gone on since the fork at home.
   const bool may_lag = !birth->is_thread && parent.guest->thread_count() > 1 && guest->cache.is_on();
-  thread->follows = may_lag ? parent.guest : parent.follows;
+  thread->follows = parent.follows;
+  if (may_lag) thread->follows = {parent.guest, parent.guest->cache.flush(false)};
   if (may_lag) guest->cache.names.note_new_cwd({});
-  if (by_vfork && !birth->is_thread) parent.follows = guest;
+  if (by_vfork && !birth->is_thread) parent.follows = {guest, std::nullopt};
   parent.hand_over();
   thread->may_leave_deputy_idle = birth->is_thread;
   context_.processes.add(thread);
