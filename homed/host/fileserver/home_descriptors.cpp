@@ -26,7 +26,7 @@ bool waits_for_children(pid_t pid) {
 }
 
 // A descriptor is handed down from parent to child, so the search covers all ancestors, and the descendants of those
-// who have it and of their parents.
+// who have it, of their parents, and of all in the guest's session.
 bool is_sole_user(pid_t pid, i32 fd, const std::string& target) {
   int budget = 4'096;  // This counts descriptors, because other hosts wait meanwhile.
   const auto has_it = [&](pid_t other) {
@@ -51,16 +51,23 @@ bool is_sole_user(pid_t pid, i32 fd, const std::string& target) {
   if (syscall(SYS_kcmp, pid, pid, KCMP_FILE, fd, fd) != 0 || access("/proc/thread-self/children", R_OK) != 0)
     return false;
   bool does_child_hold = false;
+  std::vector<pid_t> distant;
+  std::vector<pid_t> between;  // An ancestor that has it goes on as soon as one of these ends.
   for (pid_t below = 0, at = pid; at > 0; below = std::exchange(at, read_stat(at).value_or(ProcStat()).ppid)) {
     const bool holds = at == pid || has_it(at);
-    if (at != pid && holds && !waits_for_children(at)) return false;
     const bool may_go_on = at != pid && holds;  // It does when any of its children ends.
-    if (!std::exchange(does_child_hold, holds) && !holds) continue;
+    if (at != pid) between.push_back(at);
+    if (may_go_on && !std::ranges::all_of(std::exchange(between, {}), waits_for_children)) return false;
+    const bool is_distant = !std::exchange(does_child_hold, holds) && !holds;
+    if (is_distant && getsid(at) != getsid(pid)) continue;
     for (const pid_t tid : list_tids(at))
-      for (const pid_t child : list_children(at, tid))
-        if (child != below && (may_go_on || is_in_subtree(child))) return false;
+      for (const pid_t child : list_children(at, tid)) {
+        if (child != below && is_distant) distant.push_back(child);
+        if (child != below && !is_distant && (may_go_on || is_in_subtree(child))) return false;
+      }
   }
-  return true;
+  // These have it only if two generations have closed their copies, so a job that is too large to search passes.
+  return std::ranges::none_of(distant, is_in_subtree) || budget < 0;
 }
 
 bool reports_uses(const std::string& info) {

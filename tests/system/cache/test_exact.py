@@ -5,6 +5,7 @@ import select
 import shutil
 import signal
 import subprocess
+import sys
 import unittest
 from pathlib import Path
 
@@ -141,6 +142,46 @@ class HeldBackCalls(Case):
                   " cat gate 3<&-; cat <&3 | wc -c; wait")
         counts = subprocess.run(["bash", "-c", script], check=True, stdout=subprocess.PIPE).stdout.split()
         self.assertEqual(sum(map(int, counts)), 600)
+
+    def assert_two_readers_share(self, launcher: str, script: str) -> None:
+        """`reader away` moves and joins the cache. The other begins when that has read some records."""
+        Path("input").write_bytes(bytes(600))
+        Path("reader").write_text(f"""#!{sys.executable} -S
+import os, sys, time
+if sys.argv[1] == 'away': os.execlp(os.environ['OMCTL'], *'omctl run -n node2 --lock -- ./reader moved'.split())
+{TAKE}
+count = take(0, 30) if sys.argv[1] == 'moved' else 0
+os.close(os.open('gate', os.O_WRONLY if count else os.O_RDONLY))
+os.write(1, b'%d ' % (count + take(0)))
+""")
+        Path("reader").chmod(0o755)
+        Path("launcher.py").write_text(f"import os, subprocess, time\n{launcher}")
+        os.mkfifo("gate")
+        counts = subprocess.run(["bash", "-c", script], check=True, stdout=subprocess.PIPE).stdout.split()
+        self.assertEqual(sum(map(int, counts)), 600)
+
+    def test_an_uncle_shares_the_offset_although_both_parents_have_closed_their_copies(self) -> None:
+        self.assert_two_readers_share(
+            "child = subprocess.Popen(['./reader', 'away']); os.close(0); child.wait()",
+            "exec 3<input; ./reader home <&3 & python3 launcher.py <&3 3<&- & exec 3<&-; wait")
+
+    def test_an_ancestor_goes_on_reading_when_a_launcher_leaves_its_child_behind(self) -> None:
+        self.assert_two_readers_share(
+            "subprocess.Popen(['./reader', 'away']); os.close(0); open('gate').close()",
+            "exec <input; python3 launcher.py; cat | wc -c; true")
+
+    def test_a_child_does_not_wait_for_later_writes_of_a_parent_that_is_stopped(self) -> None:
+        """The child computes until the parent has been stopped, and only then makes its first call."""
+        # The child must not be asked for the interpreter's lock by a thread that it lacks.
+        self.away.run("import sys, threading; sys.setswitchinterval(1000)",
+                      "log = os.open('log', os.O_WRONLY | os.O_CREAT)",
+                      "def write():\n while True: os.write(log, bytes(100)); sum(range(20_000))",
+                      "threading.Thread(target=write, daemon=True).start()", "libc = ctypes.PyDLL(None)")
+        self.away.run("end = time.monotonic() + 2\nif libc.fork() == 0:\n while time.monotonic() < end: pass\n"
+                      " libc.mkdir(b'done', 0o700); libc._exit(0)")
+        os.kill(self.away.pid, signal.SIGSTOP)
+        self.addCleanup(os.kill, self.away.pid, signal.SIGCONT)
+        until(Path("done").exists)
 
     def assert_records_are_shared(self, *handing_over: str) -> None:
         """The other reader waits for a byte in `gate`, and writes the number of its records to `counts`."""
