@@ -2,6 +2,7 @@
 #include "lib/image/layout.h"
 
 #include <algorithm>
+#include <map>
 #include <set>
 #include <utility>
 
@@ -164,6 +165,36 @@ std::vector<Extension> extended_by_guest(const std::vector<Vma>& home, const std
       unused.erase(p);
     }
   }
+  return extensions;
+}
+
+std::vector<Extension> reaching_further(const std::vector<Vma>& home, const std::vector<Vma>& guest,
+                                        std::span<const Pin> pins) {
+  using Key = std::pair<i32, Pin::Type>;
+  const auto is_of_file = [](const Vma& v) { return v.kind == VmaKind::file && (v.flags & kSegment) == 0; };
+  std::map<Key, Pin> last;  // This is the last page of each file that home has.
+  const auto note = [&](const Pin& p) {
+    const Pin page{p.address + p.bytes - kPageSize, kPageSize, p.offset + p.bytes - kPageSize, p.file, p.type};
+    if (Pin& known = last.try_emplace({p.file, p.type}, page).first->second; known.offset < page.offset) known = page;
+  };
+  for (const Vma& h : home)
+    if (is_of_file(h) && (h.flags & kFileAtHome) == 0) note({h.start, h.bytes(), h.offset, h.file, pin_type_of(h)});
+  for (const Pin& p : pins)
+    if (p.aside()) note(p);
+  std::map<Key, Extension> longest;
+  for (const Vma& g : guest) {
+    const auto found = is_of_file(g) ? last.find({g.file, pin_type_of(g)}) : last.end();
+    if (found == last.end() || g.offset + g.bytes() <= found->second.offset + kPageSize) continue;
+    const Pin& page = found->second;
+    Vma grown = g;
+    grown.start = page.address;
+    grown.end = page.address + g.offset + g.bytes() - page.offset;
+    grown.offset = page.offset;
+    if (Extension& known = longest[found->first]; known.mapping.bytes() < grown.bytes())
+      known = {grown, page.address, kPageSize};
+  }
+  std::vector<Extension> extensions;
+  for (const auto& [key, extension] : longest) extensions.push_back(extension);
   return extensions;
 }
 

@@ -55,6 +55,11 @@ struct Extension {
 std::vector<Extension> extended_by_guest(const std::vector<Vma>& home, const std::vector<Vma>& guest,
                                          std::span<const Pin> pins);
 
+// Returns an extension for each file of which the guest maps more than home has, however it has split that mapping.
+// It begins with the last page that home has, and its `mapping` gives only an offset and a length.
+std::vector<Extension> reaching_further(const std::vector<Vma>& home, const std::vector<Vma>& guest,
+                                        std::span<const Pin> pins);
+
 inline Pin::Type pin_type_of(const Vma& vma) {
   return (vma.flags & kSharedReadOnly) != 0 ? Pin::Type::shared : Pin::Type::private_copy;
 }

@@ -8,9 +8,26 @@
 #include "homed/host/memory/source.h"
 #include "homed/host/platform/adaptation.h"
 #include "homed/host/ptrace/freeze.h"
+#include "homed/host/ptrace/proc.h"
 #include "homed/host/signal/signal_relay.h"
+#include "lib/image/layout.h"
 
 namespace omig::host {
+namespace {
+
+// Touching that part sends the guest home from here, but the next node would show it zeros.
+bool lacks_end_of_mapping(const Guest& guest, const image::Image& image) {
+  const auto further = image::reaching_further(guest.home_memory.vmas, image.vmas, guest.files.pins().list);
+  return std::ranges::any_of(image.vmas, [&](const image::Vma& vma) {
+    const auto ends_here = [&](const image::Extension& each) {
+      return each.mapping.file == vma.file && each.mapping.offset + each.mapping.bytes() == vma.offset + vma.bytes();
+    };
+    u8 last = 0;
+    return std::ranges::any_of(further, ends_here) && !read_memory(guest.lead(), vma.end - 1, &last, 1);
+  });
+}
+
+}  // namespace
 
 Expected<Offer> GuestSource::offer() {
   const VisitFacts& visit = guest_.context.facts;
@@ -65,6 +82,8 @@ Expected<Snapshot> GuestSource::freeze() {
   }
   if (image && offered_ && !maps_only_offered_files(*image))
     image = failure(ErrorCode::busy, "busy: it has just mapped a file, try again");
+  if (image && offered_ && lacks_end_of_mapping(guest_, *image))
+    image = failure("it has extended a mapping beyond what this node has of its file; move it home first");
   if (!image) {
     if (has_stopped_some)
       resume();

@@ -20,6 +20,7 @@
 #include "homed/host/memory/advice.h"
 #include "homed/host/migrate/disk_layout.h"
 #include "homed/host/migrate/home_writer.h"
+#include "homed/host/migrate/placed_pins.h"
 #include "homed/host/platform/adaptation.h"
 #include "homed/host/process/home_room.h"
 #include "homed/host/process/recovery.h"
@@ -75,7 +76,9 @@ class Homecoming {
     }
     // Home may have half of it.
     home_.copy = {};
-    if (!writer_.is_staging() && edited_) lose_track();
+    if (writer_.is_staging() || !edited_) return false;
+    pins_ = set_placed_pins_aside(writer_, plan_, pins_, image_.files);
+    lose_track();
     return false;
   }
 
@@ -164,17 +167,20 @@ class Homecoming {
   // Returns home's mappings afterwards. One for which this fails becomes anonymous memory.
   std::vector<image::Vma> set_moved_mappings_aside() {
     std::vector<image::Vma> left = home_.vmas;
-    const auto make_pin = [&](const image::Vma& v, u64 from, u64 bytes) {
+    const auto make_pin = [&](const image::Vma& v, u64 from, u64 bytes, u64 replaced_end) {
       const u64 at = guest_.files.reserve_pin(v.bytes()).value_or(0);
       if (at == 0 || writer_.call(SYS_mremap, {from, bytes, v.bytes(), MREMAP_MAYMOVE | MREMAP_FIXED, at}) < 0) return;
       writer_.try_call(SYS_madvise, {at, v.bytes(), MADV_DONTNEED});
-      if (from != v.start) pins_ = image::moved_pin(pins_, from, bytes, 0);
+      pins_ = image::moved_pin(pins_, from, bytes, 0);
       pins_.push_back({at, v.bytes(), v.offset, v.file, image::pin_type_of(v)});
       guest_.files.set_pins(pins_);
-      image::forget_backing(&left, v.start, v.end);
+      image::forget_backing(&left, v.start, replaced_end);
     };
-    for (const image::Vma& v : image::moved_by_guest(left, image_.vmas, pins_)) make_pin(v, v.start, v.bytes());
-    for (const auto& [v, from, bytes] : image::extended_by_guest(left, image_.vmas, pins_)) make_pin(v, from, bytes);
+    for (const image::Vma& v : image::moved_by_guest(left, image_.vmas, pins_)) make_pin(v, v.start, v.bytes(), v.end);
+    for (const auto& [v, from, bytes] : image::extended_by_guest(left, image_.vmas, pins_))
+      make_pin(v, from, bytes, v.end);
+    for (const auto& [v, from, bytes] : image::reaching_further(left, image_.vmas, pins_))
+      make_pin(v, from, bytes, from + bytes);
     if (!writer_.is_staging()) home_.vmas = left;
     return left;
   }

@@ -35,6 +35,14 @@ bool has_output_that_ends_early(const Request& request, const syscalls::Prepared
   return page_down(first) != page_down(last) && !can_read_byte(request, last) && can_read_byte(request, first);
 }
 
+// The file may be longer at home than this node's copy of it.
+bool begins_in_readable_file(const Request& request, std::span<const iovec> buffers) {
+  return !buffers.empty() && std::ranges::any_of(read_maps(request.thread.tid), [&](const MapsLine& line) {
+    const auto is_inside = [&](const iovec& each) { return start_of(each).value - line.start < line.end - line.start; };
+    return line.inode != 0 && (line.prot & PROT_READ) != 0 && std::ranges::any_of(buffers, is_inside);
+  });
+}
+
 bool reads_regular_file(const Request& request) {
   struct stat status {};
   return request.row.handler == syscalls::Handler::read && request.home.stat(request.fd_arg(0), &status) >= 0 &&
@@ -106,6 +114,9 @@ Verdict check_buffers(const Request& request, std::span<const iovec> unreadable,
   const auto begins_well = [&](const iovec& input) {
     return can_read_byte(request, reinterpret_cast<u64>(input.iov_base));
   };
+  if (!unreadable.empty() && !request.may_block) return Verdict::needs_worker();
+  if (begins_in_readable_file(request, unreadable))
+    return Verdict::go_home("it passes a buffer behind what this node has of a mapped file");
   if (std::ranges::none_of(unreadable, begins_well)) {
     if (!has_output_that_ends_early(request, call)) return Verdict::forward();
     if (!request.may_block) return Verdict::needs_worker();

@@ -6,7 +6,7 @@ import signal
 import unittest
 from pathlib import Path
 
-from workers import SETTLED, Case, Worker, until, waits_of
+from workers import SETTLED, Case, Worker, homed, until, waits_of
 
 MIB = 1 << 20
 MAP = "f = open('big', 'rb'); m = mmap.mmap(f.fileno(), 0, mmap.MAP_PRIVATE, 3); f.close()"
@@ -219,6 +219,34 @@ class GrownMappings(Case):
             worker = self.grower(*first_moves, deletes=True)
             worker.move("node3")
             self.assertEqual(worker.run(f"ctypes.string_at(grow({4 * MIB}) + {3 * MIB}, 2)"), ["b'xx'"])
+
+    def test_so_it_has_after_its_beginning_is_unmapped(self):
+        worker = self.grower("node2")
+        worker.run(f"at = grow({4 * MIB}); libc.munmap(long(at), {2 * MIB})",
+                   f"libc.mprotect(long(at + {3 * MIB}), 4096, 3)")
+        worker.move("home")
+        self.assertEqual(worker.run(f"set(ctypes.string_at(at + {2 * MIB}, {2 * MIB}))"), ["{120}"])
+
+    def test_so_it_has_after_an_attempt_to_move_on(self):
+        worker = self.grower("node2")
+        worker.run(f"at = grow({4 * MIB})")
+        homed({"op": "migrate", "pid": worker.pid, "to": "node3"})
+        self.assertEqual(worker.run(f"set(ctypes.string_at(at, {4 * MIB}))"), ["{120}"])
+
+    def test_so_it_has_for_a_system_call(self):
+        worker = self.grower("node2")
+        worker.run(f"at = grow({4 * MIB})", "out = os.open('out', os.O_WRONLY | os.O_CREAT)",
+                   f"libc.write(out, long(at + {3 * MIB}), 2)", "os.close(out)")
+        self.assertEqual(Path("out").read_bytes(), b"xx")
+
+    def test_a_failed_return_loses_no_page(self):
+        """Home cannot take the page of the file that has been truncated."""
+        worker = self.grower("node2")
+        worker.run(MAP, "m[7 << 20] = 1", "f = open('d/f', 'rb')",
+                   "small = mmap.mmap(f.fileno(), 0, mmap.MAP_PRIVATE, 3); small[0] = 1")
+        os.truncate("d/f", 0)
+        until(lambda: homed({"op": "migrate", "pid": worker.pid, "to": "home"})["ok"])
+        self.assertEqual(worker.run("m[:].count(b'x'), m[7 << 20]"), [str((8 * MIB - 1, 1))])
 
     def test_a_file_may_grow_under_its_mapping(self):
         worker = self.grower("node2")
