@@ -26,8 +26,8 @@ SharedCopies::Knowledge knowledge_of(const Guest& guest) {
   return {guest.cache.news().knowledge(), guest.cache.is_on() ? guest.cache.shared->messages() : 0};
 }
 
-std::string outdated_copy(const SharedCopy& copy) {
-  return fmt::format("a file that it maps {} changed: {}", copy.is_recent() ? "may have" : "has",
+std::string outdated_copy(const SharedCopy& copy, bool is_sure) {
+  return fmt::format("a file that it maps {} changed: {}", is_sure && !copy.is_recent() ? "has" : "may have",
                      end_of_path(copy.path));
 }
 
@@ -102,10 +102,10 @@ bool are_all_in_tree(Guest& guest) {
 }
 
 // Returns the reason to go home if the guest still maps one of these.
-std::optional<std::string> unless_unmapped(Guest& guest, const std::vector<FileId>& outdated) {
+std::optional<std::string> unless_unmapped(Guest& guest, const std::vector<FileId>& outdated, bool is_sure = true) {
   if (!outdated.empty()) forget_unmapped_copies(guest);
   for (const FileId& id : outdated)
-    if (const std::optional<SharedCopy> copy = guest.shared_copies.find(id)) return outdated_copy(*copy);
+    if (const std::optional<SharedCopy> copy = guest.shared_copies.find(id)) return outdated_copy(*copy, is_sure);
   return std::nullopt;
 }
 
@@ -195,7 +195,7 @@ void check_copy_after_fault(const std::shared_ptr<Guest>& guest, FileId id) {
   if (is_in_tree(*guest, &*copy, true) || (!copy->is_recent() && !may_have_writer(*guest, &*copy))) return;
   copy->has_lost_pages = false;  // The guest may stay here after all, if its move fails.
   guest->shared_copies.update({{id, *copy}});
-  const std::optional<std::string> reason = guest->freezing ? std::nullopt : unless_unmapped(*guest, {id});
+  const std::optional<std::string> reason = guest->freezing ? std::nullopt : unless_unmapped(*guest, {id}, false);
   if (!reason) return;
   const auto interrupted = std::make_shared<std::promise<void>>();
   const std::future<void> is_interrupted = interrupted->get_future();

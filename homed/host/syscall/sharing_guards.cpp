@@ -118,6 +118,13 @@ std::optional<SharedCopy> copy_of_stable_file(Request& request) {
   return SharedCopy::of_stable(walk, seconds_at_home(guest));
 }
 
+// A guest would go home as soon as it touched a paged copy of such a file (check_copy_after_fault).
+bool has_writer(Request& request) {
+  const cached::FilePtr file = request.guest().cache.descriptors.find(request.fd_arg(4)).file;
+  const Walk walk = cached::walk_to(request, file, Need::attributes);
+  return walk.outcome == Walk::Outcome::found && !walk.is_stable();
+}
+
 // For files that are not stable, the rules are those by which home chooses between a copy and a remote mapping.
 Verdict before_shared_mapping(Request& request) {
   Guest& guest = request.guest();
@@ -139,7 +146,7 @@ Verdict before_shared_mapping(Request& request) {
       return map_counters(request, path, file->status);
     const bool is_data = !is_installed_file(path);
     const bool may_change = has_just_changed(file->status, now_s) || has_no_name(path) || path.empty() ||
-                            (file->is_in_memory && guest.replicas);
+                            (guest.replicas && (file->is_in_memory || has_writer(request)));
     if (writes || !file->is_read_only || (is_data && (may_change || !has_room_for_copy(guest))))
       return map_remotely(request, path, file->status);
     // A write that is posted brings no news, and may be to this file.

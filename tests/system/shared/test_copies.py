@@ -202,20 +202,32 @@ class PagedCopies(NewFileCase):
 
 @unittest.skipUnless(os.access("/dev/fuse", os.R_OK | os.W_OK), "files cannot be paged without /dev/fuse")
 class SettledCopies(SharedCase):
-    def test_a_page_of_the_same_file_tells_it(self) -> None:
+    def setUp(self) -> None:
         """The file is so large that the node does not take its own copy of it."""
-        os.truncate(self.data, 300 << 20)
-        time.sleep(self.data.stat().st_ctime + 62 - time.time())  # Nothing can set a ctime back.
+        super().setUp()
+        self.old = self.directory / "old"
+        self.old.touch()
+        os.truncate(self.old, 300 << 20)
+        time.sleep(self.old.stat().st_ctime + 62 - time.time())  # Nothing can set a ctime back.
+
+    def test_an_idle_writer_brings_no_worker_of_a_pool_home(self) -> None:
+        self.start_mapper(MAP)
+        with open(self.old, "r+b"):
+            self.tell("os.stat('old'); os.stat('old'); os.stat('old'); old = map_it('old')")
+            self.assertEqual(self.value("old[0], old[200 << 20]"), "0 0")
+        self.assertEqual(where(self.process.pid), "node2", self.reason())
+
+    def test_a_page_of_the_same_file_tells_it(self) -> None:
         self.start_python()
         self.tell(f"{PRELUDE}; {MAP}")
         self.move("node2")
-        self.tell("os.stat('data'); os.stat('data'); os.stat('data'); memory = map_it('data'); memory[0]")
+        self.tell("os.stat('old'); os.stat('old'); os.stat('old'); memory = map_it('old'); memory[0]")
         self.tell("out = os.open('progress', os.O_WRONLY | os.O_CREAT)")
         # Those writes are posted, so no reply leads to a check.
         self.send("print(any(sum(range(400_000)) and os.write(out, b'x') and memory[n << 20] for n in range(1, 300)), "
                   "memory[0])")
         self.until(lambda: (self.directory / "progress").stat().st_size > 20)
-        with open(self.data, "r+b", 0) as file:
+        with open(self.old, "r+b", 0) as file:
             for number in range(300):
                 os.pwrite(file.fileno(), b"\1", number << 20)
         self.assertEqual(self.answer(), "True 1")
