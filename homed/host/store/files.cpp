@@ -23,6 +23,7 @@
 #include "homed/host/store/file_memo.h"
 #include "homed/host/store/writers.h"
 #include "homed/node/cache.h"
+#include "homed/process/named_files.h"
 #include "lib/base/patience.h"
 #include "lib/os/file.h"
 #include "lib/os/nobody.h"
@@ -144,12 +145,14 @@ FileCatalogue::Contents& FileCatalogue::own_contents() {
   return *contents_;
 }
 
-std::string FileCatalogue::hash_of(int fd, const struct stat& st) const { return hash_of(fd, st, IfTaken::wait); }
+std::string FileCatalogue::hash_of(int fd, const struct stat& st) const {
+  return hash_of(fd, st, IfTaken::wait, false);
+}
 
-// A digest is remembered under the file's status, so only if that will show the next change. Stored files never change.
-std::string FileCatalogue::hash_of(int fd, const struct stat& st, IfTaken if_taken, bool is_stored) const {
+// A digest is remembered under the file's status, so only if that will show the next change.
+std::string FileCatalogue::hash_of(int fd, const struct stat& st, IfTaken if_taken, bool is_only_replaced) const {
   if (auto known = known_hash(st, method_)) return std::move(*known);
-  if (!is_stored && !ctime_shows_next_change(fd, st))
+  if (!is_only_replaced && !ctime_shows_next_change(fd, st))
     return hex_of(digest_of_file(fd, st.st_size, method_, while_hashing));
   std::string hash = stored_hash_of(fd, st, if_taken);
   if (!hash.empty()) known_hashes.remember(st, hash);
@@ -180,8 +183,9 @@ void FileCatalogue::hash_untaken(std::span<const MapsLine> lines) const {
     const FileId id{line.device, line.inode};
     if (line.shared || !has_name(line) || std::exchange(previous, id) == id) continue;
     const Fd fd = open_regular(line.path, false);
-    if (struct stat st{}; fd && fstat(fd.get(), &st) == 0 && ctime_shows_next_change(fd.get(), st))
-      hash_of(fd.get(), st, IfTaken::give_up);
+    struct stat st {};
+    if (fd && fstat(fd.get(), &st) == 0 && (is_installed_file(line.path) || ctime_shows_next_change(fd.get(), st)))
+      hash_of(fd.get(), st, IfTaken::give_up, true);
   }
 }
 
@@ -197,10 +201,10 @@ i32 FileCatalogue::index_of(const MapsLine& line, std::span<const MapsLine> late
     const Fd fd(open(path.c_str(), O_RDONLY | O_CLOEXEC | O_NOCTTY | O_NONBLOCK));
     if (!fd || fstat(fd.get(), &st) != 0 || !S_ISREG(st.st_mode)) return -1;
     if (id_in_maps(fd.get(), st) != id) return -1;  // another file bears the name now
-    hash = hash_of(fd.get(), st, IfTaken::give_up);
+    hash = hash_of(fd.get(), st, IfTaken::give_up, is_installed_file(path));
     if (hash->empty()) {
       hash_untaken(later);
-      hash = hash_of(fd.get(), st);
+      hash = hash_of(fd.get(), st, IfTaken::wait, is_installed_file(path));
     }
     if (hash->empty()) return -1;
   }
@@ -252,7 +256,8 @@ Fd FileCatalogue::open_if_same(const std::string& path, const image::File& file,
   if (reader == Reader::anybody && others_write) return Fd();
   if (static_cast<u64>(st.st_size) != file.size_bytes) return Fd();
   const FileCatalogue as_theirs(state_dir_, DigestMethod::of(file.digest_hex));
-  if (as_theirs.hash_of(fd.get(), st, IfTaken::wait, path.starts_with(state_dir_ + '/')) != file.digest_hex) return Fd();
+  const bool is_only_replaced = is_installed_file(path) || path.starts_with(state_dir_ + '/');
+  if (as_theirs.hash_of(fd.get(), st, IfTaken::wait, is_only_replaced) != file.digest_hex) return Fd();
   return fd;
 }
 

@@ -110,7 +110,8 @@ class FileCatalogue {
   Contents& own_contents();
 
   enum class IfTaken { wait, give_up };  // It says what to do about a file that somebody else is hashing.
-  std::string hash_of(int fd, const struct stat& st, IfTaken if_taken, bool is_stored = false) const;
+  // Stored and installed files are only ever replaced.
+  std::string hash_of(int fd, const struct stat& st, IfTaken if_taken, bool is_only_replaced) const;
   std::string stored_hash_of(int fd, const struct stat& st, IfTaken if_taken) const;
   void hash_untaken(std::span<const MapsLine> lines) const;
 
