@@ -417,7 +417,8 @@ bool DescriptorTable::has_posting_writer(u64 inode) const {
   const auto is_writer = [&](const auto& each) {
     return each.second.file->status.st_ino == inode && each.second.file->has_posted_changes;
   };
-  return changes_.last_of(inode) != 0 && (changes_at_home_ != 0 || std::ranges::any_of(descriptors_, is_writer));
+  return changes_.last_of(inode) != 0 &&
+         (closing_inodes_.contains(inode) || std::ranges::any_of(descriptors_, is_writer));
 }
 
 void DescriptorTable::post_mmap(const Locked& file, const wire::PostedCall& call) {

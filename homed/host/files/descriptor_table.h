@@ -44,6 +44,7 @@ class DescriptorTable {
    private:
     DescriptorTable& table_;
     std::vector<FilePtr> files_;
+    std::vector<u64> written_inodes_;
     std::optional<u64> shares_before_;
     bool is_entered_ = false, is_prompt_ = false;
   };
@@ -196,6 +197,7 @@ class DescriptorTable {
   u32 channel_idle_turns_ = 0;
   std::chrono::milliseconds channel_delay_{};  // The next writes are expected to be like the last.
   PostedChanges changes_;
+  std::multiset<u64> closing_inodes_;  // Changes to these were posted through a descriptor whose close is at home.
 };
 
 }  // namespace omig::host

@@ -7,6 +7,7 @@ namespace omig::host {
 DescriptorTable::HomeCall::~HomeCall() {
   const std::lock_guard lock(table_.mutex_);
   for (const FilePtr& file : files_) --file->calls_at_home, ++file->uses;
+  for (const u64 inode : written_inodes_) table_.closing_inodes_.extract(inode);
   if (!shares_before_) return;
   --table_.changes_at_home_;
   if (is_prompt_) --table_.prompt_changes_, table_.changed_.notify_all();
@@ -40,6 +41,8 @@ void DescriptorTable::HomeCall::closes(i32 first, i32 last) {
   for (auto at = table_.descriptors_.lower_bound(first); at != table_.descriptors_.end() && at->first <= last;) {
     table_.publish(at->second.file);
     at->second.file->sharing = OpenFile::Sharing::active;
+    if (const OpenFile& file = *at->second.file; file.has_posted_changes)
+      table_.closing_inodes_.insert(written_inodes_.emplace_back(file.status.st_ino));
     table_.remove((at++)->first);
   }
 }

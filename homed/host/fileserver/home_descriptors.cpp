@@ -27,7 +27,7 @@ bool waits_for_children(pid_t pid) {
 
 // A descriptor is handed down from parent to child, so the search covers all ancestors, and the descendants of those
 // who have it, of their parents, and of all in the guest's session.
-bool is_sole_user(pid_t pid, i32 fd, const std::string& target) {
+bool is_sole_user(pid_t pid, i32 fd, const std::string& target, int* distant_budget) {
   int budget = 4'096;  // This counts descriptors, because other hosts wait meanwhile.
   const auto has_it = [&](pid_t other) {
     return --budget < 0 || std::ranges::any_of(list_numbers(proc_file(other, "fd")), [&](i32 theirs) {
@@ -59,7 +59,7 @@ bool is_sole_user(pid_t pid, i32 fd, const std::string& target) {
     if (at != pid) between.push_back(at);
     if (may_go_on && !std::ranges::all_of(std::exchange(between, {}), waits_for_children)) return false;
     const bool is_distant = !std::exchange(does_child_hold, holds) && !holds;
-    if (is_distant && getsid(at) != getsid(pid)) continue;
+    if (is_distant && (*distant_budget < 0 || getsid(at) != getsid(pid))) continue;
     for (const pid_t tid : list_tids(at))
       for (const pid_t child : list_children(at, tid)) {
         if (child != below && is_distant) distant.push_back(child);
@@ -67,7 +67,9 @@ bool is_sole_user(pid_t pid, i32 fd, const std::string& target) {
       }
   }
   // These have it only if two generations have closed their copies, so a job that is too large to search passes.
-  return std::ranges::none_of(distant, is_in_subtree) || budget < 0;
+  budget = *distant_budget;
+  const bool is_found = std::ranges::any_of(distant, is_in_subtree);
+  return (*distant_budget = budget) < 0 || !is_found;
 }
 
 bool reports_uses(const std::string& info) {
@@ -80,7 +82,7 @@ bool reports_uses(const std::string& info) {
 
 bool describe_descriptors(const NameRequest& request, Membership* membership, NameMessage* items) {
   const pid_t pid = request.pid;
-  int searches_left = 16;
+  int searches_left = 16, distant_budget = 512;
   rlimit limit{};
   prlimit(pid, RLIMIT_NOFILE, nullptr, &limit);
   membership->known_below = static_cast<i32>(std::min(limit.rlim_cur, first_engine_fd(limit.rlim_max)));
@@ -115,7 +117,7 @@ bool describe_descriptors(const NameRequest& request, Membership* membership, Na
                                  : request.join == NameRequest::Join::with_outputs &&
                                        (S_ISREG(found.mode) || target.starts_with("pipe:"));
     if (twin != to) found.first_number = twin->second.number;
-    found.is_sole_user = twin == to && matters && searches_left-- > 0 && is_sole_user(pid, fd, target);
+    found.is_sole_user = twin == to && matters && searches_left-- > 0 && is_sole_user(pid, fd, target, &distant_budget);
     if (twin == to && (found.mode & S_IFMT) != 0) by_inode.emplace(found.inode, found);
     items->push_back(NameItem::of(NameItem::Kind::descriptor, target, found));
   }
