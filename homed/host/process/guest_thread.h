@@ -4,6 +4,7 @@
 #pragma once
 
 #include <atomic>
+#include <condition_variable>
 #include <csignal>
 #include <future>
 #include <map>
@@ -105,6 +106,34 @@ struct RestartState {
   std::atomic<bool> at_home = false;      // Its restart_syscall finishes a sleep that began at home.
 };
 
+// How far the clone of a birth has got. The tracer sets this, and the worker that has arranged the birth waits for it.
+class CloneProgress {
+ public:
+  enum class Stage {
+    running,
+    interrupted,  // The kernel has given up the call before it took a number. The parent may now be stopped for long.
+    reissued,     // The parent waits in its seccomp stop again.
+    over,         // The child has been created, or given up.
+  };
+
+  void set(Stage stage) {
+    const std::lock_guard lock(mutex_);
+    stage_ = stage;
+    changed_.notify_all();
+  }
+  // Returns false if it is still at this stage after so long.
+  bool await_end_of(Stage stage, std::chrono::milliseconds limit) {
+    std::unique_lock lock(mutex_);
+    return changed_.wait_for(lock, limit, [&] { return stage_ != stage; });
+  }
+  bool is_over() const { return stage_ == Stage::over; }
+
+ private:
+  std::mutex mutex_;
+  std::condition_variable changed_;
+  std::atomic<Stage> stage_ = Stage::running;
+};
+
 // A child or thread that home has made, and that is about to be created here.
 struct Birth {
   HomeTid home_tid;
@@ -116,8 +145,8 @@ struct Birth {
   std::array<u64, 6> original_args{};
   u64 flags = 0;  // These are clone's, as the host has changed them.
   u64 sigmask = 0;
-  std::promise<void> settled;  // It has been created, or given up.
-  u64 original_nr = 0;         // The program has made this call, which here is always clone.
+  std::shared_ptr<CloneProgress> progress = std::make_shared<CloneProgress>();
+  u64 original_nr = 0;  // The program has made this call, which here is always clone.
 };
 
 // Only the tracer uses this.

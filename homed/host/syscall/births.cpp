@@ -17,11 +17,12 @@
 #include "homed/host/signal/signal_relay.h"
 #include "homed/host/syscall/grants.h"
 #include "homed/host/syscall/shared_calls.h"
-#include "lib/base/patience.h"
 #include "lib/cluster/job.h"
 
 namespace omig::host {
 namespace {
+
+using Stage = CloneProgress::Stage;
 
 // The call has arguments of ours, and the program must find its own.
 void restore_arguments(user_regs_struct* regs, const std::array<u64, 6>& args) {
@@ -59,7 +60,7 @@ void abandon(Birth& birth, u64 first_seq) {
   }
   // Its signal relay may see its own link end first, and would report a lost visit.
   if (const u64 signal = SIGKILL; birth.ear) send_frame(birth.ear->link, wire::Type::die, 0, &signal, sizeof signal);
-  birth.settled.set_value();
+  birth.progress->set(Stage::over);
 }
 
 // What was arranged must not be left to the thread's next call, which nobody has looked at.
@@ -314,8 +315,7 @@ class Births::Job {
   }
 
   void create_here() {
-    constexpr milliseconds kLimit{5'000};
-    const std::lock_guard lock(births_.numbering_);
+    std::unique_lock numbering(births_.numbering_);
     if (!births_.sandbox_.choose_next_pid(birth_->home_tid)) {
       take_back();
       return go_home("a child's number is in use on this node, or beyond its kernel.pid_max");
@@ -324,9 +324,28 @@ class Births::Job {
       take_back();
       return refuse(error);
     }
-    const std::future<void> settled = birth_->settled.get_future();
+    const std::shared_ptr<CloneProgress> progress = birth_->progress;
+    const HomeTid number = birth_->home_tid;
     tracer().run([&] { let_call_run(); });
-    Patience(kLimit).until([&](milliseconds slice) { return settled.wait_for(slice) == std::future_status::ready; });
+    // Others go on creating children while this parent is stopped, so each attempt needs its number chosen anew.
+    while (goes_on_after(*progress, Stage::running)) {
+      numbering.unlock();
+      if (!goes_on_after(*progress, Stage::interrupted)) return;
+      numbering.lock();
+      births_.sandbox_.choose_next_pid(number);
+      run_on_tracer(*parent_, [&] {
+        progress->set(Stage::running);
+        parent_->resume_to_syscall_stop();
+      });
+    }
+  }
+
+  // Waits for the end of this stage. Returns false if the birth is over.
+  bool goes_on_after(CloneProgress& progress, Stage stage) const {
+    constexpr milliseconds kLook{1'000};
+    while (!progress.await_end_of(stage, kLook))
+      if (!births_.sandbox_.is_alive()) return false;
+    return !progress.is_over();
   }
 
   // Children here belong to init and make no SIGCHLD, for home's kernel tells of their ends (kernel.md 3). So fork and
@@ -360,10 +379,7 @@ class Births::Job {
 
 void Births::on_seccomp_stop(GuestThread& thread, user_regs_struct regs) {
   if (const auto& birth = thread.trace.birth) {
-    if (regs.orig_rax == SYS_clone && regs.rdi == birth->flags) {  // It is issued again, and everything is arranged.
-      thread.resume_to_syscall_stop();
-      return;
-    }
+    if (regs.orig_rax == SYS_clone && regs.rdi == birth->flags) return birth->progress->set(Stage::reissued);
     drop_birth(thread, &regs);  // The code was changed under its feet.
   }
   const auto job = [this, parent = thread.shared_from_this(), regs] { Job(*this, parent, regs).run(); };
@@ -371,7 +387,7 @@ void Births::on_seccomp_stop(GuestThread& thread, user_regs_struct regs) {
   if (!context_.executor.try_on_worker(job)) fail_call(thread, -EAGAIN);
 }
 
-// With a freeze just before it, clone refuses to start and asks to be restarted.
+// With a freeze or a stop just before it, clone refuses to start and asks to be restarted.
 bool Births::on_failed_call(GuestThread& thread) {
   user_regs_struct regs{};
   if (!get_registers(thread.tid, &regs)) return false;
@@ -379,6 +395,7 @@ bool Births::on_failed_call(GuestThread& thread) {
   if (result == kRestartNoIntr) {
     rewind_call(&regs);
     set_registers(thread.tid, regs);
+    thread.trace.birth->progress->set(Stage::interrupted);
     thread.resume();
     return true;
   }
@@ -488,7 +505,7 @@ void Births::bind_child(GuestThread& parent, pid_t child, bool by_vfork) {
     if (parent.guest->signals->link().may_leave_any()) guest->signals->link().announce_signalfds();
     guest->signals->request_scan();
   }
-  birth->settled.set_value();
+  birth->progress->set(Stage::over);
   if (guest->freezing)
     thread->trace.frozen = true;
   else

@@ -64,6 +64,19 @@ class ThreadPools(Case):
             worker.send("resource.setrlimit(resource.RLIMIT_CORE, (0, 0))", "start(9)", step)
             self.assertEqual(worker.process.wait(), status)
 
+    def test_a_child_is_stopped_while_it_starts_threads_and_its_parent_forks(self):
+        """All processes of a visit share the kernel's choice of the next id."""
+        self.once("def churn():\n thread = ctypes.c_long()\n while True:\n"
+                  "  libc.pthread_create(ctypes.byref(thread), None, libc.getpid, None)\n"
+                  "  libc.pthread_join(thread, None)",
+                  "def stop_often():\n start(4, churn)\n"
+                  " while True: os.getppid(); os.kill(os.getpid(), signal.SIGSTOP)",
+                  "def is_stopped():\n status = os.waitpid(child, os.WUNTRACED)[1]\n"
+                  " os.waitpid(os.fork() or os._exit(0), 0); os.kill(child, signal.SIGCONT)\n"
+                  " return os.WIFSTOPPED(status)",
+                  "child = os.fork() or stop_often()", "all(is_stopped() for _ in range(15))",
+                  "os.kill(child, signal.SIGKILL)")
+
     def test_between_moves(self):
         self.away.send("while not os.path.exists('stop'): start(9); finish()", "len(got) % 9")
         for node in ("node3", "node2", "node3", "node2"):
