@@ -273,6 +273,8 @@ class Births::Job {
     std::optional<Arrival> link;
     for (milliseconds waited{}; !link && waited < kUsualLimit; waited += kLook) {
       link = births_.door_.wait(role, pid, tid, kLook);
+      // A process that is stopped at home makes no link. Either call waits for it, so that time does not count.
+      if (!link && is_thread()) parent_->deputy.call(SYS_getppid, {});
       if (!link && (guest_.signals->link().is_closed() || (!is_thread() && has_ended_at_home()))) return std::nullopt;
     }
     const SealedLink& parents = parent_->deputy.link();
