@@ -19,7 +19,8 @@ bool has_argument(const syscalls::Row& row, ShapeKind kind) {
 // A call that names a file, that may wait, or that has no effect leaves the deputy's thread as it is.
 bool may_change_thread(const syscalls::Row& row) {
   using syscalls::Handler;
-  if (row.cached == Cached::changes_view || row.nr == SYS_keyctl || row.nr == SYS_request_key) return true;
+  constexpr std::array<u32, 3> kAlways{SYS_keyctl, SYS_request_key, SYS_landlock_restrict_self};
+  if (row.cached == Cached::changes_view || std::ranges::count(kAlways, row.nr) != 0) return true;
   return row.effect == syscalls::Effect::some && row.restart == syscalls::Restart::never &&
          !has_argument(row, ShapeKind::fd) && !has_argument(row, ShapeKind::path) && row.handler != Handler::exit &&
          row.handler != Handler::sigaction && row.handler != Handler::kill;

@@ -65,6 +65,16 @@ class Sandboxed(Case):
         self.forbid(files)
         self.away.move("node2")
 
+    def test_the_rules_of_one_thread_end_with_it(self):
+        make_directory = 1 << 7
+        self.once(f"rules = libc.syscall(444, struct.pack('Q', {make_directory}), ctypes.c_size_t(8), 0)",
+                  "libc.prctl(38, *map(ctypes.c_long, (1, 0, 0, 0)))",
+                  "def run(work):\n got = []; thread = threading.Thread(target=lambda: got.append(work()))\n"
+                  " thread.start(); thread.join()\n return got[0]",
+                  "def make():\n name = b'%d' % threading.get_native_id()\n"
+                  " return libc.mkdir(name, 0o700)",
+                  "{(run(lambda: libc.syscall(446, rules, 0)), time.sleep(0.003), run(make)) for _ in range(8)}")
+
     def test_it_moves_everywhere_with_threads_and_children(self):
         self.once("large = os.urandom(32 << 20); digest = hash(large[1:])")
         self.forbid_at_home(ALL_FILES)
