@@ -140,6 +140,11 @@ awaitable<void> await_turn(const Daemon& d, asio::steady_timer& timer) {
 
 }  // namespace
 
+// The exec may be noticed late, so what has been used by now is put down only to a program that was seen computing.
+double Starts::Run::cpu_ms_at_exec(pid_t pid) const {
+  return so_far.cpu_ms >= cluster::kShowsByCpu_ms ? cpu_ms_of(pid) : earlier_cpu_ms + so_far.cpu_ms;
+}
+
 bool Starts::begin_run(pid_t pid, Stage stage) {
   const std::string executable = executable_of(pid);
   if (executable.empty()) return false;
@@ -154,6 +159,7 @@ bool Starts::begin_run(pid_t pid, Stage stage) {
     if (d_.programs.find(variant) != nullptr) name = variant;
   }
   const bool watched = runs_.contains(pid);
+  const double earlier_cpu_ms = watched ? runs_.at(pid).cpu_ms_at_exec(pid) : 0;
   if (watched) conclude(pid);  // it has become another program
   const cluster::Program* known = d_.programs.find(name);
   const auto wish =
@@ -176,7 +182,9 @@ bool Starts::begin_run(pid_t pid, Stage stage) {
                   .variant = variant,
                   .known_as = known_as,
                   .executable = executable,
-                  .stage = stage};
+                  .stage = stage,
+                  .earlier_cpu_ms = earlier_cpu_ms,
+                  .earlier_records = ledger_of(d_.config.state_dir, pid, uid).size()};
   if (!watched && runs_.contains(pid)) {
     const int fd = static_cast<int>(syscall(SYS_pidfd_open, pid, 0));
     if (fd < 0) {
@@ -291,6 +299,10 @@ void Starts::observe() {
     // One that waits for its place shows nothing of its program.
     if (it == d_.processes.all().end() || run.placed) continue;
     const Process& p = it->second;
+    if (p.program != run.name) {  // It has executed another program, which happens at home.
+      run.node = 0;
+      continue;
+    }
     cluster::Program& seen = run.so_far;
     run.moves_cost_ms = p.moves_cost_ms;
     if (!p.has_run && p.where != Where::home) continue;
@@ -300,7 +312,8 @@ void Starts::observe() {
     if (d_.moving.contains({d_.config.name, pid})) continue;  // It may be frozen, and would seem to want no CPU.
     if (const u32 before = std::exchange(run.node, node != nullptr ? node->entry.id : 0);
         before != 0 && before != run.node)
-      run.earlier_visits_ns = image::used_elsewhere(ledger_of(d_.config.state_dir, pid), pid).total_ns();
+      run.earlier_visits_ns =
+          image::used_elsewhere(ledger_after(d_, pid, run.uid, run.earlier_records), pid).total_ns();
     if (p.where == Where::home && p.cpu_sum.value(now_ms(), p.job.decay, d_.processes.decay) > 0)
       note_calls(calls_lately(d_, p), &seen);
     seen.rss_bytes = std::max(seen.rss_bytes, static_cast<double>(p.rss_bytes));
@@ -313,7 +326,7 @@ void Starts::note_cpu(pid_t pid) {
   const auto it = runs_.find(pid);
   if (it == runs_.end()) return;
   it->second.observed = true;
-  it->second.so_far.cpu_ms = std::max(it->second.so_far.cpu_ms, cpu_ms_of(pid));
+  it->second.so_far.cpu_ms = std::max(it->second.so_far.cpu_ms, cpu_ms_of(pid) - it->second.earlier_cpu_ms);
 }
 
 void Starts::conclude(pid_t pid) {
@@ -323,7 +336,7 @@ void Starts::conclude(pid_t pid) {
   run.life_ms = static_cast<double>(now_ms() - it->second.began_ms);
   // It was too short to be looked at. On a crowded node its end is noticed late, which is no time of its own.
   if (!it->second.observed) run.cpu_ms = std::min(run.life_ms, static_cast<double>(kEarlyLooks.front().count()));
-  const std::vector<image::UsageRecord> ledger = ledger_of(d_.config.state_dir, pid, it->second.uid);
+  const std::vector<image::UsageRecord> ledger = ledger_after(d_, pid, it->second.uid, it->second.earlier_records);
   const u64 away_ns = image::used_elsewhere(ledger, pid).total_ns();
   run.cpu_ms += static_cast<double>(away_ns) / 1e6;
   cluster::MoveBalance::Run balance{run.cpu_ms, static_cast<double>(away_ns) / 1e6, it->second.moves_cost_ms};

@@ -59,7 +59,12 @@ class Starts {
     std::string known_as;  // This is its name for KnownPrograms, or empty if it cannot wait before its main function.
     std::string executable;
     Stage stage = Stage::unknown;
+    // An exec keeps the process' CPU clock and its ledger. So much of them belongs to the programs before this one.
+    double earlier_cpu_ms = 0;
+    size_t earlier_records = 0;
 
+    // Returns the `earlier_cpu_ms` of the program that this one has executed.
+    double cpu_ms_at_exec(pid_t pid) const;
     bool is_loading() const { return stage == Stage::loading || stage == Stage::held_in_loader; }
   };
   // One of our processes has ended on a node, which that node's entry may not tell yet.

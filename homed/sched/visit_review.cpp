@@ -19,6 +19,12 @@ double per_cpu_s(u64 count, const image::VisitCounts& visit) {
 
 }  // namespace
 
+std::vector<image::UsageRecord> ledger_after(const Daemon& d, pid_t pid, uid_t user, size_t records) {
+  std::vector<image::UsageRecord> ledger = ledger_of(d.config.state_dir, pid, user);
+  ledger.erase(ledger.begin(), ledger.begin() + static_cast<std::ptrdiff_t>(std::min(records, ledger.size())));
+  return ledger;
+}
+
 cluster::Calls calls_in(const image::VisitCounts& visit) {
   return {static_cast<double>(visit.waits), static_cast<double>(visit.local_calls), static_cast<double>(visit.bytes)};
 }

@@ -8,6 +8,8 @@
 
 namespace omig {
 
+// Returns a process' ledger without its first records.
+std::vector<image::UsageRecord> ledger_after(const Daemon& d, pid_t pid, uid_t user, size_t records);
 cluster::Calls calls_in(const image::VisitCounts& visit);
 // The process has ended away. Its siblings are kept at home if it has lagged there.
 void review_ended_visit(Daemon& d, pid_t pid, const cluster::Program* known, const image::VisitCounts& visit);

@@ -362,6 +362,35 @@ until(lambda: shell.pid not in processes(), processes)
   EXPECT_NE(history.find("/static_compute"), std::string::npos) << history;
 }
 
+TEST(Scheduler, AProgramIsNotChargedForTheOneThatHasExecutedIt) {
+  Lab lab(2);
+  EXPECT_EQ(output_of(lab, R"py(
+FIRST = "<STDIN>; do { 1 for 1 .. 1e5 } until (times)[0] > 0.5; kill 0, getppid for 1 .. 300; exec @ARGV"
+for node, second in ("node2", "cat"), ("node1", "tee"):
+    child = subprocess.Popen(["perl", "-e", FIRST, second], stdin=subprocess.PIPE, stdout=subprocess.DEVNULL)
+    def listed(): return processes().get(child.pid, {})
+    def was_scanned(): return homed({"op": "decay", "pid": child.pid})["calls_per_s"] > 0
+    until(lambda: listed() and homed({"op": "migrate", "pid": child.pid, "to": node})["ok"], processes)
+    os.write(child.stdin.fileno(), b"\n")
+    until(lambda: listed().get("command") == second, processes)
+    until(lambda: os.write(child.stdin.fileno(), b"\n") and was_scanned(), processes)
+    child.communicate()
+    until(lambda: not listed(), processes)
+)py"),
+            "");
+  lab.restart_homed(1);
+  const Json history = Json::parse(read_file(lab.state_dir(1) / "programs.json"));
+  int found = 0;
+  for (const Json& program : history.at("programs")) {
+    const std::string name = fs::path(program.value("name", "")).filename();
+    if (name != "cat (on a stream)" && name != "tee (on a stream)") continue;
+    ++found;
+    EXPECT_LT(program.value("cpu_ms", 0.0), 250) << program;
+    EXPECT_FALSE(program.value("was_away", true)) << program;
+  }
+  EXPECT_EQ(found, 2) << history;
+}
+
 TEST(Scheduler, AnArrivalThatForksAndEndsAtOnceLeavesNoReservation) {
   Lab lab(2);
   EXPECT_EQ(output_of(lab, R"py(
