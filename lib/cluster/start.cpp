@@ -25,9 +25,10 @@ constexpr double kAsTold = 1.15;       // an offer is good if the target is abou
 class Start {
  public:
   Start(const StartView& view, u64 seed, const Policy& policy) : v_(view), seed_(seed), policy_(policy) {
-    best_alone_ = alone_at(v_.home);
-    for (const NodeLoad& n : v_.known) best_alone_ = std::min(best_alone_, alone_at(n));
-    for (const NodeLoad& n : v_.answers) best_alone_ = std::min(best_alone_, alone_at(n));
+    for (const std::vector<NodeLoad>* const nodes : {&v_.known, &v_.answers})
+      for (const NodeLoad& n : *nodes)
+        if (alone_at(n) < alone_at(*fastest_)) fastest_ = &n;
+    best_alone_ = alone_at(*fastest_);
     home_cost_ = cost_at(v_.home);
     at_once_ = home_cost_;
     for (const NodeLoad& n : v_.answers) at_once_ = std::min(at_once_, cost_at(n));
@@ -60,6 +61,7 @@ class Start {
   double alone_at(const NodeLoad& n) const { return slowness(v_.job.demand, n.cpus, n.speed); }
   double cost_at(const NodeLoad& n) const {
     if (!has_memory(n, v_.job.rss_bytes, n.id == v_.home.id ? kStartsLeave : kArrivalsLeave)) return kNowhere;
+    if (n.id != v_.home.id && home_cost_ != kNowhere && belongs_at_home(v_.job, v_.home, n, v_.links)) return kNowhere;
     return penalty_at(n.id) * cost_of_adding(n.load(), v_.job.demand, n.cpus, n.speed);
   }
   // The move of a very short program and its first calls take about as long as it computes.
@@ -73,16 +75,17 @@ class Start {
     return !(v_.known.empty() && v_.answers.empty()) && std::ranges::all_of(v_.known, is_too_slow) &&
            std::ranges::all_of(v_.answers, is_too_slow);
   }
+  bool is_easy_at(u32 id) const { return penalty_of(v_.job, id, v_.links) < kLittle; }
   // The home of many needs its CPUs for those that are slow elsewhere.
   bool leaves_easily() const {
-    return v_.job.calls_known && penalty_of(v_.job, 0, v_.links) < kLittle &&
-           v_.home.load() + v_.job.demand + policy_.spare > v_.home.cpus;
+    return v_.job.calls_known && is_easy_at(0) && v_.home.load() + v_.job.demand + policy_.spare > v_.home.cpus;
   }
   u32 roomier_node() const {
     if (v_.asked.size() >= 2) return 0;
     std::tuple best{v_.home.load() - 1, u64{0}, u32{0}};
     for (const NodeLoad& n : v_.known)
-      if (may_ask(n.id) && alone_at(n) <= best_alone_ * kAsFast && has_memory(n, v_.job.rss_bytes))
+      if (may_ask(n.id) && alone_at(n) <= best_alone_ * kAsFast && has_memory(n, v_.job.rss_bytes) &&
+          is_easy_at(n.id))
         best = std::min(best, std::tuple(n.load(), mix(seed_ ^ n.id), n.id));
     return std::get<2>(best);
   }
@@ -107,6 +110,10 @@ class Start {
   }
 
   bool may_ask(u32 id) const { return id != v_.home.id && std::ranges::find(v_.asked, id) == v_.asked.end(); }
+  // Gossip may be wrong about a node's load, but behind a slow link even a free CPU of the fastest kind is no gain.
+  bool is_too_far(u32 id) const {
+    return cost_at({.id = id, .cpus = fastest_->cpus, .speed = fastest_->speed}) == kNowhere;
+  }
 
   // 0: everybody who should be asked has been.
   u32 next_to_ask() const {
@@ -118,7 +125,7 @@ class Start {
       if (std::get<2>(best) != 0) return std::get<2>(best);
     }
     if (v_.asked.size() < policy_.shortlist + policy_.strangers) {
-      const auto it = std::ranges::find_if(v_.strangers, [&](u32 id) { return may_ask(id); });
+      const auto it = std::ranges::find_if(v_.strangers, [&](u32 id) { return may_ask(id) && !is_too_far(id); });
       if (it != v_.strangers.end()) return *it;
     }
     return 0;
@@ -154,6 +161,7 @@ class Start {
   const StartView& v_;
   u64 seed_;
   const Policy& policy_;
+  const NodeLoad* fastest_ = &v_.home;
   double best_alone_, home_cost_, at_once_;
 };
 

@@ -53,6 +53,46 @@ TEST(Start, TheBestKnownIsAskedForACpuOfItsOwn) {
   EXPECT_FALSE(accepts(node(3, 4), step.offer));  // it has become full since
 }
 
+// Returns the node that takes the process, if all are as the view knows them.
+u32 placed_at(StartView view) {
+  for (const NodeLoad& n : view.known) view.strangers.push_back(n.id);
+  for (StartStep step; (step = next_step(view, 1)).kind != Kind::here;) {
+    view.waited_s += step.wait_s;
+    if (step.kind == Kind::wait) continue;
+    const NodeLoad& asked = *std::ranges::find(view.known, step.offer.target_id, &NodeLoad::id);
+    if (accepts(asked, step.offer)) return asked.id;
+    view.asked.push_back(asked.id);
+    view.answers.push_back(asked);
+    view.last_offers += step.offer.own_cpu ? 0 : 1;
+  }
+  return view.home.id;
+}
+
+TEST(Start, AFullNodeNearbyIsNoReasonToGoToAFarOne) {
+  const auto place = [](double at_home_runnable, double calls_per_s) {
+    StartView view = at_home(at_home_runnable);
+    view.known = {node(2, 40), node(3, 0)};
+    view.links.round_trip(3, 0.02);
+    view.job.calls_known = true;
+    view.job.calls_per_s = calls_per_s;
+    return placed_at(view);
+  };
+  EXPECT_EQ(place(4, 1'000), 1U);  // It would take 21 times as long there.
+  EXPECT_EQ(place(12, 150), 1U);   // The others would gain, but it would be slower than in the queue.
+  EXPECT_EQ(place(4, 10), 3U);
+  EXPECT_EQ(place(40, 150), 3U);
+}
+
+TEST(Start, HomesLastFreeCpuIsNotLeftForAFarNode) {
+  StartView view = at_home(3);
+  view.known = {node(2, 0)};
+  view.job.calls_known = true;
+  view.job.calls_per_s = 200;
+  EXPECT_EQ(placed_at(view), 2U);
+  view.links.round_trip(2, 0.02);
+  EXPECT_EQ(placed_at(view), 1U);
+}
+
 TEST(Start, AFasterFreeCpuIsWorthAsking) {
   StartView view = at_home(0);
   view.known = {node(2, 0, 1), node(3, 0, 4)};
