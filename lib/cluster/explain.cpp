@@ -195,7 +195,7 @@ Explanation explain_fully(const PlacementState& state, const Candidate& c, const
     figures["nodes"].push_back(target_figures(list[i].first, *list[i].second, state.links, name));
   const auto& [best, target] = list.front();
   const std::string there = name(target->id);
-  if (best.verdict == Verdict::move && may_end_too_soon(c, has_clear_target(state)))
+  if (best.verdict == Verdict::move && may_end_too_soon(c, has_clear_target(state, c)))
     return stays("it may end before a move pays off", " It stays: it may end before a move pays off.");
   switch (best.verdict) {
     case Verdict::move: return goes(there, ", unless others are worth more and go first");

@@ -307,9 +307,8 @@ std::vector<MoveDecision> decide(const PlacementState& state, u64 seed, const Po
     case MoveRule::opportunity: return decide_by_opportunity(state, seed);
     case MoveRule::gain: break;
   }
-  const bool is_clear = has_clear_target(state);
   const auto ripe = [&](const Candidate& c) {
-    return unripe(c, state.links) == Unripe::no && !may_end_too_soon(c, is_clear);
+    return unripe(c, state.links) == Unripe::no && !may_end_too_soon(c, has_clear_target(state, c));
   };
   return choose(state, seed, state.moves_left, policy, ripe);
 }

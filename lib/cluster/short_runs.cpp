@@ -15,10 +15,12 @@ double moving_ms(u64 anonymous_bytes, u32 threads) {
   return sending_ms(anonymous_bytes) + kPerThreadMs * (threads + 1);  // The signal link has a thread too.
 }
 
-bool has_clear_target(const PlacementState& state) {
+bool has_clear_target(const PlacementState& state, const Candidate& c) {
+  const NodeLoad& self = state.self;
   return std::ranges::any_of(state.others, [&](const NodeLoad& n) {
     const bool is_idle = has_free_cpu(n.load(), 1, n.cpus);
-    return n.accepts && (is_idle || 2.5 * (n.load() + 1) / n.cpus <= state.self.load() / state.self.cpus);
+    const bool is_far_faster = 2.5 * (n.load() + 1) / (n.cpus * n.speed) <= self.load() / (self.cpus * self.speed);
+    return n.accepts && (is_idle || is_far_faster) && takes(n, c) && has_memory(n, bytes_needed(self, c));
   });
 }
 

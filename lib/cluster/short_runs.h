@@ -11,8 +11,8 @@ namespace omig::cluster {
 double sending_ms(u64 bytes);
 // The same for a whole move.
 double moving_ms(u64 anonymous_bytes, u32 threads);
-// Returns true if another node is idle, or would run a program 2.5 times as fast.
-bool has_clear_target(const PlacementState& state);
+// Returns true if a node that would take the process is idle, or would run it 2.5 times as fast.
+bool has_clear_target(const PlacementState& state, const Candidate& c);
 // Returns true if its program is short, and it has not taken twice as long as usual.
 bool is_known_short(const Candidate& c);
 bool may_end_too_soon(const Candidate& c, bool is_target_clear);

@@ -41,6 +41,30 @@ TEST(ShortRuns, AVeryShortProgramMovesOnlyToAnIdleNode) {
   EXPECT_FALSE(decide(state, 1).empty());
 }
 
+// Such a node is idle just because nobody can go there.
+TEST(ShortRuns, AnIdleNodeThatWouldNotTakeThemIsNoReasonToChangeQueues) {
+  PlacementState state = beside_idle_node(4);
+  state.others.push_back({.id = 3, .runnable = 1});
+  for (Candidate& c : state.running) c.usual_cpu_ms = 800, c.unfit = {2};
+  EXPECT_TRUE(decide(state, 1).empty());
+  for (Candidate& c : state.running) c.unfit.clear();
+  state.others[0].total_bytes = 1 << 30;
+  EXPECT_TRUE(decide(state, 1).empty());
+}
+
+TEST(ShortRuns, TheSpeedOfABusyNodeCounts) {
+  const auto moves = [](int jobs, double speed) {
+    PlacementState state = beside_idle_node(jobs);
+    state.others = {{.id = 2, .speed = speed, .runnable = 1}};
+    for (Candidate& c : state.running) c.usual_cpu_ms = 800;
+    return !decide(state, 1).empty();
+  };
+  EXPECT_FALSE(moves(4, 1));
+  EXPECT_TRUE(moves(4, 2));
+  EXPECT_TRUE(moves(6, 1));
+  EXPECT_FALSE(moves(6, 0.6));
+}
+
 TEST(ShortRuns, ALateVisitCountsOnlyForItsShareOfTheRun) {
   EXPECT_EQ(share_shown_by_visit(200, 0), 1);
   EXPECT_EQ(share_shown_by_visit(200, 400), 1);
