@@ -24,6 +24,11 @@ int bound6(sockaddr_in6& address, bool only) {
 int main() {
   sockaddr_in6 both_name, only_name, from;
   int both = bound6(both_name, false), only = bound6(only_name, true), four = bound_socket(SOCK_DGRAM);
+  if (own_name(four).sin_port == only_name.sin6_port) {  // The two families number their ports independently.
+    const int other = bound_socket(SOCK_DGRAM);
+    CHECK_EQ(close(four), 0);
+    four = other;
+  }
   set_option(both, IPPROTO_IPV6, IPV6_RECVHOPLIMIT, 1);
   set_option(both, IPPROTO_IPV6, IPV6_RECVPKTINFO, 1);
   ready_and_wait();
