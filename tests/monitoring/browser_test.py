@@ -74,7 +74,7 @@ class InALab(WithBrowser):
 
         self.page.click(row)
         self.page.find(".why", "It runs on node2 because it was moved there from node1 on request.")
-        self.page.find('[data-fact="Waiting for home"]', "of this stay")
+        self.page.find('[data-fact="In calls at home"]', "of this stay")
         self.assertEqual(self.page.texts(".stays .node-name"), ["node2", "node1"])
 
         self.page.click("nav a", "Cluster")

@@ -72,7 +72,7 @@ function figures(task) {
     ["Process", [task.pid, task.user && ` of ${task.user}`, ", started on ", h("bdi", {}, task.home)]],
     ["CPU", `${percent(task.cpu)}, ${duration(task.entry.cpu_ms)} in all`],
     ["Memory", bytes(task.memory)],
-    ["Waiting for home", task.node === task.home ? "none while it is at home" : `${duration(waited)}${share}`],
+    ["In calls at home", task.node === task.home ? "none while it is at home" : `${duration(waited)}${share}`],
     [
       "System calls",
       calls !== undefined &&

@@ -65,7 +65,7 @@ function columns(cluster) {
       cell: (task) => duration(task.entry.cpu_ms),
     },
     { title: "Memory", style: "number medium", value: memory, cell: (task) => bytes(memory(task)) },
-    { title: "Waited for home", style: "number wide", value: waited, cell: (task) => duration(waited(task)) },
+    { title: "In calls at home", style: "number wide", value: waited, cell: (task) => duration(waited(task)) },
   ];
 }
 
