@@ -36,6 +36,14 @@ constexpr size_t kMostEntriesSent = 256;
 constexpr u32 kMaxStrangers = 64;
 constexpr i64 kReservation_ms = 5'000;
 
+// A silent caller may be a new deputy that was stopped before its hello. It connects again after a reset, but takes an
+// orderly end for that of its host. A socket's destructor would make an orderly one.
+void reset(tcp::socket& socket) {
+  error_code ignored;
+  socket.set_option(asio::socket_base::linger(true, 0), ignored);
+  socket.close(ignored);
+}
+
 }  // namespace
 
 Peers::Peers(Daemon& daemon, std::function<void()> on_news)
@@ -134,8 +142,7 @@ void Peers::show_one_out() {
     log("more than {} connections have not authenticated yet, so the oldest are closed", kMaxStrangers);
   tcp::socket* const oldest = strangers_.front();
   strangers_.pop_front();
-  error_code ignored;
-  oldest->close(ignored);
+  reset(*oldest);
 }
 
 // At the door, until it has shown who it is, or the conversation is over.
@@ -162,7 +169,7 @@ awaitable<void> Peers::serve(tcp::socket socket) {
     const Standing waiting(strangers_, socket);
     first = co_await net::peek(socket, kReach);
   }
-  if (!first) co_return;
+  if (!first) co_return reset(socket);
   if (first == static_cast<u8>(wire::kMagic)) co_return co_await serve_for_host(std::move(socket));
   Peer peer;
   peer.stream = std::make_unique<Secure>(std::move(socket), d_.credentials.context());

@@ -380,12 +380,16 @@ long open_link(const Link& link, const Peer& peer, const Opening& what) {
 }
 
 long open_first_link(const Link& link, const Opening& what) {
-  const i64 deadline = now_ms() + static_cast<i64>(anchor().patience_s) * 1000;
-  for (;;) {
+  // If an attempt took longer the process was stopped, and that is no absence of the host's.
+  constexpr i64 kAttemptMs = kConnectSeconds * 1000;
+  for (i64 left = static_cast<i64>(anchor().patience_s) * 1000;;) {
+    const i64 began = now_ms();
     const long ret = open_link(link, present_host(), what);
     link.seals.is_of_newborn = true;
-    if (ret == 0 || now_ms() >= deadline) return ret;
+    if (ret == 0 || left <= 0) return ret;
     doze();
+    const i64 took = now_ms() - began;
+    left -= took < kAttemptMs ? took : kAttemptMs;
   }
 }
 

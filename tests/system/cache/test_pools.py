@@ -1,8 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
 """Threads that start together get their deputies in batches, and the spare ones never show."""
+import contextlib
 import os
 import signal
 import unittest
+from pathlib import Path
 
 from workers import Case, Worker, forced_returns, homed, until, waits_in
 
@@ -76,6 +78,36 @@ class ThreadPools(Case):
                   " return os.WIFSTOPPED(status)",
                   "child = os.fork() or stop_often()", "all(is_stopped() for _ in range(15))",
                   "os.kill(child, signal.SIGKILL)")
+
+    def test_a_long_stop_while_a_deputy_connects(self):
+        """homed ends a connection that says nothing for some seconds."""
+        pid = self.away.pid
+
+        def connecting():
+            """Returns the sockets of the threads that have been stopped in `connect`."""
+            calls = []
+            for thread in os.listdir(f"/proc/{pid}/task"):
+                with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+                    calls.append(Path(f"/proc/{pid}/task/{thread}/syscall").read_text().split())
+            return [os.stat(f"/proc/{pid}/fd/{int(call[1], 16)}").st_ino for call in calls if call[0] == "42"]
+
+        def is_caught():
+            os.kill(pid, signal.SIGSTOP)
+            os.waitpid(pid, os.WUNTRACED)
+            return connecting() or os.kill(pid, signal.SIGCONT)
+
+        def is_established(inode):
+            rows = [line.split() for line in Path("/proc/net/tcp").read_text().splitlines()]
+            return any(row[3] == "01" and row[9] == str(inode) for row in rows)
+
+        self.away.send("while not os.path.exists('stop'): start(9); finish(); os.getpriority(0, 0)", "len(got) % 9")
+        until(is_caught)
+        inode = connecting()[0]
+        until(lambda: is_established(inode))
+        until(lambda: not is_established(inode))
+        open("stop", "w").close()
+        os.kill(pid, signal.SIGCONT)
+        self.assertEqual(self.away.receive()[-1], "0")
 
     def test_between_moves(self):
         self.away.send("while not os.path.exists('stop'): start(9); finish()", "len(got) % 9")
