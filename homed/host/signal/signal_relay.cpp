@@ -283,7 +283,7 @@ void SignalRelay::request_scan() {
 }
 
 // Scans go on only while something may still wait. Two things change without an event: a mask, which matters if there
-// is a signalfd, and a limit of CPU time, whose signal the kernel may give to a thread that sits in a call.
+// is a signalfd, and CPU time, whose limit and timers the kernel may signal to a thread that sits in a call.
 void SignalRelay::scan() {
   if (!wants_scan_.exchange(false) || guest_.is_ending()) return;
   const Guest::Threads threads = guest_.threads();
@@ -291,7 +291,8 @@ void SignalRelay::scan() {
   const bool waiting = abort_calls_with_signals(threads) || queue_.backlog() != 0;
   const bool has_signalfds = link_.signalfds() != 0;
   if (has_signalfds) follow_signalfds(threads);
-  if (!waiting && !has_signalfds && guest_.account.get().cpu_s.soft == RLIM_INFINITY) return;
+  const bool minds_cpu_time = guest_.timers.may_profile() || guest_.account.get().cpu_s.soft != RLIM_INFINITY;
+  if (!waiting && !has_signalfds && !minds_cpu_time) return;
   wants_scan_ = true;
   const bool soon = waiting && SteadyClock::now() - requested_at_.load() < kSoonFor;
   guest_.context.tracer.request_tick(soon ? kScanSoon : kScanLater);

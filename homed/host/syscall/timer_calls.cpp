@@ -18,7 +18,10 @@ Verdict interval_timer(Request& request) {
   if (which != ITIMER_VIRTUAL && which != ITIMER_PROF) return Verdict::forward();
   if (request.row.nr == SYS_getitimer) return Verdict::run_here();
   if (must_time_at_home(request.guest())) return Verdict::forward();
-  request.guest().timers.note_profiling();
+  if (!request.guest().timers.may_profile()) {
+    request.guest().timers.note_profiling();
+    request.guest().signals->request_scan();
+  }
   return Verdict::run_here();
 }
 

@@ -64,6 +64,13 @@ class TimerSignals(Case):
                  f"[take({REAL_TIME})[1] for _ in range(3)]"]
         self.assertEqual(self.away.run(*steps)[1], "[7, 7, 7]")
 
+    def test_an_interval_timer_of_cpu_time_wakes_the_only_thread_that_accepts_it(self) -> None:
+        self.once("import threading; woken = []; _ = signal.signal(signal.SIGVTALRM, lambda *_: None)",
+                  "def compute():\n signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGVTALRM])\n"
+                  " while not woken: pass",
+                  "threading.Thread(target=compute).start()", "_ = signal.setitimer(signal.ITIMER_VIRTUAL, 0.1, 0.1)",
+                  "woken.append(libc.poll(None, 0, 20_000))", "woken")
+
 
 class SlowHandlers(Case):
     """The handler waits for home, which is 4 ms away."""
