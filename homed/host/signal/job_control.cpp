@@ -21,6 +21,7 @@ void JobControl::on_group_stop(u32 signals_seen) {
   const wire::Stop order{static_cast<u64>(std::exchange(stop_to_tell_, 0)), signals_seen};
   if (order.signal == 0) return;
   stopped_at_home_ = false;  // Only now is it certain that no SIGCONT has made the program's own stop void.
+  own_stop_ = OwnStop::ordered;
   lock.unlock();
   guest_.cache.flush(true);
   const bool whole = guest_.deputy.can(wire::kAbleToBeLate);
@@ -36,6 +37,7 @@ std::unique_lock<std::mutex> JobControl::before_sending(int signal) {
   if (may_be_stopped_) return lock;
   ++continues_;
   stop_to_tell_ = 0;
+  own_stop_ = OwnStop::none;
   stopped_at_home_ = false;
   link_.connection().stand_still(false);
   return lock;
@@ -43,9 +45,19 @@ std::unique_lock<std::mutex> JobControl::before_sending(int signal) {
 
 // Either home's process did not stop, so the guest must not; or it goes on, and a signalfd there reads the SIGCONT.
 void JobControl::on_answer(u64 seq, i64 result) {
-  if (seq != order_seq_ || (result != 0 && !link_.leaves_at_home(SIGCONT))) return;
+  if (seq != order_seq_) return;
+  const bool is_relayed = result != 0 && !link_.leaves_at_home(SIGCONT);
   const std::lock_guard lock(mutex_);
-  continue_guest();
+  if (!is_relayed)
+    continue_guest();
+  else if (own_stop_ == OwnStop::ordered)
+    own_stop_ = OwnStop::continued;
+}
+
+// Sending it has discarded the SIGCONT that the relay was about to take, so nothing else would wake the guest.
+void JobControl::on_terminal_stop_from_home() {
+  const std::lock_guard lock(mutex_);
+  if (own_stop_ == OwnStop::continued) continue_guest();
 }
 
 std::optional<u64> JobControl::follow_stop(std::optional<u64> continues) {
@@ -78,7 +90,11 @@ void JobControl::continue_guest() {
   guest_.cache.news().note();  // Whoever has continued it may have changed anything before.
   if (guest_.replicas) guest_.replicas->drop();
   stop_to_tell_ = 0;
+  own_stop_ = OwnStop::none;
   may_be_stopped_ = false;
+  // A late order from homed about this stop would discard the signal of the next one.
+  ++continues_;
+  stopped_at_home_ = false;
   const auto thread = guest_.threads();
   if (thread.empty()) return;
   const siginfo_t info = internal_siginfo(SIGCONT);

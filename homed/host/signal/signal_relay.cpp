@@ -23,6 +23,10 @@ u64 blocked_in(const CallState::View& call, const std::optional<SignalMasks>& ma
 // through them. Nobody waits then for a signal that would be ignored.
 bool blocks_for_a_moment(const SignalMasks& masks) { return (masks.blocked & signal_bit(32)) != 0; }
 
+bool is_terminal_stop(const siginfo_t& info) {
+  return info.si_signo == SIGTSTP || info.si_signo == SIGTTIN || info.si_signo == SIGTTOU;
+}
+
 // The kernel gives a process' signal to its first thread if that accepts it, and programs rely on that.
 Guest::Threads with_first_in_front(Guest::Threads threads) {
   const auto first = std::ranges::find_if(threads, [](const auto& each) { return each->tid == each->guest->pid; });
@@ -139,7 +143,8 @@ void SignalRelay::take(const Heard& heard) {
       if (thread->slot == heard.slot) return deliver(*thread, heard.signals.front());
     return;
   }
-  deliver(heard.signals);
+  if (std::ranges::any_of(heard.signals, is_terminal_stop)) job_control_.on_terminal_stop_from_home();
+  send(heard.signals, nullptr, WhenFull::keep, static_cast<u32>(heard.seq));
   {
     const std::lock_guard lock(mutex_);
     seen_ = static_cast<u32>(heard.seq);
@@ -151,7 +156,8 @@ void SignalRelay::take(const Heard& heard) {
   link_.tell(wire::Type::heard);
 }
 
-bool SignalRelay::send(std::span<const siginfo_t> together, const GuestThread* sender, WhenFull when_full) {
+bool SignalRelay::send(std::span<const siginfo_t> together, const GuestThread* sender, WhenFull when_full,
+                       std::optional<u32> number) {
   ThreadMasks masks(guest_.threads());
   std::vector<siginfo_t> wanted;
   u64 earlier = 0;
@@ -175,6 +181,8 @@ bool SignalRelay::send(std::span<const siginfo_t> together, const GuestThread* s
       const auto sending = job_control_.before_sending(info.si_signo);
       has_all &= queue_.add(nullptr, info, when_full);
     }
+    // The guest may stop again at once, and home ignores an order to stop that does not know of its last SIGCONT.
+    if (number) seen_ = *number;
   }
   for (const auto& taker : takers) abort_call(*taker);
   request_scan();

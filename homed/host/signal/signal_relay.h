@@ -28,6 +28,8 @@ class JobControl {
   // The caller holds the result until the guest has the signal.
   [[nodiscard]] std::unique_lock<std::mutex> before_sending(int signal);
   void on_answer(u64 seq, i64 result);
+  // Home has relayed SIGTSTP, SIGTTIN or SIGTTOU, and the guest does not have it yet.
+  void on_terminal_stop_from_home();
   // homed has seen that home's process is stopped, after the guest's first `continues` SIGCONTs. If there has been
   // another, the stop may be over and would discard that signal. Then this only returns their number.
   std::optional<u64> follow_stop(std::optional<u64> continues);
@@ -38,6 +40,9 @@ class JobControl {
   bool may_be_stopped() const { return may_be_stopped_; }
 
  private:
+  // The guest's own stop is `continued` while the SIGCONT that has ended it at home is on its way.
+  enum class OwnStop : u8 { none, ordered, continued };
+
   void continue_guest();
 
   Guest& guest_;
@@ -47,6 +52,7 @@ class JobControl {
 
   mutable std::mutex mutex_;  // Protects the following fields.
   int stop_to_tell_ = 0;
+  OwnStop own_stop_ = OwnStop::none;
   bool stopped_at_home_ = false;
   u64 continues_ = 0;
 };
@@ -64,8 +70,9 @@ class SignalRelay final : public SignalPort {
 
   void deliver(std::span<const siginfo_t> together) override { send(together, nullptr, WhenFull::keep); }
   void deliver(GuestThread& thread, const siginfo_t& info) override { send(thread, info, WhenFull::keep); }
-  // These return false if a signal is refused. `sender` is not interrupted.
-  bool send(std::span<const siginfo_t> together, const GuestThread* sender, WhenFull when_full);
+  // These return false if a signal is refused. `sender` is not interrupted. `number` is home's for the last signal.
+  bool send(std::span<const siginfo_t> together, const GuestThread* sender, WhenFull when_full,
+            std::optional<u32> number = std::nullopt);
   bool send(GuestThread& thread, const siginfo_t& info, WhenFull when_full);
   // Returns true if a signal to this thread, or else to the process, must wait at home for a signalfd.
   bool is_for_signalfd(int signal, const std::shared_ptr<GuestThread>& receiver);

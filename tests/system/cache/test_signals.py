@@ -2,6 +2,7 @@
 """Which thread takes a signal must not depend on the order in which replies cross a slow link."""
 import os
 import signal
+import time
 import unittest
 from pathlib import Path
 
@@ -29,6 +30,20 @@ class SignalTakers(Case):
                 os.kill(worker.pid, number)
                 until(lambda: "ShdPnd:\t0000000000000000" in Path(f"/proc/{worker.pid}/status").read_text())
             self.assertEqual(worker.receive(), ["-1"])
+
+    def test_a_stop_that_follows_a_sigcont_at_once_is_reported(self):
+        """The stop signal discards the SIGCONT at home if the relay has not taken that yet."""
+        worker = self.worker(process_group=0)
+        for step in range(128):
+            if step % 8 == 0:  # Many more signals at one instruction of one visit would send it home.
+                worker.run()
+                worker.move("node3" if step % 16 else "node2")
+            end = time.perf_counter() + step * 2e-6
+            while time.perf_counter() < end:
+                pass
+            os.kill(worker.pid, signal.SIGTSTP)
+            until(lambda: os.waitpid(worker.pid, os.WUNTRACED | os.WNOHANG)[0])
+            os.kill(worker.pid, signal.SIGCONT)
 
 
 if __name__ == "__main__":
