@@ -2,9 +2,11 @@
 #include "homed/host/coherence/borrowing.h"
 
 #include <fmt/format.h>
+#include <sys/mman.h>
 
 #include <thread>
 
+#include "homed/host/ptrace/proc.h"
 #include "homed/host/shared/home_access.h"
 #include "lib/image/anchor.h"
 
@@ -26,10 +28,13 @@ bool retry_unless_frozen(const Guest& guest, const std::function<bool()>& attemp
   return retry(attempt, [&] { return guest.freezing || guest.is_ending(); });
 }
 
-// An instruction that is not understood is taken for a load first, and faults again if it is none.
-bool is_store(const BorrowedPages& pages, const std::optional<Instruction>& instruction, const user_regs_struct& regs,
+// An instruction that is not understood is taken for a load first, and faults again if it is none. But the page may
+// also be there because another thread has just got it, and the deputy could not write it back to a read-only view.
+bool is_store(const GuestThread& thread, const std::optional<Instruction>& instruction, const user_regs_struct& regs,
               u64 address) {
-  return instruction ? instruction->stores_to(address, regs) : pages.has_copy_of(address);
+  if (instruction) return instruction->stores_to(address, regs);
+  return thread.guest->borrowed.has_copy_of(address) &&
+         accessible_bytes(read_maps(thread.tid), address, 1, PROT_WRITE) != 0;
 }
 
 }  // namespace
@@ -39,7 +44,7 @@ const char* borrow_for_fault(GuestThread& thread, const std::optional<Instructio
                              const user_regs_struct& regs, u64 address, bool* was_contended) {
   using Outcome = BorrowedPages::Outcome;
   Guest& guest = *thread.guest;
-  const bool writes = is_store(guest.borrowed, instruction, regs, address);
+  const bool writes = is_store(thread, instruction, regs, address);
   const bool streams = guest.borrowed.continues_stream(address);
   Outcome outcome = Outcome::later;
   guest.cache.drain();

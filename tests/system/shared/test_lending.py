@@ -36,6 +36,8 @@ def spawn():
     return pid, open(orders[1], "w", 1), open(answers[0])
 children = [spawn(), spawn()]
 """
+# This stands for a gather, which not every processor has.
+SCAN = 'void scan(char* at, char* end) { for (; at < end; at += 4095) asm("lodsb" : "+S"(at) : : "rax"); }'
 
 
 def why(pid):
@@ -62,6 +64,9 @@ class LendingCase(SharedCase):
 
     def start_lending(self, *lines):
         self.start_family(*lines)
+        self.lend()
+
+    def lend(self):
         self.child(0, "digest()")
         self.until(lambda: all(borrows(pid) for pid in (self.process.pid, *self.pids)))
         self.assert_still_lent()
@@ -135,6 +140,17 @@ class Pages(LendingCase):
         self.assertEqual(self.data.read_bytes()[:9001], bytes([1]) * 9000 + b"\0")
         self.child(1, f"libc.read(file.fileno(), at({MIDDLE}), 5); {self.fill(SIZE - 1, 1, 4)}; libc.sem_post(at(0))")
         self.assertEqual(self.result(0), "(0, 4)")
+        self.assert_still_lent()
+
+    def test_threads_read_a_read_only_view_with_an_instruction_that_the_host_does_not_know(self):
+        self.start_family()
+        (self.directory / "scan.c").write_text(SCAN)
+        self.assertEqual(run("gcc", "-shared", "scan.c", "-o", "scan.so", cwd=self.directory), (0, ""))
+        self.child(1, f"libc.mprotect(at(0), {SIZE}, mmap.PROT_READ); scan = ctypes.CDLL('./scan.so').scan")
+        self.lend()
+        self.child(1, f"threads = [threading.Thread(target=scan, args=(at(0), at({SIZE}))) for _ in range(3)]; "
+                      "[each.start() for each in threads]; [each.join() for each in threads]")
+        self.assert_all_see_the_model()
         self.assert_still_lent()
 
     def test_a_member_moves_on_with_what_it_has_written(self):
