@@ -23,9 +23,20 @@ bool retry(const std::function<bool()>& attempt, const std::function<bool()>& is
   return true;
 }
 
-// Home may need this guest frozen to get a page for the one that this guest waits for.
-bool retry_unless_frozen(const Guest& guest, const std::function<bool()>& attempt) {
-  return retry(attempt, [&] { return guest.freezing || guest.is_ending(); });
+bool has_signal_to_take(const Guest& guest) {
+  return std::ranges::any_of(guest.threads(), [](const auto& thread) {
+    const std::optional<SignalMasks> masks = thread->masks();
+    return masks && ((masks->pending | masks->shared_pending) & ~masks->blocked) != 0;
+  });
+}
+
+// Home may need this guest frozen to get a page for the one that this guest waits for. A guest that is stopped keeps
+// its pages for any length of time, so signals end a long wait too.
+bool retry_unless_interrupted(const Guest& guest, const std::function<bool()>& attempt) {
+  const auto long_at = SteadyClock::now() + std::chrono::milliseconds(50);
+  return retry(attempt, [&] {
+    return guest.freezing || guest.is_ending() || (SteadyClock::now() > long_at && has_signal_to_take(guest));
+  });
 }
 
 // An instruction that is not understood is taken for a load first, and faults again if it is none. But the page may
@@ -48,7 +59,7 @@ const char* borrow_for_fault(GuestThread& thread, const std::optional<Instructio
   const bool streams = guest.borrowed.continues_stream(address);
   Outcome outcome = Outcome::later;
   guest.cache.drain();
-  retry_unless_frozen(guest, [&] {
+  retry_unless_interrupted(guest, [&] {
     outcome = guest.borrowed.borrow(thread.deputy, address, writes);
     *was_contended |= outcome == Outcome::later && !streams;
     return outcome != Outcome::later;
@@ -57,7 +68,7 @@ const char* borrow_for_fault(GuestThread& thread, const std::optional<Instructio
 }
 
 bool await_pages_at_home(Guest& guest, u64 address, u64 bytes) {
-  return retry_unless_frozen(guest, [&] { return guest.borrowed.keep_at_home(address, bytes); });
+  return retry_unless_interrupted(guest, [&] { return guest.borrowed.keep_at_home(address, bytes); });
 }
 
 void write_back_pages(Guest& guest, Deputy& home) {

@@ -9,11 +9,11 @@ namespace omig::host {
 
 // These wait on a worker while the thread stands still.
 
-// Returns null, or why only home can execute the access. The thread repeats its instruction, also if a freeze has ended
-// the wait. `was_contended` is set if it has had to wait for a single page that another guest had.
+// Returns null, or why only home can execute the access. The thread repeats its instruction, also if a freeze or a
+// signal has ended the wait. `was_contended` is set if it has had to wait for a single page that another guest had.
 const char* borrow_for_fault(GuestThread& thread, const std::optional<Instruction>& instruction,
                              const user_regs_struct& regs, u64 address, bool* was_contended);
-// Returns false if a freeze has ended the wait.
+// Returns false if a freeze or a signal has ended the wait.
 bool await_pages_at_home(Guest& guest, u64 address, u64 bytes);
 // `home` is a link that the caller may use.
 void write_back_pages(Guest& guest, Deputy& home);

@@ -153,6 +153,25 @@ class Pages(LendingCase):
         self.assert_all_see_the_model()
         self.assert_still_lent()
 
+    def test_one_that_waits_for_the_page_of_a_stopped_member_takes_signals(self):
+        self.start_lending()
+        woken = self.directory / "woken"
+        self.child(1, "out, into = os.pipe(); signal.signal(signal.SIGALRM, lambda *_: None); "
+                      "signal.set_wakeup_fd(os.open('woken', os.O_WRONLY | os.O_CREAT | os.O_NONBLOCK))")
+        self.tell(self.fill(0, 1, 0))
+        self.order(0, "any(memory.__setitem__(0, 7) for _ in iter(int, 1))")
+        self.until(lambda: self.value("memory[0]") == "7")
+        for use in ("memory[0]", "os.write(into, view[:1]) and os.read(out, 1)[0]"):
+            self.assert_still_lent()  # The first child has its page again by then.
+            os.kill(self.pids[0], signal.SIGSTOP)
+            self.tell(f"os.waitpid({self.pids[0]}, os.WUNTRACED)")
+            before = woken.stat().st_size
+            self.order(1, f"signal.setitimer(signal.ITIMER_REAL, 0.1, 0.1); result = {use}")
+            self.until(lambda: woken.stat().st_size > before + 1)
+            os.kill(self.pids[0], signal.SIGCONT)
+            self.assertEqual(self.result(1), "7")
+            self.child(1, "signal.alarm(0)")
+
     def test_a_member_moves_on_with_what_it_has_written(self):
         self.start_lending()
         self.tell(self.fill(0, 1, 0))
