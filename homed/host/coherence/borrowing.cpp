@@ -50,7 +50,6 @@ bool is_store(const GuestThread& thread, const std::optional<Instruction>& instr
 
 }  // namespace
 
-// To the caches a page is like an access: its contents are news.
 const char* borrow_for_fault(GuestThread& thread, const std::optional<Instruction>& instruction,
                              const user_regs_struct& regs, u64 address, bool* was_contended) {
   using Outcome = BorrowedPages::Outcome;
@@ -58,9 +57,11 @@ const char* borrow_for_fault(GuestThread& thread, const std::optional<Instructio
   const bool writes = is_store(thread, instruction, regs, address);
   const bool streams = guest.borrowed.continues_stream(address);
   Outcome outcome = Outcome::later;
+  // To the caches a page is like an access: its contents are news. Other threads see them before this fault is over.
+  const auto on_arrival = [&] { guest.cache.news().note(); };
   guest.cache.drain();
   retry_unless_interrupted(guest, [&] {
-    outcome = guest.borrowed.borrow(thread.deputy, address, writes);
+    outcome = guest.borrowed.borrow(thread.deputy, address, writes, on_arrival);
     *was_contended |= outcome == Outcome::later && !streams;
     return outcome != Outcome::later;
   });

@@ -99,10 +99,12 @@ void BorrowedPages::note_stream(Range range) {
   if (streams_.size() > kMostStreams) streams_.pop_back();
 }
 
-bool BorrowedPages::fetch(Deputy& home, Range range) {
+bool BorrowedPages::fetch(Deputy& home, Range range, const OnArrival& on_arrival) {
   const auto fetch_piece = [&](u64 address, std::span<u8> bytes) {
     const Range piece(address, address + bytes.size());
-    const bool is_there = load_at_home(home, address, bytes) && pages_.install(address, bytes);
+    const bool has_arrived = load_at_home(home, address, bytes);
+    if (has_arrived) on_arrival();
+    const bool is_there = has_arrived && pages_.install(address, bytes);
     if (is_there)
       present_ += piece;
     else
@@ -121,7 +123,7 @@ bool BorrowedPages::make_writable(Range range) {
 }
 
 // No lock is held while home is asked, because home may be waiting for this guest to give something back.
-BorrowedPages::Outcome BorrowedPages::borrow(Deputy& home, u64 address, bool writes) {
+BorrowedPages::Outcome BorrowedPages::borrow(Deputy& home, u64 address, bool writes, const OnArrival& on_arrival) {
   std::unique_lock lock(transfer_);
   if (!guards(address, 1) || contains(writes ? dirty_ : present_, address)) return Outcome::done;
   const lending::Wish wish = wish_for(address, writes);
@@ -137,7 +139,7 @@ BorrowedPages::Outcome BorrowedPages::borrow(Deputy& home, u64 address, bool wri
     if (grant.kind != Grant::Kind::lent || grant.number < last_recall_ || !grant.extent.is_pages() ||
         !contains(got, address))
       return Outcome::later;
-    if (!fetch(home, got)) return Outcome::failed;
+    if (!fetch(home, got, on_arrival)) return Outcome::failed;
     if (writes) owned_ += got;
   }
   note_stream(got);

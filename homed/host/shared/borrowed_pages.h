@@ -16,6 +16,8 @@ namespace omig::host {
 class BorrowedPages {
  public:
   using Ask = std::function<lending::Grant(const lending::Wish&)>;
+  // This is called when bytes have come from home, before any thread can see them.
+  using OnArrival = std::function<void()>;
   enum class Outcome {
     done,
     later,   // Somebody else has the page, or home cannot be reached.
@@ -37,7 +39,7 @@ class BorrowedPages {
   bool continues_stream(u64 address) const;
 
   // After success the guest's access either works, or faults on a page that guards() no longer names.
-  Outcome borrow(Deputy& home, u64 address, bool writes);
+  Outcome borrow(Deputy& home, u64 address, bool writes, const OnArrival& on_arrival);
   // These ask once. After success guards() is false for these bytes, or for all.
   bool keep_at_home(u64 address, u64 bytes);
   bool ask_for_end();
@@ -55,7 +57,7 @@ class BorrowedPages {
   // The following need `transfer_` to be held.
   std::vector<Range> by_view(const Ranges& ranges) const;
   lending::Wish wish_for(u64 address, bool writes) const;
-  bool fetch(Deputy& home, Range range);
+  bool fetch(Deputy& home, Range range, const OnArrival& on_arrival);
   bool make_writable(Range range);
   void note_stream(Range range);
 

@@ -172,6 +172,15 @@ class Pages(LendingCase):
             self.assertEqual(self.result(1), "7")
             self.child(1, "signal.alarm(0)")
 
+    def test_a_flag_announces_a_file_and_a_change_of_a_mapped_one(self):
+        self.start_lending()
+        self.tell(self.fill(0, 1, 0))
+        self.child(0, "[(os.stat('data'), os.path.exists('new')) for _ in range(3)]; "
+                      "copy = mmap.mmap(os.open('data', os.O_RDONLY), 4096, prot=mmap.PROT_READ); copy[0]")
+        self.order(0, "any(memory[0] for _ in iter(int, 1)); result = copy[0], os.path.exists('new')")
+        self.tell("os.write(os.open('data', os.O_WRONLY), b'1'); open('new', 'w').close(); memory[0] = 1")
+        self.assertEqual(self.result(0), "(49, True)")
+
     def test_a_member_moves_on_with_what_it_has_written(self):
         self.start_lending()
         self.tell(self.fill(0, 1, 0))
