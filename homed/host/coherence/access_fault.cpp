@@ -117,7 +117,10 @@ class RemoteAccess {
       return "it is protected, and writes more than a word of shared memory";
     if (guest_.borrowed.guards(fault_address_, 1)) {
       const auto suspended = suspend_replicas();
-      return borrow_for_fault(*thread_, instruction_, regs_, fault_address_, counts);
+      const char* const obstacle = borrow_for_fault(*thread_, instruction_, regs_, fault_address_, counts);
+      // Of two that take turns, each waits here only half of the time, and spins on its own copy for the rest.
+      excused_ = (began_ - SteadyClock::now()) / 2;
+      return obstacle;
     }
     *counts = true;
     if (replicate()) return nullptr;

@@ -54,9 +54,10 @@ bool BorrowedPages::has_copy_of(u64 address) const {
   return contains(present_, address);
 }
 
+// One that goes back and forth between neighbouring pages looks like a stream at each step.
 bool BorrowedPages::continues_stream(u64 address) const {
   const std::lock_guard lock(transfer_);
-  return wish_for(address, false).streams;
+  return wish_for(address, false).streams && std::ranges::count(faults_, page_down(address)) == 0;
 }
 
 // A set joins neighbouring views, which are different files.
@@ -90,12 +91,14 @@ lending::Wish BorrowedPages::wish_for(u64 address, bool writes) const {
           extent_of(Range(start, start + bytes) & pages_.range_of(address)), streams};
 }
 
-void BorrowedPages::note_stream(Range range) {
-  constexpr size_t kMostStreams = 32;
+void BorrowedPages::note_fault(u64 address, Range got) {
+  constexpr size_t kMostStreams = 32, kMostFaults = 8;
+  faults_.push_front(page_down(address));
+  if (faults_.size() > kMostFaults) faults_.pop_back();
   std::erase_if(streams_, [&](const Range& each) {
-    return each.upper() == range.lower() || each.lower() == range.upper() || each == range;
+    return each.upper() == got.lower() || each.lower() == got.upper() || each == got;
   });
-  streams_.push_front(range);
+  streams_.push_front(got);
   if (streams_.size() > kMostStreams) streams_.pop_back();
 }
 
@@ -142,7 +145,7 @@ BorrowedPages::Outcome BorrowedPages::borrow(Deputy& home, u64 address, bool wri
     if (!fetch(home, got, on_arrival)) return Outcome::failed;
     if (writes) owned_ += got;
   }
-  note_stream(got);
+  note_fault(address, got);
   return !writes || make_writable(got) ? Outcome::done : Outcome::failed;
 }
 

@@ -35,7 +35,7 @@ class BorrowedPages {
 
   std::vector<lending::Extent> views() const;
   bool has_copy_of(u64 address) const;
-  // Returns true if the guest got to this address by going through memory in order.
+  // Returns true if the guest got to this address by going through memory in order, and was not here just before.
   bool continues_stream(u64 address) const;
 
   // After success the guest's access either works, or faults on a page that guards() no longer names.
@@ -59,7 +59,7 @@ class BorrowedPages {
   lending::Wish wish_for(u64 address, bool writes) const;
   bool fetch(Deputy& home, Range range, const OnArrival& on_arrival);
   bool make_writable(Range range);
-  void note_stream(Range range);
+  void note_fault(u64 address, Range got);
 
   // Takes the answers that are no loans, and returns true if it was one of those.
   bool take_permission(const lending::Grant& grant);
@@ -72,6 +72,7 @@ class BorrowedPages {
   Ranges present_, owned_, dirty_;  // Each contains the next.
   u64 last_recall_ = 0;
   std::deque<Range> streams_;  // These are the ranges that the latest faults have got.
+  std::deque<u64> faults_;     // These are the pages that they needed.
 
   mutable std::mutex mutex_;  // Protects guarded_.
   Ranges guarded_;

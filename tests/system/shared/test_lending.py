@@ -262,6 +262,16 @@ class Ends(LendingCase):
         self.tell("memory[2] = 1")
         self.assertEqual([self.result(0), self.result(1), self.value("memory[:2].hex()")], ["None", "None", "0101"])
 
+    def test_those_who_take_turns_on_neighbouring_pages_come_home(self):
+        self.start_lending()
+        self.tell(self.fill(4096, 2, 0))
+        for child in (0, 1):
+            self.order(child, f"[(memory.__setitem__(0, 1), memory.__setitem__(4096, {1 - child}))"
+                              f" for _ in iter(lambda: memory[4097], 1) if memory[4096] == {child}]")
+        self.assert_lending_ends()
+        self.tell("memory[4097] = 1")
+        self.assertEqual([self.result(0), self.result(1)], ["None", "None"])
+
     def test_one_that_alternates_between_stores_and_calls_comes_home(self):
         self.start_lending()
         self.order(0, f"null = open('/dev/null', 'rb', 0); [(memory.__setitem__({MIDDLE}, 1), null.read(1))"
