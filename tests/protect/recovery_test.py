@@ -231,6 +231,39 @@ class Losses(InALab):
             exchange(process)
 
 
+class Scripts(InALab):
+    """Each script prepares itself at home, and goes on when it has been moved."""
+    # The child lives for as long as its parent.
+    CHILD = "gate, opener = os.pipe()\nif os.fork() == 0: os.close(opener); os._exit(len(os.read(gate, 1)))"
+
+    def start(self, setup: str, work: str) -> subprocess.Popen[str]:
+        directory = self.enterContext(tempfile.TemporaryDirectory())
+        script = f"import mmap, os\n{setup}\nprint(flush=True)\ninput()\n{work}\ninput()"
+        process = self.lab.start(1, *RUN, *PYTHON, "-u", "-c", script, cwd=directory, stdin=subprocess.PIPE,
+                                 stdout=subprocess.PIPE)
+        process.stdout.readline()
+        return process
+
+    def answer_away(self, process: subprocess.Popen[str]) -> str:
+        self.send(process.pid)
+        print(file=process.stdin, flush=True)
+        return process.stdout.readline().strip()
+
+    def test_replicas_leave_it_protected(self) -> None:
+        process = self.start("fd = os.open('table', os.O_RDWR | os.O_CREAT)\nos.write(fd, bytes(range(256)) * 16)\n"
+                             f"table = mmap.mmap(fd, 0)\n{self.CHILD}", "print(sum(memoryview(table)))")
+        self.assertEqual(self.answer_away(process), str(sum(range(256)) * 16))
+        self.assertTrue(self.lab[2].guest(process.pid))
+
+    def test_the_times_of_children_leave_it_protected(self) -> None:
+        process = self.start(self.CHILD, "print(os.times().children_user)")
+        child = int(Path(f"/proc/{process.pid}/task/{process.pid}/children").read_text())
+        for node in ("node2", "home"):
+            self.send(child, node)
+        self.assertEqual(self.answer_away(process), "0.0")
+        self.assertTrue(self.lab[2].guest(process.pid))
+
+
 class SmallHome(InALab):
     """The same program runs natively and on node 2, and home says that it has 20 MB free."""
     nodes = 3

@@ -10,6 +10,7 @@
 
 #include "homed/host/net/channel.h"
 #include "homed/host/net/counters.h"
+#include "lib/image/usage.h"
 #include "lib/wire/access.h"
 
 namespace omig::host {
@@ -18,6 +19,21 @@ namespace {
 u32 aligned(size_t offset) { return static_cast<u32>((offset + 7) & ~size_t{7}); }
 
 void set_seq(u8* frame, u64 seq) { std::memcpy(frame + offsetof(wire::Frame, seq), &seq, sizeof seq); }
+
+// These calls of the host's own leave a checkpoint valid, although their rows do not say so. While home has one, the
+// host's signals go only to the file server.
+bool is_harmless(u32 nr, const std::array<u64, 6>& args) {
+  switch (nr) {
+    case wire::kReadFileCall:
+    case wire::kDigestFileCall:
+    case SYS_rt_tgsigqueueinfo: return true;
+    case wire::kAccessCall:
+      return wire::Access{args[0]} == wire::Access::gather || wire::Access{args[0]} == wire::Access::digest;
+    case SYS_prctl: return args[0] == PR_SET_NAME;
+    case SYS_waitid: return args[3] == image::kChildProbeFlags;
+    default: return false;
+  }
+}
 
 }  // namespace
 
@@ -48,11 +64,7 @@ syscalls::Bytes encode_call(u32 nr, std::span<const Argument> arguments, u64 seq
     outs.push_back({scratch, static_cast<u32>(argument.output.size()), argument.counted_by_result ? 1U : 0U});
     scratch = aligned(scratch + argument.output.size());
   }
-  // While home has a checkpoint, the host's own signals go only to the file server.
-  if (nr == wire::kReadFileCall || nr == wire::kDigestFileCall || nr == SYS_rt_tgsigqueueinfo ||
-      (nr == wire::kAccessCall && wire::Access{values[0]} == wire::Access::gather) ||
-      (nr == SYS_prctl && values[0] == PR_SET_NAME))
-    flags |= wire::kCallHarmless;
+  if (is_harmless(nr, values)) flags |= wire::kCallHarmless;
   if (nr == SYS_memfd_create) flags |= wire::kCallOpens;
   syscalls::Prepared prepared;
   syscalls::build_call(nr, values.data(), input, relocs, outs, scratch, &prepared);
