@@ -69,6 +69,11 @@ class InALab(unittest.TestCase):
     def why(self, pid: int) -> str:
         return self.home.omctl("why", pid).stdout
 
+    def need_mounts(self) -> None:
+        if support.run(*self.lab.on(1, "readlink", "/proc/self/ns/mnt")).stdout.strip() in (
+                "", os.readlink("/proc/self/ns/mnt")):
+            self.skipTest("needs a lab with mount namespaces")
+
 
 class Steps(InALab):
     def dies_in(self, kind: str, point: str) -> bool:
@@ -263,6 +268,15 @@ class Scripts(InALab):
         self.assertEqual(self.answer_away(process), "0.0")
         self.assertTrue(self.lab[2].guest(process.pid))
 
+    def test_a_disk_fills_at_the_same_write_as_at_home(self) -> None:
+        self.need_mounts()
+        small = self.enterContext(tempfile.TemporaryDirectory())
+        support.run(*self.lab.on(1, "mount", "-t", "tmpfs", "-o", "size=260m", "tmpfs", small), check=True)
+        process = self.start(f"fd = os.open('{small}/sparse', os.O_WRONLY | os.O_CREAT)",
+                             "try:\n  for n in range(70_000): os.pwrite(fd, b'x', 4096 * n)\n"
+                             "except OSError: pass\nprint(n)")
+        self.assertEqual(int(self.answer_away(process)), (260 << 20) // 4096)
+
 
 class SmallHome(InALab):
     """The same program runs natively and on node 2, and home says that it has 20 MB free."""
@@ -270,9 +284,7 @@ class SmallHome(InALab):
 
     def setUp(self) -> None:
         super().setUp()
-        if support.run(*self.lab.on(1, "readlink", "/proc/self/ns/mnt")).stdout.strip() in (
-                "", os.readlink("/proc/self/ns/mnt")):
-            self.skipTest("needs a lab with mount namespaces")
+        self.need_mounts()
         command = [*PYTHON, str(Path(__file__).with_name("large.py"))]
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
         self.twin = self.enterContext(subprocess.Popen(command, text=True, **pipes))

@@ -191,6 +191,8 @@ class ProtectedCall {
         !held_.add(file->status, write, *bytes))
       return std::nullopt;
     file->credit -= size;
+    // No seek passes held writes, so only those with an offset can each take a page of their own.
+    guest_.cache.descriptors.take_space(transfer.offset() ? page_up(size) : size);
     guest_.call_bytes += size;
     return Verdict::answer(static_cast<i64>(size));
   }
