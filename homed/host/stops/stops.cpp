@@ -50,11 +50,18 @@ class Delivery {
     else if (static_cast<long>(regs.rax) == kRestartSys && static_cast<long>(regs.orig_rax) >= 0 &&
              thread_.is_notified(regs.orig_rax, regs))
       settle_forwarded_call(regs);
-    if (std::exchange(restart_.eintr_ok, false)) restart_.cut = {};                    // The call is over.
-    if (restart_.wait_deadline_ns != 0 && is_caught()) restart_.wait_deadline_ns = 0;  // Its next wait is a new one.
+    // After a signal without a handler, such as a stop, the call is still open to the next one.
+    if ((restart_.eintr_ok || restart_.wait_deadline_ns != 0 || restart_.at_home) && is_caught()) forget_call();
   }
 
  private:
+  // The program's next call is a new one, even if it has the same arguments.
+  void forget_call() {
+    if (std::exchange(restart_.eintr_ok, false)) restart_.cut = {};
+    restart_.wait_deadline_ns = 0;
+    restart_.at_home = false;
+  }
+
   bool read_masks() {
     if (has_masks_) return true;
     const std::optional<SignalMasks> masks = thread_.masks();
@@ -110,8 +117,10 @@ class Delivery {
       set_registers(thread_.tid, regs);
     } else if (restart_.kind != syscalls::Restart::restartable && !is_dropped()) {
       // A dropped signal comes here if another thread, perhaps one that is just ending, has blocked it.
-      regs.rax = static_cast<u64>(restart_.kind == syscalls::Restart::always_eintr ? -EINTR : kRestartNoHand);
+      const bool is_over = restart_.kind == syscalls::Restart::always_eintr;
+      regs.rax = static_cast<u64>(is_over ? -EINTR : kRestartNoHand);
       set_registers(thread_.tid, regs);
+      if (is_over) forget_call();
     }
   }
 

@@ -31,6 +31,32 @@ class SignalTakers(Case):
                 until(lambda: "ShdPnd:\t0000000000000000" in Path(f"/proc/{worker.pid}/status").read_text())
             self.assertEqual(worker.receive(), ["-1"])
 
+    def check_stopped_call(self, step, call, meanwhile, expected):
+        """`call` is how /proc shows the step's first call. The alarm ends a worker that hangs."""
+        away = self.worker(process_group=0)
+        for worker in self.worker(process_group=0), away:
+            worker.run("libc = ctypes.CDLL(None); buffer = ctypes.create_string_buffer(16)",
+                       "os.dup2(os.pipe()[0], 32), os.dup2(libc.epoll_create1(0), 33), signal.alarm(20)",
+                       *(f"signal.signal({int(number)}, lambda *_: None)" for number in meanwhile))
+            if worker is away:
+                worker.move("node2")
+            worker.send(step)
+            until(lambda: Path(f"/proc/{worker.pid}/syscall").read_text().startswith(call))
+            os.kill(worker.pid, signal.SIGTSTP)
+            os.waitpid(worker.pid, os.WUNTRACED)
+            for number in *meanwhile, signal.SIGCONT:
+                os.kill(worker.pid, number)
+            self.assertEqual(worker.receive(), [expected])
+
+    def test_a_handler_ends_a_call_that_was_stopped(self):
+        """This is how a shell kills a stopped job."""
+        for number in signal.SIGTERM, signal.SIGWINCH:
+            self.check_stopped_call("libc.read(32, buffer, 1)", "0 0x20 ", [number], "-1")
+
+    def test_a_wait_that_a_stop_has_ended_leaves_no_deadline(self):
+        self.check_stopped_call("[libc.epoll_wait(33, buffer, 1, time_ms) for time_ms in (60_000, 0)]", "232 0x21 ",
+                                [], "[-1, 0]")
+
     def test_a_stop_that_follows_a_sigcont_at_once_is_reported(self):
         """The stop signal discards the SIGCONT at home if the relay has not taken that yet."""
         worker = self.worker(process_group=0)
