@@ -347,6 +347,11 @@ Verdict ForwardedCall::finish_cut_short() {
   if (cut_.done_bytes != 0 && (timed_out_ || program_sees_it))
     return Verdict::answer(static_cast<i64>(cut_.done_bytes));
   if (timed_out_) return Verdict::answer(result_of_timeout(request_));
+  // The abort has overtaken the call, but the signal came after it and must end it. The scan aborts it again.
+  if (!had_begun && cut_.how == wire::CutShort::no && !request_.guest().freezing && !request_.completes_checkpoint) {
+    request_.guest().signals->request_scan();
+    return Verdict::forward();
+  }
   restart.kind = has_reply_flag(wire::kReplyTimesOut) ? syscalls::Restart::always_eintr : request_.row.restart;
   restart.cut = cut_;
   if (had_begun)

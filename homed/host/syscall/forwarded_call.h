@@ -23,7 +23,9 @@ class ForwardedCall {
   // After the message has been sent: takes the reply and writes its output. It can be called again after
   // Verdict::needs_worker(). Verdict::forward() means that another ForwardedCall has to send the rest().
   Verdict conclude();
-  CutCall rest() const { return {wire::CutShort::restart, cut_.done_bytes + transferred_}; }
+  CutCall rest() const {
+    return transferred_ == 0 ? cut_ : CutCall{wire::CutShort::restart, cut_.done_bytes + transferred_};
+  }
   // Returns what is to become of a call that will be issued again. No byte that has been written may be repeated.
   Verdict keep_progress(Verdict verdict);
 
