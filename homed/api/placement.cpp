@@ -129,8 +129,15 @@ awaitable<MoveResult> Placement::move_new_program(pid_t pid, std::string to, Ask
   MoveResult result = co_await moves_.migrate(pid, to, asker);
   // In the middle of an exec, a process has no engine or cannot be stopped for a moment.
   const auto may_get_engine = [&] { return result.code == ErrorCode::no_engine && d_.processes.execs(pid) > 0; };
-  while (!result.ok && now_ms() < deadline_ms && (may_get_engine() || result.busy())) {
+  const auto is_stopped = [&] { return read_stat(pid).value_or(ProcStat()).state == 'T'; };
+  while (!result.ok &&
+         (result.code == ErrorCode::stopped || (now_ms() < deadline_ms && (may_get_engine() || result.busy())))) {
     co_await net::pause(timer, milliseconds(20));
+    // Ctrl-Z may meet a program at its start, and the time until it is continued does not count.
+    while (is_stopped()) {
+      co_await net::pause(timer, milliseconds(200));
+      deadline_ms = now_ms() + kPlacementTimeout_ms;
+    }
     result = co_await moves_.migrate(pid, to, asker);
   }
   if (!result.ok) log("process {} was to start on {}: {}", pid, to, result.reason);

@@ -31,6 +31,7 @@ enum class ErrorCode : std::uint8_t {
   mappings_changed,   // A file was mapped between the offer and the freeze, so the move must begin again.
   file_changed,       // A mapped file was written between the offer and the freeze.
   no_engine,          // The process has no engine and cannot be given one. In the middle of an exec, that passes.
+  stopped,            // The process is stopped by a signal.
   arrival_failed,     // The target broke the move off, or could not be reached.
   home_is_silent,     // The guest's home does not answer at present. This code does not leave its host.
 };
@@ -50,7 +51,7 @@ inline tl::unexpected<Error> failure(std::string message) { return failure(Error
 inline tl::unexpected<Error> failure(Error error) { return tl::unexpected(std::move(error)); }
 
 // The names under which codes travel in JSON. Those that the control socket documents must never change.
-inline constexpr std::array<std::pair<ErrorCode, std::string_view>, 19> kErrorCodeNames{{
+inline constexpr std::array<std::pair<ErrorCode, std::string_view>, 20> kErrorCodeNames{{
     {ErrorCode::busy, "busy"},
     {ErrorCode::in_vfork, "in vfork"},
     {ErrorCode::no_process, "no process"},
@@ -69,6 +70,7 @@ inline constexpr std::array<std::pair<ErrorCode, std::string_view>, 19> kErrorCo
     {ErrorCode::mappings_changed, "mappings changed"},
     {ErrorCode::file_changed, "file changed"},
     {ErrorCode::no_engine, "no engine"},
+    {ErrorCode::stopped, "stopped"},
     {ErrorCode::arrival_failed, "arrival failed"},
 }};
 

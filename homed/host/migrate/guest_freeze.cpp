@@ -33,7 +33,7 @@ Expected<> await_stops(Guest& guest) {
     if (Expected<> is_brief = check_vfork_is_brief(guest); !is_brief) return is_brief;
     for (const auto& thread : threads) {
       if (thread->trace.frozen) continue;
-      if (thread->trace.group_stopped) return failure(kStopped);
+      if (thread->trace.group_stopped) return failure(ErrorCode::stopped, kStopped);
       all = false;
       if (interrupted.insert(thread->tid).second) thread->interrupt();
       guest.signals->abort_call(*thread);
@@ -68,7 +68,7 @@ Expected<> check_can_stop(const Guest& guest) {
       parent && !guest.freezing && SteadyClock::now() - parent->in_vfork_since < kUsualVfork)
     return failure(ErrorCode::in_vfork, "busy: vfork in progress, try again");
   for (const auto& thread : guest.threads()) {
-    if (thread->trace.group_stopped) return failure(kStopped);
+    if (thread->trace.group_stopped) return failure(ErrorCode::stopped, kStopped);
     if (thread->restart.at_home && thread->call.view().in_call)
       return failure(ErrorCode::busy,
                      "busy: it sleeps in a call that began before it left home, try again when that ends");

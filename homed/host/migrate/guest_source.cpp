@@ -78,7 +78,7 @@ Expected<Snapshot> GuestSource::freeze() {
   } else if (guest_.is_ending()) {
     image = guest_ended();
   } else if (guest_.signals->job_control().is_stopped_at_home()) {
-    image = failure(kStopped);
+    image = failure(ErrorCode::stopped, kStopped);
   }
   if (image && offered_ && !maps_only_offered_files(*image))
     image = failure(ErrorCode::busy, "busy: it has just mapped a file, try again");

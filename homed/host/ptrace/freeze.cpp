@@ -159,7 +159,7 @@ Expected<bool> FrozenProcess::poll_stop(pid_t tid) {
     return true;
   }
   if ((status >> 16) == PTRACE_EVENT_STOP) {
-    if (WSTOPSIG(status) != SIGTRAP) return failure(kStopped);
+    if (WSTOPSIG(status) != SIGTRAP) return failure(ErrorCode::stopped, kStopped);
     stopped_ns_[index] = monotonic_ns();
     repeat_cut_generation(tid, true);
     return true;

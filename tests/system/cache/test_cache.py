@@ -4,17 +4,19 @@
 Each gives the same steps to a worker at home and to one that is away, and compares what they see.
 """
 import fcntl
+import json
 import mmap
 import os
 import random
 import shutil
 import signal
+import socket
 import subprocess
 import termios
 import unittest
 from pathlib import Path
 
-from workers import SETTLED, Case, forced_returns, homed, until, waits_in, waits_of
+from workers import SETTLED, Case, Worker, forced_returns, homed, until, waits_in, waits_of
 
 
 class Names(Case):
@@ -437,6 +439,19 @@ class Starts(unittest.TestCase):
                     node = homed({"op": "where", "pid": process.pid})["node"]
                     process.kill()
                 self.assertEqual(node, "node2", command)
+
+    def test_one_that_is_stopped_at_its_start_leaves_when_it_is_continued(self):
+        worker = Worker("/")
+        self.addCleanup(worker.close)
+        os.kill(worker.pid, signal.SIGSTOP)
+        os.waitpid(worker.pid, os.WUNTRACED)
+        place = Path(os.environ["OMIG_DIR"])
+        with socket.socket(socket.AF_UNIX) as control, control.makefile("rw") as lines:
+            control.connect(str(place / "homed.sock"))
+            print(json.dumps({"op": "place", "pid": worker.pid, "to": "node2"}), file=lines, flush=True)
+            until(lambda: f"not moved: {worker.pid} " in (place / "homed.log").read_text())
+            os.kill(worker.pid, signal.SIGCONT)
+            self.assertEqual([json.loads(lines.readline()).get("node") for _ in range(2)], [None, "node2"])
 
     def test_a_refusal_is_one_line(self):
         homed({"op": "set", "block": True}, "node3")
