@@ -24,7 +24,7 @@ using Stream = _IO_FILE;
 using Transfer = u64(char* bytes, u64 size, u64 count, Stream* stream);
 
 constexpr int kUnbuffered = 0x2, kNoReads = 0x4, kInBackup = 0x100, kLineBuffered = 0x200, kPutting = 0x800,
-              kAppending = 0x1000;
+              kAppending = 0x1000, kEnded = _IO_EOF_SEEN | _IO_ERR_SEEN;
 
 Next<Transfer> next_fread{"fread"}, next_fread_unlocked{"fread_unlocked"};
 Next<Transfer> next_fwrite{"fwrite"}, next_fwrite_unlocked{"fwrite_unlocked"};
@@ -34,7 +34,7 @@ u64 buffer_bytes(const Stream& stream) { return stream._IO_buf_end - stream._IO_
 
 // Returns true for a fully buffered stream of bytes on a descriptor, which no other thread can use meanwhile.
 bool is_plain(const Stream& stream, int direction) {
-  constexpr int kState = kUnbuffered | kInBackup | kLineBuffered | kPutting | _IO_EOF_SEEN | _IO_ERR_SEEN;
+  constexpr int kState = kUnbuffered | kInBackup | kLineBuffered | kPutting | kEnded;
   constexpr u64 kLeastBufferBytes = 128;  // glibc does not keep to whole blocks below this.
   const void* const functions = *reinterpret_cast<const void* const*>(&stream + 1);
   return has_one_thread() && functions == &_IO_file_jumps && (stream._flags & kState) == direction &&
@@ -93,11 +93,13 @@ u64 begin_write(char* bytes, u64 count, Stream& stream) {
   return buffered;
 }
 
+// The first step may meet an end or an error that would not come again, such as EINTR, so that ends the call.
 [[gnu::noinline]] u64 in_two_steps(char* bytes, u64 size, u64 count, Stream* stream, decltype(begin_read) begin,
                                    Transfer* next) {
   const u64 all = size * count;
+  const int ends_before = stream->_flags & kEnded;
   u64 done = begin(bytes, all, *stream);
-  done += next(bytes + done, 1, all - done, stream);
+  if ((stream->_flags & kEnded) == ends_before) done += next(bytes + done, 1, all - done, stream);
   return done == all ? count : done / size;
 }
 

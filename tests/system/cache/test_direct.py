@@ -123,6 +123,14 @@ def copy(seed, mode, sizes, others):
         for mode, sizes in (("w", [1024, 4096, 8192]), ("w+", [0, 1, 700, 4608, 9000]), ("a", [999] * 50 + [40000])):
             self.once(f"copy({seed}, b'{mode}', {sizes}, 0.02)", "cat(name)")
 
+    def test_a_read_stops_at_an_end_or_error_that_does_not_repeat(self) -> None:
+        """A signal's EINTR is such an error. The socket gets the number of a file that has been delegated."""
+        self.once("import socket", "ours, theirs = socket.socketpair(type=socket.SOCK_DGRAM)",
+                  "stream = ctypes.c_void_p(libc.fopen(b'in', b'r'))",
+                  "{libc.fread(buffer, 1, 1024, stream) for _ in range(800)}",
+                  "os.dup2(ours.fileno(), libc.fileno(stream))", "theirs.send(b''), theirs.send(bytes(8192))",
+                  "libc.fread(buffer, 1, 8192, stream), libc.feof(stream)")
+
     def test_a_newline_flushes_a_stream_that_has_become_line_buffered(self):
         """libomig.so does this at home too, so the worker there is no model."""
         steps = ("libc = ctypes.CDLL(None); libc.fopen.restype = ctypes.c_void_p",
