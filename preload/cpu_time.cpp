@@ -34,8 +34,12 @@ struct Tms {
   i64 user, system, children_user, children_system;
 };
 
+u64 to_ns(const Timeval& time) {
+  return static_cast<u64>(time.seconds) * kSecond + static_cast<u64>(time.microseconds) * 1000;
+}
+
 void add(Timeval* to, u64 ns) {
-  const u64 all = static_cast<u64>(to->seconds) * kSecond + static_cast<u64>(to->microseconds) * 1000 + ns;
+  const u64 all = to_ns(*to) + ns;
   *to = {static_cast<i64>(all / kSecond), static_cast<i64>(all % kSecond / 1000)};
 }
 
@@ -236,6 +240,48 @@ bool is_own_clock(int clock, Wanted* wanted, bool* only_user) {
   return (clock & kWhat) != kDescriptor && (wanted->tid != 0 || number == 0 || number == sys(__NR_getpid));
 }
 
+// A move divides the total into user and system time anew, from whole ticks. This keeps either part from going back,
+// as the kernel does. A thread or handler that finds it busy gets the figures as they are.
+class ShownTime {
+ public:
+  CpuTime advance_to(const CpuTime& used) {
+    const long pid = sys(__NR_getpid);
+    if (__atomic_test_and_set(&is_busy_, __ATOMIC_ACQUIRE)) return used;
+    // A child begins at zero, and a recovery from a checkpoint loses the time of a visit.
+    if (pid != pid_ || used.total_ns() + kSecond < shown_.total_ns()) shown_ = {};
+    pid_ = pid;
+    const u64 more = used.total_ns() > shown_.total_ns() ? used.total_ns() - shown_.total_ns() : 0;
+    const u64 more_user = used.since(shown_).user_ns < more ? used.since(shown_).user_ns : more;
+    const CpuTime shown = shown_ += {more_user, more - more_user};
+    __atomic_clear(&is_busy_, __ATOMIC_RELEASE);
+    return shown;
+  }
+
+ private:
+  bool is_busy_ = false;
+  long pid_ = 0;
+  CpuTime shown_;
+};
+constinit ShownTime shown_by_getrusage, shown_by_times;
+
+int read_usage(int who, Rusage* usage) {
+  if (usage == nullptr || (who != kSelf && who != kChildren && who != kThread))
+    return static_cast<int>(result(sys(__NR_getrusage, static_cast<u64>(who), addr(usage))));
+  if (who == kSelf && read_usage_directly(usage, false)) return 0;
+  if (who == kChildren && (read_children_usage_directly(usage) || read_usage_without_children(usage))) return 0;
+  long ret = 0;
+  Wanted wanted;
+  wanted.own = true;  // `times` uses the same settled sum.
+  wanted.children = who == kChildren;
+  if (who == kThread) wanted.tid = static_cast<i32>(sys(__NR_gettid));
+  const Elsewhere more =
+      together(wanted, [&] { ret = sys(__NR_getrusage, static_cast<u64>(static_cast<i64>(who)), addr(usage)); });
+  if (ret == 0 && who == kSelf && read_usage_directly(usage, true)) return 0;
+  if (ret == 0) add(usage, who == kChildren ? more.children : more.own);
+  if (ret == 0) add(usage, who == kThread ? image::MemoryUse{.peak_kib = more.memory.peak_kib} : more.memory);
+  return static_cast<int>(result(ret));
+}
+
 Next<int(int, engine::Timespec*)> next_clock_gettime{"clock_gettime"};  // The C library's uses the vdso.
 Next<int(int, int*, int, Rusage*)> next_wait4{"wait4"};
 
@@ -273,21 +319,11 @@ long clock() {
 }
 
 int getrusage(int who, Rusage* usage) {
-  if (usage == nullptr || (who != kSelf && who != kChildren && who != kThread))
-    return static_cast<int>(result(sys(__NR_getrusage, static_cast<u64>(who), addr(usage))));
-  if (who == kSelf && read_usage_directly(usage, false)) return 0;
-  if (who == kChildren && (read_children_usage_directly(usage) || read_usage_without_children(usage))) return 0;
-  long ret = 0;
-  Wanted wanted;
-  wanted.own = true;  // `times` uses the same settled sum.
-  wanted.children = who == kChildren;
-  if (who == kThread) wanted.tid = static_cast<i32>(sys(__NR_gettid));
-  const Elsewhere more =
-      together(wanted, [&] { ret = sys(__NR_getrusage, static_cast<u64>(static_cast<i64>(who)), addr(usage)); });
-  if (ret == 0 && who == kSelf && read_usage_directly(usage, true)) return 0;
-  if (ret == 0) add(usage, who == kChildren ? more.children : more.own);
-  if (ret == 0) add(usage, who == kThread ? image::MemoryUse{.peak_kib = more.memory.peak_kib} : more.memory);
-  return static_cast<int>(result(ret));
+  if (const int error = read_usage(who, usage); error != 0 || who != kSelf) return error;
+  const CpuTime shown = shown_by_getrusage.advance_to({to_ns(usage->user), to_ns(usage->system)});
+  usage->user = usage->system = {};
+  add(usage, shown);
+  return 0;
 }
 
 long times(Tms* times) {
@@ -298,8 +334,10 @@ long times(Tms* times) {
   const Elsewhere more = together(wanted, [&] { ret = sys(__NR_times, addr(times)); });
   if (!failed(ret)) {
     constexpr u64 kTick = kSecond / kTicksPerSecond;
-    times->user += static_cast<i64>(more.own.user_ns / kTick);
-    times->system += static_cast<i64>(more.own.system_ns / kTick);
+    const CpuTime shown = shown_by_times.advance_to(
+        {(times->user + more.own.user_ns / kTick) * kTick, (times->system + more.own.system_ns / kTick) * kTick});
+    times->user = static_cast<i64>(shown.user_ns / kTick);
+    times->system = static_cast<i64>(shown.system_ns / kTick);
     times->children_user += static_cast<i64>(more.children.user_ns / kTick);
     times->children_system += static_cast<i64>(more.children.system_ns / kTick);
   }

@@ -238,6 +238,21 @@ def agree():
                                        "os.waitpid(os.fork() or os._exit(time.process_time_ns() > trapped(2)), 0)[1]"),
                              ["True", "None", "True", "0"])
 
+    def test_neither_user_nor_system_time_goes_back_in_a_move(self):
+        self.away.run(self.CLOCKS, "done, losses = [], []", "signal.signal(signal.SIGUSR1, lambda *_: done.append(1))",
+                      "def parts(): return usage()[:2] + os.times()[:2]", """
+def watch(before):
+    while not done:
+        now = parts()
+        losses.extend((part, a, b) for part, (a, b) in enumerate(zip(before, now)) if b < a)
+        before = now
+""")
+        self.away.send("watch(parts())", "losses")
+        for node in ("node3", "home", "node2") * 8:
+            self.away.move(node)
+        os.kill(self.away.pid, signal.SIGUSR1)
+        self.assertEqual(self.away.receive()[1], "[]")
+
     def test_the_childrens_usage_is_seldom_trapped_and_follows_each_wait(self):
         self.away.run(self.CLOCKS, "def children(): return [resource.getrusage(-1)[:7] for _ in range(3)][-1]",
                       "def wait_for(work): return os.waitpid(os.fork() or os._exit(work()), 0)[1]")
