@@ -3,6 +3,7 @@
 
 #include <algorithm>
 #include <cmath>
+#include <limits>
 
 #include "homed/process/system_time.h"
 #include "homed/process/transfers.h"
@@ -12,6 +13,7 @@ namespace omig {
 namespace {
 
 constexpr double kLeastCpu_s = 0.02;  // The calls of its start would make any shorter time look busy.
+constexpr double kUnlimited = std::numeric_limits<double>::infinity();
 
 // The rates begin with the first scan. On a crowded node a process may hardly run from then until it is old enough to
 // move, and only its totals show what it does.
@@ -53,12 +55,22 @@ double counted_waits(const Process& p, const cluster::Program* known, const clus
                   kUnseenWaits_per_s + kMostWaitsPerTransfer * (seen.waits + seen.local));
 }
 
-}  // namespace
+// Small reads and writes may be messages, or parts of a file. That guess gives way to a count, and without one to a
+// trial, once that costs little beside the work done. The sleeps of a single thread show most messages anyway.
+double most_waits_of_transfers(const Process& p, const cluster::Program* known, i64 age_ms) {
+  constexpr u64 kWorthATrial_ms = 2'000;
+  // The count of a long visit hardly shows the calls that have ended it.
+  if (p.moves > 0) return p.moves == p.moves_when_counted && p.stay.times == 0 ? p.waits_per_cpu_s : kUnlimited;
+  const bool is_worth_a_trial = p.cpu_ms >= kWorthATrial_ms;
+  if (known == nullptr || !known->was_away) return is_worth_a_trial ? 0 : kUnlimited;
+  return is_worth_a_trial || (p.threads == 1 && age_ms >= kShown_ms) ? known->calls_per_s : kUnlimited;
+}
 
-cluster::Calls calls_lately(const Daemon& d, const Process& p) {
+cluster::Calls calls_lately(const Daemon& d, const Process& p, double most_of_transfers) {
   const double cpu = std::max(p.cpu_per_s, cluster::kLeastCpu_per_s);
   const bool all_wait = !d.settings.cache || p.stream_use == StreamUse::busy_stage;
   cluster::Calls calls = cluster::calls_foreseen(p.calls_per_s / cpu, p.bytes_per_s / cpu, all_wait, p.share_to_disk);
+  if (!all_wait && calls.waits > most_of_transfers) calls = {most_of_transfers, p.calls_per_s / cpu, calls.bytes};
   calls.local = std::max(calls.local, p.system_calls_per_s);
   const double sleeps_per_s = p.sleep_sum.per_s(now_ms(), p.job.decay, d.processes.decay);
   calls.waits = std::max(calls.waits, cluster::waits_of_sleeps(sleeps_per_s, p.calls_per_s, p.bytes_per_s) / cpu);
@@ -66,6 +78,10 @@ cluster::Calls calls_lately(const Daemon& d, const Process& p) {
   calls.waits += 1000.0 * cluster::kWaitsPerChild * p.children / static_cast<double>(std::max<u64>(p.cpu_ms, 10));
   return calls;
 }
+
+}  // namespace
+
+cluster::Calls calls_lately(const Daemon& d, const Process& p) { return calls_lately(d, p, kUnlimited); }
 
 cluster::Calls calls_so_far(Daemon& d, const Process& p) {
   const Transfers made = transfers_in(d.onlooker.ask({Look::io, p.pid, p.answerable}).value_or(""));
@@ -78,7 +94,7 @@ cluster::Calls calls_so_far(Daemon& d, const Process& p) {
 }
 
 void foresee_calls(const Daemon& d, const Process& p, const cluster::Program* known, cluster::Candidate* c) {
-  cluster::Calls seen = calls_lately(d, p);
+  cluster::Calls seen = calls_lately(d, p, most_waits_of_transfers(p, known, c->age_ms));
   // Its sleeps are read only while it is runnable.
   const bool is_counted = d.settings.cache && (p.sleeps || p.threads > 1);
   if (const std::optional<cluster::Calls> quiet = is_counted ? p.phases.quiet_rates() : std::nullopt) {

@@ -80,6 +80,21 @@ assert causes_in_run("language", reads), homed({"op": "log"})
 )py");
 }
 
+// At home its reads look like messages, but its host answers them all.
+TEST(SlowAway, AProgramThatReadsAFileInSmallPiecesLeavesAndStaysAway) {
+  expect_beside_queue(R"py(
+set_stay("on")
+program = perl("reader", """open F, '/usr/bin/perl';
+while (1) { sysread F, $_, 16 or sysseek F, 0, 0; $end = clock() + 2e-4; 1 while clock() < $end }
+use Time::HiRes; sub clock { Time::HiRes::time }""")
+until(lambda: shown(program).get("cpu_ms", 0) > 1_000, processes)
+set_stay("off")
+until(lambda: shown(program).get("where") == "away", lambda: why(program))
+until(lambda: shown(program)["cpu_ms"] > 4_000, lambda: why(program))
+assert shown(program)["moves"] == 1, homed({"op": "log"})
+)py");
+}
+
 // It wakes for each message, as a pool's resource tracker does, and would count as busy for its first three seconds.
 TEST(SlowAway, ANewGuestThatHardlyRunsLeavesItsNodeFree) {
   Lab lab(2);

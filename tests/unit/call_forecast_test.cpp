@@ -28,11 +28,19 @@ class CallForecast : public testing::Test {
                 scanned_ms_ += 100);
   }
 
-  double foreseen_waits() const {
+  // It makes 10,000 small reads in each second of CPU time.
+  void scan_small_reader(u64 cpu_ticks) {
+    for (const u64 ticks : {cpu_ticks - 20, cpu_ticks - 10, cpu_ticks}) scan(ticks, 100 * ticks, 400 * ticks);
+  }
+
+  double foreseen_waits(const cluster::Program* known = nullptr, i64 age_ms = 0) const {
     cluster::Candidate candidate;
-    foresee_calls(rooms_.daemon, process_, nullptr, &candidate);
+    candidate.age_ms = age_ms;
+    foresee_calls(rooms_.daemon, process_, known, &candidate);
     return candidate.calls_per_s;
   }
+
+  Process& process() { return process_; }
 
  private:
   test::TemporaryDirectory directory_;
@@ -53,6 +61,34 @@ TEST_F(CallForecast, TheLargeReadsOfAStartAreNoMessages) {
   scan(1, 128, 1 << 20);
   scan(1, 128, 1 << 20);
   EXPECT_EQ(foreseen_waits(), 0);
+}
+
+TEST_F(CallForecast, SmallReadsKeepAProcessFromATrialOnlyAtFirst) {
+  scan_small_reader(100);
+  EXPECT_GT(foreseen_waits(), 10'000);
+  scan_small_reader(300);
+  EXPECT_EQ(foreseen_waits(), 0);
+  process().stream_use = StreamUse::busy_stage;
+  EXPECT_GT(foreseen_waits(), 5'000);
+}
+
+TEST_F(CallForecast, TheCountOfItsProgramReplacesSmallReads) {
+  scan_small_reader(100);
+  cluster::Program known{.cpu_ms = 1'000, .calls_per_s = 30};
+  EXPECT_GT(foreseen_waits(&known, kShown_ms), 10'000);
+  known.was_away = true;
+  EXPECT_EQ(foreseen_waits(&known, kShown_ms), 30);
+  process().threads = 2;
+  EXPECT_GT(foreseen_waits(&known, kShown_ms), 10'000);
+}
+
+TEST_F(CallForecast, ItsOwnCountReplacesSmallReadsUnlessItsVisitHasLagged) {
+  scan_small_reader(300);
+  process().moves = process().moves_when_counted = 2;
+  process().waits_per_cpu_s = 30;
+  EXPECT_EQ(foreseen_waits(), 30);
+  process().stay.times = 1;
+  EXPECT_GT(foreseen_waits(), 10'000);
 }
 
 }  // namespace
