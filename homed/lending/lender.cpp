@@ -93,6 +93,8 @@ void Lender::consider(pid_t pid, const std::string& node) {
   if (!users || !users->views.contains(pid)) return;
   // If it did so even with borrowed pages, its users fight for them.
   if (enders_.erase(pid) != 0) return bar(users->views.at(pid), kBarAfterContentionMs);
+  // The last member of a group may use the memory for a moment before it is sent home from this very node.
+  if (users->views.size() == 1 && node == d_.config.name) return;
   const auto is_barred = [&](const View& view) {
     const auto found = bars_.find({view.device, view.inode});
     return found != bars_.end() && now_ms() < found->second.until_ms;
