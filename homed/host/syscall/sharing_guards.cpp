@@ -68,8 +68,9 @@ std::optional<Verdict> guard_mapping(Request& request) {
   const bool is_valid = start % kPageSize == 0 && request.args[1] < lending::kEverything.end - start - kPageSize;
   const Range range(start, page_up(start + request.args[1]));
   const auto is_hit = [&](lending::Extent view) { return intersects(range, Range(view.start, view.end)); };
-  if (is_valid &&
-      (nr == SYS_munmap ? guest.borrowed.unmap(range) : std::ranges::none_of(guest.borrowed.views(), is_hit)))
+  // After its next move, nothing would tell that a descriptor without a mapping is one of lent memory.
+  const bool may_unmap = nr == SYS_munmap && guest.files.segment_fds().empty();
+  if (is_valid && (may_unmap ? guest.borrowed.unmap(range) : std::ranges::none_of(guest.borrowed.views(), is_hit)))
     return std::nullopt;
   return Verdict::go_home("it changes a mapping whose pages it borrows");
 }

@@ -223,6 +223,15 @@ class Ends(LendingCase):
         self.assertEqual(self.child(1, "result = os.pread(file, 2, 0); os.pwrite(file, b'\\2', 4)"), r"b'\x01\x01'")
         self.assertEqual(self.child(0, "result = memory[4]"), "2")
 
+    def test_a_descriptor_agrees_after_its_mapping_has_gone(self):
+        self.start_lending("file = os.memfd_create('array')", f"os.ftruncate(file, {SIZE})",
+                           f"memory = mmap.mmap(file, {SIZE})")
+        self.child(0, self.fill(0, 8, 1))
+        self.child(1, f"libc.munmap(at(0), {SIZE})")
+        self.assertEqual(run(OMCTL, "migrate", self.pids[1], "node2"), (0, ""))
+        self.child(1, "os.pwrite(file, b'\\2', 4)")
+        self.assertEqual(self.child(0, "result = memory[4]"), "2")
+
     def test_what_a_member_has_written_outlives_it(self):
         for last_words in ("libc._exit(0)", "ctypes.string_at(0)", "os.execv('/bin/true', ['true'])", "killed"):
             with self.subTest(last_words):
