@@ -2,8 +2,10 @@
 # SPDX-License-Identifier: Apache-2.0
 """The page in headless Chromium, with mouse and keyboard, against a real lab."""
 import importlib.util
+import os
 import re
 import shlex
+import signal
 import tempfile
 import unittest
 import urllib.parse
@@ -58,6 +60,14 @@ class InALab(WithBrowser):
         self.assert_fits_the_window()
         program.communicate()
         self.page.find("table.jobs tr[aria-current]", "Ended")
+
+    def test_the_jobs_name_a_visited_node_that_does_not_answer(self) -> None:
+        self.lab[1].omctl("migrate", self.lab.echo(1).pid, "node2")
+        homed = self.lab.status["nodes"][1]["homed_pid"]
+        os.kill(homed, signal.SIGSTOP)
+        self.addCleanup(os.kill, homed, signal.SIGCONT)
+        self.page.open(self.web.url + "#jobs")
+        self.page.find(".banner.notice", "CPU time on node2 may be missing")
 
     def test_a_drag_moves_the_process(self) -> None:
         program = self.lab.echo(1)

@@ -126,7 +126,10 @@ export function jobsView(cluster, selected) {
   if (!answer.ok) return h("div.card", {}, empty("The jobs are not available", answer.reason));
   const tools = search("Filter jobs", filter, (text) => (filter = text));
   const chosen = answer.jobs.find((job) => String(job.id) === selected);
+  const silent = answer.incomplete ?? [];
+  const warning = `Recent CPU time on ${silent.join(", ")} may be missing, because no answer has come from there.`;
   return [
+    silent.length > 0 && h("p.banner.notice", {}, icon("warning"), h("span", {}, warning)),
     h(
       "div",
       { class: selected !== undefined && "split with-panel" },

@@ -201,6 +201,7 @@ interface Job extends Usage {
 interface JobsAnswer extends Answer {
   jobs: Job[];
   users: UserUsage[];
+  incomplete?: string[];
 }
 
 interface Point {
