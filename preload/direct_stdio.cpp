@@ -38,8 +38,8 @@ bool is_plain(const Stream& stream, int direction) {
   constexpr u64 kLeastBufferBytes = 128;  // glibc does not keep to whole blocks below this.
   const void* const functions = *reinterpret_cast<const void* const*>(&stream + 1);
   return has_one_thread() && functions == &_IO_file_jumps && (stream._flags & kState) == direction &&
-         stream._mode < 0 && stream._IO_save_base == nullptr && stream._markers == nullptr && stream._cur_column == 0 &&
-         buffer_bytes(stream) >= kLeastBufferBytes;
+         stream._mode <= 0 && stream._IO_save_base == nullptr && stream._markers == nullptr &&
+         stream._cur_column == 0 && buffer_bytes(stream) >= kLeastBufferBytes;
 }
 
 u64 receive(Stream& stream, char* bytes, u64 count) {
@@ -67,7 +67,8 @@ u64 begin_read(char* bytes, u64 count, Stream& stream) {
   // If this traps, the host fills its window again, and the rest can come from there.
   if (done + rest < count && (done - buffered) % buffer_bytes(stream) == 0)
     done += next_fread.get()(bytes + done, 1, count - rest - done, &stream);
-  if (rest != 0 && done + rest == count && stream._IO_read_end == stream._IO_buf_base)
+  // Whole blocks leave a stream without an orientation. It gets one when glibc fills its buffer for the first time.
+  if (rest != 0 && done + rest == count && stream._IO_read_end == stream._IO_buf_base && stream._mode < 0)
     stream._IO_read_end += receive(stream, stream._IO_buf_base, buffer_bytes(stream));
   return done;
 }

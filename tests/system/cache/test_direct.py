@@ -111,8 +111,8 @@ def copy(seed, mode, sizes, others):
         self.away.run("fd, out = os.open('in', os.O_RDONLY), os.open(name, os.O_WRONLY | os.O_CREAT)")
         if self.away.calls_home_for(probe) > 50:
             self.skipTest("this file system is not cached")
-        for size in (3000, 8000):  # Either direction takes about 1950 calls.
-            self.assertTrue(any(self.traps_for(f"copy(0, b'w+', [{size}], 0)") < 1500 for _ in range(5)))
+        for size in (3000, 4096, 8000):  # Either direction takes about 1950 calls.
+            self.assertTrue(any(self.traps_for(f"copy(0, b'w+', [{size}], 0)") < 1500 for _ in range(5)), size)
         lines = "[(libc.fputs(b'%d' % n, log), libc.fflush(log), libc.__fpending(log)) for n in range(3000)]"
         self.once("log = ctypes.c_void_p(libc.fopen(name, b'w'))", lines, "libc.ftell(log)", "cat(name)")
         self.assertTrue(any(self.traps_for(lines) < 1500 for _ in range(5)))
@@ -122,6 +122,10 @@ def copy(seed, mode, sizes, others):
         print(f"OMIG_TEST_SEED={seed}", file=sys.stderr)
         for mode, sizes in (("w", [1024, 4096, 8192]), ("w+", [0, 1, 700, 4608, 9000]), ("a", [999] * 50 + [40000])):
             self.once(f"copy({seed}, b'{mode}', {sizes}, 0.02)", "cat(name)")
+
+    def test_only_a_read_through_the_buffer_gives_an_orientation(self) -> None:
+        self.once("stream = ctypes.c_void_p(libc.fopen(b'in', b'r'))",
+                  "[(libc.fread(buffer, 1, n, stream), libc.fwide(stream, 0)) for n in [4096] * 203 + [5000, 4096]]")
 
     def test_a_read_stops_at_an_end_or_error_that_does_not_repeat(self) -> None:
         """A signal's EINTR is such an error. The socket gets the number of a file that has been delegated."""
