@@ -84,6 +84,22 @@ if os.fork() == 0:
     os._exit(0)
 os.wait()
 """
+# Its old and its new memory together exceed its limit, and the new mappings are small enough to fill any room.
+REPLACES_ITS_MEMORY = """
+import ctypes, mmap, os, resource, sys
+resource.setrlimit(getattr(resource, sys.argv[1]), (300 << 20, 300 << 20))
+libc, old = ctypes.CDLL(None), mmap.mmap(-1, 240 << 20, mmap.MAP_PRIVATE)
+print(os.getpid(), flush=True)
+input()
+old.close()
+new = [(1 << 33, 32 << 20)] + [((1 << 34) + (n << 20), 256 << 10) for n in range(200)]
+for address, size in new:
+    libc.mmap(ctypes.c_void_p(address), size, 3, mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS, -1, 0)
+    ctypes.memset(address, 7, size)
+print("replaced", flush=True)
+input()
+print(all(ctypes.string_at(address, size).count(7) == size for address, size in new))
+"""
 
 
 def environment(**variables: str) -> contextlib.AbstractContextManager[object]:
@@ -311,6 +327,19 @@ class SlowLink(Case):
             for figures in moves:
                 self.assertLess(figures["link_bytes"], figures["bytes"] / 2, figures)
             self.assertEqual(writer.end(), 0)
+
+    def test_a_limit_of_memory_leaves_home_room_to_decompress(self) -> None:
+        with Lab(2, "--rate", "400") as lab:
+            for limit in ("RLIMIT_AS", "RLIMIT_DATA"):
+                program = lab.start(1, "python3", "-c", REPLACES_ITS_MEMORY, limit, stdin=subprocess.PIPE,
+                                    stdout=subprocess.PIPE)
+                assert program.stdout
+                pid = int(program.stdout.readline())
+                lab[1].omctl("migrate", pid, "node2")
+                print(file=program.stdin, flush=True)
+                self.assertEqual(program.stdout.readline(), "replaced\n")
+                lab[1].omctl("migrate", pid, "home")
+                self.assertEqual(program.communicate("\n", timeout=support.LIMIT_S)[0], "True\n")
 
 
 @unittest.skipUnless("OMIG_TEST_PREVIOUS" in os.environ, "OMIG_TEST_PREVIOUS names no build of the previous release")

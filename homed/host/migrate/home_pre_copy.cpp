@@ -2,6 +2,7 @@
 #include "homed/host/migrate/home_pre_copy.h"
 
 #include <sys/mman.h>
+#include <sys/resource.h>
 #include <sys/syscall.h>
 
 #include "homed/host/memory/advice.h"
@@ -79,6 +80,17 @@ Ranges extend(Deputy& deputy, std::span<const image::Edit> edits, const Ranges& 
   return merged;
 }
 
+// Returns how much more the deputy may map under the program's limits of address space and data.
+u64 room_under_limits(const image::Account& limits, Deputy& deputy) {
+  if (std::min(limits.address_space_bytes.soft, limits.data_bytes.soft) == RLIM_INFINITY) return RLIM_INFINITY;
+  const std::string status = deputy.read_file("/proc/thread-self/status");
+  if (status.empty()) return 0;
+  const auto left = [&](u64 limit, const char* field) {
+    return limit - std::min(limit, leading_integer<u64>(status_field(status, field)) << 10);
+  };
+  return std::min(left(limits.address_space_bytes.soft, "VmSize"), left(limits.data_bytes.soft, "VmData"));
+}
+
 std::shared_ptr<Ring> borrow_ring(const Guest& guest) {
   return guest.context.rings != nullptr ? guest.context.rings->borrow() : nullptr;
 }
@@ -115,6 +127,22 @@ Ranges HomePreCopy::choose_areas() const {
   for (const Preparation& each : preparations(guest_.lead(), now.vmas))
     if (const Range area(each.start, each.end); !boost::icl::intersects(taken, area)) areas += area;
   return areas;
+}
+
+// Until the final layout, home also maps what the guest has given up. Both together must leave the deputy room for its
+// buffers, or it could neither take pages nor execute large calls. Areas that do not fit are left to that layout.
+void HomePreCopy::keep_within_limits(Deputy& deputy) {
+  constexpr u64 kSpareBytes = 128 << 20;
+  Ranges counted;
+  for (const image::Vma& vma : slices_within(home_.vmas, areas_))
+    if (vma.prot == kReadWrite) counted += Range(vma.start, vma.end);
+  u64 room = std::max(room_under_limits(guest_.account.get(), deputy), kSpareBytes) - kSpareBytes;
+  for (const Range& area : std::exchange(areas_, {})) {
+    const u64 added = boost::icl::length(area) - boost::icl::length(counted & area);
+    if (added > room) continue;
+    room -= added;
+    areas_ += area;
+  }
 }
 
 // Neighbouring areas become one mapping, of which the final layout can keep each part.
@@ -185,6 +213,7 @@ void HomePreCopy::learn_of_kept_pages(DeputyLink& deputy, DeputyPages& pages, co
 
 Expected<> HomePreCopy::stream(DeputyLink& link, WriteTracker tracker) {
   if (Expected<> room = check_room(link); !room) return room;
+  keep_within_limits(link);
   const image::LayoutPlan plan = plan_areas();
   const Ranges kept = reusable(plan);
   discard_all_but(link, kept);
@@ -231,6 +260,7 @@ Expected<> HomePreCopy::finish() {
   DeputyPages pages(deputy, borrow_ring(guest_), [] { return false; });
   if (!pre_copy_) {
     areas_ = choose_areas();
+    keep_within_limits(deputy);
     was_dirty_ = std::exchange(home_.dirty, true);
     home_.pages = HomeMemory::Pages::arriving;
     const image::LayoutPlan plan = plan_areas();

@@ -35,6 +35,7 @@ class HomePreCopy {
  private:
   Expected<> check_room(Deputy& deputy);
   Ranges choose_areas() const;
+  void keep_within_limits(Deputy& deputy);
   Expected<> stream(DeputyLink& link, WriteTracker tracker);
   image::LayoutPlan plan_areas() const;
   void discard_all_but(DeputyLink& deputy, const Ranges& wanted);
