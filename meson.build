@@ -1,9 +1,18 @@
 # SPDX-License-Identifier: Apache-2.0
 project('omig', 'cpp', 'c', version: '0.3.0', license: 'Apache-2.0', meson_version: '>=1.0',
-  default_options: ['cpp_std=c++20', 'c_std=c11', 'warning_level=3', 'buildtype=debugoptimized', 'b_pie=true'])
+  default_options: ['warning_level=3', 'buildtype=debugoptimized', 'b_pie=true'])
 
 root_inc = include_directories('.')
 cpp = meson.get_compiler('cpp')
+# Only the fuzzers are built by another compiler, because libFuzzer comes with clang.
+if not get_option('fuzz') and (cpp.get_id() != 'gcc' or cpp.version().version_compare('<16'))
+  error('omig needs GCC 16 or later, and @0@ is @1@ @2@. Put a newer g++ first in PATH, or name it in CXX.'.format(
+    ' '.join(cpp.cmd_array()), cpp.get_id(), cpp.version()))
+endif
+# These are arguments because the options cpp_std and c_std of Meson 1.0 do not know the standards.
+cpp_standard = '-std=c++23'
+add_project_arguments(cpp_standard, language: 'cpp')
+add_project_arguments('-std=c23', language: 'c')
 # Of debug information the lines: that takes a third less to compile. For gdb: meson configure build -Dcpp_args=-g2
 add_project_arguments('-Wno-missing-field-initializers', '-g1', language: 'cpp')
 
@@ -33,7 +42,6 @@ else
   boost_dep = dependency('boost', version: '>=1.77')
 endif
 cli_dep = dependency('CLI11')
-cpp.has_header('tl/expected.hpp', required: true)
 gtest_dep = dependency('gtest', main: true)
 
 # Reading Asio's and JSON's headers takes longer than compiling what is ours, so twelve files in a row of a list are

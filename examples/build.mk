@@ -11,4 +11,4 @@ checksums: $(OBJECTS)
 
 .SECONDEXPANSION:
 %.o: $(ROOT)/$$(subst -,/,%).cpp
-	$(CXX) -std=c++20 -O0 -I$(ROOT) -c $< -o $@
+	$(CXX) -std=c++23 -O0 -I$(ROOT) -c $< -o $@

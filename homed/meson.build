@@ -40,8 +40,8 @@ node_lib = static_library('omig_node', node_sources, include_directories: root_i
   dependencies: [boost_dep, cluster_dep, fmt_dep, json_dep, link_dep, reasons_dep])
 node_dep = declare_dependency(link_with: node_lib, include_directories: root_inc, dependencies: [cluster_dep, fmt_dep, json_dep, link_dep, reasons_dep])
 
-# GCC 12 mistakes the coroutine frames' own operator delete for a mismatch; clang 14 cannot check their functions' types.
-coroutine_args = get_option('fuzz') ? ['-fno-sanitize=function'] : ['-Wno-mismatched-new-delete'] + unity_args
+# GCC mistakes the coroutine frames' own operator delete for a mismatch.
+coroutine_args = get_option('fuzz') ? [] : ['-Wno-mismatched-new-delete'] + unity_args
 rooms_need = declare_dependency(compile_args: coroutine_args, include_directories: root_inc,
   dependencies: [boost_dep, fmt_dep, json_dep, thread_dep, link_dep, cluster_dep, confine_dep, image_dep, reasons_dep, node_dep, ring_dep,
     http_dep, monitor_dep])

@@ -14,7 +14,7 @@ engine_lz4_dep = cpp.find_library('lz4', static: true, has_headers: 'lz4.h')
 static_crypto = cpp.find_library('crypto', static: true, required: false)
 bulk_gcm_dep = []
 gcm_checked = []
-gcm_trial = static_crypto.found() ? cpp.run(files('check_gcm.cpp'), args: ['-std=c++20', '-I' + meson.project_source_root()],
+gcm_trial = static_crypto.found() ? cpp.run(files('check_gcm.cpp'), args: [cpp_standard, '-I' + meson.project_source_root()],
   dependencies: static_crypto, name: 'known answers of OpenSSL\'s AES-GCM') : false
 if static_crypto.found() and gcm_trial.compiled() and gcm_trial.returncode() == 0
   bulk_gcm_dep = declare_dependency(dependencies: static_crypto, compile_args: '-DOMIG_OPENSSL_GCM')
@@ -54,7 +54,8 @@ engine_blob = custom_target('engine-blob', input: ['engine_blob.S', engine, engi
 library_script = files('library.ld')
 libomig = shared_library('omig', 'libomig.cpp', 'start.cpp', 'cpu_time.cpp', 'exec.cpp', 'peer_memory.cpp',
   'direct_calls.cpp', 'direct_raise.cpp', 'direct_stdio.cpp', 'real_path.cpp', 'libuv.cpp', 'delegated_calls.cpp',
-  'searched_names.cpp', 'access_log.cpp', 'semaphores.cpp', 'select.cpp', 'next_function.cpp', engine_blob,
+  'searched_names.cpp', 'access_log.cpp', 'semaphores.cpp', 'select.cpp', 'next_function.cpp', 'engine/mem.cpp',
+  engine_blob,
   include_directories: root_inc,
   # A thread that is cancelled in one of its functions must be able to unwind.
   cpp_args: engine_flags + ['-fPIC', '-fasynchronous-unwind-tables'],

@@ -58,7 +58,6 @@ std::optional<cluster::JobChange> change_from(const Json& request, std::string* 
   return wrong->empty() ? std::optional(change) : std::nullopt;
 }
 
-// Put together outside of the coroutine, as GCC 12 wants it.
 Json order_of(i32 pid, const cluster::Job& job) {
   return {{"op", "job"}, {"pid", pid}, {"job", cluster::text_of(job)}};
 }

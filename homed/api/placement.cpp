@@ -26,7 +26,6 @@ class ManualPlacement {
   pid_t pid_;
 };
 
-// GCC 12 cannot compile a braced list of JSON inside a coroutine.
 Json ok_message() { return {{"ok", true}}; }
 Json waiting_message() { return {{"ok", true}, {"waiting", true}}; }
 

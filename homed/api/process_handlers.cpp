@@ -15,7 +15,6 @@
 
 namespace omig::api {
 
-// Messages are built outside the coroutines, because GCC 12 cannot compile a braced list of JSON inside one.
 namespace {
 
 using Listed = std::map<pid_t, Json>;  // What their hosts say of our processes that are away.

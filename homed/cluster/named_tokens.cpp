@@ -70,7 +70,7 @@ Expected<std::string> NamedTokens::create(const std::string& name, u32 uses) {
   fill_random(random.data(), random.size());
   std::string secret = hex_encode(random.data(), random.size());
   tokens_.push_back({name, digest_of_secret(secret), uses, {}});
-  return save().map([&] { return secret; });
+  return save().transform([&] { return secret; });
 }
 
 bool NamedTokens::is_valid(const std::string& secret) const {
@@ -93,7 +93,7 @@ Expected<std::vector<std::string>> NamedTokens::withdraw(const std::string& name
   if (token == tokens_.end())
     return failure(ErrorCode::invalid, fmt::format("no token is named {}; omctl cluster status lists them", name));
   token->digest.clear();
-  return save().map([&] { return token->admitted; });
+  return save().transform([&] { return token->admitted; });
 }
 
 Expected<> NamedTokens::remove(const std::string& name) {
@@ -109,7 +109,7 @@ Expected<std::vector<std::string>> NamedTokens::withdraw_known_to(const std::str
     names.push_back(token.name);
   }
   if (names.empty()) return names;
-  return save().map([&] { return names; });
+  return save().transform([&] { return names; });
 }
 
 nlohmann::json NamedTokens::describe() const {

@@ -26,8 +26,8 @@
 namespace omig::host {
 namespace {
 
-tl::unexpected<Error> broke_off() { return failure("the sending node broke off the move; see its host.log"); }
-tl::unexpected<Error> page_failure() {
+std::unexpected<Error> broke_off() { return failure("the sending node broke off the move; see its host.log"); }
+std::unexpected<Error> page_failure() {
   return failure("the sending node broke off the move, or sent a page outside the process's memory");
 }
 
@@ -280,7 +280,7 @@ Expected<> Receiver::arm_borrowed_views() {
       return failure(ErrorCode::busy, "busy: it has just changed its shared memory, try again");
     views.push_back({Range(start, end), vma->offset, std::move(files_[static_cast<size_t>(vma->file)])});
   }
-  return LocalPages::arm(restore_.open_userfaultfd(), std::move(views)).map([&](LocalPages pages) {
+  return LocalPages::arm(restore_.open_userfaultfd(), std::move(views)).transform([&](LocalPages pages) {
     arrived_.borrowed = std::move(pages);
   });
 }

@@ -37,7 +37,7 @@ namespace {
 
 constexpr milliseconds kRetryAfter{5};
 
-tl::unexpected<Error> system_failure(const std::string& what) {
+std::unexpected<Error> system_failure(const std::string& what) {
   return failure(fmt::format("{}: {}", what, error_text()));
 }
 

@@ -44,8 +44,6 @@ MoveResult result_from(const Json& json) {
   return result;
 }
 
-// Messages and argument lists are put together outside of coroutines: GCC 12 cannot compile their braced lists within
-// one.
 Json move_order(i32 pid, const cluster::NodeEntry* target, const Json& ticket) {
   if (target == nullptr) return {{"op", "home"}, {"pid", pid}};
   return {{"op", "migrate"}, {"pid", pid}, {"to", target->endpoint.text()}, {"node", target->name}, {"ticket", ticket}};

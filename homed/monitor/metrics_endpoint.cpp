@@ -9,7 +9,7 @@ Expected<> MetricsEndpoint::serve_at(const std::string& address) {
   if (address == address_) return {};
   const std::string before = address_;
   Expected<> listening = listen(address);
-  if (!listening) listen(before);
+  if (!listening) std::ignore = listen(before);  // The first failure is the one to report.
   return listening;
 }
 

@@ -2,8 +2,8 @@
 #include "homed/sched/history.h"
 
 #include <algorithm>
-#include <boost/range/adaptor/reversed.hpp>  // the fuzzers' clang 14 cannot compile std::views
 #include <chrono>
+#include <ranges>
 
 #include "lib/os/log.h"
 
@@ -31,7 +31,7 @@ Json to_json(const MoveRecord& r) {
 
 void History::add(MoveRecord record) {
   if (!record.ok) {
-    for (MoveRecord& old : boost::adaptors::reverse(ring_)) {
+    for (MoveRecord& old : std::views::reverse(ring_)) {
       if (old.pid != record.pid || old.home != record.home) continue;
       if (old.ok || old.to != record.to || old.outcome != record.outcome) break;
       ++old.times;
@@ -80,7 +80,7 @@ awaitable<void> History::wait(u64 seq, milliseconds limit) {
 }
 
 const MoveRecord* History::last_of(i32 pid, const std::string& home) const {
-  for (const MoveRecord& r : boost::adaptors::reverse(ring_))
+  for (const MoveRecord& r : std::views::reverse(ring_))
     if (r.pid == pid && r.home == home && !r.is_undisclosed) return &r;
   return nullptr;
 }

@@ -4,9 +4,9 @@
 
 #include <array>
 #include <cstdint>
+#include <expected>
 #include <string>
 #include <string_view>
-#include <tl/expected.hpp>
 #include <utility>
 
 namespace omig {
@@ -42,13 +42,13 @@ struct Error {
 };
 
 template <typename T = void>
-using Expected = tl::expected<T, Error>;
+using Expected = std::expected<T, Error>;
 
-inline tl::unexpected<Error> failure(ErrorCode code, std::string message) {
-  return tl::unexpected(Error{code, std::move(message)});
+inline std::unexpected<Error> failure(ErrorCode code, std::string message) {
+  return std::unexpected(Error{code, std::move(message)});
 }
-inline tl::unexpected<Error> failure(std::string message) { return failure(ErrorCode::failed, std::move(message)); }
-inline tl::unexpected<Error> failure(Error error) { return tl::unexpected(std::move(error)); }
+inline std::unexpected<Error> failure(std::string message) { return failure(ErrorCode::failed, std::move(message)); }
+inline std::unexpected<Error> failure(Error error) { return std::unexpected(std::move(error)); }
 
 // The names under which codes travel in JSON. Those that the control socket documents must never change.
 inline constexpr std::array<std::pair<ErrorCode, std::string_view>, 20> kErrorCodeNames{{

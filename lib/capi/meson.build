@@ -5,7 +5,9 @@ capi_map = meson.current_source_dir() / 'omig.map'
 capi_sources = files('conversation.cpp', 'nodes.cpp', 'processes.cpp', 'settings.cpp')
 capi_lib = shared_library('omig-client', capi_sources, version: capi_version, include_directories: root_inc,
   gnu_symbol_visibility: 'default', dependencies: [client_dep, json_dep],
-  link_args: ['-Wl,--version-script,' + capi_map, '-Wl,-z,defs'], link_depends: 'omig.map', override_options: unity + ['b_lundef=true'],
+  # The program that loads it may have loaded an older libstdc++ than ours.
+  link_args: ['-Wl,--version-script,' + capi_map, '-Wl,-z,defs', '-static-libstdc++'], link_depends: 'omig.map',
+  override_options: unity + ['b_lundef=true'],
   cpp_args: unity_args,
   install: true)
 install_headers('omig.h')

@@ -26,7 +26,7 @@ constexpr const char* kAuthority = "/authority.pem";
 constexpr const char* kPending = "/pending-identity.pem";
 constexpr const char* kRevocations = "/revoked.json";
 
-tl::unexpected<Error> file_error(const char* action, const std::string& path) {
+std::unexpected<Error> file_error(const char* action, const std::string& path) {
   const std::string cause = error_text();
   return failure(std::string(action) + " " + path + ": " + cause);
 }
@@ -198,7 +198,7 @@ bool keep_identity(const std::string& dir, const Identity& identity, std::string
 
 bool keep_pending_identity(const std::string& dir, const Identity& identity, std::string* error) {
   if (replace_file(dir + kPending, identity_pem(identity))) return true;
-  *error = file_error("cannot write", dir + kPending).value().message;
+  *error = file_error("cannot write", dir + kPending).error().message;
   return false;
 }
 

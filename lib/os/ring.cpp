@@ -9,7 +9,7 @@ namespace {
 
 constexpr unsigned kStreamEntries = 8;
 
-tl::unexpected<Error> refused(const char* step, int result) {
+std::unexpected<Error> refused(const char* step, int result) {
   return failure(std::string(step) + ": " + std::strerror(-result));
 }
 

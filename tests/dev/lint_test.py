@@ -57,10 +57,10 @@ class NewFiles(InScratchTree):
         self.assertEqual(lint_files.source_files() - lint_files.old_by_list(), {"added.h", "untracked"})
 
 
-@unittest.skipUnless(shutil.which("clang-tidy"), "needs clang-tidy, which tools/dev lint installs")
+@unittest.skipUnless(shutil.which(lint_cpp.CLANG_TIDY), "needs clang-tidy, which tools/dev lint installs")
 class Batches(InScratchTree):
     def check(self, files: dict[str, str]) -> tuple[bool, str]:
-        commands = [{"file": "../a.cpp", "command": "c++ -std=c++20 -I.. -c ../a.cpp"}]
+        commands = [{"file": "../a.cpp", "command": "c++ -std=c++23 -I.. -c ../a.cpp"}]
         write({**files, "old.h": "int* const old = 0;\n", "build/compile_commands.json": json.dumps(commands)})
         shutil.copy(ROOT / ".clang-tidy", ".")
         with contextlib.redirect_stdout(io.StringIO()) as output:

@@ -49,8 +49,26 @@ def root_of(release: str) -> Path:
     return root
 
 
+def lend_compiler(root: Path) -> None:
+    """Neither release has GCC 16, so the root gets a copy of this machine's, with its own headers and libraries."""
+    prefix = Path(check("g++", "-print-prog-name=cc1plus")).resolve().parents[4]
+    if prefix == Path("/usr"):
+        raise unittest.SkipTest("needs a GCC in a folder of its own")
+    if not (root / "opt/gcc").exists():
+        check("cp", "-a", prefix, root / "opt/gcc")
+    libraries = Path(check("g++", "-print-file-name=libstdc++.so")).resolve().parent.relative_to(prefix)
+    (root / "etc/ld.so.conf.d/00-gcc.conf").write_text(f"/opt/gcc/{libraries}\n")
+    machine = check("g++", "-dumpmachine")
+    for name, driver in {"cc": "gcc", "gcc": "gcc", "c++": "g++", "g++": "g++"}.items():
+        wrapper = root / "usr/local/bin" / name
+        wrapper.write_text(f'#!/bin/sh\nexec /opt/gcc/bin/{machine}-{driver} --sysroot=/ "$@"\n')
+        wrapper.chmod(0o755)
+    check(*inside(root), "ldconfig")
+
+
 def inside(root: Path) -> list[str]:
-    return ["env", "-i", "PATH=/usr/bin:/bin:/usr/sbin:/sbin", "unshare", "--mount", "sh", "-ec", ENTER, str(root)]
+    path = "PATH=/usr/local/bin:/usr/bin:/bin:/usr/sbin:/sbin"
+    return ["env", "-i", path, "unshare", "--mount", "sh", "-ec", ENTER, str(root)]
 
 
 class Site:
@@ -107,6 +125,7 @@ class OtherRelease(Case):
     @classmethod
     def setUpClass(cls) -> None:
         cls.root = root_of(OTHER_RELEASE)
+        lend_compiler(cls.root)
         check("sh", "-ec", 'mkdir -p "$1"; cd "$0"; git ls-files -co --exclude-standard | tar -cT - | tar -xC "$1"',
               ROOT, cls.root / "omig")
         check(*inside(cls.root), "env", "OMIG_MESON_OPTIONS=-Doptimization=0 -Dcpp_args=-g0",

@@ -85,7 +85,7 @@ def test_it_stands_on_nothing_but_the_languages_libraries():
     needed = set(re.findall(r"NEEDED.*\[(.*?)\.so", run("readelf", "-d", LIBRARY, check=True).stdout))
     if any("san" in name for name in needed):
         raise harness.Skip("a build with sanitizers needs their libraries")
-    assert needed <= {"libstdc++", "libgcc_s", "libm", "libc", "ld-linux-x86-64"}, needed
+    assert needed <= {"libgcc_s", "libm", "libc", "ld-linux-x86-64"}, needed
 
 
 def test_the_header_is_c_and_cxx():

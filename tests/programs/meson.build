@@ -85,7 +85,7 @@ program_args = ['-mno-red-zone']
 programs_pch = []
 if precompile
   programs_pch = custom_target(input: '../../tools/pch/programs.h', output: 'programs.h.gch',
-    command: [cpp.cmd_array(), '-std=c++20', '-Wpedantic', '-O2', '-fPIE', '-pthread', '-D_FILE_OFFSET_BITS=64',
+    command: [cpp.cmd_array(), cpp_standard, '-Wpedantic', '-O2', '-fPIE', '-pthread', '-D_FILE_OFFSET_BITS=64',
       program_args, '-x', 'c++-header', '@INPUT@', '-o', '@OUTPUT@'])
   programs_pch = declare_dependency(sources: programs_pch,
     compile_args: ['-include', 'programs.h', '-idirafter', meson.project_source_root() / 'tools/pch', '-Wno-invalid-pch'])

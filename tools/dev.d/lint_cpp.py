@@ -16,6 +16,7 @@ from pathlib import Path
 
 Flags = tuple[str, ...]
 
+CLANG_TIDY = "clang-tidy-22"
 BATCH_SIZE = 40  # Source files in a batch; headers do not count.
 # Flags that change what the code means. Warnings are the compiler's business, and clang rejects some of GCC's flags.
 MEANINGFUL = re.compile(r"-std=|-[DUI]|-isystem|-pthread|-ffreestanding|-fno-exceptions|-fno-rtti")
@@ -93,7 +94,7 @@ def run_clang_tidy(batch: list[str], flags: Flags, build: Path) -> str:
         unit.writelines(f'#include "{os.path.abspath(name)}"\n' for name in batch)
         unit.flush()
         done = subprocess.run(
-            ["clang-tidy", "--quiet", f"--config-file={os.path.abspath('.clang-tidy')}", f"--header-filter={own_files}",
+            [CLANG_TIDY, "--quiet", f"--config-file={os.path.abspath('.clang-tidy')}", f"--header-filter={own_files}",
              unit.name, "--", "-w", "-ferror-limit=0", *flags], cwd=build, capture_output=True, text=True, check=False)
     if done.returncode == 0:
         return ""

@@ -15,7 +15,7 @@ apt_as_root() {
 # What the build takes from each of these packages: headers, static libraries or commands.
 declare -A build_takes=(
   [g++]='g++ libc.a libstdc++.a' [meson]=meson [ninja-build]=ninja [pkg-config]=pkg-config [libseccomp-dev]=seccomp.h
-  [liburing-dev]=liburing.h [libexpected-dev]=tl/expected.hpp [libfmt-dev]=fmt/format.h
+  [liburing-dev]=liburing.h [libfmt-dev]=fmt/format.h
   [nlohmann-json3-dev]=nlohmann/json.hpp [libgtest-dev]=gtest/gtest.h [libcli11-dev]=CLI/CLI.hpp
   [libssl-dev]=openssl/ssl.h [libbearssl-dev]='bearssl.h libbearssl.a' [liblz4-dev]='lz4.h liblz4.a'
   [libncurses-dev]=curses.h [libzydis-dev]=Zydis/Decoder.h [libboost-dev]=boost/asio.hpp
@@ -110,4 +110,18 @@ need_with_boost() {
     say "the installed Boost 1.74 is too old and stays as it is; unpacking the headers of $newer into $folder"
     unpack "$newer" "$folder" || die "omig needs Boost 1.77 or later, and apt-get could not download $newer"
   fi
+}
+
+# need_npm_packages SOURCE FOLDER: installs into FOLDER what the lock file in SOURCE names, unless it is there already.
+need_npm_packages() {
+  local source=$1 folder=$2
+  if [[ -f $folder/installed ]] && cmp -s "$source/package-lock.json" "$folder/package-lock.json"; then return 0; fi
+  command -v npm >/dev/null || die "the linters of $source need Node.js 26 or later with npm: put both into PATH"
+  say "installing the npm packages of $source/package.json into $folder"
+  mkdir -p "$folder"
+  rm -f "$folder/installed"
+  cp "$source"/package{,-lock}.json "$folder"
+  npm ci --prefix "$folder" --engine-strict --ignore-scripts --no-audit --no-fund </dev/null >&2 ||
+    die "npm could not install them; they need Node.js 26 or later: see its message above"
+  touch "$folder/installed"
 }

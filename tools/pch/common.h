@@ -7,6 +7,7 @@
 #include <chrono>
 #include <condition_variable>
 #include <deque>
+#include <expected>
 #include <filesystem>
 #include <fstream>
 #include <functional>
@@ -21,7 +22,6 @@
 #include <sstream>
 #include <string>
 #include <thread>
-#include <tl/expected.hpp>
 #include <unordered_map>
 #include <variant>
 #include <vector>

@@ -268,7 +268,7 @@ class NativeSource final : public MoveSource {
     return {};
   }
 
-  tl::unexpected<Error> named(const Error& error) const {
+  std::unexpected<Error> named(const Error& error) const {
     return failure(error.code, fmt::format("process {}: {}", options_.pid, error.message));
   }
 

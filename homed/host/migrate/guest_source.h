@@ -12,7 +12,7 @@
 
 namespace omig::host {
 
-inline tl::unexpected<Error> guest_ended() { return failure(ErrorCode::no_guest, "it has ended"); }
+inline std::unexpected<Error> guest_ended() { return failure(ErrorCode::no_guest, "it has ended"); }
 
 // A smaller guest is copied in less time than it takes to begin a pre-copy.
 inline constexpr u64 kLargeGuestBytes = 16 << 20;

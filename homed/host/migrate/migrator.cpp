@@ -101,7 +101,7 @@ std::optional<std::string> Migrator::check_copies(Guest& guest) {
   const std::lock_guard lock(guest.moving);
   if (guest.is_ending() || guest.is_leaving()) return reason;
   GuestSource source(guest, engine_, freezes_, 0);
-  source.while_frozen([&] { reason = host::check_copies(*source.threads().front()); });
+  std::ignore = source.while_frozen([&] { reason = host::check_copies(*source.threads().front()); });
   return reason;
 }
 
@@ -112,7 +112,7 @@ bool Migrator::give_back(Guest& guest, const lending::Recall& recall) {
   const std::unique_lock lock(guest.moving, std::try_to_lock);
   if (!lock || guest.is_ending() || guest.is_leaving()) return false;
   GuestSource source(guest, engine_, freezes_, 0);
-  source.while_frozen([&] {
+  std::ignore = source.while_frozen([&] {
     if (holds_borrowed_robust_mutex(guest)) this->recall(guest.shared_from_this(), kBorrowedRobustMutex);
     is_done = guest.borrowed.give_back(recall);
   });

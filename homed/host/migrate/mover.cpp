@@ -113,7 +113,7 @@ class Mover {
     }
     const u64 id = field<u64>(order, "id", 0);
     if (op == "broker")
-      return answer(id, carry_out_for_deputy(order, defaults_.state_dir).map([] { return MoveFigures(); }));
+      return answer(id, carry_out_for_deputy(order, defaults_.state_dir).transform([] { return MoveFigures(); }));
     Expected<DepartOptions> options = parse_order(order, defaults_);
     if (options)
       start(id, std::move(*options));

@@ -48,7 +48,7 @@ struct Route {
   std::string node;
 };
 
-inline tl::unexpected<Error> cannot_use_ipv6(const std::string& node) {
+inline std::unexpected<Error> cannot_use_ipv6(const std::string& node) {
   return failure(ErrorCode::unfit_for_program,
                  "it was started under a release of omig without IPv6, which " + node + " needs; start it again");
 }

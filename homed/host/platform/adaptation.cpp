@@ -107,7 +107,7 @@ Expected<> Adaptation::negotiate(Conversation& source, const MoveRequest& reques
   if (request.clocks && request.boot_id != boot_id())
     if (auto agreed = negotiate_clocks(questions, *request.clocks); !agreed) return agreed;
   if (!shift_ && home_.vdso_id == Platform::here().vdso_id) return {};
-  return questions.home_vdso().map([&](auto vdso) { home_vdso_ = std::move(vdso); });
+  return questions.home_vdso().transform([&](auto vdso) { home_vdso_ = std::move(vdso); });
 }
 
 Expected<> Adaptation::negotiate_processor(Questions& questions, const std::string& node) {
@@ -118,7 +118,7 @@ Expected<> Adaptation::negotiate_processor(Questions& questions, const std::stri
     return check_processor(home_, Platform::here(), baseline, can_trap_cpuid() || mixed_cpus_, node);
   });
   if (!fits || !can_trap_cpuid() || surplus_features(theirs, own_cpu_features()).none()) return fits;
-  return questions.home_cpuid().map([&](auto table) { home_cpuid_ = std::move(table); });
+  return questions.home_cpuid().transform([&](auto table) { home_cpuid_ = std::move(table); });
 }
 
 // Wall clocks that agree as far as can be measured are left alone, so that timed waits need not be trapped.

@@ -62,7 +62,7 @@ std::string baseline_of(pid_t pid) {
   return features_of_level(level) ? level : "";
 }
 
-tl::unexpected<Error> malformed_answer() {
+std::unexpected<Error> malformed_answer() {
   return failure("the sending node broke off the move, or its answer was malformed; see its host.log");
 }
 
@@ -114,7 +114,7 @@ Expected<std::shared_ptr<const CpuidTable>> Questions::home_cpuid() {
 }
 
 Expected<std::string> Questions::baseline() {
-  return ask("baseline").map([](const nlohmann::json& answer) { return text_field(answer, "baseline"); });
+  return ask("baseline").transform([](const nlohmann::json& answer) { return text_field(answer, "baseline"); });
 }
 
 // As in NTP, the exchange with the shortest round trip counts. A measurement is used again for as long as clocks drift

@@ -23,8 +23,8 @@ inline constexpr const char* kStopped = "it is stopped by a signal; continue it 
 
 inline constexpr std::chrono::milliseconds kFreezeLimit{300};
 
-inline tl::unexpected<Error> process_ended() { return failure(ErrorCode::no_process, "it ended"); }
-inline tl::unexpected<Error> another_program() {
+inline std::unexpected<Error> process_ended() { return failure(ErrorCode::no_process, "it ended"); }
+inline std::unexpected<Error> another_program() {
   return failure(ErrorCode::busy, "busy: it has just executed another program, try again");
 }
 

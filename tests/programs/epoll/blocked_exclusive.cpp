@@ -8,7 +8,7 @@
 
 namespace {
 int worker(int listener) {
-  int set = epoll_create1(0), served = 0;
+  int set = epoll_create1(0);
   epoll_event event = {EPOLLIN | EPOLLEXCLUSIVE, {.u32 = 1}};
   CHECK_EQ(epoll_ctl(set, EPOLL_CTL_ADD, listener, &event), 0);
   CHECK_ERRNO(epoll_ctl(set, EPOLL_CTL_MOD, listener, &event), EINVAL);  // it cannot be changed
@@ -25,7 +25,6 @@ int worker(int listener) {
     write_all(fd, &request, 1);
     close(fd);
     if (request == 'q') return 0;
-    served++;
   }
 }
 }  // namespace

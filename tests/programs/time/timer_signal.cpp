@@ -25,10 +25,9 @@ int main() {
   itimerspec spec = {{0, 5'000'000}, {0, 5'000'000}}, off = {}, old = {};
   CHECK_EQ(timer_settime(timer, 0, &spec, nullptr), 0);
   double armed = seconds();  // A busy machine may have run others in between.
-  long work = 0;
   {
     Go go;
-    for (; !go.done(); work++) fill(&off, 0, 1);
+    while (!go.done()) fill(&off, 0, 1);
   }
   double before = seconds() - armed;
   CHECK_EQ(timer_settime(timer, 0, &off, &old), 0);

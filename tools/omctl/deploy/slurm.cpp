@@ -101,7 +101,7 @@ int work() {
   }
   const auto dir = make_node_dir();
   const auto joined = dir.and_then([&](const std::string& path) {
-    return start_and_join(path, options, text_field(order, "token")).map([](const std::string&) {});
+    return start_and_join(path, options, text_field(order, "token")).transform([](const std::string&) {});
   });
   warn_if_failed(joined);
   tell_leader({{"joined", joined.has_value()}});
@@ -146,7 +146,7 @@ class Workers {
       return failure("cannot create a socket: " + error_text());
     socket_.reset(ends[0]);
     const Fd theirs(ends[1]);
-    return start_child(command, {theirs.get(), theirs.get()}, ProcessGroup::its_own).map([&](pid_t pid) {
+    return start_child(command, {theirs.get(), theirs.get()}, ProcessGroup::its_own).transform([&](pid_t pid) {
       srun_ = pid;
     });
   }
@@ -203,7 +203,7 @@ Expected<int> run_in_cluster(const std::string& dir, const std::string& listen, 
   setenv("OMIG_DIR", dir.c_str(), 1);
   Command command{canonical_path("/proc/self/exe"), "run", "--"};
   command.insert(command.end(), words.begin(), words.end());
-  return start_child(command, {}).map(wait_for_child);
+  return start_child(command, {}).transform(wait_for_child);
 }
 
 int lead(const std::string& listen, const cli::Words& command) {

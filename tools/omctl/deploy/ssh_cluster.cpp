@@ -166,7 +166,7 @@ Json entry_of(const Json& nodes, const Json& recorded) {
 }
 
 Expected<Json> known_nodes(const std::string& dir) {
-  return ask_node(dir, {{"op", "nodes"}}).map([](const Json& answer) { return answer.value("nodes", Json::array()); });
+  return ask_node(dir, {{"op", "nodes"}}).transform([](const Json& answer) { return answer.value("nodes", Json::array()); });
 }
 
 // Returns `id` and `name` for the first host of each machine that needs a node.
@@ -274,7 +274,7 @@ Expected<> bring_up(UpOptions options, Outcomes& outcomes) {
 
 // The node's key is still on its machine, so it is revoked. Programs come home from it, if it can be reached.
 Expected<> give_up_on(const std::string& dir, const Json& node) {
-  return ask_node(dir, {{"op", "revoke"}, {"node", text_field(node, "identity")}}).map([](const Json&) {});
+  return ask_node(dir, {{"op", "revoke"}, {"node", text_field(node, "identity")}}).transform([](const Json&) {});
 }
 
 // Returns the key of the node that this name means, or an empty string for this machine. The user may differ from the

@@ -128,7 +128,7 @@ Expected<std::string> start_and_join(const std::string& dir, NodeOptions options
       .and_then([&] {
         return ask_node(dir, {{"op", "join"}, {"token", token}}, kAnswerTimeout);
       })
-      .map([](const Json& answer) { return text_field(answer, "address"); });
+      .transform([](const Json& answer) { return text_field(answer, "address"); });
 }
 
 Expected<> drain_node(const std::string& dir) {

@@ -22,7 +22,7 @@ namespace fs = std::filesystem;
 
 constexpr const char* kTmp = "/tmp";
 
-tl::unexpected<Error> cannot(const char* action, const fs::path& path) {
+std::unexpected<Error> cannot(const char* action, const fs::path& path) {
   return failure(fmt::format("cannot {} {}: {}", action, path.string(), std::strerror(errno)));
 }
 

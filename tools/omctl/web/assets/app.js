@@ -34,7 +34,7 @@ function storedTheme(choice) {
   try {
     if (choice) localStorage.setItem("theme", choice);
     return localStorage.getItem("theme") || undefined;
-  } catch (error) {
+  } catch {
     return choice;
   }
 }

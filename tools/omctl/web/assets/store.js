@@ -63,7 +63,7 @@ export async function call(name, body = {}, timeout = QUERY_TIMEOUT_MS) {
     });
     if (response.ok) return await response.json();
     return { ok: false, code: response.status === 403 ? "forbidden" : "http", reason: (await response.text()).trim() };
-  } catch (error) {
+  } catch {
     return { ok: false, code: "offline", reason: "omctl web does not answer" };
   } finally {
     clearTimeout(timer);
