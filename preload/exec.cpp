@@ -95,7 +95,7 @@ class PageProbe {
 bool activates_library(List environment) {
   PageProbe list, texts;
   bool is_preloaded = false;
-  for (; list.can_read(environment) && *environment != nullptr; ++environment) {
+  for (; list.can_read(static_cast<const void*>(environment)) && *environment != nullptr; ++environment) {
     const char* const text = *environment;
     if (!texts.can_read_text(text)) return false;
     if (const char* const rest = behind_prefix(text, "OMIG_DISABLE=1"); rest != nullptr && *rest == 0) return false;
@@ -138,8 +138,7 @@ int exec_file(const char* path, List arguments, List environment = __environ) {
     return kKind == Environment::inherited && usable == environment ? next_execv.get()(path, arguments)
                                                                     : next_execve.get()(path, arguments, usable);
   };
-  return start_with(
-      environment, [&] { return is_32_bit(kCurrentDirectory, path); }, start);
+  return start_with(environment, [&] { return is_32_bit(kCurrentDirectory, path); }, start);
 }
 
 template <Environment kKind>
@@ -149,8 +148,7 @@ int exec_command(const char* command, List arguments, List environment = __envir
     return kKind == Environment::inherited && usable == environment ? next_execvp.get()(command, arguments)
                                                                     : next_execvpe.get()(command, arguments, usable);
   };
-  return start_with(
-      environment, [&] { return is_32_bit_command(command, __environ); }, start);
+  return start_with(environment, [&] { return is_32_bit_command(command, __environ); }, start);
 }
 
 int exec_list(Exec* exec, const char* path, const char* first, va_list rest, Environment environment) {

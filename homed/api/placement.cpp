@@ -35,8 +35,7 @@ Json start_answer(const std::string& node, const MoveResult& result) {
   if (result.ok) return {{"ok", true}};
   std::string line =
       printable_ascii(fmt::format("the program runs here and not on {}: {}", node, result.reason), kMostBytes);
-  std::ranges::replace_if(
-      line, [](char c) { return c == '"' || c == '\\'; }, '?');
+  std::ranges::replace_if(line, [](char c) { return c == '"' || c == '\\'; }, '?');
   return {{"ok", false}, {"say", line}};
 }
 

@@ -29,7 +29,7 @@ SocketFile::SocketFile(const std::string& state_dir, const std::string& name,
 }
 
 bool SocketFile::set_mode_bits(mode_t bits, bool are_set) {
-  struct stat status {};
+  struct stat status{};
   return lstat(path_.c_str(), &status) == 0 && S_ISSOCK(status.st_mode) &&
          chmod(path_.c_str(), (are_set ? status.st_mode | bits : status.st_mode & ~bits) & ALLPERMS) == 0;
 }

@@ -6,6 +6,8 @@
 #include <poll.h>
 #include <sys/prctl.h>
 
+#include <ranges>
+
 #include "homed/host/coherence/copy_checks.h"
 #include "homed/host/fault.h"
 #include "homed/host/net/callback.h"
@@ -373,8 +375,7 @@ Equipment equip(const HostOptions& options) {
   try {
     equipment.sandboxes = SandboxPrograms::open().and_then([&](const SandboxPrograms& programs) {
       equipment.engine = load_engine_head(find_binary("omig-engine"));
-      std::vector<int> groups;
-      for (const Fd& group : options.groups) groups.push_back(group.get());
+      const auto groups = options.groups | std::views::transform(&Fd::get) | std::ranges::to<std::vector>();
       return drop_root_into(options.store).and_then([&] { return SandboxFactory::start(programs, groups); });
     });
   } catch (const std::exception& error) {

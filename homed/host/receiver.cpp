@@ -7,6 +7,8 @@
 #include <sys/resource.h>
 #include <sys/syscall.h>
 
+#include <ranges>
+
 #include "homed/host/fault.h"
 #include "homed/host/memory/source.h"
 #include "homed/host/migrate/extras.h"
@@ -164,8 +166,7 @@ Expected<> Receiver::welcome() {
 }
 
 Expected<> Receiver::start_guest(GuestTemplate* origin) {
-  std::vector<int> fds;
-  for (const Fd& file : files_) fds.push_back(file.get());
+  auto fds = files_ | std::views::transform(&Fd::get) | std::ranges::to<std::vector>();
   const std::string offsets = clock_offsets(visit_.facts().adaptation->ahead());
   return visit_.sandbox().start_guest(HomeTid{request_.pid}, offsets, fds, origin);
 }
@@ -229,7 +230,7 @@ Expected<> Receiver::find_files(const nlohmann::json& versions) {
       files_[i].reset();
     welcome_.files_there.push_back(files_[i].valid());
     if (!files_[i]) files_[i] = empty_copy(offered[i].size_bytes);
-    struct stat status {};
+    struct stat status{};
     const bool known = fstat(files_[i].get(), &status) == 0;
     arrived_.files.ids.push_back(known ? std::optional(id_in_maps(files_[i].get(), status)) : std::nullopt);
     arrived_.files.births.push_back(birth_of(files_[i].get()));
@@ -454,7 +455,8 @@ bool Receiver::await_commit(SealedLink& lead) {
     listener = std::jthread([&] {
       if (is_called_off(source_, decided.get())) lead.end();
     });
-  } catch (const std::system_error&) {  // Without a thread the wait ends by its time limit.
+  } catch (const std::system_error&) {  // NOLINT(bugprone-empty-catch)
+    // Without a thread the wait ends by its time limit.
   }
   const bool confirmed = is_confirmed();
   eventfd_write(decided.get(), 1);

@@ -59,7 +59,7 @@ Expected<Fd> unix_socket(const fs::path& path, bool listens) {
 fs::path stores_directory(const Config& config) {
   constexpr std::array<long, 5> kLocal{EXT4_SUPER_MAGIC, XFS_SUPER_MAGIC, BTRFS_SUPER_MAGIC, F2FS_SUPER_MAGIC,
                                        TMPFS_MAGIC};
-  struct statfs kept {};
+  struct statfs kept{};
   const bool is_local = statfs(config.kept_dir.c_str(), &kept) == 0 && std::ranges::count(kLocal, kept.f_type) != 0;
   return fs::path(is_local ? config.kept_dir : config.state_dir) / "stores";
 }
@@ -126,7 +126,7 @@ void Hosts::adopt_running() {
 Expected<Hosts::HostPtr> Hosts::connect(pid_t pid, const Json& record) {
   Expected<Fd> connection = unix_socket(d_.config.state_dir + "/hosts/" + text_field(record, "socket"), false);
   if (!connection) return failure(connection.error());
-  const auto host = std::make_shared<Host>(d_.io, std::move(*connection));
+  auto host = std::make_shared<Host>(d_.io, std::move(*connection));
   host->pid = pid;
   host->home = text_field(record, "home_node");
   if (record.contains("uid")) host->uid = field<uid_t>(record, "uid", 0);

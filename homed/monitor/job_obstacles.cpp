@@ -73,7 +73,7 @@ void JobObstacles::book(const JobTable::Gain& gain, JobRecord* job) const {
   if (const auto stat = reason.empty() ? std::nullopt : read_raw_stat(gain.pid)) {
     const std::string program = printable(stat->name);
     // A refusal shows only at an attempt, but it would have met the earlier ones too.
-    const bool is_lasting = !process->refusal.empty() && process->refusal.find("busy: ") == std::string::npos;
+    const bool is_lasting = !process->refusal.empty() && !process->refusal.contains("busy: ");
     const auto before = job->usage.stayed_us.extract({program, is_lasting ? kNotWorthIt : ""});
     usage.stayed_us[{program, printable(reason, kLongestReason)}] = gain.own_us + (before ? before.mapped() : 0);
     rest_us = gain.children_us;

@@ -24,7 +24,7 @@ Monitor::Monitor(Daemon& daemon, Peers& peers)
 void Monitor::start() {
   mkdir(directory_.c_str(), 0700);
   // That file is written every ten seconds, so it tells when the last homed ended.
-  struct stat hour {};
+  struct stat hour{};
   const i64 last_alive_ms = stat((directory_ + "/hour").c_str(), &hour) == 0 ? hour.st_mtime * 1000 : 0;
   nodes_.load();
   stays_.load(last_alive_ms);

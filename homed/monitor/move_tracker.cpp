@@ -78,7 +78,7 @@ void MoveTracker::settle() {
 void MoveTracker::share_traffic() {
   const std::optional<InterfaceCounters> before = std::exchange(counters_, network_.read(d_.config.listen));
   if (!before || !counters_) return;
-  const auto share = [&](std::string Transfer::*end, u64 now, u64 then) {
+  const auto share = [&](std::string Transfer::* end, u64 now, u64 then) {
     const auto is_ours = [&](const auto& each) { return each.second.*end == d_.config.name; };
     const auto count = static_cast<u64>(std::ranges::count_if(transfers_, is_ours));
     for (auto& each : transfers_)

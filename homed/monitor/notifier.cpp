@@ -39,7 +39,7 @@ const char* meaning_of_curl_status(int status) {
 }
 
 bool is_program(const std::string& path) {
-  struct stat file {};
+  struct stat file{};
   return stat(path.c_str(), &file) == 0 && S_ISREG(file.st_mode) && access(path.c_str(), X_OK) == 0;
 }
 
@@ -67,7 +67,7 @@ std::string first_program(std::string_view command) {
   }
   if (const char* home = std::getenv("HOME"); home != nullptr && word.starts_with("~/")) word.replace(0, 1, home);
   const bool is_plain = word.find_first_of("$`\\=(){}<>*?[~") == std::string::npos;
-  return is_plain && kShellWords.find(" " + word + " ") == std::string_view::npos ? word : "";
+  return is_plain && !kShellWords.contains(" " + word + " ") ? word : "";
 }
 
 std::vector<std::string> wrapped(const std::string& command) { return {"/bin/sh", "-c", kWrapper, "notify", command}; }
@@ -86,7 +86,7 @@ std::string Notifier::check_url(const std::string& url) {
 std::string Notifier::check_command(const std::string& command) {
   const std::string program = first_program(command);
   if (program.empty()) return "";
-  if (program.find('/') == std::string::npos)
+  if (!program.contains('/'))
     return is_on_path(program) ? ""
                                : "notify_command: " + program + " is not in homed's PATH; install it, or give its path";
   if (!program.starts_with('/')) return "notify_command: " + program + " is a relative path; give the absolute one";

@@ -21,7 +21,7 @@ ReportReader::~ReportReader() { unlink(path_.c_str()); }
 std::string ReportReader::File::read_lines() {
   constexpr off_t kMostBytes = 256 << 10;
   constexpr size_t kLongestLine = 8 << 10;
-  struct stat status {};
+  struct stat status{};
   if (!fd || fstat(fd.get(), &status) != 0 || status.st_size <= offset) return "";
   offset = std::max(offset, status.st_size - kMostBytes);
   std::string text(static_cast<size_t>(status.st_size - offset), '\0');
@@ -35,7 +35,7 @@ std::string ReportReader::File::read_lines() {
 // Under root's homed, another user may have made something of this name.
 void ReportReader::open_if_new() {
   constexpr off_t kRenewAtBytes = 64 << 10;
-  struct stat status {};
+  struct stat status{};
   if (lstat(path_.c_str(), &status) != 0) return;
   if (!current_.fd || status.st_ino != current_.inode) {
     Fd fd(open(path_.c_str(), O_RDONLY | O_CLOEXEC | O_NOFOLLOW | O_NONBLOCK | O_NOCTTY));

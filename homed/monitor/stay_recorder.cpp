@@ -39,7 +39,7 @@ void StayRecorder::moved(pid_t pid, const MoveCause& cause) {
 bool StayRecorder::take_mark(const Stay& stay, const char* kind) const {
   if (stay.node == stay.home) return false;
   const std::string path = fmt::format("{}/usage/{}.{}", d_.config.state_dir, stay.pid, kind);
-  struct stat mark {};
+  struct stat mark{};
   if (lstat(path.c_str(), &mark) != 0) return false;
   unlink(path.c_str());
   return mark.st_uid == stay.uid || mark.st_uid == 0;

@@ -26,7 +26,7 @@ enum class Treatment {
 
 // The host must be able to ask for the file by its name.
 bool is_settled(pid_t pid, const SharedMapping& mapping) {
-  struct stat status {};
+  struct stat status{};
   if (stat((proc_file(pid, "root") + mapping.path).c_str(), &status) != 0) return false;
   const FileIdentity file{status.st_dev, status.st_ino, name_of_file(mapping.path), true};
   return !has_just_changed(status, time(nullptr)) && descriptors_of(pid, {file}).empty();
@@ -89,7 +89,7 @@ bool can_have_remote_mappings(pid_t pid) {
 // A fork server stands between a pool and its workers.
 bool is_likely_to_share(pid_t pid) {
   const auto does_parent_share = [](const std::optional<ProcStat>& child) {
-    return child && read_file(proc_file(child->ppid, "maps")).find(" /dev/shm/") != std::string::npos;
+    return child && read_file(proc_file(child->ppid, "maps")).contains(" /dev/shm/");
   };
   const std::optional<ProcStat> stat = read_stat(pid);
   return (does_parent_share(stat) || (stat && stat->is_fork && does_parent_share(read_stat(stat->ppid)))) &&

@@ -29,7 +29,7 @@ class KnownPrograms {
 
   void add(const std::string& name, const std::string& executable) {
     constexpr size_t kMostNames = 256;
-    if (name.empty() || name.starts_with('.') || name.find('/') != std::string::npos) return;
+    if (name.empty() || name.starts_with('.') || name.contains('/')) return;
     if (!entries_.insert_or_assign(name, Entry{++uses_, executable}).second) return;
     Fd(open((directory_ + name).c_str(), O_WRONLY | O_CREAT | O_NOFOLLOW | O_CLOEXEC, 0600)).reset();
     if (entries_.size() > kMostNames)

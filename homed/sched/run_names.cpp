@@ -15,7 +15,7 @@ constexpr std::string_view kOnStream = " (on a stream)";
 // Each script is a program of its own, and so are the children of each.
 std::string name_of_run(std::string executable, pid_t pid, const Process* process) {
   std::string name = std::move(executable);
-  if (process != nullptr && name.find('/' + process->name) == std::string::npos) name += ' ' + process->name;
+  if (process != nullptr && !name.contains('/' + process->name)) name += ' ' + process->name;
   if (process != nullptr && process->is_fork) return name + " (fork)";
   if ((reads_from_stream(pid) && has_inherited_input(pid)) ||
       (process != nullptr && has_own_output_pipe(pid, process->parent_pid)))

@@ -52,7 +52,7 @@ void note_visit(const image::VisitCounts& visit, double cpu_ms_before_moves, clu
   run->calls_per_s = per_cpu_s(visit.waits, visit);
   run->local_calls_per_s = per_cpu_s(visit.local_calls, visit);
   run->bytes_per_s = per_cpu_s(visit.bytes, visit);
-  for (double cluster::Program::*const rate : cluster::kProgramRates)
+  for (double cluster::Program::* const rate : cluster::kProgramRates)
     run->*rate *= cluster::share_shown_by_visit(static_cast<double>(visit.cpu_ms), cpu_ms_before_moves);
 }
 

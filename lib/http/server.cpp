@@ -279,7 +279,7 @@ std::optional<Address> Address::parse(std::string_view text, u16 default_port) {
     text = text.substr(0, colon);
   }
   if (text == "localhost") text = "127.0.0.1";
-  if (text.find('\0') != std::string_view::npos) return std::nullopt;
+  if (text.contains('\0')) return std::nullopt;
   const bool has_brackets = text.starts_with('[') && text.ends_with(']');
   error_code error;
   const auto ip = asio::ip::make_address(std::string(has_brackets ? text.substr(1, text.size() - 2) : text), error);
@@ -292,7 +292,7 @@ bool Address::is_loopback() const {
   return asio::ip::make_address(ip, error).is_loopback();
 }
 
-std::string Address::host() const { return ip.find(':') == std::string::npos ? ip : "[" + ip + "]"; }
+std::string Address::host() const { return ip.contains(':') ? "[" + ip + "]" : ip; }
 
 Expected<std::unique_ptr<Server>> Server::listen(asio::io_context& io, Options options, Handler handler) {
   const auto state = std::make_shared<State>(io, std::move(options), std::move(handler));

@@ -33,13 +33,13 @@ std::unexpected<Error> file_error(const char* action, const std::string& path) {
 
 // Only ENOENT proves that there is no key. A dangling link or an I/O error may hide one.
 bool may_exist(const std::string& path) {
-  struct stat info {};
+  struct stat info{};
   return lstat(path.c_str(), &info) == 0 || errno != ENOENT;
 }
 
 Expected<std::string> read_secret(const std::string& path) {
   const Fd file(open(path.c_str(), O_RDONLY | O_CLOEXEC | O_NOFOLLOW));
-  struct stat info {};
+  struct stat info{};
   if (!file || fstat(file.get(), &info) != 0) return file_error("cannot open", path);
   if ((info.st_mode & 077) != 0) return failure(path + " may be read by others: chmod 600 it");
   auto text = read_to_end(file.get(), kMaxKeyFileBytes);

@@ -35,9 +35,9 @@ std::string with_slash(const std::string& path) { return path.ends_with('/') ? p
 
 bool is_canonical(const std::string& path) {
   const std::string whole = path + '/';
-  return path == "/" || (path.starts_with('/') && path.find('\0') == std::string::npos &&
+  return path == "/" || (path.starts_with('/') && !path.contains('\0') &&
                          std::ranges::none_of(std::array{"//", "/./", "/../"},
-                                              [&](const char* part) { return whole.find(part) != std::string::npos; }));
+                                              [&](const char* part) { return whole.contains(part); }));
 }
 
 void add_entry(Reply* reply, u8 type, std::string_view name) {
@@ -60,8 +60,8 @@ Reply list_directory(const std::string& path) {
 Reply use_inode(int fd, const Call& call) {
   const std::string name = "/proc/self/fd/" + std::to_string(fd);
   const u64 first = call.args[0];
-  struct stat status {};
-  struct statvfs space {};
+  struct stat status{};
+  struct statvfs space{};
   switch (call.op) {
     case Op::stat: return fstat(fd, &status) == 0 ? reply_with(status) : Reply{-errno};
     case Op::space: return fstatvfs(fd, &space) == 0 ? reply_with(space) : Reply{-errno};
@@ -82,10 +82,9 @@ Reply use_inode(int fd, const Call& call) {
 
 // Its ctime is not 0, because the file layer would take that for a directory that must not be cached.
 Reply use_directory_above(const std::set<std::string>& names, const Call& call) {
-  const struct stat status {
-    .st_ino = std::hash<std::string>()(call.path), .st_nlink = 1, .st_mode = S_IFDIR | 0555, .st_ctim = { 1, 0 }
-  };
-  const struct statvfs space {};
+  const struct stat status{
+      .st_ino = std::hash<std::string>()(call.path), .st_nlink = 1, .st_mode = S_IFDIR | 0555, .st_ctim = {1, 0}};
+  const struct statvfs space{};
   if (call.op == Op::stat) return reply_with(status);
   if (call.op == Op::space) return reply_with(space);
   if (call.op != Op::list) return {call.op == Op::access && (call.args[0] & W_OK) == 0 ? 0 : -EACCES};
@@ -129,7 +128,7 @@ std::set<std::string> ExportedFiles::names_towards_exports(const std::string& pa
 Reply ExportedFiles::open_file(const Call& call) {
   constexpr u64 kPassed = O_ACCMODE | O_CREAT | O_EXCL | O_TRUNC | O_APPEND | O_SYNC;
   const auto is_special = [](const Fd& fd) {
-    struct stat status {};
+    struct stat status{};
     return fd && (fstat(fd.get(), &status) != 0 || !S_ISREG(status.st_mode));
   };
   if (is_special(open_inside(call.path, O_PATH))) return {-EACCES};

@@ -37,7 +37,7 @@ bool is_within_machine(int socket) {
 }
 
 std::string fingerprint(int fd, Proof proof) {
-  struct statx s {};
+  struct statx s{};
   if (statx(fd, "", AT_EMPTY_PATH | AT_STATX_FORCE_SYNC, STATX_BASIC_STATS, &s) != 0) return "";
   std::string version = fmt::format("{} {}.{} {}.{}", s.stx_size, s.stx_mtime.tv_sec, s.stx_mtime.tv_nsec,
                                     s.stx_ctime.tv_sec, s.stx_ctime.tv_nsec);

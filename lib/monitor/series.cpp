@@ -4,6 +4,7 @@
 #include <algorithm>
 #include <cmath>
 #include <cstring>
+#include <ranges>
 
 namespace omig::monitor {
 namespace {
@@ -57,11 +58,8 @@ std::optional<Row> Series::add(const Row& row) {
     sums_.clear();
     keep(*finished);
     log_.append(encode_row(*finished));
-    if (log_.needs_rewrite(steps_)) {
-      std::vector<std::string> records;
-      for (const Row& kept : rows_) records.push_back(encode_row(kept));
-      log_.rewrite(records);
-    }
+    if (log_.needs_rewrite(steps_))
+      log_.rewrite(rows_ | std::views::transform(encode_row) | std::ranges::to<std::vector>());
   }
   open_step_s_ = step_s;
   for (const Sample& sample : row.samples) {

@@ -203,7 +203,7 @@ std::optional<CpuFeatures> cpu_features_from(std::string_view text) {
   const char* const end = text.data() + text.size();
   u64 high = 0;
   u64 low = 0;
-  const auto first = std::from_chars(text.data(), end, high, 16);
+  const auto first = std::from_chars(std::to_address(text.begin()), end, high, 16);
   if (first.ec != std::errc{} || first.ptr == end || *first.ptr != ':') return std::nullopt;
   const auto second = std::from_chars(first.ptr + 1, end, low, 16);
   if (second.ec != std::errc{} || second.ptr != end) return std::nullopt;

@@ -203,7 +203,7 @@ std::optional<MappingLine> parse_mapping_line(std::string_view line) {
   line.remove_prefix(static_cast<size_t>(next - line.data()));
   mapping.path = line.substr(std::min(line.find_first_not_of(' '), line.size()));
   // A checkpoint's file stands for private memory.
-  if (mapping.shared && mapping.path.find(kCheckpointName) != std::string_view::npos) mapping.shared = false;
+  if (mapping.shared && mapping.path.contains(kCheckpointName)) mapping.shared = false;
   return mapping;
 }
 
@@ -232,7 +232,7 @@ std::vector<pid_t> list_pids() { return list_numbers("/proc"); }
 // The directory has two links more than the process has threads, and listing it costs four times as much as asking.
 std::vector<pid_t> list_tids(pid_t pid) {
   const std::string directory = proc_file(pid, "task");
-  struct stat status {};
+  struct stat status{};
   return stat(directory.c_str(), &status) == 0 && status.st_nlink == 3 ? std::vector{pid} : list_numbers(directory);
 }
 

@@ -63,7 +63,7 @@ long duplicate(u64 from, u64 to, u64 flags) {
 // An inode's number is given out again, so its time of birth counts too. A directory cannot be copied, so any will do.
 bool is_expected(const PostedCall& call, u64 start, u64 path) {
   constexpr u64 kEmptyPathNoFollow = 0x1100;
-  struct statx found {};
+  struct statx found{};
   if (sys(__NR_statx, start, path, kEmptyPathNoFollow, STATX_INO | STATX_BTIME, addr(&found)) != 0) return false;
   return call.args[2] == 0 ? (found.stx_mode & 0170000) == 0040000
                            : found.stx_ino == call.args[2] && found.stx_btime.tv_nsec == call.args[3];

@@ -58,7 +58,7 @@ struct Costs {
       std::this_thread::sleep_for(kAftermath);
     });
     const CpuUse after = use_during(lab, idle);
-    const auto net_ms = [&](double CpuUse::*part) {
+    const auto net_ms = [&](double CpuUse::* part) {
       // A disturbance only ever adds to an idle window, so the quieter one is the better estimate.
       const double idle_rate = std::min(before.*part / before.wall_s, after.*part / after.wall_s);
       return std::max(0.0, busy.*part - idle_rate * busy.wall_s) * 1000 / operations;

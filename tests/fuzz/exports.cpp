@@ -73,7 +73,7 @@ int LLVMFuzzerTestOneInput(const u8* data, size_t bytes) {
     goals.reached("read", reply.data == "public");
     goals.reached("renamed", call.op == Op::rename && reply.result == 0);
     goals.reached("linked", call.op == Op::symlink && reply.result == 0);
-    CLAIM(reply.data.find("confid") == std::string::npos);
+    CLAIM(!reply.data.contains("confid"));
     CLAIM(site.state_outside() == before);
   }
   return 0;

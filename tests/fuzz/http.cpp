@@ -20,7 +20,7 @@ constexpr size_t kHeaderBytes = 256, kBodyBytes = 64, kMostInput = 4096;
 void check_request(const http::Request& request) {
   const auto is_one_line = [](const std::string& text) { return text.find_first_of("\r\n") == std::string::npos; };
   CLAIM(!request.method.empty() && request.method != "HEAD");
-  CLAIM(is_one_line(request.path) && request.path.find('?') == std::string::npos);
+  CLAIM(is_one_line(request.path) && !request.path.contains('?'));
   CLAIM(request.body.size() <= kBodyBytes);
   for (const auto& [name, value] : request.headers) {
     CLAIM(is_one_line(name) && is_one_line(value));
@@ -90,7 +90,7 @@ int LLVMFuzzerTestOneInput(const u8* data, size_t bytes) {
   size_t answered = 0;
   for (std::string_view rest = output; !rest.empty(); ++answered) {
     constexpr std::string_view kVersion = "HTTP/1.1 ", kEndOfHead = "\r\n\r\n";
-    CLAIM(rest.starts_with(kVersion) && rest.find(kEndOfHead) != std::string_view::npos);
+    CLAIM(rest.starts_with(kVersion) && rest.contains(kEndOfHead));
     const std::string_view status = rest.substr(kVersion.size(), 3);
     rest.remove_prefix(rest.find(kEndOfHead) + kEndOfHead.size());
     goals.reached(status);

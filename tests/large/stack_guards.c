@@ -14,8 +14,8 @@ enum { kGuardInstall = 102, kPage = 4096, kThreads = 3 };
 static char* guards[kThreads];
 
 static void* wait_if(void* waits) {
-  if (waits != NULL) pause();
-  return NULL;
+  if (waits != nullptr) pause();
+  return nullptr;
 }
 
 // The last thread ends, and the C library keeps its stack.
@@ -23,16 +23,16 @@ static int start_threads(void) {
   pthread_t thread = 0;
   for (int i = 0; i < kThreads; ++i) {
     pthread_attr_t attributes;
-    void* stack = NULL;
+    void* stack = nullptr;
     size_t bytes = 0;
-    pthread_create(&thread, NULL, wait_if, i + 1 < kThreads ? guards : NULL);
+    pthread_create(&thread, nullptr, wait_if, i + 1 < kThreads ? (void*)guards : nullptr);
     pthread_getattr_np(thread, &attributes);
     pthread_attr_getstack(&attributes, &stack, &bytes);
     guards[i] = (char*)stack - kPage;
     if (mprotect(guards[i], kPage, PROT_READ | PROT_WRITE) != 0 || madvise(guards[i], kPage, kGuardInstall) != 0)
       return errno;
   }
-  return pthread_join(thread, NULL);
+  return pthread_join(thread, nullptr);
 }
 
 static int count_faults(void) {
@@ -45,7 +45,7 @@ static int count_faults(void) {
   return faults;
 }
 
-static void* new_page(void) { return mmap(NULL, kPage, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0); }
+static void* new_page(void) { return mmap(nullptr, kPage, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0); }
 
 // The function of a context returns into the C library, as one that the library has called does.
 static int install_as_library(void) {
@@ -62,8 +62,8 @@ static int install_as_library(void) {
 }
 
 int main(void) {
-  setvbuf(stdout, NULL, _IOLBF, 0);
-  for (char line[80]; fgets(line, sizeof line, stdin) != NULL;) {
+  setvbuf(stdout, nullptr, _IOLBF, 0);
+  for (char line[80]; fgets(line, sizeof line, stdin) != nullptr;) {
     if (line[0] == 't') printf("%d\n", start_threads());
     if (line[0] == 'f') printf("%d\n", count_faults());
     if (line[0] == 'l') printf("%d\n", install_as_library());

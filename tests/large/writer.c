@@ -99,7 +99,7 @@ static void* keep_writing(void* unused) {
     before = now;
     if (pages_per_ms >= 0 || is_wanted) {
       const long long due = (now / 1000000 + 1) * 1000000;
-      clock_nanosleep(CLOCK_MONOTONIC, TIMER_ABSTIME, &(struct timespec){due / 1000000000, due % 1000000000}, NULL);
+      clock_nanosleep(CLOCK_MONOTONIC, TIMER_ABSTIME, &(struct timespec){due / 1000000000, due % 1000000000}, nullptr);
     }
   }
   return unused;
@@ -107,11 +107,11 @@ static void* keep_writing(void* unused) {
 
 static void start_writing(void) {
   pthread_t thread;
-  require(pthread_create(&thread, NULL, keep_writing, NULL) == 0, "pthread_create");
+  require(pthread_create(&thread, nullptr, keep_writing, nullptr) == 0, "pthread_create");
 }
 
 static void* map(size_t count) {
-  void* const at = mmap(NULL, count * kPageBytes, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
+  void* const at = mmap(nullptr, count * kPageBytes, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
   require(at != MAP_FAILED, "mmap");
   return at;
 }
@@ -170,7 +170,7 @@ static void extend(size_t mib) {
 }
 
 static long long obey(const char* command, const char* argument) {
-  const size_t number = strtoul(argument, NULL, 10);
+  const size_t number = strtoul(argument, nullptr, 10);
   if (strcmp(command, "fork") == 0) return fork_successor();
   if (strcmp(command, "clone") == 0) return fork_clone(number);
   if (strcmp(command, "peak") == 0) {
@@ -194,9 +194,9 @@ static long long obey(const char* command, const char* argument) {
 
 int main(int argc, char** argv) {
   if (argc != 4) return 2;
-  setvbuf(stdout, NULL, _IOLBF, 0);
-  pages = strtoul(argv[1], NULL, 10) * kPagesPerMib;
-  pages_per_ms = strtol(argv[2], NULL, 10);
+  setvbuf(stdout, nullptr, _IOLBF, 0);
+  pages = strtoul(argv[1], nullptr, 10) * kPagesPerMib;
+  pages_per_ms = strtol(argv[2], nullptr, 10);
   is_text = strcmp(argv[3], "text") == 0;
   seeds = map(pages / kWords + 1);
   memory = map(pages + kRoomPages);
@@ -204,16 +204,16 @@ int main(int argc, char** argv) {
   for (size_t page = 0; page < pages; ++page) generate(memory + page * kWords, seeds[page] = next_seed++);
   start_writing();
   printf("%d\n", getpid());
-  for (char line[4096]; fgets(line, sizeof line, stdin) != NULL;) {
+  for (char line[4096]; fgets(line, sizeof line, stdin) != nullptr;) {
     const char* const command = strtok(line, " \n");
-    const char* const argument = strtok(NULL, "\n");
+    const char* const argument = strtok(nullptr, "\n");
     if (strcmp(command, "pause") == 0) {
       printf("%.2f\n", (double)atomic_exchange(&longest_ns, 0) / 1e6);
       continue;
     }
     is_wanted = 1;
     pthread_mutex_lock(&mutex);
-    const long long answer = obey(command, argument != NULL ? argument : "");
+    const long long answer = obey(command, argument != nullptr ? argument : "");
     is_wanted = 0;
     pthread_mutex_unlock(&mutex);
     if (strcmp(command, "clone") != 0) printf("%lld\n", answer);

@@ -87,11 +87,12 @@ static void check_time_of_day(void) {
   struct stat status;
   struct timeval day;
   const int file = open(getenv("OMIG_TEST_FIFOS"), O_TMPFILE | O_RDWR, 0600);
-  CHECK(fstat(file, &status) == 0 && labs(status.st_mtime - time(NULL)) < 5);
+  CHECK(fstat(file, &status) == 0 && labs(status.st_mtime - time(nullptr)) < 5);
   const int64_t before = now(CLOCK_REALTIME) / 1000;
-  CHECK(gettimeofday(&day, NULL) == 0 && day.tv_sec * 1000000 + day.tv_usec >= before && day.tv_usec < 1000000);
-  CHECK(syscall(SYS_gettimeofday, &day, NULL) == 0 && day.tv_sec * 1000000 + day.tv_usec <= now(CLOCK_REALTIME) / 1000);
-  CHECK(labs(day.tv_sec - status.st_mtime) < 5 && labs(syscall(SYS_time, NULL) - status.st_mtime) < 5);
+  CHECK(gettimeofday(&day, nullptr) == 0 && day.tv_sec * 1000000 + day.tv_usec >= before && day.tv_usec < 1000000);
+  CHECK(syscall(SYS_gettimeofday, &day, nullptr) == 0 &&
+        day.tv_sec * 1000000 + day.tv_usec <= now(CLOCK_REALTIME) / 1000);
+  CHECK(labs(day.tv_sec - status.st_mtime) < 5 && labs(syscall(SYS_time, nullptr) - status.st_mtime) < 5);
 }
 
 // The machines' clocks are minutes apart, so a wait by the wrong one ends at once or outlasts the trial.
@@ -102,7 +103,7 @@ static void check_deadlines(void) {
     const int64_t end = now(CLOCK_REALTIME) + kWait;
     const struct timespec until = {end / kSecond, end % kSecond};
     pthread_mutex_lock(&mutex);
-    CHECK(sleeps ? clock_nanosleep(CLOCK_REALTIME, TIMER_ABSTIME, &until, NULL) == 0
+    CHECK(sleeps ? clock_nanosleep(CLOCK_REALTIME, TIMER_ABSTIME, &until, nullptr) == 0
                  : pthread_cond_timedwait(&condition, &mutex, &until) == ETIMEDOUT);
     pthread_mutex_unlock(&mutex);
     CHECK(now(CLOCK_REALTIME) >= end);
@@ -111,12 +112,12 @@ static void check_deadlines(void) {
 
 static void clocks(void) {
   pthread_t watcher;
-  CHECK(pthread_create(&watcher, NULL, watch_clocks, NULL) == 0);
+  CHECK(pthread_create(&watcher, nullptr, watch_clocks, nullptr) == 0);
   signal(SIGUSR1, ask_the_time);
   await_moves();
   for (int i = 0; i < 50; ++i) CHECK(pthread_kill(watcher, SIGUSR1) == 0);
   is_over = 1;
-  pthread_join(watcher, NULL);
+  pthread_join(watcher, nullptr);
   check_time_of_day();
   check_deadlines();
   const pid_t child = fork();
@@ -126,17 +127,17 @@ static void clocks(void) {
 }
 
 static void* wait_for_deadline(void* until) {
-  CHECK(clock_nanosleep(CLOCK_REALTIME, TIMER_ABSTIME, until, NULL) == 0);
+  CHECK(clock_nanosleep(CLOCK_REALTIME, TIMER_ABSTIME, until, nullptr) == 0);
   CHECK(now(CLOCK_REALTIME) >= nanoseconds(*(struct timespec*)until));
-  return NULL;
+  return nullptr;
 }
 
 static void deadline(void) {
-  struct timespec until = {time(NULL) + 4, 0};
+  struct timespec until = {time(nullptr) + 4, 0};
   pthread_t waiter;
-  CHECK(pthread_create(&waiter, NULL, wait_for_deadline, &until) == 0);
+  CHECK(pthread_create(&waiter, nullptr, wait_for_deadline, &until) == 0);
   await_moves();
-  pthread_join(waiter, NULL);
+  pthread_join(waiter, nullptr);
 }
 
 // It prints the best of several rounds, in nanoseconds for one call.
@@ -163,8 +164,8 @@ static void calls(void) {
 
 static void mappings(void) {
   await_moves();
-  void* const page = mmap(NULL, 4096, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
-  print_result("droppable", (long)mmap(NULL, 4096, PROT_READ, kDroppable | MAP_ANONYMOUS, -1, 0));
+  void* const page = mmap(nullptr, 4096, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
+  print_result("droppable", (long)mmap(nullptr, 4096, PROT_READ, kDroppable | MAP_ANONYMOUS, -1, 0));
   print_result("guard", madvise(page, 4096, kGuardInstall));
 }
 
@@ -180,15 +181,15 @@ static void identity(void) {
 static void* watch_cpu_number(void* count) {
   for (const int64_t end = now(CLOCK_MONOTONIC) + kWait; now(CLOCK_MONOTONIC) < end;)
     CHECK(sched_getcpu() < *(long*)count);
-  return NULL;
+  return nullptr;
 }
 
 static void cpu_numbers(void) {
   long count = sysconf(_SC_NPROCESSORS_CONF);
   pthread_t threads[6];
   await_moves();
-  for (int i = 0; i < 6; ++i) CHECK(pthread_create(&threads[i], NULL, watch_cpu_number, &count) == 0);
-  for (int i = 0; i < 6; ++i) pthread_join(threads[i], NULL);
+  for (int i = 0; i < 6; ++i) CHECK(pthread_create(&threads[i], nullptr, watch_cpu_number, &count) == 0);
+  for (int i = 0; i < 6; ++i) pthread_join(threads[i], nullptr);
 }
 
 // PEXT is of BMI2, which the oldest machine lacks.

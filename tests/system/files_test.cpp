@@ -2,6 +2,7 @@
 // A library that the visited node has in another version: the program goes on with its own, which is sent once.
 #include <fmt/format.h>
 #include <gtest/gtest.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 #include <fstream>
@@ -18,6 +19,18 @@ std::string mapped_libc() {
   for (std::string line; std::getline(maps, line);)
     if (line.ends_with("/libc.so.6")) return line.substr(line.find('/'));
   return "";
+}
+
+// A node also keeps copies of its own libraries if a group may write to them, as those of a compiler from conda.
+bool is_own_copy(uintmax_t bytes) {
+  std::ifstream maps("/proc/self/maps");
+  for (std::string line; std::getline(maps, line);) {
+    struct stat library {};
+    if (line.contains('/') && stat(line.substr(line.find('/')).c_str(), &library) == 0 &&
+        (library.st_mode & S_IWGRP) != 0 && std::cmp_equal(library.st_size, bytes))
+      return true;
+  }
+  return false;
 }
 
 // Files that are mapped at any moment of a move from node to node leave nothing behind at home, where it would keep the
@@ -65,6 +78,7 @@ TEST(DifferingFiles, AreSentOnceAndKept) {
     size_t files = 0;
     const fs::path kept = fs::directory_iterator(lab.state_dir(2) / "stores")->path() / "files";
     for (const auto& each : fs::directory_iterator(kept)) {
+      if (is_own_copy(each.file_size())) continue;
       files++;
       EXPECT_EQ(each.file_size(), fs::file_size(libc)) << each.path();
       EXPECT_EQ(each.path().filename().string().size(), 64u) << each.path();

@@ -13,7 +13,7 @@ namespace omig::test {
 // A class counts as skipped if any of its tests was. It should have run with -v, so that the message says which.
 inline void report_python_class(const Outcome& outcome, const Lab& lab) {
   ASSERT_TRUE(outcome.succeeded()) << outcome.describe() << outcome.out << outcome.err << lab.logs();
-  if (outcome.err.find("\nOK (skipped=") != std::string::npos) GTEST_SKIP() << outcome.err;
+  if (outcome.err.contains("\nOK (skipped=")) GTEST_SKIP() << outcome.err;
   EXPECT_EQ(outcome.err.find("\nRan 0 tests"), std::string::npos) << "the class has no tests";
 }
 

@@ -62,7 +62,8 @@ class FileLayerTest : public testing::Test, public Deputy {
     ++calls;
     if (call.nr == wire::kPostWarning) warnings += bytes;
     if (call.nr == wire::kPostReopen) {
-      const auto file = std::make_shared<FakeDescription>(FakeDescription{bytes.data()});
+      const auto file =
+          std::make_shared<FakeDescription>(FakeDescription{std::string(bytes.substr(0, bytes.find('\0')))});
       EXPECT_TRUE(home.emplace(a[0], FakeDescriptor{file, (a[1] & O_CLOEXEC) != 0}).second);
       return file->path == "/replaced" ? ESTALE : 0;
     }

@@ -260,11 +260,11 @@ TEST_F(NamesTest, AFileThatAGuestHasMappedNeedNotComeWithAMove) {
   const auto offer_of = [&](const std::string& bytes) {
     std::ofstream(directory / bytes) << bytes;
     const Fd fd(open((directory / bytes).c_str(), O_RDONLY));
-    struct stat status {};
+    struct stat status{};
     fstat(fd.get(), &status);
     return image::File{"/only/at/home", bytes.size(), catalogue.hash_of(fd.get(), status)};
   };
-  const struct stat version { .st_ino = 7, .st_size = 4 };
+  const struct stat version{.st_ino = 7, .st_size = 4};
   ASSERT_TRUE(store_content(store, version, [](u64) { return std::make_shared<std::string>("same"); }));
   const auto finds = [&](const std::string& bytes, const std::string& name) {
     return catalogue.open_same(offer_of(bytes), FileCatalogue::Reader::self, name).valid();
@@ -276,7 +276,7 @@ TEST_F(NamesTest, AFileThatAGuestHasMappedNeedNotComeWithAMove) {
 }
 
 TEST_F(NamesTest, TheStoreTakesOnlyTheExpectedBytes) {
-  const struct stat version { .st_size = 3 };
+  const struct stat version{.st_size = 3};
   FileHasher hasher(DigestMethod::keyed_by(std::string(64, '1')));
   hasher.add("abc", 3);
   const std::optional<FileDigest> hash = hasher.finish();

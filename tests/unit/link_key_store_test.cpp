@@ -210,7 +210,7 @@ TEST(KeyStore, AStartWithDamagedFilesChangesNothing) {
       std::string error;
       const bool started = load_or_found(dir.path(), "node", &error).has_value();
       EXPECT_EQ(started, file == "authority.pem" && name != "dangling link") << file << " " << name;
-      EXPECT_TRUE(started || error.find(dir / file) != std::string::npos) << error;
+      EXPECT_TRUE(started || error.contains(dir / file)) << error;
       EXPECT_EQ(snapshot(dir.path()), before) << file << " " << name;
     }
   }

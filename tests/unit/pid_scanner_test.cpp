@@ -35,8 +35,7 @@ class PidScannerTest : public testing::Test {
 
   std::vector<pid_t> scan_after(i64 ms) {
     now_ms_ += ms;
-    return scanner_.due(
-        now_ms_, [&](pid_t pid) { return std::ranges::count(children_, pid) == 0; }, expects_own_);
+    return scanner_.due(now_ms_, [&](pid_t pid) { return std::ranges::count(children_, pid) == 0; }, expects_own_);
   }
 
   bool is_due_after(i64 ms, pid_t pid) { return std::ranges::count(scan_after(ms), pid) == 1; }

@@ -44,8 +44,7 @@ std::optional<double> parse_quantity(std::string_view text, Unit unit) {
   const std::string suffix = ascii_lower(skip_spaces(text.substr(static_cast<size_t>(end - text.data()))));
   if (suffix.empty()) return number;
   for (const UnitSuffix& each : kUnitSuffixes)
-    if (each.unit == unit && each.spellings.find("|" + suffix + "|") != std::string_view::npos)
-      return number * each.factor;
+    if (each.unit == unit && each.spellings.contains("|" + suffix + "|")) return number * each.factor;
   return std::nullopt;
 }
 

@@ -21,7 +21,7 @@ std::shared_ptr<const MfsNodes::Names> MfsNodes::names() {
   for (const Json& entry : answer ? answer->value("nodes", Json()) : Json()) {
     const NodeFacts node = facts_of(entry);
     const std::string number = std::to_string(node.id);
-    if (!node.name.empty() && node.name.find('/') == std::string::npos) names.emplace(node.name, number);
+    if (!node.name.empty() && !node.name.contains('/')) names.emplace(node.name, number);
     names[number] = number;
     if (node.self) names["home"] = names["here"] = number;
   }

@@ -134,7 +134,7 @@ int read_directory(const char* path, void* buffer, fuse_fill_dir_t fill, off_t f
                    fuse_readdir_flags flags) {
   const Location at(path);
   const auto add = [&](std::string_view name, u8 type) {
-    const struct stat status { .st_ino = UINT32_MAX, .st_mode = static_cast<mode_t>(DTTOIF(type)) };
+    const struct stat status{.st_ino = UINT32_MAX, .st_mode = static_cast<mode_t>(DTTOIF(type))};
     fill(buffer, std::string(name).c_str(), &status, 0, fuse_fill_dir_flags{});
   };
   if (path == nullptr) return -ENOENT;

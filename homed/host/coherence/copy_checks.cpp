@@ -59,7 +59,7 @@ std::vector<struct stat> stat_all(GuestThread& thread, const std::vector<std::st
 
 // Returns true if the tree has the file as it was copied, and has all invalidations that the guest could know of.
 bool is_in_tree(Guest& guest, SharedCopy* copy, bool may_block) {
-  const Walk walk = copy->name ? guest.cache.names.look_up({.start = *copy->name}, may_block) : Walk();
+  const Walk walk = copy->name ? guest.cache.names.look_up({.start = copy->name}, may_block) : Walk();
   if (walk.is_stable()) copy->confirm(walk, seconds_at_home(guest));
   return walk.is_stable();
 }
@@ -85,7 +85,7 @@ bool may_have_writer(Guest& guest, SharedCopy* copy) {
 bool drop_pages(Guest& guest, FileId id, SharedCopy* copy) {
   PagedFiles* const paged = guest.context.paged_files;
   copy->has_lost_pages = paged != nullptr && copy->name &&
-                         guest.cache.names.look_up({.start = *copy->name}, false).outcome == Walk::Outcome::stale &&
+                         guest.cache.names.look_up({.start = copy->name}, false).outcome == Walk::Outcome::stale &&
                          paged->drop_pages(id);
   return copy->has_lost_pages;
 }

@@ -178,8 +178,7 @@ std::shared_ptr<const Fd> Contents::copy(const NodePtr& file, bool may_travel, i
     made = open_stored_content(store, version);
     if (!made && hash) made = refer_to_own_file(store, version, {file->path, size, known_hash(*file)});
     if (!made && hash && own)
-      made = store_content(
-          store, version, [&](u64 at) { return read_block(own.get(), at, size); }, hash);
+      made = store_content(store, version, [&](u64 at) { return read_block(own.get(), at, size); }, hash);
   }
   if (!made && may_travel)
     made = store_content(store, version, [&](u64 at) {

@@ -25,7 +25,7 @@ class Delegation {
     DelegationWindow::Source source;
     u64 pieces_at = 0;
     std::vector<std::string_view> pieces;  // These bytes of the file are added to those that the window has.
-    struct stat status {};
+    struct stat status{};
     bool may_seek = false, is_whole = false;
     u64 knowledge = 0;  // The guest had this before the file was looked up (news.h).
   };

@@ -96,7 +96,7 @@ void DirectReads::load(const NodePtr& file, u64 from, u64 to, u64 ahead) {
   }
   failure_.clear();
   direct_bytes_ += bytes;
-  for (u64 number = from / kBlockBytes; std::string & block : blocks)
+  for (u64 number = from / kBlockBytes; std::string& block : blocks)
     cache_->tree().keep(file, number++, std::make_shared<const std::string>(std::move(block)));
 }
 

@@ -34,7 +34,7 @@ bool KernelSettings::covers(const std::string& path) {
   constexpr std::string_view kSys = "/sys/";
   if (!path.starts_with(kSys)) return path == "/proc/self/cgroup";
   const auto matches = [&](const char* pattern) { return fnmatch(pattern, &path[kSys.size()], FNM_EXTMATCH) == 0; };
-  return path.size() <= kLongestPath && path.find("..") == std::string::npos && std::ranges::any_of(kPatterns, matches);
+  return path.size() <= kLongestPath && !path.contains("..") && std::ranges::any_of(kPatterns, matches);
 }
 
 std::vector<std::string> KernelSettings::with_successors(const std::string& path) {

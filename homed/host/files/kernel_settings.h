@@ -14,7 +14,7 @@ namespace omig::host {
 
 struct KernelSetting {
   long result = 0;  // This is that of statx.
-  struct statx status {};
+  struct statx status{};
   std::string text;  // It is empty if only home can read it as the program would.
   Observation seen;
 };

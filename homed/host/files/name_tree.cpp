@@ -67,8 +67,8 @@ std::optional<Walk> step(NodePtr& node, std::string_view name, std::string_view 
   if (const int error = node->attributes.execute_error; error != 0) return error == EACCES ? failing(error) : Walk{};
   if (name == ".." && !node->parent.expired()) node = node->parent.lock();
   if (name == "." || name == "..") return std::nullopt;
-  if (name.size() > NAME_MAX || (node->attributes.has_only_mounts != 0 &&
-                                 node->target.find(std::string("/").append(name) + '/') == std::string::npos))
+  if (name.size() > NAME_MAX ||
+      (node->attributes.has_only_mounts != 0 && !node->target.contains(std::string("/").append(name) + '/')))
     return Walk{};
   const auto child = node->children.find(name);
   if (child == node->children.end())

@@ -22,7 +22,7 @@ struct FileFacts {
   enum class Type : u8 { unknown, file, directory, pipe, null, other };
 
   Type type = Type::unknown;
-  struct stat status {};  // Only its device and inode hold beyond OpenFile::described.
+  struct stat status{};  // Only its device and inode hold beyond OpenFile::described.
   u32 flags = 0;
   bool is_plain = false;        // Reading and seeking have no effect, unlike in /proc, /sys and some of FUSE.
   bool closes_at_once = false;  // Its close can neither fail nor block.

@@ -11,7 +11,7 @@ namespace omig::host {
 // The process may replace a descriptor at any time, so its file and its flags are both taken from a copy.
 bool has_open_for_reading(pid_t pid, const NameAttributes& file) {
   const auto is_it = [&](int start, const std::string& path) {
-    struct statx status {};
+    struct statx status{};
     return statx(start, path.c_str(), AT_EMPTY_PATH | AT_STATX_DONT_SYNC, STATX_INO, &status) == 0 &&
            status.stx_ino == file.status.stx_ino && device_of(status) == device_of(file.status);
   };

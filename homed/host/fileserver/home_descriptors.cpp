@@ -21,7 +21,7 @@ std::string link_of_descriptor(pid_t pid, i32 fd) { return proc_file(pid, "fd/" 
 bool waits_for_children(pid_t pid) {
   const std::string place = read_file(proc_file(pid, "wchan"));
   const size_t threads = list_tids(pid).size();
-  return (place == "do_wait" || place.find("sigsuspend") != std::string::npos) &&
+  return (place == "do_wait" || place.contains("sigsuspend")) &&
          (threads == 1 || (threads == 2 && read_anchor(pid).value_or(Anchor()).where == Where::away));
 }
 
@@ -30,13 +30,16 @@ bool waits_for_children(pid_t pid) {
 bool is_sole_user(pid_t pid, i32 fd, const std::string& target, int* distant_budget) {
   int budget = 4'096;  // This counts descriptors, because other hosts wait meanwhile.
   const auto has_it = [&](pid_t other) {
-    return --budget < 0 || std::ranges::any_of(list_numbers(proc_file(other, "fd")), [&](i32 theirs) {
-      if (--budget < 0 || !target.starts_with("pipe:"))
-        return budget < 0 || syscall(SYS_kcmp, pid, other, KCMP_FILE, fd, theirs) == 0;
-      const std::string link = link_of_descriptor(other, theirs);
-      struct stat end {};
-      return link_target(link) == target && lstat(link.c_str(), &end) == 0 && (end.st_mode & S_IWUSR) != 0;
-    });
+    return --budget < 0 ||
+           std::ranges::any_of(
+               list_numbers(proc_file(other, "fd")),
+               [&](i32 theirs) {
+                 if (--budget < 0 || !target.starts_with("pipe:"))
+                   return budget < 0 || syscall(SYS_kcmp, pid, other, KCMP_FILE, fd, theirs) == 0;
+                 const std::string link = link_of_descriptor(other, theirs);
+                 struct stat end{};
+                 return link_target(link) == target && lstat(link.c_str(), &end) == 0 && (end.st_mode & S_IWUSR) != 0;
+               });
   };
   // A child that has closed its copy may have handed it down before.
   const auto is_in_subtree = [&](pid_t root) {
@@ -75,7 +78,7 @@ bool is_sole_user(pid_t pid, i32 fd, const std::string& target, int* distant_bud
 bool reports_uses(const std::string& info) {
   for (size_t at = 0; (at = info.find(" mask:", at + 1)) != std::string::npos;)
     if ((leading_integer<u32>(std::string_view(info).substr(at + 6), 16) & (IN_OPEN | kEventsOfUse)) != 0) return true;
-  return info.find("\nfanotify") != std::string::npos || info.find(" LEASE ") != std::string::npos;
+  return info.contains("\nfanotify") || info.contains(" LEASE ");
 }
 
 }  // namespace
@@ -98,8 +101,8 @@ bool describe_descriptors(const NameRequest& request, Membership* membership, Na
     const std::string info = read_file(proc_file(pid, "fdinfo/" + std::to_string(fd)));
     if (info.empty()) continue;  // The engine has used it for a moment.
     if (reports_uses(info)) return false;
-    if (info.find("\nlock:") != std::string::npos) membership->has_locks = 1;
-    struct statx status {};
+    if (info.contains("\nlock:")) membership->has_locks = 1;
+    struct statx status{};
     statx(AT_FDCWD, link.c_str(), AT_STATX_DONT_SYNC, STATX_TYPE | STATX_INO, &status);
     HomeDescriptor found{fd,
                          fd,

@@ -151,12 +151,12 @@ std::string link_target(const std::string& link) {
 }
 
 bool is_unchanged(int start, const std::string& path, const NameAttributes& before) {
-  struct statx now {};
+  struct statx now{};
   return read_status(start, path, &now) && version_of(now) == version_of(before.status);
 }
 
 Difference revalidate(const std::string& path, NameAttributes* described) {
-  struct statx now {};
+  struct statx now{};
   const struct statx before = described->status;
   if (!read_status(AT_FDCWD, path, &now, AT_STATX_FORCE_SYNC))
     return errno == ENOENT && before.stx_mode == 0 ? Difference::none : Difference::all;
@@ -176,7 +176,7 @@ Difference revalidate(const std::string& path, NameAttributes* described) {
 
 bool shows_recent_change(const NameItem& item) {
   constexpr std::chrono::seconds kClockError{2};
-  struct statx status {};
+  struct statx status{};
   if (item.kind == NameItem::Kind::present) status = item.as<NameAttributes>()->status;
   if (item.kind == NameItem::Kind::absent) read_status(AT_FDCWD, directory_of(item.path), &status);
   if (item.kind == NameItem::Kind::listing) read_status(AT_FDCWD, item.path, &status);

@@ -18,7 +18,7 @@ namespace {
 std::string confining_label(const std::string& directory) {
   const std::string label = read_file(directory + "attr/current");
   for (const char* const mark : {" (unconfined)", ":unconfined_t:", ":unconfined_service_t:"})
-    if (label.find(mark) != std::string::npos) return "";
+    if (label.contains(mark)) return "";
   return label == "unconfined\n" ? "" : label;
 }
 
@@ -57,7 +57,7 @@ NameMessage describe_process(const NameRequest& request, Membership membership) 
   if (membership.is_confined != 0 && request.heeds_confinement == 0)
     return refusal("it may be confined (no_new_privs)");
   // The file system is not asked for more than the kernel remembers, because its server may not answer.
-  struct statx place {};
+  struct statx place{};
   if (statx(AT_FDCWD, proc_file(pid, "cwd").c_str(), AT_STATX_DONT_SYNC, STATX_INO, &place) != 0 ||
       !cwd.starts_with('/'))
     cwd.clear();
@@ -73,7 +73,7 @@ NameMessage describe_process(const NameRequest& request, Membership membership) 
 
 bool is_on_other_mount(pid_t pid, const NameItem& found) {
   const auto attributes = found.kind == NameItem::Kind::present ? found.as<NameAttributes>() : std::nullopt;
-  struct statx place {};
+  struct statx place{};
   return attributes && statx(AT_FDCWD, proc_file(pid, "cwd").c_str(), AT_STATX_DONT_SYNC, STATX_MNT_ID, &place) == 0 &&
          place.stx_mnt_id != attributes->status.stx_mnt_id;
 }

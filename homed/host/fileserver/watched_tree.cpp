@@ -106,7 +106,7 @@ FileSystem WatchedTree::system_of(const std::string& path) const {
   if (mount->second == FileSystem::mounts &&
       (next == mount_points_.end() || !next->first.starts_with(joined(path, ""))))
     return FileSystem::opaque;
-  struct statvfs system {};
+  struct statvfs system{};
   const bool is_plain = mount->second != FileSystem::opaque && statvfs(path.c_str(), &system) == 0 &&
                         (system.f_flag & kNoSymlinkFollowing) == 0;
   return is_plain ? mount->second : FileSystem::opaque;
@@ -192,7 +192,7 @@ void WatchedTree::confirm(std::string_view paths, NameMessage* answer) {
 }
 
 void WatchedTree::look_up(std::string_view path, u32 known, NameMessage* answer) {
-  if (!path.starts_with('/') || path.find('\0') != std::string_view::npos) return;
+  if (!path.starts_with('/') || path.contains('\0')) return;
   const std::vector<std::string_view> names = split_at(path.substr(1), '/');
   std::string at = "/";
   std::string parent;
@@ -214,7 +214,7 @@ void WatchedTree::look_up(std::string_view path, u32 known, NameMessage* answer)
 // The path may come from a visited node, which must not be able to order a huge answer.
 bool WatchedTree::resolve(std::string path, NameMessage* answer, Reach reach) {
   constexpr int kMostLinks = 8, kMostDescribed = 64;
-  if (!path.starts_with('/') || path.find('\0') != std::string::npos) return false;
+  if (!path.starts_with('/') || path.contains('\0')) return false;
   const auto is_directory = [&](const std::string& each) {
     const auto entry = entries_.find(each);
     return entry != entries_.end() && entry->second.is_directory();
@@ -247,7 +247,7 @@ void WatchedTree::offer_listing(const std::string& directory, NameMessage* answe
   const auto is_it = [&](const NameItem& each) { return each.kind == Kind::listing && each.path == directory; };
   if (std::ranges::any_of(*answer, is_it)) return;
   const auto entry = entries_.find(directory);
-  struct stat status {};
+  struct stat status{};
   if (entry == entries_.end() || lstat(directory.c_str(), &status) != 0 || status.st_size > kMostBytes) return;
   const bool is_changing =
       (entry->second.is_touched || entry->second.was_touched) && time(nullptr) - status.st_ctime < kQuietForS;

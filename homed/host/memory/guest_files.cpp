@@ -8,7 +8,7 @@
 namespace omig::host {
 
 u64 birth_of(int fd) {
-  struct statx status {};
+  struct statx status{};
   statx(fd, "", AT_EMPTY_PATH | AT_STATX_DONT_SYNC, STATX_BTIME, &status);
   return static_cast<u64>(status.stx_btime.tv_sec) << 32 | status.stx_btime.tv_nsec;
 }
@@ -128,13 +128,13 @@ bool GuestFiles::has_copy_to_map(HomeFd fd, const struct stat& status) {
 
 bool GuestFiles::grow_copy(int copy, u64 bytes) {
   const std::lock_guard lock(mutex_);
-  struct stat now {};
+  struct stat now{};
   return fstat(copy, &now) == 0 &&
          (static_cast<u64>(now.st_size) >= bytes || ftruncate(copy, static_cast<off_t>(bytes)) == 0);
 }
 
 i32 GuestFiles::add_first_segment(const image::File& file, Fd memory, HomeFd fd) {
-  struct stat status {};
+  struct stat status{};
   fstat(memory.get(), &status);
   const std::lock_guard lock(mutex_);
   const i32 number = catalogue_.adopt(file, FileId{status.st_dev, status.st_ino});

@@ -17,7 +17,8 @@ void Throttle::start() {
   begin_round();
   try {
     thread_ = std::jthread([this](const std::stop_token& stop) { run(stop); });
-  } catch (const std::system_error&) {  // Without a thread the rounds stay long, and the pre-copy gives up.
+  } catch (const std::system_error&) {  // NOLINT(bugprone-empty-catch)
+    // Without a thread the rounds stay long, and the pre-copy gives up.
   }
 }
 

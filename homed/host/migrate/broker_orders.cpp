@@ -21,7 +21,7 @@ namespace {
 Expected<> connect_socket(const nlohmann::json& order) {
   const std::optional<Endpoint> to = Endpoint::parse(text_field(order, "to"));
   const Fd socket = fd_of(field<i32>(order, "pid", 0), field<u64>(order, "fd", ~0ULL));
-  struct stat status {};
+  struct stat status{};
   int type = 0;
   socklen_t length = sizeof type;
   if (!to || fstat(socket.get(), &status) != 0 || status.st_ino != field<u64>(order, "inode", 0) ||

@@ -31,9 +31,9 @@ std::span<u8> writable_bytes_of(T* object) {
 // One argument of a system call at home: a number, or a pointer to bytes that travel.
 struct Argument {
   template <typename Number>
-  requires std::integral<Number> || std::is_enum_v<Number> Argument(Number number)
-      : value(static_cast<u64>(number)) {}     // NOLINT(google-explicit-constructor)
-  Argument(HomeFd fd) : Argument(fd.value) {}  // NOLINT(google-explicit-constructor)
+    requires std::integral<Number> || std::is_enum_v<Number>
+  Argument(Number number) : value(static_cast<u64>(number)) {}  // NOLINT(google-explicit-constructor)
+  Argument(HomeFd fd) : Argument(fd.value) {}                   // NOLINT(google-explicit-constructor)
 
   static Argument in(std::span<const u8> bytes) { return {bytes, {}, false}; }
   static Argument text(const std::string& text) {

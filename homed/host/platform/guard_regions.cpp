@@ -98,7 +98,7 @@ bool is_glibcs_own_madvise(pid_t tid, const FileCatalogue& files) {
   return std::ranges::any_of(read_maps(tid), [&](const MapsLine& line) {
     if (caller < line.start || caller >= line.end || (line.prot & PROT_EXEC) == 0) return false;
     const image::File* const file = files.find({line.device, line.inode});
-    return file != nullptr && file->path.find("/libc.so.6") != std::string::npos;
+    return file != nullptr && file->path.contains("/libc.so.6");
   });
 }
 

@@ -266,7 +266,7 @@ Expected<VdsoProxy> VdsoProxy::build(std::span<const u8> home_vdso, Places place
     return failure(ErrorCode::unfit, "the vdso of its home's kernel cannot be read");
   if (data.clock_gettime == 0 || data.gettimeofday == 0)
     return failure(ErrorCode::unfit, "the target's kernel has no vdso; boot it without vdso=0");
-  for (clockid_t clock = 0; ProxyClock & row : data.clocks) {
+  for (clockid_t clock = 0; ProxyClock& row : data.clocks) {
     const auto derived = shift ? shift->of(clock) : std::nullopt;
     const timespec ahead = timespec_from_ns(derived ? derived->ahead_ns : 0);
     row = {derived ? derived->base : clock, ahead.tv_sec, ahead.tv_nsec};

@@ -25,7 +25,7 @@ std::optional<i64> tell_time(const GuestThread& thread, const ClockShift& shift,
     return regs.rdi == 0 || put(regs.rdi, seconds) ? seconds : -EFAULT;
   }
   if (regs.orig_rax != SYS_gettimeofday) return std::nullopt;
-  struct timezone zone {};
+  struct timezone zone{};
   syscall(SYS_gettimeofday, nullptr, &zone);
   const timespec time = now(CLOCK_REALTIME);
   return put(regs.rdi, timeval{time.tv_sec, time.tv_nsec / 1000}) && (regs.rsi == 0 || put(regs.rsi, zone)) ? 0

@@ -21,7 +21,7 @@ Fd follow_reference(int reference) {
   const std::string text = read_to_end(reference, kMostReferenceBytes).value_or("");
   const size_t path_at = std::min(text.find('/'), text.size());
   Fd own = open_named_file(text.substr(path_at));
-  struct stat status {};
+  struct stat status{};
   return own && fstat(own.get(), &status) == 0 && name_of_version(status) == text.substr(0, path_at) ? std::move(own)
                                                                                                      : Fd();
 }
@@ -50,7 +50,7 @@ void put_in_store(const std::string& store, const struct stat& version, mode_t m
 // The store may be in memory, and homed trims it only now and then.
 bool has_room_for(const std::string& store, u64 bytes) {
   constexpr u64 kEnoughLeft = 4ULL << 30;
-  struct statvfs system {};
+  struct statvfs system{};
   return statvfs(store.c_str(), &system) == 0 &&
          system.f_bavail * system.f_frsize > bytes + std::min(system.f_blocks * system.f_frsize / 2, kEnoughLeft);
 }
@@ -77,7 +77,7 @@ void note_use(int stored) {
 }
 
 bool can_map_from(const std::string& store) {
-  struct statvfs system {};
+  struct statvfs system{};
   return statvfs(store.c_str(), &system) == 0 && (system.f_flag & ST_NOEXEC) == 0;
 }
 
@@ -88,7 +88,7 @@ Fd open_own_file(const std::string& path, u64 size) {
 
 Fd open_stored_content(const std::string& store, const struct stat& version) {
   Fd content(open(path_of_content(store, name_of_version(version)).c_str(), O_RDONLY | O_CLOEXEC | O_NOFOLLOW));
-  struct stat status {};
+  struct stat status{};
   if (!content || fstat(content.get(), &status) != 0) return {};
   note_use(content.get());
   if (status.st_size == version.st_size) return content;
@@ -98,7 +98,7 @@ Fd open_stored_content(const std::string& store, const struct stat& version) {
 
 Fd refer_to_own_file(const std::string& store, const struct stat& version, const image::File& file) {
   if (version.st_size <= kMostReferenceBytes || !is_installed_file(file.path)) return {};
-  struct stat before {};
+  struct stat before{};
   if (lstat(file.path.c_str(), &before) != 0 || !can_map_from(file.path) ||
       !FileCatalogue(store).open_if_same(file.path, file, FileCatalogue::Reader::anybody))
     return {};

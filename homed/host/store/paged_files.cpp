@@ -92,7 +92,7 @@ bool PagedFiles::drop_pages(FileId id) {
 }
 
 bool PagedFiles::contains(int fd) const {
-  struct stat status {};
+  struct stat status{};
   return device_number_ != 0 && fstat(fd, &status) == 0 && status.st_dev == device_number_;
 }
 

@@ -24,7 +24,7 @@ inline int probe_for_writers(int fd) {
 
 // On a disk, the first store to a page that is clean or newly mapped moves the ctime. In memory it need not.
 inline bool ctime_shows_next_change(int fd, const struct stat& status) {
-  struct statfs system {};
+  struct statfs system{};
   return fstatfs(fd, &system) == 0 && system.f_type != TMPFS_MAGIC && system.f_type != RAMFS_MAGIC &&
          (!has_just_changed(status, time(nullptr)) || probe_for_writers(fd) == 0);
 }

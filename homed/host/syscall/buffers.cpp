@@ -44,7 +44,7 @@ bool begins_in_readable_file(const Request& request, std::span<const iovec> buff
 }
 
 bool reads_regular_file(const Request& request) {
-  struct stat status {};
+  struct stat status{};
   return request.row.handler == syscalls::Handler::read && request.home.stat(request.fd_arg(0), &status) >= 0 &&
          S_ISREG(status.st_mode);
 }

@@ -210,8 +210,7 @@ const char* why_cache_would_show(const Request& request) {
 bool reaches_other_descriptors(const Request& request) {
   if (!request.opening) return request.row.nr == SYS_close_range;
   const std::string& path = request.opening->path;
-  return path == "/dev/stdin" || path.starts_with("/dev/fd/") ||
-         (path.starts_with("/proc/") && path.find("/fd/") != std::string::npos);
+  return path == "/dev/stdin" || path.starts_with("/dev/fd/") || (path.starts_with("/proc/") && path.contains("/fd/"));
 }
 
 // Returns false if that takes a worker. The handler of mmap sees to it by itself.

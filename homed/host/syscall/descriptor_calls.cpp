@@ -78,7 +78,7 @@ std::optional<struct stat> describe(Request& request, const FilePtr& file, bool 
   calls.push_back(describing_call(fd, &description));
   others.append_calls_behind(&calls);
   QuotaFreeMounts& quota_free = request.guest().cache.quota_free;
-  struct statfs space {};
+  struct statfs space{};
   const bool needs_space = quota_free.needs_space(*table_of(request).lock(file).file);
   if (needs_space) calls.push_back({SYS_fstatfs, {fd, Argument::out(writable_bytes_of(&space))}});
   const Observation asked = news.ask();

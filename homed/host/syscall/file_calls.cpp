@@ -38,14 +38,14 @@ std::vector<Piece> rest_of_read(const Request& request) {
 // Others may give less at any time, and a second read could wait.
 bool gives_all(Deputy& home, HomeFd fd) {
   constexpr u32 kMemoryDevices = 1;
-  struct stat status {};
+  struct stat status{};
   return home.stat(fd, &status) >= 0 && (S_ISREG(status.st_mode) || S_ISBLK(status.st_mode) ||
                                          (S_ISCHR(status.st_mode) && major(status.st_rdev) == kMemoryDevices));
 }
 
 // No range can be reserved at the end of a file, where others may append between two pieces.
 bool is_written_at_offsets(Deputy& home, HomeFd fd) {
-  struct stat status {};
+  struct stat status{};
   const std::vector<long> results = home.execute_all(std::array{
       DeputyCall{SYS_fcntl, {fd, F_GETFL}}, DeputyCall{SYS_fstat, {fd, Argument::out(writable_bytes_of(&status))}}});
   return S_ISREG(status.st_mode) && results[0] >= 0 && (results[0] & O_ACCMODE) != O_RDONLY &&

@@ -385,7 +385,7 @@ bool ForwardedCall::is_cut_generation(i64 value) const {
   if (value <= 0 || value % kPageSize != 0 || request_.row.cached != syscalls::Cached::read || !request_.may_block ||
       !(is_cut_by_freeze() || was_aborted_in_vain()))
     return false;
-  struct stat file {};
+  struct stat file{};
   return std::cmp_less(value, std::min(Transfer(request_).bytes(), syscalls::kMaxTransfer)) &&
          request_.home.stat(request_.fd_arg(0), &file) >= 0 && generates_bytes(file);
 }

@@ -67,7 +67,7 @@ Verdict map_anonymous(Request& request, const Mapping& mapping) {
   if (mapping.has(MAP_HUGETLB)) return map_huge_pages(request, mapping);
   if (mapping.type() == kMapDroppable || mapping.has(MAP_GROWSDOWN)) request.guest().has_advised_mappings = true;
   // The kernel refuses at once more than there is of memory, and home may have more.
-  struct sysinfo node {};
+  struct sysinfo node{};
   const bool fits = mapping.has(MAP_NORESERVE) || (mapping.prot & PROT_WRITE) == 0 || sysinfo(&node) != 0 ||
                     mapping.length <= (node.totalram + node.totalswap) * node.mem_unit;
   return fits ? Verdict::run_here() : Verdict::go_home("it asks for more memory than this node has");
@@ -76,8 +76,8 @@ Verdict map_anonymous(Request& request, const Mapping& mapping) {
 // Programs talk through files in memory (homed/process/sharing.h), so who maps one waits for what others write. Where
 // all files are in memory, as on a diskless node, that says nothing.
 bool is_in_memory(Deputy& home, HomeFd fd, dev_t device) {
-  struct stat root {};
-  struct statfs system {};
+  struct stat root{};
+  struct statfs system{};
   return home.stat(HomeFd{AT_FDCWD}, "/", &root) >= 0 && root.st_dev != device && home.statfs(fd, &system) >= 0 &&
          (system.f_type == TMPFS_MAGIC || system.f_type == RAMFS_MAGIC);
 }
@@ -104,7 +104,7 @@ bool is_execution_forbidden(const Request& request, const Mapping& mapping, cons
   if ((mapping.prot & PROT_EXEC) == 0 ||
       (walk.is_stable() && (walk.attributes.execute_error == 0 || is_installed_file(walk.node->path))))
     return false;
-  struct statfs system {};
+  struct statfs system{};
   return request.home.statfs(mapping.fd, &system) >= 0 && (system.f_flags & ST_NOEXEC) != 0;
 }
 
@@ -143,7 +143,7 @@ struct PinPlan {
 long pin_file(const Request& request, const Mapping& mapping, const struct stat& home_file,
               const std::shared_ptr<const Fd>& copy, const PinPlan& plan) {
   GuestFiles& files = request.guest().files;
-  struct stat status {};
+  struct stat status{};
   request.thread.mapped_copy = copy;
   if (fstat(copy->get(), &status) != 0) return -ENOMEM;
   const FileId id = plan.is_paged ? FileId{status.st_dev, status.st_ino} : id_in_maps(copy->get(), status);

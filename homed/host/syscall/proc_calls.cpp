@@ -20,7 +20,7 @@
 namespace omig::host::handlers {
 namespace {
 
-bool is_composed(std::string_view name) { return name.find('/') == std::string_view::npos && has_composed_name(name); }
+bool is_composed(std::string_view name) { return !name.contains('/') && has_composed_name(name); }
 
 // The deputy's would be other pages.
 bool is_of_pages(std::string_view name) { return name == "pagemap" || name == "clear_refs"; }

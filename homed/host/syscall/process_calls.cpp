@@ -48,7 +48,7 @@ std::optional<long> read_exec(const Request& request, wire::Exec* exec, std::str
   if (!append_list(request, args[1], &exec->argc, strings) || !append_list(request, args[2], &exec->envc, strings))
     return std::nullopt;
   // Shells look for a program by trying to execute it in each directory, and what is not there needs no preparation.
-  struct stat ignored {};
+  struct stat ignored{};
   if (path.empty() || exec->at_flags != 0 || request.path_exists) return 0;
   return request.home.stat(HomeFd{exec->dirfd}, path, &ignored);
 }

@@ -127,7 +127,7 @@ class ProtectedCall {
   std::optional<struct stat> file_to_open() const {
     const size_t at = row_.nr == SYS_open ? 0 : 1;
     std::string path;
-    struct stat status {};
+    struct stat status{};
     const bool exists = request_.memory.read_string(GuestAddr{request_.args.at(at)}, &path, PATH_MAX) == 0 &&
                         request_.home.stat(at == 0 ? HomeFd{AT_FDCWD} : request_.fd_arg(0), path, &status) >= 0;
     return exists ? std::optional(status) : std::nullopt;

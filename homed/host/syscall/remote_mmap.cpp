@@ -41,7 +41,7 @@ struct NewRemoteMapping {
   std::array<u64, 6> arguments{};  // These are for home's mmap.
   std::string path;
   Fd memory = empty_copy(0);
-  struct stat memory_status {};
+  struct stat memory_status{};
 
   // A slot keeps its entry in the catalogue, which would otherwise grow with each mapping.
   void enter() {

@@ -34,7 +34,7 @@ class Revalidation {
     FilePtr file;
     bool may_be_regular = false;
     wire::Description description;
-    struct stat again {};
+    struct stat again{};
 
     bool is_unchanged() const;
   };

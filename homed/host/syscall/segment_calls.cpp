@@ -37,7 +37,7 @@ bool may_reach_any_descriptor(const Request& request) {
 // A JVM removes its counters before it ends, and would otherwise take all its memory home for them.
 bool has_a_file_to_update(const Request& request) {
   return std::ranges::any_of(request.guest().files.named_segments(), [&](const image::File& file) {
-    struct stat status {};
+    struct stat status{};
     return request.home.stat(HomeFd{AT_FDCWD}, file.path, &status) >= 0 && status.st_dev == file.home_device &&
            status.st_ino == file.home_inode;
   });

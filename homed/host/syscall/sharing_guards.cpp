@@ -77,13 +77,13 @@ std::optional<Verdict> guard_mapping(Request& request) {
 
 struct FileToMap {
   std::string path;
-  struct stat status {};
+  struct stat status{};
   bool is_read_only = false, is_in_memory = false;
 };
 
 std::optional<FileToMap> describe_file_to_map(Deputy& home, HomeFd fd) {
   FileToMap file;
-  struct statfs system {};
+  struct statfs system{};
   std::array<u8, PATH_MAX> path{};
   const std::string link = "/proc/thread-self/fd/" + std::to_string(fd.value);
   const std::array<DeputyCall, 4> calls{{{SYS_readlink, {Argument::text(link), Argument::out_up_to(path), path.size()}},

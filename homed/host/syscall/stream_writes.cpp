@@ -72,7 +72,7 @@ bool may_be_stream_write(const Request& request) {
 
 bool find_stream(const Request& request) {
   const HomeFd fd = request.fd_arg(0);
-  struct stat status {};
+  struct stat status{};
   i32 type = 0;
   request.home.stat(fd, &status);
   if (S_ISSOCK(status.st_mode)) request.home.socket_option(fd, SO_TYPE, writable_bytes_of(&type));

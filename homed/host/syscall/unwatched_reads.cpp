@@ -144,7 +144,7 @@ std::optional<u64> find_end(Request& request, DescriptorTable::Locked& file) {
     file.lock.lock();
     return described ? std::optional<u64>(described->st_size) : std::nullopt;
   }
-  struct stat status {};
+  struct stat status{};
   Observation seen;
   const auto is_known = [&](auto) { return std::cmp_equal(status.st_size, before.at); };
   observe(request, {{SYS_fstat, {request.fd_arg(0), Argument::out(writable_bytes_of(&status))}}}, &seen, is_known);

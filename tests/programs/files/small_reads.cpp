@@ -29,8 +29,8 @@ void make_file(int file) {
 }
 
 void check_file(int file) {
-  struct stat named {};
-  struct stat opened {};
+  struct stat named{};
+  struct stat opened{};
   CHECK_EQ(stat(paths.at(file).c_str(), &named), 0);
   CHECK_EQ(named.st_size, size_of(file));
   const int fd = open(paths.at(file).c_str(), O_RDONLY);

@@ -23,7 +23,8 @@ int main() {
     errno = 0;
     CHECK(take(300 * kMiB) == MAP_FAILED && errno == ENOMEM);
     errno = 0;
-    CHECK(malloc(400 * kMiB) == nullptr && errno == ENOMEM);
+    void* volatile refused = malloc(400 * kMiB);  // GCC leaves out an allocation that nothing uses.
+    CHECK(refused == nullptr && errno == ENOMEM);
     CHECK_EQ(munmap(some, 300 * kMiB), 0);
     some = take(400 * kMiB);
     CHECK(some != MAP_FAILED);

@@ -62,7 +62,7 @@ struct Files {
 };
 
 void check(const Files& files) {
-  struct stat attributes {};
+  struct stat attributes{};
   CHECK_EQ(fstat(files.statm, &attributes), 0);
   CHECK(attributes.st_mode == (S_IFREG | 0444) && attributes.st_size == 0);
   CHECK_ERRNO(write(files.statm, "x", 1), EBADF);
@@ -73,7 +73,7 @@ void check(const Files& files) {
   for (size_t i = 0; i < after.size(); ++i) CHECK(after.at(i) > before.at(i) + kStep / 2);
   std::array<char, 40> start{};
   CHECK(snprintf(start.data(), start.size(), "%lx-", reinterpret_cast<unsigned long>(more)) > 0);
-  CHECK(read_again(files.maps).find(start.data()) != std::string::npos);
+  CHECK(read_again(files.maps).contains(start.data()));
   CHECK_EQ(munmap(more, kStep), 0);
 }
 

@@ -5,8 +5,7 @@
 #include "tests/programs/program.h"
 
 int main() {
-  on_signal(
-      SIGTERM, +[](int /*signal*/) { _exit(3); });
+  on_signal(SIGTERM, +[](int /*signal*/) { _exit(3); });
   ready_and_wait();
   for (int round = 0; round < 30; ++round) {
     std::array<int, 2> begun{};

@@ -12,7 +12,7 @@ std::atomic<long> written{0};
 int log_fd;
 
 long size_of(int fd) {
-  struct stat status {};
+  struct stat status{};
   CHECK_EQ(fstat(fd, &status), 0);
   return status.st_size;
 }
@@ -61,7 +61,7 @@ void fork_beside(void* (*work)(void*)) {
 
 [[gnu::noinline]] void write_in_vfork(bool is_killed) {
   const long before = size_of(log_fd);
-  const pid_t pid = vfork();  // NOLINT(clang-analyzer-security.insecureAPI.vfork)
+  const pid_t pid = vfork();  // NOLINT(bugprone-unsafe-functions)
   if (pid == 0) {
     if (write(log_fd, "x", 1) == 1 && is_killed) kill(getpid(), SIGTERM);  // NOLINT(clang-analyzer-unix.Vfork)
     _exit(0);

@@ -34,8 +34,7 @@ void expect_unread(int fd, ssize_t count) {
 }  // namespace
 
 int main() {
-  on_signal(
-      SIGUSR1, +[](int /*signal*/) {}, SA_RESTART);
+  on_signal(SIGUSR1, +[](int /*signal*/) {}, SA_RESTART);
   // Among faults, the rounds end at different points of the cycle of moves.
   for (int round = 0; round < 3; ++round) {
     std::array<int, 2> ends{};

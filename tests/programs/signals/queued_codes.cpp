@@ -29,8 +29,7 @@ void check(const siginfo_t& info, int code) {
 }  // namespace
 
 int main() {
-  on_signal(
-      SIGRTMIN, +[](int /*signal*/, siginfo_t* info, void* /*context*/) { handled = *info; });
+  on_signal(SIGRTMIN, +[](int /*signal*/, siginfo_t* info, void* /*context*/) { handled = *info; });
   sigset_t set;
   sigemptyset(&set);
   sigaddset(&set, SIGRTMIN);

@@ -46,7 +46,7 @@ void observe(int signal, siginfo_t* /*info*/, void* context) {
 }
 
 void install(void (*handler)(int, siginfo_t*, void*), unsigned flags) {
-  struct sigaction action {};
+  struct sigaction action{};
   action.sa_sigaction = handler;
   action.sa_flags = static_cast<int>(flags);
   sigaddset(&action.sa_mask, SIGUSR2);

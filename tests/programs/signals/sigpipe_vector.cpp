@@ -15,8 +15,7 @@ std::atomic<int> raised = 0;
 }  // namespace
 
 int main() {
-  on_signal(
-      SIGPIPE, +[](int /*signal*/) { ++raised; });
+  on_signal(SIGPIPE, +[](int /*signal*/) { ++raised; });
   for (int round = 1; round <= 3; ++round) {
     ready_and_wait();
     std::array<int, 2> ends{};

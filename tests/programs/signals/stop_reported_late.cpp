@@ -10,8 +10,7 @@ volatile sig_atomic_t continues = 0;
 
 // The signal stays blocked for a while, as in a program that takes signals only when it waits for input.
 int stop_again_and_again() {
-  on_signal(
-      SIGCONT, +[](int) { continues = continues + 1; });
+  on_signal(SIGCONT, +[](int) { continues = continues + 1; });
   sigset_t only_continue;
   sigemptyset(&only_continue);
   sigaddset(&only_continue, SIGCONT);

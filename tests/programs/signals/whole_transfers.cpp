@@ -67,8 +67,7 @@ void check_transfers(int signal) {
 int main() {
   fill(bytes.data(), bytes.size(), 1);
   CHECK_EQ(pipe(handled.data()), 0);
-  on_signal(
-      SIGUSR1, +[](int /*signal*/) { write_all(handled[1], "x", 1); }, SA_RESTART | SA_NODEFER);
+  on_signal(SIGUSR1, +[](int /*signal*/) { write_all(handled[1], "x", 1); }, SA_RESTART | SA_NODEFER);
   thread([] {
     sigset_t all;
     sigfillset(&all);

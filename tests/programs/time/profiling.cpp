@@ -47,10 +47,8 @@ void* sample_own_time(void* /*unused*/) {
 int main(int argc, char** argv) {
   itimerval now{};
   if (argc > 1) return getitimer(ITIMER_PROF, &now) == 0 && now.it_interval.tv_sec == 100 ? 0 : 2;
-  on_signal(
-      SIGPROF, +[](int /*signal*/) { ++prof_ticks; }, SA_RESTART);
-  on_signal(
-      SIGVTALRM, +[](int /*signal*/) { ++virtual_ticks; }, SA_RESTART);
+  on_signal(SIGPROF, +[](int /*signal*/) { ++prof_ticks; }, SA_RESTART);
+  on_signal(SIGVTALRM, +[](int /*signal*/) { ++virtual_ticks; }, SA_RESTART);
   on_signal(
       SIGRTMIN,
       +[](int /*signal*/, siginfo_t* info, void* /*context*/) {

@@ -27,7 +27,7 @@ static void* race(void* unused) {
 int count_spoiled_buffers(const char* path, int rounds) {
   pthread_t other;
   descriptor = kIdle;
-  if (pthread_create(&other, NULL, race, NULL) != 0) return -1;
+  if (pthread_create(&other, nullptr, race, nullptr) != 0) return -1;
   while (rounds-- > 0) {
     const int fd = open(path, O_RDONLY);
     descriptor = fd;
@@ -36,6 +36,6 @@ int count_spoiled_buffers(const char* path, int rounds) {
     close(fd);
   }
   descriptor = kEnd;
-  pthread_join(other, NULL);
+  pthread_join(other, nullptr);
   return spoiled;
 }

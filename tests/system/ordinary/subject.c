@@ -22,9 +22,9 @@ static long start(long count) {
   pthread_attr_t attributes;
   pthread_attr_init(&attributes);
   if (count > 100) pthread_attr_setstacksize(&attributes, 65536);
-  pthread_barrier_init(&barrier, NULL, count + 1);
+  pthread_barrier_init(&barrier, nullptr, count + 1);
   started = 0;
-  while (started < count && pthread_create(&threads[started], &attributes, wait_at_barrier, NULL) == 0) ++started;
+  while (started < count && pthread_create(&threads[started], &attributes, wait_at_barrier, nullptr) == 0) ++started;
   return started;
 }
 
@@ -33,7 +33,7 @@ static long join(void) {
   pthread_barrier_wait(&barrier);
   for (long i = 0; i < started; ++i) {
     void* result = &barrier;
-    good += pthread_join(threads[i], &result) == 0 && result == NULL;
+    good += pthread_join(threads[i], &result) == 0 && result == nullptr;
   }
   pthread_barrier_destroy(&barrier);
   return good;
@@ -43,7 +43,7 @@ static long join(void) {
 static long fill_mappings(long spare) {
   static char* last[64];
   long count = 0;
-  for (char* page; (page = mmap(NULL, 4096, count % 2, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0)) != MAP_FAILED; ++count)
+  for (char* page; (page = mmap(nullptr, 4096, count % 2, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0)) != MAP_FAILED; ++count)
     last[count % 64] = page;
   for (long i = 1; i <= spare; ++i) munmap(last[(count - i) % 64], 4096);
   return spare;
@@ -59,10 +59,10 @@ int main(void) {
   char line[80] = "";
   // A sanitizer maps memory for the first wait. So early, that would fill any hole that libomig.so has left.
   if (start(2) != 2 || join() != 2) return 1;
-  setvbuf(stdout, NULL, _IOLBF, 0);
+  setvbuf(stdout, nullptr, _IOLBF, 0);
   puts("ready");
-  while (fgets(line, sizeof line, stdin) != NULL) {
-    const long number = strtol(strchr(line, ' '), NULL, 10);
+  while (fgets(line, sizeof line, stdin) != nullptr) {
+    const long number = strtol(strchr(line, ' '), nullptr, 10);
     if (line[0] == 's') printf("%ld\n", start(number));
     if (line[0] == 'j') printf("%ld\n", join());
     if (line[0] == 'f') printf("%ld\n", fill_mappings(number));

@@ -265,7 +265,7 @@ class Instrumented(Case):
     def test_every_sanitizer_of_clang(self):
         for kind in ("address", "leak", "memory", "safe-stack", "thread", "undefined"):
             with self.subTest(kind):
-                self.travel(self.build("clang", "-fsanitize=" + kind))
+                self.travel(self.build("clang-22", "-fsanitize=" + kind))
 
     def test_a_move_before_the_sanitizer_has_started_does_no_harm(self):
         """The loader waits at a FIFO that it is to preload, and goes on without it."""

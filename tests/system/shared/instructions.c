@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Executes one kind of instruction on a shared mapping of the file "data" for each line of its input, and prints the
 // registers and flags that result. The line "end" comes when there are no more.
+#define _GNU_SOURCE
 #include <fcntl.h>
 #include <stdint.h>
 #include <stdio.h>

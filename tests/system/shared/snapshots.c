@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Threads read a file in which another process raises the first word of each page to the next number, from the first
 // page to the last. So no page can be behind a later page that was read before it, or behind its own past.
+#define _GNU_SOURCE
 #include <fcntl.h>
 #include <pthread.h>
 #include <signal.h>

@@ -25,7 +25,9 @@ enum {
   kAnonymousBytes = 1 << 20
 };
 
-static struct { atomic_long stop, pids[kWorkers], rounds[kWorkers], hammers; } * control;
+static struct {
+  atomic_long stop, pids[kWorkers], rounds[kWorkers], hammers;
+}* control;
 // What must keep its order lies on different pages.
 static struct {
   _Alignas(kPage) atomic_long signals, added;
@@ -39,7 +41,7 @@ static struct {
     _Alignas(kPage) volatile long data, wants;
     _Alignas(kPage) volatile long flag, inside;
   } threads[kThreads];
-} * shared;
+}* shared;
 static unsigned seed;
 static int is_lent;
 
@@ -100,7 +102,7 @@ static void* work(void* argument) {
     if (is_lent) sched_yield();
   }
   for (int i = 0; i < 2 + kGuards; ++i) shared->expected[i] += done[i];
-  return NULL;
+  return nullptr;
 }
 
 static void on_signal(int number) { shared->signals += number; }
@@ -119,20 +121,20 @@ static void initialise(void) {
 }
 
 int main(int count, char** words) {
-  seed = count > 1 ? (unsigned)strtoul(words[1], NULL, 10) : 0;
+  seed = count > 1 ? (unsigned)strtoul(words[1], nullptr, 10) : 0;
   is_lent = count > 2;
   const int data = open("data", O_RDWR);
-  control = mmap(NULL, kPage, PROT_READ | PROT_WRITE, MAP_SHARED, data, 0);
-  shared = is_lent ? mmap(NULL, kAnonymousBytes, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0)
-                   : mmap(NULL, sizeof *shared, PROT_READ | PROT_WRITE, MAP_SHARED, data, kPage);
+  control = mmap(nullptr, kPage, PROT_READ | PROT_WRITE, MAP_SHARED, data, 0);
+  shared = is_lent ? mmap(nullptr, kAnonymousBytes, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0)
+                   : mmap(nullptr, sizeof *shared, PROT_READ | PROT_WRITE, MAP_SHARED, data, kPage);
   initialise();
   for (long i = 0; i < kWorkers; ++i) {
     const pid_t child = fork();
     if (child == 0) {
       pthread_t second = 0;
-      pthread_create(&second, NULL, work, (void*)(2 * i + 1));
+      pthread_create(&second, nullptr, work, (void*)(2 * i + 1));
       work((void*)(2 * i));
-      _exit(pthread_join(second, NULL));
+      _exit(pthread_join(second, nullptr));
     }
     control->pids[i] = child;
   }

@@ -160,8 +160,7 @@ Report examine(const Options& options) {
 std::string as_plugin_text(const std::string& text) {
   constexpr size_t kMaxBytes = 300;
   std::string line = printable(text, kMaxBytes);
-  std::ranges::replace_if(
-      line, [](char c) { return c == '|' || c == ';' || c == '<' || c == '>'; }, '?');
+  std::ranges::replace_if(line, [](char c) { return c == '|' || c == ';' || c == '<' || c == '>'; }, '?');
   return line;
 }
 

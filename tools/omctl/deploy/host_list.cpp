@@ -25,8 +25,7 @@ bool is_short_number(std::string_view text) {
 
 Expected<> add_plain_host(const std::string& host, HostNames& hosts) {
   const auto is_allowed = [](unsigned char c) {
-    return std::isalnum(c) != 0 || c > 0x7f ||
-           std::string_view("._-@:%+/\\").find(static_cast<char>(c)) != std::string_view::npos;
+    return std::isalnum(c) != 0 || c > 0x7f || std::string_view("._-@:%+/\\").contains(static_cast<char>(c));
   };
   // ssh would take a bare number for an address.
   if (host.starts_with('-') || host.ends_with('@') || is_short_number(host) || !std::ranges::all_of(host, is_allowed))

@@ -166,7 +166,9 @@ Json entry_of(const Json& nodes, const Json& recorded) {
 }
 
 Expected<Json> known_nodes(const std::string& dir) {
-  return ask_node(dir, {{"op", "nodes"}}).transform([](const Json& answer) { return answer.value("nodes", Json::array()); });
+  return ask_node(dir, {{"op", "nodes"}}).transform([](const Json& answer) {
+    return answer.value("nodes", Json::array());
+  });
 }
 
 // Returns `id` and `name` for the first host of each machine that needs a node.

@@ -125,9 +125,7 @@ Expected<std::string> start_and_join(const std::string& dir, NodeOptions options
   if (!own) return failure(fmt::format("there is no route to {}; choose another --listen", invitation->at.text()));
   options.address = own->address_text();
   return start_node(dir, options)
-      .and_then([&] {
-        return ask_node(dir, {{"op", "join"}, {"token", token}}, kAnswerTimeout);
-      })
+      .and_then([&] { return ask_node(dir, {{"op", "join"}, {"token", token}}, kAnswerTimeout); })
       .transform([](const Json& answer) { return text_field(answer, "address"); });
 }
 

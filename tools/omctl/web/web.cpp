@@ -46,7 +46,7 @@ Expected<std::string> secret_from(const std::string& path) {
     return cannot("create");
   }
   const Fd file(open(path.c_str(), O_RDONLY | O_CLOEXEC | O_NONBLOCK));
-  struct stat facts {};
+  struct stat facts{};
   if (!file || fstat(file.get(), &facts) != 0) return cannot("read");
   if ((facts.st_mode & 077) != 0 || (facts.st_uid != geteuid() && facts.st_uid != 0))
     return failure(fmt::format("other users have access to {}; remove it, and a new secret is made", path));
