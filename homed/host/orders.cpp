@@ -33,6 +33,9 @@ Json largest_waits(const Guest& guest) {
   return largest;
 }
 
+// A guest that waits for its stopped deputy takes the signal only after the reply, and so sleeps on.
+bool is_stopped_at_home(Guest& guest) { return guest.signals->job_control().is_stopped_at_home(); }
+
 Json describe(const Visit& visit, Guest& guest) {
   const image::CpuTime here = process_cpu(guest.pid);
   const ProcStat lead = read_raw_stat(guest.lead()).value_or(ProcStat());
@@ -48,7 +51,7 @@ Json describe(const Visit& visit, Guest& guest) {
       {"rss_bytes", lead.rss_bytes},
       {"state", std::string(1, lead.state)},
       {"is_blocked", std::ranges::all_of(guest.threads(), [](const auto& each) { return each->awaits_reply.load(); })},
-      {"is_stopped", lead.state == 't' && guest.signals->job_control().may_be_stopped()},
+      {"is_stopped", is_stopped_at_home(guest) || (lead.state == 't' && guest.signals->job_control().may_be_stopped())},
       {"is_loading", guest.cache.descriptors.has_local_calls()},
       {"calls", guest.calls.home.load()},
       {"calls_local", guest.calls.local.load()},
@@ -153,6 +156,7 @@ Json OrderDesk::list(const Json& message, const Order& order, const Visits& visi
                          guest->protection.image_us,
                          guest->protection.past_image,
                          guest->cache.descriptors.has_local_calls(),
+                         is_stopped_at_home(*guest),
                          guest->job()};
       auto known = listed_.extract(guest->home_pid);
       const bool is_same = known && known.mapped().listed == state && now - known.mapped().at < kAtLeastEvery;

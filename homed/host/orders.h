@@ -18,7 +18,7 @@ class OrderDesk {
   struct Listed {
     pid_t pid = 0;
     u64 cpu_ns = 0, calls = 0, image_us = 0;
-    bool past_image = false, is_loading = false;
+    bool past_image = false, is_loading = false, is_stopped_at_home = false;
     std::string job;
     bool operator==(const Listed&) const = default;
   };

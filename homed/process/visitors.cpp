@@ -310,7 +310,7 @@ void Visitors::sample(Visitor& v, i64 now_ms) {
     v.meter = cluster::DemandMeter(0);
     return;
   }
-  v.is_stopped &= stat->state == 't';
+  v.is_stopped &= stat->state != 'R';
   if (v.is_stopped) {
     v.meter.forget();
     v.asleep_at_cpu_ns = cpu_ns;

@@ -209,6 +209,19 @@ class SeveralNodes(unittest.TestCase):
         busy.send_signal(signal.SIGCONT)
         wait_for("more work", lambda: activity() == [("R", True)])
 
+    def test_a_third_node_sees_a_stop_that_meets_a_call_at_home(self) -> None:
+        reader = self.away(1, 2)
+
+        def states() -> list[str]:
+            listed = json.loads(self.lab[3].omctl("ps", "--all", "--json").stdout)["processes"]
+            return [each["state"] for each in listed]
+
+        wait_for("its sleep", lambda: states() == ["S"])
+        reader.send_signal(signal.SIGSTOP)
+        wait_for("its stop", lambda: states() == ["T"])
+        reader.send_signal(signal.SIGCONT)
+        wait_for("its sleep", lambda: states() == ["S"])
+
     def test_ps_all_has_each_process_once(self) -> None:
         places = (1, 1), (1, 2), (2, 1), (2, 2), (2, 3)
         wanted = sorted((self.away(home, node).pid, f"node{home}", f"node{node}") for home, node in places)
