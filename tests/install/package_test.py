@@ -108,6 +108,16 @@ class Packages(unittest.TestCase):
         self.assertEqual(lines, ["node2", "42"] * 2)
 
     @needs_root
+    def test_their_libstdcxx_comes_from_a_package(self) -> None:
+        owners = in_overlays(self.enterContext(Lab(1)), f"""
+            dpkg --install {' '.join(self.packages)} >/dev/null
+            for library in $(ldd /usr/bin/om* /usr/lib/omig/* /usr/lib/*/libomig-client.so 2>/dev/null |
+                             awk '/libstdc/ {{ print $3 }}'); do
+              dpkg --search "$(realpath "$library")"
+            done""")
+        self.assertGreaterEqual(len(owners), 4)
+
+    @needs_root
     def test_a_purge_ends_homeds_that_were_started_by_hand(self) -> None:
         lines = in_overlays(self.enterContext(Lab(1)), f"""
             dpkg --path-include '/usr/share/doc/*' --install {' '.join(self.packages)} >/dev/null

@@ -16,7 +16,7 @@ static int file;
 static _Atomic long* rounds;  // It is in another file.
 static _Atomic int is_over;
 
-static const volatile long* map(void) { return mmap(0, kBytes, PROT_READ, MAP_SHARED, file, 0); }
+static const volatile long* map(void) { return mmap(nullptr, kBytes, PROT_READ, MAP_SHARED, file, 0); }
 
 static void ignore(int number) { (void)number; }
 
@@ -41,7 +41,7 @@ static void* check(void* lasting) {
     if (write(1, "\n", 1) != 1) exit(2);
     usleep(100000);  // A guest that did nothing but read would be sent home.
   }
-  return 0;
+  return nullptr;
 }
 
 int main(void) {
@@ -50,11 +50,11 @@ int main(void) {
   file = open("data", O_RDONLY);
   const int counter = open("rounds", O_RDWR | O_CREAT, 0600);
   if (ftruncate(counter, sizeof *rounds) != 0) return 2;
-  rounds = mmap(0, sizeof *rounds, PROT_READ | PROT_WRITE, MAP_SHARED, counter, 0);
+  rounds = mmap(nullptr, sizeof *rounds, PROT_READ | PROT_WRITE, MAP_SHARED, counter, 0);
   void* const lasting = (void*)map();
   if (write(1, "ready\n", 6) != 6 || getchar() == EOF) return 2;
-  for (int i = 0; i < kThreads; ++i) pthread_create(&threads[i], 0, check, i == 0 ? lasting : 0);
+  for (int i = 0; i < kThreads; ++i) pthread_create(&threads[i], nullptr, check, i == 0 ? lasting : nullptr);
   getchar();
   is_over = 1;
-  for (int i = 0; i < kThreads; ++i) pthread_join(threads[i], 0);
+  for (int i = 0; i < kThreads; ++i) pthread_join(threads[i], nullptr);
 }
