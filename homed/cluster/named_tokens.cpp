@@ -24,7 +24,7 @@ std::string digest_of_secret(const std::string& secret) {
 }
 
 bool has_key(const std::vector<std::string>& keys, const std::string& fingerprint) {
-  return std::ranges::find(keys, fingerprint) != keys.end();
+  return std::ranges::contains(keys, fingerprint);
 }
 
 }  // namespace
@@ -63,7 +63,7 @@ Expected<std::string> NamedTokens::create(const std::string& name, u32 uses) {
     return failure(ErrorCode::invalid,
                    fmt::format("a named token needs a name of 1 to {} printable bytes, and admits from 1 to {} nodes",
                                kLongestName, kMostUses));
-  if (std::ranges::find(tokens_, name, &Token::name) != tokens_.end())
+  if (std::ranges::contains(tokens_, name, &Token::name))
     return failure(ErrorCode::invalid,
                    fmt::format("there is a token named {} already; choose another name, or revoke that token", name));
   std::array<u8, 16> random{};
@@ -74,7 +74,7 @@ Expected<std::string> NamedTokens::create(const std::string& name, u32 uses) {
 }
 
 bool NamedTokens::is_valid(const std::string& secret) const {
-  return std::ranges::find(tokens_, digest_of_secret(secret), &Token::digest) != tokens_.end();
+  return std::ranges::contains(tokens_, digest_of_secret(secret), &Token::digest);
 }
 
 Expected<> NamedTokens::admit(const std::string& secret, const std::string& fingerprint) {

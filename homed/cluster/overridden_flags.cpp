@@ -17,7 +17,7 @@ std::string overridden_flags(const cluster::Membership& asked, bool listen_given
   if (!has_map && asked.id != stored.id) flags.push_back(fmt::format("--id {}", asked.id));
   if (listen_given && asked.listen != stored.listen) flags.push_back("--listen " + asked.listen.text());
   for (const Endpoint& peer : asked.peers)
-    if (!has_map && peer != stored.listen && std::ranges::find(stored.peers, peer) == stored.peers.end())
+    if (!has_map && peer != stored.listen && !std::ranges::contains(stored.peers, peer))
       flags.push_back("--peer " + peer.text());
   if (flags.empty()) return "";
   const char* const origin = stored.form == Form::map     ? "omctl map load"

@@ -184,7 +184,7 @@ const CpuFeatures& negligible_cpu_features() {
   static const CpuFeatures negligible = features_where([](const FeatureBit& feature) {
     constexpr std::array<std::string_view, 9> kNames{"fsgsbase",   "lahf_lm", "xsaveopt", "xsavec", "xgetbv1",
                                                      "clflushopt", "clwb",    "rdpid",    "sse4a"};
-    return std::ranges::find(kNames, feature.name) != kNames.end();
+    return std::ranges::contains(kNames, feature.name);
   });
   return negligible;
 }
@@ -211,7 +211,7 @@ std::optional<CpuFeatures> cpu_features_from(std::string_view text) {
 }
 
 std::optional<CpuFeatures> features_of_level(std::string_view level) {
-  if (std::ranges::find(kCpuLevels, level) == kCpuLevels.end()) return std::nullopt;
+  if (!std::ranges::contains(kCpuLevels, level)) return std::nullopt;
   const auto number = static_cast<u32>(level.back() - '0');
   return features_where([&](const FeatureBit& feature) { return feature.level != 0 && feature.level <= number; });
 }

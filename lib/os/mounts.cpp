@@ -13,7 +13,7 @@ namespace {
 
 bool list_contains(std::string_view list, std::string_view name) {
   const std::vector<std::string_view> names = split_at(list, ',');
-  return std::ranges::find(names, name) != names.end();
+  return std::ranges::contains(names, name);
 }
 
 // The kernel writes blanks, tabs, newlines and backslashes in a path as three octal digits.

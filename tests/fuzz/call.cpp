@@ -77,7 +77,8 @@ long omig_call(SlotBlock*, const u64*, long, u64, u32* not_run) {
 
 int LLVMFuzzerTestOneInput(const omig::u8* data, size_t size) {
   using namespace omig;
-  Input in{{data, size}, 0};
+  static Input in;
+  in = {{data, size}, 0};
   input = &in;
   in.ret = in.bytes.take<i64>();
   wire::Call call;

@@ -16,7 +16,7 @@ bool has_subleaves(u32 leaf) {
   constexpr auto kLeaves =
       std::to_array<u32>({4,    7,    0xb,  kXsaveLeaf, 0xf,  0x10, 0x12, 0x14,       0x17,       0x18,
                           0x1b, 0x1d, 0x1e, 0x1f,       0x20, 0x23, 0x24, 0x8000001d, 0x80000020, 0x80000026});
-  return std::ranges::find(kLeaves, leaf) != kLeaves.end();
+  return std::ranges::contains(kLeaves, leaf);
 }
 
 }  // namespace

@@ -209,7 +209,7 @@ u64 proxy_target(const std::string& name, const VdsoProxy::Places& places, bool 
   constexpr std::array<std::string_view, 5> kRepeatable{"clock_gettime", "gettimeofday", "time", "clock_getres",
                                                         "getcpu"};
   const auto found = local.find(name);
-  const bool serves = found != local.end() && std::ranges::find(kRepeatable, name) != kRepeatable.end();
+  const bool serves = found != local.end() && std::ranges::contains(kRepeatable, name);
   return serves ? places.local_vdso + found->second : 0;
 }
 
@@ -303,7 +303,7 @@ bool VdsoProxy::is_inside_jump(u64 rip) const {
   return std::ranges::any_of(entries_, [&](u64 entry) { return rip > entry && rip < entry + kJumpBytes; });
 }
 
-bool VdsoProxy::is_missing_function(u64 rip) const { return std::ranges::find(missing_, rip) != missing_.end(); }
+bool VdsoProxy::is_missing_function(u64 rip) const { return std::ranges::contains(missing_, rip); }
 
 // Single steps would not do: they are so slow that a clock's sequence lock may never let the thread out.
 bool VdsoProxy::leave(pid_t tid, user_regs_struct* regs) const {
@@ -315,7 +315,7 @@ bool VdsoProxy::leave(pid_t tid, user_regs_struct* regs) const {
     return true;
   };
   const u64 at = regs->rip - places_.trampolines;
-  if (at < kProxyCode.framed || std::ranges::find(entries_, regs->rip - kSecondHalfOfJump) != entries_.end()) {
+  if (at < kProxyCode.framed || std::ranges::contains(entries_, regs->rip - kSecondHalfOfJump)) {
     const u64 ended = 0;  // The frame may have been begun.
     if (at < kProxyCode.framed) write_memory(tid, regs->rsp - sizeof(ProxyFrame), &ended, sizeof ended);
     return call_again(regs->rax);

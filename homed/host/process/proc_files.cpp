@@ -25,7 +25,7 @@ size_t same_place(std::string_view read, std::string_view other) {
 bool has_composed_name(std::string_view path) {
   constexpr std::array<std::string_view, 9> kNames = {"mem",    "maps", "smaps",   "smaps_rollup", "statm",
                                                       "status", "stat", "cmdline", "environ"};
-  return std::ranges::find(kNames, path.substr(path.rfind('/') + 1)) != kNames.end();
+  return std::ranges::contains(kNames, path.substr(path.rfind('/') + 1));
 }
 
 bool is_memory_file(std::string_view path) { return path.ends_with("/mem"); }

@@ -13,7 +13,7 @@ using syscalls::Cached;
 using syscalls::ShapeKind;
 
 bool has_argument(const syscalls::Row& row, ShapeKind kind) {
-  return std::ranges::find(row.args, kind, &syscalls::Shape::kind) != row.args.end();
+  return std::ranges::contains(row.args, kind, &syscalls::Shape::kind);
 }
 
 // A call that names a file, that may wait, or that has no effect leaves the deputy's thread as it is.
@@ -29,7 +29,7 @@ bool may_change_thread(const syscalls::Row& row) {
 bool may_change_other_threads(const syscalls::Row& row) {
   constexpr std::array<u32, 6> kByThreadId{SYS_setpriority,        SYS_sched_setaffinity, SYS_sched_setparam,
                                            SYS_sched_setscheduler, SYS_sched_setattr,     SYS_ioprio_set};
-  return std::ranges::find(kByThreadId, row.nr) != kByThreadId.end();
+  return std::ranges::contains(kByThreadId, row.nr);
 }
 
 // New threads begin with these, while their creator still needs its spare deputies. glibc counts the CPUs when it makes
