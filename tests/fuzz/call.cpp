@@ -77,7 +77,7 @@ long omig_call(SlotBlock*, const u64*, long, u64, u32* not_run) {
 
 int LLVMFuzzerTestOneInput(const omig::u8* data, size_t size) {
   using namespace omig;
-  static Input in;
+  static Input in{{nullptr, 0}, 0};  // outlives the call, as the pointer to it does
   in = {{data, size}, 0};
   input = &in;
   in.ret = in.bytes.take<i64>();
