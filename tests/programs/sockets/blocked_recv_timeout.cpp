@@ -9,7 +9,8 @@ const timeval kTimeout = {2, 0};
 
 void expect_waited(double start, const char* what) {
   double took = seconds() - start;
-  if (took < kWait - 0.002 || took > kWait + 1.5) FAIL("%s with a time-out of %.1f s took %.3f s", what, kWait, took);
+  // The kernel counts these time-outs in jiffies, which may be five ticks behind in a virtual machine.
+  if (took < kWait - 0.05 || took > kWait + 1.5) FAIL("%s with a time-out of %.1f s took %.3f s", what, kWait, took);
 }
 void* accepting(void*) {
   int listener = tcp_listener();

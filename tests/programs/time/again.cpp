@@ -17,6 +17,7 @@ namespace {
 constexpr double kTime = 0.2;
 constexpr timespec kTimespec{0, 200'000'000};
 volatile sig_atomic_t alarms = 0;
+volatile double alarm_at = 0;
 int silent, epoll_fd, semaphores;
 
 int wait(int kind) {
@@ -43,11 +44,31 @@ int wait(int kind) {
 }
 constexpr int kKinds = 9;
 
+// The kernel counts a socket's time-out in jiffies, which may be five ticks behind in a virtual machine.
+double least_time(int kind) { return kTime - (kind == kKinds - 1 ? 0.05 : 0.001); }
+
+void note_alarm(int) {
+  alarm_at = seconds();
+  alarms = alarms + 1;
+}
+
+// Returns false if the machine was so slow that the handler ran before the wait, or not before its time was over.
+bool interrupt_wait(int kind) {
+  const itimerval soon{{0, 0}, {0, 100'000}}, none{};
+  CHECK_EQ(setitimer(ITIMER_REAL, &soon, nullptr), 0);
+  const double start = seconds();
+  const bool is_interrupted = wait(kind) == -1 && errno == EINTR;
+  const double end = seconds();
+  CHECK_EQ(setitimer(ITIMER_REAL, &none, nullptr), 0);
+  if (!is_interrupted && alarm_at < start + least_time(kind) && alarm_at > end - least_time(kind))
+    FAIL("wait %d went on for %.3f s after the handler", kind, end - alarm_at);
+  return is_interrupted;
+}
+
 }  // namespace
 
 int main() {
-  on_signal(
-      SIGALRM, +[](int) { alarms = alarms + 1; }, SA_RESTART);
+  on_signal(SIGALRM, note_alarm, SA_RESTART);
   silent = socket(AF_INET, SOCK_DGRAM, 0);
   sockaddr_in any{};
   any.sin_family = AF_INET;
@@ -61,19 +82,13 @@ int main() {
   int kind = 0, rounds = 0;
   Go go;
   do {
-    const int before = alarms;
-    const itimerval soon{{0, 0}, {0, 100'000}};
-    CHECK_EQ(setitimer(ITIMER_REAL, &soon, nullptr), 0);
-    const int result = wait(kind);
-    if (alarms != before)
-      CHECK(result == -1 && errno == EINTR);  // else the machine was so slow that its time came first
-    const itimerval none{};
-    CHECK_EQ(setitimer(ITIMER_REAL, &none, nullptr), 0);
+    for (int tries = 1; !interrupt_wait(kind); tries++)
+      if (tries == 5) FAIL("no handler ends wait %d", kind);
     const int now = alarms;
     const double start = seconds();
     wait(kind);
     const double took = seconds() - start;
-    if (now == alarms && (took < kTime - 0.001 || took > kTime + 1.5))
+    if (now == alarms && (took < least_time(kind) || took > kTime + 1.5))
       FAIL("wait %d of %.1f s took %.3f s", kind, kTime, took);
     kind = (kind + 1) % kKinds;
     rounds++;
