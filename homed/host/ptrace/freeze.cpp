@@ -319,7 +319,8 @@ Expected<> FrozenProcess::capture(const EngineHead& head) {
     }
     // -512 and a deadline: a terminal's read.
     const bool again = result == -516 || result == -514 || (result == -EINTR && !pending) || result == -512;
-    if (again && deadline != 0) deadline = noted_deadline_ns(pid_, tids_[i], deadline);
+    if (again && deadline != 0 && sleeps_[i])
+      deadline = noted_deadline_ns(pid_, tids_[i], sleeps_[i]->time_ns, deadline);
     if (deadline != 0 && result == -516)
       waits_[tids_[i]] = {at_stop.orig_rax, deadline, at_stop.rip, arguments_of(at_stop)};
     if (deadline != 0 && again) {  // issue it again, for the rest of the time

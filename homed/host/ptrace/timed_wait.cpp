@@ -29,6 +29,13 @@ bool is_place_of_rest(u64 pointer) {
   return pointer >= kSlotsAddress && pointer < kEngineEnd && pointer % kSlotWindow == kSlotRest % kSlotWindow;
 }
 
+// Returns the time that the engine has put into the call, in whole units of that call.
+u64 time_given_ns(const Rest& rest) {
+  const u64 left_ns = rest.seconds * kSecond_ns + rest.nanoseconds;
+  if (rest.how == RestHow::milliseconds) return (left_ns + 999'999) / 1'000'000 * 1'000'000;
+  return rest.how == RestHow::programs_timeval ? left_ns / 1'000 * 1'000 : left_ns;
+}
+
 }  // namespace
 
 std::optional<TimedWait> timed_wait(u64 nr, const u64 args[6]) {
@@ -144,7 +151,7 @@ u64 forget_the_rest(pid_t pid, image::Thread* thread) {
   return deadline;
 }
 
-u64 noted_deadline_ns(pid_t pid, pid_t tid, u64 deadline_ns) {
+u64 noted_deadline_ns(pid_t pid, pid_t tid, u64 asked_ns, u64 deadline_ns) {
   constexpr u64 kNear_ns = 20'000'000;
   Anchor anchor;
   if (!read_memory(pid, kAnchorAddress, &anchor, sizeof anchor) || anchor.magic != kAnchorMagic) return deadline_ns;
@@ -154,6 +161,7 @@ u64 noted_deadline_ns(pid_t pid, pid_t tid, u64 deadline_ns) {
     Rest rest;
     if (!read_memory(pid, slot_address(slot), &owner, sizeof owner) || owner != tid) continue;
     if (!read_memory(pid, slot_address(slot) + kSlotRest, &rest, sizeof rest) || rest.how == RestHow::none) continue;
+    if (time_given_ns(rest) != asked_ns) continue;  // The slot still tells of a wait that is over.
     if (rest.deadline_ns <= deadline_ns && deadline_ns - rest.deadline_ns < kNear_ns) return rest.deadline_ns;
   }
   return deadline_ns;

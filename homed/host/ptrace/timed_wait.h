@@ -60,8 +60,8 @@ void wait_for_the_rest(image::Thread* thread, u64 now_ns, u64 rest_at, Rest* res
 // the moment at which that ends is returned, else 0.
 u64 forget_the_rest(pid_t pid, image::Thread* thread);
 // `deadline_ns`, found out by looking from outside, as exactly as the thread's own slot may know it from its last
-// visit.
-u64 noted_deadline_ns(pid_t pid, pid_t tid, u64 deadline_ns);
+// visit. `asked_ns` is the time with which the call was issued.
+u64 noted_deadline_ns(pid_t pid, pid_t tid, u64 asked_ns, u64 deadline_ns);
 // A thread that the engine has poll first (WaitFrame) shows the call itself again, and when its time ends; or what the
 // call has returned. False: it is not there.
 bool leave_wait_first(pid_t pid, u64 wait_first, user_regs_struct* regs, u64* deadline_ns);
