@@ -73,6 +73,7 @@ unit_sources = files(
   'cluster_stagger_test.cpp',
   'cluster_short_runs_test.cpp',
   'cluster_move_balance_test.cpp',
+  'host_pre_copy_test.cpp',
   'cluster_phases_test.cpp',
   'cluster_away_cost_test.cpp',
   'system_time_test.cpp',

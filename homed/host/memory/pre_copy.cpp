@@ -196,6 +196,7 @@ bool PreCopy::send_rounds(const Running& process, PageTarget& target) {
     fault_point("round-sent");
     if (end == Round::End::target_failed || !target.sync()) return false;
     has_lost_marks_ = end == Round::End::unreadable;
+    if (number == 0 && end == Round::End::outgrown) doubtful_ += copy_.pages - round.examined() - sent_early_;
     if (end != Round::End::complete) break;
     if (number == 0 && !sent_early_.empty()) {  // This round says nothing about the rest.
       if (tracks_writes() && !doubts_marks()) digests_.clear();

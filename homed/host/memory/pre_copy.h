@@ -53,7 +53,9 @@ class PreCopy {
   PageDigests digests_;
   SentPages copy_;
   Ranges shared_, sent_early_;
-  Ranges doubtful_;  // A direct read may have held these pages when they were marked, and have filled them since.
+  // A direct read may have held these pages when they were marked, and have filled them since. Or the first round has
+  // not reached them, so that their marks may be those of an earlier attempt.
+  Ranges doubtful_;
   std::map<u64, bool> direct_mounts_;
   u64 bytes_per_look_ = 0;  // So much is marked before the descriptors are examined again.
   bool is_last_round_ = false;
