@@ -15,7 +15,7 @@ namespace {
 // because the other threads would stand still meanwhile.
 Expected<> check_vfork_is_brief(const Guest& guest) {
   constexpr milliseconds kLongest{200};
-  if (guest.vfork_children == 0 || SteadyClock::now() - guest.in_vfork_since < kLongest) return {};
+  if (guest.vforks.empty() || SteadyClock::now() - *guest.vforks.begin() < kLongest) return {};
   return failure(ErrorCode::in_vfork, "busy: vfork in progress, try again");
 }
 
@@ -29,7 +29,7 @@ Expected<> await_stops(Guest& guest) {
   for (auto deadline = SteadyClock::now() + limit; SteadyClock::now() < deadline;) {
     const Guest::Threads threads = guest.threads();
     if (guest.is_ending() || threads.empty()) return guest_ended();
-    bool all = guest.vfork_children == 0;
+    bool all = guest.vforks.empty();
     if (Expected<> is_brief = check_vfork_is_brief(guest); !is_brief) return is_brief;
     for (const auto& thread : threads) {
       if (thread->trace.frozen) continue;
@@ -64,8 +64,7 @@ Expected<> check_can_stop(const Guest& guest) {
   // Its parent would go on, and miss what it stores from then on, such as the error of its exec. But a child that
   // needs its home, or is blocked for long, must be able to leave.
   constexpr milliseconds kUsualVfork{5'000};
-  if (const auto parent = guest.vfork_parent.lock();
-      parent && !guest.freezing && SteadyClock::now() - parent->in_vfork_since < kUsualVfork)
+  if (!guest.vfork_parent.expired() && !guest.freezing && SteadyClock::now() - guest.vforked_at < kUsualVfork)
     return failure(ErrorCode::in_vfork, "busy: vfork in progress, try again");
   for (const auto& thread : guest.threads()) {
     if (thread->trace.group_stopped) return failure(ErrorCode::stopped, kStopped);

@@ -160,7 +160,7 @@ void Guest::on_exit(int status, const image::CpuTime& used) {
     fmt::print(stderr, "omig-host: {} ended here without its home being notified (status {:x})\n", home_pid.value,
                status);
   if (to_report) report_death(WTERMSIG(status), used);
-  if (const auto parent = vfork_parent.lock(); parent && parent->vfork_children > 0) --parent->vfork_children;
+  if (const auto parent = vfork_parent.lock()) parent->vforks.extract(vforked_at);
   context.processes.remove(shared_from_this());
   lock.lock();
   exited_ = true;

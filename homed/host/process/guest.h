@@ -140,9 +140,10 @@ class Guest final : public DeputyLink::Owner, public std::enable_shared_from_thi
   std::atomic<bool> is_of_vfork = false;
 
   // Only the tracer uses these.
-  int vfork_children = 0;  // A parent in vfork cannot be stopped.
-  SteadyClock::time_point in_vfork_since;
+  // A parent in vfork cannot be stopped. This has the birth of each child that one of its threads waits for.
+  std::multiset<SteadyClock::time_point> vforks;
   std::weak_ptr<Guest> vfork_parent;
+  SteadyClock::time_point vforked_at;
   bool is_paused = false;  // See Pausable.
   bool dies_here = false;  // Going home to die there has failed.
 

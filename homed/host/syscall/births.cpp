@@ -501,7 +501,8 @@ void Births::bind_child(GuestThread& parent, pid_t child, bool by_vfork) {
     if (by_vfork) {
       guest->is_of_vfork = true;
       guest->vfork_parent = parent.guest;
-      if (parent.guest->vfork_children++ == 0) parent.guest->in_vfork_since = SteadyClock::now();
+      guest->vforked_at = SteadyClock::now();
+      parent.guest->vforks.insert(guest->vforked_at);
     }
     guest->signals->start();
     if (parent.guest->signals->link().may_leave_any()) guest->signals->link().announce_signalfds();

@@ -27,7 +27,7 @@ void map_area(GuestThread& thread, HomeFd fd, const std::shared_ptr<Delegation>&
                                      MAP_SHARED | MAP_FIXED, static_cast<u64>(fd.value)};
   const std::unique_lock no_fork(guest.remote.growing, std::try_to_lock);
   run_on_tracer(thread, [&] {
-    if (no_fork && guest.vfork_children == 0 && !guest.cache.descriptors.delegation() &&
+    if (no_fork && guest.vforks.empty() && !guest.cache.descriptors.delegation() &&
         execute_behind_call(thread, SYS_mmap, arguments) > 0 && announce_area(thread, 1)) {
       guest.cache.news().attach(delegation);
       guest.cache.shared->attach(delegation);

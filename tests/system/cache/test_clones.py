@@ -2,6 +2,7 @@
 """Processes that share memory or tables, have unusual settings, or execute a program without libomig.so."""
 import os
 import signal
+import time
 import unittest
 from pathlib import Path
 
@@ -39,6 +40,20 @@ class Clones(Case):
         reason = refusal(child, "home")
         self.end_vfork(self.away)
         self.assertIn("vfork in progress", reason)
+
+    def test_so_it_does_beside_an_older_one_of_another_thread(self) -> None:
+        # Python's own posix_spawn keeps the interpreter's lock.
+        os.mkfifo("first")
+        self.away.run("import threading; libc = ctypes.CDLL(None); actions = ctypes.create_string_buffer(80)",
+                      "libc.posix_spawn_file_actions_addopen(actions, 9, b'first', 0, 0)",
+                      "words = (None, b'missing', actions, None, (ctypes.c_char_p * 2)(b'x'), None)",
+                      "older = threading.Thread(target=libc.posix_spawn, args=words); older.start()")
+        until(lambda: any(each.read_text() for each in Path(f"/proc/{self.away.pid}/task").glob("*/children")))
+        time.sleep(5.5)  # A child that is older than 5 s may leave.
+        try:
+            self.test_one_that_was_born_away_stays_with_its_parent()
+        finally:
+            Path("first").write_text("")
 
     def test_both_stay_while_they_share(self) -> None:
         self.native.run("libc = ctypes.CDLL(None); stack = ctypes.create_string_buffer(1 << 16)")
