@@ -43,10 +43,13 @@ std::unique_lock<std::mutex> JobControl::before_sending(int signal) {
   return lock;
 }
 
-// Either home's process did not stop, so the guest must not; or it goes on, and a signalfd there reads the SIGCONT.
+// Either home's process did not stop, so the guest must not; or it goes on, and a signalfd there reads the SIGCONT or
+// a stop signal that may have discarded it.
 void JobControl::on_answer(u64 seq, i64 result) {
   if (seq != order_seq_) return;
-  const bool is_relayed = result != 0 && !link_.leaves_at_home(SIGCONT);
+  const auto stays_at_home = [this](int signal) { return link_.leaves_at_home(signal); };
+  const bool is_relayed =
+      result != 0 && std::ranges::none_of(std::array{SIGCONT, SIGTSTP, SIGTTIN, SIGTTOU}, stays_at_home);
   const std::lock_guard lock(mutex_);
   if (!is_relayed)
     continue_guest();
@@ -73,10 +76,11 @@ std::optional<u64> JobControl::follow_stop(std::optional<u64> continues) {
   return std::nullopt;
 }
 
+// The relay reports the end of the guest's own stop. Going on before that would overtake the handler of SIGCONT.
 void JobControl::follow_continue() {
   const std::lock_guard lock(mutex_);
   link_.connection().stand_still(false);
-  if (std::exchange(stopped_at_home_, false)) continue_guest();
+  if (std::exchange(stopped_at_home_, false) && own_stop_ == OwnStop::none) continue_guest();
 }
 
 bool JobControl::is_stopped_at_home() const {

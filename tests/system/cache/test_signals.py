@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Which thread takes a signal must not depend on the order in which replies cross a slow link."""
+import ctypes
 import os
 import signal
 import time
@@ -30,6 +31,22 @@ class SignalTakers(Case):
                 os.kill(worker.pid, number)
                 until(lambda: "ShdPnd:\t0000000000000000" in Path(f"/proc/{worker.pid}/status").read_text())
             self.assertEqual(worker.receive(), ["-1"])
+
+    def test_a_program_that_stops_itself_goes_on_only_with_its_sigcont(self):
+        """The test holds up the signal relay, so that homed's word of the continuation comes first."""
+        ptrace, seize, detach, all_children = 101, 0x4206, 17, 0x40000000
+        libc, pid = ctypes.CDLL(None), self.away.pid
+        self.away.run("seen = []; signal.signal(signal.SIGCONT, lambda number, _: seen.append(number))")
+        self.away.send("signal.raise_signal(signal.SIGSTOP) or len(seen)")
+        until(lambda: "T (stopped)" in Path(f"/proc/{pid}/status").read_text())
+        [relay] = {int(tid) for tid in os.listdir(f"/proc/{pid}/task")} - {pid}
+        time.sleep(0.6)  # homed looks for stops and their ends four times a second.
+        self.assertEqual(libc.syscall(ptrace, seize, relay, None, None), 0)
+        os.waitpid(relay, all_children)
+        os.kill(pid, signal.SIGCONT)
+        time.sleep(0.6)
+        self.assertEqual(libc.syscall(ptrace, detach, relay, None, None), 0)
+        self.assertEqual(self.away.receive(), ["1"])
 
     def check_stopped_call(self, step, call, meanwhile, expected):
         """`call` is how /proc shows the step's first call. The alarm ends a worker that hangs."""
