@@ -34,7 +34,8 @@ class Case(unittest.TestCase):
         program = self.directory.resolve() / "subject"
         if not shutil.which(compiler):
             self.skipTest(f"{compiler} is not installed")
-        status, output = run(compiler, Path(__file__).with_name("subject.c"), "-pthread", "-o", program, *flags)
+        status, output = run(compiler, "-std=c23", Path(__file__).with_name("subject.c"), "-pthread", "-o", program,
+                             *flags)
         if status != 0 and "cannot find" in output:
             self.skipTest(output)
         self.assertEqual(status, 0, output)
