@@ -16,6 +16,12 @@ add_project_arguments('-std=c23', language: 'c')
 # Of debug information the lines: that takes a third less to compile. For gdb: meson configure build -Dcpp_args=-g2
 add_project_arguments('-Wno-missing-field-initializers', '-g1', language: 'cpp')
 
+# GCC 16.2 can swap two volatile loads when it folds one into a comparison. libomig.so depends on their order when it
+# reads what a host changes meanwhile.
+if cpp.get_id() == 'gcc'
+  add_project_arguments('-fno-fuse-ops-with-volatile-access', language: ['c', 'cpp'])
+endif
+
 # At -Og GCC lacks the analysis that this warning needs, and reports what is initialised.
 if get_option('optimization') == 'g'
   add_project_arguments('-Wno-maybe-uninitialized', language: 'cpp')

@@ -13,6 +13,7 @@ import sys
 import tempfile
 import time
 import unittest
+from contextlib import suppress
 from multiprocessing.shared_memory import SharedMemory
 from pathlib import Path
 
@@ -41,7 +42,9 @@ class SharedCase(Case):
     def compile(self, name):
         program = self.directory.resolve() / name
         source = Path(__file__).with_name(name + ".c")
-        self.assertEqual(run("gcc", "-O1", "-mno-red-zone", "-pthread", source, "-o", program), (0, ""))
+        # Without the last of these, GCC 16.2 swaps two volatile loads of stress.c.
+        flags = "-O1", "-mno-red-zone", "-pthread", "-fno-fuse-ops-with-volatile-access"
+        self.assertEqual(run("gcc", *flags, source, "-o", program), (0, ""))
         return program
 
     def map_here(self):
@@ -432,7 +435,8 @@ class Stress(SharedCase):
             pid = struct.unpack_from("q", memory, 8 * (1 + worker))[0]
             run(OMCTL, "migrate", pid, node)
             for number in choices.choice([[], [signal.SIGUSR1] * 3, [signal.SIGSTOP, signal.SIGCONT]]):
-                os.kill(pid, number)
+                with suppress(ProcessLookupError):  # After a failure the workers end, and the output tells why.
+                    os.kill(pid, number)
             at = 8 * (1 + self.WORKERS + worker)
             before = struct.unpack_from("q", memory, at)[0]
             self.until(lambda: memory[0] or struct.unpack_from("q", memory, at)[0] > before + 4)
