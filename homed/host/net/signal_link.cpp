@@ -69,9 +69,9 @@ bool SignalLink::is_for_signalfd(int signal) const {
   return has(left_ == kAll ? signalfds() : left_, signal);
 }
 
-bool SignalLink::leaves_at_home(int signal) const {
+bool SignalLink::leaves_any_of(u64 mask) const {
   const std::lock_guard lock(mutex_);
-  return has(left_, signal);
+  return (left_ & mask) != 0;
 }
 
 // The mutex is held. Returns the order's sequence number, or 0 if it could not be sent.

@@ -41,7 +41,7 @@ class SignalLink {
   u64 signalfds() const { return signalfds_; }
   // Returns true if this signal stays at home for a signalfd.
   bool is_for_signalfd(int signal) const;
-  bool leaves_at_home(int signal) const;
+  bool leaves_any_of(u64 mask) const;
   // Tells a new deputy what its signalfds read.
   void announce_signalfds();
   void add_signalfd(u64 mask);

@@ -47,9 +47,7 @@ std::unique_lock<std::mutex> JobControl::before_sending(int signal) {
 // a stop signal that may have discarded it.
 void JobControl::on_answer(u64 seq, i64 result) {
   if (seq != order_seq_) return;
-  const auto stays_at_home = [this](int signal) { return link_.leaves_at_home(signal); };
-  const bool is_relayed =
-      result != 0 && std::ranges::none_of(std::array{SIGCONT, SIGTSTP, SIGTTIN, SIGTTOU}, stays_at_home);
+  const bool is_relayed = result != 0 && !link_.leaves_any_of(signal_bit(SIGCONT) | kTerminalStops);
   const std::lock_guard lock(mutex_);
   if (!is_relayed)
     continue_guest();
