@@ -13,7 +13,11 @@ int open2(int directory, const char* path, unsigned long flags, unsigned long re
   how.flags = flags;
   how.resolve = resolve;
   how.mode = mode;
-  return static_cast<int>(syscall(SYS_openat2, directory, path, &how, sizeof how));
+  // The kernel asks for another try if a rename or a mount anywhere on the machine has raced with a "..".
+  long result;
+  do result = syscall(SYS_openat2, directory, path, &how, sizeof how);
+  while (result < 0 && errno == EAGAIN);
+  return static_cast<int>(result);
 }
 }  // namespace
 
