@@ -44,6 +44,7 @@ bool SignalQueue::add(const GuestThread* thread, const siginfo_t& info, WhenFull
   if ((mask_ & bit) == 0 && pass_on(entry)) return true;
   if (when_full == WhenFull::refuse || waiting_.size() >= kMostWaiting) return false;
   waiting_.push_back(entry);
+  has_overflowed_ = true;
   set_mask(mask_ | bit);
   return true;
 }

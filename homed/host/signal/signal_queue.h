@@ -23,6 +23,8 @@ class SignalQueue {
   bool retry();
   // Returns the mask of the signals that wait. Home keeps further ones of these, so its limit holds their senders back.
   u64 backlog() const { return mask_; }
+  // Returns true if there has been a backlog in this visit, behind which home's queue may have filled up.
+  bool has_overflowed() const { return has_overflowed_; }
   // Counts those that wait here, and those that the kernel has for the guest's whole visit.
   size_t length() const;
   // Appends those that wait for this thread, or with 0 for the process, and gives those of timers their overruns.
@@ -48,6 +50,7 @@ class SignalQueue {
   const Guest& guest_;
   SignalLink& link_;
   std::atomic<u64> mask_ = 0;
+  std::atomic<bool> has_overflowed_ = false;
   mutable std::mutex mutex_;  // Protects the next fields, and is taken before the link's.
   std::deque<Entry> waiting_;
   // The kernel would merge these signals of timers with a pending one of their number, which it does not do natively.

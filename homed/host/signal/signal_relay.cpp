@@ -247,7 +247,7 @@ bool SignalRelay::silence(bool goes_home) {
   if (!link_.hold_for_move()) return false;
   Patience for_next(kForFew);
   size_t shortest = SIZE_MAX;
-  bool had_many = false;
+  bool had_many = queue_.has_overflowed();
   Patience(kInAll).until([&](milliseconds) {
     if (for_next.over() || !let_handlers_run()) return true;
     if (const size_t length = goes_home ? queue_.length() : shortest; length < shortest) {

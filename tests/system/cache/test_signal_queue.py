@@ -5,6 +5,7 @@ import resource
 import signal
 import subprocess
 import sys
+import time
 import unittest
 
 from workers import Case, Worker, forced_returns, homed, until
@@ -79,6 +80,17 @@ class FullSignalQueue(Case):
         self.away.send(f"[time.sleep(0.004) or take({FIRST}) for _ in range({COUNT})]")
         self.away.move("home")
         self.assertEqual(self.away.receive(), [repr(list(range(COUNT)))])
+
+    def test_so_it_does_if_only_a_few_have_left_home(self) -> None:
+        send(self.away, FIRST, ROOM + 1)
+        time.sleep(0.5)  # The host then retries its backlog seldom, so the guest's queue runs low before the move.
+        send(self.away, FIRST, COUNT)
+        resource.prlimit(self.away.pid, resource.RLIMIT_SIGPENDING, (COUNT // 2, COUNT // 2))
+        self.away.run(f"taken = [take({FIRST}) for _ in range({ROOM // 2})]")
+        rest = ROOM + 1 + COUNT - ROOM // 2
+        self.away.send(f"taken + [time.sleep(0.05 * (n < {ROOM})) or take({FIRST}) for n in range({rest})]")
+        self.away.move("home")
+        self.assertEqual(self.away.receive(), [repr([*range(ROOM + 1), *range(COUNT)])])
 
     def test_a_guest_is_told_that_its_own_has_no_room(self) -> None:
         sent, = self.away.run(f"[libc.sigqueue(os.getpid(), {FIRST}, n) for n in range({COUNT})].count(0)")
