@@ -22,11 +22,13 @@ inline int probe_for_writers(int fd) {
   return 0;
 }
 
-// On a disk, the first store to a page that is clean or newly mapped moves the ctime. In memory it need not.
+// On a disk, the first store to a page that is clean or newly mapped moves the ctime. In memory it need not. On an
+// overlay no lease shows a mapping whose descriptor has been closed.
 inline bool ctime_shows_next_change(int fd, const struct stat& status) {
   struct statfs system{};
   return fstatfs(fd, &system) == 0 && system.f_type != TMPFS_MAGIC && system.f_type != RAMFS_MAGIC &&
-         (!has_just_changed(status, time(nullptr)) || probe_for_writers(fd) == 0);
+         (!has_just_changed(status, time(nullptr)) ||
+          (system.f_type != OVERLAYFS_SUPER_MAGIC && probe_for_writers(fd) == 0));
 }
 
 }  // namespace omig::host

@@ -3,6 +3,7 @@
 import os
 import shutil
 import subprocess
+import time
 import unittest
 from pathlib import Path
 
@@ -44,6 +45,23 @@ class Mounts(Case):
         self.mount("-t", "tmpfs", "tmpfs", "d/e")
         Path("d/e/above").touch()
         self.assertEqual(self.same("os.listdir('e')", "os.access('e/above', os.F_OK)"), ["[]", "False"])
+
+    def test_a_move_takes_what_was_stored_to_a_file_on_an_overlay(self):
+        """No lease shows a mapping there whose descriptor is closed, and a later store leaves the ctime alone."""
+        for name in "lower", "upper", "work":
+            os.mkdir(name)
+        self.mount("-t", "overlay", "-o", "lowerdir=lower,upperdir=upper,workdir=work", "overlay", "d/e")
+        Path("d/e/f").write_bytes(bytes(65536))
+        mapping = ("libc = ctypes.CDLL(None); libc.mmap.restype = ctypes.c_void_p; fd = os.open('d/e/f', {})",
+                   "m = (ctypes.c_char * 65536).from_address(libc.mmap(None, 65536, {}, fd, None)); os.close(fd)")
+        self.native.run(mapping[0].format("os.O_RDWR"), mapping[1].format("3, mmap.MAP_SHARED"))
+        for version in b"1", b"2", b"3":
+            self.native.run(f"m[0] = {version}")
+            reader = self.worker()
+            reader.run(mapping[0].format("os.O_RDONLY"), mapping[1].format("1, mmap.MAP_PRIVATE"))
+            time.sleep(0.1)  # No digest of a file is remembered within a tick of its last change.
+            reader.move("node2")
+            self.assertEqual(reader.run("m[0]"), [repr(version)])
 
     @unittest.skipUnless(shutil.which("debugfs"), "needs e2fsprogs")
     def test_another_image_with_the_same_times_has_its_own_bytes(self):
