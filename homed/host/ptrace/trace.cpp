@@ -13,8 +13,11 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
+#include <algorithm>
+#include <climits>
 #include <cstring>
 #include <mutex>
+#include <ranges>
 #include <shared_mutex>
 #include <stdexcept>
 #include <utility>
@@ -241,11 +244,24 @@ bool generates_bytes(const struct stat& file) {
          std::ranges::count(kZeroFullRandomUrandom, minor(file.st_rdev)) != 0;
 }
 
+namespace {
+
+// Returns 0 for a call that is no read.
+u64 bytes_to_read(pid_t tid, const user_regs_struct& r) {
+  if (r.orig_rax == SYS_read || r.orig_rax == SYS_pread64) return r.rdx;
+  if ((r.orig_rax != SYS_readv && r.orig_rax != SYS_preadv && r.orig_rax != SYS_preadv2) || r.rdx > IOV_MAX) return 0;
+  std::vector<iovec> parts(r.rdx);
+  if (!read_memory(tid, r.rsi, parts.data(), parts.size() * sizeof(iovec))) return 0;
+  return std::ranges::fold_left(parts | std::views::transform(&iovec::iov_len), u64{0}, std::plus());
+}
+
+}  // namespace
+
 void repeat_cut_generation(pid_t tid, bool has_descriptors) {
   user_regs_struct r{};
   if (!get_registers(tid, &r) || r.rcx != r.rip || static_cast<i64>(r.rax) <= 0) return;
-  const bool reads = has_descriptors && (r.orig_rax == SYS_read || r.orig_rax == SYS_pread64);
-  if (reads ? r.rax >= r.rdx : r.orig_rax != SYS_getrandom || r.rax >= r.rsi) return;
+  const bool reads = r.orig_rax != SYS_getrandom;
+  if (r.rax >= (!reads ? r.rsi : has_descriptors ? bytes_to_read(tid, r) : 0)) return;
   if (struct stat file{};
       reads &&
       (stat(fmt::format("/proc/{}/fd/{}", tid, static_cast<u32>(r.rdi)).c_str(), &file) != 0 || !generates_bytes(file)))
