@@ -313,8 +313,8 @@ i64 update_file(Request& request, i64 result) {
   if (request.row.nr == SYS_fallocate && result == 0) table_of(request).take_space(request.args[3]);
   if (request.row.nr == SYS_ftruncate) file->can_shrink = result == 0 && request.args[1] == 0;
   if (kind == Cached::write && file->writes_for_home > 0) --file->writes_for_home;
-  const bool writes = kind == Cached::write || kind == Cached::copy || request.row.nr == SYS_splice;
-  if (result > 0 && writes && (file->type == FileType::file || kind == Cached::copy))
+  const bool copies = kind == Cached::copy || request.row.nr == SYS_splice;  // `file` need not be their target.
+  if (result > 0 && (copies || (kind == Cached::write && file->type == FileType::file)))
     table_of(request).take_space(page_up(result));
   if (kind == Cached::write) file->written = request.asked.answered(1);
   return request.awaited_batch != 0 && result == 0 ? -file->take_late_error() : result;

@@ -7,6 +7,7 @@
 #include <sys/uio.h>
 
 #include "homed/host/syscall/buffers.h"
+#include "homed/host/syscall/cached_calls.h"
 #include "homed/host/syscall/handlers.h"
 
 namespace omig::host::handlers {
@@ -103,7 +104,7 @@ Verdict write_in_pieces(Request& request) {
   }
   if (moves && done < all) request.home.call(SYS_lseek, {fd, done - all, SEEK_CUR});
   request.guest().call_bytes += done;
-  return done > 0 ? Verdict::answer(static_cast<i64>(done)) : Verdict::forward();
+  return done > 0 ? Verdict::answer(cached::after_call(request, static_cast<i64>(done))) : Verdict::forward();
 }
 
 Verdict read_the_rest(Request& request, i64 result) {

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """No write that fails for lack of space goes unreported. Each test has a file system of its own, on a loop device."""
 import errno
+import fcntl
 import os
 import shutil
 import subprocess
@@ -81,11 +82,31 @@ class OwnUse(OwnDisk):
         self.assertEqual(self.away.run("end = (disk.f_bavail - 100) * disk.f_bsize", "os.posix_fallocate(out, 0, end)",
                                        "os.pwrite(out, bytes(1 << 20), end) < 1 << 20"), ["None", "None", "True"])
 
+    def mount_small(self, size: str) -> None:
+        os.mkdir("small")
+        subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={size}", "tmpfs", "small"], check=True)
+        self.addCleanup(subprocess.run, ["umount", "--lazy", self.root / "small"], check=True)
+
+    def assert_counts_against_credit(self, step: str) -> None:
+        """The step writes 65 MiB to `big`, after which only the reserve of 256 MiB is left."""
+        self.mount_small("320m")
+        self.away.run("log, big = [os.open(f'small/{each}', os.O_WRONLY | os.O_CREAT) for each in 'ab']",
+                      "os.write(log, b'start')")
+        self.assertEqual(self.away.run(step, "os.fstat(big).st_size >> 20")[1], "65")
+        self.assertGreaterEqual(waits_in(self.away, "for _ in range(50): os.pwrite(log, b'x', 0)", call="pwrite64"), 50)
+
+    def test_after_a_write_that_travels_in_pieces(self) -> None:
+        self.assert_counts_against_credit("os.write(big, bytes(65 << 20))")
+
+    def test_after_splices(self) -> None:
+        with subprocess.Popen(["head", "-c", "65M", "/dev/zero"], stdout=subprocess.PIPE) as source:
+            fcntl.fcntl(source.stdout, fcntl.F_SETPIPE_SZ, 1 << 20)
+            self.away.run(f"pipe = os.open('/proc/{os.getpid()}/fd/{source.stdout.fileno()}', 0)")
+            self.assert_counts_against_credit("while os.splice(pipe, big, 1 << 20): pass")
+
     def test_with_one_byte_in_each_page(self) -> None:
         """No write is posted once only the reserve of 256 MiB is left."""
-        os.mkdir("small")
-        subprocess.run(["mount", "-t", "tmpfs", "-o", "size=260m", "tmpfs", "small"], check=True)
-        self.addCleanup(subprocess.run, ["umount", "--lazy", self.root / "small"], check=True)
+        self.mount_small("260m")
         self.away.run("f = os.open('small/f', os.O_WRONLY | os.O_CREAT)",
                       "for n in range(1500): os.pwrite(f, b'x', 4096 * n)")
         self.assertGreaterEqual(waits_in(self.away, "for _ in range(50): os.pwrite(f, b'x', 0)", call="pwrite64"), 50)
