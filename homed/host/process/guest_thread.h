@@ -37,6 +37,7 @@ class CallState {
     bool abortable = false;
     bool aborting = false;  // The deputy has been told to give the call up.
     SteadyClock::time_point since;
+    SteadyClock::duration head_start{};  // No signal aborts it for so long.
     std::optional<u64> mask;  // The signal mask of ppoll and the like, until the thread's next call.
     u64 awaited = 0;          // What its sigtimedwait takes. /proc shows these as unblocked, but none is dropped.
   };
@@ -46,12 +47,13 @@ class CallState {
     return view_;
   }
   // `seq` names the call in an order to abort it. Without one it cannot be aborted.
-  void begin(std::optional<u64> seq = std::nullopt) {
+  void begin(std::optional<u64> seq = std::nullopt, SteadyClock::duration head_start = {}) {
     const std::lock_guard lock(mutex_);
     view_.in_call = true;
     view_.abortable = seq.has_value();
     view_.aborting = false;
     view_.since = SteadyClock::now();
+    view_.head_start = head_start;
     seq_ = seq.value_or(0);
   }
   void end() {

@@ -184,7 +184,7 @@ bool SignalRelay::send(std::span<const siginfo_t> together, const GuestThread* s
     // The guest may stop again at once, and home ignores an order to stop that does not know of its last SIGCONT.
     if (number) seen_ = *number;
   }
-  for (const auto& taker : takers) abort_call(*taker);
+  for (const auto& taker : takers) abort_for_signal(*taker);
   request_scan();
   return has_all;
 }
@@ -201,7 +201,7 @@ bool SignalRelay::send(GuestThread& thread, const siginfo_t& info, WhenFull when
     return true;  // R10
   if (const auto sending = job_control_.before_sending(signal); !queue_.add(&thread, info, when_full)) return false;
   thread.signal_queued = true;
-  if (call.in_call && (blocked & bit) == 0) abort_call(thread);
+  if (call.in_call && (blocked & bit) == 0) abort_for_signal(thread);
   request_scan();
   return true;
 }
@@ -217,6 +217,12 @@ bool SignalRelay::abort_call(GuestThread& thread) {
     const wire::AbortCall order{thread.slot, 0, seq};
     link_.tell(wire::Type::abort_call, bytes_of(order));
   });
+}
+
+// The scan comes back to a call that is spared.
+bool SignalRelay::abort_for_signal(GuestThread& thread) {
+  const CallState::View call = thread.call.view();
+  return SteadyClock::now() - call.since >= call.head_start && abort_call(thread);
 }
 
 void SignalRelay::await_queued(u32 number) {
@@ -343,7 +349,7 @@ bool SignalRelay::abort_calls_with_signals(const Guest::Threads& threads) {
     if (due == 0) continue;
     waiting = true;
     const bool is_aborted =
-        call.aborting || (SteadyClock::now() - call.since >= milliseconds(1) && abort_call(*thread));
+        call.aborting || (SteadyClock::now() - call.since >= milliseconds(1) && abort_for_signal(*thread));
     // The calls of another thread may keep ending by themselves, and it then never takes the signal.
     if (thread->tid == guest_.pid || (is_aborted && is_recent)) assigned |= due & masks->caught;
   }

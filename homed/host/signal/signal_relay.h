@@ -101,6 +101,7 @@ class SignalRelay final : public SignalPort {
  private:
   void listen();
   void take(const Heard& heard);
+  bool abort_for_signal(GuestThread& thread);
   bool abort_calls_with_signals(const Guest::Threads& threads);
   bool let_handlers_run();
   void drain_backlog(const Guest::Threads& threads);

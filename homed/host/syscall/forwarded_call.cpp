@@ -152,7 +152,7 @@ bool ForwardedCall::begin() {
   const bool is_cut = abortable && request_.guest().freezing;
   if (is_cut && !is_rest_of_vector()) return false;
   call_.frame().seq = seq_ = thread_.deputy.next_seq();
-  thread_.call.begin(abortable ? std::optional(seq_) : std::nullopt);
+  thread_.call.begin(abortable ? std::optional(seq_) : std::nullopt, request_.head_start);
   if (is_cut) request_.guest().signals->abort_call(thread_);
   request_.guest().calls.count_home();
   add_frames();
@@ -347,8 +347,10 @@ Verdict ForwardedCall::finish_cut_short() {
   if (cut_.done_bytes != 0 && (timed_out_ || program_sees_it))
     return Verdict::answer(static_cast<i64>(cut_.done_bytes));
   if (timed_out_) return Verdict::answer(result_of_timeout(request_));
-  // The abort has overtaken the call, but the signal came after it and must end it. The scan aborts it again.
+  // The abort has overtaken the call, but the signal came after it and must end it. The scan aborts it again, but
+  // only after the time that a large message or a fence has just taken, or the abort would win for ever.
   if (!had_begun && cut_.how == wire::CutShort::no && !request_.guest().freezing && !request_.completes_checkpoint) {
+    request_.head_start = std::max(2 * request_.head_start, SteadyClock::now() - thread_.call.view().since);
     request_.guest().signals->request_scan();
     return Verdict::forward();
   }

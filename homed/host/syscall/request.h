@@ -41,6 +41,7 @@ struct Request {
   bool path_exists = false;             // The name cache has found the program that it executes.
   bool may_open_proc_file = false;      // Its result may be a descriptor for ProcFiles.
   i64 result_at_home = 0;               // This differs from its result if the output could not be written.
+  SteadyClock::duration head_start{};   // It is sent again, and needs about so long to begin at home.
   // These two are for a protected guest (protected_calls.h). With the second, the caches leave the call to home.
   bool is_covered = false, completes_checkpoint = false;
 
