@@ -94,6 +94,13 @@ bool times_out(const wire::Call& call) {
   return has_socket_timeout(call.args[0], call.flags & wire::kCallTimesIn ? kReceiveTimeout : kSendTimeout);
 }
 
+// A stop ends these with EINTR. Only the host knows how much of their time is left, so it issues them again.
+bool loses_time_by_stop(const wire::Call& call) {
+  constexpr u32 kEpollPwait2 = 441;
+  return call.nr == __NR_epoll_wait || call.nr == __NR_epoll_pwait || call.nr == kEpollPwait2 ||
+         call.nr == __NR_semtimedop || times_out(call);
+}
+
 // An action that is set once more: the kernel would throw away what is pending where the default is to ignore it
 // (SIGCHLD), blocked or not.
 bool is_as_it_was(const SlotBlock& b, const wire::Call& call) {
@@ -153,7 +160,7 @@ i64 execute(SlotBlock& b, const wire::Call& call, u64 seq, u32* flags) {
       return -EINTR;
     }
     if (ret != -EINTR) break;
-    if (aborted(b, seq) || (call.nr != __NR_close && take_directed(b))) {
+    if (aborted(b, seq) || (call.nr != __NR_close && take_directed(b)) || loses_time_by_stop(call)) {
       *flags |= wire::kReplyAborted | (times_out(call) ? wire::kReplyTimesOut : 0);
       break;
     }

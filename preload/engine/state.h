@@ -88,6 +88,7 @@ struct Private {
   u32 table_users;                 // See table_lock.cpp.
   u64* exec_environment;           // This is of the exec that is under way (family.cpp).
   u32 open_links;                  // So many threads that go home have not yet closed theirs.
+  u32 relayed_stop;                // The ear has sent this stop signal, and has had no order to stop since.
 };
 static_assert(sizeof(Private) <= sizeof(Anchor::engine_private));
 static_assert(offsetof(Private, threads) == 20, "movers know this place");
@@ -346,6 +347,7 @@ u32 signals_before(SlotBlock& b);  // by a thread that is about to answer: wire:
 
 // stop.cpp; by the ear. False: a SIGCONT came first, which is now in `info` (kSiginfoBytes).
 bool stop(int signal, u8* info);
+bool leaves_sigcont();  // The ear does not take it, because the program reads it from a signalfd.
 
 // directed.cpp: signals sent to one thread
 bool take_directed(SlotBlock& b);                        // by the thread itself; true: it has taken one

@@ -107,11 +107,12 @@ void stop_at_once() {
 
 }  // namespace
 
+bool leaves_sigcont() { return state().excluded != ~0ull && (state().excluded & bit(kSigcont)) != 0; }
+
 // The signal is queued while blocked and taken by unblocking it: so it is surely this thread that acts, and here.
 bool stop(int signal, u8* info) {
   const int first = signal == kSigstop ? kSigtstp : signal;
-  const u64 excluded = state().excluded;
-  if (excluded != ~0ull && (excluded & bit(kSigcont)) != 0) {
+  if (leaves_sigcont()) {
     // One that waits may be older than this stop, and be there to be read from a signalfd: the stop makes it void.
     sys(__NR_tgkill, static_cast<u64>(sys(__NR_getpid)), static_cast<u64>(sys(__NR_gettid)), static_cast<u64>(first));
   } else if (is_continued(first, info)) {

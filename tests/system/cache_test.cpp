@@ -111,6 +111,7 @@ constexpr CacheClass kCacheClasses[] = {
     {"test_limits.py", "TightLimits"},
     {"test_limits.py", "LimitsFromOutside"},
     {"test_signals.py", "SignalTakers", "5"},
+    {"test_signals.py", "Stops", "5"},
     {"test_mounts.py", "Mounts"},
     {"test_mappings.py", "GrownMappings"},
     {"test_mappings.py", "Refusals"},

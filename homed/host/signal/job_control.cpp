@@ -55,10 +55,11 @@ void JobControl::on_answer(u64 seq, i64 result) {
     own_stop_ = OwnStop::continued;
 }
 
-// Sending it has discarded the SIGCONT that the relay was about to take, so nothing else would wake the guest.
+// Sending it has discarded the SIGCONT that the relay was about to take, so nothing else would wake the guest. A
+// relay that sends is not stopped any more, and homed's later word of that would discard this signal.
 void JobControl::on_terminal_stop_from_home() {
   const std::lock_guard lock(mutex_);
-  if (own_stop_ == OwnStop::continued) continue_guest();
+  if (own_stop_ == OwnStop::continued || (stopped_at_home_ && own_stop_ == OwnStop::none)) continue_guest();
 }
 
 std::optional<u64> JobControl::follow_stop(std::optional<u64> continues) {

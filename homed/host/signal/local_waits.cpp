@@ -62,6 +62,12 @@ void resume_with_rest_of_wait(GuestThread& thread) {
   if (!point_to_rest(thread) || !thread.resume_to_syscall_stop()) thread.resume();
 }
 
+void forget_stopped_wait(GuestThread& thread) {
+  user_regs_struct regs{};
+  if (thread.restart.wait_deadline_ns != 0 && get_registers(thread.tid, &regs) && is_local(regs.orig_rax))
+    thread.restart.wait_deadline_ns = 0;
+}
+
 void restore_wait_argument(GuestThread& thread) {
   user_regs_struct regs{};
   if (!thread.trace.rest_pointer || !get_registers(thread.tid, &regs)) return;

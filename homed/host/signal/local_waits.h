@@ -18,6 +18,8 @@ void note_local_wait(GuestThread& thread, const user_regs_struct& stop);
 void resume_with_rest_of_wait(GuestThread& thread);
 // Makes an argument of the call in `regs` point to this time until the next stop, and sets the registers.
 bool replace_wait_argument(GuestThread& thread, user_regs_struct regs, u32 argument, const timespec& time);
+// In a group stop: the guest's kernel ends or continues such a wait by itself, and no stop will tell of its end.
+void forget_stopped_wait(GuestThread& thread);
 // In any stop: gives the program its own pointer back.
 void restore_wait_argument(GuestThread& thread);
 

@@ -191,6 +191,7 @@ void on_event_stop(GuestThread& thread, int signal) {
   repeat_cut_generation(thread.tid, false);
   if ((kStopSignals & signal_bit(signal)) != 0) {
     trace.group_stopped = true;
+    forget_stopped_wait(thread);
     ptrace(PTRACE_LISTEN, thread.tid, 0, 0);  // It stays stopped until SIGCONT.
     return guest.signals->job_control().on_group_stop(guest.signals->signals_seen());
   }

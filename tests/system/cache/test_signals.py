@@ -1,7 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
 """Which thread takes a signal must not depend on the order in which replies cross a slow link."""
 import ctypes
+import errno
 import os
+import re
+import select
 import signal
 import time
 import unittest
@@ -87,6 +90,81 @@ class SignalTakers(Case):
             os.kill(worker.pid, signal.SIGTSTP)
             until(lambda: os.waitpid(worker.pid, os.WUNTRACED | os.WNOHANG)[0])
             os.kill(worker.pid, signal.SIGCONT)
+
+    def test_a_signal_ends_a_write_that_is_long_on_its_way(self):
+        """Its abort comes first, each time that it is sent."""
+        self.assertEqual(self.once("libc = ctypes.CDLL(None, use_errno=True); data = bytes(16 << 20)",
+                                   "full = os.pipe()[1]", "os.write(full, bytes(65536))",
+                                   "_ = signal.signal(signal.SIGALRM, lambda *_: None)",
+                                   "_ = signal.setitimer(0, 0.02, 0.02); result = libc.write(full, data, len(data))",
+                                   "_ = signal.setitimer(0, 0)", "result")[-1], "-1")
+
+
+class Stops(Case):
+    def pair(self, *steps):
+        """The alarm ends a worker that hangs."""
+        workers = self.worker(process_group=0), self.worker(process_group=0)
+        for worker in workers:
+            worker.run("libc = ctypes.CDLL(None, use_errno=True); signal.alarm(60)", *steps)
+        workers[1].move("node2")
+        return workers
+
+    def stop(self, worker, number):
+        os.kill(worker.pid, number)
+        until(lambda: os.waitpid(worker.pid, os.WUNTRACED | os.WNOHANG)[0])
+
+    def test_a_sigtstp_right_behind_the_end_of_a_sigstop(self):
+        for worker in self.pair():
+            for _ in range(3):
+                self.stop(worker, signal.SIGSTOP)
+                time.sleep(0.6)  # homed looks for stops four times a second.
+                os.kill(worker.pid, signal.SIGCONT)
+                self.stop(worker, signal.SIGTSTP)
+                os.kill(worker.pid, signal.SIGCONT)
+                worker.run()
+
+    def test_a_sigcont_for_a_signalfd_right_behind_a_sigtstp(self):
+        for worker in self.pair("signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGCONT])",
+                                "fd = libc.signalfd(-1, (1 << signal.SIGCONT - 1).to_bytes(128, 'little'), 0)"):
+            for _ in range(5):
+                os.kill(worker.pid, signal.SIGTSTP)
+                until(lambda: "ShdPnd:\t0000000000000000" in Path(f"/proc/{worker.pid}/status").read_text())
+                os.kill(worker.pid, signal.SIGCONT)
+                worker.send("os.read(fd, 128)[0]")
+                self.assertTrue(select.select([worker.process.stdout], [], [], 20)[0], "it has stayed stopped")
+                self.assertEqual(worker.receive(), [str(int(signal.SIGCONT))])
+
+    def test_short_stops_do_not_put_off_a_time_out(self):
+        """cpulimit makes such stops. A wait that started over at each would never end."""
+        for worker in self.pair("import select, threading"):
+            worker.send("waiter = threading.Thread(target=select.epoll().poll, args=[1]); waiter.start()",
+                        "waiter.join()")
+            until(lambda: any(each.read_text().startswith("232 ")
+                              for each in Path(f"/proc/{worker.pid}/task").glob("*/syscall")))
+            for _ in range(40):  # These take at least twice as long as the wait.
+                self.stop(worker, signal.SIGSTOP)
+                os.kill(worker.pid, signal.SIGCONT)
+                if select.select([worker.process.stdout], [], [], 0.05)[0]:
+                    break
+            else:
+                self.fail("the wait has not ended")
+
+    def test_a_futex_wait_that_was_moved_and_stopped_leaves_no_deadline(self):
+        worker = self.worker(process_group=0)
+        worker.run("libc = ctypes.CDLL(None, use_errno=True); word = ctypes.c_int()",
+                   "signal.signal(signal.SIGUSR1, lambda *_: None)",
+                   "def wait(time): return libc.syscall(202, ctypes.byref(word), 128, 0, time), ctypes.get_errno()")
+        worker.send("wait((ctypes.c_long * 2)(2, 0))", "wait(None)")
+        in_futex = Path(f"/proc/{worker.pid}/syscall")
+        until(lambda: in_futex.read_text().startswith("202 "))
+        worker.move("node2")
+        self.stop(worker, signal.SIGTSTP)
+        os.kill(worker.pid, signal.SIGCONT)
+        time.sleep(2.5)  # Any call that told of the first wait's end would also clear its deadline.
+        worker.move("home")
+        until(lambda: re.match(r"0 |202 \S+ 0x80 0x0 0x0 ", in_futex.read_text()))
+        os.kill(worker.pid, signal.SIGUSR1)
+        self.assertEqual(worker.receive(), [f"(-1, {errno.ETIMEDOUT})", f"(-1, {errno.EINTR})"])
 
 
 if __name__ == "__main__":
