@@ -186,6 +186,7 @@ host_sources = files(
   'files/search_path.cpp',
   'syscall/limit_calls.cpp',
   'syscall/poll_calls.cpp',
+  'syscall/wakeup_calls.cpp',
   'syscall/revalidation.cpp',
   'syscall/stream_writes.cpp',
   'files/home_call.cpp',

@@ -137,6 +137,7 @@ enum class Cached : u8 {
   file_attribute,
   umask,
   poll,
+  await_events,
   connect,
   make_directory,
   get_xattr,

@@ -112,6 +112,7 @@ constexpr CacheClass kCacheClasses[] = {
     {"test_limits.py", "LimitsFromOutside"},
     {"test_signals.py", "SignalTakers", "5"},
     {"test_signals.py", "Stops", "5"},
+    {"test_wakeups.py", "Wakeups"},
     {"test_mounts.py", "Mounts"},
     {"test_mappings.py", "GrownMappings"},
     {"test_mappings.py", "Refusals"},

@@ -2,6 +2,7 @@
 """The programs of `tools/dev bench waits`, and their inputs. They move many bytes and compute little."""
 import hashlib
 import random
+import shutil
 import wave
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -104,5 +105,7 @@ PROGRAMS = {
     "cksum": Program(Inputs.clips, "cksum clips/* >out"),
     "sox": Program(Inputs.sound, "sox -R in.wav -t wav out reverse"),
     "ruby": Program(Inputs.lines, "ruby -rjson -e 'puts ARGF.count.to_json' in >out"),
+    "node": Program(Inputs.lines, f"{shutil.which('node') or 'node'} -e \"stream.pipeline(fs.createReadStream('in'), "
+                    "zlib.createGzip({level: 1}), fs.createWriteStream('out'), assert.ifError)\""),
     "jar": Program(Inputs.lines, "jar --create --no-manifest --no-compress --date 2020-01-01T00:00:00Z in >out"),
 }

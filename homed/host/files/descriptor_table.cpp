@@ -113,6 +113,7 @@ void DescriptorTable::remove(i32 number) {
   const auto removed = descriptors_.extract(number);
   if (!removed) return;
   const FilePtr& file = removed.mapped().file;
+  if (!file->may_be_in_tree()) last_event_at_ = next_tick();
   if (file->type == OpenFile::Type::pipe &&
       (file->flags & O_ACCMODE) != O_WRONLY)  // A writer here may lose its reader.
     for (const auto& [other, descriptor] : descriptors_)
@@ -219,6 +220,14 @@ void DescriptorTable::set_offset(const Locked& file, u64 offset) {
   hold_back(file.file);
 }
 
+bool DescriptorTable::hold_wakeup(const Locked& eventfd) {
+  if (eventfd->numbers.empty() || std::exchange(eventfd->wakeup->is_held, true)) return false;
+  unpublished_.insert(eventfd.file);
+  publish_within(Outbox::kSoon);
+  eventfd->wakeup->changed.notify_all();
+  return true;
+}
+
 void DescriptorTable::set_nonblocking(const Locked& file, bool is_nonblocking) {
   file->flags = (file->flags & ~O_NONBLOCK) | (is_nonblocking ? O_NONBLOCK : 0);
   if (!file->is_only_here()) outbox_.post({SYS_fcntl, {static_cast<u64>(file->numbers.front()), F_SETFL, file->flags}});
@@ -243,6 +252,11 @@ void DescriptorTable::publish(const FilePtr& file) {
     unconfirmed_.push_back(file);
     for (const i32 number : std::span(file->numbers).subspan(1))
       outbox_.post(duplication(wire::kPostDuplicate, first, number, closes(number)));
+  }
+  if (file->wakeup && std::exchange(file->wakeup->is_held, false)) {
+    outbox_.post({SYS_write, {first}}, bytes_of(u64{1}), {}, {});
+    last_event_at_ = next_tick();
+    file->wakeup->leave_to_home();
   }
   if (std::exchange(file->is_offset_ahead, false))
     outbox_.post({file->call_for_offset(), {first, *file->offset, SEEK_SET}}, {}, {}, file->delay_of_offset());
@@ -288,6 +302,7 @@ void DescriptorTable::post_change(const Locked& file, wire::PostedCall call, std
   file->has_posted_changes = true;
   ++file->uses, ++space_changes_;
   changes_.note(file->status.st_ino);
+  if (file->type != OpenFile::Type::file || !file->is_local) last_event_at_ = next_tick();
 }
 
 void DescriptorTable::post_write(const Locked& file, const wire::PostedCall& call, std::span<const u8> bytes) {

@@ -117,6 +117,10 @@ class DescriptorTable {
   bool is_changed_since(const Locked& file, const Observation& seen) const;
   // Returns true if changes have been posted through a descriptor of that inode which may still be open.
   bool has_posted_to(u64 inode) const;
+  // Holds back a write of 1 to an eventfd. Returns false if home has to execute it.
+  bool hold_wakeup(const Locked& eventfd);
+  // Returns true if a call that was posted since may have made a descriptor ready. The lock is held.
+  bool may_have_raised_event(const Observation& seen) const { return last_event_at_ > seen.asked_at; }
   void publish_all();
   // Returns true if home has this descriptor for the very file that the guest has opened.
   bool is_confirmed(const Locked& file) const;
@@ -197,6 +201,7 @@ class DescriptorTable {
   u32 channel_idle_turns_ = 0;
   std::chrono::milliseconds channel_delay_{};  // The next writes are expected to be like the last.
   PostedChanges changes_;
+  u64 last_event_at_ = 0;              // This is a tick.
   std::multiset<u64> closing_inodes_;  // Changes to these were posted through a descriptor whose close is at home.
 };
 

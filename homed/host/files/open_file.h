@@ -10,6 +10,7 @@
 #include "homed/host/files/news.h"
 #include "homed/host/files/outbox.h"
 #include "homed/host/files/read_window.h"
+#include "homed/host/files/wakeup.h"
 #include "lib/wire/describe.h"
 
 namespace omig::host {
@@ -106,6 +107,9 @@ struct OpenFile : FileFacts {
 
   std::shared_ptr<const KernelSetting> setting;  // The present pass reads this text.
   std::optional<u32> memory_access;              // It is /proc/self/mem, and has this access mode.
+
+  std::shared_ptr<Wakeup> wakeup;    // It may be an eventfd that wakes an event loop.
+  std::weak_ptr<OpenFile> woken_by;  // It is that loop's epoll descriptor.
 
   u64 credit = 0;           // So many more bytes can be posted.
   u32 writes_for_home = 0;  // So many writes go home before credit is asked for again.

@@ -27,6 +27,7 @@ namespace omig::host {
 
 class Guest;
 class LoadPrefetch;
+struct OpenFile;
 using SteadyClock = std::chrono::steady_clock;
 
 // The call that the host serves for a thread. Any thread may use this class.
@@ -219,6 +220,7 @@ class GuestThread : public std::enable_shared_from_this<GuestThread> {
   KnownAnswer process_usage;   // This is the deputy's answer to RUSAGE_SELF.
   KnownAnswer children_usage;  // This is the whole answer to RUSAGE_CHILDREN.
   std::map<AnswerKey, KnownAnswer> answers;
+  std::weak_ptr<OpenFile> last_poller;  // This is the descriptor of its last epoll_wait.
   // It has learned from memory what this relative has done, so its next call waits for that one's posted writes.
   struct {
     std::weak_ptr<Guest> relative;

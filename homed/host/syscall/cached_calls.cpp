@@ -151,18 +151,19 @@ Verdict answer_here(Request& request) {
   }
   if (may_post && tries_free_number(request)) return Verdict::answer(-EBADF);
   switch (may_post && !request.completes_checkpoint ? request.row.cached : Cached::no) {
-    case Cached::read: return read(request);
+    case Cached::read: return uses_wakeup(request) ? take_wakeup(request) : read(request);
     case Cached::seek: return seek(request);
     case Cached::list: return list(request);
     case Cached::control: return control(request);
     case Cached::advise: return advise(request);
     case Cached::close: return close(request);
     case Cached::map: return handlers::map_cached_file(request);
-    case Cached::write: return write(request);
+    case Cached::write: return uses_wakeup(request) ? raise_wakeup(request) : write(request);
     case Cached::copy: return copy(request);
     case Cached::file_attribute: return set_attribute(request);
     case Cached::connect: return connect(request);
     case Cached::poll: return poll_file(request);
+    case Cached::await_events: return await_events(request);
     case Cached::make_directory: return make_directory(request);
     case Cached::duplicate: return duplicate(request);
     case Cached::changes_view: return keep_id_for_files(request);
@@ -375,6 +376,7 @@ i64 after_call(Request& request, i64 result) {
   if (!request.at_home) return result;
   enter_numbers(request, result);
   if (request.file) result = update_file(request, result);
+  if (request.file && request.row.nr == SYS_read) after_read_at_home(request, result);
   if (result == -ENOSPC || result == -EDQUOT) cache.descriptors.revoke_credit();
   if (request.file) cache.descriptors.collect_writes();  // Without credit the channel closes.
   after_constant(request, result);

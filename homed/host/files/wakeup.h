@@ -1,0 +1,41 @@
+// SPDX-License-Identifier: Apache-2.0
+// An eventfd by which threads wake their own event loop (docs/internals/cache.md). The lock of its descriptor table
+// protects it.
+#pragma once
+
+#include <condition_variable>
+
+#include "homed/host/files/news.h"
+
+namespace omig::host {
+
+struct OpenFile;
+
+struct Wakeup {
+  std::weak_ptr<OpenFile> poller;  // This is the loop's epoll descriptor.
+  // The poller has nothing ready at home, so the counter is 0 there. It would report the eventfd with `event_data`.
+  Observation idle;
+  u64 event_data = 0;
+
+  bool is_expected = false;  // The loop's next wait is likely to end by this, and has not gone home.
+  bool is_held = false;      // A thread has added 1, and home has not been told.
+  bool is_asking = false;    // A thread is renewing `idle`.
+  u32 failures = 0;          // It has been expected in vain so often in a row.
+  u32 reads_to_skip = 0;
+  std::condition_variable changed;
+
+  // From now on the loop waits at home, until it has read the eventfd there.
+  void leave_to_home() {
+    is_expected = false;
+    changed.notify_all();
+  }
+
+  // Asking and waiting delay the loop's other events, so that becomes rarer while it does not help.
+  void note_failure() {
+    constexpr u32 kMostDoublings = 8;
+    if (is_expected) reads_to_skip = (1U << std::min(failures++, kMostDoublings)) - 1;
+    leave_to_home();
+  }
+};
+
+}  // namespace omig::host

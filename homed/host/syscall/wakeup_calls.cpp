@@ -1,0 +1,192 @@
+// SPDX-License-Identifier: Apache-2.0
+// A thread writes to an eventfd, its event loop returns from epoll_wait, and reads the eventfd. While home's epoll
+// descriptor has nothing else to report, all three are answered here, and the write and the read cancel out.
+#include <fmt/format.h>
+#include <linux/kcmp.h>
+#include <poll.h>
+#include <sys/epoll.h>
+#include <sys/syscall.h>
+
+#include "homed/host/files/epoll_info.h"
+#include "homed/host/net/counters.h"
+#include "homed/host/process/recovery.h"
+#include "homed/host/syscall/cached_calls.h"
+
+namespace omig::host::cached {
+namespace {
+
+using Locked = DescriptorTable::Locked;
+using std::chrono::milliseconds;
+
+constexpr u64 kOne = 1;
+
+bool is_idle(const Request& request, const Locked& eventfd) {
+  const Wakeup& wakeup = *eventfd->wakeup;
+  const FilePtr poller = wakeup.poller.lock();
+  return wakeup.is_expected && poller && poller->calls_at_home == 0 && eventfd->calls_at_home == 0 &&
+         request.guest().cache.news().holds(wakeup.idle) && !table_of(request).may_have_raised_event(wakeup.idle);
+}
+
+// Returns the eventfd's data unless the poller has anything ready. Its list names each file by the number that it had
+// when it was added, so kcmp has to confirm that.
+std::optional<u64> ask_home(Request& request, HomeFd poller, HomeFd eventfd, const Observation& before,
+                            Observation* seen) {
+  constexpr std::string_view kTarget = "anon_inode:[eventfd]";
+  const std::string link = fmt::format("/proc/thread-self/fd/{}", eventfd.value);
+  const std::string path = fmt::format("/proc/thread-self/fdinfo/{}", poller.value);
+  std::string target(kTarget.size() + 1, '\0'), info(2 * kPageSize, '\0');
+  const auto room_in = [](std::string& text) {
+    return Argument::out_up_to({reinterpret_cast<u8*>(text.data()), text.size()});
+  };
+  const kcmp_epoll_slot slot{static_cast<u32>(poller.value), static_cast<u32>(eventfd.value), 0};
+  const pollfd readiness{poller.value, POLLIN, 0};
+  const i32 tid = request.thread.home_tid.value;
+  std::optional<u64> data;
+  observe(request,
+          {{SYS_readlinkat, {AT_FDCWD, Argument::text(link), room_in(target), target.size()}},
+           {wire::kReadFileCall, {Argument::text(path), room_in(info), info.size()}},
+           {SYS_kcmp, {tid, tid, KCMP_EPOLL_TFD, eventfd, Argument::in(bytes_of(slot))}},
+           {SYS_poll, {Argument::in(bytes_of(readiness)), 1, 0}}},
+          seen, [&](std::span<const long> results) {
+            const auto length = static_cast<u64>(results[1]);
+            if (results[0] == std::ssize(kTarget) && target.starts_with(kTarget) && length < info.size() &&
+                results[2] == 0 && results[3] == 0)
+              data = data_of_sole_eventfd(std::string_view(info).substr(0, length), eventfd);
+            return data && before.asked_at != 0 && before.knowledge == request.guest().cache.news().knowledge();
+          });
+  return data;
+}
+
+// Returns a verdict unless the poller is known to be idle.
+std::optional<Verdict> ensure_idle(Request& request, Locked& eventfd) {
+  Wakeup& wakeup = *eventfd->wakeup;
+  if (is_idle(request, eventfd)) return std::nullopt;
+  if (wakeup.is_expected && !wakeup.is_held && !request.may_block) return Verdict::needs_worker();
+  if (wakeup.is_asking && request.may_block) {
+    note_wait(WaitReason::deputy);
+    wakeup.changed.wait(eventfd.lock, [&] { return !wakeup.is_asking; });
+  } else if (const FilePtr poller = wakeup.poller.lock();
+             wakeup.is_expected && !wakeup.is_held && poller && !poller->numbers.empty() && !eventfd->numbers.empty()) {
+    const HomeFd poller_fd{poller->numbers.front()}, fd{eventfd->numbers.front()};
+    const Observation before = std::exchange(wakeup.idle, {});
+    Observation seen;
+    wakeup.is_asking = true;
+    eventfd.lock.unlock();
+    const std::optional<u64> data = ask_home(request, poller_fd, fd, before, &seen);
+    eventfd.lock.lock();
+    wakeup.is_asking = false;
+    wakeup.changed.notify_all();
+    if (data && wakeup.poller.lock() == poller)
+      std::tie(wakeup.idle, wakeup.event_data) = std::pair(seen, *data);
+    else
+      wakeup.note_failure();
+  }
+  if (is_idle(request, eventfd)) return std::nullopt;
+  wakeup.leave_to_home();
+  return Verdict::forward();
+}
+
+// Waits for another thread's write, for about as long as one observation holds. Signals and freezes wait meanwhile, and
+// a signal needs some of the call's time-out left in order to end it at home.
+std::optional<Verdict> await_write(Request& request, Locked& eventfd) {
+  constexpr milliseconds kLongestWait{50}, kForSignals{10};
+  Wakeup& wakeup = *eventfd->wakeup;
+  const SteadyClock::duration limit =
+      std::min<SteadyClock::duration>(wakeup.idle.until - wakeup.idle.since, kLongestWait);
+  const milliseconds timeout{request.int_arg(3)};
+  if (timeout.count() > 0 && timeout < limit + kForSignals) {
+    wakeup.leave_to_home();
+    return Verdict::forward();
+  }
+  if (!request.may_block) return Verdict::needs_worker();
+  const SteadyClock::time_point end = SteadyClock::now() + limit;
+  for (;;) {
+    const auto is_decided = [&] { return wakeup.is_held || !wakeup.is_expected; };
+    if (!wakeup.changed.wait_until(eventfd.lock, std::min(end, wakeup.idle.until), is_decided) &&
+        SteadyClock::now() >= end && !wakeup.is_asking)
+      wakeup.note_failure();
+    if (std::optional<Verdict> verdict = ensure_idle(request, eventfd); verdict || wakeup.is_held) return verdict;
+  }
+}
+
+Verdict report_events(Request& request, Locked eventfd) {
+  if (std::optional<Verdict> verdict = ensure_idle(request, eventfd)) return *verdict;
+  if (!eventfd->wakeup->is_held) {
+    if (request.int_arg(3) == 0) return Verdict::answer(0);
+    if (std::optional<Verdict> verdict = await_write(request, eventfd)) return *verdict;
+  }
+  const epoll_event event{EPOLLIN, {.u64 = eventfd->wakeup->event_data}};
+  eventfd.lock.unlock();
+  return request.write(request.args[1], event) ? Verdict::answer(1) : Verdict::forward();
+}
+
+}  // namespace
+
+Verdict await_events(Request& request) {
+  constexpr u32 kMostEvents = INT32_MAX / sizeof(epoll_event);
+  const auto count = static_cast<u32>(request.args[2]);
+  Locked file = table_of(request).find(request.fd_arg(0));
+  request.thread.last_poller = file.file;
+  const RestartState& restart = request.thread.restart;
+  if (!file || count - 1 >= kMostEvents || request.args[1] > kEndOfAddresses - count * sizeof(epoll_event) ||
+      (request.row.nr == SYS_epoll_pwait && request.args[4] != 0) || restart.cut.how != wire::CutShort::no ||
+      restart.wait_deadline_ns != 0)
+    return Verdict::forward();
+  const FilePtr poller = std::exchange(file.file, file->woken_by.lock());
+  if (!file || file->wakeup->poller.lock() != poller) return Verdict::forward();
+  const SteadyClock::time_point began = SteadyClock::now();
+  const Verdict verdict = report_events(request, std::move(file));
+  if (const i64 timeout_ms = request.int_arg(3); timeout_ms > 0 && verdict.kind == Verdict::Kind::forward)
+    request.args[3] = std::max<i64>(timeout_ms - (SteadyClock::now() - began) / milliseconds(1), 1);
+  return verdict;
+}
+
+bool uses_wakeup(const Request& request) {
+  if ((request.row.nr != SYS_read && request.row.nr != SYS_write) || request.args[2] < sizeof kOne) return false;
+  const Locked file = table_of(request).find(request.fd_arg(0));
+  return file && file->wakeup && file->wakeup->is_expected;
+}
+
+Verdict raise_wakeup(Request& request) {
+  const bool adds_one = request.args[2] == sizeof kOne && request.read<u64>(request.args[1]) == kOne;
+  Locked eventfd = table_of(request).find(request.fd_arg(0));
+  if (!eventfd || !eventfd->wakeup) return Verdict::forward();
+  if (!adds_one) eventfd->wakeup->leave_to_home();
+  if (std::optional<Verdict> verdict = ensure_idle(request, eventfd)) return *verdict;
+  return table_of(request).hold_wakeup(eventfd) ? Verdict::answer(sizeof kOne) : Verdict::forward();
+}
+
+// A count of 1 is read in the same way with and without EFD_SEMAPHORE.
+Verdict take_wakeup(Request& request) {
+  Locked eventfd = table_of(request).find(request.fd_arg(0));
+  const auto is_here = [&] { return eventfd->wakeup && eventfd->wakeup->is_held && is_idle(request, eventfd); };
+  if (!eventfd || !is_here() || request.args[2] > kMostBytesPerCall ||
+      request.args[1] > kEndOfAddresses - request.args[2])
+    return Verdict::forward();
+  eventfd.lock.unlock();
+  if (!request.write(request.args[1], kOne)) return Verdict::forward();
+  eventfd.lock.lock();
+  if (!is_here()) return Verdict::forward();
+  eventfd->wakeup->is_held = false;
+  eventfd->wakeup->failures = 0;
+  return Verdict::answer(sizeof kOne);
+}
+
+// Only ask_home() finds out whether it is an eventfd at all.
+void after_read_at_home(Request& request, i64 result) {
+  const FilePtr poller = request.thread.last_poller.lock();
+  if (!poller || result != sizeof kOne || recovery_of(request.guest()) != nullptr ||
+      request.read<u64>(request.args[1]) != kOne)
+    return;
+  const Locked file = table_of(request).lock(request.file);
+  if (file->type != FileType::other && file->type != FileType::unknown) return;
+  if (!file->wakeup) file->wakeup = std::make_shared<Wakeup>();
+  Wakeup& wakeup = *file->wakeup;
+  if (wakeup.reads_to_skip != 0) return void(--wakeup.reads_to_skip);
+  wakeup.poller = poller;
+  wakeup.idle = {};
+  wakeup.is_expected = true;
+  poller->woken_by = file.file;
+}
+
+}  // namespace omig::host::cached
