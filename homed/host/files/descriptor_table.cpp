@@ -222,6 +222,7 @@ void DescriptorTable::set_offset(const Locked& file, u64 offset) {
 
 bool DescriptorTable::hold_wakeup(const Locked& eventfd) {
   if (eventfd->numbers.empty() || std::exchange(eventfd->wakeup->is_held, true)) return false;
+  eventfd->wakeup->held_at = std::chrono::steady_clock::now();
   unpublished_.insert(eventfd.file);
   publish_within(Outbox::kSoon);
   eventfd->wakeup->changed.notify_all();
@@ -262,17 +263,18 @@ void DescriptorTable::publish(const FilePtr& file) {
     outbox_.post({file->call_for_offset(), {first, *file->offset, SEEK_SET}}, {}, {}, file->delay_of_offset());
 }
 
-void DescriptorTable::publish_held_back() {
+void DescriptorTable::publish_held_back(bool with_wakeups) {
   if (is_wholly_delegated_) end_delegation();
   if (has_delegated_shared_offset()) set_offset({{}, delegated_}, delegation_->use().offset);
-  while (!unpublished_.empty()) publish(FilePtr(*unpublished_.begin()));
+  for (auto next = unpublished_.begin(); next != unpublished_.end();)
+    if (const FilePtr file = *next++; with_wakeups || !file->has_private_wakeup()) publish(file);
 }
 
 void DescriptorTable::publish_all() {
   const std::lock_guard lock(mutex_);
   empty_channel(false);
   end_delegation();
-  publish_held_back();
+  publish_held_back(true);
 }
 
 // The longer an open waits, the likelier it is that its name is given to another file meanwhile.
@@ -287,6 +289,7 @@ void DescriptorTable::publish_overdue() {
       std::chrono::floor<std::chrono::milliseconds>(opened_at_ + Outbox::kSoon - std::chrono::steady_clock::now());
   if (left.count() > 0 && !unpublished_.empty()) return publish_within(left);
   publish_held_back();
+  if (!unpublished_.empty()) publish_within(Outbox::kSoon);
   if (channel_file_) publish_within(channel_delay_);
 }
 

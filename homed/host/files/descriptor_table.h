@@ -165,7 +165,7 @@ class DescriptorTable {
   void remove(i32 number);
   void hold_back(const FilePtr& file);
   void publish(const FilePtr& file);
-  void publish_held_back();
+  void publish_held_back(bool with_wakeups = false);
   bool may_be_locked(const OpenFile& file) const;
   // Returns false if the file has been closed. The lock is not held.
   bool post_copy(const FilePtr& file, const OpenFile::Deferred& open);

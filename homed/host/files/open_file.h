@@ -130,6 +130,11 @@ struct OpenFile : FileFacts {
   bool can_post_close() const {
     return closes_at_once || is_unused_socket() || (type == Type::other && numbers.size() > 1);
   }
+  // Nobody else could see later writes overtake such a wake-up, and its loop is about to take it.
+  bool has_private_wakeup() const {
+    return wakeup && wakeup->is_held && sharing != Sharing::active &&
+           std::chrono::steady_clock::now() < wakeup->held_at + Outbox::kSoon;
+  }
   // The last close of a file that has been removed does.
   bool may_free_space() const;
   std::chrono::milliseconds delay_of_offset() const;

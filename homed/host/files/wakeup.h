@@ -22,6 +22,7 @@ struct Wakeup {
   bool is_asking = false;    // A thread is renewing `idle`.
   u32 failures = 0;          // It has been expected in vain so often in a row.
   u32 reads_to_skip = 0;
+  std::chrono::steady_clock::time_point held_at;
   std::condition_variable changed;
 
   // From now on the loop waits at home, until it has read the eventfd there.

@@ -279,7 +279,7 @@ void enter_numbers(Request& request, i64 result) {
     if (type != 0) file->identify({.st_mode = type}, flags);
     file->knows_flags = type == S_IFIFO;
     file->is_new_unix_socket = nr == SYS_socket && request.int_arg(0) == AF_UNIX;
-    if (type == S_IFIFO || file->is_new_unix_socket) file->sharing = Sharing::none;
+    if (type == S_IFIFO || file->is_new_unix_socket || nr == SYS_eventfd2) file->sharing = Sharing::none;
     request.at_home->has_opened(home_fd(fd), file);
   };
   if (result < 0 && (result == -EFAULT || nr == SYS_dup2 || nr == SYS_dup3)) return;

@@ -7,7 +7,7 @@ import threading
 import time
 import unittest
 
-from workers import Case, until, waits_of
+from workers import Case, until, waits_in, waits_of
 
 IMPORTS = "import select, threading; from event_loop import Loop"
 WAKEUP, INPUT = ("wakeup", 1), ("input", 1)
@@ -29,6 +29,11 @@ class Wakeups(Case):
                 before = waits_of(self.away)
                 self.assert_shows("loop.spin(1000).events()", [])
                 self.assertLess(waits_of(self.away) - before, 1000, "each turn would wait three times")
+
+    def test_an_output_of_the_pool_does_not_send_the_loop_home(self):
+        self.once("out = os.open(f'out{os.getpid()}', os.O_WRONLY | os.O_CREAT); os.write(out, b'x')",
+                  "def turn(): loop.wake(), os.pwrite(out, b'x', 0), loop.events(), loop.take()")
+        self.assertLess(waits_in(self.away, "for _ in range(1000): turn()"), 1000, "each turn would wait three times")
 
     def test_counts_add_up(self):
         self.assert_shows("loop.spin().wake(), loop.wake(), loop.take()", (None, None, 2))
