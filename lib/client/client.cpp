@@ -38,7 +38,15 @@ std::optional<Client> Client::connect(const std::string& dir, int* error) {
   return std::nullopt;
 }
 
+std::optional<Json> Client::ask(const Json& request, milliseconds timeout) {
+  if (!send(request)) return std::nullopt;
+  std::optional<Json> answer = receive(timeout);
+  is_answer_overdue_ = !answer && error_ == ETIMEDOUT;
+  return answer;
+}
+
 bool Client::send(const Json& request) {
+  if (std::exchange(is_answer_overdue_, false)) ++answers_to_drop_;
   const std::string line = request.dump(-1, ' ', false, Json::error_handler_t::replace) + "\n";
   if (write_all(fd_.get(), line.data(), line.size())) return true;
   error_ = errno == 0 || errno == EPIPE ? ECONNRESET : errno;
@@ -46,6 +54,15 @@ bool Client::send(const Json& request) {
 }
 
 std::optional<Json> Client::receive(milliseconds timeout) {
+  for (; answers_to_drop_ != 0; --answers_to_drop_)
+    if (!receive_line(timeout)) return std::nullopt;
+  std::optional<Json> answer = receive_line(timeout);
+  if (answer) is_answer_overdue_ = false;
+  if (answer && error_ == ETIMEDOUT) error_ = 0;
+  return answer;
+}
+
+std::optional<Json> Client::receive_line(milliseconds timeout) {
   Patience patience(timeout);
   size_t end = 0;
   while ((end = input_.find('\n')) == std::string::npos) {

@@ -33,9 +33,8 @@ class Client {
   // The next line; nothing: no answer within `timeout` (lib/base/patience.h; 0: what is there already), or none to be
   // had.
   std::optional<Json> receive(milliseconds timeout = kAnswerTimeout);
-  std::optional<Json> ask(const Json& request, milliseconds timeout = kAnswerTimeout) {
-    return send(request) ? receive(timeout) : std::nullopt;
-  }
+  // An answer that comes too late is dropped if another request has been sent by then.
+  std::optional<Json> ask(const Json& request, milliseconds timeout = kAnswerTimeout);
   // Why the last send or receive brought nothing, an errno: ECONNRESET (homed ended the conversation), ETIMEDOUT,
   // EPROTO (what came is no answer), or the kernel's.
   int error() const { return error_; }
@@ -45,9 +44,13 @@ class Client {
 
  private:
   explicit Client(Fd fd) : fd_(std::move(fd)) {}
+  std::optional<Json> receive_line(milliseconds timeout);
+
   Fd fd_;
   std::string input_;
   int error_ = 0;
+  bool is_answer_overdue_ = false;
+  size_t answers_to_drop_ = 0;
 };
 
 }  // namespace omig

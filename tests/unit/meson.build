@@ -2,6 +2,7 @@
 # One executable for all of lib's unit tests. A file is a line here; a room that does not exist yet is left out.
 unit_sources = files(
   'capi_test.cpp',
+  'client_test.cpp',
   'cluster_discovery_test.cpp',
   'cluster_explain_test.cpp',
   'cluster_map_test.cpp',
