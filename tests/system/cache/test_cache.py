@@ -440,7 +440,7 @@ class Starts(unittest.TestCase):
                     process.kill()
                 self.assertEqual(node, "node2", command)
 
-    def test_one_that_is_stopped_at_its_start_leaves_when_it_is_continued(self):
+    def node_after_a_stop_at_the_start(self, meanwhile):
         worker = Worker("/")
         self.addCleanup(worker.close)
         os.kill(worker.pid, signal.SIGSTOP)
@@ -450,8 +450,18 @@ class Starts(unittest.TestCase):
             control.connect(str(place / "homed.sock"))
             print(json.dumps({"op": "place", "pid": worker.pid, "to": "node2"}), file=lines, flush=True)
             until(lambda: f"not moved: {worker.pid} " in (place / "homed.log").read_text())
+            homed(meanwhile)
             os.kill(worker.pid, signal.SIGCONT)
-            self.assertEqual([json.loads(lines.readline()).get("node") for _ in range(2)], [None, "node2"])
+            self.assertNotIn("node", json.loads(lines.readline()))
+            lines.readline()
+        return homed({"op": "where", "pid": worker.pid})["node"]
+
+    def test_one_that_is_stopped_at_its_start_leaves_when_it_is_continued(self):
+        self.assertEqual(self.node_after_a_stop_at_the_start({"op": "ping"}), "node2")
+
+    def test_but_not_if_its_node_has_been_drained_meanwhile(self):
+        self.addCleanup(homed, {"op": "set", "lstay": False})
+        self.assertEqual(self.node_after_a_stop_at_the_start({"op": "set", "lstay": True}), "node1")
 
     def test_a_refusal_is_one_line(self):
         homed({"op": "set", "block": True}, "node3")
