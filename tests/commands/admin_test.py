@@ -80,6 +80,7 @@ class OneNode(unittest.TestCase):
             self.assertIn("until homed ends (cannot write", self.node.omctl(command).stderr)
         self.node.omctl("resume")
         self.assertFalse(settings(self.node)["block"])
+        self.assertIn("a restart may undo this", self.node.omctl("set", "lstay", "on").stderr)
         self.assertIn("cannot write", refusal(self.node, "set", "cache", "off"))
 
     @support.needs("curl")

@@ -6,6 +6,7 @@
 #include <unistd.h>
 
 #include "tools/omctl/client.h"
+#include "tools/omctl/cmd/settings.h"
 #include "tools/omctl/cmd/status.h"
 #include "tools/omctl/progress.h"
 #include "tools/omctl/quantity.h"
@@ -128,7 +129,7 @@ int resume_main(const cli::Words& words) {
     print_json(*answer);
   else
     print_line("block and lstay are off; {} {}", text_field(*answer, "node"), describe_service(answer->at("settings")));
-  if (answer->contains("not_stored")) say_reason(text_field(*answer, "not_stored") + "; a restart may undo this");
+  warn_unless_stored(*answer);
   return 0;
 }
 

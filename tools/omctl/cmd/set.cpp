@@ -57,6 +57,7 @@ int set_here(const SetOptions& options, const Json& before, const Json& value) {
     print_json(*answer);
   else
     print_error_line("{}", describe_change(options.name, before, value, ""));
+  if (!options.json) warn_unless_stored(*answer);
   if (options.name == "quota_free") warn_unless_mounted(value.get<std::string>());
   return 0;
 }

@@ -163,7 +163,13 @@ int without_meaning(const std::string& what, const std::string& instead) {
 int change_setting(const std::string& name, const Json& value) {
   const auto answer = ask_homed({{"op", "set"}, {name, value}});
   if (!answer) return 1;
-  return answer->value("ok", false) ? 0 : refused(*answer);
+  if (!answer->value("ok", false)) return refused(*answer);
+  warn_unless_stored(*answer);
+  return 0;
+}
+
+void warn_unless_stored(const Json& answer) {
+  if (answer.contains("not_stored")) say_reason(text_field(answer, "not_stored") + "; a restart may undo this");
 }
 
 int mosctl_main(const cli::Words& words) {
