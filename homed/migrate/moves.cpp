@@ -536,7 +536,7 @@ void Moves::note(VisitorKey key, const MoveResult& result, u32 target) {
   const auto apply = [&](auto& entry) {
     // A process that keeps changing its mappings would cost a try each second.
     const i64 busy_for_ms = entry.refusal.empty() ? kBarAfterBusy_ms : bar_after_try_ms(d_, key, result);
-    entry.refusal = result.ok ? "" : result.reason;
+    entry.refusal = result.ok || result.code == ErrorCode::stopped ? "" : result.reason;  // A stop soon ends.
     if (targets_own) return;  // others may take it at once
     const i64 first_bar_ms =
         target_failed && entry.refusals == 0 ? kBarAfterBusy_ms : bar_after_try_ms(d_, key, result);

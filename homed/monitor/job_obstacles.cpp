@@ -20,6 +20,14 @@ std::string without_numbers(std::string reason) {
     const size_t begin = reason.find_last_not_of(kDigits, end - 1) + 1;
     reason.replace(begin, end + kRate.size() - begin, "too often");
   }
+  if (const size_t begin = reason.find("with process "); begin != std::string::npos)
+    reason.replace(begin, reason.find_first_not_of(kDigits, reason.find_first_of(kDigits, begin)) - begin,
+                   "with another process");
+  if (constexpr std::string_view kMapping = "mapping "; reason.contains(kMapping)) {
+    const size_t begin = reason.find(kMapping) + kMapping.size();
+    const std::string range = reason.substr(begin, reason.find_first_not_of("0123456789abcdef-", begin) - begin);
+    if (range.contains('-')) reason.erase(begin - 1, range.size() + 1);
+  }
   return reason.starts_with("it is traced by ") ? "it is traced" : reason;
 }
 

@@ -38,10 +38,11 @@ JobMember* JobWatch::member_for(const ProcStat& stat) {
 }
 
 // The value is NUMBER.INCARNATION, because each homed counts from 1.
+bool JobWatch::is_own_name(const std::string& name) const { return name.ends_with(fmt::format(".{}", d_.incarnation)); }
+
 u64 JobWatch::job_named(const std::string& name, uid_t uid) {
   const auto earlier = earlier_names_.find({uid, name});
-  const bool is_own = name.ends_with(fmt::format(".{}", d_.incarnation));
-  const u64 id = is_own ? leading_integer<u64>(name) : earlier != earlier_names_.end() ? earlier->second : 0;
+  const u64 id = is_own_name(name) ? leading_integer<u64>(name) : earlier != earlier_names_.end() ? earlier->second : 0;
   const JobRecord* const job = table_.job(id);
   return job != nullptr && job->uid == uid ? id : 0;
 }
@@ -66,12 +67,16 @@ void JobWatch::enrol(const Process& process, const ProcStat& stat, const std::st
   if (member_for(stat) != nullptr) return;
   u64 id = enrol_ancestors(stat.ppid);
   const std::string name = environment_variable(environment, kJobIdVariable).value_or("").substr(0, kLongestName);
-  if (id == 0 || table_.job(id)->uid != process.uid) id = job_named(name, process.uid);
+  // An earlier homed's job stays apart from that of its ancestors, such as the `omctl run --stats` that waits for it.
+  const bool is_earlier = !name.empty() && !is_own_name(name);
+  const bool has_proxy = is_earlier && id != 0 && read_raw_stat(stat.ppid).value_or(ProcStat()).name == "omctl";
+  if (id == 0 || is_earlier || table_.job(id)->uid != process.uid) id = job_named(name, process.uid);
   if (id == 0) {
     const i64 born_ms = process.sampled_ms - static_cast<i64>(process.age_ms);
     id = table_.begin({.uid = process.uid,
                        .pid = stat.pid,
                        .start_ticks = stat.start_ticks,
+                       .proxy = has_proxy ? stat.ppid : 0,
                        .command = printable(stat.name),
                        .is_partial = born_ms < started_ms_,
                        .began_ms = born_ms});
@@ -177,7 +182,10 @@ void JobWatch::sample(Moment moment) {
   for (const JobTable::Gain& gain : table_.count(samples, now_ms())) {
     JobRecord* const job = table_.job(gain.job);
     if (job == nullptr) continue;
-    obstacles.book(gain, job);
+    // Nobody knows what has held a process back before this homed first counted it.
+    const JobMember* const member = table_.member(gain.pid);
+    if (member == nullptr || member->start_ticks >= start_ticks_ || gain.own_us != member->own_us)
+      obstacles.book(gain, job);
     if (job->processes != 0) sample_again_soon(now_ms() - job->began_ms, std::ssize(samples));
   }
   follow_orphans(samples);

@@ -28,6 +28,7 @@ class JobWatch {
 
  private:
   JobMember* member_for(const ProcStat& stat);
+  bool is_own_name(const std::string& name) const;
   u64 job_named(const std::string& name, uid_t uid);
   u64 enrol_ancestors(pid_t parent);
   void enrol(const Process& process, const ProcStat& stat, const std::string& environment);
@@ -52,6 +53,7 @@ class JobWatch {
   bool is_timer_set_ = false;
   pid_t last_asked_ = 0;
   i64 started_ms_ = now_ms();
+  u64 start_ticks_ = read_stat(getpid()).value_or(ProcStat()).start_ticks;
 };
 
 }  // namespace omig::monitor

@@ -201,6 +201,25 @@ class Accounts(unittest.TestCase):
         self.assertEqual([each["reason"] for each in self.job(program.pid)["stayed"] if "mlock" in each["reason"]],
                          ["it has locked memory (mlock)"])
 
+    def test_a_stop_is_no_obstacle(self) -> None:
+        program = self.lab.start(1, "omctl", "run", "perl", "-e", BURN + "kill STOP, $$; burn(0.3)", **PIPES)
+        pid = wait_for("a stopped program", lambda: next((each["pid"] for each in self.lab[1].ask("ps")["processes"]
+                                                          if each["state"] == "T"), None))
+        self.assertIn("stopped", self.lab[1].omctl("migrate", pid, "node2", check=False).stderr)
+        os.kill(pid, signal.SIGCONT)
+        program.communicate()
+        self.assertNotIn("stopped", str(self.job(pid)["stayed"]))
+
+    def test_the_statistics_of_a_preloaded_run_outlast_a_restart(self) -> None:
+        script = BURN + "burn(0.5); print qq($$\n); <STDIN>"
+        program = self.lab.start(2, "omctl", "run", "--stats", "perl", "-e", script, **PIPES)
+        pid = next_number(program)
+        self.lab.restart_homed_alone(2)
+        await_listing(self.lab[2], pid)
+        lines = program.communicate()[1]
+        self.assertIn("CPU time by node", lines)
+        self.assertNotRegex(lines, "no account|held back: programs computed")
+
     def test_a_lock_to_home_by_its_name_is_an_obstacle(self) -> None:
         self.assertIn("they were locked there", self.timed("burn(0.4)", "-n", "node1", "--lock")[2])
 
