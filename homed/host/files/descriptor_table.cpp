@@ -222,7 +222,7 @@ void DescriptorTable::set_offset(const Locked& file, u64 offset) {
 
 bool DescriptorTable::hold_wakeup(const Locked& eventfd) {
   if (eventfd->numbers.empty() || std::exchange(eventfd->wakeup->is_held, true)) return false;
-  eventfd->wakeup->held_at = std::chrono::steady_clock::now();
+  eventfd->wakeup->held_at = Wakeup::Clock::now();
   unpublished_.insert(eventfd.file);
   publish_within(Outbox::kSoon);
   eventfd->wakeup->changed.notify_all();
@@ -257,7 +257,7 @@ void DescriptorTable::publish(const FilePtr& file) {
   if (file->wakeup && std::exchange(file->wakeup->is_held, false)) {
     outbox_.post({SYS_write, {first}}, bytes_of(u64{1}), {}, {});
     last_event_at_ = next_tick();
-    file->wakeup->leave_to_home();
+    file->wakeup->note_failure(Wakeup::Clock::now() - file->wakeup->held_at);
   }
   if (std::exchange(file->is_offset_ahead, false))
     outbox_.post({file->call_for_offset(), {first, *file->offset, SEEK_SET}}, {}, {}, file->delay_of_offset());

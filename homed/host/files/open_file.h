@@ -133,7 +133,7 @@ struct OpenFile : FileFacts {
   // Nobody else could see later writes overtake such a wake-up, and its loop is about to take it.
   bool has_private_wakeup() const {
     return wakeup && wakeup->is_held && sharing != Sharing::active &&
-           std::chrono::steady_clock::now() < wakeup->held_at + Outbox::kSoon;
+           Wakeup::Clock::now() < wakeup->held_at + Outbox::kSoon;
   }
   // The last close of a file that has been removed does.
   bool may_free_space() const;

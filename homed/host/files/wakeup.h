@@ -12,6 +12,8 @@ namespace omig::host {
 struct OpenFile;
 
 struct Wakeup {
+  using Clock = std::chrono::steady_clock;
+
   std::weak_ptr<OpenFile> poller;  // This is the loop's epoll descriptor.
   // The poller has nothing ready at home, so the counter is 0 there. It would report the eventfd with `event_data`.
   Observation idle;
@@ -20,10 +22,13 @@ struct Wakeup {
   bool is_expected = false;  // The loop's next wait is likely to end by this, and has not gone home.
   bool is_held = false;      // A thread has added 1, and home has not been told.
   bool is_asking = false;    // A thread is renewing `idle`.
-  u32 failures = 0;          // It has been expected in vain so often in a row.
-  u32 reads_to_skip = 0;
-  std::chrono::steady_clock::time_point held_at;
+  Clock::time_point held_at;
   std::condition_variable changed;
+
+  Clock::duration round_trip{};
+  u32 turns = 0;     // The loop has had so many here since the last failure.
+  u32 failures = 0;  // So many in a row have cost more than the turns before them had saved.
+  u32 reads_to_skip = 0;
 
   // From now on the loop waits at home, until it has read the eventfd there.
   void leave_to_home() {
@@ -31,10 +36,12 @@ struct Wakeup {
     changed.notify_all();
   }
 
-  // Asking and waiting delay the loop's other events, so that becomes rarer while it does not help.
-  void note_failure() {
+  // A question, a wait or a held write has delayed the loop in vain. That becomes rarer while it does not pay.
+  void note_failure(Clock::duration delay) {
     constexpr u32 kMostDoublings = 8;
-    if (is_expected) reads_to_skip = (1U << std::min(failures++, kMostDoublings)) - 1;
+    if (!is_expected) return;
+    failures = std::exchange(turns, 0) * round_trip > delay ? 0 : std::min(failures + 1, kMostDoublings);
+    reads_to_skip = (1U << failures) - 1;
     leave_to_home();
   }
 };

@@ -20,11 +20,17 @@ using std::chrono::milliseconds;
 
 constexpr u64 kOne = 1;
 
+// Returns the poller unless the loop's next turn is left to home, or one of its calls is there already.
+FilePtr served_poller(const Locked& eventfd) {
+  FilePtr poller = eventfd->wakeup->poller.lock();
+  const auto is_free = [](const OpenFile& file) { return file.calls_at_home == 0 && !file.numbers.empty(); };
+  return eventfd->wakeup->is_expected && poller && is_free(*poller) && is_free(*eventfd.file) ? poller : nullptr;
+}
+
 bool is_idle(const Request& request, const Locked& eventfd) {
-  const Wakeup& wakeup = *eventfd->wakeup;
-  const FilePtr poller = wakeup.poller.lock();
-  return wakeup.is_expected && poller && poller->calls_at_home == 0 && eventfd->calls_at_home == 0 &&
-         request.guest().cache.news().holds(wakeup.idle) && !table_of(request).may_have_raised_event(wakeup.idle);
+  const Observation& idle = eventfd->wakeup->idle;
+  return served_poller(eventfd) && request.guest().cache.news().holds(idle) &&
+         !table_of(request).may_have_raised_event(idle);
 }
 
 // Returns the eventfd's data unless the poller has anything ready. Its list names each file by the number that it had
@@ -57,59 +63,83 @@ std::optional<u64> ask_home(Request& request, HomeFd poller, HomeFd eventfd, con
   return data;
 }
 
-// Returns a verdict unless the poller is known to be idle.
-std::optional<Verdict> ensure_idle(Request& request, Locked& eventfd) {
+// If something is ready, the call has been held up in vain for the round trip and for the time that it has `waited`.
+void renew(Request& request, Locked& eventfd, const FilePtr& poller, SteadyClock::duration waited) {
   Wakeup& wakeup = *eventfd->wakeup;
-  if (is_idle(request, eventfd)) return std::nullopt;
-  if (wakeup.is_expected && !wakeup.is_held && !request.may_block) return Verdict::needs_worker();
-  if (wakeup.is_asking && request.may_block) {
-    note_wait(WaitReason::deputy);
-    wakeup.changed.wait(eventfd.lock, [&] { return !wakeup.is_asking; });
-  } else if (const FilePtr poller = wakeup.poller.lock();
-             wakeup.is_expected && !wakeup.is_held && poller && !poller->numbers.empty() && !eventfd->numbers.empty()) {
-    const HomeFd poller_fd{poller->numbers.front()}, fd{eventfd->numbers.front()};
-    const Observation before = std::exchange(wakeup.idle, {});
-    Observation seen;
-    wakeup.is_asking = true;
-    eventfd.lock.unlock();
-    const std::optional<u64> data = ask_home(request, poller_fd, fd, before, &seen);
-    eventfd.lock.lock();
-    wakeup.is_asking = false;
-    wakeup.changed.notify_all();
-    if (data && wakeup.poller.lock() == poller)
-      std::tie(wakeup.idle, wakeup.event_data) = std::pair(seen, *data);
-    else
-      wakeup.note_failure();
-  }
-  if (is_idle(request, eventfd)) return std::nullopt;
-  wakeup.leave_to_home();
+  const HomeFd poller_fd{poller->numbers.front()}, fd{eventfd->numbers.front()};
+  const Observation before = std::exchange(wakeup.idle, {});
+  Observation seen;
+  wakeup.is_asking = true;
+  eventfd.lock.unlock();
+  const std::optional<u64> data = ask_home(request, poller_fd, fd, before, &seen);
+  eventfd.lock.lock();
+  wakeup.is_asking = false;
+  wakeup.changed.notify_all();
+  wakeup.round_trip = SteadyClock::now() - seen.since;
+  if (!data || wakeup.poller.lock() != poller) return wakeup.note_failure(waited + wakeup.round_trip);
+  wakeup.idle = seen;
+  wakeup.event_data = *data;
+}
+
+Verdict leave_to_home(const Locked& eventfd) {
+  eventfd->wakeup->leave_to_home();
   return Verdict::forward();
 }
 
-// Waits for another thread's write, for about as long as one observation holds. Signals and freezes wait meanwhile, and
-// a signal needs some of the call's time-out left in order to end it at home.
-std::optional<Verdict> await_write(Request& request, Locked& eventfd) {
-  constexpr milliseconds kLongestWait{50}, kForSignals{10};
+// Returns a verdict unless the poller is known to be idle. A question would take a held write home before it.
+std::optional<Verdict> ensure_idle(Request& request, Locked& eventfd, SteadyClock::duration waited = {}) {
   Wakeup& wakeup = *eventfd->wakeup;
-  const SteadyClock::duration limit =
-      std::min<SteadyClock::duration>(wakeup.idle.until - wakeup.idle.since, kLongestWait);
-  const milliseconds timeout{request.int_arg(3)};
-  if (timeout.count() > 0 && timeout < limit + kForSignals) {
-    wakeup.leave_to_home();
-    return Verdict::forward();
-  }
+  if (is_idle(request, eventfd)) return std::nullopt;
+  const FilePtr poller = served_poller(eventfd);
+  if (!poller || wakeup.is_held) return leave_to_home(eventfd);
   if (!request.may_block) return Verdict::needs_worker();
-  const SteadyClock::time_point end = SteadyClock::now() + limit;
+  if (wakeup.is_asking) {
+    note_wait(WaitReason::deputy);
+    wakeup.changed.wait(eventfd.lock, [&] { return !wakeup.is_asking; });
+  } else {
+    renew(request, eventfd, poller, waited);
+  }
+  return is_idle(request, eventfd) ? std::nullopt : std::optional(leave_to_home(eventfd));
+}
+
+// This is about as long as one observation holds. Signals and freezes wait meanwhile.
+SteadyClock::duration longest_wait(const Wakeup& wakeup) {
+  return std::clamp<SteadyClock::duration>(2 * wakeup.round_trip, milliseconds(10), milliseconds(50));
+}
+
+// Returns a verdict unless another thread has written to the eventfd.
+std::optional<Verdict> await_write(Request& request, Locked& eventfd) {
+  if (!request.may_block) return Verdict::needs_worker();
+  Wakeup& wakeup = *eventfd->wakeup;
+  const SteadyClock::duration limit = longest_wait(wakeup);
+  const SteadyClock::time_point began = SteadyClock::now(), end = began + limit;
   for (;;) {
     const auto is_decided = [&] { return wakeup.is_held || !wakeup.is_expected; };
     if (!wakeup.changed.wait_until(eventfd.lock, std::min(end, wakeup.idle.until), is_decided) &&
         SteadyClock::now() >= end && !wakeup.is_asking)
-      wakeup.note_failure();
-    if (std::optional<Verdict> verdict = ensure_idle(request, eventfd); verdict || wakeup.is_held) return verdict;
+      wakeup.note_failure(limit);
+    std::optional<Verdict> verdict = ensure_idle(request, eventfd, SteadyClock::now() - began);
+    if (verdict || wakeup.is_held) return verdict;
   }
 }
 
+// A wait that is given up here after two questions must still be in time, and have some left in which a signal can end
+// it at home.
+bool can_wait_here(const Request& request, const Wakeup& wakeup) {
+  constexpr u32 kMostEvents = INT32_MAX / sizeof(epoll_event);
+  constexpr milliseconds kForSignals{10};
+  const auto count = static_cast<u32>(request.args[2]);
+  const milliseconds timeout{request.int_arg(3)};
+  const RestartState& restart = request.thread.restart;
+  return count - 1 < kMostEvents && request.args[1] <= kEndOfAddresses - count * sizeof(epoll_event) &&
+         (request.row.nr == SYS_epoll_wait || request.args[4] == 0) && restart.cut.how == wire::CutShort::no &&
+         restart.wait_deadline_ns == 0 &&
+         (wakeup.is_held || timeout.count() <= 0 ||
+          timeout >= longest_wait(wakeup) + 2 * wakeup.round_trip + kForSignals);
+}
+
 Verdict report_events(Request& request, Locked eventfd) {
+  if (!can_wait_here(request, *eventfd->wakeup)) return leave_to_home(eventfd);
   if (std::optional<Verdict> verdict = ensure_idle(request, eventfd)) return *verdict;
   if (!eventfd->wakeup->is_held) {
     if (request.int_arg(3) == 0) return Verdict::answer(0);
@@ -123,15 +153,9 @@ Verdict report_events(Request& request, Locked eventfd) {
 }  // namespace
 
 Verdict await_events(Request& request) {
-  constexpr u32 kMostEvents = INT32_MAX / sizeof(epoll_event);
-  const auto count = static_cast<u32>(request.args[2]);
   Locked file = table_of(request).find(request.fd_arg(0));
   request.thread.last_poller = file.file;
-  const RestartState& restart = request.thread.restart;
-  if (!file || count - 1 >= kMostEvents || request.args[1] > kEndOfAddresses - count * sizeof(epoll_event) ||
-      (request.row.nr == SYS_epoll_pwait && request.args[4] != 0) || restart.cut.how != wire::CutShort::no ||
-      restart.wait_deadline_ns != 0)
-    return Verdict::forward();
+  if (!file) return Verdict::forward();
   const FilePtr poller = std::exchange(file.file, file->woken_by.lock());
   if (!file || file->wakeup->poller.lock() != poller) return Verdict::forward();
   const SteadyClock::time_point began = SteadyClock::now();
@@ -151,7 +175,7 @@ Verdict raise_wakeup(Request& request) {
   const bool adds_one = request.args[2] == sizeof kOne && request.read<u64>(request.args[1]) == kOne;
   Locked eventfd = table_of(request).find(request.fd_arg(0));
   if (!eventfd || !eventfd->wakeup) return Verdict::forward();
-  if (!adds_one) eventfd->wakeup->leave_to_home();
+  if (!adds_one) return leave_to_home(eventfd);
   if (std::optional<Verdict> verdict = ensure_idle(request, eventfd)) return *verdict;
   return table_of(request).hold_wakeup(eventfd) ? Verdict::answer(sizeof kOne) : Verdict::forward();
 }
@@ -168,7 +192,7 @@ Verdict take_wakeup(Request& request) {
   eventfd.lock.lock();
   if (!is_here()) return Verdict::forward();
   eventfd->wakeup->is_held = false;
-  eventfd->wakeup->failures = 0;
+  ++eventfd->wakeup->turns;
   return Verdict::answer(sizeof kOne);
 }
 
@@ -185,6 +209,7 @@ void after_read_at_home(Request& request, i64 result) {
   if (wakeup.reads_to_skip != 0) return void(--wakeup.reads_to_skip);
   wakeup.poller = poller;
   wakeup.idle = {};
+  wakeup.round_trip = SteadyClock::now() - request.asked.since;
   wakeup.is_expected = true;
   poller->woken_by = file.file;
 }
