@@ -350,7 +350,9 @@ Verdict ForwardedCall::finish_cut_short() {
   // The abort has overtaken the call, but the signal came after it and must end it. The scan aborts it again, but
   // only after the time that a large message or a fence has just taken, or the abort would win for ever.
   if (!had_begun && cut_.how == wire::CutShort::no && !request_.guest().freezing && !request_.completes_checkpoint) {
-    request_.head_start = std::max(2 * request_.head_start, SteadyClock::now() - thread_.call.view().since);
+    constexpr SteadyClock::duration kMostAtFirst = milliseconds(100);  // That time may include a stop of home.
+    request_.head_start =
+        std::max(2 * request_.head_start, std::min(SteadyClock::now() - thread_.call.view().since, kMostAtFirst));
     request_.guest().signals->request_scan();
     return Verdict::forward();
   }
