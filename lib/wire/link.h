@@ -257,7 +257,7 @@ struct AbortCall {
 struct Stop {
   u64 signal = 0;
   u32 signals_seen = 0;  // seq of the last `signal` that the host had when it gave the order; 0: none yet
-  u32 reserved = 0;
+  u32 is_from_home = 0;  // The signal has been pending at home, and has discarded any earlier SIGCONT there.
 };
 
 struct TakeDirected {

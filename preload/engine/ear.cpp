@@ -94,7 +94,6 @@ long send_signals(SlotBlock& ear, const u8* taken, TimerTicks* ticks) {
       ++count;
       if (ticks->note(message.info)) mask &= ~bit(static_cast<int>(got));
       if (got == kSigcont) st.continued_at = st.signals_sent + static_cast<u32>(count);
-      if (constexpr int kSigtstp = 20, kSigttou = 22; got >= kSigtstp && got <= kSigttou) st.relayed_stop = got;
     }
     more = count == kTogether;
     Vector part{messages, count * sizeof(Message)};
@@ -158,12 +157,9 @@ bool is_sigcont_pending() {
 // orphaned process groups.
 long serve_stop(SlotBlock& ear, const wire::Stop& order, bool whole, u64 seq) {
   Private& st = state();
-  // The signal that was sent here has discarded any earlier SIGCONT, so one that waits for a signalfd is later.
-  const bool is_relayed = st.relayed_stop == order.signal;
-  st.relayed_stop = 0;
-  if (is_relayed && leaves_sigcont() && is_sigcont_pending()) return send_reply(ear, seq, 1);
   const bool crossed = st.continued_at != 0 && static_cast<i32>(st.continued_at - order.signals_seen) > 0;
-  if (whole && crossed) return send_reply(ear, seq, 1);
+  const bool is_continued = order.is_from_home != 0 && leaves_sigcont() && is_sigcont_pending();
+  if (whole && (crossed || is_continued)) return send_reply(ear, seq, 1);
   u8 continued[wire::kSiginfoBytes];
   if (stop(static_cast<int>(order.signal), continued)) return send_reply(ear, seq, is_sigcont_pending() ? 1 : 0);
   const long ret = send_reply(ear, seq, 1);

@@ -7,9 +7,10 @@
 
 namespace omig::host {
 
-void JobControl::on_stop_signal(int signal) {
+void JobControl::on_stop_signal(int signal, bool is_from_home) {
   const std::lock_guard lock(mutex_);
   stop_to_tell_ = signal;
+  is_stop_from_home_ = is_from_home;
   may_be_stopped_ = true;
 }
 
@@ -18,7 +19,7 @@ void JobControl::on_stop_signal(int signal) {
 void JobControl::on_group_stop(u32 signals_seen) {
   link_.connection().stand_still(true);
   std::unique_lock lock(mutex_);
-  const wire::Stop order{static_cast<u64>(std::exchange(stop_to_tell_, 0)), signals_seen};
+  const wire::Stop order{static_cast<u64>(std::exchange(stop_to_tell_, 0)), signals_seen, is_stop_from_home_ ? 1U : 0U};
   if (order.signal == 0) return;
   stopped_at_home_ = false;  // Only now is it certain that no SIGCONT has made the program's own stop void.
   own_stop_ = OwnStop::ordered;

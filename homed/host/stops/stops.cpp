@@ -295,7 +295,7 @@ void on_signal_stop(GuestThread& thread, int signal) {
   // A guest's process group is always orphaned here, and a terminal's signals do not stop such a group. Whether they
   // stop the process is for home's kernel to say; here they become a SIGSTOP.
   if (signal == SIGSTOP || (delivery.is_among(kTerminalStops) && delivery.acts_by_default())) {
-    guest.signals->job_control().on_stop_signal(internal ? 0 : signal);
+    guest.signals->job_control().on_stop_signal(internal ? 0 : signal, known && info.si_pid != guest.home_pid.value);
     signal = SIGSTOP;
   }
   if (guest.shared_copies.has_data() && delivery.is_caught()) return resume_after_news(thread, signal);

@@ -134,6 +134,16 @@ class Stops(Case):
                 self.assertTrue(select.select([worker.process.stdout], [], [], 20)[0], "it has stayed stopped")
                 self.assertEqual(worker.receive(), [str(int(signal.SIGCONT))])
 
+    def test_its_own_stop_discards_an_unread_sigcont(self):
+        for worker in self.pair("signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGCONT]); seen = []",
+                                "fd = libc.signalfd(-1, (1 << signal.SIGCONT - 1).to_bytes(128, 'little'), 0)",
+                                "signal.signal(signal.SIGTSTP, lambda *_: seen.append(1))"):
+            os.kill(worker.pid, signal.SIGTSTP)
+            until(lambda: worker.run("seen") == ["[1]"])
+            os.kill(worker.pid, signal.SIGCONT)
+            worker.send("signal.signal(signal.SIGTSTP, signal.SIG_DFL)", "signal.raise_signal(signal.SIGTSTP)")
+            until(lambda: os.waitpid(worker.pid, os.WUNTRACED | os.WNOHANG)[0])
+
     def test_short_stops_do_not_put_off_a_time_out(self):
         """cpulimit makes such stops. A wait that started over at each would never end."""
         for worker in self.pair("import select, threading"):
