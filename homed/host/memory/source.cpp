@@ -162,7 +162,8 @@ Mappings mappings_from(pid_t pid, std::vector<MapsLine> lines, FileCatalogue* fi
       const bool known_by_name = vma.file >= 0 && !files->files()[static_cast<size_t>(vma.file)].digest_hex.empty();
       if (!known_by_name && line.inode != 0) {  // how large it must be, each look says anew
         if (!mem) mem = Fd(open(proc_file(pid, "mem").c_str(), O_RDONLY | O_CLOEXEC));
-        vma.file = files->nameless(line, line.offset + readable_bytes(mem.get(), line));
+        const u64 readable = readable_bytes(mem.get(), line);
+        vma.file = files->nameless(line, readable != 0 ? line.offset + readable : 0);
       }
       if (vma.file >= 0) {
         vma.kind = image::VmaKind::file;

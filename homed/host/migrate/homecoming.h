@@ -77,7 +77,8 @@ class Homecoming {
     // Home may have half of it.
     home_.copy = {};
     if (writer_.is_staging() || !edited_) return false;
-    pins_ = set_placed_pins_aside(writer_, plan_, pins_, image_.files);
+    pins_ = set_placed_pins_aside(writer_, plan_, pins_);
+    home_.has_failed_return = true;
     lose_track();
     return false;
   }
@@ -260,24 +261,11 @@ class Homecoming {
     for (const Range& r : unknown) writer_.try_call(SYS_madvise, {r.lower(), r.upper() - r.lower(), MADV_DONTNEED});
   }
 
-  // Of a view of a file at home that somebody has cut off: behind its end no byte has a place, natively either.
+  // Somebody may have truncated the file of a view.
   u64 bytes_there(const image::Vma& v) {
-    constexpr u64 kPopulateRead = 22;  // MADV_POPULATE_READ: EFAULT where a touch is a SIGBUS
     writer_.flush();
-    const auto there = [&](u64 page) {
-      return lead_->deputy.call(SYS_madvise, {v.start + page * kPageSize, kPageSize, kPopulateRead}) != -EFAULT;
-    };
-    u64 good = 0, bad = v.bytes() / kPageSize;
-    if (image_.files[static_cast<size_t>(v.file)].segment != image::File::Segment::file || there(bad - 1))
-      return v.bytes();
-    while (good < bad) {
-      const u64 middle = (good + bad) / 2;
-      if (there(middle))
-        good = middle + 1;
-      else
-        bad = middle;
-    }
-    return good * kPageSize;
+    const bool is_of_file = image_.files[static_cast<size_t>(v.file)].segment == image::File::Segment::file;
+    return is_of_file ? bytes_before_end(lead_->deputy, v.start, v.bytes()) : v.bytes();
   }
 
   // Before the layout changes: home still maps all of them as it did when the program left.
@@ -349,14 +337,17 @@ class Homecoming {
   void grow_stack() {
     const auto stack =
         std::ranges::find_if(home_.vmas, [](const image::Vma& v) { return v.flags & image::kGrowsDown; });
-    if (stack == home_.vmas.end() || writer_.is_staging()) return;
+    if (stack == home_.vmas.end() || is_on_disk()) return;
     const u64 free_from = stack == home_.vmas.begin() ? 0 : std::prev(stack)->end;
-    const auto edit = std::ranges::find_if(plan_.edits, [&](const image::Edit& e) {
-      return e.kind == image::EditKind::map_anonymous && (e.flags & image::kGrowsDown) != 0 && e.start >= free_from &&
-             e.start + e.bytes == stack->start;
-    });
-    if (edit != plan_.edits.end() && writer_.call(SYS_access, {edit->start, F_OK}) == -ENOENT)
-      edit->kind = image::EditKind::protect;
+    std::vector<image::Edit*> parts;
+    u64 lowest = stack->start;
+    for (image::Edit& e : plan_.edits | std::views::reverse)
+      if (e.kind == image::EditKind::map_anonymous && (e.flags & image::kGrowsDown) != 0 && e.start >= free_from &&
+          e.start + e.bytes == lowest)
+        lowest = parts.emplace_back(&e)->start;
+    // A larger stack does no harm to an earlier checkpoint, so this is not staged.
+    if (parts.empty() || !writer_.flush() || lead_->deputy.call(SYS_access, {lowest, F_OK}) != -ENOENT) return;
+    for (image::Edit* const e : parts) e->kind = image::EditKind::protect;
   }
 
   // A new view needs the old one, and anonymous memory may need the room of the pins.
@@ -389,7 +380,13 @@ class Homecoming {
     fresh_ -= home_.copy.areas + disk_.ranges();
     size_t at = 0;
     long error = 0;
+    // Looking for truncated files takes round trips, so that waits until one may have refused its pages.
+    const bool may_lack_room = home_.has_failed_return && !writer_.is_staging() && writer_.flush();
+    const Ranges behind_ends = may_lack_room ? behind_ends_of_pins(lead_->deputy, plan_) : Ranges();
     RunTarget sink([&](u64 address, std::span<u8> bytes) {
+      if (const auto behind = behind_ends.find(Range(address, address + bytes.size())); behind != behind_ends.end())
+        bytes = bytes.first(std::max(behind->lower(), address) - address);
+      if (bytes.empty()) return true;
       while (at < plan_.result.size() && plan_.result[at].end <= address) ++at;
       if (at < plan_.result.size() && opened_ != plan_.result[at].start) writable_first(plan_.result[at]);
       if (at < plan_.result.size()) take_memory(address, plan_.result[at].end);

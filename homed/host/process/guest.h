@@ -40,6 +40,7 @@ struct DeputyFacts {
 struct HomeMemory {
   std::vector<image::Vma> vmas;
   bool dirty = false;              // Home may have pages that an earlier image or attempt has left.
+  bool has_failed_return = false;  // A truncated file may be the cause.
   SegmentHashes segments_as_came;  // It is empty for a guest that came from another node.
   WriteTracker writes;
   SentPages copy;  // This is what home has of a checkpoint, or of a pre-copy.

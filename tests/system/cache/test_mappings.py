@@ -248,6 +248,13 @@ class GrownMappings(Case):
         until(lambda: homed({"op": "migrate", "pid": worker.pid, "to": "home"})["ok"])
         self.assertEqual(worker.run("m[:].count(b'x'), m[7 << 20]"), [str((8 * MIB - 1, 1))])
 
+    def test_nor_of_the_truncated_file_itself(self):
+        worker = self.grower("node2")
+        worker.run(MAP, "m[1 << 20] = m[7 << 20] = 1")
+        os.truncate("big", 6 * MIB)
+        until(lambda: homed({"op": "migrate", "pid": worker.pid, "to": "home"})["ok"])
+        self.assertEqual(worker.run("m[:6 << 20].count(b'x'), m[1 << 20]"), [str((6 * MIB - 1, 1))])
+
     def test_a_file_may_grow_under_its_mapping(self):
         worker = self.grower("node2")
         steps = ("fd = os.open('d/f', os.O_RDWR)", f"at = libc.mmap(None, {MIB}, 1, mmap.MAP_PRIVATE, fd, long(0))",
@@ -321,6 +328,12 @@ class Stacks(Case):
         self.once("before = lowest()", "descend(9000)", "grown = lowest()", "grown < before")
         self.away.move("home")
         self.once("lowest() == grown")
+
+    def test_so_is_one_that_has_had_a_protected_page(self):
+        self.once("descend(9000)", "grown = lowest()", "page = ctypes.c_long(grown + 4096)",
+                  "libc.mprotect(page, 4096, mmap.PROT_READ)")
+        self.away.move("home")
+        self.once("libc.mprotect(page, 4096, mmap.PROT_READ | mmap.PROT_WRITE)", "lowest() == grown")
 
     def test_one_that_was_split_away_goes_on_growing(self):
         self.once("libc.madvise(ctypes.c_long(lowest()), 4096, mmap.MADV_SEQUENTIAL)")
