@@ -37,6 +37,7 @@ std::unique_lock<std::mutex> JobControl::before_sending(int signal) {
   may_be_stopped_ = signal != SIGCONT;
   if (may_be_stopped_) return lock;
   ++continues_;
+  has_relayed_stop_ = false;
   stop_to_tell_ = 0;
   own_stop_ = OwnStop::none;
   stopped_at_home_ = false;
@@ -61,6 +62,7 @@ void JobControl::on_answer(u64 seq, i64 result) {
 void JobControl::on_terminal_stop_from_home() {
   const std::lock_guard lock(mutex_);
   if (own_stop_ == OwnStop::continued || (stopped_at_home_ && own_stop_ == OwnStop::none)) continue_guest();
+  has_relayed_stop_ = true;
 }
 
 std::optional<u64> JobControl::follow_stop(std::optional<u64> continues) {

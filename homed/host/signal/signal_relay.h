@@ -23,6 +23,8 @@ class JobControl {
 
   // A stop signal is being delivered here. Home's process must stop by `signal`, or has stopped already if that is 0.
   void on_stop_signal(int signal, bool is_from_home = false);
+  // SIGTSTP, SIGTTIN or SIGTTOU is being delivered. Returns true if the relay has brought it.
+  bool take_stop_from_home() { return has_relayed_stop_.exchange(false); }
   // A thread reports the group stop. `signals_seen` is the number of the last signal that has come from home.
   void on_group_stop(u32 signals_seen);
   // The caller holds the result until the guest has the signal.
@@ -53,6 +55,7 @@ class JobControl {
   mutable std::mutex mutex_;  // Protects the following fields.
   int stop_to_tell_ = 0;
   bool is_stop_from_home_ = false;
+  std::atomic<bool> has_relayed_stop_ = false;
   OwnStop own_stop_ = OwnStop::none;
   bool stopped_at_home_ = false;
   u64 continues_ = 0;

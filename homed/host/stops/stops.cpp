@@ -292,10 +292,11 @@ void on_signal_stop(GuestThread& thread, int signal) {
     thread.trace.fatal = info;
     return execute_at_home(thread, fmt::format("signal {} ends it", signal));
   }
+  const bool is_from_home = delivery.is_among(kTerminalStops) && guest.signals->job_control().take_stop_from_home();
   // A guest's process group is always orphaned here, and a terminal's signals do not stop such a group. Whether they
   // stop the process is for home's kernel to say; here they become a SIGSTOP.
   if (signal == SIGSTOP || (delivery.is_among(kTerminalStops) && delivery.acts_by_default())) {
-    guest.signals->job_control().on_stop_signal(internal ? 0 : signal, known && info.si_pid != guest.home_pid.value);
+    guest.signals->job_control().on_stop_signal(internal ? 0 : signal, is_from_home);
     signal = SIGSTOP;
   }
   if (guest.shared_copies.has_data() && delivery.is_caught()) return resume_after_news(thread, signal);

@@ -6,6 +6,7 @@ import os
 import re
 import select
 import signal
+import subprocess
 import time
 import unittest
 from pathlib import Path
@@ -133,6 +134,17 @@ class Stops(Case):
                 worker.send("os.read(fd, 128)[0]")
                 self.assertTrue(select.select([worker.process.stdout], [], [], 20)[0], "it has stayed stopped")
                 self.assertEqual(worker.receive(), [str(int(signal.SIGCONT))])
+
+    def test_the_same_if_the_job_has_suspended_itself(self):
+        """The signal to its group comes from home, although it names the guest as its sender."""
+        _, worker = self.pair("signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGCONT])",
+                              "fd = libc.signalfd(-1, (1 << signal.SIGCONT - 1).to_bytes(128, 'little'), 0)")
+        with subprocess.Popen(["cat"], stdin=subprocess.PIPE, process_group=worker.pid) as sibling:
+            worker.send("os.kill(0, signal.SIGTSTP)", "os.read(fd, 128)[0]")
+            os.waitpid(sibling.pid, os.WUNTRACED)
+            until(lambda: "ShdPnd:\t0000000000000000" in Path(f"/proc/{worker.pid}/status").read_text())
+            os.killpg(worker.pid, signal.SIGCONT)
+            self.assertTrue(select.select([worker.process.stdout], [], [], 20)[0], "it has stayed stopped")
 
     def test_its_own_stop_discards_an_unread_sigcont(self):
         for worker in self.pair("signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGCONT]); seen = []",
