@@ -168,7 +168,7 @@ bool DescriptorTable::duplicate_to(HomeFd from, HomeFd to, bool closes_on_exec) 
                          : lowest_free(to.value) != to || may_be_locked(*source->file)))
     return false;
   empty_channel(true);
-  publish_held_back();
+  publish_held_back(true);
   outbox_.post(duplication(target != nullptr ? SYS_dup3 : wire::kPostDuplicate, from.value, to.value, closes_on_exec));
   put(to.value, {source->file, closes_on_exec});
   return true;
@@ -181,9 +181,10 @@ bool DescriptorTable::close(HomeFd fd) {
   const FilePtr file = closed->file;
   if (file == channel_file_) empty_channel(true);
   // Others can notice the end of a pipe, of a lock or of a writer, and must then find all that came before.
-  if (has_locks_ || file->sharing != Sharing::none || !file->is_read_only()) publish_held_back();
+  const bool is_pipe = file->type == OpenFile::Type::pipe;
+  if (is_pipe || has_locks_ || file->sharing != Sharing::none || !file->is_read_only()) publish_held_back(is_pipe);
   if (!file->is_only_here()) outbox_.post({SYS_close, {static_cast<u64>(fd.value)}});
-  if (file->type == OpenFile::Type::pipe) outbox_.flush(false);
+  if (is_pipe) outbox_.flush(false);
   remove(fd.value);
   return true;
 }
@@ -296,7 +297,8 @@ void DescriptorTable::publish_overdue() {
 // A file on a server can be delegated although it is open for writing.
 void DescriptorTable::post_change(const Locked& file, wire::PostedCall call, std::span<const u8> bytes) {
   if (delegated_ && delegated_->status.st_ino == file->status.st_ino) end_delegation();
-  publish_held_back();
+  const bool may_raise_event = file->type != OpenFile::Type::file || !file->is_local;
+  publish_held_back(may_raise_event);
   if (file->numbers.empty()) return;  // Another thread has closed it by a direct call.
   call.args[0] = file->numbers.front();
   if (!file->late)
@@ -305,7 +307,7 @@ void DescriptorTable::post_change(const Locked& file, wire::PostedCall call, std
   file->has_posted_changes = true;
   ++file->uses, ++space_changes_;
   changes_.note(file->status.st_ino);
-  if (file->type != OpenFile::Type::file || !file->is_local) last_event_at_ = next_tick();
+  if (may_raise_event) last_event_at_ = next_tick();
 }
 
 void DescriptorTable::post_write(const Locked& file, const wire::PostedCall& call, std::span<const u8> bytes) {

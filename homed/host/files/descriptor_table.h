@@ -165,6 +165,7 @@ class DescriptorTable {
   void remove(i32 number);
   void hold_back(const FilePtr& file);
   void publish(const FilePtr& file);
+  // A private wake-up has to go only before a call that may raise an event, because epoll shows their order.
   void publish_held_back(bool with_wakeups = false);
   bool may_be_locked(const OpenFile& file) const;
   // Returns false if the file has been closed. The lock is not held.

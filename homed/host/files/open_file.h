@@ -130,7 +130,7 @@ struct OpenFile : FileFacts {
   bool can_post_close() const {
     return closes_at_once || is_unused_socket() || (type == Type::other && numbers.size() > 1);
   }
-  // Nobody else could see later writes overtake such a wake-up, and its loop is about to take it.
+  // Nobody else could see later writes to files overtake such a wake-up, and its loop is about to take it.
   bool has_private_wakeup() const {
     return wakeup && wakeup->is_held && sharing != Sharing::active &&
            Wakeup::Clock::now() < wakeup->held_at + Outbox::kSoon;

@@ -49,6 +49,11 @@ class Wakeups(Case):
                               (None, 1, [INPUT, WAKEUP], b"x"))
         self.assert_shows("loop.spin() and os.close(loop.output), loop.turn()", (None, [("input", 16), WAKEUP]))
 
+    def test_events_keep_their_order(self):
+        self.once("def first(loop): loop.wake(), os.close(loop.output); return loop.names[loop.poller.poll(0)[0][0]]",
+                  "def settled(loop): return loop.events() or loop")
+        self.assert_shows("{first(settled(Loop().spin())) for _ in range(10)}", {"wakeup"})
+
     def test_its_own_write_to_a_watched_file_shows_at_once(self):
         self.once("libc = ctypes.CDLL(None); watcher = libc.inotify_init(); loop.names[watcher] = 'input'",
                   "out = os.open(f'out{os.getpid()}', os.O_WRONLY | os.O_CREAT); os.write(out, b'x')",
