@@ -39,8 +39,8 @@ class CallState {
     bool aborting = false;  // The deputy has been told to give the call up.
     SteadyClock::time_point since;
     SteadyClock::duration head_start{};  // No signal aborts it for so long.
-    std::optional<u64> mask;  // The signal mask of ppoll and the like, until the thread's next call.
-    u64 awaited = 0;          // What its sigtimedwait takes. /proc shows these as unblocked, but none is dropped.
+    std::optional<u64> mask;             // The signal mask of ppoll and the like, until the thread's next call.
+    u64 awaited = 0;  // What its sigtimedwait takes. /proc shows these as unblocked, but none is dropped.
   };
 
   View view() const {

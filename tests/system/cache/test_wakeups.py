@@ -45,8 +45,8 @@ class Wakeups(Case):
     def test_its_own_posted_write_and_close_show_at_once(self):
         self.once("def fill(): [os.write(loop.output, b'x') for _ in range(30)], os.read(loop.input, 99)")
         for _ in range(5):
-            self.assert_shows("fill(), loop.spin() and os.write(loop.output, b'x'), loop.turn(), os.read(loop.input, 9)",
-                              (None, 1, [INPUT, WAKEUP], b"x"))
+            self.assert_shows("fill(), loop.spin() and os.write(loop.output, b'x'), loop.turn(), "
+                              "os.read(loop.input, 9)", (None, 1, [INPUT, WAKEUP], b"x"))
         self.assert_shows("loop.spin() and os.close(loop.output), loop.turn()", (None, [("input", 16), WAKEUP]))
 
     def test_events_keep_their_order(self):
