@@ -452,16 +452,15 @@ class Starts(unittest.TestCase):
             until(lambda: f"not moved: {worker.pid} " in (place / "homed.log").read_text())
             homed(meanwhile)
             os.kill(worker.pid, signal.SIGCONT)
-            self.assertNotIn("node", json.loads(lines.readline()))
-            lines.readline()
-        return homed({"op": "where", "pid": worker.pid})["node"]
+            answered = [json.loads(lines.readline()).get("node") for _ in range(2)]
+        return answered, homed({"op": "where", "pid": worker.pid})["node"]
 
     def test_one_that_is_stopped_at_its_start_leaves_when_it_is_continued(self):
-        self.assertEqual(self.node_after_a_stop_at_the_start({"op": "ping"}), "node2")
+        self.assertEqual(self.node_after_a_stop_at_the_start({"op": "ping"}), ([None, "node2"], "node2"))
 
     def test_but_not_if_its_node_has_been_drained_meanwhile(self):
         self.addCleanup(homed, {"op": "set", "lstay": False})
-        self.assertEqual(self.node_after_a_stop_at_the_start({"op": "set", "lstay": True}), "node1")
+        self.assertEqual(self.node_after_a_stop_at_the_start({"op": "set", "lstay": True})[1], "node1")
 
     def test_a_refusal_is_one_line(self):
         homed({"op": "set", "block": True}, "node3")
