@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "lib/image/layout.h"
 
+#include <sys/mman.h>
+
 #include <algorithm>
 #include <map>
 #include <set>
@@ -76,16 +78,47 @@ Kept kept_at_home(const std::vector<Vma>& home, const Vma& g, u64 unreserved_byt
   Kept kept{g.start, g.start, g.bytes() < unreserved_bytes ? kExtensible : kExtensibleUnreserved};
   if ((g.flags & kGrowsDown) != 0) return {g.start, g.end, 0};  // a stack: home's own has the arguments
   auto h = std::upper_bound(home.begin(), home.end(), g.start, [](u64 at, const Vma& v) { return at < v.end; });
+  std::pair<bool, u64> best;  // A reserve may be larger than the heap beside it, but that has the pages.
   for (; h != home.end() && h->start < g.end; ++h) {
     if (h->kind != VmaKind::anonymous || (h->flags & kFileAtHome) != 0) continue;
     const u64 start = std::max(h->start, g.start), end = std::min(h->end, g.end), flags = h->flags & kExtensibleAnyhow;
     const bool all = start == g.start && end == g.end;
-    if (all || (flags != 0 && end - start > kept.end - kept.start)) kept = {start, end, static_cast<u32>(flags)};
+    const std::pair worth((h->prot & PROT_WRITE) != 0, end - start);
+    if (!all && (flags == 0 || worth <= best)) continue;
+    kept = {start, end, static_cast<u32>(flags)};
+    best = worth;
   }
   return kept;
 }
 
+// Returns the guest's mapping with this index, extended over the following parts into which it has split what is one
+// mapping at home. Other neighbours, such as a thread's stack and its guard, need not share their fate.
+Vma with_later_parts(const std::vector<Vma>& home, const std::vector<Vma>& guest, std::size_t index) {
+  const auto is_within_one_at_home = [&](u64 boundary) {
+    const auto h = std::ranges::upper_bound(home, boundary, {}, &Vma::end);
+    return h != home.end() && h->start < boundary && h->kind == VmaKind::anonymous;
+  };
+  Vma whole = guest[index];
+  while (++index < guest.size() && are_mapped_together(guest[index - 1], guest[index]) &&
+         is_within_one_at_home(whole.end))
+    whole.end = guest[index].end;
+  return whole;
+}
+
 }  // namespace
+
+bool may_be_parts_of_one(const Vma& lower, const Vma& upper) {
+  const auto is_memory = [](const Vma& v) {
+    return v.kind == VmaKind::anonymous && (v.flags & ~(kAdvice | kExtensibleAnyhow)) == 0 && (v.prot & PROT_EXEC) == 0;
+  };
+  return lower.end == upper.start && lower.prot != upper.prot && is_memory(lower) && is_memory(upper);
+}
+
+bool are_mapped_together(const Vma& lower, const Vma& upper) {
+  constexpr u64 kLeastReserveBytes = 16 << 20;
+  const auto is_reserve = [](const Vma& v) { return (v.prot & PROT_WRITE) == 0 && v.bytes() > kLeastReserveBytes; };
+  return may_be_parts_of_one(lower, upper) && !is_reserve(lower) && !is_reserve(upper);
+}
 
 Vma slice(const Vma& vma, u64 start, u64 end) {
   Vma s = vma;
@@ -221,7 +254,7 @@ LayoutPlan plan_layout(const std::vector<Vma>& home, const std::vector<Vma>& gue
   };
   std::size_t hi = 0, gi = 0;
   Kept kept;
-  std::size_t kept_of = ~std::size_t{0};  // the guest's mapping that `kept` is of
+  Vma kept_of;  // the guest's memory that `kept` is of
   for (std::size_t i = 0; i + 1 < cuts.size(); ++i) {
     const u64 start = cuts[i], end = cuts[i + 1];
     while (hi < home.size() && (home[hi].end <= start || special(home[hi]))) ++hi;
@@ -235,7 +268,10 @@ LayoutPlan plan_layout(const std::vector<Vma>& home, const std::vector<Vma>& gue
     const u64 whole_start = guest[gi].start;
     Vma g = slice(guest[gi], start, end);
     if (g.kind == VmaKind::anonymous) {
-      if (std::exchange(kept_of, gi) != gi) kept = kept_at_home(home, guest[gi], unreserved_bytes);
+      if (start >= kept_of.end) {
+        kept_of = with_later_parts(home, guest, gi);
+        kept = kept_at_home(home, kept_of, unreserved_bytes);
+      }
       g.flags |= kept.flags;
     }
     const bool may_stay = g.kind != VmaKind::anonymous || (kept.start <= start && end <= kept.end);

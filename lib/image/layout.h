@@ -6,7 +6,8 @@
 // kernel joins neighbours only if they are alike in what nobody can see from outside: where their pages were first
 // mapped (a realloc may have moved them), with which others they were written, whether they came by a fork. So a
 // mapping of home's own is kept only as far as the guest's lies within it. Otherwise the guest's is mapped anew as a
-// whole, and then it is known to be of the kind that grows: to such a one the rest is added.
+// whole, and then it is known to be of the kind that grows: to such a one the rest is added. The parts into which the
+// guest has split one of home's mappings count as one, because they must be able to merge again.
 #pragma once
 
 #include <span>
@@ -63,6 +64,11 @@ std::vector<Extension> reaching_further(const std::vector<Vma>& home, const std:
 inline Pin::Type pin_type_of(const Vma& vma) {
   return (vma.flags & kSharedReadOnly) != 0 ? Pin::Type::shared : Pin::Type::private_copy;
 }
+
+// Returns true for neighbours into which mprotect may have split one mapping of anonymous memory.
+bool may_be_parts_of_one(const Vma& lower, const Vma& upper);
+// The same, unless one seems to be a reserve. Home would have to commit memory for that to map it with its neighbour.
+bool are_mapped_together(const Vma& lower, const Vma& upper);
 
 // Takes note that home no longer has what it has had in [start, end).
 void forget_backing(std::vector<Vma>* home, u64 start, u64 end);

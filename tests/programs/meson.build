@@ -30,7 +30,7 @@ programs = {
     'advice', 'blocked_bad_pieces', 'blocked_changed', 'blocked_read_fresh', 'brk', 'busy_writer', 'changing',
     'deep_stack', 'dlopen', 'file_over_memory', 'fixed_noreplace', 'generated_code', 'grows_down', 'guard_page', 'guard_region', 'heap',
     'layout', 'locked', 'madvise', 'map_at_once', 'map_file_away', 'map_what_changes', 'own_file', 'own_file_open', 'private_file', 'private_nameless',
-    'mapping_model', 'partial_buffers', 'peak', 'released_file',
+    'mapping_model', 'partial_buffers', 'peak', 'protected_parts', 'released_file',
     'registers', 'remap_joined', 'remap_pieces', 'reservation', 'shared_alone', 'shared_anonymous',
     'shared_appears_away', 'shared_file', 'shared_joined', 'shared_posix', 'shared_reader', 'shared_reader_away',
     'shared_sysv', 'shared_views', 'shared_with_private', 'stays_file', 'tls', 'vectors', 'zeroed_file',

@@ -144,6 +144,7 @@ constexpr Program kPrograms[] = {
     {.name = "memory_private_nameless"},
     {.name = "memory_registers", .core = true},
     {.name = "memory_released_file", .core = true},
+    {.name = "memory_protected_parts"},
     {.name = "memory_remap_joined"},
     {.name = "memory_remap_pieces"},
     {.name = "memory_reservation"},

@@ -125,8 +125,8 @@ TEST(Layout, ASegmentThatTheGuestHasMovedIsViewedBeforeItsOldPlaceGoes) {
 
 // mremap takes no two mappings as one, and home's own do not always grow.
 TEST(Layout, WhatHasGrownIsMappedAsAWholeAndGrowsFromThenOn) {
-  const std::vector<Vma> home = {vma(10, 4), vma(14, 4, PROT_NONE)};
-  const LayoutPlan plan = plan_layout(home, {vma(10, 6), vma(16, 2, PROT_NONE)});
+  const std::vector<Vma> home = {vma(10, 4), vma(14, 4, PROT_READ | PROT_EXEC)};
+  const LayoutPlan plan = plan_layout(home, {vma(10, 6), vma(16, 2, PROT_READ | PROT_EXEC)});
   ASSERT_EQ(plan.edits.size(), 1u);
   EXPECT_EQ(plan.edits[0].kind, EditKind::map_anonymous);
   EXPECT_EQ(plan.edits[0].start, 10 * kPage);
@@ -152,6 +152,29 @@ TEST(Layout, OfTwoMappingsThatBecomeOneTheLargerStays) {
   EXPECT_EQ(plan.edits[0].start, 10 * kPage);
   EXPECT_EQ(plan.edits[0].bytes, 6 * kPage);
   EXPECT_EQ(plan.edits[0].flags, kExtensibleUnreserved);
+}
+
+TEST(Layout, PartsOfOneMappingAreMappedAnewTogether) {
+  const std::vector<Vma> guest = {vma(10, 6), vma(16, 2, PROT_NONE), vma(18, 2)};
+  Space mapped;
+  for (const Edit& edit : plan_layout({vma(10, 4), vma(14, 6)}, guest).edits)
+    if (edit.kind == EditKind::map_anonymous) carry_out({edit}, &mapped);
+  EXPECT_EQ(mapped, space_of(guest));
+}
+
+TEST(Layout, ALargeReserveIsNotMappedAnewWithItsHeap) {
+  const LayoutPlan plan =
+      plan_layout({vma(10, 4), vma(14, 10'002, PROT_NONE)}, {vma(10, 6), vma(16, 10'000, PROT_NONE)});
+  ASSERT_EQ(plan.edits.size(), 1U);
+  EXPECT_EQ(plan.edits[0].start + plan.edits[0].bytes, 16 * kPage);
+}
+
+TEST(Layout, AHeapThatGrowsIntoItsReserveStays) {
+  Vma heap = vma(10, 4), reserve = vma(14, 40, PROT_NONE);
+  heap.flags = reserve.flags = kExtensible;
+  const LayoutPlan plan = plan_layout({heap, reserve}, {vma(10, 6), vma(16, 38, PROT_NONE)});
+  ASSERT_FALSE(plan.edits.empty());
+  for (const Edit& edit : plan.edits) EXPECT_GE(edit.start, heap.end);
 }
 
 // As home has them: one of its own that the guest has in pieces, and neighbours that are no one mapping.

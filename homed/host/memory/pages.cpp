@@ -14,10 +14,12 @@
 #include <cstring>
 #include <memory>
 #include <optional>
+#include <ranges>
 
 #include "homed/host/ptrace/proc.h"
 #include "lib/abi/userfaultfd.h"
 #include "lib/image/anchor.h"
+#include "lib/image/layout.h"
 
 namespace omig::host {
 namespace {
@@ -225,21 +227,10 @@ static std::optional<Preparation> preparation_of(const Fd& pagemap, Range area) 
     return true;
   });
   if (there < kLeastPreparedBytes) return std::nullopt;
-  // Huge pages for all of a mapping or none of it (half of one would be two mappings, which mremap does not take as
-  // one): where most is in use, and so would be most of each huge page. All of that is then there.
+  // Huge pages are for a mapping of which most is in use, and so would be most of each huge page. All of that is then
+  // there. Older targets give them to the whole mapping.
   const bool dense = 2 * std::min(there, length(*first_run)) >= length(area);
   return Preparation{area.lower(), area.upper(), first_run->lower(), dense ? first_run->upper() : first_run->lower()};
-}
-
-// Returns the first mappings, as far as they may be the parts into which mprotect has split one.
-static std::span<const image::Vma> leading_parts(std::span<const image::Vma> vmas) {
-  const auto is_memory = [](const image::Vma& v) {
-    return v.kind == image::VmaKind::anonymous && (v.flags & ~kOfPlainMemory) == 0 && (v.prot & PROT_EXEC) == 0;
-  };
-  const auto last = std::ranges::adjacent_find(vmas, [&](const image::Vma& a, const image::Vma& b) {
-    return a.end != b.start || a.prot == b.prot || !is_memory(a) || !is_memory(b);
-  });
-  return last == vmas.end() ? vmas : std::span(vmas.begin(), last + 1);
 }
 
 std::vector<Preparation> preparations(pid_t pid, std::span<const image::Vma> vmas) {
@@ -247,12 +238,10 @@ std::vector<Preparation> preparations(pid_t pid, std::span<const image::Vma> vma
   const auto is_large = [](const image::Vma& v) { return plain(v) && v.bytes() >= kLeastPreparedBytes; };
   std::vector<Preparation> list;
   Fd pagemap;
-  for (std::span<const image::Vma> rest = vmas; !rest.empty() && list.size() < kMost;) {
-    const std::span<const image::Vma> parts = leading_parts(rest);
-    rest = rest.subspan(parts.size());
-    if (std::ranges::none_of(parts, is_large)) continue;
+  for (const auto parts : vmas | std::views::chunk_by(image::may_be_parts_of_one)) {
+    if (list.size() >= kMost || std::ranges::none_of(parts, is_large)) continue;
     if (!pagemap) pagemap = open_of(pid, "pagemap");
-    // Parts can join again only if they are prepared as one. A reserve that is mostly unused is not worth its room.
+    // An older target joins parts only if they are prepared as one. A mostly unused reserve is not worth its room.
     const std::optional<Preparation> whole = preparation_of(pagemap, {parts.front().start, parts.back().end});
     if (!whole) continue;
     if (parts.size() == 1 || whole->used_start < whole->used_end) {
@@ -425,12 +414,15 @@ void WriteTracker::start(pid_t pid, const Ranges& wanted) {
   if (!userfaultfd || getenv("OMIG_NO_WRITE_TRACKING") != nullptr) return;
   // This fails if it has been done before. If the kernel lacks the feature, so does each registration.
   ioctl(userfaultfd.get(), abi::kUffdioApi, &api);
-  for (const MapsLine& line : read_maps(pid)) {
-    Ranges here;
-    boost::icl::add_intersection(here, wanted, Range(line.start, line.end));
-    abi::UffdRegister whole{line.start, line.end - line.start, abi::kUffdRegisterWriteProtect, 0};
-    if (here.empty() || line.inode != 0 || ioctl(userfaultfd.get(), abi::kUffdioRegister, &whole) != 0) continue;
-    areas += here;
+  std::vector<MapsLine> lines = read_maps(pid);
+  std::erase_if(lines, [](const MapsLine& line) { return line.inode != 0; });
+  const auto touch = [](const MapsLine& lower, const MapsLine& upper) { return lower.end == upper.start; };
+  for (const auto neighbours : lines | std::views::chunk_by(touch)) {
+    if (!boost::icl::intersects(wanted, Range(neighbours.front().start, neighbours.back().end))) continue;
+    for (const MapsLine& line : neighbours) {
+      abi::UffdRegister whole{line.start, line.end - line.start, abi::kUffdRegisterWriteProtect, 0};
+      if (ioctl(userfaultfd.get(), abi::kUffdioRegister, &whole) == 0) areas += wanted & Range(line.start, line.end);
+    }
   }
 }
 

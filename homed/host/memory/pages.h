@@ -94,8 +94,8 @@ bool receive_runs(const ReadSome& read_some, const PlaceRun& place, Ranges* gone
 struct WriteTracker {
   Fd userfaultfd;  // opened in the process, held by us; its end ends the marks
   Ranges areas;
-  // The process does not run meanwhile: whole mappings are marked, for half of one would be two. Again: for the
-  // mappings that it has now.
+  // The process does not run meanwhile. Whole mappings are registered, with all their anonymous neighbours, because
+  // one that is registered merges with none that is not. Again: for the mappings that it has now.
   void start(pid_t pid, const Ranges& wanted);
   // Marks all that is there in the areas, and tells where that is. False: not all of it may be marked.
   bool mark(pid_t pid, Ranges* there) const;

@@ -39,8 +39,6 @@ namespace {
 // Where the vdso's pages wait until it is known where the program has them: in the slots' range, unused in a guest.
 constexpr u64 kAside = kSlotsAddress;
 constexpr u64 kMapFlags = MAP_PRIVATE | MAP_ANONYMOUS | MAP_FIXED;
-constexpr u64 kPopulateWrite = 23;  // MADV_POPULATE_WRITE, Linux 5.14
-constexpr size_t kMostRejoined = 256;  // Each takes a stop of the guest while the program is frozen.
 
 std::runtime_error problem(const std::string& what) { return std::runtime_error(what); }
 
@@ -99,6 +97,18 @@ class PagePlacer {
   std::span<const image::Vma> vmas_;
   Fd mem_;
 };
+
+// MADV_HUGEPAGE cannot be taken back, and would keep a mapping from merging with its neighbours. MADV_COLLAPSE leaves
+// no such trace, but needs a page in each huge one. Returns the part of the fresh memory that is ready for it.
+Range touch_for_huge_pages(pid_t pid, Range fresh) {
+  constexpr u64 kHugePage = 2 << 20;
+  static const bool are_on_request = read_file("/sys/kernel/mm/transparent_hugepage/enabled").contains("[madvise]");
+  const u64 start = (fresh.lower() + kHugePage - 1) / kHugePage * kHugePage;
+  u64 end = start;
+  for (const u8 zero = 0; are_on_request && end + kHugePage <= fresh.upper() && write_memory(pid, end, &zero, 1);)
+    end += kHugePage;
+  return {start, end};
+}
 
 ReadSome bytes_of(Conversation& from) {
   return [&from](void* to, size_t most) { return from.read_some(to, most); };
@@ -173,30 +183,28 @@ void Restore::make_ready(std::vector<Preparation> preparations) {
     ops.push_back(
         op(SYS_mmap, first->lower(), bytes, PROT_READ | PROT_WRITE, kMapFlags | reservation_of(bytes), ~0ull, 0));
     if (std::next(first) != end)  // the first page that is taken makes it one to the kernel (anon_vma)
-      ops.push_back(op(SYS_madvise, first->lower(), kPageSize, kPopulateWrite, 0, 0, 0, true));
+      ops.push_back(op(SYS_madvise, first->lower(), kPageSize, kMadvPopulateWrite, 0, 0, 0, true));
     for (auto gap = first++; first != end; gap = first++)
       ops.push_back(op(SYS_munmap, gap->upper(), first->lower() - gap->upper()));
-  }
-  for (const Preparation& p : ready_) {
-    if (p.used_start < p.used_end)
-      ops.push_back(op(SYS_madvise, p.start, p.end - p.start, MADV_HUGEPAGE, 0, 0, 0, true));
   }
   batch(sandbox_.guest(), ops, "preparing memory");
 }
 
-// Fresh memory is what costs most (kernel.md 6). The guest itself takes it, from the end backwards, while we write from
-// the beginning: both take pages until they meet.
+// Fresh memory is what costs most (kernel.md 6), so the guest itself takes it while we write from the beginning. It
+// gets huge pages faster than we write. It takes the others from the end backwards, until we meet.
 void Restore::populate_during(const std::function<void()>& receive) {
   u64 total = 0;
   for (const Preparation& p : ready_) total += p.used_end - p.used_start;
-  const u64 step = std::max<u64>(page_up(total / (kWorkOpsMax / 2)), 32 << 20);
-  std::vector<BatchOp> ops;
+  const u64 step = std::max<u64>(page_up(total / (kWorkOpsMax / 4)), 32 << 20);
+  std::vector<BatchOp> ops, small_pages;
   for (const Preparation& p : ready_) {
     if (boost::icl::contains(inherited_, p.start)) continue;
+    if (const Range huge = touch_for_huge_pages(sandbox_.guest(), {p.used_start, p.used_end}); !is_empty(huge))
+      ops.push_back(op(SYS_madvise, huge.lower(), length(huge), kMadvCollapse, 0, 0, 0, true));
     for (u64 at = p.used_start; at < p.used_end; at += step)
-      ops.push_back(op(SYS_madvise, at, std::min(step, p.used_end - at), kPopulateWrite, 0, 0, 0, true));
+      small_pages.push_back(op(SYS_madvise, at, std::min(step, p.used_end - at), kMadvPopulateWrite, 0, 0, 0, true));
   }
-  std::reverse(ops.begin(), ops.end());
+  ops.insert(ops.end(), small_pages.rbegin(), small_pages.rend());
   if (ops.empty()) return receive();
   batch(sandbox_.guest(), ops, "preparing memory", receive);
 }
@@ -252,9 +260,9 @@ void Restore::place(const image::Image& image, const std::vector<FilePlace>& fil
 
   std::vector<BatchOp> ops;
   const Ranges stays = kept(ready_, image.vmas);
-  Ranges leaves = areas_of(ready_);
-  leaves -= stays;
-  for (const Range& r : leaves) ops.push_back(op(SYS_munmap, r.lower(), r.upper() - r.lower()));
+  protected_parts_ = ProtectedParts(image.vmas, inherited_);
+  const Ranges mapped = stays + protected_parts_.inherited();
+  for (const Range& r : areas_of(ready_) - mapped) ops.push_back(op(SYS_munmap, r.lower(), r.upper() - r.lower()));
   for (const image::Vma& v : image.vmas) {
     const bool shared = (v.flags & (image::kSharedReadOnly | image::kSegment)) != 0;
     const FilePlace place = v.kind == image::VmaKind::file ? files[static_cast<size_t>(v.file)] : FilePlace::none;
@@ -267,9 +275,6 @@ void Restore::place(const image::Image& image, const std::vector<FilePlace>& fil
                        v.offset));
     } else if (v.kind == image::VmaKind::anonymous || v.kind == image::VmaKind::file) {
       const u64 grows = (v.flags & image::kGrowsDown) != 0 ? MAP_GROWSDOWN : 0;
-      Ranges parts;
-      parts += Range(v.start, v.end);
-      parts -= stays;
       const auto holds_it = [&](const Preparation& p) { return p.start <= v.start && v.end <= p.end; };
       const bool is_heap = v.start < page_up(image.header.mm.brk) && v.end > image.header.mm.start_brk;
       if (!is_heap && boost::icl::intersects(inherited_ & stays, Range(v.start, v.end)) &&
@@ -277,21 +282,11 @@ void Restore::place(const image::Image& image, const std::vector<FilePlace>& fil
         copy_inherited(v, stays);
       // What has changed since then is one mapping as at home, for mremap does not take two: all alike.
       u64 reserved_bytes = v.bytes();
-      bool huge = false, as_prepared = false;
-      for (const Preparation& p : ready_) {
-        if (p.start >= v.end || p.end <= v.start) continue;
-        reserved_bytes = std::min(reserved_bytes, p.end - p.start);
-        huge = huge || p.used_start < p.used_end;
-        as_prepared = as_prepared || holds_it(p);
-      }
-      for (const Range& r : parts)
+      for (const Preparation& p : ready_)
+        if (p.start < v.end && p.end > v.start) reserved_bytes = std::min(reserved_bytes, p.end - p.start);
+      for (const Range& r : Ranges(Range(v.start, v.end)) - mapped)
         ops.push_back(op(SYS_mmap, r.lower(), r.upper() - r.lower(), v.prot,
                          kMapFlags | grows | reservation_of(reserved_bytes), ~0ull, 0));
-      if (huge && !as_prepared) ops.push_back(op(SYS_madvise, v.start, v.bytes(), MADV_HUGEPAGE, 0, 0, 0, true));
-      // A part that was protected in the moment of the freeze joins the others when it is no longer.
-      for (const Range& r : parts)
-        if (huge && as_prepared)
-          ops.push_back(op(SYS_madvise, r.lower(), r.upper() - r.lower(), MADV_HUGEPAGE, 0, 0, 0, true));
     } else {
       if (!moves_vdso_) continue;
       const auto from = aside_.find(v.kind);
@@ -301,6 +296,7 @@ void Restore::place(const image::Image& image, const std::vector<FilePlace>& fil
     for (const Advice& a : kAdvices)
       if ((v.flags & a.flag) != 0) ops.push_back(op(SYS_madvise, v.start, v.bytes(), a.on));
   }
+  protected_parts_.unprotect(&ops);
   // PR_SET_MM_MAP (struct prctl_mm_map): brk, arguments, environment, auxv.
   struct {
     image::MmMap mm;
@@ -339,26 +335,13 @@ bool Restore::receive_pages(Conversation& from, const image::Image& image, const
                             std::span<const Fd> files, Ranges* guards) {
   Ranges gone;
   PagePlacer placer(sandbox_.guest(), image.vmas);
-  std::vector<BatchOp> ops;
-  u64 opened_up_to = 0;
-  // A protected part of a mapping must get its pages as one with the rest, or the kernel would never join them again.
-  const auto unprotect = [&](u64 start, u64 end) {
-    auto v = std::ranges::upper_bound(image.vmas, std::max(start, opened_up_to), {}, &image::Vma::end);
-    for (; v != image.vmas.end() && v->start < end; ++v) {
-      opened_up_to = v->end;
-      if (v->kind != image::VmaKind::anonymous || (v->prot & ~PROT_READ) != 0 || ops.size() >= kMostRejoined) continue;
-      std::vector<BatchOp> now{op(SYS_mprotect, v->start, v->bytes(), PROT_READ | PROT_WRITE, 0, 0, 0, true)};
-      batch(sandbox_.guest(), now, "memory protection");
-      ops.push_back(op(SYS_mprotect, v->start, v->bytes(), v->prot));
-    }
-  };
   const PlaceRun place = [&](u64 kind, u64 address, std::span<const u8> bytes) {
     // A shared mapping that is read-only takes its pages only through its file.
     const auto v = std::ranges::upper_bound(image.vmas, address, {}, &image::Vma::end);
     const bool is_shared = v != image.vmas.end() && v->kind == image::VmaKind::file &&
                            (v->flags & image::kSharedReadOnly) != 0;
     if (kind == 0 && !is_shared) {
-      unprotect(address, address + bytes.size());
+      protected_parts_.note_pages(Range(address, address + bytes.size()));
       if (contains(copied_, address)) copy_gaps_.add(Range(address, address + bytes.size()));
       return placer.place(address, bytes.data(), bytes.size());
     }
@@ -366,6 +349,8 @@ bool Restore::receive_pages(Conversation& from, const image::Image& image, const
                                       : place_in_file(files, segments, image.vmas, placer, address, bytes);
   };
   if (!receive_runs(bytes_of(from), place, &gone, guards)) return false;
+  std::vector<BatchOp> ops;
+  protected_parts_.protect(&ops);
   gone &= kept(ready_, image.vmas);
   for (const Range& r : gone) ops.push_back(op(SYS_madvise, r.lower(), r.upper() - r.lower(), MADV_DONTNEED));
   batch(sandbox_.guest(), ops, "memory");

@@ -8,6 +8,7 @@
 #include <vector>
 
 #include "homed/host/memory/copy_gaps.h"
+#include "homed/host/memory/protected_parts.h"
 #include "homed/host/memory/segments.h"
 #include "homed/host/ptrace/trace.h"
 #include "homed/host/sandbox/sandbox.h"
@@ -72,6 +73,7 @@ class Restore {
   Ranges inherited_;
   Ranges copied_;  // These mappings are of files that travel as pages.
   CopyGaps copy_gaps_;
+  ProtectedParts protected_parts_;
   Fd write_tracker_;
 };
 

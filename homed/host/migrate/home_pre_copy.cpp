@@ -5,6 +5,8 @@
 #include <sys/resource.h>
 #include <sys/syscall.h>
 
+#include <ranges>
+
 #include "homed/host/memory/advice.h"
 #include "homed/host/memory/source.h"
 #include "homed/host/process/home_pages.h"
@@ -126,6 +128,14 @@ Ranges HomePreCopy::choose_areas() const {
   Ranges areas;
   for (const Preparation& each : preparations(guest_.lead(), now.vmas))
     if (const Range area(each.start, each.end); !boost::icl::intersects(taken, area)) areas += area;
+  // The parts of one mapping can merge again only if home maps them together. The limit spares threads' stacks.
+  constexpr u64 kSmallRestBytes = 64 << 20;
+  for (const auto parts : now.vmas | std::views::chunk_by(image::are_mapped_together)) {
+    const Range whole(parts.front().start, parts.back().end);
+    const u64 chosen = length(areas & whole);
+    if (chosen != 0 && length(whole) - chosen <= std::max(chosen, kSmallRestBytes) && !intersects(taken, whole))
+      areas += whole;
+  }
   return areas;
 }
 

@@ -441,12 +441,12 @@ class Homecoming {
 
   // Home gave its memory back. It is taken again in large steps: a fault for each page costs more than its bytes.
   void take_memory(u64 address, u64 mapping_end) {
-    constexpr u64 kStep = 32 << 20, kPopulateWrite = 23;  // MADV_POPULATE_WRITE, Linux 5.14; without it: page by page
+    constexpr u64 kStep = 32 << 20;
     if (!boost::icl::contains(fresh_, address)) return;
     const Range step(address, std::min(address + kStep, mapping_end));
     Ranges now;
     boost::icl::add_intersection(now, fresh_, step);
-    for (const Range& r : now) writer_.try_call(SYS_madvise, {r.lower(), r.upper() - r.lower(), kPopulateWrite});
+    for (const Range& r : now) writer_.try_call(SYS_madvise, {r.lower(), r.upper() - r.lower(), kMadvPopulateWrite});
     fresh_ -= step;
   }
 
