@@ -77,6 +77,8 @@ struct Settings {
   // These override the command line once they have been set. What is in force is in Config.
   std::optional<bool> balance;
   const cluster::Policy* policy = nullptr;
+
+  bool keeps_own_programs() const { return stay || lstay; }
 };
 
 struct MoveResult;

@@ -54,7 +54,7 @@ awaitable<Json> Placement::start(const Request& request) {
   const Process* const process = d_.processes.look_at(pid, now_ms(), false);
   if (process != nullptr && process->job.locked && !process->job.node.empty()) to = process->job.node;
   // After `omctl bring` nothing leaves by itself, and only the first program of `omctl run -n` counts as a wish.
-  const bool is_held_back = keeps_programs() && d_.placed_by_hand.count(pid) == 1;
+  const bool is_held_back = d_.settings.keeps_own_programs() && d_.placed_by_hand.count(pid) == 1;
   if (process != nullptr && !to.empty() && !is_held_back)
     result = co_await move_new_program(pid, to, request.asker, now_ms() + kPlacementTimeout_ms);
   co_return start_answer(to, result);
@@ -112,7 +112,7 @@ awaitable<Json> Placement::place(const Request& request) {
   }
   const MoveResult result = co_await move_new_program(pid, to, asker, deadline_ms);
   // The count includes `manual`.
-  if (d_.placed_by_hand.count(pid) <= kMaxFollowers && (result.ok || !keeps_programs()))
+  if (d_.placed_by_hand.count(pid) <= kMaxFollowers && (result.ok || !d_.settings.keeps_own_programs()))
     spawn(d_, "keeping a placement", follow_execs(pid, to, asker, deadline_ms));
   co_return result.to_json();
 }
@@ -125,7 +125,7 @@ awaitable<void> Placement::wait_for_announcement(milliseconds timeout) {
 
 awaitable<MoveResult> Placement::move_new_program(pid_t pid, std::string to, Asker asker, i64 deadline_ms) {
   asio::steady_timer timer(d_.io);
-  const bool overrules_stay = keeps_programs();  // A wish from before a drain does not.
+  const bool overrules_stay = d_.settings.keeps_own_programs();  // A wish from before a drain does not.
   MoveResult result = co_await moves_.migrate(pid, to, asker);
   // In the middle of an exec, a process has no engine or cannot be stopped for a moment.
   const auto may_get_engine = [&] { return result.code == ErrorCode::no_engine && d_.processes.execs(pid) > 0; };
@@ -138,7 +138,7 @@ awaitable<MoveResult> Placement::move_new_program(pid_t pid, std::string to, Ask
       co_await net::pause(timer, milliseconds(200));
       deadline_ms = now_ms() + kPlacementTimeout_ms;
     }
-    if (keeps_programs() && !overrules_stay) break;
+    if (d_.settings.keeps_own_programs() && !overrules_stay) break;
     result = co_await moves_.migrate(pid, to, asker);
   }
   if (!result.ok) log("process {} was to start on {}: {}", pid, to, result.reason);
@@ -149,10 +149,10 @@ awaitable<MoveResult> Placement::move_new_program(pid_t pid, std::string to, Ask
 awaitable<void> Placement::follow_execs(pid_t pid, std::string to, Asker asker, i64 deadline_ms) {
   const ManualPlacement manual(d_, pid);
   u64 seen = d_.processes.announcements(pid);  // A silent exec may have ended the first visit already.
-  const bool overrules_stay = keeps_programs();
+  const bool overrules_stay = d_.settings.keeps_own_programs();
   while (now_ms() < deadline_ms && d_.processes.all().contains(pid)) {
     co_await wait_for_announcement(milliseconds(500));
-    if (keeps_programs() && !overrules_stay) break;
+    if (d_.settings.keeps_own_programs() && !overrules_stay) break;
     const u64 count = d_.processes.execs(pid);
     if (count == seen) continue;
     seen = count;
@@ -163,7 +163,7 @@ awaitable<void> Placement::follow_execs(pid_t pid, std::string to, Asker asker, 
 void Placement::follow_lock(pid_t pid) {
   const auto it = d_.processes.all().find(pid);
   if (it == d_.processes.all().end() || d_.placed_by_hand.contains(pid)) return;
-  if (keeps_programs()) return;  // After `omctl bring`, nothing may leave.
+  if (d_.settings.keeps_own_programs()) return;  // After `omctl bring`, nothing may leave.
   const cluster::Job& job = it->second.job;
   if (job.locked && !job.node.empty()) spawn(d_, "following a lock", move_to_locked_node(pid, job.node));
 }
@@ -172,7 +172,8 @@ awaitable<void> Placement::move_to_locked_node(pid_t pid, std::string node) {
   const ManualPlacement manual(d_, pid);
   const i64 deadline_ms = now_ms() + kPlacementTimeout_ms;
   // If the process has executed another program meanwhile, it is at home again.
-  for (std::optional<u64> seen; seen != d_.processes.execs(pid) && now_ms() < deadline_ms && !keeps_programs();) {
+  for (std::optional<u64> seen;
+       seen != d_.processes.execs(pid) && now_ms() < deadline_ms && !d_.settings.keeps_own_programs();) {
     seen = d_.processes.execs(pid);
     co_await move_new_program(pid, node, ourselves(), deadline_ms);
   }

@@ -33,7 +33,6 @@ class Placement {
 
  private:
   std::optional<Json> refusal_of(pid_t pid, const std::string& to, const Asker& asker) const;
-  bool keeps_programs() const { return d_.settings.stay || d_.settings.lstay; }
   awaitable<void> wait_for_announcement(milliseconds timeout);
   awaitable<MoveResult> move_new_program(pid_t pid, std::string to, Asker asker, i64 deadline_ms);
   awaitable<void> follow_execs(pid_t pid, std::string to, Asker asker, i64 deadline_ms);

@@ -89,7 +89,7 @@ void Lender::bar(const std::vector<View>& views, i64 first_ms) {
 void Lender::consider(pid_t pid, const std::string& node) {
   constexpr size_t kMostMembers = 1'024;
   constexpr i64 kBarAfterContentionMs = 30'000;
-  const std::optional<Users> users = d_.settings.stay || d_.settings.lstay ? std::nullopt : users_of(pid);
+  const std::optional<Users> users = d_.settings.keeps_own_programs() ? std::nullopt : users_of(pid);
   if (!users || !users->views.contains(pid)) return;
   // If it did so even with borrowed pages, its users fight for them.
   if (enders_.erase(pid) != 0) return bar(users->views.at(pid), kBarAfterContentionMs);

@@ -46,7 +46,7 @@ JobObstacles::JobObstacles(Daemon& daemon) : d_(daemon) {
   }
   if (!has_peer)
     of_node_ = "no other node took guests (see omctl status)";
-  else if (d_.settings.stay || d_.settings.lstay)
+  else if (d_.settings.keeps_own_programs())
     of_node_ = "this node was set to keep its programs (see omctl status)";
   else if (!d_.config.balance)
     of_node_ = "automatic moves were off (omctl set balance on)";

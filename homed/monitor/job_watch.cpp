@@ -69,9 +69,10 @@ void JobWatch::enrol(const Process& process, const ProcStat& stat, const std::st
   const std::string name = environment_variable(environment, kJobIdVariable).value_or("").substr(0, kLongestName);
   // An earlier homed's job stays apart from that of its ancestors, such as the `omctl run --stats` that waits for it.
   const bool is_earlier = !name.empty() && !is_own_name(name);
-  const bool has_proxy = is_earlier && id != 0 && read_raw_stat(stat.ppid).value_or(ProcStat()).name == "omctl";
+  const bool may_have_proxy = is_earlier && id != 0;
   if (id == 0 || is_earlier || table_.job(id)->uid != process.uid) id = job_named(name, process.uid);
   if (id == 0) {
+    const bool has_proxy = may_have_proxy && read_raw_stat(stat.ppid).value_or(ProcStat()).name == "omctl";
     const i64 born_ms = process.sampled_ms - static_cast<i64>(process.age_ms);
     id = table_.begin({.uid = process.uid,
                        .pid = stat.pid,

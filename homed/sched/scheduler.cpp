@@ -222,7 +222,7 @@ cluster::PlacementState placement_state(Daemon& d) {
     c.passing_load = passing.around(p, serving);
     c.is_helper = passing.is_helper(p);
   }
-  if (d.settings.stay || d.settings.lstay)
+  if (d.settings.keeps_own_programs())
     for (cluster::Candidate& own : state.running) own.obstacle = kKept;
   for (const auto& [key, v] : d.visitors.all()) {
     state.running.push_back(candidate_of(d, key, v, now));

@@ -49,8 +49,7 @@ size_t most_watched() {
 }
 
 bool places_programs(const Daemon& d) {
-  return d.config.balance && !d.settings.stay && !d.settings.lstay &&
-         d.config.policy->start != cluster::StartRule::home;
+  return d.config.balance && !d.settings.keeps_own_programs() && d.config.policy->start != cluster::StartRule::home;
 }
 
 // Where it starts is not for the policy to say.
@@ -401,7 +400,7 @@ void Starts::ended(pid_t pid) {
 const Process* Starts::still(pid_t pid, i64 began_ms) {
   const auto run = runs_.find(pid);
   if (run == runs_.end() || run->second.began_ms != began_ms) return nullptr;
-  if (d_.settings.stay || d_.settings.lstay) return nullptr;  // said meanwhile
+  if (d_.settings.keeps_own_programs()) return nullptr;  // said meanwhile
   // Its end and homed's own moves show in the table at once, and a move begins with a fresh look.
   const auto known = d_.processes.all().find(pid);
   Process* const p = known != d_.processes.all().end() ? &known->second : nullptr;

@@ -151,14 +151,14 @@ Verdict answer_here(Request& request) {
   }
   if (may_post && tries_free_number(request)) return Verdict::answer(-EBADF);
   switch (may_post && !request.completes_checkpoint ? request.row.cached : Cached::no) {
-    case Cached::read: return uses_wakeup(request) ? take_wakeup(request) : read(request);
+    case Cached::read: return read(request);
     case Cached::seek: return seek(request);
     case Cached::list: return list(request);
     case Cached::control: return control(request);
     case Cached::advise: return advise(request);
     case Cached::close: return close(request);
     case Cached::map: return handlers::map_cached_file(request);
-    case Cached::write: return uses_wakeup(request) ? raise_wakeup(request) : write(request);
+    case Cached::write: return write(request);
     case Cached::copy: return copy(request);
     case Cached::file_attribute: return set_attribute(request);
     case Cached::connect: return connect(request);

@@ -66,9 +66,9 @@ Verdict poll_file(Request& request);
 // wakeup_calls.cpp
 Verdict await_events(Request& request);
 // Returns true for a `read` or `write` that belongs to one of the next two.
-bool uses_wakeup(const Request& request);
-Verdict raise_wakeup(Request& request);
-Verdict take_wakeup(Request& request);
+bool uses_wakeup(const Request& request, const DescriptorTable::Locked& file);
+Verdict raise_wakeup(Request& request, DescriptorTable::Locked eventfd);
+Verdict take_wakeup(Request& request, DescriptorTable::Locked eventfd);
 void after_read_at_home(Request& request, i64 result);
 
 // read_calls.cpp

@@ -89,6 +89,7 @@ Verdict read(Request& request) {
   const bool moves = !transfer.offset();
   const u64 wanted = std::min(transfer.bytes(), kMostBytesPerCall);
   auto file = table_of(request).find(request.fd_arg(0));
+  if (uses_wakeup(request, file)) return take_wakeup(request, std::move(file));
   if (!file || !file->is_readable()) return Verdict::forward();
   if (const bool is_random = file->yields_random_bytes(); is_random || file->yields_zeros()) {
     file.lock.unlock();

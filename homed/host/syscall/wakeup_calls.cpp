@@ -165,27 +165,24 @@ Verdict await_events(Request& request) {
   return verdict;
 }
 
-bool uses_wakeup(const Request& request) {
-  if ((request.row.nr != SYS_read && request.row.nr != SYS_write) || request.args[2] < sizeof kOne) return false;
-  const Locked file = table_of(request).find(request.fd_arg(0));
-  return file && file->wakeup && file->wakeup->is_expected;
+bool uses_wakeup(const Request& request, const Locked& file) {
+  return file && file->wakeup && file->wakeup->is_expected &&
+         (request.row.nr == SYS_read || request.row.nr == SYS_write) && request.args[2] >= sizeof kOne;
 }
 
-Verdict raise_wakeup(Request& request) {
+Verdict raise_wakeup(Request& request, Locked eventfd) {
+  eventfd.lock.unlock();
   const bool adds_one = request.args[2] == sizeof kOne && request.read<u64>(request.args[1]) == kOne;
-  Locked eventfd = table_of(request).find(request.fd_arg(0));
-  if (!eventfd || !eventfd->wakeup) return Verdict::forward();
+  eventfd.lock.lock();
   if (!adds_one) return leave_to_home(eventfd);
   if (std::optional<Verdict> verdict = ensure_idle(request, eventfd)) return *verdict;
   return table_of(request).hold_wakeup(eventfd) ? Verdict::answer(sizeof kOne) : Verdict::forward();
 }
 
 // A count of 1 is read in the same way with and without EFD_SEMAPHORE.
-Verdict take_wakeup(Request& request) {
-  Locked eventfd = table_of(request).find(request.fd_arg(0));
-  const auto is_here = [&] { return eventfd->wakeup && eventfd->wakeup->is_held && is_idle(request, eventfd); };
-  if (!eventfd || !is_here() || request.args[2] > kMostBytesPerCall ||
-      request.args[1] > kEndOfAddresses - request.args[2])
+Verdict take_wakeup(Request& request, Locked eventfd) {
+  const auto is_here = [&] { return eventfd->wakeup->is_held && is_idle(request, eventfd); };
+  if (!is_here() || request.args[2] > kMostBytesPerCall || request.args[1] > kEndOfAddresses - request.args[2])
     return Verdict::forward();
   eventfd.lock.unlock();
   if (!request.write(request.args[1], kOne)) return Verdict::forward();

@@ -63,6 +63,7 @@ Verdict write(Request& request) {
   const u64 size = transfer.bytes();
   const bool has_one_thread = guest.thread_count() == 1;
   auto file = table_of(request).find(request.fd_arg(0));
+  if (uses_wakeup(request, file)) return raise_wakeup(request, std::move(file));
   if (!file || request.thread.restart.cut.how != wire::CutShort::no) return Verdict::forward();
   if (const int error = file->late_error_for_write(); error != 0) return Verdict::answer(-error);
   const u64 most_to_pipe = guest.deputy.can(wire::kAbleToDigestFiles) ? kMostPostedToPipe : PIPE_BUF;
