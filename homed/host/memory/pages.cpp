@@ -421,7 +421,8 @@ void WriteTracker::start(pid_t pid, const Ranges& wanted) {
     if (!boost::icl::intersects(wanted, Range(neighbours.front().start, neighbours.back().end))) continue;
     for (const MapsLine& line : neighbours) {
       abi::UffdRegister whole{line.start, line.end - line.start, abi::kUffdRegisterWriteProtect, 0};
-      if (ioctl(userfaultfd.get(), abi::kUffdioRegister, &whole) == 0) areas += wanted & Range(line.start, line.end);
+      if (ioctl(userfaultfd.get(), abi::kUffdioRegister, &whole) == 0)
+        boost::icl::add_intersection(areas, wanted, Range(line.start, line.end));
     }
   }
 }

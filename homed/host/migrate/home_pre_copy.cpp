@@ -132,8 +132,8 @@ Ranges HomePreCopy::choose_areas() const {
   constexpr u64 kSmallRestBytes = 64 << 20;
   for (const auto parts : now.vmas | std::views::chunk_by(image::are_mapped_together)) {
     const Range whole(parts.front().start, parts.back().end);
-    const u64 chosen = length(areas & whole);
-    if (chosen != 0 && length(whole) - chosen <= std::max(chosen, kSmallRestBytes) && !intersects(taken, whole))
+    if (!intersects(areas, whole) || intersects(taken, whole)) continue;
+    if (const u64 chosen = length(areas & whole); length(whole) - chosen <= std::max(chosen, kSmallRestBytes))
       areas += whole;
   }
   return areas;
