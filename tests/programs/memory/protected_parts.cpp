@@ -16,9 +16,12 @@ constexpr size_t kPage = 4096, kEighths = 8;
 class Area {
  public:
   // Each character of `use` describes an eighth: x has bytes, 0 has been written with zeros, and a dot is untouched.
-  Area(size_t bytes, const char* use) : use_(use), memory_(map_between_holes(bytes)) {
+  Area(size_t bytes, const char* use) : memory_(map_between_holes(bytes)) { change_to(use); }
+
+  void change_to(const char* use) {
     for (size_t i = 0; i < kEighths; ++i)
-      if (use_[i] != '.') memset(eighth(i), use_[i] == 'x' ? 'x' : 0, bytes / kEighths);
+      if (use[i] != use_[i]) memset(eighth(i), use[i] == 'x' ? 'x' : 0, memory_.size() / kEighths);
+    use_ = use;
   }
 
   void protect(size_t first, size_t count, int protection) const {
@@ -46,7 +49,7 @@ class Area {
 
   char* eighth(size_t number) const { return memory_.subspan(number * memory_.size() / kEighths).data(); }
 
-  const char* use_;
+  const char* use_ = "........";
   std::span<char> memory_;
 };
 
@@ -55,9 +58,26 @@ void add_areas(std::vector<Area>* areas) {
     for (const size_t bytes : {128U << 10, 16U << 20}) areas->emplace_back(bytes, use);
 }
 
+// Relatives that leave for one node inherit the mapping from a template there, which has the first one's bytes.
+void move_children() {
+  Area area(16 << 20, "xxxxxxxx");
+  const auto start = [&](const char* use) {
+    return child([&] {
+      area.change_to(use);
+      area.protect(4, 2, PROT_READ);
+      ready_and_wait(2);
+      area.protect(4, 2, PROT_READ | PROT_WRITE);
+      area.check();
+      return 0;
+    });
+  };
+  for (const pid_t pid : {start("xxxx0xxx"), start("xxxxx0xx")}) EXPECT_END(pid, 0);
+}
+
 }  // namespace
 
 int main() {
+  move_children();
   std::vector<Area> areas;
   // The areas of the second round are made wherever the first has left the process.
   for (const int protection : {PROT_NONE, PROT_READ}) {
