@@ -10,7 +10,8 @@ import subprocess
 import sys
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
-BUILD = os.environ.get("OMIG_BUILD", os.path.join(ROOT, "build"))  # another build folder, for those who have several
+# OMIG_BUILD names another build folder, for those who have several.
+BUILD = os.path.abspath(os.environ.get("OMIG_BUILD", os.path.join(ROOT, "build")))
 OMCTL = os.path.join(BUILD, "tools", "omctl")
 
 
