@@ -12,9 +12,8 @@ bool gains_by_move(const Daemon& d, const Process& p, u64 bytes) {
 }
 
 bool may_leave_by_itself(Daemon& d, const Process& p) {
-  return d.config.balance && !d.settings.keeps_own_programs() && !p.job.locked &&
-         p.job.kind != cluster::JobKind::io && !p.is_being_gathered &&
-         now_ms() >= std::max(p.barred_until_ms, stay_of(d.processes.all(), p).until_ms) &&
+  return d.config.balance && !d.settings.keeps_own_programs() && !p.job.locked && p.job.kind != cluster::JobKind::io &&
+         !p.is_being_gathered && now_ms() >= std::max(p.barred_until_ms, stay_of(d.processes.all(), p).until_ms) &&
          !d.moving.contains({d.config.name, p.pid}) && has_turn(d, p.rss_bytes);
 }
 

@@ -34,7 +34,7 @@ class Area {
       FAIL("%zu KiB used as %s cannot grow: %s", bytes >> 10, use_, strerror(errno));
     CHECK(mremap(memory_.data(), bytes + kPage, bytes, 0) == memory_.data());
     for (size_t i = 0; i < kEighths; ++i)
-      if (use_[i] != '.') CHECK_EQ(*eighth(i), use_[i] == 'x' ? 'x' : 0);
+      if (use_[i] != '.') CHECK(*eighth(i) == (use_[i] == 'x' ? 'x' : 0));
   }
 
  private:
