@@ -18,8 +18,8 @@ inline constexpr Advice kAdvices[] = {{image::kDontFork, MADV_DONTFORK, MADV_DOF
                                       {image::kWipeOnFork, MADV_WIPEONFORK, MADV_KEEPONFORK},
                                       {image::kDontDump, MADV_DONTDUMP, MADV_DODUMP}};
 
-inline constexpr u64 kMadvPopulateWrite = 23;                           // Linux 5.14
-inline constexpr u64 kMadvCollapse = 25;                                // Linux 6.1
+inline constexpr u64 kMadvPopulateWrite = 23;                          // Linux 5.14
+inline constexpr u64 kMadvCollapse = 25;                               // Linux 6.1
 inline constexpr u64 kMadvGuardInstall = 102, kMadvGuardRemove = 103;  // Linux 6.13
 
 // Whether a guest's mappings have to be looked at for it when it moves.
