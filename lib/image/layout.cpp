@@ -109,7 +109,7 @@ Vma with_later_parts(const std::vector<Vma>& home, const std::vector<Vma>& guest
 
 bool may_be_parts_of_one(const Vma& lower, const Vma& upper) {
   const auto is_memory = [](const Vma& v) {
-    return v.kind == VmaKind::anonymous && (v.flags & ~(kAdvice | kExtensibleAnyhow)) == 0 && (v.prot & PROT_EXEC) == 0;
+    return v.kind == VmaKind::anonymous && (v.flags & ~kOfPlainMemory) == 0 && (v.prot & PROT_EXEC) == 0;
   };
   return lower.end == upper.start && lower.prot != upper.prot && is_memory(lower) && is_memory(upper);
 }

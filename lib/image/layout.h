@@ -65,6 +65,9 @@ inline Pin::Type pin_type_of(const Vma& vma) {
   return (vma.flags & kSharedReadOnly) != 0 ? Pin::Type::shared : Pin::Type::private_copy;
 }
 
+// The flags that anonymous memory may have and still be prepared before a freeze, or merge with its neighbours.
+inline constexpr u32 kOfPlainMemory = kAdvice | kExtensible | kExtensibleUnreserved;
+
 // Returns true for neighbours into which mprotect may have split one mapping of anonymous memory.
 bool may_be_parts_of_one(const Vma& lower, const Vma& upper);
 // The same, unless one seems to be a reserve. Home would have to commit memory for that to map it with its neighbour.

@@ -4,7 +4,11 @@
 #pragma once
 
 #include <sys/mman.h>
+#include <sys/syscall.h>
 
+#include <vector>
+
+#include "homed/host/ptrace/trace.h"
 #include "lib/image/image.h"
 
 namespace omig::host {
@@ -21,6 +25,12 @@ inline constexpr Advice kAdvices[] = {{image::kDontFork, MADV_DONTFORK, MADV_DOF
 inline constexpr u64 kMadvPopulateWrite = 23;                          // Linux 5.14
 inline constexpr u64 kMadvCollapse = 25;                               // Linux 6.1
 inline constexpr u64 kMadvGuardInstall = 102, kMadvGuardRemove = 103;  // Linux 6.13
+
+// Adds the calls that give a new mapping its advice.
+inline void add_advice(const image::Vma& vma, std::vector<BatchOp>* ops) {
+  for (const Advice& a : kAdvices)
+    if ((vma.flags & a.flag) != 0) ops->push_back(op(SYS_madvise, vma.start, vma.bytes(), a.on));
+}
 
 // Whether a guest's mappings have to be looked at for it when it moves.
 inline bool changes_mapping(u64 advice) {

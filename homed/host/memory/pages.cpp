@@ -167,7 +167,8 @@ Ranges unchanged_in(const Fd& pagemap, Range mapping, const Ranges& ahead) {
 constexpr u64 kLeastPreparedBytes = 4 << 20;
 
 bool plain(const image::Vma& v) {
-  return v.kind == image::VmaKind::anonymous && (v.flags & ~kOfPlainMemory) == 0 && v.prot == (PROT_READ | PROT_WRITE);
+  return v.kind == image::VmaKind::anonymous && (v.flags & ~image::kOfPlainMemory) == 0 &&
+         v.prot == (PROT_READ | PROT_WRITE);
 }
 
 // Does the kernel tell of guard regions? Asked of that process: our own page map is closed to us (walls.h).
@@ -209,7 +210,6 @@ static void add_small_ones(std::span<const image::Vma> vmas, size_t most, std::v
 
 // Returns nothing if too little of the area is in use.
 static std::optional<Preparation> preparation_of(const Fd& pagemap, Range area) {
-  constexpr u64 kHugePage = 2 << 20;
   if (length(area) < kLeastPreparedBytes) return std::nullopt;
   u64 there = 0;
   std::optional<Range> first_run;  // of used pages: a heap that fills up

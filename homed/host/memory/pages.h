@@ -24,6 +24,8 @@ namespace omig::host {
 
 using Ranges = boost::icl::interval_set<u64, std::less, Range>;
 
+inline constexpr u64 kHugePage = 2 << 20;
+
 // Large writable anonymous mappings: the target makes them, fills the part in use with huge pages (kernel.md 6: that
 // makes the stream ten times as fast) and takes pages for them, all before the freeze.
 struct Preparation {
@@ -33,8 +35,6 @@ struct Preparation {
 std::vector<Preparation> preparations(pid_t pid, std::span<const image::Vma> vmas);
 nlohmann::json preparations_to_json(std::span<const Preparation> list);
 std::vector<Preparation> preparations_from_json(const nlohmann::json& json);
-// The flags that a mapping may have and still be prepared.
-inline constexpr u32 kOfPlainMemory = image::kAdvice | image::kExtensible | image::kExtensibleUnreserved;
 // Their mappings.
 Ranges areas_of(std::span<const Preparation> prepared);
 // Where noting writes is worth while: private memory that is not just a few pages.

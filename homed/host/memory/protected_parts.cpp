@@ -61,8 +61,7 @@ void ProtectedParts::protect(std::vector<BatchOp>* ops) const {
     // After an mprotect, a reserve would go on counting as committed memory.
     const u64 flags = MAP_PRIVATE | MAP_ANONYMOUS | MAP_FIXED | reservation_of(vma.bytes());
     ops->push_back(op(SYS_mmap, vma.start, vma.bytes(), vma.prot, flags, ~0ULL, 0));
-    for (const Advice& advice : kAdvices)
-      if ((vma.flags & advice.flag) != 0) ops->push_back(op(SYS_madvise, vma.start, vma.bytes(), advice.on));
+    add_advice(vma, ops);
   }
   if (!parts_.empty()) forbid_huge_pages(false, ops);
 }

@@ -101,7 +101,6 @@ class PagePlacer {
 // MADV_HUGEPAGE cannot be taken back, and would keep a mapping from merging with its neighbours. MADV_COLLAPSE leaves
 // no such trace, but needs a page in each huge one. Returns the part of the fresh memory that is ready for it.
 Range touch_for_huge_pages(pid_t pid, Range fresh) {
-  constexpr u64 kHugePage = 2 << 20;
   static const bool are_on_request = read_file("/sys/kernel/mm/transparent_hugepage/enabled").contains("[madvise]");
   const u64 start = (fresh.lower() + kHugePage - 1) / kHugePage * kHugePage;
   u64 end = start;
@@ -293,8 +292,7 @@ void Restore::place(const image::Image& image, const std::vector<FilePlace>& fil
       if (from == aside_.end()) throw problem("a different kernel runs here (vdso)");
       ops.push_back(op(SYS_mremap, from->second, v.bytes(), v.bytes(), MREMAP_MAYMOVE | MREMAP_FIXED, v.start));
     }
-    for (const Advice& a : kAdvices)
-      if ((v.flags & a.flag) != 0) ops.push_back(op(SYS_madvise, v.start, v.bytes(), a.on));
+    add_advice(v, &ops);
   }
   protected_parts_.unprotect(&ops);
   // PR_SET_MM_MAP (struct prctl_mm_map): brk, arguments, environment, auxv.

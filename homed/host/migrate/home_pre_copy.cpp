@@ -124,7 +124,8 @@ Ranges HomePreCopy::choose_areas() const {
       guest_.files.with_catalogue([&](FileCatalogue& catalogue) { return read_mappings(guest_.lead(), &catalogue); });
   Ranges taken(Range(page_down(guest_.header.mm.arg_start), page_up(guest_.header.mm.env_end)));
   for (const image::Vma& vma : home_.vmas)
-    if (vma.kind != image::VmaKind::anonymous || (vma.flags & ~kOfPlainMemory) != 0) taken += Range(vma.start, vma.end);
+    if (vma.kind != image::VmaKind::anonymous || (vma.flags & ~image::kOfPlainMemory) != 0)
+      taken += Range(vma.start, vma.end);
   Ranges areas;
   for (const Preparation& each : preparations(guest_.lead(), now.vmas))
     if (const Range area(each.start, each.end); !boost::icl::intersects(taken, area)) areas += area;

@@ -75,7 +75,6 @@ void raise_peak_at_home(Guest& guest, Deputy& home, u64 coming_bytes) {
   constexpr u64 kViews = 128;
   constexpr u64 kPopulateRead = 22;  // MADV_POPULATE_READ, Linux 5.14
   constexpr u64 kCollapse = 25;      // MADV_COLLAPSE, Linux 6.1
-  constexpr u64 kHugePage = 2U << 20;
   const u64 peak_kib = guest.memory_use.unrecorded().peak_kib;
   if (peak_kib > (kPinsBytes - kHugePage) / 1024 || peak_kib * 1024 < coming_bytes + kWorthIt ||
       has_image_at_home(guest))
