@@ -21,6 +21,9 @@ constexpr bool is_ipv6_address(const u8* address) {
   return false;
 }
 
+// The room for kCallRereads has so many bytes.
+inline constexpr u32 kRereadBytes = 64 << 10;
+
 // What the engine could not find out is 0.
 struct Description {
   u64 status[18] = {};  // This is a struct stat.

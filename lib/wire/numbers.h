@@ -131,6 +131,10 @@ inline constexpr u32 kCallDescribes = OMIG_BIT(call_flag, 11);
 // In the checkpoint the thread is about to make this very call. The engine enters the result and the output there, so
 // the call is no side effect. See completion.h.
 inline constexpr u32 kCallCompletes = OMIG_BIT(call_flag, 13);
+// The engine reads the range of a pread64 again, through the room at the fifth argument. The sixth points to a u64,
+// which gets the count of the range's first bytes that both reads agree on. If they also agree on the file's end, that
+// is the length of the range. See kRereadBytes in describe.h.
+inline constexpr u32 kCallRereads = OMIG_BIT(call_flag, 14);
 
 // Reply::flags.
 
@@ -158,7 +162,7 @@ inline constexpr u32 kAbleToTakePages = OMIG_BIT(ability, 12);  // It knows kWri
 inline constexpr u32 kAbleToReadPins = OMIG_BIT(ability, 20);   // Its signal link takes kReadPin.
 inline constexpr u32 kAbleToPost = OMIG_BIT(ability, 22);       // It knows kPosts, kFence and kReadFileCall.
 inline constexpr u32 kAbleToRecover = OMIG_BIT(ability, 24);    // It knows kCallCompletes and kBeginStageCall.
-// It knows kDigestFileCall, and takes a kPostToPipe of more than PIPE_BUF.
+// It knows kDigestFileCall and kCallRereads, and takes a kPostToPipe of more than PIPE_BUF.
 inline constexpr u32 kAbleToDigestFiles = OMIG_BIT(ability, 25);
 // It knows the accesses for semaphores, and takes Access::post_semaphore as a posted kAccessCall too.
 inline constexpr u32 kAbleToUseSemaphores = OMIG_BIT(ability, 26);

@@ -423,6 +423,7 @@ long serve_call(SlotBlock& b, const wire::Frame& frame) {
     if ((call.flags & wire::kCallDescribes) != 0 && !failed(result) &&
         in_scratch(call, call.args[5] - b.scratch, sizeof(wire::Description)))
       describe(call, result);
+    if ((call.flags & wire::kCallRereads) != 0 && call.nr == __NR_pread64 && !failed(result)) reread(b, call, result);
     if (counts) end_effect(b, call, result, flags);
     if (l.completion_bytes != 0) complete_in_checkpoint(b, call, l, result, flags);
     if (is_past_image()) flags |= wire::kReplyPastImage;

@@ -59,6 +59,17 @@ bool may_have_quota(u64 fd, u64 fs_type) {
          (sys(__NR_ioctl, fd, kGetAttributes, addr(attributes)) == 0 && attributes[3] != 0);
 }
 
+u64 common_prefix(const u8* a, const u8* b, u64 most) {
+  u64 at = 0;
+  for (u64 x = 0, y = 0; at + sizeof x <= most; at += sizeof x) {
+    __builtin_memcpy(&x, a + at, sizeof x);
+    __builtin_memcpy(&y, b + at, sizeof y);
+    if (x != y) break;
+  }
+  while (at < most && a[at] == b[at]) ++at;
+  return at;
+}
+
 }  // namespace
 
 void describe(const wire::Call& call, i64 result) {
@@ -85,6 +96,27 @@ void describe(const wire::Call& call, i64 result) {
     described.size_limit = limit[0];
   }
   memcpy(reinterpret_cast<void*>(call.args[5]), &described, sizeof described);
+}
+
+// A short read may have stopped at a bad block, so only one that returns nothing shows the file's end.
+void reread(const SlotBlock& b, const wire::Call& call, u64 got) {
+  const u64 first = call.args[1], length = call.args[2], room = call.args[4];
+  if (!in_scratch(call, first - b.scratch, got) || !in_scratch(call, room - b.scratch, wire::kRereadBytes) ||
+      !in_scratch(call, call.args[5] - b.scratch, sizeof got))
+    return;
+  u64 agreed = 0;
+  while (agreed < length) {
+    const u64 wanted = length - agreed < wire::kRereadBytes ? length - agreed : wire::kRereadBytes;
+    const long again = sys(__NR_pread64, call.args[0], room, wanted, call.args[3] + agreed);
+    if (again == 0 && agreed == got) agreed = length;
+    if (again <= 0) break;
+    const auto count = static_cast<u64>(again);
+    const u64 equal = common_prefix(reinterpret_cast<const u8*>(first + agreed), reinterpret_cast<const u8*>(room),
+                                    count < got - agreed ? count : got - agreed);
+    agreed += equal;
+    if (equal < count) break;
+  }
+  memcpy(reinterpret_cast<void*>(call.args[5]), &agreed, sizeof agreed);
 }
 
 long digest_file(SlotBlock& b, const wire::Call& call) {

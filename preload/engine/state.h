@@ -274,6 +274,7 @@ inline bool in_scratch(const wire::Call& call, u64 offset, u64 bytes) {
 }
 long serve_call(SlotBlock& b, const wire::Frame& frame);
 void describe(const wire::Call& call, i64 result);                           // for wire::kCallDescribes
+void reread(const SlotBlock& b, const wire::Call& call, u64 got);            // for wire::kCallRereads
 long digest_file(SlotBlock& b, const wire::Call& call);                      // for wire::kDigestFileCall
 long carry_out_call(SlotBlock& b, const wire::Frame& frame, Source source);  // its result; no answer, no aborts
 long ensure_scratch(SlotBlock& b, u64 bytes);

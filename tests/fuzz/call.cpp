@@ -40,11 +40,12 @@ ExclusiveTableLock::ExclusiveTableLock() = default;
 ExclusiveTableLock::~ExclusiveTableLock() = default;
 void await_table_users() {}
 Guard guard_range() { return {}; }
-// The target "frames" has these five, with a kernel that knows the memory.
+// The target "frames" has these six, with a kernel that knows the memory.
 long access_memory(SlotBlock&, const wire::Call&) { return -EFAULT; }
 long register_robust_words(SlotBlock&, u64, u64) { return 0; }
 long digest_file(SlotBlock&, const wire::Call&) { return 0; }
 void describe(const wire::Call&, i64) {}
+void reread(const SlotBlock&, const wire::Call&, u64) {}
 void hold_abort_signal(SlotBlock&, const void*) {}
 bool has_socket_timeout(u64, u64) { return false; }
 long send_reply(SlotBlock&, u64, i64, u32, u32) { return 0; }

@@ -56,6 +56,8 @@ constexpr CacheClass kCacheClasses[] = {
     {"test_exact.py", "Order"},
     {"test_exact.py", "FullPipe"},
     {"test_exact.py", "Times"},
+    {"test_windows.py", "BusyWriter"},
+    {"test_windows.py", "DiskLimits"},
     {"test_space.py", "Quotas"},
     {"test_space.py", "OwnUse"},
     {"test_space.py", "LateErrors"},

@@ -83,7 +83,8 @@ void OpenFile::take_description(const wire::Description& description) {
   if (!is_writable() || (flags & (O_SYNC | O_DIRECT)) != 0) return;
   if (type == Type::pipe && (flags & O_NONBLOCK) == 0 && !is_spliced) credit = description.pipe_room;
   pipe_pages = credit / (kPageSize / 2);
-  if (type != Type::file || description.size_limit != RLIM_INFINITY) return;
+  if (type != Type::file || description.size_limit != RLIM_INFINITY || std::cmp_greater(status.st_size, kFarOut))
+    return;
   // NFS itself reports a lack of space only at a later write, fsync or close.
   const u64 free_bytes = is_nfs ? UINT64_MAX : description.free_bytes;
   if (has_just_changed(status, description.now_s))

@@ -15,6 +15,9 @@
 
 namespace omig::host {
 
+// Beyond this offset a write may exceed the largest size that its file system allows.
+inline constexpr u64 kFarOut = 1ULL << 40;
+
 // Returns how much may be posted to one file of a file system with so much room.
 u64 credit_for(u64 free_bytes);
 
@@ -154,6 +157,10 @@ struct OpenFile : FileFacts {
   // Takes a later description, which was asked for at that tick. Returns false if it has failed or is out of date.
   bool update(const wire::Description& description, u64 asked_at);
   void spend_credit(u64 bytes);
+  void note_owner(u32 uid, u32 gid) {
+    if (uid != ~0U) status.st_uid = uid;
+    if (gid != ~0U) status.st_gid = gid;
+  }
   void note_spliced() {
     is_spliced = true;
     credit = pipe_pages = 0;

@@ -28,6 +28,10 @@ struct ReadWindow {
     return std::string_view(bytes).substr(std::min(at - start, bytes.size()), count);
   }
 
+  void shorten_to(u64 most) {
+    length = std::min(length, most);
+    bytes.resize(std::min<u64>(bytes.size(), length));
+  }
   // Follows a write to any part of the file.
   void apply(u64 at, std::span<const u8> written) {
     const u64 from = std::max(at, start), to = std::min(at + written.size(), start + length);

@@ -46,7 +46,19 @@ struct Argument {
   // As the sixth argument, this has the deputy describe the call's descriptor (lib/wire/describe.h).
   static Argument describe(wire::Description* description) {
     Argument made = out(writable_bytes_of(description));
-    made.describes = true;
+    made.call_flags = wire::kCallDescribes;
+    return made;
+  }
+  // As the sixth argument of a pread64, behind room for wire::kRereadBytes, this has the deputy read the range again.
+  static Argument reread(u64* agreed_bytes) {
+    Argument made = out(writable_bytes_of(agreed_bytes));
+    made.call_flags = wire::kCallRereads;
+    return made;
+  }
+  // The deputy may use so many bytes there. None of them travels.
+  static Argument room(u32 bytes) {
+    Argument made{{}, {}, false};
+    made.room_bytes = bytes;
     return made;
   }
   // The 8 bytes at offset `at` are to hold the address of offset `target`, both within this input.
@@ -61,7 +73,7 @@ struct Argument {
   std::span<const u8> input;
   std::span<u8> output;
   bool counted_by_result = false;
-  bool describes = false;
+  u32 room_bytes = 0, call_flags = 0;
   std::optional<wire::Reloc> inner_pointer;
 
  private:

@@ -46,7 +46,7 @@ syscalls::Bytes encode_call(u32 nr, std::span<const Argument> arguments, u64 seq
   for (u32 i = 0; i < arguments.size(); ++i) {
     const Argument& argument = arguments[i];
     values.at(i) = argument.value;
-    if (!argument.is_pointer || !argument.output.empty()) continue;
+    if (!argument.is_pointer || !argument.output.empty() || argument.room_bytes != 0) continue;
     const u32 at = aligned(input.size());
     input.resize(at);
     input.insert(input.end(), argument.input.begin(), argument.input.end());
@@ -57,12 +57,13 @@ syscalls::Bytes encode_call(u32 nr, std::span<const Argument> arguments, u64 seq
   u32 scratch = aligned(input.size() + 1);  // An empty input still needs an address within it.
   for (u32 i = 0; i < arguments.size(); ++i) {
     const Argument& argument = arguments[i];
-    if (argument.describes) flags |= wire::kCallDescribes;
-    if (argument.output.empty()) continue;
-    if (argument.output.size() >= kPageSize) scratch = page_up(scratch);  // Direct I/O needs that.
+    flags |= argument.call_flags;
+    const auto bytes = static_cast<u32>(argument.output.size() + argument.room_bytes);
+    if (bytes == 0) continue;
+    if (bytes >= kPageSize) scratch = page_up(scratch);  // Direct I/O needs that.
     relocs.push_back({i, scratch});
-    outs.push_back({scratch, static_cast<u32>(argument.output.size()), argument.counted_by_result ? 1U : 0U});
-    scratch = aligned(scratch + argument.output.size());
+    if (argument.room_bytes == 0) outs.push_back({scratch, bytes, argument.counted_by_result ? 1U : 0U});
+    scratch = aligned(scratch + bytes);
   }
   if (is_harmless(nr, values)) flags |= wire::kCallHarmless;
   if (nr == SYS_memfd_create) flags |= wire::kCallOpens;

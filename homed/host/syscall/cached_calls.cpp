@@ -300,6 +300,14 @@ void enter_numbers(Request& request, i64 result) {
   if (nr != SYS_close_range && !changes_numbers_unseen(request)) request.at_home->is_entered();
 }
 
+// Returns the offset or size to which a call at home has taken its file, or 0.
+u64 reach_of(const Request& request, i64 result) {
+  if (result < 0) return 0;
+  if (request.row.nr == SYS_ftruncate) return request.args[1];
+  if (request.row.nr == SYS_fallocate) return request.args[2] + request.args[3];
+  return request.row.cached == Cached::seek ? result : 0;
+}
+
 i64 update_file(Request& request, i64 result) {
   request.guest().cache.outbox.await(request.awaited_batch);
   const auto file = table_of(request).lock(request.file);
@@ -308,11 +316,12 @@ i64 update_file(Request& request, i64 result) {
     file->knows_flags = false;
     file->updated_at = next_tick();
   }
-  if (!file->knows_flags || (kind == Cached::seek && result >= static_cast<i64>(kLargestOffset))) file->credit = 0;
+  if (!file->knows_flags || reach_of(request, result) >= kLargestOffset) file->credit = 0;
   if (has_command(request, SYS_ioctl, {TCGETS, kTcgets2}) && result == -ENOTTY)
     file->is_no_terminal = request.is_quiet = true;
   if (request.row.nr == SYS_fallocate && result == 0) table_of(request).take_space(request.args[3]);
   if (request.row.nr == SYS_ftruncate) file->can_shrink = result == 0 && request.args[1] == 0;
+  if (request.row.nr == SYS_fchown && result == 0) file->note_owner(request.args[1], request.args[2]);
   if (kind == Cached::write && file->writes_for_home > 0) --file->writes_for_home;
   const bool copies = kind == Cached::copy || request.row.nr == SYS_splice;  // `file` need not be their target.
   if (result > 0 && (copies || (kind == Cached::write && file->type == FileType::file)))

@@ -59,7 +59,6 @@ std::vector<long> observe(Request& request, const std::vector<DeputyCall>& calls
 // Who asks about one of the standard descriptors will ask about the others. Some programs ask after each write, so
 // only a few windows are renewed.
 std::optional<struct stat> describe(Request& request, const FilePtr& file, bool is_shown, size_t argument) {
-  constexpr u64 kFarOut = 1ULL << 40;
   News& news = request.guest().cache.news();
   const HomeFd fd = request.fd_arg(argument);
   const u64 uses = table_of(request).lock(file)->uses;

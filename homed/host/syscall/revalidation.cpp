@@ -93,11 +93,10 @@ void Revalidation::append_calls_behind(std::vector<DeputyCall>* calls) {
     calls->push_back(each.may_be_regular
                          ? DeputyCall{SYS_fstat, {each.fd, Argument::out(writable_bytes_of(&each.again))}}
                          : describing_call(each.fd, &each.description));
-  if (!windows_.empty()) room_.resize(ReadWindow::kBlockBytes);
   for (Windows& each : windows_)
     calls->push_back({wire::kDigestFileCall,
                       {Argument::in(bytes_of(each.compared)), Argument::out(writable_bytes_of(&each.found)),
-                       Argument::out_up_to(room_)}});
+                       Argument::room(ReadWindow::kBlockBytes)}});
 }
 
 void Revalidation::finish(const Observation& seen) const {

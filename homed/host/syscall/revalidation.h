@@ -54,7 +54,6 @@ class Revalidation {
   // The calls point into these, so their elements must not move.
   std::deque<Status> statuses_;
   std::deque<Windows> windows_;
-  std::vector<u8> room_;  // The deputy reads into this. None of it travels.
 };
 
 // Returns the call that has the deputy describe a descriptor.

@@ -54,7 +54,10 @@ bool is_likely_to_be_reused(const Request& request, const OpenFile& file, const 
 }
 
 // Makes a window for the range the file's first. Files that are read by turns share what can be renewed.
-bool fetch(Request& request, DescriptorTable::Locked& file, const Contents::Range& range) {
+//
+// One read of a busy file is no snapshot, and a guest that reads its parts in another order could see time go back. So
+// the window keeps only what a second read confirms. Returns the range's bytes, for which the first read will do.
+std::optional<std::string> fetch(Request& request, DescriptorTable::Locked& file, const Contents::Range& range) {
   const HomeFd fd = request.fd_arg(0);
   file.lock.unlock();
   const std::map<i32, FilePtr> others = table_of(request).in_use_beside(file.file, false);
@@ -74,15 +77,21 @@ bool fetch(Request& request, DescriptorTable::Locked& file, const Contents::Rang
   const size_t read_call = calls.size();
   window.bytes.resize(window.length);
   const Argument buffer = Argument::out_up_to({reinterpret_cast<u8*>(window.bytes.data()), window.length});
-  calls.push_back({SYS_pread64, {fd, buffer, window.length, window.start}});
+  u64 agreed = 0;
+  calls.push_back(
+      {SYS_pread64,
+       {fd, buffer, window.length, window.start, Argument::room(wire::kRereadBytes), Argument::reread(&agreed)}});
   revalidation.append_calls_behind(&calls);
   const long got = observe(request, calls, &window.seen)[read_call];
-  if (got < 0) return false;
+  if (got < 0) return std::nullopt;
   window.bytes.resize(got);
+  std::optional<std::string> bytes(window.part(range.at, range.bytes));
+  window.shorten_to(agreed);
+  if (bytes->empty() && !window.covers(range.at)) bytes.reset();  // An error may have ended the read before the range.
   revalidation.finish(window.seen);
   file.lock.lock();
   file->put_first(std::move(window));
-  return true;
+  return bytes;
 }
 
 // Returns the window that tells what is at this offset, and makes it the file's first.
@@ -125,8 +134,7 @@ std::optional<std::string> read_from_windows(Request& request, DescriptorTable::
                                              const Contents::Range& range, bool may_fetch) {
   file->expect_renewal();
   if (std::optional<std::string> bytes = known_bytes(request, file, range)) return bytes;
-  if (!may_fetch || !fetch(request, file, range)) return std::nullopt;
-  return std::string(file->windows.front().part(range.at, range.bytes));
+  return may_fetch ? fetch(request, file, range) : std::nullopt;
 }
 
 // An end that has only expired, and is found where it was, tells the guest nothing. Several files are renewed together
