@@ -125,16 +125,23 @@ std::vector<i32> descriptors_of(pid_t pid, const std::vector<FileIdentity>& file
   return found;
 }
 
-// glibc makes a named semaphore under another name, and maps it by that: to its maker it looks as if it had none.
-bool is_named_semaphore(pid_t pid, const SharedMapping& m) {
-  if (!m.path.starts_with("/dev/shm/sem.")) return false;
-  if (!has_no_name(m.path)) return true;
-  std::error_code gone;
-  for (const auto& entry : std::filesystem::directory_iterator(proc_file(pid, "root") + "/dev/shm", gone)) {
-    struct stat st {};
-    if (stat(entry.path().c_str(), &st) == 0 && st.st_ino == m.inode) return true;
+// Returns true too if there are too many names to tell.
+static bool has_name_in_dev_shm(pid_t pid, u64 inode) {
+  namespace fs = std::filesystem;
+  constexpr int kMostNames = 4'096;
+  std::error_code error;
+  fs::recursive_directory_iterator entry(proc_file(pid, "root") + "/dev/shm",
+                                         fs::directory_options::skip_permission_denied, error);
+  for (int count = 0; !error && entry != fs::end(entry); entry.increment(error)) {
+    struct stat st{};
+    if (++count > kMostNames || (lstat(entry->path().c_str(), &st) == 0 && st.st_ino == inode)) return true;
   }
   return false;
+}
+
+// glibc makes a named semaphore under another name, and maps it by that: to its maker it looks as if it had none.
+bool is_named_semaphore(pid_t pid, const SharedMapping& m) {
+  return m.path.starts_with("/dev/shm/sem.") && (!has_no_name(m.path) || has_name_in_dev_shm(pid, m.inode));
 }
 
 bool is_jvm_counters(pid_t pid, std::string_view path) {
@@ -144,14 +151,14 @@ bool is_jvm_counters(pid_t pid, std::string_view path) {
 }
 
 // A file that was mapped by a name which is gone may have another: a hard link, or one given later by linkat(2). Root
-// can ask the mapping itself; others can only ask a descriptor that the process still has.
+// can ask the mapping itself. Others can ask a descriptor that the process still has, or search a small file system.
 bool has_another_name(pid_t pid, const SharedMapping& m) {
   if (m.path.starts_with("/memfd:") || m.path.starts_with("/SYSV") || m.path.starts_with("/dev/zero")) return false;
   struct stat st {};
   if (stat((proc_file(pid, "map_files/") + range_of(m)).c_str(), &st) == 0) return st.st_nlink > 0;
-  return std::ranges::any_of(descriptors_of(pid, {{m.device, m.inode, name_of_file(m.path)}}), [&](i32 fd) {
-    return stat((proc_file(pid, "fd/") + std::to_string(fd)).c_str(), &st) == 0 && st.st_nlink > 0;
-  });
+  for (const i32 fd : descriptors_of(pid, {{m.device, m.inode, name_of_file(m.path)}}))
+    if (stat((proc_file(pid, "fd/") + std::to_string(fd)).c_str(), &st) == 0) return st.st_nlink > 0;
+  return !m.path.starts_with("/dev/shm/") || has_name_in_dev_shm(pid, m.inode);
 }
 
 std::optional<std::string> why_named_file(pid_t pid, const std::vector<SharedMapping>& mappings) {

@@ -58,6 +58,7 @@ constexpr CacheClass kCacheClasses[] = {
     {"test_exact.py", "Times"},
     {"test_windows.py", "BusyWriter"},
     {"test_windows.py", "DiskLimits"},
+    {"test_other_users.py", "OtherUsers"},
     {"test_space.py", "Quotas"},
     {"test_space.py", "OwnUse"},
     {"test_space.py", "LateErrors"},

@@ -80,6 +80,7 @@ unit_sources = files(
   'system_time_test.cpp',
   'host_confinement_test.cpp',
   'host_scan_predictor_test.cpp',
+  'named_files_test.cpp',
 )
 unit_deps = [gtest_dep, thread_dep, fmt_dep, json_dep, bearssl_dep]
 foreach room : ['syscalls_dep', 'image_dep', 'link_dep', 'cluster_dep', 'confine_dep', 'sim_dep', 'host_dep', 'node_dep', 'command_line_dep', 'client_dep', 'capi_dep', 'tree_dep']

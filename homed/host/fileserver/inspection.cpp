@@ -22,10 +22,17 @@ bool read_status(int start, const std::string& path, struct statx* status, int s
 
 bool is_old(const struct statx& status) { return !has_just_changed(stat_of(status), time(nullptr)); }
 
+// Daemons keep their state there, and some publish it by storing to a mapping.
+bool is_variable_data(const std::string& path, const struct statx& status) {
+  constexpr std::array<std::string_view, 4> kFolders{"/dev/", "/run/", "/tmp/", "/var/"};
+  return S_ISREG(status.stx_mode) &&
+         std::ranges::any_of(kFolders, [&](std::string_view folder) { return path.starts_with(folder); });
+}
+
 // Packages replace their files, and all programs open them all the time.
 bool is_system_file(const std::string& path, const struct statx& status) {
   return (status.stx_mode & (S_IWGRP | S_IWOTH)) == 0 && is_old(status) &&
-         (is_installed_file(path + "/") || (status.stx_uid == 0 && geteuid() != 0));
+         (is_installed_file(path + "/") || (status.stx_uid == 0 && geteuid() != 0 && !is_variable_data(path, status)));
 }
 
 // Devices, pipes and sockets are not cached, and neither are names that can change without an event.

@@ -36,7 +36,7 @@ constexpr size_t kMostListedBytes = 1 << 20, kMostBytesOfLargeListing = 8 << 20;
 std::optional<std::string> read_entries(const std::string& path, size_t most_bytes = kMostListedBytes) {
   const Fd directory = open_quietly(path, O_DIRECTORY);
   std::string entries;
-  alignas(dirent64) char piece[32 << 10];
+  alignas(dirent64) char piece[32 << 10] = {};  // The padding of each entry travels to another node.
   for (ssize_t got = 0; (got = getdents64(directory.get(), piece, sizeof piece)) != 0;) {
     if (got < 0 || entries.size() + static_cast<size_t>(got) > most_bytes) return std::nullopt;
     entries.append(piece, static_cast<size_t>(got));

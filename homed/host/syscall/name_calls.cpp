@@ -164,7 +164,7 @@ Verdict real_path(Request& request, const PathArguments& arguments) {
   const Walk walk = arguments.path().starts_with('/') ? arguments.look_up({}) : Walk();
   if (walk.outcome == Outcome::miss) return Verdict::needs_worker();
   const std::string& path = walk.outcome == Outcome::found ? walk.node->path : walk.absent_path;
-  if (path.size() <= 1 || path.size() >= PATH_MAX) return Verdict::answer(-EINVAL);
+  if (path.size() <= 1 || path.size() >= PATH_MAX - 1) return Verdict::answer(-EINVAL);
   delegate_real_path(request, arguments.path(), walk);
   return answer_with(request, request.args[1], Argument::text(path).input, walk.error != 0 ? -walk.error : 1);
 }

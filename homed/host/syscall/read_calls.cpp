@@ -199,7 +199,7 @@ Verdict list(Request& request) {
   std::atomic<u64>& unfinished = request.guest().cache.unfinished_directory;
   auto file = table_of(request).find(request.fd_arg(0));
   const auto is_here = [&] { return file->has_offset(request.knowledge) && (file->listing || file->offset == 0); };
-  if (!file || file->type != FileType::directory || !is_here()) return Verdict::forward();
+  if (!file || file->type != FileType::directory || !is_here() || request.int_arg(2) < 0) return Verdict::forward();
   if (file->listing && file->listed == file->listing->size()) return Verdict::answer(0);
   const Need need = unfinished == file->status.st_ino ? Need::nothing : Need::listing;
   file.lock.unlock();

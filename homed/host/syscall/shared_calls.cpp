@@ -50,8 +50,11 @@ Verdict change_mapping(Request& request) {
   if (!is_valid || (nr != SYS_munmap && !remote.covers(start, bytes))) return needs_home(request);
   if (!request.may_block) return Verdict::needs_worker();
   if (nr == SYS_msync) return Verdict::answer(request.home.call(nr, {start, bytes, request.args[2]}));
-  if (const auto& replicas = request.guest().replicas; replicas && nr == SYS_munmap)
-    replicas->remove_views(Range(start, start + bytes));
+  if (const auto& replicas = request.guest().replicas) {
+    if (nr == SYS_munmap) replicas->remove_views(Range(start, start + bytes));
+    // The blocks of a watched view would outlast the guest's own stores.
+    if (nr == SYS_mprotect && (request.args[2] & PROT_WRITE) != 0) replicas->end_watches();
+  }
   for (const RemoteMemory::Extent& part : remote.parts_of(start, bytes)) {
     if (request.home.call(nr, {part.start, part.end - part.start, request.args[2]}) != 0) return needs_home(request);
     if (nr == SYS_munmap) remote.remove(part);
