@@ -190,6 +190,7 @@ host_sources = files(
   'syscall/revalidation.cpp',
   'syscall/stream_writes.cpp',
   'files/home_call.cpp',
+  'files/tree_walk.cpp',
   'ptrace/restarted_call.cpp',
   'migrate/sandbox_probe.cpp',
   'migrate/broker_orders.cpp',

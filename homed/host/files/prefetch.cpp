@@ -2,6 +2,7 @@
 #include "homed/host/files/prefetch.h"
 
 #include <bit>
+#include <ranges>
 
 #include "homed/host/files/direct_reads.h"
 #include "homed/host/store/content_store.h"
@@ -28,23 +29,10 @@ bool is_being_read(const NameNode& top) {
   return top.reads >= kLeastReads && 2 * top.files_beside_reads <= 3 * top.reads;
 }
 
-// Returns what is wanted of the directory's entries, and then of the rest of the tree that is being walked from `top`.
-// Without one, only the entries count.
-std::vector<NodePtr> nearest(NodePtr directory, const NodePtr& top, size_t most, const auto& is_wanted) {
-  constexpr size_t kMostVisited = 2'048;
-  std::vector<NodePtr> found, queue{directory};
-  NodePtr came_from;
-  for (size_t i = 0; i < queue.size() && i < kMostVisited && found.size() < most; ++i) {
-    for (const auto& [name, child] : queue[i]->children) {
-      if (found.size() < most && is_wanted(*child)) found.push_back(child);
-      if (child->is_directory() && child != came_from && top && top->listings > 1 && top->is_listed)
-        queue.push_back(child);
-    }
-    if (i + 1 < queue.size() || !top || directory == top) continue;
-    came_from = std::exchange(directory, directory->parent.lock());
-    queue.push_back(directory);
-  }
-  return found;
+// A guest may have so many files come along for the ones that it has read beside them.
+size_t most_files_for(const NameNode& directory) {
+  constexpr size_t kFactor = 32, kMost = 2'048;
+  return std::min(kFactor * (std::max(directory.reads, 1U) - 1), kMost);
 }
 
 bool lacks_block(const NameCache& cache, const NameNode& file, u64 number) {
@@ -156,8 +144,11 @@ void Prefetcher::note_use(const Walk& walk, Need need) {
     opens_expected_ = kOpensExpected;
   has_checked_output_directory_ |= need == Need::attributes && walk.node && walk.node == output_directory_.lock();
   scans_.keep_listing();
-  if (walk.node && S_ISREG(walk.attributes.status.stx_mode) && !std::exchange(walk.node->is_counted, true))
-    if (const NodePtr directory = walk.node->parent.lock()) scans_.note_first_use(directory);
+  const bool is_file = walk.node && S_ISREG(walk.attributes.status.stx_mode);
+  const NodePtr directory = is_file ? walk.node->parent.lock() : need == Need::listing ? walk.node : nullptr;
+  if (is_file && !std::exchange(walk.node->is_counted, true) && directory) scans_.note_first_use(directory);
+  if (directory && directory->is_listed) walk_.enter(directory);
+  if (uses_until_renewal_ > 1) --uses_until_renewal_;
   if (!program_) return;
   for (const NodePtr& node : walk.detours) note(Kind::look_up, *node);
   if (walk.searched && walk.searched->listing && walk.searched->attributes.is_shared == 0)
@@ -219,7 +210,7 @@ u64 Prefetcher::ask_with(Lock& lock, const Walk& miss, NameMessage questions, u6
   if (position)
     follow_list(lock, *position);
   else if (miss.node)
-    survey_near(miss.node, news);
+    survey_near(lock, miss.node, news);
   return request;
 }
 
@@ -279,17 +270,47 @@ void Prefetcher::survey(NameNode& directory) {
       cache_->ask({.pid = pid_.value, .purpose = NameRequest::Purpose::survey}, {{Kind::survey, directory.path}});
 }
 
-void Prefetcher::survey_ahead(const NodePtr& directory) {
-  constexpr size_t kFactor = 16, kMost = 512;
-  const NodePtr top = top_of_walk(directory);
-  if (top == directory) return;
-  const auto is_wanted = [&](const NameNode& node) { return needs_survey(node, false); };
-  for (const NodePtr& each : nearest(directory, top, std::min(kFactor * top->listings, kMost), is_wanted))
-    survey(*each);
+// What is here already counts against the limits until it is used, so they bound how far this runs ahead. A file's name
+// must be here before its bytes are asked for, so the surveys go twice as far.
+void Prefetcher::fetch_ahead(Lock& lock, const NodePtr& directory) {
+  constexpr size_t kFactor = 16, kMostDirectories = 1'024, kMostFiles = 4'096, kMostVisited = 16'384;
+  constexpr size_t kVisitedPerUse = 16, kLeastUses = 4;
+  const NodePtr top = directory && directory->is_listed ? top_of_walk(directory) : nullptr;
+  if (!top || top->listings <= 1) return;
+  const size_t most_directories = std::min(kFactor * top->listings, kMostDirectories);
+  const size_t most_files = is_being_read(*top) ? most_files_for(*top) : 0;
+  std::vector<NodePtr> to_survey, to_fetch;
+  size_t visited = 0, directories = 0, files = 0, bytes = 0;
+  bool is_under_way = false;
+  walk_.visit_ahead(directory, top, most_files != 0, [&](const NodePtr& node) {
+    is_under_way |= cache_->is_open(node->request);
+    if (node->is_directory()) {
+      const bool is_wanted = needs_survey(*node, false);
+      if (is_wanted) to_survey.push_back(node);
+      directories += is_wanted || !node->is_listed ? 1 : 0;
+    } else if (node->size() <= Fetch::kMostBytes || reads_large_files_) {
+      const bool is_wanted = is_worth_fetching(*cache_, *node, bytes_at_once(*node));
+      if (is_wanted && files < most_files && bytes < kMostFetchBytes) to_fetch.push_back(node);
+      const bool is_unused = is_wanted || node->is_prefetched || node->reads == 0;
+      files += is_unused ? 1 : 0;
+      bytes += is_unused ? bytes_at_once(*node) : 0;
+    }
+    return ++visited < kMostVisited && directories < most_directories && files < kMostFiles &&
+           bytes < 2 * kMostFetchBytes;
+  });
+  const bool goes_on = is_under_way || !to_survey.empty() || !to_fetch.empty();
+  uses_until_renewal_ = goes_on ? std::max(visited / kVisitedPerUse, kLeastUses) : 0;
+  for (const NodePtr& each : to_survey) survey(*each);
+  fetch(lock, to_fetch);
+}
+
+void Prefetcher::renew(Lock& lock) {
+  uses_until_renewal_ = 0;
+  fetch_ahead(lock, walk_.position());
 }
 
 // Who has read a directory, or looked at a few of its entries, will probably look at more of them.
-void Prefetcher::survey_near(const NodePtr& directory, u64 news) {
+void Prefetcher::survey_near(Lock& lock, const NodePtr& directory, u64 news) {
   constexpr size_t kFew = 2;
   constexpr u64 kBytesPerName = 8 << 10;
   if (directory->request != 0) note_miss_after_survey(directory, news);
@@ -298,7 +319,8 @@ void Prefetcher::survey_near(const NodePtr& directory, u64 news) {
   if ((directory->is_listed || (directory->children.size() >= few && !directory->is_public())) &&
       needs_survey(*directory, true))
     survey(*directory);
-  survey_ahead(directory);
+  if (directory->is_listed) walk_.enter(directory);
+  if (top_of_walk(directory) != directory) fetch_ahead(lock, directory);
 }
 
 // Returns how many of the files it has taken up. Looking for this node's copy of a shared file would cost its server
@@ -358,7 +380,6 @@ void Prefetcher::on_creation() {
 
 // A wrong guess of a larger file is dear, so that takes an order in its directory, or a walk that reads most files.
 void Prefetcher::on_missing_file(Lock& lock, const NameNode& file) {
-  constexpr size_t kFactor = 32, kMost = 2'048;
   const NodePtr directory = file.parent.lock();
   const bool is_large = file.size() > Fetch::kMostBytes;
   std::optional<Position> position = find(Kind::fetch, file.path);
@@ -369,19 +390,17 @@ void Prefetcher::on_missing_file(Lock& lock, const NameNode& file) {
   if (position && position->list->at(position->at).added_by != pid_.value)
     return follow_list(lock, {position->list, position->at + 1});
   if (!directory) return;
-  NodePtr top = top_of_walk(directory);
-  if (!is_being_read(*top)) top.reset();
-  const bool is_walk = top && top != directory;
-  if (is_large && !is_walk) return;
-  const size_t others_read = std::max((top ? top : directory)->reads, 1U) - 1;
-  const auto is_wanted = [&](const NameNode& node) {
-    return (is_large ? bytes_at_once(node) : Fetch::kMostBytes) >= node.size() &&
-           is_worth_fetching(*cache_, node, node.size());
-  };
-  // A request that cannot be sent ends the session and its tree, so the way to `top` is taken before any.
-  const std::vector<NodePtr> files = nearest(directory, top, std::min(kFactor * others_read, kMost), is_wanted);
-  if (is_walk) survey_ahead(directory);  // The next miss can then ask for the files there.
-  fetch(lock, files);
+  const NodePtr top = top_of_walk(directory);
+  const bool is_walk = top->is_listed && top->listings > 1 && is_being_read(*top);
+  reads_large_files_ |= is_large && is_walk && top != directory;
+  std::vector<NodePtr> neighbours;
+  for (const NodePtr& each : std::views::values(directory->children)) {
+    if (is_large || neighbours.size() >= most_files_for(is_walk ? *top : *directory)) break;
+    if (each->size() <= Fetch::kMostBytes && is_worth_fetching(*cache_, *each, each->size()))
+      neighbours.push_back(each);
+  }
+  fetch(lock, neighbours);
+  if (is_walk) fetch_ahead(lock, directory);
 }
 
 }  // namespace omig::host

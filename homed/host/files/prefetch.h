@@ -6,6 +6,7 @@
 
 #include "homed/host/files/name_cache.h"
 #include "homed/host/files/scans.h"
+#include "homed/host/files/tree_walk.h"
 
 namespace omig::host {
 
@@ -29,6 +30,9 @@ class Prefetcher {
   void inherit(const Prefetcher& parent) { program_ = parent.program_; }
   // The guest has had this answer from the tree.
   void note_use(const Walk& walk, Need need);
+  // A walk through a tree that has once missed is kept ahead of, without waiting for its next miss.
+  bool is_renewal_due() const { return uses_until_renewal_ == 1; }
+  void renew(Lock& lock);
   void note_first_read(NameNode& file) { scans_.note_first_read(file); }
   void note_read_to_end(const NodePtr& file);
   // Returns how much of a regular file's start an open or a prefetch brings. This method needs no lock.
@@ -67,9 +71,9 @@ class Prefetcher {
   void note_miss_after_survey(const NodePtr& directory, u64 news);
   bool needs_survey(const NameNode& node, bool has_missed) const;
   void survey(NameNode& directory);
-  // If the directory is in a tree that is being walked, this surveys the nearest others.
-  void survey_ahead(const NodePtr& directory);
-  void survey_near(const NodePtr& directory, u64 news);
+  // If the directory is in a tree that is being walked, this asks for what comes next there.
+  void fetch_ahead(Lock& lock, const NodePtr& directory);
+  void survey_near(Lock& lock, const NodePtr& directory, u64 news);
   size_t fetch(Lock& lock, const std::vector<NodePtr>& files);
 
   static constexpr u64 kLeastWindow = 256;
@@ -83,6 +87,9 @@ class Prefetcher {
   NameRef output_directory_;                   // The guest has missed its status because an entry had changed.
   bool has_checked_output_directory_ = false;  // It has asked for that status since it last created a file.
   Scans scans_;
+  TreeWalk walk_;
+  size_t uses_until_renewal_ = 0;       // It stops at 1, and is 0 unless a walk is being kept ahead of.
+  bool reads_large_files_ = false;      // It has missed one in a walk.
   u64 window_ = kLeastWindow;           // The next miss in the list looks at so many entries.
   i64 budget_bytes_ = kMostFetchBytes;  // It may prefetch so much more.
   std::atomic<u32> whole_reads_ = 0;    // It has read so many new files of more than one request to their ends.
