@@ -42,7 +42,12 @@ class PageSender {
         pagemap_(open_of(pid, "pagemap")) {}
 
   // Of the same process, to another sink.
-  PageSender(const PageSender& other, PageTarget& sink) : PageSender(other.pid_, sink, other.statistics_) {}
+  PageSender(const PageSender& other, PageTarget& sink) : PageSender(other.pid_, sink, other.statistics_) {
+    expect_file(other.file_, other.file_start_);
+  }
+
+  // The next ranges of a file are of this one, whose first byte would be at that address.
+  void expect_file(const image::File* file, u64 start) { std::tie(file_, file_start_) = std::tie(file, start); }
 
   const Fd& pagemap() const { return pagemap_; }
 
@@ -85,6 +90,7 @@ class PageSender {
     u64 got = 0;
     for (u64 from = range.lower(); from < range.upper(); from += got) {
       got = read_pages(from, std::min<u64>(range.upper() - from, kChunkBytes), readable);
+      if (got == 0 && file_ != nullptr && from - file_start_ < file_->size_bytes) statistics_->unreadable = file_;
       if (got == 0) return true;
       if (!send_nonzero(from, got, keep_zeros)) return false;
     }
@@ -132,6 +138,8 @@ class PageSender {
   PageStatistics* statistics_;
   std::unique_ptr<u8[]> buffer_;
   Fd mem_, pagemap_;
+  const image::File* file_ = nullptr;
+  u64 file_start_ = 0;
 };
 
 // The same pages as `range`, those the receiver already has something of apart from the others.
@@ -328,6 +336,8 @@ bool send_pages(pid_t pid, const PageRequest& request, PageTarget& sink, PageSta
     if (is_file ? !file_there : vma.file == -1 && from_file) {
       const bool apart = is_file && request.file_sink && (vma.flags & image::kSharedReadOnly) == 0;
       const Range all(vma.start, vma.end);
+      const auto index = static_cast<size_t>(vma.file);
+      sender.expect_file(index < request.files.size() ? &request.files[index] : nullptr, vma.start - vma.offset);
       // It may have taken the place of memory that was sent ahead, which is then overwritten, with zeros too.
       const bool zeros = keep || boost::icl::intersects(ahead, all);
       boost::icl::add_intersection(there, ahead, all);

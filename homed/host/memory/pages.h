@@ -51,6 +51,8 @@ struct PageStatistics {
   u64 bytes = 0;
   u64 zero_bytes = 0;
   u64 saved_bytes = 0;  // Of `bytes`, by compression.
+  // A page within this file could not be read, for a bad block or a full tmpfs. It and those behind it were not sent.
+  const image::File* unreadable = nullptr;
 };
 
 bool is_zero_page(const u8* page);
@@ -75,6 +77,7 @@ struct PageRequest {
   // Where the bytes of a file go that the receiver does not have. Null: into the mapping, with the program's own.
   PageTarget* file_sink = nullptr;
   std::span<const MapsLine> maps;  // Its /proc/PID/maps since the freeze. If this is empty, it is read.
+  std::span<const image::File> files;  // Without them, any page that cannot be read passes for its file's end.
 };
 
 // Sends what the receiver of a frozen process cannot know. `guards`: where a touch is to fail (MADV_GUARD_INSTALL);

@@ -94,7 +94,10 @@ bool send_segments(std::span<const image::Vma> home_vmas, std::span<const image:
     for (u64 at = v.offset; at < end;) {
       const u64 want = std::min(end - at, kChunkBytes);
       const u64 got = page_down(reader(v, at, data.first(want)));
-      if (got == 0) break;  // beyond the end of the file
+      if (got == 0) {
+        statistics->unreadable = &files[static_cast<size_t>(v.file)];
+        break;
+      }
       const auto nothing = [&](u64 page) {
         const std::span<const u8> bytes = data.subspan(page, kPageSize);
         if (as_came == nullptr) return all_zero(bytes);

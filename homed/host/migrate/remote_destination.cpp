@@ -374,10 +374,11 @@ bool RemoteDestination::send_memory(pid_t pid, const Snapshot& snapshot, PageSta
   SentPages there = ahead_ ? ahead_->copy() : SentPages();
   there.pages &= kept(prepared_, image.vmas);
   PageRequest request{.vmas = image.vmas, .files_there = welcome_.files_there, .ahead = &there, .maps = snapshot.maps};
+  request.files = image.files;
   if (welcome_.file_runs) request.file_sink = &files;
   Ranges gone;
   Ranges guards;
-  if (!send_pages(pid, request, own, sent, &guards, &gone)) return false;
+  if (!send_pages(pid, request, own, sent, &guards, &gone) || sent->unreadable != nullptr) return false;
   std::vector<image::PageRun> last;
   for (const Range& range : guards) last.push_back({range.lower() | image::kRunGuard, range.upper() - range.lower()});
   for (const Range& range : gone) last.push_back({range.lower() | image::kRunGone, range.upper() - range.lower()});
@@ -400,7 +401,11 @@ Expected<> RemoteDestination::transfer(MoveSource& source, const Snapshot& snaps
   if (!end_ahead(source.pid(), snapshot)) return broken();
   if (!send_image(peer_, snapshot.image, welcome_.extras ? frame_json(extras_to_json(extras)) : "")) return broken();
   fault_point("image-sent");
-  if (!send_memory(source.pid(), snapshot, sent)) return broken();
+  if (!send_memory(source.pid(), snapshot, sent)) {
+    if (sent->unreadable == nullptr || rss_bytes(source.pid()) == 0) return broken();
+    return failure(ErrorCode::failed,
+                   fmt::format("a page of its mapping of {} cannot be read", sent->unreadable->path));
+  }
   fault_point("pages-sent");
   // A target that keeps connections accepts links before it is ready, and closes them if it fails.
   if (welcome_.keeps && sent->bytes <= kMostEarlyBytes) return {};

@@ -1,16 +1,14 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What is read ahead in a file with a writer, or posted to it, gives the results that single calls would."""
+"""What is read ahead in a file with a writer, or posted to it, gives the results that single calls would.
+Bad blocks and full disks never pass for the end of a file."""
 import os
-import re
 import subprocess
 import unittest
 from pathlib import Path
 
+from bad_blocks import BLOCK, mount_bad_file
 from test_space import OwnDisk
-from workers import Case, until
-
-EXT4 = ["mkfs.ext4", "-b", "4096", "-N64", "-O", "^has_journal"]
-BLOCK = 4096
+from workers import Case, homed, until
 
 
 class BusyWriter(Case):
@@ -26,24 +24,27 @@ class BusyWriter(Case):
         self.assertEqual(self.away.run("sum(turn() for _ in range(200))"), ["0"])
 
 
+@unittest.skipIf(os.getuid() != 0, "needs root")
 class DiskLimits(OwnDisk):
     def test_a_bad_block_is_no_end_of_file(self):
-        self.mount(EXT4, "loop,noatime")
-        with open("disk/f", "wb") as file:
-            file.write(os.urandom(1 << 20))
-            file.flush()
-            os.fsync(file.fileno())
-            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
-        extents = subprocess.check_output(["filefrag", "-v", "disk/f"], text=True)
-        first_block = int(re.search(r"^ +0: +0\.\. *\d+: +(\d+)", extents, re.MULTILINE)[1])
-        device = subprocess.check_output(["findmnt", "-no", "SOURCE", "disk"], text=True).strip()
-        os.truncate("image", (first_block + 25) * BLOCK)
-        subprocess.run(["losetup", "--set-capacity", device], check=True)
-        steps = "f = os.open('disk/f', os.O_RDWR)", f"while os.read(f, {BLOCK}): pass", "os.lseek(f, 0, os.SEEK_CUR)"
+        mount_bad_file(self, self.root / "d")
+        steps = "f = os.open('d/f', os.O_RDWR)", f"while os.read(f, {BLOCK}): pass", "os.lseek(f, 0, os.SEEK_CUR)"
         self.assertEqual(self.once(*steps)[1], "EIO")
 
+    def test_a_page_that_cannot_be_read_stops_a_move(self):
+        """Reading a hole allocates it. So the file system is full before the last page, which alone has data."""
+        subprocess.run(["mount", "-t", "tmpfs", "-o", "size=1m", "tmpfs", "d"], check=True)
+        self.addCleanup(subprocess.run, ["umount", "--lazy", self.root / "d"], check=True)
+        for flags in "mmap.MAP_PRIVATE", "mmap.MAP_SHARED":
+            worker = self.worker()
+            worker.run("f = os.open('d', os.O_RDWR | os.O_TMPFILE); os.pwrite(f, b'data', (4 << 20) - 4)",
+                       f"memory = mmap.mmap(f, 0, {flags})")
+            answer = homed({"op": "migrate", "pid": worker.pid, "to": "node2"})
+            self.assertEqual(worker.run("memory[-4:]", "memory.close(), os.close(f)")[0], "b'data'")
+            self.assertIn("cannot be read", answer["reason"])
+
     def test_a_write_at_the_largest_size_fails_at_once(self):
-        self.mount(EXT4, "loop")
+        self.mount(["mkfs.ext4", "-b", str(BLOCK), "-N64", "-O", "^has_journal"], "loop")
         for flags, seek in ("os.O_APPEND", "0"), ("0", "os.lseek(f, 0, os.SEEK_END)"):
             results = self.once(f"f = os.open('disk/f', os.O_RDWR | os.O_CREAT | os.O_TRUNC | {flags})",
                                 *["os.write(f, b'.')"] * 3, f"os.ftruncate(f, {2**44 - BLOCK})", seek,
