@@ -27,11 +27,12 @@ Reply Connection::call(const Call& call) {
   const CallHead head{call.op, call.handle, static_cast<u32>(call.path.size()), static_cast<u32>(call.data.size()),
                       call.args};
   const std::string bytes = std::string(reinterpret_cast<const char*>(&head), sizeof head) + call.path + call.data;
+  const bool writes_back = call.op == Op::sync || call.op == Op::flush;
   const std::lock_guard lock(mutex_);
-  if (ReplyHead answer{};
-      server_.write(bytes.data(), bytes.size(), timeout_) &&
-      server_.read(&answer, sizeof answer, call.op == Op::sync ? kLongerForSync * timeout_ : timeout_) &&
-      answer.result >= -kLastErrno && answer.result <= INT_MAX && answer.data_bytes <= kMostReplyBytes) {
+  if (ReplyHead answer{}; server_.write(bytes.data(), bytes.size(), timeout_) &&
+                          server_.read(&answer, sizeof answer, writes_back ? kLongerForSync * timeout_ : timeout_) &&
+                          answer.result >= -kLastErrno && answer.result <= INT_MAX &&
+                          answer.data_bytes <= kMostReplyBytes) {
     Reply reply{answer.result, std::string(answer.data_bytes, '\0')};
     used_at_ = std::chrono::steady_clock::now();
     if ((call.op == Op::open || call.op == Op::open_version) && reply.result > 0) ++open_files_;

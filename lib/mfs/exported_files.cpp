@@ -31,6 +31,14 @@ Reply bytes_or_error(ssize_t got, std::string& bytes) {
   return {0, std::move(bytes)};
 }
 
+// FUSE takes a short reply for the end of the file, so a read that has stopped at a bad block must fail.
+ssize_t read_up_to_end(int fd, std::span<char> bytes, off_t offset) {
+  ssize_t done = 0;
+  for (ssize_t got = 1; got != 0 && done < std::ssize(bytes); done += got)
+    if (got = pread(fd, bytes.data() + done, bytes.size() - done, offset + done); got < 0) return got;
+  return done;
+}
+
 std::string with_slash(const std::string& path) { return path.ends_with('/') ? path : path + '/'; }
 
 bool is_canonical(const std::string& path) {
@@ -162,7 +170,7 @@ Reply ExportedFiles::use_handle(const Call& call) {
   switch (call.op) {
     case Op::read: {
       std::string bytes(std::min(call.args[1], kMostTransferBytes), '\0');
-      Reply reply = bytes_or_error(pread(fd, bytes.data(), bytes.size(), offset), bytes);
+      Reply reply = bytes_or_error(read_up_to_end(fd, bytes, offset), bytes);
       return current_file(call.handle) >= 0 ? std::move(reply) : Reply{-ESTALE};
     }
     case Op::write:
@@ -171,6 +179,10 @@ Reply ExportedFiles::use_handle(const Call& call) {
       return result_of(pwrite(fd, call.data.data(), call.data.size(), offset));
     case Op::truncate: return result_of(ftruncate(fd, offset));
     case Op::sync: return result_of(fsync(fd));
+    case Op::flush: {
+      const int duplicate = fcntl(fd, F_DUPFD_CLOEXEC, 0);
+      return result_of(duplicate < 0 ? fsync(fd) : close(duplicate));
+    }
     case Op::close: files_.erase(found); return {};
     default: return use_inode(fd, call);
   }

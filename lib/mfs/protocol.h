@@ -39,6 +39,7 @@ enum class Op : u32 {
   // This takes a handle, an offset and a length. It is served only within one machine, and has no reply: just those
   // bytes follow, outside TLS, or else the connection ends. They are of the right version if a later read succeeds.
   read_plain,
+  flush,  // This takes a handle. It returns the error that closing a descriptor would, and keeps the handle.
 };
 
 // `fcntl` can change O_APPEND after the open. Older clients do not tell.

@@ -195,6 +195,14 @@ int write_bytes(const char* path, const char* data, size_t size, off_t from, fus
   return static_cast<int>(call_node(at, std::move(call), file).result);
 }
 
+// An export that is itself on a server may report a failed write only when its file is closed.
+int flush_file(const char* path, fuse_file_info* file) {
+  if (path != nullptr && !Location(path).is_in_mfs) return 0;
+  const RemoteFile& open = *remote_file(file);
+  if (open.is_read_only) return 0;
+  return static_cast<int>(open.connection->call({.op = Op::flush, .handle = open.handle}).result);
+}
+
 // Only a file of MFS can lose its path.
 int release_file(const char* path, fuse_file_info* file) {
   if (path != nullptr && !Location(path).is_in_mfs) return mounted->others.release(path, file);
@@ -280,6 +288,7 @@ fuse_operations with_mfs(const fuse_operations& others, const std::string& state
           .read = safely<read_bytes>,
           .write = safely<write_bytes>,
           .statfs = safely<get_space>,
+          .flush = safely<flush_file>,
           .release = safely<release_file>,
           .fsync = safely<sync_file>,
           .readdir = safely<read_directory>,

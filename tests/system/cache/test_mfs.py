@@ -11,6 +11,7 @@ import zlib
 from collections.abc import Iterator
 from pathlib import Path
 
+from bad_blocks import mount_bad_file
 from servers import NODES, Server, await_tick, common_directory, on_node, require_mounts
 from workers import Case, homed, until
 
@@ -137,6 +138,17 @@ class Mfs(WithMfs):
             fcntl.fcntl(file, fcntl.F_SETFL, 0)
             os.pwrite(file.fileno(), b"X", 0)
         self.assertEqual((self.disk / "f").read_text(), "X2otherend")
+
+    def test_a_bad_block_is_no_end_of_file(self) -> None:
+        """Unlike `read`, `sendfile` passes through the page cache."""
+        (self.disk / "bad").mkdir()
+        mount_bad_file(self, self.top / "data/bad", tuple(on_node(3)))
+        self.set("node3", "mfs_exports", f"{self.top}/data/bad")
+        until(lambda: os.path.exists(self.data / "bad/f"))
+        with open(self.data / "bad/f", "rb") as source, open("copy", "wb") as copy:
+            with self.assertRaisesRegex(OSError, "Input/output"):
+                while os.sendfile(copy.fileno(), source.fileno(), None, 1 << 20):
+                    pass
 
     def test_a_link_is_as_long_as_its_target(self) -> None:
         for name, target in ("absolute", "/etc/passwd"), ("relative", "f"):
