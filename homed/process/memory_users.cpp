@@ -72,19 +72,20 @@ Users Users::from_text(const std::string& text) {
   return users;
 }
 
-// A process that we may not look at counts as a user if it bears the same name, as a forked child does.
 Users find_users(pid_t pid, const MayLook& may_look) {
   Users users;
   const std::vector<FileIdentity> files = lendable_files(pid);
   if (files.empty()) return users;
-  const std::optional<std::string> name = read_text_file(proc_file(pid, "comm"));
+  std::vector<pid_t> hidden;
   for (const pid_t other : list_pids()) {
     const bool may = other == pid || !may_look || may_look(other);
     if (const auto [thread, maps] = may ? living_thread_of(other) : LivingThread(); maps)
       add_user(other, thread, *maps, files, &users);
-    else if (read_text_file(proc_file(other, "comm")) == name)
-      users.are_all_plain = false;
+    else
+      hidden.push_back(other);
   }
+  for (const auto& [user, views] : users.views)
+    if (std::ranges::any_of(hidden, InheritanceTest(user))) users.are_all_plain = false;
   return users;
 }
 

@@ -213,7 +213,7 @@ Expected<> check_engine_can_be_given(pid_t pid) {
   if (!known && has_ended(read_stat(pid))) return failure(ErrorCode::no_process, kEnded);
   if (!known)
     return failure(ErrorCode::no_engine,
-                   "it is not preloaded, and its program cannot be read; start it with omctl run");
+                   "its program cannot be read, or it is not dumpable; omctl run or root's homed may help");
   if (std::string_view(ident, SELFMAG) != ELFMAG || ident[EI_CLASS] != ELFCLASS64)
     return failure("it is not a 64-bit program");
   return {};

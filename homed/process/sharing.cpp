@@ -189,6 +189,15 @@ bool is_attached_elsewhere(const SharedMapping& m, const std::vector<SharedMappi
   return false;
 }
 
+InheritanceTest::InheritanceTest(pid_t user) : name_(read_text_file(proc_file(user, "comm"))) {
+  any_in_subtree(user, [&](pid_t each) { return !descendants_.insert(each).second; });
+}
+
+bool InheritanceTest::operator()(pid_t hidden) const {
+  const auto name = read_text_file(proc_file(hidden, "comm"));
+  return name && (name == name_ || descendants_.contains(hidden));
+}
+
 std::optional<std::string> why_shared(pid_t pid, const std::vector<SharedMapping>& mappings, const MayLook& may_look) {
   std::vector<FileIdentity> files;
   std::set<std::tuple<u64, u64, std::string_view, bool>> views;  // each is asked for once
@@ -210,13 +219,13 @@ std::optional<std::string> why_shared(pid_t pid, const std::vector<SharedMapping
   for (const auto& [file, extent] : extents) total += extent.travels ? extent.bytes : 0;
   if (total > kMostSegmentBytes)
     return "its shared memory of " + std::to_string(total >> 20) + " MiB is too large to move";
-  const std::string comm = read_text_file(proc_file(pid, "comm")).value_or("");
+  const InheritanceTest may_have_inherited(pid);
   for (const pid_t other : list_pids()) {
     if (other == pid) continue;
     const bool may = !may_look || may_look(other);
     const auto [thread, maps] = may ? living_thread_of(other) : LivingThread();
     const bool hidden = !maps;
-    const bool uses = hidden ? read_text_file(proc_file(other, "comm")) == comm
+    const bool uses = hidden ? may_have_inherited(other)
                              : maps_any(*maps, extents) || !descriptors_of(thread, files).empty();
     if (uses) return "it has shared memory with process " + std::to_string(other);
   }

@@ -240,6 +240,16 @@ std::vector<pid_t> list_children(pid_t pid, pid_t tid) {
   return parse_pids(read_file(task_file(pid, tid, "children")));
 }
 
+bool any_in_subtree(pid_t root, const std::function<bool(pid_t)>& test) {
+  for (std::vector<pid_t> left{root}; !left.empty();) {
+    const pid_t next = left.back();
+    left.pop_back();
+    if (test(next)) return true;
+    for (const pid_t tid : list_tids(next)) left.append_range(list_children(next, tid));
+  }
+  return false;
+}
+
 // A line is the name, tabs, a colon, a blank and the value.
 std::string_view cpuinfo_field(std::string_view cpuinfo, std::string_view name) {
   while (!cpuinfo.empty()) {

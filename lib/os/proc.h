@@ -9,6 +9,7 @@
 #include <sys/types.h>
 
 #include <charconv>
+#include <functional>
 #include <optional>
 #include <string>
 #include <string_view>
@@ -111,6 +112,8 @@ std::vector<pid_t> list_pids();
 std::vector<pid_t> list_tids(pid_t pid);
 // Each child belongs to one thread of its parent.
 std::vector<pid_t> list_children(pid_t pid, pid_t tid);
+// Returns true if `test` holds for the process or for any of its descendants.
+bool any_in_subtree(pid_t root, const std::function<bool(pid_t)>& test);
 
 // --- cpuinfo
 

@@ -28,9 +28,13 @@ Walk NameClient::look_up(const Lookup& lookup, bool may_block) {
     const bool asks = walk.outcome == Outcome::miss || !is_confirmed;
     if (is_inherited_ && (asks || (lookup.need == Need::content && walk.node))) return {Outcome::miss};
     if (!asks && (has_caught_up || cache_->covers(pid_, news_))) {
+      const bool is_use = !lookup.path.empty() || lookup.need == Need::listing;
+      const bool renews = is_use && lookup.need >= Need::listing && prefetcher_.is_renewal_due();
+      if (renews && !may_block) return {Outcome::miss};
       if (!lookup.path.empty() || walk.node->is_directory()) news_.note_seen(cache_->messages());
       if (!lookup.path.empty()) ++(questions == 0 ? host_counters.cache_hits : host_counters.cache_misses);
-      if (!lookup.path.empty() || lookup.need == Need::listing) prefetcher_.note_use(walk, lookup.need);
+      if (is_use) prefetcher_.note_use(walk, lookup.need);
+      if (renews) prefetcher_.renew(lock);
       return walk;
     }
     if (!may_block) return {Outcome::miss};
@@ -80,6 +84,12 @@ std::optional<Membership> NameClient::membership() const {
   if (is_excluded()) return std::nullopt;
   const NameCache::Lock lock = cache_->lock();
   return session_ != 0 && refusal_.empty() ? std::optional(membership_) : std::nullopt;
+}
+
+void NameClient::lower_size_limit(u64 bytes) {
+  if (cache_ == nullptr) return;
+  const NameCache::Lock lock = cache_->lock();
+  membership_.size_limit = std::min(membership_.size_limit, bytes);
 }
 
 NameMessage NameClient::join(NameRequest::Join mode) {

@@ -47,6 +47,8 @@ class NameClient {
   u64 invalidations() const { return cache_->invalidations(); }
   bool may_join() const;
   std::optional<Membership> membership() const;
+  // The guest may have set its RLIMIT_FSIZE to this.
+  void lower_size_limit(u64 bytes);
   // Returns the server's items for this guest, of which the first is `joined`, or none.
   NameMessage join(NameRequest::Join mode);
   // A child uses the tree as its parent does, and joins before it asks anything.

@@ -25,6 +25,12 @@ bool waits_for_children(pid_t pid) {
          (threads == 1 || (threads == 2 && read_anchor(pid).value_or(Anchor()).where == Where::away));
 }
 
+// Another user's process hides its descriptors, and so does one that is not dumpable. So does a zombie, which has none.
+bool is_hidden(pid_t pid) {
+  return access(proc_file(pid, "fd").c_str(), R_OK) != 0 && errno == EACCES &&
+         read_stat(pid).transform([](const ProcStat& stat) { return !stat.exiting; }).value_or(false);
+}
+
 // A descriptor is handed down from parent to child, so the search covers all ancestors, and the descendants of those
 // who have it, of their parents, and of all in the guest's session.
 bool is_sole_user(pid_t pid, i32 fd, const std::string& target, int* distant_budget) {
@@ -41,16 +47,7 @@ bool is_sole_user(pid_t pid, i32 fd, const std::string& target, int* distant_bud
                  return link_target(link) == target && lstat(link.c_str(), &end) == 0 && (end.st_mode & S_IWUSR) != 0;
                });
   };
-  // A child that has closed its copy may have handed it down before.
-  const auto is_in_subtree = [&](pid_t root) {
-    for (std::vector<pid_t> left{root}; !left.empty();) {
-      const pid_t next = left.back();
-      left.pop_back();
-      if (has_it(next)) return true;
-      for (const pid_t tid : list_tids(next)) std::ranges::copy(list_children(next, tid), std::back_inserter(left));
-    }
-    return false;
-  };
+  const auto may_have_it = [&](pid_t other) { return is_hidden(other) || has_it(other); };
   if (syscall(SYS_kcmp, pid, pid, KCMP_FILE, fd, fd) != 0 || access("/proc/thread-self/children", R_OK) != 0)
     return false;
   bool does_child_hold = false;
@@ -66,12 +63,15 @@ bool is_sole_user(pid_t pid, i32 fd, const std::string& target, int* distant_bud
     for (const pid_t tid : list_tids(at))
       for (const pid_t child : list_children(at, tid)) {
         if (child != below && is_distant) distant.push_back(child);
-        if (child != below && !is_distant && (may_go_on || is_in_subtree(child))) return false;
+        if (child == below || is_distant) continue;
+        // A child that has closed its copy may have handed it down before. Those of init or sshd are mostly hidden.
+        if (may_go_on || (is_hidden(at) ? any_in_subtree(child, has_it) : any_in_subtree(child, may_have_it)))
+          return false;
       }
   }
   // These have it only if two generations have closed their copies, so a job that is too large to search passes.
   budget = *distant_budget;
-  const bool is_found = std::ranges::any_of(distant, is_in_subtree);
+  const bool is_found = std::ranges::any_of(distant, [&](pid_t root) { return any_in_subtree(root, has_it); });
   return (*distant_budget = budget) < 0 || !is_found;
 }
 
@@ -87,6 +87,8 @@ bool describe_descriptors(const NameRequest& request, Membership* membership, Na
   const pid_t pid = request.pid;
   int searches_left = 16, distant_budget = 512;
   rlimit limit{};
+  prlimit(pid, RLIMIT_FSIZE, nullptr, &limit);
+  membership->size_limit = limit.rlim_cur;
   prlimit(pid, RLIMIT_NOFILE, nullptr, &limit);
   membership->known_below = static_cast<i32>(std::min(limit.rlim_cur, first_engine_fd(limit.rlim_max)));
   std::multimap<u64, HomeDescriptor> by_inode;

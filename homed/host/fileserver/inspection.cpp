@@ -126,6 +126,14 @@ Inspection inspect_parent_of_mounts(int inotify, const std::string& path) {
   return result;
 }
 
+// A directory that can only be searched, as some sites have /home, cannot be watched. Its ctime tells of any change.
+Inspection inspect_unreadable(const std::string& path, NameAttributes found) {
+  if (!S_ISDIR(found.status.stx_mode) || !is_old(found.status) || access_error(path, X_OK) != 0)
+    return {{NameItem::Kind::opaque, path}};
+  found.is_stable = 1;
+  return {.item = present_item(path, found), .must_be_polled = true};
+}
+
 }  // namespace
 
 // Confirmations make up for the events that are missed where one file goes by several spellings. ZFS tells since its
@@ -206,6 +214,7 @@ Inspection inspect(int inotify, const std::string& path, FileSystem system, bool
   const Fd file = may_lease ? open_quietly(path) : Fd();
   const u32 uses = is_system ? 0 : kEventsOfUse | (may_lease ? IN_OPEN : 0);
   result.watch = inotify_add_watch(inotify, path.c_str(), kEventsOfChange | uses);
+  if (result.watch < 0 && errno == EACCES && may_poll) return inspect_unreadable(path, found);
   const int writers = may_lease ? probe_for_writers(file.get()) : EACCES;
   if (result.watch < 0 || !read_status(AT_FDCWD, path, &found.status)) return result;
   const bool is_proven = !S_ISREG(status.stx_mode) || (writers == 0 && system != FileSystem::overlay) ||

@@ -33,7 +33,7 @@ inline constexpr u32 kEventsOfUse = IN_ACCESS | IN_CLOSE_NOWRITE;  // `touch -a`
 struct Inspection {
   NameItem item;
   int watch = -1;
-  bool must_be_polled = false;  // Only its ctime shows a store through a mapping.
+  bool must_be_polled = false;  // Only its ctime shows a store through a mapping, or a change of its entries.
 };
 Inspection inspect(int inotify, const std::string& path, FileSystem system, bool may_poll, XattrProbe* xattrs);
 

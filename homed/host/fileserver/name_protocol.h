@@ -180,6 +180,7 @@ struct UnreportedNumbers {
 
 struct Membership {
   u64 cwd_device = 0, cwd_inode = 0;
+  u64 size_limit = 0;   // This is its RLIMIT_FSIZE.
   i32 known_below = 0;  // All descriptors below this number are reported, and the limit allows all others below it.
   u16 has_locks = 0;
   u16 is_confined = 0;                                  // See confinement.h.

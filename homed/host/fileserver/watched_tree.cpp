@@ -126,7 +126,8 @@ NameItem WatchedTree::describe(const std::string& path) {
   constexpr size_t kMostPolled = 1'024;
   constexpr u64 kComparisonsPerName = 128;  // They take about as long as a host's wait for it.
   const auto known = entries_.find(path);
-  if (known != entries_.end() && is_shared(known->second.system)) return describe_again(path);
+  if (known != entries_.end() && (is_shared(known->second.system) || known->second.is_unwatched_directory()))
+    return describe_again(path);
   if (known != entries_.end() && known->second.is_file())
     return NameItem::of(Kind::present, path, known->second.attributes);
   const FileSystem system = system_of(path);
@@ -173,7 +174,8 @@ void WatchedTree::look_for_unreported_change(const std::string& path) {
   Entry& entry = entries_.at(path);
   if (entry.system == FileSystem::mounts || entry.kind == Kind::opaque) return;
   const Difference difference = revalidate(path, &entry.attributes);
-  if (difference == Difference::all) return drop(path);
+  if (difference == Difference::all || (difference == Difference::entries && entry.is_unwatched_directory()))
+    return drop(path);
   if (difference == Difference::use)
     changes_.push_back(NameItem::of(Kind::used, path, NameUse::of(entry.attributes.status)));
   if (difference == Difference::entries ||
@@ -432,7 +434,7 @@ void WatchedTree::compare_polled() {
   constexpr size_t kFew = 64;  // These cost little, and are kept.
   for (auto next = polled_.begin(); next != polled_.end();) {
     const std::string path = next->first;
-    const bool is_spent = polled_.size() > kFew && next->second-- == 0;
+    const bool is_spent = polled_.size() > kFew && entries_.at(path).is_file() && next->second-- == 0;
     is_spent ? drop(path) : compare(path);
     next = polled_.upper_bound(path);
   }

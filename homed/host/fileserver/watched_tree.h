@@ -66,6 +66,7 @@ class WatchedTree {
     std::optional<size_t> listing_hash;
 
     bool is_directory() const { return S_ISDIR(attributes.status.stx_mode); }
+    bool is_unwatched_directory() const { return is_directory() && watch < 0; }  // No event names what has changed.
     bool is_file() const { return S_ISREG(attributes.status.stx_mode); }
   };
   using Entries = std::map<std::string, Entry, std::less<>>;

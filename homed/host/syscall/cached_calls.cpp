@@ -6,6 +6,7 @@
 #include <sys/inotify.h>
 #include <sys/ioctl.h>
 #include <sys/mman.h>
+#include <sys/resource.h>
 #include <sys/socket.h>
 #include <sys/syscall.h>
 #include <sys/uio.h>
@@ -389,8 +390,12 @@ i64 after_call(Request& request, i64 result) {
   if (result == -ENOSPC || result == -EDQUOT) cache.descriptors.revoke_credit();
   if (request.file) cache.descriptors.collect_writes();  // Without credit the channel closes.
   after_constant(request, result);
-  if (kind == Cached::limit && request.args[request.row.nr == SYS_prlimit64 ? 2 : 1] != 0)
+  if (const size_t resource = request.row.nr == SYS_prlimit64 ? 1 : 0;
+      kind == Cached::limit && request.args.at(resource + 1) != 0) {
     cache.descriptors.revoke_credit();
+    if (request.int_arg(resource) == RLIMIT_FSIZE)
+      cache.names.lower_size_limit(request.read<rlimit>(request.args.at(resource + 1)).value_or(rlimit()).rlim_cur);
+  }
   // Another thread's chdir may have come before or behind this one.
   if (kind == Cached::changes_cwd && result == 0)
     cache.names.note_new_cwd(request.asked.knowledge == cache.news().knowledge() ? request.new_cwd : NameRef());

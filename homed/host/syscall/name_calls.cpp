@@ -213,12 +213,14 @@ Verdict open_setting(Request& request, const Walk& walk, const std::string& path
   return fd ? Verdict::answer(fd->value) : Verdict::forward();
 }
 
-// Home may find another file under that name, so the host must have all bytes of this one.
+// Home may find another file under that name, so the host must have all bytes of this one. They then go into a memfd,
+// to which the program's limit of a file's size applies.
 Verdict open_here(Request& request, const Walk& walk, u32 flags) {
   const struct statx& status = walk.attributes.status;
   const bool is_file = S_ISREG(status.stx_mode);
   const u64 size = is_file ? status.stx_size : 0;
-  if (!walk.is_stable() || walk.attributes.read_error != 0 || (!is_file && !S_ISDIR(status.stx_mode)))
+  if (!walk.is_stable() || walk.attributes.read_error != 0 || (!is_file && !S_ISDIR(status.stx_mode)) ||
+      size > request.guest().cache.names.membership().value_or(Membership()).size_limit)
     return Verdict::forward();
   Contents& contents = request.guest().cache.contents;
   const bool is_small = !is_file || size <= request.guest().cache.prefetcher.bytes_at_once(*walk.node);
@@ -362,9 +364,10 @@ Verdict open(Request& request) {
   // Programs use O_PATH to be safe from renames, so only home opens those. The lookup tells where paths from it start.
   const bool is_path = wants_directory && (flags & ~kOfNoAccount) == O_PATH;
   Walk walk = (flags & ~kOfNoAccount) == O_RDONLY || is_path ? arguments.look_up_file_or_setting(lookup) : Walk();
-  // The recursive globs of Python and bash try to list each file.
-  if (wants_directory && walk.outcome == Outcome::found && S_ISREG(walk.attributes.status.stx_mode))
-    walk = {.outcome = Outcome::error, .error = ENOTDIR};
+  // The recursive globs of Python and bash try to list each file, and `grep -r` tries to open each link.
+  if (const mode_t mode = walk.attributes.status.stx_mode;
+      walk.outcome == Outcome::found && (S_ISLNK(mode) || (wants_directory && S_ISREG(mode))))
+    walk = {.outcome = Outcome::error, .error = wants_directory ? ENOTDIR : ELOOP};
   if (walk.outcome == Outcome::miss || (walk.outcome == Outcome::error && table_of(request).free_number()))
     return unless_found(walk);
   if (!may_post || !arguments.is_read()) return Verdict::forward();

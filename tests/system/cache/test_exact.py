@@ -112,6 +112,15 @@ class HeldBackCalls(Case):
                       "for _ in range(300): use('d/f', 0, random.random() * 0.004), use('out', os.O_WRONLY, 0.003)")
         self.assertEqual(Path("out").stat().st_size, 0)
 
+    def test_a_replaced_file_is_whole_under_a_limit_of_size(self) -> None:
+        self.native.send("while True: open('new', 'w').write('x' * 200_000); os.rename('new', 'd/f'); time.sleep(0.03)")
+        until(lambda: Path("d/f").stat().st_size == 200_000)
+        self.away.run("cat('d/f'); resource.setrlimit(resource.RLIMIT_FSIZE, (65536, 65536))",
+                      "def size():\n fd, end = os.open('d/f', os.O_RDONLY), time.monotonic() + 0.012\n"
+                      " while time.monotonic() < end: pass\n"
+                      " fcntl.flock(fd, fcntl.LOCK_UN); size = os.fstat(fd).st_size; os.close(fd); return size")
+        self.assertEqual(self.away.run("{size() for _ in range(60)}"), ["{200000}"])
+
     def test_a_directory_is_listed_again_after_a_fork(self) -> None:
         disk = common_directory(self, "/var/tmp")
         (disk / "entry").touch()

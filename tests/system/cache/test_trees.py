@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """A walk through many directories waits only a few times, whatever their size and whatever the node knew of them."""
 import os
+import random
 import unittest
 from pathlib import Path
 
@@ -55,6 +56,25 @@ class Walks(Case):
     def test_one_file_is_read_in_each_listed_subdirectory(self):
         make_tree(1, lambda number: f"tree/{number}")
         self.assert_few_misses("[cat(f'tree/{name}/file0') for name in sorted(os.listdir('tree'))]")
+
+    def test_a_large_tree_is_followed_in_the_order_of_its_walk(self):
+        """The tree is larger than what is prefetched at once."""
+        self.once("def walk(top, order):\n"
+                  " return [walk(each, order) if each.is_dir() else cat(each) for each in order(os.scandir(top))]",
+                  "def by_name(entries): return sorted(entries, key=lambda entry: entry.name)")
+        for top, order in enumerate(("list", "by_name", "lambda entries: list(entries)[::-1]")):
+            for number in random.Random(top).sample(range(4000), 4000):
+                Path(f"{top}/{number // 10}/{number}").mkdir(parents=True)
+                Path(f"{top}/{number // 10}/{number}/file").write_text(str(number))
+            with self.subTest(order=order):
+                self.assertLess(misses_in(self.away, f"len(walk('{top}', {order}))"), 80)
+
+    def test_links_are_not_opened_at_home(self):
+        os.symlink("d", "link")
+        steps = [f"os.close(os.open('link{end}', os.O_NOFOLLOW | {flags}))" for end in ("", "/")
+                 for flags in (0, os.O_DIRECTORY, os.O_DIRECTORY | os.O_PATH, os.O_PATH)]
+        self.same(*steps)
+        self.assertEqual(waits_in(self.away, steps[0], call="openat"), 0)
 
     def test_a_search_for_modules_is_no_walk(self):
         make_tree(1, lambda number: f"tree/package{number}/compiled", 30_000)
