@@ -138,6 +138,7 @@ Expected<> Receiver::welcome() {
   if (!offer || !offer->is_object() ||
       !files_from_json(offer->value("files", nlohmann::json::array()), &arrived_.image.files))
     return failure("malformed move request");
+  take_exact_paths(offer->value("exact_paths", nlohmann::json::array()), arrived_.image.files);
   if (auto room = check_room_for(*offer, arrived_.image.files.size(), visit_.facts().node); !room) return room;
   threads_ = field<u32>(*offer, "threads", 1);
   welcome_.remote_memory = welcome_.recovers = welcome_.memory_file = true;

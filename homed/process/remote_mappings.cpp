@@ -27,7 +27,7 @@ enum class Treatment {
 // The host must be able to ask for the file by its name.
 bool is_settled(pid_t pid, const SharedMapping& mapping) {
   struct stat status{};
-  if (stat((proc_file(pid, "root") + mapping.path).c_str(), &status) != 0) return false;
+  if (has_no_name(mapping.path) || stat((proc_file(pid, "root") + mapping.path).c_str(), &status) != 0) return false;
   const FileIdentity file{status.st_dev, status.st_ino, name_of_file(mapping.path), true};
   return !has_just_changed(status, time(nullptr)) && descriptors_of(pid, {file}).empty();
 }

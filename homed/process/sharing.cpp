@@ -113,12 +113,13 @@ std::vector<i32> descriptors_of(pid_t pid, const std::vector<FileIdentity>& file
     const std::string link = directory + "/" + std::to_string(fd);
     char target[PATH_MAX];
     const ssize_t length = readlink(link.c_str(), target, sizeof target);
-    if (length <= 0) continue;
-    const std::string name = name_of_file({target, static_cast<size_t>(length)});
+    const bool is_too_deep = length < 0 && errno == ENAMETOOLONG;
+    if (length <= 0 && !is_too_deep) continue;
+    const std::string name = is_too_deep ? "" : name_of_file(as_in_maps({target, static_cast<size_t>(length)}));
     struct stat st {};
     const bool refers = std::ranges::any_of(files, [&](const FileIdentity& f) {
-      return f.name == name && stat(link.c_str(), &st) == 0 && f.device == st.st_dev && f.inode == st.st_ino &&
-             (!f.only_read || is_open_to_write(link));
+      return (is_too_deep || f.name == name) && stat(link.c_str(), &st) == 0 && f.device == st.st_dev &&
+             f.inode == st.st_ino && (!f.only_read || is_open_to_write(link));
     });
     if (refers) found.push_back(fd);
   }

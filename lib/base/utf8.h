@@ -32,6 +32,11 @@ inline Utf8Character first_character(std::string_view text) {
   return {code, length};
 }
 
+inline bool is_utf8(std::string_view text) {
+  while (const size_t bytes = first_character(text).bytes) text.remove_prefix(bytes);
+  return text.empty();
+}
+
 // A number that is not a character becomes U+FFFD.
 inline void append_utf8(std::string& text, char32_t code) {
   if (code > 0x10ffff || is_surrogate(code)) code = 0xfffd;

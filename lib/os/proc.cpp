@@ -207,6 +207,11 @@ std::optional<MappingLine> parse_mapping_line(std::string_view line) {
   return mapping;
 }
 
+std::string as_in_maps(std::string path) {
+  for (size_t at = 0; (at = path.find('\n', at)) != std::string::npos;) path.replace(at, 1, "\\012");
+  return path;
+}
+
 // This calls getdents64 directly, which saves the fstat and the 32 KiB allocation of opendir.
 std::vector<pid_t> list_numbers(const std::string& directory) {
   std::vector<pid_t> numbers;

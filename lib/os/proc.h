@@ -103,6 +103,8 @@ struct MappingLine {
   std::string_view path;  // Points into the line, and includes a trailing " (deleted)".
 };
 std::optional<MappingLine> parse_mapping_line(std::string_view line);
+// Returns a path as such a line has it, with its newlines escaped.
+std::string as_in_maps(std::string path);
 
 // --- directories
 

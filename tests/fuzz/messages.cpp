@@ -38,6 +38,8 @@ void as_move_plan(const Json& json) {
   std::vector<image::File> files;
   if (goals.reached("files", host::files_from_json(json, &files) && !files.empty()))
     CLAIM(host::files_to_json(files) == json);
+  files.resize(2);
+  host::take_exact_paths(json, files);
   for (const host::Preparation& p : host::preparations_from_json(json)) {
     goals.reached("preparation");
     CLAIM(p.start <= p.used_start && p.used_start <= p.used_end && p.used_end <= p.end);

@@ -18,6 +18,7 @@
 
 #include "homed/host/ptrace/trace.h"
 #include "homed/process/movable.h"
+#include "lib/base/utf8.h"
 #include "lib/abi/pagemap_scan.h"
 #include "lib/image/anchor.h"
 #include "lib/image/disk_checkpoint.h"
@@ -204,6 +205,25 @@ bool files_from_json(const nlohmann::json& json, std::vector<image::File>* files
                       item[4].get<u64>(), item[5].get<u64>()});
   }
   return true;
+}
+
+nlohmann::json exact_paths_to_json(std::span<const image::File> files) {
+  nlohmann::json list = nlohmann::json::array();
+  for (size_t i = 0; i < files.size(); ++i)
+    if (const std::string& path = files[i].path; !is_utf8(path))
+      list.push_back({i, std::vector<u8>(path.begin(), path.end())});
+  return list;
+}
+
+void take_exact_paths(const nlohmann::json& json, std::span<image::File> files) {
+  const auto is_number = [](const nlohmann::json& each) { return each.is_number_unsigned(); };
+  for (const auto& item : json) {
+    if (!item.is_array() || item.size() != 2 || !is_number(item[0]) || item[0].get<u64>() >= files.size() ||
+        !item[1].is_array() || !std::ranges::all_of(item[1], is_number))
+      return;
+    const auto bytes = item[1].get<std::vector<u8>>();
+    files[item[0].get<u64>()].path.assign(bytes.begin(), bytes.end());
+  }
 }
 
 bool send_image(Conversation& to, const image::Image& image, std::string_view trailer) {

@@ -32,6 +32,9 @@ Mappings mappings_from(pid_t pid, std::vector<MapsLine> lines, FileCatalogue* fi
 // The file list as JSON and back.
 nlohmann::json files_to_json(std::span<const image::File> files);
 bool files_from_json(const nlohmann::json& json, std::vector<image::File>* files);
+// A string in JSON cannot hold a path that is not UTF-8. Those travel again, as pairs of an index and a list of bytes.
+nlohmann::json exact_paths_to_json(std::span<const image::File> files);
+void take_exact_paths(const nlohmann::json& json, std::span<image::File> files);
 
 // Header, vmas, threads and pending signals in one piece; the file list travelled before. `trailer` follows them.
 bool send_image(Conversation& to, const image::Image& image, std::string_view trailer = {});

@@ -148,6 +148,7 @@ void RemoteDestination::keep_connection() {
 Expected<nlohmann::json> RemoteDestination::send_offer(const FileCatalogue& catalogue) {
   const std::vector<image::File>& files = catalogue.files();
   nlohmann::json proposal = {{"files", files_to_json(files)},
+                             {"exact_paths", exact_paths_to_json(files)},
                              {"versions", catalogue.versions()},
                              {"prepare", preparations_to_json(prepared_)},
                              {"extras", true},

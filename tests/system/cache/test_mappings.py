@@ -142,6 +142,14 @@ def is_right(view, name):
             self.away.move(node)
             self.assertEqual(self.away.run("[name for name in views if not is_right(views[name], name)]"), ["[]"])
 
+    def test_odd_names_are_listed_as_at_home(self):
+        for name in b"caf\xe9", b"a\nb":
+            Path(os.fsdecode(name)).write_bytes(name)
+        names = f"sorted(line.split(b'/')[-1] for line in open('/proc/self/maps', 'rb') if {bytes(self.root)} in line)"
+        self.once(r"kept = [mmap.mmap(os.open(name, 0), 0, mmap.MAP_PRIVATE) for name in (b'caf\xe9', b'a\nb')]", names)
+        self.away.move("node3")
+        self.once(names)
+
     def test_a_copy_is_not_taken_for_a_removed_one(self):
         self.away.run("[mapped(name) for name in names[:30]]", "mapped('d/f')")
         copies = list(Path(os.environ["OMIG_DIR"]).parent.glob("node2/**/contents/*"))
@@ -303,6 +311,12 @@ class Segments(Case):
         worker = self.guest("fd = os.open('.', os.O_TMPFILE | os.O_RDWR); os.write(fd, b'old')", "m = mmap.mmap(fd, 0)")
         worker.run("m[:] = b'new'", "libc.linkat(-100, b'/proc/self/fd/%d' % fd, -100, b'published', 0x400)")
         self.assertEqual(Path("published").read_text(), "new")
+
+    def test_a_descriptor_is_known_whatever_its_name(self):
+        deep = "[(os.mkdir('d' * 200), os.chdir('d' * 200)) for _ in range(21)]; fd = os.open('.', os.O_TMPFILE | 2)"
+        for make in "fd = os.memfd_create('a\\nb')", deep:
+            worker = self.guest(make, "os.write(fd, b'old'); m = mmap.mmap(fd, 0)")
+            self.assertEqual(worker.run("m[:] = b'new'", "os.pread(fd, 9, 0)")[1], "b'new'")
 
     def test_a_new_program_inherits_its_bytes(self):
         worker = self.guest("fd = os.memfd_create('passed', 0); os.write(fd, b'[1]')", "m = mmap.mmap(fd, 0)")
