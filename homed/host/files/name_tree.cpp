@@ -193,9 +193,11 @@ Walk NameTree::walk(const NameRef& start, std::string_view path, bool follows, N
   std::string expanded;
   int links = 0;
   std::vector<NodePtr> detours;
+  NodePtr last_link;
   const auto ending = [&](Walk result) {
     result.links = links;
     result.detours = std::move(detours);
+    result.last_link = last_link;
     return result;
   };
   const auto note_node = [&] {
@@ -213,6 +215,7 @@ Walk NameTree::walk(const NameRef& start, std::string_view path, bool follows, N
     if (!S_ISLNK(node->attributes.status.stx_mode) || (path.empty() && !follows)) continue;
     if (++links > kMostLinks || is_shared_directory(*node->parent.lock())) return {};
     detours.push_back(node);
+    if (path.empty() && !last_link) last_link = node;
     expanded = node->target + std::string(path);
     path = expanded;
     node = path.starts_with('/') ? root_ : node->parent.lock();

@@ -60,6 +60,7 @@ struct NameNode {
 
   void note_listed();
   bool is_directory() const { return S_ISDIR(attributes.status.stx_mode); }
+  bool is_link() const { return S_ISLNK(attributes.status.stx_mode); }
   bool is_public() const { return (attributes.status.stx_mode & S_ISVTX) != 0; }
   bool needs_listing() const { return is_directory() && !listing && !is_unlistable; }
   bool is_stable_file() const { return S_ISREG(attributes.status.stx_mode) && attributes.is_stable != 0; }
@@ -93,6 +94,7 @@ struct Walk {
   std::string absent_path;       // After ENOENT this is the canonical path of the name that is absent.
   NodePtr searched;              // That name is absent from this directory.
   std::vector<NodePtr> detours;  // It has needed these links, and these directories that it has left by "..".
+  NodePtr last_link;             // The path's own last name is this link.
   std::shared_ptr<const KernelSetting> setting;  // Such a file has this in place of a node.
 
   bool is_stable() const { return outcome == Outcome::found && attributes.is_stable != 0; }

@@ -30,9 +30,9 @@ bool is_being_read(const NameNode& top) {
 }
 
 // A guest may have so many files come along for the ones that it has read beside them.
-size_t most_files_for(const NameNode& directory) {
+size_t most_files_for(u32 reads) {
   constexpr size_t kFactor = 32, kMost = 2'048;
-  return std::min(kFactor * (std::max(directory.reads, 1U) - 1), kMost);
+  return std::min(kFactor * (std::max(reads, 1U) - 1), kMost);
 }
 
 bool lacks_block(const NameCache& cache, const NameNode& file, u64 number) {
@@ -144,10 +144,9 @@ void Prefetcher::note_use(const Walk& walk, Need need) {
     opens_expected_ = kOpensExpected;
   has_checked_output_directory_ |= need == Need::attributes && walk.node && walk.node == output_directory_.lock();
   scans_.keep_listing();
-  const bool is_file = walk.node && S_ISREG(walk.attributes.status.stx_mode);
-  const NodePtr directory = is_file ? walk.node->parent.lock() : need == Need::listing ? walk.node : nullptr;
-  if (is_file && !std::exchange(walk.node->is_counted, true) && directory) scans_.note_first_use(directory);
-  if (directory && directory->is_listed) walk_.enter(directory);
+  if (walk.node && S_ISREG(walk.attributes.status.stx_mode) && !std::exchange(walk.node->is_counted, true))
+    if (const NodePtr directory = walk.node->parent.lock()) scans_.note_first_use(directory);
+  walk_.note_use(walk, need);
   if (uses_until_renewal_ > 1) --uses_until_renewal_;
   if (!program_) return;
   for (const NodePtr& node : walk.detours) note(Kind::look_up, *node);
@@ -210,7 +209,7 @@ u64 Prefetcher::ask_with(Lock& lock, const Walk& miss, NameMessage questions, u6
   if (position)
     follow_list(lock, *position);
   else if (miss.node)
-    survey_near(lock, miss.node, news);
+    survey_near(lock, miss, news);
   return request;
 }
 
@@ -278,30 +277,51 @@ void Prefetcher::fetch_ahead(Lock& lock, const NodePtr& directory) {
   const NodePtr top = directory && directory->is_listed ? top_of_walk(directory) : nullptr;
   if (!top || top->listings <= 1) return;
   const size_t most_directories = std::min(kFactor * top->listings, kMostDirectories);
-  const size_t most_files = is_being_read(*top) ? most_files_for(*top) : 0;
-  std::vector<NodePtr> to_survey, to_fetch;
+  const bool reads_all = is_being_read(*top);
+  const size_t most_files = most_files_for(reads_all ? top->reads : walk_.opens());
+  std::vector<NodePtr> to_survey, to_fetch, links;
   size_t visited = 0, directories = 0, files = 0, bytes = 0;
   bool is_under_way = false;
-  walk_.visit_ahead(directory, top, most_files != 0, [&](const NodePtr& node) {
+  walk_.visit_ahead(directory, top, most_files != 0, [&](const NodePtr& entry) {
+    const Walk target = entry->is_link() ? cache_->tree().walk({}, entry->path, true, Need::nothing) : Walk();
+    const NodePtr& node = target.outcome == Walk::Outcome::found && !target.node->is_directory() ? target.node : entry;
     is_under_way |= cache_->is_open(node->request);
-    if (node->is_directory()) {
+    if (target.outcome == Walk::Outcome::miss && !cache_->is_open(entry->request)) {
+      links.push_back(entry);
+    } else if (node->is_directory()) {
       const bool is_wanted = needs_survey(*node, false);
       if (is_wanted) to_survey.push_back(node);
       directories += is_wanted || !node->is_listed ? 1 : 0;
-    } else if (node->size() <= Fetch::kMostBytes || reads_large_files_) {
+    } else if ((node->size() <= Fetch::kMostBytes || reads_large_files_) && (reads_all || walk_.opens_kind_of(*node))) {
       const bool is_wanted = is_worth_fetching(*cache_, *node, bytes_at_once(*node));
       if (is_wanted && files < most_files && bytes < kMostFetchBytes) to_fetch.push_back(node);
       const bool is_unused = is_wanted || node->is_prefetched || node->reads == 0;
       files += is_unused ? 1 : 0;
       bytes += is_unused ? bytes_at_once(*node) : 0;
     }
-    return ++visited < kMostVisited && directories < most_directories && files < kMostFiles &&
+    return ++visited < kMostVisited && directories + links.size() < most_directories && files < kMostFiles &&
            bytes < 2 * kMostFetchBytes;
   });
-  const bool goes_on = is_under_way || !to_survey.empty() || !to_fetch.empty();
-  uses_until_renewal_ = goes_on ? std::max(visited / kVisitedPerUse, kLeastUses) : 0;
+  const bool goes_on = is_under_way || !to_survey.empty() || !to_fetch.empty() || !links.empty();
+  uses_until_renewal_ =
+      goes_on && (reads_all || walk_.is_orderly()) ? std::max(visited / kVisitedPerUse, kLeastUses) : 0;
   for (const NodePtr& each : to_survey) survey(*each);
+  look_up_targets(links);
   fetch(lock, to_fetch);
+}
+
+void Prefetcher::look_up_targets(std::span<const NodePtr> links) {
+  const NameRequest head{.pid = pid_.value, .purpose = NameRequest::Purpose::prefetch_names};
+  std::set<std::string> asked;
+  for (const auto some : links | std::views::chunk(kMostQuestions / 2)) {
+    NameMessage questions;
+    for (const NodePtr& link : some)
+      if (const Walk walk = cache_->tree().walk({}, link->path, true, Need::nothing);
+          walk.outcome == Walk::Outcome::miss)
+        add_look_up(walk.question, asked, &questions);
+    const u64 request = cache_->ask(head, std::move(questions));
+    for (const NodePtr& link : some) link->request = request;
+  }
 }
 
 void Prefetcher::renew(Lock& lock) {
@@ -310,17 +330,22 @@ void Prefetcher::renew(Lock& lock) {
 }
 
 // Who has read a directory, or looked at a few of its entries, will probably look at more of them.
-void Prefetcher::survey_near(Lock& lock, const NodePtr& directory, u64 news) {
+void Prefetcher::survey_near(Lock& lock, const Walk& miss, u64 news) {
   constexpr size_t kFew = 2;
   constexpr u64 kBytesPerName = 8 << 10;
+  const NodePtr& directory = miss.node;
   if (directory->request != 0) note_miss_after_survey(directory, news);
   // Describing all of /usr/bin takes home as long as a hundred waits on a LAN.
   const size_t few = kFew + directory->size() / kBytesPerName;
   if ((directory->is_listed || (directory->children.size() >= few && !directory->is_public())) &&
       needs_survey(*directory, true))
     survey(*directory);
-  if (directory->is_listed) walk_.enter(directory);
-  if (top_of_walk(directory) != directory) fetch_ahead(lock, directory);
+  if (miss.last_link && walk_.is_orderly())
+    renew(lock);
+  else if (top_of_walk(directory) != directory)
+    fetch_ahead(lock, directory);
+  else if (!directory->is_listed && walk_.is_orderly())  // `fd` looks for .git in a directory before it lists that.
+    fetch_ahead(lock, directory->parent.lock());
 }
 
 // Returns how many of the files it has taken up. Looking for this node's copy of a shared file would cost its server
@@ -391,16 +416,17 @@ void Prefetcher::on_missing_file(Lock& lock, const NameNode& file) {
     return follow_list(lock, {position->list, position->at + 1});
   if (!directory) return;
   const NodePtr top = top_of_walk(directory);
-  const bool is_walk = top->is_listed && top->listings > 1 && is_being_read(*top);
+  const bool reads_all = top->is_listed && top->listings > 1 && is_being_read(*top);
+  const bool is_walk = reads_all || walk_.opens_kind_of(file);
   reads_large_files_ |= is_large && is_walk && top != directory;
   std::vector<NodePtr> neighbours;
   for (const NodePtr& each : std::views::values(directory->children)) {
-    if (is_large || neighbours.size() >= most_files_for(is_walk ? *top : *directory)) break;
+    if (is_large || neighbours.size() >= most_files_for((reads_all ? top : directory)->reads)) break;
     if (each->size() <= Fetch::kMostBytes && is_worth_fetching(*cache_, *each, each->size()))
       neighbours.push_back(each);
   }
   fetch(lock, neighbours);
-  if (is_walk) fetch_ahead(lock, directory);
+  if (is_walk) renew(lock);
 }
 
 }  // namespace omig::host

@@ -73,7 +73,8 @@ class Prefetcher {
   void survey(NameNode& directory);
   // If the directory is in a tree that is being walked, this asks for what comes next there.
   void fetch_ahead(Lock& lock, const NodePtr& directory);
-  void survey_near(Lock& lock, const NodePtr& directory, u64 news);
+  void look_up_targets(std::span<const NodePtr> links);
+  void survey_near(Lock& lock, const Walk& miss, u64 news);
   size_t fetch(Lock& lock, const std::vector<NodePtr>& files);
 
   static constexpr u64 kLeastWindow = 256;

@@ -11,7 +11,9 @@ namespace {
 
 constexpr u32 kLeastSteps = 3;  // Fewer steps in order may be chance.
 
-const char* place_in_listing(std::string_view name) { return name.data(); }
+auto place_in(Listing::Order order) {
+  return [order](std::string_view name) { return Listing::place_of(name, order); };
+}
 
 bool is_at_or_below(std::string_view path, std::string_view top) {
   return path.starts_with(top) && (path.size() == top.size() || path[top.size()] == '/');
@@ -54,8 +56,9 @@ void Scans::keep_listing() {
   awaits_listing_.reset();
   Directory& scan = directories_[directory->path];
   scan.listing = directory->listing;
-  scan.listed = scan.listing->names();
-  std::ranges::sort(scan.listed, {}, place_in_listing);
+  scan.passes.clear();
+  for (const Listing::Order order : Listing::kOrders)
+    std::ranges::sort(scan.passes.emplace_back(order, scan.listing->names()).names, {}, place_in(order));
 }
 
 // A name that comes unasked costs about an eighth of a wait. So it pays for a guest that takes every eighth name, in
@@ -63,26 +66,24 @@ void Scans::keep_listing() {
 void Scans::expect_more(Directory& scan, const std::string& path) {
   constexpr size_t kWidestStep = 8, kGrowth = 4, kMostAtOnce = 1'024;
   const std::string prefix = path.substr(0, path.rfind('/') + 1);
-  const std::string_view name = std::string_view(path).substr(prefix.size());
-  const std::span<const std::string_view> sorted = scan.listing->names(), listed = scan.listed;
-  const auto found = std::ranges::lower_bound(sorted, name);
-  if (found == sorted.end() || *found != name) return;
-  const std::array<size_t, 2> places{
-      static_cast<size_t>(found - sorted.begin()),
-      static_cast<size_t>(std::ranges::lower_bound(listed, found->data(), {}, place_in_listing) - listed.begin())};
-  for (size_t i = 0; i < places.size(); ++i) {
-    const size_t step = places.at(i) - std::exchange(scan.reached.at(i), places.at(i));
-    scan.passed.at(i) = step - 1 < kWidestStep ? scan.passed.at(i) + 1 : 0;
+  const std::optional<std::string_view> name = scan.listing->find(std::string_view(path).substr(prefix.size()));
+  if (!name) return;
+  for (Pass& pass : scan.passes) {
+    const auto place = place_in(pass.order);
+    const auto at =
+        static_cast<size_t>(std::ranges::lower_bound(pass.names, place(*name), {}, place) - pass.names.begin());
+    const size_t step = at - std::exchange(pass.reached, at);
+    pass.passed = step - 1 < kWidestStep ? pass.passed + 1 : 0;
   }
-  const size_t order = scan.passed[1] > scan.passed[0] ? 1 : 0;
-  size_t& passed = scan.passed.at(order);
-  if (passed < kLeastSteps && scan.misses * kWidestStep < sorted.size()) return;
-  const std::span rest = (order == 0 ? sorted : listed).subspan(places.at(order));
-  const size_t count = std::min({kGrowth * (passed < kLeastSteps ? scan.misses : passed), kMostAtOnce, rest.size()});
+  Pass& pass = *std::ranges::max_element(scan.passes, {}, &Pass::passed);
+  const bool is_in_order = pass.passed >= kLeastSteps;
+  if (!is_in_order && scan.misses * kWidestStep < pass.names.size()) return;
+  const std::span rest = std::span(pass.names).subspan(pass.reached);
+  const size_t count = std::min({kGrowth * (is_in_order ? pass.passed : scan.misses), kMostAtOnce, rest.size()});
   for (const std::string_view each : rest.first(count))
     expected_.add(NameItem::Kind::fetch, prefix + std::string(each));
-  passed += count;
-  scan.reached.at(order) += count - 1;
+  pass.passed += count;
+  pass.reached += count - 1;
 }
 
 void Scans::note_visit(const NodePtr& directory) const {

@@ -27,12 +27,16 @@ class Scans {
 
  private:
   static constexpr size_t kMostDirectories = 64;
+  struct Pass {
+    Listing::Order order = Listing::Order::sorted;
+    std::vector<std::string_view> names;
+    size_t reached = 0;  // The scan has come so far in them,
+    size_t passed = 0;   // and has passed so many without a jump.
+  };
   struct Directory {
     u64 misses = 0;
     std::shared_ptr<const Listing> listing;
-    std::vector<std::string_view> listed;  // These are its names as listed.
-    std::array<size_t, 2> reached{};       // The scan has come so far in them as sorted and as listed,
-    std::array<size_t, 2> passed{};        // and has passed so many names without a jump.
+    std::vector<Pass> passes;  // There is one for each order.
   };
   // Most files of such a directory have been used.
   struct Covered {

@@ -6,51 +6,84 @@
 namespace omig::host {
 namespace {
 
+constexpr i32 kCertainRun = 6;  // Fewer steps in order may be chance.
+
 // Returns the entry of `directory` that is `node` or lies above it, or null.
 NodePtr entry_towards(NodePtr node, const NodePtr& directory) {
   for (NodePtr parent; node && (parent = node->parent.lock()) != directory;) node = parent;
   return node;
 }
 
-}  // namespace
+std::string_view name_of(const NameNode& node) { return std::string_view(node.path).substr(node.path.rfind('/') + 1); }
 
-// Entries with the same place keep the order of their names.
-u64 TreeWalk::place_of(const NameNode& entry, const NameNode& directory, Order order) {
-  if (order == Order::by_inode) return entry.attributes.status.stx_ino;
-  if (order == Order::sorted || !directory.listing) return 0;
-  const std::vector<std::string_view>& names = directory.listing->names();
-  const auto found = std::ranges::lower_bound(names, std::string_view(entry.path).substr(entry.path.rfind('/') + 1));
-  return found != names.end() ? reinterpret_cast<u64>(found->data()) : 0;
+// A name without a dot is its own ending, as "Makefile" is.
+std::string_view ending_of(const NameNode& file) { return name_of(file).substr(name_of(file).rfind('.') + 1); }
+
+Listing::Place place_of(const NameNode& entry, const NameNode& directory, Listing::Order order) {
+  const auto listed = directory.listing ? directory.listing->find(name_of(entry)) : std::nullopt;
+  return listed ? Listing::place_of(*listed, order) : Listing::Place(0, name_of(entry));
 }
 
+}  // namespace
+
+// A link's target may lie anywhere, so only the link tells where the guest is.
+void TreeWalk::note_use(const Walk& walk, Need need) {
+  constexpr size_t kMostEndings = 64;
+  if (!walk.node) return;
+  const bool is_file = S_ISREG(walk.attributes.status.stx_mode);
+  const NodePtr entry = walk.last_link ? walk.last_link : is_file ? walk.node : nullptr;
+  const NodePtr directory = need == Need::listing ? walk.node : entry ? entry->parent.lock() : nullptr;
+  if (!directory || !directory->is_listed) return;
+  enter(directory);
+  follows_links_ |= is_orderly_ && walk.last_link;
+  if (need != Need::content || !is_file) return;
+  if (endings_.size() >= kMostEndings) endings_.clear();
+  ++opens_;
+  ++endings_[std::string(ending_of(*walk.node))];
+}
+
+bool TreeWalk::opens_kind_of(const NameNode& file) const {
+  constexpr u32 kHabit = 3;
+  const auto found = endings_.find(ending_of(file));
+  return is_orderly_ && found != endings_.end() && found->second >= kHabit;
+}
+
+// A search for modules may go in order by chance, but it leaves subdirectories out, such as __pycache__.
 void TreeWalk::note_step(const NameNode& from, const NameNode& to, const NameNode& directory) {
-  for (const auto [order, run] : std::views::enumerate(runs_)) {
-    const auto key = [&](const NameNode& entry) {
-      return std::pair(place_of(entry, directory, static_cast<Order>(order)), std::string_view(entry.path));
-    };
-    run = key(from) < key(to) ? std::max(run, 0) + 1 : std::min(run, 0) - 1;
+  const auto is_left_out = [](const auto& entry) { return entry.second->is_directory() && !entry.second->is_listed; };
+  if (!is_orderly_) thorough_steps_ = std::ranges::any_of(from.children, is_left_out) ? 0 : thorough_steps_ + 1;
+  for (const auto [order, run] : std::views::zip(Listing::kOrders, runs_)) {
+    const bool is_forwards = place_of(from, directory, order) < place_of(to, directory, order);
+    run = is_forwards ? std::max(run, 0) + 1 : std::min(run, 0) - 1;
+    is_orderly_ |= std::min(std::abs(run), thorough_steps_) >= kCertainRun;
   }
 }
 
+// A directory that is no step away from any position takes the place of the oldest.
 void TreeWalk::enter(const NodePtr& directory) {
-  const NodePtr last = position();
-  if (last == directory || entry_towards(last, directory)) return;
-  if (const NodePtr parent = directory->parent.lock())
-    if (const NodePtr sibling = entry_towards(last, parent)) note_step(*sibling, *directory, *parent);
-  position_ = directory;
+  const NodePtr parent = directory->parent.lock();
+  const auto leads_there = [&](const NameRef& each) {
+    return each.lock() == parent || (parent && entry_towards(each.lock(), parent));
+  };
+  auto* const found = std::find_if(positions_.begin(), positions_.end() - 1, leads_there);
+  std::rotate(positions_.begin(), found, found + 1);
+  const NodePtr sibling = parent ? entry_towards(position(), parent) : nullptr;
+  if (sibling == directory) return;
+  if (sibling) note_step(*sibling, *directory, *parent);
+  positions_.front() = directory;
 }
 
 // The first entry ends up on top. While the order is in doubt, those before `behind` may still be to come.
 void TreeWalk::push_entries(const NameNode& directory, const NameNode* behind, bool with_files, Entries* stack) const {
-  constexpr i32 kCertainRun = 6;
-  constexpr size_t kMostEntries = 8'192;  // Sorting more would take longer than a wait.
+  constexpr size_t kMostEntries = 16'384;  // Sorting more would take longer than a wait.
   if (directory.children.size() > kMostEntries) return;
   const auto* const run = std::ranges::max_element(runs_, {}, [](i32 each) { return std::abs(each); });
-  std::vector<std::pair<u64, const NodePtr*>> placed;
+  const Listing::Order order = *run == 0 ? Listing::Order::listed : Listing::kOrders.at(run - runs_.data());
+  std::vector<std::pair<Listing::Place, const NodePtr*>> placed;
   for (const NodePtr& entry : std::views::values(directory.children))
-    if (entry->is_directory() || (with_files && entry->is_stable_file()))
-      placed.emplace_back(place_of(*entry, directory, static_cast<Order>(run - runs_.data())), &entry);
-  std::ranges::stable_sort(placed, {}, &std::pair<u64, const NodePtr*>::first);
+    if (entry->is_directory() || (with_files && entry->is_stable_file()) || (follows_links_ && entry->is_link()))
+      placed.emplace_back(place_of(*entry, directory, order), &entry);
+  std::ranges::sort(placed);
   if (*run >= 0) std::ranges::reverse(placed);
   const auto passed = std::ranges::find(placed, behind, [](const auto& each) { return each.second->get(); });
   const auto push = [&](auto from, auto to) {

@@ -65,7 +65,16 @@ std::shared_ptr<const Listing> Listing::parse(std::string bytes) {
   return listing;
 }
 
-bool Listing::contains(std::string_view name) const { return std::ranges::binary_search(names_, name); }
+Listing::Place Listing::place_of(std::string_view name, Order order) {
+  if (order == Order::by_inode)
+    return {field_at<u64>({name.data() - kNameAt, kNameAt}, offsetof(dirent64, d_ino)), name};
+  return {order == Order::listed ? reinterpret_cast<u64>(name.data()) : 0, name};
+}
+
+std::optional<std::string_view> Listing::find(std::string_view name) const {
+  const auto found = std::ranges::lower_bound(names_, name);
+  return found != names_.end() && *found == name ? std::optional(*found) : std::nullopt;
+}
 
 std::string_view Listing::entries(size_t from, size_t room, u64* position) const {
   const std::string_view rest = std::string_view(bytes_).substr(from);

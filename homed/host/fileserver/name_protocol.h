@@ -200,10 +200,19 @@ struct HomeDescriptor {
 // A directory's entries as getdents64 has returned them.
 class Listing {
  public:
+  // Programs go through a directory in one of these orders. `du` and `grep -r` take a large one by inode.
+  enum class Order : u8 { sorted, listed, by_inode };
+  static constexpr std::array kOrders{Order::sorted, Order::listed, Order::by_inode};
+  using Place = std::pair<u64, std::string_view>;
+
+  // The name must be one of names(), and not a copy.
+  static Place place_of(std::string_view name, Order order);
   // Returns null if the bytes are no such entries.
   static std::shared_ptr<const Listing> parse(std::string bytes);
 
-  bool contains(std::string_view name) const;
+  // Returns the one of names() that is equal to this.
+  std::optional<std::string_view> find(std::string_view name) const;
+  bool contains(std::string_view name) const { return find(name).has_value(); }
   // Returns the entries from byte `from` on that fit into `room` bytes, and sets *position to the d_off of the last.
   std::string_view entries(size_t from, size_t room, u64* position) const;
   size_t size() const { return bytes_.size(); }

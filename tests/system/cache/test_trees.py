@@ -69,6 +69,30 @@ class Walks(Case):
             with self.subTest(order=order):
                 self.assertLess(misses_in(self.away, f"len(walk('{top}', {order}))"), 80)
 
+    def test_one_kind_of_file_is_read(self):
+        for path in make_tree(6)[::6]:
+            os.rename(path, path + ".h")
+        self.assert_few_misses(READ_ALL.replace("in names", "in names if name.endswith('.h')"))
+
+    def test_each_directory_is_probed_before_it_is_listed(self):
+        make_tree(1)
+        self.once("def walk(top): return os.path.exists(f'{top}/.git') or [walk(each.path) for each in os.scandir(top)"
+                  " if each.is_dir()]")
+        self.assert_few_misses("walk('tree')")
+
+    def test_links_to_another_tree_are_followed(self):
+        for target in make_tree(1, lambda number: f"store/{number}"):
+            link = Path(f"tree/{Path(target).parent.name[-1]}/{Path(target).parent.name}/link")
+            link.parent.mkdir(parents=True)
+            link.symlink_to(self.root / target)
+        self.assert_few_misses(READ_ALL)
+
+    def test_a_large_directory_is_taken_by_inode(self):
+        os.mkdir("flat")
+        for number in random.Random(1).sample(range(8000), 8000):
+            Path(f"flat/{number:020}").touch()
+        self.assert_few_misses("sum(each.stat().st_size for each in sorted(os.scandir('flat'), key=os.DirEntry.inode))")
+
     def test_links_are_not_opened_at_home(self):
         os.symlink("d", "link")
         steps = [f"os.close(os.open('link{end}', os.O_NOFOLLOW | {flags}))" for end in ("", "/")
