@@ -2,6 +2,7 @@
 #include "homed/process/memory_users.h"
 
 #include <algorithm>
+#include <ranges>
 #include <sstream>
 
 #include "homed/process/named_files.h"
@@ -84,8 +85,8 @@ Users find_users(pid_t pid, const MayLook& may_look) {
     else
       hidden.push_back(other);
   }
-  for (const auto& [user, views] : users.views)
-    if (std::ranges::any_of(hidden, InheritanceTest(user))) users.are_all_plain = false;
+  if (find_hidden_user(hidden, std::ranges::to<std::vector>(std::views::keys(users.views))))
+    users.are_all_plain = false;
   return users;
 }
 

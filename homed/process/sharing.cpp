@@ -126,7 +126,7 @@ std::vector<i32> descriptors_of(pid_t pid, const std::vector<FileIdentity>& file
   return found;
 }
 
-// Returns true too if there are too many names to tell.
+// Returns true too if the search fails, or if there are too many names.
 static bool has_name_in_dev_shm(pid_t pid, u64 inode) {
   namespace fs = std::filesystem;
   constexpr int kMostNames = 4'096;
@@ -137,7 +137,7 @@ static bool has_name_in_dev_shm(pid_t pid, u64 inode) {
     struct stat st{};
     if (++count > kMostNames || (lstat(entry->path().c_str(), &st) == 0 && st.st_ino == inode)) return true;
   }
-  return false;
+  return error.value() != 0;
 }
 
 // glibc makes a named semaphore under another name, and maps it by that: to its maker it looks as if it had none.
@@ -190,13 +190,21 @@ bool is_attached_elsewhere(const SharedMapping& m, const std::vector<SharedMappi
   return false;
 }
 
-InheritanceTest::InheritanceTest(pid_t user) : name_(read_text_file(proc_file(user, "comm"))) {
-  any_in_subtree(user, [&](pid_t each) { return !descendants_.insert(each).second; });
-}
-
-bool InheritanceTest::operator()(pid_t hidden) const {
-  const auto name = read_text_file(proc_file(hidden, "comm"));
-  return name && (name == name_ || descendants_.contains(hidden));
+std::optional<pid_t> find_hidden_user(const std::vector<pid_t>& hidden, const std::vector<pid_t>& users) {
+  std::set<std::optional<std::string>> names;
+  std::set<pid_t> descendants;
+  for (const pid_t user : users) {
+    names.insert(read_text_file(proc_file(user, "comm")));
+    any_in_subtree(user, [&](pid_t each) {
+      descendants.insert(each);
+      return false;
+    });
+  }
+  for (const pid_t each : hidden)
+    if (const auto name = read_text_file(proc_file(each, "comm"));
+        name && (names.contains(name) || descendants.contains(each)))
+      return each;
+  return std::nullopt;
 }
 
 std::optional<std::string> why_shared(pid_t pid, const std::vector<SharedMapping>& mappings, const MayLook& may_look) {
@@ -220,16 +228,16 @@ std::optional<std::string> why_shared(pid_t pid, const std::vector<SharedMapping
   for (const auto& [file, extent] : extents) total += extent.travels ? extent.bytes : 0;
   if (total > kMostSegmentBytes)
     return "its shared memory of " + std::to_string(total >> 20) + " MiB is too large to move";
-  const InheritanceTest may_have_inherited(pid);
+  const auto shared_with = [](pid_t other) { return "it has shared memory with process " + std::to_string(other); };
+  std::vector<pid_t> hidden;
   for (const pid_t other : list_pids()) {
     if (other == pid) continue;
     const bool may = !may_look || may_look(other);
     const auto [thread, maps] = may ? living_thread_of(other) : LivingThread();
-    const bool hidden = !maps;
-    const bool uses = hidden ? may_have_inherited(other)
-                             : maps_any(*maps, extents) || !descriptors_of(thread, files).empty();
-    if (uses) return "it has shared memory with process " + std::to_string(other);
+    if (!maps) hidden.push_back(other);
+    if (maps && (maps_any(*maps, extents) || !descriptors_of(thread, files).empty())) return shared_with(other);
   }
+  if (const auto other = find_hidden_user(hidden, {pid})) return shared_with(*other);
   std::set<u64> asked;  // who could not be looked at counts as well
   for (const SharedMapping& m : mappings)
     if (m.path.starts_with("/SYSV") && asked.insert(m.inode).second && is_attached_elsewhere(m, mappings))

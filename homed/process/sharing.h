@@ -3,7 +3,7 @@
 //
 // Such a mapping ("segment") is writable, or could be made so, and MAP_SHARED: anonymous, a memfd, a System V segment
 // that nobody else can name, or a file (but see named_files.h). Others use it if they map it or have it open. Every
-// process is looked at; for one that we may not look at, see InheritanceTest.
+// process is looked at; for one that we may not look at, see find_hidden_user.
 //
 // A mapping that can only be read is a copy away. Of an ordinary file (a library, a cache) that is as good. Of memory
 // that others write it is not: programs talk that way.
@@ -68,17 +68,9 @@ std::optional<Segment> segment_of(pid_t pid, const SharedMapping& mapping);
 // Asked before each other process is looked at, which may take for ever (onlooker.h). False: it is not to be looked at.
 using MayLook = std::function<bool(pid_t)>;
 
-// A process that cannot be looked at counts as a user of another's memory if it descends from that one, or if it bears
-// the same name, as a forked sibling does.
-class InheritanceTest {
- public:
-  explicit InheritanceTest(pid_t user);
-  bool operator()(pid_t hidden) const;
-
- private:
-  std::optional<std::string> name_;
-  std::set<pid_t> descendants_;
-};
+// Processes that cannot be looked at may have inherited memory from one of its users if they descend from it, or if
+// they bear the same name, as a forked sibling does. Returns such a one.
+std::optional<pid_t> find_hidden_user(const std::vector<pid_t>& hidden, const std::vector<pid_t>& users);
 
 // Why these shared mappings of `pid` keep it at home, or nothing: they are its own.
 std::optional<std::string> why_shared(pid_t pid, const std::vector<SharedMapping>& mappings,

@@ -51,7 +51,10 @@ bool TreeWalk::opens_kind_of(const NameNode& file) const {
 // A search for modules may go in order by chance, but it leaves subdirectories out, such as __pycache__.
 void TreeWalk::note_step(const NameNode& from, const NameNode& to, const NameNode& directory) {
   const auto is_left_out = [](const auto& entry) { return entry.second->is_directory() && !entry.second->is_listed; };
-  if (!is_orderly_) thorough_steps_ = std::ranges::any_of(from.children, is_left_out) ? 0 : thorough_steps_ + 1;
+  constexpr size_t kMostChecked = 256;  // A guest may go to and fro between two large directories.
+  if (!is_orderly_)
+    thorough_steps_ =
+        std::ranges::any_of(from.children | std::views::take(kMostChecked), is_left_out) ? 0 : thorough_steps_ + 1;
   for (const auto [order, run] : std::views::zip(Listing::kOrders, runs_)) {
     const bool is_forwards = place_of(from, directory, order) < place_of(to, directory, order);
     run = is_forwards ? std::max(run, 0) + 1 : std::min(run, 0) - 1;

@@ -290,8 +290,10 @@ void FileServer::answer(WatchedTree& tree, Session& session, const NameMessage& 
     const bool is_behind_link = kind == Kind::fetch && !answer.empty() && answer.back().is_link();
     const std::string path =
         is_behind_link && tree.resolve(question.path, &answer) ? answer.back().path : question.path;
-    has_missed |= kind == Kind::look_up && request.purpose == NameRequest::Purpose::other;
-    if (kind == Kind::look_up) tree.look_up(path, question.as<u32>().value_or(0), &answer);
+    const bool is_guess = request.purpose != NameRequest::Purpose::other;
+    const auto reach = is_guess ? WatchedTree::Reach::known_servers : WatchedTree::Reach::all;
+    has_missed |= kind == Kind::look_up && !is_guess;
+    if (kind == Kind::look_up) tree.look_up(path, question.as<u32>().value_or(0), &answer, reach);
     if (kind == Kind::confirm) tree.confirm(question.data, &answer);
     if (kind == Kind::list) tree.list(path, &answer);
     if (kind == Kind::survey && !is_confined) tree.survey(path, question.as<u32>().value_or(UINT32_MAX), &answer);

@@ -92,6 +92,10 @@ bool WatchedTree::is_mount_of_server(const std::string& path) const {
   return mount != mount_points_.end() && (is_shared(mount->second) || mount->second == FileSystem::mounts);
 }
 
+bool WatchedTree::is_beyond(Reach reach, const std::string& path) const {
+  return reach == Reach::known_servers && !entries_.contains(path) && is_mount_of_server(path);
+}
+
 // A mount of another type is not even looked at, because its server may not answer.
 FileSystem WatchedTree::system_of(const std::string& path) const {
   constexpr unsigned long kNoSymlinkFollowing = 0x2000;  // ST_NOSYMFOLLOW
@@ -193,7 +197,7 @@ void WatchedTree::confirm(std::string_view paths, NameMessage* answer) {
   }
 }
 
-void WatchedTree::look_up(std::string_view path, u32 known, NameMessage* answer) {
+void WatchedTree::look_up(std::string_view path, u32 known, NameMessage* answer, Reach reach) {
   if (!path.starts_with('/') || path.contains('\0')) return;
   const std::vector<std::string_view> names = split_at(path.substr(1), '/');
   std::string at = "/";
@@ -206,6 +210,7 @@ void WatchedTree::look_up(std::string_view path, u32 known, NameMessage* answer)
     }
     if (const auto entry = entries_.find(at); depth < known && entry != entries_.end() && entry->second.is_directory())
       continue;
+    if (is_beyond(reach, at)) return;
     answer->push_back(describe(at));
     if (answer->back().kind == Kind::dropped) return;
     if (answer->back().kind == Kind::absent && !is_shared(entries_.at(at).system)) offer_listing(parent, answer);
@@ -226,8 +231,7 @@ bool WatchedTree::resolve(std::string path, NameMessage* answer, Reach reach) {
   for (std::string_view rest = path; is_directory(at);) {
     const std::string_view name = take_component(rest);
     at = name == ".." ? directory_of(at) : name == "." || name.empty() ? at : joined(at, name);
-    if (at.size() >= PATH_MAX || (reach == Reach::known_servers && !entries_.contains(at) && is_mount_of_server(at)))
-      break;
+    if (at.size() >= PATH_MAX || is_beyond(reach, at)) break;
     if (links == 0 && !rest.empty() && is_directory(at)) continue;
     if (++described > kMostDescribed) break;
     const NameItem& item = answer->emplace_back(describe(at));
@@ -432,9 +436,13 @@ void WatchedTree::note_fetch(const std::string& path, u64 bytes) {
 // it has cost about as much as sending it again would.
 void WatchedTree::compare_polled() {
   constexpr size_t kFew = 64;  // These cost little, and are kept.
+  const auto leads_further = [&](const std::string& path) {
+    const auto below = entries_.at(path).is_directory() ? entries_.lower_bound(path + '/') : entries_.end();
+    return below != entries_.end() && below->first.starts_with(path + '/');
+  };
   for (auto next = polled_.begin(); next != polled_.end();) {
     const std::string path = next->first;
-    const bool is_spent = polled_.size() > kFew && entries_.at(path).is_file() && next->second-- == 0;
+    const bool is_spent = polled_.size() > kFew && !leads_further(path) && next->second-- == 0;
     is_spent ? drop(path) : compare(path);
     next = polled_.upper_bound(path);
   }

@@ -17,9 +17,9 @@ class WatchedTree {
 
   // Returns false if the user may have no more inotify instances.
   bool is_usable() const { return inotify_ && mounts_; }
-  // Describes the components of `path` from number `known` on, up to the first that is no directory.
-  void look_up(std::string_view path, u32 known, NameMessage* answer);
   enum class Reach : u8 { all, known_servers };  // The latter are those that a guest has asked for.
+  // Describes the components of `path` from number `known` on, up to the first that is no directory.
+  void look_up(std::string_view path, u32 known, NameMessage* answer, Reach reach = Reach::all);
   // Follows links and "..". Returns true if the answer now ends with what the path leads to. Directories before the
   // first link are described only if the tree lacks them.
   bool resolve(std::string path, NameMessage* answer, Reach reach = Reach::all);
@@ -76,6 +76,7 @@ class WatchedTree {
   NameItem describe_again(const std::string& path);
   void look_for_unreported_change(const std::string& path);
   bool is_mount_of_server(const std::string& path) const;
+  bool is_beyond(Reach reach, const std::string& path) const;
   FileSystem system_of(const std::string& path) const;
   bool is_of_other_system(const NameItem& item, FileSystem expected) const;
   void offer_listing(const std::string& directory, NameMessage* answer);
