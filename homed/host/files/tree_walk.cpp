@@ -43,7 +43,7 @@ void TreeWalk::note_use(const Walk& walk, Need need) {
 }
 
 bool TreeWalk::opens_kind_of(const NameNode& file) const {
-  constexpr u32 kHabit = 3;
+  constexpr u32 kHabit = 6;
   const auto found = endings_.find(ending_of(file));
   return is_orderly_ && found != endings_.end() && found->second >= kHabit;
 }
