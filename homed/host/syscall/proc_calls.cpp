@@ -71,7 +71,8 @@ std::string with_home_names(std::string_view text, const FileCatalogue& catalogu
     const size_t name_at = line.find('/');
     const std::vector<MapsLine> parsed = name_at != std::string_view::npos ? parse_maps(line) : std::vector<MapsLine>();
     const image::File* const file = parsed.empty() ? nullptr : catalogue.find({parsed[0].device, parsed[0].inode});
-    result += file != nullptr ? fmt::format("{}{}\n", line.substr(0, name_at), as_in_maps(file->path)) : std::string(line);
+    result +=
+        file != nullptr ? fmt::format("{}{}\n", line.substr(0, name_at), as_in_maps(file->path)) : std::string(line);
   }
   return result;
 }
