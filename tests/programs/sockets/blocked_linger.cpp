@@ -14,7 +14,9 @@ int main() {
   fill(data, sizeof data, 9);
   size_t total = 0;
   ssize_t sent;
-  while ((sent = send(pair[0], data, sizeof data, MSG_DONTWAIT)) > 0) total += static_cast<size_t>(sent);
+  // An acknowledgement may make room after a short send, so the next one must go on where that has ended.
+  while ((sent = send(pair[0], data + total % sizeof data, sizeof data - total % sizeof data, MSG_DONTWAIT)) > 0)
+    total += static_cast<size_t>(sent);
   CHECK_EQ(errno, EAGAIN);
   int closed[2];
   CHECK_EQ(pipe(closed), 0);
