@@ -17,9 +17,10 @@ Walk NameClient::look_up(const Lookup& lookup, bool may_block) {
     if (cache_->is_silent()) return {};
     if (!is_member()) return {cache_->session() != 0 || cache_->may_connect() ? Outcome::miss : Outcome::at_home};
     if (!refusal_.empty() || (is_from_cwd && !cwd_)) return {};
+    if (is_from_cwd && cwd_->is_in_doubt()) return {Outcome::miss};
     std::vector<NodePtr> shared;
-    Walk walk = cache_->tree().walk(is_from_cwd ? *cwd_ : lookup.start.value_or(NameRef()), lookup.path, lookup.follows,
-                                    lookup.need, &shared);
+    const NameRef start = is_from_cwd ? cwd_->node : lookup.start.value_or(NameRef());
+    Walk walk = cache_->tree().walk(start, lookup.path, lookup.follows, lookup.need, &shared);
     if (walk.outcome == Outcome::stale && is_from_cwd) return {Outcome::miss};
     if (walk.outcome == Outcome::stale || walk.outcome == Outcome::at_home) return walk;
     syncs_left_ = kSyncedReplies;
@@ -110,7 +111,7 @@ NameMessage NameClient::join(NameRequest::Join mode) {
   const Walk cwd = cache_->tree().walk({}, items->front().path, false, Need::nothing);
   const bool is_it = cwd.attributes.status.stx_ino == membership_.cwd_inode &&
                      device_of(cwd.attributes.status) == membership_.cwd_device;
-  if (cwd_changes == cwd_changes_) cwd_ = cwd.is_stable() && is_it ? std::optional<NameRef>(cwd.node) : std::nullopt;
+  if (cwd_changes == cwd_changes_) cwd_ = cwd.is_stable() && is_it ? std::optional(WorkingDirectory{cwd.node}) : std::nullopt;
   prefetcher_.on_join(lock, *items);
   return *items;
 }
@@ -136,10 +137,10 @@ std::string NameClient::why_off() const {
              : refusal_;
 }
 
-void NameClient::note_new_cwd(const NameRef& directory) {
+void NameClient::note_new_cwd(WorkingDirectory directory) {
   const NameCache::Lock lock = cache_->lock();
   ++cwd_changes_;
-  cwd_ = directory;
+  cwd_ = std::move(directory);
 }
 
 // Landlock may forbid the signal.

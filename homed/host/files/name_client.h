@@ -16,6 +16,17 @@ struct Lookup {
   Need need = Need::nothing;
 };
 
+// A working directory as a walk has found it. The cache's lock protects its nodes.
+struct WorkingDirectory {
+  NameRef node;
+  std::vector<NodePtr> detours;
+
+  // Home may have gone another way if a detour has changed, and no event tells of another client's change.
+  bool is_in_doubt() const {
+    return std::ranges::any_of(detours, [](auto& each) { return each->is_dropped || each->attributes.is_shared != 0; });
+  }
+};
+
 // The call by which a deputy sends the sync signal. Its arguments point into this object.
 struct SyncCall {
   u64 ticket = 0;
@@ -62,7 +73,7 @@ class NameClient {
   // Returns an empty text if the guest can use the tree.
   std::string why_off() const;
   // Its next lookup finds out where it is, unless the new directory is known.
-  void note_new_cwd(const NameRef& directory);
+  void note_new_cwd(WorkingDirectory directory);
   // Returns nothing unless the guest is likely to use the tree after its next reply.
   std::optional<SyncCall> sync_call();
 
@@ -84,7 +95,7 @@ class NameClient {
   std::string refusal_;
   bool is_inherited_ = false;
   Membership membership_;
-  std::optional<NameRef> cwd_;  // There is none if the tree cannot have it.
+  std::optional<WorkingDirectory> cwd_;  // There is none if the tree cannot have it.
   u64 cwd_changes_ = 0;
   Confirmations confirmations_;
 };

@@ -342,12 +342,11 @@ Verdict get_cwd(Request& request) {
   return answer_with(request, request.args[0], Argument::text(path).input, std::ssize(path) + 1);
 }
 
-// Home executes it. A link on the way could be changed without a word to its target, and so could the place of a
-// directory that is left by "..". A path with either is no guide.
+// Home executes it, and the tree tells where that leads.
 Verdict change_cwd(Request& request) {
   const FilePtr file = request.row.nr == SYS_fchdir ? table_of(request).find(request.fd_arg(0)).file : nullptr;
   const Walk walk = request.row.nr == SYS_fchdir ? walk_to_start(request, file) : PathArguments(request).look_up({});
-  if (walk.outcome == Outcome::found && walk.detours.empty()) request.new_cwd = walk.node;
+  if (walk.outcome == Outcome::found) request.new_cwd = {walk.node, walk.detours};
   return unless_found(walk);
 }
 

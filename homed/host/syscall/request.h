@@ -35,7 +35,7 @@ struct Request {
   std::optional<DescriptorTable::HomeCall> at_home;
   std::shared_ptr<OpenFile> file;  // This is its first argument.
   u64 awaited_batch = 0;           // It reports the failures up to this one.
-  NameRef new_cwd;
+  WorkingDirectory new_cwd;
   Observation asked;
   std::optional<AnswerKey> answer_key;  // Home's answer is kept under this.
   bool path_exists = false;             // The name cache has found the program that it executes.

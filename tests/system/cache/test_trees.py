@@ -2,6 +2,8 @@
 """A walk through many directories waits only a few times, whatever their size and whatever the node knew of them."""
 import os
 import random
+import subprocess
+import sys
 import unittest
 from pathlib import Path
 
@@ -11,6 +13,10 @@ from workers import Case, waits_in
 
 DIRECTORIES = 256
 FEW = DIRECTORIES // 2  # Without prefetch there is at least one miss for each directory.
+# The pause lets the tree have each state for a moment.
+CHANGE_WAYS = """import os, time
+for old, new in [('d', 'other'), ('other', 'd')] * 100_000:
+    os.symlink(new, 'next'), os.rename('next', 'link'), os.rename(old + '/e', new + '/e'), time.sleep(0.005)"""
 READ_ALL = "sorted(cat(f'{top}/{name}') for top, _, names in os.walk('tree') for name in names)"
 STAT_ALL = "sorted(stat(f'{top}/{name}') for top, _, names in os.walk('tree') for name in names)"
 
@@ -118,6 +124,23 @@ class Walks(Case):
 
 
 class DirectoryDescriptors(Case):
+    def test_a_chdir_up_or_through_a_link_waits_only_once(self):
+        os.symlink("d/e", "link")
+        tour = "os.chdir('link'), os.getcwd(), os.chdir('..'), stat('f'), os.chdir('..'), stat('d')"
+        self.same(tour)
+        self.assertLess(waits_in(self.away, f"[({tour}) for _ in range(20)]", call="newfstatat"), 10)
+
+    def test_a_chdir_races_with_changes_of_its_way(self):
+        """Home says where it has ended, because the tree has no name in /proc."""
+        os.mkdir("other")
+        os.symlink("d", "link")
+        self.away.run("top = os.getcwd()", "below = os.open('d/e', os.O_RDONLY)",
+                      "def agrees(): return os.getcwd() == os.readlink('/proc/self/cwd')")
+        changer = self.enterContext(subprocess.Popen([sys.executable, "-S", "-c", CHANGE_WAYS]))
+        self.addCleanup(changer.kill)
+        for way in "os.chdir(top + '/link')", "os.fchdir(below) or os.chdir('..')":
+            self.assertEqual(self.away.run(f"sum({way} or not agrees() for _ in range(300))"), ["0"])
+
     def test_paths_that_start_at_o_path_are_looked_up_here(self):
         self.same("stat('d/f')")
         self.once("d = os.open('d', os.O_PATH | os.O_DIRECTORY)")
