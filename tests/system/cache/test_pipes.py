@@ -147,6 +147,13 @@ class PipeWrites(Case):
         self.assertLess(self.waits_of_copy(100_000, 100, call="read"), 80)
 
     def test_the_pipe_takes_as_much_as_at_home_and_does_not_grow(self):
+        self.fill_and_drain("[out]")
+
+    def test_two_descriptions_of_the_pipe_share_its_room(self):
+        self.away.run("again = os.open(f'/proc/self/fd/{out}', os.O_WRONLY)")
+        self.fill_and_drain("[out, out, out, again, again, again]")
+
+    def fill_and_drain(self, descriptors):
         seed = int(os.environ.get("OMIG_TEST_SEED", random.randrange(10**6)))
         print("seed", seed)
         chance = random.Random(seed)
@@ -159,7 +166,7 @@ class PipeWrites(Case):
                     taken += (written := native.write(bytes(size)) or 0)
                     if written < size:
                         break
-            self.away.send(f"for size in {sizes}: os.write(out, bytes(size))")
+            self.away.send(f"for fd, size in zip({descriptors} * 40, {sizes}): os.write(fd, bytes(size))")
             until(lambda taken=taken: unread_in(self.drain) >= taken)
             self.assertEqual(unread_in(self.drain), taken)
             with open(self.drain, "rb", closefd=False) as reader:
