@@ -197,6 +197,8 @@ Verdict restrict_self(Request& request) {
 Verdict prctl(Request& request) {
   switch (request.args[0]) {
     case PR_SET_NAME: return set_name(request);
+    case PR_SET_DUMPABLE:  // Only root's homed can follow a process that has turned this off.
+      return request.args[1] == 0 ? Verdict::go_home("it stops being dumpable") : Verdict::forward();
     case PR_SET_THP_DISABLE:
     case PR_GET_THP_DISABLE:
     case PR_GET_TSC:
@@ -208,7 +210,7 @@ Verdict prctl(Request& request) {
     case PR_SET_FPEMU:
     case PR_SET_UNALIGN:
     case PR_SET_SYSCALL_USER_DISPATCH: return Verdict::go_home("it needs prctl");
-    default: return Verdict::forward();  // Credentials, dumpability and the like belong to the process at home.
+    default: return Verdict::forward();  // Credentials and the like belong to the process at home.
   }
 }
 

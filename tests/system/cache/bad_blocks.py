@@ -6,6 +6,8 @@ import subprocess
 import unittest
 from pathlib import Path
 
+from workers import mount_image
+
 BLOCK, GOOD_BLOCKS, SIZE = 4096, 25, 1 << 20
 
 
@@ -20,9 +22,7 @@ def mount_bad_file(case: unittest.TestCase, directory: Path, launcher: tuple[str
     subprocess.run(["mkfs.ext4", "-q", "-b", str(BLOCK), "-O", "^has_journal", "-d", files, image, "16M"], check=True,
                    capture_output=True)
     first_bad = int(subprocess.check_output(["debugfs", "-R", f"bmap f {GOOD_BLOCKS}", image], stderr=subprocess.PIPE))
-    if subprocess.run([*launcher, "mount", "-o", "loop,noatime", image, directory], capture_output=True).returncode:
-        case.skipTest("this machine cannot mount an image")
-    case.addCleanup(subprocess.run, [*launcher, "umount", "--lazy", directory], check=True)
+    mount_image(case, image, directory, "loop,noatime", launcher)
     device = subprocess.check_output(["losetup", "--noheadings", "--output", "NAME", "--associated", image], text=True)
     os.truncate(image, first_bad * BLOCK)
     subprocess.run(["losetup", "--set-capacity", device.strip()], check=True)

@@ -8,9 +8,9 @@ import tempfile
 import unittest
 from pathlib import Path
 
-from workers import Case, waits_in
+from workers import Case, Worker, forced_returns, homed, mount_image, waits_in
 
-USER, SET_DUMPABLE = 54321, 4
+USER, GET_DUMPABLE, SET_DUMPABLE = 54321, 3, 4
 # Python's own mappings keep a descriptor.
 MAP = """libc = ctypes.CDLL(None); libc.mmap.restype = ctypes.c_void_p
 def mapped(fd, prot): return (ctypes.c_char * 4096).from_address(libc.mmap(None, 4096, prot, mmap.MAP_SHARED, fd, 0))"""
@@ -33,9 +33,7 @@ class OtherUsers(Case):
         subprocess.run(["mkfs.ext4", "-q", "-I256", "-d", "files", "image", "8M"], check=True, capture_output=True)
         for change in "ctime 20200101", "ctime_extra 4000":
             subprocess.run(["debugfs", "-w", "-R", f"sif {name} {change}", "image"], check=True, capture_output=True)
-        if subprocess.run(["mount", "-o", "loop", "image", "files"], capture_output=True).returncode:
-            self.skipTest("this machine cannot mount an image")
-        self.addCleanup(subprocess.run, ["umount", "--lazy", self.root / "files"], check=True)
+        mount_image(self, "image", self.root / "files")
 
     def old_file(self, mode):
         path = self.root / "files/old"
@@ -74,6 +72,14 @@ class OtherUsers(Case):
         self.assertLess(waits_in(self.guest, f"[{steps[0]} for _ in range(50)]"), 25)
         os.rename("files/homes/user/f", "files/homes/other")
         self.assertEqual(self.guest.run(*steps), ["ENOENT", "4", "EACCES"])
+
+    def test_a_guest_goes_home_to_stop_being_dumpable(self):
+        guest = Worker(self.root)
+        self.addCleanup(guest.close)
+        guest.move("node2")
+        self.assertEqual(guest.run(MAP, f"libc.prctl({SET_DUMPABLE}, 0), libc.prctl({GET_DUMPABLE})")[1], "(0, 0)")
+        self.assertEqual(homed({"op": "where", "pid": guest.pid})["node"], "node1")
+        self.assertIn("dumpable", forced_returns(guest.pid)[0])
 
     def test_a_child_that_is_not_dumpable_shares_an_offset(self):
         """Both read at once, and no byte may reach them both."""

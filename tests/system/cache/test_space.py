@@ -8,7 +8,7 @@ import subprocess
 import unittest
 from pathlib import Path
 
-from workers import Case, waits_in
+from workers import Case, mount_image, waits_in
 
 OWNER = 54321  # XFS applies this owner's quota to root's writes too.
 
@@ -22,9 +22,7 @@ class OwnDisk(Case):
             image.truncate(4 << 30)
         subprocess.run([*mkfs, "-q", "image"], check=True)
         os.mkdir("disk")
-        if subprocess.run(["mount", "-o", options, "image", "disk"], capture_output=True).returncode:
-            self.skipTest(f"this machine cannot mount the image of {mkfs[0]} with {options}")
-        self.addCleanup(subprocess.run, ["umount", "--lazy", self.root / "disk"], check=True)
+        mount_image(self, "image", self.root / "disk", options)
 
     def fill(self, path: str) -> None:
         with open(path, "ab", buffering=0) as file:

@@ -48,6 +48,13 @@ def forced_returns(pid):
     return [line for line in lines if f" {pid} goes home: " in line]
 
 
+def mount_image(case, image, directory, options="loop", launcher=()):
+    """Mounts it until the end of that test. The launcher runs `mount`."""
+    if subprocess.run([*launcher, "mount", "-o", options, image, directory], capture_output=True).returncode:
+        case.skipTest(f"this machine cannot mount the image with {options}")
+    case.addCleanup(subprocess.run, [*launcher, "umount", "--lazy", directory], check=True)
+
+
 class Worker:
     def __init__(self, directory, arguments=(), **options):
         words = [sys.executable, "-S", Path(__file__).with_name("worker.py"), *arguments]
