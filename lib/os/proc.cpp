@@ -183,6 +183,10 @@ std::vector<u32> status_ids(std::string_view status, std::string_view name) {
   return ids;
 }
 
+bool is_checkpoint_file(std::string_view path) {
+  return path.contains(kCheckpointName) && path.ends_with(" (deleted)");
+}
+
 std::optional<MappingLine> parse_mapping_line(std::string_view line) {
   MappingLine mapping;
   if (!take_number(line, 16, '-', &mapping.start) || !take_number(line, 16, ' ', &mapping.end) || line.size() < 5)
@@ -203,7 +207,7 @@ std::optional<MappingLine> parse_mapping_line(std::string_view line) {
   line.remove_prefix(static_cast<size_t>(next - line.data()));
   mapping.path = line.substr(std::min(line.find_first_not_of(' '), line.size()));
   // A checkpoint's file stands for private memory.
-  if (mapping.shared && mapping.path.contains(kCheckpointName)) mapping.shared = false;
+  if (mapping.shared && is_checkpoint_file(mapping.path)) mapping.shared = false;
   return mapping;
 }
 

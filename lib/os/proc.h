@@ -103,6 +103,8 @@ struct MappingLine {
   std::string_view path;  // Points into the line, and includes a trailing " (deleted)".
 };
 std::optional<MappingLine> parse_mapping_line(std::string_view line);
+// Returns true if such a line's path is of a checkpoint on disk (lib/image/disk_checkpoint.h).
+bool is_checkpoint_file(std::string_view path);
 // Returns a path as such a line has it, with its newlines escaped.
 std::string as_in_maps(std::string path);
 

@@ -76,7 +76,8 @@ struct Extent {
 bool find_first_on_disk(Extent* found) {
   *found = {};
   return for_each_line("/proc/thread-self/maps", [&](const char* line) {
-    if (behind(line, kCheckpointName) == nullptr) return found->end == 0;
+    const char* const rest = behind(line, kCheckpointName);
+    if (rest == nullptr || behind(rest, " (deleted)") == nullptr) return found->end == 0;
     const u64 start = number_at(line, 16);
     if (found->end != 0 && found->end != start) return false;
     *found = {found->end == 0 ? start : found->start, number_at(behind(line, "-"), 16)};

@@ -21,7 +21,6 @@
 #include "lib/base/utf8.h"
 #include "lib/abi/pagemap_scan.h"
 #include "lib/image/anchor.h"
-#include "lib/image/disk_checkpoint.h"
 #include "lib/os/proc.h"
 
 namespace omig::host {
@@ -135,7 +134,7 @@ Mappings mappings_from(pid_t pid, std::vector<MapsLine> lines, FileCatalogue* fi
       vma.kind = image::VmaKind::vvar_vclock;
     } else if (line.path == "[stack]") {
       vma.flags |= image::kGrowsDown;
-    } else if (line.path.find(kCheckpointName) != std::string::npos) {
+    } else if (is_checkpoint_file(line.path)) {
       vma.flags = image::kFileAtHome | image::kOnDisk;
       if (!result.vmas.empty() && result.vmas.back().flags == vma.flags && result.vmas.back().end == vma.start) {
         result.vmas.back().end = vma.end;  // It has grown between two checkpoints.
