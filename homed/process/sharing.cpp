@@ -191,6 +191,7 @@ bool is_attached_elsewhere(const SharedMapping& m, const std::vector<SharedMappi
 }
 
 std::optional<pid_t> find_hidden_user(const std::vector<pid_t>& hidden, const std::vector<pid_t>& users) {
+  if (hidden.empty()) return std::nullopt;
   std::set<std::optional<std::string>> names;
   std::set<pid_t> descendants;
   for (const pid_t user : users) {

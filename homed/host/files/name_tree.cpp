@@ -212,7 +212,7 @@ Walk NameTree::walk(const NameRef& start, std::string_view path, bool follows, N
     if (name == "..") detours.push_back(node);
     if (std::optional<Walk> ended = step(node, name, from_name_on, shared)) return ending(std::move(*ended));
     note_node();
-    if (!S_ISLNK(node->attributes.status.stx_mode) || (path.empty() && !follows)) continue;
+    if (!node->is_link() || (path.empty() && !follows)) continue;
     if (++links > kMostLinks || is_shared_directory(*node->parent.lock())) return {};
     detours.push_back(node);
     if (path.empty() && !last_link) last_link = node;

@@ -57,8 +57,10 @@ void Scans::keep_listing() {
   Directory& scan = directories_[directory->path];
   scan.listing = directory->listing;
   scan.passes.clear();
-  for (const Listing::Order order : Listing::kOrders)
-    std::ranges::sort(scan.passes.emplace_back(order, scan.listing->names()).names, {}, place_in(order));
+  for (const Listing::Order order : Listing::kOrders) {
+    Pass& pass = scan.passes.emplace_back(order, scan.listing->names());
+    if (order != Listing::Order::sorted) std::ranges::sort(pass.names, {}, place_in(order));
+  }
 }
 
 // A name that comes unasked costs about an eighth of a wait. So it pays for a guest that takes every eighth name, in

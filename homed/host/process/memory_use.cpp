@@ -4,6 +4,7 @@
 #include <sys/mman.h>
 #include <sys/syscall.h>
 
+#include "homed/host/memory/advice.h"
 #include "homed/host/process/guest.h"
 #include "homed/host/process/home_room.h"
 #include "lib/os/proc.h"
@@ -74,7 +75,6 @@ void raise_peak_at_home(Guest& guest, Deputy& home, u64 coming_bytes) {
   constexpr u64 kWorthIt = 16U << 20;  // Programs under omig get smaller peaks from the ledger.
   constexpr u64 kViews = 128;
   constexpr u64 kPopulateRead = 22;  // MADV_POPULATE_READ, Linux 5.14
-  constexpr u64 kCollapse = 25;      // MADV_COLLAPSE, Linux 6.1
   const u64 peak_kib = guest.memory_use.unrecorded().peak_kib;
   if (peak_kib > (kPinsBytes - kHugePage) / 1024 || peak_kib * 1024 < coming_bytes + kWorthIt ||
       has_image_at_home(guest))
@@ -94,7 +94,7 @@ void raise_peak_at_home(Guest& guest, Deputy& home, u64 coming_bytes) {
   // The kernel collapses nothing that is empty.
   for (u64 at = start; at < start + piece; at += kHugePage)
     calls.push_back({SYS_madvise, {at, kPageSize, kPopulateRead}});
-  calls.push_back({SYS_madvise, {start, piece, kCollapse}});
+  calls.push_back({SYS_madvise, {start, piece, kMadvCollapse}});
   for (u64 at = start + piece; at < end; at += piece)
     calls.push_back({SYS_mremap, {start, 0, std::min(piece, end - at), MREMAP_MAYMOVE | MREMAP_FIXED, at}});
   calls.push_back({SYS_madvise, {start, bytes, kPopulateRead}});
