@@ -95,9 +95,9 @@ inline constexpr u32 kDigestFileCall = OMIG_NUMBER(pseudo_call, 0x10007);
 
 // PostedCall::nr, for calls that no kernel has. Each but kPostWarning begins with a descriptor.
 
-// It opens the path in its bytes under that free number. The other arguments are the flags, the inode (0 for a
-// directory) and the nanoseconds of its birth. If the path names another file by now, it gets an empty memfd and fails
-// with ESTALE.
+// It opens a file under that free number. The other arguments are the flags, the file's inode, generation (posts.h) and
+// device, and a directory. Its bytes are an absolute path, and one from that directory which may be empty. If neither
+// names that file by now, it gets an empty memfd and fails with ESTALE.
 inline constexpr u32 kPostReopen = OMIG_NUMBER(pseudo_call, 0x10010);
 inline constexpr u32 kPostDuplicate = OMIG_NUMBER(pseudo_call, 0x10011);    // It is dup3 to a number that is free.
 inline constexpr u32 kPostSkipEntries = OMIG_NUMBER(pseudo_call, 0x10012);  // It reads a directory to its end.

@@ -20,6 +20,26 @@ struct PostedCall {
   u32 bytes = 0;
 };
 
+// A file's *generation* tells it from an earlier one with the same inode number, and is 0 if nothing does. It is made
+// from its time of birth, or else from its handle.
+constexpr u64 generation_of_birth(i64 seconds, u32 nanoseconds) {
+  return static_cast<u64>(seconds) * 1'000'000'000 + nanoseconds;
+}
+
+// This is what name_to_handle_at fills in.
+struct FileHandle {
+  u32 bytes = sizeof data;
+  i32 type = 0;
+  u8 data[128] = {};
+
+  // This is FNV-1a.
+  constexpr u64 generation() const {
+    u64 hash = 0xcbf29ce484222325;
+    for (const u8 byte : data) hash = (hash ^ byte) * 0x100000001b3;
+    return hash;
+  }
+};
+
 // The reply to a batch has one for each call that has failed.
 struct PostFailure {
   u32 index = 0;

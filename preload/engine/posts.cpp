@@ -60,22 +60,39 @@ long duplicate(u64 from, u64 to, u64 flags) {
   return -EBUSY;
 }
 
-// An inode's number is given out again, so its time of birth counts too. A directory cannot be copied, so any will do.
 bool is_expected(const PostedCall& call, u64 start, u64 path) {
-  constexpr u64 kEmptyPathNoFollow = 0x1100;
+  constexpr u64 kEmptyPath = 0x1000, kFollow = 0x400;
+  const u64 generation = call.args[3];
   struct statx found{};
-  if (sys(__NR_statx, start, path, kEmptyPathNoFollow, STATX_INO | STATX_BTIME, addr(&found)) != 0) return false;
-  return call.args[2] == 0 ? (found.stx_mode & 0170000) == 0040000
-                           : found.stx_ino == call.args[2] && found.stx_btime.tv_nsec == call.args[3];
+  if (sys(__NR_statx, start, path, kEmptyPath, STATX_INO | STATX_BTIME, addr(&found)) != 0 ||
+      found.stx_ino != call.args[2] || (u64{found.stx_dev_major} << 32 | found.stx_dev_minor) != call.args[4])
+    return false;
+  if (generation == 0 || generation == wire::generation_of_birth(found.stx_btime.tv_sec, found.stx_btime.tv_nsec))
+    return true;
+  wire::FileHandle handle;
+  i32 mount = 0;
+  return sys(__NR_name_to_handle_at, start, path, addr(&handle), addr(&mount), kEmptyPath | kFollow) == 0 &&
+         handle.generation() == generation;
 }
 
-long reopen(const PostedCall& call, const u8* path) {
+// The open of another file could block or have an effect, so the path is looked at first.
+long open_if_expected(const PostedCall& call, u64 start, const u8* path) {
+  if (*path == 0 || !is_expected(call, start, addr(path))) return -ESTALE;
+  const long fd = sys(__NR_openat, start, addr(path), call.args[1]);
+  if (failed(fd) || is_expected(call, fd, addr(""))) return fd;
+  sys(__NR_close, fd);
+  return -ESTALE;
+}
+
+long reopen(const PostedCall& call, const u8* paths) {
   const u64 number = call.args[0], flags = call.args[1];
-  if (call.bytes == 0 || path[call.bytes - 1] != 0) return -EINVAL;
+  u64 second_at = 0;
+  while (second_at < call.bytes && paths[second_at++] != 0) continue;
+  if (second_at == call.bytes || paths[call.bytes - 1] != 0) return -EINVAL;
   const RaisedLimit room(kMostFiles, number + 1);  // Somebody may have lowered the limit since.
-  long fd = is_expected(call, kHere, addr(path)) ? sys(__NR_openat, kHere, addr(path), flags) : -ESTALE;
-  const bool is_stale = failed(fd) || !is_expected(call, fd, addr(""));
-  if (is_stale && !failed(fd)) sys(__NR_close, fd);
+  long fd = open_if_expected(call, kHere, paths);
+  if (failed(fd)) fd = open_if_expected(call, call.args[5], paths + second_at);
+  const bool is_stale = failed(fd);
   if (is_stale) fd = sys(__NR_memfd_create, addr("replaced"), (flags & kCloseOnExec) != 0 ? 1 : 0);
   long result = fd;
   if (!failed(fd) && static_cast<u64>(fd) != number) {

@@ -182,7 +182,10 @@ bool DescriptorTable::close(HomeFd fd) {
   if (file == channel_file_) empty_channel(true);
   // Others can notice the end of a pipe, of a lock or of a writer, and must then find all that came before.
   const bool is_pipe = file->type == OpenFile::Type::pipe;
-  if (is_pipe || has_locks_ || file->sharing != Sharing::none || !file->is_read_only()) publish_held_back(is_pipe);
+  const auto starts_here = [&](const FilePtr& each) { return each->deferred && each->deferred->origin.start == fd; };
+  if (is_pipe || has_locks_ || file->sharing != Sharing::none || !file->is_read_only() ||
+      std::ranges::any_of(unpublished_, starts_here))
+    publish_held_back(is_pipe);
   if (!file->is_only_here()) outbox_.post({SYS_close, {static_cast<u64>(fd.value)}});
   if (is_pipe) outbox_.flush(false);
   remove(fd.value);
@@ -248,9 +251,10 @@ void DescriptorTable::publish(const FilePtr& file) {
     OpenFile::Deferred& open = *file->deferred;
     const u64 flags = file->flags | (closes(first) ? O_CLOEXEC : 0);
     open.failure = LateError::of("");
-    const u64 inode = file->type == OpenFile::Type::file ? file->status.st_ino : 0;
-    open.batch = outbox_.post({wire::kPostReopen, {first, flags, inode, open.birth_ns}},
-                              Argument::text(file->path).input, open.failure);
+    const u64 device = u64{major(file->status.st_dev)} << 32 | minor(file->status.st_dev);
+    const auto start = static_cast<u64>(open.origin.start.value);
+    open.batch = outbox_.post({wire::kPostReopen, {first, flags, file->status.st_ino, open.generation, device, start}},
+                              Argument::text(file->path + '\0' + open.origin.path).input, open.failure);
     unconfirmed_.push_back(file);
     for (const i32 number : std::span(file->numbers).subspan(1))
       outbox_.post(duplication(wire::kPostDuplicate, first, number, closes(number)));

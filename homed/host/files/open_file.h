@@ -65,12 +65,18 @@ struct OpenFile : FileFacts {
     idle,    // No other process is known to use it, but news may tell of one.
     active,  // Only home can keep its offset.
   };
+  // A relative path, with a start that home has. It still leads to the file after a rename above that start.
+  struct Origin {
+    HomeFd start{AT_FDCWD};
+    std::string path;
+  };
   // An open that the host has answered, until home has found the same file.
   struct Deferred {
-    u32 birth_ns = 0;
+    u64 generation = 0;
     u64 size = 0;
     Blocks content;
     std::shared_ptr<const Fd> stored;  // A large file has this in place of `content`.
+    Origin origin;
     std::vector<wire::PostedCall> mmaps;
     u64 batch = 0;  // It is 0 until the open has been posted.
     std::shared_ptr<LateError> failure;

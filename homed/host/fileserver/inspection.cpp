@@ -4,10 +4,12 @@
 #include <linux/fs.h>
 #include <sys/ioctl.h>
 #include <sys/mman.h>
+#include <sys/syscall.h>
 
 #include <climits>
 
 #include "homed/process/named_files.h"
+#include "lib/wire/posts.h"
 
 namespace omig::host {
 namespace {
@@ -54,6 +56,18 @@ std::chrono::nanoseconds time_since_change(const struct statx& status) {
   constexpr i64 kLatestS = i64{1} << 33;  // A later time would overflow.
   return std::chrono::system_clock::now().time_since_epoch() - std::chrono::nanoseconds(status.stx_ctime.tv_nsec) -
          std::chrono::seconds(std::clamp<i64>(status.stx_ctime.tv_sec, 0, kLatestS));
+}
+
+// A directory cannot be copied, so a false difference would fail the program's calls. An overlay gives one a new birth
+// when it copies it up, and a server may give it a new handle.
+u64 generation_of(const std::string& path, const struct statx& status, FileSystem system) {
+  if (S_ISDIR(status.stx_mode) ? system == FileSystem::overlay || is_shared(system) : !S_ISREG(status.stx_mode))
+    return 0;
+  if ((status.stx_mask & STATX_BTIME) != 0)
+    return wire::generation_of_birth(status.stx_btime.tv_sec, status.stx_btime.tv_nsec);
+  wire::FileHandle handle;
+  int mount = 0;
+  return syscall(SYS_name_to_handle_at, AT_FDCWD, path.c_str(), &handle, &mount, 0) == 0 ? handle.generation() : 0;
 }
 
 NameItem present_item(const std::string& path, NameAttributes found) {
@@ -112,6 +126,7 @@ Inspection inspect_shared(int inotify, const std::string& path, FileSystem syste
       (status.stx_mode & S_IFMT) != type)
     return result;
   found.is_stable = type != S_IFREG || ctime_shows_changes(system, path, file.get(), status);
+  found.generation = generation_of(path, status, system);
   found.is_settled = system != FileSystem::mfs && has_true_ctime(system, status) && is_old(status);
   result.item = present_item(path, found);
   return result;
@@ -224,6 +239,7 @@ Inspection inspect(int inotify, const std::string& path, FileSystem system, bool
   result.must_be_polled = !is_proven && may_poll && has_clean_pages && (writers == 0 || !may_lease);
   found.is_stable = is_proven || result.must_be_polled;
   if (found.is_stable != 0) found.xattrs = xattrs->absence_of(path, status);
+  found.generation = generation_of(path, status, system);
   found.has_lasting_offsets = system == FileSystem::disk;
   result.item = present_item(path, found);
   return result;

@@ -136,6 +136,7 @@ struct NameUse {
 
 struct NameAttributes {
   struct statx status{};
+  u64 generation = 0;  // See lib/wire/posts.h.
   i32 read_error = 0;  // These are what access(2) fails with, or 0.
   i32 execute_error = 0;
   u8 is_stable = 0;             // It cannot change unreported. Of other files only the name and the type hold.

@@ -80,6 +80,15 @@ class PathArguments {
   // Returns an argument, counted from the path.
   u64 behind(size_t distance) const { return request_.args.at(first_ + distance); }
 
+  OpenFile::Origin origin() const {
+    if (path_.starts_with('/')) return {};
+    if (directory().value == AT_FDCWD) return {directory(), path_};
+    const auto start = table_of(request_).find(directory());
+    if (!start || !start->is_only_here()) return {directory(), path_};
+    const auto& [above, way] = start->deferred->origin;
+    return way.empty() || way.size() >= PATH_MAX ? OpenFile::Origin() : OpenFile::Origin{above, way + '/' + path_};
+  }
+
   Walk look_up(Lookup lookup) const {
     if (!is_read_ || path_.empty()) return {};
     if (!path_.starts_with('/') && directory().value != AT_FDCWD) return look_up_in(directory(), path_, lookup);
@@ -207,7 +216,7 @@ Verdict open_setting(Request& request, const Walk& walk, const std::string& path
   const FilePtr file = file_opened_here(walk, path, flags);
   file->setting = walk.setting;
   const Block text(walk.setting, &walk.setting->text);
-  file->deferred = {walk.attributes.status.stx_btime.tv_nsec, text->size(), {text}};
+  file->deferred = {0, text->size(), {text}};
   if (!table_of(request).await_prompt_changes(request.may_block)) return Verdict::needs_worker();
   const std::optional<HomeFd> fd = table_of(request).open(file, (flags & O_CLOEXEC) != 0);
   return fd ? Verdict::answer(fd->value) : Verdict::forward();
@@ -215,7 +224,7 @@ Verdict open_setting(Request& request, const Walk& walk, const std::string& path
 
 // Home may find another file under that name, so the host must have all bytes of this one. They then go into a memfd,
 // to which the program's limit of a file's size applies.
-Verdict open_here(Request& request, const Walk& walk, u32 flags) {
+Verdict open_here(Request& request, const PathArguments& arguments, const Walk& walk, u32 flags) {
   const struct statx& status = walk.attributes.status;
   const bool is_file = S_ISREG(status.stx_mode);
   const u64 size = is_file ? status.stx_size : 0;
@@ -234,7 +243,7 @@ Verdict open_here(Request& request, const Walk& walk, u32 flags) {
   file->is_local = walk.attributes.is_shared == 0;
   file->has_name_of_open = true;
   file->mount_id = status.stx_mnt_id;
-  file->deferred = {status.stx_btime.tv_nsec, size, std::move(content).value_or(Blocks()), stored};
+  file->deferred = {walk.attributes.generation, size, std::move(content).value_or(Blocks()), stored, arguments.origin()};
   if ((is_file && needs_worker_to_delegate(request)) || !table_of(request).await_prompt_changes(request.may_block))
     return Verdict::needs_worker();
   const std::optional<HomeFd> fd = table_of(request).open(file, (flags & O_CLOEXEC) != 0);
@@ -373,7 +382,7 @@ Verdict open(Request& request) {
   const bool is_for_home = is_path || request.completes_checkpoint || request.guest().cache.names.is_confined();
   Verdict verdict = is_for_home    ? Verdict::forward()
                     : walk.setting ? open_setting(request, walk, arguments.path(), flags)
-                                   : open_here(request, walk, flags);
+                                   : open_here(request, arguments, walk, flags);
   if (verdict.kind != Verdict::Kind::forward) return verdict;
   request.opening = std::make_unique<Opening>(
       Opening{arguments.directory(), arguments.path(), flags, static_cast<u32>(arguments.behind(2)), walk});

@@ -1,0 +1,66 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Home opens a file later than its guest, and must get the same one although names change meanwhile."""
+import os
+import subprocess
+import unittest
+from pathlib import Path
+
+from test_space import OwnDisk
+
+EXCHANGE = "ctypes.CDLL(None).renameat2(-100, b'live', -100, b'other', 2)"
+# The guest computes while its open is held back, so that a change meets many of them.
+LINGER = "def linger(seconds):\n end = time.monotonic() + seconds\n while time.monotonic() < end: pass"
+
+
+class Reopens(OwnDisk):
+    def append_beside_exchanges(self, *steps):
+        """Returns how much reaches the guest's own tree and the other one. The steps define `opened`."""
+        for top in "live", "other":
+            os.makedirs(f"{top}/work/sub/deep")
+            Path(f"{top}/work/sub/deep/log").touch()
+        logs = [self.enterContext(open(f"{top}/work/sub/deep/log")) for top in ("live", "other")]
+        self.away.run(LINGER, *steps,
+                      "def append():\n d = opened(); linger(0.005)\n"
+                      " try: log = os.open('log', os.O_WRONLY | os.O_APPEND, dir_fd=d)\n"
+                      " except NotADirectoryError: return\n finally: os.close(d)\n os.write(log, b'.'); os.close(log)")
+        self.native.send(f"while True: {EXCHANGE}; time.sleep(0.02)")
+        self.assertEqual(self.away.run("for _ in range(100): append()"), ["None"])
+        return [len(log.read()) for log in logs]
+
+    def test_below_the_working_directory(self):
+        steps = "os.chdir('live/work')", "def opened(): return os.open('sub/deep', os.O_DIRECTORY)"
+        self.assertEqual(self.append_beside_exchanges(*steps), [100, 0])
+
+    def test_below_descriptors_that_are_closed_at_once(self):
+        steps = ("work = os.open('live/work', os.O_DIRECTORY); os.fsync(work)",
+                 "def below(start, name): fd = os.open(name, os.O_DIRECTORY, dir_fd=start); os.close(start); return fd",
+                 "def opened(): return below(below(os.dup(work), 'sub'), 'deep')")
+        self.assertEqual(self.append_beside_exchanges(*steps), [100, 0])
+
+    def assert_no_file_is_mixed(self, path):
+        """The call behind the close has home let go of the inode."""
+        self.away.run(LINGER, f"def halves():\n fd = os.open({path!r}, os.O_RDONLY); first = os.read(fd, 1)\n"
+                              " linger(0.012); os.fsync(fd); second = os.read(fd, 1); os.close(fd)\n"
+                              " os.access('.', os.W_OK); return first + second",
+                      "def attempt():\n try: return halves()\n except FileNotFoundError: return b''")
+        self.assertEqual(self.away.run("{attempt() for _ in range(60)} & {b'AB', b'BA'}"), ["set()"])
+
+    def test_an_inode_is_used_again_without_a_time_of_birth(self):
+        self.mount(["mkfs.ext4", "-I128", "-N64", "-J", "size=4"], "loop")
+        Path("disk/f").write_text("AA")
+        self.native.send("for text in ['BB', 'AA'] * 9999:\n"
+                         " os.unlink('disk/f'); open('disk/f', 'w').write(text); time.sleep(0.03)")
+        self.assert_no_file_is_mixed("disk/f")
+
+    def test_a_subvolume_is_exchanged_with_its_snapshot(self):
+        self.mount(["mkfs.btrfs"], "loop")
+        subprocess.run(["btrfs", "-q", "subvolume", "create", "disk/live"], check=True)
+        Path("disk/live/f").write_text("AA")
+        subprocess.run(["btrfs", "-q", "subvolume", "snapshot", "disk/live", "disk/other"], check=True)
+        Path("disk/other/f").write_text("BB")
+        self.native.send("os.chdir('disk')", f"while True: {EXCHANGE}; time.sleep(0.03)")
+        self.assert_no_file_is_mixed("disk/live/f")
+
+
+if __name__ == "__main__":
+    unittest.main()
