@@ -51,12 +51,21 @@ FileSystemStatus file_system_of(u64 fd, u64 device, u64 now_s) {
 // The kernel answers ENOSYS only if quotas of users, groups and projects are all off. An overlay hides those below it.
 bool may_have_quota(u64 fd, u64 fs_type) {
   constexpr u64 kQuotactlFd = 443, kGetState = 0x580800;  // QCMD(Q_XGETQSTATV, USRQUOTA)
-  constexpr u64 kGetAttributes = 0x801c581f;              // FS_IOC_FSGETXATTR, whose fourth word is the project.
   if (fs_type == BTRFS_SUPER_MAGIC) return has_btrfs_quotas(fd);
   u64 quotas[32] = {1};  // The first byte is the version of this structure.
-  u32 attributes[8] = {};
-  return !shows_quotas(fs_type) || sys(kQuotactlFd, fd, kGetState, 0, addr(quotas)) != -ENOSYS ||
-         (sys(__NR_ioctl, fd, kGetAttributes, addr(attributes)) == 0 && attributes[3] != 0);
+  return !shows_quotas(fs_type) || sys(kQuotactlFd, fd, kGetState, 0, addr(quotas)) != -ENOSYS;
+}
+
+// The host charges a write by its pages, but under a hint of XFS each page may take a whole extent.
+u64 room_for_writes(u64 fd, const FileSystemStatus& system) {
+  constexpr u64 kGetAttributes = 0x801c581f;  // FS_IOC_FSGETXATTR
+  struct {
+    u32 flags, extent_bytes, extents, project, copied_extent_bytes, rest[2];
+  } attributes{};
+  if (may_have_quota(fd, system.type)) return 0;
+  sys(__NR_ioctl, fd, kGetAttributes, addr(&attributes));
+  const u64 hinted_pages = (u64{attributes.extent_bytes} + attributes.copied_extent_bytes) / kPageSize;
+  return attributes.project != 0 ? 0 : system.available * system.block_bytes / (hinted_pages != 0 ? hinted_pages : 1);
 }
 
 u64 common_prefix(const u8* a, const u8* b, u64 most) {
@@ -91,8 +100,7 @@ void describe(const wire::Call& call, i64 result) {
     // The file server cannot tell that another user's file is being written.
     const auto user = static_cast<u64>(sys(__NR_geteuid));
     const bool is_own = user == 0 || user == described.status[3] >> 32;
-    if ((described.open_flags & kAccessMode) != 0 && is_own && !may_have_quota(fd, system.type))
-      described.free_bytes = system.available * system.block_bytes;
+    if ((described.open_flags & kAccessMode) != 0 && is_own) described.free_bytes = room_for_writes(fd, system);
     described.size_limit = limit[0];
   }
   memcpy(reinterpret_cast<void*>(call.args[5]), &described, sizeof described);

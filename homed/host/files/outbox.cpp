@@ -20,11 +20,11 @@ void Outbox::append(wire::PostedCall call, std::span<const u8> bytes, const std:
   }
   Batch& batch = batches_.back();
   wire::PostedCall before;
-  if (!batch.errors.empty()) std::memcpy(&before, &batch.bytes[batch.last_call_at], sizeof before);
+  if (!batch.calls.empty()) std::memcpy(&before, &batch.bytes[batch.last_call_at], sizeof before);
   const bool joins = call.nr == SYS_write && before.nr == SYS_write && std::ranges::equal(call.args, before.args);
   if (!joins) {
     batch.last_call_at = batch.bytes.size();
-    batch.errors.push_back(late);
+    batch.calls.push_back({call.nr, late});
   }
   call.bytes = bytes.size() + (joins ? before.bytes : 0);
   batch.bytes.resize(batch.last_call_at + sizeof call + call.bytes);
@@ -155,13 +155,17 @@ void Outbox::on_reply(u64 number, std::span<const u8> failures) {
   constexpr u32 kHighestErrno = 4'095;
   const std::lock_guard lock(mutex_);
   if (number != done_ + 1 || number > sent_ + (is_sending_ ? 1 : 0)) return;
-  const auto& errors = batches_.front().errors;
+  const std::vector<Batch::Call>& calls = batches_.front().calls;
   for (wire::PostFailure failure; failures.size() >= sizeof failure; failures = failures.subspan(sizeof failure)) {
     std::memcpy(&failure, failures.data(), sizeof failure);
-    if (failure.index >= errors.size() || !errors[failure.index]) continue;
-    errors[failure.index]->has_failed_write = false;
-    errors[failure.index]->error = static_cast<int>(std::min(failure.error, kHighestErrno));
-    if (!errors[failure.index]->file.empty()) failed_.insert(errors[failure.index]);
+    if (failure.index >= calls.size() || !calls[failure.index].late) continue;
+    const auto& [nr, late] = calls[failure.index];
+    // A refused change of an attribute must neither fail a good write, nor hide a bad one.
+    const bool is_write = nr == SYS_write || nr == SYS_pwrite64 || nr == wire::kPostToPipe;
+    if (!is_write && late->error != 0) continue;
+    late->has_failed_write = !is_write;
+    late->error = static_cast<int>(std::min(failure.error, kHighestErrno));
+    if (!late->file.empty()) failed_.insert(late);
   }
   batches_.pop_front();
   done_ = number;

@@ -20,7 +20,7 @@ namespace omig::host {
 struct LateError {
   std::string file;  // If this is not empty, an error that is not cleared goes to the program's stderr.
   std::atomic<int> error = 0;
-  std::atomic<bool> has_failed_write = false;  // A later write has returned it.
+  std::atomic<bool> has_failed_write = false;  // A later write has returned it, or it is not of a write.
 
   static std::shared_ptr<LateError> of(std::string file) {
     auto made = std::make_shared<LateError>();
@@ -73,7 +73,11 @@ class Outbox {
     Clock::time_point due = Clock::time_point::max();
     syscalls::Bytes bytes;
     size_t last_call_at = 0;
-    std::vector<std::shared_ptr<LateError>> errors;  // There is one for each call.
+    struct Call {
+      u32 nr = 0;
+      std::shared_ptr<LateError> late;
+    };
+    std::vector<Call> calls;
   };
 
   void append(wire::PostedCall call, std::span<const u8> bytes, const std::shared_ptr<LateError>& late);

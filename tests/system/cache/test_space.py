@@ -62,6 +62,13 @@ class Quotas(OwnDisk):
     def test_of_a_project(self) -> None:
         self.assert_writes_fail("p", "ENOSPC")
 
+    def test_each_byte_takes_an_extent(self) -> None:
+        self.mount(["mkfs.xfs"], "loop")
+        subprocess.run(["xfs_io", "-c", "extsize 16m", "disk"], check=True)
+        self.assertEqual(self.away.run("f = os.open('disk/f', os.O_WRONLY | os.O_CREAT)",
+                                       "for n in range(1000): os.pwrite(f, b'x', n << 24)", "os.close(f)", "n")[1:],
+                         ["ENOSPC", "None", str((os.path.getsize("disk/f") >> 24) + 1)])
+
 
 class OwnUse(OwnDisk):
     """The guest itself fills the disk, so its writes must fail where they do natively."""
@@ -156,6 +163,15 @@ class LateErrors(OwnDisk):
         self.assertEqual(self.away.run("os.write(out, bytes(65536))"), ["ENOSPC"])
         os.unlink("disk/filler")
         self.assertEqual(self.away.run("os.write(out, bytes(65536))", "os.close(out)"), ["65536", "ENOSPC"])
+
+    def test_a_refused_change_of_mode_fails_no_write(self) -> None:
+        self.mount(["mkfs.ext4", "-m0", "-N64", "-O", "^has_journal"], "loop")
+        self.away.run(*[f"{each} = os.open('disk/{each}', os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_APPEND)"
+                        for each in ("out", "other")])
+        subprocess.run(["chattr", "+a", "disk/out"], check=True)
+        results = self.away.run("os.fchmod(out, 0o600)", "os.write(other, b'x')", "os.close(other)",
+                                "os.write(out, b'x')", "os.close(out)")
+        self.assertEqual((results.count("EPERM"), results[3], Path("disk/out").read_text()), (1, "1", "x"))
 
     def test_when_the_file_is_closed(self) -> None:
         self.assert_reported("os.close(out)")
