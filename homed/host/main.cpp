@@ -2,7 +2,10 @@
 // omig-host: the mover at home, or the host on a visited node. Started by homed only.
 #include <execinfo.h>
 #include <fmt/format.h>
+#include <malloc.h>
+#include <pthread.h>
 #include <signal.h>
+#include <sys/resource.h>
 #include <unistd.h>
 
 #include <CLI/CLI.hpp>
@@ -42,6 +45,19 @@ void keep_freed_buffers() {
   constexpr size_t kBurstBytes = 4 << 20;
   void* volatile const block = operator new(kBurstBytes);
   operator delete(block);
+}
+
+// Under `ulimit -v` the 64 MiB that glibc reserves for each arena, and 8 MiB for each stack, would leave no room for
+// the bytes of calls.
+void spare_address_space() {
+  constexpr size_t kStackBytes = 1 << 20;
+  if (rlimit limit{}; getrlimit(RLIMIT_AS, &limit) != 0 || limit.rlim_cur == RLIM_INFINITY) return;
+  mallopt(M_ARENA_MAX, 1);
+  pthread_attr_t attributes;
+  pthread_attr_init(&attributes);
+  pthread_attr_setstacksize(&attributes, kStackBytes);
+  pthread_setattr_default_np(&attributes);
+  pthread_attr_destroy(&attributes);
 }
 
 }  // namespace
@@ -124,5 +140,6 @@ int main(int argc, char** argv) {
   host.token = ticket->key;
   for (const int group : groups) host.groups.emplace_back(group);
   keep_freed_buffers();
+  spare_address_space();
   omig::host::run_host(std::move(host));
 }

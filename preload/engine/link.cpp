@@ -328,6 +328,11 @@ long move_high(int fd) {
   const Guard guard = guard_range();
   u32& ours_from = state().ours_from;
   if (ours_from == 0 || guard.first < ours_from) __atomic_store_n(&ours_from, guard.first, __ATOMIC_RELEASE);
+  if (static_cast<u32>(fd) - guard.first <= guard.last - guard.first) {  // There may be no other free number.
+    constexpr u64 kSetFlags = 2, kCloseOnExecFlag = 1;
+    sys(__NR_fcntl, fd, kSetFlags, kCloseOnExecFlag);
+    return fd;
+  }
   long high;
   {
     const RoomForOurs room;

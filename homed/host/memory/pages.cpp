@@ -49,6 +49,8 @@ class PageSender {
   // The next ranges of a file are of this one, whose first byte would be at that address.
   void expect_file(const image::File* file, u64 start) { std::tie(file_, file_start_) = std::tie(file, start); }
 
+  // Without its descriptors it would take pages for missing.
+  bool is_open() const { return mem_ && pagemap_; }
   const Fd& pagemap() const { return pagemap_; }
 
   bool send_range(Range range, bool readable, bool keep_zeros) {
@@ -81,7 +83,8 @@ class PageSender {
     of_file += range;
     of_file -= own;
     PageSender to_file(*this, file_sink);
-    return std::ranges::all_of(of_file, [&](Range r) { return to_file.send_file_range(r, readable, false); }) &&
+    return to_file.is_open() &&
+           std::ranges::all_of(of_file, [&](Range r) { return to_file.send_file_range(r, readable, false); }) &&
            std::ranges::all_of(own, [&](Range r) { return send_range(r, readable, true); });
   }
 
@@ -319,6 +322,7 @@ bool send_pages(pid_t pid, const PageRequest& request, PageTarget& sink, PageSta
   PageSender sender(pid, sink, statistics);
   const std::vector<MapsLine> own_lines = request.maps.empty() ? read_maps(pid) : std::vector<MapsLine>();
   const std::span<const MapsLine> lines = request.maps.empty() ? own_lines : request.maps;
+  if (!sender.is_open() || lines.empty()) return false;
   for (const image::Vma& vma : request.vmas) {
     if (vma.kind != image::VmaKind::anonymous && vma.kind != image::VmaKind::file) continue;
     if ((vma.flags & image::kSegment) != 0) continue;  // segments.h

@@ -8,6 +8,7 @@
 #include "homed/host/memory/restore.h"
 #include "homed/host/memory/source.h"
 #include "homed/host/migrate/guest_source.h"
+#include "homed/host/net/descriptor_room.h"
 #include "homed/host/platform/adaptation.h"
 #include "homed/host/sandbox/listener.h"
 #include "homed/host/signal/local_waits.h"
@@ -169,6 +170,11 @@ Expected<> add_mappings(Guest& guest, pid_t lead, image::Image* image) {
     mappings = guest.files.with_catalogue(read);
   }
   if (mappings.refusal) return failure(*mappings.refusal);
+  // Home would take an empty list for the truth, and a return that fails halfway costs the program its mapped files.
+  if (constexpr size_t kDescriptorsOfMove = 4; mappings.lines.empty() || !can_open(kDescriptorsOfMove))
+    return can_open(1) && !is_still_frozen(lead)
+               ? guest_ended()
+               : failure(ErrorCode::busy, "busy: its host has no descriptor left, try again");
   image->vmas = std::move(mappings.vmas);
   guest.held_files.update_home_layout();
   guest.remote.update_slots(image->vmas, &guest.home_memory.vmas);

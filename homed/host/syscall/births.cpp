@@ -263,6 +263,11 @@ class Births::Job {
     return got == child.value || (got == -ECHILD && !parent_->deputy.process_exists(child));
   }
 
+  // Its pid cannot be another's then.
+  bool is_child_alive_at_home() {
+    return !is_thread() && parent_->deputy.call(SYS_wait4, {birth_->home_tid.value, 0, WNOHANG | __WALL, 0}) == 0;
+  }
+
   // A link comes at once, or when the network is back. A child that could not become a deputy, at a limit of processes,
   // has ended and is collected: natively there would have been none.
   std::optional<Arrival> await_link(wire::Role role, i32 tid) {
@@ -292,7 +297,7 @@ class Births::Job {
     const auto await_spare = [&](HomeTid tid) { return await_link(wire::Role::thread, tid.value); };
     const bool has_the_rest = is_thread() ? batch_->collect_spares(await_spare) : birth_->ear.has_value();
     if (birth_->link && has_the_rest) return true;
-    if (birth_->link) take_back();
+    if (birth_->link || is_child_alive_at_home()) take_back();
     go_home("a child could not be made at home (ulimit -u, pids.max: one that is away counts as two)");
     return false;
   }
@@ -300,7 +305,10 @@ class Births::Job {
   // The child cannot be created here, and must be gone from home before its parent goes on.
   void take_back() {
     constexpr int kLooks = 200;
-    abandon(*birth_, births_.context_.facts.first_seq());
+    if (birth_->link || birth_->idle)
+      abandon(*birth_, births_.context_.facts.first_seq());
+    else
+      parent_->deputy.call(SYS_kill, {birth_->home_tid.value, SIGKILL});
     for (int looks = 0; !is_thread() && looks < kLooks && !has_ended_at_home(); ++looks)
       std::this_thread::sleep_for(milliseconds(5));
   }

@@ -9,6 +9,7 @@
 
 #include "homed/host/coherence/copy_checks.h"
 #include "homed/host/memory/advice.h"
+#include "homed/host/net/descriptor_room.h"
 #include "homed/host/platform/guard_regions.h"
 #include "homed/host/platform/messages.h"
 #include "homed/host/platform/registers.h"
@@ -114,6 +115,9 @@ bool locks_open_file(const Request& request) {
   return request.row.nr == SYS_flock ||
          (request.row.nr == SYS_fcntl && (command == F_OFD_SETLK || command == F_OFD_SETLKW || command == F_SETLEASE));
 }
+
+// The host keeps each copy open for as long as the guest keeps its file.
+constexpr const char* kNoDescriptorForCopy = "its host has too few descriptors to map a file (homed's ulimit -Hn)";
 
 // Returns 0, or the error of reading home's file.
 long fill_copy(Deputy& home, HomeFd fd, int copy, u64 from, u64 to) {
@@ -295,6 +299,7 @@ Verdict map_cached_file(Request& request) {
   if (mapping.has(MAP_ANONYMOUS) || mapping.has(MAP_LOCKED) || (mapping.type() != MAP_PRIVATE && !is_shared))
     return Verdict::forward();
   if (!request.may_block) return Verdict::needs_worker();
+  if (!has_descriptors_for(1)) return Verdict::go_home(kNoDescriptorForCopy);
   const auto began = SteadyClock::now();
   const std::shared_ptr<OpenFile> file = guest.cache.descriptors.find(mapping.fd).file;
   const Walk walk = cached::walk_to(request, file, Need::content);
@@ -329,6 +334,7 @@ Verdict mmap(Request& request) {
   if (mapping.has(MAP_ANONYMOUS) || (!mapping.is_private() && (mapping.prot & PROT_WRITE) != 0))
     return Verdict::go_home(kNeedsSharedMemory);
   if (!request.may_block) return Verdict::needs_worker();
+  if (!has_descriptors_for(1)) return Verdict::go_home(kNoDescriptorForCopy);
   const auto began = SteadyClock::now();
   u64 fetched = 0;
   Verdict verdict = map_file(request, mapping, &fetched);

@@ -77,12 +77,15 @@ std::string with_home_names(std::string_view text, const FileCatalogue& catalogu
   return result;
 }
 
-std::string compose(const Request& request, const std::string& path, const OwnFile& own) {
+std::optional<std::string> read_here(const Guest& guest, const OwnFile& own) {
   constexpr size_t kMostBytes = 64U << 20;
-  Guest& guest = request.guest();
   const std::string directory =
       own.thread ? fmt::format("/proc/{}/task/{}", guest.pid, own.thread->tid) : fmt::format("/proc/{}", guest.pid);
-  std::string here = read_file(directory + "/" + own.name, kMostBytes);
+  return read_text_file(directory + "/" + own.name, kMostBytes);
+}
+
+std::string compose(const Request& request, const std::string& path, const OwnFile& own, std::string here) {
+  Guest& guest = request.guest();
   if (own.name == "maps" || own.name == "smaps") {
     here = guest.context.facts.adaptation->with_vdso_names(without_engine(here));
     return guest.files.with_catalogue([&](const FileCatalogue& catalogue) { return with_home_names(here, catalogue); });
@@ -157,7 +160,11 @@ Verdict read_composed(Request& request, const std::string& path, const OwnFile& 
   std::shared_ptr<const std::string> text = offset != 0 && !is_of_memory ? files.text_at(fd, path, offset) : nullptr;
   // A pass that has begun elsewhere goes on in the text that home's kernel keeps for it.
   if (!text && offset != 0 && !wanted && !is_of_memory) return Verdict::forward();
-  if (!text) text = std::make_shared<const std::string>(compose(request, path, own));
+  if (!text) {
+    const std::optional<std::string> here = read_here(request.guest(), own);
+    if (!here && (errno == EMFILE || errno == ENFILE)) return Verdict::go_home("its host has no descriptor left");
+    text = std::make_shared<const std::string>(compose(request, path, own, here.value_or("")));
+  }
   if (text->empty() && !is_of_memory) return Verdict::forward();
   const std::string_view part = next_part(*text, offset, buffers, own.name.ends_with("maps"));
   if (!copy_out(request, buffers, part)) return Verdict::answer(-EFAULT);

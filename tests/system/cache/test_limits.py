@@ -1,9 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
 """Resource limits bind a guest, which can still come home at one of them."""
 import os
+import re
 import resource
 import signal
+import subprocess
 import unittest
+from pathlib import Path
 
 from workers import Case, Worker, forced_returns, homed, until
 
@@ -49,6 +52,12 @@ class TightLimits(Case):
         self.native.move("node2")
         self.assertEqual(self.native.run("len(repr(functools.reduce(lambda a, _: [a], range(5000), 0)))"), ["10001"])
 
+    def test_it_forks_with_all_its_descriptors_used(self) -> None:
+        worker = self.worker(preexec_fn=lambda: resource.setrlimit(resource.RLIMIT_NOFILE, (256, 256)))
+        worker.move("node2")
+        self.assertEqual(worker.run("while True: os.open('/dev/null', 0)", "child = os.fork() or os._exit(3)",
+                                    "os.wait() == (child, 3 << 8)", "os.wait()"), ["EMFILE", "None", "True", "ECHILD"])
+
     def test_it_sets_a_tighter_one_at_home_and_stays(self) -> None:
         for step, flag in (limit("AS", 100 * MIB), "-v"), (limit("NOFILE", 0), "-n"):
             worker = Worker(self.root)
@@ -72,6 +81,50 @@ class LimitsFromOutside(Case):
         self.away.send("while True: pass")
         resource.prlimit(self.away.pid, resource.RLIMIT_CPU, (1, 1))
         self.assertEqual(self.away.process.wait(30), -signal.SIGKILL)
+
+
+class HostDescriptors(Case):
+    """The guests of one user on a node share the limit of their host."""
+
+    def limit_host(self, soft: int) -> None:
+        """Root may lack the right to change another user's limits, so this becomes the host's user."""
+        (record,) = (Path(os.environ["OMIG_DIR"]).parent / "node2/hosts").glob("*.json")
+        status = Path(f"/proc/{record.stem}/status").read_text()
+        user, group = (int(re.search(rf"\n{kind}:\t(\d+)", status)[1]) for kind in ("Uid", "Gid"))
+        ids = {"user": user, "group": group} if os.getuid() == 0 else {}
+        subprocess.run(["prlimit", "--pid", record.stem, f"--nofile={soft}:"], cwd="/", check=True, **ids)
+
+    def lift_limit(self) -> None:
+        self.limit_host(resource.getrlimit(resource.RLIMIT_NOFILE)[1])
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.addCleanup(self.lift_limit)
+
+    def test_a_guest_that_maps_many_files_goes_home_in_time(self) -> None:
+        for number in range(300):
+            Path(f"d/{number}").write_text(str(number))
+        worker = Worker(self.root)
+        self.addCleanup(worker.close)
+        worker.move("node2")
+        self.limit_host(200)
+        worker.send("kept = [mmap.mmap(os.open(f'd/{n}', 0), 0, mmap.MAP_PRIVATE) for n in range(300)]",
+                    "sum(int(each[:]) for each in kept)")
+        until(lambda: homed({"op": "where", "pid": worker.pid})["node"] == "node1")
+        self.assertEqual(worker.receive(), ["None", str(sum(range(300)))])
+        self.assertIn("too few descriptors", forced_returns(worker.pid)[0])
+
+    def test_a_return_waits_until_there_are_some(self) -> None:
+        worker = Worker(self.root)
+        self.addCleanup(worker.close)
+        worker.move("node2")
+        self.limit_host(3)
+        worker.send("len(mmap.mmap(-1, 4096))", "open('/proc/self/maps').read().count('libc.so') > 0")
+        log = Path(os.environ["OMIG_DIR"]).parent / "node2/host.log"
+        until(lambda: f"{worker.pid} could not go home" in log.read_text())
+        self.lift_limit()
+        until(lambda: homed({"op": "where", "pid": worker.pid})["node"] == "node1")
+        self.assertEqual(worker.receive(), ["4096", "True"])
 
 
 if __name__ == "__main__":
