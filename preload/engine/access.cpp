@@ -4,6 +4,7 @@
 #include "lib/wire/access.h"
 
 #include "preload/engine/fault_guard.h"
+#include "preload/engine/mapping_lock.h"
 #include "preload/engine/state.h"
 #include "preload/glibc_semaphore.h"
 
@@ -125,6 +126,7 @@ void complete_store(SlotBlock& b, const Operation& op, const void* registers) {
 
 long perform(const Operation& op) {
   if (op.kind == Access::load && op.bytes > kPageSize) return access_bytes(op);  // The kernel copies these.
+  const MappingLock mappings(MappingLock::Use::access);
   if (!is_accessible(op)) return -EFAULT;
   switch (op.bytes) {
     case sizeof(u8): return access_word<u8>(op);
@@ -138,6 +140,7 @@ long perform(const Operation& op) {
 }  // namespace
 
 long access_semaphore(Access kind, u64 address) {
+  const MappingLock mappings(MappingLock::Use::access);
   if (!is_accessible({kind, address, sizeof(Semaphore), nullptr, nullptr})) return -EFAULT;
   auto& semaphore = *reinterpret_cast<Semaphore*>(address);
   return kind == Access::take_semaphore ? semaphore.take() : semaphore.post();

@@ -15,6 +15,7 @@
 #include "lib/wire/describe.h"
 #include "preload/engine/disk.h"
 #include "preload/engine/slice.h"
+#include "preload/engine/mapping_lock.h"
 #include "preload/engine/state.h"
 
 namespace omig::engine {
@@ -151,6 +152,7 @@ i64 execute(SlotBlock& b, const wire::Call& call, u64 seq, u32* flags) {
   // Under SCHED_IDLE a slice could not be changed back.
   if (call.nr == __NR_sched_setscheduler || call.nr == __NR_sched_setattr) restore_slice(call.args[0]);
   const SharedTableLock table(call);
+  const MappingLock mappings(MappingLock::use_of(call.nr));
   for (u32 tries = 0;; ++tries) {
     u32 not_run = 0;
     ret = omig_call(&b, call.args, call.nr, seq, &not_run);

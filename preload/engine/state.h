@@ -88,6 +88,7 @@ struct Private {
   u32 table_users;                 // See table_lock.cpp.
   u64* exec_environment;           // This is of the exec that is under way (family.cpp).
   u32 open_links;                  // So many threads that go home have not yet closed theirs.
+  u32 mapping_users;               // See mapping_lock.h.
 };
 static_assert(sizeof(Private) <= sizeof(Anchor::engine_private));
 static_assert(offsetof(Private, threads) == 20, "movers know this place");

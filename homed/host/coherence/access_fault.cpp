@@ -357,9 +357,13 @@ bool take_access_fault(GuestThread& thread, const siginfo_t& info) {
   }
   user_regs_struct regs{};
   if (!get_registers(thread.tid, &regs)) return true;
-  undo_forced_sigbus(thread, regs);
+  const bool has_hidden_handler = undo_forced_sigbus(thread, regs);
   if (guest.freezing) {
     thread.trace.frozen = true;  // It faults again if it goes on away from home.
+    return true;
+  }
+  if (has_hidden_handler) {
+    execute_at_home(thread, "it handles SIGBUS, and a thread that blocks it uses shared memory");
     return true;
   }
   const auto access = std::make_shared<RemoteAccess>(thread.shared_from_this(), instruction_at(thread.tid, regs), regs,

@@ -15,22 +15,25 @@ namespace omig::host {
 namespace {
 
 constexpr u64 kCopyAt = kTrampoline + kPageSize / 2;
+constexpr u64 kSavedRaxAt = kTrampoline + kPageSize - sizeof(u64);
+constexpr std::array<u8, 2> kStoreRax{0x48, 0xa3};  // An absolute address follows each of these two.
+constexpr std::array<u8, 1> kLoadAl{0xa0};
+constexpr std::array<u8, 2> kUndefined{0x0f, 0x0b};
 constexpr u64 kInstructionFaults = signal_bit(SIGBUS) | signal_bit(SIGSEGV) | signal_bit(SIGFPE) | signal_bit(SIGILL);
 constexpr u64 kIgnoreAction = 1;
 constexpr std::array<u8, 2> kSyscallCode{0x0f, 0x05};
 
 // The end is marked by a second fault at the same address, `mov al, [address]`. A single step or an int3 would force a
-// SIGTRAP, and so have one more signal's mask and action to be repaired. An ud2 follows in case that does not fault.
+// SIGTRAP, and so have one more signal's mask and action to be repaired. Another thread may have mapped private memory
+// there meanwhile, so rax is saved before that load, and an ud2 follows it.
 // The first byte of the operand would not do, because it may be in a block of a watched file, which stays mapped.
 std::vector<u8> trampoline_code(const Instruction& instruction, u64 copy_at, u64 fault) {
-  constexpr u8 kLoadAbsolute = 0xa0;
-  constexpr std::array<u8, 2> kUndefined{0x0f, 0x0b};
   std::vector<u8> code = instruction.relocated;
   const auto displacement = static_cast<i32>(copy_at - kTrampoline - code.size());
   std::memcpy(code.data() + instruction.displacement_at, &displacement, sizeof displacement);
-  code.push_back(kLoadAbsolute);
-  std::ranges::copy(bytes_of(fault), std::back_inserter(code));
-  std::ranges::copy(kUndefined, std::back_inserter(code));
+  for (const std::span<const u8> part :
+       std::array<std::span<const u8>, 5>{kStoreRax, bytes_of(kSavedRaxAt), kLoadAl, bytes_of(fault), kUndefined})
+    code.append_range(part);
   return code;
 }
 
@@ -99,8 +102,12 @@ std::optional<user_regs_struct> execute_on_copy(GuestThread& thread, const Instr
       !write_memory(thread.tid, copy_at, operand.data(), operand.size()) || !get_mask(thread.tid, &mask) ||
       !set_mask(thread.tid, ~kInstructionFaults) || !set_registers(thread.tid, after) || !run_trampoline(thread, false))
     return std::nullopt;
-  const bool is_done = get_registers(thread.tid, &after) && after.rip == kTrampoline + instruction.relocated.size() &&
-                       read_memory(thread.tid, copy_at, operand.data(), operand.size());
+  const u64 undefined_at = kTrampoline + code.size() - kUndefined.size();
+  const u64 load_at = undefined_at - sizeof fault - kLoadAl.size();
+  const bool is_done =
+      get_registers(thread.tid, &after) && (after.rip == load_at || after.rip == undefined_at) &&
+      (after.rip != undefined_at || read_memory(thread.tid, kSavedRaxAt, &after.rax, sizeof after.rax)) &&
+      read_memory(thread.tid, copy_at, operand.data(), operand.size());
   if (const auto action = thread.guest->remote.bus_action(); action.handler == kIgnoreAction)
     set_bus_action(thread, action);
   set_mask(thread.tid, mask);
@@ -123,9 +130,9 @@ long execute_at_fault(GuestThread& thread, long nr, const std::array<u64, 6>& ar
 
 // The kernel keeps no record of the mask. With one thread, a handler that is gone shows that SIGBUS was blocked.
 // Otherwise it is taken to be as SIGSEGV is, for programs block all signals, or all but those of faults.
-void undo_forced_sigbus(GuestThread& thread, const user_regs_struct& regs) {
+bool undo_forced_sigbus(GuestThread& thread, const user_regs_struct& regs) {
   u64 mask = 0;
-  if (!get_mask(thread.tid, &mask)) return;
+  if (!get_mask(thread.tid, &mask)) return false;
   const wire::KernelSigaction action = thread.guest->remote.bus_action();
   const std::optional<SignalMasks> masks = action.handler != 0 ? thread.masks() : std::nullopt;
   const bool is_reset = masks && ((masks->caught | masks->ignored) & signal_bit(SIGBUS)) == 0;
@@ -136,6 +143,7 @@ void undo_forced_sigbus(GuestThread& thread, const user_regs_struct& regs) {
     set_registers(thread.tid, regs);
   }
   if (is_reset || was_blocked) set_mask(thread.tid, mask | (was_blocked ? signal_bit(SIGBUS) : 0));
+  return is_reset && action.handler > kIgnoreAction && !is_certain;
 }
 
 }  // namespace omig::host

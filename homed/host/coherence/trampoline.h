@@ -17,8 +17,9 @@ std::optional<user_regs_struct> execute_on_copy(GuestThread& thread, const Instr
                                                 const user_regs_struct& regs, u64 fault, std::span<u8> operand);
 
 // A fault whose signal is blocked or ignored unblocks it and resets its action (force_sig_info_to_task in
-// kernel/signal.c). This undoes both for a SIGBUS that the program is not to see.
-void undo_forced_sigbus(GuestThread& thread, const user_regs_struct& regs);
+// kernel/signal.c). This undoes both for a SIGBUS that the program is not to see. Returns true if other threads may
+// have missed the program's handler meanwhile.
+bool undo_forced_sigbus(GuestThread& thread, const user_regs_struct& regs);
 
 // Has a thread that is stopped behind a system call make another in the guest's own kernel, and returns its result.
 long execute_behind_call(GuestThread& thread, long nr, const std::array<u64, 6>& arguments);

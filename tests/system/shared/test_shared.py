@@ -148,6 +148,15 @@ class Mappings(SharedCase):
         self.send("memory[0] = 1")
         self.assertEqual(self.process.wait(), -signal.SIGSEGV)
 
+    def test_one_thread_protects_what_others_store_to(self):
+        self.start(self.compile("protects"))
+        for _ in range(40):
+            if where(self.process.pid) != "node2":
+                self.move("node2")
+            self.send("")
+            self.assertEqual(self.process.stdout.readline(), "equal\n")
+        self.finish()
+
     def test_memory_of_its_own_leaves_it_the_file_layer(self):
         self.start_python()
         self.tell("import mmap, os; own = os.memfd_create('own'); os.ftruncate(own, 4096); memory = mmap.mmap(own, 0)")
@@ -189,6 +198,13 @@ class Mappings(SharedCase):
         self.assertEqual(self.value("signal.SIGBUS in signal.pthread_sigmask(signal.SIG_SETMASK, [])"), "True")
         self.assertEqual(self.value("signal.raise_signal(signal.SIGBUS), memory[0]"), "handled None 1")
         self.assert_on("node2")
+
+    def test_threads_do_not_keep_missing_the_handler_of_sigbus(self):
+        self.start_mapper("signal.signal(signal.SIGBUS, lambda *_: None)",
+                          "def add(): signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGBUS]); memory[0] += 1")
+        self.tell("thread = threading.Thread(target=add); thread.start(); thread.join()")
+        self.assertEqual(self.value("signal.raise_signal(signal.SIGBUS), memory[0]"), "None 1")
+        self.assertIn("SIGBUS", self.reason())
 
     def test_an_instruction_that_cannot_be_served_runs_at_home(self):
         self.start_mapper("libc.mprotect(at(0), 4096, 7); memory[:6] = bytes([0xb8, 42, 0, 0, 0, 0xc3])")
