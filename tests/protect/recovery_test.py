@@ -260,6 +260,14 @@ class Scripts(InALab):
         self.assertEqual(self.answer_away(process), str(sum(range(256)) * 16))
         self.assertTrue(self.lab[2].guest(process.pid))
 
+    def test_threads_that_could_undo_a_covered_read_come_home(self) -> None:
+        process = self.start("import threading\nthreading.Thread(target=threading.Event().wait, daemon=True).start()\n"
+                             "fd = os.open('table', os.O_RDWR | os.O_CREAT)\nos.write(fd, b'text')\n"
+                             f"table = mmap.mmap(fd, 0)\n{self.CHILD}",
+                             "print(open('table', 'rb', 0).readinto(table))")
+        self.assertEqual(self.answer_away(process), "4")
+        self.assertIn("share an offset", self.why(process.pid))
+
     def test_the_times_of_children_leave_it_protected(self) -> None:
         process = self.start(self.CHILD, "print(os.times().children_user)")
         child = int(Path(f"/proc/{process.pid}/task/{process.pid}/children").read_text())

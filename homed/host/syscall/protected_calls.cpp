@@ -30,6 +30,8 @@ class ProtectedCall {
     const bool may_reopen_locked = effect_ == wire::kCallOpens && guest_.cache.descriptors.has_locks();
     if (may_reopen_locked && !request_.may_block) return Verdict::needs_worker();
     request_.completes_checkpoint = is_surely_side_effect() || (may_reopen_locked && opens_file_again());
+    if (request_.completes_checkpoint && may_follow_undone_read())
+      return Verdict::go_home("it is protected, and its threads share an offset that no recovery could set back");
     if (request_.completes_checkpoint && !request_.is_covered) return Verdict::checkpoint();
     Verdict verdict = dispatch(request_);
     if (verdict.kind != Verdict::Kind::forward) return verdict;
@@ -112,6 +114,14 @@ class ProtectedCall {
            is_among(row_.handler, {Handler::none, Handler::flock, Handler::open, Handler::open_other,
                                    Handler::descriptor, Handler::close_range, Handler::write}) &&
            !changes_only_new_descriptor();
+  }
+
+  // Another thread may read between the checkpoint and this transfer. To undo that would undo this one too.
+  bool may_follow_undone_read() const {
+    if (guest_.thread_count() == 1 || !is_among<u32>(row_.nr, {SYS_read, SYS_readv, SYS_write, SYS_writev}))
+      return false;
+    const auto file = find();
+    return file && file->type == Type::file && file->is_readable() && file->sharing != OpenFile::Sharing::active;
   }
 
   // To set an offset back would also undo what another process has read meanwhile.
