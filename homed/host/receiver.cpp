@@ -54,6 +54,7 @@ Expected<> check_no_named_segments(i32 pid, std::span<const image::File> files) 
 // The host has a link and a status file open for each thread.
 Expected<> check_room_for(const nlohmann::json& offer, size_t files, const std::string& node) {
   constexpr u64 kSpare = 64;
+  constexpr u64 kThreadsOfHost = 24;
   constexpr u64 kSurelyAllowed = 4096;
   const u64 threads = field<u32>(offer, "threads", 1);
   const u64 mappings = field<u32>(offer, "mappings", 0) + kSpare;
@@ -65,8 +66,8 @@ Expected<> check_room_for(const nlohmann::json& offer, size_t files, const std::
     return refuse(2 * threads + files, "descriptors", limit.rlim_cur, "homed's ulimit -Hn");
   if (!has_descriptors_for(2 * threads + files))
     return failure(ErrorCode::not_now, fmt::format("{} has too few descriptors left (homed's ulimit -Hn)", node));
-  if (rlimit limit{}; getrlimit(RLIMIT_NPROC, &limit) == 0 && threads > limit.rlim_max)
-    return refuse(threads, "threads", limit.rlim_max, "homed's ulimit -Hu");
+  if (rlimit limit{}; getrlimit(RLIMIT_NPROC, &limit) == 0 && threads + kThreadsOfHost > limit.rlim_max)
+    return refuse(threads + kThreadsOfHost, "threads", limit.rlim_max, "homed's ulimit -Hu");
   const u64 allowed = mappings > kSurelyAllowed ? leading_integer<u64>(read_file("/proc/sys/vm/max_map_count")) : 0;
   if (allowed != 0 && mappings > allowed) return refuse(mappings, "mappings", allowed, "vm.max_map_count");
   return {};

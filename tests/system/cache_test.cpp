@@ -114,7 +114,7 @@ constexpr CacheClass kCacheClasses[] = {
     {"test_clones.py", "Clones"},
     {"test_limits.py", "TightLimits"},
     {"test_limits.py", "LimitsFromOutside"},
-    {"test_limits.py", "HostDescriptors"},
+    {"test_limits.py", "HostLimits"},
     {"test_signals.py", "SignalTakers", "5"},
     {"test_signals.py", "Stops", "5"},
     {"test_wakeups.py", "Wakeups"},

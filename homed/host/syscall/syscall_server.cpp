@@ -155,10 +155,18 @@ void SyscallServer::send_from_loop(const CallPtr& call) {
   receive_on_loop(call, call->record);
 }
 
+// A call that blocks at home gives its thread back. At a limit of threads the call that would end it may need that.
 void SyscallServer::send_from_worker(const CallPtr& call) {
+  constexpr int kUsualReplyMs = 100;
+  SealedLink& link = call->thread->deputy.link();
   const std::span<const u8> message = call->forwarded->message();
-  if (!call->thread->deputy.link().send(message.data(), message.size())) return call->thread->guest->on_deputy_lost();
-  conclude(call);
+  if (!link.send(message.data(), message.size())) return call->thread->guest->on_deputy_lost();
+  pollfd reply{link.get(), POLLIN, 0};
+  if (call->forwarded->has_deadline() || link.has_input() || link.has_failed() || poll(&reply, 1, kUsualReplyMs) != 0)
+    return conclude(call);
+  take_waits(&call->waits);
+  call->request.may_block = false;
+  context_.executor.loop().post([this, call] { receive_on_loop(call, {}); });
 }
 
 // If the connection fails, a worker finds out whether the deputy comes back.

@@ -3,6 +3,7 @@
 import os
 import re
 import resource
+import select
 import signal
 import subprocess
 import unittest
@@ -83,16 +84,16 @@ class LimitsFromOutside(Case):
         self.assertEqual(self.away.process.wait(30), -signal.SIGKILL)
 
 
-class HostDescriptors(Case):
-    """The guests of one user on a node share the limit of their host."""
+class HostLimits(Case):
+    """The guests of one user on a node share the limits of their host."""
 
-    def limit_host(self, soft: int) -> None:
+    def limit_host(self, soft: int, name: str = "nofile") -> None:
         """Root may lack the right to change another user's limits, so this becomes the host's user."""
         (record,) = (Path(os.environ["OMIG_DIR"]).parent / "node2/hosts").glob("*.json")
         status = Path(f"/proc/{record.stem}/status").read_text()
         user, group = (int(re.search(rf"\n{kind}:\t(\d+)", status)[1]) for kind in ("Uid", "Gid"))
         ids = {"user": user, "group": group} if os.getuid() == 0 else {}
-        subprocess.run(["prlimit", "--pid", record.stem, f"--nofile={soft}:"], cwd="/", check=True, **ids)
+        subprocess.run(["prlimit", "--pid", record.stem, f"--{name}={soft}:"], cwd="/", check=True, **ids)
 
     def lift_limit(self) -> None:
         self.limit_host(resource.getrlimit(resource.RLIMIT_NOFILE)[1])
@@ -113,6 +114,18 @@ class HostDescriptors(Case):
         until(lambda: homed({"op": "where", "pid": worker.pid})["node"] == "node1")
         self.assertEqual(worker.receive(), ["None", str(sum(range(300)))])
         self.assertIn("too few descriptors", forced_returns(worker.pid)[0])
+
+    def test_blocked_writers_leave_a_thread_for_their_reader(self) -> None:
+        if os.getuid() != 0:
+            self.skipTest("the limit would count all processes of this user")
+        self.away.run("import threading; gate, (drain, sink) = threading.Event(), os.pipe()",
+                      "def write(): gate.wait(); os.write(sink, bytes(1 << 17))",
+                      "writers = [threading.Thread(target=write) for _ in range(40)]", "[w.start() for w in writers]")
+        self.addCleanup(self.limit_host, resource.getrlimit(resource.RLIMIT_NPROC)[0], "nproc")
+        self.limit_host(1, "nproc")
+        self.away.send("gate.set(); left = 40 << 17", "while left: left -= len(os.read(drain, 1 << 16))", "left")
+        self.assertTrue(select.select([self.away.process.stdout], [], [], 30)[0], "the guest hangs")
+        self.assertEqual(self.away.receive()[2], "0")
 
     def test_a_return_waits_until_there_are_some(self) -> None:
         worker = Worker(self.root)
