@@ -4,6 +4,7 @@
 // change. This header is freestanding.
 #pragma once
 
+#include "lib/base/fnv.h"
 #include "lib/image/anchor.h"
 
 namespace omig::direct {
@@ -51,11 +52,7 @@ struct DelegatedName {
 struct SearchedDirectory {
   static constexpr u32 kFilterBits = 2560, kBitsPerName = 2;
 
-  static constexpr u64 hash_of(const char* name, u64 bytes) {
-    u64 hash = 0xcbf29ce484222325;  // FNV-1a
-    for (u64 i = 0; i < bytes; ++i) hash = (hash ^ static_cast<u8>(name[i])) * 0x100000001b3;
-    return hash;
-  }
+  static constexpr u64 hash_of(const char* name, u64 bytes) { return fnv_hash(name, bytes); }
   static constexpr u32 bit_for(u64 hash, u32 which) { return static_cast<u32>(hash >> 32 * which) % kFilterBits; }
 
   u8 prefix_bytes;

@@ -59,7 +59,8 @@ constexpr Row kRows[] = {
     harmless(home(148, "sched_rr_get_interval", never, {num, out(16)}, kDeputyScheduling)),
     by(Handler::prctl,
        special(157, "prctl", never, {num, code, num, num, num},
-               "By option: names and the like here and at home, the rest at home; options about memory come home.")),
+               "By option: names and the like here and at home, the rest at home; options about memory come home, "
+               "and so does the end of being dumpable.")),
     by(Handler::arch_prctl,
        special(158, "arch_prctl", never, {code, num}, "Here; asking for AMX (ARCH_REQ_XCOMP_PERM) comes home.")),
     cached(Cached::limit,

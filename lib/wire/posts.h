@@ -3,6 +3,7 @@
 // in order. This header is freestanding, as link.h is.
 #pragma once
 
+#include "lib/base/fnv.h"
 #include "lib/wire/link.h"
 
 namespace omig::wire {
@@ -30,14 +31,9 @@ constexpr u64 generation_of_birth(i64 seconds, u32 nanoseconds) {
 struct FileHandle {
   u32 bytes = sizeof data;
   i32 type = 0;
-  u8 data[128] = {};
+  char data[128] = {};
 
-  // This is FNV-1a.
-  constexpr u64 generation() const {
-    u64 hash = 0xcbf29ce484222325;
-    for (const u8 byte : data) hash = (hash ^ byte) * 0x100000001b3;
-    return hash;
-  }
+  constexpr u64 generation() const { return fnv_hash(data, sizeof data); }
 };
 
 // The reply to a batch has one for each call that has failed.

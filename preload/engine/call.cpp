@@ -14,8 +14,8 @@
 #include "lib/wire/completion.h"
 #include "lib/wire/describe.h"
 #include "preload/engine/disk.h"
-#include "preload/engine/slice.h"
 #include "preload/engine/mapping_lock.h"
+#include "preload/engine/slice.h"
 #include "preload/engine/state.h"
 
 namespace omig::engine {

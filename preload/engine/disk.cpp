@@ -122,8 +122,9 @@ long create_checkpoint_file() {
   const u64 at = append(path, append(path, 0, sizeof path, kCheckpointDirectory), sizeof path, kCheckpointName);
   path[append_number(path, at, unique)] = 0;
   const long fd = sys(__NR_open, addr(path), kCreateNew | kCloseOnExec, 0600);
-  if (fd >= 0) sys(__NR_unlink, addr(path));
-  return fd;
+  const long removed = fd >= 0 ? sys(__NR_unlink, addr(path)) : 0;
+  if (removed != 0) sys(__NR_close, fd);  // Only a deleted file is known for a checkpoint.
+  return removed != 0 ? removed : fd;
 }
 
 // A checkpoint is there twice while it arrives, and other programs' checkpoints may arrive at the same time.

@@ -19,9 +19,9 @@ class MappingLock {
     if (use == Use::none) return;
     while (__atomic_add_fetch(users_, count_, __ATOMIC_SEQ_CST) > kAccesses && use == Use::access) {
       __atomic_sub_fetch(users_, count_, __ATOMIC_SEQ_CST);
-      while (load(users_) > kAccesses) pause();
+      while (load(users_) > kAccesses) pause_briefly();
     }
-    while (use == Use::change && (load(users_) & kAccesses) != 0) pause();
+    while (use == Use::change && (load(users_) & kAccesses) != 0) pause_briefly();
   }
   ~MappingLock() {
     if (count_ != 0) __atomic_sub_fetch(users_, count_, __ATOMIC_SEQ_CST);
@@ -30,12 +30,6 @@ class MappingLock {
   MappingLock& operator=(const MappingLock&) = delete;
 
  private:
-  // Unlike nanosleep, ppoll leaves the restart block of an interrupted sleep alone.
-  static void pause() {
-    Timespec time{0, 20'000};
-    sys(__NR_ppoll, 0, 0, addr(&time), 0, 0);
-  }
-
   u32* const users_ = &state().mapping_users;
   const u32 count_;
 };

@@ -210,6 +210,11 @@ bool mend(SlotBlock& b);
 bool lock_unless_over(const SlotBlock& b);
 i64 now_ms();  // CLOCK_MONOTONIC
 void doze();   // a tenth of a second
+// Unlike nanosleep, ppoll leaves the restart block of an interrupted sleep alone.
+inline void pause_briefly() {
+  Timespec time{0, 50'000};
+  sys(__NR_ppoll, 0, 0, addr(&time), 0, 0);
+}
 
 // records.cpp: what travels on a slot's present link, by its thread only.
 struct Vector {

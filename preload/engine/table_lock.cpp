@@ -24,16 +24,13 @@ SharedTableLock::~SharedTableLock() {
     is_held_ = !__atomic_compare_exchange_n(users, &seen, seen - 1, false, __ATOMIC_SEQ_CST, __ATOMIC_SEQ_CST);
 }
 
-// A call that blocks, such as the open of a FIFO, has its number by then. A new epoch stops counting it. Unlike
-// nanosleep, ppoll leaves the restart block of an interrupted sleep alone.
+// A call that blocks, such as the open of a FIFO, has its number by then. A new epoch stops counting it.
 void await_table_users() {
-  constexpr i64 kPauseNs = 50'000;
   constexpr u32 kMostPauses = 200;
   u32* const users = &state().table_users;
   for (u32 pauses = 0; (load(users) & kCountMask) != 0; ++pauses) {
     if (pauses == kMostPauses) return __atomic_store_n(users, (load(users) | kCountMask) + 1, __ATOMIC_SEQ_CST);
-    Timespec pause{0, kPauseNs};
-    sys(__NR_ppoll, 0, 0, addr(&pause), 0, 0);
+    pause_briefly();
   }
 }
 

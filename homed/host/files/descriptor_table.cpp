@@ -318,10 +318,7 @@ void DescriptorTable::post_write(const Locked& file, const wire::PostedCall& cal
   const u64 changed_before = changes_.last_of(file->status.st_ino);
   post_change(file, call, bytes);
   file->note_write(call, bytes, changed_before);
-  if (file->type == OpenFile::Type::file) return take_space(page_up(bytes.size()));
-  for (const auto& [number, descriptor] : descriptors_)  // The room of a pipe is that of all its descriptions.
-    if (OpenFile& other = *descriptor.file; &other != file.file.get() && other.status.st_ino == file->status.st_ino)
-      other.spend_credit(page_up(bytes.size()));
+  if (file->type == OpenFile::Type::file) take_space(page_up(bytes.size()));
 }
 
 // The reserve behind all credit covers what has not been charged yet. A posted write counts twice against its own file,

@@ -111,7 +111,8 @@ NameMessage NameClient::join(NameRequest::Join mode) {
   const Walk cwd = cache_->tree().walk({}, items->front().path, false, Need::nothing);
   const bool is_it = cwd.attributes.status.stx_ino == membership_.cwd_inode &&
                      device_of(cwd.attributes.status) == membership_.cwd_device;
-  if (cwd_changes == cwd_changes_) cwd_ = cwd.is_stable() && is_it ? std::optional(WorkingDirectory{cwd.node}) : std::nullopt;
+  if (cwd_changes == cwd_changes_)
+    cwd_ = cwd.is_stable() && is_it ? std::optional(WorkingDirectory{cwd.node}) : std::nullopt;
   prefetcher_.on_join(lock, *items);
   return *items;
 }

@@ -75,6 +75,14 @@ bool is_sole_user(pid_t pid, i32 fd, const std::string& target, int* distant_bud
   return (*distant_budget = budget) < 0 || !is_found;
 }
 
+// Each description that writes to a pipe would get all its room as credit.
+bool shares_pipe(const HomeDescriptor& found, const std::multimap<u64, HomeDescriptor>& by_inode) {
+  const auto [from, to] = by_inode.equal_range(found.inode);
+  return S_ISFIFO(found.mode) && std::any_of(from, to, [&](const auto& other) {
+           return other.second.number != found.first_number && (other.second.flags & O_ACCMODE) != O_RDONLY;
+         });
+}
+
 bool reports_uses(const std::string& info) {
   for (size_t at = 0; (at = info.find(" mask:", at + 1)) != std::string::npos;)
     if ((leading_integer<u32>(std::string_view(info).substr(at + 6), 16) & (IN_OPEN | kEventsOfUse)) != 0) return true;
@@ -93,6 +101,7 @@ bool describe_descriptors(const NameRequest& request, Membership* membership, Na
   membership->known_below = static_cast<i32>(std::min(limit.rlim_cur, first_engine_fd(limit.rlim_max)));
   std::multimap<u64, HomeDescriptor> by_inode;
   std::set<i32> unreported;
+  const size_t first_item = items->size();
   for (const i32 fd : list_numbers(proc_file(pid, "fd"))) {
     const std::string link = link_of_descriptor(pid, fd);
     const std::string target = link_target(link);
@@ -126,6 +135,11 @@ bool describe_descriptors(const NameRequest& request, Membership* membership, Na
     if (twin == to && (found.mode & S_IFMT) != 0) by_inode.emplace(found.inode, found);
     items->push_back(NameItem::of(NameItem::Kind::descriptor, target, found));
   }
+  for (NameItem& item : std::span(*items).subspan(first_item))
+    if (HomeDescriptor found = item.as<HomeDescriptor>().value_or(HomeDescriptor()); shares_pipe(found, by_inode)) {
+      found.is_sole_user = 0;
+      item = NameItem::of(item.kind, item.path, found);
+    }
   if (!unreported.empty() && *unreported.rbegin() < UINT16_MAX)
     membership->unreported = {static_cast<u16>(*unreported.begin()), static_cast<u16>(*unreported.rbegin() + 1)};
   return true;

@@ -59,10 +59,11 @@ std::chrono::nanoseconds time_since_change(const struct statx& status) {
 }
 
 // A directory cannot be copied, so a false difference would fail the program's calls. An overlay gives one a new birth
-// when it copies it up, and a server may give it a new handle.
+// when it copies it up, and a server may give it a new handle. A snapshot of btrfs makes its stubs anew at each lookup.
 u64 generation_of(const std::string& path, const struct statx& status, FileSystem system) {
-  if (S_ISDIR(status.stx_mode) ? system == FileSystem::overlay || is_shared(system) : !S_ISREG(status.stx_mode))
-    return 0;
+  constexpr u64 kInodeOfStubs = 2;
+  const bool may_be_born_again = system == FileSystem::overlay || is_shared(system) || status.stx_ino == kInodeOfStubs;
+  if (S_ISDIR(status.stx_mode) ? may_be_born_again : !S_ISREG(status.stx_mode)) return 0;
   if ((status.stx_mask & STATX_BTIME) != 0)
     return wire::generation_of_birth(status.stx_btime.tv_sec, status.stx_btime.tv_nsec);
   wire::FileHandle handle;

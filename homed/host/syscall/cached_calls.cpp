@@ -398,7 +398,8 @@ i64 after_call(Request& request, i64 result) {
   }
   // Another thread's chdir may have come before or behind this one.
   if (kind == Cached::changes_cwd && result == 0)
-    cache.names.note_new_cwd(request.asked.knowledge == cache.news().knowledge() ? request.new_cwd : WorkingDirectory());
+    cache.names.note_new_cwd(request.asked.knowledge == cache.news().knowledge() ? request.new_cwd
+                                                                                 : WorkingDirectory());
   return result;
 }
 

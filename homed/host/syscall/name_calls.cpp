@@ -243,7 +243,8 @@ Verdict open_here(Request& request, const PathArguments& arguments, const Walk& 
   file->is_local = walk.attributes.is_shared == 0;
   file->has_name_of_open = true;
   file->mount_id = status.stx_mnt_id;
-  file->deferred = {walk.attributes.generation, size, std::move(content).value_or(Blocks()), stored, arguments.origin()};
+  file->deferred = {walk.attributes.generation, size, std::move(content).value_or(Blocks()), stored,
+                    arguments.origin()};
   if ((is_file && needs_worker_to_delegate(request)) || !table_of(request).await_prompt_changes(request.may_block))
     return Verdict::needs_worker();
   const std::optional<HomeFd> fd = table_of(request).open(file, (flags & O_CLOEXEC) != 0);

@@ -6,6 +6,7 @@
 #include <sys/syscall.h>
 
 #include <climits>
+#include <ranges>
 
 #include "homed/host/fault.h"
 #include "homed/host/ptrace/freeze.h"
@@ -29,7 +30,8 @@ class ProtectedCall {
     if (is_behind_held && !may_pass_held_calls()) return Verdict::checkpoint();
     const bool may_reopen_locked = effect_ == wire::kCallOpens && guest_.cache.descriptors.has_locks();
     if (may_reopen_locked && !request_.may_block) return Verdict::needs_worker();
-    request_.completes_checkpoint = is_surely_side_effect() || (may_reopen_locked && opens_file_again());
+    request_.completes_checkpoint =
+        is_surely_side_effect() || seeks_in_output_of_threads() || (may_reopen_locked && opens_file_again());
     if (request_.completes_checkpoint && may_follow_undone_read())
       return Verdict::go_home("it is protected, and its threads share an offset that no recovery could set back");
     if (request_.completes_checkpoint && !request_.is_covered) return Verdict::checkpoint();
@@ -37,7 +39,8 @@ class ProtectedCall {
     if (verdict.kind != Verdict::Kind::forward) return verdict;
     if (is_behind_held && has_path()) return Verdict::checkpoint();  // It may name a file that has held writes.
     if (effect_ == wire::kCallOpens && !request_.may_block) return Verdict::needs_worker();
-    request_.completes_checkpoint = (may_reopen_locked && request_.completes_checkpoint) || !can_be_undone();
+    request_.completes_checkpoint =
+        (may_reopen_locked && request_.completes_checkpoint) || seeks_in_output_of_threads() || !can_be_undone();
     return request_.completes_checkpoint && !request_.is_covered ? Verdict::checkpoint() : verdict;
   }
 
@@ -118,10 +121,22 @@ class ProtectedCall {
 
   // Another thread may read between the checkpoint and this transfer. To undo that would undo this one too.
   bool may_follow_undone_read() const {
-    if (guest_.thread_count() == 1 || !is_among<u32>(row_.nr, {SYS_read, SYS_readv, SYS_write, SYS_writev}))
-      return false;
+    const auto has_undone_reads = [&](size_t argument) {
+      const auto file =
+          row_.args.at(argument).kind == syscalls::ShapeKind::fd ? find(argument) : DescriptorTable::Locked();
+      return file && file->type == Type::file && file->is_readable() && file->sharing != OpenFile::Sharing::active;
+    };
+    return guest_.thread_count() > 1 &&
+           is_among<u32>(row_.nr, {SYS_read, SYS_readv, SYS_preadv2, SYS_write, SYS_writev, SYS_pwritev2, SYS_sendfile,
+                                   SYS_splice, SYS_copy_file_range}) &&
+           std::ranges::any_of(std::views::iota(0UZ, row_.args.size()), has_undone_reads);
+  }
+
+  // To undo it would also undo another thread's covered write. Outputs are too common to go home for that.
+  bool seeks_in_output_of_threads() const {
+    if (row_.cached != Cached::seek || guest_.thread_count() == 1) return false;
     const auto file = find();
-    return file && file->type == Type::file && file->is_readable() && file->sharing != OpenFile::Sharing::active;
+    return file && file->type == Type::file && !file->is_readable() && file->is_writable();
   }
 
   // To set an offset back would also undo what another process has read meanwhile.

@@ -132,12 +132,12 @@ class HostLimits(Case):
         self.addCleanup(worker.close)
         worker.move("node2")
         self.limit_host(3)
-        worker.send("len(mmap.mmap(-1, 4096))", "open('/proc/self/maps').read().count('libc.so') > 0")
+        worker.send("'worker.py' in open('/proc/self/cmdline').read()", "len(mmap.mmap(-1, 4096))")
         log = Path(os.environ["OMIG_DIR"]).parent / "node2/host.log"
         until(lambda: f"{worker.pid} could not go home" in log.read_text())
         self.lift_limit()
         until(lambda: homed({"op": "where", "pid": worker.pid})["node"] == "node1")
-        self.assertEqual(worker.receive(), ["4096", "True"])
+        self.assertEqual(worker.receive(), ["True", "4096"])
 
 
 if __name__ == "__main__":

@@ -24,7 +24,7 @@ class Reopens(OwnDisk):
                       " try: log = os.open('log', os.O_WRONLY | os.O_APPEND, dir_fd=d)\n"
                       " except NotADirectoryError: return\n finally: os.close(d)\n os.write(log, b'.'); os.close(log)")
         self.native.send(f"while True: {EXCHANGE}; time.sleep(0.02)")
-        self.assertEqual(self.away.run("for _ in range(100): append()"), ["None"])
+        self.assertEqual(self.away.run("len({append() or os.getcwd() for _ in range(100)})"), ["2"])
         return [len(log.read()) for log in logs]
 
     def test_below_the_working_directory(self):
@@ -32,7 +32,7 @@ class Reopens(OwnDisk):
         self.assertEqual(self.append_beside_exchanges(*steps), [100, 0])
 
     def test_below_descriptors_that_are_closed_at_once(self):
-        steps = ("work = os.open('live/work', os.O_DIRECTORY); os.fsync(work)",
+        steps = ("work = os.open('live/work', os.O_DIRECTORY); os.fsync(work); os.chdir('other')",
                  "def below(start, name): fd = os.open(name, os.O_DIRECTORY, dir_fd=start); os.close(start); return fd",
                  "def opened(): return below(below(os.dup(work), 'sub'), 'deep')")
         self.assertEqual(self.append_beside_exchanges(*steps), [100, 0])
@@ -43,7 +43,8 @@ class Reopens(OwnDisk):
                               " linger(0.012); os.fsync(fd); second = os.read(fd, 1); os.close(fd)\n"
                               " os.access('.', os.W_OK); return first + second",
                       "def attempt():\n try: return halves()\n except FileNotFoundError: return b''")
-        self.assertEqual(self.away.run("{attempt() for _ in range(60)} & {b'AB', b'BA'}"), ["set()"])
+        self.assertEqual(self.away.run("sorted(each for each in {attempt() for _ in range(60)} if len(each) == 2)"),
+                         ["[b'AA', b'BB']"])
 
     def test_an_inode_is_used_again_without_a_time_of_birth(self):
         self.mount(["mkfs.ext4", "-I128", "-N64", "-J", "size=4"], "loop")
