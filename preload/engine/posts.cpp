@@ -114,6 +114,15 @@ long post_semaphore(wire::Access kind, u64 address) {
   return before == direct::kMostSemaphoreValue ? -EOVERFLOW : before;
 }
 
+// To set the default action again would discard a signal that the relay has not taken yet.
+long set_child_action(const PostedCall& call, const u8* bytes) {
+  constexpr u64 kSigchld = 17;
+  wire::KernelSigaction action;
+  if (call.args[0] != kSigchld || call.bytes != sizeof action) return -EINVAL;
+  memcpy(static_cast<void*>(&action), bytes, sizeof action);
+  return has_action(kSigchld, action) ? 0 : sys(__NR_rt_sigaction, kSigchld, addr(&action), 0, 8);
+}
+
 // The program could otherwise reach beyond its rules through this thread, whose memory it shares.
 long restrict_relay(u64 ruleset, u64 flags) {
   constexpr u64 kSetNoNewPrivileges = 38, kRestrictSelf = 446;
@@ -134,6 +143,7 @@ long execute_posted(const PostedCall& call, const u8* bytes) {
     case wire::kPostWarning: return warn(bytes, call.bytes);
     case wire::kPostRestrict: return restrict_relay(a[0], a[1]);
     case wire::kAccessCall: return post_semaphore(wire::Access{a[0]}, a[1]);
+    case __NR_rt_sigaction: return set_child_action(call, bytes);
     case __NR_utimensat: return sys(call.nr, a[0], 0, addr(bytes), 0);
     case __NR_close:
     case __NR_dup3:

@@ -36,9 +36,12 @@ class DescriptorTable {
     // No number is given out here meanwhile. Unless is_entered() is called, the free ones are unknown afterwards.
     // A `prompt` call is one that does not block.
     void changes_numbers(bool prompt = false);
+    // It duplicates or closes a descriptor. Home may execute two such calls in either order.
+    void reuses_numbers();
     void closes(i32 first, i32 last);
     void marks(i32 first, i32 last);  // They may get FD_CLOEXEC.
     void has_opened(HomeFd fd, const FilePtr& file, std::optional<bool> closes_on_exec = {});
+    void has_duplicated(HomeFd fd, const FilePtr& source);
     void is_entered() { is_entered_ = true; }
 
    private:
@@ -46,6 +49,7 @@ class DescriptorTable {
     std::vector<FilePtr> files_;
     std::vector<u64> written_inodes_;
     std::optional<u64> shares_before_;
+    std::optional<u64> alone_at_;  // No other call has crossed it while the table's count of reuses is this.
     bool is_entered_ = false, is_prompt_ = false;
   };
 
@@ -187,7 +191,8 @@ class DescriptorTable {
   std::map<i32, Descriptor> descriptors_;
   i32 known_below_ = 0;           // A number below this that is not in the table is free, and can be given out.
   UnreportedNumbers unreported_;  // A higher one outside these is free too, unless known_below_ is 0.
-  u32 changes_at_home_ = 0, prompt_changes_ = 0;
+  u32 changes_at_home_ = 0, prompt_changes_ = 0, reuses_at_home_ = 0;
+  u64 reuses_ = 0;
   std::condition_variable changed_;
   u64 version_ = 1, shares_ = 0;
   u64 uncharged_bytes_ = 0;

@@ -51,7 +51,7 @@ class GuestCache {
 
   // The outcome is `miss` only without `may_block`.
   Walk look_up(const Lookup& lookup, bool may_block) {
-    for (int joins = 0; joins < 3; ++joins) {
+    for (int tries = 0; tries < 3; ++tries) {
       Walk walk = names.look_up(lookup, may_block);
       // A file on NFS is stable even while it has a writer, and the tree knows nothing of posted writes.
       if (walk.attributes.is_shared != 0 && descriptors.has_posted_to(walk.attributes.status.stx_ino)) return {};
@@ -63,6 +63,7 @@ class GuestCache {
   // Has the file server look at the process, which also completes the table.
   void join(NameRequest::Join mode) {
     const u64 version = descriptors.version();
+    ++joins;
     drain();
     const NameMessage items = names.join(mode);
     if (!items.empty()) descriptors.adopt(version, items.front().as<Membership>().value_or(Membership()), items);
@@ -79,6 +80,7 @@ class GuestCache {
   DescriptorTable descriptors{outbox};
   NumberLocks number_locks;
   SearchPath search_path{names, descriptors};
+  std::atomic<u64> joins = 0;  // So many have begun.
   // So many calls have gone home that a join might have saved, and the next join is due at that count.
   std::atomic<u64> avoidable_calls = 0, join_due_at = 2;
   // The same for trapped calls that a delegation area might have saved.

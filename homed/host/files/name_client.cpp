@@ -16,7 +16,7 @@ Walk NameClient::look_up(const Lookup& lookup, bool may_block) {
   for (int questions = 0; questions < kMostWaits; ++questions) {
     if (cache_->is_silent()) return {};
     if (!is_member()) return {cache_->session() != 0 || cache_->may_connect() ? Outcome::miss : Outcome::at_home};
-    if (!refusal_.empty() || (is_from_cwd && !cwd_)) return {};
+    if (!refusal_.empty() || (is_from_cwd && (!cwd_ || !cwd_change_.expired()))) return {};
     if (is_from_cwd && cwd_->is_in_doubt()) return {Outcome::miss};
     std::vector<NodePtr> shared;
     const NameRef start = is_from_cwd ? cwd_->node : lookup.start.value_or(NameRef());
@@ -136,6 +136,13 @@ std::string NameClient::why_off() const {
   return cache_->is_silent() || (cache_->session() == 0 && !cache_->may_connect())
              ? "home's file server does not answer for it"
              : refusal_;
+}
+
+std::shared_ptr<void> NameClient::begin_cwd_change() {
+  const NameCache::Lock lock = cache_->lock();
+  std::shared_ptr<void> change = cwd_change_.lock();
+  if (!change) cwd_change_ = change = std::make_shared<char>();
+  return change;
 }
 
 void NameClient::note_new_cwd(WorkingDirectory directory) {

@@ -72,6 +72,8 @@ class NameClient {
   bool is_confined() const { return is_confined_; }
   // Returns an empty text if the guest can use the tree.
   std::string why_off() const;
+  // Home may be in either directory while the result lives, so relative paths are left to it.
+  std::shared_ptr<void> begin_cwd_change();
   // Its next lookup finds out where it is, unless the new directory is known.
   void note_new_cwd(WorkingDirectory directory);
   // Returns nothing unless the guest is likely to use the tree after its next reply.
@@ -97,6 +99,7 @@ class NameClient {
   Membership membership_;
   std::optional<WorkingDirectory> cwd_;  // There is none if the tree cannot have it.
   u64 cwd_changes_ = 0;
+  std::weak_ptr<void> cwd_change_;
   Confirmations confirmations_;
 };
 

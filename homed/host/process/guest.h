@@ -4,6 +4,7 @@
 
 #include "homed/host/files/guest_cache.h"
 #include "homed/host/net/counters.h"
+#include "homed/host/process/deferred_results.h"
 #include "homed/host/process/guest_thread.h"
 #include "homed/host/process/guest_timers.h"
 #include "homed/host/process/held_files.h"
@@ -113,6 +114,9 @@ class Guest final : public DeputyLink::Owner, public std::enable_shared_from_thi
   IdleDeputies idle_deputies{worker_starter()};
   // It is held while the deputy changes signal actions. An exec that fails puts back those that it has found.
   std::mutex actions_at_home;
+  // Home forks before the memory is copied here. A result that came in between could name a descriptor, or tell of a
+  // change, that the child lacks.
+  DeferredResults behind_fork;
   Account account;
   CpuMeter cpu;
   JobMeter job_meter{*this};

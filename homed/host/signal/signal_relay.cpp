@@ -225,12 +225,13 @@ bool SignalRelay::abort_for_signal(GuestThread& thread) {
   return SteadyClock::now() - call.since >= call.head_start && abort_call(thread);
 }
 
+// After an outage each link takes its own time to recover, which may be as long as the outage was.
 void SignalRelay::await_queued(u32 number) {
   if (has_queued(number)) return;
-  constexpr milliseconds kLimit{5'000};
+  const milliseconds limit = milliseconds(5'000) + link_.connection().longest_absence();
   std::unique_lock lock(mutex_);
   const auto decided = [&] { return has_queued(number) || link_.is_closed() || guest_.is_ending(); };
-  if (!Patience(kLimit).until([&](milliseconds slice) { return queued_.wait_for(lock, slice, decided); }))
+  if (!Patience(limit).until([&](milliseconds slice) { return queued_.wait_for(lock, slice, decided); }))
     fmt::print(stderr, "omig-host: {}: a signal sent before a reply has not come\n", guest_.home_pid.value);
 }
 

@@ -7,8 +7,8 @@
 #pragma once
 
 #include "homed/host/net/signal_link.h"
+#include "homed/host/process/deferred_results.h"
 #include "homed/host/process/guest.h"
-#include "homed/host/signal/deferred_results.h"
 #include "homed/host/signal/signal_queue.h"
 
 namespace omig::host {
@@ -67,6 +67,8 @@ class SignalRelay final : public SignalPort {
 
   SignalLink& link() override { return link_; }
   JobControl& job_control() { return job_control_; }
+  // Before a move, signals are held at home while the guest still runs. A result that it saw then could overtake a
+  // signal that was raised before the call ended. So results wait until the freeze is sure to stop their threads.
   DeferredResults& deferred_results() { return deferred_results_; }
   SignalQueue& queue() { return queue_; }
   // Begins to listen. From now on the end of the deputy is noticed.

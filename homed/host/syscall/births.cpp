@@ -116,6 +116,8 @@ class Births::Job {
     const auto growing = is_thread() ? std::unique_lock<std::mutex>() : share_remote_mappings(guest_);
     if (would_share_segment()) return go_home(kSharesMemory);  // Another thread may just have mapped it.
     if (!is_thread()) abandon_delegation_area(*parent_);
+    std::optional<DeferredResults::Scope> others_wait;  // `growing` keeps other forks out.
+    if (!is_thread()) others_wait.emplace(guest_.behind_fork);
     if (!make_at_home() || !await_links()) return;
     if (!is_thread()) fault_point("child-linked");
     create_here();
@@ -213,6 +215,7 @@ class Births::Job {
     const wire::Fork fork{(flags_ & (CSIGNAL | CLONE_PARENT)) | wire::kForkTellsExcluded};
     parent_->call.begin();
     DescriptorTable& descriptors = guest_.cache.descriptors;
+    const u64 joins = guest_.cache.joins;
     if (!is_thread()) {
       descriptors.share_all();
       birth_->table_version = descriptors.version();
@@ -223,8 +226,10 @@ class Births::Job {
     guest_.calls.count_waits(is_thread() ? "clone" : "fork", {2});  // The child's link takes a round trip as well.
     const std::optional<wire::Reply> reply =
         is_thread() ? batch_.emplace(*parent_).request() : parent_->deputy.request(wire::Type::fork, bytes_of(fork));
-    // Another thread may have opened a file meanwhile, which the child then has too.
-    if (!is_thread() && (birth_->table_version == 0 || descriptors.version() != birth_->table_version))
+    // Another thread may have opened a file meanwhile, which the child then has too, or have had the file server look
+    // for other users of its files too early.
+    if (!is_thread() &&
+        (birth_->table_version == 0 || descriptors.version() != birth_->table_version || guest_.cache.joins != joins))
       descriptors.share_all();
     parent_->call.end();
     if (!reply)
@@ -341,6 +346,7 @@ class Births::Job {
     // Others go on creating children while this parent is stopped, so each attempt needs its number chosen anew.
     while (goes_on_after(*progress, Stage::running)) {
       numbering.unlock();
+      if (!is_thread()) guest_.behind_fork.end();  // The other threads have to stop too.
       if (!goes_on_after(*progress, Stage::interrupted)) return;
       numbering.lock();
       births_.sandbox_.choose_next_pid(number);

@@ -257,6 +257,8 @@ void announce(Request& request) {
       file->note_spliced();
   if (std::ranges::count(kOpening, kind) != 0 || duplicates(request) || changes_numbers_unseen(request))
     call.changes_numbers(request.opening && request.opening->expected.is_stable());
+  if (duplicates(request)) call.reuses_numbers();
+  if (kind == Cached::changes_cwd) request.cwd_change = request.guest().cache.names.begin_cwd_change();
   if (kind == Cached::close) call.closes(request.int_arg(0), request.int_arg(0));
   if (nr == SYS_dup2 || nr == SYS_dup3) call.closes(request.int_arg(1), request.int_arg(1));
   if (nr == SYS_close_range) {
@@ -293,7 +295,7 @@ void enter_numbers(Request& request, i64 result) {
   } else if (result >= 0 && request.opening) {
     after_open(request, home_fd(result));
   } else if (result >= 0 && duplicates(request) && request.file) {
-    request.at_home->has_opened(home_fd(result), request.file);
+    request.at_home->has_duplicated(home_fd(result), request.file);
   } else if (result >= 0 && (kind == Cached::open || kind == Cached::opens_file || kind == Cached::opens_object ||
                              duplicates(request))) {
     enter(result, kind == Cached::opens_object ? S_IFSOCK : 0);
@@ -400,6 +402,7 @@ i64 after_call(Request& request, i64 result) {
   if (kind == Cached::changes_cwd && result == 0)
     cache.names.note_new_cwd(request.asked.knowledge == cache.news().knowledge() ? request.new_cwd
                                                                                  : WorkingDirectory());
+  request.cwd_change.reset();
   return result;
 }
 

@@ -36,6 +36,7 @@ struct Request {
   std::shared_ptr<OpenFile> file;  // This is its first argument.
   u64 awaited_batch = 0;           // It reports the failures up to this one.
   WorkingDirectory new_cwd;
+  std::shared_ptr<void> cwd_change;
   Observation asked;
   std::optional<AnswerKey> answer_key;  // Home's answer is kept under this.
   bool path_exists = false;             // The name cache has found the program that it executes.

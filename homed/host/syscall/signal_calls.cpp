@@ -100,11 +100,14 @@ Verdict sigaction(Request& request) {
   const std::initializer_list<Argument> arguments{SIGCHLD, Argument::in(bytes_of(*action)), 0, sizeof action->mask};
   request.is_quiet = true;
   const std::lock_guard actions(request.guest().actions_at_home);
-  // Whatever the thread does to a child follows on the same link.
-  if (request.guest().cache.is_on() && request.guest().thread_count() == 1)
+  // Whatever the guest does to a child must come behind this: in the outbox, or else on the same link.
+  if (GuestCache& cache = request.guest().cache; request.guest().can_post()) {
+    cache.outbox.post({SYS_rt_sigaction, {SIGCHLD}}, bytes_of(*action), {}, {});
+  } else if (cache.is_on() && request.guest().thread_count() == 1) {
     request.home.post(SYS_rt_sigaction, arguments);
-  else
+  } else {
     request.home.call(SYS_rt_sigaction, arguments);
+  }
   return Verdict::run_here();
 }
 

@@ -222,12 +222,7 @@ void SyscallServer::carry_out(const CallPtr& call, Verdict verdict, Step again) 
     case Verdict::Kind::answer:
       if (call->recovery != nullptr) note_protected_result(call->request, *call->recovery, verdict.value);
       if (verdict.afterwards) return answer_and_stop(call, verdict);
-      if (DeferredResults& deferred = thread.guest->signals->deferred_results();
-          deferred.is_deferring() && call->was_at_home() && !call->may_be_injected()) {
-        thread.call.begin();  // There is nothing to abort any more.
-        return deferred.add(thread.tid, [this, call, result = verdict.value] { answer(call, result); });
-      }
-      return answer(call, verdict.value);
+      return answer_unless_deferred(call, verdict.value);
     case Verdict::Kind::run_here:
       thread.call.end();
       thread.hand_over();
@@ -237,6 +232,19 @@ void SyscallServer::carry_out(const CallPtr& call, Verdict verdict, Step again) 
     case Verdict::Kind::forward:
     case Verdict::Kind::ended: return;
   }
+}
+
+void SyscallServer::answer_unless_deferred(const CallPtr& call, i64 result) {
+  Guest& guest = *call->thread->guest;
+  DeferredResults& for_freeze = guest.signals->deferred_results();
+  DeferredResults* const deferred = guest.behind_fork.is_deferring()                   ? &guest.behind_fork
+                                    : for_freeze.is_deferring() && call->was_at_home() ? &for_freeze
+                                                                                       : nullptr;
+  if (deferred == nullptr || call->may_be_injected()) return answer(call, result);
+  call->thread->call.begin();  // There is nothing to abort any more.
+  deferred->add(call->thread->tid, [this, call, result, is_last = deferred == &for_freeze] {
+    is_last ? answer(call, result) : answer_unless_deferred(call, result);
+  });
 }
 
 void SyscallServer::answer(const CallPtr& call, i64 result) {

@@ -30,6 +30,7 @@ class SyscallServer final : public EventLoop::Source {
   void conclude(const CallPtr& call);
   void carry_out(const CallPtr& call, Verdict verdict, Step again);
   void on_worker(const CallPtr& call, Step step);
+  void answer_unless_deferred(const CallPtr& call, i64 result);
   void answer(const CallPtr& call, i64 result);
   void answer_and_stop(const CallPtr& call, const Verdict& verdict);
   void answer_after_check(const CallPtr& call, i64 result);

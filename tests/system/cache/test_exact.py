@@ -243,6 +243,17 @@ class BesideThreads(Case):
                       "def repeat(work):\n while not is_over: work()",
                       "def beside(work): threading.Thread(target=repeat, args=[work], daemon=True).start()")
 
+    def crossed(self, call: str) -> list[str]:
+        source = Path(__file__).resolve().with_name("crossed_calls.c")
+        subprocess.run(["gcc", "-shared", "-fPIC", "-pthread", source, "-o", "crossed.so"], check=True)
+        return self.away.run(f"ctypes.CDLL('./crossed.so').{call}")
+
+    def test_a_child_has_the_descriptor_that_its_memory_names(self) -> None:
+        self.assertEqual(self.crossed("count_children_without_the_log(30)"), ["0"])
+
+    def test_two_threads_replace_one_descriptor(self) -> None:
+        self.assertEqual(self.crossed("count_split_writes(300)"), ["0"])
+
     def test_a_seek_to_the_end_never_goes_back_over_a_write(self) -> None:
         self.away.run("fd = os.open('log', os.O_RDWR | os.O_CREAT)",
                       "def add(pause):\n"

@@ -1,9 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Results from home that wait for a freeze.
-//
-// Before a move, signals are held at home while the guest still runs. A result that it saw then could overtake a signal
-// that was raised before the call ended. So results wait until the freeze is sure to stop their threads before the next
-// instruction. Any thread may use this class.
+// Results of calls that their threads must not see yet. Any thread may use this class.
 #pragma once
 
 #include <sys/types.h>
@@ -19,6 +15,18 @@ namespace omig::host {
 class DeferredResults {
  public:
   using Answer = std::function<void()>;
+
+  // Results are deferred for as long as this lives, or until end().
+  class Scope {
+   public:
+    explicit Scope(DeferredResults& results) : results_(results) { results.begin(); }
+    Scope(const Scope&) = delete;
+    Scope& operator=(const Scope&) = delete;
+    ~Scope() { results_.end(); }
+
+   private:
+    DeferredResults& results_;
+  };
 
   void begin() { is_deferring_ = true; }
   bool is_deferring() const { return is_deferring_; }
