@@ -164,6 +164,9 @@ struct Fork {
 // Among those flags: the host tells the child which signals are its signalfds' (exclude), as it told the parent. Hosts
 // of before 2026-12-20 do not.
 inline constexpr u64 kForkTellsExcluded = 1ull << 63;
+// Likewise: if a signal has come since the thread's last reply, the engine answers with kReplyNotRun and its number.
+// Older engines fork all the same.
+inline constexpr u64 kForkYieldsToSignals = 1ull << 62;
 
 // In Exec::handled, where SIGKILL has no meaning: if one of those signals comes first, the engine leaves it pending and
 // answers with kReplyNotRun. Older engines lose such a signal.

@@ -343,17 +343,17 @@ u64 wanted() { return ~(kNeverTaken | state().excluded); }
 u32 signals_before(SlotBlock& b) {
   Private& st = state();
   constexpr Timespec kLook{0, 5'000'000};
-  constexpr int kMostLooks = 600;  // A link that is stuck may keep the ear.
+  const u64 most_looks = 200 * (3 + u64{anchor().patience_s});  // A link that is stuck may keep the ear.
   u64 pending = 0;
   sys(__NR_rt_sigpending, addr(&pending), 8);
   pending &= wanted();
   b.left_pending &= pending;
   const bool needs_pass = pending != b.left_pending;
   const u32 last = (__atomic_load_n(&st.ear_passes, __ATOMIC_SEQ_CST) + (needs_pass ? 3 : 1)) & ~1U;
-  for (int looks = 0; load(&st.ear_hold) == 0 && load(&st.ear_stop) == 0; ++looks) {
+  for (u64 looks = 0; load(&st.ear_hold) == 0 && load(&st.ear_stop) == 0 && !is_restarting(); ++looks) {
     const u32 passes = load(&st.ear_passes);
     if (static_cast<i32>(passes - last) >= 0) break;
-    if (looks == kMostLooks) {
+    if (looks == most_looks) {
       b.left_pending = pending;
       break;
     }

@@ -211,6 +211,8 @@ long serve_fork(SlotBlock& b, const wire::Frame& frame) {
   wire::Fork fork;
   if (frame.bytes != sizeof fork) return -EPROTO;
   if (const long ret = recv_exact(b, &fork, sizeof fork); ret != 0) return ret;
+  if (const u32 signals = (fork.clone_flags & wire::kForkYieldsToSignals) != 0 ? signals_before(b) : 0; signals != 0)
+    return send_reply(b, frame.seq, -EINTR, wire::kReplyNotRun, signals);
   count_effect();
   lock();
   const long pid = sys(__NR_clone, fork.clone_flags & (0xff | kCloneParent), 0, 0, 0, 0);

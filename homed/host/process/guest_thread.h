@@ -200,6 +200,7 @@ class GuestThread : public std::enable_shared_from_this<GuestThread> {
   // Deputies of one lineage have the same name, credentials, priority and whatever else a thread inherits.
   std::atomic<u64> lineage = new_lineage();
   std::atomic<bool> may_leave_deputy_idle = false;
+  std::atomic<u32> restarted_forks = 0;  // Signals have turned so many back in a row.
   u64 first_lineage = 0;
   std::optional<ThreadName> first_name;  // It is known once the thread has taken another.
   ThreadBurst burst;

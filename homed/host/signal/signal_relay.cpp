@@ -150,6 +150,12 @@ void SignalRelay::take(const Heard& heard) {
     seen_ = static_cast<u32>(heard.seq);
     queued_.notify_all();
   }
+  // The order to leave a signal at home may have come too late.
+  const auto is_misplaced = [&](const siginfo_t& each) {
+    return each.si_signo > 0 && each.si_signo <= kHighestSignal && is_for_signalfd(each.si_signo, nullptr);
+  };
+  if (!guest_.freezing && !guest_.is_leaving() && std::ranges::any_of(heard.signals, is_misplaced))
+    guest_.context.recaller.recall(guest_.shared_from_this(), "a signalfd is to read signals that are here");
   unacknowledged_ += heard.signals.size();
   if (unacknowledged_ < kAcknowledgeAfter) return;
   unacknowledged_ = 0;

@@ -183,11 +183,28 @@ class Births::Job {
     constexpr milliseconds kAskAgain{250};
     if (check_room_at_home(guest_, parent_->deputy)) return go_home("this node takes no more guests now");
     std::this_thread::sleep_for(kAskAgain);
+    restart_call();
+  }
+
+  void restart_call() {
     tracer().run([&] {
       if (!postpone_call(*parent_)) return;
       parent_->renew_freeze();
       parent_->resume();
     });
+  }
+
+  // A signal to the process group must either come before the fork or reach the child. A timer that is faster than a
+  // round trip would never let the fork happen, so it is turned back only a few times.
+  std::optional<wire::Reply> fork_at_home() {
+    constexpr u32 kMostRestarts = 3;
+    const bool yields = parent_->restarted_forks < kMostRestarts;
+    if (const auto masks = yields ? parent_->masks() : std::nullopt;
+        masks && ((masks->pending | masks->shared_pending) & ~masks->blocked) != 0)
+      return wire::Reply{.ret = -EINTR, .flags = wire::kReplyNotRun};
+    const wire::Fork fork{(flags_ & (CSIGNAL | CLONE_PARENT)) | wire::kForkTellsExcluded |
+                          (yields ? wire::kForkYieldsToSignals : 0)};
+    return parent_->deputy.request(wire::Type::fork, bytes_of(fork));
   }
 
   // The new thread has a link of its own, on which it could overtake what its parent has posted.
@@ -212,7 +229,6 @@ class Births::Job {
   }
 
   bool make_at_home() {
-    const wire::Fork fork{(flags_ & (CSIGNAL | CLONE_PARENT)) | wire::kForkTellsExcluded};
     parent_->call.begin();
     DescriptorTable& descriptors = guest_.cache.descriptors;
     const u64 joins = guest_.cache.joins;
@@ -224,14 +240,20 @@ class Births::Job {
       if (births_.context_.processes.guests().size() == 1) ++guest_.calls.only_children;
     }
     guest_.calls.count_waits(is_thread() ? "clone" : "fork", {2});  // The child's link takes a round trip as well.
-    const std::optional<wire::Reply> reply =
-        is_thread() ? batch_.emplace(*parent_).request() : parent_->deputy.request(wire::Type::fork, bytes_of(fork));
+    const std::optional<wire::Reply> reply = is_thread() ? batch_.emplace(*parent_).request() : fork_at_home();
     // Another thread may have opened a file meanwhile, which the child then has too, or have had the file server look
     // for other users of its files too early.
     if (!is_thread() &&
         (birth_->table_version == 0 || descriptors.version() != birth_->table_version || guest_.cache.joins != joins))
       descriptors.share_all();
     parent_->call.end();
+    if (reply && (reply->flags & wire::kReplyNotRun) != 0) {
+      guest_.signal_port->await_queued(reply->signals);
+      ++parent_->restarted_forks;
+      restart_call();
+      return false;
+    }
+    parent_->restarted_forks = 0;
     if (!reply)
       guest_.on_deputy_lost();
     else if (reply->ret == -EAGAIN || (is_thread() && reply->ret == -EMFILE))

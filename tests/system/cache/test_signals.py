@@ -24,6 +24,18 @@ class SignalTakers(Case):
                   "def is_woken(): return signal.setitimer(0, 0.03, 0.03), libc.poll(None, 0, 3000) < 0",
                   "all(is_woken()[1] for _ in range(40))", "_ = signal.setitimer(0, 0)", "woken")
 
+    def test_no_child_escapes_a_signal_to_its_group(self):
+        for step in range(8):
+            worker = self.worker(start_new_session=True)
+            self.addCleanup(subprocess.run, ["kill", "-KILL", "--", f"-{worker.pid}"], capture_output=True)
+            worker.move("node2")
+            worker.send("os.write(1, b'[]\\n'), os.fork(), signal.pause()")
+            worker.receive()
+            time.sleep(step * 0.002)  # This sweeps the time in which the fork is on its way.
+            os.killpg(worker.pid, signal.SIGTERM)
+            self.assertTrue(select.select([worker.process.stdout], [], [], 20)[0], "a child keeps the pipe open")
+            self.assertEqual(worker.process.wait(), -signal.SIGTERM)
+
     def test_a_sigcont_without_a_stop_changes_nothing(self):
         """A tracee's kernel would pass the first thread over for the next signal."""
         self.once("import threading; libc = ctypes.CDLL(None)", "_ = signal.signal(signal.SIGUSR1, lambda *_: None)",
