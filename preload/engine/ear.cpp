@@ -343,7 +343,8 @@ u64 wanted() { return ~(kNeverTaken | state().excluded); }
 u32 signals_before(SlotBlock& b) {
   Private& st = state();
   constexpr Timespec kLook{0, 5'000'000};
-  const u64 most_looks = 200 * (3 + u64{anchor().patience_s});  // A link that is stuck may keep the ear.
+  // A link that is stuck may keep the ear. One that could not be woken would not come however long this waits.
+  const auto most_looks = [&] { return 200 * (3 + (load(&st.poke_failed) != 0 ? 0 : u64{anchor().patience_s})); };
   u64 pending = 0;
   sys(__NR_rt_sigpending, addr(&pending), 8);
   pending &= wanted();
@@ -353,7 +354,7 @@ u32 signals_before(SlotBlock& b) {
   for (u64 looks = 0; load(&st.ear_hold) == 0 && load(&st.ear_stop) == 0 && !is_restarting(); ++looks) {
     const u32 passes = load(&st.ear_passes);
     if (static_cast<i32>(passes - last) >= 0) break;
-    if (looks == most_looks) {
+    if (looks >= most_looks()) {
       b.left_pending = pending;
       break;
     }
@@ -401,7 +402,8 @@ long start_ear() {
 
 void wake_ear() {
   const u32 tid = load(&state().ear_tid);
-  if (tid != 0) sys(__NR_tgkill, sys(__NR_getpid), tid, kAbortSignal);
+  if (tid != 0 && sys(__NR_tgkill, sys(__NR_getpid), tid, kAbortSignal) == -EAGAIN)
+    __atomic_store_n(&state().poke_failed, 1, __ATOMIC_SEQ_CST);
 }
 
 // The link is shut down so that an ear that is blocked in it comes back, too.

@@ -152,7 +152,8 @@ void SignalRelay::take(const Heard& heard) {
   }
   // The order to leave a signal at home may have come too late.
   const auto is_misplaced = [&](const siginfo_t& each) {
-    return each.si_signo > 0 && each.si_signo <= kHighestSignal && is_for_signalfd(each.si_signo, nullptr);
+    return each.si_signo > 0 && each.si_signo <= kHighestSignal && is_for_signalfd(each.si_signo, nullptr) &&
+           ThreadMasks(guest_.threads()).has_pending(signal_bit(each.si_signo));
   };
   if (!guest_.freezing && !guest_.is_leaving() && std::ranges::any_of(heard.signals, is_misplaced))
     guest_.context.recaller.recall(guest_.shared_from_this(), "a signalfd is to read signals that are here");

@@ -236,10 +236,7 @@ class Births::Job {
       descriptors.share_all();
       birth_->table_version = descriptors.version();
       descriptors.confirm(parent_->deputy);
-      // A script that runs one command after another belongs at home, unlike a parent whose children compute here.
-      if (births_.context_.processes.guests().size() == 1) ++guest_.calls.only_children;
     }
-    guest_.calls.count_waits(is_thread() ? "clone" : "fork", {2});  // The child's link takes a round trip as well.
     const std::optional<wire::Reply> reply = is_thread() ? batch_.emplace(*parent_).request() : fork_at_home();
     // Another thread may have opened a file meanwhile, which the child then has too, or have had the file server look
     // for other users of its files too early.
@@ -248,12 +245,17 @@ class Births::Job {
       descriptors.share_all();
     parent_->call.end();
     if (reply && (reply->flags & wire::kReplyNotRun) != 0) {
+      guest_.behind_fork.end();
+      if (reply->signals != 0) guest_.calls.count_waits("fork", {1});
       guest_.signal_port->await_queued(reply->signals);
       ++parent_->restarted_forks;
       restart_call();
       return false;
     }
     parent_->restarted_forks = 0;
+    guest_.calls.count_waits(is_thread() ? "clone" : "fork", {2});  // The child's link takes a round trip as well.
+    // A script that runs one command after another belongs at home, unlike a parent whose children compute here.
+    if (!is_thread() && births_.context_.processes.guests().size() == 1) ++guest_.calls.only_children;
     if (!reply)
       guest_.on_deputy_lost();
     else if (reply->ret == -EAGAIN || (is_thread() && reply->ret == -EMFILE))
