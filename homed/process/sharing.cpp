@@ -57,7 +57,7 @@ bool maps_any(std::string_view maps, const Extents& extents) {
 
 // What a descriptor was opened for shows in the permissions of its link.
 bool is_open_to_write(const std::string& link) {
-  struct stat st{};
+  struct stat st {};
   return lstat(link.c_str(), &st) == 0 && (st.st_mode & S_IWUSR) != 0;
 }
 
@@ -91,7 +91,7 @@ std::string name_of_file(std::string_view path) {
 std::optional<Segment> segment_of(pid_t pid, const SharedMapping& m) {
   if (has_no_name(m.path)) return Segment{{m.device, m.inode, name_of_file(m.path)}, false};
   if (m.path.empty() || m.path[0] != '/') return std::nullopt;
-  struct stat st{};
+  struct stat st {};
   if (stat((proc_file(pid, "root") + m.path).c_str(), &st) != 0 || !S_ISREG(st.st_mode) || st.st_ino != m.inode)
     return std::nullopt;
   return Segment{{st.st_dev, st.st_ino, name_of_file(m.path)}, true};
@@ -116,7 +116,7 @@ std::vector<i32> descriptors_of(pid_t pid, const std::vector<FileIdentity>& file
     const bool is_too_deep = length < 0 && errno == ENAMETOOLONG;
     if (length <= 0 && !is_too_deep) continue;
     const std::string name = is_too_deep ? "" : name_of_file(as_in_maps({target, static_cast<size_t>(length)}));
-    struct stat st{};
+    struct stat st {};
     const bool refers = std::ranges::any_of(files, [&](const FileIdentity& f) {
       return (is_too_deep || f.name == name) && stat(link.c_str(), &st) == 0 && f.device == st.st_dev &&
              f.inode == st.st_ino && (!f.only_read || is_open_to_write(link));
@@ -155,7 +155,7 @@ bool is_jvm_counters(pid_t pid, std::string_view path) {
 // can ask the mapping itself. Others can ask a descriptor that the process still has, or search a small file system.
 bool has_another_name(pid_t pid, const SharedMapping& m) {
   if (m.path.starts_with("/memfd:") || m.path.starts_with("/SYSV") || m.path.starts_with("/dev/zero")) return false;
-  struct stat st{};
+  struct stat st {};
   if (stat((proc_file(pid, "map_files/") + range_of(m)).c_str(), &st) == 0) return st.st_nlink > 0;
   for (const i32 fd : descriptors_of(pid, {{m.device, m.inode, name_of_file(m.path)}}))
     if (stat((proc_file(pid, "fd/") + std::to_string(fd)).c_str(), &st) == 0) return st.st_nlink > 0;

@@ -200,7 +200,7 @@ bool is_zero_page(const u8* page) {
 
 u64 unreserved_bytes() {
   static const u64 small = [] {
-    struct sysinfo info{};
+    struct sysinfo info {};
     return sysinfo(&info) == 0 ? info.totalram * info.mem_unit / 4 : 0;
   }();
   return small;
@@ -297,7 +297,8 @@ Ranges notable(std::span<const image::Vma> vmas) {
   constexpr u64 kWorthwhileBytes = 256 << 10;
   Ranges result;
   for (const image::Vma& v : vmas) {
-    if ((plain(v) || (v.flags & image::kOnDisk) != 0) && v.bytes() >= kWorthwhileBytes) result += Range(v.start, v.end);
+    if ((plain(v) || (v.flags & image::kOnDisk) != 0) && v.bytes() >= kWorthwhileBytes)
+      result += Range(v.start, v.end);
   }
   return result;
 }

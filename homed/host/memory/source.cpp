@@ -18,8 +18,8 @@
 
 #include "homed/host/ptrace/trace.h"
 #include "homed/process/movable.h"
-#include "lib/abi/pagemap_scan.h"
 #include "lib/base/utf8.h"
+#include "lib/abi/pagemap_scan.h"
 #include "lib/image/anchor.h"
 #include "lib/os/proc.h"
 

@@ -139,8 +139,7 @@ class Births::Job {
   const char* why_only_at_home() const {
     constexpr u64 kNeverAway = CLONE_NEWNS | CLONE_NEWCGROUP | CLONE_NEWUTS | CLONE_NEWIPC | CLONE_NEWUSER |
                                CLONE_NEWPID | CLONE_NEWNET | CLONE_PTRACE;
-    if (guest_.protection.is_exact)
-      return is_thread() ? "it is protected, and starts a thread" : "it is protected, and forks";
+    if (guest_.protection.is_exact) return is_thread() ? "it is protected, and starts a thread" : "it is protected, and forks";
     if (would_share_segment()) return kSharesMemory;
     if (!is_thread() && guest_.borrowed.is_on()) return "a child would share memory that is lent to guests";
     // It is probably starting a pool, whose workers are better placed from home.
@@ -148,9 +147,9 @@ class Births::Job {
       return "a child would share its semaphores";
     // Not every kernel has pidfds of threads, and clone refuses to write two things to the same place.
     const bool odd_pidfd = has(CLONE_PIDFD) && (is_thread() || has(CLONE_PARENT_SETTID));
-    const bool odd_sharing = is_thread()
-                                 ? !has(CLONE_FILES) || !has(CLONE_FS)
-                                 : has(CLONE_FILES | CLONE_FS | CLONE_SIGHAND) || (has(CLONE_VM) && !has(CLONE_VFORK));
+    const bool odd_sharing =
+        is_thread() ? !has(CLONE_FILES) || !has(CLONE_FS)
+                    : has(CLONE_FILES | CLONE_FS | CLONE_SIGHAND) || (has(CLONE_VM) && !has(CLONE_VFORK));
     if (has(kNeverAway) || odd_pidfd || odd_sharing) return "it needs clone with namespaces or shared tables";
     // A child of vfork has its limits back as soon as it executes a program.
     if (!is_thread() && !has(CLONE_VFORK) && cpu_limit_is_a_rest(guest_.pid, guest_.account.get()))
