@@ -117,6 +117,7 @@ constexpr CacheClass kCacheClasses[] = {
     {"test_limits.py", "HostLimits"},
     {"test_signals.py", "SignalTakers", "5"},
     {"test_signals.py", "Stops", "5"},
+    {"test_late_links.py", "LateLinks"},
     {"test_wakeups.py", "Wakeups"},
     {"test_mounts.py", "Mounts"},
     {"test_mappings.py", "GrownMappings"},
@@ -135,6 +136,7 @@ INSTANTIATE_TEST_SUITE_P(Slow, Cache,
                          testing::Values(CacheClass{"test_mfs.py", "MfsAndNodes"},
                                          CacheClass{"test_prefetch.py", "EvictedFiles"},
                                          CacheClass{"test_prefetch.py", "NewLibraries"},
+                                         CacheClass{"test_late_links.py", "LongOutage"},
                                          CacheClass{"test_habits.py", "CrowdedHome"}),
                          [](const auto& each) { return std::string(each.param.name); });
 
