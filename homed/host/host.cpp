@@ -390,6 +390,7 @@ void run_host(HostOptions options) {
   give_up_the_others();
   Equipment equipment = equip(options);
   options.groups.clear();
+  Conversation::prepare_for_tickets();  // guest_cpu holds as soon as the host says that it is ready.
   RingPool rings(kStreamRings);
   Expected<std::unique_ptr<SocketIo>> ring = make_ring_io();
   EventLoop loop(ring ? std::move(*ring) : make_epoll_io());

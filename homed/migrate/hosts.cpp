@@ -29,6 +29,7 @@ struct Hosts::Host {
   std::string address;
   bool is_ready = false;  // It has told all its visits.
   bool is_retired = false;
+  std::optional<Hold> hold_when_ready;
   std::set<pid_t> visits;
   i64 used_ms = now_ms();
 };
@@ -68,6 +69,14 @@ fs::path stores_directory(const Config& config) {
 Endpoint local_address(const Config& config) {
   const Endpoint at = config.bound.value_or(config.listen);
   return is_wildcard(at) ? Endpoint::parse(fmt::format("{}:{}", at.ipv6 ? "[::1]" : "127.0.0.1", at.port)).value() : at;
+}
+
+// With a small share of a slow CPU, a host would start so slowly that its first guest gives up. It reads nothing from
+// another node before it has said that it is ready.
+Hold hold_during_start(Hold hold) {
+  constexpr u32 kWholeCpu = 100;
+  if (hold.cpu_percent != 0) hold.cpu_percent = std::max(hold.cpu_percent, kWholeCpu);
+  return hold;
 }
 
 // A node's name comes from another node, and must not be taken for a path.
@@ -143,7 +152,8 @@ Expected<Hosts::HostPtr> Hosts::start(const std::string& home, std::optional<uid
   for (const fs::path& each : {directory, store.parent_path(), store})
     if (mkdir(each.c_str(), 0700) != 0 && errno != EEXIST) return system_failure(each);
   std::string error;
-  const auto groups = d_.groups.make(hold_of(d_.settings.limits, 1), &error);
+  const Hold hold = hold_of(d_.settings.limits, 1);
+  const auto groups = d_.groups.make(hold_during_start(hold), &error);
   if (!groups) return failure(error);
   const fs::path unnamed = directory / "starting.sock";
   unlink(unnamed.c_str());
@@ -180,6 +190,8 @@ Expected<Hosts::HostPtr> Hosts::start(const std::string& home, std::optional<uid
   if (!host) {
     kill(child.pid, SIGKILL);
     unlink(record_path.c_str());
+  } else if (hold != hold_during_start(hold)) {
+    (*host)->hold_when_ready = hold;
   }
   return host;
 }
@@ -294,6 +306,7 @@ void Hosts::take(const HostPtr& host, const Json& message) {
     d_.visitors.visit_ended(visit);
   } else if (op == "ready") {
     host->is_ready = true;
+    if (const auto hold = std::exchange(host->hold_when_ready, std::nullopt)) d_.groups.hold(host->pid, *hold);
   } else if (op == "retired") {
     host->is_retired = true;
   }

@@ -50,8 +50,8 @@ class GuestGroups {
   // A new visit's folders. No descriptors where `hold` has no limit that the kernel can keep here (why_not); nothing,
   // with what is wrong in *error, if they could not be made.
   std::optional<Room> make(const Hold& hold, std::string* error);
-  // Changes what the visit of this guest (its pid here) is held to. False: it has no folders, or the kernel refuses,
-  // as v1 does for a wall behind which it cannot get.
+  // Changes what the visit of this guest or host (its pid here) is held to. False: it has no folders, or the kernel
+  // refuses, as v1 does for a wall behind which it cannot get.
   bool hold(pid_t guest, const Hold& hold) const;
   // Whether the guest's visit has all the memory that it may have.
   bool at_wall(pid_t guest) const;

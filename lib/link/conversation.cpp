@@ -186,6 +186,8 @@ Conversation Conversation::answer(Fd fd, const Ticket& ticket, milliseconds time
   return over(std::move(fd), {ticket_context(), false, &ticket, timeout}, error);
 }
 
+void Conversation::prepare_for_tickets() { ticket_context(); }
+
 Conversation Conversation::call(const Endpoint& to, const Identity& identity, milliseconds timeout,
                                 std::string* error) {
   const Context context(member_context(identity));

@@ -59,6 +59,8 @@ class Conversation final : public ByteSource {
   // By ticket: as the caller, who connects, and as the answerer, who has read the hello. Not valid: *error says why.
   static Conversation call(const Endpoint& to, const Ticket& ticket, milliseconds timeout, std::string* error);
   static Conversation answer(Fd fd, const Ticket& ticket, milliseconds timeout, std::string* error);
+  // Does now what the first conversation by ticket would have to do for all.
+  static void prepare_for_tickets();
   // As members of a cluster.
   static Conversation call(const Endpoint& to, const Identity& identity, milliseconds timeout, std::string* error);
   static Conversation answer(Fd fd, const Identity& identity, milliseconds timeout, std::string* error);
