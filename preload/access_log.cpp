@@ -34,7 +34,7 @@ void log_access(char kind, const char* path) {
   u64 bytes = 0;
   while (path[bytes] != 0)
     if (++bytes > AccessLog::kLongestPath) return;
-  const u32 hash = static_cast<u32>(direct::SearchedDirectory::hash_of(path, bytes)) + kind;
+  const u32 hash = static_cast<u32>(fnv_hash(path, bytes)) + kind;
   if (accesses.recent[hash % kRecentPaths] == hash) return;
   accesses.recent[hash % kRecentPaths] = hash;
   const u64 at = __atomic_fetch_add(&log.head.used_bytes, bytes + 2, __ATOMIC_RELAXED);

@@ -17,7 +17,7 @@ u64 end_of_name_absent_from(const volatile SearchedDirectory& directory, const c
   u64 end = start;
   while (end < length && path[end] != '/') ++end;
   if (end == start || end - start > kLongestName) return 0;
-  const u64 hash = SearchedDirectory::hash_of(path + start, end - start);
+  const u64 hash = fnv_hash(path + start, end - start);
   for (u32 which = 0; which < SearchedDirectory::kBitsPerName; ++which)
     if (const u32 bit = SearchedDirectory::bit_for(hash, which); (directory.filter[bit / 8] >> bit % 8 & 1) == 0)
       return end;

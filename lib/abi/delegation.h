@@ -47,12 +47,11 @@ struct DelegatedName {
   char path[280];
 };
 
-// A directory in which the guest keeps looking for names in vain. Its names are in a Bloom filter, so one that the
-// filter lacks is surely absent.
+// A directory in which the guest keeps looking for names in vain. The fnv_hash of its names is in a Bloom filter,
+// so one that the filter lacks is surely absent.
 struct SearchedDirectory {
   static constexpr u32 kFilterBits = 2560, kBitsPerName = 2;
 
-  static constexpr u64 hash_of(const char* name, u64 bytes) { return fnv_hash(name, bytes); }
   static constexpr u32 bit_for(u64 hash, u32 which) { return static_cast<u32>(hash >> 32 * which) % kFilterBits; }
 
   u8 prefix_bytes;

@@ -27,6 +27,8 @@ constexpr u64 generation_of_birth(i64 seconds, u32 nanoseconds) {
   return static_cast<u64>(seconds) * 1'000'000'000 + nanoseconds;
 }
 
+constexpr u64 packed_device(u32 major_number, u32 minor_number) { return u64{major_number} << 32 | minor_number; }
+
 // This is what name_to_handle_at fills in.
 struct FileHandle {
   u32 bytes = sizeof data;

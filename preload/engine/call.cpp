@@ -348,6 +348,10 @@ bool has_action(u64 signal, const wire::KernelSigaction& wanted) {
   return known && now.handler == wanted.handler && now.flags == wanted.flags && now.mask == wanted.mask;
 }
 
+long set_action_if_other(u64 signal, const wire::KernelSigaction& wanted) {
+  return has_action(signal, wanted) ? 0 : sys(__NR_rt_sigaction, signal, addr(&wanted), 0, 8);
+}
+
 void install_abort_handler() {
   sys(__NR_rt_sigaction, kAbortSignal, 0, addr(&state().abort_action), 8);
   set_action(kAbortSignal, addr(abort_handler), kSiginfo);

@@ -183,10 +183,7 @@ long run_exec(SlotBlock& b, const wire::Exec& exec, const char* path, const u64*
                                     argv_or_null, addr(envp), exec.at_flags)
                               : sys(__NR_execve, addr(path), argv_or_null, addr(envp));
   set_mask(~bit(kAbortSignal));
-  for (u64 signal = 1; signal <= 64; ++signal) {
-    const wire::KernelSigaction& before = kept.actions[signal - 1];
-    if (!has_action(signal, before)) sys(__NR_rt_sigaction, signal, addr(&before), 0, 8);
-  }
+  for (u64 signal = 1; signal <= 64; ++signal) set_action_if_other(signal, kept.actions[signal - 1]);
   shorten_slice();
   hold_ear(0);
   // Aborts that came meanwhile were noted only.

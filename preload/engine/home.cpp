@@ -14,11 +14,6 @@ void requeue_held_signals(SlotBlock& b) {
   requeue_own_signals(b);
 }
 
-// Setting an action once more could discard a pending signal.
-void set_last_action(const wire::KernelSigaction& action) {
-  if (!has_action(wire::kAbortSignal, action)) sys(__NR_rt_sigaction, wire::kAbortSignal, addr(&action), 0, 8);
-}
-
 // The program may fork at once, and its child would keep the links of threads that are slower. No error is worth a
 // hang, so the wait has a limit.
 void close_link_with_others(SlotBlock& b) {
@@ -110,7 +105,7 @@ long serve_go(SlotBlock& b, const wire::Frame& frame) {
   set_mask(~0ull);
   restore_slice();  // No thread may have it by the time that the first one runs the program again.
   if (__atomic_add_fetch(&st.ready, 1, __ATOMIC_SEQ_CST) == b.resume_threads) {
-    set_last_action(last_action);
+    set_action_if_other(wire::kAbortSignal, last_action);
     leave_deputy_life(b.resume_threads);
   }
   // The host may die before it has told all of them.

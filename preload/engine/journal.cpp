@@ -105,7 +105,6 @@ bool note_action(u64 signal) {
 
 bool note_change(u32 nr, const u64* args) {
   constexpr u32 kSetDescriptorFlags = 2, kSetStatusFlags = 4, kKeepOnExec = 0x5450, kCloseOnExec = 0x5451;
-  constexpr u64 kSigchld = 17;
   const auto command = static_cast<u32>(args[1]);
   switch (nr) {
     case __NR_mmap:
@@ -128,8 +127,7 @@ void undo(const Entry& entry) {
   if (entry.kind == Kind::opened) sys(__NR_close, entry.key);
   if (entry.kind == Kind::offset) sys(__NR_lseek, entry.key, entry.words[0], 0);
   if (entry.kind == Kind::umask) sys(__NR_umask, entry.words[0]);
-  if (entry.kind == Kind::action && !has_action(entry.key, action))
-    sys(__NR_rt_sigaction, entry.key, addr(&action), 0, 8);
+  if (entry.kind == Kind::action) set_action_if_other(entry.key, action);
 }
 
 // Signals that have come since must stay behind those of the journal. A sender may be faster than this loop.

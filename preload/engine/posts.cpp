@@ -65,7 +65,7 @@ bool is_expected(const PostedCall& call, u64 start, u64 path) {
   const u64 generation = call.args[3];
   struct statx found{};
   if (sys(__NR_statx, start, path, kEmptyPath, STATX_INO | STATX_BTIME, addr(&found)) != 0 ||
-      found.stx_ino != call.args[2] || (u64{found.stx_dev_major} << 32 | found.stx_dev_minor) != call.args[4])
+      found.stx_ino != call.args[2] || wire::packed_device(found.stx_dev_major, found.stx_dev_minor) != call.args[4])
     return false;
   if (generation == 0 || generation == wire::generation_of_birth(found.stx_btime.tv_sec, found.stx_btime.tv_nsec))
     return true;
@@ -114,13 +114,11 @@ long post_semaphore(wire::Access kind, u64 address) {
   return before == direct::kMostSemaphoreValue ? -EOVERFLOW : before;
 }
 
-// To set the default action again would discard a signal that the relay has not taken yet.
 long set_child_action(const PostedCall& call, const u8* bytes) {
-  constexpr u64 kSigchld = 17;
   wire::KernelSigaction action;
   if (call.args[0] != kSigchld || call.bytes != sizeof action) return -EINVAL;
   memcpy(static_cast<void*>(&action), bytes, sizeof action);
-  return has_action(kSigchld, action) ? 0 : sys(__NR_rt_sigaction, kSigchld, addr(&action), 0, 8);
+  return set_action_if_other(kSigchld, action);
 }
 
 // The program could otherwise reach beyond its rules through this thread, whose memory it shares.

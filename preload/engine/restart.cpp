@@ -135,7 +135,7 @@ long serve_image(SlotBlock& b, const wire::Frame& frame) {
     drop_stage();
     return send_reply(b, frame.seq, error);
   }
-  set_last_action(last_action);
+  set_action_if_other(wire::kAbortSignal, last_action);
   st.image_ms = now_ms();
   // The image of a departure is declared a moment later. Signals that the ear has sent meanwhile are not in it.
   if (has_stage() || b.has_resume != 0) {

@@ -289,6 +289,8 @@ void install_abort_handler();  // the program's own action goes to abort_action
 u64 noop_handler();            // the same handler does nothing outside of the stub
 void set_action(int signal, u64 handler, u64 flags = 0);
 bool has_action(u64 signal, const wire::KernelSigaction& wanted);  // what its restorer is does not matter
+// Setting an action once more could discard a pending signal.
+long set_action_if_other(u64 signal, const wire::KernelSigaction& wanted);
 
 // posts.cpp
 void drop_gather_buffer();  // Only the ear uses it, and a child of fork has a copy.
@@ -327,7 +329,6 @@ void end_cut_short(SlotBlock& b);
 void requeue_held_signals(SlotBlock& b);                    // by each thread, after leave_deputy_life
 void close_link_with_others(SlotBlock& b);                  // likewise
 void leave_deputy_life(u32 threads);                        // by the last of the threads that go home
-void set_last_action(const wire::KernelSigaction& action);  // of wire::kAbortSignal
 [[noreturn]] void resume_from_frame(SlotBlock& b);
 
 // rest.cpp

@@ -87,6 +87,7 @@ inline bool failed(long ret) { return ret < 0 && ret >= -4095; }
 inline constexpr u64 kSetGs = 0x1001, kSetFs = 0x1002, kGetFs = 0x1003;  // arch_prctl
 
 inline constexpr u64 kIgnore = 1, kSiginfo = 4;  // These are SIG_IGN and SA_SIGINFO.
+inline constexpr u64 kSigchld = 17;
 inline constexpr int kBlock = 0, kUnblock = 1, kSetMask = 2;
 inline void set_mask(u64 mask) { sys(__NR_rt_sigprocmask, kSetMask, addr(&mask), 0, 8); }
 constexpr u64 bit(int signal) { return 1ull << (signal - 1); }

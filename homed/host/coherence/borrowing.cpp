@@ -26,7 +26,7 @@ bool retry(const std::function<bool()>& attempt, const std::function<bool()>& is
 bool has_signal_to_take(const Guest& guest) {
   return std::ranges::any_of(guest.threads(), [](const auto& thread) {
     const std::optional<SignalMasks> masks = thread->masks();
-    return masks && ((masks->pending | masks->shared_pending) & ~masks->blocked) != 0;
+    return masks && masks->unblocked_pending() != 0;
   });
 }
 

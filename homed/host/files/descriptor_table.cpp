@@ -251,7 +251,7 @@ void DescriptorTable::publish(const FilePtr& file) {
     OpenFile::Deferred& open = *file->deferred;
     const u64 flags = file->flags | (closes(first) ? O_CLOEXEC : 0);
     open.failure = LateError::of("");
-    const u64 device = u64{major(file->status.st_dev)} << 32 | minor(file->status.st_dev);
+    const u64 device = wire::packed_device(major(file->status.st_dev), minor(file->status.st_dev));
     const auto start = static_cast<u64>(open.origin.start.value);
     open.batch = outbox_.post({wire::kPostReopen, {first, flags, file->status.st_ino, open.generation, device, start}},
                               Argument::text(file->path + '\0' + open.origin.path).input, open.failure);

@@ -7,7 +7,7 @@ namespace {
 using direct::SearchedDirectory;
 
 void add_to_filter(SearchedDirectory& directory, std::string_view name) {
-  const u64 hash = SearchedDirectory::hash_of(name.data(), name.size());
+  const u64 hash = fnv_hash(name.data(), name.size());
   for (u32 which = 0; which < SearchedDirectory::kBitsPerName; ++which) {
     const u32 bit = SearchedDirectory::bit_for(hash, which);
     directory.filter[bit / 8] |= 1U << bit % 8;

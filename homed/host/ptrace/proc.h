@@ -41,6 +41,8 @@ std::optional<image::MmMap> read_mm(pid_t pid);
 
 struct SignalMasks {
   u64 pending = 0, shared_pending = 0, blocked = 0, ignored = 0, caught = 0;
+
+  u64 unblocked_pending() const { return (pending | shared_pending) & ~blocked; }
 };
 // From an open /proc/PID/task/TID/status, which stays valid while the thread lives.
 std::optional<SignalMasks> read_masks(int status_fd);
@@ -52,7 +54,7 @@ inline constexpr u64 kIgnoredByDefault =
 inline u64 unwanted_signals(const SignalMasks& masks) { return masks.ignored | (kIgnoredByDefault & ~masks.caught); }
 // A signal that the kernel will drop does not count.
 inline bool has_deliverable_signal(const SignalMasks& masks) {
-  return ((masks.pending | masks.shared_pending) & ~masks.blocked & ~unwanted_signals(masks)) != 0;
+  return (masks.unblocked_pending() & ~unwanted_signals(masks)) != 0;
 }
 
 // The innermost pid of a task: what it is in its own pid namespace.

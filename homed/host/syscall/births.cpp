@@ -195,11 +195,10 @@ class Births::Job {
 
   // A signal to the process group must either come before the fork or reach the child. A timer that is faster than a
   // round trip would never let the fork happen, so it is turned back only a few times.
-  std::optional<wire::Reply> fork_at_home() {
+  std::optional<wire::Reply> request_fork() {
     constexpr u32 kMostRestarts = 3;
     const bool yields = parent_->restarted_forks < kMostRestarts;
-    if (const auto masks = yields ? parent_->masks() : std::nullopt;
-        masks && ((masks->pending | masks->shared_pending) & ~masks->blocked) != 0)
+    if (const auto masks = yields ? parent_->masks() : std::nullopt; masks && masks->unblocked_pending() != 0)
       return wire::Reply{.ret = -EINTR, .flags = wire::kReplyNotRun};
     const wire::Fork fork{(flags_ & (CSIGNAL | CLONE_PARENT)) | wire::kForkTellsExcluded |
                           (yields ? wire::kForkYieldsToSignals : 0)};
@@ -227,21 +226,23 @@ class Births::Job {
     return true;
   }
 
-  bool make_at_home() {
-    parent_->call.begin();
+  std::optional<wire::Reply> fork_at_home() {
     DescriptorTable& descriptors = guest_.cache.descriptors;
     const u64 joins = guest_.cache.joins;
-    if (!is_thread()) {
-      descriptors.share_all();
-      birth_->table_version = descriptors.version();
-      descriptors.confirm(parent_->deputy);
-    }
-    const std::optional<wire::Reply> reply = is_thread() ? batch_.emplace(*parent_).request() : fork_at_home();
+    descriptors.share_all();
+    birth_->table_version = descriptors.version();
+    descriptors.confirm(parent_->deputy);
+    const std::optional<wire::Reply> reply = request_fork();
     // Another thread may have opened a file meanwhile, which the child then has too, or have had the file server look
     // for other users of its files too early.
-    if (!is_thread() &&
-        (birth_->table_version == 0 || descriptors.version() != birth_->table_version || guest_.cache.joins != joins))
+    if (birth_->table_version == 0 || descriptors.version() != birth_->table_version || guest_.cache.joins != joins)
       descriptors.share_all();
+    return reply;
+  }
+
+  bool make_at_home() {
+    parent_->call.begin();
+    const std::optional<wire::Reply> reply = is_thread() ? batch_.emplace(*parent_).request() : fork_at_home();
     parent_->call.end();
     if (reply && (reply->flags & wire::kReplyNotRun) != 0) {
       guest_.behind_fork.end();
@@ -286,16 +287,16 @@ class Births::Job {
   }
 
   // This collects the child. It may have been already (SIGCHLD is ignored), or not be this thread's (CLONE_PARENT).
+  long poll_child() { return parent_->deputy.call(SYS_wait4, {birth_->home_tid.value, 0, WNOHANG | __WALL, 0}); }
+
   bool has_ended_at_home() {
     const HomeTid child = birth_->home_tid;
-    const long got = parent_->deputy.call(SYS_wait4, {child.value, 0, WNOHANG | __WALL, 0});
+    const long got = poll_child();
     return got == child.value || (got == -ECHILD && !parent_->deputy.process_exists(child));
   }
 
   // Its pid cannot be another's then.
-  bool is_child_alive_at_home() {
-    return !is_thread() && parent_->deputy.call(SYS_wait4, {birth_->home_tid.value, 0, WNOHANG | __WALL, 0}) == 0;
-  }
+  bool is_child_alive_at_home() { return !is_thread() && poll_child() == 0; }
 
   // A link comes at once, or when the network is back. A child that could not become a deputy, at a limit of processes,
   // has ended and is collected: natively there would have been none.

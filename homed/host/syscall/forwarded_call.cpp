@@ -367,7 +367,7 @@ Verdict ForwardedCall::finish_cut_short() {
 bool ForwardedCall::was_aborted_in_vain() const {
   if (!thread_.call.view().aborting || request_.guest().freezing || request_.completes_checkpoint) return false;
   const std::optional<SignalMasks> masks = thread_.masks();
-  return masks && ((masks->pending | masks->shared_pending) & ~masks->blocked) == 0;
+  return masks && masks->unblocked_pending() == 0;
 }
 
 // Returns true if an abort has ended a transfer with the count so far, and the rest of it can follow.

@@ -299,7 +299,6 @@ Verdict map_cached_file(Request& request) {
   if (mapping.has(MAP_ANONYMOUS) || mapping.has(MAP_LOCKED) || (mapping.type() != MAP_PRIVATE && !is_shared))
     return Verdict::forward();
   if (!request.may_block) return Verdict::needs_worker();
-  if (!has_descriptors_for(1)) return Verdict::go_home(kNoDescriptorForCopy);
   const auto began = SteadyClock::now();
   const std::shared_ptr<OpenFile> file = guest.cache.descriptors.find(mapping.fd).file;
   const Walk walk = cached::walk_to(request, file, Need::content);
@@ -311,6 +310,7 @@ Verdict map_cached_file(Request& request) {
       (!is_watched(request) || (walk.node->size() > kMostUnpaged && can_page_files(guest))))
     return Verdict::forward();
   if (is_execution_forbidden(request, mapping, walk)) return Verdict::answer(-EPERM);
+  if (!has_descriptors_for(1)) return Verdict::go_home(kNoDescriptorForCopy);
   std::shared_ptr<const Fd> copy = cached_copy(guest, mapping, walk.node);
   if (!copy) return Verdict::forward();
   copy = guest.cache.descriptors.lock(file)->begin_mapping(copy);
