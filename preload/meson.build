@@ -26,7 +26,7 @@ endif
 engine_script = files('engine/engine.ld')
 engine = executable('omig-engine',
   'engine/start.S', 'engine/batch.cpp', 'engine/mem.cpp', 'engine/link.cpp', 'engine/records.cpp', 'engine/seal.cpp', 'engine/deputy.cpp', 'engine/depart.cpp',
-  'engine/call.cpp', 'engine/family.cpp', 'engine/home.cpp', 'engine/rest.cpp', 'engine/relink.cpp', 'engine/restart.cpp', 'engine/stage.cpp', 'engine/ear.cpp', 'engine/stop.cpp', 'engine/directed.cpp', 'engine/account.cpp', 'engine/descriptors.cpp', 'engine/describe.cpp', 'engine/posts.cpp', 'engine/pipes.cpp', 'engine/journal.cpp', 'engine/disk.cpp',
+  'engine/call.cpp', 'engine/family.cpp', 'engine/home.cpp', 'engine/rest.cpp', 'engine/relink.cpp', 'engine/restart.cpp', 'engine/stage.cpp', 'engine/ear.cpp', 'engine/stop.cpp', 'engine/directed.cpp', 'engine/account.cpp', 'engine/descriptors.cpp', 'engine/describe.cpp', 'engine/posts.cpp', 'engine/pipes.cpp', 'engine/journal.cpp', 'engine/disk.cpp', 'engine/free_memory.cpp',
   'engine/table_lock.cpp',
   'engine/slice.cpp',
   'engine/access.cpp',

@@ -66,10 +66,12 @@ u64 room_for_deputy(u64 threads) {
   return kBuffersBytes + threads * kSlotMapped;
 }
 
-// The signal relay polls two descriptors, which the kernel refuses under a lower limit.
+// The signal relay polls two descriptors, which the kernel refuses under a lower limit. It interrupts calls with a
+// queued signal.
 Expected<> check_resource_limit(pid_t pid, u64 threads, u32 resource, u64 limit) {
   constexpr u64 kLeastBytes = 48 << 20;  // The deputy would take a noticeable part of less.
   if (resource == RLIMIT_NOFILE && limit < 2) return failure("its limit of descriptors is below 2 (ulimit -n)");
+  if (resource == RLIMIT_SIGPENDING && limit == 0) return failure("its limit of queued signals is 0 (ulimit -i)");
   if ((resource != RLIMIT_AS && resource != RLIMIT_DATA) || limit == RLIM_INFINITY) return {};
   const char* const field = resource == RLIMIT_AS ? "VmSize" : "VmData";
   const u64 used = leading_integer<u64>(status_field(read_status(pid), field)) << 10;
@@ -79,7 +81,7 @@ Expected<> check_resource_limit(pid_t pid, u64 threads, u32 resource, u64 limit)
 }
 
 Expected<> check_limits(pid_t pid, u64 threads, u64 mappings) {
-  for (const auto resource : {RLIMIT_NOFILE, RLIMIT_AS, RLIMIT_DATA})
+  for (const auto resource : {RLIMIT_NOFILE, RLIMIT_SIGPENDING, RLIMIT_AS, RLIMIT_DATA})
     if (auto fits = check_resource_limit(pid, threads, resource, read_limit(pid, resource).rlim_cur); !fits)
       return fits;
   return check_threads(pid, threads).and_then([&] { return check_mappings(threads, mappings); }).and_then([&] {

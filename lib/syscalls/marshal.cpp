@@ -151,7 +151,7 @@ u32 call_flags(u32 nr, const u64 args[6]) {
     case __NR_ioctl: return changes_terminal(args[1]) ? wire::kCallMindsBackground : 0;
     case __NR_pwrite64:
     case __NR_pwritev: return wire::kCallProbeOnNotRun;
-    case __NR_pwritev2: return wire::kCallProbeOnNotRun | wire::kCallWantsSigpipe;
+    case __NR_pwritev2: return wire::kCallProbeOnNotRun | wire::kCallWantsSigpipe | wire::kCallMindsBackground;
     case __NR_sendfile: return wire::kCallWantsSigpipe | wire::kCallMindsBackground | wire::kCallTimesOut;
     case __NR_splice: return wire::kCallWantsSigpipe | wire::kCallTimesIn;
     case __NR_tee: return wire::kCallWantsSigpipe;

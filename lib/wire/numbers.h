@@ -92,6 +92,8 @@ inline constexpr u32 kBeginStageCall = OMIG_NUMBER(pseudo_call, 0x10004);
 inline constexpr u32 kMapOnDiskCall = OMIG_NUMBER(pseudo_call, 0x10005);
 // The arguments are a FileDigestRequest (pages.h), a place for its digests, and room for a block. The result is 0.
 inline constexpr u32 kDigestFileCall = OMIG_NUMBER(pseudo_call, 0x10007);
+// The result is the KiB that the process can still get, or -ENOSYS if that is not known.
+inline constexpr u32 kFreeMemoryCall = OMIG_NUMBER(pseudo_call, 0x10008);
 
 // PostedCall::nr, for calls that no kernel has. Each but kPostWarning begins with a descriptor.
 
@@ -112,10 +114,10 @@ inline constexpr u32 kPostRestrict = OMIG_NUMBER(pseudo_call, 0x10015);
 inline constexpr u32 kCallProbeOnNotRun = OMIG_BIT(call_flag, 0);
 // After EPIPE the engine takes the SIGPIPE that the kernel has queued, and says so in the reply.
 inline constexpr u32 kCallWantsSigpipe = OMIG_BIT(call_flag, 1);
-// SIGTTOU, or SIGTTIN for a read, has its default action during the call.
+// SIGTTOU, or SIGTTIN for a read, has its default action during the call. Only hosts before 0.3.0 send it.
 inline constexpr u32 kCallStopsInBackground = OMIG_BIT(call_flag, 2);
 inline constexpr u32 kCallUnanswered = OMIG_BIT(call_flag, 3);
-// The call does not run if it would act on the terminal of a background process.
+// The call does not run if the process would have to be in its terminal's foreground for it.
 inline constexpr u32 kCallMindsBackground = OMIG_BIT(call_flag, 4);
 // How a signal ends the call depends on its first argument's SO_RCVTIMEO, or SO_SNDTIMEO. See kReplyTimesOut.
 inline constexpr u32 kCallTimesIn = OMIG_BIT(call_flag, 5);
@@ -135,6 +137,8 @@ inline constexpr u32 kCallCompletes = OMIG_BIT(call_flag, 13);
 // which gets the count of the range's first bytes that both reads agree on. If they also agree on the file's end, that
 // is the length of the range. See kRereadBytes in describe.h.
 inline constexpr u32 kCallRereads = OMIG_BIT(call_flag, 14);
+// The call queues a signal that is older than those which are pending. Released engines ignore this.
+inline constexpr u32 kCallRequeues = OMIG_BIT(call_flag, 15);
 
 // Reply::flags.
 

@@ -14,6 +14,7 @@
 #include "lib/wire/completion.h"
 #include "lib/wire/describe.h"
 #include "preload/engine/disk.h"
+#include "preload/engine/free_memory.h"
 #include "preload/engine/mapping_lock.h"
 #include "preload/engine/slice.h"
 #include "preload/engine/state.h"
@@ -127,6 +128,17 @@ bool defers_abort_signal(SlotBlock& b, const wire::Call& call) {
   return true;
 }
 
+// A stop signal and SIGCONT discard each other, so the one that waits here would have discarded the older one.
+bool is_overtaken(const wire::Call& call) {
+  constexpr u64 kContinue = bit(18), kStops = bit(20) | bit(21) | bit(22);
+  const u64 signal = call.args[call.nr == __NR_rt_tgsigqueueinfo ? 2 : 1];
+  if ((call.flags & wire::kCallRequeues) == 0 || signal < 1 || signal > 64) return false;
+  u64 pending = 0;
+  sys(__NR_rt_sigpending, addr(&pending), 8);
+  const u64 older = bit(static_cast<int>(signal));
+  return (pending & (older == kContinue ? kStops : (older & kStops) != 0 ? kContinue : 0)) != 0;
+}
+
 // The descriptor takes the lowest of the program's numbers, so it is kept only for a moment.
 i64 read_file(u64 path, u64 buffer, u64 room) {
   constexpr u64 kNonblockCloexec = 04000 | 02000000;
@@ -147,8 +159,12 @@ i64 execute(SlotBlock& b, const wire::Call& call, u64 seq, u32* flags) {
   if (call.nr == wire::kReadFileCall) return read_file(call.args[0], call.args[1], call.args[2]);
   if (call.nr == wire::kDigestFileCall) return digest_file(b, call);
   if (call.nr == wire::kBeginStageCall) return load(&state().carrying_out) != 0 ? -EPROTO : begin_stage(call.args[0]);
+  if (call.nr == wire::kFreeMemoryCall) {
+    const ExclusiveTableLock table;  // Its files take the lowest of the program's numbers.
+    return free_memory_kib();
+  }
   if (call.nr == wire::kMapOnDiskCall) return map_on_disk(call.args[0], call.args[1]);
-  if (defers_abort_signal(b, call) || is_as_it_was(b, call)) return 0;
+  if (defers_abort_signal(b, call) || is_as_it_was(b, call) || is_overtaken(call)) return 0;
   // Under SCHED_IDLE a slice could not be changed back.
   if (call.nr == __NR_sched_setscheduler || call.nr == __NR_sched_setattr) restore_slice(call.args[0]);
   const SharedTableLock table(call);
@@ -386,8 +402,7 @@ void trim_scratch(SlotBlock& b, u64 keep_bytes) {
 }
 
 // A read from the terminal in the background, or a change to it: the kernel stops the process only if the thread that
-// does it does not block SIGTTIN or SIGTTOU. The host asks for it when the program would be stopped natively. That
-// reads fail it learns by their EIO; the others go through, so the engine looks first whether that may be.
+// does it does not block SIGTTIN or SIGTTOU. A host before 0.3.0 asks for it when the program would be stopped.
 void let_stop(u32 nr, bool yes) {
   constexpr int kSigttin = 21, kSigttou = 22;
   const int signal = nr == __NR_read || nr == __NR_readv ? kSigttin : kSigttou;
@@ -405,6 +420,19 @@ bool in_background(u64 fd) {
          failed(sys(__NR_ioctl, fd, kGetNumber, addr(&number)));
 }
 
+// A read in the background fails with EIO, but these go through while SIGTTOU is blocked. So the engine looks first.
+bool needs_foreground(const wire::Call& call) {
+  constexpr u64 kGetSettings = 0x5401 /* TCGETS */;
+  constexpr u32 kStopsWriters = 0400 /* TOSTOP */;
+  struct {
+    u32 input, output, control, local;
+    u8 rest[20];
+  } settings{};
+  return (call.flags & wire::kCallMindsBackground) != 0 && in_background(call.args[0]) &&
+         (call.nr == __NR_ioctl || failed(sys(__NR_ioctl, call.args[0], kGetSettings, addr(&settings))) ||
+          (settings.local & kStopsWriters) != 0);
+}
+
 long serve_call(SlotBlock& b, const wire::Frame& frame) {
   wire::Call call;
   Layout l;
@@ -419,7 +447,7 @@ long serve_call(SlotBlock& b, const wire::Frame& frame) {
   u32 flags = 0;
   const bool stops = (call.flags & wire::kCallStopsInBackground) != 0;
   i64 result = -EINTR;
-  if ((call.flags & wire::kCallMindsBackground) && in_background(call.args[0])) {
+  if (needs_foreground(call)) {
     flags = wire::kReplyNotRun | wire::kReplyInBackground;
   } else {
     const bool counts = begin_effect(call);

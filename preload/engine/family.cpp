@@ -67,7 +67,11 @@ void become_child(SlotBlock& b) {
   const wire::ThreadExtra extra{.able = wire::kAllAbilities};
   const i32 ear_tid = static_cast<i32>(load(&st.ear_tid));
   const Link ear{&st.ear_fd, seals_of(block(kEarSlot))};
-  if (begin_link(&b.link_fd, present_host()) == -EACCES) exit_group(127);  // Its parent goes home for this too.
+  i32* const holders[] = {&st.ear_fd, &b.link_fd};
+  for (i32* const holder : holders) {
+    const long begun = begin_link(holder, present_host());
+    if (begun == -EACCES || begun == -EMFILE || begun == -ENFILE) exit_group(127);  // Its parent goes home too.
+  }
   constexpr i64 kFreshMs = 100;  // After a second attempt, the homed that took that connection may be gone.
   const i64 begun_ms = now_ms();
   const bool has_ear = open_first_link(ear, {wire::Role::ear, kEarSlot, ear_tid, &actions, sizeof actions}) == 0;

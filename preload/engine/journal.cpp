@@ -117,7 +117,7 @@ bool note_change(u32 nr, const u64* args) {
     case wire::kAccessCall:
       return wire::Access{args[0]} == wire::Access::load || page_down(args[1]) == kAnchorAddress ||
              (wire::Access{args[0]} == wire::Access::compare_exchange && args[5] != 0);
-    default: return nr == wire::kRobustCall || nr == wire::kBeginStageCall;
+    default: return nr == wire::kRobustCall || nr == wire::kBeginStageCall || nr == wire::kFreeMemoryCall;
   }
 }
 

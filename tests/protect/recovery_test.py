@@ -286,25 +286,16 @@ class Scripts(InALab):
         self.assertEqual(int(self.answer_away(process)), (260 << 20) // 4096)
 
 
-class SmallHome(InALab):
-    """The same program runs natively and on node 2, and home says that it has 20 MB free."""
-    nodes = 3
+class WithTwin(InALab):
+    """The same program runs natively and on node 2."""
 
-    def setUp(self) -> None:
-        super().setUp()
-        self.need_mounts()
+    def start_both(self, *run: str) -> None:
         command = [*PYTHON, str(Path(__file__).with_name("large.py"))]
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
         self.twin = self.enterContext(subprocess.Popen(command, text=True, **pipes))
-        self.process = self.lab.start(1, *RUN, *command, **pipes)
+        self.process = self.lab.start(1, *run, *command, **pipes)
         self.both("look")
         self.send(self.process.pid)
-        meminfo = Path(self.lab.dir, "meminfo")
-        meminfo.write_text("MemTotal: 1000000 kB\nMemAvailable: 20000 kB\n")
-        self.at_home("mount", "--bind", str(meminfo), "/proc/meminfo")
-
-    def at_home(self, *command: str) -> None:
-        support.run("nsenter", "--mount", "--target", str(self.process.pid), *command, check=True)
 
     def both(self, *orders: str) -> None:
         for order in orders:
@@ -312,6 +303,56 @@ class SmallHome(InALab):
                 print(order, file=process.stdin, flush=True)
             self.assertTrue(select.select([self.process.stdout], [], [], LIMIT_S)[0], f"no answer to {order}")
             self.assertEqual(self.process.stdout.readline(), self.twin.stdout.readline() or "an answer", order)
+
+
+class SmallCgroup(WithTwin):
+    """Only the program is in the cgroup, as under a batch system. It grows to about 160 MiB."""
+
+    def confine(self, mib: int) -> None:
+        lines = Path(f"/proc/{self.process.pid}/cgroup").read_text().splitlines()
+        names = dict(line.split(":", 2)[1:] for line in lines)
+        is_v1 = "memory" in names
+        parent = Path(f"/sys/fs/cgroup/memory{names['memory']}" if is_v1 else f"/sys/fs/cgroup{names.get('', '')}")
+        group = parent / f"omig-test-{self.process.pid}"
+        try:
+            group.mkdir()
+            self.addCleanup(wait_for, "its cgroup to empty", lambda: support.run("rmdir", group).returncode == 0)
+            for name in ("limit_in_bytes", "memsw.limit_in_bytes") if is_v1 else ("max", "swap.max"):
+                (group / f"memory.{name}").write_text("0" if name == "swap.max" else str(mib << 20))
+        except OSError as error:
+            self.skipTest(f"needs a cgroup that limits memory and swap: {error}")
+        self.addCleanup(self.process.kill)
+        (group / "cgroup.procs").write_text(str(self.process.pid))
+
+    def test_checkpoints_do_not_exceed_it(self) -> None:
+        self.start_both(*RUN)
+        self.confine(240)
+        self.both("grow", "grow", "change")
+        self.send(self.process.pid, "home")
+        self.both("change")
+
+    def test_a_program_that_has_outgrown_it_is_not_sent_home(self) -> None:
+        self.start_both("omctl", "run", "--")
+        self.confine(100)
+        self.both("grow", "grow")
+        self.assertIn("MiB free", self.home.omctl("migrate", self.process.pid, "home", check=False).stderr)
+        self.both("change")
+
+
+class SmallHome(WithTwin):
+    """Home says that it has 20 MB free."""
+    nodes = 3
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.need_mounts()
+        self.start_both(*RUN)
+        meminfo = Path(self.lab.dir, "meminfo")
+        meminfo.write_text("MemTotal: 1000000 kB\nMemAvailable: 20000 kB\n")
+        self.at_home("mount", "--bind", str(meminfo), "/proc/meminfo")
+
+    def at_home(self, *command: str) -> None:
+        support.run("nsenter", "--mount", "--target", str(self.process.pid), *command, check=True)
 
     def mib_at_home(self) -> int:
         return int(Path(f"/proc/{self.process.pid}/status").read_text().split("RssAnon:")[1].split()[0]) >> 10

@@ -13,8 +13,8 @@ std::vector<long> HomeWriter::call_all(const std::vector<DeputyCall>& calls) {
   if (!is_staging_) return deputy_.execute_all(calls);
   std::vector<long> results;
   results.reserve(calls.size());
-  for (const auto& [nr, arguments] : calls)
-    results.push_back(stage({slot_}, encode_call(nr, arguments, deputy_.next_seq())) ? 0 : -EPIPE);
+  for (const DeputyCall& call : calls)
+    results.push_back(stage({slot_}, encode_call(call.nr, call.arguments, deputy_.next_seq())) ? 0 : -EPIPE);
   return results;
 }
 

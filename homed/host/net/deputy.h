@@ -89,6 +89,7 @@ struct PlainCall {
 struct DeputyCall {
   u32 nr = 0;
   std::vector<Argument> arguments;
+  u32 flags = 0;  // Only DeputyLink::execute_all sends these.
 };
 
 // Results are those of the system call: a negative errno on failure, and -EPIPE if the deputy is gone.
@@ -101,7 +102,7 @@ class Deputy {
   // The same for several calls, which travel together. Returns their results.
   virtual std::vector<long> execute_all(std::span<const DeputyCall> calls) {
     std::vector<long> results;
-    for (const auto& [nr, arguments] : calls) results.push_back(execute(nr, arguments));
+    for (const DeputyCall& each : calls) results.push_back(execute(each.nr, each.arguments));
     return results;
   }
   // Posts calls without buffers, which travel together.

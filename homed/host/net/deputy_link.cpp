@@ -128,7 +128,7 @@ std::vector<long> DeputyLink::execute_all(std::span<const DeputyCall> calls) {
 std::vector<long> DeputyLink::execute_batch(std::span<const DeputyCall> calls) {
   note_wait(WaitReason::deputy);
   std::vector<syscalls::Bytes> frames;
-  for (const auto& [nr, arguments] : calls) frames.push_back(encode_call(nr, arguments));
+  for (const auto& [nr, arguments, flags] : calls) frames.push_back(encode_call(nr, arguments, 0, flags));
   std::vector<long> results(calls.size(), -EPIPE);
   std::vector<size_t> not_run;
   std::vector<u8> output;

@@ -77,10 +77,11 @@ void queue_by(GuestThread& sender, bool is_for_process, std::span<const siginfo_
   std::vector<DeputyCall> calls;
   for (const siginfo_t& info : signals) {
     if (is_for_process)
-      calls.push_back({SYS_rt_sigqueueinfo, {tid, info.si_signo, Argument::in(bytes_of(info))}});
+      calls.push_back({SYS_rt_sigqueueinfo, {tid, info.si_signo, Argument::in(bytes_of(info))}, wire::kCallRequeues});
     else
-      calls.push_back(
-          {SYS_rt_tgsigqueueinfo, {sender.guest->home_pid.value, tid, info.si_signo, Argument::in(bytes_of(info))}});
+      calls.push_back({SYS_rt_tgsigqueueinfo,
+                       {sender.guest->home_pid.value, tid, info.si_signo, Argument::in(bytes_of(info))},
+                       wire::kCallRequeues});
   }
   if (const auto lost = std::ranges::count(sender.deputy.execute_all(calls), -EAGAIN); lost != 0)
     fmt::print(stderr, "omig-host: {}: {} pending signals are lost, because home has no room for them (ulimit -i)\n",

@@ -54,20 +54,28 @@ bool writes_to_pipe(const Request& request) {
   return request.file && cached::table_of(request).lock(request.file)->type == OpenFile::Type::pipe;
 }
 
-enum class Effect { none, stop, handler };
-
-// Returns what SIGTTIN or SIGTTOU does when the thread uses its terminal in the background.
-Effect effect_of(int signal, const GuestThread& thread) {
+// Returns true if SIGTTIN or SIGTTOU has any effect when the thread uses its terminal in the background.
+bool takes(int signal, const GuestThread& thread) {
   const auto masks = thread.masks();
-  if (!masks || ((masks->blocked | masks->ignored) & signal_bit(signal)) != 0) return Effect::none;
-  return (masks->caught & signal_bit(signal)) != 0 ? Effect::handler : Effect::stop;
+  return masks && ((masks->blocked | masks->ignored) & signal_bit(signal)) == 0;
 }
 
-// A background job may write to its terminal unless that has TOSTOP, and EIO may also come from a disk.
-bool may_raise(int signal, Request& request) {
+// EIO may also come from a disk, from a master without a slave, or from a terminal that was hung up.
+bool reads_own_terminal(Request& request) {
+  const HomeFd fd = request.fd_arg(request.row.nr == SYS_sendfile ? 1 : 0);
+  i32 number = 0;
+  const auto has = [&](u64 command) {
+    return request.home.call(SYS_ioctl, {fd, command, Argument::out(writable_bytes_of(&number))}) == 0;
+  };
+  return has(TIOCGPGRP) && !has(TIOCGPTN);
+}
+
+// A background job may write to its terminal unless that has TOSTOP. Older engines do not look for it.
+bool needs_foreground(Request& request) {
   termios settings{};
-  return request.home.call(SYS_ioctl, {request.args[0], TCGETS, Argument::out(writable_bytes_of(&settings))}) == 0 &&
-         (signal == SIGTTIN || request.row.nr == SYS_ioctl || (settings.c_lflag & TOSTOP) != 0);
+  return request.row.nr == SYS_ioctl ||
+         (request.home.call(SYS_ioctl, {request.args[0], TCGETS, Argument::out(writable_bytes_of(&settings))}) == 0 &&
+          (settings.c_lflag & TOSTOP) != 0);
 }
 
 }  // namespace
@@ -261,25 +269,27 @@ bool ForwardedCall::receive_loads() {
 }
 
 // The deputy blocks SIGTTIN and SIGTTOU, with which the kernel stops background jobs.
-bool ForwardedCall::must_repeat_in_background() {
-  return has_reply_flag(wire::kReplyInBackground) || (reply_.ret == -EIO && request_.row.waiting.stops_in_background &&
-                                                      effect_of(SIGTTIN, thread_) != Effect::none);
+bool ForwardedCall::may_be_in_background() {
+  return has_reply_flag(wire::kReplyInBackground) ||
+         (reply_.ret == -EIO && request_.row.waiting.stops_in_background && takes(SIGTTIN, thread_));
 }
 
-// Executes the call once more, with the effect that the program's own mask and action would have. Returns nothing if
-// there is a new reply.
-std::optional<Verdict> ForwardedCall::repeat_in_background() {
+// The kernel signals the whole group, and tries the call again only after the thread has taken all its signals. A
+// deputy would stop again before it has passed them on, so the program goes home. Returns nothing if there is a new
+// reply.
+std::optional<Verdict> ForwardedCall::follow_job_control() {
   if (!finish_reply()) return lose_deputy();
   thread_.call.end();
-  const int signal = has_reply_flag(wire::kReplyInBackground) ? SIGTTOU : SIGTTIN;
-  const Effect effect = effect_of(signal, thread_);
-  // The kernel signals the whole group and restarts the call after the handler, which a deputy cannot imitate.
-  if (effect == Effect::handler && may_raise(signal, request_))
-    return Verdict::go_home("it uses its terminal in the background, and handles the signal for that");
-  const bool stops = effect == Effect::stop;
-  call_.edit_call([&](wire::Call& call) {
-    call.flags = (call.flags & ~wire::kCallMindsBackground) | (stops ? wire::kCallStopsInBackground : 0);
-  });
+  const bool is_read = !has_reply_flag(wire::kReplyInBackground);
+  if (is_read ? reads_own_terminal(request_) : takes(SIGTTOU, thread_) && needs_foreground(request_)) {
+    if (const auto masks = thread_.masks(); masks && masks->unblocked_pending() != 0) return interrupt_before_start();
+    return Verdict::go_home("it uses its terminal in the background");
+  }
+  if (is_read) {
+    request_.result_at_home = reply_.ret;
+    return finish(reply_.ret);
+  }
+  call_.edit_call([](wire::Call& call) { call.flags &= ~wire::kCallMindsBackground; });
   if (!begin()) return interrupt_before_start();
   if (!thread_.deputy.link().send(message().data(), message().size()) || !receive_reply()) return lose_deputy();
   return std::nullopt;
@@ -318,8 +328,8 @@ Verdict ForwardedCall::conclude() {
 
 Verdict ForwardedCall::take_reply() {
   if (!receive_reply()) return lose_deputy();
-  if (must_repeat_in_background())
-    if (std::optional<Verdict> verdict = repeat_in_background()) return *verdict;
+  if (may_be_in_background())
+    if (std::optional<Verdict> verdict = follow_job_control()) return *verdict;
   if (home_lacks_memory()) {
     if (!finish_reply()) return lose_deputy();
     return Verdict::go_home("its home has no memory for a call's bytes, or lets it have none (ulimit -v, -d)");
@@ -419,7 +429,11 @@ Verdict ForwardedCall::finish(i64 value) {
   return Verdict::answer(value);
 }
 
+// Natively a fatal signal decides the status when it is sent, as Ctrl-C does for a writer whose reader dies of it too.
 void ForwardedCall::raise_own_signal() {
+  if (const auto masks = thread_.masks();
+      masks && (masks->unblocked_pending() & ~(masks->caught | unwanted_signals(*masks) | kStopSignals)) != 0)
+    return;
   Guest& guest = request_.guest();
   siginfo_t info{};
   info.si_signo = has_reply_flag(wire::kReplySigpipe) ? SIGPIPE : SIGXFSZ;

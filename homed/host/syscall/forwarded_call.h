@@ -46,8 +46,8 @@ class ForwardedCall {
   bool receive_loads();
   bool finish_reply() { return output_.finish() && receive_loads(); }
   void abort_at_deadline();
-  bool must_repeat_in_background();
-  std::optional<Verdict> repeat_in_background();
+  bool may_be_in_background();
+  std::optional<Verdict> follow_job_control();
   bool home_lacks_memory();
   Verdict interrupt_empty_poll();
   Verdict take_reply();

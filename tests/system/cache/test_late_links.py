@@ -7,6 +7,7 @@ import signal
 import subprocess
 import unittest
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
 
@@ -115,6 +116,24 @@ class LateLinks(LateCase):
             return total
 
         self.assert_both_give(str(records), count_records)
+
+    def test_a_return_keeps_the_order_of_a_stop_signal_and_sigcont(self) -> None:
+        """Each discards the other, so a child would stay stopped after Ctrl-Z and `fg`."""
+        for older, newer in (signal.SIGTSTP, signal.SIGCONT), (signal.SIGCONT, signal.SIGTSTP):
+            worker = self.worker()
+            worker.run("signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTSTP, signal.SIGCONT})")
+            worker.move("node2")
+            os.kill(worker.pid, older)
+            self.assertEqual(worker.run("list(map(int, signal.sigpending()))"), [f"[{older}]"])
+            link = first_threads_link(worker)
+            await_idle(worker)
+            with ThreadPoolExecutor() as pool:
+                with held(worker, link, TO_HOME) as memory:
+                    move = pool.submit(worker.move, "node1")
+                    memory.await_data()
+                    os.kill(worker.pid, newer)
+                move.result()
+            self.assertEqual(worker.run("list(map(int, signal.sigpending()))"), [f"[{newer}]"])
 
 
 class LongOutage(LateCase):

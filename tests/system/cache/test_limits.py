@@ -60,7 +60,7 @@ class TightLimits(Case):
                                     "os.wait() == (child, 3 << 8)", "os.wait()"), ["EMFILE", "None", "True", "ECHILD"])
 
     def test_it_sets_a_tighter_one_at_home_and_stays(self) -> None:
-        for step, flag in (limit("AS", 100 * MIB), "-v"), (limit("NOFILE", 0), "-n"):
+        for step, flag in (limit("AS", 100 * MIB), "-v"), (limit("NOFILE", 0), "-n"), (limit("SIGPENDING", 0), "-i"):
             worker = Worker(self.root)
             self.addCleanup(worker.close)
             worker.move("node2")

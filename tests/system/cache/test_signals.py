@@ -36,6 +36,16 @@ class SignalTakers(Case):
             self.assertTrue(select.select([worker.process.stdout], [], [], 20)[0], "a child keeps the pipe open")
             self.assertEqual(worker.process.wait(), -signal.SIGTERM)
 
+    def test_a_fatal_signal_decides_the_status_although_the_reader_leaves_too(self):
+        """Ctrl-C does that to a pipeline."""
+        for worker in self.native, self.away:
+            worker.run("signal.signal(signal.SIGINT, signal.SIG_DFL)", "signal.signal(signal.SIGPIPE, signal.SIG_DFL)")
+            worker.send("os.write(1, bytes(100_000))")
+            until(lambda: "pipe_write" in Path(f"/proc/{worker.pid}/wchan").read_text())
+            os.kill(worker.pid, signal.SIGINT)
+            worker.process.stdout.close()
+            self.assertEqual(worker.process.wait(30), -signal.SIGINT)
+
     def test_a_sigcont_without_a_stop_changes_nothing(self):
         """A tracee's kernel would pass the first thread over for the next signal."""
         self.once("import threading; libc = ctypes.CDLL(None)", "_ = signal.signal(signal.SIGUSR1, lambda *_: None)",
