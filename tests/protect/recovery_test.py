@@ -326,7 +326,7 @@ class SmallCgroup(WithTwin):
 
     def test_checkpoints_do_not_exceed_it(self) -> None:
         self.start_both(*RUN)
-        self.confine(240)
+        self.confine(200)
         self.both("grow", "grow", "change")
         self.send(self.process.pid, "home")
         self.both("change")
