@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 # Protected programs whose nodes die.
-test('recovery', find_program('recovery_test.py'), args: ['Steps.test_some'], protocol: 'tap', suite: 'system',
+test('recovery', find_program('recovery_test.py'), protocol: 'tap', suite: 'system',
+  args: ['Steps.test_some', 'SmallCgroup', 'SmallHome.test_it_continues_on_another_node'],
   timeout: 300, env: monitoring_env, depends: monitoring_needs)
 test('recovery-all', find_program('recovery_test.py'), protocol: 'tap', suite: ['system', 'slow'], timeout: 1800,
   env: monitoring_env, depends: monitoring_needs)

@@ -134,7 +134,7 @@ Mappings mappings_from(pid_t pid, std::vector<MapsLine> lines, FileCatalogue* fi
       vma.kind = image::VmaKind::vvar_vclock;
     } else if (line.path == "[stack]") {
       vma.flags |= image::kGrowsDown;
-    } else if (is_checkpoint_file(line.path)) {
+    } else if (line.is_of_checkpoint) {
       vma.flags = image::kFileAtHome | image::kOnDisk;
       if (!result.vmas.empty() && result.vmas.back().flags == vma.flags && result.vmas.back().end == vma.start) {
         result.vmas.back().end = vma.end;  // It has grown between two checkpoints.

@@ -24,6 +24,7 @@ MapsLine owned_copy(const MappingLine& parsed) {
   line.device = parsed.device;
   line.inode = parsed.inode;
   line.deleted = parsed.path.size() > kDeleted.size() && parsed.path.ends_with(kDeleted);
+  line.is_of_checkpoint = is_checkpoint_file(parsed.path);
   line.path = parsed.path.substr(0, parsed.path.size() - (line.deleted ? kDeleted.size() : 0));
   return line;
 }

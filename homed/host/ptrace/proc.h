@@ -24,6 +24,7 @@ struct MapsLine {
   u64 device = 0, inode = 0;
   std::string path;
   bool deleted = false;
+  bool is_of_checkpoint = false;
 };
 
 // Empty when the process is gone.
