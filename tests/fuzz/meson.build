@@ -3,7 +3,7 @@
 # with -Dfuzz=true (tools/dev fuzz, clang) each is a fuzzer.
 fuzz_deps = [host_dep, link_dep, cluster_dep, confine_dep, image_dep, reasons_dep, bearssl_dep, boost_dep, fmt_dep, json_dep, thread_dep]
 deputy_sources = []
-foreach part : ['access', 'account', 'call', 'deputy', 'describe', 'descriptors', 'directed', 'disk', 'ear', 'family', 'home', 'journal', 'pages', 'pipes', 'posts', 'relink', 'rest', 'restart', 'stage', 'stop',
+foreach part : ['access', 'account', 'call', 'deputy', 'describe', 'descriptors', 'directed', 'disk', 'free_memory', 'ear', 'family', 'home', 'journal', 'pages', 'pipes', 'posts', 'relink', 'rest', 'restart', 'stage', 'stop',
                 'table_lock', 'broker']
   deputy_sources += files('../../preload/engine' / part + '.cpp')
 endforeach

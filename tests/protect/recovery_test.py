@@ -195,6 +195,17 @@ class Losses(InALab):
         wait_for("its return", lambda: "is to be protected" in self.why(process.pid))
         exchange(process)
 
+    def test_a_stop_of_its_own_is_not_repeated(self) -> None:
+        script = "$| = 1; print qq(ready\\n); <STDIN>; kill STOP => $$; exit 7"
+        process = self.lab.start(1, *RUN, "perl", "-e", script, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+        process.stdout.readline()
+        self.send(process.pid)
+        print(file=process.stdin, flush=True)
+        self.assertEqual(os.waitid(os.P_PID, process.pid, os.WSTOPPED | os.WEXITED).si_code, os.CLD_STOPPED)
+        self.kill_hosts()
+        process.send_signal(signal.SIGCONT)
+        self.assertEqual(process.wait(LIMIT_S), 7)
+
     def test_what_can_have_no_checkpoint_stays(self) -> None:
         for setup, reason in (("syscall(9, 0, 4096, 3, 0x21, -1, 0);", "shared memory that checkpoints lack"),
                               ("syscall(160, 1, $limit = pack('QQ', 4096, 4096));", "ulimit -f")):

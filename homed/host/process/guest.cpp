@@ -141,6 +141,18 @@ void Guest::on_deputy_lost() {
   end_links();  // If only one link was out of step, the deputy lives and must not wait for a guest that is gone.
 }
 
+// Shared mappings must reach their files, and written pages their lender.
+bool Guest::has_changes_for_home() const {
+  return !files.named_segments().empty() || borrowed.is_dirty() || has_held_calls(*this);
+}
+
+void Guest::end_by(int signal) {
+  const std::lock_guard lock(mutex_);
+  if (ending_ || leaving_ || fatal_signal_ != 0) return;
+  fatal_signal_ = signal;
+  ::kill(pid, SIGKILL);
+}
+
 void Guest::end_links() {
   signal_port->link().connection().end();
   page_link.end();
@@ -154,12 +166,13 @@ void Guest::on_exit(int status, const image::CpuTime& used) {
   std::unique_lock lock(mutex_);
   const bool to_report = WIFSIGNALED(status) && !ending_;
   const bool unexplained = !to_report && !deputy_knows_;
+  const int signal = WTERMSIG(status) == SIGKILL && fatal_signal_ != 0 ? fatal_signal_ : WTERMSIG(status);
   ending_ = true;
   lock.unlock();
   if (unexplained)
     fmt::print(stderr, "omig-host: {} ended here without its home being notified (status {:x})\n", home_pid.value,
                status);
-  if (to_report) report_death(WTERMSIG(status), used);
+  if (to_report) report_death(signal, used);
   if (const auto parent = vfork_parent.lock()) parent->vforks.extract(vforked_at);
   context.processes.remove(shared_from_this());
   lock.lock();

@@ -184,6 +184,10 @@ class Guest final : public DeputyLink::Owner, public std::enable_shared_from_thi
   void on_reply(const wire::Reply& reply) override;
   // Its deputy is dead, has executed another program, or is out of step. The guest must not outlive it.
   void on_deputy_lost() override;
+  // Returns true if something would be lost with a guest that died here.
+  bool has_changes_for_home() const;
+  // Kills all threads at once, and has the deputy die of that signal.
+  void end_by(int signal);
   // To its deputy this is the end of this node.
   void end_links();
 
@@ -200,6 +204,7 @@ class Guest final : public DeputyLink::Owner, public std::enable_shared_from_thi
   void release_threads();
 
   std::atomic<pid_t> lead_;
+  int fatal_signal_ = 0;
   std::atomic<bool> ending_ = false, leaving_ = false;  // They change with the mutex held.
 
   mutable std::mutex mutex_;  // Protects the following fields.

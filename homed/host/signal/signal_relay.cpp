@@ -4,6 +4,8 @@
 #include <fmt/format.h>
 #include <poll.h>
 
+#include <ranges>
+
 #include "homed/host/shared/replicas.h"
 #include "lib/base/patience.h"
 
@@ -67,6 +69,19 @@ class ThreadMasks {
     return nullptr;
   }
 
+  // Returns true if it ends the process without a core dump, and some thread takes it.
+  bool is_fatal(int signal) {
+    if ((signal_bit(signal) & (kIgnoredByDefault | kStopSignals | wire::kDumpingSignals)) != 0) return false;
+    return std::ranges::any_of(std::views::iota(0UZ, threads_.size()), [&](size_t i) { return dies_of(signal, i); });
+  }
+
+  // The mask of a thread that waits in a call stays as it is.
+  bool is_fatal_in_call(int signal, const GuestThread* sender) {
+    return std::ranges::any_of(std::views::iota(0UZ, threads_.size()), [&](size_t i) {
+      return dies_of(signal, i) && (threads_[i].get() == sender || threads_[i]->call.view().in_call);
+    });
+  }
+
   bool has_pending(u64 signals) {
     for (size_t i = 0; i < threads_.size(); ++i)
       if (of(i) && ((of(i)->pending | of(i)->shared_pending) & signals) != 0) return true;
@@ -80,6 +95,13 @@ class ThreadMasks {
   }
 
  private:
+  bool dies_of(int signal, size_t i) {
+    const std::optional<SignalMasks>& masks = of(i);
+    const CallState::View call = threads_[i]->call.view();
+    return masks &&
+           ((blocked_in(call, masks) | call.awaited | masks->caught | masks->ignored) & signal_bit(signal)) == 0;
+  }
+
   const std::optional<SignalMasks>& of(size_t i) {
     if (!masks_[i].read) masks_[i] = {true, threads_[i]->masks()};
     return masks_[i].value;
@@ -180,6 +202,12 @@ bool SignalRelay::send(std::span<const siginfo_t> together, const GuestThread* s
   Guest::Threads takers;
   for (const siginfo_t& info : wanted)
     if (auto taker = masks.taker_in_call(info.si_signo, sender)) takers.push_back(std::move(taker));
+  // Natively the kernel ends all threads as soon as such a signal is sent.
+  const bool may_end_threads =
+      (number || sender != nullptr) && guest_.thread_count() > 1 && !job_control_.may_be_stopped();
+  const auto fatal = may_end_threads
+                         ? std::ranges::find_if(wanted, [&](auto& each) { return masks.is_fatal(each.si_signo); })
+                         : wanted.end();
   bool has_all = true;
   {
     const std::lock_guard lock(mutex_);
@@ -189,11 +217,29 @@ bool SignalRelay::send(std::span<const siginfo_t> together, const GuestThread* s
       has_all &= queue_.add(nullptr, info, when_full);
     }
     // The guest may stop again at once, and home ignores an order to stop that does not know of its last SIGCONT.
-    if (number) seen_ = *number;
+    if (number && fatal == wanted.end()) seen_ = *number;
   }
+  if (fatal != wanted.end()) await_death(fatal->si_signo, sender);
   for (const auto& taker : takers) abort_for_signal(*taker);
   request_scan();
   return has_all;
+}
+
+// A traced process lives until a thread takes the signal, and one in a call at home would need a round trip for that.
+// Its other threads must not meanwhile get results that follow the signal, such as the end of their input.
+void SignalRelay::await_death(int signal, const GuestThread* sender) {
+  constexpr milliseconds kForCpu{250};
+  Patience(kForCpu).until([&](milliseconds) {
+    if (guest_.is_ending() || guest_.freezing || guest_.has_changes_for_home()) return true;
+    ThreadMasks masks(guest_.threads());
+    if (!masks.is_fatal(signal)) return true;
+    if (masks.is_fatal_in_call(signal, sender) && masks.has_pending(signal_bit(signal))) {
+      guest_.end_by(signal);
+      return true;
+    }
+    std::this_thread::sleep_for(std::chrono::microseconds(200));
+    return false;
+  });
 }
 
 bool SignalRelay::send(GuestThread& thread, const siginfo_t& info, WhenFull when_full) {

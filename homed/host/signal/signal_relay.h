@@ -107,6 +107,7 @@ class SignalRelay final : public SignalPort {
  private:
   void listen();
   void take(const Heard& heard);
+  void await_death(int signal, const GuestThread* sender);
   bool abort_for_signal(GuestThread& thread);
   bool abort_calls_with_signals(const Guest::Threads& threads);
   bool let_handlers_run();

@@ -28,16 +28,13 @@ class Delivery {
   bool is_caught() { return read_masks() && is_among(masks_.caught); }
   bool acts_by_default() { return read_masks() && !is_among(masks_.caught | masks_.ignored); }
 
-  // Where home's limits ask for a core, the process dies at home, whose kernel writes it. So does one whose shared
-  // mappings of files must reach the files, and one that has written to borrowed pages or has held calls. A SIGSYS that
-  // ends a guest here is thus the filter's, and the deputy says so.
+  // Where home's limits ask for a core, the process dies at home, whose kernel writes it. A SIGSYS that ends a guest
+  // here is thus the filter's, and the deputy says so.
   bool must_die_at_home() {
     const Guest& guest = *thread_.guest;
     if (guest.dies_here || is_among(kIgnoredByDefault | kStopSignals)) return false;
     const bool dumps = is_among(wire::kDumpingSignals) && guest.account.get().wants_core();
-    return (dumps || signal_ == SIGSYS || !guest.files.named_segments().empty() || guest.borrowed.is_dirty() ||
-            has_held_calls(guest)) &&
-           acts_by_default();
+    return (dumps || signal_ == SIGSYS || guest.has_changes_for_home()) && acts_by_default();
   }
 
   // Makes the interrupted call, if there is one, go on or end as it would natively.

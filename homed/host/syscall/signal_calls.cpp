@@ -2,6 +2,7 @@
 // Calls that send signals, or that change which of them home must keep.
 #include <sys/syscall.h>
 
+#include "homed/host/process/recovery.h"
 #include "homed/host/signal/signal_relay.h"
 #include "homed/host/syscall/guest_page.h"
 #include "homed/host/syscall/handlers.h"
@@ -74,6 +75,9 @@ Verdict kill(Request& request) {
   if (signal == 0 || signal == SIGKILL || (sending.to_thread && !receiver) ||
       (!is_raised && guest.signals->is_for_signalfd(signal, receiver)))
     return Verdict::forward();
+  // Its parent would see a stop that no checkpoint covers, and a recovery would stop it again.
+  if ((kStopSignals & signal_bit(signal)) != 0 && recovery_of(guest) != nullptr)
+    return Verdict::go_home("it is protected, and stops itself");
   std::optional<siginfo_t> info = sending.info_at ? request.read<siginfo_t>(*sending.info_at) : siginfo_t{};
   if (!info) return Verdict::answer(-EFAULT);
   if (const int error = sending.info_at ? why_kernel_refuses(*info, sending.target == request.thread.home_tid) : 0)

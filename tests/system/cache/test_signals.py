@@ -46,6 +46,22 @@ class SignalTakers(Case):
             worker.process.stdout.close()
             self.assertEqual(worker.process.wait(30), -signal.SIGINT)
 
+    def test_no_thread_sees_what_follows_a_fatal_signal(self):
+        """An interrupted job would otherwise take the end of its input for success."""
+        blocks = "signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])"
+        for first_thread in "signal.pause()", "os.read(os.pipe()[0], 1)", "reader.join()":
+            for place in None, "node2":
+                worker = self.worker()
+                if place:
+                    worker.move(place)
+                worker.send("import threading", f"def read(): {blocks}; os.read(0, 1); os.write(1, b'!'); os._exit(0)",
+                            "reader = threading.Thread(target=read); reader.start()", first_thread)
+                calls = Path(f"/proc/{worker.pid}/task").glob
+                until(lambda: any(re.match("0 0x0 0x[0-9a-f]+ 0x1 ", call.read_text()) for call in calls("*/syscall")))
+                os.kill(worker.pid, signal.SIGTERM)
+                said, _ = worker.process.communicate(timeout=30)
+                self.assertEqual((said, worker.process.returncode), ("", -signal.SIGTERM), (first_thread, place))
+
     def test_a_sigcont_without_a_stop_changes_nothing(self):
         """A tracee's kernel would pass the first thread over for the next signal."""
         self.once("import threading; libc = ctypes.CDLL(None)", "_ = signal.signal(signal.SIGUSR1, lambda *_: None)",
