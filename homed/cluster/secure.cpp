@@ -29,10 +29,10 @@ awaitable<Peer> connected(asio::io_context& io, asio::ssl::context& context, End
   }
   error_code code;
   if (!co_await shake_hands(*stream, asio::ssl::stream_base::client, timeout, &code)) {
-    *error = fmt::format(
-        "the TLS handshake failed ({}); if it is of another cluster, run omctl cluster invite there and omctl join "
-        "TOKEN here",
-        code.message());
+    *error = fmt::format("the TLS handshake failed ({}); {}", code.message(),
+                         code == asio::error::timed_out
+                             ? "check that its homed is not stopped or overloaded"
+                             : "if it is of another cluster, run omctl cluster invite there and omctl join TOKEN here");
     co_return peer;
   }
   peer.fingerprint = peer_of(stream->native_handle());

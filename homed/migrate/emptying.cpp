@@ -27,6 +27,7 @@ struct Emptying {
   Emptied what;
   std::vector<VisitorKey> waiting;
   std::set<VisitorKey> taken;  // by who works
+  std::map<std::string, size_t> working_with;  // This counts those by the other node.
   std::map<VisitorKey, std::string> failed;
   std::vector<VisitorKey> ended;
   size_t moved = 0, working = 0;
@@ -58,11 +59,27 @@ bool is_there(Daemon& d, Emptied what, const VisitorKey& key) {
   return p != nullptr && p->where != Where::home;
 }
 
+std::string other_node(Daemon& d, Emptied what, const VisitorKey& key) {
+  if (what == Emptied::guests) return key.home;
+  const auto process = d.processes.all().find(key.pid);
+  return process != d.processes.all().end() ? process->second.node : "";
+}
+
+// The processes of a node that is silent would otherwise take all workers.
+VisitorKey take_next(Daemon& d, Emptying& all) {
+  const auto rivals = [&](const VisitorKey& key) { return all.working_with[other_node(d, all.what, key)]; };
+  const auto next = std::prev(std::ranges::min_element(all.waiting.rbegin(), all.waiting.rend(), {}, rivals).base());
+  VisitorKey key = std::move(*next);
+  all.waiting.erase(next);
+  return key;
+}
+
 awaitable<void> work(Daemon& d, Moves& moves, std::shared_ptr<Emptying> all) {
   asio::steady_timer timer(d.io);
   while (!all->waiting.empty()) {
-    const VisitorKey key = all->waiting.back();
-    all->waiting.pop_back();
+    const VisitorKey key = take_next(d, *all);
+    const std::string node = other_node(d, all->what, key);
+    ++all->working_with[node];
     all->taken.insert(key);
     MoveResult result;
     for (int tries = 0; tries < kTries; ++tries) {
@@ -75,6 +92,7 @@ awaitable<void> work(Daemon& d, Moves& moves, std::shared_ptr<Emptying> all) {
     else if (is_there(d, all->what, key))
       all->failed[key] = result.reason;
     all->taken.erase(key);
+    --all->working_with[node];
   }
   --all->working;
 }

@@ -248,7 +248,7 @@ awaitable<bool> JobWatch::ask_host(pid_t pid) {
 
 // If time runs out, the next request goes on with the guests that were left out.
 awaitable<Json> JobWatch::answer_list(const api::Request& request) {
-  constexpr i64 kTotalTimeout_ms = 1'000;
+  constexpr i64 kTotalTimeout_ms = 1'000, kWithSilentNodes_ms = 3'000;
   sample(Moment::any);
   const Expected<std::set<u64>> only = wanted_jobs(table_, request.body);
   if (!only) co_return api::refuse(only.error().code, only.error().message);
@@ -258,18 +258,23 @@ awaitable<Json> JobWatch::answer_list(const api::Request& request) {
         process.where == Where::away && member != nullptr && (only->empty() || only->contains(member->job)))
       away.push_back(pid);
   std::rotate(away.begin(), std::ranges::upper_bound(away, last_asked_), away.end());
-  const i64 deadline_ms = now_ms() + kTotalTimeout_ms;
+  const i64 latest_ms = now_ms() + kWithSilentNodes_ms;
+  i64 deadline_ms = now_ms() + kTotalTimeout_ms;
   std::set<std::string> incomplete;
+  // Nothing is missing of a guest that has ended or come home meanwhile.
+  const auto node_of = [this](pid_t pid) -> std::optional<std::string> {
+    const auto process = d_.processes.all().find(pid);
+    if (process == d_.processes.all().end() || process->second.where != Where::away) return std::nullopt;
+    return process->second.node;
+  };
   for (const pid_t pid : away) {
-    if (now_ms() < deadline_ms) {
+    if (const i64 began_ms = now_ms(); began_ms < deadline_ms && !incomplete.contains(node_of(pid).value_or(""))) {
       last_asked_ = pid;
       const bool has_answered = co_await ask_host(pid);
       if (has_answered) continue;
+      deadline_ms = std::min(deadline_ms + now_ms() - began_ms, latest_ms);  // A silent node takes no other's time.
     }
-    // Nothing is missing of a guest that has ended or come home meanwhile.
-    const auto process = d_.processes.all().find(pid);
-    if (process != d_.processes.all().end() && process->second.where == Where::away)
-      incomplete.insert(process->second.node);
+    if (const std::optional<std::string> node = node_of(pid)) incomplete.insert(*node);
   }
   Json answer = list_jobs(table_, *only, request);
   answer["node"] = d_.config.name;

@@ -108,6 +108,14 @@ bool GuestSource::maps_only_offered_files(const image::Image& image) const {
   });
 }
 
+// Other guests of that home would fail likewise, and each would stand still until its deputy has given up.
+static Error why_not_taken_over(const std::string& node, int error) {
+  constexpr std::array kOfNetwork{ECONNRESET, ECONNREFUSED, ETIMEDOUT, EHOSTUNREACH, ENETUNREACH};
+  const std::string reason = fmt::format("{} did not take over: {}", node, std::strerror(error));
+  if (!std::ranges::contains(kOfNetwork, error)) return {ErrorCode::failed, reason};
+  return {ErrorCode::arrival_failed, reason + "; check that the program's home can reach it"};
+}
+
 // A deputy answers only if it stays with this host. Otherwise it closes the link.
 Expected<> GuestSource::redirect(const Route& route) {
   if (route.at.ipv6 && !guest_.deputy.can(wire::kAbleToUseIpv6)) return cannot_use_ipv6(route.node);
@@ -127,8 +135,7 @@ Expected<> GuestSource::redirect(const Route& route) {
   Expected<> moved;
   for (size_t i = 0; i < threads_.size(); ++i)
     if (const std::optional<wire::Reply> stays = threads_[i]->deputy.await_reply(seqs[i]))
-      moved =
-          failure(fmt::format("{} did not take over: {}", route.node, std::strerror(static_cast<int>(-stays->ret))));
+      moved = failure(why_not_taken_over(route.node, static_cast<int>(-stays->ret)));
   return moved;
 }
 

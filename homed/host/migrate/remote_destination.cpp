@@ -140,7 +140,7 @@ Expected<> RemoteDestination::connect() {
 void RemoteDestination::keep_connection() {
   if (options_.connections == nullptr || !welcome_.keeps) return;
   peer_.use_ring(nullptr);
-  if (is_probed_) clear_keepalive(peer_.fd());
+  clear_keepalive(peer_.fd());
   options_.connections->put({to_.at, request_.home, request_.uid}, {std::move(peer_), earlier_moves_ + 1});
 }
 
@@ -172,10 +172,9 @@ Expected<nlohmann::json> RemoteDestination::send_offer(const FileCatalogue& cata
 Expected<> RemoteDestination::negotiate(const Offer& offer) {
   const std::vector<image::File> files = offer.files->files();
   auto answer = send_offer(*offer.files);
-  // A target that loses its power would otherwise keep a protected process frozen for kStepTimeout. The kernel of one
-  // that is only slow answers the probes.
-  is_probed_ = offer.recovers;
-  if (is_probed_) set_keepalive(peer_.fd(), 1);
+  // A target that loses its power would otherwise keep the process frozen for kStepTimeout. The kernel of one that is
+  // only slow answers the probes.
+  set_keepalive(peer_.fd(), 1);
   constexpr int kMostQuestions = 16;
   for (int i = 0; i < kMostQuestions && answer && answer->contains("ask"); ++i)
     answer = peer_.send(answer_question(*answer, request_, source_->pid())) ? receive_answer(kStepTimeout)
@@ -419,7 +418,8 @@ Expected<> RemoteDestination::commit(MoveSource& source) {
     call_off();
     // If the target failed before it was ready, its reason says more than the deputies' broken links.
     const Expected<> ready = receive_acknowledgements(kReasonTimeout);
-    return has_refused_ && redirected.error().code == ErrorCode::failed ? ready : redirected;
+    const ErrorCode code = redirected.error().code;
+    return has_refused_ && (code == ErrorCode::failed || code == ErrorCode::arrival_failed) ? ready : redirected;
   }
   ++unacknowledged_;
   Expected<> committed = receive_acknowledgements(kStepTimeout, [&] { return source.has_left().has_value(); });

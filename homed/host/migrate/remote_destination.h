@@ -86,10 +86,9 @@ class RemoteDestination final : public MoveDestination {
   std::optional<FamilyTurn> turn_;
   std::optional<PreCopy> ahead_;
   std::optional<PageStreamWriter> stream_;
-  Expected<> round_;        // This is the target's answer to the last round.
-  std::vector<u8> unsent_;  // Short runs of pages, which are sent together.
-  int unacknowledged_ = 0;  // The steps that were sent and whose answers have not been read.
-  bool is_probed_ = false;
+  Expected<> round_;          // This is the target's answer to the last round.
+  std::vector<u8> unsent_;    // Short runs of pages, which are sent together.
+  int unacknowledged_ = 0;    // The steps that were sent and whose answers have not been read.
   bool has_refused_ = false;  // The target has said why the move fails.
 };
 
