@@ -11,6 +11,7 @@
 #include "homed/host/syscall/cached_calls.h"
 #include "homed/host/syscall/guest_page.h"
 #include "homed/host/syscall/handlers.h"
+#include "homed/host/syscall/page_buffer.h"
 #include "homed/host/syscall/protected_calls.h"
 
 namespace omig::host::handlers {
@@ -22,11 +23,12 @@ bool append_list(const Request& request, u64 list, u32* count, std::string* stri
   constexpr size_t kMostBytes = 6U << 20;  // The kernel's own limit is a quarter of the stack.
   constexpr size_t kLongest = 128U << 10;  // MAX_ARG_STRLEN
   std::string one;
+  PageBuffer pointers(request.memory), texts(request.memory);
   for (u64 at = list; at != 0 && strings->size() <= kMostBytes; at += sizeof(u64), ++*count) {
-    const std::optional<u64> pointer = request.read<u64>(at);
-    if (!pointer) return false;
-    if (*pointer == 0) break;
-    if (request.memory.read_string(GuestAddr{*pointer}, &one, kLongest) == -EFAULT) return false;
+    u64 pointer = 0;
+    if (!pointers.read(GuestAddr{at}, &pointer, sizeof pointer)) return false;
+    if (pointer == 0) break;
+    if (texts.read_string(GuestAddr{pointer}, &one, kLongest) == -EFAULT) return false;
     strings->append(one).push_back('\0');
   }
   return true;
