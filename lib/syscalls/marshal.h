@@ -6,10 +6,13 @@
 // knows links: they are pure but for the Memory they are given.
 #pragma once
 
+#include <sys/uio.h>
+
 #include <cstring>
 #include <memory>
 #include <span>
 #include <string>
+#include <string_view>
 #include <vector>
 
 #include "lib/syscalls/table.h"
@@ -23,6 +26,9 @@ class Memory {
   virtual ~Memory() = default;
   virtual bool read(GuestAddr from, void* to, u64 bytes) = 0;  // false: some of it is not readable
   virtual bool write(GuestAddr to, const void* from, u64 bytes) = 0;
+  // These move the bytes of up to IOV_MAX pieces in one step. After false, the caller goes through them one by one.
+  virtual bool read_pieces(std::span<const iovec> /*from*/, std::span<u8> /*to*/) { return false; }
+  virtual bool write_pieces(std::span<const iovec> /*to*/, std::string_view /*from*/) { return false; }
   // Reads up to and including a NUL, without it in `out`. 0, -EFAULT, or -ENAMETOOLONG when there is none in max_bytes.
   long read_string(GuestAddr from, std::string* out, u64 max_bytes);
 };

@@ -284,6 +284,8 @@ class GuestMemory final : public syscalls::Memory {
   bool write(GuestAddr to, const void* from, u64 bytes) override {
     return bytes == 0 || write_memory(tid_, to.value, from, bytes);
   }
+  bool read_pieces(std::span<const iovec> from, std::span<u8> to) override { return read_memory(tid_, from, to); }
+  bool write_pieces(std::span<const iovec> to, std::string_view from) override { return write_memory(tid_, to, from); }
 
  private:
   bool read_write_only(GuestAddr from, void* to, u64 bytes) const;

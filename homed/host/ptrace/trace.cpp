@@ -413,8 +413,13 @@ void ignore_sigtrap_again(pid_t tid, const EngineHead& head, const wire::KernelS
 }
 
 bool read_memory(pid_t pid, u64 from, void* to, u64 bytes) {
-  iovec local{to, bytes}, remote{reinterpret_cast<void*>(from), bytes};
-  return process_vm_readv(pid, &local, 1, &remote, 1, 0) == static_cast<ssize_t>(bytes);
+  const iovec remote{reinterpret_cast<void*>(from), bytes};
+  return read_memory(pid, {&remote, 1}, {static_cast<u8*>(to), bytes});
+}
+
+bool read_memory(pid_t pid, std::span<const iovec> from, std::span<u8> to) {
+  const iovec local{to.data(), to.size()};
+  return process_vm_readv(pid, &local, 1, from.data(), from.size(), 0) == std::ssize(to);
 }
 
 static std::shared_mutex memory_writes;
@@ -422,9 +427,14 @@ static std::shared_mutex memory_writes;
 void await_memory_writes() { const std::lock_guard lock(memory_writes); }
 
 bool write_memory(pid_t pid, u64 to, const void* from, u64 bytes) {
+  const iovec remote{reinterpret_cast<void*>(to), bytes};
+  return write_memory(pid, {&remote, 1}, {static_cast<const char*>(from), bytes});
+}
+
+bool write_memory(pid_t pid, std::span<const iovec> to, std::string_view from) {
   const std::shared_lock lock(memory_writes);
-  iovec local{const_cast<void*>(from), bytes}, remote{reinterpret_cast<void*>(to), bytes};
-  return process_vm_writev(pid, &local, 1, &remote, 1, 0) == static_cast<ssize_t>(bytes);
+  const iovec local{const_cast<char*>(from.data()), from.size()};
+  return process_vm_writev(pid, &local, 1, to.data(), to.size(), 0) == std::ssize(from);
 }
 
 Fd fd_of(pid_t pid, u64 fd) {

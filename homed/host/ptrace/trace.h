@@ -4,6 +4,7 @@
 #pragma once
 
 #include <sys/stat.h>
+#include <sys/uio.h>
 
 #include <csignal>
 #include <functional>
@@ -104,6 +105,8 @@ void ignore_sigtrap_again(pid_t tid, const EngineHead& head, const wire::KernelS
 
 bool read_memory(pid_t pid, u64 from, void* to, u64 bytes);
 bool write_memory(pid_t pid, u64 to, const void* from, u64 bytes);
+bool read_memory(pid_t pid, std::span<const iovec> from, std::span<u8> to);
+bool write_memory(pid_t pid, std::span<const iovec> to, std::string_view from);
 // Waits until the calls of write_memory() that have begun are over. Such a call first takes hold of its pages, so it
 // may change one that has been marked since without removing the mark (memory/pages.h).
 void await_memory_writes();

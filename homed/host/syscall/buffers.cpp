@@ -91,19 +91,34 @@ std::optional<syscalls::Bytes> Transfer::gather() {
   return gather_next(bytes) ? std::optional(std::move(bytes)) : std::nullopt;
 }
 
+// Returns the next pieces if so many bytes lie in more than one, and leaves them to be taken.
+std::vector<iovec> Transfer::several_pieces(u64 bytes) const {
+  std::vector<iovec> pieces;
+  if (buffers_.size() - passed_ < 2) return pieces;
+  for (size_t i = passed_; i < buffers_.size() && bytes != 0; ++i) {
+    pieces.push_back({buffers_[i].iov_base, std::min(bytes, buffers_[i].iov_len)});
+    bytes -= pieces.back().iov_len;
+  }
+  return pieces;
+}
+
 bool Transfer::gather_next(std::span<u8> bytes) {
+  const std::vector<iovec> pieces = several_pieces(bytes.size());
+  const bool is_done = pieces.size() > 1 && memory_.read_pieces(pieces, bytes);
   while (!bytes.empty()) {
     const iovec part = take_next(bytes.size());
-    if (!memory_.read(start_of(part), bytes.data(), part.iov_len)) return false;
+    if (!is_done && !memory_.read(start_of(part), bytes.data(), part.iov_len)) return false;
     bytes = bytes.subspan(part.iov_len);
   }
   return true;
 }
 
 bool Transfer::scatter(std::string_view bytes) {
+  const std::vector<iovec> pieces = several_pieces(bytes.size());
+  const bool is_done = pieces.size() > 1 && memory_.write_pieces(pieces, bytes);
   while (!bytes.empty()) {
     const iovec part = take_next(bytes.size());
-    if (!memory_.write(start_of(part), bytes.data(), part.iov_len)) return false;
+    if (!is_done && !memory_.write(start_of(part), bytes.data(), part.iov_len)) return false;
     bytes.remove_prefix(part.iov_len);
   }
   return true;

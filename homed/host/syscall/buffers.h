@@ -35,6 +35,7 @@ class Transfer {
   bool scatter(std::string_view bytes);
 
  private:
+  std::vector<iovec> several_pieces(u64 bytes) const;
   // Returns where the next bytes are, up to so many, and passes them.
   iovec take_next(size_t most_bytes);
 

@@ -36,6 +36,12 @@ class GuardedMemory final : public syscalls::Memory {
   bool write(GuestAddr to, const void* from, u64 bytes) override {
     return is_here(to, bytes) && memory_.write(to, from, bytes);
   }
+  bool read_pieces(std::span<const iovec> from, std::span<u8> to) override {
+    return !remote_.is_on() && memory_.read_pieces(from, to);
+  }
+  bool write_pieces(std::span<const iovec> to, std::string_view from) override {
+    return !remote_.is_on() && memory_.write_pieces(to, from);
+  }
   // Returns the verdict, or one that sends the process home if the call has needed remote memory or will write there.
   Verdict review(Verdict verdict, const std::vector<syscalls::Prepared::Piece>* outputs = nullptr);
 
