@@ -136,6 +136,30 @@ Expected<> add_thread(GuestThread& thread, const EngineHead& engine, image::Imag
                              std::strerror(result != 0 ? static_cast<int>(-result) : errno)));
 }
 
+// A sleep that has run out during the move could otherwise let a thread exit before the fatal one has taken its signal.
+// Threads at a system call make one that never ends instead, so that a core dump still shows where they were.
+void hold_all_but_fatal(const Guest::Threads& threads, image::Image* image) {
+  const auto is_fatal = [&](const auto& thread) {
+    const int signal = thread->trace.fatal.si_signo;
+    return signal != 0 && std::span(image->header.actions)[signal - 1].handler == 0;
+  };
+  if (std::ranges::none_of(threads, is_fatal)) return;
+  for (auto [thread, captured] : std::views::zip(threads, image->threads)) {
+    const auto has_call_at = [&](u64 address) {
+      constexpr u16 kSyscall = 0x050f;
+      u16 code = 0;
+      return read_memory(thread->tid, address, &code, sizeof code) && code == kSyscall;
+    };
+    const u64 call_at = has_call_at(captured.regs.rip) ? captured.regs.rip : captured.regs.rip - 2;
+    if (is_fatal(thread) || !has_call_at(call_at)) continue;
+    captured.regs.rip = call_at;
+    captured.regs.rax = SYS_pause;
+    captured.sigmask = ~0ULL;
+    captured.cut_short = wire::CutShort::no;
+    captured.done_bytes = captured.sleep_deadline_ns = captured.restart_at_home = 0;
+  }
+}
+
 image::Header header_of(const Guest& guest) {
   image::Header header = guest.header;
   header.actions_known = 1;
@@ -215,6 +239,7 @@ Expected<image::Image> capture_guest(Guest& guest, const Guest::Threads& threads
   header.account.shown = guest.cpu.shown(used);
   header.account.unrecorded = guest.cpu.unrecorded(used);
   if (Expected<> added = add_mappings(guest, lead, &image); !added) return failure(added.error());
+  hold_all_but_fatal(threads, &image);
   adaptation.describe_as_at_home(lead, &image);
   header.segment_fds = static_cast<u32>(image.segment_fds.size());
   header.pins = static_cast<u32>(image.pins.size());

@@ -141,9 +141,11 @@ void Guest::on_deputy_lost() {
   end_links();  // If only one link was out of step, the deputy lives and must not wait for a guest that is gone.
 }
 
-// Shared mappings must reach their files, and written pages their lender.
-bool Guest::has_changes_for_home() const {
-  return !files.named_segments().empty() || borrowed.is_dirty() || has_held_calls(*this);
+// Home's kernel writes the core, shared mappings must reach their files, and written pages their lender. A SIGSYS that
+// ends a guest here is thus the filter's, and the deputy says so.
+bool Guest::must_die_at_home(int signal) const {
+  const bool dumps = (wire::kDumpingSignals >> (signal - 1) & 1) != 0 && account.get().wants_core();
+  return dumps || signal == SIGSYS || !files.named_segments().empty() || borrowed.is_dirty() || has_held_calls(*this);
 }
 
 void Guest::end_by(int signal) {

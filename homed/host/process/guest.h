@@ -184,8 +184,8 @@ class Guest final : public DeputyLink::Owner, public std::enable_shared_from_thi
   void on_reply(const wire::Reply& reply) override;
   // Its deputy is dead, has executed another program, or is out of step. The guest must not outlive it.
   void on_deputy_lost() override;
-  // Returns true if something would be lost with a guest that died here.
-  bool has_changes_for_home() const;
+  // Returns true if something would be lost with a guest that died of that signal here.
+  bool must_die_at_home(int signal) const;
   // Kills all threads at once, and has the deputy die of that signal.
   void end_by(int signal);
   // To its deputy this is the end of this node.

@@ -4,7 +4,7 @@
 #include <fmt/format.h>
 #include <poll.h>
 
-#include <ranges>
+#include <bit>
 
 #include "homed/host/shared/replicas.h"
 #include "lib/base/patience.h"
@@ -24,6 +24,14 @@ u64 blocked_in(const CallState::View& call, const std::optional<SignalMasks>& ma
 // While a thread begins or ends, C libraries and Go block everything, including signal 32, which no program can block
 // through them. Nobody waits then for a signal that would be ignored.
 bool blocks_for_a_moment(const SignalMasks& masks) { return (masks.blocked & signal_bit(32)) != 0; }
+
+// A call's own mask may be that of an earlier one, so both must let the signal through.
+bool dies_of(int signal, const GuestThread& thread, const std::optional<SignalMasks>& masks) {
+  if (!masks) return false;
+  const CallState::View call = thread.call.view();
+  const u64 spared = blocked_in(call, masks) | masks->blocked | call.awaited | masks->caught | masks->ignored;
+  return (spared & signal_bit(signal)) == 0;
+}
 
 bool is_terminal_stop(const siginfo_t& info) {
   return info.si_signo == SIGTSTP || info.si_signo == SIGTTIN || info.si_signo == SIGTTOU;
@@ -46,11 +54,12 @@ class ThreadMasks {
   bool would_drop(int signal) {
     bool open_somewhere = false;
     for (size_t i = 0; i < threads_.size(); ++i) {
+      const CallState::View call = threads_[i]->call.view();
+      if (open_somewhere && (call.awaited & signal_bit(signal)) == 0) continue;  // Its masks could change nothing.
       const std::optional<SignalMasks>& masks = of(i);
       if (!masks) continue;
       if ((unwanted_signals(*masks) & signal_bit(signal)) == 0) return false;
       if (blocks_for_a_moment(*masks)) continue;
-      const CallState::View call = threads_[i]->call.view();
       if ((call.awaited & signal_bit(signal)) != 0) return false;
       open_somewhere |= ((blocked_in(call, masks) | masks->blocked) & signal_bit(signal)) == 0;
     }
@@ -69,16 +78,20 @@ class ThreadMasks {
     return nullptr;
   }
 
-  // Returns true if it ends the process without a core dump, and some thread takes it.
+  // Returns true if it ends the process, and some thread takes it. All threads have the same actions.
   bool is_fatal(int signal) {
-    if ((signal_bit(signal) & (kIgnoredByDefault | kStopSignals | wire::kDumpingSignals)) != 0) return false;
-    return std::ranges::any_of(std::views::iota(0UZ, threads_.size()), [&](size_t i) { return dies_of(signal, i); });
+    if ((signal_bit(signal) & (kIgnoredByDefault | kStopSignals)) != 0) return false;
+    for (size_t i = 0; i < threads_.size(); ++i) {
+      if (of(i) && ((of(i)->caught | of(i)->ignored) & signal_bit(signal)) != 0) return false;
+      if (dies_of(signal, *threads_[i], of(i))) return true;
+    }
+    return false;
   }
 
-  // The mask of a thread that waits in a call stays as it is.
-  bool is_fatal_in_call(int signal, const GuestThread* sender) {
-    return std::ranges::any_of(std::views::iota(0UZ, threads_.size()), [&](size_t i) {
-      return dies_of(signal, i) && (threads_[i].get() == sender || threads_[i]->call.view().in_call);
+  // The mask of a thread that waits in a call stays as it is, so it is read anew once that is known.
+  bool is_fatal_in_call(int signal, const GuestThread* sender) const {
+    return std::ranges::any_of(threads_, [&](const auto& thread) {
+      return (thread.get() == sender || thread->call.view().in_call) && dies_of(signal, *thread, thread->masks());
     });
   }
 
@@ -94,14 +107,20 @@ class ThreadMasks {
     return true;
   }
 
- private:
-  bool dies_of(int signal, size_t i) {
-    const std::optional<SignalMasks>& masks = of(i);
-    const CallState::View call = threads_[i]->call.view();
-    return masks &&
-           ((blocked_in(call, masks) | call.awaited | masks->caught | masks->ignored) & signal_bit(signal)) == 0;
+  // Returns the first fatal one of these signals, or 0.
+  int first_fatal(u64 signals) {
+    for (; signals != 0; signals &= signals - 1)
+      if (const int signal = std::countr_zero(signals) + 1; is_fatal(signal)) return signal;
+    return 0;
   }
 
+  u64 pending() {
+    u64 all = 0;
+    for (size_t i = 0; i < threads_.size(); ++i) all |= of(i) ? of(i)->pending | of(i)->shared_pending : 0;
+    return all;
+  }
+
+ private:
   const std::optional<SignalMasks>& of(size_t i) {
     if (!masks_[i].read) masks_[i] = {true, threads_[i]->masks()};
     return masks_[i].value;
@@ -202,12 +221,10 @@ bool SignalRelay::send(std::span<const siginfo_t> together, const GuestThread* s
   Guest::Threads takers;
   for (const siginfo_t& info : wanted)
     if (auto taker = masks.taker_in_call(info.si_signo, sender)) takers.push_back(std::move(taker));
-  // Natively the kernel ends all threads as soon as such a signal is sent.
-  const bool may_end_threads =
-      (number || sender != nullptr) && guest_.thread_count() > 1 && !job_control_.may_be_stopped();
-  const auto fatal = may_end_threads
-                         ? std::ranges::find_if(wanted, [&](auto& each) { return masks.is_fatal(each.si_signo); })
-                         : wanted.end();
+  // Natively the kernel ends all threads as soon as such a signal is sent, or a stopped process is continued.
+  const bool is_stopped = job_control_.may_be_stopped();
+  const bool may_end_threads = guest_.thread_count() > 1 && (!is_stopped || (earlier & signal_bit(SIGCONT)) != 0);
+  const int fatal = may_end_threads ? masks.first_fatal(earlier | (is_stopped ? masks.pending() : 0)) : 0;
   bool has_all = true;
   {
     const std::lock_guard lock(mutex_);
@@ -217,9 +234,9 @@ bool SignalRelay::send(std::span<const siginfo_t> together, const GuestThread* s
       has_all &= queue_.add(nullptr, info, when_full);
     }
     // The guest may stop again at once, and home ignores an order to stop that does not know of its last SIGCONT.
-    if (number && fatal == wanted.end()) seen_ = *number;
+    if (number && fatal == 0) seen_ = *number;
   }
-  if (fatal != wanted.end()) await_death(fatal->si_signo, sender);
+  if (fatal != 0) await_death(fatal, nullptr, sender, number || sender != nullptr);
   for (const auto& taker : takers) abort_for_signal(*taker);
   request_scan();
   return has_all;
@@ -227,22 +244,22 @@ bool SignalRelay::send(std::span<const siginfo_t> together, const GuestThread* s
 
 // A traced process lives until a thread takes the signal, and one in a call at home would need a round trip for that.
 // Its other threads must not meanwhile get results that follow the signal, such as the end of their input.
-void SignalRelay::await_death(int signal, const GuestThread* sender) {
+void SignalRelay::await_death(int signal, GuestThread* receiver, const GuestThread* sender, bool may_wait) {
   constexpr milliseconds kForCpu{250};
   Patience(kForCpu).until([&](milliseconds) {
-    if (guest_.is_ending() || guest_.freezing || guest_.has_changes_for_home()) return true;
-    ThreadMasks masks(guest_.threads());
+    if (guest_.is_ending() || guest_.freezing || guest_.must_die_at_home(signal)) return true;
+    ThreadMasks masks(receiver != nullptr ? Guest::Threads{receiver->shared_from_this()} : guest_.threads());
     if (!masks.is_fatal(signal)) return true;
     if (masks.is_fatal_in_call(signal, sender) && masks.has_pending(signal_bit(signal))) {
       guest_.end_by(signal);
       return true;
     }
-    std::this_thread::sleep_for(std::chrono::microseconds(200));
-    return false;
+    if (may_wait) std::this_thread::sleep_for(std::chrono::microseconds(200));
+    return !may_wait;
   });
 }
 
-bool SignalRelay::send(GuestThread& thread, const siginfo_t& info, WhenFull when_full) {
+bool SignalRelay::send(GuestThread& thread, const siginfo_t& info, WhenFull when_full, const GuestThread* sender) {
   const int signal = info.si_signo;
   if (signal <= 0 || signal > kHighestSignal || guest_.is_ending()) return true;
   const auto masks = thread.masks();
@@ -254,6 +271,9 @@ bool SignalRelay::send(GuestThread& thread, const siginfo_t& info, WhenFull when
     return true;  // R10
   if (const auto sending = job_control_.before_sending(signal); !queue_.add(&thread, info, when_full)) return false;
   thread.signal_queued = true;
+  const bool may_be_fatal = masks && ((blocked | masks->caught | kIgnoredByDefault | kStopSignals) & bit) == 0;
+  if (may_be_fatal && sender != &thread && guest_.thread_count() > 1 && !job_control_.may_be_stopped())
+    await_death(signal, &thread, nullptr, sender != nullptr);
   if (call.in_call && (blocked & bit) == 0) abort_for_signal(thread);
   request_scan();
   return true;

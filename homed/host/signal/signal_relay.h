@@ -79,7 +79,7 @@ class SignalRelay final : public SignalPort {
   // These return false if a signal is refused. `sender` is not interrupted. `number` is home's for the last signal.
   bool send(std::span<const siginfo_t> together, const GuestThread* sender, WhenFull when_full,
             std::optional<u32> number = std::nullopt);
-  bool send(GuestThread& thread, const siginfo_t& info, WhenFull when_full);
+  bool send(GuestThread& thread, const siginfo_t& info, WhenFull when_full, const GuestThread* sender = nullptr);
   // Returns true if a signal to this thread, or else to the process, must wait at home for a signalfd.
   bool is_for_signalfd(int signal, const std::shared_ptr<GuestThread>& receiver);
   // The tracer calls this before it lets a signal be delivered.
@@ -107,7 +107,7 @@ class SignalRelay final : public SignalPort {
  private:
   void listen();
   void take(const Heard& heard);
-  void await_death(int signal, const GuestThread* sender);
+  void await_death(int signal, GuestThread* receiver, const GuestThread* sender, bool may_wait);
   bool abort_for_signal(GuestThread& thread);
   bool abort_calls_with_signals(const Guest::Threads& threads);
   bool let_handlers_run();

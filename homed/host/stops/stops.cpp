@@ -28,13 +28,10 @@ class Delivery {
   bool is_caught() { return read_masks() && is_among(masks_.caught); }
   bool acts_by_default() { return read_masks() && !is_among(masks_.caught | masks_.ignored); }
 
-  // Where home's limits ask for a core, the process dies at home, whose kernel writes it. A SIGSYS that ends a guest
-  // here is thus the filter's, and the deputy says so.
   bool must_die_at_home() {
     const Guest& guest = *thread_.guest;
-    if (guest.dies_here || is_among(kIgnoredByDefault | kStopSignals)) return false;
-    const bool dumps = is_among(wire::kDumpingSignals) && guest.account.get().wants_core();
-    return (dumps || signal_ == SIGSYS || guest.has_changes_for_home()) && acts_by_default();
+    return !guest.dies_here && !is_among(kIgnoredByDefault | kStopSignals) && guest.must_die_at_home(signal_) &&
+           acts_by_default();
   }
 
   // Makes the interrupted call, if there is one, go on or end as it would natively.
@@ -258,6 +255,20 @@ void on_sigtimedwait(GuestThread& thread, const user_regs_struct& regs) {
   thread.resume_to_syscall_stop();
 }
 
+// Natively the other threads end at once. So they must not run on for the round trip that precedes a freeze.
+static void die_at_home(GuestThread& thread, int signal, const siginfo_t& info) {
+  thread.trace.fatal = info;
+  thread.trace.frozen = true;
+  const auto stop_others = [guest = thread.guest] {
+    guest->context.tracer.run([&] {
+      if (!guest->freezing || guest->is_ending()) return;
+      for (const auto& other : guest->threads())
+        if (!other->trace.frozen && !other->trace.group_stopped) other->interrupt();
+    });
+  };
+  thread.guest->context.recaller.recall_for_call(thread.guest, fmt::format("signal {} ends it", signal), stop_others);
+}
+
 void on_signal_stop(GuestThread& thread, int signal) {
   Guest& guest = *thread.guest;
   guest.signals->await_batch();
@@ -285,10 +296,7 @@ void on_signal_stop(GuestThread& thread, int signal) {
     fmt::print(stderr, "omig-host: {} thread {}: signal {} code {} at {} rip {:x} rsp {:x}\n", guest.home_pid.value,
                thread.home_tid.value, signal, info.si_code, info.si_addr, regs.rip, regs.rsp);
   if (signal == SIGCONT && internal) return resume_with_signal(thread, 0);
-  if (delivery.must_die_at_home()) {
-    thread.trace.fatal = info;
-    return execute_at_home(thread, fmt::format("signal {} ends it", signal));
-  }
+  if (delivery.must_die_at_home()) return die_at_home(thread, signal, info);
   const bool is_from_home = delivery.is_among(kTerminalStops) && guest.signals->job_control().take_stop_from_home();
   // A guest's process group is always orphaned here, and a terminal's signals do not stop such a group. Whether they
   // stop the process is for home's kernel to say; here they become a SIGSTOP.

@@ -77,7 +77,9 @@ Verdict kill(Request& request) {
     return Verdict::forward();
   // Its parent would see a stop that no checkpoint covers, and a recovery would stop it again.
   if ((kStopSignals & signal_bit(signal)) != 0 && recovery_of(guest) != nullptr)
-    return Verdict::go_home("it is protected, and stops itself");
+    if (const auto masks = request.thread.masks();
+        masks && ((masks->caught | masks->ignored) & signal_bit(signal)) == 0)
+      return Verdict::go_home("it is protected, and stops itself");
   std::optional<siginfo_t> info = sending.info_at ? request.read<siginfo_t>(*sending.info_at) : siginfo_t{};
   if (!info) return Verdict::answer(-EFAULT);
   if (const int error = sending.info_at ? why_kernel_refuses(*info, sending.target == request.thread.home_tid) : 0)
@@ -90,7 +92,7 @@ Verdict kill(Request& request) {
   info->si_signo = signal;
   if (is_raised) publish_raise(request);
   const WhenFull when_full = info->si_code == SI_USER ? WhenFull::keep : WhenFull::refuse;  // kill(2) never fails so.
-  const bool is_sent = receiver ? guest.signals->send(*receiver, *info, when_full)
+  const bool is_sent = receiver ? guest.signals->send(*receiver, *info, when_full, &request.thread)
                                 : guest.signals->send({&*info, 1}, &request.thread, when_full);
   return Verdict::answer(is_sent || when_full == WhenFull::keep ? 0 : -EAGAIN);
 }

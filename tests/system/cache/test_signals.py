@@ -11,7 +11,7 @@ import time
 import unittest
 from pathlib import Path
 
-from workers import Case, until
+from workers import Case, Worker, forced_returns, until
 
 
 class SignalTakers(Case):
@@ -61,6 +61,30 @@ class SignalTakers(Case):
                 os.kill(worker.pid, signal.SIGTERM)
                 said, _ = worker.process.communicate(timeout=30)
                 self.assertEqual((said, worker.process.returncode), ("", -signal.SIGTERM), (first_thread, place))
+
+    def test_a_fatal_signal_to_another_thread_comes_before_the_exit(self):
+        for worker in self.native, self.away:
+            worker.run("import threading; reader = threading.Thread(target=os.read, args=(os.pipe()[0], 1))",
+                       "reader.start()")
+            [tid] = worker.run("reader.native_id")
+            until(lambda: Path(f"/proc/{tid}/syscall").read_text().startswith("0 "))
+            worker.send("signal.pthread_kill(reader.ident, signal.SIGTERM)", "os._exit(0)")
+            self.assertEqual(worker.process.wait(30), -signal.SIGTERM)
+
+    def test_no_thread_exits_while_another_goes_home_to_dump_core(self):
+        """Their input ends after the crash. Which thread runs first at home is a race, so there are several."""
+        for _ in range(4):
+            worker = Worker(self.root)
+            self.addCleanup(worker.close)
+            if worker.run("resource.setrlimit(resource.RLIMIT_CORE, (1 << 16, 1 << 16))") != ["None"]:
+                self.skipTest("core dumps are forbidden here")
+            worker.run("import threading; libc = ctypes.CDLL(None); large = b'x' * (8 << 20)")
+            worker.move("node2")
+            worker.send("for _ in range(4): threading.Thread(target=lambda: (os.read(0, 1), os._exit(0))).start()",
+                        "threading.Thread(target=libc.abort).start()", "os.read(0, 1)", "os._exit(0)")
+            until(lambda: forced_returns(worker.pid))
+            worker.process.communicate(timeout=30)
+            self.assertEqual(worker.process.returncode, -signal.SIGABRT)
 
     def test_a_sigcont_without_a_stop_changes_nothing(self):
         """A tracee's kernel would pass the first thread over for the next signal."""
