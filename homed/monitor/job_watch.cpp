@@ -261,6 +261,7 @@ awaitable<Json> JobWatch::answer_list(const api::Request& request) {
   const i64 latest_ms = now_ms() + kWithSilentNodes_ms;
   i64 deadline_ms = now_ms() + kTotalTimeout_ms;
   std::set<std::string> incomplete;
+  std::optional<pid_t> silent;
   // Nothing is missing of a guest that has ended or come home meanwhile.
   const auto node_of = [this](pid_t pid) -> std::optional<std::string> {
     const auto process = d_.processes.all().find(pid);
@@ -272,10 +273,12 @@ awaitable<Json> JobWatch::answer_list(const api::Request& request) {
       last_asked_ = pid;
       const bool has_answered = co_await ask_host(pid);
       if (has_answered) continue;
+      silent = pid;
       deadline_ms = std::min(deadline_ms + now_ms() - began_ms, latest_ms);  // A silent node takes no other's time.
     }
     if (const std::optional<std::string> node = node_of(pid)) incomplete.insert(*node);
   }
+  if (silent && now_ms() < deadline_ms) last_asked_ = *silent;  // Its node's other hosts may answer.
   Json answer = list_jobs(table_, *only, request);
   answer["node"] = d_.config.name;
   answer["incomplete"] = incomplete;

@@ -161,7 +161,7 @@ i64 execute(SlotBlock& b, const wire::Call& call, u64 seq, u32* flags) {
   if (call.nr == wire::kBeginStageCall) return load(&state().carrying_out) != 0 ? -EPROTO : begin_stage(call.args[0]);
   if (call.nr == wire::kFreeMemoryCall) {
     const ExclusiveTableLock table;  // Its files take the lowest of the program's numbers.
-    return free_memory_kib();
+    return free_memory_kib(Within::cgroups);
   }
   if (call.nr == wire::kMapOnDiskCall) return map_on_disk(call.args[0], call.args[1]);
   if (defers_abort_signal(b, call) || is_as_it_was(b, call) || is_overtaken(call)) return 0;

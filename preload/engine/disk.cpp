@@ -11,8 +11,8 @@ namespace {
 constexpr u64 kCloseOnExec = 02000000, kReadWrite = 3;
 
 // What cannot be asked counts as room.
-bool has_memory_for(u64 bytes) {
-  const long free_kib = free_memory_kib();
+bool has_memory_for(u64 bytes, Within within = Within::cgroups) {
+  const long free_kib = free_memory_kib(within);
   return free_kib < 0 || bytes >> 10 < static_cast<u64>(free_kib);
 }
 
@@ -113,7 +113,9 @@ long map_on_disk(u64 address, u64 bytes) {
 bool load_from_disk() {
   if (!is_on_disk()) return true;
   Extent next;
-  if (!find_first_on_disk(&next) || (next.end != 0 && !has_memory_for(anchor().parked_bytes / 4 * 5))) return false;
+  // A program may fill its cgroup, and would then wait for ever for room to spare.
+  if (!find_first_on_disk(&next) || (next.end != 0 && !has_memory_for(anchor().parked_bytes / 4 * 5, Within::machine)))
+    return false;
   while (next.end != 0)
     if (!load_extent(next) || !find_first_on_disk(&next)) return false;
   __atomic_store_n(&anchor().parked_bytes, 0, __ATOMIC_RELEASE);

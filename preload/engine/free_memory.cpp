@@ -46,11 +46,11 @@ class Cgroup {
     return otherwise;
   }
 
-  // The kernel drops the pages of files before it kills a process.
-  u64 file_bytes(const char* active, const char* inactive) {
+  template <typename... Fields>
+  u64 sum_of_statistics(Fields... fields) {
     u64 bytes = 0;
     for_each_line(path_of("/memory.stat"), [&](const char* line) {
-      bytes += number_at(behind_start(line, active), 10) + number_at(behind_start(line, inactive), 10);
+      bytes += (number_at(behind_start(line, fields), 10) + ...);
       return true;
     });
     return bytes;
@@ -68,15 +68,17 @@ class Cgroup {
   u64 root_, length_;
 };
 
-// Its second limit is for memory and swap together.
+// The kernel drops its caches before it kills a process. Version 1 does not tell how much of the kernel's own memory is
+// such, so all of it counts. Its second limit is for memory and swap together.
 void narrow_by_v1(Cgroup& group, Room* room) {
   constexpr u64 kLeastUnlimited = 1ULL << 62;
   const u64 limit = group.number("/memory.limit_in_bytes", kNoLimit);
   if (limit >= kLeastUnlimited) return;
-  const u64 files = group.file_bytes("total_active_file ", "total_inactive_file ");
-  lower(&room->memory, less(limit, less(group.number("/memory.usage_in_bytes", 0), files)));
+  const u64 caches = group.sum_of_statistics("total_active_file ", "total_inactive_file ") +
+                     group.number("/memory.kmem.usage_in_bytes", 0);
+  lower(&room->memory, less(limit, less(group.number("/memory.usage_in_bytes", 0), caches)));
   const u64 both = less(group.number("/memory.memsw.limit_in_bytes", kNoLimit),
-                        less(group.number("/memory.memsw.usage_in_bytes", 0), files));
+                        less(group.number("/memory.memsw.usage_in_bytes", 0), caches));
   lower(&room->memory, both);
   lower(&room->swap, both - room->memory);
 }
@@ -86,12 +88,24 @@ void narrow_by_v2(Cgroup& group, Room* room) {
     lower(&room->swap, less(limit, group.number("/memory.swap.current", 0)));
   if (const u64 limit = group.number("/memory.max", kNoLimit); limit != kNoLimit)
     lower(&room->memory,
-          less(limit, less(group.number("/memory.current", 0), group.file_bytes("active_file ", "inactive_file "))));
+          less(limit, less(group.number("/memory.current", 0),
+                           group.sum_of_statistics("active_file ", "inactive_file ", "slab_reclaimable "))));
+}
+
+void narrow_by_cgroups(Room* room) {
+  for_each_line("/proc/thread-self/cgroup", [&](const char* line) {
+    const char *const v2 = behind_start(line, "0::"), *const v1 = behind(line, ":memory:");
+    if (v1 == nullptr && v2 == nullptr) return true;
+    Cgroup group(v2 != nullptr ? "/sys/fs/cgroup" : "/sys/fs/cgroup/memory", v2 != nullptr ? v2 : v1);
+    do (v2 != nullptr ? narrow_by_v2 : narrow_by_v1)(group, room);
+    while (group.go_up());
+    return true;
+  });
 }
 
 }  // namespace
 
-long free_memory_kib() {
+long free_memory_kib(Within within) {
   Room room;
   for_each_line("/proc/meminfo", [&](const char* line) {
     room.memory += number_at(behind(line, "MemAvailable:"), 10) << 10;
@@ -99,14 +113,7 @@ long free_memory_kib() {
     return true;
   });
   if (room.memory == 0 && room.swap == 0) return -ENOSYS;
-  for_each_line("/proc/thread-self/cgroup", [&](const char* line) {
-    const char *const v2 = behind_start(line, "0::"), *const v1 = behind(line, ":memory:");
-    if (v1 == nullptr && v2 == nullptr) return true;
-    Cgroup group(v2 != nullptr ? "/sys/fs/cgroup" : "/sys/fs/cgroup/memory", v2 != nullptr ? v2 : v1);
-    do (v2 != nullptr ? narrow_by_v2 : narrow_by_v1)(group, &room);
-    while (group.go_up());
-    return true;
-  });
+  if (within == Within::cgroups) narrow_by_cgroups(&room);
   return static_cast<long>((room.memory + room.swap) >> 10);
 }
 

@@ -1,9 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-// How much memory and swap this process can still get, within the limits of its cgroup and that one's ancestors.
+// How much memory and swap this process can still get. The limits of its cgroup include those of that one's ancestors.
 #pragma once
 
 namespace omig::engine {
 
-long free_memory_kib();  // See wire::kFreeMemoryCall.
+enum class Within : bool { machine, cgroups };
+
+long free_memory_kib(Within within);  // See wire::kFreeMemoryCall.
 
 }  // namespace omig::engine

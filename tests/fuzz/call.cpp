@@ -28,7 +28,7 @@ void end_effect(const SlotBlock&, const wire::Call&, i64, u32) {}
 bool did_nothing(const wire::Call&, i64) { return false; }
 void end_call(SlotBlock&, i64) {}
 bool is_restarting() { return false; }
-long free_memory_kib() { return -ENOSYS; }
+long free_memory_kib(Within) { return -ENOSYS; }
 long begin_stage(u64) { return 0; }
 long map_on_disk(u64, u64) { return -ENOSPC; }
 bool is_past_image() { return false; }

@@ -342,6 +342,13 @@ class SmallCgroup(WithTwin):
         self.send(self.process.pid, "home")
         self.both("change")
 
+    def test_a_program_that_nearly_fills_it_recovers(self) -> None:
+        self.start_both(*RUN)
+        self.confine(185)
+        self.both("grow", "grow")
+        self.kill_hosts()
+        self.both("change")
+
     def test_a_program_that_has_outgrown_it_is_not_sent_home(self) -> None:
         self.start_both("omctl", "run", "--")
         self.confine(100)

@@ -113,7 +113,7 @@ static Error why_not_taken_over(const std::string& node, int error) {
   constexpr std::array kOfNetwork{ECONNRESET, ECONNREFUSED, ETIMEDOUT, EHOSTUNREACH, ENETUNREACH};
   const std::string reason = fmt::format("{} did not take over: {}", node, std::strerror(error));
   if (!std::ranges::contains(kOfNetwork, error)) return {ErrorCode::failed, reason};
-  return {ErrorCode::arrival_failed, reason + "; check that the program's home can reach it"};
+  return {ErrorCode::unfit_for_user, reason + "; check that the program's home can reach it"};
 }
 
 // A deputy answers only if it stays with this host. Otherwise it closes the link.

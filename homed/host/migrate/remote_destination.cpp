@@ -137,10 +137,15 @@ Expected<> RemoteDestination::connect() {
   return {};
 }
 
+// A target that loses its power, or reads nothing, would otherwise keep the process frozen for up to kStepTimeout.
+void RemoteDestination::watch_closely() {
+  if (!std::exchange(is_watched_, true)) set_keepalive(peer_.fd(), 1);
+}
+
 void RemoteDestination::keep_connection() {
   if (options_.connections == nullptr || !welcome_.keeps) return;
   peer_.use_ring(nullptr);
-  clear_keepalive(peer_.fd());
+  if (is_watched_) clear_keepalive(peer_.fd());
   options_.connections->put({to_.at, request_.home, request_.uid}, {std::move(peer_), earlier_moves_ + 1});
 }
 
@@ -172,9 +177,7 @@ Expected<nlohmann::json> RemoteDestination::send_offer(const FileCatalogue& cata
 Expected<> RemoteDestination::negotiate(const Offer& offer) {
   const std::vector<image::File> files = offer.files->files();
   auto answer = send_offer(*offer.files);
-  // A target that loses its power would otherwise keep the process frozen for kStepTimeout. The kernel of one that is
-  // only slow answers the probes.
-  set_keepalive(peer_.fd(), 1);
+  if (offer.recovers) watch_closely();
   constexpr int kMostQuestions = 16;
   for (int i = 0; i < kMostQuestions && answer && answer->contains("ask"); ++i)
     answer = peer_.send(answer_question(*answer, request_, source_->pid())) ? receive_answer(kStepTimeout)
@@ -276,6 +279,7 @@ Expected<> RemoteDestination::prepare(MoveSource& source, PageStatistics* sent) 
 Expected<> RemoteDestination::send_ahead(MoveSource& source, PageStatistics* sent) {
   const auto began = std::chrono::steady_clock::now();
   const bool is_frozen = options_.freezes_at_once && welcome_.stream && source.pause();
+  if (is_frozen) watch_closely();
   if (welcome_.relatives && !family_.name.empty()) turn_.emplace(family_.name);
   Expected<std::optional<WriteTracker>> tracker = WriteTracker();
   if (!is_frozen) tracker = source.track_writes(prepared_);
@@ -398,6 +402,7 @@ Expected<> RemoteDestination::transfer(MoveSource& source, const Snapshot& snaps
   if (!welcome_.memory_file && source.has_memory_file())
     return failure(ErrorCode::unfit_for_program,
                    fmt::format("it has its own memory open, which {} cannot serve; upgrade omig there", to_.node));
+  watch_closely();
   if (!end_ahead(source.pid(), snapshot)) return broken();
   if (!send_image(peer_, snapshot.image, welcome_.extras ? frame_json(extras_to_json(extras)) : "")) return broken();
   fault_point("image-sent");
@@ -419,7 +424,7 @@ Expected<> RemoteDestination::commit(MoveSource& source) {
     // If the target failed before it was ready, its reason says more than the deputies' broken links.
     const Expected<> ready = receive_acknowledgements(kReasonTimeout);
     const ErrorCode code = redirected.error().code;
-    return has_refused_ && (code == ErrorCode::failed || code == ErrorCode::arrival_failed) ? ready : redirected;
+    return has_refused_ && (code == ErrorCode::failed || code == ErrorCode::unfit_for_user) ? ready : redirected;
   }
   ++unacknowledged_;
   Expected<> committed = receive_acknowledgements(kStepTimeout, [&] { return source.has_left().has_value(); });

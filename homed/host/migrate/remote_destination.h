@@ -69,6 +69,7 @@ class RemoteDestination final : public MoveDestination {
   Error why_sending_failed(Error fallback);
   Error broke_off() const;
   void call_off();
+  void watch_closely();
   void keep_connection();
 
   const MoveTarget to_;
@@ -90,6 +91,7 @@ class RemoteDestination final : public MoveDestination {
   std::vector<u8> unsent_;    // Short runs of pages, which are sent together.
   int unacknowledged_ = 0;    // The steps that were sent and whose answers have not been read.
   bool has_refused_ = false;  // The target has said why the move fails.
+  bool is_watched_ = false;
 };
 
 }  // namespace omig::host
