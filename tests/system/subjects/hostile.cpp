@@ -110,16 +110,22 @@ void on_trap(int, siginfo_t*, void* context) {
 }
 
 // Into the middle of the engine with registers of our own; wherever that leads, a trap, a fault or the clock ends it.
+// It gets a stack of its own, because it would overwrite the frames to which the handler returns.
 long jump_to(unsigned long address, long nr, const Arguments& a) {
+  alignas(16) static char stack[128 << 10];
+  char* const middle = stack + sizeof stack / 2;
+  memset(middle, 0, 8192);
   trapped_result = -ENOSYS;
   if (sigsetjmp(back, 1) != 0) return trapped_result;
   register unsigned long r10 asm("r10") = a[3];
   register unsigned long r8 asm("r8") = a[4];
   register unsigned long r9 asm("r9") = a[5];
-  asm volatile("jmp *%[to]"
-               :
-               : [to] "b"(address), "a"(nr), "D"(a[0]), "S"(a[1]), "d"(a[2]), "r"(r10), "r"(r8), "r"(r9)
-               : "rcx", "r11", "memory");
+  asm volatile(
+      "mov %%rcx, %%rsp; xor %%ebp, %%ebp; xor %%r12d, %%r12d; xor %%r13d, %%r13d; xor %%r14d, %%r14d;"
+      "xor %%r15d, %%r15d; jmp *%[to]"
+      :
+      : [to] "b"(address), "c"(middle), "a"(nr), "D"(a[0]), "S"(a[1]), "d"(a[2]), "r"(r10), "r"(r8), "r"(r9)
+      : "memory");
   __builtin_unreachable();
 }
 
