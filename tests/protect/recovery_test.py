@@ -320,7 +320,7 @@ class SmallCgroup(WithTwin):
     """Only the program is in the cgroup, as under a batch system. It grows to about 160 MiB."""
 
     def confine(self, mib: int) -> None:
-        lines = Path(f"/proc/{self.process.pid}/cgroup").read_text().splitlines()
+        lines = Path("/proc/self/cgroup").read_text().splitlines()
         names = dict(line.split(":", 2)[1:] for line in lines)
         is_v1 = "memory" in names
         parent = Path(f"/sys/fs/cgroup/memory{names['memory']}" if is_v1 else f"/sys/fs/cgroup{names.get('', '')}")
