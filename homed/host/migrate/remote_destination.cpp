@@ -25,6 +25,7 @@ namespace omig::host {
 namespace {
 
 constexpr milliseconds kConnectTimeout{3'000};
+constexpr milliseconds kHandshakeTimeout{15'000};  // The target may first have to start a host, on a busy machine.
 constexpr milliseconds kStepTimeout{60'000};
 constexpr milliseconds kReasonTimeout{2'000};     // A node that fails may be short of everything.
 constexpr milliseconds kDecisionTimeout{30'000};  // The engine's keepalive ends a silent link within this time.
@@ -125,7 +126,7 @@ void RemoteDestination::call_off() { peer_.send({{"called_off", true}}, kReasonT
 Expected<> RemoteDestination::connect() {
   if (to_.ticket) {
     std::string error;
-    peer_ = Conversation::call(to_.at, *to_.ticket, kConnectTimeout, &error);
+    peer_ = Conversation::call(to_.at, *to_.ticket, kHandshakeTimeout, &error);
     if (peer_) return {};
     return failure(ErrorCode::node_down, fmt::format("cannot reach {} at {}: {}", to_.node, to_.at.text(), error));
   }
