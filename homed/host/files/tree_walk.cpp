@@ -36,14 +36,15 @@ void TreeWalk::note_use(const Walk& walk, Need need) {
   if (!directory || !directory->is_listed) return;
   enter(directory);
   follows_links_ |= is_orderly_ && walk.last_link;
-  if (need != Need::content || !is_file) return;
+  // An open that must wait for its file's bytes looks its path up twice.
+  if (need != Need::content || !is_file || std::exchange(last_opened_, walk.node).lock() == walk.node) return;
   if (endings_.size() >= kMostEndings) endings_.clear();
   ++opens_;
   ++endings_[std::string(ending_of(*walk.node))];
 }
 
 bool TreeWalk::opens_kind_of(const NameNode& file) const {
-  constexpr u32 kHabit = 6;
+  constexpr u32 kHabit = 3;
   const auto found = endings_.find(ending_of(file));
   return is_orderly_ && found != endings_.end() && found->second >= kHabit;
 }

@@ -41,6 +41,7 @@ class TreeWalk {
   i32 thorough_steps_ = 0;  // So many in a row have left a directory whose subdirectories were all listed.
   bool is_orderly_ = false, follows_links_ = false;
   u32 opens_ = 0;
+  NameRef last_opened_;
   std::map<std::string, u32, std::less<>> endings_;  // It has opened so many files with each.
 };
 

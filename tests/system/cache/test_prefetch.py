@@ -100,15 +100,16 @@ class NewDirectories(Case):
         self.once(step)
 
     def test_a_tree_of_which_little_is_read_does_not_travel(self):
+        """No two files have the same name, because a name that is read in three directories is fetched from all."""
         for number in range(600):
             Path(f"tree/{number // 20}").mkdir(parents=True, exist_ok=True)
-            Path(f"tree/{number // 20}/{number % 20}").write_bytes(os.urandom(20_000))
+            Path(f"tree/{number // 20}/{number // 20}-{number % 20}").write_bytes(os.urandom(20_000))
         self.once("len(os.listdir('tree'))", "[len(os.listdir(f'tree/{n}')) for n in range(3)]",
-                  "[stat(f'tree/{n}/{m}') for n in range(30) for m in range(20)]")
+                  "[stat(f'tree/{n}/{n}-{m}') for n in range(30) for m in range(20)]")
         before = sent_bytes()
-        self.once("[cat(f'tree/{n}/{m}') for n in range(3) for m in range(3)]")
-        self.once("cat('tree/29/0')")
-        self.assertLess(sent_bytes() - before, 2_500_000)
+        self.once("[cat(f'tree/{n}/{n}-{m}') for n in range(3) for m in range(3)]")
+        self.once("cat('tree/29/29-0')")
+        self.assertLess(sent_bytes() - before, 2_500_000)  # The four directories have 1.6 MB, and the tree has 12.
 
     def test_a_small_one_comes_described(self):
         for number in range(20):
