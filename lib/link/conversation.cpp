@@ -170,7 +170,8 @@ Conversation Conversation::over(Fd fd, const How& how, std::string* error) {
   return made;
 }
 
-Conversation Conversation::call(const Endpoint& to, const Ticket& ticket, milliseconds timeout, std::string* error) {
+Conversation Conversation::call(const Endpoint& to, const Ticket& ticket, milliseconds timeout, std::string* error,
+                                std::optional<milliseconds> handshake_timeout) {
   Fd fd = connect_tcp(to, timeout, error);
   TicketHello hello;
   hello.name = ticket.name;
@@ -179,7 +180,7 @@ Conversation Conversation::call(const Endpoint& to, const Ticket& ticket, millis
     *error = to.text() + ": " + last_error();
     return {};
   }
-  return over(std::move(fd), {ticket_context(), true, &ticket, timeout}, error);
+  return over(std::move(fd), {ticket_context(), true, &ticket, handshake_timeout.value_or(timeout)}, error);
 }
 
 Conversation Conversation::answer(Fd fd, const Ticket& ticket, milliseconds timeout, std::string* error) {

@@ -57,7 +57,9 @@ class Conversation final : public ByteSource {
   Conversation() = default;  // none
 
   // By ticket: as the caller, who connects, and as the answerer, who has read the hello. Not valid: *error says why.
-  static Conversation call(const Endpoint& to, const Ticket& ticket, milliseconds timeout, std::string* error);
+  // `handshake_timeout` replaces `timeout` once the other machine has accepted the connection.
+  static Conversation call(const Endpoint& to, const Ticket& ticket, milliseconds timeout, std::string* error,
+                           std::optional<milliseconds> handshake_timeout = {});
   static Conversation answer(Fd fd, const Ticket& ticket, milliseconds timeout, std::string* error);
   // Does now what the first conversation by ticket would have to do for all.
   static void prepare_for_tickets();

@@ -271,5 +271,18 @@ TEST(Conversation, WhatIsChangedOnTheWayIsNoticed) {
   }
 }
 
+// Nobody accepts. The kernel takes the first connection, and ignores the second because its queue is full.
+TEST(Conversation, ConnectionAndHandshakeEachHaveTheirOwnTimeout) {
+  constexpr milliseconds kShort{50}, kEndless = std::chrono::hours(24);
+  const Fd listener = listen_tcp({{127, 0, 0, 1}, 0});
+  ASSERT_EQ(listen(listener.get(), 0), 0);
+  const Endpoint at = local_endpoint(listener.get());
+  std::string error;
+  EXPECT_FALSE(Conversation::call(at, Ticket::fresh(), kEndless, &error, kShort));
+  EXPECT_TRUE(error.starts_with("no TLS handshake")) << error;
+  EXPECT_FALSE(Conversation::call(at, Ticket::fresh(), kShort, &error, kEndless));
+  EXPECT_FALSE(error.starts_with("no TLS handshake")) << error;
+}
+
 }  // namespace
 }  // namespace omig

@@ -126,7 +126,7 @@ void RemoteDestination::call_off() { peer_.send({{"called_off", true}}, kReasonT
 Expected<> RemoteDestination::connect() {
   if (to_.ticket) {
     std::string error;
-    peer_ = Conversation::call(to_.at, *to_.ticket, kHandshakeTimeout, &error);
+    peer_ = Conversation::call(to_.at, *to_.ticket, kConnectTimeout, &error, kHandshakeTimeout);
     if (peer_) return {};
     return failure(ErrorCode::node_down, fmt::format("cannot reach {} at {}: {}", to_.node, to_.at.text(), error));
   }
