@@ -74,6 +74,7 @@ void OpenFile::take_description(const wire::Description& description) {
                                        kBcachefs};
   identify(std::bit_cast<struct stat>(description.status), description.open_flags);
   knows_flags = type != Type::other;
+  knows_file_system = true;
   is_local |= type == Type::file && std::ranges::count(kLocal, description.fs_type) != 0;
   lacks_reflinks = description.fs_type == EXT4_SUPER_MAGIC || description.fs_type == TMPFS_MAGIC;
   const bool is_nfs = type == Type::file && description.fs_type == NFS_SUPER_MAGIC;

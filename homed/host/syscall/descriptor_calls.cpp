@@ -13,6 +13,9 @@
 namespace omig::host::cached {
 namespace {
 
+// Programs try these on whatever their standard descriptors are. bash sets the foreground group for each job.
+constexpr std::array<u32, 5> kTerminalCommands{TCGETS, kTcgets2, TIOCGWINSZ, TIOCGPGRP, TIOCSPGRP};
+
 // Go offers each file that it opens to its epoll descriptor.
 Verdict refuse_polling(Request& request) {
   const auto holds = [&](size_t argument, const auto& test) {
@@ -31,6 +34,19 @@ bool has_just_filled_pipe(const Request& request, const FilePtr& file) {
   const auto locked = table_of(request).lock(file);
   return file->type == FileType::pipe && file->credit < kMostPostedToPipe &&
          !request.guest().cache.outbox.is_done(file->last_batch);
+}
+
+// A shell saves its output, replaces it and puts it back for each redirection. Only a description tells whether the
+// closes of an inherited file can be posted, and it takes no longer than one of them. Returns false if that takes a
+// worker.
+bool describe_before_close(Request& request, size_t argument) {
+  auto file = table_of(request).find(request.fd_arg(argument));
+  if (!file || file->type != FileType::file || file->closes_at_once || file->knows_file_system ||
+      file->numbers.size() == 1)
+    return true;
+  file.lock.unlock();
+  if (request.may_block) describe(request, file.file, false, argument);
+  return request.may_block;
 }
 
 // `ticket` is for the news that the results may be.
@@ -117,7 +133,7 @@ Verdict control(Request& request) {
   if (!file) return Verdict::forward();
   if (request.row.nr == SYS_ioctl) {
     if (!file->is_no_terminal) return Verdict::forward();
-    if (command == TCGETS || command == kTcgets2 || command == TIOCGWINSZ) return Verdict::answer(-ENOTTY);
+    if (std::ranges::contains(kTerminalCommands, command)) return Verdict::answer(-ENOTTY);
     file.lock.unlock();
     return command == FIOCLEX || command == FIONCLEX ? set_flag(command == FIOCLEX) : Verdict::forward();
   }
@@ -141,6 +157,7 @@ Verdict duplicate(Request& request) {
   DescriptorTable& table = table_of(request);
   const u32 nr = request.row.nr;
   const i32 third = nr == SYS_dup3 || nr == SYS_fcntl ? request.int_arg(2) : 0;
+  if ((nr == SYS_dup2 || nr == SYS_dup3) && !describe_before_close(request, 1)) return Verdict::needs_worker();
   std::optional<HomeFd> made;
   if (nr == SYS_dup || nr == SYS_fcntl)
     made = table.duplicate(request.fd_arg(0), third, nr == SYS_fcntl && request.int_arg(1) == F_DUPFD_CLOEXEC);
@@ -151,6 +168,7 @@ Verdict duplicate(Request& request) {
 
 // It waits for the file's writes, so that it can report their failure, and their times lie before its return.
 Verdict close(Request& request) {
+  if (!describe_before_close(request, 0)) return Verdict::needs_worker();
   Outbox& outbox = request.guest().cache.outbox;
   auto file = table_of(request).find(request.fd_arg(0));
   const u64 last_write = file && file->type == FileType::file ? file->last_batch : 0;

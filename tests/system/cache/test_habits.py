@@ -50,6 +50,20 @@ class FileHabits(Case):
         # One round trip describes both files.
         self.assertLess(waits_in(self.away, "for _ in range(50): take(a), take(b)"), 80)
 
+    def test_a_shell_redirects_beside_an_inherited_output(self):
+        """dash closes its output before it puts another in its place, and bash does not."""
+        for closes in True, False:
+            with self.subTest(closes=closes):
+                self.open_two("os.O_WRONLY | os.O_TRUNC")
+                self.away.move("node3" if closes else "node2")
+                self.once("def redirect():\n saved = fcntl.fcntl(a, fcntl.F_DUPFD, 50)\n"
+                          f" if {closes}: os.close(a)\n"
+                          " os.dup2(b, a); os.write(a, b'b'); os.dup2(saved, a); os.close(saved)")
+                step = "for _ in range(50): redirect()"
+                self.native.run(step)
+                self.assertLess(waits_in(self.away, step), 25)
+                self.once("os.write(a, b'a')", "cat(f'{os.getpid()}-a'), cat(f'{os.getpid()}-b')")
+
     def test_every_possible_descriptor_is_closed(self):
         """Daemons and the children of some runtimes do that, up to a limit that may be a million."""
         most = min(resource.getrlimit(resource.RLIMIT_NOFILE)[1], 5000)

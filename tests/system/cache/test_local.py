@@ -53,6 +53,14 @@ class Constants(Case):
                 self.assertLess(self.away.calls_home_for(ask), 50, (hex(command), opening))
             self.assertEqual(self.once("fd = os.openpty()[1]", ask)[1], "{0}")
 
+    def test_only_a_terminal_has_a_foreground_group(self):
+        self.once("libc = ctypes.CDLL(None, use_errno=True); group = (ctypes.c_int * 1)(os.getpgrp()); import socket")
+        ask = "{(libc.ioctl(fd, command, group), ctypes.get_errno()) for command in (0x540f, 0x5410) * 50}"
+        for opening in ("os.open('d/f', 0)", "os.pipe()[0]", "os.open('/dev/null', 0)", "socket.socket().detach()"):
+            self.once(f"fd = {opening}", "os.isatty(fd)", ask)
+            self.assertLess(self.away.calls_home_for(ask), 50, opening)
+        self.once("fd = os.openpty()[0]", "os.isatty(fd)", "os.tcgetpgrp(fd)")
+
     def test_a_change_from_outside_is_seen_once_it_is_told(self):
         for limit in range(5000, 4990, -1):
             for worker in (self.native, self.away):
