@@ -116,6 +116,7 @@ rooms_sources = files(
   'api/mfs_use.cpp',
   'process/silent_starts.cpp',
   'api/broker.cpp',
+  'migrate/stopped_guests.cpp',
 )
 rooms_lib = static_library('omig_rooms', rooms_sources, override_options: unity, dependencies: rooms_need)
 rooms_dep = declare_dependency(link_with: rooms_lib, dependencies: rooms_need)

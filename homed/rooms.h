@@ -6,6 +6,7 @@
 #include "homed/cluster/members.h"
 #include "homed/cluster/peers.h"
 #include "homed/lending/lender.h"
+#include "homed/migrate/stopped_guests.h"
 #include "homed/monitor/monitor.h"
 #include "homed/sched/child_watch.h"
 #include "homed/sched/scheduler.h"
@@ -17,6 +18,7 @@ struct Rooms {
   Rooms(Config config, Credentials credentials, bool listen_given)
       : daemon(io, std::move(config), std::move(credentials)), members(daemon, moves, peers, listen_given) {
     peers.on_revoked = [this] { members.note_partners(); };
+    serve_stopped_guests(daemon, moves);
   }
   // Coroutines that still wait go first, for what they hold points into the rooms; whose sockets need `io` in turn.
   ~Rooms() { io.shutdown(); }

@@ -97,7 +97,9 @@ awaitable<Json> drain(Daemon& d, Moves& moves, Peers& peers, Emptied what, const
   peers.hurry();  // Otherwise the other nodes would go on choosing this one for a second.
   const auto kill_after = what == Emptied::guests ? kill_after_in(request.body) : std::nullopt;
   Listener listener = progress_of(request);
-  Json answer = co_await empty(d, moves, listener, what, kill_after);
+  const bool includes_stopped = what == Emptied::guests && field(request.body, "include_stopped", false);
+  Json answer =
+      co_await empty(d, moves, listener, what, kill_after, includes_stopped ? StoppedGuests::go : StoppedGuests::stay);
   if (!d.settings_not_stored.empty()) answer["not_stored"] = d.settings_not_stored;
   co_return answer;
 }

@@ -5,6 +5,7 @@
 #include <set>
 
 #include "homed/migrate/moves.h"
+#include "homed/migrate/stopped_guests.h"
 #include "homed/process/foreign_guests.h"
 
 namespace omig {
@@ -25,6 +26,8 @@ constexpr milliseconds kLook{20};
 
 struct Emptying {
   Emptied what;
+  StoppedGuests stopped;
+  bool has_left_stopped = false;
   std::vector<VisitorKey> waiting;
   std::set<VisitorKey> taken;  // by who works
   std::map<std::string, size_t> working_with;  // This counts those by the other node.
@@ -82,12 +85,17 @@ awaitable<void> work(Daemon& d, Moves& moves, std::shared_ptr<Emptying> all) {
     ++all->working_with[node];
     all->taken.insert(key);
     MoveResult result;
+    bool is_recalled = false;
     for (int tries = 0; tries < kTries; ++tries) {
       if (tries > 0) co_await net::pause(timer, kAgain);
       result = co_await moves.send_home(key);
-      if (result.ok || !is_there(d, all->what, key) || (!result.busy() && tries + 1 >= kTriesIfRefused)) break;
+      if (result.ok || !is_there(d, all->what, key)) break;
+      if (result.code == ErrorCode::stopped && all->stopped == StoppedGuests::go && !is_recalled)
+        is_recalled = co_await ask_home_to_continue(d, moves, key);
+      if (!result.busy() && !is_recalled && tries + 1 >= kTriesIfRefused) break;
     }
-    if (result.ok)
+    all->has_left_stopped |= !result.ok && result.code == ErrorCode::stopped;
+    if (result.ok || (is_recalled && !is_there(d, all->what, key)))
       ++all->moved;
     else if (is_there(d, all->what, key))
       all->failed[key] = result.reason;
@@ -120,7 +128,10 @@ Json result_of(const Emptying& all) {
   if (!all.failed.empty()) {
     const auto& [key, reason] = *all.failed.begin();
     const char* const cure =
-        all.what == Emptied::guests ? " (omctl expel --kill-after SECONDS kills the guests that stay)" : "";
+        all.what != Emptied::guests ? ""
+        : all.has_left_stopped && all.stopped == StoppedGuests::stay
+            ? " (omctl expel --include-stopped sends such guests home, and --kill-after SECONDS kills those that stay)"
+            : " (omctl expel --kill-after SECONDS kills the guests that stay)";
     answer["reason"] = fmt::format("{} of {} could not be moved; process {} of {}: {}{}", all.failed.size(),
                                    all.failed.size() + all.moved, key.pid, key.home, reason, cure);
   }
@@ -130,9 +141,10 @@ Json result_of(const Emptying& all) {
 }  // namespace
 
 awaitable<Json> empty(Daemon& d, Moves& moves, Listener& listener, Emptied what,
-                      std::optional<std::chrono::seconds> kill_after) {
+                      std::optional<std::chrono::seconds> kill_after, StoppedGuests stopped) {
   const auto all = std::make_shared<Emptying>();
   all->what = what;
+  all->stopped = stopped;
   asio::steady_timer timer(d.io);
   const i64 began_ms = now_ms();
   if (kill_after) moves.set_deadline(began_ms + milliseconds(*kill_after).count());

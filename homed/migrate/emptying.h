@@ -24,6 +24,7 @@ class Listener {
 };
 
 enum class Emptied { own, guests };
+enum class StoppedGuests : u8 { stay, go };  // See stopped_guests.h.
 
 inline constexpr std::chrono::seconds kLatestKill{600};  // a client waits for a word for 660
 
@@ -31,6 +32,6 @@ inline constexpr std::chrono::seconds kLatestKill{600};  // a client waits for a
 // moved: {"ok","moved","failed":[{"pid","home","reason"}],"ended":[{"pid","home"}]}. The caller sees to it that no
 // other one leaves, or comes. `kill_after`, for guests: they are tried for so long, and who is here then is ended.
 awaitable<Json> empty(Daemon& daemon, Moves& moves, Listener& listener, Emptied what,
-                      std::optional<std::chrono::seconds> kill_after = {});
+                      std::optional<std::chrono::seconds> kill_after = {}, StoppedGuests stopped = StoppedGuests::stay);
 
 }  // namespace omig

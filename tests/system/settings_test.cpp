@@ -90,6 +90,22 @@ TEST(Settings, WhoCannotBeExpelledLivesOn) {
   EXPECT_FALSE(expelled.succeeded());
   EXPECT_TRUE(contains(expelled.err, "it is stopped by a signal")) << expelled.err;
   EXPECT_TRUE(contains(expelled.err, "--kill-after")) << expelled.err;
+  EXPECT_TRUE(contains(expelled.err, "--include-stopped")) << expelled.err;
+  ASSERT_EQ(kill(pid, SIGCONT), 0);
+  guest.ends_well();
+}
+
+// A machine that shuts down would otherwise take a suspended job with it.
+TEST(Settings, AStoppedGuestIsExpelledOnRequestAndStaysStopped) {
+  Lab lab(2);
+  Away guest(lab, 1, 2);
+  const pid_t pid = std::stoi(guest.pid());
+  ASSERT_EQ(kill(pid, SIGSTOP), 0);
+  ASSERT_TRUE(wait_until([&] { return is_stopped(pid); }));
+  const Outcome expelled = lab.omctl(2, {"expel", "--include-stopped"});
+  EXPECT_EQ(expelled.out, "1 sent home\n") << expelled.err << lab.logs();
+  EXPECT_TRUE(wait_until([&] { return is_stopped(pid); }));
+  EXPECT_EQ(lab.omctl(1, {"where", guest.pid()}).out, "node1\n");
   ASSERT_EQ(kill(pid, SIGCONT), 0);
   guest.ends_well();
 }

@@ -324,7 +324,7 @@ bool SignalRelay::silence(bool goes_home) {
   constexpr milliseconds kForFew{20}, kForMany{1'000}, kInAll{60'000};
   constexpr size_t kFew = 16;
   deferred_results_.begin();
-  if (!link_.hold_for_move()) return false;
+  if (!link_.hold_for_move(job_control_.is_stopped_at_home())) return false;
   Patience for_next(kForFew);
   size_t shortest = SIZE_MAX;
   bool had_many = queue_.has_overflowed();
@@ -360,7 +360,7 @@ bool SignalRelay::let_handlers_run() {
 }
 
 void SignalRelay::end_silence() {
-  link_.release_after_move();
+  link_.release_after_move(job_control_.is_stopped_at_home());
   deferred_results_.end();
 }
 

@@ -19,15 +19,17 @@ std::string until_resumed(const Json& answer) {
   return (wrong.empty() ? "also after a restart" : "until homed ends (" + wrong + ")") + "; to undo: omctl resume";
 }
 
-void add_kill_after(CLI::App& app, std::optional<u32>& seconds) {
-  app.add_option("--kill-after", seconds, "kill the guests that are still here after this time")
+void add_options(CLI::App& app, ExpelOptions& options) {
+  app.add_flag("--include-stopped", options.includes_stopped, "continue stopped guests until they are home");
+  app.add_option("--kill-after", options.kill_after_s, "kill the guests that are still here after this time")
       ->type_name("SECONDS")
       ->transform(whole_quantity(Unit::seconds, 0, 600));
 }
 
-std::optional<Json> ask_to_empty(const std::string& op, std::optional<u32> kill_after_s = {}) {
+std::optional<Json> ask_to_empty(const std::string& op, const ExpelOptions& options = {}) {
   Json request{{"op", op}};
-  if (kill_after_s) request["kill_after_s"] = *kill_after_s;
+  if (options.kill_after_s) request["kill_after_s"] = *options.kill_after_s;
+  if (options.includes_stopped) request["include_stopped"] = true;
   return ask_for_work(request, op.c_str());
 }
 
@@ -47,8 +49,8 @@ std::optional<Json> set_drained(bool is_drained, bool json) {
 
 }  // namespace
 
-int empty_node(const std::string& op, bool json, std::optional<u32> kill_after_s) {
-  const auto answer = ask_to_empty(op, kill_after_s);
+int empty_node(const std::string& op, bool json, const ExpelOptions& options) {
+  const auto answer = ask_to_empty(op, options);
   if (!answer) return 1;
   const int status = field(*answer, "ok", false) ? 0 : refused(*answer);
   if (json) print_json(*answer);
@@ -74,19 +76,19 @@ int bring_main(const cli::Words& words) {
 int expel_main(const cli::Words& words) {
   CLI::App app{"send all guests home and let none in; returns when it is done", "omctl expel"};
   bool json = false;
-  std::optional<u32> kill_after_s;
-  add_kill_after(app, kill_after_s);
+  ExpelOptions options;
+  add_options(app, options);
   cli::json_flag(app, json);
   cli::example(app, "  omctl expel\n  omctl expel --kill-after 60\n  omctl resume    # guests may come again");
   if (const auto end = cli::parse(app, words)) return *end;
-  return empty_node("expel", json, kill_after_s);
+  return empty_node("expel", json, options);
 }
 
 int drain_main(const cli::Words& words) {
   CLI::App app{"take this node out of service: guests go, and its own processes come home", "omctl drain"};
   bool json = false;
-  std::optional<u32> kill_after_s;
-  add_kill_after(app, kill_after_s);
+  ExpelOptions options;
+  add_options(app, options);
   cli::json_flag(app, json);
   cli::example(app, "  omctl drain\n  omctl resume    # back in service");
   if (const auto end = cli::parse(app, words)) return *end;
@@ -96,7 +98,7 @@ int drain_main(const cli::Words& words) {
   if (!json)
     print_error_line("block and lstay are on: no guest comes and no program leaves, {}", until_resumed(*closed));
   // The guests go first, to make room for the processes that come home.
-  const auto sent = ask_to_empty("expel", kill_after_s);
+  const auto sent = ask_to_empty("expel", options);
   const auto brought = sent ? ask_to_empty("bring") : std::nullopt;
   if (!sent || !brought) return 1;
   Json whole{{"ok", true},

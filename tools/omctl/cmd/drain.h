@@ -7,8 +7,13 @@
 
 namespace omig {
 
+struct ExpelOptions {
+  std::optional<u32> kill_after_s;
+  bool includes_stopped = false;
+};
+
 // Runs the operation "bring" or "expel", and returns the exit status.
-int empty_node(const std::string& op, bool json, std::optional<u32> kill_after_s = {});
+int empty_node(const std::string& op, bool json, const ExpelOptions& options = {});
 
 int bring_main(const cli::Words& words);
 int expel_main(const cli::Words& words);
