@@ -138,6 +138,30 @@ await_mark("end")
 INSTANTIATE_TEST_SUITE_P(Host, RestartOfHomed, testing::Values("thread", "fork", "reconnect"),
                          [](const auto& info) { return std::string(info.param); });
 
+// The fork would otherwise wait for that homed for 30 s. The signal is pending before it, because it is blocked.
+TEST(Host, AForkWithoutHomedGoesHomeForASignal) {
+  Lab lab(2);
+  const std::string script = R"py(
+import os, signal, time
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
+open("started", "w").close()
+while signal.SIGTERM not in signal.sigpending():
+    time.sleep(0.01)
+if os.fork() == 0:
+    os._exit(0)
+signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGTERM])
+)py";
+  const fs::path place = fresh_directory("signal");
+  Child program({.words = lab.on_node(1, {"python3", "-c", script}), .directory = place}, fresh_directory("run"));
+  ASSERT_NO_FATAL_FAILURE(until_there(place / "started"));
+  ASSERT_EQ(migrate(lab, program.pid(), "node2"), "");
+  lab.kill_homed(2);
+  ASSERT_EQ(kill(program.pid(), SIGTERM), 0);
+  ASSERT_TRUE(program.wait_for_end(milliseconds(25'000)));
+  EXPECT_TRUE(WIFSIGNALED(program.outcome().status)) << program.outcome().describe();
+  lab.restart_homed(2);
+}
+
 TEST(Host, UsesRingsByDefault) {
   if (!RingPool(1).borrow()) GTEST_SKIP() << "This kernel forbids io_uring.";
   Lab lab(2);

@@ -93,7 +93,6 @@ class Births::Job {
   }
 
   void run() {
-    constexpr milliseconds kHomedRestart{30'000};
     // The kernel would say so as well, but only after home has made a thread for it.
     if (is_thread() && !(has(CLONE_SIGHAND) && has(CLONE_VM))) return refuse(-EINVAL);
     // Otherwise a chain of short lives would stay for ever: each is over before homed has it sent home.
@@ -107,7 +106,7 @@ class Births::Job {
     // They count against home's limit of processes.
     if (!is_thread() || !may_have_spare_deputies(guest_) || !guest_.idle_deputies.has(parent_->lineage))
       guest_.idle_deputies.end_all();
-    if (!births_.await_port_(kHomedRestart)) return go_home("homed does not run on the node that it visits");
+    if (!await_homed()) return go_home("homed does not run on the node that it visits");
     const MappingGate::Hold no_mappings = is_thread() ? nullptr : guest_.files.gate().close();
     if (!is_thread() && !no_mappings) return go_home("it forks while another thread waits for a mapping");
     if (!is_thread() && guest_.held_files.may_have_unmapped()) guest_.held_files.release(parent_->deputy);
@@ -129,6 +128,17 @@ class Births::Job {
   bool has(u64 flags) const { return (flags_ & flags) != 0; }
   bool is_thread() const { return has(CLONE_THREAD); }
   Tracer& tracer() const { return births_.context_.tracer; }
+
+  // The thread can take no signal meanwhile, so it rather goes home for one. Shells block theirs around a fork.
+  bool await_homed() const {
+    constexpr milliseconds kHomedRestart{30'000}, kLookEvery{50};
+    for (const auto end = SteadyClock::now() + kHomedRestart; !births_.await_port_(kLookEvery);) {
+      const std::optional<SignalMasks> masks = parent_->masks();
+      if (!masks || ((masks->pending | masks->shared_pending) & ~kIgnoredByDefault) != 0 || SteadyClock::now() >= end)
+        return false;
+    }
+    return true;
+  }
 
   // A child of vfork uses the memory only while its parent stands still, but may be given a descriptor of it.
   bool would_share_segment() const {
