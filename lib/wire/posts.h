@@ -21,6 +21,15 @@ struct PostedCall {
   u32 bytes = 0;
 };
 
+// This is the second argument of a posted `write`.
+enum class WriteMode : u8 {
+  plain,
+  sequential,  // It begins where the previous one has ended, so only a truncation puts it behind the file's end.
+  // It is sequential, and its process has been killed since. Whoever has truncated the file may have done so after the
+  // kill, which natively would have removed these bytes too.
+  unless_truncated,
+};
+
 // A file's *generation* tells it from an earlier one with the same inode number, and is 0 if nothing does. It is made
 // from its time of birth, or else from its handle.
 constexpr u64 generation_of_birth(i64 seconds, u32 nanoseconds) {

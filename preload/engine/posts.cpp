@@ -14,10 +14,18 @@ namespace {
 
 using wire::PostedCall;
 
-constexpr u64 kHere = static_cast<u64>(-100), kCloseOnExec = 02000000;
+constexpr u64 kHere = static_cast<u64>(-100), kCloseOnExec = 02000000, kEmptyPath = 0x1000, kFromOffset = 1;
 constexpr u64 kGatherBuffer = slot_address(kEarSlot) + kSlotBigKept - wire::kMostPostedBytes;
 
+bool is_behind_end(u64 fd) {
+  struct statx found{};
+  return sys(__NR_statx, fd, addr(""), kEmptyPath, STATX_SIZE, addr(&found)) == 0 &&
+         sys(__NR_lseek, fd, 0, kFromOffset) > static_cast<long>(found.stx_size);
+}
+
 long write_whole(const PostedCall& call, u64 from, u64 bytes, u64 offset) {
+  if (call.args[1] == static_cast<u64>(wire::WriteMode::unless_truncated) && is_behind_end(call.args[0]))
+    return sys(__NR_lseek, call.args[0], bytes, kFromOffset);
   for (u64 done = 0; done < bytes;) {
     const long written = sys(call.nr, call.args[0], from + done, bytes - done, offset + done);
     if (written <= 0) return written < 0 ? written : -EIO;
@@ -61,7 +69,7 @@ long duplicate(u64 from, u64 to, u64 flags) {
 }
 
 bool is_expected(const PostedCall& call, u64 start, u64 path) {
-  constexpr u64 kEmptyPath = 0x1000, kFollow = 0x400;
+  constexpr u64 kFollow = 0x400;
   const u64 generation = call.args[3];
   struct statx found{};
   if (sys(__NR_statx, start, path, kEmptyPath, STATX_INO | STATX_BTIME, addr(&found)) != 0 ||

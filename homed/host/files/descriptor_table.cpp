@@ -314,8 +314,10 @@ void DescriptorTable::post_change(const Locked& file, wire::PostedCall call, std
   if (may_raise_event) last_event_at_ = next_tick();
 }
 
-void DescriptorTable::post_write(const Locked& file, const wire::PostedCall& call, std::span<const u8> bytes) {
+void DescriptorTable::post_write(const Locked& file, wire::PostedCall call, std::span<const u8> bytes) {
   const u64 changed_before = changes_.last_of(file->status.st_ino);
+  if (call.nr == SYS_write && file->uses_at_write == file->uses)
+    call.args[1] = std::to_underlying(wire::WriteMode::sequential);
   post_change(file, call, bytes);
   file->note_write(call, bytes, changed_before);
   if (file->type == OpenFile::Type::file) take_space(page_up(bytes.size()));

@@ -100,7 +100,7 @@ class DescriptorTable {
   // Posts a call that changes the file. Its first argument is filled in.
   void post_change(const Locked& file, wire::PostedCall call, std::span<const u8> bytes = {});
   // The same for a write, which uses up credit and may move the offset.
-  void post_write(const Locked& file, const wire::PostedCall& call, std::span<const u8> bytes);
+  void post_write(const Locked& file, wire::PostedCall call, std::span<const u8> bytes);
   // So much has been written or allocated, which leaves less room for all files of the process. The lock is held.
   void take_space(u64 bytes);
   // One file at a time has a write channel, because the order between two would be lost.

@@ -88,6 +88,8 @@ struct OpenFile : FileFacts {
   std::optional<Deferred> deferred;
   u32 calls_at_home = 0;  // These may move its offset.
   u64 uses = 0;           // This changes whenever its offset may.
+  // This was `uses` behind the last posted write at its offset.
+  std::optional<u64> uses_at_write;
 
   std::optional<u64> offset;
   u64 offset_knowledge = 0;

@@ -21,8 +21,11 @@ void Outbox::append(wire::PostedCall call, std::span<const u8> bytes, const std:
   Batch& batch = batches_.back();
   wire::PostedCall before;
   if (!batch.calls.empty()) std::memcpy(&before, &batch.bytes[batch.last_call_at], sizeof before);
-  const bool joins = call.nr == SYS_write && before.nr == SYS_write && std::ranges::equal(call.args, before.args);
-  if (!joins) {
+  const bool joins = call.nr == SYS_write && before.nr == SYS_write && call.args[0] == before.args[0] &&
+                     std::ranges::equal(std::span(call.args).subspan(2), std::span(before.args).subspan(2));
+  if (joins) {
+    call.args[1] = before.args[1];
+  } else {
     batch.last_call_at = batch.bytes.size();
     batch.calls.push_back({call.nr, late});
   }
@@ -74,7 +77,7 @@ void Outbox::send_up_to(Lock& lock, u64 number) {
     progress_.wait(lock, [&] { return !is_sending_ || sent_ >= number; });
     if (sent_ >= number || is_closed_) return;
     const u64 next = sent_ + 1;
-    const syscalls::Bytes bytes = std::move(batches_[sent_ - done_].bytes);
+    const syscalls::Bytes bytes = std::exchange(batches_[sent_ - done_].bytes, {});
     is_sending_ = true;
     lock.unlock();
     const bool is_sent = transport_.send(next, bytes);
@@ -108,6 +111,19 @@ u64 Outbox::flush(bool may_block) {
   const u64 number = sealed_ = last_;
   if (sent_ < number) may_block ? send_up_to(lock, number) : wake_worker();
   return number > done_ ? number : 0;
+}
+
+// A batch that is being sent has no bytes here any more.
+void Outbox::note_kill() {
+  const std::lock_guard lock(mutex_);
+  wire::PostedCall call;
+  for (Batch& batch : batches_)
+    for (size_t at = 0; at < batch.bytes.size(); at += sizeof call + call.bytes) {
+      std::memcpy(&call, &batch.bytes[at], sizeof call);
+      if (call.nr != SYS_write || call.args[1] != std::to_underlying(wire::WriteMode::sequential)) continue;
+      call.args[1] = std::to_underlying(wire::WriteMode::unless_truncated);
+      std::memcpy(&batch.bytes[at], &call, sizeof call);
+    }
 }
 
 void Outbox::await(u64 number) {

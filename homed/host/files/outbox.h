@@ -50,6 +50,8 @@ class Outbox {
   void call_when_due(std::function<void()> prepare, std::chrono::milliseconds within = kSoon);
   // Sends everything now, or has a worker do that. Returns the number for a fence, or 0 if home has done it all.
   u64 flush(bool may_block);
+  // Gives the writes that have not left yet wire::WriteMode::unless_truncated, where they can have it.
+  void note_kill();
   // A flush covers all calls that this has counted before it.
   u64 posted_calls() const { return posted_calls_; }
   bool has_posted_writes() const;

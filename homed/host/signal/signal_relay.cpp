@@ -225,6 +225,7 @@ bool SignalRelay::send(std::span<const siginfo_t> together, const GuestThread* s
   const bool is_stopped = job_control_.may_be_stopped();
   const bool may_end_threads = guest_.thread_count() > 1 && (!is_stopped || (earlier & signal_bit(SIGCONT)) != 0);
   const int fatal = may_end_threads ? masks.first_fatal(earlier | (is_stopped ? masks.pending() : 0)) : 0;
+  const bool is_dying = number && !wanted.empty() && masks.first_fatal(earlier) != 0;
   bool has_all = true;
   {
     const std::lock_guard lock(mutex_);
@@ -235,6 +236,10 @@ bool SignalRelay::send(std::span<const siginfo_t> together, const GuestThread* s
     }
     // The guest may stop again at once, and home ignores an order to stop that does not know of its last SIGCONT.
     if (number && fatal == 0) seen_ = *number;
+  }
+  if (is_dying) {
+    guest_.cache.note_kill();
+    guest_.cache.outbox.flush(false);  // Its exit takes longer than a round trip on a LAN.
   }
   if (fatal != 0) await_death(fatal, nullptr, sender, number || sender != nullptr);
   for (const auto& taker : takers) abort_for_signal(*taker);

@@ -46,6 +46,32 @@ class SignalTakers(Case):
             worker.process.stdout.close()
             self.assertEqual(worker.process.wait(30), -signal.SIGINT)
 
+    def start_writer(self, *steps):
+        writer = self.worker()
+        writer.move("node2")
+        Path("out").write_text("")
+        writer.send("fd = os.open('out', os.O_WRONLY)", "def put(): os.write(fd, bytes(4096))", *steps)
+        return writer.process
+
+    def test_a_killed_writer_leaves_alone_a_file_that_is_truncated_at_once(self):
+        """A script does that after `timeout`. A batch that is already on its way still lands, so this has ten tries."""
+        def final_size():
+            writer = self.start_writer("while True: put(); sum(range(50_000))")
+            until(lambda: os.path.getsize("out") > 200_000)
+            writer.terminate()
+            os.truncate("out", 0)
+            self.assertEqual(writer.wait(30), -signal.SIGTERM)
+            return os.path.getsize("out")
+        self.assertIn(0, (final_size() for _ in range(10)))
+
+    def test_a_killed_writer_otherwise_loses_nothing(self):
+        """The timer expires before such writes are due. On a busy machine it may do so before they are made."""
+        def final_size():
+            writer = self.start_writer("put(); signal.setitimer(0, 0.03); put(); put()", "while True: pass")
+            self.assertEqual(writer.wait(30), -signal.SIGALRM)
+            return os.path.getsize("out")
+        self.assertIn(3 * 4096, (final_size() for _ in range(10)))
+
     def test_no_thread_sees_what_follows_a_fatal_signal(self):
         """An interrupted job would otherwise take the end of its input for success."""
         blocks = "signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])"
