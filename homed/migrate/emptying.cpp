@@ -90,8 +90,8 @@ awaitable<void> work(Daemon& d, Moves& moves, std::shared_ptr<Emptying> all) {
       if (tries > 0) co_await net::pause(timer, kAgain);
       result = co_await moves.send_home(key);
       if (result.ok || !is_there(d, all->what, key)) break;
-      if (result.code == ErrorCode::stopped && all->stopped == StoppedGuests::go && !is_recalled)
-        is_recalled = co_await ask_home_to_continue(d, moves, key);
+      if (result.code == ErrorCode::stopped && all->stopped == StoppedGuests::go)
+        is_recalled |= co_await ask_home_to_continue(d, moves, key);
       if (!result.busy() && !is_recalled && tries + 1 >= kTriesIfRefused) break;
     }
     all->has_left_stopped |= !result.ok && result.code == ErrorCode::stopped;

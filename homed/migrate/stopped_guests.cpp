@@ -18,14 +18,16 @@ bool send_signal(const Fd& process, int signal) {
   return syscall(SYS_pidfd_send_signal, process.get(), signal, nullptr, 0) == 0;
 }
 
-// The order to go home may overtake the SIGCONT.
+// The order to go home may overtake the SIGCONT. The visited node tries too, and its move takes as long as it needs.
 awaitable<void> recall_and_stop(Daemon& d, Moves& moves, pid_t pid, Fd process) {
   constexpr int kTries = 20;
   const VisitorKey key{d.config.name, pid};
   asio::steady_timer timer(d.io);
-  for (int tries = 0; tries < kTries; ++tries) {
+  for (int tries = 0; tries < kTries;) {
     const MoveResult result = co_await moves.send_home(key);
     if (result.ok || !(result.busy() || result.code == ErrorCode::stopped)) break;
+    const Process* const p = d.processes.look_at(pid, now_ms());
+    if (p == nullptr || p->where != Where::returning) ++tries;
     co_await net::pause(timer, milliseconds(50));
   }
   send_signal(process, SIGSTOP);

@@ -24,7 +24,7 @@ struct PostedCall {
 // This is the second argument of a posted `write`.
 enum class WriteMode : u8 {
   plain,
-  sequential,  // It begins where the previous one has ended, so only a truncation puts it behind the file's end.
+  sequential,  // It begins where another has just ended, so only a truncation puts it behind the file's end.
   // It is sequential, and its process has been killed since. Whoever has truncated the file may have done so after the
   // kill, which natively would have removed these bytes too.
   unless_truncated,

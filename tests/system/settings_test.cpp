@@ -5,6 +5,7 @@
 #include <signal.h>
 
 #include <fstream>
+#include <nlohmann/json.hpp>
 
 #include "tests/system/membership.h"
 #include "tests/system/mover.h"
@@ -91,6 +92,25 @@ TEST(Settings, WhoCannotBeExpelledLivesOn) {
   EXPECT_TRUE(contains(expelled.err, "it is stopped by a signal")) << expelled.err;
   EXPECT_TRUE(contains(expelled.err, "--kill-after")) << expelled.err;
   EXPECT_TRUE(contains(expelled.err, "--include-stopped")) << expelled.err;
+  ASSERT_EQ(kill(pid, SIGCONT), 0);
+  guest.ends_well();
+}
+
+TEST(Settings, OnlyTheVisitedNodeCanHaveAStoppedGuestContinued) {
+  Lab lab(3);
+  Away guest(lab, 1, 2);
+  const pid_t pid = std::stoi(guest.pid());
+  ASSERT_EQ(kill(pid, SIGSTOP), 0);
+  ASSERT_TRUE(wait_until([&] { return is_stopped(pid); }));
+  const auto nodes = nlohmann::json::parse(lab.omctl(1, {"nodes", "--json"}).out).at("nodes");
+  const auto home = std::ranges::find_if(nodes, [](const auto& each) { return each.at("name") == "node1"; });
+  ASSERT_NE(home, nodes.end());
+  const nlohmann::json request{{"op", "recall_stopped"}, {"pid", pid}};
+  const Outcome asked =
+      run({.words = lab.on_node(3, {"env", "-u", "LD_PRELOAD", build_path("tests/system/fake_peer"), "ask",
+                                    home->value("endpoint", ""), lab.state_dir(3), request.dump()})});
+  EXPECT_TRUE(contains(asked.out, "is no guest of the node that asks")) << asked.out << asked.err;
+  EXPECT_TRUE(is_stopped(pid));
   ASSERT_EQ(kill(pid, SIGCONT), 0);
   guest.ends_well();
 }

@@ -273,7 +273,8 @@ TEST(Conversation, WhatIsChangedOnTheWayIsNoticed) {
 
 // Nobody accepts. The kernel takes the first connection, and ignores the second because its queue is full.
 TEST(Conversation, ConnectionAndHandshakeEachHaveTheirOwnTimeout) {
-  constexpr milliseconds kShort{50}, kEndless = std::chrono::hours(24);
+  constexpr milliseconds kShort{50}, kEndless{30'000};
+  const auto began = std::chrono::steady_clock::now();
   const Fd listener = listen_tcp({{127, 0, 0, 1}, 0});
   ASSERT_EQ(listen(listener.get(), 0), 0);
   const Endpoint at = local_endpoint(listener.get());
@@ -282,6 +283,7 @@ TEST(Conversation, ConnectionAndHandshakeEachHaveTheirOwnTimeout) {
   EXPECT_TRUE(error.starts_with("no TLS handshake")) << error;
   EXPECT_FALSE(Conversation::call(at, Ticket::fresh(), kShort, &error, kEndless));
   EXPECT_FALSE(error.starts_with("no TLS handshake")) << error;
+  EXPECT_TRUE(std::chrono::steady_clock::now() < began + kEndless) << "One of them has waited for the wrong timeout.";
 }
 
 }  // namespace

@@ -316,7 +316,7 @@ void DescriptorTable::post_change(const Locked& file, wire::PostedCall call, std
 
 void DescriptorTable::post_write(const Locked& file, wire::PostedCall call, std::span<const u8> bytes) {
   const u64 changed_before = changes_.last_of(file->status.st_ino);
-  if (call.nr == SYS_write && file->uses_at_write == file->uses)
+  if (call.nr == SYS_write && file->is_written_sequentially())
     call.args[1] = std::to_underlying(wire::WriteMode::sequential);
   post_change(file, call, bytes);
   file->note_write(call, bytes, changed_before);

@@ -43,7 +43,6 @@ class GuestCache {
   }
   // A fatal signal has come from home. Its sender may take the guest for dead at once, and use its files.
   void note_kill() {
-    is_killed = true;
     descriptors.collect_writes();
     outbox.note_kill();
   }
@@ -86,7 +85,7 @@ class GuestCache {
   DescriptorTable descriptors{outbox};
   NumberLocks number_locks;
   SearchPath search_path{names, descriptors};
-  std::atomic<bool> is_killed = false;
+  std::atomic<bool> is_killed = false;  // See note_kill().
   std::atomic<u64> joins = 0;  // So many have begun.
   // So many calls have gone home that a join might have saved, and the next join is due at that count.
   std::atomic<u64> avoidable_calls = 0, join_due_at = 2;

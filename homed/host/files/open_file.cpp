@@ -151,6 +151,7 @@ void OpenFile::note_write(const wire::PostedCall& call, std::span<const u8> byte
   spend_credit(bytes.size());
   if (call.nr == SYS_pwrite64) return;
   uses_at_write = uses;
+  written_at = std::chrono::steady_clock::now();
   if ((flags & O_APPEND) != 0) offset.reset();
   if (offset) *offset += bytes.size();
 }

@@ -88,8 +88,9 @@ struct OpenFile : FileFacts {
   std::optional<Deferred> deferred;
   u32 calls_at_home = 0;  // These may move its offset.
   u64 uses = 0;           // This changes whenever its offset may.
-  // This was `uses` behind the last posted write at its offset.
-  std::optional<u64> uses_at_write;
+  // These are of the last posted write at its offset.
+  u64 uses_at_write = 0;
+  std::chrono::steady_clock::time_point written_at;
 
   std::optional<u64> offset;
   u64 offset_knowledge = 0;
@@ -177,6 +178,10 @@ struct OpenFile : FileFacts {
   std::chrono::milliseconds delay_of_write(size_t bytes) const;
   // Returns the posted call that takes home's descriptor to `offset`.
   u32 call_for_offset() const;
+  // A log may have been emptied during a pause, and the next line belongs in it.
+  bool is_written_sequentially() const {
+    return uses_at_write == uses && std::chrono::steady_clock::now() < written_at + std::chrono::seconds(1);
+  }
   // Follows a posted write. `changed_before` is the tick of the process' previous change to the file.
   void note_write(const wire::PostedCall& call, std::span<const u8> bytes, u64 changed_before);
   // Only a file that the guest writes keeps several windows, each of one block.

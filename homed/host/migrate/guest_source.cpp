@@ -10,6 +10,7 @@
 #include "homed/host/ptrace/freeze.h"
 #include "homed/host/ptrace/proc.h"
 #include "homed/host/signal/signal_relay.h"
+#include "lib/base/patience.h"
 #include "lib/image/layout.h"
 
 namespace omig::host {
@@ -24,6 +25,16 @@ bool lacks_end_of_mapping(const Guest& guest, const image::Image& image) {
     };
     u8 last = 0;
     return std::ranges::any_of(further, ends_here) && !read_memory(guest.lead(), vma.end - 1, &last, 1);
+  });
+}
+
+// Such a deputy answers no order. The one for this move may have overtaken the SIGCONT.
+bool stays_stopped_at_home(Guest& guest) {
+  constexpr milliseconds kForSigcont{250};
+  return !Patience(kForSigcont).until([&](milliseconds) {
+    if (!guest.signals->job_control().is_stopped_at_home()) return true;
+    std::this_thread::sleep_for(milliseconds(1));
+    return false;
   });
 }
 
@@ -59,6 +70,7 @@ Expected<Offer> GuestSource::offer() {
 }
 
 Expected<Snapshot> GuestSource::freeze() {
+  if (stays_stopped_at_home(guest_)) return failure(ErrorCode::stopped, kStopped);
   freezes_.lock();
   if (guest_.is_ending()) return guest_ended();
   Expected<image::Image> image = failure(ErrorCode::home_is_silent, "the link to its home broke");

@@ -11,7 +11,6 @@ namespace omig::host {
 namespace {
 
 constexpr milliseconds kAnswerLimit{5'000};
-constexpr milliseconds kLimitIfStopped{250};  // A stopped deputy answers only if its SIGCONT is on the way.
 
 bool has(u64 mask, int signal) { return (mask >> (signal - 1) & 1) != 0; }
 
@@ -82,12 +81,11 @@ u64 SignalLink::send_exclusion(u64 mask) {
   return send_frame(link_, wire::Type::exclude, ++seq_, &mask, sizeof mask) ? seq_ : 0;
 }
 
-bool SignalLink::exclude(std::unique_lock<std::mutex>& lock, u64 mask, bool is_deputy_stopped) {
+bool SignalLink::exclude(std::unique_lock<std::mutex>& lock, u64 mask) {
   if (held_for_move_ && mask != kAll) return true;  // The move says it when it ends.
   const u64 seq = send_exclusion(mask);
   const auto decided = [&] { return answered_seq_ >= seq || closed_ || is_ending_(); };
-  Patience patience(is_deputy_stopped ? kLimitIfStopped : kAnswerLimit);
-  patience.until([&](milliseconds slice) { return answered_.wait_for(lock, slice, decided); });
+  Patience(kAnswerLimit).until([&](milliseconds slice) { return answered_.wait_for(lock, slice, decided); });
   return seq != 0 && answered_seq_ >= seq;
 }
 
@@ -127,10 +125,10 @@ bool SignalLink::hold_for_exec() {
   return true;
 }
 
-bool SignalLink::hold_for_move(bool is_deputy_stopped) {
+bool SignalLink::hold_for_move() {
   std::unique_lock lock(mutex_);
   held_for_move_ = true;
-  return exclude(lock, kAll, is_deputy_stopped);
+  return exclude(lock, kAll);
 }
 
 void SignalLink::release_after_exec() {
@@ -138,10 +136,10 @@ void SignalLink::release_after_exec() {
   exclude(lock, signalfds_);
 }
 
-void SignalLink::release_after_move(bool is_deputy_stopped) {
+void SignalLink::release_after_move() {
   std::unique_lock lock(mutex_);
   held_for_move_ = false;
-  exclude(lock, signalfds_, is_deputy_stopped);
+  exclude(lock, signalfds_);
 }
 
 }  // namespace omig::host

@@ -54,13 +54,13 @@ class SignalLink {
 
   // From now on all signals stay pending at home. These wait for the deputy's answer, and return false without one.
   bool hold_for_exec();
-  bool hold_for_move(bool is_deputy_stopped);
+  bool hold_for_move();
   void release_after_exec();
-  void release_after_move(bool is_deputy_stopped);
+  void release_after_move();
 
  private:
   u64 send_exclusion(u64 mask);
-  bool exclude(std::unique_lock<std::mutex>& lock, u64 mask, bool is_deputy_stopped = false);
+  bool exclude(std::unique_lock<std::mutex>& lock, u64 mask);
 
   SealedLink link_;
   const std::function<bool()> is_ending_;

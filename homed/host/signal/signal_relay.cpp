@@ -226,6 +226,7 @@ bool SignalRelay::send(std::span<const siginfo_t> together, const GuestThread* s
   const bool may_end_threads = guest_.thread_count() > 1 && (!is_stopped || (earlier & signal_bit(SIGCONT)) != 0);
   const int fatal = may_end_threads ? masks.first_fatal(earlier | (is_stopped ? masks.pending() : 0)) : 0;
   const bool is_dying = number && !wanted.empty() && masks.first_fatal(earlier) != 0;
+  if (is_dying) guest_.cache.is_killed = true;  // Its death may be reported before the following is done.
   bool has_all = true;
   {
     const std::lock_guard lock(mutex_);
@@ -329,7 +330,7 @@ bool SignalRelay::silence(bool goes_home) {
   constexpr milliseconds kForFew{20}, kForMany{1'000}, kInAll{60'000};
   constexpr size_t kFew = 16;
   deferred_results_.begin();
-  if (!link_.hold_for_move(job_control_.is_stopped_at_home())) return false;
+  if (!link_.hold_for_move()) return false;
   Patience for_next(kForFew);
   size_t shortest = SIZE_MAX;
   bool had_many = queue_.has_overflowed();
@@ -365,7 +366,7 @@ bool SignalRelay::let_handlers_run() {
 }
 
 void SignalRelay::end_silence() {
-  link_.release_after_move(job_control_.is_stopped_at_home());
+  link_.release_after_move();
   deferred_results_.end();
 }
 

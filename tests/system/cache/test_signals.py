@@ -11,7 +11,7 @@ import time
 import unittest
 from pathlib import Path
 
-from workers import Case, Worker, forced_returns, until
+from workers import Case, Worker, forced_returns, homed, until
 
 
 class SignalTakers(Case):
@@ -62,7 +62,7 @@ class SignalTakers(Case):
             os.truncate("out", 0)
             self.assertEqual(writer.wait(30), -signal.SIGTERM)
             return os.path.getsize("out")
-        self.assertIn(0, (final_size() for _ in range(10)))
+        self.assertTrue(any(final_size() == 0 for _ in range(10)), "each time old bytes have extended the file")
 
     def test_a_killed_writer_otherwise_loses_nothing(self):
         """The timer expires before such writes are due. On a busy machine it may do so before they are made."""
@@ -70,7 +70,7 @@ class SignalTakers(Case):
             writer = self.start_writer("put(); signal.setitimer(0, 0.03); put(); put()", "while True: pass")
             self.assertEqual(writer.wait(30), -signal.SIGALRM)
             return os.path.getsize("out")
-        self.assertIn(3 * 4096, (final_size() for _ in range(10)))
+        self.assertTrue(any(final_size() == 3 * 4096 for _ in range(10)), "each time a write was lost")
 
     def test_no_thread_sees_what_follows_a_fatal_signal(self):
         """An interrupted job would otherwise take the end of its input for success."""
@@ -201,6 +201,20 @@ class Stops(Case):
     def stop(self, worker, number):
         os.kill(worker.pid, number)
         until(lambda: os.waitpid(worker.pid, os.WUNTRACED | os.WNOHANG)[0])
+
+    def test_a_suspended_job_is_expelled_on_request(self):
+        worker = self.pair("x = 7")[1]
+        self.stop(worker, signal.SIGTSTP)
+        self.addCleanup(homed, {"op": "set", "block": False}, "node2")
+        answer = homed({"op": "expel", "include_stopped": True}, "node2")
+        self.assertTrue(answer["ok"], answer)
+        self.away.place = worker.place = "node1"
+        until(lambda: os.waitpid(worker.pid, os.WUNTRACED | os.WNOHANG)[0])
+        worker.check_place()
+        os.kill(worker.pid, signal.SIGCONT)
+        self.assertEqual(worker.run("x"), ["7"])
+        homed({"op": "set", "block": False}, "node2")
+        until(lambda: homed({"op": "migrate", "pid": self.native.pid, "to": "node2"})["ok"])  # Home has heard of it.
 
     def test_a_sigtstp_right_behind_the_end_of_a_sigstop(self):
         for worker in self.pair():
