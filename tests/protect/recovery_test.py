@@ -206,6 +206,17 @@ class Losses(InALab):
         process.send_signal(signal.SIGCONT)
         self.assertEqual(process.wait(LIMIT_S), 7)
 
+    def test_a_read_of_its_terminal_in_the_background_leaves_it_protected(self) -> None:
+        shell = ("import os, subprocess, sys; os.getsid(0) == os.getpid() or os.setsid();"
+                 "os.open(os.ttyname(os.openpty()[1]), os.O_RDWR);"
+                 "job = subprocess.Popen(sys.argv[1:], process_group=0);"
+                 "print(os.WSTOPSIG(os.waitpid(job.pid, os.WUNTRACED)[1])); job.kill()")
+        script = "$| = 1; open TTY, '/dev/tty' or die; print qq($$\\n); <STDIN>; <TTY>"
+        process = self.lab.start(1, *PYTHON, "-c", shell, *RUN, "perl", "-e", script, stdin=subprocess.PIPE,
+                                 stdout=subprocess.PIPE)
+        self.send(int(process.stdout.readline()))
+        self.assertEqual(int(process.communicate("\n", timeout=LIMIT_S)[0]), signal.SIGTTIN)
+
     def test_what_can_have_no_checkpoint_stays(self) -> None:
         for setup, reason in (("syscall(9, 0, 4096, 3, 0x21, -1, 0);", "shared memory that checkpoints lack"),
                               ("syscall(160, 1, $limit = pack('QQ', 4096, 4096));", "ulimit -f")):
