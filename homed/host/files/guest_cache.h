@@ -86,7 +86,7 @@ class GuestCache {
   NumberLocks number_locks;
   SearchPath search_path{names, descriptors};
   std::atomic<bool> is_killed = false;  // See note_kill().
-  std::atomic<u64> joins = 0;  // So many have begun.
+  std::atomic<u64> joins = 0;           // So many have begun.
   // So many calls have gone home that a join might have saved, and the next join is due at that count.
   std::atomic<u64> avoidable_calls = 0, join_due_at = 2;
   // The same for trapped calls that a delegation area might have saved.
