@@ -81,12 +81,16 @@ print(parent.communicate()[0].decode(), end="")
             "well\n");
 }
 
+void stop_and_wait(pid_t pid) {
+  ASSERT_EQ(kill(pid, SIGSTOP), 0);
+  ASSERT_TRUE(wait_until([&] { return is_stopped(pid); }));
+}
+
 TEST(Settings, WhoCannotBeExpelledLivesOn) {
   Lab lab(2);
   Away guest(lab, 1, 2);
   const pid_t pid = std::stoi(guest.pid());
-  ASSERT_EQ(kill(pid, SIGSTOP), 0);
-  ASSERT_TRUE(wait_until([&] { return is_stopped(pid); }));
+  ASSERT_NO_FATAL_FAILURE(stop_and_wait(pid));
   const Outcome expelled = lab.omctl(2, {"expel"});
   EXPECT_FALSE(expelled.succeeded());
   EXPECT_TRUE(contains(expelled.err, "it is stopped by a signal")) << expelled.err;
@@ -100,8 +104,7 @@ TEST(Settings, OnlyTheVisitedNodeCanHaveAStoppedGuestContinued) {
   Lab lab(3);
   Away guest(lab, 1, 2);
   const pid_t pid = std::stoi(guest.pid());
-  ASSERT_EQ(kill(pid, SIGSTOP), 0);
-  ASSERT_TRUE(wait_until([&] { return is_stopped(pid); }));
+  ASSERT_NO_FATAL_FAILURE(stop_and_wait(pid));
   const auto nodes = nlohmann::json::parse(lab.omctl(1, {"nodes", "--json"}).out).at("nodes");
   const auto home = std::ranges::find_if(nodes, [](const auto& each) { return each.at("name") == "node1"; });
   ASSERT_NE(home, nodes.end());
@@ -120,8 +123,7 @@ TEST(Settings, AStoppedGuestIsExpelledOnRequestAndStaysStopped) {
   Lab lab(2);
   Away guest(lab, 1, 2);
   const pid_t pid = std::stoi(guest.pid());
-  ASSERT_EQ(kill(pid, SIGSTOP), 0);
-  ASSERT_TRUE(wait_until([&] { return is_stopped(pid); }));
+  ASSERT_NO_FATAL_FAILURE(stop_and_wait(pid));
   const Outcome expelled = lab.omctl(2, {"expel", "--include-stopped"});
   EXPECT_EQ(expelled.out, "1 sent home\n") << expelled.err << lab.logs();
   EXPECT_TRUE(wait_until([&] { return is_stopped(pid); }));
