@@ -216,7 +216,7 @@ os.write(1, b'%d ' % (count + take(0)))
     def test_a_change_of_owner_waits_for_home_after_a_fork(self) -> None:
         self.away.run("f = os.open('new', os.O_WRONLY | os.O_CREAT | os.O_EXCL); os.write(f, b'.')",
                       "if os.fork() == 0: os._exit(0)", "os.wait(); [os.lseek(f, 1, 0) for _ in range(40)]")
-        self.assertEqual(waits_in(self.away, "os.fchown(f, 0, 0)", call="fchown"), 1)
+        self.assertEqual(waits_in(self.away, "os.fchown(f, 0, 0)", call="fchown", reason="execution at home"), 1)
 
     def test_a_pipe_with_spliced_pieces_is_full_as_soon(self) -> None:
         self.once("source, sink = os.pipe(); fd = os.open('d/f', os.O_RDONLY)",

@@ -104,7 +104,7 @@ class Walks(Case):
         steps = [f"os.close(os.open('link{end}', os.O_NOFOLLOW | {flags}))" for end in ("", "/")
                  for flags in (0, os.O_DIRECTORY, os.O_DIRECTORY | os.O_PATH, os.O_PATH)]
         self.same(*steps)
-        self.assertEqual(waits_in(self.away, steps[0], call="openat"), 0)
+        self.assertEqual(waits_in(self.away, steps[0], call="openat", reason="execution at home"), 0)
 
     def test_a_search_for_modules_is_no_walk(self):
         make_tree(1, lambda number: f"tree/package{number}/compiled", 30_000)
