@@ -21,13 +21,15 @@ struct PostedCall {
   u32 bytes = 0;
 };
 
-// This is the second argument of a posted `write`.
+// SIGHUP, SIGINT, SIGQUIT and SIGTERM end whole jobs. Whoever sends one may see the job's first process end and
+// truncate a file at once, while earlier writes of the others are still on their way.
+inline constexpr u64 kJobEndingSignals = 1 << 0 | 1 << 1 | 1 << 2 | 1 << 14;
+
+// This is the second argument of a posted `write`. The third is the number of the last job-ending signal that the guest
+// had survived by then.
 enum class WriteMode : u8 {
   plain,
   sequential,  // It begins where another has just ended, so only a truncation puts it behind the file's end.
-  // It is sequential, and its process has been killed since. Whoever has truncated the file may have done so after the
-  // kill, which natively would have removed these bytes too.
-  unless_truncated,
 };
 
 // A file's *generation* tells it from an earlier one with the same inode number, and is 0 if nothing does. It is made

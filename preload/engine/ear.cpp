@@ -7,6 +7,7 @@
 //
 // It is woken out of ppoll by kAbortSignal, which is unblocked only inside ppoll: no wake-up can get lost.
 #include "lib/wire/describe.h"
+#include "lib/wire/posts.h"
 #include "preload/engine/journal.h"
 #include "preload/engine/state.h"
 
@@ -94,6 +95,7 @@ long send_signals(SlotBlock& ear, const u8* taken, TimerTicks* ticks) {
       ++count;
       if (ticks->note(message.info)) mask &= ~bit(static_cast<int>(got));
       if (got == kSigcont) st.continued_at = st.signals_sent + static_cast<u32>(count);
+      if ((bit(static_cast<int>(got)) & wire::kJobEndingSignals) != 0) st.job_ended_at = message.frame.seq;
     }
     more = count == kTogether;
     Vector part{messages, count * sizeof(Message)};
@@ -264,7 +266,7 @@ void take_next_link(SlotBlock& ear) {
   __atomic_store_n(&st.ear_fd, next, __ATOMIC_SEQ_CST);
   __atomic_store_n(&st.ear_next_fd, 0, __ATOMIC_SEQ_CST);
   ear.link_fd = next;
-  st.continued_at = 0;  // who is there now counts from here on
+  st.continued_at = st.job_ended_at = 0;  // who is there now counts from here on
   seals_of(ear) = seals_of(ear, 1);
   forget_input(ear);
 }
@@ -387,7 +389,7 @@ long start_ear() {
   fd = move_high(static_cast<int>(fd));
   if (fd < 0) return fd;
   st.signal_fd = static_cast<i32>(fd + 1);
-  st.ear_stop = st.ear_hold = st.ear_poking = st.pass_wanted = 0;
+  st.ear_stop = st.ear_hold = st.ear_poking = st.pass_wanted = st.job_ended_at = 0;
   const u64 kept = ~0ull;
   u64 before;
   sys(__NR_rt_sigprocmask, kSetMask, addr(&kept), addr(&before), 8);

@@ -23,9 +23,23 @@ bool is_behind_end(u64 fd) {
          sys(__NR_lseek, fd, 0, kFromOffset) > static_cast<long>(found.stx_size);
 }
 
+// One that is still pending counts too, because the relay takes no signal in the middle of a batch.
+bool precedes_job_ending_signal(const PostedCall& write) {
+  const u32 last = state().job_ended_at;
+  if (last != 0 && static_cast<i32>(last - static_cast<u32>(write.args[2])) > 0) return true;
+  u64 pending = 0;
+  sys(__NR_rt_sigpending, addr(&pending), sizeof pending);
+  return (pending & wanted() & wire::kJobEndingSignals) != 0;
+}
+
+// Natively a truncation after that signal would have removed these bytes too.
+bool is_truncated_away(const PostedCall& write) {
+  return write.args[1] == static_cast<u64>(wire::WriteMode::sequential) && precedes_job_ending_signal(write) &&
+         is_behind_end(write.args[0]);
+}
+
 long write_whole(const PostedCall& call, u64 from, u64 bytes, u64 offset) {
-  if (call.args[1] == static_cast<u64>(wire::WriteMode::unless_truncated) && is_behind_end(call.args[0]))
-    return sys(__NR_lseek, call.args[0], bytes, kFromOffset);
+  if (is_truncated_away(call)) return sys(__NR_lseek, call.args[0], bytes, kFromOffset);
   for (u64 done = 0; done < bytes;) {
     const long written = sys(call.nr, call.args[0], from + done, bytes - done, offset + done);
     if (written <= 0) return written < 0 ? written : -EIO;

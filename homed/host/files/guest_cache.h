@@ -41,11 +41,6 @@ class GuestCache {
     descriptors.publish_all();
     return outbox.flush(may_block);
   }
-  // A fatal signal has come from home. Its sender may take the guest for dead at once, and use its files.
-  void note_kill() {
-    descriptors.collect_writes();
-    outbox.note_kill();
-  }
   // Waits until home has done it, for what does not go through the deputy.
   void drain() { outbox.await(flush(true)); }
   // A parent in vfork learns of its child's end without home, and shares its news.
@@ -85,8 +80,7 @@ class GuestCache {
   DescriptorTable descriptors{outbox};
   NumberLocks number_locks;
   SearchPath search_path{names, descriptors};
-  std::atomic<bool> is_killed = false;  // See note_kill().
-  std::atomic<u64> joins = 0;           // So many have begun.
+  std::atomic<u64> joins = 0;  // So many have begun.
   // So many calls have gone home that a join might have saved, and the next join is due at that count.
   std::atomic<u64> avoidable_calls = 0, join_due_at = 2;
   // The same for trapped calls that a delegation area might have saved.

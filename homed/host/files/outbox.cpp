@@ -40,6 +40,7 @@ u64 Outbox::post(wire::PostedCall call, std::span<const u8> bytes, const std::sh
   constexpr size_t kMostInOne = wire::kMostBatchBytes - sizeof call;
   const std::lock_guard lock(mutex_);
   if (is_closed_) return 0;
+  if (call.nr == SYS_write) call.args[2] = survived_signal_;
   if (bytes.size() > kMostInOne) call.args[5] = bytes.size();
   for (; bytes.size() > kMostInOne; bytes = bytes.subspan(kMostInOne), call.args[4] += kMostInOne)
     append(call, bytes.first(kMostInOne), late);
@@ -111,19 +112,6 @@ u64 Outbox::flush(bool may_block) {
   const u64 number = sealed_ = last_;
   if (sent_ < number) may_block ? send_up_to(lock, number) : wake_worker();
   return number > done_ ? number : 0;
-}
-
-// A batch that is being sent has no bytes here any more.
-void Outbox::note_kill() {
-  const std::lock_guard lock(mutex_);
-  wire::PostedCall call;
-  for (Batch& batch : batches_)
-    for (size_t at = 0; at < batch.bytes.size(); at += sizeof call + call.bytes) {
-      std::memcpy(&call, &batch.bytes[at], sizeof call);
-      if (call.nr != SYS_write || call.args[1] != std::to_underlying(wire::WriteMode::sequential)) continue;
-      call.args[1] = std::to_underlying(wire::WriteMode::unless_truncated);
-      std::memcpy(&batch.bytes[at], &call, sizeof call);
-    }
 }
 
 void Outbox::await(u64 number) {

@@ -50,8 +50,8 @@ class Outbox {
   void call_when_due(std::function<void()> prepare, std::chrono::milliseconds within = kSoon);
   // Sends everything now, or has a worker do that. Returns the number for a fence, or 0 if home has done it all.
   u64 flush(bool may_block);
-  // Gives the writes that have not left yet wire::WriteMode::unless_truncated, where they can have it.
-  void note_kill();
+  // The guest has outlived the one of wire::kJobEndingSignals with this number. Its later writes tell home so.
+  void note_survived_signal(u32 number) { survived_signal_ = number; }
   // A flush covers all calls that this has counted before it.
   u64 posted_calls() const { return posted_calls_; }
   bool has_posted_writes() const;
@@ -91,6 +91,7 @@ class Outbox {
   const Transport transport_;
   std::atomic<u64> done_, posted_calls_ = 0;  // These three change with the mutex held.
   std::atomic<bool> is_closed_ = false;
+  std::atomic<u32> survived_signal_ = 0;
 
   mutable std::mutex mutex_;  // Protects the following fields.
   std::condition_variable progress_, due_;

@@ -186,7 +186,7 @@ void Guest::on_exit(int status, const image::CpuTime& used) {
 // A program's own SIGKILL comes at home, except for that of its limit of CPU time. One that comes here is the node's,
 // which wants its memory back. That is a lost visit: the deputy says so, or goes on from its image.
 void Guest::report_death(int signal, const image::CpuTime& used) {
-  cache.is_killed ? cache.note_kill() : cache.descriptors.collect_writes();
+  cache.descriptors.collect_writes();
   const std::array bodies{job_meter.take_report(used), account.settle(*this, used)};
   const bool is_by_node = signal == SIGKILL && !is_near_cpu_limit(account.get(), cpu.shown(used));
   const bool must_recover = signal != SIGKILL && has_held_calls(*this);

@@ -114,6 +114,13 @@ class ThreadMasks {
     return 0;
   }
 
+  // Returns false once the process is gone.
+  bool are_known() {
+    for (size_t i = 0; i < threads_.size(); ++i)
+      if (of(i)) return true;
+    return false;
+  }
+
   u64 pending() {
     u64 all = 0;
     for (size_t i = 0; i < threads_.size(); ++i) all |= of(i) ? of(i)->pending | of(i)->shared_pending : 0;
@@ -226,7 +233,8 @@ bool SignalRelay::send(std::span<const siginfo_t> together, const GuestThread* s
   const bool may_end_threads = guest_.thread_count() > 1 && (!is_stopped || (earlier & signal_bit(SIGCONT)) != 0);
   const int fatal = may_end_threads ? masks.first_fatal(earlier | (is_stopped ? masks.pending() : 0)) : 0;
   const bool is_dying = number && !wanted.empty() && masks.first_fatal(earlier) != 0;
-  if (is_dying) guest_.cache.is_killed = true;  // Its death may be reported before the following is done.
+  if (number && !is_dying && (earlier & wire::kJobEndingSignals) != 0 && masks.are_known())
+    guest_.cache.outbox.note_survived_signal(*number);
   bool has_all = true;
   {
     const std::lock_guard lock(mutex_);
@@ -239,7 +247,7 @@ bool SignalRelay::send(std::span<const siginfo_t> together, const GuestThread* s
     if (number && fatal == 0) seen_ = *number;
   }
   if (is_dying) {
-    guest_.cache.note_kill();
+    guest_.cache.descriptors.collect_writes();
     guest_.cache.outbox.flush(false);  // Its exit takes longer than a round trip on a LAN.
   }
   if (fatal != 0) await_death(fatal, nullptr, sender, number || sender != nullptr);

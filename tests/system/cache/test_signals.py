@@ -46,32 +46,6 @@ class SignalTakers(Case):
             worker.process.stdout.close()
             self.assertEqual(worker.process.wait(30), -signal.SIGINT)
 
-    def start_writer(self, *steps):
-        writer = self.worker()
-        writer.move("node2")
-        Path("out").write_text("")
-        writer.send("fd = os.open('out', os.O_WRONLY)", "def put(): os.write(fd, bytes(4096))", *steps)
-        return writer.process
-
-    def test_a_killed_writer_leaves_alone_a_file_that_is_truncated_at_once(self):
-        """A script does that after `timeout`. A batch that is already on its way still lands, so this has ten tries."""
-        def final_size():
-            writer = self.start_writer("while True: put(); sum(range(50_000))")
-            until(lambda: os.path.getsize("out") > 200_000)
-            writer.terminate()
-            os.truncate("out", 0)
-            self.assertEqual(writer.wait(30), -signal.SIGTERM)
-            return os.path.getsize("out")
-        self.assertTrue(any(final_size() == 0 for _ in range(10)), "each time old bytes have extended the file")
-
-    def test_a_killed_writer_otherwise_loses_nothing(self):
-        """The timer expires before such writes are due. On a busy machine it may do so before they are made."""
-        def final_size():
-            writer = self.start_writer("put(); signal.setitimer(0, 0.03); put(); put()", "while True: pass")
-            self.assertEqual(writer.wait(30), -signal.SIGALRM)
-            return os.path.getsize("out")
-        self.assertTrue(any(final_size() == 3 * 4096 for _ in range(10)), "each time a write was lost")
-
     def test_no_thread_sees_what_follows_a_fatal_signal(self):
         """An interrupted job would otherwise take the end of its input for success."""
         blocks = "signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])"
@@ -187,6 +161,49 @@ class SignalTakers(Case):
                                    "_ = signal.signal(signal.SIGALRM, lambda *_: None)",
                                    "_ = signal.setitimer(0, 0.02, 0.02); result = libc.write(full, data, len(data))",
                                    "_ = signal.setitimer(0, 0)", "result")[-1], "-1")
+
+
+class KilledWriters(Case):
+    def start_writer(self, *steps):
+        writer = self.worker()
+        writer.move("node2")
+        Path("out").write_text("")
+        writer.send("fd = os.open('out', os.O_WRONLY)", "def put(): os.write(fd, bytes(4096))", *steps)
+        return writer
+
+    def test_a_file_that_is_truncated_at_once_stays_empty(self):
+        """A script does that after `timeout`. A write that has begun may land behind it, as it may natively."""
+        def final_size(ending):
+            writer = self.start_writer("signal.signal(signal.SIGINT, signal.SIG_DFL)",
+                                       "while True: put(); sum(range(5_000))").process
+            until(lambda: os.path.getsize("out") > 2_000_000)
+            writer.send_signal(ending)
+            os.truncate("out", 0)
+            self.assertEqual(writer.wait(30), -ending)
+            return os.path.getsize("out")
+        sizes = [final_size(ending) for ending in (signal.SIGTERM, signal.SIGINT) * 5]
+        self.assertGreaterEqual(sizes.count(0), 7, sizes)
+
+    def test_nothing_is_lost_otherwise(self):
+        """The timer expires before such writes are due. On a busy machine it may do so before they are made."""
+        def final_size():
+            writer = self.start_writer("put(); signal.setitimer(0, 0.03); put(); put()", "while True: pass").process
+            self.assertEqual(writer.wait(30), -signal.SIGALRM)
+            return os.path.getsize("out")
+        self.assertTrue(any(final_size() == 3 * 4096 for _ in range(10)), "each time a write was lost")
+
+    def test_a_survivor_goes_on_writing_behind_the_end(self):
+        """Logs are rotated in this way."""
+        for survive in ("signal.signal(1, lambda *_: None)", "signal.signal(1, signal.SIG_IGN)",
+                        "signal.pthread_sigmask(signal.SIG_BLOCK, [1])"):
+            writer = self.start_writer(survive)
+            writer.receive()
+            for count in range(1, 4):
+                writer.run("put(), put()")
+                os.truncate("out", 0)
+                writer.process.send_signal(signal.SIGHUP)
+                writer.run("put()")
+                self.assertEqual(os.path.getsize("out"), count * 3 * 4096, survive)
 
 
 class Stops(Case):
