@@ -391,6 +391,8 @@ void SealedLink::stand_still(bool still) {
   if (state_) state_->stands_still = still;
 }
 
+bool SealedLink::stands_still() const { return state_ && state_->stands_still; }
+
 void SealedLink::end() {
   if (!state_) return;
   state_->over = true;

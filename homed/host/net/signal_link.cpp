@@ -81,10 +81,13 @@ u64 SignalLink::send_exclusion(u64 mask) {
   return send_frame(link_, wire::Type::exclude, ++seq_, &mask, sizeof mask) ? seq_ : 0;
 }
 
-bool SignalLink::exclude(std::unique_lock<std::mutex>& lock, u64 mask) {
+bool SignalLink::exclude(std::unique_lock<std::mutex>& lock, u64 mask, IfStopped if_stopped) {
   if (held_for_move_ && mask != kAll) return true;  // The move says it when it ends.
   const u64 seq = send_exclusion(mask);
-  const auto decided = [&] { return answered_seq_ >= seq || closed_ || is_ending_(); };
+  const auto decided = [&] {
+    return answered_seq_ >= seq || closed_ || is_ending_() ||
+           (if_stopped == IfStopped::give_up && link_.stands_still());
+  };
   Patience(kAnswerLimit).until([&](milliseconds slice) { return answered_.wait_for(lock, slice, decided); });
   return seq != 0 && answered_seq_ >= seq;
 }
@@ -128,7 +131,7 @@ bool SignalLink::hold_for_exec() {
 bool SignalLink::hold_for_move() {
   std::unique_lock lock(mutex_);
   held_for_move_ = true;
-  return exclude(lock, kAll);
+  return exclude(lock, kAll, IfStopped::give_up);
 }
 
 void SignalLink::release_after_exec() {
@@ -139,7 +142,7 @@ void SignalLink::release_after_exec() {
 void SignalLink::release_after_move() {
   std::unique_lock lock(mutex_);
   held_for_move_ = false;
-  exclude(lock, signalfds_);
+  exclude(lock, signalfds_, IfStopped::give_up);
 }
 
 }  // namespace omig::host

@@ -59,8 +59,10 @@ class SignalLink {
   void release_after_move();
 
  private:
+  enum class IfStopped : u8 { wait, give_up };  // A deputy that is stopped answers nothing.
+
   u64 send_exclusion(u64 mask);
-  bool exclude(std::unique_lock<std::mutex>& lock, u64 mask);
+  bool exclude(std::unique_lock<std::mutex>& lock, u64 mask, IfStopped if_stopped = IfStopped::wait);
 
   SealedLink link_;
   const std::function<bool()> is_ending_;
