@@ -195,9 +195,9 @@ u32 effect_flags(const Row& row, const u64 args[6]) {
     }
   }
   constexpr u64 kTcgets2 = 0x802c542a;
+  constexpr u64 kAskingRequests[] = {TCGETS, kTcgets2, TIOCGWINSZ, TIOCGPGRP, TIOCGPTN, FIONREAD};
   const bool asks = (row.nr == __NR_fcntl && (args[1] == F_GETFD || args[1] == F_GETFL)) ||
-                    (row.nr == __NR_ioctl &&
-                     (args[1] == TCGETS || args[1] == kTcgets2 || args[1] == TIOCGWINSZ || args[1] == FIONREAD));
+                    (row.nr == __NR_ioctl && std::ranges::contains(kAskingRequests, args[1]));
   return asks || (row.nr == __NR_prlimit64 && args[2] == 0) ? wire::kCallHarmless : 0;
 }
 

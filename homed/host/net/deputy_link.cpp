@@ -3,7 +3,6 @@
 
 #include <fmt/format.h>
 #include <poll.h>
-#include <sys/ioctl.h>
 #include <sys/prctl.h>
 #include <sys/syscall.h>
 
@@ -30,7 +29,6 @@ bool is_harmless(u32 nr, const std::array<u64, 6>& args) {
     case SYS_rt_tgsigqueueinfo: return true;
     case wire::kAccessCall:
       return wire::Access{args[0]} == wire::Access::gather || wire::Access{args[0]} == wire::Access::digest;
-    case SYS_ioctl: return args[1] == TIOCGPGRP || args[1] == TIOCGPTN;
     case SYS_prctl: return args[0] == PR_SET_NAME;
     case SYS_waitid: return args[3] == image::kChildProbeFlags;
     default: return false;
