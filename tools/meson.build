@@ -99,7 +99,7 @@ tree_dep = declare_dependency(link_with: tree_lib, dependencies: [client_dep, js
 fuse_dep = dependency('fuse3', version: '>=3.12', required: get_option('omigfs'))
 if fuse_dep.found()
   omigfs_exe = executable('omigfs', 'omigfs/main.cpp', 'omigfs/mfs_nodes.cpp', 'omigfs/mfs_operations.cpp',
-    include_directories: root_inc,
+    'omigfs/inode_operations.cpp', 'omigfs/inode_table.cpp', include_directories: root_inc,
     dependencies: [tree_dep, command_line_dep, cli_dep, fmt_dep, link_dep, mfs_dep, fuse_dep], install: true)
 endif
 subdir('monitoring')

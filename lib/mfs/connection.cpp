@@ -8,6 +8,11 @@
 #include "lib/link/keepalive.h"
 
 namespace omig::mfs {
+namespace {
+
+constexpr milliseconds kLookEvery{200};
+
+}  // namespace
 
 Connection::Connection(const nlohmann::json& admission, milliseconds timeout, std::string_view node)
     : timeout_(timeout) {
@@ -20,23 +25,49 @@ Connection::Connection(const nlohmann::json& admission, milliseconds timeout, st
   is_local_ = server_ && !node.empty() && node == text_field(admission, "node") && is_within_machine(server_.fd());
 }
 
-Reply Connection::call(const Call& call) {
-  constexpr i64 kLastErrno = 511;
-  constexpr int kLongerForSync = 10;
+Reply Connection::call(const Call& call, IsAbandoned is_abandoned) {
   if (call.path.size() >= PATH_MAX) return {-ENAMETOOLONG};
+  std::unique_lock lock(mutex_, std::defer_lock);
+  while (!lock.try_lock_for(kLookEvery))
+    if (is_abandoned()) return {-EINTR};
+  while (unanswered_) {
+    const bool opens = unanswered_->op == Op::open;
+    const i64 result = receive(is_abandoned).result;
+    if (unanswered_) return {-EINTR};
+    if (opens && result > 0) send({.op = Op::close, .handle = static_cast<u32>(result)});
+  }
+  send(call);
+  return receive(is_abandoned);
+}
+
+void Connection::send(const Call& call) {
+  constexpr int kLongerForSync = 10;
   const CallHead head{call.op, call.handle, static_cast<u32>(call.path.size()), static_cast<u32>(call.data.size()),
                       call.args};
   const std::string bytes = std::string(reinterpret_cast<const char*>(&head), sizeof head) + call.path + call.data;
   const bool writes_back = call.op == Op::sync || call.op == Op::flush;
-  const std::lock_guard lock(mutex_);
-  if (ReplyHead answer{}; server_.write(bytes.data(), bytes.size(), timeout_) &&
-                          server_.read(&answer, sizeof answer, writes_back ? kLongerForSync * timeout_ : timeout_) &&
-                          answer.result >= -kLastErrno && answer.result <= INT_MAX &&
-                          answer.data_bytes <= kMostReplyBytes) {
+  if (server_.write(bytes.data(), bytes.size(), timeout_))
+    unanswered_ = {call.op, writes_back ? kLongerForSync * timeout_ : timeout_};
+  else
+    server_.end();
+}
+
+Reply Connection::receive(IsAbandoned is_abandoned) {
+  constexpr i64 kLastErrno = 511;
+  if (!unanswered_) return {-EIO};
+  ReplyHead answer{};
+  size_t got = 0;
+  while ((got = server_.read_some(&answer, sizeof answer, kLookEvery)) == 0 && errno == ETIMEDOUT &&
+         (unanswered_->time_left -= kLookEvery) > milliseconds(0))
+    if (is_abandoned()) return {-EINTR};
+  const Op op = unanswered_->op;
+  unanswered_.reset();
+  if (got > 0 && server_.read(reinterpret_cast<char*>(&answer) + got, sizeof answer - got, timeout_) &&
+      answer.result >= -kLastErrno && answer.result <= INT_MAX && answer.data_bytes <= kMostReplyBytes) {
     Reply reply{answer.result, std::string(answer.data_bytes, '\0')};
     used_at_ = std::chrono::steady_clock::now();
-    if ((call.op == Op::open || call.op == Op::open_version) && reply.result > 0) ++open_files_;
-    if (call.op == Op::close) --open_files_;
+    if ((op == Op::open || op == Op::open_version) && reply.result > 0) ++open_files_;
+    if (op == Op::close) --open_files_;
     if (server_.read(reply.data.data(), reply.data.size(), timeout_)) return reply;
   }
   server_.end();

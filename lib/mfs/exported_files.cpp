@@ -18,6 +18,8 @@
 namespace omig::mfs {
 namespace {
 
+constexpr u64 kPassedFlags = O_ACCMODE | O_CREAT | O_EXCL | O_TRUNC | O_APPEND | O_SYNC;
+
 Reply result_of(i64 result) { return {result < 0 ? -errno : result}; }
 
 template <typename T>
@@ -134,13 +136,12 @@ std::set<std::string> ExportedFiles::names_towards_exports(const std::string& pa
 
 // Opening a device may have an effect, so the type is looked at before, too.
 Reply ExportedFiles::open_file(const Call& call) {
-  constexpr u64 kPassed = O_ACCMODE | O_CREAT | O_EXCL | O_TRUNC | O_APPEND | O_SYNC;
   const auto is_special = [](const Fd& fd) {
     struct stat status{};
     return fd && (fstat(fd.get(), &status) != 0 || !S_ISREG(status.st_mode));
   };
   if (is_special(open_inside(call.path, O_PATH))) return {-EACCES};
-  const u64 flags = call.op == Op::open ? call.args[0] & kPassed : O_RDONLY;
+  const u64 flags = call.op == Op::open ? call.args[0] & kPassedFlags : O_RDONLY;
   File file{open_inside(call.path, flags | O_NONBLOCK | O_NOCTTY, call.args[1])};
   if (!file.fd) return {-errno};
   if (is_special(file.fd)) return {-EACCES};
@@ -150,6 +151,10 @@ Reply ExportedFiles::open_file(const Call& call) {
         fingerprint(file.fd.get(), static_cast<Proof>(call.args[0])) != call.data)
       return {-ESTALE};
   }
+  return keep(std::move(file));
+}
+
+Reply ExportedFiles::keep(File file) {
   const u32 handle = 1 + file.fd.get();
   files_[handle] = std::move(file);
   return {handle};
@@ -182,6 +187,11 @@ Reply ExportedFiles::use_handle(const Call& call) {
     case Op::flush: {
       const int duplicate = fcntl(fd, F_DUPFD_CLOEXEC, 0);
       return result_of(duplicate < 0 ? fsync(fd) : close(duplicate));
+    }
+    case Op::open: {
+      const auto flags = static_cast<int>(call.args[0] & kPassedFlags & ~(O_CREAT | O_EXCL));
+      Fd again(open(("/proc/self/fd/" + std::to_string(fd)).c_str(), flags | O_NONBLOCK | O_CLOEXEC));
+      return again ? keep({std::move(again)}) : Reply{-errno};
     }
     case Op::close: files_.erase(found); return {};
     default: return use_inode(fd, call);

@@ -31,6 +31,7 @@ class ExportedFiles {
   Fd open_inside(const std::string& path, u64 flags, u64 mode = 0) const;
   std::set<std::string> names_towards_exports(const std::string& path) const;
   Reply open_file(const Call& call);
+  Reply keep(File file);
   Reply use_handle(const Call& call);
   Reply change_entry(const Call& call) const;
 

@@ -24,8 +24,8 @@ enum class Op : u32 {
   set_mode,   // mode
   set_owner,  // user, group
   set_times,  // two timespecs
+  open,       // flags, mode. It returns a handle. Older servers take only a path.
   // These take a path.
-  open,          // flags, mode. It returns a handle.
   open_version,  // a Proof; the data are a fingerprint. Reads fail with ESTALE once the file has another.
   access,        // mode
   list,          // It returns entries: a byte with 1 + d_type, the name and a zero.

@@ -260,6 +260,22 @@ print("done")
               shared_lab());
 }
 
+TEST(Omigfs, AMountWithoutItsServerIsExplained) {
+  if (const std::string why = no_mount(); !why.empty()) GTEST_SKIP() << why;
+  expect_done(R"PY(
+other = os.path.join(place, "other")
+os.mkdir(other)
+server = subprocess.Popen([omigfs, "--foreground", other])
+while not os.path.ismount(other): assert server.poll() is None
+server.kill(), server.wait()
+again = subprocess.run([omigfs, other], capture_output=True, text=True)
+subprocess.run(["umount", "--lazy", other], check=True)
+assert again.returncode == 1 and "fusermount3 -uz " + other in again.stderr, again
+print("done")
+)PY",
+              shared_lab());
+}
+
 TEST(Omigfs, WithoutHomedItSaysSo) {
   if (const std::string why = no_mount(); !why.empty()) GTEST_SKIP() << why;
   expect_done(R"PY(

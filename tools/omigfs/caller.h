@@ -16,6 +16,7 @@ struct Caller {
   uid_t uid = 0;
   gid_t gid = 0;
   std::vector<gid_t> groups;
+  bool operator==(const Caller&) const = default;
 };
 
 // Speaks to the homed of `state_dir` as `caller`; the function may be used after both are gone.

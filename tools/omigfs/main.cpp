@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// omigfs: the tree (tree.h) as a file system, by libfuse's high-level interface. A file's text is made when it is
-// opened, so that a reader sees one state of things; a write is one order, and returns what became of it.
+// omigfs: the tree (tree.h) as a file system, by libfuse. A file's text is made when it is opened, so that a reader
+// sees one state of things; a write is one order, and returns what became of it.
 #include <fcntl.h>
 #include <fmt/format.h>
 #include <sys/stat.h>
@@ -18,6 +18,7 @@
 #include "lib/base/printable.h"
 #include "lib/cli/command_line.h"
 #include "tools/omigfs/caller.h"
+#include "tools/omigfs/inode_operations.h"
 #include "tools/omigfs/mfs_operations.h"
 #include "tools/omigfs/tree.h"
 
@@ -85,7 +86,7 @@ int write_file(const char* path, const char* data, size_t size, off_t, fuse_file
     tree::Ask as_caller = ask();
     std::string text(data, size);
     const pid_t moved = tree::moved_by(path);
-    if (moved != 0 && moved == process_of(fuse_get_context()->pid)) {
+    if (moved != 0 && moved == process_of(tree::calling_thread())) {
       // It waits for us, and whoever waits in the kernel cannot be frozen. openMosix took such a word for a wish, too.
       std::thread([as_caller, path = std::string(path), text] {
         guarded([&] { return tree::write(as_caller, path, text); });
@@ -100,7 +101,7 @@ int write_file(const char* path, const char* data, size_t size, off_t, fuse_file
 int read_link(const char* path, char* into, size_t size) {
   return guarded([&] {
     if (!tree::is_self(path)) return -EINVAL;
-    const pid_t process = process_of(fuse_get_context()->pid);
+    const pid_t process = process_of(tree::calling_thread());
     if (process == 0) return -ENOENT;  // of another pid namespace
     *fmt::format_to_n(into, size - 1, "{}", process).out = '\0';
     return 0;
@@ -146,28 +147,29 @@ int serve(const std::string& place, bool foreground) {
   fuse_opt_add_arg(&arguments, "omigfs");
   fuse_opt_add_arg(&arguments, "-ofsname=omig,subtype=omigfs");
   if (geteuid() == 0) fuse_opt_add_arg(&arguments, "-oallow_other");
-  const fuse_operations all = tree::with_mfs(operations(), state_dir, place);
-  struct fuse* fuse = fuse_new(&arguments, &all, sizeof all, nullptr);
+  const fuse_lowlevel_ops all = tree::by_inodes(tree::with_mfs(operations(), state_dir, place));
+  fuse_session* fuse = fuse_session_new(&arguments, &all, sizeof all, nullptr);
   fuse_opt_free_args(&arguments);
   if (fuse == nullptr) return say("cannot start: " + last_complaint);
-  if (fuse_mount(fuse, place.c_str()) != 0) {
+  if (fuse_session_mount(fuse, place.c_str()) != 0) {
     const int status = say(fmt::format("cannot mount at {}: {} (needs /dev/fuse, and without root fusermount3)", place,
                                        last_complaint.empty() ? std::strerror(errno) : last_complaint.c_str()));
-    fuse_destroy(fuse);
+    fuse_session_destroy(fuse);
     return status;
   }
   int status = 1;
   // In this order: who has started us may end us as soon as he goes on.
-  if (fuse_set_signal_handlers(fuse_get_session(fuse)) == 0 && fuse_daemonize(foreground ? 1 : 0) == 0) {
+  if (fuse_set_signal_handlers(fuse) == 0 && fuse_daemonize(foreground ? 1 : 0) == 0) {
     fuse_loop_config* config = fuse_loop_cfg_create();
-    fuse_loop_cfg_set_max_threads(config, 64);  // an order holds one until it is done
+    fuse_loop_cfg_set_max_threads(config, 1024);  // An order holds one, and so does each caller of a silent node.
+    fuse_loop_cfg_set_idle_threads(config, 64);
     fuse_loop_cfg_set_clone_fd(config, 0);
-    status = fuse_loop_mt(fuse, config) >= 0 ? 0 : 1;  // a signal ends it: that is no failure
+    status = fuse_session_loop_mt(fuse, config) >= 0 ? 0 : 1;  // a signal ends it: that is no failure
     fuse_loop_cfg_destroy(config);
-    fuse_remove_signal_handlers(fuse_get_session(fuse));
+    fuse_remove_signal_handlers(fuse);
   }
-  fuse_unmount(fuse);
-  fuse_destroy(fuse);
+  fuse_session_unmount(fuse);
+  fuse_session_destroy(fuse);
   return status;
 }
 
@@ -203,9 +205,12 @@ int main(int argc, char** argv) {
   // In the background it lives at /, from where a relative path would not be found again to unmount it.
   state_dir = std::filesystem::absolute(state_dir);
   char whole[PATH_MAX];
-  if (realpath(place.c_str(), whole) == nullptr)
-    return say(fmt::format("cannot mount at {}: {}", place, std::strerror(errno)));
-  if (!std::filesystem::is_directory(whole)) return say(fmt::format("cannot mount at {}: not a directory", place));
+  struct stat status{};
+  if (realpath(place.c_str(), whole) == nullptr || stat(whole, &status) != 0)
+    return say(errno == ENOTCONN
+                   ? fmt::format("cannot mount at {0}: its last server has died; run `fusermount3 -uz {0}` first", place)
+                   : fmt::format("cannot mount at {}: {}", place, std::strerror(errno)));
+  if (!S_ISDIR(status.st_mode)) return say(fmt::format("cannot mount at {}: not a directory", place));
   if (!foreground) close_range(3, ~0u, 0);  // a lock of whoever started it would be held for as long as it lives
   return serve(whole, foreground);
 }

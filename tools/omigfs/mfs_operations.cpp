@@ -28,13 +28,10 @@ struct RemoteFile {
   bool is_read_only = false;
 };
 
-// libfuse renames a file that is removed while open, and removes it behind its release, which has no caller.
-thread_local std::pair<std::string, std::weak_ptr<mfs::Connection>> last_released;
-
 // "/mfs/3/a/b" has the node "3" and the path "/a/b". Both are empty for "/mfs" and outside it.
 struct Location {
   explicit Location(const char* whole) {
-    std::string_view rest = whole != nullptr ? whole : "";
+    std::string_view rest = whole;
     is_in_mfs = rest.starts_with(kTop) && (rest == kTop || rest[kTop.size()] == '/');
     if (!is_in_mfs || rest == kTop) return;
     rest.remove_prefix(kTop.size() + 1);
@@ -56,12 +53,12 @@ mfs::Reply call_node(const Location& at, mfs::Call call, const fuse_file_info* f
   if (at.node.empty()) return {-EACCES};
   if (const RemoteFile* const open = remote_file(file)) {
     call.handle = open->handle;
-    return open->connection->call(call);
+    return open->connection->call(call, is_caller_killed);
   }
   int error = EIO;
   const auto connection = mounted->nodes.connect(at.node, caller(), &error);
   call.path = at.path;
-  return connection ? connection->call(call) : mfs::Reply{-error};
+  return connection ? connection->call(call, is_caller_killed) : mfs::Reply{-error};
 }
 
 int status_of(const char* path, mfs::Call call, const fuse_file_info* file = nullptr) {
@@ -92,7 +89,6 @@ int get_own_attributes(const Location& at, struct stat* into) {
 int get_attributes(const char* path, struct stat* into, fuse_file_info* file) {
   constexpr blksize_t kPreferredBytes = 128 << 10;
   const Location at(path);
-  if (path == nullptr) return -ESTALE;
   if (!at.is_remote()) {
     const int status = at.is_in_mfs ? get_own_attributes(at, into) : mounted->others.getattr(path, into, file);
     into->st_ino = std::hash<std::string_view>()(path) >> 1;
@@ -116,8 +112,8 @@ int read_link(const char* path, char* into, size_t size) {
     if (target.data.starts_with('/')) target.data.insert(0, at.root_of_node());
   } else {
     const auto names = mounted->nodes.names();
-    const auto found = names->find(
-        at.node == "here" ? mounted->nodes.place_of(process_of(fuse_get_context()->pid), caller()) : at.node);
+    const auto found =
+        names->find(at.node == "here" ? mounted->nodes.place_of(process_of(calling_thread()), caller()) : at.node);
     if (found != names->end()) target = {0, found->second};
   }
   into[target.data.copy(into, size - 1)] = '\0';
@@ -134,10 +130,9 @@ int read_directory(const char* path, void* buffer, fuse_fill_dir_t fill, off_t f
                    fuse_readdir_flags flags) {
   const Location at(path);
   const auto add = [&](std::string_view name, u8 type) {
-    const struct stat status{.st_ino = UINT32_MAX, .st_mode = static_cast<mode_t>(DTTOIF(type))};
+    const struct stat status{.st_mode = static_cast<mode_t>(DTTOIF(type))};
     fill(buffer, std::string(name).c_str(), &status, 0, fuse_fill_dir_flags{});
   };
-  if (path == nullptr) return -ENOENT;
   if (std::string_view(path) == "/") add(kTop.substr(1), DT_DIR);
   if (!at.is_in_mfs) return mounted->others.readdir(path, buffer, fill, from, file, flags);
   if (at.node.empty()) {
@@ -156,9 +151,12 @@ int read_directory(const char* path, void* buffer, fuse_fill_dir_t fill, off_t f
 int create_file(const char* path, mode_t mode, fuse_file_info* file) {
   const Location at(path);
   int error = EACCES;
-  const auto connection = at.is_remote() ? mounted->nodes.connect(at.node, caller(), &error) : nullptr;
+  const RemoteFile* const earlier = remote_file(file);
+  auto connection = earlier != nullptr ? earlier->connection : nullptr;
+  if (!connection && at.is_remote()) connection = mounted->nodes.connect(at.node, caller(), &error);
   if (!connection) return -error;
-  const i64 handle = connection->call({Op::open, at.path, {static_cast<u32>(file->flags), mode}}).result;
+  const mfs::Call call{Op::open, at.path, {static_cast<u32>(file->flags), mode}, "", earlier ? earlier->handle : 0};
+  const i64 handle = connection->call(call, is_caller_killed).result;
   if (handle < 0) return static_cast<int>(handle);
   file->direct_io = 1;
   file->fh = reinterpret_cast<u64>(
@@ -174,18 +172,16 @@ int open_file(const char* path, fuse_file_info* file) {
 int read_bytes(const char* path, char* into, size_t size, off_t from, fuse_file_info* file) {
   constexpr off_t kMostSmallBytes = 2 << 20;
   const Location at(path);
-  if (path == nullptr) return -ESTALE;
   if (!at.is_in_mfs) return mounted->others.read(path, into, size, from, file);
   const mfs::Reply reply = call_node(at, {.op = Op::read, .args = {static_cast<u64>(from), size}}, file);
   if (reply.result < 0) return static_cast<int>(reply.result);
   if (from >= kMostSmallBytes && remote_file(file)->is_read_only)
-    mounted->nodes.count_read(at.node, process_of(fuse_get_context()->pid), reply.data.size());
+    mounted->nodes.count_read(at.node, process_of(calling_thread()), reply.data.size());
   return static_cast<int>(reply.data.copy(into, size));
 }
 
 int write_bytes(const char* path, const char* data, size_t size, off_t from, fuse_file_info* file) {
   const Location at(path);
-  if (path == nullptr) return -ESTALE;
   if (!at.is_in_mfs) return mounted->others.write(path, data, size, from, file);
   const mfs::Appending appending = (file->flags & O_APPEND) != 0 ? mfs::Appending::yes : mfs::Appending::no;
   mfs::Call call{Op::write,
@@ -197,28 +193,17 @@ int write_bytes(const char* path, const char* data, size_t size, off_t from, fus
 
 // An export that is itself on a server may report a failed write only when its file is closed.
 int flush_file(const char* path, fuse_file_info* file) {
-  if (path != nullptr && !Location(path).is_in_mfs) return 0;
+  if (!Location(path).is_in_mfs) return 0;
   const RemoteFile& open = *remote_file(file);
   if (open.is_read_only) return 0;
-  return static_cast<int>(open.connection->call({.op = Op::flush, .handle = open.handle}).result);
+  return static_cast<int>(open.connection->call({.op = Op::flush, .handle = open.handle}, is_caller_killed).result);
 }
 
-// Only a file of MFS can lose its path.
 int release_file(const char* path, fuse_file_info* file) {
-  if (path != nullptr && !Location(path).is_in_mfs) return mounted->others.release(path, file);
+  if (!Location(path).is_in_mfs) return mounted->others.release(path, file);
   const std::unique_ptr<RemoteFile> open(remote_file(file));
   open->connection->call({.op = Op::close, .handle = open->handle});
-  if (path != nullptr && std::strstr(path, "/.fuse_hidden") != nullptr) last_released = {path, open->connection};
   return 0;
-}
-
-int remove_file(const char* path) {
-  const auto released = std::exchange(last_released, {});
-  const uid_t user = fuse_get_context()->uid;
-  const auto connection =
-      released.first == path && (user == 0 || user == UINT32_MAX) ? released.second.lock() : nullptr;
-  return connection ? static_cast<int>(connection->call({Op::remove, Location(path).path}).result)
-                    : status_of(path, {Op::remove});
 }
 
 int truncate_file(const char* path, off_t size, fuse_file_info* file) {
@@ -237,13 +222,6 @@ int get_space(const char* path, struct statvfs* into) {
   return at.is_remote() ? copy_reply(call_node(at, {Op::space}), into) : 0;
 }
 
-// The kernel would share what it has cached among all users, whatever their rights.
-void* configure(fuse_conn_info*, fuse_config* config) {
-  config->entry_timeout = config->attr_timeout = 0;
-  config->use_ino = 1;
-  return nullptr;
-}
-
 int check_access(const char* path, int mode) {
   return Location(path).is_remote() ? status_of(path, {Op::access, "", {static_cast<u32>(mode)}}) : 0;
 }
@@ -260,42 +238,37 @@ int set_owner(const char* path, uid_t user, gid_t group, fuse_file_info* file) {
   return status_of(path, {Op::set_owner, "", {user, group}}, file);
 }
 int make_directory(const char* path, mode_t mode) { return status_of(path, {Op::make_directory, "", {mode}}); }
+int remove_file(const char* path) { return status_of(path, {Op::remove}); }
 int remove_directory(const char* path) { return status_of(path, {Op::remove, "", {AT_REMOVEDIR}}); }
 int rename_file(const char* from, const char* to, u32 flags) { return give_name(Op::rename, from, to, flags); }
 int link_file(const char* from, const char* to) { return give_name(Op::link, from, to, 0); }
-
-template <auto Operation, typename... Arguments>
-int safely(Arguments... arguments) {
-  return guarded([&] { return Operation(arguments...); });
-}
 
 }  // namespace
 
 fuse_operations with_mfs(const fuse_operations& others, const std::string& state_dir, const std::string& mount_point) {
   mounted = new Mounted{others, mount_point, MfsNodes(state_dir)};
-  return {.getattr = safely<get_attributes>,
-          .readlink = safely<read_link>,
-          .mkdir = safely<make_directory>,
-          .unlink = safely<remove_file>,
-          .rmdir = safely<remove_directory>,
-          .symlink = safely<make_symlink>,
-          .rename = safely<rename_file>,
-          .link = safely<link_file>,
-          .chmod = safely<set_mode>,
-          .chown = safely<set_owner>,
-          .truncate = safely<truncate_file>,
-          .open = safely<open_file>,
-          .read = safely<read_bytes>,
-          .write = safely<write_bytes>,
-          .statfs = safely<get_space>,
-          .flush = safely<flush_file>,
-          .release = safely<release_file>,
-          .fsync = safely<sync_file>,
-          .readdir = safely<read_directory>,
-          .init = configure,
-          .access = safely<check_access>,
-          .create = safely<create_file>,
-          .utimens = safely<set_times>};
+  return {.getattr = get_attributes,
+          .readlink = read_link,
+          .mkdir = make_directory,
+          .unlink = remove_file,
+          .rmdir = remove_directory,
+          .symlink = make_symlink,
+          .rename = rename_file,
+          .link = link_file,
+          .chmod = set_mode,
+          .chown = set_owner,
+          .truncate = truncate_file,
+          .open = open_file,
+          .read = read_bytes,
+          .write = write_bytes,
+          .statfs = get_space,
+          .flush = flush_file,
+          .release = release_file,
+          .fsync = sync_file,
+          .readdir = read_directory,
+          .access = check_access,
+          .create = create_file,
+          .utimens = set_times};
 }
 
 }  // namespace omig::tree

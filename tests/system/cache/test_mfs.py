@@ -3,12 +3,15 @@
 import contextlib
 import errno
 import fcntl
+import mmap
 import os
 import shutil
+import signal
 import subprocess
 import unittest
 import zlib
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from bad_blocks import mount_bad_file
@@ -31,8 +34,8 @@ set -e; umask 027
 mkdir -p a/b; seq 50000 >a/f; echo more >>a/f; cp -p a/f copy; truncate -s 9 copy; mv copy a/b/g; ln a/f hard
 ln -s a/b soft; chmod 604 hard; touch -d @5.25 hard; touch -h -d @7 soft; sync a/f; cp /bin/echo e; ./e runs; rm e
 stat -c '%n %a %h %s %u %g %.2Y' a/f soft; cksum hard soft/g; test hard -ef a/f; readlink soft; stat -fc %l .
-rmdir a || mkdir a || cat none || test -x hard || find . ! -name '.fuse*' -printf '%p %y %m\\n' | sort
-until rm -rf a soft hard 2>/dev/null; do :; done; ls  # FUSE releases a closed file a moment later.
+rmdir a || mkdir a || cat none || test -x hard || find . -printf '%p %y %m\\n' | sort
+exec 3<a/f; mv a c; cksum c/f; rm -rf c soft hard; ls -A; cksum /dev/fd/3; stat -Lc %h /dev/fd/3; stat -Lfc %l /dev/fd/3
 """
 
 
@@ -53,6 +56,19 @@ def acting_as(user: int, *groups: int) -> Iterator[None]:
 def bytes_on_homes_link() -> int:
     rows = [line.replace(":", " ").split() for line in Path("/proc/net/dev").read_text().splitlines()[2:]]
     return sum(int(row[1]) + int(row[9]) for row in rows if row[0] != "lo")
+
+
+@contextlib.contextmanager
+def stopped_servers() -> Iterator[list[int]]:
+    daemon = (Path(os.environ["OMIG_DIR"]).parent / "node3/homed.pid").read_text().strip()
+    servers = [int(pid) for pid in subprocess.check_output(["pgrep", "-P", daemon, "-f", "omig-host export"]).split()]
+    for pid in servers:
+        os.kill(pid, signal.SIGSTOP)
+    try:
+        yield servers
+    finally:
+        for pid in servers:
+            os.kill(pid, signal.SIGCONT)
 
 
 def write_large(path: Path) -> str:
@@ -125,7 +141,7 @@ class Mfs(WithMfs):
                 os.unlink(file.name)
                 file.write(b"text")
                 self.assertEqual((os.pread(file.fileno(), 9, 0), os.fstat(file.fileno()).st_size), (b"text", 4))
-        until(lambda: not os.listdir(self.disk / "own"))
+                self.assertEqual(os.listdir(self.data / "own"), [])
 
     def test_appending_can_be_switched_on_and_off(self) -> None:
         """make switches it on for its output."""
@@ -248,21 +264,102 @@ def is_found(at):
         self.assertEqual(self.away.run("[at for at in range(100, 125) if not is_found(at)]"), ["[]"])
 
     def test_an_open_file_keeps_its_bytes_when_another_client_replaces_it(self) -> None:
-        """Its status is the new file's once the kernel has asked for that again."""
         (self.disk / "new").write_text("REPLACING")
         await_tick(self.disk / "new")
         self.once(f"fd = os.open('{self.data}/f', os.O_RDONLY)", "os.read(fd, 3)", "os.fdatasync(fd)")
         (self.disk / "new").rename(self.disk / "f")
         await_tick(self.disk / "f")
-        until(lambda: self.away.run("os.fstat(fd).st_ino") == [str((self.data / "f").stat().st_ino)])
-        self.assertEqual(self.away.run("os.read(fd, 4)"), ["b'node'"])
+        self.assertEqual((self.data / "f").read_text(), "REPLACING")
+        self.assertEqual(self.once("os.read(fd, 4)", "os.pread(fd, 99, 0)"), ["b'node'", "b'on node 3'"])
 
     def test_a_guest_reads_straight_from_the_files_node(self) -> None:
         self.assert_read_without_home(self.data / "large", write_large(self.disk / "large"))
 
 
+class MfsReplacements(WithMfs):
+    """The exporting node changes names, as a build or the rotation of a log does."""
+
+    def replace(self, name: str, data: bytes) -> None:
+        (self.disk / "new").write_bytes(data)
+        os.chown(self.disk / "new", NOBODY, NOBODY)
+        (self.disk / "new").chmod(0o755)
+        (self.disk / "new").rename(self.disk / name)
+
+    def test_each_descriptor_maps_and_sends_its_own_file(self) -> None:
+        versions, files = [os.urandom(size) for size in (300_000, 200_000, 400_000)], []
+        for data in versions:
+            self.replace("f", data)
+            files.append(self.enterContext(open(self.data / "f", "rb", 0)))
+        for file, data in zip(files, versions):
+            with mmap.mmap(file.fileno(), 0, mmap.MAP_PRIVATE) as mapping, open("copy", "wb") as copy:
+                self.assertTrue(mapping[:] == data)
+                while os.sendfile(copy.fileno(), file.fileno(), None, 1 << 20):
+                    pass
+            self.assertTrue(Path("copy").read_bytes() == data)
+
+    def test_a_program_outlives_its_replacement_and_a_move(self) -> None:
+        self.replace("sh", Path("/bin/bash").read_bytes())
+        script = "echo ready; read; declare -A of=([a]=1); printf '%q\\n' ${!of[@]}{1..2}"
+        with subprocess.Popen([self.data / "sh", "-c", script], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as shell:
+            assert shell.stdout
+            shell.stdout.readline()
+            self.replace("sh", Path("/bin/dash").read_bytes())
+            self.assertTrue(homed({"op": "migrate", "pid": shell.pid, "to": "node2"})["ok"])
+            self.assertEqual(subprocess.check_output([self.data / "sh", "-c", "echo new"]), b"new\n")
+            self.assertEqual(shell.communicate(b"\n")[0], b"a1\na2\n")
+
+    def test_a_descriptor_follows_its_file_through_a_rename(self) -> None:
+        self.replace("log", b"old")
+        with open(self.data / "log", "rb", 0) as file:
+            (self.disk / "log").rename(self.disk / "log.1")
+            self.assertEqual(os.fstat(file.fileno()).st_size, 3)
+            self.replace("log", b"the new one")
+            os.chmod(file.fileno(), 0o600)
+            self.assertEqual(Path(f"/proc/self/fd/{file.fileno()}").read_bytes(), b"old")
+        self.assertEqual([(self.disk / name).stat().st_mode & 0o777 for name in ("log.1", "log")], [0o600, 0o755])
+
+    def test_readers_get_a_whole_version_of_a_file_that_is_replaced_all_the_time(self) -> None:
+        versions = [b"a" * 20_000, b"b" * 5_000]
+        self.replace("f", versions[0])
+        with ThreadPoolExecutor(4) as pool:
+            reads = [pool.submit((self.data / "f").read_bytes) for _ in range(200)]
+            while not reads[-1].done():
+                for data in versions:
+                    self.replace("f", data)
+        self.assertTrue({each.result() for each in reads} <= set(versions))
+
+    def test_another_user_gets_no_rights_from_an_open_file(self) -> None:
+        self.replace("f", b"private")
+        (self.disk / "f").chmod(0o600)
+        with open(self.data / "f", "rb", 0), acting_as(USER):
+            self.assertRaises(PermissionError, open, self.data / "f")
+            self.assertRaises(PermissionError, os.chmod, self.data / "f", 0o666)
+
+    def test_no_path_is_wrong_while_its_directory_is_renamed_here(self) -> None:
+        (self.data / "a").mkdir()
+        (self.data / "a/f").write_text("x")
+        with subprocess.Popen(["sh", "-ec", "for _ in $(seq 300); do read _ <f || test -s f; done"],
+                              cwd=self.data / "a") as reader:
+            while reader.poll() is None:
+                os.rename(self.data / "a", self.data / "b")
+                os.rename(self.data / "b", self.data / "a")
+        self.assertEqual(reader.returncode, 0)
+
+    def test_a_killed_program_does_not_wait_for_a_server_that_hangs(self) -> None:
+        """The calls that it leaves behind must not be taken for those of the next program."""
+        self.replace("f", b"text")
+        writer = self.worker()
+        writer.run(f"fd = os.open('{self.data}/f', os.O_RDWR)")
+        with stopped_servers():
+            writer.send("os.read(fd, 2)")
+            until(lambda: "request_wait" in Path(f"/proc/{writer.pid}/wchan").read_text())
+            writer.process.terminate()
+            self.assertEqual(writer.process.wait(15), -signal.SIGTERM)
+        self.assertEqual((self.data / "f").read_bytes(), b"text")
+
+
 class MfsAndNodes(WithMfs):
-    """The first test needs a node with a CPU to spare, and the second takes half a minute."""
+    """The first test needs a node with a CPU to spare, and the others take half a minute each."""
 
     def test_a_reader_is_drawn_to_its_files(self) -> None:
         checksum = write_large(self.disk / "large")
@@ -275,6 +372,15 @@ class MfsAndNodes(WithMfs):
         until(has_gone)
         self.away = self.native
         self.assert_read_without_home(self.data / "large", checksum)
+
+    def test_a_write_that_has_failed_does_not_land_later(self) -> None:
+        (self.disk / "f").chmod(0o666)
+        with open(self.data / "f", "r+b", 0) as file, stopped_servers() as servers:
+            self.assertRaises(OSError, file.write, b"older")
+            (self.data / "f").write_text("newer")
+            self.assertRaises(OSError, file.close)
+        until(lambda: not any(os.path.exists(f"/proc/{pid}/cwd") for pid in servers))
+        self.assertEqual((self.disk / "f").read_text(), "newer")
 
     def test_a_silent_node_gives_an_error(self) -> None:
         with open(self.data / "f", "rb", 0) as file:
