@@ -50,8 +50,11 @@ std::optional<long> read_exec(const Request& request, wire::Exec* exec, std::str
   if (!append_list(request, args[1], &exec->argc, strings) || !append_list(request, args[2], &exec->envc, strings))
     return std::nullopt;
   // Shells look for a program by trying to execute it in each directory, and what is not there needs no preparation.
+  // Older kernels refuse long lists first.
+  constexpr size_t kAlwaysAllowed = 128U << 10;
+  const bool may_be_too_long = strings->size() + sizeof(u64) * (exec->argc + exec->envc) >= kAlwaysAllowed;
   struct stat ignored{};
-  if (path.empty() || exec->at_flags != 0 || request.path_exists) return 0;
+  if (path.empty() || exec->at_flags != 0 || request.path_exists || may_be_too_long) return 0;
   return request.home.stat(HomeFd{exec->dirfd}, path, &ignored);
 }
 
