@@ -61,7 +61,8 @@ std::string JobObstacles::of_process(const Process& process) const {
   if (!process.came_home_for.empty()) return without_numbers(process.came_home_for);
   if (process.meter.demand() > std::max(d_.config.cpus, 1.0) + 0.5) return "all threads of a process run on one node";
   if (interactive(process, now_ms())) return "it seemed to be interactive";
-  return kNotWorthIt;
+  constexpr u64 kTooYoung_ms = 100;  // Such a program is counted among those that have ended too soon.
+  return process.age_ms < kTooYoung_ms ? "" : kNotWorthIt;
 }
 
 void JobObstacles::book(const JobTable::Gain& gain, JobRecord* job) const {
@@ -72,12 +73,11 @@ void JobObstacles::book(const JobTable::Gain& gain, JobRecord* job) const {
   const bool belongs_elsewhere =
       process != nullptr && !process->job.node.empty() && process->job.node != d_.config.name;
   // A deputy's time, and that of programs on their way to a node, is the price of being away.
-  if (process != nullptr && process->refusal.empty() &&
-      (process->where != Where::home || (belongs_elsewhere && process->came_home_for.empty())))
-    return;
-  u64 rest_us = gain.own_us + gain.children_us;
+  const bool is_deputy = process != nullptr && process->refusal.empty() &&
+                         (process->where != Where::home || (belongs_elsewhere && process->came_home_for.empty()));
+  u64 rest_us = (is_deputy ? 0 : gain.own_us) + gain.children_us;
   if (!is_crowded_) usage.uncrowded_us = rest_us;
-  const std::string reason = process != nullptr && process->uid == job->uid ? of_process(*process) : "";
+  const std::string reason = process != nullptr && !is_deputy && process->uid == job->uid ? of_process(*process) : "";
   if (const auto stat = reason.empty() ? std::nullopt : read_raw_stat(gain.pid)) {
     const std::string program = printable(stat->name);
     // A refusal shows only at an attempt, but it would have met the earlier ones too.

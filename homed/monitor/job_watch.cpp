@@ -98,7 +98,10 @@ Json JobWatch::answer_begin(const api::Request& request) {
     sample(Moment::any);
   // What the process has used so far is not this job's.
   const MemberSample before = read_member(stat->pid, stat->start_ticks, process_cpu_ns(stat->pid));
-  if (member_for(*stat) != nullptr) table_.count({before}, now_ms());
+  if (member_for(*stat) != nullptr) {
+    take_reports();  // It may have been away until it executed the program that asks.
+    table_.count({before}, now_ms());
+  }
   const u64 id = table_.begin({.uid = request.asker.uid,
                                .pid = stat->pid,
                                .start_ticks = stat->start_ticks,

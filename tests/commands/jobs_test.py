@@ -121,6 +121,32 @@ class Accounts(unittest.TestCase):
         self.assertGreaterEqual(float(said.split()[4]), 0.45, said)
         self.assertIn(f"it went on as job {inner},", said)
 
+    def test_a_visit_stays_with_its_job_when_the_program_begins_another(self) -> None:
+        script = BURN + 'print "$$\\n"; <STDIN>; burn(0.3); exec qw(omctl run true)'
+        for _ in range(3):
+            program = self.lab.start(1, "omctl", "run", "perl", "-e", script, **PIPES)
+            pid = next_number(program)
+            self.lab[1].omctl("migrate", pid, "node2")
+            program.communicate("\n")
+            inner = self.job(pid)
+            outer = self.lab[1].ask("jobs", id=inner["id"] - 1)["jobs"][0]
+            self.assertEqual((outer["moves"], inner["moves"]), (1, 0))
+
+    def test_a_parent_that_executes_programs_meanwhile_gets_its_childs_time(self) -> None:
+        again = """test -e "$1" || exec sh -c "$0" "$0" "$1"; exec perl -e 'wait; printf "%d", 1000 * (times)[2]'"""
+        script = BURN + """
+            fork or print("$$\\n"), <STDIN>, burn(0.2), open(DONE, '>', $ARGV[1]), exit;
+            exec qw(sh -c), $ARGV[0], @ARGV"""
+        for number in range(6):
+            program = self.lab.start(1, "omctl", "run", "perl", "-e", script, again,
+                                     Path(self.lab.dir) / f"done{number}", **PIPES)
+            self.lab[1].omctl("migrate", next_number(program), "node2")
+            self.assertGreater(int(program.communicate("\n")[0]), 100)
+
+    def test_children_at_home_have_an_obstacle_while_their_parent_is_away(self) -> None:
+        job, _, _ = self.timed("system qw(perl -e), '$x++ for 1..5e5' for 1..30", "-n", "node2")
+        self.assertGreater(sum(each["cpu_ms"] for each in job["stayed"]), by_node(job)["node1"] / 2, job)
+
     def test_an_orphan_of_a_subreaper_counts_once(self) -> None:
         script = BURN + """
             syscall(157, 36, 1, 0, 0, 0) == 0 or die;  # This is PR_SET_CHILD_SUBREAPER.

@@ -39,6 +39,14 @@ image::Limit limit_of(pid_t pid, __rlimit_resource resource) {
   return {limit.rlim_cur, limit.rlim_max};
 }
 
+// In the middle of an exec a preloaded program has no engine, and for a moment no environment either.
+bool may_read_ledger(pid_t pid) {
+  if (has_engine(pid)) return true;
+  const std::optional<std::string> environment = read_text_file(proc_file(pid, "environ"));
+  return environment &&
+         (environment->empty() || environment_variable(*environment, "LD_PRELOAD").value_or("").contains("libomig"));
+}
+
 // Siblings often leave together, so what was found for a parent is used again for a moment.
 void note_ancestors(pid_t parent, image::Account* account) {
   using Clock = std::chrono::steady_clock;
@@ -52,7 +60,7 @@ void note_ancestors(pid_t parent, image::Account* account) {
     known_until = Clock::now() + kKnownFor;
     for (u32 i = 0; i < image::kMaxAncestors && parent > 1; ++i, parent = parent_of(parent)) {
       known.ancestors[i] = parent;
-      if (has_engine(parent)) known.readers |= 1u << i;
+      if (may_read_ledger(parent)) known.readers |= 1u << i;
     }
   }
   std::ranges::copy(known.ancestors, account->ancestors);
