@@ -391,8 +391,6 @@ void SealedLink::stand_still(bool still) {
   if (state_) state_->stands_still = still;
 }
 
-bool SealedLink::stands_still() const { return state_ && state_->stands_still; }
-
 void SealedLink::end() {
   if (!state_) return;
   state_->over = true;

@@ -114,7 +114,6 @@ class SealedLink {
   void expect_nobody();
   // Its deputy's process is stopped, or goes on: while it is stopped it cannot come back.
   void stand_still(bool still);
-  bool stands_still() const;
   // Nothing more is to be sent or received; whoever waits does not any longer.
   void end();
   // For tests, what a network may do: the connection is reset.

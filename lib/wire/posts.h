@@ -25,8 +25,13 @@ struct PostedCall {
 // truncate a file at once, while earlier writes of the others are still on their way.
 inline constexpr u64 kJobEndingSignals = 1 << 0 | 1 << 1 | 1 << 2 | 1 << 14;
 
-// This is the second argument of a posted `write`. The third is the number of the last job-ending signal that the guest
-// had survived by then.
+// This is the third argument of a posted `write`.
+struct FatalSignals {
+  u32 signals = 0;     // These of kJobEndingSignals would have killed the guest a moment ago.
+  u32 last_heard = 0;  // It had then lived through the relay's signal with this number.
+};
+
+// This is the second argument of a posted `write`.
 enum class WriteMode : u8 {
   plain,
   sequential,  // It begins where another has just ended, so only a truncation puts it behind the file's end.

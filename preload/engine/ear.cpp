@@ -95,7 +95,10 @@ long send_signals(SlotBlock& ear, const u8* taken, TimerTicks* ticks) {
       ++count;
       if (ticks->note(message.info)) mask &= ~bit(static_cast<int>(got));
       if (got == kSigcont) st.continued_at = st.signals_sent + static_cast<u32>(count);
-      if ((bit(static_cast<int>(got)) & wire::kJobEndingSignals) != 0) st.job_ended_at = message.frame.seq;
+      if (const u32 ending = bit(static_cast<int>(got)) & wire::kJobEndingSignals; ending != 0) {
+        st.job_ended_by = ending;
+        st.job_ended_at = message.frame.seq;
+      }
     }
     more = count == kTogether;
     Vector part{messages, count * sizeof(Message)};
@@ -266,7 +269,7 @@ void take_next_link(SlotBlock& ear) {
   __atomic_store_n(&st.ear_fd, next, __ATOMIC_SEQ_CST);
   __atomic_store_n(&st.ear_next_fd, 0, __ATOMIC_SEQ_CST);
   ear.link_fd = next;
-  st.continued_at = st.job_ended_at = 0;  // who is there now counts from here on
+  st.continued_at = st.job_ended_by = 0;  // who is there now counts from here on
   seals_of(ear) = seals_of(ear, 1);
   forget_input(ear);
 }
@@ -389,7 +392,7 @@ long start_ear() {
   fd = move_high(static_cast<int>(fd));
   if (fd < 0) return fd;
   st.signal_fd = static_cast<i32>(fd + 1);
-  st.ear_stop = st.ear_hold = st.ear_poking = st.pass_wanted = st.job_ended_at = 0;
+  st.ear_stop = st.ear_hold = st.ear_poking = st.pass_wanted = st.job_ended_by = 0;
   const u64 kept = ~0ull;
   u64 before;
   sys(__NR_rt_sigprocmask, kSetMask, addr(&kept), addr(&before), 8);

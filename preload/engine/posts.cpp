@@ -24,17 +24,19 @@ bool is_behind_end(u64 fd) {
 }
 
 // One that is still pending counts too, because the relay takes no signal in the middle of a batch.
-bool precedes_job_ending_signal(const PostedCall& write) {
-  const u32 last = state().job_ended_at;
-  if (last != 0 && static_cast<i32>(last - static_cast<u32>(write.args[2])) > 0) return true;
+bool precedes_fatal_signal(const PostedCall& write) {
+  const auto fatal = __builtin_bit_cast(wire::FatalSignals, write.args[2]);
+  if (fatal.signals == 0) return false;
+  if ((state().job_ended_by & fatal.signals) != 0 && static_cast<i32>(state().job_ended_at - fatal.last_heard) > 0)
+    return true;
   u64 pending = 0;
   sys(__NR_rt_sigpending, addr(&pending), sizeof pending);
-  return (pending & wanted() & wire::kJobEndingSignals) != 0;
+  return (pending & wanted() & fatal.signals) != 0;
 }
 
 // Natively a truncation after that signal would have removed these bytes too.
 bool is_truncated_away(const PostedCall& write) {
-  return write.args[1] == static_cast<u64>(wire::WriteMode::sequential) && precedes_job_ending_signal(write) &&
+  return write.args[1] == static_cast<u64>(wire::WriteMode::sequential) && precedes_fatal_signal(write) &&
          is_behind_end(write.args[0]);
 }
 

@@ -76,6 +76,7 @@ struct Private {
   u32 ours_from;     // no descriptor of ours has a lower number
   u32 continued_at;  // signals_sent with the last SIGCONT of this link; 0: none
   u32 job_ended_at;  // This is the same for the last of wire::kJobEndingSignals.
+  u32 job_ended_by;  // It has that signal's bit, or is 0.
   u32 poke_failed;   // the user's queue of signals was full (RLIMIT_SIGPENDING)
   // Posted calls (posts.cpp).
   u64 last_batch;      // The batch with this sequence number has been executed.

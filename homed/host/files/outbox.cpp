@@ -40,7 +40,7 @@ u64 Outbox::post(wire::PostedCall call, std::span<const u8> bytes, const std::sh
   constexpr size_t kMostInOne = wire::kMostBatchBytes - sizeof call;
   const std::lock_guard lock(mutex_);
   if (is_closed_) return 0;
-  if (call.nr == SYS_write) call.args[2] = survived_signal_;
+  if (call.nr == SYS_write) call.args[2] = fatal_signals_;
   if (bytes.size() > kMostInOne) call.args[5] = bytes.size();
   for (; bytes.size() > kMostInOne; bytes = bytes.subspan(kMostInOne), call.args[4] += kMostInOne)
     append(call, bytes.first(kMostInOne), late);

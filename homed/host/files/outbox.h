@@ -4,6 +4,7 @@
 #pragma once
 
 #include <atomic>
+#include <bit>
 #include <chrono>
 #include <condition_variable>
 #include <deque>
@@ -50,8 +51,8 @@ class Outbox {
   void call_when_due(std::function<void()> prepare, std::chrono::milliseconds within = kSoon);
   // Sends everything now, or has a worker do that. Returns the number for a fence, or 0 if home has done it all.
   u64 flush(bool may_block);
-  // The guest has outlived the one of wire::kJobEndingSignals with this number. Its later writes tell home so.
-  void note_survived_signal(u32 number) { survived_signal_ = number; }
+  // The guest's later writes tell home which signals would kill it.
+  void note_fatal_signals(wire::FatalSignals fatal) { fatal_signals_ = std::bit_cast<u64>(fatal); }
   // A flush covers all calls that this has counted before it.
   u64 posted_calls() const { return posted_calls_; }
   bool has_posted_writes() const;
@@ -91,7 +92,7 @@ class Outbox {
   const Transport transport_;
   std::atomic<u64> done_, posted_calls_ = 0;  // These three change with the mutex held.
   std::atomic<bool> is_closed_ = false;
-  std::atomic<u32> survived_signal_ = 0;
+  std::atomic<u64> fatal_signals_ = 0;
 
   mutable std::mutex mutex_;  // Protects the following fields.
   std::condition_variable progress_, due_;

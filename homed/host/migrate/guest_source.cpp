@@ -75,7 +75,7 @@ Expected<Snapshot> GuestSource::freeze() {
   if (guest_.is_ending()) return guest_ended();
   Expected<image::Image> image = failure(ErrorCode::home_is_silent, "the link to its home broke");
   bool has_stopped_some = false;
-  if (guest_.signals->silence(goes_home_)) {
+  if (const auto answer = guest_.signals->silence(goes_home_); answer == SignalLink::Answer::given) {
     guest_.context.tracer.run([&] {
       Expected<> frozen = check_can_stop(guest_);
       has_stopped_some = frozen.has_value();
@@ -89,7 +89,7 @@ Expected<Snapshot> GuestSource::freeze() {
     });
   } else if (guest_.is_ending()) {
     image = guest_ended();
-  } else if (guest_.signals->job_control().is_stopped_at_home()) {
+  } else if (answer == SignalLink::Answer::stopped) {
     image = failure(ErrorCode::stopped, kStopped);
   }
   if (image && offered_ && !maps_only_offered_files(*image))

@@ -81,15 +81,16 @@ u64 SignalLink::send_exclusion(u64 mask) {
   return send_frame(link_, wire::Type::exclude, ++seq_, &mask, sizeof mask) ? seq_ : 0;
 }
 
-bool SignalLink::exclude(std::unique_lock<std::mutex>& lock, u64 mask, IfStopped if_stopped) {
-  if (held_for_move_ && mask != kAll) return true;  // The move says it when it ends.
+SignalLink::Answer SignalLink::exclude(std::unique_lock<std::mutex>& lock, u64 mask, IfStopped if_stopped) {
+  if (held_for_move_ && mask != kAll) return Answer::given;  // The move says it when it ends.
   const u64 seq = send_exclusion(mask);
+  bool gives_up = false;
   const auto decided = [&] {
-    return answered_seq_ >= seq || closed_ || is_ending_() ||
-           (if_stopped == IfStopped::give_up && link_.stands_still());
+    gives_up = if_stopped == IfStopped::give_up && is_stopped_();
+    return answered_seq_ >= seq || closed_ || is_ending_() || gives_up;
   };
   Patience(kAnswerLimit).until([&](milliseconds slice) { return answered_.wait_for(lock, slice, decided); });
-  return seq != 0 && answered_seq_ >= seq;
+  return seq != 0 && answered_seq_ >= seq ? Answer::given : gives_up ? Answer::stopped : Answer::missing;
 }
 
 void SignalLink::announce_signalfds() {
@@ -121,14 +122,14 @@ void SignalLink::set_backlog(u64 mask) {
 // The network may be gone for a while, and an exec has no way to fail for that.
 bool SignalLink::hold_for_exec() {
   std::unique_lock lock(mutex_);
-  while (!exclude(lock, kAll)) {
+  while (exclude(lock, kAll) != Answer::given) {
     if (closed_ || is_ending_()) return false;
     answered_.wait_for(lock, milliseconds(1));  // A link that has just ended is about to be reported as closed.
   }
   return true;
 }
 
-bool SignalLink::hold_for_move() {
+SignalLink::Answer SignalLink::hold_for_move() {
   std::unique_lock lock(mutex_);
   held_for_move_ = true;
   return exclude(lock, kAll, IfStopped::give_up);

@@ -20,8 +20,15 @@ class SignalLink {
   using PinRead = std::function<void(std::vector<u8> bytes)>;
 
   // `signalfds` are the signals that a signalfd at home reads. `is_ending` ends waits for the deputy's answer.
-  SignalLink(SealedLink link, u64 signalfds, std::function<bool()> is_ending)
-      : link_(std::move(link)), is_ending_(std::move(is_ending)), signalfds_(signalfds), left_(signalfds) {}
+  enum class Answer : u8 { given, missing, stopped };
+
+  // The two functions are called with the mutex held. The second tells whether home's process is stopped.
+  SignalLink(SealedLink link, u64 signalfds, std::function<bool()> is_ending, std::function<bool()> is_stopped)
+      : link_(std::move(link)),
+        is_ending_(std::move(is_ending)),
+        is_stopped_(std::move(is_stopped)),
+        signalfds_(signalfds),
+        left_(signalfds) {}
 
   SealedLink& connection() { return link_; }
   bool tell(wire::Type type, std::span<const u8> body = {});
@@ -52,9 +59,9 @@ class SignalLink {
   // Returns true if a child of its deputy may have inherited an order to leave signals at home.
   bool may_leave_any() const { return signalfds_ != 0 || has_had_backlog_; }
 
-  // From now on all signals stay pending at home. These wait for the deputy's answer, and return false without one.
+  // From now on all signals stay pending at home. These wait for the deputy's answer. Only an exec waits out a stop.
   bool hold_for_exec();
-  bool hold_for_move();
+  Answer hold_for_move();
   void release_after_exec();
   void release_after_move();
 
@@ -62,10 +69,10 @@ class SignalLink {
   enum class IfStopped : u8 { wait, give_up };  // A deputy that is stopped answers nothing.
 
   u64 send_exclusion(u64 mask);
-  bool exclude(std::unique_lock<std::mutex>& lock, u64 mask, IfStopped if_stopped = IfStopped::wait);
+  Answer exclude(std::unique_lock<std::mutex>& lock, u64 mask, IfStopped if_stopped = IfStopped::wait);
 
   SealedLink link_;
-  const std::function<bool()> is_ending_;
+  const std::function<bool()> is_ending_, is_stopped_;
   std::atomic<bool> closed_ = false, has_had_backlog_ = false;
 
   mutable std::mutex mutex_;  // Protects the following fields, and keeps orders in the sequence of their numbers.

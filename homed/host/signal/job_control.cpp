@@ -82,12 +82,7 @@ std::optional<u64> JobControl::follow_stop(std::optional<u64> continues) {
 void JobControl::follow_continue() {
   const std::lock_guard lock(mutex_);
   link_.connection().stand_still(false);
-  if (std::exchange(stopped_at_home_, false) && own_stop_ == OwnStop::none) continue_guest();
-}
-
-bool JobControl::is_stopped_at_home() const {
-  const std::lock_guard lock(mutex_);
-  return stopped_at_home_;
+  if (stopped_at_home_.exchange(false) && own_stop_ == OwnStop::none) continue_guest();
 }
 
 // The mutex is held. The signal goes to one thread, so that it can neither take the place of a SIGCONT of the program's

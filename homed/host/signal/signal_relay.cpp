@@ -114,13 +114,6 @@ class ThreadMasks {
     return 0;
   }
 
-  // Returns false once the process is gone.
-  bool are_known() {
-    for (size_t i = 0; i < threads_.size(); ++i)
-      if (of(i)) return true;
-    return false;
-  }
-
   u64 pending() {
     u64 all = 0;
     for (size_t i = 0; i < threads_.size(); ++i) all |= of(i) ? of(i)->pending | of(i)->shared_pending : 0;
@@ -145,7 +138,9 @@ class ThreadMasks {
 
 SignalRelay::SignalRelay(Guest& guest, SealedLink link, u64 signalfds)
     : guest_(guest),
-      link_(std::move(link), signalfds, [&guest] { return guest.is_ending(); }),
+      link_(
+          std::move(link), signalfds, [&guest] { return guest.is_ending(); },
+          [this] { return job_control_.is_stopped_at_home(); }),
       job_control_(guest, link_) {}
 
 void SignalRelay::start() {
@@ -173,10 +168,25 @@ void SignalRelay::listen() {
   guest_.context.tracer.post([] {});  // The visit may be waiting for this to end.
 }
 
+// No call that sets an action or a mask is trapped, so they are read now and then while the guest writes.
+void SignalRelay::note_fatal_signals() {
+  constexpr milliseconds kReadEvery{50};
+  if (SteadyClock::now() < fatal_signals_hold_until_ || !guest_.cache.outbox.has_posted_writes()) return;
+  fatal_signals_hold_until_ = SteadyClock::now() + kReadEvery;
+  ThreadMasks masks(guest_.threads());
+  wire::FatalSignals fatal{.last_heard = seen_};
+  for (const int signal : {SIGHUP, SIGINT, SIGQUIT, SIGTERM})
+    if (masks.is_fatal(signal)) fatal.signals |= signal_bit(signal);
+  guest_.cache.outbox.note_fatal_signals(fatal);
+}
+
 void SignalRelay::take(const Heard& heard) {
   constexpr size_t kAcknowledgeAfter = 32;  // The deputy keeps the signals that it has sent until then.
   if (heard.type == wire::Type::reply) {
-    if ((heard.seq & wire::kBatchSeq) != 0) return guest_.cache.outbox.on_reply(heard.seq, heard.bytes);
+    if ((heard.seq & wire::kBatchSeq) != 0) {
+      guest_.cache.outbox.on_reply(heard.seq, heard.bytes);
+      return note_fatal_signals();
+    }
     job_control_.on_answer(heard.seq, heard.ret);
     return link_.on_answer(heard.seq, heard.bytes);
   }
@@ -233,8 +243,11 @@ bool SignalRelay::send(std::span<const siginfo_t> together, const GuestThread* s
   const bool may_end_threads = guest_.thread_count() > 1 && (!is_stopped || (earlier & signal_bit(SIGCONT)) != 0);
   const int fatal = may_end_threads ? masks.first_fatal(earlier | (is_stopped ? masks.pending() : 0)) : 0;
   const bool is_dying = number && !wanted.empty() && masks.first_fatal(earlier) != 0;
-  if (number && !is_dying && (earlier & wire::kJobEndingSignals) != 0 && masks.are_known())
-    guest_.cache.outbox.note_survived_signal(*number);
+  if (number && (earlier & wire::kJobEndingSignals) != 0) {
+    constexpr milliseconds kToDie{250};
+    if (!is_dying) guest_.cache.outbox.note_fatal_signals({});
+    fatal_signals_hold_until_ = SteadyClock::now() + (is_dying ? kToDie : milliseconds(0));
+  }
   bool has_all = true;
   {
     const std::lock_guard lock(mutex_);
@@ -334,11 +347,11 @@ void SignalRelay::fetch_directed(HomeTid tid, u64 pending) {
 
 // Signals that are here must stay ahead of those that now wait at home, and these may fill home's queue. So a guest
 // that goes there runs on while its own queue shrinks. A signal that no thread takes in time travels as pending.
-bool SignalRelay::silence(bool goes_home) {
+SignalLink::Answer SignalRelay::silence(bool goes_home) {
   constexpr milliseconds kForFew{20}, kForMany{1'000}, kInAll{60'000};
   constexpr size_t kFew = 16;
   deferred_results_.begin();
-  if (!link_.hold_for_move()) return false;
+  if (const auto answer = link_.hold_for_move(); answer != SignalLink::Answer::given) return answer;
   Patience for_next(kForFew);
   size_t shortest = SIZE_MAX;
   bool had_many = queue_.has_overflowed();
@@ -352,7 +365,7 @@ bool SignalRelay::silence(bool goes_home) {
     for_next.spend([](milliseconds) { std::this_thread::sleep_for(std::chrono::microseconds(200)); });
     return false;
   });
-  return true;
+  return SignalLink::Answer::given;
 }
 
 // Returns true if a signal that is here may yet be taken. Real-time signals keep their order, so those of a handler

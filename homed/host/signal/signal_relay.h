@@ -37,7 +37,7 @@ class JobControl {
   std::optional<u64> follow_stop(std::optional<u64> continues);
   // homed has seen that home's process is no longer stopped.
   void follow_continue();
-  bool is_stopped_at_home() const;
+  bool is_stopped_at_home() const { return stopped_at_home_; }
   // Returns false if the guest has had no stop signal here since its last SIGCONT.
   bool may_be_stopped() const { return may_be_stopped_; }
 
@@ -49,15 +49,14 @@ class JobControl {
 
   Guest& guest_;
   SignalLink& link_;
-  std::atomic<u64> order_seq_ = 0;            // This numbers the last order to stop.
-  std::atomic<bool> may_be_stopped_ = false;  // It changes with the mutex held.
+  std::atomic<u64> order_seq_ = 0;                                      // This numbers the last order to stop.
+  std::atomic<bool> may_be_stopped_ = false, stopped_at_home_ = false;  // They change with the mutex held.
 
   mutable std::mutex mutex_;  // Protects the following fields.
   int stop_to_tell_ = 0;
   bool is_stop_from_home_ = false;
   std::atomic<bool> has_relayed_stop_ = false;
   OwnStop own_stop_ = OwnStop::none;
-  bool stopped_at_home_ = false;
   u64 continues_ = 0;
 };
 
@@ -95,7 +94,7 @@ class SignalRelay final : public SignalPort {
   void fetch_directed(HomeTid tid, u64 pending);
   // Before a freeze: no more signals come from home, and those that are here find their handlers first. Results from
   // home are deferred from now on.
-  bool silence(bool goes_home);
+  SignalLink::Answer silence(bool goes_home);
   // After a move, or a failed one: what has waited at home meanwhile is queued here when this returns.
   void end_silence();
 
@@ -107,6 +106,7 @@ class SignalRelay final : public SignalPort {
  private:
   void listen();
   void take(const Heard& heard);
+  void note_fatal_signals();
   void await_death(int signal, GuestThread* receiver, const GuestThread* sender, bool may_wait);
   bool abort_for_signal(GuestThread& thread);
   bool abort_calls_with_signals(const Guest::Threads& threads);
@@ -122,8 +122,9 @@ class SignalRelay final : public SignalPort {
   std::atomic<u32> seen_ = 0;
   std::atomic<bool> wants_scan_ = false;
   std::atomic<SteadyClock::time_point> requested_at_{};
-  size_t unacknowledged_ = 0;  // Only the worker that listens uses this.
-  u64 scanned_cpu_ns_ = 0;     // Only the tracer uses these.
+  size_t unacknowledged_ = 0;  // Only the worker that listens uses these.
+  SteadyClock::time_point fatal_signals_hold_until_;
+  u64 scanned_cpu_ns_ = 0;  // Only the tracer uses these.
   bool had_run_ = true;
   u32 starved_scans_ = 0;
 

@@ -193,17 +193,22 @@ class KilledWriters(Case):
         self.assertTrue(any(final_size() == 3 * 4096 for _ in range(10)), "each time a write was lost")
 
     def test_a_survivor_goes_on_writing_behind_the_end(self):
-        """Logs are rotated in this way."""
+        """Logs are rotated in this way. Each record tells when the write before it began."""
         for survive in ("signal.signal(1, lambda *_: None)", "signal.signal(1, signal.SIG_IGN)",
                         "signal.pthread_sigmask(signal.SIG_BLOCK, [1])"):
-            writer = self.start_writer(survive)
-            writer.receive()
-            for count in range(1, 4):
-                writer.run("put(), put()")
-                os.truncate("out", 0)
-                writer.process.send_signal(signal.SIGHUP)
-                writer.run("put()")
-                self.assertEqual(os.path.getsize("out"), count * 3 * 4096, survive)
+            writer = self.start_writer(survive, """
+before = 0
+while True: now = time.monotonic(); os.write(fd, b'%63.6f\\n' % before); before = now; sum(range(2_000))""")
+            until(lambda: os.path.getsize("out") > 100_000)
+            size = os.path.getsize("out")
+            os.truncate("out", 0)
+            truncated_at = time.monotonic()
+            writer.process.send_signal(signal.SIGHUP)
+            until(lambda: os.path.getsize("out") > size + 500_000)
+            writer.close()
+            records = Path("out").read_bytes().lstrip(b"\0")
+            self.assertNotIn(0, records, survive)
+            self.assertLess(float(records[:64]), truncated_at, survive)
 
 
 class Stops(Case):
