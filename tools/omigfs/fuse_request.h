@@ -33,15 +33,17 @@ inline pid_t process_of(pid_t thread) {
   return leading_integer<pid_t>(status_field(omig::read_file(proc_file(thread, "status")), "Tgid"));
 }
 
-// A fatal signal leaves SIGKILL pending for each thread. One that is closing its files already has PF_SIGNALED.
+// A fatal signal leaves SIGKILL pending for each thread. One that is closing its files has PF_SIGNALED instead, and
+// so has one that dumps core, whose writes must go on.
 inline bool is_caller_killed() {
-  constexpr u64 kSignaled = 0x400;
+  constexpr u64 kSignaled = 0x400, kDumpsCore = 0x200;
   constexpr size_t kFlagsAt = 6, kPendingAt = 28;  // These count from the field behind the name.
   const std::string stat = omig::read_file(proc_file(calling_thread(), "stat"));
   if (!stat.contains(") ")) return false;
   const auto fields = split_at(std::string_view(stat).substr(stat.rfind(") ") + 2), ' ');
-  return fields.size() > kPendingAt && ((leading_integer<u64>(fields[kFlagsAt]) & kSignaled) != 0 ||
-                                        (leading_integer<u64>(fields[kPendingAt]) & 1 << (SIGKILL - 1)) != 0);
+  return fields.size() > kPendingAt &&
+         ((leading_integer<u64>(fields[kFlagsAt]) & (kSignaled | kDumpsCore)) == kSignaled ||
+          (leading_integer<u64>(fields[kPendingAt]) & 1 << (SIGKILL - 1)) != 0);
 }
 
 // The kernel takes ENOSYS for "this file system has no such operation", and never asks again.

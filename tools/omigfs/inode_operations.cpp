@@ -6,7 +6,7 @@
 #include <fcntl.h>
 
 #include <climits>
-#include <filesystem>
+#include <thread>
 
 #include "tools/omigfs/inode_table.h"
 
@@ -14,7 +14,7 @@ namespace omig::tree {
 namespace {
 
 struct Mounted {
-  fuse_operations paths;
+  PathOperations paths;
   InodeTable inodes;
 };
 Mounted* mounted = nullptr;  // It is set before the mount.
@@ -49,13 +49,23 @@ std::string path_in(fuse_ino_t directory, const char* name) {
   return path.empty() ? "" : (path == "/" ? path : path + '/') + name;
 }
 
-// Calls `use` with the path of an inode, or of a name in it. No rename of ours comes between.
+template <typename Lock, typename Work>
+int with_lock(fuse_ino_t id, const Work& work) {
+  constexpr std::chrono::milliseconds kPatience{100}, kForOthers{10};
+  const auto renames = mounted->inodes.rename_lock(id);
+  for (;; std::this_thread::sleep_for(kForOthers)) {
+    if (const Lock lock = renames->try_for<Lock>(kPatience)) return work();
+    if (is_caller_killed()) return -EINTR;
+  }
+}
+
+// Calls `use` with the path of an inode, or of a name in it. No rename of a directory by this node comes between.
 template <typename Use>
 int with_path(fuse_ino_t id, const char* name, const Use& use) {
-  const auto renames = mounted->inodes.rename_lock(id);
-  const auto lock = renames->for_use();
-  const std::string path = name != nullptr ? path_in(id, name) : mounted->inodes.path_of(id);
-  return path.empty() ? -ESTALE : use(path.c_str());
+  return with_lock<RenameLock::Shared>(id, [&] {
+    const std::string path = name != nullptr ? path_in(id, name) : mounted->inodes.path_of(id);
+    return path.empty() ? -ESTALE : use(path.c_str());
+  });
 }
 
 FilePtr callers_open_file(fuse_ino_t id) {
@@ -64,9 +74,32 @@ FilePtr callers_open_file(fuse_ino_t id) {
   return mounted->inodes.open_file(id, &who);
 }
 
+// Calls `use` with the caller's open file of the inode, because that may have lost its name and be meant as
+// /proc/self/fd/N. The path serves if there is none, or if its connection has ended.
+template <typename Use>
+int with_file_or_path(fuse_ino_t id, const Use& use) {
+  const FilePtr file = callers_open_file(id);
+  const int status = file ? use(file->path.c_str(), &file->info) : -EIO;
+  return status != -EIO ? status : with_path(id, nullptr, [&](const char* path) { return use(path, nullptr); });
+}
+
+// Opens the path, or else `earlier` again, and calls `use` with the result.
+template <typename Use>
+int with_new_open(const char* path, const fuse_file_info* earlier, fuse_file_info info, const Use& use) {
+  info.fh = earlier != nullptr ? earlier->fh : 0;
+  const int status = mounted->paths.open(path, &info);
+  return status != 0 ? status : use(std::make_shared<OpenFile>(path, info));
+}
+
 int status_by_path(fuse_ino_t id, const char* path, struct stat* into) {
   const int status = mounted->paths.getattr(path, into, nullptr);
   return status == 0 && !mounted->inodes.bind(id, *into) ? -ESTALE : status;
+}
+
+// A change by path must not hit the replacement of an open file, which may be meant as /proc/self/fd/N.
+int check_path(fuse_ino_t id, const char* path) {
+  struct stat found{};
+  return mounted->inodes.is_open(id) ? status_by_path(id, path, &found) : 0;
 }
 
 // Lets `make` create the name, and answers with what is there.
@@ -92,15 +125,16 @@ int look_up(fuse_ino_t directory, const char* name) {
   return reply_with_entry(directory, name, [](const char*) { return 0; });
 }
 
-// `fstat` names no open file. The caller's may be on a connection that has ended, or have been opened by another user.
+// `fstat` names no open file, and its descriptor may have been opened by another user.
 int get_attributes(fuse_ino_t id, fuse_file_info* named) {
   struct stat found{};
-  const FilePtr file = named != nullptr ? handle_in<FilePtr>(named) : callers_open_file(id);
-  int status = file ? file->get_status(&found) : -EIO;
-  if (status == -EIO && named == nullptr)
-    status = with_path(id, nullptr, [&](const char* path) { return status_by_path(id, path, &found); });
-  if (const FilePtr others = status != 0 && !file ? mounted->inodes.open_file(id) : nullptr)
-    if (others->get_status(&found) == 0) status = 0;
+  int status = named != nullptr ? handle_in<FilePtr>(named)->get_status(&found)
+                                : with_file_or_path(id, [&](const char* path, fuse_file_info* file) {
+                                    return file != nullptr ? mounted->paths.getattr(path, &found, file)
+                                                           : status_by_path(id, path, &found);
+                                  });
+  const FilePtr any = status == -ESTALE || status == -ENOENT ? mounted->inodes.open_file(id) : nullptr;
+  if (any && any->get_status(&found) == 0) status = 0;
   if (status == 0) fuse_reply_attr(current_request, &found, 0);
   return status;
 }
@@ -122,17 +156,16 @@ int change(const char* path, fuse_file_info* file, const struct stat& wanted, in
   return status;
 }
 
-// Only `ftruncate` names its open file. A `truncate` goes by the path, because the caller's may be read-only.
+// Only `ftruncate` names its open file. For a `truncate` the caller's may be read-only.
 int set_attributes(fuse_ino_t id, struct stat* wanted, int which, fuse_file_info* named) {
-  FilePtr file = named != nullptr ? handle_in<FilePtr>(named) : nullptr;
-  if (!file && (which & FUSE_SET_ATTR_SIZE) == 0) file = callers_open_file(id);
-  int status = file ? change(file->path.c_str(), &file->info, *wanted, which) : -EIO;
-  if (status == -EIO && named == nullptr)
-    status = with_path(id, nullptr, [&](const char* path) {
-      struct stat found{};
-      const int checked = mounted->inodes.is_open(id) ? status_by_path(id, path, &found) : 0;
-      return checked != 0 ? checked : change(path, nullptr, *wanted, which);
-    });
+  const auto change_open = [&](const FilePtr& file) { return change(file->path.c_str(), &file->info, *wanted, which); };
+  const auto change_unnamed = [&](const char* path, fuse_file_info* file) {
+    if (file != nullptr && (which & FUSE_SET_ATTR_SIZE) != 0)
+      return with_new_open(path, file, {.flags = O_WRONLY}, change_open);
+    const int checked = file == nullptr ? check_path(id, path) : 0;
+    return checked != 0 ? checked : change(path, file, *wanted, which);
+  };
+  const int status = named != nullptr ? change_open(handle_in<FilePtr>(named)) : with_file_or_path(id, change_unnamed);
   return status != 0 ? status : get_attributes(id, named);
 }
 
@@ -163,7 +196,8 @@ int make_symlink(const char* target, fuse_ino_t directory, const char* name) {
 int link_file(fuse_ino_t id, fuse_ino_t directory, const char* name) {
   return reply_with_entry(directory, name, [&](const char* path) {
     const std::string from = mounted->inodes.path_of(id);
-    return from.empty() ? -ENOENT : mounted->paths.link(from.c_str(), path);
+    const int checked = from.empty() ? -ENOENT : check_path(id, from.c_str());
+    return checked != 0 ? checked : mounted->paths.link(from.c_str(), path);
   });
 }
 
@@ -177,12 +211,16 @@ int remove_entry(fuse_ino_t directory, const char* name) {
 }
 
 int rename_entry(fuse_ino_t directory, const char* name, fuse_ino_t new_directory, const char* new_name, u32 flags) {
-  const auto renames = mounted->inodes.rename_lock(directory);
-  const auto lock = renames->for_rename();
-  const std::string from = path_in(directory, name), to = path_in(new_directory, new_name);
-  const int status = from.empty() || to.empty() ? -ESTALE : mounted->paths.rename(from.c_str(), to.c_str(), flags);
-  if (status == 0) mounted->inodes.rename({directory, name}, {new_directory, new_name}, (flags & RENAME_EXCHANGE) != 0);
-  return reply_with_status(status);
+  const InodeTable::Entry source{directory, name}, target{new_directory, new_name};
+  const auto rename = [&] {
+    const std::string from = path_in(directory, name), to = path_in(new_directory, new_name);
+    const int status = from.empty() || to.empty() ? -ESTALE : mounted->paths.rename(from.c_str(), to.c_str(), flags);
+    if (status == 0) mounted->inodes.rename(source, target, (flags & RENAME_EXCHANGE) != 0);
+    return reply_with_status(status);
+  };
+  return mounted->inodes.is_directory(source) || mounted->inodes.is_directory(target)
+             ? with_lock<RenameLock::Exclusive>(directory, rename)
+             : with_lock<RenameLock::Shared>(directory, rename);
 }
 
 // `reply` answers with the open file, and returns 0 if the kernel has taken it.
@@ -195,25 +233,22 @@ int hand_over(fuse_ino_t id, const struct stat& found, const FilePtr& file, cons
   return 0;
 }
 
-// A file that is open already may have lost its name, and be meant as /proc/self/fd/N. Older servers answer EINVAL.
 int open_file(fuse_ino_t id, fuse_file_info* asked) {
-  const auto open = [&](const char* path, u64 earlier) {
-    fuse_file_info info = *asked;
-    info.fh = earlier;
-    if (const int status = mounted->paths.open(path, &info); status != 0) return status;
-    const auto file = std::make_shared<OpenFile>(path, info);
+  constexpr int kForExec = 0x20;  // With this __FMODE_EXEC, the kernel will map the file with the size from its lookup.
+  constexpr int kMostTries = 3;   // Another request may open the inode meanwhile, and find another file.
+  const bool truncates = (asked->flags & O_TRUNC) != 0;
+  const auto reply = [&](const FilePtr& file) {
     struct stat found{};
     if (const int status = file->get_status(&found); status != 0) return status;
+    if ((asked->flags & kForExec) != 0 && !mounted->inodes.stands_for(id, found)) return -ESTALE;
     return hand_over(id, found, file, [](fuse_file_info* answer) { return fuse_reply_open(current_request, answer); });
   };
-  constexpr int kMostTries = 3;  // Another request may open the inode meanwhile, and find another file.
   int status = -ESTALE;
-  for (int tries = (asked->flags & O_TRUNC) != 0 ? 1 : kMostTries; tries > 0 && status == -ESTALE; --tries) {
-    const FilePtr earlier = callers_open_file(id);
-    status = earlier ? open(earlier->path.c_str(), earlier->info.fh) : -EIO;
-    if (status == -EIO || status == -EINVAL)
-      status = with_path(id, nullptr, [&](const char* path) { return open(path, 0); });
-  }
+  for (int tries = truncates ? 1 : kMostTries; tries > 0 && status == -ESTALE; --tries)
+    status = with_file_or_path(id, [&](const char* path, fuse_file_info* earlier) {
+      const int checked = truncates && earlier == nullptr ? check_path(id, path) : 0;
+      return checked != 0 ? checked : with_new_open(path, earlier, *asked, reply);
+    });
   return status;
 }
 
@@ -299,19 +334,17 @@ int read_directory(fuse_ino_t id, size_t size, off_t from, fuse_file_info* named
   return 0;
 }
 
-// An open file may have lost its name, so the nearest directory that is left answers for it.
 int get_space(fuse_ino_t id) {
   struct statvfs space{};
-  const FilePtr file = mounted->inodes.open_file(id);
-  int status = file ? -ENOENT : with_path(id, nullptr, [&](auto path) { return mounted->paths.statfs(path, &space); });
-  for (std::filesystem::path path = file ? file->path : "/"; status == -ENOENT && path != "/";)
-    status = mounted->paths.statfs((path = path.parent_path()).c_str(), &space);
+  const int status = with_file_or_path(
+      id, [&](const char* path, fuse_file_info* file) { return mounted->paths.get_space(path, &space, file); });
   if (status == 0) fuse_reply_statfs(current_request, &space);
   return status;
 }
 
 int check_access(fuse_ino_t id, int mode) {
-  return reply_with_status(with_path(id, nullptr, [&](const char* path) { return mounted->paths.access(path, mode); }));
+  return reply_with_status(with_file_or_path(
+      id, [&](const char* path, fuse_file_info* file) { return mounted->paths.check_access(path, mode, file); }));
 }
 
 void forget(fuse_req_t request, fuse_ino_t id, u64 lookups) {
@@ -327,7 +360,7 @@ void serve(fuse_req_t request, Arguments... arguments) {
 
 }  // namespace
 
-fuse_lowlevel_ops by_inodes(const fuse_operations& by_paths) {
+fuse_lowlevel_ops by_inodes(const PathOperations& by_paths) {
   mounted = new Mounted{by_paths, {}};
   return {.lookup = serve<look_up>,
           .forget = forget,

@@ -8,7 +8,14 @@
 namespace omig::tree {
 
 // An operation that gets an open file gets the path under which that was opened. If `open` finds a handle in its
-// argument, it is to open that file again. This can be called only once.
-fuse_lowlevel_ops by_inodes(const fuse_operations& by_paths);
+// argument, it is to open that file again.
+struct PathOperations : fuse_operations {
+  // These replace `access` and `statfs`, which take no open file.
+  int (*check_access)(const char* path, int mode, fuse_file_info* file);
+  int (*get_space)(const char* path, struct statvfs* into, fuse_file_info* file);
+};
+
+// This can be called only once.
+fuse_lowlevel_ops by_inodes(const PathOperations& by_paths);
 
 }  // namespace omig::tree

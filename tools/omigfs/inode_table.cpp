@@ -20,11 +20,12 @@ bool InodeTable::Inode::bind(const struct stat& found) {
 
 InodeTable::InodeTable() { inodes_[kRoot] = {.lookups = 1, .rename_lock = std::make_shared<RenameLock>()}; }
 
-// The mutex is held. Returns the inode that has had the name, or 0. That keeps its path, because the kernel may have
-// looked it up just before and be about to open it.
+// The mutex is held. Returns the inode that has had the name, or 0.
 u64 InodeTable::take_name(const Entry& entry) {
   const auto found = named_.extract(entry);
-  return found ? found.mapped() : 0;
+  if (!found) return 0;
+  inodes_.at(found.mapped()).entry = {};
+  return found.mapped();
 }
 
 void InodeTable::give_name(u64 id, const Entry& entry) {
@@ -33,6 +34,7 @@ void InodeTable::give_name(u64 id, const Entry& entry) {
   named_[entry] = id;
 }
 
+// An inode whose file another node has replaced keeps its path, because the kernel may be about to open it.
 u64 InodeTable::enter(const Entry& entry, const struct stat& found) {
   constexpr size_t kDepthOfNodes = 2;  // They are mfs/N.
   const std::lock_guard lock(mutex_);
@@ -62,7 +64,7 @@ void InodeTable::forget(u64 id, u64 lookups) {
 
 void InodeTable::remove(const Entry& entry) {
   const std::lock_guard lock(mutex_);
-  if (const u64 id = take_name(entry); id != 0) inodes_.at(id).entry = {};
+  take_name(entry);
 }
 
 void InodeTable::rename(const Entry& from, const Entry& to, bool exchanges) {
@@ -114,6 +116,17 @@ std::shared_ptr<OpenFile> InodeTable::open_file(u64 id, const Caller* opener) co
 bool InodeTable::is_open(u64 id) const {
   const std::lock_guard lock(mutex_);
   return inodes_.at(id).is_open();
+}
+
+bool InodeTable::stands_for(u64 id, const struct stat& found) const {
+  const std::lock_guard lock(mutex_);
+  return inodes_.at(id).number == found.st_ino;
+}
+
+bool InodeTable::is_directory(const Entry& entry) const {
+  const std::lock_guard lock(mutex_);
+  const auto found = named_.find(entry);
+  return found != named_.end() && S_ISDIR(inodes_.at(found->second).type);
 }
 
 }  // namespace omig::tree

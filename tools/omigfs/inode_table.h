@@ -5,6 +5,7 @@
 
 #include <sys/stat.h>
 
+#include <chrono>
 #include <map>
 #include <memory>
 #include <mutex>
@@ -18,21 +19,24 @@ namespace omig::tree {
 
 struct OpenFile;
 
-// Keeps paths true while they are in use. A waiting rename holds up new users, which could otherwise starve it.
+// Keeps paths true while they are in use. A waiting rename holds up new users, which could otherwise starve it. It does
+// so only for a moment, because one user may be waiting for a server that hangs.
 class RenameLock {
  public:
-  std::shared_lock<std::shared_mutex> for_use() {
-    const std::lock_guard turn(turn_);
-    return std::shared_lock(paths_);
-  }
-  std::unique_lock<std::shared_mutex> for_rename() {
-    const std::lock_guard turn(turn_);
-    return std::unique_lock(paths_);
+  using Shared = std::shared_lock<std::shared_timed_mutex>;
+  using Exclusive = std::unique_lock<std::shared_timed_mutex>;
+
+  // The result does not have the lock if the time has run out.
+  template <typename Lock>
+  Lock try_for(std::chrono::milliseconds patience) {
+    std::unique_lock turn(turn_);
+    if constexpr (std::is_same_v<Lock, Shared>) turn.unlock();
+    return Lock(paths_, patience);
   }
 
  private:
   std::mutex turn_;
-  std::shared_mutex paths_;
+  std::shared_timed_mutex paths_;
 };
 
 class InodeTable {
@@ -63,6 +67,8 @@ class InodeTable {
   // Returns its latest open file, if any. With an `opener`, only one that has those rights counts.
   std::shared_ptr<OpenFile> open_file(u64 id, const Caller* opener = nullptr) const;
   bool is_open(u64 id) const;
+  bool stands_for(u64 id, const struct stat& found) const;
+  bool is_directory(const Entry& entry) const;
 
  private:
   struct Inode {

@@ -208,7 +208,7 @@ int main(int argc, char** argv) {
   struct stat status{};
   if (realpath(place.c_str(), whole) == nullptr || stat(whole, &status) != 0)
     return say(errno == ENOTCONN
-                   ? fmt::format("cannot mount at {0}: its last server has died; run `fusermount3 -uz {0}` first", place)
+                   ? fmt::format("cannot mount at {0}: its server has died; run `fusermount3 -uz {0}` first", place)
                    : fmt::format("cannot mount at {}: {}", place, std::strerror(errno)));
   if (!S_ISDIR(status.st_mode)) return say(fmt::format("cannot mount at {}: not a directory", place));
   if (!foreground) close_range(3, ~0u, 0);  // a lock of whoever started it would be held for as long as it lives

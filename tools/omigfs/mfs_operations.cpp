@@ -157,6 +157,7 @@ int create_file(const char* path, mode_t mode, fuse_file_info* file) {
   if (!connection) return -error;
   const mfs::Call call{Op::open, at.path, {static_cast<u32>(file->flags), mode}, "", earlier ? earlier->handle : 0};
   const i64 handle = connection->call(call, is_caller_killed).result;
+  if (handle == -EINVAL && earlier != nullptr) return -EIO;  // An older server needs the path.
   if (handle < 0) return static_cast<int>(handle);
   file->direct_io = 1;
   file->fh = reinterpret_cast<u64>(
@@ -216,14 +217,14 @@ int give_name(Op op, const char* from, const char* to, u32 flags) {
   return Location(from).node == target.node ? status_of(from, {op, "", {flags}, target.path}) : -EXDEV;
 }
 
-int get_space(const char* path, struct statvfs* into) {
+int get_space(const char* path, struct statvfs* into, fuse_file_info* file) {
   const Location at(path);
   *into = {.f_bsize = 512, .f_namemax = NAME_MAX};
-  return at.is_remote() ? copy_reply(call_node(at, {Op::space}), into) : 0;
+  return at.is_remote() ? copy_reply(call_node(at, {Op::space}, file), into) : 0;
 }
 
-int check_access(const char* path, int mode) {
-  return Location(path).is_remote() ? status_of(path, {Op::access, "", {static_cast<u32>(mode)}}) : 0;
+int check_access(const char* path, int mode, fuse_file_info* file) {
+  return Location(path).is_remote() ? status_of(path, {Op::access, "", {static_cast<u32>(mode)}}, file) : 0;
 }
 int sync_file(const char* path, int, fuse_file_info* file) {
   return Location(path).is_remote() ? status_of(path, {Op::sync}, file) : 0;
@@ -245,30 +246,30 @@ int link_file(const char* from, const char* to) { return give_name(Op::link, fro
 
 }  // namespace
 
-fuse_operations with_mfs(const fuse_operations& others, const std::string& state_dir, const std::string& mount_point) {
+PathOperations with_mfs(const fuse_operations& others, const std::string& state_dir, const std::string& mount_point) {
   mounted = new Mounted{others, mount_point, MfsNodes(state_dir)};
-  return {.getattr = get_attributes,
-          .readlink = read_link,
-          .mkdir = make_directory,
-          .unlink = remove_file,
-          .rmdir = remove_directory,
-          .symlink = make_symlink,
-          .rename = rename_file,
-          .link = link_file,
-          .chmod = set_mode,
-          .chown = set_owner,
-          .truncate = truncate_file,
-          .open = open_file,
-          .read = read_bytes,
-          .write = write_bytes,
-          .statfs = get_space,
-          .flush = flush_file,
-          .release = release_file,
-          .fsync = sync_file,
-          .readdir = read_directory,
-          .access = check_access,
-          .create = create_file,
-          .utimens = set_times};
+  return {{.getattr = get_attributes,
+           .readlink = read_link,
+           .mkdir = make_directory,
+           .unlink = remove_file,
+           .rmdir = remove_directory,
+           .symlink = make_symlink,
+           .rename = rename_file,
+           .link = link_file,
+           .chmod = set_mode,
+           .chown = set_owner,
+           .truncate = truncate_file,
+           .open = open_file,
+           .read = read_bytes,
+           .write = write_bytes,
+           .flush = flush_file,
+           .release = release_file,
+           .fsync = sync_file,
+           .readdir = read_directory,
+           .create = create_file,
+           .utimens = set_times},
+          check_access,
+          get_space};
 }
 
 }  // namespace omig::tree

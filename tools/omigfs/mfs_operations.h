@@ -2,11 +2,11 @@
 // The directory mfs/ of omigfs, in which N/PATH is node N's file (docs/internals/mfs.md).
 #pragma once
 
-#include "tools/omigfs/fuse_request.h"
+#include "tools/omigfs/inode_operations.h"
 
 namespace omig::tree {
 
 // Returns operations that serve mfs/ and leave all other paths to `others`. It can be called only once.
-fuse_operations with_mfs(const fuse_operations& others, const std::string& state_dir, const std::string& mount_point);
+PathOperations with_mfs(const fuse_operations& others, const std::string& state_dir, const std::string& mount_point);
 
 }  // namespace omig::tree

@@ -35,7 +35,8 @@ mkdir -p a/b; seq 50000 >a/f; echo more >>a/f; cp -p a/f copy; truncate -s 9 cop
 ln -s a/b soft; chmod 604 hard; touch -d @5.25 hard; touch -h -d @7 soft; sync a/f; cp /bin/echo e; ./e runs; rm e
 stat -c '%n %a %h %s %u %g %.2Y' a/f soft; cksum hard soft/g; test hard -ef a/f; readlink soft; stat -fc %l .
 rmdir a || mkdir a || cat none || test -x hard || find . -printf '%p %y %m\\n' | sort
-exec 3<a/f; mv a c; cksum c/f; rm -rf c soft hard; ls -A; cksum /dev/fd/3; stat -Lc %h /dev/fd/3; stat -Lfc %l /dev/fd/3
+exec 3<a/f; mv a c; cksum c/f; rm -rf c soft hard; ls -A; sort /dev/fd/3 | cksum
+perl -e 'truncate q(/dev/fd/3), 5 or die'; stat -Lc '%h %s' /dev/fd/3; stat -Lfc %l /dev/fd/3
 """
 
 
@@ -335,10 +336,20 @@ class MfsReplacements(WithMfs):
             self.assertRaises(PermissionError, open, self.data / "f")
             self.assertRaises(PermissionError, os.chmod, self.data / "f", 0o666)
 
+    def test_a_replacement_is_not_truncated_through_the_old_files_descriptor(self) -> None:
+        self.replace("f", b"old")
+        (self.disk / "f").chmod(0o666)
+        with open(self.data / "f", "rb", 0) as file:
+            self.replace("f", b"new")
+            (self.disk / "f").chmod(0o666)
+            with acting_as(USER), contextlib.suppress(OSError):
+                os.close(os.open(f"/proc/self/fd/{file.fileno()}", os.O_WRONLY | os.O_TRUNC))
+        self.assertEqual((self.disk / "f").read_bytes(), b"new")
+
     def test_no_path_is_wrong_while_its_directory_is_renamed_here(self) -> None:
         (self.data / "a").mkdir()
-        (self.data / "a/f").write_text("x")
-        with subprocess.Popen(["sh", "-ec", "for _ in $(seq 300); do read _ <f || test -s f; done"],
+        (self.data / "a/f").write_text("x\n")
+        with subprocess.Popen(["sh", "-ec", "for _ in $(seq 300); do read _ <f; test -s f; done"],
                               cwd=self.data / "a") as reader:
             while reader.poll() is None:
                 os.rename(self.data / "a", self.data / "b")
