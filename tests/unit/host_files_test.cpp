@@ -48,6 +48,19 @@ TEST(HostFiles, WhatOthersMayWriteIsNotMapped) {
   fs::remove_all(name);
 }
 
+TEST(HostFiles, WhatMayBeOverwrittenInPlaceIsCopied) {
+  const test::TemporaryDirectory store, place;
+  chmod(place.path().c_str(), 0755);
+  const image::File file{place / "program", 3, kHashOfAbc};
+  std::ofstream(file.path) << "abc";
+  chmod(file.path.c_str(), 0644);
+  FileCatalogue catalogue(store.path());
+  EXPECT_FALSE(catalogue.open_same(file, Reader::anybody));
+  const Fd copy = catalogue.copy_own(file, std::chrono::steady_clock::time_point::max());
+  std::ofstream(file.path) << "new";
+  EXPECT_EQ(read_to_end(copy.get(), 9), "abc");
+}
+
 TEST(HostFiles, WhatOthersMayWriteIsCopiedOnlyIfItIsTheSame) {
   const test::TemporaryDirectory store;
   chmod(store.path().c_str(), 0755);

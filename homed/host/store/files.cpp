@@ -239,7 +239,13 @@ std::vector<std::string> FileCatalogue::versions() const {
 
 Fd FileCatalogue::open_same(const image::File& file, Reader reader, std::string_view version) {
   if (file.digest_hex.empty()) return Fd();
-  if (Fd fd = open_if_same(file.path, file, reader)) return fd;
+  // Whoever overwrites a program on this node cannot know that a guest runs it, and gets no ETXTBSY. Packages only
+  // replace their files, and large ones would crowd the store.
+  constexpr u64 kMostCopiedBytes = 64 << 20;
+  const bool must_be_copied = reader == Reader::anybody && can_be_sent(file) && file.size_bytes <= kMostCopiedBytes &&
+                              !is_installed_file(file.path) && !file.path.starts_with("/opt/") &&
+                              !file.path.starts_with(state_dir_ + '/');
+  if (Fd fd = must_be_copied ? Fd() : open_if_same(file.path, file, reader)) return fd;
   Fd sent = is_name_of_version(version) ? open_if_same(path_of_content(state_dir_, version), file) : Fd();
   if (!sent) sent = open_if_same(sent_path(file), file);
   if (sent) note_use(sent.get());
