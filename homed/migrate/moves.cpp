@@ -229,11 +229,14 @@ awaitable<MoveResult> Moves::migrate(i32 pid, std::string where, Asker asker) {
     target = d_.window.find(where);
   }
   if (process != nullptr) {
+    const bool was_away = process->where == Where::away;
     MoveResult result = co_await move_local(pid, process, target);
     // It has just left that host: by an exec, which happens at home, or by its end. A moment later that shows. Or its
     // child has left a vfork by an exec and runs already, while the word of that is still on its way to the guest.
     // In the middle of an exec a process has no engine, and no code from which it could be given one.
-    const auto passes = [](ErrorCode code, int tries) {
+    const auto passes = [&](ErrorCode code, int tries) {
+      const Process* const now = was_away && tries == 0 ? d_.processes.look_at(pid, now_ms()) : nullptr;
+      if (code == ErrorCode::busy) return now != nullptr && now->where == Where::home;  // It goes by way of home.
       return code == ErrorCode::no_guest || code == ErrorCode::in_vfork || (code == ErrorCode::no_engine && tries < 3);
     };
     asio::steady_timer timer(d_.io);

@@ -142,6 +142,15 @@ def is_right(view, name):
             self.away.move(node)
             self.assertEqual(self.away.run("[name for name in views if not is_right(views[name], name)]"), ["[]"])
 
+    def test_one_order_is_enough_if_the_way_leads_through_home(self):
+        worker = Worker(self.root)
+        self.addCleanup(worker.close)
+        worker.move("node2")
+        Path("new").write_text("recent")
+        worker.run("view = mmap.mmap(os.open('new', os.O_RDONLY), 0, mmap.MAP_SHARED, mmap.PROT_READ)")
+        self.assertEqual(homed({"op": "migrate", "pid": worker.pid, "to": "node3"}).get("node"), "node3")
+        self.assertEqual(worker.run("view[:]"), ["b'recent'"])
+
     def test_odd_names_are_listed_as_at_home(self):
         for name in b"caf\xe9", b"a\nb":
             Path(os.fsdecode(name)).write_bytes(name)
