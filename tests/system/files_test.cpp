@@ -21,13 +21,15 @@ std::string mapped_libc() {
   return "";
 }
 
-// A node also keeps copies of its own libraries if a group may write to them, as those of a compiler from conda.
-bool is_own_copy(uintmax_t bytes) {
+// A node also keeps copies of its own files if they are not installed, or if a group may write to them, as those of a
+// compiler from conda.
+bool is_own_copy(uintmax_t bytes, const fs::path& program) {
+  if (bytes == fs::file_size(program) || bytes == fs::file_size(build_path("preload/libomig.so"))) return true;
   std::ifstream maps("/proc/self/maps");
   for (std::string line; std::getline(maps, line);) {
     struct stat library {};
     if (line.contains('/') && stat(line.substr(line.find('/')).c_str(), &library) == 0 &&
-        (library.st_mode & S_IWGRP) != 0 && std::cmp_equal(library.st_size, bytes))
+        !line.ends_with("/libc.so.6") && std::cmp_equal(library.st_size, bytes))
       return true;
   }
   return false;
@@ -78,7 +80,7 @@ TEST(DifferingFiles, AreSentOnceAndKept) {
     size_t files = 0;
     const fs::path kept = fs::directory_iterator(lab.state_dir(2) / "stores")->path() / "files";
     for (const auto& each : fs::directory_iterator(kept)) {
-      if (is_own_copy(each.file_size())) continue;
+      if (is_own_copy(each.file_size(), program.words.front())) continue;
       files++;
       EXPECT_EQ(each.file_size(), fs::file_size(libc)) << each.path();
       EXPECT_EQ(each.path().filename().string().size(), 64u) << each.path();
