@@ -19,10 +19,10 @@ class SignalLink {
   static constexpr u64 kAll = ~0ULL;
   using PinRead = std::function<void(std::vector<u8> bytes)>;
 
-  // `signalfds` are the signals that a signalfd at home reads. `is_ending` ends waits for the deputy's answer.
   enum class Answer : u8 { given, missing, stopped };
 
-  // The two functions are called with the mutex held. The second tells whether home's process is stopped.
+  // `signalfds` are the signals that a signalfd at home reads. `is_ending` ends waits for the deputy's answer, and
+  // `is_stopped` those of a move. Both are called with the mutex held.
   SignalLink(SealedLink link, u64 signalfds, std::function<bool()> is_ending, std::function<bool()> is_stopped)
       : link_(std::move(link)),
         is_ending_(std::move(is_ending)),
