@@ -22,15 +22,13 @@ Json totals() {
           {"cache_misses", host_counters.cache_misses.load()}};
 }
 
-Json largest_waits(const Guest& guest) {
-  constexpr size_t kMost = 8;
+Json waits_by_count(const Guest& guest) {
   std::multimap<u64, Json, std::greater<>> by_count;
   for (const auto& [what, count] : guest.calls.waits())
     by_count.emplace(count, Json{{"call", what.first}, {"reason", what.second}, {"count", count}});
-  Json largest = Json::array();
-  for (const auto& [count, wait] : by_count)
-    if (largest.size() < kMost) largest.push_back(wait);
-  return largest;
+  Json waits = Json::array();
+  for (const auto& [count, wait] : by_count) waits.push_back(wait);
+  return waits;
 }
 
 // A guest that waits for its stopped deputy takes the signal only after the reply, and so sleeps on.
@@ -163,7 +161,7 @@ Json OrderDesk::list(const Json& message, const Order& order, const Visits& visi
       if ((!changes_only || !is_same) && described.size() < kMostDescribed) {
         described.push_back(describe(*visit, *guest));
         if (order.pid != 0)
-          described.back().update({{"waits", largest_waits(*guest)},
+          described.back().update({{"waits", waits_by_count(*guest)},
                                    {"cache_off", guest->cache.names.why_off()},
                                    {"direct_off", guest->cache.contents.direct().why_off()},
                                    {"direct_bytes", guest->cache.contents.direct().bytes()}});

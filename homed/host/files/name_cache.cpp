@@ -112,8 +112,9 @@ bool NameCache::covers(HomeTid pid, News& news) {
 // A sync signal may have been lost, so it is waited for only about as long as asking would take.
 void NameCache::catch_up(Lock& lock, HomeTid pid, News& news) {
   const auto is_decided = [&] { return news.coverage(true_as_of_, tickets_) != News::Coverage::announced; };
-  answered_.wait_for(lock, round_trip_ + std::chrono::microseconds(200), is_decided);
-  if (!covers(pid, news)) await(lock, ask({.pid = pid.value}, {}), WaitReason::invalidations);
+  const bool is_late = !answered_.wait_for(lock, round_trip_ + std::chrono::microseconds(200), is_decided);
+  if (!covers(pid, news))
+    await(lock, ask({.pid = pid.value}, {}), is_late ? WaitReason::late_ticket : WaitReason::invalidations);
 }
 
 u64 NameCache::expire_confirmations() {

@@ -16,7 +16,7 @@ import termios
 import unittest
 from pathlib import Path
 
-from workers import SETTLED, Case, Worker, forced_returns, homed, until, waits_in, waits_of
+from workers import LATE_TICKET, SETTLED, Case, Worker, forced_returns, homed, until, waits_in, waits_of
 
 
 class Names(Case):
@@ -105,6 +105,13 @@ class Names(Case):
                 continue
             if words[1:2] == [b"mover"] and state in words:
                 os.kill(int(entry.name), number)
+
+    def test_a_ticket_saves_the_question_behind_a_reply(self):
+        """The bound is so wide because a busy machine makes many tickets late."""
+        self.same("stat('d/f')")
+        step = "for _ in range(300): os.chdir('.'), stat('d/f')"
+        self.assertLess(waits_in(self.away, step, reason="recent changes"), 30)
+        self.assertLess(waits_in(self.away, step, reason=LATE_TICKET), 290)
 
     def test_the_file_server_may_die(self):
         self.same("stat('d/f')")

@@ -9,9 +9,11 @@ import sys
 import tempfile
 import time
 import unittest
+from collections import Counter
 from pathlib import Path
 
 SETTLED = os.path.realpath(os.__file__)  # It has not changed for a long time.
+LATE_TICKET = "a busy file server"
 
 
 def homed(request, node=None):
@@ -23,15 +25,29 @@ def homed(request, node=None):
             return json.loads(f.readline())
 
 
+class Total(int):
+    """A number of waits that shows its calls and reasons when an assertion fails."""
+
+    def __new__(cls, parts):
+        total = super().__new__(cls, parts.total())
+        total.parts = parts
+        return total
+
+    def __repr__(self):
+        return f"{int(self)} {dict(self.parts.most_common(5))}"
+
+
 def waits_of(worker, **wanted):
-    return sum(wait["count"] for wait in homed({"op": "why", "pid": worker.pid})["waits"]
-               if wanted.items() <= wait.items())
+    """Waits for a late ticket count only if they are asked for, because the machine's load decides their number."""
+    waits = [wait for wait in homed({"op": "why", "pid": worker.pid})["waits"]
+             if wanted.items() <= wait.items() and (wait["reason"] != LATE_TICKET or "reason" in wanted)]
+    return Total(Counter({(wait["call"], wait["reason"]): wait["count"] for wait in waits}))
 
 
 def waits_in(worker, step, **wanted):
     before = waits_of(worker, **wanted)
     worker.run(step)
-    return waits_of(worker, **wanted) - before
+    return Total(waits_of(worker, **wanted).parts - before.parts)
 
 
 def until(condition):

@@ -2,6 +2,7 @@
 #include "tools/omctl/cmd/why_tables.h"
 
 #include <algorithm>
+#include <ranges>
 
 #include "lib/base/fields.h"
 #include "tools/omctl/client.h"
@@ -30,10 +31,11 @@ void print_calls_of_stay(const Json& answer) {
 
 void print_waits(const Json& waits) {
   constexpr std::string_view kRow = "{:>7}  {:<18} {}";
+  constexpr size_t kMostRows = 8;
   if (waits.empty()) return;
   fmt::print("\n");
   print_line(kRow, "WAITS", "IN", "FOR");
-  for (const Json& wait : waits)
+  for (const Json& wait : waits | std::views::take(kMostRows))
     print_line(kRow, field<u64>(wait, "count", 0), text_field(wait, "call"), text_field(wait, "reason"));
 }
 
