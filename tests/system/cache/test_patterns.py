@@ -224,7 +224,8 @@ def count_watched(paths):
         try:
             if {b"mover", os.environb[b"OMIG_DIR"]} <= set((process / "cmdline").read_bytes().split(b"\0")):
                 watches = "".join(each.read_text() for each in process.glob("fdinfo/*"))
-                return sum(f" ino:{os.stat(path).st_ino:x} " in watches for path in paths)
+                inodes = set(watches.split())
+                return sum(f"ino:{os.stat(path).st_ino:x}" in inodes for path in paths)
         except OSError:
             continue
     return None
@@ -242,7 +243,7 @@ class Watches(PatternCase):
         self.away.move("home")
         for part in range(0, len(names), 100):
             self.native.run(f"[cat(name) for name in {names[part:part + 100]}]")
-            count_watched(names)  # The server gets to take the events in several turns.
+            count_watched(names[:1])  # The server gets to take the events in several turns.
         self.away.move("node2")
         self.away.run("stat('d/f')")
         return (count_watched(names) or 0) > len(names) / 2
