@@ -76,19 +76,21 @@ bool may_be_probe(u32 nr) {
   }
 }
 
-bool probes_one_of_ours(const wire::Call& call) {
-  const auto fd = static_cast<i32>(call.args[0]);
-  if (!may_be_probe(call.nr) || fd < 0 || static_cast<u32>(fd) < load(&state().ours_from)) return false;
+// A free number could become ours before the call is made. Only a call with a path may succeed on one.
+bool probes_in_vain(const wire::Call& call) {
+  const auto fd = static_cast<u32>(call.args[0]);
+  if (!may_be_probe(call.nr) || static_cast<i32>(fd) < 0 || fd < load(&state().ours_from)) return false;
+  const bool has_path = call.nr == __NR_newfstatat || call.nr == __NR_statx;
   lock();
-  const bool is_ours = next_of_ours(static_cast<u32>(fd)) == static_cast<u32>(fd);
+  const bool is_bad = next_of_ours(fd) == fd || (!has_path && !is_open(fd));
   unlock();
-  return is_ours;
+  return is_bad;
 }
 
 }  // namespace
 
 bool call_around_ours(const wire::Call& call, i64* ret) {
-  if (probes_one_of_ours(call)) {
+  if (probes_in_vain(call)) {
     *ret = -EBADF;
     return true;
   }
