@@ -27,9 +27,11 @@ bool is_own_copy(uintmax_t bytes, const fs::path& program) {
   if (bytes == fs::file_size(program) || bytes == fs::file_size(build_path("preload/libomig.so"))) return true;
   std::ifstream maps("/proc/self/maps");
   for (std::string line; std::getline(maps, line);) {
+    const std::string path = line.substr(std::min(line.find('/'), line.size()));
+    const bool is_installed = path.starts_with("/usr/") || path.starts_with("/lib") || path.starts_with("/opt/");
     struct stat library {};
-    if (line.contains('/') && stat(line.substr(line.find('/')).c_str(), &library) == 0 &&
-        !line.ends_with("/libc.so.6") && std::cmp_equal(library.st_size, bytes))
+    if (stat(path.c_str(), &library) == 0 && (!is_installed || (library.st_mode & 022) != 0) &&
+        std::cmp_equal(library.st_size, bytes))
       return true;
   }
   return false;
