@@ -235,9 +235,10 @@ awaitable<MoveResult> Moves::migrate(i32 pid, std::string where, Asker asker) {
     // child has left a vfork by an exec and runs already, while the word of that is still on its way to the guest.
     // In the middle of an exec a process has no engine, and no code from which it could be given one.
     const auto passes = [&](ErrorCode code, int tries) {
+      if (code == ErrorCode::no_engine) return tries < 3;
+      if (code != ErrorCode::busy) return code == ErrorCode::no_guest || code == ErrorCode::in_vfork;
       const Process* const now = was_away && tries == 0 ? d_.processes.look_at(pid, now_ms()) : nullptr;
-      if (code == ErrorCode::busy) return now != nullptr && now->where == Where::home;  // It goes by way of home.
-      return code == ErrorCode::no_guest || code == ErrorCode::in_vfork || (code == ErrorCode::no_engine && tries < 3);
+      return now != nullptr && now->where == Where::home;  // It goes by way of home.
     };
     asio::steady_timer timer(d_.io);
     for (int i = 0; i < 25 && !result.ok && passes(result.code, i); ++i) {

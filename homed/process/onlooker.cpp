@@ -84,7 +84,7 @@ std::string said_to_homed(std::string_view environment) {
   for (const char* name : {"OMIG_DIR", cluster::kJobVariable, monitor::kJobIdVariable})
     if (const auto value = environment_variable(environment, name))
       said += std::string(name) + "=" + value->substr(0, kMostText) + '\0';
-  if (environment_variable(environment, "LD_PRELOAD").value_or("").find("libomig") != std::string::npos)
+  if (preloads_libomig(environment))
     said += std::string("LD_PRELOAD=libomig.so") + '\0';  // The whole list may be too long.
   return said;
 }

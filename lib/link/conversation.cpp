@@ -3,6 +3,7 @@
 
 #include <fcntl.h>
 #include <openssl/err.h>
+#include <poll.h>
 
 #include <cerrno>
 #include <cstring>
@@ -266,6 +267,11 @@ bool Conversation::write(const void* data, size_t bytes, milliseconds timeout) {
     bytes -= put;
   }
   return true;
+}
+
+bool Conversation::has_peer_closed() const {
+  pollfd end{fd(), POLLRDHUP, 0};
+  return poll(&end, 1, 0) > 0;
 }
 
 bool Conversation::write_later(const void* data, size_t bytes) {

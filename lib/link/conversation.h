@@ -70,6 +70,7 @@ class Conversation final : public ByteSource {
   bool valid() const { return fd_.valid(); }
   explicit operator bool() const { return valid(); }
   int fd() const { return fd_.get(); }
+  bool has_peer_closed() const;  // Its last messages may still be unread.
   void end() { *this = Conversation(); }
   // What the links of the visit that this move begins make their keys of (lib/wire/link.h): the same at both ends.
   // It is exported from the session (RFC 8446, 7.5), which must be valid.

@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "lib/mfs/connection.h"
 
-#include <poll.h>
 
 #include <climits>
 
@@ -96,8 +95,7 @@ std::vector<std::string> Connection::read_blocks(u32 handle, u64 from, u64 bytes
 bool Connection::is_usable() {
   const std::unique_lock lock(mutex_, std::try_to_lock);
   if (!lock) return true;
-  pollfd end{server_.fd(), POLLRDHUP, 0};
-  return server_ && poll(&end, 1, 0) <= 0 &&
+  return server_ && !server_.has_peer_closed() &&
          (open_files_ > 0 || std::chrono::steady_clock::now() - used_at_ < kIdleLimit / 2);
 }
 

@@ -32,12 +32,6 @@ bool is_withdrawn(const Fd& homed) {
   return poll(&end, 1, 0) > 0;
 }
 
-// It has reported a failure to its program, which may have written newer bytes since.
-bool has_given_up(const Conversation& client) {
-  pollfd end{client.fd(), POLLRDHUP, 0};
-  return poll(&end, 1, 0) > 0;
-}
-
 // TLS may have read ahead, so the socket cannot tell whether a call has come.
 std::optional<Call> next_call(Conversation& client, const Fd& homed, bool may_idle) {
   constexpr std::chrono::seconds kLookEvery{2};
@@ -49,8 +43,9 @@ std::optional<Call> next_call(Conversation& client, const Fd& homed, bool may_id
       head.data_bytes > kMostTransferBytes)
     return std::nullopt;
   Call call{head.op, std::string(head.path_bytes, '\0'), head.args, std::string(head.data_bytes, '\0'), head.handle};
+  // A client that has closed has reported a failure to its program, which may have written newer bytes since.
   if (!client.read(call.path.data(), call.path.size()) ||
-      !client.read(call.data.data(), call.data.size(), kIdleLimit) || is_withdrawn(homed) || has_given_up(client))
+      !client.read(call.data.data(), call.data.size(), kIdleLimit) || is_withdrawn(homed) || client.has_peer_closed())
     return std::nullopt;
   return call;
 }

@@ -9,6 +9,7 @@
 
 #include <algorithm>
 #include <array>
+#include <csignal>
 #include <cstring>
 
 #include "lib/image/disk_checkpoint.h"
@@ -100,6 +101,9 @@ std::optional<ProcStat> parse_stat(std::string_view text) {
   stat.leads_group = integer(5) == stat.pid;
   stat.foreground = integer(7) != 0 && integer(5) == integer(8);
   stat.exiting = (number(9) & kPfExiting) != 0;
+  // A fatal signal leaves SIGKILL pending for each thread. One that is closing its files has PF_SIGNALED instead.
+  constexpr u64 kPfSignaled = 0x400, kPfDumpCore = 0x200;
+  stat.is_killed = (number(9) & (kPfSignaled | kPfDumpCore)) == kPfSignaled || (number(31) & 1 << (SIGKILL - 1)) != 0;
   constexpr u64 kPfKernelThread = 0x200000;
   stat.is_kernel_thread = (number(9) & kPfKernelThread) != 0;
   constexpr u64 kPfForkNoExec = 0x40;
@@ -287,6 +291,10 @@ std::optional<std::string> environment_variable(std::string_view environ_block, 
       return std::string(entry.substr(name.size() + 1));
   }
   return std::nullopt;
+}
+
+bool preloads_libomig(std::string_view environ_block) {
+  return environment_variable(environ_block, "LD_PRELOAD").value_or("").contains("libomig");
 }
 
 }  // namespace omig

@@ -48,6 +48,7 @@ struct ProcStat {
   pid_t ppid = 0;
   pid_t living_tid = 0;     // read_stat() has taken the state from this thread, unless it is 0.
   bool exiting = false;     // The task has begun to exit, so its memory and its executable may be gone.
+  bool is_killed = false;   // A signal is ending the task, and it is not dumping core.
   bool foreground = false;  // Its process group is the foreground group of its terminal.
   bool leads_group = false;
   bool is_kernel_thread = false;
@@ -129,5 +130,6 @@ const std::vector<std::string>& cpu_flags();
 // --- environ
 
 std::optional<std::string> environment_variable(std::string_view environ_block, std::string_view name);
+bool preloads_libomig(std::string_view environ_block);
 
 }  // namespace omig

@@ -7,7 +7,7 @@
 #include <fuse_lowlevel.h>
 
 #include <algorithm>
-#include <csignal>
+#include <optional>
 
 #include "lib/os/proc.h"
 #include "tools/omigfs/caller.h"
@@ -15,12 +15,14 @@
 namespace omig::tree {
 
 inline thread_local fuse_req_t current_request = nullptr;  // It is valid until it has been answered.
+inline thread_local std::optional<Caller> current_caller;  // It is kept because libfuse reads the groups from /proc.
 
 inline pid_t calling_thread() { return fuse_req_ctx(current_request)->pid; }
 
-inline Caller caller() {
+inline const Caller& caller() {
+  if (current_caller) return *current_caller;
   const fuse_ctx* context = fuse_req_ctx(current_request);
-  Caller caller{context->uid, context->gid, {}};
+  Caller& caller = current_caller.emplace(Caller{context->uid, context->gid, {}});
   if (caller.uid == 0 || geteuid() != 0) return caller;
   caller.groups.resize(1024);
   const int count = fuse_req_getgroups(current_request, static_cast<int>(caller.groups.size()), caller.groups.data());
@@ -33,17 +35,10 @@ inline pid_t process_of(pid_t thread) {
   return leading_integer<pid_t>(status_field(omig::read_file(proc_file(thread, "status")), "Tgid"));
 }
 
-// A fatal signal leaves SIGKILL pending for each thread. One that is closing its files has PF_SIGNALED instead, and
-// so has one that dumps core, whose writes must go on.
+// The writes of a thread that dumps core must go on.
 inline bool is_caller_killed() {
-  constexpr u64 kSignaled = 0x400, kDumpsCore = 0x200;
-  constexpr size_t kFlagsAt = 6, kPendingAt = 28;  // These count from the field behind the name.
-  const std::string stat = omig::read_file(proc_file(calling_thread(), "stat"));
-  if (!stat.contains(") ")) return false;
-  const auto fields = split_at(std::string_view(stat).substr(stat.rfind(") ") + 2), ' ');
-  return fields.size() > kPendingAt &&
-         ((leading_integer<u64>(fields[kFlagsAt]) & (kSignaled | kDumpsCore)) == kSignaled ||
-          (leading_integer<u64>(fields[kPendingAt]) & 1 << (SIGKILL - 1)) != 0);
+  const std::optional<ProcStat> stat = read_raw_stat(calling_thread());
+  return stat && stat->is_killed;
 }
 
 // The kernel takes ENOSYS for "this file system has no such operation", and never asks again.

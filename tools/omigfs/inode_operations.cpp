@@ -70,7 +70,7 @@ int with_path(fuse_ino_t id, const char* name, const Use& use) {
 
 FilePtr callers_open_file(fuse_ino_t id) {
   if (!mounted->inodes.is_open(id)) return nullptr;
-  const Caller who = caller();
+  const Caller& who = caller();
   return mounted->inodes.open_file(id, &who);
 }
 
@@ -355,6 +355,7 @@ void forget(fuse_req_t request, fuse_ino_t id, u64 lookups) {
 template <auto Handler, typename... Arguments>
 void serve(fuse_req_t request, Arguments... arguments) {
   current_request = request;
+  current_caller.reset();
   if (const int status = guarded([&] { return Handler(arguments...); }); status != 0) fuse_reply_err(request, -status);
 }
 

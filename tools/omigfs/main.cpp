@@ -32,46 +32,36 @@ std::string state_dir;  // set before the mount
 tree::Ask ask() { return tree::ask_as(state_dir, caller()); }
 
 int get_attributes(const char* path, struct stat* into, fuse_file_info*) {
-  return guarded([&] {
-    tree::Attributes attributes;
-    const int status = tree::look(ask(), path, &attributes);
-    if (status < 0) return status;
-    *into = {};
-    into->st_mode = attributes.mode;
-    into->st_nlink = S_ISDIR(attributes.mode) ? 2 : 1;
-    into->st_uid = geteuid() == 0 ? attributes.uid : geteuid();
-    into->st_gid = geteuid() == 0 ? attributes.gid : getegid();
-    return 0;
-  });
+  tree::Attributes attributes;
+  const int status = tree::look(ask(), path, &attributes);
+  if (status < 0) return status;
+  *into = {};
+  into->st_mode = attributes.mode;
+  into->st_nlink = S_ISDIR(attributes.mode) ? 2 : 1;
+  into->st_uid = geteuid() == 0 ? attributes.uid : geteuid();
+  into->st_gid = geteuid() == 0 ? attributes.gid : getegid();
+  return 0;
 }
 
 int read_directory(const char* path, void* buffer, fuse_fill_dir_t fill, off_t, fuse_file_info*, fuse_readdir_flags) {
-  return guarded([&] {
-    std::vector<std::string> names{".", ".."};
-    const int status = [&] {
-      std::vector<std::string> inside;
-      const int result = tree::list(ask(), path, &inside);
-      names.insert(names.end(), inside.begin(), inside.end());
-      return result;
-    }();
-    if (status < 0) return status;
-    for (const std::string& name : names) fill(buffer, name.c_str(), nullptr, 0, fuse_fill_dir_flags{});
-    return 0;
-  });
+  std::vector<std::string> names{".", ".."};
+  std::vector<std::string> inside;
+  if (const int status = tree::list(ask(), path, &inside); status < 0) return status;
+  names.append_range(inside);
+  for (const std::string& name : names) fill(buffer, name.c_str(), nullptr, 0, fuse_fill_dir_flags{});
+  return 0;
 }
 
 int open_file(const char* path, fuse_file_info* file) {
-  return guarded([&] {
-    file->direct_io = 1;  // its length is known when it is read
-    file->nonseekable = 0;
-    file->fh = 0;
-    if ((file->flags & O_ACCMODE) == O_WRONLY) return 0;
-    auto text = std::make_unique<std::string>();
-    const int status = tree::read(ask(), path, text.get());
-    if (status < 0) return status;
-    file->fh = reinterpret_cast<uint64_t>(text.release());
-    return 0;
-  });
+  file->direct_io = 1;  // its length is known when it is read
+  file->nonseekable = 0;
+  file->fh = 0;
+  if ((file->flags & O_ACCMODE) == O_WRONLY) return 0;
+  auto text = std::make_unique<std::string>();
+  const int status = tree::read(ask(), path, text.get());
+  if (status < 0) return status;
+  file->fh = reinterpret_cast<uint64_t>(text.release());
+  return 0;
 }
 
 int read_file(const char*, char* buffer, size_t size, off_t from, fuse_file_info* file) {
@@ -82,30 +72,26 @@ int read_file(const char*, char* buffer, size_t size, off_t from, fuse_file_info
 }
 
 int write_file(const char* path, const char* data, size_t size, off_t, fuse_file_info*) {
-  return guarded([&] {
-    tree::Ask as_caller = ask();
-    std::string text(data, size);
-    const pid_t moved = tree::moved_by(path);
-    if (moved != 0 && moved == process_of(tree::calling_thread())) {
-      // It waits for us, and whoever waits in the kernel cannot be frozen. openMosix took such a word for a wish, too.
-      std::thread([as_caller, path = std::string(path), text] {
-        guarded([&] { return tree::write(as_caller, path, text); });
-      }).detach();
-      return static_cast<int>(size);
-    }
-    const int status = tree::write(as_caller, path, text);
-    return status < 0 ? status : static_cast<int>(size);
-  });
+  tree::Ask as_caller = ask();
+  std::string text(data, size);
+  const pid_t moved = tree::moved_by(path);
+  if (moved != 0 && moved == process_of(tree::calling_thread())) {
+    // It waits for us, and whoever waits in the kernel cannot be frozen. openMosix took such a word for a wish, too.
+    std::thread([as_caller, path = std::string(path), text] {
+      guarded([&] { return tree::write(as_caller, path, text); });
+    }).detach();
+    return static_cast<int>(size);
+  }
+  const int status = tree::write(as_caller, path, text);
+  return status < 0 ? status : static_cast<int>(size);
 }
 
 int read_link(const char* path, char* into, size_t size) {
-  return guarded([&] {
-    if (!tree::is_self(path)) return -EINVAL;
-    const pid_t process = process_of(tree::calling_thread());
-    if (process == 0) return -ENOENT;  // of another pid namespace
-    *fmt::format_to_n(into, size - 1, "{}", process).out = '\0';
-    return 0;
-  });
+  if (!tree::is_self(path)) return -EINVAL;
+  const pid_t process = process_of(tree::calling_thread());
+  if (process == 0) return -ENOENT;  // of another pid namespace
+  *fmt::format_to_n(into, size - 1, "{}", process).out = '\0';
+  return 0;
 }
 
 // `>` cuts a file off before it writes.

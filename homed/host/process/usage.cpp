@@ -43,8 +43,7 @@ image::Limit limit_of(pid_t pid, __rlimit_resource resource) {
 bool may_read_ledger(pid_t pid) {
   if (has_engine(pid)) return true;
   const std::optional<std::string> environment = read_text_file(proc_file(pid, "environ"));
-  return environment &&
-         (environment->empty() || environment_variable(*environment, "LD_PRELOAD").value_or("").contains("libomig"));
+  return environment && (environment->empty() || preloads_libomig(*environment));
 }
 
 // Siblings often leave together, so what was found for a parent is used again for a moment.

@@ -175,8 +175,8 @@ void SignalRelay::note_fatal_signals() {
   fatal_signals_hold_until_ = SteadyClock::now() + kReadEvery;
   ThreadMasks masks(guest_.threads());
   wire::FatalSignals fatal{.last_heard = seen_};
-  for (const int signal : {SIGHUP, SIGINT, SIGQUIT, SIGTERM})
-    if (masks.is_fatal(signal)) fatal.signals |= signal_bit(signal);
+  for (int signal = 1; signal < SIGRTMIN; ++signal)
+    if ((wire::kJobEndingSignals & signal_bit(signal)) != 0 && masks.is_fatal(signal)) fatal.signals |= signal_bit(signal);
   guest_.cache.outbox.note_fatal_signals(fatal);
 }
 
