@@ -7,6 +7,7 @@
 
 #include "lib/base/paths.h"
 #include "lib/base/patience.h"
+#include "lib/base/printable.h"
 #include "lib/client/facts.h"
 
 namespace omig::capi {
@@ -26,8 +27,8 @@ std::string why_no_answer(const Talk& talk, int error) {
 
 }  // namespace
 
-int fail(Talk& talk, int error, std::string reason) {
-  talk.reason = std::move(reason);
+int fail(Talk& talk, int error, const std::string& reason) {
+  talk.reason = printable(reason);
   return -error;
 }
 
@@ -56,8 +57,8 @@ int ask(Talk& talk, const Json& request, milliseconds limit, Json* answer,
       continue;
     }
     if (!field(*line, "ok", false)) {
-      std::string reason = text_field(*line, "reason");
-      return fail(talk, errno_of_refusal(*line), reason.empty() ? "refused without a reason" : std::move(reason));
+      const std::string reason = text_field(*line, "reason");
+      return fail(talk, errno_of_refusal(*line), reason.empty() ? "refused without a reason" : reason);
     }
     *answer = std::move(*line);
     return 0;
@@ -73,6 +74,7 @@ extern "C" {
 int omig_open(const char* state_dir, omig_conversation** conversation) {
   if (conversation == nullptr) return -EINVAL;
   *conversation = nullptr;
+  const DelayedCancellation delayed;
   try {
     const bool given = state_dir != nullptr && *state_dir != '\0';
     auto* talk = new omig_conversation{given ? state_dir : omig::default_state_dir(), {}, {}};
@@ -100,8 +102,9 @@ int omig_set_timeout(omig_conversation* conversation, int milliseconds) {
 int omig_ask(omig_conversation* conversation, const char* request, char** answer) {
   return guarded(conversation, [&](Talk& talk) {
     if (answer != nullptr) *answer = nullptr;
-    const omig::Json question = omig::Json::parse(request == nullptr ? "" : request, nullptr, false);
+    omig::Json question = omig::Json::parse(request == nullptr ? "" : request, nullptr, false);
     if (!question.is_object()) return fail(talk, EINVAL, "the request must be a JSON object");
+    question.erase("progress");  // Its first report would be taken for the answer.
     omig::Json said;
     if (const int status = ask(talk, question, omig::kAnswerTimeout, &said); status < 0 || answer == nullptr)
       return status;

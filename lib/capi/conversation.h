@@ -3,6 +3,8 @@
 // library: every exported function is the body of `guarded`.
 #pragma once
 
+#include <pthread.h>
+
 #include <deque>
 #include <functional>
 #include <new>
@@ -24,7 +26,7 @@ namespace omig::capi {
 using Talk = omig_conversation;
 
 // The status of a call: 0 or more, or a negative errno whose reason is in the conversation.
-int fail(Talk& talk, int error, std::string reason);
+int fail(Talk& talk, int error, const std::string& reason);
 
 // Asks; on success *answer has "ok": true and 0 is returned. Lines before the last one (those that carry no result:
 // "waiting" or "progress") go to `said`; without it there is only one line.
@@ -34,9 +36,22 @@ int ask(Talk& talk, const Json& request, milliseconds limit, Json* answer,
 // An answer that is not what it should be.
 int not_understood(Talk& talk) noexcept;
 
+// pthread_cancel unwinds the stack, which aborts the program at a function that may not throw.
+class DelayedCancellation {
+ public:
+  DelayedCancellation() { pthread_setcancelstate(PTHREAD_CANCEL_DISABLE, &before_); }
+  DelayedCancellation(const DelayedCancellation&) = delete;
+  DelayedCancellation& operator=(const DelayedCancellation&) = delete;
+  ~DelayedCancellation() { pthread_setcancelstate(before_, nullptr); }
+
+ private:
+  int before_ = PTHREAD_CANCEL_ENABLE;
+};
+
 template <class Body>
 int guarded(Talk* talk, Body&& body) noexcept {
   if (talk == nullptr) return -EINVAL;
+  const DelayedCancellation delayed;
   try {
     talk->reason.clear();
     return body(*talk);

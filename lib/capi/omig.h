@@ -25,6 +25,7 @@
  * never copy one by its size, never make an array of them.
  *
  * Nodes are named by number ("2"), name ("node2") or address ("10.77.0.2"); NULL or "": the node that is asked.
+ * The node to which a process is sent or locked must be named by number or name.
  */
 #ifndef OMIG_H
 #define OMIG_H
@@ -121,7 +122,7 @@ enum omig_whereabouts {
 
 struct omig_process {
   pid_t pid; /* at its home */
-  uid_t uid; /* (uid_t)-1: not known (guests) */
+  uid_t uid; /* (uid_t)-1: not disclosed (guests) */
   enum omig_whereabouts where;
   int moving;       /* a move is under way */
   const char* node; /* where it runs */

@@ -232,6 +232,29 @@ TEST(ClientLibrary, Moves) {
   EXPECT_EQ(omig_set_kind(talk, 4, nullptr), -EINVAL);
 }
 
+TEST(ClientLibrary, ACancelledThreadEndsAfterItsCall) {
+  FakeHomed homed(always(R"({"ok":true})"));
+  const Conversation talk(homed.directory());
+  const auto cancel_and_ask = [](void* conversation) -> void* {
+    pthread_cancel(pthread_self());
+    if (omig_ask(static_cast<omig_conversation*>(conversation), R"({"op":"ping"})", nullptr) == 0) pthread_testcancel();
+    return nullptr;
+  };
+  pthread_t thread{};
+  void* result = nullptr;
+  ASSERT_EQ(pthread_create(&thread, nullptr, cancel_and_ask, talk.talk), 0);
+  pthread_join(thread, &result);
+  EXPECT_EQ(result, PTHREAD_CANCELED);
+}
+
+TEST(ClientLibrary, APlainQuestionGetsNoProgressAndAReasonOfOneLine) {
+  FakeHomed homed(always(R"({"ok":false,"reason":"two\nlines"})"));
+  const Conversation talk(homed.directory());
+  EXPECT_LT(omig_ask(talk, R"({"op":"bring","progress":true})", nullptr), 0);
+  EXPECT_EQ(homed.last(), (Json{{"op", "bring"}}));
+  EXPECT_STREQ(omig_reason(talk), "two?lines");
+}
+
 TEST(ClientLibrary, SettingsAreReadAndWrittenUnderTheSameName) {
   Json held = Json::parse(
       R"({"block":true,"stay":false,"lstay":false,"quiet":false,"speed":0,"gateways":1,"decay":{"interval":60000,"slow":900,"fast":205}})");
