@@ -56,6 +56,13 @@ class OneNode(unittest.TestCase):
             self.node.omctl(*shlex.split(said.partition("to undo: omctl ")[2]))
             self.assertEqual(settings(self.node), before)
 
+    def test_a_missing_export_is_pointed_out(self) -> None:
+        for name in "mfs_exports", "dfsa":
+            said = self.node.omctl("set", name, "/usr:/omig-absent").stderr
+            self.assertEqual([line.split()[2] for line in said.splitlines() if "no directory" in line],
+                             ["/omig-absent"])
+            self.assertEqual(settings(self.node)[name], "/usr:/omig-absent")
+
     def test_an_error_names_the_type_and_the_unit(self) -> None:
         for name, text, wanted in (("block", "2", "on or off, not"), ("guest_mb", "50%", "MiB"),
                                    ("guest_mb", "1K", "MiB"), ("patience", "2G", "seconds"), ("grace", "on", "seconds"),

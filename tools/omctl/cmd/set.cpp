@@ -2,6 +2,8 @@
 // `omctl set`, on this node or on others, and `omctl notify`, which tries two of the settings.
 #include <fmt/format.h>
 
+#include <filesystem>
+
 #include "lib/base/shell_word.h"
 #include "lib/client/facts.h"
 #include "lib/os/mounts.h"
@@ -49,6 +51,14 @@ void warn_unless_mounted(std::string_view points) {
                        point);
 }
 
+// They are not refused either, because a disk may be mounted later.
+void warn_unless_directories(std::string_view paths) {
+  std::error_code error;
+  for (const std::string_view path : split_at(paths, ':'))
+    if (!path.empty() && !std::filesystem::is_directory(path, error) && error != std::errc::permission_denied)
+      print_error_line("omctl set: {} is no directory on this node, so it has no effect until it is one", path);
+}
+
 int set_here(const SetOptions& options, const Json& before, const Json& value) {
   const auto answer = ask_homed({{"op", "set"}, {options.name, value}});
   if (!answer) return 1;
@@ -59,6 +69,7 @@ int set_here(const SetOptions& options, const Json& before, const Json& value) {
     print_error_line("{}", describe_change(options.name, before, value, ""));
   if (!options.json) warn_unless_stored(*answer);
   if (options.name == "quota_free") warn_unless_mounted(value.get<std::string>());
+  if (options.name == "mfs_exports" || options.name == "dfsa") warn_unless_directories(value.get<std::string>());
   return 0;
 }
 
