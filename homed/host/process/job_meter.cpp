@@ -16,7 +16,7 @@ void JobMeter::count_move() {
 }
 
 void JobMeter::count_wait(std::string_view call, u32 round_trips, std::chrono::nanoseconds waited, bool may_block) {
-  // What takes longer is not the link's doing, such as the opening of a FIFO.
+  // What takes longer is not the link's doing, such as the opening of a file on a server that hangs.
   constexpr std::chrono::nanoseconds kLongestRoundTrip = std::chrono::milliseconds(250);
   const std::lock_guard lock(mutex_);
   round_trip_ = std::min(round_trip_, waited);

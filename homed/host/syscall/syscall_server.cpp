@@ -5,6 +5,7 @@
 #include <poll.h>
 #include <sys/syscall.h>
 
+#include <bit>
 #include <numeric>
 
 #include "homed/host/coherence/copy_checks.h"
@@ -57,9 +58,14 @@ struct SyscallServer::Call {
     guest.calls.count_system_call(row.name, waits);
     const std::chrono::nanoseconds waited = SteadyClock::now() - began;
     guest.calls.count_wait(waited);
-    const bool may_block =
-        waits[0] != 0 && row.restart != syscalls::Restart::never && row.handler != syscalls::Handler::open;
-    guest.job_meter.count_wait(row.name, std::reduce(waits.begin(), waits.end()), waited, may_block);
+    guest.job_meter.count_wait(row.name, std::reduce(waits.begin(), waits.end()), waited, may_have_blocked());
+  }
+
+  // Such a call would have waited at home too, so only its round trip is lost.
+  bool may_have_blocked() const {
+    if (waits[0] == 0 || row.restart == syscalls::Restart::never) return false;
+    return row.handler != syscalls::Handler::open ||
+           (request.opening && S_ISFIFO(std::bit_cast<struct stat>(request.opening->described.status).st_mode));
   }
 
   void trace(std::chrono::nanoseconds waited) {
