@@ -48,7 +48,7 @@ std::vector<Operation> all_operations(Daemon& d, Moves& moves, Peers& peers, Mem
       {"start",    kUser, [&](Req r) { return placement.start(r); }},
       {"launch",   kUser, [&](Req r) { return placement.launch(r); }},
       {"job",      kUser, [&](Req r) { return set_job(d, r.body, r.asker); }},
-      {"decay",    kUser, immediate([&](Req r) { return set_decay(d, r.body, r.asker); }), decay_writable},
+      {"decay",    kUser, [&](Req r) { return set_decay(d, r.body, r.asker); }, decay_writable},
       {"allow",    kUser, immediate([&](Req r) { return answer_allow(d, r.body, r.asker); }), nullptr, cost_of_allow},
       {"mfs_ticket", kUser, [&](Req r) { return exports.ask_for_ticket(r); }},
       {"mfs_use",  kUser, immediate([&](Req r) { return note_mfs_use(d, moves, r); })},

@@ -1,40 +1,38 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "homed/api/decay.h"
 
+#include "homed/api/job.h"
 #include "homed/node/settings.h"
 
 namespace omig {
 
 namespace {
 
-Json set_of_process(Daemon& d, const Json& request, const Asker& asker) {
+awaitable<Json> set_of_process(Daemon& d, Json request, Asker asker) {
   const i32 pid = field<i32>(request, "pid", 0);
-  const bool is_query = text_field(request, "kind").empty();
-  std::optional<Process> examined = is_query ? d.processes.examine(pid, now_ms()) : std::nullopt;
-  Process* p = examined ? &*examined : d.processes.look_at(pid, now_ms(), !is_query);
+  const std::string kind = text_field(request, "kind");
+  std::optional<Process> examined = kind.empty() ? d.processes.examine(pid, now_ms()) : std::nullopt;
+  const Process* p = examined ? &*examined : d.processes.look_at(pid, now_ms(), !kind.empty());
   if (p == nullptr)
-    return refusal(fmt::format("process {}: it has ended, or was not started under this homed (see omctl ps)", pid),
-                   ErrorCode::no_process);
+    co_return refusal(fmt::format("process {}: it has ended, or was not started under this homed (see omctl ps)", pid),
+                      ErrorCode::no_process);
   if (!may_command(d, {d.config.name, pid}, asker))
-    return refusal(fmt::format("process {}: {}", pid, kNotYours), ErrorCode::not_permitted);
-  if (const std::string name = text_field(request, "kind"); !name.empty()) {
-    const auto kind = cluster::decay_kind_named(name);
-    if (!kind)
-      return refusal(fmt::format("there is no decay {}; choose one of {}", name, cluster::kDecayKinds),
-                     ErrorCode::invalid);
-    p->job.decay = *kind;
-  }
-  return {{"ok", true},
-          {"pid", pid},
-          {"kind", cluster::name_of(p->job.decay)},
-          {"calls_per_s", p->calls_per_s},
-          {"bytes_per_s", p->bytes_per_s}};
+    co_return refusal(fmt::format("process {}: {}", pid, kNotYours), ErrorCode::not_permitted);
+  const Json answer{{"ok", true},
+                    {"pid", pid},
+                    {"kind", kind.empty() ? cluster::name_of(p->job.decay) : kind},
+                    {"calls_per_s", p->calls_per_s},
+                    {"bytes_per_s", p->bytes_per_s}};
+  if (kind.empty()) co_return answer;
+  const Json change{{"pid", pid}, {"decay", kind}};
+  const Json changed = co_await set_job(d, change, asker);  // The node where it runs must hear of it.
+  co_return field(changed, "ok", false) ? answer : changed;
 }
 
-}  // namespace
-
-Json set_decay(Daemon& d, const Json& request, const Asker& asker) {
-  if (request.contains("pid")) return set_of_process(d, request, asker);
+Json set_of_node(Daemon& d, const Json& request, const Asker& asker) {
+  for (const char* key : {"interval_ms", "slow", "fast"})
+    if (const auto it = request.find(key); it != request.end() && (!it->is_number_unsigned() || *it > UINT32_MAX))
+      return refusal(cluster::kDecayRange, ErrorCode::invalid);
   Settings wanted = d.settings;
   cluster::DecaySettings& s = wanted.decay;
   s.interval_ms = field<i64>(request, "interval_ms", s.interval_ms);
@@ -45,6 +43,13 @@ Json set_decay(Daemon& d, const Json& request, const Asker& asker) {
   if (!cluster::sensible(s)) return refusal(cluster::kDecayRange, ErrorCode::invalid);
   if (const std::string wrong = changed ? keep_settings(d, wanted) : ""; !wrong.empty()) return refusal(wrong);
   return {{"ok", true}, {"interval_ms", s.interval_ms}, {"slow", s.slow_permille}, {"fast", s.fast_permille}};
+}
+
+}  // namespace
+
+awaitable<Json> set_decay(Daemon& d, Json request, Asker asker) {
+  if (!request.contains("pid")) co_return set_of_node(d, request, asker);
+  co_return co_await set_of_process(d, std::move(request), asker);
 }
 
 }  // namespace omig

@@ -10,6 +10,6 @@ namespace omig {
 // {"op":"decay","interval_ms":N,"slow":P,"fast":P}: of the node, per mille kept per interval; root and homed's user
 // may.
 // {"op":"decay"}: how it is. Answers with all of it.
-Json set_decay(Daemon& daemon, const Json& request, const Asker& asker);
+awaitable<Json> set_decay(Daemon& daemon, Json request, Asker asker);
 
 }  // namespace omig

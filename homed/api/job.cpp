@@ -20,7 +20,8 @@ std::optional<cluster::JobChange> change_from(const Json& request, std::string* 
     change.locked = it->get<bool>();
     change.node = "";  // unless one is named
   }
-  if (request.contains("node")) change.node = short_node_name(text_field(request, "node"));
+  if (const auto it = request.find("node"); it != request.end() && !it->is_null())
+    change.node = short_node_name(it->is_string() ? it->get<std::string>() : it->dump());
   if (request.contains("kind")) {
     change.kind = cluster::job_kind_named(text_field(request, "kind"));
     if (!change.kind)
@@ -58,6 +59,11 @@ std::optional<cluster::JobChange> change_from(const Json& request, std::string* 
   return wrong->empty() ? std::optional(change) : std::nullopt;
 }
 
+bool is_known(const Daemon& d, const std::string& node) {
+  return node == "home" || node == d.config.name || node == std::to_string(d.config.id) ||
+         d.window.find(node) != nullptr;
+}
+
 Json order_of(i32 pid, const cluster::Job& job) {
   return {{"op", "job"}, {"pid", pid}, {"job", cluster::text_of(job)}};
 }
@@ -93,7 +99,10 @@ awaitable<Json> set_job(Daemon& d, Json request, Asker asker) {
   if (!change) co_return refusal(wrong, ErrorCode::invalid);
   if (change->any() && !may_command(d, {d.config.name, pid}, asker))
     co_return refusal(fmt::format("process {}: {}", pid, kNotYours), ErrorCode::not_permitted);
+  if (const std::string node = change->node.value_or(""); !node.empty() && !is_known(d, node))
+    co_return refusal(fmt::format("no node {} is known here (see omctl nodes)", node), ErrorCode::no_node);
   p->job = change->applied_to(p->job);
+  if (change->any()) d.processes.store_changed_jobs();
   const cluster::Job job = p->job;
   if (p->where == Where::away && change->any()) {
     const HostAddress host{p->host, p->token};

@@ -107,7 +107,7 @@ Json describe_processes(Daemon& d, const Listed& away, const Asker& asker) {
               {"node", p.where == Where::away ? p.node : d.config.name},
               {"state", std::string(1, p.state)},
               {"uid", p.uid},
-              {"threads", p.threads},
+              {"threads", away.contains(pid) ? field<u32>(away.at(pid), "threads", p.threads) : p.threads},
               {"cpu_ms", away.contains(pid) ? field<u64>(away.at(pid), "all_cpu_ms", 0)
                                             : p.cpu_ms + ledger_cpu_ms(d.config.state_dir, pid)},
               {"rss_bytes", p.rss_bytes},

@@ -453,6 +453,7 @@ Json Peers::offer(const Json& request) {
   Json reply{{"ok", agreed}, {"entry", cluster::to_json(told_entry())}};
   // By what our entry says the asker would choose us again at once.
   if (!possible) reply["code"] = cluster::code_of(UnfitFor::now);
+  if (!d_.config.balance) reply["balance"] = false;
   return reply;
 }
 

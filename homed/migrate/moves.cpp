@@ -592,7 +592,7 @@ awaitable<std::string> Moves::reserve(cluster::MoveDecision decision, std::strin
   const cluster::Seen* target = d_.window.find(decision.target_id);
   if (target != nullptr && !target->entry.accepts) whom = cluster::UnfitFor::now;
   note_unfit(key, whom, decision.target_id);
-  co_return "the target declined it" + now;
+  co_return "the target declined it" + (field(*answer, "balance", true) ? now : ": its setting balance is off");
 }
 
 }  // namespace omig

@@ -129,7 +129,7 @@ std::string take(const Json& json, Settings& settings) {
       cluster::DecaySettings& decay = settings.decay;
       for (const auto& [part, number] : value.items()) {
         if (!number.is_number_unsigned() || number.get<u64>() > 3'600'000)
-          return "decay: " + part + " must be a whole number from 0 to 3600000";
+          return fmt::format("decay: {} cannot be {}; {}", part, number.dump(), cluster::kDecayRange);
         if (part == "interval")
           decay.interval_ms = number.get<i64>();
         else if (part == "slow")

@@ -129,6 +129,7 @@ bool Processes::scan(i64 now_ms, bool finds_new) {
   changed = (finds_new && find_new(now_ms)) || changed;
   changed = leave_to_users_own(now_ms) || changed;
   find_workers();
+  store_changed_jobs();
   std::erase_if(execs_,
                 [&](const auto& item) { return !processes_.contains(item.first) && !others_.tracks(item.first); });
   std::erase_if(announced_, [&](pid_t pid) { return processes_.contains(pid) || !others_.tracks(pid); });
@@ -466,9 +467,11 @@ void Processes::take_job(Process& p, pid_t parent, const std::string& environmen
     p.job_said = from->second.job_said;
   }
   const auto said = environment_variable(environment, cluster::kJobVariable);
-  if (!said || *said == p.job_said) return;
-  p.job_said = *said;
-  p.job = cluster::job_from(*said);
+  if (said && *said != p.job_said) {
+    p.job_said = *said;
+    p.job = cluster::job_from(*said);
+  }
+  if (!same) changed_jobs_.restore(p);
 }
 
 bool Processes::sample(Process& p, const Answer& anchor, const Answer& io, i64 now_ms) {

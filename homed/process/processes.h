@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The programs of this node that could move: found by announcement and by scanning /proc, sampled a few times a second.
-// Nothing here is remembered across a restart of homed, and nothing needs to be: where a process is stands in its
-// anchor.
+// Only changes of their jobs are remembered across a restart of homed. Where a process is stands in its anchor.
 //
 // A process whose CPU clock stands still has not run, so /proc is not read for it and it costs next to nothing. Some
 // things change all the same: its priority, signals pending for one thread, its terminal's foreground group. For those
@@ -18,6 +17,7 @@
 #include <utility>
 #include <vector>
 
+#include "homed/process/changed_jobs.h"
 #include "homed/process/churn.h"
 #include "homed/process/onlooker.h"
 #include "homed/process/pid_scanner.h"
@@ -197,6 +197,8 @@ class Processes {
   bool uses_stream(const Process& p);
   // Returns the CPUs that all but short programs have used at home, over the scans since the last call.
   double take_computing_cpus();
+  // Each scan does this too.
+  void store_changed_jobs() { changed_jobs_.store(processes_); }
   std::map<pid_t, Process>& all() { return processes_; }
   const std::map<pid_t, Process>& all() const { return processes_; }
   cluster::DecaySettings decay;  // how fast what processes did is forgotten
@@ -237,6 +239,7 @@ class Processes {
 
   Onlooker& onlooker_;
   std::string state_dir_;
+  ChangedJobs changed_jobs_{state_dir_};
   uid_t uid_;
   bool serves_all_;
   i64 asked_for_own_ms_ = 0, expected_ms_ = 0, sampled_ms_ = 0, searched_ms_ = 0;

@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "lib/mfs/connection.h"
 
-
 #include <climits>
 
 #include "lib/link/keepalive.h"

@@ -249,6 +249,33 @@ class Accounts(unittest.TestCase):
     def test_a_lock_to_home_by_its_name_is_an_obstacle(self) -> None:
         self.assertIn("they were locked there", self.timed("burn(0.4)", "-n", "node1", "--lock")[2])
 
+    def test_a_later_lock_outlasts_a_restart_for_those_who_had_it(self) -> None:
+        script = "$| = 1; for (1, 2) { fork or do { print qq($$\\n); sleep }; <STDIN> } <STDIN>; kill TERM => 0"
+        program = self.lab.start(3, "setsid", "omctl", "run", "perl", "-e", script, **PIPES)
+        self.addCleanup(program.communicate)
+        older = next_number(program)
+        await_listing(self.lab[3], older)
+        self.assertEqual(self.lab[3].ask("job", pid=program.pid, lock=True, node="none")["code"], "no node")
+        self.assertTrue(self.lab[3].ask("job", pid=program.pid, lock=True, disclosure=1)["ok"])
+        print(file=program.stdin, flush=True)
+        younger = next_number(program)
+        self.lab.restart_homed_alone(3)
+        for pid, wanted in (program.pid, (True, 1)), (older, (False, 3)), (younger, (True, 1)):
+            await_listing(self.lab[3], pid)
+            job = self.lab[3].ask("job", pid=pid)
+            self.assertEqual((job["locked"], job["disclosure"]), wanted)
+
+    def test_a_guests_node_hears_of_its_decay_and_counts_its_threads(self) -> None:
+        program = self.lab.start(1, "omctl", "run", "perl", "-e", "$| = 1; print qq($$\\n); <STDIN>", **PIPES)
+        self.addCleanup(program.communicate)
+        pid = next_number(program)
+        self.lab[1].omctl("migrate", pid, "node2")
+        self.assertEqual(self.lab[1].ask("decay", pid=pid, kind="fast")["kind"], "fast")
+        wait_for("its decay", lambda: [guest["decay"] for guest in self.lab[2].ask("ps")["guests"]
+                                       if guest["pid"] == pid] == ["fast"])
+        self.assertEqual([each["threads"] for each in self.lab[1].ask("ps")["processes"] if each["pid"] == pid], [1])
+        self.assertEqual(self.lab[1].ask("decay", slow=-5)["code"], "invalid")
+
     def test_orphans_stay_together_when_homed_restarts(self) -> None:
         script = "exec 3<&0; for i in 1 2; do perl -e '$| = 1; print qq($$\\n); <STDIN>' <&3 & done"
         shell = self.lab.start(3, "omctl", "run", "sh", "-c", script, **PIPES)
@@ -279,6 +306,21 @@ class Accounts(unittest.TestCase):
         self.lab[1].omctl("migrate", pid, "node2")
         program.communicate("\n")
         self.assertIn("shared memory", [wait["call"] for wait in self.job(pid)["waits"]])
+
+    def test_a_wait_for_the_other_end_of_a_fifo_is_not_the_links_fault(self) -> None:
+        fifo = Path(self.enterContext(tempfile.TemporaryDirectory(dir=self.lab.dir))) / "fifo"
+        os.mkfifo(fifo)
+        script = ("import os, sys, time; print(os.getpid(), flush=True); input(); began = time.monotonic()\n"
+                  "for _ in range(10): open(sys.argv[1]).read()\n"
+                  "print(round(1000 * (time.monotonic() - began)))")
+        program = self.lab.start(1, "omctl", "run", "python3", "-c", script, str(fifo), **PIPES)
+        pid = next_number(program)
+        self.lab[1].omctl("migrate", pid, "node2")
+        slow_writer = 'while sleep 0.2; do : >"$0"; done'
+        self.addCleanup(support.end, subprocess.Popen(["sh", "-c", slow_writer, fifo]))
+        waited_ms = int(program.communicate("\n")[0])
+        lost_ms = sum(wait["wait_ms"] for wait in self.job(pid)["waits"] if wait["call"] == "openat")
+        self.assertLess(lost_ms, waited_ms / 2)
 
     def test_the_list_is_plain_text_and_sums_by_user(self) -> None:
         support.run(*self.lab.on(1, "omctl", "run", "true", "\x1b[2J"))

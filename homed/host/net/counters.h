@@ -18,7 +18,7 @@ namespace omig::host {
 enum class WaitReason : u8 { deputy, posted_calls, join, name, content, invalidations, prefetch, late_ticket };
 inline constexpr std::array<std::string_view, 8> kWaitReasons{
     "execution at home", "earlier writes", "joining the cache", "a name",
-    "a file's bytes",    "recent changes", "a prefetch", "a busy file server"};
+    "a file's bytes",    "recent changes", "a prefetch",        "a busy file server"};
 using Waits = std::array<u32, kWaitReasons.size()>;
 
 // The code that waits does not know for which call. Whoever serves that call on this thread takes the counts.

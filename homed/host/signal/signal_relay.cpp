@@ -176,7 +176,8 @@ void SignalRelay::note_fatal_signals() {
   ThreadMasks masks(guest_.threads());
   wire::FatalSignals fatal{.last_heard = seen_};
   for (int signal = 1; signal < SIGRTMIN; ++signal)
-    if ((wire::kJobEndingSignals & signal_bit(signal)) != 0 && masks.is_fatal(signal)) fatal.signals |= signal_bit(signal);
+    if ((wire::kJobEndingSignals & signal_bit(signal)) != 0 && masks.is_fatal(signal))
+      fatal.signals |= signal_bit(signal);
   guest_.cache.outbox.note_fatal_signals(fatal);
 }
 
