@@ -5,12 +5,15 @@
 
 #include "homed/process/processes.h"
 #include "homed/process/sampling.h"
+#include "lib/base/fields.h"
 #include "lib/os/error_text.h"
 #include "lib/os/file.h"
 #include "lib/os/log.h"
 
 namespace omig {
 namespace {
+
+using Json = nlohmann::json;
 
 std::string key_of(const Process& process) { return fmt::format("{}.{}", process.pid, process.start_ticks); }
 

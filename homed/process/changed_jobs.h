@@ -6,9 +6,10 @@
 #include <sys/types.h>
 
 #include <map>
+#include <nlohmann/json.hpp>
 #include <string>
 
-#include "lib/base/fields.h"
+#include "lib/base/types.h"
 
 namespace omig {
 
@@ -25,9 +26,9 @@ class ChangedJobs {
 
  private:
   const std::string path_;
-  Json earlier_ = Json::object();  // The previous homed has left these.
-  u64 earlier_at_ms_ = 0;          // It wrote them so long after the boot.
-  Json stored_ = Json::object();
+  nlohmann::json earlier_ = nlohmann::json::object();  // The previous homed has left these.
+  u64 earlier_at_ms_ = 0;                              // It wrote them so long after the boot.
+  nlohmann::json stored_ = nlohmann::json::object();
 };
 
 }  // namespace omig
