@@ -26,6 +26,7 @@ extern "C" {
 [[gnu::visibility("hidden")]] extern omig::u8 omig_engine_image[];
 [[gnu::visibility("hidden")]] extern omig::u8 omig_engine_image_end[];
 [[gnu::weak]] extern char** __environ;
+[[gnu::weak]] extern const unsigned __rseq_size;
 [[gnu::weak]] int __register_atfork(void (*before)(), void (*parent)(), void (*child)(), void* library);
 [[gnu::weak]] void start_memory_sanitizer() asm("__msan_init");
 [[gnu::weak]] void start_thread_sanitizer() asm("__tsan_init");
@@ -208,6 +209,13 @@ bool is_under_valgrind() {
   return answer != 0;
 }
 
+// qemu-user drops the mark of direct calls, and the engine cannot work in an emulated process. It offers neither rseq
+// nor seccomp, and glibc has already tried the first.
+bool is_under_qemu() {
+  constexpr u64 kGetSeccomp = 21;
+  return (&__rseq_size == nullptr || __rseq_size == 0) && sys(__NR_prctl, kGetSeccomp) == -EINVAL;
+}
+
 // glibc passes a constructor the program's environment, perhaps before it has set its own variable; musl passes
 // nothing, and has.
 void start(int, char**, char** passed) {
@@ -217,6 +225,7 @@ void start(int, char**, char** passed) {
   const char* disable = find(environment, "OMIG_DISABLE");
   if (disable != nullptr && disable[0] == '1' && disable[1] == 0) return;
   if (is_under_valgrind()) return;  // It would report the search for the engine. It moves as any static program does.
+  if (is_under_qemu()) return;
   make_room_beside_sanitizer();
   const bool was_given_engine = !place_engine();
   if (was_given_engine && !engine_is_there()) return;

@@ -280,6 +280,22 @@ class Instrumented(Case):
             self.assertEqual(process.stdout.readline(), b"ready\n")
             self.assertIn("its sanitizer has not started yet", refusal)
 
+    def test_an_emulated_program_counts_its_time_once(self):
+        qemu = shutil.which("qemu-x86_64") or shutil.which("qemu-x86_64-static")
+        if not qemu:
+            self.skipTest("qemu-user is not installed")
+        script = ("import sys, time\nwhile time.process_time() < 1: pass\n"
+                  "for _ in sys.stdin: print(max(time.process_time() for _ in range(50)), flush=True)")
+        process = self.enterContext(subprocess.Popen([OMCTL, "run", "--home", qemu, sys.executable, "-Sc", script],
+                                                     stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True))
+
+        def cpu_time():
+            print(file=process.stdin, flush=True)
+            return float(process.stdout.readline())
+        at_home = cpu_time()
+        self.assertEqual(run(OMCTL, "migrate", process.pid, "node2")[0], 0)
+        self.assertAlmostEqual(cpu_time(), at_home, delta=at_home / 2)
+
     def test_valgrind_has_nothing_to_report(self):
         if not shutil.which("valgrind"):
             self.skipTest("valgrind is not installed")
