@@ -29,7 +29,8 @@ namespace omig::host {
 namespace {
 
 std::unexpected<Error> broke_off() { return failure("the sending node broke off the move; see its host.log"); }
-std::unexpected<Error> page_failure() {
+std::unexpected<Error> page_failure(const Conversation& source) {
+  if (source.has_peer_closed()) return broke_off();
   return failure("the sending node broke off the move, or sent a page outside the process's memory");
 }
 
@@ -186,7 +187,7 @@ Expected<> Receiver::start_among_relatives(PageStreamReader& stream) {
   const bool is_first = !origin && (origin = families_->make_template(family_.shared));
   if (!source_.send({{"ok", true}, {"wants_shared", is_first}})) return broke_off();
   if (is_first) {
-    if (stream.receive(origin->pid(), areas_of(family_.shared)) != StreamMark::round) return page_failure();
+    if (stream.receive(origin->pid(), areas_of(family_.shared)) != StreamMark::round) return page_failure(source_);
     families_->add(family_.name, origin);
   }
   if (auto started = start_guest(origin.get()); !started) return started;
@@ -290,7 +291,7 @@ Expected<> Receiver::arm_borrowed_views() {
 
 Expected<> Receiver::receive_ahead() {
   if (!welcome_.stream)
-    return restore_.receive_ahead(source_) && acknowledge(threads_ == 1) ? Expected<>() : page_failure();
+    return restore_.receive_ahead(source_) && acknowledge(threads_ == 1) ? Expected<>() : page_failure(source_);
   PageStreamReader stream(source_.fd(), ring_, StreamKey::of(source_, earlier_moves_, *welcome_.stream));
   if (welcome_.relatives)
     if (auto started = start_among_relatives(stream); !started) return started;
@@ -299,9 +300,9 @@ Expected<> Receiver::receive_ahead() {
   restore_.populate_during([&] { mark = receive_round(); });
   for (; mark == StreamMark::round; mark = receive_round()) {
     fault_point("arrive-round");
-    if (!source_.send({{"ok", true}})) return page_failure();
+    if (!source_.send({{"ok", true}})) return page_failure(source_);
   }
-  return mark ? Expected<>() : page_failure();
+  return mark ? Expected<>() : page_failure(source_);
 }
 
 Expected<> Receiver::restore() {
@@ -334,7 +335,7 @@ Expected<> Receiver::restore() {
   restore_.place(image, *places);
   fault_point("arrive-placed");
   Ranges guards;
-  if (!restore_.receive_pages(source_, image, arrived_.files.segments, files_, &guards)) return page_failure();
+  if (!restore_.receive_pages(source_, image, arrived_.files.segments, files_, &guards)) return page_failure(source_);
   arrived_.files.gaps = restore_.copy_gaps();
   if (auto armed = arm_borrowed_views(); !armed) return armed;
   // A guest can do without replicas, so a node without userfaultfd takes it all the same.
