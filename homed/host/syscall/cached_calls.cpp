@@ -196,10 +196,23 @@ bool changes_numbers_unseen(const Request& request) {
          (request.row.changes_numbers != nullptr && request.row.changes_numbers(request.args));
 }
 
-const char* why_cache_would_show(const Request& request) {
+// Programs mark a file that they are still writing as not to be dumped or copied on write, or try whether they can. The
+// tree has nothing of such a file, and those flags do not make a posted write fail.
+bool sets_harmless_flags(Request& request) {
+  const std::optional<u32> flags = request.read<u32>(request.args[2]);
+  auto file = table_of(request).find(request.fd_arg(0));
+  if (!flags || (*flags & (FS_IMMUTABLE_FL | FS_APPEND_FL)) != 0 || !file || !file->is_created || !file->is_local ||
+      !file->is_writable())
+    return false;
+  file.lock.unlock();
+  return !walk_to(request, file.file, Need::attributes).is_stable();
+}
+
+const char* why_cache_would_show(Request& request) {
   if (request.row.cached == Cached::changes_view && !kept_id(request))
     return "it has changed its credentials or its root";
-  if (request.row.cached == Cached::sets_flags || has_command(request, SYS_ioctl, {FS_IOC_SETFLAGS, FS_IOC_FSSETXATTR}))
+  if (request.row.cached == Cached::sets_flags || has_command(request, SYS_ioctl, {FS_IOC_FSSETXATTR}) ||
+      (has_command(request, SYS_ioctl, {FS_IOC_SETFLAGS}) && !sets_harmless_flags(request)))
     return "it changes the flags of files";
   const bool watches =
       request.row.nr == SYS_inotify_add_watch && (request.args[2] & (IN_OPEN | IN_ACCESS | IN_CLOSE_NOWRITE)) != 0;
@@ -360,6 +373,7 @@ Verdict before_call(Request& request) {
   request.knowledge = cache.news().knowledge();
   Verdict verdict = answer_here(request);
   if (verdict.kind != Verdict::Kind::forward) return verdict;
+  if (!request.may_block && has_command(request, SYS_ioctl, {FS_IOC_SETFLAGS})) return Verdict::needs_worker();
   if (keeps_reading) cache.descriptors.take_back();
   const bool gives_away = (request.row.cached == Cached::sends_descriptors && !has_no_control_data(request)) ||
                           request.row.nr == SYS_pidfd_getfd;

@@ -389,6 +389,17 @@ class Times(Case):
             self.skipTest("chattr is missing, or this file system has no such flags")
         self.seen_after("chattr", "+d")
 
+    def test_flags_of_its_own_new_file_leave_it_the_cache(self) -> None:
+        if not shutil.which("chattr") or subprocess.run(["chattr", "+d", "d/e"], capture_output=True).returncode:
+            self.skipTest("chattr is missing, or this file system has no such flags")
+        self.away.run("fd = os.open('new', os.O_WRONLY | os.O_CREAT | os.O_EXCL)", "stat('new')",
+                      "bits = int.from_bytes(fcntl.ioctl(fd, 0x80086601, bytes(8))[:4], 'little')")
+        until(lambda: os.utime("d/e") or os.stat("d/e").st_ctime_ns > os.stat("new").st_ctime_ns)
+        before = self.same("stat('new')")
+        self.away.run("fcntl.ioctl(fd, 0x40086602, (bits | 0x40).to_bytes(8, 'little'))")  # It sets FS_NODUMP_FL.
+        self.assertNotEqual(self.same("stat('new')"), before)
+        self.assertLess(waits_in(self.away, "[stat('d/f') for _ in range(100)]"), 20)
+
     def test_a_new_access_time_is_seen(self) -> None:
         self.seen_after("touch", "-a", "-d", "@1000")
         self.seen_after("touch", "-a", "--no-create", "-d", "@2000")  # This one does not open the file.
