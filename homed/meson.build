@@ -117,7 +117,7 @@ rooms_sources = files(
   'process/silent_starts.cpp',
   'api/broker.cpp',
   'migrate/stopped_guests.cpp',
-  'process/changed_jobs.cpp',
+  'process/stored_processes.cpp',
 )
 rooms_lib = static_library('omig_rooms', rooms_sources, override_options: unity, dependencies: rooms_need)
 rooms_dep = declare_dependency(link_with: rooms_lib, dependencies: rooms_need)

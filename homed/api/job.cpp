@@ -1,13 +1,12 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "homed/api/job.h"
 
+#include "homed/migrate/job_order.h"
 #include "lib/base/node_name.h"
 
 namespace omig {
 
 namespace {
-
-constexpr milliseconds kHostLimit{5'000};
 
 // Nothing: `wrong` says what was asked for that there is not.
 std::optional<cluster::JobChange> change_from(const Json& request, std::string* wrong) {
@@ -64,10 +63,6 @@ bool is_known(const Daemon& d, const std::string& node) {
          d.window.find(node) != nullptr;
 }
 
-Json order_of(i32 pid, const cluster::Job& job) {
-  return {{"op", "job"}, {"pid", pid}, {"job", cluster::text_of(job)}};
-}
-
 Json answer_of(i32 pid, const cluster::Job& job) {
   Json answer{{"ok", true}, {"pid", pid}, {"job", cluster::text_of(job)}};
   tell_job(answer, job);
@@ -91,6 +86,12 @@ awaitable<Json> set_job(Daemon& d, Json request, Asker asker) {
   const i32 pid = field<i32>(request, "pid", 0);
   // Who asks about itself and is not known is about to become something else (tools/omctl/cmd/launch.cpp).
   Process* p = d.processes.look_at(pid, now_ms(), pid != asker.pid);
+  if (p == nullptr && pid == asker.pid && request.contains("variable")) {
+    constexpr size_t kMostBytes = 4'096;
+    const cluster::Job job = cluster::job_from(text_field(request, "variable").substr(0, kMostBytes));
+    d.processes.expect_job(pid, cluster::text_of(job));
+    co_return answer_of(pid, job);
+  }
   if (p == nullptr)
     co_return refusal(fmt::format("process {}: it has ended, or was not started under this homed (see omctl ps)", pid),
                       ErrorCode::no_process);
@@ -99,20 +100,14 @@ awaitable<Json> set_job(Daemon& d, Json request, Asker asker) {
   if (!change) co_return refusal(wrong, ErrorCode::invalid);
   if (change->any() && !may_command(d, {d.config.name, pid}, asker))
     co_return refusal(fmt::format("process {}: {}", pid, kNotYours), ErrorCode::not_permitted);
-  if (const std::string node = change->node.value_or(""); !node.empty() && !is_known(d, node))
-    co_return refusal(fmt::format("no node {} is known here (see omctl nodes)", node), ErrorCode::no_node);
+  if (const std::string named = change->node.value_or(""); !named.empty() && !is_known(d, named))
+    co_return refusal(fmt::format("no node {} is known here (see omctl nodes)", named), ErrorCode::no_node);
   p->job = change->applied_to(p->job);
-  if (change->any()) d.processes.store_changed_jobs();
   const cluster::Job job = p->job;
-  if (p->where == Where::away && change->any()) {
-    const HostAddress host{p->host, p->token};
-    const std::string node = p->node;
-    const Json order = order_of(pid, job);
-    const auto told = co_await d.callbacks.command(host, order, kHostLimit);
-    if (!told || !field(*told, "ok", false))
-      co_return refusal(fmt::format("process {}: the change did not reach {}, where it runs; try again", pid, node),
-                        ErrorCode::busy);
-  }
+  const std::string node = p->node;
+  if (change->any() && !co_await publish_job(d, pid))
+    co_return refusal(fmt::format("process {}: the change did not reach {}, where it runs; try again", pid, node),
+                      ErrorCode::busy);
   co_return answer_of(pid, job);
 }
 

@@ -52,11 +52,14 @@ awaitable<Json> Placement::start(const Request& request) {
   }
   const ManualPlacement manual(d_, pid);
   const Process* const process = d_.processes.look_at(pid, now_ms(), false);
-  if (process != nullptr && process->job.locked && !process->job.node.empty()) to = process->job.node;
+  const bool follows_lock = process != nullptr && process->job.locked && !process->job.node.empty();
+  if (follows_lock) to = process->job.node;
+  // A move that the program asked for would take its lock along, although that may have been changed meanwhile.
+  const Asker asker = follows_lock ? ourselves() : request.asker;
   // After `omctl bring` nothing leaves by itself, and only the first program of `omctl run -n` counts as a wish.
   const bool is_held_back = d_.settings.keeps_own_programs() && d_.placed_by_hand.count(pid) == 1;
   if (process != nullptr && !to.empty() && !is_held_back)
-    result = co_await move_new_program(pid, to, request.asker, now_ms() + kPlacementTimeout_ms);
+    result = co_await move_new_program(pid, to, asker, now_ms() + kPlacementTimeout_ms);
   co_return start_answer(to, result);
 }
 

@@ -5,6 +5,7 @@
 
 #include <algorithm>
 
+#include "homed/migrate/job_order.h"
 #include "homed/migrate/pauses.h"
 #include "homed/process/allow.h"
 #include "homed/process/reasons.h"
@@ -53,10 +54,6 @@ Json ticket_request(const cluster::Refused& process, u64 rss_bytes) {
   return {{"op", "move"},          {"pid", process.pid},        {"home", process.home},
           {"uid", process.uid},    {"version", wire::kVersion}, {"oldest_version", wire::kOldest},
           {"rss_bytes", rss_bytes}};
-}
-
-Json job_order(i32 pid, const cluster::Job& job) {
-  return {{"op", "job"}, {"pid", pid}, {"job", cluster::text_of(job)}};
 }
 
 Json offer_of(const cluster::MoveDecision& m, const std::string& home, const std::string& from) {
@@ -172,9 +169,10 @@ MoveResult Moves::reachable(const std::string& where) const {
 }
 
 // A job names its node as its user did: by name or number.
-void Moves::lock_follows(cluster::Job& job, const std::string& node) const {
+bool Moves::lock_follows(cluster::Job& job, const std::string& node) const {
   const cluster::Seen* locked_to = d_.window.find(job.node);
-  if (!job.node.empty() && (locked_to == nullptr || locked_to->entry.name != node)) job.node = node;
+  if (job.node.empty() || (locked_to != nullptr && locked_to->entry.name == node)) return false;
+  return std::exchange(job.node, node) != node;
 }
 
 awaitable<MoveResult> Moves::migrate(i32 pid, std::string where, Asker asker) {
@@ -253,8 +251,9 @@ awaitable<MoveResult> Moves::migrate(i32 pid, std::string where, Asker asker) {
                        ErrorCode::busy);
     // What is locked to a node and is sent to another one is locked there from now on.
     const auto moved = d_.processes.all().find(pid);
-    if (result.ok && asker.pid != getpid() && moved != d_.processes.all().end())
-      lock_follows(moved->second.job, result.node);
+    if (result.ok && asker.pid != getpid() && moved != d_.processes.all().end() &&
+        lock_follows(moved->second.job, result.node))
+      co_await publish_job(d_, pid);
     co_return result;
   }
   if (self) co_return arrived(d_.config.name);
@@ -341,9 +340,7 @@ awaitable<MoveResult> Moves::move_local(pid_t pid, const Process* p, const clust
       // Said while it was on its way: the host knows what was said before.
       p = d_.processes.look_at(pid, now_ms());
       if (p != nullptr && p->where == Where::away && p->job != job) {
-        const HostAddress host{p->host, p->token};
-        const Json order = job_order(pid, p->job);
-        co_await d_.callbacks.command(host, order, milliseconds(5'000));
+        co_await publish_job(d_, pid);
         p = d_.processes.look_at(pid, now_ms());
       }
     }

@@ -129,7 +129,10 @@ bool Processes::scan(i64 now_ms, bool finds_new) {
   changed = (finds_new && find_new(now_ms)) || changed;
   changed = leave_to_users_own(now_ms) || changed;
   find_workers();
-  store_changed_jobs();
+  if (constexpr i64 kStoreEvery_ms = 1'000; now_ms - stored_ms_ >= kStoreEvery_ms) {
+    stored_ms_ = now_ms;
+    store();
+  }
   std::erase_if(execs_,
                 [&](const auto& item) { return !processes_.contains(item.first) && !others_.tracks(item.first); });
   std::erase_if(announced_, [&](pid_t pid) { return processes_.contains(pid) || !others_.tracks(pid); });
@@ -304,7 +307,8 @@ bool Processes::belongs(pid_t pid, const ProcStat& stat, const Sight& sight) con
   if (!sight.environment || !sight.state_dir) return false;  // it does not answer
   if (is_users_own(sight.environment, sight.state_dir)) return false;
   if (announced_.contains(pid) || *sight.state_dir == state_dir_) return true;
-  return !environment_variable(*sight.environment, "OMIG_DIR") && has_known_ancestor(stat);
+  return !environment_variable(*sight.environment, "OMIG_DIR") &&
+         (stored_.find(pid, stat.start_ticks) != nullptr || has_known_ancestor(stat));
 }
 
 // Root's homed has the programs of all who have no homed of their own.
@@ -456,22 +460,24 @@ bool Processes::adopt(pid_t pid, const Sight& sight, i64 now_ms, bool asked) {
   return true;
 }
 
-// From itself, if it has only executed another program; else from its parent. What its environment says counts where
-// that is news to them: also of one whose parent has ended already, and of all after a restart of homed.
+// From itself, if it has only executed another program or has been stored; else from its parent. What its environment
+// says counts where that is news to them, and for one whose parent has ended already.
 void Processes::take_job(Process& p, pid_t parent, const std::string& environment) const {
   const auto self = processes_.find(p.pid);
   const bool same = self != processes_.end() && self->second.start_ticks == p.start_ticks;
   const auto from = same ? self : processes_.find(parent);
-  if (from != processes_.end()) {
-    p.job = from->second.job;
+  if (const StoredProcesses::Entry* const stored = same ? nullptr : stored_.find(p.pid, p.start_ticks)) {
+    p.job = stored->job;
+    p.job_said = stored->job_said;
+  } else if (from != processes_.end()) {
     p.job_said = from->second.job_said;
+    // A child that is older than a change of its parent's job has not inherited that.
+    p.job = !same && stored_.would_have_stored(p.start_ticks) ? cluster::job_from(p.job_said) : from->second.job;
   }
   const auto said = environment_variable(environment, cluster::kJobVariable);
-  if (said && *said != p.job_said) {
-    p.job_said = *said;
-    p.job = cluster::job_from(*said);
-  }
-  if (!same) changed_jobs_.restore(p);
+  if (!said || *said == p.job_said) return;
+  p.job_said = *said;
+  p.job = cluster::job_from(*said);
 }
 
 bool Processes::sample(Process& p, const Answer& anchor, const Answer& io, i64 now_ms) {

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The programs of this node that could move: found by announcement and by scanning /proc, sampled a few times a second.
-// Only changes of their jobs are remembered across a restart of homed. Where a process is stands in its anchor.
+// Only their pids and jobs are remembered across a restart of homed. Where a process is stands in its anchor.
 //
 // A process whose CPU clock stands still has not run, so /proc is not read for it and it costs next to nothing. Some
 // things change all the same: its priority, signals pending for one thread, its terminal's foreground group. For those
@@ -17,13 +17,13 @@
 #include <utility>
 #include <vector>
 
-#include "homed/process/changed_jobs.h"
 #include "homed/process/churn.h"
 #include "homed/process/onlooker.h"
 #include "homed/process/pid_scanner.h"
 #include "homed/process/preemptions.h"
 #include "homed/process/proc.h"
 #include "homed/process/stay.h"
+#include "homed/process/stored_processes.h"
 #include "lib/base/usage_limits.h"
 #include "lib/cluster/job.h"
 #include "lib/cluster/load.h"
@@ -197,8 +197,10 @@ class Processes {
   bool uses_stream(const Process& p);
   // Returns the CPUs that all but short programs have used at home, over the scans since the last call.
   double take_computing_cpus();
-  // Each scan does this too.
-  void store_changed_jobs() { changed_jobs_.store(processes_); }
+  // Scans do this once a second.
+  void store() { stored_.store(processes_); }
+  // A program may overwrite its environment before homed has read it.
+  void expect_job(pid_t pid, std::string text) { stored_.expect(pid, std::move(text)); }
   std::map<pid_t, Process>& all() { return processes_; }
   const std::map<pid_t, Process>& all() const { return processes_; }
   cluster::DecaySettings decay;  // how fast what processes did is forgotten
@@ -239,10 +241,10 @@ class Processes {
 
   Onlooker& onlooker_;
   std::string state_dir_;
-  ChangedJobs changed_jobs_{state_dir_};
+  StoredProcesses stored_{state_dir_};
   uid_t uid_;
   bool serves_all_;
-  i64 asked_for_own_ms_ = 0, expected_ms_ = 0, sampled_ms_ = 0, searched_ms_ = 0;
+  i64 asked_for_own_ms_ = 0, expected_ms_ = 0, sampled_ms_ = 0, searched_ms_ = 0, stored_ms_ = 0;
   u64 computed_ms_ = 0;
   i64 computed_since_ms_ = 0;
   double computing_cpus_ = 0;

@@ -265,6 +265,26 @@ class Accounts(unittest.TestCase):
             job = self.lab[3].ask("job", pid=pid)
             self.assertEqual((job["locked"], job["disclosure"]), wanted)
 
+    def test_a_program_that_overwrites_its_environment_keeps_its_home_and_lock(self) -> None:
+        script = "$0 = 'x' x 100_000; $| = 1; print qq($$\\n); <STDIN>"
+        program = self.lab.start(3, "env", "-u", "LD_PRELOAD", "omctl", "run", "--lock", "perl", "-e", script, **PIPES)
+        self.addCleanup(program.communicate)
+        pid = next_number(program)
+        self.lab[3].omctl("migrate", pid, "node2")
+        self.assertTrue(self.lab[3].ask("job", pid=pid, kind="cpu")["locked"])
+        self.lab.restart_homed_alone(3)
+        await_listing(self.lab[3], pid)
+        self.assertTrue(self.lab[3].ask("job", pid=pid)["locked"])
+
+    def test_a_lock_follows_a_move_on_both_nodes(self) -> None:
+        program = self.lab.start(1, "omctl", "run", "--lock", "-n", "node2", "perl", "-e",
+                                 "$| = 1; print qq($$\\n); <STDIN>", **PIPES)
+        self.addCleanup(program.communicate)
+        pid = next_number(program)
+        self.lab[1].omctl("migrate", pid, "node3")
+        wait_for("its lock", lambda: [guest["locked_to"] for guest in self.lab[3].ask("ps")["guests"]
+                                      if guest["pid"] == pid] == ["node3"])
+
     def test_a_guests_node_hears_of_its_decay_and_counts_its_threads(self) -> None:
         program = self.lab.start(1, "omctl", "run", "perl", "-e", "$| = 1; print qq($$\\n); <STDIN>", **PIPES)
         self.addCleanup(program.communicate)

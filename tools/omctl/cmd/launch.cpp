@@ -77,7 +77,7 @@ void tell_job(Client* client, const cluster::JobChange& change) {
   if (!change.any()) return;
   const char* inherited = std::getenv(cluster::kJobVariable);
   std::string text = cluster::text_of(change.applied_to(cluster::job_from(inherited == nullptr ? "" : inherited)));
-  Json request{{"op", "job"}, {"pid", getpid()}};
+  Json request{{"op", "job"}, {"pid", getpid()}, {"variable", text}};
   if (change.locked) request["lock"] = *change.locked;
   if (change.node) request["node"] = *change.node;
   if (change.kind) request["kind"] = cluster::name_of(*change.kind);
