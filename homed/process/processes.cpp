@@ -272,7 +272,7 @@ bool Processes::find_new(i64 now_ms) {
   // Whose parent has just been found.
   std::erase_if(without, [&](pid_t pid) {
     const auto stat = read_stat(pid);
-    const bool is_related = stat && (announced_.contains(pid) || has_known_ancestor(*stat));
+    const bool is_related = stat && is_expected(*stat);
     const bool is_loading = is_related && may_be_loading(pid, *stat);
     if (is_loading) others_.reconsider(pid);  // The node's load lacks it until it is found.
     if (stat && stat->is_kernel_thread) others_.ignore(pid);
@@ -307,8 +307,12 @@ bool Processes::belongs(pid_t pid, const ProcStat& stat, const Sight& sight) con
   if (!sight.environment || !sight.state_dir) return false;  // it does not answer
   if (is_users_own(sight.environment, sight.state_dir)) return false;
   if (announced_.contains(pid) || *sight.state_dir == state_dir_) return true;
-  return !environment_variable(*sight.environment, "OMIG_DIR") &&
-         (stored_.find(pid, stat.start_ticks) != nullptr || has_known_ancestor(stat));
+  return !environment_variable(*sight.environment, "OMIG_DIR") && is_expected(stat);
+}
+
+bool Processes::is_expected(const ProcStat& stat) const {
+  return announced_.contains(stat.pid) || stored_.find(stat.pid, stat.start_ticks) != nullptr ||
+         has_known_ancestor(stat);
 }
 
 // Root's homed has the programs of all who have no homed of their own.
@@ -389,7 +393,7 @@ bool Processes::may_be_loading(pid_t pid, const ProcStat& stat) const {
 // omctl, which is about to become the program that it has announced; nor one that is being loaded and will have the
 // engine in a moment.
 bool Processes::can_be_given_the_engine(pid_t pid, const ProcStat& stat) const {
-  if (!announced_.contains(pid) && !has_known_ancestor(stat)) return false;
+  if (!is_expected(stat)) return false;
   if (may_be_loading(pid, stat)) return false;
   const std::string executable = executable_of(pid);
   return !executable.empty() && !executable.ends_with("/omctl");

@@ -227,6 +227,7 @@ class Processes {
   bool may_be_loading(pid_t pid, const ProcStat& stat) const;
   bool can_be_given_the_engine(pid_t pid, const ProcStat& stat) const;
   bool belongs(pid_t pid, const ProcStat& stat, const Sight& sight) const;
+  bool is_expected(const ProcStat& stat) const;  // It has been announced or stored, or an ancestor is ours.
   bool is_users_own(const Answer& environment, const Answer& state_dir) const;
   bool leave_to_users_own(i64 now_ms);                                          // whether there was one
   bool sample(Process& p, const Answer& anchor, const Answer& io, i64 now_ms);  // false: gone
