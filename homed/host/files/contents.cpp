@@ -123,7 +123,8 @@ std::optional<Blocks> Contents::read(const NodePtr& file, Range range, bool may_
   if (file->reads == 0) prefetcher_.note_first_read(*file);
   if (end == file->size()) prefetcher_.note_read_to_end(file);
   std::optional<Blocks> blocks = blocks_at_hand(*file, range);
-  if (!blocks && !may_block) return blocks;
+  // The file server opens a file by its name, which may be forbidden although the guest has a descriptor.
+  if (!blocks && (!may_block || file->attributes.read_error != 0)) return blocks;
   const bool may_be_run = range.ahead == 0 && file->size() > Fetch::kMostBytes;
   const auto run = may_be_run ? streams_.follow(*file, range.at, range.bytes) : ReadStreams::Forecast();
   range.ahead += run.behind;

@@ -309,8 +309,11 @@ std::optional<NameAttributes> WatchedTree::stable_file(const std::string& path) 
 void WatchedTree::sweep() {
   constexpr size_t kMostCompared = 2'048;
   std::vector<std::string> unstable;
+  // A name is also opaque if its server has failed to answer, and no event tells when that is over.
   for (const auto& [path, entry] : entries_)
-    if (entry.is_file() && entry.attributes.is_stable == 0) unstable.push_back(path);
+    if (entry.kind == Kind::opaque ? entry.is_behind_server || is_mount_of_server(path)
+                                   : entry.is_file() && entry.attributes.is_stable == 0)
+      unstable.push_back(path);
   for (const std::string& path : unstable) drop(path);
   for (size_t left = std::min(entries_.size(), kMostCompared); left > 0 && !entries_.empty(); --left) {
     const auto next = entries_.upper_bound(swept_);

@@ -16,7 +16,7 @@ from pathlib import Path
 
 from bad_blocks import mount_bad_file
 from servers import NODES, Server, await_tick, common_directory, on_node, require_mounts
-from workers import Case, homed, until
+from workers import Case, homed, until, waits_in
 
 OMCTL = os.environ["OMCTL"]
 USER, OTHER, GROUP, NOBODY = 54321, 54322, 54323, 65534
@@ -370,7 +370,25 @@ class MfsReplacements(WithMfs):
 
 
 class MfsAndNodes(WithMfs):
-    """The first test needs a node with a CPU to spare, and the others take half a minute each."""
+    """One test needs a node with a CPU to spare, and others take up to half a minute."""
+
+    def test_a_failed_lookup_is_forgotten(self) -> None:
+        checksum = write_large(self.disk / "large")
+        self.set("node3", "mfs_exports", "")
+        until(lambda: not os.path.exists(self.data))
+        self.once(f"stat('{self.data}/large')")
+        self.set("node3", "mfs_exports", f"{self.top}/data/")
+        until(lambda: os.path.exists(self.data))
+        self.assert_read_without_home(self.data / "large", checksum)
+
+    def test_bytes_are_not_asked_for_by_a_name_that_is_forbidden(self) -> None:
+        write_large(self.disk / "large")
+        self.once(f"fd = os.open('{self.data}/large', os.O_RDONLY)", "os.read(fd, 9)")
+        (self.disk / "large").chmod(0)
+        await_tick(self.disk / "large")
+        step = "[os.pread(fd, 9, n << 18) for n in range(40)]"
+        self.assertLess(waits_in(self.away, step, reason="a file's bytes"), 10)
+        self.once(step)
 
     def test_a_reader_is_drawn_to_its_files(self) -> None:
         checksum = write_large(self.disk / "large")
