@@ -25,7 +25,7 @@ EXPORTED = {'clock', 'clock_gettime', 'getrusage', 'times', 'wait3', 'wait4', '_
             'open', 'open64', 'sem_trywait', 'sem_post', 'select', 'pselect'}
 WEAK = {'dlsym', '__environ', '__errno_location', '__register_atfork', '__msan_init', '__tsan_init',
         'pthread_testcancel', '__libc_single_threaded', '_IO_file_jumps', '__chk_fail', 'dladdr', 'dlopen', 'dlclose',
-        '__strdup', 'sem_destroy', '_r_debug', '_dl_debug_addr'}
+        '__strdup', 'sem_destroy', '_r_debug', '_dl_debug_addr', '__rseq_size'}
 
 
 class Elf:
