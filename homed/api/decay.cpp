@@ -31,7 +31,7 @@ awaitable<Json> set_of_process(Daemon& d, Json request, Asker asker) {
 
 Json set_of_node(Daemon& d, const Json& request, const Asker& asker) {
   for (const char* key : {"interval_ms", "slow", "fast"})
-    if (const auto it = request.find(key); it != request.end() && (!it->is_number_unsigned() || *it > UINT32_MAX))
+    if (const Json value = request.value(key, Json(0)); !value.is_number_integer() || value < 0 || value > UINT32_MAX)
       return refusal(cluster::kDecayRange, ErrorCode::invalid);
   Settings wanted = d.settings;
   cluster::DecaySettings& s = wanted.decay;

@@ -58,9 +58,15 @@ std::optional<cluster::JobChange> change_from(const Json& request, std::string* 
   return wrong->empty() ? std::optional(change) : std::nullopt;
 }
 
-bool is_known(const Daemon& d, const std::string& node) {
-  return node == "home" || node == d.config.name || node == std::to_string(d.config.id) ||
-         d.window.find(node) != nullptr;
+// A lock keeps a node's name or number as it was given. Returns nothing if no such node is known.
+std::optional<std::string> node_for_lock(const Daemon& d, const std::string& given) {
+  if (given.empty() || given == "home" || given == d.config.name || given == std::to_string(d.config.id) ||
+      d.window.find(given) != nullptr)
+    return given;
+  if (given == d.config.listen.address_text()) return d.config.name;
+  for (const auto& [id, seen] : d.window.all())
+    if (seen.entry.endpoint.address_text() == given) return seen.entry.name;
+  return std::nullopt;
 }
 
 Json answer_of(i32 pid, const cluster::Job& job) {
@@ -87,8 +93,7 @@ awaitable<Json> set_job(Daemon& d, Json request, Asker asker) {
   // Who asks about itself and is not known is about to become something else (tools/omctl/cmd/launch.cpp).
   Process* p = d.processes.look_at(pid, now_ms(), pid != asker.pid);
   if (p == nullptr && pid == asker.pid && request.contains("variable")) {
-    constexpr size_t kMostBytes = 4'096;
-    const cluster::Job job = cluster::job_from(text_field(request, "variable").substr(0, kMostBytes));
+    const cluster::Job job = cluster::job_from(text_field(request, "variable"));
     d.processes.expect_job(pid, cluster::text_of(job));
     co_return answer_of(pid, job);
   }
@@ -96,16 +101,18 @@ awaitable<Json> set_job(Daemon& d, Json request, Asker asker) {
     co_return refusal(fmt::format("process {}: it has ended, or was not started under this homed (see omctl ps)", pid),
                       ErrorCode::no_process);
   std::string wrong;
-  const auto change = change_from(request, &wrong);
+  auto change = change_from(request, &wrong);
   if (!change) co_return refusal(wrong, ErrorCode::invalid);
   if (change->any() && !may_command(d, {d.config.name, pid}, asker))
     co_return refusal(fmt::format("process {}: {}", pid, kNotYours), ErrorCode::not_permitted);
-  if (const std::string named = change->node.value_or(""); !named.empty() && !is_known(d, named))
-    co_return refusal(fmt::format("no node {} is known here (see omctl nodes)", named), ErrorCode::no_node);
+  if (const auto given = change->node; given && !(change->node = node_for_lock(d, *given)))
+    co_return refusal(fmt::format("no node {} is known here (see omctl nodes)", *given), ErrorCode::no_node);
   p->job = change->applied_to(p->job);
   const cluster::Job job = p->job;
   const std::string node = p->node;
-  if (change->any() && !co_await publish_job(d, pid))
+  // Hundreds of `omctl run` may start at once. Their environments have the job until the next scan stores it.
+  if (change->any() && !request.contains("variable")) d.processes.store();
+  if (change->any() && !co_await tell_job_to_host(d, pid))
     co_return refusal(fmt::format("process {}: the change did not reach {}, where it runs; try again", pid, node),
                       ErrorCode::busy);
   co_return answer_of(pid, job);

@@ -26,6 +26,12 @@ class ManualPlacement {
   pid_t pid_;
 };
 
+// Returns an empty text unless the process is locked to a node.
+std::string node_of_lock(const Daemon& d, pid_t pid) {
+  const auto found = d.processes.all().find(pid);
+  return found != d.processes.all().end() && found->second.job.locked ? found->second.job.node : "";
+}
+
 Json ok_message() { return {{"ok", true}}; }
 Json waiting_message() { return {{"ok", true}, {"waiting", true}}; }
 
@@ -52,10 +58,10 @@ awaitable<Json> Placement::start(const Request& request) {
   }
   const ManualPlacement manual(d_, pid);
   const Process* const process = d_.processes.look_at(pid, now_ms(), false);
-  const bool follows_lock = process != nullptr && process->job.locked && !process->job.node.empty();
-  if (follows_lock) to = process->job.node;
+  const std::string locked_to = node_of_lock(d_, pid);
+  if (!locked_to.empty()) to = locked_to;
   // A move that the program asked for would take its lock along, although that may have been changed meanwhile.
-  const Asker asker = follows_lock ? ourselves() : request.asker;
+  const Asker asker = locked_to.empty() ? request.asker : ourselves();
   // After `omctl bring` nothing leaves by itself, and only the first program of `omctl run -n` counts as a wish.
   const bool is_held_back = d_.settings.keeps_own_programs() && d_.placed_by_hand.count(pid) == 1;
   if (process != nullptr && !to.empty() && !is_held_back)
@@ -159,16 +165,19 @@ awaitable<void> Placement::follow_execs(pid_t pid, std::string to, Asker asker, 
     const u64 count = d_.processes.execs(pid);
     if (count == seen) continue;
     seen = count;
-    co_await moves_.migrate(pid, to, asker);
+    const std::string locked_to = node_of_lock(d_, pid);  // A later order may have changed it.
+    if (locked_to.empty())
+      co_await moves_.migrate(pid, to, asker);
+    else
+      co_await moves_.migrate(pid, locked_to, ourselves());
   }
 }
 
 void Placement::follow_lock(pid_t pid) {
-  const auto it = d_.processes.all().find(pid);
-  if (it == d_.processes.all().end() || d_.placed_by_hand.contains(pid)) return;
+  if (d_.placed_by_hand.contains(pid)) return;
   if (d_.settings.keeps_own_programs()) return;  // After `omctl bring`, nothing may leave.
-  const cluster::Job& job = it->second.job;
-  if (job.locked && !job.node.empty()) spawn(d_, "following a lock", move_to_locked_node(pid, job.node));
+  if (const std::string node = node_of_lock(d_, pid); !node.empty())
+    spawn(d_, "following a lock", move_to_locked_node(pid, node));
 }
 
 awaitable<void> Placement::move_to_locked_node(pid_t pid, std::string node) {

@@ -1,15 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
-// Makes a change of a process' job known beyond homed's memory.
+// Tells the node where a process runs of a change of its job.
 #pragma once
 
 #include "homed/daemon.h"
 
 namespace omig {
 
-// Stores the job, and tells it to the process' host if it is away. Returns false if that has not taken it.
-inline awaitable<bool> publish_job(Daemon& d, pid_t pid) {
+// Returns false if the process is away and its host has not taken the order.
+inline awaitable<bool> tell_job_to_host(Daemon& d, pid_t pid) {
   constexpr milliseconds kHostLimit{5'000};
-  d.processes.store();
   const auto found = d.processes.all().find(pid);
   if (found == d.processes.all().end() || found->second.where != Where::away) co_return true;
   const HostAddress host{found->second.host, found->second.token};

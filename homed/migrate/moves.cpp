@@ -252,8 +252,10 @@ awaitable<MoveResult> Moves::migrate(i32 pid, std::string where, Asker asker) {
     // What is locked to a node and is sent to another one is locked there from now on.
     const auto moved = d_.processes.all().find(pid);
     if (result.ok && asker.pid != getpid() && moved != d_.processes.all().end() &&
-        lock_follows(moved->second.job, result.node))
-      co_await publish_job(d_, pid);
+        lock_follows(moved->second.job, result.node)) {
+      d_.processes.store();
+      co_await tell_job_to_host(d_, pid);
+    }
     co_return result;
   }
   if (self) co_return arrived(d_.config.name);
@@ -340,7 +342,7 @@ awaitable<MoveResult> Moves::move_local(pid_t pid, const Process* p, const clust
       // Said while it was on its way: the host knows what was said before.
       p = d_.processes.look_at(pid, now_ms());
       if (p != nullptr && p->where == Where::away && p->job != job) {
-        co_await publish_job(d_, pid);
+        co_await tell_job_to_host(d_, pid);
         p = d_.processes.look_at(pid, now_ms());
       }
     }

@@ -351,8 +351,7 @@ bool Processes::is_as_last_examined(pid_t pid) const {
   if (known == strangers_.end() || known->second.verdict == Stranger::Verdict::open) return false;
   const auto stat = read_stat(pid);
   if (!stat || program_run_by(*stat) != known->second.program) return false;
-  return known->second.verdict == Stranger::Verdict::of_other_homed ||
-         (!announced_.contains(pid) && !has_known_ancestor(*stat));
+  return known->second.verdict == Stranger::Verdict::of_other_homed || !is_expected(*stat);
 }
 
 // Those in between may be too young to be known themselves.
@@ -474,9 +473,8 @@ void Processes::take_job(Process& p, pid_t parent, const std::string& environmen
     p.job = stored->job;
     p.job_said = stored->job_said;
   } else if (from != processes_.end()) {
+    p.job = from->second.job;
     p.job_said = from->second.job_said;
-    // A child that is older than a change of its parent's job has not inherited that.
-    p.job = !same && stored_.would_have_stored(p.start_ticks) ? cluster::job_from(p.job_said) : from->second.job;
   }
   const auto said = environment_variable(environment, cluster::kJobVariable);
   if (!said || *said == p.job_said) return;

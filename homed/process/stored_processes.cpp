@@ -24,7 +24,6 @@ StoredProcesses::StoredProcesses(const std::string& state_dir) : path_(state_dir
   constexpr size_t kMostBytes = 64 << 20;
   const Json file = Json::parse(read_text_file(path_, kMostBytes).value_or(""), nullptr, false);
   if (!file.is_object() || text_field(file, "boot") != boot_id()) return;
-  earlier_at_ms_ = field<u64>(file, "at_ms", 0);
   for (const Json& each : file.value("processes", Json::array()))
     awaited_[{field<pid_t>(each, "pid", 0), field<u64>(each, "start_ticks", 0)}] = {
         cluster::job_from(text_field(each, "job")), text_field(each, "job_said")};
@@ -35,8 +34,6 @@ const StoredProcesses::Entry* StoredProcesses::find(pid_t pid, u64 start_ticks) 
   const auto found = awaited_.find({pid, start_ticks});
   return found == awaited_.end() ? nullptr : &found->second;
 }
-
-bool StoredProcesses::would_have_stored(u64 start_ticks) const { return ticks_to_ms(start_ticks) < earlier_at_ms_; }
 
 void StoredProcesses::expect(pid_t pid, std::string job_said) {
   if (const auto stat = read_raw_stat(pid))
@@ -50,8 +47,10 @@ void StoredProcesses::store(const std::map<pid_t, Process>& processes) {
     return processes.contains(pid) || read_raw_stat(pid).value_or(ProcStat()).start_ticks != start_ticks;
   });
   Entries entries = awaited_;
+  const auto has_job = [&](pid_t pid) { return processes.contains(pid) && processes.at(pid).job != cluster::Job(); };
+  // One that is left out would take its parent's job after a restart.
   for (const auto& [pid, process] : processes)
-    if (process.job != cluster::Job() || age_ms_of(process.start_ticks) >= kShortLife_ms ||
+    if (age_ms_of(process.start_ticks) >= kShortLife_ms || has_job(pid) || has_job(process.parent_pid) ||
         stored_.contains({pid, process.start_ticks}))
       entries[{pid, process.start_ticks}] = {process.job, process.job_said};
   const auto is_stored = [&](const auto& each) {
@@ -60,7 +59,7 @@ void StoredProcesses::store(const std::map<pid_t, Process>& processes) {
   };
   if (std::ranges::all_of(entries, is_stored)) return;
   stored_ = std::move(entries);
-  Json file{{"boot", boot_id()}, {"at_ms", age_ms_of(0)}};
+  Json file{{"boot", boot_id()}};
   for (const auto& [key, entry] : stored_)
     file["processes"].push_back({{"pid", key.first},
                                  {"start_ticks", key.second},

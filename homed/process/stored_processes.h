@@ -28,8 +28,6 @@ class StoredProcesses {
 
   // Returns the entry of a process that this homed has not found yet, or null.
   const Entry* find(pid_t pid, u64 start_ticks) const;
-  // Returns true if the previous homed would have stored a job that such a process had inherited.
-  bool would_have_stored(u64 start_ticks) const;
   // That process is about to execute a program with this text in its environment.
   void expect(pid_t pid, std::string job_said);
   // Writes the file if it lacks anything.
@@ -40,7 +38,6 @@ class StoredProcesses {
 
   const std::string path_;
   Entries awaited_, stored_;
-  u64 earlier_at_ms_ = 0;  // The previous homed last wrote the file so long after the boot.
   bool has_failed_ = false;
 };
 
