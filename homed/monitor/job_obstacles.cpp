@@ -76,11 +76,7 @@ void JobObstacles::book(const JobTable::Gain& gain, JobRecord* job) const {
   const bool is_deputy = process != nullptr && process->refusal.empty() &&
                          (process->where != Where::home || (belongs_elsewhere && process->came_home_for.empty()));
   u64 rest_us = (is_deputy ? 0 : gain.own_us) + gain.children_us;
-  // No scan sees how many short programs are runnable, but one at a time could not fill several CPUs.
-  constexpr double kFull = 0.9;
-  const bool is_crowded =
-      is_crowded_ || (gain.children_us > gain.own_us && d_.config.cpus >= 2 && d_.utilisation > kFull);
-  if (!is_crowded) usage.uncrowded_us = rest_us;
+  if (!is_crowded_) usage.uncrowded_us = rest_us;
   const std::string reason = process != nullptr && !is_deputy && process->uid == job->uid ? of_process(*process) : "";
   if (const auto stat = reason.empty() ? std::nullopt : read_raw_stat(gain.pid)) {
     const std::string program = printable(stat->name);
@@ -91,10 +87,10 @@ void JobObstacles::book(const JobTable::Gain& gain, JobRecord* job) const {
     rest_us = gain.children_us;
   }
   const bool is_locked_here = process != nullptr && process->job.locked && !belongs_elsewhere;
-  const std::string common = is_locked_here                 ? "they were locked there"
-                             : !of_node_.empty()            ? of_node_
-                             : is_crowded && has_idle_peer_ ? "they ended too soon to be moved"
-                                                            : "";
+  const std::string common = is_locked_here                  ? "they were locked there"
+                             : !of_node_.empty()             ? of_node_
+                             : is_crowded_ && has_idle_peer_ ? "they ended too soon to be moved"
+                                                             : "";
   if (rest_us != 0 && !common.empty()) usage.stayed_us[{"", common}] = rest_us;
   job->usage.add(usage);
 }
