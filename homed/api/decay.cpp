@@ -18,6 +18,9 @@ awaitable<Json> set_of_process(Daemon& d, Json request, Asker asker) {
                       ErrorCode::no_process);
   if (!may_command(d, {d.config.name, pid}, asker))
     co_return refusal(fmt::format("process {}: {}", pid, kNotYours), ErrorCode::not_permitted);
+  if (!kind.empty() && !cluster::decay_kind_named(kind))
+    co_return refusal(fmt::format("there is no decay {}; choose one of {}", kind, cluster::kDecayKinds),
+                      ErrorCode::invalid);
   const Json answer{{"ok", true},
                     {"pid", pid},
                     {"kind", kind.empty() ? cluster::name_of(p->job.decay) : kind},
