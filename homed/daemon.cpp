@@ -4,6 +4,8 @@
 #include <algorithm>
 
 #include "homed/node/node.h"
+#include "lib/base/node_name.h"
+#include "lib/cluster/ip_address.h"
 #include "lib/os/proc.h"
 
 namespace omig {
@@ -64,6 +66,24 @@ std::string node_name(const Daemon& d, u32 id) {
   if (id == d.config.id) return d.config.name;
   const cluster::Seen* seen = d.window.find(id);
   return seen == nullptr ? fmt::format("node {}", id) : seen->entry.name;
+}
+
+std::string node_meant_by(const Daemon& d, const std::string& given) {
+  std::vector<std::string> names;
+  if (const auto address = cluster::parse_ip_address(given)) {
+    if (cluster::ip_address_of(d.config.listen) == *address) names.push_back(d.config.name);
+    for (const auto& [id, seen] : d.window.all())
+      if (cluster::ip_address_of(seen.entry.endpoint) == *address) names.push_back(seen.entry.name);
+  }
+  return names.size() == 1 ? names.front() : short_node_name(given);
+}
+
+bool is_this_node(const Daemon& d, const std::string& name_or_id) {
+  return name_or_id == d.config.name || name_or_id == std::to_string(d.config.id);
+}
+
+std::string unknown_node(const std::string& given) {
+  return fmt::format("no node {} is known here (see omctl nodes)", given);
 }
 
 bool speaks_with_us(const Daemon& d, const cluster::NodeEntry& node) {

@@ -181,6 +181,15 @@ cluster::Refused whose(Daemon& daemon, const VisitorKey& key);
 // Of a node known here, or ours; else "node N".
 std::string node_name(const Daemon& daemon, u32 id);
 
+// Returns the name or number for which a user's text stands. An address becomes its node's name, unless several nodes
+// have it.
+std::string node_meant_by(const Daemon& daemon, const std::string& given);
+
+bool is_this_node(const Daemon& daemon, const std::string& name_or_id);
+
+// Returns the reason with which a request that names such a node is refused.
+std::string unknown_node(const std::string& given);
+
 // No: we cannot talk to that node, whatever others say of it.
 bool speaks_with_us(const Daemon& daemon, const cluster::NodeEntry& node);
 

@@ -209,8 +209,8 @@ bool is_under_valgrind() {
   return answer != 0;
 }
 
-// qemu-user drops the mark of direct calls, and the engine cannot work in an emulated process. It offers neither rseq
-// nor seccomp, and glibc has already tried the first.
+// qemu-user drops the mark of direct calls, so a guest's CPU time would be counted twice. It offers neither rseq nor
+// seccomp, and glibc has already tried the first.
 bool is_under_qemu() {
   constexpr u64 kGetSeccomp = 21;
   return (&__rseq_size == nullptr || __rseq_size == 0) && sys(__NR_prctl, kGetSeccomp) == -EINVAL;

@@ -12,13 +12,14 @@ awaitable<Json> set_of_process(Daemon& d, Json request, Asker asker) {
   const i32 pid = field<i32>(request, "pid", 0);
   const std::string kind = text_field(request, "kind");
   std::optional<Process> examined = kind.empty() ? d.processes.examine(pid, now_ms()) : std::nullopt;
-  const Process* p = examined ? &*examined : d.processes.look_at(pid, now_ms(), !kind.empty());
+  Process* const p = examined ? &*examined : d.processes.look_at(pid, now_ms(), !kind.empty());
   if (p == nullptr)
     co_return refusal(fmt::format("process {}: it has ended, or was not started under this homed (see omctl ps)", pid),
                       ErrorCode::no_process);
   if (!may_command(d, {d.config.name, pid}, asker))
     co_return refusal(fmt::format("process {}: {}", pid, kNotYours), ErrorCode::not_permitted);
-  if (!kind.empty() && !cluster::decay_kind_named(kind))
+  const auto decay = cluster::decay_kind_named(kind);
+  if (!kind.empty() && !decay)
     co_return refusal(fmt::format("there is no decay {}; choose one of {}", kind, cluster::kDecayKinds),
                       ErrorCode::invalid);
   const Json answer{{"ok", true},
@@ -26,10 +27,10 @@ awaitable<Json> set_of_process(Daemon& d, Json request, Asker asker) {
                     {"kind", kind.empty() ? cluster::name_of(p->job.decay) : kind},
                     {"calls_per_s", p->calls_per_s},
                     {"bytes_per_s", p->bytes_per_s}};
-  if (kind.empty()) co_return answer;
-  const Json change{{"pid", pid}, {"decay", kind}};
-  const Json changed = co_await set_job(d, change, asker);  // The node where it runs must hear of it.
-  co_return field(changed, "ok", false) ? answer : changed;
+  if (!decay) co_return answer;
+  p->job.decay = *decay;
+  d.processes.store();
+  co_return co_await publish_job(d, *p, answer);
 }
 
 Json set_of_node(Daemon& d, const Json& request, const Asker& asker) {

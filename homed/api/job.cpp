@@ -2,14 +2,13 @@
 #include "homed/api/job.h"
 
 #include "homed/migrate/job_order.h"
-#include "lib/base/node_name.h"
 
 namespace omig {
 
 namespace {
 
 // Nothing: `wrong` says what was asked for that there is not.
-std::optional<cluster::JobChange> change_from(const Json& request, std::string* wrong) {
+std::optional<cluster::JobChange> change_from(const Daemon& d, const Json& request, std::string* wrong) {
   cluster::JobChange change;
   if (const auto it = request.find("lock"); it != request.end()) {
     if (!it->is_boolean()) {
@@ -20,7 +19,7 @@ std::optional<cluster::JobChange> change_from(const Json& request, std::string* 
     change.node = "";  // unless one is named
   }
   if (const auto it = request.find("node"); it != request.end() && !it->is_null())
-    change.node = short_node_name(it->is_string() ? it->get<std::string>() : it->dump());
+    change.node = node_meant_by(d, it->is_string() ? it->get<std::string>() : it->dump());
   if (request.contains("kind")) {
     change.kind = cluster::job_kind_named(text_field(request, "kind"));
     if (!change.kind)
@@ -58,17 +57,6 @@ std::optional<cluster::JobChange> change_from(const Json& request, std::string* 
   return wrong->empty() ? std::optional(change) : std::nullopt;
 }
 
-// A lock keeps a node's name or number as it was given. Returns nothing if no such node is known.
-std::optional<std::string> node_for_lock(const Daemon& d, const std::string& given) {
-  if (given.empty() || given == "home" || given == d.config.name || given == std::to_string(d.config.id) ||
-      d.window.find(given) != nullptr)
-    return given;
-  if (given == d.config.listen.address_text()) return d.config.name;
-  for (const auto& [id, seen] : d.window.all())
-    if (seen.entry.endpoint.address_text() == given) return seen.entry.name;
-  return std::nullopt;
-}
-
 Json answer_of(i32 pid, const cluster::Job& job) {
   Json answer{{"ok", true}, {"pid", pid}, {"job", cluster::text_of(job)}};
   tell_job(answer, job);
@@ -92,7 +80,8 @@ awaitable<Json> set_job(Daemon& d, Json request, Asker asker) {
   const i32 pid = field<i32>(request, "pid", 0);
   // Who asks about itself and is not known is about to become something else (tools/omctl/cmd/launch.cpp).
   Process* p = d.processes.look_at(pid, now_ms(), pid != asker.pid);
-  if (p == nullptr && pid == asker.pid && request.contains("variable")) {
+  const bool is_about_to_exec = pid == asker.pid && request.contains("variable");
+  if (p == nullptr && is_about_to_exec) {
     const cluster::Job job = cluster::job_from(text_field(request, "variable"));
     d.processes.expect_job(pid, cluster::text_of(job));
     co_return answer_of(pid, job);
@@ -101,21 +90,26 @@ awaitable<Json> set_job(Daemon& d, Json request, Asker asker) {
     co_return refusal(fmt::format("process {}: it has ended, or was not started under this homed (see omctl ps)", pid),
                       ErrorCode::no_process);
   std::string wrong;
-  auto change = change_from(request, &wrong);
+  const auto change = change_from(d, request, &wrong);
   if (!change) co_return refusal(wrong, ErrorCode::invalid);
   if (change->any() && !may_command(d, {d.config.name, pid}, asker))
     co_return refusal(fmt::format("process {}: {}", pid, kNotYours), ErrorCode::not_permitted);
-  if (const auto given = change->node; given && !(change->node = node_for_lock(d, *given)))
-    co_return refusal(fmt::format("no node {} is known here (see omctl nodes)", *given), ErrorCode::no_node);
+  if (const std::string node = change->node.value_or("");
+      !node.empty() && node != "home" && !is_this_node(d, node) && d.window.find(node) == nullptr)
+    co_return refusal(unknown_node(node), ErrorCode::no_node);
+  if (!change->any()) co_return answer_of(pid, p->job);
   p->job = change->applied_to(p->job);
-  const cluster::Job job = p->job;
-  const std::string node = p->node;
   // Hundreds of `omctl run` may start at once. Their environments have the job until the next scan stores it.
-  if (change->any() && !request.contains("variable")) d.processes.store();
-  if (change->any() && !co_await tell_job_to_host(d, pid))
-    co_return refusal(fmt::format("process {}: the change did not reach {}, where it runs; try again", pid, node),
-                      ErrorCode::busy);
-  co_return answer_of(pid, job);
+  if (!is_about_to_exec) d.processes.store();
+  co_return co_await publish_job(d, *p, answer_of(pid, p->job));
+}
+
+awaitable<Json> publish_job(Daemon& d, const Process& process, Json answer) {
+  const i32 pid = process.pid;
+  const std::string node = process.node;
+  if (co_await tell_job_to_host(d, pid)) co_return answer;
+  co_return refusal(fmt::format("process {}: the change did not reach {}, where it runs; try again", pid, node),
+                    ErrorCode::busy);
 }
 
 }  // namespace omig

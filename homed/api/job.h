@@ -11,6 +11,9 @@ namespace omig {
 // there. Answers with all of it, and as one text ("job") for the environment. A process that is away takes it along.
 awaitable<Json> set_job(Daemon& daemon, Json request, Asker asker);
 
+// Tells the node on which the process runs of its changed job. Returns `answer`, or a refusal if that has failed.
+awaitable<Json> publish_job(Daemon& daemon, const Process& process, Json answer);
+
 // The keys that tell of it, added to an answer.
 void tell_job(Json& answer, const cluster::Job& job);
 

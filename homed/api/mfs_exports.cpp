@@ -43,7 +43,7 @@ awaitable<Json> MfsExports::ask_for_ticket(const Request& request) {
   question["runs_homed"] = request.asker.uid != 0 && request.asker.uid == geteuid();
   std::optional<Json> answer;
   Endpoint endpoint = d_.config.listen;
-  if (node == d_.config.name || node == std::to_string(d_.config.id)) {
+  if (is_this_node(d_, node)) {
     answer = give_ticket(Peer(), question);
   } else {
     const MoveResult reachable = moves_.reachable(node);

@@ -2,7 +2,6 @@
 #include "homed/api/placement.h"
 
 #include "homed/process/bars.h"
-#include "lib/base/node_name.h"
 #include "lib/base/printable.h"
 
 namespace omig::api {
@@ -32,6 +31,18 @@ std::string node_of_lock(const Daemon& d, pid_t pid) {
   return found != d.processes.all().end() && found->second.job.locked ? found->second.job.node : "";
 }
 
+struct Order {
+  std::string to;
+  Asker asker;
+};
+
+// A lock outranks the wish with which a program was started. Its move is homed's own, because one that a user asks for
+// would take the lock along, although that may have been changed meanwhile.
+Order order_for(const Daemon& d, pid_t pid, Order wish) {
+  std::string node = node_of_lock(d, pid);
+  return node.empty() ? std::move(wish) : Order{std::move(node), ourselves()};
+}
+
 Json ok_message() { return {{"ok", true}}; }
 Json waiting_message() { return {{"ok", true}, {"waiting", true}}; }
 
@@ -49,24 +60,18 @@ Json start_answer(const std::string& node, const MoveResult& result) {
 
 awaitable<Json> Placement::start(const Request& request) {
   const pid_t pid = request.asker.pid;
-  std::string to = text_field(request.body, "to");
-  MoveResult result;
-  result.ok = true;
   if (field(request.body, "known", false)) {
     co_await starts_.await_placement(pid);
-    co_return start_answer(to, result);
+    co_return ok_message();
   }
   const ManualPlacement manual(d_, pid);
   const Process* const process = d_.processes.look_at(pid, now_ms(), false);
-  const std::string locked_to = node_of_lock(d_, pid);
-  if (!locked_to.empty()) to = locked_to;
-  // A move that the program asked for would take its lock along, although that may have been changed meanwhile.
-  const Asker asker = locked_to.empty() ? request.asker : ourselves();
+  const Order order = order_for(d_, pid, {text_field(request.body, "to"), request.asker});
   // After `omctl bring` nothing leaves by itself, and only the first program of `omctl run -n` counts as a wish.
   const bool is_held_back = d_.settings.keeps_own_programs() && d_.placed_by_hand.count(pid) == 1;
-  if (process != nullptr && !to.empty() && !is_held_back)
-    result = co_await move_new_program(pid, to, asker, now_ms() + kPlacementTimeout_ms);
-  co_return start_answer(to, result);
+  if (process == nullptr || order.to.empty() || is_held_back) co_return ok_message();
+  const MoveResult result = co_await move_new_program(pid, order.to, order.asker, now_ms() + kPlacementTimeout_ms);
+  co_return start_answer(order.to, result);
 }
 
 awaitable<Json> Placement::launch(const Request& request) {
@@ -82,8 +87,7 @@ awaitable<Json> Placement::launch(const Request& request) {
 std::optional<Json> Placement::refusal_of(pid_t pid, const std::string& to, const Asker& asker) const {
   if (!read_stat(pid)) return refuse(ErrorCode::no_process, fmt::format("there is no process {}", pid));
   if (!may_command(d_, {d_.config.name, pid}, asker)) return refuse(ErrorCode::not_permitted, kNotYours);
-  if (to == "home" || to == "balance" || to == d_.config.name || to == std::to_string(d_.config.id))
-    return std::nullopt;
+  if (to == "home" || to == "balance" || is_this_node(d_, to)) return std::nullopt;
   const MoveResult reachable = moves_.reachable(to);
   if (reachable.ok) return std::nullopt;
   return reachable.to_json();
@@ -92,7 +96,7 @@ std::optional<Json> Placement::refusal_of(pid_t pid, const std::string& to, cons
 awaitable<Json> Placement::place(const Request& request) {
   const pid_t pid = request.pid();
   const Asker& asker = request.asker;
-  const std::string to = short_node_name(text_field(request.body, "to"));
+  const std::string to = node_meant_by(d_, text_field(request.body, "to"));
   if (const auto refused = refusal_of(pid, to, asker)) co_return *refused;
   const u64 announcements = d_.processes.announcements(pid);
   const Json waiting = waiting_message();
@@ -165,11 +169,8 @@ awaitable<void> Placement::follow_execs(pid_t pid, std::string to, Asker asker, 
     const u64 count = d_.processes.execs(pid);
     if (count == seen) continue;
     seen = count;
-    const std::string locked_to = node_of_lock(d_, pid);  // A later order may have changed it.
-    if (locked_to.empty())
-      co_await moves_.migrate(pid, to, asker);
-    else
-      co_await moves_.migrate(pid, locked_to, ourselves());
+    const Order order = order_for(d_, pid, {to, asker});
+    co_await moves_.migrate(pid, order.to, order.asker);
   }
 }
 

@@ -10,7 +10,6 @@
 #include "homed/process/allow.h"
 #include "homed/process/reasons.h"
 #include "homed/sched/scheduler.h"
-#include "lib/base/node_name.h"
 #include "lib/cluster/refusal.h"
 #include "lib/os/mounts.h"
 
@@ -160,8 +159,7 @@ awaitable<bool> Moves::wait_until_idle(VisitorKey key) {
 
 MoveResult Moves::reachable(const std::string& where) const {
   const cluster::Seen* target = d_.window.find(where);
-  if (target == nullptr)
-    return refused(fmt::format("no node {} is known here (see omctl nodes)", where), ErrorCode::no_node);
+  if (target == nullptr) return refused(unknown_node(where), ErrorCode::no_node);
   if (!target->alive(now_ms())) return refused(why_down(d_, target->entry), ErrorCode::node_down);
   if (!target->entry.versions.meet(wire::kSpoken))
     return refused(wire::version_mismatch(target->entry.name, target->entry.versions));
@@ -176,7 +174,7 @@ bool Moves::lock_follows(cluster::Job& job, const std::string& node) const {
 }
 
 awaitable<MoveResult> Moves::migrate(i32 pid, std::string where, Asker asker) {
-  where = short_node_name(where);
+  where = node_meant_by(d_, where);
   const Process* process = d_.processes.look_at(pid, now_ms());
   const std::vector<VisitorKey> visits = d_.visitors.find(pid);
   if (process == nullptr && visits.empty()) {  // its announcement may stand in the queue behind this question
@@ -216,7 +214,7 @@ awaitable<MoveResult> Moves::migrate(i32 pid, std::string where, Asker asker) {
       co_return arrived(process != nullptr && process->where == Where::away ? process->node : d_.config.name);
     where = better->entry.name;
   }
-  const bool self = where == d_.config.name || where == std::to_string(d_.config.id);
+  const bool self = is_this_node(d_, where);
   const cluster::Seen* const named = d_.window.find(where);
   const bool home = where == "home" || where == key.home || (process != nullptr && self) ||
                     (named != nullptr && named->entry.name == key.home);

@@ -2,6 +2,7 @@
 #include "homed/process/stored_processes.h"
 
 #include <algorithm>
+#include <ranges>
 
 #include "homed/process/processes.h"
 #include "homed/process/sampling.h"
@@ -15,15 +16,16 @@ namespace {
 
 using Json = nlohmann::json;
 
-// A state directory that a user has named may outlast a reboot, after which pids and start times repeat.
-std::string boot_id() { return read_file("/proc/sys/kernel/random/boot_id"); }
+constexpr int kVersion = 1;  // A file without the key is of this version too.
 
 }  // namespace
 
 StoredProcesses::StoredProcesses(const std::string& state_dir) : path_(state_dir + "/processes.json") {
   constexpr size_t kMostBytes = 64 << 20;
   const Json file = Json::parse(read_text_file(path_, kMostBytes).value_or(""), nullptr, false);
-  if (!file.is_object() || text_field(file, "boot") != boot_id()) return;
+  if (!file.is_object() || field(file, "version", kVersion) != kVersion) return;
+  // A state directory that a user has named may outlast a reboot, after which pids and start times repeat.
+  if (text_field(file, "boot") != boot_id()) return;
   for (const Json& each : file.value("processes", Json::array()))
     awaited_[{field<pid_t>(each, "pid", 0), field<u64>(each, "start_ticks", 0)}] = {
         cluster::job_from(text_field(each, "job")), text_field(each, "job_said")};
@@ -46,20 +48,22 @@ void StoredProcesses::store(const std::map<pid_t, Process>& processes) {
     const auto [pid, start_ticks] = each.first;
     return processes.contains(pid) || read_raw_stat(pid).value_or(ProcStat()).start_ticks != start_ticks;
   });
-  Entries entries = awaited_;
   const auto has_job = [&](pid_t pid) { return processes.contains(pid) && processes.at(pid).job != cluster::Job(); };
   // One that is left out would take its parent's job after a restart.
-  for (const auto& [pid, process] : processes)
-    if (age_ms_of(process.start_ticks) >= kShortLife_ms || has_job(pid) || has_job(process.parent_pid) ||
-        stored_.contains({pid, process.start_ticks}))
-      entries[{pid, process.start_ticks}] = {process.job, process.job_said};
-  const auto is_stored = [&](const auto& each) {
-    const auto found = stored_.find(each.first);
-    return found != stored_.end() && found->second == each.second;
+  auto kept = processes | std::views::values | std::views::filter([&](const Process& p) {
+                return stored_.contains({p.pid, p.start_ticks}) || age_ms_of(p.start_ticks) >= kShortLife_ms ||
+                       has_job(p.pid) || has_job(p.parent_pid);
+              });
+  const auto is_stored = [&](const Entries::key_type& key, const auto& now) {
+    const auto found = stored_.find(key);
+    return found != stored_.end() && found->second.job == now.job && found->second.job_said == now.job_said;
   };
-  if (std::ranges::all_of(entries, is_stored)) return;
-  stored_ = std::move(entries);
-  Json file{{"boot", boot_id()}};
+  if (std::ranges::all_of(awaited_, [&](const auto& each) { return is_stored(each.first, each.second); }) &&
+      std::ranges::all_of(kept, [&](const Process& p) { return is_stored({p.pid, p.start_ticks}, p); }))
+    return;
+  stored_ = awaited_;
+  for (const Process& p : kept) stored_[{p.pid, p.start_ticks}] = {p.job, p.job_said};
+  Json file{{"version", kVersion}, {"boot", boot_id()}};
   for (const auto& [key, entry] : stored_)
     file["processes"].push_back({{"pid", key.first},
                                  {"start_ticks", key.second},

@@ -21,7 +21,6 @@ class StoredProcesses {
   struct Entry {
     cluster::Job job;
     std::string job_said;  // See Process::job_said.
-    bool operator==(const Entry&) const = default;
   };
 
   explicit StoredProcesses(const std::string& state_dir);

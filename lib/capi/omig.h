@@ -25,7 +25,6 @@
  * never copy one by its size, never make an array of them.
  *
  * Nodes are named by number ("2"), name ("node2") or address ("10.77.0.2"); NULL or "": the node that is asked.
- * The node to which a process is sent must be named by number or name.
  */
 #ifndef OMIG_H
 #define OMIG_H

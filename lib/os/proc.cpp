@@ -263,6 +263,11 @@ bool any_in_subtree(pid_t root, const std::function<bool(pid_t)>& test) {
   return false;
 }
 
+const std::string& boot_id() {
+  static const std::string id = read_file("/proc/sys/kernel/random/boot_id", 64);
+  return id;
+}
+
 // A line is the name, tabs, a colon, a blank and the value.
 std::string_view cpuinfo_field(std::string_view cpuinfo, std::string_view name) {
   while (!cpuinfo.empty()) {

@@ -120,6 +120,9 @@ std::vector<pid_t> list_children(pid_t pid, pid_t tid);
 // Returns true if `test` holds for the process or for any of its descendants.
 bool any_in_subtree(pid_t root, const std::function<bool(pid_t)>& test);
 
+// Returns the text that differs between any two starts of a kernel, with its newline.
+const std::string& boot_id();
+
 // --- cpuinfo
 
 // Returns the value of a line such as "model name" for the first processor, or an empty view.

@@ -103,11 +103,6 @@ std::optional<std::string> why_unfit(const Platform& theirs, const Platform& our
   return std::nullopt;
 }
 
-std::string boot_id() {
-  static const std::string id = read_file("/proc/sys/kernel/random/boot_id", 64);
-  return id;
-}
-
 Uptime Uptime::now() { return {clock_ns(CLOCK_MONOTONIC), clock_ns(CLOCK_BOOTTIME)}; }
 
 Json MoveRequest::to_json(Uptime now) const {

@@ -84,6 +84,11 @@ bool wait_for_turn(int lock, const std::function<void()>& meanwhile) {
   });
 }
 
+// Packages and the store never write to a file that is in place.
+bool is_only_replaced(const std::string& path, const std::string& state_dir) {
+  return is_installed_file(path) || path.starts_with(state_dir + '/');
+}
+
 }  // namespace
 
 namespace {
@@ -243,8 +248,7 @@ Fd FileCatalogue::open_same(const image::File& file, Reader reader, std::string_
   // replace their files, and large ones would crowd the store.
   constexpr u64 kMostCopiedBytes = 64 << 20;
   const bool must_be_copied = reader == Reader::anybody && can_be_sent(file) && file.size_bytes <= kMostCopiedBytes &&
-                              !is_installed_file(file.path) && !file.path.starts_with("/opt/") &&
-                              !file.path.starts_with(state_dir_ + '/');
+                              !is_only_replaced(file.path, state_dir_) && !file.path.starts_with("/opt/");
   if (Fd fd = must_be_copied ? Fd() : open_if_same(file.path, file, reader)) return fd;
   Fd sent = is_name_of_version(version) ? open_if_same(path_of_content(state_dir_, version), file) : Fd();
   if (!sent) sent = open_if_same(sent_path(file), file);
@@ -262,8 +266,7 @@ Fd FileCatalogue::open_if_same(const std::string& path, const image::File& file,
   if (reader == Reader::anybody && others_write) return Fd();
   if (static_cast<u64>(st.st_size) != file.size_bytes) return Fd();
   const FileCatalogue as_theirs(state_dir_, DigestMethod::of(file.digest_hex));
-  const bool is_only_replaced = is_installed_file(path) || path.starts_with(state_dir_ + '/');
-  if (as_theirs.hash_of(fd.get(), st, IfTaken::wait, is_only_replaced) != file.digest_hex) return Fd();
+  if (as_theirs.hash_of(fd.get(), st, IfTaken::wait, is_only_replaced(path, state_dir_)) != file.digest_hex) return Fd();
   return fd;
 }
 

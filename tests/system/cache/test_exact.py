@@ -376,25 +376,30 @@ class FullPipe(Case):
 
 
 class Times(Case):
+    def require_flags(self) -> None:
+        if not shutil.which("chattr") or subprocess.run(["chattr", "+d", "d/e"], capture_output=True).returncode:
+            self.skipTest("chattr is missing, or this file system has no such flags")
+
+    def await_tick_after(self, path: str) -> None:
+        """The clock of file times may be coarse, and a change within its tick would not show."""
+        until(lambda: os.utime("d/e") or os.stat("d/e").st_ctime_ns > os.stat(path).st_ctime_ns)
+
     def seen_after(self, *command: str) -> None:
         look = "stat('d/f'), os.stat('d/f').st_atime_ns"
         before = self.same(look)
-        # The clock of file times may be coarse, and a change within its tick would not show.
-        until(lambda: os.utime("d/e") or os.stat("d/e").st_ctime_ns > os.stat("d/f").st_ctime_ns)
+        self.await_tick_after("d/f")
         subprocess.run([*command, "d/f"], check=True)
         self.assertNotEqual(self.same(look), before)
 
     def test_chattr_is_seen(self) -> None:
-        if not shutil.which("chattr") or subprocess.run(["chattr", "+d", "d/e"], capture_output=True).returncode:
-            self.skipTest("chattr is missing, or this file system has no such flags")
+        self.require_flags()
         self.seen_after("chattr", "+d")
 
     def test_flags_of_its_own_new_file_leave_it_the_cache(self) -> None:
-        if not shutil.which("chattr") or subprocess.run(["chattr", "+d", "d/e"], capture_output=True).returncode:
-            self.skipTest("chattr is missing, or this file system has no such flags")
+        self.require_flags()
         self.away.run("fd = os.open('new', os.O_WRONLY | os.O_CREAT | os.O_EXCL)", "stat('new')",
                       "bits = int.from_bytes(fcntl.ioctl(fd, 0x80086601, bytes(8))[:4], 'little')")
-        until(lambda: os.utime("d/e") or os.stat("d/e").st_ctime_ns > os.stat("new").st_ctime_ns)
+        self.await_tick_after("new")
         before = self.same("stat('new')")
         self.away.run("fcntl.ioctl(fd, 0x40086602, (bits | 0x40).to_bytes(8, 'little'))")  # It sets FS_NODUMP_FL.
         self.assertNotEqual(self.same("stat('new')"), before)

@@ -48,15 +48,9 @@ std::set<pid_t> hosts_of(const std::string& dir) {
   return hosts;
 }
 
-std::set<pid_t> with_descendants(std::set<pid_t> family) {
-  std::map<pid_t, pid_t> parents;
-  for (const pid_t pid : list_pids())
-    if (const auto stat = read_raw_stat(pid)) parents[pid] = stat->ppid;
-  for (size_t known = 0; known != family.size();) {
-    known = family.size();
-    for (const auto& [pid, parent] : parents)
-      if (family.contains(parent)) family.insert(pid);
-  }
+std::set<pid_t> with_descendants(const std::set<pid_t>& roots) {
+  std::set<pid_t> family;
+  for (const pid_t root : roots) any_in_subtree(root, [&](pid_t pid) { return family.insert(pid), false; });
   return family;
 }
 
