@@ -129,7 +129,7 @@ class InALab(WithBrowser):
         self.page.click(".segmented button", "Away")
         self.page.find(".empty", "No process matches")
 
-    def test_nodes_are_blocked_and_drained(self) -> None:
+    def test_nodes_are_blocked_and_their_guests_expelled(self) -> None:
         guest = self.lab.echo(2)
         self.page.open(self.web.url)
         self.page.find(".connection.live")
@@ -142,8 +142,8 @@ class InALab(WithBrowser):
         self.page.click('tr[data-node="node3"]')
         self.page.find(".node-panel .hint", "omctl set remote_admin on")
         self.lab[3].omctl("set", "remote_admin", "on")
-        self.page.click(".node-panel button", "Drain")
-        self.page.click("dialog button", "Drain")
+        self.page.click(".node-panel button", "Expel")
+        self.page.click("dialog button", "Expel")
         wait_for("the guest's return", lambda: self.lab[2].ask("where", pid=guest.pid)["where"] == "home")
         self.page.find('tr[data-node="node3"] .badge', "Blocked")
 
@@ -152,9 +152,9 @@ class InALab(WithBrowser):
         self.page.click(".node-panel button", "Block")
         self.page.find(".node-panel .badge", "Blocked")
         self.assertTrue(self.lab[1].ask("settings")["settings"]["block"])
-        self.page.click(".node-panel button", "Drain")
-        self.page.click("dialog button", "Drain")
-        self.page.find(".toast", "node1 is drained")
+        self.page.click(".node-panel button", "Expel")
+        self.page.click("dialog button", "Expel")
+        self.page.find(".toast", "node1 has no guests")
         self.assertEqual(self.lab[2].omctl("where", guest.pid).stdout, "node2\n")
         self.page.click(".node-panel button", "Unblock")
         self.page.find(".node-panel .badge", "Up")

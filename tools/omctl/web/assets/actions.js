@@ -62,12 +62,13 @@ export async function orderNode(node, action) {
   const done = {
     block: "takes no new guests.",
     unblock: "takes guests again.",
-    drain: node.self ? "is drained, and takes no guests until you unblock it." : "is sending its guests home.",
+    drain: node.self ? "has no guests, and takes none until you unblock it." : "is sending its guests home.",
     forget: "is no longer expected.",
   };
   const answer = await call("node", { node: node.name, action }, 0);
   await refresh();
-  report(answer, `${node.name} ${done[action]}`, `Could not ${action} ${node.name}`);
+  const verb = action === "drain" ? "expel the guests of" : action;
+  report(answer, `${node.name} ${done[action]}`, `Could not ${verb} ${node.name}`);
 }
 
 /** @param {(() => Child) | undefined} view */
@@ -90,9 +91,9 @@ function cancelButton() {
 }
 
 /** @param {ClusterNode} node */
-export function askToDrain(node) {
+export function askToExpel(node) {
   showDialog(() => [
-    h("h2", { id: "dialog-title" }, `Drain ${node.name}?`),
+    h("h2", { id: "dialog-title" }, `Expel the guests of ${node.name}?`),
     h(
       "p",
       {},
@@ -102,7 +103,7 @@ export function askToDrain(node) {
       "footer",
       {},
       cancelButton(),
-      h("button.button.primary", { onclick: closeAnd(() => orderNode(node, "drain")) }, "Drain"),
+      h("button.button.primary", { onclick: closeAnd(() => orderNode(node, "drain")) }, "Expel"),
     ),
   ]);
 }

@@ -49,9 +49,9 @@ function jobColumns(cluster) {
     { title: "Job", value: (job) => job.id, cell: (job) => job.id },
     { title: "Command", style: "fill", value: (job) => shortCommand(job.command), cell: command },
     { title: "User", style: "wide", value: (job) => job.user, cell: (job) => job.user },
-    { title: "State", style: "medium", value: (job) => job.state, cell: state },
+    { title: "State", value: (job) => job.state, cell: state },
     { title: "Elapsed", style: "number wide", value: (job) => job.elapsed_ms, cell: (job) => duration(job.elapsed_ms) },
-    { title: "CPUs", style: "number", value: (job) => job.cpus, cell: (job) => job.cpus.toFixed(2) },
+    { title: "CPUs", style: "number medium", value: (job) => job.cpus, cell: (job) => job.cpus.toFixed(2) },
     ...usageColumns(cluster),
   ];
 }

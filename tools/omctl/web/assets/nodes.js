@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The table of all nodes, and the panel of the selected one.
-import { askToDrain, bringAllHome, orderNode } from "./actions.js";
+import { askToExpel, bringAllHome, orderNode } from "./actions.js";
 import { h } from "./dom.js";
 import { draggable, dropTarget } from "./drag.js";
 import { NONE, ago, bytes, decimal, duration, percent, plural, rate, shortCommand, whole } from "./format.js";
@@ -104,13 +104,13 @@ function nodeActions(cluster, node, ours) {
       {},
       (!blocked || (node.quiet && !node.self)) && button("Block", obeys, () => orderNode(node, "block")),
       blocked && button("Unblock", obeys, () => orderNode(node, "unblock")),
-      button("Drain", obeys, () => askToDrain(node)),
+      button("Expel guests", obeys, () => askToExpel(node)),
       ours.length > 0 && button(`Bring ${whole(ours.length)} home`, true, () => bringAllHome(ours)),
     ),
-    !administrator && h("p.hint", {}, "Only root and the user who runs homed can block or drain a node."),
+    !administrator && h("p.hint", {}, "Only root and the user who runs homed can block a node or expel guests."),
     administrator &&
       !obeys &&
-      h("p.hint", {}, "To block or drain it from here, run ", h("code", {}, "omctl set remote_admin on"), " there."),
+      h("p.hint", {}, "To control it from here, run ", h("code", {}, "omctl set remote_admin on"), " there."),
   ];
 }
 
