@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "homed/process/remote_mappings.h"
 
+#include <fmt/format.h>
 #include <sys/stat.h>
 #include <sys/uio.h>
 
@@ -11,6 +12,7 @@
 
 #include "homed/process/named_files.h"
 #include "homed/process/proc.h"
+#include "lib/os/writers.h"
 #include "lib/wire/access.h"
 #include "preload/engine/head.h"
 
@@ -24,12 +26,23 @@ enum class Treatment {
   remote,
 };
 
-// The host must be able to ask for the file by its name.
+// The path may lead to a device by now, whose open could have an effect.
+bool has_writer(const std::string& path) {
+  const Fd found(open(path.c_str(), O_PATH | O_CLOEXEC));
+  struct stat status{};
+  if (!found || fstat(found.get(), &status) != 0 || !S_ISREG(status.st_mode)) return false;
+  const Fd file(open(fmt::format("/proc/self/fd/{}", found.get()).c_str(), O_RDONLY | O_NONBLOCK | O_CLOEXEC));
+  return file && probe_for_writers(file.get()) == EAGAIN;
+}
+
+// The host must be able to ask for the file by its name. A store to a page that is still dirty moves no ctime, and
+// vm.dirty_expire_centisecs may keep it so for long.
 bool is_settled(pid_t pid, const SharedMapping& mapping) {
   struct stat status{};
-  if (has_no_name(mapping.path) || stat((proc_file(pid, "root") + mapping.path).c_str(), &status) != 0) return false;
+  const std::string path = proc_file(pid, "root") + mapping.path;
+  if (has_no_name(mapping.path) || stat(path.c_str(), &status) != 0) return false;
   const FileIdentity file{status.st_dev, status.st_ino, name_of_file(mapping.path), true};
-  return !has_just_changed(status, time(nullptr)) && descriptors_of(pid, {file}).empty();
+  return !has_just_changed(status, time(nullptr)) && descriptors_of(pid, {file}).empty() && !has_writer(path);
 }
 
 // `view` is writable if any view of its file is.
@@ -86,13 +99,16 @@ bool can_have_remote_mappings(pid_t pid) {
   return process_vm_readv(pid, &ours, 1, &theirs, 1, 0) != sizeof head || (head.abilities & wire::kAbleToAccess) != 0;
 }
 
-// A fork server stands between a pool and its workers.
+// A fork server stands between a pool and its workers. Perl attaches a segment only for the moment of each read.
 bool is_likely_to_share(pid_t pid) {
   const auto does_parent_share = [](const std::optional<ProcStat>& child) {
     return child && read_file(proc_file(child->ppid, "maps")).contains(" /dev/shm/");
   };
   const std::optional<ProcStat> stat = read_stat(pid);
-  return (does_parent_share(stat) || (stat && stat->is_fork && does_parent_share(read_stat(stat->ppid)))) &&
+  const std::optional<Anchor> anchor = read_anchor(pid);
+  const bool has_attached = anchor && std::string_view(std::data(anchor->came_home_for)).ends_with("needs shmat");
+  return (has_attached || does_parent_share(stat) ||
+          (stat && stat->is_fork && does_parent_share(read_stat(stat->ppid)))) &&
          can_have_remote_mappings(pid);
 }
 

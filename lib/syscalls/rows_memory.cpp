@@ -7,7 +7,7 @@ namespace {
 
 using namespace dsl;
 
-constexpr std::string_view kShared = "Shared memory is made and removed at home.";
+constexpr std::string_view kShared = "A guest with remote mappings executes it on both nodes instead.";
 constexpr std::string_view kLocked = "Locked memory stays at home.";
 constexpr std::string_view kKeys = "Protection keys are not carried.";
 constexpr std::string_view kNuma = "Memory policy is a matter of home's nodes.";
@@ -32,9 +32,9 @@ constexpr Row kRows[] = {
               special(
                   28, "madvise", never, {},
                   "Local; the host takes note of what a move has to carry (DONTFORK, WIPEONFORK, DONTDUMP, guards)."))),
-    come_home(29, "shmget", kShared),
+    home(29, "shmget", never, {num, num, num}),
     come_home(30, "shmat", kShared),
-    come_home(31, "shmctl", kShared),
+    home(31, "shmctl", never, {num, num, code}),
     come_home(67, "shmdt", kShared),
     come_home(149, "mlock", kLocked),
     come_home(150, "munlock", kLocked),

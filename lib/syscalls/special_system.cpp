@@ -11,6 +11,7 @@
 #include <sys/msg.h>
 #include <sys/prctl.h>
 #include <sys/sem.h>
+#include <sys/shm.h>
 #include <sys/time.h>
 #include <time.h>
 
@@ -165,6 +166,18 @@ Gathered gather_semctl(Plan& plan) {
     // How many there are is known at home only: the most is sent, what home's kernel changes comes back.
     case GETALL: gather_soft(plan, 3, kMaxSemaphores * 2); break;
     case SETALL: plan.fetch_prefix(slot, value, kMaxSemaphores * 2, &at); break;
+    default: return Gathered::come_home;
+  }
+  return Gathered::ready;
+}
+
+Gathered gather_shmctl(Plan& plan) {
+  switch (static_cast<int>(plan.arg(1))) {
+    case IPC_RMID: break;
+    case IPC_STAT:
+    case SHM_STAT:
+    case SHM_STAT_ANY: plan.out(argument(2), plan.arg(2), sizeof(shmid_ds)); break;
+    case IPC_SET: plan.input(argument(2), plan.arg(2), sizeof(shmid_ds)); break;
     default: return Gathered::come_home;
   }
   return Gathered::ready;
@@ -368,6 +381,7 @@ Gathered gather_system(u32 nr, Plan& plan) {
     case __NR_capget: return gather_capabilities(plan, false);
     case __NR_capset: return gather_capabilities(plan, true);
     case __NR_semctl: return gather_semctl(plan);
+    case __NR_shmctl: return gather_shmctl(plan);
     case __NR_msgctl: return gather_msgctl(plan);
     case __NR_msgsnd: return gather_msgsnd(plan);
     case __NR_msgrcv: return gather_msgrcv(plan);

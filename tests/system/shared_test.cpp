@@ -39,7 +39,7 @@ INSTANTIATE_TEST_SUITE_P(All, LentMemory, testing::Values("Pages", "Ends", "Refu
                          [](const auto& each) { return std::string(each.param); });
 INSTANTIATE_TEST_SUITE_P(All, ReplicatedMemory,
                          testing::Values("Strangers", "Changes", "RetainedPages", "NewMappings", "Pools",
-                                         "ReplicaStress", "GuardedDigests"),
+                                         "ReplicaStress", "GuardedDigests", "Segments"),
                          [](const auto& each) { return std::string(each.param); });
 INSTANTIATE_TEST_SUITE_P(All, CopiedFiles, testing::Values("NewCopies", "WatchedReplicas", "PagedCopies", "EqualFiles"),
                          [](const auto& each) { return std::string(each.param); });

@@ -6,8 +6,8 @@
 #include <sys/inotify.h>
 
 #include "homed/host/fileserver/name_protocol.h"
-#include "homed/host/store/writers.h"
 #include "lib/os/mounts.h"
+#include "lib/os/writers.h"
 
 namespace omig::host {
 

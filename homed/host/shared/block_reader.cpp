@@ -33,6 +33,14 @@ void BlockReader::digest(Deputy& home, std::span<ViewBlock> blocks, std::span<Vi
   for (size_t i = 0; i < sorted.size(); ++i) sorted[i]->digest = digests[i];
 }
 
+u64 BlockReader::end_of_readable(Deputy& home, Range block) {
+  std::vector<ViewBlock> pages;
+  for (u64 at = block.lower(); at < block.upper(); at += kPageSize) pages.push_back({Range(at, at + kPageSize)});
+  digest(home, pages);
+  const auto unreadable = std::ranges::find(pages, wire::PageDigest(), &ViewBlock::digest);
+  return unreadable == pages.end() ? block.upper() : unreadable->range.lower();
+}
+
 void BlockReader::fetch(Deputy& home, std::span<ViewBlock* const> blocks) {
   std::vector<std::shared_ptr<std::vector<u8>>> buffers;
   std::vector<DeputyCall> calls;

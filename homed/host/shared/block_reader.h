@@ -24,6 +24,8 @@ class BlockReader {
   u64 capacity() const { return store_->capacity(); }
   // Sets the digest of each block to that of home's bytes. Home reads those of `later` after all others.
   void digest(Deputy& home, std::span<ViewBlock> blocks, std::span<ViewBlock> later = {});
+  // Returns the address of the first page of this block that home cannot read, or else its end.
+  u64 end_of_readable(Deputy& home, Range block);
   // Gives the blocks the bytes for their digests, and fetches at most `most_bytes` of those while `goes_on` is true. A
   // block that has changed gets a new digest, and those without bytes are removed. Returns how much has travelled.
   u64 fill(Deputy& home, std::vector<ViewBlock>* blocks, u64 most_bytes, const std::function<bool()>& goes_on);

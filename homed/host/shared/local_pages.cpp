@@ -72,9 +72,12 @@ bool LocalPages::install(u64 address, std::span<const u8> bytes) {
   if (view->is_empty && lseek(view->memory.get(), 0, SEEK_END) < end && ftruncate(view->memory.get(), end) != 0)
     return false;
   view->is_empty = false;
-  while (!bytes.empty()) {
-    uffdio_copy copy{address, reinterpret_cast<u64>(bytes.data()), bytes.size(), UFFDIO_COPY_MODE_WP};
-    if (ioctl(userfaultfd_.get(), UFFDIO_COPY, &copy) != 0 && errno != EAGAIN) return false;
+  for (u64 step = bytes.size(); !bytes.empty();) {
+    uffdio_copy copy{address, reinterpret_cast<u64>(bytes.data()), std::min(step, bytes.size()), UFFDIO_COPY_MODE_WP};
+    if (ioctl(userfaultfd_.get(), UFFDIO_COPY, &copy) != 0 && errno != EAGAIN) {
+      // One copy must lie in one of the kernel's mappings, which mprotect may have split.
+      if (errno != ENOENT || std::exchange(step, kPageSize) == kPageSize) return false;
+    }
     const auto done = static_cast<u64>(std::max<i64>(copy.copy, 0));
     address += done;
     bytes = bytes.subspan(done);

@@ -26,8 +26,8 @@ void RemoteMemory::adopt(const image::Image& image, bool has_slots) {
   bus_action_ = image.header.actions[SIGBUS - 1];
   for (const image::Vma& vma : image.vmas)
     if ((vma.flags & image::kRemote) != 0)
-      views_.push_back(
-          {vma.start, vma.end, (vma.flags & image::kDontFork) == 0, image.files[static_cast<size_t>(vma.file)].path});
+      views_.push_back({vma.start, vma.end, (vma.flags & image::kDontFork) == 0,
+                        image.files[static_cast<size_t>(vma.file)].path, vma.start - vma.offset});
 }
 
 void RemoteMemory::inherit(const RemoteMemory& parent) {
@@ -75,17 +75,25 @@ std::string RemoteMemory::path_at(u64 address) const {
   return view != views_.end() ? view->path : "";
 }
 
+std::optional<RemoteMemory::Extent> RemoteMemory::segment_at(u64 address) const {
+  const auto is_part = [&](const View& view) { return view.origin == address && view.path.starts_with("/SYSV"); };
+  const std::lock_guard lock(mutex_);
+  if (std::ranges::count_if(views_, is_part) != 1) return std::nullopt;
+  const View& view = *std::ranges::find_if(views_, is_part);
+  return Extent{view.start, view.end};
+}
+
 std::optional<u64> RemoteMemory::free_slot() const {
   for (u64 slot = kRemoteSlotsStart; has_slots_ && slot < kRemoteSlotsEnd; slot += kRemoteSlotBytes)
     if (!touches(slot, kRemoteSlotBytes)) return slot;
   return std::nullopt;
 }
 
-void RemoteMemory::add(Extent extent, std::string path) {
+void RemoteMemory::add(Extent extent, std::string path, u64 offset) {
   const std::lock_guard lock(mutex_);
   is_on_ = true;
   views_.insert(std::ranges::upper_bound(views_, extent.start, {}, &View::start),
-                {extent.start, extent.end, true, std::move(path)});
+                {extent.start, extent.end, true, std::move(path), extent.start - offset});
 }
 
 void RemoteMemory::update_slots(std::span<const image::Vma> here, std::vector<image::Vma>* at_home) const {
@@ -103,9 +111,9 @@ void RemoteMemory::remove(Extent extent) {
   std::vector<View> left;
   for (const View& view : views_) {
     if (view.start < extent.start)
-      left.push_back({view.start, std::min(view.end, extent.start), view.is_inherited, view.path});
+      left.push_back({view.start, std::min(view.end, extent.start), view.is_inherited, view.path, view.origin});
     if (view.end > extent.end)
-      left.push_back({std::max(view.start, extent.end), view.end, view.is_inherited, view.path});
+      left.push_back({std::max(view.start, extent.end), view.end, view.is_inherited, view.path, view.origin});
   }
   views_ = std::move(left);
 }

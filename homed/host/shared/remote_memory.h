@@ -37,11 +37,13 @@ class RemoteMemory {
   // Returns the remote parts of a range, with neighbours joined.
   std::vector<Extent> parts_of(u64 address, u64 bytes) const;
   std::string path_at(u64 address) const;
+  // Returns what shmdt would unmap for this address, unless that is nothing or has several parts.
+  std::optional<Extent> segment_at(u64 address) const;
   void remove(Extent extent);
 
   // Returns an address for a new mapping that the filter covers.
   std::optional<u64> free_slot() const;
-  void add(Extent extent, std::string path);
+  void add(Extent extent, std::string path, u64 offset);
   // Brings home's list of mappings up to date with those that were made and removed in the slots.
   void update_slots(std::span<const image::Vma> here, std::vector<image::Vma>* at_home) const;
   bool is_inherited() const { return is_inherited_; }
@@ -64,6 +66,7 @@ class RemoteMemory {
     u64 start = 0, end = 0;
     bool is_inherited = true;
     std::string path;
+    u64 origin = 0;  // The first byte of its file would be at this address.
   };
   // This is a time in which the guest has never caught up with its allowance.
   struct Burst {

@@ -94,6 +94,7 @@ void Replicas::remove_views(Range range) {
     if (!intersects(view, range)) continue;
     pages_.remove_view(view);
     watched_.erase(view.lower());
+    readable_ends_.erase(view.lower());
     watched_blocks_.erase(watched_blocks_.lower_bound(view.lower()), watched_blocks_.lower_bound(view.upper()));
   }
 }
@@ -115,7 +116,9 @@ bool Replicas::is_wanted(u64 instruction, u64 address, u64 bytes) {
 // Returns absent blocks from this address to the end of its view, and then backwards from it.
 std::vector<ViewBlock> Replicas::choose_blocks(u64 address, u64 bytes) const {
   constexpr u64 kStep = wire::kDigestBlockBytes;
-  const Range view = pages_.range_of(address);
+  Range view = pages_.range_of(address);
+  if (const auto end = readable_ends_.find(view.lower()); end != readable_ends_.end())
+    view = Range(view.lower(), end->second);
   std::vector<ViewBlock> blocks;
   const auto takes = [&](u64 at) {
     if (!contains(view, at) || blocks.size() * kStep >= bytes) return false;
@@ -126,6 +129,18 @@ std::vector<ViewBlock> Replicas::choose_blocks(u64 address, u64 bytes) const {
   for (u64 at = first; takes(at);) at += kStep;
   for (u64 at = first - kStep; takes(at);) at -= kStep;
   return blocks;
+}
+
+// A block that reaches beyond the end of its file has no digest, and databases map more than they have. Returns true if
+// the first block was such, but has this address in its readable part. Later blocks of the view then end there.
+bool Replicas::find_end(Deputy& home, const ViewBlock& first, u64 address) {
+  if (first.digest != wire::PageDigest()) return false;
+  const u64 end = reader_->end_of_readable(home, first.range);
+  const std::lock_guard lock(mutex_);
+  const Range view = pages_.range_of(address);
+  if (is_empty(view) || end <= address || end == first.range.upper()) return false;
+  readable_ends_[view.lower()] = end;
+  return true;
 }
 
 // Each step compares all present blocks again, so the steps grow with them.
@@ -140,6 +155,12 @@ bool Replicas::extend(Deputy& home, pid_t thread, u64 address, const std::atomic
   const Range view = pages_.range_of(address);
   if (is_empty(view)) return false;
   const u64 needed = start_of_block(view, address);
+  // The file may have grown.
+  if (const auto end = readable_ends_.find(view.lower()); end != readable_ends_.end() && address >= end->second) {
+    readable_ends_.erase(end);
+    drop_pages();
+    return false;
+  }
   // The kernel has swapped the page out, another thread has just brought it, or the instruction stores.
   if (const u64 page = page_down(address); has_block(needed))
     return pages_.remap(Range(page, page + kPageSize)) || repeating_.insert(thread).second;
@@ -153,7 +174,7 @@ bool Replicas::extend(Deputy& home, pid_t thread, u64 address, const std::atomic
     const u64 wanted = std::clamp<u64>(has * wire::kDigestBlockBytes, kFirstWatchedBytes, kMostWatchedBytes);
     std::vector<ViewBlock> blocks = choose_blocks(address, std::min(wanted, room));
     lock.unlock();
-    return extend_watched(home, std::move(blocks), is_freezing, check);
+    return extend_watched(home, std::move(blocks), address, is_freezing, check);
   }
   // The retained pages may be this view's too, if another maps the same file.
   if (present == 0 && !retained_.empty() &&
@@ -174,6 +195,7 @@ bool Replicas::extend(Deputy& home, pid_t thread, u64 address, const std::atomic
   // Unless anything has to be fetched in between, one round trip serves for both passes.
   std::vector<ViewBlock> second_pass = expected != 0 && !has_just_fetched_ ? blocks : std::vector<ViewBlock>();
   reader_->digest(home, blocks, second_pass);
+  if (find_end(home, blocks.front(), address)) return true;
   const Clock::time_point digested = Clock::now();
   const auto goes_on = [&] { return epoch == epoch_ && !is_freezing; };
   const u64 fetched = reader_->fill(home, &blocks, to_fetch, goes_on);
@@ -230,10 +252,11 @@ bool Replicas::validate_and_install(Deputy& home, std::vector<ViewBlock> blocks,
 }
 
 // While the watch lasts, the bytes are those of one version. The first block is the one that the thread needs.
-bool Replicas::extend_watched(Deputy& home, std::vector<ViewBlock> blocks, const std::atomic<bool>& is_freezing,
-                              const CheckWatches& check) {
+bool Replicas::extend_watched(Deputy& home, std::vector<ViewBlock> blocks, u64 address,
+                              const std::atomic<bool>& is_freezing, const CheckWatches& check) {
   const u64 needed = blocks.front().range.lower();
   reader_->digest(home, blocks);
+  if (find_end(home, blocks.front(), address)) return true;
   reader_->fill(home, &blocks, UINT64_MAX, [&] { return !is_freezing; });
   is_warming_up_ = true;
   if (is_freezing) return true;
@@ -250,7 +273,7 @@ bool Replicas::extend_watched(Deputy& home, std::vector<ViewBlock> blocks, const
 bool Replicas::install(const ViewBlock& block, std::span<const u8> bytes) {
   if (const auto retained = retained_.extract(block.range.lower())) {
     if (retained.mapped().digest == block.digest && pages_.remap(block.range)) return true;
-    if (!pages_.drop(block.range)) return false;
+    if (!pages_.drop(retained.mapped().range)) return false;
   }
   return pages_.install(block.range.lower(), bytes);
 }

@@ -79,7 +79,8 @@ class Replicas {
   void retain_pages(const Unmap& unmap);
   bool validate_and_install(Deputy& home, std::vector<ViewBlock> blocks, std::vector<ViewBlock> now, u64 epoch,
                             const CheckWatches& check);
-  bool extend_watched(Deputy& home, std::vector<ViewBlock> blocks, const std::atomic<bool>& is_freezing,
+  bool find_end(Deputy& home, const ViewBlock& first, u64 address);
+  bool extend_watched(Deputy& home, std::vector<ViewBlock> blocks, u64 address, const std::atomic<bool>& is_freezing,
                       const CheckWatches& check);
 
   const std::function<void()> note_news_;
@@ -95,6 +96,7 @@ class Replicas {
   std::vector<WatchableView> watchable_;
   std::set<u64> watched_, watched_blocks_;  // These are the addresses of views, and of their blocks that are present.
   bool have_watches_ended_ = false;
+  std::map<u64, u64> readable_ends_;   // The files of the views at these addresses were last seen to end early.
   std::map<u64, ViewBlock> present_;   // These are the blocks of all other views, by address.
   std::map<u64, ViewBlock> retained_;  // The pages of these are still in the views' files, but not mapped.
   std::atomic<u64> epoch_ = 0;         // Each drop() begins a new one.

@@ -21,7 +21,7 @@
 #include "homed/host/store/content_store.h"
 #include "homed/host/store/file_digest.h"
 #include "homed/host/store/file_memo.h"
-#include "homed/host/store/writers.h"
+#include "lib/os/writers.h"
 #include "homed/node/cache.h"
 #include "homed/process/named_files.h"
 #include "lib/base/patience.h"

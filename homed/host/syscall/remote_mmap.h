@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Makes a remote mapping of a file while its process is away (docs/internals/shared-memory.md).
+// Makes a remote mapping of a file or System V segment while its process is away (docs/internals/shared-memory.md).
 #pragma once
 
 #include "homed/host/syscall/request.h"
@@ -19,5 +19,9 @@ bool may_be_library_mapping(const Request& request);
 
 // Serves a shared mmap of the file with this path and status, on a worker. Unusual ones send the process home.
 Verdict map_remotely(Request& request, const std::string& path, const struct stat& status);
+
+// These serve shmat and shmdt. They return nothing if the process must go home.
+std::optional<Verdict> attach_segment(Request& request);
+std::optional<Verdict> detach_segment(Request& request);
 
 }  // namespace omig::host

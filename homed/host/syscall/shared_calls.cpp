@@ -141,6 +141,8 @@ std::optional<Verdict> guard_remote_memory(Request& request) {
   if (request.guest().borrowed.is_on())
     if (std::optional<Verdict> verdict = guard_borrowed_pages(request)) return verdict;
   if (nr == SYS_futex && request.row.route == syscalls::Route::home) return Verdict::forward();
+  if (nr == SYS_shmat) return attach_segment(request);
+  if (nr == SYS_shmdt) return detach_segment(request);
   if (nr == SYS_exit || nr == SYS_exit_group) return before_end_of_thread(request);
   if ((nr == SYS_munmap || nr == SYS_mprotect || nr == SYS_msync) &&
       request.guest().remote.touches(request.args[0], request.args[1]))

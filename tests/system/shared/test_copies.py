@@ -210,6 +210,16 @@ class SettledCopies(SharedCase):
         os.truncate(self.old, 300 << 20)
         time.sleep(self.old.stat().st_ctime + 62 - time.time())  # Nothing can set a ctime back.
 
+    def test_a_file_with_a_writer_is_not_copied_by_a_move(self) -> None:
+        """Its stores move no ctime while their pages stay dirty."""
+        self.start_python()
+        self.tell(f"{PRELUDE}; {MAP}; old = map_it('old')")
+        with open(self.old, "r+b", 0) as file:
+            self.move("node2")
+            file.write(b"\1")
+            self.assertEqual(self.value("old[0]"), "1")
+            self.assertEqual(where(self.process.pid), "node2", self.reason())
+
     def test_an_idle_writer_brings_no_worker_of_a_pool_home(self) -> None:
         self.start_mapper(MAP)
         with open(self.old, "r+b"):

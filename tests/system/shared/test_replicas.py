@@ -77,7 +77,86 @@ class Strangers(ReplicaCase):
         self.assert_reads("segment")
 
 
+class Segments(ReplicaCase):
+    def setUp(self) -> None:
+        super().setUp()
+        self.libc = ctypes.CDLL(None)
+        self.libc.shmat.restype = ctypes.c_void_p
+        self.segment = self.libc.shmget(0, SIZE, 0o600)
+        self.addCleanup(self.libc.shmctl, self.segment, 0, None)
+        self.address = self.libc.shmat(self.segment, None, 0)
+        self.addCleanup(self.libc.shmdt, ctypes.c_void_p(self.address))
+        self.lines = ("libc.shmat.restype = ctypes.c_long; status = (ctypes.c_long * 14)()",
+                      f"attach = lambda flags=0: (ctypes.c_char * {SIZE}).from_address("
+                      f"libc.shmat({self.segment}, None, flags))",
+                      f"users = lambda: libc.shmctl({self.segment}, 2, status) or status[11]")
+
+    def test_it_is_attached_and_detached_on_any_node(self) -> None:
+        self.start_reader(*self.lines, "segment = attach()")
+        here = "node2"
+        for number, node in enumerate(("node3", "node2", "node1", "node3", "node1")):
+            self.assertEqual(self.value("users(), libc.shmdt(segment), users()"), "2 0 1")
+            self.tell(f"segment = attach(); segment[1] = {number}")
+            self.assert_on(here)
+            self.move(here := node)
+            self.assertEqual(ctypes.string_at(self.address + 1, 1), bytes([number]))
+            ctypes.memset(self.address + 2, number, SIZE - 2)
+            self.assert_reads("segment", ctypes.string_at(self.address, SIZE), node)
+            self.assertEqual(self.proc("maps").count("/SYSV"), 1)
+
+    def test_a_program_that_has_come_home_to_attach_it_stays_the_next_time(self) -> None:
+        self.start("/usr/bin/python3", "-c", INTERPRETER)
+        self.tell("import ctypes; libc = ctypes.CDLL(None); " + "; ".join(self.lines))
+        for node in "node1", "node2":
+            self.move("node2")
+            self.assertEqual(self.value("libc.shmdt(attach()), users()"), "0 1")
+            self.assert_on(node)
+
+    def test_a_detached_one_raises_sigsegv(self) -> None:
+        self.start_reader(*self.lines)
+        self.tell("segment = attach(); crc32(segment); libc.shmdt(segment)")
+        self.assert_on("node2")
+        self.send("segment[0]")
+        self.assertEqual(self.process.wait(), -signal.SIGSEGV)
+
+    def test_a_read_only_one_cannot_be_written(self) -> None:
+        self.start_reader(*self.lines)
+        self.tell("segment = attach(0o10000)")
+        self.assert_reads("segment", bytes(SIZE))
+        self.send("segment[0] = 1")
+        self.assertEqual(self.process.wait(), -signal.SIGSEGV)
+
+    def test_errors_are_as_at_home(self) -> None:
+        self.start_reader(*self.lines, "segment = attach()")
+        for call in ("libc.shmat(-1, None, 0)", "libc.shmdt(ctypes.byref(segment, 4096))", "libc.shmget(0, 0, 0o600)",
+                     f"libc.shmctl({self.segment}, 2, None)", f"libc.shmctl({self.segment}, 1, None)"):
+            away = self.value(f"{call}, ctypes.get_errno()")
+            self.move("node1")
+            self.assertEqual(away, self.value(f"{call}, ctypes.get_errno()"), call)
+            self.assertTrue(away.startswith("-1 "), call)
+            self.move("node2")
+
+
 class Changes(ReplicaCase):
+    def test_a_mapping_may_be_longer_than_its_file(self) -> None:
+        self.start_reader()
+        self.tell(f"libc.mmap.restype = ctypes.c_long; start = libc.mmap(None, {2 * SIZE}, 1, 1, file.fileno(), None)")
+        for added in 5, 9000, 100_000:
+            with open(self.data, "ab") as file:
+                file.write(b"x" * added)
+            before = listed(self.process.pid)["calls"]
+            self.assert_reads(f"(ctypes.c_char * {self.data.stat().st_size}).from_address(start)")
+            self.assertLess(listed(self.process.pid)["calls"] - before, FEW_CALLS // 4)
+        self.send(f"crc32((ctypes.c_char * {self.data.stat().st_size + 4096}).from_address(start))")
+        self.assertEqual(self.process.wait(), -signal.SIGBUS)
+
+    def test_one_page_may_have_another_protection(self) -> None:
+        self.start_reader()
+        self.tell("libc.mprotect(ctypes.byref(ctypes.c_char.from_buffer(memory), 8192), 4096, 1)")
+        before = listed(self.process.pid)["calls"]
+        self.assert_reads()
+        self.assertLess(listed(self.process.pid)["calls"] - before, FEW_CALLS)
+
     def test_it_sees_its_own_posted_writes(self) -> None:
         self.start_reader()
         self.assertEqual(self.value("[(crc32(memory), file.write(bytes([i])), memory[i])[2] for i in range(5)]"),

@@ -12,7 +12,7 @@
 
 #include "lib/os/settled.h"
 
-namespace omig::host {
+namespace omig {
 
 // Returns 0 if nobody has the file open or mapped for writing, EAGAIN if somebody has, and EACCES if it is another's.
 // The lease is dropped at once, because it would delay writers. One that comes just then raises an ignored signal.
@@ -31,4 +31,4 @@ inline bool ctime_shows_next_change(int fd, const struct stat& status) {
           (system.f_type != OVERLAYFS_SUPER_MAGIC && probe_for_writers(fd) == 0));
 }
 
-}  // namespace omig::host
+}  // namespace omig
