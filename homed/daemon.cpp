@@ -91,6 +91,8 @@ bool speaks_with_us(const Daemon& d, const cluster::NodeEntry& node) {
   return problem == d.problems.end() || problem->second.empty();
 }
 
+std::string without_arguments(const std::string& command) { return command.substr(0, command.find(' ')); }
+
 bool may_administer(uid_t asker) { return asker == 0 || asker == geteuid(); }
 
 Json not_an_administrator(std::string_view what) {

@@ -118,6 +118,7 @@ rooms_sources = files(
   'api/broker.cpp',
   'migrate/stopped_guests.cpp',
   'process/stored_processes.cpp',
+  'process/owner_use.cpp',
 )
 rooms_lib = static_library('omig_rooms', rooms_sources, override_options: unity, dependencies: rooms_need)
 rooms_dep = declare_dependency(link_with: rooms_lib, dependencies: rooms_need)

@@ -35,6 +35,7 @@ bool obeys(Daemon& d, pid_t pid, const Asker& asker) { return may_command(d, {d.
 // Only the process's user and the node's administrators may read it.
 Json redacted_for(const Asker& asker, Json move) {
   if (may_administer(asker.uid) || field<uid_t>(move, "uid", kNoUser) == asker.uid) return move;
+  if (move.contains("command")) move["command"] = without_arguments(text_field(move, "command"));
   if (!field(move, "ok", false)) move["outcome"] = kNotYours;
   if (text_field(move, "cause") == "home") move["reason"] = kNotYours;
   return move;
@@ -93,23 +94,28 @@ bool has_ended(const Process& p) {
   return !stat || stat->start_ticks != p.start_ticks || stat->state == 'Z' || stat->state == 'X';
 }
 
+// A host that is silent has used at least what it has last reported.
+u64 last_known_cpu_ms(const Daemon& d, const Process& p) {
+  return std::max(p.cpu_ms + ledger_cpu_ms(d.config.state_dir, p.pid), p.where == Where::away ? p.listed_cpu_ms : 0);
+}
+
 Json describe_processes(Daemon& d, const Listed& away, const Asker& asker) {
   Json list = Json::array();
   std::vector<pid_t> pids;
   for (const auto& [pid, p] : d.processes.all()) pids.push_back(pid);
   const std::vector<std::string> commands = d.onlooker.command_lines(pids);
   auto next_command = commands.begin();
-  for (const auto& [pid, p] : d.processes.all()) {
+  for (auto& [pid, p] : d.processes.all()) {
     const std::string& command = *next_command++;
     if ((command.empty() || command == "?") && has_ended(p)) continue;
+    if (away.contains(pid)) p.listed_cpu_ms = field<u64>(away.at(pid), "all_cpu_ms", 0);
     Json item{{"pid", pid},
               {"where", where_name(p.where)},
               {"node", p.where == Where::away ? p.node : d.config.name},
               {"state", std::string(1, p.state)},
               {"uid", p.uid},
               {"threads", away.contains(pid) ? field<u32>(away.at(pid), "threads", p.threads) : p.threads},
-              {"cpu_ms", away.contains(pid) ? field<u64>(away.at(pid), "all_cpu_ms", 0)
-                                            : p.cpu_ms + ledger_cpu_ms(d.config.state_dir, pid)},
+              {"cpu_ms", away.contains(pid) ? p.listed_cpu_ms : last_known_cpu_ms(d, p)},
               {"rss_bytes", p.rss_bytes},
               {"demand", p.meter.demand()},
               {"moves", p.moves},

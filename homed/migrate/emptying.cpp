@@ -105,9 +105,9 @@ awaitable<void> work(Daemon& d, Moves& moves, std::shared_ptr<Emptying> all) {
   --all->working;
 }
 
-void end_all_visits(Daemon& d, Emptying& all) {
+void end_all_visits(Daemon& d, Moves& moves, Emptying& all) {
   for (const pid_t visit : d.visitors.foreign_visits()) {
-    for (const VisitorKey& key : d.visitors.end_visit(visit)) {
+    for (const VisitorKey& key : kill_visit(d, moves, visit)) {
       log("process {} of {} was killed: it did not go home in time (omctl expel --kill-after)", key.pid, key.home);
       all.ended.push_back(key);
     }
@@ -151,6 +151,8 @@ awaitable<Json> empty(Daemon& d, Moves& moves, Listener& listener, Emptied what,
   const std::shared_ptr<void> deadline(nullptr, [&moves, kill_after](void*) {
     if (kill_after) moves.set_deadline(std::nullopt);
   });
+  const bool& is_closed = what == Emptied::own ? d.settings.lstay : d.settings.block;
+  const bool was_closed = is_closed;
   bool time_is_up = false;
   for (;;) {
     // Who is to be ended is tried again and again, also while others take long.
@@ -175,7 +177,12 @@ awaitable<Json> empty(Daemon& d, Moves& moves, Listener& listener, Emptied what,
     // That is news, and so a client that has thought better of it is missed before anybody is ended.
     time_is_up = kill_after && milliseconds(now_ms() - began_ms) >= *kill_after;
     if (!co_await listener.tell(progress_of(*all, time_is_up))) co_return refusal("the command was interrupted");
-    if (time_is_up) end_all_visits(d, *all);
+    if (was_closed && !is_closed) {
+      all->waiting.clear();
+      co_return refusal(fmt::format("cancelled after {} moves, because {} was turned off meanwhile (omctl resume)",
+                                    all->moved, what == Emptied::own ? "lstay" : "block"));
+    }
+    if (time_is_up) end_all_visits(d, moves, *all);
   }
   log("{}: {} moved, {} could not be", what == Emptied::own ? "bring" : "expel", all->moved, all->failed.size());
   co_return result_of(*all);

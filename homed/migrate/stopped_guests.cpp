@@ -62,4 +62,13 @@ awaitable<bool> ask_home_to_continue(Daemon& d, Moves& moves, VisitorKey guest) 
   co_return answer.transform([](const Json& each) { return field(each, "ok", false); }).value_or(false);
 }
 
+std::vector<VisitorKey> kill_visit(Daemon& d, Moves& moves, pid_t visit) {
+  const auto wake = [](Daemon& daemon, Moves& asker, VisitorKey guest) -> awaitable<void> {
+    co_await ask_home_to_continue(daemon, asker, std::move(guest));
+  };
+  for (const auto& [key, guest] : d.visitors.all())
+    if (guest.visit == visit && guest.is_stopped) spawn(d, "reporting a killed guest", wake(d, moves, key));
+  return d.visitors.end_visit(visit);
+}
+
 }  // namespace omig

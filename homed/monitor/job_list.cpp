@@ -10,7 +10,7 @@
 namespace omig::monitor {
 namespace {
 
-// Other users get no reasons, which name files, and no arguments, which a program may have wiped from its memory.
+// Other users get no reasons, which name files.
 Json describe_job(u64 id, const JobRecord& job, const JobUsage& usage, const Asker& asker) {
   const bool is_running = job.processes != 0;
   const bool sees_all = may_administer(asker.uid) || asker.uid == job.uid;
@@ -18,7 +18,7 @@ Json describe_job(u64 id, const JobRecord& job, const JobUsage& usage, const Ask
   Json item{{"id", id},
             {"uid", job.uid},
             {"pid", job.pid},
-            {"command", sees_all ? job.command : job.command.substr(0, job.command.find(' '))},
+            {"command", sees_all ? job.command : without_arguments(job.command)},
             {"state", is_running ? "running" : "ended"},
             {"processes", job.processes},
             {"partial", job.is_partial},

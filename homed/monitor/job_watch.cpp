@@ -41,8 +41,8 @@ JobMember* JobWatch::member_for(const ProcStat& stat) {
 bool JobWatch::is_own_name(const std::string& name) const { return name.ends_with(fmt::format(".{}", d_.incarnation)); }
 
 u64 JobWatch::job_named(const std::string& name, uid_t uid) {
-  const auto earlier = earlier_names_.find({uid, name});
-  const u64 id = is_own_name(name) ? leading_integer<u64>(name) : earlier != earlier_names_.end() ? earlier->second : 0;
+  const auto known = aliases_.find({uid, name});
+  const u64 id = known != aliases_.end() ? known->second : is_own_name(name) ? leading_integer<u64>(name) : 0;
   const JobRecord* const job = table_.job(id);
   return job != nullptr && job->uid == uid ? id : 0;
 }
@@ -82,8 +82,8 @@ void JobWatch::enrol(const Process& process, const ProcStat& stat, const std::st
                        .is_partial = born_ms < started_ms_,
                        .began_ms = born_ms});
     unnamed_.push_back(id);
-    std::erase_if(earlier_names_, [&](const auto& each) { return table_.job(each.second) == nullptr; });
-    if (!name.empty()) earlier_names_[{process.uid, name}] = id;
+    std::erase_if(aliases_, [&](const auto& each) { return table_.job(each.second) == nullptr; });
+    if (!name.empty()) aliases_[{process.uid, name}] = id;
   }
   table_.join(stat.pid, {id, stat.ppid, stat.start_ticks}, now_ms());
   sample_again_soon(now_ms() - table_.job(id)->began_ms, table_.job(id)->processes);

@@ -47,7 +47,8 @@ class JobWatch {
   Daemon& d_;
   JobTable table_;
   std::map<uid_t, ReportReader> readers_;
-  std::map<std::pair<uid_t, std::string>, u64> earlier_names_;  // An earlier homed has given these to running jobs.
+  // Running jobs have these names from an earlier homed, or from the job of another user that has started them.
+  std::map<std::pair<uid_t, std::string>, u64> aliases_;
   std::vector<u64> unnamed_;
   asio::steady_timer timer_;
   bool is_timer_set_ = false;

@@ -176,8 +176,9 @@ Json StayRecorder::answer_timeline(const Json& request, const Asker& asker) cons
     has_more = stays.size() == most;
     if (has_more) continue;
     stays.push_back(to_json(stay));
-    // A reason can name files and addresses that /proc does not show to everybody.
-    if (!may_administer(asker.uid) && stay.uid != asker.uid) stays.back().erase("reason");
+    if (may_administer(asker.uid) || stay.uid == asker.uid) continue;
+    stays.back().erase("reason");  // It can name files and addresses that /proc does not show to everybody.
+    stays.back()["command"] = without_arguments(stay.command);
   }
   std::reverse(stays.begin(), stays.end());
   return {{"ok", true}, {"node", d_.config.name}, {"now_ms", now}, {"stays", std::move(stays)}, {"more", has_more}};

@@ -6,6 +6,7 @@
 
 #include "homed/daemon.h"
 #include "homed/migrate/moves.h"
+#include "homed/migrate/stopped_guests.h"
 #include "homed/process/foreign_guests.h"
 #include "homed/sched/scheduler.h"
 
@@ -19,13 +20,6 @@ constexpr u64 kBesides = 64u << 20;   // of memory, what a visit may have beside
 constexpr u64 kMostMoved = 1u << 30;  // a wall, all in all, while somebody behind it is on his way
 constexpr i64 kSoonGone_ms = 30'000;  // who is on his way
 constexpr double kAllClear = 0.8;     // of the limit, until guests may come again
-
-// Percent of the CPUs that are used, and not by guests.
-double owner_use(const Daemon& d) {
-  double guests = 0;
-  for (const auto& [key, v] : foreign_guests(d)) guests += v.cpu_per_s;
-  return 100 * std::max(0.0, d.utilisation - guests / d.config.cpus);
-}
 
 std::string most(const Daemon& d, const char* limit, u32 allowed, const std::string& of) {
   return fmt::format("{} takes {} guest{}{} at most (omctl set {})", d.config.name, allowed, allowed == 1 ? "" : "s",
@@ -81,8 +75,9 @@ struct Pressure {
 std::optional<std::string> too_large(const Daemon& d, const Visitor& v, const Pressure& pressure) {
   const u32 allowed_mb = d.settings.limits.guest_mb;
   if (allowed_mb == 0) return std::nullopt;
-  if (pressure.at_wall || v.rss_bytes >> 20 >= allowed_mb)
+  if (v.rss_bytes >> 20 >= allowed_mb)
     return fmt::format("it has {} MiB, but only {} are allowed here (guest_mb)", v.rss_bytes >> 20, allowed_mb);
+  if (pressure.at_wall) return fmt::format("it needs more than the {} MiB that are allowed here (guest_mb)", allowed_mb);
   if (const auto bytes = pressure.burden_of_host)
     return fmt::format("its files and calls take {} MiB, but only {} are allowed here (guest_mb)", *bytes >> 20,
                        allowed_mb);
@@ -115,23 +110,32 @@ Hold hold_of(const Limits& limits, size_t guests) {
 // Whoever is at the wall cannot be stopped and sent home before it has what it waits for: while a guest is on its way
 // the wall moves a little with every look.
 void Warden::hold_guests() {
+  constexpr double kBusyDemand = 0.1;
+  constexpr u32 kOneCpu = 100;
   const Limits& limits = d_.settings.limits;
   if (limits.guest_mb == 0 && limits.guest_cpu == 0 && held_.empty()) return;
   struct Visit {
-    size_t guests = 0;
+    size_t guests = 0, busy = 0;
     pid_t guest = 0;
-    bool moving = false;
+    bool moving = false, has_just_begun_to_move = false;
   };
   std::map<pid_t, Visit> visits;
   for (const auto& [key, v] : d_.visitors.all()) {
     Visit& visit = visits[v.visit];
     ++visit.guests;
     visit.guest = v.local_pid;
-    visit.moving |= d_.moving.contains(key);
+    visit.busy += v.meter.demand() >= kBusyDemand ? 1 : 0;
+    if (const auto move = d_.moving.find(key); move != d_.moving.end()) {
+      visit.moving = true;
+      visit.has_just_begun_to_move |= now_ms() - move->second.began_ms < kSoonGone_ms;
+    }
   }
   std::erase_if(held_, [&](const auto& item) { return !visits.contains(item.first); });
   for (const auto& [host, visit] : visits) {
     Hold hold = hold_of(limits, visit.guests);
+    // A guest that sleeps gives its share to nobody. The work of a departure would take minutes with a small one.
+    hold.cpu_percent = hold_of(limits, std::max<size_t>(visit.busy, 1)).cpu_percent;
+    if (visit.has_just_begun_to_move && hold.cpu_percent != 0) hold.cpu_percent = std::max(hold.cpu_percent, kOneCpu);
     const auto before = held_.find(host);
     if (visit.moving && before != held_.end() && hold.bytes != 0)
       hold.bytes = std::min(before->second.bytes + kBesides, hold.bytes + kMostMoved);
@@ -146,7 +150,7 @@ void Warden::watch_owner() {
     d_.owner_needs_it = false;
     return;
   }
-  const double use = owner_use(d_);
+  const double use = owner_use_.percent(d_);
   const bool other = d_.owner_needs_it ? use < kAllClear * limit : use >= limit;
   if (!other) changing_since_ms_ = 0;
   if (!other) return;
@@ -189,7 +193,8 @@ void Warden::send_away() {
     }
     d_.visitors.close_visit(v.visit);
     const bool barred = v.barred_until_ms > now_ms() && (!pressure.at_wall || v.refusals > 0);
-    if (!d_.moving.contains(key)) {
+    // A stopped guest cannot move, and each try would lengthen its bar, so that its grace could end before the next.
+    if (!d_.moving.contains(key) && !v.is_stopped) {
       if (barred || leaving >= kMostLeaving) continue;
       ++leaving;
       if (!v.cpu_ms_at_notice) v.cpu_ms_at_notice = v.cpu_ms;  // The move looks at this.
@@ -206,7 +211,7 @@ void Warden::end_overstays() {
   for (const auto& [key, v] : d_.visitors.all())
     if (v.cpu_ms_at_notice && v.cpu_ms > *v.cpu_ms_at_notice + 1000 * grace_s) visits.insert(v.visit);
   for (const pid_t visit : visits)
-    for (const VisitorKey& key : d_.visitors.end_visit(visit))
+    for (const VisitorKey& key : kill_visit(d_, moves_, visit))
       log("process {} of {} was killed: it was told to go home, but kept computing for {} s (omctl set grace)", key.pid,
           key.home, grace_s);
 }

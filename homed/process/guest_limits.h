@@ -9,6 +9,7 @@
 #include <string_view>
 
 #include "homed/process/guest_group.h"
+#include "homed/process/owner_use.h"
 #include "homed/process/visitors.h"
 
 namespace omig {
@@ -69,6 +70,7 @@ class Warden {
 
   Daemon& d_;
   Moves& moves_;
+  OwnerUse owner_use_;
   std::map<pid_t, Hold> held_;  // by host
   i64 changing_since_ms_ = 0;   // since when the owner's use has been beyond what would change our mind; 0: it is not
 };

@@ -306,6 +306,7 @@ std::optional<Process> Processes::examine(pid_t pid, i64 now_ms) {
 bool Processes::belongs(pid_t pid, const ProcStat& stat, const Sight& sight) const {
   if (!sight.environment || !sight.state_dir) return false;  // it does not answer
   if (is_users_own(sight.environment, sight.state_dir)) return false;
+  if (sight.command == "omig-stub") return false;  // A host's template has an engine, and no OMIG_DIR.
   if (announced_.contains(pid) || *sight.state_dir == state_dir_) return true;
   return !environment_variable(*sight.environment, "OMIG_DIR") && is_expected(stat);
 }

@@ -55,6 +55,7 @@ struct Process {
   u64 rss_bytes = 0;
   cluster::GrowthMeter growth;
   u64 cpu_ms = 0;  // used at home; while away: by the deputy
+  u64 listed_cpu_ms = 0;  // A host has last reported this total.
   u64 age_ms = 0;
   cluster::DemandMeter meter;
   cluster::Job job;      // as its parent's, until somebody says otherwise

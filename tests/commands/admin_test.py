@@ -167,6 +167,33 @@ class SeveralNodes(unittest.TestCase):
         guest.send_signal(signal.SIGCONT)
         support.exchange(guest)
 
+    def stopped_guest(self) -> subprocess.Popen[str]:
+        guest = self.away(1, 2)
+        guest.send_signal(signal.SIGSTOP)
+        wait_for("its stop", lambda: [each["state"] for each in self.lab[1].ask("ps")["processes"]] == ["T"])
+        return guest
+
+    def test_a_stopped_guest_that_is_killed_ends_at_home(self) -> None:
+        guest = self.stopped_guest()
+        self.lab[2].omctl("expel", "--kill-after", 1)
+        self.assertEqual(guest.wait(support.LIMIT_S), -signal.SIGKILL)
+
+    def test_resume_cancels_an_expel(self) -> None:
+        guest = self.stopped_guest()
+        expel = self.lab.start(2, "omctl", "expel", "--kill-after", "600", stderr=subprocess.PIPE)
+        wait_for("its start", lambda: settings(self.lab[2])["block"])
+        self.lab[2].omctl("resume")
+        self.assertIn("block was turned off", expel.communicate(timeout=support.LIMIT_S)[1])
+        guest.send_signal(signal.SIGCONT)
+        support.exchange(guest)
+
+    def test_a_node_may_be_named_by_its_address(self) -> None:
+        program = self.lab.echo(1)
+        for number in 2, 3, 1:
+            address = json.loads(self.lab[number].omctl("map", "current", "--json").stdout)["address"]
+            self.lab[1].omctl("migrate", program.pid, address.rpartition(":")[0] or address)
+            self.assertEqual(self.lab[1].omctl("where", program.pid).stdout, f"node{number}\n")
+
     def test_set_all_reaches_the_nodes_that_allow_it(self) -> None:
         self.lab[2].omctl("set", "remote_admin", "on")
         self.lab[2].omctl("set", "guest_mb", 100)
