@@ -165,6 +165,7 @@ void Guest::end_links() {
 
 void Guest::on_exit(int status, const image::CpuTime& used) {
   idle_deputies.close(true);
+  remote.shared_views = nullptr;
   std::unique_lock lock(mutex_);
   const bool to_report = WIFSIGNALED(status) && !ending_;
   const bool unexplained = !to_report && !deputy_knows_;

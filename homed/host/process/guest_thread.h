@@ -141,9 +141,10 @@ class CloneProgress {
 struct Birth {
   HomeTid home_tid;
   std::optional<Arrival> link, ear;
-  std::optional<IdleDeputy> idle;  // A thread takes this over, and then has no `link`.
-  GuestFiles::Pins pins;           // These are the ones that its process at home has.
-  u64 table_version = 0;           // Its parent's descriptor table had this before the fork.
+  std::optional<IdleDeputy> idle;      // A thread takes this over, and then has no `link`.
+  GuestFiles::Pins pins;               // These are the ones that its process at home has.
+  std::shared_ptr<void> shared_views;  // See Replicas::share_views().
+  u64 table_version = 0;               // Its parent's descriptor table had this before the fork.
   bool is_thread = false;
   std::array<u64, 6> original_args{};
   u64 flags = 0;  // These are clone's, as the host has changed them.

@@ -6,6 +6,7 @@
 #include <atomic>
 #include <chrono>
 #include <map>
+#include <memory>
 #include <mutex>
 #include <optional>
 #include <string>
@@ -60,6 +61,8 @@ class RemoteMemory {
   // A new mapping and a fork each take a step on both nodes, and hold this meanwhile. It protects files_of_slots.
   std::mutex growing;
   std::map<u64, i32> files_of_slots;  // These are indexes in the guest's catalogue, by address.
+  // This is from Replicas::share_views() of an ancestor. The guest holds it until its process here has ended.
+  std::atomic<std::shared_ptr<void>> shared_views;
 
  private:
   struct View {

@@ -95,8 +95,21 @@ void Replicas::remove_views(Range range) {
     pages_.remove_view(view);
     watched_.erase(view.lower());
     readable_ends_.erase(view.lower());
+    shared_.erase(view.lower());
     watched_blocks_.erase(watched_blocks_.lower_bound(view.lower()), watched_blocks_.lower_bound(view.upper()));
   }
+}
+
+std::shared_ptr<void> Replicas::share_views() {
+  const std::lock_guard lock(mutex_);
+  watchable_.clear();
+  watched_.clear();
+  watched_blocks_.clear();
+  drop_pages();
+  for (const Range& view : pages_.views()) shared_.insert(view.lower());
+  std::shared_ptr<void> children = children_.lock();
+  if (!children) children_ = children = std::make_shared<char>();
+  return children;
 }
 
 // A program that polls loads the same few words again and again, and so gets no replica of them. It may do so with
@@ -105,7 +118,8 @@ bool Replicas::is_wanted(u64 instruction, u64 address, u64 bytes) {
   constexpr u64 kWidestAtomic = 16, kWord = 4;
   const std::lock_guard lock(mutex_);
   const Range view = pages_.range_of(address);
-  if (is_empty(view) || is_watched(view)) return !is_empty(view);
+  if (is_empty(view) || is_shared(view)) return false;
+  if (is_watched(view)) return true;
   const u64 counted = bytes <= kWidestAtomic ? 1 : loads_needed_ >= kFirstLoads ? bytes : kLaterLoads / 2 * kWord;
   for (u64 at = 0; at < counted && loads_.size() < loads_needed_; at += kWord) loads_.insert(address + at);
   scans_.note_load(instruction, view.lower());
@@ -153,7 +167,7 @@ bool Replicas::extend(Deputy& home, pid_t thread, u64 address, const std::atomic
   if (!reader_) reader_ = std::make_unique<BlockReader>(note_news_);
   std::unique_lock lock(mutex_);
   const Range view = pages_.range_of(address);
-  if (is_empty(view)) return false;
+  if (is_empty(view) || is_shared(view)) return false;
   const u64 needed = start_of_block(view, address);
   // The file may have grown.
   if (const auto end = readable_ends_.find(view.lower()); end != readable_ends_.end() && address >= end->second) {

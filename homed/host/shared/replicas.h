@@ -48,6 +48,8 @@ class Replicas {
   void add_view(LocalPages::View view);
   // The views that this range touches become plain remote mappings.
   void remove_views(Range range);
+  // A child maps the same files without a userfaultfd. So the present views stay empty while the result is held.
+  std::shared_ptr<void> share_views();
 
   // Counts a load that has faulted. Returns true if the guest reads enough for extend() to be worth its cost.
   bool is_wanted(u64 instruction, u64 address, u64 bytes);
@@ -68,6 +70,7 @@ class Replicas {
 
   // These need `mutex_` to be held.
   bool is_watched(Range view) const { return watched_.contains(view.lower()); }
+  bool is_shared(Range view) const { return !children_.expired() && shared_.contains(view.lower()); }
   bool has_block(u64 address) const { return present_.contains(address) || watched_blocks_.contains(address); }
   std::vector<ViewBlock> choose_blocks(u64 address, u64 bytes) const;
   std::vector<Range> views_to_unmap() const;
@@ -96,6 +99,8 @@ class Replicas {
   std::vector<WatchableView> watchable_;
   std::set<u64> watched_, watched_blocks_;  // These are the addresses of views, and of their blocks that are present.
   bool have_watches_ended_ = false;
+  std::weak_ptr<void> children_;  // It lasts while a descendant on this node may map the views in `shared_`.
+  std::set<u64> shared_;
   std::map<u64, u64> readable_ends_;   // The files of the views at these addresses were last seen to end early.
   std::map<u64, ViewBlock> present_;   // These are the blocks of all other views, by address.
   std::map<u64, ViewBlock> retained_;  // The pages of these are still in the views' files, but not mapped.

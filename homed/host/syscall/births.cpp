@@ -112,7 +112,7 @@ class Births::Job {
     if (!is_thread() && guest_.held_files.may_have_unmapped()) guest_.held_files.release(parent_->deputy);
     if (!is_thread()) drop_kept_pages(guest_, parent_->deputy);
     if (!is_thread()) birth_->pins = guest_.files.pins();
-    const auto growing = is_thread() ? std::unique_lock<std::mutex>() : share_remote_mappings(guest_);
+    const auto growing = is_thread() ? std::unique_lock<std::mutex>() : share_remote_mappings(guest_, &*birth_);
     if (would_share_segment()) return go_home(kSharesMemory);  // Another thread may just have mapped it.
     if (!is_thread()) abandon_delegation_area(*parent_);
     std::optional<DeferredResults::Scope> others_wait;  // `growing` keeps other forks out.
@@ -509,6 +509,7 @@ std::shared_ptr<Guest> Births::make_guest(Guest& parent, pid_t child, Birth& bir
   }
   guest->held_files.inherit(parent.held_files);
   guest->remote.inherit(parent.remote);
+  guest->remote.shared_views = std::move(birth.shared_views);
   guest->shared_copies.inherit(parent.shared_copies);
   return guest;
 }

@@ -170,10 +170,9 @@ void drop_replicas_after(const Request& request, bool was_at_home) {
   if (was_at_home || !is_silent || row.nr == SYS_sched_yield) replicas->drop();
 }
 
-// The child maps the same files without a userfaultfd, so they must stay empty.
-std::unique_lock<std::mutex> share_remote_mappings(Guest& guest) {
+std::unique_lock<std::mutex> share_remote_mappings(Guest& guest, Birth* birth) {
   std::unique_lock growing(guest.remote.growing);
-  if (guest.replicas) guest.replicas->remove_views(Range(0, lending::kEverything.end));
+  birth->shared_views = guest.replicas ? guest.replicas->share_views() : guest.remote.shared_views.load();
   return growing;
 }
 

@@ -20,7 +20,7 @@ std::optional<Verdict> guard_remote_memory(Request& request);
 void drop_replicas_after(const Request& request, bool was_at_home);
 
 // Prepares a fork. The guest gets no new remote mapping while the result is held.
-std::unique_lock<std::mutex> share_remote_mappings(Guest& guest);
+std::unique_lock<std::mutex> share_remote_mappings(Guest& guest, Birth* birth);
 
 // The tracer calls this for a thread in a seccomp stop. Returns true if the process goes home for that call.
 bool take_traced_call(GuestThread& thread, user_regs_struct regs);

@@ -196,6 +196,16 @@ class Changes(ReplicaCase):
         self.assertEqual(self.value("os.wait()[1], other[0], memory[1]"), "0 1 2")
         self.assertEqual(self.data.read_bytes()[:2].hex(), "0102")
 
+    def test_they_are_missing_only_while_a_descendant_is_there(self) -> None:
+        self.start_reader()
+        self.tell("import subprocess; subprocess.run('true'); os.system('true'); os.mkfifo('go')")
+        self.assert_reads()
+        self.tell("if not os.fork(): os.fork() or open('go').read(); os._exit(0)")
+        with open(self.directory / "go", "w"):  # The grandchild would see its ancestor's replicas, however old.
+            before = listed(self.process.pid)["calls"]
+            self.tell("os.wait(); sum(memory[at] for at in range(150))")
+            self.assertGreaterEqual(listed(self.process.pid)["calls"] - before, 150)
+
 
 class GuardedDigests(ReplicaCase):
     """Home hashes the memory in place, with handlers of its own for SIGBUS and SIGSEGV."""
