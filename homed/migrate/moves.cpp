@@ -91,6 +91,7 @@ Json depart_order(pid_t pid, const cluster::NodeEntry& target, cluster::Job job,
           {"multipath", d.settings.mptcp},
           {"cache", d.settings.cache},
           {"quota_free", devices_mounted_at(d.settings.quota_free)},
+          {"expects_sharing", d.processes.has_program_shared(pid)},
           {"may_grow", d.memory.free_bytes / 4}};
 }
 

@@ -22,6 +22,11 @@ std::optional<std::string> why_named_file(pid_t pid, const std::vector<SharedMap
 
 // A worker of a pool that is spawned, and not forked, opens its parent's semaphores only once it has started.
 bool is_likely_to_share(pid_t pid);
+// Returns true if a process that has come home for this reason might have stayed, had it been expected to share.
+bool is_return_for_sharing(std::string_view reason);
+
+inline constexpr const char* kNeedsSharedMemory = "it needs shared memory";
+inline constexpr size_t kMostReplicatedViews = 128;  // Each takes a descriptor of the host's.
 
 // False if why_shared_by_now can find nothing, whatever other processes do, until this one changes its mappings.
 bool has_shareable_mappings(pid_t pid);

@@ -517,7 +517,10 @@ void Processes::read_where(Process& p, const Answer& answer, i64 now_ms) {
     p.scheduling_told.clear();
     if (p.limits_told != kNoUsageLimits) p.limits_told.reset();  // They may have been lifted during the move.
     p.idle_at_cpu_ns.reset();  // The next scan inspects it in its new place.
-    if (anchor->where == Where::home && anchor->moves != 0) p.phases.note_return();
+    if (anchor->where == Where::home && anchor->moves != 0) {
+      p.phases.note_return();
+      sharing_programs_.note_return(p.program, *anchor);
+    }
     const bool is_too_dear = anchor->protection == Protected::too_dear;
     if (anchor->where == Where::home && (anchor->remote_use == RemoteUse::too_often || is_too_dear)) {
       begin_stay(processes_, p, is_too_dear ? Stay::Reason::checkpoints : Stay::Reason::shared_memory, now_ms);

@@ -23,6 +23,7 @@
 #include "homed/process/preemptions.h"
 #include "homed/process/proc.h"
 #include "homed/process/stay.h"
+#include "homed/process/sharing_programs.h"
 #include "homed/process/stored_processes.h"
 #include "lib/base/usage_limits.h"
 #include "lib/cluster/job.h"
@@ -170,6 +171,9 @@ class Processes {
   bool has_unhandled_start(pid_t pid, const ProcStat& stat) const;
   // A program has started, so any new process may be its child.
   void expect_new(i64 now_ms) { expected_ms_ = now_ms; }
+  bool has_program_shared(pid_t pid) const {
+    return processes_.contains(pid) && sharing_programs_.has(processes_.at(pid).program);
+  }
   u64 announcements(pid_t pid) const;  // how often that process said that it started a program
   // Counts those, and the programs without libomig.so that it has executed while it was away.
   u64 execs(pid_t pid) const;
@@ -257,6 +261,7 @@ class Processes {
   struct Execs {
     u64 announced = 0, silent = 0;
   };
+  SharingPrograms sharing_programs_;
   std::map<pid_t, Execs> execs_;  // of living processes
   PidScanner others_;
   // A process that is not ours need not be examined again while it runs the same program.

@@ -17,6 +17,7 @@ struct ReasonsQuery {
   bool ignore_tracer = false;  // the asker itself traces the process and tracks its writes
   bool held = false;           // to its user's deputy.allow: one of its seccomp filters is ours (lib/confine)
   bool leave_others = false;   // not whether others share its memory, for which all of them are looked at
+  bool may_open = false;       // Only a move may open its mapped files, because that breaks a write lease.
   MayLook may_look = {};       // sharing.h
 };
 

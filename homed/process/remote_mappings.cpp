@@ -37,19 +37,20 @@ bool has_writer(const std::string& path) {
 
 // The host must be able to ask for the file by its name. A store to a page that is still dirty moves no ctime, and
 // vm.dirty_expire_centisecs may keep it so for long.
-bool is_settled(pid_t pid, const SharedMapping& mapping) {
+bool is_settled(pid_t pid, const SharedMapping& mapping, bool may_open) {
   struct stat status{};
   const std::string path = proc_file(pid, "root") + mapping.path;
   if (has_no_name(mapping.path) || stat(path.c_str(), &status) != 0) return false;
   const FileIdentity file{status.st_dev, status.st_ino, name_of_file(mapping.path), true};
-  return !has_just_changed(status, time(nullptr)) && descriptors_of(pid, {file}).empty() && !has_writer(path);
+  return !has_just_changed(status, time(nullptr)) && descriptors_of(pid, {file}).empty() &&
+         !(may_open && has_writer(path));
 }
 
 // `view` is writable if any view of its file is.
-Treatment treatment_of(pid_t pid, const SharedMapping& view, const MemoryFiles& memory) {
+Treatment treatment_of(pid_t pid, const SharedMapping& view, const MemoryFiles& memory, bool may_open) {
   if (!view.writable) {
     if (memory.contains(view.path, view.device)) return Treatment::remote;
-    return is_installed_file(view.path) || is_settled(pid, view) ? Treatment::copy : Treatment::remote;
+    return is_installed_file(view.path) || is_settled(pid, view, may_open) ? Treatment::copy : Treatment::remote;
   }
   // Python unlinks its semaphores at once. They are there to be shared, so nobody is searched for.
   if (view.path.starts_with("/dev/shm/sem.") || why_named_file(pid, {view})) return Treatment::remote;
@@ -62,7 +63,8 @@ Treatment treatment_of(pid_t pid, const SharedMapping& view, const MemoryFiles& 
 using FileKey = std::tuple<u64, u64, std::string>;
 FileKey key_of(const SharedMapping& mapping) { return {mapping.device, mapping.inode, mapping.path}; }
 
-Expected<std::map<FileKey, Treatment>> treatments_of(pid_t pid, const std::vector<SharedMapping>& mappings) {
+Expected<std::map<FileKey, Treatment>> treatments_of(pid_t pid, const std::vector<SharedMapping>& mappings,
+                                                     bool may_open) {
   std::set<std::pair<u64, u64>> written;
   for (const SharedMapping& mapping : mappings)
     if (mapping.writable) written.emplace(mapping.device, mapping.inode);
@@ -71,7 +73,7 @@ Expected<std::map<FileKey, Treatment>> treatments_of(pid_t pid, const std::vecto
   for (SharedMapping view : mappings) {
     if (treatments.contains(key_of(view))) continue;
     view.writable = written.contains({view.device, view.inode});
-    const Treatment treatment = treatment_of(pid, view, memory);
+    const Treatment treatment = treatment_of(pid, view, memory, may_open);
     if (treatment != Treatment::copy && !segment_of(pid, view)) return failure(described(view));
     treatments[key_of(view)] = treatment;
   }
@@ -99,6 +101,10 @@ bool can_have_remote_mappings(pid_t pid) {
   return process_vm_readv(pid, &ours, 1, &theirs, 1, 0) != sizeof head || (head.abilities & wire::kAbleToAccess) != 0;
 }
 
+bool is_return_for_sharing(std::string_view reason) {
+  return reason == kNeedsSharedMemory || reason == "it needs shmat";
+}
+
 // A fork server stands between a pool and its workers. Perl attaches a segment only for the moment of each read.
 bool is_likely_to_share(pid_t pid) {
   const auto does_parent_share = [](const std::optional<ProcStat>& child) {
@@ -106,15 +112,13 @@ bool is_likely_to_share(pid_t pid) {
   };
   const std::optional<ProcStat> stat = read_stat(pid);
   const std::optional<Anchor> anchor = read_anchor(pid);
-  const bool has_attached = anchor && std::string_view(std::data(anchor->came_home_for)).ends_with("needs shmat");
-  return (has_attached || does_parent_share(stat) ||
-          (stat && stat->is_fork && does_parent_share(read_stat(stat->ppid)))) &&
-         can_have_remote_mappings(pid);
+  const bool has_shared = anchor && is_return_for_sharing(std::data(anchor->came_home_for));
+  return has_shared || does_parent_share(stat) || (stat && stat->is_fork && does_parent_share(read_stat(stat->ppid)));
 }
 
 Expected<std::vector<SharedMapping>> choose_remote_mappings(pid_t pid, std::vector<SharedMapping> mappings,
                                                             const ReasonsQuery& query, OtherProcesses others) {
-  const auto treatments = treatments_of(pid, mappings);
+  const auto treatments = treatments_of(pid, mappings, query.may_open);
   if (!treatments) return failure(treatments.error());
   const auto treatment = [&](const SharedMapping& mapping) { return treatments->at(key_of(mapping)); };
   const bool has_remote = std::ranges::count(mappings, Treatment::remote, treatment) != 0;

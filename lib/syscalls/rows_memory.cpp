@@ -7,7 +7,7 @@ namespace {
 
 using namespace dsl;
 
-constexpr std::string_view kShared = "A guest with remote mappings executes it on both nodes instead.";
+constexpr std::string_view kShared = "A guest that may have replicas executes it on both nodes instead.";
 constexpr std::string_view kLocked = "Locked memory stays at home.";
 constexpr std::string_view kKeys = "Protection keys are not carried.";
 constexpr std::string_view kNuma = "Memory policy is a matter of home's nodes.";

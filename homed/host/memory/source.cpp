@@ -18,6 +18,7 @@
 
 #include "homed/host/ptrace/trace.h"
 #include "homed/process/movable.h"
+#include "homed/process/named_files.h"
 #include "lib/base/utf8.h"
 #include "lib/abi/pagemap_scan.h"
 #include "lib/image/anchor.h"
@@ -68,6 +69,15 @@ bool is_locked(const MapsLine& line, const MemoryFacts& facts) {
   return line.path.empty() && line.end - line.start <= kMostLockedBytes && std::ranges::any_of(facts.shared, is_it);
 }
 
+// Each view of named memory gets an empty file of its own away, because replicas cannot share their pages. Pages that
+// are lent must be shared, and a process with many views gets no replicas.
+u64 number_of_view(const SharedMapping& view, std::span<const SharedMapping> shared) {
+  if (has_no_name(view.path) || shared.size() > kMostReplicatedViews) return 0;
+  return std::ranges::count_if(shared, [&](const SharedMapping& other) {
+    return other.device == view.device && other.inode == view.inode && other.start < view.start;
+  });
+}
+
 // Whether the line is a view of a segment, and which.
 bool segment_view(pid_t pid, const MapsLine& line, int mem, FileCatalogue* files, std::span<const SharedMapping> shared,
                   image::Vma* vma) {
@@ -78,7 +88,7 @@ bool segment_view(pid_t pid, const MapsLine& line, int mem, FileCatalogue* files
   vma->offset = line.offset;
   if (at_home != shared.end()) {
     if (at_home->remote) {
-      vma->file = files->remote(line);
+      vma->file = files->remote(line, number_of_view(*at_home, shared));
       vma->flags |= image::kRemote;
       return true;
     }

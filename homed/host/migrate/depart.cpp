@@ -43,6 +43,7 @@
 #include "homed/host/ptrace/thread_slot.h"
 #include "homed/process/movable.h"
 #include "homed/process/named_files.h"
+#include "homed/process/remote_mappings.h"
 #include "lib/abi/membarrier.h"
 #include "lib/abi/userfaultfd.h"
 #include "lib/base/clocks.h"
@@ -118,7 +119,9 @@ class NativeSource final : public MoveSource {
     if (before.refusal) return failure(*before.refusal);
     if (locked_bytes(read_status(options_.pid)) != 0) files_.remote({.path = kLockedPath});
     offered_ = files_.files();
-    expects_sharing_ = cluster::job_from(options_.job).protect_s == 0 && is_likely_to_share(options_.pid);
+    expects_sharing_ = cluster::job_from(options_.job).protect_s == 0 &&
+                       (options_.expects_sharing || is_likely_to_share(options_.pid)) &&
+                       can_have_remote_mappings(options_.pid);
     const MoveRequest request{.pid = options_.pid,
                               .home = options_.home_name,
                               .uid = owner_of(options_.pid),
@@ -279,7 +282,7 @@ class NativeSource final : public MoveSource {
   }
 
   Expected<> check_mappings() {
-    auto facts = check_memory(options_.pid, {.ignore_tracer = has_userfaultfd_},
+    auto facts = check_memory(options_.pid, {.ignore_tracer = has_userfaultfd_, .may_open = true},
                               options_.root_can_help ? OtherProcesses::hidden : OtherProcesses::visible);
     if (!facts) return named(facts.error());
     facts_ = std::move(*facts);

@@ -26,6 +26,7 @@ struct DepartOptions {
   bool may_cache = false;
   // A program that has mapped a file during its move stands still for all of the next attempt.
   bool freezes_on_retry = false;
+  bool expects_sharing = false;  // An earlier run of its program has come home for a shared mapping.
   bool is_for_load = false;  // Nobody has asked for it, and memory is not short.
   std::vector<u64> quota_free_devices;
   std::vector<lending::Extent> borrowed;  // See MoveRequest.

@@ -4,6 +4,7 @@
 #include <fcntl.h>
 #include <sys/mman.h>
 
+#include "homed/process/named_files.h"
 #include "homed/process/sharing.h"
 #include "lib/wire/access.h"
 
@@ -30,20 +31,19 @@ bool may_be_replicated(std::string_view path) {
          (path.starts_with('/') && !has_no_name(path) && !path.starts_with("/dev/shm/sem."));
 }
 
-// Each view takes a descriptor of the host's. A file has all its views replicated, or none.
+// A file has all its views replicated, or none.
 std::vector<LocalPages::View> views_to_replicate(const image::Image& image, std::span<const Fd> files) {
-  constexpr size_t kMostViews = 128;
   std::vector<LocalPages::View> views;
   for (const image::Vma& vma : image.vmas) {
     const auto file = static_cast<size_t>(vma.file);
     if ((vma.flags & image::kRemote) == 0 || !may_be_replicated(image.files[file].path)) continue;
-    if (views.size() == kMostViews) return {};
+    if (views.size() == kMostReplicatedViews) return {};
     views.push_back({Range(vma.start, vma.end), vma.offset, Fd(fcntl(files[file].get(), F_DUPFD_CLOEXEC, 0)), true});
   }
   return views;
 }
 
-// The views of one file share their pages, so one could not keep them while another loses them.
+// An older home gives the views of one file the same pages, so one could not keep them while another loses them.
 std::vector<WatchableView> views_to_watch(const image::Image& image, std::span<const std::optional<FileId>> ids) {
   std::vector<WatchableView> views;
   for (const image::Vma& vma : image.vmas) {

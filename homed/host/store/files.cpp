@@ -388,10 +388,10 @@ i32 FileCatalogue::segment(const MapsLine& line, u64 size_bytes, const Segment& 
   return index;
 }
 
-i32 FileCatalogue::remote(const MapsLine& line) {
-  constexpr u64 kNoDevice = 1ULL << 63;
+i32 FileCatalogue::remote(const MapsLine& line, u64 view) {
+  constexpr u64 kNoDevice = 1ULL << 63, kBeyondDevices = 1ULL << 48;
   MapsLine apart = line;
-  apart.device |= kNoDevice;
+  apart.device |= kNoDevice | view * kBeyondDevices;
   const i32 index = nameless(apart, 0);
   own_contents().files[static_cast<size_t>(index)].segment = image::File::Segment::remote;
   return index;

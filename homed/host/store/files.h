@@ -92,7 +92,7 @@ class FileCatalogue {
   // A segment's file: as nameless(), and marked as what it is.
   i32 segment(const MapsLine& line, u64 size_bytes, const Segment& segment);
   // The empty file that stands for a remote mapping. A private mapping of the same file has an entry of its own.
-  i32 remote(const MapsLine& line);
+  i32 remote(const MapsLine& line, u64 view = 0);  // Each number of a view has its own entry.
   // A file without a name that could be opened (unlinked, a memfd): nobody's copy will do. At least so large.
   i32 nameless(const MapsLine& line, u64 size_bytes);
 

@@ -3,10 +3,9 @@
 #pragma once
 
 #include "homed/host/syscall/request.h"
+#include "homed/process/named_files.h"
 
 namespace omig::host {
-
-inline constexpr const char* kNeedsSharedMemory = "it needs shared memory";
 
 // Executes mmap at home, and then here for the descriptor at kRemoteMmapFd. The thread stands behind its call.
 bool map_on_both_nodes(GuestThread& thread, const std::array<u64, 6>& arguments);

@@ -65,6 +65,14 @@ class Strangers(ReplicaCase):
         memory[0] ^= 1
         self.assert_reads("other", memory[:])
 
+    def test_two_views_of_a_file_both_get_them(self) -> None:
+        self.start_reader("other = mmap.mmap(file.fileno(), 0)")
+        for node in "node1", "node2", "node3":
+            self.move(node)
+            self.assertEqual(self.value(f"all(memory[at] == other[at] for at in range(0, {SIZE}, 64))"), "True")
+            self.tell("crc32(memory); crc32(other); memory[5] ^= 1")
+            self.assert_reads("other", node=node)
+
     def test_a_system_v_segment(self) -> None:
         libc = ctypes.CDLL(None)
         libc.shmat.restype = ctypes.c_void_p
@@ -131,6 +139,7 @@ class Segments(ReplicaCase):
         for call in ("libc.shmat(-1, None, 0)", "libc.shmdt(ctypes.byref(segment, 4096))", "libc.shmget(0, 0, 0o600)",
                      f"libc.shmctl({self.segment}, 2, None)", f"libc.shmctl({self.segment}, 1, None)"):
             away = self.value(f"{call}, ctypes.get_errno()")
+            self.assert_on("node1" if call.startswith(("libc.shmat", "libc.shmdt")) else "node2")
             self.move("node1")
             self.assertEqual(away, self.value(f"{call}, ctypes.get_errno()"), call)
             self.assertTrue(away.startswith("-1 "), call)
@@ -285,7 +294,8 @@ class RetainedPages(ReplicaCase):
     @unittest.skipUnless(os.geteuid() == 0, "only root can look at a guest's mapped files")
     def test_they_outlast_the_calls_between_two_tasks(self) -> None:
         self.assert_task_reads()
-        view = next(line for line in self.proc("maps").splitlines() if line.endswith("/data")).split()[0]
+        view = "{:x}-{:x}".format(start := int(self.value("ctypes.addressof(ctypes.c_char.from_buffer(memory))")),
+                                  start + SIZE + -SIZE % 4096)
         kept = []
         for process in set(Path("/proc").glob("[0-9]*")) - {Path(f"/proc/{self.process.pid}")}:
             with suppress(OSError):
