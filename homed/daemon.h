@@ -195,12 +195,12 @@ bool speaks_with_us(const Daemon& daemon, const cluster::NodeEntry& node);
 
 // Who may tell this node what to do: root and the user whom it serves; nobody else, with the refusal that says so.
 bool may_administer(uid_t asker);
-
-// Other users get no stored arguments, which a program may have wiped from its memory since.
-std::string without_arguments(const std::string& command);
 Json not_an_administrator(std::string_view what);  // "change its settings"
 // Who may order this process or guest about: of ours, whom permission.h says; a guest, who may administer this node.
 bool may_command(Daemon& daemon, const VisitorKey& process, const Asker& asker);
+
+// Other users get no stored arguments, which a program may have wiped from its memory since.
+std::string without_arguments(const std::string& command);
 inline constexpr const char* kNotYours = "it is another user's process";
 
 std::string policy_names();  // "home, openmosix, ...", for messages

@@ -192,9 +192,9 @@ void Warden::send_away() {
       continue;
     }
     d_.visitors.close_visit(v.visit);
-    const bool barred = v.barred_until_ms > now_ms() && (!pressure.at_wall || v.refusals > 0);
-    // A stopped guest cannot move, and each try would lengthen its bar, so that its grace could end before the next.
-    if (!d_.moving.contains(key) && !v.is_stopped) {
+    // A try that has met a stop leaves no refusal. Its bar could outlast the guest's grace.
+    const bool barred = v.barred_until_ms > now_ms() && !v.refusal.empty() && (!pressure.at_wall || v.refusals > 0);
+    if (!d_.moving.contains(key) && !v.is_stopped) {  // A stopped guest cannot move.
       if (barred || leaving >= kMostLeaving) continue;
       ++leaving;
       if (!v.cpu_ms_at_notice) v.cpu_ms_at_notice = v.cpu_ms;  // The move looks at this.
@@ -223,6 +223,8 @@ awaitable<void> Warden::send_home(VisitorKey key, std::string reason) {
   MoveRecord record = record_of(d_, decision, key, "limit", std::move(reason));
   const MoveResult result = co_await moves_.send_home(key);
   d_.history.add(concluded(std::move(record), result));
+  if (const auto guest = d_.visitors.all().find(key); guest != d_.visitors.all().end())
+    guest->second.is_stopped |= !result.ok && result.code == ErrorCode::stopped;  // Its host may not have listed that.
 }
 
 // What others were promised is not free; what was kept for this one is. Exact figures take dozens of files, so they

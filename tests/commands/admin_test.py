@@ -187,10 +187,39 @@ class SeveralNodes(unittest.TestCase):
         guest.send_signal(signal.SIGCONT)
         support.exchange(guest)
 
+    def test_grace_does_not_end_a_guest_for_having_been_stopped(self) -> None:
+        def tries() -> list[bool]:
+            return [each["ok"] for each in self.lab[2].ask("log")["moves"] if each["cause"] == "limit"]
+
+        busy = self.lab.start(1, "omctl", "run", "--lock", "-n", "2", "--", "perl", "-e", "$x = 'x' x 2e7; 1 while 1")
+        wait_for("its memory", lambda: any(each["rss_bytes"] > 2e7 for each in self.lab[2].ask("ps")["guests"]))
+        other = self.lab.echo(1, setup="$x = 'x' x 2e7;")
+        self.lab[1].omctl("migrate", other.pid, 2)
+        busy.send_signal(signal.SIGSTOP)
+        wait_for("its stop", lambda: "T" in [each["state"] for each in self.lab[1].ask("ps")["processes"]])
+        self.lab[2].omctl("set", "grace", 3)
+        self.lab[2].omctl("set", "guest_mb", 15)
+        wait_for("the other's return", lambda: True in tries())
+        refusal(self.lab[2], "migrate", busy.pid, "home")
+        busy.send_signal(signal.SIGCONT)
+        wait_for("its return or end", lambda: tries().count(True) == 2 or busy.poll() is not None)
+        self.assertIsNone(busy.poll())
+
+    @unittest.skipUnless(os.geteuid() == 0, "needs root to be two users")
+    def test_the_timeline_shows_other_users_no_arguments(self) -> None:
+        self.away(1, 2)
+        ask = ("import os, socket, sys; link = socket.socket(socket.AF_UNIX); os.chdir(sys.argv[1]); "
+               "os.chmod('.', 0o711); os.setuid(int(sys.argv[2])); link.connect('homed.sock'); "
+               "link.sendall(sys.argv[3].encode()); print(link.makefile().readline())")
+        wait_for("its stay", lambda: self.lab[1].ask("timeline")["stays"])
+        for uid in 0, 54321:
+            said = support.run("python3", "-c", ask, str(self.lab[1].dir), str(uid), '{"op": "timeline"}\n').stdout
+            self.assertEqual(("perl" in said, "perl -e" in said), (True, uid == 0), said)
+
     def test_a_node_may_be_named_by_its_address(self) -> None:
         program = self.lab.echo(1)
         for number in 2, 3, 1:
-            address = json.loads(self.lab[number].omctl("map", "current", "--json").stdout)["address"]
+            address = self.lab.address(number)
             self.lab[1].omctl("migrate", program.pid, address.rpartition(":")[0] or address)
             self.assertEqual(self.lab[1].omctl("where", program.pid).stdout, f"node{number}\n")
 

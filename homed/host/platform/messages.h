@@ -46,7 +46,6 @@ struct Platform {
 std::optional<std::string> why_unfit(const Platform& theirs, const Platform& ours, const std::string& node,
                                      bool mixed_cpus);
 
-
 struct Uptime {
   i64 monotonic_ns = 0, boottime_ns = 0;
   static Uptime now();

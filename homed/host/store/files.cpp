@@ -21,12 +21,12 @@
 #include "homed/host/store/content_store.h"
 #include "homed/host/store/file_digest.h"
 #include "homed/host/store/file_memo.h"
-#include "lib/os/writers.h"
 #include "homed/node/cache.h"
 #include "homed/process/named_files.h"
 #include "lib/base/patience.h"
 #include "lib/os/file.h"
 #include "lib/os/nobody.h"
+#include "lib/os/writers.h"
 
 namespace omig::host {
 namespace {
