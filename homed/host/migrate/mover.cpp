@@ -43,13 +43,14 @@ Expected<DepartOptions> parse_order(const Json& order, DepartOptions options) {
   options.may_cache = field(order, "cache", false);
   options.quota_free_devices = quota_free_devices_in(order);
   options.borrowed = lending::extents_field(order, "borrowed");
-  options.expects_sharing = field(order, "expects_sharing", false);
   options.multipath = field(order, "multipath", false);
   options.remote.may_grow_bytes = field<u64>(order, "may_grow", 0);
   options.remote.freezes_at_once = field(order, "freeze_at_once", false);
   options.remote.leaves_queue = field(order, "leaves_queue", false);
   options.freezes_on_retry = field(order, "freeze_on_retry", false);
   options.is_for_load = field(order, "for_load", false);
+  // What a move by hand does must not depend on earlier programs.
+  options.expects_sharing = options.is_for_load && field(order, "expects_sharing", false);
   return options;
 }
 
