@@ -33,7 +33,19 @@ awaitable<void> recall_and_stop(Daemon& d, Moves& moves, pid_t pid, Fd process) 
   send_signal(process, SIGSTOP);
 }
 
-Json recall_stopped(Daemon& d, Moves& moves, const Peer& peer, pid_t pid) {
+// The deputy of a killed guest must run until it has noticed. It then ends, or goes on from its checkpoint.
+awaitable<void> await_loss_and_stop(Daemon& d, pid_t pid, Fd process) {
+  constexpr int kLooks = 200;
+  asio::steady_timer timer(d.io);
+  for (int looks = 0; looks < kLooks; ++looks) {
+    const Process* const p = d.processes.look_at(pid, now_ms());
+    if (p == nullptr || p->where == Where::home) break;
+    co_await net::pause(timer, milliseconds(50));
+  }
+  send_signal(process, SIGSTOP);
+}
+
+Json recall_stopped(Daemon& d, Moves& moves, const Peer& peer, pid_t pid, bool is_killed) {
   Fd process(static_cast<int>(syscall(SYS_pidfd_open, pid, 0)));
   const Process* const p = process ? d.processes.look_at(pid, now_ms()) : nullptr;
   const cluster::Seen* const visited = p != nullptr && p->where == Where::away ? d.window.find(p->node) : nullptr;
@@ -42,15 +54,22 @@ Json recall_stopped(Daemon& d, Moves& moves, const Peer& peer, pid_t pid) {
   if (read_stat(pid).value_or(ProcStat()).state != 'T' || !send_signal(process, SIGCONT))
     return refusal(fmt::format("process {} is not stopped, or cannot be continued", pid));
   log("process {} is continued until it is home, because {} expels its stopped guests", pid, p->node);
-  spawn(d, "recalling a stopped process", recall_and_stop(d, moves, pid, std::move(process)));
+  spawn(
+      d, "recalling a stopped process",
+      is_killed ? await_loss_and_stop(d, pid, std::move(process)) : recall_and_stop(d, moves, pid, std::move(process)));
   return {{"ok", true}};
+}
+
+awaitable<void> report_kill(Moves& moves, u32 home, pid_t pid) {
+  const Json request{{"op", kOperation}, {"pid", pid}, {"killed", true}};
+  co_await moves.ask(home, request);
 }
 
 }  // namespace
 
 void serve_stopped_guests(Daemon& d, Moves& moves) {
   d.peer_operations[kOperation] = [&d, &moves](const Peer& peer, const Json& request) {
-    return recall_stopped(d, moves, peer, field<pid_t>(request, "pid", 0));
+    return recall_stopped(d, moves, peer, field<pid_t>(request, "pid", 0), field(request, "killed", false));
   };
 }
 
@@ -63,12 +82,12 @@ awaitable<bool> ask_home_to_continue(Daemon& d, Moves& moves, VisitorKey guest) 
 }
 
 std::vector<VisitorKey> kill_visit(Daemon& d, Moves& moves, pid_t visit) {
-  const auto wake = [](Daemon& daemon, Moves& asker, VisitorKey guest) -> awaitable<void> {
-    co_await ask_home_to_continue(daemon, asker, std::move(guest));
-  };
-  for (const auto& [key, guest] : d.visitors.all())
-    if (guest.visit == visit && guest.is_stopped) spawn(d, "reporting a killed guest", wake(d, moves, key));
-  return d.visitors.end_visit(visit);
+  std::vector<VisitorKey> killed = d.visitors.end_visit(visit);
+  // Only its home knows for sure whether a guest is stopped.
+  for (const VisitorKey& guest : killed)
+    if (const cluster::Seen* const home = d.window.find(guest.home))
+      spawn(d, "reporting a killed guest", report_kill(moves, home->entry.id, guest.pid));
+  return killed;
 }
 
 }  // namespace omig
