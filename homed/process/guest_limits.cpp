@@ -6,7 +6,6 @@
 
 #include "homed/daemon.h"
 #include "homed/migrate/moves.h"
-#include "homed/migrate/stopped_guests.h"
 #include "homed/process/foreign_guests.h"
 #include "homed/sched/scheduler.h"
 
@@ -211,7 +210,7 @@ void Warden::end_overstays() {
   for (const auto& [key, v] : d_.visitors.all())
     if (v.cpu_ms_at_notice && v.cpu_ms > *v.cpu_ms_at_notice + 1000 * grace_s) visits.insert(v.visit);
   for (const pid_t visit : visits)
-    for (const VisitorKey& key : kill_visit(d_, moves_, visit))
+    for (const VisitorKey& key : d_.visitors.end_visit(visit))
       log("process {} of {} was killed: it was told to go home, but kept computing for {} s (omctl set grace)", key.pid,
           key.home, grace_s);
 }

@@ -21,7 +21,7 @@ std::string end_of_path(const std::string& path);
 std::optional<std::string> why_named_file(pid_t pid, const std::vector<SharedMapping>& mappings);
 
 // A worker of a pool that is spawned, and not forked, opens its parent's semaphores only once it has started.
-bool is_likely_to_share(pid_t pid);
+bool is_likely_to_share(pid_t pid, bool has_program_shared);
 // Returns true if a process that has come home for this reason might have stayed, had it been expected to share.
 bool is_return_for_sharing(std::string_view reason);
 

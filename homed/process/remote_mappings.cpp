@@ -106,14 +106,16 @@ bool is_return_for_sharing(std::string_view reason) {
 }
 
 // A fork server stands between a pool and its workers. Perl attaches a segment only for the moment of each read.
-bool is_likely_to_share(pid_t pid) {
+bool is_likely_to_share(pid_t pid, bool has_program_shared) {
   const auto does_parent_share = [](const std::optional<ProcStat>& child) {
     return child && read_file(proc_file(child->ppid, "maps")).contains(" /dev/shm/");
   };
   const std::optional<ProcStat> stat = read_stat(pid);
   const std::optional<Anchor> anchor = read_anchor(pid);
   const bool has_shared = anchor && is_return_for_sharing(std::data(anchor->came_home_for));
-  return has_shared || does_parent_share(stat) || (stat && stat->is_fork && does_parent_share(read_stat(stat->ppid)));
+  return (has_program_shared || has_shared || does_parent_share(stat) ||
+          (stat && stat->is_fork && does_parent_share(read_stat(stat->ppid)))) &&
+         can_have_remote_mappings(pid);
 }
 
 Expected<std::vector<SharedMapping>> choose_remote_mappings(pid_t pid, std::vector<SharedMapping> mappings,

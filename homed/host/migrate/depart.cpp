@@ -43,7 +43,6 @@
 #include "homed/host/ptrace/thread_slot.h"
 #include "homed/process/movable.h"
 #include "homed/process/named_files.h"
-#include "homed/process/remote_mappings.h"
 #include "lib/abi/membarrier.h"
 #include "lib/abi/userfaultfd.h"
 #include "lib/base/clocks.h"
@@ -120,8 +119,7 @@ class NativeSource final : public MoveSource {
     if (locked_bytes(read_status(options_.pid)) != 0) files_.remote({.path = kLockedPath});
     offered_ = files_.files();
     expects_sharing_ = cluster::job_from(options_.job).protect_s == 0 &&
-                       (options_.expects_sharing || is_likely_to_share(options_.pid)) &&
-                       can_have_remote_mappings(options_.pid);
+                       is_likely_to_share(options_.pid, options_.expects_sharing);
     const MoveRequest request{.pid = options_.pid,
                               .home = options_.home_name,
                               .uid = owner_of(options_.pid),
