@@ -4,7 +4,10 @@
 import json
 import os
 import re
+import select
+import shlex
 import shutil
+import signal
 import subprocess
 import unittest
 from pathlib import Path
@@ -126,6 +129,53 @@ class ClusterUp(unittest.TestCase):
         self.assertEqual(Path(self.up(f'--dir "{place}" pc2')["nodes"][0]["dir"]).parent, place)
         self.hosts.shell("omctl cluster down")
         self.assertEqual((list(place.iterdir()), (self.hosts.home / "x").exists()), ([], False))
+
+    def test_a_login_may_print_last_words(self) -> None:
+        ssh = """sh -c 'ssh -F ssh_config "$@" && echo Goodbye' ssh"""
+        self.hosts.shell(f"omctl cluster up --ssh {shlex.quote(ssh)} --dir '~' pc2 pc3")
+        self.assertEqual(self.members(), ["pc2", "pc3"])
+        self.assertEqual(len(list(self.hosts.home.glob("omig-node-*"))), 2)
+        self.hosts.shell("env -C / omctl cluster down")
+
+    def kill_homed(self, pid: int) -> None:
+        process = os.pidfd_open(pid)
+        self.addCleanup(os.close, process)
+        signal.pidfd_send_signal(process, signal.SIGKILL)
+        select.select([process], [], [])
+
+    def test_a_host_comes_back_after_a_reboot(self) -> None:
+        for keeps_directory in True, False:
+            directory = next(node["dir"] for node in self.up("pc2 pc3")["nodes"] if node["host"] == "pc2")
+            pid = support.Node(directory).ask("ping")["pid"]
+            if not keeps_directory:
+                shutil.rmtree(directory)
+                self.assertIn(f"kill {pid} there", self.hosts.shell("omctl cluster down pc2", 1).stderr)
+            self.kill_homed(pid)
+            self.hosts.shell("omctl cluster down pc2")
+            self.up("--port 0 pc2")
+            nodes = json.loads(self.hosts.shell("omctl nodes --json").stdout)["nodes"]
+            self.assertEqual([node["state"] for node in nodes if node["name"] == "pc2"], ["up"])
+
+    def test_a_node_whose_answer_is_lost_ends_itself(self) -> None:
+        self.up("pc3")
+        token = json.loads(self.hosts.shell("omctl cluster invite --json").stdout)["token"]
+        order = {"id": 9, "name": "pc2", "port": 0, "token": token}
+        directory = self.hosts.users_directory("omig-node-lost")
+        start = f"echo '{json.dumps(order)}' | OMIG_DIR={directory} omctl cluster --agent-1 start >/dev/full"
+        self.assertIn("connection was lost", run(*self.hosts.as_user(2, "sh", "-c", start)).stderr)
+        self.assertEqual(self.members(), ["pc3"])
+        shutil.rmtree(directory)
+
+    def test_force_needs_no_running_homed(self) -> None:
+        hosts = self.hosts
+        directory = self.up("pc2")["nodes"][0]["dir"]
+        hosts.shell("omctl stop")
+        self.assertIn("is up already", hosts.shell("omctl cluster up --ssh 'ssh -F ssh_config' pc2").stdout)
+        hosts.shell("omctl stop")
+        shutil.move(hosts.home / "known", hosts.home / "unknown")
+        self.addCleanup(shutil.move, hosts.home / "unknown", hosts.home / "known")
+        self.assertIn("is revoked", hosts.shell("omctl cluster down --force").stdout)
+        run(*hosts.as_user(2, "env", f"OMIG_DIR={directory}", "omctl", "cluster", "--agent-1", "stop"), check=True)
 
     def test_a_node_that_cannot_be_stopped_is_revoked_only_by_force(self) -> None:
         hosts = self.hosts

@@ -4,14 +4,13 @@
 #include <sys/utsname.h>
 
 #include <algorithm>
-#include <csignal>
-#include <cstdio>
 #include <deque>
 #include <map>
 
 #include "homed/cluster/address.h"
 #include "homed/cluster/map_file.h"
 #include "lib/base/words.h"
+#include "tools/omctl/deploy/delayed_signals.h"
 #include "tools/omctl/deploy/ssh_agent.h"
 
 namespace omig::deploy {
@@ -19,50 +18,34 @@ namespace {
 
 // `ssh` is a command for the shell, like $GIT_SSH_COMMAND. Several run at once, so none may ask for a password.
 Command ssh_command(const std::string& ssh, const Command& arguments) {
-  Command command{"sh", "-c", ssh + " -T -o BatchMode=yes -o ConnectTimeout=20 \"$@\"", "ssh"};
+  constexpr const char* kOptions = " -T -o BatchMode=yes -o ConnectTimeout=20 -o ServerAliveInterval=10 \"$@\"";
+  Command command{"sh", "-c", ssh + kOptions, "ssh"};
   command.insert(command.end(), arguments.begin(), arguments.end());
   return command;
 }
 
-// Delays ^C, which ends the running ssh commands at once, until the finished ones are on record.
-class DelayedInterrupt {
- public:
-  DelayedInterrupt() {
-    sigset_t interrupt;
-    sigemptyset(&interrupt);
-    sigaddset(&interrupt, SIGINT);
-    sigprocmask(SIG_BLOCK, &interrupt, &before_);
-  }
-  DelayedInterrupt(const DelayedInterrupt&) = delete;
-  DelayedInterrupt& operator=(const DelayedInterrupt&) = delete;
-  ~DelayedInterrupt() {
-    std::fflush(stdout);
-    sigprocmask(SIG_SETMASK, &before_, nullptr);
-  }
-
-  bool has_come() const {
-    sigset_t pending;
-    return sigpending(&pending) == 0 && sigismember(&pending, SIGINT) == 1;
-  }
-
- private:
-  sigset_t before_{};
-};
+// A login that is refused may say why on stdout, as nologin does.
+CapturedChild::Result explained(CapturedChild::Result result) {
+  if (result.status != 0 && DelayedSignals::has_one_come())
+    result.errors = "the command was interrupted";
+  else if (result.status != 0 && last_line(result.errors).empty())
+    result.errors = result.output;
+  return result;
+}
 
 }  // namespace
 
 void run_tasks(const std::vector<SshTask>& tasks, const std::string& appendix, const TaskDone& done) {
   constexpr size_t kAtOnce = 8;  // sshd drops connections when more than ten are logging in.
-  const DelayedInterrupt interrupt;
   std::deque<CapturedChild> running;
   for (size_t started = 0, finished = 0; finished < tasks.size(); ++finished) {
-    for (; started < tasks.size() && running.size() < kAtOnce && !interrupt.has_come(); ++started) {
+    for (; started < tasks.size() && running.size() < kAtOnce && !DelayedSignals::has_one_come(); ++started) {
       const SshTask& task = tasks[started];
       running.emplace_back(ssh_command(task.ssh, {"--", task.host, kScriptReader}),
                            memory_file(task.script + appendix));
     }
     if (running.empty()) return;
-    done(tasks[finished].host, running.front().finish());
+    done(tasks[finished].host, explained(running.front().finish()));
     running.pop_front();
   }
 }

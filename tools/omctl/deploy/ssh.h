@@ -18,7 +18,8 @@ struct SshTask {
 
 using TaskDone = std::function<void(const std::string& host, const CapturedChild::Result&)>;
 
-// Runs several at once, and calls `done` in their order. `appendix` follows each script on stdin.
+// Runs several at once, and calls `done` in their order. `appendix` follows each script on stdin. Under
+// DelayedSignals, a signal keeps further ones from starting.
 void run_tasks(const std::vector<SshTask>& tasks, const std::string& appendix, const TaskDone& done);
 
 struct SshTarget {

@@ -7,6 +7,7 @@
 #include <algorithm>
 #include <filesystem>
 #include <set>
+#include <thread>
 
 #include "homed/cluster/address.h"
 #include "lib/base/fields.h"
@@ -18,6 +19,7 @@
 #include "tools/omctl/client.h"
 #include "tools/omctl/deploy/bundle.h"
 #include "tools/omctl/deploy/child.h"
+#include "tools/omctl/deploy/delayed_signals.h"
 #include "tools/omctl/deploy/host_list.h"
 #include "tools/omctl/deploy/ssh.h"
 #include "tools/omctl/deploy/ssh_agent.h"
@@ -73,7 +75,7 @@ class UpRecord {
     return "";
   }
 
-  Json nodes = Json::object();     // By host: the agent's answer, with `id`, `name` and `ssh` added.
+  Json nodes = Json::object();     // By host: the agent's answer, with `id`, `name`, `ssh` and `cwd` added.
   Json machines = Json::object();  // By every host that `up` was given: what kIdentifyScript prints, or kThisMachine.
   bool started_homed = false;      // This machine's homed was started by `up`.
 
@@ -90,12 +92,12 @@ class Outcomes {
   void succeeded(const std::string& host, const Json& node, const std::string& text) {
     nodes_.push_back({{"host", host}});
     for (const char* key : {"id", "name", "address", "dir", "copied"}) nodes_.back()[key] = node.value(key, Json());
-    if (!json_) print_line("{}: {}", host, text);
+    if (!json_) print(stdout, host + ": " + text);
   }
 
   void failed(const std::string& host, const std::string& reason) {
     failed_.push_back({{"host", host}, {"reason", reason}});
-    say_reason(host + ": " + reason);
+    print(stderr, "omctl: " + host + ": " + reason);
   }
 
   int finish(const Expected<>& whole) const {
@@ -110,16 +112,19 @@ class Outcomes {
   }
 
  private:
+  // Unlike print_line it does not throw, because the other hosts must be recorded after a terminal has closed.
+  static void print(FILE* stream, const std::string& line) { std::fputs((printable(line) + "\n").c_str(), stream); }
+
   bool json_;
   Json nodes_ = Json::array(), failed_ = Json::array();
 };
 
 // Records which machine each host is, and returns the hosts that can be reached. This machine needs no login.
 cli::Words identify_hosts(const UpOptions& options, UpRecord& record, Outcomes& outcomes) {
-  const std::string own = last_line(CapturedChild(Command{"sh", "-c", kIdentifyScript}).finish().output);
+  const std::string own = machine_in(CapturedChild(Command{"sh", "-c", kIdentifyScript}).finish().output);
   std::vector<SshTask> tasks;
   for (const std::string& host : options.hosts) {
-    if (record.nodes.contains(host)) continue;
+    if (record.nodes.contains(host) || DelayedSignals::has_one_come()) continue;
     if (resolve_target(options.ssh, host).is_this_machine)
       record.machines[host] = kThisMachine;
     else
@@ -131,7 +136,7 @@ cli::Words identify_hosts(const UpOptions& options, UpRecord& record, Outcomes& 
       std::erase(reached, host);
       return outcomes.failed(host, result.complaint());
     }
-    const std::string machine = last_line(result.output);
+    const std::string machine = machine_in(result.output);
     record.machines[host] = machine == own ? kThisMachine : machine;
   });
   return reached;
@@ -169,6 +174,20 @@ Expected<Json> known_nodes(const std::string& dir) {
   return ask_node(dir, {{"op", "nodes"}}).transform([](const Json& answer) {
     return answer.value("nodes", Json::array());
   });
+}
+
+// A homed that has just been started hears of its earlier nodes within moments.
+Expected<Json> await_recorded_nodes(const std::string& dir, const cli::Words& hosts, const UpRecord& record) {
+  constexpr int kLooks = 50;
+  for (int looks = 1;; ++looks) {
+    auto known = known_nodes(dir);
+    const auto is_missing = [&](const std::string& host) {
+      const std::string key = record.find_in(record.nodes, host);
+      return !key.empty() && text_field(entry_of(*known, record.nodes[key]), "state") != "up";
+    };
+    if (!known || looks == kLooks || std::ranges::none_of(hosts, is_missing)) return known;
+    std::this_thread::sleep_for(milliseconds(100));
+  }
 }
 
 // Returns `id` and `name` for the first host of each machine that needs a node.
@@ -220,10 +239,10 @@ Expected<> start_planned(const std::string& dir, const Json& planned, const UpOp
     tasks.push_back({host, options.ssh, start_script(order, options.dir)});
   }
   run_tasks(tasks, *bundle, [&](const std::string& host, const CapturedChild::Result& result) {
-    Json node = json_from(last_line(result.output));
+    Json node = started_node_in(result.output);
     if (result.status != 0 || !node.is_object()) return outcomes.failed(host, result.complaint() + cure);
     node.update(planned[host]);
-    node["ssh"] = options.ssh;
+    node.update({{"ssh", options.ssh}, {"cwd", canonical_path(".")}});
     record.nodes[host] = node;
     if (const auto saved = record.save(); !saved) return outcomes.failed(host, saved.error().message);
     outcomes.succeeded(host, node,
@@ -237,7 +256,9 @@ Expected<> start_nodes(const std::string& dir, const UpOptions& options, UpRecor
   const auto before = known_nodes(dir);
   if (!before) return failure(before.error());
   const Json planned = plan_nodes(options.hosts, record, *before);
-  const auto after = start_planned(dir, planned, options, record, outcomes).and_then([&] { return known_nodes(dir); });
+  const auto after = start_planned(dir, planned, options, record, outcomes).and_then([&] {
+    return await_recorded_nodes(dir, options.hosts, record);
+  });
   if (!after) return failure(after.error());
   for (const std::string& host : options.hosts)
     if (!planned.contains(host)) report_unplanned(host, record, *after, outcomes);
@@ -265,9 +286,11 @@ Expected<> bring_up(UpOptions options, Outcomes& outcomes) {
   auto record = UpRecord::open_for(dir);
   if (!record) return failure(record.error());
   options.hosts = identify_hosts(options, *record, outcomes);
-  if (options.hosts.empty()) return {};
+  if (options.hosts.empty() || DelayedSignals::has_one_come()) return {};
   const auto started =
       ensure_homed(dir, options, *record).and_then([&] { return start_nodes(dir, options, *record, outcomes); });
+  // A node whose connection was cut is still leaving, and would pass for one that has joined by itself.
+  if (DelayedSignals::has_one_come()) return failure("interrupted; omctl cluster down ends what has been started");
   const auto is_own = [&](const std::string& host) { return record->machine_of(host) == kThisMachine; };
   if (started && std::ranges::any_of(options.hosts, is_own)) return {};
   const auto released = release_homed(dir, *record);
@@ -275,8 +298,16 @@ Expected<> bring_up(UpOptions options, Outcomes& outcomes) {
 }
 
 // The node's key is still on its machine, so it is revoked. Programs come home from it, if it can be reached.
-Expected<> give_up_on(const std::string& dir, const Json& node) {
-  return ask_node(dir, {{"op", "revoke"}, {"node", text_field(node, "identity")}}).transform([](const Json&) {});
+Expected<> give_up_on(const std::string& dir, const Json& node, UpRecord& record) {
+  return ensure_homed(dir, {}, record).and_then([&] {
+    return ask_node(dir, {{"op", "revoke"}, {"node", text_field(node, "identity")}}).transform([](const Json&) {});
+  });
+}
+
+// The command may name files relative to the directory in which `up` has run.
+std::string ssh_of(const Json& node) {
+  const std::string cwd = text_field(node, "cwd");
+  return (cwd.empty() ? "" : "cd " + shell_word(cwd) + " 2>/dev/null; ") + text_field(node, "ssh");
 }
 
 // Returns the key of the node that this name means, or an empty string for this machine. The user may differ from the
@@ -289,7 +320,7 @@ Expected<std::string> recorded_host(const UpRecord& record, const std::string& h
       std::string key = record.find_in(record.nodes, name);
       if (!key.empty() || record.machine_of(name) == kThisMachine) return key;
     }
-  const SshTarget target = resolve_target(record.nodes.empty() ? "ssh" : text_field(record.nodes.front(), "ssh"), host);
+  const SshTarget target = resolve_target(record.nodes.empty() ? "ssh" : ssh_of(record.nodes.front()), host);
   if (target.is_this_machine) return "";
   for (const auto& [key, node] : record.nodes.items())
     if (target.address && text_field(node, "address").starts_with(target.address->address_text() + ":")) return key;
@@ -314,14 +345,16 @@ Expected<> take_down(const DownOptions& options, Outcomes& outcomes) {
   }
   std::vector<SshTask> tasks;
   for (const auto& [host, node] : record->nodes.items())
-    if (options.hosts.empty() || chosen.contains(host))
-      tasks.push_back({host, text_field(node, "ssh"), stop_script(node)});
+    if (options.hosts.empty() || chosen.contains(host)) tasks.push_back({host, ssh_of(node), stop_script(node)});
   run_tasks(tasks, "", [&](const std::string& host, const CapturedChild::Result& result) {
     const Json node = record->nodes[host];
+    if (result.status != 0 && DelayedSignals::has_one_come()) return outcomes.failed(host, result.complaint());
     if (result.status != 0 && !options.force)
       return outcomes.failed(host, result.complaint() + " (--force revokes and forgets the node)");
-    if (const auto revoked = result.status == 0 ? Expected<>() : give_up_on(dir, node); !revoked)
-      return outcomes.failed(host, "cannot revoke its node: " + revoked.error().message);
+    // A node that has ended without leaving would keep its name from its successor.
+    if (result.status != 0 || result.output.contains(kHadEnded))
+      if (const auto revoked = give_up_on(dir, node, *record); !revoked && result.status != 0)
+        return outcomes.failed(host, "cannot revoke its node: " + revoked.error().message);
     record->nodes.erase(host);
     outcomes.succeeded(host, node,
                        result.status == 0 ? "is down" : "is revoked; it may still run in " + text_field(node, "dir"));
@@ -374,6 +407,7 @@ void add_options(CLI::App& app, DownOptions& options) {
 
 int cluster_up(UpOptions options, bool json) {
   if (!expand_hosts("up", options.hosts, options.hostfile.value_or(""))) return cli::kUsageError;
+  const DelayedSignals delayed;
   Outcomes outcomes(json);
   return outcomes.finish(bring_up(std::move(options), outcomes));
 }
@@ -381,6 +415,7 @@ int cluster_up(UpOptions options, bool json) {
 int cluster_down(DownOptions options, bool json) {
   const bool means_all = options.hosts.empty() && !options.hostfile;
   if (!means_all && !expand_hosts("down", options.hosts, options.hostfile.value_or(""))) return cli::kUsageError;
+  const DelayedSignals delayed;
   Outcomes outcomes(json);
   return outcomes.finish(take_down(options, outcomes));
 }
