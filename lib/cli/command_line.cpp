@@ -89,6 +89,18 @@ bool wants_next(const CLI::App& app, const std::string& word) {
   return false;
 }
 
+// A word that nobody takes is the likely cause of whatever else is wrong. The user has not typed cut_command's words.
+std::string describe_mistake(const CLI::App& app, const CLI::ParseError& mistake) {
+  Words unknown = app.remaining(true);
+  if (const CLI::Option* command = app.get_option_no_throw(kCommand))
+    unknown.insert(unknown.end(), command->results().begin(), command->results().end());
+  std::erase_if(unknown, [](const std::string& word) { return word == "--" || word == kCommand; });
+  const bool is_cause = dynamic_cast<const CLI::ExtrasError*>(&mistake) != nullptr ||
+                        dynamic_cast<const CLI::RequiredError*>(&mistake) != nullptr ||
+                        dynamic_cast<const CLI::ArgumentMismatch*>(&mistake) != nullptr;
+  return is_cause && !unknown.empty() ? "The following argument was not expected: " + unknown.front() : mistake.what();
+}
+
 }  // namespace
 
 std::optional<int> parse(CLI::App& app, const Words& words) {
@@ -106,7 +118,8 @@ std::optional<int> parse(CLI::App& app, const Words& words) {
     return app.exit(help);
   } catch (const CLI::ParseError& mistake) {
     const std::string name = name_of(app);
-    std::fprintf(stderr, "%s: %s (%s --help)\n", name.c_str(), one_line(mistake.what()).c_str(), name.c_str());
+    const std::string text = one_line(describe_mistake(app, mistake));
+    std::fprintf(stderr, "%s: %s (%s --help)\n", name.c_str(), text.c_str(), name.c_str());
     return kUsageError;
   }
   return std::nullopt;

@@ -230,6 +230,13 @@ def test_starters_misuse_is_one_line_and_2():
         assert refused.returncode == 2 and one_line(refused, line[0]) and "--help)" in refused.stderr, (line, refused)
 
 
+def test_a_mistake_names_the_word_that_was_typed():
+    for line, word in ((["mosrun", "-2", "true"], "-2"), (["mosrun", "-z", "true"], "-z"), (["mosctl", "foo"], "foo"),
+                       (["setpe", "-w", "-p", "1", "-f", "map"], "-p")):
+        assert f"not expected: {word} (" in by_name(*line).stderr, line
+    assert by_name("runon", "", "true").returncode == 2
+
+
 def test_homeds_misuse_is_one_line_and_2():
     homed = os.path.join(os.path.dirname(harness.OMCTL), "../homed/homed")
     for line in (["--unheard-of"], [], ["--id", "0"], ["--id", "1", "--listen", "10.0.1"], ["--id", "1", "--peer", "10.0.0.2:y"],

@@ -52,6 +52,14 @@ finally:
             "let go\n");
 }
 
+TEST(Mosrun, RunhomeComesHomeFromAnotherNode) {
+  Lab lab(2);
+  EXPECT_EQ(output_of(lab, with_names(R"py(
+print(ended("runon", "2", "sh", "-c", f"{TOOLS}runhome sh -c '{TOOLS}omctl where $$; true'; true")[1], end="")
+)py")),
+            "node1\n");
+}
+
 // The visited node knows of the lock: it gives the others away.
 TEST(Mosrun, WhereItIsLockedNobodyPushesItOn) {
   Lab lab(3, {"--balance", "--cpu", "40"});

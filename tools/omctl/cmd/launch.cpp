@@ -194,6 +194,8 @@ int launch(const Launch& launch, const cli::Words& command) {
   if (allow) job.held = true;
   if (settings) start_under_baseline(settings->value("cpu_level", ""));
   if (client && client->error() == 0) begin_job(*client, command, launch.has_proxy);
+  if (client && client->error() == 0 && launch.returns_first)
+    client->ask({{"op", "migrate"}, {"pid", getpid()}, {"to", "home"}}, kPatience);
   // Last of all the place: from then on homed may move us.
   if (problem.empty()) tell_job(client ? &*client : nullptr, job);
   if (client && problem.empty() && !node.empty()) problem = place(*client, node);

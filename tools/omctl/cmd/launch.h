@@ -14,6 +14,7 @@ struct Launch {
   std::string node_list;  // or a random one of these numbers, "1,4-6"
   bool strict = false;    // not there: it is not started; else it starts here, and that is said
   cluster::JobChange job;
+  bool returns_first = false;  // If its starter is away, it comes home before the command starts.
   bool has_proxy = false;  // The parent is an `omctl run --stats` that only waits for this process.
 };
 

@@ -27,12 +27,17 @@ bool first_is_number(const CLI::App& app, const cli::Words& words) {
   return !command.empty() && is_number(command[0]) && words[own.size() - 2] != "--";
 }
 
-// Locked at home: the place is already where it starts.
+// A program that is locked at home need not be followed through its execs.
 void stay_at_home(Launch& launch) {
-  launch.node = "home";
   if (!launch.job.locked) launch.job.locked = true;
-  if (*launch.job.locked) launch.node.clear();
+  launch.node = *launch.job.locked ? "" : "home";
+  launch.returns_first = true;
   launch.job.node = "";
+}
+
+// An empty name usually comes from a variable that is not set.
+CLI::Validator node_check() {
+  return {[](const std::string& word) { return word.empty() ? "needs a node's name or number" : ""; }, ""};
 }
 
 }  // namespace
@@ -148,7 +153,8 @@ struct Wrapper {
 int start(Wrapper wrapper, const cli::Words& words) {
   CLI::App app{wrapper.summary, wrapper.name};
   bool force = false;
-  if (wrapper.to_a_node) app.add_option("NODE", wrapper.launch.node, "the node where it starts")->required();
+  if (wrapper.to_a_node)
+    app.add_option("NODE", wrapper.launch.node, "the node where it starts")->required()->check(node_check());
   if (wrapper.launch.strict) app.add_flag("-F", force, "if that node is down, it starts here");
   cli::carries_command(app);
   cli::example(app, wrapper.example);
@@ -182,7 +188,9 @@ int nomig_main(const cli::Words& words) {
 }
 
 int runhome_main(const cli::Words& words) {
-  return start({"runhome", "start a command that stays at home unless asked to move", "  runhome ./server", locked()},
+  Launch at_home;
+  stay_at_home(at_home);
+  return start({"runhome", "start a command that stays at home unless asked to move", "  runhome ./server", at_home},
                words);
 }
 
@@ -217,7 +225,7 @@ int omsh_main(const cli::Words& words) {
   Launch omsh{.job = {.locked = false}};
   std::string line;
   cli::Words unread;
-  app.add_option("NODE", omsh.node, "the node where it starts")->required();
+  app.add_option("NODE", omsh.node, "the node where it starts")->required()->check(node_check());
   app.add_option("-c", line, "the line")->required()->type_name("LINE");
   app.add_option("ARGUMENT", unread, "what the line calls $0, $1 and so on");
   cli::example(app, "  omsh 3 -c 'make -j 8 && ./model'");

@@ -105,10 +105,9 @@ int is_up(const About& about) {
 std::string status_of(const Json& node) {
   const NodeFacts facts = facts_of(node);
   if (!facts.up()) return node.value("state", "");
-  const char* limit = (facts.status & kStatusQuiet) != 0   ? ", quiet"
-                      : (facts.status & kStatusBlock) != 0 ? ", block"
-                                                           : "";
-  return fmt::format("up{}, {} guests here, {} of its processes elsewhere", limit, facts.guests, facts.away);
+  return fmt::format("up{}{}, {} guests here, {} of its processes elsewhere",
+                     (facts.status & kStatusQuiet) != 0 ? ", quiet" : "",
+                     (facts.status & kStatusBlock) != 0 ? ", block" : "", facts.guests, facts.away);
 }
 
 int print_node_status(const About& about) {
@@ -234,7 +233,7 @@ int mosctl_main(const cli::Words& words) {
   for (const char* name : {"getyard", "setyard"})
     add(name, "openMosix' unit of speeds: omig has its own", [name] {
       return without_meaning(name, "speeds are measured against one reference (mosctl getspeed, setspeed)");
-    });
+    })->allow_extras();
   if (const auto end = cli::parse(app, words)) return *end;
   return status;
 }

@@ -17,7 +17,7 @@ int setpe_main(const cli::Words& given) {
   std::string file, gateways;
   const auto one_of = [&](const char* name, bool& flag, const char* summary) { app.add_flag(name, flag, summary); };
   one_of("-w", load, "load the map, unless there are guests or processes away");
-  one_of("-W", load_anyway, "load it; everything goes home first");
+  one_of("-W", load_anyway, "load it; if it cuts a process off, everything goes home first");
   one_of("-c", check, "look for mistakes in the map, and change nothing");
   one_of("-r", read, "print the map that this node uses");
   one_of(
@@ -48,7 +48,7 @@ int setpe_main(const cli::Words& given) {
     status = leave_cluster(load_anyway, false);
   else if (load || load_anyway)
     status = load_map(file, load_anyway, !load_anyway, false);
-  if (status == 0 && with_g->count() > 0) status = change_setting("gateways", std::stoul(gateways));
+  if (status == 0 && !check && with_g->count() > 0) status = change_setting("gateways", std::stoul(gateways));
   return status;
 }
 
