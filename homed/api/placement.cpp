@@ -70,8 +70,10 @@ awaitable<Json> Placement::start(const Request& request) {
   // After `omctl bring` nothing leaves by itself, and only the first program of `omctl run -n` counts as a wish.
   const bool is_held_back = d_.settings.keeps_own_programs() && d_.placed_by_hand.count(pid) == 1;
   if (process == nullptr || order.to.empty() || is_held_back) co_return ok_message();
+  // Only the program that a user has named is told. The stderr of its descendants may be a part of the job's results.
+  const bool is_named = just_placed_.erase(pid) != 0;
   const MoveResult result = co_await move_new_program(pid, order.to, order.asker, now_ms() + kPlacementTimeout_ms);
-  co_return start_answer(order.to, result);
+  co_return is_named ? start_answer(order.to, result) : ok_message();
 }
 
 awaitable<Json> Placement::launch(const Request& request) {
@@ -99,6 +101,8 @@ awaitable<Json> Placement::place(const Request& request) {
   const std::string to = node_meant_by(d_, text_field(request.body, "to"));
   if (const auto refused = refusal_of(pid, to, asker)) co_return *refused;
   const u64 announcements = d_.processes.announcements(pid);
+  std::erase_if(just_placed_, [](const auto& each) { return now_ms() - each.second > kPlacementTimeout_ms; });
+  just_placed_[pid] = now_ms();
   const Json waiting = waiting_message();
   if (!co_await request.send_interim(waiting))
     co_return refuse(ErrorCode::failed, "the client has closed the connection");

@@ -42,6 +42,7 @@ class Placement {
   Moves& moves_;
   Starts& starts_;
   asio::steady_timer announced_;
+  std::map<pid_t, i64> just_placed_;  // place() was asked for each at that time, and start() not since.
   // Each placement under way holds a reference to its user's entry, so use_count() is their number plus one.
   std::map<uid_t, std::shared_ptr<char>> under_way_;
 };

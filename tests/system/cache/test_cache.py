@@ -476,6 +476,9 @@ class Starts(unittest.TestCase):
                               capture_output=True, check=True)
         self.assertEqual(done.stdout, "ran\n")
         self.assertRegex(done.stderr, r"\Aomig: the program runs here and not on node3: .*no guests.*\n\Z")
+        done = subprocess.run([os.environ["OMCTL"], "run", "--lock", "-n", "node3", "--", "sh", "-c",
+                               "echo $(/bin/echo ran 2>&1)"], text=True, capture_output=True, check=True)
+        self.assertEqual((done.stdout, done.stderr.count("runs here")), ("ran\n", 1))
 
 
 class Random(Case):
