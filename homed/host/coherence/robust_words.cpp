@@ -58,9 +58,9 @@ bool adopt_words_of(GuestThread& thread) {
   for (int seen = 0; entry != head->address && seen < ROBUST_LIST_LIMIT && words.size() <= 2; ++seen) {
     add(entry);
     const u64 at = entry & ~kInheritsPriority;
-    const bool is_remote = thread.guest->remote.touches(at, sizeof entry);
-    if (is_remote ? !load_at_home(thread.deputy, at, writable_bytes_of(&entry))
-                  : !read_memory(thread.tid, at, &entry, sizeof entry))
+    const bool is_here = !thread.guest->remote.touches(at, sizeof entry) || thread.guest->borrowed.has_copy_of(at);
+    if (is_here ? !read_memory(thread.tid, at, &entry, sizeof entry)
+                : !load_at_home(thread.deputy, at, writable_bytes_of(&entry)))
       break;
   }
   const bool fits = words.size() <= 2;
@@ -91,6 +91,14 @@ bool adopt_robust_words(Guest& guest) {
   bool fit = true;
   for (const auto& thread : guest.threads()) fit = adopt_words_of(*thread) && fit;
   return fit;
+}
+
+// Home's kernel marks only home's copy, so nobody may borrow the page afterwards.
+void hand_over_borrowed_mutexes(Guest& guest) {
+  if (!holds_borrowed_robust_mutex(guest)) return;
+  adopt_robust_words(guest);
+  for (const auto& thread : guest.threads()) thread->deputy.await_posted();
+  guest.borrowed.ask_for_end();
 }
 
 bool follow_robust_words(GuestThread& thread) {

@@ -14,6 +14,9 @@ inline constexpr const char* kBorrowedRobustMutex = "it holds a robust mutex in 
 // Home's kernel knows nothing of a robust mutex that was locked in a borrowed page, and would not free it.
 bool holds_borrowed_robust_mutex(const Guest& guest);
 
+// Registers those, and ends the lending. The guest must be frozen, and must not have written its pages back yet.
+void hand_over_borrowed_mutexes(Guest& guest);
+
 // Registers what the threads of a guest hold when it arrives. Returns false if there is no room.
 bool adopt_robust_words(Guest& guest);
 

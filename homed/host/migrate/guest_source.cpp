@@ -4,6 +4,7 @@
 #include <fmt/format.h>
 
 #include "homed/host/coherence/borrowing.h"
+#include "homed/host/coherence/robust_words.h"
 #include "homed/host/fault.h"
 #include "homed/host/memory/source.h"
 #include "homed/host/platform/adaptation.h"
@@ -105,6 +106,7 @@ Expected<Snapshot> GuestSource::freeze() {
   }
   guest_.idle_deputies.end_all();
   guest_.settle_files(threads_.front()->deputy);
+  hand_over_borrowed_mutexes(guest_);
   write_back_pages(guest_, threads_.front()->deputy);
   guest_.proc_files.settle(threads_.front()->deputy);
   if (offered_) fault_point("relay-captured");
