@@ -85,6 +85,18 @@ void Lender::bar(const std::vector<View>& views, i64 first_ms) {
   }
 }
 
+// The scheduler keeps the process at home for 30 s or more, so nothing else would try again in time.
+bool Lender::postpone_if_barred(pid_t pid, const std::string& node, const std::vector<View>& views) {
+  constexpr i64 kLongestWaitMs = 10'000;
+  i64 until_ms = 0;
+  for (const View& view : views)
+    if (const auto found = bars_.find({view.device, view.inode}); found != bars_.end())
+      until_ms = std::max(until_ms, found->second.until_ms);
+  if (until_ms <= now_ms()) return false;
+  if (until_ms - now_ms() <= kLongestWaitMs) postponed_[pid] = {until_ms, node};
+  return true;
+}
+
 // The process has come home from `node` because it used shared memory too often.
 void Lender::consider(pid_t pid, const std::string& node) {
   constexpr size_t kMostMembers = 1'024;
@@ -95,12 +107,8 @@ void Lender::consider(pid_t pid, const std::string& node) {
   if (enders_.erase(pid) != 0) return bar(users->views.at(pid), kBarAfterContentionMs);
   // The last member of a group may use the memory for a moment before it is sent home from this very node.
   if (users->views.size() == 1 && node == d_.config.name) return;
-  const auto is_barred = [&](const View& view) {
-    const auto found = bars_.find({view.device, view.inode});
-    return found != bars_.end() && now_ms() < found->second.until_ms;
-  };
   if (!users->are_all_plain || users->views.size() > kMostMembers ||
-      std::ranges::any_of(users->views.at(pid), is_barred))
+      postpone_if_barred(pid, node, users->views.at(pid)))
     return;
   Entry entry{std::make_shared<Group>(d_)};
   std::map<pid_t, std::string> nodes, returned;
@@ -156,6 +164,7 @@ awaitable<void> Lender::gather(GroupPtr group, pid_t first, Users users, std::ma
   } else {
     log("the shared memory of {} is not lent: {}", first, problem);
     bar(users.views.at(first), kBarAfterFailureMs);
+    postpone_if_barred(first, nodes.at(first), users.views.at(first));
     group->end();
   }
 }
@@ -229,14 +238,18 @@ void Lender::review() {
   std::erase_if(groups_, [](const Entry& each) { return each.group->state() == State::gone && each.expected.empty(); });
   std::erase_if(enders_, [](const auto& each) { return now_ms() - each.second > kEnderRememberedMs; });
   std::erase_if(bars_, [](const auto& each) { return now_ms() - each.second.until_ms > kBarRememberedMs; });
+  const i64 began_ms = now_ms();
   std::vector<pid_t> returned, left_over;
   for (auto& [pid, p] : d_.processes.all()) {
     if (p.is_being_gathered) continue;
+    if (const auto due = postponed_.find(pid); due != postponed_.end() && due->second.until_ms <= began_ms)
+      if (p.where == Where::home) p.left_for_sharing = due->second.node;
     if (p.where == Where::home && p.left_for_sharing) returned.push_back(pid);
     if (p.where != Where::away || p.node != d_.config.name || now_ms() < p.barred_until_ms) continue;
     const GroupPtr group = group_of(pid);
     if (!group && !d_.moving.contains({d_.config.name, pid})) left_over.push_back(pid);
   }
+  std::erase_if(postponed_, [&](const auto& each) { return each.second.until_ms <= began_ms; });
   // This begins at once, and erases a process that has ended since the scan.
   for (const pid_t pid : left_over) spawn(d_, "ending a visit at home", bring_home(pid));
   std::partition(returned.begin(), returned.end(), [&](pid_t pid) { return enders_.contains(pid); });

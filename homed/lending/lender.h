@@ -36,12 +36,19 @@ class Lender {
     u32 count = 0;
   };
 
+  struct Postponed {
+    i64 until_ms = 0;
+    std::string node;
+  };
+
   Json answer(const std::string& asker, const Json& request);
   GroupPtr group_of(pid_t pid) const;
   bool is_expected(pid_t pid) const;
   std::optional<Users> users_of(pid_t pid);
   GroupPtr adopt_orphans(pid_t pid);
   void consider(pid_t pid, const std::string& node);
+  // Returns true if the memory is barred. If that ends soon, the process is considered again then.
+  bool postpone_if_barred(pid_t pid, const std::string& node, const std::vector<View>& views);
   void bar(const std::vector<View>& views, i64 first_ms);
   awaitable<void> gather(GroupPtr group, pid_t first, Users users, std::map<pid_t, std::string> nodes);
   awaitable<void> send_out(GroupPtr group, pid_t pid, std::vector<View> views, std::string node,
@@ -54,6 +61,7 @@ class Lender {
   Moves& moves_;
   std::vector<Entry> groups_;
   std::map<File, Bar> bars_;
+  std::map<pid_t, Postponed> postponed_;
   std::map<pid_t, i64> enders_;  // The way home of each has ended a group at that time.
 };
 

@@ -522,7 +522,11 @@ void Processes::read_where(Process& p, const Answer& answer, i64 now_ms) {
       sharing_programs_.note_return(p.program, *anchor);
     }
     const bool is_too_dear = anchor->protection == Protected::too_dear;
-    if (anchor->where == Where::home && (anchor->remote_use == RemoteUse::too_often || is_too_dear)) {
+    // The first such instruction may have been the only one.
+    const bool is_unserved_again = anchor->where == Where::home && anchor->remote_use == RemoteUse::unserved &&
+                                   std::exchange(p.has_been_unserved, true);
+    if (anchor->where == Where::home &&
+        (anchor->remote_use == RemoteUse::too_often || is_unserved_again || is_too_dear)) {
       begin_stay(processes_, p, is_too_dear ? Stay::Reason::checkpoints : Stay::Reason::shared_memory, now_ms);
       if (anchor->protection == Protected::no) p.left_for_sharing = p.where == Where::home ? "" : p.node;
     }

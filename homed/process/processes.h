@@ -121,6 +121,7 @@ struct Process {
   std::map<std::string, Stay> stays_of_children;  // What one child has shown goes for all of that name.
   u64 parked_bytes = 0;                         // It waits for a node with so much room (Anchor::parked_bytes).
   std::optional<std::string> left_for_sharing;  // It has just come for shared memory from this node, or an unknown one.
+  bool has_been_unserved = false;               // It has come home with RemoteUse::unserved before.
   bool is_being_gathered = false;               // The lender is moving it, and the scheduler must not.
   u32 moves_when_gathered = 0;
   u32 images = 0;                               // of it that home was given since it left

@@ -45,6 +45,7 @@ enum class RemoteUse : u32 {
   none = 0,
   some = 1,
   too_often = 2,  // Its host has sent it home for the rate of its accesses.
+  unserved = 3,   // Its host has sent it home for an instruction that works only on local pages.
 };
 
 // Whether the process has last left under protection (docs/internals/checkpoints.md).

@@ -21,11 +21,12 @@
 #include "homed/host/shared/home_access.h"
 #include "homed/host/shared/replicas.h"
 #include "homed/process/movable.h"
+#include "homed/process/named_files.h"
 
 namespace omig::host {
 namespace {
 
-constexpr const char* kCannotServe = "it uses shared memory with an instruction that only home can execute";
+const char* const kCannotServe = "it uses shared memory with an instruction that only home can execute";
 constexpr const char* kFaultsAtHome = "its access to shared memory raises a signal";
 
 bool is_access_fault(const GuestThread& thread, const siginfo_t& info) {
@@ -83,9 +84,11 @@ class RemoteAccess {
     if (const u32 round_trips = std::reduce(waits.begin(), waits.end()); round_trips != 0)
       guest_.job_meter.count_wait("shared memory", round_trips, waited, false);
     std::optional<std::string> reason =
-        counts ? guest_.remote.count_access(fault_address_, began_ + excused_) : std::nullopt;
-    if (const RemoteUse use = RemoteUse::too_often; reason && !would_replicate_after_move())
-      store_at_home(home_, kAnchorAddress + offsetof(Anchor, remote_use), bytes_of(use));
+        counts ? guest_.remote.count_access(fault_address_, began_ + excused_, was_contended_) : std::nullopt;
+    if (reason && !would_replicate_after_move())
+      note_remote_use(home_, RemoteUse::too_often);
+    else if (obstacle == kCannotServe && !would_replicate_after_move())
+      note_remote_use(home_, RemoteUse::unserved);
     if (outdated) reason = outdated;
     if (obstacle != nullptr) reason = obstacle;
     run_on_tracer(*thread_, [&] { finish(obstacle == nullptr, reason); });
@@ -118,6 +121,7 @@ class RemoteAccess {
     if (guest_.borrowed.guards(fault_address_, 1)) {
       const auto suspended = suspend_replicas();
       const char* const obstacle = borrow_for_fault(*thread_, instruction_, regs_, fault_address_, counts);
+      was_contended_ = *counts;
       // Of two that take turns, each waits here only half of the time, and spins on its own copy for the rest.
       excused_ = (began_ - SteadyClock::now()) / 2;
       return obstacle;
@@ -342,6 +346,7 @@ class RemoteAccess {
   const u64 fault_address_;
   const SteadyClock::time_point began_ = SteadyClock::now();
   SteadyClock::duration excused_{};
+  bool was_contended_ = false;
   user_regs_struct after_ = regs_;
   std::optional<user_fpregs_struct> x87_before_;
 };

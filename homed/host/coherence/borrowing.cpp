@@ -8,7 +8,6 @@
 
 #include "homed/host/ptrace/proc.h"
 #include "homed/host/shared/home_access.h"
-#include "lib/image/anchor.h"
 
 namespace omig::host {
 namespace {
@@ -68,6 +67,10 @@ const char* borrow_for_fault(GuestThread& thread, const std::optional<Instructio
   return outcome == Outcome::failed ? "it cannot borrow a page of its shared memory" : nullptr;
 }
 
+void note_remote_use(Deputy& home, RemoteUse use) {
+  store_at_home(home, kAnchorAddress + offsetof(Anchor, remote_use), bytes_of(use));
+}
+
 bool await_pages_at_home(Guest& guest, u64 address, u64 bytes) {
   return retry_unless_interrupted(guest, [&] { return guest.borrowed.keep_at_home(address, bytes); });
 }
@@ -88,8 +91,7 @@ std::optional<std::string> write_back_for_call(Guest& guest, Deputy& home) {
   const std::vector<lending::Extent> views = guest.borrowed.views();
   if (views.empty()) return std::nullopt;
   std::optional<std::string> reason = guest.remote.count_access(views.front().start, began);
-  if (const RemoteUse use = RemoteUse::too_often; reason)
-    store_at_home(home, kAnchorAddress + offsetof(Anchor, remote_use), bytes_of(use));
+  if (reason) note_remote_use(home, RemoteUse::too_often);
   return reason;
 }
 

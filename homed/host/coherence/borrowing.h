@@ -4,6 +4,7 @@
 
 #include "homed/host/process/guest.h"
 #include "homed/host/shared/instruction.h"
+#include "lib/image/anchor.h"
 
 namespace omig::host {
 
@@ -13,6 +14,8 @@ namespace omig::host {
 // signal has ended the wait. `was_contended` is set if it has had to wait for a single page that another guest had.
 const char* borrow_for_fault(GuestThread& thread, const std::optional<Instruction>& instruction,
                              const user_regs_struct& regs, u64 address, bool* was_contended);
+// Tells home's homed why the guest is about to come home, so that it may lend the memory.
+void note_remote_use(Deputy& home, RemoteUse use);
 // Returns false if a freeze or a signal has ended the wait.
 bool await_pages_at_home(Guest& guest, u64 address, u64 bytes);
 // `home` is a link that the caller may use.

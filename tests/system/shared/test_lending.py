@@ -153,6 +153,19 @@ class Pages(LendingCase):
         self.assert_all_see_the_model()
         self.assert_still_lent()
 
+    def test_such_an_instruction_begins_the_lending_the_second_time(self):
+        self.start_family()
+        (self.directory / "scan.c").write_text(SCAN)
+        self.assertEqual(run("gcc", "-shared", "scan.c", "-o", "scan.so", cwd=self.directory), (0, ""))
+        scan = "ctypes.CDLL('./scan.so').scan(at(0), at(1))"
+        self.child(0, scan)
+        self.assertEqual(where(self.pids[0]), "node1")
+        self.assertEqual(run(OMCTL, "migrate", self.pids[0], "node2"), (0, ""))
+        self.child(0, scan)
+        self.until(lambda: all(borrows(pid) for pid in (self.process.pid, *self.pids)))
+        self.child(0, scan)
+        self.assert_still_lent()
+
     def test_one_that_waits_for_the_page_of_a_stopped_member_takes_signals(self):
         self.start_lending()
         woken = self.directory / "woken"
@@ -252,6 +265,16 @@ class Ends(LendingCase):
         os.kill(self.pids[0], signal.SIGKILL)
         self.tell(f"os.waitpid({self.pids[0]}, 0)")
         self.assertEqual(self.child(1, "result = libc.pthread_mutex_trylock(at(0))"), str(OWNER_DIED))
+
+    def test_they_learn_it_too_if_it_dies_just_after_they_have_seen_its_lock(self):
+        self.start_lending()
+        self.tell("attributes = ctypes.create_string_buffer(8); libc.pthread_mutexattr_setpshared(attributes, 1); "
+                  "libc.pthread_mutexattr_setrobust(attributes, 1); libc.pthread_mutex_init(at(0), attributes)")
+        self.tell("memory[100] = 0")
+        self.order(0, "libc.pthread_mutex_lock(at(0)); memory[100] = 1; any(iter(int, 1))")
+        self.tell("any(memory[100] for _ in iter(int, 1) if time.sleep(0.05) is None); "
+                  f"libc.pthread_mutex_trylock(at(0)); os.kill({self.pids[0]}, 9); os.waitpid({self.pids[0]}, 0)")
+        self.assertEqual(self.value("libc.pthread_mutex_trylock(at(0))"), str(OWNER_DIED))
 
     def test_mappings_are_changed(self):
         self.start_lending()
