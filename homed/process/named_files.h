@@ -26,6 +26,9 @@ bool is_likely_to_share(pid_t pid, bool has_program_shared);
 bool is_return_for_sharing(std::string_view reason);
 
 inline constexpr const char* kNeedsSharedMemory = "it needs shared memory";
+
+// Memory without a name is lent instead, and a semaphore is only read in order to be written.
+bool may_be_replicated(std::string_view path);
 inline constexpr size_t kMostReplicatedViews = 128;  // Each takes a descriptor of the host's.
 
 // False if why_shared_by_now can find nothing, whatever other processes do, until this one changes its mappings.

@@ -12,6 +12,7 @@
 
 #include "homed/process/named_files.h"
 #include "homed/process/proc.h"
+#include "lib/os/regular_file.h"
 #include "lib/os/writers.h"
 #include "lib/wire/access.h"
 #include "preload/engine/head.h"
@@ -26,31 +27,27 @@ enum class Treatment {
   remote,
 };
 
-// The path may lead to a device by now, whose open could have an effect.
-bool has_writer(const std::string& path) {
-  const Fd found(open(path.c_str(), O_PATH | O_CLOEXEC));
-  struct stat status{};
-  if (!found || fstat(found.get(), &status) != 0 || !S_ISREG(status.st_mode)) return false;
-  const Fd file(open(fmt::format("/proc/self/fd/{}", found.get()).c_str(), O_RDONLY | O_NONBLOCK | O_CLOEXEC));
+bool has_writer(pid_t pid, const SharedMapping& mapping) {
+  const Fd file = open_regular_file(proc_file(pid, "root") + mapping.path, O_NONBLOCK);
   return file && probe_for_writers(file.get()) == EAGAIN;
 }
 
-// The host must be able to ask for the file by its name. A store to a page that is still dirty moves no ctime, and
-// vm.dirty_expire_centisecs may keep it so for long.
-bool is_settled(pid_t pid, const SharedMapping& mapping, bool may_open) {
+// The host must be able to ask for the file by its name.
+bool is_settled(pid_t pid, const SharedMapping& mapping) {
   struct stat status{};
   const std::string path = proc_file(pid, "root") + mapping.path;
   if (has_no_name(mapping.path) || stat(path.c_str(), &status) != 0) return false;
   const FileIdentity file{status.st_dev, status.st_ino, name_of_file(mapping.path), true};
-  return !has_just_changed(status, time(nullptr)) && descriptors_of(pid, {file}).empty() &&
-         !(may_open && has_writer(path));
+  return !has_just_changed(status, time(nullptr)) && descriptors_of(pid, {file}).empty();
 }
 
 // `view` is writable if any view of its file is.
 Treatment treatment_of(pid_t pid, const SharedMapping& view, const MemoryFiles& memory, bool may_open) {
   if (!view.writable) {
     if (memory.contains(view.path, view.device)) return Treatment::remote;
-    return is_installed_file(view.path) || is_settled(pid, view, may_open) ? Treatment::copy : Treatment::remote;
+    if (is_installed_file(view.path)) return Treatment::copy;
+    // A store to a page that is still dirty moves no ctime, and vm.dirty_expire_centisecs may keep it so for long.
+    return is_settled(pid, view) && !(may_open && has_writer(pid, view)) ? Treatment::copy : Treatment::remote;
   }
   // Python unlinks its semaphores at once. They are there to be shared, so nobody is searched for.
   if (view.path.starts_with("/dev/shm/sem.") || why_named_file(pid, {view})) return Treatment::remote;
@@ -86,6 +83,11 @@ bool is_installed_file(std::string_view path) {
   constexpr std::array<std::string_view, 6> kFolders{"/usr/", "/lib/",       "/lib64/",
                                                      "/etc/", "/nix/store/", "/var/cache/fontconfig/"};
   return std::ranges::any_of(kFolders, [&](std::string_view folder) { return path.starts_with(folder); });
+}
+
+bool may_be_replicated(std::string_view path) {
+  return path.starts_with("/SYSV") ||
+         (path.starts_with('/') && !has_no_name(path) && !path.starts_with("/dev/shm/sem."));
 }
 
 std::string end_of_path(const std::string& path) {

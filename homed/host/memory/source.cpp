@@ -72,7 +72,7 @@ bool is_locked(const MapsLine& line, const MemoryFacts& facts) {
 // Each view of named memory gets an empty file of its own away, because replicas cannot share their pages. Pages that
 // are lent must be shared, and a process with many views gets no replicas.
 u64 number_of_view(const SharedMapping& view, std::span<const SharedMapping> shared) {
-  if (has_no_name(view.path) || shared.size() > kMostReplicatedViews) return 0;
+  if (!may_be_replicated(view.path) || shared.size() > kMostReplicatedViews) return 0;
   return std::ranges::count_if(shared, [&](const SharedMapping& other) {
     return other.device == view.device && other.inode == view.inode && other.start < view.start;
   });

@@ -26,11 +26,6 @@ bool starts_small(u32 epoch) { return epoch == 8 || epoch % 32 == 0; }
 
 }  // namespace
 
-bool may_be_replicated(std::string_view path) {
-  return path.starts_with("/SYSV") ||
-         (path.starts_with('/') && !has_no_name(path) && !path.starts_with("/dev/shm/sem."));
-}
-
 // A file has all its views replicated, or none.
 std::vector<LocalPages::View> views_to_replicate(const image::Image& image, std::span<const Fd> files) {
   std::vector<LocalPages::View> views;

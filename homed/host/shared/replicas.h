@@ -15,9 +15,6 @@
 
 namespace omig::host {
 
-// Memory without a name is lent instead, and a semaphore is only read in order to be written.
-bool may_be_replicated(std::string_view path);
-
 // Returns the views of an image that may be replicated. `files` are the empty files that its guest maps.
 std::vector<LocalPages::View> views_to_replicate(const image::Image& image, std::span<const Fd> files);
 

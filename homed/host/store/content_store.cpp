@@ -10,6 +10,7 @@
 #include "homed/host/store/files.h"
 #include "homed/process/named_files.h"
 #include "lib/os/file.h"
+#include "lib/os/regular_file.h"
 
 namespace omig::host {
 namespace {
@@ -115,7 +116,7 @@ Fd store_content(const std::string& store, const struct stat& version, const Nex
   if (store.empty() || !has_room_for(store, size)) {
     const Fd out = size <= kMostInMemory ? empty_copy(0) : Fd();
     if (!out || !write_pieces(out.get(), size, next_piece, expected)) return {};
-    return Fd(open(fmt::format("/proc/self/fd/{}", out.get()).c_str(), O_RDONLY | O_CLOEXEC));
+    return reopen_for_reading(out.get());
   }
   put_in_store(store, version, 0600, [&](int out) { return write_pieces(out, size, next_piece, expected); });
   return open_stored_content(store, version);

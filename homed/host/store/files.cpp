@@ -26,6 +26,7 @@
 #include "lib/base/patience.h"
 #include "lib/os/file.h"
 #include "lib/os/nobody.h"
+#include "lib/os/regular_file.h"
 #include "lib/os/writers.h"
 
 namespace omig::host {
@@ -64,11 +65,7 @@ auto with_rights(bool as_nobody, const auto& look) {
 
 // The name comes from another node. It may be that of a device, which even opening would wake.
 Fd open_regular(const std::string& path, bool as_nobody) {
-  return with_rights(as_nobody, [&] {
-    const Fd named(open(path.c_str(), O_PATH | O_CLOEXEC));
-    if (struct stat st{}; !named || fstat(named.get(), &st) != 0 || !S_ISREG(st.st_mode)) return Fd();
-    return Fd(open(fmt::format("/proc/self/fd/{}", named.get()).c_str(), O_RDONLY | O_CLOEXEC));
-  });
+  return with_rights(as_nobody, [&] { return open_regular_file(path); });
 }
 
 bool has_name(const MapsLine& line) { return line.inode != 0 && !line.deleted && line.path.starts_with('/'); }
@@ -101,7 +98,7 @@ Fd mappable(Fd sent, u64 bytes) {
   for (off_t at = 0; copy && static_cast<u64>(at) < bytes;)
     if (sendfile(copy.get(), sent.get(), &at, bytes - static_cast<u64>(at)) <= 0) return Fd();
   // Not open for writing where it is mapped.
-  return copy ? Fd(open(fmt::format("/proc/self/fd/{}", copy.get()).c_str(), O_RDONLY | O_CLOEXEC)) : Fd();
+  return copy ? reopen_for_reading(copy.get()) : Fd();
 }
 
 }  // namespace

@@ -10,7 +10,7 @@
 #include "homed/host/coherence/trampoline.h"
 #include "homed/host/process/home_room.h"
 #include "homed/host/shared/replicas.h"
-#include "homed/process/sharing.h"
+#include "homed/process/named_files.h"
 #include "lib/image/anchor.h"
 #include "lib/wire/access.h"
 

@@ -112,6 +112,14 @@ class Segments(ReplicaCase):
             self.assert_reads("segment", ctypes.string_at(self.address, SIZE), node)
             self.assertEqual(self.proc("maps").count("/SYSV"), 1)
 
+    def test_two_attachments_both_get_them(self) -> None:
+        self.start_reader(*self.lines, "segment = attach(); other = attach()")
+        for node in "node1", "node2", "node3":
+            self.move(node)
+            self.assertEqual(self.value(f"all(segment[at] == other[at] for at in range(0, {SIZE}, 64))"), "True")
+            self.tell("crc32(segment); crc32(other); segment[5] = segment[5][0] + 1")
+            self.assert_reads("other", ctypes.string_at(self.address, SIZE), node)
+
     def test_a_program_that_has_come_home_to_attach_it_stays_the_next_time(self) -> None:
         self.start("/usr/bin/python3", "-c", INTERPRETER)
         self.tell("import ctypes; libc = ctypes.CDLL(None); " + "; ".join(self.lines))
