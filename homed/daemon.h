@@ -83,14 +83,16 @@ struct Settings {
 
 struct MoveResult;
 
-// How the lower layers reach the lender (homed/lending/lender.h), the monitor (homed/monitor/monitor.h) and the exports
-// (homed/api/mfs_exports.h), which set these when they are constructed.
+// How the lower layers reach the lender (homed/lending/lender.h), the monitor (homed/monitor/monitor.h), the exports
+// (homed/api/mfs_exports.h) and homed/migrate/stopped_guests.h, which set these at the start.
 struct Hooks {
   std::function<Json(const Json& request)> borrow;  // It is asked by a guest whose home is this node.
   std::function<bool(pid_t)> borrows;
   std::function<void(pid_t)> coming_home;
   std::function<void(const VisitorKey&, const std::string& from, const std::string& to)> move_began;
   std::function<void(const VisitorKey&, const MoveResult&)> move_ended;
+  // Kills the guests of a visit, and returns them. A stopped deputy would not notice that, so its home continues it.
+  std::function<std::vector<VisitorKey>(pid_t visit)> kill_visit;
   std::function<void(Json& answer)> nodes_listed;  // Adds the nodes that are lost.
   // Prepares for these settings. Returns why that is not possible, or an empty string.
   std::function<std::string(const Settings&)> settings_changing;
@@ -198,10 +200,10 @@ bool may_administer(uid_t asker);
 Json not_an_administrator(std::string_view what);  // "change its settings"
 // Who may order this process or guest about: of ours, whom permission.h says; a guest, who may administer this node.
 bool may_command(Daemon& daemon, const VisitorKey& process, const Asker& asker);
+inline constexpr const char* kNotYours = "it is another user's process";
 
 // Other users get no stored arguments, which a program may have wiped from its memory since.
 std::string without_arguments(const std::string& command);
-inline constexpr const char* kNotYours = "it is another user's process";
 
 std::string policy_names();  // "home, openmosix, ...", for messages
 

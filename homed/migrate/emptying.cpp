@@ -105,9 +105,9 @@ awaitable<void> work(Daemon& d, Moves& moves, std::shared_ptr<Emptying> all) {
   --all->working;
 }
 
-void end_all_visits(Daemon& d, Moves& moves, Emptying& all) {
+void end_all_visits(Daemon& d, Emptying& all) {
   for (const pid_t visit : d.visitors.foreign_visits()) {
-    for (const VisitorKey& key : kill_visit(d, moves, visit)) {
+    for (const VisitorKey& key : d.hooks.kill_visit(visit)) {
       log("process {} of {} was killed: it did not go home in time (omctl expel --kill-after)", key.pid, key.home);
       all.ended.push_back(key);
     }
@@ -182,7 +182,7 @@ awaitable<Json> empty(Daemon& d, Moves& moves, Listener& listener, Emptied what,
       co_return refusal(fmt::format("cancelled after {} moves, because {} was turned off meanwhile (omctl resume)",
                                     all->moved, what == Emptied::own ? "lstay" : "block"));
     }
-    if (time_is_up) end_all_visits(d, moves, *all);
+    if (time_is_up) end_all_visits(d, *all);
   }
   log("{}: {} moved, {} could not be", what == Emptied::own ? "bring" : "expel", all->moved, all->failed.size());
   co_return result_of(*all);

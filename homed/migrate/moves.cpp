@@ -91,7 +91,6 @@ Json depart_order(pid_t pid, const cluster::NodeEntry& target, cluster::Job job,
           {"multipath", d.settings.mptcp},
           {"cache", d.settings.cache},
           {"quota_free", devices_mounted_at(d.settings.quota_free)},
-          {"expects_sharing", d.processes.has_program_shared(pid)},
           {"may_grow", d.memory.free_bytes / 4}};
 }
 
@@ -551,7 +550,10 @@ void Moves::note(VisitorKey key, const MoveResult& result, u32 target) {
     if (it != d_.processes.all().end()) apply(it->second);
   } else {
     const auto it = d_.visitors.all().find(key);
-    if (it != d_.visitors.all().end()) apply(it->second);
+    if (it != d_.visitors.all().end() && !result.ok && result.code == ErrorCode::stopped)
+      it->second.is_stopped = true;  // Its host may not have listed that. A bar could outlast the guest's grace.
+    else if (it != d_.visitors.all().end())
+      apply(it->second);
   }
   if (result.ok) {
     log("moved {} of {} to {} {}", key.pid, key.home, result.node, result.figures.dump());

@@ -53,16 +53,24 @@ Json recall_stopped(Daemon& d, Moves& moves, const Peer& peer, pid_t pid, bool i
     return refusal(fmt::format("process {} is no guest of the node that asks", pid));
   if (read_stat(pid).value_or(ProcStat()).state != 'T' || !send_signal(process, SIGCONT))
     return refusal(fmt::format("process {} is not stopped, or cannot be continued", pid));
-  log("process {} is continued until it is home, because {} expels its stopped guests", pid, p->node);
+  log("process {} is continued for a moment, because {} {}", pid, p->node,
+      is_killed ? "has killed its guest" : "expels its stopped guests");
   spawn(
       d, "recalling a stopped process",
       is_killed ? await_loss_and_stop(d, pid, std::move(process)) : recall_and_stop(d, moves, pid, std::move(process)));
   return {{"ok", true}};
 }
 
-awaitable<void> report_kill(Moves& moves, u32 home, pid_t pid) {
-  const Json request{{"op", kOperation}, {"pid", pid}, {"killed", true}};
-  co_await moves.ask(home, request);
+awaitable<bool> ask_home(Daemon& d, Moves& moves, VisitorKey guest, bool is_killed) {
+  const cluster::Seen* const home = d.window.find(guest.home);
+  if (home == nullptr) co_return false;
+  const Json request{{"op", kOperation}, {"pid", guest.pid}, {"killed", is_killed}};
+  const std::optional<Json> answer = co_await moves.ask(home->entry.id, request);
+  co_return answer.transform([](const Json& each) { return field(each, "ok", false); }).value_or(false);
+}
+
+awaitable<void> report_kill(Daemon& d, Moves& moves, VisitorKey guest) {
+  co_await ask_home(d, moves, std::move(guest), true);
 }
 
 }  // namespace
@@ -71,23 +79,16 @@ void serve_stopped_guests(Daemon& d, Moves& moves) {
   d.peer_operations[kOperation] = [&d, &moves](const Peer& peer, const Json& request) {
     return recall_stopped(d, moves, peer, field<pid_t>(request, "pid", 0), field(request, "killed", false));
   };
+  d.hooks.kill_visit = [&d, &moves](pid_t visit) {
+    std::vector<VisitorKey> killed = d.visitors.end_visit(visit);
+    // Only its home knows for sure whether a guest is stopped.
+    for (const VisitorKey& guest : killed) spawn(d, "reporting a killed guest", report_kill(d, moves, guest));
+    return killed;
+  };
 }
 
 awaitable<bool> ask_home_to_continue(Daemon& d, Moves& moves, VisitorKey guest) {
-  const cluster::Seen* const home = d.window.find(guest.home);
-  if (home == nullptr) co_return false;
-  const Json request{{"op", kOperation}, {"pid", guest.pid}};
-  const std::optional<Json> answer = co_await moves.ask(home->entry.id, request);
-  co_return answer.transform([](const Json& each) { return field(each, "ok", false); }).value_or(false);
-}
-
-std::vector<VisitorKey> kill_visit(Daemon& d, Moves& moves, pid_t visit) {
-  std::vector<VisitorKey> killed = d.visitors.end_visit(visit);
-  // Only its home knows for sure whether a guest is stopped.
-  for (const VisitorKey& guest : killed)
-    if (const cluster::Seen* const home = d.window.find(guest.home))
-      spawn(d, "reporting a killed guest", report_kill(moves, home->entry.id, guest.pid));
-  return killed;
+  return ask_home(d, moves, std::move(guest), false);
 }
 
 }  // namespace omig

@@ -9,12 +9,9 @@ namespace omig {
 
 class Moves;
 
-// Has this homed answer such requests for its own processes.
+// Has this homed answer such requests for its own processes, and sets Hooks::kill_visit.
 void serve_stopped_guests(Daemon& d, Moves& moves);
 // Returns true if the guest's home has continued it and is taking it back.
 awaitable<bool> ask_home_to_continue(Daemon& d, Moves& moves, VisitorKey guest);
-
-// Kills the guests of a visit, and returns them. A stopped deputy would not notice that, so its home continues it.
-std::vector<VisitorKey> kill_visit(Daemon& daemon, Moves& moves, pid_t visit);
 
 }  // namespace omig

@@ -76,7 +76,8 @@ std::optional<std::string> too_large(const Daemon& d, const Visitor& v, const Pr
   if (allowed_mb == 0) return std::nullopt;
   if (v.rss_bytes >> 20 >= allowed_mb)
     return fmt::format("it has {} MiB, but only {} are allowed here (guest_mb)", v.rss_bytes >> 20, allowed_mb);
-  if (pressure.at_wall) return fmt::format("it needs more than the {} MiB that are allowed here (guest_mb)", allowed_mb);
+  if (pressure.at_wall)
+    return fmt::format("it needs more than the {} MiB that are allowed here (guest_mb)", allowed_mb);
   if (const auto bytes = pressure.burden_of_host)
     return fmt::format("its files and calls take {} MiB, but only {} are allowed here (guest_mb)", *bytes >> 20,
                        allowed_mb);
@@ -99,10 +100,11 @@ std::optional<std::string> limit_reached(const Daemon& d, const std::string& hom
   return here.no_place(d, home, uid);
 }
 
-Hold hold_of(const Limits& limits, size_t guests) {
+Hold hold_of(const Limits& limits, size_t guests, size_t busy) {
   Hold hold;
   if (limits.guest_mb != 0) hold.bytes = (u64{limits.guest_mb} << 20) * (guests + 1) + kBesides;
-  hold.cpu_percent = static_cast<u32>(limits.guest_cpu * guests);
+  // A guest that sleeps gives its share to nobody.
+  hold.cpu_percent = static_cast<u32>(limits.guest_cpu * std::max<size_t>(busy, 1));
   return hold;
 }
 
@@ -131,9 +133,8 @@ void Warden::hold_guests() {
   }
   std::erase_if(held_, [&](const auto& item) { return !visits.contains(item.first); });
   for (const auto& [host, visit] : visits) {
-    Hold hold = hold_of(limits, visit.guests);
-    // A guest that sleeps gives its share to nobody. The work of a departure would take minutes with a small one.
-    hold.cpu_percent = hold_of(limits, std::max<size_t>(visit.busy, 1)).cpu_percent;
+    Hold hold = hold_of(limits, visit.guests, visit.busy);
+    // The work of a departure would take minutes with a small share.
     if (visit.has_just_begun_to_move && hold.cpu_percent != 0) hold.cpu_percent = std::max(hold.cpu_percent, kOneCpu);
     const auto before = held_.find(host);
     if (visit.moving && before != held_.end() && hold.bytes != 0)
@@ -191,8 +192,7 @@ void Warden::send_away() {
       continue;
     }
     d_.visitors.close_visit(v.visit);
-    // A try that has met a stop leaves no refusal. Its bar could outlast the guest's grace.
-    const bool barred = v.barred_until_ms > now_ms() && !v.refusal.empty() && (!pressure.at_wall || v.refusals > 0);
+    const bool barred = v.barred_until_ms > now_ms() && (!pressure.at_wall || v.refusals > 0);
     if (!d_.moving.contains(key) && !v.is_stopped) {  // A stopped guest cannot move.
       if (barred || leaving >= kMostLeaving) continue;
       ++leaving;
@@ -210,7 +210,7 @@ void Warden::end_overstays() {
   for (const auto& [key, v] : d_.visitors.all())
     if (v.cpu_ms_at_notice && v.cpu_ms > *v.cpu_ms_at_notice + 1000 * grace_s) visits.insert(v.visit);
   for (const pid_t visit : visits)
-    for (const VisitorKey& key : d_.visitors.end_visit(visit))
+    for (const VisitorKey& key : d_.hooks.kill_visit(visit))
       log("process {} of {} was killed: it was told to go home, but kept computing for {} s (omctl set grace)", key.pid,
           key.home, grace_s);
 }
@@ -222,8 +222,6 @@ awaitable<void> Warden::send_home(VisitorKey key, std::string reason) {
   MoveRecord record = record_of(d_, decision, key, "limit", std::move(reason));
   const MoveResult result = co_await moves_.send_home(key);
   d_.history.add(concluded(std::move(record), result));
-  if (const auto guest = d_.visitors.all().find(key); guest != d_.visitors.all().end())
-    guest->second.is_stopped |= !result.ok && result.code == ErrorCode::stopped;  // Its host may not have listed that.
 }
 
 // What others were promised is not free; what was kept for this one is. Exact figures take dozens of files, so they

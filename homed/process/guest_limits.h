@@ -50,7 +50,7 @@ std::optional<std::string> lack_of_memory(Daemon& d, const VisitorKey& key, u64 
 
 // What the kernel keeps a visit of so many guests to. Of memory there is room for one more than there are: for one that
 // was just born, and for what is no guest's memory but its page tables, sockets and files.
-Hold hold_of(const Limits& limits, size_t guests);
+Hold hold_of(const Limits& limits, size_t guests, size_t busy = 1);
 
 // Sends home who is here against a limit, and moves the walls of visits. Looks whenever it is told to.
 //

@@ -39,8 +39,6 @@ void OwnerUse::sample_hosts(const Daemon& d) {
 }
 
 double OwnerUse::percent(const Daemon& d) {
-  // The bound keeps the kernel's work for many guests from passing for a busy owner.
-  constexpr double kFull = 0.9, kLeastShare = 0.4;
   sample_hosts(d);
   double guests_cpus = 0, wanted_cpus = 0;
   for (const auto& [key, guest] : foreign_guests(d)) {
@@ -50,8 +48,7 @@ double OwnerUse::percent(const Daemon& d) {
   guests_cpus = std::max(guests_cpus, hosts_cpus_);
   const double used = std::max(0.0, d.utilisation - guests_cpus / d.config.cpus);
   // On a full node the owner's programs get the same share of what they want as the guests do.
-  const bool is_crowded = d.utilisation >= kFull && guests_cpus < wanted_cpus;
-  return 100 * std::min(1.0, is_crowded ? used / std::max(guests_cpus / wanted_cpus, kLeastShare) : used);
+  return 100 * std::min(1.0, used / cluster::share_of_demand(d.utilisation, guests_cpus, wanted_cpus));
 }
 
 }  // namespace omig

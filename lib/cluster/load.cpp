@@ -27,11 +27,14 @@ double DemandMeter::demand() const {
 }
 
 // On a full node the others' threads get no more of a CPU than the known ones do.
-void OtherWork::sample(double used_cpus, double known_cpus, double cpus, double known_threads) {
+double share_of_demand(double utilisation, double known_cpus, double wanted_cpus) {
   constexpr double kFull = 0.9, kLeastShare = 0.4;  // The known threads may have a low priority.
+  return utilisation >= kFull && known_cpus < wanted_cpus ? std::max(known_cpus / wanted_cpus, kLeastShare) : 1;
+}
+
+void OtherWork::sample(double used_cpus, double known_cpus, double cpus, double known_threads) {
   double one_gets = std::min(1.0, cpus);  // of a node that is a part of a CPU a thread cannot use more
-  if (known_threads >= 1 && used_cpus >= kFull * cpus)
-    one_gets = std::clamp(known_cpus / known_threads, kLeastShare * one_gets, one_gets);
+  if (known_threads >= 1) one_gets *= share_of_demand(used_cpus / cpus, known_cpus, known_threads * one_gets);
   last_[next_++ % last_.size()] = std::max(0.0, used_cpus - known_cpus) / one_gets;
 }
 

@@ -61,6 +61,9 @@ class DemandMeter {
   u32 samples_ = 0;
 };
 
+// Returns the share of what they want that the programs on a node get, as those whose demand is known show it.
+double share_of_demand(double utilisation, double known_cpus, double wanted_cpus);
+
 // Work on a node that was not started under omig. Nobody samples those processes, but the CPU time that they use shows:
 // it is what is left of all that was used. Of the last five seconds the middle one counts, so that a burst is no load.
 class OtherWork {

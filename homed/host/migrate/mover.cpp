@@ -49,8 +49,7 @@ Expected<DepartOptions> parse_order(const Json& order, DepartOptions options) {
   options.remote.leaves_queue = field(order, "leaves_queue", false);
   options.freezes_on_retry = field(order, "freeze_on_retry", false);
   options.is_for_load = field(order, "for_load", false);
-  // What a move by hand does must not depend on earlier programs.
-  options.expects_sharing = options.is_for_load && field(order, "expects_sharing", false);
+  options.expects_sharing = field(order, "expects_sharing", false);
   return options;
 }
 
