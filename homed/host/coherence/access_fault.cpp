@@ -84,7 +84,7 @@ class RemoteAccess {
     if (const u32 round_trips = std::reduce(waits.begin(), waits.end()); round_trips != 0)
       guest_.job_meter.count_wait("shared memory", round_trips, waited, false);
     std::optional<std::string> reason =
-        counts ? guest_.remote.count_access(fault_address_, began_ + excused_, was_contended_) : std::nullopt;
+        counts ? guest_.remote.count_access(fault_address_, began_ + excused_) : std::nullopt;
     if (reason && !would_replicate_after_move())
       note_remote_use(home_, RemoteUse::too_often);
     else if (obstacle == kCannotServe && !would_replicate_after_move())
@@ -121,7 +121,6 @@ class RemoteAccess {
     if (guest_.borrowed.guards(fault_address_, 1)) {
       const auto suspended = suspend_replicas();
       const char* const obstacle = borrow_for_fault(*thread_, instruction_, regs_, fault_address_, counts);
-      was_contended_ = *counts;
       // Of two that take turns, each waits here only half of the time, and spins on its own copy for the rest.
       excused_ = (began_ - SteadyClock::now()) / 2;
       return obstacle;
@@ -346,7 +345,6 @@ class RemoteAccess {
   const u64 fault_address_;
   const SteadyClock::time_point began_ = SteadyClock::now();
   SteadyClock::duration excused_{};
-  bool was_contended_ = false;
   user_regs_struct after_ = regs_;
   std::optional<user_fpregs_struct> x87_before_;
 };

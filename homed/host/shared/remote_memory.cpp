@@ -129,9 +129,9 @@ void RemoteMemory::set_bus_action(const wire::KernelSigaction& action) {
 }
 
 // A guest may spend half of its time on accesses. The count keeps one stall of the network from sending it home.
-std::optional<std::string> RemoteMemory::count_access(u64 address, Clock::time_point began, bool was_contended) {
-  constexpr std::chrono::milliseconds kMostExcess{150}, kUsualHandover{10};
-  constexpr u64 kLeastAccesses = 200, kMostWeight = 10;
+std::optional<std::string> RemoteMemory::count_access(u64 address, Clock::time_point began) {
+  constexpr std::chrono::milliseconds kMostExcess{150};
+  constexpr u64 kLeastAccesses = 200;
   std::unique_lock lock(mutex_);
   const Clock::time_point now = Clock::now();
   burst_.excess -= (now - burst_.last) / kShareOfAccesses;
@@ -140,10 +140,7 @@ std::optional<std::string> RemoteMemory::count_access(u64 address, Clock::time_p
   burst_.last = now;
   since_yield_.waited += now - began;
   ++since_yield_.accesses;
-  ++burst_.accesses;
-  // Busy nodes take long to hand a page over, and so many handovers would take ten seconds.
-  burst_.weight += was_contended ? std::clamp<u64>((now - began) / kUsualHandover, 1, kMostWeight) : 1;
-  if (burst_.weight < kLeastAccesses || burst_.excess < kMostExcess) return std::nullopt;
+  if (++burst_.accesses < kLeastAccesses || burst_.excess < kMostExcess) return std::nullopt;
   const Burst ended = std::exchange(burst_, {});
   lock.unlock();
   const double rate = static_cast<double>(ended.accesses) / std::chrono::duration<double>(now - ended.since).count();
@@ -158,7 +155,6 @@ void RemoteMemory::note_yield() {
   // The guest has earned an allowance meanwhile, which is not for its other accesses.
   burst_.excess -= poll.waited - poll.waited / kShareOfAccesses;
   burst_.accesses -= std::min(burst_.accesses, poll.accesses);
-  burst_.weight -= std::min(burst_.weight, poll.accesses);
 }
 
 bool has_thread_state_in_remote_memory(const image::Image& image) {

@@ -54,7 +54,7 @@ class RemoteMemory {
   void set_bus_action(const wire::KernelSigaction& action);
 
   // Accounts for an access that has just ended. Returns the reason to go home if the guest waits too much for them.
-  std::optional<std::string> count_access(u64 address, Clock::time_point began, bool was_contended = false);
+  std::optional<std::string> count_access(u64 address, Clock::time_point began);
   // A program that makes a few accesses between two calls of sched_yield is polling, and would wait at home as well.
   void note_yield();
 
@@ -76,7 +76,6 @@ class RemoteMemory {
     Clock::time_point since, last;
     Clock::duration excess{};
     u64 accesses = 0;
-    u64 weight = 0;  // A long wait for another guest's page counts as several accesses here.
   };
 
   SharingFilter filter_;
