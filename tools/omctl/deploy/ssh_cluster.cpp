@@ -265,13 +265,16 @@ Expected<> start_nodes(const std::string& dir, const UpOptions& options, UpRecor
   return record.save();
 }
 
+bool has_other_members(const std::string& dir) {
+  return std::ranges::any_of(known_nodes(dir).value_or(Json::array()), [](const Json& node) {
+    return !field(node, "self", false) && text_field(node, "state") == "up";
+  });
+}
+
 // A homed that `up` has started ends with the last of its nodes, unless others have joined it meanwhile.
 Expected<> release_homed(const std::string& dir, UpRecord& record) {
   if (!record.started_homed || !record.nodes.empty()) return {};
-  const auto is_member = [](const Json& node) {
-    return !field(node, "self", false) && text_field(node, "state") == "up";
-  };
-  if (std::ranges::none_of(known_nodes(dir).value_or(Json::array()), is_member)) {
+  if (!has_other_members(dir)) {
     stop_node(dir);
     // With the first file, the user's programs would not return to root's homed. The second lists nodes that are gone.
     unlink((dir + "/homed.pid").c_str());
@@ -289,8 +292,9 @@ Expected<> bring_up(UpOptions options, Outcomes& outcomes) {
   if (options.hosts.empty() || DelayedSignals::has_one_come()) return {};
   const auto started =
       ensure_homed(dir, options, *record).and_then([&] { return start_nodes(dir, options, *record, outcomes); });
-  // A node whose connection was cut is still leaving, and would pass for one that has joined by itself.
   if (DelayedSignals::has_one_come()) return failure("interrupted; omctl cluster down ends what has been started");
+  // A node whose connection was cut may still be leaving, so only `down` can tell whether others have joined.
+  if (has_other_members(dir)) return started;
   const auto is_own = [&](const std::string& host) { return record->machine_of(host) == kThisMachine; };
   if (started && std::ranges::any_of(options.hosts, is_own)) return {};
   const auto released = release_homed(dir, *record);
@@ -298,10 +302,8 @@ Expected<> bring_up(UpOptions options, Outcomes& outcomes) {
 }
 
 // The node's key is still on its machine, so it is revoked. Programs come home from it, if it can be reached.
-Expected<> give_up_on(const std::string& dir, const Json& node, UpRecord& record) {
-  return ensure_homed(dir, {}, record).and_then([&] {
-    return ask_node(dir, {{"op", "revoke"}, {"node", text_field(node, "identity")}}).transform([](const Json&) {});
-  });
+Expected<> give_up_on(const std::string& dir, const Json& node) {
+  return ask_node(dir, {{"op", "revoke"}, {"node", text_field(node, "identity")}}).transform([](const Json&) {});
 }
 
 // The command may name files relative to the directory in which `up` has run.
@@ -348,13 +350,14 @@ Expected<> take_down(const DownOptions& options, Outcomes& outcomes) {
     if (options.hosts.empty() || chosen.contains(host)) tasks.push_back({host, ssh_of(node), stop_script(node)});
   run_tasks(tasks, "", [&](const std::string& host, const CapturedChild::Result& result) {
     const Json node = record->nodes[host];
-    if (result.status != 0 && DelayedSignals::has_one_come()) return outcomes.failed(host, result.complaint());
-    if (result.status != 0 && !options.force)
-      return outcomes.failed(host, result.complaint() + " (--force revokes and forgets the node)");
-    // A node that has ended without leaving would keep its name from its successor.
-    if (result.status != 0 || result.output.contains(kHadEnded))
-      if (const auto revoked = give_up_on(dir, node, *record); !revoked && result.status != 0)
-        return outcomes.failed(host, "cannot revoke its node: " + revoked.error().message);
+    if (result.status != 0) {
+      if (DelayedSignals::has_one_come()) return outcomes.failed(host, result.complaint());
+      if (!options.force) return outcomes.failed(host, result.complaint() + " (--force revokes and forgets the node)");
+      const auto revoked = ensure_homed(dir, {}, *record).and_then([&] { return give_up_on(dir, node); });
+      if (!revoked) return outcomes.failed(host, "cannot revoke its node: " + revoked.error().message);
+    } else if (result.output.contains(kHadEnded)) {
+      std::ignore = give_up_on(dir, node);  // A running homed would keep its name from its successor.
+    }
     record->nodes.erase(host);
     outcomes.succeeded(host, node,
                        result.status == 0 ? "is down" : "is revoked; it may still run in " + text_field(node, "dir"));
