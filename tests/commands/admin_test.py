@@ -167,13 +167,10 @@ class SeveralNodes(unittest.TestCase):
         guest.send_signal(signal.SIGCONT)
         support.exchange(guest)
 
-    def stop(self, guest: subprocess.Popen[str]) -> None:
-        guest.send_signal(signal.SIGSTOP)
-        wait_for("its stop", lambda: "T" in [each["state"] for each in self.lab[1].ask("ps")["processes"]])
-
     def stopped_guest(self) -> subprocess.Popen[str]:
         guest = self.away(1, 2)
-        self.stop(guest)
+        guest.send_signal(signal.SIGSTOP)
+        wait_for("its stop", lambda: [each["state"] for each in self.lab[1].ask("ps")["processes"]] == ["T"])
         return guest
 
     def test_a_stopped_guest_that_is_killed_ends_at_home(self) -> None:
@@ -198,7 +195,8 @@ class SeveralNodes(unittest.TestCase):
         wait_for("its memory", lambda: any(each["rss_bytes"] > 2e7 for each in self.lab[2].ask("ps")["guests"]))
         other = self.lab.echo(1, setup="$x = 'x' x 2e7;")
         self.lab[1].omctl("migrate", other.pid, 2)
-        self.stop(busy)
+        busy.send_signal(signal.SIGSTOP)
+        wait_for("its stop", lambda: "T" in [each["state"] for each in self.lab[1].ask("ps")["processes"]])
         self.lab[2].omctl("set", "grace", 3)
         self.lab[2].omctl("set", "guest_mb", 15)
         wait_for("the other's return", lambda: True in tries())
