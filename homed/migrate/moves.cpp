@@ -548,11 +548,10 @@ void Moves::note(VisitorKey key, const MoveResult& result, u32 target) {
   if (key.home == d_.config.name) {
     const auto it = d_.processes.all().find(key.pid);
     if (it != d_.processes.all().end()) apply(it->second);
-  } else {
-    const auto it = d_.visitors.all().find(key);
-    if (it != d_.visitors.all().end() && !result.ok && result.code == ErrorCode::stopped)
+  } else if (const auto it = d_.visitors.all().find(key); it != d_.visitors.all().end()) {
+    if (!result.ok && result.code == ErrorCode::stopped)
       it->second.is_stopped = true;  // Its host may not have listed that. A bar could outlast the guest's grace.
-    else if (it != d_.visitors.all().end())
+    else
       apply(it->second);
   }
   if (result.ok) {

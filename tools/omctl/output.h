@@ -22,6 +22,11 @@ void print_error_line(fmt::format_string<Args...> format, Args&&... args) {
   fmt::print(stderr, "{}\n", printable(fmt::format(format, std::forward<Args>(args)...)));
 }
 
+// Unlike the two above it does not throw, for a command that must finish after its terminal or connection has closed.
+inline void try_print_line(FILE* stream, const std::string& line) {
+  std::fputs((printable(line) + "\n").c_str(), stream);
+}
+
 // Programs need the exact values, so here everything but printable ASCII is escaped and nothing is replaced.
 inline std::string json_line(const nlohmann::json& json) {
   return json.dump(-1, ' ', true, nlohmann::json::error_handler_t::replace) + "\n";

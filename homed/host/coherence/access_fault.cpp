@@ -85,10 +85,8 @@ class RemoteAccess {
       guest_.job_meter.count_wait("shared memory", round_trips, waited, false);
     std::optional<std::string> reason =
         counts ? guest_.remote.count_access(fault_address_, began_ + excused_) : std::nullopt;
-    if (reason && !would_replicate_after_move())
-      note_remote_use(home_, RemoteUse::too_often);
-    else if (obstacle == kCannotServe && !would_replicate_after_move())
-      note_remote_use(home_, RemoteUse::unserved);
+    if ((reason || obstacle == kCannotServe) && !would_replicate_after_move())
+      note_remote_use(home_, reason ? RemoteUse::too_often : RemoteUse::unserved);
     if (outdated) reason = outdated;
     if (obstacle != nullptr) reason = obstacle;
     run_on_tracer(*thread_, [&] { finish(obstacle == nullptr, reason); });

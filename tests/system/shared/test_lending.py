@@ -85,6 +85,14 @@ class LendingCase(SharedCase):
         self.model[start:start + count] = bytes([byte]) * count
         return f"memory[{start}:{start + count}] = bytes([{byte}]) * {count}"
 
+    def build_scan(self):
+        (self.directory / "scan.c").write_text(SCAN)
+        self.assertEqual(run("gcc", "-shared", "scan.c", "-o", "scan.so", cwd=self.directory), (0, ""))
+
+    def make_robust_mutex(self):
+        self.tell("attributes = ctypes.create_string_buffer(8); libc.pthread_mutexattr_setpshared(attributes, 1); "
+                  "libc.pthread_mutexattr_setrobust(attributes, 1); libc.pthread_mutex_init(at(0), attributes)")
+
     def assert_all_see_the_model(self, children=(0, 1)):
         seen = [self.child(child, "result = digest()") for child in children] + [self.value("digest()")]
         self.assertEqual(set(seen), {hashlib.sha256(self.model).hexdigest()}, f"seed {SEED}")
@@ -144,8 +152,7 @@ class Pages(LendingCase):
 
     def test_threads_read_a_read_only_view_with_an_instruction_that_the_host_does_not_know(self):
         self.start_family()
-        (self.directory / "scan.c").write_text(SCAN)
-        self.assertEqual(run("gcc", "-shared", "scan.c", "-o", "scan.so", cwd=self.directory), (0, ""))
+        self.build_scan()
         self.child(1, f"libc.mprotect(at(0), {SIZE}, mmap.PROT_READ); scan = ctypes.CDLL('./scan.so').scan")
         self.lend()
         self.child(1, f"threads = [threading.Thread(target=scan, args=(at(0), at({SIZE}))) for _ in range(3)]; "
@@ -155,8 +162,7 @@ class Pages(LendingCase):
 
     def test_such_an_instruction_begins_the_lending_the_second_time(self):
         self.start_family()
-        (self.directory / "scan.c").write_text(SCAN)
-        self.assertEqual(run("gcc", "-shared", "scan.c", "-o", "scan.so", cwd=self.directory), (0, ""))
+        self.build_scan()
         scan = "ctypes.CDLL('./scan.so').scan(at(0), at(1))"
         self.child(0, scan)
         self.assertEqual(where(self.pids[0]), "node1")
@@ -259,8 +265,7 @@ class Ends(LendingCase):
 
     def test_others_learn_that_the_owner_of_a_robust_mutex_has_died(self):
         self.start_lending()
-        self.tell("attributes = ctypes.create_string_buffer(8); libc.pthread_mutexattr_setpshared(attributes, 1); "
-                  "libc.pthread_mutexattr_setrobust(attributes, 1); libc.pthread_mutex_init(at(0), attributes)")
+        self.make_robust_mutex()
         self.assertEqual(self.child(0, "result = libc.pthread_mutex_lock(at(0))"), "0")
         os.kill(self.pids[0], signal.SIGKILL)
         self.tell(f"os.waitpid({self.pids[0]}, 0)")
@@ -268,10 +273,10 @@ class Ends(LendingCase):
 
     def test_they_learn_it_too_if_it_dies_just_after_they_have_seen_its_lock(self):
         self.start_lending()
-        self.tell("attributes = ctypes.create_string_buffer(8); libc.pthread_mutexattr_setpshared(attributes, 1); "
-                  "libc.pthread_mutexattr_setrobust(attributes, 1); libc.pthread_mutex_init(at(0), attributes)")
+        self.make_robust_mutex()
         self.tell("memory[100] = 0")
         self.order(0, "libc.pthread_mutex_lock(at(0)); memory[100] = 1; any(iter(int, 1))")
+        # It waits for the flag. The pause only keeps it from fighting for the page, which would end the lending.
         self.tell("any(memory[100] for _ in iter(int, 1) if time.sleep(0.05) is None); "
                   f"libc.pthread_mutex_trylock(at(0)); os.kill({self.pids[0]}, 9); os.waitpid({self.pids[0]}, 0)")
         self.assertEqual(self.value("libc.pthread_mutex_trylock(at(0))"), str(OWNER_DIED))

@@ -76,7 +76,7 @@ Expected<> start_as_ordered(const std::string& dir) {
   }
   // The node's directory has a random name, so its user can hardly run `omctl set` here.
   if (const auto allowed = ask_node(dir, {{"op", "set"}, {"remote_admin", true}}); !allowed)
-    std::fputs((printable(allowed.error().message) + "\n").c_str(), stderr);
+    try_print_line(stderr, allowed.error().message);
   const std::string omctl = canonical_path("/proc/self/exe");
   const Json answer{{"dir", dir},
                     {"omctl", omctl},

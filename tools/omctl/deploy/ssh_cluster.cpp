@@ -92,12 +92,12 @@ class Outcomes {
   void succeeded(const std::string& host, const Json& node, const std::string& text) {
     nodes_.push_back({{"host", host}});
     for (const char* key : {"id", "name", "address", "dir", "copied"}) nodes_.back()[key] = node.value(key, Json());
-    if (!json_) print(stdout, host + ": " + text);
+    if (!json_) try_print_line(stdout, host + ": " + text);
   }
 
   void failed(const std::string& host, const std::string& reason) {
     failed_.push_back({{"host", host}, {"reason", reason}});
-    print(stderr, "omctl: " + host + ": " + reason);
+    try_print_line(stderr, "omctl: " + host + ": " + reason);
   }
 
   int finish(const Expected<>& whole) const {
@@ -112,9 +112,6 @@ class Outcomes {
   }
 
  private:
-  // Unlike print_line it does not throw, because the other hosts must be recorded after a terminal has closed.
-  static void print(FILE* stream, const std::string& line) { std::fputs((printable(line) + "\n").c_str(), stream); }
-
   bool json_;
   Json nodes_ = Json::array(), failed_ = Json::array();
 };
