@@ -43,7 +43,7 @@ std::vector<Operation> all_operations(Daemon& d, Moves& moves, Peers& peers, Mem
       {"where",    kUser, [&](Req r) { return processes.where(r); }},
       {"why",      kUser, [&](Req r) { return processes.why(r); }},
       {"log",      kUser, [&](Req r) { return processes.move_log(r); }},
-      {"migrate",  kUser, [&](Req r) { return processes.migrate(r); }},
+      {"migrate",  kUser, [&](Req r) { placement.overrule(r); return processes.migrate(r); }},
       {"place",    kUser, [&](Req r) { return placement.place(r); }},
       {"start",    kUser, [&](Req r) { return placement.start(r); }},
       {"launch",   kUser, [&](Req r) { return placement.launch(r); }},

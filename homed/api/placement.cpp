@@ -10,7 +10,6 @@ namespace {
 
 constexpr i64 kPlacementTimeout_ms = 10'000;  // From `omctl run -n` to the program's constructor.
 constexpr long kMaxPlacementsPerUser = 32;    // Each one looks at its process again and again.
-constexpr size_t kMaxFollowers = 2;           // One for `omctl run`, and one for an `omctl run` that it starts.
 
 // While this object lives, the policy does not choose where the process starts.
 class ManualPlacement {
@@ -71,7 +70,8 @@ awaitable<Json> Placement::start(const Request& request) {
   const bool is_held_back = d_.settings.keeps_own_programs() && d_.placed_by_hand.count(pid) == 1;
   if (process == nullptr || order.to.empty() || is_held_back) co_return ok_message();
   // Only the program that a user has named is told. The stderr of its descendants may be a part of the job's results.
-  const bool is_named = just_placed_.erase(pid) != 0;
+  const auto wish = wishes_.find(pid);
+  const bool is_named = wish != wishes_.end() && !std::exchange(wish->second->has_started, true);
   const MoveResult result = co_await move_new_program(pid, order.to, order.asker, now_ms() + kPlacementTimeout_ms);
   co_return is_named ? start_answer(order.to, result) : ok_message();
 }
@@ -101,8 +101,9 @@ awaitable<Json> Placement::place(const Request& request) {
   const std::string to = node_meant_by(d_, text_field(request.body, "to"));
   if (const auto refused = refusal_of(pid, to, asker)) co_return *refused;
   const u64 announcements = d_.processes.announcements(pid);
-  std::erase_if(just_placed_, [](const auto& each) { return now_ms() - each.second > kPlacementTimeout_ms; });
-  just_placed_[pid] = now_ms();
+  overrule(request);
+  std::erase_if(wishes_, [](const auto& each) { return each.second.use_count() == 1; });
+  const WishPtr wish = wishes_[pid] = std::make_shared<Wish>();
   const Json waiting = waiting_message();
   if (!co_await request.send_interim(waiting))
     co_return refuse(ErrorCode::failed, "the client has closed the connection");
@@ -127,11 +128,20 @@ awaitable<Json> Placement::place(const Request& request) {
       co_return refuse(ErrorCode::failed, fmt::format("process {} did not start a program that can move", pid));
     co_await wait_for_announcement(milliseconds(100));
   }
+  if (wish->is_overruled)
+    co_return refuse(ErrorCode::failed, fmt::format("process {} has been sent elsewhere meanwhile", pid));
   const MoveResult result = co_await move_new_program(pid, to, asker, deadline_ms);
-  // The count includes `manual`.
-  if (d_.placed_by_hand.count(pid) <= kMaxFollowers && (result.ok || !d_.settings.keeps_own_programs()))
-    spawn(d_, "keeping a placement", follow_execs(pid, to, asker, deadline_ms));
+  if (result.ok || !d_.settings.keeps_own_programs())
+    spawn(d_, "keeping a placement", follow_execs(pid, to, asker, deadline_ms, wish));
   co_return result.to_json();
+}
+
+void Placement::overrule(const Request& request) {
+  const auto found = wishes_.find(request.pid());
+  if (found == wishes_.end() || !may_command(d_, {d_.config.name, found->first}, request.asker)) return;
+  found->second->is_overruled = true;
+  wishes_.erase(found);
+  wake_waiters();
 }
 
 // All waiters share one timer. It is set only when it has expired, because setting it would wake the others.
@@ -163,13 +173,13 @@ awaitable<MoveResult> Placement::move_new_program(pid_t pid, std::string to, Ask
 }
 
 // People often start a script or wrapper that execs the real program. So every exec of the first seconds is followed.
-awaitable<void> Placement::follow_execs(pid_t pid, std::string to, Asker asker, i64 deadline_ms) {
+awaitable<void> Placement::follow_execs(pid_t pid, std::string to, Asker asker, i64 deadline_ms, WishPtr wish) {
   const ManualPlacement manual(d_, pid);
   u64 seen = d_.processes.announcements(pid);  // A silent exec may have ended the first visit already.
   const bool overrules_stay = d_.settings.keeps_own_programs();
-  while (now_ms() < deadline_ms && d_.processes.all().contains(pid)) {
+  while (!wish->is_overruled && now_ms() < deadline_ms && d_.processes.all().contains(pid)) {
     co_await wait_for_announcement(milliseconds(500));
-    if (d_.settings.keeps_own_programs() && !overrules_stay) break;
+    if (wish->is_overruled || (d_.settings.keeps_own_programs() && !overrules_stay)) break;
     const u64 count = d_.processes.execs(pid);
     if (count == seen) continue;
     seen = count;

@@ -26,23 +26,32 @@ class Placement {
   // {"op":"launch"}: the process is executing a program that is placed early. Nobody waits for the answer.
   awaitable<Json> launch(const Request& request);
 
+  // Ends the placement of a process that its user now asks to move. Its next exec would undo that move otherwise.
+  void overrule(const Request& request);
   // Sends a process that has just announced itself to the node that its job is locked to, if there is one.
   void follow_lock(pid_t pid);
   // Tells the waiting placements that programs have announced themselves.
   void wake_waiters() { announced_.cancel(); }
 
  private:
+  // This is what one call of place() has asked for.
+  struct Wish {
+    bool has_started = false;  // start() has been called since.
+    bool is_overruled = false;
+  };
+  using WishPtr = std::shared_ptr<Wish>;
+
   std::optional<Json> refusal_of(pid_t pid, const std::string& to, const Asker& asker) const;
   awaitable<void> wait_for_announcement(milliseconds timeout);
   awaitable<MoveResult> move_new_program(pid_t pid, std::string to, Asker asker, i64 deadline_ms);
-  awaitable<void> follow_execs(pid_t pid, std::string to, Asker asker, i64 deadline_ms);
+  awaitable<void> follow_execs(pid_t pid, std::string to, Asker asker, i64 deadline_ms, WishPtr wish);
   awaitable<void> move_to_locked_node(pid_t pid, std::string node);
 
   Daemon& d_;
   Moves& moves_;
   Starts& starts_;
   asio::steady_timer announced_;
-  std::map<pid_t, i64> just_placed_;  // place() was asked for each at that time, and start() not since.
+  std::map<pid_t, WishPtr> wishes_;  // Only the latest wish for a process counts.
   // Each placement under way holds a reference to its user's entry, so use_count() is their number plus one.
   std::map<uid_t, std::shared_ptr<char>> under_way_;
 };

@@ -60,6 +60,18 @@ print(ended("runon", "2", "sh", "-c", f"{TOOLS}runhome sh -c '{TOOLS}omctl where
             "node1\n");
 }
 
+// Each command executes the next one in the same process.
+TEST(Mosrun, TheLastPlacementOfAProcessCounts) {
+  Lab lab(3);
+  EXPECT_EQ(output_of(lab, with_names(R"py(
+where = ("sh", "-c", f"exec sh -c '{TOOLS}omctl where $$; true'")
+for starters in (("runon", "2", f"{TOOLS}runhome"), ("omrunon", "2", f"{TOOLS}runhome"),
+                 ("omrunon", "2", f"{TOOLS}omrunon", "3")):
+    print(*{ended(*starters, *where)[1] for _ in range(5)}, end="")
+)py")),
+            "node1\nnode1\nnode3\n");
+}
+
 // The visited node knows of the lock: it gives the others away.
 TEST(Mosrun, WhereItIsLockedNobodyPushesItOn) {
   Lab lab(3, {"--balance", "--cpu", "40"});

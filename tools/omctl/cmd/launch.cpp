@@ -199,7 +199,7 @@ int launch(const Launch& launch, const cli::Words& command) {
   // Last of all the place: from then on homed may move us.
   if (problem.empty()) tell_job(client ? &*client : nullptr, job);
   if (client && problem.empty() && !node.empty()) problem = place(*client, node);
-  if (!node.empty()) unsetenv(kStartVariable);
+  if (!node.empty() || launch.returns_first) unsetenv(kStartVariable);
   if (client && problem.empty() && !node.empty() && node != "home" && !job.locked.value_or(false))
     setenv(kStartVariable, fmt::format("{}:{}", getpid(), node).c_str(), 1);
   if (problem.empty()) return execute(command, allow);

@@ -31,7 +31,7 @@ bool first_is_number(const CLI::App& app, const cli::Words& words) {
 void stay_at_home(Launch& launch) {
   if (!launch.job.locked) launch.job.locked = true;
   launch.node = *launch.job.locked ? "" : "home";
-  launch.returns_first = true;
+  launch.returns_first = *launch.job.locked;
   launch.job.node = "";
 }
 
