@@ -53,6 +53,11 @@ void expect_arrival(Daemon& d) {
   d.scan_timer.note_activity();
 }
 
+bool moves_for_load(const Daemon& d, const VisitorKey& key) {
+  const auto move = d.moving.find(key);
+  return move != d.moving.end() && move->second.purpose == MoveFor::load;
+}
+
 cluster::Refused whose(Daemon& d, const VisitorKey& key) {
   cluster::Refused process{key.home, 0, key.pid};
   if (const auto own = d.processes.all().find(key.pid); key.home == d.config.name && own != d.processes.all().end())

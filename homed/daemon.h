@@ -177,6 +177,9 @@ cluster::NodeEntry own_entry(Daemon& daemon, double serving_cpus);
 // Somebody is about to send a process here. A node that was quiet reads its memory anew, and looks more often.
 void expect_arrival(Daemon& daemon);
 
+// Returns true if the process is being moved, and the scheduler has asked for that.
+bool moves_for_load(const Daemon& daemon, const VisitorKey& key);
+
 // Who it is, to those that refuse it.
 cluster::Refused whose(Daemon& daemon, const VisitorKey& key);
 

@@ -82,6 +82,7 @@ std::string why_down(const Daemon& d, const cluster::NodeEntry& node) {
 Json depart_order(pid_t pid, const cluster::NodeEntry& target, cluster::Job job, const Daemon& d) {
   constexpr u32 kUsualProtect_s = 60;
   if ((d.settings.protect || target.protects_guests) && job.protect_s == 0) job.protect_s = kUsualProtect_s;
+  const bool is_for_load = moves_for_load(d, {d.config.name, pid});
   return {{"pid", pid},
           {"to", target.endpoint.text()},
           {"node", target.name},
@@ -91,6 +92,8 @@ Json depart_order(pid_t pid, const cluster::NodeEntry& target, cluster::Job job,
           {"multipath", d.settings.mptcp},
           {"cache", d.settings.cache},
           {"quota_free", devices_mounted_at(d.settings.quota_free)},
+          {"for_load", is_for_load},
+          {"expects_sharing", is_for_load && d.processes.has_program_shared(pid)},  // Moves by hand have no history.
           {"may_grow", d.memory.free_bytes / 4}};
 }
 

@@ -15,11 +15,6 @@ double demand_now(const Process& p) {
   return std::max(p.meter.demand(), p.state == 'R' && (p.is_worker || p.is_fork) ? 1.0 : 0.0);
 }
 
-bool moves_for_load(const Daemon& d, const VisitorKey& key) {
-  const auto move = d.moving.find(key);
-  return move != d.moving.end() && move->second.purpose == MoveFor::load;
-}
-
 // Returns true if a process computes while others fill the CPUs. They use its time while it stands still. If it ran
 // on, it would queue behind them at each stop of its move, and rewrite what has been sent.
 bool is_queued(Daemon& d, double demand) {
@@ -52,14 +47,11 @@ void allow_pauses(Daemon& d, pid_t pid, Json* order) {
   if (found == d.processes.all().end()) return;
   const Process& p = found->second;
   const bool has_siblings = p.is_worker || p.is_fork, is_in_queue = is_queued(d, demand_now(p));
-  const bool is_for_load = moves_for_load(d, {d.config.name, pid});
-  const bool may_pause = is_for_load && ((has_siblings && p.rss_bytes <= kSmallBytes) || !has_own_socket(pid));
+  const bool may_pause =
+      moves_for_load(d, {d.config.name, pid}) && ((has_siblings && p.rss_bytes <= kSmallBytes) || !has_own_socket(pid));
   // Whoever has asked for the move, its last attempt would freeze the process anyway.
   (*order)["freeze_on_retry"] =
       (may_pause || (d.config.balance && has_siblings && is_in_queue)) && p.rss_bytes <= kMostRetriedBytes;
-  (*order)["for_load"] = is_for_load;
-  // What a move by hand does must not depend on earlier programs.
-  (*order)["expects_sharing"] = is_for_load && d.processes.has_program_shared(pid);
   (*order)["leaves_queue"] = may_pause && is_in_queue;
   (*order)["freeze_at_once"] = may_pause && is_in_queue && p.rss_bytes <= kMostFrozenBytes;
 }
