@@ -97,6 +97,15 @@ bool Lender::postpone_if_barred(pid_t pid, const std::string& node, const std::v
   return true;
 }
 
+// The other members of a group that has ended may be home before the one that has ended it. Only its return tells
+// whether they have fought for their pages.
+bool Lender::awaits_reason(const Process& user) const {
+  constexpr i64 kLongestWayHomeMs = 2'000;
+  const auto ended = enders_.find(user.pid);
+  return ended != enders_.end() && now_ms() - ended->second < kLongestWayHomeMs &&
+         (user.where == Where::away || user.left_for_sharing);
+}
+
 // The process has come home from `node` because it used shared memory too often.
 void Lender::consider(pid_t pid, const std::string& node) {
   constexpr size_t kMostMembers = 1'024;
@@ -116,6 +125,10 @@ void Lender::consider(pid_t pid, const std::string& node) {
     const Process* const process = d_.processes.look_at(user, now_ms());
     const GroupPtr its = group_of(user);
     if (process == nullptr || is_expected(user) || (its && !its->is_ending())) return;
+    if (awaits_reason(*process)) {
+      postponed_[pid] = {now_ms(), node};
+      return;
+    }
     if (process->where == Where::away)
       nodes[user] = process->node;
     else

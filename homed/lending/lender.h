@@ -46,6 +46,7 @@ class Lender {
   bool is_expected(pid_t pid) const;
   std::optional<Users> users_of(pid_t pid);
   GroupPtr adopt_orphans(pid_t pid);
+  bool awaits_reason(const Process& user) const;
   void consider(pid_t pid, const std::string& node);
   // Returns true if the memory is barred. If that ends soon, the process is considered again then.
   bool postpone_if_barred(pid_t pid, const std::string& node, const std::vector<View>& views);
