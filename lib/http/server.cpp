@@ -261,10 +261,12 @@ Expected<> load_keys(asio::ssl::context& tls, const Options& options) {
   SSL_CTX_set_min_proto_version(tls.native_handle(), TLS1_2_VERSION);
   error_code error;
   tls.use_certificate_chain_file(options.certificate_file, error);
-  if (error) return failure(options.certificate_file + " holds no certificate in PEM format");
+  if (error)
+    return failure(options.certificate_file + " holds no usable certificate in PEM format: " + error.message());
   tls.use_private_key_file(options.key_file, asio::ssl::context::pem, error);
   if (error || SSL_CTX_check_private_key(tls.native_handle()) != 1)
-    return failure(options.key_file + " does not hold the key of " + options.certificate_file + " in PEM format");
+    return failure(options.key_file + " does not hold the key of " + options.certificate_file + " in PEM format" +
+                   (error ? ": " + error.message() : ""));
   return {};
 }
 

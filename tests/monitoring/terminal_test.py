@@ -17,6 +17,7 @@ class Shell:
     def __init__(self, web: Web) -> None:
         self.web, self.output = web, b""
         self.id = web.call("terminal", action="open", rows=30, columns=100)["id"]
+        self.sent = 0
         self.type("echo pid=$$.\n")
         self.pid = int(self.expect(rb"pid=(\d+)\.")[1])
 
@@ -25,6 +26,7 @@ class Shell:
 
     def type(self, text: str) -> None:
         assert self.ask("write", data=text.encode().hex())["written"] == len(text.encode())
+        self.sent += len(text.encode())
 
     def read(self) -> bool:
         answer = self.ask("read", received=len(self.output))
@@ -92,6 +94,15 @@ class Use(WithShells):
         shell.expect(rb"(?s)7 50.*[#$] ")
         shell.type("echo status $?\n")
         shell.expect(b"status 130")
+
+    def test_a_write_that_is_repeated_acts_once(self) -> None:
+        shell = Shell(self.web)
+        shell.type("echo =a")
+        sent = shell.sent
+        for text, written in ("b", 1), ("b", 1), ("bc=$?\n", 1):
+            self.assertEqual(shell.ask("write", data=text.encode().hex(), sent=sent)["written"], written)
+        shell.ask("write", data=b"c=$?\n".hex(), sent=sent + 1)
+        shell.expect(b"=abc=0")
 
     def test_all_output_arrives_once_although_answers_are_lost(self) -> None:
         shell = Shell(self.web)

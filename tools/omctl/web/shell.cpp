@@ -97,8 +97,12 @@ void Shell::hang_up() {
 
 void Shell::resize(const winsize& size) { ioctl(master_.native_handle(), TIOCSWINSZ, &size); }
 
-size_t Shell::write(std::string_view bytes) {
-  return static_cast<size_t>(std::max<ssize_t>(::write(master_.native_handle(), bytes.data(), bytes.size()), 0));
+size_t Shell::write(std::string_view bytes, std::optional<u64> sent) {
+  if (sent && *sent < input_bytes_) return std::min<u64>(input_bytes_ - *sent, bytes.size());
+  const auto written =
+      static_cast<size_t>(std::max<ssize_t>(::write(master_.native_handle(), bytes.data(), bytes.size()), 0));
+  input_bytes_ += written;
+  return written;
 }
 
 void Shell::read(u64 received, Reader reader) {

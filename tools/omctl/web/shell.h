@@ -9,6 +9,7 @@
 #include <boost/asio/steady_timer.hpp>
 #include <functional>
 #include <memory>
+#include <optional>
 
 #include "lib/base/error.h"
 #include "lib/base/types.h"
@@ -28,8 +29,8 @@ class Shell : public std::enable_shared_from_this<Shell> {
   bool is_open() const { return master_.is_open(); }
   void hang_up();
   void resize(const winsize& size);
-  // Returns how many of the bytes the terminal had room for.
-  size_t write(std::string_view bytes);
+  // Returns how many of the bytes the terminal has taken. `sent` counts the earlier ones, so a write can be repeated.
+  size_t write(std::string_view bytes, std::optional<u64> sent);
   // `received` counts the bytes that the reader has. The last piece is given again until that includes it.
   void read(u64 received, Reader reader);
 
@@ -43,7 +44,7 @@ class Shell : public std::enable_shared_from_this<Shell> {
   boost::asio::steady_timer timer_;
   Reader reader_;
   std::string piece_;
-  u64 output_bytes_ = 0;
+  u64 input_bytes_ = 0, output_bytes_ = 0;
   bool has_exited_ = false;
 };
 

@@ -21,7 +21,8 @@ Json act_on_shell(Shell& shell, const std::string& action, const Json& arguments
     const std::string digits = text_field(arguments, "data");
     std::string bytes(digits.size() / 2, 0);
     if (!hex_decode(digits, bytes.data(), bytes.size())) return refusal("the data must be hexadecimal", "invalid");
-    return {{"ok", true}, {"written", shell.write(bytes)}};
+    const auto sent = arguments.contains("sent") ? std::optional(field<u64>(arguments, "sent", 0)) : std::nullopt;
+    return {{"ok", true}, {"written", shell.write(bytes, sent)}};
   }
   if (action == "resize")
     shell.resize(window_of(arguments));

@@ -92,6 +92,9 @@ int serve(const Arguments& arguments, const http::Address& address) {
   options.handler_timeout = std::chrono::minutes(10);  // A move of many gigabytes takes minutes.
   auto server = http::Server::listen(io, options, handler);
   if (!server && server.error().code == ErrorCode::busy && arguments.listen.empty()) {
+    if (!arguments.secret_file.empty())
+      say_reason(
+          fmt::format("port {} is in use, so this URL has another; choose a lasting one with --listen", address.port));
     options.address.port = 0;  // Another user of this machine has a page open.
     server = http::Server::listen(io, options, handler);
   }

@@ -13,6 +13,8 @@ export class Shell {
     /** @type {number[]} */
     this.unsent = [];
     this.isSending = false;
+    this.sent = 0;
+    this.size = { rows: 0, columns: 0 };
   }
 
   /** @param {string} action @param {object} more @returns {Promise<ShellAnswer>} */
@@ -44,7 +46,7 @@ export class Shell {
   }
 
   /**
-   * Keys are sent in order. After a failure they are dropped, because they may have arrived and must not act twice.
+   * Keys are sent in order. Their count lets the server ignore those that it has got before a failure.
    * @param {string} text
    */
   async type(text) {
@@ -53,11 +55,20 @@ export class Shell {
     this.isSending = true;
     while (this.unsent.length > 0) {
       const digits = this.unsent.slice(0, MOST_BYTES).map((byte) => byte.toString(16).padStart(2, "0"));
-      const answer = await this.ask("write", { data: digits.join("") });
-      this.unsent.splice(0, answer.ok ? answer.written : Infinity);
-      if (answer.written === 0) await pause(50);
+      const answer = await this.ask("write", { data: digits.join(""), sent: this.sent });
+      if (answer.ok) {
+        this.sent += this.unsent.splice(0, answer.written).length;
+        if (answer.written === 0) await pause(50);
+      } else if (answer.code === "offline") await pause(1000);
+      else this.unsent = [];
     }
     this.isSending = false;
+  }
+
+  /** @param {{rows: number, columns: number}} size */
+  async resize(size) {
+    this.size = size;
+    while (this.size === size && (await this.ask("resize", size)).code === "offline") await pause(1000);
   }
 
   /** This works while the page is being closed. */

@@ -21,7 +21,7 @@ function fit() {
   const columns = Math.max(2, Math.floor((frame.clientWidth - 20) / width));
   const rows = Math.max(2, Math.floor(frame.clientHeight / height));
   terminal.resize(columns, rows);
-  if (shell) shell.ask("resize", { rows, columns });
+  if (shell) shell.resize({ rows, columns });
 }
 
 /** @returns {Xterm} */
