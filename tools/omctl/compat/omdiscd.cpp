@@ -18,6 +18,7 @@
 #include <cerrno>
 #include <chrono>
 #include <cstring>
+#include <map>
 #include <set>
 #include <stdexcept>
 #include <vector>
@@ -61,7 +62,7 @@ sockaddr_in address_of(u32 address, u16 port) {
 }
 
 // The named ones, or all that are up, can multicast and have an IPv4 address.
-std::vector<std::string> interfaces(const std::vector<std::string>& named) {
+std::set<std::string> interfaces(const std::vector<std::string>& named) {
   ifaddrs* list = nullptr;
   if (getifaddrs(&list) != 0) throw failure("cannot list the interfaces");
   std::set<std::string> usable;
@@ -73,15 +74,32 @@ std::vector<std::string> interfaces(const std::vector<std::string>& named) {
     if (ip && wanted && (each->ifa_flags & needed) == needed) usable.insert(each->ifa_name);
   }
   freeifaddrs(list);
+  return usable;
+}
+
+// One who stays in the foreground, as a service does, waits for the network.
+void check_interfaces(const std::vector<std::string>& named, bool may_wait) {
+  const std::set<std::string> usable = interfaces(named);
   for (const std::string& name : named)
-    if (!usable.contains(name)) throw Over(fmt::format("-i {}: no interface that is up and has an IPv4 address", name));
-  if (usable.empty()) throw Over("no interface that is up, can multicast and has an IPv4 address: name one (-i)");
-  return {usable.begin(), usable.end()};
+    if (!usable.contains(name) && (!may_wait || if_nametoindex(name.c_str()) == 0))
+      throw Over(fmt::format("-i {}: no interface that is up and has an IPv4 address", name));
+  if (!usable.empty()) return;
+  if (!may_wait) throw Over("no interface that is up, can multicast and has an IPv4 address: name one (-i)");
+  log("waiting for an interface that is up and has an IPv4 address");
 }
 
 class Air {
  public:
-  Air(const std::vector<std::string>& names, int ttl) {
+  Air(std::vector<std::string> named, int ttl) : named_(std::move(named)), ttl_(ttl) { follow_interfaces(); }
+
+  // Interfaces and their addresses come and go. All sockets are made anew then, which also ends stale memberships.
+  void follow_interfaces() {
+    std::map<std::string, u32> indices;
+    for (const std::string& name : interfaces(named_))
+      if (const u32 index = if_nametoindex(name.c_str()); index != 0) indices[name] = index;
+    if (hear_ && indices == indices_) return;
+    indices_ = std::move(indices);
+    tell_.clear();
     hear_.reset(socket(AF_INET, SOCK_DGRAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0));
     const int one = 1, none = 0;
     const sockaddr_in group = address_of(kGroup, kPort);
@@ -89,16 +107,18 @@ class Air {
         setsockopt(hear_.get(), IPPROTO_IP, IP_MULTICAST_ALL, &none, sizeof(none)) != 0 ||
         bind(hear_.get(), reinterpret_cast<const sockaddr*>(&group), sizeof(group)) != 0)
       throw failure(fmt::format("cannot listen at 239.255.79.77:{}", kPort));
-    for (const std::string& name : names) {
+    for (const auto& [name, index] : indices_) {
       ip_mreqn join{};
       join.imr_multiaddr = group.sin_addr;
-      join.imr_ifindex = static_cast<int>(if_nametoindex(name.c_str()));
+      join.imr_ifindex = static_cast<int>(index);
       Fd out(socket(AF_INET, SOCK_DGRAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0));
+      // A machine with many containers may have more interfaces than a socket can join, and one may just have gone.
       if (!out || setsockopt(hear_.get(), IPPROTO_IP, IP_ADD_MEMBERSHIP, &join, sizeof(join)) != 0 ||
           setsockopt(out.get(), IPPROTO_IP, IP_MULTICAST_IF, &join, sizeof(join)) != 0 ||
-          setsockopt(out.get(), IPPROTO_IP, IP_MULTICAST_TTL, &ttl, sizeof(ttl)) != 0)
-        throw failure(fmt::format("cannot multicast on {}", name));
-      tell_.emplace_back(name, std::move(out));
+          setsockopt(out.get(), IPPROTO_IP, IP_MULTICAST_TTL, &ttl_, sizeof(ttl_)) != 0)
+        log("cannot multicast on {}: {}; name the interfaces to use with -i", name, error_text());
+      else
+        tell_.emplace_back(name, std::move(out));
     }
   }
 
@@ -128,10 +148,20 @@ class Air {
   }
 
  private:
+  const std::vector<std::string> named_;
+  const int ttl_;
+  std::map<std::string, u32> indices_;
   Fd hear_;
   std::vector<std::pair<std::string, Fd>> tell_;
   std::set<std::string> silent_;
 };
+
+// A full disk may have kept it in the state directory.
+std::optional<Identity> stored_identity(std::string* error) {
+  std::string ignored;
+  std::optional<Identity> identity = load_identity(kept_dir_of(own_state_dir()), error);
+  return identity ? identity : load_identity(own_state_dir(), &ignored);
+}
 
 class Discovery {
  public:
@@ -142,6 +172,8 @@ class Discovery {
     here_.reset();
     const auto own = ask({{"op", "map"}});
     if (!own) return;
+    // A join by a token gives the node another cluster's key.
+    if (std::string ignored; const auto identity = stored_identity(&ignored)) key_ = identity->multicast;
     const std::string form = own->value("form", "");
     const std::string node = own->value("node", "");
     if (form == "map")
@@ -223,6 +255,7 @@ void serve(Air& air, Discovery& discovery, int signals) {
   for (i64 next_ms = 0;;) {
     const i64 now = std::chrono::steady_clock::now().time_since_epoch() / milliseconds(1);
     if (now >= next_ms) {
+      air.follow_interfaces();
       discovery.look_at_homed();
       discovery.tell();
       next_ms = now + kTellEvery_ms;
@@ -249,9 +282,8 @@ Fd blocked_signals() {
 std::optional<Identity> identity_of_homed(int signals) {
   for (bool said = false;; said = true) {
     const std::string kept = kept_dir_of(own_state_dir());
-    std::string error, ignored;
-    if (auto identity = load_identity(kept, &error)) return identity;
-    if (auto identity = load_identity(own_state_dir(), &ignored)) return identity;  // a full disk kept it there
+    std::string error;
+    if (auto identity = stored_identity(&error)) return identity;
     const bool missing = access((kept + "/identity.pem").c_str(), F_OK) != 0 && errno == ENOENT;
     if (!missing) throw Over(error);
     if (signals < 0) throw Over("homed has never run here: start it first, or omdiscd -n, which waits for it");
@@ -293,10 +325,11 @@ int omdiscd_main(const cli::Words& words) {
   if (const auto end = cli::parse(app, words)) return *end;
   if (!foreground) close_range(3, ~0u, 0);  // a lock of whoever started it would be held for as long as it lives
   try {
-    Air air(interfaces(names), ttl);
     const Fd signals = blocked_signals();
     const auto identity = identity_of_homed(foreground ? signals.get() : -1);
     if (!identity) return 0;
+    check_interfaces(names, foreground);
+    Air air(names, ttl);
     Discovery discovery(air, identity->multicast);
     discovery.look_at_homed();  // what is wrong at the begin is said where it was started
     if (!foreground) go_to_the_background();
