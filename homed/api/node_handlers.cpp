@@ -5,6 +5,7 @@
 
 #include <utility>
 
+#include "homed/cluster/address.h"
 #include "homed/node/io_uring_use.h"
 #include "homed/node/settings.h"
 
@@ -27,6 +28,7 @@ Json describe_node(const Daemon& d, const cluster::NodeEntry& entry, i64 age_ms,
     node["quiet"] = d.settings.quiet;
     node["stay"] = d.settings.stay;
     node["lstay"] = d.settings.lstay;
+    if (!has_address(d.config.bound.value_or(d.config.listen))) node["address_lost"] = true;
   }
   return node;
 }

@@ -133,6 +133,15 @@ awaitable<Json> Members::enroll(std::string token, std::string machine, Endpoint
   co_return Json{{"ok", true}};
 }
 
+// A node that has left refuses all others, also those that it invites.
+Json Members::admit_peers_again() {
+  cluster::Membership wanted = peers_.membership();
+  if (wanted.form != cluster::Form::alone) return tell();
+  if (changing_) return already_changing();
+  wanted.form = cluster::Form::peers;
+  return adopt(wanted);
+}
+
 awaitable<Json> Members::found() {
   co_await settle();
   if (changing_) co_return already_changing();
@@ -144,6 +153,7 @@ awaitable<Json> Members::found() {
     co_return refusal(wrong);
   }
   peers_.withdraw_invitations();
+  if (const Json opened = admit_peers_again(); !field(opened, "ok", false)) co_return opened;
   log("founded a cluster as {}", d_.credentials.fingerprint());
   Json answer = identity();
   if (!backup_dir.empty()) answer["replaced_keys"] = backup_dir;
@@ -158,6 +168,7 @@ Json Members::invite(const Json& request) {
     return refusal(
         fmt::format("an invitation must last from {} s to 7 days and admit from 1 to {} nodes", kShortest_s, kMostUses),
         ErrorCode::invalid);
+  if (Json opened = admit_peers_again(); !field(opened, "ok", false)) return opened;
   return {{"ok", true},
           {"token", peers_.invite(std::chrono::seconds(seconds), uses)},
           {"seconds", seconds},
@@ -166,6 +177,7 @@ Json Members::invite(const Json& request) {
 }
 
 Json Members::invite_by_name(const std::string& name, u32 uses) {
+  if (Json opened = admit_peers_again(); !field(opened, "ok", false)) return opened;
   const auto secret = named_tokens(d_).create(name, uses);
   if (!secret) return refusal(secret.error().message, secret.error().code);
   return {{"ok", true},

@@ -11,6 +11,7 @@
 #include "homed/cluster/map_file.h"
 #include "homed/cluster/overridden_flags.h"
 #include "lib/base/error.h"
+#include "lib/base/shell_word.h"
 #include "lib/cluster/seed.h"
 #include "lib/link/key_store.h"
 #include "lib/os/error_text.h"
@@ -162,6 +163,8 @@ std::string Members::what_holds(const cluster::Membership& wanted, bool only_idl
   for (const auto& [key, v] : d_.visitors.all())
     if (cut_off(key.home)) held.add(fmt::format("process {} of {} is here", key.pid, key.home));
   if (d_.visitors.arriving()) held.add("a guest is just arriving");
+  if (std::string hidden = d_.visitors.why_list_is_incomplete(); everybody && !hidden.empty())
+    held.add(std::move(hidden));
   if (held.count == 0) return "";
   std::string what = "this map would cut off processes", cure = "omctl map load --force brings all home first";
   if (leaves) {
@@ -257,11 +260,17 @@ awaitable<void> Members::wait_for_address() {
   // An address may be gone only for a moment, and its substitute may be of a network that the others cannot reach.
   Endpoint usual = d_.config.listen;
   Endpoint told = usual;
-  while (d_.config.listens_everywhere && peers_.membership().form != cluster::Form::map) {
+  while ((d_.config.listens_everywhere || !listen_given_) && peers_.membership().form != cluster::Form::map) {
     if (told != d_.config.listen || is_loopback(usual)) usual = told = d_.config.listen;
     cluster::Membership wanted = peers_.membership();
-    wanted.listen = !is_loopback(usual) && has_address(usual) ? usual : address_to_advertise(wanted.peers, usual.port);
-    if (wanted.listen != told && !is_loopback(wanted.listen) && !changing_ && what_holds(wanted, false).empty()) {
+    const bool is_usable = !is_loopback(usual) && has_address(usual);
+    wanted.listen = usual;
+    if (!is_usable && d_.config.listens_everywhere)
+      wanted.listen = address_to_advertise(wanted.peers, usual.port);
+    else if (!has_address(usual))  // Without --listen, only a join opens a node to other machines.
+      wanted = at_new_address(std::move(wanted), usual, false, "");
+    if (wanted.listen != told && !is_loopback(wanted.listen) && !changing_ && what_holds(wanted, false).empty() &&
+        peers_.listen_also(wanted.listen).empty()) {
       log("the network has changed, so other nodes are now told to use {}", wanted.listen.text());
       told = d_.config.listen = wanted.listen;
       peers_.follow(wanted);
@@ -393,15 +402,21 @@ awaitable<Json> Members::join_member(Endpoint member, bool discovered) {
     wanted.form = discovered ? cluster::Form::discovery : cluster::Form::peers;
   if (std::ranges::find(wanted.peers, member) == wanted.peers.end()) wanted.peers.push_back(member);
   // Started without --listen it can be reached only from this machine; who it can reach can reach it there.
-  const bool may_choose = is_loopback(wanted.listen) || (d_.config.listens_everywhere && d_.window.all().empty());
+  const bool may_choose = is_loopback(wanted.listen) || !has_address(wanted.listen) ||
+                          (d_.config.listens_everywhere && d_.window.all().empty());
   const bool could_listen = !member.ipv6 || !d_.config.listens_everywhere;
   if (!listen_given_ && may_choose && could_listen && !is_loopback(member))
     wanted.listen = address_towards(member, wanted.listen.port).value_or(wanted.listen);
+  if (!d_.config.bound && (is_loopback(wanted.listen) ? !has_address(member) : !has_address(wanted.listen)))
+    co_return refusal(fmt::format("{} could not reach this node at {}; start homed with --listen ADDRESS, then run "
+                                  "omctl join {}",
+                                  member.text(), wanted.listen.text(), shell_word(member.text())),
+                      ErrorCode::invalid);
   if (wanted.listen != d_.config.listen) {
     if (const std::string held = what_holds(wanted, false); !held.empty()) co_return refusal(held, ErrorCode::busy);
     if (const std::string wrong = peers_.listen_also(wanted.listen); !wrong.empty()) co_return refusal(wrong);
   }
-  const Json news = co_await peers_.introduce(member, wanted.listen);
+  const Json news = co_await peers_.introduce(member, wanted.listen, !discovered && !d_.credentials.changing());
   if (!field(news, "ok", false)) {
     peers_.listen_no_more();
     co_return news;

@@ -40,7 +40,7 @@ class Members {
   awaitable<void> return_to_address();
 
   // With --listen 0.0.0.0 homed may start before the network does. It then advertises loopback until there is more.
-  // It also advertises another address while the machine lacks the usual one.
+  // Unless --listen has named an address, it also takes another while the machine lacks the usual one.
   awaitable<void> wait_for_address();
 
   // Of the living, for peers_met(); now and then.
@@ -84,6 +84,7 @@ class Members {
   awaitable<void> settle();
   awaitable<Json> go_home(Listener& listener);
   Json adopt(const cluster::Membership& wanted);
+  Json admit_peers_again();
   std::string why_not_another_cluster() const;
   awaitable<Json> enroll(std::string token, std::string machine, Endpoint* member);
   Json invite_by_name(const std::string& name, u32 uses);

@@ -44,6 +44,31 @@ void reset(tcp::socket& socket) {
   socket.close(ignored);
 }
 
+// An invitation has been used by now, so the next step is a join by address.
+Json refusal_as_taken(const Daemon& d, const cluster::NodeEntry& newcomer, const cluster::NodeEntry& other) {
+  const bool is_id = newcomer.id == other.id;
+  Json taken = refusal(fmt::format("{} is already taken by {} at {}: start homed with another {}, then omctl join {}",
+                                   is_id ? fmt::format("node id {}", other.id) : "the name " + other.name, other.name,
+                                   other.endpoint.text(), is_id ? "--id" : "--name",
+                                   shell_word(d.config.listen.text())));
+  taken["taken"] = true;
+  return taken;
+}
+
+// Two nodes with one key could only be revoked together.
+std::optional<Json> refusal_of_copy(const Daemon& d, const cluster::NodeEntry& newcomer) {
+  std::string original = newcomer.identity == d.credentials.fingerprint() ? d.config.name : newcomer.name;
+  for (const auto& [id, seen] : d.window.all())
+    if (seen.entry.identity == newcomer.identity && seen.entry.endpoint != newcomer.endpoint &&
+        seen.entry.name != newcomer.name && seen.alive(now_ms()))
+      original = seen.entry.name;
+  if (original == newcomer.name) return std::nullopt;
+  return refusal(fmt::format("{} has a copy of the keys of {}: stop its homed, remove its .pem and .json files "
+                             "(man homed), and join by a new token",
+                             newcomer.name, original),
+                 ErrorCode::invalid);
+}
+
 }  // namespace
 
 Peers::Peers(Daemon& daemon, std::function<void()> on_news)
@@ -110,9 +135,10 @@ awaitable<void> Peers::say_goodbye() {
   leaving_ = false;
 }
 
-awaitable<Json> Peers::introduce(Endpoint to, Endpoint as) {
+awaitable<Json> Peers::introduce(Endpoint to, Endpoint as, bool may_be_copy) {
   Json request = news(doors_.tell(now_ms(), cluster::kWindow));
   request["entry"]["endpoint"] = as.text();
+  request["may_be_copy"] = may_be_copy;
   std::string error;
   const std::optional<Json> answer = co_await d_.callers.ask(to, std::move(request), kReach, &error);
   if (!answer) co_return refusal(fmt::format("{}: {}", to.text(), error), ErrorCode::node_down);
@@ -309,23 +335,17 @@ Json Peers::gossip(const Peer& peer, const Json& request) {
   if (!versions_in(request).meet(wire::kSpoken)) return refusal(wire::version_mismatch(d_.config.name));
   const auto sender = request.find("entry");
   const auto entry = sender == request.end() ? std::nullopt : cluster::entry_from_json(*sender);
-  const auto taken_by = [&](const std::string& name, const Endpoint& at) {  // an invitation has been used by now
-    Json taken = refusal(
-        fmt::format("node id {} or name {} is already taken by {} at {}: start homed with another --id or "
-                    "--name, then omctl join {}",
-                    entry->id, entry->name, name, at.text(), shell_word(d_.config.listen.text())));
-    taken["taken"] = true;
-    return taken;
-  };
+  if (entry && field(request, "may_be_copy", false))
+    if (const std::optional<Json> refused = refusal_of_copy(d_, *entry)) return *refused;
   if (entry && entry->incarnation != d_.incarnation && (entry->id == d_.config.id || entry->name == d_.config.name))
-    return taken_by(d_.config.name, d_.config.listen);
+    return refusal_as_taken(d_, *entry, told_entry());
   if (entry) {
     if (entry->identity != peer.fingerprint)
       return refusal(
           fmt::format("{} shows the certificate of another node; restart its homed, or join it again", entry->name));
     if (const std::string reason = why_a_stranger(*entry); !reason.empty()) return refusal(reason);
     if (const cluster::NodeEntry* other = d_.window.conflict(*entry, now_ms()))
-      return taken_by(other->name, other->endpoint);
+      return refusal_as_taken(d_, *entry, *other);
     neighbours_.note_call_from(entry->endpoint);
   }
   take_news(request);

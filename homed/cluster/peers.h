@@ -46,7 +46,8 @@ class Peers {
   // Tells everybody that we talk to that we leave; returns when they know, or after a second.
   awaitable<void> say_goodbye();
   // Asks a node that we do not talk to yet to hear us, who would be reached at `as`. Its news, or a refusal.
-  awaitable<Json> introduce(Endpoint to, Endpoint as);
+  // With `may_be_copy` it also refuses if another node has our key. Nodes that already share one go on working.
+  awaitable<Json> introduce(Endpoint to, Endpoint as, bool may_be_copy);
   void take_news(const Json& message);
   // The answer to any JSON object: of a member, and of one who has no certificate yet.
   Json answer(const Peer& peer, const Json& request);

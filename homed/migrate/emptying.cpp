@@ -185,7 +185,11 @@ awaitable<Json> empty(Daemon& d, Moves& moves, Listener& listener, Emptied what,
     if (time_is_up) end_all_visits(d, *all);
   }
   log("{}: {} moved, {} could not be", what == Emptied::own ? "bring" : "expel", all->moved, all->failed.size());
-  co_return result_of(*all);
+  Json result = result_of(*all);
+  const std::string hidden = what == Emptied::guests && !kill_after ? d.visitors.why_list_is_incomplete() : "";
+  if (!hidden.empty() && all->failed.empty())
+    result.update(refusal(hidden + " (see omctl status; omctl expel --kill-after SECONDS kills them)"));
+  co_return result;
 }
 
 }  // namespace omig

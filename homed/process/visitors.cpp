@@ -6,6 +6,7 @@
 #include <algorithm>
 #include <cstdlib>
 #include <filesystem>
+#include <ranges>
 #include <utility>
 
 #include "lib/os/cpu_clock.h"
@@ -365,6 +366,15 @@ std::vector<pid_t> Visitors::foreign_visits() const {
   for (const auto& [pid, host] : hosts_)
     if (!host.is_own && (host.has_one_visit || is_silent(host))) all.push_back(pid);
   return all;
+}
+
+std::string Visitors::why_list_is_incomplete() const {
+  for (const auto& [pid, host] : hosts_) {
+    const bool has_guests = host.has_one_visit || std::ranges::contains(visits_ | std::views::values, pid);
+    if (has_guests && !host.is_own && is_silent(host))
+      return fmt::format("omig-host {} has guests, but does not answer at {}", pid, host.address.at.text());
+  }
+  return "";
 }
 
 bool Visitors::visit_began(pid_t host_pid, pid_t visit) {

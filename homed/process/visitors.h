@@ -90,6 +90,8 @@ class Visitors : public Reservations {
   // earlier release has one visit, and a silent host any number; their own pids stand for those.
   // This leaves out the visits of this node's own processes, which borrow memory and are at home already.
   std::vector<pid_t> foreign_visits() const;
+  // Returns why guests of other nodes may be here that are not listed, or an empty text.
+  std::string why_list_is_incomplete() const;
   bool has_visit(pid_t visit) const { return visits_.contains(visit); }
   // Returns false if that is no pid, or another host's visit.
   bool visit_began(pid_t host_pid, pid_t visit);

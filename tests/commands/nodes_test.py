@@ -9,6 +9,7 @@ import shutil
 import socket
 import subprocess
 import unittest
+from pathlib import Path
 
 import support
 from lone_homed import LoneHomed, free_address
@@ -190,12 +191,91 @@ class OwnNetwork(unittest.TestCase):
     def test_a_clone_with_another_name_is_still_a_duplicate(self) -> None:
         founder, other = (self.enterContext(LoneHomed(*node_options(number, f"127.0.0.{number}"))) for number in (1, 2))
         other.omctl("join", founder.token())
-        options = ["--id", "2", "--name", "clone", "--listen", "127.0.0.3"]
-        clone = self.enterContext(LoneHomed(*options))
+        options = ["--name", "clone", "--listen", "127.0.0.3"]
+        clone = self.enterContext(LoneHomed("--id", "2", *options))
         shutil.copy(other.dir / "identity.pem", clone.dir)
         os.unlink(clone.dir / "authority.pem")
-        clone.restart(*options)
-        self.assertIn("already taken by n2", clone.omctl("join", "127.0.0.1", check=False).stderr)
+        clone.restart("--id", "2", "--peer", "127.0.0.1", *options)
+        wait_for("the refusal", lambda: "node id 2 is already taken by n2" in clone.log())
+        for number in "2", "3":
+            clone.restart("--id", number, *options)
+            self.assertIn("has a copy of the keys of n2", clone.omctl("join", "127.0.0.1", check=False).stderr)
+        self.assertEqual(len(view_of(founder)), 2)
+
+    def test_a_node_that_has_left_can_invite(self) -> None:
+        first, second, third = (self.enterContext(LoneHomed(*node_options(n, f"127.0.0.{n}"))) for n in (1, 2, 3))
+        first.omctl("leave")
+        second.omctl("join", first.token())
+        second.omctl("leave")
+        second.omctl("cluster", "init")
+        third.omctl("join", second.token())
+        self.assertEqual([number for number, *_ in view_of(third)], [2, 3])
+
+    def test_a_join_is_refused_from_an_address_that_the_member_cannot_reach(self) -> None:
+        self.ip("address add 192.0.2.2/32 dev lo")
+        local = self.enterContext(LoneHomed(*node_options(1, "127.0.0.1")))
+        lost = self.enterContext(LoneHomed(*node_options(2, "192.0.2.2")))
+        self.assertNotIn("has lost", lost.omctl("status", check=False).stdout)
+        self.ip("address del 192.0.2.2/32 dev lo")
+        self.assertIn("n2 has lost its address 192.0.2.2:7946", lost.omctl("status", check=False).stdout)
+        for node in local, lost:
+            self.assertIn("could not reach this node", node.omctl("join", "192.0.2.9", check=False).stderr)
+
+    def test_an_address_that_a_join_has_chosen_follows_the_network(self) -> None:
+        self.ip("address add 192.0.2.1/32 dev lo")
+        founder = self.enterContext(LoneHomed(*node_options(1, "192.0.2.1:7000")))
+        other = self.enterContext(LoneHomed("--id", "2", "--name", "n2"))
+        for old, new in (None, "192.0.2.2"), ("192.0.2.2", "192.0.2.3"):
+            self.ip(f"address add {new}/32 dev lo")
+            self.ip(f"route replace local 192.0.2.1 dev lo src {new} table local")
+            if old:
+                self.ip(f"address del {old}/32 dev lo")
+            else:
+                other.omctl("join", founder.token())
+            wait_for(new, lambda: view_of(founder) == [(1, "192.0.2.1:7000", "up"), (2, f"{new}:7946", "up")])
+
+    def test_a_node_without_its_address_still_knows_that_it_has_guests(self) -> None:
+        self.ip("address add 192.0.2.2/32 dev lo")
+        home = self.enterContext(LoneHomed(*node_options(1, "127.0.0.1"), "--no-balance"))
+        visited = self.enterContext(LoneHomed(*node_options(2, "192.0.2.2"), "--no-balance"))
+        visited.omctl("join", home.token())
+        program = subprocess.Popen([OMCTL, "run", "-n", "2", "--", "cat"], stdin=subprocess.PIPE, env=home.env)
+        self.addCleanup(support.end, program)
+        wait_for("the guest", lambda: visited.guest(program.pid))
+        self.ip("address del 192.0.2.2/32 dev lo")
+        wait_for("its host's silence", lambda: not visited.guest(program.pid))
+        for command in "drain", "leave", "stop":
+            self.assertIn("has guests, but does not answer", visited.omctl(command, check=False).stderr)
+        self.ip("address add 192.0.2.2/32 dev lo")
+        wait_for("the drain", lambda: visited.omctl("drain", check=False).returncode == 0)
+        self.assertEqual(home.omctl("where", program.pid).stdout, "n1\n")
+
+    def test_discovery_follows_a_later_interface_and_a_later_key(self) -> None:
+        nodes = [self.enterContext(LoneHomed(*node_options(n, f"0.0.0.0:700{n}"))) for n in (1, 2)]
+        self.ip("address add 192.0.2.1/32 dev lo")
+        wait_for("an address", lambda: all("192.0.2.1" in node.token() for node in nodes))
+        for node in nodes:
+            finder = subprocess.Popen([os.path.dirname(OMCTL) + "/omdiscd", "-n"], stderr=subprocess.PIPE, text=True,
+                                      env=node.env)
+            self.addCleanup(support.end, finder)
+            self.assertIn("waiting for an interface", finder.stderr.readline())
+        founder, other = nodes
+        other.stop()
+        shutil.copy(self.keys_of_member(founder), other.dir)
+        os.unlink(other.dir / "authority.pem")
+        other.restart(*node_options(2, "0.0.0.0:7002"))
+        self.ip("link add one up type veth peer two")
+        self.ip("link set two up")
+        self.ip("address add 192.0.2.5/24 dev one")
+        wait_for("both", lambda: [state for *_, state in view_of(other)] == ["up", "up"])
+
+    def keys_of_member(self, founder: LoneHomed) -> Path:
+        """Returns the identity of a node that has been in the founder's cluster, and has left it."""
+        member = self.enterContext(LoneHomed(*node_options(9, "192.0.2.1:7009")))
+        member.omctl("join", founder.token())
+        member.omctl("leave")
+        member.stop()
+        return member.dir / "identity.pem"
 
     def test_a_notification_that_cannot_be_started_counts_as_failed(self) -> None:
         founder, other = (self.enterContext(LoneHomed(*node_options(number, f"127.0.0.{number}"))) for number in (1, 2))

@@ -102,6 +102,10 @@ Report judge(const std::vector<Json>& nodes, const Options& options) {
     }
     if (state != "up")
       report.faults.push_back({kWarning, name, name + (state == "unreachable" ? " is " : " has a ") + state, 1});
+    if (field(node, "address_lost", false))
+      report.faults.push_back({kWarning, name,
+                               fmt::format("{} has lost its address {} (restore it, or restart homed)", name,
+                                           text_field(node, "endpoint"))});
     const double load = field(node, "runnable", 0.0) / std::max(field(node, "cpus", 1.0), 0.001);
     const double total = field(node, "total_bytes", 0.0);
     const double memory = total > 0 ? 100 * (1 - field(node, "free_bytes", 0.0) / total) : 0;

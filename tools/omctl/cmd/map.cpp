@@ -104,7 +104,8 @@ int leave_cluster(bool force, bool json) {
   if (json) print_json(*answer);
   if (!answer->value("ok", false)) return refused(*answer);
   if (!json) print_line("{} has left its cluster{}", answer->value("node", ""), went_home(*answer));
-  if (!json) print_error_line("it stays out, also after a restart, until: omctl join HOST, or omctl map load FILE");
+  if (!json)
+    print_error_line("it stays out, also after a restart, until: omctl join HOST, omctl map load FILE, or omdiscd");
   return 0;
 }
 
