@@ -80,6 +80,14 @@ class DescriptorTable {
   // Returns true if the process has opened it here, has given it to nobody, and has no other for that file.
   bool is_only_descriptor(HomeFd fd);
   size_t count_of(u64 inode) const;
+  // Returns true if the process has created this local file, and still has that descriptor for writing.
+  bool is_being_created(const Locked& file) const {
+    return std::ranges::any_of(descriptors_, [&](const auto& each) {
+      const OpenFile& other = *each.second.file;
+      return other.is_created && other.is_local && other.is_writable() && other.status.st_ino == file->status.st_ino &&
+             other.status.st_dev == file->status.st_dev;
+    });
+  }
   // Threads that open files by turns would keep each other going home, so they wait until the numbers can be given out
   // here again. It returns false if it would have to block.
   bool await_prompt_changes(bool may_block);

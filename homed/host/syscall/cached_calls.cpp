@@ -201,8 +201,7 @@ bool changes_numbers_unseen(const Request& request) {
 bool sets_harmless_flags(Request& request) {
   const std::optional<u32> flags = request.read<u32>(request.args[2]);
   auto file = table_of(request).find(request.fd_arg(0));
-  if (!flags || (*flags & (FS_IMMUTABLE_FL | FS_APPEND_FL)) != 0 || !file || !file->is_created || !file->is_local ||
-      !file->is_writable())
+  if (!flags || (*flags & (FS_IMMUTABLE_FL | FS_APPEND_FL)) != 0 || !file || !table_of(request).is_being_created(file))
     return false;
   file.lock.unlock();
   return !walk_to(request, file.file, Need::attributes).is_stable();

@@ -404,6 +404,12 @@ class Times(Case):
         self.away.run("fcntl.ioctl(fd, 0x40086602, (bits | 0x40).to_bytes(8, 'little'))")  # It sets FS_NODUMP_FL.
         self.assertNotEqual(self.same("stat('new')"), before)
         self.assertLess(waits_in(self.away, "[stat('d/f') for _ in range(100)]"), 20)
+        self.await_tick_after("new")
+        before = self.same("stat('new')")
+        self.away.run("second = os.open('new', os.O_RDONLY)",  # Borg sets them through another descriptor.
+                      "fcntl.ioctl(second, 0x40086602, bits.to_bytes(8, 'little'))")
+        self.assertNotEqual(self.same("stat('new')"), before)
+        self.assertLess(waits_in(self.away, "[stat('d/f') for _ in range(100)]"), 20)
 
     def test_a_new_access_time_is_seen(self) -> None:
         self.seen_after("touch", "-a", "-d", "@1000")
