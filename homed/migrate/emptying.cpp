@@ -154,7 +154,10 @@ awaitable<Json> empty(Daemon& d, Moves& moves, Listener& listener, Emptied what,
   const bool& is_closed = what == Emptied::own ? d.settings.lstay : d.settings.block;
   const bool was_closed = is_closed;
   bool time_is_up = false;
-  for (;;) {
+  const auto why_unsure = [&] {
+    return what == Emptied::guests && !kill_after ? d.visitors.why_list_is_incomplete() : "";
+  };
+  for (bool was_unsure = false;;) {
     // Who is to be ended is tried again and again, also while others take long.
     if (kill_after) all->failed.clear();
     if (all->working == 0 && what == Emptied::guests) {
@@ -164,7 +167,10 @@ awaitable<Json> empty(Daemon& d, Moves& moves, Listener& listener, Emptied what,
     if (all->working == 0 || kill_after) all->waiting = to_move(d, *all);
     // A host that is silent has guests all the same.
     const bool hosts_to_end = kill_after && !time_is_up && !d.visitors.foreign_visits().empty();
-    if (all->working == 0 && all->waiting.empty() && !somebody_is_under_way(d, what) && !hosts_to_end) break;
+    // An answer may have crossed the end of a visit, so a host gets a second question.
+    if (all->working == 0 && all->waiting.empty() && !somebody_is_under_way(d, what) && !hosts_to_end &&
+        (why_unsure().empty() || std::exchange(was_unsure, true)))
+      break;
     // Who never goes must not keep others from their turn until it is too late.
     const bool hurry = kill_after && milliseconds(2 * (now_ms() - began_ms)) >= *kill_after;
     for (size_t left = all->waiting.size(); left > 0 && (hurry || all->working < kAtOnce); --left) {
@@ -186,8 +192,7 @@ awaitable<Json> empty(Daemon& d, Moves& moves, Listener& listener, Emptied what,
   }
   log("{}: {} moved, {} could not be", what == Emptied::own ? "bring" : "expel", all->moved, all->failed.size());
   Json result = result_of(*all);
-  const std::string hidden = what == Emptied::guests && !kill_after ? d.visitors.why_list_is_incomplete() : "";
-  if (!hidden.empty() && all->failed.empty())
+  if (const std::string hidden = why_unsure(); !hidden.empty() && all->failed.empty())
     result.update(refusal(hidden + " (see omctl status; omctl expel --kill-after SECONDS kills them)"));
   co_return result;
 }
