@@ -21,6 +21,7 @@
 #include <functional>
 
 #include "homed/process/proc.h"
+#include "lib/os/cpu_clock.h"
 
 namespace omig {
 namespace {
@@ -229,24 +230,25 @@ TEST_F(OnlookerTest, ASilentProcessCostsASecondOnce) {
 }
 
 // Views of one page that the kernel cannot join.
-bool map_many_views() {
-  constexpr int kViews = 60'000;
+bool map_views(int count) {
   const int written = memfd_create("many", MFD_CLOEXEC);
   if (ftruncate(written, kPageSize) != 0) return false;
   const int file = open(("/proc/self/fd/" + std::to_string(written)).c_str(), O_RDONLY | O_CLOEXEC);
-  for (int i = 0; i < kViews; ++i)
+  for (int i = 0; i < count; ++i)
     if (mmap(nullptr, kPageSize, PROT_READ, MAP_SHARED, file, 0) == MAP_FAILED) return false;
   return true;
 }
 
 TEST_F(OnlookerTest, ManyMappingsCostTheirNumberAndNotItsSquare) {
-  const Sleeper one(map_many_views);
+  const Sleeper few([] { return map_views(6'000); }), one([] { return map_views(60'000); });
   if (!one.ready()) GTEST_SKIP() << "so many mappings are not allowed here";
   const Question stays{Look::stays, one.pid()};
+  ask({{Look::stays, few.pid()}});
+  const auto few_ns = process_cpu_ns(onlooker_.pid());
   ask({stays});
-  const auto stat = read_stat(onlooker_.pid());
-  ASSERT_TRUE(stat) << (log_.empty() ? "" : log_.front());
-  EXPECT_LT(stat->cpu_ticks, 4 * static_cast<u64>(sysconf(_SC_CLK_TCK)));
+  const auto both_ns = process_cpu_ns(onlooker_.pid());
+  ASSERT_TRUE(few_ns && both_ns) << (log_.empty() ? "" : log_.front());
+  EXPECT_LT(*both_ns - *few_ns, 40 * *few_ns);  // Their number gives a factor of 10, and its square one of 100.
 
   Onlooker hurried([this](std::string_view line) { log_.emplace_back(line); }, milliseconds(10));
   EXPECT_EQ(hurried.ask(stays), std::nullopt);
