@@ -335,8 +335,6 @@ Json Peers::gossip(const Peer& peer, const Json& request) {
   if (!versions_in(request).meet(wire::kSpoken)) return refusal(wire::version_mismatch(d_.config.name));
   const auto sender = request.find("entry");
   const auto entry = sender == request.end() ? std::nullopt : cluster::entry_from_json(*sender);
-  if (entry && field(request, "may_be_copy", false))
-    if (const std::optional<Json> refused = refusal_of_copy(d_, *entry)) return *refused;
   if (entry && entry->incarnation != d_.incarnation && (entry->id == d_.config.id || entry->name == d_.config.name))
     return refusal_as_taken(d_, *entry, told_entry());
   if (entry) {
@@ -346,6 +344,8 @@ Json Peers::gossip(const Peer& peer, const Json& request) {
     if (const std::string reason = why_a_stranger(*entry); !reason.empty()) return refusal(reason);
     if (const cluster::NodeEntry* other = d_.window.conflict(*entry, now_ms()))
       return refusal_as_taken(d_, *entry, *other);
+    if (field(request, "may_be_copy", false))
+      if (const std::optional<Json> refused = refusal_of_copy(d_, *entry)) return *refused;
     neighbours_.note_call_from(entry->endpoint);
   }
   take_news(request);

@@ -195,11 +195,11 @@ class OwnNetwork(unittest.TestCase):
         clone = self.enterContext(LoneHomed("--id", "2", *options))
         shutil.copy(other.dir / "identity.pem", clone.dir)
         os.unlink(clone.dir / "authority.pem")
-        clone.restart("--id", "2", "--peer", "127.0.0.1", *options)
-        wait_for("the refusal", lambda: "node id 2 is already taken by n2" in clone.log())
-        for number in "2", "3":
-            clone.restart("--id", number, *options)
-            self.assertIn("has a copy of the keys of n2", clone.omctl("join", "127.0.0.1", check=False).stderr)
+        clone.restart("--id", "2", *options)
+        self.assertIn("already taken by n2", clone.omctl("join", "127.0.0.1", check=False).stderr)
+        self.assertTrue(clone.ask("join", member="127.0.0.1:7946")["taken"])
+        clone.restart("--id", "3", *options)
+        self.assertIn("has a copy of the keys of n2", clone.omctl("join", "127.0.0.1", check=False).stderr)
         self.assertEqual(len(view_of(founder)), 2)
 
     def test_a_node_that_has_left_can_invite(self) -> None:
