@@ -49,6 +49,11 @@ struct Config {
   bool balance = true;                              // the scheduler may move processes
   const cluster::Policy* policy = &cluster::kOmig;  // by which rules
   bool policy_given = false;                        // by --policy
+
+  // Returns where homed listens while the other nodes are told to use this address.
+  Endpoint bound_for(const Endpoint& advertised) const {
+    return bound.value_or(listens_everywhere ? Endpoint{{}, advertised.port} : advertised);
+  }
 };
 
 // What the node's administrator has told it while it runs (settings.h).

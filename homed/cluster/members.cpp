@@ -263,11 +263,11 @@ awaitable<void> Members::wait_for_address() {
   while ((d_.config.listens_everywhere || !listen_given_) && peers_.membership().form != cluster::Form::map) {
     if (told != d_.config.listen || is_loopback(usual)) usual = told = d_.config.listen;
     cluster::Membership wanted = peers_.membership();
-    const bool is_usable = !is_loopback(usual) && has_address(usual);
+    const bool is_lost = !has_address(usual);
     wanted.listen = usual;
-    if (!is_usable && d_.config.listens_everywhere)
+    if (d_.config.listens_everywhere && (is_lost || is_loopback(usual)))
       wanted.listen = address_to_advertise(wanted.peers, usual.port);
-    else if (!has_address(usual))  // Without --listen, only a join opens a node to other machines.
+    else if (is_lost)  // Without --listen, only a join opens a node to other machines.
       wanted = at_new_address(std::move(wanted), usual, false, "");
     if (wanted.listen != told && !is_loopback(wanted.listen) && !changing_ && what_holds(wanted, false).empty() &&
         peers_.listen_also(wanted.listen).empty()) {

@@ -109,7 +109,7 @@ std::string Peers::listen_also(const Endpoint& at) {
   if (d_.config.listens_everywhere && acceptor_ && at.port == d_.config.listen.port) return "";
   if (d_.config.bound && acceptor_) return "this node cannot change its address, because homed runs with --advertise";
   std::string error;
-  next_ = listening(d_.config.bound.value_or(d_.config.listens_everywhere ? Endpoint{{}, at.port} : at), &error);
+  next_ = listening(d_.config.bound_for(at), &error);
   if (next_) spawn(d_, "listening for peers", listen(next_));
   return error;
 }

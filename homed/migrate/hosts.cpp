@@ -68,8 +68,7 @@ fs::path stores_directory(const Config& config) {
 // Many gateways forward a port only for those outside, so homed does not call its own hosts at the advertised address.
 // Loopback also remains when the machine loses that address.
 Endpoint local_address(const Config& config) {
-  const Endpoint at =
-      config.bound.value_or(config.listens_everywhere ? Endpoint{{}, config.listen.port} : config.listen);
+  const Endpoint at = config.bound_for(config.listen);
   return is_wildcard(at) ? Endpoint::parse(fmt::format("{}:{}", at.ipv6 ? "[::1]" : "127.0.0.1", at.port)).value() : at;
 }
 
