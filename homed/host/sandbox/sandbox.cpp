@@ -199,7 +199,8 @@ int Sandbox::ask_init(int number) {
   return result;
 }
 
-bool Sandbox::is_alive() const { return !has_hung_up(socket_.get()); }
+// The kernel drops the socket of one that is made while the host has no descriptor left.
+bool Sandbox::is_alive() const { return socket_ && !has_hung_up(socket_.get()); }
 
 // Init is our child, so its pid stays its own until we have waited for it. It ends only after its tracer has collected
 // all that died with it (kernel/pid_namespace.c, zap_pid_ns_processes).
