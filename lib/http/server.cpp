@@ -326,4 +326,9 @@ Server::~Server() {
 
 const Address& Server::address() const { return state_->options.address; }
 
+bool Server::has_certificate_expired() const {
+  const X509* const certificate = state_->tls ? SSL_CTX_get0_certificate(state_->tls->native_handle()) : nullptr;
+  return certificate != nullptr && ASN1_TIME_cmp_time_t(X509_get0_notAfter(certificate), std::time(nullptr)) <= 0;
+}
+
 }  // namespace omig::http

@@ -85,6 +85,7 @@ class Server {
 
   // The port is the kernel's choice if the options gave 0.
   const Address& address() const;
+  bool has_certificate_expired() const;
 
  private:
   std::shared_ptr<State> state_;

@@ -96,6 +96,19 @@ class Access(WithServer):
             self.assertEqual(self.web.request(name)[0], 404, name)
 
     @support.needs("openssl")
+    def test_it_warns_of_an_expired_certificate(self) -> None:
+        certificate, key = self.scratch + "/cert.pem", self.scratch + "/key.pem"
+        request = support.run("openssl", "req", "-new", "-newkey", "ed25519", "-nodes", "-subj", "/CN=omig",
+                              "-keyout", key, check=True).stdout
+        for days, has_expired in ("0", True), ("1", False):
+            support.run("openssl", "x509", "-req", "-key", key, "-days", days, "-out", certificate, input=request,
+                        check=True)
+            with open(self.scratch + "/said", "w+") as said:
+                with Web(self.homed, "--tls-cert", certificate, "--tls-key", key, stderr=said):
+                    said.seek(0)
+                    self.assertEqual("has expired" in said.read(), has_expired)
+
+    @support.needs("openssl")
     def test_beyond_loopback_it_needs_tls(self) -> None:
         for address in ("0.0.0.0:0", "[::]:0", "192.0.2.1"):
             status, said = self.refusal("--listen", address)

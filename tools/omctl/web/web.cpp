@@ -99,6 +99,8 @@ int serve(const Arguments& arguments, const http::Address& address) {
     server = http::Server::listen(io, options, handler);
   }
   if (!server) return fail_with(server.error().message + " (omctl web --help)");
+  if ((*server)->has_certificate_expired())
+    say_reason(arguments.certificate_file + " has expired, so browsers will warn of it; renew it and start again");
 
   const std::string url =
       fmt::format("{}://{}:{}/{}/", uses_tls ? "https" : "http", names.front(), (*server)->address().port, *secret);
