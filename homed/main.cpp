@@ -313,6 +313,7 @@ awaitable<void> keep_watch(Rooms& rooms) {
       swept_ms = now;
       ledger.sweep();
       rooms.members.remember_peers();
+      rooms.addresses.review();
       d.groups.sweep();
       d.callbacks.sweep();
       keep_newest(d.config.state_dir + "/file-hashes", kMostHashes, ~0ull);

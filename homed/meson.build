@@ -119,6 +119,7 @@ rooms_sources = files(
   'migrate/stopped_guests.cpp',
   'process/stored_processes.cpp',
   'process/owner_use.cpp',
+  'migrate/address_follower.cpp',
 )
 rooms_lib = static_library('omig_rooms', rooms_sources, override_options: unity, dependencies: rooms_need)
 rooms_dep = declare_dependency(link_with: rooms_lib, dependencies: rooms_need)

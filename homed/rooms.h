@@ -6,6 +6,7 @@
 #include "homed/cluster/members.h"
 #include "homed/cluster/peers.h"
 #include "homed/lending/lender.h"
+#include "homed/migrate/address_follower.h"
 #include "homed/migrate/stopped_guests.h"
 #include "homed/monitor/monitor.h"
 #include "homed/sched/child_watch.h"
@@ -36,6 +37,7 @@ struct Rooms {
   Usher usher{daemon, moves};
   lending::Lender lender{daemon, moves};
   Warden warden{daemon, moves};
+  AddressFollower addresses{daemon};
   Members members;
   monitor::Monitor monitor{daemon, peers};
   Control control{daemon, moves, peers, members, starts, monitor.operations()};

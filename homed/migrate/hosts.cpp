@@ -383,6 +383,7 @@ void Hosts::forget(const Host& host) {
 void Hosts::review(i64 now_ms) {
   constexpr i64 kIdleForMs = 60'000;
   constexpr i64 kSweepEveryMs = 30'000;
+  d_.visitors.call_hosts_at(local_address(d_.config));
   for (const auto& [pid, host] : hosts_)
     if (!host->is_retired && host->visits.empty() && (now_ms - host->used_ms > kIdleForMs || !fits(*host)))
       retire(host);

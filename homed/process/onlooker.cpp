@@ -121,6 +121,7 @@ std::string answer_to(const Question& q, const MayLook& may_look) {
     case Look::shared_by_now: return why_shared_by_now(q.pid, may_look).value_or("");
     case Look::shareable: return has_shareable_mappings(q.pid) ? "1" : "";
     case Look::lendable: return lending::find_users(q.pid, may_look).to_text();
+    case Look::set_host: return set_host_in_anchor(q.pid, q.token, q.host) ? "1" : "";
   }
   return "";
 }

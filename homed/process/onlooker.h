@@ -27,6 +27,7 @@
 #include "homed/process/reasons.h"
 #include "lib/image/anchor.h"
 #include "lib/link/peer.h"
+#include "lib/link/sealed.h"
 #include "lib/os/same_cpu.h"
 
 namespace omig {
@@ -42,6 +43,7 @@ enum class Look : u32 {
   shared_by_now,  // why_shared_by_now (sharing.h); "": it is not
   shareable,      // has_shareable_mappings (named_files.h); "": it has none
   lendable,       // find_users (homed/process/memory_users.h)
+  set_host,       // This one writes: set_host_in_anchor (proc.h). "": it has not been done
 };
 
 struct Question {
@@ -49,6 +51,8 @@ struct Question {
   pid_t pid = 0;
   uid_t user = kNoUser;  // answerable_user, if it is known; else `ask` finds out
   bool ignore_tracer = false, held = false, leave_others = false;  // of `stays`, as in ReasonsQuery
+  Endpoint host{};                                                 // This and the token are for `set_host`.
+  Token token{};
 };
 
 inline constexpr const char* kHasEngine = "1";

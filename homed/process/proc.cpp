@@ -91,4 +91,21 @@ std::optional<Anchor> read_anchor(pid_t pid) {
   return anchor;
 }
 
+bool set_host_in_anchor(pid_t pid, const Token& token, Endpoint host) {
+  const std::optional<Anchor> anchor = read_anchor(pid);
+  if (!anchor || anchor->where != Where::away || !std::ranges::equal(anchor->token, token)) return false;
+  auto ipv6 = host.ipv6.value_or(std::array<u8, sizeof anchor->host_ipv6>{});
+  u32 port = host.port;
+  const auto at = [](size_t offset) { return reinterpret_cast<void*>(kAnchorAddress + offset); };
+  const std::array local{iovec{host.address.data(), host.address.size()}, iovec{&port, sizeof port},
+                         iovec{ipv6.data(), ipv6.size()}};
+  const std::array remote{iovec{at(offsetof(Anchor, host_address)), host.address.size()},
+                          iovec{at(offsetof(Anchor, host_port)), sizeof port},
+                          iovec{at(offsetof(Anchor, host_ipv6)), ipv6.size()}};
+  // The first thread may have ended.
+  return std::ranges::any_of(list_tids(pid), [&](pid_t tid) {
+    return process_vm_writev(tid, local.data(), local.size(), remote.data(), remote.size(), 0) > 0;
+  });
+}
+
 }  // namespace omig

@@ -12,6 +12,8 @@
 #include "lib/base/scheduling.h"
 #include "lib/base/types.h"
 #include "lib/image/anchor.h"
+#include "lib/link/peer.h"
+#include "lib/link/sealed.h"
 #include "lib/os/file.h"
 #include "lib/os/proc.h"
 
@@ -44,5 +46,7 @@ bool read_process_memory(pid_t pid, u64 address, void* data, size_t bytes);
 bool has_engine(pid_t pid);
 // Nothing: the process never left home, or may not be read.
 std::optional<Anchor> read_anchor(pid_t pid);
+// Changes where a deputy connects to. Returns false if the process is not away under this token.
+bool set_host_in_anchor(pid_t pid, const Token& token, Endpoint host);
 
 }  // namespace omig

@@ -157,6 +157,14 @@ void Visitors::scan(i64 now_ms) {
   for (auto& [key, visitor] : visitors_) sample(visitor, now_ms);
 }
 
+void Visitors::call_hosts_at(const Endpoint& own) {
+  for (auto& [pid, host] : hosts_) {
+    if (host.has_one_visit || host.address.at == own) continue;
+    host.address.at = own;
+    host.line = std::make_shared<HostLine>(io_.get_executor(), host.address);
+  }
+}
+
 awaitable<void> Visitors::refresh() {
   find_hosts();
   std::erase_if(visitors_, [&](const auto& item) { return !hosts_.contains(item.second.host_pid); });

@@ -76,6 +76,8 @@ class Visitors : public Reservations {
 
   // Asks every host for its guests, then samples. Called often; hosts are asked at most twice a second.
   void scan(i64 now_ms);
+  // Hosts are reached through homed's own port, which may be at another address than when they started.
+  void call_hosts_at(const Endpoint& own);
   // Asks every host now and waits for the answers.
   awaitable<void> refresh();
   // Asks the hosts that have a visit of which no guest is listed yet, and waits for their answers for a bounded time.
