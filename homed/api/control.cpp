@@ -36,7 +36,7 @@ std::vector<Operation> all_operations(Daemon& d, Moves& moves, Peers& peers, Mem
   // clang-format off
   operations.insert(operations.end(), {
       {"ping",     kAnyone, immediate([&](Req) { return ping(d); })},
-      {"nodes",    kAnyone, immediate([&](Req) { return list_nodes(d); })},
+      {"nodes",    kAnyone, immediate([&](Req) { return list_nodes(d, peers); })},
       {"guest_totals", kAnyone, immediate([&](Req) { return guest_totals(d); })},
 
       {"ps",       kAnyone, [&](Req r) { return processes.list(r); }, nullptr, cost_of_ps},

@@ -52,14 +52,18 @@ Json ping(const Daemon& d) {
           {"pid", getpid()}, {"version", wire::kVersion}, {"io_uring", io_uring_use()}};
 }
 
-Json list_nodes(Daemon& d) {
+Json list_nodes(Daemon& d, const Peers& peers) {
   Json nodes = Json::array();
   nodes.push_back(describe_node(d, own_entry(d), 0, "up"));
+  if (peers.membership().form == cluster::Form::alone) nodes.back()["left"] = true;
   for (const auto& [id, seen] : d.window.all())
     nodes.push_back(describe_node(d, seen.entry, now_ms() - seen.produced_ms, state_name(d, seen)));
   Json problems = Json::array();
-  for (const auto& [endpoint, text] : d.problems)
-    if (!text.empty()) problems.push_back({{"endpoint", endpoint.text()}, {"problem", text}});
+  for (const auto& [endpoint, text] : d.problems) {
+    if (text.empty()) continue;
+    problems.push_back({{"endpoint", endpoint.text()}, {"problem", text}});
+    if (peers.is_refused_by(endpoint)) problems.back()["refuses"] = true;
+  }
   Json answer{{"ok", true}, {"node", d.config.name}, {"nodes", std::move(nodes)}, {"problems", std::move(problems)}};
   d.hooks.nodes_listed(answer);
   return answer;

@@ -11,7 +11,7 @@
 namespace omig::api {
 
 Json ping(const Daemon& d);
-Json list_nodes(Daemon& d);
+Json list_nodes(Daemon& d, const Peers& peers);
 Json guest_totals(const Daemon& d);
 Json set_policy(Daemon& d, const Request& request);
 Json set_settings(Daemon& d, Peers& peers, const Request& request);

@@ -39,6 +39,15 @@ Json emptied(const Json& own, const Json& guests) {
   return {{"ok", true}, {"brought", own.value("moved", 0)}, {"sent", guests.value("moved", 0)}};
 }
 
+// A firewall that drops this node's port lets the join itself pass.
+awaitable<bool> wait_for_a_call(Daemon& d, const Peers& peers) {
+  constexpr milliseconds kLook{20};
+  const i64 end_ms = now_ms() + 3'000;
+  asio::steady_timer timer(d.io);
+  while (!peers.has_been_called() && now_ms() < end_ms) co_await net::pause(timer, kLook);
+  co_return peers.has_been_called();
+}
+
 std::string peers_file(const std::string& kept_dir) { return kept_dir + "/peers.json"; }
 
 }  // namespace
@@ -269,7 +278,8 @@ awaitable<void> Members::wait_for_address() {
       wanted.listen = address_to_advertise(wanted.peers, usual.port);
     else if (is_lost)  // Without --listen, only a join opens a node to other machines.
       wanted = at_new_address(std::move(wanted), usual, false, "");
-    if (wanted.listen != told && !is_loopback(wanted.listen) && !changing_ && what_holds(wanted, false).empty() &&
+    // Guests are no reason to wait: their homes follow this node only once it has announced its address.
+    if (wanted.listen != told && !is_loopback(wanted.listen) && !changing_ &&
         peers_.listen_also(wanted.listen).empty()) {
       log("the network has changed, so other nodes are now told to use {}", wanted.listen.text());
       told = d_.config.listen = wanted.listen;
@@ -425,6 +435,9 @@ awaitable<Json> Members::join_member(Endpoint member, bool discovered) {
   if (!field(answer, "ok", false)) co_return answer;
   peers_.take_news(news);
   answer["nodes"] = 1 + d_.window.all().size();
+  // Only in a small cluster does every node call a new one.
+  if (!discovered && d_.window.all().size() < cluster::kWholeVector)
+    if (!co_await wait_for_a_call(d_, peers_)) answer["not_reached"] = true;
   co_return answer;
 }
 

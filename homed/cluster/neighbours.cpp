@@ -74,11 +74,17 @@ void Neighbours::note_call_from(const Endpoint& peer) {
 }
 
 void Neighbours::note_problem(Endpoint peer, std::string text) {
+  refusing_.erase(peer);
   if (!text.empty() && doors_.is_vacated(peer)) return;
   if (!text.empty()) failed_incarnations_[peer] = incarnation_at(d_.window, peer);
   if (d_.problems[peer] == text) return;
   log("peer {}{}", peer.text(), text.empty() ? " is reachable" : ": " + text);
   d_.problems[peer] = std::move(text);
+}
+
+void Neighbours::note_refusal(Endpoint peer, std::string text) {
+  note_problem(peer, std::move(text));
+  refusing_.insert(peer);
 }
 
 void Neighbours::forget_outdated_problems() {

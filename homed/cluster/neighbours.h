@@ -51,6 +51,9 @@ class Neighbours {
   awaitable<void> say_goodbye();
   // Records and logs why a node cannot be talked to. An empty text says that it can.
   void note_problem(Endpoint peer, std::string text);
+  // Does the same for a node that runs and can be reached, but turns this one away.
+  void note_refusal(Endpoint peer, std::string text);
+  bool is_refused_by(const Endpoint& peer) const { return refusing_.contains(peer); }
   // A failure to reach a node says nothing once that node has started again, at this address or another.
   void forget_outdated_problems();
 
@@ -77,6 +80,7 @@ class Neighbours {
   std::set<Endpoint> expected_;  // These are the configured ones and the lost ones.
   Map neighbours_;
   std::map<Endpoint, u64> failed_incarnations_;  // Each node with a problem was in this one at its last failure.
+  std::set<Endpoint> refusing_;
   bool is_silent_ = false;
   u32 own_digest_ = 0;
   i64 stepped_ms_ = 0, probed_ms_ = 0, offered_ms_ = 0;

@@ -204,6 +204,7 @@ awaitable<void> Peers::serve(tcp::socket socket) {
   if (!co_await welcome(peer, d_.credentials, kReach)) co_return;
   if (peer.fingerprint.empty()) co_return co_await serve_newcomer(peer);
   standing.is_known();
+  has_been_called_ = true;
   for (;;) {
     const auto request = co_await net::recv_json(*peer.stream, kIdleFor);
     if (!request || !peer.of_cluster(d_.credentials)) co_return;
@@ -521,11 +522,11 @@ awaitable<std::optional<Json>> Peers::send_news(Neighbour& neighbour, Json windo
   if (answer && (neighbour.is_dropped || leaving_)) co_return Json();
   // One that closes the door as soon as it sees our certificate does so here: the handshake has succeeded by then.
   if (!answer && member.used_ms == 0 && !neighbour.is_dropped)
-    neighbours_.note_problem(
+    neighbours_.note_refusal(
         neighbour.at, "it closed the connection; this node may be revoked or of another cluster (omctl join TOKEN)");
   if (!answer) co_return std::nullopt;
   if (!field(*answer, "ok", false)) {
-    neighbours_.note_problem(neighbour.at, text_field(*answer, "reason"));
+    neighbours_.note_refusal(neighbour.at, text_field(*answer, "reason"));
     co_return Json();
   }
   const auto entry = answer->find("entry");

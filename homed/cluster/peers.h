@@ -35,6 +35,10 @@ class Peers {
   void hurry() { neighbours_.hurry(); }
   void keep_trying(std::set<Endpoint> lost) { neighbours_.set_lost(std::move(lost)); }
 
+  bool is_refused_by(const Endpoint& peer) const { return neighbours_.is_refused_by(peer); }
+  // Returns whether any member has got through to this homed's port.
+  bool has_been_called() const { return has_been_called_; }
+
   // For a changed membership, in this order. Listens at another address; the old one is given up by `follow`. Empty:
   // done, else why not, and nothing has changed.
   std::string listen_also(const Endpoint& at);
@@ -98,7 +102,7 @@ class Peers {
   cluster::Doors doors_;
   Neighbours neighbours_{d_, doors_, [this](Neighbour& neighbour) { return exchange(neighbour); }};
   Hosts hosts_{d_, [this](const Json& request, const Json& peer) { return admission(request, peer); }};
-  bool leaving_ = false;
+  bool leaving_ = false, has_been_called_ = false;
   cluster::Tokens tokens_{32};         // arrivals that are agreed to per second
   std::list<tcp::socket*> strangers_;  // have not proved yet that they belong here; the oldest first
   cluster::Complaints complaints_;     // that there are too many, in the log

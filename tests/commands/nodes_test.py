@@ -250,6 +250,55 @@ class OwnNetwork(unittest.TestCase):
         wait_for("the drain", lambda: visited.omctl("drain", check=False).returncode == 0)
         self.assertEqual(home.omctl("where", program.pid).stdout, "n1\n")
 
+    def check_that_a_guest_outlives_addresses(self, *listen: str) -> None:
+        def give_address(number: int) -> None:
+            self.ip(f"address add 192.0.2.{number}/32 dev lo")
+            self.ip(f"route replace local 192.0.2.1 dev lo src 192.0.2.{number} table local")
+
+        self.ip("address add 192.0.2.1/32 dev lo")
+        give_address(2)
+        home = self.enterContext(LoneHomed(*node_options(1, "192.0.2.1:7000"), "--no-balance"))
+        visited = self.enterContext(LoneHomed("--id", "2", "--name", "n2", "--no-balance", *listen))
+        visited.omctl("join", home.token())
+        program = subprocess.Popen([OMCTL, "run", "-n", "2", "--", "cat"], stdin=subprocess.PIPE,
+                                   stdout=subprocess.PIPE, text=True, env=home.env)
+        self.addCleanup(support.end, program)
+        support.exchange(program)
+        for old, new in (2, 3), (3, 2):
+            give_address(new)
+            self.ip(f"address del 192.0.2.{old}/32 dev lo")
+            wait_for("the new address", lambda: f"now reaches n2 at 192.0.2.{new}:7946" in home.log())
+            # This only saves the time in which the links would time out.
+            support.run("ss", "--kill", "--tcp", f"src 192.0.2.{old} or dst 192.0.2.{old}")
+            support.exchange(program)
+            self.assertEqual(home.omctl("where", program.pid).stdout, "n2\n")
+        wait_for("the drain", lambda: visited.omctl("drain", check=False).returncode == 0)
+        support.exchange(program)
+        self.assertEqual(home.omctl("where", program.pid).stdout, "n1\n")
+
+    def test_a_guest_outlives_the_address_of_a_node_that_listens_everywhere(self) -> None:
+        self.check_that_a_guest_outlives_addresses("--listen", "0.0.0.0")
+
+    def test_a_guest_outlives_the_address_that_a_join_has_chosen(self) -> None:
+        self.check_that_a_guest_outlives_addresses()
+
+    def test_a_join_says_when_the_new_node_cannot_be_reached(self) -> None:
+        founder, reached = (self.enterContext(LoneHomed(*node_options(n, f"127.0.0.{n}"))) for n in (1, 2))
+        hidden = self.enterContext(LoneHomed(*node_options(3, "127.0.0.3"), "--advertise", "127.0.0.4"))
+        self.assertNotIn("called back", reached.omctl("join", founder.token()).stderr)
+        self.assertIn("no node has called back at 127.0.0.4:7946", hidden.omctl("join", founder.token()).stderr)
+
+    def test_a_node_that_is_shut_out_does_not_say_that_the_others_are_down(self) -> None:
+        founder, other = (self.enterContext(LoneHomed(*node_options(n, f"127.0.0.{n}"))) for n in (1, 2))
+        other.omctl("join", founder.token())
+        founder.omctl("cluster", "revoke", "n2")
+        wait_for("the reason", lambda: "n1 refuses this node" in other.omctl("status", check=False).stdout)
+        self.assertRegex(other.omctl("doctor", check=False).stdout, "cure: it runs, but refuses .* may be revoked")
+        founder.stop()
+        wait_for("its end", lambda: "n1 is down" in other.omctl("status", check=False).stdout)
+        other.omctl("leave")
+        self.assertIn("this node has left its cluster", other.omctl("status", check=False).stdout)
+
     def test_discovery_follows_a_later_interface_and_a_later_key(self) -> None:
         nodes = [self.enterContext(LoneHomed(*node_options(n, f"0.0.0.0:700{n}"))) for n in (1, 2)]
         self.ip("address add 192.0.2.1/32 dev lo")

@@ -54,6 +54,11 @@ std::vector<Json> expected_nodes(const Json& answer) {
       nodes.push_back(node);
   for (const Json& lost : answer.value("lost", Json::array()))
     if (node_named(answer, text_field(lost, "name")) == nullptr) nodes.emplace_back(lost)["state"] = "down";
+  for (const Json& problem : answer.value("problems", Json::array()))
+    if (field(problem, "refuses", false))
+      for (Json& node : nodes)
+        if (text_field(node, "endpoint") == text_field(problem, "endpoint"))
+          node["refusal"] = text_field(problem, "problem");
   return nodes;
 }
 

@@ -16,6 +16,7 @@ std::optional<Json> ask_for_work(Json request, const char* what);
 // Returns the pid and the user of the homed at the other end. The pid is 0 if it is not visible from here.
 ucred homed_process(const Client& client);
 // Returns the nodes that homed lists, and those that it only remembers as lost. Forgotten ones are left out.
+// One that runs but refuses this node has the reason under "refusal".
 std::vector<Json> expected_nodes(const Json& answer);
 // Says an answer's reason. Returns the exit status.
 int refused(const Json& answer);

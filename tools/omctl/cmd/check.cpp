@@ -92,12 +92,13 @@ void add_blocked_nodes(const std::vector<Json>& nodes, const Options& options, R
 
 Report judge(const std::vector<Json>& nodes, const Options& options) {
   Report report;
-  std::vector<std::string> down;
+  std::vector<Fault> down;
   double worst_load = 0, worst_memory = 0, guests = 0;
   for (const Json& node : nodes) {
     const std::string name = text_field(node, "name"), state = text_field(node, "state");
     if (state == "down") {
-      down.push_back(name);
+      const std::string refusal = text_field(node, "refusal");
+      down.push_back({kOk, name, name + (refusal.empty() ? " is down" : " refuses this node: " + refusal)});
       continue;
     }
     if (state != "up")
@@ -118,7 +119,7 @@ Report judge(const std::vector<Json>& nodes, const Options& options) {
     guests += field(node, "guests", 0.0);
   }
   const auto all = static_cast<double>(nodes.size()), lost = static_cast<double>(down.size());
-  for (const std::string& name : down) report.faults.push_back({options.down.judge(lost), name, name + " is down"});
+  for (const Fault& each : down) report.faults.push_back({options.down.judge(lost), each.node, each.text});
   add_blocked_nodes(nodes, options, report);
   report.all_well = nodes.size() == 1 ? text_field(nodes.front(), "name") + " is up"
                                       : fmt::format("all {} nodes are up", nodes.size());

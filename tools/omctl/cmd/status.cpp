@@ -3,6 +3,7 @@
 
 #include <fmt/format.h>
 
+#include <algorithm>
 #include <ctime>
 
 #include "lib/client/facts.h"
@@ -37,7 +38,10 @@ Json status_report(const Json& answers) {
   const u32 expected = measured("nodes_up") + measured("nodes_down");
   std::vector<std::string> problems;
   for (const Json& fault : health["faults"]) problems.push_back(text_field(fault, "text"));
-  if (expected == 1) problems.emplace_back("there is no other node (omctl help cluster)");
+  if (std::ranges::any_of(nodes["nodes"], [](const Json& node) { return field(node, "left", false); }))
+    problems.emplace_back("this node has left its cluster (omctl join HOST)");
+  else if (expected == 1)
+    problems.emplace_back("there is no other node (omctl help cluster)");
   if (!field(settings, "balance", true)) problems.emplace_back("automatic moves are off (omctl set balance on)");
   if (settings.value("policy", "") == "home") problems.emplace_back("the policy moves nothing (omctl set policy omig)");
   if (hour.lost_programs > 0) problems.emplace_back("a program was lost in the last hour (omctl log)");

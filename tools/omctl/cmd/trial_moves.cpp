@@ -87,6 +87,8 @@ std::string cure_for_node(const Json& entry, bool is_administrator) {
   const NodeFacts node = facts_of(entry);
   const std::string who = is_administrator ? "" : "for the cluster's administrator: ";
   if ((node.status & kStatusVersion) != 0) return who + "install the same release on both nodes";
+  if (const std::string refusal = text_field(entry, "refusal"); !refusal.empty())
+    return who + "it runs, but refuses this node: " + printable(refusal);
   if (!node.up())
     return who +
            fmt::format("switch it on and open {} to this node; if it is gone for good, run: omctl nodes --forget {}",
