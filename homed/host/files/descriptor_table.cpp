@@ -463,15 +463,18 @@ bool DescriptorTable::is_confirmed(const Locked& file) const {
 // Its descriptor stands for an empty memfd by now. Another thread may close that at any time, and the number may then
 // be another file's, so the bytes take the same way as a close.
 bool DescriptorTable::post_copy(const FilePtr& file, const OpenFile::Deferred& open) {
-  u64 batch = 0;
   for (u64 at = 0; at < open.size; at += kBlockBytes, outbox_.await(outbox_.backlog())) {
     const Block block = block_of(open, at);
     const std::lock_guard lock(mutex_);
     if (file->numbers.empty()) return false;
     if (block)
-      batch = outbox_.post({SYS_pwrite64, {static_cast<u64>(file->numbers.front()), 0, 0, at}},
-                           Argument::text(*block).input.first(block->size()));
+      outbox_.post({SYS_pwrite64, {static_cast<u64>(file->numbers.front()), 0, 0, at}},
+                   Argument::text(*block).input.first(block->size()));
   }
+  std::unique_lock lock(mutex_);
+  if (file->numbers.empty()) return false;
+  const u64 batch = complete_copy(outbox_, *file);
+  lock.unlock();
   outbox_.await(batch);
   return true;
 }
@@ -488,7 +491,7 @@ void DescriptorTable::confirm(Deputy& home) {
     if (open.failure->error != 0) {
       HomeCall call(*this);  // The copy for mappings takes a number for a moment.
       call.changes_numbers();
-      this->lock(file)->path.clear();
+      on_stale_open_(std::exchange(this->lock(file)->path, ""));
       if (open.failure->error == ESTALE && !post_copy(file, open) && !open.mmaps.empty()) map_copy(home, open);
       call.is_entered();
     }

@@ -66,7 +66,12 @@ class DescriptorTable {
     DescriptorTable& table_;
   };
 
-  explicit DescriptorTable(Outbox& outbox) : outbox_(outbox) {}
+  // It is told the path of each open that home has not been able to repeat.
+  using OnStaleOpen = std::function<void(const std::string&)>;
+
+  explicit DescriptorTable(
+      Outbox& outbox, OnStaleOpen on_stale_open = [](const std::string&) {})
+      : outbox_(outbox), on_stale_open_(std::move(on_stale_open)) {}
 
   bool has_local_calls() const { return local_calls_ != 0; }
   // Counts the posted changes and the closes, either of which may take or free space at home.
@@ -191,6 +196,7 @@ class DescriptorTable {
   void end_delegation();
 
   Outbox& outbox_;
+  const OnStaleOpen on_stale_open_;
   std::atomic<u32> local_calls_ = 0;
   std::atomic<u64> space_changes_ = 0;
   std::atomic<bool> has_sent_descriptors_ = false;

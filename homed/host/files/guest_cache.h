@@ -9,6 +9,7 @@
 #include "homed/host/files/number_locks.h"
 #include "homed/host/files/quota_free_mounts.h"
 #include "homed/host/files/search_path.h"
+#include "homed/process/named_files.h"
 
 namespace omig::host {
 
@@ -69,6 +70,11 @@ class GuestCache {
     if (!items.empty()) descriptors.adopt(version, items.front().as<Membership>().value_or(Membership()), items);
   }
 
+  // An upgrade of the system's packages must not slow all later programs.
+  void note_contention(const std::string& path) {
+    if (!path.empty() && !is_installed_file(path)) shared->contended().add_parent_of(path);
+  }
+
   NameCache* const shared;
   const std::shared_ptr<News> shared_news;
   Prefetcher prefetcher;
@@ -77,7 +83,7 @@ class GuestCache {
   QuotaFreeMounts quota_free;
   KernelSettings kernel_settings;
   Outbox outbox;
-  DescriptorTable descriptors{outbox};
+  DescriptorTable descriptors{outbox, [this](const std::string& path) { note_contention(path); }};
   NumberLocks number_locks;
   SearchPath search_path{names, descriptors};
   std::atomic<u64> joins = 0;  // So many have begun.

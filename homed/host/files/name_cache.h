@@ -5,6 +5,7 @@
 
 #include <condition_variable>
 
+#include "homed/host/files/contended_directories.h"
 #include "homed/host/files/name_tree.h"
 #include "homed/host/files/news.h"
 #include "homed/host/fileserver/access_list.h"
@@ -28,6 +29,7 @@ class NameCache {
   explicit NameCache(WorkerPool& workers) : workers_(workers) {}
 
   WorkerPool& workers() { return workers_; }
+  ContendedDirectories& contended() { return contended_; }
   void set_home(const Endpoint& home);
   // The server has less to do while there is no guest.
   void add_guest() { ++guests_; }
@@ -82,6 +84,7 @@ class NameCache {
   void end_session(Clock::duration pause);
 
   WorkerPool& workers_;
+  ContendedDirectories contended_;
   std::atomic<u64> messages_ = 0, invalidations_ = 0, guests_ = 0;
   std::mutex mutex_;  // Protects the following fields, and the sending half of the stream.
   std::condition_variable answered_;

@@ -36,7 +36,8 @@ struct FileFacts {
   bool lacks_reflinks = false;  // Its file system cannot share blocks between files.
   bool has_lost_path = false;   // What the tree has under its path is another file, whatever the status says.
   bool has_posted_changes = false;
-  std::string path;  // This is empty, or a canonical path under which the cache may find it.
+  bool refuses_next_lock = false;  // Home has only a private copy, on which a lock would exclude nobody.
+  std::string path;                // This is empty, or a canonical path under which the cache may find it.
   NameRef name;
 
   void identify(const struct stat& as, u32 open_flags);

@@ -12,6 +12,14 @@ Block block_of(const OpenFile::Deferred& open, u64 at) {
   return open.stored ? read_block(open.stored->get(), at, open.size) : open.content[at / kBlockBytes];
 }
 
+u64 complete_copy(Outbox& outbox, OpenFile& file) {
+  const auto fd = static_cast<u64>(file.numbers.front());
+  const std::array times{file.status.st_atim, file.status.st_mtim};
+  file.refuses_next_lock = true;
+  outbox.post({SYS_fchmod, {fd, file.status.st_mode & ACCESSPERMS}});
+  return outbox.post({SYS_utimensat, {fd}}, bytes_of(times));
+}
+
 void map_copy(Deputy& home, const OpenFile::Deferred& open) {
   const long fd = home.call(SYS_memfd_create, {Argument::text("replaced"), MFD_CLOEXEC});
   for (u64 at = 0; at < open.size; at += kBlockBytes)

@@ -8,6 +8,8 @@
 namespace omig::host {
 
 Block block_of(const OpenFile::Deferred& open, u64 at);
+// Gives the descriptor's copy the mode and times of its original. Returns the batch that does so.
+u64 complete_copy(Outbox& outbox, OpenFile& file);
 // The mappings of a descriptor that has been closed stand for an empty memfd by now. This gives them a copy.
 void map_copy(Deputy& home, const OpenFile::Deferred& open);
 

@@ -3,6 +3,7 @@
 
 #include <linux/close_range.h>
 #include <linux/fs.h>
+#include <sys/file.h>
 #include <sys/inotify.h>
 #include <sys/ioctl.h>
 #include <sys/mman.h>
@@ -239,6 +240,28 @@ bool confirm_descriptors(Request& request, bool gives_away) {
   return !must_wait || request.may_block;
 }
 
+bool sets_lock(const Request& request) {
+  return request.row.nr == SYS_flock || has_command(request, SYS_fcntl, {F_SETLK, F_SETLKW, F_OFD_SETLK, F_OFD_SETLKW});
+}
+
+bool only_tries_lock(const Request& request) {
+  if (request.row.nr == SYS_flock) return (request.args[1] & (LOCK_NB | LOCK_UN)) == LOCK_NB;
+  const auto lock = has_command(request, SYS_fcntl, {F_SETLK, F_OFD_SETLK})
+                        ? request.read<struct flock>(request.args[2])
+                        : std::nullopt;
+  return lock && lock->l_type == F_RDLCK;
+}
+
+// Programs that lock a file which they only read often go on to rename or remove it. If another has just done so, it
+// has held the lock then, and a try fails. A later one succeeds, as it would once that holder had finished.
+bool has_lost_race_for_lock(Request& request) {
+  const bool only_tries = only_tries_lock(request);
+  const auto file = table_of(request).find(request.fd_arg(0));
+  if (!file || file->type != FileType::file || !file->is_read_only()) return false;
+  request.guest().cache.note_contention(file->path);
+  return std::exchange(file->refuses_next_lock, false) && only_tries;
+}
+
 // Returns the argument that is the target of such a call.
 std::optional<size_t> pipe_that_gets_pieces(u32 nr) {
   switch (nr) {
@@ -280,8 +303,7 @@ void announce(Request& request) {
     else
       call.closes(request.int_arg(0), last);
   }
-  if (nr == SYS_flock || has_command(request, SYS_fcntl, {F_SETLK, F_SETLKW, F_OFD_SETLK, F_OFD_SETLKW}))
-    table.note_locks();
+  if (sets_lock(request)) table.note_locks();
   if (has_command(request, SYS_fcntl, {F_SETFD}) || has_command(request, SYS_ioctl, {FIOCLEX, FIONCLEX}))
     table.set_closes_on_exec(request.fd_arg(0), std::nullopt);
 }
@@ -379,6 +401,7 @@ Verdict before_call(Request& request) {
   const char* const exclusion = why_cache_would_show(request);
   if (!confirm_descriptors(request, gives_away || exclusion != nullptr) || !hide_idle_deputies(request))
     return Verdict::needs_worker();
+  if (sets_lock(request) && has_lost_race_for_lock(request)) return Verdict::answer(-EWOULDBLOCK);
   if (gives_away) {
     cache.descriptors.note_sending();
     cache.descriptors.share_all();

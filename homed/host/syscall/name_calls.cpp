@@ -229,7 +229,8 @@ Verdict open_here(Request& request, const PathArguments& arguments, const Walk& 
   const bool is_file = S_ISREG(status.stx_mode);
   const u64 size = is_file ? status.stx_size : 0;
   if (!walk.is_stable() || walk.attributes.read_error != 0 || (!is_file && !S_ISDIR(status.stx_mode)) ||
-      size > request.guest().cache.names.membership().value_or(Membership()).size_limit)
+      size > request.guest().cache.names.membership().value_or(Membership()).size_limit ||
+      request.guest().cache.shared->contended().has_parent_of(walk.node->path))
     return Verdict::forward();
   Contents& contents = request.guest().cache.contents;
   const bool is_small = !is_file || size <= request.guest().cache.prefetcher.bytes_at_once(*walk.node);

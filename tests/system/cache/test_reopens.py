@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Home opens a file later than its guest, and must get the same one although names change meanwhile."""
+import errno
 import os
 import subprocess
 import unittest
@@ -10,6 +11,8 @@ from test_space import OwnDisk
 EXCHANGE = "ctypes.CDLL(None).renameat2(-100, b'live', -100, b'other', 2)"
 # The guest computes while its open is held back, so that a change meets many of them.
 LINGER = "def linger(seconds):\n end = time.monotonic() + seconds\n while time.monotonic() < end: pass"
+OPEN_AND_LINGER = ("def open_and_linger(path):\n while True:\n  try: fd = os.open(path, os.O_RDONLY)\n"
+                   "  except FileNotFoundError: continue\n  linger(0.012); return fd")
 
 
 class Reopens(OwnDisk):
@@ -36,6 +39,44 @@ class Reopens(OwnDisk):
                  "def below(start, name): fd = os.open(name, os.O_DIRECTORY, dir_fd=start); os.close(start); return fd",
                  "def opened(): return below(below(os.dup(work), 'sub'), 'deep')")
         self.assertEqual(self.append_beside_exchanges(*steps), [100, 0])
+
+    def results_beside(self, change, use):
+        """Returns what the guest makes of its descriptors of d/f, and how many were copies."""
+        self.away.run(LINGER, OPEN_AND_LINGER, "import fcntl; copies = 0",
+                      "def attempt():\n global copies\n fd = open_and_linger('d/f')\n"
+                      f" try: return {use}\n except OSError as error: return error.errno\n"
+                      " finally: copies += 'memfd' in os.readlink(f'/proc/self/fd/{fd}'); os.close(fd)")
+        self.native.send(f"while True: {change}; time.sleep(0.03)")
+        results, copies = self.away.run("sorted({attempt() for _ in range(100)})", "copies")
+        return results, int(copies)
+
+    def test_a_lock_that_another_holds_is_not_granted_after_a_rename(self):
+        self.native.run("import fcntl; held = open('d/f'); fcntl.flock(held, fcntl.LOCK_EX); names = ['d/f', 'd/g']")
+        results, copies = self.results_beside("os.rename(*names); names.reverse()",
+                                              "fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB) or 0")
+        self.assertEqual(results, f"[{errno.EWOULDBLOCK}]")
+        self.assertLessEqual(copies, 1)
+
+    def test_the_first_lock_in_a_directory_is_not_granted_on_a_copy(self):
+        for number in range(40):
+            os.mkdir(f"queue{number}")
+            Path(f"queue{number}/f").touch()
+        self.native.run("import fcntl; held = [open(f'queue{n}/f') for n in range(40)]; names = ['f', 'g']",
+                        "for each in held: fcntl.flock(each, fcntl.LOCK_EX)")
+        self.native.send("while True:\n for n in range(40): os.rename(*(f'queue{n}/{name}' for name in names))\n"
+                         " names.reverse(); time.sleep(0.01)")
+        self.away.run(LINGER, OPEN_AND_LINGER, "import fcntl",
+                      "def claim(path):\n fd = open_and_linger(path)\n"
+                      " try: return fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB) or 1\n"
+                      " except BlockingIOError: return 0")
+        self.assertEqual(self.away.run("sum(claim(f'queue{n}/f') for n in range(40))"), ["0"])
+
+    def test_a_replaced_file_keeps_its_mode_and_time(self):
+        replace = "os.close(os.open('d/t', os.O_CREAT, 0o600)); os.utime('d/t', (7, 7)); os.rename('d/t', 'd/f')"
+        self.native.run(replace)
+        results, copies = self.results_beside(replace, "os.fsync(fd) or ((s := os.fstat(fd)).st_mode, s[8])")
+        self.assertEqual(results, f"[({0o100600}, 7)]")
+        self.assertLessEqual(copies, 1)
 
     def assert_no_file_is_mixed(self, path):
         """The call behind the close has home let go of the inode."""
