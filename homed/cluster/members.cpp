@@ -48,6 +48,10 @@ awaitable<bool> wait_for_a_call(Daemon& d, const Peers& peers) {
   co_return peers.has_been_called();
 }
 
+void log_new_cluster(const Daemon& d) {
+  log("joined the cluster of {} as {}", founder_of(d.credentials.identity().cluster), d.credentials.fingerprint());
+}
+
 std::string peers_file(const std::string& kept_dir) { return kept_dir + "/peers.json"; }
 
 }  // namespace
@@ -103,7 +107,8 @@ cluster::Membership kept_membership(const std::string& kept_dir, cluster::Member
       log("{}", line);
     return used;
   };
-  if (has_address(kept->listen)) return told(*kept);
+  // An address that is only advertised has never been the machine's own.
+  if (has_address(kept->listen) || (!listen_given && kept->listen == by_command_line.listen)) return told(*kept);
   const Endpoint before = kept->listen;
   kept = at_new_address(std::move(*kept), by_command_line.listen, listen_given, file);
   // It may only be too early: then homed does not start, says why, and is started again.
@@ -230,8 +235,7 @@ Json Members::adopt(const cluster::Membership& wanted) {
     if (!new_keys) return refuse(cannot_write());
     log("{}; this node has joined, but needs omctl join HOST again after a restart of homed", cannot_write());
   }
-  if (new_keys)
-    log("joined the cluster of {} as {}", founder_of(d_.credentials.identity().cluster), d_.credentials.fingerprint());
+  if (new_keys) log_new_cluster(d_);
   ++adopted_;
   met_.clear();
   unlink(peers_file(d_.config.kept_dir).c_str());
@@ -296,6 +300,9 @@ awaitable<Json> Members::load_map(Listener listener, Json request) {
     co_return refusal(
         d_.config.name +
         " found its cluster by discovery, which cannot be combined with a map; stop omdiscd, then run omctl leave");
+  if (d_.config.bound && !has_address(d_.config.listen))
+    co_return refusal("a map knows nodes by their own addresses, but homed runs with --advertise; use omctl join",
+                      ErrorCode::invalid);
   const std::string name = text_field(request, "name");
   const cluster::ParsedMap parsed = cluster::parse_resolved_map(text_field(request, "map"));
   if (!parsed.errors.empty()) {
@@ -386,7 +393,7 @@ awaitable<Json> Members::join(Json request) {
     Endpoint inviting;
     const Json enrolled = co_await enroll(token, text_field(request, "machine"), &inviting);
     if (!field(enrolled, "ok", false)) co_return enrolled;
-    if (peers_.membership().form == cluster::Form::map) co_return adopt(cluster::Membership(peers_.membership()));
+    if (peers_.membership().form == cluster::Form::map) co_return co_await join_by_map(inviting);
     member = inviting;
   }
   const bool discovered = field(request, "discovered", false);
@@ -402,6 +409,22 @@ awaitable<Json> Members::join(Json request) {
   if (!pending) co_return answer;
   d_.credentials.begin_change(std::move(*pending));
   co_return co_await join_member(*member, discovered);
+}
+
+// Only the keys change. A stored copy of the map would hide later edits of its file.
+awaitable<Json> Members::join_by_map(Endpoint inviting) {
+  std::string backup_dir;
+  if (d_.credentials.changing()) {
+    if (const std::string wrong = d_.credentials.commit_change(&backup_dir); !wrong.empty()) co_return refusal(wrong);
+    log_new_cluster(d_);
+  }
+  peers_.follow(cluster::Membership(peers_.membership()));
+  Json answer = tell();
+  if (!backup_dir.empty()) answer["replaced_keys"] = backup_dir;
+  // The join stands, because the other nodes may get their new map later.
+  const Json news = co_await peers_.introduce(inviting, d_.config.listen, false);
+  if (!field(news, "ok", false)) answer["warning"] = text_field(news, "reason");
+  co_return answer;
 }
 
 awaitable<Json> Members::join_member(Endpoint member, bool discovered) {
@@ -437,7 +460,9 @@ awaitable<Json> Members::join_member(Endpoint member, bool discovered) {
   answer["nodes"] = 1 + d_.window.all().size();
   // Only in a small cluster does every node call a new one.
   if (!discovered && d_.window.all().size() < cluster::kWholeVector)
-    if (!co_await wait_for_a_call(d_, peers_)) answer["not_reached"] = true;
+    if (!co_await wait_for_a_call(d_, peers_))
+      answer["warning"] = fmt::format("no node has called back at {}; if a firewall blocks that port, open it, or no "
+                                      "guest can come", d_.config.listen.text());
   co_return answer;
 }
 

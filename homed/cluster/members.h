@@ -89,6 +89,7 @@ class Members {
   awaitable<Json> enroll(std::string token, std::string machine, Endpoint* member);
   Json invite_by_name(const std::string& name, u32 uses);
   Json revoke_token(const std::string& name);
+  awaitable<Json> join_by_map(Endpoint inviting);
   awaitable<Json> join_member(Endpoint member, bool discovered);
   awaitable<void> send_home(VisitorKey key, std::string node);
 

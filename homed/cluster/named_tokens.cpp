@@ -82,8 +82,9 @@ Expected<> NamedTokens::admit(const std::string& secret, const std::string& fing
   if (token == tokens_.end()) return failure(ErrorCode::invalid, "the token is not valid; create another");
   if (has_key(token->admitted, fingerprint)) return {};
   if (token->admitted.size() >= token->uses)
-    return failure(ErrorCode::invalid, fmt::format("the token {} has admitted all of its {} nodes; create another",
-                                                   token->name, token->uses));
+    return failure(ErrorCode::invalid,
+                   fmt::format("the token {} has admitted all of its {} nodes; create another, with --uses N",
+                               token->name, token->uses));
   token->admitted.push_back(fingerprint);
   return save();
 }

@@ -281,8 +281,8 @@ Json Peers::admit(const Json& request) {
   NamedTokens named(d_.config.kept_dir, d_.credentials.cluster());
   const bool is_named = named.is_valid(secret);
   if (!is_named && !invitations_.use(digest_of(secret), now_ms()))
-    return refusal(fmt::format("{} does not know this token: it was used, is too old, or {} was started again since "
-                               "(omctl cluster invite gives another)",
+    return refusal(fmt::format("{} does not know this token: it was used or revoked, is too old, or {} was started "
+                               "again since (omctl cluster invite gives another)",
                                d_.config.name, d_.config.name),
                    ErrorCode::invalid);
   // The key will be revoked with the token, so it must not be another member's.

@@ -8,6 +8,7 @@ import resource
 import shutil
 import socket
 import subprocess
+import tempfile
 import unittest
 from pathlib import Path
 
@@ -298,6 +299,30 @@ class OwnNetwork(unittest.TestCase):
         wait_for("its end", lambda: "n1 is down" in other.omctl("status", check=False).stdout)
         other.omctl("leave")
         self.assertIn("this node has left its cluster", other.omctl("status", check=False).stdout)
+
+    def test_a_join_leaves_the_map_to_its_file(self) -> None:
+        folder = Path(self.enterContext(tempfile.TemporaryDirectory(prefix="omig-commands-")))
+        nodes, options = [], []
+        for number, count in (1, 2), (2, 3), (3, 3):
+            self.ip(f"address add 192.0.2.{number}/32 dev lo")
+            (folder / str(number)).write_text(f"1 192.0.2.1 {count}\n")
+            options.append([*node_options(number, f"192.0.2.{number}"), "--map", str(folder / str(number))])
+            nodes.append(self.enterContext(LoneHomed(*options[-1])))
+        self.assertNotIn("is not in the map", nodes[1].omctl("join", nodes[0].token()).stderr)
+        self.assertIn("is not in the map of n1", nodes[2].omctl("join", nodes[0].token()).stderr)
+        (folder / "2").write_text("1 192.0.2.1 2\n")
+        nodes[1].restart(*options[1])
+        self.assertEqual(nodes[1].omctl("map", "current").stdout, "1 192.0.2.1 2\n")
+        wait_for("both", lambda: [state for *_, state in view_of(nodes[1])] == ["up", "up"])
+
+    def test_an_advertised_address_is_not_taken_for_the_machines_own(self) -> None:
+        options = *node_options(2, "127.0.0.2"), "--advertise", "192.0.2.9:9000"
+        node = self.enterContext(LoneHomed(*options))
+        (node.dir / "map").write_text("2 192.0.2.9 1\n")
+        self.assertIn("--advertise", node.omctl("map", "load", node.dir / "map", check=False).stderr)
+        node.omctl("leave")
+        node.restart(*options)
+        self.assertNotIn("no longer has the address", node.log())
 
     def test_discovery_follows_a_later_interface_and_a_later_key(self) -> None:
         nodes = [self.enterContext(LoneHomed(*node_options(n, f"0.0.0.0:700{n}"))) for n in (1, 2)]

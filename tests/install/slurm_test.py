@@ -120,6 +120,9 @@ class Slurm(unittest.TestCase):
         self.assertEqual(done.returncode, 7, done)
         self.slurm("srun -N 1 omctl slurm -- /nonexistent", 127)
 
+    def test_a_signal_to_omctl_alone_reaches_the_command(self) -> None:
+        self.slurm("srun -N 2 omctl slurm -- sh -c 'kill $PPID; exec sleep 600'", 143)
+
     def test_the_command_does_not_start_without_its_cluster(self) -> None:
         done = self.slurm("srun -N 2 omctl slurm --listen 127.0.0.1 -- echo started", 125)
         self.assertEqual(done.stdout, "")

@@ -48,9 +48,7 @@ int join_main(const cli::Words& words) {
   if (!answer->value("ok", false)) return refused(*answer);
   if (json) return 0;
   say_replaced_keys(answer->value("replaced_keys", ""));
-  if (field(*answer, "not_reached", false))
-    say_reason(fmt::format("no node has called back at {}; if a firewall blocks that port, open it, or no guest can come",
-                           text_field(*answer, "address")));
+  if (answer->contains("warning")) say_reason(text_field(*answer, "warning"));
   if (answer->contains("nodes"))
     print_line("node {} at {}; {} nodes are known", answer->value("id", 0), answer->value("address", ""),
                answer->value("nodes", 0));

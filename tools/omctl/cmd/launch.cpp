@@ -52,6 +52,8 @@ void announce() {
   close(fd);
 }
 
+bool can_library_reach_homed() { return (default_state_dir() + "/homed.sock").size() < sizeof sockaddr_un::sun_path; }
+
 // One of the list's nodes that are up. Nothing: `reason` says why there is none.
 std::optional<std::string> choose_node(Client& client, const std::string& list, std::string* reason) {
   const auto answer = client.ask({{"op", "nodes"}}, kPatience);
@@ -181,6 +183,9 @@ int launch(const Launch& launch, const cli::Words& command) {
     error = ETIMEDOUT;
   }
   std::string node = short_node_name(launch.node), problem;
+  if (client && !node.empty() && node != "home" && !can_library_reach_homed())
+    say_reason(fmt::format("the program starts here, because {} is too long for a socket's address; give homed a "
+                           "shorter OMIG_DIR or TMPDIR", default_state_dir()));
   if (client && !launch.node_list.empty()) node = choose_node(*client, launch.node_list, &problem).value_or("");
   // In a file or a pipe the line would change the program's output. Of a chosen node, homed says more below.
   const bool is_placed = !node.empty() || !launch.node_list.empty() || launch.job.locked.value_or(false);

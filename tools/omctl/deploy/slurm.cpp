@@ -12,6 +12,7 @@
 #include <poll.h>
 #include <sys/signalfd.h>
 #include <sys/socket.h>
+#include <sys/syscall.h>
 #include <unistd.h>
 
 #include <array>
@@ -69,6 +70,19 @@ class EndSignals {
     }
     Json message = json_from(line);
     return message.is_object() ? message : read_message(input);  // A site's prolog may print lines of its own.
+  }
+
+  // Returns the child's exit status. The terminal and Slurm signal it themselves, but `kill` and `timeout` may not.
+  int pass_on_until_end_of(pid_t child) const {
+    const Fd end(static_cast<int>(syscall(SYS_pidfd_open, child, 0)));
+    for (std::array<pollfd, 2> ready{{{fd_.get(), POLLIN, 0}, {end.get(), POLLIN, 0}}}; end && ready[1].revents == 0;) {
+      signalfd_siginfo signal{};
+      if (poll(ready.data(), ready.size(), -1) <= 0 || ready[0].revents == 0) continue;
+      if (read(fd_.get(), &signal, sizeof signal) != sizeof signal || signal.ssi_code == SI_KERNEL) continue;
+      if (const auto sender = read_stat(static_cast<pid_t>(signal.ssi_pid)); !sender || sender->name != "slurmstepd")
+        kill(child, static_cast<int>(signal.ssi_signo));
+    }
+    return wait_for_child(child);
   }
 
  private:
@@ -203,7 +217,7 @@ Expected<int> run_in_cluster(const std::string& dir, const std::string& listen, 
   setenv("OMIG_DIR", dir.c_str(), 1);
   Command command{canonical_path("/proc/self/exe"), "run", "--"};
   command.insert(command.end(), words.begin(), words.end());
-  return start_child(command, {}).transform(wait_for_child);
+  return start_child(command, {}).transform([&](pid_t child) { return signals.pass_on_until_end_of(child); });
 }
 
 int lead(const std::string& listen, const cli::Words& command) {

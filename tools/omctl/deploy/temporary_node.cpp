@@ -120,7 +120,10 @@ Expected<std::string> start_and_join(const std::string& dir, NodeOptions options
   options.address = own->address_text();
   return start_node(dir, options)
       .and_then([&] { return ask_node(dir, {{"op", "join"}, {"token", token}}, kAnswerTimeout); })
-      .transform([](const Json& answer) { return text_field(answer, "address"); });
+      .transform([](const Json& answer) {
+        if (answer.contains("warning")) say_reason(text_field(answer, "warning"));
+        return text_field(answer, "address");
+      });
 }
 
 Expected<> drain_node(const std::string& dir) {
