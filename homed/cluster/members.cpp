@@ -39,10 +39,11 @@ Json emptied(const Json& own, const Json& guests) {
   return {{"ok", true}, {"brought", own.value("moved", 0)}, {"sent", guests.value("moved", 0)}};
 }
 
-// A firewall that drops this node's port lets the join itself pass.
+// A firewall that drops this node's port lets the join itself pass. A member that has known this address may leave
+// the calls to this node for five seconds.
 awaitable<bool> wait_for_a_call(Daemon& d, const Peers& peers) {
   constexpr milliseconds kLook{20};
-  const i64 end_ms = now_ms() + 3'000;
+  const i64 end_ms = now_ms() + 7'000;
   asio::steady_timer timer(d.io);
   while (!peers.has_been_called() && now_ms() < end_ms) co_await net::pause(timer, kLook);
   co_return peers.has_been_called();
