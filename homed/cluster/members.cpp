@@ -288,6 +288,7 @@ awaitable<void> Members::wait_for_address() {
         peers_.listen_also(wanted.listen).empty()) {
       log("the network has changed, so other nodes are now told to use {}", wanted.listen.text());
       told = d_.config.listen = wanted.listen;
+      peers_.hosts().note_new_address();
       peers_.follow(wanted);
     }
     co_await net::pause(timer, kLook);

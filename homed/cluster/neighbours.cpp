@@ -88,6 +88,7 @@ void Neighbours::note_refusal(Endpoint peer, std::string text) {
 }
 
 void Neighbours::forget_outdated_problems() {
+  std::erase_if(refusing_, [&](const Endpoint& peer) { return !d_.problems.contains(peer); });
   std::erase_if(failed_incarnations_, [&](const auto& failed) {
     const auto problem = d_.problems.find(failed.first);
     if (problem == d_.problems.end() || problem->second.empty()) return true;

@@ -132,7 +132,7 @@ void Peers::follow(const cluster::Membership& membership) {
 awaitable<void> Peers::say_goodbye() {
   leaving_ = true;
   co_await neighbours_.say_goodbye();
-  leaving_ = false;
+  leaving_ = has_been_called_ = false;
 }
 
 awaitable<Json> Peers::introduce(Endpoint to, Endpoint as, bool may_be_copy) {

@@ -36,7 +36,7 @@ class Peers {
   void keep_trying(std::set<Endpoint> lost) { neighbours_.set_lost(std::move(lost)); }
 
   bool is_refused_by(const Endpoint& peer) const { return neighbours_.is_refused_by(peer); }
-  // Returns whether any member has got through to this homed's port.
+  // Returns whether any member has got through to this homed's port since it started or left a cluster.
   bool has_been_called() const { return has_been_called_; }
 
   // For a changed membership, in this order. Listens at another address; the old one is given up by `follow`. Empty:

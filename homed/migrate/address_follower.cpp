@@ -2,7 +2,6 @@
 #include "homed/migrate/address_follower.h"
 
 #include <map>
-#include <vector>
 
 namespace omig {
 namespace {
@@ -31,27 +30,21 @@ void AddressFollower::review() {
   }
 }
 
-// Any member can spread an address. So it counts only if the host answers there, and no longer at the former one.
+// Any member can spread an address, so it counts only if the host answers there.
 awaitable<void> AddressFollower::follow(std::string node, Endpoint announced) {
-  std::map<pid_t, HostAddress> outdated;
+  std::map<pid_t, Token> outdated;
   for (const auto& [pid, process] : d_.processes.all())
     if (process.where == Where::away && process.node == node && process.host != announced)
-      outdated[pid] = {process.host, process.token};
-  std::map<Endpoint, bool> is_given_up;  // Each former address is tried once, because its silence takes seconds.
-  for (const auto& [pid, former] : outdated) {
-    if (is_given_up.contains(former.at) && !is_given_up.at(former.at)) continue;
-    const HostAddress present{announced, former.token};
-    if (!co_await does_host_answer(d_.io, present, pid)) continue;
-    if (!is_given_up.contains(former.at)) {
-      const bool answers = co_await does_host_answer(d_.io, former, pid);
-      is_given_up[former.at] = !answers;
-      if (answers) continue;
-    }
-    if (d_.onlooker.ask({.look = Look::set_host, .pid = pid, .host = announced, .token = former.token}) != "1")
-      continue;
-    log("process {} now reaches {} at {} instead of {}", pid, node, announced.text(), former.at.text());
-    if (const auto process = d_.processes.all().find(pid); process != d_.processes.all().end())
-      process->second.idle_at_cpu_ns.reset();  // The next scan reads its anchor again.
+      outdated[pid] = process.token;
+  for (const auto& [pid, token] : outdated) {
+    const HostAddress host{announced, token};
+    if (!co_await does_host_answer(d_.io, host, pid)) continue;
+    const auto process = d_.processes.all().find(pid);
+    // A move writes to the anchor too.
+    if (process == d_.processes.all().end() || d_.moving.contains({d_.config.name, pid})) continue;
+    if (d_.onlooker.ask({.look = Look::set_host, .pid = pid, .host = announced, .token = token}) != "1") continue;
+    log("process {} now reaches {} at {}", pid, node, announced.text());
+    process->second.idle_at_cpu_ns.reset();  // The next scan reads its anchor again.
   }
   nodes_in_work_.erase(node);
 }

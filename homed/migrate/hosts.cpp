@@ -239,6 +239,17 @@ awaitable<void> Hosts::pass_source(Fd connection, Ticket ticket, Json request, J
   co_await send_to(host->socket, std::move(message));
 }
 
+void Hosts::note_new_address() {
+  constexpr i64 kFollowedWithinMs = 60'000;
+  address_is_new_until_ms_ = now_ms() + kFollowedWithinMs;
+}
+
+// Another node may just have had this address. The change may be so new that homed has not noticed it.
+bool Hosts::may_be_for_another_node(int connection) const {
+  const bool is_at_other_address = d_.config.listens_everywhere && local_endpoint(connection) != d_.config.listen;
+  return is_at_other_address || now_ms() < address_is_new_until_ms_;
+}
+
 // A deputy that comes back takes a record that it cannot open as the final word that its host is gone.
 awaitable<void> Hosts::pass_link(Fd connection, std::vector<u8> opening) {
   constexpr i64 kHostsReadyWithinMs = 2'000;
@@ -255,7 +266,8 @@ awaitable<void> Hosts::pass_link(Fd connection, std::vector<u8> opening) {
   if (found.destination) {
     const HostPtr host = hosts_.at(found.destination->host);
     co_await send_to(host->socket, link_message(std::move(connection), found.destination->visit, std::move(opening)));
-  } else if (hello.role == wire::Role::resume && found.is_certain && std::ranges::none_of(hosts_, is_unready)) {
+  } else if (hello.role == wire::Role::resume && found.is_certain && std::ranges::none_of(hosts_, is_unready) &&
+             !may_be_for_another_node(connection.get())) {
     const std::vector<u8> refusal(record_bytes(sizeof(wire::Resumed)));
     send(connection.get(), refusal.data(), refusal.size(), MSG_DONTWAIT | MSG_NOSIGNAL);
   }

@@ -37,6 +37,8 @@ class Hosts {
   Json ended_among(const Json& request) const;
   // Retires the hosts that are not needed any more, and bounds what they have stored. It is called often.
   void review(i64 now_ms);
+  // The network has given this node another address.
+  void note_new_address();
 
  private:
   struct Host;
@@ -50,6 +52,7 @@ class Hosts {
   bool add_visit(Host& host, const Json& message, std::set<i32> pids);
   Json admit(const HostPtr& host, const Json& message);
   awaitable<void> pass_wish(HostPtr host, Json wish);
+  bool may_be_for_another_node(int connection) const;
   bool fits(const Host& host) const;
   void retire(const HostPtr& host);
   void forget(const Host& host);
@@ -59,7 +62,7 @@ class Hosts {
   const Admission admission_;
   LinkRouter router_;
   std::map<pid_t, HostPtr> hosts_;
-  i64 swept_ms_ = 0;
+  i64 swept_ms_ = 0, address_is_new_until_ms_ = 0;
 };
 
 }  // namespace omig

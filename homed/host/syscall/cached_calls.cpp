@@ -228,6 +228,11 @@ bool reaches_other_descriptors(const Request& request) {
   return path == "/dev/stdin" || path.starts_with("/dev/fd/") || (path.starts_with("/proc/") && path.contains("/fd/"));
 }
 
+// No other call can do so through a descriptor that is only for reading.
+bool locks_exclusively(const Request& request) {
+  return request.row.nr == SYS_flock && (request.args[1] & LOCK_EX) != 0;
+}
+
 // Returns false if that takes a worker. The handler of mmap sees to it by itself.
 bool confirm_descriptors(Request& request, bool gives_away) {
   if (request.row.cached == Cached::map) return true;
@@ -235,31 +240,19 @@ bool confirm_descriptors(Request& request, bool gives_away) {
   for (size_t i = 0; i < request.args.size(); ++i)
     if (request.row.args.at(i).kind == ShapeKind::fd)
       if (const auto file = table_of(request).find(request.fd_arg(i)))
-        must_wait |= file->type == FileType::file && !table_of(request).is_confirmed(file);
+        must_wait |=
+            (file->type == FileType::file || locks_exclusively(request)) && !table_of(request).is_confirmed(file);
   if (must_wait && request.may_block) table_of(request).confirm(request.home);
   return !must_wait || request.may_block;
-}
-
-bool sets_lock(const Request& request) {
-  return request.row.nr == SYS_flock || has_command(request, SYS_fcntl, {F_SETLK, F_SETLKW, F_OFD_SETLK, F_OFD_SETLKW});
-}
-
-bool only_tries_lock(const Request& request) {
-  if (request.row.nr == SYS_flock) return (request.args[1] & (LOCK_NB | LOCK_UN)) == LOCK_NB;
-  const auto lock = has_command(request, SYS_fcntl, {F_SETLK, F_OFD_SETLK})
-                        ? request.read<struct flock>(request.args[2])
-                        : std::nullopt;
-  return lock && lock->l_type == F_RDLCK;
 }
 
 // Programs that lock a file which they only read often go on to rename or remove it. If another has just done so, it
 // has held the lock then, and a try fails. A later one succeeds, as it would once that holder had finished.
 bool has_lost_race_for_lock(Request& request) {
-  const bool only_tries = only_tries_lock(request);
   const auto file = table_of(request).find(request.fd_arg(0));
-  if (!file || file->type != FileType::file || !file->is_read_only()) return false;
-  request.guest().cache.note_contention(file->path);
-  return std::exchange(file->refuses_next_lock, false) && only_tries;
+  if (!file) return false;
+  if (file->has_name_of_open) request.guest().cache.note_contention(file->path);
+  return std::exchange(file->refuses_next_lock, false) && (request.args[1] & LOCK_NB) != 0;
 }
 
 // Returns the argument that is the target of such a call.
@@ -303,7 +296,8 @@ void announce(Request& request) {
     else
       call.closes(request.int_arg(0), last);
   }
-  if (sets_lock(request)) table.note_locks();
+  if (nr == SYS_flock || has_command(request, SYS_fcntl, {F_SETLK, F_SETLKW, F_OFD_SETLK, F_OFD_SETLKW}))
+    table.note_locks();
   if (has_command(request, SYS_fcntl, {F_SETFD}) || has_command(request, SYS_ioctl, {FIOCLEX, FIONCLEX}))
     table.set_closes_on_exec(request.fd_arg(0), std::nullopt);
 }
@@ -401,7 +395,7 @@ Verdict before_call(Request& request) {
   const char* const exclusion = why_cache_would_show(request);
   if (!confirm_descriptors(request, gives_away || exclusion != nullptr) || !hide_idle_deputies(request))
     return Verdict::needs_worker();
-  if (sets_lock(request) && has_lost_race_for_lock(request)) return Verdict::answer(-EWOULDBLOCK);
+  if (locks_exclusively(request) && has_lost_race_for_lock(request)) return Verdict::answer(-EWOULDBLOCK);
   if (gives_away) {
     cache.descriptors.note_sending();
     cache.descriptors.share_all();

@@ -60,8 +60,9 @@ class Reopens(OwnDisk):
     def test_the_first_lock_in_a_directory_is_not_granted_on_a_copy(self):
         for number in range(40):
             os.mkdir(f"queue{number}")
-            Path(f"queue{number}/f").touch()
-        self.native.run("import fcntl; held = [open(f'queue{n}/f') for n in range(40)]; names = ['f', 'g']",
+            (Path.mkdir if number % 2 else Path.touch)(Path(f"queue{number}/f"))
+        self.native.run("import fcntl; held = [os.open(f'queue{n}/f', os.O_RDONLY) for n in range(40)]",
+                        "names = ['f', 'g']",
                         "for each in held: fcntl.flock(each, fcntl.LOCK_EX)")
         self.native.send("while True:\n for n in range(40): os.rename(*(f'queue{n}/{name}' for name in names))\n"
                          " names.reverse(); time.sleep(0.01)")
