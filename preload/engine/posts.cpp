@@ -133,6 +133,11 @@ long skip_entries(u64 fd) {
   return got;
 }
 
+long renew_access_time(u64 fd, u64 offset) {
+  u8 byte = 0;
+  return sys(__NR_pread64, fd, addr(&byte), 1, offset);
+}
+
 long post_semaphore(wire::Access kind, u64 address) {
   const long before = kind == wire::Access::post_semaphore ? access_semaphore(kind, address) : -ENOSYS;
   return before == direct::kMostSemaphoreValue ? -EOVERFLOW : before;
@@ -162,6 +167,7 @@ long execute_posted(const PostedCall& call, const u8* bytes) {
     case wire::kPostReopen: return reopen(call, bytes);
     case wire::kPostDuplicate: return duplicate(a[0], a[1], a[2]);
     case wire::kPostSkipEntries: return skip_entries(a[0]);
+    case __NR_pread64: return renew_access_time(a[0], a[3]);
     case wire::kPostWarning: return warn(bytes, call.bytes);
     case wire::kPostRestrict: return restrict_relay(a[0], a[1]);
     case wire::kAccessCall: return post_semaphore(wire::Access{a[0]}, a[1]);

@@ -447,10 +447,10 @@ bool DescriptorTable::has_posting_writer(u64 inode) const {
          (closing_inodes_.contains(inode) || std::ranges::any_of(descriptors_, is_writer));
 }
 
-void DescriptorTable::post_mmap(const Locked& file, const wire::PostedCall& call) {
+void DescriptorTable::post_use(const Locked& file, const wire::PostedCall& call) {
   end_delegation();
   publish(file.file);
-  if (file->deferred) file->deferred->mmaps.push_back(call);
+  if (file->deferred && call.nr == SYS_mmap) file->deferred->mmaps.push_back(call);
   outbox_.post(call);
 }
 

@@ -130,7 +130,8 @@ class DescriptorTable {
   void delegate_name(std::string_view path, const struct stat& status, u64 knowledge);
   void delegate_directories(std::span<const Delegation::Directory* const> directories, u64 knowledge);
   void take_back();
-  void post_mmap(const Locked& file, const wire::PostedCall& call);
+  // Posts a call that needs home's descriptor, but does not change the file.
+  void post_use(const Locked& file, const wire::PostedCall& call);
   bool is_changed_since(const Locked& file, const Observation& seen) const;
   // Returns true if changes have been posted through a descriptor of that inode which may still be open.
   bool has_posted_to(u64 inode) const;

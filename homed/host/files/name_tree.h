@@ -51,6 +51,7 @@ struct NameNode {
   std::map<std::string, std::shared_ptr<NameNode>, std::less<>> children;
 
   NameContent content;
+  bool is_read_at_home = false;  // That has renewed its access time. It is used atomically, without the lock.
   bool is_prefetched = false;    // No guest has opened it since.
   bool is_only_at_home = false;  // This node has no copy of the file.
   BlockPool::Slots blocks;

@@ -33,6 +33,10 @@ bool duplicates(const Request& request);
 // name_calls.cpp
 // Finds an open file in the tree.
 Walk walk_to(Request& request, const FilePtr& file, Need need);
+// Cleaners remove the files that nobody has read for days. So home makes a read of its own if the access time of this
+// stable file is a day old, which is when the kernel renews it.
+bool is_access_time_due(const Request& request, const Walk& walk);
+void renew_access_time(Request& request, const FilePtr& file, const Walk& walk);
 Verdict unless_found(const Walk& walk);
 Verdict stat(Request& request);
 Verdict stat_file_system(Request& request);

@@ -76,6 +76,7 @@ Verdict copy(Request& request) {
   if (!walk.is_stable() || size > kMostBytes || *at > size) return Verdict::forward();
   const std::optional<std::string> bytes = read_rest(request, walk, *at, count);
   if (!bytes) return request.may_block ? Verdict::forward() : Verdict::needs_worker();
+  renew_access_time(request, source, walk);
 
   target.lock.lock();
   if (const int error = target->late_error_for_write(); error != 0) return Verdict::answer(-error);

@@ -160,8 +160,8 @@ long pin_file(const Request& request, const Mapping& mapping, const struct stat&
   const u64 access = plan.is_paged ? PROT_READ : PROT_NONE;
   const u64 flags = mapping.type() | MAP_FIXED_NOREPLACE;
   if (DescriptorTable& table = cached::table_of(request); plan.posted_for)
-    table.post_mmap(table.lock(plan.posted_for),
-                    {SYS_mmap, {at, plan.bytes, access, flags, request.args[4], plan.offset}});
+    table.post_use(table.lock(plan.posted_for),
+                   {SYS_mmap, {at, plan.bytes, access, flags, request.args[4], plan.offset}});
   else if (const long got = request.home.call(SYS_mmap, {at, plan.bytes, access, flags, mapping.fd, plan.offset});
            got != static_cast<long>(at))
     return got < 0 ? got : -ENOMEM;

@@ -251,7 +251,8 @@ Verdict open_here(Request& request, const PathArguments& arguments, const Walk& 
   const std::optional<HomeFd> fd = table_of(request).open(file, (flags & O_CLOEXEC) != 0);
   if (!fd) return Verdict::forward();
   Verdict verdict = Verdict::answer(fd->value);
-  if (is_file) delegate_file(request, *fd, walk, {.next_bytes = size + 1}, &verdict);
+  if (is_file && !is_access_time_due(request, walk))
+    delegate_file(request, *fd, walk, {.next_bytes = size + 1}, &verdict);
   return verdict;
 }
 

@@ -184,6 +184,7 @@ class ProtectedCall {
       const bool fits = file->type == Type::file && file->closes_at_once && !held_.is_empty() &&
                         !recovery_.is_new(request_.fd_arg(0));
       if (!fits || !held_.add(file->status, {SYS_close, {request_.args[0]}})) return std::nullopt;
+      guest_.protection.note_effect();  // Others may be waiting for the finished file, or for its lock.
       return Verdict::answer(-held_.take_error(file->status));
     }
     if (const int error = held_.take_error(file->status); error != 0) return Verdict::answer(-error);

@@ -3,6 +3,8 @@
 #include <sys/random.h>
 #include <sys/syscall.h>
 
+#include "homed/host/coherence/copy_checks.h"
+#include "homed/host/process/recovery.h"
 #include "homed/host/syscall/buffers.h"
 #include "homed/host/syscall/cached_calls.h"
 #include "homed/host/syscall/grants.h"
@@ -84,6 +86,25 @@ u64 bytes_ahead(const OpenFile& file, u64 wanted) {
 
 }  // namespace
 
+// Under protection an older engine would take the read for an effect.
+bool is_access_time_due(const Request& request, const Walk& walk) {
+  constexpr i64 kDay_s = 24 * 3'600;
+  return !std::atomic_ref(walk.node->is_read_at_home).load() && walk.attributes.is_shared == 0 &&
+         !is_installed_file(walk.node->path) &&
+         walk.attributes.status.stx_atime.tv_sec <= seconds_at_home(request.guest()) - kDay_s &&
+         recovery_of(request.guest()) == nullptr;
+}
+
+// A read at the end needs no disk.
+void renew_access_time(Request& request, const FilePtr& file, const Walk& walk) {
+  if (!is_access_time_due(request, walk)) return;
+  const auto locked = table_of(request).lock(file);
+  if (file->numbers.empty() || (file->flags & O_NOATIME) != 0) return;
+  std::atomic_ref(walk.node->is_read_at_home).store(true);
+  const auto fd = static_cast<u64>(file->numbers.front());
+  table_of(request).post_use(locked, {SYS_pread64, {fd, 0, 0, walk.attributes.status.stx_size}});
+}
+
 Verdict read(Request& request) {
   Transfer transfer(request);
   const bool moves = !transfer.offset();
@@ -136,6 +157,7 @@ Verdict read(Request& request) {
                                        : request.row.nr == SYS_read && range.ahead != 0;
   if (delegates && needs_worker_to_delegate(request)) return Verdict::needs_worker();
   Verdict verdict = read_stable(request, file.file, walk.node, range, transfer);
+  if (verdict.kind == Verdict::Kind::answer) renew_access_time(request, file.file, walk);
   if (delegates && verdict.kind == Verdict::Kind::answer)
     delegate_file(request, request.fd_arg(0), walk, {range, wanted, keeps_seeking}, &verdict);
   return verdict;

@@ -426,6 +426,20 @@ class Times(Case):
         if self.same(*looks) == before:
             self.skipTest("this file system keeps no access times")
 
+    def test_an_old_access_time_follows_its_reads(self) -> None:
+        """Cleaners remove what has not been read for days."""
+        names = [f"d/{number}" for number in range(60)]
+        for name in names:
+            Path(name).write_text("text")
+            os.utime(name, (1000, 2000))
+        self.native.run("cat('d/0')")
+        if os.stat("d/0").st_atime == 1000:
+            self.skipTest("this file system keeps no access times")
+        self.away.run("[os.close(os.open(f'd/{n}', os.O_RDONLY)) for n in range(50, 60)]",
+                      "[cat(f'd/{n}') for n in range(1, 40)]",
+                      "os.sendfile(os.open('copy', os.O_WRONLY | os.O_CREAT), os.open('d/40', os.O_RDONLY), 0, 4)")
+        self.assertEqual([name for name in names if os.stat(name).st_atime > 1000], names[:41])
+
     def assert_never_newer(self, finish: str, clean_up: str) -> None:
         self.once("def is_newer(writes):\n"
                   " f = os.open('saved', os.O_WRONLY | os.O_CREAT | os.O_TRUNC)\n"
