@@ -211,7 +211,8 @@ Json Members::revoke(const Json& request) {
   constexpr size_t kDigits = 32;
   u8 ignored[kDigits / 2];
   const bool is_self = node == d_.config.name || node == std::to_string(d_.config.id);
-  const std::string fingerprint = seen != nullptr ? seen->entry.identity : is_self ? d_.credentials.fingerprint() : node;
+  const std::string fingerprint =
+      seen != nullptr ? seen->entry.identity : is_self ? d_.credentials.fingerprint() : node;
   if (!hex_decode(fingerprint, ignored, sizeof ignored))
     return refusal(
         fmt::format("no node {} is known here; give a name from omctl nodes, or the node's fingerprint", node),

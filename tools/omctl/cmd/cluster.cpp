@@ -51,7 +51,8 @@ int invite(const nlohmann::json& request, bool json) {
   print_line("{}", answer->value("token", ""));
   if (answer->contains("name"))
     print_error_line("it admits {} node{} (--uses), and is valid until `omctl cluster revoke --token {}`",
-                     answer->value("uses", 0), answer->value("uses", 0) == 1 ? "" : "s", shell_word(answer->value("name", "")));
+                     answer->value("uses", 0), answer->value("uses", 0) == 1 ? "" : "s",
+                     shell_word(answer->value("name", "")));
   else
     print_error_line("run `omctl join TOKEN` on the new node within {} s", answer->value("seconds", 0));
   if (answer->value("address", "").starts_with("127."))
