@@ -148,7 +148,8 @@ class ClusterUp(unittest.TestCase):
             directory = next(node["dir"] for node in self.up("pc2 pc3")["nodes"] if node["host"] == "pc2")
             pid = support.Node(directory).ask("ping")["pid"]
             if not keeps_directory:
-                shutil.rmtree(directory)
+                os.rename(directory, directory + "-gone")  # Otherwise homed may write to it during its removal.
+                shutil.rmtree(directory + "-gone")
                 self.assertIn(f"kill {pid} there", self.hosts.shell("omctl cluster down pc2", 1).stderr)
             self.kill_homed(pid)
             self.hosts.shell("omctl cluster down pc2")
