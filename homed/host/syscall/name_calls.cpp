@@ -400,7 +400,9 @@ void after_open(Request& request, HomeFd fd) {
   const auto version = [](const struct stat& s) {
     return std::tuple(s.st_dev, s.st_ino, s.st_mode, s.st_nlink, s.st_size, s.st_ctim.tv_sec, s.st_ctim.tv_nsec);
   };
-  request.is_quiet = opening.expected.is_stable() && opening.expected.attributes.is_shared == 0 &&
+  // With times in whole seconds, a new file may have the inode and all else of the one that it has replaced.
+  const bool is_version_unique = file->status.st_ctim.tv_nsec != 0 || opening.expected.attributes.is_settled != 0;
+  request.is_quiet = opening.expected.is_stable() && opening.expected.attributes.is_shared == 0 && is_version_unique &&
                      version(file->status) == version(stat_of(opening.expected.attributes.status));
   file->note_described(request.asked.answered(request.is_quiet ? 0 : 1));
   if (opening.expected.node) file->path = opening.expected.node->path;
