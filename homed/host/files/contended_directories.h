@@ -7,28 +7,27 @@
 #include <deque>
 #include <mutex>
 #include <string>
-#include <string_view>
+
+#include "homed/host/fileserver/name_protocol.h"
 
 namespace omig::host {
 
 class ContendedDirectories {
  public:
   // Both take the canonical path of an entry.
-  void add_parent_of(std::string_view path) {
+  void add_parent_of(const std::string& path) {
     constexpr size_t kMost = 64;
     const std::lock_guard lock(mutex_);
-    std::erase(latest_, parent_of(path));
-    latest_.emplace_front(parent_of(path));
+    std::erase(latest_, directory_of(path));
+    latest_.push_front(directory_of(path));
     if (latest_.size() > kMost) latest_.pop_back();
   }
-  bool has_parent_of(std::string_view path) const {
+  bool has_parent_of(const std::string& path) const {
     const std::lock_guard lock(mutex_);
-    return std::ranges::contains(latest_, parent_of(path));
+    return !latest_.empty() && std::ranges::contains(latest_, directory_of(path));
   }
 
  private:
-  static std::string_view parent_of(std::string_view path) { return path.substr(0, path.rfind('/')); }
-
   mutable std::mutex mutex_;
   std::deque<std::string> latest_;
 };

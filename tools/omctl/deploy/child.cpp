@@ -4,6 +4,7 @@
 #include <fmt/format.h>
 #include <spawn.h>
 #include <sys/mman.h>
+#include <sys/syscall.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
@@ -41,6 +42,8 @@ Expected<pid_t> start_child(const Command& command, const Streams& streams, Proc
   if (code != 0) return failure(fmt::format("cannot run {}: {}", command[0], error_text(code)));
   return pid;
 }
+
+Fd pidfd_of(pid_t pid) { return Fd(static_cast<int>(syscall(SYS_pidfd_open, pid, 0))); }
 
 int wait_for_child(pid_t pid) {
   int status = 0;

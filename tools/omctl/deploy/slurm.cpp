@@ -12,7 +12,6 @@
 #include <poll.h>
 #include <sys/signalfd.h>
 #include <sys/socket.h>
-#include <sys/syscall.h>
 #include <unistd.h>
 
 #include <array>
@@ -74,7 +73,7 @@ class EndSignals {
 
   // Returns the child's exit status. The terminal and Slurm signal it themselves, but `kill` and `timeout` may not.
   int pass_on_until_end_of(pid_t child) const {
-    const Fd end(static_cast<int>(syscall(SYS_pidfd_open, child, 0)));
+    const Fd end = pidfd_of(child);
     for (std::array<pollfd, 2> ready{{{fd_.get(), POLLIN, 0}, {end.get(), POLLIN, 0}}}; end && ready[1].revents == 0;) {
       signalfd_siginfo signal{};
       if (poll(ready.data(), ready.size(), -1) <= 0 || ready[0].revents == 0) continue;

@@ -62,8 +62,6 @@ Expected<> check_kernel() {
   return {};
 }
 
-Fd pidfd_of(pid_t pid) { return Fd(static_cast<int>(syscall(SYS_pidfd_open, pid, 0))); }
-
 void signal_and_wait(const Fd& process, int signal) {
   constexpr int kEndTimeout_ms = 10'000;
   pollfd end{process.get(), POLLIN, 0};
