@@ -196,6 +196,7 @@ host_sources = files(
   'migrate/broker_orders.cpp',
   'fileserver/confinement.cpp',
   'memory/protected_parts.cpp',
+  'ptrace/cut_copy.cpp',
 )
 host_needs = [cluster_dep, syscalls_dep, image_dep, link_dep, ring_dep, workers_dep, reasons_dep, fmt_dep, json_dep, crypto_dep,
   seccomp_dep, thread_dep, lz4_dep, zydis_dep, monitor_dep, mfs_dep, client_dep]

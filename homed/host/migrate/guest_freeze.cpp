@@ -36,7 +36,7 @@ Expected<> await_stops(Guest& guest) {
       if (thread->trace.group_stopped) return failure(ErrorCode::stopped, kStopped);
       all = false;
       if (interrupted.insert(thread->tid).second) thread->interrupt();
-      guest.signals->abort_call(*thread);
+      if (!thread->copies_file) guest.signals->abort_call(*thread);
     }
     guest.signals->deferred_results().end();
     if (all) return {};

@@ -215,6 +215,7 @@ class GuestThread : public std::enable_shared_from_this<GuestThread> {
   std::atomic<bool> signal_queued = false;  // A signal for this thread alone may still be pending.
 
   // The system-call server uses these.
+  std::atomic<bool> copies_file = false;   // A freeze waits for its call at home, as it does for a write to a file.
   std::atomic<bool> awaits_reply = false;  // The event loop waits for its deputy.
   std::shared_ptr<const Fd> mapped_copy;   // It keeps the file that it has just mapped until its next call.
   rusage usage{};                          // This is what RUSAGE_THREAD said last, at usage_since.

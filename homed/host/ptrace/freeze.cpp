@@ -17,6 +17,7 @@
 #include <thread>
 
 #include "homed/host/ptrace/call_watch.h"
+#include "homed/host/ptrace/cut_copy.h"
 #include "homed/host/ptrace/parked.h"
 #include "homed/host/ptrace/proc.h"
 #include "homed/host/ptrace/restarted_call.h"
@@ -163,6 +164,7 @@ Expected<bool> FrozenProcess::poll_stop(pid_t tid) {
     if (WSTOPSIG(status) != SIGTRAP) return failure(ErrorCode::stopped, kStopped);
     stopped_ns_[index] = monotonic_ns();
     repeat_cut_generation(tid, true);
+    repeat_cut_copy(pid_, tid);
     return true;
   }
   // About to take a signal: it takes it, and stops before the handler's first instruction. (Held back here it would

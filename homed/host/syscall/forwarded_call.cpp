@@ -54,6 +54,17 @@ bool writes_to_pipe(const Request& request) {
   return request.file && cached::table_of(request).lock(request.file)->type == OpenFile::Type::pipe;
 }
 
+// An abort would end such a copy with the count so far, which natively only a signal does. Returns nothing if it takes
+// a worker to find out.
+std::optional<bool> copies_to_file(Request& request) {
+  if (request.row.nr != SYS_sendfile) return request.row.nr == SYS_copy_file_range;
+  const OpenFile::Type type = request.file ? cached::table_of(request).lock(request.file)->type : OpenFile::Type{};
+  if (type != OpenFile::Type::unknown) return type == OpenFile::Type::file;
+  if (!request.may_block) return std::nullopt;
+  struct stat target{};
+  return request.home.stat(request.fd_arg(0), &target) >= 0 && S_ISREG(target.st_mode);
+}
+
 // Returns true if SIGTTIN or SIGTTOU has any effect when the thread uses its terminal in the background.
 bool takes(int signal, const GuestThread& thread) {
   const auto masks = thread.masks();
@@ -97,6 +108,9 @@ Verdict ForwardedCall::keep_progress(Verdict verdict) {
 
 Verdict ForwardedCall::prepare() {
   if (cut_.done_bytes != 0 && has_lost_descriptor(request_)) return Verdict::answer(static_cast<i64>(cut_.done_bytes));
+  const std::optional<bool> copies_file = copies_to_file(request_);
+  if (!copies_file) return Verdict::needs_worker();
+  thread_.copies_file = *copies_file;
   std::array<u64, 6> args = request_.args;
   const syscalls::DataPart part{is_rest_of_vector() ? cut_.done_bytes : 0, bytes_per_piece(request_)};
   if (transfers_all(request_.row.nr, args.data())) {

@@ -112,6 +112,7 @@ void SyscallServer::begin(const seccomp_notif& notification) {
   restart.eintr_ok = restart.waits_here = false;
   thread->call.set_mask(std::nullopt);
   thread->mapped_copy.reset();
+  thread->copies_file = false;
   thread->guest->home_watch.note_call();
   const syscalls::Row* const row = syscalls::find(static_cast<u32>(notification.data.nr));
   if (row != nullptr)

@@ -29,6 +29,24 @@ class Copies(Case):
                     step = copy.format(count=count, at=at)
                     self.once("pair('in')", "os.write(target, b'head')", step, step, *STATE)
 
+    def test_moves_do_not_cut_one_short(self):
+        size = 48 << 20
+        Path("in").write_bytes(os.urandom(size))
+        self.away.run("libc = ctypes.CDLL(None)",
+                      "def at_offsets():\n a, b = ctypes.c_long(), ctypes.c_long()\n"
+                      f" return libc.copy_file_range(source, ctypes.byref(a), target, ctypes.byref(b), {size}, 0), a, b",
+                      "def results(copy):\n while not os.path.exists('over'):\n"
+                      "  pair('in'); yield repr((copy(), os.lseek(source, 0, 1), os.fstat(target).st_size))\n"
+                      "  os.close(source), os.close(target)")
+        steps = [each.format(count=size, at=None) for each in COPIES] + ["at_offsets()"]
+        for step in steps:
+            self.away.send(f"len(set(results(lambda: {step})))", "cat(name) == cat('in')")
+            for node in ["home", "node3", "node2"] * 3:
+                self.away.move(node)
+            Path("over").touch()
+            self.assertEqual(self.away.receive(), ["1", "True"], step)
+            Path("over").unlink()
+
     def test_an_offset_in_memory_moves(self):
         self.once("libc = ctypes.CDLL(None, use_errno=True)", "at = ctypes.c_long(1)", "pair()",
                   "libc.sendfile(target, source, ctypes.byref(at), 2), at",
