@@ -93,6 +93,20 @@ class DescriptorTable {
              other.status.st_dev == file->status.st_dev;
     });
   }
+  // Returns true if no descriptor is missing from the table, and all pass this test.
+  bool are_all(const auto& test) const {
+    const std::lock_guard lock(mutex_);
+    return known_below_ > 0 && changes_at_home_ == 0 &&
+           std::ranges::all_of(descriptors_, [&](const auto& each) { return test(*each.second.file); });
+  }
+  // FUSE and NFS keep a removed file under a hidden name, whose end at the last close raises no event. So the closes
+  // of what is open on a server go home from now on, and are news.
+  void note_removal() {
+    const std::lock_guard lock(mutex_);
+    for (const auto& [number, descriptor] : descriptors_)
+      if (OpenFile& file = *descriptor.file; file.type == OpenFile::Type::file && !file.is_local && !file.setting)
+        file.closes_at_once = false;
+  }
   // Threads that open files by turns would keep each other going home, so they wait until the numbers can be given out
   // here again. It returns false if it would have to block.
   bool await_prompt_changes(bool may_block);

@@ -269,6 +269,7 @@ std::optional<size_t> pipe_that_gets_pieces(u32 nr) {
 // Tells the table what home may do to it.
 void announce(Request& request) {
   constexpr std::array kOpening{Cached::open, Cached::opens_file, Cached::opens_object, Cached::opens_pair};
+  constexpr std::array<u32, 5> kRemovals{SYS_unlink, SYS_unlinkat, SYS_rename, SYS_renameat, SYS_renameat2};
   DescriptorTable& table = table_of(request);
   DescriptorTable::HomeCall& call = request.at_home.emplace(table);
   const Cached kind = request.row.cached;
@@ -296,6 +297,7 @@ void announce(Request& request) {
     else
       call.closes(request.int_arg(0), last);
   }
+  if (std::ranges::contains(kRemovals, nr)) table.note_removal();
   if (nr == SYS_flock || has_command(request, SYS_fcntl, {F_SETLK, F_SETLKW, F_OFD_SETLK, F_OFD_SETLKW}))
     table.note_locks();
   if (has_command(request, SYS_fcntl, {F_SETFD}) || has_command(request, SYS_ioctl, {FIOCLEX, FIONCLEX}))

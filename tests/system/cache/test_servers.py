@@ -172,6 +172,14 @@ class FileServers(Cached):
             self.assertEqual(Path("m/d/f").read_text(), "longer" + 100 * "x")
 
     if not USES_NFS:
+        def test_a_hidden_name_ends_with_the_last_close(self) -> None:
+            self.mount()
+            self.await_cached("cat('m/d/f')")
+            # FUSE hears of the close a moment later, natively too. That pause is no news.
+            step = ("f = os.open('m/d/f', 0); os.unlink('m/d/f'); hidden = [os.listdir('m/d') for _ in range(3)]; "
+                    "os.close(f); time.sleep(0.1); left = os.listdir('m/d')")
+            self.assertEqual(self.away.run(step, "len(hidden[-1]), left"), ["None", "(1, [])"])
+
         def test_files_that_bypass_the_page_cache_are_read_at_home(self) -> None:
             self.mount("direct_io")
             self.assertGreater(self.away.calls_home_for("[cat('m/d/f') for _ in range(20)]"), 40)
