@@ -142,6 +142,7 @@ enum class Cached : u8 {
   make_directory,
   get_xattr,
   list_xattrs,
+  alarm,
   // These go home.
   sync,                  // It reports the failure of a posted write.
   opens_file,            // Its result is a new descriptor.

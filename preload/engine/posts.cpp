@@ -150,6 +150,11 @@ long set_child_action(const PostedCall& call, const u8* bytes) {
   return set_action_if_other(kSigchld, action);
 }
 
+long set_alarm(const PostedCall& call, const u8* setting) {
+  constexpr u64 kRealTime = 0, kSettingBytes = 32;
+  return call.bytes == kSettingBytes ? sys(__NR_setitimer, kRealTime, addr(setting), 0) : -EINVAL;
+}
+
 // The program could otherwise reach beyond its rules through this thread, whose memory it shares.
 long restrict_relay(u64 ruleset, u64 flags) {
   constexpr u64 kSetNoNewPrivileges = 38, kRestrictSelf = 446;
@@ -172,6 +177,7 @@ long execute_posted(const PostedCall& call, const u8* bytes) {
     case wire::kPostRestrict: return restrict_relay(a[0], a[1]);
     case wire::kAccessCall: return post_semaphore(wire::Access{a[0]}, a[1]);
     case __NR_rt_sigaction: return set_child_action(call, bytes);
+    case __NR_setitimer: return set_alarm(call, bytes);
     case __NR_utimensat: return sys(call.nr, a[0], 0, addr(bytes), 0);
     case __NR_close:
     case __NR_dup3:

@@ -121,6 +121,8 @@ constexpr CacheClass kCacheClasses[] = {
     {"test_signals.py", "Stops", "5"},
     {"test_late_links.py", "LateLinks"},
     {"test_wakeups.py", "Wakeups"},
+    {"test_probes.py", "Probes"},
+    {"test_probes.py", "Alarms"},
     {"test_mounts.py", "Mounts"},
     {"test_mappings.py", "GrownMappings"},
     {"test_mappings.py", "Refusals"},

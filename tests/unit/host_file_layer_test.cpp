@@ -144,13 +144,13 @@ TEST_F(FileLayerTest, ACallThatMayWaitLongHoldsUpNoOther) {
   for (const bool is_posted : {true, false}) {
     const u64 batch = outbox.post({SYS_umask}, {}, {}, kLong);
     std::thread sender(std::exchange(worker, nullptr));
-    outbox.call_when_due([] {}, kLong);
+    outbox.call_when_due(this, [] {}, kLong);
     EXPECT_EQ(outbox.post({SYS_umask}, {}, {}, kLong), batch);
     EXPECT_FALSE(outbox.is_done(batch));
     if (is_posted)
       outbox.post({SYS_umask});
     else
-      outbox.call_when_due([] {});
+      outbox.call_when_due(this, [] {});
     sender.join();
     EXPECT_TRUE(outbox.is_done(batch));
   }

@@ -210,7 +210,7 @@ bool DescriptorTable::set_closes_on_exec(HomeFd fd, std::optional<bool> closes) 
 }
 
 void DescriptorTable::publish_within(std::chrono::milliseconds delay) {
-  outbox_.call_when_due([this] { publish_overdue(); }, delay);
+  outbox_.call_when_due(this, [this] { publish_overdue(); }, delay);
 }
 
 void DescriptorTable::hold_back(const FilePtr& file) {

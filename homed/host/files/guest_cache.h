@@ -4,6 +4,8 @@
 
 #include "homed/host/files/contents.h"
 #include "homed/host/files/descriptor_table.h"
+#include "homed/host/files/held_alarm.h"
+#include "homed/host/files/idle_probes.h"
 #include "homed/host/files/kernel_settings.h"
 #include "homed/host/files/name_client.h"
 #include "homed/host/files/number_locks.h"
@@ -40,6 +42,7 @@ class GuestCache {
   // Sends all that the guest takes for done. Returns what the fence before a thread's next frame waits for, or 0.
   u64 flush(bool may_block) {
     descriptors.publish_all();
+    alarm.publish();
     return outbox.flush(may_block);
   }
   // Waits until home has done it, for what does not go through the deputy.
@@ -84,11 +87,14 @@ class GuestCache {
   KernelSettings kernel_settings;
   Outbox outbox;
   DescriptorTable descriptors{outbox, [this](const std::string& path) { note_contention(path); }};
+  HeldAlarm alarm{outbox};
+  IdleProbes probes;
   NumberLocks number_locks;
   SearchPath search_path{names, descriptors};
   std::atomic<u64> joins = 0;  // So many have begun.
   // So many calls have gone home that a join might have saved, and the next join is due at that count.
   std::atomic<u64> avoidable_calls = 0, join_due_at = 2;
+  std::atomic<u64> avoidable_probes = 0, probes_join_due_at = 2;
   // The same for trapped calls that a delegation area might have saved.
   std::atomic<u64> delegable_calls = 0, delegation_due_at = 16;
   std::mutex umask_mutex;

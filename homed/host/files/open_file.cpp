@@ -46,6 +46,7 @@ void FileFacts::identify(const struct stat& as, u32 open_flags) {
     default: type = is_memory_device(3) ? Type::null : Type::other;
   }
   is_no_terminal |= type != Type::other;
+  has_events_from_home |= type != Type::other || S_ISCHR(as.st_mode) || (flags & O_PATH) != 0;
   closes_at_once |=
       (type != Type::other && type != Type::file) || is_path_of_directory() || yields_zeros() || yields_random_bytes();
 }
@@ -53,6 +54,9 @@ void FileFacts::identify(const struct stat& as, u32 open_flags) {
 void OpenFile::take_report(const HomeDescriptor& found, std::string_view found_path) {
   identify({.st_dev = found.device, .st_ino = found.inode, .st_mode = found.mode, .st_rdev = found.special_device},
            found.flags);
+  constexpr std::array<std::string_view, 3> kPlainObjects{"anon_inode:[eventfd]", "anon_inode:[eventpoll]",
+                                                          "anon_inode:[pidfd]"};
+  has_events_from_home |= S_ISSOCK(found.mode) || std::ranges::contains(kPlainObjects, found_path);
   described = {};
   is_created = false;  // Its owner is not known any more.
   if (found_path.starts_with('/') && !deferred) path = found_path;

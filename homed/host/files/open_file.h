@@ -31,6 +31,8 @@ struct FileFacts {
   bool is_plain = false;        // Reading and seeking have no effect, unlike in /proc, /sys and some of FUSE.
   bool closes_at_once = false;  // Its close can neither fail nor block.
   bool is_no_terminal = false;
+  // It is known to be no timerfd, signalfd or inotify, which become ready by time or by what the guest does here.
+  bool has_events_from_home = false;
   bool knows_file_system = false;
   bool is_local = false;        // It is on no server and not in /proc, so it cannot be polled.
   bool lacks_reflinks = false;  // Its file system cannot share blocks between files.

@@ -52,16 +52,16 @@ u64 Outbox::post(wire::PostedCall call, std::span<const u8> bytes, const std::sh
   return last_;
 }
 
-void Outbox::call_when_due(std::function<void()> prepare, std::chrono::milliseconds within) {
+void Outbox::call_when_due(const void* owner, std::function<void()> prepare, std::chrono::milliseconds within) {
   const std::lock_guard lock(mutex_);
-  prepare_due_ = std::min(prepare_ ? prepare_due_ : Clock::time_point::max(), Clock::now() + within);
-  prepare_ = std::move(prepare);
+  prepare_due_ = std::min(prepare_.empty() ? Clock::time_point::max() : prepare_due_, Clock::now() + within);
+  prepare_[owner] = std::move(prepare);
   wake_worker();
 }
 
 // Sealed batches do not count, because they are sent at once.
 Outbox::Clock::time_point Outbox::next_due() const {
-  return std::min(prepare_ ? prepare_due_ : Clock::time_point::max(),
+  return std::min(prepare_.empty() ? Clock::time_point::max() : prepare_due_,
                   sealed_ < last_ ? batches_.back().due : Clock::time_point::max());
 }
 
@@ -92,12 +92,12 @@ void Outbox::send_up_to(Lock& lock, u64 number) {
 
 void Outbox::send_when_due() {
   Lock lock(mutex_);
-  while (!is_closed_ && (prepare_ || sent_ < last_)) {
+  while (!is_closed_ && (!prepare_.empty() || sent_ < last_)) {
     if (worker_wakes_at_ = next_due(); Clock::now() < worker_wakes_at_) {
       sent_ < sealed_ ? send_up_to(lock, sealed_) : void(due_.wait_until(lock, worker_wakes_at_));
       continue;
     }
-    if (const std::function<void()> prepare = std::exchange(prepare_, nullptr)) {
+    for (const auto& [owner, prepare] : std::exchange(prepare_, {})) {
       lock.unlock();
       prepare();
       lock.lock();

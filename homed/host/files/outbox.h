@@ -47,8 +47,9 @@ class Outbox {
   // Returns the number of its batch.
   u64 post(wire::PostedCall call, std::span<const u8> bytes = {}, const std::shared_ptr<LateError>& late = {},
            std::chrono::milliseconds within = kSoon);
-  // Has `prepare` called once, without a lock, at the latest before the next batch that is sent for its age.
-  void call_when_due(std::function<void()> prepare, std::chrono::milliseconds within = kSoon);
+  // Has `prepare` called once, without a lock, at the latest before the next batch that is sent for its age. It takes
+  // the place of an earlier one of that owner.
+  void call_when_due(const void* owner, std::function<void()> prepare, std::chrono::milliseconds within = kSoon);
   // Sends everything now, or has a worker do that. Returns the number for a fence, or 0 if home has done it all.
   u64 flush(bool may_block);
   // The guest's later writes tell home which signals would kill it.
@@ -100,7 +101,7 @@ class Outbox {
   u64 sent_ = done_, sealed_ = done_, last_ = done_, last_write_ = 0;
   size_t most_batches_ = kUsualBacklog;
   bool is_sending_ = false, has_worker_ = false;
-  std::function<void()> prepare_;
+  std::map<const void*, std::function<void()>> prepare_;
   Clock::time_point prepare_due_, worker_wakes_at_;
   std::set<std::shared_ptr<LateError>> failed_;
 };

@@ -148,6 +148,7 @@ Verdict answer_here(Request& request) {
     case Cached::constant:
     case Cached::limit: return constant(request);
     case Cached::umask: return umask(request);
+    case Cached::alarm: return alarm(request);
     case Cached::local_first: return handlers_of(request.row.handler).before(request);
     default: break;
   }
@@ -305,12 +306,15 @@ void announce(Request& request) {
 }
 
 void enter_numbers(Request& request, i64 result) {
+  constexpr std::array<u32, 6> kRaisedHere{SYS_timerfd_create, SYS_signalfd,      SYS_signalfd4,
+                                           SYS_inotify_init,   SYS_inotify_init1, SYS_fanotify_init};
   const Cached kind = request.row.cached;
   const u32 nr = request.row.nr;
   const auto enter = [&](i64 fd, mode_t type, u32 flags = 0) {
     const auto file = std::make_shared<OpenFile>();
     if (type != 0) file->identify({.st_mode = type}, flags);
     file->knows_flags = type == S_IFIFO;
+    file->has_events_from_home = type != 0 && !std::ranges::contains(kRaisedHere, nr);
     file->is_new_unix_socket = nr == SYS_socket && request.int_arg(0) == AF_UNIX;
     if (type == S_IFIFO || file->is_new_unix_socket || nr == SYS_eventfd2) file->sharing = Sharing::none;
     request.at_home->has_opened(home_fd(fd), file);
@@ -389,6 +393,7 @@ Verdict before_call(Request& request) {
   const DescriptorTable::LocalCall call(cache.descriptors, keeps_reading);
   request.knowledge = cache.news().knowledge();
   Verdict verdict = answer_here(request);
+  if (verdict.kind == Verdict::Kind::forward && request.guest().can_post()) verdict = repeat_probe(request);
   if (verdict.kind != Verdict::Kind::forward) return verdict;
   if (!request.may_block && has_command(request, SYS_ioctl, {FS_IOC_SETFLAGS})) return Verdict::needs_worker();
   if (keeps_reading) cache.descriptors.take_back();
@@ -424,6 +429,7 @@ i64 after_call(Request& request, i64 result) {
   if (result == -ENOSPC || result == -EDQUOT) cache.descriptors.revoke_credit();
   if (request.file) cache.descriptors.collect_writes();  // Without credit the channel closes.
   after_constant(request, result);
+  if (!request.probe.empty()) after_probe(request, result);
   if (const size_t resource = request.row.nr == SYS_prlimit64 ? 1 : 0;
       kind == Cached::limit && request.args.at(resource + 1) != 0) {
     cache.descriptors.revoke_credit();

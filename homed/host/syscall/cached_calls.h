@@ -67,6 +67,13 @@ Verdict close(Request& request);
 // poll_calls.cpp
 Verdict poll_file(Request& request);
 
+// probe_calls.cpp
+Verdict repeat_probe(Request& request);
+void after_probe(Request& request, i64 result);
+
+// alarm_calls.cpp
+Verdict alarm(Request& request);
+
 // wakeup_calls.cpp
 Verdict await_events(Request& request);
 // Returns true for a `read` or `write` that belongs to one of the next two.

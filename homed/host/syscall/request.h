@@ -39,6 +39,7 @@ struct Request {
   std::shared_ptr<void> cwd_change;
   Observation asked;
   std::optional<AnswerKey> answer_key;  // Home's answer is kept under this.
+  IdleProbes::Key probe;                // This is empty unless the call is one.
   bool path_exists = false;             // The name cache has found the program that it executes.
   bool may_open_proc_file = false;      // Its result may be a descriptor for ProcFiles.
   i64 result_at_home = 0;               // This differs from its result if the output could not be written.
