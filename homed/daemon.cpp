@@ -93,7 +93,7 @@ std::string unknown_node(const std::string& given) {
 
 bool speaks_with_us(const Daemon& d, const cluster::NodeEntry& node) {
   const auto problem = d.problems.find(node.endpoint);
-  return problem == d.problems.end() || problem->second.empty();
+  return problem == d.problems.end() || problem->second.text.empty();
 }
 
 std::string without_arguments(const std::string& command) { return command.substr(0, command.find(' ')); }

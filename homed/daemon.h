@@ -160,7 +160,11 @@ struct Daemon {
   u32 on_their_way = 0;                      // moves of ours, from the question to the target to the end
   u64 bytes_on_their_way = 0;                // of memory that those carry, but for the huge ones
   u32 huge_on_their_way = 0;                 // of those, for minutes
-  std::map<Endpoint, std::string> problems;  // why a peer cannot be talked to; empty: it can
+  struct PeerProblem {
+    std::string text;         // This says why a peer cannot be talked to, and is empty if it can.
+    bool is_refusal = false;  // The peer runs and can be reached, but turns this node away.
+  };
+  std::map<Endpoint, PeerProblem> problems;
   u64 incarnation = 0;
   u64 entry_seq = 0;
   // Processes whose move is under way: key is (home name, pid); what they want is no longer counted as load here.

@@ -59,10 +59,10 @@ Json list_nodes(Daemon& d, const Peers& peers) {
   for (const auto& [id, seen] : d.window.all())
     nodes.push_back(describe_node(d, seen.entry, now_ms() - seen.produced_ms, state_name(d, seen)));
   Json problems = Json::array();
-  for (const auto& [endpoint, text] : d.problems) {
-    if (text.empty()) continue;
-    problems.push_back({{"endpoint", endpoint.text()}, {"problem", text}});
-    if (peers.is_refused_by(endpoint)) problems.back()["refuses"] = true;
+  for (const auto& [endpoint, problem] : d.problems) {
+    if (problem.text.empty()) continue;
+    problems.push_back({{"endpoint", endpoint.text()}, {"problem", problem.text}});
+    if (problem.is_refusal) problems.back()["refuses"] = true;
   }
   Json answer{{"ok", true}, {"node", d.config.name}, {"nodes", std::move(nodes)}, {"problems", std::move(problems)}};
   d.hooks.nodes_listed(answer);

@@ -73,25 +73,18 @@ void Neighbours::note_call_from(const Endpoint& peer) {
   if (const auto found = neighbours_.find(peer); found != neighbours_.end()) found->second->heard_ms = now_ms();
 }
 
-void Neighbours::note_problem(Endpoint peer, std::string text) {
-  refusing_.erase(peer);
+void Neighbours::note(Endpoint peer, Daemon::PeerProblem problem) {
+  const std::string& text = problem.text;
   if (!text.empty() && doors_.is_vacated(peer)) return;
   if (!text.empty()) failed_incarnations_[peer] = incarnation_at(d_.window, peer);
-  if (d_.problems[peer] == text) return;
-  log("peer {}{}", peer.text(), text.empty() ? " is reachable" : ": " + text);
-  d_.problems[peer] = std::move(text);
-}
-
-void Neighbours::note_refusal(Endpoint peer, std::string text) {
-  note_problem(peer, std::move(text));
-  refusing_.insert(peer);
+  if (d_.problems[peer].text != text) log("peer {}{}", peer.text(), text.empty() ? " is reachable" : ": " + text);
+  d_.problems[peer] = std::move(problem);
 }
 
 void Neighbours::forget_outdated_problems() {
-  std::erase_if(refusing_, [&](const Endpoint& peer) { return !d_.problems.contains(peer); });
   std::erase_if(failed_incarnations_, [&](const auto& failed) {
     const auto problem = d_.problems.find(failed.first);
-    if (problem == d_.problems.end() || problem->second.empty()) return true;
+    if (problem == d_.problems.end() || problem->second.text.empty()) return true;
     if (!doors_.is_vacated(failed.first) && incarnation_at(d_.window, failed.first) <= failed.second) return false;
     d_.problems.erase(problem);
     return true;
@@ -157,7 +150,8 @@ void Neighbours::choose_among_many(i64 now_ms) {
     const auto is_known = [&](const Endpoint& at) {
       return std::ranges::binary_search(alive, at) || neighbours_.contains(at) || std::ranges::count(silent, at) != 0;
     };
-    std::erase_if(d_.problems, [&](const auto& problem) { return problem.second.empty() || !is_known(problem.first); });
+    std::erase_if(d_.problems,
+                  [&](const auto& problem) { return problem.second.text.empty() || !is_known(problem.first); });
   }
   const auto draw = [&](std::vector<Endpoint>& from, bool is_regular) {
     if (from.empty()) return;
@@ -251,7 +245,7 @@ awaitable<void> Neighbours::call(std::shared_ptr<Neighbour> neighbour) {
     if (!peer.stream)
       note_problem(neighbour->at, std::move(error));
     else if (co_await exchange_(*neighbour))
-      neighbour->has_failed = d_.problems.contains(neighbour->at) && !d_.problems.at(neighbour->at).empty();
+      neighbour->has_failed = d_.problems.contains(neighbour->at) && !d_.problems.at(neighbour->at).text.empty();
     else
       peer.stream.reset();
   }

@@ -50,16 +50,16 @@ class Neighbours {
   // Calls all connected neighbours a last time, and returns when they have answered or after a second.
   awaitable<void> say_goodbye();
   // Records and logs why a node cannot be talked to. An empty text says that it can.
-  void note_problem(Endpoint peer, std::string text);
+  void note_problem(Endpoint peer, std::string text) { note(peer, {std::move(text)}); }
   // Does the same for a node that runs and can be reached, but turns this one away.
-  void note_refusal(Endpoint peer, std::string text);
-  bool is_refused_by(const Endpoint& peer) const { return refusing_.contains(peer); }
+  void note_refusal(Endpoint peer, std::string text) { note(peer, {std::move(text), true}); }
   // A failure to reach a node says nothing once that node has started again, at this address or another.
   void forget_outdated_problems();
 
  private:
   using Map = std::map<Endpoint, std::shared_ptr<Neighbour>>;
 
+  void note(Endpoint peer, Daemon::PeerProblem problem);
   std::set<Endpoint> candidates() const;
   void add(Endpoint at, bool is_regular);
   Map::iterator drop(Map::iterator neighbour);
@@ -80,7 +80,6 @@ class Neighbours {
   std::set<Endpoint> expected_;  // These are the configured ones and the lost ones.
   Map neighbours_;
   std::map<Endpoint, u64> failed_incarnations_;  // Each node with a problem was in this one at its last failure.
-  std::set<Endpoint> refusing_;
   bool is_silent_ = false;
   u32 own_digest_ = 0;
   i64 stepped_ms_ = 0, probed_ms_ = 0, offered_ms_ = 0;

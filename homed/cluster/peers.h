@@ -35,7 +35,6 @@ class Peers {
   void hurry() { neighbours_.hurry(); }
   void keep_trying(std::set<Endpoint> lost) { neighbours_.set_lost(std::move(lost)); }
 
-  bool is_refused_by(const Endpoint& peer) const { return neighbours_.is_refused_by(peer); }
   // Returns whether any member has got through to this homed's port since it started or left a cluster.
   bool has_been_called() const { return has_been_called_; }
 

@@ -76,7 +76,7 @@ Json offer_of(const cluster::MoveDecision& m, const std::string& home, const std
 // A node that answers, but not so that we could work together, is as good as down; then it is the answer that helps.
 std::string why_down(const Daemon& d, const cluster::NodeEntry& node) {
   return fmt::format("node {} is down{}", node.name,
-                     speaks_with_us(d, node) ? "" : " (" + d.problems.at(node.endpoint) + ")");
+                     speaks_with_us(d, node) ? "" : " (" + d.problems.at(node.endpoint).text + ")");
 }
 
 Json depart_order(pid_t pid, const cluster::NodeEntry& target, cluster::Job job, const Daemon& d) {
