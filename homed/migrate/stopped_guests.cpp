@@ -7,6 +7,7 @@
 
 #include "homed/cluster/secure.h"
 #include "homed/migrate/moves.h"
+#include "lib/os/pidfd.h"
 #include "lib/os/proc.h"
 
 namespace omig {
@@ -46,7 +47,7 @@ awaitable<void> await_loss_and_stop(Daemon& d, pid_t pid, Fd process) {
 }
 
 Json recall_stopped(Daemon& d, Moves& moves, const Peer& peer, pid_t pid, bool is_killed) {
-  Fd process(static_cast<int>(syscall(SYS_pidfd_open, pid, 0)));
+  Fd process = pidfd_of(pid);
   const Process* const p = process ? d.processes.look_at(pid, now_ms()) : nullptr;
   const cluster::Seen* const visited = p != nullptr && p->where == Where::away ? d.window.find(p->node) : nullptr;
   if (visited == nullptr || visited->entry.identity != peer.fingerprint)

@@ -22,6 +22,7 @@
 #include "lib/cluster/refusal.h"
 #include "lib/cluster/short_runs.h"
 #include "lib/os/cpu_clock.h"
+#include "lib/os/pidfd.h"
 #include "lib/os/proc.h"
 
 namespace omig {
@@ -185,7 +186,7 @@ bool Starts::begin_run(pid_t pid, Stage stage) {
                   .earlier_cpu_ms = earlier_cpu_ms,
                   .earlier_records = ledger_of(d_.config.state_dir, pid, uid).size()};
   if (!watched && runs_.contains(pid)) {
-    const int fd = static_cast<int>(syscall(SYS_pidfd_open, pid, 0));
+    const int fd = pidfd_of(pid).release();
     if (fd < 0) {
       runs_.erase(pid);  // it has ended
       return false;

@@ -5,6 +5,7 @@
 #include <sys/syscall.h>
 #include <unistd.h>
 
+#include "lib/os/pidfd.h"
 #include "tools/omctl/client.h"
 #include "tools/omctl/cmd/settings.h"
 #include "tools/omctl/cmd/status.h"
@@ -149,7 +150,7 @@ int stop_main(const cli::Words& words) {
     return 1;
   }
   const pid_t pid = homed_process(*client).pid;
-  const Fd homed(static_cast<int>(syscall(SYS_pidfd_open, pid, 0)));
+  const Fd homed = pidfd_of(pid);
   const Json request{{"op", "stop"}, {"clear_cache", clear_cache}, {"progress", true}};
   auto answer = client->send(request) ? receive_with_progress(*client, request, "stop") : std::nullopt;
   if (!answer) {

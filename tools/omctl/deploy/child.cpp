@@ -43,8 +43,6 @@ Expected<pid_t> start_child(const Command& command, const Streams& streams, Proc
   return pid;
 }
 
-Fd pidfd_of(pid_t pid) { return Fd(static_cast<int>(syscall(SYS_pidfd_open, pid, 0))); }
-
 int wait_for_child(pid_t pid) {
   int status = 0;
   while (waitpid(pid, &status, 0) < 0)

@@ -26,7 +26,6 @@ Expected<pid_t> start_child(const Command& command, const Streams& streams, Proc
 
 // Returns the exit status as a shell reports it, with 128 + N for signal N.
 int wait_for_child(pid_t pid);
-Fd pidfd_of(pid_t pid);
 
 // Returns a file in memory that holds `text`, positioned at its start.
 Fd memory_file(const std::string& text = "");

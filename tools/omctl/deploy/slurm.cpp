@@ -20,6 +20,7 @@
 
 #include "lib/base/fields.h"
 #include "lib/os/error_text.h"
+#include "lib/os/pidfd.h"
 #include "lib/os/proc.h"
 #include "tools/omctl/client.h"
 #include "tools/omctl/cmd/launch.h"

@@ -17,6 +17,7 @@
 #include "lib/base/paths.h"
 #include "lib/link/identity.h"
 #include "lib/os/error_text.h"
+#include "lib/os/pidfd.h"
 #include "lib/os/proc.h"
 #include "tools/omctl/cmd/probes.h"
 #include "tools/omctl/deploy/child.h"

@@ -23,6 +23,7 @@
 #include <sstream>
 
 #include "lib/os/mounts.h"
+#include "lib/os/pidfd.h"
 #include "tools/omctl/lab/lab_state.h"
 #include "tools/omctl/lab/private_tmp.h"
 
@@ -82,7 +83,7 @@ std::set<pid_t> ancestors() {
 std::set<pid_t> kill_round(const fs::path& dir, const std::vector<fs::path>& cgroups, const std::set<pid_t>& spared) {
   std::set<pid_t> there;
   auto kill_it = [&](pid_t pid, auto&& still_marked) {
-    Fd pidfd(static_cast<int>(syscall(SYS_pidfd_open, pid, 0)));
+    Fd pidfd = pidfd_of(pid);
     // Looked at again with the pidfd in hand: from here on it cannot be anybody else.
     if (!pidfd || !still_marked() || ended(pid)) return;
     there.insert(pid);
@@ -111,7 +112,7 @@ std::vector<std::string> end_processes(const fs::path& dir) {
     std::vector<Fd> pidfds;
     std::vector<pollfd> polls;
     for (pid_t pid : there) {
-      pidfds.emplace_back(static_cast<int>(syscall(SYS_pidfd_open, pid, 0)));
+      pidfds.push_back(pidfd_of(pid));
       if (pidfds.back()) polls.push_back({pidfds.back().get(), POLLIN, 0});
     }
     auto left = std::chrono::duration_cast<milliseconds>(limit - Clock::now()).count();

@@ -20,6 +20,7 @@
 #include "lib/base/shell_word.h"
 #include "lib/os/error_text.h"
 #include "lib/os/mounts.h"
+#include "lib/os/pidfd.h"
 
 namespace omig::lab {
 
@@ -293,7 +294,7 @@ bool is_member(pid_t pid, const fs::path& dir) {
 
 Fd open_member(pid_t pid, const fs::path& dir) {
   if (pid <= 0) return {};
-  Fd pidfd(static_cast<int>(syscall(SYS_pidfd_open, pid, 0)));
+  Fd pidfd = pidfd_of(pid);
   if (pidfd && is_member(pid, dir)) return pidfd;
   return {};
 }

@@ -13,6 +13,7 @@
 #include <vector>
 
 #include "lib/os/error_text.h"
+#include "lib/os/pidfd.h"
 
 namespace omig::web {
 namespace {
@@ -71,7 +72,7 @@ Expected<> Shell::start(const winsize& size) {
   resize(size);
   const Expected<pid_t> pid = spawn_shell(name.data());
   if (!pid) return failure(pid.error());
-  const int pidfd = static_cast<int>(syscall(SYS_pidfd_open, *pid, 0));
+  const int pidfd = pidfd_of(*pid).release();
   if (pidfd < 0) {
     const std::string cause = error_text();
     kill(*pid, SIGKILL);
