@@ -47,9 +47,9 @@ std::optional<Probe> probe_of_poll(const Request& request) {
   Probe probe{{SYS_poll}};
   for (u64 at = request.args[0]; pollfd each : asked) {
     if (each.fd >= 0 && !is_stream(request, HomeFd{each.fd})) return std::nullopt;
-    each.revents = 0;
+    if (std::exchange(each.revents, 0) != 0) probe.clears(at + offsetof(pollfd, revents), sizeof each.revents);
     probe.key.push_back(std::bit_cast<u64>(each));
-    probe.clears(std::exchange(at, at + sizeof each) + offsetof(pollfd, revents), sizeof each.revents);
+    at += sizeof each;
   }
   return probe;
 }
@@ -138,12 +138,15 @@ Verdict forward_after_join(Request& request) {
 
 }  // namespace
 
+// Loads from remote memory that come with a reply are newer than that, and may tell of an event.
 Verdict repeat_probe(Request& request) {
-  std::optional<Probe> probe = probe_of(request);
+  std::optional<Probe> probe = request.guest().remote.is_on() ? std::nullopt : probe_of(request);
   if (!probe) return Verdict::forward();
   request.probe = std::move(probe->key);
+  // This comes first, because a held wake-up that is posted in between ends the observation.
+  const bool can_repeat = has_only_events_from_home(request);
   if (!is_still_idle(request, request.probe)) return Verdict::forward();
-  if (!has_only_events_from_home(request)) return forward_after_join(request);
+  if (!can_repeat) return forward_after_join(request);
   u64 bytes = 0;
   for (const iovec& output : probe->outputs) bytes += output.iov_len;
   return bytes == 0 || request.memory.write_pieces(probe->outputs, std::string(bytes, '\0'))
