@@ -122,6 +122,7 @@ constexpr CacheClass kCacheClasses[] = {
     {"test_late_links.py", "LateLinks"},
     {"test_wakeups.py", "Wakeups"},
     {"test_probes.py", "Probes"},
+    {"test_probes.py", "NullDevice"},
     {"test_probes.py", "Alarms"},
     {"test_mounts.py", "Mounts"},
     {"test_mappings.py", "GrownMappings"},

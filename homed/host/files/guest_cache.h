@@ -89,6 +89,11 @@ class GuestCache {
   DescriptorTable descriptors{outbox, [this](const std::string& path) { note_contention(path); }};
   HeldAlarm alarm{outbox};
   IdleProbes probes;
+  struct NullOpen {
+    FileFacts facts;
+    Observation seen;
+  };
+  std::map<u32, NullOpen> null_opens;  // These are by their flags. The lock of the descriptor table protects them.
   NumberLocks number_locks;
   SearchPath search_path{names, descriptors};
   std::atomic<u64> joins = 0;  // So many have begun.

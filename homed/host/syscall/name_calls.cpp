@@ -256,6 +256,37 @@ Verdict open_here(Request& request, const PathArguments& arguments, const Walk& 
   return verdict;
 }
 
+constexpr std::string_view kNullDevice = "/dev/null";
+
+// The tree has no devices. Scripts open this one for each command, so what home has last opened is an observation.
+Verdict open_null_device(Request& request, u32 flags) {
+  GuestCache& cache = request.guest().cache;
+  DescriptorTable::Locked locked = cache.descriptors.lock(nullptr);
+  const auto last = cache.null_opens.find(flags);
+  if (last == cache.null_opens.end() || !cache.news().holds(last->second.seen)) return Verdict::forward();
+  const auto file = std::make_shared<OpenFile>(OpenFile{last->second.facts});
+  file->note_described(last->second.seen);
+  locked.lock.unlock();
+  file->path = kNullDevice;
+  file->sharing = Sharing::none;
+  file->knows_flags = true;
+  file->deferred = OpenFile::Deferred();
+  const std::optional<HomeFd> fd = cache.descriptors.open(file, (flags & O_CLOEXEC) != 0);
+  return fd ? Verdict::answer(fd->value) : Verdict::forward();
+}
+
+// Returns true if the last such open has found the same.
+bool note_null_device(const Request& request, const OpenFile& file) {
+  constexpr size_t kMostKinds = 16;
+  GuestCache& cache = request.guest().cache;
+  const DescriptorTable::Locked locked = cache.descriptors.lock(nullptr);
+  if (cache.null_opens.size() > kMostKinds) cache.null_opens.clear();
+  GuestCache::NullOpen& last = cache.null_opens[request.opening->flags];
+  const bool is_same = std::ranges::equal(bytes_of(last.facts.status), bytes_of(file.status));
+  last = {FileFacts(file), request.asked.answered(is_same ? 0 : 1)};
+  return is_same;
+}
+
 }  // namespace
 
 Verdict unless_found(const Walk& walk) {
@@ -383,9 +414,10 @@ Verdict open(Request& request) {
     return unless_found(walk);
   if (!may_post || !arguments.is_read()) return Verdict::forward();
   const bool is_for_home = is_path || request.completes_checkpoint || request.guest().cache.names.is_confined();
-  Verdict verdict = is_for_home    ? Verdict::forward()
-                    : walk.setting ? open_setting(request, walk, arguments.path(), flags)
-                                   : open_here(request, arguments, walk, flags);
+  Verdict verdict = is_for_home                       ? Verdict::forward()
+                    : arguments.path() == kNullDevice ? open_null_device(request, flags)
+                    : walk.setting                    ? open_setting(request, walk, arguments.path(), flags)
+                                                      : open_here(request, arguments, walk, flags);
   if (verdict.kind != Verdict::Kind::forward) return verdict;
   request.opening = std::make_unique<Opening>(
       Opening{arguments.directory(), arguments.path(), flags, static_cast<u32>(arguments.behind(2)), walk});
@@ -404,6 +436,7 @@ void after_open(Request& request, HomeFd fd) {
   const bool is_version_unique = file->status.st_ctim.tv_nsec != 0 || opening.expected.attributes.is_settled != 0;
   request.is_quiet = opening.expected.is_stable() && opening.expected.attributes.is_shared == 0 && is_version_unique &&
                      version(file->status) == version(stat_of(opening.expected.attributes.status));
+  if (opening.path == kNullDevice && file->type == FileType::null) request.is_quiet = note_null_device(request, *file);
   file->note_described(request.asked.answered(request.is_quiet ? 0 : 1));
   if (opening.expected.node) file->path = opening.expected.node->path;
   if (request.may_open_proc_file) {

@@ -72,6 +72,10 @@ Verdict write(Request& request) {
   };
   if (file->type == FileType::null && file->is_writable() && moves && size != 0)
     return Verdict::answer(static_cast<i64>(std::min(size, kMostBytesPerCall)));
+  // Progress bars make these. The kernel still checks the buffer's address.
+  if (request.row.nr == SYS_write && request.args[2] == 0 && request.args[1] < kEndOfAddresses && file->is_writable() &&
+      (file->is_local || file->type == FileType::pipe || file->type == FileType::null))
+    return Verdict::answer(0);
   if (size == 0 || is_too_large() || (!moves && (file->type != FileType::file || request.args[3] > kLargestOffset)))
     return Verdict::forward();
   if (file->type == FileType::pipe && file->sharing != Sharing::active) file->expect_renewal();

@@ -107,6 +107,34 @@ class Probes(Case):
                 stranger.join()
 
 
+class NullDevice(Case):
+    def setUp(self):
+        super().setUp()
+        self.once("cat('d/f')", "def opened(flags):\n for _ in range(3): os.close(os.open('/dev/null', flags))\n"
+                  " return os.open('/dev/null', flags)")
+
+    def test_a_loop_of_redirections_needs_no_home(self):
+        self.once("out = os.open(f'out{os.getpid()}', os.O_WRONLY | os.O_CREAT); saved = os.dup(out)",
+                  "def turn():\n for flags in os.O_RDONLY, os.O_WRONLY | os.O_CREAT | os.O_TRUNC:\n"
+                  "  fd = os.open('/dev/null', flags); os.dup2(fd, out), os.close(fd), os.dup2(saved, out)\n"
+                  " os.write(out, b'')")
+        self.assertLess(waits_in(self.away, "for _ in range(1000): turn()"), 500)
+
+    def test_it_is_like_one_that_home_has_opened(self):
+        uses = ["os.write(fd, b'abc')", "os.write(fd, b'')", "os.read(fd, 1)", "os.lseek(fd, 5, 0)", "os.isatty(fd)",
+                "fcntl.fcntl(fd, fcntl.F_GETFL)", "os.get_inheritable(fd)", "status(os.fstat(fd))", "os.fsync(fd)",
+                "os.readlink(f'/proc/self/fd/{fd}')", "os.ftruncate(fd, 0)", "fcntl.flock(fd, fcntl.LOCK_SH)",
+                "os.close(os.dup(fd))"]
+        for flags in os.O_RDONLY, os.O_WRONLY | os.O_CREAT | os.O_APPEND, os.O_RDWR | os.O_NONBLOCK:
+            for use in uses:
+                self.once(f"(fd := opened({flags})) and {use}", "os.close(fd)")
+        self.once(f"opened({os.O_WRONLY | os.O_CREAT | os.O_EXCL})", f"opened({os.O_DIRECTORY})")
+
+    def test_a_child_has_it(self):
+        self.assertEqual(self.once("fd = opened(os.O_WRONLY); child = os.fork() or os._exit(os.write(fd, b'abc'))",
+                                   "os.wait()[1] >> 8"), ["None", "3"])
+
+
 ALARMS = """
 rung = []
 signal.signal(signal.SIGALRM, lambda *_: rung.append(time.monotonic()))
