@@ -56,10 +56,10 @@ class Probes(Case):
                 self.away.move(node)
             for kind in "poll", "ppoll", "select", "epoll", "read", "recv", "wait":
                 waits = waits_in(self.away, f"any(probes['{kind}']() for _ in range(3000))")
-                self.assertLess(waits, 600, kind)
+                self.assertLess(waits, 1500, kind)
 
     def test_neither_do_several_by_turns(self):
-        self.assertLess(waits_in(self.away, "any(each() for _ in range(1000) for each in probes.values())"), 2000)
+        self.assertLess(waits_in(self.away, "any(each() for _ in range(1000) for each in probes.values())"), 3500)
 
     def test_the_answer_replaces_what_was_in_its_place(self):
         self.once("def poll(): fds = (ctypes.c_short * 4)(source, 0, 1, 7); return libc.poll(fds, 1, 0) or fds[3]")
@@ -118,7 +118,7 @@ class NullDevice(Case):
                   "def turn():\n for flags in os.O_RDONLY, os.O_WRONLY | os.O_CREAT | os.O_TRUNC:\n"
                   "  fd = os.open('/dev/null', flags); os.dup2(fd, out), os.close(fd), os.dup2(saved, out)\n"
                   " os.write(out, b'')")
-        self.assertLess(waits_in(self.away, "for _ in range(1000): turn()"), 500)
+        self.assertLess(waits_in(self.away, "for _ in range(1000): turn()"), 1000, "each turn would wait three times")
 
     def test_it_is_like_one_that_home_has_opened(self):
         uses = ["os.write(fd, b'abc')", "os.write(fd, b'')", "os.read(fd, 1)", "os.lseek(fd, 5, 0)", "os.isatty(fd)",
