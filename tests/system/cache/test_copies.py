@@ -34,7 +34,8 @@ class Copies(Case):
         Path("in").write_bytes(os.urandom(size))
         self.away.run("libc = ctypes.CDLL(None)",
                       "def at_offsets():\n a, b = ctypes.c_long(), ctypes.c_long()\n"
-                      f" return libc.copy_file_range(source, ctypes.byref(a), target, ctypes.byref(b), {size}, 0), a, b",
+                      f" done = libc.copy_file_range(source, ctypes.byref(a), target, ctypes.byref(b), {size}, 0)\n"
+                      " return done, a, b",
                       "def results(copy):\n while not os.path.exists('over'):\n"
                       "  pair('in'); yield repr((copy(), os.lseek(source, 0, 1), os.fstat(target).st_size))\n"
                       "  os.close(source), os.close(target)")

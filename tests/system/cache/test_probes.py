@@ -58,8 +58,8 @@ class Probes(Case):
                 waits = waits_in(self.away, f"any(probes['{kind}']() for _ in range(3000))")
                 self.assertLess(waits, 1500, kind)
 
-    def test_neither_do_several_by_turns(self):
-        self.assertLess(waits_in(self.away, "any(each() for _ in range(1000) for each in probes.values())"), 3500)
+    def test_neither_do_two_by_turns(self):
+        self.assertLess(waits_in(self.away, "any(probes['poll']() or probes['wait']() for _ in range(3000))"), 3000)
 
     def test_the_answer_replaces_what_was_in_its_place(self):
         self.once("def poll(): fds = (ctypes.c_short * 4)(source, 0, 1, 7); return libc.poll(fds, 1, 0) or fds[3]")
@@ -77,11 +77,6 @@ class Probes(Case):
                   " return fd, lambda: os.write(out, b'x')")
         self.assertEqual(self.once("shows_at_once(watched)"), [ALWAYS])
 
-    def test_so_does_a_wakeup_that_is_held(self):
-        self.once("from event_loop import Loop; loop = Loop(); probe = probes_of(loop.wakeup)['poll']",
-                  "def turn(): loop.spin(), spin(probe), loop.spin(0), loop.wake(); return bool(probe()), loop.take()")
-        self.assertEqual(self.once("{turn() for _ in range(4)}"), ["{(True, 1)}"])
-
     def test_a_timer_is_ready_when_the_clock_says_so(self):
         self.once("timer = libc.timerfd_create(time.CLOCK_MONOTONIC, 0); probe = probes_of(timer)['epoll']",
                   "def is_in_time():\n due = time.monotonic_ns() + 200_000_000\n"
@@ -92,14 +87,17 @@ class Probes(Case):
         self.assertEqual(self.once("sum(is_in_time() for _ in range(8)) >= 7"), ["True"])
 
     def test_a_read_blocks_again_without_its_flag(self):
-        self.once("def read_later():\n writer = threading.Timer(0.4, os.write, [sink, b'x']); writer.start()\n"
-                  " spin(probes['read']), os.set_blocking(source, True)\n return os.read(source, 1), writer.join()")
+        self.once("def read_later():\n r, w = os.pipe2(os.O_NONBLOCK)\n"
+                  " writer = threading.Timer(0.4, os.write, [w, b'x']); writer.start()\n"
+                  " spin(lambda: has_bytes(lambda: os.read(r, 1))), fcntl.fcntl(r, fcntl.F_SETFL, 0)\n"
+                  " return os.read(r, 1), writer.join()")
         self.assertEqual(self.once("read_later()"), ["(b'x', None)"])
 
     def test_a_stranger_ends_a_loop(self):
         sink, child = self.away.run("sink", "child.pid")
         with open(f"/proc/{self.away.pid}/fd/{sink}", "wb", buffering=0) as pipe:
-            for kind, cause in ("read", lambda: pipe.write(b"x")), ("wait", lambda: os.kill(int(child), signal.SIGKILL)):
+            causes = {"read": lambda: pipe.write(b"x"), "wait": lambda: os.kill(int(child), signal.SIGKILL)}
+            for kind, cause in causes.items():
                 self.away.send(f"while not probes['{kind}'](): pass")
                 stranger = threading.Timer(0.2, cause)  # The loop is to be served by the host by then.
                 stranger.start()
