@@ -21,6 +21,7 @@
 #include "homed/process/named_files.h"
 #include "lib/base/fields.h"
 #include "lib/image/xsave.h"
+#include "lib/os/pidfd.h"
 #include "lib/os/proc.h"
 #include "lib/os/same_cpu.h"
 #include "lib/wire/versions.h"
@@ -130,7 +131,7 @@ bool Receiver::has_guest_died() const {
   constexpr int kMomentMs = 100;
   const pid_t pid = visit_.sandbox().guest();
   if (pid == 0) return false;
-  const Fd guest(static_cast<int>(syscall(SYS_pidfd_open, pid, 0)));
+  const Fd guest = pidfd_of(pid);
   pollfd end{guest.get(), POLLIN, 0};
   return !guest || poll(&end, 1, is_still_frozen(pid) ? 0 : kMomentMs) == 1;
 }

@@ -4,16 +4,15 @@
 #include <sys/syscall.h>
 
 #include "homed/host/net/deputy.h"
+#include "lib/base/timeval.h"
 
 namespace omig::host {
 
 using std::chrono::microseconds;
+using std::chrono::nanoseconds;
 
 itimerval HeldAlarm::to_itimerval(const Setting& setting) {
-  const auto to_timeval = [](microseconds time) {
-    return timeval{time / std::chrono::seconds(1), (time % std::chrono::seconds(1)).count()};
-  };
-  return {to_timeval(setting.interval), to_timeval(setting.left)};
+  return {to_timeval(nanoseconds(setting.interval).count()), to_timeval(nanoseconds(setting.left).count())};
 }
 
 // It is rounded up, so that home's timer does not expire early.

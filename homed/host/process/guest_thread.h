@@ -295,13 +295,6 @@ class GuestMemory final : public syscalls::Memory {
   pid_t tid_;
 };
 
-// Makes these registers, of a thread stopped in or just behind a system call, issue that call again.
-inline void rewind_call(user_regs_struct* regs) {
-  constexpr u64 kSyscallInstructionBytes = 2;
-  regs->rax = std::exchange(regs->orig_rax, ~0ULL);
-  regs->rip -= kSyscallInstructionBytes;
-}
-
 inline constexpr int kFirstRealTimeSignal = 32;
 
 constexpr u64 signal_bit(int signal) { return 1ULL << (signal - 1); }

@@ -53,8 +53,7 @@ void repeat_cut_copy(pid_t pid, pid_t tid) {
       !source.set_back(done))
     return;
   if (!target.set_back(done)) return void(source.set_back(0));
-  r.rax = std::exchange(r.orig_rax, ~0ULL);
-  r.rip -= 2;
+  rewind_call(&r);
   set_registers(tid, r);
 }
 

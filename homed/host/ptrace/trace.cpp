@@ -266,8 +266,7 @@ void repeat_cut_generation(pid_t tid, bool has_descriptors) {
       reads &&
       (stat(fmt::format("/proc/{}/fd/{}", tid, static_cast<u32>(r.rdi)).c_str(), &file) != 0 || !generates_bytes(file)))
     return;
-  r.rax = std::exchange(r.orig_rax, ~0ull);
-  r.rip -= 2;
+  rewind_call(&r);
   set_registers(tid, r);
 }
 

@@ -11,6 +11,7 @@
 #include <optional>
 #include <span>
 #include <string>
+#include <utility>
 
 #include "lib/image/image.h"
 #include "lib/link/peer.h"
@@ -54,6 +55,13 @@ bool get_registers(pid_t tid, user_regs_struct* regs);
 bool set_xsave(pid_t tid, const image::Thread& thread);
 bool set_mask(pid_t tid, u64 mask);
 bool get_mask(pid_t tid, u64* mask);
+
+// Makes these registers, of a thread stopped in or just behind a system call, issue that call again.
+inline void rewind_call(user_regs_struct* regs) {
+  constexpr u64 kSyscallInstructionBytes = 2;
+  regs->rax = std::exchange(regs->orig_rax, ~0ULL);
+  regs->rip -= kSyscallInstructionBytes;
+}
 
 // Calls that transfer all of args[2] bytes at args[1] unless they are interrupted: write, send, recv with MSG_WAITALL.
 // The last one only on a stream; that is the caller's to ask, if such a call ended early.

@@ -14,6 +14,11 @@ namespace omig::host {
 inline constexpr u64 kEndOfAddresses = 0x7ffffffff000;
 inline constexpr u64 kMostBytesPerCall = 0x7ffff000;  // MAX_RW_COUNT
 
+// Returns true if it is not empty, and the kernel would take its address and its whole length.
+inline bool is_buffer(u64 address, u64 bytes) {
+  return bytes - 1 < kMostBytesPerCall && address <= kEndOfAddresses - bytes;
+}
+
 // This takes a read or a write of any kind. There are no buffers if the kernel would refuse their list.
 std::vector<iovec> buffers_of(const Request& request);
 std::optional<u64> offset_of_transfer(const Request& request);

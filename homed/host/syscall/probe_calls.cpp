@@ -31,8 +31,6 @@ bool is_zero_time(const Request& request, u64 address) {
   return address != 0 && request.read<std::array<u64, 2>>(address) == std::array<u64, 2>{};
 }
 
-bool is_buffer(u64 address, u64 bytes) { return bytes - 1 < kMostBytesPerCall && address <= kEndOfAddresses - bytes; }
-
 // The table notes the close of any other descriptor as an event.
 bool is_stream(const Request& request, HomeFd fd) {
   const auto file = table_of(request).find(fd);

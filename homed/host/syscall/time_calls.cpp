@@ -8,16 +8,13 @@
 
 #include "homed/host/syscall/guest_page.h"
 #include "homed/host/syscall/handlers.h"
+#include "lib/base/timeval.h"
 #include "lib/os/proc.h"
 
 namespace omig::host::handlers {
 namespace {
 
 constexpr u64 kNsPerSecond = 1'000'000'000;
-
-timeval to_timeval(u64 ns) {
-  return {static_cast<time_t>(ns / kNsPerSecond), static_cast<suseconds_t>(ns % kNsPerSecond / 1000)};
-}
 
 void set_cpu(rusage* usage, const image::CpuTime& used) {
   usage->ru_utime = to_timeval(used.user_ns);

@@ -182,8 +182,7 @@ Verdict raise_wakeup(Request& request, Locked eventfd) {
 // A count of 1 is read in the same way with and without EFD_SEMAPHORE.
 Verdict take_wakeup(Request& request, Locked eventfd) {
   const auto is_here = [&] { return eventfd->wakeup->is_held && is_idle(request, eventfd); };
-  if (!is_here() || request.args[2] > kMostBytesPerCall || request.args[1] > kEndOfAddresses - request.args[2])
-    return Verdict::forward();
+  if (!is_here() || !is_buffer(request.args[1], request.args[2])) return Verdict::forward();
   eventfd.lock.unlock();
   if (!request.write(request.args[1], kOne)) return Verdict::forward();
   eventfd.lock.lock();

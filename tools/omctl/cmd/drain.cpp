@@ -2,7 +2,6 @@
 #include "tools/omctl/cmd/drain.h"
 
 #include <poll.h>
-#include <sys/syscall.h>
 #include <unistd.h>
 
 #include "lib/os/pidfd.h"

@@ -11,6 +11,7 @@
 #include <array>
 #include <cerrno>
 
+#include "lib/os/pidfd.h"
 #include "lib/os/proc.h"
 
 namespace omig {
@@ -57,7 +58,7 @@ bool is_in_stop(pid_t pid) {
 [[noreturn]] void be_witness(int socket, pid_t parent, pid_t child) {
   constexpr int kLookEvery_ms = 200;
   prctl(PR_SET_NAME, "omig-witness");  // `killall omctl` must not look like a signal to the group.
-  const long child_fd = syscall(SYS_pidfd_open, child, 0);
+  const int child_fd = pidfd_of(child).release();
   for (int request = 0;;) {
     pollfd asked{socket, POLLIN, 0};
     // Somebody may continue or kill the child alone.
