@@ -93,9 +93,8 @@ class DescriptorTable {
              other.status.st_dev == file->status.st_dev;
     });
   }
-  // Returns true if no descriptor is missing from the table, and all pass this test.
+  // Returns true if no descriptor is missing from the table, and all pass this test. The lock is held.
   bool are_all(const auto& test) const {
-    const std::lock_guard lock(mutex_);
     return known_below_ > 0 && changes_at_home_ == 0 &&
            std::ranges::all_of(descriptors_, [&](const auto& each) { return test(*each.second.file); });
   }

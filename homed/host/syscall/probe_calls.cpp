@@ -107,18 +107,11 @@ i64 idle_result(const Request& request) {
   return request.row.nr == SYS_read || request.row.nr == SYS_recvfrom ? -EAGAIN : 0;
 }
 
-// Any descriptor of the process may be in an epoll descriptor's list.
+// Any descriptor of the process may be in an epoll descriptor's list. The table is locked.
 bool has_only_events_from_home(const Request& request) {
   return request.row.nr == SYS_wait4 || table_of(request).are_all([](const OpenFile& file) {
     return file.has_events_from_home && !(file.wakeup && file.wakeup->is_held);
   });
-}
-
-bool is_still_idle(const Request& request, const Key& key) {
-  GuestCache& cache = request.guest().cache;
-  const DescriptorTable::Locked locked = cache.descriptors.lock(nullptr);
-  const Observation seen = cache.probes.find(key);
-  return cache.news().holds(seen) && !cache.descriptors.may_have_raised_event(seen);
 }
 
 // Only the file server tells what the inherited descriptors are. Joins become rarer while they do not help.
@@ -141,9 +134,12 @@ Verdict repeat_probe(Request& request) {
   std::optional<Probe> probe = request.guest().remote.is_on() ? std::nullopt : probe_of(request);
   if (!probe) return Verdict::forward();
   request.probe = std::move(probe->key);
-  // This comes first, because a held wake-up that is posted in between ends the observation.
+  GuestCache& cache = request.guest().cache;
+  DescriptorTable::Locked locked = cache.descriptors.lock(nullptr);
+  const Observation seen = cache.probes.find(request.probe);
+  if (!cache.news().holds(seen) || cache.descriptors.may_have_raised_event(seen)) return Verdict::forward();
   const bool can_repeat = has_only_events_from_home(request);
-  if (!is_still_idle(request, request.probe)) return Verdict::forward();
+  locked.lock.unlock();
   if (!can_repeat) return forward_after_join(request);
   u64 bytes = 0;
   for (const iovec& output : probe->outputs) bytes += output.iov_len;
