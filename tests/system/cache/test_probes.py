@@ -180,8 +180,9 @@ class Alarms(Case):
 
     def test_it_goes_along(self):
         for node in "node3", "home", "node2":
-            self.once("signal.alarm(0)", "signal.signal(signal.SIGUSR1, lambda *_: rung.append(0)) and None")
-            self.away.send("rung.clear()", "while not rung: set_timer(1000, 7)", "set_timer(0)[1]")
+            self.once("signal.alarm(0)", "rung.clear()",
+                      "signal.signal(signal.SIGUSR1, lambda *_: rung.append(0)) and None")
+            self.away.send("set_timer(1000, 7)", "while not rung: set_timer(1000, 7)", "set_timer(0)[1]")
             self.away.move(node)
             os.kill(self.away.pid, signal.SIGUSR1)
             self.assertEqual(self.away.receive()[2], "7")
