@@ -31,6 +31,11 @@ class Copies(Case):
 
     def test_moves_do_not_cut_one_short(self):
         size = 48 << 20
+        # A move is refused as busy while a truncation waits for the disk, so these files are in memory.
+        for name in "in", f"out{self.away.pid}":
+            fd = os.memfd_create(name)
+            self.addCleanup(os.close, fd)
+            os.symlink(f"/proc/{os.getpid()}/fd/{fd}", name)
         Path("in").write_bytes(os.urandom(size))
         self.away.run("libc = ctypes.CDLL(None)",
                       "def at_offsets():\n a, b = ctypes.c_long(), ctypes.c_long()\n"
